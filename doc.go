@@ -24,13 +24,40 @@
 //	invoices.Lock("42")
 //	defer invoices.Unlock("42")
 //
+// A [Semaphore] lets a limited number of goroutines work at once, in all processes
+// together.
+//
+// # Start here
+//
+// Which type:
+//
+//   - one piece of work at a time: a [Mutex], by [Mutex.Do]
+//   - the same for each of many ids: a [Keyed]; for several ids at once [Keyed.DoAll]
+//   - many readers, or one writer: an [RWMutex]
+//   - at most n at a time: a [Semaphore]
+//
+// Which call:
+//
+//   - wait for as long as it takes: Do, or Lock and Unlock
+//   - wait until a deadline: LockContext, or [WithMaxWait] if the work may take longer
+//   - skip work that another process does: TryDo
+//   - know who has a lock, and who waits: [BusyError], [Inspect]
+//
+// Which option:
+//
+//   - a job that starts on many machines at the same tick runs once: [WithMinHold]
+//   - a stuck holder loses the lock: [WithMaxHold]
+//   - a process that locks the same ids again and again asks Redis less often: [WithRetention]
+//   - a failover rarely loses the lock: [WithReplicas]
+//   - the lock outlives the loss of a server: [NewQuorumMutex]
+//
 // # What to know before use
 //
 // A lock is not reentrant: a goroutine that locks a lock that it holds waits
 // for itself.
 //
-// A Mutex, an RWMutex and a Keyed must not be copied after first use. Go vet
-// reports such a copy.
+// A Mutex, an RWMutex, a Keyed and a Semaphore must not be copied after first
+// use. Go vet reports such a copy.
 //
 // A lease can end while the lock is held: its process was stopped for longer
 // than the ttl, could not reach Redis to renew, or found the key deleted.
@@ -82,24 +109,13 @@
 //
 // # What is not promised
 //
-// A process that is paused past its ttl can believe that it still holds the
-// lock, until it next looks at its lease. So can a process on a machine that
-// was suspended with its monotonic clock, until its next renewal.
+//   - A process that is paused past its ttl can believe that it still holds the lock, until
+//     it next looks at its lease.
+//   - A failover to a replica without the lock's key loses the lock.
+//   - An eviction policy, or a user who may write to this Redis, can take any lock.
+//   - Tokens can fall if the server has lost the last one, and its clock is behind that.
 //
-// A user who may write to this Redis can take any lock. A user who may publish
-// to its channels warlock:mailbox:* can tell a waiter that it has the lock when
-// it does not.
-//
-// An eviction policy can remove a lock's key. Use noeviction.
-//
-// A failover to a replica that had not received the lock's key loses the lock.
-// Two holders can then run at once. [WithReplicas] makes that rare. A lock of
-// [NewQuorumMutex] needs no failover.
-//
-// Tokens can fall if the server has lost the last token and its clock is behind
-// that token. The [limits] say when.
-//
-// A server whose clock leaps ahead ends leases before their holders know.
+// The [limits] say more of each, and what helps.
 //
 // [limits]: https://github.com/warlock-go/warlock/blob/main/docs/guarantees.md#what-is-not-guaranteed
 package warlock

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/remote"
 )
 
 // The conditions that callers tell apart, with [errors.Is]. A returned error
@@ -46,7 +47,7 @@ var (
 // type *BusyError or BusyError.
 type BusyError struct {
 	Key    string
-	Holder string // the ID of one holder; readers may have the lock beside it
+	Holder string // the ID of one holder; others may read, or have permits, beside it
 	Owner  string // whom the ID names, see [WithOwner]; empty: not known
 
 	// Remaining is for how much longer the holder's lease lasts unless it is
@@ -68,15 +69,19 @@ func (e BusyError) Error() string {
 	if who == "" {
 		who = strconv.Quote(e.Holder)
 	}
+	held := "held by " + who
+	if remote.LimitOf(e.Holder) > 0 {
+		held = "all permits are held or waited for, one is " + held
+	}
 	switch d := e.Remaining; {
 	case d < 0: // a lock of this library, whose key was made to persist
-		return fmt.Sprintf("held by %s, whose lease never ends", who)
+		return held + ", whose lease never ends"
 	case d < time.Second:
-		return fmt.Sprintf("held by %s, whose lease has %d ms left", who, d.Milliseconds())
+		return fmt.Sprintf("%s, whose lease has %d ms left", held, d.Milliseconds())
 	case d < 2*time.Minute:
-		return fmt.Sprintf("held by %s, whose lease has %.1f s left", who, d.Seconds())
+		return fmt.Sprintf("%s, whose lease has %.1f s left", held, d.Seconds())
 	default:
-		return fmt.Sprintf("held by %s, whose lease has %v left", who, d.Round(time.Second))
+		return fmt.Sprintf("%s, whose lease has %v left", held, d.Round(time.Second))
 	}
 }
 

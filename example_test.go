@@ -51,6 +51,26 @@ func ExampleKeyed() {
 	// in use: 0
 }
 
+func ExampleSemaphore() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	imports := warlock.NewSemaphore(client, "imports", 2, 10*time.Second)
+
+	fmt.Println(imports.TryAcquire(), imports.TryAcquire(), imports.TryAcquire())
+	imports.Release()
+	fmt.Println(imports.TryAcquire())
+	imports.Release()
+	imports.Release()
+	// Output:
+	// true true false
+	// true
+}
+
 // Two transfers in opposite directions do not deadlock.
 func ExampleKeyed_LockAll() {
 	server, err := miniredis.Run() // or any Redis

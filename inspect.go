@@ -16,18 +16,21 @@ type Mode int
 
 // The modes.
 const (
-	ModeFree  Mode = iota // not held
-	ModeRead              // beside others that read
-	ModeWrite             // alone
+	ModeFree   Mode = iota // not held
+	ModeRead               // beside others that read
+	ModeWrite              // alone
+	ModePermit             // a Semaphore: beside others, up to its limit
 )
 
-// String returns "free", "read" or "write".
+// String returns "free", "read", "write" or "permit".
 func (m Mode) String() string {
 	switch m {
 	case ModeRead:
 		return "read"
 	case ModeWrite:
 		return "write"
+	case ModePermit:
+		return "permit"
 	default:
 		return "free"
 	}
@@ -39,10 +42,15 @@ type Status struct {
 	Mode Mode
 
 	// Holders has the one holder that writes, or set the key by SET NX, or a holder
-	// for each process that reads. A thousand are named at most. MoreHolders counts
-	// the others.
+	// for each process that reads, or for each permit of a Semaphore. A thousand are
+	// named at most. MoreHolders counts the others.
 	Holders     []Holder
 	MoreHolders int
+
+	// Limit is how many permits of a Semaphore there are. Processes may have
+	// different limits: it is the highest under which a holder or a waiter has asked.
+	// 0: the lock is none, or nobody has it.
+	Limit int
 
 	// Waiting has the waiters, in the order in which they will be served: all
 	// goroutines of a Mutex together are one. A thousand are named at most.
@@ -111,17 +119,16 @@ func statusOf(s remote.Status) Status {
 		status.Mode = modeOf(s.Mode)
 	}
 	for _, h := range s.Holders {
+		status.Limit = max(status.Limit, remote.LimitOf(h.ID))
 		status.Holders = append(status.Holders, Holder{h.ID, remote.OwnerOf(h.ID), h.Remaining})
 	}
 	for _, w := range s.Waiting {
+		status.Limit = max(status.Limit, remote.LimitOf(w.ID))
 		status.Waiting = append(status.Waiting, Waiter{w.ID, remote.OwnerOf(w.ID), modeOf(w.Mode), w.For})
 	}
 	return status
 }
 
 func modeOf(m lock.Mode) Mode {
-	if m == lock.Read {
-		return ModeRead
-	}
-	return ModeWrite
+	return [...]Mode{lock.Write: ModeWrite, lock.Read: ModeRead, lock.Permit: ModePermit}[m]
 }

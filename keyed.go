@@ -160,5 +160,6 @@ func (k *Keyed) RLocker(id string) sync.Locker {
 // [Mutex.Yield] does for one. It joins their errors.
 func (k *Keyed) Yield(ctx context.Context) error { return k.table.Yield(ctx) }
 
-// Len returns how many ids this process holds or waits for.
+// Len returns how many ids this process holds or waits for. An id also counts
+// while a request for it goes on in the background.
 func (k *Keyed) Len() int { return k.table.Len() }

@@ -41,6 +41,15 @@ func (l *Lease) Fence() int64 { return l.hold().Fence() }
 // released. It ends by the deadline, even if Redis does not answer.
 func (l *Lease) Context() context.Context { return l.hold().Context() }
 
+// Wanted returns a channel that is closed when another goroutine or process waits for the
+// lock: for a leader that hands over, a long upload, or batch work that yields. A try does not
+// wait. Of a [Semaphore], it is closed when anybody waits for a permit.
+//
+// A goroutine of this process is noticed at once. So is another process where the holder is told
+// of others, as with [WithRetention]. Otherwise it is noticed at the next renewal, after a third of
+// the ttl at most, and never [WithoutRenewal].
+func (l *Lease) Wanted() <-chan struct{} { return l.hold().Wanted() }
+
 // Deadline returns until when the lease is valid if nothing renews it, by the
 // clock of this process. It allows for clocks that run at different rates.
 func (l *Lease) Deadline() time.Time { return l.hold().Deadline() }

@@ -23,7 +23,7 @@ type Event struct {
 	Kind EventKind
 	Name string // of the group, see WithName
 	Key  string
-	Mode Mode // ModeRead or ModeWrite
+	Mode Mode // ModeRead, ModeWrite or ModePermit
 	Path Path // of EventAcquired: how the call got the lock
 
 	Wait  time.Duration // since the call: of EventWaiting, EventAcquired and EventNotAcquired

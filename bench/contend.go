@@ -53,6 +53,8 @@ func newWorker(sys system, l locker, sec *section) *worker {
 	w := &worker{lock: l, visit: sec.visit, waits: newHistogram()}
 	if sys.shares {
 		w.visit = sec.read
+	} else if sys.permits > 0 {
+		w.visit = func() { sec.workFor(permitWork, sys.permits) }
 	}
 	return w
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"time"
 )
 
@@ -37,10 +36,8 @@ func (b *bench) frozen(sys system) (m measurement, err error) {
 	}
 	if sys.freezes {
 		victim := b.voters[len(b.voters)-1]
-		if err := stop(victim.proc.Process); err != nil {
-			return m, err
-		}
-		defer func() { err = errors.Join(err, victim.thaw()) }()
+		victim.Pause()
+		defer victim.thaw()
 	}
 	before := w.commands.Load()
 	m, err = b.useFor(b.window, l, sec)

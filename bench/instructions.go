@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -14,8 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/logging"
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 // This file counts what a Lock and Unlock cost the server: the instructions that its
@@ -35,7 +33,6 @@ var instructionCases = []struct {
 
 // printInstructions prints the instructions of each case for one Lock and Unlock.
 func (b *bench) printInstructions(to io.Writer, pairs int) error {
-	logging.Disable() // go-redis would log that a server under valgrind starts slowly
 	for _, c := range instructionCases {
 		// The difference leaves out what the server does at its start, and for a new client.
 		once, err := b.instructions(c.sys, c.clients, pairs)
@@ -57,26 +54,20 @@ func (b *bench) instructions(sys system, clients, pairs int) (n int, err error) 
 	if _, err := exec.LookPath("valgrind"); err != nil {
 		return 0, fmt.Errorf("there is no valgrind in PATH: install it: %w", err)
 	}
-	dir, err := os.MkdirTemp("", "warlock-bench-")
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	out := filepath.Join(dir, "callgrind.out")
-	by := []string{"valgrind", "--tool=callgrind", "--callgrind-out-file=" + out}
-	s, err := startServerBy(by, "--hz", "1") // what it does by the clock costs least then
-	if err != nil {
-		return 0, err
-	}
-	on := *b
-	on.server = s
-	if err := on.lockInTurn(sys, clients, pairs); err != nil {
-		return 0, errors.Join(err, s.stop())
-	}
-	if err := s.shutDown(); err != nil {
-		return 0, err
-	}
-	return readTotal(out)
+	bed := new(redistest.Testbed)
+	defer bed.Stop()
+	broke := redistest.Catch(func() {
+		out := filepath.Join(bed.TempDir(), "callgrind.out")
+		by := []string{"valgrind", "--tool=callgrind", "--callgrind-out-file=" + out}
+		on := *b
+		on.server = redistest.StartBy(bed, by, "--hz", "1") // what it does by the clock costs least then
+		if err = on.lockInTurn(sys, clients, pairs); err != nil {
+			return
+		}
+		on.server.ShutDown() // valgrind writes no counts if it is killed
+		n, err = readTotal(out)
+	})
+	return n, firstOf(broke, err)
 }
 
 // lockInTurn has so many clients of sys lock and unlock one key, so many times in all. An
@@ -103,16 +94,6 @@ func (b *bench) lockInTurn(sys system, clients, pairs int) error {
 	}
 	group.Wait()
 	return firstOf(errs...)
-}
-
-// shutDown lets the server end by itself, as valgrind needs it to write its counts.
-func (s *server) shutDown() error {
-	admin := redis.NewClient(&redis.Options{Addr: s.addr, MaxRetries: -1})
-	defer admin.Close()
-	if err := admin.ShutdownNoSave(context.Background()).Err(); err != nil {
-		return errors.Join(err, s.stop())
-	}
-	return errors.Join(s.proc.Wait(), os.RemoveAll(s.dir))
 }
 
 // readTotal returns the count of all instructions in a file of callgrind.

@@ -73,7 +73,7 @@ func (b *bench) kill(sys system, key string) (took time.Duration, err error) {
 		return 0, err
 	}
 	defer holder.kill() // for the returns before the kill
-	c, err := sys.connect(setup{addr: b.server.addr, ttl: killTTL, dial: new(wire).dial})
+	c, err := sys.connect(setup{addr: b.server.Addr, ttl: killTTL, dial: new(wire).dial})
 	if err != nil {
 		return 0, err
 	}
@@ -104,7 +104,7 @@ type holder struct{ cmd *exec.Cmd }
 // startHolder starts a holder of key, and returns when it has the lock.
 func (b *bench) startHolder(sys system, key string) (*holder, error) {
 	h := &holder{exec.Command(os.Args[0])}
-	h.cmd.Env = append(os.Environ(), holdVar+"="+sys.name, addrVar+"="+b.server.addr, keyVar+"="+key)
+	h.cmd.Env = append(os.Environ(), holdVar+"="+sys.name, addrVar+"="+b.server.Addr, keyVar+"="+key)
 	h.cmd.Stderr = os.Stderr
 	out, err := h.cmd.StdoutPipe()
 	if err != nil {

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -13,11 +14,14 @@ import (
 	"time"
 
 	"github.com/schollz/progressbar/v3"
+
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 // A bench has the settings of one run, and its servers.
 type bench struct {
-	server   *server
+	server   *redistest.Server
+	version  string         // of server
 	quorumOf map[int]voters // by their number; empty: no case to run needs them
 	voters   voters         // the servers of the case that runs; nil: it runs on server
 
@@ -46,13 +50,7 @@ func main() {
 		exit(hold(name))
 	}
 	b := newBench()
-	flag.IntVar(&b.rounds, "rounds", 5, "number of rounds; the report shows medians")
-	flag.DurationVar(&b.window, "window", 2*time.Second, "time of one measurement")
-	flag.DurationVar(&b.park, "park", time.Minute,
-		"how long waiters of warlock are parked; waiters of a peer are parked for a sixth of it")
-	flag.DurationVar(&b.hold, "hold", time.Minute, "how long many locks are held")
-	flag.IntVar(&b.killsOurs, "kills", 50,
-		"how many holders of warlock to kill; a fifth as many are killed of each peer")
+	b.defineFlags()
 	only := flag.String("cases", "", "names of cases, separated by commas; empty: all")
 	short := flag.Bool("short", false, "run everything in about 2 minutes, for a look")
 	out := flag.String("out", "",
@@ -82,6 +80,17 @@ func main() {
 		*out = "results"
 	}
 	exit(b.main(*out))
+}
+
+// defineFlags defines the flags that say how often and how long b measures.
+func (b *bench) defineFlags() {
+	flag.IntVar(&b.rounds, "rounds", 5, "number of rounds; the report shows medians")
+	flag.DurationVar(&b.window, "window", 2*time.Second, "time of one measurement")
+	flag.DurationVar(&b.park, "park", time.Minute,
+		"how long waiters of warlock are parked; waiters of a peer are parked for a sixth of it")
+	flag.DurationVar(&b.hold, "hold", time.Minute, "how long many locks are held")
+	flag.IntVar(&b.killsOurs, "kills", 50,
+		"how many holders of warlock to kill; a fifth as many are killed of each peer")
 }
 
 // drawPage writes the README's table of the results in a folder anew.
@@ -144,29 +153,16 @@ func (b *bench) main(out string) error {
 }
 
 // start starts the servers of the steps.
-func (b *bench) start(steps []step) (err error) {
-	if b.server, err = startServer(); err != nil {
-		return err
-	}
+func (b *bench) start(tb redistest.TB, steps []step) {
+	b.server = redistest.Start(tb)
+	b.version = b.server.Info("redis_version")
 	if !slices.ContainsFunc(steps, func(s step) bool { return ofQuorum(s.name) }) {
-		return nil
+		return
 	}
 	b.quorumOf = make(map[int]voters)
 	for _, n := range quorumSizes {
-		if b.quorumOf[n], err = startVoters(n); err != nil {
-			return errors.Join(err, b.stop())
-		}
+		b.quorumOf[n] = startVoters(tb, n)
 	}
-	return nil
-}
-
-// stop stops the servers.
-func (b *bench) stop() error {
-	err := b.server.stop()
-	for _, v := range b.quorumOf {
-		err = errors.Join(err, v.stop())
-	}
-	return err
 }
 
 // measure runs the cases on servers of its own. It stops the servers, also on
@@ -178,32 +174,35 @@ func (b *bench) measure() (r *report, failed error) {
 		return nil, fmt.Errorf("no case is named %q: the cases are %q",
 			strings.Join(b.cases, ","), slices.Compact(b.names()))
 	}
-	if err := b.start(steps); err != nil {
+	bed := new(redistest.Testbed)
+	defer bed.Stop()
+	if err := redistest.Catch(func() { b.start(bed, steps) }); err != nil {
 		return nil, err
 	}
 	interrupted := make(chan os.Signal, 1)
 	signal.Notify(interrupted, os.Interrupt)
 	go func() { // ends with the process
 		<-interrupted
-		exit(errors.Join(errors.New("interrupted"), b.stop()))
+		bed.Stop()
+		exit(errors.New("interrupted"))
 	}()
 	r = newReport(b)
 	bar := progressbar.NewOptions(len(steps), progressbar.OptionSetWriter(os.Stderr),
 		progressbar.OptionSetWidth(20), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish())
 	for _, s := range steps {
 		bar.Describe(fmt.Sprintf("%-14s %-18s", s.name, s.sys.name))
-		m, err := s.run(s.sys)
+		m, err := s.measure()
 		if err == nil {
 			r.add(s.name, s.sys.name, m)
 		} else {
 			failed = errors.Join(failed, fmt.Errorf("%s, %s: %w", s.name, s.sys.name, err))
 		}
-		if err := b.server.flush(); err != nil {
-			return nil, errors.Join(failed, err, b.stop())
+		if err := b.server.Admin.FlushAll(context.Background()).Err(); err != nil {
+			return nil, errors.Join(failed, err)
 		}
 		_ = bar.Add(1) // fails only if the terminal does
 	}
-	return r, errors.Join(failed, b.stop())
+	return r, failed
 }
 
 // A step is one measurement of one system.
@@ -213,11 +212,18 @@ type step struct {
 	run  func(system) (measurement, error)
 }
 
+// measure runs the step. It also fails if a server fails.
+func (s step) measure() (m measurement, err error) {
+	broke := redistest.Catch(func() { m, err = s.run(s.sys) })
+	return m, firstOf(broke, err)
+}
+
 // plan returns the steps in their order.
 func (b *bench) plan() []step {
 	p := &planner{bench: b}
 	p.contended()
 	p.turns(handOver, b.rounds, b.systems, p.inWindow(b.handOff))
+	p.turns(ofPermits, p.rounds, semaphores, p.under(load{permitClients, 1, 1}))
 	p.retained()
 	p.replicated()
 	p.quorums()

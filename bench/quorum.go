@@ -10,6 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 // The cases of this file run on several independent servers. The systems of a
@@ -86,7 +87,7 @@ func (p *planner) onVoters(
 		b.voters = p.quorumOf[n]
 		b.voters.await(b.ttl)
 		m, err = run(&b, s)
-		return m, firstOf(err, b.voters.tidy())
+		return m, firstOf(err, redistest.Catch(b.voters.tidy))
 	}
 }
 

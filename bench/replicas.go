@@ -2,14 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 // The cases of this file run on a master with two replicas on the same machine.
@@ -38,56 +35,32 @@ func (p *planner) replicated() {
 
 // onReplicas returns a run of a system under l, on a master with replicas of its own.
 func (p *planner) onReplicas(l load) func(system) (measurement, error) {
-	return func(s system) (m measurement, err error) {
-		servers, err := startReplicas()
-		defer func() {
-			for _, server := range servers {
-				err = firstOf(err, server.stop())
-			}
-		}()
-		if err != nil {
-			return m, err
-		}
+	return func(s system) (measurement, error) {
+		bed := new(redistest.Testbed)
+		defer bed.Stop()
 		b := *p.bench
-		b.server = servers[0]
+		b.server = startReplicas(bed)
 		return b.contend(s, l, b.window)
 	}
 }
 
-// startReplicas starts a master and its replicas, and waits until they acknowledge. It
-// also returns an error with the servers that it has started.
-func startReplicas() (servers []*server, err error) {
-	var args []string
-	for range 1 + mostReplicas {
-		s, err := startServer(args...)
-		if err != nil {
-			return servers, err
-		}
-		servers = append(servers, s)
-		host, port, err := net.SplitHostPort(servers[0].addr)
-		if err != nil {
-			return servers, err
-		}
-		args = []string{"--replicaof", host, port}
+// startReplicas starts a master and its replicas. It returns the master when
+// all replicas acknowledge its writes.
+func startReplicas(tb redistest.TB) *redistest.Server {
+	master := redistest.Start(tb, "--repl-diskless-sync-delay", "0")
+	host, port, _ := net.SplitHostPort(master.Addr) // it has both
+	for range mostReplicas {
+		redistest.Start(tb, "--replicaof", host, port)
 	}
-	return servers, servers[0].awaitReplicas()
-}
-
-// awaitReplicas waits until all replicas acknowledge what s writes.
-func (s *server) awaitReplicas() error {
-	admin := redis.NewClient(&redis.Options{Addr: s.addr})
-	defer admin.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	for {
-		pipe := admin.Pipeline() // on one connection
+	ctx := context.Background()
+	redistest.Eventually(tb, func() bool {
+		pipe := master.Admin.Pipeline() // on one connection
 		pipe.Set(ctx, "probe", 1, time.Second)
 		acknowledged := pipe.Do(ctx, "WAIT", mostReplicas, 100)
 		if _, err := pipe.Exec(ctx); err != nil {
-			return errors.Join(fmt.Errorf("the replicas do not come into step: %w", err), ctx.Err())
+			tb.Fatalf("the replicas do not come into step: %v", err)
 		}
-		if acknowledged.Val() == int64(mostReplicas) {
-			return nil
-		}
-	}
+		return acknowledged.Val() == int64(mostReplicas)
+	}, "the replicas come into step")
+	return master
 }

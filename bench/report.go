@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -51,7 +53,7 @@ var compared = []string{
 func newReport(b *bench) *report {
 	r := &report{
 		Date: time.Now().UTC().Format(time.DateOnly), CPUs: runtime.NumCPU(),
-		Go: strings.TrimPrefix(runtime.Version(), "go"), Redis: b.server.version,
+		Go: strings.TrimPrefix(runtime.Version(), "go"), Redis: b.version,
 		Versions: make(map[string]string),
 		TTL:      b.ttl.String(), Window: b.window.String(), Rounds: b.rounds,
 	}
@@ -262,12 +264,27 @@ func (r *report) means() string {
 		r.CPUs, r.Go, r.Redis, r.Versions, r.TTL, r.Rounds, r.Window)
 }
 
+// innermost matches a measurement, a goal or the like: an object that has no other.
+var innermost = regexp.MustCompile(`{[^{}]*}`)
+
+// text returns r as JSON, with a line for each measurement.
+func (r *report) text() ([]byte, error) {
+	text, err := json.MarshalIndent(r, "", "\t")
+	return innermost.ReplaceAllFunc(text, func(object []byte) []byte {
+		line := new(bytes.Buffer)
+		if json.Compact(line, object) != nil { // a brace inside a text
+			return object
+		}
+		return line.Bytes()
+	}), err
+}
+
 // write writes the results into folder dir, and the table of the README beside dir.
 func (r *report) write(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(r, "", "\t")
+	text, err := r.text()
 	if err != nil {
 		return err
 	}

@@ -6,25 +6,27 @@ import (
 	"testing"
 )
 
+// reportOf returns a report in which warlock has the same rate in all cases.
+func reportOf(date, goVersion string, rate float64, cases ...string) *report {
+	r := &report{Date: date, Go: goVersion}
+	for _, name := range cases {
+		r.add(name, ours, measurement{Rate: rate})
+	}
+	return r
+}
+
 // What was measured anew stands beside what was measured before, in the order of the cases.
 func TestResultsOfOtherCasesStay(t *testing.T) {
 	dir := t.TempDir()
-	of := func(date, goVersion string, rate float64, cases ...string) *report {
-		r := &report{Date: date, Go: goVersion}
-		for _, name := range cases {
-			r.add(name, ours, measurement{Rate: rate})
-		}
-		return r
-	}
 	order := []string{"a", "b", "c"}
-	first := of("2026-01-01", "1", 1, "a", "c")
+	first := reportOf("2026-01-01", "1", 1, "a", "c")
 	if err := first.keep(dir, order); err != nil || len(first.Results) != 2 {
 		t.Fatalf("without old results: %v, %d results", err, len(first.Results))
 	}
 	if err := first.write(dir); err != nil {
 		t.Fatal(err)
 	}
-	second := of("2026-01-02", "1", 2, "c", "b")
+	second := reportOf("2026-01-02", "1", 2, "c", "b")
 	if err := second.keep(dir, order); err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +45,7 @@ func TestResultsOfOtherCasesStay(t *testing.T) {
 	if !strings.Contains(made, "2026-01-01") || !strings.HasSuffix(made, later) {
 		t.Errorf("it says %q", made)
 	}
-	err := of("2026-01-02", "2", 2, "b").keep(dir, order)
+	err := reportOf("2026-01-02", "2", 2, "b").keep(dir, order)
 	if err == nil || !strings.Contains(err.Error(), "measure all cases") {
 		t.Errorf("results of another Go are kept: %v", err)
 	}

@@ -66,6 +66,15 @@ func (s *section) readFor(d time.Duration) {
 	s.inside.Add(-1)
 }
 
+// workFor is a visit that takes d, with one of so many permits.
+func (s *section) workFor(d time.Duration, permits int) {
+	if s.inside.Add(1) > int64(permits) {
+		s.overlaps.Add(1)
+	}
+	<-time.After(d)
+	s.inside.Add(-1)
+}
+
 func (s *section) enter() {
 	if s.inside.Add(1) >= alone {
 		s.overlaps.Add(1)

@@ -12,6 +12,7 @@ type system struct {
 	connect func(setup) (client, error)
 	endless bool // lock under contexts that never end; at the end all waiters are served
 	shares  bool // several goroutines hold a lock at once
+	permits int  // so many do; 0: the system is no semaphore
 	retains bool // the lock stays with its client after an unlock
 	freezes bool // one server is stopped while the system is measured
 }
@@ -30,7 +31,7 @@ type setup struct {
 
 // setup returns the setup of a client whose commands w counts.
 func (b *bench) setup(w *wire) setup {
-	return setup{addr: b.server.addr, ttl: b.ttl, dial: w.dial, voters: b.voters.addrs()}
+	return setup{addr: b.server.Addr, ttl: b.ttl, dial: w.dial, voters: b.voters.addrs()}
 }
 
 type dialer func(ctx context.Context, network, addr string) (net.Conn, error)

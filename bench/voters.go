@@ -1,34 +1,31 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 // voters are the independent servers of a quorum.
-type voters []*server
+type voters []voter
 
-// startVoters starts so many servers. It also returns an error with the servers
-// that it has started.
-func startVoters(n int) (v voters, err error) {
+type voter struct {
+	*redistest.Server
+	ready time.Time // when it first answered
+}
+
+// startVoters starts so many servers.
+func startVoters(tb redistest.TB, n int) (v voters) {
 	for range n {
-		s, err := startServer()
-		if err != nil {
-			return v, err
-		}
-		v = append(v, s)
+		v = append(v, voter{redistest.Start(tb), time.Now()})
 	}
-	return v, nil
+	return v
 }
 
 // addrs returns the addresses of the servers.
 func (v voters) addrs() (addrs []string) {
 	for _, s := range v {
-		addrs = append(addrs, s.addr)
+		addrs = append(addrs, s.Addr)
 	}
 	return addrs
 }
@@ -49,32 +46,14 @@ func (v voters) await(ttl time.Duration) {
 const memory = "warlock:quorum:memory"
 
 // tidy removes all keys except the memory of each server.
-func (v voters) tidy() error {
+func (v voters) tidy() {
 	for _, s := range v {
-		if err := s.tidy(); err != nil {
-			return err
+		for _, key := range s.Keys() {
+			if key != memory {
+				s.Do("DEL", key)
+			}
 		}
 	}
-	return nil
-}
-
-func (s *server) tidy() error {
-	admin := redis.NewClient(&redis.Options{Addr: s.addr})
-	defer admin.Close()
-	keys, err := admin.Keys(context.Background(), "*").Result()
-	for _, key := range keys {
-		if err == nil && key != memory {
-			err = admin.Del(context.Background(), key).Err()
-		}
-	}
-	return err
-}
-
-func (v voters) stop() (err error) {
-	for _, s := range v {
-		err = errors.Join(err, s.stop())
-	}
-	return err
 }
 
 // thawGrace is longer than the pauses after which warlock pays a server what it
@@ -82,13 +61,8 @@ func (v voters) stop() (err error) {
 const thawGrace = time.Second
 
 // thaw lets a stopped server go on. It returns when the server has caught up.
-func (s *server) thaw() error {
-	if err := goOn(s.proc.Process); err != nil {
-		return err
-	}
-	if err := s.awaitAnswer(); err != nil {
-		return fmt.Errorf("a server that was stopped: %w", err)
-	}
+func (s voter) thaw() {
+	s.Resume()
+	s.Do("PING")
 	<-time.After(thawGrace)
-	return nil
 }

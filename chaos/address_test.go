@@ -15,11 +15,8 @@ import (
 
 func startTestbed(t *testing.T) *testbed {
 	t.Helper()
-	bed, err := newTestbed()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(bed.stop)
+	bed := new(testbed)
+	t.Cleanup(bed.Stop)
 	return bed
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/warlock-go/warlock/chaos/drive"
 	"github.com/warlock-go/warlock/chaos/judge"
 	"github.com/warlock-go/warlock/internal/lease"
+	"github.com/warlock-go/warlock/internal/locktest"
 )
 
 // A lockSet is a client, or the clients of a quorum, and the locks for each key.
@@ -20,7 +21,7 @@ type lockSet struct {
 	clients []redis.UniversalClient
 	hooks   []*drive.Hook // of the clients
 	keyed   *warlock.Keyed
-	locks   []any // by key: *warlock.Mutex, *warlock.RWMutex, or the id for keyed
+	locks   []any // by key: *warlock.Mutex, *warlock.RWMutex, *warlock.Semaphore, or the id for keyed
 }
 
 // The kinds of locks.
@@ -29,6 +30,7 @@ const (
 	rwMutex     = "RWMutex"
 	keyed       = "Keyed"
 	singleMutex = "Mutex, used once"
+	semaphore   = "Semaphore"
 )
 
 // prefix begins all keys.
@@ -37,6 +39,8 @@ const prefix = "chaos:"
 // kinds returns the kinds of locks of the first keys.
 func (l *load) kinds() []string {
 	switch {
+	case l.Permits > 0:
+		return []string{semaphore, semaphore, semaphore}
 	case l.Single:
 		return []string{singleMutex, singleMutex, singleMutex}
 	case l.Reads == 0: // a quorum has no RWMutex
@@ -69,6 +73,9 @@ func (w *worker) newLockSet() *lockSet {
 		switch kind {
 		case keyed:
 			s.locks = append(s.locks, strings.TrimPrefix(key, prefix))
+		case semaphore:
+			s.locks = append(s.locks,
+				warlock.NewSemaphore(s.clients[0], key, w.Load.Permits, w.TTL, options...))
 		case rwMutex:
 			s.locks = append(s.locks, warlock.NewRWMutex(s.clients[0], key, w.TTL, options...))
 		default:
@@ -137,7 +144,7 @@ type attempt struct {
 	*judge.Op
 	worker *worker
 	hooks  []*drive.Hook
-	face   drive.Face
+	face   locktest.Face
 	held   *warlock.Lease // nil until the lock is granted
 }
 
@@ -151,10 +158,13 @@ func (s *lockSet) newAttempt(o *judge.Op, read bool, w *worker) *attempt {
 		if o.Single {
 			o.Kind = singleMutex
 		}
-		a.face = drive.MutexFace(l)
+		a.face = locktest.WritesOf(l)
 	case *warlock.RWMutex:
 		o.Kind, o.Read = rwMutex, read
 		a.face = drive.RWMutexFace(l, read)
+	case *warlock.Semaphore:
+		o.Kind, o.Limit = semaphore, w.Load.Permits
+		a.face = drive.PermitFace(l)
 	case string:
 		o.Kind, o.Read = keyed, read
 		a.face = drive.KeyedFace(s.keyed, l, read)
@@ -166,14 +176,14 @@ func (s *lockSet) newAttempt(o *judge.Op, read bool, w *worker) *attempt {
 func (a *attempt) lock(c choices) (bool, error) {
 	ctx := context.Background()
 	if c.try {
-		return a.face.Try(ctx)
+		return a.face.TryLockContext(ctx)
 	}
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
-	err := a.face.Lock(ctx)
+	err := a.face.LockContext(ctx)
 	return err == nil, err
 }
 
@@ -186,7 +196,7 @@ func (a *attempt) noteGrant() {
 		return
 	}
 	a.Token = a.held.Fence()
-	if a.Read {
+	if a.Read || a.Limit > 0 {
 		a.ID = a.held.ID()
 	} else {
 		a.ID = drive.LastIDOf(a.hooks, a.Key)
@@ -215,16 +225,17 @@ func (a *attempt) checkLease() bool {
 const checkEvery = 10 * time.Millisecond
 
 // hold reads both counters, and holds for the chosen time. A writer then writes
-// the counters. It leaves the plain counter alone if its lease is lost.
+// the counters. It leaves the plain counter alone if its lease is lost. The holder of a
+// permit is not alone, so it only reads.
 func (a *attempt) hold(c choices) {
 	var v Values
-	access := Access{Key: a.Key, Token: a.Token, Read: a.Read}
+	access := Access{Key: a.Key, Token: a.Token, Read: a.Read || a.Limit > 0}
 	stale := a.worker.store.Call("Store.Get", access, &v) != nil
 	for left := c.hold; left > 0 && a.checkLease(); left -= checkEvery {
 		time.Sleep(min(left, checkEvery))
 		a.worker.send(message{Op: a.Op})
 	}
-	if a.Read || stale {
+	if access.Read || stale {
 		return
 	}
 	if a.checkLease() {
@@ -245,9 +256,9 @@ func (a *attempt) unlock(c choices) {
 	}
 	a.UnlockCalled = now()
 	a.worker.send(message{Op: a.Op})
-	err := a.face.Unlock(ctx)
-	a.Unlocked, a.Released = now(), err == nil
-	if !a.Read { // the error of a reader's unlock may tell of another reader's loss
+	err := a.face.UnlockContext(ctx)
+	a.Unlocked, a.Released = now(), err == nil && a.Limit == 0 // Do only logs that a release has failed
+	if !a.Read {                                               // the error of a reader's unlock may tell of another reader's loss
 		a.Taken = a.Taken || errors.Is(err, lease.ErrTaken)
 	}
 	if errors.Is(err, warlock.ErrNotHeld) {

@@ -82,6 +82,7 @@ type options struct {
 	mutants   bool
 	simulate  bool
 	quorums   bool
+	permits   bool
 	only      string
 	atOnce    int
 }
@@ -104,6 +105,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"simulate processes, servers and faults, from -seed on; -for counts for all")
 	flags.BoolVar(&o.quorums, "quorum", false,
 		"with -sim: only runs whose servers are a quorum")
+	flags.BoolVar(&o.permits, "semaphore", false,
+		"with -sim: only runs with semaphores")
 	flags.IntVar(&o.atOnce, "at-once", 1, "how many scenarios run at a time")
 	flags.StringVar(&o.only, "only", "",
 		"with -mutants: `part` of the names of the mutants to try")
@@ -133,6 +136,10 @@ func (o *options) check(rest []string) error {
 		return errors.New("-scenario and -sim do not go together: a simulation has no scenarios")
 	case o.quorums && !o.simulate:
 		return errors.New("-quorum is for -sim: no scenario has a quorum")
+	case o.permits && !o.simulate:
+		return errors.New("-semaphore is for -sim: the scenario permits has semaphores")
+	case o.permits && o.quorums:
+		return errors.New("-semaphore and -quorum do not go together: no semaphore has a quorum")
 	}
 	return nil
 }

@@ -159,6 +159,8 @@ func TestArguments(t *testing.T) {
 		"-mutants -only nonesuch":  `no mutant has "nonesuch" in its name`,
 		"-mutants -scenario crash": "-scenario and -mutants do not go together",
 		"-only release":            "-only is for -mutants",
+		"-semaphore":               "-semaphore is for -sim",
+		"-sim -semaphore -quorum":  "-semaphore and -quorum do not go together",
 		"-seed x":                  "invalid value",
 	} {
 		err := run(t.Context(), strings.Fields(args), io.Discard, io.Discard)

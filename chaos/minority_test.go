@@ -42,11 +42,7 @@ func newRecorder() *judge.Recorder {
 
 // Lines lead from some workers to some servers, or to all.
 func TestLines(t *testing.T) {
-	bed, err := newTestbed()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer bed.stop()
+	bed := startTestbed(t)
 	n := newNetwork(bed, 2, []string{"127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"})
 	enabled := func() (list [][]bool) {
 		for _, proxies := range n.proxies {

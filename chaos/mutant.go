@@ -31,60 +31,60 @@ type mutant struct {
 type edit struct{ file, old, new string }
 
 const (
-	luaAcquire = "internal/protocol/acquire.lua"
-	luaBallot  = "internal/protocol/ballot.lua"
-	luaContend = "internal/protocol/contend.lua"
-	luaEnqueue = "internal/protocol/enqueue.lua"
-	luaHandOff = "internal/protocol/handoff.lua"
-	luaJoint   = "internal/protocol/joint.lua"
-	luaLinger  = "internal/protocol/linger.lua"
-	luaPass    = "internal/protocol/pass.lua"
-	luaQueue   = "internal/protocol/queue.lua"
-	luaShare   = "internal/protocol/share.lua"
-	luaStop    = "internal/protocol/stop.lua"
-	luaToken   = "internal/protocol/token.lua"
-	luaWaiters = "internal/protocol/waiters.lua"
-	luaRenew   = "internal/protocol/renew.lua"
+	luaAcquire = "internal/protocol/lua/server/acquire.lua"
+	luaBallot  = "internal/protocol/lua/voter/acquire.lua"
+	luaContend = "internal/protocol/lua/contend.lua"
+	luaEnqueue = "internal/protocol/lua/enqueue.lua"
+	luaRelease = "internal/protocol/lua/server/release.lua"
+	luaJoint   = "internal/protocol/lua/server/joint.lua"
+	luaLinger  = "internal/protocol/lua/linger.lua"
+	luaQueue   = "internal/protocol/lua/queue.lua"
+	luaShare   = "internal/protocol/lua/share.lua"
+	luaStop    = "internal/protocol/lua/stop.lua"
+	luaToken   = "internal/protocol/lua/server/token.lua"
+	luaWaiters = "internal/protocol/lua/waiters.lua"
+	luaRenew   = "internal/protocol/lua/renew.lua"
 	leaseFile  = "internal/lease/lease.go"
 	mailbox    = "internal/wait/mailbox.go"
 	session    = "internal/wait/session.go"
 	retainFile = "internal/lock/retain.go"
 	grantFile  = "internal/lock/grant.go"
+	awaitFile  = "internal/lock/await.go"
+	handOff    = "internal/lock/handoff.go"
 	claimFile  = "internal/lock/claim.go"
 	freeFile   = "internal/lock/free.go"
 	station    = "internal/lock/station.go"
 	observing  = "internal/lock/observe.go"
-
-	protocolFile = "internal/protocol/protocol.go"
 )
 
 var mutants = []mutant{
 	{"the lock is taken from its holder", "calm", []edit{{luaAcquire,
 		`'NX', 'PX', TTL)`, `'PX', TTL)`}}},
-	{"a release does not check the holder", "calm", []edit{{luaHandOff,
+	{"a release does not check the holder", "calm", []edit{{luaRelease,
 		"if holder ~= ID then\n", "if not holder then\n"}}},
-	{"a release hands nothing on", "calm", []edit{{luaPass,
-		"if waiter and not waiter.reads then", "if false then"}, {luaHandOff,
+	{"a release hands nothing on", "calm", []edit{{luaRelease,
+		"if waiter and not waiter.reads and not waiter.limit then", "if false then"}, {luaRelease,
 		"if not hand_off({now = now, last_used = LAST_USED}).held then", "if true then"}}},
 	{"no waiter is told of its grant", "calm", []edit{{luaWaiters,
 		"  redis.pcall('PUBLISH', channel(id), id .. ' ' .. round .. ' ' .. token .. ' ' .. LOCK)\n", ""}}},
-	{"the last waiter is served first", "calm", []edit{{luaPass,
+	{"the last waiter is served first", "calm", []edit{{luaRelease,
 		"lenient('ZRANGE', QUEUE, '0', '0')", "lenient('ZRANGE', QUEUE, '-1', '-1')"}}},
 	{"readers pass writers that wait", "calm", []edit{{luaContend,
-		"(waiting == 0 or redis.call('ZSCORE', READERS, ID))", "true"}}},
+		"waiting == 0 and fits(shared) or", "fits(shared) or"}}},
 	{"a writer is let in beside readers", "calm", []edit{{luaQueue,
-		"    if shared and waiter and not waiter.reads then\n      return nil\n    end\n", ""}}},
-	{"a local hand-off gives no new token", "calm", []edit{{grantFile,
+		"if shared and waiter and not joins(", "if shared and waiter and share_of(waiter) and not joins("}}},
+	{"a local hand-off gives no new token", "calm", []edit{{handOff,
 		"return token + 1, token < g.last", "return token, token < g.last"}}},
 	{"a wait that is cancelled passes no grant on", "calm", []edit{{claimFile,
-		"if c.place > 0 || c.doubt {", "if false {"}}},
+		"if c.trace != debt.None {\n", "if false {\n"}, {mailbox, // which makes up for that
+		"case n.Round > 0:", "case false:"}}},
 	{"the mailbox is never closed", "calm", []edit{{mailbox, // each of these makes up for the other
 		"if b.waiting == 0 && b.session != nil {", "if false {"}, {session,
 		"if b.session == s && b.waiting == 0 {", "if false {"}}},
 	{"the data of waiters never expires", "crash", []edit{{luaEnqueue,
 		"redis.call('PEXPIRE', WAITERS, int(2 * life))", "local _"}}},
 	{"dead waiters are never skipped", "stop", []edit{{luaWaiters,
-		" and now >= asked and now - asked <= ttl * 1000) then", ") then"}, {luaWaiters,
+		" and now >= asked and now - asked <= life * 1000) then", ") then"}, {luaWaiters,
 		"if dead and #dead > 0 then", "if false then"}}},
 	{"dead waiters are never dropped", onlySimulated, []edit{{luaEnqueue,
 		"  drop_dead(FEW)\n", ""}}},
@@ -98,9 +98,9 @@ var mutants = []mutant{
 		"renewDivisor = 3", "renewDivisor = 1"}}},
 	{"no try after subscribing", "churn", []edit{{session, // each of these makes up for the other
 		"if !b.open.Swap(true) {", "if b.open.Store(true); false {"}, {claimFile,
-		"case !told || !l.box.Open() || l.Interval > 0:", "case l.Interval > 0:"}}},
+		"if !told || !l.box.Open() || l.Interval > 0 {", "if l.Interval > 0 {"}}},
 	{"who asks again does not find itself the holder", "churn", []edit{{luaContend,
-		"if holder == ID then -- granted before", "if false then --"}}},
+		"if holder ~= ID and not free and", "if not free and"}}},
 	{"a lease counts from the answer to its request", "slow", []edit{{grantFile,
 		"}, c.sent)\n", "}, now)\n"}}},
 	{"a renewed lease counts from the answer", "slow", []edit{{leaseFile,
@@ -113,7 +113,7 @@ var mutants = []mutant{
 		"if not last or", "if true or"}, {luaToken,
 		"if not last or", "if true or"}}},
 	{"a grant is revoked after telling", "moved", []edit{{luaWaiters,
-		"if subscribed and id ~= ARGV[1] and subscribers(id) == 0 then", "if false then"}, {luaPass,
+		"if subscribed and id ~= ARGV[1] and subscribers(id) == 0 then", "if false then"}, {luaRelease,
 		"      tell(waiter.id, waiter.round, token)\n", // and believe what PUBLISH says
 		"      local text = waiter.id .. ' ' .. waiter.round .. ' ' .. token .. ' ' .. LOCK\n" +
 			"      if redis.call('PUBLISH', channel(waiter.id), text) == 0 and waiter.subscribed then\n" +
@@ -152,7 +152,7 @@ var mutants = []mutant{
 		"	p.cooled = now.Add(p.pause)\n", ""}}},
 	{"an early unlock frees the lock", onlySimulated, []edit{{freeFile,
 		"left := l.Clock.Until(ends)", "left := 0"}}},
-	{"a lock is handed off before MinHold", onlySimulated, []edit{{grantFile,
+	{"a lock is handed off before MinHold", onlySimulated, []edit{{handOff,
 		"if l.MinHold > 0 || l.NoRenewal {", "if l.NoRenewal {"}}},
 	{"a late request prolongs a lock that stays taken", onlySimulated, []edit{{luaLinger,
 		"local STAYS = string.gsub(ID, ':', ':0', 1)", "local STAYS = ID"}}},
@@ -164,30 +164,42 @@ var mutants = []mutant{
 		"		l.loses(left, err)\n	}\n", "		l.loses(left, err)\n		return\n	}\n"}}},
 	{"an Observer is told twice that a lock is lost", onlySimulated, []edit{{observing,
 		"if left.hold.mourned.Swap(true) {", "if false {"}}},
-	{"a release is tried without pauses", "refused", []edit{{"internal/protocol/release.go",
-		"for pauses := new(pauses); ; {", "for tries := 1; ; tries++ {"}, {"internal/protocol/release.go",
-		"if pauses.wait(ctx) != nil {", "if tries == 4 {"}}},
-	{"a grant counts that no replica has", "sentinel, replicas", []edit{{protocolFile,
+	{"a release that is refused is not tried again", "refused", []edit{{"internal/debt/debts.go",
+		"if answered || !now.Before(x.ends) {", "if true {"}}},
+	{"a grant counts that no replica has", "sentinel, replicas", []edit{{
+		"internal/protocol/acquire.go",
 		"grant.NotDurable = l.judged(durable(copies))", "grant.NotDurable = nil"}}},
-	{"a renewal counts that no replica has", onlySimulated, []edit{{protocolFile,
+	{"a renewal counts that no replica has", onlySimulated, []edit{{"internal/protocol/renew.go",
 		"return waiting, durable(copies)", "return waiting, nil"}}},
 	{"a grant by a message counts that no replica has", onlySimulated, []edit{{claimFile,
 		"s.Round == c.round && l.Replicas == 0 {", "s.Round == c.round {"}}},
+	{"a waiter is handed a permit beyond the limit", onlySimulated, []edit{{luaQueue,
+		"redis.call('ZCARD', READERS) >= waiter.limit)", "false)"}}},
+	{"a request gets a permit beyond the limit", onlySimulated, []edit{{luaContend,
+		"shared == SHARE and not full(shared)", "shared == SHARE"}}},
+	{"a waiter for a permit gets it beside readers", onlySimulated, []edit{{luaQueue,
+		"return share_of(waiter) == value and\n", "return share_of(waiter) and\n"}}},
+	{"a lost permit is handed on", onlySimulated, []edit{{station, // each makes up for the other
+		"			s.lost = slices.Delete(s.lost, i, i+1)\n			do = s.sendBack(g, do)\n",
+		"			s.lost = slices.Delete(s.lost, i, i+1)\n			if s.limit > 0 {\n				s.grant = g\n" +
+			"			} else {\n				do = s.sendBack(g, do)\n			}\n"}, {awaitFile,
+		"w.hold == nil || w.hold.grant.lease.Err() == nil {", "true {"}}},
 	{"a minority grants the lock", "quorum, calm", []edit{{"internal/quorum/tally.go",
 		"t.won = granted >= majority", "t.won = granted > 0"}}},
 	{"a minority hands the lock off", "quorum, calm", []edit{{"internal/quorum/handoff.go",
-		"if w.holds || !w.mailbox.most(", "if w.holds || false && !w.mailbox.most("}}},
+		"== holds || !x.most(", "== holds || false && !x.most("}}},
 	{"a server that has forgotten votes at once", "quorum, restart", []edit{{
 		"internal/quorum/memory.go",
 		"if left := q.quarantinedLocked(s); left > 0 {",
 		"if left := q.quarantinedLocked(s); left > 0 && false {"}}},
 	{"a vote does not look at the memory", onlySimulated, []edit{{luaBallot,
-		"if not remembers(MEMORY, ARGV[11]) then", "if false then"}}},
+		"if not remembers() then", "if false then"}}},
 	{"a server votes that hides its run ID", onlySimulated, []edit{{"internal/quorum/memory.go",
 		"if said.Hidden != nil && !q.persistent {", "if false {"}}},
 	{"a server that lacks a lease is not told of it", "quorum, restart", []edit{{
-		"internal/quorum/renew.go",
-		"if x == nil || l.quorum.stateOf(x) != held {", "if true || l.quorum.stateOf(x) != held {"}}},
+		"internal/quorum/post.go", "p.whenDueLocked(p.refillLocked)", ""}}},
+	{"a vote of a lost ballot is not given back", "quorum, calm", []edit{{
+		"internal/quorum/post.go", "p.whenDueLocked(p.concedeLocked)", ""}}},
 }
 
 // onlySimulated is the scenario of a mutant that only the simulation catches.

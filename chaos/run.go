@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 const (
@@ -56,13 +57,10 @@ type scenarioRun struct {
 // run runs a scenario, and judges it. An error says that the run failed, not
 // the lock.
 func (sc *scenario) run(ctx context.Context, p *plan) (v *verdict, err error) {
-	t, err := newTestbed()
-	if err != nil {
-		return nil, err
-	}
-	defer t.stop()
+	t := new(testbed)
+	defer t.Stop()
 	r := newScenarioRun(ctx, t, sc, p)
-	failed := catch(func() {
+	failed := redistest.Catch(func() {
 		r.setUp()
 		r.makeFaults()
 		if ctx.Err() == nil { // a terminal's interrupt ends the servers, too
@@ -88,7 +86,7 @@ func newScenarioRun(ctx context.Context, t *testbed, sc *scenario, p *plan) *sce
 		recorder: judge.NewRecorder(&judge.History{
 			TTL: ttl, Keys: lockKeys, Goroutines: goroutines, LineDelay: sc.lineDelay,
 			PublishCounts: sc.backend != sentinel && sc.backend != cluster,
-			Servers:       quorumSize(sc.backend), Began: now(),
+			Servers:       quorumSize(sc.backend), Began: now(), Permits: sc.load.Permits,
 		}),
 	}
 }

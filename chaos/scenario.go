@@ -79,6 +79,8 @@ var scenarios = []scenario{
 	{name: "retained, sentinel", backend: sentinel, load: retained,
 		faults: []fault{killMaster, stopMaster, failOver}},
 	{name: "retained, storm", backend: single, load: retained, faults: ofStorm},
+	{name: "permits", backend: single, load: load{Hold: 400 * time.Millisecond, Permits: 3},
+		faults: []fault{killWorkers, stopWorkers, cutLines, dropReplies, killPubSub}},
 	{name: "quorum, calm", backend: quorum3, load: writers},
 	{name: "quorum, down", backend: quorum3, load: longWriters,
 		faults: []fault{ofMinority("server down", downThenEmpty)}},

@@ -18,7 +18,7 @@ func runSimulation(ctx context.Context, o options, self string, stdout, stderr i
 	bar := newBar("simulation", o.duration, stderr)
 	search := &sim.Search{
 		Program: self, From: o.seed, For: o.duration, Again: 50, Failures: 5, Shrinks: 1,
-		Quorums: o.quorums,
+		Quorums: o.quorums, Permits: o.permits,
 		Progress: func(t *sim.Totals) {
 			bar.show(fmt.Sprintf("%d runs, %d ops, %d failed", t.Runs, t.Ops, len(t.Failed)), t.Grants)
 		},
@@ -65,7 +65,7 @@ func runSimulatedMutants(ctx context.Context, o options, stdout, stderr io.Write
 	}
 	_ = t.Flush() // fails only if stdout does
 	if len(uncaught) > 0 {
-		return fmt.Errorf("not caught in %d seeds: %s", mostSeeds, strings.Join(uncaught, "; "))
+		return fmt.Errorf("not caught: %s", strings.Join(uncaught, "; "))
 	}
 	return nil
 }
@@ -78,7 +78,7 @@ func searchMutant(
 ) (judges []string, seeds int, err error) {
 	search := &sim.Search{
 		Program: program, From: o.seed, Most: mostSeeds, For: 10 * time.Minute, Failures: 1,
-		Quorums: o.quorums,
+		Quorums: o.quorums, Permits: o.permits,
 	}
 	total, err := search.Run(ctx)
 	if err != nil && len(total.Failed) == 0 {

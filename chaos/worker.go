@@ -60,6 +60,7 @@ type load struct {
 	Retains bool
 	// Replicas is how many replicas must have a lock before its holder; 0: none.
 	Replicas int
+	Permits  int // of each lock, which is a semaphore; 0: the usual locks
 }
 
 // goroutines is how many goroutines of each worker lock.

@@ -170,6 +170,10 @@ func doAll(t *testing.T, client func() redis.UniversalClient, opts ...warlock.Op
 	short := lock(warlock.WithMinHold(time.Millisecond)) // the idle lock is given back for it
 	fatalIf(t, short.Do(t.Context(), func(context.Context) error { return nil }))
 
+	passPermit(t, client(), func() *warlock.Semaphore {
+		return warlock.NewSemaphore(client(), "invoice:42", 2, time.Minute, opts...)
+	})
+
 	unlock, err := warlock.NewKeyed(client(), "invoice:", time.Minute, opts...).
 		LockAll(t.Context(), "1", "2", "3")
 	fatalIf(t, err)
@@ -228,6 +232,22 @@ func readBoth(t *testing.T, client redis.UniversalClient, one, other *warlock.RW
 	fatalIf(t, other.RUnlockContext(ctx))
 	fatalIf(t, <-written)
 	fatalIf(t, one.UnlockContext(ctx))
+}
+
+// passPermit has a process take both permits of a semaphore, and another wait for one.
+func passPermit(t *testing.T, client redis.UniversalClient, semaphore func() *warlock.Semaphore) {
+	t.Helper()
+	holder, waiter := semaphore(), semaphore()
+	for range 2 {
+		fatalIf(t, holder.Acquire(t.Context()))
+	}
+	acquired := make(chan error, 1)
+	go func() { acquired <- waiter.Acquire(t.Context()) }()
+	awaitWaiter(t, client)
+	fatalIf(t, holder.ReleaseContext(t.Context()))
+	fatalIf(t, <-acquired)
+	fatalIf(t, holder.ReleaseContext(t.Context()))
+	fatalIf(t, waiter.ReleaseContext(t.Context()))
 }
 
 // awaitWaiter waits until a process waits for the lock.

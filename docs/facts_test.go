@@ -1,6 +1,7 @@
 package docs_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,6 +33,27 @@ func TestFiguresOfTheReadme(t *testing.T) {
 			t.Errorf("the README has no row | %s |", strings.Join(want, " | "))
 		}
 	}
+}
+
+// TestHandOffOfTheReadme compares the times in the README's first reason with its table.
+func TestHandOffOfTheReadme(t *testing.T) {
+	for _, row := range cells(t, "../README.md") {
+		if row[0] != "Hand-off, median ms" {
+			continue
+		}
+		ours, err := strconv.ParseFloat(row[1], 64)
+		fatalIf(t, err)
+		polls, err := strconv.ParseFloat(row[3], 64)
+		fatalIf(t, err)
+		readme := read(t, "../README.md")
+		for _, says := range []string{fmt.Sprintf("%.1f ms after an unlock", ours), fmt.Sprintf("it takes %.0f ms", polls)} {
+			if !strings.Contains(readme, says) {
+				t.Errorf("the README does not say %q", says)
+			}
+		}
+		return
+	}
+	t.Error("the README has no time of a hand-off")
 }
 
 // cells returns the rows of all tables on a page, without links.

@@ -85,8 +85,12 @@ func TestAccessIsChanged(t *testing.T) {
 			done := locktest.Result(func() error { waiter.Lock(); return nil })
 			redistest.Eventually(t, func() bool { return locktest.Asleep(s) == 1 }, "the waiter sleeps")
 
-			change(c.before...)
-			s.Do("CLIENT", "KILL", "USER", "billing")
+			both := s.Admin.TxPipeline() // a request between the two would meet another error
+			both.Do(t.Context(), append([]any{"ACL", "SETUSER", "billing"}, c.before...)...)
+			both.Do(t.Context(), "CLIENT", "KILL", "USER", "billing")
+			if _, err := both.Exec(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 			redistest.Eventually(t, func() bool { return log.Count("trying again") > 0 }, "the waiter says so")
 			locktest.Contains(t, log.String(), c.says, "accepted before")
 			if err := holder.UnlockContext(locktest.Within(t)); !errors.Is(err, warlock.ErrUnavailable) {

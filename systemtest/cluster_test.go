@@ -169,7 +169,8 @@ func TestWaitingBehindSentinel(t *testing.T) {
 // their keys are.
 func TestLeasesInASlotThatIsHalfMoved(t *testing.T) {
 	t.Parallel() // a cluster takes two seconds to come up
-	const ttl = time.Second
+	// go-redis repeats a renewal for a while before it says TRYAGAIN.
+	const ttl = 3 * time.Second
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
 	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{a.Addr, b.Addr}})
@@ -198,7 +199,7 @@ func TestLeasesInASlotThatIsHalfMoved(t *testing.T) {
 			held := map[string]*warlock.Lease{
 				tag + "m" + moved: m.Lease(), tag + "rw" + moved: rw.RLease(), "slot:" + id: keyed.Lease(id),
 			}
-			<-time.After(3 * ttl) // what is tested is that time
+			<-time.After(3 * ttl / 2) // what is tested is that time
 			for key, l := range held {
 				if l.Context().Err() != nil {
 					t.Errorf("the lease of %s: %v", key, context.Cause(l.Context()))

@@ -20,7 +20,7 @@ import (
 // within a third of its ttl, or when the holder's lease ends.
 func TestPromiseWakeUpsAreHints(t *testing.T) {
 	s := redistest.Start(t)
-	const ttl = 600 * time.Millisecond
+	const ttl = locktest.Short
 	m := warlock.NewMutex(redistest.Deaf(s), locktest.Key, ttl)
 	locktest.LockOnce(t, m)
 	for name, free := range map[string]func(*warlock.Mutex){

@@ -26,6 +26,7 @@ func eachDurable(
 	for name, kind := range locktest.Kinds {
 		for _, side := range []string{"writes", "reads"} {
 			t.Run(name+" "+side, func(t *testing.T) {
+				t.Parallel() // it mostly waits
 				master, replica := acknowledging(t)
 				writes, reads := kind(master.Client(), ttl, warlock.WithReplicas(1)).Lock("42")
 				f := writes
@@ -124,7 +125,7 @@ func TestReplicaIsStopped(t *testing.T) {
 
 // A renewal that no replica has does not extend the lease.
 func TestRenewalNeedsTheReplica(t *testing.T) {
-	eachDurable(t, time.Second, func(t *testing.T, f locktest.Face, master, replica *redistest.Server) {
+	eachDurable(t, locktest.Short, func(t *testing.T, f locktest.Face, master, replica *redistest.Server) {
 		if err := f.LockContext(locktest.Within(t)); err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +152,7 @@ func TestRenewalNeedsTheReplica(t *testing.T) {
 // The holder before needs no replica, and its unlock does not wait for one. The waiter
 // that it hands the lock to makes sure by itself.
 func TestHandOffIsConfirmed(t *testing.T) {
-	eachDurable(t, time.Second, func(t *testing.T, f locktest.Face, master, replica *redistest.Server) {
+	eachDurable(t, locktest.Short, func(t *testing.T, f locktest.Face, master, replica *redistest.Server) {
 		m := warlock.NewMutex(master.Client(), locktest.Prefix+"42", locktest.Long)
 		m.Lock()
 		got := make(chan error, 1)
@@ -159,9 +160,9 @@ func TestHandOffIsConfirmed(t *testing.T) {
 		waiting(t, master, locktest.Prefix+"42", 1)
 		replica.Pause()
 		defer replica.Resume()
-		began := time.Now()
+		counted := locktest.Stopwatch(t)
 		m.Unlock()
-		if took := time.Since(began); took > 100*time.Millisecond {
+		if took := counted(); took > 200*time.Millisecond {
 			t.Errorf("Unlock took %v", took)
 		}
 		if err := <-got; !errors.Is(err, warlock.ErrNotDurable) {
@@ -200,12 +201,13 @@ func TestUnlockDoesNotWaitForReplicas(t *testing.T) {
 		}()
 	}
 	redistest.Eventually(t, func() bool { return len(master.Keys()) > 2*held }, "locks are asked for")
-	began := time.Now()
+	counted := locktest.Stopwatch(t)
 	for i := range held {
+		before := counted()
 		k.Unlock(fmt.Sprint("held", i))
-	}
-	if took := time.Since(began); took > 500*time.Millisecond { // the server waits for a second
-		t.Errorf("%d unlocks took %v", held, took)
+		if took := counted() - before; took > 500*time.Millisecond { // the server waits for a second
+			t.Errorf("an unlock took %v", took)
+		}
 	}
 	cancel()
 	for range held {

@@ -233,12 +233,12 @@ func TestContextEndsWhileReplicasAreWaitedFor(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		got := locktest.Result(func() error { return f.LockContext(ctx) })
 		blocked(t, master, 1)
-		began := time.Now()
+		counted := locktest.Stopwatch(t)
 		cancel()
 		if err := <-got; !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrNotDurable) {
 			t.Errorf("LockContext: %v", err)
 		}
-		if took := time.Since(began); took > 500*time.Millisecond {
+		if took := counted(); took > 500*time.Millisecond {
 			t.Errorf("LockContext took %v after the end of its context", took)
 		}
 		redistest.Eventually(t, func() bool { return master.Get(locktest.Prefix+"42") == "" }, "the lock is free")
@@ -253,6 +253,7 @@ func TestReplicasAndReadTimeouts(t *testing.T) {
 	} {
 		for _, minds := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", minds contexts: ", minds), func(t *testing.T) {
+				t.Parallel() // it mostly waits
 				master, replica := acknowledging(t)
 				client := master.Client(func(o *redis.Options) {
 					o.ReadTimeout, o.ContextTimeoutEnabled = read, minds
@@ -293,9 +294,7 @@ func TestLockAllNeedsReplicas(t *testing.T) {
 	if !errors.Is(err, warlock.ErrNotDurable) {
 		t.Errorf("DoAll: %v", err)
 	}
-	if n := k.Len(); n > 0 {
-		t.Errorf("%d ids are in use", n)
-	}
+	locktest.Unused(t, k)
 	locktest.OnlyFence(t, master)
 }
 

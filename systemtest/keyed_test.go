@@ -86,7 +86,6 @@ func crowdRole() {
 // Many locks that were taken together are held for as long as it takes, and
 // their renewals are spread and keep no goroutines.
 func TestManyAreHeld(t *testing.T) {
-	t.Parallel() // it mostly waits
 	s := redistest.Start(t)
 	c := startChild(t, s, "crowd", 3*time.Second)
 	said := locktest.Wait(t, c.lines, "the child has held its locks")

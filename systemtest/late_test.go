@@ -60,7 +60,7 @@ func TestMuteIsSeenToUntilItIsAnswered(t *testing.T) {
 // Subscriptions that break again and again, under waiters that ask all the
 // time, are not taken for astray: in the end the server counts the waiters.
 func TestWaitersAreCountedAfterManyBreaks(t *testing.T) {
-	const n, breaks, ttl = 100, 20, 200 * time.Millisecond
+	const n, breaks, ttl = 100, 20, locktest.Short
 	s := redistest.Start(t)
 	holder := locktest.NewMutex(s, locktest.Long)
 	locktest.Lock(t, holder)

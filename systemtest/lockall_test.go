@@ -150,19 +150,20 @@ func TestLockAllEndsWithItsContextWhileItTries(t *testing.T) {
 		t.Fatal(err)
 	}
 	unlockFirst()
+	locktest.OnlyFence(t, s)
 	other := locktest.NewKeyed(s, locktest.Long)
 	other.Lock("b")
+	var hangs atomic.Bool
 	line.Break(func(int) redistest.Fault { // a busy machine sends the tries one by one
 		if s.Get("invoice:a") != "" && s.Get("invoice:c") != "" {
+			hangs.Store(true)
 			return redistest.Lost
 		}
 		return redistest.None
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := locktest.Result(func() error { _, err := k.LockAll(ctx, "a", "b", "c"); return err })
-	redistest.Eventually(t, func() bool {
-		return k.Lease("a") != nil && k.Lease("c") != nil
-	}, "it holds two")
+	redistest.Eventually(t, func() bool { return hangs.Load() && k.Lease("a") != nil }, "it holds an id, and hangs")
 	ended := locktest.Stopwatch(t)
 	cancel()
 	err = locktest.Wait(t, done, "LockAll returns")

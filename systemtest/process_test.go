@@ -287,7 +287,7 @@ func TestPromiseTheHolderKnowsAfterItWasStopped(t *testing.T) {
 	for _, role := range held {
 		t.Run(role, func(t *testing.T) {
 			t.Parallel()
-			const ttl = 300 * time.Millisecond
+			const ttl = locktest.Short
 			s := redistest.Start(t)
 			c := startChild(t, s, role, ttl)
 			fence, _ := c.held()
@@ -345,7 +345,7 @@ func TestWaiterIsStopped(t *testing.T) {
 // However many waiters are killed, the next live one holds within one ttl:
 // where PUBLISH tells that nobody listens any more, and where it does not.
 func TestPromiseTheDeadDoNotHoldUpTheQueue(t *testing.T) {
-	const n, ttl = 20, 700 * time.Millisecond
+	const n, ttl = 20, locktest.Short
 	for _, role := range []string{holding("Mutex"), "hold uncounted"} {
 		t.Run(role, func(t *testing.T) {
 			s := redistest.Start(t)

@@ -32,14 +32,16 @@ func onClient(
 func TestPromiseALateConcessionTakesNoLaterGrant(t *testing.T) {
 	s := startServers(t, 3)
 	clients := s.clients()
-	var lost, cut atomic.Bool
+	var cut atomic.Bool
+	var lost atomic.Value // the ID of that try
+	const id = 10         // of the words of a request
 	conceding, goOn := make(chan struct{}, 16), make(chan struct{})
 	onClient(clients[0], func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		switch {
-		case redistest.IsBallot(cmd) && lost.CompareAndSwap(false, true):
+		case redistest.IsBallot(cmd) && lost.CompareAndSwap(nil, cmd.Args()[id]):
 			<-time.After(50 * time.Millisecond) // the others have answered
 			return breakLink(cmd)
-		case redistest.IsConcession(cmd):
+		case redistest.IsConcession(cmd) && cmd.Args()[id] == lost.Load():
 			select {
 			case conceding <- struct{}{}:
 			default:
@@ -61,11 +63,8 @@ func TestPromiseALateConcessionTakesNoLaterGrant(t *testing.T) {
 		warlock.WithRetry(1000, 100*time.Millisecond))
 	locked := locktest.Result(func() error { return m.LockContext(t.Context()) })
 	<-conceding
-	first.Unlock()
-	for _, server := range s {
-		redistest.Eventually(t, func() bool { return server.Get(locktest.Key) == "" }, "the lock is free")
-	}
 	cut.Store(true) // so m needs the vote of server 1
+	first.Unlock()
 	if err := locktest.Wait(t, locked, "lock"); err != nil {
 		t.Fatal(err)
 	}
@@ -164,12 +163,14 @@ func TestQuorumTakesBackALateRefill(t *testing.T) {
 // server has the lock back.
 func carriedOutLate(t *testing.T, s *redistest.Server, args []any) {
 	t.Helper()
-	if _, err := s.Admin.Do(t.Context(), args...).Result(); err != nil {
-		t.Fatal(err)
-	}
-	id := s.Get(locktest.Key)
+	step := s.Admin.TxPipeline()                              // no release comes between these
+	step.Del(t.Context(), "warlock:{"+locktest.Key+"}:fence") // later ballots may have raised it
+	step.Do(t.Context(), args...)
+	holder := step.Get(t.Context(), locktest.Key)
+	_, err := step.Exec(t.Context())
+	id := holder.Val()
 	if id == "" {
-		t.Fatal("the server does not grant the late ballot")
+		t.Fatal("the server does not grant the late ballot:", err)
 	}
 	redistest.Eventually(t, func() bool { return s.Get(locktest.Key) != id },
 		"the server has the lock back from the ID that has ended")
@@ -241,8 +242,8 @@ func TestQuorumsOfValues(t *testing.T) {
 		return clients
 	}
 	first := values()
-	a := warlock.NewQuorumMutex(first, locktest.Key, time.Second, warlock.QuorumPersistent())
-	b := warlock.NewQuorumMutex(values(), "other", time.Second, warlock.QuorumPersistent())
+	a := warlock.NewQuorumMutex(first, locktest.Key, 5*time.Second, warlock.QuorumPersistent())
+	b := warlock.NewQuorumMutex(values(), "other", 5*time.Second, warlock.QuorumPersistent())
 	use(a)
 	for _, client := range first {
 		_ = client.(valueClient).Close()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/locktest"
 	"github.com/warlock-go/warlock/internal/redistest"
 )
 
@@ -45,9 +46,9 @@ func TestPromiseALostLeaseComesBackSoon(t *testing.T) {
 	for _, server := range s[:2] {
 		awaitRenewal(t, server, "k:1")
 		server.SetClock(time.Minute)
-		lost := time.Now()
+		lost := locktest.Stopwatch(t)
 		redistest.Eventually(t, has(server), "the server has the lease again")
-		if took := time.Since(lost); took > ttl/2 { // a third, and what a busy machine needs
+		if took := lost(); took > ttl/2 { // a third, and what a busy machine needs
 			t.Errorf("the server has the lease again after %v", took)
 		}
 	}

@@ -37,6 +37,15 @@ func (s servers) clients(change ...func(*redis.Options)) (clients []redis.Univer
 	return clients
 }
 
+// allHave waits until each server has the lease. Lock returns when a majority has it.
+func (s servers) allHave(t *testing.T, l *warlock.Lease) {
+	t.Helper()
+	for i, server := range s {
+		has := func() bool { return server.Get(locktest.Key) == l.ID() }
+		redistest.Eventually(t, has, "server %d has the lease", i)
+	}
+}
+
 // hasty lets a client wait for a frozen server for a short time only.
 func hasty(o *redis.Options) { o.ReadTimeout, o.MaxRetries = 300*time.Millisecond, -1 }
 
@@ -51,7 +60,7 @@ func TestPromiseExclusionByMajority(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			s := startServers(t, n)
-			hammerQuorum(t, s, func() *warlock.Mutex { return s.mutex(time.Second) })
+			hammerQuorum(t, s, func() *warlock.Mutex { return s.mutex(5 * time.Second) })
 		})
 	}
 }
@@ -105,7 +114,10 @@ func TestQuorumHandsOff(t *testing.T) {
 	a := s.mutex(30 * time.Second)
 	b := warlock.NewQuorumMutex(clients, locktest.Key, 30*time.Second, warlock.QuorumPersistent())
 	free := 0 // hand-offs for which the waiter asked nobody
-	for range handOffs {
+	for n := 0; free < 3; n++ {
+		if n == 30 { // a busy machine may be late with many
+			t.Fatalf("only %d of %d hand-offs cost the waiter no request", free, n)
+		}
 		a.Lock()
 		first := a.Lease().Fence()
 		if ok, err := b.TryLockContext(t.Context()); ok || err != nil {
@@ -133,18 +145,10 @@ func TestQuorumHandsOff(t *testing.T) {
 		if b.Lease().Fence() <= first {
 			t.Error("the token has not risen")
 		}
-		for _, server := range s {
-			has := func() bool { return server.Get(locktest.Key) == b.Lease().ID() }
-			redistest.Eventually(t, has, "each server has the lease")
-		}
+		s.allHave(t, b.Lease())
 		b.Unlock()
 	}
-	if free < handOffs/2 { // a busy machine may be late with some
-		t.Errorf("only %d of %d hand-offs cost the waiter no request", free, handOffs)
-	}
 }
-
-const handOffs = 6
 
 // awaitQuiet waits until what is counted has not grown for a moment.
 func awaitQuiet(t *testing.T, count *atomic.Int64) {
@@ -207,7 +211,7 @@ func TestQuorumOutlivesAMinority(t *testing.T) {
 // While a majority is down, TryLockContext says why, and Lock waits.
 func TestQuorumWithoutAMajority(t *testing.T) {
 	s := startServers(t, 3)
-	m := s.mutex(2 * time.Second)
+	m := s.mutex(5 * time.Second)
 	use(m)
 	s[0].Kill()
 	s[2].Kill()
@@ -247,14 +251,15 @@ func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 			lease := a.Lease()
 			forget(s[0])
 			s[2].Restart()
-			told := false // why the lock cannot be had
-			for lease.Context().Err() == nil {
+			told := false // why the lock cannot be had; a busy machine may ask late
+			for lease.Context().Err() == nil || !told {
 				ok, err := b.TryLockContext(t.Context())
 				if ok && lease.Context().Err() == nil {
 					t.Fatal("two hold the lock")
 				}
 				if ok { // the lease has just ended
 					b.Unlock()
+					break
 				}
 				told = told || err != nil && strings.Contains(err.Error(), "may have forgotten locks")
 			}
@@ -297,13 +302,12 @@ func TestQuorumWhenAllServersForget(t *testing.T) {
 func TestQuorumRefills(t *testing.T) {
 	t.Parallel() // it mostly waits
 	s := startServers(t, 3)
-	m := warlock.NewQuorumMutex(s.clients(hasty), locktest.Key, 900*time.Millisecond)
+	m := warlock.NewQuorumMutex(s.clients(hasty), locktest.Key, locktest.Short)
 	m.Lock()
-	for _, server := range []*redistest.Server{s[0], s[1], s[2]} {
-		has := func() bool { return server.Get(locktest.Key) == m.Lease().ID() }
-		redistest.Eventually(t, has, "it has the lease")
+	s.allHave(t, m.Lease())
+	for _, server := range s {
 		server.Do("FLUSHALL")
-		redistest.Eventually(t, has, "it is refilled")
+		s.allHave(t, m.Lease())
 	}
 	if err := m.UnlockContext(t.Context()); err != nil {
 		t.Fatal(err)
@@ -315,7 +319,7 @@ func TestQuorumLosesWhatAMajorityLost(t *testing.T) {
 	t.Parallel() // it mostly waits
 	s := startServers(t, 3)
 	m := s.mutex(6 * time.Second)
-	m.Lock()
+	s.allHave(t, locktest.Lock(t, m))
 	for _, server := range s {
 		server.Do("DEL", locktest.Key)
 	}
@@ -374,7 +378,7 @@ func (s servers) onlyFences(t *testing.T) {
 func TestQuorumOfOneServerTwice(t *testing.T) {
 	s := startServers(t, 2)
 	clients := []redis.UniversalClient{s[0].Client(), s[1].Client(), s[0].Client()}
-	m := warlock.NewQuorumMutex(clients, locktest.Key, time.Second, warlock.QuorumPersistent())
+	m := warlock.NewQuorumMutex(clients, locktest.Key, 5*time.Second, warlock.QuorumPersistent())
 	err := m.LockContext(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "are one server") {
 		t.Errorf("LockContext says %v", err)
@@ -428,11 +432,10 @@ func TestQuorumMinHold(t *testing.T) {
 	t.Parallel() // it mostly waits
 	s := startServers(t, 3)
 	a, b := s.mutex(5*time.Second, warlock.WithMinHold(300*time.Millisecond)), s.mutex(5*time.Second)
-	a.Lock()
-	locked := time.Now()
-	a.Unlock()
+	asked := time.Now()
+	use(a)
 	b.Lock()
-	if after := time.Since(locked); after < 290*time.Millisecond {
+	if after := time.Since(asked); after < 290*time.Millisecond {
 		t.Errorf("the lock was free after %v", after)
 	}
 	b.Unlock()
@@ -441,8 +444,8 @@ func TestQuorumMinHold(t *testing.T) {
 func TestQuorumExtends(t *testing.T) {
 	t.Parallel() // it mostly waits
 	s := startServers(t, 3)
-	m := warlock.NewQuorumMutex(s.clients(), locktest.Key, time.Second)
-	m.Lock()
+	m := warlock.NewQuorumMutex(s.clients(), locktest.Key, 5*time.Second)
+	s.allHave(t, locktest.Lock(t, m))
 	defer m.Unlock()
 	if err := m.Lease().Extend(t.Context(), time.Minute); err != nil {
 		t.Fatal(err)

@@ -88,7 +88,7 @@ func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 func TestQuorumLogsAServerThatDoesNotVote(t *testing.T) {
 	t.Parallel() // it mostly waits
 	s, log := startServers(t, 3), new(redistest.Log)
-	m := s.mutex(time.Second, warlock.WithLogger(log.Logger()))
+	m := s.mutex(5*time.Second, warlock.WithLogger(log.Logger()))
 	use(m)
 	s[1].Do("CONFIG", "SET", "requirepass", "secret")
 	s[1].Admin.Do(t.Context(), "AUTH", "secret")
@@ -115,11 +115,11 @@ func TestQuorumLogsAServerThatDoesNotVote(t *testing.T) {
 func TestQuorumRemembersTheMinimumHold(t *testing.T) {
 	s := startServers(t, 3)
 	m := warlock.NewQuorumMutex(s.clients(hasty), locktest.Key, time.Second, warlock.WithMinHold(time.Minute))
-	_ = m.TryLock() // the servers are new: they do not vote yet
 	for _, server := range s {
-		if memory := server.Get("warlock:quorum:memory"); !strings.HasSuffix(memory, " 60000") {
-			t.Errorf("a server remembers %q, want one minute", memory)
-		}
+		redistest.Eventually(t, func() bool {
+			_ = m.TryLock() // the servers are new: they do not vote yet
+			return strings.HasSuffix(server.Get("warlock:quorum:memory"), " 60000")
+		}, "a server remembers one minute")
 	}
 }
 
@@ -128,8 +128,8 @@ func TestQuorumRemembersTheMinimumHold(t *testing.T) {
 func TestQuorumRenewalNoticesAServerThatForgot(t *testing.T) {
 	t.Parallel() // it mostly waits
 	s := startServers(t, 3)
-	m := warlock.NewQuorumMutex(s.clients(hasty), locktest.Key, time.Second)
-	locktest.Lock(t, m)
+	m := warlock.NewQuorumMutex(s.clients(hasty), locktest.Key, locktest.Short)
+	s.allHave(t, locktest.Lock(t, m))
 	s[1].Do("FLUSHALL")
 	redistest.Eventually(t, func() bool { return s[1].Get("warlock:quorum:memory") != "" },
 		"the server remembers again")
@@ -190,7 +190,7 @@ func TestQuorumWithAHookThatExits(t *testing.T) {
 			}
 		}))
 	}
-	m := warlock.NewQuorumMutex(clients, locktest.Key, time.Second, warlock.QuorumPersistent())
+	m := warlock.NewQuorumMutex(clients, locktest.Key, 5*time.Second, warlock.QuorumPersistent())
 	use(m)
 	exits.Store(true)
 	for range 6 {
@@ -214,7 +214,7 @@ func TestQuorumWithAHookThatPanics(t *testing.T) {
 			}
 		}))
 	}
-	m := warlock.NewQuorumMutex(clients, locktest.Key, time.Second, warlock.QuorumPersistent())
+	m := warlock.NewQuorumMutex(clients, locktest.Key, 5*time.Second, warlock.QuorumPersistent())
 	use(m)
 	panics.Store(true)
 	if got := locktest.PanicOf(func() { m.TryLock() }); got != "of the hook" {
@@ -290,6 +290,9 @@ func TestQuorumTellsWhoFailedARenewal(t *testing.T) {
 			m := warlock.NewQuorumMutex(clients, locktest.Key, 5*time.Second, warlock.QuorumPersistent())
 			m.Lock()
 			defer m.Unlock()
+			for _, server := range s { // Lock has waited for a majority only
+				redistest.Eventually(t, func() bool { return server.Get(locktest.Key) != "" }, "it has voted")
+			}
 			breaks.Store(true)
 			if err := m.Lease().Extend(t.Context(), 10*time.Minute); err != nil {
 				t.Fatal(err)
@@ -311,9 +314,9 @@ func TestQuorumWaiterKeepsItsSubscriptions(t *testing.T) {
 	for _, c := range clients {
 		c.(*redis.Client).AddHook(redistest.Counting(&asked))
 	}
-	const ttl = time.Second
+	const ttl = locktest.Short
 	holder := warlock.NewQuorumMutex(s.clients(), locktest.Key, ttl)
-	holder.Lock()
+	s.allHave(t, locktest.Lock(t, holder))
 	waiter := warlock.NewQuorumMutex(clients, locktest.Key, ttl)
 	got := make(chan error, 1)
 	go func() { got <- waiter.LockContext(t.Context()) }()

@@ -189,7 +189,7 @@ func TestWriterIsKilledBeforeReaders(t *testing.T) {
 
 // Readers behind a waiting writer that is killed hold when it is found dead.
 func TestWaitingWriterIsKilledBeforeReaders(t *testing.T) {
-	const ttl = 500 * time.Millisecond
+	const ttl = locktest.Short
 	s := redistest.Start(t)
 	holder, reader := locktest.NewRW(s, locktest.Long), locktest.NewRW(s, ttl)
 	locktest.RLock(t, holder)

@@ -156,7 +156,7 @@ func getBy(t *testing.T, all []locktest.Face, starve func()) {
 	together := func(do func(f locktest.Face) error) {
 		t.Helper()
 		var done sync.WaitGroup
-		begin := time.Now()
+		counted := locktest.Stopwatch(t)
 		for _, f := range all {
 			done.Go(func() {
 				if err := do(f); err != nil {
@@ -165,7 +165,7 @@ func getBy(t *testing.T, all []locktest.Face, starve func()) {
 			})
 		}
 		done.Wait()
-		if took := time.Since(begin); took > starvedTTL/2 { // a client that waits for a connection takes 6 s
+		if took := counted(); took > starvedTTL/2 { // a client that waits for a connection takes 6 s
 			t.Errorf("it took %v", took)
 		}
 	}

@@ -96,8 +96,10 @@ func TestUnlockInTrouble(t *testing.T) {
 		locktest.Queues(t, s, 1)
 		redistest.Eventually(t, func() bool { return locktest.Asleep(s) == 1 }, "it sleeps until it is told")
 		end := begin()
-		time.AfterFunc(troubleTime, end)
-		if err := holder.UnlockContext(locktest.Within(t)); err != nil {
+		unlocked := locktest.Result(func() error { return holder.UnlockContext(locktest.Within(t)) })
+		<-time.After(troubleTime) // the trouble lasts
+		end()
+		if err := locktest.Wait(t, unlocked, "the unlock returns"); err != nil {
 			t.Errorf("UnlockContext: %v", err)
 		}
 		over := locktest.Stopwatch(t)

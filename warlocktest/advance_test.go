@@ -29,7 +29,18 @@ func TestAdvanceLetsRenewalsThrough(t *testing.T) {
 				for id := range 10 {
 					ids.Lock(fmt.Sprint(id))
 				}
+				sem := warlock.NewSemaphore(r.Client(), "permits", 3, ttl, o...)
+				for range 3 {
+					if !sem.TryAcquire() {
+						t.Error("a permit is not free")
+					}
+				}
 				r.Advance(10 * ttl)
+				for range 3 {
+					if err := sem.ReleaseContext(t.Context()); err != nil {
+						t.Error(err)
+					}
+				}
 				if err := mu.UnlockContext(t.Context()); err != nil {
 					t.Error(err)
 				}

@@ -110,7 +110,8 @@ func (r *Redis) Clock() *clockwork.FakeClock {
 
 // Hold takes the lock key as another process does. That process renews its lease,
 // whose ttl is a minute, until release is called or the test ends. While Redis is
-// down it cannot renew, and loses the lock after a minute, as others do.
+// down it cannot renew, and loses the lock after a minute, as others do. No permit of
+// a semaphore is free while Hold has its key.
 //
 // The function release frees the lock, or hands it to the first that waits. It
 // may be called more than once, and on any goroutine. While Redis is down it
@@ -166,7 +167,7 @@ func (r *Redis) Steal(key string) {
 }
 
 // Expire ends the lease of the lock key on the server, as if its time were over:
-// that of a writer, of all readers, or of a thief. The lock is free then. A holder
+// that of a writer, of all readers or permits, or of a thief. The lock is free then. A holder
 // finds out when it renews its lease. Those who wait for the lock find out when
 // they next ask: call [Redis.Advance], or sleep in a bubble, for 4 seconds.
 //

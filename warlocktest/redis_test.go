@@ -138,6 +138,44 @@ func TestExpireOfReaders(t *testing.T) {
 	}
 }
 
+// Expire ends the leases of all permits of a semaphore, Steal takes them away, and Hold finds no
+// room beside them.
+func TestLossOfPermits(t *testing.T) {
+	for name, lose := range map[string]func(*warlocktest.Redis, string){
+		"Expire": (*warlocktest.Redis).Expire, "Steal": (*warlocktest.Redis).Steal,
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+				sem := warlock.NewSemaphore(r.Client(), key, 2, ttl, o...)
+				holds, ended := make(chan bool), make(chan error)
+				for range 2 {
+					go func() {
+						ended <- sem.Do(context.Background(), func(ctx context.Context) error {
+							holds <- true
+							<-ctx.Done()
+							return ctx.Err()
+						})
+					}()
+				}
+				<-holds
+				<-holds
+				lose(r, key)
+				r.Advance(ttl)
+				for range 2 {
+					if err := <-ended; !errors.Is(err, warlock.ErrLeaseLost) {
+						t.Errorf("Do returns %v", err)
+					}
+				}
+				if free := sem.TryAcquire(); free != (name == "Expire") {
+					t.Errorf("a permit is free: %v", free)
+				} else if free {
+					sem.Release()
+				}
+			})
+		})
+	}
+}
+
 // Another process holds the lock, and renews it, until it releases it.
 func TestHold(t *testing.T) {
 	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {

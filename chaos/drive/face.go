@@ -4,42 +4,62 @@ import (
 	"context"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/locktest"
 )
-
-// A Face has the methods of one lock, for a writer or for a reader.
-type Face struct {
-	Lock   func(context.Context) error
-	Try    func(context.Context) (bool, error)
-	Unlock func(context.Context) error
-	Lease  func() *warlock.Lease
-	Yield  func(context.Context) error // of all locks of a Keyed
-}
-
-// MutexFace returns the face of m.
-func MutexFace(m *warlock.Mutex) Face {
-	return Face{m.LockContext, m.TryLockContext, m.UnlockContext, m.Lease, m.Yield}
-}
 
 // RWMutexFace returns the face of m for a reader if read is set, and for a
 // writer if not.
-func RWMutexFace(m *warlock.RWMutex, read bool) Face {
+func RWMutexFace(m *warlock.RWMutex, read bool) locktest.Face {
 	if read {
-		return Face{m.RLockContext, m.TryRLockContext, m.RUnlockContext, m.RLease, m.Yield}
+		return locktest.ReadsOf(m)
 	}
-	return Face{m.LockContext, m.TryLockContext, m.UnlockContext, m.Lease, m.Yield}
+	return locktest.WritesOf(m)
 }
 
 // KeyedFace returns the face of an id of k, as RWMutexFace does.
-func KeyedFace(k *warlock.Keyed, id string, read bool) Face {
-	lock, try, unlock, lease := k.LockContext, k.TryLockContext, k.UnlockContext, k.Lease
+func KeyedFace(k *warlock.Keyed, id string, read bool) locktest.Face {
 	if read {
-		lock, try, unlock, lease = k.RLockContext, k.TryRLockContext, k.RUnlockContext, k.RLease
+		return locktest.ReadsOfID(k, id)
 	}
-	return Face{
-		Lock:   func(ctx context.Context) error { return lock(ctx, id) },
-		Try:    func(ctx context.Context) (bool, error) { return try(ctx, id) },
-		Unlock: func(ctx context.Context) error { return unlock(ctx, id) },
-		Lease:  func() *warlock.Lease { return lease(id) },
-		Yield:  k.Yield,
+	return locktest.WritesOfID(k, id)
+}
+
+// PermitFace returns the face of one permit of s, for one use. The face has
+// only LockContext, TryLockContext, UnlockContext and Lease. Do holds the
+// permit on a goroutine of its own: only Do tells a holder its lease.
+func PermitFace(s *warlock.Semaphore) locktest.Face {
+	var lease *warlock.Lease
+	held, release, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	hold := func(ctx context.Context) error {
+		lease = warlock.LeaseFrom(ctx)
+		close(held)
+		<-release
+		return nil
+	}
+	take := func(do func() error) (bool, error) {
+		go func() { done <- do() }()
+		select {
+		case <-held:
+			return true, nil
+		case err := <-done:
+			return false, err
+		}
+	}
+	return locktest.Face{
+		LockContext: func(ctx context.Context) error {
+			_, err := take(func() error { return s.Do(ctx, hold) })
+			return err
+		},
+		TryLockContext: func(ctx context.Context) (bool, error) {
+			return take(func() error {
+				_, err := s.TryDo(ctx, hold)
+				return err
+			})
+		},
+		UnlockContext: func(context.Context) error {
+			close(release)
+			return <-done
+		},
+		Lease: func() *warlock.Lease { return lease },
 	}
 }

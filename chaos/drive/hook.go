@@ -138,7 +138,7 @@ const (
 // those of a quorum.
 var (
 	scripts = map[int]judge.Script{
-		1: judge.Release, 2: judge.Release, 4: judge.Renew,
+		1: judge.Release, 2: judge.Release, 4: judge.Renew, 5: judge.Renew, // of a permit
 		3: judge.Acquire, 6: judge.Acquire, 7: judge.Acquire, 8: judge.Acquire, 9: judge.Acquire,
 	}
 	ballots = map[int]judge.Script{11: judge.Acquire, 13: judge.Release}
@@ -181,7 +181,9 @@ func (h *Hook) single(name any, keys int, args []any) *judge.Request {
 	}
 	round, listens := int64(1), 0
 	if len(args) > roundArg {
-		round, _ = args[roundArg].(int64)
+		if _, permit := args[roundArg].(string); !permit { // else it queues
+			round, _ = args[roundArg].(int64)
+		}
 	}
 	if len(args) > listensArg {
 		listens, _ = args[listensArg].(int)

@@ -173,27 +173,50 @@ func TestHookKnowsTheLibrary(t *testing.T) {
 			func(q *judge.Request) { reported <- q }))
 		clients = append(clients, client)
 	}
-	for name, m := range map[string]*warlock.Mutex{
-		"one server": warlock.NewMutex(clients[0], lockKeys[0], time.Second),
-		"quorum":     warlock.NewQuorumMutex(clients, lockKeys[0], time.Second),
-		"lingers":    warlock.NewMutex(clients[0], lockKeys[0], time.Second, warlock.WithMinHold(time.Second)),
+	s, id := warlock.NewSemaphore(clients[0], lockKeys[0], 2, time.Second), ""
+	err := s.Do(t.Context(), func(ctx context.Context) error {
+		id = warlock.LeaseFrom(ctx).ID()
+		return warlock.LeaseFrom(ctx).Extend(ctx, 2*time.Second)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	awaitReports(t, "semaphore", id, reported)
+	for _, test := range []struct {
+		name string
+		*warlock.Mutex
+	}{
+		{"one server", warlock.NewMutex(clients[0], lockKeys[0], time.Second)},
+		{"quorum", warlock.NewQuorumMutex(clients, lockKeys[0], time.Second)},
+		// The last, as no key of a miniredis expires:
+		{"lingers", warlock.NewMutex(clients[0], lockKeys[0], time.Second, warlock.WithMinHold(time.Second))},
 	} {
+		m := test.Mutex
 		m.Lock()
 		id := m.Lease().ID()
 		if err := m.Lease().Extend(t.Context(), 2*time.Second); err != nil {
 			t.Fatal(err)
 		}
 		m.Unlock()
-		seen := make(map[judge.Script]bool)
-		for len(seen) < 3 {
-			select {
-			case q := <-reported:
-				if q.ID == id && q.Answer == judge.Yes {
-					seen[q.Script] = true
-				}
-			case <-time.After(10 * time.Second):
-				t.Fatalf("%s: only %v were reported", name, seen)
+		awaitReports(t, test.name, id, reported)
+	}
+}
+
+// awaitReports waits until a request of each script was reported for an ID.
+func awaitReports(t *testing.T, name, id string, reported <-chan *judge.Request) {
+	t.Helper()
+	seen := make(map[judge.Script]bool)
+	for len(seen) < 3 {
+		select {
+		case q := <-reported:
+			if q.ID != id || q.Answer != judge.Yes {
+				continue
 			}
+			if seen[q.Script] = true; q.Script == judge.Acquire && !q.Queues {
+				t.Errorf("%s: reported %+v, which queues", name, q)
+			}
+		case <-time.After(10 * time.Second):
+			t.Fatalf("%s: only %v were reported", name, seen)
 		}
 	}
 }

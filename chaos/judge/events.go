@@ -139,7 +139,8 @@ func (l *eventsOfLock) judgeHolds(read bool) {
 }
 
 // judgeEventsOf finds events of o's calls that differ from what o saw. A reader's
-// unlock may count for another reader, so its release is not judged here. Nor are the
+// unlock may count for another reader, so its release is not judged here, nor that of a loose
+// permit. Nor are the
 // events of a call that locks several: one id may have several of each kind.
 func (f *Findings) judgeEventsOf(o *Op, events []*Event) {
 	if o.Many {
@@ -152,7 +153,7 @@ func (f *Findings) judgeEventsOf(o *Op, events []*Event) {
 		f.Add(o.Key, "%s caused %d acquisitions, %d refusals and %d waits as events", o, acquired,
 			refused, count(events, EventWaiting))
 	}
-	if o.Read || !o.granted() {
+	if o.Read || o.Loose || !o.granted() {
 		return
 	}
 	other := func(e *Event) bool { return e.Fence != 0 && e.Fence != o.Token }

@@ -1,6 +1,9 @@
 package judge
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // slowHandOff is longer than a hand-off takes if a message tells the waiter, on
 // lines without delay. It is shorter than most hand-offs take if the waiter must
@@ -54,12 +57,16 @@ func judgeHandOffs(h *History) (found []Violation, took []time.Duration) {
 
 // handOffs returns how long the hand-offs of a key took: from the answer to the
 // release of a writer to the return of the next op, which had queued before. It
-// leaves out hand-offs near a fault, and locks that stay taken for MinHold.
+// leaves out hand-offs near a fault, locks that stay taken for MinHold, and keys with loose
+// permits: of these no ID is known, so nor is their place among the arrivals.
 func (h *History) handOffs(key int) (took []time.Duration) {
+	if slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Loose }) {
+		return nil
+	}
 	released := h.releases(key)
 	as := h.arrivals(key)
 	for i, b := range as {
-		if i == 0 || b.refused == 0 || as[i-1].op.Read || b.op.Try || b.op.Many {
+		if i == 0 || b.refused == 0 || as[i-1].op.sharing() > 0 || b.op.Try || b.op.Many {
 			continue
 		}
 		q := released[as[i-1].op.ID]

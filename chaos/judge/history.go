@@ -36,6 +36,7 @@ type History struct {
 	Punctual bool
 	// Servers is how many servers keep each lock, by majority. 0: one server keeps it.
 	Servers   int
+	Permits   int // the limit of all semaphores; 0: they differ, or there are none
 	Ops       []*Op
 	Requests  []*Request
 	Faults    []*Fault
@@ -68,6 +69,8 @@ type Op struct {
 	Many      bool   // by a call that locks several, and may let go of some while it waits
 	Limited   bool   // the lease is not renewed for as long as it is held
 	Bounded   bool   // by a call that waits for no longer than the MaxWait of its process
+	Limit     int    // of a permit: the most permits that its process has asked for so far; 0: it is none
+	Loose     bool   // a permit that any goroutine of its process may release; it has no ID
 
 	Called  Instant // when the locking call began
 	Granted Instant // when it returned with the lock; 0: it did not
@@ -99,6 +102,9 @@ type LeaseCheck struct {
 }
 
 func (o *Op) granted() bool { return o.Granted != 0 }
+
+// shares reports whether o and b may hold at once: if both read, or both hold a permit.
+func (o *Op) shares(b *Op) bool { return o.Read && b.Read || o.Limit > 0 && b.Limit > 0 }
 
 // A Request is one run of a script, as its client saw it.
 type Request struct {
@@ -234,8 +240,14 @@ func (h *History) grantsOf(key int) (ops []*Op) {
 
 // expiry returns the earliest time at which the lease of o can expire: of the
 // requests that kept it alive, the latest end that one asked for. The server counts
-// from when it runs the request, but in whole milliseconds.
-func (h *History) expiry(o *Op) Instant { return h.aliveUntil[o.ID].Add(-time.Millisecond) }
+// from when it runs the request, but in whole milliseconds. Of a loose permit, whose ID is not
+// known, it is the latest time.
+func (h *History) expiry(o *Op) Instant {
+	if o.Loose {
+		return max(o.Granted, o.Checked.At, o.Lost).Add(h.TTL)
+	}
+	return h.aliveUntil[o.ID].Add(-time.Millisecond)
+}
 
 // ttlOf returns the ttl that a request asks for.
 func (h *History) ttlOf(q *Request) time.Duration { return cmp.Or(q.TTL, h.TTL) }
@@ -265,6 +277,9 @@ func (h *History) forgottenAt(o *Op) Instant {
 	first := never
 	for _, f := range h.Faults {
 		loses := f.Effects&MayLoseData != 0 && f.losesKey(o.Key)
+		if o.Loose && f.End < o.Called-h.aftermath() { // a loose permit: its process learns of the loss
+			continue
+		}
 		stray, strays := h.firstStray[o.ID]
 		returns := strays && stray <= f.End
 		if loses && (returns || f.End >= h.lastAlive[o.ID]) {

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A gap is a time in which no op held a lock although one waited for it.
+// A gap is a time in which no op held a lock although one waited for it. If all ops of a key
+// ask for permits, with one limit, it is a time in which a permit was free.
 type gap struct {
 	op   *Op // was granted the lock at the end of the gap
 	from Instant
@@ -27,8 +28,9 @@ func (h *History) gaps(key int) (gaps []gap) {
 		op  *Op
 		end Instant
 	}
-	var last hold         // the hold that ended last
-	var holding []hold    // holds that were granted earlier and have not ended
+	var last hold      // the hold that ended last
+	var holding []hold // holds that were granted earlier and have not ended
+	permits := h.onlyPermits(key)
 	var deadUntil Instant // the last expiry of a lease whose holder is dead or stopped
 	for _, o := range h.grantsOf(key) {
 		holding = slices.DeleteFunc(holding, func(b hold) bool {
@@ -44,7 +46,8 @@ func (h *History) gaps(key int) (gaps []gap) {
 			return true
 		})
 		from := max(o.Called, last.end, h.freeInProcess(o))
-		if len(holding) == 0 && !o.Try && !o.Many && !h.heldInPart(key, from, o.Granted) {
+		free := len(holding) == 0 || len(holding) < permits
+		if free && !o.Try && !o.Many && !h.heldInPart(key, from, o.Granted) {
 			lingers := h.lingersUntil(key, o.Granted)
 			g := gap{op: o, from: max(from, lingers), last: last.op, lingered: lingers > from}
 			g.leased = max(0, deadUntil.Since(g.from))
@@ -53,6 +56,20 @@ func (h *History) gaps(key int) (gaps []gap) {
 		holding = append(holding, hold{o, h.holdEndOrStop(o)})
 	}
 	return gaps
+}
+
+// hasPermits reports whether ops ask for permits of a key.
+func (h *History) hasPermits(key int) bool {
+	return slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Limit > 0 })
+}
+
+// onlyPermits returns the limit of the semaphores on a key; 0: they differ, or the key has other
+// locks too.
+func (h *History) onlyPermits(key int) (limit int) {
+	if slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Limit == 0 }) {
+		return 0
+	}
+	return h.Permits
 }
 
 // freeInProcess returns when the process of o could grant it the key: not

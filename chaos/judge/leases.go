@@ -8,6 +8,8 @@ import (
 // judgeOverlap finds two ops that believed to hold at the same time. If servers
 // lost the lease of one of them, the overlap is excused and counted: the holder
 // cannot know before its next renewal.
+//
+// Permits may overlap, up to their limits.
 func judgeOverlap(h *History) (found []Violation, excused int) {
 	f := &Findings{Judge: "overlap"}
 	first := func(o *Op) Instant { return o.Checks[0].At }
@@ -17,9 +19,12 @@ func judgeOverlap(h *History) (found []Violation, excused int) {
 		var open []*Op // the operations that still hold when b begins
 		for _, b := range ops {
 			open = slices.DeleteFunc(open, func(a *Op) bool { return a.Checked.At <= first(b) })
+			if h.tooMany(open, b) {
+				f.Add(key, "%s was held beside %d others", b, len(open))
+			}
 			for _, a := range open {
 				switch {
-				case a.Read && b.Read:
+				case a.shares(b):
 				case min(h.forgottenAt(a), h.forgottenAt(b)) <= first(b):
 					excused++
 				default:
@@ -31,6 +36,42 @@ func judgeOverlap(h *History) (found []Violation, excused int) {
 		}
 	}
 	return f.Violations, excused
+}
+
+// tooMany reports whether b is a permit, and one too many beside those of open: more are held than
+// any limit allows, or those that were granted before b are as many as its own. A permit that
+// servers may have lost does not count.
+func (h *History) tooMany(open []*Op, b *Op) bool {
+	if b.Limit == 0 || h.forgottenAt(b) <= b.Checks[0].At {
+		return false
+	}
+	held, earlier, limit := 1, 0, b.Limit
+	for _, a := range open {
+		if a.Limit == 0 || h.forgottenAt(a) <= b.Checks[0].At {
+			continue
+		}
+		held, limit = held+1, max(limit, a.Limit)
+		if a.Token < b.Token {
+			earlier++
+		}
+	}
+	return held > limit || earlier >= b.Limit && h.grantedOnce(b)
+}
+
+// grantedOnce reports whether the token of o tells when Redis granted it the lock. An ID that asks
+// again after its grant gets a new token.
+func (h *History) grantedOnce(o *Op) bool {
+	asked := false
+	for _, q := range h.Requests {
+		if q.ID != o.ID || q.Script != Acquire {
+			continue
+		}
+		if q.Answer == Unknown || q.Answer == Yes && asked {
+			return false
+		}
+		asked = true
+	}
+	return asked
 }
 
 // judgeBelief finds holders that believed in a lease beyond its deadline. It
@@ -82,7 +123,8 @@ func (h *History) endBefore(at Instant, requests []*Request) (end Instant) {
 // judgeTokens finds acquisitions whose token is not above the token of each
 // acquisition that had returned before they were asked for. A reader that joins
 // its process's lease acquires nothing. Two servers that are masters at one time
-// may both grant one token.
+// may both grant one token. Ops that may hold at once have no order, but each permit has a
+// token of its own.
 func judgeTokens(h *History) []Violation {
 	f := &Findings{Judge: "tokens"}
 	for key := range h.Keys {
@@ -91,8 +133,8 @@ func judgeTokens(h *History) []Violation {
 		slices.SortStableFunc(calls, func(a, b *Op) int {
 			return cmp.Compare(a.Called, b.Called)
 		})
-		writers := make(map[int64]*Op) // by token
-		var top, topWriter *Op         // of the operations that had returned
+		writers := make(map[int64]*Op) // by token; also permits
+		var tops [sharings]*Op         // of the operations that had returned
 		for _, b := range calls {
 			if a := writers[b.Token]; a != nil && !b.Read {
 				h.judgeTwins(f, a, b)
@@ -105,23 +147,32 @@ func judgeTokens(h *History) []Violation {
 				if h.splitOff(a) {
 					continue
 				}
-				if top == nil || a.Token > top.Token {
-					top = a
-				}
-				if !a.Read && (topWriter == nil || a.Token > topWriter.Token) {
-					topWriter = a
+				if top := &tops[a.sharing()]; *top == nil || a.Token > (*top).Token {
+					*top = a
 				}
 			}
-			below := top
-			if b.Read {
-				below = topWriter
-			}
-			if below != nil && b.Token <= below.Token && !h.late(b) && !h.splitOff(b) {
-				f.Add(key, "%s came after %s", b, below)
+			for _, below := range tops {
+				if below != nil && !b.shares(below) && b.Token <= below.Token && !h.late(b) && !h.splitOff(b) {
+					f.Add(key, "%s came after %s", b, below)
+				}
 			}
 		}
 	}
 	return f.Violations
+}
+
+// sharings is the number of ways to hold: alone, beside readers, beside permits.
+const sharings = 3
+
+// sharing returns the way in which o holds.
+func (o *Op) sharing() int {
+	switch {
+	case o.Read:
+		return 1
+	case o.Limit > 0:
+		return 2
+	}
+	return 0
 }
 
 // judgeTwins adds two writers that have one token, unless masters at one time granted it.
@@ -137,7 +188,7 @@ func (h *History) judgeTwins(f *Findings, a, b *Op) {
 func judgeEarly(h *History) []Violation {
 	f := &Findings{Judge: "early end"}
 	for _, o := range h.Ops {
-		if !o.granted() || !o.Taken {
+		if !o.granted() || !o.Taken || o.Loose {
 			continue
 		}
 		told := cmp.Or(o.Lost, o.Unlocked)

@@ -57,7 +57,7 @@ func judgeMinHold(h *History) []Violation {
 				if b.Granted >= until {
 					break
 				}
-				early := b.Granted >= a.UnlockCalled && !(a.Read && b.Read)
+				early := b.Granted >= a.UnlockCalled && !a.shares(b)
 				forgotten := min(h.forgottenAt(a), h.forgottenAt(b)) <= b.Granted
 				if early && !forgotten && !h.mayLose(key, a.Called, b.Granted) {
 					f.Add(key, "%s was granted the lock %v after %s, which keeps it for %v",

@@ -134,8 +134,11 @@ func (s *state) equal(o *state) bool {
 
 func (o *Op) String() string {
 	mode := "writer"
-	if o.Read {
+	switch {
+	case o.Read:
 		mode = "reader"
+	case o.Limit > 0:
+		mode = "permit of " + strconv.Itoa(o.Limit)
 	}
 	return mode + " " + strconv.Itoa(o.Process) + "/" + strconv.Itoa(o.Number) +
 		", token " + strconv.FormatInt(o.Token, 10)
@@ -219,8 +222,11 @@ func judgeModel(h *History) []Violation {
 	return slices.Concat(f.Violations, undecided.Violations)
 }
 
-// checkModel looks for a possible order of a key's calls.
+// checkModel looks for a possible order of a key's calls. The model knows no permits.
 func (h *History) checkModel(key int) porcupine.CheckResult {
+	if h.hasPermits(key) {
+		return porcupine.Ok
+	}
 	for _, within := range withins {
 		steps := fewSteps
 		if within == anyTime {

@@ -86,8 +86,9 @@ func (h *History) arrivalAt(o *Op, requests []*Request) *arrival {
 // process had queued before they asked, and was granted the lock after them.
 //
 // Tokens tell the order of grants, but not among readers that hold together: a
-// reader that asks again after its grant gets a new token. judgeOrder also
-// returns how many pairs it judged.
+// reader that asks again after its grant gets a new token. So it is with permits, but
+// there the times of the grants tell the order too, if each was told of its own. judgeOrder
+// also returns how many pairs it judged.
 //
 // In a quorum, a process that called more than placeSlack later has a later place on
 // each server, if it knows the time of the servers. The servers on which b queued
@@ -99,7 +100,7 @@ func judgeOrder(h *History) (found []Violation, pairs int) {
 		as := h.arrivals(key)
 		for i, b := range as {
 			for _, a := range as[:i] { // granted before b
-				if a.op.Process == b.op.Process || a.op.Read && b.op.Read {
+				if a.op.Process == b.op.Process || h.together(a.op, b.op) {
 					continue
 				}
 				if a.refused != 0 && a.refused < b.sent {
@@ -116,6 +117,13 @@ func judgeOrder(h *History) (found []Violation, pairs int) {
 		}
 	}
 	return f.Violations, pairs
+}
+
+// together reports whether a and b may have been granted the lock in any order, although a has
+// the lower token.
+func (h *History) together(a, b *Op) bool {
+	return a.shares(b) && (a.Read || !h.Punctual || b.Granted < a.Granted.Add(punctualHandOff) ||
+		!h.wellBetween(b.Called, b.Granted))
 }
 
 // turnSlack is how much earlier one goroutine must have called than another.

@@ -1,9 +1,6 @@
 package judge
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // afterwards is for how long a call that has returned without the lock may have
 // it: it gives up what it was granted in the background.
@@ -11,7 +8,7 @@ const afterwards = 200 * time.Millisecond
 
 // judgeTries finds calls that do not queue and were refused a lock that nobody
 // held or wanted at any time of the call. A lease that a process retains without
-// use must be given to them.
+// use must be given to them. So must a permit, if fewer calls held or wanted one than there are.
 func judgeTries(h *History) []Violation {
 	f := &Findings{Judge: "tries"}
 	tries := 0
@@ -20,11 +17,14 @@ func judgeTries(h *History) []Violation {
 			continue
 		}
 		tries++
-		wanted := slices.ContainsFunc(h.Ops, func(b *Op) bool {
+		others := 0
+		for _, b := range h.Ops {
 			until := max(h.wantedUntil(b), h.lingers(b))
-			return b != o && b.Key == o.Key && b.Called <= o.Refused && until >= o.Called
-		})
-		if !wanted {
+			if b != o && b.Key == o.Key && b.Called <= o.Refused && until >= o.Called {
+				others++
+			}
+		}
+		if others < max(1, h.onlyPermits(o.Key)) {
 			f.Add(o.Key, "%s was refused the lock, which nobody held or wanted", o)
 		}
 	}

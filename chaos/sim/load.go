@@ -11,6 +11,7 @@ import (
 	"github.com/warlock-go/warlock/chaos/drive"
 	"github.com/warlock-go/warlock/chaos/judge"
 	"github.com/warlock-go/warlock/internal/lease"
+	"github.com/warlock-go/warlock/internal/locktest"
 )
 
 // The kinds of locks.
@@ -20,6 +21,7 @@ const (
 	keyed   = "Keyed"
 	lockAll = "LockAll"
 	doAll   = "DoAll"
+	permit  = "Semaphore"
 )
 
 // run lets the goroutines of a process carry out so many ops each.
@@ -132,6 +134,10 @@ func (p *process) runOp(r, faces *rand.Rand, g int) {
 	if c.release {
 		p.releaseByID(c.key)
 	}
+	if s, ok := p.locks[c.key].(*semaphore); ok {
+		p.runPermit(s, c, faces, g)
+		return
+	}
 	if c.way == locksAll {
 		p.lockAll(c, r, g)
 		return
@@ -187,7 +193,7 @@ func (p *process) context(c choices, a *attempt) (context.Context, func() time.T
 type attempt struct {
 	*judge.Op
 	process *process
-	face    drive.Face
+	face    locktest.Face
 	held    *warlock.Lease // nil until the lock is granted
 }
 
@@ -199,12 +205,14 @@ func (p *process) newAttempt(c choices, g int) *attempt {
 	}}
 	switch l := p.locks[c.key].(type) {
 	case *warlock.Mutex:
-		a.Kind, a.face = mutex, drive.MutexFace(l)
+		a.Kind, a.face = mutex, locktest.WritesOf(l)
 	case *warlock.RWMutex:
 		a.Kind, a.Read, a.face = rwMutex, c.read, drive.RWMutexFace(l, c.read)
 	case string:
 		a.Kind, a.Read = keyed, c.read
 		a.face = drive.KeyedFace(p.keyed[p.siteOf(c.key)], l, c.read)
+	case *semaphore:
+		a.Kind, a.Limit = permit, l.mostSoFar()
 	}
 	a.Limited = p.habit == withoutRenewal || p.habit == maxHold
 	a.Bounded = p.uses.MaxWait > 0 && c.way != tries
@@ -225,8 +233,11 @@ func (a *attempt) tell(format string, args ...any) {
 		return
 	}
 	mode := "writer"
-	if a.Read {
+	switch {
+	case a.Read:
 		mode = "reader"
+	case a.Limit > 0:
+		mode = "permit"
 	}
 	a.process.tell(a.process, a.process.keys[a.Key],
 		"op %d (%s, %s): %s", a.Number, a.Kind, mode, fmt.Sprintf(format, args...))
@@ -242,9 +253,9 @@ func (a *attempt) lock(ctx context.Context, c choices) (bool, error) {
 	a.note()
 	a.tell("locks")
 	if c.way == tries {
-		return a.face.Try(ctx)
+		return a.face.TryLockContext(ctx)
 	}
-	err := a.face.Lock(ctx)
+	err := a.face.LockContext(ctx)
 	return err == nil, err
 }
 
@@ -286,9 +297,12 @@ func (a *attempt) granted() {
 		return
 	}
 	a.Token = a.held.Fence()
-	if a.Read {
+	switch {
+	case a.Read || a.Limit > 0 && a.Number%permitsNamedOneOf == 0:
 		a.ID = a.held.ID()
-	} else {
+	case a.Limit > 0: // which of its IDs it is, only the lease knows: see nameLeases
+		p.keepLease(a)
+	default:
 		a.ID = drive.LastIDOf(p.hooksOf(a.Key), a.Key)
 	}
 	p.setHolder(a.Key, a.ID)
@@ -365,7 +379,7 @@ func (a *attempt) unlock(c choices) {
 	a.UnlockCalled = a.process.now()
 	a.tell("unlocks")
 	a.note()
-	err := a.face.Unlock(ctx)
+	err := a.face.UnlockContext(ctx)
 	a.unlocked(err)
 }
 

@@ -36,6 +36,9 @@ type Plan struct {
 	Replicas   bool          // each site has a replica
 	Durable    bool          // all processes have WithReplicas
 	Lag        time.Duration // the longest lag of a replica
+	Limits     []int         // of the semaphores of processes, by number, in turn; nil: there are none
+	Beside     bool          // every third process has its usual locks beside the semaphores
+	NewLimits  bool          // processes change the limits of their semaphores
 	Faults     []Fault
 }
 
@@ -73,6 +76,7 @@ func (p *Plan) String() string {
 	if p.Durable {
 		s += ", which each lock needs"
 	}
+	s += p.semaphores()
 	for _, f := range p.Faults {
 		s += "; " + f.String()
 	}
@@ -222,6 +226,7 @@ func NewPlan(seed uint64) *Plan {
 		p.addFailover()
 	}
 	p.drawQuorum()
+	p.drawSemaphores()
 	return p
 }
 

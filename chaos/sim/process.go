@@ -31,7 +31,7 @@ type process struct {
 	clients      []*redis.Client // by site
 	hooks        []*drive.Hook   // by site
 	keyed        []*warlock.Keyed
-	locks        []any // by key: *warlock.Mutex, *warlock.RWMutex, or the id for keyed
+	locks        []any // by key: *warlock.Mutex, *warlock.RWMutex, *semaphore, or the id for keyed
 	ops          atomic.Int64
 	dials        atomic.Int64
 	dead         atomic.Bool
@@ -100,7 +100,9 @@ func (p *process) options() []warlock.Option {
 func (p *process) chooseOptions() {
 	p.uses.Observed = p.plan.Observed
 	if p.number%2 == 0 {
-		p.uses.MinHold = p.plan.MinHold
+		if !p.plan.hasSemaphores(p.number) {
+			p.uses.MinHold = p.plan.MinHold
+		}
 	} else {
 		p.uses.MaxWait = p.plan.MaxWait
 	}
@@ -118,8 +120,12 @@ func (o observer) Observe(ctx context.Context, e warlock.Event) {
 		return
 	}
 	op, _ := ctx.Value(opNumber{}).(int)
+	key := slices.Index(o.keys, e.Key)
+	if s, ok := o.locks[key].(*semaphore); ok {
+		s.observe(op, e)
+	}
 	o.recorder.Event(&judge.Event{
-		Process: o.number, Key: slices.Index(o.keys, e.Key), Op: op,
+		Process: o.number, Key: key, Op: op,
 		Kind: judge.EventKind(e.Kind.String()), Read: e.Mode == warlock.ModeRead, Fence: e.Fence,
 		At: o.now(),
 	})
@@ -142,7 +148,7 @@ func (w *world) start(slot int) *process {
 	}
 	habits := [...]habit{plain, plain, plain, retries, withoutRenewal, withoutRenewal, maxHold}
 	p.habit = habits[chance.IntN(len(habits))]
-	p.retains = w.plan.Retention > 0 && number%3 > 0
+	p.retains = w.plan.Retention > 0 && number%3 > 0 && !w.plan.hasSemaphores(number)
 	p.chooseOptions()
 	for site := range w.plan.Sites {
 		hook := drive.NewHook(number, slot, w.keys, w.now, p.noteRequest)
@@ -174,6 +180,8 @@ func (p *process) makeLocks() {
 	for key, name := range p.keys {
 		client := p.clients[p.siteOf(key)]
 		switch kind := key % 3; {
+		case p.plan.hasSemaphores(p.number):
+			p.locks = append(p.locks, p.newSemaphore(key))
 		case kind == 0:
 			p.locks = append(p.locks, warlock.NewMutex(client, name, ttl, p.options()...))
 		case kind == 1 && p.slot%2 == 0:

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/judge"
 	"github.com/warlock-go/warlock/internal/jitter"
 )
@@ -72,6 +73,7 @@ func newWorld(plan *Plan) *world {
 	w := &world{
 		plan: plan, began: time.Now(), scheduler: newScheduler(), digest: fnv.New64a(),
 		processes: make([]*process, plan.Processes), happened: make(map[string]int),
+		leases: make(map[[2]int]*warlock.Lease),
 	}
 	for i := range max(keysOfRun, plan.Keys) {
 		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))
@@ -81,6 +83,7 @@ func newWorld(plan *Plan) *world {
 		TTL: plan.TTL, Keys: w.keys, Goroutines: plan.Goroutines, Began: w.now(), PublishCounts: true,
 		Punctual: !plan.Durable, // a replica takes its time
 		Servers:  plan.servers(),
+		Permits:  plan.limit(),
 	})
 	for range plan.Sites {
 		master := w.newServer(len(w.servers))
@@ -211,6 +214,7 @@ func leftGoroutines(before int) []string {
 // outcome judges the run.
 func (w *world) outcome(left []string) *Outcome {
 	h := w.recorder.History()
+	w.nameLeases(h.Ops)
 	h.Faults, h.Breaks = append(h.Faults, w.faults...), w.breaks
 	o := &Outcome{
 		Plan: w.plan, Report: judge.Judge(h), Ops: len(h.Ops), Mishaps: make(map[string]int),

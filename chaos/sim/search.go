@@ -33,6 +33,7 @@ type Search struct {
 	Failures int           // it ends after so many seeds that fail; 0: no limit
 	Shrinks  int           // how many seeds that fail each worker makes smaller
 	Quorums  bool          // only seeds whose plans have a quorum
+	Permits  bool          // only seeds whose plans have semaphores
 	Progress func(*Totals) // is called after each seed; nil: nothing is
 }
 
@@ -78,9 +79,8 @@ func (s *Search) Run(ctx context.Context) (*Totals, error) {
 	errs := make([]error, workers)
 	var group sync.WaitGroup
 	for i := range workers {
-		j := job{
-			From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks, Quorums: s.Quorums,
-		}
+		j := job{From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks}
+		j.Quorums, j.Permits = s.Quorums, s.Permits
 		if s.Most > 0 {
 			if j.Most = (s.Most + int(workers-1-i)) / int(workers); j.Most == 0 {
 				continue

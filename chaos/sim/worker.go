@@ -35,6 +35,7 @@ type job struct {
 	Shrinks    int    // how many plans that fail it makes smaller
 	Record     bool   // it records each run, and leaves out seeds that cannot be replayed
 	Quorums    bool   // it leaves out seeds whose plans have no quorum
+	Permits    bool   // it leaves out seeds whose plans have no semaphores
 }
 
 // A Result is what came of a seed.
@@ -95,7 +96,8 @@ func prepare() {
 func (j *job) work(out *json.Encoder, stopped <-chan struct{}) {
 	for n, seed := 0, j.From; j.Most == 0 || n < j.Most; seed += j.Step {
 		plan := NewPlan(seed)
-		if j.Record && !plan.replayable() || j.Quorums && !plan.Quorum {
+		if j.Record && !plan.replayable() || j.Quorums && !plan.Quorum ||
+			j.Permits && plan.Limits == nil {
 			continue
 		}
 		n++

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/judge"
 )
 
@@ -38,8 +39,9 @@ type world struct {
 	holders  []string // by key: the ID under which it was last granted
 	faults   []*judge.Fault
 	breaks   []judge.Break
-	happened map[string]int // by kind
-	problems []string       // with the queues of servers
+	leases   map[[2]int]*warlock.Lease // of permits, by process and op
+	happened map[string]int            // by kind
+	problems []string                  // with the queues of servers
 	closing  bool
 }
 

@@ -85,7 +85,7 @@ func TestLeaseFrom(t *testing.T) {
 // lease that is lost.
 func TestDoAll(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		k := warlock.NewKeyed(s.Client(), locktest.Prefix, 100*time.Millisecond)
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Short)
 		failed := errors.New("the invoice is paid")
 		err := k.DoAll(locktest.Within(t), []string{"2", "1", "2"}, func(ctx context.Context) error {
 			if k.Lease("1") == nil || k.Lease("2") == nil || warlock.LeaseFrom(ctx) != nil {
@@ -114,9 +114,7 @@ func TestDoAll(t *testing.T) {
 			t.Errorf("DoAll of an empty id: %v", err)
 		}
 		s.Do("DEL", locktest.Prefix+"2")
-		if n := k.Len(); n != 0 {
-			t.Errorf("%d ids are in use", n)
-		}
+		locktest.Unused(t, k)
 		locktest.OnlyFence(t, s)
 	})
 }
@@ -244,9 +242,7 @@ func TestMaxWaitOfLockAll(t *testing.T) {
 		if err := locktest.Wait(t, done, "it gives up"); !errors.Is(err, warlock.ErrNotAcquired) {
 			t.Errorf("LockAll: %v, want ErrNotAcquired", err)
 		}
-		if n := k.Len(); n != 0 {
-			t.Errorf("%d ids are in use", n)
-		}
+		locktest.Unused(t, k)
 	})
 }
 

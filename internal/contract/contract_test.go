@@ -119,7 +119,7 @@ func TestRoundTrips(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
-		f := newFace(client, locktest.Long)
+		f := newFace(client, locktest.Long, locktest.Timeless())
 		locktest.LockFace(t, f) // loads the scripts
 		locktest.UnlockFace(t, f)
 		count.Store(0)
@@ -347,7 +347,7 @@ func TestUnlockAfterExpiryLeavesTheSuccessorAlone(t *testing.T) {
 
 func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
 	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), 30*time.Millisecond)
+		f := newFace(s.Client(), locktest.Short/4)
 		l := locktest.LockFace(t, f)
 		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
 		locktest.Wait(t, l.Context().Done(), "the lease ends")
@@ -496,7 +496,7 @@ func TestDo(t *testing.T) {
 
 func TestDoAfterTheLeaseWasLost(t *testing.T) {
 	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), 30*time.Millisecond)
+		f := newFace(s.Client(), locktest.Short/4)
 		fail := errors.New("written halfway")
 		err := f.Do(locktest.Within(t), func(ctx context.Context) error {
 			s.Do("SET", locktest.Key, "a thief", "PX", 60000)
@@ -509,7 +509,9 @@ func TestDoAfterTheLeaseWasLost(t *testing.T) {
 		if !errors.Is(err, fail) || !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Do returned %v, want fn's error and ErrLeaseLost", err)
 		}
+		f.Unused(t)
 		s.Do("DEL", locktest.Key)
+		f = newFace(s.Client(), locktest.Long) // only the release finds this loss
 		err = f.Do(locktest.Within(t), func(context.Context) error { s.Do("DEL", locktest.Key); return nil })
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Do returned %v, want ErrLeaseLost", err)

@@ -38,8 +38,9 @@ func nextBehindOneThatEnds(
 		pause = 500 * time.Millisecond
 	)
 	f := newFace(s.Client(), ttl, warlock.WithMinHold(least))
+	asked := time.Now()
 	locktest.LockFace(t, f)
-	acquired := time.Now()
+	acquired := locktest.Stopwatch(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	client := s.Client()
@@ -60,7 +61,7 @@ func nextBehindOneThatEnds(
 	if err := locktest.Wait(t, second, "the next has the lock"); err != nil {
 		t.Fatal(err)
 	}
-	if d := time.Since(acquired); d < least || d > least+least/4 {
+	if d := time.Since(asked); d < least || acquired() > least+least/4 {
 		t.Errorf("the next waiter has the lock after %v, want %v", d, least)
 	}
 	locktest.Unlock(t, next)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -397,5 +398,35 @@ func TestDoAllNamesAllLostLeases(t *testing.T) {
 			t.Fatalf("DoAll returns %q, want an ErrLeaseLost of one line", err)
 		}
 		locktest.Contains(t, err.Error(), `"`+locktest.Prefix+`1"`, `"`+locktest.Prefix+`2"`)
+	})
+}
+
+// A client that has sent nothing but batches needs no second goroutine for each id.
+func TestGoroutinesOfLockAll(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+		var ids []string
+		for i := range 100 {
+			ids = append(ids, fmt.Sprint(i))
+		}
+		use := func() {
+			if err := k.DoAll(t.Context(), ids, func(context.Context) error { return nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		use()
+		s.Settle()
+		before := runtime.NumGoroutine()
+		client.AddHook(redistest.Hook{Pipeline: func(
+			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+		) error {
+			<-time.After(time.Microsecond) // goroutines that are done have ended
+			if n := runtime.NumGoroutine() - before; n > len(ids)*3/2 {
+				t.Errorf("%d goroutines for %d ids", n, len(ids))
+			}
+			return next(ctx, cmds)
+		}})
+		use()
 	})
 }

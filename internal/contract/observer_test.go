@@ -110,7 +110,7 @@ func TestObserverOfATakenLock(t *testing.T) {
 func TestObserverInsideAProcess(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		n := new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(n))
+		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(n), locktest.Timeless())
 		locktest.LockFace(t, f)
 		if f.Reads() {
 			locktest.LockFace(t, f)

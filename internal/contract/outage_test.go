@@ -3,7 +3,9 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -140,6 +142,36 @@ func TestOutageIsNoStuckHolder(t *testing.T) {
 		<-done
 		if log.Count("behind one holder") > 0 {
 			t.Errorf("Redis is away, and the log blames the holder:\n%s", log)
+		}
+	})
+}
+
+// A slow server gets no connection for each lock that wants to know why it does not answer.
+func TestSlowServerIsDialledSeldom(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const locks, seconds = 100, 3
+		var dials atomic.Int64
+		client := s.Client(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				dials.Add(1)
+				return s.Dial(ctx, network, addr)
+			}
+		})
+		client.AddHook(redistest.Before(func(redis.Cmder) { <-t.Context().Done() }))
+		ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
+		defer cancel()
+		var calls sync.WaitGroup
+		for i := range locks {
+			m := warlock.NewMutex(client, fmt.Sprint("lock:", i), locktest.Long)
+			calls.Go(func() {
+				if err := m.LockContext(ctx); !errors.Is(err, warlock.ErrUnavailable) {
+					t.Errorf("LockContext says %v", err)
+				}
+			})
+		}
+		calls.Wait()
+		if n := dials.Load(); n == 0 || n > seconds {
+			t.Errorf("%d locks have dialled %d times in %d seconds", locks, n, seconds)
 		}
 	})
 }

@@ -68,7 +68,12 @@ func TestPromiseAFreshReadLeaseIsKept(t *testing.T) {
 				redistest.Eventually(t, func() bool { return locktest.AtTurn(rw) == 1 && locktest.Asleep(s) == 1 }, "both wait")
 				redistest.Eventually(t, func() bool {
 					return strings.Contains(locktest.KindsOf(told.Copied()), "waiting")
-				}, "the reader's process has found that a writer waits")
+				}, "the reader waits")
+				// A look that met the flush would let the reader pass the writer. Its answer sets
+				// a timer for the next look, beside that of the renewal.
+				if err := clock.BlockUntilContext(locktest.Within(t), 2); err != nil {
+					t.Fatal(err)
+				}
 				end(t, s, old.ID())
 				wakeUp(t, writers, written)
 				locktest.Unlock(t, writer)

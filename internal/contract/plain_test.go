@@ -45,7 +45,11 @@ type plainLocks struct {
 	writes, reads locktest.Face
 	keyed         *warlock.Keyed // has the lock under id
 	id            string
+	newer         any // what the process has of types that the last release lacks
 }
+
+// newerLocks makes the newer of plainLocks. Another file replaces it, and adds rows and columns.
+var newerLocks = func(redis.UniversalClient, string, ...warlock.Option) any { return nil }
 
 const (
 	endsAfter = 2 * time.Second  // the state of a cell ends, and the lock is free
@@ -228,7 +232,7 @@ func (c *plainCell) process(opts ...warlock.Option) plainLocks {
 }
 
 func (c *plainCell) locks(client redis.UniversalClient, opts ...warlock.Option) plainLocks {
-	p := plainLocks{id: c.id, keyed: warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opts...)}
+	p := plainLocks{id: c.id, newer: newerLocks(client, c.key(), opts...), keyed: warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opts...)}
 	p.writes, p.reads = locktest.Kinds[c.kind](client, locktest.Long, opts...).Lock(c.id)
 	return p
 }
@@ -255,9 +259,9 @@ func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, process
 	ends := time.AfterFunc(endsAfter, func() { end(); close(ended) })
 	answers := make(chan string)
 	var calling sync.WaitGroup
+	calling.Add(processes * goroutines) // before the first caller waits for the others
 	for _, p := range c.callers {
 		for range goroutines {
-			calling.Add(1)
 			go func() { answers <- answerOf(call, p, began, &calling) }()
 		}
 	}
@@ -274,8 +278,9 @@ func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, process
 	return inOneCell(count, c.log.String() != "")
 }
 
-// answerOf makes one call. While it has the lock, it waits a moment for the others:
-// a try of theirs finds the lock taken.
+// answerOf makes one call. While it has the lock, it waits for the others: a try of theirs
+// finds the lock taken. Calls that wait for the lock end later, so it waits for them for a moment
+// only.
 func answerOf(call plainCall, p plainLocks, began time.Time, calling *sync.WaitGroup) (answer string) {
 	left := sync.OnceFunc(calling.Done)
 	defer left()
@@ -292,11 +297,15 @@ func answerOf(call plainCall, p plainLocks, began time.Time, calling *sync.WaitG
 	err := call.call(ctx, p, func() {
 		answer = "yes" + since(began)
 		left()
+		most := tooShort / 10
+		if strings.Contains(call.name, "Try") {
+			most = enough
+		}
 		others := make(chan struct{})
 		go func() { calling.Wait(); close(others) }()
 		select {
 		case <-others:
-		case <-time.After(tooShort / 10):
+		case <-time.After(most):
 		}
 	})
 	switch {

@@ -58,6 +58,22 @@ func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 	}
 }
 
+// One try is enough where the holder answers in time, as it does in a bubble.
+func TestFirstTryGetsARetainedLock(t *testing.T) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				locktest.NewRetainer(t, s, newFace, locktest.Long).Retain()
+				other := locktest.NewMutex(s, locktest.Long)
+				if ok, err := other.TryLockContext(t.Context()); !ok {
+					t.Fatalf("TryLockContext: false, %v", err)
+				}
+				locktest.Unlock(t, other)
+			})
+		})
+	}
+}
+
 // A relock makes no request. It has a token and a context of its own.
 func TestPromiseTokensRiseOverRelocks(t *testing.T) {
 	for _, name := range []string{"Mutex", "RWMutex writes", "Keyed writes"} {

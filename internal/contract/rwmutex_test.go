@@ -161,12 +161,14 @@ func TestReadersOfAProcessShareALease(t *testing.T) {
 			locktest.RUnlock(t, rw)
 			return count.Swap(0) == 0
 		}, "that is noticed")
-		clock.Advance(time.Minute)
 		for range 10 {
+			clock.Advance(6 * time.Second)
 			locktest.RLock(t, rw)
 			locktest.RUnlock(t, rw)
 		}
-		expect("RLock with an open mailbox", 0)
+		if n := count.Swap(0); n > 1 { // the mailbox calls once, a moment after it has opened
+			t.Errorf("10 readers with an open mailbox took %d round trips", n)
+		}
 		if rw.RLease() != l || locktest.Reads(s) != 1 {
 			t.Errorf("they do not share: %d leases read", locktest.Reads(s))
 		}

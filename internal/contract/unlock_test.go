@@ -164,3 +164,18 @@ func TestMutexIsUsableAfterAFailedRelease(t *testing.T) {
 		locktest.LockOnce(t, m)
 	})
 }
+
+// The ttl of a lock on a fake clock says nothing of how long Redis may take for an answer.
+func TestCallsOnAFakeClockWaitForRedis(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 10 * time.Millisecond
+		client := s.Client()
+		m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithClock(clockwork.NewFakeClock()))
+		client.AddHook(redistest.Before(func(redis.Cmder) { <-time.After(10 * ttl) }))
+		if ok, err := m.TryLockContext(t.Context()); !ok {
+			t.Fatalf("the try fails: %v", err)
+		}
+		s.Mini.SetTTL(locktest.Key, time.Hour) // the time of a test's server stands still too
+		locktest.Unlock(t, m)
+	})
+}

@@ -18,8 +18,10 @@ type source struct {
 	rand *rand.Rand
 }
 
-// Of returns a random time from 0 up to d, without d itself. d must be above 0.
+// Of returns a random time from 0 up to d, without d itself. It returns 0 for
+// 0, as a coarse clock measures a short time.
 func Of(d time.Duration) time.Duration {
+	d = max(d, 1)
 	s := current.Load()
 	if s == nil {
 		return rand.N(d)

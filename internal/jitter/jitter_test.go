@@ -35,3 +35,9 @@ func TestJitter(t *testing.T) {
 		t.Error("the same times without a seed")
 	}
 }
+
+func TestOfNoTime(t *testing.T) {
+	if d := jitter.Of(0); d != 0 {
+		t.Errorf("a part of no time is %v", d)
+	}
+}

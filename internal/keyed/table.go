@@ -16,7 +16,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A Table has a Lock for each id in use, and sends their requests together.
@@ -53,10 +52,6 @@ const (
 	peakShare = 64   // the entries move when fewer than 1 of so many is left
 )
 
-// spreadShare is the share of the ttl over which the renewals of locks that
-// were taken together are spread, each time further.
-const spreadShare = 12
-
 // Init makes t a table of locks whose keys begin with prefix. It panics if an
 // argument cannot be used.
 func (t *Table) Init(client redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options) {
@@ -80,8 +75,8 @@ func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 	if o.Name == "" {
 		o.Name = prefix
 	}
-	o.Prefix, o.Timers, o.Spread = prefix, newAlarms(o.Clock), ttl/spreadShare
-	o.Sending = func(client redis.UniversalClient) send.Sender { return send.NewPipeline(client) }
+	o.Prefix = prefix
+	o.ForMany(ttl)
 	t.opts, t.ttl, t.entries = o, ttl, make(map[string]*entry)
 	if o.Retention > 0 {
 		t.pasts = newPasts[lock.Past]()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/quorum"
 	"github.com/warlock-go/warlock/internal/trouble"
@@ -21,7 +22,7 @@ type backend struct {
 	box mailbox
 
 	// debts are the releases that are owed.
-	debts *wait.Debts
+	debts *debt.Debts
 
 	// troubles are those of all locks of the client.
 	troubles *trouble.Log
@@ -43,6 +44,7 @@ type server interface {
 	NewRelease(id string, used int64) *protocol.Release
 	NewSoleRelease(id string) *protocol.Release
 	NewLingeringRelease(id string, left func() time.Duration) *protocol.Release
+	End(id string)
 	Explain(doing string, err error) error
 	ExplainEnd(ctx context.Context, doing string, problem error) error
 	TakeNotes() []protocol.Note
@@ -146,6 +148,6 @@ func (b ballotBox) Register(id string, hear func(wait.Signal)) member {
 }
 
 // A voter is an ID in a ballotBox.
-type voter struct{ *quorum.Waiter }
+type voter struct{ *quorum.ID }
 
-func (v voter) Resume(server) { v.Waiter.Resume() }
+func (v voter) Resume(server) { v.ID.Resume() }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/jonboulle/clockwork"
 
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/wait"
@@ -22,11 +24,15 @@ const (
 	askShare = 3
 )
 
+// polls are the pauses of a waiter that no message wakes. So it notices early
+// when a short hold ends, and asks seldom during a long one.
+var polls = backoff.Between(4*time.Millisecond, 128*time.Millisecond)
+
 // An identity is an ID as Redis and the mailbox know it.
 type identity struct {
 	id     string
-	member member // in the mailbox, from before the first request that queues; nil: none
-	doubt  bool   // a request that was not answered may be carried out after the release
+	member member     // in the mailbox, from before the first request that queues; nil: none
+	trace  debt.Trace // of its requests
 
 	// gone is closed when nothing of the ID is left in Redis; nil: nobody waits
 	// for that.
@@ -50,7 +56,8 @@ type talk struct {
 	retains      bool      // the ID says so: it is told of others that ask
 	sent         time.Time // when the last request was sent
 	began        time.Time // the same in real time
-	cancel       func()    // ends the wait for its answer
+	asker        *waiter   // makes the request itself, and notices nothing else; nil: none does
+	cancel       func()    // ends the wait for the answer; nil: the asker waits
 	reserve      int64     // tokens that the last request asked for beside its own
 	round        int64     // of the last request, which queues; 0: requests do not queue
 	place        int64     // in the queue in Redis; 0: none
@@ -58,22 +65,29 @@ type talk struct {
 	called       bool      // a message came that was no grant, since the last request was sent
 	told         int64     // the token that a message granted for the last request; 0: none did
 	subscription int64     // of the mailbox, that the last request asked about
-	backoff      wait.Backoff
+	pauses       backoff.Pauses
 	timer        clockwork.Timer // of the next request; nil: it was never set
 }
 
-// ask makes one request for c. If the lock may be idle in another process, that
-// process was asked for it, and ask asks again for a moment.
-func (l *Lock) ask(ctx context.Context, cancel func(), c *claim) {
+// ask makes the request r of c, and has the station take in what comes of it.
+func (l *Lock) ask(ctx context.Context, c *claim, r protocol.Request) {
 	var answer protocol.Grant
-	err := send.ErrExited // if a hook of the client ends this goroutine
-	defer func() {
+	send.Call(func() (err error) {
+		answer, err = l.insist(ctx, c, r)
+		return err
+	}, func(err error) {
 		if err == nil || !l.handsOver(ctx, c) {
 			l.answered(c, answer, err)
 		}
-	}()
-	for pause, began := firstPursuit, time.Now(); ; pause *= 2 {
-		answer, err = l.request(ctx, cancel, c)
+	})
+}
+
+// insist returns the answer to r. If the lock may be idle in another process,
+// that process was asked for it, and insist asks again for a moment.
+func (l *Lock) insist(ctx context.Context, c *claim, r protocol.Request) (protocol.Grant, error) {
+	pauses := backoff.Between(firstPursuit, maxPursuit)
+	for began := time.Now(); ; r = l.prepare(c) {
+		answer, err := l.request(ctx, c, r)
 		switch {
 		case ctx.Err() == nil || err == nil:
 		case send.Unsent(err):
@@ -81,8 +95,9 @@ func (l *Lock) ask(ctx context.Context, cancel func(), c *claim) {
 		default:
 			err = errNotYet
 		}
+		pause := pauses.Full()
 		if err != nil || !answer.Asked || time.Since(began)+pause > l.pursuit() {
-			return
+			return answer, err
 		}
 		<-time.After(pause)
 	}
@@ -90,8 +105,7 @@ func (l *Lock) ask(ctx context.Context, cancel func(), c *claim) {
 
 // request makes one request, or two if the first finds that the client may not
 // publish.
-func (l *Lock) request(ctx context.Context, cancel func(), c *claim) (protocol.Grant, error) {
-	r := l.prepare(c, cancel)
+func (l *Lock) request(ctx context.Context, c *claim, r protocol.Request) (protocol.Grant, error) {
 	if r.Round > 0 {
 		l.silent.begin()
 		defer l.silent.end()
@@ -105,21 +119,27 @@ func (l *Lock) request(ctx context.Context, cancel func(), c *claim) (protocol.G
 		l.mu.Lock()
 		l.nameLocked(c, false)
 		l.mu.Unlock()
-		return l.server.Acquire(ctx, l.prepare(c, cancel))
+		return l.server.Acquire(ctx, l.prepare(c))
 	}
 	return answer, err
 }
 
-// prepare returns the next request of c, which cancel ends.
-func (l *Lock) prepare(c *claim, cancel func()) protocol.Request {
+// prepare returns the next request of c.
+func (l *Lock) prepare(c *claim) protocol.Request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c.cancel = cancel
+	return l.prepareLocked(c)
+}
+
+func (l *Lock) prepareLocked(c *claim) protocol.Request {
 	if c.id == "" {
 		l.nameLocked(c, l.retainsLocked())
 	}
 	if c.queues {
 		c.round++
+	}
+	if c.timer != nil { // a message has cut the pause short
+		c.timer.Stop()
 	}
 	if c.member == nil && (c.queues || c.retains) {
 		id := c.id
@@ -137,27 +157,31 @@ func (l *Lock) prepare(c *claim, cancel func()) protocol.Request {
 	if l.asked.IsZero() {
 		l.asked = c.began
 	}
-	r := protocol.Request{
-		ID: c.id, Mode: c.mode, TTL: l.ttl, Reserve: c.reserve, Round: c.round, Place: c.place,
+	return protocol.Request{
+		ID: c.id, Mode: c.mode, TTL: l.ttl, Reserve: c.reserve, Limit: l.limit,
+		Round: c.round, Place: c.place,
 		AskSubscribed: c.listening && counts, Channel: c.channel, Crowded: l.crowded,
 	}
-	return r
 }
 
 // nameLocked gives c an ID of its own.
 func (l *Lock) nameLocked(c *claim, retains bool) {
-	if c.doubt { // the ID that it had may have the lock
-		l.owe(identity{id: c.id, member: c.member, doubt: true})
+	if c.trace != debt.None { // of the ID that it had
+		l.owe(identity{id: c.id, member: c.member, trace: c.trace})
 	} else if c.member != nil {
 		c.member.Leave()
 	}
 	c.identity = identity{gone: c.gone}
-	c.id, c.channel = l.box.NewID(l.label)
+	label := l.label
+	if l.limit > 0 {
+		label = protocol.PermitLabel(label, l.limit)
+	}
+	c.id, c.channel = l.box.NewID(label)
 	if c.retains = retains; retains {
 		c.id = protocol.Retaining(c.id)
 	}
-	if l.Interval > 0 {
-		c.backoff = wait.Steady(l.Interval)
+	if c.pauses = polls; l.Interval > 0 {
+		c.pauses = backoff.Between(l.Interval, l.Interval)
 	}
 }
 
@@ -167,10 +191,10 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, err error) {
 	told := err == nil && !answer.Granted && c.listening && c.member.TakeRefusal(answer, c.subscription)
 	barred := false
 	l.happens(func(do []order) []order {
+		defer l.dismissLocked(c)
 		now := l.Clock.Now()
-		c.doubt = c.doubt || answer.Stray || send.Lost(err) && !send.Unsent(err)
+		c.trace.Add(debt.Of(answer, err))
 		if l.claim != c { // it was abandoned
-			c.doubt = c.doubt || err == nil
 			return append(do, order{task: withdraw, claim: c})
 		}
 		if err == nil {
@@ -180,9 +204,6 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, err error) {
 			if do, err = l.acceptLocked(c, answer, do); err == nil {
 				return do
 			}
-		}
-		if answer.Spent { // the next request needs another ID
-			l.nameLocked(c, c.retains)
 		}
 		if barred = l.note(now, err); barred {
 			return l.barLocked(c, do)
@@ -216,7 +237,7 @@ func (l *Lock) waitOnLocked(c *claim, answer protocol.Grant, told bool, do []ord
 
 // barLocked ends c, which no waiting can help.
 func (l *Lock) barLocked(c *claim, do []order) []order {
-	if c.doubt && len(l.line) > 0 { // the next call of that goroutine is not to find the lock of this one
+	if c.trace != debt.None && len(l.line) > 0 { // the goroutine's next call is not to meet that
 		l.line[0].gone = c.goneLocked()
 	}
 	return l.barred(c, do)
@@ -225,26 +246,26 @@ func (l *Lock) barLocked(c *claim, do []order) []order {
 // acceptLocked has the process hold the lock, which Redis has granted to a request
 // of c. It returns an error if the grant does not count.
 func (l *Lock) acceptLocked(c *claim, answer protocol.Grant, do []order) ([]order, error) {
-	alone := c.round <= 1 && c.place == 0 && !c.doubt
-	err := answer.NotDurable
-	if err == nil {
-		do, err = l.grantLocked(c, answer.Token, alone, do)
+	if answer.NotDurable != nil {
+		return do, answer.NotDurable
 	}
-	c.doubt = c.doubt || err != nil // the ID has the lock in Redis, and not here
-	return do, err
+	alone := c.round <= 1 && c.place == 0 && c.trace != debt.Stray
+	return l.grantLocked(c, answer.Token, alone, do)
 }
 
 // pauseLocked sets the time of the next request of c, which was refused or not
 // answered. told says that the server of the lock tells c of its grant.
 func (l *Lock) pauseLocked(c *claim, answer protocol.Grant, told bool) {
 	c.member.Resume(l.server) // the mailbox calls when it opens
-	most := min(l.ttl/askShare, askEvery)
-	pause := most
-	switch {
-	case !told || !l.box.Open() || l.Interval > 0:
-		pause = min(c.backoff.Pause(answer.Remaining), most)
-	case answer.Remaining >= 0: // the holder's lease may end then
-		pause = min(answer.Remaining+time.Millisecond, most)
+	pause := min(l.ttl/askShare, askEvery)
+	if l.Clock.Since(c.sent) >= pause { // the answer took so long that the next request is due
+		pause = 0
+	}
+	if !told || !l.box.Open() || l.Interval > 0 {
+		pause = min(pause, c.pauses.Varied())
+	}
+	if answer.Remaining >= 0 { // the holder's lease may end then. The server counts in whole ms
+		pause = min(pause, answer.Remaining+time.Millisecond)
 	}
 	if c.timer == nil {
 		c.timer = l.Clock.AfterFunc(pause, func() {
@@ -284,7 +305,7 @@ func (l *Lock) heedLocked(c *claim, do []order) []order {
 		if err == nil {
 			return granted
 		}
-		c.doubt, c.called = true, true // the lease has run out
+		c.called = true // the lease has run out
 	}
 	if c.called {
 		return l.again(c, do)
@@ -297,11 +318,11 @@ func (l *Lock) heedLocked(c *claim, do []order) []order {
 // answer alone comes back to the line when it has it.
 func (l *Lock) abandonLate(do []order) []order {
 	c := l.claim
-	if c == nil || !c.asking || time.Since(c.began) < l.ttl {
+	if c == nil || !c.asking || time.Since(c.began) < l.answerTime() {
 		return do
 	}
-	if len(l.line) > 0 && l.line[0].asks {
-		do = l.leave(l.line[0], do)
+	if c.asker != nil {
+		do = l.leave(c.asker, do)
 	}
 	return l.abandon(c, do)
 }
@@ -312,7 +333,7 @@ func (l *Lock) withdraw(c *claim) {
 	if c.timer != nil {
 		c.timer.Stop()
 	}
-	if c.place > 0 || c.doubt {
+	if c.trace != debt.None {
 		l.owe(c.identity)
 	} else {
 		l.end(c.identity)
@@ -351,24 +372,4 @@ func (i *identity) goneLocked() <-chan struct{} {
 		i.gone = make(chan struct{})
 	}
 	return i.gone
-}
-
-// logNotes logs what people are to read of the servers of a quorum.
-func (s site) logNotes() {
-	for _, n := range s.server.TakeNotes() {
-		if n.Err == nil {
-			s.log().Info("warlock: a server of the quorum votes again", "server", n.Server)
-			continue
-		}
-		s.log().Warn("warlock: a server of the quorum does not vote; the others do",
-			"server", n.Server, "error", n.Err)
-	}
-}
-
-// reportMailbox logs, once for each client, why waiters are not told of grants.
-func (s site) reportMailbox() {
-	if err := s.box.TakeTrouble(); err != nil {
-		s.log().Warn("warlock: waiters cannot be told of their grants; they ask at intervals",
-			"error", err)
-	}
 }

@@ -7,9 +7,10 @@ import (
 )
 
 // names are what the methods of a mode are called.
-var names = [...]struct{ try, unlock, unlocks string }{
-	Write: {"TryLock", "Unlock", "unlock"},
-	Read:  {"TryRLock", "RUnlock", "read-unlock"},
+var names = [...]struct{ locks, try, unlock, unlocks string }{
+	Write:  {"lock", "TryLock", "Unlock", "unlock"},
+	Read:   {"lock", "TryRLock", "RUnlock", "read-unlock"},
+	Permit: {"acquire", "TryAcquire", "Release", "release"},
 }
 
 // Do locks, runs fn, and unlocks.
@@ -18,7 +19,7 @@ func (l *Lock) Do(ctx context.Context, mode Mode, fn func(context.Context) error
 	if err != nil {
 		return err
 	}
-	return do(ctx, h, fn, func(ctx context.Context) error { return l.unlockHold(ctx, h, mode, l.ttl) })
+	return l.do(ctx, h, fn)
 }
 
 // TryDo is Do with one try. It reports whether fn ran.
@@ -27,7 +28,7 @@ func (l *Lock) TryDo(ctx context.Context, mode Mode, fn func(context.Context) er
 	if h == nil {
 		return false, err
 	}
-	return true, do(ctx, h, fn, func(ctx context.Context) error { return l.unlockHold(ctx, h, mode, l.ttl) })
+	return true, l.do(ctx, h, fn)
 }
 
 // holdKey is the context key of the Hold under which a function runs.
@@ -40,8 +41,11 @@ func HoldFrom(ctx context.Context) *Hold {
 	return h
 }
 
-// do runs fn under h, and then unlock, also if fn panics.
-func do(ctx context.Context, h *Hold, fn, unlock func(context.Context) error) error {
+// do runs fn under h, and then unlocks, also if fn panics.
+func (l *Lock) do(ctx context.Context, h *Hold, fn func(context.Context) error) error {
+	unlock := func(ctx context.Context) error {
+		return l.unlockHold(ctx, h, h.grant.mode, l.answerTime())
+	}
 	return DoUnder(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
 }
 

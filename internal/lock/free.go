@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
@@ -16,7 +17,7 @@ import (
 // How a lock is freed in Redis. What holds:
 //
 //  1. If Redis does not answer a release, or a withdrawal from the queue, that
-//     is a debt of the client (wait.Debts): it is tried again for as long as
+//     is a debt of the client (debt.Debts): it is tried again for as long as
 //     the lease or the place could last.
 //  2. A caller with a context waits for that until the lease has ended, and for patience
 //     after its context has. Without one, it waits for patience.
@@ -25,16 +26,10 @@ import (
 //  4. With MinHold, the lock of an early release stays taken in Redis until its
 //     time. No process needs to live for that. It stays taken under another ID
 //     (linger.lua), so a late message of the grant does not free it.
-const (
-	// patience is how long, in real time, an unlock keeps a caller without a context, or
-	// with one that has ended.
-	patience = time.Second
 
-	// sweepAfter is when an ID with a request in doubt is released once more.
-	// Such a request was sent on a connection that has broken. A server that
-	// has not carried it out by then hardly ever does.
-	sweepAfter = time.Second
-)
+// patience is how long, in real time, an unlock keeps a caller without a
+// context, or with a context that has ended.
+const patience = time.Second
 
 var errNoAnswer = errors.New(
 	"no answer from Redis in time: the lock is free when the lease has run out")
@@ -45,6 +40,9 @@ func (l *Lock) free(ctx context.Context, g *grant, within time.Duration) (err er
 	defer func() { // also if a hook of the client ends this goroutine
 		var released chan struct{}
 		l.happens(func(do []order) []order {
+			if g.overdue != nil {
+				g.overdue.Stop()
+			}
 			do = l.freed(do)
 			if l.freeing == 0 {
 				released, l.released = l.released, nil
@@ -61,7 +59,7 @@ func (l *Lock) free(ctx context.Context, g *grant, within time.Duration) (err er
 	deadline := g.lease.Deadline()
 	err = g.lease.Release()
 	switch {
-	case errors.Is(err, lease.ErrTaken) && !g.doubt: // nothing of it is left in Redis
+	case errors.Is(err, lease.ErrTaken) && g.trace != debt.Stray: // nothing of it is left in Redis
 		l.end(g.identity)
 	case err != nil: // what is left of it in Redis need not wait for its expiry
 		l.owe(g.identity)
@@ -95,17 +93,17 @@ func (l *Lock) release(
 	} else if g.alone && g.mode == Write && used == 0 {
 		r = l.server.NewSoleRelease(g.id)
 	}
-	err = send.ErrExited // unless releaseBy returns
-	defer func() {
-		l.end(g.identity)
-		if g.doubt || send.Broke(err) {
-			l.sweep(g.id, min(sweepAfter, l.ttl/2))
-		}
-	}()
 	patient, cancel := patientFor(ctx, within)
 	defer cancel()
-	err = l.pursue(patient, r, max(l.ttl, l.Clock.Until(deadline))) // the server counts from later than the holder
-	if isOver(err) {
+	lasts := max(l.ttl, l.Clock.Until(deadline)) // the server counts from later than the holder
+	send.Call(func() error { return l.pursue(patient, r, lasts) }, func(outcome error) {
+		i := g.identity
+		if err = outcome; send.Broke(err) { // the release may not have been sent
+			i.trace = debt.Stray
+		}
+		l.end(i)
+	})
+	if protocol.Settled(err) {
 		return err
 	}
 	return noAnswer(ctx, err)
@@ -135,7 +133,7 @@ func (g *grant) lingersUntil() (ends time.Time) {
 // lease lasts there. If ctx ends before that is over, it goes on in the background.
 func (l *Lock) pursue(ctx context.Context, r *protocol.Release, lasts time.Duration) error {
 	late, err := l.tryWithin(ctx, r)
-	if late == nil && isOver(err) {
+	if late == nil && protocol.Settled(err) {
 		return err
 	}
 	answered := make(chan error, 1)
@@ -144,7 +142,7 @@ func (l *Lock) pursue(ctx context.Context, r *protocol.Release, lasts time.Durat
 		owe()
 	} else {
 		go func() {
-			if err := <-late; isOver(err) {
+			if err := <-late; protocol.Settled(err) {
 				answered <- err
 			} else {
 				owe()
@@ -181,12 +179,6 @@ func (l *Lock) tryWithin(ctx context.Context, r *protocol.Release) (late <-chan 
 	return send.Wait(ctx, func() error { return r.Try(context.WithoutCancel(ctx)) })
 }
 
-// isOver reports whether a release with that outcome is not to be tried again.
-func isOver(err error) bool {
-	kind := protocol.KindOf(err)
-	return kind == protocol.None || kind == protocol.Final
-}
-
 // owe has Redis get back what an ID has that no goroutine has any more: the
 // lock, or a place in the queue.
 func (l *Lock) owe(i identity) {
@@ -195,35 +187,18 @@ func (l *Lock) owe(i identity) {
 			l.warn("warlock: a lock that was given up could not be released; it expires", err)
 		}
 		l.end(i)
-		if i.doubt {
-			l.sweep(i.id, min(sweepAfter, l.ttl/2))
-		}
 		l.happens(l.lookAgain) // it may have been the one that waited
 	})
 }
 
-// sweep releases an ID once more, after a time: a request in doubt may have
-// taken the lock for it, or a place in the queue, after it was released.
-func (l *Lock) sweep(id string, after time.Duration) {
-	l.debts.Owe(l.server.NewRelease(id, 0), after, l.ttl, func(error) {})
-}
-
-// end ends the registration of an ID that has nothing in Redis any more.
+// end ends an ID that was released, or needs no release.
 func (l *Lock) end(i identity) {
 	if i.member != nil {
 		i.member.Leave()
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.server.End(i.id)
+	l.debts.Sweep(i.trace, l.ttl, func() *protocol.Release { return l.server.NewRelease(i.id, 0) })
 	if i.gone != nil {
 		close(i.gone)
-	}
-}
-
-// survive logs a panic of a hook of the client, where no caller could meet it.
-// The caller defers it.
-func (s site) survive(message string) {
-	if v := recover(); v != nil {
-		s.log().Error(message, "panic", v)
 	}
 }

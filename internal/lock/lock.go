@@ -7,28 +7,33 @@
 // next, who asks Redis, and when the grant goes back. The other files carry out
 // what it says:
 //
-//   - call.go: a goroutine comes, waits, and leaves with the lock or an error.
+//   - orders.go: an event reaches the station, and its orders are carried out.
+//   - call.go: the calls that lock.
+//   - await.go: a goroutine comes, waits, and leaves with the lock or an error.
 //   - claim.go: the process asks Redis for the lock.
-//   - grant.go: the process has the lock, and hands it from goroutine to
-//     goroutine.
+//   - grant.go: the process has the lock.
+//   - hold.go: what a goroutine knows of its time with the lock.
+//   - renew.go: the lease is renewed, and Redis says whether others wait.
+//   - unlock.go: the calls that unlock.
+//   - handoff.go: the next goroutine gets the lock, and a token.
 //   - free.go: the lock goes back to Redis.
 //   - retain.go: the process keeps the lock while no goroutine uses it.
+//   - semaphore.go: the process has the lock several times.
 //
 // No mutex is held during a request to Redis.
 package lock
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A Mode is what a lock is held for.
@@ -36,8 +41,9 @@ type Mode = protocol.Mode
 
 // The modes.
 const (
-	Write = protocol.Write
-	Read  = protocol.Read
+	Write  = protocol.Write
+	Read   = protocol.Read
+	Permit = protocol.Permit // of a Semaphore
 )
 
 // The conditions that callers tell apart.
@@ -53,6 +59,8 @@ var (
 )
 
 var errUnlocked = [...]error{
+	Permit: fmt.Errorf("%w: release of a semaphore of which no permit is held; "+
+		"the usual cause is a Release after an Acquire or TryAcquire that failed", ErrNotHeld),
 	Write: fmt.Errorf("%w: unlock of an unlocked mutex; "+
 		"the usual cause is an Unlock after a LockContext or TryLock that failed", ErrNotHeld),
 	Read: fmt.Errorf("%w: read-unlock of a mutex that is not read-locked; "+
@@ -64,6 +72,10 @@ var errUnlocked = [...]error{
 type Lock struct {
 	site
 
+	// hasGrant says whether the station had a grant when mu was last held. It
+	// saves a goroutine that must ask Redis a look under mu.
+	hasGrant atomic.Bool
+
 	mu sync.Mutex // guards the following, and the grant and the claim of the station
 	station
 	news
@@ -71,6 +83,7 @@ type Lock struct {
 	turns    bool          // a goroutine has waited for another one: they take turns
 	released chan struct{} // closed when no release is under way any more; nil: nobody waits for that
 	recalled *grant        // others want it: Observers are to be told when mu is free
+	watchers []*Hold       // are to be told when others wait
 
 	rests func() // called when the station may be at rest; nil: nobody retires the lock
 }
@@ -114,23 +127,8 @@ func (l *Lock) InitLike(other *Lock, key string, past Past, rests func()) error 
 // check panics if l is a zero value.
 func (l *Lock) check() {
 	if l.server == nil {
-		panic("warlock: the mutex was not made by NewMutex or NewRWMutex")
+		panic("warlock: the lock was not made by NewMutex, NewRWMutex or NewSemaphore")
 	}
-}
-
-// happens has the station take in an event of the background, and has done what
-// follows.
-func (l *Lock) happens(event func(do []order) []order) {
-	l.mu.Lock()
-	do := l.serveLocked(event(nil))
-	recalled := l.recalled
-	l.recalled = nil
-	l.mu.Unlock()
-	if recalled != nil {
-		l.announce(Event{Kind: Recalled, Mode: recalled.mode})
-	}
-	l.carryOut(context.Background(), do)
-	l.tidy()
 }
 
 // tidy says that the station may be at rest.
@@ -152,32 +150,20 @@ func (l *Lock) Retire() (past Past, retired bool) {
 	return l.past, true
 }
 
-// carryOut does what the station wants, in the background.
-func (l *Lock) carryOut(ctx context.Context, do []order) {
-	for _, o := range do {
-		go l.perform(context.WithoutCancel(ctx), o)
-	}
+// Lost reports whether the lease under which a goroutine writes has ended.
+func (l *Lock) Lost() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.written() && l.grant.lease.Err() != nil
 }
 
-// perform does one thing that the station wants, and returns when it is done.
-func (l *Lock) perform(ctx context.Context, o order) {
-	defer l.survive("warlock: a hook of the client panicked")
-	switch o.task {
-	case ask:
-		ctx, cancel := context.WithTimeout(ctx, l.ttl) // a later answer is worth nothing
-		defer cancel()
-		// A request that is given up may overtake the release that follows. The
-		// lock is then nobody's until it is released once more (sweep). So the
-		// answer is waited for, while ctx lasts.
-		l.ask(send.WithoutDeadline(ctx), cancel, o.claim)
-	case look:
-		l.look(ctx, o.grant)
-	case withdraw:
-		l.withdraw(o.claim)
-	case free:
-		err := l.free(ctx, o.grant, patience)
-		if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
-			l.warn("warlock: an unlock in the background failed", err)
-		}
+// Waiting returns how many goroutines wait in this process, apart from the one
+// for which it asks Redis.
+func (l *Lock) Waiting() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.claim != nil && len(l.line) > 0 {
+		return len(l.line) - 1
 	}
+	return len(l.line)
 }

@@ -80,7 +80,7 @@ func (n *news) refuse(r refusal) {
 // the last request, for whose answer it waited.
 func (l *Lock) tellLocked(w *waiter) (known bool) {
 	w.problem, w.refusal = nil, refusal{}
-	if l.grant.excludes(w.mode) {
+	if l.excludes(w.mode) {
 		w.refusal = l.lastKnownLocked()
 		return true
 	}
@@ -93,12 +93,21 @@ func (l *Lock) tellLocked(w *waiter) (known bool) {
 	return w.problem != nil
 }
 
+// failLocked tells w why its call fails.
+func (l *Lock) failLocked(w *waiter) {
+	l.tellLocked(w)
+	if !w.try { // no waiting helps, so the holder does not matter
+		w.problem = l.problem
+	}
+	w.barred = !w.try || protocol.Permanent(w.problem)
+}
+
 // tellLastLocked is tellLocked for a goroutine that gives up, while an answer may be
 // under way.
 func (l *Lock) tellLastLocked(w *waiter) {
 	known := l.tellLocked(w)
 	silent := !l.asked.IsZero() && time.Since(l.asked) >= silentFor
-	if w.problem == nil && (!known || silent && !l.grant.excludes(w.mode)) {
+	if w.problem == nil && (!known || silent && !l.excludes(w.mode)) {
 		w.problem = errNotYet
 	}
 }
@@ -106,6 +115,9 @@ func (l *Lock) tellLastLocked(w *waiter) {
 // lastKnownLocked returns who has the lock, as far as this process knows.
 func (l *Lock) lastKnownLocked() refusal {
 	g := l.grant
+	if l.limit > 0 && l.excludes(Permit) { // no other process has a permit
+		g = l.permits[0]
+	}
 	if g == nil || g.holders == 0 {
 		return l.refusal
 	}
@@ -130,43 +142,41 @@ func (l *Lock) failure(w *waiter) error {
 	if w.problem != nil && errors.Is(w.problem, errNotYet) {
 		w.problem = notYet(l.server)
 	}
-	switch {
-	case w.barred:
+	if w.barred {
 		send.Repanic(w.problem)
-		return l.server.Explain("lock", w.problem)
-	case w.ctx.Err() != nil:
-		return l.ended(w.ctx, w.problem, w.refusal)
+	} else if w.ctx.Err() != nil {
+		return l.ended(w)
 	}
-	return l.server.Explain("lock", w.problem)
+	return l.server.Explain(names[w.mode].locks, w.problem)
 }
 
 // exhausted returns the error of a call whose tries are used up.
 func (l *Lock) exhausted(w *waiter) error {
+	doing := names[w.mode].locks
 	if w.problem != nil {
-		return l.server.Explain("lock",
+		return l.server.Explain(doing,
 			fmt.Errorf("%w (%d tries): %w", protocol.ErrUnavailable, l.Attempts, w.problem))
 	}
-	err := l.server.Explain("lock", fmt.Errorf("%w in %d tries", ErrNotAcquired, l.Attempts))
+	err := l.server.Explain(doing, fmt.Errorf("%w in %d tries", ErrNotAcquired, l.Attempts))
 	return l.busy(err, w.refusal)
 }
 
-// ended returns the error of a wait that ended with ctx. problem is what was
-// wrong when Redis was last asked, or nil. last says who had the lock, if that
-// is known.
-func (s site) ended(ctx context.Context, problem error, last refusal) error {
-	limit, limited := context.Cause(ctx).(waitLimit)
+// ended returns the error of a call whose context has ended.
+func (l *Lock) ended(w *waiter) error {
+	doing := names[w.mode].locks
+	limit, limited := context.Cause(w.ctx).(waitLimit)
 	within := time.Duration(limit)
 	switch {
-	case problem != nil && limited:
-		return s.server.Explain("lock",
-			fmt.Errorf("%w (tried for %v): %w", protocol.ErrUnavailable, within, problem))
-	case problem != nil:
-		return s.server.ExplainEnd(ctx, "lock", problem)
+	case w.problem != nil && limited:
+		return l.server.Explain(doing,
+			fmt.Errorf("%w (tried for %v): %w", protocol.ErrUnavailable, within, w.problem))
+	case w.problem != nil:
+		return l.server.ExplainEnd(w.ctx, doing, w.problem)
 	case limited:
 		err := fmt.Errorf("%w within %v", ErrNotAcquired, within)
-		return s.busy(s.server.Explain("lock", err), last)
+		return l.busy(l.server.Explain(doing, err), w.refusal)
 	}
-	return s.busy(s.server.ExplainEnd(ctx, "lock", nil), last)
+	return l.busy(l.server.ExplainEnd(w.ctx, doing, nil), w.refusal)
 }
 
 // A Busy returns the error that says who had a lock when it was last asked for:
@@ -203,4 +213,24 @@ func (o *Options) LimitWait(ctx context.Context) (limited context.Context, stop 
 	limited, cancel := context.WithCancelCause(ctx)
 	timer := o.Clock.AfterFunc(o.MaxWait, func() { cancel(waitLimit(o.MaxWait)) })
 	return limited, func() { timer.Stop(); cancel(nil) }
+}
+
+// logNotes logs what people are to read of the servers of a quorum.
+func (s site) logNotes() {
+	for _, n := range s.server.TakeNotes() {
+		if n.Err == nil {
+			s.log().Info("warlock: a server of the quorum votes again", "server", n.Server)
+			continue
+		}
+		s.log().Warn("warlock: a server of the quorum does not vote; the others do",
+			"server", n.Server, "error", n.Err)
+	}
+}
+
+// reportMailbox logs, once for each client, why waiters are not told of grants.
+func (s site) reportMailbox() {
+	if err := s.box.TakeTrouble(); err != nil {
+		s.log().Warn("warlock: waiters cannot be told of their grants; they ask at intervals",
+			"error", err)
+	}
 }

@@ -180,7 +180,7 @@ func (l *Lock) pathLocked(g *grant, w *waiter) Path {
 	switch {
 	case g.idle:
 		return ByRetention
-	case g.users > 0 && w.mode == Write:
+	case g.users > 0 && w.mode != Read:
 		return ByHandOff
 	case g.users > 0:
 		return ByShare

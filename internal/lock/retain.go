@@ -36,7 +36,7 @@ import (
 //
 // A request that does not queue asks the holder, who gives the lock back or
 // answers that it is in use (answer). For a moment, the asker asks Redis again
-// and again (ask).
+// and again (insist).
 //
 // To retain costs something if others want the lock: they wait for a message
 // more. So this process retains a lock only if it has used it before, not long
@@ -155,6 +155,7 @@ func (l *Lock) recallLocked(g *grant, s wait.Signal, do []order) []order {
 		return do
 	}
 	if g.hears || g.listening { // else the mailbox may just have opened
+		g.others = true
 		do = l.wantLocked(g, do)
 	}
 	if s.Token != 0 {
@@ -181,15 +182,15 @@ func (l *Lock) wantLocked(g *grant, do []order) []order {
 
 // answer answers requests that do not queue: the lock is in use.
 func (l *Lock) answer(g *grant) {
-	defer l.survive("warlock: an answer to another process panicked")
-	defer func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		g.answering = false
-	}()
 	ctx, cancel := context.WithTimeout(context.Background(), l.pursuit())
 	defer cancel()
-	_, _ = send.Wait(ctx, func() error { return l.server.Busy(ctx, g.id, l.ttl) })
+	_, err := send.Wait(ctx, func() error { return l.server.Busy(ctx, g.id, l.ttl) })
+	if send.IsPanic(err) {
+		l.log().Error("warlock: an answer to another process panicked", "panic", err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g.answering = false
 }
 
 // pursuit is for how long a request that does not queue waits for a holder's
@@ -212,7 +213,7 @@ func (l *Lock) Yield(ctx context.Context) error {
 	}
 	l.mu.Unlock()
 	for _, o := range do {
-		err := l.free(ctx, o.grant, l.ttl)
+		err := l.free(ctx, o.grant, l.answerTime())
 		send.Repanic(err)
 		if err != nil && !errors.Is(err, lease.ErrLost) { // else it was nobody's
 			return err

@@ -19,7 +19,12 @@ type station struct {
 	grant *grant    // what Redis has granted to this process; nil: nothing
 	claim *claim    // this process's request for the lock; nil: none
 
-	lost    []*grant // each ended while goroutines read under it, and some still do
+	// Of a semaphore, which the process may have several times: each goroutine holds under a grant
+	// of its own, a permit.
+	limit   int      // how many permits all processes may have; 0: the lock is no semaphore
+	permits []*grant // those under which goroutines hold, the oldest first; grant is nil then
+
+	lost    []*grant // each ended while goroutines shared the lock under it, and some still do
 	freeing int      // grants that go back to Redis, which has not answered yet
 	looking bool     // Redis was asked whether others wait, and has not answered yet
 	looked  bool     // it has answered that others do. The next look comes later
@@ -76,7 +81,7 @@ func (g *grant) covers(mode Mode) bool {
 	switch {
 	case g == nil || g.mode != mode || g.spent:
 		return false
-	case mode == Write:
+	case mode != Read:
 		return g.holders == 0
 	}
 	return !g.wanted && !g.unsure
@@ -88,12 +93,23 @@ func (g *grant) excludes(mode Mode) bool {
 	return g != nil && g.holders > 0 && (g.mode == Write || mode == Write)
 }
 
+// excludes reports whether goroutines of this process hold beside which none can hold for mode.
+func (s *station) excludes(mode Mode) bool {
+	return s.grant.excludes(mode) || s.limit > 0 && len(s.permits) >= s.limit
+}
+
+// returns reports whether the process must know that a release is done before it asks Redis:
+// what it asks for may be on its way back.
+func (s *station) returns() bool {
+	return s.freeing > 0 && len(s.permits)+s.freeing >= s.limit
+}
+
 // settle brings the station to rest, and appends to do what is to be done.
 func (s *station) settle(do []order) []order {
 	// 1. The first in line holds the lock, as long as the grant covers it.
 	for len(s.line) > 0 && s.grant.covers(s.line[0].mode) {
 		do = append(do, order{task: hold, to: s.line[0], grant: s.grant})
-		s.grant.holders++
+		s.begin()
 		s.leaveLine(0)
 	}
 	// 2. A grant that nobody uses goes back, if anybody else wants the lock.
@@ -116,6 +132,14 @@ func (s *station) settle(do []order) []order {
 	return do
 }
 
+// begin has one more goroutine hold under the grant.
+func (s *station) begin() {
+	s.grant.holders++
+	if s.limit > 0 {
+		s.permits, s.grant = append(s.permits, s.grant), nil
+	}
+}
+
 // failTries fails the tries for which hopeless reports true.
 func (s *station) failTries(hopeless func(w *waiter) bool, do []order) []order {
 	if s.tries == 0 {
@@ -134,10 +158,10 @@ func (s *station) failTries(hopeless func(w *waiter) bool, do []order) []order {
 
 // taken reports whether it is known that w cannot have the lock at once.
 func (s *station) taken(w *waiter) bool {
-	if s.grant.excludes(w.mode) {
+	if s.excludes(w.mode) {
 		return true
 	}
-	return s.freeing == 0 && !s.looking && (s.claim == nil || !s.claim.asking)
+	return !s.returns() && !s.looking && (s.claim == nil || !s.claim.asking)
 }
 
 // needs reports whether the first in line needs a claim for mode.
@@ -145,7 +169,10 @@ func (s *station) needs(mode Mode) bool {
 	if len(s.line) == 0 || s.line[0].mode != mode {
 		return false
 	}
-	return s.grant == nil || s.grant.mode == Read && mode == Write && s.waits()
+	if s.grant == nil {
+		return !s.excludes(mode)
+	}
+	return s.grant.mode == Read && mode == Write && s.waits()
 }
 
 // waits reports whether a goroutine waits with the first in line that is no try.
@@ -163,7 +190,7 @@ func (s *station) waits() bool {
 
 // askForFirst asks Redis what the first in line needs to know.
 func (s *station) askForFirst(do []order) []order {
-	if len(s.line) == 0 || s.freeing > 0 {
+	if len(s.line) == 0 || s.returns() {
 		return do
 	}
 	mode := s.line[0].mode
@@ -219,7 +246,7 @@ func (s *station) admit(mode Mode) bool {
 	if len(s.line) > 0 || !s.grant.covers(mode) {
 		return false
 	}
-	s.grant.holders++
+	s.begin()
 	return true
 }
 
@@ -253,6 +280,9 @@ func (s *station) unlock(g *grant, spent bool, do []order) []order {
 			do = s.sendBack(g, do)
 		}
 		return s.settle(do)
+	}
+	if i := slices.Index(s.permits, g); i >= 0 { // the next in line takes it, unless it is spent
+		s.permits, s.grant = slices.Delete(s.permits, i, i+1), g
 	}
 	if g.holders == 0 {
 		g.spent = g.spent || spent
@@ -385,9 +415,13 @@ func (s *station) freed(do []order) []order {
 }
 
 // lose takes in that the lease of g has ended. The goroutines behind one that
-// writes wait for its unlock, as those of a sync.Mutex do. Those behind readers
+// writes wait for its unlock, as those of a sync.Mutex do. Those behind readers, or permits,
 // do not.
 func (s *station) lose(g *grant, do []order) []order {
+	if i := slices.Index(s.permits, g); i >= 0 {
+		s.permits, s.lost = slices.Delete(s.permits, i, i+1), append(s.lost, g)
+		return s.settle(do)
+	}
 	if s.grant != g || g.mode == Write {
 		return s.giveBack(g, do)
 	}
@@ -423,6 +457,7 @@ func (s *station) written() bool {
 // atRest reports whether the process has nothing of the lock, and nobody here
 // wants it.
 func (s *station) atRest() bool {
-	return len(s.line) == 0 && s.grant == nil && s.claim == nil && len(s.lost) == 0 &&
+	return len(s.line) == 0 && s.grant == nil && s.claim == nil &&
+		len(s.lost) == 0 && len(s.permits) == 0 &&
 		s.freeing == 0 && !s.looking
 }

@@ -29,6 +29,7 @@ func TestStationInAllOrders(t *testing.T) {
 	if t.Failed() { // the others may have very many stories now
 		return
 	}
+	semaphores(t)
 	for load, faults := range map[string][]world{
 		"0w 0w 1w": each, "0r 0w 1r": each, "0r 0r 1w": each,
 		"0W 0w 1w": each, "0R 0r 1w": each, "0r 0W 1r": each,
@@ -39,6 +40,28 @@ func TestStationInAllOrders(t *testing.T) {
 			t.Parallel()
 			for _, w := range faults {
 				w.mayFail(t, load)
+			}
+		})
+	}
+}
+
+// semaphores does the same for semaphores.
+func semaphores(t *testing.T) {
+	each := []world{{}, {deaf: 1}, {mute: 1}, {leaves: 1}, {ends: 1}, {wipes: 1}, {slow: 1}, {rings: 1}}
+	for _, c := range []struct {
+		load   string
+		limit  int
+		faults []world
+	}{
+		{"0p 0p 1p", 1, each}, {"0p 0p 1p", 2, each}, {"0p 0p 0p", 2, each},
+		{"0p 0P 1p", 2, []world{{}, {mute: 1}}}, {"0P 0P 1P", 2, each[:1]}, {"0p 0p 1p 1p", 2, each[:1]},
+	} {
+		t.Run(fmt.Sprintf("%s, limit %d", c.load, c.limit), func(t *testing.T) {
+			t.Parallel()
+			for _, w := range c.faults {
+				w.limit = c.limit
+				w.stations[0].limit, w.stations[1].limit = c.limit, c.limit
+				w.mayFail(t, c.load)
 			}
 		})
 	}
@@ -86,6 +109,7 @@ type world struct {
 	mail     []letter // under way, in any order
 	ids      int
 	retains  bool
+	limit    int // how many permits there are, if the lock is a semaphore
 
 	ticks   int    // how often time went by since a goroutine last got on
 	asks    int    // how many requests there were for the lock since then
@@ -106,7 +130,8 @@ type actor struct {
 	process int
 	waiter  *waiter
 	state   stage
-	told    bool // its process has heard what came of a request since it came
+	told    bool   // its process has heard what came of a request since it came
+	under   string // the ID by which it holds, or held
 }
 
 type stage int
@@ -152,10 +177,13 @@ const (
 func (w *world) people(load string) {
 	for _, word := range strings.Fields(load) {
 		mode, try := Write, word[1] < 'a'
-		if strings.ToLower(word[1:]) == "r" {
+		switch strings.ToLower(word[1:]) {
+		case "r":
 			mode = Read
+		case "p":
+			mode = Permit
 		}
-		w.actors = append(w.actors, actor{int(word[0] - '0'), &waiter{mode: mode, try: try}, away, false})
+		w.actors = append(w.actors, actor{process: int(word[0] - '0'), waiter: &waiter{mode: mode, try: try}})
 	}
 }
 
@@ -198,7 +226,7 @@ func (w *world) fault(ended bool) string {
 	readers, writers := 0, 0
 	for i, a := range w.actors {
 		switch {
-		case a.state == holding && a.waiter.mode == Read:
+		case a.state == holding && a.waiter.mode != Write:
 			readers++
 		case a.state == holding:
 			writers++
@@ -220,6 +248,9 @@ func (w *world) fault(ended bool) string {
 	}
 	if !w.deleted && (writers > 1 || writers == 1 && readers > 0) {
 		return "two hold what excludes the other"
+	}
+	if !w.deleted && w.limit > 0 && readers > w.limit {
+		return "more hold a permit than there are"
 	}
 	if !ended {
 		return ""
@@ -276,6 +307,8 @@ func (w *world) steps(to func(what func() string, then *world)) {
 					g := s.grant
 					if a.state == bereft && a.waiter.mode == Read {
 						g = s.lost[0]
+					} else if w.limit > 0 {
+						g = s.permit(a.under)
 					}
 					w.do(a.process, s.unlock(g, spent, nil))
 				})
@@ -303,19 +336,21 @@ func (w *world) steps(to func(what func() string, then *world)) {
 		}
 	}
 	for p := range w.stations {
-		if g := w.stations[p].grant; g != nil && !g.spent && w.ends > 0 {
-			step(text("the lease %s of process %d ends", g.id, p), func(w *world) {
-				w.ends--
-				w.lose(p, w.stations[p].grant)
-				w.release(g.id)
-			})
-		}
-		if g := w.stations[p].grant; g != nil && w.wipes > 0 && slices.Contains(w.lock, g.id) {
-			step(text("the lock of %s is deleted in Redis", g.id), func(w *world) {
-				w.wipes--
-				w.deleted = true
-				w.release(g.id)
-			})
+		for _, g := range w.stations[p].grants() {
+			if !g.spent && w.ends > 0 {
+				step(text("the lease %s of process %d ends", g.id, p), func(w *world) {
+					w.ends--
+					w.lose(p, g.id)
+					w.release(g.id)
+				})
+			}
+			if w.wipes > 0 && slices.Contains(w.lock, g.id) {
+				step(text("the lock of %s is deleted in Redis", g.id), func(w *world) {
+					w.wipes--
+					w.deleted = true
+					w.release(g.id)
+				})
+			}
 		}
 	}
 	if moved {
@@ -337,15 +372,33 @@ func (w *world) steps(to func(what func() string, then *world)) {
 	}
 }
 
+// grants returns those whose leases have not ended.
+func (s *station) grants() []*grant {
+	if s.grant == nil {
+		return s.permits
+	}
+	return append([]*grant{s.grant}, s.permits...)
+}
+
+// permit returns the grant with that ID under which a goroutine holds, or held, a permit.
+func (s *station) permit(id string) *grant {
+	for _, g := range slices.Concat(s.permits, s.lost) {
+		if g.id == id {
+			return g
+		}
+	}
+	return nil
+}
+
 // sleeps reports whether a timer is to wake s.
 func sleeps(s station) bool { return s.claim != nil && s.claim.queues || s.looked && len(s.line) > 0 }
 
 // mayGoOn reports whether a process may go on with a grant after an unlock.
 func (w *world) mayGoOn(s *station) bool {
 	if len(s.line) > 0 {
-		return s.line[0].mode == Write
+		return s.line[0].mode != Read
 	}
-	return w.retains
+	return w.retains && w.limit == 0
 }
 
 func (w *world) deliver(i int, l letter, step func(func() string, func(*world))) {
@@ -393,6 +446,9 @@ func (w *world) do(process int, orders []order) {
 		case hold, fail:
 			i := slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == o.to })
 			w.actors[i].state = holding
+			if o.task == hold {
+				w.actors[i].under = o.grant.id
+			}
 			if o.task == fail {
 				w.actors[i].state = failed
 				if s := &w.stations[process]; !w.actors[i].told && !w.knows(s) {
@@ -414,7 +470,7 @@ func (w *world) do(process int, orders []order) {
 				return l.task == ask && l.about == o.claim.id && l.kind < grants
 			}
 			switch {
-			case w.stations[process].freeing > 0 && o.claim.round == 1: // it has no place in the queue yet
+			case w.stations[process].returns() && o.claim.round == 1: // it has no place in the queue yet
 				w.wrong = "a process asks for the lock that it gives back"
 			case slices.ContainsFunc(w.mail, underWay):
 				w.wrong = "two requests of an ID are under way"
@@ -435,7 +491,7 @@ func (w *world) do(process int, orders []order) {
 // goroutine has the lock, or waits for it, and the last request was answered.
 func (w *world) knows(s *station) bool {
 	waits := func(w *waiter) bool { return !w.try }
-	return s.grant != nil && s.grant.holders > 0 && !s.blind || s.written() ||
+	return s.grant != nil && s.grant.holders > 0 && !s.blind || s.written() || s.excludes(Read) ||
 		!s.blind && slices.ContainsFunc(s.line, waits)
 }
 
@@ -457,7 +513,7 @@ func (w *world) hear(l letter) {
 	case l.kind == grants && mine && l.round == s.claim.round, // and no later request is under way
 		l.task == ask && l.kind == answer && l.yes && mine:
 		if s.grant != nil { // an older one, whose lease has ended
-			w.bereave(l.process)
+			w.bereave(l.process, s.grant.id)
 		}
 		do = s.granted(&grant{mode: s.claim.mode, tenure: tenure{identity: identity{id: l.about}}}, nil)
 	case l.task == ask && mine && l.kind == silent:
@@ -469,7 +525,7 @@ func (w *world) hear(l letter) {
 	case l.task == free:
 		do = s.freed(nil)
 	case l.task == look && l.lost:
-		w.lose(l.process, g)
+		w.lose(l.process, g.id)
 		do = s.saw(g, true, false, nil)
 	case l.task == look:
 		do = s.saw(g, l.kind == answer, l.yes, nil)
@@ -478,17 +534,19 @@ func (w *world) hear(l letter) {
 }
 
 // lose has a process take in that a lease has ended.
-func (w *world) lose(process int, g *grant) {
-	if w.stations[process].grant != g {
-		return
+func (w *world) lose(process int, id string) {
+	for _, g := range w.stations[process].grants() {
+		if g.id == id {
+			w.bereave(process, id)
+			w.do(process, w.stations[process].lose(g, nil))
+			return
+		}
 	}
-	w.bereave(process)
-	w.do(process, w.stations[process].lose(g, nil))
 }
 
-func (w *world) bereave(process int) {
+func (w *world) bereave(process int, id string) {
 	for i, a := range w.actors {
-		if a.process == process && a.state == holding {
+		if a.process == process && a.state == holding && a.under == id {
 			w.actors[i].state = bereft
 		}
 	}
@@ -515,7 +573,7 @@ func (w *world) serve(l letter) {
 }
 
 func (w *world) acquire(l letter) bool {
-	if len(w.queue) == 0 && (len(w.lock) == 0 || l.mode == Read && !w.writes) {
+	if len(w.queue) == 0 && (len(w.lock) == 0 || l.mode != Write && !w.writes && !w.full()) {
 		w.lock, w.writes = append(slices.Clone(w.lock), l.about), l.mode == Write
 		return true
 	}
@@ -537,12 +595,15 @@ func (w *world) acquire(l letter) bool {
 	return false
 }
 
+// full reports whether all permits of a semaphore are held.
+func (w *world) full() bool { return w.limit > 0 && len(w.lock) >= w.limit }
+
 func (w *world) release(id string) {
 	w.lock = slices.DeleteFunc(slices.Clone(w.lock), func(held string) bool { return held == id })
 	w.queue = slices.DeleteFunc(slices.Clone(w.queue), func(e place) bool { return e.id == id })
 	for len(w.queue) > 0 {
 		first := w.queue[0]
-		if len(w.lock) > 0 && (w.writes || first.mode == Write) {
+		if len(w.lock) > 0 && (w.writes || first.mode == Write || w.full()) {
 			return
 		}
 		w.queue = w.queue[1:]
@@ -576,6 +637,11 @@ func (w *world) clone() *world {
 		for i, g := range s.lost {
 			g := *g
 			s.lost[i] = &g
+		}
+		s.permits = slices.Clone(s.permits)
+		for i, g := range s.permits {
+			g := *g
+			s.permits[i] = &g
 		}
 		if s.claim != nil {
 			k := *s.claim
@@ -625,8 +691,8 @@ func (w *world) name() uint64 {
 	for i := range w.stations {
 		s := &w.stations[i]
 		flags(s.looking, s.looked, s.blind, s.grant != nil, s.claim != nil)
-		put(s.freeing, len(s.lost), len(s.line))
-		for _, g := range s.lost {
+		put(s.freeing, len(s.lost), len(s.line), len(s.permits))
+		for _, g := range slices.Concat(s.lost, s.permits) {
 			put(number(g.id), g.holders)
 		}
 		for _, l := range s.line {
@@ -643,6 +709,9 @@ func (w *world) name() uint64 {
 	}
 	for _, a := range w.actors {
 		put(int(a.state))
+		if w.limit > 0 && (a.state == holding || a.state == bereft) {
+			put(number(a.under))
+		}
 		flags(a.told && a.waiter.try && a.state == waiting)
 	}
 	put(len(w.lock), len(w.queue))

@@ -36,14 +36,14 @@ func (l *Lock) unwatchLocked() {
 }
 
 // lookAround logs that goroutines wait behind one holder for longer than the
-// ttl.
+// ttl. Behind those who hold permits, that is the usual case.
 func (l *Lock) lookAround() {
 	l.mu.Lock()
 	s, last := &l.stuck, l.lastKnownLocked()
 	behind, waited := last.holder, l.Clock.Since(s.since)         // by the lock's clock, too
 	known := l.problem == nil && l.Clock.Since(last.at) < l.ttl/2 // a claim asks more often than that
-	long := len(l.line) > 0 && known && behind != "" && behind == s.behind && s.gots == s.before &&
-		behind != s.warned && waited >= l.ttl
+	same := behind != "" && behind == s.behind && s.gots == s.before
+	long := l.limit == 0 && len(l.line) > 0 && known && same && behind != s.warned && waited >= l.ttl
 	if long {
 		s.warned = behind
 	}

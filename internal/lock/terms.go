@@ -54,6 +54,16 @@ type Options struct {
 	Spread  time.Duration                           // a renewal may be ahead of its time by up to that
 }
 
+// spreadShare is the share of the ttl over which the renewals of leases that
+// were granted together are spread, each time further.
+const spreadShare = 12
+
+// ForMany makes o serve many leases of that ttl: they have one timer, and are renewed together.
+func (o *Options) ForMany(ttl time.Duration) {
+	o.Timers, o.Spread = lease.NewAlarms(o.Clock), ttl/spreadShare
+	o.Sending = func(client redis.UniversalClient) send.Sender { return send.NewPipeline(client) }
+}
+
 // complete sets what is left to the lock named key.
 func (o *Options) complete(key string) {
 	o.Prefix = cmp.Or(o.Prefix, key)
@@ -114,6 +124,16 @@ func newTerms(b backend, ttl time.Duration, o Options) *terms {
 	}
 	t.silent.report = t.reportSilence
 	return t
+}
+
+// answerTime returns for how long, in real time, an answer of Redis is waited
+// for: no grant is worth anything after the ttl. A short ttl of a fake clock says
+// nothing of how long an answer takes.
+func (t *terms) answerTime() time.Duration {
+	if t.Clock == RealClock {
+		return t.ttl
+	}
+	return max(t.ttl, patience)
 }
 
 // reportSilence logs that Redis has not answered for that time, and why if that is known.

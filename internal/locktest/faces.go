@@ -8,6 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 // Many tests do the same with each type of lock, for readers and for writers.
@@ -51,12 +52,11 @@ type Process struct {
 	InUse func() int
 }
 
-// Unused fails the test if p keeps an id.
+// Unused fails the test if p keeps an id. It waits for requests that go on in
+// the background.
 func (p Process) Unused(t testing.TB) {
 	t.Helper()
-	if n := p.InUse(); n != 0 {
-		t.Errorf("%d ids are in use, want none", n)
-	}
+	redistest.Eventually(t, func() bool { return p.InUse() == 0 }, "no id is in use")
 }
 
 // A Kind makes a process whose locks have one type.
@@ -78,7 +78,7 @@ var Kinds = map[string]Kind{
 	"Keyed": func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Process {
 		k := warlock.NewKeyed(client, Prefix, ttl, opts...)
 		return Process{func(id string) (writes, reads Face) {
-			return WritesOfID(k, id), readsOfID(k, id)
+			return WritesOfID(k, id), ReadsOfID(k, id)
 		}, k.Len}
 	},
 }
@@ -131,8 +131,8 @@ func WritesOfID(k *warlock.Keyed, id string) Face {
 	}
 }
 
-// readsOfID returns the face of an id of k that reads.
-func readsOfID(k *warlock.Keyed, id string) Face {
+// ReadsOfID returns the face of an id of k that reads.
+func ReadsOfID(k *warlock.Keyed, id string) Face {
 	return Face{
 		func() { k.RLock(id) },
 		func(ctx context.Context) error { return k.RLockContext(ctx, id) },

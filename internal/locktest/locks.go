@@ -24,9 +24,7 @@ func NewKeyed(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *w
 // Unused fails the test if k keeps anything.
 func Unused(t testing.TB, k *warlock.Keyed) {
 	t.Helper()
-	if n := k.Len(); n != 0 {
-		t.Errorf("%d ids are in use, want none", n)
-	}
+	Process{InUse: k.Len}.Unused(t)
 }
 
 // NewRW returns an RWMutex on Key with a client of its own, as another process
@@ -76,6 +74,10 @@ func Counted(s *redistest.Server, opts ...warlock.Option) (*warlock.Mutex, *cloc
 	count := redistest.CountScripts(client)
 	return warlock.NewMutex(client, Key, Long, append(opts, warlock.WithClock(clock))...), clock, count
 }
+
+// Timeless gives a lock a clock that stands still. However slow the machine is,
+// a reader then joins other readers without a request.
+func Timeless() warlock.Option { return warlock.WithClock(clockwork.NewFakeClock()) }
 
 // CountTrips counts the round trips of a client from now on.
 func CountTrips(client *redis.Client) *atomic.Int64 {

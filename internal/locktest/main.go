@@ -11,8 +11,6 @@ import (
 	"reflect"
 	"regexp"
 	"runtime"
-	"runtime/debug"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -31,24 +29,13 @@ import (
 func Main(m *testing.M) {
 	logging.Disable()                              // go-redis's: clients are broken on purpose
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // clients are broken on purpose
-	_ = flag.Set("test.parallel", parallel())
+	_ = flag.Set("test.parallel", "16")            // they mostly wait. More of them stall each other at their start
 	code := m.Run()
 	if left := goroutinesLeft(); code == 0 && left != "" {
 		fmt.Println("FAIL: the library left goroutines:\n" + left)
 		code = 1
 	}
 	os.Exit(code)
-}
-
-// parallel returns how many tests run in parallel unless the command line says
-// otherwise. They mostly wait. With -race they also need much of two processors.
-func parallel() string {
-	info, _ := debug.ReadBuildInfo() // nil if the build has none
-	race := debug.BuildSetting{Key: "-race", Value: "true"}
-	if info != nil && slices.Contains(info.Settings, race) {
-		return "16"
-	}
-	return "40"
 }
 
 // goroutinesLeft returns the stack of a goroutine of the library, if there
@@ -89,6 +76,9 @@ func LibraryGoroutine() string {
 // Long is a ttl that no test outlives. A waiter that is woken within it was told: it would
 // not ask by itself in time.
 const Long = 10 * time.Minute
+
+// Short is a ttl that a test can wait out. A lease of it lasts on a busy machine too.
+const Short = 2 * time.Second
 
 // NewMutex returns a Mutex on key with a client of its own, as another process
 // would have.

@@ -75,14 +75,23 @@ func (r *Retainer) WantGone(why string) {
 
 // Takings are the ways in which another process takes a lock.
 var Takings = map[string]func(f Face) error{
-	"LockContext": func(f Face) error { return f.LockContext(context.Background()) },
-	"TryLockContext": func(f Face) error {
-		ok, err := f.TryLockContext(context.Background())
-		if err == nil && !ok {
-			err = errors.New("it is taken")
+	"LockContext":    func(f Face) error { return f.LockContext(context.Background()) },
+	"TryLockContext": tryRetained,
+}
+
+// tryRetained tries a retained lock. A try waits for the holder for 25 to 50 ms,
+// and a busy machine may need longer. So a try that has waited is made again.
+func tryRetained(f Face) error {
+	for range 5 {
+		began := time.Now()
+		if ok, err := f.TryLockContext(context.Background()); ok || err != nil {
+			return err
 		}
-		return err
-	},
+		if time.Since(began) < 20*time.Millisecond {
+			break
+		}
+	}
+	return errors.New("it is taken")
 }
 
 // RetainedMutex returns a Mutex that stays with its process.

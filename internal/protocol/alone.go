@@ -2,7 +2,6 @@ package protocol
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 
 	"github.com/redis/go-redis/v9"
@@ -15,19 +14,15 @@ import (
 // begun and never ended would cost each lease in the slot. A script of one key reaches the node
 // that has the key, or that would have it. So a lease is then renewed key by key.
 
-//go:embed alone.lua
-var aloneSource string
-
-var aloneScript = newScript(aloneSource)
-
 // The places of keys in Lock.keys, as lock.lua has them.
 const (
 	lockKey    = 0
 	fenceKey   = 1
 	readersKey = 4
-
-	shared = "warlock:readers" // the value of a lock that readers hold
 )
+
+// sharedBy has the value of a lock that is held in a mode beside others.
+var sharedBy = map[Mode]string{Read: "warlock:readers", Permit: "warlock:permits"}
 
 // slotMoves reports whether err says that a cluster moves the slot of a script's keys.
 func slotMoves(err error) bool {
@@ -42,15 +37,15 @@ func (l *Lock) renewAlone(ctx context.Context, r Renewal, copies *send.Copies) e
 	}
 	ttl := r.TTL.Milliseconds()
 	value := r.ID
-	if r.Mode == Read {
+	if r.Mode != Write {
 		if err := prolong(readersKey, ttl, r.ID, modes[Read]); err != nil {
 			return err
 		}
-		value = shared
+		value = sharedBy[r.Mode]
 	}
 	err := prolong(lockKey, ttl, value)
-	if errors.Is(err, ErrNotHeld) && r.Mode == Write && r.Token == 0 { // the caller does not know the mode
-		r.Mode = Read
+	if errors.Is(err, ErrNotHeld) && r.Mode < Permit && r.Token == 0 {
+		r.Mode++ // the caller does not know it
 		return l.renewAlone(ctx, r, copies)
 	}
 	if err == nil {
@@ -60,15 +55,4 @@ func (l *Lock) renewAlone(ctx context.Context, r Renewal, copies *send.Copies) e
 		_ = prolong(fenceKey, fenceTTL(r.TTL), "") // it outlives the lease by minutes in any case
 	}
 	return err
-}
-
-// renewAloneLater is renewAlone on a goroutine of its own, which calls done.
-func (l *Lock) renewAloneLater(
-	ctx context.Context, r Renewal, copies *send.Copies, done func(waiting bool, err error),
-) {
-	go func() {
-		err := send.ErrExited // if a hook of the client ends this goroutine
-		defer func() { done(false, err) }()
-		err = l.renewAlone(ctx, r, copies)
-	}()
 }

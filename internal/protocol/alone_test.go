@@ -18,7 +18,7 @@ type tryAgain struct{}
 func (tryAgain) Error() string { return "TRYAGAIN Multiple keys request during rehashing of slot" }
 func (tryAgain) RedisError()   {}
 
-// While a slot moves, leases in it live on, of a writer and of a reader. A renewal still says no
+// While a slot moves, leases in it live on, of a writer, a reader and a permit. A renewal still says no
 // to an ID that does not hold the lock, and never makes a key.
 func TestRenewalWhileASlotMoves(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
@@ -32,13 +32,13 @@ func TestRenewalWhileASlotMoves(t *testing.T) {
 		}
 		moving.AddHook(redistest.Hook{Process: refuse})
 		whole, l := newLock(t, s.Client()), newLock(t, moving)
-		for _, mode := range []protocol.Mode{protocol.Write, protocol.Read} {
+		for _, mode := range []protocol.Mode{protocol.Write, protocol.Read, protocol.Permit} {
 			s.Do("FLUSHALL")
 			renewal := protocol.Renewal{ID: "a", Mode: mode, Token: 1, TTL: 2 * ttl}
 			if _, err := l.Renew(t.Context(), renewal); !errors.Is(err, protocol.ErrNotHeld) || len(s.Keys()) > 0 {
 				t.Errorf("mode %v: a free lock: %v, and %q are left", mode, err, s.Keys())
 			}
-			r := protocol.Request{ID: "a", Mode: mode, TTL: ttl}
+			r := protocol.Request{ID: "a", Mode: mode, Limit: 1, TTL: ttl}
 			if g, err := whole.Acquire(t.Context(), r); err != nil || !g.Granted {
 				t.Fatal(g, err)
 			}

@@ -2,35 +2,14 @@ package protocol
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/send"
-)
-
-var (
-	//go:embed vote.lua
-	voteSource string
-	//go:embed ballot.lua
-	ballotSource string
-	//go:embed contest.lua
-	contestSource string
-	//go:embed concede.lua
-	concedeSource string
-	//go:embed cede.lua
-	cedeSource string
-	//go:embed memory.lua
-	memorySource string
-
-	ballotScript = newScript(lockSource + timeSource + valuesSource + voteSource + ballotSource +
-		waitersSource + refuseSource + shareSource + enqueueFunction + stopSource + contestSource)
-	concedeScript = newScript(lockSource + valuesSource + concedeSource + timeSource + voteSource +
-		waitersSource + shareSource + enqueueFunction + leaveSource + cedeSource)
-	memoryScript = newScript(memorySource)
 )
 
 // MemoryKey is the key in which a server of a quorum says what it remembers.
@@ -222,10 +201,10 @@ func (l *Lock) Remember(
 // runMemory runs the script of the memory. It repeats a request that failed on its way, but does
 // not dial for as long as go-redis would.
 func (l *Lock) runMemory(ctx context.Context, args ...any) (reply any, err error) {
-	var pauses pauses
+	var pauses backoff.Pauses
 	for repeats := send.Repeats(l.sender.Client()); ; repeats-- {
 		reply, err = l.runKeys(ctx, send.Once, memoryScript, send.Way{}, []any{MemoryKey}, args)
-		if repeats <= 0 || !isRepeated(err) || pauses.wait(ctx) != nil {
+		if repeats <= 0 || !isRepeated(err) || !backoff.Sleep(ctx, pauses.Varied()) {
 			return reply, err
 		}
 	}

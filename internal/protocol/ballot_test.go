@@ -254,3 +254,23 @@ func TestPromiseNoVoteOfAServerThatForgot(t *testing.T) {
 		t.Errorf("the vote with the memory of another run is %+v", v)
 	}
 }
+
+// The lock is free for a waiter that asks no more. The next waiter learns when that is over.
+func TestBallotBehindASilentWaiter(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		l, now := newLock(t, s.Admin), time.Now().UnixMicro()
+		holder, next := newBallot("a:1", now, 0, 0), newBallot("c:1", now+2, 1, now+20)
+		vote(t, l, holder)
+		vote(t, l, newBallot("b:1", now+1, 1, now+10))
+		concede(t, l, holder, 0)
+		time.Sleep(50 * time.Second)
+		v := vote(t, l, next)
+		if v.Holder != "b:1" || v.Remaining != 10*time.Second {
+			t.Fatalf("the vote is %+v", v)
+		}
+		time.Sleep(v.Remaining + time.Millisecond)
+		if v := vote(t, l, next); !v.Granted {
+			t.Errorf("the vote after that time is %+v", v)
+		}
+	})
+}

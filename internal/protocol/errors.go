@@ -177,6 +177,9 @@ func KindOf(err error) Kind {
 // authentication, a denied command, or a key of another type.
 func Permanent(err error) bool { return KindOf(err) == Final }
 
+// Settled reports whether a release with that outcome is not to be tried again.
+func Settled(err error) bool { return KindOf(err) == None || Permanent(err) }
+
 // Explain returns err as users see it: the operation, the key, the error and an
 // advice. The result is an ErrUnavailable unless err is Final or one of
 // warlock's own errors. doing names the operation.

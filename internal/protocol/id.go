@@ -15,7 +15,7 @@ import (
 // MAILBOX  the name of a mailbox, a UUID
 // NUMBER   counts the IDs of the mailbox
 // FLAG     m: the client may not publish. r: the holder may retain the lock
-// LABEL    names the owner to people
+// LABEL    names the owner to people. That of a permit ends with %of and the limit
 //
 // What stands before the label is unique. The scripts know the flags, and take
 // the label for data. Programs that set a key by SET key id NX PX ttl have
@@ -119,15 +119,41 @@ func Label(owner string) string {
 	return label + escape.Replace(owner)
 }
 
+// of stands between the owner and the limit in the label of a permit. No escaped owner has it.
+const of = "%of"
+
+// PermitLabel returns the label of a permit, given that of its owner: it says how many IDs might
+// hold one at once.
+func PermitLabel(owner string, limit int) string {
+	if owner == "" {
+		owner = label
+	}
+	return owner + of + strconv.Itoa(limit)
+}
+
 // OwnerOf returns the owner that id names. It returns "" if it names none, or if
 // this library has not made it.
 func OwnerOf(id string) string {
-	unique, rest, _ := strings.Cut(id, label)
-	owner := unescape.Replace(rest)
-	if !isUnique(unique) || !IsOwner(owner) {
-		return ""
-	}
+	owner, _ := labelOf(id)
 	return owner
+}
+
+// LimitOf returns how many IDs might hold a permit at once when id asked for one, or 0 if id
+// does not say so.
+func LimitOf(id string) int {
+	_, limit := labelOf(id)
+	return limit
+}
+
+func labelOf(id string) (owner string, limit int) {
+	unique, rest, _ := strings.Cut(id, label)
+	rest, digits, _ := strings.Cut(rest, of)
+	owner = unescape.Replace(rest)
+	if !isUnique(unique) || !IsOwner(owner) {
+		return "", 0
+	}
+	limit, _ = strconv.Atoi(digits)
+	return owner, max(limit, 0)
 }
 
 // IsData reports whether the value of a lock's key is no ID of a lock, as far as can be

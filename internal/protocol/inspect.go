@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -15,7 +16,7 @@ type Status struct {
 	Key         string
 	Held        bool
 	Mode        Mode     // if it is held
-	Holders     []Holder // one that writes, or those that read, at most MostInspected
+	Holders     []Holder // one that writes, or those that share the lock, at most MostInspected
 	MoreHolders int      // beside these
 	Waiting     []Waiter // in their order, at most MostInspected
 	MoreWaiting int      // beside these; some may be dead
@@ -76,19 +77,17 @@ func InspectTogether(
 	return statuses, errs
 }
 
+// heldFor has the modes as inspect.lua names them.
+var heldFor = map[string]Mode{"read": Read, "write": Write, "permit": Permit}
+
 // status reads the reply to Inspect.
 func (l *Lock) status(reply any) (Status, error) {
 	s := Status{Key: l.Key()}
 	list, _ := reply.([]any)
 	parts := reader{values: list}
-	switch parts.text() {
-	case "free":
-	case "read":
-		s.Held, s.Mode = true, Read
-	case "write":
-		s.Held, s.Mode = true, Write
-	default:
-		parts.bad = true
+	if mode := parts.text(); mode != "free" {
+		s.Mode, s.Held = heldFor[mode]
+		parts.bad = parts.bad || !s.Held
 	}
 	s.Fence, _ = strconv.ParseInt(parts.text(), 10, 64) // another program may have set it
 	holders := reader{values: parts.list()}
@@ -98,10 +97,8 @@ func (l *Lock) status(reply any) (Status, error) {
 	s.MoreHolders = int(parts.number())
 	waiters := reader{values: parts.list()}
 	for len(waiters.values) > 0 {
-		id, mode := waiters.text(), Write
-		if waiters.text() == modes[Read] {
-			mode = Read
-		}
+		id, asks := waiters.text(), waiters.text()
+		mode := Mode(max(0, slices.Index(modes[:], any(asks))))
 		waited := time.Duration(waiters.number()) * time.Microsecond
 		s.Waiting = append(s.Waiting, Waiter{id, mode, waited})
 	}

@@ -3,11 +3,12 @@ package protocol
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/internal/jitter"
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -69,10 +70,13 @@ func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *Releas
 	})
 }
 
+// End says that an ID makes no more requests. A single server keeps nothing for it here.
+func (l *Lock) End(string) {}
+
 // release asks the server once to free the lock.
 func (l *Lock) release(ctx context.Context, way send.Way, id string, used int64) error {
 	args := []any{id, used}
-	if used == 0 && !Retains(id) {
+	if used == 0 && !Retains(id) && !strings.HasPrefix(id, "warlock:") { // see release.lua
 		args = args[:1]
 	}
 	err := yes(l.run(ctx, send.Once, releaseScript, way, args...))
@@ -100,37 +104,14 @@ func (r *Release) Try(ctx context.Context) error {
 // waiting can help. It calls trouble with each error after which it tries
 // again.
 func (r *Release) Run(ctx context.Context, trouble func(error)) error {
-	for pauses := new(pauses); ; {
+	for pauses := new(backoff.Pauses); ; {
 		err := r.Try(ctx)
-		if err == nil || errors.Is(err, ErrNotHeld) || KindOf(err) == Final || ctx.Err() != nil {
+		if Settled(err) || ctx.Err() != nil {
 			return err
 		}
 		trouble(err)
-		if pauses.wait(ctx) != nil {
+		if !backoff.Sleep(ctx, pauses.Varied()) {
 			return err
 		}
-	}
-}
-
-// Pauses are the times between requests that fail. They double from 1 ms to
-// 128 ms. They are real, whatever clock a lock has: they concern a server.
-type pauses struct{ next time.Duration }
-
-const (
-	firstPause = time.Millisecond
-	lastPause  = 128 * time.Millisecond
-)
-
-// wait waits for the next pause, or for the end of ctx, whose error it then
-// returns.
-func (p *pauses) wait(ctx context.Context) error {
-	p.next = min(max(2*p.next, firstPause), lastPause)
-	timer := time.NewTimer(p.next/2 + jitter.Of(p.next/2+1))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return ctx.Err()
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -18,8 +18,8 @@ import (
 
 // shortWays has the conditions under which acquire.lua and release.lua end early.
 var shortWays = []string{
-	"if free and not READS then", "if waits then",
-	"if holder == ID and not LAST_USED and ", "if holder == ID and ID ~= SHARED and not LAST_USED then",
+	"if free and not SHARE then", "if waits then",
+	"if holder == ID and not LAST_USED and ", "if holder == ID and not LAST_USED then",
 }
 
 // A twin is a lock whose requests take the short ways, and one whose requests do not. Both
@@ -58,7 +58,7 @@ func (w *twin) step() (what string, said [2]string) {
 		r := protocol.Request{
 			ID: owner, TTL: time.Duration(1+w.IntN(3)) * time.Second, Round: int64(w.IntN(4)),
 			Reserve: int64(w.IntN(3) / 2 * 4096), AskSubscribed: w.IntN(2) == 0,
-			Mode: protocol.Mode(w.IntN(5) / 4),
+			Mode: protocol.Mode(max(0, w.IntN(6)-3)), Limit: 1 + w.IntN(3),
 		}
 		both(func(l *protocol.Lock) any {
 			g, err := l.Acquire(w.Context(), r)

@@ -1,108 +1,115 @@
 package quorum
 
 import (
-	"github.com/warlock-go/warlock/internal/protocol"
+	"time"
+
 	"github.com/warlock-go/warlock/internal/wait"
 )
 
-// A handOff counts the servers that have handed the lock off to a waiter: whose release, or
-// expiry, made the lock free, and that granted it to the waiter as the first in their queue.
+// A release reaches the servers one after another. Each hands the lock off to its
+// first waiter, or tells that waiter to ask.
 //
-//  1. A majority of one token is the lock, as with a ballot. The token is above each earlier
-//     one, because each server has compared it with its fence.
+//  1. A majority of hand-offs with one token is the lock, as with a ballot. The token is above
+//     each earlier one, because each server has compared it with its fence.
 //  2. Only what answers the last request counts. So the lease counts from before that
 //     request was sent.
 //  3. A ballot that is lost gives back what servers granted, also what a hand-off granted
-//     before. Such a server counts for no hand-off until the next request. Once the waiter has
-//     the lock, its ballots give nothing back.
-//
-// The Waiter's mu guards its fields.
-type handOff struct {
-	round  int64             // of the last request; 0: nothing counts
-	given  []int64           // by server: the token with which it handed the lock off; 0: it has not
-	accept func(token int64) // is called once a majority has handed the lock off
+//     before. Such a server counts for no hand-off until the next request.
+//  4. Any other message is a hint. The waiter asks when a majority has told it. If fewer have,
+//     it asks after patience, unless a majority still has the lock taken. Otherwise waiters would
+//     take turns on a server that the holder does not reach, and wake each other without end.
+
+// patience is for how long a waiter that one server has told waits for others.
+const patience = 2 * time.Millisecond
+
+// A listener is an ID as its mailbox knows it.
+type listener struct {
+	tell func(wait.Signal) // called without mu; nil: the ID is not registered
+	late *time.Timer       // wakes the waiter after patience; nil: not armed
 }
 
-// withdrawn stands for the token of a server that gets back what it has granted since the last
-// request.
+// A hearing is what one server has told an ID since its last request.
+type hearing struct {
+	member    *wait.Waiter // in the server's mailbox; nil: the ID is not registered
+	refused   bool         // it has refused the request
+	tells     bool         // it will tell the ID, as far as is known
+	woken     bool         // it has told the ID something
+	handedOff int64        // the token with which it handed the lock off; 0: it has not
+}
+
+// withdrawn is the handedOff of a server that gets back what it has granted.
 const withdrawn = -1
 
-// begin returns what is known of the ID of a request to all servers. What they told the ID before
-// is of no use any more. A hand-off that answers the request makes the ID the holder, and the
-// servers that have not handed the lock off are told.
-func (l *Lock) begin(r protocol.Request) *id {
-	w := l.quorum.mailbox.waiter(r.ID)
-	if w == nil {
-		return l.quorum.begin(r)
+// hear takes in what the server tells the ID. While the ID holds the lock, that counts at once:
+// others ask for the lock, or the mailbox with the server is broken.
+func (p *post) hear(s wait.Signal) {
+	x, tell := p.id, false
+	x.quorum.mu.Lock()
+	switch {
+	case x.want == gone:
+	case s.Round > 0 && p.countLocked(s):
+		tell = true
+	case x.want != holds:
+		tell, s = p.wakeLocked(), wait.Signal{}
+	case s.Round == 0: // else it is of the same hand-off
+		broke := s == wait.Signal{} && !p.server.box.Open()
+		tell = !broke || !x.quorum.mailbox.Open() // else the other servers tell it
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.asksLocked(r.Round)
-	x := l.quorum.begin(r)
-	w.accept = func(token int64) {
-		highest := token + r.Reserve
-		l.quorum.hold(x, highest)
-		renewal := protocol.Renewal{ID: r.ID, Mode: r.Mode, Token: highest, TTL: r.TTL}
-		for i, s := range l.quorum.servers {
-			if w.given[i] != token {
-				l.refillUnless(func() bool { return w.has(i, token) }, s, renewal)
-			}
-		}
-	}
-	return x
-}
-
-func (w *Waiter) asksLocked(round int64) {
-	w.calmLocked()
-	w.round, w.holds = round, false
-	clear(w.taken)
-	clear(w.given)
-}
-
-// won notes that the waiter has the lock by a ballot.
-func (w *Waiter) won() {
-	if w != nil {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.holds = true
-		w.calmLocked()
+	x.quorum.mu.Unlock()
+	if tell {
+		x.tell(s)
 	}
 }
 
-// countLocked counts a server that has handed the lock off. It reports whether the waiter has
-// the lock by that.
-func (w *Waiter) countLocked(server int, s wait.Signal) bool {
-	if s.Round != w.round || w.given[server] == withdrawn {
+// countLocked counts a hand-off by the server. It reports whether the ID has the lock by that.
+func (p *post) countLocked(s wait.Signal) bool {
+	x := p.id
+	if x.ballot == nil || s.Round != x.ballot.Round || p.handedOff == withdrawn {
 		return false
 	}
-	w.given[server] = s.Token
-	if w.holds || !w.mailbox.most(func(server int) bool { return w.given[server] == s.Token }) {
+	p.handedOff, p.granted = s.Token, s.Token
+	if x.want == holds || !x.most(func(p *post) bool { return p.handedOff == s.Token }) {
 		return false
 	}
-	w.holds = true
-	w.accept(s.Token)
-	w.calmLocked()
+	x.holdLocked(s.Token)
 	return true
 }
 
-// withdraw reports whether what a server has granted to a ballot may be given back. It may
-// not if the waiter has the lock.
-func (w *Waiter) withdraw(server int) bool {
-	if w == nil {
+// wakeLocked reports whether the waiter is to ask now: enough servers have told it something.
+func (p *post) wakeLocked() bool {
+	x := p.id
+	p.woken = true
+	if x.most(func(p *post) bool { return p.woken }) {
+		x.calmLocked()
 		return true
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.holds {
-		return false
+	if x.late == nil {
+		x.late = time.AfterFunc(patience, x.wakeLate)
 	}
-	w.given[server] = withdrawn
-	return true
+	return false
 }
 
-// has reports whether a server has handed the lock off with that token.
-func (w *Waiter) has(server int, token int64) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.given[server] == token
+// wakeLate wakes a waiter that too few servers have told, if a majority may have the lock free. A
+// server has not if it has refused the waiter, and told it nothing since.
+func (x *ID) wakeLate() {
+	x.quorum.mu.Lock()
+	wakes := x.late != nil && x.most(func(p *post) bool { return p.woken || !p.refused })
+	if x.late = nil; wakes {
+		x.calmLocked()
+	}
+	x.quorum.mu.Unlock()
+	if wakes {
+		x.tell(wait.Signal{})
+	}
+}
+
+// calmLocked forgets that servers have woken the waiter.
+func (x *ID) calmLocked() {
+	for _, p := range x.posts {
+		p.woken = false
+	}
+	if x.late != nil {
+		x.late.Stop()
+		x.late = nil
+	}
 }

@@ -2,24 +2,21 @@ package quorum
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/wait"
 )
 
-// newWaiter returns a waiter of 3 servers that has made the request of round 2, what counts
-// the hand-offs that it accepts, and what it is told.
-func newWaiter() (w *Waiter, accepted *int, told chan wait.Signal) {
-	b := &Mailbox{majority: 2, servers: make([]*server, 3)}
-	w = &Waiter{
-		mailbox: b, id: "a:1", woken: make([]bool, 3), taken: make([]bool, 3),
-		handOff: handOff{given: make([]int64, 3)},
-	}
+// newWaiter returns a waiter that all servers have refused in round 2, and what it is told.
+func (s *stage) newWaiter() (x *ID, told chan wait.Signal) {
 	told = make(chan wait.Signal, 9)
-	w.heard = func(s wait.Signal) { told <- s }
-	w.asksLocked(2)
-	accepted = new(int)
-	w.accept = func(int64) { *accepted++ }
-	return w, accepted, told
+	x = s.quorum.mailbox.Register("a", func(s wait.Signal) { told <- s })
+	s.take(0, 1, 2)
+	s.ask("a", 2, false)
+	synctest.Wait()
+	return x, told
 }
 
 func TestHandOffsOfAMajority(t *testing.T) {
@@ -46,52 +43,40 @@ func TestHandOffsOfAMajority(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, accepted, told := newWaiter()
-			for _, each := range c.told {
-				if each.signal.Round != back {
-					w.hear(each.server, each.signal)
-				} else if !w.withdraw(each.server) {
-					t.Error("a grant cannot be given back before the lock was handed off")
+			onStage(t, func(t *testing.T, s *stage) {
+				x, told := s.newWaiter()
+				for _, each := range c.told {
+					if p := x.posts[each.server]; each.signal.Round != back {
+						p.hear(each.signal)
+					} else {
+						p.happens(func() { p.undo = x.ballot.concession(protocol.Vote{}) })
+					}
 				}
-			}
-			if got := *accepted == 1; got != c.accepts || *accepted > 1 {
-				t.Fatalf("%d hand-offs were accepted", *accepted)
-			}
-			s := <-told
-			for len(told) > 0 {
-				s = <-told
-			}
-			if (s != wait.Signal{}) != c.accepts { // a wake asks anew
-				t.Errorf("the waiter is told %+v", s)
-			}
-			if w.withdraw(1) == c.accepts {
-				t.Error("what was handed off can be given back, or what was not cannot")
-			}
+				grants := 0
+				for len(told) > 0 {
+					if <-told != (wait.Signal{}) { // else it is to ask anew
+						grants++
+					}
+				}
+				if (x.want == holds) != c.accepts || (grants == 1) != c.accepts {
+					t.Errorf("the waiter wants %d, and is told of %d grants", x.want, grants)
+				}
+			})
 		})
 	}
 }
 
 // What servers say after they have handed the lock off wakes nobody.
 func TestWakesAfterAHandOff(t *testing.T) {
-	w, _, told := newWaiter()
-	grant := wait.Signal{Round: 2, Token: 9}
-	w.hear(0, grant)
-	w.hear(1, grant)
-	w.hear(2, grant)
-	w.wakeLate()
-	if s := <-told; s != grant || len(told) > 0 {
-		t.Errorf("the waiter is told %+v, and %d signals more", s, len(told))
-	}
-}
-
-// What a server has granted to an earlier ballot stays once the waiter has the lock.
-func TestHoldersGiveNothingBack(t *testing.T) {
-	w, _, _ := newWaiter()
-	if !w.withdraw(0) {
-		t.Error("a waiter without the lock gives nothing back")
-	}
-	w.won()
-	if w.withdraw(1) {
-		t.Error("the waiter has the lock, and gives it back")
-	}
+	onStage(t, func(t *testing.T, s *stage) {
+		x, told := s.newWaiter()
+		grant := wait.Signal{Round: 2, Token: 9}
+		for _, p := range x.posts {
+			p.hear(grant)
+		}
+		s.expect(time.Second, "ballot", "other") // and no refill
+		if s := <-told; s != grant || len(told) > 0 {
+			t.Errorf("the waiter is told %+v, and %d signals more", s, len(told))
+		}
+	})
 }

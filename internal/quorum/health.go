@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -16,7 +17,7 @@ import (
 // late, and it answers no other, it gets no more.
 type health struct {
 	mu       sync.Mutex // guards the following
-	pause    time.Duration
+	pauses   backoff.Pauses
 	rests    time.Time // until then the server is left alone, for failure
 	failure  error
 	underway []*lateness // the requests, the oldest first
@@ -28,12 +29,9 @@ type health struct {
 // A lateness is a request that is under way. The server is late with it from due on.
 type lateness struct{ began, due time.Time }
 
-// Pauses after failures double from firstPause to lastPause.
 const (
-	firstPause = time.Millisecond
-	lastPause  = 128 * time.Millisecond
-	mostLate   = 4
-	silence    = 100 * time.Millisecond // of a server that is late
+	mostLate = 4
+	silence  = 100 * time.Millisecond // of a server that is late
 )
 
 // A server of which people are to hear has not voted for ailsFor. They hear of it again each
@@ -116,10 +114,9 @@ func (h *health) end(l *lateness, err error) {
 		return
 	}
 	if !send.Lost(err) || errors.Is(err, protocol.ErrNotHeld) || protocol.Permanent(err) {
-		h.pause, h.failure, h.rests = 0, nil, time.Time{}
+		h.pauses, h.failure, h.rests = backoff.Pauses{}, nil, time.Time{}
 		h.heard = time.Now()
 		return
 	}
-	h.pause = min(max(2*h.pause, firstPause), lastPause)
-	h.rests, h.failure = time.Now().Add(h.pause), err
+	h.rests, h.failure = time.Now().Add(h.pauses.Full()), err
 }

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -29,7 +30,7 @@ func TestServerRestsAfterAFailure(t *testing.T) {
 		for _, known := range []error{nil, protocol.ErrNotHeld, protocol.Hopeless("no", "give up")} {
 			h.begin(time.Now())(errBroken)
 			h.begin(time.Now())(known)
-			if h.absent(time.Now()) != nil || h.pause != 0 {
+			if h.absent(time.Now()) != nil || h.pauses != (backoff.Pauses{}) {
 				t.Errorf("it is not asked after the answer %v", known)
 			}
 		}

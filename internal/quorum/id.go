@@ -1,228 +1,129 @@
 package quorum
 
 import (
-	"slices"
+	"cmp"
+	"context"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// An id is what this process knows of an ID: whether a lock is its own, and which
-// servers may still carry out a request of it. It exists from the first ballot of the ID
-// until the ID has ended and no request is under way.
-//
-// An ID that has ended never asks again ([protocol.Grant]'s Spent says so to the caller). So
-// what it has left on servers can be given back at any time.
+// An ID is one acquisition, from its first request until [Lock.End]. It says what
+// it wants of all servers, and its posts bring each server there.
 //
 // The Quorum's mu guards its fields.
-type id struct {
-	state    state
-	ttl      time.Duration // the longest that it asked for: a grant, or a place, lives no longer
-	token    int64         // the highest with which it has held the lock
-	proposed int64         // the last token that it proposed. Each ballot has another
-	last     concession    // gives back what is left of an ID that has ended
+type ID struct {
+	quorum *Quorum
+	name   string
+	lock   *Lock         // nil: it has not asked yet
+	ttl    time.Duration // the longest that it asked for: a grant, or a place, lives no longer
+	posts  []*post       // by server
 
-	// By server.
-	under      []chan struct{} // closed when the request ends that is under way; nil: none is
-	lostBallot []bool          // a ballot was not answered, and may be carried out later
+	want        want
+	ballot      *ballot          // the last; nil: there was none
+	token       int64            // of holds: a majority has granted that token
+	lease       protocol.Renewal // of holds: what a majority has
+	refillUntil time.Time        // of holds: other servers are told of the lease until then
+	release     *release         // of gone
 
-	// Until then, a concession that was not answered may be carried out, and take a later share
-	// of a reader. (That of a writer names the grant that it means.)
-	lostConcession []time.Time
+	awaited func() bool   // what a caller waits for; nil: none waits
+	reached chan struct{} // closed when awaited reports true
+
+	listener
 }
 
-// The states of an ID.
-type state int
+// A want is the state in which an ID wants all servers.
+type want int
 
 const (
-	asking state = iota // it asks again, or ends
-	held                // a majority has granted it the lock
-	ended               // it has given the lock back, or up
+	asks  want = iota // the server has voted on the last ballot
+	waits             // that was lost: the ID has no vote there. It has a place, unless it only tries
+	holds             // a majority has granted the lock: the server has the lease too
+	gone              // the server has nothing of the ID. No other want follows
 )
 
-// begin returns what is known of the ID of a request.
-func (q *Quorum) begin(r protocol.Request) *id {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	x := q.ids[r.ID]
+// idLocked returns the ID of that name, which may be new.
+func (q *Quorum) idLocked(name string) *ID {
+	x := q.ids[name]
 	if x == nil {
-		n := len(q.servers)
-		x = &id{
-			under: make([]chan struct{}, n), lostBallot: make([]bool, n),
-			lostConcession: make([]time.Time, n),
+		x = &ID{quorum: q, name: name, posts: make([]*post, len(q.servers))}
+		for i, s := range q.servers {
+			x.posts[i] = &post{id: x, server: s}
 		}
-		q.ids[r.ID] = x
+		q.ids[name] = x
 	}
-	x.state, x.ttl = asking, max(x.ttl, r.TTL)
 	return x
 }
 
-// propose returns the token of the next ballot of x, above floor. No two ballots of an ID
-// have one token: a concession names a grant by it.
-func (q *Quorum) propose(x *id, floor int64) int64 {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	x.proposed = q.clock.token(max(floor, x.proposed))
-	return x.proposed
-}
-
-// enter notes that a request of x to s begins, unless one is under way, or x has ended. An ID
-// that has ended asks for nothing: its release may have been carried out on s.
-func (q *Quorum) enter(x *id, s *server) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return x.state != ended && q.enterLocked(x, s) == nil
-}
-
-// enterLocked notes that a request begins. If one is under way, it returns what is closed when
-// that ends.
-func (q *Quorum) enterLocked(x *id, s *server) (underway <-chan struct{}) {
-	if x.under[s.number] != nil {
-		return x.under[s.number]
-	}
-	x.under[s.number] = make(chan struct{})
-	return nil
-}
-
-// enterSoon is enter that waits for the request under way, until given up is closed.
-func (q *Quorum) enterSoon(x *id, s *server, givenUp <-chan struct{}) bool {
-	for {
-		q.mu.Lock()
-		if x.state == ended {
-			q.mu.Unlock()
-			return false
-		}
-		underway := q.enterLocked(x, s)
-		q.mu.Unlock()
-		if underway == nil {
-			return true
-		}
-		select {
-		case <-underway:
-		case <-givenUp:
-			return false
-		}
-	}
-}
-
-// leave notes that a request of x to s has ended.
-func (q *Quorum) leave(name string, x *id, s *server) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	close(x.under[s.number])
-	x.under[s.number] = nil
-	q.dropLocked(name, x)
-}
-
-// awaitRequest waits until the request of the ID to s has ended that is under way, if one
-// is, for a bound at most. The release follows it then, and what it was granted goes. It
-// reports whether none is under way.
-func (q *Quorum) awaitRequest(name string, s *server, within time.Duration) bool {
-	q.mu.Lock()
-	var underway <-chan struct{}
-	if x := q.ids[name]; x != nil {
-		underway = x.under[s.number]
-	}
-	q.mu.Unlock()
-	return underway == nil || !pauseFor(underway, within)
-}
-
-// hold notes that x holds the lock, unless it has ended. token is its highest.
-func (q *Quorum) hold(x *id, token int64) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if x.state != ended {
-		x.state, x.token = held, max(x.token, token)
-	}
-}
-
-// prolong notes that the lease of an ID may live for ttl.
-func (q *Quorum) prolong(name string, ttl time.Duration) {
+// with calls f with the mu of q held, unless the ID of that name has ended.
+func (q *Quorum) with(name string, f func(*ID)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if x := q.ids[name]; x != nil {
-		x.ttl = max(x.ttl, ttl)
+		f(x)
 	}
 }
 
-// leaseOf returns for how long the lease of an ID may live, and the highest token under which
-// the ID holds the lock. token is 0 if it does not.
-func (q *Quorum) leaseOf(name string) (ttl time.Duration, token int64) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	x := q.ids[name]
-	switch {
-	case x == nil:
-		return q.ttl, 0
-	case x.state != held:
-		return x.ttl, 0
+// wantLocked has the posts bring their servers to w.
+func (x *ID) wantLocked(w want) {
+	x.want = w
+	for _, p := range x.posts {
+		p.stepLocked()
 	}
-	return x.ttl, x.token
+	x.changedLocked()
 }
 
-// stateOf returns the state of x.
-func (q *Quorum) stateOf(x *id) state {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return x.state
-}
-
-// end ends an ID: it asks no more. c gives back what is left of it later: where a ballot was
-// not answered, now or from now on.
-func (l *Lock) end(name string, c concession) {
-	l.quorum.mu.Lock()
-	x := l.quorum.ids[name]
-	if x == nil {
-		l.quorum.mu.Unlock()
-		return
+// holdLocked takes in that a majority has granted the lock with token.
+func (x *ID) holdLocked(token int64) {
+	b := x.ballot
+	x.token = token
+	x.calmLocked()
+	for _, p := range x.posts {
+		p.soonLocked()
 	}
-	var doubtful []*server
-	for i, lost := range x.lostBallot {
-		if lost {
-			doubtful = append(doubtful, l.quorum.servers[i])
-		}
+	x.leaseLocked(protocol.Renewal{ID: x.name, Mode: b.Mode, Token: token + b.Reserve, TTL: b.TTL})
+}
+
+// refillShare is the share of its ttl for which a lease is told to servers that
+// lack it. By then it is renewed, or its holder may have lost it.
+const refillShare = 3
+
+// leaseLocked takes in that a majority has the lease r from now on.
+func (x *ID) leaseLocked(r protocol.Renewal) {
+	x.lease, x.refillUntil = r, time.Now().Add(r.TTL/refillShare)
+	x.wantLocked(holds)
+}
+
+// most reports whether f holds for a majority of the posts.
+func (x *ID) most(f func(*post) bool) bool {
+	return x.quorum.most(func(s *server) bool { return f(x.posts[s.number]) })
+}
+
+// awaitLocked waits until reached reports true, and frees mu meanwhile. It returns
+// errBound after within, or the error of ctx. One caller waits at a time.
+func (x *ID) awaitLocked(ctx context.Context, within time.Duration, reached func() bool) error {
+	if reached() {
+		return nil
 	}
-	clear(x.lostBallot)
-	x.state, x.last = ended, c
-	l.quorum.dropLocked(name, x)
-	l.quorum.mu.Unlock()
-	for _, s := range doubtful {
-		l.sweep(s, c)
+	done := make(chan struct{})
+	x.awaited, x.reached = reached, done
+	x.quorum.mu.Unlock()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	case <-time.After(within):
 	}
-}
-
-// loseBallot notes that s may carry out a ballot of x late. When x ends, or now if it has
-// ended, s is to get back what that may grant.
-func (l *Lock) loseBallot(x *id, s *server) {
-	l.quorum.mu.Lock()
-	late, c := x.state == ended, x.last
-	x.lostBallot[s.number] = !late
-	l.quorum.mu.Unlock()
-	if late {
-		l.sweep(s, c)
+	x.quorum.mu.Lock()
+	if x.awaited = nil; reached() {
+		return nil
 	}
+	return cmp.Or(ctx.Err(), errBound)
 }
 
-const errLostConcession = local("it may yet carry out that it is to take back what it grants")
-
-// loseConcession notes that s has not answered a concession of x.
-func (q *Quorum) loseConcession(x *id, s *server) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	x.lostConcession[s.number] = time.Now().Add(sweepAfter)
-}
-
-// mayConcede reports whether s may yet carry out a concession of x that was not answered.
-func (q *Quorum) mayConcede(x *id, s *server) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return time.Now().Before(x.lostConcession[s.number])
-}
-
-// dropLocked forgets an ID that has ended and has no requests under way.
-func (q *Quorum) dropLocked(name string, x *id) {
-	open := slices.ContainsFunc(x.under, func(c chan struct{}) bool { return c != nil })
-	if x.state == ended && !open && q.ids[name] == x {
-		delete(q.ids, name)
+// changedLocked wakes the caller that waits, if its wait is over.
+func (x *ID) changedLocked() {
+	if x.awaited != nil && x.awaited() {
+		x.awaited = nil
+		close(x.reached)
 	}
 }

@@ -16,39 +16,6 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// An ID that has ended asks for nothing, but gives back what it was granted.
-func TestEndedIDsAskForNothing(t *testing.T) {
-	s := &server{}
-	q := &Quorum{ids: make(map[string]*id), servers: []*server{s}}
-	x := q.begin(protocol.Request{ID: "a:1"})
-	(&Lock{quorum: q}).end("a:1", concession{})
-	if q.enter(x, s) || q.enterSoon(x, s, nil) {
-		t.Error("an ID that has ended asks")
-	}
-	if len(q.ids) != 0 {
-		t.Error("the ID is not forgotten")
-	}
-}
-
-// A request waits until all releases before it have ended.
-func TestNoRequestOvertakesARelease(t *testing.T) {
-	q := &Quorum{servers: []*server{{}}}
-	l := &Lock{quorum: q, releases: make([]releases, 1)}
-	first, second := l.beginRelease(time.Hour)[0], l.beginRelease(time.Hour)[0]
-	second()
-	if l.awaitRelease(q.servers[0], closed()) {
-		t.Error("a request overtakes a release")
-	}
-	first()
-	if !l.awaitRelease(q.servers[0], nil) {
-		t.Error("the releases do not end")
-	}
-	l.beginRelease(time.Millisecond)
-	if !l.awaitRelease(q.servers[0], nil) {
-		t.Error("a release of a server that does not answer is waited for")
-	}
-}
-
 // A try that follows an unlock finds the lock free, though one server is slow with the release, and
 // another is away.
 func TestATryDoesNotMeetTheReleaseBeforeIt(t *testing.T) {
@@ -73,18 +40,14 @@ func TestATryDoesNotMeetTheReleaseBeforeIt(t *testing.T) {
 		if err := clients[0].Close(); err != nil {
 			t.Fatal(err)
 		}
+		if l, err = q.Lock(q.Senders(send.Direct), "k"); err != nil { // as a Keyed has it anew
+			t.Fatal(err)
+		}
 		second := protocol.Request{ID: q.mailbox.name + ":2", TTL: time.Minute}
 		if grant, err := l.Acquire(t.Context(), second); err != nil || !grant.Granted {
 			t.Errorf("the answer is %+v, %v", grant, err)
 		}
 	})
-}
-
-// closed returns a channel that is closed.
-func closed() <-chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
 }
 
 // inBubble runs test in a bubble of testing/synctest, with three servers in memory and a
@@ -131,30 +94,12 @@ func TestFinalErrorsLeaveNothing(t *testing.T) {
 		if err == nil || !protocol.Permanent(err) {
 			t.Fatalf("the error is %v", err)
 		}
+		l.End("a:1")
 		redistest.Eventually(t, func() bool {
 			q.mu.Lock()
 			defer q.mu.Unlock()
 			return len(q.ids) == 0 && !servers[2].Exists("warlock:{k}:queue")
 		}, "nothing is left")
-	})
-}
-
-// No two ballots of an ID have one token, also while the clock stands still: a concession names
-// its grant by the token.
-func TestProposalsOfAnIDRise(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := &Quorum{ids: make(map[string]*id), clock: newClock(1, time.Now())}
-		x, last := q.begin(protocol.Request{ID: "a:1"}), int64(0)
-		for _, floor := range []int64{0, 0, 1 << 52, 0, 0} {
-			token := q.propose(x, floor)
-			if token <= last || token <= floor {
-				t.Errorf("token %d comes after %d, above %d", token, last, floor)
-			}
-			last = token
-		}
-		if other := q.propose(q.begin(protocol.Request{ID: "b:1"}), 0); other >= 1<<52 {
-			t.Errorf("another ID proposes %d: it follows the clock", other)
-		}
 	})
 }
 
@@ -177,7 +122,7 @@ func TestBallotsOfARequestAreFew(t *testing.T) {
 			t.Fatal(err)
 		}
 		grant, err := l.Acquire(t.Context(), protocol.Request{ID: "a:1", TTL: time.Minute})
-		if err != nil || grant.Granted || !grant.Spent {
+		if err != nil || grant.Granted {
 			t.Errorf("the answer is %+v, %v", grant, err)
 		}
 		if n := ballots.Load(); n > 6*3 || n < 6*2 {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -54,6 +55,26 @@ func (q *Quorum) eligible(
 			"FLUSHALL: it votes in %v", left.Round(time.Millisecond)))
 	}
 	return s.said.Memory, nil
+}
+
+// memoryOf returns the memory with which s votes now, as far as this process knows. votes: it
+// does.
+func (q *Quorum) memoryOf(s *server) (m protocol.Memory, votes bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	votes = !s.learned.IsZero() && q.quarantinedLocked(s) == 0
+	return s.said.Memory, votes
+}
+
+// memoryFor returns the memory with which s may be sent b, or why it may not. The vote
+// on a refill counts for nothing, so s gives it in quarantine too.
+func (q *Quorum) memoryFor(s *server, b protocol.Ballot) (protocol.Memory, error) {
+	if b.Round != protocol.Refill {
+		return q.eligible(context.Background(), s, b.TTL)
+	}
+	err := q.expect(context.Background(), s, b.TTL)
+	m, _ := q.memoryOf(s)
+	return m, err
 }
 
 // expect has s note in its memory that a lease may live for ttl, unless s remembers that.
@@ -148,8 +169,8 @@ func (q *Quorum) recordAll(
 	var all sync.WaitGroup
 	for _, s := range students {
 		if found[s.number].err == nil {
-			errs[s.number] = send.ErrExited // if a hook of the client ends the goroutine
-			all.Go(func() { errs[s.number] = q.record(ctx, s, found, isNew, ttl) })
+			record := func() error { return q.record(ctx, s, found, isNew, ttl) }
+			all.Go(func() { send.Call(record, func(err error) { errs[s.number] = err }) })
 		}
 	}
 	all.Wait()
@@ -209,13 +230,14 @@ func (q *Quorum) founds(found []finding) bool {
 func (q *Quorum) askOne(
 	ctx context.Context, s *server, within time.Duration, answers chan<- finding,
 ) {
-	f := finding{server: s, err: send.ErrExited}
-	defer func() { answers <- f }()  // also if a hook of the client ends this goroutine
+	var said protocol.Recollection
 	ctx = context.WithoutCancel(ctx) // the client's time-outs end it: they say something of s
-	f.err = s.do(ctx, within, func(ctx context.Context) (err error) {
-		f.said, err = q.recollect(ctx, s)
-		return err
-	})
+	send.Call(func() error {
+		return s.do(ctx, within, func(ctx context.Context) (err error) {
+			said, err = q.recollect(ctx, s)
+			return err
+		})
+	}, func(err error) { answers <- finding{s, said, err} })
 }
 
 // askRest asks the servers that have not been asked yet.
@@ -236,23 +258,20 @@ func (q *Quorum) askRest(ctx context.Context, found []finding, within time.Durat
 // askAgain goes on to ask those servers, for a moment, that have no memory while others
 // have one: another process may be about to write the first memory of each.
 func (q *Quorum) askAgain(ctx context.Context, found []finding, within time.Duration) {
-	for pause := firstFounding; pause <= lastFounding && ctx.Err() == nil; pause *= 2 {
+	var pauses backoff.Pauses
+	for range foundingPauses {
 		without := q.without(found)
-		if len(without) == 0 || fresh(found) {
+		if len(without) == 0 || fresh(found) || !backoff.Sleep(ctx, pauses.Full()) {
 			return
 		}
-		pauseFor(ctx.Done(), pause)
 		for _, s := range without {
 			found[s.number] = q.ask(ctx, []*server{s}, within)[s.number]
 		}
 	}
 }
 
-// The pauses are longer in sum than it takes to write the first memory of all servers.
-const (
-	firstFounding = time.Millisecond
-	lastFounding  = 32 * time.Millisecond
-)
+// foundingPauses last for 63 ms: longer than it takes to write the first memory of all servers.
+const foundingPauses = 6
 
 // without returns the servers that have answered, and have no memory.
 func (q *Quorum) without(found []finding) (without []*server) {
@@ -360,9 +379,7 @@ func (q *Quorum) compare(s *server, run string) error {
 		twin := other != s && other.said.Run == run
 		other.mu.Unlock()
 		if twin {
-			q.mu.Lock()
-			q.twins = fmt.Sprintf("%v and %v are one server", s, other)
-			q.mu.Unlock()
+			q.twins.Store(new(fmt.Sprintf("%v and %v are one server", s, other)))
 			return q.mismatch()
 		}
 	}

@@ -9,8 +9,9 @@
 // tokens rise whatever the clocks do. That is a ballot of Paxos (Lamport, "The
 // Part-Time Parliament", 1998), whose number is the fencing token.
 //
-// The answer is known when the median server has answered. A server that answers later keeps
-// its grant if the ballot was won. Else the client has it give the grant back.
+// The answer is known when the median server has answered. From then on the ID wants all
+// servers to have its lease, or none to have a vote for it (id.go). A post brings each server
+// to that state, however late it answers (post.go).
 //
 // # How IDs wait
 //
@@ -36,13 +37,12 @@
 //     grant, so it takes back no later one. That of a reader names none: a server that has
 //     not answered it gets no ballot of that ID for a second. A server that carries it out
 //     even later takes a share that the ID has won since.
-//  3. A ballot whose answer was lost may be carried out later. The server is asked for what
-//     that granted when the ID ends, or at once if it has ended.
+//  3. A ballot whose answer was lost may be carried out later. The trace of its post says
+//     so, and the server gets a second release (package debt).
 //  4. A lease counts from before its ballot was sent to the first server.
 //  5. Only grants of one token count together. Of a hand-off, a waiter counts only grants
 //     that servers made after its last request (see handoff.go).
-//  6. No mutex is held during a request. Mutexes are locked in this order: that of a Waiter,
-//     then that of the Quorum, then those of a server. That of a Mailbox is locked alone.
+//  6. No mutex is held during a request. That of the Quorum is locked before those of a server.
 package quorum
 
 import (
@@ -74,11 +74,12 @@ type Quorum struct {
 	met     atomic.Bool // a server has said what it remembers
 	founded atomic.Bool // a server has, or was given, a memory
 
-	mu  sync.Mutex     // guards the following
+	// Which two servers are one, until the process ends. nil: none are, as far as is known.
+	twins atomic.Pointer[string]
+
+	mu  sync.Mutex     // guards the following, each ID and its posts
 	ttl time.Duration  // the longest of a lease of this process
-	ids map[string]*id // that ask, hold, or have requests under way
-	// Which two servers are one, until the process ends. "": none are, as far as is known.
-	twins string
+	ids map[string]*ID // that have not ended
 }
 
 // quorums has the Quorum of each list of clients, for as long as it is in use.
@@ -137,7 +138,7 @@ func Of(clients []redis.UniversalClient, persistent bool) *Quorum {
 
 func newQuorum(clients []redis.UniversalClient, persistent bool) *Quorum {
 	q := &Quorum{
-		majority: len(clients)/2 + 1, persistent: persistent, ids: make(map[string]*id),
+		majority: len(clients)/2 + 1, persistent: persistent, ids: make(map[string]*ID),
 		clock: newClock(len(clients), time.Now()), meeting: make(chan struct{}, 1),
 		notes: make(chan protocol.Note, mostNotes),
 	}
@@ -145,10 +146,19 @@ func newQuorum(clients []redis.UniversalClient, persistent bool) *Quorum {
 	for i, client := range clients {
 		q.servers = append(q.servers, newServer(i, client, name))
 	}
-	q.mailbox = &Mailbox{
-		name: name, majority: q.majority, servers: q.servers, waiters: make(map[string]*Waiter),
-	}
+	q.mailbox = &Mailbox{name: name, quorum: q}
 	return q
+}
+
+// most reports whether f holds for a majority of the servers.
+func (q *Quorum) most(f func(*server) bool) bool {
+	n := 0
+	for _, s := range q.servers {
+		if f(s) {
+			n++
+		}
+	}
+	return n >= q.majority
 }
 
 // Mailbox returns the mailbox of the quorum's locks.
@@ -189,14 +199,12 @@ func (q *Quorum) longestTTL() time.Duration {
 type Lock struct {
 	quorum *Quorum
 	at     []*protocol.Lock // on each server
-
-	releases []releases // by server
 }
 
 // Lock returns the lock named key, whose requests go by senders. It errs if the key is
 // unusable.
 func (q *Quorum) Lock(senders Senders, key string) (*Lock, error) {
-	l := &Lock{quorum: q, releases: make([]releases, len(senders))}
+	l := &Lock{quorum: q}
 	for i, sender := range senders {
 		at, err := protocol.OnVoter(sender, key)
 		if err != nil {
@@ -241,12 +249,11 @@ func (l *Lock) ExplainEnd(ctx context.Context, doing string, problem error) erro
 
 // mismatch returns an error if two of the servers are one.
 func (q *Quorum) mismatch() error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.twins == "" {
+	twins := q.twins.Load()
+	if twins == nil {
 		return nil
 	}
-	return protocol.Hopeless(q.twins, "give a client of another server each: one server has one vote")
+	return protocol.Hopeless(*twins, "give a client of another server each: one server has one vote")
 }
 
 // bound is for how long, in real time, a request waits for servers that do not answer.

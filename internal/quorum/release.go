@@ -1,29 +1,32 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"sync"
+	"slices"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
+
+// A release is how an ID leaves all servers.
+type release struct {
+	ctx   context.Context      // its values go to the hooks of the clients
+	used  int64                // the token that the fence goes back to; 0: it stays
+	left  func() time.Duration // for how long the lock stays taken; nil: it is free at once
+	next  int64                // the token with which servers hand the lock off; 0: they do not
+	tally *tally
+}
 
 // NewRelease returns the release of id on all servers, as that of [protocol.Lock] is. used
 // is the last token that the process used of those that its ID reserved; 0: it reserved none.
 // Each server hands the lock off to its first waiter, all with one token. A server that gets
 // the lock back later, as a debt, hands it off to nobody.
 func (l *Lock) NewRelease(id string, used int64) *protocol.Release {
-	ttl, token := l.quorum.leaseOf(id)
-	c := concessionOf(id, ttl)
-	if token == 0 { // nobody would know that the lock is free
-		return l.newRelease(c)
-	}
-	if used > 0 { // the fence goes back to that
-		c.Fence, token = used, used
-	}
-	c.Next = l.quorum.clock.token(token)
-	return l.newRelease(c)
+	return l.newRelease(id, &release{used: used})
 }
 
 // NewSoleRelease is NewRelease of an ID that used no other token.
@@ -32,114 +35,149 @@ func (l *Lock) NewSoleRelease(id string) *protocol.Release { return l.NewRelease
 // NewLingeringRelease returns the release of id after which the lock stays taken for as
 // long as left says when a request is sent.
 func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *protocol.Release {
-	ttl, _ := l.quorum.leaseOf(id)
-	c := concessionOf(id, ttl)
-	c.left = left
-	return l.newRelease(c)
+	return l.newRelease(id, &release{left: left})
 }
 
-// newRelease returns the release that is c on all servers. It is over when a majority has
-// answered. The others go on by themselves. If it is tried again, servers may have got the
-// lock back meanwhile.
-func (l *Lock) newRelease(c concession) *protocol.Release {
-	again := false
+// newRelease returns a release whose first try has the ID leave all servers by r. Each try waits
+// for a majority of them.
+func (l *Lock) newRelease(id string, r *release) *protocol.Release {
+	var x *ID
+	l.quorum.with(id, func(found *ID) { x = found })
 	return protocol.NewReleaseBy(func(ctx context.Context) error {
-		owes := l.owe
-		if again {
-			owes = func(*server, concession, time.Duration) {} // they are owed it already
+		if x == nil {
+			return protocol.ErrNotHeld
 		}
-		err := l.releaseOnce(ctx, c, owes)
-		if again && errors.Is(err, protocol.ErrNotHeld) {
+		l.quorum.mu.Lock()
+		defer l.quorum.mu.Unlock()
+		x.leaveLocked(ctx, r)
+		t := x.release.tally
+		if err := x.awaitLocked(ctx, bound(x.ttl), t.settled); err != nil {
+			t.missing(err)
+		}
+		if t.answered() && len(t.taken) < l.quorum.majority { // a majority has the lock free
 			return nil
 		}
-		again = true
-		return err
+		return t.outcome("released it")
 	})
 }
 
-// releaseOnce makes a request to each server. It calls owe for each that is not there.
-func (l *Lock) releaseOnce(
-	ctx context.Context, c concession, owe func(*server, concession, time.Duration),
-) error {
-	later := concessionOf(c.ID, c.TTL)
-	later.left = c.left
-	l.end(c.ID, later)
-	within := bound(c.TTL)
-	ends := l.beginRelease(within)
-	return l.quorum.canvass(ctx, within, "released it", func(ctx context.Context, s *server) error {
-		defer ends[s.number]()
-		if !l.quorum.awaitRequest(c.ID, s, within) {
-			owe(s, later, firstDebt) // what the request may yet be granted
+// End says that id makes no more requests. The servers get back what is left of it.
+func (l *Lock) End(id string) {
+	l.quorum.with(id, func(x *ID) {
+		x.leaveLocked(context.Background(), new(release))
+		delete(l.quorum.ids, id)
+	})
+}
+
+// leaveLocked has x leave all servers by r, unless it leaves them already.
+func (x *ID) leaveLocked(ctx context.Context, r *release) {
+	if x.want == gone {
+		return
+	}
+	x.release, r.ctx, r.tally = r, context.WithoutCancel(ctx), newTally(x.quorum)
+	if x.want == holds { // else nobody would know that the lock is free
+		r.next = x.quorum.clock.token(cmp.Or(r.used, x.lease.Token))
+	}
+	for _, p := range x.posts {
+		if p.busy || p.trace != debt.None {
+			p.server.releasing[x.lock.Key()] = p
+			p.afterLocked(bound(x.ttl), p.overdueLocked)
 		}
-		err := s.do(ctx, within, func(ctx context.Context) error {
-			c := c // the calls are concurrent
-			var votes bool
-			if c.Memory, votes = l.quorum.memoryOf(s); !votes {
-				c.Next = 0
-			}
-			return l.request(ctx, s, c)
-		})
-		if err != nil && !errors.Is(err, protocol.ErrNotHeld) {
-			owe(s, later, firstDebt)
+	}
+	x.wantLocked(gone)
+}
+
+// followLocked has p wait for the last release of its lock by this process. So a
+// goroutine that has unlocked does not find the lock taken by itself.
+func (p *post) followLocked() {
+	if before := p.server.releasing[p.id.lock.Key()]; before != nil {
+		p.follows, before.followers = true, append(before.followers, p)
+	}
+}
+
+// dismissLocked lets the followers of p go on.
+func (p *post) dismissLocked() {
+	p.stopTimerLocked()
+	if l := p.id.lock; l != nil && p.server.releasing[l.Key()] == p {
+		delete(p.server.releasing, l.Key())
+	}
+	for _, f := range p.followers {
+		f.follows = false
+		f.stepLocked()
+	}
+	p.followers = nil
+}
+
+// releaseLocked removes the trace of the ID from the server. It makes one request. If
+// more are needed, they are debts: an outage may leave thousands.
+func (p *post) releaseLocked() {
+	r, trace := p.id.release, p.trace
+	if trace == debt.None {
+		if slices.Contains(r.tally.pending, p.server) {
+			r.tally.confirm(p.server, protocol.ErrNotHeld)
 		}
-		return err
-	}, func(*server) {})
-}
-
-// memoryOf returns the memory with which s votes now, as far as this process knows. votes: it
-// does.
-func (q *Quorum) memoryOf(s *server) (m protocol.Memory, votes bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	votes = !s.learned.IsZero() && q.quarantinedLocked(s) == 0
-	return s.said.Memory, votes
-}
-
-// The releases of a lock that this process has under way on one server. The Quorum's mu guards
-// the fields.
-type releases struct {
-	open int
-	over chan struct{} // closed when none is open; nil: there was none yet
-}
-
-// beginRelease notes that all servers are asked to release the lock. It returns what is to be
-// called when each has answered. A server that takes longer than within is waited for no more.
-func (l *Lock) beginRelease(within time.Duration) (ends []func()) {
-	l.quorum.mu.Lock()
-	defer l.quorum.mu.Unlock()
-	for i := range l.releases {
-		r := &l.releases[i]
-		if r.open++; r.open == 1 {
-			r.over = make(chan struct{})
+		p.dismissLocked()
+		return
+	}
+	p.trace = debt.None
+	c := protocol.Concession{Fence: r.used, Next: r.next}
+	p.sendLocked(func() error { return p.giveBack(r.ctx, c) }, func(err error) {
+		p.releasedLocked(err)
+		if !protocol.Settled(err) {
+			p.oweLocked()
+		} else if send.Broke(err) { // the release may not have been sent
+			trace = debt.Stray
 		}
-		end := sync.OnceFunc(func() { l.endRelease(r) })
-		timer := time.AfterFunc(within, end)
-		ends = append(ends, func() { timer.Stop(); end() })
-	}
-	return ends
+		p.server.box.Debts.Sweep(trace, p.id.ttl, p.newDebt)
+	})
 }
 
-func (l *Lock) endRelease(r *releases) {
-	l.quorum.mu.Lock()
-	defer l.quorum.mu.Unlock()
-	if r.open--; r.open == 0 {
-		close(r.over)
+// overdueLocked takes in that the server has not answered in time. Its connection may be dead,
+// so a release goes by another one.
+func (p *post) overdueLocked() {
+	if p.busy {
+		p.oweLocked()
+		p.dismissLocked()
 	}
 }
 
-// awaitRelease waits until s has answered the releases of this process, so that the request
-// that follows does not overtake them. It returns false if givenUp is closed first.
-func (l *Lock) awaitRelease(s *server, givenUp <-chan struct{}) bool {
-	l.quorum.mu.Lock()
-	over := l.releases[s.number].over
-	l.quorum.mu.Unlock()
-	if over == nil {
-		return true
+// oweLocked has the release repeated until the server answers, or can have nothing any more.
+func (p *post) oweLocked() {
+	lasts := p.id.ttl
+	if left := p.id.release.left; left != nil {
+		lasts = max(lasts, left())
 	}
-	select {
-	case <-over:
-		return true
-	case <-givenUp:
-		return false
+	p.repeats = true
+	p.server.box.Debts.Owe(p.newDebt(), 0, lasts, func(err error) {
+		p.happens(func() { p.releasedLocked(err) })
+	})
+}
+
+func (p *post) newDebt() *protocol.Release {
+	return protocol.NewReleaseBy(func(ctx context.Context) error {
+		return p.giveBack(ctx, protocol.Concession{})
+	})
+}
+
+// releasedLocked counts the answer to a release.
+func (p *post) releasedLocked(err error) {
+	if p.repeats && errors.Is(err, protocol.ErrNotHeld) { // another request may have released it
+		err = nil
 	}
+	p.id.release.tally.confirm(p.server, err)
+}
+
+// giveBack makes one request by which the ID, which is gone, leaves the server.
+func (p *post) giveBack(ctx context.Context, c protocol.Concession) error {
+	x := p.id
+	return p.server.do(ctx, bound(x.ttl), func(ctx context.Context) error {
+		if left := x.release.left; left != nil && left() > 0 {
+			return p.at().NewLingeringRelease(x.name, left).Try(ctx)
+		}
+		memory, votes := x.quorum.memoryOf(p.server)
+		if c.ID, c.TTL, c.Memory = x.name, x.ttl, memory; !votes {
+			c.Next = 0
+		}
+		return p.at().Concede(ctx, c)
+	})
 }

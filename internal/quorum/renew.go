@@ -16,21 +16,45 @@ import (
 // not have.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	l.quorum.Prepare(r.TTL)
-	l.quorum.prolong(r.ID, r.TTL)
+	l.whileHeld(r.ID, func(x *ID) { x.ttl, x.refillUntil = max(x.ttl, r.TTL), time.Time{} })
 	var othersWait atomic.Bool // a server said so
-	renew := func(ctx context.Context, s *server) error {
+	err = l.quorum.canvass(ctx, bound(r.TTL), func(ctx context.Context, s *server) error {
 		waiting, err := l.renewOn(ctx, s, r)
 		if waiting {
 			othersWait.Store(true)
 		}
+		if err != nil {
+			l.whileHeld(r.ID, func(x *ID) { x.posts[s.number].missLocked(err) })
+		}
 		return err
-	}
-	refill := func(s *server) { l.refillSoon(s, r) }
-	err = l.quorum.canvass(ctx, bound(r.TTL), "renewed it", renew, refill)
-	if errors.Is(err, protocol.ErrNotHeld) {
-		l.giveRest(r.ID, r.TTL)
-	}
+	}).outcome("renewed it")
+	l.whileHeld(r.ID, func(x *ID) {
+		if err == nil {
+			x.leaseLocked(r)
+		} else if errors.Is(err, protocol.ErrNotHeld) {
+			x.want = waits // it has no lock to hand off
+			x.leaveLocked(ctx, new(release))
+		}
+	})
 	return othersWait.Load(), err
+}
+
+// whileHeld calls f with the Quorum's mu held, if id holds the lock.
+func (l *Lock) whileHeld(id string, f func(*ID)) {
+	l.quorum.with(id, func(x *ID) {
+		if x.want == holds {
+			f(x)
+		}
+	})
+}
+
+// missLocked takes in that the server has not renewed the lease, by err.
+func (p *post) missLocked(err error) {
+	if !p.missed || errors.Is(err, protocol.ErrNotHeld) { // else it is still away: pauses grow on
+		p.soonLocked()
+	}
+	p.missed = true
+	p.stepLocked()
 }
 
 // RenewLater is Renew for a caller that does not wait: it calls done with the answer.
@@ -38,16 +62,6 @@ func (l *Lock) RenewLater(
 	ctx context.Context, r protocol.Renewal, done func(waiting bool, err error),
 ) {
 	go func() { done(l.Renew(ctx, r)) }()
-}
-
-// giveRest ends an ID that can have the lock no more. It gives back what is left of the ID on any
-// server.
-func (l *Lock) giveRest(name string, ttl time.Duration) {
-	all := concessionOf(name, ttl)
-	l.end(name, all)
-	for _, s := range l.quorum.servers {
-		l.owe(s, all, firstDebt)
-	}
 }
 
 // renewOn renews the lease on s.
@@ -71,76 +85,36 @@ func (l *Lock) renewOn(
 	return waiting, err
 }
 
-// refillSoon tells s of a lease that has been won, or renewed, without s. Most often the
-// last holder had the lock there when the others had it free. It does not wait.
-func (l *Lock) refillSoon(s *server, r protocol.Renewal) {
-	l.refillUnless(func() bool { return false }, s, r)
-}
-
-// refillUnless is refillSoon that stops when has reports that s has the lease.
-func (l *Lock) refillUnless(has func() bool, s *server, r protocol.Renewal) {
-	pause := refillAfter
-	var try func()
-	try = func() {
-		if !has() && l.refill(s, r) && refillGrowth*pause < r.TTL/refillShare {
-			pause *= refillGrowth
-			time.AfterFunc(pause, try)
-		}
-	}
-	time.AfterFunc(pause, try)
-}
-
-// refillAfter is longer than a release needs to reach all servers, usually. A lease that
-// ends sooner needs no refill. After that share of it the renewals see to it.
-const (
-	refillAfter  = 4 * time.Millisecond
-	refillGrowth = 4
-	refillShare  = 3
-)
-
-// refill tells s, which does not have it, of a lease that a majority has. The vote of s
-// counts for nothing, so s gives it in quarantine too. It reports whether to try again.
-func (l *Lock) refill(s *server, r protocol.Renewal) (again bool) {
-	l.quorum.mu.Lock()
-	x := l.quorum.ids[r.ID]
-	l.quorum.mu.Unlock()
-	if x == nil || l.quorum.stateOf(x) != held {
-		return false
-	}
-	if !l.quorum.enter(x, s) {
-		return true
-	}
-	err := error(send.ErrExited) // if a hook of the client ends this goroutine
-	defer func() {
-		if send.Lost(err) && !isLocal(err) {
-			l.loseBallot(x, s)
-		}
-		l.quorum.leave(r.ID, x, s)
-	}()
-	b := protocol.Ballot{Token: r.Token, Request: protocol.Request{
-		ID: r.ID, Mode: r.Mode, TTL: r.TTL, Round: protocol.Refill,
-	}}
-	if err = l.quorum.expect(context.Background(), s, r.TTL); err != nil {
-		err = nil // nothing was asked for
-		return true
-	}
-	b.Memory, _ = l.quorum.memoryOf(s)
-	err = s.do(context.Background(), bound(r.TTL), func(ctx context.Context) error {
-		vote, err := l.at[s.number].Vote(ctx, b)
-		if vote.Forgotten {
-			s.forgets() // the next try learns what it remembers
-		}
-		again = err == nil && !vote.Granted
-		return err
-	})
-	return again || isLocal(err)
-}
-
 // Busy answers, on all servers, the requests that asked whether id has the lock in use.
 func (l *Lock) Busy(ctx context.Context, id string, ttl time.Duration) error {
-	return l.quorum.canvass(ctx, bound(ttl), "noted it", func(ctx context.Context, s *server) error {
+	return l.quorum.canvass(ctx, bound(ttl), func(ctx context.Context, s *server) error {
 		return s.do(ctx, bound(ttl), func(ctx context.Context) error {
 			return l.at[s.number].Busy(ctx, id, ttl)
 		})
-	}, func(*server) {})
+	}).outcome("noted it")
+}
+
+// canvass has one make a request to each server, and returns the answers once the outcome is
+// known. The other requests go on. Such a request creates no lock, so it need not wait for a post:
+// a renewal that hangs must not hold up the next.
+func (q *Quorum) canvass(
+	ctx context.Context, within time.Duration, one func(context.Context, *server) error,
+) *tally {
+	answers := make(chan answer, len(q.servers))
+	for _, s := range q.servers {
+		go send.Call(func() error { return one(context.WithoutCancel(ctx), s) },
+			func(err error) { answers <- answer{server: s, err: err} })
+	}
+	t, late := newTally(q), time.After(within)
+	for !t.settled() {
+		select {
+		case a := <-answers:
+			t.confirm(a.server, a.err)
+		case <-late:
+			t.missing(errBound)
+		case <-ctx.Done():
+			t.missing(ctx.Err())
+		}
+	}
+	return t
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -22,7 +21,9 @@ type server struct {
 	own    *protocol.Lock // its memory
 	box    *wait.Mailbox
 	health health
-	owed   atomic.Int64 // how many locks it is to get back, see owe
+
+	// By key: the post that has last begun a release. The Quorum's mu guards it.
+	releasing map[string]*post
 
 	learning chan struct{} // a goroutine that learns what the server remembers has sent to it
 
@@ -36,6 +37,7 @@ func newServer(number int, client redis.UniversalClient, mailbox string) *server
 	s := &server{
 		number: number, client: client, own: protocol.MemoryOf(send.Direct(client)),
 		learning: make(chan struct{}, 1), box: wait.Named(client, mailbox, releaseAt),
+		releasing: make(map[string]*post),
 	}
 	s.own.Accepted(&s.box.Accepted)
 	return s
@@ -64,7 +66,7 @@ func (e local) Error() string { return string(e) }
 const errLate = local("it has not answered for a while")
 
 // isLocal reports whether err says that no request was made.
-func isLocal(err error) bool { return errors.As(err, new(local)) }
+func isLocal(err error) bool { return err != nil && errors.As(err, new(local)) }
 
 // absent returns why the server is not to be asked now, or nil.
 func (s *server) absent() error { return s.health.absent(time.Now()) }
@@ -85,13 +87,11 @@ func (q *Quorum) noAnswer(s *server, reason error) error {
 // then the server counts as late until the request has ended.
 func (s *server) do(
 	ctx context.Context, within time.Duration, op func(context.Context) error,
-) error {
+) (err error) {
 	if err := s.absent(); err != nil {
 		return err
 	}
 	end := s.health.begin(time.Now().Add(within))
-	err := error(send.ErrExited)
-	defer func() { end(err) }() // also if a hook of the client ends the goroutine
-	err = op(ctx)
+	send.Call(func() error { return op(ctx) }, func(outcome error) { err = outcome; end(err) })
 	return err
 }

@@ -40,10 +40,13 @@ type failure struct {
 
 func newTally(q *Quorum) *tally { return &tally{quorum: q, pending: slices.Clone(q.servers)} }
 
-// add counts an answer.
+// add counts an answer. It takes the place of a failure of that server, and of no other answer.
 func (t *tally) add(a answer) {
+	open := len(t.pending) + len(t.failed)
 	t.pending = slices.DeleteFunc(t.pending, func(s *server) bool { return s == a.server })
+	t.failed = slices.DeleteFunc(t.failed, func(f failure) bool { return f.server == a.server })
 	switch {
+	case len(t.pending)+len(t.failed) == open:
 	case a.err != nil && !errors.Is(a.err, protocol.ErrNotHeld):
 		t.failed = append(t.failed, failure{a.server, a.err})
 	case a.err == nil && a.vote.Granted:
@@ -86,6 +89,28 @@ func (t *tally) decide() bool {
 	return granted+t.low >= majority || pending == 0
 }
 
+// confirm counts the answer to a request that concerns a lease: nil, ErrNotHeld or a failure.
+func (t *tally) confirm(s *server, err error) {
+	t.add(answer{s, protocol.Vote{Grant: protocol.Grant{Granted: true}}, err})
+}
+
+// settled reports whether the outcome of a request that concerns a lease is known.
+func (t *tally) settled() bool {
+	return max(len(t.granted), len(t.taken)) >= t.quorum.majority || len(t.pending) == 0
+}
+
+// outcome returns nil if a majority has carried such a request out, and ErrNotHeld if a majority
+// answers that. Else it returns why too few have answered. does names the request in that error.
+func (t *tally) outcome(does string) error {
+	switch {
+	case len(t.granted) >= t.quorum.majority:
+		return nil
+	case len(t.taken) >= t.quorum.majority:
+		return protocol.ErrNotHeld
+	}
+	return t.problem(does, "did not have it")
+}
+
 // answered reports whether a majority has voted.
 func (t *tally) answered() bool {
 	return len(t.granted)+len(t.taken)+t.low >= t.quorum.majority
@@ -106,9 +131,6 @@ func (t *tally) refusal(r protocol.Request) (protocol.Grant, error) {
 		if v.Asked {
 			asked++
 		}
-	}
-	if w := t.quorum.mailbox.waiter(r.ID); w != nil {
-		g.Subscribed = w.isTold()
 	}
 	g.HandsOff = tell >= t.quorum.majority || tell == len(t.taken) && t.split
 	g.Asked = asked+len(t.granted)+t.low >= t.quorum.majority && asked > 0

@@ -107,6 +107,7 @@ func TestProblem(t *testing.T) {
 		{[]error{final, loads}, protocol.Passing, false},
 		{[]error{lost, lost, lost}, protocol.Passing, true},
 		{[]error{local, local}, protocol.Passing, false},
+		{[]error{local, refusal("ERR strange")}, protocol.Passing, false},
 		{[]error{local, lost}, protocol.Passing, true},
 	} {
 		q := newVoters(t, 3)

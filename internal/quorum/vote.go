@@ -1,15 +1,14 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/jitter"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // Two IDs that ask at once may each be granted a minority, and neither gets the lock. A waiter
@@ -25,7 +24,7 @@ const (
 )
 
 // Acquire asks the servers for the lock. It is granted by a majority or not at all. An
-// ID with a Round above 0 queues if it is refused.
+// ID with a Round above 0 queues if it is refused. The caller ends each ID by End.
 func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Grant, error) {
 	if err := l.meet(ctx, r.TTL); err != nil {
 		return protocol.Grant{}, err
@@ -33,52 +32,29 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Grant,
 	if r.Round > 0 && r.Place == 0 {
 		r.Place = l.quorum.clock.now()
 	}
-	x := l.begin(r)
+	l.quorum.mu.Lock()
+	defer l.quorum.mu.Unlock()
+	x := l.beginLocked(r)
 	for ballots, floor := 1, int64(0); ; ballots++ {
 		began := time.Now()
-		b := l.newBallot(r, x, l.quorum.propose(x, floor))
-		t := b.poll(ctx)
-		if t.won {
-			b.waiter.won()
-			return protocol.Grant{Granted: true, Token: b.Token}, nil
-		}
-		b.awaitConcessions()
+		t := x.pollLocked(ctx, r, floor)
 		switch {
+		case t.won:
+			return protocol.Grant{Granted: true, Token: x.token}, nil
+		case x.want == holds: // by a hand-off, of which the mailbox tells
+			return protocol.Grant{Place: r.Place, Remaining: -1}, nil
 		case t.floor > 0 && ballots < mostBallots && ctx.Err() == nil: // nobody has it: ask higher
 			floor = t.floor
 		case t.split && r.Round == 0 && ballots < mostTries && ctx.Err() == nil:
-			pauseFor(ctx.Done(), leastPause+jitter.Of(pauseTrips*time.Since(began)))
+			pause := leastPause + jitter.Of(pauseTrips*time.Since(began))
+			_ = x.awaitLocked(ctx, pause, func() bool { return false })
 		default:
-			return l.refused(r, t)
+			grant, err := t.refusal(r)
+			grant.Subscribed = x.most(func(p *post) bool { return p.tells && p.server.box.Open() })
+			return grant, err
 		}
 	}
 }
-
-// refused returns the answer to a request that has not won, after its last ballot. It ends an
-// ID that asks no more, and that nobody will give back.
-func (l *Lock) refused(r protocol.Request, t *tally) (protocol.Grant, error) {
-	grant, err := t.refusal(r)
-	switch {
-	case r.Round == 0 && !send.Lost(err):
-		l.end(r.ID, concessionOf(r.ID, r.TTL))
-		grant.Spent = true
-	case r.Round > 0 && err != nil && !protocol.Permanent(err): // a server may have queued it
-		err = queued{err}
-	case r.Round > 0 && err != nil:
-		l.giveRest(r.ID, r.TTL)
-		grant.Spent = true
-	}
-	return grant, err
-}
-
-// A queued error says why a waiter got no answer from a majority. It hides that the problem is
-// an answer of servers, so that the ID is given up when its wait ends: others may have queued it.
-type queued struct{ problem error }
-
-func (e queued) Error() string { return e.problem.Error() }
-
-// Is reports whether the problem is target.
-func (e queued) Is(target error) bool { return errors.Is(e.problem, target) }
 
 // meet waits until the time of the servers is known, as far as they answer: tokens and
 // places go by that.
@@ -99,221 +75,98 @@ func (l *Lock) meet(ctx context.Context, ttl time.Duration) error {
 		len(l.quorum.servers)))
 }
 
+// beginLocked returns the ID of r. What the servers told it before is of no use any more.
+func (l *Lock) beginLocked(r protocol.Request) *ID {
+	x := l.quorum.idLocked(r.ID)
+	if x.lock == nil {
+		x.lock = l
+		for _, p := range x.posts {
+			p.followLocked()
+		}
+	}
+	x.ttl = max(x.ttl, r.TTL)
+	x.calmLocked()
+	for _, p := range x.posts {
+		p.refused, p.handedOff = false, 0
+	}
+	return x
+}
+
 // A ballot is one request of one ID to all servers, with one token.
 type ballot struct {
 	protocol.Ballot
-	lock   *Lock
-	id     *id
-	waiter *Waiter // nil: the ID has none
-	within time.Duration
-
-	answers chan answer   // until the outcome is known
-	decided chan struct{} // closed when the outcome is known
-	tally   *tally        // does not change after that
-
-	// Each server whose grant was counted sends to it, when a grant that is of no use has gone
-	// back.
-	settled chan struct{}
+	tally  *tally
+	closed bool // the outcome is known: later answers do not count
 }
 
-func (l *Lock) newBallot(r protocol.Request, x *id, token int64) *ballot {
-	n := len(l.quorum.servers)
-	return &ballot{
-		Ballot: protocol.Ballot{Request: r, Token: token}, lock: l, id: x,
-		waiter: l.quorum.mailbox.waiter(r.ID), within: bound(r.TTL), tally: newTally(l.quorum),
-		answers: make(chan answer, n), decided: make(chan struct{}), settled: make(chan struct{}, n),
+// pollLocked asks all servers for a token above floor, and returns their answers once the outcome
+// is known. If the ballot is lost, it waits until the votes that it has counted are given back.
+func (x *ID) pollLocked(ctx context.Context, r protocol.Request, floor int64) *tally {
+	if x.ballot != nil { // no two have one token: a concession names a grant by it
+		floor = max(floor, x.ballot.Token)
 	}
+	t, token := newTally(x.quorum), x.quorum.clock.token(floor)
+	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
+	x.wantLocked(asks)
+	x.ballot.close(x.awaitVotesLocked(ctx))
+	switch {
+	case t.won:
+		x.holdLocked(token)
+	case x.want == asks: // else the lock was handed off to the ID
+		x.wantLocked(waits)
+		_ = x.awaitLocked(context.Background(), bound(r.TTL), func() bool { // or too late
+			return !slices.ContainsFunc(t.granted, func(s *server) bool { return x.posts[s.number].busy })
+		})
+	}
+	return t
 }
 
-// poll asks all servers, and returns what has come of it once that is known. The ID of a ballot
-// that has won holds the lock from that moment.
-func (b *ballot) poll(ctx context.Context) *tally {
-	for _, s := range b.lock.quorum.servers {
-		go b.ask(s)
-	}
-	if err := b.count(ctx); err != nil {
-		b.tally.missing(err)
-	}
-	if b.tally.won {
-		b.lock.quorum.hold(b.id, b.Token+b.Reserve)
-	}
-	close(b.decided)
-	return b.tally
-}
-
-// count counts the answers until the outcome is known. It returns nil then, and else why it has
-// ended before. If another ID has a vote too, that ID may wait for the same server, which may be
-// frozen. So count then waits only for as long again as the first answers took, and for patience.
-func (b *ballot) count(ctx context.Context) error {
-	began, decided, hurries := time.Now(), false, false
-	take := func(a answer) bool {
-		b.tally.add(a)
-		decided = b.tally.decide()
-		return decided || b.tally.split && !hurries
-	}
-	err := collect(ctx, b.within, b.answers, take)
-	if err != nil || decided {
+// awaitVotesLocked waits until the outcome of the ballot is known. It returns nil then, and else
+// why it has ended before. Once a majority has answered, or another ID has a vote too, the
+// outcome may hang on a frozen server. So the wait then lasts for as long again, and for patience.
+func (x *ID) awaitVotesLocked(ctx context.Context) error {
+	b, began := x.ballot, time.Now()
+	decided := func() bool { return b.tally.decide() || x.want != asks }
+	err := x.awaitLocked(ctx, bound(b.TTL), func() bool {
+		return decided() || b.tally.split || b.tally.answered()
+	})
+	if err != nil {
 		return err
 	}
-	hurries = true
 	patience := splitPatience
 	if b.Round == 0 { // a try has no place in the queue, by which it would get the lock next
 		patience = silence
 	}
-	return collect(ctx, min(b.within, time.Since(began)+patience), b.answers, take)
+	return x.awaitLocked(ctx, min(bound(b.TTL), time.Since(began)+patience), decided)
 }
 
-// ask asks one server, and sees to its answer. It asks when the server has answered the
-// release before in this process, and the last request of the ID. The outcome need not
-// wait for that.
-func (b *ballot) ask(s *server) {
-	if b.Mode == protocol.Read && b.lock.quorum.mayConcede(b.id, s) {
-		b.answers <- answer{server: s, err: errLostConcession}
-		return
+// count takes in the answer of a server.
+func (b *ballot) count(a answer) {
+	if !b.closed {
+		b.tally.add(a)
 	}
-	if !b.enter(s) {
-		if b.tally.won {
-			b.lock.refillSoon(s, b.renewal())
-		}
-		return
-	}
-	vote, err := protocol.Vote{}, error(send.ErrExited)
-	defer func() { // also if a hook of the client ends this goroutine
-		b.settle(s, vote, err)
-	}()
-	vote, err = b.vote(context.Background(), s) // the client's time-outs end it
-}
-
-// enter waits until a server can be asked, as long as the outcome is not known. It reports
-// whether the server may be asked.
-func (b *ballot) enter(s *server) bool {
-	if !b.lock.awaitRelease(s, b.decided) || !b.lock.quorum.enterSoon(b.id, s, b.decided) {
-		<-b.decided // also if the ID has ended
-		return false
-	}
-	select {
-	case <-b.decided: // a later request of the ID may be waiting
-		b.lock.quorum.leave(b.ID, b.id, s)
-		return false
-	default:
-		return true
+	if a.err == nil || b.closed && b.tally.answered() {
+		b.tally.quorum.noteVote(a.server, a.err)
 	}
 }
 
-// vote asks one server. It asks again if the server has forgotten something and may vote
-// nevertheless, and if its connection broke soon.
-func (b *ballot) vote(ctx context.Context, s *server) (vote protocol.Vote, err error) {
-	for tries := 1; ; tries++ {
-		memory, err := b.lock.quorum.eligible(ctx, s, b.TTL)
-		if err != nil {
-			return vote, err
-		}
-		began := time.Now()
-		vote, err = b.voteOnce(ctx, s, memory)
-		switch {
-		case send.Lost(err) && !isLocal(err):
-			if tries > 1 || send.Broke(err) || time.Since(began) > b.within/2 ||
-				!pauseFor(b.decided, firstPause) { // the server is left alone for so long
-				return vote, err
-			}
-			b.lock.loseBallot(b.id, s) // the ballot that comes next may be answered
-		case err != nil || !vote.Forgotten:
-			return vote, err
-		case tries == mostTries:
-			return vote, errUnsettled
-		default:
-			s.forgets()
-		}
-	}
-}
-
-// voteOnce asks one server once. The server votes only if that is still its memory.
-func (b *ballot) voteOnce(
-	ctx context.Context, s *server, memory protocol.Memory,
-) (vote protocol.Vote, err error) {
-	request := b.Ballot
-	request.Memory = memory
-	subscription, counts := s.box.Subscription()
-	request.AskSubscribed = b.waiter != nil && counts
-	sent := time.Now()
-	err = s.do(ctx, b.within, func(ctx context.Context) (err error) {
-		vote, err = b.lock.at[s.number].Vote(ctx, request)
-		return err
-	})
-	if err == nil {
-		b.heard(s, vote, sent, subscription)
-	}
-	return vote, err
-}
-
-// heard takes in what an answer says beside the vote.
-func (b *ballot) heard(s *server, vote protocol.Vote, sent time.Time, subscription int64) {
-	b.lock.quorum.clock.heard(s.number, vote.Now, sent)
-	if b.waiter != nil && vote.Refused() {
-		b.waiter.refused(s.number, vote.Grant, subscription)
-	}
-}
-
-// settle counts the answer of a server, and gives a grant back that is of no use: that of a
-// ballot that has not won. The release of an ID waits for this, and comes after it.
-func (b *ballot) settle(s *server, vote protocol.Vote, err error) {
-	b.answers <- answer{s, vote, err}
-	<-b.decided
-	if slices.Contains(b.tally.granted, s) {
-		defer func() { b.settled <- struct{}{} }()
-	}
+// close ends the count. err is why answers are missing; nil: none is needed.
+func (b *ballot) close(err error) {
+	b.closed = true
 	if b.tally.answered() {
-		b.lock.quorum.noteVote(s, err)
+		for _, f := range b.tally.failed {
+			b.tally.quorum.noteVote(f.server, f.err)
+		}
 	}
-	switch {
-	case vote.Granted && !b.tally.won && b.waiter.withdraw(s.number):
-		b.lock.concedeSoon(s, b.concession(vote), b.id)
-	case !vote.Granted && b.tally.won:
-		b.lock.refillSoon(s, b.renewal())
+	if err != nil {
+		b.tally.missing(err)
 	}
-	if send.Lost(err) && !isLocal(err) {
-		b.lock.loseBallot(b.id, s)
-	}
-	b.lock.quorum.leave(b.ID, b.id, s)
-}
-
-// renewal tells a server of the lease that the ballot won.
-func (b *ballot) renewal() protocol.Renewal {
-	return protocol.Renewal{ID: b.ID, Mode: b.Mode, Token: b.Token + b.Reserve, TTL: b.TTL}
 }
 
 // concession gives back what a vote has granted. The fence goes back to where it was: nobody
-// has held the lock under the token. An ID that goes on asking keeps its place.
-func (b *ballot) concession(vote protocol.Vote) concession {
-	c := protocol.Concession{Request: b.Request, Only: b.Token + b.Reserve, Fence: vote.Before}
-	if vote.Before == 0 {
-		c.Fence = protocol.NoFence
-	}
-	return concession{Concession: c}
-}
-
-// awaitConcessions waits until the servers whose grants were counted have the lock back, for
-// the bound at most. It waits for no server that has not answered.
-func (b *ballot) awaitConcessions() {
-	left := len(b.tally.granted)
-	if left == 0 {
-		return
-	}
-	_ = collect(context.Background(), b.within, b.settled, func(struct{}) bool { // or too late
-		left--
-		return left == 0
-	})
-}
-
-// pauseFor waits for d, unless over is closed before. It reports whether it has waited for all
-// of d.
-func pauseFor(over <-chan struct{}, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-over:
-		return false
+// has held the lock under the token.
+func (b *ballot) concession(vote protocol.Vote) *protocol.Concession {
+	return &protocol.Concession{
+		Request: b.Request, Only: b.Token + b.Reserve, Fence: cmp.Or(vote.Before, protocol.NoFence),
 	}
 }

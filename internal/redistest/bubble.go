@@ -18,13 +18,18 @@ func InBubble(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // the clients are closed
-		r := bubble.Start()
-		t.Cleanup(r.Close)
-		s := &Server{Addr: bubble.Addr, Mini: r.Mini, tb: t, subscribers: new(subscribers)}
-		s.dial = s.subscribers.watch(r.Dial)
-		s.Admin = s.Client()
-		test(t, s)
+		test(t, StartInBubble(t))
 	})
+}
+
+// StartInBubble starts one more server for a test of InBubble.
+func StartInBubble(t *testing.T) *Server {
+	r := bubble.Start()
+	t.Cleanup(r.Close)
+	s := &Server{Addr: bubble.Addr, Mini: r.Mini, tb: t, subscribers: new(subscribers)}
+	s.dial = s.subscribers.watch(r.Dial)
+	s.Admin = s.Client()
+	return s
 }
 
 // Settle waits until all other goroutines of the bubble wait, so that no request

@@ -39,6 +39,11 @@ func ClusterOK(s *Server) bool {
 func MoveSlot(tb TB, from, to *Server, key string, during func()) {
 	tb.Helper()
 	slot := from.Do("CLUSTER", "KEYSLOT", key)
+	// The new owner must get the higher epoch. Else a late message of the old one takes
+	// the slot back, and each node names the other.
+	Eventually(tb, func() bool {
+		return from.epoch("current") == to.epoch("current") && from.epoch("my") != to.epoch("my")
+	}, "the nodes agree on their epochs")
 	OpenSlot(tb, from, to, key)
 	const most = 10000 // keys
 	if keys := from.Do("CLUSTER", "GETKEYSINSLOT", slot, most).([]any); len(keys) > 0 {
@@ -63,6 +68,13 @@ func MoveKeys(tb TB, from, to *Server, keys ...any) {
 	tb.Helper()
 	host, port := hostPort(tb, to)
 	from.Do(append([]any{"MIGRATE", host, port, "", 0, Patience.Milliseconds(), "KEYS"}, keys...)...)
+}
+
+// epoch returns the node's own epoch, "my", or the highest that it knows, "current".
+func (s *Server) epoch(which string) string {
+	s.tb.Helper()
+	_, rest, _ := strings.Cut(fmt.Sprint(s.Do("CLUSTER", "INFO")), "cluster_"+which+"_epoch:")
+	return strings.Fields(rest)[0]
 }
 
 func (s *Server) nodeID() string {

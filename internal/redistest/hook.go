@@ -84,7 +84,10 @@ func IsConcession(cmd redis.Cmder) bool {
 }
 
 // IsRenewal reports whether cmd makes a lease live longer.
-func IsRenewal(cmd redis.Cmder) bool { return IsScript(cmd) && len(cmd.Args()) == keyWords+4 }
+func IsRenewal(cmd redis.Cmder) bool {
+	args := len(cmd.Args()) - keyWords // that of a permit says so
+	return IsScript(cmd) && (args == 4 || args == 5)
+}
 
 // CountScripts returns a count of the scripts that client sends by itself for
 // its locks.

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -26,8 +27,8 @@ import (
 // Patience is how long a test waits for what should come at once.
 const Patience = 20 * time.Second
 
-// TB is what a server needs of its test. A program that is no test can be one,
-// too: Fatal and what is like it must not return.
+// TB is what a server needs of its test. A program that is no test has a
+// Testbed.
 type TB interface {
 	Helper()
 	Cleanup(f func())
@@ -47,6 +48,7 @@ type Server struct {
 	Admin *redis.Client
 
 	tb   TB
+	by   []string // the command line that runs the server; nil: it runs by itself
 	args []string
 	env  []string
 	node bool // of a cluster
@@ -130,7 +132,14 @@ func StartMini(tb TB) *Server {
 // --cluster-port, and some tests ask for PEXPIRETIME or COMMAND DOCS.
 func Start(tb TB, args ...string) *Server {
 	tb.Helper()
-	s := &Server{tb: tb, args: args}
+	return StartBy(tb, nil, args...)
+}
+
+// StartBy is Start for a server that another program runs in its own process,
+// as valgrind does. The command line of that program is by.
+func StartBy(tb TB, by []string, args ...string) *Server {
+	tb.Helper()
+	s := &Server{tb: tb, by: by, args: args}
 	s.start()
 	return s
 }
@@ -218,12 +227,13 @@ func Require(tb TB, program string) {
 	if os.Getenv("WARLOCK_REQUIRE_REDIS") == "1" {
 		tb.Fatalf("there is no %s in PATH, and WARLOCK_REQUIRE_REDIS=1", program)
 	}
-	tb.Skipf("there is no %s in PATH: install it to run this test", program)
+	tb.Skipf("there is no %s in PATH: install it", program)
 }
 
 // run starts a process and reports whether it came to answer.
 func (s *Server) run(args []string) bool {
-	proc := exec.Command(serverPath(), args...)
+	line := slices.Concat(s.by, []string{serverPath()}, args)
+	proc := exec.Command(line[0], line[1:]...)
 	proc.Env = append(os.Environ(), s.env...)
 	proc.SysProcAttr = endWithTest()
 	if err := proc.Start(); err != nil {
@@ -283,6 +293,16 @@ func (s *Server) Kill() {
 	}
 }
 
+// ShutDown lets a real server end by itself, and waits until it has ended.
+func (s *Server) ShutDown() {
+	s.tb.Helper()
+	once := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
+	if err := once.ShutdownNoSave(context.Background()).Err(); err != nil {
+		s.tb.Fatal(err)
+	}
+	<-s.gone
+}
+
 // Restart starts the server anew after Kill, empty and under the same address.
 func (s *Server) Restart() {
 	s.tb.Helper()
@@ -293,7 +313,7 @@ func (s *Server) Restart() {
 		Eventually(s.tb, func() bool { return s.Mini.Restart() == nil }, "the miniredis starts again")
 		return
 	}
-	if !s.run(s.proc.Args[1:]) {
+	if !s.run(s.proc.Args[len(s.by)+1:]) {
 		s.tb.Fatalf("%s does not start again at %s", serverPath(), s.Addr)
 	}
 }
@@ -316,7 +336,7 @@ func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, erro
 	if s.dial != nil {
 		return s.dial(ctx, network, addr)
 	}
-	return new(net.Dialer).DialContext(ctx, network, addr)
+	return dialPort(ctx, network, addr)
 }
 
 // Client returns a new client of the server, which is closed with the test.
@@ -327,6 +347,9 @@ func (s *Server) Client(change ...func(*redis.Options)) *redis.Client {
 	}
 	for _, c := range change {
 		c(opts)
+	}
+	if delays() && opts.Dialer == nil && opts.TLSConfig == nil {
+		opts.Dialer = dialPort
 	}
 	client := redis.NewClient(opts)
 	s.tb.Cleanup(func() { _ = client.Close() }) // the test may have closed it
@@ -405,7 +428,8 @@ var ports sync.Map
 // of those that systems give to outgoing connections (Linux from 32768, others
 // from 49152), for which a server that starts anew might lose its port. It
 // returns each port once: two tests at a time would take the server that has
-// the port for the server of both.
+// the port for the server of both. Tests of other processes leave the port alone
+// until tb ends, also while its server is down: tb holds the UDP port of that number.
 func FreePort(tb TB) int {
 	tb.Helper()
 	const first, last, tries = 10000, 32767, 100
@@ -414,6 +438,11 @@ func FreePort(tb TB) int {
 		if _, given := ports.LoadOrStore(port, true); given {
 			continue
 		}
+		mark, err := net.ListenPacket("udp", "127.0.0.1:"+strconv.Itoa(port))
+		if err != nil {
+			continue
+		}
+		tb.Cleanup(func() { _ = mark.Close() }) // nothing was written
 		// Listening instead would hold the port for as long as a process that
 		// is just being started has a copy of the listener.
 		conn, err := net.Dial("tcp", "127.0.0.1:"+strconv.Itoa(port))

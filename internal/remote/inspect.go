@@ -27,6 +27,9 @@ type (
 // OwnerOf returns the owner that id names, or "".
 func OwnerOf(id string) string { return protocol.OwnerOf(id) }
 
+// LimitOf returns the limit of the semaphore of which id has asked for a permit, or 0.
+func LimitOf(id string) int { return protocol.LimitOf(id) }
+
 // Inspect asks Redis who holds the lock and who waits for it.
 func Inspect(ctx context.Context, client redis.UniversalClient, key string) (s Status, err error) {
 	server, err := protocol.New(client, key)

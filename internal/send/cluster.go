@@ -3,7 +3,6 @@ package send
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -96,49 +95,3 @@ func Bounded(
 	}
 	return err
 }
-
-// Unreachable returns why no connection to the server of key can be made, or nil. go-redis
-// says that only when it has dialled several times. Unreachable dials once, for a moment.
-func Unreachable(client redis.UniversalClient, key string) (why error) {
-	server := ServerOf(client, key)
-	if server == nil {
-		return nil
-	}
-	if dialling.Add(1) > mostDialling {
-		dialling.Add(-1)
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), dialFor)
-	defer cancel()
-	_, err := Wait(ctx, func() error { return dial(ctx, server.Options()) })
-	switch {
-	case ctx.Err() == nil:
-		return err
-	case server.Options().TLSConfig != nil:
-		return errNoTLS
-	}
-	return errNoConnection
-}
-
-// dial connects once. A Dialer of the user's that panics says nothing.
-func dial(ctx context.Context, o *redis.Options) error {
-	defer dialling.Add(-1)
-	defer func() { _ = recover() }()
-	conn, err := o.Dialer(ctx, o.Network, o.Addr)
-	if err == nil {
-		_ = conn.Close()
-	}
-	return err
-}
-
-// An outage ends many calls at once: few of them look why.
-const (
-	dialFor      = 30 * time.Millisecond
-	mostDialling = 16
-)
-
-var (
-	dialling        atomic.Int32 // connections that Unreachable is making
-	errNoConnection = errors.New("no connection in " + dialFor.String())
-	errNoTLS        = errors.New("no connection by TLS in " + dialFor.String() + ": does the server speak TLS?")
-)

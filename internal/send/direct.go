@@ -18,7 +18,7 @@ func directOf(client redis.UniversalClient) *direct {
 }
 
 func newDirect(client redis.UniversalClient) *direct {
-	d := &direct{client: client}
+	d := &direct{client: client, dials: dials{last: make(map[*redis.Client]*dial)}}
 	d.spare = newPipeline(d, d.sendSpare)
 	return d
 }
@@ -30,6 +30,7 @@ type direct struct {
 	spare   *Pipeline    // carries commands while the program has used up the connections
 	answers atomic.Int32 // none, earlier or prompt
 	ran     sync.Map     // the hashes of scripts, see FirstRun
+	dials   dials
 }
 
 // What a client's server has answered.
@@ -78,15 +79,7 @@ func (d *direct) SendLater(
 		d.spare.SendLater(ctx, cmd, way, patience, done)
 		return
 	}
-	tell(done, func() error { return d.sendBy(ctx, cmd, way, process) })
-}
-
-// tell calls done with the error of send, also if a hook of the client ends this
-// goroutine.
-func tell(done func(error), send func() error) {
-	err := ErrExited // unless send returns
-	defer func() { done(err) }()
-	err = send()
+	Call(func() error { return d.sendBy(ctx, cmd, way, process) }, done)
 }
 
 // process sends cmd, which then carries its error, also that of a panic.

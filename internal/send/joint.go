@@ -56,7 +56,7 @@ func (l *lane) parcels(requests []*request) (all []*parcel) {
 		if len(p.requests) == 1 {
 			p.joint = nil
 		} else {
-			p.loads = FirstRun(l.client, p.joint.Hash)
+			p.loads = FirstRun(l.direct.client, p.joint.Hash)
 		}
 	}
 	return all
@@ -73,7 +73,7 @@ func (l *lane) groupOf(r *request) group {
 	if r.way.Part == nil || l.apart.Load() {
 		return group{}
 	}
-	if _, cluster := l.client.(*redis.ClusterClient); cluster {
+	if _, cluster := l.direct.client.(*redis.ClusterClient); cluster {
 		return group{r.way.Part.Joint, r.way.Part.Joint.Tag(keyOf(r.cmd))}
 	}
 	return group{joint: r.way.Part.Joint}

@@ -23,6 +23,20 @@ type Panic struct {
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v\n\n%s", p.Value, p.Stack) }
 
+// Call runs request, which uses a client, and calls done with its error. It
+// calls done exactly once, on the same goroutine: also if a hook of the client
+// panics, or ends the goroutine. The error is then a *Panic, or ErrExited.
+func Call(request func() error, done func(error)) {
+	err := ErrExited // unless request returns, or panics
+	defer func() {
+		if v := recover(); v != nil {
+			err = newPanic(v)
+		}
+		done(err)
+	}()
+	err = request()
+}
+
 func newPanic(v any) *Panic { return &Panic{Value: v, Stack: debug.Stack()} }
 
 // catch, deferred, makes a panic the error of cmd.

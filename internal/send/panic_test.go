@@ -3,6 +3,9 @@ package send_test
 import (
 	"context"
 	"errors"
+	"io"
+	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -112,5 +115,27 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 				time.Sleep(time.Minute) // the mailbox closes
 			})
 		})
+	}
+}
+
+// A request ends in one callback, however it ends.
+func TestCallEndsInOneCallback(t *testing.T) {
+	for name, c := range map[string]struct {
+		request func() error
+		says    func(error) bool
+	}{
+		"returns": {func() error { return io.EOF }, func(err error) bool { return err == io.EOF }},
+		"panics":  {func() error { panic("of a hook") }, send.IsPanic},
+		"exits": {
+			func() error { runtime.Goexit(); return nil },
+			func(err error) bool { return err == send.ErrExited },
+		},
+	} {
+		var told []error
+		var call sync.WaitGroup
+		call.Go(func() { send.Call(c.request, func(err error) { told = append(told, err) }) })
+		if call.Wait(); len(told) != 1 || !c.says(told[0]) {
+			t.Errorf("a request that %s ends with %v", name, told)
+		}
 	}
 }

@@ -115,7 +115,7 @@ func (p *Pipeline) SendLater(
 ) {
 	l := p.lane(ctx, cmd, way)
 	if l == nil {
-		go tell(done, func() error { return p.alone(ctx, cmd, way) })
+		go Call(func() error { return p.alone(ctx, cmd, way) }, done)
 		return
 	}
 	l.enqueueLater(&request{ctx: ctx, cmd: cmd, way: way, later: done}, min(patience, p.linger))
@@ -137,7 +137,7 @@ func (p *Pipeline) lane(ctx context.Context, cmd redis.Cmder, way Way) *lane {
 				delete(p.lanes, old)
 			}
 		}
-		l = &lane{client: p.direct.client, server: server, alone: p.alone, linger: p.linger}
+		l = &lane{direct: p.direct, server: server, alone: p.alone, linger: p.linger}
 		p.lanes[r] = l
 	}
 	return l
@@ -174,7 +174,7 @@ func wrongServer(err error) bool {
 
 // A lane leads to one server.
 type lane struct {
-	client redis.UniversalClient // follows commands to other servers
+	direct *direct // of the client, which follows commands to other servers
 	server *redis.Client
 	alone  alone // the Pipeline's
 	linger time.Duration
@@ -361,8 +361,11 @@ func (l *lane) sendAll(requests []*request) {
 // context has ended. A request that a script has served does not wait for the
 // requests that the script has left.
 func (l *lane) send(batch []*request) {
-	d := &delivery{lane: l, left: batch}
-	defer d.end() // also if a hook ends this goroutine
+	left := batch  // not answered yet
+	defer func() { // also if a hook ends this goroutine
+		l.done()
+		l.deliver(left, nil)
+	}()
 	var live []*request
 	for _, r := range batch {
 		if err := r.ctx.Err(); err != nil {
@@ -379,7 +382,7 @@ func (l *lane) send(batch []*request) {
 			more = append(more, p.deal(l)...)
 		}
 		if parcels = more; len(more) > 0 {
-			d.deliver(more)
+			left = l.deliver(left, more)
 		}
 	}
 }
@@ -396,66 +399,43 @@ func (l *lane) trip(ctx context.Context, batch []*request, parcels []*parcel) {
 	wait.deal()
 }
 
-// A delivery passes the answers of a batch on.
-type delivery struct {
-	lane       *lane
-	left       []*request // that have not been answered
-	redirected []*request // that another server is to answer
-}
-
-// deliver passes on the answers to all requests but those of more, which are
-// still to be sent.
-func (d *delivery) deliver(more []*parcel) {
+// deliver passes on the answers to requests, and follows requests to other
+// servers. It leaves out the requests of more, and returns them.
+func (l *lane) deliver(requests []*request, more []*parcel) (left []*request) {
 	waits := make(map[*request]bool)
 	for _, p := range more {
 		for _, r := range p.requests {
 			waits[r] = true
 		}
 	}
-	left := d.left
-	d.left = nil
-	for _, r := range left {
+	for _, r := range requests {
 		switch {
 		case waits[r]:
-			d.left = append(d.left, r)
+			left = append(left, r)
 		case r.later == nil:
 			close(r.answered) // and cmd is the waiting caller's again
-		case d.lane.redirected(r):
-			d.redirected = append(d.redirected, r)
+		case l.redirected(r):
+			go Call(func() error { return l.alone(r.ctx, r.cmd, r.way) }, r.later)
 		default:
 			r.later(r.cmd.Err())
 		}
 	}
-}
-
-// end delivers what is left, each with its error, and follows requests to other
-// servers.
-func (d *delivery) end() {
-	d.lane.done()
-	d.deliver(nil)
-	for _, r := range d.redirected {
-		tell(r.later, func() error { return d.lane.alone(r.ctx, r.cmd, r.way) })
-	}
+	return left
 }
 
 // exec sends the parcels, which pipe has noted. Each request then carries its
 // error, unless a script was answered that may have served it.
 func (l *lane) exec(ctx context.Context, pipe redis.Pipeliner, parcels []*parcel) {
-	ends := watch(l.client)
-	defer ends(nil)              // redirected looks at the errors
-	var broken error = ErrExited // unless Exec returns, or panics
-	defer func() {
-		if v := recover(); v != nil {
-			broken = newPanic(v)
-		}
+	ends := watch(l.direct.client)
+	Call(func() error { Execute(ctx, pipe); return nil }, func(broken error) {
+		ends(nil) // redirected looks at the errors
 		if broken != nil {
 			for _, p := range parcels {
 				p.fail(broken)
 			}
 		}
-	}()
-	Execute(ctx, pipe)
-	broken = nil
+		l.direct.note(parcels[0].cmd.Err())
+	})
 }
 
 // unrepeated returns cmd in a form that the pipeline does not repeat: the
@@ -474,7 +454,7 @@ func unrepeated(cmd redis.Cmder) redis.Cmder {
 func (l *lane) redirected(r *request) bool {
 	err := r.cmd.Err()
 	_, moved := redis.IsMovedError(err)
-	if c, ok := l.client.(*redis.ClusterClient); ok && err != nil && !moved {
+	if c, ok := l.direct.client.(*redis.ClusterClient); ok && err != nil && !moved {
 		c.ReloadState(r.ctx)
 	}
 	return moved

@@ -12,6 +12,7 @@
 //     waits by Wait.
 //  3. Each goroutine that this package starts ends with the command that it
 //     carries.
+//  4. A request that [Call] makes ends in one callback, whatever a hook does.
 package send
 
 import (

@@ -14,11 +14,8 @@ func Wait(ctx context.Context, op func() error) (late <-chan error, err error) {
 	if ctx.Done() == nil {
 		return nil, op()
 	}
-	done := make(chan error, 2)
-	go func() {
-		defer func() { done <- ErrExited }() // nobody reads it if op returned
-		done <- op()
-	}()
+	done := make(chan error, 1)
+	go Call(op, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return nil, err

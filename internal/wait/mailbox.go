@@ -1,3 +1,5 @@
+// Package wait is how a waiter learns that it has a lock, or should ask for it
+// again: its client's mailbox tells it.
 package wait
 
 import (
@@ -11,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/trouble"
@@ -64,7 +67,7 @@ type Mailbox struct {
 	release  func(lock *protocol.Lock, id string) *protocol.Release
 
 	// Debts are those of the client.
-	Debts Debts
+	Debts debt.Debts
 
 	// Troubles are those of the client's locks.
 	Troubles trouble.Log

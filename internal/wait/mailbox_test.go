@@ -389,11 +389,10 @@ func TestMisplacedSubscription(t *testing.T) {
 			if _, got := b.Subscription(); got != (misplaced == 1) || subscriptions.Load() != 2 {
 				t.Errorf("requests ask for it: %v, after %d subscriptions", got, subscriptions.Load())
 			}
-			next(t, w) // the mailbox opened
-			tell(master, id, 3, 4)
-			if got := next(t, w); got != (Signal{Round: 3, Token: 4}) {
-				t.Errorf("the waiter was told %+v", got)
-			}
+			redistest.Eventually(t, func() bool { // the mailbox calls for each subscription first
+				tell(master, id, 3, 4)
+				return next(t, w) == Signal{Round: 3, Token: 4}
+			}, "the waiter is told of its grant")
 			w.Leave()
 		})
 	}

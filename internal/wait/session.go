@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/jitter"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
@@ -42,14 +43,9 @@ const (
 // serve keeps the mailbox subscribed until the session ends with ctx, or the
 // client is closed.
 func (b *Mailbox) serve(ctx context.Context, s *session) {
-	for pauses := between(firstRetry, lastRetry); ; {
+	for pauses := backoff.Between(firstRetry, lastRetry); ; {
 		err := b.listen(ctx, s)
-		if !b.unsubscribed(s, err, &pauses) {
-			return
-		}
-		select {
-		case <-time.After(pauses.Pause(-1)):
-		case <-ctx.Done():
+		if !b.unsubscribed(s, err, &pauses) || !backoff.Sleep(ctx, pauses.Varied()) {
 			return
 		}
 	}
@@ -57,7 +53,7 @@ func (b *Mailbox) serve(ctx context.Context, s *session) {
 
 // unsubscribed records that the subscription of s has ended, by err. It reports
 // whether the mailbox is to subscribe again.
-func (b *Mailbox) unsubscribed(s *session, err error, pauses *Backoff) bool {
+func (b *Mailbox) unsubscribed(s *session, err error, pauses *backoff.Pauses) bool {
 	var told []*Waiter
 	defer func() { callAll(told) }() // without mu
 	b.mu.Lock()
@@ -72,7 +68,7 @@ func (b *Mailbox) unsubscribed(s *session, err error, pauses *Backoff) bool {
 	b.direct.Store(false)
 	switch {
 	case b.open.Swap(false) || errors.Is(err, errMisplaced): // the next may be good
-		*pauses = between(firstRetry, lastRetry)
+		*pauses = backoff.Between(firstRetry, lastRetry)
 	default:
 		b.trouble = err
 	}

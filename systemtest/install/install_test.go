@@ -95,7 +95,7 @@ func newOutside(t *testing.T) *outside {
 		"GOPROXY=file://"+filepath.Join(cache, "cache", "download")+","+proxy,
 		// -trimpath finds in the build cache what was built from another cache
 		// of modules, and -modcacherw lets the test delete its own.
-		"GOFLAGS=-trimpath -modcacherw",
+		"GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath -modcacherw",
 	)
 	return o
 }

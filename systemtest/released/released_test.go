@@ -60,6 +60,7 @@ func matches(pattern, text string) bool { return regexp.MustCompile(pattern).Mat
 const program = `
 set -e
 git -C ../.. archive "$0" | tar -x -C "$1"
+cp ../../go.mod ../../go.sum "$1"
 tests=internal/contract
 mkdir -p "$1/$tests/testdata"
 cp ../../$tests/plain*_test.go "$1/$tests"
@@ -72,9 +73,7 @@ GOWORK=off go test -v -run '^TestPlainUse$' ./$tests
 // differences returns the cells in which the last release differs, with both answers.
 func differences(t *testing.T) [][]string {
 	t.Helper()
-	if err := exec.Command("git", "cat-file", "-e", release+"^{commit}").Run(); err != nil {
-		t.Skipf("the history of this checkout has no commit %s (%v): fetch all of it", release, err)
-	}
+	needCommit(t, release)
 	out, err := exec.CommandContext(t.Context(), "sh", "-c", program, release, t.TempDir()).CombinedOutput()
 	if !strings.Contains(string(out), "\n--- FAIL: TestPlainUse ") {
 		t.Fatalf("the test of plain use finds no difference, or does not run: %v\n%s", err, out)
@@ -89,4 +88,12 @@ func read(t *testing.T, file string) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+// needCommit skips the test in a checkout without that commit.
+func needCommit(t *testing.T, commit string) {
+	t.Helper()
+	if err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
+		t.Skipf("the history of this checkout has no commit %s (%v): fetch all of it", commit, err)
+	}
 }

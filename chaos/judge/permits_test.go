@@ -1,0 +1,149 @@
+package judge
+
+import "testing"
+
+// permit adds a hold of a permit, as holds does.
+func (b *builder) permit(limit, process, called, granted, unlock int, token int64) *Op {
+	o := b.holds(process, called, granted, unlock, token)
+	o.Limit = limit
+	return o
+}
+
+// permitted are made-up histories with permits, by their names.
+var permitted = map[string]madeUp{
+	"as many permits as there are": {func(h *builder) {
+		h.permit(2, 0, 0, 1, 60, 10)
+		h.permit(2, 1, 5, 6, 70, 20)
+		h.permit(2, 2, 7, 61, 90, 30)
+	}, nil},
+	"one permit too many": {func(h *builder) {
+		h.permit(2, 0, 0, 1, 60, 10)
+		h.permit(2, 1, 5, 6, 70, 20)
+		h.permit(2, 2, 7, 51, 90, 30)
+	}, []string{"overlap"}},
+	"one loose permit too many": {func(h *builder) {
+		for i := range 3 {
+			o := h.permit(2, i, 5*i, 5*i+1, 60, int64(10*i+1))
+			o.ID, o.Loose = "", true
+		}
+	}, []string{"overlap"}},
+	"one permit too many, as the server forgot": {func(h *builder) {
+		h.permit(2, 0, 0, 1, 60, 10)
+		h.permit(2, 1, 5, 6, 70, 20)
+		h.permit(2, 2, 7, 51, 90, 30)
+		h.suffers(MayLoseData, everywhere, 0, 40, 41)
+	}, nil},
+	"one loose permit too many, long after the server forgot": {func(h *builder) {
+		for i := range 3 {
+			o := h.permit(2, i, 5000+5*i, 5001+5*i, 5060, int64(10*i+1))
+			o.ID, o.Loose = "", true
+		}
+		h.suffers(MayLoseData, everywhere, 0, 40, 41)
+	}, []string{"overlap"}},
+	"a process with a higher limit": {func(h *builder) {
+		h.permit(2, 0, 0, 1, 60, 10)
+		h.permit(2, 1, 5, 6, 70, 20)
+		h.permit(3, 2, 7, 8, 90, 30)
+	}, nil},
+	"a process with a lower limit": {func(h *builder) {
+		h.permit(3, 0, 0, 1, 60, 10)
+		h.permit(3, 1, 5, 6, 70, 20)
+		h.permit(2, 2, 7, 8, 90, 30)
+	}, []string{"overlap"}},
+	"a process with a lower limit that came before the others": {func(h *builder) {
+		h.permit(2, 2, 0, 7, 90, 10)
+		h.permit(3, 0, 1, 2, 60, 20)
+		h.permit(3, 1, 5, 6, 70, 30)
+	}, nil},
+	"a process with a lower limit that has asked twice": {func(h *builder) {
+		h.permit(3, 0, 0, 1, 60, 10)
+		h.permit(3, 1, 5, 6, 70, 20)
+		h.asks(h.permit(2, 2, 7, 51, 90, 30), Acquire, 50, Yes)
+	}, nil},
+	"a permit beside a writer": {func(h *builder) {
+		h.permit(2, 0, 0, 1, 60, 10)
+		h.holds(1, 5, 51, 70, 20)
+	}, []string{"overlap"}},
+	"a permit beside a reader": {func(h *builder) {
+		h.holds(0, 0, 1, 60, 10).Read = true
+		h.permit(2, 1, 5, 51, 70, 20)
+	}, []string{"overlap"}},
+	"tokens of permits in any order": {func(h *builder) {
+		h.permit(2, 0, 0, 1, 60, 20)
+		h.permit(2, 1, 5, 6, 70, 10)
+	}, nil},
+	"permits with one token": {func(h *builder) {
+		h.permit(2, 0, 0, 1, 60, 10)
+		h.permit(2, 1, 5, 6, 70, 10)
+	}, []string{"tokens"}},
+	"a permit with a token below that of an earlier writer": {func(h *builder) {
+		h.holds(0, 0, 1, 20, 10)
+		h.permit(2, 1, 30, 31, 70, 9)
+	}, []string{"tokens"}},
+	"a writer with a token below that of an earlier permit": {func(h *builder) {
+		h.permit(2, 1, 0, 1, 20, 10)
+		h.holds(0, 30, 31, 70, 9)
+	}, []string{"tokens"}},
+	"a waiter behind a writer and a loose permit": {func(h *builder) {
+		h.Punctual = true
+		h.holds(0, 0, 1, 100, 10)
+		o := h.permit(2, 1, 5, 101, 200, 20)
+		o.ID, o.Loose = "", true
+		h.holds(2, 50, 201, 210, 30)
+	}, nil},
+	"a process that passes a waiter for a permit": {func(h *builder) {
+		h.Punctual = true
+		h.permit(1, 0, 0, 1, 100, 10)
+		h.permit(1, 1, 5, 201, 210, 30)
+		h.permit(1, 2, 50, 101, 200, 20)
+	}, []string{"order"}},
+	"a process that is not told of its permit": {func(h *builder) {
+		h.Punctual = true
+		h.permit(1, 0, 0, 1, 100, 10)
+		h.permit(1, 1, 5, 201, 210, 30)
+		h.permit(1, 2, 50, 101, 200, 20)
+		h.suffers(LosesMessages, 1, AllKeys, 90, 110)
+	}, nil},
+	"a loose permit that lives on after its process has lost it": {func(h *builder) {
+		h.Permits = 1
+		o := h.permit(1, 0, 0, 1, 990, 10)
+		o.ID, o.Loose, o.Limited, o.Lost = "", true, true, at(400)
+		h.permit(1, 1, 5, 991, 995, 20)
+	}, nil},
+	"processes that get permits together, in any order": {func(h *builder) {
+		h.Punctual = true
+		h.permit(2, 0, 0, 1, 100, 10)
+		h.permit(2, 1, 5, 102, 210, 30)
+		h.permit(2, 2, 50, 101, 200, 20)
+	}, nil},
+	"a try that gets no free permit": {func(h *builder) {
+		h.Permits, h.Punctual = 2, true
+		h.permit(2, 0, 0, 1, 100, 10)
+		h.tries(1, 50, 51).Limit = 2
+	}, []string{"tries"}},
+	"a try while all permits are held": {func(h *builder) {
+		h.Permits, h.Punctual = 2, true
+		h.permit(2, 0, 0, 1, 100, 10)
+		h.permit(2, 1, 0, 1, 100, 20)
+		h.tries(2, 50, 51).Limit = 2
+	}, nil},
+	"a waiter that gets no free permit": {func(h *builder) {
+		h.Permits = 2
+		h.permit(2, 0, 0, 1, 900, 10)
+		h.permit(2, 1, 5, 700, 710, 20)
+	}, []string{"idle"}},
+	"a waiter while all permits are held": {func(h *builder) {
+		h.Permits = 1
+		h.permit(1, 0, 0, 1, 900, 10)
+		h.permit(1, 1, 5, 901, 910, 20)
+	}, nil},
+	"a waiter behind a waiter that another lock keeps out": {func(h *builder) {
+		h.Permits = 2
+		h.permit(2, 0, 0, 1, 900, 10)
+		h.holds(1, 2, 901, 902, 20)
+		h.permit(2, 2, 5, 903, 910, 30)
+	}, nil},
+}
+
+// The judges find what is wrong with permits, and no more.
+func TestJudgesOfPermits(t *testing.T) { testJudges(t, permitted) }

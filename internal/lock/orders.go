@@ -1,0 +1,107 @@
+package lock
+
+import (
+	"context"
+	"errors"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// happens has the station take in an event of the background, and has done what
+// follows.
+func (l *Lock) happens(event func(do []order) []order) {
+	l.mu.Lock()
+	do := l.serveLocked(event(nil))
+	recalled := l.recalled
+	l.recalled = nil
+	l.mu.Unlock()
+	if recalled != nil {
+		l.announce(Event{Kind: Recalled, Mode: recalled.mode})
+	}
+	l.carryOut(context.Background(), do)
+	l.tidy()
+}
+
+// serveLocked tells the goroutines that are served, and returns what else is to
+// be done.
+func (l *Lock) serveLocked(do []order) (rest []order) {
+	rest = do[:0]
+	for _, o := range do {
+		switch o.task {
+		case hold:
+			if l.observed() {
+				o.to.path = l.pathLocked(o.grant, o.to)
+			}
+			o.to.hold = l.passLocked(o.grant)
+		case fail:
+			l.failLocked(o.to)
+		default:
+			if o.task == free {
+				l.returnsLocked(o.grant)
+				if len(l.line) > 0 { // they have waited behind it
+					l.refuse(refusal{holder: o.grant.id, at: l.Clock.Now()})
+				}
+			}
+			rest = append(rest, o)
+			continue
+		}
+		o.to.served = true
+		if o.to.woken != nil {
+			o.to.woken <- struct{}{}
+		}
+	}
+	if has := l.grant != nil; has != l.hasGrant.Load() {
+		l.hasGrant.Store(has)
+	}
+	if len(l.line) == 0 {
+		l.unwatchLocked()
+	}
+	if len(l.watchers) > 0 {
+		l.tellWatchersLocked()
+	}
+	return rest
+}
+
+// carryOut does what the station wants, in the background.
+func (l *Lock) carryOut(ctx context.Context, do []order) {
+	for _, o := range do {
+		go l.perform(context.WithoutCancel(ctx), o)
+	}
+}
+
+// perform does one thing that the station wants, and returns when it is done.
+func (l *Lock) perform(ctx context.Context, o order) {
+	defer l.survive("warlock: a hook of the client panicked")
+	switch o.task {
+	case ask:
+		ctx, cancel := context.WithTimeout(ctx, l.answerTime())
+		defer cancel()
+		// A request that is given up may overtake the release that follows. The
+		// lock is then nobody's until it is released once more (sweep). So the
+		// answer is waited for, while ctx lasts.
+		l.mu.Lock()
+		o.claim.cancel = cancel
+		r := l.prepareLocked(o.claim)
+		l.mu.Unlock()
+		l.ask(send.WithoutDeadline(ctx), o.claim, r)
+	case look:
+		l.look(ctx, o.grant)
+	case withdraw:
+		l.withdraw(o.claim)
+	case free:
+		err := l.free(ctx, o.grant, patience)
+		if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
+			l.warn("warlock: an unlock in the background failed", err)
+		}
+	}
+}
+
+// survive logs a panic of a hook of the client, where no caller could meet it.
+// The caller defers it.
+func (s site) survive(message string) {
+	if v := recover(); v != nil {
+		s.log().Error(message, "panic", v)
+	}
+}

@@ -1,0 +1,159 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/wait"
+)
+
+// look has Redis asked whether others want the lock that goroutines read under
+// g. That renews the lease, so the readers that come have a whole ttl. They wait for
+// the answer together, but not for long: the connection may have died.
+func (l *Lock) look(ctx context.Context, g *grant) {
+	l.mu.Lock()
+	if l.grant == g { // else the last reader has unlocked
+		if g.member == nil {
+			g.member = l.box.Register(g.id, func(s wait.Signal) { l.hear(g.id, s) })
+		}
+		g.member.Resume(l.server)
+		g.listening = l.box.Open()
+	}
+	l.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, min(l.answerTime(), silentFor))
+	defer cancel()
+	var waiting atomic.Bool
+	_, err := send.Wait(ctx, func() error {
+		others, err := l.renewFor(ctx, g)
+		waiting.Store(others)
+		return err
+	})
+	if ctx.Err() != nil && err != nil {
+		err = errNotYet
+	}
+	l.seen(g, waiting.Load(), err)
+}
+
+// seen takes in what came of a look. That the lease of g has ended is an answer, and
+// no trouble with Redis.
+func (l *Lock) seen(g *grant, waiting bool, err error) {
+	l.happens(func(do []order) []order {
+		if errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrNotHeld) {
+			do, err = l.lose(g, do), nil
+		}
+		if l.note(l.Clock.Now(), err) {
+			return l.blinded(do)
+		}
+		if err == nil && !waiting {
+			g.quietAt = l.Clock.Now()
+		}
+		g.others = g.others || waiting
+		do = l.saw(g, err == nil, waiting, do)
+		if l.looked {
+			l.Clock.AfterFunc(g.looks.Varied(), func() { l.happens(l.lookAgain) })
+		}
+		l.wakeWaitersLocked()
+		return do
+	})
+}
+
+// renewFor renews the lease of g for a reader that comes. If renewals are
+// limited, it does so only if nobody else waits: readers that wait must not keep
+// the lease of a stuck one alive.
+func (l *Lock) renewFor(ctx context.Context, g *grant) (waiting bool, err error) {
+	if l.Renewals() >= 0 {
+		waiting, err = g.lease.Extend(ctx, g.lease.Deadline().Sub(l.Clock.Now()))
+		if waiting || err != nil {
+			return waiting, err
+		}
+	}
+	return g.lease.Extend(ctx, l.ttl)
+}
+
+// Renewing is how many renewals of this process are under way, up to when the holder
+// knows the answer. Package warlocktest looks at it.
+var Renewing atomic.Int64
+
+// A renewer is a grant as its lease renews it.
+type renewer grant
+
+func (r *renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, err error) {
+	waiting, err = r.lock.server.Renew(ctx, r.renewal(ttl))
+	r.lock.renewed((*grant)(r), waiting)
+	return waiting, err
+}
+
+// renewal returns the request that lets the lease live for ttl.
+func (r *renewer) renewal(ttl time.Duration) protocol.Renewal {
+	r.lock.mu.Lock()
+	defer r.lock.mu.Unlock()
+	return protocol.Renewal{ID: r.id, Mode: r.mode, Token: r.last, TTL: ttl, AskWaiting: r.watched}
+}
+
+func (r *renewer) RenewLater(ctx context.Context, ttl time.Duration, done func(error)) {
+	g := (*grant)(r)
+	if g.lapse() {
+		return
+	}
+	l := r.lock
+	Renewing.Add(1)
+	l.server.RenewLater(ctx, r.renewal(ttl), func(waiting bool, err error) {
+		defer Renewing.Add(-1)
+		l.renewed(g, waiting)
+		done(err)
+	})
+}
+
+func (r *renewer) Answered(left time.Duration, err error) {
+	l := r.lock
+	l.logNotes()
+	if !l.observed() {
+		return
+	}
+	e := Event{Kind: Renewed, Mode: r.mode, Slack: left, TTL: l.ttl}
+	if err != nil {
+		e = Event{Kind: RenewalFailed, Mode: r.mode, Err: err}
+	}
+	l.announce(e)
+}
+
+func (r *renewer) Lost(err error) (concerns bool) {
+	g, l := (*grant)(r), r.lock
+	l.mu.Lock()
+	if concerns = g.holders > 0; concerns {
+		g.overdue = time.AfterFunc(l.ttl, g.disown)
+	}
+	left := leaving{hold: g.hold, mode: g.mode}
+	if len(g.began) > 0 {
+		left.began = g.began[0]
+	}
+	l.mu.Unlock()
+	l.happens(func(do []order) []order { return l.lose(g, do) })
+	if concerns && l.observed() {
+		l.loses(left, err)
+	}
+	return concerns
+}
+
+// disown has the client forget the ID of a lease that was lost a ttl ago. Its holder
+// may never unlock: a program may let a lock expire, and drop its Mutex.
+func (g *grant) disown() {
+	g.lock.mu.Lock()
+	i := identity{id: g.id, member: g.member}
+	g.lock.mu.Unlock()
+	g.lock.end(i)
+}
+
+// renewed notes whether a renewal found that others wait.
+func (l *Lock) renewed(g *grant, waiting bool) {
+	if waiting {
+		l.happens(func(do []order) []order {
+			g.others = true
+			return l.wantLocked(g, do)
+		})
+	}
+}

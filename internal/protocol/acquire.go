@@ -1,0 +1,184 @@
+package protocol
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A Request asks for a lock.
+type Request struct {
+	ID      string
+	Mode    Mode          // the same in all requests of an ID
+	TTL     time.Duration // of the lease, from when the server runs the script
+	Reserve int64         // tokens to reserve above the one granted; of a Permit: PermitTokens
+	Limit   int           // of a Permit: how many IDs may have one at once
+
+	// Of a waiter, which queues if it is refused.
+	Round         int64 // of this request: 1 for the first, and one more each time; 0: do not queue
+	Place         int64 // from the last refusal; 0: none yet
+	AskSubscribed bool  // the server is to say whether it has a subscriber of the open mailbox
+
+	// Channel is that of the mailbox, if the server is to say first whether
+	// this client may publish there, and else empty.
+	Channel string
+
+	// Crowded says that the lock is probably taken or waited for. Then the request
+	// costs a round trip less if it goes by its own script.
+	Crowded bool
+}
+
+// part returns how the request may be served together with those of other locks,
+// or nil if it may not. The script for several locks queues no waiter and lets in
+// no reader.
+func (r *Request) part() *send.Part {
+	if r.Crowded || r.Mode != Write || r.Place != 0 || r.Channel != "" {
+		return nil
+	}
+	return acquirePart
+}
+
+// args returns the arguments of acquire.lua, without those at the end that may be left
+// out.
+func (r *Request) args() []any {
+	counted := 0
+	if r.AskSubscribed {
+		counted = 1
+	}
+	args := []any{
+		r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL), r.Reserve, r.Round, r.Place, counted,
+		modes[r.Mode], r.Channel,
+	}
+	if r.Mode == Permit {
+		args[3] = PermitTokens + min(r.Limit, MaxLimit)
+		if r.Round > 0 {
+			args[4] = "0" + strconv.FormatInt(r.Round, 10)
+		}
+	}
+	switch {
+	case r.Channel != "":
+		return args
+	case r.Mode != Write:
+		return args[:8]
+	case r.AskSubscribed:
+		return args[:7]
+	case r.Reserve != 0 || r.Round != 1 || r.Place != 0:
+		return args[:6]
+	}
+	return args[:3]
+}
+
+// A Grant is the answer to an acquisition.
+type Grant struct {
+	Granted bool
+	Token   int64 // if granted: the fencing token
+
+	// NotDurable is why the grant does not count, if the lock is Replicated. It may
+	// wrap ErrNotDurable. The ID has the lock nevertheless until it is released.
+	NotDurable error
+
+	// If refused:
+	Remaining  time.Duration // until the holder's lease ends; negative if it never does
+	HandsOff   bool          // the holder hands the lock to the first waiter, and tells it
+	Asked      bool          // the lock may be idle. Its holder gives it back then, or answers by Busy
+	Place      int64         // the waiter's, for its next request
+	Subscribed bool          // the server has a subscriber of the mailbox, or was not asked
+	Holder     string        // the ID of one holder
+
+	// CannotPublish is why the client may not publish, if Channel asked for
+	// that, and nil if it may. If it is set, the server did nothing else.
+	CannotPublish error
+
+	// Stray says that a request was not answered and then repeated. The server
+	// may carry it out late, even after a release that comes soon.
+	Stray bool
+}
+
+// Acquire asks for the lock. It grants the lock again to the ID that holds it.
+// Acquire repeats a request that failed on its way as often as go-redis would:
+// go-redis does not say whether it repeated one.
+func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
+	var pauses backoff.Pauses
+	for repeats, stray := send.Repeats(l.sender.Client()), false; ; repeats-- {
+		copies := l.copies()
+		reply, err := l.run(ctx, send.Once, acquireScript,
+			send.Way{Part: r.part(), Copies: copies}, r.args()...)
+		if repeats > 0 && isRepeated(err) && backoff.Sleep(ctx, pauses.Varied()) {
+			stray = stray || send.Lost(err)
+			continue
+		}
+		grant, err := granted(reply, l.rights.judged(err))
+		if grant.Granted {
+			grant.NotDurable = l.judged(durable(copies))
+		}
+		if err == nil && grant.CannotPublish == nil && !Permanent(grant.NotDurable) {
+			l.serve()
+			l.rights.note(waysOf(&r, reply, &grant))
+		}
+		grant.Stray = stray
+		return grant, err
+	}
+}
+
+// isRepeated reports whether another connection may do better than one whose
+// request failed with err. The request was not answered, or was answered by a
+// server that was the master when the connection was made. If none can be made,
+// go-redis has tried for 0.4 s by then.
+func isRepeated(err error) bool {
+	if err == nil {
+		return false
+	}
+	var network *net.OpError
+	if errors.As(err, &network) && network.Op == "dial" {
+		return false
+	}
+	return KindOf(err) == Passing && (send.Lost(err) || mentions(err, "READONLY"))
+}
+
+// granted reads the reply to an acquisition.
+func granted(reply any, err error) (Grant, error) {
+	if err != nil {
+		return Grant{}, err
+	}
+	switch reply := reply.(type) {
+	case int64: // of the script for several locks, or to a reader
+		return Grant{Granted: true, Token: reply}, nil
+	case string:
+		if token, err := strconv.ParseInt(reply, 10, 64); err == nil {
+			return Grant{Granted: true, Token: token}, nil
+		}
+	case []any:
+		if len(reply) == 1 {
+			return Grant{CannotPublish: fmt.Errorf("PUBLISH by a script: %v", reply[0])}, nil
+		}
+		if g, ok := refusal(reply); ok {
+			return g, nil
+		}
+	}
+	return Grant{}, unexpected("acquire", reply)
+}
+
+// refusal reads the five parts of a refusal.
+func refusal(reply []any) (g Grant, ok bool) {
+	const parts = 5
+	if len(reply) != parts {
+		return g, false
+	}
+	var numbers [parts - 1]int64
+	for i := range numbers {
+		if numbers[i], ok = reply[i].(int64); !ok {
+			return g, false
+		}
+	}
+	holder, ok := reply[parts-1].(string)
+	return Grant{
+		Remaining: milliseconds(numbers[0]), HandsOff: numbers[1] == 1, Asked: numbers[1] == 2,
+		Place: numbers[2], Subscribed: numbers[3] == 1, Holder: holder,
+	}, ok
+}

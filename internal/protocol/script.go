@@ -1,0 +1,158 @@
+package protocol
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// files has the scripts and their parts. A line "--include name" stands for the
+// file of that name. A part has a line "Uses:", with what it takes from other files.
+//
+// The server sets each function of a script up anew for each call. So a script
+// serves its usual case first, and includes the parts for other cases after that.
+//
+//go:embed lua
+var files embed.FS
+
+var (
+	acquireScript = newScript("server/acquire.lua")
+	releaseScript = newScript("server/release.lua")
+	jointScript   = newScript("server/joint.lua")
+	ballotScript  = newScript("voter/acquire.lua")
+	concedeScript = newScript("voter/release.lua")
+	memoryScript  = newScript("voter/memory.lua")
+	renewScript   = newScript("renew.lua")
+	aloneScript   = newScript("alone.lua")
+	lingerScript  = newScript("linger.lua")
+	busyScript    = newScript("busy.lua")
+	probeScript   = newScript("probe.lua")
+	inspectScript = newScript("inspect.lua")
+
+	joint = &send.Joint{
+		Hash: jointScript.hash, Source: jointScript.source, Keys: 3, Args: 5, Tag: tagOf,
+	}
+
+	acquirePart = &send.Part{Joint: joint, Name: "acquire"}
+	renewPart   = &send.Part{Joint: joint, Name: "renew"}
+	releasePart = &send.Part{Joint: joint, Name: "release"}
+)
+
+// A script is known to a server by its hash, once it has run there. Hash,
+// source and keys are of type any, as commands take them: to convert them for
+// each command took 15 of 47 allocations of an uncontended Lock and Unlock.
+type script struct{ hash, source any }
+
+func newScript(name string) script {
+	source := sourceOf(name)
+	return script{redis.NewScript(source).Hash(), source}
+}
+
+// sourceOf returns a file with all that it includes, and without its lines of comment.
+func sourceOf(name string) string {
+	text, err := files.ReadFile("lua/" + name)
+	if err != nil {
+		panic(err)
+	}
+	var source strings.Builder
+	for line := range strings.Lines(string(text)) {
+		if part, ok := strings.CutPrefix(line, "--include "); ok {
+			source.WriteString(sourceOf(strings.TrimSpace(part)))
+		} else if !strings.HasPrefix(line, "--") {
+			source.WriteString(line)
+		}
+	}
+	return source.String()
+}
+
+// run runs a script by its hash, or by its source where the server does not
+// know it, and returns the reply.
+func (l *Lock) run(
+	ctx context.Context, as form, s script, way send.Way, args ...any,
+) (reply any, err error) {
+	return l.runKeys(ctx, as, s, way, l.keys[:], args)
+}
+
+// runKeys is run with other keys than those of the lock.
+func (l *Lock) runKeys(
+	ctx context.Context, as form, s script, way send.Way, keys, args []any,
+) (reply any, err error) {
+	cmd := command(ctx, "evalsha", s.hash, keys, args)
+	err = l.sender.Send(ctx, as(cmd), way)
+	if isUnknown(err) {
+		cmd = command(ctx, "eval", s.source, keys, args)
+		if err = l.sender.Send(ctx, as(cmd), send.Way{Copies: way.Copies}); err == nil {
+			l.rights.note(evaluates)
+		}
+	}
+	if err != nil {
+		return nil, l.judged(l.atSentinel(ctx, l.withoutTLS(s.named(err))))
+	}
+	return cmd.Val(), nil
+}
+
+// runLater is run for a caller that does not wait: it calls done with the
+// reply.
+func (l *Lock) runLater(
+	ctx context.Context, s script, way send.Way, patience time.Duration,
+	done func(any, error), args ...any,
+) {
+	cmd := command(ctx, "evalsha", s.hash, l.keys[:], args)
+	if send.FirstRun(l.sender.Client(), s.hash) {
+		cmd = command(ctx, "eval", s.source, l.keys[:], args)
+	}
+	l.sender.SendLater(ctx, cmd, way, patience, func(err error) {
+		if !isUnknown(err) {
+			done(cmd.Val(), err)
+			return
+		}
+		cmd := command(ctx, "eval", s.source, l.keys[:], args)
+		again := send.Way{Copies: way.Copies}
+		l.sender.SendLater(ctx, cmd, again, 0, func(err error) { done(cmd.Val(), err) })
+	})
+}
+
+// isUnknown reports whether err says that the server does not know a script.
+func isUnknown(err error) bool { return err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") }
+
+func command(ctx context.Context, name, script any, keys, args []any) *redis.Cmd {
+	words := make([]any, 0, send.FirstKey+len(keys)+len(args))
+	words = append(words, name, script, len(keys))
+	words = append(append(words, keys...), args...)
+	cmd := redis.NewCmd(ctx, words...)
+	cmd.SetFirstKeyPos(send.FirstKey)
+	return cmd
+}
+
+// judged returns err, the error of a request, marked if the text does not say all: that a
+// client of one server cannot follow a MOVED, and that the server has served before what it
+// refuses.
+func (l *Lock) judged(err error) error {
+	if err == nil {
+		return nil
+	}
+	_, moved := redis.IsMovedError(err)
+	if _, single := l.sender.Client().(*redis.Client); moved && single {
+		return misdirected{err}
+	}
+	o := objectionOf(err)
+	before := l.served.Load()
+	if o.of == ofClient && !errors.As(err, new(*noWait)) {
+		before = before || !l.rights.none()
+	}
+	if o.of != always && before {
+		return barred{err, l.named(advice(err))}
+	}
+	return err
+}
+
+// A form is how a command is given to go-redis: as it is, or by send.Once.
+type form func(*redis.Cmd) redis.Cmder
+
+func repeatable(cmd *redis.Cmd) redis.Cmder { return cmd }

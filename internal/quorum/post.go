@@ -1,0 +1,229 @@
+package quorum
+
+import (
+	"context"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A post brings one server to the state that one ID wants. It makes one request
+// at a time, and repeats a request that failed. A slow server skips what the ID
+// wants no more: a server that got no ballot gets no release.
+//
+// The Quorum's mu guards its fields.
+type post struct {
+	id     *ID
+	server *server
+
+	// What the server has of the ID.
+	trace   debt.Trace           // all that it may have
+	asked   *ballot              // the last ballot that it was sent
+	undo    *protocol.Concession // gives its last vote back; nil: it has given none
+	granted int64                // the token of its last grant
+	missed  bool                 // it has not carried out the last renewal, or refill
+	shunned time.Time            // until then it may carry out a lost concession of a reader
+
+	// When the next request is made.
+	busy      bool      // a request is under way
+	follows   bool      // the server has not answered the release of an earlier ID yet
+	followers []*post   // wait for the release of this post
+	repeats   bool      // the release has become a debt
+	due       time.Time // no concession and no refill before
+	pauses    backoff.Pauses
+	timer     *time.Timer // nil: it was never set
+
+	hearing
+}
+
+// stepLocked makes the request that brings the server nearer to what the ID
+// wants, if it is time for one. Each change of the ID or the post ends here.
+func (p *post) stepLocked() {
+	x := p.id
+	switch {
+	case p.busy: // its answer takes the next step
+	case x.want == gone:
+		p.releaseLocked()
+	case p.follows:
+	case p.asked != x.ballot && (x.want == asks || x.want == waits && x.ballot.Round > 0):
+		p.voteLocked(x.ballot)
+	case x.want == waits && p.undo != nil:
+		p.whenDueLocked(p.concedeLocked)
+	case x.want == holds && (p.granted != x.token || p.missed) && time.Now().Before(x.refillUntil):
+		p.whenDueLocked(p.refillLocked)
+	}
+}
+
+// sendLocked makes a request in the background. It calls take with the error,
+// and with mu held.
+func (p *post) sendLocked(request func() error, take func(error)) {
+	p.busy = true
+	go send.Call(request, func(err error) {
+		p.happens(func() {
+			p.busy = false
+			take(err)
+		})
+	})
+}
+
+// happens calls event with mu held, and does what follows.
+func (p *post) happens(event func()) {
+	p.id.quorum.mu.Lock()
+	defer p.id.quorum.mu.Unlock()
+	event()
+	p.stepLocked()
+	p.id.changedLocked()
+}
+
+// afterLocked has event happen after d, in place of an earlier one.
+func (p *post) afterLocked(d time.Duration, event func()) {
+	p.stopTimerLocked()
+	p.timer = time.AfterFunc(d, func() { p.happens(event) })
+}
+
+func (p *post) stopTimerLocked() {
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+}
+
+// whenDueLocked calls request if that is due. Otherwise it takes another step then.
+func (p *post) whenDueLocked(request func()) {
+	if left := time.Until(p.due); left > 0 {
+		p.afterLocked(left, func() {})
+	} else {
+		request()
+	}
+}
+
+// firstPause is longer than a release needs to reach all servers, usually. Most
+// often a server lacks a lease because the last holder still had the lock there.
+const firstPause = 4 * time.Millisecond
+
+// soonLocked makes the next request due after the first pause.
+func (p *post) soonLocked() {
+	p.pauses = backoff.Between(firstPause, p.id.ttl)
+	p.laterLocked()
+}
+
+// laterLocked makes the next request due after a longer pause than the last.
+func (p *post) laterLocked() { p.due = time.Now().Add(p.pauses.Full()) }
+
+// at returns the lock on the server.
+func (p *post) at() *protocol.Lock { return p.id.lock.at[p.server.number] }
+
+// noteLocked notes what a request may have left.
+func (p *post) noteLocked(r protocol.Request, answer protocol.Grant, err error) {
+	if isLocal(err) {
+		err = nil
+	} else if r.Round != 0 { // a script may fail after it has queued the ID
+		p.trace.Add(debt.Stands)
+	}
+	p.trace.Add(debt.Of(answer, err))
+}
+
+// voteLocked asks for the server's vote on b.
+func (p *post) voteLocked(b *ballot) {
+	p.asked = b
+	subscription, counts := p.server.box.Subscription()
+	request, member, shunned := b.Ballot, p.member, p.shunned
+	request.AskSubscribed = member != nil && counts
+	var vote protocol.Vote
+	var tells bool
+	p.sendLocked(func() (err error) {
+		vote, err = p.ask(request, shunned)
+		if err == nil && vote.Refused() && member != nil {
+			tells = member.TakeRefusal(vote.Grant, subscription)
+		}
+		return err
+	}, func(err error) {
+		p.noteLocked(b.Request, vote.Grant, err)
+		switch {
+		case vote.Granted:
+			p.granted, p.undo = b.Token, b.concession(vote)
+			p.due, p.pauses = time.Time{}, backoff.Pauses{}
+		case err == nil && vote.Refused():
+			p.undo, p.refused, p.tells = nil, true, tells
+		}
+		b.count(answer{p.server, vote, err})
+	})
+}
+
+// concedeLocked gives back a vote that is of no use. A waiter keeps its place.
+func (p *post) concedeLocked() {
+	c := *p.undo
+	p.granted, p.handedOff = 0, withdrawn
+	p.sendLocked(func() error {
+		return p.server.do(context.Background(), bound(c.TTL), func(ctx context.Context) error {
+			return p.at().Concede(ctx, c)
+		})
+	}, func(err error) {
+		if err == nil && p.asked.Round == 0 && p.trace == debt.Stands {
+			p.trace = debt.None
+		}
+		if protocol.Settled(err) {
+			p.undo = nil
+		} else {
+			p.laterLocked()
+		}
+		if protocol.KindOf(err) != protocol.None && !isLocal(err) && send.Lost(err) {
+			p.trace, p.shunned = debt.Stray, time.Now().Add(debt.StraysEnd)
+		}
+	})
+}
+
+// refillLocked tells the server of a lease that a majority has.
+func (p *post) refillLocked() {
+	r, shunned := p.id.lease, p.shunned
+	b := protocol.Ballot{Token: r.Token, Request: protocol.Request{
+		ID: r.ID, Mode: r.Mode, TTL: r.TTL, Round: protocol.Refill,
+	}}
+	p.granted, p.missed = p.id.token, false // a renewal may be missed meanwhile
+	var vote protocol.Vote
+	p.sendLocked(func() (err error) {
+		vote, err = p.ask(b, shunned)
+		return err
+	}, func(err error) {
+		p.noteLocked(b.Request, vote.Grant, err)
+		p.missed = p.missed || !vote.Granted
+		p.laterLocked()
+	})
+}
+
+const errLostConcession = local("it may yet carry out that it is to take back what it grants")
+
+// ask sends the server a ballot, unless that is a reader's and the server is shunned. It asks
+// again if the server has another memory by now, and once if its connection broke soon.
+func (p *post) ask(b protocol.Ballot, shunned time.Time) (vote protocol.Vote, err error) {
+	if b.Mode == protocol.Read && time.Now().Before(shunned) {
+		return vote, errLostConcession
+	}
+	for tries, stray := 1, false; ; tries++ {
+		vote = protocol.Vote{Grant: protocol.Grant{Stray: stray}}
+		if tries > mostTries {
+			return vote, errUnsettled
+		}
+		if b.Memory, err = p.id.quorum.memoryFor(p.server, b); err != nil {
+			return vote, err
+		}
+		sent := time.Now()
+		err = p.server.do(context.Background(), bound(b.TTL), func(ctx context.Context) (err error) {
+			vote, err = p.at().Vote(ctx, b) // the client's time-outs end it
+			return err
+		})
+		p.id.quorum.clock.heard(p.server.number, vote.Now, sent)
+		broke := send.Lost(err) && !isLocal(err) && !send.Unsent(err) && !protocol.Permanent(err)
+		switch vote.Stray = stray; {
+		case vote.Forgotten:
+			p.server.forgets()
+		case broke && tries == 1 && time.Since(sent) <= bound(b.TTL)/2:
+			stray = true
+			<-time.After(backoff.First) // the server is left alone for so long
+		default:
+			return vote, err
+		}
+	}
+}

@@ -1,0 +1,13 @@
+package main
+
+import (
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+)
+
+func init() {
+	onQuorum = func(servers []redis.UniversalClient) *warlock.Keyed {
+		return warlock.NewQuorumKeyed(servers, "k:", ttl, warlock.QuorumPersistent())
+	}
+}
