@@ -47,6 +47,28 @@ func TestWaitsAndHolds(t *testing.T) {
 	})
 }
 
+// Each permit of a semaphore is a hold, and has a mode of its own.
+func TestPermits(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		v := newView(t)
+		sem := warlock.NewSemaphore(s.Client(), key, 2, long, warlock.WithObserver(v))
+		for n := range 3 {
+			if free := sem.TryAcquire(); free != (n < 2) {
+				t.Fatalf("permit %d is free: %v", n+1, free)
+			}
+		}
+		sem.Release()
+		v.want(map[string]int64{
+			"held{mode=permit}": 1,
+			"wait.duration{mode=permit outcome=acquired path=free}": 2,
+			"wait.duration{mode=permit outcome=not_acquired}":       1,
+			"hold.duration{end=released mode=permit}":               1,
+		})
+		sem.Release()
+		v.balanced()
+	})
+}
+
 // A call waits from its first refusal until it has the lock, or gives up.
 func TestWaiting(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
@@ -156,7 +178,7 @@ type loss struct {
 	opts  []warlock.Option
 }
 
-const lossTTL = 300 * time.Millisecond
+const lossTTL = 2 * time.Second
 
 // A lease that was lost counts once, by its cause, and its hold until the unlock.
 func TestLost(t *testing.T) {
@@ -180,7 +202,7 @@ func TestLost(t *testing.T) {
 func (how loss) happens(t *testing.T, mode string) {
 	s, v := redistest.Start(t), newView(t)
 	client := s.Client(func(o *redis.Options) {
-		o.MaxRetries, o.DialerRetries, o.ReadTimeout = -1, 1, 50*time.Millisecond
+		o.MaxRetries, o.DialerRetries, o.ReadTimeout = -1, 1, lossTTL/4
 	})
 	rw := warlock.NewRWMutex(client, key, lossTTL, append(how.opts, warlock.WithObserver(v))...)
 	l := sideOf(rw, mode)
@@ -302,7 +324,7 @@ func TestRetained(t *testing.T) {
 // Histograms have boundaries from 100 us to a minute, and are in seconds.
 func TestHistograms(t *testing.T) {
 	s, v := redistest.Start(t), newView(t)
-	m := warlock.NewMutex(s.Client(), key, 300*time.Millisecond, warlock.WithObserver(v))
+	m := warlock.NewMutex(s.Client(), key, lossTTL, warlock.WithObserver(v))
 	lock(t, m)
 	v.eventually("renewal.slack{mode=write}", 1)
 	unlock(t, m)

@@ -65,6 +65,8 @@ func TestSpanOfAWait(t *testing.T) {
 		done := locking(ctx, m)
 		v.eventually("waiting{mode=write name=invoices}", 1)
 		waits := time.Now()
+		<-time.After(time.Millisecond) // the wait lasts
+		unlocks := time.Now()
 		unlock(t, holder)
 		if err := received(t, done); err != nil {
 			t.Fatal(err)
@@ -81,8 +83,8 @@ func TestSpanOfAWait(t *testing.T) {
 			t.Errorf("the span has the status %v", span.Status)
 		}
 		const doubt = 5 * time.Millisecond // of two readings of the clock
-		if span.StartTime.Before(began.Add(-doubt)) || span.StartTime.After(waits) ||
-			span.EndTime.Before(waits) {
+		if span.StartTime.Before(began.Add(-doubt)) || span.EndTime.Before(waits) ||
+			span.EndTime.Sub(span.StartTime) < unlocks.Sub(waits) {
 			t.Errorf("it is from %v to %v, the wait from %v", span.StartTime, span.EndTime, began)
 		}
 	})

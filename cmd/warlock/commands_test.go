@@ -201,6 +201,24 @@ func TestBreak(t *testing.T) {
 	isFree(t, s, "shared")
 }
 
+// What is asked about a semaphore is answered with how many permits are held.
+func TestPermitsAreShown(t *testing.T) {
+	s := redistest.Start(t)
+	for _, owner := range []string{"web-1/1", "web-2/2", "web-3/3"} {
+		permit := warlock.NewSemaphore(s.Client(), "k", 5, time.Minute, warlock.WithOwner(owner))
+		if err := permit.Acquire(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	awaitedBy(t, s, "k", "web-4/4")
+	waits(t, s, "k", 1)
+	expect(t, on(s, "ls"), 0, []string{"k ", "3/5 permits", " and 2 more", "59.", "1\n"}, nil)
+	expect(t, on(s, "show", "k"), 0, []string{
+		"k: 3 of 5 permits held, fencing token 1", "HOLDER", "web-", "web-", "web-", "WAITER", "web-4/4",
+	}, nil)
+	expect(t, on(s, "show", "k", "--json"), 0, []string{`"mode":"permit"`, `"limit":5`}, nil)
+}
+
 func TestWrongUse(t *testing.T) {
 	s := redistest.Start(t)
 	for _, c := range []struct {
@@ -235,5 +253,17 @@ func TestWrongUse(t *testing.T) {
 			args = append([]string{"--redis", "redis://" + s.Addr}, args...)
 		}
 		expect(t, args, exitUsage, nil, []string{"warlock: ", c.says})
+	}
+}
+
+func TestWrongUseOfMax(t *testing.T) {
+	const number = "use a whole number from 1 to 2147483647 (see warlock run --help)"
+	for flags, says := range map[string]string{
+		"--max 0": number, "--max -1": number, "--max five": number, "--max 2147483648": number,
+		"--max 5 --shared":      "leave out --shared",
+		"--max 5 --min-hold 5s": "leave out --min-hold",
+	} {
+		args := append([]string{"run"}, strings.Fields(flags)...)
+		expect(t, append(args, "k", "--", "no-such-command"), exitUsage, nil, []string{"warlock: ", says})
 	}
 }

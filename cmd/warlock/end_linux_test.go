@@ -168,6 +168,23 @@ func TestSignalEndsTheUnlock(t *testing.T) {
 	}
 }
 
+// The signal may come before the command has ended. The unlock then waits for Redis no longer.
+func TestSignalBeforeTheUnlock(t *testing.T) {
+	s := redistest.Start(t)
+	end := filepath.Join(t.TempDir(), "end")
+	p := start(t, s, "run", "--ttl", "1m", "k", "--", "sh", "-c",
+		`trap 'echo told' TERM; echo "pids: $$ $$"; while [ ! -e "$0" ]; do sleep 0.01; done; exit 3`, end)
+	p.pids()
+	_ = p.Process.Signal(unix.SIGTERM)
+	redistest.Eventually(t, func() bool { return strings.Contains(p.out.String(), "told") }, "the command is told")
+	s.Pause()
+	defer s.Resume()
+	if err := os.WriteFile(end, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p.ends(3)
+}
+
 func TestBreakOfALongID(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("SET", "k", strings.Repeat("i", 5000))

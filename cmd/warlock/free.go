@@ -22,8 +22,9 @@ func newRelease(s *settings) *cobra.Command {
 		SuggestFor: []string{"free", "unlock"},
 		Short:      "Free a lock that an ID holds",
 		Long: `Free a lock that an ID holds. "warlock show" names the ID, and a command that runs
-under the lock has it in WARLOCK_ID. The holder finds that its lease is lost at its next
-renewal. The exit status is 1 if the ID does not hold the lock.`,
+under the lock has it in WARLOCK_ID. Of a semaphore, the permit of that ID alone is
+freed. The holder finds that its lease is lost at its next renewal. The exit status is 1
+if the ID does not hold the lock.`,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactly("a KEY", "an ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -65,9 +66,10 @@ func newBreak(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "break KEY",
 		Short: "Take a lock away from its holders",
-		Long: `Take a lock away from its holders. The command shows them and asks first. A holder
-that lives finds out at its next renewal, and works without the lock until then. The
-exit status is 1 if nobody holds the lock, or if the answer is no.`,
+		Long: `Take a lock away from its holders, or all permits of a semaphore. The command shows
+them and asks first. A holder that lives finds out at its next renewal, and works
+without the lock until then. The exit status is 1 if nobody holds the lock, or if the
+answer is no.`,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactly("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -17,6 +17,7 @@ type lockJSON struct {
 	Waiting     []waiterJSON `json:"waiting"`
 	MoreWaiting int          `json:"morewaiting"`
 	Fence       int64        `json:"fence"`
+	Limit       int          `json:"limit,omitempty"` // permits of a semaphore
 
 	// KeyHex has the bytes of a key that is not UTF-8. Key shows them as JSON can.
 	KeyHex string `json:"keyhex,omitempty"`
@@ -39,7 +40,7 @@ type waiterJSON struct {
 // statusJSON returns s as JSON has it.
 func statusJSON(s warlock.Status) lockJSON {
 	l := lockJSON{
-		Key: s.Key, Mode: s.Mode.String(), Fence: s.Fence,
+		Key: s.Key, Mode: s.Mode.String(), Fence: s.Fence, Limit: s.Limit,
 		Holders: []holderJSON{}, MoreHolders: s.MoreHolders,
 		Waiting: []waiterJSON{}, MoreWaiting: s.MoreWaiting, KeyHex: hexOf(s.Key),
 	}

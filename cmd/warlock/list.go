@@ -97,7 +97,7 @@ func printTable(cmd *cobra.Command, all []warlock.Status) {
 			}
 		}
 		waiting := strconv.Itoa(len(s.Waiting) + s.MoreWaiting)
-		rows = append(rows, []string{plain(s.Key), s.Mode.String(), holder, lease, waiting})
+		rows = append(rows, []string{plain(s.Key), top.Mode(s), holder, lease, waiting})
 	}
 	out := cmd.OutOrStdout()
 	for _, line := range top.Lines(listColumns, rows, widthOf(out)) {

@@ -26,9 +26,11 @@ type runner struct {
 	wait      time.Duration
 	try       bool
 	shared    bool
+	max       limit
 	killAfter time.Duration
 	minHold   time.Duration
 	owner     string
+	taken     uint8 // the exit status if another has the lock until the wait ends
 	quiet     bool
 }
 
@@ -41,7 +43,8 @@ func newRun(s *settings) *cobra.Command {
 		Long:       runLong,
 		Example: `  warlock run invoices -- ./send-invoices
   warlock run --quiet --try --min-hold 50s nightly-report -- ./report   # one machine of many
-  warlock run --wait 10m deploy:api -- make deploy`,
+  warlock run --wait 10m deploy:api -- make deploy
+  warlock run --max 5 imports -- ./import-next   # 5 at a time on all machines`,
 		RunE:              r.run,
 		ValidArgsFunction: completeKeys(s),
 	}
@@ -52,6 +55,9 @@ func newRun(s *settings) *cobra.Command {
 		"wait so long for the locks at most (default: as long as it takes)")
 	f.BoolVar(&r.try, "try", false, "do not wait")
 	f.BoolVar(&r.shared, "shared", false, "hold the locks beside others that also hold them --shared")
+	f.Var(&r.max, "max", "let `N` commands run at once on all machines: each key is a semaphore of N permits")
+	f.Uint8Var(&r.taken, "conflict-exit-code", exitTimeout,
+		"the exit `status` if another has the lock until the wait ends")
 	f.DurationVar(&r.killAfter, "kill-after", 10*time.Second,
 		"if a lock is lost: the time between TERM and KILL, if the lease still lives for so long")
 	f.DurationVar(&r.minHold, "min-hold", 0,
@@ -65,6 +71,9 @@ func newRun(s *settings) *cobra.Command {
 
 const runLong = `Run a command while it holds one or more locks. Others that want one of the locks
 wait, or do not run. The locks are taken in one order by all.
+
+With --max N, each key is a semaphore: the command holds one of its N permits. A permit
+is to be had while fewer than N are held, so give all commands the same N.
 
 The command gets WARLOCK_KEY, WARLOCK_ID and WARLOCK_FENCE in its environment: the
 locks' keys, the leases' IDs and their fencing tokens, a line for each key.
@@ -105,7 +114,7 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	outcome, err := job.Run(r.command(cmd, set, program, command), set.lease(r.ttl), signals)
-	lost, unlockErr := r.release(set, signals)
+	lost, unlockErr := r.release(set, signals, outcome.Told)
 	if err != nil {
 		return notStarted(command[0], err)
 	}
@@ -121,7 +130,7 @@ func (r *runner) command(cmd *cobra.Command, set *set, path string, args []strin
 		Path: path, Args: args, Env: append(os.Environ(), set.environment()...),
 		Files: [3]*os.File{os.Stdin, os.Stdout, os.Stderr}, Grace: r.killAfter,
 		Keeps: func(rest string) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warlock: lock %s stays taken until the rest of the command "+
+			fmt.Fprintf(cmd.ErrOrStderr(), "warlock: %s stays taken until the rest of the command "+
 				"has ended: %s\n", set.names(), rest)
 		},
 	}
@@ -131,7 +140,7 @@ func (r *runner) command(cmd *cobra.Command, set *set, path string, args []strin
 // was lost meanwhile.
 func result(set *set, o job.Outcome, lost error) error {
 	if lost == nil && o.Overtime {
-		lost = fmt.Errorf("lock %s: the lease was about to run out, as Redis could not be reached: "+
+		lost = fmt.Errorf("%s: the lease was about to run out, as Redis could not be reached: "+
 			"the command was told to end", set.names())
 	}
 	if lost != nil {
@@ -175,7 +184,7 @@ func (r *runner) check(cmd *cobra.Command) error {
 		}
 		r.try = r.wait == 0
 	}
-	return nil
+	return r.checkMax()
 }
 
 // checkOwner returns an error that names the flag if the library does not take owner.
@@ -243,7 +252,7 @@ func (r *runner) acquire(cmd *cobra.Command, set *set, signals chan os.Signal) e
 		case err := <-problem:
 			tell(cmd, err)
 		case err := <-done:
-			return r.silenced(failed(err))
+			return r.judged(failed(err))
 		case s := <-signals:
 			if !job.Ends(s) {
 				continue
@@ -257,19 +266,23 @@ func (r *runner) acquire(cmd *cobra.Command, set *set, signals chan os.Signal) e
 	}
 }
 
-// silenced returns err without its text, if it says that a lock is taken and the user
-// does not want to hear of that.
-func (r *runner) silenced(err error) error {
+// judged returns err with the status that the user wants for a lock that is taken, and without
+// its text if the user does not want to hear of that.
+func (r *runner) judged(err error) error {
 	var e *exit
-	if r.quiet && errors.As(err, &e) && e.status == exitTimeout {
-		return &exit{status: exitTimeout}
+	if !errors.As(err, &e) || e.status != exitTimeout {
+		return err
 	}
-	return err
+	taken := &exit{status: int(r.taken)}
+	if !r.quiet {
+		taken.err = e.err
+	}
+	return taken
 }
 
 // release unlocks set. After a signal that ends programs, it waits for Redis for no more
-// than a second.
-func (r *runner) release(set *set, signals chan os.Signal) (lost, err error) {
+// than a second. told says that one has come before.
+func (r *runner) release(set *set, signals chan os.Signal, told bool) (lost, err error) {
 	type answer struct{ lost, err error }
 	done, names := make(chan answer, 1), set.names()
 	go func() {
@@ -277,6 +290,9 @@ func (r *runner) release(set *set, signals chan os.Signal) (lost, err error) {
 		done <- answer{lost, err}
 	}()
 	var late <-chan time.Time
+	if told {
+		late = time.After(time.Second)
+	}
 	for {
 		select {
 		case a := <-done:
@@ -286,19 +302,23 @@ func (r *runner) release(set *set, signals chan os.Signal) (lost, err error) {
 				late = time.After(time.Second)
 			}
 		case <-late:
-			return nil, fmt.Errorf("lock %s: Redis did not confirm that it is free: "+
+			return nil, fmt.Errorf("%s: Redis did not confirm that it is free: "+
 				"it stays taken for %v at most", names, r.ttl)
 		}
 	}
 }
 
-// names returns the keys of set, for people.
+// names returns what set holds, for people.
 func (s *set) names() string {
 	names := make([]string, len(s.keys))
 	for i, key := range s.keys {
 		names[i] = strconv.Quote(key)
 	}
-	return strings.Join(names, ", ")
+	what := "lock "
+	if s.max > 0 {
+		what = "permit of "
+	}
+	return what + strings.Join(names, ", ")
 }
 
 // environment returns what the command learns of its locks.

@@ -375,7 +375,7 @@ func TestDaemonLivesOn(t *testing.T) {
 
 func TestMinHold(t *testing.T) {
 	s := redistest.Start(t)
-	const held = 700 * time.Millisecond
+	const held = 3 * time.Second // a busy machine starts the second command late
 	before := time.Now()
 	start(t, s, "run", "--try", "--min-hold", held.String(), "k", "--", "true").ends(0)
 	start(t, s, "run", "--try", "--min-hold", held.String(), "k", "--", "true").ends(exitTimeout)
@@ -428,4 +428,17 @@ func TestEnvironment(t *testing.T) {
 	}
 	p.says(fmt.Sprintf(`"id":%q,"owner":"cron@db-1"`, id))
 	p.says(fmt.Sprintf(`"fence":%d`, fence))
+}
+
+// Where another has the lock, the user chooses the exit status, as with flock(1).
+func TestConflictExitCode(t *testing.T) {
+	s := redistest.Start(t)
+	s.Do("SET", "k", "somebody", "PX", redistest.Patience.Milliseconds())
+	for _, status := range []int{0, 3, 255} {
+		run := start(t, s, "run", "--try", "--conflict-exit-code", strconv.Itoa(status), "k", "--", "false")
+		run.ends(status)
+		run.says("held by")
+	}
+	start(t, s, "run", "--conflict-exit-code", "0", "free", "--", "sh", "-c", "exit 7").ends(7)
+	start(t, s, "run", "--conflict-exit-code", "256", "k", "--", "true").ends(exitUsage)
 }

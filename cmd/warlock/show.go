@@ -8,6 +8,7 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/top"
 )
 
 func newShow(s *settings) *cobra.Command {
@@ -17,7 +18,8 @@ func newShow(s *settings) *cobra.Command {
 		SuggestFor: []string{"get", "info", "inspect", "status"},
 		Short:      "Show who holds a lock, and who waits for it",
 		Long: `Show who holds a lock, and who waits for it, in the order in which they will get it.
-The lock may also have been taken by SET NX.`,
+The lock may also have been taken by SET NX, or be a semaphore, of which several hold
+permits.`,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactly("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -43,7 +45,7 @@ The lock may also have been taken by SET NX.`,
 
 func printStatus(cmd *cobra.Command, s warlock.Status) {
 	out := cmd.OutOrStdout()
-	fmt.Fprintf(out, "%s: %s", plain(s.Key), modeText(s.Mode))
+	fmt.Fprintf(out, "%s: %s", plain(s.Key), modeText(s))
 	if s.Fence != 0 {
 		fmt.Fprintf(out, ", fencing token %d", s.Fence)
 	}
@@ -72,12 +74,14 @@ func printStatus(cmd *cobra.Command, s warlock.Status) {
 }
 
 // modeText says how a lock is held.
-func modeText(m warlock.Mode) string {
-	switch m {
+func modeText(s warlock.Status) string {
+	switch s.Mode {
 	case warlock.ModeRead:
 		return "held by readers"
 	case warlock.ModeWrite:
 		return "held"
+	case warlock.ModePermit:
+		return top.Permits(s)
 	}
 	return "free"
 }

@@ -191,7 +191,7 @@ func TestListFitsATerminal(t *testing.T) {
 			t.Errorf("a line has %d cells of 100: %s", width, line)
 		}
 	}
-	if !strings.Contains(x.screen.String(), "…  write  web-3/4711") {
+	if !regexp.MustCompile("…[42]+  write  web-3/4711").MatchString(x.screen.String()) {
 		t.Errorf("the terminal shows %s", x.screen)
 	}
 	expect(t, on(s, "ls"), 0, []string{key + "  write  web-3/4711"}, nil)

@@ -1,23 +1,16 @@
 package main
 
 import (
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/safe"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
 )
 
 // plain returns text from Redis for a terminal: as it is, or in quotes if it has
 // characters that are not printable, or a space.
-func plain(text string) string {
-	quoted := strconv.Quote(text)
-	if text != "" && quoted == `"`+text+`"` && !strings.Contains(text, " ") {
-		return text
-	}
-	return quoted
-}
+func plain(text string) string { return safe.Name(text, len(text), ` "\`) }
 
 // who returns whom an ID names, or the ID.
 func who(owner, id string) string {

@@ -209,7 +209,7 @@ func TestFlagsComplete(t *testing.T) {
 	}{
 		{[]string{"top", "--password-file", ""}, files}, {[]string{"top", "--user-file="}, files},
 		{[]string{"--user-file", ""}, files}, {[]string{"serve", "--token-file", ""}, files},
-		{[]string{"top", "--redis", ""}, noFiles},
+		{[]string{"top", "--redis", ""}, noFiles}, {[]string{"run", "--max", ""}, noFiles},
 		{[]string{"top", "--every", ""}, noFiles}, {[]string{"top", "--user", ""}, noFiles},
 	} {
 		if got, directive := offers(t, c.words...); directive != c.want || len(got) > 0 {

@@ -17,8 +17,8 @@ func newWait(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wait KEY",
 		Short: "Wait until a lock is free",
-		Long: `Wait until nobody holds a lock and nobody waits for it. The lock is not taken. It is
-looked at up to twice a second.`,
+		Long: `Wait until nobody holds a lock, or any permit of a semaphore, and nobody waits for it.
+The lock is not taken. It is looked at up to twice a second.`,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactly("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -20,7 +20,7 @@ import (
 type Snapshot struct {
 	At    time.Time // when it was done
 	Found time.Time // when Locks were found: At, unless a look is broken off
-	Locks []Lock    // the busiest first, at most Most
+	Locks []Lock    // the busiest first, at most Board.AtMost
 	More  int       // locks beside these
 
 	// Searched is about how many keys of Redis the search has seen, while more locks may
@@ -32,7 +32,7 @@ type Snapshot struct {
 	Err error
 }
 
-// Most is how many locks a Snapshot has.
+// Most is how many locks a Snapshot has at most, if the Board does not say.
 const Most = 1000
 
 // A Lock is a lock as a look found it.
@@ -40,8 +40,10 @@ type Lock struct {
 	warlock.Status
 
 	// Since is when a look first found the first of the Holders, who are in the order
-	// in which they were found. A holder may have had the lock for longer.
-	Since time.Time
+	// in which they were found. If Longer, he may have had the lock for long before: no look
+	// shortly before has found it without him.
+	Since  time.Time
+	Longer bool
 }
 
 // A Board looks at the locks whose keys match Pattern. It finds them by a search through
@@ -51,16 +53,24 @@ type Board struct {
 	Client  redis.UniversalClient
 	Pattern string        // one of Redis; empty: all locks
 	Every   time.Duration // how long it pauses between two looks, or longer if there are many locks
+	AtMost  int           // locks in a Snapshot; 0: Most
 
 	search *search
 	hurry  time.Time       // until when the search does not rest; zero: there is a Snapshot
 	since  map[string]seen // by key
+	all    bool            // the last look went through all keys of Redis
 	work   time.Duration   // of the server, to read the locks at the last look
 	last   Snapshot
 }
 
 // A seen says when each holder of a lock was first found, by ID.
-type seen map[string]time.Time
+type seen map[string]first
+
+// A first is when a holder was first found, and whether he may have been there for longer.
+type first struct {
+	at     time.Time
+	longer bool
+}
 
 // Run looks until ctx ends, and gives each Snapshot to show. It pauses between the end of
 // a look and the next.
@@ -118,10 +128,10 @@ func (b *Board) Look(ctx context.Context) Snapshot {
 		s.Searched = b.search.seen
 	}
 	slices.SortFunc(s.Locks, busier)
-	if len(s.Locks) > Most {
-		s.Locks, s.More = s.Locks[:Most:Most], len(s.Locks)-Most
+	if most := cmp.Or(b.AtMost, Most); len(s.Locks) > most {
+		s.Locks, s.More = s.Locks[:most:most], len(s.Locks)-most
 	}
-	b.since, b.last, b.hurry = since, s, time.Time{}
+	b.since, b.all, b.last, b.hurry = since, b.search.atOnce, s, time.Time{}
 	return s
 }
 
@@ -148,11 +158,12 @@ func (b *Board) read(ctx context.Context, since map[string]seen) (locks []Lock, 
 	keys := inUse(ctx, b.Client, found)
 	statuses, errs := inspect(ctx, b.Client, keys)
 	b.work = time.Duration(len(found))*workOfKey + time.Duration(len(keys))*workOfLock
+	now := time.Now() // one for all, so that those of one look stand in the order of their keys
 	for i, status := range statuses {
 		err := errs[i]
 		switch {
 		case err == nil && (status.Mode != warlock.ModeFree || len(status.Waiting) > 0):
-			locks = append(locks, b.found(status, since))
+			locks = append(locks, b.found(status, since, now))
 		case err == nil, errors.Is(err, warlock.ErrBadKey): // free, or no lock
 		case errors.Is(err, warlock.ErrUnavailable), ctx.Err() != nil:
 			return nil, nil, err
@@ -216,24 +227,32 @@ func inspect(
 
 // found returns the Lock of a status, and notes in since when its holders were first
 // found.
-func (b *Board) found(status warlock.Status, since map[string]seen) Lock {
-	now := time.Now()
+func (b *Board) found(status warlock.Status, since map[string]seen, now time.Time) Lock {
 	l := Lock{Status: status, Since: now}
 	if len(l.Holders) == 0 {
 		return l
 	}
 	at := make(seen, len(l.Holders))
 	for _, h := range l.Holders {
-		at[h.ID] = now
-		if before, ok := b.since[l.Key][h.ID]; ok {
-			at[h.ID] = before
+		before, ok := b.since[l.Key][h.ID]
+		if !ok {
+			before = first{now, !b.watched(l.Key, now)}
 		}
+		at[h.ID] = before
 	}
 	slices.SortFunc(l.Holders, func(a, b warlock.Holder) int {
-		return cmp.Or(at[a.ID].Compare(at[b.ID]), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(at[a.ID].at.Compare(at[b.ID].at), cmp.Compare(a.ID, b.ID))
 	})
-	l.Since, since[l.Key] = at[l.Holders[0].ID], at
+	oldest := at[l.Holders[0].ID]
+	l.Since, l.Longer, since[l.Key] = oldest.at, oldest.longer, at
 	return l
+}
+
+// watched reports whether the last look would have found any holder of key, and was not long
+// ago: the process may have been stopped, or Redis away.
+func (b *Board) watched(key string, now time.Time) bool {
+	_, held := b.since[key]
+	return (held || b.all) && now.Sub(b.last.Found) < 2*b.pause()+time.Second
 }
 
 // before returns the lock under key as the last whole look found it.

@@ -93,8 +93,8 @@ func TestTheBusiestComeFirst(t *testing.T) {
 	wait(t, s, "one", 1)
 	look(t, b)
 	got := look(t, b)
-	if want := []string{"two", "first", "one", "old"}; !slices.Equal(keys(got)[:4], want) {
-		t.Errorf("order: %v, want %v first", keys(got), want)
+	if want := []string{"two", "first", "one", "old", "a", "b"}; !slices.Equal(keys(got), want) {
+		t.Errorf("order: %v, want %v", keys(got), want)
 	}
 	if n, longest := got.Locks[0].Waiters(), got.Locks[0].LongestWait(); n != 2 || longest <= 0 {
 		t.Errorf("two has %d waiters, the first for %v", n, longest)
@@ -110,7 +110,7 @@ func TestTheBusiestComeFirst(t *testing.T) {
 
 func TestEqualLocksAreInTheOrderOfTheirKeys(t *testing.T) {
 	at := time.Now()
-	lock := func(key string) Lock { return Lock{warlock.Status{Key: key}, at} }
+	lock := func(key string) Lock { return Lock{Status: warlock.Status{Key: key}, Since: at} }
 	got := []Lock{lock("c"), lock("a"), lock("b")}
 	slices.SortFunc(got, busier)
 	if want := []string{"a", "b", "c"}; !slices.Equal(keys(Snapshot{Locks: got}), want) {
@@ -121,19 +121,33 @@ func TestEqualLocksAreInTheOrderOfTheirKeys(t *testing.T) {
 func TestSinceIsOfTheHolder(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	b := &Board{Client: s.Client()}
+	b := &Board{Client: s.Client(), Every: time.Minute}
 	m := hold(t, s, "k")
 	first := look(t, b).Locks[0].Since
 	if first.IsZero() || first.After(time.Now()) {
 		t.Errorf("Since is %v", first)
+	}
+	if !look(t, b).Locks[0].Longer {
+		t.Error("the holder was there before the first look, and is said to have come since")
 	}
 	if again := look(t, b).Locks[0].Since; again != first {
 		t.Errorf("the same holder is there since %v, and before since %v", again, first)
 	}
 	m.Unlock()
 	hold(t, s, "k")
-	if next := look(t, b).Locks[0].Since; !next.After(first) {
-		t.Errorf("another holder is there since %v, which the first was, too", next)
+	hold(t, s, "new")
+	for _, l := range look(t, b).Locks {
+		if !l.Since.After(first) || l.Longer {
+			t.Errorf("%s has its holder since %v or longer: %v; the first came at %v",
+				l.Key, l.Since, l.Longer, first)
+		}
+	}
+	b.last.Found = b.last.Found.Add(-time.Hour) // the process was stopped
+	hold(t, s, "later")
+	for _, l := range look(t, b).Locks {
+		if l.Longer != (l.Key == "later") {
+			t.Errorf("after an hour without a look, %s is held for longer: %v", l.Key, l.Longer)
+		}
 	}
 }
 
@@ -160,7 +174,7 @@ func TestReadersStandInTheOrderInWhichTheyCame(t *testing.T) {
 		{[]string{"a"}, []string{"a"}, false},
 	} {
 		since := make(map[string]seen)
-		l := b.found(status(c.ids...), since)
+		l := b.found(status(c.ids...), since, time.Now())
 		b.since = since
 		var got []string
 		for _, h := range l.Holders {
@@ -230,6 +244,10 @@ func TestManyLocks(t *testing.T) {
 	got := look(t, &Board{Client: client, Every: time.Hour}) // there is time to find all
 	if len(got.Locks) != Most || got.More != 2 || got.Locks[0].Key != "ka0s" {
 		t.Errorf("%d locks and %d more; the first is %s", len(got.Locks), got.More, got.Locks[0].Key)
+	}
+	got = look(t, &Board{Client: client, Every: time.Hour, AtMost: most})
+	if len(got.Locks) != most || got.More != 0 {
+		t.Errorf("%d locks and %d more, of at most %d", len(got.Locks), got.More, most)
 	}
 }
 

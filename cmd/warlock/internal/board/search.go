@@ -18,6 +18,8 @@ type search struct {
 	known map[string]string // by the key of a lock: its queue, or "". From the last whole pass.
 	whole bool              // a pass has been whole
 
+	atOnce bool // the last goOn was a whole pass
+
 	mu    sync.Mutex        // guards what follows: the masters of a cluster are searched at once
 	found map[string]string // as known, from this pass
 	at    map[trail]uint64  // the cursors of this pass; 0: the end was reached
@@ -34,7 +36,7 @@ func newSearch(pattern string) *search {
 		pattern = "*"
 	}
 	if !strings.ContainsAny(pattern, `*?[\`) {
-		s.known, s.whole = map[string]string{pattern: ""}, true
+		s.known, s.whole, s.atOnce = map[string]string{pattern: ""}, true, true
 		return s
 	}
 	// The letters are of "fence" and "queue". A lock that this library holds has a fence,
@@ -77,7 +79,7 @@ func (s *search) goOn(ctx context.Context, client redis.UniversalClient, until t
 		return nil
 	}
 	var err error
-	whole := true
+	whole, anew := true, len(s.at) == 0
 	if cluster, ok := client.(*redis.ClusterClient); ok {
 		err = cluster.ForEachMaster(ctx, func(ctx context.Context, master *redis.Client) error {
 			ended, err := s.through(ctx, master, master.Options().Addr, until)
@@ -89,6 +91,7 @@ func (s *search) goOn(ctx context.Context, client redis.UniversalClient, until t
 	} else {
 		whole, err = s.through(ctx, client, "", until)
 	}
+	s.atOnce = err == nil && whole && anew
 	if err == nil && whole {
 		s.known, s.whole, s.seen = s.found, true, 0
 		s.found, s.at = make(map[string]string), make(map[trail]uint64)

@@ -276,7 +276,7 @@ func orphaned() bool {
 func (j *job) ended(s unix.WaitStatus) Outcome {
 	had := j.terminal.take(j.group)
 	if !s.Signaled() {
-		return Outcome{Status: s.ExitStatus(), Overtime: j.ending}
+		return Outcome{Status: s.ExitStatus(), Overtime: j.ending, Told: j.told}
 	}
 	if had {
 		j.terminal.restore()
@@ -285,7 +285,7 @@ func (j *job) ended(s unix.WaitStatus) Outcome {
 	if had && (by == unix.SIGINT || by == unix.SIGQUIT) {
 		_ = unix.Kill(0, by) // the terminal would have sent it to all of the shell's job
 	}
-	return Outcome{128 + int(by), j.ending, had && by == unix.SIGINT}
+	return Outcome{128 + int(by), j.ending, had && by == unix.SIGINT, j.told}
 }
 
 // Interrupt ends this process as SIGINT does. A shell whose loop runs it ends as well.

@@ -46,4 +46,8 @@ type Outcome struct {
 	Overtime bool // it was told to end because the lease was lost, or about to run out
 
 	Interrupted bool // from the terminal
+
+	// Told says that a signal has told the command to end. It may have come when the command
+	// had just ended.
+	Told bool
 }

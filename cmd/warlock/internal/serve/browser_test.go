@@ -159,7 +159,12 @@ func (p *tab) until(expression, wanted string) {
 		}
 	}()
 	redistest.Eventually(p, func() bool {
-		last = p.eval(expression)
+		p.run(chromedp.ActionFunc(func(ctx context.Context) error {
+			if err := chromedp.Evaluate("String("+expression+")", &last).Do(ctx); err != nil {
+				last = err.Error() // the tab may be on its way to another page
+			}
+			return nil
+		}))
 		return last == wanted
 	}, "%s is %q", expression, wanted)
 }
@@ -184,9 +189,11 @@ func TestPages(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *browser){
 		"a lock lives":   testLockLives,
 		"a lock breaks":  testLockBreaks,
+		"permits":        testPermits,
 		"newer holder":   testNewerHolderKeepsTheLock,
 		"looks":          testLooks,
 		"search":         testSearch,
+		"sort":           testSort,
 		"focus":          testFocusStays,
 		"strange texts":  testStrangeTexts,
 		"login":          testLogin,
@@ -224,6 +231,18 @@ func testLockLives(t *testing.T, b *browser) {
 	p.shows("#break", "") // it may not be broken
 	p.run(chromedp.Click(".brand a"))
 	p.shows("#locks tbody td:nth-child(6)", "1")
+}
+
+func testPermits(t *testing.T, b *browser) {
+	on := redistest.Start(t)
+	s := start(t, on, Options{})
+	permits(t, on, "geocoder", 2, "web-1/1", "web-2/2", "web-3/3")
+	permits(t, on, "imports", 5, "web-1/1", "web-2/2", "web-3/3")
+	p := b.open(t, s.base, desktop, "light")
+	p.shows("#locks tbody td:nth-child(2)", "2/2 permits|3/5 permits")
+	p.run(chromedp.Click("#locks tbody a"))
+	p.shows("#mode, #waiting", "2 of 2 permits|1")
+	p.shows("#queue tbody td:nth-child(3)", "permit")
 }
 
 func testLockBreaks(t *testing.T, b *browser) {
@@ -267,6 +286,9 @@ func testLooks(t *testing.T, b *browser) {
 	realistic(t, on)
 	const narrow = "document.documentElement.scrollWidth <= innerWidth"
 	const ground = "getComputedStyle(document.documentElement).backgroundColor"
+	const calm = `(([r, g]) => +r < +g)(getComputedStyle(document.querySelector("#state.live"), "::before")
+		.backgroundColor.match(/\d+/g))`
+	const slim = `document.querySelector("#locks tbody tr").offsetHeight <= 187 / 2`
 	for _, look := range []struct {
 		name, scheme, ground string
 		width                int64
@@ -288,6 +310,10 @@ func testLooks(t *testing.T, b *browser) {
 				}
 				if p.eval(narrow) != "true" {
 					t.Error("it scrolls sideways")
+				}
+				p.until(calm, "true")
+				if look.width == phone && part.path == "/" && p.eval(slim) != "true" {
+					t.Error("a lock takes more than half of what it took with a line for each value")
 				}
 				p.shot(part.name + "-" + look.name)
 			})
@@ -312,6 +338,9 @@ func realistic(t *testing.T, on *redistest.Server) {
 	queue(t, on, "invoice:42", "web-1/4692", 1)
 	queue(t, on, "invoice:42", "web-2/4655", 2)
 	queue(t, on, "report:2026-11", "cron-2/29871", 1)
+	permits(t, on, "imports", 5, "worker-1/318", "worker-2/655", "worker-7/912")
+	permits(t, on, "geocoder", 5, "web-1/4692", "web-2/4655", "web-3/4711", "web-4/4702", "web-5/4699",
+		"web-6/4650", "web-7/4653") // the last two wait
 	for _, owner := range []string{"web-1/4692", "web-2/4655", "web-3/4711"} {
 		m := warlock.NewRWMutex(on.Client(), "config:prices", ttl, warlock.WithOwner(owner))
 		if err := m.RLockContext(within(t)); err != nil {
@@ -338,6 +367,52 @@ func testSearch(t *testing.T, b *browser) {
 	p.run(chromedp.SendKeys("#query", "<b>"))
 	p.shows("#none", "No lock matches “of-rep<b>”.")
 	p.until("document.getElementById('spoken').textContent", "0 locks found")
+
+	queue(t, on, "report:1", "worker-5/119", 1)
+	status, err := warlock.Inspect(t.Context(), on.Admin, "report:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, waiter := range []string{"Worker-5", status.Waiting[0].ID} {
+		p.run(chromedp.Navigate(s.base + "/?q=" + url.QueryEscape(waiter)))
+		p.shows("#locks tbody th", "report:1")
+	}
+}
+
+func testSort(t *testing.T, b *browser) {
+	on := redistest.Start(t)
+	s := start(t, on, Options{})
+	hold(t, on, "b", "web-10/1")
+	p := b.open(t, s.base, desktop, "light")
+	const keys = "#locks tbody th"
+	const state = "[...document.querySelectorAll('[aria-sort]')].map(e => e.innerText + e.ariaSort).join()"
+	p.shows(keys, "b")
+	p.until(state, "Waitingdescending")
+	p.run(chromedp.Click("[data-sort=key]"))
+	hold(t, on, "c", "web-2/1")
+	p.shows(keys, "b|c") // and so b is held for longer than c
+	hold(t, on, "a", "web-3/1")
+	queue(t, on, "c", "web-4/1", 1)
+	p.shows(keys, "a|b|c")
+	p.shows("#locks tbody td:nth-child(6)", "||1")
+	for _, c := range []struct{ by, first, turned, state string }{
+		{"waiting", "c|b|a", "a|b|c", "Waitingascending"},
+		{"holder", "c|a|b", "b|a|c", "Holderdescending"},
+		{"held", "b|c|a", "a|c|b", "Held at leastascending"},
+	} {
+		p.run(chromedp.Click("[data-sort=" + c.by + "]"))
+		p.shows(keys, c.first)
+		p.run(chromedp.SendKeys("[data-sort="+c.by+"]", "\r"))
+		p.shows(keys, c.turned)
+		p.until(state, c.state)
+	}
+	p.run(chromedp.Reload())
+	p.shows(keys, "a|c|b")
+	p.run(chromedp.Click("#locks tbody a"))
+	p.shows("h1", "a")
+	p.run(chromedp.Click(".brand a"))
+	p.shows(keys, "a|c|b")
+	p.until("location.search", "?sort=held")
 }
 
 // testFocusStays moves a row that has the focus.
@@ -445,7 +520,7 @@ func testTroubleIsShown(t *testing.T, b *browser) {
 	p.shows("#trouble", "")
 	s.stop()
 	p.shows("#trouble", "Connection lost, trying again.")
-	p.shows("#state", "lost")
+	p.shows("#state", "connection lost")
 	p.shot("lost")
 	p.forgive() // that the server could not be reached
 }
@@ -469,23 +544,22 @@ func testPause(t *testing.T, b *browser) {
 	p.shows("#trouble", "")
 }
 
-// many is more than a page shows.
-const many = 1200
-
 func testManyLocks(t *testing.T, b *browser) {
 	on := redistest.Start(t)
 	s := start(t, on, Options{})
 	client := on.Client()
-	for i := range many {
+	for i := range 300 {
 		m := warlock.NewMutex(client, fmt.Sprintf("invoice:%04d", i), ttl, warlock.WithOwner("web-1/1"))
 		if err := m.LockContext(within(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
+	busy := hold(t, on, "the busy one", "web-2/1")
+	queue(t, on, "the busy one", "web-3/1", 1)
 	p := b.open(t, s.base, desktop, "light")
-	p.shows("#count", "1200")
-	p.shows("#more", "and 1000 more: search for one")
-	p.until("document.querySelectorAll('#locks tbody tr').length", "200")
+	p.shows("#count", "301")
+	p.shows("#more", "and 201 more")
+	p.until("document.querySelectorAll('#locks tbody tr').length", "100")
 	p.shot("many")
 	var took float64 // ms
 	p.run(chromedp.Evaluate(`(() => {
@@ -498,6 +572,37 @@ func testManyLocks(t *testing.T, b *browser) {
 	if took > 500 {
 		t.Errorf("the page takes %.0f ms to show the list", took)
 	}
+	placeStays(t, on, p)
+
+	p.run(chromedp.Click("[data-sort=waiting]"), chromedp.Focus("#locks tbody a"))
+	p.until("document.activeElement.innerText", "the busy one")
+	busy.Unlock()
+	p.shows("#locks tbody tr:last-child th", "the busy one") // it is the last that was taken
+	p.until("document.activeElement.innerText", "the busy one")
+}
+
+// placeStays scrolls down the page of 300 locks, while another lock comes, and when one comes back.
+func placeStays(t *testing.T, on *redistest.Server, p *tab) {
+	t.Helper()
+	const count = "document.querySelectorAll('#locks tbody tr').length"
+	p.run(chromedp.Click("[data-sort=key]"))
+	p.shows("#locks tbody tr:first-child th", "invoice:0000")
+	p.run(chromedp.Evaluate("document.querySelector('#locks tbody tr:nth-child(100) a').focus()", nil))
+	p.until(count, "200")
+	p.until("document.querySelector('#locks thead th').getBoundingClientRect().top", "0")
+	const place = "document.activeElement.innerText + document.activeElement.getBoundingClientRect().top"
+	before := p.eval(place)
+	hold(t, on, "a new one above", "web-1/1")
+	p.shows("#count", "302")
+	if now := p.eval(place); now != before || !strings.HasPrefix(now, "invoice:0099") {
+		t.Errorf("the lock with the focus is at %s, and was at %s", now, before)
+	}
+	p.run(chromedp.Evaluate("document.activeElement.click()", nil))
+	p.shows("h1", "invoice:0099")
+	p.run(chromedp.NavigateBack())
+	p.until("Math.round(scrollY) > 0 && "+count, "200")
+	p.run(chromedp.Click("[data-sort=key]"))
+	p.shows("#locks tbody tr:first-child th", "the busy one")
 }
 
 // testManyKeys has a search that does not come to its end for a while. The page says so, and
@@ -525,6 +630,9 @@ func testManyKeys(t *testing.T, b *browser) {
 	p.until(searching, "")
 	p.until("document.getElementById('empty').hidden", "false")
 }
+
+// many is more than the page of a lock shows.
+const many = 1200
 
 func testLongQueue(t *testing.T, b *browser) {
 	on := redistest.Start(t)

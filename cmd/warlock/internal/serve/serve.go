@@ -44,7 +44,7 @@ func New(o Options) *Server {
 	life, stop := context.WithCancel(context.Background())
 	return &Server{
 		Options: o, secret: newSecret(), hub: newHub(life, mostStreams), stop: stop,
-		board: &board.Board{Client: o.Client, Pattern: o.Pattern, Every: listPause},
+		board: &board.Board{Client: o.Client, Pattern: o.Pattern, Every: listPause, AtMost: mostLocks},
 	}
 }
 

@@ -200,6 +200,20 @@ func hold(t *testing.T, on *redistest.Server, key, owner string) *warlock.Mutex 
 	return m
 }
 
+// permits has each of owners ask for a permit of the semaphore of key. Those for whom there
+// is none wait for it.
+func permits(t *testing.T, on *redistest.Server, key string, limit int, owners ...string) {
+	t.Helper()
+	for i, owner := range owners {
+		s := warlock.NewSemaphore(on.Client(), key, limit, ttl, warlock.WithOwner(owner))
+		go func() { _ = s.Acquire(t.Context()) }()
+		redistest.Eventually(t, func() bool {
+			s, err := warlock.Inspect(t.Context(), on.Admin, key)
+			return err == nil && len(s.Holders)+len(s.Waiting) == i+1
+		}, "%s holds a permit, or waits", owner)
+	}
+}
+
 // queue lets another process wait for key, and returns when it is the nth in the
 // queue. The channel is closed when the process has the lock.
 func queue(t *testing.T, on *redistest.Server, key, owner string, nth int) <-chan struct{} {
@@ -365,8 +379,9 @@ func TestStreamOfTheList(t *testing.T) {
 	}, "a lock")
 	row := v.Locks[0]
 	want := lockRow{
-		Ref: "invoice%3A42", Key: "invoice:42", Mode: "write", Holder: "web-3/4711", Waiting: 1,
-		Held: row.Held, Lease: row.Lease, Longest: row.Longest,
+		Ref: "invoice%3A42", Key: "invoice:42", Mode: "write", Holder: "web-3/4711", Holders: 1,
+		Waiting: 1, Held: row.Held, Lease: row.Lease, Longest: row.Longest, HeldFor: row.HeldFor,
+		Names: row.Names,
 	}
 	if row != want || row.Held == "" || row.Longest == "" {
 		t.Errorf("the row is %+v", row)

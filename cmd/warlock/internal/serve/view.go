@@ -1,24 +1,27 @@
 package serve
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/safe"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
 )
 
 const (
-	mostText = 200     // characters of a key or ID that a page shows
-	mostNews = 600     // characters of an error that a page shows
-	mostRef  = 4 << 10 // bytes of a key or ID to which a page can refer
-	mostRows = 200     // holders and waiters of one lock that a page names
+	mostText  = 200     // characters of a key or ID that a page shows
+	mostNews  = 600     // characters of an error that a page shows
+	mostRef   = 4 << 10 // bytes of a key or ID to which a page can refer
+	mostLocks = 5000    // in the list
+	mostRows  = 200     // holders and waiters of one lock that a page names
+	mostNames = 10_000  // holders and waiters in which the list can search: those of the busiest locks
 )
 
 // A listView is what the page of all locks shows. Times are texts, as people read
@@ -31,6 +34,7 @@ type listView struct {
 	Old   bool      `json:"old,omitempty"`   // it was broken off: Locks are of an earlier one
 
 	Searched int `json:"searched,omitempty"` // keys of Redis, if not all are searched yet
+	Unnamed  int `json:"unnamed,omitempty"`  // holders and waiters who are not in Names
 }
 
 // A lockRow is a row of a listView.
@@ -38,11 +42,15 @@ type lockRow struct {
 	Ref     string `json:"ref"` // for URLs; empty: the key is too long
 	Key     string `json:"key"`
 	Mode    string `json:"mode"`
-	Holder  string `json:"holder"` // empty: the lock is free
+	Holder  string `json:"holder"`  // empty: the lock is free
+	Holders int    `json:"holders"` // how many there are
+	Limit   int    `json:"limit"`   // permits of a semaphore; 0: it is none, or that is not known
 	Held    string `json:"held"`
 	Lease   string `json:"lease"`
 	Waiting int    `json:"waiting"`
-	Longest string `json:"longest"` // empty: no waiter is named
+	Longest string `json:"longest"`         // empty: no waiter is named
+	HeldFor int64  `json:"heldFor"`         // as Held, to sort by (ms)
+	Names   string `json:"names,omitempty"` // of all holders and waiters, to search in
 }
 
 // A lockView is what the page of one lock shows.
@@ -50,6 +58,7 @@ type lockView struct {
 	At          int64       `json:"at"` // when the rest was found (Unix, ms); 0: never
 	Key         string      `json:"key"`
 	Mode        string      `json:"mode"`
+	Limit       int         `json:"limit"` // as in a lockRow
 	Fence       string      `json:"fence"` // empty: none is known
 	Holders     []holderRow `json:"holders"`
 	MoreHolders int         `json:"moreHolders"` // beside these
@@ -86,21 +95,50 @@ func viewOfList(s board.Snapshot) listView {
 	if s.Found.IsZero() {
 		view.At = 0
 	}
+	left := mostNames
 	for i, l := range s.Locks {
 		view.Locks[i] = rowOf(l, s.Found)
+		view.Locks[i].Names = names(l.Status, &left)
+		view.Unnamed += l.MoreHolders + l.MoreWaiting
 	}
+	view.Unnamed += max(-left, 0)
 	return view
 }
 
+// names returns the IDs and owners of the holders and waiters of a lock, of whom left is the most.
+func names(s warlock.Status, left *int) string {
+	var b strings.Builder
+	add := func(id, owner string) {
+		if *left--; *left < 0 {
+			return
+		}
+		b.WriteString(text(id) + " ")
+		if !strings.Contains(id, owner) { // an ID names its owner, but not each character as it is
+			b.WriteString(text(owner) + " ")
+		}
+	}
+	for _, h := range s.Holders {
+		add(h.ID, h.Owner)
+	}
+	for _, w := range s.Waiting {
+		add(w.ID, w.Owner)
+	}
+	return b.String()
+}
+
 func rowOf(l board.Lock, now time.Time) lockRow {
-	row := lockRow{Ref: ref(l.Key), Key: text(l.Key), Mode: l.Mode.String(), Waiting: l.Waiters()}
+	row := lockRow{
+		Ref: ref(l.Key), Key: text(l.Key), Mode: l.Mode.String(), Limit: l.Limit,
+		Holders: len(l.Holders) + l.MoreHolders, Waiting: l.Waiters(),
+	}
 	if len(l.Holders) > 0 {
 		first := l.Holders[0]
 		row.Holder = owner(first.ID, first.Owner)
-		if more := len(l.Holders) - 1 + l.MoreHolders; more > 0 {
+		if more := row.Holders - 1; more > 0 {
 			row.Holder += fmt.Sprintf(" and %d more", more)
 		}
 		row.Held, row.Lease = span.Text(now.Sub(l.Since)), lease(first.Remaining)
+		row.HeldFor = now.Sub(l.Since).Milliseconds()
 	}
 	if len(l.Waiting) > 0 {
 		row.Longest = span.Text(l.LongestWait())
@@ -109,13 +147,17 @@ func rowOf(l board.Lock, now time.Time) lockRow {
 }
 
 // viewOfLock returns the view of a lock. since has the time at which each holder was
-// first seen.
+// first seen. They are in that order: Redis names those first whose leases last longest, which
+// changes with each renewal.
 func viewOfLock(s warlock.Status, since map[string]time.Time, now time.Time) lockView {
-	view := lockView{At: now.UnixMilli(), Key: text(s.Key), Mode: s.Mode.String()}
+	view := lockView{At: now.UnixMilli(), Key: text(s.Key), Mode: s.Mode.String(), Limit: s.Limit}
 	if s.Fence != 0 {
 		view.Fence = strconv.FormatInt(s.Fence, 10)
 	}
-	holders, more := firstRows(s.Holders)
+	inOrder := slices.SortedFunc(slices.Values(s.Holders), func(a, b warlock.Holder) int {
+		return cmp.Or(since[a.ID].Compare(since[b.ID]), cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.ID, b.ID))
+	})
+	holders, more := firstRows(inOrder)
 	view.MoreHolders = s.MoreHolders + more
 	for _, h := range holders {
 		view.Holders = append(view.Holders, holderRow{
@@ -149,26 +191,7 @@ func ref(s string) string {
 
 // text returns s for people. A text with bytes that no screen shows, or that change
 // how the rest of a line reads, is quoted as in Go.
-func text(s string) string { return textTo(mostText, s) }
-
-// textTo returns the text of s, or of its first characters.
-func textTo(most int, s string) string {
-	cut, rest := s, ""
-	for count, i := 0, 0; i < len(s); count++ {
-		if count == most {
-			cut, rest = s[:i], "…"
-			break
-		}
-		_, size := utf8.DecodeRuneInString(s[i:])
-		i += size
-	}
-	plain := utf8.ValidString(cut) && !strings.HasPrefix(cut, `"`) &&
-		strings.IndexFunc(cut, func(r rune) bool { return !unicode.IsPrint(r) }) < 0
-	if plain && cut != "" {
-		return cut + rest
-	}
-	return strconv.Quote(cut) + rest
-}
+func text(s string) string { return safe.Name(s, mostText, "") }
 
 // owner returns the name of a holder or waiter: its owner, or its ID if the owner is
 // not known.
@@ -183,8 +206,7 @@ func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
-	line := strings.Join(strings.Fields(err.Error()), " ")
-	return textTo(mostNews, strings.TrimPrefix(line, "warlock: "))
+	return safe.Error(err, mostNews)
 }
 
 // lease returns what is left of a lease.

@@ -65,7 +65,7 @@ func TestRefSurvivesAnAddress(t *testing.T) {
 
 func TestRowsOfAList(t *testing.T) {
 	now := time.Now()
-	waiting := []warlock.Waiter{{For: 9 * time.Second}, {For: time.Second}}
+	waiting := []warlock.Waiter{{ID: "w1", For: 9 * time.Second}, {ID: "w2", For: time.Second}}
 	readers := []warlock.Holder{{ID: "x", Owner: "web-1/7", Remaining: 8 * time.Second}, {ID: "y"}}
 	s := board.Snapshot{At: now, Found: now, More: 3, Searched: 1000, Locks: []board.Lock{
 		{Since: now.Add(-time.Minute), Status: warlock.Status{
@@ -76,12 +76,16 @@ func TestRowsOfAList(t *testing.T) {
 			Key: "b", Mode: warlock.ModeWrite, Holders: []warlock.Holder{{ID: "plain", Remaining: -1}},
 		}},
 		{Status: warlock.Status{Key: "c", Waiting: waiting[:1]}},
+		{Since: now, Status: warlock.Status{
+			Key: "d", Mode: warlock.ModePermit, Holders: readers, MoreHolders: 1, Limit: 5,
+		}},
 	}}
 	view := viewOfList(s)
 	want := []lockRow{
-		{"a+b", "a b", "read", "web-1/7 and 2 more", "1 min 0 s", "8.0 s", 7, "9.0 s"},
-		{"b", "b", "write", "ID plain", "0.0 s", "no end", 0, ""},
-		{"c", "c", "free", "", "", "", 1, "9.0 s"},
+		{"a+b", "a b", "read", "web-1/7 and 2 more", 3, 0, "1 min 0 s", "8.0 s", 7, "9.0 s", 60_000, "x web-1/7 y w1 w2 "},
+		{"b", "b", "write", "ID plain", 1, 0, "0.0 s", "no end", 0, "", 0, "plain "},
+		{"c", "c", "free", "", 0, 0, "", "", 1, "9.0 s", 0, "w1 "},
+		{"d", "d", "permit", "web-1/7 and 2 more", 3, 5, "0.0 s", "8.0 s", 0, "", 0, "x web-1/7 y "},
 	}
 	for i, row := range want {
 		if view.Locks[i] != row {
@@ -91,6 +95,17 @@ func TestRowsOfAList(t *testing.T) {
 	if view.More != 3 || view.Searched != 1000 || view.Error != "" || view.Old {
 		t.Errorf("%d more, %d keys searched, error %q, old: %v",
 			view.More, view.Searched, view.Error, view.Old)
+	}
+}
+
+// A list says of how many holders and waiters it has no name.
+func TestNamesOfAListAreBounded(t *testing.T) {
+	busy := board.Lock{Status: warlock.Status{Waiting: make([]warlock.Waiter, mostNames+2), MoreWaiting: 3}}
+	busy.Holders = []warlock.Holder{{ID: "x", Owner: "a b"}}
+	quiet := board.Lock{Status: warlock.Status{Holders: busy.Holders}}
+	view := viewOfList(board.Snapshot{Locks: []board.Lock{busy, quiet}})
+	if view.Unnamed != 3+3+1 || view.Locks[1].Names != "" || !strings.HasPrefix(view.Locks[0].Names, "x a b ") {
+		t.Errorf("%d are not named; the last lock has %q", view.Unnamed, view.Locks[1].Names)
 	}
 }
 
@@ -126,6 +141,20 @@ func TestViewOfALockIsBounded(t *testing.T) {
 	}
 	if v.Fence != "1152921504606846976" {
 		t.Errorf("token %q", v.Fence)
+	}
+}
+
+// Renewals do not change the order in which a page shows holders.
+func TestHoldersStayInOrder(t *testing.T) {
+	now := time.Now()
+	since := map[string]time.Time{"first": now.Add(-time.Minute), "b": now, "c": now}
+	holders := []warlock.Holder{{ID: "b", Owner: "web-2"}, {ID: "c", Owner: "web-1"}, {ID: "first"}}
+	v := viewOfLock(warlock.Status{Key: "k", Mode: warlock.ModePermit, Limit: 5, Holders: holders}, since, now)
+	if v.Holders[0].ID != "first" || v.Holders[1].ID != "c" || v.Holders[2].ID != "b" {
+		t.Errorf("the holders are %+v", v.Holders)
+	}
+	if v.Mode != "permit" || v.Limit != 5 {
+		t.Errorf("mode %s, limit %d", v.Mode, v.Limit)
 	}
 }
 

@@ -31,7 +31,7 @@ type model struct {
 	width, height int // of the terminal; 0: not yet known
 
 	picture   board.Snapshot // the last; its At is zero before the first
-	filter    string         // what the shown locks have in their keys or holders
+	filter    string         // what the shown locks have in a key or name
 	filtering bool           // the filter is being typed
 	key       string         // of the chosen lock, and of the open one; empty: none
 	line      int            // of the chosen lock among those shown
@@ -212,14 +212,12 @@ func (m model) locks() []board.Lock {
 	})
 }
 
-// passes reports whether the key or a holder of l has the filter in it.
+// passes reports whether the key, a holder or a waiter of l has the filter in it.
 func (m model) passes(l board.Lock) bool {
-	if strings.Contains(quote(l.Key), m.filter) {
-		return true
-	}
-	return slices.ContainsFunc(l.Holders, func(h warlock.Holder) bool {
-		return strings.Contains(name(h.Owner, h.ID), m.filter)
-	})
+	has := func(text string) bool { return strings.Contains(text, m.filter) }
+	return has(quote(l.Key)) ||
+		slices.ContainsFunc(l.Holders, func(h warlock.Holder) bool { return has(name(h.Owner, h.ID)) }) ||
+		slices.ContainsFunc(l.Waiting, func(w warlock.Waiter) bool { return has(name(w.Owner, w.ID)) })
 }
 
 // chosen returns where the chosen lock is in locks, which are not empty.

@@ -45,6 +45,7 @@ func picture() board.Snapshot {
 	free.Waiting = []warlock.Waiter{{ID: "x-1", Mode: warlock.ModeWrite, For: time.Second}}
 	shared := writer("price-list", "api-1/30", 90*time.Minute)
 	shared.Mode, shared.MoreHolders = warlock.ModeRead, 2
+	shared.Longer = true
 	setnx := writer("cron", "", 26*time.Hour)
 	setnx.Holders = []warlock.Holder{{ID: "host-7", Remaining: -1}}
 	return board.Snapshot{At: noon, Found: noon, Locks: []board.Lock{
@@ -53,9 +54,22 @@ func picture() board.Snapshot {
 		shared,
 		writer("evil\x1b[2J\u202ekey", "web-1/30", 2*time.Second),
 		writer("日本語のとても長いキー:請求書:四十二",
-			"server-with-a-long-name.example.com/48213", time.Second),
+			"checkout-worker-7d9f8b6c5-x2k4j/48213", time.Second),
 		setnx,
 	}}
+}
+
+// semaphore is a lock of which 5 permits can be held.
+func semaphore(key string, held int, waits ...time.Duration) board.Lock {
+	l := writer(key, "api-1/30", time.Minute, waits...)
+	l.Mode, l.Limit = warlock.ModePermit, 5
+	for i := 1; i < held; i++ {
+		l.Holders = append(l.Holders, warlock.Holder{ID: fmt.Sprint("h", i), Owner: "api-2/31"})
+	}
+	for i := range l.Waiting {
+		l.Waiting[i].Mode = warlock.ModePermit
+	}
+	return l
 }
 
 // press is a key as the terminal sends it.
@@ -194,6 +208,16 @@ func TestScreens(t *testing.T) {
 	}
 }
 
+func TestScreensOfSemaphores(t *testing.T) {
+	permits := board.Snapshot{At: noon, Found: noon, Locks: []board.Lock{
+		semaphore("geocoder", 5, time.Minute), semaphore("imports", 3), picture().Locks[2],
+	}}
+	m, _ := after(t, start(warlock.Status{}, nil), size(80, 12), permits)
+	golden(t, m, "permits")
+	m, _ = after(t, m, "down", "enter")
+	golden(t, m, "permits-open")
+}
+
 func TestEverySizeFits(t *testing.T) {
 	failed := picture()
 	failed.Err, failed.More = errors.New(strings.Repeat("failed ", 50)), 10
@@ -264,6 +288,9 @@ func TestFilter(t *testing.T) {
 	m, _ = after(t, m, "/", tea.PasteMsg{Content: "api\x1b\n-1"}, "enter")
 	if m.filter != "api-1" || m.key != "price-list" {
 		t.Errorf("filter %q, chosen %q", m.filter, m.key)
+	}
+	if m, _ := after(t, m, "/", "ctrl+u", "w", "0"); m.key != "invoice:42" {
+		t.Errorf("filter %q, a waiter, chooses %q", m.filter, m.key)
 	}
 	if m, _ = after(t, m, "/", "esc"); m.filter != "" || m.filtering {
 		t.Errorf("after esc while typing the filter is %q", m.filter)

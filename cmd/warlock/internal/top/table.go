@@ -135,7 +135,7 @@ func (t *table) row(mark string, cells []string) string {
 func (t *table) line(mark string, cells []string) string {
 	fitted := make([]string, len(cells))
 	for i, cell := range cells {
-		fitted[i] = fit(cell, t.widths[i], t.columns[i].Right)
+		fitted[i] = fit(short(cell, t.widths[i]), t.widths[i], t.columns[i].Right)
 	}
 	return fit(mark, gutter, false) + strings.Join(fitted, strings.Repeat(" ", gap))
 }

@@ -5,58 +5,21 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/safe"
 )
 
-// longestText is how much of a key or an owner is looked at (bytes). No terminal is
-// so wide.
+// longestText is how much of a key or an owner is looked at. No terminal is so wide.
 const longestText = 512
 
-// quote returns text so that a terminal can show it. A stranger may have chosen the
-// text: if it has a character that is not printable, it is quoted as in Go.
-func quote(text string) string {
-	cut := text
-	if len(cut) > longestText {
-		cut = cut[:longestText]
-		for !utf8.ValidString(cut) && len(cut) > longestText-utf8.UTFMax {
-			cut = cut[:len(cut)-1]
-		}
-	}
-	quoted := strconv.Quote(cut)
-	plain := quoted == `"`+cut+`"` && cut != "" && strings.TrimSpace(cut) == cut
-	switch {
-	case plain:
-		quoted = cut
-	case len(cut) < len(text):
-		quoted = strings.TrimSuffix(quoted, `"`)
-	}
-	if len(cut) < len(text) {
-		quoted += ellipsis
-	}
-	return quoted
-}
+// quote returns a name so that a terminal can show it.
+func quote(name string) string { return safe.Name(name, longestText, `"\`) }
 
-// clean returns the text of err in one line, without unprintable characters.
-func clean(err error) string {
-	text := strings.Join(strings.Fields(err.Error()), " ")
-	text = strings.TrimPrefix(text, "warlock: ")
-	if len(text) > longestText {
-		text = text[:longestText]
-	}
-	var b strings.Builder
-	for _, r := range text {
-		if strconv.IsPrint(r) {
-			b.WriteRune(r)
-		} else {
-			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
-	}
-	return b.String()
-}
+// clean is quote for an error.
+func clean(err error) string { return safe.Error(err, longestText) }
 
 // ellipsis stands for the part of a text for which there is no room.
 const ellipsis = "…"
@@ -64,6 +27,22 @@ const ellipsis = "…"
 // cut shortens text to width cells of a terminal.
 func cut(text string, width int) string {
 	return ansi.Truncate(text, max(width, 0), ellipsis)
+}
+
+// short shortens a name to width cells. It takes them out of the middle: the names of pods
+// differ at their ends. So it keeps more of the end than of the start.
+func short(name string, width int) string {
+	total := ansi.StringWidth(name)
+	if total <= width || width < 3 {
+		return cut(name, width)
+	}
+	start := ansi.Truncate(name, (width-1)*2/5, "")
+	room := width - 1 - ansi.StringWidth(start)
+	end := ansi.TruncateLeft(name, total-room, "")
+	if ansi.StringWidth(end) > room { // it begins with a half of a wide character
+		end = ansi.TruncateLeft(name, total-room+1, "")
+	}
+	return start + ellipsis + end
 }
 
 // fit brings text to width cells of a terminal.
@@ -113,6 +92,21 @@ func name(owner, id string) string {
 	}
 	return quote(id)
 }
+
+// Mode returns for what a lock is held. Of a semaphore it returns how many permits are held.
+func Mode(s warlock.Status) string {
+	held := len(s.Holders) + s.MoreHolders
+	switch {
+	case s.Mode != warlock.ModePermit:
+		return s.Mode.String()
+	case s.Limit < held: // it is not known
+		return count(held, "permit", "permits")
+	}
+	return fmt.Sprintf("%d/%d permits", held, s.Limit)
+}
+
+// Permits returns how many permits of a semaphore are held, for a sentence.
+func Permits(s warlock.Status) string { return strings.Replace(Mode(s), "/", " of ", 1) + " held" }
 
 // holders names the first holder, and counts the others.
 func holders(s warlock.Status) string {

@@ -71,6 +71,23 @@ func TestFit(t *testing.T) {
 	}
 }
 
+func TestShortKeepsTheEnd(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		width int
+		want  string
+	}{
+		{"checkout-7d9f8b6c5-x2k4j/1", 26, "checkout-7d9f8b6c5-x2k4j/1"},
+		{"checkout-7d9f8b6c5-x2k4j/1", 18, "checko…6c5-x2k4j/1"},
+		{"日本語日本語", 8, "日…本語"}, {"日本語日本語", 6, "日…語"},
+		{"abcdef", 3, "…ef"}, {"abcdef", 2, "a…"}, {"abcdef", 1, "…"}, {"abcdef", 0, ""},
+	} {
+		if got := short(c.name, c.width); got != c.want {
+			t.Errorf("short(%q, %d) = %q, want %q", c.name, c.width, got, c.want)
+		}
+	}
+}
+
 func TestSpan(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		-time.Second: "0.0s", 0: "0.0s", 9990 * time.Millisecond: "9.9s", 10 * time.Second: "10s",
@@ -97,6 +114,16 @@ func TestNames(t *testing.T) {
 	s := warlock.Status{Holders: []warlock.Holder{{Owner: "a"}, {Owner: "b"}}, MoreHolders: 3}
 	if got := holders(s); got != "a +4" {
 		t.Errorf("holders: %s", got)
+	}
+	for want, s := range map[string]warlock.Status{
+		"3 of 5 permits held": {Holders: s.Holders, MoreHolders: 1, Limit: 5},
+		"5 permits held":      {Holders: s.Holders, MoreHolders: 3},
+		"1 permit held":       {Holders: s.Holders[:1]},
+	} {
+		s.Mode = warlock.ModePermit
+		if got := Permits(s); got != want {
+			t.Errorf("%d holders, limit %d: %s, want %s", len(s.Holders)+s.MoreHolders, s.Limit, got, want)
+		}
 	}
 	if got := lease(warlock.Holder{Remaining: -1}); got != "never" {
 		t.Errorf("a lease without an end: %s", got)

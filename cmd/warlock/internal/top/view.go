@@ -122,7 +122,8 @@ func (m model) title() string {
 	case m.page == helpPage:
 		return left + "  help"
 	case m.page == lockPage:
-		left += "  " + quote(m.key)
+		left += "  "
+		left += short(quote(m.key), m.width-len(left)-gap-len(time.TimeOnly))
 		if m.open != nil && !m.open.read.IsZero() {
 			at = m.open.read
 		}
@@ -191,11 +192,11 @@ func (m model) shownFilter() string {
 	return ansi.TruncateLeft(m.filter, max(0, ansi.StringWidth(m.filter)-most), "")
 }
 
-// columns are those of the list. HELD counts from when the lock was first seen here.
+// columns are those of the list.
 var columns = []Column{
 	{Title: "KEY", Least: 12},
 	{Title: "MODE", Rank: 4},
-	{Title: "HOLDER", Least: 10, Rank: 2},
+	{Title: "HOLDER", Least: 12, Rank: 2},
 	{Title: "HELD", Right: true, Rank: 5},
 	{Title: "LEASE", Right: true, Rank: 6},
 	{Title: "WAITING", Right: true, Rank: 1},
@@ -216,11 +217,14 @@ func (m model) cells(l board.Lock) []string {
 	held, left, waiting, longest := "-", "-", "-", "-"
 	if len(l.Holders) > 0 {
 		held, left = span(m.picture.Found.Sub(l.Since)), lease(l.Holders[0])
+		if l.Longer {
+			held = ">" + held
+		}
 	}
 	if n := l.Waiters(); n > 0 {
 		waiting, longest = strconv.Itoa(n), span(l.LongestWait())
 	}
-	return []string{quote(l.Key), l.Mode.String(), holders(l.Status), held, left, waiting, longest}
+	return []string{quote(l.Key), Mode(l.Status), holders(l.Status), held, left, waiting, longest}
 }
 
 // list returns the lines of the locks in sight.
@@ -247,7 +251,7 @@ func (m model) nothing() []line {
 	case m.picture.Found.IsZero(), m.picture.Searched > 0 && len(m.picture.Locks) == 0:
 		return []line{{text: "Looking for locks."}}
 	case m.filter != "":
-		text := "No key or holder has " + quote(m.filter) + " in it. esc drops the filter."
+		text := "No key, holder or waiter has " + quote(m.filter) + " in it. esc drops the filter."
 		return []line{{text: text}}
 	case m.pattern != "":
 		text := "No lock is held or waited for whose key is like " + quote(m.pattern) + "."
@@ -302,6 +306,8 @@ func summary(s warlock.Status, held time.Duration) string {
 		text = "Held by " + count(len(s.Holders)+s.MoreHolders, "reader", "readers")
 	case warlock.ModeWrite:
 		text = "Held by a writer"
+	case warlock.ModePermit:
+		text, held = Permits(s), 0 // each holder has its own time
 	}
 	if s.Mode != warlock.ModeFree && held > 0 {
 		text += " for at least " + span(held)
@@ -382,12 +388,13 @@ var help = []line{
 	{text: "g, G               the first, the last"},
 	{text: "enter              open the lock: its holders and its queue"},
 	{text: "esc                back; in the list, drop the filter"},
-	{text: "/                  show locks with a text in their key or holder"},
+	{text: "/                  show locks with a text in their key, holders or waiters"},
 	{text: "ctrl+z             stop, until the shell's fg"},
 	{text: "q, ctrl+c          quit"},
 	{},
+	{text: "MODE    write, read, or how many permits of a semaphore are held"},
 	{text: "HOLDER  the owner of the holder, or the beginning of its ID"},
-	{text: "HELD    how long this list has seen the holder; it may be longer"},
+	{text: "HELD    for how long; >5m: longer, as the holder was there before this list"},
 	{text: "LEASE   the rest of the lease, which the holder renews; never: no end"},
 	{text: "LONGEST WAIT  how long the first waiter has waited"},
 	{},

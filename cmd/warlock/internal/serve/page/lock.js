@@ -1,6 +1,6 @@
 // The page of one lock.
 
-import { Rows, at, put, say, voice, watch } from "./rows.js";
+import { Rows, at, modeText, put, say, voice, watch } from "./rows.js";
 
 // The key stays as it is in the address: it may have bytes that are no text.
 const key = /[?&]key=([^&]*)/.exec(location.search)?.[1] ?? "";
@@ -23,6 +23,12 @@ watch(`events?key=${key}`, {
 	},
 });
 
+// The address may also have the search and the order of the list from which one came.
+const list = location.search.slice(1).split("&").filter((part) => !part.startsWith("key="));
+if (list.length > 0) {
+	document.querySelector(".brand a").href = `.?${list.join("&")}`;
+}
+
 function show() {
 	put(at("key"), lock.key);
 	document.title = `${lock.key} – warlock`;
@@ -32,7 +38,7 @@ function show() {
 	const held = lock.holders ?? [];
 	const waiting = lock.waiting ?? [];
 	const count = waiting.length + lock.moreWaiting;
-	put(at("mode"), lock.mode);
+	put(at("mode"), modeText(lock, held.length + lock.moreHolders, " of "));
 	put(at("waiting"), `${count}`);
 	put(at("fence"), lock.fence || "not known");
 	holders.show(held.map((h) => ({ name: h.ref || h.id, cells: [h.owner, h.id, h.held, h.lease] })));

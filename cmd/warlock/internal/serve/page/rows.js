@@ -21,6 +21,15 @@ export function put(element, text) {
 	}
 }
 
+// modeText says for what a lock is held. Of a semaphore it says how many permits are held, of
+// how many there are.
+export function modeText({ mode, limit }, held, of = "/") {
+	if (mode !== "permit") {
+		return mode;
+	}
+	return `${held}${limit < held ? "" : of + limit} permits`; // the limit may not be known
+}
+
 // Rows are the rows of a table, which keep their elements, and so the focus, while
 // their values and their order change.
 export class Rows {
@@ -38,9 +47,17 @@ export class Rows {
 		this.#classes = heads.map((head) => head.className);
 	}
 
-	// show shows items in their order. Each has a name, the texts of its cells, and
-	// perhaps the address of a link for the first cell, and a class.
+	// focused returns the name of the row that has the focus.
+	focused() {
+		const row = document.activeElement.closest("tr");
+		return [...this.#rows].find(([, other]) => other === row)?.[0];
+	}
+
+	// show shows items in their order, and keeps in place what is in view. Each item has a
+	// name, the texts of its cells, and perhaps the address of a link for the first cell, and
+	// a class.
 	show(items) {
+		const view = new View(this.#table, this.#rows.values());
 		const rows = new Map();
 		for (const item of items) {
 			const row = this.#rows.get(item.name) ?? this.#make(item);
@@ -49,6 +66,9 @@ export class Rows {
 			item.cells.forEach((text, i) => {
 				const cell = row.cells[i];
 				put(cell.firstElementChild, text);
+				if (i === 0 && item.link) {
+					cell.firstElementChild.href = item.link;
+				}
 				cell.classList.toggle("blank", text === "");
 			});
 		}
@@ -60,6 +80,7 @@ export class Rows {
 		this.#rows = rows;
 		this.#order([...rows.values()]);
 		this.#table.hidden = items.length === 0;
+		view.keep();
 	}
 
 	#make(item) {
@@ -76,7 +97,6 @@ export class Rows {
 			const link = i === 0 && item.link;
 			const text = document.createElement(link ? "a" : "bdi");
 			if (link) {
-				text.href = item.link;
 				text.dir = "auto";
 			}
 			cell.append(text);
@@ -109,6 +129,33 @@ export class Rows {
 	}
 }
 
+// A View is which rows are in view, and where. It has none if the table begins in view.
+class View {
+	#tops = new Map(); // by row
+
+	constructor(table, rows) {
+		if (table.getBoundingClientRect().top >= 0) {
+			return;
+		}
+		for (const row of rows) {
+			const { top, bottom } = row.getBoundingClientRect();
+			if (bottom > 0 && top < innerHeight) {
+				this.#tops.set(row, top);
+			}
+		}
+	}
+
+	// keep scrolls by as much as most of the rows have moved, unless that is far.
+	keep() {
+		const moves = [...this.#tops].filter(([row]) => row.isConnected)
+			.map(([row, top]) => row.getBoundingClientRect().top - top).sort((a, b) => a - b);
+		const most = moves[moves.length >> 1] ?? 0;
+		if (Math.abs(most) < innerHeight) {
+			scrollBy(0, most);
+		}
+	}
+}
+
 // A Voice tells a screen reader the newest text, but not more often than it can be
 // heard.
 class Voice {
@@ -133,7 +180,7 @@ export function watch(url, { hello, news }) {
 	let connection = "connecting";
 	const show = () => {
 		const state = connection === "live" && trouble.kind === "redis" ? "stale" : connection;
-		put(at("state"), state);
+		put(at("state"), state === "lost" ? "connection lost" : state);
 		at("state").className = state;
 	};
 	const live = new Live(url, {
