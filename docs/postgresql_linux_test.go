@@ -30,6 +30,7 @@ func TestPostgreSQL(t *testing.T) {
 	t.Run("package comment", s.runPackageComment)
 	t.Run("two transactions", s.raceAtEachLevel)
 	t.Run("pause in a transaction", s.endIdleTransaction)
+	t.Run("goose", s.migrateByGoose)
 }
 
 func (s pgServer) runProgram(t *testing.T) {

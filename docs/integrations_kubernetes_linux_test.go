@@ -1,0 +1,101 @@
+package docs_test
+
+import (
+	"bufio"
+	"encoding/json"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/warlock-go/warlock/internal/redistest"
+)
+
+// An image has the programs that the containers of integrations.md run, and their Secret.
+type image struct {
+	dir    string
+	server *redistest.Server
+}
+
+func newImage(t *testing.T) image {
+	t.Helper()
+	i := image{t.TempDir(), redistest.Start(t)}
+	binary := filepath.Join(i.dir, "warlock")
+	run(t, "go", "build", "-C", "../cmd/warlock", "-ldflags=-w", "-o", binary, ".")
+	for program, script := range map[string]string{
+		"report": "echo reported", "reports": "echo leading; exec sleep 1000",
+	} {
+		script = "#!/bin/sh\n" + script
+		fatalIf(t, os.WriteFile(filepath.Join(i.dir, program), []byte(script), 0o700))
+	}
+	fatalIf(t, os.WriteFile(filepath.Join(i.dir, "password"), []byte("secret\n"), 0o600))
+	return i
+}
+
+// container returns the process that a manifest of the page starts in a pod.
+func (i image) container(t *testing.T, kind string) *exec.Cmd {
+	t.Helper()
+	manifest := find(t, read(t, "integrations.md"), "(?s)```yaml\n([^`]*kind: "+kind+"\n[^`]*)```")
+	var words []string
+	fatalIf(t, json.Unmarshal([]byte(find(t, manifest, `(?s)command: (\[.*?\])`)), &words))
+	cmd := exec.CommandContext(t.Context(), filepath.Join(i.dir, words[0]), words[1:]...)
+	cmd.Env = []string{"PATH=" + i.dir + ":/usr/bin:/bin"}
+	variable := regexp.MustCompile(`{name: (\w+), value: "?([^"}]*)"?}`)
+	for _, m := range variable.FindAllStringSubmatch(manifest, -1) {
+		value := strings.ReplaceAll(m[2], "/redis/", i.dir+"/")
+		if m[1] == "WARLOCK_REDIS" { // the test has a server without TLS
+			value = "redis://" + i.server.Addr
+		}
+		cmd.Env = append(cmd.Env, m[1]+"="+value)
+	}
+	return cmd
+}
+
+func TestKubernetes(t *testing.T) {
+	i := newImage(t)
+	t.Run("CronJob", i.runCronJob)
+	t.Run("Deployment", i.runDeployment)
+}
+
+// runCronJob starts the job in two clusters. One runs it.
+func (i image) runCronJob(t *testing.T) {
+	out, err := i.container(t, "CronJob").Output()
+	if string(out) != "reported\n" || err != nil {
+		t.Errorf("the first cluster prints %q: %v", out, err)
+	}
+	out, err = i.container(t, "CronJob").Output()
+	if len(out) > 0 || err != nil {
+		t.Errorf("the second cluster prints %q: %v", out, err)
+	}
+}
+
+// runDeployment starts two pods, and stops the one that works.
+func (i image) runDeployment(t *testing.T) {
+	leads := make(chan *exec.Cmd, 2)
+	for range 2 {
+		pod := i.container(t, "Deployment")
+		out, err := pod.StdoutPipe()
+		fatalIf(t, err)
+		fatalIf(t, pod.Start())
+		go func() {
+			if line, err := bufio.NewReader(out).ReadString('\n'); line == "leading\n" {
+				leads <- pod
+			} else if err != io.EOF {
+				t.Errorf("a pod prints %q: %v", line, err)
+			}
+		}()
+	}
+	awaitQueue(t, i.server, "leader:reports")
+	for range 2 {
+		pod := receive(t, leads, "a pod works")
+		if len(leads) > 0 {
+			t.Error("both pods work")
+		}
+		fatalIf(t, pod.Process.Signal(syscall.SIGTERM))
+		_ = pod.Wait() // its status is that of a program that was stopped
+	}
+}

@@ -1,0 +1,55 @@
+package docs_test
+
+import (
+	"flag"
+	"go/format"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// adapters is a file of tests. Its end has the types and functions of integrations.md, so that
+// they are built together, with all other tests.
+const adapters = "integrations_adapters_test.go"
+
+var take = flag.Bool("take", false, "take the adapters of integrations.md into "+adapters)
+
+// What integrations.md shows is what the tests run: its types and functions are in adapters, and
+// each of its other blocks stands in a test.
+func TestIntegrationsAreShownAsTheyRun(t *testing.T) {
+	header := regexp.MustCompile(`(?s)\A.*\n// What follows [^\n]*\n`).FindString(read(t, adapters))
+	want, inTests := header, unindentedTests(t)
+	for _, m := range goBlock.FindAllStringSubmatch(read(t, "integrations.md"), -1) {
+		block := m[1]
+		if formatted, err := format.Source([]byte(block)); err != nil || string(formatted) != block {
+			t.Errorf("not formatted with gofmt (%v):\n%s", err, block)
+		}
+		_, err := parser.ParseFile(token.NewFileSet(), "", "package p\n"+block, 0)
+		if declares := err == nil; declares {
+			want += "\n" + block
+		} else if !strings.Contains(inTests, block) {
+			t.Errorf("no test runs these lines of integrations.md:\n%s", block)
+		}
+	}
+	if *take {
+		fatalIf(t, os.WriteFile(adapters, []byte(want), 0o644))
+	} else if read(t, adapters) != want {
+		t.Errorf("%s has other adapters than integrations.md: run go test -run Shown . -take", adapters)
+	}
+}
+
+// unindentedTests returns the tests of the page, without the space at the start of lines.
+func unindentedTests(t *testing.T) string {
+	t.Helper()
+	files, err := filepath.Glob("integrations_*_test.go")
+	fatalIf(t, err)
+	var all strings.Builder
+	for _, file := range files {
+		all.WriteString(read(t, file))
+	}
+	return regexp.MustCompile(`(?m)^\t+`).ReplaceAllString(all.String(), "")
+}
