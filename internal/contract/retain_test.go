@@ -58,6 +58,35 @@ func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 	}
 }
 
+// A process that can hear no recall any more gives its idle lock back at once.
+func TestBrokenMailboxGivesARetainedLockBack(t *testing.T) {
+	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		var deaf atomic.Bool // a mailbox that opens again would recall the lock too
+		r := locktest.NewRetainer(t, s, func(
+			c redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
+		) locktest.Face {
+			return newFace(turnsDeaf{c, &deaf}, ttl, opts...)
+		}, locktest.Long)
+		r.Retain()
+		deaf.Store(true)
+		s.BreakSubscriptions()
+		r.WantGone("the mailbox is broken")
+	})
+}
+
+// turnsDeaf is a client whose new subscriptions hear nothing once deaf is set.
+type turnsDeaf struct {
+	redis.UniversalClient
+	deaf *atomic.Bool
+}
+
+func (c turnsDeaf) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+	if c.deaf.Load() {
+		channels = []string{"elsewhere"}
+	}
+	return c.UniversalClient.Subscribe(ctx, channels...)
+}
+
 // One try is enough where the holder answers in time, as it does in a bubble.
 func TestFirstTryGetsARetainedLock(t *testing.T) {
 	for name, newFace := range locktest.Faces {
