@@ -157,7 +157,8 @@ func WithRetention(d time.Duration) Option {
 // The server waits for its replicas for a sixth of the ttl, a second, or half of the
 // client's ReadTimeout, whichever is shortest. If too few have the acquisition by then,
 // the lock is released, and LockContext and TryLockContext return [ErrNotDurable]. Lock
-// tries again. An unlock does not wait for replicas.
+// tries again. An unlock does not wait for replicas. An idle server may answer 100 ms
+// late, so these requests may exceed the ReadTimeout by up to 200 ms.
 //
 // WithReplicas narrows the window in which a failover loses a lock, and does not close
 // it:

@@ -103,6 +103,9 @@ func (l *Lock) asksItself(ctx context.Context) bool {
 	if ctx.Done() == nil {
 		return true
 	}
+	if l.Replicas > 0 { // the server may wait for them for longer than itself
+		return false
+	}
 	deadline, dated := ctx.Deadline()
 	soon := dated && time.Until(deadline) < itself || l.MaxWait > 0 && l.MaxWait < itself
 	return !soon && l.server.KeepsDeadlines()

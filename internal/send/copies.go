@@ -53,12 +53,35 @@ type waiting struct {
 	all []*Copies
 }
 
-// waitFor adds a WAIT for all of copies to pipe, which has noted their commands.
-func waitFor(ctx context.Context, pipe redis.Pipeliner, copies []*Copies) (w waiting) {
-	want, within := 0, time.Duration(0)
+// most returns the arguments of a WAIT that serves all of copies.
+func most(copies []*Copies) (want int, within time.Duration) {
 	for _, c := range copies {
 		want, within = max(want, c.Want), max(within, c.Within)
 	}
+	return want, within
+}
+
+// tick is how late an idle Redis may end a WAIT. It looks at its time-outs 10
+// times a second, unless its setting hz says otherwise.
+const tick = 100 * time.Millisecond
+
+// outwaiting returns a client of server that reads twice as long as a WAIT for
+// copies may take. With less, it would take missing replicas for a broken
+// connection.
+func outwaiting(server *redis.Client, copies []*Copies) *redis.Client {
+	want, within := most(copies)
+	o, least := server.Options(), 2*(within+tick)
+	if want == 0 || o.ReadTimeout <= 0 || o.ReadTimeout >= least {
+		return server
+	}
+	server = server.WithTimeout(least) // a copy with the same connections and hooks
+	server.Options().WriteTimeout = o.WriteTimeout
+	return server
+}
+
+// waitFor adds a WAIT for all of copies to pipe, which has noted their commands.
+func waitFor(ctx context.Context, pipe redis.Pipeliner, copies []*Copies) (w waiting) {
+	want, within := most(copies)
 	if want == 0 {
 		return w
 	}
@@ -94,7 +117,7 @@ func (d *direct) sendCopied(ctx context.Context, cmd redis.Cmder, copies *Copies
 	defer catch(cmd)
 	cluster, ok := d.client.(*redis.ClusterClient)
 	if !ok {
-		pipeCopied(ctx, d.dated(ctx).Pipeline(), cmd, copies)
+		pipeCopied(ctx, d.dated(ctx), cmd, copies)
 		return
 	}
 	key := keyOf(cmd)
@@ -106,7 +129,7 @@ func (d *direct) sendCopied(ctx context.Context, cmd redis.Cmder, copies *Copies
 			return
 		}
 		cmd.SetErr(nil)
-		pipeCopied(ctx, server.Pipeline(), cmd, copies)
+		pipeCopied(ctx, server, cmd, copies)
 		if moves == mostMoves || !wrongServer(cmd.Err()) {
 			return
 		}
@@ -133,10 +156,15 @@ func serverAfter(
 	return cluster.MasterForKey(ctx, key)
 }
 
-// pipeCopied sends cmd and a WAIT by pipe.
-func pipeCopied(ctx context.Context, pipe redis.Pipeliner, cmd redis.Cmder, copies *Copies) {
+// pipeCopied sends cmd and a WAIT by a pipeline of client.
+func pipeCopied(ctx context.Context, client redis.Cmdable, cmd redis.Cmder, copies *Copies) {
+	all := []*Copies{copies}
+	if server, ok := client.(*redis.Client); ok {
+		client = outwaiting(server, all)
+	}
+	pipe := client.Pipeline()
 	_ = pipe.Process(ctx, cmd) // only notes the command
-	w := waitFor(ctx, pipe, []*Copies{copies})
+	w := waitFor(ctx, pipe, all)
 	Execute(ctx, pipe)
 	w.deal()
 }

@@ -389,12 +389,13 @@ func (l *lane) send(batch []*request) {
 
 // trip sends parcels of a batch together, and waits for their answers.
 func (l *lane) trip(ctx context.Context, batch []*request, parcels []*parcel) {
-	pipe, end := l.pipeline(batch)
+	copies := copiesOf(parcels)
+	pipe, end := pipelineTo(outwaiting(l.server, copies), batch)
 	defer end()
 	for _, p := range parcels {
 		_ = pipe.Process(ctx, p.prepare(ctx)) // only notes the command
 	}
-	wait := waitFor(ctx, pipe, copiesOf(parcels))
+	wait := waitFor(ctx, pipe, copies)
 	l.exec(ctx, pipe, parcels)
 	wait.deal()
 }

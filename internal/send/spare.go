@@ -58,18 +58,18 @@ func (d *direct) sendSpare(ctx context.Context, cmd redis.Cmder, way Way) error 
 	})
 }
 
-// pipeline returns a pipeline to the server, and a function that ends its use. For
+// pipelineTo returns a pipeline to server, and a function that ends its use. For
 // requests for which no caller waits, it takes a connection that the client has, if
 // one is idle: on a busy processor, a new connection takes longer than many leases
 // last. If half of them are in use, it does not: the program may take the idle one first.
-func (l *lane) pipeline(batch []*request) (pipe redis.Pipeliner, end func()) {
-	pool := l.server.PoolStats()
+func pipelineTo(server *redis.Client, batch []*request) (pipe redis.Pipeliner, end func()) {
+	pool := server.PoolStats()
 	inUse := int(pool.TotalConns) - int(pool.IdleConns)
-	if batch[0].later == nil || pool.IdleConns == 0 || inUse >= l.server.Options().PoolSize/2 ||
+	if batch[0].later == nil || pool.IdleConns == 0 || inUse >= server.Options().PoolSize/2 ||
 		pool.PipelineStats == nil || pool.PipelineStats.IdleConns > 0 {
-		return l.server.Pipeline(), func() {}
+		return server.Pipeline(), func() {}
 	}
-	conn := l.server.Conn()
+	conn := server.Conn()
 	return conn.Pipeline(), func() { _ = conn.Close() } // which gives the connection back
 }
 
