@@ -12,8 +12,6 @@ import (
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/drive"
 	"github.com/warlock-go/warlock/chaos/judge"
-	"github.com/warlock-go/warlock/internal/lease"
-	"github.com/warlock-go/warlock/internal/locktest"
 )
 
 // A lockSet is a client, or the clients of a quorum, and the locks for each key.
@@ -139,35 +137,21 @@ func (s *lockSet) close() (err error) {
 	return err
 }
 
-// An attempt carries out an op.
+// An attempt is an op of a worker, in real time.
 type attempt struct {
-	*judge.Op
+	drive.Attempt
 	worker *worker
 	hooks  []*drive.Hook
-	face   locktest.Face
-	held   *warlock.Lease // nil until the lock is granted
 }
 
 // newAttempt returns the attempt of o at the lock of its key. It reads if read
 // is set and the lock has readers.
 func (s *lockSet) newAttempt(o *judge.Op, read bool, w *worker) *attempt {
-	a := &attempt{Op: o, worker: w, hooks: s.hooks}
-	switch l := s.locks[o.Key].(type) {
-	case *warlock.Mutex:
-		o.Kind, o.Single = mutex, w.Load.Single
-		if o.Single {
-			o.Kind = singleMutex
-		}
-		a.face = locktest.WritesOf(l)
-	case *warlock.RWMutex:
-		o.Kind, o.Read = rwMutex, read
-		a.face = drive.RWMutexFace(l, read)
-	case *warlock.Semaphore:
-		o.Kind, o.Limit = semaphore, w.Load.Permits
-		a.face = drive.PermitFace(l)
-	case string:
-		o.Kind, o.Read = keyed, read
-		a.face = drive.KeyedFace(s.keyed, l, read)
+	a := &attempt{drive.Attempt{Op: o}, w, s.hooks}
+	a.Use(s.locks[o.Key], s.keyed, read)
+	o.Limit = w.Load.Permits
+	if w.Load.Single {
+		o.Kind, o.Single = singleMutex, true
 	}
 	return a
 }
@@ -175,29 +159,22 @@ func (s *lockSet) newAttempt(o *judge.Op, read bool, w *worker) *attempt {
 // lock asks for the lock, and reports whether it was granted.
 func (a *attempt) lock(c choices) (bool, error) {
 	ctx := context.Background()
-	if c.try {
-		return a.face.TryLockContext(ctx)
-	}
-	if c.timeout > 0 {
+	if !c.try && c.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
-	err := a.face.LockContext(ctx)
-	return err == nil, err
+	return a.Lock(ctx, c.try)
 }
 
 // noteGrant notes what was granted. It does not ask the lease of a writer for
 // its ID: then the process would no longer hand the lease on.
 func (a *attempt) noteGrant() {
-	a.held = a.face.Lease()
-	if a.held == nil {
-		a.Problem = "it holds no lease"
+	if !a.NoteGrant(now()) {
 		return
 	}
-	a.Token = a.held.Fence()
 	if a.Read || a.Limit > 0 {
-		a.ID = a.held.ID()
+		a.ID = a.Held.ID()
 	} else {
 		a.ID = drive.LastIDOf(a.hooks, a.Key)
 	}
@@ -206,18 +183,16 @@ func (a *attempt) noteGrant() {
 
 // checkLease reports whether the lease is held, and notes it.
 func (a *attempt) checkLease() bool {
-	if a.held == nil {
+	if a.Held == nil {
 		return false
 	}
-	at, deadline := now(), instantOf(a.held.Deadline())
-	read, ctx := now(), a.held.Context()
+	at, deadline := now(), instantOf(a.Held.Deadline())
+	read, ctx := now(), a.Held.Context()
 	if ctx.Err() == nil {
 		a.Checked = judge.LeaseCheck{At: at, Read: read, Deadline: deadline}
 		return true
 	}
-	if a.Lost == 0 {
-		a.Lost, a.Taken = now(), errors.Is(context.Cause(ctx), lease.ErrTaken)
-	}
+	a.NoteLoss(now())
 	return false
 }
 
@@ -256,15 +231,7 @@ func (a *attempt) unlock(c choices) {
 	}
 	a.UnlockCalled = now()
 	a.worker.send(message{Op: a.Op})
-	err := a.face.UnlockContext(ctx)
-	a.Unlocked, a.Released = now(), err == nil && a.Limit == 0 // Do only logs that a release has failed
-	if !a.Read {                                               // the error of a reader's unlock may tell of another reader's loss
-		a.Taken = a.Taken || errors.Is(err, lease.ErrTaken)
-	}
-	if errors.Is(err, warlock.ErrNotHeld) {
-		a.Problem = "UnlockContext: " + err.Error()
-	}
-	if a.held != nil && !a.Read { // after a local hand-off the ID has the token in it
-		a.ID = judge.InRedis(a.held.ID())
-	}
+	err := a.Face.UnlockContext(ctx)
+	a.NoteUnlock(now(), err)
+	a.Released = a.Released && a.Limit == 0 // Do only logs that a release has failed
 }

@@ -266,7 +266,6 @@ func (w *worker) runOp(o *judge.Op, rng *rand.Rand, s *lockSet) {
 		w.send(message{Op: o})
 		return
 	}
-	o.Granted = now()
 	a.noteGrant()
 	w.send(message{Op: o})
 	a.hold(c)

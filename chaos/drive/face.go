@@ -7,27 +7,10 @@ import (
 	"github.com/warlock-go/warlock/internal/locktest"
 )
 
-// RWMutexFace returns the face of m for a reader if read is set, and for a
-// writer if not.
-func RWMutexFace(m *warlock.RWMutex, read bool) locktest.Face {
-	if read {
-		return locktest.ReadsOf(m)
-	}
-	return locktest.WritesOf(m)
-}
-
-// KeyedFace returns the face of an id of k, as RWMutexFace does.
-func KeyedFace(k *warlock.Keyed, id string, read bool) locktest.Face {
-	if read {
-		return locktest.ReadsOfID(k, id)
-	}
-	return locktest.WritesOfID(k, id)
-}
-
-// PermitFace returns the face of one permit of s, for one use. The face has
+// permitFace returns the face of one permit of s, for one use. The face has
 // only LockContext, TryLockContext, UnlockContext and Lease. Do holds the
 // permit on a goroutine of its own: only Do tells a holder its lease.
-func PermitFace(s *warlock.Semaphore) locktest.Face {
+func permitFace(s *warlock.Semaphore) locktest.Face {
 	var lease *warlock.Lease
 	held, release, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	hold := func(ctx context.Context) error {

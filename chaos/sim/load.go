@@ -10,8 +10,6 @@ import (
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/drive"
 	"github.com/warlock-go/warlock/chaos/judge"
-	"github.com/warlock-go/warlock/internal/lease"
-	"github.com/warlock-go/warlock/internal/locktest"
 )
 
 // The kinds of locks.
@@ -156,7 +154,7 @@ func (p *process) runOp(r, faces *rand.Rand, g int) {
 	a.hold(c)
 	a.unlock(c)
 	if p.retains && r.IntN(yieldsOneOf) == 0 {
-		a.tell("yields: %v", a.face.Yield(p.ctx))
+		a.tell("yields: %v", a.Face.Yield(p.ctx))
 	}
 }
 
@@ -189,30 +187,23 @@ func (p *process) context(c choices, a *attempt) (context.Context, func() time.T
 	return ctx, ended, func() { timer.Stop(); cancel() }
 }
 
-// An attempt carries out an op.
+// An attempt is an op of a simulated process, which tells its story.
 type attempt struct {
-	*judge.Op
+	drive.Attempt
 	process *process
-	face    locktest.Face
-	held    *warlock.Lease // nil until the lock is granted
 }
 
 // newAttempt returns the attempt of an op.
 func (p *process) newAttempt(c choices, g int) *attempt {
-	a := &attempt{process: p, Op: &judge.Op{
+	a := &attempt{process: p}
+	a.Op = &judge.Op{
 		Process: p.number, Slot: p.slot, Number: int(p.ops.Add(1)), Goroutine: g, Key: c.key,
 		Try: c.way == tries || p.habit == retries,
-	}}
-	switch l := p.locks[c.key].(type) {
-	case *warlock.Mutex:
-		a.Kind, a.face = mutex, locktest.WritesOf(l)
-	case *warlock.RWMutex:
-		a.Kind, a.Read, a.face = rwMutex, c.read, drive.RWMutexFace(l, c.read)
-	case string:
-		a.Kind, a.Read = keyed, c.read
-		a.face = drive.KeyedFace(p.keyed[p.siteOf(c.key)], l, c.read)
-	case *semaphore:
-		a.Kind, a.Limit = permit, l.mostSoFar()
+	}
+	if s, ok := p.locks[c.key].(*semaphore); ok {
+		a.Kind, a.Limit = permit, s.mostSoFar()
+	} else {
+		a.Use(p.locks[c.key], p.keyed[p.siteOf(c.key)], c.read)
 	}
 	a.Limited = p.habit == withoutRenewal || p.habit == maxHold
 	a.Bounded = p.uses.MaxWait > 0 && c.way != tries
@@ -243,20 +234,10 @@ func (a *attempt) tell(format string, args ...any) {
 		"op %d (%s, %s): %s", a.Number, a.Kind, mode, fmt.Sprintf(format, args...))
 }
 
-func (a *attempt) problem(format string, args ...any) {
-	if a.Problem == "" {
-		a.Problem = fmt.Sprintf(format, args...)
-	}
-}
-
 func (a *attempt) lock(ctx context.Context, c choices) (bool, error) {
 	a.note()
 	a.tell("locks")
-	if c.way == tries {
-		return a.face.TryLockContext(ctx)
-	}
-	err := a.face.LockContext(ctx)
-	return err == nil, err
+	return a.Lock(ctx, c.way == tries)
 }
 
 // noteEnd notes a call that went on after the end of its context; zero: the
@@ -265,7 +246,7 @@ func (a *attempt) noteEnd(end time.Time) {
 	const patience = time.Second
 	if late := time.Since(end); !end.IsZero() && late > patience &&
 		!a.process.pausedBetween(end, time.Now()) {
-		a.problem("the call returned %v after the end of its context", late)
+		a.NoteProblem("the call returned %v after the end of its context", late)
 	}
 }
 
@@ -279,7 +260,7 @@ func (a *attempt) refused(err error, c choices) {
 	durable := a.process.plan.Durable && errors.Is(err, warlock.ErrNotDurable)
 	expected := c.way == tries || ended || a.TimedUp || durable
 	if !expected && a.process.habit != retries {
-		a.problem("the call failed: %v", err)
+		a.NoteProblem("the call failed: %v", err)
 	}
 	a.tell("has not got the lock: %v", err)
 	a.note()
@@ -289,17 +270,13 @@ func (a *attempt) refused(err error, c choices) {
 // ID: then the process would no longer hand the lease on.
 func (a *attempt) granted() {
 	p := a.process
-	a.Granted = p.now()
-	a.held = a.face.Lease()
-	if a.held == nil {
-		a.problem("it holds no lease")
+	if !a.NoteGrant(p.now()) {
 		a.note()
 		return
 	}
-	a.Token = a.held.Fence()
 	switch {
 	case a.Read || a.Limit > 0 && a.Number%permitsNamedOneOf == 0:
-		a.ID = a.held.ID()
+		a.ID = a.Held.ID()
 	case a.Limit > 0: // which of its IDs it is, only the lease knows: see nameLeases
 		p.keepLease(a)
 	default:
@@ -321,20 +298,19 @@ func (w *world) setHolder(key int, id string) {
 // paused notes nothing: its clock stands still, so it would count as a belief at
 // a later time.
 func (a *attempt) checkLease() bool {
-	if a.held == nil {
+	if a.Held == nil {
 		return false
 	}
 	p := a.process
-	at, deadline := p.now(), p.instant(p.clock.bubbleTime(a.held.Deadline()))
-	ctx := a.held.Context()
+	at, deadline := p.now(), p.instant(p.clock.bubbleTime(a.Held.Deadline()))
+	ctx := a.Held.Context()
 	if ctx.Err() == nil {
 		if !p.isPaused() {
 			a.Checked = judge.LeaseCheck{At: at, Read: at, Deadline: deadline}
 		}
 		return true
 	}
-	if a.Lost == 0 {
-		a.Lost, a.Taken = at, errors.Is(context.Cause(ctx), lease.ErrTaken)
+	if a.NoteLoss(at) {
 		a.tell("has lost its lease: %v", context.Cause(ctx))
 	}
 	return false
@@ -360,7 +336,7 @@ func (a *attempt) hold(c choices) {
 func (a *attempt) extend(by time.Duration) {
 	ctx, cancel := context.WithTimeout(a.process.ctx, a.process.plan.TTL)
 	defer cancel()
-	err := a.held.Extend(ctx, by)
+	err := a.Held.Extend(ctx, by)
 	a.tell("extends its lease by %v: %v", by, err)
 }
 
@@ -379,22 +355,13 @@ func (a *attempt) unlock(c choices) {
 	a.UnlockCalled = a.process.now()
 	a.tell("unlocks")
 	a.note()
-	err := a.face.UnlockContext(ctx)
+	err := a.Face.UnlockContext(ctx)
 	a.unlocked(err)
 }
 
 // unlocked notes that an unlock has returned.
 func (a *attempt) unlocked(err error) {
-	a.Unlocked, a.Released = a.process.now(), err == nil
-	if !a.Read { // the error of a reader's unlock may tell of another reader's loss
-		a.Taken = a.Taken || errors.Is(err, lease.ErrTaken)
-	}
-	if errors.Is(err, warlock.ErrNotHeld) {
-		a.problem("UnlockContext: %v", err)
-	}
-	if a.held != nil && !a.Read { // after a local hand-off the ID has the token in it
-		a.ID = judge.InRedis(a.held.ID())
-	}
+	a.NoteUnlock(a.process.now(), err)
 	a.tell("has unlocked: %v", err)
 	a.note()
 }

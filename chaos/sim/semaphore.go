@@ -148,7 +148,7 @@ func (a *attempt) doPermit(
 		ran = true
 		a.noteEnd(ended())
 		a.Limit = s.mostSoFar()
-		a.face.Lease = func() *warlock.Lease { return warlock.LeaseFrom(ctx) }
+		a.Face.Lease = func() *warlock.Lease { return warlock.LeaseFrom(ctx) }
 		a.granted()
 		a.hold(c)
 		a.checkLease()
@@ -169,10 +169,10 @@ func (a *attempt) doPermit(
 		return
 	}
 	if a.Lost != 0 && !errors.Is(err, warlock.ErrLeaseLost) {
-		a.problem("Do returned %v though the lease was lost", err)
+		a.NoteProblem("Do returned %v though the lease was lost", err)
 	}
 	a.Unlocked, a.Taken = p.now(), a.Taken || errors.Is(err, lease.ErrTaken)
-	a.ID = judge.InRedis(a.held.ID())
+	a.ID = judge.InRedis(a.Held.ID())
 	a.tell("has released its permit: %v", err)
 	a.note()
 }
@@ -249,7 +249,7 @@ func (s *semaphore) release(a *attempt, c choices) {
 	token := s.released[number]
 	b := s.held[token]
 	if b == nil {
-		a.problem("it released token %d, which no goroutine has: %v", token, err)
+		a.NoteProblem("it released token %d, which no goroutine has: %v", token, err)
 		a.note()
 		return
 	}
@@ -270,7 +270,7 @@ const permitsNamedOneOf = 4
 func (w *world) keepLease(a *attempt) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.leases[[2]int{a.Process, a.Number}] = a.held
+	w.leases[[2]int{a.Process, a.Number}] = a.Held
 }
 
 // nameLeases gives the ops of permits their IDs that their processes did not come to ask for.

@@ -111,8 +111,8 @@ func (s *several) unlocks() {
 func (s *several) unlocked() {
 	for _, a := range s.attempts {
 		a.Unlocked = s.process.now()
-		if a.held != nil {
-			a.ID = judge.InRedis(a.held.ID())
+		if a.Held != nil {
+			a.ID = judge.InRedis(a.Held.ID())
 		}
 		a.tell("has unlocked")
 		a.note()
@@ -135,7 +135,7 @@ func (s *several) do(ctx context.Context) {
 		return
 	}
 	if s.anyLost() && !errors.Is(err, warlock.ErrLeaseLost) && !s.process.dead.Load() {
-		s.attempts[0].problem("DoAll returned %v though a lease was lost", err)
+		s.attempts[0].NoteProblem("DoAll returned %v though a lease was lost", err)
 	}
 	s.unlocked()
 }
@@ -165,21 +165,21 @@ func (s *several) checkContext(ctx context.Context) {
 	switch a := s.attempts[0]; {
 	case p.dead.Load():
 	case lost && ctx.Err() == nil:
-		a.problem("the context of DoAll goes on though a lease was lost")
+		a.NoteProblem("the context of DoAll goes on though a lease was lost")
 	case ctx.Err() == nil || lost:
 	case errors.Is(context.Cause(ctx), warlock.ErrLeaseLost):
 		if !s.leaseEnded() {
-			a.problem("the context of DoAll says %v, and no lease was lost", context.Cause(ctx))
+			a.NoteProblem("the context of DoAll says %v, and no lease was lost", context.Cause(ctx))
 		}
 	case s.ended().IsZero():
-		a.problem("the context of DoAll ended for no reason: %v", context.Cause(ctx))
+		a.NoteProblem("the context of DoAll ended for no reason: %v", context.Cause(ctx))
 	}
 }
 
 // leaseEnded reports whether the context of a lease has ended.
 func (s *several) leaseEnded() bool {
 	for _, a := range s.attempts {
-		if a.held != nil && a.held.Context().Err() != nil {
+		if a.Held != nil && a.Held.Context().Err() != nil {
 			return true
 		}
 	}
