@@ -40,7 +40,7 @@ func left(d time.Duration) string {
 // lasts returns how long a lease lives, for a table: no longer than it does.
 func lasts(d time.Duration) string {
 	if d < 0 {
-		return "for ever"
+		return span.Endless
 	}
 	return span.Text(d.Truncate(time.Second / 10))
 }

@@ -212,7 +212,7 @@ func errorText(err error) string {
 // lease returns what is left of a lease.
 func lease(d time.Duration) string {
 	if d < 0 {
-		return "no end"
+		return span.Endless
 	}
 	return span.Text(d)
 }

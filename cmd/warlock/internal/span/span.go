@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// Endless stands in place of the duration of a lease that has no end.
+const Endless = "for ever"
+
 // Text returns d as people read it, such as "8.2 s" or "3 min 20 s". A negative d is
 // "0.0 s".
 func Text(d time.Duration) string {

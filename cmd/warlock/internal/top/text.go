@@ -10,6 +10,7 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/safe"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
 )
 
 // longestText is how much of a key or an owner is looked at. No terminal is so wide.
@@ -55,8 +56,8 @@ func fit(text string, width int, right bool) string {
 	return text + space
 }
 
-// span returns a duration in six cells at most.
-func span(d time.Duration) string {
+// brief returns a duration in six cells at most.
+func brief(d time.Duration) string {
 	d = max(d, 0)
 	seconds, minutes, hours := int(d.Seconds()), int(d.Minutes()), int(d.Hours())
 	switch {
@@ -123,7 +124,7 @@ func holders(s warlock.Status) string {
 // lease returns what is left of the lease of a holder.
 func lease(h warlock.Holder) string {
 	if h.Remaining < 0 {
-		return "never"
+		return span.Endless
 	}
-	return span(h.Remaining)
+	return brief(h.Remaining)
 }

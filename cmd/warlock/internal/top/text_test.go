@@ -96,8 +96,8 @@ func TestSpan(t *testing.T) {
 		99*24*time.Hour + 23*time.Hour: "99d23h",
 		365 * 24 * time.Hour:           "365d",
 	} {
-		if got := span(d); got != want || ansi.StringWidth(got) > 6 {
-			t.Errorf("span(%v) = %s, want %s", d, got, want)
+		if got := brief(d); got != want || ansi.StringWidth(got) > 6 {
+			t.Errorf("brief(%v) = %s, want %s", d, got, want)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func TestNames(t *testing.T) {
 			t.Errorf("%d holders, limit %d: %s, want %s", len(s.Holders)+s.MoreHolders, s.Limit, got, want)
 		}
 	}
-	if got := lease(warlock.Holder{Remaining: -1}); got != "never" {
+	if got := lease(warlock.Holder{Remaining: -1}); got != "for ever" {
 		t.Errorf("a lease without an end: %s", got)
 	}
 }

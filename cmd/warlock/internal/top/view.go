@@ -216,13 +216,13 @@ func (m model) table() (table, [][]string) {
 func (m model) cells(l board.Lock) []string {
 	held, left, waiting, longest := "-", "-", "-", "-"
 	if len(l.Holders) > 0 {
-		held, left = span(m.picture.Found.Sub(l.Since)), lease(l.Holders[0])
+		held, left = brief(m.picture.Found.Sub(l.Since)), lease(l.Holders[0])
 		if l.Longer {
 			held = ">" + held
 		}
 	}
 	if n := l.Waiters(); n > 0 {
-		waiting, longest = strconv.Itoa(n), span(l.LongestWait())
+		waiting, longest = strconv.Itoa(n), brief(l.LongestWait())
 	}
 	return []string{quote(l.Key), Mode(l.Status), holders(l.Status), held, left, waiting, longest}
 }
@@ -310,7 +310,7 @@ func summary(s warlock.Status, held time.Duration) string {
 		text, held = Permits(s), 0 // each holder has its own time
 	}
 	if s.Mode != warlock.ModeFree && held > 0 {
-		text += " for at least " + span(held)
+		text += " for at least " + brief(held)
 	}
 	if s.Fence > 0 {
 		text += fmt.Sprintf(", last token %d", s.Fence)
@@ -360,7 +360,7 @@ func queueLines(s warlock.Status, width int) (lines []line) {
 	var rows [][]string
 	for i, w := range s.Waiting {
 		rows = append(rows, []string{
-			strconv.Itoa(i + 1), name(w.Owner, w.ID), w.Mode.String(), span(w.For), quote(w.ID),
+			strconv.Itoa(i + 1), name(w.Owner, w.ID), w.Mode.String(), brief(w.For), quote(w.ID),
 		})
 	}
 	lines = tableLines(queueColumns, rows, width)
@@ -395,7 +395,7 @@ var help = []line{
 	{text: "MODE    write, read, or how many permits of a semaphore are held"},
 	{text: "HOLDER  the owner of the holder, or the beginning of its ID"},
 	{text: "HELD    for how long; >5m: longer, as the holder was there before this list"},
-	{text: "LEASE   the rest of the lease, which the holder renews; never: no end"},
+	{text: "LEASE   the rest of the lease, which the holder renews"},
 	{text: "LONGEST WAIT  how long the first waiter has waited"},
 	{},
 	{text: "Locks with the most waiters come first. A lock that was taken by SET NX"},
