@@ -96,13 +96,15 @@ func (l *Lock) status(reply any) (Status, error) {
 	}
 	s.MoreHolders = int(parts.number())
 	waiters := reader{values: parts.list()}
+	s.MoreWaiting = int(parts.number())
+	now := float64(parts.number())
 	for len(waiters.values) > 0 {
 		id, asks := waiters.text(), waiters.text()
 		mode := Mode(max(0, slices.Index(modes[:], any(asks))))
-		waited := time.Duration(waiters.number()) * time.Microsecond
+		place, _ := strconv.ParseFloat(waiters.text(), 64) // a score, which anybody may have set
+		waited := time.Duration(min(max(0, now-place)*float64(time.Microsecond), float64(MaxTTL)))
 		s.Waiting = append(s.Waiting, Waiter{id, mode, waited})
 	}
-	s.MoreWaiting = int(parts.number())
 	if parts.bad || holders.bad || waiters.bad {
 		return Status{}, unexpected("inspect", reply)
 	}

@@ -3,15 +3,16 @@
 --
 -- KEYS     see lock.lua
 -- ARGV[1]  of how many holders, and of how many waiters, to tell
--- reply    an array of 6
+-- reply    an array of 7
 --          1. free, read, write, or permit
 --          2. the last fencing token, as text; empty: none is known
 --          3. 2 values for each holder: its ID, and the ms until its lease ends,
 --             or -1 if that never ends
 --          4. how many holders there are beside these
 --          5. 3 values for each waiter, in their order: its ID, its mode (r, w or p),
---             and for how long it has waited (us)
+--             and its place, as text: the time of its arrival (us)
 --          6. how many waiters there are beside these, the dead counted
+--          7. the server's time (us)
 --
 -- Of a lock that is shared, the holders with the most time left come first.
 
@@ -47,71 +48,61 @@ local function holders()
   return count > 0 and (shared == PERMITS and 'permit' or 'read') or 'free', all, count - #all / 2
 end
 
--- Returns the channels of some waiters, and how many subscribers each has. It leaves
--- out those of which this server never had one. It returns no counts if the client
--- may not ask.
-local function subscribers_of(ids, records)
-  local channels, counts, of = {}, {}, {}
-  for i, id in ipairs(ids) do
-    -- The record ends with the digit "subscribed", a space and the mode.
-    local name = records[i] and string.sub(records[i], -3, -3) == '1' and channel(id)
-    of[i] = name or ''
-    if name and not counts[name] then
-      channels[#channels + 1], counts[name] = name, 1
+-- The loops below run for each of 1000 waiters. So they call few functions, and none by a
+-- global name.
+local match, sub = string.match, string.sub
+
+-- Returns the channels of some waiters, and how many subscribers each has. It returns no
+-- counts if the client may not ask.
+local function subscribers_of(ids)
+  local channels, counts, of, known = {}, {}, {}, {}
+  for i = 1, #ids do
+    local mailbox = sub(ids[i], 1, 37) -- the UUID, and its colon
+    if not known[mailbox] then
+      known[mailbox] = channel(ids[i])
+      channels[#channels + 1] = known[mailbox]
     end
+    of[i] = known[mailbox]
   end
-  local reply = #channels > 0 and redis.pcall('PUBSUB', 'NUMSUB', unpack(channels)) or {}
-  if reply.err then
-    return of, {}
-  end
-  for i = 1, #reply, 2 do
-    counts[reply[i]] = tonumber(reply[i + 1])
+  local reply = redis.pcall('PUBSUB', 'NUMSUB', unpack(channels))
+  for i = 1, #reply, 2 do -- an error has no parts
+    counts[reply[i]] = reply[i + 1]
   end
   return of, counts
 end
 
--- Reports whether a waiter with that record lives, and returns its mode.
-local function lives(record)
-  local asked, ttl, permit = string.match(record, '^(%d+) (%d+) (0?)')
-  asked = tonumber(asked)
-  local alive = asked and now >= asked and now - asked <= ttl * 1000
-  return alive, permit == '0' and 'p' or string.sub(record, -1)
-end
-
 local function waiters()
-  local all, seen, told, beyond = {}, 0, 0, 0
-  while told < LIMIT and seen < 2 * LIMIT do
+  local all, seen, living = {}, 0, 0
+  while living < LIMIT and seen < 2 * LIMIT do
     local queued = lenient('ZRANGE', QUEUE, seen, seen + PAGE - 1, 'WITHSCORES') or {}
     if #queued == 0 then
       break
     end
     local ids = {}
-    for i = 1, #queued, 2 do
-      ids[#ids + 1] = queued[i]
+    for i = 1, #queued / 2 do
+      ids[i] = queued[2 * i - 1]
     end
     local records = lenient('HMGET', WAITERS, unpack(ids)) or {}
-    local channels, subscribed = subscribers_of(ids, records)
-    for i, id in ipairs(ids) do
-      local alive, mode = false, nil
-      if records[i] then
-        alive, mode = lives(records[i])
-      end
-      if alive and subscribed[channels[i]] ~= 0 then
-        if told < LIMIT then
-          local waited = math.min(math.max(0, now - queued[2 * i]), YEAR * 1000)
-          all[3 * told + 1], all[3 * told + 2], all[3 * told + 3] = id, mode, waited
-          told = told + 1
-        else
-          beyond = beyond + 1
+    local channels, counts = subscribers_of(ids)
+    for i = 1, #ids do
+      local asked, ttl, permit, subscribed, mode =
+        match(records[i] or '', '^(%d+) (%d+) (0?)%d+ %d+ (%d) ([rw])$')
+      local age = asked and now - asked or -1
+      if age >= 0 and age <= ttl * 1000 and (subscribed ~= '1' or counts[channels[i]] ~= 0) then
+        if living < LIMIT then
+          all[3 * living + 1] = ids[i]
+          all[3 * living + 2] = permit == '0' and 'p' or mode
+          all[3 * living + 3] = queued[2 * i]
         end
+        living = living + 1
       end
     end
     seen = seen + #ids
   end
-  return all, math.max(0, (lenient('ZCARD', QUEUE) or 0) - seen) + beyond
+  return all, math.max(0, (lenient('ZCARD', QUEUE) or 0) - seen) + living - #all / 3
 end
 
 local mode, held_by, more_holders = holders()
 local waiting, more_waiting = waiters()
 local fence = lenient('GET', FENCE)
-return {mode, fence or '', held_by, more_holders, waiting, more_waiting}
+return {mode, fence or '', held_by, more_holders, waiting, more_waiting, now}
