@@ -35,12 +35,11 @@ func TestInspectIsBounded(t *testing.T) {
 		t.Errorf("%d waiters and %d more, want 1000 and 500", len(got.Waiting), got.MoreWaiting)
 	}
 	const limit = 5 * time.Millisecond
-	best := time.Hour // of some, since others want the processor
-	for i := 0; i < 500 && best > limit; i++ {
+	best := redistest.Fastest(limit, func() time.Duration {
 		s.Do("CONFIG", "RESETSTAT")
 		locktest.Inspect(t, client, locktest.Key)
-		best = min(best, scriptTime(t, s))
-	}
+		return scriptTime(t, s)
+	})
 	t.Logf("Inspect of a lock with 1500 waiters keeps the server for %v", best)
 	if best > limit {
 		t.Errorf("Inspect keeps the server for %v, want %v at most", best, limit)

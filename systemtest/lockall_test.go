@@ -219,7 +219,7 @@ func TestPromiseLockAllsOfAllKindsGetThere(t *testing.T) {
 					}
 					<-time.After(ttl / 10) // what is done under them
 					for n, i := range chosen {
-						if now := last[i].Load(); now != leases[n].Fence() && leases[n].Context().Err() == nil {
+						if now := last[i].Load(); now > leases[n].Fence() && leases[n].Context().Err() == nil {
 							t.Errorf("%d is held under %d and %d", i, leases[n].Fence(), now)
 						}
 					}

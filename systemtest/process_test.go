@@ -105,19 +105,23 @@ const many = 200
 // holdManyRole holds many ids, and is asked about one.
 func holdManyRole() {
 	k := warlock.NewKeyed(roleClient(), locktest.Prefix, roleTTL())
-	lockMany(k)
+	if err := lockMany(context.Background(), k); err != nil {
+		panic(err)
+	}
 	k.Lock(locktest.ID)
 	sayFound(k.Lease(locktest.ID), func(ctx context.Context) error { return k.UnlockContext(ctx, locktest.ID) })
 }
 
 // lockMany locks many ids, all at a time, beside the one that children are
 // asked about.
-func lockMany(k *warlock.Keyed) {
+func lockMany(ctx context.Context, k *warlock.Keyed) error {
+	errs := make([]error, many)
 	var group sync.WaitGroup
 	for i := range many {
-		group.Go(func() { k.Lock(fmt.Sprint("many ", i)) })
+		group.Go(func() { errs[i] = k.LockContext(ctx, fmt.Sprint("many ", i)) })
 	}
 	group.Wait()
+	return errors.Join(errs...)
 }
 
 func closedClientRole() {
@@ -213,7 +217,7 @@ func TestHolderIsKilled(t *testing.T) {
 	for name := range locktest.Faces {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			const ttl = time.Second
+			const ttl = locktest.Short
 			s := redistest.Start(t)
 			c := startChild(t, s, holding(name), ttl)
 			fence, _ := c.held()
@@ -241,20 +245,18 @@ func TestHolderIsKilled(t *testing.T) {
 
 // So are all that it held.
 func TestHolderOfManyIsKilled(t *testing.T) {
-	t.Parallel() // it mostly waits
-	const ttl = time.Second
+	const ttl = 3 * time.Second // so many waiters keep a slow server busy for a second
 	s := redistest.Start(t)
 	c := startChild(t, s, "hold many", ttl)
 	fence, _ := c.held()
 	k := locktest.NewKeyed(s, ttl)
 	done := locktest.Result(func() error {
-		lockMany(k)
-		return k.LockContext(locktest.Within(t), locktest.ID)
+		return errors.Join(lockMany(t.Context(), k), k.LockContext(t.Context(), locktest.ID))
 	})
 	redistest.Eventually(t, func() bool { return k.Len() == many && locktest.Mailboxes(t, s) == 1 }, "all are waited for")
 	renewedFor(t, s, locktest.Prefix+"many 0", 2*ttl, func() {
 		if k.Lease("many 0") != nil {
-			t.Fatal("the lock of a living process was taken")
+			t.Fatalf("the lock of a living process was taken. Its log:\n%s", c.stderr)
 		}
 	})
 	c.kill()

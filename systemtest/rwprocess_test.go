@@ -98,7 +98,7 @@ func TestPromiseExclusionOfReadersAndWritersInProcesses(t *testing.T) {
 // holds within that ttl of the last of the others leaving.
 func TestPromiseReadersHaveDeadlinesOfTheirOwn(t *testing.T) {
 	t.Parallel() // it mostly waits
-	const ttl = time.Second
+	const ttl = locktest.Short
 	s := redistest.Start(t)
 	other := locktest.NewRW(s, locktest.Long)
 	locktest.RLock(t, other)

@@ -53,7 +53,7 @@ func takeAll(t *testing.T, sem *warlock.Semaphore) (waiters []<-chan error) {
 // stay.
 func TestHolderOfPermitsIsKilled(t *testing.T) {
 	t.Parallel() // it mostly waits
-	const ttl = time.Second
+	const ttl = locktest.Short
 	s := redistest.Start(t)
 	c := startChild(t, s, "hold permits", ttl)
 	c.held()
@@ -141,7 +141,7 @@ func TestSemaphoreOverAStepBack(t *testing.T) {
 func TestSemaphoreOfAServerThatRestarts(t *testing.T) {
 	t.Parallel() // it mostly waits
 	s := redistest.Start(t)
-	sem := newSemaphore(s, time.Second)
+	sem := newSemaphore(s, locktest.Short)
 	var ended []<-chan error
 	for range 2 * permits {
 		ended = append(ended, locktest.Result(func() error {

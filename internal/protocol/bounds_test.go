@@ -254,18 +254,11 @@ func serverTime(tb testing.TB, s *redistest.Server) (now int64) {
 }
 
 // cost returns how long ask kept the server, with the entries that anew makes.
-// It asks until an ask took no longer than enough, and 5 times at most, and
-// returns the shortest time: the machine's other work is not the script's.
-func cost(anew func() *crowded, enough time.Duration, ask func(*crowded)) time.Duration {
-	const times = 5
-	least := time.Hour
-	for i := 0; i < times && least > enough; i++ {
-		c := anew()
-		c.Do("SLOWLOG", "RESET")
-		ask(c)
-		least = min(least, c.slowScripts())
-	}
-	return least
+func cost(anew func() *crowded, ask func(*crowded)) time.Duration {
+	c := anew()
+	c.Do("SLOWLOG", "RESET")
+	ask(c)
+	return c.slowScripts()
 }
 
 // slowScripts returns how long the scripts in the slow log took.
@@ -306,7 +299,8 @@ func TestPromiseBoundedWork(t *testing.T) {
 	for kind, k := range crowds {
 		anew := k.prepare(t, s, n)
 		for name, ask := range k.asks {
-			if took := cost(anew, limit, ask); took > limit {
+			took := redistest.Fastest(limit, func() time.Duration { return cost(anew, ask) })
+			if took > limit {
 				t.Errorf("%s among %d %s took %v", name, n, kind, took)
 			}
 		}
@@ -407,11 +401,12 @@ func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 		return (&crowded{TB: t, Server: s}).slowScripts()
 	}
 	least := map[string]time.Duration{"acquire": time.Hour, "renew": time.Hour, "release": time.Hour}
-	for range 5 { // the machine's other work is not the script's
+	redistest.Fastest(limit, func() time.Duration {
 		least["acquire"] = min(least["acquire"], all(takes))
 		least["renew"] = min(least["renew"], all(renews))
 		least["release"] = min(least["release"], all(frees))
-	}
+		return max(least["acquire"], least["renew"], least["release"])
+	})
 	for name, took := range least {
 		if took > limit {
 			t.Errorf("%s of %d locks took %v", name, locks, took)
@@ -429,7 +424,11 @@ func BenchmarkCrowds(b *testing.B) {
 				var longest time.Duration
 				for b.Loop() {
 					for _, ask := range k.asks {
-						longest = max(longest, cost(anew, 0, ask))
+						least := time.Hour // the machine's other work is not the script's
+						for range 5 {
+							least = min(least, cost(anew, ask))
+						}
+						longest = max(longest, least)
 					}
 				}
 				b.ReportMetric(float64(longest.Microseconds()), "longest-us")
