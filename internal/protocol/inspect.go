@@ -2,8 +2,10 @@ package protocol
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -95,20 +97,46 @@ func (l *Lock) status(reply any) (Status, error) {
 		s.Holders = append(s.Holders, Holder{holders.text(), milliseconds(holders.number())})
 	}
 	s.MoreHolders = int(parts.number())
-	waiters := reader{values: parts.list()}
+	pages := reader{values: parts.list()}
 	s.MoreWaiting = int(parts.number())
-	now := float64(parts.number())
-	for len(waiters.values) > 0 {
-		id, asks := waiters.text(), waiters.text()
-		mode := Mode(max(0, slices.Index(modes[:], any(asks))))
-		place, _ := strconv.ParseFloat(waiters.text(), 64) // a score, which anybody may have set
-		waited := time.Duration(min(max(0, now-place)*float64(time.Microsecond), float64(MaxTTL)))
-		s.Waiting = append(s.Waiting, Waiter{id, mode, waited})
+	for now := parts.number(); len(pages.values) > 0; {
+		s.Waiting = append(s.Waiting, pages.living(now)...)
 	}
-	if parts.bad || holders.bad || waiters.bad {
+	if beyond := len(s.Waiting) - MostInspected; beyond > 0 {
+		s.Waiting, s.MoreWaiting = s.Waiting[:MostInspected], s.MoreWaiting+beyond
+	}
+	if parts.bad || holders.bad || pages.bad {
 		return Status{}, unexpected("inspect", reply)
 	}
 	return s, nil
+}
+
+// living reads a page of the queue, and returns its waiters that live at now (us).
+// waiters.lua has the form of a record, and says which waiters are dead.
+func (r *reader) living(now int64) (all []Waiter) {
+	queued, records, silent := reader{values: r.list()}, r.list(), r.list()
+	for _, record := range records {
+		var asked, ttl, reserve, subscribed int64
+		var round, mode string
+		_, err := fmt.Sscan(fmt.Sprint(record), &asked, &ttl, &round, &reserve, &subscribed, &mode)
+		w := Waiter{ID: queued.text()}
+		place, _ := strconv.ParseFloat(queued.text(), 64) // a score, which anybody may have set
+		mailbox, _, _ := strings.Cut(w.ID, ":")
+		switch {
+		case err != nil, asked > now, now-asked > ttl*1000,
+			subscribed == 1 && slices.Contains(silent, any(Channel(mailbox))):
+			continue
+		case round != "0" && round[0] == '0':
+			w.Mode = Permit
+		case mode == modes[Read]:
+			w.Mode = Read
+		}
+		waited := max(0, float64(now)-place) * float64(time.Microsecond)
+		w.For = time.Duration(min(waited, float64(MaxTTL)))
+		all = append(all, w)
+	}
+	r.bad = r.bad || queued.bad
+	return all
 }
 
 // A reader reads the parts of a reply, one after another.

@@ -9,10 +9,13 @@
 --          3. 2 values for each holder: its ID, and the ms until its lease ends,
 --             or -1 if that never ends
 --          4. how many holders there are beside these
---          5. 3 values for each waiter, in their order: its ID, its mode (r, w or p),
---             and its place, as text: the time of its arrival (us)
+--          5. 3 arrays for each page of the queue, in their order: the ID and the place
+--             of each waiter; their records; their channels that have no subscriber
 --          6. how many waiters there are beside these, the dead counted
 --          7. the server's time (us)
+--
+-- The client reads the records, and leaves out the dead: that would double the time of this
+-- script. So the pages have as many waiters more as may be dead, up to twice ARGV[1] in all.
 --
 -- Of a lock that is shared, the holders with the most time left come first.
 
@@ -48,58 +51,44 @@ local function holders()
   return count > 0 and (shared == PERMITS and 'permit' or 'read') or 'free', all, count - #all / 2
 end
 
--- The loops below run for each of 1000 waiters. So they call few functions, and none by a
--- global name.
-local match, sub = string.match, string.sub
-
--- Returns the channels of some waiters, and how many subscribers each has. It returns no
--- counts if the client may not ask.
-local function subscribers_of(ids)
-  local channels, counts, of, known = {}, {}, {}, {}
+-- Returns those channels of ids that have no subscriber, and how many of ids use them. It
+-- returns none if the client may not ask.
+local function unheard(ids)
+  local channels, users, index, sub = {}, {}, {}, string.sub
   for i = 1, #ids do
     local mailbox = sub(ids[i], 1, 37) -- the UUID, and its colon
-    if not known[mailbox] then
-      known[mailbox] = channel(ids[i])
-      channels[#channels + 1] = known[mailbox]
+    local n = index[mailbox]
+    if not n then
+      n = #channels + 1
+      index[mailbox], channels[n], users[n] = n, channel(ids[i]), 0
     end
-    of[i] = known[mailbox]
+    users[n] = users[n] + 1
   end
-  local reply = redis.pcall('PUBSUB', 'NUMSUB', unpack(channels))
-  for i = 1, #reply, 2 do -- an error has no parts
-    counts[reply[i]] = reply[i + 1]
+  local counts, silent, sum = redis.pcall('PUBSUB', 'NUMSUB', unpack(channels)), {}, 0
+  for n = 1, #channels do
+    if counts[2 * n] == 0 then -- an error has no parts
+      silent[#silent + 1], sum = channels[n], sum + users[n]
+    end
   end
-  return of, counts
+  return silent, sum
 end
 
 local function waiters()
-  local all, seen, living = {}, 0, 0
-  while living < LIMIT and seen < 2 * LIMIT do
-    local queued = lenient('ZRANGE', QUEUE, seen, seen + PAGE - 1, 'WITHSCORES') or {}
-    if #queued == 0 then
-      break
-    end
-    local ids = {}
+  local pages, seen = {}, 0
+  local count = lenient('ZCARD', QUEUE) or 0
+  local dead = count > LIMIT and lenient('ZCOUNT', DEADLINES, '-inf', int(now_ms)) or 0
+  while seen < math.min(count, LIMIT + dead, 2 * LIMIT) do
+    local queued, ids = redis.call('ZRANGE', QUEUE, seen, seen + PAGE - 1, 'WITHSCORES'), {}
     for i = 1, #queued / 2 do
       ids[i] = queued[2 * i - 1]
     end
-    local records = lenient('HMGET', WAITERS, unpack(ids)) or {}
-    local channels, counts = subscribers_of(ids)
-    for i = 1, #ids do
-      local asked, ttl, permit, subscribed, mode =
-        match(records[i] or '', '^(%d+) (%d+) (0?)%d+ %d+ (%d) ([rw])$')
-      local age = asked and now - asked or -1
-      if age >= 0 and age <= ttl * 1000 and (subscribed ~= '1' or counts[channels[i]] ~= 0) then
-        if living < LIMIT then
-          all[3 * living + 1] = ids[i]
-          all[3 * living + 2] = permit == '0' and 'p' or mode
-          all[3 * living + 3] = queued[2 * i]
-        end
-        living = living + 1
-      end
-    end
-    seen = seen + #ids
+    local silent, users = unheard(ids)
+    table.insert(pages, queued)
+    table.insert(pages, lenient('HMGET', WAITERS, unpack(ids)) or {})
+    table.insert(pages, silent)
+    seen, dead = seen + #ids, dead + users
   end
-  return all, math.max(0, (lenient('ZCARD', QUEUE) or 0) - seen) + living - #all / 3
+  return pages, count - seen
 end
 
 local mode, held_by, more_holders = holders()
