@@ -36,16 +36,18 @@ func (h *History) wellBetween(a, b Instant) bool {
 // also returns how long each hand-off took.
 func judgeHandOffs(h *History) (found []Violation, took []time.Duration) {
 	f := &Findings{Judge: "hand-off"}
+	var all []handOff
 	for key := range h.Keys {
-		took = append(took, h.handOffs(key)...)
+		all = append(all, h.handOffs(key)...)
 	}
-	limit, allowed := slowHandOff+firstWait*2*h.LineDelay, 2+len(took)/50
+	limit, allowed := slowHandOff+firstWait*2*h.LineDelay, 2+len(all)/50
 	if h.Punctual {
 		limit, allowed = punctualHandOff, 0
 	}
 	slow := 0
-	for _, d := range took {
-		if d > limit {
+	for _, one := range all {
+		took = append(took, one.took)
+		if one.took-one.confirming > limit {
 			slow++
 		}
 	}
@@ -55,11 +57,32 @@ func judgeHandOffs(h *History) (found []Violation, took []time.Duration) {
 	return f.Violations, took
 }
 
+// A handOff is how long a waiter took to get a lock that was released.
+type handOff struct {
+	took       time.Duration
+	confirming time.Duration // of that, for the answer to the waiter's last request
+}
+
+// confirming returns how long o waited for its grant by a request that it sent after the release.
+// With WithReplicas each waiter makes one. Its time is the machine's, and does not show whether
+// the waiter was told.
+func (h *History) confirming(o *Op, released Instant) time.Duration {
+	if h.Punctual || h.Servers > 0 {
+		return 0
+	}
+	for _, q := range h.Requests {
+		if q.ID == o.ID && q.Script == Acquire && q.Answer == Yes && q.Sent >= released {
+			return q.Replied.Since(q.Sent)
+		}
+	}
+	return 0
+}
+
 // handOffs returns how long the hand-offs of a key took: from the answer to the
 // release of a writer to the return of the next op, which had queued before. It
 // leaves out hand-offs near a fault, locks that stay taken for MinHold, and keys with loose
 // permits: of these no ID is known, so nor is their place among the arrivals.
-func (h *History) handOffs(key int) (took []time.Duration) {
+func (h *History) handOffs(key int) (all []handOff) {
 	if slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Loose }) {
 		return nil
 	}
@@ -73,10 +96,10 @@ func (h *History) handOffs(key int) (took []time.Duration) {
 		handedOff := q.sent != 0 && q.sent >= b.refused && q.replied <= b.op.Granted &&
 			!h.heldInPart(key, q.sent, b.op.Granted) && h.lingersUntil(key, b.op.Granted) < q.sent
 		if handedOff && h.wellBetween(q.sent, b.op.Granted) {
-			took = append(took, b.op.Granted.Since(q.replied))
+			all = append(all, handOff{b.op.Granted.Since(q.replied), h.confirming(b.op, q.sent)})
 		}
 	}
-	return took
+	return all
 }
 
 // A release is the release of a lease, once a majority of the servers have answered it.

@@ -11,7 +11,8 @@ import (
 // it is a majority of one.
 //
 // A fault that hits a minority of the servers excuses no overlap, no token and no lease
-// that is lost. Nor does it excuse that nobody holds a lock for longer than half a ttl. It
+// that is lost, but for a new lease of a bare majority (see hitWhileBare).
+// Nor does it excuse that nobody holds a lock for longer than half a ttl. It
 // excuses what is expected in milliseconds (see wellBetween), and, if the server forgets
 // its waiters or their deadlines, the order of waiters (see judgeOrder).
 
@@ -98,6 +99,20 @@ func (h *History) findLeases() {
 	for id := range last {
 		h.lastAlive[id], h.aliveUntil[id] = h.atLeast(last[id]), h.atLeast(until[id])
 	}
+}
+
+// hitWhileBare reports whether a fault hit a minority of the servers before the first renewal
+// of o was due, while another server refused to take the lease: a waiter had its vote. Less than
+// a majority may have the lease then. Where all is punctual, the waiter gives the vote back in time.
+func (h *History) hitWhileBare(o *Op) bool {
+	return !h.Punctual && slices.ContainsFunc(h.Faults, func(f *Fault) bool {
+		if f.Effects&HitsMinority == 0 || f.Start < o.Granted || f.Start > o.Granted.Add(h.TTL/3) {
+			return false
+		}
+		return slices.ContainsFunc(h.Requests, func(q *Request) bool {
+			return q.ID == o.ID && q.Refills && q.Answer == No && q.Replied >= f.Start
+		})
+	})
 }
 
 // placeSlack is how much later one process must have called than another has queued. Only

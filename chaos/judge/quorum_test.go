@@ -36,6 +36,20 @@ func (b *builder) onServer(server int, o *Op, s Script, sent int, a Answer) {
 	b.asks(o, s, sent, a).Server = server
 }
 
+// losesABareLease has a server refuse a lease at one time, and another fail at 100 ms.
+func losesABareLease(refused int) func(*builder) {
+	return func(h *builder) {
+		o := h.holds(0, 0, 1, 0, 10)
+		h.believes(o, 1, 900)
+		o.Lost = at(980)
+		h.suffers(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 1200)
+		h.asks(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+		h.votes(o)
+		q := h.asks(o, Acquire, refused, No)
+		q.Server, q.Refills, q.Queues = 2, true, false
+	}
+}
+
 // ofQuorums are made-up histories of quorums, by their names.
 var ofQuorums = map[string]madeUp{
 	"one after another, by a majority": {func(h *builder) {
@@ -92,6 +106,8 @@ var ofQuorums = map[string]madeUp{
 		h.asks(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
 		h.votes()
 	}, []string{"lost"}},
+	"a new lease of a bare majority that ran out":         {losesABareLease(110), nil},
+	"a lease that ran out, refused only before the fault": {losesABareLease(10), []string{"lost"}},
 	"a lock that is idle, though a majority was well": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.suffers(HitsMinority|LosesWaiters, everywhere, AllKeys, 40, 60)
