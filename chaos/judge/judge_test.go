@@ -464,6 +464,8 @@ var histories = map[string]madeUp{
 		h.retains(first, 700)
 		h.Breaks = []Break{{Process: 0, At: at(100)}}
 	}, nil},
+	"waiters whose grants are confirmed slowly":        {confirms(2), nil},
+	"waiters that find their grants by a late request": {confirms(90), []string{"hand-off"}},
 	"waiters that are not told": {func(h *builder) {
 		h.holds(0, 0, 1, 100, 1)
 		for i := range 4 {
@@ -784,5 +786,16 @@ func TestUndecided(t *testing.T) {
 	h.prepare()
 	if found := judgeModel(h.History); len(found) != 1 || found[0].Judge != Undecided {
 		t.Errorf("found %v, want that it is undecided", found)
+	}
+}
+
+// confirms has each waiter ask so many ms after a release, and hold 100 ms after it.
+func confirms(after int) func(*builder) {
+	return func(h *builder) {
+		h.holds(0, 0, 1, 100, 1)
+		for i := range 4 {
+			o := h.holds(1+i, 100*i, 200+200*i, 300+200*i, int64(2+i))
+			h.asks(o, Acquire, 100+200*i+after, Yes).Replied = o.Granted
+		}
 	}
 }

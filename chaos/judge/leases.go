@@ -39,7 +39,7 @@ func judgeOverlap(h *History) (found []Violation, excused int) {
 }
 
 // tooMany reports whether b is a permit, and one too many beside those of open: more are held than
-// any limit allows, or those that were granted before b are as many as its own. A permit that
+// any limit allows, or the permits granted before b reach the limit of b. A permit that
 // servers may have lost does not count.
 func (h *History) tooMany(open []*Op, b *Op) bool {
 	if b.Limit == 0 || h.forgottenAt(b) <= b.Checks[0].At {
