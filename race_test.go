@@ -44,15 +44,12 @@ func (n network) processes(s *redistest.Server, kind locktest.Kind, count int) (
 }
 
 // disturbed runs f while the network is disturbed.
-func (n network) disturbed(t *testing.T, s *redistest.Server, f func()) {
-	t.Helper()
+func (n network) disturbed(s *redistest.Server, f func()) {
 	done := locktest.Result(func() error { f(); return nil })
-	for limit := time.After(redistest.Patience); n.disturb != nil; {
+	for n.disturb != nil {
 		select {
 		case <-done:
 			return
-		case <-limit:
-			t.Fatal("the waiters do not get there")
 		case <-time.After(5 * time.Millisecond):
 			n.disturb(s)
 		}
@@ -90,7 +87,7 @@ func exclude(t *testing.T, kind, name string) {
 			if s.Mini != nil {
 				h.Visits /= slower
 			}
-			n.disturbed(t, s, func() {
+			n.disturbed(s, func() {
 				locktest.Hammer(t, n.processes(s, locktest.Kinds[kind], h.processes), h.Load)
 			})
 			locktest.OnlyFence(t, s)

@@ -2,8 +2,10 @@ package locktest
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/redistest"
 )
 
 // Here many goroutines of several clients lock and unlock at once, and each
@@ -25,6 +28,7 @@ type section struct {
 	t      *testing.T
 	inside atomic.Int64 // readers + writer * writers
 	fence  atomic.Int64 // the token of the last that wrote
+	visits atomic.Int64 // of readers and writers
 	writes atomic.Int64
 	count  atomic.Int64 // of writes, each counted in two steps
 }
@@ -38,6 +42,7 @@ func (sec *section) read(l *warlock.Lease) {
 		sec.t.Errorf("a reader's token %d, after a writer's %d", l.Fence(), last)
 	}
 	linger()
+	sec.visits.Add(1)
 	sec.inside.Add(-1)
 }
 
@@ -53,6 +58,7 @@ func (sec *section) write(l *warlock.Lease) {
 	linger()
 	sec.count.Store(n + 1)
 	sec.writes.Add(1)
+	sec.visits.Add(1)
 	sec.inside.Add(-writer)
 }
 
@@ -82,7 +88,7 @@ func Hammer(t *testing.T, processes []Process, l Load) {
 			l.start(&group, sections[i], p, strconv.Itoa(i))
 		}
 	}
-	group.Wait()
+	awaitVisits(t, &group, sections)
 	for i, sec := range sections {
 		want := int64(len(processes) * l.Writers * l.Visits)
 		if count, writes := sec.count.Load(), sec.writes.Load(); count != want || writes != want {
@@ -91,6 +97,30 @@ func Hammer(t *testing.T, processes []Process, l Load) {
 	}
 	for _, p := range processes {
 		p.Unused(t)
+	}
+}
+
+// awaitVisits waits for group as long as its goroutines get into sections. So a
+// slow machine may take its time, and a lock that is stuck fails the test.
+func awaitVisits(t *testing.T, group *sync.WaitGroup, sections []*section) {
+	done := Result(func() error { group.Wait(); return nil })
+	const interval = redistest.Patience / 2 // a stall of Patience covers a whole one
+	for before := int64(0); ; {
+		select {
+		case <-done:
+			return
+		case <-time.After(interval):
+		}
+		var visits int64
+		for _, sec := range sections {
+			visits += sec.visits.Load()
+		}
+		if visits == before {
+			// t.Fatal would close the clients, and the panic of a waiter would hide why.
+			debug.SetTraceback("all")
+			panic(fmt.Sprintf("%s: no goroutine got the lock for %v", t.Name(), interval))
+		}
+		before = visits
 	}
 }
 
