@@ -36,7 +36,7 @@ type jobLock struct {
 
 func (l jobLock) Unlock(ctx context.Context) error { return l.locks.UnlockContext(ctx, l.job) }
 
-// A jobElector lets one process run all jobs: the one that holds mu.
+// A jobElector lets the process that holds mu run all jobs.
 type jobElector struct {
 	mu   *warlock.Mutex
 	asks sync.Mutex

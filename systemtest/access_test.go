@@ -63,6 +63,7 @@ func TestWhatNoWaitingMends(t *testing.T) {
 // A password is changed, or a user made anew, while processes wait and hold. Waiters wait on,
 // and say so. A release goes on until the server accepts the client again.
 func TestAccessIsChanged(t *testing.T) {
+	t.Parallel() // it mostly waits
 	for name, c := range map[string]struct {
 		before, after []any // rules of the user
 		says          string

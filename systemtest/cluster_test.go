@@ -216,7 +216,6 @@ func TestLeasesInASlotThatIsHalfMoved(t *testing.T) {
 }
 
 func TestKeyedOnACluster(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
 	var processes []locktest.Process

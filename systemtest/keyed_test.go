@@ -128,7 +128,6 @@ func insistRole() {
 
 // Calls that give up while the server is frozen leave few goroutines, however many they are.
 func TestManyGiveUpInAnOutage(t *testing.T) {
-	t.Parallel() // it mostly waits
 	s := redistest.Start(t)
 	c := startChild(t, s, "insist", 100*time.Millisecond)
 	locktest.Wait(t, c.lines, "the child begins")

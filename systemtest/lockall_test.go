@@ -50,7 +50,6 @@ func contend(t *testing.T, s *redistest.Server, id string, n int, hold time.Dura
 // Promise: LockAll gets there though one id is contended for longer than a
 // lease lives, and though the others are contended, too.
 func TestPromiseLockAllUnderContention(t *testing.T) {
-	t.Parallel() // it mostly waits
 	const ttl = 1500 * time.Millisecond
 	ids := []string{"a", "b", "m", "y", "z"}
 	for name, opt := range limits(ttl) {
@@ -88,7 +87,6 @@ func TestPromiseLockAllUnderContention(t *testing.T) {
 // It is back soon after the end of its context though the server hangs, and
 // what it held is free when the server goes on.
 func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
-	t.Parallel() // it mostly waits
 	for name, opts := range map[string][]warlock.Option{
 		"renewed":        nil,
 		"WithoutRenewal": {warlock.WithoutRenewal()},
@@ -188,7 +186,6 @@ func TestLockAllEndsWithItsContextWhileItTries(t *testing.T) {
 // tokens, as a slow machine may lose such short leases: nobody with a lease
 // that lives meets a later token.
 func TestPromiseLockAllsOfAllKindsGetThere(t *testing.T) {
-	t.Parallel() // it mostly waits
 	const ttl, ids, workers, visits = 400 * time.Millisecond, 4, 3, 8
 	for name, kinds := range map[string][]warlock.Option{
 		"all":            {nil, warlock.WithoutRenewal(), warlock.WithMaxHold(ttl)},

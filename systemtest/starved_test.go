@@ -89,7 +89,6 @@ var starvedClients = map[string]func(t *testing.T) (*redistest.Server, redis.Uni
 // Whatever kind of client has no connection left: leases are renewed and extended, a lock
 // is free at once after its unlock, and the process gets it again.
 func TestLocksOfAStarvedClient(t *testing.T) {
-	t.Parallel()
 	for name, start := range starvedClients {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel() // it mostly waits
@@ -137,7 +136,6 @@ func TestOtherLocksOfAStarvedClient(t *testing.T) {
 
 // Many locks that are renewed, and unlocked, at the same time need few connections.
 func TestManyLocksOfAStarvedClient(t *testing.T) {
-	t.Parallel()
 	s := redistest.Start(t)
 	client := s.Client(func(o *redis.Options) { o.PoolSize = connections })
 	var all []locktest.Face

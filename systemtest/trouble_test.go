@@ -121,7 +121,9 @@ func TestUnlockInLongTrouble(t *testing.T) {
 		holder := warlock.NewMutex(client, locktest.Key, troubleTTL)
 		locktest.Lock(t, holder)
 		end := begin()
-		err := holder.UnlockContext(locktest.Within(t))
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // 40 of the longest pauses
+		defer cancel()
+		err := holder.UnlockContext(ctx)
 		if !errors.Is(err, warlock.ErrUnavailable) || errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("UnlockContext: %v, want ErrUnavailable", err)
 		}

@@ -21,6 +21,7 @@ func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
 	} {
 		for name, newFace := range locktest.Faces {
 			t.Run("the first "+end+", "+name, func(t *testing.T) {
+				t.Parallel() // it mostly waits
 				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 					nextBehindOneThatEnds(t, s, newFace, leave)
 				})

@@ -213,7 +213,6 @@ func TestPromiseLockAllHoldsAll(t *testing.T) {
 // less if it waits against the order. It keeps its place in the queue of what
 // it waits for.
 func TestLockAllLetsGoOfWhatIsLimited(t *testing.T) {
-	t.Parallel() // it mostly waits
 	const ttl = 12 * time.Second
 	for name, c := range map[string]struct {
 		limit warlock.Option

@@ -75,6 +75,7 @@ func TestTakenAndDownAreToldApart(t *testing.T) {
 		}, []error{warlock.ErrUnavailable}, []error{warlock.ErrNotAcquired}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel() // it mostly waits
 			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 				err := c.call(c.client(t, s))
 				for _, want := range c.is {
