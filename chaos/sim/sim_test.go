@@ -6,12 +6,13 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 )
 
 // seed, given to go test behind -args or after the package, tells the story of
 // one seed.
-var seed = flag.Uint64("seed", 0, "the seed of the only run of TestSim; 0: as many as go in 10 s")
+var seed = flag.Uint64("seed", 0, "the seed of the only run of TestSim; 0: the fixed seeds")
+
+var soak = flag.Bool("soak", false, "also run the tests that depend on chance")
 
 func TestMain(m *testing.M) {
 	IfWorker()
@@ -19,15 +20,15 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The library keeps its promises in some seconds' worth of seeds, and a seed is
-// the same run each time. With -seed it is one run, which -v tells.
+// The library keeps its promises in a fixed range of seeds. With -seed it is one
+// run, which -v prints.
 func TestSim(t *testing.T) {
 	if *seed != 0 {
 		tell(t, NewPlan(*seed))
 		return
 	}
-	const few = 10 * time.Second
-	search := &Search{Program: os.Args[0], From: 1, For: few, Again: 20, Failures: 1, Shrinks: 1}
+	const seeds = 150
+	search := &Search{Program: os.Args[0], From: 1, Most: seeds, Failures: 1, Shrinks: 1}
 	total, err := search.Run(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -38,11 +39,22 @@ func TestSim(t *testing.T) {
 	if err := total.Err(); err != nil {
 		t.Error(err)
 	}
-	if total.Runs < 10 || total.Again == 0 {
-		t.Errorf("%d runs in %v, %d of them twice", total.Runs, few, total.Again)
+	if total.Runs != seeds {
+		t.Errorf("%d of %d seeds ran", total.Runs, seeds)
 	}
-	// Less than one in a hundred is another run. So few seeds show only much more.
-	if len(total.Differ) > 1+total.Again/10 {
+}
+
+// Most seeds give the same run each time. Which ones do not is up to Go's
+// scheduler, so .ci/soak runs this test and .ci/run does not.
+func TestSeedsRepeat(t *testing.T) {
+	if !*soak {
+		t.Skip("depends on chance: run it with -soak")
+	}
+	total, err := (&Search{Program: os.Args[0], From: 1, Most: 80, Again: 20}).Run(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if total.Again == 0 || len(total.Differ) > 1+total.Again/10 {
 		t.Errorf("the seeds %v of %d were another run the second time", total.Differ, total.Again)
 	}
 }
