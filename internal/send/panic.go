@@ -37,6 +37,18 @@ func Call(request func() error, done func(error)) {
 	err = request()
 }
 
+// Guard runs call, which must do nothing but call the user's code: a method of
+// the client, and through it hooks, dialers and credential providers. It
+// returns the error of call, or a *Panic if call panics.
+func Guard(call func() error) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = newPanic(v)
+		}
+	}()
+	return call()
+}
+
 func newPanic(v any) *Panic { return &Panic{Value: v, Stack: debug.Stack()} }
 
 // catch, deferred, makes a panic the error of cmd.

@@ -428,7 +428,9 @@ func (l *lane) deliver(requests []*request, more []*parcel) (left []*request) {
 // error, unless a script was answered that may have served it.
 func (l *lane) exec(ctx context.Context, pipe redis.Pipeliner, parcels []*parcel) {
 	ends := watch(l.direct.client)
-	Call(func() error { Execute(ctx, pipe); return nil }, func(broken error) {
+	Call(func() error {
+		return Guard(func() error { Execute(ctx, pipe); return nil })
+	}, func(broken error) {
 		ends(nil) // redirected looks at the errors
 		if broken != nil {
 			for _, p := range parcels {

@@ -75,11 +75,13 @@ func (d *dials) begin(o *redis.Options) *dial {
 		x.err = errNoTLS
 	}
 	go Call(func() error {
-		conn, err := o.Dialer(ctx, o.Network, o.Addr)
-		if err == nil {
-			_ = conn.Close()
-		}
-		return err
+		return Guard(func() error {
+			conn, err := o.Dialer(ctx, o.Network, o.Addr)
+			if err == nil {
+				_ = conn.Close()
+			}
+			return err
+		})
 	}, func(err error) {
 		defer cancel()
 		if Broke(err) {
