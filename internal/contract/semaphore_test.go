@@ -385,3 +385,37 @@ func TestSemaphoreIsBusy(t *testing.T) {
 		giveBack(t, holder, 2)
 	})
 }
+
+// The limit is lowered while a release and a try are in flight and a goroutine waits behind the
+// try. The try is refused, and the waiter cannot join the queue until the release is answered.
+func TestLimitIsLoweredDuringATryAndARelease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line, other := new(redistest.Line), newSemaphore(s, 3)
+		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.Long)
+		take(t, sem, 1)
+		take(t, other, 2)
+		delays := map[int]time.Duration{1: 200 * time.Millisecond, 2: 100 * time.Millisecond}
+		line.Break(func(n int) redistest.Fault { time.Sleep(delays[n]); return redistest.None })
+		released := locktest.Result(func() error { return sem.ReleaseContext(t.Context()) })
+		s.Settle()
+		tried := locktest.Result(func() error {
+			if ok, err := sem.TryAcquireContext(t.Context()); ok || err != nil {
+				return fmt.Errorf("TryAcquireContext: %v, %v, want false, nil", ok, err)
+			}
+			return nil
+		})
+		s.Settle()
+		acquired := locktest.Result(func() error { return sem.Acquire(t.Context()) })
+		s.Settle()
+		sem.SetLimit(1)
+		if err := errors.Join(<-tried, <-released); err != nil {
+			t.Error(err)
+		}
+		giveBack(t, other, 2)
+		if err := locktest.Wait(t, acquired, "the waiter gets a permit"); err != nil {
+			t.Fatal(err)
+		}
+		giveBack(t, sem, 1)
+		locktest.OnlyFence(t, s)
+	})
+}

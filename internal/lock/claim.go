@@ -227,7 +227,7 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, err error) {
 // waitOnLocked has c wait for its next request, if a goroutine still waits for it. told says
 // that the server of the lock tells c of its grant.
 func (l *Lock) waitOnLocked(c *claim, answer protocol.Grant, told bool, do []order) []order {
-	if l.claim == c && !c.asking {
+	if l.polls(c) {
 		l.pauseLocked(c, answer, told)
 		do = l.heedLocked(c, do)
 	}

@@ -64,14 +64,10 @@ func (s *Semaphore) SetLimit(limit int) {
 	l.check()
 	checkLimit(l.server.Key(), limit)
 	l.happens(func(do []order) []order {
-		l.limit = limit
-		if c := l.claim; c != nil { // its last request had the old limit
+		if c := l.claim; c != nil { // a request in flight has the old limit
 			c.called = true
-			if !c.asking {
-				do = l.again(c, do)
-			}
 		}
-		return l.settle(do)
+		return l.setLimit(limit, do)
 	})
 }
 

@@ -217,6 +217,10 @@ func (s *station) askForFirst(do []order) []order {
 // asksAnew reports whether a try has come since the last request was not answered.
 func (s *station) asksAnew() bool { return s.blind && s.tries > 0 }
 
+// polls reports whether c waits in the queue for its next request. The claim of a try never
+// joined the queue, but may outlive the try while a release keeps the next goroutine from asking.
+func (s *station) polls(c *claim) bool { return s.claim == c && !c.asking && c.queues }
+
 // sendBack has g go back to Redis.
 func (s *station) sendBack(g *grant, do []order) []order {
 	s.freeing++
@@ -361,6 +365,16 @@ func (s *station) again(c *claim, do []order) []order {
 	}
 	c.asking = true
 	return append(do, order{task: ask, claim: c})
+}
+
+// setLimit changes the limit of a semaphore. A claim in the queue asks again, because Redis has
+// recorded it with the old limit.
+func (s *station) setLimit(limit int, do []order) []order {
+	s.limit = limit
+	if c := s.claim; c != nil && s.polls(c) {
+		do = s.again(c, do)
+	}
+	return s.settle(do)
 }
 
 // abandon takes in that the request of c will not be waited for any longer. The

@@ -10,8 +10,8 @@ import (
 
 // TestStationInAllOrders takes the stations of two processes through all orders of
 // events: goroutines come, unlock and give up, requests and answers overtake each other,
-// messages and answers are lost, and leases end. At no time may two goroutines hold what
-// excludes the other. When nothing moves any more, each goroutine must have been served,
+// messages and answers are lost, leases end, and limits change. At no time may two goroutines
+// hold what excludes the other. When nothing moves any more, each goroutine must have been served,
 // and nothing may be left in Redis. The test tells the shortest story that ends otherwise.
 func TestStationInAllOrders(t *testing.T) {
 	// A goroutine is its process, and w: it writes, r: reads, W or R: tries to.
@@ -34,6 +34,7 @@ func TestStationInAllOrders(t *testing.T) {
 		"0w 0w 1w": each, "0r 0w 1r": each, "0r 0r 1w": each,
 		"0W 0w 1w": each, "0R 0r 1w": each, "0r 0W 1r": each,
 		"0W 0W 1w": {{}, {mute: 1}}, "0R 0W 1r": {{}, {mute: 1}}, "0W 0R 0R": {{}, {mute: 1}},
+		"0r 0W 0w":    {{ends: 1, mute: 1}},
 		"0w 0w 1w 1W": {{}, {mute: 1}, {retains: true}}, "0r 0r 1w 1r": {{}}, "0r 0R 0w 1w": {{}},
 	} {
 		t.Run(load, func(t *testing.T) {
@@ -54,6 +55,9 @@ func semaphores(t *testing.T) {
 		faults []world
 	}{
 		{"0p 0p 1p", 1, each}, {"0p 0p 1p", 2, each}, {"0p 0p 0p", 2, each},
+		{"0p 0p 1p", 2, []world{{resizes: 2}}}, {"0p 0P 0p 1p", 2, []world{{resizes: 1}}},
+		{"0p 0P 0p", 2, []world{{resizes: 2}, {resizes: 1, mute: 1}}},
+		{"0p 0P 0p", 1, []world{{ends: 1, mute: 1}}},
 		{"0p 0P 1p", 2, []world{{}, {mute: 1}}}, {"0P 0P 1P", 2, each[:1]}, {"0p 0p 1p 1p", 2, each[:1]},
 	} {
 		t.Run(fmt.Sprintf("%s, limit %d", c.load, c.limit), func(t *testing.T) {
@@ -109,7 +113,7 @@ type world struct {
 	mail     []letter // under way, in any order
 	ids      int
 	retains  bool
-	limit    int // how many permits there are, if the lock is a semaphore
+	limit    int // the highest limit, if the lock is a semaphore
 
 	ticks   int    // how often time went by since a goroutine last got on
 	asks    int    // how many requests there were for the lock since then
@@ -124,6 +128,8 @@ type world struct {
 	wipes  int // locks that may be deleted in Redis
 	slow   int // requests that may be abandoned
 	rings  int // timers of claims that may ring at any time
+
+	resizes int // times that process 0 may lower its limit by one, or restore it
 }
 
 type actor struct {
@@ -149,6 +155,7 @@ type place struct {
 	id    string
 	mode  Mode
 	round int64 // of the last request
+	limit int
 }
 
 // A letter is a request, its answer, or a message of Redis.
@@ -159,6 +166,7 @@ type letter struct {
 	task    task   // of a request
 	mode    Mode
 	queues  bool
+	limit   int
 	kind    kind
 	yes     bool // the answer: granted, or others wait
 	lost    bool // the answer: the ID does not hold the lock
@@ -353,6 +361,7 @@ func (w *world) steps(to func(what func() string, then *world)) {
 			}
 		}
 	}
+	w.resize(step)
 	if moved {
 		return
 	}
@@ -370,6 +379,21 @@ func (w *world) steps(to func(what func() string, then *world)) {
 			}
 		})
 	}
+}
+
+// resize offers the step in which process 0 calls SetLimit.
+func (w *world) resize(step func(func() string, func(*world))) {
+	if w.resizes == 0 {
+		return
+	}
+	limit := w.limit
+	if w.stations[0].limit == limit {
+		limit--
+	}
+	step(text("process 0 sets its limit to %d", limit), func(w *world) {
+		w.resizes--
+		w.do(0, w.stations[0].setLimit(limit, nil))
+	})
 }
 
 // grants returns those whose leases have not ended.
@@ -451,7 +475,7 @@ func (w *world) do(process int, orders []order) {
 			}
 			if o.task == fail {
 				w.actors[i].state = failed
-				if s := &w.stations[process]; !w.actors[i].told && !w.knows(s) {
+				if s := &w.stations[process]; !w.actors[i].told && !w.knows(s, o.to.mode) {
 					w.wrong = "a try fails by what came of an older request"
 				}
 			} else if o.grant.mode == Read && o.grant.wanted {
@@ -478,6 +502,7 @@ func (w *world) do(process int, orders []order) {
 				w.wrong = "processes ask again and again, and nobody gets on"
 			}
 			l.about, l.mode, l.queues, l.round = o.claim.id, o.claim.mode, o.claim.queues, o.claim.round
+			l.limit = w.stations[process].limit
 		case withdraw:
 			l.about = o.claim.id
 		default:
@@ -489,9 +514,9 @@ func (w *world) do(process int, orders []order) {
 
 // knows reports whether a process knows that a try fails without asking Redis: a
 // goroutine has the lock, or waits for it, and the last request was answered.
-func (w *world) knows(s *station) bool {
+func (w *world) knows(s *station, mode Mode) bool {
 	waits := func(w *waiter) bool { return !w.try }
-	return s.grant != nil && s.grant.holders > 0 && !s.blind || s.written() || s.excludes(Read) ||
+	return s.grant != nil && s.grant.holders > 0 && !s.blind || s.excludes(mode) ||
 		!s.blind && slices.ContainsFunc(s.line, waits)
 }
 
@@ -529,6 +554,11 @@ func (w *world) hear(l letter) {
 		do = s.saw(g, true, false, nil)
 	case l.task == look:
 		do = s.saw(g, l.kind == answer, l.yes, nil)
+	}
+	// After an answer, the Lock resumes the subscription of a claim that polls. Only a request
+	// that queues creates one.
+	if l.task == ask && mine && s.claim != nil && s.polls(s.claim) && !l.queues {
+		w.wrong = "a claim polls that has never joined the queue"
 	}
 	w.do(l.process, do)
 }
@@ -573,7 +603,7 @@ func (w *world) serve(l letter) {
 }
 
 func (w *world) acquire(l letter) bool {
-	if len(w.queue) == 0 && (len(w.lock) == 0 || l.mode != Write && !w.writes && !w.full()) {
+	if len(w.queue) == 0 && (len(w.lock) == 0 || l.mode != Write && !w.writes && !w.full(l.limit)) {
 		w.lock, w.writes = append(slices.Clone(w.lock), l.about), l.mode == Write
 		return true
 	}
@@ -583,7 +613,7 @@ func (w *world) acquire(l letter) bool {
 		if i < 0 {
 			i, w.queue = len(w.queue), append(w.queue, place{})
 		}
-		w.queue[i] = place{l.about, l.mode, l.round}
+		w.queue[i] = place{l.about, l.mode, l.round, l.limit}
 	}
 	if !l.queues || w.queue[0].id == l.about { // the first in the queue tells those who hold the lock
 		for _, id := range w.lock {
@@ -595,15 +625,15 @@ func (w *world) acquire(l letter) bool {
 	return false
 }
 
-// full reports whether all permits of a semaphore are held.
-func (w *world) full() bool { return w.limit > 0 && len(w.lock) >= w.limit }
+// full reports whether all permits are held for a request with that limit.
+func (w *world) full(limit int) bool { return limit > 0 && len(w.lock) >= limit }
 
 func (w *world) release(id string) {
 	w.lock = slices.DeleteFunc(slices.Clone(w.lock), func(held string) bool { return held == id })
 	w.queue = slices.DeleteFunc(slices.Clone(w.queue), func(e place) bool { return e.id == id })
 	for len(w.queue) > 0 {
 		first := w.queue[0]
-		if len(w.lock) > 0 && (w.writes || first.mode == Write || w.full()) {
+		if len(w.lock) > 0 && (w.writes || first.mode == Write || w.full(first.limit)) {
 			return
 		}
 		w.queue = w.queue[1:]
@@ -691,7 +721,7 @@ func (w *world) name() uint64 {
 	for i := range w.stations {
 		s := &w.stations[i]
 		flags(s.looking, s.looked, s.blind, s.grant != nil, s.claim != nil)
-		put(s.freeing, len(s.lost), len(s.line), len(s.permits))
+		put(s.limit, s.freeing, len(s.lost), len(s.line), len(s.permits))
 		for _, g := range slices.Concat(s.lost, s.permits) {
 			put(number(g.id), g.holders)
 		}
@@ -720,19 +750,19 @@ func (w *world) name() uint64 {
 		put(number(id))
 	}
 	for _, e := range w.queue {
-		put(number(e.id), int(e.mode), w.late(e.id, e.round))
+		put(number(e.id), int(e.mode), w.late(e.id, e.round), e.limit)
 	}
 	letters := make([]string, len(w.mail))
 	for i, l := range w.mail {
 		n := number(l.about)
 		at := len(b)
-		put(l.process, n, int(l.task), int(l.mode), int(l.kind), w.late(l.about, l.round))
+		put(l.process, n, int(l.task), int(l.mode), int(l.kind), w.late(l.about, l.round), l.limit)
 		flags(l.queues, l.yes, l.lost)
 		letters[i] = string(b[at:])
 		b = b[:at]
 	}
 	slices.Sort(letters)
-	put(w.deaf, w.mute, w.leaves, w.ends, w.wipes, w.slow, w.rings, w.ticks, w.asks)
+	put(w.deaf, w.mute, w.leaves, w.ends, w.wipes, w.slow, w.rings, w.resizes, w.ticks, w.asks)
 	return maphash.Bytes(seed, append(b, strings.Join(letters, "")...))
 }
 
