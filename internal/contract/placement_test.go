@@ -1,19 +1,14 @@
 package contract_test
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/jonboulle/clockwork"
-	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/bubble"
 	"github.com/warlock-go/warlock/internal/locktest"
 	"github.com/warlock-go/warlock/internal/redistest"
 )
@@ -142,51 +137,5 @@ func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {
 		}
 		locktest.RUnlock(t, theirs)
 		locktest.OnlyFence(t, s)
-	})
-}
-
-// wrapped is a client of a kind that the library does not know.
-type wrapped struct{ redis.UniversalClient }
-
-// The channels of a Ring, and the locks, are on different shards. A client that
-// hides one is found out: its waiters ask often where they are not told. A ttl
-// of ten minutes means that nothing else helps them.
-func TestRingThatIsHidden(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		second := bubble.Start()
-		t.Cleanup(second.Close)
-		client := func() redis.UniversalClient {
-			ring := redis.NewRing(&redis.RingOptions{
-				Addrs: map[string]string{"a": "127.0.0.1:1", "b": "127.0.0.1:2"},
-				Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
-					if addr == "127.0.0.1:1" {
-						return s.Dial(ctx, network, addr)
-					}
-					return second.Dial(ctx, network, addr)
-				},
-			})
-			t.Cleanup(func() { _ = ring.Close() })
-			return wrapped{ring}
-		}
-		one, other := client(), client()
-		for n := range 8 {
-			name := fmt.Sprint("lock:", n)
-			holder, waiter := warlock.NewMutex(one, name, locktest.Long), warlock.NewMutex(other, name, locktest.Long)
-			locktest.Lock(t, holder)
-			done := locktest.Result(func() error { return waiter.LockContext(t.Context()) })
-			time.Sleep(time.Second)
-			if one.ZCard(t.Context(), "warlock:{"+name+"}:queue").Val() != 1 {
-				t.Fatalf("%s: nobody waits", name)
-			}
-			locktest.Unlock(t, holder)
-			began := time.Now()
-			if err := <-done; err != nil {
-				t.Fatal(err)
-			}
-			if took := time.Since(began); took > time.Second {
-				t.Errorf("%s: the waiter has it %v after the unlock", name, took)
-			}
-			locktest.Unlock(t, waiter)
-		}
 	})
 }

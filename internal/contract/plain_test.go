@@ -180,7 +180,7 @@ var plainStates = []plainState{
 				third.writes.Unlock()
 			}
 		}()
-		redistest.Eventually(t, func() bool { return c.s.Do("ZCARD", "warlock:{"+c.key()+"}:queue") == int64(1) }, "it waits")
+		redistest.Eventually(t, func() bool { return c.s.Do("ZCARD", c.variant.prefix+"warlock:{"+c.key()+"}:queue") == int64(1) }, "it waits")
 		return other.writes.Unlock
 	}},
 	{"retained elsewhere", func(t *testing.T, c *plainCell) func() {
@@ -189,35 +189,43 @@ var plainStates = []plainState{
 			locktest.LockFace(t, other.writes)
 			locktest.UnlockFace(t, other.writes)
 			c.s.Settle()
-			return c.s.Get(c.key()) != ""
+			return c.s.Get(c.stored()) != ""
 		}, "the lock is retained")
 		return nothing
 	}},
 	{"holder dead", func(_ *testing.T, c *plainCell) func() {
-		c.s.Do("SET", c.key(), "the ID of a process that died", "PX", endsAfter.Milliseconds())
+		c.s.Do("SET", c.stored(), "the ID of a process that died", "PX", endsAfter.Milliseconds())
 		return nothing
 	}},
 	{"lease lost here", func(t *testing.T, c *plainCell) func() {
 		f := c.callers[0].writes
 		lease := locktest.LockFace(t, f)
-		c.s.Do("DEL", c.key())
+		c.s.Do("DEL", c.stored())
 		if err := lease.Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Extend returns %v", err)
 		}
 		return f.Unlock
 	}},
 	{"key of data", func(_ *testing.T, c *plainCell) func() {
-		c.s.Do("HSET", c.key(), "total", 42)
+		c.s.Do("HSET", c.stored(), "total", 42)
 		return nothing
 	}},
 	{"server away", func(_ *testing.T, c *plainCell) func() { c.way.close(refuses); return c.way.open }},
 	{"server frozen", func(_ *testing.T, c *plainCell) func() { c.way.close(hangs); return c.way.open }},
 }
 
+// A plainVariant is what a program makes of its client. It must change no answer.
+// The zero value leaves the client as it is.
+type plainVariant struct {
+	client func(*redis.Client) redis.UniversalClient
+	prefix string // that the client puts in front of keys
+}
+
 // A plainCell is one call in one state.
 type plainCell struct {
 	s       *redistest.Server
 	kind    string // of the lock
+	variant plainVariant
 	id      string // of its own: all cells may have one server
 	way     way    // of the callers to the server
 	log     redistest.Log
@@ -226,12 +234,19 @@ type plainCell struct {
 
 func (c *plainCell) key() string { return locktest.Prefix + c.id }
 
+// stored returns the name that the key has on the server.
+func (c *plainCell) stored() string { return c.variant.prefix + c.key() }
+
 // process returns the locks of another process, whose way to the server is whole.
 func (c *plainCell) process(opts ...warlock.Option) plainLocks {
 	return c.locks(c.s.Client(), append(opts, warlock.WithLogger(slog.New(slog.DiscardHandler)))...)
 }
 
-func (c *plainCell) locks(client redis.UniversalClient, opts ...warlock.Option) plainLocks {
+func (c *plainCell) locks(plain *redis.Client, opts ...warlock.Option) plainLocks {
+	client := redis.UniversalClient(plain)
+	if c.variant.client != nil {
+		client = c.variant.client(plain)
+	}
 	p := plainLocks{id: c.id, newer: newerLocks(client, c.key(), opts...), keyed: warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opts...)}
 	p.writes, p.reads = locktest.Kinds[c.kind](client, locktest.Long, opts...).Lock(c.id)
 	return p
@@ -377,7 +392,7 @@ func TestPlainUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, kind := range []string{"Keyed", "RWMutex"} {
-		got := plainTables(t, kind)
+		got := plainTables(t, kind, plainVariant{})
 		if file != "" {
 			if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
 				t.Fatal(err)
@@ -391,7 +406,7 @@ func TestPlainUse(t *testing.T) {
 }
 
 // plainTables returns the matrix for one type of lock.
-func plainTables(t *testing.T, kind string) string {
+func plainTables(t *testing.T, kind string, variant plainVariant) string {
 	cells := make([][]string, len(plainCrowds)*len(plainCalls))
 	t.Run(kind, func(t *testing.T) {
 		each := plainServer(t)
@@ -406,7 +421,7 @@ func plainTables(t *testing.T, kind string) string {
 						return
 					}
 					each(t, func(t *testing.T, s *redistest.Server) {
-						c := &plainCell{s: s, kind: kind, id: fmt.Sprint(i, ".", j)}
+						c := &plainCell{s: s, kind: kind, variant: variant, id: fmt.Sprint(i, ".", j)}
 						cells[i][j] = c.fill(t, call, state, who.processes, who.goroutines)
 					})
 				})

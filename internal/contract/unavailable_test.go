@@ -290,8 +290,10 @@ func TestClientThatGoesElsewhereIsRefused(t *testing.T) {
 	ring := redis.NewRing(&redis.RingOptions{Addrs: map[string]string{"a": "127.0.0.1:1"}})
 	defer ring.Close()
 	for client, says := range map[redis.UniversalClient][]string{
-		ring:                     {"redis.Ring", "another shard"},
-		new(redis.MultiDBClient): {"redis.MultiDBClient", "another database"},
+		ring:                               {"redis.Ring", "another shard"},
+		new(redis.MultiDBClient):           {"redis.MultiDBClient", "another database"},
+		wrapped{ring}:                      {"redis.Ring", "another shard"},
+		&wrapped{new(redis.MultiDBClient)}: {"redis.MultiDBClient", "another database"},
 	} {
 		says = append(says, "invoice:", "ClusterClient")
 		for name, said := range map[string]string{

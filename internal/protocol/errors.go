@@ -66,7 +66,8 @@ var final = []objection{
 	{"ACL failure in script", ofClient, noperm},
 	{"DENIED", ofClient, "the server is in protected mode: give it a password or a bind address"},
 	{wrongType, always, "one of KEYS holds no lock's value: use another key, or delete that value"},
-	{"CROSSSLOT", always, "KEYS must share a hash slot"},
+	{"CROSSSLOT", always, "KEYS must share a hash slot: if a hook puts a prefix in front of " +
+		"them, give the key or the prefix a hash tag, such as {42}"},
 	{"Could not find scripting engine", always, "the server has no Lua: load its module for Lua, or use another server"},
 	{"unknown command", always, "the server must offer " + commands},
 	{"Unknown command called from script", always, offerToScripts},
@@ -103,7 +104,11 @@ func (l *Lock) atSentinel(ctx context.Context, err error) error {
 	if !mentions(err, "unknown command") {
 		return err
 	}
-	info, failed := l.sender.Client().Info(ctx, "server").Result()
+	var info string
+	failed := send.Guard(func() (err error) {
+		info, err = l.sender.Client().Info(ctx, "server").Result()
+		return err
+	})
 	if failed == nil && strings.Contains(info, "mode:sentinel") {
 		return hopeless{err, "the address is a Sentinel's: use redis.NewFailoverClient, with the name of the master"}
 	}
@@ -113,7 +118,7 @@ func (l *Lock) atSentinel(ctx context.Context, err error) error {
 // withoutTLS returns err, the error of a request, with a hint if the server has closed the
 // connection of a client without TLS, which it has never served.
 func (l *Lock) withoutTLS(err error) error {
-	client, one := l.sender.Client().(*redis.Client)
+	client, one := send.Underlying(l.sender.Client()).(*redis.Client)
 	if !one || client.Options().TLSConfig != nil || !l.rights.none() || !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -264,6 +269,9 @@ func advice(err error) string {
 	}
 	if h := new(hopeless); errors.As(err, h) {
 		return h.advice
+	}
+	if r := new(send.Refusal); errors.As(err, r) {
+		return r.Advice
 	}
 	if o := objectionOf(err); o.text != "" {
 		return o.advice

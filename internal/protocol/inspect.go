@@ -56,27 +56,49 @@ func InspectTogether(
 	ctx context.Context, client redis.UniversalClient, locks []*Lock,
 ) ([]Status, []error) {
 	statuses, errs := make([]Status, len(locks)), make([]error, len(locks))
-	pipe := client.Pipeline()
-	cmds := make([]*redis.Cmd, len(locks))
+	commands := make([]send.Command, len(locks))
 	for i, l := range locks {
-		cmds[i] = command(ctx, "evalsha", inspectScript.hash, l.keys[:], []any{MostInspected})
-		_ = pipe.Process(ctx, cmds[i]) // only notes the command
-	}
-	_ = send.Bounded(ctx, client, func(ctx context.Context) error {
-		send.Execute(ctx, pipe)
-		return nil
-	})
-	for i, l := range locks {
-		if err := cmds[i].Err(); err != nil && !send.Lost(err) { // by itself, it follows a redirection
-			statuses[i], errs[i] = l.Inspect(ctx)
-			continue
-		} else if err != nil {
-			errs[i] = err
-			continue
+		commands[i] = send.Command{
+			Script: inspectScript.hash, Keys: l.keys[:], Args: []any{MostInspected}, Retry: repeatable,
 		}
-		statuses[i], errs[i] = l.status(cmds[i].Val())
+	}
+	for i, r := range send.Together(ctx, client, commands) {
+		switch {
+		case r.Err == nil:
+			statuses[i], errs[i] = locks[i].status(r.Reply)
+		case send.Lost(r.Err):
+			errs[i] = r.Err
+		default: // by itself, it loads the script and explains the error
+			statuses[i], errs[i] = locks[i].Inspect(ctx)
+		}
 	}
 	return statuses, errs
+}
+
+// ScanByScript runs one SCAN on the server of client, in a script without keys. A
+// hook that adds a prefix may rewrite the pattern and the reply of a plain SCAN, or
+// may not. It leaves this one alone.
+func ScanByScript(
+	ctx context.Context, client redis.UniversalClient, cursor uint64, match string, count int,
+) (names []string, next uint64, err error) {
+	r := send.Direct(client).Send(ctx, send.Command{
+		Script: "return redis.call('SCAN', ARGV[1], 'MATCH', ARGV[2], 'COUNT', ARGV[3])",
+		Args:   []any{cursor, match, count}, BySource: true, Retry: repeatable,
+	})
+	if r.Err != nil {
+		return nil, 0, r.Err
+	}
+	list, _ := r.Reply.([]any)
+	parts := reader{values: list}
+	next, err = strconv.ParseUint(parts.text(), 10, 64)
+	page := reader{values: parts.list()}
+	for len(page.values) > 0 {
+		names = append(names, page.text())
+	}
+	if err != nil || parts.bad || page.bad {
+		return nil, 0, unexpected("SCAN", r.Reply)
+	}
+	return names, next, nil
 }
 
 // heldFor has the modes as inspect.lua names them.

@@ -20,7 +20,7 @@ type Notice struct {
 	ID    string
 	Round int64  // of the last request that the server had; the lease began later
 	Token int64  // the fencing token
-	Key   string // of the lock
+	Key   string // of the lock, as the server has it
 }
 
 // ParseNotice parses a message. ok is false if the message is not a notice.
@@ -39,10 +39,16 @@ const probePrefix = "probe "
 
 // Probe sends the mailbox a message by the server that would send it the
 // notices of l. An error says that this server could send no notice either, or
-// that no server answered.
-func (l *Lock) Probe(ctx context.Context, mailbox string) error {
-	_, err := l.runKeys(ctx, repeatable, probeScript, send.Way{}, l.keys[:1], []any{Channel(mailbox)})
-	return err
+// that no server answered. prefix is what hooks of the client put in front of the
+// key of l, and so what the key in a notice begins with.
+func (l *Lock) Probe(ctx context.Context, mailbox string) (prefix string, err error) {
+	args := []any{Channel(mailbox)}
+	reply, err := l.runKeys(ctx, repeatable, probeScript, send.Way{}, l.keys[:1], args)
+	key, _ := reply.(string)
+	if prefix, ok := strings.CutSuffix(key, l.Key()); ok {
+		return prefix, err
+	}
+	return "", err
 }
 
 // ParseProbe parses a message. ok is false if Probe did not send it.

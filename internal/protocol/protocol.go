@@ -68,19 +68,18 @@ func Check(client redis.UniversalClient) error {
 	if v := reflect.ValueOf(client); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
 		return errors.New("is nil: pass a connected redis.UniversalClient")
 	}
-	// By name: MultiDBClient is experimental, and a later go-redis may not have it.
-	kind, elsewhere := reflect.TypeOf(client).String(), ""
-	switch kind {
-	case "*redis.Ring":
-		elsewhere = "looks for a key on another shard"
-	case "*redis.MultiDBClient":
-		elsewhere = "goes to another database"
+	var kind, elsewhere string
+	switch send.Underlying(client).(type) {
+	case *redis.Ring:
+		kind, elsewhere = "Ring", "looks for a key on another shard"
+	case interface{ ActiveDatabaseID() int }: // experimental: a later go-redis may not have the type
+		kind, elsewhere = "MultiDBClient", "goes to another database"
 	default:
 		return nil
 	}
-	return fmt.Errorf("is a %s, which %s while its own cannot be reached, "+
+	return fmt.Errorf("is a redis.%s, which %s while its own cannot be reached, "+
 		"so that two could hold one lock: use a client of one server, or a ClusterClient",
-		kind[1:], elsewhere)
+		kind, elsewhere)
 }
 
 // Over returns the lock named key, whose requests go by sender. It errs if the

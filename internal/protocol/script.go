@@ -74,27 +74,27 @@ func sourceOf(name string) string {
 // run runs a script by its hash, or by its source where the server does not
 // know it, and returns the reply.
 func (l *Lock) run(
-	ctx context.Context, as form, s script, way send.Way, args ...any,
+	ctx context.Context, retry send.Retry, s script, way send.Way, args ...any,
 ) (reply any, err error) {
-	return l.runKeys(ctx, as, s, way, l.keys[:], args)
+	return l.runKeys(ctx, retry, s, way, l.keys[:], args)
 }
 
 // runKeys is run with other keys than those of the lock.
 func (l *Lock) runKeys(
-	ctx context.Context, as form, s script, way send.Way, keys, args []any,
+	ctx context.Context, retry send.Retry, s script, way send.Way, keys, args []any,
 ) (reply any, err error) {
-	cmd := command(ctx, "evalsha", s.hash, keys, args)
-	err = l.sender.Send(ctx, as(cmd), way)
-	if isUnknown(err) {
-		cmd = command(ctx, "eval", s.source, keys, args)
-		if err = l.sender.Send(ctx, as(cmd), send.Way{Copies: way.Copies}); err == nil {
+	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Way: way}
+	r := l.sender.Send(ctx, c)
+	if isUnknown(r.Err) {
+		c.Script, c.BySource, c.Part = s.source, true, nil
+		if r = l.sender.Send(ctx, c); r.Err == nil {
 			l.rights.note(evaluates)
 		}
 	}
-	if err != nil {
-		return nil, l.judged(l.atSentinel(ctx, l.withoutTLS(s.named(err))))
+	if r.Err != nil {
+		return nil, l.judged(l.atSentinel(ctx, l.withoutTLS(s.named(r.Err))))
 	}
-	return cmd.Val(), nil
+	return r.Reply, nil
 }
 
 // runLater is run for a caller that does not wait: it calls done with the
@@ -103,32 +103,23 @@ func (l *Lock) runLater(
 	ctx context.Context, s script, way send.Way, patience time.Duration,
 	done func(any, error), args ...any,
 ) {
-	cmd := command(ctx, "evalsha", s.hash, l.keys[:], args)
+	c := send.Command{Script: s.hash, Keys: l.keys[:], Args: args, Retry: repeatable, Way: way}
 	if send.FirstRun(l.sender.Client(), s.hash) {
-		cmd = command(ctx, "eval", s.source, l.keys[:], args)
+		c.Script, c.BySource = s.source, true
 	}
-	l.sender.SendLater(ctx, cmd, way, patience, func(err error) {
-		if !isUnknown(err) {
-			done(cmd.Val(), err)
+	l.sender.SendLater(ctx, c, patience, func(r send.Result) {
+		if !isUnknown(r.Err) {
+			done(r.Reply, r.Err)
 			return
 		}
-		cmd := command(ctx, "eval", s.source, l.keys[:], args)
-		again := send.Way{Copies: way.Copies}
-		l.sender.SendLater(ctx, cmd, again, 0, func(err error) { done(cmd.Val(), err) })
+		c := c
+		c.Script, c.BySource, c.Part = s.source, true, nil
+		l.sender.SendLater(ctx, c, 0, func(r send.Result) { done(r.Reply, r.Err) })
 	})
 }
 
 // isUnknown reports whether err says that the server does not know a script.
 func isUnknown(err error) bool { return err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") }
-
-func command(ctx context.Context, name, script any, keys, args []any) *redis.Cmd {
-	words := make([]any, 0, send.FirstKey+len(keys)+len(args))
-	words = append(words, name, script, len(keys))
-	words = append(append(words, keys...), args...)
-	cmd := redis.NewCmd(ctx, words...)
-	cmd.SetFirstKeyPos(send.FirstKey)
-	return cmd
-}
 
 // judged returns err, the error of a request, marked if the text does not say all: that a
 // client of one server cannot follow a MOVED, and that the server has served before what it
@@ -138,7 +129,7 @@ func (l *Lock) judged(err error) error {
 		return nil
 	}
 	_, moved := redis.IsMovedError(err)
-	if _, single := l.sender.Client().(*redis.Client); moved && single {
+	if _, single := send.Underlying(l.sender.Client()).(*redis.Client); moved && single {
 		return misdirected{err}
 	}
 	o := objectionOf(err)
@@ -152,7 +143,4 @@ func (l *Lock) judged(err error) error {
 	return err
 }
 
-// A form is how a command is given to go-redis: as it is, or by send.Once.
-type form func(*redis.Cmd) redis.Cmder
-
-func repeatable(cmd *redis.Cmd) redis.Cmder { return cmd }
+const repeatable = send.Repeatable

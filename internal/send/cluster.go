@@ -3,6 +3,7 @@ package send
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -15,14 +16,13 @@ const silence = 500 * time.Millisecond
 
 // watch has a client of a cluster look for the servers again if the command that is sent now is
 // not answered. The caller calls ends with the outcome. For other clients it does nothing.
-func watch(client redis.UniversalClient) (ends func(error)) {
-	cluster, ok := client.(*redis.ClusterClient)
-	if !ok {
+func (d *direct) watch() (ends func(error)) {
+	if d.cluster == nil {
 		return func(error) {}
 	}
 	reload := func() {
-		if known(cluster, "") != nil { // otherwise the command itself looks
-			cluster.ReloadState(context.Background())
+		if known(d.cluster, "") != nil { // otherwise the command itself looks
+			d.cluster.ReloadState(context.Background())
 		}
 	}
 	timer := time.AfterFunc(silence, reload)
@@ -48,24 +48,61 @@ func known(cluster *redis.ClusterClient, key string) *redis.Client {
 	return server
 }
 
-// ServerOf returns the client of the server that has key, or nil if that is not known.
-// It does not wait.
+// ServerOf returns the client of the server that probably has key, or nil if that is not
+// known. It does not wait. Commands must not be sent through the result.
 func ServerOf(client redis.UniversalClient, key string) *redis.Client {
-	if cluster, ok := client.(*redis.ClusterClient); ok {
-		return known(cluster, key)
-	}
-	server, _ := client.(*redis.Client)
-	return server
+	return directOf(client).serverOf(key)
 }
 
-// hidesItsEnd reports whether client is closed, and err does not say so: a ClusterClient that
+func (d *direct) serverOf(key string) *redis.Client {
+	if d.cluster != nil {
+		return known(d.cluster, d.asSent(key))
+	}
+	return d.single
+}
+
+// masterOf is serverOf for a cluster, and waits for the look-up of the servers.
+func (d *direct) masterOf(ctx context.Context, key string) (server *redis.Client, err error) {
+	err = d.bounded(ctx, func(ctx context.Context) error {
+		return Guard(func() (err error) {
+			server, err = d.cluster.MasterForKey(ctx, d.asSent(key))
+			return err
+		})
+	})
+	return server, err
+}
+
+// Masters returns the clients of all masters of a cluster, or nil if client is not
+// known to be a cluster's.
+func Masters(ctx context.Context, client redis.UniversalClient) ([]*redis.Client, error) {
+	if d := directOf(client); d.cluster != nil {
+		return d.masters(ctx)
+	}
+	return nil, nil
+}
+
+// masters looks up anew which masters there are.
+func (d *direct) masters(ctx context.Context) (all []*redis.Client, err error) {
+	var mu sync.Mutex
+	add := func(_ context.Context, master *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, master)
+		return nil
+	}
+	err = d.bounded(ctx, func(ctx context.Context) error {
+		return Guard(func() error { return d.cluster.ForEachMaster(ctx, add) })
+	})
+	return all, err
+}
+
+// hidesItsEnd reports whether the client is closed, and err does not say so: a ClusterClient that
 // was closed while a master had failed says for ever that the master has failed.
-func hidesItsEnd(client redis.UniversalClient, err error) bool {
-	cluster, ok := client.(*redis.ClusterClient)
-	if !ok || !errors.Is(err, redis.ErrClusterTopologyUnhealthy) {
+func (d *direct) hidesItsEnd(err error) bool {
+	if d.cluster == nil || !errors.Is(err, redis.ErrClusterTopologyUnhealthy) {
 		return false
 	}
-	sub := cluster.Subscribe(ended) // to nothing, and without a connection
+	sub := d.cluster.Subscribe(ended) // to nothing, and without a connection
 	defer sub.Close()
 	_, err = sub.ReceiveTimeout(ended, time.Second)
 	return errors.Is(err, redis.ErrClosed)
@@ -79,12 +116,10 @@ const lookUp = time.Minute
 var errLookUp = errors.New("the client has looked for the servers of the cluster for " +
 	lookUp.String() + " (if a function that it calls has panicked, make a new client)")
 
-// Bounded runs call, which uses client, and returns its error. The context of call
+// bounded runs call, which uses the client, and returns its error. The context of call
 // ends with ctx. For a client of a cluster it also ends after a minute.
-func Bounded(
-	ctx context.Context, client redis.UniversalClient, call func(context.Context) error,
-) error {
-	if _, ok := client.(*redis.ClusterClient); !ok {
+func (d *direct) bounded(ctx context.Context, call func(context.Context) error) error {
+	if d.cluster == nil {
 		return call(ctx)
 	}
 	bounded, cancel := context.WithTimeoutCause(ctx, lookUp, errLookUp)

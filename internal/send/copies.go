@@ -3,7 +3,7 @@ package send
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -47,10 +47,12 @@ func (f *FewCopies) Error() string {
 	return fmt.Sprintf("%d of %d replicas have it within %v", f.Have, f.Want, f.Within)
 }
 
-// A waiting is a WAIT of a batch, and what it is for. The zero waiting is for nothing.
-type waiting struct {
-	cmd *redis.IntCmd
-	all []*Copies
+// list returns c as a list, which is empty if c is nil.
+func (c *Copies) list() []*Copies {
+	if c == nil {
+		return nil
+	}
+	return []*Copies{c}
 }
 
 // most returns the arguments of a WAIT that serves all of copies.
@@ -65,106 +67,65 @@ func most(copies []*Copies) (want int, within time.Duration) {
 // times a second, unless its setting hz says otherwise.
 const tick = 100 * time.Millisecond
 
-// outwaiting returns a client of server that reads twice as long as a WAIT for
-// copies may take. With less, it would take missing replicas for a broken
-// connection.
-func outwaiting(server *redis.Client, copies []*Copies) *redis.Client {
-	want, within := most(copies)
-	o, least := server.Options(), 2*(within+tick)
-	if want == 0 || o.ReadTimeout <= 0 || o.ReadTimeout >= least {
-		return server
+// outwaiting returns via, or a clone that reads twice as long as a WAIT for copies
+// may take. With less, it would take missing replicas for a broken connection.
+func outwaiting(via pipeliner, copies []*Copies) pipeliner {
+	_, within := most(copies)
+	least := 2 * (within + tick)
+	c, ok := via.(*redis.Client)
+	if !ok || c.Options().ReadTimeout <= 0 || c.Options().ReadTimeout >= least {
+		return via
 	}
-	server = server.WithTimeout(least) // a copy with the same connections and hooks
-	server.Options().WriteTimeout = o.WriteTimeout
-	return server
+	return clone(c, func(o *redis.Options) { o.ReadTimeout = least })
 }
 
-// waitFor adds a WAIT for all of copies to pipe, which has noted their commands.
-func waitFor(ctx context.Context, pipe redis.Pipeliner, copies []*Copies) (w waiting) {
-	want, within := most(copies)
-	if want == 0 {
-		return w
-	}
-	w.all = copies
-	w.cmd = redis.NewIntCmd(ctx, "wait", want, within.Milliseconds())
-	_ = pipe.Process(ctx, w.cmd) // only notes the command
-	return w
-}
-
-// deal notes the answer.
-func (w waiting) deal() {
-	for _, c := range w.all {
-		c.have, c.err = w.cmd.Val(), w.cmd.Err()
-	}
-}
-
-// copiesOf returns the Copies of the requests in parcels.
-func copiesOf(parcels []*parcel) (all []*Copies) {
-	for _, p := range parcels {
-		for _, r := range p.requests {
-			if r.way.Copies != nil {
-				all = append(all, r.way.Copies)
-			}
-		}
-	}
-	return all
-}
-
-// sendCopied sends cmd with a WAIT, to the server of its key. It follows cmd to the
-// server that a cluster has moved the key to. (While a slot is being moved, no server
-// carries out a script with several of its keys.)
-func (d *direct) sendCopied(ctx context.Context, cmd redis.Cmder, copies *Copies) {
-	defer catch(cmd)
-	cluster, ok := d.client.(*redis.ClusterClient)
-	if !ok {
-		pipeCopied(ctx, d.dated(ctx), cmd, copies)
-		return
-	}
-	key := keyOf(cmd)
-	server, err := cluster.MasterForKey(ctx, key)
-	const mostMoves = 3 // as a ClusterClient follows a command
-	for moves := 0; ; moves++ {
-		if err != nil {
-			cmd.SetErr(err)
-			return
-		}
-		cmd.SetErr(nil)
-		pipeCopied(ctx, server, cmd, copies)
-		if moves == mostMoves || !wrongServer(cmd.Err()) {
-			return
-		}
-		server, err = serverAfter(ctx, cluster, key, cmd.Err())
-	}
-}
-
-// serverAfter returns the server to which a cluster's answer to a command for key
-// leads: the one that the answer names, or else the master as the cluster says now.
-func serverAfter(
-	ctx context.Context, cluster *redis.ClusterClient, key string, answer error,
-) (*redis.Client, error) {
-	named, _ := redis.IsMovedError(answer)
-	var found atomic.Pointer[redis.Client]
-	err := cluster.ForEachMaster(ctx, func(_ context.Context, server *redis.Client) error {
-		if server.Options().Addr == named {
-			found.Store(server)
-		}
+// waitFor returns a WAIT for all of copies, or nil if there are none.
+func waitFor(ctx context.Context, copies []*Copies) *redis.IntCmd {
+	if len(copies) == 0 {
 		return nil
-	}) // reads anew which servers there are
-	if server := found.Load(); server != nil || err != nil {
-		return server, err
 	}
-	return cluster.MasterForKey(ctx, key)
+	want, within := most(copies)
+	return redis.NewIntCmd(ctx, "wait", want, within.Milliseconds())
 }
 
-// pipeCopied sends cmd and a WAIT by a pipeline of client.
-func pipeCopied(ctx context.Context, client redis.Cmdable, cmd redis.Cmder, copies *Copies) {
-	all := []*Copies{copies}
-	if server, ok := client.(*redis.Client); ok {
-		client = outwaiting(server, all)
+// pipelineToNode is pipeline for commands with a WAIT, on one node of a cluster.
+func (d *direct) pipelineToNode(
+	ctx context.Context, node *redis.Client, commands []Command, copies []*Copies,
+) []Result {
+	if err := d.checkNode(ctx, node, commands[0].key()); err != nil {
+		return slices.Repeat([]Result{{Err: err}}, len(commands))
 	}
-	pipe := client.Pipeline()
-	_ = pipe.Process(ctx, cmd) // only notes the command
-	w := waitFor(ctx, pipe, all)
-	Execute(ctx, pipe)
-	w.deal()
+	return d.pipeline(ctx, node, commands, copies)
+}
+
+// sendToMaster sends c with a WAIT to the master of its key, and follows c to the
+// master that the key has moved to. (While a slot is being moved, no server
+// carries out a script with several of its keys.)
+func (d *direct) sendToMaster(ctx context.Context, c Command) Result {
+	const mostMoves = 3 // as a ClusterClient follows a command
+	node, err := d.masterOf(ctx, c.key())
+	for moves := 0; err == nil; moves++ {
+		r := d.pipelineToNode(ctx, node, []Command{c}, c.Copies.list())[0]
+		if moves == mostMoves || !wrongServer(r.Err) {
+			return r
+		}
+		node, err = d.masterAfter(ctx, c.key(), r.Err)
+	}
+	return Result{Err: err}
+}
+
+// masterAfter returns the master to which a cluster's answer to a command for key
+// leads: the one that the answer names, or else the one that the cluster names now.
+func (d *direct) masterAfter(ctx context.Context, key string, answer error) (*redis.Client, error) {
+	named, _ := redis.IsMovedError(answer)
+	masters, err := d.masters(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, master := range masters {
+		if master.Options().Addr == named {
+			return master, nil
+		}
+	}
+	return d.masterOf(ctx, key)
 }

@@ -2,6 +2,7 @@ package send
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,18 +20,32 @@ func directOf(client redis.UniversalClient) *direct {
 
 func newDirect(client redis.UniversalClient) *direct {
 	d := &direct{client: client, dials: dials{last: make(map[*redis.Client]*dial)}}
-	d.spare = newPipeline(d, d.sendSpare)
+	switch c := Underlying(client).(type) {
+	case *redis.Client:
+		d.single = c
+	case *redis.ClusterClient:
+		d.cluster = c
+	}
+	d.spare = newPipeline(d, d.sendPipelined)
 	return d
 }
 
 var directs PerClient[direct]
 
 type direct struct {
-	client  redis.UniversalClient
+	client redis.UniversalClient // carries the commands
+
+	// The Underlying client. Both are nil if it is of neither kind.
+	single  *redis.Client
+	cluster *redis.ClusterClient
+
 	spare   *Pipeline    // carries commands while the program has used up the connections
 	answers atomic.Int32 // none, earlier or prompt
 	ran     sync.Map     // the hashes of scripts, see FirstRun
 	dials   dials
+
+	rewrite      atomic.Pointer[rewrite] // what hooks do to keys; nil: not known yet
+	nodesChecked atomic.Bool             // see checkNode
 }
 
 // What a client's server has answered.
@@ -42,53 +57,134 @@ const (
 
 func (d *direct) Client() redis.UniversalClient { return d.client }
 
-func (d *direct) Send(ctx context.Context, cmd redis.Cmder, way Way) error {
-	if d.usedUp(cmd) {
-		return d.spare.Send(ctx, cmd, way)
+func (d *direct) Send(ctx context.Context, c Command) Result {
+	switch {
+	case d.usedUp(c.key()):
+		return d.spare.Send(ctx, c)
+	case c.Copies != nil:
+		return d.sendPipelined(ctx, c)
 	}
-	return d.sendBy(ctx, cmd, way, process)
-}
-
-// sendBy sends cmd by carry, and returns its error.
-func (d *direct) sendBy(
-	ctx context.Context, cmd redis.Cmder, way Way,
-	carry func(context.Context, redis.UniversalClient, redis.Cmder),
-) error {
-	ends := watch(d.client)
-	defer func() { // also if a hook of the client ends this goroutine
-		ends(cmd.Err())
-		d.note(cmd.Err())
-	}()
-	return Bounded(ctx, d.client, func(ctx context.Context) error {
-		if way.Copies != nil {
-			d.sendCopied(ctx, cmd, way.Copies)
-		} else {
-			carry(ctx, d.dated(ctx), cmd)
-		}
-		if hidesItsEnd(d.client, cmd.Err()) {
-			cmd.SetErr(redis.ErrClosed)
-		}
-		return cmd.Err()
+	var r Result
+	r.Err = d.roundTrip(ctx, func(ctx context.Context) error {
+		r = d.process(ctx, c)
+		return r.Err
 	})
+	return r
 }
 
 func (d *direct) SendLater(
-	ctx context.Context, cmd redis.Cmder, way Way, patience time.Duration, done func(error),
+	ctx context.Context, c Command, patience time.Duration, done func(Result),
 ) {
-	if d.usedUp(cmd) {
-		d.spare.SendLater(ctx, cmd, way, patience, done)
+	if d.usedUp(c.key()) {
+		d.spare.SendLater(ctx, c, patience, done)
 		return
 	}
-	Call(func() error { return d.sendBy(ctx, cmd, way, process) }, done)
+	callSend(func() Result { return d.Send(ctx, c) }, done)
 }
 
-// process sends cmd, which then carries its error, also that of a panic.
-func process(ctx context.Context, client redis.UniversalClient, cmd redis.Cmder) {
-	defer catch(cmd)
-	_ = client.Process(ctx, cmd) // cmd carries the error
+// sendPipelined sends c in a pipeline of its own.
+func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
+	var r Result
+	r.Err = d.roundTrip(ctx, func(ctx context.Context) error {
+		if c.Copies != nil && d.cluster != nil {
+			r = d.sendToMaster(ctx, c)
+		} else {
+			r = d.pipeline(ctx, d.dated(ctx), []Command{c}, c.Copies.list())[0]
+		}
+		return r.Err
+	})
+	return r
 }
 
-// note takes in what came of a command.
+// Together sends commands in one pipeline of client, and returns their results.
+func Together(ctx context.Context, client redis.UniversalClient, commands []Command) []Result {
+	if len(commands) == 0 {
+		return nil
+	}
+	d := directOf(client)
+	var results []Result
+	_ = d.bounded(ctx, func(ctx context.Context) error {
+		results = d.pipeline(ctx, client, commands, nil)
+		return nil
+	})
+	return results
+}
+
+// roundTrip runs send, records whether the server answered, and returns the error.
+func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error) error {
+	err, ends := ErrExited, d.watch()
+	defer func() { // also if a hook of the client ends this goroutine
+		ends(err)
+		d.note(err)
+	}()
+	if err = d.bounded(ctx, send); d.hidesItsEnd(err) {
+		err = redis.ErrClosed
+	}
+	return err
+}
+
+// process sends c by the client's Process.
+func (d *direct) process(ctx context.Context, c Command) Result {
+	client, cmd := d.dated(ctx), c.build(ctx)
+	err := Guard(func() error { return client.Process(ctx, cmd) })
+	if !IsPanic(err) && cmd.Err() != nil {
+		err = nil // the command has the error without the client's routing data
+	}
+	if len(c.Keys) > 0 && !IsPanic(err) {
+		d.noteRewrite(c.key(), cmd)
+	}
+	return resultOf(cmd, err)
+}
+
+// A pipeliner is a client, or one connection of it.
+type pipeliner interface{ Pipeline() redis.Pipeliner }
+
+// pipeline sends commands in one pipeline of via, followed by one WAIT for all
+// of copies, and returns their results.
+func (d *direct) pipeline(
+	ctx context.Context, via pipeliner, commands []Command, copies []*Copies,
+) []Result {
+	if !d.pipelinesRewriteAlike(commands[0].key()) {
+		return d.processEach(ctx, commands, copies)
+	}
+	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
+	for i := range commands {
+		cmds[i] = commands[i].build(ctx)
+	}
+	wait := waitFor(ctx, copies)
+	if wait != nil {
+		cmds, via = append(cmds, wait), outwaiting(via, copies)
+	}
+	failed := execute(ctx, via, cmds)
+	results := make([]Result, len(commands))
+	for i := range results {
+		results[i] = resultOf(cmds[i].(script), failed)
+	}
+	for _, c := range copies {
+		c.have, c.err = wait.Result()
+	}
+	return results
+}
+
+// execute sends cmds in one pipeline of via. It returns an error only if the
+// commands do not carry it: if a hook panicked, or refused the pipeline.
+func execute(ctx context.Context, via pipeliner, cmds []redis.Cmder) error {
+	err := Guard(func() error {
+		pipe := via.Pipeline()
+		for _, cmd := range cmds {
+			_ = pipe.Process(ctx, cmd) // only queues the command
+		}
+		_, err := pipe.Exec(ctx)
+		return err
+	})
+	failed := func(cmd redis.Cmder) bool { return cmd.Err() != nil }
+	if err != nil && !IsPanic(err) && slices.ContainsFunc(cmds, failed) {
+		return nil
+	}
+	return err
+}
+
+// note records whether the server has answered a command that ended with err.
 func (d *direct) note(err error) {
 	now := prompt
 	if Lost(err) {
@@ -97,43 +193,4 @@ func (d *direct) note(err error) {
 	if d.answers.Load() != now {
 		d.answers.Store(now)
 	}
-}
-
-// KeepsDeadlines holds for a client of one server whose last command was
-// answered. Other clients may have to find a server first.
-func (d *direct) KeepsDeadlines() bool {
-	c, ok := d.client.(*redis.Client)
-	return ok && d.answers.Load() == prompt && mayKeepDeadlines(c.Options())
-}
-
-// mayKeepDeadlines reports whether a client with these options can be made to mind a context
-// with a deadline. A function that the user gave the client may not mind it. A time-out of -2,
-// which Options have as -1, says that no connection is ever given a deadline: the next command
-// on it would meet that.
-func mayKeepDeadlines(o *redis.Options) bool {
-	return !callsUser(o) && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
-}
-
-// callsUser reports whether a client calls functions of the user's beside hooks.
-func callsUser(o *redis.Options) bool {
-	return o.OnConnect != nil || o.Limiter != nil || o.CredentialsProvider != nil ||
-		o.CredentialsProviderContext != nil || o.StreamingCredentialsProvider != nil
-}
-
-// dated returns the client for a command under ctx. By default, a client reads
-// the answer until a time-out of its own. If ctx has a deadline, dated returns a
-// copy that minds it, with the client's connections and the hooks that the
-// client has by now.
-//
-// To copy a client may wait for another connection that is being made, unless
-// one was made before.
-func (d *direct) dated(ctx context.Context) redis.UniversalClient {
-	c, ok := d.client.(*redis.Client)
-	if _, dated := ctx.Deadline(); !ok || !dated || d.answers.Load() == none ||
-		c.Options().ContextTimeoutEnabled || !mayKeepDeadlines(c.Options()) {
-		return d.client
-	}
-	c = c.WithTimeout(c.Options().ReadTimeout)
-	c.Options().ContextTimeoutEnabled = true
-	return c
 }

@@ -36,9 +36,10 @@ func TestLostCommandWhoseContextHasEnded(t *testing.T) {
 				return io.ErrUnexpectedEOF
 			},
 		})
-		cmd := redis.NewCmd(ctx, "eval", "return 1", 1, "lock")
+		c := send.Echo("lock")
+		c.Retry = send.Repeatable
 		done := make(chan error, 1)
-		go func() { done <- p.Send(ctx, cmd, send.Way{}) }()
+		go func() { done <- p.Send(ctx, c).Err }()
 		select {
 		case err := <-done:
 			if !errors.Is(err, io.ErrUnexpectedEOF) || !send.Lost(err) || batches.Load() != 1 {

@@ -13,6 +13,12 @@ const (
 	MaxBatch  = maxBatch
 )
 
+// Echo returns a command whose reply is key as the server sees it.
+var Echo = echo
+
+// Clone is clone.
+var Clone = clone
+
 // SetLinger begins p anew, with another linger.
 func (p *Pipeline) SetLinger(d time.Duration) {
 	p.mu.Lock()
@@ -49,7 +55,8 @@ func (p *Pipeline) AddLane(server *redis.Client, busy int) {
 
 // LaneOf makes the lane for a lock, as its first command would.
 func (p *Pipeline) LaneOf(ctx context.Context) Lane {
-	return Lane{p.lane(ctx, redis.NewCmd(ctx, "eval", "", 1, "lock"), Way{})}
+	l, _ := p.lane(ctx, echo("lock")) // fails only on a cluster
+	return Lane{l}
 }
 
 // A Lane is a lane as tests use it.

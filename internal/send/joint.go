@@ -1,10 +1,6 @@
 package send
 
-import (
-	"context"
-
-	"github.com/redis/go-redis/v9"
-)
+import "github.com/redis/go-redis/v9"
 
 // A Joint is a script that serves several commands at once, each of which would
 // run a script of its own. For each command it takes the first Keys of the
@@ -32,10 +28,9 @@ type Part struct {
 // A parcel is a command as it goes to the server: that of one request, or the
 // script that serves several.
 type parcel struct {
-	cmd      redis.Cmder
 	requests []*request
-	joint    *Joint // nil: cmd is the request's own
-	loads    bool   // cmd brings the source of the joint
+	joint    *Joint // nil: the command is the request's own
+	loads    bool   // the command brings the source of the joint
 }
 
 // parcels returns the parcels by which requests go to the server of l. Requests
@@ -56,7 +51,7 @@ func (l *lane) parcels(requests []*request) (all []*parcel) {
 		if len(p.requests) == 1 {
 			p.joint = nil
 		} else {
-			p.loads = FirstRun(l.direct.client, p.joint.Hash)
+			p.loads = l.direct.firstRun(p.joint.Hash)
 		}
 	}
 	return all
@@ -70,90 +65,66 @@ type group struct {
 }
 
 func (l *lane) groupOf(r *request) group {
-	if r.way.Part == nil || l.apart.Load() {
+	if r.Part == nil || l.apart.Load() {
 		return group{}
 	}
-	if _, cluster := l.direct.client.(*redis.ClusterClient); cluster {
-		return group{r.way.Part.Joint, r.way.Part.Joint.Tag(keyOf(r.cmd))}
+	if l.direct.cluster != nil {
+		return group{r.Part.Joint, r.Part.Joint.Tag(l.direct.asSent(r.key()))}
 	}
-	return group{joint: r.way.Part.Joint}
+	return group{joint: r.Part.Joint}
 }
 
-// write writes the keys and the arguments of a request for the script.
-func (j *Joint) write(r *request, keys, args []any) {
-	words := r.cmd.Args()
-	own, _ := words[FirstKey-1].(int) // how many keys the command has
-	copy(keys, words[FirstKey:FirstKey+j.Keys])
-	args[0] = r.way.Part.Name
-	for i := copy(args[1:], words[FirstKey+own:]) + 1; i < j.Args; i++ {
-		args[i] = ""
-	}
-}
-
-// prepare makes the command of the script, or takes that of the one request.
-func (p *parcel) prepare(ctx context.Context) redis.Cmder {
-	switch {
-	case p.joint == nil:
-		p.cmd = unrepeated(p.requests[0].cmd)
-	case p.loads:
-		p.cmd = p.command(ctx, "eval", p.joint.Source)
-	default:
-		p.cmd = p.command(ctx, "evalsha", p.joint.Hash)
-	}
-	return p.cmd
-}
-
-func (p *parcel) command(ctx context.Context, name, script any) redis.Cmder {
-	j, n := p.joint, len(p.requests)
-	words := make([]any, FirstKey+n*(j.Keys+j.Args))
-	words[0], words[1], words[2] = name, script, n*j.Keys
-	keys, args := words[FirstKey:], words[FirstKey+n*j.Keys:]
-	for i, r := range p.requests {
-		j.write(r, keys[i*j.Keys:(i+1)*j.Keys], args[i*j.Args:(i+1)*j.Args])
-	}
-	cmd := redis.NewCmd(ctx, words...)
-	cmd.SetFirstKeyPos(FirstKey)
-	return Once(cmd)
-}
-
-// deal gives the requests their replies, once the command was answered or has
-// failed. It returns the parcels that must be sent for requests which the script
-// has not served.
-func (p *parcel) deal(l *lane) (more []*parcel) {
+// command returns the command of the joint, or of the one request. go-redis does not
+// retry it: that is left to the callers.
+func (p *parcel) command() Command {
 	if p.joint == nil {
-		return nil
+		c := p.requests[0].Command
+		c.Retry = Once
+		return c
 	}
-	err := p.cmd.Err()
-	switch {
-	case Lost(err):
-		p.fail(err)
+	j, n := p.joint, len(p.requests)
+	c := Command{
+		Script: j.Hash, Retry: Once,
+		Keys: make([]any, 0, n*j.Keys), Args: make([]any, 0, n*j.Args),
+	}
+	if p.loads {
+		c.Script, c.BySource = j.Source, true
+	}
+	for i, r := range p.requests {
+		c.Keys = append(c.Keys, r.Keys[:j.Keys]...)
+		c.Args = append(append(c.Args, r.Part.Name), r.Args[:min(len(r.Args), j.Args-1)]...)
+		for len(c.Args) < (i+1)*j.Args {
+			c.Args = append(c.Args, "")
+		}
+	}
+	return c
+}
+
+// deal gives the requests their share of the parcel's result. It returns the
+// parcels that must be sent for requests which the joint has not served.
+func (p *parcel) deal(l *lane, result Result) (more []*parcel) {
+	switch err := result.Err; {
+	case p.joint == nil || Lost(err):
+		for _, r := range p.requests {
+			r.result = result
+		}
 		return nil
 	case err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") && !p.loads:
 		return []*parcel{{joint: p.joint, requests: p.requests, loads: true}}
 	case refusesKeys(err):
 		l.apart.Store(true)
 	}
-	replies, _ := p.cmd.(interface{ Val() any }).Val().([]any)
+	replies, _ := result.Reply.([]any)
 	for i, r := range p.requests {
-		var reply int64
-		if err == nil && len(replies) == len(p.requests) {
-			reply, _ = replies[i].(int64)
-		}
-		if own, ok := r.cmd.(interface{ SetVal(any) }); ok && reply != 0 {
-			own.SetVal(reply)
-			continue
+		if len(replies) == len(p.requests) {
+			if reply, _ := replies[i].(int64); reply != 0 {
+				r.result = Result{Reply: replies[i]}
+				continue
+			}
 		}
 		more = append(more, &parcel{requests: []*request{r}})
 	}
 	return more
-}
-
-// fail gives the parcel's command and its requests an error.
-func (p *parcel) fail(err error) {
-	p.cmd.SetErr(err)
-	for _, r := range p.requests {
-		r.cmd.SetErr(err)
-	}
 }
 
 // refusesKeys reports whether a server, or a proxy before it, takes no script

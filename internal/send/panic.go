@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // ErrExited says that a hook of the client ended the goroutine of a command, as
@@ -50,13 +48,6 @@ func Guard(call func() error) (err error) {
 }
 
 func newPanic(v any) *Panic { return &Panic{Value: v, Stack: debug.Stack()} }
-
-// catch, deferred, makes a panic the error of cmd.
-func catch(cmd redis.Cmder) {
-	if v := recover(); v != nil {
-		cmd.SetErr(newPanic(v))
-	}
-}
 
 // IsPanic reports whether err is a Panic.
 func IsPanic(err error) bool { return err != nil && errors.As(err, new(*Panic)) }

@@ -46,8 +46,7 @@ func TestPanicOfClusterSlots(t *testing.T) {
 				}
 			}()
 			s := senders(panicking(t))[name]
-			cmd := redis.NewCmd(t.Context(), "evalsha", "hash", 1, "key")
-			if err := s.Send(t.Context(), cmd, send.Way{}); !send.IsPanic(err) {
+			if err := s.Send(t.Context(), send.Echo("key")).Err; !send.IsPanic(err) {
 				t.Errorf("Send: %v, want a Panic", err)
 			}
 		})
@@ -59,7 +58,6 @@ func TestPanicOfClusterSlots(t *testing.T) {
 // call that does not end is a deadlock of the bubble.)
 func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 	ctx := context.Background()
-	command := func() *redis.Cmd { return redis.NewCmd(ctx, "evalsha", "hash", 1, "key") }
 	calls := map[string]func(client redis.UniversalClient) error{
 		"inspect": func(client redis.UniversalClient) error {
 			_, err := remote.Inspect(ctx, client, "key")
@@ -88,7 +86,9 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 	for name := range senders(nil) {
 		for way, copies := range map[string]*send.Copies{"": nil, " with copies": {Want: 1}} {
 			calls[name+way] = func(client redis.UniversalClient) error {
-				err := senders(client)[name].Send(ctx, command(), send.Way{Copies: copies})
+				c := send.Echo("key")
+				c.Copies = copies
+				err := senders(client)[name].Send(ctx, c).Err
 				if errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("%s: %v, but the context has no deadline", name+way, err)
 				}
@@ -97,7 +97,8 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 		}
 		calls[name+" later"] = func(client redis.UniversalClient) error {
 			done := make(chan error)
-			go senders(client)[name].SendLater(ctx, command(), send.Way{}, 0, func(err error) { done <- err })
+			answered := func(r send.Result) { done <- r.Err }
+			go senders(client)[name].SendLater(ctx, send.Echo("key"), 0, answered)
 			return <-done
 		}
 	}
@@ -105,7 +106,7 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				client := panicking(t)
-				err := send.Direct(client).Send(ctx, command(), send.Way{})
+				err := send.Direct(client).Send(ctx, send.Echo("key")).Err
 				if !send.IsPanic(err) {
 					t.Fatalf("Send: %v, want a Panic", err)
 				}

@@ -1,10 +1,6 @@
 package send
 
-import (
-	"context"
-
-	"github.com/redis/go-redis/v9"
-)
+import "github.com/redis/go-redis/v9"
 
 // A program may use up the connections of its client, with goroutines that wait
 // for work by BLPOP or with many slow commands. A command of a lock would then
@@ -13,23 +9,15 @@ import (
 // pipelines while the connections are used up: a command by itself, and several
 // together, so that few of these connections are enough.
 
-// usedUp reports whether cmd would wait for a connection if it did not go by a
-// pipeline. It does not wait.
-func (d *direct) usedUp(cmd redis.Cmder) bool {
-	client := d.client
-	if cluster, ok := client.(*redis.ClusterClient); ok {
-		server := known(cluster, keyOf(cmd))
-		if server == nil {
-			return false
-		}
-		client = server
-	}
-	single, ok := client.(interface{ Options() *redis.Options }) // a type of the user's may embed a *redis.Client
-	if !ok {
+// usedUp reports whether a command for key would wait for a connection if it did not
+// go by a pipeline. It does not wait.
+func (d *direct) usedUp(key string) bool {
+	server := d.serverOf(key)
+	if server == nil {
 		return false
 	}
-	pool, o := client.PoolStats(), single.Options()
-	if pool == nil || pool.PipelineStats == nil { // pipelines have no connections of their own
+	pool, o := server.PoolStats(), server.Options()
+	if pool.PipelineStats == nil { // pipelines have no connections of their own
 		return false
 	}
 	size := o.PoolSize
@@ -39,44 +27,33 @@ func (d *direct) usedUp(cmd redis.Cmder) bool {
 	return int(pool.TotalConns)-int(pool.IdleConns)+int(pool.PendingRequests) >= size
 }
 
-// keyOf returns the first key of cmd, or "" if it has none.
-func keyOf(cmd redis.Cmder) string {
-	if args := cmd.Args(); len(args) > FirstKey {
-		key, _ := args[FirstKey].(string)
-		return key
+// forRenewals returns what carries a batch for which no caller waits, and a function that
+// ends its use. It takes an idle connection of a plain client if pipelines have none: on a
+// busy processor, a new connection takes longer than many leases last. If half of them are
+// in use, it does not: the program may take the idle one first.
+func (d *direct) forRenewals() (via pipeliner, end func()) {
+	c, ok := d.client.(*redis.Client) // a Conn of any other client would skip its hooks
+	if !ok {
+		return d.client, func() {}
 	}
-	return ""
-}
-
-// sendSpare sends cmd by a pipeline of its own.
-func (d *direct) sendSpare(ctx context.Context, cmd redis.Cmder, way Way) error {
-	return d.sendBy(ctx, cmd, way, func(ctx context.Context, client redis.UniversalClient, cmd redis.Cmder) {
-		defer catch(cmd)
-		pipe := client.Pipeline()
-		_ = pipe.Process(ctx, cmd) // only notes the command
-		Execute(ctx, pipe)
-	})
-}
-
-// pipelineTo returns a pipeline to server, and a function that ends its use. For
-// requests for which no caller waits, it takes a connection that the client has, if
-// one is idle: on a busy processor, a new connection takes longer than many leases
-// last. If half of them are in use, it does not: the program may take the idle one first.
-func pipelineTo(server *redis.Client, batch []*request) (pipe redis.Pipeliner, end func()) {
-	pool := server.PoolStats()
+	pool := c.PoolStats()
 	inUse := int(pool.TotalConns) - int(pool.IdleConns)
-	if batch[0].later == nil || pool.IdleConns == 0 || inUse >= server.Options().PoolSize/2 ||
+	if pool.IdleConns == 0 || inUse >= c.Options().PoolSize/2 ||
 		pool.PipelineStats == nil || pool.PipelineStats.IdleConns > 0 {
-		return server.Pipeline(), func() {}
+		return c, func() {}
 	}
-	conn := server.Conn()
-	return conn.Pipeline(), func() { _ = conn.Close() } // which gives the connection back
+	conn := c.Conn()
+	return conn, func() { _ = conn.Close() } // which gives the connection back
 }
 
 // FirstRun reports whether client is asked for the first time to run the script of
 // that hash. The server may not know the script then. To send its source costs less
 // than to be told so.
 func FirstRun(client redis.UniversalClient, hash any) bool {
-	_, ran := directOf(client).ran.LoadOrStore(hash, true)
+	return directOf(client).firstRun(hash)
+}
+
+func (d *direct) firstRun(hash any) bool {
+	_, ran := d.ran.LoadOrStore(hash, true)
 	return !ran
 }

@@ -28,11 +28,12 @@ var (
 // nil. go-redis says that only when it has dialled several times. Unreachable
 // dials once, for a moment. All callers with one client share that dial.
 func Unreachable(client redis.UniversalClient, key string) error {
-	server := ServerOf(client, key)
+	d := directOf(client)
+	server := d.serverOf(key)
 	if server == nil {
 		return nil
 	}
-	return directOf(client).dials.outcome(server)
+	return d.dials.outcome(server)
 }
 
 // Dials are the last dials of Unreachable, one for each server of a client.

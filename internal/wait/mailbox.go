@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,7 +63,7 @@ type Mailbox struct {
 	client   redis.UniversalClient
 	name     string
 	sequence atomic.Uint64 // the number of the last ID
-	kind     kind
+	cluster  bool          // each node forwards what is published, so no subscription is misplaced
 	times    times
 	release  func(lock *protocol.Lock, id string) *protocol.Release
 
@@ -85,6 +86,8 @@ type Mailbox struct {
 	cannotPublish atomic.Bool
 	checkedAt     atomic.Int64 // in ns of Unix time; 0: never
 
+	keyPrefix atomic.Pointer[string] // that hooks of the client add; nil: no probe was answered
+
 	keptUntil atomic.Int64 // when kept ends, in ns of Unix time; written with mu held
 
 	mu           sync.Mutex // guards the following
@@ -98,15 +101,6 @@ type Mailbox struct {
 	trouble      error       // why waiters must ask at intervals; nil: they need not
 	troubleTaken bool        // TakeTrouble has returned an error
 }
-
-// A kind of client, by the server that its subscriptions are with.
-type kind int
-
-const (
-	plain   kind = iota // the one server: it has them, or they are misplaced
-	cluster             // any node: each node forwards what is published
-	other               // not known
-)
 
 var mailboxes send.PerClient[Mailbox]
 
@@ -125,22 +119,15 @@ func Named(
 	client redis.UniversalClient, name string,
 	release func(lock *protocol.Lock, id string) *protocol.Release,
 ) *Mailbox {
-	b := &Mailbox{
+	_, cluster := send.Underlying(client).(*redis.ClusterClient)
+	return &Mailbox{
 		client:  client,
 		name:    name,
+		cluster: cluster,
 		release: release,
 		times:   defaults,
 		waiters: make(map[string]*Waiter),
 	}
-	switch client.(type) {
-	case *redis.Client:
-		b.kind = plain
-	case *redis.ClusterClient:
-		b.kind = cluster
-	default:
-		b.kind = other
-	}
-	return b
 }
 
 // Name returns the name, with which each ID of the mailbox begins.
@@ -180,16 +167,14 @@ func (b *Mailbox) Mute() bool { return b.cannotPublish.Load() }
 // Reaches reports whether the server of the locks reaches the mailbox, as far as
 // is known.
 func (b *Mailbox) Reaches() bool {
-	return b.open.Load() && (b.kind == cluster || b.direct.Load() || b.forwarded.Load())
+	return b.open.Load() && (b.cluster || b.direct.Load() || b.forwarded.Load())
 }
 
 // Subscription returns the number of the current subscription, counted from 1.
 // ask says that a request should ask its server whether it has a subscriber of
 // the mailbox.
 func (b *Mailbox) Subscription() (number int64, ask bool) {
-	number = b.subscription.Load()
-	ask = b.kind == other || b.kind == plain && b.direct.Load()
-	return number, ask && b.open.Load()
+	return b.subscription.Load(), !b.cluster && b.direct.Load() && b.open.Load()
 }
 
 // Trouble returns why waiters are not told of their grants, or nil.
@@ -216,9 +201,6 @@ func (b *Mailbox) TakeTrouble() error {
 func (b *Mailbox) deliver(n protocol.Notice) {
 	b.mu.Lock()
 	w := b.waiters[n.ID]
-	if w != nil && w.unseen && b.kind == other {
-		b.forwarded.Store(true)
-	}
 	b.mu.Unlock()
 	switch {
 	case w != nil:
@@ -230,6 +212,9 @@ func (b *Mailbox) deliver(n protocol.Notice) {
 
 // releaseOrphan releases a grant to an ID that is not registered.
 func (b *Mailbox) releaseOrphan(n protocol.Notice) {
+	if prefix := b.keyPrefix.Load(); prefix != nil { // the client will add it again
+		n.Key = strings.TrimPrefix(n.Key, *prefix)
+	}
 	lock, err := protocol.New(b.client, n.Key)
 	if err != nil { // another program sent the notice
 		return

@@ -81,17 +81,18 @@ func (b *Mailbox) unsubscribed(s *session, err error, pauses *backoff.Pauses) bo
 
 // listen subscribes, and takes in messages until the connection breaks or ctx
 // ends. It returns why it ended.
-func (b *Mailbox) listen(ctx context.Context, s *session) (err error) {
-	defer func() { // a hook of the client may panic
-		if v := recover(); v != nil {
-			err = fmt.Errorf("panic: %v", v)
-		}
-	}()
+func (b *Mailbox) listen(ctx context.Context, s *session) error {
 	// Without a bound, a client of Sentinels may look for the master for most of a minute.
 	connecting, cancel := context.WithTimeout(ctx, b.times.connect)
-	sub := b.client.Subscribe(connecting, protocol.Channel(b.name))
+	var sub *redis.PubSub
+	err := send.Guard(func() error {
+		sub = b.client.Subscribe(connecting, protocol.Channel(b.name))
+		return nil
+	})
 	late := connecting.Err()
-	cancel()
+	if cancel(); err != nil {
+		return err
+	}
 	defer sub.Close()
 	if late != nil {
 		return fmt.Errorf("no connection to subscribe by within %v: %w", b.times.connect, late)
@@ -99,11 +100,19 @@ func (b *Mailbox) listen(ctx context.Context, s *session) (err error) {
 	stop := context.AfterFunc(ctx, func() { sub.Close() }) // go-redis reads regardless of ctx
 	defer stop()
 	b.subscribed(s, sub)
+	return b.receiveAll(ctx, s, sub)
+}
 
+// receiveAll handles the messages of sub, and returns why it ended.
+func (b *Mailbox) receiveAll(ctx context.Context, s *session, sub *redis.PubSub) error {
 	limit, probed := b.times.patience, true // until the subscription is acknowledged
 	for {
 		receiving, cancel := context.WithTimeout(ctx, limit+b.times.connect) // it may connect first
-		message, err := sub.ReceiveTimeout(receiving, limit)
+		var message any
+		err := send.Guard(func() (err error) {
+			message, err = sub.ReceiveTimeout(receiving, limit)
+			return err
+		})
 		cancel()
 		if err != nil && (probed || !isTimeout(err)) {
 			return err
@@ -147,7 +156,7 @@ func (b *Mailbox) probe(ctx context.Context, s *session, sub *redis.PubSub) {
 	for _, prober := range b.probersOrClose(s, tries) {
 		soon, cancel := context.WithTimeout(ctx, b.times.patience/tries)
 		var answer <-chan error
-		answer, err = send.Wait(soon, func() error { return prober.Probe(ctx, b.name) })
+		answer, err = send.Wait(soon, func() error { return b.probeBy(ctx, prober) })
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return
@@ -167,6 +176,15 @@ func (b *Mailbox) probe(ctx context.Context, s *session, sub *redis.PubSub) {
 	}
 	b.mu.Unlock()
 	_ = sub.Close()
+}
+
+// probeBy sends one probe, and records the key prefix that its reply shows.
+func (b *Mailbox) probeBy(ctx context.Context, prober Prober) error {
+	prefix, err := prober.Probe(ctx, b.name)
+	if err == nil {
+		b.keyPrefix.Store(&prefix)
+	}
+	return err
 }
 
 // probersOrClose returns the probers of at most limit waiters, chosen at random.
@@ -218,15 +236,13 @@ func (b *Mailbox) probeArrived(s *session, subscribers int64) error {
 	}
 	s.fresh = false
 	b.trouble = nil
-	if b.kind == plain && subscribers == 0 && !s.acceptMisplaced {
+	if !b.cluster && subscribers == 0 && !s.acceptMisplaced {
 		if b.countMisplacedLocked(s); !s.acceptMisplaced {
 			return errMisplaced
 		}
 	}
 	b.direct.Store(subscribers > 0 && !s.acceptMisplaced)
-	if b.kind != other {
-		b.forwarded.Store(!b.direct.Load())
-	}
+	b.forwarded.Store(!b.direct.Load())
 	if !b.open.Swap(true) {
 		told = b.inOrderLocked()
 	}

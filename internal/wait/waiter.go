@@ -19,7 +19,6 @@ type Waiter struct {
 	// Guarded by the mailbox's mu.
 	prober Prober // of the lock that it last waited for; nil: it never waited
 	waits  bool   // false: it is only registered, for it holds the lock
-	unseen bool   // the lock's server has no subscriber of the mailbox
 }
 
 // A Signal tells a waiter that it was granted the lock, for its request of that
@@ -30,7 +29,7 @@ type Signal struct{ Round, Token int64 }
 // A Prober sends the mailbox a message by the server that would tell it of a
 // grant.
 type Prober interface {
-	Probe(ctx context.Context, mailbox string) error
+	Probe(ctx context.Context, mailbox string) (keyPrefix string, err error)
 }
 
 // Register registers id until it leaves, and has hear called with each signal. hear must not
@@ -107,25 +106,23 @@ func (w *Waiter) leaveLocked() {
 // of a later one.
 func (w *Waiter) TakeRefusal(refusal protocol.Grant, subscription int64) (told bool) {
 	b := w.mailbox
-	b.mu.Lock()
-	w.unseen = !refusal.Subscribed
-	var misplaced *redis.PubSub
-	if w.unseen && b.subscription.Load() == subscription {
-		misplaced = b.misplacedLocked()
+	if refusal.Subscribed {
+		return true
 	}
-	b.mu.Unlock()
-	if misplaced != nil {
-		_ = misplaced.Close() // serve goes on with another
+	if sub := b.misplaced(subscription); sub != nil {
+		_ = sub.Close() // serve goes on with another
 	}
-	return refusal.Subscribed || b.forwarded.Load()
+	return b.forwarded.Load()
 }
 
-// misplacedLocked records that the current subscription is misplaced, if the
-// mailbox took it for direct. It returns the subscription if it is to be
-// closed, and nil otherwise.
-func (b *Mailbox) misplacedLocked() *redis.PubSub {
+// misplaced records that the subscription of that number is misplaced, if it is the
+// current one and the mailbox took it for direct. It returns the subscription if
+// it is to be closed, and nil otherwise.
+func (b *Mailbox) misplaced(subscription int64) *redis.PubSub {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	s := b.session
-	if b.kind != plain || !b.direct.Load() || s == nil {
+	if b.cluster || b.subscription.Load() != subscription || !b.direct.Load() || s == nil {
 		return nil
 	}
 	b.countMisplacedLocked(s)

@@ -1,0 +1,118 @@
+package redistest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// This file has what programs make of their clients: hooks that put a prefix in
+// front of keys, written in several ways, and types that wrap a client.
+
+// A Variant returns a client that behaves like client, and puts prefix in front
+// of the keys of scripts. It may add a hook to client.
+type Variant func(client redis.UniversalClient, prefix string) redis.UniversalClient
+
+// Variants has each Variant by its name.
+var Variants = map[string]Variant{
+	"hook": Prefixed,
+	"hook that restores the keys": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		c.AddHook(restoring(prefix))
+		return c
+	},
+	"hook without pipelines": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		c.AddHook(Hook{Process: prefixing(prefix).Process})
+		return c
+	},
+	"wrapped client with a hook": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		return wrapper{Prefixed(c, prefix)}
+	},
+	"wrapper with its own methods": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		return &overriding{c, prefix}
+	},
+	"AutoPipeliner with a hook": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		auto, err := Prefixed(c, prefix).AutoPipeline()
+		if err != nil {
+			panic(err) // only a Ring has none
+		}
+		return auto
+	},
+}
+
+// A wrapper has only the methods of the interface.
+type wrapper struct{ redis.UniversalClient }
+
+// Prefixed adds the usual hook to client, which changes each command in place.
+func Prefixed(client redis.UniversalClient, prefix string) redis.UniversalClient {
+	client.AddHook(prefixing(prefix))
+	return client
+}
+
+func addPrefix(prefix string, cmds ...redis.Cmder) {
+	for _, cmd := range cmds {
+		if !IsScript(cmd) {
+			continue
+		}
+		args := cmd.Args()
+		for i := range args[2].(int) {
+			args[3+i] = fmt.Sprint(prefix, args[3+i])
+		}
+	}
+}
+
+func prefixing(prefix string) Hook {
+	return Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			addPrefix(prefix, cmd)
+			return next(ctx, cmd)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			addPrefix(prefix, cmds...)
+			return next(ctx, cmds)
+		},
+	}
+}
+
+// restoring is prefixing, and leaves no trace in the commands.
+func restoring(prefix string) Hook {
+	inner := prefixing(prefix)
+	return Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			defer copy(cmd.Args(), slices.Clone(cmd.Args()))
+			return inner.Process(ctx, cmd, next)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			for _, cmd := range cmds {
+				defer copy(cmd.Args(), slices.Clone(cmd.Args()))
+			}
+			return inner.Pipeline(ctx, cmds, next)
+		},
+	}
+}
+
+// An overriding client adds the prefix in its own Process and Pipeline.
+type overriding struct {
+	redis.UniversalClient
+	prefix string
+}
+
+func (c *overriding) Process(ctx context.Context, cmd redis.Cmder) error {
+	addPrefix(c.prefix, cmd)
+	return c.UniversalClient.Process(ctx, cmd)
+}
+
+func (c *overriding) Pipeline() redis.Pipeliner {
+	return overridingPipeline{c.UniversalClient.Pipeline(), c.prefix}
+}
+
+type overridingPipeline struct {
+	redis.Pipeliner
+	prefix string
+}
+
+func (p overridingPipeline) Exec(ctx context.Context) ([]redis.Cmder, error) {
+	addPrefix(p.prefix, p.Cmds()...)
+	return p.Pipeliner.Exec(ctx)
+}

@@ -1,0 +1,131 @@
+package send_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// These tests pin what the package takes from go-redis beyond its documentation.
+
+type (
+	byInterface struct{ redis.UniversalClient }
+	byPointer   struct{ *redis.Client }
+	unexported  interface{ redis.UniversalClient }
+	hidden      struct{ unexported }
+	nested      struct{ byInterface }
+	withReplica struct {
+		replica *redis.Client
+		*byPointer
+	}
+)
+
+func TestUnderlying(t *testing.T) {
+	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
+	cluster := redis.NewClusterClient(&redis.ClusterOptions{})
+	defer client.Close()
+	defer cluster.Close()
+	auto := func(c redis.UniversalClient) redis.UniversalClient {
+		auto, err := c.AutoPipeline()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return auto
+	}
+	empty, cyclic := new(byInterface), new(byInterface)
+	cyclic.UniversalClient = cyclic
+	for name, c := range map[string]struct{ outer, want redis.UniversalClient }{
+		"plain":                    {client, client},
+		"embedded interface":       {byInterface{cluster}, cluster},
+		"embedded pointer":         {&byPointer{client}, client},
+		"unexported field":         {hidden{client}, client},
+		"nested":                   {&nested{byInterface{hidden{cluster}}}, cluster},
+		"beside a named field":     {withReplica{new(redis.Client), &byPointer{client}}, client},
+		"AutoPipeliner":            {auto(client), client},
+		"wrapped AutoPipeliner":    {byInterface{auto(cluster)}, cluster},
+		"nothing embedded":         {empty, empty},
+		"a type that holds itself": {cyclic, cyclic},
+	} {
+		if got := send.Underlying(c.outer); got != c.want {
+			t.Errorf("%s: got a %T, want the %T", name, got, c.want)
+		}
+	}
+}
+
+// A change of a clone's options takes effect, and leaves the user's client alone.
+// The clone has the user's hooks and connections.
+func TestClone(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*redis.Options)
+		want   time.Duration
+	}{
+		"none":     {func(*redis.Options) {}, 3 * time.Second},
+		"deadline": {func(o *redis.Options) { o.ContextTimeoutEnabled = true }, time.Second},
+		"timeout":  {func(o *redis.Options) { o.ReadTimeout = 4 * time.Second }, 4 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client(func(o *redis.Options) {
+					o.ReadTimeout, o.WriteTimeout, o.MaxRetries = 3*time.Second, time.Minute, -1
+				})
+				redistest.Prefixed(client, "app:")
+				clone := send.Clone(client, c.change)
+				got := clone.Eval(t.Context(), "return KEYS[1]", []string{"key"}).Val()
+				if got != "app:key" || client.PoolStats().IdleConns != 1 {
+					t.Errorf("the clone sends %q, and the client has %+v", got, client.PoolStats())
+				}
+				if got := clone.Options().WriteTimeout; got != time.Minute {
+					t.Errorf("the clone's WriteTimeout is %v", got)
+				}
+				if took := timeOut(t, clone); took != c.want {
+					t.Errorf("the clone gives up after %v, want %v", took, c.want)
+				}
+				if took := timeOut(t, client); took != 3*time.Second {
+					t.Errorf("the client gives up after %v, want its ReadTimeout", took)
+				}
+			})
+		})
+	}
+}
+
+// timeOut returns how long client waits for an answer that does not come, under
+// a context of a second.
+func timeOut(t *testing.T, client *redis.Client) time.Duration {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	began := time.Now()
+	if err := client.Do(ctx, "blpop", "empty", 10).Err(); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("BLPOP: %v", err)
+	}
+	return time.Since(began)
+}
+
+// To find out what the hooks do, the package shows them commands whose context
+// has ended. go-redis sends none of those.
+func TestDryRunsAreNotSent(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := redistest.Prefixed(s.Client(), "app:")
+		client.Ping(t.Context()) // both pools get a connection
+		_, _ = client.Pipelined(t.Context(), ping)
+		before := s.Mini.CommandCount()
+		for range 3 {
+			r := send.Together(t.Context(), client, []send.Command{send.Echo("key")})[0]
+			if r.Reply != "app:key" {
+				t.Errorf("the server has seen %v, %v", r.Reply, r.Err)
+			}
+		}
+		if sent := s.Mini.CommandCount() - before; sent != 3 {
+			t.Errorf("the server got %d commands, want 3", sent)
+		}
+	})
+}
+
+func ping(pipe redis.Pipeliner) error { return pipe.Ping(context.Background()).Err() }

@@ -1,0 +1,164 @@
+package send
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// go-redis has no option for a key prefix, so programs add one with a hook. That
+// is safe as long as each command passes the hook exactly once. This file deals
+// with the cases in which the library has to know what the hook does.
+
+// A Refusal is the error of a command that was not sent, because it would not be
+// safe through this client. Retrying does not help.
+type Refusal struct{ Problem, Advice string }
+
+func (r Refusal) Error() string { return r.Problem }
+
+var (
+	errNodesSkipHooks = Refusal{
+		"the ClusterClient rewrites keys, and WAIT has to go through the client of one node, " +
+			"which does not",
+		"with WithReplicas on a Cluster, put the prefix into the lock's key, " +
+			"and use a client without that hook",
+	}
+	errPipelinesSkipHooks = Refusal{
+		"the client rewrites the keys of single commands, but not those in pipelines, " +
+			"which WithReplicas needs",
+		"rewrite keys in ProcessPipelineHook too",
+	}
+)
+
+// A rewrite is an example of what the hooks of a client did to a key.
+type rewrite struct {
+	key, sent string
+	pipelined atomic.Pointer[string] // what they make of key in a pipeline; nil: not known
+}
+
+// changes reports whether r shows that hooks rewrite keys.
+func (r *rewrite) changes() bool { return r != nil && r.sent != r.key }
+
+// noteRewrite records what the hooks have made of key, the first key of cmd. It
+// keeps the first example in which they changed it.
+func (d *direct) noteRewrite(key string, cmd redis.Cmder) {
+	old := d.rewrite.Load()
+	if sent := firstKeyOf(cmd); old == nil || !old.changes() && sent != key {
+		d.rewrite.CompareAndSwap(old, &rewrite{key: key, sent: sent})
+	}
+}
+
+// firstKeyOf returns the first key of a script, as the hooks have left it.
+func firstKeyOf(cmd redis.Cmder) string {
+	switch key := cmd.Args()[FirstKey].(type) {
+	case string:
+		return key
+	case []byte:
+		return string(key)
+	default:
+		return fmt.Sprint(key)
+	}
+}
+
+// asSent guesses the name that key has on the server. The guess is for scheduling
+// only: it misses a hook that changes a copy of the command.
+func (d *direct) asSent(key string) string {
+	if r := d.rewrite.Load(); r.changes() {
+		if prefix, ok := strings.CutSuffix(r.sent, r.key); ok {
+			return prefix + key
+		}
+	}
+	return key
+}
+
+// echo returns a command whose reply is key as the server sees it.
+func echo(key string) Command {
+	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: Once}
+}
+
+// pipelinesRewriteAlike reports whether a pipeline would lock the same keys as
+// Process. It would not if a hook implements only ProcessHook. To find out, it
+// shows the hooks a command whose context has ended, which go-redis does not send.
+func (d *direct) pipelinesRewriteAlike(key string) bool {
+	if d.rewrite.Load() == nil {
+		d.process(ended, echo(key))
+	}
+	r := d.rewrite.Load()
+	if !r.changes() {
+		return true
+	}
+	if r.pipelined.Load() == nil {
+		example := echo(r.key)
+		cmd := example.build(ended)
+		if IsPanic(execute(ended, d.client, []redis.Cmder{cmd})) {
+			return false
+		}
+		r.pipelined.Store(new(firstKeyOf(cmd)))
+	}
+	return *r.pipelined.Load() == r.sent
+}
+
+// processEach stands in for a pipeline of a client whose pipelines must not be used.
+func (d *direct) processEach(ctx context.Context, commands []Command, copies []*Copies) []Result {
+	results := make([]Result, len(commands))
+	for i, c := range commands {
+		if len(copies) > 0 {
+			results[i].Err = NotSent(errPipelinesSkipHooks)
+		} else {
+			results[i] = d.process(ctx, c)
+		}
+	}
+	return results
+}
+
+// checkNode returns an error unless key has the same name on the server through
+// node as through the user's client. A ClusterClient cannot send WAIT behind a
+// command, so those go through the client of a node, and skip the hooks of the
+// ClusterClient. A client that has never rewritten a key is checked once.
+func (d *direct) checkNode(ctx context.Context, node *redis.Client, key string) error {
+	if d.nodesChecked.Load() && !d.rewrite.Load().changes() {
+		return nil
+	}
+	byClient := d.Send(ctx, echo(key))
+	if byClient.Err != nil {
+		return NotSent(byClient.Err)
+	}
+	if byClient.Reply == key {
+		d.nodesChecked.Store(true)
+		return nil
+	}
+	byNode := d.pipeline(ctx, node, []Command{echo(key)}, nil)[0] // the hook may be the node's
+	if Lost(byNode.Err) {
+		return NotSent(byNode.Err)
+	}
+	if byNode.Reply != byClient.Reply {
+		return NotSent(errNodesSkipHooks)
+	}
+	return nil
+}
+
+// KeyPrefix returns what client puts in front of key. It asks the server. If the
+// server refuses, as it does when the user may not access key, the answer is what
+// the hooks are known to do.
+func KeyPrefix(ctx context.Context, client redis.UniversalClient, key string) (string, error) {
+	d := directOf(client)
+	r := d.Send(ctx, echo(key))
+	if Lost(r.Err) {
+		return "", r.Err
+	}
+	sent, ok := r.Reply.(string)
+	if !ok {
+		sent = d.asSent(key)
+	}
+	prefix, ok := strings.CutSuffix(sent, key)
+	if !ok {
+		return "", Refusal{
+			fmt.Sprintf("the client rewrites %q to %q, and only a prefix can be undone", key, sent),
+			"use a client without that hook",
+		}
+	}
+	return prefix, nil
+}

@@ -1,0 +1,67 @@
+package send
+
+import (
+	"reflect"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// Underlying returns the go-redis client that client embeds, at any depth, or
+// that an AutoPipeliner is made from. If there is none, it returns client.
+//
+// The result is for questions that redis.UniversalClient has no method for: which
+// node has a key, how large the pool is, whether the client is a Ring. Commands
+// must not be sent through it, because client may override Process or Pipeline.
+func Underlying(client redis.UniversalClient) redis.UniversalClient {
+	switch client.(type) {
+	case *redis.Client, *redis.ClusterClient:
+		return client
+	}
+	const deepest = 16 // a type may embed a pointer to itself
+	if inner := innermost(reflect.ValueOf(client), deepest); inner != nil {
+		return inner
+	}
+	return client
+}
+
+var autoPipeliner = reflect.TypeFor[redis.AutoPipeliner]()
+
+// innermost returns the first client of package redis that v is or embeds, or nil.
+func innermost(v reflect.Value, depth int) redis.UniversalClient {
+	for v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer {
+		v = v.Elem()
+	}
+	if v.Kind() != reflect.Struct || depth == 0 {
+		return nil
+	}
+	if !v.CanAddr() {
+		copied := reflect.New(v.Type()).Elem()
+		copied.Set(v)
+		v = copied
+	}
+	if t := v.Type(); t.PkgPath() == autoPipeliner.PkgPath() && t != autoPipeliner {
+		client, _ := v.Addr().Interface().(redis.UniversalClient)
+		return client
+	}
+	for field, value := range v.Fields() {
+		if !delegatesTo(v.Type(), field) {
+			continue
+		}
+		readable := reflect.NewAt(field.Type, value.Addr().UnsafePointer()).Elem() // also if unexported
+		if client := innermost(readable, depth-1); client != nil {
+			return client
+		}
+	}
+	return nil
+}
+
+// delegatesTo reports whether a struct of type t may get the methods of a client
+// from field. Named fields of the user's types are not read: a mutex may guard them.
+func delegatesTo(t reflect.Type, field reflect.StructField) bool {
+	if t == autoPipeliner {
+		return field.Type.Implements(reflect.TypeFor[redis.UniversalClient]())
+	}
+	pipelines := reflect.TypeFor[interface{ Pipeline() redis.Pipeliner }]()
+	return field.Anonymous &&
+		(field.Type.Implements(pipelines) || reflect.PointerTo(field.Type).Implements(pipelines))
+}
