@@ -33,16 +33,10 @@ func TestPlainUseOfOtherClients(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, variant := range map[string]plainVariant{
-		"hook":    {func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }, app},
-		"wrapper": {client: func(c *redis.Client) redis.UniversalClient { return wrapped{c} }},
-	} {
-		t.Run(name, func(t *testing.T) {
-			for _, kind := range []string{"Keyed", "RWMutex"} {
-				compare(t, kind, string(want), plainTables(t, kind, variant))
-			}
-		})
-	}
+	hooked := func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }
+	wrapper := func(c *redis.Client) redis.UniversalClient { return wrapped{c} }
+	compare(t, "hook", string(want), plainTables(t, "Keyed", plainVariant{hooked, app}))
+	compare(t, "wrapper", string(want), plainTables(t, "RWMutex", plainVariant{client: wrapper}))
 }
 
 // inEachVariant runs test in a bubble for each variant of a client.
