@@ -54,6 +54,7 @@ type Vote struct {
 	Before    int64     // if Granted: the fence before; 0: there was none
 	Low       bool      // neither: the token is not above Floor
 	Floor     int64     // of the server, if Low
+	Held      bool      // if Low: the ID has the lock there by an earlier grant, up to Floor
 	Forgotten bool      // neither: the Memory is another by now
 	Now       time.Time // by the server's clock; zero: it did not say
 }
@@ -94,12 +95,13 @@ func voted(reply any, token int64) (Vote, error) {
 	switch len(parts) {
 	case 1:
 		return Vote{Forgotten: true}, nil
-	case 2:
+	case 3:
 		now, ok := parts[0].(int64)
 		text, _ := parts[1].(string)
 		floor, err := strconv.ParseInt(text, 10, 64)
 		if ok && err == nil {
-			return Vote{Low: true, Floor: floor, Now: time.UnixMicro(now)}, nil
+			held := parts[2] == int64(1)
+			return Vote{Low: true, Floor: floor, Held: held, Now: time.UnixMicro(now)}, nil
 		}
 	case 6:
 		now, ok := parts[5].(int64)

@@ -1,8 +1,11 @@
 package quorum
 
 import (
+	"slices"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/wait"
 )
 
@@ -18,6 +21,8 @@ import (
 //  4. Any other message is a hint. The waiter asks when a majority has told it. If fewer have,
 //     it asks after patience, unless a majority still has the lock taken. Otherwise waiters would
 //     take turns on a server that the holder does not reach, and wake each other without end.
+//  5. A waiter returns a hand-off that no majority confirms in time. Otherwise the winner's
+//     lease would stay on a bare majority, and the next waiter could not use that server.
 
 // patience is for how long a waiter that one server has told waits for others.
 const patience = 2 * time.Millisecond
@@ -40,25 +45,39 @@ type hearing struct {
 // withdrawn is the handedOff of a server that gets back what it has granted.
 const withdrawn = -1
 
-// hear takes in what the server tells the ID. While the ID holds the lock, that counts at once:
-// others ask for the lock, or the mailbox with the server is broken.
+// hear handles a message from the server, and passes it on if it concerns the lock's user.
 func (p *post) hear(s wait.Signal) {
-	x, tell := p.id, false
+	if s, tell := p.handle(s); tell {
+		p.id.tell(s)
+	}
+}
+
+// handle returns the signal that follows from s, if any. While the ID holds the lock, one server
+// suffices: others ask for the lock, or the mailbox with the server is broken.
+func (p *post) handle(s wait.Signal) (_ wait.Signal, tell bool) {
+	x := p.id
 	x.quorum.mu.Lock()
+	defer x.quorum.mu.Unlock()
 	switch {
 	case x.want == gone:
+		return s, false
 	case s.Round > 0 && p.countLocked(s):
-		tell = true
+		return s, true
 	case x.want != holds:
-		tell, s = p.wakeLocked(), wait.Signal{}
-	case s.Round == 0: // else it is of the same hand-off
-		broke := s == wait.Signal{} && !p.server.box.Open()
-		tell = !broke || !x.quorum.mailbox.Open() // else the other servers tell it
+		if s.Round > 0 && x.ballot != nil {
+			p.returnLaterLocked(s.Token + x.ballot.Reserve)
+			p.stepLocked()
+		}
+		return wait.Signal{}, p.wakeLocked()
+	case s.Round > 0: // of the same hand-off
+		return s, false
 	}
-	x.quorum.mu.Unlock()
-	if tell {
-		x.tell(s)
+	if p.lacksLease() { // a refused refill has queued the ID, so the server may be free now
+		p.due = time.Time{}
+		p.stepLocked()
 	}
+	broke := s == wait.Signal{} && !p.server.box.Open()
+	return s, !broke || !x.quorum.mailbox.Open() // else the other servers tell it
 }
 
 // countLocked counts a hand-off by the server. It reports whether the ID has the lock by that.
@@ -71,8 +90,25 @@ func (p *post) countLocked(s wait.Signal) bool {
 	if x.want == holds || !x.most(func(p *post) bool { return p.handedOff == s.Token }) {
 		return false
 	}
+	fence := s.Token + x.ballot.Reserve
+	if slices.ContainsFunc(x.posts, func(p *post) bool { return p.revocable >= fence }) {
+		return false // the waiter is woken, and its ballot has a higher token
+	}
 	x.holdLocked(s.Token)
 	return true
+}
+
+// returnLaterLocked schedules the concession of a hand-off that raised the server's fence to
+// fence. It is not sent if the ID gets the lock first. The other servers need longer to
+// confirm the hand-off the farther away they are.
+func (p *post) returnLaterLocked(fence int64) {
+	x := p.id
+	if p.undo != nil && p.undo.Only >= fence { // it returns this grant, or a later one
+		return
+	}
+	p.undo = &protocol.Concession{Request: x.ballot.Request, Only: fence}
+	timeout := min(splitTimeout+latency(x.quorum.servers), bound(x.ballot.TTL))
+	p.due, p.pauses = time.Now().Add(timeout), backoff.Pauses{}
 }
 
 // wakeLocked reports whether the waiter is to ask now: enough servers have told it something.
@@ -83,24 +119,32 @@ func (p *post) wakeLocked() bool {
 		x.calmLocked()
 		return true
 	}
-	if x.late == nil {
-		x.late = time.AfterFunc(patience, x.wakeLate)
-	}
+	x.wakeSoonLocked()
 	return false
 }
 
-// wakeLate wakes a waiter that too few servers have told, if a majority may have the lock free. A
-// server has not if it has refused the waiter, and told it nothing since.
-func (x *ID) wakeLate() {
+// wakeSoonLocked wakes the waiter after patience, if a majority may have the lock free then.
+func (x *ID) wakeSoonLocked() {
+	if x.late != nil || x.tell == nil {
+		return
+	}
+	x.late = time.AfterFunc(patience, func() {
+		if x.wakesLate() {
+			x.tell(wait.Signal{})
+		}
+	})
+}
+
+// wakesLate reports whether a majority may have the lock free. A server has not if it has
+// refused the waiter, and told it nothing since.
+func (x *ID) wakesLate() bool {
 	x.quorum.mu.Lock()
+	defer x.quorum.mu.Unlock()
 	wakes := x.late != nil && x.most(func(p *post) bool { return p.woken || !p.refused })
 	if x.late = nil; wakes {
 		x.calmLocked()
 	}
-	x.quorum.mu.Unlock()
-	if wakes {
-		x.tell(wait.Signal{})
-	}
+	return wakes
 }
 
 // calmLocked forgets that servers have woken the waiter.

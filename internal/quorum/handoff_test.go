@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,7 +50,8 @@ func TestHandOffsOfAMajority(t *testing.T) {
 					if p := x.posts[each.server]; each.signal.Round != back {
 						p.hear(each.signal)
 					} else {
-						p.happens(func() { p.undo = x.ballot.concession(protocol.Vote{}) })
+						undo := x.ballot.concession(protocol.Vote{})
+						p.happens(func() { p.undo, p.due = undo, time.Time{} })
 					}
 				}
 				grants := 0
@@ -77,6 +79,84 @@ func TestWakesAfterAHandOff(t *testing.T) {
 		s.expect(time.Second, "ballot", "other") // and no refill
 		if s := <-told; s != grant || len(told) > 0 {
 			t.Errorf("the waiter is told %+v, and %d signals more", s, len(told))
+		}
+	})
+}
+
+// A concession that was not answered may still run. It would remove a lease that
+// has its token, so later hand-offs of that token only wake the waiter.
+func TestPromiseAReturnedHandOffIsNoLease(t *testing.T) {
+	for name, fault := range map[string]func() error{"in flight": delay(time.Second), "lost": breaks} {
+		t.Run(name, func(t *testing.T) {
+			onStage(t, func(t *testing.T, s *stage) {
+				x, told := s.newWaiter()
+				s.meets("release", fault)
+				grant := wait.Signal{Round: 2, Token: time.Now().Add(time.Second).UnixMicro()}
+				x.posts[2].hear(grant)
+				s.expect(splitTimeout, "ballot release", "other")
+				x.posts[0].hear(grant)
+				x.posts[1].hear(grant)
+				if got := <-told; got != (wait.Signal{}) || len(told) > 0 {
+					t.Errorf("the waiter receives %+v, and %d more signals", got, len(told))
+				}
+				s.servers[0].Del("k")
+				s.servers[1].Del("k")
+				if g := s.ask("a", 3, true); g.Token <= grant.Token {
+					t.Errorf("the waiter holds token %d, and returned %d", g.Token, grant.Token)
+				}
+				s.release("a")
+			})
+		})
+	}
+}
+
+// The message of a minority's hand-off is lost. The waiter's next ballot finds
+// the grant and returns it, even if its token is too low for that server.
+func TestUnheardHandOffIsReturned(t *testing.T) {
+	onStage(t, func(t *testing.T, s *stage) {
+		s.take(0, 1)
+		fence := strconv.FormatInt(time.Now().Add(time.Second).UnixMicro(), 10)
+		for key, value := range map[string]string{"k": "a", "warlock:{k}:fence": fence} {
+			if err := s.servers[2].Set(key, value); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s.ask("a", 2, false)
+		s.expect(splitTimeout-1, "ballot", "a")
+		s.expect(1, "release", "")
+	})
+}
+
+// A hand-off and the refusal before it travel on different connections, and may
+// arrive in either order.
+func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
+	onStage(t, func(t *testing.T, s *stage) {
+		s.meets("ballot", delay(time.Millisecond))
+		x, _ := s.newWaiter()
+		x.posts[2].hear(wait.Signal{Round: 2, Token: 9})
+		s.expect(splitTimeout, "ballot release", "other")
+	})
+}
+
+// A panic in the package's own code leaves the mutex unlocked.
+func TestPanicLeavesTheMutexUnlocked(t *testing.T) {
+	onStage(t, func(t *testing.T, s *stage) {
+		x, _ := s.newWaiter()
+		posts := x.posts
+		for name, f := range map[string]func(){
+			"hear":      func() { posts[0].hear(wait.Signal{}) },
+			"wakesLate": func() { x.late = time.NewTimer(time.Hour); x.wakesLate() },
+		} {
+			x.posts = nil // both index it
+			func() {
+				defer func() { _ = recover() }()
+				f()
+				t.Errorf("%s did not panic", name)
+			}()
+			if x.posts = posts; !s.quorum.mu.TryLock() {
+				t.Errorf("%s left the mutex locked", name)
+			}
+			s.quorum.mu.Unlock()
 		}
 	})
 }

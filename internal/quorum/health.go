@@ -20,10 +20,11 @@ type health struct {
 	pauses   backoff.Pauses
 	rests    time.Time // until then the server is left alone, for failure
 	failure  error
-	underway []*lateness // the requests, the oldest first
-	heard    time.Time   // when the server last answered a request
-	ails     time.Time   // since when the server has not voted; zero: it votes
-	reported time.Time   // when that was last reported; zero: it was not
+	underway []*lateness   // the requests, the oldest first
+	heard    time.Time     // when the server last answered a request
+	trip     time.Duration // how long that request took
+	ails     time.Time     // since when the server has not voted; zero: it votes
+	reported time.Time     // when that was last reported; zero: it was not
 }
 
 // A lateness is a request that is under way. The server is late with it from due on.
@@ -85,6 +86,24 @@ func (h *health) trouble(now time.Time) error {
 	return h.failure
 }
 
+// tripsPerAnswer is how many round trips an answer may take: a ballot may have
+// to wait for the previous request of its ID, and then for a concession.
+const tripsPerAnswer = 3
+
+// latency returns how long the server may need to answer, judging by its last
+// round trip. It returns 0 if the server has failed or has been silent for
+// longer than that, because waiting for it is pointless.
+func (h *health) latency(now time.Time) time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	d := tripsPerAnswer * h.trip
+	silent := len(h.underway) > 0 && now.Sub(h.underway[0].began) > d && now.Sub(h.heard) > d
+	if h.failure != nil || silent {
+		return 0
+	}
+	return d
+}
+
 // isLateLocked reports whether the server is late with its oldest requests.
 func (h *health) isLateLocked(now time.Time) bool {
 	if len(h.underway) < mostLate || now.Sub(h.heard) <= silence {
@@ -115,7 +134,7 @@ func (h *health) end(l *lateness, err error) {
 	}
 	if !send.Lost(err) || errors.Is(err, protocol.ErrNotHeld) || protocol.Permanent(err) {
 		h.pauses, h.failure, h.rests = backoff.Pauses{}, nil, time.Time{}
-		h.heard = time.Now()
+		h.heard, h.trip = time.Now(), time.Since(l.began)
 		return
 	}
 	h.rests, h.failure = time.Now().Add(h.pauses.Full()), err

@@ -19,12 +19,13 @@ type ID struct {
 	ttl    time.Duration // the longest that it asked for: a grant, or a place, lives no longer
 	posts  []*post       // by server
 
-	want        want
-	ballot      *ballot          // the last; nil: there was none
-	token       int64            // of holds: a majority has granted that token
-	lease       protocol.Renewal // of holds: what a majority has
-	refillUntil time.Time        // of holds: other servers are told of the lease until then
-	release     *release         // of gone
+	want    want
+	asked   time.Time        // when its last request began
+	ballot  *ballot          // the last; nil: there was none
+	token   int64            // of holds: a majority has granted that token
+	lease   protocol.Renewal // of holds: what a majority has
+	expires time.Time        // of holds: the earliest time at which that can expire
+	release *release         // of gone
 
 	awaited func() bool   // what a caller waits for; nil: none waits
 	reached chan struct{} // closed when awaited reports true
@@ -81,16 +82,18 @@ func (x *ID) holdLocked(token int64) {
 	for _, p := range x.posts {
 		p.soonLocked()
 	}
-	x.leaseLocked(protocol.Renewal{ID: x.name, Mode: b.Mode, Token: token + b.Reserve, TTL: b.TTL})
+	x.expires = time.Time{}
+	r := protocol.Renewal{ID: x.name, Mode: b.Mode, Token: token + b.Reserve, TTL: b.TTL}
+	x.leaseLocked(r, x.asked)
 }
 
-// refillShare is the share of its ttl for which a lease is told to servers that
-// lack it. By then it is renewed, or its holder may have lost it.
-const refillShare = 3
-
-// leaseLocked takes in that a majority has the lease r from now on.
-func (x *ID) leaseLocked(r protocol.Renewal) {
-	x.lease, x.refillUntil = r, time.Now().Add(r.TTL/refillShare)
+// leaseLocked records that a majority has the lease r, by a request that was
+// sent at sent. Like a server, it never shortens the lease.
+func (x *ID) leaseLocked(r protocol.Renewal, sent time.Time) {
+	x.lease = r
+	if expires := sent.Add(r.TTL); expires.After(x.expires) {
+		x.expires = expires
+	}
 	x.wantLocked(holds)
 }
 
@@ -107,17 +110,22 @@ func (x *ID) awaitLocked(ctx context.Context, within time.Duration, reached func
 	}
 	done := make(chan struct{})
 	x.awaited, x.reached = reached, done
-	x.quorum.mu.Unlock()
-	select {
-	case <-done:
-	case <-ctx.Done():
-	case <-time.After(within):
-	}
-	x.quorum.mu.Lock()
+	x.quorum.sleepLocked(ctx, within, done)
 	if x.awaited = nil; reached() {
 		return nil
 	}
 	return cmp.Or(ctx.Err(), errBound)
+}
+
+// sleepLocked frees mu until done is closed, ctx ends or d has passed.
+func (q *Quorum) sleepLocked(ctx context.Context, d time.Duration, done <-chan struct{}) {
+	q.mu.Unlock()
+	defer q.mu.Lock() // the caller's deferred Unlock also runs after a panic
+	select {
+	case <-done:
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
 }
 
 // changedLocked wakes the caller that waits, if its wait is over.

@@ -350,14 +350,25 @@ func (q *Quorum) recollect(ctx context.Context, s *server) (protocol.Recollectio
 	if said.Hidden != nil && !q.persistent {
 		return said, protocol.Hopeless(said.Hidden.Error(), adviceOn(said.Hidden))
 	}
-	s.mu.Lock()
-	s.said.Run = said.Run
-	if q.persistent {
-		s.said = protocol.Recollection{Run: said.Run}
-		s.learned = time.Now()
-	}
-	s.mu.Unlock()
+	q.setRun(s, said.Run)
 	return said, q.compare(s, said.Run)
+}
+
+// setRun records the run ID of s. Of a persistent server nothing else is needed.
+func (q *Quorum) setRun(s *server, run string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.said.Run = run
+	if q.persistent {
+		s.said, s.learned = protocol.Recollection{Run: run}, time.Now()
+	}
+}
+
+// run returns the run ID that s last reported.
+func (s *server) run() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.said.Run
 }
 
 // adviceOn returns what a user can do about a server that hides its run ID, for that reason.
@@ -375,10 +386,7 @@ func (q *Quorum) compare(s *server, run string) error {
 		return nil
 	}
 	for _, other := range q.servers {
-		other.mu.Lock()
-		twin := other != s && other.said.Run == run
-		other.mu.Unlock()
-		if twin {
+		if other != s && other.run() == run {
 			q.twins.Store(new(fmt.Sprintf("%v and %v are one server", s, other)))
 			return q.mismatch()
 		}

@@ -27,6 +27,10 @@ type post struct {
 	missed  bool                 // it has not carried out the last renewal, or refill
 	shunned time.Time            // until then it may carry out a lost concession of a reader
 
+	// revocable is the highest fence named by a concession that is in flight, or whose reply
+	// was lost. That concession may yet run, so the ID must not hold the lock up to that token.
+	revocable int64
+
 	// When the next request is made.
 	busy      bool      // a request is under way
 	follows   bool      // the server has not answered the release of an earlier ID yet
@@ -52,10 +56,13 @@ func (p *post) stepLocked() {
 		p.voteLocked(x.ballot)
 	case x.want == waits && p.undo != nil:
 		p.whenDueLocked(p.concedeLocked)
-	case x.want == holds && (p.granted != x.token || p.missed) && time.Now().Before(x.refillUntil):
+	case x.want == holds && p.lacksLease() && time.Now().Before(x.expires):
 		p.whenDueLocked(p.refillLocked)
 	}
 }
+
+// lacksLease reports whether the server may not have the lease that the ID holds.
+func (p *post) lacksLease() bool { return p.granted != p.id.token || p.missed }
 
 // sendLocked makes a request in the background. It calls take with the error,
 // and with mu held.
@@ -129,7 +136,7 @@ func (p *post) noteLocked(r protocol.Request, answer protocol.Grant, err error) 
 func (p *post) voteLocked(b *ballot) {
 	p.asked = b
 	subscription, counts := p.server.box.Subscription()
-	request, member, shunned := b.Ballot, p.member, p.shunned
+	request, member, shunned, undo := b.Ballot, p.member, p.shunned, p.undo
 	request.AskSubscribed = member != nil && counts
 	var vote protocol.Vote
 	var tells bool
@@ -145,8 +152,16 @@ func (p *post) voteLocked(b *ballot) {
 		case vote.Granted:
 			p.granted, p.undo = b.Token, b.concession(vote)
 			p.due, p.pauses = time.Time{}, backoff.Pauses{}
+		case vote.Held:
+			p.returnLaterLocked(vote.Floor)
 		case err == nil && vote.Refused():
-			p.undo, p.refused, p.tells = nil, true, tells
+			p.refused, p.tells = true, tells
+			if p.undo == undo { // else a hand-off has overtaken the refusal
+				p.undo = nil
+			}
+		}
+		if x := p.id; x.want == waits && x.ballot == b && b.Round > 0 && b.countLate(vote) {
+			x.wakeSoonLocked()
 		}
 		b.count(answer{p.server, vote, err})
 	})
@@ -154,32 +169,35 @@ func (p *post) voteLocked(b *ballot) {
 
 // concedeLocked gives back a vote that is of no use. A waiter keeps its place.
 func (p *post) concedeLocked() {
-	c := *p.undo
-	p.granted, p.handedOff = 0, withdrawn
+	c, revocable := p.undo, p.revocable
+	p.granted, p.handedOff, p.revocable = 0, withdrawn, max(revocable, c.Only)
 	p.sendLocked(func() error {
 		return p.server.do(context.Background(), bound(c.TTL), func(ctx context.Context) error {
-			return p.at().Concede(ctx, c)
+			return p.at().Concede(ctx, *c)
 		})
 	}, func(err error) {
 		if err == nil && p.asked.Round == 0 && p.trace == debt.Stands {
 			p.trace = debt.None
 		}
-		if protocol.Settled(err) {
-			p.undo = nil
-		} else {
+		if !protocol.Settled(err) {
 			p.laterLocked()
+		} else if p.undo == c {
+			p.undo = nil
 		}
 		if protocol.KindOf(err) != protocol.None && !isLocal(err) && send.Lost(err) {
 			p.trace, p.shunned = debt.Stray, time.Now().Add(debt.StraysEnd)
+		} else {
+			p.revocable = revocable
 		}
 	})
 }
 
-// refillLocked tells the server of a lease that a majority has.
+// refillLocked gives the server what is left of a lease that a majority granted.
 func (p *post) refillLocked() {
 	r, shunned := p.id.lease, p.shunned
+	left := max(inMilliseconds(time.Until(p.id.expires)), time.Millisecond)
 	b := protocol.Ballot{Token: r.Token, Request: protocol.Request{
-		ID: r.ID, Mode: r.Mode, TTL: r.TTL, Round: protocol.Refill,
+		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.Refill,
 	}}
 	p.granted, p.missed = p.id.token, false // a renewal may be missed meanwhile
 	var vote protocol.Vote

@@ -291,19 +291,24 @@ func TestRefillNoticesAServerThatForgot(t *testing.T) {
 	})
 }
 
-// A server is told of a lease only soon after a majority has confirmed it.
+// Refills never outlast the lease: none is sent after it has expired, and a late
+// one expires together with it.
 func TestPromiseRefillsEnd(t *testing.T) {
 	onStage(t, func(t *testing.T, s *stage) {
 		s.take(2)
-		g := s.ask("a", 0, true)
-		s.expect(time.Minute/refillShare, "ballot( refill){5,15}", "other")
+		s.ask("a", 0, true)
+		s.expect(time.Minute, "ballot( refill){13}", "other")
 		s.servers[2].Del("k")
-		s.expect(time.Minute/2, "", "")
-		r := protocol.Renewal{ID: "a", Token: g.Token, TTL: time.Minute}
-		if _, err := s.Renew(t.Context(), r); err != nil {
-			t.Fatal(err)
-		}
-		s.expect(time.Second, "refill( refill)?", "a") // the renewal may miss it after the first
+		s.expect(time.Hour, "", "")
+		s.End("a")
+		s.expect(0, "release", "")
+
+		s.take(2)
+		s.ask("b", 0, true)
+		s.expect(20*time.Second, "ballot( refill){12}", "other")
+		s.servers[2].Del("k")
+		s.expect(40*time.Second-time.Millisecond, "refill", "b")
+		s.expect(2*time.Millisecond, "", "")
 	})
 }
 
@@ -316,7 +321,7 @@ func TestLowTokenBesideAFrozenServer(t *testing.T) {
 		if err := s.servers[0].Set("warlock:{k}:fence", fmt.Sprint(fence)); err != nil {
 			t.Fatal(err)
 		}
-		if g := s.ask("a", 1, true); g.Token <= fence || time.Since(began) > 2*splitPatience {
+		if g := s.ask("a", 1, true); g.Token <= fence || time.Since(began) > 2*splitTimeout {
 			t.Errorf("the waiter has token %d after %v", g.Token, time.Since(began))
 		}
 	})

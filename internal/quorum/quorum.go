@@ -34,9 +34,9 @@
 //  1. A ballot and a concession of one ID never overlap on one server. A release may overlap
 //     a ballot, but its ID has ended: an ID that has ended never asks again.
 //  2. A concession whose answer was lost may be carried out later. It names the token of its
-//     grant, so it takes back no later one. That of a reader names none: a server that has
-//     not answered it gets no ballot of that ID for a second. A server that carries it out
-//     even later takes a share that the ID has won since.
+//     grant, and the ID holds the lock only with a higher token from then on. That of a reader
+//     names none: a server that has not answered it gets no ballot of that ID for a second. A
+//     server that carries it out even later takes a share that the ID has won since.
 //  3. A ballot whose answer was lost may be carried out later. The trace of its post says
 //     so, and the server gets a second release (package debt).
 //  4. A lease counts from before its ballot was sent to the first server.

@@ -11,12 +11,13 @@ import (
 )
 
 // Renew makes a lease live for at least its TTL on a majority of the servers, as that of
-// [protocol.Lock] does on one. Servers that have forgotten the lease, or failed, are told of
-// it again, once a majority has renewed it. So a renewal creates no lock that a majority does
-// not have.
+// [protocol.Lock] does on one. Servers that lack the lease are refilled, even if this renewal
+// fails, so that the next one can succeed. A refill only lasts until the lease expires: only
+// a majority of renewals extends it. If a majority lacks the lease, the ID leaves all servers.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
+	sent := time.Now()
 	l.quorum.Prepare(r.TTL)
-	l.whileHeld(r.ID, func(x *ID) { x.ttl, x.refillUntil = max(x.ttl, r.TTL), time.Time{} })
+	l.whileHeld(r.ID, func(x *ID) { x.ttl = max(x.ttl, r.TTL) })
 	var othersWait atomic.Bool // a server said so
 	err = l.quorum.canvass(ctx, bound(r.TTL), func(ctx context.Context, s *server) error {
 		waiting, err := l.renewOn(ctx, s, r)
@@ -30,7 +31,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 	}).outcome("renewed it")
 	l.whileHeld(r.ID, func(x *ID) {
 		if err == nil {
-			x.leaseLocked(r)
+			x.leaseLocked(r, sent)
 		} else if errors.Is(err, protocol.ErrNotHeld) {
 			x.want = waits // it has no lock to hand off
 			x.leaveLocked(ctx, new(release))

@@ -71,6 +71,15 @@ func isLocal(err error) bool { return err != nil && errors.As(err, new(local)) }
 // absent returns why the server is not to be asked now, or nil.
 func (s *server) absent() error { return s.health.absent(time.Now()) }
 
+// latency returns how long the slowest of servers may need to answer. Servers
+// that are not responding do not count.
+func latency(servers []*server) (d time.Duration) {
+	for _, s := range servers {
+		d = max(d, s.health.latency(time.Now()))
+	}
+	return d
+}
+
 // noAnswer returns the error of a server that has not answered, for that reason. If more is
 // known of the server, it says that. It is no local error: the request may still run.
 func (q *Quorum) noAnswer(s *server, reason error) error {

@@ -19,9 +19,11 @@ const (
 	pauseTrips  = 2 // the longest pause, in round trips
 	leastPause  = 100 * time.Microsecond
 	mostBallots = 6 // of one request, also with higher tokens
-
-	splitPatience = 10 * time.Millisecond
 )
+
+// splitTimeout is how long a waiter keeps the votes of a minority while it waits
+// for other servers, in addition to their latency.
+const splitTimeout = 10 * time.Millisecond
 
 // Acquire asks the servers for the lock. It is granted by a majority or not at all. An
 // ID with a Round above 0 queues if it is refused. The caller ends each ID by End.
@@ -84,7 +86,7 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 			p.followLocked()
 		}
 	}
-	x.ttl = max(x.ttl, r.TTL)
+	x.ttl, x.asked = max(x.ttl, r.TTL), time.Now()
 	x.calmLocked()
 	for _, p := range x.posts {
 		p.refused, p.handedOff = false, 0
@@ -97,6 +99,7 @@ type ballot struct {
 	protocol.Ballot
 	tally  *tally
 	closed bool // the outcome is known: later answers do not count
+	late   int  // servers that had the lock free, but answered after that
 }
 
 // pollLocked asks all servers for a token above floor, and returns their answers once the outcome
@@ -104,6 +107,9 @@ type ballot struct {
 func (x *ID) pollLocked(ctx context.Context, r protocol.Request, floor int64) *tally {
 	if x.ballot != nil { // no two have one token: a concession names a grant by it
 		floor = max(floor, x.ballot.Token)
+	}
+	for _, p := range x.posts {
+		floor = max(floor, p.revocable)
 	}
 	t, token := newTally(x.quorum), x.quorum.clock.token(floor)
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
@@ -123,7 +129,8 @@ func (x *ID) pollLocked(ctx context.Context, r protocol.Request, floor int64) *t
 
 // awaitVotesLocked waits until the outcome of the ballot is known. It returns nil then, and else
 // why it has ended before. Once a majority has answered, or another ID has a vote too, the
-// outcome may hang on a frozen server. So the wait then lasts for as long again, and for patience.
+// outcome may hang on a frozen server. So the wait then lasts for as long again, plus a timeout
+// that grows with the distance of the servers that have not answered.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
 	decided := func() bool { return b.tally.decide() || x.want != asks }
@@ -133,11 +140,12 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	patience := splitPatience
+	timeout := splitTimeout
 	if b.Round == 0 { // a try has no place in the queue, by which it would get the lock next
-		patience = silence
+		timeout = silence
 	}
-	return x.awaitLocked(ctx, min(bound(b.TTL), time.Since(began)+patience), decided)
+	timeout += time.Since(began) + latency(b.tally.pending)
+	return x.awaitLocked(ctx, min(bound(b.TTL), timeout), decided)
 }
 
 // count takes in the answer of a server.
@@ -148,6 +156,17 @@ func (b *ballot) count(a answer) {
 	if a.err == nil || b.closed && b.tally.answered() {
 		b.tally.quorum.noteVote(a.server, a.err)
 	}
+}
+
+// countLate counts a vote that arrived after the ballot was closed. It reports
+// whether this vote completes a majority that had the lock free, which means
+// that the ballot gave up too early.
+func (b *ballot) countLate(vote protocol.Vote) bool {
+	if !vote.Granted && !vote.Low {
+		return false
+	}
+	b.late++
+	return len(b.tally.granted)+b.tally.low+b.late == b.tally.quorum.majority
 }
 
 // close ends the count. err is why answers are missing; nil: none is needed.

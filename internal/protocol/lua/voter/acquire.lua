@@ -19,8 +19,8 @@
 -- ARGV[11] the run ID of the server, part of the memory; empty: it has none
 -- reply    granted: the fence before, or 0: there was none
 --          refused: an array of 6: the 5 of server/acquire.lua, and the server's time (us)
---          the token is not above the floor: an array of 2, the server's time (us) and
---            the floor
+--          the token is not above the floor: an array of 3, the server's time (us), the
+--            floor, and 1 if the ID has the lock here by an earlier grant, else 0
 --          the memory is another by now: an array of 1. The script did nothing else
 --
 -- This request grants the lock to no other ID. It wakes the first waiter if the lock is free.
@@ -69,7 +69,7 @@ if REFILLS then -- if it is refused, it queues before all others
 end
 local reply = contend(not free and redis.call('GET', LOCK), waiting, free)
 if not reply then
-  return {now, int(floor)}
+  return {now, int(floor), redis.call('GET', LOCK) == ID and 1 or 0}
 elseif type(reply) ~= 'table' then
   return fence
 elseif not reply.err then
