@@ -160,11 +160,18 @@ func (p *post) voteLocked(b *ballot) {
 				p.undo = nil
 			}
 		}
-		if x := p.id; x.want == waits && x.ballot == b && b.Round > 0 && b.countLate(vote) {
-			x.wakeSoonLocked()
-		}
+		p.retryIfLateLocked(b, vote)
 		b.count(answer{p.server, vote, err})
 	})
+}
+
+// retryIfLateLocked wakes the waiter if vote shows that b gave up too early. The concession
+// is put off, because the next ballot would have to wait a long round trip for it.
+func (p *post) retryIfLateLocked(b *ballot, vote protocol.Vote) {
+	if x := p.id; x.want == waits && x.ballot == b && b.Round > 0 && b.countLate(vote) {
+		p.due = time.Now().Add(splitTimeout)
+		x.wakeSoonLocked()
+	}
 }
 
 // concedeLocked gives back a vote that is of no use. A waiter keeps its place.

@@ -192,7 +192,7 @@ func TestReleaseAfterASplitBesideAFrozenServer(t *testing.T) {
 func TestPromiseADistantServerCounts(t *testing.T) {
 	for _, trip := range []time.Duration{25 * ms, 100 * ms, 400 * ms} {
 		// A waiter that does not know the distance yet gives up on its first
-		// ballot. It returns the late vote, and then asks again.
+		// ballot. Its next ballot has to wait for that late vote.
 		for known, want := range map[bool]time.Duration{true: trip, false: 3 * trip} {
 			t.Run(fmt.Sprintf("%v, known %v", trip, known), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, v voters) {
@@ -201,7 +201,7 @@ func TestPromiseADistantServerCounts(t *testing.T) {
 					if known {
 						p.Lock()
 						p.Unlock()
-						time.Sleep(time.Second)
+						time.Sleep(2 * time.Second)
 					}
 					v.missRelease(t, 1)
 					began := time.Now()
@@ -212,6 +212,26 @@ func TestPromiseADistantServerCounts(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Server 1 misses the release, and server 2 has become slow since the waiter last
+// asked. The waiter gives up on its ballot. It would then sleep until its next
+// poll, but the late vote wakes it.
+func TestLateVoteWakesTheWaiter(t *testing.T) {
+	inBubble(t, func(t *testing.T, v voters) {
+		const trip = 100 * ms
+		holder, waiter := v.start(t), v.start(t)
+		holder.Lock()
+		granted := waiter.wait(t)
+		setDelay(t, 1, frozen, holder)
+		setDelay(t, 2, trip, holder, waiter)
+		released := time.Now()
+		holder.Unlock()
+		const want = 3*trip + 2*ms // the release, two ballots, and the delay of the wake-up
+		if took := (<-granted).Sub(released); took != want {
+			t.Errorf("the waiter got the lock after %v, want %v", took, want)
+		}
+	})
 }
 
 // missRelease leaves the lease of another process on a server.
