@@ -30,7 +30,7 @@ GOWORK=off go build -o run ./worker
 func TestPromiseARolloutSharesLocks(t *testing.T) {
 	const withoutQuorums = "0ff5970"
 	programs := make(map[string]string)
-	for _, version := range []string{withoutQuorums, "2f313a0", release, "today"} {
+	for _, version := range []string{withoutQuorums, "2f313a0", "4c8d611", "783923d", "today"} {
 		if version != "today" {
 			needCommit(t, version)
 		}
