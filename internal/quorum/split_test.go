@@ -45,6 +45,7 @@ func (v voters) start(t *testing.T) *process {
 	opts := []warlock.Option{warlock.QuorumPersistent(), quiet}
 	other := warlock.NewQuorumMutex(clients, "other", ttl, opts...)
 	other.Lock()
+	synctest.Wait()
 	ctx, cancel := context.WithTimeout(t.Context(), ms)
 	defer cancel()
 	if warlock.NewQuorumMutex(clients, "other", ttl, opts...).LockContext(ctx) == nil {
@@ -88,6 +89,13 @@ func setDelay(t *testing.T, server int, d time.Duration, processes ...*process) 
 		p.delay[server].Store(int64(d))
 		t.Cleanup(func() { p.delay[server].Store(0) })
 	}
+}
+
+// lock locks, and lets all requests that take no time end: Lock only waits for
+// a majority.
+func (p *process) lock() {
+	p.Lock()
+	synctest.Wait()
 }
 
 // wait starts to wait for the lock, and returns a millisecond later. The result
@@ -134,7 +142,7 @@ func (v voters) timeUntilHeld(server int, p *process) time.Duration {
 // times of their grants.
 func (v voters) split(t *testing.T, loser *process, late ...*process) []<-chan time.Time {
 	holder := v.start(t)
-	holder.Lock()
+	holder.lock()
 	var grants []<-chan time.Time
 	for _, p := range late {
 		p.ballotDelay[2].Store(int64(time.Duration(len(late)+2) * ms))
@@ -221,7 +229,7 @@ func TestLateVoteWakesTheWaiter(t *testing.T) {
 	inBubble(t, func(t *testing.T, v voters) {
 		const trip = 100 * ms
 		holder, waiter := v.start(t), v.start(t)
-		holder.Lock()
+		holder.lock()
 		granted := waiter.wait(t)
 		setDelay(t, 1, frozen, holder)
 		setDelay(t, 2, trip, holder, waiter)
@@ -270,7 +278,7 @@ func TestHandOffWaitsForADistantServer(t *testing.T) {
 		holder, waiter := v.start(t), v.start(t)
 		setDelay(t, 1, 50*ms, holder, waiter)
 		setDelay(t, 2, 80*ms, holder, waiter)
-		holder.Lock()
+		holder.lock()
 		time.Sleep(time.Second)
 		granted := waiter.wait(t)
 		time.Sleep(ttl / 2) // it has polled since its mailboxes opened
