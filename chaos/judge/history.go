@@ -25,8 +25,8 @@ type History struct {
 	TTL        time.Duration
 	Keys       []string
 	Goroutines int // how many goroutines lock in each process
-	// LineDelay is how long each message takes between a process and a server, if
-	// nothing is wrong. 0: no time.
+	// LineDelay is how long a message takes between a process and its farthest server,
+	// if nothing is wrong. 0: no time.
 	LineDelay time.Duration
 	// PublishCounts says that the library learns from PUBLISH which waiters are
 	// dead. That is so without Sentinel and Cluster.
@@ -44,6 +44,8 @@ type History struct {
 	Breaks    []Break
 	Events    []*Event // of the processes with an Observer, in their order
 	Began     Instant
+
+	Shortfalls []Shortfall // of a quorum, in their order
 
 	// The following are set by prepare.
 	lastAlive    map[string]Instant // by ID: when the last request was sent that kept the lease alive

@@ -69,7 +69,7 @@ func Judge(h *History) *Report {
 	r.Violations = slices.Concat(judgeModel(h), overlaps, judgeBelief(h), judgeTokens(h),
 		judgeEarly(h), judgeRevived(h), judgeLost(h), order, turns, judgeIdle(h), crashes, slow,
 		judgeTries(h), judgeRecalls(h), judgeBreaks(h), judgeCalls(h), judgeMinHold(h),
-		judgeMaxWait(h), judgeEvents(h), judgeJoins(h))
+		judgeMaxWait(h), judgeEvents(h), judgeJoins(h), judgeBare(h))
 	return r
 }
 

@@ -193,7 +193,7 @@ func judgeEarly(h *History) []Violation {
 		}
 		told := cmp.Or(o.Lost, o.Unlocked)
 		forgotten := h.forgottenAt(o) <= told || h.excusedAnywhere(ForgetsVotes, o.Called, told)
-		if told < h.expiry(o) && !forgotten && !h.hitWhileBare(o) {
+		if told < h.expiry(o) && !forgotten {
 			f.Add(o.Key, "%s was told that the lock is not its own, %v before its lease could run out",
 				o, h.expiry(o).Since(told))
 		}
@@ -224,7 +224,7 @@ func judgeRevived(h *History) []Violation {
 func judgeLost(h *History) []Violation {
 	f := &Findings{Judge: "lost"}
 	for _, o := range h.Ops {
-		ranOut := o.Lost != 0 && !o.Taken && !o.Limited && !h.hitWhileBare(o)
+		ranOut := o.Lost != 0 && !o.Taken && !o.Limited
 		if ranOut && !h.excused(o.Slot, anyTrouble, h.lastAlive[o.ID]-h.aftermath(), o.Lost) {
 			f.Add(o.Key, "%s was lost, though nothing was wrong", o)
 		}

@@ -11,8 +11,7 @@ import (
 // it is a majority of one.
 //
 // A fault that hits a minority of the servers excuses no overlap, no token and no lease
-// that is lost, but for a new lease of a bare majority (see hitWhileBare).
-// Nor does it excuse that nobody holds a lock for longer than half a ttl. It
+// that is lost. Nor does it excuse that nobody holds a lock for longer than half a ttl. It
 // excuses what is expected in milliseconds (see wellBetween), and, if the server forgets
 // its waiters or their deadlines, the order of waiters (see judgeOrder).
 
@@ -101,18 +100,35 @@ func (h *History) findLeases() {
 	}
 }
 
-// hitWhileBare reports whether a fault hit a minority of the servers before the first renewal
-// of o was due, while another server refused to take the lease: a waiter had its vote. Less than
-// a majority may have the lease then. Where all is punctual, the waiter gives the vote back in time.
-func (h *History) hitWhileBare(o *Op) bool {
-	return !h.Punctual && slices.ContainsFunc(h.Faults, func(f *Fault) bool {
-		if f.Effects&HitsMinority == 0 || f.Start < o.Granted || f.Start > o.Granted.Add(h.TTL/3) {
-			return false
+// A Shortfall says that a server of a quorum did not have a lease that a process held.
+type Shortfall struct {
+	ID          string // of the lease
+	Key, Server int
+	At          Instant
+}
+
+// A new lease may be missing on a minority of the servers, which voted for another waiter or
+// still have the previous lease. That waiter returns its vote after 10 ms and 3 round trips.
+// The holder then learns of it and refills the server, which may first have to answer
+// an earlier request.
+const (
+	bareSlack = 25 * time.Millisecond
+	bareTrips = 8
+)
+
+// judgeBare finds leases that stayed on a bare majority for too long, although nothing was wrong.
+// Such a lease is lost if one server fails. Only the simulation records shortfalls.
+func judgeBare(h *History) []Violation {
+	f := &Findings{Judge: "bare majority"}
+	limit, found := bareSlack+bareTrips*2*h.LineDelay, make(map[string]bool)
+	for _, s := range h.Shortfalls {
+		granted := h.firstGranted[s.ID]
+		if d := s.At.Since(granted); d > limit && !found[s.ID] && h.wellBetween(granted, s.At) {
+			found[s.ID] = true
+			f.Add(s.Key, "server %d did not have the lease %s, %v after its grant", s.Server, s.ID, d)
 		}
-		return slices.ContainsFunc(h.Requests, func(q *Request) bool {
-			return q.ID == o.ID && q.Refills && q.Answer == No && q.Replied >= f.Start
-		})
-	})
+	}
+	return f.Violations
 }
 
 // placeSlack is how much later one process must have called than another has queued. Only
@@ -135,7 +151,7 @@ func (h *History) placeSlack() time.Duration {
 	case h.Servers == 0:
 		return 0
 	case !h.Punctual:
-		return realPlaceSlack
+		return realPlaceSlack + 2*h.LineDelay
 	}
 	return placeSlack
 }

@@ -3,6 +3,7 @@ package judge
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
 // votes makes three servers a quorum. All of them get each request that was sent to one.
@@ -36,6 +37,12 @@ func (b *builder) onServer(server int, o *Op, s Script, sent int, a Answer) {
 	b.asks(o, s, sent, a).Server = server
 }
 
+// refills adds a refill of the lease of o to one server.
+func (b *builder) refills(server int, o *Op, sent int, a Answer) {
+	q := b.asks(o, Acquire, sent, a)
+	q.Server, q.Refills = server, true
+}
+
 // losesABareLease has a server refuse a lease at one time, and another fail at 100 ms.
 func losesABareLease(refused int) func(*builder) {
 	return func(h *builder) {
@@ -45,9 +52,74 @@ func losesABareLease(refused int) func(*builder) {
 		h.suffers(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 1200)
 		h.asks(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
 		h.votes(o)
-		q := h.asks(o, Acquire, refused, No)
-		q.Server, q.Refills, q.Queues = 2, true, false
+		h.refills(2, o, refused, No)
 	}
+}
+
+// lacks has server 2 lack, at a time, a lease that was granted at 1 ms.
+func (b *builder) lacks(when int) {
+	o := b.holds(0, 0, 1, 300, 10)
+	b.votes(o)
+	b.Shortfalls = append(b.Shortfalls, Shortfall{ID: o.ID, Server: 2, At: at(when)})
+}
+
+// A refused refill is no exemption for a lease that is lost or taken away.
+func TestRefusedRefillsExemptNothing(t *testing.T) {
+	testJudges(t, map[string]madeUp{
+		"all servers granted the lease, and the faulty one refuses a refill": {func(h *builder) {
+			o := h.holds(0, 0, 1, 0, 10)
+			h.believes(o, 1, 900)
+			o.Lost = at(980)
+			h.suffers(HitsMinority|LosesWaiters, everywhere, AllKeys, 300, 1200)
+			h.asks(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+			h.votes()
+			h.refills(0, o, 800, No)
+		}, []string{"lost"}},
+		"all servers renewed the lease for 20 ttls after the fault": {func(h *builder) {
+			o := h.holds(0, 0, 1, 0, 10)
+			h.believes(o, 1, 900)
+			for ms := 300; ms <= 20000; ms += 300 {
+				h.asks(o, Renew, ms, Yes)
+			}
+			o.Lost = at(20800)
+			h.suffers(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 150)
+			h.votes()
+			h.refills(2, o, 110, No)
+			h.refills(2, o, 120, Yes)
+		}, []string{"lost"}},
+		"all servers had the lease, and the holder finds it taken": {func(h *builder) {
+			o := h.holds(0, 0, 1, 0, 10)
+			h.believes(o, 1, 400)
+			o.Lost, o.Taken = at(500), true
+			h.suffers(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 150)
+			h.votes()
+			h.refills(0, o, 400, No)
+		}, []string{"early end"}},
+	})
+}
+
+func TestJudgeOfBareMajorities(t *testing.T) {
+	bare := []string{"bare majority"}
+	testJudges(t, map[string]madeUp{
+		"for a moment": {func(h *builder) { h.lacks(26) }, nil},
+		"for longer":   {func(h *builder) { h.lacks(27) }, bare},
+		"for 8 round trips more": {func(h *builder) {
+			h.LineDelay = 10 * time.Millisecond
+			h.lacks(186)
+		}, nil},
+		"for longer than that": {func(h *builder) {
+			h.LineDelay = 10 * time.Millisecond
+			h.lacks(187)
+		}, bare},
+		"while a server has a fault": {func(h *builder) {
+			h.suffers(HitsMinority, everywhere, AllKeys, 0, 200)
+			h.lacks(100)
+		}, nil},
+		"before a server has a fault": {func(h *builder) {
+			h.suffers(HitsMinority, everywhere, AllKeys, 101, 200)
+			h.lacks(100)
+		}, bare},
+	})
 }
 
 // ofQuorums are made-up histories of quorums, by their names.
@@ -106,7 +178,7 @@ var ofQuorums = map[string]madeUp{
 		h.asks(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
 		h.votes()
 	}, []string{"lost"}},
-	"a new lease of a bare majority that ran out":         {losesABareLease(110), nil},
+	"a new lease of a bare majority that ran out":         {losesABareLease(110), []string{"lost"}},
 	"a lease that ran out, refused only before the fault": {losesABareLease(10), []string{"lost"}},
 	"a lock that is idle, though a majority was well": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)

@@ -50,6 +50,13 @@ func (r *Recorder) Fault(f *Fault) {
 	r.h.Faults = append(r.h.Faults, f)
 }
 
+// Shortfall records that a server lacks a lease.
+func (r *Recorder) Shortfall(s Shortfall) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.h.Shortfalls = append(r.h.Shortfalls, s)
+}
+
 // Start records that a process starts in a slot, and returns its number.
 func (r *Recorder) Start(slot int, at Instant) (number int) {
 	r.mu.Lock()

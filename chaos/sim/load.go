@@ -307,6 +307,7 @@ func (a *attempt) checkLease() bool {
 	if ctx.Err() == nil {
 		if !p.isPaused() {
 			a.Checked = judge.LeaseCheck{At: at, Read: at, Deadline: deadline}
+			p.noteShortfalls(a.Op)
 		}
 		return true
 	}

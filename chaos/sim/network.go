@@ -98,7 +98,7 @@ func (e end) Closed() {
 		e.server.record(linkEnded, e.name, nil)
 	}
 	e.mu.Lock()
-	at := later(e.last[e.direction], time.Now().Add(latency(e.chance, nil)))
+	at := later(e.last[e.direction], time.Now().Add(e.latencyLocked(nil)))
 	e.last[e.direction] = at
 	if e.direction == up {
 		e.setListensLocked(false)
@@ -168,7 +168,7 @@ func (e end) Carry(p []byte) {
 		e.breakClientLocked(longestStray + time.Second)
 	default:
 		e.noReply = e.noReply || f == replyLost
-		at := later(e.last[e.direction], time.Now().Add(latency(e.chance, w)))
+		at := later(e.last[e.direction], time.Now().Add(e.latencyLocked(w)))
 		e.last[e.direction] = at
 		e.sendLocked(w, at, p)
 	}
@@ -353,11 +353,11 @@ func isPush(p []byte) bool {
 	return len(p) > len(message) && string(p[:len(message)]) == message
 }
 
-// latency returns how long a frame is on its way.
-func latency(chance *rand.Rand, w *weather) time.Duration {
-	d := 50*time.Microsecond + time.Duration(chance.Int64N(int64(200*time.Microsecond)))
-	if w != nil && w.slow > 0 && chance.IntN(2) == 0 {
-		d += time.Duration(chance.Int64N(int64(w.slow)))
+// latencyLocked returns how long a frame is on its way.
+func (l *link) latencyLocked(w *weather) time.Duration {
+	d := 50*time.Microsecond + time.Duration(l.chance.Int64N(int64(200*time.Microsecond)))
+	if w != nil && w.slow > 0 && l.chance.IntN(2) == 0 {
+		d += time.Duration(l.chance.Int64N(int64(w.slow)))
 	}
-	return d
+	return d + l.plan.distance(l.process.slot, l.site)
 }

@@ -44,6 +44,7 @@ func (p *Plan) drawQuorum() {
 	if r := rand.New(rand.NewPCG(p.Seed, 8)); r.IntN(16) == 0 {
 		p.drawHidden(r)
 	}
+	p.drawDistances()
 }
 
 // drawHidden draws a server whose scripts may not use INFO. It comes back with data that are a

@@ -56,6 +56,7 @@ func (s *shrinker) shrinkOnce() bool {
 		func(q *Plan) { q.MinHold = 0 },
 		func(q *Plan) { q.MaxWait = 0 },
 		func(q *Plan) { q.Observed = false },
+		func(q *Plan) { q.Distances, q.Regions = nil, false },
 		func(q *Plan) { q.Beside = false },
 		func(q *Plan) { q.NewLimits = false },
 	} {
@@ -103,6 +104,6 @@ func (p *Plan) valid() bool {
 func (p *Plan) same(q *Plan) bool {
 	return p.Processes == q.Processes && p.Goroutines == q.Goroutines && p.Ops == q.Ops &&
 		p.Replicas == q.Replicas && p.Durable == q.Durable && p.Reads == q.Reads &&
-		p.MinHold == q.MinHold &&
+		p.MinHold == q.MinHold && slices.Equal(p.Distances, q.Distances) &&
 		p.MaxWait == q.MaxWait && p.Observed == q.Observed && p.sameLimits(q)
 }
