@@ -95,6 +95,9 @@ func Inspect(ctx context.Context, client redis.UniversalClient, key string) (Sta
 // empty one matches all. List finds locks by what this library keeps beside them, so
 // it leaves out a lock that was taken by SET NX, unless a Mutex waits for it.
 //
+// If a hook of the client puts a prefix in front of keys, List yields only the locks
+// with that prefix, and leaves it out of their keys.
+//
 // List scans all keys of the server, or of all masters of a cluster, in small steps.
 // A lock that is taken or freed meanwhile may be missing. With the error of one lock,
 // List yields its key alone, and goes on. It ends with any other error. One is that the

@@ -182,7 +182,8 @@ func WithRetention(d time.Duration) Option {
 //
 // WithReplicas needs a [redis.Client] or a [redis.ClusterClient]. A client of a type of
 // your own might ask another server than the lock's, so a constructor panics if it is
-// given one. WithReplicas panics if n is not positive.
+// given one. With a ClusterClient whose hooks rewrite keys, each acquisition fails with
+// an error. WithReplicas panics if n is not positive.
 func WithReplicas(n int) Option {
 	if n <= 0 {
 		panic(fmt.Sprintf("warlock: WithReplicas(%d): not positive: "+

@@ -99,6 +99,7 @@ func Check(clients []redis.UniversalClient) error {
 		if err := protocol.Check(client); err != nil {
 			return fmt.Errorf("has a client %d that %w", i+1, err)
 		}
+		client = send.Underlying(client)
 		if _, ok := client.(*redis.ClusterClient); ok {
 			return fmt.Errorf("has a client %d that is a ClusterClient: a cluster loses writes when "+
 				"it fails over, so it is no single vote: give a client of one server", i+1)

@@ -52,7 +52,7 @@ func releaseAt(at *protocol.Lock, id string) *protocol.Release {
 
 // String names the server in errors.
 func (s *server) String() string {
-	if c, ok := s.client.(*redis.Client); ok {
+	if c, ok := send.Underlying(s.client).(*redis.Client); ok {
 		return fmt.Sprintf("server %d (%s)", s.number+1, c.Options().Addr)
 	}
 	return fmt.Sprintf("server %d", s.number+1)
