@@ -210,21 +210,6 @@ func TestQuorumWithAPrefix(t *testing.T) {
 	})
 }
 
-// A wrapper hides neither a cluster nor a second use of one client from a quorum.
-func TestQuorumOfWrappedClients(t *testing.T) {
-	o := redis.Options{Addr: "127.0.0.1:1"}
-	a, b := redis.NewClient(new(o)), redis.NewClient(new(o))
-	cluster := redis.NewClusterClient(&redis.ClusterOptions{})
-	defer func() { _, _, _ = a.Close(), b.Close(), cluster.Close() }() // none has connected
-	for says, third := range map[string]redis.UniversalClient{
-		"is a ClusterClient": wrapped{cluster}, "one client twice": wrapped{a},
-	} {
-		clients := []redis.UniversalClient{a, b, third}
-		said := locktest.PanicOf(func() { warlock.NewQuorumMutex(clients, locktest.Key, time.Second) })
-		locktest.Contains(t, said, says)
-	}
-}
-
 // List fails if it cannot know which keys are those of its client.
 func TestListWithKeysThatHaveASuffix(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -32,6 +32,8 @@ func TestQuorumRefusesServers(t *testing.T) {
 		{[]redis.UniversalClient{one, two, nil}, nil, "client 3 that is nil"},
 		{[]redis.UniversalClient{one, two, one}, nil, "one client twice, as number 1 and 3"},
 		{[]redis.UniversalClient{one, two, cluster}, nil, "a ClusterClient"},
+		{[]redis.UniversalClient{one, two, wrapped{one}}, nil, "one client twice, as number 1 and 3"},
+		{[]redis.UniversalClient{one, two, wrapped{cluster}}, nil, "a ClusterClient"},
 		{
 			[]redis.UniversalClient{one, two, three},
 			[]warlock.Option{warlock.WithReplicas(1)}, "WithReplicas",
