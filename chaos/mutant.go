@@ -168,7 +168,7 @@ var mutants = []mutant{
 		"if answered || !now.Before(x.ends) {", "if true {"}}},
 	{"a grant counts that no replica has", "sentinel, replicas", []edit{{
 		"internal/protocol/acquire.go",
-		"grant.NotDurable = l.judged(durable(copies))", "grant.NotDurable = nil"}}},
+		"grant.NotDurable = l.durableGrant(copies)", "grant.NotDurable = nil"}}},
 	{"a renewal counts that no replica has", onlySimulated, []edit{{"internal/protocol/renew.go",
 		"return waiting, durable(copies)", "return waiting, nil"}}},
 	{"a grant by a message counts that no replica has", onlySimulated, []edit{{claimFile,

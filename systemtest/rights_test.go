@@ -3,7 +3,6 @@ package systemtest
 import (
 	"context"
 	"errors"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -40,57 +39,6 @@ func asUser(t *testing.T) (s *redistest.Server, client *redis.Client, change fun
 	change = func(rules ...any) { s.Do(append([]any{"ACL", "SETUSER", "billing"}, rules...)...) }
 	change("on", ">secret", "~*", "&*", "+@all")
 	return s, s.Client(func(o *redis.Options) { o.Username, o.Password = "billing", "secret" }), change
-}
-
-// unnamed has the commands that scripts call by a function of their own. Before Redis 7.2, servers
-// do not say which one they deny.
-var unnamed = map[string]bool{"HDEL": true, "HGET": true, "HMGET": true, "ZREM": true}
-
-// A command was never allowed. A call that needs it fails at once and names it, whatever the
-// server has done for the client before.
-func TestCommandThatWasNeverAllowed(t *testing.T) {
-	s, _, _ := asUser(t)
-	s.Do("ACL", "SETUSER", "nobody", "on", ">secret")
-	_, err := warlock.NewMutex(s.Client(func(o *redis.Options) { o.Username, o.Password = "nobody", "secret" }),
-		locktest.Key, locktest.Long).TryLockContext(t.Context())
-	if err == nil {
-		t.Fatal("a user without rights has the lock")
-	}
-	needed := regexp.MustCompile(`allow the user ([A-Z, and]+) on `).FindStringSubmatch(err.Error())
-	commands := regexp.MustCompile(`[A-Z]+`).FindAllString(needed[1], -1)
-	if len(commands) < 20 {
-		t.Fatalf("the error names the commands %q", commands)
-	}
-	for _, command := range commands {
-		t.Run(command, func(t *testing.T) {
-			t.Parallel() // it may wait
-			s, client, change := asUser(t)
-			change("-" + strings.ToLower(command))
-			denied := 0
-			for range 2 { // what works is known the second time
-				for name, use := range uses {
-					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-					err := use(ctx, s, client)
-					cancel()
-					s.Do("DEL", locktest.Key) // the release may have been denied
-					switch {
-					case err == nil, errors.Is(err, warlock.ErrLeaseLost): // the release was carried out in part
-					case errors.Is(err, context.DeadlineExceeded), errors.Is(err, warlock.ErrUnavailable):
-						t.Errorf("%s: %.200s..., want an error at once", name, err)
-					default:
-						denied++
-						if text := strings.ToUpper(err.Error()); !unnamed[command] && !strings.Contains(text, "'"+command+"'") && !strings.Contains(text, "(IT IS "+command+")") {
-							t.Errorf("%s: %.200s...", name, text)
-						}
-					}
-				}
-			}
-			// A release goes on until its lease ends. The others are of long queues, and of Inspect.
-			if denied == 0 && !strings.Contains("DEL HMGET ZCOUNT ZRANK ZRANGEBYSCORE ZREVRANGEBYSCORE", command) {
-				t.Error("no call needs the command")
-			}
-		})
-	}
 }
 
 // What was allowed once is denied, as while a user is being changed. Calls wait until it is

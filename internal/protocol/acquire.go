@@ -113,9 +113,9 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
 			stray = stray || send.Lost(err)
 			continue
 		}
-		grant, err := granted(reply, l.rights.judged(err))
+		grant, err := granted(reply, err)
 		if grant.Granted {
-			grant.NotDurable = l.judged(durable(copies))
+			grant.NotDurable = l.durableGrant(copies)
 		}
 		if err == nil && grant.CannotPublish == nil && !Permanent(grant.NotDurable) {
 			l.serve()

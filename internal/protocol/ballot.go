@@ -83,7 +83,11 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 		return Vote{}, err
 	}
 	l.serve()
-	return voted(reply, b.Token)
+	vote, err := voted(reply, b.Token)
+	if err == nil {
+		l.rights.note(waysOf(&b.Request, nil, &vote.Grant))
+	}
+	return vote, err
 }
 
 // voted reads the reply to a ballot with that token.

@@ -52,7 +52,7 @@ var final = []objection{
 	{"permissions to access database", ofClient, "allow the user this database, or give the client another DB"},
 	{"run the 'select' command", ofClient, "allow the user SELECT, or give the client no DB"},
 	{"run the 'client", ofClient, "allow the user CLIENT SETNAME, or give the client no ClientName"},
-	{"run the 'cluster", ofClient, "allow the user CLUSTER SHARDS, CLUSTER SLOTS and COMMAND"},
+	{"run the 'cluster|s", ofClient, "allow the user CLUSTER SHARDS, CLUSTER SLOTS and COMMAND"},
 	{"permissions to access", ofLock, noperm},
 	{"can't access at least one of the keys", ofLock, noperm},
 	{"NOAUTH", ofClient, login},
@@ -273,13 +273,26 @@ func advice(err error) string {
 	if r := new(send.Refusal); errors.As(err, r) {
 		return r.Advice
 	}
-	if o := objectionOf(err); o.text != "" {
+	if o := objectionOf(err); o.advice == noperm {
+		return allowAdvice(deniedCommand(err))
+	} else if o.text != "" {
 		return o.advice
 	}
 	if errors.As(err, new(misdirected)) {
 		return movedAdvice
 	}
 	return ""
+}
+
+// allowAdvice returns the advice for a denied command; "": a key, or an unknown command.
+func allowAdvice(command string) string {
+	switch {
+	case command == "":
+		return noperm
+	case hasWord(commands, command):
+		return "allow the user " + command + ": locks need " + commands
+	}
+	return "allow the user " + command
 }
 
 // objectionOf returns the objection that err is, or a zero one.

@@ -14,7 +14,7 @@ var (
 	usesLine = regexp.MustCompile(`(?m)^-- Uses:(.*\n(?:--   .*\n)*)`)
 	luaName  = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 	ofLua    = strings.Fields(`and break do else elseif end false for function if in local nil not or
-		return then true while ARGV KEYS ipairs math pcall redis string tonumber type unpack`)
+		return then true while ARGV KEYS error ipairs math pcall redis string tonumber type unpack`)
 )
 
 // Each part of a script says what it takes from other files, apart from the names in lock.lua and

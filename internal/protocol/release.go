@@ -17,7 +17,7 @@ import (
 type Release struct {
 	ask        func(context.Context) error // makes one request; ErrNotHeld: the ID did not hold the lock
 	lock       *Lock                       // nil: not known
-	unanswered bool                        // the server may have carried out a request that was not answered
+	unanswered bool                        // the server may have carried out a request that failed
 }
 
 // NewReleaseBy returns the release whose requests ask makes. ask returns nil if the ID
@@ -95,7 +95,7 @@ func (r *Release) Try(ctx context.Context) error {
 	if errors.Is(err, ErrNotHeld) && r.unanswered {
 		return nil
 	}
-	r.unanswered = r.unanswered || send.Lost(err)
+	r.unanswered = r.unanswered || send.Lost(err) || DeniedInScript(err)
 	return err
 }
 

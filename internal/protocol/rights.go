@@ -2,16 +2,20 @@ package protocol
 
 import (
 	"errors"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Rights are what a server has done for a client, and so what its user was allowed. What a
-// server denies was allowed once if the server has run that command for the client: a user is
-// being changed, and waiting helps. Otherwise it was never given, and will not come by itself.
+// Rights record what a server has done for a client, and so which commands its user was
+// allowed. If the server denies one of those, the user is probably being changed, and
+// retrying helps. The denial of any other command is a permanent error.
 //
 // The zero value says that the server has done nothing yet. The methods may be called
 // concurrently.
@@ -25,26 +29,28 @@ const (
 	evaluates                  // it runs a script by its source
 	grants                     // it grants a lock
 	refuses                    // it refuses a lock
-	queues                     // it refuses a lock, and the ID is new in the queue
-	requeues                   // it refuses a lock, and the ID was in the queue before
+	queues                     // it refuses a lock, and the ID is in the queue
 	readsFirst                 // it grants a lock to a reader, alone
-	readsMore                  // it grants a lock to a reader, beside others
+	readsMore                  // it grants a share of a lock
 	renews                     // it renews a lease
 	releases                   // it ends a lease
+	replicates                 // it answers WAIT
 )
 
-// uses has the commands that the script runs for each way. So the user was allowed them.
+// uses lists the commands that each way always needs. A command that only some paths of a
+// script run must not be listed: a user that never had it would retry forever. For example, a
+// release that hands the lock off runs no DEL.
 var uses = map[way]string{
-	answers:    "EVALSHA TIME ZCARD",
+	answers:    "SELECT CLIENT READONLY CLUSTER EVALSHA TIME ZCARD",
 	evaluates:  "EVAL",
 	grants:     "SET",
-	refuses:    "GET PTTL",
-	queues:     "HSET PEXPIRE ZADD ZRANGE",
-	requeues:   "ZSCORE",
-	readsFirst: "UNLINK ZADD PTTL PEXPIRE",
-	readsMore:  "GET ZREM ZADD PTTL",
-	renews:     "GET PTTL PEXPIRE",
-	releases:   "GET DEL",
+	refuses:    "GET",
+	queues:     "HSET PTTL ZADD ZRANGE",
+	readsFirst: "UNLINK PEXPIRE",
+	readsMore:  "ZADD PTTL",
+	renews:     "GET PTTL",
+	releases:   "GET",
+	replicates: "WAIT",
 }
 
 // waysOf returns what the server has done for a request with that reply.
@@ -56,15 +62,13 @@ func waysOf(r *Request, reply any, g *Grant) way {
 	case g.Granted && r.Mode == Write:
 		return answers | grants
 	case g.Granted && number:
-		return answers | grants | readsFirst
+		return answers | grants | readsFirst | readsMore
 	case g.Granted:
 		return answers | grants | readsMore
 	case g.Place == 0:
 		return answers | refuses
-	case r.Place == 0:
-		return answers | refuses | queues
 	}
-	return answers | refuses | queues | requeues
+	return answers | refuses | queues
 }
 
 // note notes what the server has done.
@@ -77,83 +81,106 @@ func (r *Rights) note(ways way) {
 // none reports whether the server has done nothing for the client.
 func (r *Rights) none() bool { return r == nil || r.seen.Load() == 0 }
 
-// had reports whether the user was allowed a command of the scripts, as far as is known.
+// had reports whether the user is known to have been allowed a command.
 func (r *Rights) had(command string) bool {
+	command, _, _ = strings.Cut(command, " ") // without a subcommand
 	for w, commands := range uses {
-		if way(r.seen.Load())&w != 0 && hasWord(commands, command) {
+		if r != nil && way(r.seen.Load())&w != 0 && hasWord(commands, command) {
 			return true
 		}
 	}
 	return false
 }
 
-// judged returns err, the error of a request for a lock. An error that bars the client for now is
-// Final if it denies a command that the user was never allowed.
-func (r *Rights) judged(err error) error {
-	b := new(barred)
-	if r == nil || !errors.As(err, b) || objectionOf(err).of != ofClient {
-		return err
+// allowedBefore reports whether the server has earlier done for the client what it refuses
+// with err.
+func (l *Lock) allowedBefore(err error) bool {
+	if command := deniedCommand(err); command != "" {
+		return l.rights.had(command)
 	}
-	command := deniedCommand(err)
-	inScript := command == "" && mentions(err, "The user executing the script")
-	if inScript || hasWord(commands, command) && !r.had(command) {
-		return b.error
-	}
-	return err
-}
-
-func hasWord(text, word string) bool {
-	for w := range strings.FieldsFuncSeq(text, func(c rune) bool { return c == ' ' || c == ',' }) {
-		if w == word {
-			return true
-		}
+	switch objectionOf(err).of {
+	case ofClient:
+		return l.served.Load() || !l.rights.none()
+	case ofLock:
+		return l.served.Load()
 	}
 	return false
 }
 
-// A denied error says which command of a script the server denies. Before Redis 7.2, servers name
-// its line alone.
+// durableGrant is durable for a grant. It records that the user may run WAIT.
+func (l *Lock) durableGrant(c *send.Copies) error {
+	err := durable(c)
+	if c != nil && (err == nil || errors.Is(err, ErrNotDurable)) {
+		l.rights.note(replicates)
+	}
+	return l.judged(err)
+}
+
+func hasWord(list, word string) bool {
+	return slices.Contains(strings.Fields(strings.ReplaceAll(list, ",", "")), word)
+}
+
+// DeniedInScript reports whether the server has denied a command in the middle of a script.
+// The script's earlier writes remain.
+func DeniedInScript(err error) bool {
+	return mentions(err, "The user executing the script", "ACL failure in script")
+}
+
+// unnamedDenial is how servers before Redis 7.2 deny a script a command, without naming it.
+const unnamedDenial = "The user executing the script can't run"
+
+var (
+	// deniedName matches the denied command in an error. The server names it, or a script that
+	// passes an error on, or [script.named].
+	deniedName = regexp.MustCompile(`permissions to run the '([\w|-]+)'|\(command ([A-Z]+)\)`)
+
+	scriptLine = regexp.MustCompile(`@user_script: ?(\d+)`)
+	scriptCall = regexp.MustCompile(`redis\.call\('([A-Z]+)'`)
+)
+
+// A denied error adds the name of the command to an unnamedDenial.
 type denied struct {
 	error
 	command string
 }
 
-func (e denied) Error() string { return e.error.Error() + " (it is " + e.command + ")" }
+func (e denied) Error() string { return e.error.Error() + " (command " + e.command + ")" }
 func (e denied) Unwrap() error { return e.error }
 
-// named returns err, the error of a request that ran s, and the command if it denies one.
+// named returns err, the error of a request that ran s. If that is a denial which names only a
+// line of s, named adds the command on that line. So no line may have two calls of redis.call.
 func (s script) named(err error) error {
-	if !mentions(err, "The user executing the script can't run") {
+	if !mentions(err, unnamedDenial) || deniedCommand(err) != "" {
 		return err
 	}
-	_, at, lined := strings.Cut(err.Error(), "@user_script:")
-	if !lined { // a script has returned the error, and not raised it: see give_share in share.lua
-		return denied{err, "ZADD"}
+	at := scriptLine.FindStringSubmatch(err.Error())
+	if at == nil {
+		return err
 	}
-	digits, _, _ := strings.Cut(strings.TrimRight(strings.TrimSpace(at), "."), ":")
-	number, _ := strconv.Atoi(digits)
+	number, _ := strconv.Atoi(at[1])
 	lines := strings.Split(s.source.(string), "\n")
 	if number < 1 || number > len(lines) {
 		return err
 	}
-	_, call, _ := strings.Cut(lines[number-1], "call('")
-	if command, _, ok := strings.Cut(call, "'"); ok {
-		return denied{err, command}
+	if call := scriptCall.FindStringSubmatch(lines[number-1]); call != nil {
+		return denied{err, call[1]}
 	}
 	return err
 }
 
-// deniedCommand returns the command that the server denies the user by err, in capitals, or ""
-// if that is not known.
+// deniedCommand returns the command that err denies the user, such as "HGET" or "CLUSTER INFO".
+// It returns "" if err is no such denial, or does not name the command.
 func deniedCommand(err error) string {
 	if d := new(denied); errors.As(err, d) {
 		return d.command
 	}
 	var reply redis.Error
-	if !errors.As(err, &reply) {
+	if !errors.As(err, &reply) || !mentions(reply, "permissions to run", unnamedDenial) {
 		return ""
 	}
-	_, rest, _ := strings.Cut(reply.Error(), "permissions to run the '")
-	name, _, _ := strings.Cut(rest, "'")
-	return strings.ToUpper(name)
+	name := deniedName.FindStringSubmatch(reply.Error())
+	if name == nil {
+		return ""
+	}
+	return strings.ToUpper(strings.ReplaceAll(name[1]+name[2], "|", " "))
 }

@@ -3,7 +3,6 @@ package protocol
 import (
 	"context"
 	"embed"
-	"errors"
 	"strings"
 	"time"
 
@@ -107,14 +106,15 @@ func (l *Lock) runLater(
 	if send.FirstRun(l.sender.Client(), s.hash) {
 		c.Script, c.BySource = s.source, true
 	}
+	finish := func(r send.Result) { done(r.Reply, l.judged(s.named(r.Err))) }
 	l.sender.SendLater(ctx, c, patience, func(r send.Result) {
 		if !isUnknown(r.Err) {
-			done(r.Reply, r.Err)
+			finish(r)
 			return
 		}
 		c := c
 		c.Script, c.BySource, c.Part = s.source, true, nil
-		l.sender.SendLater(ctx, c, 0, func(r send.Result) { done(r.Reply, r.Err) })
+		l.sender.SendLater(ctx, c, 0, finish)
 	})
 }
 
@@ -132,12 +132,7 @@ func (l *Lock) judged(err error) error {
 	if _, single := send.Underlying(l.sender.Client()).(*redis.Client); moved && single {
 		return misdirected{err}
 	}
-	o := objectionOf(err)
-	before := l.served.Load()
-	if o.of == ofClient && !errors.As(err, new(*noWait)) {
-		before = before || !l.rights.none()
-	}
-	if o.of != always && before {
+	if l.allowedBefore(err) {
 		return barred{err, l.named(advice(err))}
 	}
 	return err

@@ -58,7 +58,7 @@ end
 local function give_share(id, ttl, now)
   local failed = redis.pcall('ZADD', READERS, 'GT', int(math.floor(now / 1000) + ttl), id)
   if type(failed) == 'table' then
-    return failed
+    return {err = failed.err .. ' (command ZADD)'}
   end
   prolong(LOCK, ttl)
   prolong(READERS, ttl)

@@ -35,7 +35,8 @@ local function ask_holders(holder, shared)
   local holders = {holder}
   local busy = lenient('HGET', WAITERS, BUSY)
   if shared then
-    if redis.call('ZCARD', READERS) > MOST_TOLD or busy and redis.call('ZSCORE', READERS, busy) then
+    if redis.call('ZCARD', READERS) > MOST_TOLD or
+      busy and redis.call('ZSCORE', READERS, busy) then
       return false
     end
     holders = redis.call('ZRANGE', READERS, 0, -1)

@@ -16,7 +16,7 @@ local PERMIT_TOKENS = '16'        -- are reserved above that of each permit
 local function int(n) return string.format(n >= 0 and n < 2 ^ 31 and '%d' or '%.0f', n) end
 
 -- Calls a command. It returns nil if the key is of another type, as if the key
--- did not exist. It raises any other error.
+-- did not exist. It raises any other error, and names a command that is denied.
 local function lenient(...)
   local reply = redis.pcall(...)
   if type(reply) ~= 'table' or not reply.err then
@@ -24,6 +24,8 @@ local function lenient(...)
   end
   if string.find(reply.err, 'WRONGTYPE', 1, true) then
     return nil
+  elseif string.find(reply.err, "can't run this command", 1, true) then -- before Redis 7.2
+    error(reply.err .. ' (command ' .. (...) .. ')', 0)
   end
   return redis.call(...) -- raises the error
 end

@@ -18,7 +18,7 @@ local function next_token(fence_ttl, reserve, last_used)
   end
   local last = redis.pcall('SET', FENCE, highest, 'PX', ttl, 'GET')
   if type(last) == 'table' then
-    return nil, last
+    return nil, {err = last.err .. ' (command SET)'}
   end
   last = last_used or last
   if not last or #last == #NOW and last < NOW then -- as text, which is faster

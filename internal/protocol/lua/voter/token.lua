@@ -42,7 +42,7 @@ local function next_token(fence_ttl, reserve)
   local text = reserve == '0' and TOKEN or string.format('%.0f', highest)
   local reply = redis.pcall('SET', FENCE, text, 'PX', fence_ttl)
   if reply.err then
-    return nil, reply
+    return nil, {err = reply.err .. ' (command SET)'}
   end
   return TOKEN
 end
