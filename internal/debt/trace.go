@@ -35,7 +35,7 @@ func Of(answer protocol.Grant, err error) Trace {
 	switch {
 	case answer.Stray || send.Lost(err) && !send.Unsent(err):
 		return Stray
-	case answer.Granted || answer.Place > 0:
+	case answer.Granted || answer.Place > 0 || protocol.DeniedInScript(err):
 		return Stands
 	}
 	return None
