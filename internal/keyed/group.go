@@ -1,6 +1,7 @@
 package keyed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -178,6 +180,10 @@ type group struct {
 	ids   []string  // in order
 	held  []bool    // whether the id of that index is locked
 	since time.Time // when the first of them was locked; set if any is held
+
+	// denied is the error of an unlock that the user may not run. The id stays locked in
+	// Redis, so to go on would be to wait for this call's own lease to expire.
+	denied error
 }
 
 // lock locks all ids. If it returns an error, some may be held. ctx ends with that of
@@ -186,6 +192,8 @@ func (g *group) lock(ctx, caller context.Context) error {
 	for {
 		next, problem := g.tryRest(ctx)
 		switch {
+		case g.denied != nil:
+			return g.denied
 		case problem != nil && ctx.Err() != nil: // waitFor could not ask, and would not know of it
 			ended := caller.Err()
 			if ended != nil && !errors.Is(problem, ended) { // the try ended just before
@@ -231,7 +239,7 @@ func (g *group) tryRest(ctx context.Context) (next int, problem error) {
 				g.held[i] = false
 			}
 		}
-		g.t.letGo(ctx, behind)
+		g.denied = cmp.Or(g.denied, g.t.letGo(ctx, behind))
 		return rest[taken], errs[taken]
 	}
 }
@@ -277,7 +285,7 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 	others, gone := g.heldIDs(), make(chan struct{})
 	timer := g.t.opts.Clock.AfterFunc(patience, func() {
 		defer close(gone)
-		g.t.letGo(ctx, others)
+		g.denied = g.t.letGo(ctx, others)
 	})
 	defer func() { // also if it panics: what was let go is not held
 		if !timer.Stop() {
@@ -329,7 +337,7 @@ func (g *group) heldIDs() (ids []string) {
 
 // letGo unlocks all ids that are held.
 func (g *group) letGo(ctx context.Context) {
-	g.t.letGo(ctx, g.heldIDs())
+	g.denied = g.t.letGo(ctx, g.heldIDs())
 	clear(g.held)
 }
 
@@ -341,22 +349,30 @@ func (t *Table) lost(id string) bool {
 
 // letGo unlocks ids, and logs errors. It returns letGoTime after the end of ctx
 // at the latest, and the rest is done in the background. All ids are unlocked
-// at once: an answer that does not come must not hold up the others.
-func (t *Table) letGo(ctx context.Context, ids []string) {
+// at once: an answer that does not come must not hold up the others. It returns
+// an error only if an unlock was denied for good.
+func (t *Table) letGo(ctx context.Context, ids []string) (denied error) {
 	if len(ids) == 0 {
-		return
+		return nil
 	}
 	patient, cancel := send.Outlive(ctx, letGoTime)
 	defer cancel()
-	_, _ = send.Wait(patient, func() error {
-		together(ctx, len(ids), func(ctx context.Context, i int) { t.unlockOrLog(ctx, ids[i]) })
-		return nil
+	_, err := send.Wait(patient, func() error {
+		errs := make([]error, len(ids))
+		together(ctx, len(ids), func(ctx context.Context, i int) {
+			errs[i] = t.unlockOrLog(ctx, ids[i])
+		})
+		return cmp.Or(errs...)
 	})
+	if protocol.Denied(err) && protocol.Permanent(err) {
+		return err
+	}
+	return nil
 }
 
 // unlockOrLog unlocks id for LockAll, and logs what went wrong: there may be no
 // caller any more.
-func (t *Table) unlockOrLog(ctx context.Context, id string) {
+func (t *Table) unlockOrLog(ctx context.Context, id string) error {
 	defer func() {
 		if v := recover(); v != nil {
 			t.opts.CurrentLogger().Error("warlock: LockAll could not unlock: a hook panicked",
@@ -367,6 +383,7 @@ func (t *Table) unlockOrLog(ctx context.Context, id string) {
 	if err != nil && !errors.Is(err, lock.ErrLeaseLost) {
 		t.warn(id, "warlock: LockAll could not unlock", err)
 	}
+	return err
 }
 
 // each calls f for each of ids, atOnce at a time, and returns the errors.
