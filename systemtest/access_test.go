@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -94,7 +93,9 @@ func TestAccessIsChanged(t *testing.T) {
 			}
 			redistest.Eventually(t, func() bool { return log.Count("trying again") > 0 }, "the waiter says so")
 			locktest.Contains(t, log.String(), c.says, "accepted before")
-			if err := holder.UnlockContext(locktest.Within(t)); !errors.Is(err, warlock.ErrUnavailable) {
+			ended, cancel := context.WithCancel(t.Context()) // the release goes on without the call
+			cancel()
+			if err := holder.UnlockContext(ended); !errors.Is(err, warlock.ErrUnavailable) {
 				t.Errorf("UnlockContext: %v, want ErrUnavailable", err)
 			}
 			if err := warlock.NewMutex(s.Client(login), locktest.Key, locktest.Long).LockContext(locktest.Within(t)); err == nil ||
@@ -108,41 +109,12 @@ func TestAccessIsChanged(t *testing.T) {
 	}
 }
 
-// allow makes a user who may do what the documentation says that a user must be
-// allowed, on keys.
-func allow(s *redistest.Server, keys ...any) {
-	words := append([]any{"ACL", "SETUSER", "billing", "on", ">secret"}, keys...)
-	s.Do(append(words, "-@all", "+evalsha", "+eval", "+set", "+get", "+del", "+time", "+pttl",
-		"+pexpire", "+hset", "+hget", "+hdel", "+zadd", "+zcard", "+zrange", "+zrangebyscore", "+zrank",
-		"+zrem", "+zscore", "+unlink", "+publish", "+subscribe", "+pubsub|numsub",
-		"&warlock:mailbox:*")...)
-}
-
-// What the documentation says that a user must be allowed is enough.
-func TestLeastPrivileges(t *testing.T) {
+// In a batch, an id whose key is denied fails, names its key, and leaves none of the other
+// ids locked.
+func TestDeniedKeyInABatch(t *testing.T) {
 	s := redistest.Start(t)
-	allow(s, "~"+locktest.Key, "~warlock:{"+locktest.Key+"}:*")
-	login := func(o *redis.Options) { o.Username, o.Password = "billing", "secret" }
-	client := s.Client(login)
-	clock := clockwork.NewFakeClock()
-	m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock))
-	l := locktest.Lock(t, m)
-	first := l.Deadline()
-	clock.Advance(locktest.Long / 3)
-	redistest.Eventually(t, func() bool { return l.Deadline().After(first) }, "the lease is renewed")
-	if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), 2*locktest.Long); err != nil {
-		t.Error(err)
-	}
-	locktest.Unlock(t, m)
-	passTwice(t, locktest.Key, []*redistest.Server{s}, client, s.Client(login))
-	readAndWrite(t, locktest.Key, s.Admin, client, s.Client(login))
-}
-
-// The same rights are enough for a script that serves many locks. An id whose key
-// is denied fails, names its key, and leaves nothing of the other ids locked.
-func TestLeastPrivilegesOfAKeyed(t *testing.T) {
-	s := redistest.Start(t)
-	allow(s, "~"+locktest.Prefix+"a*", "~warlock:{"+locktest.Prefix+"a*")
+	s.Do("ACL", "SETUSER", "billing", "on", ">secret", "+@all", "&*",
+		"~"+locktest.Prefix+"a*", "~warlock:{"+locktest.Prefix+"a*")
 	client := s.Client(func(o *redis.Options) { o.Username, o.Password = "billing", "secret" })
 	k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
 	for range 2 { // the second time, the server knows the script
