@@ -47,6 +47,7 @@ var known = map[string]command{
 	"PEXPIRE": {since: "2.6.0", options: map[string]string{
 		"NX": "7.0.0", "XX": "7.0.0", "GT": "7.0.0", "LT": "7.0.0",
 	}},
+	"HELLO":   {since: "6.2.0"}, // without arguments
 	"PTTL":    {since: "2.6.0"},
 	"PUBLISH": {since: "2.0.0"},
 	"PUBSUB":  {since: "2.8.0", options: map[string]string{"NUMSUB": "2.8.0"}},
@@ -98,6 +99,8 @@ var sends = map[string]string{
 	"ClusterInfo":    "CLUSTER",
 	"Subscribe":      "SUBSCRIBE",
 	"ReceiveTimeout": "SUBSCRIBE", // on a new connection
+
+	"NewMapStringInterfaceCmd": "HELLO", // if CLUSTER INFO is denied
 }
 
 // Redis 6.2 and Valkey 7.2 are enough: the library uses no command and no

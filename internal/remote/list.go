@@ -53,16 +53,29 @@ func (l *lister) list(ctx context.Context, pattern string) error {
 	if masters != nil {
 		return nil
 	}
-	if err = l.scanAll(ctx, l.client, pattern); err == nil && isPart(ctx, l.client) {
-		return protocol.ErrPart
+	if err := l.scanAll(ctx, l.client, pattern); err != nil {
+		return err
 	}
-	return err
+	return checkWhole(ctx, l.client)
 }
 
-// isPart reports whether server says that other servers of a cluster have keys too.
-func isPart(ctx context.Context, server redis.UniversalClient) bool {
+// checkWhole returns an error if server is a node of a cluster whose other nodes may have
+// keys too.
+func checkWhole(ctx context.Context, server redis.UniversalClient) error {
 	info, err := server.ClusterInfo(ctx).Result() // an error outside a cluster
-	return err == nil && !strings.Contains(info, "cluster_size:1\r")
+	switch {
+	case err == nil && !strings.Contains(info, "cluster_size:1\r"):
+		return protocol.ErrPart
+	case protocol.Denied(err) && isNode(ctx, server):
+		return err
+	}
+	return nil
+}
+
+// isNode reports whether server runs in cluster mode. It asks by HELLO, which no ACL denies.
+func isNode(ctx context.Context, server redis.UniversalClient) bool {
+	hello := redis.NewMapStringInterfaceCmd(ctx, "hello")
+	return server.Process(ctx, hello) == nil && hello.Val()["mode"] == "cluster"
 }
 
 // explain returns the error with which a List ends, as users see it.
