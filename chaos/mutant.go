@@ -201,10 +201,7 @@ var mutants = []mutant{
 	{"a vote of a lost ballot is not given back", "quorum, calm", []edit{{
 		"internal/quorum/post.go", "p.whenDueLocked(p.concedeLocked)", ""}}},
 	{"a hand-off by a minority is kept", onlySimulated, []edit{{"internal/quorum/handoff.go",
-		"p.returnLaterLocked(s.Token + x.ballot.Reserve)", ""}}},
-	{"a ballot gives up on a distant server", onlySimulated, []edit{
-		{"internal/quorum/vote.go", " + latency(b.tally.pending)", ""},
-		{"internal/quorum/post.go", "x.wakeSoonLocked()", ""}}},
+		"if p.undo != nil && p.undo.Only >= fence {", "if true {"}}},
 }
 
 // onlySimulated is the scenario of a mutant that only the simulation catches.

@@ -29,7 +29,8 @@ func (w *world) run(p *process, ops int) {
 			r := w.chance(uint64(p.number), uint64(g), 3)
 			faces := w.chance(uint64(p.number), uint64(g), 4)
 			for range ops {
-				if !p.sleep(time.Duration(r.Int64N(int64(w.plan.Pause)))+1) || !p.awaitBeat(g) {
+				pause := w.untilRush(time.Duration(r.Int64N(int64(w.plan.Pause))) + 1)
+				if !p.sleep(pause) || !p.awaitBeat(g) {
 					return
 				}
 				p.runOp(r, faces, g)
@@ -320,6 +321,7 @@ func (a *attempt) checkLease() bool {
 // hold holds the lock for the chosen time.
 func (a *attempt) hold(c choices) {
 	p := a.process
+	c.hold = p.untilRush(c.hold)
 	every := max(p.plan.TTL/50, c.hold/20)
 	for left := c.hold; left > 0 && a.checkLease(); left -= every {
 		if c.extend > 0 && left <= c.extendAt {

@@ -17,31 +17,34 @@ type Plan struct {
 	Keys       int // that are used
 	FirstKey   int // of them
 	Processes  int
-	Goroutines int             // of each process
-	Ops        int             // of each goroutine
-	Hold       time.Duration   // the longest hold
-	Reads      float64         // the share of holds that read
-	Releases   float64         // the share of ops that first release the last holder by its ID
-	Pause      time.Duration   // the longest time from an op to the next
-	Extends    float64         // the share of holds whose lease is extended
-	Retention  time.Duration   // for which two of three processes retain locks; 0: none does
-	Beat       time.Duration   // goroutines lock at multiples of it, all at once; 0: at any time
-	MinHold    time.Duration   // with which every other process locks; 0: none does
-	MaxWait    time.Duration   // with which the other processes lock; 0: none does
-	Observed   bool            // all processes have an Observer
-	Sites      int             // independent servers; keys are spread over them
-	Quorum     bool            // the sites are the servers of one quorum, and have all keys
-	Distances  []time.Duration // by site: the additional one-way delay of its links; nil: none
-	Regions    bool            // processes are in different regions: Distances rotates by the slot
-	RunIDs     bool            // its servers tell their run IDs, as Redis does and miniredis does not
-	Persistent bool            // all processes have QuorumPersistent
-	Replicas   bool            // each site has a replica
-	Durable    bool            // all processes have WithReplicas
-	Lag        time.Duration   // the longest lag of a replica
-	Limits     []int           // of the semaphores of processes, by number, in turn; nil: there are none
-	Beside     bool            // every third process has its usual locks beside the semaphores
-	NewLimits  bool            // processes change the limits of their semaphores
+	Goroutines int           // of each process
+	Ops        int           // of each goroutine
+	Hold       time.Duration // the longest hold
+	Reads      float64       // the share of holds that read
+	Releases   float64       // the share of ops that first release the last holder by its ID
+	Pause      time.Duration // the longest time from an op to the next
+	Extends    float64       // the share of holds whose lease is extended
+	Retention  time.Duration // for which two of three processes retain locks; 0: none does
+	Beat       time.Duration // goroutines lock at multiples of it, all at once; 0: at any time
+	MinHold    time.Duration // with which every other process locks; 0: none does
+	MaxWait    time.Duration // with which the other processes lock; 0: none does
+	Observed   bool          // all processes have an Observer
+	Sites      int           // independent servers; keys are spread over them
+	Quorum     bool          // the sites are the servers of one quorum, and have all keys
+	RunIDs     bool          // its servers tell their run IDs, as Redis does and miniredis does not
+	Persistent bool          // all processes have QuorumPersistent
+	Replicas   bool          // each site has a replica
+	Durable    bool          // all processes have WithReplicas
+	Lag        time.Duration // the longest lag of a replica
+	Limits     []int         // of the semaphores of processes, by number, in turn; nil: there are none
+	Beside     bool          // every third process has its usual locks beside the semaphores
+	NewLimits  bool          // processes change the limits of their semaphores
 	Faults     []Fault
+
+	// Of a quorum whose servers are at unequal distances.
+	Distances []time.Duration // by site: the additional one-way delay of its links; nil: none
+	Regions   bool            // processes are in different regions: Distances rotates by the slot
+	Rush      time.Duration   // ops begin and unlock just after multiples of it; 0: at any time
 }
 
 func (p *Plan) String() string {

@@ -56,7 +56,7 @@ func (s *shrinker) shrinkOnce() bool {
 		func(q *Plan) { q.MinHold = 0 },
 		func(q *Plan) { q.MaxWait = 0 },
 		func(q *Plan) { q.Observed = false },
-		func(q *Plan) { q.Distances, q.Regions = nil, false },
+		func(q *Plan) { q.Distances, q.Regions, q.Rush = nil, false, 0 },
 		func(q *Plan) { q.Beside = false },
 		func(q *Plan) { q.NewLimits = false },
 	} {
