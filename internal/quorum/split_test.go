@@ -207,7 +207,7 @@ func TestPromiseADistantServerCounts(t *testing.T) {
 					p := v.start(t)
 					setDelay(t, 2, trip, p)
 					if known {
-						p.Lock()
+						p.lock()
 						p.Unlock()
 						time.Sleep(2 * time.Second)
 					}
@@ -257,7 +257,7 @@ func TestTryWaitsForADistantServer(t *testing.T) {
 		const trip = 400 * ms
 		p := v.start(t)
 		setDelay(t, 2, trip, p)
-		p.Lock()
+		p.lock()
 		p.Unlock()
 		time.Sleep(time.Second)
 		v.missRelease(t, 1)
