@@ -183,7 +183,8 @@ func TestObserverOfACallThatAHookEnds(t *testing.T) {
 				locktest.Wait(t, ended, "the call ends")
 				hook.Mend()
 				for _, e := range n.Want(t, "not acquired") {
-					if !errors.Is(e.Err, send.ErrExited) || e.Mode == 0 {
+					exited, panicked := errors.Is(e.Err, send.ErrExited), send.IsPanic(e.Err)
+					if exited != (name == "exits") || panicked != (name == "panics") || e.Mode == 0 {
 						t.Errorf("the event is %+v", e)
 					}
 				}

@@ -2,12 +2,20 @@ package contract_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/jonboulle/clockwork"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/locktest"
@@ -224,4 +232,116 @@ func TestPanicOfAHookInARenewal(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A lease runs out because a hook panics in each renewal. The unlock reports the loss and its
+// cause. It does not panic, because the renewals were not its requests.
+func TestUnlockAfterRenewalsPanicked(t *testing.T) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				hook, client := new(locktest.BrokenHook), s.Client()
+				client.AddHook(hook.Hook())
+				f := newFace(client, time.Second)
+				locktest.LockFace(t, f)
+				breaks := func() { panic(locktest.ErrOfHook) }
+				hook.Before.Store(&breaks)
+				time.Sleep(2 * time.Second)
+				hook.Mend()
+				err := f.UnlockContext(t.Context())
+				if !errors.Is(err, warlock.ErrLeaseLost) {
+					t.Fatalf("UnlockContext: %v, want ErrLeaseLost", err)
+				}
+				locktest.Contains(t, err.Error(), locktest.ErrOfHook.Error())
+			})
+		})
+	}
+}
+
+// A faulty is a Clock and a slog.Handler that panics once, at the nth use by a goroutine that runs
+// callFaulty. On a goroutine of the library a panic would end the process.
+type faulty struct {
+	clockwork.Clock
+	slog.Handler
+	n atomic.Int64
+}
+
+var errFaulty = errors.New("the clock or the log is broken")
+
+func (f *faulty) use() {
+	stack := make([]byte, 1<<14)
+	ours := strings.Contains(string(stack[:runtime.Stack(stack, false)]), "callFaulty")
+	if ours && f.n.Add(-1) == 0 {
+		panic(errFaulty)
+	}
+}
+
+func (f *faulty) Now() time.Time                           { f.use(); return time.Now() }
+func (f *faulty) Since(t time.Time) time.Duration          { f.use(); return time.Since(t) }
+func (f *faulty) Until(t time.Time) time.Duration          { f.use(); return time.Until(t) }
+func (f *faulty) Enabled(context.Context, slog.Level) bool { f.use(); return true }
+
+func (f *faulty) AfterFunc(d time.Duration, fn func()) clockwork.Timer {
+	f.use()
+	return f.Clock.AfterFunc(d, fn)
+}
+
+// callFaulty locks f when it is free and when it is held, and unlocks it after the lease was lost.
+func callFaulty(t *testing.T, s *redistest.Server, f locktest.Face) {
+	f.Lock()
+	f.Unlock()
+	f.Lock()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if f.LockContext(ctx) == nil { // it reads
+		f.Unlock()
+	}
+	s.Mini.FlushAll()
+	f.Unlock() // logs the loss
+}
+
+// The library calls the user's Clock with its mutexes held. Wherever the Clock or the log panics,
+// the caller gets that panic, and later calls still end with their contexts.
+func TestPanicLeavesNoMutexLocked(t *testing.T) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			for n, panicked := int64(1), true; panicked; n++ {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					user := &faulty{Clock: clockwork.NewRealClock(), Handler: slog.DiscardHandler}
+					user.n.Store(n)
+					f := newFace(s.Client(), 10*time.Second,
+						warlock.WithClock(user), warlock.WithLogger(slog.New(user)))
+					v := locktest.ValueOf(func() { callFaulty(t, s, f) })
+					if panicked = user.n.Load() <= 0; panicked != (v == errFaulty) {
+						t.Errorf("use %d: the call panicked with %v", n, v)
+					}
+					_ = f.UnlockContext(t.Context()) // it may be held still
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					if f.LockContext(ctx) == nil {
+						f.Unlock()
+					}
+				})
+			}
+		})
+	}
+}
+
+// A panic that the library recovers fails the tests, unless a test has injected it.
+func TestUnexpectedPanicFailsTheTests(t *testing.T) {
+	const child = "WARLOCK_TEST_UNEXPECTED_PANIC"
+	if os.Getenv(child) != "" {
+		client := redistest.StartMini(t).Client()
+		var missing *redis.Options
+		client.AddHook(redistest.Before(func(redis.Cmder) { missing.DB++ }))
+		locktest.ValueOf(warlock.NewMutex(client, locktest.Key, locktest.Long).Lock)
+		return
+	}
+	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), child+"=1")
+	out, err := cmd.CombinedOutput()
+	if err == nil {
+		t.Error("the test passes")
+	}
+	locktest.Contains(t, string(out), "no test injected", "nil pointer dereference")
 }

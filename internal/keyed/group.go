@@ -170,7 +170,7 @@ func (t *Table) lockAll(ctx context.Context, ids []string) (ordered []string, er
 // unlockAll unlocks ids, and returns the error of each.
 func (t *Table) unlockAll(ctx context.Context, ids []string) []error {
 	return each(ctx, ids, func(ctx context.Context, id string) error {
-		return t.UnlockContext(ctx, id, lock.Write)
+		return t.unlock(id, func(l *lock.Lock) error { return l.Release(ctx) })
 	})
 }
 
@@ -258,8 +258,12 @@ func (g *group) try(ctx context.Context, indices []int) (errs []error) {
 		}
 	}()
 	together(ctx, len(indices), func(ctx context.Context, n int) {
-		locked[n], errs[n] = g.t.TryLockContext(ctx, g.ids[indices[n]], lock.Write)
+		errs[n] = g.t.with(g.ids[indices[n]], func(l *lock.Lock) (err error) {
+			locked[n], err = l.Attempt(ctx)
+			return err
+		})
 	})
+	send.Repanic(errors.Join(errs...))
 	return errs
 }
 
@@ -373,12 +377,6 @@ func (t *Table) letGo(ctx context.Context, ids []string) (denied error) {
 // unlockOrLog unlocks id for LockAll, and logs what went wrong: there may be no
 // caller any more.
 func (t *Table) unlockOrLog(ctx context.Context, id string) error {
-	defer func() {
-		if v := recover(); v != nil {
-			t.opts.CurrentLogger().Error("warlock: LockAll could not unlock: a hook panicked",
-				"key", t.opts.Prefix+id, "panic", v)
-		}
-	}()
 	err := t.unlock(id, func(l *lock.Lock) error { return l.Undo(ctx) })
 	if err != nil && !errors.Is(err, lock.ErrLeaseLost) {
 		t.warn(id, "warlock: LockAll could not unlock", err)
@@ -387,40 +385,32 @@ func (t *Table) unlockOrLog(ctx context.Context, id string) error {
 }
 
 // each calls f for each of ids, atOnce at a time, and returns the errors.
+// If one of them is the panic of a hook, that panic continues after the last call.
 func each(ctx context.Context, ids []string, f func(ctx context.Context, id string) error) []error {
 	errs := make([]error, len(ids))
 	for from := 0; from < len(ids); from += atOnce {
 		n := min(atOnce, len(ids)-from)
 		together(ctx, n, func(ctx context.Context, i int) { errs[from+i] = f(ctx, ids[from+i]) })
 	}
+	send.Repanic(errors.Join(errs...))
 	return errs
 }
 
 // together calls f for each number below n, at the same time, and returns when
 // all calls have returned. Requests that the calls make under their context go to
-// Redis together. If a call panics, together panics with the same value.
+// Redis together. f runs on other goroutines, so it must return the panic of a
+// hook as an error.
 func together(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	ctx, gathering := send.Gather(ctx, n)
-	var panicked atomic.Pointer[any]
 	call := func(i int) {
 		defer gathering.Leave() // also if the call ends its goroutine
-		defer func() {
-			if v := recover(); v != nil {
-				panicked.CompareAndSwap(nil, &v)
-			}
-		}()
 		f(ctx, i)
 	}
 	var others sync.WaitGroup
 	for i := 1; i < n; i++ {
 		others.Go(func() { call(i) })
 	}
-	defer func() { // also if a call ends this goroutine
-		others.Wait()
-		if v := panicked.Load(); v != nil {
-			panic(*v)
-		}
-	}()
+	defer others.Wait() // also if a call ends this goroutine
 	if n > 0 {
 		call(0)
 	}

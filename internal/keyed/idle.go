@@ -13,17 +13,23 @@ import (
 // long.
 const maxIdle = 4096
 
-// limitIdle lets a lease go back if too many are idle. It looks at a few
-// leases, and takes the lease that has been idle for longest. That is near to
-// the least recently used.
+// limitIdle lets a lease go back if too many are idle.
 func (t *Table) limitIdle() {
 	if t.model.Idles() <= maxIdle {
 		return
 	}
+	if oldest := t.longIdle(); oldest != nil {
+		oldest.YieldLater()
+	}
+}
+
+// longIdle samples a few idle leases and returns the entry of the oldest, or nil.
+// That approximates the least recently used.
+func (t *Table) longIdle() (oldest *entry) {
 	const sample = 8
-	var oldest *entry
 	var oldestSince time.Time
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	n := 0
 	for _, e := range t.entries { // the order is random
 		if since, _ := e.IdleSince(); !since.IsZero() {
@@ -35,18 +41,26 @@ func (t *Table) limitIdle() {
 			break
 		}
 	}
-	t.mu.Unlock()
-	if oldest != nil {
-		oldest.YieldLater()
-	}
+	return oldest
 }
 
 // Yield gives all leases back that are idle. It returns their errors when all
 // are released, and when releases have ended that were under way before.
 func (t *Table) Yield(ctx context.Context) error {
 	t.check()
+	idle := t.idleEntries()
+	ids := slices.Sorted(maps.Keys(idle))
+	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
+		defer t.tidy(id, idle[id])
+		return idle[id].ReleaseIdle(ctx)
+	})...)
+}
+
+// idleEntries returns the entries whose leases are idle or being released, by id.
+func (t *Table) idleEntries() map[string]*entry {
 	idle := make(map[string]*entry)
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	for id, e := range t.entries {
 		if _, yields := e.IdleSince(); yields {
 			idle[id] = e
@@ -54,10 +68,5 @@ func (t *Table) Yield(ctx context.Context) error {
 			t.tidyLocked(id, e) // its release may have ended just now
 		}
 	}
-	t.mu.Unlock()
-	ids := slices.Sorted(maps.Keys(idle))
-	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
-		defer t.tidy(id, idle[id])
-		return idle[id].Yield(ctx)
-	})...)
+	return idle
 }

@@ -241,11 +241,11 @@ func (t *Table) addLocked(id string) (*entry, error) {
 
 // leave counts one call less that uses the entry of id.
 func (t *Table) leave(id string, e *entry) {
+	defer t.limitIdle()
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	e.calls--
 	t.tidyLocked(id, e)
-	t.mu.Unlock()
-	t.limitIdle()
 }
 
 // tidy drops the entry of id if nothing uses it.

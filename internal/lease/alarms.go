@@ -46,15 +46,15 @@ func (al *alarm) Reset(d time.Duration) bool {
 	a := al.alarms
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	at := a.clock.Now().Add(d)
+	if a.armedAt.IsZero() || at.Before(a.armedAt) {
+		a.armLocked(at) // first, so that a panic of the clock changes nothing
+	}
 	was := al.index >= 0
-	al.at = a.clock.Now().Add(d)
-	if was {
+	if al.at = at; was {
 		heap.Fix(&a.set, al.index)
 	} else {
 		heap.Push(&a.set, al)
-	}
-	if a.armedAt.IsZero() || al.at.Before(a.armedAt) {
-		a.armLocked()
 	}
 	return was
 }
@@ -77,36 +77,50 @@ func (al *alarm) Stop() bool {
 // Chan returns nil: an alarm calls a function.
 func (al *alarm) Chan() <-chan time.Time { return nil }
 
-// armLocked arms the timer for the first alarm.
-func (a *Alarms) armLocked() {
-	a.armedAt = a.set[0].at
-	d := a.armedAt.Sub(a.clock.Now())
+// armLocked arms the timer for at.
+func (a *Alarms) armLocked(at time.Time) {
+	d := at.Sub(a.clock.Now())
 	if a.timer == nil {
 		a.timer = a.clock.AfterFunc(d, a.ring)
 	} else {
 		a.timer.Reset(d)
 	}
+	a.armedAt = at
 }
 
 // ring rings the alarms that are due, until none is.
 func (a *Alarms) ring() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.ringing { // the other call rings all that are due
+	if !a.startRinging() { // the other call rings all that are due
 		return
 	}
-	a.ringing = true
-	for len(a.set) > 0 && !a.set[0].at.After(a.clock.Now()) {
-		al := heap.Pop(&a.set).(*alarm)
-		a.mu.Unlock()
+	for al := a.nextDue(); al != nil; al = a.nextDue() {
 		al.ring()
-		a.mu.Lock()
+	}
+}
+
+// startRinging reports whether the caller is the only goroutine that rings.
+func (a *Alarms) startRinging() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	first := !a.ringing
+	a.ringing = true
+	return first
+}
+
+// nextDue removes and returns an alarm that is due. If there is none, it ends
+// the ringing, arms the timer and returns nil.
+func (a *Alarms) nextDue() *alarm {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.set) > 0 && !a.set[0].at.After(a.clock.Now()) {
+		return heap.Pop(&a.set).(*alarm)
 	}
 	a.ringing = false
 	a.armedAt = time.Time{}
 	if len(a.set) > 0 {
-		a.armLocked()
+		a.armLocked(a.set[0].at)
 	}
+	return nil
 }
 
 // An alarmHeap has the alarm that is due first at index 0.

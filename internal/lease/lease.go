@@ -30,6 +30,7 @@ import (
 
 	"github.com/warlock-go/warlock/internal/jitter"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 var (
@@ -380,7 +381,7 @@ func (l *Lease) takeAnswer(
 		l.endLocked(ErrTaken)
 		return 0, ErrTaken
 	case answer != nil:
-		l.unanswered = answer
+		l.unanswered = send.Defuse(answer)
 		return 0, answer
 	}
 	left, l.unanswered = l.deadline.Sub(now), nil

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/protocol"
 )
 
 // atOnce returns the hold of a goroutine that need not wait, or nil.
@@ -62,8 +63,27 @@ func (l *Lock) await(ctx context.Context, w *waiter) bool {
 // goroutine may make that request itself. arrive reports whether it did.
 func (l *Lock) arrive(ctx context.Context, w *waiter) (asked bool) {
 	var space [4]order
-	do := space[:0]
+	do, c, r := l.enqueue(ctx, w, space[:0])
+	if c == nil {
+		l.carryOut(w.ctx, do)
+		return false
+	}
+	if ctx.Done() != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, itself)
+		defer cancel()
+	}
+	l.ask(ctx, c, r)
+	return true
+}
+
+// enqueue puts w in the line. It returns either orders to carry out, or a claim
+// whose request r the goroutine makes itself.
+func (l *Lock) enqueue(
+	ctx context.Context, w *waiter, do []order,
+) (rest []order, c *claim, r protocol.Request) {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	if w.came == 0 {
 		w.came = l.refusals + 1
 	}
@@ -75,21 +95,11 @@ func (l *Lock) arrive(ctx context.Context, w *waiter) (asked bool) {
 		if !w.served {
 			l.sleepLocked(w)
 		}
-		l.mu.Unlock()
-		l.carryOut(w.ctx, do)
-		return false
+		return do, nil, r
 	}
-	c := do[0].claim
+	c = do[0].claim
 	c.asker, c.cancel = w, nil
-	r := l.prepareLocked(c)
-	l.mu.Unlock()
-	if ctx.Done() != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, itself)
-		defer cancel()
-	}
-	l.ask(ctx, c, r)
-	return true
+	return nil, c, l.prepareLocked(c)
 }
 
 // itself is for how long, in real time, a goroutine whose context may end makes
@@ -127,10 +137,10 @@ func (l *Lock) handsOver(ctx context.Context, c *claim) bool {
 	if !dated || time.Now().Before(deadline) {
 		return false
 	}
-	l.mu.Lock()
-	c.trace.Add(debt.Stray)
-	l.dismissLocked(c)
-	l.mu.Unlock()
+	l.locked(func() {
+		c.trace.Add(debt.Stray)
+		l.dismissLocked(c)
+	})
 	l.carryOut(ctx, []order{{task: ask, claim: c}})
 	return true
 }
@@ -162,9 +172,8 @@ func (l *Lock) sleep(ctx context.Context, w *waiter) bool {
 		if !l.observed() {
 			return true
 		}
-		l.mu.Lock()
-		served, refused := w.served, w.refused
-		l.mu.Unlock()
+		var served, refused bool
+		l.locked(func() { served, refused = w.served, w.refused })
 		if refused {
 			l.waits(w)
 		}
@@ -176,19 +185,23 @@ func (l *Lock) sleep(ctx context.Context, w *waiter) bool {
 
 // giveUp takes w out of the line, whose context has ended.
 func (l *Lock) giveUp(w *waiter) {
-	l.mu.Lock()
-	if w.served {
-		l.mu.Unlock()
+	var served bool
+	var do []order
+	var gone <-chan struct{}
+	l.locked(func() {
+		if served = w.served; !served {
+			l.tellLastLocked(w)
+			do = l.serveLocked(l.abandonLate(l.leave(w, nil)))
+			gone = l.goneLocked(do)
+		}
+	})
+	if served {
 		if w.hold != nil {
 			farewell(l.dispose(w))
 			w.hold = nil
 		}
 		return
 	}
-	l.tellLastLocked(w)
-	do := l.serveLocked(l.abandonLate(l.leave(w, nil)))
-	gone := l.goneLocked(do)
-	l.mu.Unlock()
 	l.carryOut(w.ctx, do)
 	if gone == nil || !farewell(gone) {
 		l.forget()

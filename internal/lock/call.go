@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A call is the goroutine that wants the lock, and what came of that. The mu of
@@ -28,8 +30,17 @@ type call struct {
 // can mend.
 func (l *Lock) Lock(mode Mode) {
 	if _, err := l.visit(context.Background(), mode, (*Lock).getDurable); err != nil {
-		panic(err)
+		panic(repanic(err))
 	}
+}
+
+// repanic returns err, unless a hook of the client has panicked during the call.
+// The panic travels as an error until the call has cleaned up, and continues here.
+func repanic(err error) error {
+	if err != nil {
+		send.Repanic(err)
+	}
+	return err
 }
 
 // getDurable is get. If too few replicas have a grant, it tries again.
@@ -56,10 +67,12 @@ func (l *Lock) acquire(ctx context.Context, mode Mode) (*Hold, error) {
 	l.check()
 	ctx, stop := l.LimitWait(ctx)
 	defer stop()
+	get := (*Lock).get
 	if l.Attempts > 0 {
-		return l.visit(ctx, mode, (*Lock).tryOften)
+		get = (*Lock).tryOften
 	}
-	return l.visit(ctx, mode, (*Lock).get)
+	h, err := l.visit(ctx, mode, get)
+	return h, repanic(err)
 }
 
 // get waits until the goroutine has the lock, its context ends, or no waiting
@@ -91,7 +104,14 @@ func (l *Lock) TryLockContext(ctx context.Context, mode Mode) (bool, error) {
 // the lock is taken.
 func (l *Lock) try(ctx context.Context, mode Mode) (*Hold, error) {
 	l.check()
-	return l.visit(ctx, mode, (*Lock).tryOnce)
+	h, err := l.visit(ctx, mode, (*Lock).tryOnce)
+	return h, repanic(err)
+}
+
+// Attempt is TryLockContext for writing, but returns the panic of a hook as an error.
+func (l *Lock) Attempt(ctx context.Context) (bool, error) {
+	h, err := l.visit(ctx, Write, (*Lock).tryOnce)
+	return h != nil, err
 }
 
 func (l *Lock) tryOnce(w *waiter) (*Hold, error) {

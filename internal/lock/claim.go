@@ -116,9 +116,7 @@ func (l *Lock) request(ctx context.Context, c *claim, r protocol.Request) (proto
 	}
 	if answer.CannotPublish != nil { // the ID has to say so
 		l.reportMailbox()
-		l.mu.Lock()
-		l.nameLocked(c, false)
-		l.mu.Unlock()
+		l.locked(func() { l.nameLocked(c, false) })
 		return l.server.Acquire(ctx, l.prepare(c))
 	}
 	return answer, err

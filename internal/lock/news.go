@@ -110,6 +110,7 @@ func (l *Lock) tellLastLocked(w *waiter) {
 	if w.problem == nil && (!known || silent && !l.excludes(w.mode)) {
 		w.problem = errNotYet
 	}
+	w.problem = send.Defuse(w.problem)
 }
 
 // lastKnownLocked returns who has the lock, as far as this process knows.
@@ -142,9 +143,7 @@ func (l *Lock) failure(w *waiter) error {
 	if w.problem != nil && errors.Is(w.problem, errNotYet) {
 		w.problem = notYet(l.server)
 	}
-	if w.barred {
-		send.Repanic(w.problem)
-	} else if w.ctx.Err() != nil {
+	if !w.barred && w.ctx.Err() != nil {
 		return l.ended(w)
 	}
 	return l.server.Explain(names[w.mode].locks, w.problem)

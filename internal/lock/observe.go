@@ -84,8 +84,9 @@ func (s site) observe(ctx context.Context, e Event) {
 // tell tells one Observer of e. A panic of the Observer does no harm to the
 // lock.
 func (s site) tell(ctx context.Context, o Observer, e Event) {
-	defer s.survive("warlock: an Observer panicked")
-	o(ctx, e)
+	if err := send.Guard(func() error { o(ctx, e); return nil }); err != nil {
+		s.log().Error("warlock: an Observer panicked", "panic", err)
+	}
 }
 
 // A visit is a call that locks, as Observers are told of it.
@@ -108,7 +109,7 @@ func (l *Lock) visit(
 	}
 	w, returned := &waiter{mode: mode, call: call{ctx: ctx}}, false
 	defer func() {
-		if !returned { // a hook of the client, or an Observer, ends this goroutine
+		if !returned { // this goroutine exits or panics
 			l.giveUp(w)
 		}
 	}()
@@ -126,8 +127,10 @@ func (l *Lock) visitObserved(
 	w *waiter, get func(*Lock, *waiter) (*Hold, error),
 ) (h *Hold, err error) {
 	w.visit = &visit{began: l.Clock.Now()}
-	err = send.ErrExited // unless get returns
-	defer func() {
+	send.Call(func() error {
+		h, err = get(l, w)
+		return err
+	}, func(err error) {
 		e := Event{Kind: NotAcquired, Mode: w.mode, Waited: w.told, Err: err}
 		e.Wait = l.Clock.Since(w.began)
 		e.Owner = protocol.OwnerOf(w.refusal.holder)
@@ -140,8 +143,8 @@ func (l *Lock) visitObserved(
 			}
 		}
 		l.observe(w.ctx, e)
-	}()
-	return get(l, w)
+	})
+	return h, err
 }
 
 // waits tells Observers once that w waits.

@@ -6,17 +6,27 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
+
+// locked calls f with mu held. The caller's Clock runs under mu, so every
+// critical section must release mu when it panics.
+func (l *Lock) locked(f func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f()
+}
 
 // happens has the station take in an event of the background, and has done what
 // follows.
 func (l *Lock) happens(event func(do []order) []order) {
-	l.mu.Lock()
-	do := l.serveLocked(event(nil))
-	recalled := l.recalled
-	l.recalled = nil
-	l.mu.Unlock()
+	var do []order
+	var recalled *grant
+	l.locked(func() {
+		do = l.serveLocked(event(nil))
+		recalled, l.recalled = l.recalled, nil
+	})
 	if recalled != nil {
 		l.announce(Event{Kind: Recalled, Mode: recalled.mode})
 	}
@@ -73,7 +83,6 @@ func (l *Lock) carryOut(ctx context.Context, do []order) {
 
 // perform does one thing that the station wants, and returns when it is done.
 func (l *Lock) perform(ctx context.Context, o order) {
-	defer l.survive("warlock: a hook of the client panicked")
 	switch o.task {
 	case ask:
 		ctx, cancel := context.WithTimeout(ctx, l.answerTime())
@@ -81,10 +90,11 @@ func (l *Lock) perform(ctx context.Context, o order) {
 		// A request that is given up may overtake the release that follows. The
 		// lock is then nobody's until it is released once more (sweep). So the
 		// answer is waited for, while ctx lasts.
-		l.mu.Lock()
-		o.claim.cancel = cancel
-		r := l.prepareLocked(o.claim)
-		l.mu.Unlock()
+		var r protocol.Request
+		l.locked(func() {
+			o.claim.cancel = cancel
+			r = l.prepareLocked(o.claim)
+		})
 		l.ask(send.WithoutDeadline(ctx), o.claim, r)
 	case look:
 		l.look(ctx, o.grant)
@@ -95,13 +105,5 @@ func (l *Lock) perform(ctx context.Context, o order) {
 		if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
 			l.warn("warlock: an unlock in the background failed", err)
 		}
-	}
-}
-
-// survive logs a panic of a hook of the client, where no caller could meet it.
-// The caller defers it.
-func (s site) survive(message string) {
-	if v := recover(); v != nil {
-		s.log().Error(message, "panic", v)
 	}
 }

@@ -15,15 +15,7 @@ import (
 // g. That renews the lease, so the readers that come have a whole ttl. They wait for
 // the answer together, but not for long: the connection may have died.
 func (l *Lock) look(ctx context.Context, g *grant) {
-	l.mu.Lock()
-	if l.grant == g { // else the last reader has unlocked
-		if g.member == nil {
-			g.member = l.box.Register(g.id, func(s wait.Signal) { l.hear(g.id, s) })
-		}
-		g.member.Resume(l.server)
-		g.listening = l.box.Open()
-	}
-	l.mu.Unlock()
+	l.listenFor(g)
 	ctx, cancel := context.WithTimeout(ctx, min(l.answerTime(), silentFor))
 	defer cancel()
 	var waiting atomic.Bool
@@ -36,6 +28,20 @@ func (l *Lock) look(ctx context.Context, g *grant) {
 		err = errNotYet
 	}
 	l.seen(g, waiting.Load(), err)
+}
+
+// listenFor subscribes to the messages for g, unless its last reader has unlocked.
+func (l *Lock) listenFor(g *grant) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.grant != g {
+		return
+	}
+	if g.member == nil {
+		g.member = l.box.Register(g.id, func(s wait.Signal) { l.hear(g.id, s) })
+	}
+	g.member.Resume(l.server)
+	g.listening = l.box.Open()
 }
 
 // seen takes in what came of a look. That the lease of g has ended is an answer, and
@@ -123,16 +129,17 @@ func (r *renewer) Answered(left time.Duration, err error) {
 
 func (r *renewer) Lost(err error) (concerns bool) {
 	g, l := (*grant)(r), r.lock
-	l.mu.Lock()
-	if concerns = g.holders > 0; concerns {
-		g.overdue = time.AfterFunc(l.ttl, g.disown)
-	}
-	left := leaving{hold: g.hold, mode: g.mode}
-	if len(g.began) > 0 {
-		left.began = g.began[0]
-	}
-	l.mu.Unlock()
-	l.happens(func(do []order) []order { return l.lose(g, do) })
+	var left leaving
+	l.happens(func(do []order) []order {
+		if concerns = g.holders > 0; concerns {
+			g.overdue = time.AfterFunc(l.ttl, g.disown)
+		}
+		left = leaving{hold: g.hold, mode: g.mode}
+		if len(g.began) > 0 {
+			left.began = g.began[0]
+		}
+		return l.lose(g, do)
+	})
 	if concerns && l.observed() {
 		l.loses(left, err)
 	}
@@ -142,9 +149,8 @@ func (r *renewer) Lost(err error) (concerns bool) {
 // disown has the client forget the ID of a lease that was lost a ttl ago. Its holder
 // may never unlock: a program may let a lock expire, and drop its Mutex.
 func (g *grant) disown() {
-	g.lock.mu.Lock()
-	i := identity{id: g.id, member: g.member}
-	g.lock.mu.Unlock()
+	var i identity
+	g.lock.locked(func() { i = identity{id: g.id, member: g.member} })
 	g.lock.end(i)
 }
 

@@ -204,27 +204,30 @@ const (
 
 // Yield gives the grant back that is idle, if one is, and waits for the releases
 // that are under way.
-func (l *Lock) Yield(ctx context.Context) error {
+func (l *Lock) Yield(ctx context.Context) error { return repanic(l.ReleaseIdle(ctx)) }
+
+// ReleaseIdle is Yield, but returns the panic of a hook as an error.
+func (l *Lock) ReleaseIdle(ctx context.Context) error {
 	l.check()
-	l.mu.Lock()
 	var do []order
-	if g := l.grant; g != nil && g.idle {
-		do = l.serveLocked(l.giveBack(g, nil))
-	}
-	l.mu.Unlock()
+	l.locked(func() {
+		if g := l.grant; g != nil && g.idle {
+			do = l.serveLocked(l.giveBack(g, nil))
+		}
+	})
 	for _, o := range do {
 		err := l.free(ctx, o.grant, l.answerTime())
-		send.Repanic(err)
 		if err != nil && !errors.Is(err, lease.ErrLost) { // else it was nobody's
 			return err
 		}
 	}
-	l.mu.Lock()
-	if l.freeing > 0 && l.released == nil {
-		l.released = make(chan struct{})
-	}
-	released := l.released
-	l.mu.Unlock()
+	var released chan struct{}
+	l.locked(func() {
+		if l.freeing > 0 && l.released == nil {
+			l.released = make(chan struct{})
+		}
+		released = l.released
+	})
 	if released == nil {
 		return nil
 	}

@@ -38,25 +38,35 @@ func (l *Lock) unwatchLocked() {
 // lookAround logs that goroutines wait behind one holder for longer than the
 // ttl. Behind those who hold permits, that is the usual case.
 func (l *Lock) lookAround() {
+	last, waited, long := l.checkStuck()
+	l.happens(l.abandonLate)
+	if !long {
+		return
+	}
+	behind := last.holder
+	if protocol.IsData(behind, last.remaining) {
+		behind = "a value that is no lock's"
+	}
+	l.log().Warn("warlock: Lock has waited for longer than the ttl behind one holder; "+
+		"it may be stuck, never expire, or be this goroutine's own: a lock is not reentrant",
+		"holder", behind, "waited", waited)
+}
+
+// checkStuck returns the holder and how long goroutines have waited for it, and
+// whether to log that. It arms the timer again if goroutines still wait.
+func (l *Lock) checkStuck() (last refusal, waited time.Duration, long bool) {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	s, last := &l.stuck, l.lastKnownLocked()
 	behind, waited := last.holder, l.Clock.Since(s.since)         // by the lock's clock, too
-	known := l.problem == nil && l.Clock.Since(last.at) < l.ttl/2 // a claim asks more often than that
+	known := l.problem == nil && l.Clock.Since(last.at) < l.ttl/2 // a claim asks more often
 	same := behind != "" && behind == s.behind && s.gots == s.before
-	long := l.limit == 0 && len(l.line) > 0 && known && same && behind != s.warned && waited >= l.ttl
+	long = l.limit == 0 && len(l.line) > 0 && known && same && behind != s.warned && waited >= l.ttl
 	if long {
 		s.warned = behind
 	}
 	if s.timer = nil; len(l.line) > 0 {
 		l.watchLocked()
 	}
-	l.mu.Unlock()
-	l.happens(l.abandonLate)
-	if long {
-		if protocol.IsData(behind, last.remaining) {
-			behind = "a value that is no lock's"
-		}
-		l.log().Warn("warlock: Lock has waited for longer than the ttl behind one holder; it may be stuck, "+
-			"never expire, or be this goroutine's own: a lock is not reentrant", "holder", behind, "waited", waited)
-	}
+	return last, waited, long
 }

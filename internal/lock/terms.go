@@ -202,6 +202,5 @@ func Within(ctx context.Context, server server, doing string, op func() error) e
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
 		return server.ExplainEnd(ctx, doing, notYet(server))
 	}
-	send.Repanic(err)
-	return server.Explain(doing, err)
+	return server.Explain(doing, repanic(err))
 }

@@ -25,44 +25,73 @@ func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
 	return l.unlockHold(ctx, nil, mode, l.answerTime())
 }
 
-// Undo unlocks for a goroutine that writes, and has not used the lock: MinHold
-// does not count.
+// Release is UnlockContext for a goroutine that writes, but returns the panic of
+// a hook as an error.
+func (l *Lock) Release(ctx context.Context) error {
+	return l.endHold(ctx, nil, Write, l.answerTime())
+}
+
+// Undo is Release for a goroutine that has not used the lock: MinHold does not
+// count.
 func (l *Lock) Undo(ctx context.Context) error {
-	l.mu.Lock()
-	if l.written() {
-		l.grant.users--
-	}
-	l.mu.Unlock()
-	return l.UnlockContext(ctx, Write)
+	l.locked(func() {
+		if l.written() {
+			l.grant.users--
+		}
+	})
+	return l.Release(ctx)
 }
 
 // unlockHold is UnlockContext for the goroutine that locked with h. It waits for Redis
 // within that real time.
 func (l *Lock) unlockHold(ctx context.Context, h *Hold, mode Mode, within time.Duration) error {
+	return repanic(l.endHold(ctx, h, mode, within))
+}
+
+// endHold is unlockHold, but returns the panic of a hook as an error.
+func (l *Lock) endHold(ctx context.Context, h *Hold, mode Mode, within time.Duration) error {
 	l.check()
 	var space [4]order
-	now := l.Clock.Now()
+	left, retained, do := l.dropHold(h, mode, l.Clock.Now(), space[:0])
+	if left.hold == nil {
+		l.carryOut(ctx, do)
+		return l.server.Explain(names[mode].unlocks, errUnlocked[mode])
+	}
+	if !l.observed() {
+		return l.unlocked(ctx, left, do, within)
+	}
+	var err error
+	send.Call(func() error {
+		if retained {
+			l.observe(ctx, Event{Kind: Retained, Mode: left.mode, Fence: left.hold.fence})
+		}
+		err = l.unlocked(ctx, left, do, within)
+		return err
+	}, func(err error) { l.leaves(ctx, left, err) })
+	return err
+}
+
+// dropHold ends a hold in the station, and appends the resulting orders to do.
+// left.hold is nil if the lock was not held.
+func (l *Lock) dropHold(
+	h *Hold, mode Mode, now time.Time, do []order,
+) (left leaving, retained bool, rest []order) {
 	l.mu.Lock()
-	do := space[:0]
+	defer l.mu.Unlock()
 	if !l.written() { // else goesOnLocked looks
 		do = l.updateLocked(now, do)
 	}
 	g := l.underLocked(h, mode)
 	if g == nil {
-		do = l.serveLocked(do)
-		l.mu.Unlock()
-		l.carryOut(ctx, do)
-		return l.server.Explain(names[mode].unlocks, errUnlocked[mode])
+		return left, false, l.serveLocked(do)
 	}
-	left := g.hold.leavingLocked()
+	left = g.hold.leavingLocked()
 	if under := cmp.Or(h, g.hold).grant; under != l.grant && !slices.Contains(l.permits, under) {
 		left.lost = l.server.Explain(names[mode].unlocks, under.lease.Err())
 	}
 	goesOn := left.lost == nil && g.holders == 1 && l.goesOnLocked(g, now)
 	do = l.serveLocked(l.unlock(g, !goesOn, do))
-	retained := goesOn && g.holders == 0
-	l.mu.Unlock()
-	return l.unlocked(ctx, left, retained, do, within)
+	return left, goesOn && g.holders == 0, do
 }
 
 // underLocked returns the grant under which a goroutine holds that locked with
@@ -84,16 +113,7 @@ func (l *Lock) underLocked(h *Hold, mode Mode) *grant {
 }
 
 // unlocked does what follows from an unlock, and returns what came of it.
-func (l *Lock) unlocked(
-	ctx context.Context, left leaving, retained bool, do []order, within time.Duration,
-) (err error) {
-	if l.observed() {
-		err = send.ErrExited // unless free returns
-		defer func() { l.leaves(ctx, left, err) }()
-		if retained {
-			l.observe(ctx, Event{Kind: Retained, Mode: left.mode, Fence: left.hold.fence})
-		}
-	}
+func (l *Lock) unlocked(ctx context.Context, left leaving, do []order, within time.Duration) error {
 	freed := left.lost
 	for _, o := range do {
 		if o.task != free || o.grant != left.hold.grant {
@@ -102,9 +122,6 @@ func (l *Lock) unlocked(
 			freed = err
 		}
 	}
-	if freed != nil {
-		send.Repanic(freed)
-	}
 	return freed
 }
 
@@ -112,16 +129,15 @@ func (l *Lock) unlocked(
 // closes gone when that is done.
 func (l *Lock) dispose(w *waiter) (gone <-chan struct{}) {
 	h, mode, done := w.hold, w.mode, make(chan struct{})
-	l.mu.Lock()
-	h.grant.users--
-	if l.observed() && !w.begun { // Observers are not told that it ends
-		h.grant.began = slices.Insert(h.grant.began, 0, time.Time{})
-	}
-	l.mu.Unlock()
+	l.locked(func() {
+		h.grant.users--
+		if l.observed() && !w.begun { // Observers are not told that it ends
+			h.grant.began = slices.Insert(h.grant.began, 0, time.Time{})
+		}
+	})
 	go func() {
 		defer close(done)
-		defer l.survive("warlock: an unlock in the background panicked")
-		err := l.unlockHold(context.Background(), h, mode, patience)
+		err := l.endHold(context.Background(), h, mode, patience)
 		if err != nil && !errors.Is(err, ErrLeaseLost) {
 			l.warn("warlock: an unlock in the background failed", err)
 		}

@@ -21,14 +21,17 @@ type Panic struct {
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v\n\n%s", p.Value, p.Stack) }
 
-// Call runs request, which uses a client, and calls done with its error. It
-// calls done exactly once, on the same goroutine: also if a hook of the client
-// panics, or ends the goroutine. The error is then a *Panic, or ErrExited.
+// Call runs request, which uses a client, and calls done with its error on the
+// same goroutine. If a hook of the client ends the goroutine, the error is
+// ErrExited.
+//
+// Guard has turned the panics of hooks into errors, so a panic of request is a
+// bug of this library. It propagates, and done is not called.
 func Call(request func() error, done func(error)) {
-	err := ErrExited // unless request returns, or panics
+	err := ErrExited // unless request returns
 	defer func() {
-		if v := recover(); v != nil {
-			err = newPanic(v)
+		if v := recover(); v != nil { // the only way to tell a panic from runtime.Goexit
+			panic(v)
 		}
 		done(err)
 	}()
@@ -47,7 +50,17 @@ func Guard(call func() error) (err error) {
 	return call()
 }
 
-func newPanic(v any) *Panic { return &Panic{Value: v, Stack: debug.Stack()} }
+// Recovered, if not nil, is called with each panic that Guard recovers, on the
+// goroutine that panicked. Only package redistest sets it, while it is initialized.
+var Recovered func(*Panic)
+
+func newPanic(v any) *Panic {
+	p := &Panic{Value: v, Stack: debug.Stack()}
+	if Recovered != nil {
+		Recovered(p)
+	}
+	return p
+}
 
 // IsPanic reports whether err is a Panic.
 func IsPanic(err error) bool { return err != nil && errors.As(err, new(*Panic)) }
@@ -59,7 +72,16 @@ func Broke(err error) bool { return IsPanic(err) || errors.Is(err, ErrExited) }
 // Repanic panics with the value of the Panic that err is. It does nothing if
 // err is none.
 func Repanic(err error) {
-	if p := (*Panic)(nil); errors.As(err, &p) {
+	if p, ok := errors.AsType[*Panic](err); ok {
 		panic(p.Value)
 	}
+}
+
+// Defuse returns err in a form that Repanic ignores. A hook's panic comes out of
+// the call that made the request; other calls only report it as a cause.
+func Defuse(err error) error {
+	if p, ok := errors.AsType[*Panic](err); ok {
+		return fmt.Errorf("a hook of the client panicked: %v", p.Value)
+	}
+	return err
 }

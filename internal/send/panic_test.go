@@ -12,6 +12,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/locktest"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/remote"
 	"github.com/warlock-go/warlock/internal/send"
@@ -119,14 +120,13 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 	}
 }
 
-// A request ends in one callback, however it ends.
+// A request ends in one callback, whether it returns or ends its goroutine.
 func TestCallEndsInOneCallback(t *testing.T) {
 	for name, c := range map[string]struct {
 		request func() error
 		says    func(error) bool
 	}{
 		"returns": {func() error { return io.EOF }, func(err error) bool { return err == io.EOF }},
-		"panics":  {func() error { panic("of a hook") }, send.IsPanic},
 		"exits": {
 			func() error { runtime.Goexit(); return nil },
 			func(err error) bool { return err == send.ErrExited },
@@ -137,6 +137,19 @@ func TestCallEndsInOneCallback(t *testing.T) {
 		call.Go(func() { send.Call(c.request, func(err error) { told = append(told, err) }) })
 		if call.Wait(); len(told) != 1 || !c.says(told[0]) {
 			t.Errorf("a request that %s ends with %v", name, told)
+		}
+	}
+}
+
+// A panic outside of Guard is the library's own. It becomes no error, and no callback runs.
+func TestOwnPanicPropagates(t *testing.T) {
+	bug := func() error { panic(io.ErrNoProgress) }
+	for name, call := range map[string]func(){
+		"Call": func() { send.Call(bug, func(err error) { t.Errorf("done got %v", err) }) },
+		"Wait": func() { _, _ = send.Wait(context.Background(), bug) },
+	} {
+		if v := locktest.ValueOf(call); v != io.ErrNoProgress {
+			t.Errorf("%s panicked with %v, want the value of the request", name, v)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 // Wait returns the error of ctx. op then goes on by itself, and late yields its
 // error.
 //
-// A ctx that never ends costs no goroutine.
+// A ctx that never ends costs no goroutine. A panic of op propagates, as in Call.
 func Wait(ctx context.Context, op func() error) (late <-chan error, err error) {
 	if ctx.Done() == nil {
 		return nil, op()

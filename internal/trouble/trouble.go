@@ -82,17 +82,21 @@ func (l *Log) wakeLater(k Kind) {
 
 // wake writes what has gathered. If nothing has, the next lock is told of at once.
 func (l *Log) wake(k Kind) {
+	if write := l.flush(k); write != nil {
+		write()
+	}
+}
+
+// flush returns a function that writes what has gathered, or nil.
+func (l *Log) flush(k Kind) (write func()) {
 	l.mu.Lock()
-	write := l.since[k].take(k)
-	if write == nil {
+	defer l.mu.Unlock()
+	if write = l.since[k].take(k); write == nil {
 		delete(l.since, k)
 	} else {
 		l.wakeLater(k)
 	}
-	l.mu.Unlock()
-	if write != nil {
-		write()
-	}
+	return write
 }
 
 // take returns what writes a line of the locks that have gathered, or nil if there are none.
