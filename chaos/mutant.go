@@ -184,6 +184,8 @@ var mutants = []mutant{
 		"			s.lost = slices.Delete(s.lost, i, i+1)\n			if s.limit > 0 {\n				s.grant = g\n" +
 			"			} else {\n				do = s.sendBack(g, do)\n			}\n"}, {awaitFile,
 		"w.hold == nil || w.hold.grant.lease.Err() == nil {", "true {"}}},
+	{"the claim of a try polls for a permit", onlySimulated, []edit{{station,
+		"!c.asking && c.queues }", "!c.asking }"}}},
 	{"a minority grants the lock", "quorum, calm", []edit{{"internal/quorum/tally.go",
 		"t.won = granted >= majority", "t.won = granted > 0"}}},
 	{"a minority hands the lock off", "quorum, calm", []edit{{"internal/quorum/handoff.go",

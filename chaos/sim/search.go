@@ -122,13 +122,12 @@ func (s *Search) runWorker(ctx context.Context, j job, take func(*Result)) error
 	var progress atomic.Int64
 	stopWatch := watch(&progress, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
 	defer stopWatch()
-	readResults(out, func(r *Result) {
+	seed := readResults(out, func(r *Result) {
 		progress.Add(1)
 		take(r)
 	})
 	if err := cmd.Wait(); err != nil {
-		return fmt.Errorf("a worker from seed %d in steps of %d: %w\n%s",
-			j.From, j.Step, err, head(stderr.Bytes()))
+		return fmt.Errorf("a worker failed in seed %d: %w\n%s", seed, err, head(stderr.Bytes()))
 	}
 	return nil
 }

@@ -27,6 +27,12 @@ func (p *Plan) drawSemaphores() {
 	p.Limits = [...][]int{{1}, {2}, {3}, {5}, {5, 2, 3}, {5, 2, 3}}[r.IntN(6)]
 	p.Beside = r.IntN(3) == 0
 	p.NewLimits = r.IntN(3) == 0
+	if p.NewLimits && r.IntN(2) == 0 {
+		// Holds and pauses are as short as a round trip, so that a process has tries, waiters,
+		// releases and changes of the limit in flight at once.
+		p.Keys, p.Goroutines, p.Beat = 1, 6, 0
+		p.Hold, p.Pause = p.TTL/2000, p.TTL/2000
+	}
 }
 
 // semaphoresOneOf is of how many seeds without a quorum one has semaphores.
@@ -120,8 +126,11 @@ func (s *semaphore) observe(op int, e warlock.Event) {
 
 // runPermit carries out an op on a semaphore. r is a source of its chance.
 func (p *process) runPermit(s *semaphore, c choices, r *rand.Rand, g int) {
-	if p.plan.NewLimits && r.IntN(5) == 0 {
+	if p.plan.NewLimits && r.IntN(2) == 0 {
 		s.setLimit(1 + r.IntN(5))
+	}
+	if p.plan.NewLimits && r.IntN(3) > 0 { // else the process is nearly always in the queue
+		c.way = tries
 	}
 	if c.way == locksAll {
 		c.way = waits

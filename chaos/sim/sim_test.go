@@ -62,10 +62,10 @@ func TestSeedsRepeat(t *testing.T) {
 // Seeds in which defects of the library showed do not fail any more. With the
 // mutant "a replica says no", the first two do: if plans change, a search with
 // that mutant finds others. The third failed when an unlock of a reader could end
-// the lease of another. The last three fail with the mutant "a hand-off by a
-// minority is kept".
+// the lease of another. The next three fail with the mutant "a hand-off by a
+// minority is kept", and the last two with "the claim of a try polls for a permit".
 func TestSeedsThatFailed(t *testing.T) {
-	for _, seed := range []uint64{1301, 1664, 20265409, 422, 1208, 1245} {
+	for _, seed := range []uint64{1301, 1664, 20265409, 422, 1208, 1245, 1063, 1798} {
 		total, err := (&Search{Program: os.Args[0], From: seed, Most: 1}).Run(t.Context())
 		if err != nil {
 			t.Fatal(err)

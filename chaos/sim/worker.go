@@ -21,8 +21,8 @@ import (
 )
 
 // A worker is a process that runs one seed after another, in one bubble: see
-// Run. Its environment has its job. It writes a result to its standard output
-// for each seed, as a line of JSON.
+// Run. Its environment has its job. For each seed it writes two lines of JSON to
+// its standard output: the seed before the run, and the result after it.
 
 // jobVar is the environment variable that makes a process a worker.
 const jobVar = "WARLOCK_SIM_JOB"
@@ -101,7 +101,7 @@ func (j *job) work(out *json.Encoder, stopped <-chan struct{}) {
 			continue
 		}
 		n++
-		if err := out.Encode(j.runSeed(seed)); err != nil {
+		if out.Encode(seed) != nil || out.Encode(j.runSeed(seed)) != nil {
 			return // nobody reads
 		}
 		if isClosed(stopped) {
@@ -162,17 +162,18 @@ func realTime() time.Duration {
 }
 
 // readResults calls take with each result that a worker writes, until its output
-// ends.
-func readResults(out io.Reader, take func(*Result)) {
+// ends. It returns the last seed that the worker began, to blame for a crash.
+func readResults(out io.Reader, take func(*Result)) (seed uint64) {
 	lines := bufio.NewReader(out)
 	for {
 		line, err := lines.ReadBytes('\n')
 		r := new(Result)
-		if json.Unmarshal(line, r) == nil { // the others are of package testing
+		// Lines that are neither a seed nor a result come from package testing.
+		if json.Unmarshal(line, &seed) != nil && json.Unmarshal(line, r) == nil {
 			take(r)
 		}
 		if err != nil {
-			return
+			return seed
 		}
 	}
 }
