@@ -26,6 +26,8 @@ import (
 //
 // The zero value has none. The methods may be called concurrently.
 type Debts struct {
+	Orphans Orphans // the IDs whose release is pending, as far as their locks record them
+
 	mu    sync.Mutex // guards the following
 	owed  int        // how many there are
 	later debtHeap   // that are not due yet

@@ -72,12 +72,16 @@ type talk struct {
 // ask makes the request r of c, and has the station take in what comes of it.
 func (l *Lock) ask(ctx context.Context, c *claim, r protocol.Request) {
 	var answer protocol.Grant
+	var own error
 	send.Call(func() (err error) {
-		answer, err = l.insist(ctx, c, r)
+		orphans := l.debts.Orphans.Await(ctx, l.server.Key())
+		if answer, err = l.insist(ctx, c, r); err == nil && !answer.Granted {
+			own = blame(orphans, r.Mode, answer.Holder)
+		}
 		return err
 	}, func(err error) {
 		if err == nil || !l.handsOver(ctx, c) {
-			l.answered(c, answer, err)
+			l.answered(c, answer, own, err)
 		}
 	})
 }
@@ -183,8 +187,9 @@ func (l *Lock) nameLocked(c *claim, retains bool) {
 	}
 }
 
-// answered takes in what came of the last request of c.
-func (l *Lock) answered(c *claim, answer protocol.Grant, err error) {
+// answered takes in what came of the last request of c. own is the error
+// to report if an orphan of this process has caused a refusal.
+func (l *Lock) answered(c *claim, answer protocol.Grant, own, err error) {
 	l.logNotes()
 	told := err == nil && !answer.Granted && c.listening && c.member.TakeRefusal(answer, c.subscription)
 	barred := false
@@ -210,9 +215,7 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, err error) {
 			answer.Remaining = -1 // not known
 			do = l.unanswered(c, do)
 		} else {
-			l.crowded, c.place = true, answer.Place
-			l.refuse(refusal{answer.Holder, answer.Remaining, now})
-			do = l.refused(c, do)
+			do = l.refusedLocked(c, answer, own, now, do)
 		}
 		return l.waitOnLocked(c, answer, told && answer.HandsOff, do)
 	})
@@ -220,6 +223,20 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, err error) {
 		l.cannotAsk(err)
 	}
 	l.reportMailbox()
+}
+
+// refusedLocked handles a refusal. One that an orphan has caused counts as a failed
+// request, although c has its place in the queue.
+func (l *Lock) refusedLocked(
+	c *claim, answer protocol.Grant, own error, now time.Time, do []order,
+) []order {
+	l.crowded, c.place = true, answer.Place
+	if own != nil {
+		l.problem, l.refusal = own, refusal{}
+		return l.unanswered(c, do)
+	}
+	l.refuse(refusal{answer.Holder, answer.Remaining, now})
+	return l.refused(c, do)
 }
 
 // waitOnLocked has c wait for its next request, if a goroutine still waits for it. told says
@@ -237,6 +254,10 @@ func (l *Lock) waitOnLocked(c *claim, answer protocol.Grant, told bool, do []ord
 func (l *Lock) barLocked(c *claim, do []order) []order {
 	if c.trace != debt.None && len(l.line) > 0 { // the goroutine's next call is not to meet that
 		l.line[0].gone = c.goneLocked()
+	}
+	if len(l.line) > 0 && errors.Is(l.problem, ErrNotDurable) { // tries wait for one answer only
+		first := l.line[0]
+		do = l.failTries(func(w *waiter) bool { return w != first }, do)
 	}
 	return l.barred(c, do)
 }

@@ -37,22 +37,7 @@ var errNoAnswer = errors.New(
 // free ends the lease of g, and frees the lock in Redis. It waits for that until the
 // lease would have ended, and within that real time.
 func (l *Lock) free(ctx context.Context, g *grant, within time.Duration) (err error) {
-	defer func() { // also if a hook of the client ends this goroutine
-		var released chan struct{}
-		l.happens(func(do []order) []order {
-			if g.overdue != nil {
-				g.overdue.Stop()
-			}
-			do = l.freed(do)
-			if l.freeing == 0 {
-				released, l.released = l.released, nil
-			}
-			return do
-		})
-		if released != nil {
-			close(released)
-		}
-	}()
+	defer func() { l.onFreed(g, err) }() // also if a hook of the client ends this goroutine
 	if g.idle && l.observed() {
 		l.announce(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.fence})
 	}
@@ -78,6 +63,29 @@ func (l *Lock) free(ctx context.Context, g *grant, within time.Duration) (err er
 	return l.server.Explain(names[g.mode].unlocks, err)
 }
 
+// onFreed tells the station that the release of g has ended with err, or continues
+// in the background.
+func (l *Lock) onFreed(g *grant, err error) {
+	var released chan struct{}
+	l.happens(func(do []order) []order {
+		if g.overdue != nil {
+			g.overdue.Stop()
+		}
+		answered := err == nil || errors.Is(err, ErrLeaseLost)
+		if answered && (l.claim == nil || !l.claim.asking) {
+			l.asked = time.Time{}
+		}
+		do = l.freed(do)
+		if l.freeing == 0 {
+			released, l.released = l.released, nil
+		}
+		return do
+	})
+	if released != nil {
+		close(released)
+	}
+}
+
 // release frees the lock of g in Redis, whose lease would have ended at the deadline.
 func (l *Lock) release(
 	ctx context.Context, g *grant, deadline time.Time, within time.Duration,
@@ -96,7 +104,7 @@ func (l *Lock) release(
 	patient, cancel := patientFor(ctx, within)
 	defer cancel()
 	lasts := max(l.ttl, l.Clock.Until(deadline)) // the server counts from later than the holder
-	send.Call(func() error { return l.pursue(patient, r, lasts) }, func(outcome error) {
+	send.Call(func() error { return l.pursue(patient, g.id, r, lasts) }, func(outcome error) {
 		i := g.identity
 		if err = outcome; send.Broke(err) { // the release may not have been sent
 			i.trace = debt.Stray
@@ -129,23 +137,36 @@ func (g *grant) lingersUntil() (ends time.Time) {
 	return g.lastIn.Add(g.lock.MinHold)
 }
 
-// pursue makes the request r, and again if Redis is in trouble, for as long as the
+// pursue makes the release r of id, and again if Redis is in trouble, for as long as the
 // lease lasts there. If ctx ends before that is over, it goes on in the background.
-func (l *Lock) pursue(ctx context.Context, r *protocol.Release, lasts time.Duration) error {
+func (l *Lock) pursue(
+	ctx context.Context, id string, r *protocol.Release, lasts time.Duration,
+) error {
 	late, err := l.tryWithin(ctx, r)
 	if late == nil && protocol.Settled(err) {
+		if err != nil {
+			l.onReleased(id, err)
+		}
 		return err
 	}
+	if send.Lost(err) { // the next caller must not take our timeout for that of its context
+		l.orphan(id, errNotReleased)
+	} else {
+		l.orphan(id, err)
+	}
 	answered := make(chan error, 1)
-	owe := func() { l.debts.Owe(r, 0, lasts, func(err error) { answered <- err }) }
+	over := func(err error) {
+		l.onReleased(id, err)
+		answered <- err
+	}
 	if late == nil {
-		owe()
+		l.debts.Owe(r, 0, lasts, over)
 	} else {
 		go func() {
 			if err := <-late; protocol.Settled(err) {
-				answered <- err
+				over(err)
 			} else {
-				owe()
+				l.debts.Owe(r, 0, lasts, over)
 			}
 		}()
 	}
@@ -182,7 +203,9 @@ func (l *Lock) tryWithin(ctx context.Context, r *protocol.Release) (late <-chan 
 // owe has Redis get back what an ID has that no goroutine has any more: the
 // lock, or a place in the queue.
 func (l *Lock) owe(i identity) {
+	l.orphan(i.id, nil)
 	l.debts.Owe(l.server.NewRelease(i.id, 0), 0, l.ttl, func(err error) {
+		l.onReleased(i.id, err)
 		if err != nil && !errors.Is(err, protocol.ErrNotHeld) && !errors.Is(err, redis.ErrClosed) {
 			l.warn("warlock: a lock that was given up could not be released; it expires", err)
 		}

@@ -17,6 +17,7 @@
 //   - unlock.go: the calls that unlock.
 //   - handoff.go: the next goroutine gets the lock, and a token.
 //   - free.go: the lock goes back to Redis.
+//   - orphan.go: an ID that was given up still has the lock in Redis.
 //   - retain.go: the process keeps the lock while no goroutine uses it.
 //   - semaphore.go: the process has the lock several times.
 //

@@ -1,11 +1,14 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -48,12 +51,7 @@ func (l *Lock) serveLocked(do []order) (rest []order) {
 		case fail:
 			l.failLocked(o.to)
 		default:
-			if o.task == free {
-				l.returnsLocked(o.grant)
-				if len(l.line) > 0 { // they have waited behind it
-					l.refuse(refusal{holder: o.grant.id, at: l.Clock.Now()})
-				}
-			}
+			l.beforeLocked(o)
 			rest = append(rest, o)
 			continue
 		}
@@ -72,6 +70,21 @@ func (l *Lock) serveLocked(do []order) (rest []order) {
 		l.tellWatchersLocked()
 	}
 	return rest
+}
+
+// beforeLocked records what the next request must know of o, which is carried out
+// after mu is released.
+func (l *Lock) beforeLocked(o order) {
+	switch {
+	case o.task == withdraw && o.claim.trace != debt.None:
+		l.orphan(o.claim.id, l.problem)
+	case o.task == free:
+		l.returnsLocked(o.grant)
+		if len(l.line) > 0 { // they have waited behind it, and now wait for Redis
+			l.refuse(refusal{holder: o.grant.id, at: l.Clock.Now()})
+			l.asked = cmp.Or(l.asked, time.Now())
+		}
+	}
 }
 
 // carryOut does what the station wants, in the background.

@@ -1,0 +1,91 @@
+package debt
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+// An Orphan is an ID that no goroutine uses and that may still hold its lock,
+// because its release has not succeeded yet. Redis may refuse the client's next
+// request because of it. That must not be reported as a busy lock.
+type Orphan struct {
+	ID    string
+	Cause error     // why the ID was given up or not released; nil: nothing has failed
+	Due   time.Time // requests wait for the release until then; zero: they do not wait
+
+	removed chan struct{}
+}
+
+// maxOrphans bounds the orphans of one key, and with it the cost of each call.
+// The oldest are kept, because they are the likeliest to hold the lock.
+const maxOrphans = 64
+
+// Orphans are the orphans of one client. The zero value has none. The methods
+// may be called concurrently.
+type Orphans struct {
+	mu    sync.Mutex          // guards byKey
+	byKey map[string][]Orphan // the slices are copied on write
+}
+
+// Add records an orphan of key, unless its ID is recorded already.
+func (s *Orphans) Add(key string, o Orphan) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	list := s.byKey[key]
+	if len(list) == maxOrphans || index(list, o.ID) >= 0 {
+		return
+	}
+	if s.byKey == nil {
+		s.byKey = make(map[string][]Orphan)
+	}
+	o.removed = make(chan struct{})
+	s.byKey[key] = append(slices.Clip(list), o)
+}
+
+// Remove forgets an ID, and wakes the requests that wait for it.
+func (s *Orphans) Remove(key, id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	list := s.byKey[key]
+	i := index(list, id)
+	if i < 0 {
+		return
+	}
+	close(list[i].removed)
+	if len(list) > 1 {
+		s.byKey[key] = slices.Concat(list[:i], list[i+1:])
+	} else if delete(s.byKey, key); len(s.byKey) == 0 {
+		s.byKey = nil // a map never shrinks
+	}
+}
+
+// Await waits until each orphan of key is removed or due, or until ctx ends. It
+// returns the orphans that remain. The caller must not modify them.
+func (s *Orphans) Await(ctx context.Context, key string) []Orphan {
+	list := s.of(key)
+	if len(list) == 0 {
+		return nil
+	}
+	for _, o := range list {
+		if left := time.Until(o.Due); left > 0 {
+			select {
+			case <-o.removed:
+			case <-time.After(left):
+			case <-ctx.Done():
+			}
+		}
+	}
+	return s.of(key)
+}
+
+func (s *Orphans) of(key string) []Orphan {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byKey[key]
+}
+
+func index(list []Orphan, id string) int {
+	return slices.IndexFunc(list, func(o Orphan) bool { return o.ID == id })
+}
