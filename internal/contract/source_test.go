@@ -44,7 +44,6 @@ func TestOnlyGuardsRecover(t *testing.T) {
 	guards := []string{
 		"send.Guard", // covers the user's code only
 		"send.Call",  // panics again
-		"send.catch", "wait.listen",
 	}
 	eachFunction(t, func(name string, f *ast.FuncDecl) {
 		for n := range ast.Preorder(f) {
