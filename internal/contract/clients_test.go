@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -130,7 +131,7 @@ func lockAllOf(t *testing.T, k *warlock.Keyed, ids []string) (unlock func()) {
 func failingBatch(fails *atomic.Bool, failure error) redistest.Hook {
 	return redistest.Hook{
 		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			if ctx.Err() != nil || !redistest.IsScript(cmds[0]) || !fails.Swap(false) {
+			if !redistest.IsScript(cmds[0]) || cmds[0].Args()[1] == "return KEYS[1]" || !fails.Swap(false) {
 				return next(ctx, cmds)
 			}
 			for _, cmd := range cmds {
@@ -143,26 +144,63 @@ func failingBatch(fails *atomic.Bool, failure error) redistest.Hook {
 
 // While the program has all connections of its client, leases are renewed and released.
 func TestExhaustedPoolOfOtherClients(t *testing.T) {
-	for _, name := range []string{"hook", "wrapped client with a hook", "wrapper with its own methods"} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				plain := s.Client(func(o *redis.Options) { o.PoolSize = 1 })
-				client := redistest.Variants[name](plain, app)
-				program := plain.Conn()
-				defer program.Close()
-				if err := program.Ping(t.Context()).Err(); err != nil { // takes the connection
-					t.Fatal(err)
+	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
+		if strings.HasSuffix(t.Name(), "without_pipelines") {
+			t.Skip("only pipelines have connections of their own")
+		}
+		plain := s.Client(func(o *redis.Options) { o.PoolSize = 1 })
+		client := variant(plain, app)
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, time.Second))
+		program := plain.Conn()
+		defer program.Close()
+		if err := program.Ping(t.Context()).Err(); err != nil { // takes the connection
+			t.Fatal(err)
+		}
+		for _, face := range locktest.Faces {
+			f := face(client, time.Second)
+			locktest.LockFace(t, f)
+			time.Sleep(3 * time.Second)
+			prefixedOnce(t, s)
+			locktest.UnlockFace(t, f)
+		}
+	})
+}
+
+// Renewals take an idle connection, if a new one takes longer than a lease lasts.
+func TestRenewalsOfOtherClientsNeedNoNewConnection(t *testing.T) {
+	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
+		var dials atomic.Int64
+		client := variant(s.Client(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if dials.Add(1) > 1 {
+					time.Sleep(4 * time.Second)
 				}
-				for _, face := range locktest.Faces {
-					f := face(client, time.Second)
-					locktest.LockFace(t, f)
-					time.Sleep(time.Minute)
-					prefixedOnce(t, s)
-					locktest.UnlockFace(t, f)
-				}
-			})
-		})
-	}
+				return s.Dial(ctx, network, addr)
+			}
+		}), app)
+		k, ids := warlock.NewKeyed(client, locktest.Prefix, time.Second), []string{"a", "b", "c"}
+		for _, id := range ids {
+			k.RLock(id) // each reader's renewal is a command of its own
+		}
+		time.Sleep(10 * time.Second)
+		for _, id := range ids {
+			if err := k.RUnlockContext(t.Context(), id); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// List retries its first command on another connection, like any other.
+func TestListAfterABrokenConnection(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Line)
+		client := line.Client(s)
+		line.BreakFirst(1, redistest.Cut)
+		for _, err := range warlock.List(t.Context(), client, "*") {
+			t.Error(err)
+		}
+	})
 }
 
 // A message names a lock as the server has it. A grant to an ID that no longer
@@ -197,8 +235,8 @@ func TestQuorumWithAPrefix(t *testing.T) {
 		}
 		first, second, ids := process(), process(), []string{"a", "b", "c", "d", "e", "f"}
 		unlock := lockAllOf(t, first, ids)
-		released := time.Now().Add(time.Minute)
-		time.AfterFunc(time.Minute, unlock)
+		released := time.Now().Add(3 * time.Second)
+		time.AfterFunc(3*time.Second, unlock)
 		unlock = lockAllOf(t, second, ids)
 		if early := time.Until(released); early > 0 {
 			t.Errorf("the second process has the locks %v before their release", early)

@@ -22,6 +22,14 @@ var Variants = map[string]Variant{
 		c.AddHook(restoring(prefix))
 		return c
 	},
+	"hook that copies": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		c.AddHook(copying(prefix))
+		return c
+	},
+	"hook behind a rate limiter": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		c.AddHook(checkingContext)
+		return Prefixed(c, prefix)
+	},
 	"hook without pipelines": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
 		c.AddHook(Hook{Process: prefixing(prefix).Process})
 		return c
@@ -90,6 +98,56 @@ func restoring(prefix string) Hook {
 			return inner.Pipeline(ctx, cmds, next)
 		},
 	}
+}
+
+// copying is prefixing, and sends clones of the scripts.
+func copying(prefix string) Hook {
+	pipeline := func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+		if !IsScript(cmds[0]) {
+			return next(ctx, cmds)
+		}
+		var clones []redis.Cmder
+		for _, cmd := range cmds {
+			clones = append(clones, cmd.Clone())
+		}
+		addPrefix(prefix, clones...)
+		err := next(ctx, clones)
+		for i, clone := range clones {
+			cmds[i].SetErr(clone.Err())
+			cmds[i].(untyped).SetVal(clone.(untyped).Val())
+		}
+		return err
+	}
+	return Hook{
+		Pipeline: pipeline,
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			return pipeline(ctx, []redis.Cmder{cmd}, func(ctx context.Context, cmds []redis.Cmder) error {
+				return next(ctx, cmds[0])
+			})
+		},
+	}
+}
+
+// untyped has the methods for the reply of a script.
+type untyped interface {
+	Val() any
+	SetVal(any)
+}
+
+// checkingContext passes on no command whose context has ended, as a rate limiter does.
+var checkingContext = Hook{
+	Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return next(ctx, cmd)
+	},
+	Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return next(ctx, cmds)
+	},
 }
 
 // An overriding client adds the prefix in its own Process and Pipeline.

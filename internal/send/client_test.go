@@ -108,22 +108,19 @@ func timeOut(t *testing.T, client *redis.Client) time.Duration {
 	return time.Since(began)
 }
 
-// To find out what the hooks do, the package shows them commands whose context
-// has ended. go-redis sends none of those.
-func TestDryRunsAreNotSent(t *testing.T) {
+// If the first command of a client is in a pipeline, the package first shows the hooks
+// a command whose context has ended. go-redis does not send it.
+func TestDryRunIsNotSent(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := redistest.Prefixed(s.Client(), "app:")
+		client := s.Client()
 		client.Ping(t.Context()) // both pools get a connection
 		_, _ = client.Pipelined(t.Context(), ping)
-		before := s.Mini.CommandCount()
-		for range 3 {
-			r := send.Together(t.Context(), client, []send.Command{send.Echo("key")})[0]
-			if r.Reply != "app:key" {
-				t.Errorf("the server has seen %v, %v", r.Reply, r.Err)
-			}
+		shown, before := redistest.CountScripts(client), s.Mini.CommandCount()
+		if r := send.Together(t.Context(), client, []send.Command{send.Echo("key")}); r[0].Reply != "key" {
+			t.Errorf("the result is %+v", r[0])
 		}
-		if sent := s.Mini.CommandCount() - before; sent != 3 {
-			t.Errorf("the server got %d commands, want 3", sent)
+		if sent := s.Mini.CommandCount() - before; sent != 1 || shown.Load() != 1 {
+			t.Errorf("the server got %d commands, and the hook saw %d: want 1 and 1", sent, shown.Load())
 		}
 	})
 }

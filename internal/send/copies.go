@@ -3,7 +3,6 @@ package send
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -69,7 +68,7 @@ const tick = 100 * time.Millisecond
 
 // outwaiting returns via, or a clone that reads twice as long as a WAIT for copies
 // may take. With less, it would take missing replicas for a broken connection.
-func outwaiting(via pipeliner, copies []*Copies) pipeliner {
+func outwaiting(via redis.Cmdable, copies []*Copies) redis.Cmdable {
 	_, within := most(copies)
 	least := 2 * (within + tick)
 	c, ok := via.(*redis.Client)
@@ -93,7 +92,7 @@ func (d *direct) pipelineToNode(
 	ctx context.Context, node *redis.Client, commands []Command, copies []*Copies,
 ) []Result {
 	if err := d.checkNode(ctx, node, commands[0].key()); err != nil {
-		return slices.Repeat([]Result{{Err: err}}, len(commands))
+		return notSent(err, commands)
 	}
 	return d.pipeline(ctx, node, commands, copies)
 }

@@ -45,6 +45,7 @@ type direct struct {
 	dials   dials
 
 	rewrite      atomic.Pointer[rewrite] // what hooks do to keys; nil: not known yet
+	pipelines    atomic.Pointer[error]   // the result of checkPipelines; nil: not known yet
 	nodesChecked atomic.Bool             // see checkNode
 }
 
@@ -136,17 +137,47 @@ func (d *direct) process(ctx context.Context, c Command) Result {
 	return resultOf(cmd, err)
 }
 
-// A pipeliner is a client, or one connection of it.
-type pipeliner interface{ Pipeline() redis.Pipeliner }
-
 // pipeline sends commands in one pipeline of via, followed by one WAIT for all
 // of copies, and returns their results.
 func (d *direct) pipeline(
-	ctx context.Context, via pipeliner, commands []Command, copies []*Copies,
+	ctx context.Context, via redis.Cmdable, commands []Command, copies []*Copies,
 ) []Result {
-	if !d.pipelinesRewriteAlike(commands[0].key()) {
-		return d.processEach(ctx, commands, copies)
+	err := d.checkPipelines(ctx, via, commands[0].key())
+	if err == nil {
+		return exec(ctx, via, commands, copies)
 	}
+	if len(copies) > 0 || Lost(err) && err != errPipelinesSkipHooks {
+		return notSent(err, commands)
+	}
+	return d.processEach(ctx, commands, nil)
+}
+
+// processEach sends commands one after another by Process, until one is not
+// answered. Once ready is closed, it sends the rest in a pipeline.
+func (d *direct) processEach(
+	ctx context.Context, commands []Command, ready <-chan struct{},
+) (results []Result) {
+	for i, c := range commands {
+		select {
+		case <-ready:
+			return append(results, d.pipeline(ctx, d.client, commands[i:], nil)...)
+		default:
+		}
+		r := d.process(ctx, c)
+		if results = append(results, r); Lost(r.Err) {
+			return append(results, notSent(r.Err, commands[i+1:])...)
+		}
+	}
+	return results
+}
+
+// notSent returns the results of commands that were not sent because of err.
+func notSent(err error, commands []Command) []Result {
+	return slices.Repeat([]Result{{Err: NotSent(err)}}, len(commands))
+}
+
+// exec is pipeline without the check of the hooks.
+func exec(ctx context.Context, via redis.Cmdable, commands []Command, copies []*Copies) []Result {
 	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
 	for i := range commands {
 		cmds[i] = commands[i].build(ctx)
@@ -168,7 +199,7 @@ func (d *direct) pipeline(
 
 // execute sends cmds in one pipeline of via. It returns an error only if the
 // commands do not carry it: if a hook panicked, or refused the pipeline.
-func execute(ctx context.Context, via pipeliner, cmds []redis.Cmder) error {
+func execute(ctx context.Context, via redis.Cmdable, cmds []redis.Cmder) error {
 	err := Guard(func() error {
 		pipe := via.Pipeline()
 		for _, cmd := range cmds {

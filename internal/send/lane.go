@@ -235,17 +235,14 @@ func (l *lane) trip(ctx context.Context, parcels []*parcel) (results []Result) {
 			copies = append(copies, r.Copies.list()...)
 		}
 	}
-	via := pipeliner(d.client)
-	if parcels[0].requests[0].later != nil && len(copies) == 0 {
-		var end func()
-		via, end = d.forRenewals()
-		defer end()
-	}
 	_ = d.roundTrip(ctx, func(ctx context.Context) error {
-		if len(copies) > 0 && d.cluster != nil {
+		switch renews := parcels[0].requests[0].later != nil; {
+		case len(copies) > 0 && d.cluster != nil:
 			results = d.pipelineToNode(ctx, l.server, commands, copies)
-		} else {
-			results = d.pipeline(ctx, via, commands, copies)
+		case len(copies) == 0 && renews && mustDial(l.server):
+			results = d.processWhileDialing(ctx, commands)
+		default:
+			results = d.pipeline(ctx, d.client, commands, copies)
 		}
 		return results[0].Err
 	})

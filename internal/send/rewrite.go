@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -34,10 +33,7 @@ var (
 )
 
 // A rewrite is an example of what the hooks of a client did to a key.
-type rewrite struct {
-	key, sent string
-	pipelined atomic.Pointer[string] // what they make of key in a pipeline; nil: not known
-}
+type rewrite struct{ key, sent string }
 
 // changes reports whether r shows that hooks rewrite keys.
 func (r *rewrite) changes() bool { return r != nil && r.sent != r.key }
@@ -76,42 +72,36 @@ func (d *direct) asSent(key string) string {
 
 // echo returns a command whose reply is key as the server sees it.
 func echo(key string) Command {
-	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: Once}
+	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: Repeatable}
 }
 
-// pipelinesRewriteAlike reports whether a pipeline would lock the same keys as
-// Process. It would not if a hook implements only ProcessHook. To find out, it
-// shows the hooks a command whose context has ended, which go-redis does not send.
-func (d *direct) pipelinesRewriteAlike(key string) bool {
-	if d.rewrite.Load() == nil {
+// checkPipelines returns errPipelinesSkipHooks if a pipeline would not lock the keys
+// that Process locks, because a hook implements only ProcessHook. It returns another
+// error if the server did not say. Only a client that was seen to rewrite a key pays
+// for the question.
+func (d *direct) checkPipelines(ctx context.Context, via redis.Cmdable, key string) error {
+	if d.rewrite.Load() == nil { // show the hooks a command that go-redis will not send
 		d.process(ended, echo(key))
 	}
-	r := d.rewrite.Load()
-	if !r.changes() {
-		return true
+	if !d.rewrite.Load().changes() {
+		return nil
 	}
-	if r.pipelined.Load() == nil {
-		example := echo(r.key)
-		cmd := example.build(ended)
-		if IsPanic(execute(ended, d.client, []redis.Cmder{cmd})) {
-			return false
+	if verdict := d.pipelines.Load(); verdict != nil {
+		return *verdict
+	}
+	var verdict error
+	r := exec(ctx, via, []Command{echo(key)}, nil)[0]
+	if r.Err == nil && r.Reply == key {
+		if r = d.process(ctx, echo(key)); r.Reply == key {
+			return nil // the hook leaves this key alone
 		}
-		r.pipelined.Store(new(firstKeyOf(cmd)))
+		verdict = errPipelinesSkipHooks
 	}
-	return *r.pipelined.Load() == r.sent
-}
-
-// processEach stands in for a pipeline of a client whose pipelines must not be used.
-func (d *direct) processEach(ctx context.Context, commands []Command, copies []*Copies) []Result {
-	results := make([]Result, len(commands))
-	for i, c := range commands {
-		if len(copies) > 0 {
-			results[i].Err = NotSent(errPipelinesSkipHooks)
-		} else {
-			results[i] = d.process(ctx, c)
-		}
+	if r.Err != nil {
+		return r.Err
 	}
-	return results
+	d.pipelines.Store(&verdict)
+	return verdict
 }
 
 // checkNode returns an error unless key has the same name on the server through
@@ -124,29 +114,30 @@ func (d *direct) checkNode(ctx context.Context, node *redis.Client, key string) 
 	}
 	byClient := d.Send(ctx, echo(key))
 	if byClient.Err != nil {
-		return NotSent(byClient.Err)
+		return byClient.Err
 	}
 	if byClient.Reply == key {
 		d.nodesChecked.Store(true)
 		return nil
 	}
-	byNode := d.pipeline(ctx, node, []Command{echo(key)}, nil)[0] // the hook may be the node's
+	byNode := exec(ctx, node, []Command{echo(key)}, nil)[0] // the hook may be the node's
 	if Lost(byNode.Err) {
-		return NotSent(byNode.Err)
+		return byNode.Err
 	}
 	if byNode.Reply != byClient.Reply {
-		return NotSent(errNodesSkipHooks)
+		return errNodesSkipHooks
 	}
 	return nil
 }
 
 // KeyPrefix returns what client puts in front of key. It asks the server. If the
-// server refuses, as it does when the user may not access key, the answer is what
-// the hooks are known to do.
+// user may not access key, or another server has it, the answer is what the hooks
+// were seen to do.
 func KeyPrefix(ctx context.Context, client redis.UniversalClient, key string) (string, error) {
 	d := directOf(client)
 	r := d.Send(ctx, echo(key))
-	if Lost(r.Err) {
+	_, moved := redis.IsMovedError(r.Err)
+	if r.Err != nil && !moved && !redis.HasErrorPrefix(r.Err, "NOPERM") {
 		return "", r.Err
 	}
 	sent, ok := r.Reply.(string)

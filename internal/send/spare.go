@@ -1,6 +1,10 @@
 package send
 
-import "github.com/redis/go-redis/v9"
+import (
+	"context"
+
+	"github.com/redis/go-redis/v9"
+)
 
 // A program may use up the connections of its client, with goroutines that wait
 // for work by BLPOP or with many slow commands. A command of a lock would then
@@ -27,23 +31,30 @@ func (d *direct) usedUp(key string) bool {
 	return int(pool.TotalConns)-int(pool.IdleConns)+int(pool.PendingRequests) >= size
 }
 
-// forRenewals returns what carries a batch for which no caller waits, and a function that
-// ends its use. It takes an idle connection of a plain client if pipelines have none: on a
-// busy processor, a new connection takes longer than many leases last. If half of them are
-// in use, it does not: the program may take the idle one first.
-func (d *direct) forRenewals() (via pipeliner, end func()) {
-	c, ok := d.client.(*redis.Client) // a Conn of any other client would skip its hooks
-	if !ok {
-		return d.client, func() {}
+// mustDial reports whether a pipeline to server needs a new connection, while a single
+// command would find an idle one. With half of the pool in use it reports false: the
+// program may take the idle one first.
+func mustDial(server *redis.Client) bool {
+	if server == nil {
+		return false
 	}
-	pool := c.PoolStats()
+	pool := server.PoolStats()
 	inUse := int(pool.TotalConns) - int(pool.IdleConns)
-	if pool.IdleConns == 0 || inUse >= c.Options().PoolSize/2 ||
-		pool.PipelineStats == nil || pool.PipelineStats.IdleConns > 0 {
-		return c, func() {}
+	return pool.IdleConns > 0 && inUse < server.Options().PoolSize/2 &&
+		pool.PipelineStats != nil && pool.PipelineStats.IdleConns == 0
+}
+
+// processWhileDialing sends renewals one by one until pipelines have a connection.
+// On a busy processor, a new connection takes longer than many leases last.
+func (d *direct) processWhileDialing(ctx context.Context, commands []Command) []Result {
+	connected := make(chan struct{})
+	if len(commands) > 1 {
+		go func() {
+			defer close(connected)
+			exec(context.WithoutCancel(ctx), d.client, []Command{echo(commands[0].key())}, nil)
+		}()
 	}
-	conn := c.Conn()
-	return conn, func() { _ = conn.Close() } // which gives the connection back
+	return d.processEach(ctx, commands, connected)
 }
 
 // FirstRun reports whether client is asked for the first time to run the script of
