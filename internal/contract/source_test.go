@@ -60,7 +60,6 @@ func TestOnlyGuardsRecover(t *testing.T) {
 func TestUnlocksAreDeferred(t *testing.T) {
 	exceptions := []string{ // none of them calls the user's code under its mutex
 		"quorum.awaitLocked", "quorum.hear", "quorum.recollect", "quorum.wakeLate",
-		"send.outcome", "wait.TakeRefusal", "wait.deliver",
 	}
 	eachFunction(t, func(name string, f *ast.FuncDecl) {
 		for n := range ast.Preorder(f) {

@@ -50,6 +50,17 @@ type dial struct {
 
 // outcome returns the error of a recent dial, or else of a new one.
 func (d *dials) outcome(server *redis.Client) error {
+	x, over := d.recent(server)
+	if over != nil {
+		<-over
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return x.err
+}
+
+// recent returns a recent dial or a new one, and its channel over.
+func (d *dials) recent(server *redis.Client) (*dial, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	maps.DeleteFunc(d.last, func(_ *redis.Client, x *dial) bool {
@@ -58,13 +69,7 @@ func (d *dials) outcome(server *redis.Client) error {
 	if d.last[server] == nil {
 		d.last[server] = d.begin(server.Options())
 	}
-	x := d.last[server]
-	if over := x.over; over != nil {
-		d.mu.Unlock()
-		<-over
-		d.mu.Lock()
-	}
-	return x.err
+	return d.last[server], d.last[server].over
 }
 
 // begin dials in the background. A Dialer of the user's that panics says nothing.
