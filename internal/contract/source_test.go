@@ -58,9 +58,6 @@ func TestOnlyGuardsRecover(t *testing.T) {
 // No panic may leave a mutex locked. So a critical section defers its unlock, unless it calls no
 // function.
 func TestUnlocksAreDeferred(t *testing.T) {
-	exceptions := []string{ // none of them calls the user's code under its mutex
-		"quorum.awaitLocked", "quorum.hear", "quorum.recollect", "quorum.wakeLate",
-	}
 	eachFunction(t, func(name string, f *ast.FuncDecl) {
 		for n := range ast.Preorder(f) {
 			var list []ast.Stmt
@@ -74,7 +71,7 @@ func TestUnlocksAreDeferred(t *testing.T) {
 			}
 			for i, s := range list {
 				unlock, locks := unlockFor(s)
-				if locks && !unlocksFirst(list[i+1:], unlock) && !slices.Contains(exceptions, name) {
+				if locks && !unlocksFirst(list[i+1:], unlock) {
 					t.Errorf("%s does not defer %s", name, unlock)
 				}
 			}
