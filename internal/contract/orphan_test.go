@@ -210,3 +210,35 @@ func TestTryBehindAWaitThatWasGivenUp(t *testing.T) {
 		}
 	})
 }
+
+// Another process holds the lock, and Redis is 40 ms away. Each call has a lock of its own on
+// one client, so the waits that others give up are always being withdrawn. That delays no try, and
+// every call reports a busy lock.
+func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
+	const trip = 40 * time.Millisecond
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
+		client := s.Client()
+		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(trip) }))
+		_ = callWithin(time.Second, newLock(client).lock) // loads the scripts
+		var group sync.WaitGroup
+		for i := range 3 {
+			group.Go(func() {
+				time.Sleep(time.Duration(i) * trip / 3)
+				for range 10 {
+					err := newLock(client, warlock.WithMaxWait(2*trip-1)).lock(t.Context())
+					if !errors.Is(err, warlock.ErrNotAcquired) || errors.Is(err, warlock.ErrUnavailable) {
+						t.Errorf("lock: %v, want a busy lock", err)
+					}
+				}
+			})
+		}
+		for range 20 {
+			began := time.Now()
+			if ok, err := newLock(client).try(t.Context()); ok || err != nil || time.Since(began) != trip {
+				t.Errorf("try: %v, %v after %v, want false after %v", ok, err, time.Since(began), trip)
+			}
+		}
+		group.Wait()
+	})
+}

@@ -12,8 +12,8 @@ import (
 // request because of it. That must not be reported as a busy lock.
 type Orphan struct {
 	ID    string
-	Cause error     // why the ID was given up or not released; nil: nothing has failed
-	Due   time.Time // requests wait for the release until then; zero: they do not wait
+	Cause error // why the ID was given up or not released; nil: nothing has failed
+	Holds bool  // it was granted the lock; otherwise it may only have a place in the queue
 
 	removed chan struct{}
 }
@@ -61,26 +61,24 @@ func (s *Orphans) Remove(key, id string) {
 	}
 }
 
-// Await waits until each orphan of key is removed or due, or until ctx ends. It
-// returns the orphans that remain. The caller must not modify them.
-func (s *Orphans) Await(ctx context.Context, key string) []Orphan {
-	list := s.of(key)
-	if len(list) == 0 {
-		return nil
+// Await waits until o is removed, until ctx ends or until deadline. It reports false in the
+// last case only.
+func (o *Orphan) Await(ctx context.Context, deadline time.Time) bool {
+	left := time.Until(deadline)
+	if left <= 0 {
+		return false
 	}
-	for _, o := range list {
-		if left := time.Until(o.Due); left > 0 {
-			select {
-			case <-o.removed:
-			case <-time.After(left):
-			case <-ctx.Done():
-			}
-		}
+	select {
+	case <-o.removed:
+	case <-ctx.Done():
+	case <-time.After(left):
+		return false
 	}
-	return s.of(key)
+	return true
 }
 
-func (s *Orphans) of(key string) []Orphan {
+// Of returns the orphans of key. The caller must not modify them.
+func (s *Orphans) Of(key string) []Orphan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byKey[key]

@@ -74,10 +74,7 @@ func (l *Lock) ask(ctx context.Context, c *claim, r protocol.Request) {
 	var answer protocol.Grant
 	var own error
 	send.Call(func() (err error) {
-		orphans := l.debts.Orphans.Await(ctx, l.server.Key())
-		if answer, err = l.insist(ctx, c, r); err == nil && !answer.Granted {
-			own = blame(orphans, r.Mode, answer.Holder)
-		}
+		answer, own, err = l.askPastOrphans(ctx, c, r)
 		return err
 	}, func(err error) {
 		if err == nil || !l.handsOver(ctx, c) {

@@ -77,7 +77,7 @@ func (l *Lock) serveLocked(do []order) (rest []order) {
 func (l *Lock) beforeLocked(o order) {
 	switch {
 	case o.task == withdraw && o.claim.trace != debt.None:
-		l.orphan(o.claim.id, l.problem)
+		l.orphanWaiter(o.claim.id, l.problem)
 	case o.task == free:
 		l.returnsLocked(o.grant)
 		if len(l.line) > 0 { // they have waited behind it, and now wait for Redis

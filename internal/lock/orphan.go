@@ -1,8 +1,10 @@
 package lock
 
 import (
+	"cmp"
+	"context"
 	"errors"
-	"fmt"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -13,17 +15,36 @@ import (
 )
 
 // An ID that was given up is released in the background, and until then it may
-// hold the lock for nobody. No call may report such a lock as busy. If Redis is
-// answering, the next request briefly waits for the release. If the orphan still
-// causes a refusal, the error says why it was not released.
+// hold the lock for nobody. No call may report such a lock as busy. A request that
+// an orphan has caused to be refused briefly waits for its release, and is repeated.
+// If the orphan stays, the error says why.
 
 var errNotReleased = errors.New("no answer from Redis to a release")
 
-// orphan records that id is given up. cause is the error of its last request, or nil.
+// An orphanError is reported in place of a refusal that an orphan has caused.
+type orphanError struct{ cause error }
+
+func (e orphanError) Unwrap() error { return e.cause }
+func (e orphanError) Error() string {
+	return e.cause.Error() + " (an earlier request of this process is not released yet)"
+}
+
+// orphan records that id is given up. cause is the error of its release, or nil if
+// that has not been tried yet.
 func (l *Lock) orphan(id string, cause error) {
-	o := debt.Orphan{ID: id, Cause: send.Defuse(cause)}
-	if cause == nil || errors.Is(cause, ErrNotDurable) {
-		o.Due = time.Now().Add(min(patience, l.answerTime()/4))
+	o := debt.Orphan{ID: id, Cause: send.Defuse(cause), Holds: cause != nil}
+	l.debts.Orphans.Add(l.server.Key(), o)
+}
+
+// orphanWaiter records that id has stopped waiting. problem is the error of its last
+// request, or nil.
+func (l *Lock) orphanWaiter(id string, problem error) {
+	o := debt.Orphan{ID: id}
+	if errors.Is(problem, ErrNotDurable) {
+		o.Cause, o.Holds = problem, true
+		if e, ok := errors.AsType[orphanError](problem); ok { // the grant was another ID's
+			o.Cause, o.Holds = e.cause, false
+		}
 	}
 	l.debts.Orphans.Add(l.server.Key(), o)
 }
@@ -39,20 +60,41 @@ func (l *Lock) onReleased(id string, err error) {
 	}
 }
 
-// blame returns the error to report in place of a refusal that one of orphans has
-// caused, or nil if the lock is really busy.
-func blame(orphans []debt.Orphan, mode Mode, holder string) error {
-	for _, o := range orphans {
-		// A refusal names only one holder of a semaphore, and any orphan may have the
-		// missing permit. One that stays for a whole ttl is not blamed on a guess.
-		if o.ID != holder && (mode != Permit || protocol.Permanent(o.Cause)) {
-			continue
+// askPastOrphans returns the answer to r, and repeats r while orphans that are being
+// released cause refusals. own is the error to report in place of a refusal, or nil
+// if the lock is really busy.
+func (l *Lock) askPastOrphans(
+	ctx context.Context, c *claim, r protocol.Request,
+) (answer protocol.Grant, own, err error) {
+	orphans, key := &l.debts.Orphans, l.server.Key()
+	for deadline := time.Now().Add(min(patience, l.answerTime()/4)); ; r = l.prepare(c) {
+		before := orphans.Of(key) // one of these may be released before the answer arrives
+		if answer, err = l.insist(ctx, c, r); err != nil || answer.Granted {
+			return answer, nil, err
 		}
-		cause := o.Cause
-		if cause == nil {
-			cause = errNotReleased
+		o := culprit(slices.Concat(before, orphans.Of(key)), r.Mode, answer.Holder)
+		if o == nil {
+			return answer, nil, nil
 		}
-		return fmt.Errorf("%w (an earlier request of this process is not released yet)", cause)
+		failed := o.Cause != nil && !errors.Is(o.Cause, ErrNotDurable) // its release has
+		if failed || !o.Await(ctx, deadline) {
+			return answer, orphanError{cmp.Or(o.Cause, errNotReleased)}, nil
+		}
+		l.locked(func() {
+			c.trace.Add(debt.Of(answer, nil))
+			c.place = answer.Place
+		})
+	}
+}
+
+// culprit returns the orphan that has caused a refusal, or nil.
+func culprit(orphans []debt.Orphan, mode Mode, holder string) *debt.Orphan {
+	for i, o := range orphans {
+		// A refusal names only one holder of a semaphore, so any orphan with a permit may
+		// be in the way. One that stays for a whole ttl is not blamed on a guess.
+		if o.ID == holder || mode == Permit && o.Holds && !protocol.Permanent(o.Cause) {
+			return &orphans[i]
+		}
 	}
 	return nil
 }

@@ -34,6 +34,10 @@ var Variants = map[string]Variant{
 		c.AddHook(Hook{Process: prefixing(prefix).Process})
 		return c
 	},
+	"two hooks, one without pipelines": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+		c.AddHook(Hook{Process: prefixing(prefix[1:]).Process})
+		return Prefixed(c, prefix[:1])
+	},
 	"wrapped client with a hook": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
 		return wrapper{Prefixed(c, prefix)}
 	},

@@ -94,7 +94,7 @@ func (d *direct) pipelineToNode(
 	if err := d.checkNode(ctx, node, commands[0].key()); err != nil {
 		return notSent(err, commands)
 	}
-	return d.pipeline(ctx, node, commands, copies)
+	return exec(ctx, node, commands, copies)
 }
 
 // sendToMaster sends c with a WAIT to the master of its key, and follows c to the

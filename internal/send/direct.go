@@ -142,7 +142,7 @@ func (d *direct) process(ctx context.Context, c Command) Result {
 func (d *direct) pipeline(
 	ctx context.Context, via redis.Cmdable, commands []Command, copies []*Copies,
 ) []Result {
-	err := d.checkPipelines(ctx, via, commands[0].key())
+	err := d.checkPipelines(ctx, commands[0].key())
 	if err == nil {
 		return exec(ctx, via, commands, copies)
 	}

@@ -79,26 +79,28 @@ func echo(key string) Command {
 // that Process locks, because a hook implements only ProcessHook. It returns another
 // error if the server did not say. Only a client that was seen to rewrite a key pays
 // for the question.
-func (d *direct) checkPipelines(ctx context.Context, via redis.Cmdable, key string) error {
+func (d *direct) checkPipelines(ctx context.Context, key string) error {
 	if d.rewrite.Load() == nil { // show the hooks a command that go-redis will not send
 		d.process(ended, echo(key))
 	}
-	if !d.rewrite.Load().changes() {
+	example := d.rewrite.Load()
+	if !example.changes() {
 		return nil
 	}
 	if verdict := d.pipelines.Load(); verdict != nil {
 		return *verdict
 	}
+	// The example decides, but its node may be frozen. So key is tried first.
 	var verdict error
-	r := exec(ctx, via, []Command{echo(key)}, nil)[0]
-	if r.Err == nil && r.Reply == key {
-		if r = d.process(ctx, echo(key)); r.Reply == key {
-			return nil // the hook leaves this key alone
+	for _, want := range []rewrite{{key, d.asSent(key)}, *example} {
+		r := exec(ctx, d.client, []Command{echo(want.key)}, nil)[0]
+		if r.Err != nil {
+			return r.Err
 		}
-		verdict = errPipelinesSkipHooks
-	}
-	if r.Err != nil {
-		return r.Err
+		if verdict = errPipelinesSkipHooks; want.changes() && r.Reply == want.sent {
+			verdict = nil
+			break
+		}
 	}
 	d.pipelines.Store(&verdict)
 	return verdict
