@@ -242,3 +242,22 @@ func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
 		group.Wait()
 	})
 }
+
+// The same as TestCallsBehindGrantsThatAreNotDurable, with a lock for each call on one client.
+func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		withoutReplicas(s)
+		client := s.Client()
+		var group sync.WaitGroup
+		for range 12 {
+			group.Go(func() {
+				for range 5 {
+					l := newLock(client, warlock.WithReplicas(1))
+					wantNotBusy(t, "try", callWithin(time.Minute, l.tryErr), warlock.ErrNotDurable)
+					wantNotBusy(t, "lock", callWithin(5*time.Second, l.lock), warlock.ErrNotDurable)
+				}
+			})
+		}
+		group.Wait()
+	})
+}

@@ -73,7 +73,10 @@ func (l *Lock) askPastOrphans(
 			return answer, nil, err
 		}
 		o := culprit(slices.Concat(before, orphans.Of(key)), r.Mode, answer.Holder)
-		if o == nil {
+		switch {
+		case o == nil && answer.HolderNotDurable: // it becomes an orphan when its WAIT ends
+			return answer, orphanError{ErrNotDurable}, nil
+		case o == nil:
 			return answer, nil, nil
 		}
 		failed := o.Cause != nil && !errors.Is(o.Cause, ErrNotDurable) // its release has

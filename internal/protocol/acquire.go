@@ -91,6 +91,10 @@ type Grant struct {
 	Subscribed bool          // the server has a subscriber of the mailbox, or was not asked
 	Holder     string        // the ID of one holder
 
+	// HolderNotDurable says that the holder is of the same client, and that replicas are
+	// missing. Its grant may then never have counted.
+	HolderNotDurable bool
+
 	// CannotPublish is why the client may not publish, if Channel asked for
 	// that, and nil if it may. If it is set, the server did nothing else.
 	CannotPublish error
@@ -116,6 +120,8 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
 		grant, err := granted(reply, err)
 		if grant.Granted {
 			grant.NotDurable = l.durableGrant(copies)
+		} else if copies != nil && err == nil && sameClient(grant.Holder, r.ID) {
+			grant.HolderNotDurable = errors.Is(durable(copies), ErrNotDurable)
 		}
 		if err == nil && grant.CannotPublish == nil && !Permanent(grant.NotDurable) {
 			l.serve()

@@ -181,3 +181,9 @@ func isUnique(text string) bool {
 	_, err := strconv.ParseUint(number, 10, 64)
 	return err == nil
 }
+
+// sameClient reports whether two IDs name one mailbox.
+func sameClient(id, other string) bool {
+	mailbox, _, _ := strings.Cut(id, ":")
+	return strings.HasPrefix(other, mailbox+":")
+}
