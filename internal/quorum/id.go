@@ -25,6 +25,7 @@ type ID struct {
 	token   int64            // of holds: a majority has granted that token
 	lease   protocol.Renewal // of holds: what a majority has
 	expires time.Time        // of holds: the earliest time at which that can expire
+	checks  checks           // of holds: see refill.go
 	release *release         // of gone
 
 	awaited func() bool   // what a caller waits for; nil: none waits
@@ -79,7 +80,10 @@ func (x *ID) holdLocked(token int64) {
 	b := x.ballot
 	x.token = token
 	x.calmLocked()
+	x.checks.latest++
+	x.checks.confirmed = x.checks.latest
 	for _, p := range x.posts {
+		p.record = record{}
 		p.soonLocked()
 	}
 	x.expires = time.Time{}

@@ -25,6 +25,7 @@ type post struct {
 	undo    *protocol.Concession // gives its last vote back; nil: it has given none
 	granted int64                // the token of its last grant
 	missed  bool                 // it has not carried out the last renewal, or refill
+	record  record               // its answers to renewals, which decide whether it may be refilled
 	shunned time.Time            // until then it may carry out a lost concession of a reader
 
 	// revocable is the highest fence named by a concession that is in flight, or whose reply
@@ -56,7 +57,7 @@ func (p *post) stepLocked() {
 		p.voteLocked(x.ballot)
 	case x.want == waits && p.undo != nil:
 		p.whenDueLocked(p.concedeLocked)
-	case x.want == holds && p.lacksLease() && time.Now().Before(x.expires):
+	case x.want == holds && p.lacksLease() && p.mayRefill():
 		p.whenDueLocked(p.refillLocked)
 	}
 }
@@ -207,6 +208,7 @@ func (p *post) refillLocked() {
 		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.Refill,
 	}}
 	p.granted, p.missed = p.id.token, false // a renewal may be missed meanwhile
+	p.record.refilled = p.id.checks.latest
 	var vote protocol.Vote
 	p.sendLocked(func() (err error) {
 		vote, err = p.ask(b, shunned)

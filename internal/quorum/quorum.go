@@ -43,6 +43,7 @@
 //  5. Only grants of one token count together. Of a hand-off, a waiter counts only grants
 //     that servers made after its last request (see handoff.go).
 //  6. No mutex is held during a request. That of the Quorum is locked before those of a server.
+//  7. Refills alone never rebuild a majority that was lost (see refill.go).
 package quorum
 
 import (

@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -11,33 +12,67 @@ import (
 )
 
 // Renew makes a lease live for at least its TTL on a majority of the servers, as that of
-// [protocol.Lock] does on one. Servers that lack the lease are refilled, even if this renewal
-// fails, so that the next one can succeed. A refill only lasts until the lease expires: only
-// a majority of renewals extends it. If a majority lacks the lease, the ID leaves all servers.
+// [protocol.Lock] does on one. Servers that lack the lease are refilled as far as the rules in
+// refill.go allow. A refill only lasts until the lease expires: only a majority of renewals
+// extends it. If a majority has lacked the lease, the ID leaves all servers.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	sent := time.Now()
 	l.quorum.Prepare(r.TTL)
-	l.whileHeld(r.ID, func(x *ID) { x.ttl = max(x.ttl, r.TTL) })
+	var check int64
+	var grace time.Duration
+	l.whileHeld(r.ID, func(x *ID) {
+		x.ttl = max(x.ttl, r.TTL)
+		x.checks.latest++
+		check, grace = x.checks.latest, x.grace(r.TTL)
+	})
 	var othersWait atomic.Bool // a server said so
+	answered := make(chan struct{}, len(l.quorum.servers))
 	err = l.quorum.canvass(ctx, bound(r.TTL), func(ctx context.Context, s *server) error {
+		defer func() { answered <- struct{}{} }()
 		waiting, err := l.renewOn(ctx, s, r)
 		if waiting {
 			othersWait.Store(true)
 		}
-		if err != nil {
-			l.whileHeld(r.ID, func(x *ID) { x.posts[s.number].missLocked(err) })
-		}
+		l.whileHeld(r.ID, func(x *ID) { x.posts[s.number].recordLocked(check, err) })
 		return err
 	}).outcome("renewed it")
+	if err == nil && grace > 0 {
+		awaitAll(ctx, answered, grace-time.Since(sent))
+	}
 	l.whileHeld(r.ID, func(x *ID) {
-		if err == nil {
-			x.leaseLocked(r, sent)
-		} else if errors.Is(err, protocol.ErrNotHeld) {
-			x.want = waits // it has no lock to hand off
+		if x.lost() || errors.Is(err, protocol.ErrNotHeld) {
+			err, x.want = protocol.ErrNotHeld, waits // it has no lock to hand off
 			x.leaveLocked(ctx, new(release))
+		} else if err == nil {
+			x.confirmLocked(check)
+			x.leaseLocked(r, sent)
 		}
 	})
 	return othersWait.Load(), err
+}
+
+// grace returns for how long a renewal waits for all servers, although a majority has renewed.
+// After a failed renewal that majority may depend on a refill, and the slowest server may be the
+// one that shows that the lease was lost. The wait ends well before the lease does.
+func (x *ID) grace(ttl time.Duration) time.Duration {
+	if !slices.ContainsFunc(x.posts, (*post).foundLacking) {
+		return 0
+	}
+	return min(bound(ttl), time.Until(x.expires)/4)
+}
+
+// awaitAll receives cap(answered) values, unless ctx ends or the timeout passes first.
+func awaitAll(ctx context.Context, answered <-chan struct{}, timeout time.Duration) {
+	late := time.After(timeout)
+	for range cap(answered) {
+		select {
+		case <-answered:
+		case <-late:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // whileHeld calls f with the Quorum's mu held, if id holds the lock.
@@ -47,15 +82,6 @@ func (l *Lock) whileHeld(id string, f func(*ID)) {
 			f(x)
 		}
 	})
-}
-
-// missLocked takes in that the server has not renewed the lease, by err.
-func (p *post) missLocked(err error) {
-	if !p.missed || errors.Is(err, protocol.ErrNotHeld) { // else it is still away: pauses grow on
-		p.soonLocked()
-	}
-	p.missed = true
-	p.stepLocked()
 }
 
 // RenewLater is Renew for a caller that does not wait: it calls done with the answer.
