@@ -163,8 +163,9 @@ func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format str
 	}
 	renewed(t, clock, leases...)
 	atOnce(t, "try", keys, func(id string) error { return refused(second.TryLockContext(ctx, id)) })
+	want := slices.Sorted(slices.Values(keysOf(format, "k:id", 60)))
 	for _, pattern := range []string{"*", "k:id:*"} {
-		if got := listed(t, other, pattern); !slices.Equal(got, slices.Sorted(slices.Values(keysOf(format, "k:id", 60)))) {
+		if got := listed(t, other, pattern); !slices.Equal(got, want) {
 			t.Errorf("List(%q) has %d of 60 locks: %q", pattern, len(got), got)
 		}
 	}
@@ -301,7 +302,8 @@ func TestReplicasWithAPrefix(t *testing.T) {
 		s: redistest.Prefixed(s.Client(), "app:"), master: cluster,
 	} {
 		ctx, clock, ids := locktest.Within(t), clockwork.NewFakeClock(), keysOf("%s{%d}", "", 20)
-		k := warlock.NewKeyed(client, "k:", locktest.Long, warlock.WithReplicas(1), warlock.WithClock(clock))
+		k := warlock.NewKeyed(client, "k:", locktest.Long,
+			warlock.WithReplicas(1), warlock.WithClock(clock))
 		atOnce(t, "lock", ids, func(id string) error { return k.LockContext(ctx, id) })
 		var leases []*warlock.Lease
 		for _, id := range ids {

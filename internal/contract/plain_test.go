@@ -180,7 +180,8 @@ var plainStates = []plainState{
 				third.writes.Unlock()
 			}
 		}()
-		redistest.Eventually(t, func() bool { return c.s.Do("ZCARD", c.variant.prefix+"warlock:{"+c.key()+"}:queue") == int64(1) }, "it waits")
+		queue := c.variant.prefix + "warlock:{" + c.key() + "}:queue"
+		redistest.Eventually(t, func() bool { return c.s.Do("ZCARD", queue) == int64(1) }, "it waits")
 		return other.writes.Unlock
 	}},
 	{"retained elsewhere", func(t *testing.T, c *plainCell) func() {

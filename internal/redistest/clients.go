@@ -15,36 +15,38 @@ import (
 // of the keys of scripts. It may add a hook to client.
 type Variant func(client redis.UniversalClient, prefix string) redis.UniversalClient
 
+type client = redis.UniversalClient
+
 // Variants has each Variant by its name.
 var Variants = map[string]Variant{
 	"hook": Prefixed,
-	"hook that restores the keys": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"hook that restores the keys": func(c client, prefix string) client {
 		c.AddHook(restoring(prefix))
 		return c
 	},
-	"hook that copies": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"hook that copies": func(c client, prefix string) client {
 		c.AddHook(copying(prefix))
 		return c
 	},
-	"hook behind a rate limiter": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"hook behind a rate limiter": func(c client, prefix string) client {
 		c.AddHook(checkingContext)
 		return Prefixed(c, prefix)
 	},
-	"hook without pipelines": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"hook without pipelines": func(c client, prefix string) client {
 		c.AddHook(Hook{Process: prefixing(prefix).Process})
 		return c
 	},
-	"two hooks, one without pipelines": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"two hooks, one without pipelines": func(c client, prefix string) client {
 		c.AddHook(Hook{Process: prefixing(prefix[1:]).Process})
 		return Prefixed(c, prefix[:1])
 	},
-	"wrapped client with a hook": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"wrapped client with a hook": func(c client, prefix string) client {
 		return wrapper{Prefixed(c, prefix)}
 	},
-	"wrapper with its own methods": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"wrapper with its own methods": func(c client, prefix string) client {
 		return &overriding{c, prefix}
 	},
-	"AutoPipeliner with a hook": func(c redis.UniversalClient, prefix string) redis.UniversalClient {
+	"AutoPipeliner with a hook": func(c client, prefix string) client {
 		auto, err := Prefixed(c, prefix).AutoPipeline()
 		if err != nil {
 			panic(err) // only a Ring has none

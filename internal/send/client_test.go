@@ -116,7 +116,8 @@ func TestDryRunIsNotSent(t *testing.T) {
 		client.Ping(t.Context()) // both pools get a connection
 		_, _ = client.Pipelined(t.Context(), ping)
 		shown, before := redistest.CountScripts(client), s.Mini.CommandCount()
-		if r := send.Together(t.Context(), client, []send.Command{send.Echo("key")}); r[0].Reply != "key" {
+		r := send.Together(t.Context(), client, []send.Command{send.Echo("key")})
+		if r[0].Reply != "key" {
 			t.Errorf("the result is %+v", r[0])
 		}
 		if sent := s.Mini.CommandCount() - before; sent != 1 || shown.Load() != 1 {
