@@ -53,6 +53,8 @@ type debt struct {
 	from    time.Time     // not before
 	ends    time.Time     // what the ID has expires by then
 	over    func(error)
+	retried func() // see OweAndFollow
+	denied  bool   // over was called with a denial
 }
 
 const (
@@ -70,9 +72,22 @@ var (
 // Owe has r tried, after a time, until that is answered, or the ID can have
 // nothing any more because lasts have passed. Then it calls over with the last
 // error, on another goroutine. over must not block.
+//
+// If the release is [protocol.CommandDenied], over is called at once, and the retries go on.
 func (d *Debts) Owe(r *protocol.Release, after, lasts time.Duration, over func(error)) {
+	d.OweAndFollow(r, after, lasts, over, func() {})
+}
+
+// OweAndFollow is Owe. If over was called early with a denial, it also calls retried when
+// the retries have ended and over has returned. retried must not block.
+func (d *Debts) OweAndFollow(
+	r *protocol.Release, after, lasts time.Duration, over func(error), retried func(),
+) {
 	from := time.Now().Add(after)
-	x := debt{r, r.Server(), from, from.Add(lasts), over}
+	x := debt{
+		release: r, server: r.Server(), from: from, ends: from.Add(lasts),
+		over: over, retried: retried,
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.owed++; d.owed > mostDebts {
@@ -87,6 +102,21 @@ func (d *Debts) Owe(r *protocol.Release, after, lasts time.Duration, over func(e
 func (d *Debts) endLocked(x debt, err error) {
 	d.owed--
 	d.ended = append(d.ended, func() { x.over(err) })
+}
+
+// reportDenialLocked has the first denial of x reported, and returns the debt that remains.
+func (d *Debts) reportDenialLocked(x debt, err error) debt {
+	over, retried, reported := x.over, x.retried, make(chan struct{})
+	d.ended = append(d.ended, func() {
+		defer close(reported)
+		over(err)
+	})
+	x.denied = true
+	x.over = func(error) {
+		<-reported
+		retried()
+	}
+	return x
 }
 
 // goOnLocked does what is to be done now, and sets the alarm for the rest.
@@ -229,7 +259,7 @@ func (x debt) pay() error {
 
 // tried takes in what came of a try.
 func (d *Debts) tried(at *dues, x debt, err error) {
-	answered := protocol.Settled(err)
+	answered := protocol.Settled(err) && !protocol.CommandDenied(err)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -238,6 +268,9 @@ func (d *Debts) tried(at *dues, x debt, err error) {
 		at.pauses, at.until, at.trouble = backoff.Pauses{}, time.Time{}, nil
 	} else if at.trouble = err; !now.Before(at.until) { // else another has failed just before
 		at.until = now.Add(at.pauses.Varied())
+	}
+	if protocol.CommandDenied(err) && !x.denied {
+		x = d.reportDenialLocked(x, err)
 	}
 	if answered || !now.Before(x.ends) {
 		d.endLocked(x, err)

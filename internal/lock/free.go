@@ -18,7 +18,8 @@ import (
 //
 //  1. If Redis does not answer a release, or a withdrawal from the queue, that
 //     is a debt of the client (debt.Debts): it is tried again for as long as
-//     the lease or the place could last.
+//     the lease or the place could last. So is one that Redis denies, even if the
+//     denial is permanent and the caller does not wait.
 //  2. A caller with a context waits for that until the lease has ended, and for patience
 //     after its context has. Without one, it waits for patience.
 //  3. An ID of which a request may still be carried out is released once more,
@@ -143,6 +144,11 @@ func (l *Lock) pursue(
 	ctx context.Context, id string, r *protocol.Release, lasts time.Duration,
 ) error {
 	late, err := l.tryWithin(ctx, r)
+	if late == nil && protocol.CommandDenied(err) {
+		l.orphan(id, protocol.Retried(err))
+		l.retryRelease(id, r, lasts, func(error) {})
+		return err
+	}
 	if late == nil && protocol.Settled(err) {
 		if err != nil {
 			l.onReleased(id, err)
@@ -155,26 +161,57 @@ func (l *Lock) pursue(
 		l.orphan(id, err)
 	}
 	answered := make(chan error, 1)
-	over := func(err error) {
-		l.onReleased(id, err)
-		answered <- err
-	}
+	over := func(err error) { answered <- err }
 	if late == nil {
-		l.debts.Owe(r, 0, lasts, over)
+		l.retryRelease(id, r, lasts, over)
 	} else {
-		go func() {
-			if err := <-late; protocol.Settled(err) {
-				over(err)
-			} else {
-				l.debts.Owe(r, 0, lasts, over)
-			}
-		}()
+		go l.followRelease(id, r, lasts, late, over)
 	}
 	select {
 	case err = <-answered:
 	case <-ctx.Done():
 	}
 	return err
+}
+
+// followRelease is retryRelease after a request that is still in flight. late yields its outcome.
+func (l *Lock) followRelease(
+	id string, r *protocol.Release, lasts time.Duration, late <-chan error, over func(error),
+) {
+	if err := <-late; protocol.Settled(err) && !protocol.CommandDenied(err) {
+		l.onReleased(id, err)
+		over(err)
+	} else {
+		l.retryRelease(id, r, lasts, over)
+	}
+}
+
+// retryRelease has the release r of the orphan id retried in the background. It calls over with
+// the outcome, or with the first permanent denial, after which the retries go on.
+func (l *Lock) retryRelease(id string, r *protocol.Release, lasts time.Duration, over func(error)) {
+	l.debts.OweAndFollow(r, 0, lasts, func(err error) {
+		if protocol.CommandDenied(err) {
+			l.onDenied(id, err)
+		} else {
+			l.onReleased(id, err)
+		}
+		over(err)
+	}, func() {
+		l.onReleased(id, nil) // released, or expired
+		l.happens(l.lookAgain)
+	})
+}
+
+// onDenied makes err, the denial of its release, the reason why the orphan id is still there.
+func (l *Lock) onDenied(id string, err error) {
+	orphans, key := &l.debts.Orphans, l.server.Key()
+	for _, o := range orphans.Of(key) {
+		if o.ID == id {
+			o.Cause = protocol.Retried(err)
+			orphans.Remove(key, id)
+			orphans.Add(key, o)
+		}
+	}
 }
 
 // noAnswer returns the error of a caller whose release goes on without it, after
@@ -204,8 +241,7 @@ func (l *Lock) tryWithin(ctx context.Context, r *protocol.Release) (late <-chan 
 // lock, or a place in the queue.
 func (l *Lock) owe(i identity) {
 	l.orphan(i.id, nil)
-	l.debts.Owe(l.server.NewRelease(i.id, 0), 0, l.ttl, func(err error) {
-		l.onReleased(i.id, err)
+	l.retryRelease(i.id, l.server.NewRelease(i.id, 0), l.ttl, func(err error) {
 		if err != nil && !errors.Is(err, protocol.ErrNotHeld) && !errors.Is(err, redis.ErrClosed) {
 			l.warn("warlock: a lock that was given up could not be released; it expires", err)
 		}

@@ -182,7 +182,8 @@ func KindOf(err error) Kind {
 // authentication, a denied command, or a key of another type.
 func Permanent(err error) bool { return KindOf(err) == Final }
 
-// Settled reports whether a release with that outcome is not to be tried again.
+// Settled reports whether a release with that outcome is over for its caller. It is not to be
+// tried again, except in the background if it is [CommandDenied].
 func Settled(err error) bool { return KindOf(err) == None || Permanent(err) }
 
 // Explain returns err as users see it: the operation, the key, the error and an

@@ -79,11 +79,7 @@ func (l *Lock) release(ctx context.Context, way send.Way, id string, used int64)
 	if used == 0 && !Retains(id) && !strings.HasPrefix(id, "warlock:") { // see release.lua
 		args = args[:1]
 	}
-	err := yes(l.run(ctx, send.Once, releaseScript, way, args...))
-	if err == nil {
-		l.rights.note(releases)
-	}
-	return err
+	return yes(l.run(ctx, send.Once, releaseScript, way, args...))
 }
 
 // Try makes one request, which go-redis never repeats. If the ID holds the lock, the
@@ -95,8 +91,23 @@ func (r *Release) Try(ctx context.Context) error {
 	if errors.Is(err, ErrNotHeld) && r.unanswered {
 		return nil
 	}
-	r.unanswered = r.unanswered || send.Lost(err) || DeniedInScript(err)
+	r.unanswered = r.unanswered || send.Lost(err) || r.deniedAfterWrite(err)
 	return err
+}
+
+// deniedAfterWrite reports whether err denies a command that a script can run after it has
+// ended the lease.
+func (r *Release) deniedAfterWrite(err error) bool {
+	if !DeniedInScript(err) {
+		return false
+	}
+	switch deniedCommand(err) {
+	case "GET":
+		return false
+	case "TIME": // only voter/release.lua reads the time after its write
+		return r.lock == nil || r.lock.votes
+	}
+	return true
 }
 
 // Run tries until it is known whether the ID held the lock. Pauses between the

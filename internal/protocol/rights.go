@@ -30,32 +30,46 @@ const (
 	grants                     // it grants a lock
 	refuses                    // it refuses a lock
 	queues                     // it refuses a lock, and the ID is in the queue
+	timesLease                 // it refuses a lock, and says when the lock expires
+	requeues                   // it refuses a lock, and the ID was in the queue before
+	joins                      // it grants a share of a lock that was not free
 	readsFirst                 // it grants a lock to a reader, alone
 	readsMore                  // it grants a share of a lock
 	renews                     // it renews a lease
+	prolongs                   // it renews a lease that had less time left
 	releases                   // it ends a lease
+	frees                      // it ends a lease, and deletes the lock
 	replicates                 // it answers WAIT
 )
 
-// uses lists the commands that each way always needs. A command that only some paths of a
-// script run must not be listed: a user that never had it would retry forever. For example, a
-// release that hands the lock off runs no DEL.
+// uses lists the commands that each way needs. A command that only some paths of a script run
+// has a way of its own, or a user that never had it would retry forever. For example, a release
+// that hands the lock off runs no DEL.
+//
+// The exception is PEXPIRE for a waiter. One that joins a queue may not need it until the
+// queue's keys have aged, and a change of its user at that moment must not end the wait.
 var uses = map[way]string{
 	answers:    "SELECT CLIENT READONLY CLUSTER EVALSHA TIME ZCARD",
 	evaluates:  "EVAL",
 	grants:     "SET",
 	refuses:    "GET",
-	queues:     "HSET PTTL ZADD ZRANGE",
+	queues:     "HSET PTTL PEXPIRE ZADD ZRANGE",
+	timesLease: "PTTL",
+	requeues:   "ZSCORE",
+	joins:      "GET ZREM",
 	readsFirst: "UNLINK PEXPIRE",
 	readsMore:  "ZADD PTTL",
 	renews:     "GET PTTL",
+	prolongs:   "PEXPIRE",
 	releases:   "GET",
+	frees:      "DEL",
 	replicates: "WAIT",
 }
 
 // waysOf returns what the server has done for a request with that reply.
 func waysOf(r *Request, reply any, g *Grant) way {
 	_, number := reply.(int64) // see acquire.lua
+	_, text := reply.(string)
 	switch {
 	case g.CannotPublish != nil:
 		return 0
@@ -63,12 +77,49 @@ func waysOf(r *Request, reply any, g *Grant) way {
 		return answers | grants
 	case g.Granted && number:
 		return answers | grants | readsFirst | readsMore
+	case g.Granted && text:
+		return answers | grants | readsMore | joins
 	case g.Granted:
 		return answers | grants | readsMore
+	case g.Place == 0 && r.Mode != Permit && g.Remaining != 0:
+		return answers | refuses | timesLease
 	case g.Place == 0:
 		return answers | refuses
 	}
 	return answers | refuses | queues
+}
+
+// pathMark is what a script adds to a number in its reply to say which path it took, where
+// that decides whether it ran a command. Each script describes its mark.
+const pathMark = 2
+
+// notePath records the path that s took according to its reply, and returns the reply without
+// the mark.
+func (r *Rights) notePath(s script, reply any) any {
+	switch s.hash {
+	case releaseScript.hash, concedeScript.hash:
+		if reply == int64(1) {
+			r.note(releases | frees)
+		} else if reply == int64(1+pathMark) {
+			r.note(releases)
+			return int64(1)
+		}
+	case renewScript.hash:
+		if n, _ := reply.(int64); n == 1 || n == 2 {
+			r.note(prolongs)
+		} else if n == 1+pathMark || n == 2+pathMark {
+			return n - pathMark
+		}
+	case acquireScript.hash, ballotScript.hash:
+		const at = 3 // in a refusal
+		if parts, _ := reply.([]any); len(parts) > at {
+			if n, _ := parts[at].(int64); n >= pathMark {
+				r.note(requeues)
+				parts[at] = n - pathMark
+			}
+		}
+	}
+	return reply
 }
 
 // note notes what the server has done.
@@ -125,6 +176,20 @@ func hasWord(list, word string) bool {
 func DeniedInScript(err error) bool {
 	return mentions(err, "The user executing the script", "ACL failure in script")
 }
+
+// CommandDenied reports whether err is the permanent denial of a command. A call returns it at
+// once. A release is still retried in the background, because the user may be allowed the command
+// before the lease ends.
+func CommandDenied(err error) bool { return Permanent(err) && deniedCommand(err) != "" }
+
+// Retried returns the denial of a release as the transient error of the calls behind it. Waiting
+// helps them: either a retry succeeds, or the lease ends.
+func Retried(err error) error { return retried{barred{err, advice(err)}} }
+
+type retried struct{ denial barred }
+
+func (e retried) Error() string { return e.denial.error.Error() + " (" + e.denial.advice + ")" }
+func (e retried) Unwrap() error { return e.denial }
 
 // unnamedDenial is how servers before Redis 7.2 deny a script a command, without naming it.
 const unnamedDenial = "The user executing the script can't run"

@@ -93,7 +93,7 @@ func (l *Lock) runKeys(
 	if r.Err != nil {
 		return nil, l.judged(l.atSentinel(ctx, l.withoutTLS(s.named(r.Err))))
 	}
-	return r.Reply, nil
+	return l.rights.notePath(s, r.Reply), nil
 }
 
 // runLater is run for a caller that does not wait: it calls done with the
@@ -106,7 +106,9 @@ func (l *Lock) runLater(
 	if send.FirstRun(l.sender.Client(), s.hash) {
 		c.Script, c.BySource = s.source, true
 	}
-	finish := func(r send.Result) { done(r.Reply, l.judged(s.named(r.Err))) }
+	finish := func(r send.Result) {
+		done(l.rights.notePath(s, r.Reply), l.judged(s.named(r.Err)))
+	}
 	l.sender.SendLater(ctx, c, patience, func(r send.Result) {
 		if !isUnknown(r.Err) {
 			finish(r)

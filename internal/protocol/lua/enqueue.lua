@@ -6,6 +6,7 @@
 local place = 0        -- in the queue; 0: not queued
 local ahead            -- the waiter right before it; nil: none
 local reachable = true -- false: this server was asked, and has no subscriber of its mailbox
+local requeued = false -- it was in the queue already, and ZSCORE has read its place
 
 -- Queues ID, or renews its record. waiting is how many IDs wait already.
 local function enqueue(waiting)
@@ -34,7 +35,7 @@ local function enqueue(waiting)
     redis.call('PEXPIRE', QUEUE, int(2 * life))
   end
   if not added then
-    new, at = false, redis.call('ZSCORE', QUEUE, ID)
+    requeued, new, at = true, false, redis.call('ZSCORE', QUEUE, ID)
   end
   place = new and now or math.min(tonumber(at) or EXACT, EXACT)
   local tail = redis.call('ZRANGE', QUEUE, '-2', '-1')

@@ -1,6 +1,6 @@
 -- refuse.lua: refuse an ID.
 --
--- Uses: ahead place reachable wake
+-- Uses: ahead place reachable requeued wake
 
 -- Returns a refusal, as acquire.lua describes it. will_tell says whether the holders
 -- hand the lock off and tell the next waiter; nil: one ID holds, which says so. more: ID
@@ -20,5 +20,6 @@ local function refuse(holder, will_tell, more, left)
   end
   local remaining = more and 0 or left or redis.call('PTTL', LOCK)
   holder = string.sub(holder, 1, 256)
-  return {remaining, will_tell and 1 or 0, place, reachable and 1 or 0, holder}
+  local found = (reachable and 1 or 0) + (requeued and 2 or 0)
+  return {remaining, will_tell and 1 or 0, place, found, holder}
 end

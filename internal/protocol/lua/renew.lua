@@ -12,6 +12,7 @@
 --          1: renewed
 --          2: renewed, and others wait. The ID is a reader's or has a permit, is told of
 --          others (see flagged), or asks
+--          3, 4: as 1 and 2, but the script may have run no PEXPIRE (see rights.go)
 --
 --  1. The script never creates the lock.
 --  2. It says no only on a master.
@@ -49,10 +50,12 @@ else
   return 0
 end
 
+local prolonged
 if TOKEN ~= '0' and redis.call('PTTL', FENCE) == -2 then
   -- The fence was evicted or deleted. The holder's token is the last one.
   redis.call('SET', FENCE, TOKEN, 'PX', FENCE_TTL)
 else
-  prolong(FENCE, FENCE_TTL)
+  prolonged = prolong(FENCE, FENCE_TTL)
 end
-return (shared or ARGV[5] or flagged(ID, 'r')) and (lenient('ZCARD', QUEUE) or 0) > 0 and 2 or 1
+local waiting = (shared or ARGV[5] or flagged(ID, 'r')) and (lenient('ZCARD', QUEUE) or 0) > 0
+return (waiting and 2 or 1) + (prolonged and 0 or 2)

@@ -10,10 +10,11 @@
 -- busy.lua). No waiter has that ID.
 local BUSY = 'busy'
 
--- Lets key live for at least ttl (ms) from now.
+-- Lets key live for at least ttl (ms) from now. Reports whether that took a PEXPIRE.
 local function prolong(key, ttl)
   if redis.call('PTTL', key) < tonumber(ttl) then
     redis.call('PEXPIRE', key, ttl)
+    return true
   end
 end
 

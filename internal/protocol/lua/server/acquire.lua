@@ -27,7 +27,8 @@
 --               2: the ID does not queue, and may get the lock soon. No
 --               goroutine may have the lock in use. The holder was asked
 --            3. the place in the queue; 0: not queued
---            4. 0: this server was asked, and has no subscriber of the mailbox
+--            4. 0: this server was asked, and has no subscriber of the mailbox. Else 1.
+--               2 is added if the script has run ZSCORE (see rights.go)
 --            5. the ID of a holder
 --          the client may not publish: an array of 1, the error of PUBLISH. The
 --          script did nothing else.

@@ -9,7 +9,7 @@
 --          2. to 5. the first arguments of that script
 -- reply    a number for each request
 --          0: not served
---          acquire: the fencing token. renew, release: 1
+--          acquire: the fencing token. renew: 1 or 3, as in renew.lua. release: 1
 --
 --  1. A request is simple if nobody waits for the lock, and no reader holds it
 --     or asks for it. A release that gives tokens back is not simple.
@@ -43,13 +43,14 @@ local function renew(id, ttl, fence_ttl, token)
   if fence_left == -2 and token ~= '0' then
     return 0
   end
-  if redis.call('PTTL', LOCK) < tonumber(ttl) then
+  local aged = redis.call('PTTL', LOCK) < tonumber(ttl)
+  if aged then
     redis.call('PEXPIRE', LOCK, ttl)
   end
   if fence_left < tonumber(fence_ttl) then
     redis.call('PEXPIRE', FENCE, fence_ttl)
   end
-  return 1
+  return aged and 1 or 3
 end
 
 local function release(id)

@@ -6,7 +6,8 @@
 -- ARGV[2]  the last token used of those reserved: the next may follow it.
 --          0: none were reserved. Left out: the same, the ID does not retain the
 --          lock, and is neither SHARED nor PERMITS
--- reply    1: released
+-- reply    1: released, by DEL
+--          3: released without DEL, because others hold the lock now (see rights.go)
 --          0: the ID did not hold the lock
 --
 --  1. An ID that does not hold the lock leaves the queue. So a wait ends by
@@ -46,7 +47,7 @@ if holder == ID and not LAST_USED then
     else -- no lease without a token
       redis.call('DEL', LOCK)
     end
-    return 1
+    return 3
   end
 end
 
@@ -65,7 +66,7 @@ if is_shared(holder) then
   if shared and (not had_share or redis.call('PTTL', LOCK) < ttl_before) then
     hurry(now, FEW, 2)
   end
-  return had_share and 1 or 0
+  return had_share and (shared and 3 or 1) or 0
 end
 
 if holder ~= ID then
@@ -90,5 +91,6 @@ if not hand_off({now = now, last_used = LAST_USED}).held then
     local ahead = math.max(0, math.ceil((LAST_USED - NOW) / 1000))
     redis.call('SET', FENCE, LAST_USED, 'PX', int(FLOOR + ahead))
   end
+  return 1
 end
-return 1
+return 3

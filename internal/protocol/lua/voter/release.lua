@@ -13,7 +13,8 @@
 --          since keeps what it was granted then
 -- ARGV[11] the token to hand the lock off with; 0: hand it to nobody
 -- ARGV[12] the memory that the client has read, ARGV[13] the run ID in it: see voter/acquire.lua
--- reply    1: conceded
+-- reply    1: conceded, by DEL
+--          3: conceded without DEL, because other readers hold the lock (see rights.go)
 --          0: the ID did not hold the lock, or by another grant
 --
 -- The first write removes data, see server/release.lua.
@@ -81,4 +82,4 @@ end
 if shared or not holder then
   hand_off({now = now, shared = holder, wakes = FEW})
 end
-return had and 1 or 0
+return had and (shared and 3 or 1) or 0
