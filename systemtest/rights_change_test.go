@@ -95,8 +95,14 @@ func TestCallBehindADeniedRelease(t *testing.T) {
 	locktest.LockOnce(t, m)
 }
 
-// The servers of a quorum deny a client DEL, which they have run for it.
+// The servers of a quorum deny a client DEL, whether or not they have run it for the client.
 func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
+	t.Parallel()
+	t.Run("first unlock", func(t *testing.T) { deniedOnAQuorum(t, 0) })
+	t.Run("second unlock", func(t *testing.T) { deniedOnAQuorum(t, 1) })
+}
+
+func deniedOnAQuorum(t *testing.T, earlierUnlocks int) {
 	t.Parallel()
 	servers := startACLQuorum(t)
 	m := warlock.NewQuorumMutex(servers.admins, locktest.Key, locktest.Long)
@@ -108,10 +114,12 @@ func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
 			redistest.Eventually(t, func() bool { return held(i) == want }, "held is %v", want)
 		}
 	}
-	locktest.Lock(t, m)
-	await(true)
-	locktest.Unlock(t, m)
-	await(false)
+	for range earlierUnlocks {
+		locktest.Lock(t, m)
+		await(true)
+		locktest.Unlock(t, m)
+		await(false)
+	}
 	locktest.Lock(t, m)
 	await(true)
 	for _, s := range servers.all {
@@ -123,7 +131,7 @@ func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
 		s.Do("ACL", "SETUSER", "admin", "+del")
 		redistest.Eventually(t, func() bool { return !held(i) }, "it is released")
 	}
-	_ = locktest.Wait(t, done, "the unlock returns") // it may have timed out
+	_ = locktest.Wait(t, done, "the unlock returns") // it may have failed
 }
 
 // A waiter loses a command that its earlier attempts have run. It warns, and keeps waiting.

@@ -127,6 +127,8 @@ func (p *post) releaseLocked() {
 			p.oweLocked()
 		} else if send.Broke(err) { // the release may not have been sent
 			trace = debt.Stray
+		} else if protocol.CommandDenied(err) { // the caller has the error, but the ACL may change
+			p.server.box.Debts.Owe(p.newDebt(), 0, p.id.ttl, func(error) {})
 		}
 		p.server.box.Debts.Sweep(trace, p.id.ttl, p.newDebt)
 	})
