@@ -70,9 +70,10 @@ func (d *direct) asSent(key string) string {
 	return key
 }
 
-// echo returns a command whose reply is key as the server sees it.
+// echo returns a command whose reply is key as the server sees it. go-redis does
+// not retry it, so that the request behind it learns of an outage as soon as any other.
 func echo(key string) Command {
-	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: Repeatable}
+	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: Once}
 }
 
 // checkPipelines returns errPipelinesSkipHooks if a pipeline would not lock the keys
@@ -136,8 +137,9 @@ func (d *direct) checkNode(ctx context.Context, node *redis.Client, key string) 
 // user may not access key, or another server has it, the answer is what the hooks
 // were seen to do.
 func KeyPrefix(ctx context.Context, client redis.UniversalClient, key string) (string, error) {
-	d := directOf(client)
-	r := d.Send(ctx, echo(key))
+	d, c := directOf(client), echo(key)
+	c.Retry = Repeatable
+	r := d.Send(ctx, c)
 	_, moved := redis.IsMovedError(r.Err)
 	if r.Err != nil && !moved && !redis.HasErrorPrefix(r.Err, "NOPERM") {
 		return "", r.Err
