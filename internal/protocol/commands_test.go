@@ -40,6 +40,10 @@ var known = map[string]command{
 	"HMGET":   {since: "2.0.0"},
 	"HSET":    {since: "2.0.0"},
 	"CLUSTER": {since: "3.0.0"},
+	"HELLO": { // its arguments are optional since 6.2.0
+		since:    "6.0.0",
+		together: map[string]string{"": "8.1.0"}, // a field in Valkey's reply that is not read
+	},
 	"INFO": {
 		since: "1.0.0", options: map[string]string{"SERVER": "1.0.0"},
 		together: map[string]string{"": "7.0.0"}, // 2 sections: the table has no other
@@ -47,7 +51,6 @@ var known = map[string]command{
 	"PEXPIRE": {since: "2.6.0", options: map[string]string{
 		"NX": "7.0.0", "XX": "7.0.0", "GT": "7.0.0", "LT": "7.0.0",
 	}},
-	"HELLO":   {since: "6.2.0"}, // without arguments
 	"PTTL":    {since: "2.6.0"},
 	"PUBLISH": {since: "2.0.0"},
 	"PUBSUB":  {since: "2.8.0", options: map[string]string{"NUMSUB": "2.8.0"}},
