@@ -52,6 +52,11 @@ func startReplicas(tb redistest.TB) *redistest.Server {
 	for range mostReplicas {
 		redistest.Start(tb, "--replicaof", host, port)
 	}
+	// Before it has a replica, a master does not count what is written. A WAIT for such a
+	// write succeeds although the replica may get no later one for a second.
+	redistest.Eventually(tb, func() bool {
+		return master.Do("WAIT", mostReplicas, 100) == int64(mostReplicas)
+	}, "the replicas are connected")
 	ctx := context.Background()
 	redistest.Eventually(tb, func() bool {
 		pipe := master.Admin.Pipeline() // on one connection
