@@ -15,7 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // TestMain runs the tests. In a child process of a test it is the holder that

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // This file counts what a Lock and Unlock cost the server: the instructions that its

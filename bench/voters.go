@@ -3,7 +3,7 @@ package main
 import (
 	"time"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // voters are the independent servers of a quorum.

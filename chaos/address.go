@@ -5,7 +5,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // An address leads clients to a server, as a DNS name or a virtual IP does. It

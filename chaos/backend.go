@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // The kinds of backends.

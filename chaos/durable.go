@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/chaos/judge"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // This file counts the leases that a failover loses. A lease counts if its holder had

@@ -12,7 +12,7 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/judge"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A fault is one kind of fault. Its function makes the fault, waits, mends it,

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/warlock-go/warlock/chaos/judge"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A fault of a minority hits one server of three and two of five, mends all of them, and

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/chaos/judge"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 const (

@@ -1,6 +1,6 @@
 package main
 
-import "github.com/warlock-go/warlock/internal/redistest"
+import "github.com/warlock-go/warlock/internal/test/redistest"
 
 // A testbed keeps the servers, proxies and workers of one run, and stops them
 // at its end. Its failure is no violation: the testbed broke, not the lock.

@@ -13,7 +13,7 @@ import (
 	"github.com/redis/rueidis/rueidislock"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // ttl outlives each test.

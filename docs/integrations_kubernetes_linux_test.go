@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // An image has the programs that the containers of integrations.md run, and their Secret.

@@ -22,7 +22,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // An authority signs what it is asked to, once work is done.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/exp/slog"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // startTusd starts a server for the uploads in a folder, and returns its URL.

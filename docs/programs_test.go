@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // around is a program in which the fragments of the README stand, each in a block of its own. It

@@ -12,8 +12,8 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/lease"
-	"github.com/warlock-go/warlock/internal/locktest"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // What happens when the wall clock of a real server is set.

@@ -1,7 +1,7 @@
 package systemtest
 
 import (
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // breakConnections closes all connections of all clients but the

@@ -17,8 +17,8 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/locktest"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // TestMain runs the tests, or what a test wants a process of its own for.

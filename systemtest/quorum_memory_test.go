@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/locktest"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // On some services scripts may not use INFO. Such a server cannot tell that it has come back

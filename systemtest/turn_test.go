@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/warlock-go/warlock/internal/lock"
-	"github.com/warlock-go/warlock/internal/locktest"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // However busy a process is with a lock, others get their turn.

@@ -15,8 +15,8 @@ import (
 	"github.com/redis/go-redis/v9/auth"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/locktest"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // These tests are of how long an unlock takes, and of releases in the

@@ -8,7 +8,7 @@ import (
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/judge"
 	"github.com/warlock-go/warlock/internal/lease"
-	"github.com/warlock-go/warlock/internal/locktest"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
 // An Attempt carries out an op, and notes in it what the library says. The caller

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/locktest"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
 // permitFace returns the face of one permit of s, for one use. The face has

@@ -15,7 +15,7 @@ import (
 
 	"github.com/alicebob/miniredis/v2/proto"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // replays, given like seed, lets TestReplayOnRedis compare more runs, or fewer.

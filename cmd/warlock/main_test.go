@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 const testTTL = 10 * time.Second

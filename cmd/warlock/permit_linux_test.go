@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // Several run at once, but never more than there are permits, and all get their turn.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // recipe returns a recipe of the page, in which Redis is at s, and the programs of

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 func TestServeOnWrongUse(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // inShell returns a command that is a shell, in whose PATH the test binary is warlock.

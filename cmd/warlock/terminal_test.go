@@ -18,7 +18,7 @@ import (
 	"github.com/creack/pty"
 	"golang.org/x/term"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A terminal has warlock running in it.

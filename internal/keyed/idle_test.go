@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A Table retains about maxIdle ids, however many are used again and again.

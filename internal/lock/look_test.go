@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // The last reader unlocks when a later one is about to have Redis asked. The client does

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 	"github.com/warlock-go/warlock/internal/wait"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/redistest"
 	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A crowd is a kind of lock with many entries. fill makes the entries. Each of

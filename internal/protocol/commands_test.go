@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // oldest is the oldest Redis that the library needs. Valkey 7.2 has all

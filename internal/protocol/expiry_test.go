@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // The companions of a lock expire, even if some were deleted by hand or evicted

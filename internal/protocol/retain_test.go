@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A keeper is a holder that may keep the lock while no goroutine uses it.

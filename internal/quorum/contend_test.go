@@ -12,7 +12,7 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/bubble"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // voters are the servers of a quorum, in a bubble.

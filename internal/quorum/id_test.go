@@ -12,8 +12,8 @@ import (
 
 	"github.com/warlock-go/warlock/internal/bubble"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/redistest"
 	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A try that follows an unlock finds the lock free, though one server is slow with the release, and

@@ -9,8 +9,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/internal/redistest"
 	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // These tests pin what the package takes from go-redis beyond its documentation.

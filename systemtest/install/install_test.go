@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 const module = "github.com/warlock-go/warlock"

@@ -61,11 +61,12 @@ const program = `
 set -e
 git -C ../.. archive "$0" | tar -x -C "$1"
 cp ../../go.mod ../../go.sum "$1"
-tests=internal/contract
+tests=internal/test/contract
 mkdir -p "$1/$tests/testdata"
 cp ../../$tests/plain*_test.go "$1/$tests"
 cp ../../$tests/testdata/plain.txt "$1/$tests/testdata"
 cd "$1"
+sed -i s,internal/test/,internal/, $tests/*.go
 unset WARLOCK_REDIS_SERVER WARLOCK_PLAIN_USE
 GOWORK=off go test -v -run '^TestPlainUse$' ./$tests
 `

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // build builds the worker with the library of a commit, or of this checkout, in a folder.

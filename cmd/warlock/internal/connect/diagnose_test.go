@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // Each kind of URL meets each kind of server.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // breakForm returns the body of a request to break key.

@@ -23,7 +23,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A browser is a headless Chromium.

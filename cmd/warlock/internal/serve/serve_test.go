@@ -18,7 +18,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/redistest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 func TestMain(m *testing.M) {

@@ -1,0 +1,263 @@
+package contract_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests use clients with hooks that rewrite keys, and wrapped clients.
+// systemtest has the same for Sentinel and Cluster.
+
+const app = "app:"
+
+type wrapped struct{ redis.UniversalClient }
+
+// A hook that adds a prefix, or a wrapper, changes no answer in the matrix of plain use.
+func TestPlainUseOfOtherClients(t *testing.T) {
+	if onServer {
+		t.Skip("only a bubble has exact times; systemtest has these clients on servers")
+	}
+	want, err := os.ReadFile("testdata/plain.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	hooked := func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }
+	wrapper := func(c *redis.Client) redis.UniversalClient { return wrapped{c} }
+	compare(t, "hook", string(want), plainTables(t, "Keyed", plainVariant{hooked, app}))
+	compare(t, "wrapper", string(want), plainTables(t, "RWMutex", plainVariant{client: wrapper}))
+}
+
+// inEachVariant runs test in a bubble for each variant of a client.
+func inEachVariant(t *testing.T, test func(*testing.T, *redistest.Server, redistest.Variant)) {
+	for name, variant := range redistest.Variants {
+		if strings.HasPrefix(name, "AutoPipeliner") { // it shares timers between bubbles
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, variant) })
+		})
+	}
+}
+
+// prefixedOnce fails the test unless each key on s has the prefix exactly once.
+func prefixedOnce(t *testing.T, s *redistest.Server) {
+	t.Helper()
+	for _, key := range s.Keys() {
+		if !strings.HasPrefix(key, app) || strings.Count(key, app) != 1 {
+			t.Fatalf("the server has the key %q", key)
+		}
+	}
+}
+
+// An answer is an error that a server replied.
+type answer string
+
+func (a answer) Error() string { return string(a) }
+func (answer) RedisError()     {}
+
+// Whatever makes the library send a command again, the hook adds its prefix once.
+func TestCommandsThatAreSentAgainHaveOnePrefix(t *testing.T) {
+	ids := make([]string, 20)
+	for i := range ids {
+		ids[i] = fmt.Sprint(i)
+	}
+	for _, failure := range []error{
+		answer("READONLY You can't write against a read only replica."),
+		answer("LOADING Redis is loading the dataset in memory"),
+		answer("NOSCRIPT No matching script."),
+		os.ErrDeadlineExceeded,
+	} {
+		t.Run(strings.Fields(failure.Error())[0], func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := redistest.Prefixed(s.Client(), app)
+				var fails atomic.Bool
+				client.AddHook(failingBatch(&fails, failure))
+				k := warlock.NewKeyed(client, locktest.Prefix, time.Minute)
+				k.Lock("warm")
+				k.Unlock("warm")
+				var unlock func()
+				for _, step := range []func(){
+					func() { unlock = lockAllOf(t, k, ids) },
+					func() { time.Sleep(2 * time.Minute) }, // renewals
+					func() {
+						for _, id := range ids {
+							if got := s.Get(app + locktest.Prefix + id); got != k.Lease(id).ID() {
+								t.Errorf("the key of %s holds %q", id, got)
+							}
+						}
+						unlock()
+					},
+				} {
+					fails.Store(true)
+					if step(); fails.Load() {
+						t.Fatal("no batch has failed")
+					}
+					prefixedOnce(t, s)
+				}
+				s.Settle()
+				if keys := slices.DeleteFunc(s.Keys(), isFence); len(keys) > 0 {
+					t.Errorf("after the unlock the server has %q", keys)
+				}
+			})
+		})
+	}
+}
+
+func isFence(key string) bool { return strings.HasSuffix(key, ":fence") }
+
+func lockAllOf(t *testing.T, k *warlock.Keyed, ids []string) (unlock func()) {
+	t.Helper()
+	unlock, err := k.LockAll(t.Context(), ids...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return unlock
+}
+
+// failingBatch returns a hook that fails the next batch of scripts once fails is set.
+func failingBatch(fails *atomic.Bool, failure error) redistest.Hook {
+	return redistest.Hook{
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			if !redistest.IsScript(cmds[0]) || cmds[0].Args()[1] == "return KEYS[1]" || !fails.Swap(false) {
+				return next(ctx, cmds)
+			}
+			for _, cmd := range cmds {
+				cmd.SetErr(failure)
+			}
+			return failure
+		},
+	}
+}
+
+// While the program has all connections of its client, leases are renewed and released.
+func TestExhaustedPoolOfOtherClients(t *testing.T) {
+	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
+		if strings.HasSuffix(t.Name(), "without_pipelines") {
+			t.Skip("only pipelines have connections of their own")
+		}
+		plain := s.Client(func(o *redis.Options) { o.PoolSize = 1 })
+		client := variant(plain, app)
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, time.Second))
+		program := plain.Conn()
+		defer program.Close()
+		if err := program.Ping(t.Context()).Err(); err != nil { // takes the connection
+			t.Fatal(err)
+		}
+		for _, face := range locktest.Faces {
+			f := face(client, time.Second)
+			locktest.LockFace(t, f)
+			time.Sleep(3 * time.Second)
+			prefixedOnce(t, s)
+			locktest.UnlockFace(t, f)
+		}
+	})
+}
+
+// Renewals take an idle connection, if a new one takes longer than a lease lasts.
+func TestRenewalsOfOtherClientsNeedNoNewConnection(t *testing.T) {
+	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
+		var dials atomic.Int64
+		client := variant(s.Client(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if dials.Add(1) > 1 {
+					time.Sleep(4 * time.Second)
+				}
+				return s.Dial(ctx, network, addr)
+			}
+		}), app)
+		k, ids := warlock.NewKeyed(client, locktest.Prefix, time.Second), []string{"a", "b", "c"}
+		for _, id := range ids {
+			k.RLock(id) // each reader's renewal is a command of its own
+		}
+		time.Sleep(10 * time.Second)
+		for _, id := range ids {
+			if err := k.RUnlockContext(t.Context(), id); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// List retries its first command on another connection, like any other.
+func TestListAfterABrokenConnection(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Line)
+		client := line.Client(s)
+		line.BreakFirst(1, redistest.Cut)
+		for _, err := range warlock.List(t.Context(), client, "*") {
+			t.Error(err)
+		}
+	})
+}
+
+// A message names a lock as the server has it. A grant to an ID that no longer
+// waits is released under that name, and not under one with a second prefix.
+func TestOrphanedGrantWithAPrefix(t *testing.T) {
+	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
+		s.Do("SET", app+"other", "another", "PX", 60000)
+		waiter := warlock.NewMutex(variant(s.Client(), app), "other", locktest.Long)
+		go func() { _ = waiter.LockContext(t.Context()) }() // keeps the mailbox open
+		time.Sleep(time.Second)
+		channel := locktest.Channels(t, s)[0]
+		orphan := strings.TrimPrefix(channel, "warlock:mailbox:") + ":99"
+		s.Do("SET", app+locktest.Key, orphan, "PX", 60000)
+		s.Do("PUBLISH", channel, orphan+" 1 7 "+app+locktest.Key)
+		time.Sleep(time.Millisecond)
+		if got := s.Get(app + locktest.Key); got != "" {
+			t.Errorf("the lock is still held by %q", got)
+		}
+	})
+}
+
+// A quorum of clients with a prefix excludes, renews and hands off.
+func TestQuorumWithAPrefix(t *testing.T) {
+	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
+		servers := []*redistest.Server{s, redistest.StartInBubble(t), redistest.StartInBubble(t)}
+		process := func() *warlock.Keyed {
+			var clients []redis.UniversalClient
+			for _, s := range servers {
+				clients = append(clients, variant(s.Client(), app))
+			}
+			return warlock.NewQuorumKeyed(clients, locktest.Prefix, time.Second, warlock.QuorumPersistent())
+		}
+		first, second, ids := process(), process(), []string{"a", "b", "c", "d", "e", "f"}
+		unlock := lockAllOf(t, first, ids)
+		released := time.Now().Add(3 * time.Second)
+		time.AfterFunc(3*time.Second, unlock)
+		unlock = lockAllOf(t, second, ids)
+		if early := time.Until(released); early > 0 {
+			t.Errorf("the second process has the locks %v before their release", early)
+		}
+		for _, s := range servers {
+			prefixedOnce(t, s)
+		}
+		unlock()
+	})
+}
+
+// List fails if it cannot know which keys are those of its client.
+func TestListWithKeysThatHaveASuffix(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		client.AddHook(redistest.Before(func(script redis.Cmder) {
+			script.Args()[3] = fmt.Sprint(script.Args()[3], ":eu")
+		}))
+		var last error
+		for _, last = range warlock.List(t.Context(), client, "*") {
+		}
+		locktest.Contains(t, fmt.Sprint(last), `rewrites "*" to "*:eu"`, "without that hook")
+	})
+}

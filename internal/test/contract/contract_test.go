@@ -1,0 +1,581 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests are of the contract that all types of locks share. Each test runs
+// over each face.
+
+// eachFace runs a test for each face.
+func eachFace(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewFace)) {
+	t.Helper()
+	eachOfThese(t, locktest.Faces, test)
+}
+
+// eachWriter is eachFace for the faces that write.
+func eachWriter(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewFace)) {
+	t.Helper()
+	writers := make(map[string]locktest.NewFace)
+	for name, kind := range locktest.Kinds {
+		writers[name] = kind.Writes
+	}
+	eachOfThese(t, writers, test)
+}
+
+func eachOfThese(
+	t *testing.T, faces map[string]locktest.NewFace, test func(*testing.T, *redistest.Server, locktest.NewFace),
+) {
+	t.Helper()
+	for name, newFace := range faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.Each(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
+		})
+	}
+}
+
+// holds reports whether f holds its lease, as the server has it.
+func holds(s *redistest.Server, f locktest.Face) bool {
+	id := f.Lease().ID()
+	if f.Reads() {
+		return s.Get(locktest.Key) == locktest.Shared && s.Do("ZSCORE", locktest.Readers, id) != nil
+	}
+	return s.Get(locktest.Key) == id && id != ""
+}
+
+func TestLockUnlock(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), time.Minute)
+		if f.Lease() != nil {
+			t.Error("a new lock has a lease")
+		}
+		before := time.Now()
+		f.Lock()
+		l := f.Lease()
+		if !holds(s, f) {
+			t.Errorf("the key holds %q, and the lease's ID is %q", s.Get(locktest.Key), l.ID())
+		}
+		if ttl := s.TTL(locktest.Key); ttl <= time.Minute-redistest.Patience || ttl > time.Minute {
+			t.Errorf("the key lives for %v, want about a minute", ttl)
+		}
+		earliest, latest := before.Add(58*time.Second), time.Now().Add(time.Minute)
+		if d := l.Deadline(); d.Before(earliest) || !d.Before(latest) {
+			t.Errorf("the deadline is in %v, want a little less than a minute", time.Until(d))
+		}
+		if l.Fence() <= 0 || l.Fence() >= 1<<53 {
+			t.Errorf("the fencing token is %d, want one above 0 and below 2^53", l.Fence())
+		}
+		if err := l.Context().Err(); err != nil {
+			t.Errorf("the context of a held lease: %v", err)
+		}
+		f.Unlock()
+		if f.Lease() != nil {
+			t.Error("an unlocked lock has a lease")
+		}
+		if err := context.Cause(l.Context()); err != context.Canceled {
+			t.Errorf("after Unlock the cause is %v, want context.Canceled", err)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestTryLock(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		holder, f := locktest.NewMutex(s, locktest.Long), newFace(s.Client(), locktest.Long)
+		locktest.Lock(t, holder)
+		if f.TryLock() {
+			t.Fatal("TryLock of a taken lock succeeded")
+		}
+		if ok, err := f.TryLockContext(t.Context()); ok || err != nil {
+			t.Fatalf("TryLockContext of a taken lock: %v, %v", ok, err)
+		}
+		locktest.Unlock(t, holder)
+		if !f.TryLock() {
+			t.Fatal("TryLock of a free lock failed")
+		}
+		if holder.TryLock() {
+			t.Fatal("TryLock of a taken lock succeeded")
+		}
+		f.Unlock()
+		if ok, err := f.TryLockContext(t.Context()); !ok || err != nil {
+			t.Fatalf("TryLockContext of a free lock: %v, %v", ok, err)
+		}
+		f.Unlock()
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestRoundTrips(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client := s.Client()
+		count := redistest.CountScripts(client)
+		f := newFace(client, locktest.Long, locktest.Timeless())
+		locktest.LockFace(t, f) // loads the scripts
+		locktest.UnlockFace(t, f)
+		count.Store(0)
+		expect := func(what string, n int64) {
+			t.Helper()
+			if got := count.Swap(0); got != n {
+				t.Errorf("%s took %d round trips, want %d", what, got, n)
+			}
+		}
+		f.Lock()
+		expect("Lock", 1)
+		if ok := f.TryLock(); ok != f.Reads() {
+			t.Errorf("TryLock of what this process holds: %v", ok)
+		} else if ok {
+			f.Unlock()
+		}
+		expect("TryLock of what this process holds", 0)
+		f.Unlock()
+		expect("Unlock", 1)
+		f.TryLock()
+		expect("TryLock", 1)
+		f.Unlock()
+	})
+}
+
+func TestPlainUsersAreExcludedAndExclude(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), locktest.Long)
+		f.Lock()
+		if reply := s.Do("SET", locktest.Key, "plain", "NX", "PX", 60000); reply != nil {
+			t.Errorf("SET NX of a held lock: %v", reply)
+		}
+		f.Unlock()
+		s.Do("SET", locktest.Key, "plain", "NX", "PX", 60000)
+		if f.TryLock() {
+			t.Error("TryLock succeeded over a plain user's lock")
+		}
+		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, "plain"); err != nil {
+			t.Errorf("release of a plain user's lock: %v", err)
+		}
+		if !f.TryLock() {
+			t.Error("TryLock failed after the release")
+		}
+		f.Unlock()
+	})
+}
+
+func TestUnlockFromAnotherGoroutine(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), locktest.Long)
+		f.Lock()
+		locktest.Wait(t, locktest.Result(func() error { f.Unlock(); return nil }), "Unlock returns")
+		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long))
+	})
+}
+
+// lockers makes both sides of one lock. They are the same for a Mutex.
+type lockers func(client redis.UniversalClient) (write, read sync.Locker)
+
+// A lock serves wherever a sync.Locker does. Each side of a lock that reads and
+// writes has goroutines that wait for the same condition.
+func TestCond(t *testing.T) {
+	for name, lockers := range map[string]lockers{
+		"Mutex": func(client redis.UniversalClient) (write, read sync.Locker) {
+			m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+			return m, m
+		},
+		"RWMutex": func(client redis.UniversalClient) (write, read sync.Locker) {
+			rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long)
+			return rw, rw.RLocker()
+		},
+		"Keyed": func(client redis.UniversalClient) (write, read sync.Locker) {
+			k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+			return k.Locker(locktest.ID), k.RLocker(locktest.ID)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+				testCond(t, lockers, s)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+func testCond(t *testing.T, lockers lockers, s *redistest.Server) {
+	t.Helper()
+	write, read := lockers(s.Client())
+	conds := []*sync.Cond{sync.NewCond(write), sync.NewCond(read)}
+	ready := false // written under write
+	var done []<-chan error
+	for _, cond := range conds {
+		for range 3 {
+			waits := make(chan struct{})
+			done = append(done, locktest.Result(func() error {
+				cond.L.Lock()
+				defer cond.L.Unlock()
+				close(waits)
+				for !ready {
+					cond.Wait()
+				}
+				return nil
+			}))
+			locktest.Wait(t, waits, "a goroutine waits")
+		}
+	}
+	write.Lock()
+	ready = true
+	for _, cond := range conds {
+		cond.Broadcast()
+	}
+	write.Unlock()
+	for _, c := range done {
+		locktest.Wait(t, c, "all are woken")
+	}
+}
+
+func TestUnlockOfUnlocked(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), locktest.Long)
+		for range 2 {
+			locktest.Contains(t, locktest.PanicOf(f.Unlock), f.Misused(), `"invoice:42"`)
+			if err := f.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
+				t.Errorf("UnlockContext of what is not locked: %v", err)
+			}
+			locktest.LockFace(t, f)
+			locktest.UnlockFace(t, f)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// One side of a lock that is held does not unlock the other side, nor another
+// id.
+func TestUnlockOfAnother(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		for name, kind := range locktest.Kinds {
+			p := kind(s.Client(), locktest.Long)
+			writes, reads := p.Lock(locktest.ID)
+			other, _ := p.Lock("43")
+			locktest.LockFace(t, writes)
+			locktest.Contains(t, locktest.PanicOf(other.Unlock), "unlocked mutex", `"invoice:43"`)
+			if !reads.Exists() {
+				locktest.UnlockFace(t, writes)
+				continue
+			}
+			if writes.Lease() == nil || reads.Lease() != nil {
+				t.Errorf("%s: a writer's lease is not its own", name)
+			}
+			locktest.Contains(t, locktest.PanicOf(reads.Unlock), "not read-locked", `"invoice:42"`)
+			if err := reads.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
+				t.Errorf("%s: unlock of a reader that is none: %v", name, err)
+			}
+			locktest.UnlockFace(t, writes)
+			locktest.LockFace(t, reads)
+			if reads.Lease() == nil || writes.Lease() != nil {
+				t.Errorf("%s: a reader's lease is not its own", name)
+			}
+			locktest.Contains(t, locktest.PanicOf(writes.Unlock), "unlocked mutex", `"invoice:42"`)
+			locktest.UnlockFace(t, reads)
+			locktest.LockFace(t, writes) // it is whole
+			locktest.UnlockFace(t, writes)
+			p.Unused(t)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestZeroValues(t *testing.T) {
+	for _, c := range []struct {
+		call func()
+		says string
+	}{
+		{new(warlock.Mutex).Lock, "NewMutex"},
+		{new(warlock.Mutex).Unlock, "NewMutex"},
+		{new(warlock.RWMutex).RLock, "NewRWMutex"},
+		{new(warlock.RWMutex).RUnlock, "NewRWMutex"},
+		{func() { new(warlock.Keyed).Lock(locktest.ID) }, "NewKeyed"},
+		{func() { new(warlock.Keyed).Unlock(locktest.ID) }, "NewKeyed"},
+		{func() { _, _ = new(warlock.Keyed).LockAll(t.Context(), locktest.ID, "43") }, "NewKeyed"},
+	} {
+		locktest.Contains(t, locktest.PanicOf(c.call), "warlock: ", c.says)
+	}
+}
+
+func TestUnlockWithEndedContext(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), locktest.Long)
+		f.Lock()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := f.UnlockContext(ctx); err != nil {
+			t.Errorf("UnlockContext: %v", err)
+		}
+		f.Unused(t)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestUnlockAfterExpiryLeavesTheSuccessorAlone(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		late, next := newFace(s.Client(), locktest.Long), locktest.NewMutex(s, locktest.Long)
+		before := locktest.LockFace(t, late)
+		s.Expire(locktest.Key)
+		after := locktest.Lock(t, next)
+		if after.Fence() <= before.Fence() {
+			t.Errorf("the successor's token %d is not above %d", after.Fence(), before.Fence())
+		}
+		err := late.UnlockContext(t.Context())
+		if !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Fatalf("UnlockContext after the expiry: %v", err)
+		}
+		locktest.Contains(t, err.Error(), `"invoice:42"`)
+		if got := s.Get(locktest.Key); got != after.ID() {
+			t.Errorf("the key holds %q, want the successor's ID", got)
+		}
+		locktest.Unlock(t, next)
+
+		locktest.LockFace(t, late)
+		s.Expire(locktest.Key)
+		late.Unlock() // does not panic
+		locktest.LockFace(t, late)
+	})
+}
+
+func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), locktest.Short/4)
+		l := locktest.LockFace(t, f)
+		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
+		locktest.Wait(t, l.Context().Done(), "the lease ends")
+		if err := context.Cause(l.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("the cause is %v, want ErrLeaseLost", err)
+		}
+		if f.Lease() != l {
+			t.Error("a lost lease is not returned any more, though the lock was not unlocked")
+		}
+		if f.TryLock() {
+			t.Error("TryLock of a lock that was not unlocked succeeded")
+		}
+		if err := l.Extend(t.Context(), time.Second); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Extend of a lost lease: %v", err)
+		}
+		if err := f.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Unlock of a lost lease: %v", err)
+		}
+		if got := s.Get(locktest.Key); got != "a thief" {
+			t.Errorf("the key holds %q, want what it was overwritten with", got)
+		}
+	})
+}
+
+func TestExtendLease(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), time.Minute)
+		l := locktest.LockFace(t, f)
+		if err := l.Extend(t.Context(), time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		if ttl := s.TTL(locktest.Key); ttl <= 59*time.Minute || ttl > time.Hour {
+			t.Errorf("the key lives for %v, want about an hour", ttl)
+		}
+		if left := time.Until(l.Deadline()); left <= 58*time.Minute || left >= time.Hour {
+			t.Errorf("the deadline is in %v, want about an hour", left)
+		}
+		if err := l.Extend(t.Context(), time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		if ttl := s.TTL(locktest.Key); ttl <= 58*time.Minute {
+			t.Errorf("Extend shortened the lease to %v", ttl)
+		}
+		err := l.Extend(t.Context(), time.Millisecond)
+		if err == nil {
+			t.Fatal("Extend takes a ttl of 1 ms")
+		}
+		locktest.Contains(t, err.Error(), `"invoice:42"`, "1ms", "at least 10ms")
+		f.Unlock()
+		if err := l.Extend(t.Context(), time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
+			t.Errorf("Extend after Unlock: %v", err)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestLockContextEnds(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		holder, f := locktest.NewMutex(s, locktest.Long), newFace(s.Client(), locktest.Long)
+		locktest.Lock(t, holder)
+		ctx, cancel := context.WithCancelCause(t.Context())
+		waiting := locktest.Result(func() error { return f.LockContext(ctx) })
+		local := locktest.Result(func() error { return f.LockContext(ctx) })
+		reason := errors.New("the shop is closed")
+		cancel(reason)
+		for _, c := range []<-chan error{waiting, local} {
+			err := locktest.Wait(t, c, "LockContext returns")
+			if !errors.Is(err, context.Canceled) || !errors.Is(err, reason) {
+				t.Fatalf("LockContext: %v, want context.Canceled and its cause", err)
+			}
+			locktest.Contains(t, err.Error(), `"invoice:42"`)
+		}
+
+		late, cancelLate := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancelLate()
+		if err := f.LockContext(late); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("LockContext: %v, want context.DeadlineExceeded", err)
+		}
+		if ok, err := f.TryLockContext(late); ok || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("TryLockContext: %v, %v, want context.DeadlineExceeded", ok, err)
+		}
+		if f.Lease() != nil {
+			t.Error("a lock that was not locked has a lease")
+		}
+		f.Unused(t)
+		locktest.Unlock(t, holder)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestEndedContextSendsNothing(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client := s.Client()
+		count := redistest.CountScripts(client)
+		f := newFace(client, locktest.Long)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := f.LockContext(ctx); !errors.Is(err, context.Canceled) {
+			t.Errorf("LockContext: %v", err)
+		}
+		if ok, err := f.TryLockContext(ctx); ok || !errors.Is(err, context.Canceled) {
+			t.Errorf("TryLockContext: %v, %v", ok, err)
+		}
+		if n := count.Load(); n != 0 {
+			t.Errorf("%d requests were sent", n)
+		}
+	})
+}
+
+func TestDo(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), locktest.Long)
+		type ctxKey struct{}
+		ctx, cancel := context.WithCancel(context.WithValue(locktest.Within(t), ctxKey{}, "value"))
+		fail := errors.New("the invoice is paid")
+		err := f.Do(ctx, func(ctx context.Context) error {
+			if f.Lease() == nil || !holds(s, f) {
+				t.Error("fn runs without the lock")
+			}
+			if l := warlock.LeaseFrom(ctx); l == nil || l != f.Lease() {
+				t.Error("the context does not carry the lease")
+			}
+			if ctx.Value(ctxKey{}) != "value" || ctx.Err() != nil {
+				t.Error("fn's context is not a living child of Do's")
+			}
+			cancel()
+			locktest.Wait(t, ctx.Done(), "fn's context ends with Do's")
+			return fail
+		})
+		if err != fail {
+			t.Errorf("Do returned %v, want fn's error as it is", err)
+		}
+		locktest.OnlyFence(t, s)
+		if err := f.Do(ctx, nil); !errors.Is(err, context.Canceled) {
+			t.Errorf("Do with an ended context: %v", err)
+		}
+		if text := locktest.PanicOf(func() {
+			_ = f.Do(locktest.Within(t), func(context.Context) error { panic("out of paper") })
+		}); text != "out of paper" {
+			t.Errorf("Do panicked with %q, want fn's panic", text)
+		}
+		f.Unused(t)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestDoAfterTheLeaseWasLost(t *testing.T) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), locktest.Short/4)
+		fail := errors.New("written halfway")
+		err := f.Do(locktest.Within(t), func(ctx context.Context) error {
+			s.Do("SET", locktest.Key, "a thief", "PX", 60000)
+			locktest.Wait(t, ctx.Done(), "fn's context ends with the lease")
+			if cause := context.Cause(ctx); !errors.Is(cause, warlock.ErrLeaseLost) {
+				t.Errorf("the cause is %v", cause)
+			}
+			return fail
+		})
+		if !errors.Is(err, fail) || !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Do returned %v, want fn's error and ErrLeaseLost", err)
+		}
+		f.Unused(t)
+		s.Do("DEL", locktest.Key)
+		f = newFace(s.Client(), locktest.Long) // only the release finds this loss
+		err = f.Do(locktest.Within(t), func(context.Context) error { s.Do("DEL", locktest.Key); return nil })
+		if !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Do returned %v, want ErrLeaseLost", err)
+		}
+		f.Unused(t)
+	})
+}
+
+// noneMends fails the test unless each call of f fails at once, and says why.
+func noneMends(t *testing.T, f locktest.Face, says ...string) {
+	t.Helper()
+	says = append(says, `"invoice:42"`)
+	err := f.LockContext(locktest.Within(t))
+	if err == nil || errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("LockContext: %v, want an error at once", err)
+	}
+	locktest.Contains(t, err.Error(), says...)
+	if ok, err := f.TryLockContext(locktest.Within(t)); ok || err == nil {
+		t.Errorf("TryLockContext: %v, %v", ok, err)
+	}
+	if f.TryLock() {
+		t.Error("TryLock succeeded")
+	}
+	locktest.Contains(t, locktest.PanicOf(f.Lock), says...)
+	f.Unused(t)
+}
+
+func TestKeyOfAnotherType(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		s.Do("RPUSH", locktest.Key, "an element")
+		noneMends(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", "another key")
+		if n := s.Do("LLEN", locktest.Key); n != int64(1) {
+			t.Errorf("the list has %v elements", n)
+		}
+		if len(s.Keys()) != 1 {
+			t.Errorf("keys were left: %q", s.Keys())
+		}
+	})
+}
+
+func TestFenceOfAnotherType(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		fence := "warlock:{" + locktest.Key + "}:fence"
+		s.Do("RPUSH", fence, "an element")
+		noneMends(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", fence)
+		if len(s.Keys()) != 1 {
+			t.Errorf("keys were left: %q", s.Keys())
+		}
+	})
+}
+
+func TestClosedClient(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client := s.Client()
+		f := newFace(client, locktest.Long)
+		if err := client.Close(); err != nil {
+			t.Fatal(err)
+		}
+		noneMends(t, f, "client is closed", "keep the client open")
+		if err := f.LockContext(t.Context()); !errors.Is(err, redis.ErrClosed) {
+			t.Errorf("LockContext: %v", err)
+		}
+		if _, err := f.TryLockContext(t.Context()); !errors.Is(err, redis.ErrClosed) {
+			t.Errorf("TryLockContext: %v", err)
+		}
+	})
+}

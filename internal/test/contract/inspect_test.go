@@ -1,0 +1,385 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// Inspect tells who has a lock, in one request that changes nothing.
+func TestInspect(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client := s.Client()
+		got := locktest.Inspect(t, client, locktest.Key)
+		if got.Mode != warlock.ModeFree || got.Key != locktest.Key || got.Holders != nil {
+			t.Errorf("a lock that never was: %+v", got)
+		}
+		f := newFace(s.Client(), locktest.Long, warlock.WithOwner("api 7%/4711"))
+		lease := locktest.LockFace(t, f)
+		before, scripts := s.Keys(), redistest.CountScripts(client)
+		got = locktest.Inspect(t, client, locktest.Key)
+		if n := scripts.Load(); n != 1 {
+			t.Errorf("%d requests, want 1", n)
+		}
+		if after := s.Keys(); !slices.Equal(before, after) {
+			t.Errorf("the keys were %q and are %q", before, after)
+		}
+		want := warlock.ModeWrite
+		if f.Reads() {
+			want = warlock.ModeRead
+		}
+		if got.Mode != want || got.Fence != lease.Fence() || len(got.Holders) != 1 || got.Waiting != nil {
+			t.Fatalf("a held lock: %+v", got)
+		}
+		h := got.Holders[0]
+		if h.ID != lease.ID() || h.Owner != "api 7%/4711" || h.Remaining <= locktest.Long/2 || h.Remaining > locktest.Long {
+			t.Errorf("the holder: %+v", h)
+		}
+		locktest.UnlockFace(t, f)
+		if got := locktest.Inspect(t, client, locktest.Key); got.Mode != warlock.ModeFree || got.Fence != lease.Fence() {
+			t.Errorf("a free lock: %+v", got)
+		}
+	})
+}
+
+// Inspect knows holders of other programs, and values that are none.
+func TestInspectOfOthers(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		s.Do("SET", locktest.Key, "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a/root", "PX", 5000)
+		got := locktest.Inspect(t, client, locktest.Key)
+		if got.Mode != warlock.ModeWrite || len(got.Holders) != 1 || got.Holders[0].Owner != "" ||
+			got.Holders[0].Remaining > 5*time.Second {
+			t.Errorf("a plain holder: %+v", got)
+		}
+		s.Do("SET", locktest.Key, strings.Repeat("x", 1<<20))
+		if got = locktest.Inspect(t, client, locktest.Key); got.Holders[0].Remaining >= 0 || len(got.Holders[0].ID) > 4096 {
+			t.Errorf("a long value for ever: %v, %d bytes", got.Holders[0].Remaining, len(got.Holders[0].ID))
+		}
+		s.Do("SET", locktest.Key, "warlock:readers")
+		if got = locktest.Inspect(t, client, locktest.Key); got.Mode != warlock.ModeWrite {
+			t.Errorf("a plain value that names readers: %+v", got)
+		}
+		s.Do("DEL", locktest.Key)
+		s.Do("RPUSH", locktest.Key, "x")
+		if _, err := warlock.Inspect(t.Context(), client, locktest.Key); err == nil ||
+			!strings.Contains(err.Error(), locktest.Key) || errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("a list: %v", err)
+		}
+		if _, err := warlock.Inspect(t.Context(), client, ""); !errors.Is(err, warlock.ErrBadKey) {
+			t.Errorf("an empty key: %v", err)
+		}
+		if _, err := warlock.Inspect(t.Context(), nil, locktest.Key); err == nil {
+			t.Error("a nil client is inspected")
+		}
+	})
+}
+
+// Inspect tells the waiters in their order, and leaves out the dead.
+func TestInspectTellsTheQueue(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		holder := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long)
+		if err := holder.RLockContext(locktest.Within(t)); err != nil {
+			t.Fatal(err)
+		}
+		second := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long)
+		if err := second.RLockContext(locktest.Within(t)); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		client := s.Client()
+		wait := func(owner string, lock func(rw *warlock.RWMutex)) {
+			t.Helper()
+			go lock(warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long, warlock.WithOwner(owner)))
+			redistest.Eventually(t, func() bool {
+				waiting := locktest.Inspect(t, client, locktest.Key).Waiting
+				return len(waiting) > 0 && waiting[len(waiting)-1].Owner == owner
+			}, "%s waits", owner)
+		}
+		wait("first", func(rw *warlock.RWMutex) { _ = rw.LockContext(ctx) })
+		s.Do("ZADD", locktest.Queue, time.Now().UnixMicro(), "a dead waiter")
+		wait("second", func(rw *warlock.RWMutex) { _ = rw.RLockContext(ctx) })
+		got := locktest.Inspect(t, s.Client(), locktest.Key)
+		if got.Mode != warlock.ModeRead || len(got.Holders) != 2 || got.MoreHolders != 0 {
+			t.Errorf("the holders: %+v", got)
+		}
+		if len(got.Waiting) != 2 || got.MoreWaiting != 0 {
+			t.Fatalf("the waiters: %+v", got)
+		}
+		for i, want := range []warlock.Waiter{
+			{Owner: "first", Mode: warlock.ModeWrite}, {Owner: "second", Mode: warlock.ModeRead},
+		} {
+			w := got.Waiting[i]
+			if w.Owner != want.Owner || w.Mode != want.Mode || w.For < 0 || w.For > redistest.Patience ||
+				!strings.HasSuffix(w.ID, "/"+want.Owner) {
+				t.Errorf("waiter %d is %+v, want %+v", i, w, want)
+			}
+		}
+		cancel()
+		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue).(int64) <= 1 }, "they have left")
+		holder.RUnlock()
+		second.RUnlock()
+	})
+}
+
+// The default owner is the host and the process, and GET shows it.
+func TestDefaultOwner(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.Long)
+		locktest.Lock(t, m)
+		host, err := os.Hostname()
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := fmt.Sprintf("/%s/%d", host, os.Getpid())
+		if id := s.Get(locktest.Key); !strings.HasSuffix(id, want) {
+			t.Errorf("GET shows %q, want it to end with %q", id, want)
+		}
+		locktest.Unlock(t, m)
+		nameless := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(""))
+		locktest.Lock(t, nameless)
+		if id := s.Get(locktest.Key); strings.Contains(id, "/") {
+			t.Errorf("without an owner GET shows %q", id)
+		}
+		locktest.Unlock(t, nameless)
+	})
+}
+
+// Errors say who has the lock.
+func TestBusyError(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner("api-7/4711"))
+		lease := locktest.Lock(t, holder)
+		f := newFace(s.Client(), locktest.Long, warlock.WithRetry(2, time.Millisecond))
+		err := f.LockContext(locktest.Within(t))
+		var busy *warlock.BusyError
+		if !errors.Is(err, warlock.ErrNotAcquired) || !errors.As(err, &busy) {
+			t.Fatalf("LockContext: %v, want an ErrNotAcquired with a BusyError", err)
+		}
+		if busy.Key != locktest.Key || busy.Holder != lease.ID() || busy.Owner != "api-7/4711" ||
+			busy.Remaining < locktest.Long/2 || busy.Remaining > locktest.Long {
+			t.Errorf("it says %+v", *busy)
+		}
+		locktest.Contains(t, err.Error(), `"`+locktest.Key+`"`, "held by api-7/4711, whose lease has ", " left")
+		if strings.Count(err.Error(), "warlock: ") != 1 {
+			t.Errorf("the error is %q", err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		queuer := newFace(s.Client(), locktest.Long)
+		first := locktest.Result(func() error { return queuer.LockContext(ctx) })
+		queued(t, s)
+		second := locktest.Result(func() error { return queuer.LockContext(ctx) })
+		cancel()
+		for _, done := range []<-chan error{first, second} {
+			err := locktest.Wait(t, done, "it gives up")
+			if !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrNotAcquired) {
+				t.Errorf("LockContext: %v", err)
+			}
+		}
+		locktest.Unlock(t, holder)
+	})
+}
+
+// A lock on a key of data is never free. Errors and the log say so, without the data.
+func TestKeyOfData(t *testing.T) {
+	const ttl = time.Second
+	for value, lasts := range map[string]time.Duration{
+		`{"name":"Ann"}`: time.Hour, "Ann Smith": time.Hour, "Ann": 0, strings.Repeat("Ann", 1000): time.Hour,
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			var log redistest.Log
+			if s.Do("SET", locktest.Key, value); lasts > 0 {
+				s.Do("PEXPIRE", locktest.Key, lasts.Milliseconds())
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 3*ttl)
+			defer cancel()
+			err := locktest.NewMutex(s, ttl, warlock.WithLogger(log.Logger())).LockContext(ctx)
+			if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(*warlock.BusyError)) {
+				t.Errorf("LockContext: %v", err)
+			}
+			for _, text := range []string{fmt.Sprint(err), log.String()} {
+				locktest.Contains(t, text, locktest.Key, "value that is no lock's")
+				if strings.Contains(text, "Ann") {
+					t.Errorf("this has the data: %s", text)
+				}
+			}
+		})
+	}
+}
+
+// manyLocks takes 1200 locks, and frees every other one. A third has a hash tag. It
+// also lets somebody wait for the lock of a plain holder, until ctx ends.
+func manyLocks(t *testing.T, ctx context.Context, s *redistest.Server) (waits <-chan error) {
+	t.Helper()
+	k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long)
+	for i := range 1200 { // more than a page
+		id := fmt.Sprint(i)
+		if i%3 == 0 {
+			id = "{tagged}:" + id
+		}
+		if err := k.LockContext(locktest.Within(t), id); err != nil {
+			t.Fatal(err)
+		}
+		if i%2 == 1 {
+			k.Unlock(id)
+		}
+	}
+	s.Do("SET", "cache:1", "x", "PX", 60000)
+	const plain = "plain:1"
+	s.Do("SET", plain, "x", "PX", 60000)
+	waits = locktest.Result(func() error { return warlock.NewMutex(s.Client(), plain, locktest.Long).LockContext(ctx) })
+	redistest.Eventually(t, func() bool {
+		return s.Do("ZCARD", "warlock:{"+plain+"}:queue").(int64) > 0
+	}, "somebody waits for a plain holder")
+	return waits
+}
+
+// List finds the locks that are held or waited for.
+func TestList(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		ctx, cancel := context.WithCancel(t.Context())
+		waits := manyLocks(t, ctx, s)
+		for pattern, want := range map[string]int{
+			"": 601, "*": 601, "invoice:*": 600, "invoice:{tagged}:*": 200, "plain:?": 1, "cache:*": 0,
+		} {
+			found := make(map[string]bool)
+			for status, err := range warlock.List(t.Context(), client, pattern) {
+				if err != nil || found[status.Key] || status.Mode != warlock.ModeWrite {
+					t.Errorf("%q: %+v, %v", pattern, status, err)
+				}
+				found[status.Key] = true
+			}
+			if len(found) != want {
+				t.Errorf("%q matches %d locks, want %d", pattern, len(found), want)
+			}
+		}
+		for range warlock.List(t.Context(), client, "") {
+			break // a loop can be left
+		}
+		cancel()
+		locktest.Wait(t, waits, "it gives up")
+	})
+}
+
+// A closed client, and a server that is down, are told apart.
+func TestInspectWithoutRedis(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		closed, down := s.Client(), s.Client(locktest.Impatient)
+		_ = closed.Close()
+		if _, err := warlock.Inspect(t.Context(), closed, locktest.Key); !errors.Is(err, redis.ErrClosed) ||
+			errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("with a closed client: %v", err)
+		}
+		s.Kill()
+		if _, err := warlock.Inspect(t.Context(), down, locktest.Key); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("of a server that is down: %v", err)
+		}
+		if _, err := firstOf(warlock.List(t.Context(), down, "")); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("the locks of a server that is down: %v", err)
+		}
+	})
+}
+
+// List says what is wrong, and with which lock.
+func TestListFails(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err := firstOf(warlock.List(ctx, client, ""))
+		if !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("with an ended context: %v", err)
+		}
+		s.Do("RPUSH", "list", "x")
+		s.Do("SET", "warlock:{list}:fence", 1, "PX", 60000)
+		status, err := firstOf(warlock.List(t.Context(), client, "list"))
+		if err == nil || status.Key != "list" {
+			t.Errorf("a key of another type: %+v, %v", status, err)
+		}
+		if _, err := firstOf(warlock.List(t.Context(), nil, "")); err == nil {
+			t.Error("a nil client has locks")
+		}
+	})
+}
+
+// A refusal is an answer of a server.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+func (refusal) RedisError()     {}
+
+// List says what a user can do about a refusal.
+func TestListIsRefused(t *testing.T) {
+	for refusal, advice := range map[refusal]string{
+		"NOAUTH Authentication required.":                      "username and password",
+		"NOPERM User billing has no permissions to run 'scan'": "needs SCAN",
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := s.Client()
+			client.AddHook(redistest.Hook{
+				Process: func(context.Context, redis.Cmder, redis.ProcessHook) error {
+					return refusal
+				},
+			})
+			_, err := firstOf(warlock.List(t.Context(), client, "invoice:*"))
+			if err == nil || errors.Is(err, warlock.ErrUnavailable) {
+				t.Fatalf("List: %v", err)
+			}
+			locktest.Contains(t, err.Error(), `"invoice:*"`, string(refusal), advice)
+		})
+	}
+}
+
+// firstOf returns what a List yields first.
+func firstOf(list iter.Seq2[warlock.Status, error]) (warlock.Status, error) {
+	for status, err := range list {
+		return status, err
+	}
+	return warlock.Status{}, nil
+}
+
+// The owner's label is data: whatever it is, its waiter is told of its grant. It
+// could not be granted the lock otherwise, since no timer runs.
+func TestOwnersAreData(t *testing.T) {
+	for _, owner := range []string{
+		"a:b", "r", "m", "x/r", "m/r", "% :", "^%d+$", "warlock:readers", "a b c 1 2", "'\"\\",
+	} {
+		t.Run(owner, func(t *testing.T) {
+			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+				holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner))
+				clock := clockwork.NewFakeClock()
+				m := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner), warlock.WithClock(clock))
+				locktest.Lock(t, holder)
+				done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
+				if err := clock.BlockUntilContext(locktest.Within(t), 1); err != nil {
+					t.Fatal(err)
+				}
+				if got := locktest.Inspect(t, s.Client(), locktest.Key); len(got.Waiting) != 1 ||
+					got.Waiting[0].Owner != owner || got.Holders[0].Owner != owner {
+					t.Errorf("Inspect says %+v", got)
+				}
+				locktest.Unlock(t, holder)
+				if err := locktest.Wait(t, done, "the waiter is told of its grant"); err != nil {
+					t.Fatal(err)
+				}
+				locktest.Unlock(t, m)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}

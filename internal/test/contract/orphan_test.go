@@ -1,0 +1,263 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// In these tests nobody holds the lock, but the process's own requests are in the way. No call may
+// say that the lock is busy.
+
+// An anyLock is one side of any kind of lock, or a semaphore with one permit.
+type anyLock struct {
+	lock, unlock func(context.Context) error
+	try          func(context.Context) (bool, error)
+	reads        bool
+}
+
+type newAnyLock func(client redis.UniversalClient, opts ...warlock.Option) anyLock
+
+// eachLock runs test in a bubble for each kind of lock.
+func eachLock(t *testing.T, test func(t *testing.T, s *redistest.Server, newLock newAnyLock)) {
+	const ttl = 30 * time.Second
+	kinds := map[string]newAnyLock{
+		"Semaphore": func(client redis.UniversalClient, opts ...warlock.Option) anyLock {
+			s := warlock.NewSemaphore(client, locktest.Key, 1, ttl, opts...)
+			return anyLock{lock: s.Acquire, unlock: s.ReleaseContext, try: s.TryAcquireContext}
+		},
+	}
+	for name, newFace := range locktest.Faces {
+		kinds[name] = func(client redis.UniversalClient, opts ...warlock.Option) anyLock {
+			f := newFace(client, ttl, opts...)
+			return anyLock{f.LockContext, f.UnlockContext, f.TryLockContext, f.Reads()}
+		}
+	}
+	for name, newLock := range kinds {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newLock) })
+		})
+	}
+}
+
+// callWithin calls f with a context that ends after d.
+func callWithin(d time.Duration, f func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	return f(ctx)
+}
+
+// tryErr returns the error of a try, which is nil if the lock is busy or acquired.
+func (l anyLock) tryErr(ctx context.Context) error {
+	_, err := l.try(ctx)
+	return err
+}
+
+// wantNotBusy fails the test unless err is want, and does not say that the lock is busy.
+func wantNotBusy(t *testing.T, call string, err, want error) {
+	t.Helper()
+	busy := errors.As(err, new(*warlock.BusyError)) || errors.Is(err, warlock.ErrNotAcquired)
+	if busy || !errors.Is(err, want) {
+		t.Errorf("%s: %v, want %v", call, err, want)
+	}
+}
+
+// onReleases returns a client of s that calls f before each release. An error of f is the answer.
+func onReleases(s *redistest.Server, f func() error) *redis.Client {
+	before := func(cmd redis.Cmder) error {
+		const words = 3 + 6 // EVALSHA, the hash, the number of keys, and the keys
+		if n := len(cmd.Args()) - words; redistest.IsScript(cmd) && (n == 1 || n == 2) {
+			cmd.SetErr(f())
+		}
+		return cmd.Err()
+	}
+	client := s.Client()
+	client.AddHook(redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			if err := before(cmd); err != nil {
+				return err
+			}
+			return next(ctx, cmd)
+		},
+		Pipeline: func(
+			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+		) error {
+			if err := before(cmds[0]); err != nil {
+				return err
+			}
+			return next(ctx, cmds)
+		},
+	})
+	return client
+}
+
+// Twelve goroutines share a lock whose replica is missing. Each call says so, whether it made a
+// request or only waited behind those of the others.
+func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
+	tries := func(l anyLock) error { return callWithin(5*time.Second, l.tryErr) }
+	waits := func(l anyLock) error { return callWithin(2500*time.Millisecond, l.lock) }
+	type calls = []func(anyLock) error
+	for name, c := range map[string]struct {
+		calls calls
+		opts  []warlock.Option
+	}{
+		"tries":       {calls: calls{tries}},
+		"waits":       {calls: calls{waits}},
+		"both":        {calls: calls{tries, waits}},
+		"WithMaxWait": {calls{waits}, []warlock.Option{warlock.WithMaxWait(2 * time.Second)}},
+		"WithRetry":   {calls{waits}, []warlock.Option{warlock.WithRetry(2, time.Millisecond)}},
+	} {
+		for _, takes := range []time.Duration{time.Millisecond, 3 * time.Second} {
+			t.Run(name+", a release takes "+takes.String(), func(t *testing.T) {
+				eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+					locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long)) // loads the scripts
+					withoutReplicas(s)
+					client := onReleases(s, func() error { time.Sleep(takes); return nil })
+					l := newLock(client, append(c.opts, warlock.WithReplicas(1))...)
+					var group sync.WaitGroup
+					for i := range 12 {
+						group.Go(func() {
+							for range 5 {
+								err := c.calls[i%len(c.calls)](l)
+								wantNotBusy(t, "a call", err, warlock.ErrNotDurable)
+							}
+						})
+					}
+					group.Wait()
+				})
+			})
+		}
+	}
+}
+
+// A serverError is an error reply.
+type serverError string
+
+func (e serverError) Error() string { return string(e) }
+func (serverError) RedisError()     {}
+
+// An unlock has failed, so the lock is still taken in Redis. Later calls report that failure, also
+// through another lock of the client.
+func TestCallsBehindAReleaseThatFails(t *testing.T) {
+	for _, reply := range []serverError{"BUSY Redis is busy", "NOPERM no permissions to run 'del'"} {
+		t.Run(string(reply), func(t *testing.T) {
+			eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+				client := onReleases(s, func() error { return reply })
+				first := newLock(client)
+				if err := first.lock(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				wantNotBusy(t, "unlock", callWithin(time.Second, first.unlock), reply)
+				writer := warlock.NewMutex(client, locktest.Key, time.Minute)
+				next := []anyLock{{lock: writer.LockContext, try: writer.TryLockContext}}
+				if !first.reads {
+					next = append(next, first)
+				}
+				for _, l := range next {
+					wantNotBusy(t, "try", callWithin(time.Second, l.tryErr), reply)
+					wantNotBusy(t, "lock", callWithin(time.Second, l.lock), reply)
+				}
+			})
+		})
+	}
+}
+
+// A goroutine waits behind a holder of its process, whose release is then not answered.
+func TestWaitBehindAReleaseThatHangs(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		l := newLock(onReleases(s, func() error { time.Sleep(10 * time.Second); return nil }))
+		if err := l.lock(t.Context()); err != nil || l.reads {
+			return // a reader does not wait behind readers
+		}
+		waited := locktest.Result(func() error { return callWithin(5*time.Second, l.lock) })
+		time.Sleep(time.Second) // too long for a local hand-off
+		_ = l.unlock(t.Context())
+		wantNotBusy(t, "lock", <-waited, warlock.ErrUnavailable)
+	})
+}
+
+// Redis grants the lock to a waiter that has just given up. A try gets the lock as soon as that
+// grant is released.
+func TestTryBehindAWaitThatWasGivenUp(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		var slow atomic.Bool
+		l := newLock(onReleases(s, func() error {
+			if slow.Load() {
+				time.Sleep(500 * time.Millisecond)
+			}
+			return nil
+		}))
+		holder := locktest.NewMutex(s, locktest.Long)
+		locktest.Lock(t, holder)
+		waited := locktest.Result(func() error { return callWithin(time.Second, l.lock) })
+		time.Sleep(time.Second / 2)
+		slow.Store(true)
+		if err := <-waited; !errors.As(err, new(*warlock.BusyError)) {
+			t.Errorf("lock: %v, want a BusyError", err)
+		}
+		locktest.Unlock(t, holder)
+		if ok, err := l.try(t.Context()); !ok || err != nil {
+			t.Errorf("try: %v, %v, want the lock", ok, err)
+		}
+	})
+}
+
+// Another process holds the lock, and Redis is 40 ms away. Each call has a lock of its own on
+// one client, so the waits that others give up are always being withdrawn. That delays no try, and
+// every call reports a busy lock.
+func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
+	const trip = 40 * time.Millisecond
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
+		client := s.Client()
+		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(trip) }))
+		_ = callWithin(time.Second, newLock(client).lock) // loads the scripts
+		var group sync.WaitGroup
+		for i := range 3 {
+			group.Go(func() {
+				time.Sleep(time.Duration(i) * trip / 3)
+				for range 10 {
+					err := newLock(client, warlock.WithMaxWait(2*trip-1)).lock(t.Context())
+					if !errors.Is(err, warlock.ErrNotAcquired) || errors.Is(err, warlock.ErrUnavailable) {
+						t.Errorf("lock: %v, want a busy lock", err)
+					}
+				}
+			})
+		}
+		for range 20 {
+			began := time.Now()
+			if ok, err := newLock(client).try(t.Context()); ok || err != nil || time.Since(began) != trip {
+				t.Errorf("try: %v, %v after %v, want false after %v", ok, err, time.Since(began), trip)
+			}
+		}
+		group.Wait()
+	})
+}
+
+// The same as TestCallsBehindGrantsThatAreNotDurable, with a lock for each call on one client.
+func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		withoutReplicas(s)
+		client := s.Client()
+		var group sync.WaitGroup
+		for range 12 {
+			group.Go(func() {
+				for range 5 {
+					l := newLock(client, warlock.WithReplicas(1))
+					wantNotBusy(t, "try", callWithin(time.Minute, l.tryErr), warlock.ErrNotDurable)
+					wantNotBusy(t, "lock", callWithin(5*time.Second, l.lock), warlock.ErrNotDurable)
+				}
+			})
+		}
+		group.Wait()
+	})
+}

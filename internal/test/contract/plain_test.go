@@ -1,0 +1,512 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"text/tabwriter"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// The matrix of plain use: what each call answers in each state of the lock, for
+// one caller and for several at once. TestPlainUse fills it in, and compares it
+// with testdata/plain.txt, which has a legend. A new call or option brings its
+// row, a new state its column.
+//
+// The tests of systemtest/released run these files on the last release. So they use
+// nothing that it lacks.
+
+// A plainCall is a row: it locks, calls use while it has the lock, and unlocks.
+type plainCall struct {
+	name string
+	call func(ctx context.Context, p plainLocks, use func()) error
+	wait time.Duration // until the context ends; 0: it does not
+	opts []warlock.Option
+
+	hurries bool // it gives up before the state ends
+}
+
+// plainLocks are the locks of one process, all with the key of the cell.
+type plainLocks struct {
+	writes, reads locktest.Face
+	keyed         *warlock.Keyed // has the lock under id
+	id            string
+	newer         any // what the process has of types that the last release lacks
+}
+
+// newerLocks makes the newer of plainLocks. Another file replaces it, and adds rows and columns.
+var newerLocks = func(redis.UniversalClient, string, ...warlock.Option) any { return nil }
+
+const (
+	endsAfter = 2 * time.Second  // the state of a cell ends, and the lock is free
+	tooShort  = time.Second      // a context that ends before that
+	enough    = 10 * time.Second // and one that does not
+)
+
+var plainCalls = slices.Concat(
+	plainCallsOf("", func(p plainLocks) locktest.Face { return p.writes }),
+	plainCallsOf("R", func(p plainLocks) locktest.Face { return p.reads }),
+	[]plainCall{
+		{name: "LockAll", wait: enough, call: lockAll},
+		{name: "LockAll, short", wait: tooShort, hurries: true, call: lockAll},
+		{name: "DoAll", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
+			return p.keyed.DoAll(ctx, []string{p.id, p.id + " too"}, func(context.Context) error { use(); return nil })
+		}},
+		{name: "WithMaxWait", opts: []warlock.Option{warlock.WithMaxWait(tooShort)}, hurries: true, call: lockContext},
+		{name: "WithRetry", opts: []warlock.Option{warlock.WithRetry(3, 3*tooShort/20)}, hurries: true, call: lockContext},
+		{name: "WithRetention", opts: []warlock.Option{warlock.WithRetention(time.Second)}, wait: enough, call: lockContext},
+	},
+)
+
+func lockContext(ctx context.Context, p plainLocks, use func()) error {
+	if err := p.writes.LockContext(ctx); err != nil {
+		return err
+	}
+	use()
+	return p.writes.UnlockContext(ctx)
+}
+
+func lockAll(ctx context.Context, p plainLocks, use func()) error {
+	unlock, err := p.keyed.LockAll(ctx, p.id, p.id+" too")
+	if err != nil {
+		return err
+	}
+	use()
+	unlock()
+	return nil
+}
+
+// plainCallsOf returns the rows of the calls of one side of a lock.
+func plainCallsOf(r string, side func(plainLocks) locktest.Face) []plainCall {
+	lock := func(ctx context.Context, p plainLocks, use func()) error {
+		f := side(p)
+		if err := f.LockContext(ctx); err != nil {
+			return err
+		}
+		use()
+		return f.UnlockContext(ctx)
+	}
+	do := func(ctx context.Context, p plainLocks, use func()) error {
+		return side(p).Do(ctx, func(context.Context) error { use(); return nil })
+	}
+	calls := []plainCall{
+		{name: r + "Lock", call: func(_ context.Context, p plainLocks, use func()) error {
+			f := side(p)
+			f.Lock()
+			use()
+			f.Unlock()
+			return nil
+		}},
+		{name: r + "LockContext", wait: enough, call: lock},
+		{name: r + "LockContext, short", wait: tooShort, hurries: true, call: lock},
+		{name: "Try" + r + "Lock", call: func(_ context.Context, p plainLocks, use func()) error {
+			if f := side(p); f.TryLock() {
+				use()
+				f.Unlock()
+			}
+			return nil
+		}},
+		{name: "Try" + r + "LockContext", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
+			f := side(p)
+			locked, err := f.TryLockContext(ctx)
+			if locked {
+				use()
+				return f.UnlockContext(ctx)
+			}
+			return err
+		}},
+		{name: r + "Do", wait: enough, call: do},
+		{name: r + "Do, short", wait: tooShort, hurries: true, call: do},
+	}
+	if r == "" {
+		calls = append(calls, plainCall{
+			name: "TryDo", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
+				_, err := p.writes.TryDo(ctx, func(context.Context) error { use(); return nil })
+				return err
+			},
+		})
+	}
+	return calls
+}
+
+// A plainState is a column. begin brings the lock into the state, and returns what
+// ends it.
+type plainState struct {
+	name  string
+	begin func(t *testing.T, c *plainCell) (end func())
+}
+
+func nothing() {}
+
+var plainStates = []plainState{
+	{"free", func(*testing.T, *plainCell) func() { return nothing }},
+	{"locked here", func(t *testing.T, c *plainCell) func() {
+		locktest.LockFace(t, c.callers[0].writes)
+		return c.callers[0].writes.Unlock
+	}},
+	{"read here", func(t *testing.T, c *plainCell) func() {
+		locktest.LockFace(t, c.callers[0].reads)
+		return c.callers[0].reads.Unlock
+	}},
+	{"locked elsewhere", func(t *testing.T, c *plainCell) func() {
+		other := c.process()
+		locktest.LockFace(t, other.writes)
+		return other.writes.Unlock
+	}},
+	{"read elsewhere", func(t *testing.T, c *plainCell) func() {
+		other := c.process()
+		locktest.LockFace(t, other.reads)
+		return other.reads.Unlock
+	}},
+	{"waited for", func(t *testing.T, c *plainCell) func() {
+		other, third := c.process(), c.process()
+		locktest.LockFace(t, other.writes)
+		go func() {
+			if third.writes.LockContext(t.Context()) == nil {
+				third.writes.Unlock()
+			}
+		}()
+		queue := c.variant.prefix + "warlock:{" + c.key() + "}:queue"
+		redistest.Eventually(t, func() bool { return c.s.Do("ZCARD", queue) == int64(1) }, "it waits")
+		return other.writes.Unlock
+	}},
+	{"retained elsewhere", func(t *testing.T, c *plainCell) func() {
+		other := c.process(warlock.WithRetention(time.Minute))
+		redistest.Eventually(t, func() bool {
+			locktest.LockFace(t, other.writes)
+			locktest.UnlockFace(t, other.writes)
+			c.s.Settle()
+			return c.s.Get(c.stored()) != ""
+		}, "the lock is retained")
+		return nothing
+	}},
+	{"holder dead", func(_ *testing.T, c *plainCell) func() {
+		c.s.Do("SET", c.stored(), "the ID of a process that died", "PX", endsAfter.Milliseconds())
+		return nothing
+	}},
+	{"lease lost here", func(t *testing.T, c *plainCell) func() {
+		f := c.callers[0].writes
+		lease := locktest.LockFace(t, f)
+		c.s.Do("DEL", c.stored())
+		if err := lease.Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Extend returns %v", err)
+		}
+		return f.Unlock
+	}},
+	{"key of data", func(_ *testing.T, c *plainCell) func() {
+		c.s.Do("HSET", c.stored(), "total", 42)
+		return nothing
+	}},
+	{"server away", func(_ *testing.T, c *plainCell) func() { c.way.close(refuses); return c.way.open }},
+	{"server frozen", func(_ *testing.T, c *plainCell) func() { c.way.close(hangs); return c.way.open }},
+}
+
+// A plainVariant is what a program makes of its client. It must change no answer.
+// The zero value leaves the client as it is.
+type plainVariant struct {
+	client func(*redis.Client) redis.UniversalClient
+	prefix string // that the client puts in front of keys
+}
+
+// A plainCell is one call in one state.
+type plainCell struct {
+	s       *redistest.Server
+	kind    string // of the lock
+	variant plainVariant
+	id      string // of its own: all cells may have one server
+	way     way    // of the callers to the server
+	log     redistest.Log
+	callers []plainLocks
+}
+
+func (c *plainCell) key() string { return locktest.Prefix + c.id }
+
+// stored returns the name that the key has on the server.
+func (c *plainCell) stored() string { return c.variant.prefix + c.key() }
+
+// process returns the locks of another process, whose way to the server is whole.
+func (c *plainCell) process(opts ...warlock.Option) plainLocks {
+	return c.locks(c.s.Client(), append(opts, warlock.WithLogger(slog.New(slog.DiscardHandler)))...)
+}
+
+func (c *plainCell) locks(plain *redis.Client, opts ...warlock.Option) plainLocks {
+	client := redis.UniversalClient(plain)
+	if c.variant.client != nil {
+		client = c.variant.client(plain)
+	}
+	p := plainLocks{id: c.id, newer: newerLocks(client, c.key(), opts...), keyed: warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opts...)}
+	p.writes, p.reads = locktest.Kinds[c.kind](client, locktest.Long, opts...).Lock(c.id)
+	return p
+}
+
+// The tables: who calls.
+var plainCrowds = []struct {
+	name                  string
+	processes, goroutines int
+}{
+	{"one caller", 1, 1},
+	{"three goroutines at once", 1, 3},
+	{"three processes at once", 3, 1},
+}
+
+// fill returns what the calls answer, as testdata/plain.txt explains it.
+func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, processes, goroutines int) string {
+	opts := append(slices.Clone(call.opts), warlock.WithLogger(c.log.Logger()))
+	for range processes {
+		c.callers = append(c.callers, c.locks(c.way.client(c.s), opts...))
+	}
+	end := state.begin(t, c)
+	began := time.Now()
+	ended := make(chan struct{})
+	ends := time.AfterFunc(endsAfter, func() { end(); close(ended) })
+	answers := make(chan string)
+	var calling sync.WaitGroup
+	calling.Add(processes * goroutines) // before the first caller waits for the others
+	for _, p := range c.callers {
+		for range goroutines {
+			go func() { answers <- answerOf(call, p, began, &calling) }()
+		}
+	}
+	count := map[string]int{}
+	for range processes * goroutines {
+		count[locktest.Wait(t, answers, call.name+" returns")]++
+	}
+	if ends.Stop() {
+		end()
+	} else {
+		<-ended
+	}
+	c.s.Settle()
+	return inOneCell(count, c.log.String() != "")
+}
+
+// answerOf makes one call. While it has the lock, it waits for the others: a try of theirs
+// finds the lock taken. Calls that wait for the lock end later, so it waits for them for a moment
+// only.
+func answerOf(call plainCall, p plainLocks, began time.Time, calling *sync.WaitGroup) (answer string) {
+	left := sync.OnceFunc(calling.Done)
+	defer left()
+	ctx, cancel := context.WithCancel(context.Background())
+	if call.wait > 0 {
+		ctx, cancel = context.WithTimeout(ctx, call.wait)
+	}
+	defer cancel()
+	defer func() {
+		if v := recover(); v != nil {
+			answer = "panic"
+		}
+	}()
+	err := call.call(ctx, p, func() {
+		answer = "yes" + since(began)
+		left()
+		most := tooShort / 10
+		if strings.Contains(call.name, "Try") {
+			most = enough
+		}
+		others := make(chan struct{})
+		go func() { calling.Wait(); close(others) }()
+		select {
+		case <-others:
+		case <-time.After(most):
+		}
+	})
+	switch {
+	case err != nil && answer != "":
+		return answer + " and " + nameOf(err)
+	case answer != "":
+		return answer
+	}
+	return nameOf(err) + since(began)
+}
+
+// since says when an answer came.
+func since(began time.Time) string {
+	switch took := time.Since(began); {
+	case took < tooShort-tooShort/10:
+		return ""
+	case took < endsAfter:
+		return " +"
+	}
+	return " ++"
+}
+
+// onServer is whether all cells share one redis-server, and not each has a bubble.
+var onServer = os.Getenv("WARLOCK_REDIS_SERVER") != ""
+
+const skipped = "skipped"
+
+// nameOf returns what err is in the tables.
+func nameOf(err error) string {
+	switch {
+	case err == nil:
+		return "no"
+	case errors.Is(err, warlock.ErrUnavailable):
+		return "away"
+	case errors.Is(err, warlock.ErrLeaseLost):
+		return "lost"
+	case errors.As(err, new(*warlock.BusyError)):
+		return "busy"
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, warlock.ErrNotAcquired):
+		return "late"
+	}
+	return "error"
+}
+
+// inOneCell joins the answers of several.
+func inOneCell(count map[string]int, logged bool) string {
+	var all []string
+	for answer, n := range count {
+		if n > 1 {
+			answer = fmt.Sprint(n, " ", answer)
+		}
+		all = append(all, answer)
+	}
+	slices.Sort(all)
+	text := strings.Join(all, ", ")
+	if logged {
+		text += " !"
+	}
+	return text
+}
+
+// TestPlainUse fills in the matrix, in memory for two types of locks or on a server
+// for one, and compares it with testdata/plain.txt. With WARLOCK_PLAIN_USE=FILE it
+// writes the matrix there instead.
+func TestPlainUse(t *testing.T) {
+	file := os.Getenv("WARLOCK_PLAIN_USE")
+	want, err := os.ReadFile("testdata/plain.txt")
+	if err != nil && file == "" {
+		t.Fatal(err)
+	}
+	for _, kind := range []string{"Keyed", "RWMutex"} {
+		got := plainTables(t, kind, plainVariant{})
+		if file != "" {
+			if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			return
+		}
+		if compare(t, kind, string(want), got); onServer {
+			return
+		}
+	}
+}
+
+// plainTables returns the matrix for one type of lock.
+func plainTables(t *testing.T, kind string, variant plainVariant) string {
+	cells := make([][]string, len(plainCrowds)*len(plainCalls))
+	t.Run(kind, func(t *testing.T) {
+		each := plainServer(t)
+		for i := range cells {
+			cells[i] = make([]string, len(plainStates))
+			who, call := plainCrowds[i/len(plainCalls)], plainCalls[i%len(plainCalls)]
+			for j, state := range plainStates {
+				t.Run(who.name+"/"+call.name+"/"+state.name, func(t *testing.T) {
+					t.Parallel()
+					if onServer && (call.hurries || state.name == "retained elsewhere") {
+						cells[i][j] = skipped // a slow machine changes the answer
+						return
+					}
+					each(t, func(t *testing.T, s *redistest.Server) {
+						c := &plainCell{s: s, kind: kind, variant: variant, id: fmt.Sprint(i, ".", j)}
+						cells[i][j] = c.fill(t, call, state, who.processes, who.goroutines)
+					})
+				})
+			}
+		}
+	})
+	text := new(strings.Builder)
+	lines := tabwriter.NewWriter(text, 0, 0, 1, ' ', tabwriter.Debug)
+	for i, row := range cells {
+		if i%len(plainCalls) == 0 {
+			fmt.Fprint(lines, "\n", plainCrowds[i/len(plainCalls)].name)
+			for _, state := range plainStates {
+				fmt.Fprint(lines, "\t ", state.name)
+			}
+			fmt.Fprintln(lines)
+		}
+		fmt.Fprintln(lines, plainCalls[i%len(plainCalls)].name+"\t "+strings.Join(row, "\t "))
+	}
+	_ = lines.Flush() // to memory
+	return text.String()
+}
+
+// plainServer returns what runs a cell: in a bubble of its own, or on one server
+// that all have.
+func plainServer(t *testing.T) func(*testing.T, func(*testing.T, *redistest.Server)) {
+	if !onServer {
+		return redistest.InBubble
+	}
+	s := redistest.Start(t)
+	return func(t *testing.T, test func(*testing.T, *redistest.Server)) { test(t, s) }
+}
+
+// compare fails the test for each cell of got that want does not have.
+func compare(t *testing.T, kind, want, got string) {
+	t.Helper()
+	known := map[string]string{}
+	for cell, answer := range plainCells(want) {
+		known[cell] = answer
+	}
+	for cell, answer := range plainCells(got) {
+		want := known[cell]
+		if onServer {
+			want, answer = withoutTimes(want), withoutTimes(answer)
+		}
+		if answer != want && answer != skipped {
+			t.Errorf("%s: %s: %q, not %q as in testdata/plain.txt", kind, cell, answer, want)
+		}
+	}
+}
+
+// withoutTimes returns what a cell says that does not depend on the machine's speed.
+func withoutTimes(cell string) string {
+	count := map[string]int{}
+	for part := range strings.SplitSeq(cell, ", ") {
+		n, answer := 1, strings.Fields(part)
+		if many, err := strconv.Atoi(answer[0]); err == nil {
+			n, answer = many, answer[1:]
+		}
+		count[answer[0]] += n
+	}
+	return inOneCell(count, false)
+}
+
+// plainCells yields the cells of tables, and what they hold.
+func plainCells(text string) iter.Seq2[string, string] {
+	return func(yield func(string, string) bool) {
+		var head []string
+		for line := range strings.Lines(text) {
+			row := strings.Split(line, "|")
+			for i := range row {
+				row[i] = strings.TrimSpace(row[i])
+			}
+			switch {
+			case len(row) == 1:
+				head = nil
+			case head == nil:
+				head = row
+			default:
+				for i, answer := range row[1:] {
+					if !yield(head[0]+", "+row[0]+", "+head[i+1], answer) {
+						return
+					}
+				}
+			}
+		}
+	}
+}

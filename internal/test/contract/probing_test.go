@@ -1,0 +1,44 @@
+package contract_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// One master of a cluster does not answer, and calls wait for its locks. A waiter at another
+// master can be told of its grant all the same, and asks seldom.
+func TestFrozenMasterSilencesNoOther(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, asked := halfFrozen(t, s), new(atomic.Int64)
+		client.AddHook(redistest.Before(func(script redis.Cmder) {
+			if !redistest.IsProbe(script) && script.Args()[3] == "a" {
+				asked.Add(1)
+			}
+		}))
+		if !warlock.NewMutex(s.Client(), "a", time.Minute).TryLock() {
+			t.Fatal("a is taken")
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var group sync.WaitGroup
+		for _, key := range []string{"a", "{b}1", "{b}2", "{b}3", "{b}4", "{b}5"} {
+			group.Go(func() {
+				if warlock.NewMutex(client, key, time.Minute).LockContext(ctx) == nil {
+					t.Errorf("%s was locked", key)
+				}
+			})
+		}
+		group.Wait()
+		if n := asked.Load(); n > 60 {
+			t.Errorf("the waiter has asked %d times in a minute", n)
+		}
+	})
+}

@@ -1,0 +1,279 @@
+package contract_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests are of the goroutines of one process, which have one place in Redis's queue
+// and one grant together.
+
+// Promise: calls that give up while Redis is away leave no crowd of goroutines behind, and
+// no flood of requests for later.
+func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
+	const callers, calls, most = 500, 20, 50
+	for name, outage := range map[string]redistest.Fault{
+		"nobody answers":                redistest.Lost,
+		"connections break":             redistest.Cut,
+		"nobody listens at its address": redistest.None,
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				var refuses atomic.Bool
+				refuses.Store(outage == redistest.None)
+				line := new(redistest.Line)
+				client := line.Client(s, func(o *redis.Options) {
+					dial := o.Dialer
+					o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+						if refuses.Load() {
+							return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+						}
+						return dial(ctx, network, addr)
+					}
+				})
+				line.Break(func(int) redistest.Fault { return outage })
+				m := warlock.NewMutex(client, locktest.Key, 5*time.Minute)
+				before := runtime.NumGoroutine()
+				var group sync.WaitGroup
+				for range callers {
+					group.Go(func() {
+						for range calls {
+							ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+							if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+								t.Errorf("LockContext: %v", err)
+							}
+							cancel()
+						}
+					})
+				}
+				group.Wait()
+				if n := runtime.NumGoroutine() - before; n > most {
+					t.Errorf("%d calls have left %d goroutines behind", callers*calls, n)
+				}
+				refuses.Store(false)
+				line.Break(nil)
+				requests := redistest.CountScripts(client)
+				time.Sleep(time.Minute) // of the bubble
+				if n := requests.Load(); n > most {
+					t.Errorf("%d calls have caused %d requests after the outage", callers*calls, n)
+				}
+				locktest.Lock(t, m)
+				locktest.Unlock(t, m)
+			})
+		})
+	}
+}
+
+// Promise: calls that wait in vain while Redis answers all say who has the lock, however
+// short they wait, and however many there are.
+func TestPromiseTakenIsNotDown(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		other := warlock.NewMutex(s.Client(), locktest.Key, time.Second, warlock.WithOwner("the other"))
+		locktest.Lock(t, other)
+		m := warlock.NewMutex(s.Client(), locktest.Key, time.Second, warlock.WithMaxWait(200*time.Millisecond))
+		var group sync.WaitGroup
+		for range 20 {
+			group.Go(func() {
+				for range 3 {
+					err := m.LockContext(t.Context())
+					var busy *warlock.BusyError
+					if !errors.Is(err, warlock.ErrNotAcquired) || errors.Is(err, warlock.ErrUnavailable) ||
+						!errors.As(err, &busy) || busy.Owner != "the other" {
+						t.Errorf("LockContext: %v", err)
+					}
+				}
+			})
+		}
+		group.Wait()
+		locktest.Unlock(t, other)
+	})
+}
+
+// A goroutine that locks and unlocks a free lock makes the requests itself.
+func TestNoGoroutineForAFreeLock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		locktest.LockOnce(t, m) // the server knows the scripts
+		requests := 0
+		client.AddHook(redistest.Before(func(redis.Cmder) {
+			requests++
+			stack := make([]byte, 1<<16)
+			stack = stack[:runtime.Stack(stack, false)]
+			if !bytes.Contains(stack, []byte("TestNoGoroutineForAFreeLock")) {
+				t.Errorf("another goroutine makes a request:\n%s", stack)
+			}
+		}))
+		m.Lock()
+		locked := requests
+		m.Unlock()
+		if locked != 1 || requests != 2 {
+			t.Errorf("there were %d requests, and then %d, want 1 and 2", locked, requests)
+		}
+	})
+}
+
+// Of two goroutines that take turns, the second gets the lock without a request.
+func TestTurnsOfTwoGoroutines(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		locktest.LockOnce(t, m) // the server knows the scripts
+		requests := redistest.CountScripts(client)
+		for _, want := range []int64{4, 2, 2} { // the process learns that they take turns
+			requests.Store(0)
+			first := locktest.Lock(t, m).Fence()
+			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+			s.Settle()
+			locktest.Unlock(t, m)
+			if err := locktest.Wait(t, done, "the second has the lock"); err != nil {
+				t.Fatal(err)
+			}
+			if second := m.Lease().Fence(); second <= first {
+				t.Errorf("the tokens are %d and %d", first, second)
+			}
+			locktest.Unlock(t, m)
+			if n := requests.Load(); n != want {
+				t.Errorf("two turns took %d requests, want %d", n, want)
+			}
+		}
+	})
+}
+
+// A goroutine that gives up costs the others of its process nothing: they keep its place in
+// Redis's queue, ahead of processes that came later.
+func TestPromiseAProcessKeepsItsPlace(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, later := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		client := s.Client()
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		locktest.Lock(t, holder)
+		ctx, cancel := context.WithCancel(t.Context())
+		first := locktest.Result(func() error { return m.LockContext(ctx) })
+		s.Settle()
+		second := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		s.Settle()
+		last := locktest.Result(func() error { return later.LockContext(t.Context()) })
+		s.Settle()
+		requests := redistest.CountScripts(client)
+		cancel()
+		if err := locktest.Wait(t, first, "the first gives up"); !errors.Is(err, context.Canceled) {
+			t.Errorf("the first: %v", err)
+		}
+		s.Settle()
+		if n := requests.Load(); n != 0 {
+			t.Errorf("that took %d requests", n)
+		}
+		locktest.Unlock(t, holder)
+		if err := locktest.Wait(t, second, "the second has the lock"); err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case err := <-last:
+			t.Errorf("the process that came later has the lock: %v", err)
+		default:
+		}
+		locktest.Unlock(t, m)
+		if err := locktest.Wait(t, last, "the last has the lock"); err != nil {
+			t.Fatal(err)
+		}
+		locktest.Unlock(t, later)
+	})
+}
+
+// Readers of a process lose their lease, and a writer of it gets the lock. The readers learn
+// of it then, and their unlocks count for the lost lease.
+func TestAWritersGrantTellsOfALostReadLease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, locktest.Long)
+		reads := []*warlock.Lease{locktest.RLock(t, rw), locktest.RLock(t, rw)}
+		done := locktest.Result(func() error { return rw.LockContext(t.Context()) })
+		s.Settle()
+		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, reads[0].ID()); err != nil {
+			t.Fatal(err)
+		}
+		if err := locktest.Wait(t, done, "the writer has the lock"); err != nil {
+			t.Fatal(err)
+		}
+		s.Settle()
+		for _, l := range reads {
+			if !errors.Is(context.Cause(l.Context()), warlock.ErrLeaseLost) {
+				t.Errorf("the context of a reader says %v", context.Cause(l.Context()))
+			}
+			if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+				t.Errorf("RUnlockContext: %v", err)
+			}
+		}
+		if rw.Lease().Context().Err() != nil {
+			t.Error("the writer's lease has ended")
+		}
+		rw.Unlock()
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A lease was lost under a reader. An unlock counts for that one, and not for a later reader,
+// which goes on under a lease that stands.
+func TestUnlockCountsForTheLostReadLease(t *testing.T) {
+	for name, opts := range map[string][]warlock.Option{"renewed": nil, "not renewed": {warlock.WithoutRenewal()}} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				rw := locktest.NewRW(s, locktest.Long, opts...)
+				lost := locktest.RLock(t, rw)
+				if err := lost.Extend(t.Context(), 2*locktest.Long); err != nil { // so it would end last
+					t.Fatal(err)
+				}
+				if err := warlock.Release(t.Context(), s.Client(), locktest.Key, lost.ID()); err != nil {
+					t.Fatal(err)
+				}
+				locktest.WLock(t, rw) // by which the process learns of it
+				rw.Unlock()
+				kept := locktest.RLock(t, rw)
+				if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+					t.Errorf("the first RUnlockContext: %v, want ErrLeaseLost", err)
+				}
+				if err := kept.Extend(t.Context(), locktest.Long); err != nil {
+					t.Errorf("the later reader extends its lease: %v", err)
+				}
+				locktest.RUnlock(t, rw)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// A try that begins while a request of its process is not answered says that Redis is
+// unavailable, also when the process has asked anew meanwhile.
+func TestTryBesideARequestWithoutAnAnswer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Line)
+		rw := warlock.NewRWMutex(line.Client(s, func(o *redis.Options) { o.ReadTimeout = -1 }), locktest.Key, time.Second)
+		locktest.RLock(t, rw) // connects
+		locktest.RUnlock(t, rw)
+		line.Break(func(int) redistest.Fault { return redistest.Lost })
+		ctx, cancel := context.WithCancel(t.Context())
+		asks := locktest.Result(func() error { return rw.RLockContext(ctx) })
+		time.Sleep(50 * time.Millisecond) // of the bubble
+		if ok, err := rw.TryRLockContext(t.Context()); ok || !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("TryRLockContext: %t, %v", ok, err)
+		}
+		cancel()
+		if err := locktest.Wait(t, asks, "the other gives up"); !errors.Is(err, context.Canceled) {
+			t.Errorf("RLockContext: %v", err)
+		}
+	})
+}

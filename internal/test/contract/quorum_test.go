@@ -1,0 +1,54 @@
+package contract_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+)
+
+func TestQuorumRefusesServers(t *testing.T) {
+	one := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
+	two := redis.NewClient(&redis.Options{Addr: "127.0.0.1:2"})
+	three := redis.NewClient(&redis.Options{Addr: "127.0.0.1:3"})
+	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:4"}})
+	for _, c := range []redis.UniversalClient{one, two, three, cluster} {
+		defer c.Close()
+	}
+	for _, c := range []struct {
+		clients []redis.UniversalClient
+		opts    []warlock.Option
+		says    string
+	}{
+		{nil, nil, "has 0 servers"},
+		{[]redis.UniversalClient{one}, nil, "has 1 server: give"},
+		{[]redis.UniversalClient{one, two}, nil, "an odd number"},
+		{[]redis.UniversalClient{one, two, three, nil}, nil, "has 4 servers"},
+		{[]redis.UniversalClient{one, two, nil}, nil, "client 3 that is nil"},
+		{[]redis.UniversalClient{one, two, one}, nil, "one client twice, as number 1 and 3"},
+		{[]redis.UniversalClient{one, two, cluster}, nil, "a ClusterClient"},
+		{[]redis.UniversalClient{one, two, wrapped{one}}, nil, "one client twice, as number 1 and 3"},
+		{[]redis.UniversalClient{one, two, wrapped{cluster}}, nil, "a ClusterClient"},
+		{
+			[]redis.UniversalClient{one, two, three},
+			[]warlock.Option{warlock.WithReplicas(1)}, "WithReplicas",
+		},
+	} {
+		t.Run(c.says, func(t *testing.T) {
+			for _, make := range []func(){
+				func() { warlock.NewQuorumMutex(c.clients, "k", time.Second, c.opts...) },
+				func() { warlock.NewQuorumKeyed(c.clients, "k:", time.Second, c.opts...) },
+			} {
+				message := fmt.Sprint(locktest.PanicOf(make))
+				if !strings.Contains(message, c.says) || !strings.Contains(message, `"k`) {
+					t.Errorf("the panic says %q", message)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,143 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+func TestReleaseByID(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := locktest.NewMutex(s, locktest.Long)
+		l := locktest.Lock(t, m)
+		err := warlock.Release(t.Context(), client, locktest.Key, "somebody else")
+		if !errors.Is(err, warlock.ErrNotHeld) {
+			t.Errorf("Release by a wrong ID: %v", err)
+		}
+		locktest.Contains(t, err.Error(), `"invoice:42"`)
+		if s.Get(locktest.Key) != l.ID() {
+			t.Fatal("Release by a wrong ID released")
+		}
+		if err := warlock.Release(t.Context(), client, locktest.Key, l.ID()); err != nil {
+			t.Errorf("Release: %v", err)
+		}
+		locktest.OnlyFence(t, s)
+		if err := warlock.Release(t.Context(), client, locktest.Key, l.ID()); !errors.Is(err, warlock.ErrNotHeld) {
+			t.Errorf("Release of a free lock: %v", err)
+		}
+		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("UnlockContext by the holder: %v", err)
+		}
+	})
+}
+
+func TestExtendByID(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := locktest.NewMutex(s, time.Minute)
+		l := locktest.Lock(t, m)
+		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); err != nil || s.TTL(locktest.Key) < 59*time.Minute {
+			t.Errorf("Extend: %v, the key lives for %v", err, s.TTL(locktest.Key))
+		}
+		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Second); err != nil || s.TTL(locktest.Key) < 59*time.Minute {
+			t.Errorf("Extend by less: %v, the key lives for %v", err, s.TTL(locktest.Key))
+		}
+		if err := warlock.Extend(t.Context(), client, locktest.Key, "somebody else", time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
+			t.Errorf("Extend by a wrong ID: %v", err)
+		}
+		locktest.Unlock(t, m)
+		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
+			t.Errorf("Extend of a free lock: %v", err)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+func TestByIDWithBadArguments(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		ctx := t.Context()
+		for name, c := range map[string]struct {
+			err  error
+			says []string
+		}{
+			"release: nil client": {warlock.Release(ctx, nil, locktest.Key, "id"), []string{"client", `"invoice:42"`}},
+			"release: empty key":  {warlock.Release(ctx, client, "", "id"), []string{"key is empty"}},
+			"release: braces":     {warlock.Release(ctx, client, "a{}", "id"), []string{`"a{}"`, "hash tag"}},
+			"release: empty ID":   {warlock.Release(ctx, client, locktest.Key, ""), []string{`"invoice:42"`, "lock not held"}},
+			"extend: nil client":  {warlock.Extend(ctx, nil, locktest.Key, "id", locktest.Long), []string{"client", `"invoice:42"`}},
+			"extend: empty key":   {warlock.Extend(ctx, client, "", "id", locktest.Long), []string{"key is empty"}},
+			"extend: short ttl":   {warlock.Extend(ctx, client, locktest.Key, "id", time.Millisecond), []string{`"invoice:42"`, "1ms", "10ms"}},
+		} {
+			if c.err == nil {
+				t.Errorf("%s: no error", name)
+				continue
+			}
+			locktest.Contains(t, c.err.Error(), append(c.says, "warlock: ")...)
+		}
+	})
+}
+
+// Release gives up after a while, and then says why Redis did not answer.
+func TestReleaseWithoutRedis(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		err := warlock.Release(t.Context(), down(t, s), locktest.Key, "id")
+		if !errors.Is(err, warlock.ErrUnavailable) || !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("Release: %v, want an ErrUnavailable that says why", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
+		defer cancel()
+		err = warlock.Release(ctx, down(t, s), locktest.Key, "id")
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Release until the end of its context: %v", err)
+		}
+	})
+}
+
+func TestByIDOnAnotherType(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("RPUSH", locktest.Key, "id")
+		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, "id"); !errors.Is(err, warlock.ErrNotHeld) {
+			t.Errorf("Release: %v", err)
+		}
+		if s.Do("LLEN", locktest.Key) != int64(1) {
+			t.Error("Release deleted a list")
+		}
+	})
+}
+
+// The ID of a holder frees a lock that stays taken after the holder's unlock.
+func TestReleaseOfALockThatStaysTaken(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.Long, warlock.WithMinHold(locktest.Long))
+		id := locktest.Lock(t, m).ID()
+		locktest.Unlock(t, m)
+		if s.Get(locktest.Key) == "" {
+			t.Fatal("the lock is free")
+		}
+		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, id); err != nil {
+			t.Error(err)
+		}
+		if holder := s.Get(locktest.Key); holder != "" {
+			t.Errorf("%q still has the lock", holder)
+		}
+	})
+}
+
+// An ID of another program frees no lock of a similar ID.
+func TestReleaseOfASimilarID(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("SET", locktest.Key, "job:01", "PX", 60_000)
+		err := warlock.Release(t.Context(), s.Client(), locktest.Key, "job:1")
+		if !errors.Is(err, warlock.ErrNotHeld) || s.Get(locktest.Key) != "job:01" {
+			t.Errorf("Release: %v, and %q has the lock", err, s.Get(locktest.Key))
+		}
+	})
+}

@@ -1,0 +1,884 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+func eachRetainer(
+	t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewFace),
+) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.Each(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
+		})
+	}
+}
+
+// A lock that no goroutine uses is another process's at once: its holder is told,
+// and releases it by one request.
+func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
+	for way, take := range locktest.Takings {
+		t.Run(way, func(t *testing.T) {
+			eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+				r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+				r.Retain()
+				other := locktest.Faces["Mutex"](s.Client(), locktest.Long)
+				n := r.Asks(func() {
+					taken := locktest.Result(func() error { return take(other) })
+					if err := locktest.Wait(t, taken, "the other has it"); err != nil {
+						t.Fatal(err)
+					}
+				})
+				if n != 1 {
+					t.Errorf("the process that retained the lock made %d requests, want 1", n)
+				}
+				if r.TryLock() {
+					t.Error("two hold the lock")
+				}
+				locktest.UnlockFace(t, other)
+				r.Unused(t)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// A process that can hear no recall any more gives its idle lock back at once.
+func TestBrokenMailboxGivesARetainedLockBack(t *testing.T) {
+	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		var deaf atomic.Bool // a mailbox that opens again would recall the lock too
+		r := locktest.NewRetainer(t, s, func(
+			c redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
+		) locktest.Face {
+			return newFace(turnsDeaf{c, &deaf}, ttl, opts...)
+		}, locktest.Long)
+		r.Retain()
+		deaf.Store(true)
+		s.BreakSubscriptions()
+		r.WantGone("the mailbox is broken")
+	})
+}
+
+// turnsDeaf is a client whose new subscriptions hear nothing once deaf is set.
+type turnsDeaf struct {
+	redis.UniversalClient
+	deaf *atomic.Bool
+}
+
+func (c turnsDeaf) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+	if c.deaf.Load() {
+		channels = []string{"elsewhere"}
+	}
+	return c.UniversalClient.Subscribe(ctx, channels...)
+}
+
+// One try is enough where the holder answers in time, as it does in a bubble.
+func TestFirstTryGetsARetainedLock(t *testing.T) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				locktest.NewRetainer(t, s, newFace, locktest.Long).Retain()
+				other := locktest.NewMutex(s, locktest.Long)
+				if ok, err := other.TryLockContext(t.Context()); !ok {
+					t.Fatalf("TryLockContext: false, %v", err)
+				}
+				locktest.Unlock(t, other)
+			})
+		})
+	}
+}
+
+// A relock makes no request. It has a token and a context of its own.
+func TestPromiseTokensRiseOverRelocks(t *testing.T) {
+	for _, name := range []string{"Mutex", "RWMutex writes", "Keyed writes"} {
+		redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			r := locktest.NewRetainer(t, s, locktest.Faces[name], locktest.Long)
+			id := r.Retain()
+			var last *warlock.Lease
+			for range 10 {
+				if n := r.Asks(r.Lock); n != 0 {
+					t.Errorf("a relock made %d requests", n)
+				}
+				l := r.Lease()
+				if last != nil && l.Fence() <= last.Fence() {
+					t.Errorf("token %d after %d", l.Fence(), last.Fence())
+				}
+				ctx := l.Context()
+				r.Unlock()
+				if context.Cause(ctx) != context.Canceled {
+					t.Errorf("the context ended with %v", context.Cause(ctx))
+				}
+				last = l
+			}
+			if got := last.ID(); r.Holder() != id || got == id {
+				t.Errorf("an ended lease has the ID %q, the idle one had %q, and has %q", got, id, r.Holder())
+			}
+			next := locktest.LockFace(t, locktest.Faces["Mutex"](s.Client(), locktest.Long))
+			if next.Fence() <= last.Fence() {
+				t.Errorf("another process got token %d after %d", next.Fence(), last.Fence())
+			}
+		})
+	}
+}
+
+// A request that does not queue learns that the lock is in use. After that, others
+// learn it from the server.
+func TestTryLockOfARetainedLockInUse(t *testing.T) {
+	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+		r.Retain()
+		locktest.LockFace(t, r.Face)
+		other := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
+		redistest.Eventually(t, func() bool {
+			return other.Asks(func() {
+				if ok, err := other.TryLockContext(t.Context()); ok || err != nil {
+					t.Fatalf("TryLock of a lock in use: %v, %v", ok, err)
+				}
+			}) == 1
+		}, "the server knows that the lock is in use")
+		locktest.UnlockFace(t, r.Face)
+		r.WantGone("it was asked for while it was in use")
+		if !other.TryLock() {
+			t.Error("the lock is taken after its unlock")
+		}
+		other.Unlock()
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A request that does not queue waits for a dead holder's answer for 50 ms, or a
+// tenth of the ttl.
+func TestTryLockOfADeadRetainer(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		for ttl, most := range map[time.Duration]time.Duration{
+			locktest.Long: 50 * time.Millisecond, 200 * time.Millisecond: 20 * time.Millisecond,
+		} {
+			s.Do("SET", locktest.Key, "b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77:5r", "PX", 600_000)
+			m := locktest.NewMutex(s, ttl)
+			took := locktest.Stopwatch(t)
+			if m.TryLock() {
+				t.Error("the lock was taken")
+			}
+			if d := took(); d > most+redistest.Patience/100 {
+				t.Errorf("TryLock with a ttl of %v took %v, want about %v", ttl, d, most)
+			}
+		}
+	})
+}
+
+// Nothing is retained whose holder made the lease its own, or whose leases are
+// limited. Nor is the first use of an id.
+func TestWhatIsNotRetained(t *testing.T) {
+	for name, c := range map[string]struct {
+		opts []warlock.Option
+		use  func(t *testing.T, r *locktest.Retainer)
+	}{
+		"its ID was asked for": {use: func(t *testing.T, r *locktest.Retainer) {
+			if id := locktest.LockFace(t, r.Face).ID(); id != r.Holder() {
+				t.Errorf("the ID is %q, and %q in Redis", id, r.Holder())
+			}
+		}},
+		"it was extended": {use: func(t *testing.T, r *locktest.Retainer) {
+			if err := locktest.LockFace(t, r.Face).Extend(t.Context(), 2*locktest.Long); err != nil {
+				t.Error(err)
+			}
+		}},
+		"its lease is not renewed": {[]warlock.Option{warlock.WithoutRenewal()},
+			func(t *testing.T, r *locktest.Retainer) { locktest.LockFace(t, r.Face) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+				for _, face := range []string{"Mutex", "RWMutex reads", "Keyed writes"} {
+					r := locktest.NewRetainer(t, s, locktest.Faces[face], locktest.Long, c.opts...)
+					if c.opts == nil {
+						r.Retain()
+					}
+					for range 3 {
+						c.use(t, r)
+						locktest.UnlockFace(t, r.Face)
+						r.WantGone(face)
+					}
+				}
+			})
+		})
+	}
+}
+
+// An unlock of a lock that is not retained has freed it when it returns. So a program
+// that ends then leaves nothing.
+func TestUnlockUnderRetentionFreesTheLock(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
+		for id := range 10 {
+			k.Lock(fmt.Sprint(id))
+			k.Unlock(fmt.Sprint(id))
+			if holder := s.Get(locktest.Prefix + fmt.Sprint(id)); holder != "" {
+				t.Errorf("after its unlock, %s has the lock", holder)
+			}
+		}
+	})
+}
+
+// A process does not retain a lock right after others have asked for it.
+func TestARecalledLockCoolsDown(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		r := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
+		r.Retain()
+		locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long).Use()
+		s.Settle()
+		for _, retains := range []bool{false, true} {
+			locktest.LockFace(t, r.Face)
+			if id := r.Holder(); protocol.Retains(id) != retains {
+				t.Errorf("the ID is %q; may it retain the lock: want %v", id, retains)
+			}
+			locktest.UnlockFace(t, r.Face)
+			time.Sleep(10 * time.Millisecond) // of the bubble: the first cool-down
+		}
+	})
+}
+
+// An id that is used once goes back at its unlock.
+func TestIDsUsedOnceAreNotRetained(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		scripts := redistest.CountScripts(client)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
+		k.Lock("first") // the server learns the scripts
+		k.Unlock("first")
+		if err := k.Yield(t.Context()); err != nil {
+			t.Error(err)
+		}
+		scripts.Store(0)
+		const n = 100
+		for i := range n {
+			k.Lock(fmt.Sprint(i))
+			k.Unlock(fmt.Sprint(i))
+		}
+		if err := k.Yield(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if got := scripts.Load(); got > 2*n { // some releases go together
+			t.Errorf("%d ids took %d requests, want 2 each at most", n, got)
+		}
+		locktest.Unused(t, k)
+	})
+}
+
+// Yield gives back what is idle, and leaves alone what is held.
+func TestYield(t *testing.T) {
+	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+		if n := r.Asks(func() {
+			if err := r.Yield(t.Context()); err != nil {
+				t.Error("nothing is retained:", err)
+			}
+		}); n != 0 {
+			t.Errorf("it made %d requests", n)
+		}
+		r.Retain()
+		locktest.LockFace(t, r.Face)
+		if err := r.Yield(t.Context()); err != nil || s.Get(locktest.Key) == "" {
+			t.Errorf("Yield of a held lock: %v", err)
+		}
+		locktest.UnlockFace(t, r.Face)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := r.Yield(ctx); err != nil {
+			t.Error(err)
+		}
+		r.WantGone("the process yields it")
+		r.Unused(t)
+		r.Retain()
+		r.S.Do("DEL", locktest.Key, locktest.Readers)
+		if err := r.Yield(t.Context()); err != nil {
+			t.Errorf("the idle lease was lost, which concerns nobody: %v", err)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// Leases are idle beside leases in use. Len counts the ids in use.
+func TestYieldOfManyIDs(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		scripts := redistest.CountScripts(client)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
+		ids := make([]string, 100)
+		for i := range ids {
+			ids[i] = fmt.Sprint(i)
+		}
+		redistest.Eventually(t, func() bool {
+			before := scripts.Load()
+			unlock, err := k.LockAll(t.Context(), ids...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			unlock()
+			return scripts.Load() == before
+		}, "all are retained")
+		k.Lock("7")
+		if err := k.Yield(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if k.Len() != 1 {
+			t.Errorf("%d ids are in use, want 1", k.Len())
+		}
+		for i, id := range ids {
+			if held := s.Get(locktest.Prefix+id) != ""; held != (i == 7) {
+				t.Errorf("id %s is locked: %v", id, held)
+			}
+		}
+		k.Unlock("7")
+		if err := k.Yield(t.Context()); err != nil {
+			t.Error(err)
+		}
+		locktest.Unused(t, k)
+	})
+}
+
+// A recall may come twice, and after the release.
+func TestRecallsAreHarmless(t *testing.T) {
+	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+		recall := func(id string, token int) {
+			tell(s, id, 0, token)
+		}
+		id := r.Retain()
+		recall(id, 0)
+		recall(id, 1)
+		r.WantGone("it was recalled")
+		recall(id, 1)
+		recall(id, 0)
+		redistest.Eventually(t, func() bool {
+			r.Use()
+			return r.Asks(r.Use) == 0
+		}, "the lock is retained again")
+		if r.Holder() == id {
+			t.Error("an ID is used again")
+		}
+	})
+}
+
+// tell publishes a message to an ID, as scripts do.
+func tell(s *redistest.Server, id string, round, token int) {
+	mailbox := id[:len("b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77")]
+	s.Do("PUBLISH", "warlock:mailbox:"+mailbox, fmt.Sprintf("%s %d %d %s", id, round, token, locktest.Key))
+}
+
+// A plain client that sets the key cannot ask for the lock. It finds the lock taken
+// for the retention, and no longer.
+func TestRetentionEnds(t *testing.T) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				const retention = 3 * time.Second
+				client := s.Client()
+				f := newFace(client, locktest.Long, warlock.WithRetention(retention))
+				use := func() {
+					f.Lock()
+					time.Sleep(time.Second)
+					f.Unlock()
+				}
+				free := func() bool { return s.Get(locktest.Key) == "" }
+				use()
+				s.Settle()
+				if !free() {
+					t.Error("the first use is retained")
+				}
+				time.Sleep(retention / 2) // its mailbox opens
+				for range 3 {
+					use()
+					time.Sleep(retention - 1)
+					if free() {
+						t.Error("the lock goes back before the retention is over")
+					}
+				}
+				time.Sleep(time.Millisecond)
+				if !free() {
+					t.Error("the lock does not go back when the retention is over")
+				}
+				f.Unused(t)
+			})
+		})
+	}
+}
+
+// An idle lease is not kept alive: it goes back when its renewal is due for the
+// second time, and is renewed once at most. A lease that is used is kept.
+func TestIdleLeaseIsNotRenewed(t *testing.T) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				const ttl = 9 * time.Second
+				r := locktest.NewRetainer(t, s, newFace, ttl)
+				r.Use()
+				time.Sleep(time.Second)
+				for range 40 { // as long as it is used
+					r.Use()
+					time.Sleep(time.Second)
+					if s.Get(locktest.Key) == "" {
+						t.Fatal("a lease that is used goes back")
+					}
+				}
+				if n := r.Asks(func() { time.Sleep(2*ttl/3 + time.Millisecond) }); n > 2 {
+					t.Errorf("%d requests, want a renewal and a release at most", n)
+				}
+				if s.Get(locktest.Key) != "" {
+					t.Error("an idle lease is kept for longer than two thirds of the ttl")
+				}
+				r.Unused(t)
+			})
+		})
+	}
+}
+
+// A loss of the lease in Redis while it is idle is found when its renewal is due.
+func TestIdleLeaseIsLost(t *testing.T) {
+	for how, lose := range map[string][]any{
+		"FLUSHALL": {"FLUSHALL"}, "DEL": {"DEL", locktest.Key, locktest.Readers},
+	} {
+		for name, newFace := range locktest.Faces {
+			t.Run(how+", "+name, func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					const ttl = 9 * time.Second
+					r := locktest.NewRetainer(t, s, newFace, ttl)
+					r.Use()
+					time.Sleep(time.Second)
+					r.Retain()
+					s.Do(lose...)
+					other := locktest.Faces["Mutex"](s.Client(), ttl)
+					token := locktest.LockFace(t, other).Fence()
+					time.Sleep(time.Second)
+					if n := r.Asks(r.Lock); n != 0 {
+						t.Fatalf("the relock made %d requests, want none: the lock is lost unnoticed", n)
+					}
+					time.Sleep(ttl / 3)
+					if err := context.Cause(r.Lease().Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+						t.Errorf("at its tick the context says %v, want ErrLeaseLost", err)
+					}
+					r.Unlock()
+					locktest.UnlockFace(t, other)
+					if next := locktest.LockFace(t, r.Face).Fence(); next <= token {
+						t.Errorf("token %d after %d", next, token)
+					}
+				})
+			})
+		}
+	}
+}
+
+// While no other process asks, goroutines of a process hand a retained lock on
+// without end. When another asks, it gets its turn.
+func TestLocalHandOffsHaveNoEnd(t *testing.T) {
+	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+		client, clock := s.Client(), clockwork.NewFakeClock()
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long,
+			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
+		scripts := redistest.CountScripts(client)
+		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: scripts}
+		id := r.Retain()
+		c := newCrew(t, m, 4)
+		c.next()
+		c.goOn <- func() { clock.Advance(2 * lock.HandOffTime) }
+		c.next()
+		if s.Get(locktest.Key) != id {
+			t.Fatal("the lock went through Redis, and nobody else wants it")
+		}
+		other := locktest.Faces["Mutex"](s.Client(), locktest.Long)
+		done := locktest.Result(func() error { return other.LockContext(locktest.Within(t)) })
+		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) }, "another waits")
+		scriptsOf := scripts.Load()
+		tell(s, id, 0, 1) // the answer says that the message before has arrived
+		answered := func() bool { return scripts.Load() > scriptsOf }
+		redistest.Eventually(t, answered, "the process has heard")
+		c.goOn <- func() { clock.Advance(lock.HandOffTime - 1) }
+		c.next()
+		if s.Get(locktest.Key) != id {
+			t.Error("the turn ends before its time")
+		}
+		c.goOn <- func() { clock.Advance(1) }
+		if err := locktest.Wait(t, done, "the other has its turn"); err != nil {
+			t.Fatal(err)
+		}
+		locktest.UnlockFace(t, other)
+		c.next()
+		c.rest(1)
+		if err := m.Yield(t.Context()); err != nil {
+			t.Error(err)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// eachRWRetainer runs test with both sides of a lock that a process retains. The
+// test fails if anything is left after a Yield.
+func eachRWRetainer(t *testing.T, test func(t *testing.T, writes, reads *locktest.Retainer)) {
+	for _, k := range []string{"RWMutex", "Keyed"} {
+		t.Run(k, func(t *testing.T) {
+			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client()
+				p := locktest.Kinds[k](client, locktest.Long, warlock.WithRetention(time.Hour))
+				writes, reads := p.Lock(locktest.ID)
+				scripts := redistest.CountScripts(client)
+				test(t, &locktest.Retainer{Face: writes, T: t, S: s, Scripts: scripts}, &locktest.Retainer{Face: reads, T: t, S: s, Scripts: scripts})
+				if err := writes.Yield(t.Context()); err != nil {
+					t.Error(err)
+				}
+				p.Unused(t)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// The goroutines of one process read and write a lock that it retains for the
+// other mode.
+func TestRetainedForTheOtherMode(t *testing.T) {
+	eachRWRetainer(t, func(t *testing.T, writes, reads *locktest.Retainer) {
+		for range 3 {
+			for now, other := range map[*locktest.Retainer]*locktest.Retainer{writes: reads, reads: writes} {
+				now.Retain()
+				if !other.TryLock() {
+					t.Error("TryLock fails although nobody holds the lock")
+				}
+				locktest.UnlockFace(t, other.Face)
+				now.Retain()
+				other.Use()
+			}
+		}
+	})
+}
+
+// Goroutines of one process read and write at once a lock that the process
+// retains. They exclude each other, and all get there.
+func TestModesOfARetainedLockAtOnce(t *testing.T) {
+	eachRWRetainer(t, func(t *testing.T, writes, reads *locktest.Retainer) {
+		var inside atomic.Int64 // readers, and 1000 for a writer
+		use := func(r *locktest.Retainer, n int64) {
+			r.Lock()
+			if in := inside.Add(n); in > 1000 || n == 1000 && in != 1000 {
+				t.Errorf("inside are %d", in)
+			}
+			inside.Add(-n)
+			r.Unlock()
+		}
+		rounds := 50
+		if onServer { // where it may take a second until the lock is retained again
+			rounds = 5
+		}
+		for range rounds {
+			writes.Retain()
+			var done []<-chan error
+			for i := range 4 {
+				done = append(done, locktest.Result(func() error {
+					for range 5 {
+						if i%2 == 0 {
+							use(reads, 1)
+						} else {
+							use(writes, 1000)
+						}
+					}
+					return nil
+				}))
+			}
+			for _, d := range done {
+				if err := locktest.Wait(t, d, "all have had the lock"); err != nil {
+					t.Error(err)
+				}
+			}
+		}
+	})
+}
+
+// A wait of a Keyed ends at its grant. The lease that nobody takes may become idle.
+func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
+		r := &locktest.Retainer{Face: locktest.WritesOfID(k, locktest.ID), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		for range 100 {
+			r.Retain()
+			k.Lock(locktest.ID)
+			ctx, cancel := context.WithCancel(t.Context())
+			done := locktest.Result(func() error { return k.LockContext(ctx, locktest.ID) })
+			redistest.Eventually(t, func() bool { return atTurnFor(k, locktest.ID) == 1 }, "another goroutine waits")
+			cancel()
+			k.Unlock(locktest.ID)
+			if err := locktest.Wait(t, done, "the wait ends"); err == nil {
+				k.Unlock(locktest.ID)
+			}
+			redistest.Eventually(t, func() bool { return k.Len() == 0 }, "the id is not in use")
+			if err := k.Yield(t.Context()); err != nil {
+				t.Error(err)
+			}
+			if s.Get(locktest.Key) != "" {
+				t.Fatal("Yield does not find the idle lease")
+			}
+		}
+	})
+}
+
+// A holder that reads answers that the lock is in use. The lock is not retained
+// after that: others would go on to believe the answer.
+func TestLockIsNotRetainedAfterAnAnswer(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour))
+		r := &locktest.Retainer{Face: locktest.ReadsOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r.Retain()
+		m.RLock()
+		if locktest.NewMutex(s, locktest.Long).TryLock() {
+			t.Fatal("two hold the lock")
+		}
+		r.Use() // asks Redis whether others wait
+		m.RUnlock()
+		r.WantGone("another has asked for it")
+	})
+}
+
+// A lease of a limited hold is idle for no longer than any other.
+func TestLimitedLeaseIsIdle(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 30 * time.Second
+		m := warlock.NewMutex(s.Client(), locktest.Key, ttl,
+			warlock.WithRetention(time.Hour), warlock.WithMaxHold(time.Second))
+		locktest.LockOnce(t, m)
+		time.Sleep(time.Second)
+		locktest.LockOnce(t, m)
+		time.Sleep(2*ttl/3 - 1)
+		if s.Get(locktest.Key) == "" {
+			t.Error("the lock is not retained")
+		}
+		time.Sleep(time.Millisecond)
+		if s.Get(locktest.Key) != "" {
+			t.Error("the lock is idle for more than two thirds of its ttl")
+		}
+	})
+}
+
+// Two goroutines try to read a lock that another process retains. Both read.
+func TestTwoTriesOfARetainedLock(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long).Retain()
+		other := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long)
+		var tries []<-chan error
+		for range 2 {
+			tries = append(tries, locktest.Result(func() error { return locktest.Takings["TryLockContext"](locktest.ReadsOf(other)) }))
+		}
+		for _, try := range tries {
+			if err := locktest.Wait(t, try, "the try ends"); err != nil {
+				t.Error(err)
+			}
+			other.RUnlock()
+		}
+	})
+}
+
+// Yield waits for a release that is under way.
+func TestYieldDuringARelease(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour))
+		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		id := r.Retain()
+		reached, open := make(chan struct{}), make(chan struct{})
+		client.AddHook(redistest.Before(func(redis.Cmder) {
+			close(reached)
+			<-open
+		}))
+		tell(s, id, 0, 0)
+		locktest.Wait(t, reached, "the release is under way")
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := m.Yield(ctx); !errors.Is(err, context.Canceled) {
+			t.Errorf("Yield with a cancelled context: %v", err)
+		}
+		done := locktest.Result(func() error { return m.Yield(t.Context()) })
+		close(open)
+		if err := locktest.Wait(t, done, "Yield returns"); err != nil || s.Get(locktest.Key) != "" {
+			t.Errorf("Yield: %v; the key has %q", err, s.Get(locktest.Key))
+		}
+	})
+}
+
+// A process may get the lock from its own release before that is answered. Yield
+// waits for both releases.
+func TestYieldDuringTwoReleases(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour))
+		locktest.RLock(t, rw)
+		locktest.RUnlock(t, rw) // the server learns the script
+		s.Settle()
+		rw.RLock()
+		writes := locktest.Result(func() error { rw.Lock(); return nil })
+		s.Settle()
+		first, second := newStop(client), newStop(client)
+		first.armed.Store(true)
+		go rw.RUnlock()
+		locktest.Wait(t, first.reached, "the readers' release is carried out")
+		locktest.Wait(t, writes, "the writer has the lock")
+		second.armed.Store(true)
+		go rw.Unlock()
+		locktest.Wait(t, second.reached, "the writer's release is carried out")
+		yields := locktest.Result(func() error { return rw.Yield(t.Context()) })
+		s.Settle()
+		close(first.goOn)
+		s.Settle()
+		if len(yields) > 0 {
+			t.Error("Yield returns before the second release is answered")
+		}
+		close(second.goOn)
+		if err := locktest.Wait(t, yields, "Yield returns"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A hook of the client panics in the release of a lease that was idle. The panic
+// reaches a caller, and the lock can be used afterwards.
+func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		var panics atomic.Bool
+		client.AddHook(redistest.Before(func(redis.Cmder) {
+			if panics.Load() {
+				panic("a hook")
+			}
+		}))
+		m := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour),
+			warlock.WithLogger(slog.New(slog.DiscardHandler)))
+		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		for name, f := range map[string]func(){
+			"RLock":    m.RLock,
+			"TryRLock": func() { m.TryRLock() },
+			"Yield":    func() { _ = m.Yield(t.Context()) },
+		} {
+			r.Retain()
+			panics.Store(true)
+			if p := locktest.PanicOf(f); p != "a hook" {
+				t.Errorf("%s panics with %q", name, p)
+			}
+			panics.Store(false)
+			s.Do("DEL", locktest.Key)
+		}
+		r.Use()
+	})
+}
+
+// A holder that is no process of this library retains nothing, whatever its ID
+// ends with. TryLock asks Redis once.
+func TestPlainHolderIsNotAsked(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		for _, id := range []string{"r", "other", "0b1c:7r", "billing-service:12r"} {
+			s.Do("SET", locktest.Key, id, "PX", 600_000)
+			other := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
+			try := func() {
+				if ok, err := other.TryLockContext(t.Context()); ok || err != nil {
+					t.Errorf("TryLock of a lock that %q holds: %v, %v", id, ok, err)
+				}
+			}
+			try() // the server learns the script
+			if n := other.Asks(try); n != 1 {
+				t.Errorf("TryLock of a lock that %q holds made %d requests, want 1", id, n)
+			}
+		}
+	})
+}
+
+// A process that was granted a retained lock while others waited does not hear of
+// them. Its turn ends as if it retained nothing.
+func TestTurnOfARetainerBeforeOthers(t *testing.T) {
+	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+		client, clock := s.Client(), clockwork.NewFakeClock()
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long,
+			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
+		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r.Retain()
+		if err := m.Yield(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		before, after := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		locktest.Lock(t, before)
+		mine := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
+		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) }, "it waits")
+		theirs := locktest.Result(func() error { return after.LockContext(locktest.Within(t)) })
+		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(2) }, "another waits")
+		locktest.Unlock(t, before)
+		if err := locktest.Wait(t, mine, "it has the lock"); err != nil {
+			t.Fatal(err)
+		}
+		id := s.Get(locktest.Key)
+		next := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
+		redistest.Eventually(t, func() bool { return locktest.AtTurn(m) == 1 }, "a goroutine waits")
+		clock.Advance(time.Second)
+		answered := r.Scripts.Load()
+		tell(s, id, 0, 1) // another asks late
+		redistest.Eventually(t, func() bool { return r.Scripts.Load() > answered }, "it hears that")
+		locktest.Unlock(t, m)
+		if err := locktest.Wait(t, theirs, "the other has its turn"); err != nil {
+			t.Fatal(err)
+		}
+		locktest.Unlock(t, after)
+		if err := locktest.Wait(t, next, "the goroutine has the lock"); err != nil {
+			t.Fatal(err)
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
+// Nothing is left of a lease that is lost while it is idle, though nobody locks
+// again. It is nobody's loss, so the log does not tell of it.
+func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
+	for name, newFace := range locktest.Faces {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				const ttl = 9 * time.Second
+				log := new(redistest.Log)
+				logger := warlock.WithLogger(slog.New(slog.NewTextHandler(log, nil)))
+				r := locktest.NewRetainer(t, s, newFace, ttl, logger)
+				r.Use()
+				time.Sleep(time.Second)
+				r.Retain()
+				s.Do("DEL", locktest.Key, locktest.Readers)
+				time.Sleep(2 * ttl) // and a mailbox stays open for a second
+				if n := locktest.Mailboxes(t, s); n != 0 {
+					t.Errorf("%d mailboxes are open", n)
+				}
+				if text := log.String(); text != "" {
+					t.Errorf("the log says %s", text)
+				}
+				r.Unused(t)
+			})
+		})
+	}
+}
+
+// An idle lease whose renewals have ended is not handed out: little may be left of it.
+func TestRetainedLeaseBeyondMaxHold(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 10 * time.Second
+		r := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], ttl, warlock.WithMaxHold(ttl/4))
+		r.Retain()
+		time.Sleep(ttl / 2)
+		if left := time.Until(locktest.LockFace(t, r.Face).Deadline()); left < ttl/2 {
+			t.Errorf("a new holder has %v left of its lease", left)
+		}
+		locktest.UnlockFace(t, r.Face)
+	})
+}

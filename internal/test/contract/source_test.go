@@ -1,0 +1,106 @@
+package contract_test
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// eachFunction calls visit with each function of the library, apart from tests and their helpers.
+// name is the package and the function, such as "send.Guard".
+func eachFunction(t *testing.T, visit func(name string, f *ast.FuncDecl)) {
+	t.Helper()
+	found := 0
+	for _, pattern := range []string{"../../../*.go", "../../../otel/*.go", "../../*/*.go"} {
+		paths, _ := filepath.Glob(pattern) // the patterns are valid
+		for _, path := range paths {
+			file, err := parser.ParseFile(token.NewFileSet(), path, nil, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if strings.HasSuffix(path, "_test.go") || file.Name.Name == "bubble" {
+				continue
+			}
+			for _, decl := range file.Decls {
+				if f, ok := decl.(*ast.FuncDecl); ok {
+					found++
+					visit(file.Name.Name+"."+f.Name.Name, f)
+				}
+			}
+		}
+	}
+	if found == 0 {
+		t.Fatal("the source of the library was not found")
+	}
+}
+
+// A recover that covers the library's own code would hide its bugs, and go on with a broken state.
+func TestOnlyGuardsRecover(t *testing.T) {
+	guards := []string{
+		"send.Guard", // covers the user's code only
+		"send.Call",  // panics again
+	}
+	eachFunction(t, func(name string, f *ast.FuncDecl) {
+		for n := range ast.Preorder(f) {
+			id, ok := n.(*ast.Ident)
+			if ok && id.Name == "recover" && !slices.Contains(guards, name) {
+				t.Errorf("%s recovers: wrap the call of the user's code in send.Guard", name)
+			}
+		}
+	})
+}
+
+// No panic may leave a mutex locked. So a critical section defers its unlock, unless it calls no
+// function.
+func TestUnlocksAreDeferred(t *testing.T) {
+	eachFunction(t, func(name string, f *ast.FuncDecl) {
+		for n := range ast.Preorder(f) {
+			var list []ast.Stmt
+			switch n := n.(type) {
+			case *ast.BlockStmt:
+				list = n.List
+			case *ast.CaseClause:
+				list = n.Body
+			case *ast.CommClause:
+				list = n.Body
+			}
+			for i, s := range list {
+				unlock, locks := unlockFor(s)
+				if locks && !unlocksFirst(list[i+1:], unlock) {
+					t.Errorf("%s does not defer %s", name, unlock)
+				}
+			}
+		}
+	})
+}
+
+// unlockFor returns the call that undoes s, if s locks a mutex.
+func unlockFor(s ast.Stmt) (unlock string, locks bool) {
+	e, ok := s.(*ast.ExprStmt)
+	if !ok {
+		return "", false
+	}
+	call := types.ExprString(e.X)
+	if mutex, ok := strings.CutSuffix(call, ".RLock()"); ok {
+		return mutex + ".RUnlock()", true
+	}
+	mutex, ok := strings.CutSuffix(call, ".Lock()")
+	return mutex + ".Unlock()", ok
+}
+
+// unlocksFirst reports whether the first call in list is unlock, deferred or not.
+func unlocksFirst(list []ast.Stmt, unlock string) bool {
+	for _, s := range list {
+		for n := range ast.Preorder(s) {
+			if call, ok := n.(*ast.CallExpr); ok {
+				return types.ExprString(call) == unlock
+			}
+		}
+	}
+	return false
+}

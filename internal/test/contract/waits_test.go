@@ -1,0 +1,186 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"time"
+	"weak"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A Mutex on which a wait was given up is not kept in memory for the ttl.
+func TestNothingIsKeptOfAMutex(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		locktest.NewMutex(s, locktest.Long).Lock()
+		waits := func() weak.Pointer[warlock.Mutex] {
+			m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if m.LockContext(ctx) == nil {
+				t.Error("two hold the lock")
+			}
+			return weak.Make(m)
+		}
+		m := waits()
+		time.Sleep(10 * time.Second) // the client does not listen any more
+		runtime.GC()
+		if m.Value() != nil {
+			t.Error("the Mutex is kept")
+		}
+	})
+}
+
+// The request of a Lock gets no answer for minutes. Another goroutine of the process waits,
+// too, so the process asks again after the ttl. The lock goes to the goroutine that notices.
+func TestLockWhoseRequestHangs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Line)
+		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = 2 * time.Minute })
+		m := warlock.NewMutex(client, locktest.Key, 10*time.Second)
+		locktest.LockOnce(t, m)
+		line.BreakFirst(1, redistest.Lost)
+		first := locktest.Result(func() error { m.Lock(); return nil })
+		s.Settle()
+		second := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		for _, next := range []struct {
+			done   <-chan error
+			within time.Duration
+		}{{second, time.Minute}, {first, 5 * time.Minute}} {
+			select {
+			case <-next.done:
+				locktest.Unlock(t, m)
+			case <-time.After(next.within):
+				t.Fatalf("a goroutine waits for longer than %v, and %q has the lock", next.within, s.Get(locktest.Key))
+			}
+		}
+	})
+}
+
+// Do has no answer to its unlock. The log does not say that a context was cancelled: no caller
+// has done that.
+func TestUnlockOfDoWithoutAnAnswer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line, log := new(redistest.Line), new(redistest.Log)
+		m := warlock.NewMutex(line.Client(s), locktest.Key, time.Minute, warlock.WithLogger(log.Logger()))
+		if err := m.Do(t.Context(), func(context.Context) error { line.BreakFirst(100, redistest.Lost); return nil }); err != nil {
+			t.Error(err)
+		}
+		line.Break(nil)
+		if log.Count("no answer") != 1 || log.Count("context canceled") != 0 {
+			t.Errorf("the log says: %s", log)
+		}
+	})
+}
+
+// Another process had the lock an hour ago. Observers are not told that it has the lock when two
+// goroutines ask at once.
+func TestObserverOfAFormerHolder(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		n, client := new(locktest.Notebook), s.Client()
+		m, former := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithObserver(n)), locktest.NewMutex(s, locktest.Long)
+		stop := newStop(client)
+		former.Lock()
+		m.TryLock()
+		former.Unlock()
+		time.Sleep(time.Hour)
+		n.Take()
+		stop.armed.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // too short for the goroutine to ask by itself
+		defer cancel()
+		first := locktest.Result(func() error { return m.LockContext(ctx) })
+		locktest.Wait(t, stop.reached, "the first goroutine has the lock, and does not know")
+		second := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		s.Settle()
+		close(stop.goOn)
+		atOnce(t, s, first, "the first has the lock")
+		m.Unlock()
+		atOnce(t, s, second, "the second has the lock")
+		m.Unlock()
+		for _, e := range n.Take() {
+			if e.Owner != "" {
+				t.Errorf("%v: %q had the lock meanwhile", e.Kind, e.Owner)
+			}
+		}
+	})
+}
+
+// A function under Do unlocks by mistake, and another goroutine locks. Do leaves that one alone.
+func TestUnlockInsideDo(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.Long)
+		var next *warlock.Lease
+		err := m.Do(t.Context(), func(context.Context) error {
+			m.Unlock()
+			next = locktest.Lock(t, m)
+			return nil
+		})
+		if !errors.Is(err, warlock.ErrNotHeld) || next.Context().Err() != nil {
+			t.Fatalf("Do: %v, and the lease of the next holder ended with %v", err, next.Context().Err())
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
+// An Observer ends its goroutine, as t.FailNow does. The lock goes back to Redis.
+func TestObserverThatExits(t *testing.T) {
+	for _, kind := range []warlock.EventKind{warlock.EventAcquired, warlock.EventRecalled} {
+		t.Run(kind.String(), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				armed := false
+				m := locktest.RetainedMutex(t, s, warlock.WithObserver(observe(func(e warlock.Event) {
+					if armed && e.Kind == kind {
+						armed = false
+						runtime.Goexit()
+					}
+				})))
+				armed = true
+				ended := make(chan struct{})
+				go func() {
+					defer close(ended)
+					m.Lock()
+					defer m.Unlock()
+				}()
+				<-ended
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				if err := locktest.NewMutex(s, locktest.Long).LockContext(ctx); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// An Observer ends its goroutine when it is told of a loss. The other leases of the Keyed are
+// renewed nevertheless.
+func TestObserverThatExitsAtALoss(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var lost atomic.Bool
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, 10*time.Second, warlock.WithObserver(observe(func(e warlock.Event) {
+			if e.Kind == warlock.EventLost {
+				lost.Store(true)
+				runtime.Goexit()
+			}
+		})))
+		k.Lock("1")
+		k.Lock("2")
+		s.Do("DEL", locktest.Prefix+"1")
+		time.Sleep(time.Minute)
+		if !lost.Load() {
+			t.Error("Observers are not told of the loss")
+		}
+		if err := k.UnlockContext(t.Context(), "2"); err != nil {
+			t.Error(err)
+		}
+		k.Unlock("1")
+	})
+}

@@ -1,0 +1,126 @@
+package locktest
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// NewKeyed returns a Keyed with a client of its own, as another process would
+// have.
+func NewKeyed(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *warlock.Keyed {
+	return warlock.NewKeyed(s.Client(), Prefix, ttl, opts...)
+}
+
+// Unused fails the test if k keeps anything.
+func Unused(t testing.TB, k *warlock.Keyed) {
+	t.Helper()
+	Process{InUse: k.Len}.Unused(t)
+}
+
+// NewRW returns an RWMutex on Key with a client of its own, as another process
+// would have.
+func NewRW(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *warlock.RWMutex {
+	return warlock.NewRWMutex(s.Client(), Key, ttl, opts...)
+}
+
+// RLock locks rw for reading and returns the lease.
+func RLock(t testing.TB, rw *warlock.RWMutex) *warlock.Lease {
+	t.Helper()
+	if err := rw.RLockContext(Within(t)); err != nil {
+		t.Fatalf("rlock: %v", err)
+	}
+	return rw.RLease()
+}
+
+// RUnlock undoes RLock.
+func RUnlock(t testing.TB, rw *warlock.RWMutex) {
+	t.Helper()
+	if err := rw.RUnlockContext(Within(t)); err != nil {
+		t.Fatalf("runlock: %v", err)
+	}
+}
+
+// WLock locks rw for writing and returns the lease.
+func WLock(t testing.TB, rw *warlock.RWMutex) *warlock.Lease {
+	t.Helper()
+	if err := rw.LockContext(Within(t)); err != nil {
+		t.Fatalf("lock: %v", err)
+	}
+	return rw.Lease()
+}
+
+// Reads returns how many leases read, as Redis has it.
+func Reads(s *redistest.Server) int64 {
+	if s.Get(Key) != Shared {
+		return 0
+	}
+	n, _ := s.Do("ZCARD", Readers).(int64)
+	return n
+}
+
+// Counted returns a Mutex on a fake clock, and a count of the scripts it runs.
+func Counted(s *redistest.Server, opts ...warlock.Option) (*warlock.Mutex, *clockwork.FakeClock, *atomic.Int64) {
+	client, clock := s.Client(), clockwork.NewFakeClock()
+	count := redistest.CountScripts(client)
+	return warlock.NewMutex(client, Key, Long, append(opts, warlock.WithClock(clock))...), clock, count
+}
+
+// Timeless gives a lock a clock that stands still. However slow the machine is,
+// a reader then joins other readers without a request.
+func Timeless() warlock.Option { return warlock.WithClock(clockwork.NewFakeClock()) }
+
+// CountTrips counts the round trips of a client from now on.
+func CountTrips(client *redis.Client) *atomic.Int64 {
+	trips := new(atomic.Int64)
+	client.AddHook(redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			trips.Add(1)
+			return next(ctx, cmd)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			trips.Add(1)
+			return next(ctx, cmds)
+		},
+	})
+	return trips
+}
+
+// TripsOfLockAll returns the round trips of LockAll of as many ids as the docs
+// promise for one, and those of the unlock: the least of some tries.
+func TripsOfLockAll(t *testing.T, s *redistest.Server, tries int) (locked, unlocked int64) {
+	t.Helper()
+	client := s.Client()
+	k := warlock.NewKeyed(client, Prefix, Long)
+	var ids []string
+	for i := range 1024 {
+		ids = append(ids, fmt.Sprint(i))
+	}
+	all := func() (unlock func()) {
+		unlock, err := k.LockAll(Within(t), ids...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return unlock
+	}
+	all()() // loads the scripts
+	trips := CountTrips(client)
+	locked, unlocked = math.MaxInt64, math.MaxInt64
+	for range tries {
+		trips.Store(0)
+		unlock := all()
+		locked = min(locked, trips.Swap(0))
+		unlock()
+		unlocked = min(unlocked, trips.Load())
+	}
+	return locked, unlocked
+}

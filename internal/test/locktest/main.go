@@ -1,0 +1,211 @@
+// Package locktest has what the tests of locks share: the types of locks under one face,
+// and what locks, waits and checks in a line.
+package locktest
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"reflect"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// Main is the TestMain of a package whose tests lock. It fails if goroutines of the
+// library outlive the tests.
+func Main(m *testing.M) {
+	logging.Disable()                              // go-redis's: clients are broken on purpose
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // clients are broken on purpose
+	_ = flag.Set("test.parallel", "16")            // they mostly wait. More of them stall each other at their start
+	code := m.Run()
+	if left := goroutinesLeft(); code == 0 && left != "" {
+		fmt.Println("FAIL: the library left goroutines:\n" + left)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+// goroutinesLeft returns the stack of a goroutine of the library, if there
+// still is one after some patience.
+func goroutinesLeft() string {
+	for limit := time.Now().Add(redistest.Patience); ; <-time.After(time.Millisecond) {
+		left := LibraryGoroutine()
+		if left == "" || time.Now().After(limit) {
+			return left
+		}
+	}
+}
+
+// places matches the lines of a stack that say in which files its functions are. A
+// checkout may lie in any folder, also in one that has the name of a package.
+var places = regexp.MustCompile(`(?m)^\t.*$`)
+
+// ofTests drops the names of packages whose functions are no part of the library.
+var ofTests = strings.NewReplacer("warlock/internal/test/", "")
+
+// LibraryGoroutine returns the stack of a goroutine of the library, and "" if
+// there is none.
+func LibraryGoroutine() string {
+	buf := make([]byte, 1<<20)
+	buf = buf[:runtime.Stack(buf, true)]
+	for stack := range strings.SplitSeq(string(buf), "\n\n") {
+		functions := ofTests.Replace(places.ReplaceAllString(stack, ""))
+		for _, ours := range []string{"warlock-go/warlock.", "warlock/internal/"} {
+			if strings.Contains(functions, ours) {
+				return stack
+			}
+		}
+	}
+	return ""
+}
+
+// Long is a ttl that no test outlives. A waiter that is woken within it was told: it would
+// not ask by itself in time.
+const Long = 10 * time.Minute
+
+// Short is a ttl that a test can wait out. A lease of it lasts on a busy machine too.
+const Short = 2 * time.Second
+
+// NewMutex returns a Mutex on key with a client of its own, as another process
+// would have.
+func NewMutex(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *warlock.Mutex {
+	return warlock.NewMutex(s.Client(), Key, ttl, opts...)
+}
+
+// Within returns a context that ends when a test has waited too long.
+func Within(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// NoRetries leaves every fault to the library.
+func NoRetries(o *redis.Options) { o.MaxRetries = -1 }
+
+// Impatient makes a client give up soon on an answer that does not come.
+func Impatient(o *redis.Options) {
+	o.MaxRetries = -1
+	o.ReadTimeout = 50 * time.Millisecond
+}
+
+// Lock locks m and returns the lease.
+func Lock(t testing.TB, m *warlock.Mutex) *warlock.Lease {
+	t.Helper()
+	if err := m.LockContext(Within(t)); err != nil {
+		t.Fatalf("lock: %v", err)
+	}
+	return m.Lease()
+}
+
+// Unlock unlocks m, which holds its lease.
+func Unlock(t testing.TB, m *warlock.Mutex) {
+	t.Helper()
+	if err := m.UnlockContext(Within(t)); err != nil {
+		t.Fatalf("unlock: %v", err)
+	}
+}
+
+// LockOnce locks and unlocks m, which loads the scripts.
+func LockOnce(t *testing.T, m *warlock.Mutex) {
+	t.Helper()
+	Lock(t, m)
+	Unlock(t, m)
+}
+
+// Wait waits for c to be closed or to yield.
+func Wait[T any](t testing.TB, c <-chan T, what string) (v T) {
+	t.Helper()
+	select {
+	case v = <-c:
+	case <-time.After(redistest.Patience):
+		t.Fatalf("not within %v: %s", redistest.Patience, what)
+	}
+	return v
+}
+
+// Stopwatch starts to count time, and returns how much it has counted. It is
+// for bounds from above: of time in which a busy machine did not get round to
+// this process it counts little, and on one that is idle all of it.
+func Stopwatch(t testing.TB) (counted func() time.Duration) {
+	const most = 2 * time.Millisecond // of what a millisecond took
+	var sum atomic.Int64
+	stop := make(chan struct{})
+	t.Cleanup(func() { close(stop) })
+	go func() {
+		for last := time.Now(); ; {
+			select {
+			case <-stop:
+				return
+			case <-time.After(time.Millisecond):
+				now := time.Now()
+				sum.Add(int64(min(now.Sub(last), most)))
+				last = now
+			}
+		}
+	}()
+	return func() time.Duration { return time.Duration(sum.Load()) }
+}
+
+// Result runs f in a goroutine and returns a channel of its error.
+func Result(f func() error) <-chan error {
+	c := make(chan error, 1)
+	go func() { c <- f() }()
+	return c
+}
+
+// PanicOf returns what f panics with, as text, and "" if it does not.
+func PanicOf(f func()) (text string) {
+	defer func() {
+		if v := recover(); v != nil {
+			text = fmt.Sprint(v)
+		}
+	}()
+	f()
+	return ""
+}
+
+// Contains fails the test unless text holds each of parts.
+func Contains(t testing.TB, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("got %q, which does not say %q", text, part)
+		}
+	}
+}
+
+// OnlyFence fails the test if the server holds anything but fences, or a fence
+// that does not expire.
+func OnlyFence(t testing.TB, s *redistest.Server) {
+	t.Helper()
+	redistest.Eventually(t, func() bool {
+		for _, k := range s.Keys() {
+			if !strings.HasSuffix(k, ":fence") || s.TTL(k) <= 0 {
+				return false
+			}
+		}
+		return true
+	}, "only expiring fences are left of %q", s.Keys())
+}
+
+// AtTurn returns how many goroutines of this process wait for their turn at m, which is a
+// Mutex or an RWMutex. The types do not tell their users.
+func AtTurn(m any) int { return Inner[lock.Lock](m, "lock").Waiting() }
+
+// Inner returns the field of a struct that has the type T.
+func Inner[T any](of any, name string) *T {
+	return (*T)(reflect.ValueOf(of).Elem().FieldByName(name).Addr().UnsafePointer())
+}
