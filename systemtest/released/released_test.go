@@ -11,21 +11,17 @@ import (
 )
 
 // release is the commit of the last release.
-const release = "4c8d6116364c"
+const release = "783923d"
 
-// A decision is a difference that is meant. It goes when release moves on.
+// A decision is an intended difference from the last release.
 type decision struct {
-	cells    string // a pattern of who calls what, in which state of the lock
-	was, now string // patterns of the answers
-	line     string // in CHANGELOG.md, which names it
+	cells    string // a pattern for the caller, the call and the state of the lock
+	was, now string // patterns for the two answers
+	line     string // the line of CHANGELOG.md that announces it
 }
 
-var decisions = []decision{
-	{"three goroutines at once, (Try|WithRetry)", "", "",
-		"- Goroutines that try one lock at the same time wait for the same answer of Redis."},
-	{"three goroutines at once, ", " !$", "[^!]$",
-		"- Goroutines that wait for one lock together log a trouble once."},
-}
+// decisions starts out empty after each release.
+var decisions = []decision{}
 
 // TestPlainUseOfTheRelease compares the last release with the matrix of plain use of this
 // version.
@@ -56,30 +52,45 @@ func TestPlainUseOfTheRelease(t *testing.T) {
 
 func matches(pattern, text string) bool { return regexp.MustCompile(pattern).MatchString(text) }
 
-// program has the last release fill in today's matrix of plain use.
+// program runs today's matrix of plain use, with today's test helpers, on the library of
+// commit $0 in the folder $1. The helpers' panics.go needs a newer library.
 const program = `
 set -e
 git -C ../.. archive "$0" | tar -x -C "$1"
-cp ../../go.mod ../../go.sum "$1"
 tests=internal/test/contract
-mkdir -p "$1/$tests/testdata"
-cp ../../$tests/plain*_test.go "$1/$tests"
-cp ../../$tests/testdata/plain.txt "$1/$tests/testdata"
+rm -rf "$1/internal/bubble" "$1/internal/test"
+(cd ../..; tar -c --exclude=panics.go go.mod go.sum internal/bubble internal/test) | tar -x -C "$1"
 cd "$1"
-sed -i s,internal/test/,internal/, $tests/*.go
+find $tests -name '*.go' ! -name 'plain*_test.go' -delete
 unset WARLOCK_REDIS_SERVER WARLOCK_PLAIN_USE
-GOWORK=off go test -v -run '^TestPlainUse$' ./$tests
+GOWORK=off go test -trimpath -count=1 -v -run '^TestPlainUse$' ./$tests
 `
 
-// differences returns the cells in which the last release differs, with both answers.
+var (
+	difference = regexp.MustCompile(`Keyed: (.*): "(.*)", not "(.*)" as in`)
+	progress   = regexp.MustCompile(`(?m)^(=== |\s+--- PASS: ).*\n`)
+)
+
+// differences returns the cells in which the last release differs, with both answers. It
+// ends the test if the matrix did not run, or failed for another reason than a difference.
 func differences(t *testing.T) [][]string {
 	t.Helper()
 	needCommit(t, release)
-	out, err := exec.CommandContext(t.Context(), "sh", "-c", program, release, t.TempDir()).CombinedOutput()
-	if !strings.Contains(string(out), "\n--- FAIL: TestPlainUse ") {
-		t.Fatalf("the test of plain use finds no difference, or does not run: %v\n%s", err, out)
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", program, release, t.TempDir())
+	output, err := cmd.CombinedOutput()
+	out := string(output)
+	found := difference.FindAllStringSubmatch(out, -1)
+	verdict := "\n--- PASS: TestPlainUse "
+	if len(found) > 0 {
+		verdict = "\n--- FAIL: TestPlainUse "
 	}
-	return regexp.MustCompile(`Keyed: (.*): "(.*)", not "(.*)" as in`).FindAllStringSubmatch(string(out), -1)
+	cellsRan := strings.Contains(out, " --- PASS: TestPlainUse/") &&
+		!strings.Contains(out, " --- FAIL: ")
+	if !cellsRan || !strings.Contains(out, verdict) || err != nil && len(found) == 0 {
+		t.Fatalf("the matrix does not run on %s: %v\n%s",
+			release, err, progress.ReplaceAllString(out, ""))
+	}
+	return found
 }
 
 func read(t *testing.T, file string) string {
