@@ -4,6 +4,7 @@ package job
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -63,18 +64,26 @@ func (g *guard) allow(deadline time.Time) bool {
 		return true
 	}
 	err := g.tell("deadline %d\n", monotonic()+int64(time.Until(deadline)))
-	if errors.Is(err, os.ErrDeadlineExceeded) { // it is stopped: it is told the next time
+	if errors.Is(err, unix.EAGAIN) { // it is stopped: it is told the next time
 		return true
 	}
 	g.told = deadline
 	return err == nil
 }
 
-// tell writes to the guard. It does not wait for a guard that does not read.
+// tell writes a line to the guard. It returns EAGAIN instead of blocking if the pipe is full.
+// A write deadline would also drop the line whenever this process is descheduled for too long.
 func (g *guard) tell(format string, values ...any) error {
-	_ = g.pipe.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
-	_, err := fmt.Fprintf(g.pipe, format, values...)
-	return err
+	pipe, err := g.pipe.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var written error
+	err = pipe.Write(func(fd uintptr) (done bool) {
+		_, written = unix.Write(int(fd), fmt.Appendf(nil, format, values...))
+		return true
+	})
+	return cmp.Or(err, written)
 }
 
 // dismiss ends the guard.
