@@ -24,6 +24,7 @@ func Run(c Command, l Lease, signals chan os.Signal) (Outcome, error) {
 
 	j := &job{
 		grace: c.Grace, keeps: c.Keeps, lease: l, signals: signals, terminal: openTerminal(),
+		kill: unix.Kill,
 	}
 	defer j.terminal.close()
 	guard, err := startGuard()
@@ -52,6 +53,7 @@ type job struct {
 	signals  chan os.Signal
 	terminal *terminal
 	guard    *guard
+	kill     func(pid int, s syscall.Signal) error // unix.Kill, except in tests
 
 	group  int // of processes; also the process that leads it
 	states <-chan unix.WaitStatus
@@ -201,7 +203,7 @@ func (j *job) restRuns() bool {
 }
 
 // signal sends a signal to the command's process group.
-func (j *job) signal(s syscall.Signal) { _ = unix.Kill(-j.group, s) }
+func (j *job) signal(s syscall.Signal) { _ = j.kill(-j.group, s) }
 
 // pass passes a signal on to the command.
 func (j *job) pass(s syscall.Signal) {

@@ -1,0 +1,119 @@
+package job
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/warlock-go/warlock/internal/test/child"
+)
+
+// No test of this package is parallel: a guard may kill every process group that a child of
+// the test binary leads.
+func TestMain(m *testing.M) {
+	if IsGuard() {
+		Guard()
+		syscall.Exit(0) // os.Exit would let the race detector sleep for a second
+	}
+	os.Exit(m.Run())
+}
+
+func guardCommand() *exec.Cmd {
+	cmd := child.Self("")
+	cmd.Args = []string{guardName}
+	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
+	return cmd
+}
+
+// startGroup starts a process that leads a group and sleeps.
+func startGroup(t *testing.T) (p *child.Process, group int) {
+	cmd := exec.Command("sleep", "1000")
+	cmd.SysProcAttr = &unix.SysProcAttr{Setpgid: true}
+	return child.Start(t, cmd), cmd.Process.Pid
+}
+
+// wantEndedBy waits for p to end, and checks the signal that has ended it.
+func wantEndedBy(t *testing.T, p *child.Process, want syscall.Signal) {
+	t.Helper()
+	p.Wait()
+	if got := p.Cmd.ProcessState.Sys().(syscall.WaitStatus).Signal(); got != want {
+		t.Errorf("the process was ended by %q, want %q", got, want)
+	}
+}
+
+func TestGuardKills(t *testing.T) {
+	for name, c := range map[string]struct {
+		input string
+		eof   bool
+	}{
+		"when its parent is gone":         {"group GROUP\n", true},
+		"at the deadline":                 {"group GROUP\ndeadline 1\n", false},
+		"a group that it was not told of": {"deadline 1\n", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, group := startGroup(t)
+			guard := child.Start(t, guardCommand())
+			guard.Send(strings.Replace(c.input, "GROUP", fmt.Sprint(group), 1))
+			if c.eof {
+				guard.CloseInput()
+			}
+			wantEndedBy(t, p, unix.SIGKILL)
+		})
+	}
+}
+
+func TestGuardSpares(t *testing.T) {
+	// A guard that was stopped finds an expired deadline, and a later one behind it. The
+	// padding makes the expired one end the guard's buffer, so that the later one is unread.
+	const buffer = 4096
+	stale := "group GROUP\ndeadline 1\n"
+	stale = strings.Repeat("\n", buffer-len(stale)-2) + stale // the group has 7 digits
+	later := fmt.Sprintf("deadline %d\n", monotonic()+int64(time.Hour))
+	for name, input := range map[string]string{
+		"after its dismissal":              "group GROUP\ndone\n",
+		"others if its parent is gone":     "",
+		"a group whose lease was extended": stale + later + "done\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, group := startGroup(t)
+			r, w := pipe(t)
+			fmt.Fprint(w, strings.Replace(input, "GROUP", fmt.Sprintf("%7d", group), 1))
+			w.Close()
+			cmd := guardCommand()
+			cmd.Stdin = r
+			child.Start(t, cmd).WantExit(0)
+			_ = p.Cmd.Process.Signal(unix.SIGTERM) // fails if the guard has killed it
+			wantEndedBy(t, p, unix.SIGTERM)
+		})
+	}
+}
+
+// The reader of a pipe that warlock has inherited must not have to wait for the guard.
+func TestGuardClosesInheritedFiles(t *testing.T) {
+	r, w := pipe(t)
+	cmd := guardCommand()
+	cmd.ExtraFiles = []*os.File{w}
+	child.Start(t, cmd)
+	w.Close()
+	_ = r.SetReadDeadline(time.Now().Add(child.Limit))
+	if _, err := io.ReadAll(r); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestDeadGuardIsReplaced(t *testing.T) {
+	p, group := startGroup(t)
+	r, w := pipe(t)
+	r.Close()
+	j := &job{lease: newLease().Lease, guard: &guard{pipe: w}, group: group}
+	j.check(time.Now())
+	j.guard.pipe.Close() // as the death of this process would
+	wantEndedBy(t, p, unix.SIGKILL)
+}

@@ -1,0 +1,101 @@
+//go:build unix
+
+package job
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// noGroup is above the highest process ID of every system.
+const noGroup = 1 << 30
+
+// A schedule is the life of a lease, and what the supervisor does about it. The command
+// ignores every signal but KILL. All times count from the start of the command.
+type schedule struct {
+	ttl, grace time.Duration
+	renewed    time.Duration // 0: never
+	lost       time.Duration // 0: never
+
+	term, kill time.Duration // when the supervisor sends these signals
+	guard      time.Duration // when the guard would kill the command
+}
+
+func TestCommandEndsBeforeTheLease(t *testing.T) {
+	const s, ms = time.Second, time.Millisecond
+	for name, c := range map[string]schedule{
+		"no renewal": {
+			ttl: 12 * s, grace: 10 * s, term: 10 * s, kill: 11900 * ms, guard: 11950 * ms},
+		"short grace": {
+			ttl: 12 * s, grace: s, term: 11 * s, kill: 11900 * ms, guard: 11950 * ms},
+		"no grace": {
+			ttl: 12 * s, term: 11900 * ms, kill: 11900 * ms, guard: 11950 * ms},
+		"short ttl": {
+			ttl: 600 * ms, grace: 10 * s, term: 500 * ms, kill: 588 * ms, guard: 594 * ms},
+		"renewed at the last moment": {
+			ttl: 12 * s, grace: 10 * s, renewed: 9999 * ms,
+			term: 19999 * ms, kill: 21899 * ms, guard: 21949 * ms},
+		"lost": {
+			ttl: 12 * s, grace: 300 * ms, lost: 4 * s,
+			term: 4 * s, kill: 4300 * ms, guard: 11950 * ms},
+		"lost with a grace beyond the deadline": {
+			ttl: 12 * s, grace: 10 * s, lost: 4 * s,
+			term: 4 * s, kill: 11900 * ms, guard: 11950 * ms},
+	} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, c.test) })
+	}
+}
+
+func (c schedule) test(t *testing.T) {
+	start := time.Now()
+	_, w := pipe(t)
+	states := make(chan unix.WaitStatus, 1)
+	j := &job{
+		grace: c.grace, lease: c.lease(), terminal: new(terminal), guard: &guard{pipe: w},
+		group: noGroup, states: states,
+	}
+	var sent []string
+	j.kill = func(_ int, s syscall.Signal) error {
+		event := fmt.Sprint(unix.SignalName(s), " ", time.Since(start))
+		if s == unix.SIGKILL && !slices.Contains(sent, event) {
+			states <- unix.WaitStatus(s)
+		}
+		sent = append(sent, event)
+		return nil
+	}
+	got, err := j.supervise()
+	if want := (Outcome{Status: 137, Overtime: true, Told: true}); got != want || err != nil {
+		t.Errorf("outcome %+v, %v; want %+v", got, err, want)
+	}
+	want := []string{
+		"SIGTERM " + c.term.String(), "SIGCONT " + c.term.String(), "SIGKILL " + c.kill.String(),
+	}
+	if !slices.Equal(slices.Compact(sent), want) {
+		t.Errorf("sent %q, want %q", sent, want)
+	}
+	if got := j.guard.told.Sub(start); got != c.guard {
+		t.Errorf("the guard's deadline is %v, want %v", got, c.guard)
+	}
+}
+
+// lease returns a lease that starts now.
+func (c schedule) lease() Lease {
+	start, lost := time.Now(), make(chan struct{})
+	var renewed atomic.Int64
+	if c.renewed > 0 {
+		time.AfterFunc(c.renewed, func() { renewed.Store(int64(c.renewed)) })
+	}
+	if c.lost > 0 {
+		time.AfterFunc(c.lost, func() { close(lost) })
+	}
+	return Lease{TTL: c.ttl, Lost: lost, Deadline: func() time.Time {
+		return start.Add(time.Duration(renewed.Load()) + c.ttl)
+	}}
+}
