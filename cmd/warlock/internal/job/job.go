@@ -64,6 +64,7 @@ type job struct {
 	told   bool      // the group was told to end: what is left of it is waited for
 	ending bool      // for the lease
 	killAt time.Time // when it is killed, if ending
+	killed bool      // it was sent SIGKILL
 	strays []int     // processes that have left the group, as of when it was told to end
 
 	inFront   bool // the command has the terminal, or is to have it when it goes on
@@ -190,7 +191,7 @@ func tells(s syscall.Signal) bool {
 // restRuns reports whether the lock is still needed though the command has ended: its
 // group was told to end, and a process of it works on.
 func (j *job) restRuns() bool {
-	if !j.told || j.ending && !time.Now().Before(j.killAt) { // killed by now
+	if !j.told || j.killed {
 		return false
 	}
 	if j.ending {
@@ -322,6 +323,7 @@ func (j *job) check(now time.Time) (next time.Time) {
 		return earlier(next, j.killAt)
 	}
 	j.toAll(unix.SIGKILL)
+	j.killed = true
 	return next
 }
 

@@ -181,3 +181,19 @@ func receive[T any](t *testing.T, c <-chan T) (v T) {
 	}
 	return v
 }
+
+// The time to kill may pass between a check and the decision to return.
+func TestRestIsAwaitedUntilItIsKilled(t *testing.T) {
+	p, group := startGroup(t)
+	_, w := pipe(t)
+	j := &job{
+		lease: newLease().Lease, guard: &guard{pipe: w}, kill: unix.Kill, group: group,
+		told: true, ending: true, killAt: time.Now(),
+	}
+	j.check(j.killAt.Add(-time.Nanosecond))
+	if !j.restRuns() {
+		t.Fatal("the lock would be released while a process of the command runs")
+	}
+	j.check(j.killAt)
+	wantEndedBy(t, p, unix.SIGKILL)
+}
