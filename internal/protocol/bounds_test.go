@@ -310,7 +310,7 @@ func TestPromiseBoundedWork(t *testing.T) {
 // Promise: nothing is left. The dead of a queue are never many more than the
 // living. Here 50 waiters a second die behind a long holder. One waiter lives.
 func TestPromiseTheDeadAreFew(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		l := newLock(t, s.Client())
 		clock := time.Now()
 		const life, limit = 500 * time.Millisecond, 64

@@ -14,11 +14,11 @@ import (
 func TestReleaseDeniedHalfway(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		release := newLock(t, s.Client()).NewRelease(id(0, 0), 0)
-		s.Mini.SetError("ERR ACL failure in script: no permissions to run the 'zrange' command")
+		s.Line.SetError("ERR ACL failure in script: no permissions to run the 'zrange' command")
 		if err := release.Try(t.Context()); err == nil {
 			t.Fatal("the denied release succeeded")
 		}
-		s.Mini.SetError("")
+		s.Line.SetError("")
 		if err := release.Try(t.Context()); err != nil {
 			t.Errorf("the retry: %v", err)
 		}
@@ -31,12 +31,12 @@ func TestReleaseDeniedBeforeItsWrite(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, command := range []string{"get", "time"} {
 			release := newLock(t, s.Client()).NewRelease(id(0, 0), 0)
-			s.Mini.SetError(
+			s.Line.SetError(
 				"ERR ACL failure in script: no permissions to run the '" + command + "' command")
 			if err := release.Try(t.Context()); err == nil {
 				t.Fatal("the denied release succeeded")
 			}
-			s.Mini.SetError("")
+			s.Line.SetError("")
 			if err := release.Try(t.Context()); !errors.Is(err, protocol.ErrNotHeld) {
 				t.Errorf("the retry after a denied %s: %v, want ErrNotHeld", command, err)
 			}
@@ -56,11 +56,11 @@ func TestRenewalShowsTheRightToPEXPIRE(t *testing.T) {
 			if err := l.Extend(t.Context(), "a", to); err != nil {
 				t.Fatal(err)
 			}
-			s.Mini.SetError("NOPERM no permissions to run the 'pexpire' command")
+			s.Line.SetError("NOPERM no permissions to run the 'pexpire' command")
 			if err := l.Extend(t.Context(), "a", to); protocol.Permanent(err) != (to < ttl) {
 				t.Errorf("after a renewal to %v: %v: Kind %d", to, err, protocol.KindOf(err))
 			}
-			s.Mini.SetError("")
+			s.Line.SetError("")
 		}
 	})
 }

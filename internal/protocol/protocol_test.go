@@ -421,9 +421,9 @@ func TestKindOfAnswers(t *testing.T) {
 		warm(t, newLock(t, client))
 		check := func(text string, want protocol.Kind, answered bool) {
 			l := newLock(t, client)
-			s.Mini.SetError(text)
+			s.Line.SetError(text)
 			_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
-			s.Mini.SetError("")
+			s.Line.SetError("")
 			if err == nil || protocol.KindOf(err) != want || send.Answered(err) != answered {
 				t.Errorf("%v: Kind %d, answered: %v", err, protocol.KindOf(err), send.Answered(err))
 				return
@@ -464,14 +464,14 @@ func TestRefusalAfterService(t *testing.T) {
 			"NOPERM No permissions to access a key":                  {waits, fails, fails},
 			"WRONGTYPE Operation against a key":                      {fails, fails, fails},
 		} {
-			s.Mini.SetError(text)
+			s.Line.SetError(text)
 			for i, l := range []*protocol.Lock{served, other, stranger} {
 				_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
 				if err == nil || protocol.KindOf(err) != kinds[i] {
 					t.Errorf("lock %d: %v: Kind %d, want %d", i, err, protocol.KindOf(err), kinds[i])
 				}
 			}
-			s.Mini.SetError("")
+			s.Line.SetError("")
 		}
 	})
 }

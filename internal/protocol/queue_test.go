@@ -220,7 +220,7 @@ func TestDeadWaiters(t *testing.T) {
 // A step back of the server's clock neither reverses the order nor revives the
 // dead.
 func TestQueueOverAClockThatStepsBack(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		start := time.Now()
 		s.Mini.SetTime(start)
 		l := newLock(t, s.Client())

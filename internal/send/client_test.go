@@ -111,7 +111,7 @@ func timeOut(t *testing.T, client *redis.Client) time.Duration {
 // If the first command of a client is in a pipeline, the package first shows the hooks
 // a command whose context has ended. go-redis does not send it.
 func TestDryRunIsNotSent(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		client.Ping(t.Context()) // both pools get a connection
 		_, _ = client.Pipelined(t.Context(), ping)

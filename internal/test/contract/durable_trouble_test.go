@@ -67,7 +67,7 @@ func TestWaitEndsLate(t *testing.T) {
 		for _, ms := range []time.Duration{10, 100, 200, 3000} {
 			read := func(o *redis.Options) { o.ReadTimeout = ms * time.Millisecond }
 			t.Run(fmt.Sprintf("%s, %d ms", name, ms), func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 					client, waits := s.Client(read), withoutReplicas(s)
 					locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, time.Minute))
 					k := warlock.NewKeyed(client, locktest.Prefix, time.Minute, warlock.WithReplicas(1))

@@ -24,9 +24,9 @@ func TestStrangeAnswers(t *testing.T) {
 				client, log := s.Client(locktest.NoRetries), new(redistest.Log)
 				m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger()))
 				locktest.LockOnce(t, m)
-				s.Mini.SetError(text)
+				s.Line.SetError(text)
 				time.AfterFunc(1, func() { locktest.Contains(t, log.String(), text, "trying again") })
-				time.AfterFunc(lasts, func() { s.Mini.SetError("") })
+				time.AfterFunc(lasts, func() { s.Line.SetError("") })
 				start := time.Now()
 				err := m.LockContext(locktest.Within(t))
 				if after := time.Since(start); after < min(lasts, final) || after > final+pause {
@@ -72,7 +72,7 @@ func TestErrorsOfRequestsThatGoTogether(t *testing.T) {
 			},
 		} {
 			t.Run(name+", "+says, func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 					client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.Username, o.Password = "billing", "wrong" })
 					begin(s, client)
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)

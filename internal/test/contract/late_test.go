@@ -21,7 +21,7 @@ import (
 // Promise: exclusion. A lease that was extended stands to its end, though a
 // later reader of its process has a shorter one.
 func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		tl := newTimeline(s)
 		const ttl = time.Second
 		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal(), warlock.WithClock(tl)), locktest.NewMutex(s, locktest.Long)

@@ -177,7 +177,7 @@ func TestPromiseLockAllHoldsAll(t *testing.T) {
 		"deleted": {nil, func(s *redistest.Server, tl timeline) { s.Do("DEL", "invoice:a"); tl.pass(ttl / 3) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 				tl := newTimeline(s)
 				holder := locktest.NewKeyed(s, locktest.Long, warlock.WithClock(tl))
 				k := locktest.NewKeyed(s, ttl, append(c.opts, warlock.WithClock(tl))...)
@@ -223,7 +223,7 @@ func TestLockAllLetsGoOfWhatIsLimited(t *testing.T) {
 		"WithMaxHold, longer": {warlock.WithMaxHold(10 * ttl), 10 * ttl},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 				tl := newTimeline(s)
 				holder, next := locktest.NewKeyed(s, locktest.Long, warlock.WithClock(tl)), locktest.NewKeyed(s, locktest.Long, warlock.WithClock(tl))
 				k := locktest.NewKeyed(s, ttl, c.limit, warlock.WithClock(tl))

@@ -260,7 +260,7 @@ func TestReplyAfterTheLease(t *testing.T) {
 		})
 		return tl, warlock.NewMutex(line.Client(s), locktest.Key, time.Second, warlock.WithClock(tl))
 	}
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		_, m := slow(t, s)
 		ok, err := m.TryLockContext(locktest.Within(t))
 		if ok || !errors.Is(err, warlock.ErrLeaseLost) {
@@ -268,7 +268,7 @@ func TestReplyAfterTheLease(t *testing.T) {
 		}
 		locktest.OnlyFence(t, s)
 	})
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		tl, m := slow(t, s)
 		// It asks again when its mailbox is open, and is answered in time.
 		if err := locktest.Wait(t, locktest.Result(func() error { return m.LockContext(locktest.Within(t)) }), "LockContext returns"); err != nil {

@@ -118,7 +118,7 @@ func TestLimitedTries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
-				s.Mini.SetError(c.fault)
+				s.Line.SetError(c.fault)
 				client, start := s.Client(locktest.NoRetries), time.Now()
 				var at []time.Duration // of each try
 				note := func(redis.Cmder) { at = append(at, time.Since(start)) }
@@ -155,7 +155,7 @@ func TestLimitedTriesCountLocalRefusals(t *testing.T) {
 }
 
 func TestLimitedTriesEndWithTheContext(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
 		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(newTimeline(s)), warlock.WithRetry(2, time.Hour))
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
@@ -167,7 +167,7 @@ func TestLimitedTriesEndWithTheContext(t *testing.T) {
 }
 
 func TestOneTryDoesNotWait(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		tl := newTimeline(s)
 		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(tl), warlock.WithRetry(1, time.Hour))
 		locktest.Lock(t, m)
@@ -225,14 +225,14 @@ func TestLogger(t *testing.T) {
 		redistest.Eventually(t, func() bool { return len(log.String()) > 0 }, "something is logged")
 		locktest.Contains(t, log.String(), "invoice:42", "lost")
 
-		s.Mini.SetError("LOADING Redis is loading the dataset in memory")
+		s.Line.SetError("LOADING Redis is loading the dataset in memory")
 		if m.TryLock() {
 			t.Error("TryLock succeeded")
 		}
 		locktest.Contains(t, log.String(), "TryLock failed", "LOADING")
 		done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
 		redistest.Eventually(t, func() bool { return strings.Contains(log.String(), "trying again") }, "the reason for the wait is logged")
-		s.Mini.SetError("")
+		s.Line.SetError("")
 		redistest.Eventually(t, func() bool { clock.Advance(time.Second); return m.Lease() != nil }, "it tries again")
 		if err := locktest.Wait(t, done, "LockContext returns"); err != nil {
 			t.Error(err)

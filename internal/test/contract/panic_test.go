@@ -306,7 +306,7 @@ func TestPanicLeavesNoMutexLocked(t *testing.T) {
 	for name, newFace := range locktest.Faces {
 		t.Run(name, func(t *testing.T) {
 			for n, panicked := int64(1), true; panicked; n++ {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 					user := &faulty{Clock: clockwork.NewRealClock(), Handler: slog.DiscardHandler}
 					user.n.Store(n)
 					f := newFace(s.Client(), 10*time.Second,

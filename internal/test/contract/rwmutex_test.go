@@ -539,7 +539,7 @@ func TestReadersWithoutRenewal(t *testing.T) {
 // A reader that is stuck lets go, as the longest hold counts from when the last
 // came.
 func TestReadersWithMaxHold(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		tl := newTimeline(s)
 		rw := locktest.NewRW(s, 30*time.Second, warlock.WithMaxHold(time.Minute), warlock.WithClock(tl))
 		locktest.RLock(t, rw)
@@ -726,7 +726,7 @@ func TestReadersWhoseRepliesAreLost(t *testing.T) {
 // shorter lease of its own, unlocks. The first reader goes on: no writer gets in
 // before the extended lease has ended, or the first reader has unlocked.
 func TestUnlockOfALaterReaderLeavesAnExtendedLease(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		tl := newTimeline(s)
 		const ttl = time.Second
 		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal(), warlock.WithClock(tl)), locktest.NewMutex(s, locktest.Long)

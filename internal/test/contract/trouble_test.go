@@ -107,7 +107,7 @@ func TestProxyThatHasLostTheServer(t *testing.T) {
 // Promise: the holder knows. A lease that is lost between its hand-off in the
 // process and the next goroutine is not returned by Lock.
 func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the next goroutine runs when this one lets it
 		const ttl = time.Second
 		tl := newTimeline(s)

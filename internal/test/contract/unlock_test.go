@@ -109,12 +109,12 @@ func TestReleaseIsTriedForAsLongAsTheServerKeepsTheLease(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Until(second.Lease().Deadline()) - 100*time.Millisecond)
-		s.Mini.SetError("READONLY You can't write against a read only replica.")
+		s.Line.SetError("READONLY You can't write against a read only replica.")
 		if err := second.UnlockContext(t.Context()); err == nil {
 			t.Error("UnlockContext: no error")
 		}
 		time.Sleep(time.Second)
-		s.Mini.SetError("")
+		s.Line.SetError("")
 		time.Sleep(time.Second) // go-redis may pause for half of that
 		if !first.TryLock() {
 			t.Errorf("the lock stays taken for %v", s.TTL(locktest.Key))
@@ -167,7 +167,7 @@ func TestMutexIsUsableAfterAFailedRelease(t *testing.T) {
 
 // The ttl of a lock on a fake clock says nothing of how long Redis may take for an answer.
 func TestCallsOnAFakeClockWaitForRedis(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 10 * time.Millisecond
 		client := s.Client()
 		m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithClock(clockwork.NewFakeClock()))

@@ -125,13 +125,37 @@ func LockOnce(t *testing.T, m *warlock.Mutex) {
 	Unlock(t, m)
 }
 
-// Wait waits for c to be closed or to yield.
-func Wait[T any](t testing.TB, c <-chan T, what string) (v T) {
+// Wait receives from c. In a bubble no time may pass, as with redistest.Eventually.
+func Wait[T any](t testing.TB, c <-chan T, what string) T {
 	t.Helper()
+	if redistest.Virtual() && redistest.Strict {
+		return WaitBy(t, 0, c, what)
+	}
+	return WaitBy(t, redistest.Patience, c, what)
+}
+
+// WaitBy receives from c, and fails the test if that takes longer than limit.
+func WaitBy[T any](t testing.TB, limit time.Duration, c <-chan T, what string) (v T) {
+	t.Helper()
+	begin := time.Now()
 	select {
 	case v = <-c:
-	case <-time.After(redistest.Patience):
-		t.Fatalf("not within %v: %s", redistest.Patience, what)
+	case <-time.After(limit + redistest.Patience):
+		t.Fatalf("not within %v: %s", time.Since(begin), what)
+	}
+	if took := time.Since(begin); took > limit {
+		t.Fatalf("after %v, want within %v: %s", took, limit, what)
+	}
+	return v
+}
+
+// WaitExactly receives from c, which must take exactly d of a bubble's time.
+func WaitExactly[T any](t testing.TB, d time.Duration, c <-chan T, what string) T {
+	t.Helper()
+	begin := time.Now()
+	v := WaitBy(t, d, c, what)
+	if took := time.Since(begin); took != d {
+		t.Fatalf("after %v, want after %v: %s", took, d, what)
 	}
 	return v
 }

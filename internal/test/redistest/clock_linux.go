@@ -3,68 +3,91 @@ package redistest
 import (
 	_ "embed"
 	"encoding/binary"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
 
 //go:embed testdata/clock.c
-var clockSource []byte
+var clockSource string
 
 // StartWithClock starts a real server whose wall clock SetClock and StopClock
-// set. It needs Linux and a C compiler, since the clock is put before the
-// system's by the dynamic linker.
+// set. It needs Linux and a C compiler, because the clock is a preloaded library.
 func StartWithClock(tb TB, args ...string) *Server {
 	tb.Helper()
-	Require(tb, "gcc")
-	dir := tb.TempDir()
-	source, library, memory := filepath.Join(dir, "clock.c"), filepath.Join(dir, "clock.so"), filepath.Join(dir, "clock")
-	if err := os.WriteFile(source, clockSource, 0o600); err != nil {
-		tb.Fatal(err)
-	}
-	if out, err := exec.Command("gcc", "-shared", "-fPIC", "-O1", "-o", library, source).CombinedOutput(); err != nil {
-		tb.Fatalf("gcc: %v\n%s", err, out)
-	}
-	s := &Server{tb: tb, args: args, clock: share(tb, memory)}
-	s.env = []string{"LD_PRELOAD=" + library, "REDISTEST_CLOCK=" + memory}
+	s := &Server{tb: tb, args: args}
+	s.preloadClock()
 	s.start()
 	return s
 }
 
-// SetClock sets the server's clock off from the machine's by so many whole
-// seconds. The clock goes on from there.
+// SetClock sets the clock of a real server ahead by offset, from the bubble's clock
+// or, in whole seconds, from the machine's. The clock goes on from there.
 func (s *Server) SetClock(offset time.Duration) {
+	if s.virtual != nil {
+		s.virtual.current().(*lockstep).setOffset(offset)
+		return
+	}
 	binary.NativeEndian.PutUint64(s.clock, uint64(offset/time.Second))
 	binary.NativeEndian.PutUint64(s.clock[8:], 0)
 }
 
-// StopClock lets the server's clock stand still at a time, which counts in whole
+// StopClock stops the clock of a server from StartWithClock at a time, in whole
 // microseconds.
 func (s *Server) StopClock(at time.Time) {
 	binary.NativeEndian.PutUint64(s.clock[8:], uint64(at.UnixMicro()))
 }
 
-// settings is the size of what clock.c maps.
-const settings = 16
-
-// share makes a file of settings and maps it.
-func share(tb TB, name string) []byte {
+func requireClock(tb TB) {
 	tb.Helper()
-	if err := os.WriteFile(name, make([]byte, settings), 0o600); err != nil {
-		tb.Fatal(err)
-	}
-	f, err := os.OpenFile(name, os.O_RDWR, 0)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer f.Close()
-	const readWrite = syscall.PROT_READ | syscall.PROT_WRITE
-	memory, err := syscall.Mmap(int(f.Fd()), 0, settings, readWrite, syscall.MAP_SHARED)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	tb.Cleanup(func() { _ = syscall.Munmap(memory) })
-	return memory
+	Require(tb, "gcc")
 }
+
+// preloadClock prepares s to start with clock.c. The server gets the library and
+// its settings as open files that have no name, so nothing is left on disk.
+func (s *Server) preloadClock() {
+	s.tb.Helper()
+	requireClock(s.tb)
+	library, err := clockLibrary()
+	if err != nil {
+		s.tb.Fatal(err)
+	}
+	settings, err := os.CreateTemp("", "warlock-clock-")
+	if err != nil {
+		s.tb.Fatal(err)
+	}
+	defer os.Remove(settings.Name())
+	s.tb.Cleanup(func() { _ = settings.Close() })
+	const size = 16 // of struct setting
+	if err := settings.Truncate(size); err != nil {
+		s.tb.Fatal(err)
+	}
+	const readWrite = syscall.PROT_READ | syscall.PROT_WRITE
+	s.clock, err = syscall.Mmap(int(settings.Fd()), 0, size, readWrite, syscall.MAP_SHARED)
+	if err != nil {
+		s.tb.Fatal(err)
+	}
+	s.tb.Cleanup(func() { _ = syscall.Munmap(s.clock) })
+	s.files = []*os.File{library, settings}
+	s.env = []string{"LD_PRELOAD=/proc/self/fd/3", "REDISTEST_CLOCK=/proc/self/fd/4"}
+}
+
+var clockLibrary = sync.OnceValues(func() (*os.File, error) {
+	dir, err := os.MkdirTemp("", "warlock-clock-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	library := filepath.Join(dir, "clock.so")
+	gcc := exec.Command("gcc", "-shared", "-fPIC", "-O1", "-o", library, "-x", "c", "-")
+	gcc.Stdin = strings.NewReader(clockSource)
+	if out, err := gcc.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("gcc: %w\n%s", err, out)
+	}
+	return os.Open(library)
+})

@@ -7,12 +7,19 @@ import "time"
 // StartWithClock skips the test: a server's clock can be set on Linux only.
 func StartWithClock(tb TB, _ ...string) *Server {
 	tb.Helper()
-	tb.Skip("a server's clock can be set on Linux only")
+	requireClock(tb)
 	return nil
 }
 
-// SetClock is for servers that StartWithClock started, of which there are none.
+// SetClock does nothing.
 func (s *Server) SetClock(time.Duration) {}
 
-// StopClock is for servers that StartWithClock started, of which there are none.
+// StopClock does nothing.
 func (s *Server) StopClock(time.Time) {}
+
+func (s *Server) preloadClock() { requireClock(s.tb) }
+
+func requireClock(tb TB) {
+	tb.Helper()
+	tb.Skip("a server's clock can be set on Linux only")
+}

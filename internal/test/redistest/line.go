@@ -1,58 +1,142 @@
 package redistest
 
 import (
-	"bytes"
 	"context"
-	"io"
+	"maps"
 	"net"
+	"slices"
 	"sync"
+	"syscall"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// A Fault is what befalls a request on a Line.
+// A Line is the network between some clients and their servers, which a test can
+// slow down and break. It works in a bubble and in real time. The zero value
+// delivers everything at once. Its methods may be called concurrently.
+type Line struct {
+	mu      sync.Mutex // guards all fields
+	state   lineState
+	fault   func(n int) Fault
+	scripts int // requests since Break
+	conns   map[*lineConn]bool
+}
+
+// lineState is what a Line does with all of its connections.
+type lineState struct {
+	delay        time.Duration
+	down, frozen bool
+	dropMessages bool
+	errorReply   string
+	fakeReplicas bool
+	replicas     int
+}
+
+// A DialFunc connects a client, as redis.Options.Dialer does.
+type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// Client returns a client of s that connects over the line.
+func (l *Line) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
+	over := func(o *redis.Options) { o.Dialer = l.Dialer(s.Dial) }
+	return s.Client(append([]func(*redis.Options){over}, change...)...)
+}
+
+// Dialer returns a DialFunc that connects with dial, over the line.
+func (l *Line) Dialer(dial DialFunc) DialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if l.current().down {
+			return nil, refused(network)
+		}
+		server, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		c := newLineConn(l, server)
+		if !l.add(c) {
+			_ = c.Close()
+			return nil, refused(network)
+		}
+		go c.receive()
+		return c, nil
+	}
+}
+
+func refused(network string) error {
+	return &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+}
+
+// SetDelay makes each request and each reply take d, so a round trip takes 2d.
+// To connect takes no time, but go-redis's handshake takes round trips.
+func (l *Line) SetDelay(d time.Duration) { l.change(func(s *lineState) { s.delay = d }) }
+
+// Freeze holds back everything that is sent, in both directions, until Thaw.
+func (l *Line) Freeze() { l.change(func(s *lineState) { s.frozen = true }) }
+
+// Thaw delivers what Freeze held back, even requests whose client has given up.
+func (l *Line) Thaw() { l.change(func(s *lineState) { s.frozen = false }) }
+
+// Down closes all connections, and refuses new ones until Up.
+func (l *Line) Down() {
+	l.change(func(s *lineState) { s.down = true })
+	for _, c := range l.connections() {
+		c.cut()
+	}
+}
+
+// Up accepts connections again.
+func (l *Line) Up() { l.change(func(s *lineState) { s.down = false }) }
+
+// Blackhole lets the open connections die silently: they deliver nothing any more,
+// and neither end is notified. New connections work.
+func (l *Line) Blackhole() {
+	for _, c := range l.connections() {
+		c.setFault(Lost)
+	}
+}
+
+// BreakSubscriptions closes the connections on which clients have subscribed.
+func (l *Line) BreakSubscriptions() {
+	for _, c := range l.connections() {
+		if c.subscribed.Load() {
+			c.cut()
+		}
+	}
+}
+
+// DropMessages sets whether pub/sub messages get lost.
+func (l *Line) DropMessages(drop bool) { l.change(func(s *lineState) { s.dropMessages = drop }) }
+
+// SetError answers every command with an error reply, such as "LOADING ...",
+// instead of running it. An empty text ends that.
+func (l *Line) SetError(text string) { l.change(func(s *lineState) { s.errorReply = text }) }
+
+// SetReplicas answers WAIT as if n replicas acknowledged every write at once. A
+// WAIT for more returns at its timeout, or when SetReplicas provides them.
+func (l *Line) SetReplicas(n int) {
+	l.change(func(s *lineState) { s.fakeReplicas, s.replicas = true, n })
+}
+
+// A Fault is what happens to one request on a Line.
 type Fault int
 
 const (
 	None       Fault = iota
-	Lost             // it never arrives, and no answer comes
-	Unanswered       // it is carried out, and no answer comes
-	Cut              // it is carried out, and the connection breaks before the answer
-	Disowned         // it is carried out, and a proxy answers that it has lost the server
+	Lost             // it never arrives, and the connection stays silent
+	Unanswered       // it runs, and the connection stays silent
+	Cut              // it runs, and the connection closes before the reply
+	Disowned         // it runs, and a proxy replies that it has lost the server
 )
 
-// A Line is the way of a client to its server. A test breaks it by the request,
-// of which those that run a script count. The zero value is whole.
-type Line struct {
-	mu      sync.Mutex
-	judge   func(n int) Fault
-	scripts int // since Break
-}
-
-// Client returns a client of s that speaks over the line.
-func (l *Line) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
-	over := func(o *redis.Options) {
-		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			conn, err := s.Dial(ctx, network, addr)
-			if err != nil {
-				return nil, err
-			}
-			return &lineConn{Conn: conn, line: l}, nil
-		}
-	}
-	return s.Client(append([]func(*redis.Options){over}, change...)...)
-}
-
-// Break lets judge decide about each request that runs a script from now on,
-// the first of which is number 1. A nil judge mends the line for what comes
-// after.
-func (l *Line) Break(judge func(n int) Fault) {
+// Break calls fault for each request that runs a script from now on, counting from
+// 1. A pipeline is one request. Break(nil) leaves later requests alone.
+func (l *Line) Break(fault func(n int) Fault) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.judge, l.scripts = judge, 0
+	l.fault, l.scripts = fault, 0
 }
 
-// BreakFirst lets the next n requests that run a script meet f.
+// BreakFirst applies f to the next n requests that run a script.
 func (l *Line) BreakFirst(n int, f Fault) {
 	l.Break(func(i int) Fault {
 		if i > n {
@@ -62,61 +146,58 @@ func (l *Line) BreakFirst(n int, f Fault) {
 	})
 }
 
-// meets returns the fault that request meets, which is as it is sent:
-// "*6\r\n$7\r\nevalsha\r\n...".
-func (l *Line) meets(request []byte) Fault {
-	if !bytes.Contains(request, []byte("\r\neval")) {
-		return None
-	}
+// nextFault returns the fault of the next request that runs a script.
+func (l *Line) nextFault() Fault {
 	l.mu.Lock()
 	l.scripts++
-	judge, n := l.judge, l.scripts
+	fault, n := l.fault, l.scripts
 	l.mu.Unlock()
-	if judge == nil {
+	if fault == nil {
 		return None
 	}
-	return judge(n)
+	return fault(n) // may block
 }
 
-type lineConn struct {
-	net.Conn
-	line *Line
-
-	mu    sync.Mutex
-	fault Fault // the worst so far: what a connection has lost stays lost
+func (l *Line) current() lineState {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.state
 }
 
-func (c *lineConn) Write(p []byte) (int, error) {
-	f := c.line.meets(p)
-	c.mu.Lock()
-	if f != None {
-		c.fault = f
+// change changes the state, and delivers what was waiting for that.
+func (l *Line) change(f func(*lineState)) {
+	l.mu.Lock()
+	f(&l.state)
+	l.mu.Unlock()
+	for _, c := range l.connections() {
+		c.requests.flush()
+		c.replies.flush()
 	}
-	lost := c.fault == Lost
-	c.mu.Unlock()
-	if lost {
-		return len(p), nil
-	}
-	return c.Conn.Write(p)
 }
 
-func (c *lineConn) Read(p []byte) (int, error) {
-	for {
-		n, err := c.Conn.Read(p)
-		c.mu.Lock()
-		f := c.fault
-		c.mu.Unlock()
-		switch {
-		case err != nil || f == None:
-			return n, err
-		case f == Cut:
-			_ = c.Conn.Close() // as the other side would
-			return 0, io.EOF
-		case f == Disowned:
-			c.mu.Lock()
-			c.fault = None // for the next request
-			c.mu.Unlock()
-			return copy(p, "-upstream failure\r\n"), nil // as Envoy does
-		}
+// add registers c, unless the line is down.
+func (l *Line) add(c *lineConn) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.state.down {
+		return false
 	}
+	if l.conns == nil {
+		l.conns = make(map[*lineConn]bool)
+	}
+	l.conns[c] = true
+	return true
+}
+
+func (l *Line) remove(c *lineConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.conns, c)
+}
+
+// connections returns the open connections, the oldest first.
+func (l *Line) connections() []*lineConn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(l.conns), func(a, b *lineConn) int { return int(a.id - b.id) })
 }

@@ -1,6 +1,8 @@
-// Package redistest gives tests the Redis servers they run on: miniredis inside
-// the test's process, and real redis-servers of their own on free loopback
-// ports; and the means to break them and the way to them.
+// Package redistest gives tests their Redis servers, and the means to break them.
+//
+// Most tests run in virtual time: see InBubble. Those of real processes, signals,
+// replicas and clusters call Start, and assert no upper bound on time. A Line breaks
+// the network in both.
 package redistest
 
 import (
@@ -8,7 +10,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -16,16 +17,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 )
-
-// Patience is how long a test waits for what should come at once.
-const Patience = 20 * time.Second
 
 // TB is what a server needs of its test. A program that is no test has a
 // Testbed.
@@ -44,56 +41,48 @@ type Server struct {
 	Addr string
 	Mini *miniredis.Miniredis // nil for a real server
 
-	// Admin is a client for looking into the server and for breaking it.
+	// Admin is a client for looking into the server and for changing it.
 	Admin *redis.Client
 
-	tb   TB
-	by   []string // the command line that runs the server; nil: it runs by itself
-	args []string
-	env  []string
-	node bool // of a cluster
-	proc *exec.Cmd
-	gone chan struct{} // closed when proc has ended
+	// Line is the network of all clients but Admin. It is nil outside a bubble.
+	Line *Line
 
-	clock []byte // the shared memory of a server started by StartWithClock
+	tb      TB
+	virtual *virtual // nil outside a bubble
 
-	// dial connects to a server in memory; nil: the server has a port.
-	dial        func(ctx context.Context, network, addr string) (net.Conn, error)
-	subscribers *subscribers // of a server in memory
+	// The process of a real server outside a bubble.
+	by    []string // the command line that runs the server; nil: it runs by itself
+	args  []string
+	env   []string
+	files []*os.File // that it inherits
+	dir   string     // in which it works; empty: a new one
+	node  bool       // of a cluster
+	clock []byte     // shared with clock.c
+	proc  *exec.Cmd
+	gone  chan struct{} // closed when proc has ended
 }
 
-// Each runs a test in a bubble, see InBubble. If WARLOCK_REDIS_SERVER names a
-// server, the test runs on that server instead, in real time. Each may return
-// before the test has begun.
-func Each(t *testing.T, test func(t *testing.T, s *Server)) {
-	t.Helper()
-	each(t, func(t *testing.T) { t.Parallel() }, test)
-}
-
-// EachInTurn is Each, and returns when the test has ended. It is for a test that
-// looks at its whole process.
+// EachInTurn is InBubble.
 func EachInTurn(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
-	each(t, func(*testing.T) {}, test)
-}
-
-func each(t *testing.T, begin func(t *testing.T), test func(t *testing.T, s *Server)) {
-	t.Helper()
-	if os.Getenv(serverVariable) == "" {
-		t.Run("memory", func(t *testing.T) { begin(t); InBubble(t, test) })
-		return
-	}
-	t.Run("server", func(t *testing.T) { begin(t); test(t, Start(t)) })
+	InBubble(t, test)
 }
 
 // StartNamed is Start for the root module, whose tests need no server: it skips a
 // test unless WARLOCK_REDIS_SERVER names one. A benchmark always has a server.
 func StartNamed(tb TB, args ...string) *Server {
 	tb.Helper()
-	if _, isTest := tb.(*testing.T); isTest && os.Getenv(serverVariable) == "" {
-		tb.Skipf("%s=redis-server runs this test, on a real server", serverVariable)
+	if t, isTest := tb.(*testing.T); isTest {
+		skipUnlessNamed(t)
 	}
 	return Start(tb, args...)
+}
+
+func skipUnlessNamed(t *testing.T) {
+	t.Helper()
+	if !named() {
+		t.Skipf("%s=redis-server runs this test, on a real server", serverVariable)
+	}
 }
 
 // tries is how often a server is started on another port: another process may
@@ -157,8 +146,11 @@ func StartNode(tb TB, args ...string) *Server {
 func (s *Server) start() {
 	s.tb.Helper()
 	requireServer(s.tb)
+	if s.dir == "" {
+		s.dir = s.tb.TempDir()
+	}
 	args := append([]string{
-		"--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", s.tb.TempDir(),
+		"--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", s.dir,
 	}, s.args...)
 	s.tb.Cleanup(s.Kill)
 	for range tries {
@@ -235,6 +227,7 @@ func (s *Server) run(args []string) bool {
 	line := slices.Concat(s.by, []string{serverPath()}, args)
 	proc := exec.Command(line[0], line[1:]...)
 	proc.Env = append(os.Environ(), s.env...)
+	proc.ExtraFiles = s.files
 	proc.SysProcAttr = endWithTest()
 	if err := proc.Start(); err != nil {
 		s.tb.Fatal(err)
@@ -283,6 +276,11 @@ func answers(addr string, pid int) bool {
 
 // Kill ends the server as a crash does: nothing is saved.
 func (s *Server) Kill() {
+	if s.virtual != nil {
+		s.Line.Down()
+		s.virtual.current().Close()
+		return
+	}
 	if s.Mini != nil {
 		s.Mini.Close()
 		return
@@ -303,9 +301,16 @@ func (s *Server) ShutDown() {
 	<-s.gone
 }
 
-// Restart starts the server anew after Kill, empty and under the same address.
+// Restart starts the server anew after Kill, empty and under the same address. In
+// a bubble it has a new s.Mini.
 func (s *Server) Restart() {
 	s.tb.Helper()
+	if s.virtual != nil {
+		s.boot()
+		s.Line.Thaw()
+		s.Line.Up()
+		return
+	}
 	if s.Mini != nil {
 		s.Mini.FlushAll()
 		// A process that is being started holds the closed listener until it is
@@ -318,38 +323,56 @@ func (s *Server) Restart() {
 	}
 }
 
-// Pause stops a real server's process; connections stay, and are not answered.
-// The test is skipped on systems that cannot stop one.
+// Pause stops the server: connections stay, and are not answered. In a bubble,
+// Admin is still answered. Outside, it skips the test on systems without SIGSTOP.
 func (s *Server) Pause() {
 	s.tb.Helper()
+	if s.virtual != nil {
+		s.Line.Freeze()
+		return
+	}
 	Stop(s.tb, s.proc.Process)
 }
 
 // Resume lets a paused server go on.
 func (s *Server) Resume() {
 	s.tb.Helper()
+	if s.virtual != nil {
+		s.Line.Thaw()
+		return
+	}
 	GoOn(s.tb, s.proc.Process)
+}
+
+// BreakSubscriptions closes the connections on which clients have subscribed.
+func (s *Server) BreakSubscriptions() {
+	s.tb.Helper()
+	if s.virtual != nil {
+		s.Line.BreakSubscriptions()
+		return
+	}
+	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
 }
 
 // Dial connects as the clients of the server do.
 func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	if s.dial != nil {
-		return s.dial(ctx, network, addr)
+	if s.virtual != nil {
+		return s.Line.Dialer(s.virtual.dial)(ctx, network, addr)
 	}
-	return dialPort(ctx, network, addr)
+	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
 // Client returns a new client of the server, which is closed with the test.
 func (s *Server) Client(change ...func(*redis.Options)) *redis.Client {
-	opts := &redis.Options{Addr: s.Addr, Dialer: s.dial}
-	if s.dial != nil {
-		opts.PoolSize = 1000 // nobody waits for a connection, see package bubble
+	opts := &redis.Options{Addr: s.Addr}
+	if s.virtual != nil {
+		opts.Dialer, opts.PoolSize = s.Dial, 1000 // see AllowPoolWaits
+	} else {
+		// The timeouts of go-redis are bounds on real time too.
+		opts.DialTimeout, opts.ReadTimeout = Patience, Patience
 	}
 	for _, c := range change {
 		c(opts)
-	}
-	if delays() && opts.Dialer == nil && opts.TLSConfig == nil {
-		opts.Dialer = dialPort
 	}
 	client := redis.NewClient(opts)
 	s.tb.Cleanup(func() { _ = client.Close() }) // the test may have closed it
@@ -394,65 +417,10 @@ func (s *Server) TTL(key string) time.Duration {
 	return ttl
 }
 
-// Expire lets key run out now.
+// Expire ends key as if its time were over.
 func (s *Server) Expire(key string) {
 	s.tb.Helper()
-	if s.Mini != nil {
-		s.Mini.SetTTL(key, time.Millisecond)
-		s.Mini.FastForward(time.Millisecond)
-		return
-	}
-	s.Do("PEXPIRE", key, 1)
-	Eventually(s.tb, func() bool { return s.Do("EXISTS", key) == int64(0) }, "%s expires", key)
-}
-
-// Eventually waits until cond holds, and fails the test if it does not. It
-// calls cond every 1 ms at first, and every 10 ms when it has waited for long,
-// so that tests that wait leave the processor to others.
-func Eventually(tb TB, cond func() bool, format string, args ...any) {
-	tb.Helper()
-	const shortest, longest = time.Millisecond, 10 * time.Millisecond
-	for begin := time.Now(); !cond(); {
-		waited := time.Since(begin)
-		if waited > Patience {
-			tb.Fatalf("not within %v: %s", Patience, fmt.Sprintf(format, args...))
-		}
-		<-time.After(min(longest, shortest+waited/50))
-	}
-}
-
-// ports has the ports that FreePort has returned, or found taken.
-var ports sync.Map
-
-// FreePort returns a TCP port that nobody listens on, on loopback. It is none
-// of those that systems give to outgoing connections (Linux from 32768, others
-// from 49152), for which a server that starts anew might lose its port. It
-// returns each port once: two tests at a time would take the server that has
-// the port for the server of both. Tests of other processes leave the port alone
-// until tb ends, also while its server is down: tb holds the UDP port of that number.
-func FreePort(tb TB) int {
-	tb.Helper()
-	const first, last, tries = 10000, 32767, 100
-	for range tries {
-		port := first + rand.IntN(last-first+1)
-		if _, given := ports.LoadOrStore(port, true); given {
-			continue
-		}
-		mark, err := net.ListenPacket("udp", "127.0.0.1:"+strconv.Itoa(port))
-		if err != nil {
-			continue
-		}
-		tb.Cleanup(func() { _ = mark.Close() }) // nothing was written
-		// Listening instead would hold the port for as long as a process that
-		// is just being started has a copy of the listener.
-		conn, err := net.Dial("tcp", "127.0.0.1:"+strconv.Itoa(port))
-		if err != nil {
-			return port
-		}
-		_ = conn.Close()
-	}
-	tb.Fatalf("no free port in %d tries between %d and %d", tries, first, last)
-	return 0
+	s.Do("DEL", key)
 }
 
 // Info returns one field of the server's INFO.

@@ -1,0 +1,212 @@
+package redistest
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/bubble"
+)
+
+// A lineConn is a client's connection over a Line.
+type lineConn struct {
+	*bubble.Conn // the client's end
+	id           int64
+	line         *Line
+	server       net.Conn
+	marker       marker // of its stubs; a Line may lead to another
+
+	requests, replies pipe
+	subscribed, ended atomic.Bool
+
+	mu       sync.Mutex // guards the following
+	splitter splitter
+	fault    Fault
+	stubs    []stub // one for each marker whose reply is still to come
+}
+
+var connections atomic.Int64
+
+func newLineConn(l *Line, server net.Conn) *lineConn {
+	c := &lineConn{id: connections.Add(1), line: l, server: server}
+	c.marker = marker(fmt.Sprintf("%s%d.", markerPrefix, c.id))
+	c.Conn = bubble.NewConn(c)
+	c.requests = pipe{line: l, deliver: c.toServer}
+	c.replies = pipe{line: l, deliver: c.toClient}
+	return c
+}
+
+// A stub is a reply that the line makes up. The line sends the server a marker
+// in place of the command, so that the stub keeps its place among the replies.
+type stub struct {
+	errorReply string
+
+	replicas int // that WAIT asks for, if errorReply is empty
+	timeout  time.Duration
+}
+
+// Carry implements bubble.Carrier.
+func (c *lineConn) Carry(p []byte) {
+	c.mu.Lock()
+	commands := c.splitter.split(p)
+	c.mu.Unlock()
+	if slices.ContainsFunc(commands, func(c command) bool { return strings.HasPrefix(c.name, "eval") }) {
+		if f := c.line.nextFault(); f != None {
+			c.setFault(f)
+		}
+	}
+	if request := c.request(commands); len(request) > 0 {
+		c.requests.push(packet{data: request})
+	}
+}
+
+// request returns what the server gets for commands.
+func (c *lineConn) request(commands []command) (request []byte) {
+	state := c.line.current()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.fault == Lost {
+		return nil
+	}
+	for _, cmd := range commands {
+		switch {
+		case state.errorReply != "" && !strings.HasPrefix(cmd.name, markerPrefix):
+			c.stubs = append(c.stubs, stub{errorReply: state.errorReply})
+			request = append(request, c.marker.request()...)
+		case state.fakeReplicas && cmd.name == "wait" && len(cmd.args) == 2:
+			replicas, _ := strconv.Atoi(string(cmd.args[0]))
+			ms, _ := strconv.Atoi(string(cmd.args[1]))
+			c.stubs = append(c.stubs, stub{replicas: replicas, timeout: time.Duration(ms) * time.Millisecond})
+			// The server still decides whether the user may call WAIT.
+			request = append(request, c.marker.request()...)
+			request = append(request, "*3\r\n$4\r\nwait\r\n$1\r\n0\r\n$1\r\n0\r\n"...)
+		default:
+			request = append(request, cmd.raw...)
+		}
+		if strings.HasSuffix(cmd.name, "subscribe") {
+			c.subscribed.Store(true)
+		}
+	}
+	return request
+}
+
+// Closed implements bubble.Carrier.
+func (c *lineConn) Closed() {
+	c.replies.discard()
+	c.requests.push(packet{}) // behind the requests in flight
+}
+
+func (c *lineConn) toServer(data []byte) {
+	if data == nil {
+		c.line.remove(c)
+		_ = c.server.Close() // the line may have closed it
+		return
+	}
+	_, _ = c.server.Write(data) // receive notices a broken connection
+}
+
+func (c *lineConn) toClient(data []byte) {
+	if data == nil {
+		c.ended.Store(true)
+		c.End(io.EOF)
+		return
+	}
+	c.Deliver(data)
+}
+
+// cut closes the connection at both ends. What is in flight gets lost.
+func (c *lineConn) cut() {
+	c.requests.discard()
+	c.replies.discard()
+	c.toClient(nil)
+	c.toServer(nil)
+}
+
+func (c *lineConn) setFault(f Fault) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fault = f
+}
+
+// takeFault returns the fault of the next reply. Only Disowned ends with it.
+func (c *lineConn) takeFault() Fault {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f := c.fault
+	if f == Disowned {
+		c.fault = None
+	}
+	return f
+}
+
+// receive passes the server's replies on, until the connection ends.
+func (c *lineConn) receive() {
+	for in := bufio.NewReader(c.server); ; {
+		reply, err := c.read(in)
+		switch f := c.takeFault(); {
+		case f == Lost || f == Unanswered:
+		case err != nil || f == Cut:
+			c.replies.push(packet{})
+		case f == Disowned:
+			c.replies.push(packet{data: []byte("-upstream failure\r\n")}) // as Envoy does
+		case c.subscribed.Load() && c.line.current().dropMessages && isMessage(reply.data):
+		default:
+			c.replies.push(reply)
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// read returns the next reply of the server, or the stub that replaces it.
+func (c *lineConn) read(in *bufio.Reader) (packet, error) {
+	value, err := appendValue(nil, in)
+	if err != nil || !c.marker.isReply(value) {
+		return packet{data: value}, err
+	}
+	s := c.takeStub()
+	if s.errorReply != "" {
+		return packet{data: []byte("-" + s.errorReply + "\r\n")}, nil
+	}
+	if value, err = appendValue(nil, in); err != nil || value[0] == '-' {
+		return packet{data: value}, err
+	}
+	return packet{wait: &s}, nil
+}
+
+func (c *lineConn) takeStub() (s stub) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, c.stubs = c.stubs[0], c.stubs[1:]
+	return s
+}
+
+func isMessage(value []byte) bool {
+	return len(value) > 1 && bytes.HasPrefix(value[1:], []byte("3\r\n$7\r\nmessage\r\n"))
+}
+
+// SyscallConn lets go-redis find out that an idle connection has been closed, as
+// it does with a socket.
+func (c *lineConn) SyscallConn() (syscall.RawConn, error) { return idleCheck{&c.ended}, nil }
+
+type idleCheck struct{ ended *atomic.Bool }
+
+func (idleCheck) Control(func(uintptr)) error    { return nil }
+func (idleCheck) Write(func(uintptr) bool) error { return nil }
+
+func (c idleCheck) Read(func(uintptr) bool) error {
+	if c.ended.Load() {
+		return io.EOF
+	}
+	return nil
+}

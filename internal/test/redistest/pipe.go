@@ -1,0 +1,79 @@
+package redistest
+
+import (
+	"fmt"
+	"sync"
+	"time"
+)
+
+// A pipe is one direction of a connection over a Line. It delivers packets in
+// order, each when the line lets it.
+type pipe struct {
+	line    *Line
+	deliver func(data []byte) // called with mu held
+
+	mu     sync.Mutex // guards the following
+	queue  []packet
+	timer  *time.Timer // set for the first packet
+	closed bool        // no more packets are accepted
+}
+
+// A packet is data in flight. One without data or wait closes the connection.
+type packet struct {
+	data []byte
+	wait *stub // the packet is the reply to this WAIT
+	due  time.Time
+}
+
+func (p *pipe) push(next packet) {
+	next.due = time.Now().Add(p.line.current().delay)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.closed {
+		p.closed = next.data == nil && next.wait == nil
+		p.queue = append(p.queue, next)
+		p.flushLocked()
+	}
+}
+
+// flush delivers the packets that are due.
+func (p *pipe) flush() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.flushLocked()
+}
+
+func (p *pipe) flushLocked() {
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+	for len(p.queue) > 0 {
+		next, state := p.queue[0], p.line.current()
+		if state.frozen {
+			return
+		}
+		if w := next.wait; w != nil {
+			next.data = fmt.Appendf(nil, ":%d\r\n", state.replicas)
+			if state.replicas < w.replicas {
+				if w.timeout == 0 {
+					return
+				}
+				next.due = next.due.Add(w.timeout)
+			}
+		}
+		if left := time.Until(next.due); left > 0 {
+			p.timer = time.AfterFunc(left, p.flush)
+			return
+		}
+		p.queue = p.queue[1:]
+		p.deliver(next.data)
+	}
+}
+
+// discard drops the packets in flight, and all later ones.
+func (p *pipe) discard() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queue, p.closed = nil, true
+	p.flushLocked()
+}

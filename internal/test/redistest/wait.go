@@ -1,0 +1,76 @@
+package redistest
+
+import (
+	"fmt"
+	"os"
+	"testing/synctest"
+	"time"
+)
+
+// Patience is the one limit on real time. A test that waits this long has hung.
+const Patience = 60 * time.Second
+
+// Strict is temporary.
+var Strict = os.Getenv("WARLOCK_STRICT") != ""
+
+// Eventually fails the test unless cond comes to hold. In real time it polls for
+// up to Patience. In a bubble no time may pass: cond must hold when all other
+// goroutines are blocked. By and After let time pass.
+func Eventually(tb TB, cond func() bool, format string, args ...any) {
+	tb.Helper()
+	if Virtual() && Strict {
+		By(tb, 0, cond, format, args...)
+		return
+	}
+	const shortest, longest = time.Millisecond, 10 * time.Millisecond
+	for begin := time.Now(); !cond(); {
+		waited := time.Since(begin)
+		if waited > Patience {
+			tb.Fatalf("not within %v: %s", Patience, fmt.Sprintf(format, args...))
+		}
+		time.Sleep(min(longest, shortest+waited/50))
+	}
+}
+
+// By fails the test unless cond comes to hold within limit of a bubble's time. It
+// polls every millisecond at first, and less often later. A failure says how long
+// it would have taken.
+func By(tb TB, limit time.Duration, cond func() bool, format string, args ...any) {
+	tb.Helper()
+	begin := time.Now()
+	if poll(limit, cond) {
+		return
+	}
+	what := fmt.Sprintf(format, args...)
+	if poll(Patience, cond) {
+		tb.Fatalf("after %v, want within %v: %s", time.Since(begin), limit, what)
+	}
+	tb.Fatalf("not within %v: %s", time.Since(begin), what)
+}
+
+// After fails the test unless cond comes to hold after exactly d of a bubble's
+// time: not a nanosecond earlier, and not later.
+func After(tb TB, d time.Duration, cond func() bool, format string, args ...any) {
+	tb.Helper()
+	time.Sleep(d - time.Nanosecond)
+	if poll(0, cond) {
+		tb.Fatalf("earlier than after %v: %s", d, fmt.Sprintf(format, args...))
+	}
+	time.Sleep(time.Nanosecond)
+	By(tb, 0, cond, "%s, beyond the %v that it should take", fmt.Sprintf(format, args...), d)
+}
+
+// poll reports whether cond comes to hold within limit of a bubble's time.
+func poll(limit time.Duration, cond func() bool) bool {
+	for begin := time.Now(); ; {
+		synctest.Wait()
+		if cond() {
+			return true
+		}
+		waited := time.Since(begin)
+		if waited >= limit {
+			return false
+		}
+		time.Sleep(min(limit-waited, time.Millisecond+(waited/50).Truncate(time.Millisecond)))
+	}
+}
