@@ -120,7 +120,7 @@ func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
 			t.Run(name+", a release takes "+takes.String(), func(t *testing.T) {
 				eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 					locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long)) // loads the scripts
-					withoutReplicas(s)
+					s.Line.SetReplicas(0)
 					client := onReleases(s, func() error { time.Sleep(takes); return nil })
 					l := newLock(client, append(c.opts, warlock.WithReplicas(1))...)
 					var group sync.WaitGroup
@@ -246,7 +246,7 @@ func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
 // The same as TestCallsBehindGrantsThatAreNotDurable, with a lock for each call on one client.
 func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-		withoutReplicas(s)
+		s.Line.SetReplicas(0)
 		client := s.Client()
 		var group sync.WaitGroup
 		for range 12 {
