@@ -1,10 +1,6 @@
 package main
 
 import (
-	"context"
-	"net"
-	"time"
-
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -39,33 +35,7 @@ func (p *planner) onReplicas(l load) func(system) (measurement, error) {
 		bed := new(redistest.Testbed)
 		defer bed.Stop()
 		b := *p.bench
-		b.server = startReplicas(bed)
+		b.server, _ = redistest.StartReplicated(bed, mostReplicas)
 		return b.contend(s, l, b.window)
 	}
-}
-
-// startReplicas starts a master and its replicas. It returns the master when
-// all replicas acknowledge its writes.
-func startReplicas(tb redistest.TB) *redistest.Server {
-	master := redistest.Start(tb, "--repl-diskless-sync-delay", "0")
-	host, port, _ := net.SplitHostPort(master.Addr) // it has both
-	for range mostReplicas {
-		redistest.Start(tb, "--replicaof", host, port)
-	}
-	// Before it has a replica, a master does not count what is written. A WAIT for such a
-	// write succeeds although the replica may get no later one for a second.
-	redistest.Eventually(tb, func() bool {
-		return master.Do("WAIT", mostReplicas, 100) == int64(mostReplicas)
-	}, "the replicas are connected")
-	ctx := context.Background()
-	redistest.Eventually(tb, func() bool {
-		pipe := master.Admin.Pipeline() // on one connection
-		pipe.Set(ctx, "probe", 1, time.Second)
-		acknowledged := pipe.Do(ctx, "WAIT", mostReplicas, 100)
-		if _, err := pipe.Exec(ctx); err != nil {
-			tb.Fatalf("the replicas do not come into step: %v", err)
-		}
-		return acknowledged.Val() == int64(mostReplicas)
-	}, "the replicas come into step")
-	return master
 }

@@ -1,0 +1,53 @@
+package redistest
+
+import (
+	"context"
+	"fmt"
+)
+
+// StartReplicated starts a real master with args, and n replicas of it. It returns
+// when all replicas acknowledge the master's writes.
+func StartReplicated(tb TB, n int, args ...string) (master *Server, replicas []*Server) {
+	tb.Helper()
+	master = Start(tb, append([]string{"--repl-diskless-sync-delay", "0"}, args...)...)
+	host, port := hostPort(tb, master)
+	for range n {
+		replicas = append(replicas, Start(tb, "--replicaof", host, port))
+	}
+	master.AwaitReplicas(n)
+	return master, replicas
+}
+
+// AwaitReplicas waits until n replicas acknowledge the writes of s, which may be
+// the master of a cluster.
+func (s *Server) AwaitReplicas(n int) {
+	s.tb.Helper()
+	// A master does not count the writes that precede its first replica. A WAIT for
+	// such a write succeeds although the replica may get no later one for a second.
+	Eventually(s.tb, func() bool { return s.Do("WAIT", n, 100) == int64(n) },
+		"%d replicas are connected", n)
+	ctx, key := context.Background(), s.ownKey()
+	Eventually(s.tb, func() bool {
+		pipe := s.Admin.Pipeline() // one connection
+		pipe.Set(ctx, key, 1, 0)
+		pipe.Del(ctx, key)
+		acknowledged := pipe.Do(ctx, "WAIT", n, 100)
+		if _, err := pipe.Exec(ctx); err != nil {
+			s.tb.Fatal(err)
+		}
+		return acknowledged.Val() == int64(n)
+	}, "%d replicas acknowledge writes", n)
+}
+
+// ownKey returns an unused key whose slot s serves.
+func (s *Server) ownKey() string {
+	s.tb.Helper()
+	var key string
+	n := 0
+	Eventually(s.tb, func() bool {
+		n++
+		key = fmt.Sprint("redistest:probe:", n)
+		return s.Admin.Exists(context.Background(), key).Err() == nil
+	}, "the server serves a slot")
+	return key
+}
