@@ -10,20 +10,27 @@ import (
 // Cluster makes two nodes a cluster, each with half of the slots.
 func Cluster(tb TB, a, b *Server) {
 	tb.Helper()
-	a.Do("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
-	b.Do("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
+	a.AddSlots(0, 8191)
+	b.AddSlots(8192, 16383)
 	Meet(tb, a, b)
 	Eventually(tb, func() bool { return ClusterOK(a) && ClusterOK(b) }, "the cluster is up")
+}
+
+// AddSlots assigns the slots from first to last to a node. Redis 6.2 has no ADDSLOTSRANGE.
+func (s *Server) AddSlots(first, last int) {
+	s.tb.Helper()
+	if err := s.Admin.ClusterAddSlotsRange(context.Background(), first, last).Err(); err != nil {
+		s.tb.Fatal(err)
+	}
 }
 
 // Meet lets two nodes know each other.
 func Meet(tb TB, a, b *Server) {
 	tb.Helper()
 	host, port := hostPort(tb, b)
-	bus := b.Do("CONFIG", "GET", "cluster-port").(map[any]any)["cluster-port"]
 	id := b.nodeID()
 	Eventually(tb, func() bool {
-		a.Do("CLUSTER", "MEET", host, port, bus) // again, since a handshake may fail
+		a.Do("CLUSTER", "MEET", host, port) // again, since a handshake may fail
 		return strings.Contains(fmt.Sprint(a.Do("CLUSTER", "NODES")), id)
 	}, "the nodes have met")
 }

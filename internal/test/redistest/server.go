@@ -116,9 +116,6 @@ func StartMini(tb TB) *Server {
 //     tests start the redis-server in PATH.
 //   - WARLOCK_REQUIRE_REDIS set to 1 fails a test that finds no redis-server in
 //     PATH. Otherwise the test is skipped.
-//
-// The tests need Redis 7.0 or later. Nodes of a cluster need its
-// --cluster-port, and some tests ask for PEXPIRETIME or COMMAND DOCS.
 func Start(tb TB, args ...string) *Server {
 	tb.Helper()
 	return StartBy(tb, nil, args...)
@@ -153,14 +150,14 @@ func (s *Server) start() {
 		"--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", s.dir,
 	}, s.args...)
 	s.tb.Cleanup(s.Kill)
+	offset := 0
+	if s.node {
+		offset = busOffset
+	}
 	for range tries {
-		port := strconv.Itoa(FreePort(s.tb))
+		port := strconv.Itoa(freePort(s.tb, offset))
 		s.Addr = "127.0.0.1:" + port
-		ports := []string{"--port", port}
-		if s.node {
-			ports = append(ports, "--cluster-port", strconv.Itoa(FreePort(s.tb)))
-		}
-		if s.run(append(ports, args...)) {
+		if s.run(append([]string{"--port", port}, args...)) {
 			s.Admin = s.Client()
 			return
 		}
