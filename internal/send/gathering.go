@@ -17,6 +17,7 @@ type Gathering struct {
 	mu       sync.Mutex // guards the following
 	members  int        // that neither wait for an answer nor have left
 	requests map[*lane][]*request
+	lanes    []*lane     // the keys of requests in order of first use, which is the order of sending
 	overdue  *time.Timer // sends the requests if no more come; nil: none waits
 }
 
@@ -53,6 +54,9 @@ func (g *Gathering) Leave() {
 func (g *Gathering) add(l *lane, r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if len(g.requests[l]) == 0 {
+		g.lanes = append(g.lanes, l)
+	}
 	g.requests[l] = append(g.requests[l], r)
 	g.members--
 	switch {
@@ -77,9 +81,11 @@ func (g *Gathering) sendLocked() {
 		g.overdue.Stop()
 		g.overdue = nil
 	}
-	for l, requests := range g.requests {
+	for _, l := range g.lanes {
+		requests := g.requests[l]
 		g.members += len(requests) // before they are answered
 		l.sendAll(requests)
 	}
 	clear(g.requests)
+	g.lanes = nil
 }
