@@ -44,7 +44,7 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-// run runs the scenarios or the mutants that the arguments name.
+// run runs the scenarios or the simulation that the arguments name.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o, err := parse(args, stderr)
 	if errors.Is(err, flag.ErrHelp) {
@@ -56,16 +56,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	switch {
-	case o.simulate && o.mutants:
-		return runSimulatedMutants(ctx, o, stdout, stderr)
-	case o.simulate:
+	if o.simulate {
 		return runSimulation(ctx, o, self, stdout, stderr)
 	}
 	p := &plan{seed: o.seed, duration: o.duration, program: self, keep: o.keep}
-	if o.mutants {
-		return runMutants(ctx, o.only, p, stdout, stderr)
-	}
 	chosen, err := choose(o.scenarios)
 	if err != nil {
 		return err
@@ -79,11 +73,9 @@ type options struct {
 	duration  time.Duration
 	seed      uint64
 	keep      string
-	mutants   bool
 	simulate  bool
 	quorums   bool
 	permits   bool
-	only      string
 	atOnce    int
 }
 
@@ -99,8 +91,6 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"of the random numbers, which choose the faults and their times")
 	flags.StringVar(&o.keep, "keep", "violations",
 		"`folder` for the histories that show violations")
-	flags.BoolVar(&o.mutants, "mutants", false,
-		"break the library one line at a time, and show which judge notices")
 	flags.BoolVar(&o.simulate, "sim", false,
 		"simulate processes, servers and faults, from -seed on; -for counts for all")
 	flags.BoolVar(&o.quorums, "quorum", false,
@@ -108,8 +98,6 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	flags.BoolVar(&o.permits, "semaphore", false,
 		"with -sim: only runs with semaphores")
 	flags.IntVar(&o.atOnce, "at-once", 1, "how many scenarios run at a time")
-	flags.StringVar(&o.only, "only", "",
-		"with -mutants: `part` of the names of the mutants to try")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
@@ -126,12 +114,8 @@ func (o *options) check(rest []string) error {
 		return fmt.Errorf("-for is %v: at least a second is needed", o.duration)
 	case o.atOnce < 1:
 		return fmt.Errorf("-at-once is %d: at least 1 is needed", o.atOnce)
-	case o.atOnce > 1 && (o.mutants || o.simulate):
-		return errors.New("-at-once is for scenarios: -mutants and -sim choose by themselves")
-	case o.mutants && o.scenarios != "all":
-		return errors.New("-scenario and -mutants do not go together: each mutant has its scenario")
-	case !o.mutants && o.only != "":
-		return errors.New("-only is for -mutants: name scenarios with -scenario")
+	case o.atOnce > 1 && o.simulate:
+		return errors.New("-at-once is for scenarios: -sim uses all processors")
 	case o.simulate && o.scenarios != "all":
 		return errors.New("-scenario and -sim do not go together: a simulation has no scenarios")
 	case o.quorums && !o.simulate:

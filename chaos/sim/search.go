@@ -201,7 +201,7 @@ func decided(v judge.Violation) bool { return v.Judge != judge.Undecided }
 func (t *Totals) Err() error {
 	switch n := len(t.Undecided); {
 	case len(t.Failed) > 0:
-		return fmt.Errorf("%d seeds show violations: go test ./sim -run Sim -seed %d -v tells one again",
+		return fmt.Errorf("%d seeds show violations; to replay one: go test ./sim -run Story -v -seed %d",
 			len(t.Failed), t.Failed[0].Seed)
 	case n > 1+t.Runs/100:
 		return fmt.Errorf("%d of %d seeds are undecided: %v", n, t.Runs, t.Undecided)

@@ -11,7 +11,6 @@ import (
 	"go/types"
 	"io"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"strings"
@@ -27,26 +26,6 @@ func TestMutantsCompile(t *testing.T) {
 	for _, m := range mutants {
 		if err := c.compile(&m); err != nil {
 			t.Error(err)
-		}
-	}
-}
-
-// A mutant that does not compile is named, with the line that is wrong.
-func TestMutantThatDoesNotCompile(t *testing.T) {
-	c := newCompiler(t)
-	for _, test := range []struct {
-		edit edit
-		want string
-	}{
-		{edit{station, "return g.holders == 0\n", "return g.holders\n"}, "station.go:"},
-		{edit{station, "return g.holders == 0\n", "return g.holders == \n"}, "station.go:"},
-		{edit{luaToken, "if not last or", "if not last"}, luaToken},
-		{edit{luaToken, "there is no such line", ""}, luaToken},
-	} {
-		err := c.compile(&mutant{name: "of this test", edits: []edit{test.edit}})
-		if err == nil || !strings.Contains(err.Error(), `mutant "of this test": `) ||
-			!strings.Contains(err.Error(), test.want) {
-			t.Errorf("%q in place of %q: error %v", test.edit.new, test.edit.old, err)
 		}
 	}
 }
@@ -71,13 +50,13 @@ type listed struct {
 // newCompiler returns a compiler of mutants.
 func newCompiler(t *testing.T) *compiler {
 	t.Helper()
-	out, err := output(exec.CommandContext(t.Context(), "go", "list", "-export", "-deps",
-		"-json=ImportPath,Dir,GoFiles,Export", library))
+	out, err := goCommand(t.Context(), "", "list", "-export", "-deps",
+		"-json=ImportPath,Dir,GoFiles,Export", library)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &compiler{packages: make(map[string]*listed), files: token.NewFileSet()}
-	for list := json.NewDecoder(strings.NewReader(string(out))); ; {
+	for list := json.NewDecoder(strings.NewReader(out)); ; {
 		p := new(listed)
 		if err := list.Decode(p); errors.Is(err, io.EOF) {
 			break
@@ -95,7 +74,7 @@ func newCompiler(t *testing.T) *compiler {
 
 // compile returns an error that names the mutant if it does not compile.
 func (c *compiler) compile(m *mutant) error {
-	files, err := m.broken(c.source)
+	files, err := m.apply(c.source)
 	changed := make(map[string]bool) // packages, by import path
 	for name, text := range files {
 		if path.Ext(name) == ".go" {

@@ -1,0 +1,124 @@
+// Command mutants checks that the gate notices defects. It breaks the library one line at a
+// time, by go test -overlay, and runs the test that killers.txt names for that mutant.
+//
+// Usage:
+//
+//	go run ./mutants [-search] [part of a mutant's name ...]
+//
+// With -search, it replaces each killer that is missing or does not kill, and updates killers.txt.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+var (
+	search = flag.Bool("search", false, "replace killers that do not kill, and update killers.txt")
+	stale  = flag.Bool("stale", false, "only the mutants whose killers do not exist")
+)
+
+func main() {
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, flag.Args())
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "mutants:", err)
+		os.Exit(1)
+	}
+}
+
+// run checks the mutants whose names contain one of parts, or all if there are no parts.
+func run(ctx context.Context, parts []string) error {
+	r, err := loadRepo(ctx)
+	if err != nil {
+		return err
+	}
+	chosen, err := choose(r, parts)
+	if err != nil {
+		return err
+	}
+	original, err := newVariant(r, &mutant{})
+	if err != nil {
+		return err
+	}
+	defer original.remove()
+	failed := 0
+	for _, m := range chosen {
+		began := time.Now()
+		err := check(ctx, original, m)
+		switch {
+		case ctx.Err() != nil:
+			return errors.New("interrupted")
+		case err != nil:
+			failed++
+			fmt.Printf("FAIL  %s: %v\n      To replay: go run ./mutants %q\n", m.name, err, m.name)
+		default:
+			fmt.Printf("ok    %s: %s (%.0f s)\n", m.name, r.killers[m.name], time.Since(began).Seconds())
+		}
+	}
+	if failed > 0 {
+		return fmt.Errorf("%d of %d mutants were not killed", failed, len(chosen))
+	}
+	return nil
+}
+
+// choose returns the mutants that the arguments select.
+func choose(r *repo, parts []string) (chosen []*mutant, err error) {
+	for i, m := range mutants {
+		named := slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(m.name, p) })
+		if (named || len(parts) == 0) && !(*stale && r.has(r.killers[m.name])) {
+			chosen = append(chosen, &mutants[i])
+		}
+	}
+	if len(chosen) == 0 && !*stale {
+		return nil, fmt.Errorf("no mutant has any of %q in its name", parts)
+	}
+	return chosen, nil
+}
+
+// check returns nil if the recorded killer of m kills it, or if -search finds another.
+func check(ctx context.Context, original *variant, m *mutant) error {
+	r := original.repo
+	mutated, err := newVariant(r, m)
+	if err != nil {
+		return err
+	}
+	defer mutated.remove()
+	recorded := r.killers[m.name]
+	if r.has(recorded) {
+		err = kills(ctx, recorded, original, mutated, 1)
+	} else {
+		err = fmt.Errorf("the gate has no test %q; -search looks for another", recorded)
+	}
+	if err == nil || !*search || errors.Is(err, errBuild) {
+		return err
+	}
+	found, err := findKiller(ctx, m, original, mutated)
+	if err != nil {
+		return err
+	}
+	return r.record(m, found)
+}
+
+// kills returns nil if t fails with the mutant so many times in a row, and passes without it.
+func kills(ctx context.Context, t test, original, mutated *variant, times int) error {
+	for range times {
+		if err := mutated.expect(ctx, t, failed); err != nil {
+			return fmt.Errorf("with the mutant, %w", err)
+		}
+	}
+	if err := original.expect(ctx, t, passed); err != nil {
+		return fmt.Errorf("without the mutant, %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,148 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+var errBuild = errors.New("the build failed")
+
+// A variant is the library with the edits of one mutant. It builds test binaries on demand.
+type variant struct {
+	repo     *repo
+	temp     string            // has the edited files, the overlay and the binaries
+	binaries map[string]string // by the dir of the package
+}
+
+// newVariant writes the edited files of m and an overlay. The caller must call remove.
+func newVariant(r *repo, m *mutant) (*variant, error) {
+	files, err := m.apply(r.root)
+	if err != nil {
+		return nil, err
+	}
+	v := &variant{repo: r, binaries: make(map[string]string)}
+	if v.temp, err = os.MkdirTemp("", "warlock-mutant-"); err != nil {
+		return nil, err
+	}
+	replace := make(map[string]string)
+	for name, text := range files {
+		file := filepath.Join(v.temp, strconv.Itoa(len(replace)))
+		replace[filepath.Join(r.root, name)] = file
+		err = errors.Join(err, os.WriteFile(file, text, 0o666))
+	}
+	overlay, _ := json.Marshal(map[string]any{"Replace": replace}) // strings always marshal
+	if err = errors.Join(err, os.WriteFile(v.overlay(), overlay, 0o666)); err != nil {
+		v.remove()
+		return nil, err
+	}
+	return v, nil
+}
+
+func (v *variant) overlay() string { return filepath.Join(v.temp, "overlay.json") }
+
+func (v *variant) remove() { _ = os.RemoveAll(v.temp) }
+
+// apply returns the edited files of the library in root, by name.
+func (m *mutant) apply(root string) (map[string][]byte, error) {
+	files := make(map[string][]byte)
+	for _, e := range m.edits {
+		text, known := files[e.file]
+		if !known {
+			var err error
+			if text, err = os.ReadFile(filepath.Join(root, e.file)); err != nil {
+				return nil, err
+			}
+		}
+		if n := bytes.Count(text, []byte(e.old)); n != 1 {
+			return nil, fmt.Errorf("%q occurs %d times in %s, want once", e.old, n, e.file)
+		}
+		files[e.file] = bytes.Replace(text, []byte(e.old), []byte(e.new), 1)
+	}
+	return files, nil
+}
+
+// binary returns the test binary of the package in dir.
+func (v *variant) binary(ctx context.Context, dir string) (string, error) {
+	if v.binaries[dir] == "" {
+		file := filepath.Join(v.temp, fmt.Sprint(len(v.binaries), ".test"))
+		_, err := goCommand(ctx, filepath.Join(v.repo.root, dir),
+			"test", "-c", "-vet=off", "-overlay", v.overlay(), "-o", file)
+		if err != nil {
+			return "", fmt.Errorf("%w: %w", errBuild, err)
+		}
+		v.binaries[dir] = file
+	}
+	return v.binaries[dir], nil
+}
+
+// An outcome is how a test ended.
+type outcome string
+
+const (
+	passed     outcome = "passed"
+	failed     outcome = "failed"
+	skipped    outcome = "was skipped"
+	unfinished outcome = "did not start or finish" // not a kill: the machine may just be slow
+)
+
+// limits bound one run of a test.
+type limits struct {
+	timeout    time.Duration
+	cpuSeconds uint64
+}
+
+// expect runs t, and returns an error unless its outcome is want.
+func (v *variant) expect(ctx context.Context, t test, want outcome) error {
+	got, output, err := v.run(ctx, t, limits{2 * time.Minute, unix.RLIM_INFINITY})
+	if err == nil && got != want {
+		err = fmt.Errorf("%s %s\n%.2000s", t, got, output)
+	}
+	return err
+}
+
+// run runs t in a process of its own, and returns its outcome and output.
+func (v *variant) run(ctx context.Context, t test, l limits) (outcome, string, error) {
+	binary, err := v.binary(ctx, t.dir)
+	if err != nil {
+		return "", "", err
+	}
+	pattern := "^" + strings.ReplaceAll(t.name, "/", "$/^") + "$"
+	cmd := exec.CommandContext(ctx, binary,
+		"-test.v", "-test.failfast", "-test.run", pattern, "-test.timeout", l.timeout.String())
+	var output strings.Builder
+	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(v.repo.root, t.dir), &output, &output
+	cmd.Env = append(cmd.Environ(), "TMPDIR="+v.temp) // a test that is killed removes nothing
+	cmd.WaitDelay = time.Second
+	if err := cmd.Start(); err != nil {
+		return "", "", err
+	}
+	cpu := &unix.Rlimit{Cur: l.cpuSeconds, Max: l.cpuSeconds}
+	_ = unix.Prlimit(cmd.Process.Pid, unix.RLIMIT_CPU, cpu, nil) // the timeout still holds
+	_ = cmd.Wait()                                               // ProcessState has the result
+	return outcomeOf(t, cmd.ProcessState.ExitCode(), output.String()), output.String(), ctx.Err()
+}
+
+// outcomeOf interprets the exit code and the verbose output of a test binary that ran only t.
+func outcomeOf(t test, code int, output string) outcome {
+	has := func(s string) bool { return strings.Contains(output, s) }
+	switch {
+	case code < 0 || !has("=== RUN   "+t.name+"\n") || has("panic: test timed out"):
+		return unfinished
+	case code > 0:
+		return failed
+	case has("--- SKIP: " + t.name + " "):
+		return skipped
+	}
+	return passed
+}
