@@ -12,13 +12,11 @@ import (
 	"os"
 	"os/signal"
 	"strings"
-	"sync"
 	"syscall"
 	"text/tabwriter"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/term"
 
 	"github.com/warlock-go/warlock/chaos/judge"
@@ -64,19 +62,23 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	return runAll(ctx, chosen, p, o.atOnce, stdout, stderr)
+	if o.within > 0 {
+		p.lastStart = now().Add(o.within)
+		rand.Shuffle(len(chosen), func(i, j int) { chosen[i], chosen[j] = chosen[j], chosen[i] })
+	}
+	return runAll(ctx, chosen, p, stdout, stderr)
 }
 
 // options are the arguments of the command.
 type options struct {
 	scenarios string
 	duration  time.Duration
+	within    time.Duration
 	seed      uint64
 	keep      string
 	simulate  bool
 	quorums   bool
 	permits   bool
-	atOnce    int
 }
 
 // parse returns the options in args. Its error says how to correct them.
@@ -87,6 +89,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"`names` of scenarios, separated by semicolons; or all")
 	flags.DurationVar(&o.duration, "for", 20*time.Second,
 		"how long each scenario has load and faults")
+	flags.DurationVar(&o.within, "within", 0,
+		"run the scenarios in random order, and start none after this time")
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1<<32),
 		"of the random numbers, which choose the faults and their times")
 	flags.StringVar(&o.keep, "keep", "violations",
@@ -97,7 +101,6 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"with -sim: only runs whose servers are a quorum")
 	flags.BoolVar(&o.permits, "semaphore", false,
 		"with -sim: only runs with semaphores")
-	flags.IntVar(&o.atOnce, "at-once", 1, "how many scenarios run at a time")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
@@ -112,10 +115,8 @@ func (o *options) check(rest []string) error {
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -help", rest[0])
 	case o.duration < time.Second:
 		return fmt.Errorf("-for is %v: at least a second is needed", o.duration)
-	case o.atOnce < 1:
-		return fmt.Errorf("-at-once is %d: at least 1 is needed", o.atOnce)
-	case o.atOnce > 1 && o.simulate:
-		return errors.New("-at-once is for scenarios: -sim uses all processors")
+	case o.within > 0 && o.simulate:
+		return errors.New("-within is for scenarios: -for limits -sim")
 	case o.simulate && o.scenarios != "all":
 		return errors.New("-scenario and -sim do not go together: a simulation has no scenarios")
 	case o.quorums && !o.simulate:
@@ -153,48 +154,36 @@ next:
 	return chosen, nil
 }
 
-// seedLine begins the output of each command.
-const seedLine = "seed %d, %v of load each\n"
-
-// runAll runs the scenarios, so many at a time, and prints their verdicts.
-func runAll(
-	ctx context.Context, chosen []*scenario, p *plan, atOnce int, stdout, stderr io.Writer,
-) error {
-	fmt.Fprintf(stdout, seedLine, p.seed, p.duration)
-	verdicts := make([]*verdict, len(chosen))
-	var printing sync.Mutex
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(atOnce)
-	for i, sc := range chosen {
-		group.Go(func() error {
-			to := stderr
-			if atOnce > 1 { // a terminal has one line for a bar
-				to = io.Discard
-			}
-			bar, p := newBar(sc.name, p.duration, to), *p
-			p.progress = bar.show
-			v, err := sc.run(ctx, &p)
-			bar.end()
-			if err != nil {
-				return fmt.Errorf("seed %d: %w", p.seed, err)
-			}
-			printing.Lock()
-			defer printing.Unlock()
-			verdicts[i] = v
+// runAll runs the scenarios one after another, and prints their verdicts.
+func runAll(ctx context.Context, chosen []*scenario, p *plan, stdout, stderr io.Writer) error {
+	fmt.Fprintf(stdout, "seed %d, %v of load each\n", p.seed, p.duration)
+	var verdicts []*verdict
+	var failures error
+	for _, sc := range chosen {
+		if p.lastStart != 0 && now() > p.lastStart {
+			break
+		}
+		bar := newBar(sc.name, p.duration, stderr)
+		p.progress = bar.show
+		v, err := sc.run(ctx, p)
+		bar.end()
+		if errors.Is(err, errInterrupted) {
+			return err
+		}
+		if v != nil {
+			verdicts = append(verdicts, v)
 			v.report(stderr)
-			return nil
-		})
-	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	printTable(stdout, verdicts)
-	for _, v := range verdicts {
-		if !v.passed() {
-			return fmt.Errorf("not all passed with seed %d: see above, and the folder %s", p.seed, p.keep)
+		}
+		if err == nil && !v.passed() {
+			err = fmt.Errorf("scenario %s: %s", sc.name, v.state())
+		}
+		if err != nil {
+			failures = errors.Join(failures, fmt.Errorf(
+				"%w\nto replay: go run . -scenario '%s' -seed %d -for %v", err, sc.name, p.seed, p.duration))
 		}
 	}
-	return nil
+	printTable(stdout, verdicts)
+	return failures
 }
 
 // A bar shows the progress of a scenario on a terminal.
@@ -259,23 +248,13 @@ func (v *verdict) report(w io.Writer) {
 func printTable(w io.Writer, verdicts []*verdict) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, strings.Join([]string{
-		"scenario", "grants", "faults", "leases lost", "by failovers", "overlaps allowed", "updates lost, fenced",
-		"plain", "pairs in order", "crash to grant, ms", "most", "hand-off, ms", "99 %", "verdict", "",
+		"scenario", "grants", "faults", "leases lost", "by failovers", "overlaps allowed",
+		"updates lost, fenced", "plain", "verdict", "",
 	}, "\t"))
 	for _, v := range verdicts {
 		state, _, _ := strings.Cut(v.state(), ":")
-		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t\n",
-			v.Scenario, v.Grants, v.Faults, v.Lost, v.notKept(), v.Excused, v.LostFenced, v.LostPlain, v.Pairs,
-			ms(v.CrashTimes, v.CrashTimes.P50), ms(v.CrashTimes, v.CrashTimes.Max),
-			ms(v.HandOffTimes, v.HandOffTimes.P50), ms(v.HandOffTimes, v.HandOffTimes.P99), state)
+		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\t%d\t%d\t%d\t%s\t\n", v.Scenario, v.Grants, v.Faults,
+			v.Lost, v.notKept(), v.Excused, v.LostFenced, v.LostPlain, state)
 	}
 	_ = t.Flush() // fails only if w does
-}
-
-// ms returns d in milliseconds, or "-" if t has no samples.
-func ms(t times, d time.Duration) string {
-	if t.N == 0 {
-		return "-"
-	}
-	return fmt.Sprintf("%.1f", float64(d)/float64(time.Millisecond))
 }

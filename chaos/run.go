@@ -25,11 +25,12 @@ var lockKeys = []string{prefix + "a", prefix + "b", prefix + "c", prefix + "d"}
 
 // A plan says how to run a scenario.
 type plan struct {
-	seed     uint64
-	duration time.Duration // of load and faults
-	program  string        // what the workers run
-	keep     string        // folder for the histories that show violations; empty: none is kept
-	progress func(what string, grants int)
+	seed      uint64
+	duration  time.Duration // of load and faults
+	lastStart judge.Instant // no scenario starts later; 0: no limit
+	program   string        // what the workers run
+	keep      string        // folder for the histories that show violations; empty: none is kept
+	progress  func(what string, grants int)
 }
 
 var errInterrupted = errors.New("interrupted")
@@ -84,9 +85,8 @@ func newScenarioRun(ctx context.Context, t *testbed, sc *scenario, p *plan) *sce
 		rng:   rand.New(rand.NewPCG(p.seed, name.Sum64())),
 		store: newStore(len(lockKeys)),
 		recorder: judge.NewRecorder(&judge.History{
-			TTL: ttl, Keys: lockKeys, Goroutines: goroutines, LineDelay: sc.lineDelay,
-			PublishCounts: sc.backend != sentinel && sc.backend != cluster,
-			Servers:       quorumSize(sc.backend), Began: now(), Permits: sc.load.Permits,
+			TTL: ttl, Keys: lockKeys, Goroutines: goroutines,
+			Servers: quorumSize(sc.backend), Began: now(),
 		}),
 	}
 }
@@ -97,12 +97,6 @@ func (r *scenarioRun) setUp() {
 	r.unwatch = watchClock(r.recorder)
 	r.Cleanup(r.unwatch)
 	r.backend = newBackend(r.testbed, r.scenario.backend)
-	if quorumSize(r.backend.kind) > 0 {
-		r.recorder.Fault(&judge.Fault{
-			Name: "new servers", Start: now(), End: now().Add(firstQuarantine), Key: judge.AllKeys,
-			Effects: judge.DelaysMessages,
-		})
-	}
 	r.network = newNetwork(r.testbed, workerCount, r.backend.dialable())
 	for slot := range workerCount {
 		if r.lineDelay > 0 {

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
-
 	"github.com/warlock-go/warlock/chaos/judge"
 )
 
@@ -19,48 +17,29 @@ import (
 // judges found, and figures.
 type verdict struct {
 	*judge.Report
-	Scenario     string
-	Faults       int
-	Stale        int // how many requests the store refused
-	LostFenced   int // how many updates with fencing the store lost
-	LostPlain    int // how many updates without fencing the store lost
-	ToKeep       int // how many leases were held when a master was killed
-	NotKept      int // how many of these its successor did not have
-	CrashTimes   times
-	HandOffTimes times
-	Invalid      string // why the run proves nothing; empty: it does
-	Took         time.Duration
+	Scenario   string
+	Faults     int
+	Stale      int    // how many requests the store refused
+	LostFenced int    // how many updates with fencing the store lost
+	LostPlain  int    // how many updates without fencing the store lost
+	ToKeep     int    // how many leases were held when a master was killed
+	NotKept    int    // how many of these its successor did not have
+	Invalid    string // why the run proves nothing; empty: it does
+	Took       time.Duration
 
 	history *judge.History
-}
-
-// times are percentiles of how long something took.
-type times struct {
-	N             int
-	P50, P99, Max time.Duration
-}
-
-func timesOf(ds []time.Duration) times {
-	h := hdrhistogram.New(1, int64(time.Hour/time.Microsecond), 3)
-	for _, d := range ds {
-		_ = h.RecordValue(max(1, d.Microseconds())) // never out of range
-	}
-	at := func(q float64) time.Duration {
-		return time.Duration(h.ValueAtQuantile(q)) * time.Microsecond
-	}
-	return times{N: len(ds), P50: at(50), P99: at(99), Max: at(100)}
 }
 
 // passed reports whether the run proves something, and no judge found anything.
 func (v *verdict) passed() bool { return v.Invalid == "" && len(v.Violations) == 0 }
 
-// judge asks all judges. left are the violations that were found at the end.
+// judge checks safety only, because timing depends on the machine.
+// left are the violations that were found at the end.
 func (r *scenarioRun) judge(left []judge.Violation) *verdict {
 	h := r.recorder.History()
 	v := &verdict{
-		Report: judge.Judge(h), Scenario: r.name, Faults: r.faultsMade, history: h,
+		Report: judge.Safety(h), Scenario: r.name, Faults: r.faultsMade, history: h,
 	}
-	v.CrashTimes, v.HandOffTimes = timesOf(v.Crashes), timesOf(v.HandOffs)
 	v.judgeStore(r.store, len(r.scenario.faults) == 0)
 	v.judgeSuccessions(r.successions, r.load.Replicas)
 	v.Violations = slices.Concat(v.Violations, r.workers.violations(), left)

@@ -18,7 +18,7 @@ import (
 // workers are the worker processes of a run, one in each slot.
 type workers struct {
 	testbed  *testbed
-	program  string // what the processes run: this program, or a mutant
+	program  string // what the processes run: this program
 	recorder *judge.Recorder
 	newJob   func(process, slot int) *job
 	running  []*workerProcess // by slot

@@ -5,11 +5,6 @@ import (
 	"time"
 )
 
-// slowHandOff is longer than a hand-off takes if a message tells the waiter, on
-// lines without delay. It is shorter than most hand-offs take if the waiter must
-// ask: that takes up to a third of the ttl.
-const slowHandOff = 75 * time.Millisecond
-
 // firstWait is how many round trips a new client makes before it hears of grants,
 // and has asked for earlier grants: to connect, to greet, to subscribe, and to ask.
 const firstWait = 4
@@ -23,66 +18,35 @@ const punctualHandOff = 10 * time.Millisecond
 // for a probe, and pauses for up to 4 s.
 const silence = 20 * time.Second
 
-// wellBetween reports whether nothing was wrong from a to b, and is not felt any
-// more. Where all is punctual, a subscription may feel a fault for long.
+// wellBetween reports whether nothing was wrong from a to b, and is not felt any more.
 func (h *History) wellBetween(a, b Instant) bool {
-	if h.Punctual && h.excusedAnywhere(delaysGrants|LosesMessages, a.Add(-silence), b) {
-		return false
-	}
 	return !h.excusedAnywhere(anyTrouble|LosesMessages|HitsMinority, a-h.aftermath(), b)
 }
 
-// judgeHandOffs finds that too many waiters were not told of their grants. It
-// also returns how long each hand-off took.
-func judgeHandOffs(h *History) (found []Violation, took []time.Duration) {
+// notifiedBetween is wellBetween, and also requires that all subscriptions have recovered.
+func (h *History) notifiedBetween(a, b Instant) bool {
+	return h.wellBetween(a, b) && !h.excusedAnywhere(delaysGrants|LosesMessages, a.Add(-silence), b)
+}
+
+// judgeHandOffs finds waiters that were not notified of their grants.
+func judgeHandOffs(h *History) []Violation {
 	f := &Findings{Judge: "hand-off"}
-	var all []handOff
+	limit := punctualHandOff + h.roundTrips(firstWait)
 	for key := range h.Keys {
-		all = append(all, h.handOffs(key)...)
-	}
-	limit, allowed := slowHandOff+firstWait*2*h.LineDelay, 2+len(all)/50
-	if h.Punctual {
-		limit, allowed = punctualHandOff, 0
-	}
-	slow := 0
-	for _, one := range all {
-		took = append(took, one.took)
-		if one.took-one.confirming > limit {
-			slow++
+		for _, took := range h.handOffs(key) {
+			if took > limit {
+				f.Add(key, "a hand-off took %v, longer than %v", took, limit)
+			}
 		}
 	}
-	if slow > allowed {
-		f.Add(AllKeys, "%d of %d hand-offs took longer than %v", slow, len(took), limit)
-	}
-	return f.Violations, took
-}
-
-// A handOff is how long a waiter took to get a lock that was released.
-type handOff struct {
-	took       time.Duration
-	confirming time.Duration // of that, for the answer to the waiter's last request
-}
-
-// confirming returns how long o waited for its grant by a request that it sent after the release.
-// With WithReplicas each waiter makes one. Its time is the machine's, and does not show whether
-// the waiter was told.
-func (h *History) confirming(o *Op, released Instant) time.Duration {
-	if h.Punctual || h.Servers > 0 {
-		return 0
-	}
-	for _, q := range h.Requests {
-		if q.ID == o.ID && q.Script == Acquire && q.Answer == Yes && q.Sent >= released {
-			return q.Replied.Since(q.Sent)
-		}
-	}
-	return 0
+	return f.Violations
 }
 
 // handOffs returns how long the hand-offs of a key took: from the answer to the
 // release of a writer to the return of the next op, which had queued before. It
 // leaves out hand-offs near a fault, locks that stay taken for MinHold, and keys with loose
 // permits: of these no ID is known, so nor is their place among the arrivals.
-func (h *History) handOffs(key int) (all []handOff) {
+func (h *History) handOffs(key int) (took []time.Duration) {
 	if slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Loose }) {
 		return nil
 	}
@@ -95,11 +59,11 @@ func (h *History) handOffs(key int) (all []handOff) {
 		q := released[as[i-1].op.ID]
 		handedOff := q.sent != 0 && q.sent >= b.refused && q.replied <= b.op.Granted &&
 			!h.heldInPart(key, q.sent, b.op.Granted) && h.lingersUntil(key, b.op.Granted) < q.sent
-		if handedOff && h.wellBetween(q.sent, b.op.Granted) {
-			all = append(all, handOff{b.op.Granted.Since(q.replied), h.confirming(b.op, q.sent)})
+		if handedOff && h.notifiedBetween(q.sent, b.op.Granted) {
+			took = append(took, b.op.Granted.Since(q.replied))
 		}
 	}
-	return all
+	return took
 }
 
 // A release is the release of a lease, once a majority of the servers have answered it.

@@ -28,12 +28,8 @@ type History struct {
 	// LineDelay is how long a message takes between a process and its farthest server,
 	// if nothing is wrong. 0: no time.
 	LineDelay time.Duration
-	// PublishCounts says that the library learns from PUBLISH which waiters are
-	// dead. That is so without Sentinel and Cluster.
-	PublishCounts bool
-	// Punctual says that nothing takes time but messages, and that a message takes
-	// less than a millisecond unless something is wrong.
-	Punctual bool
+	// ReplicaLag is the longest time that a request waits for replicas, if nothing is wrong.
+	ReplicaLag time.Duration
 	// Servers is how many servers keep each lock, by majority. 0: one server keeps it.
 	Servers   int
 	Permits   int // the limit of all semaphores; 0: they differ, or there are none
@@ -202,6 +198,14 @@ type Process struct {
 type Options struct {
 	MinHold, MaxWait time.Duration // 0: none
 	Observed         bool          // the locks have an Observer, which notes events
+}
+
+// punctual reports whether a request takes less than a millisecond, if nothing is wrong.
+func (h *History) punctual() bool { return h.LineDelay == 0 && h.ReplicaLag == 0 }
+
+// roundTrips returns how much longer n requests take than in a punctual history.
+func (h *History) roundTrips(n time.Duration) time.Duration {
+	return n * (2*h.LineDelay + h.ReplicaLag)
 }
 
 // prepare sorts the history, and works out what the judges need.

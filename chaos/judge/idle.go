@@ -58,11 +58,6 @@ func (h *History) gaps(key int) (gaps []gap) {
 	return gaps
 }
 
-// hasPermits reports whether ops ask for permits of a key.
-func (h *History) hasPermits(key int) bool {
-	return slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Limit > 0 })
-}
-
 // onlyPermits returns the limit of the semaphores on a key; 0: they differ, or the key has other
 // locks too.
 func (h *History) onlyPermits(key int) (limit int) {
@@ -127,7 +122,7 @@ func judgeIdle(h *History) []Violation {
 			begin, end := g.from-h.aftermath(), g.op.Granted
 			idle := end.Since(h.writableFrom(g.from, end))
 			limit := h.TTL / 2
-			if h.Punctual && !g.lingered && h.wellBetween(g.from, end) {
+			if h.punctual() && !g.lingered && h.notifiedBetween(g.from, end) {
 				limit = punctualHandOff
 			}
 			if h.excusedAnywhere(HitsMinorities, begin, end) {
@@ -235,8 +230,8 @@ func (h *History) deafDeaths(key int, a, b Instant) int {
 
 // judgeCrashes finds dead holders whose lock was granted too late: more than a
 // ttl and crashSlack after the death. It judges only if an op waited by then
-// and nothing else was wrong. It also returns how long each lock took.
-func judgeCrashes(h *History) (found []Violation, took []time.Duration) {
+// and nothing else was wrong.
+func judgeCrashes(h *History) []Violation {
 	f := &Findings{Judge: "crash"}
 	for key := range h.Keys {
 		for _, g := range h.gaps(key) {
@@ -247,17 +242,13 @@ func judgeCrashes(h *History) (found []Violation, took []time.Duration) {
 				h.excused(g.op.Slot, StopsProcess, g.from, g.op.Granted) {
 				continue
 			}
-			took = append(took, g.length())
 			// An extended lease lives on for longer than a ttl.
 			limit := max(h.TTL, h.expiry(g.last).Since(g.from)) + crashSlack
-			if !h.PublishCounts { // the first of the dead waiters may have been granted the lock
-				limit += h.TTL
-			}
 			limit += time.Duration(h.deafDeaths(key, g.from, g.op.Granted)) * h.TTL
 			if g.length() > limit {
 				f.Add(key, "%v passed from the death of %s to %s", g.length(), g.last, g.op)
 			}
 		}
 	}
-	return f.Violations, took
+	return f.Violations
 }

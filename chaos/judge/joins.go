@@ -13,7 +13,7 @@ const lastJoin = 15 * time.Millisecond
 // readers for which their process asked Redis.
 func judgeJoins(h *History) []Violation {
 	f := &Findings{Judge: "joins"}
-	if !h.Punctual { // a process may hear of the writer late
+	if !h.punctual() { // a process may hear of the writer late
 		return nil
 	}
 	for key := range h.Keys {
@@ -25,7 +25,7 @@ func judgeJoins(h *History) []Violation {
 			for _, r := range grants {
 				joined := r.Read && r.Process != w.op.Process && h.firstGranted[r.ID] < r.Called
 				passed := r.Called > w.refused.Add(lastJoin) && r.Granted < w.op.Granted
-				if joined && passed && h.wellBetween(w.refused, r.Granted) {
+				if joined && passed && h.notifiedBetween(w.refused, r.Granted) {
 					f.Add(key, "%s was let in although %s had waited for %v when it came",
 						r, w.op, r.Called.Since(w.refused))
 				}

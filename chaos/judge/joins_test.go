@@ -1,12 +1,14 @@
 package judge
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // reads lets process 0 read from 1 to 200. A writer of process 1 calls at 10,
 // and waits for the end of that. A second reader of process 0 calls at called,
 // and joins the first.
 func (b *builder) reads(called int) {
-	b.Punctual = true
 	first := b.holds(0, 0, 1, 200, 10)
 	b.holds(1, 10, 201, 210, 30)
 	b.joins(b.holds(0, called, called+1, 150, 10), first)
@@ -22,9 +24,9 @@ var joined = map[string]madeUp{
 		h.reads(100)
 		h.suffers(DelaysMessages, everywhere, AllKeys, 20, 21)
 	}, nil},
-	"the same, where processes may be late": {func(h *builder) {
+	"the same, on slow lines": {func(h *builder) {
 		h.reads(100)
-		h.Punctual = false
+		h.LineDelay = time.Millisecond
 	}, nil},
 	"a reader that is let in before its process must know of the writer": {func(h *builder) {
 		h.reads(20)
@@ -33,7 +35,6 @@ var joined = map[string]madeUp{
 		h.reads(5)
 	}, nil},
 	"a reader that waited together with one that came before the writer": {func(h *builder) {
-		h.Punctual = true
 		h.holds(2, 0, 1, 100, 10)
 		first := h.holds(0, 5, 101, 200, 20)
 		h.holds(1, 10, 201, 210, 30)

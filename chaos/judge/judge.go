@@ -1,8 +1,8 @@
 // Package judge finds broken promises of warlock in the history of a run.
 //
 // A run notes what its processes do in a [History], for example with a
-// [Recorder]. [Judge] then asks each judge about it. A judge knows nothing of
-// where the history comes from: from real processes, or from a simulation.
+// [Recorder]. [Safety] checks what must hold at any speed, and is for real processes.
+// [Judge] also checks timing and order, and is for the simulation.
 package judge
 
 import (
@@ -31,16 +31,13 @@ func (f *Findings) Add(key int, format string, args ...any) {
 
 // A Report says what the judges found in a history.
 type Report struct {
-	Grants   int
-	Kinds    map[string]int // grants by kind of lock; see Reading
-	Relocks  int            // grants of a lease that the process may have retained
-	Lost     int            // leases that were lost
-	Excused  int            // overlaps that the loss of a lease by servers excuses
-	Pairs    int            // pairs of ops whose order was judged
-	Crashes  []time.Duration
-	HandOffs []time.Duration
+	Grants  int
+	Kinds   map[string]int // grants by kind of lock; see Reading
+	Relocks int            // grants of a lease that the process may have retained
+	Lost    int            // leases that were lost
+	Excused int            // overlaps that the loss of a lease by servers excuses
 	// LongestIdle is the longest time for which no op held a lock although one
-	// waited, whatever the cause.
+	// waited, whatever the cause. Safety leaves it 0.
 	LongestIdle time.Duration
 	Violations  []Violation
 }
@@ -49,27 +46,32 @@ type Report struct {
 // readers.
 const Reading = ", read"
 
-// Judge asks all judges about h. Nothing else may use h meanwhile.
-func Judge(h *History) *Report {
+// Safety checks holders, tokens and errors. A slow machine cannot cause what it finds.
+// Nothing else may use h meanwhile.
+func Safety(h *History) *Report {
 	h.prepare()
 	r := &Report{Kinds: make(map[string]int)}
 	r.count(h)
 	overlaps, excused := judgeOverlap(h)
-	order, pairs := judgeOrder(h)
-	turns, pairsOfTurns := judgeTurns(h)
-	crashes, toGrant := judgeCrashes(h)
-	slow, handOffs := judgeHandOffs(h)
-	r.Excused, r.Pairs = excused, pairs+pairsOfTurns
-	r.Crashes, r.HandOffs = toGrant, handOffs
+	r.Excused = excused
+	r.Violations = slices.Concat(judgeModel(h, manySteps), overlaps, judgeBelief(h),
+		judgeTokens(h), judgeRevived(h), judgeCalls(h))
+	return r
+}
+
+// Judge runs all judges. h must come from virtual time, in which only messages take time.
+// Nothing else may use h meanwhile.
+func Judge(h *History) *Report {
+	r := Safety(h)
 	for key := range h.Keys {
 		for _, g := range h.gaps(key) {
 			r.LongestIdle = max(r.LongestIdle, g.length())
 		}
 	}
-	r.Violations = slices.Concat(judgeModel(h), overlaps, judgeBelief(h), judgeTokens(h),
-		judgeEarly(h), judgeRevived(h), judgeLost(h), order, turns, judgeIdle(h), crashes, slow,
-		judgeTries(h), judgeRecalls(h), judgeBreaks(h), judgeCalls(h), judgeMinHold(h),
-		judgeMaxWait(h), judgeEvents(h), judgeJoins(h), judgeBare(h))
+	r.Violations = slices.Concat(r.Violations, judgeEarly(h), judgeLost(h), judgeOrder(h),
+		judgeTurns(h), judgeIdle(h), judgeCrashes(h), judgeHandOffs(h), judgeTries(h),
+		judgeRecalls(h), judgeBreaks(h), judgeMinHold(h), judgeMaxWait(h), judgeEvents(h),
+		judgeJoins(h), judgeBare(h))
 	return r
 }
 

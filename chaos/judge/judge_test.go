@@ -3,10 +3,7 @@ package judge
 import (
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 )
@@ -22,7 +19,7 @@ type builder struct{ *History }
 
 func newBuilder() *builder {
 	b := &builder{&History{
-		TTL: time.Second, Keys: []string{"a", "b", "c", "d"}, Goroutines: 4, PublishCounts: true,
+		TTL: time.Second, Keys: []string{"a", "b", "c", "d"}, Goroutines: 4,
 	}}
 	for slot := range slots {
 		b.Processes = append(b.Processes, Process{Slot: slot})
@@ -124,12 +121,20 @@ func (b *builder) retains(o *Op, released int) {
 // recalls lets process 0 retain the lock, and give it back to process 1 when that
 // asks, so many times. Process 0 asks again so many ms later.
 func (b *builder) recalls(times, later int) {
-	b.Punctual = true
 	for i := range times {
 		start := 100 * i
 		b.retains(b.holds(0, start, start+1, start+10, int64(10*i+1)), start+20)
 		b.holds(1, start+19, start+21, start+23, int64(10*i+2))
 		b.retains(b.holds(0, start+20+later, start+24+later, start+26+later, int64(10*i+3)), start+60)
+	}
+}
+
+// slowHandOff has one hand-off, with a line delay and a replica's lag. All are in milliseconds.
+func slowHandOff(delay, lag time.Duration, took int) func(*builder) {
+	return func(h *builder) {
+		h.LineDelay, h.ReplicaLag = delay*time.Millisecond, lag*time.Millisecond
+		h.holds(0, 0, 1, 100, 1)
+		h.holds(1, 5, 101+took, 300, 2)
 	}
 }
 
@@ -285,7 +290,7 @@ var histories = map[string]madeUp{
 	}, nil},
 	"a reader let in beside a writer": {func(h *builder) {
 		a := h.holds(0, 0, 1, 10, 10)
-		h.holds(1, 5, 22, 60, 20)
+		h.holds(1, 5, 12, 60, 20)
 		b := h.holds(0, 30, 31, 50, 10)
 		h.joins(b, a)
 	}, []string{"model", "overlap"}},
@@ -332,8 +337,8 @@ var histories = map[string]madeUp{
 	}, []string{"order"}},
 	"a process that passes another, which did not ask in time": {func(h *builder) {
 		h.holds(0, 0, 1, 950, 10)
-		h.holds(1, 5, 1060, 0, 20)
-		h.holds(2, 20, 951, 959, 15)
+		h.holds(1, 5, 1010, 0, 20)
+		h.holds(2, 20, 951, 1009, 15)
 	}, nil},
 	"a holder that ignores its deadline": {func(h *builder) {
 		o := h.holds(0, 0, 1, 50, 10)
@@ -350,9 +355,10 @@ var histories = map[string]madeUp{
 		h.holds(0, 5, 170, 180, 20)
 		h.holds(0, 100, 151, 160, 15)
 	}, []string{"turns"}},
-	"an idle lock": {func(h *builder) {
+	"an idle lock, though only messages were lost": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 600, 610, 20)
+		h.suffers(LosesMessages, everywhere, AllKeys, 40, 60)
 	}, []string{"idle"}},
 	"an idle lock, as the server refused to write": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
@@ -414,27 +420,14 @@ var histories = map[string]madeUp{
 		h.tries(1, 20, 22)
 	}, nil},
 	"a try that is refused a lock nobody wants": {func(h *builder) {
-		h.Punctual = true
 		h.holds(0, 0, 1, 50, 10)
 		h.tries(1, 60, 110)
-	}, []string{"tries"}},
-	"a few tries that are refused a lock nobody wants, of real processes": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		h.tries(1, 60, 110)
-	}, nil},
-	"many tries that are refused a lock nobody wants": {func(h *builder) {
-		h.holds(0, 0, 1, 50, 10)
-		for i := range 4 {
-			h.tries(1, 60+300*i, 110+300*i)
-		}
 	}, []string{"tries"}},
 	"a try that ended with its context": {func(h *builder) {
-		h.Punctual = true
 		h.holds(0, 0, 1, 50, 10)
 		h.tries(1, 60, 110).GaveUp = true
 	}, nil},
 	"a try that is refused, and the holder's answer was lost": {func(h *builder) {
-		h.Punctual = true
 		h.holds(0, 0, 1, 50, 10)
 		h.tries(1, 60, 110)
 		h.suffers(LosesMessages, 0, AllKeys, 55, 65)
@@ -464,28 +457,10 @@ var histories = map[string]madeUp{
 		h.retains(first, 700)
 		h.Breaks = []Break{{Process: 0, At: at(100)}}
 	}, nil},
-	"waiters whose grants are confirmed slowly":        {confirms(2), nil},
-	"waiters that find their grants by a late request": {confirms(90), []string{"hand-off"}},
-	"waiters that are not told": {func(h *builder) {
-		h.holds(0, 0, 1, 100, 1)
-		for i := range 4 {
-			h.holds(1+i, 100*i, 200+200*i, 300+200*i, int64(2+i))
-		}
-	}, []string{"hand-off"}},
-	"waiters that are not told on slow lines": {func(h *builder) {
-		h.LineDelay = 3 * time.Millisecond // 99 ms are allowed
-		h.holds(0, 0, 1, 100, 1)
-		for i := range 4 {
-			h.holds(1+i, 100*i, 201+200*i, 300+200*i, int64(2+i))
-		}
-	}, []string{"hand-off"}},
-	"waiters that are told on slow lines": {func(h *builder) {
-		h.LineDelay = 4 * time.Millisecond // 107 ms are allowed
-		h.holds(0, 0, 1, 100, 1)
-		for i := range 4 {
-			h.holds(1+i, 100*i, 201+200*i, 300+200*i, int64(2+i))
-		}
-	}, nil},
+	"a waiter that is notified on slow lines":     {slowHandOff(3, 0, 34), nil},
+	"a waiter that is not notified on slow lines": {slowHandOff(3, 0, 35), []string{"hand-off"}},
+	"a waiter that waits for a replica":           {slowHandOff(0, 4, 26), nil},
+	"a waiter that waits for longer":              {slowHandOff(0, 4, 27), []string{"hand-off"}},
 	"waiters that are not told, as messages are lost": {func(h *builder) {
 		h.holds(0, 0, 1, 100, 1)
 		for i := range 4 {
@@ -617,48 +592,42 @@ var histories = map[string]madeUp{
 		h.holds(1, 5, 45, 46, 30)
 		h.suffers(MayLoseData, everywhere, 0, 40, 41)
 	}, nil},
-	"a lock idle for 11 ms": {func(h *builder) {
+	"a lock idle for 11 ms on slow lines": {func(h *builder) {
+		h.LineDelay = time.Millisecond
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 61, 70, 20)
 	}, nil},
-	"a lock idle for 11 ms where all is punctual": {func(h *builder) {
-		h.Punctual = true
+	"a lock idle for 11 ms": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 62, 70, 20) // the release was answered at 51
 	}, []string{"hand-off", "idle"}},
-	"a lock idle for 9 ms where all is punctual": {func(h *builder) {
-		h.Punctual = true
+	"a lock idle for 9 ms": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 59, 70, 20)
 	}, nil},
-	"a lock idle for 11 ms in a fault where all is punctual": {func(h *builder) {
-		h.Punctual = true
+	"a lock idle for 11 ms in a fault": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 5, 62, 70, 20)
 		h.suffers(LosesMessages, 1, AllKeys, 45, 55)
 	}, nil},
 	"a lock idle for 11 ms while a subscription may be silent": {func(h *builder) {
-		h.Punctual = true
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 19_990, 19_991, 20_000, 20)
 		h.holds(2, 19_995, 20_012, 20_020, 30)
 		h.suffers(LosesMessages, 1, AllKeys, 60, 70)
 	}, nil},
 	"a lock idle for 11 ms when no subscription can be silent any more": {func(h *builder) {
-		h.Punctual = true
 		h.holds(0, 0, 1, 50, 10)
 		h.holds(1, 20_190, 20_191, 20_200, 20)
 		h.holds(2, 20_195, 20_212, 20_220, 30)
 		h.suffers(LosesMessages, 1, AllKeys, 60, 70)
 	}, []string{"hand-off", "idle"}},
 	"a lock idle while an op of the process has not unlocked a lost lease": {func(h *builder) {
-		h.Punctual = true
 		o := h.holds(0, 0, 1, 0, 10)
 		o.Lost, o.Limited, o.UnlockCalled, o.Unlocked = at(1000), true, at(1100), at(1101)
 		h.asks(h.holds(0, 20, 1102, 1110, 20), Acquire, 900, No)
 	}, nil},
 	"the same, and the op that waits is of another process": {func(h *builder) {
-		h.Punctual = true
 		o := h.holds(0, 0, 1, 0, 10)
 		o.Lost, o.Limited, o.UnlockCalled, o.Unlocked = at(1000), true, at(1100), at(1101)
 		h.asks(h.holds(1, 20, 1102, 1110, 20), Acquire, 900, No)
@@ -687,6 +656,8 @@ var histories = map[string]madeUp{
 // finds what a fault excuses.
 func TestJudges(t *testing.T) { testJudges(t, histories) }
 
+var safetyJudges = []string{"model", "overlap", "belief", "tokens", "revived", "calls"}
+
 func testJudges(t *testing.T, histories map[string]madeUp) {
 	for name, c := range histories {
 		t.Run(name, func(t *testing.T) {
@@ -700,77 +671,12 @@ func testJudges(t *testing.T, histories map[string]madeUp) {
 			if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, c.found) {
 				t.Errorf("found by %q, want %q:\n%v", got, c.found, r.Violations)
 			}
+			for _, x := range Safety(h.History).Violations {
+				if !slices.Contains(safetyJudges, x.Judge) {
+					t.Errorf("Safety reports %v, which a slow machine can cause", x)
+				}
+			}
 		})
-	}
-}
-
-// A report counts what is no violation.
-func TestFigures(t *testing.T) {
-	h := newBuilder()
-	h.holds(0, 0, 1, 0, 10)
-	h.Processes[0].Ended = at(30)
-	h.suffers(StopsProcess|KillsProcess, 0, AllKeys, 30, 40)
-	h.asks(h.holds(1, 5, 1020, 2900, 20), Acquire, 900, No)
-	h.asks(h.Ops[1], Renew, 1950, Yes)
-	h.suffers(MayLoseData, everywhere, 0, 2700, 2701)
-	h.holds(2, 2720, 2721, 2950, 30)
-	h.holds(3, 2730, 2952, 2960, 40).Read = true
-	r := Judge(h.History)
-	if len(r.Violations) > 0 {
-		t.Errorf("violations: %v", r.Violations)
-	}
-	if r.Grants != 4 || r.Kinds["Mutex"] != 3 || r.Kinds["Mutex"+Reading] != 1 {
-		t.Errorf("%d grants, %v", r.Grants, r.Kinds)
-	}
-	if r.Excused != 1 || r.Pairs == 0 {
-		t.Errorf("%d overlaps excused, %d pairs in order", r.Excused, r.Pairs)
-	}
-	if want := []time.Duration{990 * time.Millisecond}; !slices.Equal(r.Crashes, want) {
-		t.Errorf("from crash to grant: %v, want %v", r.Crashes, want)
-	}
-}
-
-// A Recorder keeps the last record of an op, and all its lease checks.
-func TestRecorder(t *testing.T) {
-	r := NewRecorder(&History{TTL: time.Second, Keys: []string{"a"}})
-	number := r.Start(3, at(0))
-	checks := []LeaseCheck{{}, {At: at(2)}, {At: at(2)}, {At: at(4)}}
-	for _, c := range checks { // each record is of a new Op, as from another process
-		r.Op(&Op{Process: number, Number: 1, Granted: at(1), Checked: c})
-	}
-	r.End(number, at(5))
-	r.End(number, at(6))
-	h := r.History()
-	if len(h.Ops) != 1 || r.Grants() != 1 {
-		t.Fatalf("%d ops, %d grants; want 1 of each", len(h.Ops), r.Grants())
-	}
-	want := []LeaseCheck{{At: at(2)}, {At: at(4)}}
-	if o := h.Ops[0]; o.Checked != want[1] || !slices.Equal(o.Checks, want) {
-		t.Errorf("last check %v of %v, want the last of %v", o.Checked, o.Checks, want)
-	}
-	if p := h.Processes[number]; p.Slot != 3 || p.Ended != at(5) {
-		t.Errorf("process %+v, want slot 3 and its first end", p)
-	}
-}
-
-// Draw writes a page with the ops and the faults.
-func TestDraw(t *testing.T) {
-	h := newBuilder()
-	h.holds(0, 0, 1, 50, 10)
-	h.suffers(DelaysMessages, everywhere, AllKeys, 20, 30)
-	Judge(h.History)
-	file := filepath.Join(t.TempDir(), "page.html")
-	if err := h.Draw(0, file); err != nil {
-		t.Fatal(err)
-	}
-	page, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"lock: writer 0/0, token 10", "unlock: writer 0/0", "workers []"} {
-		if !strings.Contains(string(page), want) {
-			t.Errorf("the page does not have %q", want)
-		}
 	}
 }
 
@@ -784,18 +690,7 @@ func TestUndecided(t *testing.T) {
 	h.holds(0, 0, 110, 190, 60)
 	h.holds(1, 0, 110, 190, 70)
 	h.prepare()
-	if found := judgeModel(h.History); len(found) != 1 || found[0].Judge != Undecided {
+	if found := judgeModel(h.History, 1000); len(found) != 1 || found[0].Judge != Undecided {
 		t.Errorf("found %v, want that it is undecided", found)
-	}
-}
-
-// confirms has each waiter ask so many ms after a release, and hold 100 ms after it.
-func confirms(after int) func(*builder) {
-	return func(h *builder) {
-		h.holds(0, 0, 1, 100, 1)
-		for i := range 4 {
-			o := h.holds(1+i, 100*i, 200+200*i, 300+200*i, int64(2+i))
-			h.asks(o, Acquire, 100+200*i+after, Yes).Replied = o.Granted
-		}
 	}
 }

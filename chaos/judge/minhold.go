@@ -75,7 +75,7 @@ func (h *History) acquiredAfter(o *Op) (at Instant) {
 	switch {
 	case h.excused(o.Slot, StopsProcess, o.Called, o.Granted): // its clock may have stood still
 		return 0
-	case h.Punctual && !o.Many: // no time passes from its grant to its return
+	case h.punctual() && !o.Many: // no time passes from its grant to its return
 		return o.Granted
 	}
 	at, won := o.Called, h.wonBy(o)

@@ -27,6 +27,9 @@ import (
 // holder has an earliest end. A call that locks without an answer may have been
 // granted the lock and given it back at any time. The model leaves it out, as
 // no later call becomes possible or impossible by it.
+//
+// Permits share a key as readers do, up to the highest limit that any op has for it. A permit has
+// no unlocking call, because its release may go on in the background: it has an earliest end.
 
 // A holder is an op that holds in a state.
 type holder struct {
@@ -50,6 +53,7 @@ type call struct {
 	late    bool    // others may hold: see History.late and History.splitOff
 	split   bool    // another server may have granted the same token: see History.splitOff
 	ends    Instant // of a locking call: its lease may end by itself from then on
+	limit   int     // of a permit: how many may be held at once
 	lossy   bool    // of an unlocking call: servers may have lost the lease unnoticed
 }
 
@@ -77,14 +81,17 @@ func (s *state) step(c *call) (bool, any) {
 
 func (s *state) lock(c *call) (bool, any) {
 	now, rises := max(s.now, c.called), c.Token > s.token
-	if c.Read { // another reader's call with a higher token may not have returned yet
+	if c.sharing() > 0 { // another sharer's call with a higher token may not have returned yet
 		rises = c.Token > s.writer || c.joined
 	}
-	stays := func(h holder) bool { return c.late || c.Read && h.op.Read }
+	stays := func(h holder) bool { return c.late || c.shares(h.op) }
 	for _, h := range s.holders {
 		if !stays(h) {
 			now = max(now, h.ends)
 		}
+	}
+	if c.limit > 0 && !c.late {
+		now = max(now, s.permitFree(c.limit))
 	}
 	if now > c.Granted || !rises && !c.late {
 		return false, nil
@@ -94,15 +101,28 @@ func (s *state) lock(c *call) (bool, any) {
 		next.token = max(s.token, c.Token)
 	}
 	for _, h := range s.holders {
-		if stays(h) {
+		if stays(h) && (h.op.Limit == 0 || h.ends > now) {
 			next.holders = append(next.holders, h)
 		}
 	}
 	next.holders = append(next.holders, holder{c.Op, c.ends})
-	if !c.Read && !c.split {
+	if c.sharing() == 0 && !c.split {
 		next.writer = max(s.writer, c.Token)
 	}
 	return true, next
+}
+
+// permitFree returns the earliest time at which s may have fewer holders than limit.
+func (s *state) permitFree(limit int) Instant {
+	if len(s.holders) < limit {
+		return 0
+	}
+	var ends []Instant
+	for _, h := range s.holders {
+		ends = append(ends, h.ends)
+	}
+	slices.Sort(ends)
+	return ends[len(ends)-limit]
 }
 
 func (s *state) unlock(c *call) (bool, any) {
@@ -162,6 +182,7 @@ func (s *state) String() string {
 // calls returns the calls of a key for porcupine. Each takes effect within some
 // time: a locking call before its return, an unlocking call after its begin.
 func (h *History) calls(key int, within time.Duration) (calls []porcupine.Operation) {
+	limit := h.highestLimit(key)
 	for _, o := range h.grantsOf(key) {
 		client := o.Slot*h.Goroutines + o.Goroutine
 		forgotten := h.forgottenAt(o)
@@ -171,9 +192,12 @@ func (h *History) calls(key int, within time.Duration) (calls []porcupine.Operat
 		}
 		lock.late = lock.split || h.late(o)
 		// A reader whose lease was lost may unlock for another: RUnlock cannot tell them apart.
-		released := o.Released && !(o.Read && o.Lost != 0)
+		released := o.Released && o.Limit == 0 && !(o.Read && o.Lost != 0)
 		if o.UnlockCalled != 0 && !released { // Redis may have carried it out at any later time
 			lock.ends = min(lock.ends, o.UnlockCalled)
+		}
+		if o.Limit > 0 {
+			lock.asPermit(limit, forgotten)
 		}
 		calls = append(calls, porcupine.Operation{
 			ClientId: client, Input: lock, Call: int64(lock.called), Return: int64(o.Granted),
@@ -189,6 +213,29 @@ func (h *History) calls(key int, within time.Duration) (calls []porcupine.Operat
 	return calls
 }
 
+// asPermit completes the locking call of a permit, which servers may have lost at forgotten.
+func (c *call) asPermit(limit int, forgotten Instant) {
+	c.limit = limit
+	if c.Loose { // its requests are unknown
+		c.ends = min(c.Checked.At, forgotten)
+	}
+	// If the permit is still held when the call returns, no earlier time explains more than that
+	// one. Without this, the many orders of permits would exhaust the search.
+	if c.ends >= c.Granted {
+		c.called = c.Granted
+	}
+}
+
+// highestLimit returns the highest limit with which an op asked for a permit of key.
+func (h *History) highestLimit(key int) (limit int) {
+	for _, o := range h.Ops {
+		if o.Key == key {
+			limit = max(limit, o.Limit)
+		}
+	}
+	return limit
+}
+
 // The time within which calls take effect, for one look for an order after
 // another. If there is an order in which they take effect soon, it is found in
 // far fewer steps. If there is none, calls may take effect at any time.
@@ -197,24 +244,24 @@ var withins = []time.Duration{time.Millisecond, 30 * time.Millisecond, time.Seco
 // anyTime is longer than a run.
 const anyTime = 1000 * time.Hour
 
-// fewSteps is for how many steps porcupine looks for an order of one key's calls
-// if they take effect soon, and manySteps if they do at any time. A limit in
-// seconds would not hold in a bubble, where no time passes meanwhile.
-const fewSteps, manySteps = 100_000, 2_000_000
+// manySteps is for how many steps porcupine looks for an order of one key's calls. A search
+// among calls that take effect soon gets a twentieth. A limit in seconds would not hold in a
+// bubble, where no time passes meanwhile.
+const manySteps = 2_000_000
 
 // Undecided is the judge of a key for which porcupine found no answer in
 // manySteps.
 const Undecided = "undecided"
 
-// judgeModel finds keys whose calls have no possible order.
-func judgeModel(h *History) []Violation {
+// judgeModel finds keys whose calls have no possible order, in at most so many steps.
+func judgeModel(h *History, most int) []Violation {
 	f := &Findings{Judge: "model"}
 	undecided := &Findings{Judge: Undecided}
 	for key := range h.Keys {
-		switch h.checkModel(key) {
+		switch h.checkModel(key, most) {
 		case porcupine.Ok:
 		case porcupine.Unknown:
-			undecided.Add(key, "porcupine found no answer in %d steps", manySteps)
+			undecided.Add(key, "porcupine found no answer in %d steps", most)
 		default:
 			f.Add(key, "no order of the calls is possible: see the page")
 		}
@@ -222,15 +269,12 @@ func judgeModel(h *History) []Violation {
 	return slices.Concat(f.Violations, undecided.Violations)
 }
 
-// checkModel looks for a possible order of a key's calls. The model knows no permits.
-func (h *History) checkModel(key int) porcupine.CheckResult {
-	if h.hasPermits(key) {
-		return porcupine.Ok
-	}
+// checkModel looks for a possible order of a key's calls.
+func (h *History) checkModel(key, most int) porcupine.CheckResult {
 	for _, within := range withins {
-		steps := fewSteps
+		steps := most / 20
 		if within == anyTime {
-			steps = manySteps
+			steps = most
 		}
 		switch {
 		case porcupine.CheckOperations(limited(&steps), h.calls(key, within)):

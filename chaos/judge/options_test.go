@@ -60,7 +60,6 @@ var used = map[string]madeUp{
 		h.holds(1, 510, 511, 520, 20)
 	}, nil},
 	"a waiter that gets the lock after MinHold": {func(h *builder) {
-		h.Punctual = true
 		h.keeps()
 		h.holds(1, 20, 510, 520, 20)
 	}, nil},
@@ -113,24 +112,20 @@ var used = map[string]madeUp{
 		h.holds(1, 60, 61, 70, 20).Read = true
 	}, nil},
 	"MinHold counts from the last reader": {func(h *builder) {
-		h.Punctual = true
 		a := h.keeps()
 		h.joins(h.holds(0, 45, 46, 300, 10), a)
 		h.Requests[len(h.Requests)-1].Sent = at(300)
 		h.holds(1, 515, 516, 520, 20)
 	}, []string{"min hold"}},
 	"a try that is refused before MinHold has passed": {func(h *builder) {
-		h.Punctual = true
 		h.keeps()
 		h.tries(1, 60, 110)
 	}, nil},
 	"a try that is refused after MinHold": {func(h *builder) {
-		h.Punctual = true
 		h.keeps()
 		h.tries(1, 600, 650)
 	}, []string{"tries"}},
 	"a waiter behind a reader that gave up at its grant": {func(h *builder) {
-		h.Punctual = true
 		h.Processes[0].MinHold = minHold
 		o := h.tries(0, 0, 40)
 		o.Read, o.Try, o.GaveUp = true, false, true

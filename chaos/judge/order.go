@@ -3,7 +3,6 @@ package judge
 import (
 	"cmp"
 	"slices"
-	"time"
 )
 
 // An arrival is an acquisition that asked Redis and was granted the lock. Its
@@ -87,14 +86,13 @@ func (h *History) arrivalAt(o *Op, requests []*Request) *arrival {
 //
 // Tokens tell the order of grants, but not among readers that hold together: a
 // reader that asks again after its grant gets a new token. So it is with permits, but
-// there the times of the grants tell the order too, if each was told of its own. judgeOrder
-// also returns how many pairs it judged.
+// there the times of the grants tell the order too, if each was told of its own.
 //
 // In a quorum, a process that called more than placeSlack later has a later place on
 // each server, if it knows the time of the servers. The servers on which b queued
 // refuse it: they are a majority, so it gets no other one. That needs none of them to
 // lose its waiters.
-func judgeOrder(h *History) (found []Violation, pairs int) {
+func judgeOrder(h *History) []Violation {
 	f := &Findings{Judge: "order"}
 	for key := range h.Keys {
 		as := h.arrivals(key)
@@ -103,36 +101,28 @@ func judgeOrder(h *History) (found []Violation, pairs int) {
 				if a.op.Process == b.op.Process || h.together(a.op, b.op) {
 					continue
 				}
-				if a.refused != 0 && a.refused < b.sent {
-					pairs++ // in order
-				}
 				passed := b.refused != 0 && b.refused.Add(h.placeSlack()) < h.placed(a) && b.live &&
 					h.knowsTime(a.op, a.sent)
 				if passed && !h.excused(b.op.Slot, breaksOrder, b.sent-h.aftermath(), b.op.Granted) {
-					pairs++
 					f.Add(key, "%s had queued %v before %s asked, and was granted the lock after it",
 						b.op, a.sent.Since(b.refused), a.op)
 				}
 			}
 		}
 	}
-	return f.Violations, pairs
+	return f.Violations
 }
 
 // together reports whether a and b may have been granted the lock in any order, although a has
 // the lower token.
 func (h *History) together(a, b *Op) bool {
-	return a.shares(b) && (a.Read || !h.Punctual || b.Granted < a.Granted.Add(punctualHandOff) ||
-		!h.wellBetween(b.Called, b.Granted))
+	return a.shares(b) && (a.Read || !h.punctual() || b.Granted < a.Granted.Add(punctualHandOff) ||
+		!h.notifiedBetween(b.Called, b.Granted))
 }
-
-// turnSlack is how much earlier one goroutine must have called than another.
-// Only then is their order known.
-const turnSlack = 50 * time.Millisecond
 
 // judgeTurns finds goroutines that were granted the lock before another
 // goroutine of their process that had called earlier.
-func judgeTurns(h *History) (found []Violation, pairs int) {
+func judgeTurns(h *History) []Violation {
 	f := &Findings{Judge: "turns"}
 	byLock := make(map[[2]int][]*Op) // by process and key; in the order of their calls
 	for _, o := range h.Ops {
@@ -145,10 +135,9 @@ func judgeTurns(h *History) (found []Violation, pairs int) {
 		for i, b := range ops {
 			for _, a := range ops[:i] {
 				lead := b.Called.Since(a.Called)
-				if lead < turnSlack || a.Granted < b.Called {
+				if lead == 0 || a.Granted < b.Called {
 					continue
 				}
-				pairs++
 				passed := b.Granted < a.Granted && !(a.Read && b.Read)
 				if passed && !h.excused(a.Slot, anyTrouble, a.Called-h.aftermath(), a.Granted) {
 					f.Add(a.Key, "%s called %v before %s, and was granted the lock after it", a, lead, b)
@@ -156,5 +145,5 @@ func judgeTurns(h *History) (found []Violation, pairs int) {
 			}
 		}
 	}
-	return f.Violations, pairs
+	return f.Violations
 }

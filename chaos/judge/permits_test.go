@@ -20,13 +20,13 @@ var permitted = map[string]madeUp{
 		h.permit(2, 0, 0, 1, 60, 10)
 		h.permit(2, 1, 5, 6, 70, 20)
 		h.permit(2, 2, 7, 51, 90, 30)
-	}, []string{"overlap"}},
+	}, []string{"model", "overlap"}},
 	"one loose permit too many": {func(h *builder) {
 		for i := range 3 {
 			o := h.permit(2, i, 5*i, 5*i+1, 60, int64(10*i+1))
 			o.ID, o.Loose = "", true
 		}
-	}, []string{"overlap"}},
+	}, []string{"model", "overlap"}},
 	"one permit too many, as the server forgot": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 10)
 		h.permit(2, 1, 5, 6, 70, 20)
@@ -39,7 +39,7 @@ var permitted = map[string]madeUp{
 			o.ID, o.Loose = "", true
 		}
 		h.suffers(MayLoseData, everywhere, 0, 40, 41)
-	}, []string{"overlap"}},
+	}, []string{"model", "overlap"}},
 	"a process with a higher limit": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 10)
 		h.permit(2, 1, 5, 6, 70, 20)
@@ -63,11 +63,11 @@ var permitted = map[string]madeUp{
 	"a permit beside a writer": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 10)
 		h.holds(1, 5, 51, 70, 20)
-	}, []string{"overlap"}},
+	}, []string{"model", "overlap"}},
 	"a permit beside a reader": {func(h *builder) {
 		h.holds(0, 0, 1, 60, 10).Read = true
 		h.permit(2, 1, 5, 51, 70, 20)
-	}, []string{"overlap"}},
+	}, []string{"model", "overlap"}},
 	"tokens of permits in any order": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 20)
 		h.permit(2, 1, 5, 6, 70, 10)
@@ -79,26 +79,23 @@ var permitted = map[string]madeUp{
 	"a permit with a token below that of an earlier writer": {func(h *builder) {
 		h.holds(0, 0, 1, 20, 10)
 		h.permit(2, 1, 30, 31, 70, 9)
-	}, []string{"tokens"}},
+	}, []string{"model", "tokens"}},
 	"a writer with a token below that of an earlier permit": {func(h *builder) {
 		h.permit(2, 1, 0, 1, 20, 10)
 		h.holds(0, 30, 31, 70, 9)
-	}, []string{"tokens"}},
+	}, []string{"model", "tokens"}},
 	"a waiter behind a writer and a loose permit": {func(h *builder) {
-		h.Punctual = true
 		h.holds(0, 0, 1, 100, 10)
 		o := h.permit(2, 1, 5, 101, 200, 20)
 		o.ID, o.Loose = "", true
 		h.holds(2, 50, 201, 210, 30)
 	}, nil},
 	"a process that passes a waiter for a permit": {func(h *builder) {
-		h.Punctual = true
 		h.permit(1, 0, 0, 1, 100, 10)
 		h.permit(1, 1, 5, 201, 210, 30)
 		h.permit(1, 2, 50, 101, 200, 20)
 	}, []string{"order"}},
 	"a process that is not told of its permit": {func(h *builder) {
-		h.Punctual = true
 		h.permit(1, 0, 0, 1, 100, 10)
 		h.permit(1, 1, 5, 201, 210, 30)
 		h.permit(1, 2, 50, 101, 200, 20)
@@ -111,18 +108,17 @@ var permitted = map[string]madeUp{
 		h.permit(1, 1, 5, 991, 995, 20)
 	}, nil},
 	"processes that get permits together, in any order": {func(h *builder) {
-		h.Punctual = true
 		h.permit(2, 0, 0, 1, 100, 10)
 		h.permit(2, 1, 5, 102, 210, 30)
 		h.permit(2, 2, 50, 101, 200, 20)
 	}, nil},
 	"a try that gets no free permit": {func(h *builder) {
-		h.Permits, h.Punctual = 2, true
+		h.Permits = 2
 		h.permit(2, 0, 0, 1, 100, 10)
 		h.tries(1, 50, 51).Limit = 2
 	}, []string{"tries"}},
 	"a try while all permits are held": {func(h *builder) {
-		h.Permits, h.Punctual = 2, true
+		h.Permits = 2
 		h.permit(2, 0, 0, 1, 100, 10)
 		h.permit(2, 1, 0, 1, 100, 20)
 		h.tries(2, 50, 51).Limit = 2

@@ -120,7 +120,7 @@ const (
 // Such a lease is lost if one server fails. Only the simulation records shortfalls.
 func judgeBare(h *History) []Violation {
 	f := &Findings{Judge: "bare majority"}
-	limit, found := bareSlack+bareTrips*2*h.LineDelay, make(map[string]bool)
+	limit, found := bareSlack+h.roundTrips(bareTrips), make(map[string]bool)
 	for _, s := range h.Shortfalls {
 		granted := h.firstGranted[s.ID]
 		if d := s.At.Since(granted); d > limit && !found[s.ID] && h.wellBetween(granted, s.At) {
@@ -138,22 +138,15 @@ func judgeBare(h *History) []Violation {
 // majority of the servers had reached, as far as the client knows. The client knows it
 // from answers, and each of them was on its way for up to a round trip. So its place may
 // be too early by a round trip, and is never too late. It is of the call: before the
-// client asks, it may have to learn what the servers remember. Real processes share the
-// processors, so a round trip may take them much longer.
-const (
-	placeSlack     = 3 * time.Millisecond // where all is punctual
-	realPlaceSlack = 50 * time.Millisecond
-)
+// client asks, it may have to learn what the servers remember.
+const placeSlack = 3 * time.Millisecond
 
 // placeSlack returns how much later of two processes the second must have asked.
 func (h *History) placeSlack() time.Duration {
-	switch {
-	case h.Servers == 0:
+	if h.Servers == 0 {
 		return 0
-	case !h.Punctual:
-		return realPlaceSlack + 2*h.LineDelay
 	}
-	return placeSlack
+	return placeSlack + h.roundTrips(1)
 }
 
 // placed returns the first instant at which a may have got its place: when it asked, or,

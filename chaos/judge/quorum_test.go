@@ -227,7 +227,7 @@ var ofQuorums = map[string]madeUp{
 	}, []string{"order"}},
 	"a waiter that another passes, which asked at about the same time": {func(h *builder) {
 		h.holds(0, 0, 1, 200, 10)
-		h.holds(2, 50, 201, 210, 20)
+		h.holds(2, 9, 201, 210, 20)
 		h.holds(1, 5, 211, 220, 30)
 		h.votes()
 	}, nil},

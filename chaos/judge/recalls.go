@@ -38,7 +38,7 @@ func judgeRecalls(h *History) []Violation {
 	type lock struct{ process, key int }
 	last, hasty := make(map[lock]Instant), make(map[lock]int)
 	uses := h.usesOfLeases()
-	if !h.Punctual { // a process may be late
+	if !h.punctual() { // a recall may arrive later than recalled expects
 		return nil
 	}
 	type step struct {

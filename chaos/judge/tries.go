@@ -11,12 +11,10 @@ const afterwards = 200 * time.Millisecond
 // use must be given to them. So must a permit, if fewer calls held or wanted one than there are.
 func judgeTries(h *History) []Violation {
 	f := &Findings{Judge: "tries"}
-	tries := 0
 	for _, o := range h.Ops {
-		if !o.Try || o.GaveUp || o.Refused == 0 || !h.wellBetween(o.Called, o.Refused) {
+		if !o.Try || o.GaveUp || o.Refused == 0 || !h.notifiedBetween(o.Called, o.Refused) {
 			continue
 		}
-		tries++
 		others := 0
 		for _, b := range h.Ops {
 			until := max(h.wantedUntil(b), h.lingers(b))
@@ -27,9 +25,6 @@ func judgeTries(h *History) []Violation {
 		if others < max(1, h.onlyPermits(o.Key)) {
 			f.Add(o.Key, "%s was refused the lock, which nobody held or wanted", o)
 		}
-	}
-	if !h.Punctual && len(f.Violations) <= 2+tries/50 { // a holder may be late with its answer
-		return nil
 	}
 	return f.Violations
 }

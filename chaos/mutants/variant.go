@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -111,8 +112,21 @@ func (v *variant) expect(ctx context.Context, t test, want outcome) error {
 	return err
 }
 
-// run runs t in a process of its own, and returns its outcome and output.
+// run returns the outcome and the output of t. It uses a real server only if t needs one.
 func (v *variant) run(ctx context.Context, t test, l limits) (outcome, string, error) {
+	got, output, err := v.runOn(ctx, "", t, l)
+	if got == skipped {
+		return v.runOn(ctx, cmp.Or(os.Getenv(serverVariable), "redis-server"), t, l)
+	}
+	return got, output, err
+}
+
+const serverVariable = "WARLOCK_REDIS_SERVER"
+
+// runOn runs t in a process of its own, on the named server program or else on miniredis.
+func (v *variant) runOn(
+	ctx context.Context, server string, t test, l limits,
+) (outcome, string, error) {
 	binary, err := v.binary(ctx, t.dir)
 	if err != nil {
 		return "", "", err
@@ -122,7 +136,8 @@ func (v *variant) run(ctx context.Context, t test, l limits) (outcome, string, e
 		"-test.v", "-test.failfast", "-test.run", pattern, "-test.timeout", l.timeout.String())
 	var output strings.Builder
 	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(v.repo.root, t.dir), &output, &output
-	cmd.Env = append(cmd.Environ(), "TMPDIR="+v.temp) // a test that is killed removes nothing
+	cmd.Env = append(cmd.Environ(), serverVariable+"="+server,
+		"TMPDIR="+v.temp) // a test that is killed removes nothing
 	cmd.WaitDelay = time.Second
 	if err := cmd.Start(); err != nil {
 		return "", "", err

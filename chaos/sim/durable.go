@@ -94,3 +94,11 @@ func (w replicaWait) answer(n int) {
 	default:
 	}
 }
+
+// awaitedLag returns the longest lag of a replica for which the locks wait.
+func (p *Plan) awaitedLag() time.Duration {
+	if !p.Durable {
+		return 0
+	}
+	return p.Lag
+}

@@ -55,11 +55,9 @@ func TestReplayOnRedis(t *testing.T) {
 	}
 }
 
-// A replay notices each reply and each message that differs, that is missing, or
-// that is too many, and data that differ.
+// A replay notices a reply or a message that differs or is missing, and data that differ.
 func TestReplayNotices(t *testing.T) {
 	r := newReplay(t)
-	r.patience = 200 * time.Millisecond // for a reply that does not come
 	var recording *Recording
 	record(t, job{From: 4, Step: 1, Most: 1}, func(result *Result) {
 		recording = result.Recordings[0]
@@ -81,8 +79,6 @@ func TestReplayNotices(t *testing.T) {
 		{"another message", isMessage, otherDigit},
 		{"no token", isToken, none},
 		{"no message", isMessage, none},
-		{"two tokens", isToken, twice},
-		{"two messages", isMessage, twice},
 		{"other data", hasData, otherDigit},
 	} {
 		all := recording.Entries
@@ -94,13 +90,10 @@ func TestReplayNotices(t *testing.T) {
 		if err == nil {
 			t.Errorf("%s: the replay finds no difference", test.name)
 		}
-		t.Logf("%s: %v", test.name, err)
 	}
 }
 
 func none(Entry) []Entry { return nil }
-
-func twice(e Entry) []Entry { return []Entry{e, e} }
 
 // otherDigit changes the last digit that an entry tells.
 func otherDigit(e Entry) []Entry {
@@ -111,13 +104,14 @@ func otherDigit(e Entry) []Entry {
 
 // A recording alters nothing: the same run without one has the same digest.
 func TestRecordingAltersNothing(t *testing.T) {
+	needSoak(t)
 	differ := 0
 	record(t, job{From: 1, Step: 1, Most: 5, Again: 1}, func(result *Result) {
 		if result.Differs {
 			differ++
 		}
 	})
-	if differ > 1 { // see TestSim
+	if differ > 1 { // see TestSeedsRepeat
 		t.Errorf("%d runs of 5 were others when they were recorded", differ)
 	}
 }
@@ -134,7 +128,6 @@ func record(t *testing.T, j job, take func(*Result)) {
 // A replay replays recordings on a real server, one after another.
 type replay struct {
 	server   *redistest.Server
-	patience time.Duration // how long it waits for an answer
 	compared compared
 	links    map[string]*replayLink // of the recording, by name
 	keys     []string               // that the recording's commands have named
@@ -150,7 +143,7 @@ func (c compared) String() string {
 }
 
 func newReplay(t *testing.T) *replay {
-	return &replay{server: redistest.StartWithClock(t), patience: redistest.Patience}
+	return &replay{server: redistest.StartWithClock(t)}
 }
 
 // play replays a recording on an empty server. It returns the first difference.
@@ -361,7 +354,7 @@ func (r *replay) compare(e Entry) error {
 	var wants []string
 	wants, l.answered = values(append(l.answered, e.Text...))
 	for _, want := range wants {
-		if err := l.conn.SetDeadline(time.Now().Add(r.patience)); err != nil {
+		if err := l.conn.SetDeadline(time.Now().Add(redistest.Patience)); err != nil {
 			return err
 		}
 		got, err := proto.Read(l.in)

@@ -80,11 +80,11 @@ func newWorld(plan *Plan) *world {
 	}
 	w.holders = make([]string, len(w.keys))
 	w.recorder = judge.NewRecorder(&judge.History{
-		TTL: plan.TTL, Keys: w.keys, Goroutines: plan.Goroutines, Began: w.now(), PublishCounts: true,
-		Punctual:  !plan.Durable && plan.Distances == nil, // a replica takes its time
-		LineDelay: plan.farthest(),
-		Servers:   plan.servers(),
-		Permits:   plan.limit(),
+		TTL: plan.TTL, Keys: w.keys, Goroutines: plan.Goroutines, Began: w.now(),
+		ReplicaLag: plan.awaitedLag(),
+		LineDelay:  plan.farthest(),
+		Servers:    plan.servers(),
+		Permits:    plan.limit(),
 	})
 	for range plan.Sites {
 		master := w.newServer(len(w.servers))

@@ -58,14 +58,18 @@ func TestStory(t *testing.T) {
 // Most seeds give the same run each time. Which ones do not is up to Go's
 // scheduler, so .ci/soak runs this test and .ci/run does not.
 func TestSeedsRepeat(t *testing.T) {
-	if !*soak {
-		t.Skip("depends on chance: run it with -soak")
-	}
+	needSoak(t)
 	total, err := (&Search{Program: os.Args[0], From: 1, Most: 80, Again: 20}).Run(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if total.Again == 0 || len(total.Differ) > 1+total.Again/10 {
 		t.Errorf("the seeds %v of %d were another run the second time", total.Differ, total.Again)
+	}
+}
+
+func needSoak(t *testing.T) {
+	if !*soak {
+		t.Skip("depends on chance: run it with -soak")
 	}
 }
