@@ -42,3 +42,12 @@ func TestOwnerOf(t *testing.T) {
 		}
 	}
 }
+
+// Staying returns the ID that linger.lua makes, which names the same owner.
+func TestStaying(t *testing.T) {
+	label := protocol.Label("billing:eu")
+	got := protocol.Staying(expand("a:1") + label)
+	if got != expand("a:01")+label || protocol.OwnerOf(got) != "billing:eu" {
+		t.Errorf("got %q, whose owner is %q", got, protocol.OwnerOf(got))
+	}
+}

@@ -1,0 +1,82 @@
+package protocol_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// BenchmarkCrowds reports the longest call of a script for each crowd of 100 000, and for
+// batches. It fails if a call keeps the server for more than 5 ms.
+func BenchmarkCrowds(b *testing.B) {
+	s := redistest.Start(b, "--slowlog-log-slower-than", "0", "--slowlog-max-len", "10000")
+	for _, k := range crowds {
+		b.Run(k.name, func(b *testing.B) {
+			c, w := k.build(b, s, s.Client(), 100_000), stopwatch{B: b, s: s}
+			for b.Loop() {
+				for _, a := range append(asks, inspect) {
+					w.time(a.name, c.reset, func() { c.make(a) })
+				}
+			}
+			w.report()
+		})
+	}
+	b.Run("batches", func(b *testing.B) {
+		const locks = 200
+		batch, w := batcherOf(b, s.Client()), stopwatch{B: b, s: s}
+		free := func() { s.Do("FLUSHALL") }
+		take := func() { batch.each(locks, takes) }
+		held := func() { free(); take() }
+		for b.Loop() {
+			w.time("acquire", free, take)
+			w.time("renew", held, func() { batch.each(locks, renews) })
+			w.time("release", held, func() { batch.each(locks, frees) })
+		}
+		w.report()
+	})
+}
+
+// A stopwatch times scripts by the server's slow log.
+type stopwatch struct {
+	*testing.B
+	s       *redistest.Server
+	longest time.Duration
+}
+
+// time measures the longest script that call runs. It takes the fastest of 5 runs, because the
+// slow log includes time for which the server was not scheduled.
+func (w *stopwatch) time(name string, prepare, call func()) {
+	const limit = 5 * time.Millisecond
+	took := time.Hour
+	for range 5 {
+		prepare()
+		w.s.Do("SLOWLOG", "RESET")
+		call()
+		took = min(took, w.longestScript())
+	}
+	if took > limit {
+		w.Errorf("%s took %v, want at most %v", name, took, limit)
+	}
+	w.longest = max(w.longest, took)
+}
+
+func (w *stopwatch) longestScript() (longest time.Duration) {
+	for _, e := range w.s.Do("SLOWLOG", "GET", 10000).([]any) {
+		entry := e.([]any)
+		if strings.HasPrefix(fmt.Sprint(entry[3].([]any)[0]), "eval") {
+			longest = max(longest, time.Duration(entry[2].(int64))*time.Microsecond)
+		}
+	}
+	if longest == 0 {
+		w.Fatal("no script is in the slow log")
+	}
+	return longest
+}
+
+func (w *stopwatch) report() {
+	w.ReportMetric(float64(w.longest.Microseconds()), "longest-us")
+	w.ReportMetric(0, "ns/op")
+}

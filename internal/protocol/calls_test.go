@@ -1,0 +1,263 @@
+package protocol_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A call is a command of a transcript that runs a script: a verb, an ID and options.
+type call struct {
+	*player
+	id      string
+	options map[string]string // those that have not been read yet
+}
+
+var calls = map[string]func(*call) string{
+	"try":     func(c *call) string { return c.acquire("0") },
+	"acquire": func(c *call) string { return c.acquire("1") },
+	"release": (*call).release, "linger": (*call).linger,
+	"renew": (*call).renew, "extend": (*call).extend, "busy": (*call).busy,
+	"vote": (*call).vote, "concede": (*call).concede, "remember": (*call).remember,
+	"inspect": (*call).inspect, "old": (*call).old,
+}
+
+func (p *player) call(verb string, args []string) string {
+	c := &call{player: p, options: make(map[string]string)}
+	for i, arg := range args {
+		name, value, _ := strings.Cut(arg, "=")
+		if i == 0 {
+			c.id = expand(arg)
+		} else {
+			c.options[name] = expand(value)
+		}
+	}
+	if calls[verb] == nil {
+		p.t.Fatalf("unknown command %s", verb)
+	}
+	reply := calls[verb](c)
+	if len(c.options) > 0 {
+		p.t.Fatalf("unknown options of %s: %v", verb, c.options)
+	}
+	return reply
+}
+
+func (c *call) flag(name string) bool {
+	_, ok := c.options[name]
+	delete(c.options, name)
+	return ok
+}
+
+func (c *call) option(name, otherwise string) string {
+	defer delete(c.options, name)
+	return cmp.Or(c.options[name], otherwise)
+}
+
+func (c *call) int(name string) int64 { return c.number(c.option(name, "0")) }
+func (c *call) ttl() time.Duration    { return c.duration(c.option("ttl", "1m")) }
+
+// lock returns the lock of the client that the option "by" names.
+func (c *call) lock() *protocol.Lock {
+	by := c.option("by", "")
+	if c.locks[by] != nil {
+		return c.locks[by]
+	}
+	client := c.s.Client(func(o *redis.Options) {
+		if user, ok := strings.CutPrefix(by, "user:"); ok {
+			o.Username, o.Password = user, "secret"
+		}
+	})
+	open := protocol.Over
+	switch by {
+	case "voter":
+		open = protocol.OnVoter
+	case "moving":
+		client.AddHook(redistest.Hook{Process: refuseSeveralKeys})
+	}
+	noteNumbers(c.t, client)
+	l, err := open(send.Direct(client), key)
+	c.check(err)
+	c.locks[by] = l
+	return l
+}
+
+type tryAgain struct{}
+
+func (tryAgain) Error() string { return "TRYAGAIN Multiple keys request during rehashing of slot" }
+func (tryAgain) RedisError()   {}
+
+// refuseSeveralKeys answers as a cluster does while it moves a slot.
+func refuseSeveralKeys(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+	if redistest.IsScript(cmd) && cmd.Args()[2] != 1 {
+		cmd.SetErr(tryAgain{})
+		return cmd.Err()
+	}
+	return next(ctx, cmd)
+}
+
+func (c *call) request(round string) protocol.Request {
+	r := protocol.Request{
+		ID: c.id, TTL: c.ttl(), Round: c.number(c.option("round", round)),
+		Limit: int(min(c.int("permit"), math.MaxInt)),
+		Place: c.int("place"), Reserve: c.int("reserve"), AskSubscribed: c.flag("listening"),
+	}
+	if c.flag("write"); c.flag("read") {
+		r.Mode = protocol.Read
+	} else if r.Limit > 0 {
+		r.Mode = protocol.Permit
+	}
+	return r
+}
+
+func (c *call) acquire(round string) string {
+	r := c.request(round)
+	if c.flag("check-publish") {
+		r.Channel = protocol.Channel(c.id[:36])
+	}
+	g, err := c.lock().Acquire(c.ctx, r)
+	switch {
+	case err != nil:
+		return result(err)
+	case g.CannotPublish != nil:
+		return "cannot publish"
+	case g.Granted:
+		return fmt.Sprint("granted ", g.Token)
+	}
+	return refusal(g)
+}
+
+func refusal(g protocol.Grant) string {
+	return "refused holder=" + g.Holder + " remaining=" + short(g.Remaining) +
+		when(g.Place != 0, fmt.Sprint(" place=", g.Place)) + when(g.HandsOff, " hands-off") +
+		when(g.Asked, " asked") + when(!g.Subscribed, " no-subscriber")
+}
+
+func when(condition bool, text string) string {
+	if condition {
+		return text
+	}
+	return ""
+}
+
+var errorCode = regexp.MustCompile(`WRONGTYPE|OOM`)
+
+// result shows an error without its text, which differs between servers.
+func result(err error) string {
+	switch {
+	case err == nil:
+		return "ok"
+	case errors.Is(err, protocol.ErrNotHeld):
+		return "not held"
+	}
+	code := cmp.Or(errorCode.FindString(err.Error()), err.Error())
+	if protocol.Permanent(err) {
+		return "permanent error " + code
+	}
+	return "transient error " + code
+}
+
+func (c *call) release() string {
+	if c.flag("sole") {
+		return result(c.lock().NewSoleRelease(c.id).Try(c.ctx))
+	}
+	return result(c.lock().NewRelease(c.id, c.int("used")).Try(c.ctx))
+}
+
+func (c *call) linger() string {
+	left := c.duration(c.option("for", ""))
+	release := c.lock().NewLingeringRelease(c.id, func() time.Duration { return left })
+	return result(release.Try(c.ctx))
+}
+
+func (c *call) renew() string {
+	r := c.request("0")
+	renewal := protocol.Renewal{ID: r.ID, Mode: r.Mode, TTL: r.TTL, Token: c.int("token")}
+	if c.flag("later") {
+		return renewLater(c.ctx, c.lock(), renewal)
+	}
+	return renewed(c.lock().Renew(c.ctx, renewal))
+}
+
+func renewLater(ctx context.Context, l *protocol.Lock, r protocol.Renewal) string {
+	done := make(chan string, 1)
+	l.RenewLater(ctx, r, func(waiting bool, err error) { done <- renewed(waiting, err) })
+	return <-done
+}
+
+func renewed(waiting bool, err error) string { return result(err) + when(waiting, ", others wait") }
+
+func (c *call) extend() string { return result(c.lock().Extend(c.ctx, c.id, c.ttl())) }
+func (c *call) busy() string   { return result(c.lock().Busy(c.ctx, c.id, c.ttl())) }
+
+func (c *call) inspect() string {
+	status, err := c.lock().Inspect(c.ctx)
+	c.check(err)
+	modes, text := []string{"write", "read", "permit"}, "free"
+	if status.Held {
+		text = modes[status.Mode]
+	}
+	for _, h := range status.Holders {
+		text += fmt.Sprintf(" %s (%s)", h.ID, short(h.Remaining))
+	}
+	for i, w := range status.Waiting {
+		text += when(i == 0, "; waiting:") + " " + w.ID + "=" + modes[w.Mode]
+	}
+	return text
+}
+
+// memory returns the memory of the option "run". The run "this" is the server's own.
+func (c *call) memory() protocol.Memory {
+	run := c.option("run", "")
+	switch run {
+	case "":
+		return protocol.Memory{}
+	case "this":
+		run = c.s.Info("run_id")
+	}
+	return protocol.Memory{Run: run, From: 1, TTL: time.Minute}
+}
+
+func (c *call) vote() string {
+	ballot := protocol.Ballot{Request: c.request("0"), Token: c.int("token"), Memory: c.memory()}
+	v, err := c.lock().Vote(c.ctx, ballot)
+	switch {
+	case err != nil:
+		return result(err)
+	case v.Refused():
+		return refusal(v.Grant)
+	case v.Low:
+		return fmt.Sprint("too low floor=", v.Floor, when(v.Held, " held"))
+	case v.Forgotten:
+		return "forgotten"
+	}
+	return fmt.Sprint("granted ", v.Token, " before=", v.Before)
+}
+
+func (c *call) concede() string {
+	return result(c.lock().Concede(c.ctx, protocol.Concession{
+		Request: c.request("0"), Memory: c.memory(),
+		Fence: c.int("fence"), Only: c.int("only"), Next: c.int("next"),
+	}))
+}
+
+// remember reads the memory of the server and replaces it.
+func (c *call) remember() string {
+	l := c.lock()
+	before, err := l.Recollect(c.ctx, c.id+uuidTail)
+	c.check(err)
+	after, err := l.Remember(c.ctx, c.id+uuidTail, before, c.memory())
+	c.check(err)
+	text := fmt.Sprintf("run=%s before=%v after=%v", before.Run, before.Memory, after.Memory)
+	return strings.ReplaceAll(text, c.s.Info("run_id"), "this")
+}

@@ -1,0 +1,150 @@
+package protocol_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// answers has the kinds of errors, and for each what servers answer.
+var answers = map[protocol.Kind][]string{
+	protocol.Final: {
+		"NOAUTH Authentication required.",
+		"WRONGPASS invalid username-password pair or user is disabled.",
+		"NOPERM this user has no permissions to run the 'evalsha' command",
+		"ERR Error running script: NOPERM this user has no permissions",
+		"ERR The user executing the script can't run this command or access",
+		"ERR ACL failure in script: User a has no permissions to run the 'set' command",
+		"WRONGTYPE Operation against a key holding the wrong kind of value",
+		"ERR Error running script (call to f_0): @user_script:1: WRONGTYPE Op",
+		"CROSSSLOT Keys in request don't hash to the same slot",
+		"ERR unknown command 'evalsha', with args beginning with:",
+		"ERR Unknown Redis command called from script script: f_0, on @user_script:1.",
+		"ERR Unknown command called from script script: f_0, on @user_script:1.",
+		"DENIED Redis is running in protected mode",
+		"ERR Could not find scripting engine 'lua'", // Valkey 9.1 without its module
+	},
+	protocol.Passing: {
+		"LOADING Redis is loading the dataset in memory",
+		"READONLY You can't write against a read only replica.",
+		"MASTERDOWN Link with MASTER is down",
+		"CLUSTERDOWN The cluster is down",
+		"TRYAGAIN Multiple keys request during rehashing of slot",
+		"BUSY Redis is busy running a script.",
+		"OOM command not allowed when used memory > 'maxmemory'.",
+		"MISCONF Redis is configured to save RDB snapshots",
+		"NOREPLICAS Not enough good replicas to write.",
+		"ERR max number of clients reached",
+		"ERR Error running script (call to f_0): @user_script:1: OOM command not al",
+		"ERR The cluster is down",
+		"ERR Hash slot not served",
+		"ERR Script attempted to access a slot not served script: f_0",
+		"ERR Script attempted to execute a write command while the cluster is down and readonly",
+		"ERR Unable to execute command 'set' in script because undeclared keys were accessed during rehashing of the slot",
+		"ERR Script attempted to access a non local key in a cluster node script: f_0",
+		"ERR Can not execute the command on a stale replica script: f_0",
+	},
+	protocol.Strange: {"ERR something that nobody has heard of", "ERR unknown horrors"},
+}
+
+// ofProxies has what proxies answer that have lost their server.
+var ofProxies = []string{
+	"upstream failure", "no upstream host", "upstream protocol error", "ERR Connection refused",
+	"ERR Connection timed out", "ERR unknown", "ERR server connection close",
+	"ERR handle response, backend conn reset",
+}
+
+// A server's answer decides whether waiting helps. The code may stand anywhere
+// in its text, or be missing. The answer of a proxy that has lost its server says
+// nothing of the request.
+func TestKindOfAnswers(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
+		warm(t, newLock(t, client))
+		check := func(text string, want protocol.Kind, answered bool) {
+			l := newLock(t, client)
+			s.Line.SetError(text)
+			_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
+			s.Line.SetError("")
+			if err == nil || protocol.KindOf(err) != want || send.Answered(err) != answered {
+				t.Errorf("%v: Kind %d, answered: %v", err, protocol.KindOf(err), send.Answered(err))
+				return
+			}
+			said := l.Explain("lock", err).Error()
+			if !strings.HasPrefix(said, `warlock: lock "invoice:42": `+text) ||
+				(want == protocol.Final) != strings.HasSuffix(said, ")") {
+				t.Errorf("explained as %q", said)
+			}
+		}
+		for kind, texts := range answers {
+			for _, text := range texts {
+				check(text, kind, true)
+			}
+		}
+		for _, text := range ofProxies {
+			check(text, protocol.Passing, false)
+		}
+	})
+}
+
+// A server that has served a client refuses it: waiting helps, for as long as what is
+// refused was served before.
+func TestRefusalAfterService(t *testing.T) {
+	const waits, fails = protocol.Passing, protocol.Final
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
+		accepted := new(protocol.Rights)
+		served, other, stranger := newLock(t, client), newLock(t, client), newLock(t, client)
+		served.Accepted(accepted)
+		other.Accepted(accepted)
+		warm(t, served)
+		for text, kinds := range map[string][]protocol.Kind{
+			"NOAUTH Authentication required.":                        {waits, waits, fails},
+			"WRONGPASS invalid username-password pair":               {waits, waits, fails},
+			"NOPERM this user has no permissions to run 'evalsha'":   {waits, waits, fails},
+			"ERR ACL failure in script: no permissions to run 'set'": {waits, waits, fails},
+			"NOPERM No permissions to access a key":                  {waits, fails, fails},
+			"WRONGTYPE Operation against a key":                      {fails, fails, fails},
+		} {
+			s.Line.SetError(text)
+			for i, l := range []*protocol.Lock{served, other, stranger} {
+				_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
+				if err == nil || protocol.KindOf(err) != kinds[i] {
+					t.Errorf("lock %d: %v: Kind %d, want %d", i, err, protocol.KindOf(err), kinds[i])
+				}
+			}
+			s.Line.SetError("")
+		}
+	})
+}
+
+func TestClosedClientIsPermanent(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		l := newLock(t, client)
+		if err := client.Close(); err != nil {
+			t.Fatal(err)
+		}
+		_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
+		if !protocol.Permanent(err) || !errors.Is(l.Explain("lock", err), redis.ErrClosed) {
+			t.Errorf("acquire with a closed client: %v", err)
+		}
+	})
+}
+
+func TestUnreachableServerIsNotPermanent(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		l := newLock(t, s.Client())
+		s.Kill()
+		_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
+		if err == nil || protocol.Permanent(err) || send.Answered(err) {
+			t.Errorf("acquire without a server: %v", err)
+		}
+	})
+}

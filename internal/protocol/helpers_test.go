@@ -1,0 +1,67 @@
+package protocol_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+const (
+	key       = "invoice:42"
+	fence     = "warlock:{invoice:42}:fence"
+	queue     = "warlock:{invoice:42}:queue"
+	waiters   = "warlock:{invoice:42}:waiters"
+	readers   = "warlock:{invoice:42}:readers"
+	deadlines = "warlock:{invoice:42}:deadlines"
+
+	ttl = time.Minute
+)
+
+// id returns the n-th ID of a mailbox.
+func id(mailbox, n int) string {
+	return fmt.Sprintf("%08x-0000-4000-8000-000000000000:%d", mailbox, n)
+}
+
+func newLock(t *testing.T, client redis.UniversalClient) *protocol.Lock {
+	t.Helper()
+	noteNumbers(t, client)
+	l, err := protocol.New(client, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// acquire returns the token of an acquisition. It ends the test unless the lock is granted.
+func acquire(t *testing.T, l *protocol.Lock, id string) int64 {
+	t.Helper()
+	grant, err := l.Acquire(t.Context(), protocol.Request{ID: id, TTL: ttl})
+	if err != nil || !grant.Granted {
+		t.Fatalf("acquire for %s: %+v, %v", id, grant, err)
+	}
+	return grant.Token
+}
+
+// release releases id, and retries after transient errors.
+func release(t *testing.T, l *protocol.Lock, id string) error {
+	ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+	defer cancel()
+	return l.NewRelease(id, 0).Run(ctx, func(error) {})
+}
+
+// warm loads the scripts, so that each operation is one request.
+func warm(t *testing.T, l *protocol.Lock) {
+	t.Helper()
+	acquire(t, l, "warm")
+	for _, err := range []error{l.Extend(t.Context(), "warm", ttl), release(t, l, "warm")} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
