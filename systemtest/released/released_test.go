@@ -26,6 +26,7 @@ var decisions = []decision{}
 // TestPlainUseOfTheRelease compares the last release with the matrix of plain use of this
 // version.
 func TestPlainUseOfTheRelease(t *testing.T) {
+	t.Parallel()
 	changelog := read(t, "../../CHANGELOG.md")
 	used := make([]bool, len(decisions))
 	for _, d := range differences(t) {

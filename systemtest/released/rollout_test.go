@@ -1,36 +1,33 @@
 package released
 
 import (
-	"cmp"
-	"fmt"
 	"maps"
 	"os/exec"
 	"strconv"
-	"strings"
 	"testing"
-	"time"
 
+	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// build builds the worker with the library of a commit, or of this checkout, in a folder.
+// build builds the worker in the folder $1, with the library of commit $0 or of this checkout.
 const build = `
 set -e
-if [ "$0" = today ]; then exec go build -o "$1/run" ./testdata/worker; fi
+if [ "$0" = today ]; then exec go build -trimpath -buildvcs=false -o "$1/run" ./testdata/worker; fi
 git -C ../.. archive "$0" | tar -x -C "$1"
 cp -r testdata/worker ../../go.mod ../../go.sum "$1" # these dependencies are compiled already
 cd "$1"
 [ -d internal/quorum ] || rm worker/quorum.go
-GOWORK=off go build -o run ./worker
+GOWORK=off go build -trimpath -buildvcs=false -o run ./worker
 `
 
-// Processes of each release since 0.1.0, and of this version, read and write under one lock. No
-// two hold it at once, tokens rise, and each process gets its turns. A server of the quorum dies
-// meanwhile.
+// Processes of each release since 0.1.0, and of this version, read and write under one lock.
+// No two hold it at once, tokens rise, and each process gets its turns.
 func TestPromiseARolloutSharesLocks(t *testing.T) {
+	t.Parallel()
 	const withoutQuorums = "0ff5970"
 	programs := make(map[string]string)
-	for _, version := range []string{withoutQuorums, "2f313a0", "4c8d611", "783923d", "today"} {
+	for _, version := range []string{withoutQuorums, "2f313a0", "4c8d611", release, "today"} {
 		if version != "today" {
 			needCommit(t, version)
 		}
@@ -38,59 +35,52 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 		if out, err := exec.Command("sh", "-c", build, version, dir).CombinedOutput(); err != nil {
 			t.Fatalf("the worker of %s: %v\n%s", version, err, out)
 		}
-		programs[version+" a"], programs[version+" b"] = dir+"/run", dir+"/run"
+		programs[version] = dir + "/run"
 	}
-	for _, n := range []int{1, 3} {
-		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			var servers []*redistest.Server // the ledger comes first
-			var addrs []string
-			for range 1 + n {
-				s := redistest.Start(t)
-				servers, addrs = append(servers, s), append(addrs, s.Addr)
-			}
-			programs := maps.Clone(programs)
-			maps.DeleteFunc(programs, func(name, _ string) bool {
-				return n > 1 && strings.HasPrefix(name, withoutQuorums)
-			})
-			for name, program := range programs {
-				start(t, program, append([]string{name}, addrs...))
-			}
-			awaitTurns(t, servers[0], programs)
-			if n > 1 {
-				servers[n].Kill()
-				awaitTurns(t, servers[0], programs)
-			}
-		})
-	}
-}
-
-// start runs a worker until the test ends. The test fails if the worker does.
-func start(t *testing.T, program string, args []string) {
-	t.Helper()
-	var out strings.Builder
-	cmd := exec.Command(program, args...)
-	cmd.Stderr = &out
-	in, err := cmd.StdinPipe()
-	if err = cmp.Or(err, cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = in.Close()
-		defer time.AfterFunc(redistest.Patience, func() { _ = cmd.Process.Kill() }).Stop()
-		if err := cmd.Wait(); err != nil {
-			t.Errorf("%s: %v\n%s", args[0], err, &out)
-		}
+	// The ttl is longer than the test waits, so a lease that nobody releases fails it.
+	t.Run("server", func(t *testing.T) {
+		takeTurns(t, programs, redistest.Start(t), "10m", redistest.Start(t).Addr)
+	})
+	// Released versions may leave a vote behind until it expires. The workers' checks hold
+	// whenever a lease expires, so the ttl can be short.
+	t.Run("quorum", func(t *testing.T) {
+		programs := maps.Clone(programs)
+		delete(programs, withoutQuorums)
+		ledger, last := redistest.Start(t), redistest.Start(t)
+		args := []string{"10s", redistest.Start(t).Addr, redistest.Start(t).Addr, last.Addr}
+		takeTurns(t, programs, ledger, args...)
+		last.Kill()
+		takeTurns(t, programs, ledger, args...)
 	})
 }
 
-// awaitTurns waits until each worker has had more turns.
-func awaitTurns(t *testing.T, ledger *redistest.Server, workers map[string]string) {
-	t.Helper()
-	const more = 20
-	for name := range workers {
-		turns := func() int { n, _ := strconv.Atoi(ledger.Get(name)); return n } // 0: none yet
-		want := turns() + more
-		redistest.Eventually(t, func() bool { return turns() >= want }, "%s has its turns", name)
-		t.Logf("%s has had %d turns", name, turns())
+// takeTurns runs two workers of each program, until each has had 20 turns while all are running.
+func takeTurns(t *testing.T, programs map[string]string, ledger *redistest.Server, args ...string) {
+	workers := make(map[string]*child.Process)
+	for version, program := range programs {
+		for _, name := range []string{version + " a", version + " b"} {
+			cmd := exec.Command(program, append([]string{name, ledger.Addr}, args...)...)
+			workers[name] = child.Start(t, cmd)
+		}
+	}
+	turns := func(name string) int { n, _ := strconv.Atoi(ledger.Get(name)); return n }
+	for _, more := range []int{1, 20} {
+		want := make(map[string]int)
+		for name := range workers {
+			want[name] = turns(name) + more
+		}
+		for name, w := range workers {
+			redistest.Eventually(t, func() bool { return w.Exited() || turns(name) >= want[name] },
+				"%s has its turns", name)
+		}
+	}
+	for name, w := range workers {
+		if w.Exited() {
+			t.Errorf("%s has exited early", name)
+		}
+		w.CloseInput()
+	}
+	for _, w := range workers {
+		w.WantExit(0)
 	}
 }

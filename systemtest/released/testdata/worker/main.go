@@ -1,10 +1,10 @@
-// The worker locks one key, again and again, until its standard input ends. Each
-// release of the library can build it.
+// The worker locks one key repeatedly, until its standard input ends. It builds with each
+// release of the library.
 //
-//	worker NAME LEDGER SERVER...
+//	worker NAME LEDGER TTL SERVER...
 //
-// Several servers are a quorum. In the Redis at LEDGER, the worker counts its turns
-// and looks for other holders.
+// Several servers are a quorum. In the Redis at LEDGER, the worker counts its turns and
+// looks for other holders.
 package main
 
 import (
@@ -13,7 +13,6 @@ import (
 	"errors"
 	"io"
 	"log"
-	"math/rand/v2"
 	"os"
 	"time"
 
@@ -22,50 +21,71 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// enter counts a reader as 1 and a writer as 1000. It fails at an overlap, and at a token that
-// is not above that of the last writer.
+// enter records a holder until the deadline of its lease. It fails if a writer overlaps with
+// another holder, or if the token is not above that of the last writer. A worker that is past
+// its deadline holds nothing, and is ignored.
 const enter = `
-local weight, inside = tonumber(ARGV[1]), redis.call('INCRBY', 'inside', ARGV[1])
-if inside >= 1000 and inside ~= weight then return redis.error_reply('two hold the lock') end
-if tonumber(ARGV[2]) <= tonumber(redis.call('GET', 'token') or 0) then
+local name, writes, token, deadline = ARGV[1], ARGV[2] == '1', ARGV[3], ARGV[4]
+local time = redis.call('TIME')
+local now = time[1] .. string.format('%06d', time[2])
+if tonumber(now) >= tonumber(deadline) then return 0 end
+if redis.call('ZCOUNT', 'writers', now, '+inf') > 0 or
+  writes and redis.call('ZCOUNT', 'readers', now, '+inf') > 0 then
+  return redis.error_reply('two hold the lock')
+end
+if tonumber(token) <= tonumber(redis.call('GET', 'token') or 0) then
   return redis.error_reply('the token has not risen')
 end
-if weight > 1 then redis.call('SET', 'token', ARGV[2]) end
-return redis.call('INCR', ARGV[3])`
-
-const ttl = 10 * time.Second
+if writes then redis.call('SET', 'token', token) end
+redis.call('ZADD', writes and 'writers' or 'readers', deadline, name)
+return redis.call('INCR', name)`
 
 // onQuorum is nil in a release without quorums, which is built without quorum.go.
-var onQuorum func(servers []redis.UniversalClient) *warlock.Keyed
+var onQuorum func(servers []redis.UniversalClient, ttl time.Duration) *warlock.Keyed
 
 func main() {
-	var clients []redis.UniversalClient
-	for _, addr := range os.Args[2:] {
-		clients = append(clients, redis.NewClient(&redis.Options{Addr: addr}))
+	name, ledger := os.Args[1], connect(os.Args[2])
+	ttl, err := time.ParseDuration(os.Args[3])
+	if err != nil {
+		log.Fatal(err)
 	}
-	name, ledger, servers := os.Args[1], clients[0], clients[1:]
+	var servers []redis.UniversalClient
+	for _, addr := range os.Args[4:] {
+		servers = append(servers, connect(addr))
+	}
 	k := warlock.NewKeyed(servers[0], "k:", ttl)
 	if len(servers) > 1 {
-		k = onQuorum(servers)
+		k = onQuorum(servers, ttl)
 	}
 	running, stop := context.WithCancel(context.Background())
 	go func() { _, _ = io.Copy(io.Discard, os.Stdin); stop() }()
-	for running.Err() == nil {
-		lock, lease, unlock, weight := k.Lock, k.Lease, k.UnlockContext, int64(1000)
-		if rand.N(3) == 0 {
-			lock, lease, unlock, weight = k.RLock, k.RLease, k.RUnlockContext, 1
-		}
-		ctx := context.Background()
-		lock("1")
-		err := cmp.Or(
-			ledger.Eval(ctx, enter, nil, weight, lease("1").Fence(), name).Err(),
-			ledger.DecrBy(ctx, "inside", weight).Err(),
-		)
-		if lost := unlock(ctx, "1"); errors.Is(lost, warlock.ErrLeaseLost) {
-			err = errors.Join(err, lost)
-		}
-		if err != nil {
+	for n := 0; running.Err() == nil; n++ {
+		if err := turn(k, ledger, name, n%3 != 0); err != nil {
 			log.Fatal(name, ": ", err)
 		}
 	}
+}
+
+func connect(addr string) *redis.Client {
+	return redis.NewClient(&redis.Options{
+		Addr: addr, DialTimeout: time.Minute, ReadTimeout: time.Minute,
+	})
+}
+
+func turn(k *warlock.Keyed, ledger *redis.Client, name string, writes bool) error {
+	lock, lease, unlock, holders := k.Lock, k.Lease, k.UnlockContext, "writers"
+	if !writes {
+		lock, lease, unlock, holders = k.RLock, k.RLease, k.RUnlockContext, "readers"
+	}
+	ctx := context.Background()
+	lock("1")
+	token, deadline := lease("1").Fence(), lease("1").Deadline()
+	err := cmp.Or(
+		ledger.Eval(ctx, enter, nil, name, writes, token, deadline.UnixMicro()).Err(),
+		ledger.ZRem(ctx, holders, name).Err(),
+	)
+	if lost := unlock(ctx, "1"); errors.Is(lost, warlock.ErrLeaseLost) && time.Now().Before(deadline) {
+		return errors.Join(err, lost)
+	}
+	return err
 }
