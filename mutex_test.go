@@ -27,105 +27,129 @@ func TestVetReportsCopies(t *testing.T) {
 	if err == nil {
 		t.Fatal("go vet accepts a copy of a Mutex")
 	}
-	locktest.Contains(t, string(out), "passes lock by value", "warlock.Mutex", "warlock.RWMutex", "warlock.Keyed")
+	locktest.Contains(t, string(out), "passes lock by value",
+		"warlock.Mutex", "warlock.RWMutex", "warlock.Keyed")
 }
 
-func TestGoroutinesAreServedInOrder(t *testing.T) {
-	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
-		m.Lock()
-		const n = 20
-		order := make(chan int, n)
-		var group sync.WaitGroup
-		for i := range n {
-			started := make(chan struct{})
-			group.Go(func() {
-				close(started)
-				m.Lock()
-				defer m.Unlock()
-				order <- i
-			})
-			<-started
-			redistest.Eventually(t, func() bool { return locktest.AtTurn(m) == i+1 }, "%d goroutines wait", i+1)
+// Each client stands for a process. The test runs in virtual time, in which a request
+// takes no time: see redistest.InBubble.
+func TestMutex(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 10 * time.Second
+		first := warlock.NewMutex(s.Client(), "invoice:42", ttl)
+		second := warlock.NewMutex(s.Client(), "invoice:42", ttl)
+
+		first.Lock()
+		fence := first.Lease().Fence()
+		if second.TryLock() {
+			t.Fatal("TryLock succeeded on a held lock")
 		}
-		m.Unlock()
-		group.Wait()
-		close(order)
-		want := 0
-		for got := range order {
-			if got != want {
-				t.Fatalf("goroutine %d got its turn as number %d", got, want)
-			}
-			want++
+		waiter := locktest.Begin(t, second.LockContext)
+		time.Sleep(3 * ttl) // the lease is renewed
+		waiter.Blocked()
+
+		first.Unlock()
+		waiter.Succeeds()
+		if got := second.Lease().Fence(); got <= fence {
+			t.Errorf("got token %d after %d", got, fence)
 		}
+		second.Unlock()
+		locktest.OnlyFence(t, s)
 	})
 }
 
+func TestGoroutinesAreServedInOrder(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.Long)
+		m.Lock()
+		var waiters []*locktest.Pending
+		for range 10 {
+			waiters = append(waiters, locktest.Begin(t, m.LockContext))
+		}
+		for _, next := range waiters {
+			next.Blocked()
+			m.Unlock()
+			next.Succeeds()
+		}
+		m.Unlock()
+	})
+}
+
+// Any string with a usable hash tag is a key, and different keys are different locks.
 func TestKeysOfAllKinds(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		for _, k := range []string{
-			"a", "{a}", "x{a}y", "{a}{b}", "a{b", "{{a}}", "a{", "}{a}", "a\x00b", "a b\n", "größe 锁", "\xff\xfe",
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		var held []*warlock.Mutex
+		for _, key := range []string{
+			"a", "{a}", "x{a}y", "{a}{b}", "a{b", "{{a}}", "a{", "}{a}",
+			"a\x00b", "a b\n", "größe 锁", "\xff\xfe",
 			strings.Repeat("k", 64<<10), strings.Repeat("k", 32<<10) + "{tag}",
 		} {
-			m := warlock.NewMutex(s.Client(), k, locktest.Long)
-			if err := m.LockContext(locktest.Within(t)); err != nil {
-				t.Fatalf("lock of %.20q: %v", k, err)
+			m := warlock.NewMutex(client, key, locktest.Long)
+			if ok, err := m.TryLockContext(t.Context()); !ok {
+				t.Fatalf("TryLockContext of %.20q: false, %v", key, err)
 			}
-			if got := s.Get(k); got != m.Lease().ID() {
-				t.Errorf("key %.20q holds %q, want the lease's ID", k, got)
+			if got := s.Get(key); got != m.Lease().ID() {
+				t.Errorf("key %.20q holds %q, want the lease ID", key, got)
 			}
+			held = append(held, m)
+		}
+		for _, m := range held {
 			locktest.Unlock(t, m)
 		}
 		locktest.OnlyFence(t, s)
 	})
 }
 
-func TestTwoLocksAtOnce(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		a, b := warlock.NewMutex(client, "a", locktest.Long), warlock.NewMutex(client, "{a}", locktest.Long)
-		a.Lock()
-		if !b.TryLock() {
-			t.Error("locks with different keys exclude each other")
+func TestConstructorsPanicOnBadArguments(t *testing.T) {
+	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0"}) // never connects
+	defer client.Close()
+	const key, ttl = "invoice:42", time.Minute
+	for _, c := range []struct {
+		client redis.UniversalClient
+		key    string
+		ttl    time.Duration
+		want   []string
+	}{
+		{nil, key, ttl, []string{"client", "nil", key}},
+		{(*redis.Client)(nil), key, ttl, []string{"client", "nil", key}},
+		{client, "", ttl, []string{"is empty"}},
+		{client, "a{}b", ttl, []string{"a{}b", "hash tag"}},
+		{client, "{}{a", ttl, []string{"{}{a", "hash tag"}},
+		{client, "a}b", ttl, []string{"a}b", "hash tag"}},
+		{client, key, 0, []string{key, "10ms"}},
+		{client, key, -time.Second, []string{key, "-1s", "10ms"}},
+		{client, key, 9999 * time.Microsecond, []string{key, "9.999ms", "10ms"}},
+	} {
+		for _, construct := range []func(){
+			func() { warlock.NewMutex(c.client, c.key, c.ttl) },
+			func() { warlock.NewRWMutex(c.client, c.key, c.ttl) },
+			func() { warlock.NewKeyed(c.client, c.key, c.ttl) },
+			func() { warlock.NewSemaphore(c.client, c.key, 1, c.ttl) },
+		} {
+			locktest.Contains(t, locktest.PanicOf(construct), append(c.want, "warlock: ")...)
 		}
-		a.Unlock()
-		b.Unlock()
-	})
+	}
+	for key, want := range map[string]string{
+		"warlock:{a}:fence":   "fence of another lock",
+		"{a}:warlock:fence":   "fence of another lock",
+		"warlock:{a}:readers": "readers of another lock",
+	} {
+		got := locktest.PanicOf(func() { warlock.NewMutex(client, key, ttl) })
+		locktest.Contains(t, got, "warlock: ", key, want)
+	}
+	got := locktest.PanicOf(func() { warlock.NewMutex(client, key, ttl, nil) })
+	locktest.Contains(t, got, "warlock: ", "nil Option")
 }
 
-func TestWrongArguments(t *testing.T) {
-	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0"})
-	defer client.Close()
-	var nilClient *redis.Client
-	for _, c := range []struct {
-		name string
-		f    func()
-		says []string
-	}{
-		{"nil client", func() { warlock.NewMutex(nil, locktest.Key, locktest.Long) }, []string{"client", "nil", `"invoice:42"`}},
-		{"nil *Client", func() { warlock.NewMutex(nilClient, locktest.Key, locktest.Long) }, []string{"client", "nil", `"invoice:42"`}},
-		{"empty key", func() { warlock.NewMutex(client, "", locktest.Long) }, []string{"key is empty"}},
-		{"braces", func() { warlock.NewMutex(client, "a{}b", locktest.Long) }, []string{`"a{}b"`, "hash tag"}},
-		{"braces", func() { warlock.NewMutex(client, "{}{a", locktest.Long) }, []string{`"{}{a"`, "hash tag"}},
-		{"closing brace", func() { warlock.NewMutex(client, "a}b", locktest.Long) }, []string{`"a}b"`, "hash tag"}},
-		{"a fence", func() { warlock.NewMutex(client, "warlock:{a}:fence", locktest.Long) }, []string{`"warlock:{a}:fence"`, "fence of another lock"}},
-		{"a fence", func() { warlock.NewMutex(client, "{a}:warlock:fence", locktest.Long) }, []string{`"{a}:warlock:fence"`, "fence of another lock"}},
-		{"readers", func() { warlock.NewMutex(client, "warlock:{a}:readers", locktest.Long) }, []string{"readers of another lock"}},
-		{"nil client", func() { warlock.NewRWMutex(nil, locktest.Key, locktest.Long) }, []string{"client", "nil", `"invoice:42"`}},
-		{"nil client", func() { warlock.NewKeyed(nil, locktest.Prefix, locktest.Long) }, []string{"client", "nil", `"invoice:"`}},
-		{"short ttl", func() { warlock.NewRWMutex(client, locktest.Key, time.Millisecond) }, []string{`"invoice:42"`, "1ms", "10ms"}},
-		{"ttl 0", func() { warlock.NewMutex(client, locktest.Key, 0) }, []string{`"invoice:42"`, "10ms"}},
-		{"negative ttl", func() { warlock.NewMutex(client, locktest.Key, -time.Second) }, []string{`"invoice:42"`, "-1s", "10ms"}},
-		{"short ttl", func() { warlock.NewMutex(client, locktest.Key, 9999*time.Microsecond) }, []string{`"invoice:42"`, "9.999ms", "10ms"}},
-		{"nil option", func() { warlock.NewMutex(client, locktest.Key, locktest.Long, nil) }, []string{"nil Option"}},
-		{"nil clock", func() { warlock.WithClock(nil) }, []string{"WithClock(nil)"}},
-		{"nil logger", func() { warlock.WithLogger(nil) }, []string{"WithLogger(nil)"}},
-		{"negative wait", func() { warlock.WithRetry(3, -time.Second) }, []string{"WithRetry(3, -1s)", "negative"}},
-		{"retention 0", func() { warlock.WithRetention(0) }, []string{"WithRetention(0s)", "not positive"}},
-		{"max hold 0", func() { warlock.WithMaxHold(0) }, []string{"WithMaxHold(0s)"}},
+func TestOptionsPanicOnBadArguments(t *testing.T) {
+	for want, option := range map[string]func(){
+		"WithClock(nil)":    func() { warlock.WithClock(nil) },
+		"WithLogger(nil)":   func() { warlock.WithLogger(nil) },
+		"WithRetry(3, -1s)": func() { warlock.WithRetry(3, -time.Second) },
+		"WithRetention(0s)": func() { warlock.WithRetention(0) },
+		"WithMaxHold(0s)":   func() { warlock.WithMaxHold(0) },
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			locktest.Contains(t, locktest.PanicOf(c.f), append(c.says, "warlock: ")...)
-		})
+		locktest.Contains(t, locktest.PanicOf(option), "warlock: ", want)
 	}
 }

@@ -2,6 +2,7 @@ package warlock_test
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,178 +11,183 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A network is how the clients of a hammer reach their server.
+// These tests let many goroutines compete for a lock. Each client stands for a
+// process. They run in virtual time, and are most useful with -race.
+
+const processes = 3
+
+// A network is how the processes of TestPromiseExclusion reach their server.
 type network struct {
 	client  redistest.Network
-	ttl     time.Duration
 	opts    []warlock.Option
-	disturb func(s *redistest.Server) // nil, or done every 5 ms
+	disturb func(*redistest.Server) // if not nil, called every 5 ms
+	maxIdle time.Duration           // see locktest.Load
 }
+
+const pollInterval = 2 * time.Millisecond
+
+var polling = []warlock.Option{warlock.WithRetry(0, pollInterval)}
 
 var networks = map[string]network{
-	"good":   {redistest.Good, locktest.Long, retry(5 * time.Millisecond), nil},
-	"lossy":  {redistest.Lossy, locktest.Long, retry(2 * time.Millisecond), nil},
-	"deaf":   {redistest.Deaf, 3 * time.Second, retry(3 * time.Millisecond), nil},
-	"broken": {redistest.Good, locktest.Long, nil, (*redistest.Server).BreakSubscriptions},
-}
+	// A release hands the lock over at once.
+	"good": {client: redistest.Good},
 
-func retry(pause time.Duration) []warlock.Option {
-	return []warlock.Option{warlock.WithRetry(0, pause)}
-}
+	// Each process may be granted the lock, and give up just before it polls.
+	"no messages": {client: redistest.Deaf, opts: polling, maxIdle: processes * pollInterval},
 
-// processes returns n processes of the kind on n, each with a client of its
-// own. Every other client keeps deadlines by itself.
-func (n network) processes(s *redistest.Server, kind locktest.Kind, count int) (all []locktest.Process) {
-	for i := range count {
-		client := n.client(s, func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
-		all = append(all, kind(client, n.ttl, n.opts...))
-	}
-	return all
-}
+	// Retries end long before their backoff reaches its limit.
+	"lost replies": {client: redistest.Lossy, opts: polling, maxIdle: backoff.Last},
 
-// disturbed runs f while the network is disturbed.
-func (n network) disturbed(s *redistest.Server, f func()) {
-	done := locktest.Result(func() error { f(); return nil })
-	for n.disturb != nil {
-		select {
-		case <-done:
-			return
-		case <-time.After(5 * time.Millisecond):
-			n.disturb(s)
-		}
-	}
-	<-done
-}
-
-// A hammering is how many processes a hammer has, and the load of each.
-type hammering struct {
-	processes int
-	locktest.Load
-}
-
-// slower is how much slower than a real server miniredis runs a script, about.
-const slower = 4
-
-// loads has the hammerings of each type of lock by the name of the type.
-var loads = map[string][]hammering{
-	"Mutex": {{4, locktest.Load{IDs: 1, Writers: 4, Visits: 40}}},
-	"RWMutex": {
-		{1, locktest.Load{IDs: 1, Readers: 10, Writers: 2, Visits: 100}},
-		{3, locktest.Load{IDs: 1, Readers: 1, Writers: 1, Visits: 50}},
-		{3, locktest.Load{IDs: 1, Readers: 4, Writers: 1, Visits: 40}},
-		{3, locktest.Load{IDs: 1, Readers: 2, Writers: 3, Visits: 20}},
+	// A client subscribes again within 4 ms, and then all its waiters retry.
+	"broken subscriptions": {
+		client:  redistest.Good,
+		disturb: (*redistest.Server).BreakSubscriptions,
+		maxIdle: 4 * time.Millisecond,
 	},
-	"Keyed": {{3, locktest.Load{IDs: 6, Readers: 2, Writers: 2, Visits: 16}}},
 }
 
-// exclude hammers one type of lock over one network.
-func exclude(t *testing.T, kind, name string) {
-	t.Helper()
-	n := networks[name]
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		for _, h := range loads[kind] {
-			if s.Mini != nil {
-				h.Visits /= slower
-			}
-			n.disturbed(s, func() {
-				locktest.Hammer(t, n.processes(s, locktest.Kinds[kind], h.processes), h.Load)
+func TestPromiseExclusion(t *testing.T) {
+	for name, c := range map[string]struct {
+		kind string
+		load locktest.Load
+	}{
+		"Mutex":          {"Mutex", locktest.Load{IDs: 1, Writers: 4, Visits: 8}},
+		"RWMutex":        {"RWMutex", locktest.Load{IDs: 1, Readers: 1, Writers: 1, Visits: 12}},
+		"mostly readers": {"RWMutex", locktest.Load{IDs: 1, Readers: 5, Writers: 2, Visits: 5}},
+		"Keyed":          {"Keyed", locktest.Load{IDs: 4, Readers: 2, Writers: 2, Visits: 3}},
+	} {
+		for networkName, n := range networks {
+			t.Run(name+"/"+networkName, func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					n.hammer(t, s, locktest.Kinds[c.kind], c.load)
+				})
 			})
-			locktest.OnlyFence(t, s)
 		}
+	}
+}
+
+func (n network) hammer(t *testing.T, s *redistest.Server, kind locktest.Kind, load locktest.Load) {
+	var all []locktest.Process
+	for i := range processes {
+		client := n.client(s, func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
+		all = append(all, kind(client, locktest.Long, n.opts...))
+	}
+	if n.disturb != nil {
+		go func() {
+			for backoff.Sleep(t.Context(), 5*time.Millisecond) {
+				n.disturb(s)
+			}
+		}()
+	}
+	load.MaxIdle = n.maxIdle
+	locktest.Hammer(t, all, load)
+	locktest.OnlyFence(t, s)
+}
+
+// Nobody unlocks. A lease ends for its holder before the next one begins, also when
+// the grant took time to arrive.
+func TestPromiseExclusionOfLeasesThatRunOut(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var last atomic.Pointer[warlock.Lease]
+		var group sync.WaitGroup
+		for i := range processes {
+			line := new(redistest.Line)
+			line.SetDelay(time.Duration(i) * 3 * time.Millisecond)
+			client := line.Client(s)
+			group.Go(func() {
+				for range 3 {
+					m := warlock.NewMutex(client, locktest.Key, 50*time.Millisecond,
+						warlock.WithoutRenewal())
+					m.Lock()
+					if l := last.Swap(m.Lease()); l != nil && l.Context().Err() == nil {
+						t.Errorf("got the lock while token %d is still valid", l.Fence())
+					}
+				}
+			})
+		}
+		group.Wait()
 	})
 }
 
-// excludeEach hammers each type of lock over one network.
-func excludeEach(t *testing.T, network string) {
-	t.Helper()
-	for kind := range locktest.Kinds {
-		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			exclude(t, kind, network)
-		})
-	}
-}
-
-// Promise: exclusion.
-func TestPromiseExclusion(t *testing.T) { exclude(t, "Mutex", "good") }
-
-// Promise: exclusion of readers and writers, by few and many of either.
-func TestPromiseExclusionOfReadersAndWriters(t *testing.T) { exclude(t, "RWMutex", "good") }
-
-// Promise: exclusion of each id's readers and writers, while others come and
-// go.
-func TestPromiseExclusionOfEachID(t *testing.T) { exclude(t, "Keyed", "good") }
-
-// Exclusion over a network that loses replies.
-func TestPromiseExclusionOverABadNetwork(t *testing.T) { exclude(t, "Mutex", "lossy") }
-
-// The same of readers and writers.
-func TestPromiseExclusionOfReadersAndWritersOverABadNetwork(t *testing.T) {
-	exclude(t, "RWMutex", "lossy")
-}
-
-// The same of each id, with many requests at a time.
-func TestPromiseExclusionOfEachIDOverABadNetwork(t *testing.T) { exclude(t, "Keyed", "lossy") }
-
-// Exclusion and liveness without any message.
-func TestPromiseExclusionWithoutWakeUps(t *testing.T) {
-	t.Parallel() // it mostly waits
-	excludeEach(t, "deaf")
-}
-
-// Exclusion while subscriptions are killed, and all goroutines get there.
-func TestPromiseExclusionWhileSubscriptionsBreak(t *testing.T) { excludeEach(t, "broken") }
-
-// Neither starves the other: a writer gets in among readers of several
-// processes that overlap without a pause, and a reader among such writers.
+// A writer gets in among readers that overlap, and a reader among busy writers. A
+// process keeps the lock for at most one turn while another waits.
 func TestPromiseNobodyStarves(t *testing.T) {
-	t.Parallel() // it mostly waits
+	const hold = time.Millisecond
+	const turn = lock.HandOffTime + hold
 	for name, c := range map[string]struct {
-		crowd, one func(rw *warlock.RWMutex) (unlock func())
+		crowd, single string
+		limit         time.Duration
 	}{
-		"a writer among readers": {
-			func(rw *warlock.RWMutex) func() { rw.RLock(); return rw.RUnlock },
-			func(rw *warlock.RWMutex) func() { rw.Lock(); return rw.Unlock },
-		},
-		"a reader among writers": {
-			func(rw *warlock.RWMutex) func() { rw.Lock(); return rw.Unlock },
-			func(rw *warlock.RWMutex) func() { rw.RLock(); return rw.RUnlock },
-		},
+		"writer among readers": {"RWMutex reads", "RWMutex writes", turn},
+		"reader among writers": {"RWMutex writes", "RWMutex reads", processes * turn},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-				ctx, cancel := context.WithCancel(t.Context())
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				ctx, stop := context.WithCancel(t.Context())
 				var group sync.WaitGroup
-				var visits atomic.Int64
-				for range 3 {
-					rw := locktest.NewRW(s, locktest.Long)
+				for range processes {
+					f := locktest.Faces[c.crowd](s.Client(), locktest.Long)
 					for range 3 {
-						group.Go(func() {
-							for ctx.Err() == nil {
-								unlock := c.crowd(rw)
-								visits.Add(1)
-								<-time.After(time.Millisecond)
-								unlock()
-							}
-						})
+						group.Go(func() { keepBusy(ctx, f, hold) })
+						time.Sleep(hold / 3)
 					}
 				}
-				for _, rw := range []*warlock.RWMutex{locktest.NewRW(s, locktest.Long), locktest.NewRW(s, locktest.Long)} {
-					for range 10 {
-						before := visits.Load()
-						redistest.Eventually(t, func() bool { return visits.Load() > before }, "the crowd is busy")
-						locktest.Wait(t, locktest.Result(func() error { c.one(rw)(); return nil }), name+" gets in")
-					}
+				single := locktest.Faces[c.single](s.Client(), locktest.Long)
+				for range 3 {
+					time.Sleep(turn)
+					locktest.Begin(t, single.LockContext).SucceedsAfter(0, c.limit)
+					single.Unlock()
 				}
-				cancel()
+				stop()
 				group.Wait()
 				locktest.OnlyFence(t, s)
 			})
 		})
 	}
+}
+
+func keepBusy(ctx context.Context, f locktest.Face, hold time.Duration) {
+	for f.LockContext(ctx) == nil {
+		time.Sleep(hold)
+		f.Unlock()
+	}
+}
+
+// Other goroutines may use a Lease while its holder unlocks.
+func TestConcurrentUse(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.Long)
+		var group sync.WaitGroup
+		share := func(ctx context.Context) error {
+			l := warlock.LeaseFrom(ctx)
+			group.Go(func() {
+				_, _, _, _, _ = l.ID(), l.Fence(), l.Deadline(), l.Context().Err(), m.Lease()
+				err := l.Extend(t.Context(), locktest.Long)
+				if err != nil && !errors.Is(err, warlock.ErrNotHeld) {
+					t.Errorf("Extend: %v", err)
+				}
+			})
+			return nil
+		}
+		for range 4 {
+			group.Go(func() {
+				for range 10 {
+					if err := m.Do(t.Context(), share); err != nil {
+						t.Errorf("Do: %v", err)
+					}
+					if m.TryLock() {
+						m.Unlock()
+					}
+				}
+			})
+		}
+		group.Wait()
+		locktest.OnlyFence(t, s)
+	})
 }

@@ -52,8 +52,8 @@ type Process struct {
 	InUse func() int
 }
 
-// Unused fails the test if p keeps an id. It waits for requests that go on in
-// the background.
+// Unused fails the test if p keeps an id once its background requests are done. In
+// a bubble they may take no time.
 func (p Process) Unused(t testing.TB) {
 	t.Helper()
 	redistest.Eventually(t, func() bool { return p.InUse() == 0 }, "no id is in use")

@@ -8,91 +8,40 @@ import (
 	"runtime/debug"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Here many goroutines of several clients lock and unlock at once, and each
-// checks an invariant that an overlap would break.
-
-// writer is what a goroutine that writes adds to the number of those inside. A
-// goroutine that reads adds 1.
-const writer = 10000
-
-// A section is what the lock of one id protects.
-type section struct {
-	t      *testing.T
-	inside atomic.Int64 // readers + writer * writers
-	fence  atomic.Int64 // the token of the last that wrote
-	visits atomic.Int64 // of readers and writers
-	writes atomic.Int64
-	count  atomic.Int64 // of writes, each counted in two steps
-}
-
-// read is what a reader does in sec under l.
-func (sec *section) read(l *warlock.Lease) {
-	if n := sec.inside.Add(1); n < 1 || n >= writer {
-		sec.t.Errorf("a reader found %d", n)
-	}
-	if last := sec.fence.Load(); l.Fence() <= last {
-		sec.t.Errorf("a reader's token %d, after a writer's %d", l.Fence(), last)
-	}
-	linger()
-	sec.visits.Add(1)
-	sec.inside.Add(-1)
-}
-
-// write is what a writer does in sec under l.
-func (sec *section) write(l *warlock.Lease) {
-	if n := sec.inside.Add(writer); n != writer {
-		sec.t.Errorf("a writer found %d", n)
-	}
-	if last := sec.fence.Swap(l.Fence()); l.Fence() <= last {
-		sec.t.Errorf("a writer's token %d, after another's %d", l.Fence(), last)
-	}
-	n := sec.count.Load()
-	linger()
-	sec.count.Store(n + 1)
-	sec.writes.Add(1)
-	sec.visits.Add(1)
-	sec.inside.Add(-writer)
-}
-
-// linger lets other goroutines run for a while.
-func linger() {
-	for range rand.N(100) {
-		runtime.Gosched()
-	}
-}
-
-// A Load is how many goroutines use how many locks, and how often.
+// A Load describes the goroutines of Hammer.
 type Load struct {
-	IDs              int // of each process
-	Readers, Writers int // of each id in each process
-	Visits           int // of each reader and writer
+	IDs              int // locks in each process
+	Readers, Writers int // goroutines for each ID in each process
+	Visits           int // acquisitions by each goroutine
+
+	// MaxIdle is how long a lock may stay unused while a goroutine is blocked in
+	// Lock. It is checked only in a bubble.
+	MaxIdle time.Duration
 }
 
-// Hammer lets goroutines read and write under the locks of some processes, and
-// returns when each goroutine has done so often enough.
+// Hammer runs readers and writers on the locks of processes. It checks mutual
+// exclusion, fencing tokens and l.MaxIdle, and that no ID is in use at the end.
 func Hammer(t *testing.T, processes []Process, l Load) {
 	t.Helper()
 	var group sync.WaitGroup
 	sections := make([]*section, l.IDs)
 	for i := range sections {
 		sections[i] = &section{t: t}
-		for _, p := range processes {
-			l.start(&group, sections[i], p, strconv.Itoa(i))
+		for j, p := range processes {
+			l.start(&group, sections[i], p, i, j)
 		}
 	}
 	awaitVisits(t, &group, sections)
 	for i, sec := range sections {
-		want := int64(len(processes) * l.Writers * l.Visits)
-		if count, writes := sec.count.Load(), sec.writes.Load(); count != want || writes != want {
-			t.Errorf("id %d: %d writes were counted and %d made, want %d", i, count, writes, want)
+		if redistest.Virtual() && sec.longestIdle > l.MaxIdle {
+			t.Errorf("lock %d was unused for %v while Lock was blocked, want at most %v",
+				i, sec.longestIdle, l.MaxIdle)
 		}
 	}
 	for _, p := range processes {
@@ -100,81 +49,138 @@ func Hammer(t *testing.T, processes []Process, l Load) {
 	}
 }
 
-// awaitVisits waits for group as long as its goroutines get into sections. So a
-// slow machine may take its time, and a lock that is stuck fails the test.
+// awaitVisits waits for group, and turns a hang into a failure.
 func awaitVisits(t *testing.T, group *sync.WaitGroup, sections []*section) {
 	done := Result(func() error { group.Wait(); return nil })
-	const interval = redistest.Patience / 2 // a stall of Patience covers a whole one
-	for before := int64(0); ; {
+	for before := 0; ; {
 		select {
 		case <-done:
 			return
-		case <-time.After(interval):
+		case <-time.After(redistest.Patience):
 		}
-		var visits int64
+		visits := 0
 		for _, sec := range sections {
-			visits += sec.visits.Load()
+			sec.update(func() { visits += sec.visits })
 		}
 		if visits == before {
 			// t.Fatal would close the clients, and the panic of a waiter would hide why.
 			debug.SetTraceback("all")
-			panic(fmt.Sprintf("%s: no goroutine got the lock for %v", t.Name(), interval))
+			panic(fmt.Sprintf("%s: no goroutine got a lock for %v", t.Name(), redistest.Patience))
 		}
 		before = visits
 	}
 }
 
-// start starts the readers and the writers of one id in p.
-func (l Load) start(group *sync.WaitGroup, sec *section, p Process, id string) {
-	writes, reads := p.Lock(id)
-	inProcess := 0 // guarded by the lock: the race detector checks that it is
+// start starts the readers and writers of one ID in p, the process of that number.
+func (l Load) start(group *sync.WaitGroup, sec *section, p Process, id, process int) {
+	writes, reads := p.Lock(strconv.Itoa(id))
+	seeds := rand.New(rand.NewPCG(uint64(id), uint64(process)))
+	written := 0 // guarded only by the lock under test, for the race detector
+	run := func(f Face, use func()) {
+		v := visitor{f, sec, rand.New(rand.NewPCG(seeds.Uint64(), 0))}
+		group.Go(func() {
+			for range l.Visits {
+				v.visit(use)
+			}
+		})
+	}
 	for range l.Writers {
-		group.Go(func() {
-			repeat(l.Visits, writes, func() {
-				inProcess++
-				sec.write(writes.Lease())
-			})
-		})
+		run(writes, func() { written++ })
 	}
-	if !reads.Exists() {
-		return
-	}
-	for range l.Readers {
-		group.Go(func() {
-			repeat(l.Visits, reads, func() {
-				if inProcess > l.Writers*l.Visits {
-					sec.t.Errorf("%d writes", inProcess)
-				}
-				sec.read(reads.Lease())
-			})
-		})
+	for i := 0; i < l.Readers && reads.Exists(); i++ {
+		run(reads, func() { runtime.KeepAlive(written) })
 	}
 }
 
-// repeat locks f in random ways until it has visited visits times.
-func repeat(visits int, f Face, visit func()) {
-	for n := 0; n < visits; {
-		if ways[rand.N(len(ways))](f) {
-			visit()
-			f.Unlock()
-			n++
-		}
-	}
+// A visitor is one goroutine of Hammer. Its delays are whole milliseconds, so that
+// in a bubble timeouts coincide with unlocks.
+type visitor struct {
+	face   Face
+	sec    *section
+	random *rand.Rand
 }
 
-// ways are the ways to lock a face. Each reports whether it locked.
-var ways = []func(f Face) bool{
-	func(f Face) bool { f.Lock(); return true },
-	func(f Face) bool { return f.TryLock() },
-	func(f Face) bool {
-		ctx, cancel := context.WithTimeout(context.Background(), rand.N(5*time.Millisecond))
-		defer cancel()
-		return f.LockContext(ctx) == nil
-	},
-	func(f Face) bool {
-		ctx, cancel := context.WithTimeout(context.Background(), rand.N(time.Millisecond))
-		defer cancel()
-		ok, err := f.TryLockContext(ctx)
+// visit acquires the lock, calls use, and holds the lock for up to 2 ms.
+func (v visitor) visit(use func()) {
+	for !v.attempt() {
+	}
+	use() // outside of enter and leave, whose mutex would hide a data race
+	v.sec.enter(v.face)
+	time.Sleep(time.Duration(v.random.IntN(3)) * time.Millisecond)
+	v.sec.leave(v.face)
+	use()
+	v.face.Unlock()
+}
+
+// attempt calls a random locking method and reports whether it succeeded.
+func (v visitor) attempt() bool {
+	timeout := time.Duration(v.random.IntN(5)) * time.Millisecond
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	switch v.random.IntN(4) {
+	case 0:
+		return v.face.TryLock()
+	case 1:
+		ok, err := v.face.TryLockContext(ctx)
 		return ok && err == nil
-	},
+	case 2:
+		return v.face.LockContext(ctx) == nil
+	}
+	v.sec.update(func() { v.sec.blocked++ })
+	v.face.Lock()
+	v.sec.update(func() { v.sec.blocked-- })
+	return true
+}
+
+// A section is the critical section that the lock of one ID protects.
+type section struct {
+	t *testing.T
+
+	mu               sync.Mutex // guards the following
+	readers, writers int        // inside
+	blocked          int        // in Lock
+	visits           int
+	fence            int64 // of the last writer
+	idleSince        time.Time
+	longestIdle      time.Duration
+}
+
+// update calls change with mu held, and measures idle time.
+func (sec *section) update(change func()) {
+	sec.mu.Lock()
+	defer sec.mu.Unlock()
+	if sec.blocked > 0 && sec.readers+sec.writers == 0 {
+		sec.longestIdle = max(sec.longestIdle, time.Since(sec.idleSince))
+	} else {
+		sec.idleSince = time.Now()
+	}
+	change()
+}
+
+func (sec *section) enter(f Face) {
+	fence := f.Lease().Fence()
+	sec.update(func() {
+		if sec.writers > 0 || !f.Reads() && sec.readers > 0 {
+			sec.t.Errorf("got the lock beside %d readers and %d writers", sec.readers, sec.writers)
+		}
+		if fence <= sec.fence {
+			sec.t.Errorf("got token %d after a writer had %d", fence, sec.fence)
+		}
+		if sec.visits++; f.Reads() {
+			sec.readers++
+		} else {
+			sec.writers++
+			sec.fence = fence
+		}
+	})
+}
+
+func (sec *section) leave(f Face) {
+	sec.update(func() {
+		if f.Reads() {
+			sec.readers--
+		} else {
+			sec.writers--
+		}
+	})
 }

@@ -1,0 +1,56 @@
+package locktest
+
+import (
+	"context"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+)
+
+// OnlyPermit is a NewFace for a Semaphore with one permit, for use by one goroutine.
+// The face has only LockContext, TryLockContext, UnlockContext and Lease. After
+// TryLockContext there is no lease, because a Semaphore shows it only to Do.
+func OnlyPermit(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Face {
+	p := &permit{sem: warlock.NewSemaphore(client, Key, 1, ttl, opts...)}
+	return Face{
+		LockContext:    p.acquire,
+		TryLockContext: p.sem.TryAcquireContext,
+		UnlockContext:  p.release,
+		Lease:          func() *warlock.Lease { return p.lease },
+	}
+}
+
+type permit struct {
+	sem   *warlock.Semaphore
+	lease *warlock.Lease // nil unless Do runs
+	end   chan struct{}  // ends Do
+	done  <-chan error   // the result of Do
+}
+
+func (p *permit) acquire(ctx context.Context) (err error) {
+	leases := make(chan *warlock.Lease)
+	p.end = make(chan struct{})
+	p.done = Result(func() error {
+		return p.sem.Do(ctx, func(ctx context.Context) error {
+			leases <- warlock.LeaseFrom(ctx)
+			<-p.end
+			return nil
+		})
+	})
+	select {
+	case p.lease = <-leases:
+	case err = <-p.done:
+	}
+	return err
+}
+
+func (p *permit) release(ctx context.Context) error {
+	if p.lease == nil {
+		return p.sem.ReleaseContext(ctx)
+	}
+	p.lease = nil
+	close(p.end)
+	return <-p.done
+}
