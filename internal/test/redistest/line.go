@@ -38,6 +38,7 @@ type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 
 // Client returns a client of s that connects over the line.
 func (l *Line) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
+	s.tb.Cleanup(l.Down) // see Freeze
 	over := func(o *redis.Options) { o.Dialer = l.Dialer(s.Dial) }
 	return s.Client(append([]func(*redis.Options){over}, change...)...)
 }
@@ -71,6 +72,10 @@ func refused(network string) error {
 func (l *Line) SetDelay(d time.Duration) { l.change(func(s *lineState) { s.delay = d }) }
 
 // Freeze holds back everything that is sent, in both directions, until Thaw.
+//
+// go-redis holds a mutex while it reconnects a subscription, and a bubble's time stands
+// still while a goroutine waits for a mutex. So a test hangs if a mailbox closes during
+// such a handshake on a frozen line, unless Thaw or Down follows at once.
 func (l *Line) Freeze() { l.change(func(s *lineState) { s.frozen = true }) }
 
 // Thaw delivers what Freeze held back, even requests whose client has given up.
