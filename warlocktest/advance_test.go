@@ -78,20 +78,19 @@ func TestAdvanceWithReaders(t *testing.T) {
 // A renewal that takes longer, in real time, than the steps of a whole lease is
 // waited for: on its way, and until its holder has read the answer.
 func TestAdvanceWaitsForRenewals(t *testing.T) {
-	t.Parallel()
 	for name, takes := range map[string]slow{
 		"request": {before: 8 * time.Millisecond}, "answer": {after: 20 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := warlocktest.Start(t)
-			takes.UniversalClient = r.Client()
-			mu := warlock.NewMutex(takes, key, ttl, warlock.WithClock(r.Clock()))
-			mu.Lock()
-			r.Advance(3 * ttl)
-			if err := mu.UnlockContext(t.Context()); err != nil {
-				t.Error(err)
-			}
+			started(t, func(t *testing.T, r *warlocktest.Redis) {
+				takes.UniversalClient = r.Client()
+				mu := warlock.NewMutex(takes, key, ttl, warlock.WithClock(r.Clock()))
+				mu.Lock()
+				r.Advance(3 * ttl)
+				if err := mu.UnlockContext(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
 		})
 	}
 }
@@ -173,7 +172,7 @@ func TestTimeStandsStill(t *testing.T) {
 func TestServerAndClock(t *testing.T) {
 	t.Parallel()
 	r := warlocktest.Start(t)
-	client := r.Client()
+	client := r.Client().WithTimeout(longest)
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup
 	for range 4 {
@@ -190,7 +189,7 @@ func TestServerAndClock(t *testing.T) {
 		})
 	}
 	lock(t, warlock.NewMutex(client, key, 100*time.Millisecond, warlock.WithClock(r.Clock())))
-	r.Advance(5 * time.Second)
+	r.Advance(time.Second)
 	for range 1000 { // the server follows, whoever moves the clock
 		r.Clock().Advance(time.Second)
 	}

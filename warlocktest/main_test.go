@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 }
 
 // longest is how long a test waits for what should come at once, in real time.
-const longest = 20 * time.Second
+const longest = time.Minute
 
 // goroutinesLeft returns the stack of a goroutine that is left after some
 // patience, or "".

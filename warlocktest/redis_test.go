@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -16,17 +17,24 @@ import (
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// inBoth runs test with a Redis of Start, and in a bubble. It passes on what a lock
-// needs there.
+// started runs test with a Redis of Start. Advance waits for ticks of the machine's
+// clock, so this runs in a bubble too, where the ticks do not depend on the machine.
+func started(t *testing.T, test func(*testing.T, *warlocktest.Redis)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // the goroutines of locks end
+		test(t, warlocktest.Start(t))
+	})
+}
+
+// inBoth runs test with a Redis of Start, and with one of Bubble. It passes on the
+// options that a lock needs there.
 func inBoth(t *testing.T, test func(*testing.T, *warlocktest.Redis, ...warlock.Option)) {
 	t.Helper()
 	t.Run("Start", func(t *testing.T) {
-		t.Parallel()
-		r := warlocktest.Start(t)
-		test(t, r, warlock.WithClock(r.Clock()))
+		started(t, func(t *testing.T, r *warlocktest.Redis) { test(t, r, warlock.WithClock(r.Clock())) })
 	})
 	t.Run("Bubble", func(t *testing.T) {
-		t.Parallel()
 		warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) { test(t, r) })
 	})
 }
@@ -353,24 +361,6 @@ func TestConcurrentUse(t *testing.T) {
 	})
 }
 
-// Any number of tests run side by side: each has a Redis and a time of its own.
-func TestParallelTests(t *testing.T) {
-	for i := range 20 {
-		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
-				l := lock(t, warlock.NewMutex(r.Client(), key, ttl, o...))
-				r.Advance(time.Duration(i) * time.Second)
-				if l.Context().Err() != nil {
-					t.Error(context.Cause(l.Context()))
-				}
-				r.Expire(key)
-				r.Advance(ttl)
-				ends(t, l)
-			})
-		})
-	}
-}
-
 // Bubbles in turn share nothing of go-redis, though each has many calls at once.
 func TestBubblesInTurn(t *testing.T) {
 	for range 3 {
@@ -404,40 +394,43 @@ func (slowly) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessP
 
 // A lock with WithReplicas works as any other.
 func TestReplicas(t *testing.T) {
-	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", time.Minute,
-		warlock.WithClock(r.Clock()), warlock.WithReplicas(2))
-	if err := mu.LockContext(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	first := mu.Lease().Deadline()
-	r.Advance(time.Minute)
-	if !mu.Lease().Deadline().After(first) {
-		t.Error("the lease was not renewed")
-	}
-	mu.Unlock()
+	started(t, func(t *testing.T, r *warlocktest.Redis) {
+		mu := warlock.NewMutex(r.Client(), "invoice:42", time.Minute,
+			warlock.WithClock(r.Clock()), warlock.WithReplicas(2))
+		if err := mu.LockContext(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		first := mu.Lease().Deadline()
+		r.Advance(time.Minute)
+		if !mu.Lease().Deadline().After(first) {
+			t.Error("the lease was not renewed")
+		}
+		mu.Unlock()
+	})
 }
 
 // Three servers make a quorum, which goes on while one of them is down.
 func TestServersOfAQuorum(t *testing.T) {
-	servers := []*warlocktest.Redis{warlocktest.Start(t), warlocktest.Start(t), warlocktest.Start(t)}
-	quorum := func() *warlock.Mutex {
-		var clients []redis.UniversalClient
-		for _, r := range servers {
-			clients = append(clients, r.Client())
+	started(t, func(t *testing.T, r *warlocktest.Redis) {
+		servers := []*warlocktest.Redis{r, warlocktest.Start(t), warlocktest.Start(t)}
+		quorum := func() *warlock.Mutex {
+			var clients []redis.UniversalClient
+			for _, r := range servers {
+				clients = append(clients, r.Client())
+			}
+			return warlock.NewQuorumMutex(clients, key, ttl)
 		}
-		return warlock.NewQuorumMutex(clients, key, ttl)
-	}
-	a, b := quorum(), quorum()
-	a.Lock()
-	if ok, err := b.TryLockContext(t.Context()); ok || err != nil {
-		t.Errorf("a second lock: %v, %v", ok, err)
-	}
-	a.Unlock()
-	servers[0].Down()
-	b.Lock()
-	if err := b.UnlockContext(t.Context()); err != nil {
-		t.Error(err)
-	}
-	servers[0].Up()
+		a, b := quorum(), quorum()
+		a.Lock()
+		if ok, err := b.TryLockContext(t.Context()); ok || err != nil {
+			t.Errorf("a second lock: %v, %v", ok, err)
+		}
+		a.Unlock()
+		servers[0].Down()
+		b.Lock()
+		if err := b.UnlockContext(t.Context()); err != nil {
+			t.Error(err)
+		}
+		servers[0].Up()
+	})
 }

@@ -2,12 +2,17 @@ package backoff
 
 import (
 	"math"
+	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/warlock-go/warlock/internal/jitter"
 )
 
 // spread returns the shortest and the longest n-th pause of many waiters.
 func spread(n int, newPauses func() Pauses) (shortest, longest time.Duration) {
+	jitter.Seed(rand.New(rand.NewPCG(1, 2)))
+	defer jitter.Seed(nil)
 	shortest = 1<<63 - 1
 	for range 5000 {
 		b := newPauses()

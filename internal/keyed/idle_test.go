@@ -10,22 +10,22 @@ import (
 
 // A Table retains about maxIdle ids, however many are used again and again.
 func TestIdleLeasesOfATableAreLimited(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), time.Minute, time.Hour)
 		ids := make([]string, maxIdle+1000)
 		for i := range ids {
 			ids[i] = fmt.Sprint(i)
 		}
 		many := maxIdle * 9 / 10 // goroutines that find one too many at once each give one back
-		redistest.Eventually(t, func() bool {
+		for range 3 { // the second use opens the mailbox
 			unlock, err := table.LockAll(t.Context(), ids...)
 			if err != nil {
 				t.Fatal(err)
 			}
 			unlock()
-			return table.model.Idles() >= many
-		}, "many are retained")
-		if n := table.model.Idles(); n > maxIdle+16 {
+			s.Settle()
+		}
+		if n := table.model.Idles(); n < many || n > maxIdle+16 {
 			t.Errorf("%d leases are idle, want about %d", n, maxIdle)
 		}
 		redistest.Eventually(t, func() bool { return table.Len() == 0 }, "the others have gone back")

@@ -83,7 +83,7 @@ func TestMemoryAfterAPeak(t *testing.T) {
 // however long its ttl is.
 func TestMemoryAfterWaits(t *testing.T) {
 	const n, enough = 1000, 400 // bytes for each: a lock takes many times that
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), 24*time.Hour, 0)
 		use := func(from int) {
 			for i := range n {

@@ -3,6 +3,7 @@ package lock
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -62,13 +63,14 @@ func TestRecalledLockCoolsDown(t *testing.T) {
 // retained returns a lock that is idle.
 func retained(t *testing.T, s *redistest.Server) *Lock {
 	l := newLock(s.Client(), time.Minute, Options{Retention: time.Hour})
-	redistest.Eventually(t, func() bool { // its mailbox opens, which may recall it
+	for range 3 { // the second use opens the mailbox
 		l.Lock(Write)
 		l.Unlock(Write)
 		s.Settle()
-		idle, _ := l.IdleSince()
-		return !idle.IsZero()
-	}, "the lock is retained")
+	}
+	if idle, _ := l.IdleSince(); idle.IsZero() {
+		t.Fatal("the lock is not retained")
+	}
 	return l
 }
 
@@ -107,20 +109,24 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 // The holds under a retained lease have at most a token for each microsecond, apart
 // from the first few.
 func TestTokensDoNotRunAhead(t *testing.T) {
-	g := &grant{mode: Write, tenure: tenure{first: 1000, last: 1000 + MaxHandOffs, known: time.Now()}}
-	g.hears = true
-	token := g.first
-	for {
-		next, ok := g.tokenAfter(token)
-		passed := time.Since(g.known).Microseconds()
-		switch {
-		case !ok && token == g.last:
-			return
-		case !ok:
-			continue // a goroutine that cannot wait so long would ask Redis
-		case next != token+1 || next-g.first > passed+20:
-			t.Fatalf("the token after %d is %d, %d us after %d", token, next, passed, g.first)
+	synctest.Test(t, func(t *testing.T) {
+		g := &grant{mode: Write}
+		g.tenure = tenure{first: 1000, last: 1000 + MaxHandOffs, known: time.Now()}
+		g.hears = true
+		for token := g.first; token < g.last; token++ {
+			if token-g.first > fewTokens {
+				if next, ok := g.tokenAfter(token); ok {
+					t.Fatalf("token %d after %v", next-g.first, time.Since(g.known))
+				}
+				time.Sleep(time.Microsecond)
+			}
+			if next, ok := g.tokenAfter(token); !ok || next != token+1 {
+				t.Fatalf("the token after %d is %d, %v", token, next, ok)
+			}
 		}
-		token = next
-	}
+		time.Sleep(time.Second)
+		if next, ok := g.tokenAfter(g.last); ok {
+			t.Errorf("token %d is beyond the grant's last", next)
+		}
+	})
 }

@@ -84,10 +84,10 @@ func TestClone(t *testing.T) {
 				if got := clone.Options().WriteTimeout; got != time.Minute {
 					t.Errorf("the clone's WriteTimeout is %v", got)
 				}
-				if took := timeOut(t, clone); took != c.want {
+				if took := timeOut(t, s, clone); took != c.want {
 					t.Errorf("the clone gives up after %v, want %v", took, c.want)
 				}
-				if took := timeOut(t, client); took != 3*time.Second {
+				if took := timeOut(t, s, client); took != 3*time.Second {
 					t.Errorf("the client gives up after %v, want its ReadTimeout", took)
 				}
 			})
@@ -97,13 +97,16 @@ func TestClone(t *testing.T) {
 
 // timeOut returns how long client waits for an answer that does not come, under
 // a context of a second.
-func timeOut(t *testing.T, client *redis.Client) time.Duration {
+func timeOut(t *testing.T, s *redistest.Server, client *redis.Client) time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
+	client.Ping(ctx) // connects
+	s.Pause()
+	defer s.Resume()
 	began := time.Now()
-	if err := client.Do(ctx, "blpop", "empty", 10).Err(); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("BLPOP: %v", err)
+	if err := client.Ping(ctx).Err(); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("PING: %v", err)
 	}
 	return time.Since(began)
 }

@@ -11,6 +11,9 @@ const (
 	SoftLimit = softLimit
 	HardLimit = hardLimit
 	MaxBatch  = maxBatch
+	Linger    = linger
+
+	GatherTimeout = memberLingers * linger
 )
 
 // Echo returns a command whose reply is key as the server sees it.
@@ -63,13 +66,3 @@ func (p *Pipeline) LaneOf(ctx context.Context) Lane {
 type Lane struct{ lane *lane }
 
 func (l Lane) Idle() bool { return l.lane.idle() }
-func (l Lane) Hurry()     { l.lane.hurry() }
-
-// PatienceEnded reports whether a request waits for which no caller waits, and
-// has waited for longer than it would for others.
-func (l Lane) PatienceEnded() bool {
-	l.lane.mu.Lock()
-	defer l.lane.mu.Unlock()
-	const late = 10 * time.Millisecond // by then the timer has rung
-	return len(l.lane.patient) > 0 && time.Since(l.lane.dueAt) > late
-}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,29 +11,9 @@ import (
 
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
-
-// parcels is a hook that counts the commands in pipelines: scripts that serve
-// several requests, and others.
-type parcels struct{ joint, alone atomic.Int64 }
-
-func (p *parcels) hook() redistest.Hook {
-	return redistest.Hook{
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			for _, cmd := range cmds {
-				switch n := requestsOf([]redis.Cmder{cmd}); {
-				case !redistest.IsScript(cmd): // of a connection that begins
-				case n > 1:
-					p.joint.Add(1)
-				default:
-					p.alone.Add(1)
-				}
-			}
-			return next(ctx, cmds)
-		},
-	}
-}
 
 // take acquires locks together, each of which must be granted.
 func take(t *testing.T, p *send.Pipeline, id string, keys ...string) {
@@ -52,53 +31,6 @@ func take(t *testing.T, p *send.Pipeline, id string, keys ...string) {
 		})
 	}
 	all.Wait()
-}
-
-// On a cluster, requests whose keys have one hash tag go by one script, and all
-// others by their own.
-func TestOneScriptForOneTagOfACluster(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
-	var count parcels
-	client := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs: []string{a.Addr, b.Addr},
-		NewClient: func(o *redis.Options) *redis.Client {
-			c := redis.NewClient(o)
-			c.AddHook(count.hook())
-			return c
-		},
-	})
-	defer client.Close()
-	p := send.NewPipeline(client)
-	take(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "z:1", "z:2")
-	if joint, alone := count.joint.Load(), count.alone.Load(); joint == 0 || alone < 2 {
-		t.Errorf("%d scripts for several, and %d others", joint, alone)
-	}
-}
-
-// A server that takes no script with keys of several slots gets each request by
-// its own script, and the other kind only once.
-func TestServerThatTakesNoKeysOfSeveralLocks(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
-	var keys []string
-	for i := 0; len(keys) < 5; i++ {
-		key := fmt.Sprint("lock:", i)
-		if a.Do("CLUSTER", "KEYSLOT", key).(int64) < 8192 {
-			keys = append(keys, key)
-		}
-	}
-	client := a.Client()
-	var count parcels
-	client.AddHook(count.hook())
-	p := send.NewPipeline(client)
-	take(t, p, holder, keys...)
-	take(t, p, holder, keys...)
-	if joint := count.joint.Load(); joint != 1 {
-		t.Errorf("%d scripts for several, want 1", joint)
-	}
 }
 
 // Renewals go when there are as many as a batch has, though they would wait for
@@ -121,20 +53,24 @@ func TestRenewalsGoInFullBatches(t *testing.T) {
 				answered.Done()
 			})
 		}
-		answered.Wait()
+		began := time.Now()
+		if answered.Wait(); time.Since(began) != 0 {
+			t.Errorf("the batch waited for %v", time.Since(began))
+		}
 	})
 }
 
 // A member of a gathering that neither sends nor leaves holds the others up for
-// no longer than linger.
+// a short time only.
 func TestGatheringDoesNotWaitLong(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		p := send.NewPipeline(s.Client())
+		warm(t, p)
 		ctx, gathering := send.Gather(t.Context(), 2)
-		l := pipelined(t, p, "lock")
+		l, began := pipelined(t, p, "lock"), time.Now()
 		g, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
-		if err != nil || !g.Granted {
-			t.Errorf("acquire: %+v, %v", g, err)
+		if err != nil || !g.Granted || time.Since(began) != send.GatherTimeout {
+			t.Errorf("acquire: %+v, %v, after %v", g, err, time.Since(began))
 		}
 		gathering.Leave()
 		gathering.Leave()
@@ -195,32 +131,25 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 func TestRenewalBehindStuckBatchesGoes(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
-		p.SetLinger(time.Millisecond)
 		g.stuck = make(chan struct{})
 		groups := []*sync.WaitGroup{occupy(t, p, g)}
 		for i := send.SoftLimit; i < send.HardLimit; i++ { // each in a batch of its own
 			groups = append(groups, acquireAll(t, p, i, i+1))
 			batches := i - send.SoftLimit + 1
-			redistest.Eventually(t, func() bool { return len(g.sizes()) == batches }, "it goes")
+			redistest.After(t, send.Linger, func() bool { return len(g.sizes()) == batches }, "it goes")
 		}
 		s.Do("SET", "held", holder, "PX", 60000)
 		answered := make(chan error, 1)
 		pipelined(t, p, "held").RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
 			func(_ bool, err error) { answered <- err })
-		lane := p.LaneOf(t.Context())
-		redistest.Eventually(t, lane.PatienceEnded, "the renewal has waited for long enough")
+		time.Sleep(2 * send.Linger) // its timer finds no room for a batch
 		close(g.stuck)
 		close(g.opened)
 		for _, group := range groups {
 			group.Wait()
 		}
-		select {
-		case err := <-answered:
-			if err != nil {
-				t.Error(err)
-			}
-		case <-time.After(redistest.Patience):
-			t.Error("the renewal is never sent")
+		if err := locktest.WaitBy(t, send.Linger, answered, "the renewal"); err != nil {
+			t.Error(err)
 		}
 	})
 }
@@ -235,13 +164,8 @@ func TestRenewalWaitsForAShareOfItsTTL(t *testing.T) {
 		answered := make(chan error, 1)
 		pipelined(t, p, "held").RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: time.Second},
 			func(_ bool, err error) { answered <- err })
-		select {
-		case err := <-answered:
-			if err != nil {
-				t.Error(err)
-			}
-		case <-time.After(redistest.Patience):
-			t.Error("the renewal waits for longer")
+		if err := locktest.WaitExactly(t, time.Second/100, answered, "the renewal"); err != nil {
+			t.Error(err)
 		}
 	})
 }

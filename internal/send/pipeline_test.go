@@ -228,22 +228,22 @@ func TestNoRequestWaitsLong(t *testing.T) {
 func TestStuckBatchesAreBounded(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
-		p.SetLinger(time.Millisecond)
 		g.stuck = make(chan struct{})
 		alone := occupy(t, p, g)
 		var stuck []*sync.WaitGroup
 		for i := range send.HardLimit - send.SoftLimit { // one after another, so that each goes in a batch of its own
 			stuck = append(stuck, acquireAll(t, p, send.SoftLimit+i, send.SoftLimit+i+1))
-			redistest.Eventually(t, func() bool { return len(g.sizes()) == i+1 }, "it goes, though others are stuck")
+			redistest.After(t, send.Linger, func() bool { return len(g.sizes()) == i+1 }, "it goes, though others are stuck")
 		}
 		last := acquireAll(t, p, send.HardLimit, send.HardLimit+1)
 		redistest.Eventually(t, queued(p, 1), "one more waits")
-		p.LaneOf(t.Context()).Hurry()
+		time.Sleep(2 * send.Linger)
 		if n := len(g.sizes()); n != send.HardLimit-send.SoftLimit || !queued(p, 1)() {
 			t.Errorf("%d batches are under way beside %d requests, want %d", n, send.SoftLimit, send.HardLimit-send.SoftLimit)
 		}
 		g.stuck <- struct{}{}
-		redistest.Eventually(t, func() bool { return len(g.sizes()) == send.HardLimit-send.SoftLimit+1 }, "it goes, when another has")
+		sent := func() bool { return len(g.sizes()) == send.HardLimit-send.SoftLimit+1 }
+		redistest.By(t, send.Linger, sent, "it goes, when another has")
 		close(g.stuck)
 		close(g.opened)
 		for _, group := range append(stuck, alone, last) {
@@ -433,58 +433,6 @@ func TestPipelineOfAClosedClient(t *testing.T) {
 		}
 		group.Wait()
 	})
-}
-
-// On a cluster, requests of one node go together, and are followed where a slot
-// has gone.
-func TestPipelineOfACluster(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{a.Addr, b.Addr}})
-	defer client.Close()
-	p := send.NewPipeline(client)
-	const n = 200
-	acquireAll(t, p, 0, n).Wait()
-	if onA, onB := a.Do("DBSIZE").(int64), b.Do("DBSIZE").(int64); onA == 0 || onB == 0 || onA+onB != 2*n {
-		t.Errorf("%d and %d keys on the nodes, want a lock and a fence for each, on both", onA, onB)
-	}
-	if len(p.Lanes()) != 2 {
-		t.Errorf("%d lanes, want one for each node", len(p.Lanes()))
-	}
-
-	// All of one slot, which moves.
-	locks := make([]*protocol.Lock, n)
-	for i := range locks {
-		locks[i] = pipelined(t, p, fmt.Sprint("{moving}:", i))
-	}
-	each := func(what string, f func(l *protocol.Lock) error) {
-		t.Helper()
-		var group sync.WaitGroup
-		for _, l := range locks {
-			group.Go(func() {
-				if err := f(l); err != nil {
-					t.Errorf("%s of %s: %v", what, l.Key(), err)
-				}
-			})
-		}
-		group.Wait()
-	}
-	later := func(l *protocol.Lock) error {
-		answer := make(chan error, 1)
-		l.RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour}, func(_ bool, err error) { answer <- err })
-		return <-answer
-	}
-	each("acquisition", func(l *protocol.Lock) error { grant(t, l); return nil })
-	from, to := a, b
-	if slot := a.Do("CLUSTER", "KEYSLOT", "{moving}").(int64); slot > 8191 {
-		from, to = b, a
-	}
-	redistest.MoveSlot(t, from, to, "{moving}", func() {
-		each("renewal amidst the move", later)
-	})
-	each("renewal after the move", later)
-	each("release", giveBack)
 }
 
 // Lanes to servers that are no more are dropped, unless something is under way.

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"net"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -17,7 +19,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// An ear is a waiter that keeps the last signals.
+// An ear is a waiter that records its signals.
 type ear struct {
 	*Waiter
 	signals chan Signal
@@ -25,26 +27,28 @@ type ear struct {
 
 // listen has an ear wait for lock.
 func listen(b *Mailbox, id string, lock Prober) *ear {
-	signals := make(chan Signal, 1)
-	w := b.Register(id, func(s Signal) {
-		select {
-		case signals <- s:
-		default: // it has not looked at the last one yet
-		}
-	})
+	signals := make(chan Signal, 1000)
+	w := b.Register(id, func(s Signal) { signals <- s })
 	w.Resume(lock)
 	return &ear{w, signals}
 }
 
-// next returns the next signal of a waiter.
-func next(t *testing.T, w *ear) Signal {
+// retry is the signal that asks a waiter to try again.
+var retry Signal
+
+// received returns the signals since the last call, once all goroutines are blocked.
+func (w *ear) received() (signals []Signal) {
+	for synctest.Wait(); len(w.signals) > 0; {
+		signals = append(signals, <-w.signals)
+	}
+	return signals
+}
+
+// expect fails the test unless w has received these signals and no others.
+func (w *ear) expect(t *testing.T, want ...Signal) {
 	t.Helper()
-	select {
-	case s := <-w.signals:
-		return s
-	case <-time.After(redistest.Patience):
-		t.Fatal("the waiter was not signalled")
-		return Signal{}
+	if got := w.received(); !slices.Equal(got, want) {
+		t.Errorf("the waiter received %+v, want %+v", got, want)
 	}
 }
 
@@ -61,18 +65,34 @@ func prober(t *testing.T, b *Mailbox) Prober {
 	return l
 }
 
-// join adds a waiter to b, and waits until b is open.
+// join adds a waiter to b, which opens at once.
 func join(t *testing.T, b *Mailbox) (w *ear, id string) {
 	t.Helper()
 	id, _ = b.NewID("")
 	open := b.Open()
 	w = listen(b, id, prober(t, b))
 	if !open {
-		if s := next(t, w); s != (Signal{}) || !b.Open() {
-			t.Fatalf("the waiter was told %+v; open: %v", s, b.Open())
-		}
+		w.expect(t, retry)
+	}
+	if !b.Open() {
+		t.Fatal("the mailbox is not open")
 	}
 	return w, id
+}
+
+// closed returns a function that reports whether b has no session.
+func closed(b *Mailbox) func() bool {
+	return func() bool {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		return b.session == nil
+	}
+}
+
+// asUser returns a client of s whose user has these ACL rules.
+func asUser(s *redistest.Server, rules ...any) *redis.Client {
+	s.Do(append([]any{"ACL", "SETUSER", "billing", "on", ">secret"}, rules...)...)
+	return s.Client(func(o *redis.Options) { o.Username, o.Password = "billing", "secret" })
 }
 
 // subscriptions returns how many channels of mailboxes have a subscriber.
@@ -91,11 +111,10 @@ func tell(s *redistest.Server, id string, round, token int) {
 	s.Do("PUBLISH", protocol.Channel(mailbox), fmt.Sprint(id, " ", round, " ", token, " ", key))
 }
 
-// One subscription serves all waiters of a client. It ends soon after the last.
+// One subscription serves all waiters of a client. It ends a second after the last.
 func TestMailbox(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		b := newMailbox(s.Client())
-		b.times.linger = 10 * time.Millisecond
 		if b.NewID(""); b.Open() || subscriptions(t, s) != 0 {
 			t.Error("the mailbox is open before anybody waits")
 		}
@@ -109,120 +128,64 @@ func TestMailbox(t *testing.T) {
 			s.Do("PUBLISH", protocol.Channel(b.name), "rubbish")
 			tell(s, b.name+":0", 1, 1) // no waiter has this ID
 			tell(s, id1, 4, 8)
-			if got := next(t, second); got != (Signal{Round: 3, Token: 7}) {
-				t.Errorf("the second was told %+v", got)
-			}
-			if got := next(t, first); got != (Signal{Round: 4, Token: 8}) {
-				t.Errorf("the first was told %+v", got)
-			}
+			second.expect(t, Signal{Round: 3, Token: 7})
+			first.expect(t, Signal{Round: 4, Token: 8})
 			first.Leave()
 			b.closeIdle() // as the timer does if it fires late
-			if tell(s, id2, 5, 9); next(t, second) != (Signal{Round: 5, Token: 9}) {
-				t.Error("the mailbox closed before the last waiter left")
-			}
+			tell(s, id2, 5, 9)
+			second.expect(t, Signal{Round: 5, Token: 9})
 			second.Leave()
-			redistest.Eventually(t, func() bool {
+			redistest.After(t, defaults.linger, func() bool {
 				return subscriptions(t, s) == 0 && !b.Open()
 			}, "the mailbox closes")
 		}
 	})
 }
 
-// A waiter that is told several times before it looks gets the first signal.
-func TestSignalsAreNotWaitedFor(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		b := newMailbox(s.Client())
-		w, id := join(t, b)
-		other, otherID := join(t, b)
-		for round := range 10 {
-			tell(s, id, round+1, 1)
-		}
-		tell(s, otherID, 1, 1)
-		next(t, other) // so the notices before have arrived too
-		if got := next(t, w); got != (Signal{Round: 1, Token: 1}) {
-			t.Errorf("the waiter was told %+v, want the first notice", got)
-		}
-		w.Leave()
-		other.Leave()
-	})
-}
-
-// The mailbox subscribes again when its connection breaks. It tells all waiters
-// to ask again: messages published meanwhile are lost.
+// When its connection breaks, the mailbox subscribes again. Waiters retry both
+// times, because messages published in between are lost.
 func TestSubscriptionIsOpenedAgain(t *testing.T) {
 	for name, breaks := range map[string]func(*redistest.Server){
-		"killed": func(s *redistest.Server) { s.Do("CLIENT", "KILL", "TYPE", "pubsub") },
-		"server": func(s *redistest.Server) { s.Kill(); s.Restart() },
+		"connection": (*redistest.Server).BreakSubscriptions,
+		"server":     func(s *redistest.Server) { s.Pause(); s.Kill(); s.Restart() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := redistest.StartNamed(t)
-			b := newMailbox(s.Client(func(o *redis.Options) { o.DialerRetryTimeout = time.Millisecond }))
-			w1, id := join(t, b)
-			w2, _ := join(t, b)
-			breaks(s)
-			for _, w := range []*ear{w1, w2} {
-				if got := next(t, w); got != (Signal{}) {
-					t.Errorf("the waiter was told %+v", got)
-				}
-			}
-			redistest.Eventually(t, func() bool {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				// go-redis dials once itself before it reports the error.
+				b := newMailbox(s.Client(func(o *redis.Options) { o.DialerRetries = 1 }))
+				w1, id := join(t, b)
+				w2, _ := join(t, b)
+				breaks(s)
+				w1.expect(t, retry)
+				redistest.By(t, firstRetry, b.Open, "the mailbox opens again")
 				tell(s, id, 2, 3)
-				select {
-				case got := <-w1.signals:
-					return got == Signal{Round: 2, Token: 3}
-				default:
-					return false
-				}
-			}, "the mailbox delivers notices again")
-			w1.Leave()
-			w2.Leave()
+				w1.expect(t, retry, Signal{Round: 2, Token: 3})
+				w2.expect(t, retry, retry)
+				w1.Leave()
+				w2.Leave()
+			})
 		})
 	}
 }
 
-// A talker counts the writes to a connection.
-type talker struct {
-	net.Conn
-	writes *atomic.Int64
-}
-
-func (c talker) Write(p []byte) (int, error) {
-	c.writes.Add(1)
-	return c.Conn.Write(p)
-}
-
-// The mailbox gives up a connection that has died silently. It keeps one that
-// is merely silent.
+// The mailbox probes a silent connection, and replaces it only if it is dead.
 func TestSilentConnection(t *testing.T) {
-	t.Parallel() // it mostly waits
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		var writes atomic.Int64
-		b := newMailbox(s.Client(func(o *redis.Options) {
-			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-				conn, err := s.Dial(ctx, network, addr)
-				return talker{conn, &writes}, err
-			}
-		}))
-		b.times.silence, b.times.patience = time.Millisecond, redistest.Patience
+		client := s.Client()
+		b := newMailbox(client)
 		w, _ := join(t, b)
-		before := writes.Load()
-		redistest.Eventually(t, func() bool {
-			return writes.Load() > before+10
-		}, "the mailbox probes the connection")
-		if n, _ := b.Subscription(); n != 1 || !b.Open() {
-			t.Errorf("the mailbox has subscribed %d times, want once; open: %v", n, b.Open())
+		count := probes(client)
+		time.Sleep(10 * defaults.silence)
+		w.expect(t)
+		if n, _ := b.Subscription(); n != 1 || count.Load() != 10 {
+			t.Errorf("%d subscriptions and %d probes, want 1 and 10", n, count.Load())
 		}
-		w.Leave()
-	})
-	t.Run("dead", func(t *testing.T) {
-		s := redistest.StartNamed(t)
-		b := newMailbox(s.Client())
-		b.times.silence, b.times.patience = time.Millisecond, time.Second
-		w, _ := join(t, b)
-		s.Pause()
-		redistest.Eventually(t, func() bool { return !b.Open() }, "the mailbox gives the connection up")
-		s.Resume()
-		redistest.Eventually(t, b.Open, "the mailbox is open again")
+		s.Line.DropMessages(true)
+		redistest.After(t, defaults.silence+defaults.patience, func() bool { return !b.Open() },
+			"the mailbox gives the connection up")
+		s.Line.DropMessages(false)
+		redistest.By(t, firstRetry, b.Open, "the mailbox is open again")
+		w.expect(t, retry, retry)
 		w.Leave()
 	})
 }
@@ -231,24 +194,14 @@ func TestSilentConnection(t *testing.T) {
 // at once, and opens for the next waiter.
 func TestNobodyWaitsWhenAProbeIsDue(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		dial := make(chan struct{})
-		b := newMailbox(s.Client(func(o *redis.Options) {
-			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-				<-dial
-				return s.Dial(ctx, network, addr)
-			}
-		}))
-		b.times.linger = time.Hour
+		b := newMailbox(s.Client())
 		id, _ := b.NewID("")
 		lock := prober(t, b)
+		s.Pause()
 		w := listen(b, id, lock)
 		w.Suspend()
-		close(dial)
-		redistest.Eventually(t, func() bool {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			return b.session == nil
-		}, "the mailbox closes")
+		s.Resume()
+		redistest.Eventually(t, closed(b), "the mailbox closes")
 		if n, _ := b.Subscription(); n != 1 {
 			t.Errorf("the mailbox subscribed %d times, want once", n)
 		}
@@ -258,12 +211,13 @@ func TestNobodyWaitsWhenAProbeIsDue(t *testing.T) {
 	})
 }
 
-// The look-up of a server may take for ever, as that of a master by Sentinels that do not
-// answer. The mailbox tries again soon.
+// To find a server may take for ever, for example if no Sentinel answers. The
+// mailbox times out and retries.
 func TestSubscriptionThatDoesNotConnect(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var stalls atomic.Bool
 		client := s.Client(func(o *redis.Options) {
+			o.DialTimeout = time.Hour
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				if stalls.Swap(false) {
 					<-ctx.Done()
@@ -279,121 +233,112 @@ func TestSubscriptionThatDoesNotConnect(t *testing.T) {
 		b := newMailbox(client)
 		id, _ := b.NewID("")
 		w := listen(b, id, prober(t, b))
-		redistest.Eventually(t, b.Open, "the mailbox opens")
-		if stalls.Load() {
-			t.Error("no connection has stalled")
-		}
+		redistest.After(t, defaults.connect, func() bool { return b.Trouble() != nil }, "it times out")
+		redistest.By(t, firstRetry, b.Open, "the mailbox opens")
 		w.Leave()
 	})
 }
 
-// The mailbox reports a denied subscription once, and tries again later.
-func TestSubscriptionDenied(t *testing.T) {
-	s := redistest.StartNamed(t)
-	s.Do("ACL", "SETUSER", "billing", "on", ">secret", "~*", "+@all", "resetchannels")
-	b := newMailbox(s.Client(func(o *redis.Options) { o.Username, o.Password = "billing", "secret" }))
-	id, _ := b.NewID("")
-	w := listen(b, id, prober(t, b))
-	if got := next(t, w); got != (Signal{}) || b.Open() {
-		t.Errorf("the waiter was told %+v; open: %v", got, b.Open())
+// expectDenied fails the test unless b stays closed, and reports why once. Then the
+// user gets the right, and b must open at its next attempt.
+func expectDenied(t *testing.T, s *redistest.Server, b *Mailbox, w *ear, right string) {
+	t.Helper()
+	w.expect(t, retry)
+	if err := b.TakeTrouble(); err == nil || b.Open() {
+		t.Errorf("the error is %v; open: %v", err, b.Open())
 	}
-	if err := b.TakeTrouble(); err == nil || !strings.Contains(err.Error(), "NOPERM") {
-		t.Errorf("the trouble is %v", err)
-	}
-	next(t, w)
+	time.Sleep(firstRetry)
+	w.expect(t, retry)
 	if err := b.TakeTrouble(); err != nil {
-		t.Errorf("the trouble was returned twice: %v", err)
+		t.Errorf("the error was returned twice: %v", err)
 	}
-	s.Do("ACL", "SETUSER", "billing", "allchannels")
-	redistest.Eventually(t, b.Open, "the mailbox opens once the client is allowed")
-	w.Leave()
+	s.Do("ACL", "SETUSER", "billing", right)
+	redistest.By(t, 2*firstRetry, b.Open, "the mailbox opens once the client is allowed")
+}
+
+func TestSubscriptionDenied(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		b := newMailbox(asUser(s, "~*", "+@all", "resetchannels"))
+		id, _ := b.NewID("")
+		w := listen(b, id, prober(t, b))
+		s.Settle()
+		if err := b.Trouble(); err == nil || !strings.Contains(err.Error(), "NOPERM") {
+			t.Errorf("the error is %v", err)
+		}
+		expectDenied(t, s, b, w, "allchannels")
+		w.Leave()
+	})
 }
 
 // The mailbox of a client that may not publish does not open. The IDs say so
 // after the first check. A later ID asks for another check.
 func TestClientThatMayNotPublish(t *testing.T) {
-	s := redistest.StartNamed(t)
-	s.Do("ACL", "SETUSER", "billing", "on", ">secret", "~*", "&*", "+@all", "-publish")
-	b := newMailbox(s.Client(func(o *redis.Options) { o.Username, o.Password = "billing", "secret" }))
-	b.times.publish = redistest.Patience
-	for range 2 { // until the check is answered
-		if id, channel := b.NewID(""); channel != protocol.Channel(b.name) || strings.HasSuffix(id, "m") {
-			t.Errorf("the first ID is %s, with the channel %q to check", id, channel)
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		b := newMailbox(asUser(s, "~*", "allchannels", "+@all", "-publish"))
+		newID := func(mute, checks bool) string {
+			t.Helper()
+			id, channel := b.NewID("")
+			if strings.HasSuffix(id, "m") != mute || (channel == protocol.Channel(b.name)) != checks {
+				t.Errorf("the ID is %s, with the channel %q to check", id, channel)
+			}
+			return id
 		}
-	}
-	b.PublishChecked(errors.New("denied"))
-	id, channel := b.NewID("")
-	if channel != "" || !strings.HasSuffix(id, "m") {
-		t.Errorf("the next ID is %s, with the channel %q to check", id, channel)
-	}
-	w := listen(b, id, prober(t, b))
-	if got := next(t, w); got != (Signal{}) || b.Open() {
-		t.Errorf("the waiter was told %+v; open: %v", got, b.Open())
-	}
-	if err := b.TakeTrouble(); err == nil {
-		t.Error("there is no trouble")
-	}
-	if err := b.TakeTrouble(); err != nil {
-		t.Errorf("the trouble was returned twice: %v", err)
-	}
-	s.Do("ACL", "SETUSER", "billing", "+publish")
-	redistest.Eventually(t, b.Open, "the mailbox opens once the client is allowed")
-	b.times.publish = 0
-	if id, channel := b.NewID(""); channel == "" || !strings.HasSuffix(id, "m") {
-		t.Errorf("a later ID is %s, with the channel %q to check", id, channel)
-	}
-	b.PublishChecked(nil)
-	if id, _ := b.NewID(""); strings.HasSuffix(id, "m") {
-		t.Errorf("the client may publish, and the ID is %s", id)
-	}
-	w.Leave()
+		newID(false, true)
+		newID(false, true) // until the check is answered
+		b.PublishChecked(errors.New("denied"))
+		w := listen(b, newID(true, false), prober(t, b))
+		expectDenied(t, s, b, w, "+publish")
+		time.Sleep(defaults.publish)
+		newID(true, true)
+		b.PublishChecked(nil)
+		newID(false, false)
+		w.Leave()
+	})
 }
 
-// replica makes to a replica of from, and waits until it is in sync.
-func replica(t *testing.T, from, to *redistest.Server) {
-	t.Helper()
-	host, port, err := net.SplitHostPort(from.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	to.Do("REPLICAOF", host, port)
-	redistest.Eventually(t, func() bool {
-		return to.Info("master_link_status") == "up"
-	}, "the replica is in sync")
+// A forwarding prober publishes each probe on a replica, as replication would. The
+// probe says that the master has no subscriber.
+type forwarding struct {
+	master  Prober
+	replica *redistest.Server
 }
 
-// The mailbox gives up a subscription with a replica, even though messages
-// arrive there. If the next one is with a replica too, the mailbox keeps it.
+func (f forwarding) Probe(ctx context.Context, mailbox string) (string, error) {
+	f.replica.Admin.Publish(ctx, protocol.Channel(mailbox), "probe 0")
+	return f.master.Probe(ctx, mailbox)
+}
+
+// The mailbox gives up a subscription on a replica, although messages arrive there.
+// If the next one is on a replica too, the mailbox keeps it.
 func TestMisplacedSubscription(t *testing.T) {
 	for name, misplaced := range map[string]int64{"once": 1, "always": 1000} {
 		t.Run(name, func(t *testing.T) {
-			master, other := redistest.StartNamed(t, "--repl-diskless-sync-delay", "0"), redistest.Start(t)
-			replica(t, master, other)
-			var subscriptions atomic.Int64
-			b := newMailbox(master.Client())
-			b.times.silence = 10 * time.Millisecond
-			sub := master.Client(func(o *redis.Options) {
-				o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
-					addr := master.Addr
-					if subscriptions.Add(1) <= misplaced {
-						addr = other.Addr
+			redistest.InBubble(t, func(t *testing.T, master *redistest.Server) {
+				replica := redistest.StartInBubble(t)
+				b := newMailbox(master.Client())
+				lock := forwarding{prober(t, b), replica}
+				var dials atomic.Int64
+				b.client = master.Client(func(o *redis.Options) {
+					o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+						if dials.Add(1) <= misplaced {
+							return replica.Dial(ctx, network, addr)
+						}
+						return master.Dial(ctx, network, addr)
 					}
-					return master.Dial(ctx, network, addr)
+				})
+				id, _ := b.NewID("")
+				w := listen(b, id, lock)
+				w.expect(t, retry)
+				redistest.By(t, firstRetry, b.Open, "the mailbox opens")
+				time.Sleep(10 * defaults.silence)
+				if _, got := b.Subscription(); got != (misplaced == 1) || dials.Load() != 2 {
+					t.Errorf("requests ask for it: %v, after %d subscriptions", got, dials.Load())
 				}
-			})
-			lock := prober(t, b)
-			b.client = sub
-			id, _ := b.NewID("")
-			w := listen(b, id, lock)
-			redistest.Eventually(t, b.Open, "the mailbox opens")
-			if _, got := b.Subscription(); got != (misplaced == 1) || subscriptions.Load() != 2 {
-				t.Errorf("requests ask for it: %v, after %d subscriptions", got, subscriptions.Load())
-			}
-			redistest.Eventually(t, func() bool { // the mailbox calls for each subscription first
 				tell(master, id, 3, 4)
-				return next(t, w) == Signal{Round: 3, Token: 4}
-			}, "the waiter is told of its grant")
-			w.Leave()
+				tell(replica, id, 3, 4)
+				w.expect(t, retry, Signal{Round: 3, Token: 4})
+				w.Leave()
+			})
 		})
 	}
 }
@@ -406,13 +351,13 @@ func TestServerHasNoSubscriber(t *testing.T) {
 		w, _ := join(t, b)
 		subscription, asks := b.Subscription()
 		if !asks || !w.TakeRefusal(protocol.Grant{Subscribed: true}, subscription) {
-			t.Error("the server has a subscriber, and the waiter will not be told")
+			t.Error("the server has a subscriber, and the waiter will not be notified")
 		}
 		if w.TakeRefusal(protocol.Grant{Subscribed: false}, subscription) || b.Open() {
 			t.Error("the server has no subscriber, and the mailbox relies on it")
 		}
-		next(t, w)
-		redistest.Eventually(t, b.Open, "the mailbox opens again")
+		w.expect(t, retry)
+		redistest.By(t, firstRetry, b.Open, "the mailbox opens again")
 		if w.TakeRefusal(protocol.Grant{Subscribed: false}, subscription); !b.Open() {
 			t.Error("the mailbox gave up a subscription for a refusal that concerns an earlier one")
 		}
@@ -434,7 +379,7 @@ func TestGrantToNobody(t *testing.T) {
 		w.Suspend()
 		s.Do("SET", key, id, "PX", 600_000)
 		tell(s, id, 1, 5)
-		next(t, w)
+		w.expect(t, Signal{Round: 1, Token: 5})
 		if s.Get(key) != id {
 			t.Error("the mailbox released the lock of an ID that holds it")
 		}
@@ -451,21 +396,12 @@ func TestClientIsClosed(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		b := newMailbox(client)
-		b.times.linger = time.Hour
 		w, _ := join(t, b)
 		w.Leave()
-		closed := time.Now()
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}
-		redistest.Eventually(t, func() bool {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			return b.session == nil
-		}, "the mailbox closes")
-		if took := time.Since(closed); took > time.Second {
-			t.Errorf("it took %v", took)
-		}
+		redistest.By(t, firstRetry, closed(b), "the mailbox closes")
 	})
 }
 
@@ -560,9 +496,7 @@ func TestWaitersOfOneID(t *testing.T) {
 		second := listen(b, id, prober(t, b))
 		first.Leave()
 		tell(s, id, 3, 4)
-		if got := next(t, second); got != (Signal{Round: 3, Token: 4}) {
-			t.Errorf("the waiter was told %+v", got)
-		}
+		second.expect(t, Signal{Round: 3, Token: 4})
 		second.Leave()
 	})
 }

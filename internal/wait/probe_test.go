@@ -23,40 +23,25 @@ func probes(client *redis.Client) *atomic.Int64 {
 // stays open for the other, both during and after the wait for the forbidden
 // one.
 func TestProbeOfAForbiddenLock(t *testing.T) {
-	s := redistest.StartNamed(t)
-	s.Do("ACL", "SETUSER", "billing", "on", ">secret",
-		"~invoice:*", "~warlock:{invoice:*", "&*", "+@all")
-	client := s.Client(func(o *redis.Options) { o.Username, o.Password = "billing", "secret" })
-	count := probes(client)
-	b := newMailbox(client)
-	b.times.silence = time.Millisecond
-	w, id := join(t, b)
-	forbidden, err := protocol.New(client, "order:1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = forbidden.Probe(t.Context(), b.name)
-	if err == nil || !strings.Contains(err.Error(), "NOPERM") {
-		t.Fatalf("a probe of the other lock: %v, want it denied", err)
-	}
-	steady := func(when string) {
-		t.Helper()
-		before := count.Load()
-		redistest.Eventually(t, func() bool {
-			return len(w.signals) > 0 || count.Load() >= before+20
-		}, "the mailbox is probed")
-		if len(w.signals) > 0 || !b.Open() {
-			t.Fatalf("the mailbox was closed %s, for %v", when, b.TakeTrouble())
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		client := asUser(s, "~invoice:*", "~warlock:{invoice:*", "allchannels", "+@all")
+		b := newMailbox(client)
+		w, id := join(t, b)
+		forbidden, err := protocol.New(client, "order:1")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	otherID, _ := b.NewID("")
-	other := listen(b, otherID, forbidden)
-	steady("during the wait for the other lock")
-	other.Leave()
-	steady("after that wait")
-	tell(s, id, 3, 4)
-	if got := next(t, w); got != (Signal{Round: 3, Token: 4}) {
-		t.Errorf("the waiter was told %+v", got)
-	}
-	w.Leave()
+		_, err = forbidden.Probe(t.Context(), b.name)
+		if err == nil || !strings.Contains(err.Error(), "NOPERM") {
+			t.Fatalf("a probe of the other lock: %v, want it denied", err)
+		}
+		otherID, _ := b.NewID("")
+		other := listen(b, otherID, forbidden)
+		time.Sleep(40 * defaults.silence) // each probe tries the locks in random order
+		other.Leave()
+		time.Sleep(2 * defaults.silence)
+		tell(s, id, 3, 4)
+		w.expect(t, Signal{Round: 3, Token: 4})
+		w.Leave()
+	})
 }

@@ -46,7 +46,7 @@ func Each(t *testing.T, test func(t *testing.T, s *Server)) {
 // args. It skips the test unless WARLOCK_REDIS_SERVER names one.
 func OnRedis(t *testing.T, test func(t *testing.T, s *Server), args ...string) {
 	t.Helper()
-	skipUnlessNamed(t)
+	SkipUnlessNamed(t)
 	Bubble(t, func(t *testing.T) { test(t, StartInBubble(t, args...)) })
 }
 

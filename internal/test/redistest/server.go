@@ -73,12 +73,13 @@ func EachInTurn(t *testing.T, test func(t *testing.T, s *Server)) {
 func StartNamed(tb TB, args ...string) *Server {
 	tb.Helper()
 	if t, isTest := tb.(*testing.T); isTest {
-		skipUnlessNamed(t)
+		SkipUnlessNamed(t)
 	}
 	return Start(tb, args...)
 }
 
-func skipUnlessNamed(t *testing.T) {
+// SkipUnlessNamed skips the test unless WARLOCK_REDIS_SERVER names a server.
+func SkipUnlessNamed(t *testing.T) {
 	t.Helper()
 	if !named() {
 		t.Skipf("%s=redis-server runs this test, on a real server", serverVariable)

@@ -1,0 +1,149 @@
+package send_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests share one real cluster, which takes two seconds to come up.
+func TestCluster(t *testing.T) {
+	redistest.SkipUnlessNamed(t)
+	a, b := redistest.StartNode(t), redistest.StartNode(t)
+	redistest.Cluster(t, a, b)
+	for _, test := range []struct {
+		name string
+		run  func(t *testing.T, a, b *redistest.Server)
+	}{
+		{"one script per tag", testOneScriptPerTag},
+		{"cross-slot script", testCrossSlotScript},
+		{"moving slot", testMovingSlot}, // last, because it moves one
+	} {
+		a.Do("FLUSHALL")
+		b.Do("FLUSHALL")
+		t.Run(test.name, func(t *testing.T) { test.run(t, a, b) })
+	}
+}
+
+// parcels is a hook that counts the commands in pipelines: scripts that serve
+// several requests, and others.
+type parcels struct{ joint, alone atomic.Int64 }
+
+func (p *parcels) hook() redistest.Hook {
+	return redistest.Hook{
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			for _, cmd := range cmds {
+				switch n := requestsOf([]redis.Cmder{cmd}); {
+				case !redistest.IsScript(cmd): // of a connection that begins
+				case n > 1:
+					p.joint.Add(1)
+				default:
+					p.alone.Add(1)
+				}
+			}
+			return next(ctx, cmds)
+		},
+	}
+}
+
+// On a cluster, requests whose keys have one hash tag go by one script, and all
+// others by their own.
+func testOneScriptPerTag(t *testing.T, a, b *redistest.Server) {
+	var count parcels
+	client := redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.Patience,
+		NewClient: func(o *redis.Options) *redis.Client {
+			c := redis.NewClient(o)
+			c.AddHook(count.hook())
+			return c
+		},
+	})
+	defer client.Close()
+	p := send.NewPipeline(client)
+	p.SetLinger(never) // a gathering waits for all its members
+	take(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "z:1", "z:2")
+	if joint, alone := count.joint.Load(), count.alone.Load(); joint == 0 || alone < 2 {
+		t.Errorf("%d scripts for several, and %d others", joint, alone)
+	}
+}
+
+// A server that takes no script with keys of several slots gets each request by
+// its own script, and the other kind only once.
+func testCrossSlotScript(t *testing.T, a, _ *redistest.Server) {
+	var keys []string
+	for i := 0; len(keys) < 5; i++ {
+		key := fmt.Sprint("lock:", i)
+		if a.Do("CLUSTER", "KEYSLOT", key).(int64) < 8192 {
+			keys = append(keys, key)
+		}
+	}
+	client := a.Client()
+	var count parcels
+	client.AddHook(count.hook())
+	p := send.NewPipeline(client)
+	p.SetLinger(never) // a gathering waits for all its members
+	take(t, p, holder, keys...)
+	take(t, p, holder, keys...)
+	if joint := count.joint.Load(); joint != 1 {
+		t.Errorf("%d scripts for several, want 1", joint)
+	}
+}
+
+// On a cluster, requests of one node go together, and are followed where a slot
+// has gone.
+func testMovingSlot(t *testing.T, a, b *redistest.Server) {
+	client := redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.Patience,
+	})
+	defer client.Close()
+	p := send.NewPipeline(client)
+	const n = 200
+	acquireAll(t, p, 0, n).Wait()
+	if onA, onB := a.Do("DBSIZE").(int64), b.Do("DBSIZE").(int64); onA == 0 || onB == 0 || onA+onB != 2*n {
+		t.Errorf("%d and %d keys on the nodes, want a lock and a fence for each, on both", onA, onB)
+	}
+	if len(p.Lanes()) != 2 {
+		t.Errorf("%d lanes, want one for each node", len(p.Lanes()))
+	}
+
+	// All of one slot, which moves.
+	locks := make([]*protocol.Lock, n)
+	for i := range locks {
+		locks[i] = pipelined(t, p, fmt.Sprint("{moving}:", i))
+	}
+	each := func(what string, f func(l *protocol.Lock) error) {
+		t.Helper()
+		var group sync.WaitGroup
+		for _, l := range locks {
+			group.Go(func() {
+				if err := f(l); err != nil {
+					t.Errorf("%s of %s: %v", what, l.Key(), err)
+				}
+			})
+		}
+		group.Wait()
+	}
+	later := func(l *protocol.Lock) error {
+		answer := make(chan error, 1)
+		l.RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour}, func(_ bool, err error) { answer <- err })
+		return <-answer
+	}
+	each("acquisition", func(l *protocol.Lock) error { grant(t, l); return nil })
+	from, to := a, b
+	if slot := a.Do("CLUSTER", "KEYSLOT", "{moving}").(int64); slot > 8191 {
+		from, to = b, a
+	}
+	redistest.MoveSlot(t, from, to, "{moving}", func() {
+		each("renewal amidst the move", later)
+	})
+	each("renewal after the move", later)
+	each("release", giveBack)
+}
