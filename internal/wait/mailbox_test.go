@@ -151,8 +151,7 @@ func TestSubscriptionIsOpenedAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				// go-redis dials once itself before it reports the error.
-				b := newMailbox(s.Client(func(o *redis.Options) { o.DialerRetries = 1 }))
+				b := newMailbox(s.Client())
 				w1, id := join(t, b)
 				w2, _ := join(t, b)
 				breaks(s)
@@ -236,6 +235,20 @@ func TestSubscriptionThatDoesNotConnect(t *testing.T) {
 		redistest.After(t, defaults.connect, func() bool { return b.Trouble() != nil }, "it times out")
 		redistest.By(t, firstRetry, b.Open, "the mailbox opens")
 		w.Leave()
+	})
+}
+
+// The last waiter leaves while go-redis holds the subscription's mutex, to connect
+// to a frozen server. To close the subscription then would stop a bubble's time.
+func TestMailboxClosesWhileItConnects(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		b := newMailbox(s.Client(func(o *redis.Options) { o.ReadTimeout, o.MaxRetries = 2*time.Second, -1 }))
+		s.Pause()
+		id, _ := b.NewID("")
+		w := listen(b, id, prober(t, b))
+		time.Sleep(2 * time.Second) // Subscribe fails, and Receive connects
+		w.Leave()
+		redistest.After(t, defaults.linger, closed(b), "the mailbox closes")
 	})
 }
 

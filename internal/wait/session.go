@@ -19,7 +19,7 @@ import (
 // subscriptions in between. Its mailbox's mu guards it, except for cancel.
 type session struct {
 	cancel  context.CancelFunc
-	sub     *redis.PubSub // nil: between two subscriptions
+	sub     *subscription // nil: between two subscriptions
 	fresh   bool          // no probe has arrived by sub yet
 	failure error         // why the mailbox closed sub; nil: it did not
 
@@ -30,6 +30,17 @@ type session struct {
 	// The mailbox keeps a misplaced subscription: another would be misplaced as
 	// well, and messages arrive by this one.
 	acceptMisplaced bool
+}
+
+// A subscription is one pub/sub connection of a session.
+//
+// go-redis holds the PubSub's mutex while it connects, so Close may block for as
+// long as a timeout. In a synctest bubble that stops time for good. So other
+// goroutines call abort, which first cancels the attempt to connect.
+type subscription struct {
+	*redis.PubSub
+	ctx   context.Context
+	abort context.CancelFunc // ends ctx, so that listen returns
 }
 
 var errMisplaced = errors.New("the subscription is not with the server that the locks are on")
@@ -84,9 +95,9 @@ func (b *Mailbox) unsubscribed(s *session, err error, pauses *backoff.Pauses) bo
 func (b *Mailbox) listen(ctx context.Context, s *session) error {
 	// Without a bound, a client of Sentinels may look for the master for most of a minute.
 	connecting, cancel := context.WithTimeout(ctx, b.times.connect)
-	var sub *redis.PubSub
+	sub := new(subscription)
 	err := send.Guard(func() error {
-		sub = b.client.Subscribe(connecting, protocol.Channel(b.name))
+		sub.PubSub = b.client.Subscribe(connecting, protocol.Channel(b.name))
 		return nil
 	})
 	late := connecting.Err()
@@ -97,23 +108,24 @@ func (b *Mailbox) listen(ctx context.Context, s *session) error {
 	if late != nil {
 		return fmt.Errorf("no connection to subscribe by within %v: %w", b.times.connect, late)
 	}
-	stop := context.AfterFunc(ctx, func() { sub.Close() }) // go-redis reads regardless of ctx
-	defer stop()
+	sub.ctx, sub.abort = context.WithCancel(ctx)
+	defer sub.abort()
 	b.subscribed(s, sub)
+	// This waits for the acknowledgement. It connects first if Subscribe could not.
+	if _, err := b.next(sub, b.times.patience); err != nil {
+		return err
+	}
+	stop := context.AfterFunc(sub.ctx, func() { sub.Close() }) // go-redis ignores the context
+	defer stop()
 	return b.receiveAll(ctx, s, sub)
 }
 
-// receiveAll handles the messages of sub, and returns why it ended.
-func (b *Mailbox) receiveAll(ctx context.Context, s *session, sub *redis.PubSub) error {
-	limit, probed := b.times.patience, true // until the subscription is acknowledged
-	for {
-		receiving, cancel := context.WithTimeout(ctx, limit+b.times.connect) // it may connect first
-		var message any
-		err := send.Guard(func() (err error) {
-			message, err = sub.ReceiveTimeout(receiving, limit)
-			return err
-		})
-		cancel()
+// receiveAll handles the messages of sub, and returns why it ended. It sends a probe
+// at the start, and after each silence.
+func (b *Mailbox) receiveAll(ctx context.Context, s *session, sub *subscription) error {
+	go b.probe(ctx, s, sub)
+	for limit, probed := b.times.patience, true; ; {
+		message, err := b.next(sub, limit)
 		if err != nil && (probed || !isTimeout(err)) {
 			return err
 		}
@@ -130,13 +142,24 @@ func (b *Mailbox) receiveAll(ctx context.Context, s *session, sub *redis.PubSub)
 	}
 }
 
+// next waits up to limit for the next message of sub.
+func (b *Mailbox) next(sub *subscription, limit time.Duration) (message any, err error) {
+	ctx, cancel := context.WithTimeout(sub.ctx, limit+b.times.connect) // it may connect first
+	defer cancel()
+	err = send.Guard(func() (err error) {
+		message, err = sub.ReceiveTimeout(ctx, limit)
+		return err
+	})
+	return message, err
+}
+
 func isTimeout(err error) bool {
 	var e net.Error
 	return errors.As(err, &e) && e.Timeout()
 }
 
 // subscribed records that sub is the new subscription of s.
-func (b *Mailbox) subscribed(s *session, sub *redis.PubSub) {
+func (b *Mailbox) subscribed(s *session, sub *subscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.sub = sub
@@ -149,7 +172,7 @@ func (b *Mailbox) subscribed(s *session, sub *redis.PubSub) {
 // lock, or one master of a cluster, alone. If all fail, it closes sub. If nobody
 // waits any more, it ends the session. It ends soon after ctx, by the client's
 // time-outs.
-func (b *Mailbox) probe(ctx context.Context, s *session, sub *redis.PubSub) {
+func (b *Mailbox) probe(ctx context.Context, s *session, sub *subscription) {
 	const tries = 8
 	var err error
 	var late []<-chan error
@@ -175,7 +198,7 @@ func (b *Mailbox) probe(ctx context.Context, s *session, sub *redis.PubSub) {
 		s.failure = err // and not that sub is closed
 	}
 	b.mu.Unlock()
-	_ = sub.Close()
+	sub.abort()
 }
 
 // probeBy sends one probe, and records the key prefix that its reply shows.

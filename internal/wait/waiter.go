@@ -3,8 +3,6 @@ package wait
 import (
 	"context"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -110,7 +108,7 @@ func (w *Waiter) TakeRefusal(refusal protocol.Grant, subscription int64) (told b
 		return true
 	}
 	if sub := b.misplaced(subscription); sub != nil {
-		_ = sub.Close() // serve goes on with another
+		sub.abort() // serve goes on with another
 	}
 	return b.forwarded.Load()
 }
@@ -118,11 +116,11 @@ func (w *Waiter) TakeRefusal(refusal protocol.Grant, subscription int64) (told b
 // misplaced records that the subscription of that number is misplaced, if it is the
 // current one and the mailbox took it for direct. It returns the subscription if
 // it is to be closed, and nil otherwise.
-func (b *Mailbox) misplaced(subscription int64) *redis.PubSub {
+func (b *Mailbox) misplaced(number int64) *subscription {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := b.session
-	if b.cluster || b.subscription.Load() != subscription || !b.direct.Load() || s == nil {
+	if b.cluster || b.subscription.Load() != number || !b.direct.Load() || s == nil {
 		return nil
 	}
 	b.countMisplacedLocked(s)

@@ -1,9 +1,11 @@
 package redistest
 
 import (
+	"bytes"
 	"context"
 	"maps"
 	"net"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"syscall"
@@ -46,7 +48,7 @@ func (l *Line) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
 // Dialer returns a DialFunc that connects with dial, over the line.
 func (l *Line) Dialer(dial DialFunc) DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if l.current().down {
+		if l.current().down || resubscribing() {
 			return nil, refused(network)
 		}
 		server, err := dial(ctx, network, addr)
@@ -61,6 +63,14 @@ func (l *Line) Dialer(dial DialFunc) DialFunc {
 		go c.receive()
 		return c, nil
 	}
+}
+
+// resubscribing reports whether go-redis is replacing the connection of a PubSub
+// in a bubble. It holds a mutex meanwhile, so a handshake that took time would
+// deadlock the bubble with a call of Close. The library discards that connection
+// anyway.
+func resubscribing() bool {
+	return Virtual() && bytes.Contains(debug.Stack(), []byte("(*PubSub).reconnect("))
 }
 
 func refused(network string) error {
