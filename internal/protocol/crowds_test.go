@@ -125,13 +125,17 @@ func entry(i int) string { return id(i%1000, i) }
 const fillScript = `
 local queue, waiters, deadlines, readers = unpack(KEYS)
 local from, to, place, deadline, record = unpack(ARGV)
+local places, ends, records = {}, {}, {}
 for i = tonumber(from), to - 1 do
-  local id = string.format('%08x-0000-4000-8000-000000000000:%d', i % 1000, i)
-  redis.call('ZADD', record == '' and readers or deadlines, string.format('%.0f', deadline + i), id)
-  if record ~= '' then
-    redis.call('ZADD', queue, string.format('%.0f', place + i), id)
-    redis.call('HSET', waiters, id, record)
-  end
+  local id, n = string.format('%08x-0000-4000-8000-000000000000:%d', i % 1000, i), #ends
+  places[n + 1], places[n + 2] = place + i, id
+  ends[n + 1], ends[n + 2] = deadline + i, id
+  records[n + 1], records[n + 2] = id, record
+end
+redis.call('ZADD', record == '' and readers or deadlines, unpack(ends))
+if record ~= '' then
+  redis.call('ZADD', queue, unpack(places))
+  redis.call('HSET', waiters, unpack(records))
 end`
 
 func (c *crowded) fill(from, to int) {
@@ -139,7 +143,7 @@ func (c *crowded) fill(from, to int) {
 	if c.mode != "" {
 		record = fmt.Sprint(asked.UnixMicro(), " 3600000 1 0 ", c.subscribed, " ", c.mode)
 	}
-	const batch = 5000 // so that no call comes near a timeout
+	const batch = 3000 // unpack takes fewer than 8000 values
 	for ; from < to; from += batch {
 		c.s.Do("EVAL", fillScript, 4, queue, waiters, deadlines, readers, from, min(to, from+batch),
 			asked.Add(-time.Second).UnixMicro(), asked.Add(time.Hour).UnixMilli(), record)
