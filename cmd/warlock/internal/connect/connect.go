@@ -26,7 +26,11 @@ type Source struct {
 	PasswordFile string // has the password; else URL, WARLOCK_PASSWORD, or WARLOCK_PASSWORD_FILE
 
 	Getenv func(string) string // nil: os.Getenv
+	Dial   DialFunc            // for connections without TLS; nil: the system's network
 }
+
+// A DialFunc opens a connection, as [net.Dialer.DialContext] does.
+type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 // defaultURL is where Redis is if nothing says otherwise.
 const defaultURL = "redis://localhost:6379"
@@ -46,6 +50,7 @@ func (s Source) read() (a address, ofRedis, ofSentinels login, err error) {
 		s.Getenv = os.Getenv
 	}
 	a, err = parse(first(s.URL, s.Getenv("WARLOCK_REDIS"), s.Getenv("REDIS_URL"), defaultURL))
+	a.dial = s.Dial
 	if err == nil {
 		ofRedis, err = s.login(a.login)
 	}
@@ -151,7 +156,7 @@ func (a address) client(l, sentinel login) (c redis.UniversalClient, err error) 
 	}
 	o.Username, o.Password = l.user, l.password
 	o.ContextTimeoutEnabled = true
-	o.Dialer, o.DialerRetries = dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
+	o.Dialer, o.DialerRetries = a.dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
 	return redis.NewClient(o), nil
 }
 
@@ -168,7 +173,7 @@ func (a address) clusterClient(l login) (redis.UniversalClient, error) {
 	}
 	o.Username, o.Password = l.user, l.password
 	o.ContextTimeoutEnabled = true
-	o.Dialer, o.DialerRetries = dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
+	o.Dialer, o.DialerRetries = a.dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
 	return redis.NewClusterClient(o), nil
 }
 
@@ -184,7 +189,7 @@ func (a address) failoverClient(l, sentinel login) (redis.UniversalClient, error
 	o.Username, o.Password = l.user, l.password
 	o.SentinelUsername, o.SentinelPassword = sentinel.user, sentinel.password
 	o.ContextTimeoutEnabled = true
-	o.Dialer, o.DialerRetries = dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
+	o.Dialer, o.DialerRetries = a.dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
 	return redis.NewFailoverClient(o), nil
 }
 
@@ -195,13 +200,11 @@ const (
 	patience = 5 * time.Second
 )
 
-// dialer returns a dialer for TLS whose error says so, or nil without TLS: a server
+// dialer returns a dialer for TLS whose error says so, or a.dial without TLS: a server
 // without TLS waits for more, and the client for an answer.
-func dialer(
-	config *tls.Config, within time.Duration,
-) func(ctx context.Context, network, address string) (net.Conn, error) {
+func (a address) dialer(config *tls.Config, within time.Duration) DialFunc {
 	if config == nil {
-		return nil
+		return a.dial
 	}
 	o := &redis.Options{TLSConfig: config, DialTimeout: cmp.Or(within, patience)}
 	dial := redis.NewDialer(o)

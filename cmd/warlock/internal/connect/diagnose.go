@@ -62,7 +62,7 @@ func (a address) firstServer() address {
 	if a.master != "" {
 		port = "26379"
 	}
-	one := address{base: a.base, hosts: a.hosts[:1]}
+	one := address{base: a.base, hosts: a.hosts[:1], dial: a.dial}
 	one.base.Host, one.base.Path = withPort(a.hosts[0], port), ""
 	query := one.base.Query()
 	one.base.RawQuery = ""
@@ -116,27 +116,37 @@ func isPart(ctx context.Context, server *redis.Client) bool {
 // diagnoseTLS returns an error if the server at name speaks TLS and a does not, or the other
 // way round.
 func (a address) diagnoseTLS(name string) error {
-	dialer := &net.Dialer{Timeout: longestDiagnosis}
-	switch a.base.Scheme {
-	case "rediss":
-		if conn, err := dialer.Dial("tcp", name); err == nil && answersPing(conn) {
-			return fmt.Errorf("%s does not speak TLS: begin the URL of Redis with redis://", name)
-		}
-	case "redis":
-		// The certificate does not matter: nothing is sent.
-		conn, err := tls.DialWithDialer(dialer, "tcp", name, &tls.Config{InsecureSkipVerify: true})
-		if err == nil {
-			_ = conn.Close()
-			return fmt.Errorf("%s speaks TLS: begin the URL of Redis with rediss://", name)
-		}
+	if a.base.Scheme == "unix" {
+		return nil
+	}
+	dial := a.dial
+	if dial == nil {
+		dial = (&net.Dialer{Timeout: longestDiagnosis}).DialContext
+	}
+	conn, err := dial(context.Background(), "tcp", name)
+	if err != nil {
+		return nil
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(longestDiagnosis)) // where it cannot be set, there is none
+	switch {
+	case a.base.Scheme == "rediss" && answersPing(conn):
+		return fmt.Errorf("%s does not speak TLS: begin the URL of Redis with redis://", name)
+	case a.base.Scheme == "redis" && speaksTLS(conn, name):
+		return fmt.Errorf("%s speaks TLS: begin the URL of Redis with rediss://", name)
 	}
 	return nil
 }
 
-// answersPing reports whether a Redis answers on conn without TLS, and closes it.
+// speaksTLS reports whether the server at name completes a TLS handshake on conn. Its
+// certificate does not matter, because nothing is sent.
+func speaksTLS(conn net.Conn, name string) bool {
+	host, _, _ := net.SplitHostPort(name) // it was dialled
+	return tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true}).Handshake() == nil
+}
+
+// answersPing reports whether a Redis answers on conn without TLS.
 func answersPing(conn net.Conn) bool {
-	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(longestDiagnosis)) // where it cannot be set, there is none
 	if _, err := conn.Write([]byte("PING\r\n")); err != nil {
 		return false
 	}

@@ -1,28 +1,30 @@
 package connect
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Each kind of URL meets each kind of server.
+// Each kind of URL meets each kind of server. The bubble keeps Diagnose from timing out.
 func TestDiagnose(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	sentinel := server.StartSentinel("invoices")
 	one, other, alone := redistest.StartNode(t), redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, one, other)
-	alone.Do("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+	alone.AddSlots(0, 16383)
 	locked := redistest.Start(t, "--requirepass", hard)
 	const fits = ""
 	for _, c := range []struct{ url, says string }{
 		{"redis://" + server.Addr, fits},
 		{"redis://" + server.Addr + "?cluster=true", "is no Cluster"},
 		{"redis://" + server.Addr + "?master=invoices", "is no Sentinel"},
-		{"rediss://" + server.Addr, "does not speak TLS: begin the URL of Redis with redis://"},
 		{"redis://" + sentinel.Addr, "is a Sentinel, which has no locks: name the master that it watches, " +
 			"as in redis://" + sentinel.Addr + "?master="},
 		{"redis://" + sentinel.Addr + "?cluster=true", "is a Sentinel"},
@@ -36,16 +38,22 @@ func TestDiagnose(t *testing.T) {
 		{"redis://" + locked.Addr, "wants a password: give it by --password-file or WARLOCK_PASSWORD"},
 		{"redis://:" + hardURL + "@" + locked.Addr, fits},
 		{"redis://:no" + secretWord + "@" + locked.Addr, fits}, // the error of Redis says what is wrong
-		{"redis://127.0.0.1:1", fits},                          // nobody answers
+		{"redis://" + closedPort(t), fits},
 	} {
-		err := Source{URL: c.url, Getenv: environment{}.get}.Diagnose(t.Context())
-		text := fmt.Sprint(err)
-		if (err != nil) != (c.says != fits) || !strings.Contains(text, c.says) && err != nil {
-			t.Errorf("%s: %v, want %q", c.url, err, c.says)
-		}
-		if strings.Contains(text, secretWord) {
-			t.Errorf("the password is in %v", err)
-		}
+		synctest.Test(t, func(t *testing.T) { wantDiagnosis(t.Context(), t, c.url, c.says) })
+	}
+}
+
+// wantDiagnosis checks that the diagnosis of url contains says, or is nil if says is empty.
+func wantDiagnosis(ctx context.Context, t *testing.T, url, says string) {
+	t.Helper()
+	err := Source{URL: url, Getenv: environment{}.get, Dial: redistest.DialPatiently}.Diagnose(ctx)
+	text := fmt.Sprint(err)
+	if (err == nil) != (says == "") || !strings.Contains(text, says) {
+		t.Errorf("%s: %v, want %q", url, err, says)
+	}
+	if strings.Contains(text, secretWord) {
+		t.Errorf("the password is in %v", err)
 	}
 }
 
@@ -55,12 +63,13 @@ func TestDiagnoseTLS(t *testing.T) {
 	addr := startTLS(t, cert, key)
 	for url, says := range map[string]string{
 		"redis://" + addr:  "speaks TLS: begin the URL of Redis with rediss://",
-		"rediss://" + addr: "<nil>", // the certificate is why
-		"rediss://:" + hardURL + "@" + addr + "?skip_verify=true": "<nil>",
+		"rediss://" + addr: "", // the client's own error names the certificate
+		"rediss://:" + hardURL + "@" + addr + "?skip_verify=true": "",
+		"rediss://" + redistest.Start(t).Addr:                     "does not speak TLS: begin the URL of Redis with redis://",
 	} {
-		err := Source{URL: url, Getenv: environment{}.get}.Diagnose(t.Context())
-		if !strings.Contains(fmt.Sprint(err), says) {
-			t.Errorf("%s: %v, want %q", url, err, says)
-		}
+		// The verdicts are the same whenever the first attempt times out.
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		wantDiagnosis(ctx, t, url, says)
+		cancel()
 	}
 }

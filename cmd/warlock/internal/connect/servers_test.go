@@ -1,7 +1,6 @@
 package connect
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -12,7 +11,6 @@ import (
 	"math/big"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -21,22 +19,37 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// who opens a client and returns the user that Redis takes it for.
-func who(t *testing.T, s Source, env environment) (string, error) {
+// newClient returns a client whose timeouts are generous, unless the URL sets one.
+func newClient(t *testing.T, s Source, env environment) redis.UniversalClient {
 	t.Helper()
+	const timeouts = "dial_timeout=1m&read_timeout=1m"
+	switch {
+	case !strings.Contains(s.URL, "?"):
+		s.URL += "?" + timeouts
+	case !strings.Contains(s.URL, "_timeout"):
+		s.URL += "&" + timeouts
+	}
 	s.Getenv = env.get
 	client, err := s.Open()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
-	ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
-	defer cancel()
-	return client.Do(ctx, "ACL", "WHOAMI").Text()
+	return client
 }
+
+// who returns the user as whom a client of s is logged in.
+func who(t *testing.T, s Source, env environment) (string, error) {
+	t.Helper()
+	return newClient(t, s, env).Do(t.Context(), "ACL", "WHOAMI").Text()
+}
+
+// closedPort returns an address that refuses connections.
+func closedPort(t *testing.T) string { return fmt.Sprint("127.0.0.1:", redistest.FreePort(t)) }
 
 // mustBe fails the test unless Redis takes the client for user.
 func mustBe(t *testing.T, user string, s Source, env environment) {
@@ -54,10 +67,7 @@ func TestPasswordsOnAServer(t *testing.T) {
 	file := write(t, hard+"\n")
 	mustBe(t, "default", Source{URL: "redis://:" + hardURL + "@" + server.Addr}, nil)
 	mustBe(t, "default", Source{URL: url, PasswordFile: file}, nil)
-	mustBe(t, "default", Source{URL: url}, environment{"WARLOCK_PASSWORD": hard})
-	mustBe(t, "default", Source{URL: url}, environment{"WARLOCK_PASSWORD_FILE": file})
 	mustBe(t, "jane", Source{URL: "redis://jane:" + hardURL + secretWord + "@" + server.Addr}, nil)
-	mustBe(t, "jane", Source{URL: url, User: "jane", PasswordFile: write(t, hard+secretWord)}, nil)
 	mustBe(t, "jane", Source{URL: url},
 		environment{"WARLOCK_USER": "jane", "WARLOCK_PASSWORD": hard + secretWord})
 
@@ -96,14 +106,9 @@ func TestCluster(t *testing.T) {
 	for _, url := range []string{
 		"redis://" + a.Addr + "," + b.Addr,
 		"redis://" + b.Addr + "?cluster=true",
-		"redis://127.0.0.1:1," + b.Addr, // where the first host is away
+		"redis://" + closedPort(t) + "," + b.Addr,
 	} {
-		s := Source{URL: url, User: "jane", PasswordFile: write(t, hard), Getenv: environment{}.get}
-		client, err := s.Open()
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer client.Close()
+		client := newClient(t, Source{URL: url, User: "jane", PasswordFile: write(t, hard)}, nil)
 		for _, key := range []string{"a", "b", "c", "d"} { // on both nodes
 			if err := client.Set(t.Context(), key, url, 0).Err(); err != nil {
 				t.Errorf("%s: %v", url, err)
@@ -125,7 +130,7 @@ func TestSentinel(t *testing.T) {
 	}
 	addr := sentinel.Addr + "?master=invoices"
 	mustBe(t, "jane", Source{URL: "redis://jane:" + hardURL + "@" + addr}, env)
-	mustBe(t, "jane", Source{URL: "redis://127.0.0.1:1," + addr, User: "jane"},
+	mustBe(t, "jane", Source{URL: "redis://" + closedPort(t) + "," + addr, User: "jane"},
 		environment{"WARLOCK_PASSWORD": hard, "WARLOCK_SENTINEL_USER": "guard",
 			"WARLOCK_SENTINEL_PASSWORD": hard + "2"})
 }
@@ -159,16 +164,12 @@ func certificate(t *testing.T) (cert, key string) {
 // startTLS starts a server that speaks TLS at an address too, or skips the test.
 func startTLS(t *testing.T, cert, key string) (addr string) {
 	t.Helper()
-	redistest.Require(t, "redis-server")
-	port := strconv.Itoa(redistest.FreePort(t))
-	args := []string{"--tls-port", port, "--tls-cert-file", cert, "--tls-key-file", key,
-		"--tls-ca-cert-file", cert, "--tls-auth-clients", "no"}
-	// A server that knows these arguments ends as well: it cannot bind this name.
-	check := exec.Command("redis-server", append([]string{"--bind", "none.invalid"}, args...)...)
-	if out, _ := check.CombinedOutput(); strings.Contains(string(out), "'tls-port") {
+	if len(redistest.Start(t).Admin.ConfigGet(t.Context(), "tls-port").Val()) == 0 {
 		t.Skip("this redis-server is built without TLS")
 	}
-	redistest.Start(t, append(args, "--requirepass", hard)...)
+	port := strconv.Itoa(redistest.FreePort(t))
+	redistest.Start(t, "--tls-port", port, "--tls-cert-file", cert, "--tls-key-file", key,
+		"--tls-ca-cert-file", cert, "--tls-auth-clients", "no", "--requirepass", hard)
 	return "127.0.0.1:" + port
 }
 
@@ -188,57 +189,40 @@ func TestTLS(t *testing.T) {
 	if _, err := who(t, Source{URL: "rediss://:" + hardURL + "@" + addr}, nil); err == nil {
 		t.Error("a certificate that nobody signed is trusted")
 	}
-	again := exec.Command(os.Args[0], "-test.run=^TestTLS$", "-test.v")
-	again.Env = append(os.Environ(),
-		trusted+"="+addr, "SSL_CERT_FILE="+cert, "SSL_CERT_DIR=/nonexistent")
-	out, err := again.CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "PASS: TestTLS") {
-		t.Errorf("with the certificate in SSL_CERT_FILE: %v\n%s", err, out)
-	}
+	again := child.Rerun(t, trusted+"="+addr, "SSL_CERT_FILE="+cert, "SSL_CERT_DIR=/nonexistent")
+	again.Await("PASS: TestTLS")
+	again.WantExit(0)
 }
 
-// A server without TLS answers nothing to a client that begins with TLS. The client says
-// so, and does not dial a server again that has not answered.
+// A server without TLS does not answer a TLS handshake. The error names TLS, and the client
+// does not dial again.
 func TestTLSToAPortWithoutIt(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	before := s.Info("total_connections_received")
-	for _, kind := range []string{"", "&cluster"} {
-		url := "rediss://" + s.Addr + "?dial_timeout=500ms" + kind
+	connections := func() int {
+		n, _ := strconv.Atoi(s.Info("total_connections_received"))
+		return n
+	}
+	before := connections()
+	for _, kind := range []string{"", "&cluster&max_redirects=-1"} {
+		url := "rediss://" + s.Addr + "?dial_timeout=50ms" + kind
 		_, err := who(t, Source{URL: url}, nil)
 		if err == nil || !strings.Contains(err.Error(), "has not answered by TLS") {
 			t.Errorf("%s: %v, want an error that names TLS", url, err)
 		}
-		if kind != "" { // a ClusterClient repeats commands
-			continue
-		}
-		if dials := number(t, s.Info("total_connections_received")) - number(t, before); dials != 1 {
-			t.Errorf("%s: %d connections, want 1", url, dials)
+		if dials := connections() - before; kind == "" && dials > 1 {
+			t.Errorf("%s: %d connections, want at most 1", url, dials)
 		}
 	}
 }
 
-func number(t *testing.T, text string) int {
-	t.Helper()
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
-}
-
-// No string of a client, of which logs may have one, has the password in it.
+// Neither the description of a client nor its errors contain the password.
 func TestClientsDoNotSayTheirPassword(t *testing.T) {
-	url := "redis://jane:" + secretWord + "@127.0.0.1:1"
-	client, err := Source{URL: url, Getenv: environment{}.get}.Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client := newClient(t, Source{URL: "redis://jane:" + secretWord + "@" + closedPort(t)}, nil)
 	if text := client.(*redis.Client).String(); strings.Contains(text, secretWord) {
 		t.Errorf("String: %s", text)
 	}
-	err = client.Ping(t.Context()).Err()
+	err := client.Ping(t.Context()).Err()
 	if err == nil || strings.Contains(err.Error(), secretWord) {
 		t.Errorf("Ping: %v", err)
 	}

@@ -18,6 +18,7 @@ type address struct {
 	hosts   []string
 	master  string // of Sentinels; empty: there are none
 	cluster bool
+	dial    DialFunc // see Source.Dial
 }
 
 // escapeAdvice is for URLs in which a password may have gone astray.
