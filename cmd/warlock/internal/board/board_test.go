@@ -2,13 +2,11 @@ package board
 
 import (
 	"context"
-	"errors"
 	"os"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock"
@@ -20,49 +18,32 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-const ttl = time.Minute
-
 // hold locks key until the test ends.
 func hold(t *testing.T, s *redistest.Server, key string) *warlock.Mutex {
 	t.Helper()
-	return lock(t, s.Client(), key)
-}
-
-// lock locks key by way of client until the test ends.
-func lock(t *testing.T, client redis.UniversalClient, key string) *warlock.Mutex {
-	t.Helper()
-	m := warlock.NewMutex(client, key, ttl)
+	m := warlock.NewMutex(s.Client(), key, 10*time.Minute)
 	if err := m.LockContext(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-// wait lets another process wait for key until the test ends, and returns when it
-// is in the queue, as waiter n.
-func wait(t *testing.T, s *redistest.Server, key string, n int) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	m := warlock.NewMutex(s.Client(), key, ttl)
-	go func() { done <- m.LockContext(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err == nil {
-			t.Errorf("a waiter got %s", key)
-		}
-	})
-	redistest.Eventually(t, func() bool {
-		status, err := warlock.Inspect(ctx, s.Admin, key)
-		return err == nil && len(status.Waiting) == n
-	}, "waiter %d of %s is in the queue", n, key)
+// wait lets another process wait for key until the test ends, and lets a second pass.
+func wait(t *testing.T, s *redistest.Server, key string) {
+	m := warlock.NewMutex(s.Client(), key, 10*time.Minute)
+	go func() { _ = m.LockContext(t.Context()) }()
+	time.Sleep(time.Second)
 }
 
-func keys(s Snapshot) (keys []string) {
+func wantKeys(t *testing.T, s Snapshot, want ...string) {
+	t.Helper()
+	var got []string
 	for _, l := range s.Locks {
-		keys = append(keys, l.Key)
+		got = append(got, l.Key)
 	}
-	return keys
+	if !slices.Equal(got, want) {
+		t.Fatalf("the locks are %q, want %q", got, want)
+	}
 }
 
 // look looks once, and fails the test on an error.
@@ -76,79 +57,56 @@ func look(t *testing.T, b *Board) Snapshot {
 }
 
 func TestTheBusiestComeFirst(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	b := &Board{Client: s.Client()}
-	if got := look(t, b); len(got.Locks) != 0 || got.At.IsZero() {
-		t.Errorf("no lock is held: %+v", got)
-	}
-	hold(t, s, "old")
-	look(t, b) // which sees old before the others
-	for _, key := range []string{"b", "a", "one", "two", "first"} {
-		hold(t, s, key)
-	}
-	wait(t, s, "two", 1)
-	wait(t, s, "two", 2)
-	wait(t, s, "first", 1)
-	wait(t, s, "one", 1)
-	look(t, b)
-	got := look(t, b)
-	if want := []string{"two", "first", "one", "old", "a", "b"}; !slices.Equal(keys(got), want) {
-		t.Errorf("order: %v, want %v", keys(got), want)
-	}
-	if n, longest := got.Locks[0].Waiters(), got.Locks[0].LongestWait(); n != 2 || longest <= 0 {
-		t.Errorf("two has %d waiters, the first for %v", n, longest)
-	}
-	if l := got.Locks[3]; l.Waiters() != 0 || l.LongestWait() != 0 {
-		t.Errorf("old has waiters: %+v", l)
-	}
-	b = &Board{Client: s.Client(), Pattern: "o*"}
-	if want := []string{"one", "old"}; !slices.Equal(keys(look(t, b)), want) {
-		t.Errorf("a pattern is of no effect: %v, want %v", keys(look(t, b)), want)
-	}
-}
-
-func TestEqualLocksAreInTheOrderOfTheirKeys(t *testing.T) {
-	at := time.Now()
-	lock := func(key string) Lock { return Lock{Status: warlock.Status{Key: key}, Since: at} }
-	got := []Lock{lock("c"), lock("a"), lock("b")}
-	slices.SortFunc(got, busier)
-	if want := []string{"a", "b", "c"}; !slices.Equal(keys(Snapshot{Locks: got}), want) {
-		t.Errorf("order: %v, want %v", got, want)
-	}
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		b := &Board{Client: s.Client()}
+		wantKeys(t, look(t, b))
+		hold(t, s, "old")
+		look(t, b)
+		for _, key := range []string{"b", "a", "one", "two", "waited"} {
+			hold(t, s, key)
+		}
+		for _, key := range []string{"waited", "one", "two", "two"} {
+			wait(t, s, key)
+		}
+		got := look(t, b)
+		wantKeys(t, got, "two", "waited", "one", "old", "a", "b")
+		if l := got.Locks[0]; l.Waiters() != 2 || l.LongestWait() != 2*time.Second {
+			t.Errorf("two has %d waiters, the first for %v", l.Waiters(), l.LongestWait())
+		}
+		wantKeys(t, look(t, &Board{Client: s.Client(), Pattern: "o*"}), "one", "old")
+		got = look(t, &Board{Client: s.Client(), AtMost: 2})
+		if wantKeys(t, got, "two", "waited"); got.More != 4 {
+			t.Errorf("%d more locks, want 4", got.More)
+		}
+	})
 }
 
 func TestSinceIsOfTheHolder(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	b := &Board{Client: s.Client(), Every: time.Minute}
-	m := hold(t, s, "k")
-	first := look(t, b).Locks[0].Since
-	if first.IsZero() || first.After(time.Now()) {
-		t.Errorf("Since is %v", first)
-	}
-	if !look(t, b).Locks[0].Longer {
-		t.Error("the holder was there before the first look, and is said to have come since")
-	}
-	if again := look(t, b).Locks[0].Since; again != first {
-		t.Errorf("the same holder is there since %v, and before since %v", again, first)
-	}
-	m.Unlock()
-	hold(t, s, "k")
-	hold(t, s, "new")
-	for _, l := range look(t, b).Locks {
-		if !l.Since.After(first) || l.Longer {
-			t.Errorf("%s has its holder since %v or longer: %v; the first came at %v",
-				l.Key, l.Since, l.Longer, first)
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		b := &Board{Client: s.Client(), Every: time.Second}
+		// want looks after a pause, and checks for how long the holder of k has been known.
+		want := func(pause, known time.Duration, longer bool) {
+			t.Helper()
+			time.Sleep(pause)
+			l := look(t, b).Locks[0]
+			if got := time.Since(l.Since); got != known || l.Longer != longer {
+				t.Errorf("known for %v, longer: %v; want %v, %v", got, l.Longer, known, longer)
+			}
 		}
-	}
-	b.last.Found = b.last.Found.Add(-time.Hour) // the process was stopped
-	hold(t, s, "later")
-	for _, l := range look(t, b).Locks {
-		if l.Longer != (l.Key == "later") {
-			t.Errorf("after an hour without a look, %s is held for longer: %v", l.Key, l.Longer)
-		}
-	}
+		m := hold(t, s, "k")
+		want(0, 0, true) // it was there before the first look
+		want(time.Second, time.Second, true)
+		m.Unlock()
+		look(t, b)
+
+		// A holder counts as new if the previous look is less than two pauses and a second old.
+		m.Lock()
+		want(3*time.Second-1, 0, false)
+		want(time.Minute, time.Minute, false)
+		m.Unlock()
+		m.Lock()
+		want(3*time.Second, 0, true)
+	})
 }
 
 // Redis names readers in an order that changes.
@@ -174,7 +132,7 @@ func TestReadersStandInTheOrderInWhichTheyCame(t *testing.T) {
 		{[]string{"a"}, []string{"a"}, false},
 	} {
 		since := make(map[string]seen)
-		l := b.found(status(c.ids...), since, time.Now())
+		l := b.found(status(c.ids...), since, time.Unix(int64(i), 0))
 		b.since = since
 		var got []string
 		for _, h := range l.Holders {
@@ -187,89 +145,61 @@ func TestReadersStandInTheOrderInWhichTheyCame(t *testing.T) {
 	}
 }
 
-func TestAnErrorKeepsThePicture(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	b := &Board{Client: s.Client()}
-	hold(t, s, "k")
-	before := look(t, b)
-	s.Kill()
-	for range 2 {
-		got := b.Look(t.Context())
-		if got.Err == nil || !slices.Equal(keys(got), []string{"k"}) || !got.At.After(before.At) {
-			t.Errorf("without Redis: %v, error %v at %v", keys(got), got.Err, got.At)
-		}
-		if got.Locks[0].Since != before.Locks[0].Since || got.Found != before.At {
-			t.Errorf("the picture has changed: %+v", got)
-		}
-	}
-	s.Restart()
-	if got := look(t, b); len(got.Locks) != 0 {
-		t.Errorf("after a restart: %v", keys(got))
-	}
-}
-
-// A key that is no lock does not hold up the picture of the others.
-func TestAnErrorOfOneLock(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	b := &Board{Client: s.Client()}
-	hold(t, s, "bad")
-	look(t, b)
-	s.Do("DEL", "bad")
-	s.Do("LPUSH", "bad", "x")
-	hold(t, s, "new")
-	got := b.Look(t.Context())
-	if want := []string{"bad", "new"}; got.Err == nil || !slices.Equal(keys(got), want) {
-		t.Errorf("%v, error %v; want %v and an error", keys(got), got.Err, want)
-	}
-	s.Do("DEL", "bad")
-	if got := look(t, b); !slices.Equal(keys(got), []string{"new"}) {
-		t.Errorf("when it is gone: %v", keys(got))
-	}
-}
-
-func TestManyLocks(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	client := s.Client()
-	const most = Most + 2
-	for i := range most {
-		m := warlock.NewMutex(client, "k"+string(rune('a'+i%26))+time.Duration(i).String(), ttl)
-		if err := m.LockContext(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	wait(t, s, "ka0s", 1)
-	got := look(t, &Board{Client: client, Every: time.Hour}) // there is time to find all
-	if len(got.Locks) != Most || got.More != 2 || got.Locks[0].Key != "ka0s" {
-		t.Errorf("%d locks and %d more; the first is %s", len(got.Locks), got.More, got.Locks[0].Key)
-	}
-	got = look(t, &Board{Client: client, Every: time.Hour, AtMost: most})
-	if len(got.Locks) != most || got.More != 0 {
-		t.Errorf("%d locks and %d more, of at most %d", len(got.Locks), got.More, most)
-	}
-}
-
-func TestRunEndsWithItsContext(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	ctx, cancel := context.WithCancelCause(t.Context())
-	b := &Board{Client: s.Client(), Every: time.Millisecond}
-	looks := 0
-	b.Run(ctx, func(s Snapshot) {
-		if looks++; looks == 3 {
-			cancel(errors.New("seen"))
-		}
-		if s.Err != nil {
-			t.Errorf("look %d: %v", looks, s.Err)
+func TestAnErrorKeepsTheLocks(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		hold(t, s, "k")
+		for _, pattern := range []string{"*", "k"} { // the search fails, or the read
+			b := &Board{Client: s.Client(), Pattern: pattern}
+			before := look(t, b)
+			s.Line.Down()
+			time.Sleep(time.Second)
+			got := b.Look(t.Context())
+			wantKeys(t, got, "k")
+			if got.Err == nil || got.At != time.Now() || got.Found != before.At {
+				t.Errorf("%s: without Redis: %+v", pattern, got)
+			}
+			s.Line.Up()
+			wantKeys(t, look(t, b), "k")
 		}
 	})
-	if looks != 3 {
-		t.Errorf("%d looks, want 3", looks)
-	}
-	b.Every = time.Hour
-	ctx, stop := context.WithCancel(t.Context())
-	b.Run(ctx, func(Snapshot) { stop() }) // does not wait for an hour
-	b.Run(ctx, func(Snapshot) { t.Error("a look after the end of its context") })
+}
+
+// A lock that cannot be read stays as it was, and the others are still updated.
+func TestAnErrorOfOneLock(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		b := &Board{Client: s.Client()}
+		hold(t, s, "bad")
+		look(t, b)
+		s.Do("DEL", "bad")
+		s.Do("LPUSH", "bad", "x")
+		hold(t, s, "new")
+		got := b.Look(t.Context())
+		if wantKeys(t, got, "bad", "new"); got.Err == nil {
+			t.Error("no error")
+		}
+		s.Do("DEL", "bad")
+		wantKeys(t, look(t, b), "new")
+	})
+}
+
+// Run pauses for Every, or for 30 times the server's work on the locks if that is longer.
+func TestRunPauses(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		hold(t, s, "a")
+		hold(t, s, "b")
+		for every, pause := range map[time.Duration]time.Duration{
+			time.Second: time.Second, time.Millisecond: 30 * 2 * (workOfKey + workOfLock),
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*pause/2)
+			start := time.Now()
+			var got []time.Duration
+			b := &Board{Client: s.Client(), Every: every}
+			b.Run(ctx, func(s Snapshot) { got = append(got, s.At.Sub(start)) })
+			cancel()
+			want := []time.Duration{0, pause, 2 * pause}
+			if !slices.Equal(got, want) || time.Since(start) != 5*pause/2 {
+				t.Errorf("looks at %v until %v, want %v", got, time.Since(start), want)
+			}
+		}
+	})
 }

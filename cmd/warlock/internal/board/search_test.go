@@ -3,7 +3,6 @@ package board
 import (
 	"context"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -12,137 +11,100 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// crowd fills s with so many keys that are no locks.
-func crowd(s *redistest.Server, n int) {
-	const atOnce = 10_000 // a script that takes long on a busy machine has the server answer BUSY
-	for from := 0; from < n; from += atOnce {
-		s.Do("EVAL", `for i = ARGV[1], ARGV[2] do redis.call('SET', 'other:' .. i, i) end`, 0,
-			from+1, min(from+atOnce, n))
-	}
+// crowded returns a client to which s seems to have n pages of keys. Each page takes a
+// millisecond, and adds one to scanned. at has the key of a lock for some pages.
+func crowded(s *redistest.Server, n uint64, at map[uint64]string, scanned *int) *redis.Client {
+	client := s.Client()
+	client.AddHook(redistest.Hook{Pipeline: func(
+		ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+	) error {
+		page, ok := cmds[0].(*redis.ScanCmd)
+		if !ok {
+			return next(ctx, cmds)
+		}
+		time.Sleep(time.Millisecond)
+		*scanned++
+		cursor := page.Args()[1].(uint64)
+		var names []string
+		if key := at[cursor]; key != "" {
+			names = []string{"warlock:{" + key + "}:fence"}
+		}
+		page.SetVal(names, (cursor+1)%n)
+		return nil
+	}})
+	return client
 }
 
-// Beside many other keys, locks show up as they are found, and stay. Each look goes on
-// where the last one ended.
-func TestSearchGoesOn(t *testing.T) {
-	t.Parallel()
-	const others, locks = 50 * pageKeys, 20
-	s := redistest.Start(t)
-	crowd(s, others)
-	for i := range locks {
-		hold(t, s, "lock:"+strconv.Itoa(i))
-	}
-	// After the first look, each has time for one page.
-	b := &Board{Client: s.Client(), search: newSearch("")}
-	early, shown := false, 0
-	for n := 1; ; n++ {
-		got := look(t, b)
-		if len(got.Locks) < shown {
-			t.Fatalf("look %d shows %d locks, and the one before %d", n, len(got.Locks), shown)
-		}
-		shown = len(got.Locks)
-		if got.Searched == 0 {
-			break
-		}
-		if got.Searched != n*pageKeys || n > 2*others/pageKeys {
-			t.Fatalf("after %d looks, %d keys are searched", n, got.Searched)
-		}
-		early = early || shown > 0
-	}
-	if shown != locks || !early {
-		t.Errorf("%d locks are found, want %d; some before the end: %v", shown, locks, early)
-	}
-	if got := look(t, b); len(got.Locks) != locks || got.Searched != 0 {
-		t.Errorf("the next search begins with %d locks, %d keys searched", len(got.Locks), got.Searched)
-	}
-}
-
-// The first look finds all locks beside many other keys.
-func TestFirstLookIsWhole(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	crowd(s, 50*pageKeys)
-	hold(t, s, "a")
-	hold(t, s, "b")
-	b := &Board{Client: s.Client()}
-	if got := look(t, b); len(got.Locks) != 2 || got.Searched != 0 {
-		t.Errorf("found %v, %d keys searched", keys(got), got.Searched)
-	}
-	if got := look(t, b); len(got.Locks) != 2 || got.Searched != 0 || len(b.search.at) == 0 {
-		t.Errorf("the second look found %v, and searched all keys again", keys(got))
-	}
-}
-
-// A server with many keys hardly notices that somebody watches its locks.
-func TestLooksLeaveTheServerAlone(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	crowd(s, 200*pageKeys)
-	hold(t, s, "k")
-	used := func() (seconds float64) {
-		for _, field := range []string{"used_cpu_user", "used_cpu_sys"} {
-			part, _ := strconv.ParseFloat(s.Info(field), 64)
-			seconds += part
-		}
-		return seconds
-	}
-	b := &Board{Client: s.Client(), Every: 500 * time.Millisecond}
-	ctx, stop := context.WithCancel(t.Context())
-	look(t, b) // the first one searches all
-	before, began, looks := used(), time.Now(), 0
-	b.Run(ctx, func(got Snapshot) {
-		if looks++; got.Err != nil {
-			t.Error(got.Err)
-		}
-		if looks == 9 { // after 8 pauses
-			stop()
+// The first look searches for 2 s. Each later one continues for a 25th of the pause, which
+// keeps the server's load below 5 %. Locks appear as they are found, and stay.
+func TestSearchIsSpreadOverLooks(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		hold(t, s, "a")
+		hold(t, s, "b")
+		scanned := 0
+		client := crowded(s, 2050, map[uint64]string{1999: "a", 2020: "b"}, &scanned)
+		b := &Board{Client: client, Every: 500 * time.Millisecond}
+		for i, want := range []struct {
+			pages, searched int
+			keys            []string
+		}{
+			{2000, 2000 * pageKeys, []string{"a"}},
+			{20, 2020 * pageKeys, []string{"a"}},
+			{20, 2040 * pageKeys, []string{"a", "b"}},
+			{10, 0, []string{"a", "b"}},
+			{20, 0, []string{"a", "b"}}, // the second pass
+		} {
+			scanned = 0
+			got := look(t, b)
+			if scanned != want.pages || got.Searched != want.searched {
+				t.Errorf("look %d: %d pages, %d keys searched; want %+v", i, scanned, got.Searched, want)
+			}
+			wantKeys(t, got, want.keys...)
 		}
 	})
-	if part := (used() - before) / time.Since(began).Seconds(); part > 0.05 {
-		t.Errorf("%d looks took %.1f %% of a core of the server", looks, 100*part)
-	}
 }
 
-// A pattern that is a key needs no search.
-func TestPatternThatIsAKey(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	crowd(s, 10*pageKeys)
-	hold(t, s, "deploy:api")
-	s.Do("SET", "plain", "by hand")
-	for _, key := range []string{"deploy:api", "plain"} {
-		got := look(t, &Board{Client: s.Client(), Pattern: key})
-		if !slices.Equal(keys(got), []string{key}) || got.Searched != 0 {
-			t.Errorf("%s: %v, %d keys searched", key, keys(got), got.Searched)
+func TestPatternThatIsAKeyNeedsNoSearch(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		hold(t, s, "deploy:api")
+		s.Do("SET", "plain", "by hand")
+		scanned := 0
+		for _, key := range []string{"deploy:api", "plain"} {
+			wantKeys(t, look(t, &Board{Client: crowded(s, 1, nil, &scanned), Pattern: key}), key)
 		}
-	}
+		if scanned != 0 {
+			t.Errorf("%d pages were scanned", scanned)
+		}
+	})
 }
 
-// The names of what stands beside a lock lead back to its key, whatever that is.
+// The names of a lock's other keys lead back to its key, whatever bytes that has.
 func TestKeysOfAllKinds(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	want := []string{"a{b}c", "k\n\xff", "plain", "{tag}", "warlock", "x{"}
-	for _, key := range want {
-		hold(t, s, key)
-	}
-	got := keys(look(t, &Board{Client: s.Client()}))
-	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) {
-		t.Errorf("found %q, want %q", got, want)
-	}
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		want := []string{"a{b}c", "plain", "{tag}", "warlock", "x{"}
+		if s.Mini == nil { // the patterns of miniredis match no newline
+			want = append(want, "k\n\xff")
+		}
+		for _, key := range want {
+			hold(t, s, key)
+		}
+		slices.Sort(want)
+		wantKeys(t, look(t, &Board{Client: s.Client()}), want...)
+	})
 }
 
 func TestLocksOfACluster(t *testing.T) {
 	t.Parallel()
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{a.Addr, b.Addr}})
-	t.Cleanup(func() { _ = client.Close() })
-	for _, key := range []string{"a", "b", "c", "d"} { // on both nodes
-		lock(t, client, key)
+	for server, key := range map[*redistest.Server]string{a: "b", b: "a"} { // by their slots
+		hold(t, server, key)
 	}
-	got := look(t, &Board{Client: client})
-	if len(got.Locks) != 4 || got.Searched != 0 {
-		t.Errorf("found %v, %d keys searched", keys(got), got.Searched)
-	}
+	redistest.Bubble(t, func(t *testing.T) {
+		client := redis.NewClusterClient(&redis.ClusterOptions{
+			Addrs: []string{a.Addr, b.Addr}, Dialer: redistest.DialPatiently,
+		})
+		defer client.Close()
+		wantKeys(t, look(t, &Board{Client: client}), "a", "b")
+	})
 }

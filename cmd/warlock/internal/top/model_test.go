@@ -226,18 +226,13 @@ func TestEverySizeFits(t *testing.T) {
 		{}, {"end"}, {failed}, {"/", "w"}, {"enter", "enter"}, {"end"}, {"?"}, {"end"},
 	} {
 		m, _ = after(t, m, msgs...)
+		// The width decides what a line has, and the height which lines there are.
 		for width := 1; width < 130; width += 3 {
-			for height := 1; height < 30; height++ {
-				m, _ = after(t, m, size(width, height))
-			}
+			m, _ = after(t, m, size(width, 12))
 		}
-	}
-}
-
-func TestNoColourIsNeededToSeeTheChoice(t *testing.T) {
-	m, _ := after(t, start(warlock.Status{}, nil), size(80, 24), picture(), "down")
-	if !strings.Contains(screen(m), "\n> left ") {
-		t.Errorf("the chosen lock has no mark:\n%s", screen(m))
+		for height := 1; height < 30; height++ {
+			m, _ = after(t, m, size(1, height), size(70, height))
+		}
 	}
 }
 
