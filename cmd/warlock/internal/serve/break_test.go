@@ -11,6 +11,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
+var breakable = Options{AllowBreak: true}
+
 // breakForm returns the body of a request to break key.
 func breakForm(key string, ids ...string) string {
 	form := "key=" + ref(key)
@@ -42,96 +44,98 @@ func idOf(t *testing.T, on *redistest.Server, key string) string {
 }
 
 func TestBreakNeverFreesANewerHolder(t *testing.T) {
-	on := redistest.Start(t)
-	const key = "invoice:42"
-	s := start(t, on, Options{AllowBreak: true})
-	hold(t, on, key, "web-1/1")
-	seen := idOf(t, on, key)
-	second := queue(t, on, key, "web-2/2", 1)
-	b := s.broke(breakForm(key, seen))
-	if !slices.Equal(b.Freed, []string{ref(seen)}) || b.NotHeld != nil {
-		t.Errorf("the holder that was seen: %+v", b)
-	}
-	<-second
-	b = s.broke(breakForm(key, seen))
-	if !slices.Equal(b.NotHeld, []string{ref(seen)}) || b.Freed != nil {
-		t.Errorf("a second time: %+v", b)
-	}
-	if id := idOf(t, on, key); id == seen || !strings.Contains(id, "web-2/2") {
-		t.Errorf("%q holds the lock", id)
-	}
-	if log := s.log.String(); !strings.Contains(log, key) {
-		t.Errorf("the log is %s", log)
-	}
+	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
+		const key = "invoice:42"
+		hold(t, on, key, "web-1/1")
+		seen := idOf(t, on, key)
+		second := queue(t, on, key, "web-2/2", 1)
+		b := s.broke(breakForm(key, seen))
+		if !slices.Equal(b.Freed, []string{ref(seen)}) || b.NotHeld != nil {
+			t.Errorf("the holder that was seen: %+v", b)
+		}
+		<-second
+		b = s.broke(breakForm(key, seen))
+		if !slices.Equal(b.NotHeld, []string{ref(seen)}) || b.Freed != nil {
+			t.Errorf("a second time: %+v", b)
+		}
+		if id := idOf(t, on, key); id == seen || !strings.Contains(id, "web-2/2") {
+			t.Errorf("%q holds the lock", id)
+		}
+		if log := s.log.String(); !strings.Contains(log, key) {
+			t.Errorf("the log is %s", log)
+		}
+	})
 }
 
 func TestBreakOfAnyBytes(t *testing.T) {
-	on := redistest.Start(t)
-	key, id := "k"+everyByte(), "i"+everyByte()
-	on.Do("SET", key, id, "PX", ttl.Milliseconds(), "NX")
-	s := start(t, on, Options{AllowBreak: true})
-	if b := s.broke(breakForm(key, "other", id)); len(b.Freed) != 1 || len(b.NotHeld) != 1 {
-		t.Errorf("%+v", b)
-	}
-	if on.Do("EXISTS", key) != int64(0) {
-		t.Error("the lock is still held")
-	}
+	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
+		key, id := "k"+everyByte(), "i"+everyByte()
+		on.Do("SET", key, id, "PX", ttl.Milliseconds(), "NX")
+		if b := s.broke(breakForm(key, "other", id)); len(b.Freed) != 1 || len(b.NotHeld) != 1 {
+			t.Errorf("%+v", b)
+		}
+		if on.Do("EXISTS", key) != int64(0) {
+			t.Error("the lock is still held")
+		}
+	})
 }
 
 func TestBreakIsUnknownWithoutRedis(t *testing.T) {
-	on := redistest.Start(t)
-	s := start(t, on, Options{AllowBreak: true})
-	on.Kill()
-	if b := s.broke(breakForm("a", "x")); len(b.Unknown) != 1 || b.Error == "" {
-		t.Errorf("%+v", b)
-	}
+	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
+		on.Kill()
+		if b := s.broke(breakForm("a", "x")); len(b.Unknown) != 1 || b.Error == "" {
+			t.Errorf("%+v", b)
+		}
+	})
 }
 
 func TestBreakIsProtected(t *testing.T) {
-	on := redistest.StartMini(t)
-	hold(t, on, "a", "web-1/1")
-	form, s := breakForm("a", idOf(t, on, "a")), start(t, on, Options{AllowBreak: true})
-	forgery := header(forgeryHeader, s.secret.forgeryToken())
-	inQuery := func(r *http.Request) { r.URL.RawQuery = form }
-	type change = func(*http.Request)
-	for name, c := range map[string]struct {
-		method, form string
-		change       []change
-		want         int
-	}{
-		"no token": {"POST", form, nil, http.StatusForbidden},
-		"a wrong token": {"POST", form,
-			[]change{header(forgeryHeader, "x")}, http.StatusForbidden},
-		"another origin": {"POST", form,
-			[]change{forgery, header("Origin", "http://evil.example")}, http.StatusForbidden},
-		"another site": {"POST", form,
-			[]change{forgery, header("Sec-Fetch-Site", "cross-site")}, http.StatusForbidden},
-		"no POST":            {"GET", "", []change{forgery}, http.StatusMethodNotAllowed},
-		"no holder":          {"POST", "key=a", []change{forgery}, http.StatusBadRequest},
-		"no key":             {"POST", "id=a", []change{forgery}, http.StatusBadRequest},
-		"a key in the query": {"POST", "x=y", []change{forgery, inQuery}, http.StatusBadRequest},
-		"too long": {"POST", "id=" + strings.Repeat("x", mostBreak),
-			[]change{forgery}, http.StatusBadRequest},
-	} {
-		if answer := s.do(c.method, "/break", c.form, c.change...); answer.StatusCode != c.want {
-			t.Errorf("%s: %s", name, answer.Status)
+	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
+		hold(t, on, "a", "web-1/1")
+		form := breakForm("a", idOf(t, on, "a"))
+		forgery := header(forgeryHeader, s.secret.forgeryToken())
+		inQuery := func(r *http.Request) { r.URL.RawQuery = form }
+		type change = func(*http.Request)
+		for name, c := range map[string]struct {
+			method, form string
+			change       []change
+			want         int
+		}{
+			"no token": {"POST", form, nil, http.StatusForbidden},
+			"a wrong token": {"POST", form,
+				[]change{header(forgeryHeader, "x")}, http.StatusForbidden},
+			"another origin": {"POST", form,
+				[]change{forgery, header("Origin", "http://evil.example")}, http.StatusForbidden},
+			"another site": {"POST", form,
+				[]change{forgery, header("Sec-Fetch-Site", "cross-site")}, http.StatusForbidden},
+			"no POST":            {"GET", "", []change{forgery}, http.StatusMethodNotAllowed},
+			"no holder":          {"POST", "key=a", []change{forgery}, http.StatusBadRequest},
+			"no key":             {"POST", "id=a", []change{forgery}, http.StatusBadRequest},
+			"a key in the query": {"POST", "x=y", []change{forgery, inQuery}, http.StatusBadRequest},
+			"too long": {"POST", "id=" + strings.Repeat("x", mostBreak),
+				[]change{forgery}, http.StatusBadRequest},
+		} {
+			if answer := s.do(c.method, "/break", c.form, c.change...); answer.StatusCode != c.want {
+				t.Errorf("%s: %s", name, answer.Status)
+			}
 		}
-	}
-	if on.Get("a") == "" {
-		t.Error("the lock was broken")
-	}
+		if on.Get("a") == "" {
+			t.Error("the lock was broken")
+		}
+	})
 }
 
 func TestBreakMustBeAllowed(t *testing.T) {
-	on := redistest.StartMini(t)
-	hold(t, on, "a", "web-1/1")
-	form, s := breakForm("a", idOf(t, on, "a")), start(t, on, Options{})
-	answer := s.do("POST", "/break", form, header(forgeryHeader, s.secret.forgeryToken()))
-	text := s.text(answer)
-	if answer.StatusCode != http.StatusForbidden || !strings.Contains(text, "--allow-break") {
-		t.Errorf("without --allow-break: %s: %s", answer.Status, text)
-	}
-	if on.Get("a") == "" {
-		t.Error("the lock was broken")
-	}
+	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
+		hold(t, on, "a", "web-1/1")
+		form := breakForm("a", idOf(t, on, "a"))
+		answer := s.do("POST", "/break", form, header(forgeryHeader, s.secret.forgeryToken()))
+		text := s.text(answer)
+		if answer.StatusCode != http.StatusForbidden || !strings.Contains(text, "--allow-break") {
+			t.Errorf("without --allow-break: %s: %s", answer.Status, text)
+		}
+		if on.Get("a") == "" {
+			t.Error("the lock was broken")
+		}
+	})
 }

@@ -1,0 +1,397 @@
+package serve
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// TestPages uses the pages in one tab of one browser. Its parts only wait for conditions.
+func TestPages(t *testing.T) {
+	t.Parallel()
+	browser := startBrowser(t)
+	for _, c := range []struct {
+		name string
+		test func(*tab, *redistest.Server)
+	}{
+		{"a lock lives", testLockLives},
+		{"a lock breaks", testLockBreaks},
+		{"looks", testLooks},
+		{"search", testSearch},
+		{"sort", testSort},
+		{"strange texts", testStrangeTexts},
+		{"login", testLogin},
+		{"below a path", testBelowAPath},
+		{"trouble", testTroubleIsShown},
+		{"pause", testPause},
+		{"many locks", testManyLocks},
+		{"many keys", testManyKeys},
+		{"a long queue", testLongQueue},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := useTab(t, browser)
+			defer p.leave()
+			c.test(p, redistest.Start(t))
+		})
+	}
+}
+
+// A webSite is a Server that a browser can reach.
+type webSite struct {
+	*Server
+	base  string
+	close func()
+}
+
+// serve starts a Server whose requests, from the browser and to Redis, do not time out.
+func (p *tab) serve(on *redistest.Server, o Options) webSite {
+	if o.Client == nil {
+		o.Client = on.Client(func(o *redis.Options) { o.MaxRetries, o.DialerRetries = -1, 1 })
+	}
+	o.Client.AddHook(redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			return next(context.WithoutCancel(ctx), cmd)
+		},
+	})
+	web := httptest.NewUnstartedServer(nil)
+	o.Listen, o.Logger = web.Listener.Addr().String(), slog.New(slog.DiscardHandler)
+	s := New(o)
+	s.board.Every = lockPause
+	web.Config.Handler = s.Handler()
+	web.Start()
+	stop := func() {
+		s.stop()
+		web.Close()
+	}
+	p.Cleanup(stop)
+	return webSite{s, web.URL, stop}
+}
+
+func testLockLives(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	p.open(s.base)
+	p.shows("#empty pre", "warlock run KEY -- command")
+	m := hold(p.T, on, "invoice:42", "web-1/1")
+	p.shows("#locks tbody th, #locks tbody td:nth-child(3)", "invoice:42|web-1/1")
+	p.shows("#empty", "")
+	queue(p.T, on, "invoice:42", "web-2/2", 1)
+	queue(p.T, on, "invoice:42", "web-3/3", 2)
+	p.shows("#locks tbody td:nth-child(6)", "2")
+
+	p.click("#locks tbody a")
+	p.shows("h1", "invoice:42")
+	p.shows("#holders tbody th", "web-1/1")
+	p.shows("#queue tbody td:nth-child(2)", "web-2/2|web-3/3")
+	m.Unlock()
+	p.shows("#holders tbody th", "web-2/2")
+	p.shows("#queue tbody th, #queue tbody td:nth-child(2)", "1|web-3/3")
+	p.shows("#break", "") // it may not be broken
+	p.click(".brand a")
+	p.shows("#locks tbody td:nth-child(6)", "1")
+}
+
+func testLockBreaks(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{AllowBreak: true})
+	m := hold(p.T, on, "deploy:api", "web-1/1")
+	queue(p.T, on, "deploy:api", "web-2/2", 1)
+	p.open(s.base + "/lock?key=deploy:api")
+	p.click("#break")
+	p.shows("#ask-key, #ask-holders li", "deploy:api|web-1/1")
+	p.until("document.activeElement.innerText", "Cancel")
+	p.shot("dialog")
+	p.click("#ask-cancel")
+	p.until("document.getElementById('ask').open", "false")
+	p.shows("#holders tbody th", "web-1/1")
+
+	// A holder that comes while the dialog is open keeps the lock.
+	p.click("#break")
+	m.Unlock()
+	p.shows("#holders tbody th", "web-2/2")
+	p.click("#ask-break")
+	p.shows("#result", "No longer held by web-1/1: nothing was taken from it.")
+
+	p.click("#break")
+	p.click("#ask-break")
+	p.shows("#result", "Freed: it was taken from web-2/2.")
+	p.shows("#free", "Nobody holds this lock.")
+}
+
+func testSearch(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	for _, key := range []string{"invoice:1", "invoice:2", "report:1"} {
+		hold(p.T, on, key, "owner-of-"+strings.ToUpper(key[:3])+"/1")
+	}
+	p.open(s.base + "/?q=invoice")
+	p.shows("#count", "2 of 3")
+	p.until("document.querySelectorAll('#locks tbody th').length", "2")
+	p.press("#query", ":2")
+	p.shows("#locks tbody th", "invoice:2")
+	p.until("location.search", "?q=invoice%3A2")
+	p.eval("document.getElementById('query').value = ''")
+	p.press("#query", "of-rep")
+	p.shows("#locks tbody th", "report:1")
+	p.press("#query", "<b>")
+	p.shows("#none", "No lock matches “of-rep<b>”.")
+	p.until("document.getElementById('spoken').textContent", "0 locks found")
+
+	queue(p.T, on, "report:1", "worker-5/119", 1)
+	status, err := warlock.Inspect(p.Context(), on.Admin, "report:1")
+	if err != nil {
+		p.Fatal(err)
+	}
+	for _, waiter := range []string{"Worker-5", status.Waiting[0].ID} {
+		p.open(s.base + "/?q=" + url.QueryEscape(waiter))
+		p.shows("#locks tbody th", "report:1")
+	}
+}
+
+func testSort(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	hold(p.T, on, "b", "web-10/1")
+	p.open(s.base)
+	const keys = "#locks tbody th"
+	const state = "[...document.querySelectorAll('[aria-sort]')].map(e => e.innerText + e.ariaSort).join()"
+	p.shows(keys, "b")
+	p.until(state, "Waitingdescending")
+	p.click("[data-sort=key]")
+	hold(p.T, on, "c", "web-2/1")
+	p.shows(keys, "b|c") // and so b is held for longer than c
+	hold(p.T, on, "a", "web-3/1")
+	queue(p.T, on, "c", "web-4/1", 1)
+	p.shows(keys, "a|b|c")
+	p.shows("#locks tbody td:nth-child(6)", "||1")
+	for _, c := range []struct{ by, first, turned, state string }{
+		{"waiting", "c|b|a", "a|b|c", "Waitingascending"},
+		{"holder", "c|a|b", "b|a|c", "Holderdescending"},
+		{"held", "b|c|a", "a|c|b", "Held at leastascending"},
+	} {
+		p.click("[data-sort=" + c.by + "]")
+		p.shows(keys, c.first)
+		p.press("[data-sort="+c.by+"]", "\r")
+		p.shows(keys, c.turned)
+		p.until(state, c.state)
+	}
+	p.open(p.eval("location.href"))
+	p.shows(keys, "a|c|b")
+	p.click("#locks tbody a")
+	p.shows("h1", "a")
+	p.click(".brand a")
+	p.shows(keys, "a|c|b")
+	p.until("location.search", "?sort=held")
+
+	// A row that moves keeps the focus.
+	p.click("[data-sort=waiting]")
+	p.shows(keys, "c|b|a")
+	p.call("#locks tbody tr:last-child a", "focus")
+	p.eval("(window.blurs = 0, addEventListener('blur', () => blurs++, true))")
+	queue(p.T, on, "a", "web-5/1", 1)
+	queue(p.T, on, "a", "web-6/1", 2)
+	p.shows(keys, "a|c|b")
+	p.until("document.activeElement.innerText + blurs", "a0")
+}
+
+// testStrangeTexts has strangers' markup and bytes in keys, owners and IDs.
+func testStrangeTexts(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{AllowBreak: true})
+	const markup = "<img src=x onerror=alert(1)>"
+	key := markup + everyByte()
+	hold(p.T, on, key, markup)
+	p.open(s.base)
+	p.shows("#locks tbody td:nth-child(3)", markup)
+	p.click("#locks tbody a")
+	p.shows("#holders tbody th", markup)
+	p.until("document.querySelectorAll('table img').length", "0")
+	p.click("#break")
+	p.click("#ask-break")
+	p.shows("#result", "Freed: it was taken from "+markup+".")
+	p.shows("#free", "Nobody holds this lock.")
+}
+
+func testLogin(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{Token: token, AllowBreak: true})
+	p.expected = []string{"status of 401"} // of the form
+	hold(p.T, on, "a/b", "web-1/1")
+	p.open(s.base + "/lock?key=a%2Fb")
+	p.shows("label", "Token")
+	p.shot("login")
+	p.press("#token", "wrong")
+	p.click("button")
+	p.shows("#wrong", "The token is wrong.")
+	p.press("#token", token)
+	p.click("button")
+	p.shows("#holders tbody th", "web-1/1")
+	p.until("location.search", "?key=a%2Fb")
+	p.until("document.cookie", "")
+
+	// The browser is still logged in when it comes by a link of another site.
+	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		fmt.Fprintf(w, `<link rel="icon" href="data:,"><a id="there" href="%s/lock?key=a%%2Fb">a/b</a>`, s.base)
+	}))
+	p.Cleanup(other.Close)
+	p.Cleanup(other.CloseClientConnections)
+	p.open(strings.Replace(other.URL, "127.0.0.1", "localhost", 1))
+	p.click("#there")
+	p.shows("#key", "a/b")
+}
+
+// testBelowAPath reaches the pages through a proxy that serves them below a path.
+func testBelowAPath(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{Token: token, AllowBreak: true, Hosts: []string{"127.0.0.1"}})
+	p.expected = []string{"status of 401"} // of the form
+	hold(p.T, on, "a/b", "web-1/1")
+	proxy := httptest.NewServer(http.StripPrefix("/locks", &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "http", Host: s.Listen})
+			r.Out.Host = r.In.Host
+		},
+	}))
+	p.Cleanup(proxy.Close)
+	p.Cleanup(proxy.CloseClientConnections)
+	p.open(proxy.URL + "/locks/")
+	p.press("#token", token)
+	p.click("button")
+	p.shows("#locks tbody th", "a/b")
+	p.click("#locks tbody a")
+	p.shows("#holders tbody th", "web-1/1")
+	p.click("#break")
+	p.click("#ask-break")
+	p.shows("#result", "Freed: it was taken from web-1/1.")
+	p.click(".brand a")
+	p.shows("h1", "Locks 0")
+	p.until("location.pathname", "/locks/")
+}
+
+func testTroubleIsShown(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	hold(p.T, on, "a", "web-1/1")
+	p.open(s.base)
+	p.shows("#locks tbody th", "a")
+	on.Kill()
+	p.until("document.getElementById('trouble').innerText.startsWith('Redis: ')", "true")
+	p.shows("#locks tbody th", "a")
+	p.shows("#state", "stale")
+	p.shot("redis-away")
+	on.Restart()
+	p.shows("#trouble", "")
+	p.expected = []string{"net::ERR_"}
+	s.close()
+	p.shows("#trouble", "Connection lost, trying again.")
+	p.shows("#state", "connection lost")
+	p.shot("lost")
+}
+
+func testPause(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	p.open(s.base)
+	p.shows("#state", "live")
+	p.click("#pause")
+	p.shows("#state", "paused")
+	redistest.Eventually(p, func() bool { return s.sources() == 0 }, "no stream is left")
+	hold(p.T, on, "a", "web-1/1")
+	p.shows("#locks tbody th", "")
+	p.click("#pause")
+	p.shows("#locks tbody th", "a")
+	p.shows("#trouble", "")
+}
+
+func testManyLocks(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	client := on.Client()
+	for i := range 300 {
+		m := warlock.NewMutex(client, fmt.Sprintf("invoice:%04d", i), ttl, warlock.WithOwner("web-1/1"))
+		if err := m.LockContext(p.Context()); err != nil {
+			p.Fatal(err)
+		}
+	}
+	busy := hold(p.T, on, "the busy one", "web-2/1")
+	queue(p.T, on, "the busy one", "web-3/1", 1)
+	p.open(s.base)
+	p.shows("#count", "301")
+	p.shows("#more", "and 201 more")
+	p.until("document.querySelectorAll('#locks tbody tr').length", "100")
+	p.shot("many")
+	placeStays(p, on)
+
+	p.click("[data-sort=waiting]")
+	p.call("#locks tbody a", "focus")
+	p.until("document.activeElement.innerText", "the busy one")
+	busy.Unlock()
+	p.shows("#locks tbody tr:last-child th", "the busy one") // it is the last that was taken
+	p.until("document.activeElement.innerText", "the busy one")
+}
+
+// placeStays scrolls down the page of 300 locks, while another lock comes, and when one comes back.
+func placeStays(p *tab, on *redistest.Server) {
+	p.Helper()
+	const count = "document.querySelectorAll('#locks tbody tr').length"
+	p.click("[data-sort=key]")
+	p.shows("#locks tbody tr:first-child th", "invoice:0000")
+	p.eval("document.querySelector('#locks tbody tr:nth-child(100) a').focus()")
+	p.until(count, "200")
+	p.until("document.querySelector('#locks thead th').getBoundingClientRect().top", "0")
+	const place = "document.activeElement.innerText + document.activeElement.getBoundingClientRect().top"
+	before := p.eval(place)
+	hold(p.T, on, "a new one above", "web-1/1")
+	p.shows("#count", "302")
+	if now := p.eval(place); now != before || !strings.HasPrefix(now, "invoice:0099") {
+		p.Errorf("the lock with the focus is at %s, and was at %s", now, before)
+	}
+	p.eval("document.activeElement.click()")
+	p.shows("h1", "invoice:0099")
+	p.eval("history.back()")
+	p.until("Math.round(scrollY) > 0 && "+count, "200")
+	p.click("[data-sort=key]")
+	p.shows("#locks tbody tr:first-child th", "the busy one")
+}
+
+// testManyKeys has a search that does not come to its end for a while. The page says so, and
+// not that there is no lock.
+func testManyKeys(p *tab, on *redistest.Server) {
+	on.Do("SET", "other", "1")
+	client := on.Client()
+	var end atomic.Bool
+	client.AddHook(redistest.Hook{Pipeline: func(
+		ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+	) error {
+		err := next(ctx, cmds)
+		if page, ok := cmds[0].(*redis.ScanCmd); ok && !end.Load() {
+			page.SetVal(nil, 1) // there are more keys
+		}
+		return err
+	}})
+	s := p.serve(on, Options{Client: client})
+	p.open(s.base)
+	const searching = "document.getElementById('searching').textContent"
+	p.until(searching+".startsWith('Looking for locks: ')", "true")
+	p.until("document.getElementById('empty').hidden", "true")
+	end.Store(true)
+	p.until(searching, "")
+	p.until("document.getElementById('empty').hidden", "false")
+}
+
+func testLongQueue(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	hold(p.T, on, "a", "web-1/1")
+	client := on.Client()
+	for range mostRows + 2 {
+		m := warlock.NewMutex(client, "a", ttl, warlock.WithOwner("web-2/2"))
+		go func() { _ = m.LockContext(p.Context()) }()
+	}
+	p.open(s.base + "/lock?key=a")
+	p.shows("#waiting", "202")
+	p.shows("#more-waiting", "and 2 more")
+	p.until("document.querySelectorAll('#queue tbody tr').length", "200")
+}

@@ -1,0 +1,222 @@
+package serve
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+func TestMain(m *testing.M) {
+	logging.Disable()                              // go-redis's: servers are stopped on purpose
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // locks are broken on purpose
+	os.Exit(m.Run())
+}
+
+const (
+	token = "correct horse battery staple"
+	ttl   = 10 * time.Minute // no test outlives it
+)
+
+// A site is a Server in a bubble.
+type site struct {
+	*Server
+	t    *testing.T
+	base string // without a trailing slash
+	web  http.RoundTripper
+	log  redistest.Log
+	stop func() // returns when the server has stopped
+}
+
+// inSite runs test in a bubble, with a Redis and a Server for it.
+func inSite(t *testing.T, o Options, test func(t *testing.T, on *redistest.Server, s *site)) {
+	t.Helper()
+	redistest.InBubble(t, func(t *testing.T, on *redistest.Server) {
+		l := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+		s := &site{t: t, base: "http://127.0.0.1:7379", web: &http.Transport{DialContext: l.dial}}
+		o.Client, o.Listen, o.Logger = on.Client(), "127.0.0.1:7379", s.log.Logger()
+		s.Server = New(o)
+		ctx, cancel := context.WithCancel(context.Background())
+		ended := make(chan error, 1)
+		go func() { ended <- s.Run(ctx, l) }()
+		s.stop = sync.OnceFunc(func() {
+			cancel()
+			if err := <-ended; err != nil {
+				t.Errorf("the server ended with %v", err)
+			}
+		})
+		t.Cleanup(s.stop)
+		test(t, on, s)
+	})
+}
+
+// A listener accepts connections in memory.
+type listener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l *listener) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	l.conns <- server
+	return client, nil
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error   { close(l.closed); return nil }
+func (l *listener) Addr() net.Addr { return new(net.TCPAddr) }
+
+// do sends a request. change may change it first. The body is closed with the test.
+func (s *site) do(method, target, body string, change ...func(*http.Request)) *http.Response {
+	s.t.Helper()
+	r, err := http.NewRequestWithContext(s.t.Context(), method, s.base+target, strings.NewReader(body))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	if body != "" {
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	}
+	for _, c := range change {
+		c(r)
+	}
+	answer, err := s.web.RoundTrip(r)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { _ = answer.Body.Close() }) // a stream may have ended
+	return answer
+}
+
+// text returns the body of an answer.
+func (s *site) text(answer *http.Response) string {
+	s.t.Helper()
+	body, err := io.ReadAll(answer.Body)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return string(body)
+}
+
+func header(name, value string) func(*http.Request) {
+	return func(r *http.Request) { r.Header.Set(name, value) }
+}
+
+// A streamed is a stream of events that a test reads.
+type streamed struct {
+	t     *testing.T
+	lines *bufio.Reader
+	close func() error
+}
+
+func (s *site) events(query string) *streamed {
+	s.t.Helper()
+	answer := s.do("GET", "/events"+query, "")
+	if answer.StatusCode != http.StatusOK {
+		s.t.Fatalf("a stream: %s: %s", answer.Status, s.text(answer))
+	}
+	return &streamed{s.t, bufio.NewReader(answer.Body), answer.Body.Close}
+}
+
+// next reads the next event into v, and returns its name.
+func (s *streamed) next(v any) string {
+	s.t.Helper()
+	var name string
+	for {
+		line, err := s.lines.ReadString('\n')
+		if err != nil {
+			s.t.Fatalf("the stream ended: %v", err)
+		}
+		if n, ok := strings.CutPrefix(line, "event: "); ok {
+			name = strings.TrimSpace(n)
+		}
+		if data, ok := strings.CutPrefix(line, "data: "); ok {
+			if err := json.Unmarshal([]byte(data), v); err != nil {
+				s.t.Fatalf("%s: %v", data, err)
+			}
+			return name
+		}
+	}
+}
+
+// hello reads the first event.
+func (s *streamed) hello() (h hello) {
+	s.t.Helper()
+	if name := s.next(&h); name != "hello" {
+		s.t.Fatalf("the first event is %s", name)
+	}
+	return h
+}
+
+// news reads the next event, which must come after exactly d.
+func news[T any](s *streamed, d time.Duration) (v T) {
+	s.t.Helper()
+	start := time.Now()
+	if name := s.next(&v); name != "news" || time.Since(start) != d {
+		s.t.Fatalf("%s after %v, want news after %v: %+v", name, time.Since(start), d, v)
+	}
+	return v
+}
+
+// hold locks key as another process would, until the test ends.
+func hold(t *testing.T, on *redistest.Server, key, owner string) *warlock.Mutex {
+	t.Helper()
+	m := warlock.NewMutex(on.Client(), key, ttl, warlock.WithOwner(owner))
+	if err := m.LockContext(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// permits has each of owners ask for a permit of the semaphore of key. Those for whom there
+// is none wait for it.
+func permits(t *testing.T, on *redistest.Server, key string, limit int, owners ...string) {
+	t.Helper()
+	for i, owner := range owners {
+		s := warlock.NewSemaphore(on.Client(), key, limit, ttl, warlock.WithOwner(owner))
+		go func() { _ = s.Acquire(t.Context()) }()
+		redistest.Eventually(t, func() bool {
+			s, err := warlock.Inspect(t.Context(), on.Admin, key)
+			return err == nil && len(s.Holders)+len(s.Waiting) == i+1
+		}, "%s holds a permit, or waits", owner)
+	}
+}
+
+// queue lets another process wait for key, and returns when it is the nth in the
+// queue. The channel is closed when the process has the lock.
+func queue(t *testing.T, on *redistest.Server, key, owner string, nth int) <-chan struct{} {
+	t.Helper()
+	m := warlock.NewMutex(on.Client(), key, ttl, warlock.WithOwner(owner))
+	locked := make(chan struct{})
+	go func() {
+		if m.LockContext(t.Context()) == nil {
+			close(locked)
+		}
+	}()
+	on.Settle()
+	redistest.Eventually(t, func() bool {
+		s, err := warlock.Inspect(t.Context(), on.Admin, key)
+		return err == nil && len(s.Waiting) == nth
+	}, "%s waits", owner)
+	return locked
+}

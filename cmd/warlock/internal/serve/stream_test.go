@@ -1,0 +1,189 @@
+package serve
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// watch opens a stream and reads its greeting.
+func (s *site) watch(query string) *streamed {
+	s.t.Helper()
+	stream := s.events(query)
+	if h := stream.hello(); h.Break || h.Forgery != "" {
+		s.t.Errorf("the greeting allows to break locks: %+v", h)
+	}
+	return stream
+}
+
+func TestStreamOfTheList(t *testing.T) {
+	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
+		list := s.watch("")
+		if v := news[listView](list, 0); len(v.Locks) != 0 || v.Error != "" {
+			t.Errorf("without locks: %+v", v)
+		}
+		hold(t, on, "invoice:42", "web-3/4711")
+		queue(t, on, "invoice:42", "web-4/1", 1)
+		news[listView](list, time.Second)
+		row := news[listView](list, time.Second).Locks[0]
+		want := lockRow{
+			Ref: "invoice%3A42", Key: "invoice:42", Mode: "write", Holder: "web-3/4711", Holders: 1,
+			Held: "1.0 s", HeldFor: 1000, Lease: "9 min 58 s", Waiting: 1, Longest: "2.0 s",
+			Names: row.Names,
+		}
+		if row != want {
+			t.Errorf("the row is %+v, want %+v", row, want)
+		}
+		// The page of the lock continues the time of the list.
+		if v := news[lockView](s.watch("?key=invoice:42"), 0); v.Holders[0].Held != "1.0 s" {
+			t.Errorf("the page of the lock has %+v", v)
+		}
+	})
+}
+
+func TestStreamOfALock(t *testing.T) {
+	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
+		key := everyByte()
+		lock := s.watch("?key=" + ref(key))
+		want := func(after time.Duration, want string) {
+			t.Helper()
+			v := news[lockView](lock, after)
+			got := v.Error + v.Mode
+			for _, h := range v.Holders {
+				got += fmt.Sprintf(", %s holds for %s", h.Owner, h.Held)
+			}
+			for _, w := range v.Waiting {
+				got += ", " + w.Owner + " waits"
+			}
+			if got != want {
+				t.Errorf("the view is %q, want %q", got, want)
+			}
+		}
+		const pause = 250 * time.Millisecond
+		want(0, "free")
+		m := hold(t, on, key, "a")
+		want(pause, "write, a holds for 0.0 s")
+		queue(t, on, key, "b", 1)
+		queue(t, on, key, "c", 2)
+		want(pause, "write, a holds for 0.3 s, b waits, c waits")
+		m.Unlock()
+		want(pause, "write, b holds for 0.0 s, c waits")
+	})
+}
+
+func TestStreamsReportAnOutage(t *testing.T) {
+	for query, pause := range map[string]time.Duration{"": listPause, "?key=a": lockPause} {
+		inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
+			type view struct {
+				At    int64
+				Error string
+				Old   bool
+			}
+			stream := s.watch(query)
+			before := news[view](stream, 0)
+			on.Line.Down()
+			var during view // comes after the random pauses of go-redis
+			if stream.next(&during); during.Error == "" || !during.Old || during.At != before.At {
+				t.Errorf("%q: during the outage: %+v", query, during)
+			}
+			on.Line.Up()
+			if after := news[view](stream, pause); after.Error != "" || after.Old {
+				t.Errorf("%q: after the outage: %+v", query, after)
+			}
+		})
+	}
+}
+
+func TestStreamsReportUnusableKeys(t *testing.T) {
+	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
+		hold(t, on, "a", "web-1/1")
+		hold(t, on, "b", "web-2/2")
+		on.Do("DEL", "a")
+		on.Do("LPUSH", "a", "x")
+		if v := news[listView](s.watch(""), 0); len(v.Locks) != 1 || v.Error == "" || v.Old {
+			t.Errorf("with a list in place of a lock: %+v", v)
+		}
+		v := news[lockView](s.watch("?key="+ref("{}a")), 0)
+		if !strings.HasPrefix(v.Error, "unusable key") {
+			t.Errorf("with an empty hash tag: %+v", v)
+		}
+		if answer := s.do("GET", "/events?key=%zz", ""); answer.StatusCode != http.StatusBadRequest {
+			t.Errorf("a broken query: %s", answer.Status)
+		}
+	})
+}
+
+// sources returns how many sources the hub runs.
+func (s *Server) sources() int {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return len(s.hub.feeds)
+}
+
+func TestRedisIsLeftAloneWithoutPages(t *testing.T) {
+	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
+		streams := []*streamed{s.watch(""), s.watch(""), s.watch("?key=a"), s.watch("?key=b")}
+		if n := s.sources(); n != 3 {
+			t.Errorf("%d sources run for 4 streams of 3 subjects", n)
+		}
+		for _, stream := range streams {
+			_ = stream.close()
+		}
+		redistest.By(t, 0, func() bool { return s.sources() == 0 }, "the sources have ended")
+	})
+}
+
+func TestPageThatDoesNotReadIsDropped(t *testing.T) {
+	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
+		news[listView](s.watch(""), 0)
+		redistest.After(t, listPause+slowest, func() bool { return s.sources() == 0 }, "it is dropped")
+	})
+}
+
+func TestStreamsAreBounded(t *testing.T) {
+	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
+		for range mostStreams {
+			s.watch("")
+		}
+		answer := s.do("GET", "/events", "")
+		text := s.text(answer)
+		if answer.StatusCode != http.StatusServiceUnavailable || !strings.Contains(text, "too many") {
+			t.Errorf("one more: %s: %s", answer.Status, text)
+		}
+		foreign := s.do("GET", "/events", "", header("Sec-Fetch-Site", "cross-site"))
+		if foreign.StatusCode != http.StatusForbidden {
+			t.Errorf("a stream for another site: %s", foreign.Status)
+		}
+	})
+}
+
+func TestServerStops(t *testing.T) {
+	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
+		stream, start := s.watch(""), time.Now()
+		stopped := make(chan time.Duration, 1)
+		go func() {
+			s.stop()
+			stopped <- time.Since(start)
+		}()
+		if _, err := io.Copy(io.Discard, stream.lines); err != nil || time.Since(start) != 0 {
+			t.Errorf("a stream ends after %v with %v", time.Since(start), err)
+		}
+		// http.Server looks for idle connections after 1 ms, plus up to 10 %.
+		if took := <-stopped; took > 1100*time.Microsecond {
+			t.Errorf("it took %v to stop", took)
+		}
+	})
+	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
+		s.watch("") // is not read, and so blocks a write
+		on.Settle()
+		start := time.Now()
+		if s.stop(); time.Since(start) != longestStop {
+			t.Errorf("with a stuck page it took %v to stop, want %v", time.Since(start), longestStop)
+		}
+	})
+}
