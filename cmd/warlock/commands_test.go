@@ -1,269 +1,200 @@
 package main
 
 import (
-	"context"
-	"encoding/json"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// on returns args with the URL of s.
-func on(s *redistest.Server, args ...string) []string {
-	return append(args, "--redis", "redis://"+s.Addr)
+func TestListAndShow(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		begin(t, s, "ls").wait(0).prints("")
+		begin(t, s, "show invoice:42").wait(0).prints("invoice:42: free\n")
+		hold(t, s, "report:2026", "cron-1/7")
+		hold(t, s, "invoice:42", "web-3/4711")
+		queue(t, s, "invoice:42", "web-4/1")
+		time.Sleep(2 * time.Second)
+
+		begin(t, s, "ls").wait(0).prints("" +
+			"KEY          MODE   HOLDER      LEASE       WAITING\n" +
+			"invoice:42   write  web-3/4711  9 min 58 s  1\n" +
+			"report:2026  write  cron-1/7    9 min 58 s  0\n")
+		begin(t, s, "ls report:*").wait(0).prints("KEY…\nreport:2026…\n")
+		begin(t, s, "show invoice:42").wait(0).prints("" +
+			"invoice:42: held, fencing token 9466848…\n\n" +
+			"HOLDER      LEASE       ID\n" +
+			"web-3/4711  9 min 58 s  …/web-3/4711\n\n" +
+			"WAITER   FOR    MODE   ID\n" +
+			"web-4/1  2.0 s  write  …/web-4/1\n")
+		const invoice = `{"key":"invoice:42","mode":"write",` +
+			`"holders":[{"id":"…","owner":"web-3/4711","remaining":598}],"moreholders":0,` +
+			`"waiting":[{"id":"…","owner":"web-4/1","mode":"write","for":2}],"morewaiting":0,` +
+			`"fence":9466848…}` + "\n"
+		begin(t, s, "show invoice:42 --json").wait(0).prints(invoice)
+		begin(t, s, "ls --json").wait(0).prints(invoice + `{"key":"report:2026",…}` + "\n")
+	})
 }
 
-// expect runs the command line and checks the status and the outputs: each has parts in
-// this order.
-func expect(t *testing.T, args []string, status int, out, errs []string) {
-	t.Helper()
-	got, o, e := run(t.Context(), args...)
-	if got != status {
-		t.Errorf("%q: status %d, want %d: %s%s", args, got, status, o, e)
-	}
-	has(t, args, o, out)
-	has(t, args, e, errs)
-	if strings.Count(e, "\n") > 1 {
-		t.Errorf("%q: the error has several lines: %s", args, e)
-	}
-}
-
-func has(t *testing.T, args []string, text string, parts []string) {
-	t.Helper()
-	rest := text
-	for _, part := range parts {
-		_, after, found := strings.Cut(rest, part)
-		if !found {
-			t.Errorf("%q: no %q in %q", args, part, text)
-			return
+func TestPermitsAreShown(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		permits := warlock.NewSemaphore(s.Client(), "k", 5, longTTL, warlock.WithOwner("web"))
+		for range 3 {
+			if err := permits.Acquire(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
-		rest = after
-	}
-	if len(parts) == 0 && text != "" {
-		t.Errorf("%q: it writes %q", args, text)
-	}
+		queue(t, s, "k", "job")
+		begin(t, s, "ls").wait(0).prints("KEY…\nk    3/5 permits  web and 2 more  10 min 0 s  1\n")
+		begin(t, s, "show k").wait(0).prints("k: 3 of 5 permits held, fencing token …\n\n" +
+			"HOLDER…\nweb…\nweb…\nweb…\n\nWAITER…\njob…\n")
+		begin(t, s, "show k --json").wait(0).prints(`{"key":"k","mode":"permit",…"limit":5…` + "\n")
+	})
 }
 
-func TestList(t *testing.T) {
-	s := redistest.Start(t)
-	expect(t, on(s, "ls"), 0, nil, nil)
-	heldBy(t, s, "report:2026", "cron-1/7")
-	heldBy(t, s, "invoice:42", "web-3/4711")
-	awaitedBy(t, s, "invoice:42", "web-4/1")
-	waits(t, s, "invoice:42", 1)
-	expect(t, on(s, "ls"), 0, []string{
-		"KEY", "MODE", "HOLDER", "LEASE", "WAITING\n",
-		"invoice:42", "write", "web-3/4711", "59.", "1\n", "report:2026", "cron-1/7", "0\n",
-	}, nil)
-	expect(t, on(s, "ls", "report:*"), 0, []string{"report:2026"}, nil)
-	_, out, _ := run(t.Context(), on(s, "ls", "--json")...)
-	for line := range strings.Lines(out) {
-		var l lockJSON
-		err := json.Unmarshal([]byte(line), &l)
-		if err != nil || l.Mode != "write" || len(l.Holders) != 1 {
-			t.Errorf("%s: %v", line, err)
-		}
-	}
-	if strings.Count(out, "\n") != 2 {
-		t.Error(out)
-	}
-}
+func TestShowForeignKeys(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("SET", "plain", "by hand")
+		begin(t, s, "show plain").wait(0).prints(
+			"plain: held\n\nHOLDER…\n" + `"by hand"  for ever  "by hand"` + "\n")
+		s.Do("LPUSH", "list", "x")
+		begin(t, s, "show list").wait(exitUnavailable).reports(`…"list"…`)
 
-func TestShow(t *testing.T) {
-	s := redistest.Start(t)
-	expect(t, on(s, "show", "k"), 0, []string{"k: free\n"}, nil)
-	heldBy(t, s, "k", "web-3/4711")
-	awaitedBy(t, s, "k", "web-4/1")
-	waits(t, s, "k", 1)
-	expect(t, on(s, "show", "k"), 0, []string{
-		"k: held, fencing token 1", "HOLDER", "web-3/4711", "59.", "WAITER", "web-4/1", "write",
-	}, nil)
-	_, out, _ := run(t.Context(), on(s, "show", "k", "--json")...)
-	var l lockJSON
-	if err := json.Unmarshal([]byte(out), &l); err != nil {
-		t.Fatal(err)
-	}
-	h, w := l.Holders[0], l.Waiting[0]
-	if l.Key != "k" || l.Mode != "write" || l.Fence < 1e15 || h.Owner != "web-3/4711" ||
-		h.Remaining < 50 || h.Remaining > 60 || w.Owner != "web-4/1" || w.Mode != "write" ||
-		w.For < 0 || w.For > 50 {
-		t.Errorf("%+v", l)
-	}
-	s.Do("SET", "plain", "by hand")
-	expect(t, on(s, "show", "plain"), 0, []string{"plain: held", `"by hand"`, "for ever"}, nil)
-	s.Do("LPUSH", "list", "x")
-	expect(t, on(s, "show", "list"), exitUnavailable, nil, []string{"warlock: ", `"list"`})
-}
+		// No terminal gets an escape sequence from Redis.
+		const key, quoted = "k\x1b[2J\nx", `"k\x1b[2J\nx"`
+		hold(t, s, key, "o")
+		begin(t, s, "ls").wait(0).prints("KEY…\n" + quoted + "  write…\n")
+		begin(t, s, "show", key).wait(0).prints(quoted + ": held…\n\nHOLDER…\no…\n")
 
-// What strangers put into Redis is shown in quotes, so no terminal obeys it.
-func TestStrangersNamesAreQuoted(t *testing.T) {
-	s := redistest.Start(t)
-	const key = "k\x1b[2J\nx"
-	heldBy(t, s, key, "o")
-	for _, args := range [][]string{{"ls"}, {"show", key}} {
-		_, out, _ := run(t.Context(), on(s, args...)...)
-		if strings.Contains(out, "\x1b") || !strings.Contains(out, `"k\x1b[2J\nx"`) {
-			t.Errorf("%q: %q", args, out)
-		}
-	}
-}
-
-// JSON cannot have all bytes. Where it changes them, it also has them as they are.
-func TestJSONHasAllBytes(t *testing.T) {
-	s := redistest.Start(t)
-	s.Do("SET", "k\xff", "i\xfe")
-	expect(t, on(s, "show", "k\xff", "--json"), 0, []string{`"idhex":"69fe"`, `"keyhex":"6bff"`}, nil)
+		// JSON cannot represent all bytes, so they are repeated in hexadecimal.
+		s.Do("SET", "k\xff", "i\xfe")
+		begin(t, s, "show --json", "k\xff").wait(0).prints(`…"idhex":"69fe"…"keyhex":"6bff"…` + "\n")
+	})
 }
 
 func TestWait(t *testing.T) {
-	s := redistest.Start(t)
-	expect(t, on(s, "wait", "k"), 0, nil, nil)
-	release := hold(t, s, "k")
-	expect(t, on(s, "wait", "k", "--wait", "1s"), exitTimeout, nil,
-		[]string{"warlock: ", "1s", `lock "k"`, "held by the-test, whose lease has "})
-	done := make(chan int)
-	go func() {
-		status, _, _ := run(t.Context(), on(s, "wait", "k")...)
-		done <- status
-	}()
-	release()
-	if status := <-done; status != 0 {
-		t.Errorf("status %d", status)
-	}
-	s.Kill()
-	expect(t, on(s, "wait", "k", "--wait", "60ms"), exitUnavailable, nil, []string{"warlock: "})
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		begin(t, s, "wait k").wait(0).after(0).prints("")
+		m := hold(t, s, "k", "web")
+		begin(t, s, "wait k --wait 1s").wait(exitTimeout).after(time.Second).reports(
+			`lock not acquired within 1s (lock "k"): held by web, whose lease has 9 min 59 s left`)
+
+		// The pauses double from 20 ms to 500 ms, so it polls after 620 and 1120 ms.
+		c := begin(t, s, "wait k")
+		time.Sleep(621 * time.Millisecond)
+		m.Unlock()
+		c.wait(0).after(1120 * time.Millisecond).prints("")
+	})
 }
 
 func TestRelease(t *testing.T) {
-	s := redistest.Start(t)
-	defer hold(t, s, "k")()
-	id := status(t, s, "k").Holders[0].ID
-	expect(t, on(s, "release", "k", "another"), exitNo, nil,
-		[]string{`lock "k" is not held by the ID another: the-test holds it, with the ID ` + id + "\n"})
-	expect(t, on(s, "release", "k", id), 0, nil, nil)
-	isFree(t, s, "k")
-	expect(t, on(s, "release", "k", id), exitNo, nil, []string{"nobody holds it"})
-}
-
-// Each command that finds only a part of the locks, or none, says what to change in the URL.
-func TestURLsOfOtherServers(t *testing.T) {
-	t.Parallel()
-	s, node, other := redistest.Start(t), redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, node, other)
-	sentinel := s.StartSentinel("main")
-	const elsewhere = "foo" // in a slot of other
-	for _, args := range [][]string{
-		{"ls"}, {"top", "--json"}, {"serve", "--listen", "127.0.0.1:0"}, {"show", elsewhere},
-		{"wait", elsewhere}, {"release", elsewhere, "id"}, {"break", elsewhere, "--yes"},
-		{"run", "--try", elsewhere, "--", "true"}, {"run", elsewhere, "--", "true"},
-	} {
-		for url, says := range map[string]string{
-			node.Addr: "add ?cluster=true to the URL", sentinel.Addr: "is a Sentinel",
-		} {
-			args := append([]string{"--redis", "redis://" + url}, args...)
-			expect(t, args, exitUnavailable, nil, []string{"warlock: " + url, says})
-		}
-	}
-	// The locks that a node has can be used by its address alone.
-	expect(t, []string{"--redis", "redis://" + node.Addr, "run", "bar", "--", "true"}, 0, nil, nil)
-	expect(t, []string{"ls", "--redis", "redis://" + node.Addr + "?cluster=true"}, 0, nil, nil)
-}
-
-// A wait for a server that does not speak TLS says so.
-func TestWaitByTLSWithoutIt(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	p := start(t, s, "run", "k", "--redis", "rediss://"+s.Addr, "--", "true")
-	p.says("the wait goes on: " + s.Addr + " does not speak TLS")
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		id := hold(t, s, "k", "web").Lease().ID()
+		begin(t, s, "release k another").wait(exitNo).reports(
+			`lock "k" is not held by the ID another: web holds it, with the ID ` + id)
+		begin(t, s, "release k", id).wait(0).prints("")
+		begin(t, s, "release k", id).wait(exitNo).reports("…: nobody holds it")
+	})
 }
 
 func TestBreak(t *testing.T) {
-	s := redistest.Start(t)
-	expect(t, on(s, "break", "k", "--yes"), exitNo, nil,
-		[]string{`warlock: lock "k": nobody holds it`})
-	heldBy(t, s, "k", "web-3/4711")
-	expect(t, on(s, "break", "k"), exitUsage, nil, []string{"web-3/4711", "no terminal", "--yes"})
-	expect(t, on(s, "break", "k", "--yes"), 0, []string{"k: taken from web-3/4711\n"}, nil)
-	isFree(t, s, "k")
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		begin(t, s, "break k --yes").wait(exitNo).reports(`lock "k": nobody holds it`)
+		hold(t, s, "k", "web")
+		begin(t, s, "break k").wait(exitUsage).reports("…held by web…no terminal…--yes…")
+		begin(t, s, "break k --yes").wait(0).prints("k: taken from web\n")
+		wantLock(t, s, "k", 0, 0)
 
-	s.Do("SET", "plain", "by hand")
-	expect(t, on(s, "break", "--yes", "plain"), 0, []string{`plain: taken from "by hand"`}, nil)
-	for range 3 {
-		m := warlock.NewRWMutex(s.Client(), "shared", time.Minute)
-		if err := m.RLockContext(context.Background()); err != nil {
-			t.Fatal(err)
+		for range 3 {
+			warlock.NewRWMutex(s.Client(), "k", longTTL, warlock.WithOwner("reader")).RLock()
 		}
-	}
-	expect(t, on(s, "break", "--yes", "shared"), 0, []string{"taken", "taken", "taken"}, nil)
-	isFree(t, s, "shared")
+		begin(t, s, "break k --yes").wait(0).prints(strings.Repeat("k: taken from reader\n", 3))
+		wantLock(t, s, "k", 0, 0)
+
+		s.Do("SET", "k", "by hand")
+		begin(t, s, "break k --yes").wait(0).prints(`k: taken from "by hand"` + "\n")
+		s.Do("SET", "k", strings.Repeat("i", longestID+1))
+		begin(t, s, "break k --yes").wait(exitNo).reports("…ID is too long…")
+	})
 }
 
-// What is asked about a semaphore is answered with how many permits are held.
-func TestPermitsAreShown(t *testing.T) {
-	s := redistest.Start(t)
-	for _, owner := range []string{"web-1/1", "web-2/2", "web-3/3"} {
-		permit := warlock.NewSemaphore(s.Client(), "k", 5, time.Minute, warlock.WithOwner(owner))
-		if err := permit.Acquire(t.Context()); err != nil {
-			t.Fatal(err)
+// A command that would find only some of the locks, or none, says what to change in the URL.
+func TestURLsOfOtherServers(t *testing.T) {
+	t.Parallel()
+	node, other := redistest.StartNode(t), redistest.StartNode(t)
+	redistest.Cluster(t, node, other)
+	sentinel := redistest.Start(t).StartSentinel("main")
+	synctest.Test(t, func(t *testing.T) {
+		at := func(addr, line string) *call {
+			source := sourceOf(node, "redis://"+addr)
+			source.Dial = redistest.DialPatiently
+			return beginAt(t, source, line)
 		}
-	}
-	awaitedBy(t, s, "k", "web-4/4")
-	waits(t, s, "k", 1)
-	expect(t, on(s, "ls"), 0, []string{"k ", "3/5 permits", " and 2 more", "59.", "1\n"}, nil)
-	expect(t, on(s, "show", "k"), 0, []string{
-		"k: 3 of 5 permits held, fencing token 1", "HOLDER", "web-", "web-", "web-", "WAITER", "web-4/4",
-	}, nil)
-	expect(t, on(s, "show", "k", "--json"), 0, []string{`"mode":"permit"`, `"limit":5`}, nil)
+		for _, line := range []string{ // the other node has the key foo
+			"ls", "top --json", "serve --listen 127.0.0.1:0", "show foo", "wait foo",
+			"release foo id", "break foo --yes", "run --try foo -- true", "run foo -- true",
+		} {
+			at(node.Addr, line).wait(exitUnavailable).reports(node.Addr + "…add ?cluster=true…")
+			at(sentinel.Addr, line).wait(exitUnavailable).reports(sentinel.Addr + " is a Sentinel…")
+		}
+		at(node.Addr, "run bar -- true").wait(0).prints("")
+		at(node.Addr+"?cluster=true", "ls").wait(0).prints("")
+	})
+}
+
+// While it waits, a command reports the diagnosis instead of the timeouts that it causes.
+func TestWaitByTLSWithoutIt(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	source := sourceOf(s, "rediss://"+s.Addr)
+	source.Dial = redistest.DialPatiently
+	c := beginAt(t, source, "run k -- true")
+	redistest.Eventually(t, func() bool { return c.stderr.String() != "" }, "it reports")
+	c.reports("…the wait goes on: " + s.Addr + " does not speak TLS…")
 }
 
 func TestWrongUse(t *testing.T) {
-	s := redistest.Start(t)
-	for _, c := range []struct {
-		args []string
-		says string
-	}{
-		{nil, "no command"},
-		{[]string{"nonsense"}, `unknown command "nonsense" for "warlock" (see warlock --help)`},
-		{[]string{"list"}, `unknown command "list" for "warlock": did you mean ls?`},
-		{[]string{"list", "--json"}, "did you mean ls?"},
-		{[]string{"unlock", "k"}, "did you mean release?"},
-		{[]string{"--nonsense"}, "--nonsense (see warlock --help)"},
-		{[]string{"show"}, "show takes a KEY"},
-		{[]string{"show", "a", "b"}, "show takes a KEY"},
-		{[]string{"show", ""}, "key"},
-		{[]string{"show", "k", "--nonsense"}, "--nonsense (see warlock show --help)"},
-		{[]string{"wait", "k", "--wait", "-1s"}, "--wait -1s"},
-		{[]string{"run", "k"}, "no --"},
-		{[]string{"run", "k", "true"}, "no --"},
-		{[]string{"run", "--", "true"}, "no key"},
-		{[]string{"run", "k", "--"}, "no command"},
-		{[]string{"run", "", "--", "true"}, "key"},
-		{[]string{"run", "--ttl", "soon", "k", "--", "true"}, "soon"},
-		{[]string{"run", "--ttl", "1ms", "k", "--", "true"}, "10ms"},
-		{[]string{"run", "--wait", "-1s", "k", "--", "true"}, "--wait -1s"},
-		{[]string{"run", "--try", "--wait", "1s", "k", "--", "true"}, "--try does not wait"},
-		{[]string{"run", "--owner", "a\nb", "k", "--", "true"}, "--owner"},
-		{[]string{"ls", "--redis", "http://h"}, "redis://"},
-	} {
-		args := c.args
-		if i := strings.Join(args, " "); !strings.Contains(i, "--redis") {
-			args = append([]string{"--redis", "redis://" + s.Addr}, args...)
-		}
-		expect(t, args, exitUsage, nil, []string{"warlock: ", c.says})
-	}
-}
-
-func TestWrongUseOfMax(t *testing.T) {
 	const number = "use a whole number from 1 to 2147483647 (see warlock run --help)"
-	for flags, says := range map[string]string{
-		"--max 0": number, "--max -1": number, "--max five": number, "--max 2147483648": number,
-		"--max 5 --shared":      "leave out --shared",
-		"--max 5 --min-hold 5s": "leave out --min-hold",
-	} {
-		args := append([]string{"run"}, strings.Fields(flags)...)
-		expect(t, append(args, "k", "--", "no-such-command"), exitUsage, nil, []string{"warlock: ", says})
-	}
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		for line, says := range map[string]string{
+			"--log":             "no command",
+			"nonsense":          `unknown command "nonsense" for "warlock" (see warlock --help)`,
+			"list":              `unknown command "list" for "warlock": did you mean ls?`,
+			"list --json":       "did you mean ls?",
+			"unlock k":          "did you mean release?",
+			"--nonsense":        "--nonsense (see warlock --help)",
+			"show":              "show takes a KEY",
+			"show a b":          "show takes a KEY",
+			"show k --nonsense": "--nonsense (see warlock show --help)",
+			"wait k --wait -1s": "--wait -1s",
+
+			"ls --redis http://h":         "redis://",
+			"top":                         `top needs a terminal: use "warlock ls", or --json`,
+			"top a b":                     "accepts at most 1 arg",
+			"top --json --every 1ms":      "too short",
+			"top --json --redis http://h": "redis://",
+
+			"run k true":                          "no --",
+			"run -- true":                         "no key",
+			"run k --":                            "no command",
+			"run --ttl soon k -- true":            "soon",
+			"run --quiet --ttl 1ms k -- true":     "10ms",
+			"run --wait -1s k -- true":            "--wait -1s",
+			"run --try --wait 1s k -- true":       "--try does not wait",
+			"run --owner \x01 k -- true":          "--owner",
+			"run --conflict-exit-code 256":        "256",
+			"run --max 0":                         number,
+			"run --max five":                      number,
+			"run --max 2147483648":                number,
+			"run --max 5 --shared k -- true":      "leave out --shared",
+			"run --max 5 --min-hold 5s k -- true": "leave out --min-hold",
+		} {
+			begin(t, s, line).wait(exitUsage).reports("…" + says + "…")
+		}
+		begin(t, s, "show", "").wait(exitUsage).reports("…key…")
+		begin(t, s, "run", "", "--", "true").wait(exitUsage).reports("…key…")
+	})
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// How many keys a shell is offered, and for how long they are looked for.
-const (
-	mostOffered    = 100
-	longestOffered = time.Second
-)
+// mostOffered is how many keys a shell is offered.
+const mostOffered = 100
+
+// longestOffered bounds the search for keys. Tests with a real shell raise it.
+var longestOffered = time.Second
 
 // completeKeys returns a function that completes the keys of locks. It offers nothing
 // if Redis has none, or is away. Behind -- it leaves words to the shell, as they are

@@ -23,12 +23,14 @@ func main() {
 	}
 	args := hidePasswords(os.Args)
 	logging.Disable() // go-redis would write to standard error that connections break
-	os.Exit(execute(context.Background(), args[1:], os.Stdin, os.Stdout, os.Stderr))
+	os.Exit(newSettings().execute(context.Background(), args[1:], os.Stdin, os.Stdout, os.Stderr))
 }
 
 // execute runs the command line args, and returns the exit status.
-func execute(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) int {
-	root := newRoot()
+func (s *settings) execute(
+	ctx context.Context, args []string, in io.Reader, out, errs io.Writer,
+) int {
+	root := newRoot(s)
 	root.SetArgs(args)
 	root.SetIn(in)
 	checked := &checkedWriter{Writer: out}

@@ -2,166 +2,112 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"flag"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9/logging"
+
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
+	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-const testTTL = 10 * time.Second
-
-// binary is the program, which the tests build once.
-var binary string
-
-func TestMain(m *testing.M) { os.Exit(test(m)) }
-
-func test(m *testing.M) int {
-	// What these tests start is not to ignore what nohup has this process ignore.
+// TestMain runs the tests, or is the program if it is called by that name.
+func TestMain(m *testing.M) {
+	if job.IsGuard() {
+		main()
+		syscall.Exit(0) // os.Exit would let the race detector sleep for a second
+	}
+	if filepath.Base(os.Args[0]) == "warlock" {
+		longestOffered = child.Limit
+		main()
+	}
+	// Children inherit ignored signals, such as those of nohup, but not handled ones.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT)
-	dir, err := os.MkdirTemp("", "warlock-test-")
-	if err != nil {
-		panic(err)
-	}
-	defer os.RemoveAll(dir)
-	binary = filepath.Join(dir, "warlock")
-	if out, err := exec.Command("go", "build", "-o", binary, ".").CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
-		return 1
-	}
-	return m.Run()
+	time.Local = time.UTC
+	logging.Disable()                  // go-redis's: servers are killed on purpose
+	_ = flag.Set("test.parallel", "6") // the tests mostly wait
+	os.Exit(m.Run())
 }
 
-// A process is the program, as it runs.
-type process struct {
-	*exec.Cmd
-	tb     testing.TB
-	out    output // standard output and error, as one file
-	ended  chan struct{}
-	status int
+// longTTL is a ttl that no test outlives.
+const longTTL = 10 * time.Minute
+
+// urlOf returns a URL of s with which a client neither times out nor waits for its pool.
+func urlOf(s *redistest.Server) string {
+	return "redis://" + s.Addr + "?dial_timeout=1m&read_timeout=1m&pool_size=1000"
 }
 
-// An output is a file that a process writes to. Unlike a pipe it ends with the process,
-// although a child of that may have it as well.
-type output struct{ *os.File }
-
-func newOutput(tb testing.TB) output {
-	f, err := os.CreateTemp(tb.TempDir(), "output")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	tb.Cleanup(func() { f.Close() })
-	return output{f}
-}
-
-// String returns what was written so far.
-func (o output) String() string {
-	text, _ := os.ReadFile(o.Name())
-	return string(text)
-}
-
-// environment returns the environment of a test, in which Redis is at s.
+// environment returns the whole environment of a process that uses s.
 func environment(s *redistest.Server) []string {
-	var env []string
-	for _, e := range os.Environ() {
-		if !strings.HasPrefix(e, "WARLOCK_") && !strings.HasPrefix(e, "REDIS_URL=") {
-			env = append(env, e)
-		}
-	}
-	return append(env, "WARLOCK_REDIS=redis://"+s.Addr)
-}
-
-// start starts the program with args. It ends with the test.
-func start(tb testing.TB, s *redistest.Server, args ...string) *process {
-	tb.Helper()
-	cmd := exec.Command(binary, args...)
-	cmd.Env = environment(s)
-	return begin(tb, cmd)
-}
-
-func begin(tb testing.TB, cmd *exec.Cmd) *process {
-	tb.Helper()
-	p := &process{Cmd: cmd, tb: tb, out: newOutput(tb), ended: make(chan struct{})}
-	if cmd.Stdout == nil {
-		cmd.Stdout, cmd.Stderr = p.out.File, p.out.File
-	}
-	if err := cmd.Start(); err != nil {
-		tb.Fatal(err)
-	}
-	go func() {
-		defer close(p.ended)
-		var e *exec.ExitError
-		if err := cmd.Wait(); errors.As(err, &e) {
-			p.status = e.ExitCode()
-		} else if err != nil {
-			p.status = -2
-		}
-	}()
-	tb.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		<-p.ended
-	})
-	return p
-}
-
-// ends waits for the end of the process, and checks its exit status.
-func (p *process) ends(status int) {
-	p.tb.Helper()
-	select {
-	case <-p.ended:
-	case <-time.After(redistest.Patience):
-		p.tb.Fatalf("%q does not end; it wrote\n%s", p.Args[1:], p.out)
-	}
-	if p.status != status {
-		p.tb.Errorf("%q ended with status %d, want %d; it wrote\n%s", p.Args[1:], p.status, status, p.out)
+	return []string{
+		"PATH=" + os.Getenv("PATH"), "WARLOCK_REDIS=" + urlOf(s),
+		"GORACE=atexit_sleep_ms=0 halt_on_error=1",
 	}
 }
 
-// says waits until the process has written text.
-func (p *process) says(text string) {
-	p.tb.Helper()
-	redistest.Eventually(p.tb, func() bool { return strings.Contains(p.out.String(), text) },
-		"the process says %q", text)
+// command returns a command that runs the program on s.
+func command(s *redistest.Server, args ...string) *exec.Cmd {
+	cmd := child.Self("")
+	cmd.Args, cmd.Env = append([]string{"warlock"}, args...), environment(s)
+	return cmd
 }
 
-// hold has the test hold the lock of key until release.
-func hold(tb testing.TB, s *redistest.Server, key string) (release func()) {
-	tb.Helper()
-	m := warlock.NewMutex(s.Client(), key, testTTL, warlock.WithOwner("the-test"))
-	if err := m.LockContext(context.Background()); err != nil {
-		tb.Fatal(err)
+// hold locks key as owner.
+func hold(t *testing.T, s *redistest.Server, key, owner string) *warlock.Mutex {
+	t.Helper()
+	m := warlock.NewMutex(s.Client(), key, longTTL, warlock.WithOwner(owner))
+	if err := m.LockContext(t.Context()); err != nil {
+		t.Fatal(err)
 	}
-	return m.Unlock
+	return m
 }
 
-// status asks Redis about the lock of key.
-func status(tb testing.TB, s *redistest.Server, key string) warlock.Status {
-	tb.Helper()
-	status, err := warlock.Inspect(context.Background(), s.Client(), key)
+// queue lets owner be the only waiter for key until the test ends.
+func queue(t *testing.T, s *redistest.Server, key, owner string) {
+	t.Helper()
+	m := warlock.NewMutex(s.Client(), key, longTTL, warlock.WithOwner(owner))
+	go func() { _ = m.LockContext(t.Context()) }()
+	wantLock(t, s, key, len(inspect(t, s, key).Holders), 1)
+}
+
+func inspect(t *testing.T, s *redistest.Server, key string) warlock.Status {
+	t.Helper()
+	status, err := warlock.Inspect(context.Background(), s.Admin, key)
 	if err != nil {
-		tb.Fatal(err)
+		t.Fatal(err)
 	}
 	return status
 }
 
-// waits waits until so many wait for the lock of key.
-func waits(tb testing.TB, s *redistest.Server, key string, n int) {
-	tb.Helper()
-	redistest.Eventually(tb, func() bool { return len(status(tb, s, key).Waiting) == n },
-		"%d wait for %q", n, key)
+// wantLock checks how many hold and wait for key. In real time it waits for that.
+func wantLock(t *testing.T, s *redistest.Server, key string, holders, waiters int) {
+	t.Helper()
+	const format = "%q has %d holders and %d waiters"
+	cond := func() bool {
+		status := inspect(t, s, key)
+		return len(status.Holders) == holders && len(status.Waiting) == waiters
+	}
+	if redistest.Virtual() {
+		redistest.By(t, 0, cond, format, key, holders, waiters)
+	} else {
+		redistest.Eventually(t, cond, format, key, holders, waiters)
+	}
 }
 
-// isFree waits until the lock of key is free.
-func isFree(tb testing.TB, s *redistest.Server, key string) {
-	tb.Helper()
-	redistest.Eventually(tb, func() bool { return status(tb, s, key).Mode == warlock.ModeFree },
-		"%q is free", key)
+// fileOf returns the path of a new file that contains text.
+func fileOf(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }

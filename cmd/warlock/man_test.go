@@ -14,16 +14,16 @@ import (
 
 func page(t *testing.T) string {
 	t.Helper()
-	status, out, errs := run(t.Context(), "man")
-	if status != 0 || errs != "" {
-		t.Fatalf("status %d: %s", status, errs)
+	var out strings.Builder
+	if status := newSettings().execute(t.Context(), []string{"man"}, nil, &out, &out); status != 0 {
+		t.Fatalf("status %d: %s", status, &out)
 	}
-	return out
+	return out.String()
 }
 
 func TestManualHasAllCommandsAndFlags(t *testing.T) {
 	text := page(t)
-	root := newRoot()
+	root := newRoot(newSettings())
 	root.InitDefaultCompletionCmd("man")
 	flags := func(of *pflag.FlagSet) {
 		of.VisitAll(func(f *pflag.Flag) {

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -29,18 +30,18 @@ func recipe(t *testing.T, s *redistest.Server, language, job, script string) (te
 	if !strings.Contains(text, "WARLOCK_REDIS="+elsewhere+"\n") {
 		t.Fatalf("the recipe does not say where Redis is:\n%s", text)
 	}
-	dir = t.TempDir()
-	if err := os.Symlink(binary, filepath.Join(dir, "warlock")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, job), []byte("#!/bin/sh\n"+script), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	return strings.NewReplacer(elsewhere, "redis://"+s.Addr, "/usr/local/bin", dir).Replace(text), dir
+	dir = install(t)
+	// If this process wrote the script, a parallel fork could keep it open for writing.
+	source := fileOf(t, "#!/bin/sh\n"+script)
+	child.Start(t, exec.Command("install", source, filepath.Join(dir, job))).WantExit(0)
+	// A short lease would make the test depend on the machine's speed.
+	return strings.NewReplacer(elsewhere, "redis://"+s.Addr+"?read_timeout=1m",
+		"/usr/local/bin", dir, " -- ", " --ttl 10m -- ").Replace(text), dir
 }
 
 // Cron gives a job the variables of the crontab, and few others.
 func TestRecipeForCron(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t)
 	text, _ := recipe(t, s, "crontab", "report", "echo reported")
 	var env []string
@@ -51,22 +52,19 @@ func TestRecipeForCron(t *testing.T) {
 			continue
 		}
 		job := regexp.MustCompile(`^(\S+\s+){5}`).ReplaceAllString(line, "")
-		for _, output := range []string{"reported\n", ""} { // the second machine comes too late
-			cmd := exec.Command("/bin/sh", "-c", job)
-			cmd.Env = append(env, "HOME=/", "LOGNAME=root", "SHELL=/bin/sh", "PATH=/usr/bin:/bin")
-			p := begin(t, cmd)
-			<-p.ended
-			if p.out.String() != output {
-				t.Errorf("%s\nwrites %q, want %q", job, p.out, output)
-			}
-		}
+		cmd := exec.Command("/bin/sh", "-c", job)
+		cmd.Env = append(env, "HOME=/", "LOGNAME=root", "SHELL=/bin/sh", "PATH=/usr/bin:/bin")
+		p := child.Start(t, cmd)
+		p.Await("reported\n")
+		p.WantExit(0)
 	}
-	if status(t, s, "cron:report").Holders == nil {
-		t.Error("the lock is free at once")
+	if inspect(t, s, "cron:report").Holders == nil {
+		t.Error("the lock is free at once, so a machine that comes late runs the job again")
 	}
 }
 
 func TestRecipeForCI(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t)
 	text, dir := recipe(t, s, "sh", "deploy.sh", `echo "as $WARLOCK_ID"`)
 	cmd := exec.Command("/bin/sh", "-ec", text)
@@ -75,14 +73,15 @@ func TestRecipeForCI(t *testing.T) {
 		"PATH=" + dir + ":/usr/bin:/bin", "CI_JOB_ID=9007199254740991",
 		"CI_JOB_URL=https://gitlab.example.com/" + strings.Repeat("group/", 10) + "-/jobs/9007199254740991",
 	}
-	p := begin(t, cmd)
-	p.ends(0)
-	p.says("/ci-9007199254740991\n")
+	p := child.Start(t, cmd)
+	p.WantExit(0)
+	p.Await("/ci-9007199254740991\n")
 }
 
 // The unit is started, leads, and is stopped by TERM, as systemd does. It has not failed
 // then.
 func TestRecipeForSystemd(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t)
 	text, _ := recipe(t, s, "ini", "reports", "echo leading; exec sleep 1000")
 	unit := make(map[string][]string)
@@ -98,13 +97,11 @@ func TestRecipeForSystemd(t *testing.T) {
 	line := strings.Split(strings.ReplaceAll(strings.Join(unit["ExecStart"], " "), "%H", host), " ")
 	cmd := exec.Command(line[0], line[1:]...)
 	cmd.Env = append(unit["Environment"], "PATH=/usr/bin:/bin")
-	p := begin(t, cmd)
-	p.says("leading")
-	if err := p.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	<-p.ended
-	if !slices.Contains(append(unit["SuccessExitStatus"], "0"), strconv.Itoa(p.status)) {
-		t.Errorf("the unit fails with status %d", p.status)
+	p := child.Start(t, cmd)
+	p.Await("leading")
+	p.Signal(syscall.SIGTERM)
+	status := strconv.Itoa(p.Wait())
+	if !slices.Contains(append(unit["SuccessExitStatus"], "0"), status) {
+		t.Errorf("the unit fails with status %s", status)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"runtime/debug"
 	"strings"
 
@@ -12,17 +13,23 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
 
 // settings are the flags that all commands have.
 type settings struct {
 	source connect.Source
 	log    bool
+
+	// Tests in virtual time replace what needs the operating system.
+	notify func(c chan os.Signal, signals []os.Signal)
+	runJob func(job.Command, job.Lease, chan os.Signal) (job.Outcome, error)
 }
 
+func newSettings() *settings { return &settings{notify: notify, runJob: job.Run} }
+
 // newRoot returns the command warlock with all of its commands.
-func newRoot() *cobra.Command {
-	s := new(settings)
+func newRoot(s *settings) *cobra.Command {
 	root := &cobra.Command{
 		Use:     "warlock",
 		Version: version(),

@@ -108,12 +108,12 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	}
 
 	signals := make(chan os.Signal, 16)
-	notify(signals, job.Signals)
+	r.notify(signals, job.Signals)
 	defer signal.Stop(signals)
 	if err := r.acquire(cmd, set, signals); err != nil {
 		return err
 	}
-	outcome, err := job.Run(r.command(cmd, set, program, command), set.lease(r.ttl), signals)
+	outcome, err := r.runJob(r.command(cmd, set, program, command), set.lease(r.ttl), signals)
 	lost, unlockErr := r.release(set, signals, outcome.Told)
 	if err != nil {
 		return notStarted(command[0], err)

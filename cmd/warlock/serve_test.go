@@ -1,13 +1,8 @@
 package main
 
 import (
-	"context"
-	"io"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -20,6 +15,7 @@ func TestServeOnWrongUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close()
+	s := redistest.StartMini(t)
 	empty, short := fileOf(t, "\n"), fileOf(t, "0123456789\n")
 	long := fileOf(t, strings.Repeat("x", longestToken+1))
 	for _, c := range []struct {
@@ -41,48 +37,30 @@ func TestServeOnWrongUse(t *testing.T) {
 		{"a b", "", exitUsage, "accepts at most 1 arg"},
 	} {
 		t.Setenv("WARLOCK_TOKEN", c.token)
-		status, out, errs := run(t.Context(), append([]string{"serve"}, strings.Fields(c.args)...)...)
-		if status != c.status || !strings.Contains(errs, c.says) || out != "" {
-			t.Errorf("%s: status %d, %q, %q", c.args, status, errs, out)
-		}
-		if strings.Count(errs, "\n") != 1 || strings.Contains(errs, "0123456789") {
-			t.Errorf("%s: it says %q", c.args, errs)
+		got := begin(t, s, "serve "+c.args).wait(c.status)
+		got.reports("…" + c.says + "…")
+		if strings.Contains(got.stderr.String(), "0123456789") {
+			t.Errorf("%s: the token is in %q", c.args, &got.stderr)
 		}
 	}
 }
 
-// fileOf returns the path of a file with text.
-func fileOf(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
+const token = "a token that is long enough"
+
+func TestTokenAllowsAPublicAddress(t *testing.T) {
+	c := &serveCommand{listen: "0.0.0.0:7379", tokenFile: fileOf(t, token+"\n")}
+	if host, got, err := c.check(); host != "0.0.0.0" || got != token || err != nil {
+		t.Errorf("host %q, token %q, %v", host, got, err)
 	}
-	return path
 }
 
-// TestServe starts a server that other machines can reach, and ends it.
 func TestServe(t *testing.T) {
-	on := redistest.StartMini(t)
-	t.Setenv("WARLOCK_TOKEN", "a token that is long enough")
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	reader, out := io.Pipe()
-	ended := make(chan int, 1)
-	var errs strings.Builder
-	go func() {
-		defer out.Close()
-		args := []string{"serve", "--listen", "0.0.0.0:0", "--redis", "redis://" + on.Addr}
-		ended <- execute(ctx, args, strings.NewReader(""), out, &errs)
-	}()
-	line := make([]byte, 100)
-	n, _ := reader.Read(line) // an error leaves no line
-	port := regexp.MustCompile(`^Listening at http://.*:(\d+)/\n$`).FindSubmatch(line[:n])
-	if port == nil {
-		t.Fatalf("it says %q", line[:n])
-	}
-	for auth, want := range map[string]int{"": 401, "Bearer a token that is long enough": 200} {
-		r, _ := http.NewRequestWithContext(ctx, "GET", "http://127.0.0.1:"+string(port[1]), nil)
+	t.Setenv("WARLOCK_TOKEN", token)
+	c := begin(t, redistest.StartMini(t), "serve --listen 127.0.0.1:0")
+	redistest.Eventually(t, func() bool { return c.stdout.String() != "" }, "it listens")
+	url := strings.TrimSpace(strings.TrimPrefix(c.stdout.String(), "Listening at "))
+	for auth, want := range map[string]int{"": 401, "Bearer " + token: 200} {
+		r, _ := http.NewRequestWithContext(t.Context(), "GET", url, nil)
 		r.Header.Set("Authorization", auth)
 		answer, err := http.DefaultClient.Do(r)
 		if err != nil {
@@ -93,8 +71,6 @@ func TestServe(t *testing.T) {
 			t.Errorf("with %q: %s", auth, answer.Status)
 		}
 	}
-	cancel()
-	if status := <-ended; status != 0 || errs.Len() > 0 {
-		t.Errorf("it ended with %d, %s", status, errs.String())
-	}
+	c.cancel()
+	c.wait(0).prints("Listening at http://127.0.0.1:…/\n")
 }

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/child"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// The last line of a completion.
+const (
+	noFiles = ":4\n" // cobra.ShellCompDirectiveNoFileComp
+	files   = ":0\n" // cobra.ShellCompDirectiveDefault
+)
+
+// offers checks the completion of the last word.
+func offers(t *testing.T, s *redistest.Server, words, last, want string) *call {
+	t.Helper()
+	c := begin(t, s, "__complete "+words, last).wait(0)
+	c.wrote(want, "Completion ended with directive: …\n")
+	return c
+}
+
+func TestKeysComplete(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		for _, key := range []string{
+			"invoice:42", "invoice:43", "inventory", "other",
+			"in*", "in[v]", `in\`, "in\x1b", "in\tb", "-in", "in x",
+		} {
+			warlock.NewMutex(client, key, longTTL).Lock()
+		}
+		for begun, want := range map[string]string{
+			"inv": "inventory\ninvoice:42\ninvoice:43\n", "invoice:4": "invoice:42\ninvoice:43\n",
+			"in*": "in*\n", "in[": "in[v]\n", `in\`: "in\\\n", "in?": "", "none": "",
+			"": "in x\nin*\nin[v]\nin\\\ninventory\ninvoice:42\ninvoice:43\nother\n",
+		} {
+			offers(t, s, "top", begun, want+noFiles)
+		}
+		for i := range mostOffered + 1 {
+			warlock.NewMutex(client, fmt.Sprint("many:", i), longTTL).Lock()
+		}
+		offers(t, s, "top", "many", strings.Repeat("many:…\n", mostOffered)+noFiles)
+	})
+}
+
+func TestCompletionIsSilent(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		offers(t, s, "--redis=http://x top", "x", noFiles)
+		s.Pause()
+		offers(t, s, "top", "x", noFiles).after(time.Second)
+		s.Kill()
+		offers(t, s, "top", "x", noFiles)
+	})
+}
+
+func TestFlagsComplete(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		for words, want := range map[string]string{
+			"top --password-file": files, "--user-file": files, "serve --token-file": files,
+			"top --redis": noFiles, "top --every": noFiles, "top --user": noFiles,
+			"run --max": noFiles,
+		} {
+			offers(t, s, words, "", want)
+		}
+	})
+}
+
+// The words after -- belong to another command. Only os.Args tells where they begin.
+func TestNoKeysBehindDashes(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	hold(t, s, "invoice:42", "o")
+	for _, words := range [][]string{{"k", "--", ""}, {"k", "--", "true", ""}} {
+		p := child.Start(t, command(s, append([]string{"__complete", "run"}, words...)...))
+		if p.WantExit(0); p.Stdout() != files {
+			t.Errorf("%q: %q, want %q", words, p.Stdout(), files)
+		}
+	}
+}

@@ -1,0 +1,300 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// Many runs wait for long, with their keys in any order. They run one after the other,
+// without a gap or a word.
+func TestRunsTakeTurns(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		var calls []*call
+		for range 5 {
+			calls = append(calls, begin(t, s, "run a b -- sleep"), begin(t, s, "run b a -- sleep"))
+		}
+		for i, c := range calls {
+			time.Sleep(time.Second)
+			s.Settle()
+			if slices.ContainsFunc(calls[i+1:], func(c *call) bool { return c.job != nil }) {
+				t.Fatalf("a later job runs beside job %d", i)
+			}
+			c.finish <- job.Outcome{}
+			c.wait(0).after(time.Duration(i+1) * time.Second).prints("")
+		}
+	})
+}
+
+func TestRunWhileTheLockIsTaken(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		hold(t, s, "k", "web")
+		const busy = `lock not acquired…"k"…held by web…`
+		for flags, wait := range map[string]time.Duration{
+			"--try": 0, "--wait 0s": 0, "--wait 5s": 5 * time.Second, "--shared --try": 0,
+		} {
+			begin(t, s, "run k "+flags+" -- true").wait(exitTimeout).after(wait).reports(busy)
+			begin(t, s, "run k --quiet "+flags+" -- true").wait(exitTimeout).prints("")
+			begin(t, s, "run a k "+flags+" -- true").wait(exitTimeout).after(wait)
+			wantLock(t, s, "a", 0, 0)
+			wantLock(t, s, "k", 1, 0)
+		}
+		begin(t, s, "run --try --conflict-exit-code 0 k -- false").wait(0).reports(busy)
+		begin(t, s, "run --try --conflict-exit-code 255 k -- false").wait(255).reports(busy)
+		begin(t, s, "run --try --conflict-exit-code 0 free -- false").wait(1).prints("")
+	})
+}
+
+func TestJobLearnsOfItsLocks(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		m, start := hold(t, s, "b", "web"), time.Now()
+		c := begin(t, s, "run --owner cron@db-1 --kill-after 3s b a b -- sleep 5")
+		time.Sleep(time.Second)
+		m.Unlock()
+		s.Settle()
+		a, b := inspect(t, s, "a"), inspect(t, s, "b")
+		want := []string{
+			"WARLOCK_KEY=b\na",
+			"WARLOCK_ID=" + b.Holders[0].ID + "\n" + a.Holders[0].ID,
+			fmt.Sprintf("WARLOCK_FENCE=%d\n%d", b.Fence, a.Fence),
+		}
+		if got := c.job.Env[len(c.job.Env)-len(want):]; !slices.Equal(got, want) {
+			t.Errorf("the environment ends with %q, want %q", got, want)
+		}
+		if a.Holders[0].Owner != "cron@db-1" || c.job.Grace != 3*time.Second {
+			t.Errorf("owner %q, grace %v", a.Holders[0].Owner, c.job.Grace)
+		}
+		// The default ttl, less the library's margin for clock drift.
+		const valid = 10*time.Second - 102*time.Millisecond
+		if got := c.lease.Deadline().Sub(start); got != valid || c.lease.TTL != 10*time.Second {
+			t.Errorf("the job may run for %v of a ttl of %v, want %v", got, c.lease.TTL, valid)
+		}
+		c.job.Keeps("sleep (7)")
+		c.reports(`lock "b", "a" stays taken until the rest of the command has ended: sleep (7)`)
+	})
+}
+
+func TestShared(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run --shared k -- sleep")
+		begin(t, s, "run --shared --try k -- true").wait(0)
+		begin(t, s, "run --shared k -- true").wait(0).after(0)
+		begin(t, s, "run --try k -- true").wait(exitTimeout)
+		c.finish <- job.Outcome{}
+		c.wait(0)
+		wantLock(t, s, "k", 0, 0)
+	})
+}
+
+func TestMinHold(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run --min-hold 700ms k -- sleep")
+		time.Sleep(200 * time.Millisecond)
+		c.finish <- job.Outcome{}
+		c.wait(0).after(200 * time.Millisecond)
+		if got := s.TTL("k"); got != 500*time.Millisecond {
+			t.Errorf("the lock stays taken for %v, want 500ms", got)
+		}
+	})
+}
+
+func TestMax(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		first := begin(t, s, "run --max 2 --owner web k -- sleep")
+		begin(t, s, "run --max 2 --owner web k -- sleep")
+		const busy = `lock not acquired …(acquire "k"): ` +
+			`all permits are held or waited for, one is held by web…`
+		begin(t, s, "run --max 2 --try k -- true").wait(exitTimeout).after(0).reports(busy)
+		begin(t, s, "run --max 2 --wait 1s b k -- true").wait(exitTimeout).after(time.Second).
+			reports(busy)
+		wantLock(t, s, "b", 0, 0)
+		begin(t, s, "run --max 3 --try k -- true").wait(0)
+
+		next := begin(t, s, "run --max 2 k -- true")
+		wantLock(t, s, "k", 2, 1)
+		first.finish <- job.Outcome{}
+		next.wait(0).after(0).prints("")
+		wantLock(t, s, "k", 1, 0)
+	})
+}
+
+// eachKind runs test with the flags for a lock, a shared lock and a permit.
+func eachKind(t *testing.T, test func(t *testing.T, s *redistest.Server, run string)) {
+	for _, run := range []string{"run", "run --shared", "run --max 1"} {
+		t.Run(run, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, run) })
+		})
+	}
+}
+
+// wantRenewal checks that c has ended at its first renewal. Its ttl is 12 s.
+func (c *call) wantRenewal() {
+	c.t.Helper()
+	if c.took < 3*time.Second || c.took > 4*time.Second { // the library adds jitter
+		c.t.Errorf("%q took %v, want 3s to 4s", c.args, c.took)
+	}
+}
+
+func TestLockIsTakenAway(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		c := begin(t, s, run+" --ttl 12s k -- sleep")
+		begin(t, s, "break k --yes").wait(0)
+		next := hold(t, s, "k", "web")
+		c.wait(exitLost).wantRenewal()
+		c.reports("…lease lost…")
+		if s.Get("k") != next.Lease().ID() {
+			t.Error("the next holder lost its lock")
+		}
+	})
+}
+
+// The job ends by itself before a renewal notices the loss.
+func TestReleaseFindsTheLockLost(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		c := begin(t, s, run+" k -- sleep")
+		begin(t, s, "release k", inspect(t, s, "k").Holders[0].ID).wait(0)
+		c.finish <- job.Outcome{}
+		c.wait(exitLost).after(0).reports("…lease lost…")
+	})
+}
+
+func TestNoStartWithoutAllLocks(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		hold(t, s, "b", "web")
+		c := begin(t, s, run+" --ttl 12s a b -- true")
+		begin(t, s, "break a --yes").wait(0)
+		c.wait(exitLost).wantRenewal()
+		if c.job != nil {
+			t.Error("the job ran without its first lock")
+		}
+		wantLock(t, s, "b", 1, 0)
+	})
+}
+
+func TestSignalEndsTheWait(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		hold(t, s, "k", "web")
+		c := begin(t, s, run+" a k -- true")
+		c.signals <- syscall.SIGWINCH
+		wantLock(t, s, "k", 1, 1)
+		c.signals <- syscall.SIGTERM
+		c.wait(143).after(0).prints("")
+		wantLock(t, s, "a", 0, 0)
+		wantLock(t, s, "k", 1, 0)
+	})
+}
+
+// After a signal, run waits one second for Redis to confirm the release.
+func TestSignalEndsTheRelease(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		const unconfirmed = `…"k": Redis did not confirm that it is free: ` +
+			`it stays taken for 30s at most`
+		before := begin(t, s, run+" --ttl 30s k -- sleep")
+		s.Pause()
+		before.finish <- job.Outcome{Status: 3, Told: true}
+		before.wait(3).after(time.Second).reports(unconfirmed)
+		s.Kill()
+		s.Restart()
+
+		during := begin(t, s, run+" --ttl 30s k -- sleep")
+		s.Pause()
+		during.finish <- job.Outcome{Status: 3}
+		time.Sleep(5 * time.Second)
+		during.signals <- syscall.SIGTERM
+		during.wait(3).after(6 * time.Second).reports(unconfirmed)
+	})
+}
+
+// Without a signal, it waits until the lease would have ended.
+func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		c := begin(t, s, run+" --ttl 1s k -- sleep")
+		s.Kill()
+		c.finish <- job.Outcome{Status: 3}
+		c.wait(3).after(988 * time.Millisecond).reports(`…"k": …`)
+	})
+}
+
+func TestJobEndedForTheLease(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run k -- sleep")
+		c.finish <- job.Outcome{Overtime: true, Told: true}
+		c.wait(exitLost).reports(`lock "k": the lease was about to run out…`)
+	})
+}
+
+func TestRedisHangsForAMoment(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		c := begin(t, s, "run --ttl 3s k -- sleep")
+		s.Pause()
+		time.Sleep(2 * time.Second)
+		s.Resume()
+		time.Sleep(8 * time.Second)
+		c.finish <- job.Outcome{}
+		c.wait(0).after(10 * time.Second).prints("")
+	})
+}
+
+func TestRedisIsDown(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		s.Kill()
+		// go-redis would add random pauses between its retries.
+		at := func(line string) *call {
+			return beginAt(t, sourceOf(s, urlOf(s)+"&max_retries=-1"), line)
+		}
+		for _, line := range []string{"run --wait 1s k -- true", "wait --wait 1s k"} {
+			if c := at(line).wait(exitUnavailable); c.took < time.Second {
+				t.Errorf("%s took %v", line, c.took)
+			}
+		}
+		at("run --try k -- true").wait(exitUnavailable).reports("…connection refused…")
+
+		waiting := []*call{at("run --quiet k -- true"), at("wait k")}
+		time.Sleep(patience - time.Nanosecond)
+		s.Settle()
+		for _, c := range waiting {
+			c.prints("")
+		}
+		time.Sleep(patience)
+		s.Restart()
+		for _, c := range waiting {
+			c.wait(0).reports("Redis is in trouble, and the wait goes on: …connection refused…")
+		}
+	})
+}
+
+// A permanent error ends a run at once, although it would wait for the lock.
+func TestRunThatCannotHaveItsLock(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("LPUSH", "list", "x")
+		begin(t, s, "run list -- true").wait(exitUnavailable).after(0).reports("…WRONGTYPE…")
+
+		s.Line.SetError("WRONGPASS invalid username-password pair")
+		c := begin(t, s, "run k --password-file", fileOf(t, "wr0ng"), "--", "true")
+		c.wait(exitUnavailable).after(0).reports("…WRONGPASS…")
+		if strings.Contains(c.stderr.String(), "wr0ng") {
+			t.Errorf("the password is in %q", &c.stderr)
+		}
+	})
+}
+
+func TestLog(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		m := hold(t, s, "k", "web")
+		c := begin(t, s, "run --log k -- true")
+		time.Sleep(time.Second)
+		m.Unlock()
+		c.wait(0).wrote("", `…msg="lock waiting" key=k
+…msg="lock acquired" key=k mode=write wait=1s fence=… before=web
+…msg="lock released" key=k held=0s
+`)
+	})
+}

@@ -1,0 +1,129 @@
+//go:build unix
+
+package main
+
+import (
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/charmbracelet/x/ansi"
+	"golang.org/x/term"
+
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+func startTop(t *testing.T, s *redistest.Server, env ...string) *terminal {
+	t.Helper()
+	cmd := command(s, "top", "--every", "100ms")
+	cmd.Env = append(append(cmd.Env, "TERM=xterm-256color"), env...)
+	return inTerminal(t, cmd)
+}
+
+// draws waits until top has text on its screen. It asks for whole frames, because top
+// otherwise sends only the cells that differ from the last frame, which depends on timing.
+func (x *terminal) draws(text string) {
+	x.t.Helper()
+	polls := 0
+	redistest.Eventually(x.t, func() bool {
+		if polls++; polls%50 == 0 {
+			x.Signal(syscall.SIGWINCH)
+		}
+		return x.consume(text)
+	}, "top draws %q", text)
+}
+
+// restores waits for top to exit, and checks that the terminal is as before.
+func (x *terminal) restores(status int) {
+	x.t.Helper()
+	x.WantExit(status)
+	now, err := term.GetState(int(x.tty.Fd()))
+	if err != nil || *now != *x.before {
+		x.t.Errorf("the terminal's modes are %+v, %v; want %+v", now, err, x.before)
+	}
+	x.shows("\x1b[?1049l") // leaves the alternate screen
+	redistest.Eventually(x.t, func() bool {
+		s := x.screen.String()
+		return strings.LastIndex(s, "\x1b[?25h") > strings.LastIndex(s, "\x1b[?25l")
+	}, "the cursor is visible")
+}
+
+func TestTopInATerminal(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	x := startTop(t, s)
+	x.draws("warlock run KEY -- command")
+	const key = "k\x1b]0;title\a\x1b[2Jk\u009b31m"
+	hold(t, s, key, "web-3/4711")
+	x.draws(`k\x1b]0;title\a\x1b[2Jk\u009b31m`)
+	x.types("\r")
+	x.draws("Nobody waits for it.")
+	queue(t, s, key, "worker-5/119")
+	x.draws("worker-5/119")
+	x.types("\x1b")
+	x.draws("1 waiter")
+	s.Pause() // a server that hangs does not hold up the keyboard
+	x.types(controlC)
+	x.restores(0)
+	for _, part := range []string{"\x1b]0;title", "\x1b[2Jk", "\u009b"} {
+		if strings.Contains(x.screen.String(), part) {
+			t.Errorf("the terminal received %q from a key", part)
+		}
+	}
+}
+
+func TestTopEndsBySignal(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
+		x := startTop(t, s)
+		x.draws("quit")
+		x.Signal(signal)
+		x.restores(exitSignal + int(signal))
+	}
+}
+
+func TestTopWithoutColours(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	s.Kill() // errors are red
+	colour := regexp.MustCompile(`\x1b\[[0-9;:]*[34][0-7][0-9;:]*m`)
+	for env, want := range map[string]bool{"NO_COLOR=": true, "NO_COLOR=1": false} {
+		x := startTop(t, s, env)
+		x.draws("refused")
+		x.types("q")
+		x.restores(0)
+		if got := colour.MatchString(x.screen.String()); got != want {
+			t.Errorf("with %s, colours: %v", env, got)
+		}
+	}
+}
+
+func TestTopOnADumbTerminal(t *testing.T) {
+	t.Parallel()
+	x := startTop(t, redistest.Start(t), "TERM=dumb")
+	x.shows(`use "warlock ls", or --json`)
+	x.WantExit(exitUsage)
+	if strings.Contains(x.screen.String(), "\x1b") {
+		t.Error("the terminal received an escape sequence")
+	}
+}
+
+// In a terminal, ls shortens keys to fit. In a pipe it does not, because programs read them.
+func TestListFitsATerminal(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	key := "invoice:" + strings.Repeat("42", 100)
+	hold(t, s, key, "web-3/4711")
+	x := inTerminal(t, command(s, "ls"))
+	x.shows("…")
+	x.shows("42  write  web-3/4711")
+	x.shows("\n")
+	for line := range strings.Lines(x.screen.String()) {
+		if width := ansi.StringWidth(strings.TrimSpace(line)); width > 100 {
+			t.Errorf("a line has %d cells of 100: %s", width, line)
+		}
+	}
+	begin(t, s, "ls").wait(0).prints("KEY…\n" + key + "  write  web-3/4711…\n")
+}
