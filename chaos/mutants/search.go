@@ -19,7 +19,7 @@ const (
 
 // quick are the limits for a candidate. They pass over tests that a mutant sends into an endless
 // loop, and over expensive tests, which would make the check slow.
-var quick = limits{timeout: 20 * time.Second, cpuSeconds: 2}
+var quick = limits{timeout: 30 * time.Second, cpuSeconds: 4}
 
 // findKiller returns a test that kills m every time. It prefers the tests of the root module,
 // because a few seeds take another course from run to run.
