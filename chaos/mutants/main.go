@@ -23,6 +23,7 @@ import (
 
 var (
 	search = flag.Bool("search", false, "replace killers that do not kill, and update killers.txt")
+	limit  = flag.Duration("for", 5*time.Minute, "with -search: the longest search for one mutant")
 	stale  = flag.Bool("stale", false, "only the mutants whose killers do not exist")
 )
 

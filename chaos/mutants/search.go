@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"path"
 	"regexp"
@@ -26,7 +27,11 @@ var quick = limits{timeout: 30 * time.Second, cpuSeconds: 4}
 func findKiller(ctx context.Context, m *mutant, original, mutated *variant) (test, error) {
 	ranked := mutated.repo.rank(m)
 	n := min(likely, len(ranked))
-	for _, t := range slices.Concat(ranked[:n], mutated.repo.seeds, ranked[n:]) {
+	began := time.Now()
+	for i, t := range slices.Concat(ranked[:n], mutated.repo.seeds, ranked[n:]) {
+		if time.Since(began) > *limit {
+			return test{}, fmt.Errorf("no killer among the %d tests that ran in %v", i, *limit)
+		}
 		got, _, err := mutated.run(ctx, t, quick)
 		if err != nil {
 			return test{}, err
