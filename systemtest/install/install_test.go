@@ -27,6 +27,7 @@ func TestInstall(t *testing.T) {
 		}
 	})
 	server := redistest.Start(t)
+	url := "redis://" + server.Addr + "?dial_timeout=1m&read_timeout=1m"
 	for _, c := range []struct{ program, of, prints string }{
 		{"library", module, "taken by another: true"},
 		{"otel", module + "/otel", "warlock.lock.wait.duration"},
@@ -51,9 +52,9 @@ func TestInstall(t *testing.T) {
 	t.Run("command", func(t *testing.T) {
 		from.dir = t.TempDir()
 		from.run(t, "go", "install", module+"/cmd/warlock@latest")
-		got := from.run(t, filepath.Join(from.bin, "warlock"), "run", "--redis", "redis://"+server.Addr,
-			"invoice:42", "--", "sh", "-c", "echo locked $WARLOCK_KEY")
-		if !strings.Contains(got, "locked invoice:42") {
+		got := from.run(t, filepath.Join(from.bin, "warlock"), "run", "--redis", url,
+			"--ttl", "1h", "invoice:43", "--", "sh", "-c", "echo locked $WARLOCK_KEY")
+		if !strings.Contains(got, "locked invoice:43") {
 			t.Errorf("the command under the lock prints %q", got)
 		}
 	})
@@ -91,6 +92,7 @@ func newOutside(t *testing.T) *outside {
 	o.env = append(os.Environ(),
 		"GIT_CONFIG_GLOBAL="+gitConfig, "GIT_TERMINAL_PROMPT=0",
 		"GOPRIVATE="+module, "GOWORK=off", "GOBIN="+o.bin,
+		"GONOSUMDB=*", // it needs the network, and has verified what is in the cache
 		"GOMODCACHE="+filepath.Join(home, "modules"),
 		"GOPROXY=file://"+filepath.Join(cache, "cache", "download")+","+proxy,
 		// -trimpath finds in the build cache what was built from another cache

@@ -13,8 +13,8 @@ import (
 
 func main() {
 	client := redis.NewClient(&redis.Options{Addr: os.Args[1]})
-	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+	mu := warlock.NewMutex(client, "invoice:42", time.Hour)
 	mu.Lock()
 	defer mu.Unlock()
-	fmt.Println("taken by another:", !warlock.NewMutex(client, "invoice:42", time.Second).TryLock())
+	fmt.Println("taken by another:", !warlock.NewMutex(client, "invoice:42", time.Hour).TryLock())
 }

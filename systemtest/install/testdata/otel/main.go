@@ -24,7 +24,7 @@ func main() {
 		log.Fatal(err)
 	}
 	client := redis.NewClient(&redis.Options{Addr: os.Args[1]})
-	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second, warlock.WithObserver(observer))
+	mu := warlock.NewMutex(client, "invoice:42", time.Hour, warlock.WithObserver(observer))
 	mu.Lock()
 	mu.Unlock()
 
