@@ -112,10 +112,11 @@ func (v *variant) expect(ctx context.Context, t test, want outcome) error {
 	return err
 }
 
-// run returns the outcome and the output of t. It uses a real server only if t needs one.
+// run returns the outcome and the output of t. It uses a real server only if t needs one,
+// for all or some of its subtests.
 func (v *variant) run(ctx context.Context, t test, l limits) (outcome, string, error) {
 	got, output, err := v.runOn(ctx, "", t, l)
-	if got == skipped {
+	if got == skipped || got == passed && strings.Contains(output, "--- SKIP: ") {
 		return v.runOn(ctx, cmp.Or(os.Getenv(serverVariable), "redis-server"), t, l)
 	}
 	return got, output, err
