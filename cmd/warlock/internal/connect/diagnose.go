@@ -142,7 +142,8 @@ func (a address) diagnoseTLS(name string) error {
 // certificate does not matter, because nothing is sent.
 func speaksTLS(conn net.Conn, name string) bool {
 	host, _, _ := net.SplitHostPort(name) // it was dialled
-	return tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true}).Handshake() == nil
+	config := &tls.Config{ServerName: host, InsecureSkipVerify: true}
+	return tls.Client(conn, config).Handshake() == nil
 }
 
 // answersPing reports whether a Redis answers on conn without TLS.

@@ -3,7 +3,6 @@ package top
 
 import (
 	"context"
-	"errors"
 	"io"
 	"time"
 
@@ -38,13 +37,15 @@ func Run(ctx context.Context, o Options) error {
 		defer cancel()
 		return warlock.Inspect(ctx, o.Client, key)
 	}
-	p := tea.NewProgram(m, tea.WithContext(ctx), tea.WithInput(o.In), tea.WithOutput(o.Out),
+	p := tea.NewProgram(m, tea.WithInput(o.In), tea.WithOutput(o.Out),
 		tea.WithEnvironment(o.Env), tea.WithoutSignalHandler())
+	// tea.WithContext would kill the program, which closes its input while it is being read.
+	defer context.AfterFunc(ctx, p.Quit)()
 	b := &board.Board{Client: o.Client, Pattern: o.Pattern, Every: o.Every}
 	// The board is not waited for: a server that hangs may hold it up for seconds.
 	go b.Run(looking, func(s board.Snapshot) { p.Send(s) })
 	_, err := p.Run()
-	if errors.Is(err, tea.ErrProgramKilled) && ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return err
