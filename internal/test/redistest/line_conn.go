@@ -74,7 +74,7 @@ func (c *lineConn) request(commands []command) (request []byte) {
 	state := c.line.current()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.fault == Lost {
+	if c.fault == Lost || state.down { // Down closes the connections one by one
 		return nil
 	}
 	for _, cmd := range commands {
