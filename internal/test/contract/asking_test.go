@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -39,8 +40,10 @@ func TestWaiterAsksAServerInTroubleSeldom(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(loading)) {
 			t.Errorf("LockContext: %v", err)
 		}
-		if n := asked.Load(); n > 200 {
-			t.Errorf("%d requests in 10 s", n)
+		// After five shorter pauses, each lasts from 64 to 128 ms.
+		const least, most = int64(10 * time.Second / backoff.Last), int64(20*time.Second/backoff.Last) + 6
+		if n := asked.Load(); n < least || n > most {
+			t.Errorf("%d requests in 10 s, want %d to %d", n, least, most)
 		}
 	})
 }

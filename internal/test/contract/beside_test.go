@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -48,27 +49,18 @@ func TestLaterReadersLetAStuckReaderGo(t *testing.T) {
 		option warlock.Option
 		within time.Duration
 	}{
-		"WithoutRenewal": {warlock.WithoutRenewal(), ttl + time.Second},
-		"WithMaxHold":    {warlock.WithMaxHold(ttl), 2*ttl + time.Second},
+		"WithoutRenewal": {warlock.WithoutRenewal(), ttl},
+		"WithMaxHold":    {warlock.WithMaxHold(ttl), 2 * ttl},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				rw, writer := locktest.NewRW(s, ttl, c.option), locktest.NewMutex(s, ttl)
-				began := time.Now()
 				locktest.RLock(t, rw)
 				time.Sleep(time.Second) // a later reader has to ask Redis
-				written := locktest.Result(func() error { return writer.LockContext(t.Context()) })
-				s.Settle()
-				read := locktest.Result(func() error { return rw.RLockContext(t.Context()) })
-				select {
-				case <-written:
-				case <-time.After(c.within - time.Since(began)):
-					t.Errorf("the writer has no lock after %v", c.within)
-					_ = rw.RUnlockContext(t.Context())
-					<-written
-				}
+				writing, reading := locktest.Begin(t, writer.LockContext), locktest.Begin(t, rw.RLockContext)
+				writing.SucceedsAfter(ttl-time.Second, c.within-time.Second+time.Millisecond)
 				writer.Unlock()
-				<-read
+				reading.Succeeds()
 			})
 		})
 	}
@@ -155,8 +147,8 @@ func TestReadersBesideADeadConnection(t *testing.T) {
 			readers.Go(rw.RLock)
 		}
 		readers.Wait()
-		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("they wait for %v", took)
+		if took := time.Since(began); took < time.Second || took > time.Second+backoff.Last {
+			t.Errorf("they waited for %v, want a second and one pause", took)
 		}
 		for range 4 {
 			rw.RUnlock()

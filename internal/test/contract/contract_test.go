@@ -3,6 +3,8 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"maps"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -53,32 +56,44 @@ func holds(s *redistest.Server, f locktest.Face) bool {
 	return s.Get(locktest.Key) == id && id != ""
 }
 
+// wantDeadline fails the test unless l was granted or extended just now, for ttl.
+func wantDeadline(t *testing.T, l *warlock.Lease, ttl time.Duration) {
+	t.Helper()
+	if got, want := time.Until(l.Deadline()), ttl-lease.Margin(ttl); got != want {
+		t.Errorf("the deadline is in %v, want %v", got, want)
+	}
+}
+
+// facesAndPermit is locktest.Faces and a Semaphore.
+func facesAndPermit() map[string]locktest.NewFace {
+	faces := maps.Clone(locktest.Faces)
+	faces["Semaphore"] = locktest.OnlyPermit
+	return faces
+}
+
 func TestLockUnlock(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		f := newFace(s.Client(), time.Minute)
 		if f.Lease() != nil {
 			t.Error("a new lock has a lease")
 		}
-		before := time.Now()
 		f.Lock()
 		l := f.Lease()
 		if !holds(s, f) {
 			t.Errorf("the key holds %q, and the lease's ID is %q", s.Get(locktest.Key), l.ID())
 		}
-		if ttl := s.TTL(locktest.Key); ttl <= time.Minute-redistest.Patience || ttl > time.Minute {
-			t.Errorf("the key lives for %v, want about a minute", ttl)
+		if ttl := s.TTL(locktest.Key); ttl != time.Minute {
+			t.Errorf("the key expires in %v, want a minute", ttl)
 		}
-		earliest, latest := before.Add(58*time.Second), time.Now().Add(time.Minute)
-		if d := l.Deadline(); d.Before(earliest) || !d.Before(latest) {
-			t.Errorf("the deadline is in %v, want a little less than a minute", time.Until(d))
-		}
+		wantDeadline(t, l, time.Minute)
 		if l.Fence() <= 0 || l.Fence() >= 1<<53 {
 			t.Errorf("the fencing token is %d, want one above 0 and below 2^53", l.Fence())
 		}
 		if err := l.Context().Err(); err != nil {
 			t.Errorf("the context of a held lease: %v", err)
 		}
-		f.Unlock()
+		go f.Unlock() // any goroutine may unlock
+		s.Settle()
 		if f.Lease() != nil {
 			t.Error("an unlocked lock has a lease")
 		}
@@ -89,37 +104,73 @@ func TestLockUnlock(t *testing.T) {
 	})
 }
 
-func TestTryLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		holder, f := locktest.NewMutex(s, locktest.Long), newFace(s.Client(), locktest.Long)
-		locktest.Lock(t, holder)
-		if f.TryLock() {
-			t.Fatal("TryLock of a taken lock succeeded")
-		}
-		if ok, err := f.TryLockContext(t.Context()); ok || err != nil {
-			t.Fatalf("TryLockContext of a taken lock: %v, %v", ok, err)
-		}
-		locktest.Unlock(t, holder)
-		if !f.TryLock() {
-			t.Fatal("TryLock of a free lock failed")
-		}
-		if holder.TryLock() {
-			t.Fatal("TryLock of a taken lock succeeded")
-		}
+// Readers share a key. Any other two locks on it exclude each other, and exclude a
+// plain SET NX. Tokens rise from each lease to the next.
+func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
+	for name, newHolder := range facesAndPermit() {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				holder, client := newHolder(s.Client(), locktest.Long), s.Client()
+				var last int64
+				for otherName, newOther := range facesAndPermit() {
+					other := newOther(client, locktest.Long)
+					last = wantHigherToken(t, locktest.LockFace(t, holder), last)
+					shares := strings.HasSuffix(name, "reads") && strings.HasSuffix(otherName, "reads")
+					wantTry(t, other, shares)
+					if s.Do("SET", locktest.Key, "plain", "NX") != nil {
+						t.Error("SET NX succeeded on a held lock")
+					}
+					locktest.UnlockFace(t, holder)
+					last = wantHigherToken(t, locktest.LockFace(t, other), last)
+					locktest.UnlockFace(t, other)
+				}
+				s.Do("SET", locktest.Key, "plain", "NX", "PX", 60000)
+				wantTry(t, holder, false)
+				if err := warlock.Release(t.Context(), client, locktest.Key, "plain"); err != nil {
+					t.Errorf("Release of a plain lock: %v", err)
+				}
+				wantTry(t, holder, true)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// wantTry checks the result of both ways to try f, and leaves f unlocked.
+func wantTry(t *testing.T, f locktest.Face, want bool) {
+	t.Helper()
+	got, err := f.TryLockContext(t.Context())
+	if got != want || err != nil {
+		t.Errorf("TryLockContext: %v, %v, want %v, nil", got, err, want)
+	}
+	if got {
+		locktest.UnlockFace(t, f)
+	}
+	if f.TryLock == nil {
+		return
+	}
+	if got = f.TryLock(); got != want {
+		t.Errorf("TryLock: %v, want %v", got, want)
+	}
+	if got {
 		f.Unlock()
-		if ok, err := f.TryLockContext(t.Context()); !ok || err != nil {
-			t.Fatalf("TryLockContext of a free lock: %v, %v", ok, err)
-		}
-		f.Unlock()
-		locktest.OnlyFence(t, s)
-	})
+	}
+}
+
+// wantHigherToken returns the fencing token of l, which must be above last.
+func wantHigherToken(t *testing.T, l *warlock.Lease, last int64) int64 {
+	t.Helper()
+	if l.Fence() <= last {
+		t.Errorf("got token %d after %d", l.Fence(), last)
+	}
+	return l.Fence()
 }
 
 func TestRoundTrips(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
-		f := newFace(client, locktest.Long, locktest.Timeless())
+		f := newFace(client, locktest.Long)
 		locktest.LockFace(t, f) // loads the scripts
 		locktest.UnlockFace(t, f)
 		count.Store(0)
@@ -142,37 +193,6 @@ func TestRoundTrips(t *testing.T) {
 		f.TryLock()
 		expect("TryLock", 1)
 		f.Unlock()
-	})
-}
-
-func TestPlainUsersAreExcludedAndExclude(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), locktest.Long)
-		f.Lock()
-		if reply := s.Do("SET", locktest.Key, "plain", "NX", "PX", 60000); reply != nil {
-			t.Errorf("SET NX of a held lock: %v", reply)
-		}
-		f.Unlock()
-		s.Do("SET", locktest.Key, "plain", "NX", "PX", 60000)
-		if f.TryLock() {
-			t.Error("TryLock succeeded over a plain user's lock")
-		}
-		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, "plain"); err != nil {
-			t.Errorf("release of a plain user's lock: %v", err)
-		}
-		if !f.TryLock() {
-			t.Error("TryLock failed after the release")
-		}
-		f.Unlock()
-	})
-}
-
-func TestUnlockFromAnotherGoroutine(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), locktest.Long)
-		f.Lock()
-		locktest.Wait(t, locktest.Result(func() error { f.Unlock(); return nil }), "Unlock returns")
-		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long))
 	})
 }
 
@@ -347,10 +367,11 @@ func TestUnlockAfterExpiryLeavesTheSuccessorAlone(t *testing.T) {
 
 func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
 	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), locktest.Short/4)
+		const ttl = 3 * time.Second
+		f := newFace(s.Client(), ttl)
 		l := locktest.LockFace(t, f)
 		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
-		locktest.Wait(t, l.Context().Done(), "the lease ends")
+		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the first renewal ends the lease")
 		if err := context.Cause(l.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("the cause is %v, want ErrLeaseLost", err)
 		}
@@ -376,20 +397,14 @@ func TestExtendLease(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		f := newFace(s.Client(), time.Minute)
 		l := locktest.LockFace(t, f)
-		if err := l.Extend(t.Context(), time.Hour); err != nil {
-			t.Fatal(err)
-		}
-		if ttl := s.TTL(locktest.Key); ttl <= 59*time.Minute || ttl > time.Hour {
-			t.Errorf("the key lives for %v, want about an hour", ttl)
-		}
-		if left := time.Until(l.Deadline()); left <= 58*time.Minute || left >= time.Hour {
-			t.Errorf("the deadline is in %v, want about an hour", left)
-		}
-		if err := l.Extend(t.Context(), time.Minute); err != nil {
-			t.Fatal(err)
-		}
-		if ttl := s.TTL(locktest.Key); ttl <= 58*time.Minute {
-			t.Errorf("Extend shortened the lease to %v", ttl)
+		for _, d := range []time.Duration{time.Hour, time.Minute} { // it never shortens the lease
+			if err := l.Extend(t.Context(), d); err != nil {
+				t.Fatal(err)
+			}
+			if ttl := s.TTL(locktest.Key); ttl != time.Hour {
+				t.Errorf("after Extend(%v) the key expires in %v, want an hour", d, ttl)
+			}
+			wantDeadline(t, l, time.Hour)
 		}
 		err := l.Extend(t.Context(), time.Millisecond)
 		if err == nil {
@@ -411,6 +426,7 @@ func TestLockContextEnds(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		waiting := locktest.Result(func() error { return f.LockContext(ctx) })
 		local := locktest.Result(func() error { return f.LockContext(ctx) })
+		s.Settle()
 		reason := errors.New("the shop is closed")
 		cancel(reason)
 		for _, c := range []<-chan error{waiting, local} {
@@ -423,7 +439,9 @@ func TestLockContextEnds(t *testing.T) {
 
 		late, cancelLate := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancelLate()
-		if err := f.LockContext(late); !errors.Is(err, context.DeadlineExceeded) {
+		waiting = locktest.Result(func() error { return f.LockContext(late) })
+		err := locktest.WaitExactly(t, time.Millisecond, waiting, "LockContext returns")
+		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("LockContext: %v, want context.DeadlineExceeded", err)
 		}
 		if ok, err := f.TryLockContext(late); ok || !errors.Is(err, context.DeadlineExceeded) {
@@ -433,6 +451,7 @@ func TestLockContextEnds(t *testing.T) {
 			t.Error("a lock that was not locked has a lease")
 		}
 		f.Unused(t)
+		locktest.Queues(t, s, 0)
 		locktest.Unlock(t, holder)
 		locktest.OnlyFence(t, s)
 	})
@@ -496,11 +515,12 @@ func TestDo(t *testing.T) {
 
 func TestDoAfterTheLeaseWasLost(t *testing.T) {
 	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), locktest.Short/4)
+		const ttl = 3 * time.Second
+		f := newFace(s.Client(), ttl)
 		fail := errors.New("written halfway")
 		err := f.Do(locktest.Within(t), func(ctx context.Context) error {
 			s.Do("SET", locktest.Key, "a thief", "PX", 60000)
-			locktest.Wait(t, ctx.Done(), "fn's context ends with the lease")
+			locktest.WaitBy(t, ttl/3+batchDelay, ctx.Done(), "the first renewal ends fn's context")
 			if cause := context.Cause(ctx); !errors.Is(cause, warlock.ErrLeaseLost) {
 				t.Errorf("the cause is %v", cause)
 			}
@@ -511,7 +531,6 @@ func TestDoAfterTheLeaseWasLost(t *testing.T) {
 		}
 		f.Unused(t)
 		s.Do("DEL", locktest.Key)
-		f = newFace(s.Client(), locktest.Long) // only the release finds this loss
 		err = f.Do(locktest.Within(t), func(context.Context) error { s.Do("DEL", locktest.Key); return nil })
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Do returned %v, want ErrLeaseLost", err)
@@ -520,13 +539,14 @@ func TestDoAfterTheLeaseWasLost(t *testing.T) {
 	})
 }
 
-// noneMends fails the test unless each call of f fails at once, and says why.
-func noneMends(t *testing.T, f locktest.Face, says ...string) {
+// wantPermanentError checks that each way to lock f fails at once, with these texts.
+func wantPermanentError(t *testing.T, f locktest.Face, says ...string) {
 	t.Helper()
 	says = append(says, `"invoice:42"`)
-	err := f.LockContext(locktest.Within(t))
-	if err == nil || errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("LockContext: %v, want an error at once", err)
+	done := locktest.Result(func() error { return f.LockContext(t.Context()) })
+	err := locktest.Wait(t, done, "LockContext returns")
+	if err == nil {
+		t.Fatal("LockContext succeeded")
 	}
 	locktest.Contains(t, err.Error(), says...)
 	if ok, err := f.TryLockContext(locktest.Within(t)); ok || err == nil {
@@ -542,7 +562,7 @@ func noneMends(t *testing.T, f locktest.Face, says ...string) {
 func TestKeyOfAnotherType(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		s.Do("RPUSH", locktest.Key, "an element")
-		noneMends(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", "another key")
+		wantPermanentError(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", "another key")
 		if n := s.Do("LLEN", locktest.Key); n != int64(1) {
 			t.Errorf("the list has %v elements", n)
 		}
@@ -556,7 +576,7 @@ func TestFenceOfAnotherType(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		fence := "warlock:{" + locktest.Key + "}:fence"
 		s.Do("RPUSH", fence, "an element")
-		noneMends(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", fence)
+		wantPermanentError(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", fence)
 		if len(s.Keys()) != 1 {
 			t.Errorf("keys were left: %q", s.Keys())
 		}
@@ -570,7 +590,7 @@ func TestClosedClient(t *testing.T) {
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}
-		noneMends(t, f, "client is closed", "keep the client open")
+		wantPermanentError(t, f, "client is closed", "keep the client open")
 		if err := f.LockContext(t.Context()); !errors.Is(err, redis.ErrClosed) {
 			t.Errorf("LockContext: %v", err)
 		}

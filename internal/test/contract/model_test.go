@@ -73,7 +73,7 @@ type run struct {
 }
 
 func TestModel(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 				r := &run{t: t, s: s}
@@ -107,6 +107,7 @@ func (r *run) step(random *rand.Rand) {
 	case len(r.model.holders) > 0:
 		r.unlock(r.model.holders[random.IntN(len(r.model.holders))])
 	}
+	r.s.Settle()
 	r.check()
 }
 

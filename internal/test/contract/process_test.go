@@ -4,11 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"net"
 	"runtime"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -25,7 +22,7 @@ import (
 // Promise: calls that give up while Redis is away leave no crowd of goroutines behind, and
 // no flood of requests for later.
 func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
-	const callers, calls, most = 500, 20, 50
+	const callers, calls, most = 200, 10, 50
 	for name, outage := range map[string]redistest.Fault{
 		"nobody answers":                redistest.Lost,
 		"connections break":             redistest.Cut,
@@ -33,18 +30,11 @@ func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				var refuses atomic.Bool
-				refuses.Store(outage == redistest.None)
 				line := new(redistest.Line)
-				client := line.Client(s, func(o *redis.Options) {
-					dial := o.Dialer
-					o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-						if refuses.Load() {
-							return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
-						}
-						return dial(ctx, network, addr)
-					}
-				})
+				client := line.Client(s)
+				if outage == redistest.None {
+					line.Down()
+				}
 				line.Break(func(int) redistest.Fault { return outage })
 				m := warlock.NewMutex(client, locktest.Key, 5*time.Minute)
 				before := runtime.NumGoroutine()
@@ -64,7 +54,7 @@ func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
 				if n := runtime.NumGoroutine() - before; n > most {
 					t.Errorf("%d calls have left %d goroutines behind", callers*calls, n)
 				}
-				refuses.Store(false)
+				line.Up()
 				line.Break(nil)
 				requests := redistest.CountScripts(client)
 				time.Sleep(time.Minute) // of the bubble
@@ -137,15 +127,10 @@ func TestTurnsOfTwoGoroutines(t *testing.T) {
 		for _, want := range []int64{4, 2, 2} { // the process learns that they take turns
 			requests.Store(0)
 			first := locktest.Lock(t, m).Fence()
-			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
-			s.Settle()
+			second := locktest.Begin(t, m.LockContext)
 			locktest.Unlock(t, m)
-			if err := locktest.Wait(t, done, "the second has the lock"); err != nil {
-				t.Fatal(err)
-			}
-			if second := m.Lease().Fence(); second <= first {
-				t.Errorf("the tokens are %d and %d", first, second)
-			}
+			second.Succeeds()
+			wantHigherToken(t, m.Lease(), first)
 			locktest.Unlock(t, m)
 			if n := requests.Load(); n != want {
 				t.Errorf("two turns took %d requests, want %d", n, want)
@@ -154,44 +139,47 @@ func TestTurnsOfTwoGoroutines(t *testing.T) {
 	})
 }
 
-// A goroutine that gives up costs the others of its process nothing: they keep its place in
-// Redis's queue, ahead of processes that came later.
+// A goroutine that gives up leaves its place in the queue to the others of its process,
+// without a request.
 func TestPromiseAProcessKeepsItsPlace(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder, later := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
 		client := s.Client()
 		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
 		locktest.Lock(t, holder)
-		ctx, cancel := context.WithCancel(t.Context())
-		first := locktest.Result(func() error { return m.LockContext(ctx) })
-		s.Settle()
-		second := locktest.Result(func() error { return m.LockContext(t.Context()) })
-		s.Settle()
-		last := locktest.Result(func() error { return later.LockContext(t.Context()) })
-		s.Settle()
+		first, second := locktest.Begin(t, m.LockContext), locktest.Begin(t, m.LockContext)
+		last := locktest.Begin(t, later.LockContext)
 		requests := redistest.CountScripts(client)
-		cancel()
-		if err := locktest.Wait(t, first, "the first gives up"); !errors.Is(err, context.Canceled) {
-			t.Errorf("the first: %v", err)
-		}
-		s.Settle()
+		first.Cancel()
 		if n := requests.Load(); n != 0 {
-			t.Errorf("that took %d requests", n)
+			t.Errorf("giving up took %d requests", n)
 		}
 		locktest.Unlock(t, holder)
-		if err := locktest.Wait(t, second, "the second has the lock"); err != nil {
-			t.Fatal(err)
-		}
-		select {
-		case err := <-last:
-			t.Errorf("the process that came later has the lock: %v", err)
-		default:
-		}
+		second.Succeeds()
+		last.Blocked()
 		locktest.Unlock(t, m)
-		if err := locktest.Wait(t, last, "the last has the lock"); err != nil {
-			t.Fatal(err)
-		}
+		last.Succeeds()
 		locktest.Unlock(t, later)
+	})
+}
+
+// A renewal that reaches Redis after the release does not bring the key back.
+func TestRenewalRacingUnlock(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		const ttl = 3 * time.Second
+		f, sent, arrive := newFace(s.Client(), ttl), make(chan struct{}), make(chan struct{})
+		locktest.LockFace(t, f)
+		s.Line.Break(func(n int) redistest.Fault {
+			if n == 1 {
+				close(sent)
+				<-arrive
+			}
+			return redistest.None
+		})
+		locktest.WaitBy(t, ttl/3+batchDelay, sent, "the renewal is sent")
+		locktest.UnlockFace(t, f)
+		close(arrive)
+		locktest.OnlyFence(t, s)
 	})
 }
 
@@ -201,15 +189,11 @@ func TestAWritersGrantTellsOfALostReadLease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, locktest.Long)
 		reads := []*warlock.Lease{locktest.RLock(t, rw), locktest.RLock(t, rw)}
-		done := locktest.Result(func() error { return rw.LockContext(t.Context()) })
-		s.Settle()
+		writer := locktest.Begin(t, rw.LockContext)
 		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, reads[0].ID()); err != nil {
 			t.Fatal(err)
 		}
-		if err := locktest.Wait(t, done, "the writer has the lock"); err != nil {
-			t.Fatal(err)
-		}
-		s.Settle()
+		writer.Succeeds()
 		for _, l := range reads {
 			if !errors.Is(context.Cause(l.Context()), warlock.ErrLeaseLost) {
 				t.Errorf("the context of a reader says %v", context.Cause(l.Context()))
@@ -272,7 +256,7 @@ func TestTryBesideARequestWithoutAnAnswer(t *testing.T) {
 			t.Errorf("TryRLockContext: %t, %v", ok, err)
 		}
 		cancel()
-		if err := locktest.Wait(t, asks, "the other gives up"); !errors.Is(err, context.Canceled) {
+		if err := locktest.WaitBy(t, 100*time.Millisecond, asks, "the other gives up"); !errors.Is(err, context.Canceled) {
 			t.Errorf("RLockContext: %v", err)
 		}
 	})

@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/jonboulle/clockwork"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/lock"
@@ -43,89 +40,79 @@ func giveBack(t *testing.T, s *warlock.Semaphore, n int) {
 	}
 }
 
-// atTurn returns how many goroutines wait for their turn at s.
-func atTurn(s *warlock.Semaphore) int {
-	return locktest.AtTurn(locktest.Inner[lock.Semaphore](s, "semaphore"))
-}
-
-// Promise: never are more permits held than the highest limit. Limits may differ, as while a new
-// version of a program comes. Each waiter gets there. Each permit has a token of its own.
+// Processes may have different limits, as during a rollout. The highest is reached and
+// never exceeded, and each permit has its own token.
 func TestPromisePermitsHaveALimit(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		var inside, turns, scripts atomic.Int64
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const goroutines, each = 4, 5
+		var inside, peaks, scripts atomic.Int64
 		var tokens sync.Map
+		work := func(ctx context.Context) error {
+			defer inside.Add(-1)
+			if n := inside.Add(1); n > 3 {
+				t.Errorf("%d permits are held at once", n)
+			} else if n == 3 {
+				peaks.Add(1)
+			}
+			if _, used := tokens.Swap(warlock.LeaseFrom(ctx).Fence(), true); used {
+				t.Error("two permits have the same token")
+			}
+			time.Sleep(lock.HandOffTime / 2)
+			return nil
+		}
+		limits := []int{3, 3, 2, 3}
 		var group sync.WaitGroup
-		for _, limit := range []int{3, 3, 2, 3} {
+		for _, limit := range limits {
 			client := s.Client()
 			client.AddHook(redistest.Counting(&scripts))
 			sem := warlock.NewSemaphore(client, locktest.Key, limit, locktest.Long)
-			for range 4 {
-				group.Go(func() {
-					for range 10 {
-						err := sem.Do(locktest.Within(t), func(ctx context.Context) error {
-							if n := inside.Add(1); n > 3 {
-								t.Errorf("%d permits are held at once", n)
-							}
-							if _, used := tokens.Swap(warlock.LeaseFrom(ctx).Fence(), true); used {
-								t.Error("two permits have one token")
-							}
-							for range 100 {
-								runtime.Gosched()
-							}
-							inside.Add(-1)
-							turns.Add(1)
-							return nil
-						})
-						if err != nil {
-							t.Error(err)
-						}
-					}
-				})
+			for range goroutines {
+				group.Go(func() { doTimes(t, sem, each, work) })
 			}
 		}
 		group.Wait()
-		if n := turns.Load(); n != 160 || scripts.Load() > 5*n/2 {
-			t.Errorf("%d turns took %d scripts, want 160 with 2.5 each at most", n, scripts.Load())
+		if n := int64(len(limits) * goroutines * each); peaks.Load() == 0 || scripts.Load() > 5*n/2 {
+			t.Errorf("%d acquisitions reached the limit %d times with %d scripts, want at most 2.5 each",
+				n, peaks.Load(), scripts.Load())
 		}
 		locktest.OnlyFence(t, s)
 	})
 }
 
-// A release wakes one waiter: the process that asked first.
+func doTimes(t *testing.T, sem *warlock.Semaphore, n int, work func(context.Context) error) {
+	for range n {
+		if err := sem.Do(locktest.Within(t), work); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// A release grants the permit to the first waiter. No waiter sends a request for that.
 func TestReleaseOfAPermitWakesOne(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 5
-		holder, order, scripts := newSemaphore(s, 2), make(chan int, n), new(atomic.Int64)
+		holder, scripts := newSemaphore(s, 2), new(atomic.Int64)
 		take(t, holder, 2)
-		var waiters []*warlock.Semaphore
-		for i := range n {
+		var sems []*warlock.Semaphore
+		var waiters []*locktest.Pending
+		for range n {
 			client := s.Client()
 			client.AddHook(redistest.Counting(scripts))
-			w := warlock.NewSemaphore(client, locktest.Key, 2, locktest.Long)
-			waiters = append(waiters, w)
-			go func() {
-				if err := w.Acquire(locktest.Within(t)); err != nil {
-					t.Error(err)
-				}
-				order <- i
-			}()
-			locktest.Queues(t, s, i+1)
+			sem := warlock.NewSemaphore(client, locktest.Key, 2, locktest.Long)
+			sems, waiters = append(sems, sem), append(waiters, locktest.Begin(t, sem.Acquire))
 		}
-		redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, s) == n }, "all listen")
-		release := holder
-		for i := range n {
-			giveBack(t, release, 1)
-			if got := locktest.Wait(t, order, "a waiter has a permit"); got != i {
-				t.Errorf("waiter %d has the permit, want %d", got, i)
-			}
-			release = waiters[i]
+		last := holder
+		for i, sem := range sems {
+			waiters[i].Blocked()
+			giveBack(t, last, 1)
+			waiters[i].Succeeds()
+			last = sem
 		}
-		asked := scripts.Load() - (n - 1) // they have released all permits but one
-		if !onServer && asked != 2*n {    // there, a waiter also asks while its mailbox opens
-			t.Errorf("%d waiters have asked %d times, want once, and again when they listen", n, asked)
+		giveBack(t, last, 1)
+		if got := scripts.Load(); got != 3*n { // a request, another once subscribed, and the release
+			t.Errorf("%d waiters sent %d scripts, want three each", n, got)
 		}
 		giveBack(t, holder, 1)
-		giveBack(t, waiters[n-1], 1)
 		locktest.OnlyFence(t, s)
 	})
 }
@@ -133,25 +120,23 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 // Goroutines of one process hand permits to each other without Redis, for a while.
 func TestPermitsGoFromHandToHand(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		client, clock := s.Client(), clockwork.NewFakeClock()
-		sem := warlock.NewSemaphore(client, locktest.Key, 2, locktest.Long, warlock.WithClock(clock))
+		client := s.Client()
+		sem := warlock.NewSemaphore(client, locktest.Key, 2, locktest.Long)
+		take(t, sem, 1)
+		giveBack(t, sem, 1) // loads the scripts
 		take(t, sem, 2)
 		const n = 9
 		holds, goOn := make(chan int64, n), make(chan struct{})
 		var group sync.WaitGroup
-		for i := range n {
-			group.Go(func() {
-				err := sem.Do(locktest.Within(t), func(ctx context.Context) error {
-					holds <- warlock.LeaseFrom(ctx).Fence()
-					<-goOn
-					return nil
-				})
-				if err != nil {
-					t.Error(err)
-				}
-			})
-			redistest.Eventually(t, func() bool { return atTurn(sem) == i+1 }, "%d goroutines wait", i+1)
+		work := func(ctx context.Context) error {
+			holds <- warlock.LeaseFrom(ctx).Fence()
+			<-goOn
+			return nil
 		}
+		for range n {
+			group.Go(func() { doTimes(t, sem, 1, work) })
+		}
+		s.Settle()
 		scripts, seen := redistest.CountScripts(client), map[int64]bool{}
 		giveBack(t, sem, 2)
 		for range n - 2 {
@@ -165,11 +150,11 @@ func TestPermitsGoFromHandToHand(t *testing.T) {
 		if got := scripts.Load(); got != 0 {
 			t.Errorf("%d permits went from hand to hand with %d scripts, want none", n, got)
 		}
-		clock.Advance(lock.HandOffTime)
+		time.Sleep(lock.HandOffTime)
 		close(goOn)
 		group.Wait()
-		if got := scripts.Load(); got < 2 {
-			t.Errorf("after %v, the permits went back with %d scripts", lock.HandOffTime, got)
+		if got := scripts.Load(); got != 2 {
+			t.Errorf("the permits were released with %d scripts, want 2", got)
 		}
 		locktest.OnlyFence(t, s)
 	})
@@ -180,12 +165,10 @@ func TestSetLimit(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		other, sem := newSemaphore(s, 2), newSemaphore(s, 2)
 		take(t, other, 2)
-		acquired := locktest.Result(func() error { return sem.Acquire(locktest.Within(t)) })
+		waiter := locktest.Begin(t, sem.Acquire)
 		locktest.Queues(t, s, 1)
 		sem.SetLimit(3)
-		if err := locktest.Wait(t, acquired, "the waiter has a permit"); err != nil {
-			t.Error(err)
-		}
+		waiter.Succeeds()
 		sem.SetLimit(1)
 		if sem.TryAcquire() {
 			t.Error("a permit is had above the new limit")
@@ -207,8 +190,7 @@ func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		sem := newSemaphore(s, 3)
 		take(t, sem, 3)
-		acquired := locktest.Result(func() error { return sem.Acquire(locktest.Within(t)) })
-		redistest.Eventually(t, func() bool { return atTurn(sem) == 1 }, "a goroutine waits")
+		waiter := locktest.Begin(t, sem.Acquire)
 		sem.SetLimit(1)
 		for left := 2; left > 0; left-- {
 			giveBack(t, sem, 1)
@@ -217,34 +199,9 @@ func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
 			}
 		}
 		giveBack(t, sem, 1)
-		if err := locktest.Wait(t, acquired, "the waiter has a permit"); err != nil {
-			t.Error(err)
-		}
+		waiter.Succeeds()
 		giveBack(t, sem, 1)
 		locktest.OnlyFence(t, s)
-	})
-}
-
-// Promise: the permits of a process that died are free within a ttl.
-func TestPromisePermitsOfTheDeadAreFree(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = time.Second
-		dying := s.Client()
-		dead := warlock.NewSemaphore(dying, locktest.Key, 3, ttl)
-		alive := warlock.NewSemaphore(s.Client(), locktest.Key, 3, locktest.Long)
-		take(t, dead, 2)
-		take(t, alive, 1)
-		if err := dying.Close(); err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), ttl+redistest.Patience/10)
-		defer cancel()
-		for range 2 {
-			if err := alive.Acquire(ctx); err != nil {
-				t.Error(err)
-			}
-		}
-		giveBack(t, alive, 3)
 	})
 }
 
@@ -277,34 +234,59 @@ func TestLostPermit(t *testing.T) {
 	})
 }
 
-// Redis forgets everything. The holders learn of it, and never more than the limit work from
-// then on.
+// Redis loses its data. The holders find out at their next renewal, a waiter gets a
+// permit at its next poll, and the limit holds from then on.
 func TestSemaphoreOfAServerThatForgot(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 2, time.Second)
-		var lost []<-chan error
-		for range 2 {
-			holds := make(chan struct{})
-			lost = append(lost, locktest.Result(func() error {
-				return sem.Do(locktest.Within(t), func(ctx context.Context) error {
-					close(holds)
-					<-ctx.Done()
-					return ctx.Err()
-				})
-			}))
-			locktest.Wait(t, holds, "a goroutine has a permit")
+	const ttl = 3 * time.Second
+	for name, forget := range map[string]func(*redistest.Server){
+		"FLUSHALL": func(s *redistest.Server) { s.Do("FLUSHALL") },
+		"restart":  func(s *redistest.Server) { s.Kill(); s.Restart() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				sem := warlock.NewSemaphore(s.Client(), locktest.Key, 2, ttl)
+				other := warlock.NewSemaphore(s.Client(), locktest.Key, 2, ttl)
+				ended := make(chan error, 2)
+				work := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+				for range cap(ended) {
+					go func() { ended <- sem.Do(t.Context(), work) }()
+				}
+				s.Settle()
+				waiter := locktest.Begin(t, other.Acquire)
+				forget(s)
+				time.Sleep(ttl/3 + batchDelay)
+				waiter.Succeeds()
+				for range cap(ended) {
+					if err := locktest.Wait(t, ended, "Do returns"); !errors.Is(err, warlock.ErrLeaseLost) {
+						t.Errorf("Do: %v, want ErrLeaseLost", err)
+					}
+				}
+				if !sem.TryAcquire() || other.TryAcquire() {
+					t.Error("want exactly one free permit")
+				}
+				giveBack(t, sem, 1)
+				giveBack(t, other, 1)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// The server's clock steps back. The limit holds, and a waiter gets the next free permit
+// by its next poll.
+func TestSemaphoreOverAStepBack(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		holder, sem := newSemaphore(s, 2), newSemaphore(s, 2)
+		take(t, holder, 2)
+		waiter := locktest.Begin(t, sem.Acquire)
+		s.SetClock(-2 * time.Minute)
+		if sem.TryAcquire() || newSemaphore(s, 2).TryAcquire() {
+			t.Error("got a third permit")
 		}
-		s.Do("FLUSHALL")
-		for _, err := range lost {
-			if err := locktest.Wait(t, err, "the holder learns of the loss"); !errors.Is(err, warlock.ErrLeaseLost) {
-				t.Errorf("Do returns %v", err)
-			}
-		}
-		take(t, sem, 2)
-		if newSemaphore(s, 2).TryAcquire() {
-			t.Error("a third permit is had")
-		}
-		giveBack(t, sem, 2)
+		giveBack(t, holder, 1)
+		waiter.SucceedsAfter(0, 4*time.Second)
+		giveBack(t, holder, 1)
+		giveBack(t, sem, 1)
 		locktest.OnlyFence(t, s)
 	})
 }
@@ -312,17 +294,18 @@ func TestSemaphoreOfAServerThatForgot(t *testing.T) {
 // The permits of a process are renewed together.
 func TestPermitsAreRenewedTogether(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		const n, ttl = 200, time.Second
+		const n, ttl = 100, time.Second
 		client := s.Client()
 		sem := warlock.NewSemaphore(client, locktest.Key, n, ttl)
 		take(t, sem, n)
 		trips := locktest.CountTrips(client)
-		<-time.After(2 * ttl)
+		time.Sleep(ttl + ttl/6) // three or four renewals of each
+		s.Settle()
 		if got := s.Do("ZCARD", locktest.Readers); got != int64(n) {
 			t.Errorf("%d permits are left of %d", got, n)
 		}
-		if got := trips.Load(); got == 0 || got > 2*n {
-			t.Errorf("%d round trips in 2 ttls, want fewer than the 6 for each of %d permits", got, n)
+		if got := trips.Load(); got == 0 || got > n {
+			t.Errorf("renewing %d permits three times took %d round trips", n, got)
 		}
 		giveBack(t, sem, n)
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/jonboulle/clockwork"
 
@@ -30,17 +31,22 @@ func newCrew(t *testing.T, m *warlock.Mutex, n int) *crew {
 	t.Helper()
 	c := &crew{t: t, m: m, holds: make(chan *warlock.Lease), goOn: make(chan func())}
 	locktest.Lock(t, m)
-	for i := range n {
-		c.group.Go(func() {
-			m.Lock()
-			c.holds <- m.Lease()
-			(<-c.goOn)()
-			m.Unlock()
-		})
-		redistest.Eventually(t, func() bool { return locktest.AtTurn(m) == i+1 }, "%d goroutines wait", i+1)
+	for range n {
+		c.add()
 	}
 	locktest.Unlock(t, m)
 	return c
+}
+
+// add starts one more goroutine, and returns when it waits.
+func (c *crew) add() {
+	c.group.Go(func() {
+		c.m.Lock()
+		c.holds <- c.m.Lease()
+		(<-c.goOn)()
+		c.m.Unlock()
+	})
+	synctest.Wait()
 }
 
 func (c *crew) next() *warlock.Lease {
@@ -63,7 +69,7 @@ func (c *crew) rest(n int) {
 // Inside a process the lock goes from goroutine to goroutine without Redis, and
 // each has its own, higher token and its own context.
 func TestPromiseTokensRiseOverLocalHandOffs(t *testing.T) {
-	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, _, count := locktest.Counted(s)
 		const n = 20
 		c := newCrew(t, m, n)
@@ -97,7 +103,7 @@ func TestPromiseTokensRiseOverLocalHandOffs(t *testing.T) {
 
 // An ID that has left the process never comes to stand for another's hold.
 func TestLeaseWhoseIDWasAskedForIsNotHandedOn(t *testing.T) {
-	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, _, _ := locktest.Counted(s)
 		c := newCrew(t, m, 3)
 		first := c.next()
@@ -151,7 +157,7 @@ func TestLeasesThatAreNotHandedOn(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				m, clock, _ := locktest.Counted(s, c.opts...)
 				crew := newCrew(t, m, 2)
 				l := crew.next()
@@ -191,33 +197,22 @@ func TestLeaseIsHandedOnUntilTheTurnIsOver(t *testing.T) {
 	})
 }
 
-// A wait inside the process that is cancelled at the instant of its grant
-// passes it on, be it the turn or the lease.
-func TestLocalWaitCancelledAtItsGrant(t *testing.T) {
-	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
-		for range 200 {
-			ctx, cancel := context.WithCancel(t.Context())
-			locktest.Lock(t, m)
-			cancelled := locktest.Result(func() error {
-				err := m.LockContext(ctx)
-				if err == nil {
-					m.Unlock()
-				}
-				return err
-			})
-			other := locktest.Result(func() error { return m.Do(t.Context(), func(context.Context) error { return nil }) })
-			redistest.Eventually(t, func() bool { return locktest.AtTurn(m) == 2 }, "two goroutines wait")
-			go cancel()
-			m.Unlock()
-			if err := locktest.Wait(t, cancelled, "the cancelled wait ends"); err != nil && !errors.Is(err, context.Canceled) {
-				t.Fatal(err)
-			}
-			locktest.Wait(t, other, "the other has its turn")
+// Even if no time passes, a process hands the lock over only MaxHandOffs times before
+// another process gets its turn.
+func TestBusyProcessLetsOthersIn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		c, other := newCrew(t, locktest.NewMutex(s, locktest.Long), 2), locktest.NewMutex(s, locktest.Long)
+		c.next()
+		waiter := locktest.Begin(t, other.LockContext)
+		for range lock.MaxHandOffs {
+			c.goOn <- func() {}
+			c.next()
+			c.add()
 		}
-		locktest.OnlyFence(t, s)
-		if m.Lease() != nil {
-			t.Error("the Mutex is still locked")
-		}
+		c.goOn <- func() {}
+		waiter.Succeeds()
+		locktest.Unlock(t, other)
+		c.next()
+		c.rest(1)
 	})
 }

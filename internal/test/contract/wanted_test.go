@@ -1,7 +1,6 @@
 package contract_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -19,113 +18,65 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// A holder learns that another goroutine of its process waits, at once, and that another process
-// does, by its next renewal. It does not learn of tries.
+// A holder learns at once that a goroutine of its process waits, and by its next renewal
+// that another process does. TryLock does not count as waiting.
 func TestWanted(t *testing.T) {
-	const ttl = time.Second
-	for name, newFace := range locktest.Faces {
-		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-				f := newFace(s.Client(), ttl)
-				for where, other := range map[string]locktest.Face{
-					"here": f, "elsewhere": locktest.Faces["RWMutex writes"](s.Client(), ttl),
-				} {
-					if where == "here" && f.Reads() {
-						continue // another reader has the lock too
-					}
-					l := locktest.LockFace(t, f)
-					wanted := l.Wanted()
-					if other.TryLock() || isClosed(wanted) {
-						t.Errorf("%s: a try gets the lock, or tells the holder", where)
-					}
-					waits := locktest.Result(func() error { return other.LockContext(locktest.Within(t)) })
-					locktest.Wait(t, wanted, "the holder learns that a goroutine waits "+where)
-					if !isClosed(l.Wanted()) {
-						t.Errorf("%s: the next call says that nobody waits", where)
-					}
-					locktest.UnlockFace(t, f)
-					if err := locktest.Wait(t, waits, "the waiter has the lock"); err != nil {
-						t.Fatal(err)
-					}
-					if isClosed(other.Lease().Wanted()) {
-						t.Errorf("%s: the next holder hears of itself", where)
-					}
-					locktest.UnlockFace(t, other)
-				}
-				f.Unused(t)
-			})
-		})
-	}
+	const ttl = 3 * time.Second
+	eachOfThese(t, facesAndPermit(), func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), ttl)
+		others := map[time.Duration]locktest.Face{
+			ttl/3 + batchDelay: locktest.Faces["Mutex"](s.Client(), ttl),
+		}
+		if f.TryDo != nil { // an exclusive lock, for any number of goroutines
+			others[0] = f
+		}
+		for limit, other := range others {
+			l := locktest.LockFace(t, f)
+			wanted := l.Wanted()
+			if other.TryLock() || isClosed(wanted) {
+				t.Error("TryLock succeeded, or notified the holder")
+			}
+			waiter := locktest.Begin(t, other.LockContext)
+			locktest.WaitBy(t, limit, wanted, "the holder is notified")
+			if !isClosed(l.Wanted()) {
+				t.Error("a second call of Wanted returned an open channel")
+			}
+			locktest.UnlockFace(t, f)
+			waiter.Succeeds()
+			if isClosed(other.Lease().Wanted()) {
+				t.Error("the next holder was notified of its own wait")
+			}
+			locktest.UnlockFace(t, other)
+		}
+	})
 }
 
 // Without renewals, a holder does not learn that another process waits.
 func TestWantedWithoutRenewal(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, time.Second, warlock.WithoutRenewal())
-		l := locktest.Lock(t, m)
-		wanted, other := l.Wanted(), locktest.NewMutex(s, time.Second)
-		waits := locktest.Result(func() error { return other.LockContext(locktest.Within(t)) })
-		locktest.Wait(t, l.Context().Done(), "the lease ends")
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		wanted := locktest.Lock(t, locktest.NewMutex(s, crashTTL, warlock.WithoutRenewal())).Wanted()
+		succeedsAtExpiry(t, locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext))
 		if isClosed(wanted) {
-			t.Error("the holder has learnt that another process waits")
+			t.Error("the holder was notified")
 		}
-		m.Unlock()
-		if err := locktest.Wait(t, waits, "the waiter has the lock"); err != nil {
-			t.Error(err)
-		}
-		other.Unlock()
 	})
 }
 
-// A process that is told of others learns at once that one waits: its lease is not due for a
-// renewal.
+// The holder of a retained lock is subscribed, so it is notified at once.
 func TestWantedOfARetainedLock(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		f := locktest.Faces["Mutex"](s.Client(), locktest.Long, warlock.WithRetention(time.Minute))
-		redistest.Eventually(t, func() bool { // it is retained from its second use on
-			locktest.LockFace(t, f)
-			locktest.UnlockFace(t, f)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.Long, warlock.WithRetention(time.Minute))
+		for range 3 {
+			locktest.LockOnce(t, m)
 			s.Settle()
-			return s.Get(locktest.Key) != ""
-		}, "the lock is retained")
-		l := locktest.LockFace(t, f)
-		waits := locktest.Result(func() error { return locktest.NewMutex(s, locktest.Long).LockContext(locktest.Within(t)) })
-		locktest.Wait(t, l.Wanted(), "the holder learns that another process waits")
-		locktest.UnlockFace(t, f)
-		if err := locktest.Wait(t, waits, "the waiter has the lock"); err != nil {
-			t.Error(err)
 		}
-	})
-}
-
-// A holder of a permit learns that somebody waits for one. If it lets go, no other need.
-func TestWantedPermit(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = time.Second
-		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 2, ttl)
-		other := warlock.NewSemaphore(s.Client(), locktest.Key, 2, ttl)
-		holds, stop, done := make(chan struct{}), make(chan struct{}), make(chan error, 2)
-		for range 2 {
-			go func() {
-				done <- sem.Do(locktest.Within(t), func(ctx context.Context) error {
-					wanted := warlock.LeaseFrom(ctx).Wanted()
-					holds <- struct{}{}
-					select {
-					case <-wanted:
-					case <-stop:
-					}
-					return nil
-				})
-			}()
-			locktest.Wait(t, holds, "a goroutine has a permit")
+		if s.Get(locktest.Key) == "" {
+			t.Fatal("the lock is not retained")
 		}
-		take(t, other, 1)
-		close(stop)
-		for range 2 {
-			if err := locktest.Wait(t, done, "a holder lets go"); err != nil {
-				t.Error(err)
-			}
-		}
-		giveBack(t, other, 1)
+		wanted := locktest.Lock(t, m).Wanted()
+		waiter := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
+		locktest.Wait(t, wanted, "the holder is notified")
+		locktest.Unlock(t, m)
+		waiter.Succeeds()
 	})
 }

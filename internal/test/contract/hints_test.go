@@ -1,0 +1,135 @@
+package contract_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A waiter that receives no message gets the lock by polling.
+func TestPromiseWakeUpsAreHints(t *testing.T) {
+	const ttl = 3 * time.Second
+	for name, c := range map[string]struct {
+		subscribed       bool // messages get lost only after the subscription has worked
+		earliest, latest time.Duration
+	}{
+		"no message ever arrives": {false, 0, backoff.Last},
+		"the grant is lost":       {true, ttl / 3, ttl / 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+				line, holder := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
+				f := newFace(line.Client(s), ttl)
+				locktest.Lock(t, holder)
+				line.DropMessages(!c.subscribed)
+				waiter := locktest.Begin(t, f.LockContext)
+				line.DropMessages(true)
+				time.Sleep(ttl / 3)
+				s.Settle()
+				locktest.Unlock(t, holder)
+				waiter.SucceedsAfter(c.earliest, c.latest)
+				locktest.UnlockFace(t, f)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// Readers that miss the message about a waiting writer learn of it from their next
+// renewal, and admit no more readers.
+func TestPromiseWakeUpsAreHintsForReaders(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 3 * time.Second
+		line, writer := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
+		client := line.Client(s)
+		listens(t, s, client)
+		rw := warlock.NewRWMutex(client, locktest.Key, ttl)
+		rw.RLock()
+		line.DropMessages(true)
+		writing := locktest.Begin(t, writer.LockContext)
+		time.Sleep(ttl/3 - 1)
+		wantTry(t, locktest.ReadsOf(rw), true)
+		time.Sleep(1)
+		s.Settle()
+		wantTry(t, locktest.ReadsOf(rw), false)
+		rw.RUnlock()
+		writing.Succeeds()
+		writer.Unlock()
+	})
+}
+
+// A waiter whose subscription breaks subscribes again within 4 ms, and retries.
+func TestSubscriptionIsKilled(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, m := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		for range 3 {
+			locktest.Lock(t, holder)
+			waiter := locktest.Begin(t, m.LockContext)
+			s.BreakSubscriptions()
+			s.Settle()
+			locktest.Unlock(t, holder)
+			waiter.SucceedsAfter(0, 4*time.Millisecond)
+			locktest.Unlock(t, m)
+			time.Sleep(4 * time.Millisecond)
+			s.Settle()
+		}
+	})
+}
+
+// If the user may not use pub/sub, waiters poll, and the client logs one warning.
+func TestWakeUpsDenied(t *testing.T) {
+	for name, rules := range map[string][]any{
+		"channels":  {"resetchannels"},
+		"SUBSCRIBE": {"allchannels", "-subscribe"},
+		"PUBLISH":   {"allchannels", "-publish"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				s.Do(append([]any{"ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all"}, rules...)...)
+				login := func(o *redis.Options) { o.Username, o.Password = "app", "secret" }
+				log := new(redistest.Log)
+				holder := warlock.NewMutex(s.Client(login), locktest.Key, locktest.Long)
+				m := warlock.NewMutex(s.Client(login), locktest.Key, locktest.Long,
+					warlock.WithLogger(log.Logger()))
+				for range 3 {
+					locktest.Lock(t, holder)
+					waiter := locktest.Begin(t, m.LockContext)
+					time.Sleep(time.Second)
+					locktest.Unlock(t, holder)
+					waiter.SucceedsAfter(0, backoff.Last)
+					locktest.Unlock(t, m)
+				}
+				if n := log.Count("level="); n != 1 {
+					t.Errorf("logged %d lines, want one:\n%s", n, log)
+				}
+				locktest.Contains(t, log.String(), "WARN", "ask at intervals", locktest.Key)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// Another program notifies nobody when it frees the lock, so the first waiter polls
+// often. The second relies on the first, until the first gives up.
+func TestWaitersPollBehindAnotherProgram(t *testing.T) {
+	for _, givesUp := range []bool{false, true} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Do("SET", locktest.Key, "plain", "PX", time.Hour.Milliseconds())
+			next := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
+			second := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
+			time.Sleep(time.Second)
+			if givesUp {
+				next.Cancel()
+				next = second
+			}
+			s.Do("DEL", locktest.Key)
+			next.SucceedsAfter(0, backoff.Last)
+		})
+	}
+}

@@ -1,0 +1,174 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests are of one process with many locks.
+
+// batchDelay is how long a renewal of a Keyed, a Semaphore or a quorum waits for others
+// to share its round trip.
+const batchDelay = 10 * time.Millisecond
+
+func numberedIDs(n int) (ids []string) {
+	for i := range n {
+		ids = append(ids, strconv.Itoa(i))
+	}
+	return ids
+}
+
+// lockEach locks the ids one by one, and returns their leases.
+func lockEach(k *warlock.Keyed, ids []string) (leases []*warlock.Lease) {
+	for _, id := range ids {
+		k.Lock(id)
+		leases = append(leases, k.Lease(id))
+	}
+	return leases
+}
+
+// Leases that began together are renewed at different times in the last twelfth of the
+// TTL before a third of it. They need no goroutines in between.
+func TestRenewalsOfAKeyedAreSpread(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const n, ttl = 100, 12 * time.Second
+		k, before := locktest.NewKeyed(s, ttl), runtime.NumGoroutine()
+		leases := lockEach(k, numberedIDs(n))
+		first := leases[0].Deadline()
+		renewedAfter := func(d time.Duration) (renewed int) {
+			time.Sleep(d)
+			s.Settle()
+			for _, l := range leases {
+				if l.Deadline().After(first) {
+					renewed++
+				}
+			}
+			return renewed
+		}
+		early := renewedAfter(ttl/3 - ttl/12)
+		half := renewedAfter(ttl / 24)
+		all := renewedAfter(ttl/24 + batchDelay)
+		if early != 0 || half == 0 || half == n || all != n {
+			t.Errorf("%d, %d and %d leases were renewed, want none, some and all", early, half, all)
+		}
+		if more := runtime.NumGoroutine() - before; more > n/10 {
+			t.Errorf("%d locks keep %d goroutines", n, more)
+		}
+	})
+}
+
+// Renewals that get lost together are retried in time, before the client's read timeout.
+func TestManyRenewalsThatAreLost(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 3 * time.Second
+		client := s.Client(func(o *redis.Options) { o.ReadTimeout = 2 * ttl })
+		leases := lockEach(warlock.NewKeyed(client, locktest.Prefix, ttl), numberedIDs(50))
+		s.Line.BreakFirst(4, redistest.Lost) // as many as may be in flight before others queue
+		time.Sleep(ttl)
+		for i, l := range leases {
+			if err := context.Cause(l.Context()); err != nil {
+				t.Fatalf("lease %d: %v", i, err)
+			}
+		}
+	})
+}
+
+// However many keys a process waits for, it has one subscription and no connections
+// beyond its pools.
+func TestManyWaits(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		const n, pool = 300, 5
+		client := s.Client(func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = pool, pool })
+		ctx, cancel := context.WithCancel(t.Context())
+		var group sync.WaitGroup
+		for _, key := range numberedIDs(n) {
+			s.Do("SET", key, strangerID)
+			group.Go(func() {
+				err := warlock.NewMutex(client, key, locktest.Long).LockContext(ctx)
+				if !errors.Is(err, context.Canceled) {
+					t.Errorf("LockContext: %v", err)
+				}
+			})
+		}
+		s.Settle()
+		if got := s.Do("DBSIZE"); got != int64(4*n) || locktest.Mailboxes(t, s) != 1 {
+			t.Errorf("%d keys and %d subscriptions, want %d and 1", got, locktest.Mailboxes(t, s), 4*n)
+		}
+		if got := client.PoolStats(); got.PubSubStats.Created != 1 || got.Misses > pool {
+			t.Errorf("the client has dialed too often: %+v", got)
+		}
+		cancel()
+		group.Wait()
+		redistest.Eventually(t, func() bool { return s.Do("DBSIZE") == int64(n) }, "the queues are gone")
+		redistest.After(t, time.Second, func() bool { return locktest.Mailboxes(t, s) == 0 },
+			"the subscription ends")
+	})
+}
+
+// Calls on many ids that give up while the server hangs leave a bounded number of
+// goroutines.
+func TestManyGiveUpInAnOutage(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const callers, calls, ttl = 300, 20, 100 * time.Millisecond
+		const inFlight = 32 * 64 // the most requests that a Keyed sends to one server at a time
+		k := warlock.NewKeyed(s.Client(func(o *redis.Options) { o.PoolSize = 10 }), locktest.Prefix, ttl)
+		k.Lock("0")
+		k.Unlock("0")
+		s.Pause()
+		before := runtime.NumGoroutine()
+		var group sync.WaitGroup
+		for _, id := range numberedIDs(callers) {
+			group.Go(func() {
+				for range calls {
+					if _, err := k.TryLockContext(t.Context(), id); !errors.Is(err, warlock.ErrUnavailable) {
+						t.Errorf("TryLockContext: %v, want ErrUnavailable", err)
+					}
+				}
+			})
+		}
+		group.Wait()
+		s.Settle()
+		if left := runtime.NumGoroutine() - before; left > inFlight+2*callers {
+			t.Errorf("%d calls left %d goroutines", callers*calls, left)
+		}
+	})
+}
+
+// An id that was used once leaves nothing in the process. A miniredis would keep its
+// keys on the same heap.
+func TestPromiseNothingIsLeftOfUsedIDs(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		const n = 1000
+		k, ids := locktest.NewKeyed(s, locktest.Long), numberedIDs(n+10)
+		heapAfter := func(ids []string) uint64 {
+			for _, id := range ids {
+				k.Lock(id)
+				k.Unlock(id)
+			}
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.GC() // empties sync.Pools
+			runtime.ReadMemStats(&m)
+			return m.HeapAlloc
+		}
+		before := heapAfter(ids[n:])
+		if after := heapAfter(ids[:n]); after > before+n*64 { // a key alone takes that much
+			t.Errorf("the heap grew by %d bytes over %d ids", after-before, n)
+		}
+		runtime.KeepAlive(ids)
+		locktest.Unused(t, k)
+	})
+}
