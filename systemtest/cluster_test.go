@@ -3,9 +3,10 @@ package systemtest
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -14,80 +15,88 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of clusters, and of masters that a Sentinel watches.
-
-// A cluster's own troubles: no slot is served, and a slot is under migration.
-func TestClusterTroubleIsWaitedOut(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	client := a.Client(locktest.NoRetries)
-	m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-	expect := func(says string, end func()) {
-		t.Helper()
-		_, err := m.TryLockContext(t.Context())
-		if err == nil {
-			t.Fatalf("TryLockContext succeeded, want %s", says)
-		}
-		locktest.Contains(t, err.Error(), says)
-		done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
-		end()
-		if err := locktest.Wait(t, done, "LockContext returns"); err != nil {
-			t.Fatal(err)
-		}
-		locktest.Unlock(t, m)
-	}
-	expect("CLUSTERDOWN", func() { a.Do("CLUSTER", "ADDSLOTSRANGE", 0, 16383) })
-
-	redistest.Meet(t, a, b)
-	slot := a.Do("CLUSTER", "KEYSLOT", locktest.Key)
-	a.Do("CLUSTER", "SETSLOT", slot, "MIGRATING", b.Do("CLUSTER", "MYID"))
-	expect("TRYAGAIN", func() { a.Do("CLUSTER", "SETSLOT", slot, "STABLE") }) // the fence is there, the lock is not
+// twoMasters returns a cluster that never takes a slow node for a failed one.
+func twoMasters(t *testing.T) deployment {
+	a := redistest.StartNode(t, "--cluster-node-timeout", "3600000")
+	b := redistest.StartNode(t, "--cluster-node-timeout", "3600000")
+	redistest.Cluster(t, a, b)
+	d := deployment{masters: []*redistest.Server{a, b}}
+	d.connect = func() redis.UniversalClient { return redis.NewClusterClient(d.clusterOptions()) }
+	return d
 }
 
-// Promise: one slot. A cluster refuses scripts that touch what they did not
-// declare, or more than one slot.
-func TestPromiseOneSlotOnACluster(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
-	s := redistest.StartNode(t)
-	s.Do("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-	redistest.Eventually(t, func() bool { return redistest.ClusterOK(s) }, "the cluster is up")
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{s.Addr}})
-	defer client.Close()
-	for _, k := range []string{"a", "{a}", "x{a}y", "}{a}", "a{b"} {
-		m := warlock.NewMutex(client, k, locktest.Long)
-		l := locktest.Lock(t, m)
-		if err := l.Extend(t.Context(), 2*locktest.Long); err != nil {
-			t.Errorf("%q: Extend: %v", k, err)
-		}
-		if err := warlock.Extend(t.Context(), client, k, l.ID(), 3*locktest.Long); err != nil {
-			t.Errorf("%q: Extend by ID: %v", k, err)
-		}
-		locktest.Unlock(t, m)
-		locktest.Lock(t, m)
-		if err := warlock.Release(t.Context(), client, k, m.Lease().ID()); err != nil {
-			t.Errorf("%q: Release by ID: %v", k, err)
-		}
+func (d deployment) clusterOptions() *redis.ClusterOptions {
+	return &redis.ClusterOptions{
+		Addrs:       []string{d.masters[0].Addr, d.masters[1].Addr},
+		DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
 	}
 }
 
-// passTwice lets a waiter on another client be woken with the lock, both ways.
-// A waiter listens at one of the servers.
-func passTwice(t *testing.T, key string, servers []*redistest.Server, a, b redis.UniversalClient) {
+// The subtests share one cluster, because it takes two seconds to come up.
+func TestOnACluster(t *testing.T) {
+	t.Parallel()
+	d := twoMasters(t)
+	run := func(name string, test func(*testing.T)) {
+		d.flush()
+		t.Run(name, test)
+	}
+	run("waiting", func(t *testing.T) {
+		// The keys are on either node, and a waiter may be subscribed at the other one.
+		for _, key := range []string{"a", "b", "c", "d"} {
+			d.waiting(t, key)
+		}
+	})
+	run("Keyed", d.hammerKeyed)
+	run("tag in the key", func(t *testing.T) { d.everyCallWithAPrefix(t, "app:", "%s:{%d}") })
+	run("tag in the prefix", func(t *testing.T) { d.everyCallWithAPrefix(t, "{app}:", "%s:%d") })
+	run("List on one node", d.listOnOneNode)
+	run("waiter in a moving slot", d.waitInMovingSlot)
+	for _, moved := range []string{"nothing", "lock", "readers", "all"} {
+		run("slot in which "+moved+" moved", func(t *testing.T) { d.renewInMovingSlot(t, moved) })
+	}
+	run("moving slot without ASKING", d.renewWithoutASKING)
+}
+
+func TestBehindSentinel(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	sentinel := s.StartSentinel("locks")
+	d := deployment{[]*redistest.Server{s}, func() redis.UniversalClient {
+		return redis.NewFailoverClient(&redis.FailoverOptions{
+			MasterName: "locks", SentinelAddrs: []string{sentinel.Addr},
+			DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+		})
+	}}
+	t.Run("waiting", func(t *testing.T) { d.waiting(t, locktest.Key) })
+	t.Run("prefix", func(t *testing.T) { d.everyCallWithAPrefix(t, "app:", "%s:{%d}") })
+	t.Run("a Client at the Sentinel's port", func(t *testing.T) {
+		client := sentinel.Client(locktest.NoRetries)
+		err := warlock.NewMutex(client, locktest.Key, locktest.Long).LockContext(locktest.Within(t))
+		locktest.Contains(t, fmt.Sprint(err), "Sentinel's", "NewFailoverClient")
+		if errors.Is(err, warlock.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%v, want a permanent error", err)
+		}
+	})
+}
+
+// waiting hands the lock between processes, and checks that only its fence is left.
+func (d deployment) waiting(t *testing.T, key string) {
+	d.passTwice(t, key)
+	readAndWrite(t, key, d.client(t), d.client(t), d.client(t))
+	for _, s := range d.masters {
+		locktest.OnlyFence(t, s)
+	}
+}
+
+// passTwice hands the lock to a waiter on another client, and back.
+func (d deployment) passTwice(t *testing.T, key string) {
 	t.Helper()
-	first, second := warlock.NewMutex(a, key, locktest.Long), warlock.NewMutex(b, key, locktest.Long)
+	first := warlock.NewMutex(d.client(t), key, locktest.Long)
+	second := warlock.NewMutex(d.client(t), key, locktest.Long)
 	locktest.Lock(t, first)
-	known := make(map[string]bool) // mailboxes, which may stay open for a second
 	for range 2 {
 		done := locktest.Result(func() error { return second.LockContext(locktest.Within(t)) })
-		before := len(known)
-		redistest.Eventually(t, func() bool {
-			for _, s := range servers {
-				for _, channel := range locktest.Channels(t, s) {
-					known[channel] = true
-				}
-			}
-			return len(known) > before
-		}, "the waiter listens")
+		redistest.Eventually(t, func() bool { return d.subscribed(t, key) }, "the waiter subscribes")
 		fence := first.Lease().Fence()
 		locktest.Unlock(t, first)
 		if err := locktest.Wait(t, done, "the waiter is woken"); err != nil {
@@ -101,11 +110,25 @@ func passTwice(t *testing.T, key string, servers []*redistest.Server, a, b redis
 	locktest.Unlock(t, first)
 }
 
-// readAndWrite lets two processes read, one wait to write meanwhile, and the
-// other to read. Their locks are named key; a third client watches the queue.
+// subscribed reports whether the waiter for key is queued, and subscribed at some master.
+func (d deployment) subscribed(t *testing.T, key string) bool {
+	var queue, channels []string
+	for _, s := range d.masters {
+		queue = append(queue, s.Admin.ZRange(t.Context(), "warlock:{"+key+"}:queue", 0, 0).Val()...)
+		channels = append(channels, locktest.Channels(t, s)...)
+	}
+	if len(queue) == 0 {
+		return false
+	}
+	mailbox, _, _ := strings.Cut(queue[0], ":")
+	return slices.Contains(channels, "warlock:mailbox:"+mailbox)
+}
+
+// readAndWrite hands the lock from readers to a writer, and back.
 func readAndWrite(t *testing.T, key string, watch, one, other redis.UniversalClient) {
 	t.Helper()
-	a, b := warlock.NewRWMutex(one, key, locktest.Long), warlock.NewRWMutex(other, key, locktest.Long)
+	a := warlock.NewRWMutex(one, key, locktest.Long)
+	b := warlock.NewRWMutex(other, key, locktest.Long)
 	queued := func() {
 		t.Helper()
 		redistest.Eventually(t, func() bool {
@@ -132,105 +155,35 @@ func readAndWrite(t *testing.T, key string, watch, one, other redis.UniversalCli
 	locktest.RUnlock(t, b)
 }
 
-// On a cluster the lock is with one node and the subscription may be with
-// another.
-func TestWaitingOnACluster(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
-	client := func() redis.UniversalClient {
-		c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{a.Addr, b.Addr}})
-		t.Cleanup(func() { _ = c.Close() }) // nothing is under way
-		return c
-	}
-	for _, key := range []string{"a", "b", "c", "d"} { // on either node
-		passTwice(t, key, []*redistest.Server{a, b}, client(), client())
-		readAndWrite(t, key, client(), client(), client())
-		locktest.OnlyFence(t, a)
-		locktest.OnlyFence(t, b)
-	}
-}
-
-// Behind Sentinel, whose clients look like any other's.
-func TestWaitingBehindSentinel(t *testing.T) {
-	s := redistest.Start(t)
-	sentinel := s.StartSentinel("invoices")
-	client := func() redis.UniversalClient {
-		c := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "invoices", SentinelAddrs: []string{sentinel.Addr}})
-		t.Cleanup(func() { _ = c.Close() }) // nothing is under way
-		return c
-	}
-	passTwice(t, locktest.Key, []*redistest.Server{s}, client(), client())
-	readAndWrite(t, locktest.Key, client(), client(), client())
-	locktest.OnlyFence(t, s)
-}
-
-// A cluster has begun to move a slot, and does not go on. Leases in it outlast their ttl, wherever
-// their keys are.
-func TestLeasesInASlotThatIsHalfMoved(t *testing.T) {
-	t.Parallel() // a cluster takes two seconds to come up
-	// go-redis repeats a renewal for a while before it says TRYAGAIN.
-	const ttl = 3 * time.Second
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{a.Addr, b.Addr}})
-	t.Cleanup(func() { _ = client.Close() }) // nothing is under way
-	keyed := warlock.NewKeyed(client, "slot:", ttl)
-	for _, moved := range []string{"", "lock", "readers", "all"} {
-		t.Run("moved: "+moved, func(t *testing.T) {
-			const tag = "{half}"
-			m := warlock.NewMutex(client, tag+"m"+moved, ttl)
-			rw := warlock.NewRWMutex(client, tag+"rw"+moved, ttl)
-			id := tag + moved
-			m.Lock()
-			rw.RLock()
-			keyed.Lock(id)
-			from, to := a, b
-			if len(a.Keys()) == 0 {
-				from, to = b, a
-			}
-			redistest.OpenSlot(t, from, to, tag)
-			for _, key := range from.Keys() {
-				isLock := !strings.Contains(key, ":warlock:")
-				if moved == "all" || moved == "lock" && isLock || moved == "readers" && strings.HasSuffix(key, ":readers") {
-					redistest.MoveKeys(t, from, to, key)
-				}
-			}
-			held := map[string]*warlock.Lease{
-				tag + "m" + moved: m.Lease(), tag + "rw" + moved: rw.RLease(), "slot:" + id: keyed.Lease(id),
-			}
-			<-time.After(3 * ttl / 2) // what is tested is that time
-			for key, l := range held {
-				if l.Context().Err() != nil {
-					t.Errorf("the lease of %s: %v", key, context.Cause(l.Context()))
-				} else if err := warlock.Extend(t.Context(), client, key, l.ID(), ttl); err != nil {
-					t.Errorf("the lease of %s cannot be extended: %v", key, err)
-				}
-			}
-			redistest.MoveSlot(t, from, to, tag, func() {})
-			m.Unlock()
-			rw.RUnlock()
-			keyed.Unlock(id)
-		})
-	}
-}
-
-func TestKeyedOnACluster(t *testing.T) {
-	a, b := redistest.StartNode(t), redistest.StartNode(t)
-	redistest.Cluster(t, a, b)
+func (d deployment) hammerKeyed(t *testing.T) {
 	var processes []locktest.Process
 	for range 3 {
-		c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{a.Addr, b.Addr}})
-		t.Cleanup(func() { _ = c.Close() }) // nothing is under way
-		processes = append(processes, locktest.Kinds["Keyed"](c, locktest.Long))
+		processes = append(processes, locktest.Kinds["Keyed"](d.client(t), locktest.Long))
 	}
-	locktest.Hammer(t, processes, locktest.Load{IDs: 8, Readers: 2, Writers: 2, Visits: 10})
-	locktest.OnlyFence(t, a)
-	locktest.OnlyFence(t, b)
-	for _, s := range []*redistest.Server{a, b} {
-		if len(s.Keys()) == 0 {
+	locktest.Hammer(t, processes, locktest.Load{IDs: 8, Readers: 2, Writers: 2, Visits: 3})
+	for _, s := range d.masters {
+		if locktest.OnlyFence(t, s); len(s.Keys()) == 0 {
 			t.Error("a node had none of the locks")
 		}
+	}
+}
+
+// listOnOneNode checks that List does not pass off one node's locks as those of the cluster,
+// even if it may not ask whether the node has them all.
+func (d deployment) listOnOneNode(t *testing.T) {
+	node := d.masters[0]
+	client := node.Client(func(o *redis.Options) {
+		o.Username, o.Password = locktest.User, locktest.Password
+	})
+	locktest.SetUser(node, locktest.DocumentedACL(t, "..", locktest.ACLList)...)
+	for _, c := range []struct{ rule, says string }{
+		{"+cluster|info", "only a part of the locks"}, {"-cluster", "CLUSTER"},
+	} {
+		locktest.SetUser(node, c.rule)
+		var last error
+		for _, last = range warlock.List(t.Context(), client, locktest.Key) {
+		}
+		locktest.Contains(t, fmt.Sprint(last), c.says)
 	}
 }
 

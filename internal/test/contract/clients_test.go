@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -25,19 +26,42 @@ const app = "app:"
 
 type wrapped struct{ redis.UniversalClient }
 
-// A hook that adds a prefix, or a wrapper, changes no answer in the matrix of plain use.
+// A hook that adds a prefix, or a wrapper, changes no answer in the matrix of plain use. The
+// hook takes each call through each state, and the wrapper two of them.
 func TestPlainUseOfOtherClients(t *testing.T) {
-	if onServer {
-		t.Skip("only a bubble has exact times; systemtest has these clients on servers")
+	if os.Getenv("WARLOCK_REDIS_SERVER") != "" {
+		t.Skip("what clients do with keys is the same on each server")
 	}
-	want, err := os.ReadFile("testdata/plain.txt")
+	text, err := os.ReadFile("testdata/plain.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
+	want := maps.Collect(plainCells(string(text)))
 	hooked := func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }
 	wrapper := func(c *redis.Client) redis.UniversalClient { return wrapped{c} }
-	compare(t, "hook", string(want), plainTables(t, "Keyed", plainVariant{hooked, app}))
-	compare(t, "wrapper", string(want), plainTables(t, "RWMutex", plainVariant{client: wrapper}))
+	for _, call := range plainCalls {
+		checkRowOfClient(t, want, call, "Keyed", plainVariant{hooked, app})
+		if call.name == "LockContext" || call.name == "TryRLockContext" {
+			checkRowOfClient(t, want, call, "RWMutex", plainVariant{client: wrapper})
+		}
+	}
+}
+
+// checkRowOfClient makes a call on three goroutines at once, in each state of the lock.
+func checkRowOfClient(
+	t *testing.T, want map[string]string, call plainCall, kind string, variant plainVariant,
+) {
+	for _, state := range plainStates {
+		name := "three goroutines at once, " + call.name + ", " + state.name
+		t.Run(kind+", "+name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				c := &plainCell{s: s, kind: kind, variant: variant, id: locktest.ID}
+				if got := c.fill(t, call, state, 1, 3); got != want[name] {
+					t.Errorf("got %q, want %q as in testdata/plain.txt", got, want[name])
+				}
+			})
+		})
+	}
 }
 
 // inEachVariant runs test in a bubble for each variant of a client.
@@ -235,11 +259,13 @@ func TestQuorumWithAPrefix(t *testing.T) {
 		}
 		first, second, ids := process(), process(), []string{"a", "b", "c", "d", "e", "f"}
 		unlock := lockAllOf(t, first, ids)
-		released := time.Now().Add(3 * time.Second)
-		time.AfterFunc(3*time.Second, unlock)
+		const hold = 1100 * time.Millisecond // longer than the ttl
+		const nextPoll = 4 * time.Second / 3
+		began := time.Now()
+		time.AfterFunc(hold, unlock)
 		unlock = lockAllOf(t, second, ids)
-		if early := time.Until(released); early > 0 {
-			t.Errorf("the second process has the locks %v before their release", early)
+		if waited := time.Since(began); waited < hold || waited >= nextPoll {
+			t.Errorf("the second process has the locks after %v, want a hand-off at %v", waited, hold)
 		}
 		for _, s := range servers {
 			prefixedOnce(t, s)

@@ -2,7 +2,10 @@ package contract_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -10,30 +13,200 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// halfFrozen returns a client of a cluster of two masters. The one with the lower half of the
-// slots, which has the key "b", does not answer. The other has the key "a".
-func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
-	frozen := new(redistest.Line)
-	frozen.Break(func(int) redistest.Fault { return redistest.Lost })
-	client := redis.NewClusterClient(&redis.ClusterOptions{
-		ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+// These tests use a real cluster of one node, or a ClusterClient that is told its servers.
+// systemtest has the clusters whose nodes talk to each other.
+
+var clusterNodeArgs = []string{"--cluster-enabled", "yes"}
+
+// serveAllSlots makes a server with clusterNodeArgs a cluster of one node.
+func serveAllSlots(s *redistest.Server) {
+	s.AddSlots(0, 0)
+	time.Sleep(3 * time.Second) // a new master refuses writes for 2 s
+	s.AddSlots(1, 16383)
+}
+
+// clusterClientOf returns a ClusterClient whose connections all lead to s.
+func clusterClientOf(
+	t *testing.T, s *redistest.Server, change ...func(*redis.ClusterOptions),
+) *redis.ClusterClient {
+	opts := &redis.ClusterOptions{Addrs: []string{s.Addr}, Dialer: s.Dial, PoolSize: 1000}
+	for _, c := range change {
+		c(opts)
+	}
+	client := redis.NewClusterClient(opts)
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// splitClient returns a client of two masters, both of which are s. It reaches the one with the
+// lower half of the slots, and so the key "b", over lower. The other has the key "a".
+func splitClient(t *testing.T, s *redistest.Server, lower *redistest.Line) *redis.ClusterClient {
+	return clusterClientOf(t, s, func(o *redis.ClusterOptions) {
+		o.ClusterSlots = func(context.Context) ([]redis.ClusterSlot, error) {
 			return []redis.ClusterSlot{
 				{Start: 0, End: 8191, Nodes: []redis.ClusterNode{{Addr: "frozen"}}},
 				{Start: 8192, End: 16383, Nodes: []redis.ClusterNode{{Addr: "sound"}}},
 			}, nil
-		},
-		NewClient: func(o *redis.Options) *redis.Client {
+		}
+		o.NewClient = func(o *redis.Options) *redis.Client {
 			if o.Addr == "frozen" {
-				return frozen.Client(s)
+				return lower.Client(s)
 			}
 			return s.Client()
-		},
+		}
 	})
-	t.Cleanup(func() { _ = client.Close() })
-	return client
+}
+
+// halfFrozen returns a splitClient whose master of the key "b" does not answer.
+func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
+	frozen := new(redistest.Line)
+	frozen.Break(func(int) redistest.Fault { return redistest.Lost })
+	return splitClient(t, s, frozen)
+}
+
+// A waiter retries while its slot is not served.
+func TestClusterDownIsWaitedOut(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.Long)
+		_, err := m.TryLockContext(t.Context())
+		locktest.Contains(t, fmt.Sprint(err), "CLUSTERDOWN")
+		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		time.Sleep(time.Second)
+		serveAllSlots(s)
+		if err := locktest.WaitBy(t, backoff.Last, done, "LockContext returns"); err != nil {
+			t.Fatal(err)
+		}
+		locktest.Unlock(t, m)
+	}, clusterNodeArgs...)
+}
+
+// A cluster refuses a script that touches more than one slot.
+func TestPromiseOneSlotOnACluster(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		serveAllSlots(s)
+		ctx, client := t.Context(), clusterClientOf(t, s)
+		for _, key := range []string{"a", "{a}", "x{a}y", "}{a}", "a{b"} {
+			m := warlock.NewMutex(client, key, locktest.Long)
+			lease := locktest.Lock(t, m)
+			err := errors.Join(
+				lease.Extend(ctx, 2*locktest.Long),
+				warlock.Extend(ctx, client, key, lease.ID(), 3*locktest.Long),
+				m.UnlockContext(ctx),
+				warlock.Release(ctx, client, key, locktest.Lock(t, m).ID()),
+			)
+			if err != nil {
+				t.Errorf("%q: %v", key, err)
+			}
+		}
+	}, clusterNodeArgs...)
+}
+
+// taggedIDs returns n ids in the slot of tag.
+func taggedIDs(tag string, n int) (ids []string) {
+	for i := range n {
+		ids = append(ids, fmt.Sprintf("{%s}%d", tag, i))
+	}
+	return ids
+}
+
+// callAtOnce calls f with each id concurrently, so that the requests are batched. All calls
+// must succeed, in no time.
+func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) error) {
+	t.Helper()
+	var results []<-chan error
+	for _, id := range ids {
+		results = append(results, locktest.Result(func() error { return f(t.Context(), id) }))
+	}
+	for i, result := range results {
+		if err := locktest.Wait(t, result, "the call for "+ids[i]+" returns"); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// What cannot work on a cluster with a prefix fails at once, says why, and locks nothing.
+func TestRefusalsOnAClusterWithAPrefix(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		serveAllSlots(s)
+		replicas := warlock.WithReplicas(1)
+		for _, name := range []string{"hook", "hook that restores the keys", "hook without pipelines"} {
+			client := redistest.Variants[name](clusterClientOf(t, s), app)
+			for kind, process := range locktest.Kinds {
+				untagged, _ := process(client, locktest.Long).Lock("42")
+				durable, _ := process(client, locktest.Long, replicas).Lock("{42}")
+				for says, f := range map[string]locktest.Face{
+					"hash tag": untagged, "WithReplicas": durable,
+				} {
+					done := locktest.Result(func() error { return f.LockContext(t.Context()) })
+					err := locktest.Wait(t, done, "LockContext returns")
+					if !strings.Contains(fmt.Sprint(err), says) || errors.Is(err, warlock.ErrUnavailable) {
+						t.Errorf("%s, %s: %v, want a permanent error with %q", name, kind, err, says)
+					}
+				}
+			}
+			k := warlock.NewKeyed(client, "k:", locktest.Long, replicas)
+			_, err := k.LockAll(t.Context(), taggedIDs("a", 20)...)
+			locktest.Contains(t, fmt.Sprint(err), "WithReplicas")
+		}
+		if keys := s.Keys(); len(keys) > 0 {
+			t.Errorf("the server has %q", keys)
+		}
+	}, clusterNodeArgs...)
+}
+
+// WithReplicas works with a hook on a Client, and with one on the nodes of a ClusterClient.
+func TestReplicasWithAPrefix(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		serveAllSlots(s)
+		s.Line.SetReplicas(1)
+		cluster := clusterClientOf(t, s)
+		cluster.OnNewNode(func(node *redis.Client) { redistest.Prefixed(node, app) })
+		ids := slices.Concat(taggedIDs("a", 10), taggedIDs("b", 10))
+		for _, client := range []redis.UniversalClient{redistest.Prefixed(s.Client(), app), cluster} {
+			k := warlock.NewKeyed(client, "k:", time.Second, warlock.WithReplicas(1))
+			callAtOnce(t, ids, k.LockContext)
+			time.Sleep(2 * time.Second)
+			for _, id := range ids {
+				if got := s.Get(app + "k:" + id); got != k.Lease(id).ID() {
+					t.Errorf("the key of %s holds %q", id, got)
+				}
+			}
+			callAtOnce(t, ids, k.UnlockContext)
+		}
+	}, clusterNodeArgs...)
+}
+
+// While one master is frozen, with renewals in flight, the locks of the other are taken,
+// renewed and released without delay.
+func TestFrozenMasterDelaysNoOther(t *testing.T) {
+	for _, name := range []string{"hook", "wrapped client with a hook"} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				const ttl = 3 * time.Second
+				lower, sound, frozen := new(redistest.Line), taggedIDs("a", 60), taggedIDs("b", 60)
+				k := warlock.NewKeyed(redistest.Variants[name](splitClient(t, s, lower), app), "k:", ttl)
+				callAtOnce(t, slices.Concat(frozen, sound[:20]), k.LockContext)
+				lower.Freeze()
+				time.Sleep(ttl / 2)
+				callAtOnce(t, sound[20:], k.LockContext)
+				time.Sleep(ttl / 3)
+				s.Settle()
+				for _, id := range sound {
+					if left := s.TTL(app + "k:" + id); left < ttl*2/3 {
+						t.Fatalf("%s has %v left: its renewal is late", id, left)
+					}
+				}
+				callAtOnce(t, sound, k.UnlockContext)
+				lower.Thaw()
+				callAtOnce(t, frozen, k.UnlockContext)
+			})
+		})
+	}
 }
 
 // One master of a cluster does not answer, and many waits for its locks have ended. A wait for

@@ -1,0 +1,245 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests change the permissions of a user while its locks are in use.
+
+// aclOutage is how long a command stays denied: longer than the 3 s for which warlock
+// retries after an error that it does not know.
+const aclOutage = 4 * time.Second
+
+// allowedUser returns a new client of a user that may do everything, on an empty server.
+func allowedUser(s *redistest.Server) *redis.Client {
+	s.Do("FLUSHALL")
+	locktest.SetUser(s, "on", ">"+locktest.Password, "~*", "&*", "+@all")
+	return s.Client(asACLUser)
+}
+
+func noWork(context.Context) error { return nil }
+
+// Commands that a client has run are denied. Its calls wait until they are allowed again.
+func TestCommandThatWasAllowedOnce(t *testing.T) {
+	t.Parallel()
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		for _, rule := range []string{
+			"@all", "@scripting", "@write", "@read", "@keyspace", "@sortedset", "@hash", "@string",
+			"@fast", "@slow", "set", "time", "zcard", "unlink", "hset", "zadd", "get",
+		} {
+			for _, use := range []string{"writes", "reads", "waits"} {
+				client := allowedUser(s)
+				if err := <-startACLUse(t, s, client, use); err != nil {
+					t.Fatal(err)
+				}
+				locktest.SetUser(s, "-"+rule)
+				done := startACLUse(t, s, client, use)
+				time.Sleep(2 * aclForeignHold)
+				if rule == "set" { // one long outage suffices
+					time.Sleep(aclOutage)
+				}
+				locktest.SetUser(s, "+@all")
+				what := use + " without " + rule
+				if err := locktest.WaitBy(t, backoff.Last, done, what); err != nil {
+					t.Errorf("%s: %v", what, err)
+				}
+				_ = client.Close()
+			}
+		}
+	})
+}
+
+const aclForeignHold = 10 * time.Millisecond
+
+// startACLUse locks and unlocks. "waits" finds the lock held by another program.
+func startACLUse(t *testing.T, s *redistest.Server, client *redis.Client, use string) <-chan error {
+	do := warlock.NewMutex(client, locktest.Key, locktest.Long).Do
+	switch use {
+	case "reads":
+		do = warlock.NewRWMutex(client, locktest.Key, locktest.Long).RDo
+	case "waits":
+		s.Do("SET", locktest.Key, "another program", "PX", aclForeignHold.Milliseconds())
+	}
+	return locktest.Result(func() error { return do(t.Context(), noWork) })
+}
+
+// A user loses commands around an unlock. The release is retried until they are back. The call
+// waits for that if the client has run the command before, and otherwise returns the denial.
+func TestDeniedReleaseIsRetried(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		for _, c := range []struct {
+			rule    string
+			earlier int    // unlocks
+			names   string // in the error; "": the call waits
+		}{
+			{"-del", 1, ""}, {"-@write", 1, ""}, {"-@keyspace", 1, ""},
+			{"-@sortedset", 1, "ZRANGE"}, {"-del", 0, "DEL"},
+		} {
+			m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.Long)
+			for range c.earlier {
+				locktest.LockOnce(t, m)
+			}
+			locktest.Lock(t, m)
+			locktest.SetUser(s, c.rule)
+			done := locktest.Result(func() error { return m.UnlockContext(t.Context()) })
+			if c.names != "" {
+				err := locktest.Wait(t, done, "the unlock returns")
+				locktest.Contains(t, fmt.Sprint(err), "allow the user "+c.names)
+			}
+			time.Sleep(aclOutage)
+			locktest.SetUser(s, "+@all")
+			time.Sleep(backoff.Last)
+			if s.Settle(); s.Get(locktest.Key) != "" {
+				t.Fatalf("%v: the lock is not released", c)
+			}
+			if c.names == "" {
+				if err := locktest.Wait(t, done, "the unlock returns"); err != nil {
+					t.Fatalf("%v: %v", c, err)
+				}
+			}
+			if ok, err := m.TryDo(t.Context(), noWork); !ok || err != nil {
+				t.Fatalf("%v: TryDo: %v, %v, want the lock", c, ok, err)
+			}
+		}
+	})
+}
+
+// The first release of a client is denied. That is no permanent error for the calls behind it,
+// because the lock becomes free either way.
+func TestCallBehindADeniedRelease(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.Long)
+		locktest.Lock(t, m)
+		locktest.SetUser(s, "-del")
+		if err := m.UnlockContext(t.Context()); err == nil {
+			t.Fatal("the denied unlock succeeded")
+		}
+		_, err := m.TryLockContext(t.Context())
+		if !errors.Is(err, warlock.ErrUnavailable) {
+			t.Fatalf("TryLockContext: %v, want ErrUnavailable", err)
+		}
+		locktest.Contains(t, err.Error(), "allow the user DEL")
+		locktest.SetUser(s, "+del")
+		done := locktest.Result(func() error { return m.Do(t.Context(), noWork) })
+		if err := locktest.WaitBy(t, backoff.Last, done, "the next call has the lock"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The servers of a quorum deny a client DEL, whether or not they have run it for the client.
+func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		servers := prepareACLQuorum(t, s)
+		for earlierUnlocks := range 2 {
+			var clients []redis.UniversalClient
+			for _, s := range servers {
+				locktest.SetUser(s, "on", ">"+locktest.Password, "~*", "&*", "+@all")
+				clients = append(clients, s.Client(asACLUser))
+			}
+			m := warlock.NewQuorumMutex(clients, locktest.Key, locktest.Long)
+			for range earlierUnlocks {
+				locktest.LockOnce(t, m)
+				s.Settle()
+			}
+			locktest.Lock(t, m)
+			s.Settle()
+			unlockWithoutDEL(t, m, servers)
+		}
+	})
+}
+
+// unlockWithoutDEL denies DEL on all servers for a second, and unlocks meanwhile.
+func unlockWithoutDEL(t *testing.T, m *warlock.Mutex, servers []*redistest.Server) {
+	holding := func() (n int64) {
+		for _, s := range servers {
+			s.Settle()
+			n += s.Do("EXISTS", locktest.Key).(int64)
+		}
+		return n
+	}
+	granted := holding() // a majority: a server that answers last may be skipped
+	for _, s := range servers {
+		locktest.SetUser(s, "-del")
+	}
+	done := locktest.Result(func() error { return m.UnlockContext(t.Context()) })
+	time.Sleep(time.Second)
+	if n := holding(); n != granted || n < 2 {
+		t.Fatalf("%d servers have granted the lock, and %d still have it", granted, n)
+	}
+	for _, s := range servers {
+		locktest.SetUser(s, "+del")
+	}
+	time.Sleep(2 * time.Second) // the pauses double, so none is twice as long as the denial
+	if n := holding(); n > 0 {
+		t.Errorf("%d servers still have the lock", n)
+	}
+	_ = locktest.Wait(t, done, "the unlock returns") // it may have failed
+}
+
+// A waiter loses a command that its earlier attempts have run. It warns, and keeps waiting.
+func TestDeniedWaiterKeepsWaiting(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		const retryEvery = 4 * time.Second
+		for _, command := range []string{"PEXPIRE", "ZSCORE"} {
+			log := new(redistest.Log)
+			m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.Long,
+				warlock.WithLogger(log.Logger()))
+			holder := locktest.NewMutex(s, locktest.Long)
+			locktest.Lock(t, holder)
+			done := locktest.Result(func() error { return m.Do(t.Context(), noWork) })
+			time.Sleep(retryEvery)
+			s.Settle()
+			locktest.SetUser(s, "-"+command)
+			s.Do("PEXPIRE", locktest.WaiterNotes, locktest.Long.Milliseconds()/2) // needs renewing
+			warned := func() bool { return log.Count("allow the user "+command) > 0 }
+			redistest.After(t, retryEvery, warned, "the waiter warns of %s", command)
+			time.Sleep(aclOutage)
+			locktest.SetUser(s, "+@all")
+			locktest.Unlock(t, holder)
+			if err := locktest.Wait(t, done, "the waiter has the lock"); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// An option of the client that needs a denied command is named at once.
+func TestDeniedOptionsAreNamed(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		locktest.SetUser(s, "on", ">"+locktest.Password, "~*", "&*", "+@all")
+		locktest.SetUser(s, "-select", "-client", "-cluster")
+		lookup := "CLUSTER SHARDS"
+		if isRedis6(s) { // its denials name no subcommand
+			lookup = "CLUSTER"
+		}
+		for says, client := range map[string]redis.UniversalClient{
+			"allow the user SELECT, or give the client no DB": s.Client(asACLUser,
+				func(o *redis.Options) { o.Protocol, o.DB = 2, 1 }),
+			"allow the user CLIENT SETNAME, or": s.Client(asACLUser,
+				func(o *redis.Options) { o.Protocol, o.ClientName = 2, "billing" }),
+			"allow the user " + lookup: clusterClientOf(t, s, func(o *redis.ClusterOptions) {
+				o.Username, o.Password = locktest.User, locktest.Password
+				o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1
+			}),
+		} {
+			m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+			err := locktest.Wait(t, done, says)
+			if locktest.Contains(t, fmt.Sprint(err), says); errors.Is(err, warlock.ErrUnavailable) {
+				t.Errorf("%v is ErrUnavailable", err)
+			}
+		}
+	})
+}

@@ -1,0 +1,381 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+)
+
+// In each aclScenario the user's lock meets a rival that may use all commands. A scenario
+// ends at the user's first error.
+type aclScenario struct {
+	name string
+	run  func(*aclCase)
+}
+
+// An aclLock is a lock of any kind.
+type aclLock struct {
+	lock, unlock func(context.Context) error
+	try          func(context.Context) (bool, error) // nil for LockAll
+}
+
+// An aclSite has what all kinds of locks are made of. There are several clients only for a quorum.
+type aclSite struct {
+	clients []redis.UniversalClient
+	key     string
+	ttl     time.Duration
+}
+
+func (s aclSite) keyed(opts []warlock.Option) (k *warlock.Keyed, id string) {
+	id = strings.TrimPrefix(s.key, locktest.Prefix)
+	if len(s.clients) > 1 {
+		return warlock.NewQuorumKeyed(s.clients, locktest.Prefix, s.ttl, opts...), id
+	}
+	return warlock.NewKeyed(s.clients[0], locktest.Prefix, s.ttl, opts...), id
+}
+
+type aclKind func(aclSite, ...warlock.Option) aclLock
+
+func aclLockOf(f locktest.Face) aclLock {
+	return aclLock{f.LockContext, f.UnlockContext, f.TryLockContext}
+}
+
+func aclMutex(s aclSite, opts ...warlock.Option) aclLock {
+	if len(s.clients) > 1 {
+		return aclLockOf(locktest.WritesOf(warlock.NewQuorumMutex(s.clients, s.key, s.ttl, opts...)))
+	}
+	return aclLockOf(locktest.WritesOf(warlock.NewMutex(s.clients[0], s.key, s.ttl, opts...)))
+}
+
+func aclWriter(s aclSite, opts ...warlock.Option) aclLock {
+	return aclLockOf(locktest.WritesOfID(s.keyed(opts)))
+}
+
+func aclReader(s aclSite, opts ...warlock.Option) aclLock {
+	return aclLockOf(locktest.ReadsOfID(s.keyed(opts)))
+}
+
+func aclSemaphore(limit int) aclKind {
+	return func(s aclSite, opts ...warlock.Option) aclLock {
+		sem := warlock.NewSemaphore(s.clients[0], s.key, limit, s.ttl, opts...)
+		return aclLock{sem.Acquire, sem.ReleaseContext, sem.TryAcquireContext}
+	}
+}
+
+// aclLockAll locks enough ids beside that of the key for their requests to be batched.
+func aclLockAll(s aclSite, opts ...warlock.Option) aclLock {
+	k, id := s.keyed(opts)
+	ids := []string{id}
+	for n := range 7 {
+		ids = append(ids, fmt.Sprint(id, n))
+	}
+	var unlockAll func()
+	lock := func(ctx context.Context) (err error) {
+		unlockAll, err = k.LockAll(ctx, ids...)
+		return err
+	}
+	return aclLock{lock, func(context.Context) error { unlockAll(); return nil }, nil}
+}
+
+func aclWith(kind aclKind, more warlock.Option) aclKind {
+	return func(s aclSite, opts ...warlock.Option) aclLock { return kind(s, append(opts, more)...) }
+}
+
+// An aclPair is the kind of the user's lock and that of a rival which it excludes.
+type aclPair struct {
+	name        string
+	user, rival aclKind
+	only        []string // the scenarios that set it apart from other pairs; nil: all
+}
+
+var (
+	aclRetention = warlock.WithRetention(locktest.Long)
+	aclRetaining = aclWith(aclMutex, aclRetention)
+	aclMinHold   = warlock.WithMinHold(20 * time.Millisecond)
+	aclReplicas  = warlock.WithReplicas(1)
+)
+
+var aclPairs = []aclPair{
+	{"Mutex", aclMutex, aclMutex, nil},
+	{"reader", aclReader, aclMutex, nil},
+	{"LockAll", aclLockAll, aclMutex, []string{"renews", "locks", "waits", "gives up"}},
+	{"Semaphore", aclSemaphore(1), aclSemaphore(1), nil},
+	{"writer", aclWriter, aclReader, []string{"hands off", "is refused", "waits"}},
+	{"WithRetention", aclRetaining, aclRetaining, []string{"locks", "is refused", "waits"}},
+	{"among retained", aclWriter, aclWith(aclReader, aclRetention), []string{"is refused"}},
+	{"WithMinHold", aclWith(aclMutex, aclMinHold), aclMutex, []string{"hands off", "locks"}},
+	{"reader WithMinHold", aclWith(aclReader, aclMinHold), aclMutex, []string{"locks"}},
+	{"WithReplicas", aclWith(aclMutex, aclReplicas), aclMutex, []string{"renews", "waits"}},
+	{"LockAll WithReplicas", aclWith(aclLockAll, aclReplicas), aclMutex, []string{"locks"}},
+}
+
+// aclAllPairs returns aclPairs, each with all scenarios.
+func aclAllPairs() (pairs []aclPair) {
+	for _, p := range aclPairs {
+		pairs = append(pairs, aclPair{p.name, p.user, p.rival, nil})
+	}
+	return pairs
+}
+
+// aclScenariosOf returns the scenarios of pairs. Renewals come first: they let time pass, in
+// which the denied releases of other scenarios would be retried.
+func aclScenariosOf(pairs ...aclPair) (all []aclScenario) {
+	for _, s := range []struct {
+		name string
+		run  func(aclPair, *aclCase)
+	}{
+		{"renews", aclPair.renews}, {"is refused", aclPair.refused}, {"hands off", aclPair.handsOff},
+		{"locks", aclPair.locksAndUnlocks}, {"waits", aclPair.waits}, {"gives up", aclPair.givesUp},
+	} {
+		for _, p := range pairs {
+			if p.only == nil || slices.Contains(p.only, s.name) {
+				all = append(all, aclScenario{p.name + " " + s.name, func(c *aclCase) { s.run(p, c) }})
+			}
+		}
+	}
+	return all
+}
+
+var aclByKey = []aclScenario{
+	{"Inspect", (*aclCase).inspects},
+	{"List", (*aclCase).lists},
+	{"Extend and Release", (*aclCase).extendsAndReleases},
+}
+
+var aclOthers = []aclScenario{
+	{"reader joins", func(c *aclCase) { c.joins(aclReader) }},
+	{"Semaphore joins", func(c *aclCase) { c.joins(aclSemaphore(2)) }},
+	{"Mutex waits ahead of another", (*aclCase).waitsAhead},
+	{"Lease.Extend", (*aclCase).extendsLease},
+}
+
+// aclShort is the ttl of the scenarios in which time passes. All others have a long one, so
+// that none passes because a key has expired.
+const aclShort = 90 * time.Millisecond
+
+// newLock returns a lock of the user.
+func (c *aclCase) newLock(kind aclKind, ttl time.Duration) aclLock {
+	return kind(aclSite{c.clients, c.key, ttl}, warlock.WithLogger(c.log.Logger()))
+}
+
+// newRival returns an administrator's lock.
+func (c *aclCase) newRival(kind aclKind) aclLock {
+	return kind(aclSite{c.admins, c.key, locktest.Long})
+}
+
+// heldByRival returns a rival that holds the lock.
+func (c *aclCase) heldByRival(kind aclKind) aclLock {
+	rival := c.newRival(kind)
+	c.must(rival.lock(c.ctx))
+	c.servers[0].Settle()
+	return rival
+}
+
+// queue starts a wait for l, and returns once that blocks or has ended.
+func (c *aclCase) queue(ctx context.Context, l aclLock) <-chan error {
+	done := locktest.Result(func() error { return l.lock(ctx) })
+	c.servers[0].Settle()
+	return done
+}
+
+// checkStillWaits fails the test if a waiter was granted a lock that is held. It returns false
+// if the waiter has failed.
+func (c *aclCase) checkStillWaits(done <-chan error) bool {
+	if len(done) > 0 && !c.failed(<-done) {
+		c.fatalf("two holders")
+	}
+	return !c.reported
+}
+
+// awaitRival waits for a rival to get a lock that should be free.
+func (c *aclCase) awaitRival(rival <-chan error) {
+	if strings.Contains(c.name, "WithMinHold") {
+		time.Sleep(21 * time.Millisecond) // a key expires 1 ms after its time
+	}
+	c.await("the rival has the lock, or the log says why not", func() bool {
+		return len(rival) > 0 || c.log.Count("failed")+c.log.Count("could not") > 0
+	})
+	if len(rival) > 0 {
+		c.must(<-rival)
+	}
+}
+
+func (p aclPair) refused(c *aclCase) {
+	l := c.newLock(p.user, locktest.Long)
+	if l.try == nil {
+		return
+	}
+	c.heldByRival(p.rival)
+	if ok, err := l.try(c.ctx); !c.failed(err) && ok {
+		c.fatalf("two holders")
+	}
+}
+
+func (p aclPair) locksAndUnlocks(c *aclCase) {
+	l, rival := c.newLock(p.user, locktest.Long), c.newRival(p.rival)
+	if c.failed(l.lock(c.ctx)) {
+		c.awaitCleanup(func(s warlock.Status) bool { return len(s.Holders) == 0 })
+		return
+	}
+	c.servers[0].Settle()
+	ok, err := rival.try(c.ctx)
+	if c.must(err); ok {
+		c.fatalf("two holders")
+	}
+	if !c.failed(l.unlock(c.ctx)) {
+		c.awaitRival(locktest.Result(func() error { return rival.lock(c.ctx) }))
+	}
+}
+
+func (p aclPair) handsOff(c *aclCase) {
+	l := c.newLock(p.user, locktest.Long)
+	if c.failed(l.lock(c.ctx)) {
+		return
+	}
+	c.servers[0].Settle()
+	rival := c.queue(c.ctx, c.newRival(p.rival))
+	if len(rival) > 0 {
+		c.fatalf("the rival did not wait: %v", <-rival)
+	}
+	if !c.failed(l.unlock(c.ctx)) {
+		c.awaitRival(rival)
+	}
+}
+
+func (p aclPair) waits(c *aclCase) {
+	l, rival := c.newLock(p.user, locktest.Long), c.heldByRival(p.rival)
+	done := c.queue(c.ctx, l)
+	if !c.checkStillWaits(done) {
+		return
+	}
+	c.must(rival.unlock(c.ctx))
+	c.await("the waiter returns", func() bool { return len(done) > 0 })
+	if !c.failed(<-done) {
+		c.failed(l.unlock(c.ctx))
+	}
+}
+
+func (p aclPair) givesUp(c *aclCase) {
+	c.heldByRival(p.rival)
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	done := c.queue(ctx, c.newLock(p.user, locktest.Long))
+	cancel()
+	if err := <-done; !errors.Is(err, context.Canceled) && !c.failed(err) {
+		c.fatalf("two holders")
+	}
+	c.awaitCleanup(func(s warlock.Status) bool { return len(s.Waiting) == 0 })
+}
+
+// awaitCleanup waits until a call that did not get the lock has left nothing behind. Otherwise
+// rivals would find the lock busy although nobody holds it.
+func (c *aclCase) awaitCleanup(clean func(warlock.Status) bool) {
+	c.await("the call has left nothing in Redis, or the log says why", func() bool {
+		return c.log.Count("could not") > 0 || c.everywhere(clean)
+	})
+}
+
+// renews holds the lock for longer than its ttl. A lease that is lost must name the command.
+func (p aclPair) renews(c *aclCase) {
+	l := c.newLock(p.user, aclShort)
+	if c.failed(l.lock(c.ctx)) {
+		return
+	}
+	time.Sleep(aclShort + aclShort/6)
+	c.servers[0].Settle()
+	held := c.everywhere(func(s warlock.Status) bool { return len(s.Holders) > 0 })
+	lost := c.log.Count("lease was lost") > 0
+	if !held && !lost {
+		c.fatalf("the lock is free, and no loss is logged")
+	}
+	switch err := l.unlock(c.ctx); {
+	case !lost:
+		c.failed(err)
+	case errors.Is(err, warlock.ErrLeaseLost):
+		c.checkNames(err.Error())
+	case l.try != nil: // the unlock of LockAll only logs
+		c.fatalf("unlock after the lease ran out: %v", err)
+	}
+}
+
+// joins shares the lock with a rival of the same kind.
+func (c *aclCase) joins(kind aclKind) {
+	c.heldByRival(kind)
+	l := c.newLock(kind, locktest.Long)
+	ok, err := l.try(c.ctx)
+	if c.failed(err) {
+		return
+	}
+	if !ok {
+		c.fatalf("the lock is reported as busy")
+	}
+	c.failed(l.unlock(c.ctx))
+}
+
+// waitsAhead has a waiter retry while another stands behind it in the queue.
+func (c *aclCase) waitsAhead() {
+	c.heldByRival(aclMutex)
+	done := c.queue(c.ctx, c.newLock(aclMutex, aclShort))
+	if !c.checkStillWaits(done) {
+		return
+	}
+	c.queue(c.ctx, c.newRival(aclMutex))
+	time.Sleep(aclShort * 2 / 3) // it retries twice
+	c.servers[0].Settle()
+	c.checkStillWaits(done)
+}
+
+func (c *aclCase) extendsLease() {
+	m := warlock.NewMutex(c.clients[0], c.key, locktest.Long)
+	if !c.failed(m.LockContext(c.ctx)) && !c.failed(m.Lease().Extend(c.ctx, time.Second)) {
+		c.failed(m.Lease().Extend(c.ctx, 2*locktest.Long))
+	}
+}
+
+// readAndAwaited has a rival read, and another wait to write.
+func (c *aclCase) readAndAwaited() {
+	c.heldByRival(aclReader)
+	c.queue(c.ctx, c.newRival(aclMutex))
+}
+
+func (c *aclCase) checkReadAndAwaited(s warlock.Status) {
+	if s.Mode != warlock.ModeRead || len(s.Holders) != 1 || len(s.Waiting) != 1 {
+		c.fatalf("got %+v, want one reader and one waiter", s)
+	}
+}
+
+func (c *aclCase) inspects() {
+	c.readAndAwaited()
+	if status, err := warlock.Inspect(c.ctx, c.clients[0], c.key); !c.failed(err) {
+		c.checkReadAndAwaited(status)
+	}
+}
+
+func (c *aclCase) lists() {
+	c.readAndAwaited()
+	for status, err := range warlock.List(c.ctx, c.clients[0], c.key) {
+		if !c.failed(err) {
+			c.checkReadAndAwaited(status)
+		}
+		return
+	}
+	c.fatalf("List finds nothing")
+}
+
+func (c *aclCase) extendsAndReleases() {
+	c.heldByRival(aclMutex)
+	waiter := c.queue(c.ctx, c.newRival(aclMutex))
+	id := c.admins[0].Get(c.ctx, c.key).Val()
+	c.failed(warlock.Extend(c.ctx, c.clients[0], c.key, id, 2*locktest.Long))
+	if !c.failed(warlock.Release(c.ctx, c.clients[0], c.key, id)) {
+		c.awaitRival(waiter)
+	}
+}
