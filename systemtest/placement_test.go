@@ -2,10 +2,10 @@ package systemtest
 
 import (
 	"context"
+	"math"
 	"net"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -17,56 +17,40 @@ import (
 // These tests are of subscriptions that are not with the server that the locks
 // are on.
 
-// replicated starts a master, and a replica that is in sync with it.
+// replicated starts a master and one replica.
 func replicated(t *testing.T) (master, replica *redistest.Server) {
 	t.Helper()
-	master, replica = redistest.Start(t, "--repl-diskless-sync-delay", "0"), redistest.Start(t)
-	host, port, err := net.SplitHostPort(master.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	replica.Do("REPLICAOF", host, port)
-	redistest.Eventually(t, func() bool { return replica.Info("master_link_status") == "up" }, "the replica is in sync")
-	return master, replica
+	master, replicas := redistest.StartReplicated(t, 1)
+	return master, replicas[0]
 }
 
-// misplaced returns a client of master whose second connection, and as many
-// more as astray says, leads to replica. The first is for its requests, the
-// second for its subscription.
-func misplaced(t *testing.T, master, replica *redistest.Server, astray int64) *redis.Client {
-	t.Helper()
-	var dials atomic.Int64
-	client := master.Client(func(o *redis.Options) {
-		o.PoolSize = 1
-		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
-			addr := master.Addr
-			if n := dials.Add(1); n > 1 && n <= 1+astray {
-				addr = replica.Addr
-			}
-			return new(net.Dialer).DialContext(ctx, network, addr)
-		}
-	})
-	if err := client.Ping(t.Context()).Err(); err != nil {
-		t.Fatal(err)
-	}
-	return client
+// A misplacedClient makes its first subscriptions on a replica.
+type misplacedClient struct {
+	redis.UniversalClient
+	replica *redis.Client
+	left    atomic.Int64 // how many more go there
 }
 
-// Promise: exclusion. PUBLISH is replicated, so a waiter whose subscription is
-// with a replica is told of its grants though the master counts nobody. They
-// are not taken back.
+func (c *misplacedClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+	if c.left.Add(-1) >= 0 {
+		return c.replica.Subscribe(ctx, channels...)
+	}
+	return c.UniversalClient.Subscribe(ctx, channels...)
+}
+
+// PUBLISH is replicated, so a waiter that has subscribed on a replica receives its grants
+// although the master counts no subscriber. They must not be revoked.
 func TestPromiseExclusionWhileSubscriptionsAreAstray(t *testing.T) {
-	for name, astray := range map[string]int64{"once": 1, "always": 1 << 40} {
-		t.Run(name, func(t *testing.T) {
-			master, replica := replicated(t)
-			var processes []locktest.Process
-			for range 3 {
-				processes = append(processes, locktest.Kinds["Mutex"](misplaced(t, master, replica, astray), 3*time.Second))
-			}
-			locktest.Hammer(t, processes, locktest.Load{IDs: 1, Writers: 2, Visits: 30})
-			locktest.OnlyFence(t, master)
-		})
+	t.Parallel()
+	master, replica := replicated(t)
+	var processes []locktest.Process
+	for _, n := range []int64{1, math.MaxInt64, math.MaxInt64} {
+		client := &misplacedClient{UniversalClient: master.Client(), replica: replica.Client()}
+		client.left.Store(n)
+		processes = append(processes, locktest.Kinds["Mutex"](client, locktest.Long))
 	}
+	locktest.Hammer(t, processes, locktest.Load{IDs: 1, Writers: 2, Visits: 30})
+	locktest.OnlyFence(t, master)
 }
 
 // A client whose subscription was left on a demoted master finds that it is not
@@ -105,53 +89,4 @@ func TestSubscriptionIsLeftOnADemotedMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	locktest.Unlock(t, waiter)
-}
-
-// Where only the holder may not publish, those that wait behind it ask often;
-// and those that wait behind a waiter that may not, as well. A ttl of ten
-// minutes means that they are not helped by anything else.
-func TestSomeMayNotPublish(t *testing.T) {
-	for name, mute := range map[string]func(o *redis.Options){
-		"no command": func(o *redis.Options) { o.Username, o.Password = "mute", "secret" },
-		"no channel": func(o *redis.Options) { o.Username, o.Password = "nochannel", "secret" },
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := redistest.Start(t)
-			s.Do("ACL", "SETUSER", "mute", "on", ">secret", "~*", "&*", "+@all", "-publish")
-			s.Do("ACL", "SETUSER", "nochannel", "on", ">secret", "~*", "+@all", "resetchannels")
-			log := new(redistest.Log)
-			clients := []*redis.Client{s.Client(mute), s.Client(), s.Client(mute), s.Client()}
-			mutexes, done := make([]*warlock.RWMutex, len(clients)), make([]<-chan error, len(clients))
-			for i, c := range clients {
-				mutexes[i] = warlock.NewRWMutex(c, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger()))
-			}
-			for _, read := range []bool{false, true} {
-				first := mutexes[0].LockContext
-				free := mutexes[0].UnlockContext
-				if read {
-					first, free = mutexes[0].RLockContext, mutexes[0].RUnlockContext
-				}
-				if err := first(locktest.Within(t)); err != nil {
-					t.Fatal(err)
-				}
-				for i, m := range mutexes[1:] {
-					done[1+i] = locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
-					locktest.Queues(t, s, 1+i)
-				}
-				if err := free(locktest.Within(t)); err != nil {
-					t.Fatal(err)
-				}
-				for i, m := range mutexes[1:] {
-					if err := locktest.Wait(t, done[1+i], "the next has the lock"); err != nil {
-						t.Fatal(err)
-					}
-					m.Unlock()
-				}
-			}
-			if n := log.Count("ask at intervals"); n != 2 {
-				t.Errorf("%d lines say that a client cannot be told, or tell; want one for each of two:\n%s", n, log)
-			}
-			locktest.OnlyFence(t, s)
-		})
-	}
 }

@@ -55,6 +55,7 @@ func (q longQueue) fill(t *testing.T, s *redistest.Server) (live []string) {
 func TestInspectOfALongQueue(t *testing.T) {
 	for name, q := range map[string]longQueue{
 		"all live":           {0, 201, 0, "", 201, 0},
+		"too many":           {0, 1500, 0, "", 1000, 500},
 		"past their ttl":     {250, 1250, time.Millisecond, "1 0 1 w", 1000, 250},
 		"without a listener": {250, 1250, locktest.Long, "1 0 1 w", 1000, 250},
 		"without a record":   {250, 5, time.Minute, "", 5, 0},

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -34,7 +33,8 @@ func TestInspect(t *testing.T) {
 		if n := scripts.Load(); n != 1 {
 			t.Errorf("%d requests, want 1", n)
 		}
-		if after := s.Keys(); !slices.Equal(before, after) {
+		slices.Sort(before)
+		if after := slices.Sorted(slices.Values(s.Keys())); !slices.Equal(before, after) {
 			t.Errorf("the keys were %q and are %q", before, after)
 		}
 		want := warlock.ModeWrite
@@ -45,7 +45,7 @@ func TestInspect(t *testing.T) {
 			t.Fatalf("a held lock: %+v", got)
 		}
 		h := got.Holders[0]
-		if h.ID != lease.ID() || h.Owner != "api 7%/4711" || h.Remaining <= locktest.Long/2 || h.Remaining > locktest.Long {
+		if h.ID != lease.ID() || h.Owner != "api 7%/4711" || h.Remaining != locktest.Long {
 			t.Errorf("the holder: %+v", h)
 		}
 		locktest.UnlockFace(t, f)
@@ -62,7 +62,7 @@ func TestInspectOfOthers(t *testing.T) {
 		s.Do("SET", locktest.Key, "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a/root", "PX", 5000)
 		got := locktest.Inspect(t, client, locktest.Key)
 		if got.Mode != warlock.ModeWrite || len(got.Holders) != 1 || got.Holders[0].Owner != "" ||
-			got.Holders[0].Remaining > 5*time.Second {
+			got.Holders[0].Remaining != 5*time.Second {
 			t.Errorf("a plain holder: %+v", got)
 		}
 		s.Do("SET", locktest.Key, strings.Repeat("x", 1<<20))
@@ -88,31 +88,17 @@ func TestInspectOfOthers(t *testing.T) {
 	})
 }
 
-// Inspect tells the waiters in their order, and leaves out the dead.
+// Inspect lists the waiters in order, and leaves out the dead.
 func TestInspectTellsTheQueue(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		holder := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long)
-		if err := holder.RLockContext(locktest.Within(t)); err != nil {
-			t.Fatal(err)
+		for range 2 {
+			locktest.RLock(t, locktest.NewRW(s, locktest.Long))
 		}
-		second := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long)
-		if err := second.RLockContext(locktest.Within(t)); err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		client := s.Client()
-		wait := func(owner string, lock func(rw *warlock.RWMutex)) {
-			t.Helper()
-			go lock(warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long, warlock.WithOwner(owner)))
-			redistest.Eventually(t, func() bool {
-				waiting := locktest.Inspect(t, client, locktest.Key).Waiting
-				return len(waiting) > 0 && waiting[len(waiting)-1].Owner == owner
-			}, "%s waits", owner)
-		}
-		wait("first", func(rw *warlock.RWMutex) { _ = rw.LockContext(ctx) })
-		s.Do("ZADD", locktest.Queue, time.Now().UnixMicro(), "a dead waiter")
-		wait("second", func(rw *warlock.RWMutex) { _ = rw.RLockContext(ctx) })
+		go locktest.NewRW(s, locktest.Long, warlock.WithOwner("first")).LockContext(t.Context())
+		time.Sleep(time.Second)
+		s.Do("ZADD", locktest.Queue, time.Now().UnixMicro()-1, "a dead waiter")
+		go locktest.NewRW(s, locktest.Long, warlock.WithOwner("second")).RLockContext(t.Context())
+		time.Sleep(time.Second)
 		got := locktest.Inspect(t, s.Client(), locktest.Key)
 		if got.Mode != warlock.ModeRead || len(got.Holders) != 2 || got.MoreHolders != 0 {
 			t.Errorf("the holders: %+v", got)
@@ -121,18 +107,14 @@ func TestInspectTellsTheQueue(t *testing.T) {
 			t.Fatalf("the waiters: %+v", got)
 		}
 		for i, want := range []warlock.Waiter{
-			{Owner: "first", Mode: warlock.ModeWrite}, {Owner: "second", Mode: warlock.ModeRead},
+			{Owner: "first", Mode: warlock.ModeWrite, For: 2 * time.Second},
+			{Owner: "second", Mode: warlock.ModeRead, For: time.Second},
 		} {
 			w := got.Waiting[i]
-			if w.Owner != want.Owner || w.Mode != want.Mode || w.For < 0 || w.For > redistest.Patience ||
-				!strings.HasSuffix(w.ID, "/"+want.Owner) {
+			if want.ID = w.ID; w != want || !strings.HasSuffix(w.ID, "/"+want.Owner) {
 				t.Errorf("waiter %d is %+v, want %+v", i, w, want)
 			}
 		}
-		cancel()
-		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue).(int64) <= 1 }, "they have left")
-		holder.RUnlock()
-		second.RUnlock()
 	})
 }
 
@@ -171,24 +153,12 @@ func TestBusyError(t *testing.T) {
 			t.Fatalf("LockContext: %v, want an ErrNotAcquired with a BusyError", err)
 		}
 		if busy.Key != locktest.Key || busy.Holder != lease.ID() || busy.Owner != "api-7/4711" ||
-			busy.Remaining < locktest.Long/2 || busy.Remaining > locktest.Long {
+			busy.Remaining != locktest.Long-time.Millisecond {
 			t.Errorf("it says %+v", *busy)
 		}
 		locktest.Contains(t, err.Error(), `"`+locktest.Key+`"`, "held by api-7/4711, whose lease has ", " left")
 		if strings.Count(err.Error(), "warlock: ") != 1 {
 			t.Errorf("the error is %q", err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		queuer := newFace(s.Client(), locktest.Long)
-		first := locktest.Result(func() error { return queuer.LockContext(ctx) })
-		queued(t, s)
-		second := locktest.Result(func() error { return queuer.LockContext(ctx) })
-		cancel()
-		for _, done := range []<-chan error{first, second} {
-			err := locktest.Wait(t, done, "it gives up")
-			if !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrNotAcquired) {
-				t.Errorf("LockContext: %v", err)
-			}
 		}
 		locktest.Unlock(t, holder)
 	})
@@ -353,33 +323,25 @@ func firstOf(list iter.Seq2[warlock.Status, error]) (warlock.Status, error) {
 	return warlock.Status{}, nil
 }
 
-// The owner's label is data: whatever it is, its waiter is told of its grant. It
-// could not be granted the lock otherwise, since no timer runs.
+// Whatever characters an owner has, Inspect reports it and its waiter is notified.
 func TestOwnersAreData(t *testing.T) {
-	for _, owner := range []string{
-		"a:b", "r", "m", "x/r", "m/r", "% :", "^%d+$", "warlock:readers", "a b c 1 2", "'\"\\",
-	} {
-		t.Run(owner, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-				holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner))
-				clock := clockwork.NewFakeClock()
-				m := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner), warlock.WithClock(clock))
-				locktest.Lock(t, holder)
-				done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
-				if err := clock.BlockUntilContext(locktest.Within(t), 1); err != nil {
-					t.Fatal(err)
-				}
-				if got := locktest.Inspect(t, s.Client(), locktest.Key); len(got.Waiting) != 1 ||
-					got.Waiting[0].Owner != owner || got.Holders[0].Owner != owner {
-					t.Errorf("Inspect says %+v", got)
-				}
-				locktest.Unlock(t, holder)
-				if err := locktest.Wait(t, done, "the waiter is told of its grant"); err != nil {
-					t.Fatal(err)
-				}
-				locktest.Unlock(t, m)
-				locktest.OnlyFence(t, s)
-			})
-		})
-	}
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		for _, owner := range []string{
+			"a:b", "r", "m", "x/r", "m/r", "% :", "^%d+$", "warlock:readers", "a b c 1 2", "'\"\\",
+		} {
+			holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner))
+			m := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner))
+			locktest.Lock(t, holder)
+			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+			s.Settle()
+			got := locktest.Inspect(t, s.Admin, locktest.Key)
+			if len(got.Waiting) != 1 || got.Waiting[0].Owner != owner || got.Holders[0].Owner != owner {
+				t.Errorf("%q: Inspect says %+v", owner, got)
+			}
+			locktest.Unlock(t, holder)
+			atOnce(t, s, done, owner+" has the lock")
+			locktest.Unlock(t, m)
+			locktest.OnlyFence(t, s)
+		}
+	})
 }

@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"runtime"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -17,8 +16,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
-
-// LockAll.
 
 func TestLockAll(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
@@ -53,249 +50,181 @@ func TestLockAll(t *testing.T) {
 	})
 }
 
-// More ids than are asked for at once, which are not asked for one after
-// another.
-func TestLockAllOfMany(t *testing.T) {
+// LockAll of free IDs, and its unlock, each take one round trip for 1024 IDs.
+func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
-		k.Lock("first") // connects
-		k.Unlock("first")
 		trips := locktest.CountTrips(client)
-		var ids []string
-		for i := range 1500 {
-			ids = append(ids, fmt.Sprint(i))
+		use := func(n int) (locked, unlocked int64) {
+			trips.Store(0)
+			unlock, err := k.LockAll(t.Context(), numberedIDs(n)...)
+			if err != nil || k.Len() != n {
+				t.Fatalf("%d of %d are locked: %v", k.Len(), n, err)
+			}
+			locked = trips.Swap(0)
+			unlock()
+			return locked, trips.Load()
 		}
-		unlock, err := k.LockAll(t.Context(), ids...)
-		if err != nil || k.Len() != len(ids) {
-			t.Fatalf("%d of %d are locked: %v", k.Len(), len(ids), err)
+		use(2) // connects, and loads the scripts
+		for n, want := range map[int]int64{1024: 1, 1026: 2} {
+			if locked, unlocked := use(n); locked != want || unlocked != want {
+				t.Errorf("%d IDs: %d round trips to lock and %d to unlock, want %d", n, locked, unlocked, want)
+			}
 		}
-		if n, most := trips.Load(), int64(len(ids)/20); n > most {
-			t.Errorf("%d round trips, more than %d, for %d ids", n, most, len(ids))
-		}
-		unlock()
 		locktest.Unused(t, k)
-		locktest.OnlyFence(t, s)
+		if n, _ := s.Admin.Exists(t.Context(), "invoice:0", "invoice:1025").Result(); n != 0 {
+			t.Errorf("%d keys are left", n)
+		}
 	})
 }
 
-// What is taken is waited for while those before it in order are held, and no
-// others.
-func TestLockAllWaitsInOrder(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		holder, k, other := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long)
-		holder.Lock("b")
-		got := make(chan func(), 1)
-		done := locktest.Result(func() error {
-			unlock, err := k.LockAll(locktest.Within(t), "d", "c", "b", "a")
-			got <- unlock
-			return err
-		})
-		redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, s) == 1 }, "it waits")
-		redistest.Eventually(t, func() bool { // as it may be just being let go
-			for _, id := range []string{"c", "d"} {
-				if !other.TryLock(id) {
-					return false
-				}
-				other.Unlock(id)
-			}
-			return true
-		}, "those behind it are free")
-		if other.TryLock("a") {
-			t.Error("the one before it is free")
-		}
-		holder.Unlock("b")
+// startLockAll calls LockAll in a goroutine, and returns when that waits. The result
+// unlocks, after it has checked that LockAll has returned and all ids are held.
+func startLockAll(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string) (finish func()) {
+	var unlock func()
+	done := locktest.Result(func() (err error) {
+		unlock, err = k.LockAll(t.Context(), ids...)
+		return err
+	})
+	s.Settle()
+	return func() {
+		t.Helper()
 		if err := locktest.Wait(t, done, "LockAll returns"); err != nil {
 			t.Fatal(err)
 		}
-		if k.Len() != 4 {
-			t.Errorf("%d ids are in use, want 4", k.Len())
-		}
-		(<-got)()
+		wantHeld(t, s, k, ids...)
+		unlock()
 		locktest.Unused(t, k)
 		locktest.OnlyFence(t, s)
-	})
+	}
 }
 
-// If it fails or is cancelled, it holds nothing.
-func TestLockAllThatFails(t *testing.T) {
+// wantHeld fails the test unless k holds each of ids, as both k and the server see it.
+func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string) {
+	t.Helper()
+	s.Settle()
+	for _, id := range ids {
+		if l := k.Lease(id); l == nil || l.Context().Err() != nil || s.Get(locktest.Prefix+id) != l.ID() {
+			t.Fatalf("%s is not held", id)
+		}
+	}
+}
+
+// wantFree fails the test if the server has the key of one of ids.
+func wantFree(t *testing.T, s *redistest.Server, ids ...string) {
+	t.Helper()
+	s.Settle()
+	for _, id := range ids {
+		if holder := s.Get(locktest.Prefix + id); holder != "" {
+			t.Fatalf("%s is held by %s", id, holder)
+		}
+	}
+}
+
+// While LockAll waits for an ID, it holds the IDs before that one, and no others.
+func TestLockAllWaitsInOrder(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		holder, k := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long)
-		limited := locktest.NewKeyed(s, locktest.Long, warlock.WithRetry(2, time.Millisecond))
-		free := func(how string, err error, want string) {
-			t.Helper()
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v, want an error that says %q", how, err, want)
-			}
-			locktest.Unused(t, k)
-			locktest.Unused(t, limited)
-			redistest.Eventually(t, func() bool {
-				for _, id := range []string{"a", "c"} {
-					if !holder.TryLock(id) {
-						return false
-					}
-					holder.Unlock(id)
-				}
-				return true
-			}, "%s: what it held is free", how)
-		}
-
 		holder.Lock("b")
-		ctx, cancel := context.WithCancel(t.Context())
-		done := locktest.Result(func() error { _, err := k.LockAll(ctx, "a", "b", "c"); return err })
-		redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, s) == 1 }, "it waits")
-		cancel()
-		free("cancelled", locktest.Wait(t, done, "LockAll returns"), "context canceled")
-
-		_, err := k.LockAll(ctx, "a", "b", "c")
-		free("cancelled before", err, "context canceled")
-
-		_, err = limited.LockAll(t.Context(), "a", "b", "c")
-		if !errors.Is(err, warlock.ErrNotAcquired) {
-			t.Errorf("with a limit of tries: %v", err)
-		}
-		free("with a limit of tries", err, `"invoice:b"`)
+		finish := startLockAll(t, s, k, "d", "c", "b", "a")
+		wantHeld(t, s, k, "a")
+		wantFree(t, s, "c", "d")
 		holder.Unlock("b")
-
-		s.Do("RPUSH", "invoice:b", "not a lock")
-		_, err = k.LockAll(t.Context(), "a", "b", "c")
-		free("with a key of another type", err, "WRONGTYPE")
-		s.Do("DEL", "invoice:b")
-		locktest.OnlyFence(t, s)
+		finish()
 	})
 }
 
-// Promise: all are held when LockAll returns, though a lease was lost while
-// another id was waited for.
-func TestPromiseLockAllHoldsAll(t *testing.T) {
-	const ttl = 9 * time.Second
+// A LockAll that fails holds nothing.
+func TestLockAllThatFails(t *testing.T) {
+	held := []any{"SET", "invoice:b", "other", "PX", 600_000}
 	for name, c := range map[string]struct {
-		opts []warlock.Option
-		lose func(s *redistest.Server, tl timeline)
+		command []any
+		timeout time.Duration
+		opts    []warlock.Option
+		want    error
+		says    string
 	}{
-		"ran out": {[]warlock.Option{warlock.WithoutRenewal()}, func(_ *redistest.Server, tl timeline) { tl.pass(ttl) }},
-		"deleted": {nil, func(s *redistest.Server, tl timeline) { s.Do("DEL", "invoice:a"); tl.pass(ttl / 3) }},
+		"context ends":      {held, time.Second, nil, context.DeadlineExceeded, `"invoice:b"`},
+		"context has ended": {held, 0, nil, context.DeadlineExceeded, "deadline exceeded"},
+		"limited attempts": {
+			held, time.Hour, []warlock.Option{warlock.WithRetry(2, time.Second)},
+			warlock.ErrNotAcquired, `"invoice:b"`,
+		},
+		"wrong type": {[]any{"RPUSH", "invoice:b", "data"}, time.Hour, nil, nil, "WRONGTYPE"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
-				tl := newTimeline(s)
-				holder := locktest.NewKeyed(s, locktest.Long, warlock.WithClock(tl))
-				k := locktest.NewKeyed(s, ttl, append(c.opts, warlock.WithClock(tl))...)
-				holder.Lock("b")
-				got := make(chan func(), 1)
-				done := locktest.Result(func() error {
-					unlock, err := k.LockAll(locktest.Within(t), "a", "b")
-					got <- unlock
-					return err
-				})
-				redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, s) == 1 && s.Get("invoice:a") != "" }, "it waits for one and holds the other")
-				first := k.Lease("a")
-				c.lose(s, tl)
-				locktest.Wait(t, first.Context().Done(), "the lease ends")
-				holder.Unlock("b")
-				if err := locktest.Wait(t, done, "LockAll returns"); err != nil {
-					t.Fatal(err)
-				}
-				for _, id := range []string{"a", "b"} {
-					if l := k.Lease(id); l == nil || l.Context().Err() != nil || s.Get("invoice:"+id) != l.ID() {
-						t.Errorf("%s is not held", id)
-					}
-				}
-				(<-got)()
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Do(c.command...)
+				k := locktest.NewKeyed(s, locktest.Long, c.opts...)
+				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+				defer cancel()
+				_, err := k.LockAll(ctx, "a", "b", "c")
+				wantOnly(t, err, c.want)
+				locktest.Contains(t, fmt.Sprint(err), c.says)
 				locktest.Unused(t, k)
+				s.Do("DEL", "invoice:b")
 				locktest.OnlyFence(t, s)
 			})
 		})
 	}
 }
 
-// While it waits, it holds what is not renewed for a share of the ttl only, and
-// less if it waits against the order. It keeps its place in the queue of what
-// it waits for.
+// All IDs are held when LockAll returns, although a lease was lost during its wait.
+func TestPromiseLockAllHoldsAll(t *testing.T) {
+	const ttl = 9 * time.Second
+	for name, opts := range map[string][]warlock.Option{
+		"renewed": nil, "WithoutRenewal": {warlock.WithoutRenewal()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				holder, k := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, ttl, opts...)
+				holder.Lock("b")
+				finish := startLockAll(t, s, k, "a", "b")
+				first := k.Lease("a").Context()
+				s.Do("DEL", "invoice:a")
+				locktest.WaitBy(t, ttl/3+batchDelay, first.Done(), "the lease ends")
+				s.Settle()
+				holder.Unlock("b")
+				finish()
+			})
+		})
+	}
+}
+
+// A LockAll whose leases are limited holds other IDs for a third of a lease's life while it
+// waits, or for a twelfth of the ttl if it waits out of order. It keeps its place in the queue.
 func TestLockAllLetsGoOfWhatIsLimited(t *testing.T) {
 	const ttl = 12 * time.Second
 	for name, c := range map[string]struct {
 		limit warlock.Option
 		life  time.Duration
 	}{
-		"WithoutRenewal":      {warlock.WithoutRenewal(), ttl},
-		"WithMaxHold, short":  {warlock.WithMaxHold(ttl / 10), ttl},
-		"WithMaxHold, longer": {warlock.WithMaxHold(10 * ttl), 10 * ttl},
+		"WithoutRenewal":     {warlock.WithoutRenewal(), ttl},
+		"WithMaxHold, short": {warlock.WithMaxHold(ttl / 10), ttl},
+		"WithMaxHold, long":  {warlock.WithMaxHold(10 * ttl), 10 * ttl},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
-				tl := newTimeline(s)
-				holder, next := locktest.NewKeyed(s, locktest.Long, warlock.WithClock(tl)), locktest.NewKeyed(s, locktest.Long, warlock.WithClock(tl))
-				k := locktest.NewKeyed(s, ttl, c.limit, warlock.WithClock(tl))
-				held := func(k *warlock.Keyed, id string) func() bool {
-					return func() bool { l := k.Lease(id); return l != nil && s.Get("invoice:"+id) == l.ID() }
-				}
-				// letsGo moves the time until cond holds, as k has let go. Time stands
-				// still while k is late to ask for id again, as on a busy machine.
-				letsGo := func(what string, cond func() bool, want time.Duration, id string) {
-					t.Helper()
-					start := tl.Now()
-					redistest.Eventually(t, func() bool {
-						if untilFirstDeadline(t, s, id, tl.Now()) > ttl/3 {
-							tl.pass(ttl / 100)
-						}
-						return cond()
-					}, "%s is let go", what)
-					if took := tl.Since(start); took < want*9/10 || took > want+ttl/6 { // as k takes a moment to do so
-						t.Errorf("%s was let go after %v, want %v", what, took, want)
-					}
-				}
-
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				holder, next := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long)
+				k := locktest.NewKeyed(s, ttl, c.limit)
 				holder.Lock("b")
-				got := make(chan func(), 1)
-				done := locktest.Result(func() error {
-					unlock, err := k.LockAll(locktest.Within(t), "a", "b", "c")
-					got <- unlock
-					return err
-				})
-				redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, s) == 1 && held(k, "a")() }, "it waits for one and holds another")
-				queued := locktest.Result(func() error { return next.LockContext(locktest.Within(t), "b") })
-				redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, s) == 2 }, "another waits behind it")
-				letsGo("what is before it", func() bool { return holder.TryLock("a") }, c.life/3, "b")
+				finish := startLockAll(t, s, k, "a", "b", "c")
+				queued := locktest.Result(func() error { return next.LockContext(t.Context(), "b") })
+				redistest.After(t, c.life/3, func() bool { return holder.TryLock("a") }, "a is released")
 				holder.Unlock("b")
-				redistest.Eventually(t, held(k, "b"), "it kept its place in the queue")
-
-				redistest.Eventually(t, func() bool {
-					return locktest.Mailboxes(t, s) == 2 && s.Do("ZCARD", "warlock:{invoice:a}:queue") == int64(1)
-				}, "it waits against the order")
-				letsGo("what is behind it", held(next, "b"), ttl/12, "a")
-				if err := locktest.Wait(t, queued, "the other has it"); err != nil {
+				wantHeld(t, s, k, "b")
+				if err := locktest.WaitExactly(t, ttl/12, queued, "b is released"); err != nil {
 					t.Fatal(err)
 				}
+				s.Settle()
 				holder.Unlock("a")
-				redistest.Eventually(t, held(k, "a"), "it waits in order again")
+				wantHeld(t, s, k, "a")
 				next.Unlock("b")
-				if err := locktest.Wait(t, done, "LockAll returns"); err != nil {
-					t.Fatal(err)
-				}
-				for _, id := range []string{"a", "b", "c"} {
-					if l := k.Lease(id); l == nil || l.Context().Err() != nil || tl.Until(l.Deadline()) < ttl/3 {
-						t.Errorf("%s is not held, or not for long", id)
-					}
-				}
-				(<-got)()
-				locktest.Unused(t, k)
-				locktest.OnlyFence(t, s)
+				finish()
 			})
 		})
 	}
-}
-
-// untilFirstDeadline returns how long it is from now until a waiter for id is
-// dead if none asks again.
-func untilFirstDeadline(t testing.TB, s *redistest.Server, id string, now time.Time) time.Duration {
-	t.Helper()
-	key := "warlock:{invoice:" + id + "}:deadlines"
-	first, err := s.Admin.ZRangeWithScores(t.Context(), key, 0, 0).Result()
-	if err != nil || len(first) == 0 {
-		t.Fatalf("nobody waits for %s: %v", id, err)
-	}
-	return time.UnixMilli(int64(first[0].Score)).Sub(now)
 }
 
 func TestLockAllAfterALeaseWasLost(t *testing.T) {
@@ -319,84 +248,110 @@ func TestLockAllAfterALeaseWasLost(t *testing.T) {
 	})
 }
 
-// Promise: LockAlls do not deadlock, whatever the order of their ids, nor with
-// those that lock one.
-func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		const ids, workers, visits = 6, 3, 20
-		var counts [ids]int // guarded by the ids' locks, of whichever process
-		var mu [ids]sync.Mutex
-		visit := func(i int) {
-			if !mu[i].TryLock() {
-				t.Errorf("two hold %d", i)
-				return
-			}
-			counts[i]++
-			mu[i].Unlock()
-		}
-		var group sync.WaitGroup
-		var processes []*warlock.Keyed
-		for i := range 3 {
-			client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
-			k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetry(0, 5*time.Millisecond))
-			processes = append(processes, k)
-			for range workers {
-				group.Go(func() {
-					for range visits {
-						chosen := rand.Perm(ids)[:1+rand.N(4)]
-						names := make([]string, len(chosen))
-						for n, i := range chosen {
-							names[n] = fmt.Sprint(i)
-						}
-						if len(chosen) == 1 {
-							k.Lock(names[0])
-							visit(chosen[0])
-							k.Unlock(names[0])
-							continue
-						}
-						unlock, err := k.LockAll(context.Background(), names...)
-						if err != nil {
-							t.Error(err)
-							return
-						}
-						for _, i := range chosen {
-							visit(i)
-						}
-						unlock()
-					}
+// With a server that hangs, LockAll returns 300 ms after its context has ended: it waits
+// 100 ms to leave the queue, and 200 ms for its releases. They complete in the background.
+func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
+	for name, limit := range leaseLimits(locktest.Long) {
+		for _, timeouts := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", ContextTimeoutEnabled ", timeouts), func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = timeouts })
+					k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, limit...)
+					cancelLockAll(t, s, k, 300*time.Millisecond, func() {
+						s.Settle()
+						s.Pause()
+					})
 				})
+			})
+		}
+	}
+}
+
+// The server hangs after it has answered the first attempt for all IDs. That adds the
+// 500 ms for which the caller's goroutine makes the next request itself.
+func TestLockAllEndsWithItsContextWhileItTries(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Line.Break(func(int) redistest.Fault {
+			if s.Get("invoice:0") != "" {
+				s.Pause()
+			}
+			return redistest.None
+		})
+		cancelLockAll(t, s, locktest.NewKeyed(s, locktest.Long), 800*time.Millisecond, func() {
+			s.Settle()
+			s.Line.Break(nil)
+		})
+	})
+}
+
+// cancelLockAll starts a LockAll whose last ID is busy, and cancels it after hang has
+// paused the server. LockAll must return d later.
+func cancelLockAll(
+	t *testing.T, s *redistest.Server, k *warlock.Keyed, d time.Duration, hang func(),
+) {
+	ids, holder := numberedIDs(10), locktest.NewKeyed(s, locktest.Long)
+	holder.Lock(ids[9])
+	ctx, cancel := context.WithCancel(t.Context())
+	done := locktest.Result(func() error { _, err := k.LockAll(ctx, ids...); return err })
+	hang()
+	wantHeld(t, s, k, ids[:9]...)
+	cancel()
+	if err := locktest.WaitExactly(t, d, done, "LockAll returns"); !errors.Is(err, context.Canceled) {
+		t.Errorf("LockAll: %v", err)
+	}
+	if slices.ContainsFunc(ids, func(id string) bool { return k.Lease(id) != nil }) {
+		t.Error("an ID is still held")
+	}
+	s.Resume()
+	wantFree(t, s, ids[:9]...)
+	holder.Unlock(ids[9])
+	locktest.Unused(t, k)
+	locktest.OnlyFence(t, s)
+}
+
+// DoAll runs its function under all locks, and returns its error as it is.
+func TestDoAll(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		k, failed := locktest.NewKeyed(s, locktest.Long), errors.New("the invoice is paid")
+		for _, ids := range [][]string{{"2", "1", "2"}, nil} {
+			err := k.DoAll(t.Context(), ids, func(ctx context.Context) error {
+				if wantHeld(t, s, k, ids...); warlock.LeaseFrom(ctx) != nil {
+					t.Error("the context carries one of the leases")
+				}
+				return failed
+			})
+			if err != failed || k.Len() != 0 {
+				t.Errorf("DoAll(%q): %v, and %d IDs are in use", ids, err, k.Len())
 			}
 		}
-		locktest.Wait(t, locktest.Result(func() error { group.Wait(); return nil }), "all are done")
-		for _, k := range processes {
-			locktest.Unused(t, k)
+		if err := k.DoAll(t.Context(), []string{"1", ""}, nil); !errors.Is(err, warlock.ErrBadKey) {
+			t.Errorf("DoAll of an empty ID: %v", err)
 		}
 		locktest.OnlyFence(t, s)
 	})
 }
 
-// LockAll of free ids, and their unlock, each take one round trip. In a bubble no
-// time passes while its goroutines start, however busy the machine is.
-func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
+// The first lost lease ends the context. The error names each lost lease, in one line.
+func TestDoAllLosesLeases(t *testing.T) {
+	const ttl = 9 * time.Second
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		if locked, unlocked := locktest.TripsOfLockAll(t, s, 1); locked != 1 || unlocked != 1 {
-			t.Errorf("LockAll took %d round trips, and the unlock %d, want 1", locked, unlocked)
-		}
-	})
-}
-
-// DoAll names each lease that was lost, in one line of a log.
-func TestDoAllNamesAllLostLeases(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long)
-		err := k.DoAll(t.Context(), []string{"1", "2"}, func(ctx context.Context) error {
-			s.Do("DEL", locktest.Prefix+"1", locktest.Prefix+"2")
-			return nil
+		k := locktest.NewKeyed(s, ttl)
+		err := k.DoAll(t.Context(), []string{"1", "2", "3"}, func(ctx context.Context) error {
+			s.Do("DEL", "invoice:2")
+			locktest.WaitBy(t, ttl/3+batchDelay, ctx.Done(), "the context ends at the next renewal")
+			if cause := context.Cause(ctx); !errors.Is(cause, warlock.ErrLeaseLost) {
+				t.Errorf("the cause is %v", cause)
+			}
+			s.Do("DEL", "invoice:3")
+			return ctx.Err()
 		})
-		if !errors.Is(err, warlock.ErrLeaseLost) || strings.Contains(err.Error(), "\n") {
-			t.Fatalf("DoAll returns %q, want an ErrLeaseLost of one line", err)
+		if !errors.Is(err, warlock.ErrLeaseLost) || errors.Is(err, context.Canceled) ||
+			strings.Contains(err.Error(), "\n") {
+			t.Fatalf("DoAll returns %q, want ErrLeaseLost alone, in one line", err)
 		}
-		locktest.Contains(t, err.Error(), `"`+locktest.Prefix+`1"`, `"`+locktest.Prefix+`2"`)
+		locktest.Contains(t, err.Error(), `"invoice:2"`, `"invoice:3"`)
+		locktest.Unused(t, k)
+		locktest.OnlyFence(t, s)
 	})
 }
 
@@ -405,10 +360,7 @@ func TestGoroutinesOfLockAll(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
-		var ids []string
-		for i := range 100 {
-			ids = append(ids, fmt.Sprint(i))
-		}
+		ids := numberedIDs(100)
 		use := func() {
 			if err := k.DoAll(t.Context(), ids, func(context.Context) error { return nil }); err != nil {
 				t.Fatal(err)

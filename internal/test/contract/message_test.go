@@ -88,14 +88,7 @@ func TestLateMessageOfAGrant(t *testing.T) {
 				listens(t, s, client)
 				stop, f := newStop(client), newFace(client, locktest.Long, warlock.WithMinHold(least))
 				stop.before.Store(true)
-				s.Do("SET", locktest.Key, "other", "PX", locktest.Long.Milliseconds())
-				done := locktest.Result(func() error { return f.LockContext(t.Context()) })
-				s.Settle()
-				s.Do("DEL", locktest.Key)
-				if err := locktest.Wait(t, done, "it has the lock"); err != nil {
-					t.Fatal(err)
-				}
-				id := f.Lease().ID()
+				id := lockByPolling(t, s, f)
 				tell(s, id, 1, 12345)
 				s.Settle()
 				if !holds(s, f) {
@@ -112,17 +105,24 @@ func TestLateMessageOfAGrant(t *testing.T) {
 				close(stop.goOn)
 				atOnce(t, s, unlocked, "the unlock returns")
 				tell(s, id, 1, 12345)
-				time.Sleep(least - time.Second)
-				if s.Get(locktest.Key) == "" {
-					t.Error("the lock does not stay taken for its least time")
-				}
-				time.Sleep(time.Second)
-				if id := s.Get(locktest.Key); id != "" {
-					t.Errorf("%s has the lock after the least time", id)
+				s.Settle()
+				if left := s.TTL(locktest.Key); left != least {
+					t.Errorf("the key expires in %v, want the minimum hold of %v", left, least)
 				}
 			})
 		})
 	}
+}
+
+// lockByPolling locks f behind a plain holder, which sends no message, and returns the ID.
+func lockByPolling(t *testing.T, s *redistest.Server, f locktest.Face) (id string) {
+	t.Helper()
+	s.Do("SET", locktest.Key, "other", "PX", 1)
+	done := locktest.Result(func() error { return f.LockContext(t.Context()) })
+	if err := locktest.WaitExactly(t, 2*time.Millisecond, done, "it has the lock"); err != nil {
+		t.Fatal(err)
+	}
+	return f.Lease().ID()
 }
 
 // The ends that an acquisition can come to. Each leaves the lock free.
@@ -234,10 +234,8 @@ func TestHolderDoesNotListen(t *testing.T) {
 		}
 		locktest.Unlock(t, holder)
 		atOnce(t, s, done, "the waiter has the lock")
-		time.Sleep(time.Minute)
-		if n := locktest.Mailboxes(t, s); n != 0 {
-			t.Errorf("%d clients listen while nobody waits", n)
-		}
+		closed := func() bool { return locktest.Mailboxes(t, s) == 0 }
+		redistest.After(t, time.Second, closed, "the subscription ends")
 		locktest.Unlock(t, m)
 	})
 }
@@ -299,7 +297,8 @@ func TestAWriterQueuesBeforeTheAnswerToAReader(t *testing.T) {
 				written := locktest.Result(func() error { return writer.LockContext(t.Context()) })
 				s.Settle()
 				close(stop.goOn)
-				if err := locktest.Wait(t, read, "the reader has the lock"); err != nil {
+				const firstPoll = 4 * time.Millisecond
+				if err := locktest.WaitBy(t, firstPoll, read, "the reader has the lock"); err != nil {
 					t.Fatal(err)
 				}
 				if rw.TryRLock() {
@@ -383,7 +382,9 @@ func TestLateRequestOfAWaitThatWasGivenUp(t *testing.T) {
 		done := locktest.Result(func() error { return m.LockContext(ctx) })
 		locktest.Wait(t, stop.reached, "the request is on its way")
 		cancel()
-		if err := locktest.Wait(t, done, "LockContext returns"); !errors.Is(err, context.Canceled) {
+		const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
+		err := locktest.WaitExactly(t, cleanup, done, "LockContext returns")
+		if !errors.Is(err, context.Canceled) {
 			t.Errorf("LockContext: %v", err)
 		}
 		time.Sleep(time.Minute)

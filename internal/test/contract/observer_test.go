@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -65,99 +65,118 @@ func TestNameOfAGroup(t *testing.T) {
 	})
 }
 
-// Observers are told of a lock that is taken, of who had it, and of waits.
+// Events say who had a busy lock, whether and how long a call waited, and how long it held.
 func TestObserverOfATakenLock(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		n := new(locktest.Notebook)
 		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(n))
 		holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner("api-7"))
 		fence := locktest.Lock(t, holder).Fence()
-		if f.TryLock() {
-			t.Fatal("the lock is taken")
-		}
-		if e := n.Want(t, "not acquired"); e[0].Err != nil || e[0].Owner != "api-7" {
-			t.Errorf("the event is %+v", e[0])
-		}
-		done := locktest.Result(func() error { return f.LockContext(locktest.Within(t)) })
-		queued(t, s)
-		redistest.Eventually(t, func() bool { return len(n.Copied()) > 0 }, "it waits")
-		<-time.After(time.Microsecond) // it waits for some time
-		locktest.Unlock(t, holder)
-		if err := locktest.Wait(t, done, "it has the lock"); err != nil {
-			t.Fatal(err)
-		}
-		last := n.Want(t, "waiting, acquired by queued")[1]
-		if last.Owner != "api-7" || last.Wait <= 0 || last.Fence <= fence {
-			t.Errorf("the event is %+v", last)
-		}
-		<-time.After(time.Microsecond) // it holds the lock for some time
+		f.TryLock()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_ = f.LockContext(ctx)
+		_ = f.LockContext(ctx) // which has ended
+		time.AfterFunc(2*time.Second, holder.Unlock)
+		locktest.LockFace(t, f)
+		time.Sleep(3 * time.Second)
 		locktest.UnlockFace(t, f)
-		if e := n.Want(t, "released"); e[0].Held <= 0 {
-			t.Errorf("the event is %+v", e[0])
+		want := []warlock.Event{
+			{Kind: warlock.EventNotAcquired, Owner: "api-7"},
+			{Kind: warlock.EventWaiting},
+			{Kind: warlock.EventNotAcquired, Owner: "api-7", Waited: true, Wait: time.Second, Err: ctx.Err()},
+			{Kind: warlock.EventNotAcquired, Err: ctx.Err()},
+			{Kind: warlock.EventWaiting},
+			{Kind: warlock.EventAcquired, Path: warlock.PathQueued, Owner: "api-7", Waited: true, Wait: 2 * time.Second},
+			{Kind: warlock.EventReleased, Held: 3 * time.Second},
 		}
-		ended, cancel := context.WithCancel(t.Context())
-		cancel()
-		if err := f.LockContext(ended); err == nil {
-			t.Fatal("it locks")
-		}
-		if e := n.Want(t, "not acquired"); !errors.Is(e[0].Err, context.Canceled) {
-			t.Errorf("the event is %+v", e[0])
+		got := n.Take()
+		if !slices.EqualFunc(got, want, sameOutcome) || got[5].Fence <= fence {
+			t.Errorf("the events are\n%+v, want\n%+v", got, want)
 		}
 	})
 }
 
-// Inside a process, writers hand the lock over, and readers share it.
-func TestObserverInsideAProcess(t *testing.T) {
+func sameOutcome(got, want warlock.Event) bool {
+	return got.Kind == want.Kind && got.Path == want.Path && got.Owner == want.Owner &&
+		got.Waited == want.Waited && got.Wait == want.Wait && got.Held == want.Held &&
+		errors.Is(got.Err, want.Err)
+}
+
+// A renewal reports how much was left of the lease, and a loss how long it was held.
+func TestObserverOfALease(t *testing.T) {
+	const ttl = 9 * time.Second
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		n := new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(n), locktest.Timeless())
+		f := newFace(s.Client(), ttl, warlock.WithObserver(n))
+		began, l := time.Now(), locktest.LockFace(t, f)
+		first := l.Deadline()
+		time.Sleep(ttl/3 + batchDelay)
+		s.Settle()
+		events := n.Want(t, "acquired by free, renewed")
+		left := ttl - lease.Margin(ttl) - l.Deadline().Sub(first) // when the renewal was due
+		e := events[1]
+		if e.Slack != left && e.Slack != left-batchDelay || e.TTL != ttl || events[0].TTL != ttl {
+			t.Errorf("with %v left the events are %+v", left, events)
+		}
+		s.Do("DEL", locktest.Key)
+		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the lease is lost")
+		s.Settle()
+		f.Unlock()
+		for _, e := range n.Want(t, "lost, released") {
+			if !errors.Is(e.Err, warlock.ErrLeaseLost) || e.Held != time.Since(began) || e.TTL != 0 {
+				t.Errorf("after %v the event is %+v", time.Since(began), e)
+			}
+		}
 		locktest.LockFace(t, f)
-		if f.Reads() {
-			locktest.LockFace(t, f)
-			locktest.UnlockFace(t, f)
-			locktest.UnlockFace(t, f)
-			n.Want(t, "acquired by free, acquired by shared, released, released")
-			return
-		}
-		done := locktest.Result(func() error { return f.LockContext(locktest.Within(t)) })
-		redistest.Eventually(t, func() bool { return len(n.Copied()) == 2 }, "another goroutine waits")
-		locktest.UnlockFace(t, f)
-		if err := locktest.Wait(t, done, "it has the lock"); err != nil {
-			t.Fatal(err)
-		}
-		locktest.UnlockFace(t, f)
-		got := locktest.KindsOf(n.Take())
-		// By which path depends on how long the first has had the lock. Two goroutines tell
-		// of the release and of the next acquisition.
-		handed := "acquired by free, waiting, released, acquired by local, released"
-		asked := "acquired by free, waiting, released, acquired by free, released"
-		orders := []string{
-			handed, strings.Replace(handed, "released, acquired by local", "acquired by local, released", 1),
-			asked, strings.Replace(asked, "released, acquired by free", "acquired by free, released", 1),
-		}
-		if !slices.Contains(orders, got) {
-			t.Errorf("the events are %q", got)
+		s.Kill()
+		time.Sleep(ttl - lease.Margin(ttl))
+		s.Settle()
+		got := slices.CompactFunc(n.Take(), func(a, b warlock.Event) bool { return a.Kind == b.Kind })
+		if got := locktest.KindsOf(got); got != "acquired by free, renewal failed, lost" {
+			t.Errorf("in an outage the events are %q", got)
 		}
 	})
 }
 
-// A lock that stays with its process says so, and when it is used again, recalled
-// and given back.
+// Inside a process, readers share the lock, and writers hand it off.
+func TestObserverInsideAProcess(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		n := new(locktest.Notebook)
+		rw := locktest.NewRW(s, locktest.Long, warlock.WithObserver(n))
+		rw.RLock()
+		rw.RLock()
+		rw.RUnlock()
+		rw.RUnlock()
+		n.Want(t, "acquired by free, acquired by shared, released, released")
+		rw.Lock()
+		go rw.Lock()
+		go rw.Lock()
+		s.Settle()
+		n.Want(t, "acquired by free, waiting, waiting")
+		for _, path := range []string{"free", "local"} { // the first lease has no spare tokens
+			rw.Unlock()
+			s.Settle()
+			events := n.Take() // of two goroutines, in any order
+			slices.SortFunc(events, func(a, b warlock.Event) int { return int(a.Kind) - int(b.Kind) })
+			if got, want := locktest.KindsOf(events), "acquired by "+path+", released"; got != want {
+				t.Errorf("the events are %q, want %q", got, want)
+			}
+		}
+	})
+}
+
+// Events say when a lock is retained, used again, recalled and returned.
 func TestObserverOfARetainedLock(t *testing.T) {
 	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		n := new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithRetention(time.Hour), warlock.WithObserver(n))
-		redistest.Eventually(t, func() bool {
-			f.Lock()
-			f.Unlock()
-			return strings.Contains(locktest.KindsOf(n.Copied()), "by retained")
-		}, "it is retained")
+		r := locktest.NewRetainer(t, s, newFace, locktest.Long, warlock.WithObserver(n))
+		r.Retain()
 		n.Take()
-		f.Lock()
-		f.Unlock()
+		r.Use()
 		n.Want(t, "returned, acquired by retained, retained, released")
 		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
-		redistest.Eventually(t, func() bool { return len(n.Copied()) >= 2 }, "it was recalled")
+		s.Settle()
 		n.Want(t, "recalled, returned")
 	})
 }
@@ -220,10 +239,10 @@ func TestObserverCountsBalance(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 8 {
 			all.Go(func() {
-				for j := range 60 {
-					patience := time.Duration(i*j%7) * 100 * time.Microsecond
-					ctx, cancel := context.WithTimeout(t.Context(), patience)
+				for j := range 7 { // timeouts coincide with unlocks
+					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i*j%7)*time.Millisecond)
 					if f.LockContext(ctx) == nil {
+						time.Sleep(time.Millisecond)
 						f.Unlock()
 					}
 					cancel()
@@ -231,8 +250,7 @@ func TestObserverCountsBalance(t *testing.T) {
 			})
 		}
 		all.Wait()
-		f.Lock() // so that what goes on in the background has ended
-		f.Unlock()
+		s.Settle()
 		held, waiting := 0, 0
 		for _, e := range n.Take() {
 			switch {
@@ -309,41 +327,6 @@ func TestNoObserverCostsNothing(t *testing.T) {
 		lock, unlock := m.Lock, m.Unlock
 		if n := testing.AllocsPerRun(100, func() { lock(); unlock() }); n != 0 {
 			t.Errorf("a lock that stays with its process makes %v allocations, want none", n)
-		}
-	})
-}
-
-// An event says whether the call has caused an EventWaiting before it.
-func TestObserverOfACallThatWaited(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		n := new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(n))
-		locktest.LockFace(t, f)
-		locktest.UnlockFace(t, f)
-		holder := locktest.NewMutex(s, locktest.Long)
-		locktest.Lock(t, holder)
-		if f.TryLock() {
-			t.Fatal("the lock is taken")
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		for _, end := range []func(){cancel, func() { locktest.Unlock(t, holder) }} {
-			done := locktest.Result(func() error { return f.LockContext(ctx) })
-			redistest.Eventually(t, func() bool {
-				events := n.Copied()
-				return events[len(events)-1].Kind == warlock.EventWaiting
-			}, "it waits")
-			end()
-			_ = locktest.Wait(t, done, "the wait has ended") // the events tell how
-			ctx = locktest.Within(t)
-		}
-		locktest.UnlockFace(t, f)
-		want := "acquired by free, released, not acquired, waiting, not acquired, " +
-			"waiting, acquired by queued, released"
-		waited := []bool{false, false, false, false, true, false, true, false}
-		for i, e := range n.Want(t, want) {
-			if e.Waited != waited[i] {
-				t.Errorf("event %d, %v, has %t", i, e.Kind, e.Waited)
-			}
 		}
 	})
 }

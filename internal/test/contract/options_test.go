@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -19,23 +20,19 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// In a bubble a lease runs out, and is renewed, at an instant that the test
-// knows.
-
 func TestHeldAsLongAsItTakes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 9 * time.Second
 		m := locktest.NewMutex(s, ttl)
 		l := locktest.Lock(t, m)
-		renewals(t, s, l, ttl, 100)
+		renewals(t, s, l, ttl, 30)
 		if s.Get(locktest.Key) != l.ID() || l.Context().Err() != nil {
 			t.Error("the lease was lost")
 		}
 		locktest.Unlock(t, m)
 		locktest.OnlyFence(t, s)
 
-		// What is free leaves nothing behind.
-		time.Sleep(ttl + 2*time.Minute)
+		time.Sleep(ttl + 2*time.Minute + time.Millisecond) // the lifetime of the fence
 		if keys := s.Keys(); len(keys) != 0 {
 			t.Errorf("keys are left for ever: %q", keys)
 		}
@@ -60,7 +57,7 @@ func renewals(t *testing.T, s *redistest.Server, l *warlock.Lease, ttl time.Dura
 // later.
 func endsInTime(t *testing.T, l *warlock.Lease) {
 	t.Helper()
-	locktest.Wait(t, l.Context().Done(), "the lease ends")
+	locktest.WaitBy(t, locktest.Long, l.Context().Done(), "the lease ends")
 	if late := time.Since(l.Deadline()); late != 0 {
 		t.Errorf("the lease ended %v after its deadline", late)
 	}
@@ -99,7 +96,10 @@ func TestWithMaxHold(t *testing.T) {
 		l := locktest.Lock(t, locktest.NewMutex(s, ttl, warlock.WithMaxHold(10*time.Second)))
 		renewals(t, s, l, ttl, 3) // at 3, 6 and 9 s
 		endsInTime(t, l)
-		time.Sleep(lease.Margin(ttl))
+		if left := s.TTL(locktest.Key); left != lease.Margin(ttl) {
+			t.Errorf("the key outlives the lease by %v, want %v", left, lease.Margin(ttl))
+		}
+		time.Sleep(lease.Margin(ttl) + time.Millisecond)
 		if !locktest.NewMutex(s, ttl).TryLock() {
 			t.Error("the lock is not free a ttl after the last renewal")
 		}
@@ -141,88 +141,93 @@ func TestLimitedTries(t *testing.T) {
 	}
 }
 
-func TestLimitedTriesCountLocalRefusals(t *testing.T) {
+// The last attempt, or the end of the context, ends a call without another pause. An
+// attempt counts although it needs no request.
+func TestEndOfLimitedTries(t *testing.T) {
+	const timeout = time.Minute
+	for name, c := range map[string]struct {
+		attempts    int
+		pause, took time.Duration
+		want        error
+	}{
+		"one attempt":   {1, time.Hour, 0, warlock.ErrNotAcquired},
+		"two attempts":  {2, time.Second, time.Second, warlock.ErrNotAcquired},
+		"long pause":    {2, time.Hour, timeout, context.DeadlineExceeded},
+		"longest pause": {math.MaxInt, longest, timeout, context.DeadlineExceeded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client, retry := s.Client(), warlock.WithRetry(c.attempts, c.pause)
+				holder := warlock.NewMutex(client, locktest.Key, locktest.Long, retry)
+				locktest.Lock(t, holder)
+				other, scripts := warlock.NewMutex(client, locktest.Key, locktest.Long, retry), redistest.CountScripts(client)
+				for _, m := range []*warlock.Mutex{holder, other} {
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					defer cancel()
+					done := locktest.Result(func() error { return m.LockContext(ctx) })
+					wantOnly(t, locktest.WaitExactly(t, c.took, done, "the call gives up"), c.want)
+				}
+				if got, want := scripts.Load(), int64(1+c.took/c.pause); got != want {
+					t.Errorf("%d requests, want %d", got, want)
+				}
+			})
+		})
+	}
+}
+
+func TestLimitedTriesFollowTheClock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithRetry(2, time.Second))
-		locktest.Lock(t, m)
-		start := time.Now()
-		err := m.LockContext(locktest.Within(t))
-		took := time.Since(start)
-		if !errors.Is(err, warlock.ErrNotAcquired) || took != time.Second {
-			t.Errorf("LockContext returned after %v: %v", took, err)
-		}
-	})
-}
-
-func TestLimitedTriesEndWithTheContext(t *testing.T) {
-	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(newTimeline(s)), warlock.WithRetry(2, time.Hour))
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		defer cancel()
-		if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, warlock.ErrNotAcquired) {
-			t.Errorf("LockContext: %v, want the context's error alone", err)
-		}
+		clock := clockwork.NewFakeClock()
+		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(clock), warlock.WithRetry(2, time.Hour))
+		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		s.Settle()
+		clock.Advance(time.Hour)
+		wantOnly(t, locktest.Wait(t, done, "the call gives up"), warlock.ErrNotAcquired)
 	})
 }
 
-func TestOneTryDoesNotWait(t *testing.T) {
-	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
-		tl := newTimeline(s)
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(tl), warlock.WithRetry(1, time.Hour))
-		locktest.Lock(t, m)
-		other := locktest.NewMutex(s, locktest.Long, warlock.WithClock(tl), warlock.WithRetry(1, time.Hour))
-		if err := other.LockContext(locktest.Within(t)); !errors.Is(err, warlock.ErrNotAcquired) {
-			t.Errorf("LockContext: %v", err)
-		}
-	})
-}
-
-// The limit of tries is not for Lock.
+// Lock ignores the limit on attempts, and a release wakes it however long its pauses are.
 func TestLockIgnoresTheLimit(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		holder := locktest.NewMutex(s, locktest.Long)
-		holder.Lock()
-		client := s.Client()
-		count := redistest.CountScripts(client)
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithRetry(1, time.Millisecond))
-		done := locktest.Result(func() error { m.Lock(); return nil })
-		redistest.Eventually(t, func() bool { return count.Load() > 5 }, "Lock goes on trying")
-		locktest.Unlock(t, holder)
-		locktest.Wait(t, done, "Lock returns")
-		locktest.Unlock(t, m)
-	})
+	for _, pause := range []time.Duration{time.Second, longest/2 + 1, longest - time.Millisecond, longest} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			holder := locktest.NewMutex(s, locktest.Long)
+			holder.Lock()
+			m := locktest.NewMutex(s, locktest.Long, warlock.WithRetry(1, pause))
+			done := locktest.Result(func() error { m.Lock(); return nil })
+			time.Sleep(10 * time.Second)
+			locktest.Unlock(t, holder)
+			locktest.Wait(t, done, "Lock returns")
+			locktest.Unlock(t, m)
+			locktest.OnlyFence(t, s)
+		})
+	}
 }
 
-// However long the pauses, a waiter does not sleep past the end of the holder's
-// lease.
+// However long its pauses are, a waiter retries when the holder's key has expired.
 func TestNoPauseBeyondTheHoldersLease(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		s.Do("SET", locktest.Key, "a process that died", "PX", 50)
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithRetry(0, time.Hour))
-		done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
-		if s.Mini != nil {
-			s.Expire(locktest.Key)
-		}
-		if err := locktest.Wait(t, done, "the lock is taken over"); err != nil {
-			t.Error(err)
-		}
-	})
+	for _, pause := range []time.Duration{time.Hour, longest} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Do("SET", locktest.Key, "a process that died", "PX", 50)
+			m := locktest.NewMutex(s, locktest.Long, warlock.WithRetry(0, pause))
+			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+			if err := locktest.WaitExactly(t, 51*time.Millisecond, done, "it has the lock"); err != nil {
+				t.Error(err)
+			}
+		})
+	}
 }
 
 func TestLogger(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
-		clock := clockwork.NewFakeClock()
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithLogger(log.Logger()), warlock.WithClock(clock))
-
+		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.Long,
+			warlock.WithLogger(log.Logger()))
 		l := locktest.Lock(t, m)
-		s.Do("SET", locktest.Key, "a thief")
-		clock.Advance(locktest.Long / 3)
-		locktest.Wait(t, l.Context().Done(), "the lease is lost")
-		m.Unlock()
 		s.Do("DEL", locktest.Key)
-		redistest.Eventually(t, func() bool { return len(log.String()) > 0 }, "something is logged")
+		locktest.WaitExactly(t, locktest.Long/3, l.Context().Done(), "the lease is lost")
+		m.Unlock()
+		s.Settle()
 		locktest.Contains(t, log.String(), "invoice:42", "lost")
 
 		s.Line.SetError("LOADING Redis is loading the dataset in memory")
@@ -230,15 +235,30 @@ func TestLogger(t *testing.T) {
 			t.Error("TryLock succeeded")
 		}
 		locktest.Contains(t, log.String(), "TryLock failed", "LOADING")
-		done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
-		redistest.Eventually(t, func() bool { return strings.Contains(log.String(), "trying again") }, "the reason for the wait is logged")
+		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		s.Settle()
+		locktest.Contains(t, log.String(), "trying again")
 		s.Line.SetError("")
-		redistest.Eventually(t, func() bool { clock.Advance(time.Second); return m.Lease() != nil }, "it tries again")
-		if err := locktest.Wait(t, done, "LockContext returns"); err != nil {
+		const firstPoll = 4 * time.Millisecond
+		if err := locktest.WaitBy(t, firstPoll, done, "LockContext returns"); err != nil {
 			t.Error(err)
 		}
-		locktest.Unlock(t, m)
 	})
+}
+
+func TestBadOptionsPanic(t *testing.T) {
+	for want, call := range map[string]func(){
+		"WithMaxWait(0s)":  func() { warlock.WithMaxWait(0) },
+		"WithMinHold(-1s)": func() { warlock.WithMinHold(-time.Second) },
+		"up to a year":     func() { warlock.WithMinHold(9000 * time.Hour) },
+		"WithReplicas(0)":  func() { warlock.WithReplicas(0) },
+		"WithReplicas(-1)": func() { warlock.WithReplicas(-1) },
+		"WithOwner":        func() { warlock.WithOwner("caf\u00e9") },
+		"at most 64":       func() { warlock.WithOwner(strings.Repeat("x", 65)) },
+		"printable":        func() { warlock.WithOwner("a\nb") },
+	} {
+		locktest.Contains(t, locktest.PanicOf(call), want)
+	}
 }
 
 // A type of the package shows users its methods alone: no field, and no field of

@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"github.com/jonboulle/clockwork"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -36,9 +38,8 @@ func TestGrantToNobodyIsHandedOn(t *testing.T) {
 	})
 }
 
-// Promise: exclusion. A fresh read lease is kept where the server no longer has
-// the share under which its process reads: a writer elsewhere, that had come
-// and gone, would hold beside it else.
+// A process reads under a share that the server no longer has, and another of its readers
+// is granted the lock. It must keep that fresh lease, or a writer could hold beside it.
 func TestPromiseAFreshReadLeaseIsKept(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, s *redistest.Server, id string){
 		"released by its ID": func(t *testing.T, s *redistest.Server, id string) {
@@ -50,45 +51,43 @@ func TestPromiseAFreshReadLeaseIsKept(t *testing.T) {
 		"flushed": func(t *testing.T, s *redistest.Server, _ string) { s.Do("FLUSHALL") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-				told := new(locktest.Notebook)
-				rw, clock, _ := countedRW(t, s.Client(), warlock.WithObserver(told))
-				old := locktest.RLock(t, rw)
-				writers := clockwork.NewFakeClock() // whose time goes by first: a flush takes their order away
-				writer := locktest.NewMutex(s, locktest.Long, warlock.WithClock(writers))
-				written := locktest.Result(func() error { return writer.LockContext(locktest.Within(t)) })
-				locktest.Queues(t, s, 1)
-				clock.Advance(20 * time.Millisecond) // what Redis said of writers is not good any more
-				read := locktest.Result(func() error { return rw.RLockContext(locktest.Within(t)) })
-				redistest.Eventually(t, func() bool { return locktest.AtTurn(rw) == 1 && locktest.Asleep(s) == 1 }, "both wait")
-				redistest.Eventually(t, func() bool {
-					return strings.Contains(locktest.KindsOf(told.Copied()), "waiting")
-				}, "the reader waits")
-				// A look that met the flush would let the reader pass the writer. Its answer sets
-				// a timer for the next look, beside that of the renewal.
-				if err := clock.BlockUntilContext(locktest.Within(t), 2); err != nil {
-					t.Fatal(err)
-				}
-				end(t, s, old.ID())
-				wakeUp(t, writers, written)
-				locktest.Unlock(t, writer)
-				wakeUp(t, clock, read)
-				redistest.Eventually(t, func() bool { return s.Do("EXISTS", locktest.Key) == int64(1) }, "the lock is held")
-				if ok, err := writer.TryLockContext(t.Context()); ok || err != nil {
-					t.Errorf("a writer beside the reader: %v, %v", ok, err)
-				}
-				if rw.RLease() == old {
-					t.Error("the reader holds under a lease that is no more")
-				}
-				for range 2 {
-					if err := rw.RUnlockContext(locktest.Within(t)); err != nil && !errors.Is(err, warlock.ErrLeaseLost) {
-						t.Error(err)
-					}
-				}
-				locktest.OnlyFence(t, s)
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				freshReadLease(t, s, func(id string) { end(t, s, id) })
 			})
 		})
 	}
+}
+
+func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string)) {
+	const longestPoll = 4 * time.Second
+	clock := clockwork.NewFakeClock() // so that the writer notices first
+	rw := locktest.NewRW(s, locktest.Long, warlock.WithClock(clock))
+	old, writer := locktest.RLock(t, rw), locktest.NewMutex(s, locktest.Long)
+	written := locktest.Result(func() error { return writer.LockContext(t.Context()) })
+	locktest.Queues(t, s, 1)
+	clock.Advance(lock.HandOffTime) // the next reader checks for writers
+	read := locktest.Result(func() error { return rw.RLockContext(t.Context()) })
+	redistest.Eventually(t, func() bool { return locktest.AtTurn(rw) == 1 }, "the reader waits")
+	endShare(old.ID())
+	if err := locktest.WaitBy(t, longestPoll, written, "the writer has the lock"); err != nil {
+		t.Fatal(err)
+	}
+	locktest.Unlock(t, writer)
+	s.Settle()
+	clock.Advance(longestPoll)
+	atOnce(t, s, read, "the reader has the lock")
+	if ok, err := writer.TryLockContext(t.Context()); ok || err != nil {
+		t.Errorf("a writer beside the reader: %v, %v", ok, err)
+	}
+	if rw.RLease() == old {
+		t.Error("the reader holds under the lease that has ended")
+	}
+	for range 2 {
+		if err := rw.RUnlockContext(t.Context()); err != nil && !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Error(err)
+		}
+	}
+	locktest.OnlyFence(t, s)
 }
 
 // wakeUp lets time go by until a wait is over: it may sleep behind what was
@@ -138,4 +137,50 @@ func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {
 		locktest.RUnlock(t, theirs)
 		locktest.OnlyFence(t, s)
 	})
+}
+
+// Waiters poll if the holder, or the waiter before them, may not publish.
+func TestSomeMayNotPublish(t *testing.T) {
+	for name, rules := range map[string][]any{
+		"no command": {"&*", "-publish"}, "no channel": {"resetchannels"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				s.Do(append([]any{"ACL", "SETUSER", "mute", "on", ">secret", "~*", "+@all"}, rules...)...)
+				mute := func(o *redis.Options) { o.Username, o.Password = "mute", "secret" }
+				log := new(redistest.Log)
+				var all []*warlock.RWMutex
+				for _, c := range []*redis.Client{s.Client(mute), s.Client(), s.Client(mute), s.Client()} {
+					all = append(all, warlock.NewRWMutex(c, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger())))
+				}
+				pollInTurn(t, s, locktest.WritesOf(all[0]), all[1:])
+				pollInTurn(t, s, locktest.ReadsOf(all[0]), all[1:])
+				if n := log.Count("ask at intervals"); n != 2 {
+					t.Errorf("%d warnings, want one for each client that may not publish:\n%s", n, log)
+				}
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// pollInTurn queues waiters behind holder. Each must have the lock within a poll of
+// the release before it.
+func pollInTurn(t *testing.T, s *redistest.Server, holder locktest.Face, waiters []*warlock.RWMutex) {
+	const longestPoll = 128 * time.Millisecond
+	locktest.LockFace(t, holder)
+	var done []<-chan error
+	for _, m := range waiters {
+		done = append(done, locktest.Result(func() error { return m.LockContext(t.Context()) }))
+		time.Sleep(longestPoll)
+		locktest.Queues(t, s, len(done))
+	}
+	locktest.UnlockFace(t, holder)
+	for i, m := range waiters {
+		if err := locktest.WaitBy(t, longestPoll, done[i], "the next has the lock"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(longestPoll)
+		m.Unlock()
+	}
 }

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -36,8 +35,6 @@ type plainCall struct {
 	call func(ctx context.Context, p plainLocks, use func()) error
 	wait time.Duration // until the context ends; 0: it does not
 	opts []warlock.Option
-
-	hurries bool // it gives up before the state ends
 }
 
 // plainLocks are the locks of one process, all with the key of the cell.
@@ -62,12 +59,12 @@ var plainCalls = slices.Concat(
 	plainCallsOf("R", func(p plainLocks) locktest.Face { return p.reads }),
 	[]plainCall{
 		{name: "LockAll", wait: enough, call: lockAll},
-		{name: "LockAll, short", wait: tooShort, hurries: true, call: lockAll},
+		{name: "LockAll, short", wait: tooShort, call: lockAll},
 		{name: "DoAll", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
 			return p.keyed.DoAll(ctx, []string{p.id, p.id + " too"}, func(context.Context) error { use(); return nil })
 		}},
-		{name: "WithMaxWait", opts: []warlock.Option{warlock.WithMaxWait(tooShort)}, hurries: true, call: lockContext},
-		{name: "WithRetry", opts: []warlock.Option{warlock.WithRetry(3, 3*tooShort/20)}, hurries: true, call: lockContext},
+		{name: "WithMaxWait", opts: []warlock.Option{warlock.WithMaxWait(tooShort)}, call: lockContext},
+		{name: "WithRetry", opts: []warlock.Option{warlock.WithRetry(3, 3*tooShort/20)}, call: lockContext},
 		{name: "WithRetention", opts: []warlock.Option{warlock.WithRetention(time.Second)}, wait: enough, call: lockContext},
 	},
 )
@@ -112,7 +109,7 @@ func plainCallsOf(r string, side func(plainLocks) locktest.Face) []plainCall {
 			return nil
 		}},
 		{name: r + "LockContext", wait: enough, call: lock},
-		{name: r + "LockContext, short", wait: tooShort, hurries: true, call: lock},
+		{name: r + "LockContext, short", wait: tooShort, call: lock},
 		{name: "Try" + r + "Lock", call: func(_ context.Context, p plainLocks, use func()) error {
 			if f := side(p); f.TryLock() {
 				use()
@@ -130,7 +127,7 @@ func plainCallsOf(r string, side func(plainLocks) locktest.Face) []plainCall {
 			return err
 		}},
 		{name: r + "Do", wait: enough, call: do},
-		{name: r + "Do, short", wait: tooShort, hurries: true, call: do},
+		{name: r + "Do, short", wait: tooShort, call: do},
 	}
 	if r == "" {
 		calls = append(calls, plainCall{
@@ -186,12 +183,14 @@ var plainStates = []plainState{
 	}},
 	{"retained elsewhere", func(t *testing.T, c *plainCell) func() {
 		other := c.process(warlock.WithRetention(time.Minute))
-		redistest.Eventually(t, func() bool {
+		for range 2 { // the first use opens the mailbox
 			locktest.LockFace(t, other.writes)
 			locktest.UnlockFace(t, other.writes)
 			c.s.Settle()
-			return c.s.Get(c.stored()) != ""
-		}, "the lock is retained")
+		}
+		if c.s.Get(c.stored()) == "" {
+			t.Fatal("the lock is not retained")
+		}
 		return nothing
 	}},
 	{"holder dead", func(_ *testing.T, c *plainCell) func() {
@@ -211,8 +210,8 @@ var plainStates = []plainState{
 		c.s.Do("HSET", c.stored(), "total", 42)
 		return nothing
 	}},
-	{"server away", func(_ *testing.T, c *plainCell) func() { c.way.close(refuses); return c.way.open }},
-	{"server frozen", func(_ *testing.T, c *plainCell) func() { c.way.close(hangs); return c.way.open }},
+	{"server away", func(_ *testing.T, c *plainCell) func() { c.line.Down(); return c.line.Up }},
+	{"server frozen", func(_ *testing.T, c *plainCell) func() { c.line.Freeze(); return c.line.Thaw }},
 }
 
 // A plainVariant is what a program makes of its client. It must change no answer.
@@ -227,8 +226,8 @@ type plainCell struct {
 	s       *redistest.Server
 	kind    string // of the lock
 	variant plainVariant
-	id      string // of its own: all cells may have one server
-	way     way    // of the callers to the server
+	id      string         // of its own: all cells may have one server
+	line    redistest.Line // of the callers
 	log     redistest.Log
 	callers []plainLocks
 }
@@ -238,7 +237,7 @@ func (c *plainCell) key() string { return locktest.Prefix + c.id }
 // stored returns the name that the key has on the server.
 func (c *plainCell) stored() string { return c.variant.prefix + c.key() }
 
-// process returns the locks of another process, whose way to the server is whole.
+// process returns the locks of another process, which is not on the callers' line.
 func (c *plainCell) process(opts ...warlock.Option) plainLocks {
 	return c.locks(c.s.Client(), append(opts, warlock.WithLogger(slog.New(slog.DiscardHandler)))...)
 }
@@ -267,7 +266,7 @@ var plainCrowds = []struct {
 func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, processes, goroutines int) string {
 	opts := append(slices.Clone(call.opts), warlock.WithLogger(c.log.Logger()))
 	for range processes {
-		c.callers = append(c.callers, c.locks(c.way.client(c.s), opts...))
+		c.callers = append(c.callers, c.locks(c.line.Client(c.s), opts...))
 	}
 	end := state.begin(t, c)
 	began := time.Now()
@@ -283,7 +282,7 @@ func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, process
 	}
 	count := map[string]int{}
 	for range processes * goroutines {
-		count[locktest.Wait(t, answers, call.name+" returns")]++
+		count[locktest.WaitBy(t, enough, answers, call.name+" returns")]++
 	}
 	if ends.Stop() {
 		end()
@@ -340,14 +339,14 @@ func since(began time.Time) string {
 		return ""
 	case took < endsAfter:
 		return " +"
+	case took < endsAfter+time.Second:
+		return " ++"
 	}
-	return " ++"
+	return " +++"
 }
 
-// onServer is whether all cells share one redis-server, and not each has a bubble.
+// onServer is whether tests run on a real server.
 var onServer = os.Getenv("WARLOCK_REDIS_SERVER") != ""
-
-const skipped = "skipped"
 
 // nameOf returns what err is in the tables.
 func nameOf(err error) string {
@@ -383,9 +382,9 @@ func inOneCell(count map[string]int, logged bool) string {
 	return text
 }
 
-// TestPlainUse fills in the matrix, in memory for two types of locks or on a server
-// for one, and compares it with testdata/plain.txt. With WARLOCK_PLAIN_USE=FILE it
-// writes the matrix there instead.
+// TestPlainUse fills in the matrix, on miniredis for two types of locks or on a real
+// server for one, and compares it with testdata/plain.txt. With WARLOCK_PLAIN_USE=FILE
+// it writes the matrix there instead.
 func TestPlainUse(t *testing.T) {
 	file := os.Getenv("WARLOCK_PLAIN_USE")
 	want, err := os.ReadFile("testdata/plain.txt")
@@ -401,7 +400,7 @@ func TestPlainUse(t *testing.T) {
 			return
 		}
 		if compare(t, kind, string(want), got); onServer {
-			return
+			return // the types differ only inside the process
 		}
 	}
 }
@@ -410,18 +409,13 @@ func TestPlainUse(t *testing.T) {
 func plainTables(t *testing.T, kind string, variant plainVariant) string {
 	cells := make([][]string, len(plainCrowds)*len(plainCalls))
 	t.Run(kind, func(t *testing.T) {
-		each := plainServer(t)
 		for i := range cells {
 			cells[i] = make([]string, len(plainStates))
 			who, call := plainCrowds[i/len(plainCalls)], plainCalls[i%len(plainCalls)]
 			for j, state := range plainStates {
 				t.Run(who.name+"/"+call.name+"/"+state.name, func(t *testing.T) {
 					t.Parallel()
-					if onServer && (call.hurries || state.name == "retained elsewhere") {
-						cells[i][j] = skipped // a slow machine changes the answer
-						return
-					}
-					each(t, func(t *testing.T, s *redistest.Server) {
+					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 						c := &plainCell{s: s, kind: kind, variant: variant, id: fmt.Sprint(i, ".", j)}
 						cells[i][j] = c.fill(t, call, state, who.processes, who.goroutines)
 					})
@@ -445,16 +439,6 @@ func plainTables(t *testing.T, kind string, variant plainVariant) string {
 	return text.String()
 }
 
-// plainServer returns what runs a cell: in a bubble of its own, or on one server
-// that all have.
-func plainServer(t *testing.T) func(*testing.T, func(*testing.T, *redistest.Server)) {
-	if !onServer {
-		return redistest.InBubble
-	}
-	s := redistest.Start(t)
-	return func(t *testing.T, test func(*testing.T, *redistest.Server)) { test(t, s) }
-}
-
 // compare fails the test for each cell of got that want does not have.
 func compare(t *testing.T, kind, want, got string) {
 	t.Helper()
@@ -463,27 +447,10 @@ func compare(t *testing.T, kind, want, got string) {
 		known[cell] = answer
 	}
 	for cell, answer := range plainCells(got) {
-		want := known[cell]
-		if onServer {
-			want, answer = withoutTimes(want), withoutTimes(answer)
-		}
-		if answer != want && answer != skipped {
+		if want := known[cell]; answer != want {
 			t.Errorf("%s: %s: %q, not %q as in testdata/plain.txt", kind, cell, answer, want)
 		}
 	}
-}
-
-// withoutTimes returns what a cell says that does not depend on the machine's speed.
-func withoutTimes(cell string) string {
-	count := map[string]int{}
-	for part := range strings.SplitSeq(cell, ", ") {
-		n, answer := 1, strings.Fields(part)
-		if many, err := strconv.Atoi(answer[0]); err == nil {
-			n, answer = many, answer[1:]
-		}
-		count[answer[0]] += n
-	}
-	return inOneCell(count, false)
 }
 
 // plainCells yields the cells of tables, and what they hold.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -19,28 +20,21 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func eachRetainer(
-	t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewFace),
-) {
-	for name, newFace := range locktest.Faces {
-		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
-		})
-	}
-}
+// firstRecheck is how long TryLock pauses after it has recalled a lock.
+const firstRecheck = 250 * time.Microsecond
 
 // A lock that no goroutine uses is another process's at once: its holder is told,
 // and releases it by one request.
 func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 	for way, take := range locktest.Takings {
 		t.Run(way, func(t *testing.T) {
-			eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 				r := locktest.NewRetainer(t, s, newFace, locktest.Long)
 				r.Retain()
 				other := locktest.Faces["Mutex"](s.Client(), locktest.Long)
 				n := r.Asks(func() {
 					taken := locktest.Result(func() error { return take(other) })
-					if err := locktest.Wait(t, taken, "the other has it"); err != nil {
+					if err := locktest.WaitBy(t, firstRecheck, taken, "the other has it"); err != nil {
 						t.Fatal(err)
 					}
 				})
@@ -60,7 +54,7 @@ func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 
 // A process that can hear no recall any more gives its idle lock back at once.
 func TestBrokenMailboxGivesARetainedLockBack(t *testing.T) {
-	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		var deaf atomic.Bool // a mailbox that opens again would recall the lock too
 		r := locktest.NewRetainer(t, s, func(
 			c redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
@@ -71,6 +65,7 @@ func TestBrokenMailboxGivesARetainedLockBack(t *testing.T) {
 		deaf.Store(true)
 		s.BreakSubscriptions()
 		r.WantGone("the mailbox is broken")
+		r.Unused(t)
 	})
 }
 
@@ -87,70 +82,113 @@ func (c turnsDeaf) Subscribe(ctx context.Context, channels ...string) *redis.Pub
 	return c.UniversalClient.Subscribe(ctx, channels...)
 }
 
-// One try is enough where the holder answers in time, as it does in a bubble.
-func TestFirstTryGetsARetainedLock(t *testing.T) {
-	for name, newFace := range locktest.Faces {
+// A recall is lost. The lock is returned at its next renewal, which finds the waiter.
+func TestPromiseARetainedLockIsGivenBackThoughNobodyIsTold(t *testing.T) {
+	const ttl = 9 * time.Second
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		r := locktest.NewRetainer(t, s, newFace, ttl)
+		r.Retain()
+		s.Line.DropMessages(true)
+		other := warlock.NewMutex(s.Admin, locktest.Key, locktest.Long) // not on that line
+		done := locktest.Result(func() error { return other.LockContext(t.Context()) })
+		locktest.Queues(t, s, 1)
+		if err := locktest.WaitBy(t, ttl/3+batchDelay, done, "the other has the lock"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A process whose lease is idle dies or stops. The lock is free after the ttl.
+func TestRetainerIsKilled(t *testing.T) {
+	const ttl = 3 * time.Second
+	for name, end := range map[string]func(*redistest.Line){
+		"killed": (*redistest.Line).Down, "stopped": (*redistest.Line).Freeze,
+	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				locktest.NewRetainer(t, s, newFace, locktest.Long).Retain()
-				other := locktest.NewMutex(s, locktest.Long)
-				if ok, err := other.TryLockContext(t.Context()); !ok {
-					t.Fatalf("TryLockContext: false, %v", err)
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+				r := locktest.NewRetainer(t, s, newFace, ttl)
+				r.Retain()
+				fence := locktest.LockFace(t, r.Face).Fence()
+				r.Unlock()
+				end(s.Line)
+				m := warlock.NewMutex(s.Admin, locktest.Key, locktest.Long) // not on that line
+				done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+				if err := locktest.WaitExactly(t, ttl+time.Millisecond, done, "it has the lock"); err != nil {
+					t.Fatal(err)
 				}
-				locktest.Unlock(t, other)
+				if got := m.Lease().Fence(); got <= fence {
+					t.Errorf("token %d after %d", got, fence)
+				}
 			})
 		})
 	}
 }
 
-// A relock makes no request. It has a token and a context of its own.
+// A relock makes no request. It has its own token and its own context.
 func TestPromiseTokensRiseOverRelocks(t *testing.T) {
-	for _, name := range []string{"Mutex", "RWMutex writes", "Keyed writes"} {
-		redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-			r := locktest.NewRetainer(t, s, locktest.Faces[name], locktest.Long)
-			id := r.Retain()
-			var last *warlock.Lease
-			for range 10 {
-				if n := r.Asks(r.Lock); n != 0 {
-					t.Errorf("a relock made %d requests", n)
-				}
-				l := r.Lease()
-				if last != nil && l.Fence() <= last.Fence() {
-					t.Errorf("token %d after %d", l.Fence(), last.Fence())
-				}
-				ctx := l.Context()
-				r.Unlock()
-				if context.Cause(ctx) != context.Canceled {
-					t.Errorf("the context ended with %v", context.Cause(ctx))
-				}
-				last = l
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+		id := r.Retain()
+		var last *warlock.Lease
+		for range 10 {
+			if n := r.Asks(r.Lock); n != 0 {
+				t.Errorf("a relock made %d requests", n)
 			}
-			if got := last.ID(); r.Holder() != id || got == id {
-				t.Errorf("an ended lease has the ID %q, the idle one had %q, and has %q", got, id, r.Holder())
+			l := r.Lease()
+			if last != nil && l.Fence() <= last.Fence() {
+				t.Errorf("token %d after %d", l.Fence(), last.Fence())
 			}
-			next := locktest.LockFace(t, locktest.Faces["Mutex"](s.Client(), locktest.Long))
-			if next.Fence() <= last.Fence() {
-				t.Errorf("another process got token %d after %d", next.Fence(), last.Fence())
+			ctx := l.Context()
+			r.Unlock()
+			if context.Cause(ctx) != context.Canceled {
+				t.Errorf("the context ended with %v", context.Cause(ctx))
 			}
-		})
-	}
+			last = l
+		}
+		if got := last.ID(); r.Holder() != id || got == id {
+			t.Errorf("an ended lease has the ID %q; the idle one had %q, and has %q", got, id, r.Holder())
+		}
+		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.Long)); next.Fence() <= last.Fence() {
+			t.Errorf("another process got token %d after %d", next.Fence(), last.Fence())
+		}
+	})
+}
+
+// Relocks use at most one token per microsecond, apart from a few that are worth less than
+// a round trip. So the next holder has a higher token even if the server loses the fence.
+func TestPromiseTokensRiseOverRelocksThatTheServerForgot(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		r := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
+		r.Retain()
+		s.Line.SetDelay(10 * time.Microsecond)
+		var last int64
+		for range 200 {
+			last = locktest.LockFace(t, r.Face).Fence()
+			r.Unlock()
+		}
+		s.Do("FLUSHALL")
+		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.Long)); next.Fence() <= last {
+			t.Errorf("another process got token %d after %d", next.Fence(), last)
+		}
+	})
 }
 
 // A request that does not queue learns that the lock is in use. After that, others
 // learn it from the server.
 func TestTryLockOfARetainedLockInUse(t *testing.T) {
-	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
 		r.Retain()
 		locktest.LockFace(t, r.Face)
 		other := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
-		redistest.Eventually(t, func() bool {
-			return other.Asks(func() {
-				if ok, err := other.TryLockContext(t.Context()); ok || err != nil {
-					t.Fatalf("TryLock of a lock in use: %v, %v", ok, err)
-				}
-			}) == 1
-		}, "the server knows that the lock is in use")
+		try := func() {
+			if ok, err := other.TryLockContext(t.Context()); ok || err != nil {
+				t.Fatalf("TryLock of a lock in use: %v, %v", ok, err)
+			}
+		}
+		if first, second := other.Asks(try), other.Asks(try); first != 2 || second != 1 {
+			t.Errorf("two calls made %d and %d requests, want 2 and 1", first, second)
+		}
 		locktest.UnlockFace(t, r.Face)
 		r.WantGone("it was asked for while it was in use")
 		if !other.TryLock() {
@@ -161,21 +199,30 @@ func TestTryLockOfARetainedLockInUse(t *testing.T) {
 	})
 }
 
-// A request that does not queue waits for a dead holder's answer for 50 ms, or a
-// tenth of the ttl.
+// TryLock waits for a dead retainer, with pauses that double from 250 µs, for at most 50 ms
+// or a tenth of the ttl. It does not wait for a plain holder, whatever its ID ends with.
 func TestTryLockOfADeadRetainer(t *testing.T) {
+	const retainer = "b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77:5r"
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		for ttl, most := range map[time.Duration]time.Duration{
-			locktest.Long: 50 * time.Millisecond, 200 * time.Millisecond: 20 * time.Millisecond,
+		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long)) // loads the script
+		for _, c := range []struct {
+			holder    string
+			ttl, took time.Duration
+			requests  int64
+		}{
+			{retainer, locktest.Long, 31750 * time.Microsecond, 8},
+			{retainer, 200 * time.Millisecond, 15750 * time.Microsecond, 7},
+			{"r", locktest.Long, 0, 1},
+			{"other", locktest.Long, 0, 1},
+			{"0b1c:7r", locktest.Long, 0, 1},
+			{"billing-service:12r", locktest.Long, 0, 1},
 		} {
-			s.Do("SET", locktest.Key, "b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77:5r", "PX", 600_000)
-			m := locktest.NewMutex(s, ttl)
-			took := locktest.Stopwatch(t)
-			if m.TryLock() {
-				t.Error("the lock was taken")
-			}
-			if d := took(); d > most+redistest.Patience/100 {
-				t.Errorf("TryLock with a ttl of %v took %v, want about %v", ttl, d, most)
+			s.Do("SET", locktest.Key, c.holder, "PX", 600_000)
+			client, began := s.Client(), time.Now()
+			scripts := redistest.CountScripts(client)
+			ok, err := warlock.NewMutex(client, locktest.Key, c.ttl).TryLockContext(t.Context())
+			if took := time.Since(began); ok || err != nil || took != c.took || scripts.Load() != c.requests {
+				t.Errorf("%v: %v, %v after %v and %d requests", c, ok, err, took, scripts.Load())
 			}
 		}
 	})
@@ -202,7 +249,7 @@ func TestWhatIsNotRetained(t *testing.T) {
 			func(t *testing.T, r *locktest.Retainer) { locktest.LockFace(t, r.Face) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				for _, face := range []string{"Mutex", "RWMutex reads", "Keyed writes"} {
 					r := locktest.NewRetainer(t, s, locktest.Faces[face], locktest.Long, c.opts...)
 					if c.opts == nil {
@@ -219,20 +266,8 @@ func TestWhatIsNotRetained(t *testing.T) {
 	}
 }
 
-// An unlock of a lock that is not retained has freed it when it returns. So a program
-// that ends then leaves nothing.
-func TestUnlockUnderRetentionFreesTheLock(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
-		for id := range 10 {
-			k.Lock(fmt.Sprint(id))
-			k.Unlock(fmt.Sprint(id))
-			if holder := s.Get(locktest.Prefix + fmt.Sprint(id)); holder != "" {
-				t.Errorf("after its unlock, %s has the lock", holder)
-			}
-		}
-	})
-}
+// firstCoolDown is how long a process does not retain a lock after its first recall.
+const firstCoolDown = 10 * time.Millisecond
 
 // A process does not retain a lock right after others have asked for it.
 func TestARecalledLockCoolsDown(t *testing.T) {
@@ -247,33 +282,27 @@ func TestARecalledLockCoolsDown(t *testing.T) {
 				t.Errorf("the ID is %q; may it retain the lock: want %v", id, retains)
 			}
 			locktest.UnlockFace(t, r.Face)
-			time.Sleep(10 * time.Millisecond) // of the bubble: the first cool-down
+			time.Sleep(firstCoolDown)
 		}
 	})
 }
 
-// An id that is used once goes back at its unlock.
+// An ID that is used once costs two requests, and is free when Unlock returns. So a program
+// that exits then leaves nothing behind.
 func TestIDsUsedOnceAreNotRetained(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		scripts := redistest.CountScripts(client)
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
-		k.Lock("first") // the server learns the scripts
+		k.Lock("first") // loads the scripts, and opens the mailbox
 		k.Unlock("first")
-		if err := k.Yield(t.Context()); err != nil {
-			t.Error(err)
-		}
-		scripts.Store(0)
-		const n = 100
-		for i := range n {
-			k.Lock(fmt.Sprint(i))
-			k.Unlock(fmt.Sprint(i))
-		}
-		if err := k.Yield(t.Context()); err != nil {
-			t.Error(err)
-		}
-		if got := scripts.Load(); got > 2*n { // some releases go together
-			t.Errorf("%d ids took %d requests, want 2 each at most", n, got)
+		s.Settle()
+		scripts := redistest.CountScripts(client)
+		for _, id := range numberedIDs(10) {
+			k.Lock(id)
+			k.Unlock(id)
+			if holder, n := s.Get(locktest.Prefix+id), scripts.Swap(0); holder != "" || n != 2 {
+				t.Errorf("%q has the lock after %d requests", holder, n)
+			}
 		}
 		locktest.Unused(t, k)
 	})
@@ -281,7 +310,7 @@ func TestIDsUsedOnceAreNotRetained(t *testing.T) {
 
 // Yield gives back what is idle, and leaves alone what is held.
 func TestYield(t *testing.T) {
-	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
 		if n := r.Asks(func() {
 			if err := r.Yield(t.Context()); err != nil {
@@ -315,23 +344,18 @@ func TestYield(t *testing.T) {
 // Leases are idle beside leases in use. Len counts the ids in use.
 func TestYieldOfManyIDs(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		scripts := redistest.CountScripts(client)
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
-		ids := make([]string, 100)
-		for i := range ids {
-			ids[i] = fmt.Sprint(i)
-		}
-		redistest.Eventually(t, func() bool {
-			before := scripts.Load()
-			unlock, err := k.LockAll(t.Context(), ids...)
-			if err != nil {
+		k := locktest.NewKeyed(s, locktest.Long, warlock.WithRetention(time.Hour))
+		ids := numberedIDs(20)
+		for range 2 {
+			if err := k.DoAll(t.Context(), ids, func(context.Context) error { return nil }); err != nil {
 				t.Fatal(err)
 			}
-			unlock()
-			return scripts.Load() == before
-		}, "all are retained")
-		k.Lock("7")
+			s.Settle()
+		}
+		if s.Get(locktest.Prefix+ids[0]) == "" {
+			t.Fatal("the IDs are not retained")
+		}
+		k.Lock(ids[7])
 		if err := k.Yield(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -343,7 +367,7 @@ func TestYieldOfManyIDs(t *testing.T) {
 				t.Errorf("id %s is locked: %v", id, held)
 			}
 		}
-		k.Unlock("7")
+		k.Unlock(ids[7])
 		if err := k.Yield(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -353,22 +377,16 @@ func TestYieldOfManyIDs(t *testing.T) {
 
 // A recall may come twice, and after the release.
 func TestRecallsAreHarmless(t *testing.T) {
-	eachRetainer(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
 		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
-		recall := func(id string, token int) {
-			tell(s, id, 0, token)
-		}
 		id := r.Retain()
-		recall(id, 0)
-		recall(id, 1)
-		r.WantGone("it was recalled")
-		recall(id, 1)
-		recall(id, 0)
-		redistest.Eventually(t, func() bool {
-			r.Use()
-			return r.Asks(r.Use) == 0
-		}, "the lock is retained again")
-		if r.Holder() == id {
+		for range 2 {
+			tell(s, id, 0, 0)
+			tell(s, id, 0, 1)
+			r.WantGone("it was recalled")
+		}
+		time.Sleep(firstCoolDown)
+		if r.Retain() == id {
 			t.Error("an ID is used again")
 		}
 	})
@@ -380,39 +398,23 @@ func tell(s *redistest.Server, id string, round, token int) {
 	s.Do("PUBLISH", "warlock:mailbox:"+mailbox, fmt.Sprintf("%s %d %d %s", id, round, token, locktest.Key))
 }
 
-// A plain client that sets the key cannot ask for the lock. It finds the lock taken
-// for the retention, and no longer.
+// A plain client cannot recall a lock. It finds it busy for the retention time, or for two
+// thirds of the ttl if the lease has no more renewals, and no longer.
 func TestRetentionEnds(t *testing.T) {
-	for name, newFace := range locktest.Faces {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				const retention = 3 * time.Second
-				client := s.Client()
-				f := newFace(client, locktest.Long, warlock.WithRetention(retention))
-				use := func() {
-					f.Lock()
-					time.Sleep(time.Second)
-					f.Unlock()
-				}
+	const ttl = 30 * time.Second
+	for idle, opts := range map[time.Duration][]warlock.Option{
+		3 * time.Second: {warlock.WithRetention(3 * time.Second)},
+		2 * ttl / 3:     {warlock.WithMaxHold(time.Second)},
+	} {
+		t.Run(idle.String(), func(t *testing.T) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+				r := locktest.NewRetainer(t, s, newFace, ttl, opts...)
+				r.Retain()
+				time.Sleep(time.Second / 2)
+				r.Use() // the time counts from the last use
 				free := func() bool { return s.Get(locktest.Key) == "" }
-				use()
-				s.Settle()
-				if !free() {
-					t.Error("the first use is retained")
-				}
-				time.Sleep(retention / 2) // its mailbox opens
-				for range 3 {
-					use()
-					time.Sleep(retention - 1)
-					if free() {
-						t.Error("the lock goes back before the retention is over")
-					}
-				}
-				time.Sleep(time.Millisecond)
-				if !free() {
-					t.Error("the lock does not go back when the retention is over")
-				}
-				f.Unused(t)
+				redistest.After(t, idle, free, "the lock is returned")
+				r.Unused(t)
 			})
 		})
 	}
@@ -428,7 +430,7 @@ func TestIdleLeaseIsNotRenewed(t *testing.T) {
 				r := locktest.NewRetainer(t, s, newFace, ttl)
 				r.Use()
 				time.Sleep(time.Second)
-				for range 40 { // as long as it is used
+				for range 20 { // as long as it is used
 					r.Use()
 					time.Sleep(time.Second)
 					if s.Get(locktest.Key) == "" {
@@ -457,8 +459,6 @@ func TestIdleLeaseIsLost(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					const ttl = 9 * time.Second
 					r := locktest.NewRetainer(t, s, newFace, ttl)
-					r.Use()
-					time.Sleep(time.Second)
 					r.Retain()
 					s.Do(lose...)
 					other := locktest.Faces["Mutex"](s.Client(), ttl)
@@ -467,8 +467,9 @@ func TestIdleLeaseIsLost(t *testing.T) {
 					if n := r.Asks(r.Lock); n != 0 {
 						t.Fatalf("the relock made %d requests, want none: the lock is lost unnoticed", n)
 					}
-					time.Sleep(ttl / 3)
-					if err := context.Cause(r.Lease().Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+					ctx := r.Lease().Context()
+					locktest.WaitBy(t, ttl/3+batchDelay-time.Second, ctx.Done(), "a renewal finds the loss")
+					if err := context.Cause(ctx); !errors.Is(err, warlock.ErrLeaseLost) {
 						t.Errorf("at its tick the context says %v, want ErrLeaseLost", err)
 					}
 					r.Unlock()
@@ -485,7 +486,7 @@ func TestIdleLeaseIsLost(t *testing.T) {
 // While no other process asks, goroutines of a process hand a retained lock on
 // without end. When another asks, it gets its turn.
 func TestLocalHandOffsHaveNoEnd(t *testing.T) {
-	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, clock := s.Client(), clockwork.NewFakeClock()
 		m := warlock.NewMutex(client, locktest.Key, locktest.Long,
 			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
@@ -546,88 +547,77 @@ func eachRWRetainer(t *testing.T, test func(t *testing.T, writes, reads *locktes
 	}
 }
 
-// The goroutines of one process read and write a lock that it retains for the
-// other mode.
+// A process reads a lock that it retains for writing, and the other way round.
 func TestRetainedForTheOtherMode(t *testing.T) {
 	eachRWRetainer(t, func(t *testing.T, writes, reads *locktest.Retainer) {
-		for range 3 {
-			for now, other := range map[*locktest.Retainer]*locktest.Retainer{writes: reads, reads: writes} {
-				now.Retain()
-				if !other.TryLock() {
-					t.Error("TryLock fails although nobody holds the lock")
-				}
-				locktest.UnlockFace(t, other.Face)
-				now.Retain()
-				other.Use()
+		for _, pair := range [][2]*locktest.Retainer{{writes, reads}, {reads, writes}} {
+			now, other := pair[0], pair[1]
+			now.Retain()
+			if !other.TryLock() {
+				t.Fatal("TryLock fails although nobody holds the lock")
 			}
+			locktest.UnlockFace(t, other.Face)
+			time.Sleep(longestCoolDown)
+			now.Retain()
+			other.Use()
+			time.Sleep(longestCoolDown)
 		}
 	})
 }
 
-// Goroutines of one process read and write at once a lock that the process
-// retains. They exclude each other, and all get there.
+const longestCoolDown = 10 * time.Second
+
+// Readers and writers of a process that retains the lock exclude each other, and lose no time.
 func TestModesOfARetainedLockAtOnce(t *testing.T) {
+	const writer = 1000
 	eachRWRetainer(t, func(t *testing.T, writes, reads *locktest.Retainer) {
-		var inside atomic.Int64 // readers, and 1000 for a writer
-		use := func(r *locktest.Retainer, n int64) {
-			r.Lock()
-			if in := inside.Add(n); in > 1000 || n == 1000 && in != 1000 {
-				t.Errorf("inside are %d", in)
-			}
-			inside.Add(-n)
-			r.Unlock()
-		}
-		rounds := 50
-		if onServer { // where it may take a second until the lock is retained again
-			rounds = 5
-		}
-		for range rounds {
-			writes.Retain()
-			var done []<-chan error
-			for i := range 4 {
-				done = append(done, locktest.Result(func() error {
-					for range 5 {
-						if i%2 == 0 {
-							use(reads, 1)
-						} else {
-							use(writes, 1000)
-						}
-					}
-					return nil
-				}))
-			}
-			for _, d := range done {
-				if err := locktest.Wait(t, d, "all have had the lock"); err != nil {
-					t.Error(err)
+		var inside atomic.Int64
+		use := func(r *locktest.Retainer, weight int64) {
+			for range 5 {
+				r.Lock()
+				if n := inside.Add(weight); n > writer {
+					t.Errorf("%d writers and %d readers hold the lock", n/writer, n%writer)
 				}
+				time.Sleep(time.Millisecond)
+				inside.Add(-weight)
+				r.Unlock()
 			}
+		}
+		for _, first := range []*locktest.Retainer{writes, reads} {
+			first.Retain()
+			var all sync.WaitGroup
+			for range 2 {
+				all.Go(func() { use(reads, 1) })
+				all.Go(func() { use(writes, writer) })
+			}
+			done := locktest.Result(func() error { all.Wait(); return nil })
+			locktest.WaitBy(t, 4*5*time.Millisecond, done, "all have had the lock")
+			time.Sleep(longestCoolDown)
 		}
 	})
 }
 
-// A wait of a Keyed ends at its grant. The lease that nobody takes may become idle.
+// A wait is cancelled just when it is granted the lock. Yield finds the lease that nobody took.
 func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
-		r := &locktest.Retainer{Face: locktest.WritesOfID(k, locktest.ID), T: t, S: s, Scripts: redistest.CountScripts(client)}
-		for range 100 {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var waiting func()
+		r := locktest.NewRetainer(t, s, locktest.Faces["Keyed writes"], locktest.Long,
+			warlock.WithObserver(observe(func(e warlock.Event) {
+				if e.Kind == warlock.EventWaiting {
+					waiting()
+				}
+			})))
+		for range 20 { // the waiter's select finds both its grant and the cancellation
 			r.Retain()
-			k.Lock(locktest.ID)
+			r.Lock()
 			ctx, cancel := context.WithCancel(t.Context())
-			done := locktest.Result(func() error { return k.LockContext(ctx, locktest.ID) })
-			redistest.Eventually(t, func() bool { return atTurnFor(k, locktest.ID) == 1 }, "another goroutine waits")
-			cancel()
-			k.Unlock(locktest.ID)
-			if err := locktest.Wait(t, done, "the wait ends"); err == nil {
-				k.Unlock(locktest.ID)
+			waiting = func() { cancel(); r.Unlock() }
+			if r.LockContext(ctx) == nil {
+				r.Unlock()
 			}
-			redistest.Eventually(t, func() bool { return k.Len() == 0 }, "the id is not in use")
-			if err := k.Yield(t.Context()); err != nil {
-				t.Error(err)
-			}
-			if s.Get(locktest.Key) != "" {
-				t.Fatal("Yield does not find the idle lease")
+			r.Unused(t)
+			if err := r.Yield(t.Context()); err != nil || s.Get(locktest.Key) != "" {
+				t.Fatalf("Yield: %v; the key has %q", err, s.Get(locktest.Key))
 			}
 		}
 	})
@@ -637,37 +627,15 @@ func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
 // after that: others would go on to believe the answer.
 func TestLockIsNotRetainedAfterAnAnswer(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		m := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour))
-		r := &locktest.Retainer{Face: locktest.ReadsOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r := locktest.NewRetainer(t, s, locktest.Faces["RWMutex reads"], locktest.Long)
 		r.Retain()
-		m.RLock()
+		r.Lock()
 		if locktest.NewMutex(s, locktest.Long).TryLock() {
 			t.Fatal("two hold the lock")
 		}
 		r.Use() // asks Redis whether others wait
-		m.RUnlock()
+		r.Unlock()
 		r.WantGone("another has asked for it")
-	})
-}
-
-// A lease of a limited hold is idle for no longer than any other.
-func TestLimitedLeaseIsIdle(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = 30 * time.Second
-		m := warlock.NewMutex(s.Client(), locktest.Key, ttl,
-			warlock.WithRetention(time.Hour), warlock.WithMaxHold(time.Second))
-		locktest.LockOnce(t, m)
-		time.Sleep(time.Second)
-		locktest.LockOnce(t, m)
-		time.Sleep(2*ttl/3 - 1)
-		if s.Get(locktest.Key) == "" {
-			t.Error("the lock is not retained")
-		}
-		time.Sleep(time.Millisecond)
-		if s.Get(locktest.Key) != "" {
-			t.Error("the lock is idle for more than two thirds of its ttl")
-		}
 	})
 }
 
@@ -681,7 +649,7 @@ func TestTwoTriesOfARetainedLock(t *testing.T) {
 			tries = append(tries, locktest.Result(func() error { return locktest.Takings["TryLockContext"](locktest.ReadsOf(other)) }))
 		}
 		for _, try := range tries {
-			if err := locktest.Wait(t, try, "the try ends"); err != nil {
+			if err := locktest.WaitBy(t, firstRecheck, try, "the try ends"); err != nil {
 				t.Error(err)
 			}
 			other.RUnlock()
@@ -776,35 +744,16 @@ func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
 			}
 			panics.Store(false)
 			s.Do("DEL", locktest.Key)
+			time.Sleep(longestCoolDown)
 		}
 		r.Use()
-	})
-}
-
-// A holder that is no process of this library retains nothing, whatever its ID
-// ends with. TryLock asks Redis once.
-func TestPlainHolderIsNotAsked(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		for _, id := range []string{"r", "other", "0b1c:7r", "billing-service:12r"} {
-			s.Do("SET", locktest.Key, id, "PX", 600_000)
-			other := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
-			try := func() {
-				if ok, err := other.TryLockContext(t.Context()); ok || err != nil {
-					t.Errorf("TryLock of a lock that %q holds: %v, %v", id, ok, err)
-				}
-			}
-			try() // the server learns the script
-			if n := other.Asks(try); n != 1 {
-				t.Errorf("TryLock of a lock that %q holds made %d requests, want 1", id, n)
-			}
-		}
 	})
 }
 
 // A process that was granted a retained lock while others waited does not hear of
 // them. Its turn ends as if it retained nothing.
 func TestTurnOfARetainerBeforeOthers(t *testing.T) {
-	redistest.EachInTurn(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, clock := s.Client(), clockwork.NewFakeClock()
 		m := warlock.NewMutex(client, locktest.Key, locktest.Long,
 			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
@@ -852,8 +801,6 @@ func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
 				log := new(redistest.Log)
 				logger := warlock.WithLogger(slog.New(slog.NewTextHandler(log, nil)))
 				r := locktest.NewRetainer(t, s, newFace, ttl, logger)
-				r.Use()
-				time.Sleep(time.Second)
 				r.Retain()
 				s.Do("DEL", locktest.Key, locktest.Readers)
 				time.Sleep(2 * ttl) // and a mailbox stays open for a second

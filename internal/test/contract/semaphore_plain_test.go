@@ -35,7 +35,7 @@ func semaphoreOf(p plainLocks) *warlock.Semaphore { return p.newer.(func() *warl
 
 var semaphoreCalls = []plainCall{
 	{name: "Acquire", wait: enough, call: acquire},
-	{name: "Acquire, short", wait: tooShort, hurries: true, call: acquire},
+	{name: "Acquire, short", wait: tooShort, call: acquire},
 	{name: "TryAcquire", call: func(_ context.Context, p plainLocks, use func()) error {
 		if s := semaphoreOf(p); s.TryAcquire() {
 			use()

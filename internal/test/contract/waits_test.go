@@ -51,17 +51,11 @@ func TestLockWhoseRequestHangs(t *testing.T) {
 		first := locktest.Result(func() error { m.Lock(); return nil })
 		s.Settle()
 		second := locktest.Result(func() error { return m.LockContext(t.Context()) })
-		for _, next := range []struct {
-			done   <-chan error
-			within time.Duration
-		}{{second, time.Minute}, {first, 5 * time.Minute}} {
-			select {
-			case <-next.done:
-				locktest.Unlock(t, m)
-			case <-time.After(next.within):
-				t.Fatalf("a goroutine waits for longer than %v, and %q has the lock", next.within, s.Get(locktest.Key))
-			}
-		}
+		locktest.WaitExactly(t, 10*time.Second, second, "the second has the lock after the ttl")
+		locktest.Unlock(t, m)
+		const retryBackoff = 30 * time.Millisecond // of go-redis, at most
+		locktest.WaitBy(t, 110*time.Second+retryBackoff, first, "the first has it after its timeout")
+		locktest.Unlock(t, m)
 	})
 }
 
@@ -150,11 +144,9 @@ func TestObserverThatExits(t *testing.T) {
 					defer m.Unlock()
 				}()
 				<-ended
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				defer cancel()
-				if err := locktest.NewMutex(s, locktest.Long).LockContext(ctx); err != nil {
-					t.Error(err)
-				}
+				other := locktest.NewMutex(s, locktest.Long)
+				done := locktest.Result(func() error { return other.LockContext(t.Context()) })
+				atOnce(t, s, done, "another process has the lock")
 			})
 		})
 	}

@@ -2,8 +2,6 @@ package locktest
 
 import (
 	"context"
-	"fmt"
-	"math"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -93,34 +91,4 @@ func CountTrips(client *redis.Client) *atomic.Int64 {
 		},
 	})
 	return trips
-}
-
-// TripsOfLockAll returns the round trips of LockAll of as many ids as the docs
-// promise for one, and those of the unlock: the least of some tries.
-func TripsOfLockAll(t *testing.T, s *redistest.Server, tries int) (locked, unlocked int64) {
-	t.Helper()
-	client := s.Client()
-	k := warlock.NewKeyed(client, Prefix, Long)
-	var ids []string
-	for i := range 1024 {
-		ids = append(ids, fmt.Sprint(i))
-	}
-	all := func() (unlock func()) {
-		unlock, err := k.LockAll(Within(t), ids...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return unlock
-	}
-	all()() // loads the scripts
-	trips := CountTrips(client)
-	locked, unlocked = math.MaxInt64, math.MaxInt64
-	for range tries {
-		trips.Store(0)
-		unlock := all()
-		locked = min(locked, trips.Swap(0))
-		unlock()
-		unlocked = min(unlocked, trips.Load())
-	}
-	return locked, unlocked
 }

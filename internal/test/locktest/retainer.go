@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/warlock-go/warlock"
@@ -44,15 +45,33 @@ func (r *Retainer) Use() {
 	UnlockFace(r.T, r.Face)
 }
 
-// Retain lets the process retain the lock, and returns the ID of the idle lease.
+// Retain uses the lock until the process retains it, and returns the ID of the idle
+// lease. In a bubble the lock must not be cooling down after a recall.
 func (r *Retainer) Retain() (id string) {
 	r.T.Helper()
-	redistest.Eventually(r.T, func() bool { return r.Asks(r.Use) == 0 }, "the lock is retained")
+	retain(r.T, r.Use, r.Scripts)
 	id = r.Holder()
 	if id == "" || r.Lease() != nil {
 		r.T.Fatalf("the lock is not idle: %q in Redis, %v here", id, r.Lease())
 	}
 	return id
+}
+
+// retain calls use until that runs no script. In a bubble it must be the third call:
+// the first opens the mailbox, and the second gets a lease that may become idle.
+func retain(tb testing.TB, use func(), scripts *atomic.Int64) {
+	tb.Helper()
+	if redistest.Virtual() {
+		for range 2 {
+			use()
+			synctest.Wait()
+		}
+	}
+	redistest.Eventually(tb, func() bool {
+		before := scripts.Load()
+		use()
+		return scripts.Load() == before
+	}, "the lock is retained")
 }
 
 // Holder returns the ID under the key, or of a reader.
@@ -67,7 +86,7 @@ func (r *Retainer) Holder() string {
 	return id
 }
 
-// WantGone fails the test unless the lock is free soon.
+// WantGone fails the test unless the lock is free. In a bubble no time may pass.
 func (r *Retainer) WantGone(why string) {
 	r.T.Helper()
 	redistest.Eventually(r.T, func() bool { return r.S.Get(Key) == "" }, "the lock goes back: %s", why)
@@ -79,33 +98,20 @@ var Takings = map[string]func(f Face) error{
 	"TryLockContext": tryRetained,
 }
 
-// tryRetained tries a retained lock. A try waits for the holder for 25 to 50 ms,
-// and a busy machine may need longer. So a try that has waited is made again.
+// tryRetained makes one attempt. That waits 50 ms for the holder, so it needs a bubble.
 func tryRetained(f Face) error {
-	for range 5 {
-		began := time.Now()
-		if ok, err := f.TryLockContext(context.Background()); ok || err != nil {
-			return err
-		}
-		if time.Since(began) < 20*time.Millisecond {
-			break
-		}
+	if ok, err := f.TryLockContext(context.Background()); ok || err != nil {
+		return err
 	}
-	return errors.New("it is taken")
+	return errors.New("the lock is busy")
 }
 
-// RetainedMutex returns a Mutex that stays with its process.
+// RetainedMutex returns a Mutex whose lease is idle.
 func RetainedMutex(tb testing.TB, s *redistest.Server, opts ...warlock.Option) *warlock.Mutex {
 	tb.Helper()
 	client := s.Client()
 	m := warlock.NewMutex(client, Key, Long, append(opts, warlock.WithRetention(time.Hour))...)
-	scripts := redistest.CountScripts(client)
 	lock, unlock := m.Lock, m.Unlock
-	redistest.Eventually(tb, func() bool {
-		before := scripts.Load()
-		lock()
-		unlock()
-		return scripts.Load() == before
-	}, "the lock stays")
+	retain(tb, func() { lock(); unlock() }, redistest.CountScripts(client))
 	return m
 }

@@ -1,0 +1,133 @@
+package contract_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// leaseLimits returns the options under which a lease lives for ever, for one ttl, and for two.
+func leaseLimits(ttl time.Duration) map[string][]warlock.Option {
+	return map[string][]warlock.Option{
+		"renewed":        nil,
+		"WithoutRenewal": {warlock.WithoutRenewal()},
+		"WithMaxHold":    {warlock.WithMaxHold(ttl)},
+	}
+}
+
+// keepContended lets n processes hold id in turn until the test ends, so that one always waits.
+func keepContended(t *testing.T, s *redistest.Server, id string, n int, hold time.Duration) {
+	var others sync.WaitGroup
+	for range n {
+		k := locktest.NewKeyed(s, locktest.Long)
+		others.Go(func() {
+			for k.LockContext(t.Context(), id) == nil {
+				time.Sleep(hold)
+				k.Unlock(id)
+			}
+		})
+		s.Settle()
+	}
+	t.Cleanup(others.Wait)
+}
+
+// LockAll succeeds although the wait for one ID is longer than a lease lives, and the other
+// IDs are contended too.
+func TestPromiseLockAllUnderContention(t *testing.T) {
+	const ttl, long, short = 3 * time.Second, 1500 * time.Millisecond, 110 * time.Millisecond
+	ids := []string{"a", "m", "z"}
+	for name, limit := range leaseLimits(ttl) {
+		for _, slow := range ids {
+			t.Run(name+", "+slow, func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					for _, id := range ids {
+						if id == slow {
+							keepContended(t, s, id, 3, long)
+						} else {
+							keepContended(t, s, id, 2, short)
+						}
+					}
+					k := locktest.NewKeyed(s, ttl, limit...)
+					// One pass through the slow queue, and two through each of the others.
+					ctx, cancel := context.WithTimeout(t.Context(), 3*long+2*2*2*short)
+					defer cancel()
+					unlock, err := k.LockAll(ctx, ids...)
+					if err != nil {
+						t.Fatal(err)
+					}
+					wantHeld(t, s, k, ids...)
+					unlock()
+					locktest.Unused(t, k)
+				})
+			})
+		}
+	}
+}
+
+// Calls of LockAll, with IDs in any order and with any limits on their leases, exclude each
+// other and do not deadlock.
+func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
+	const ttl = time.Second
+	for _, limits := range [][]string{
+		{"renewed", "renewed", "renewed"},
+		{"WithoutRenewal", "WithoutRenewal", "WithoutRenewal"},
+		{"WithMaxHold", "WithMaxHold", "WithMaxHold"},
+		{"renewed", "WithoutRenewal", "WithMaxHold"},
+	} {
+		t.Run(strings.Join(limits, ", "), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				var holders [4]atomic.Int64
+				var workers sync.WaitGroup
+				for i, limit := range limits {
+					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
+					k := warlock.NewKeyed(client, locktest.Prefix, ttl, leaseLimits(ttl)[limit]...)
+					defer locktest.Unused(t, k)
+					for j := range 3 {
+						random := rand.New(rand.NewPCG(uint64(i), uint64(j)))
+						workers.Go(func() {
+							for range 4 {
+								holdAll(t, k, holders[:], random.Perm(4)[:1+random.IntN(3)], ttl/10)
+							}
+						})
+					}
+				}
+				workers.Wait()
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// holdAll holds the chosen IDs for d, and counts itself among their holders.
+func holdAll(t *testing.T, k *warlock.Keyed, holders []atomic.Int64, chosen []int, d time.Duration) {
+	var ids []string
+	for _, i := range chosen {
+		ids = append(ids, fmt.Sprint(i))
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	err := k.DoAll(ctx, ids, func(context.Context) error {
+		for _, i := range chosen {
+			if holders[i].Add(1) != 1 {
+				t.Errorf("%d has two holders", i)
+			}
+			defer holders[i].Add(-1)
+		}
+		time.Sleep(d)
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}

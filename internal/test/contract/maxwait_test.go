@@ -1,0 +1,130 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+const maxWait = 200 * time.Millisecond
+
+// boundedCalls are the calls that WithMaxWait bounds. Each waits for locktest.Key.
+var boundedCalls = map[string]func(context.Context, *warlock.Keyed) error{
+	"LockContext": func(ctx context.Context, k *warlock.Keyed) error {
+		return k.LockContext(ctx, locktest.ID)
+	},
+	"RLockContext": func(ctx context.Context, k *warlock.Keyed) error {
+		return k.RLockContext(ctx, locktest.ID)
+	},
+	"Do":  func(ctx context.Context, k *warlock.Keyed) error { return k.Do(ctx, locktest.ID, nil) },
+	"RDo": func(ctx context.Context, k *warlock.Keyed) error { return k.RDo(ctx, locktest.ID, nil) },
+	"LockAll": func(ctx context.Context, k *warlock.Keyed) error {
+		_, err := k.LockAll(ctx, "1", locktest.ID)
+		return err
+	},
+}
+
+func eachBoundedCall(
+	t *testing.T, test func(*testing.T, *redistest.Server, func(context.Context, *warlock.Keyed) error),
+) {
+	for name, call := range boundedCalls {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, call) })
+		})
+	}
+}
+
+// wantOnly fails the test unless want is the only reason that err gives for a failed wait.
+func wantOnly(t *testing.T, err, want error) {
+	t.Helper()
+	for _, reason := range []error{
+		warlock.ErrNotAcquired, warlock.ErrUnavailable, context.Canceled, context.DeadlineExceeded,
+	} {
+		if errors.Is(err, reason) != (reason == want) {
+			t.Fatalf("got %v, want %q alone", err, want)
+		}
+	}
+}
+
+// A wait ends with WithMaxWait or its context, whichever is first. It names the holder,
+// and leaves nothing behind.
+func TestMaxWait(t *testing.T) {
+	eachBoundedCall(t, func(
+		t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
+	) {
+		holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner("api-7/4711"))
+		id := locktest.Lock(t, holder).ID()
+		k := locktest.NewKeyed(s, locktest.Long, warlock.WithMaxWait(maxWait))
+		for timeout, want := range map[time.Duration]error{
+			maxWait + 1: warlock.ErrNotAcquired, maxWait - 1: context.DeadlineExceeded,
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			done := locktest.Result(func() error { return call(ctx, k) })
+			err := locktest.WaitExactly(t, min(timeout, maxWait), done, "the call gives up")
+			wantOnly(t, err, want)
+			busy := new(warlock.BusyError)
+			if !errors.As(err, &busy) || busy.Owner != "api-7/4711" || busy.Holder != id {
+				t.Errorf("%v does not name the holder", err)
+			}
+			locktest.Queues(t, s, 0)
+			locktest.Unused(t, k)
+		}
+	})
+}
+
+// The caller has cancelled nothing, so the error is not a context's.
+func TestMaxWaitWithoutRedis(t *testing.T) {
+	const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
+	for name, fail := range map[string]func(*redistest.Line){
+		"down": (*redistest.Line).Down, "frozen": (*redistest.Line).Freeze,
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachBoundedCall(t, func(
+				t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
+			) {
+				k := locktest.NewKeyed(s, locktest.Long, warlock.WithMaxWait(maxWait))
+				fail(s.Line)
+				done := locktest.Result(func() error { return call(t.Context(), k) })
+				err := locktest.WaitExactly(t, maxWait+cleanup, done, "the call gives up")
+				wantOnly(t, err, warlock.ErrUnavailable)
+			})
+		})
+	}
+}
+
+func TestMaxWaitFollowsTheClock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
+		clock := clockwork.NewFakeClock()
+		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(clock), warlock.WithMaxWait(maxWait))
+		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		time.Sleep(2 * maxWait)
+		if len(done) > 0 {
+			t.Fatal("the wait has ended while the clock stood still")
+		}
+		clock.Advance(maxWait)
+		wantOnly(t, locktest.Wait(t, done, "the call gives up"), warlock.ErrNotAcquired)
+	})
+}
+
+func TestMaxWaitLeavesTheWorkAlone(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.Long, warlock.WithMaxWait(maxWait))
+		work := func(ctx context.Context) error { time.Sleep(2 * maxWait); return ctx.Err() }
+		ctx := t.Context()
+		err := errors.Join(k.Do(ctx, "1", work), k.RDo(ctx, "1", work), k.DoAll(ctx, []string{"1"}, work))
+		if err != nil {
+			t.Error(err)
+		}
+		locktest.Unused(t, k)
+		locktest.OnlyFence(t, s)
+	})
+}

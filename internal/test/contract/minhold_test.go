@@ -1,0 +1,124 @@
+package contract_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+const minHold = 3 * time.Second
+
+// An early unlock returns at once, and leaves the key to expire after the minimum hold,
+// even if the process ends. The first waiter has the lock a millisecond later.
+func TestMinHold(t *testing.T) {
+	for _, ttl := range []time.Duration{minHold / 2, locktest.Long} {
+		t.Run(fmt.Sprint("ttl ", ttl), func(t *testing.T) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+				client, began := s.Client(), time.Now()
+				f := newFace(client, ttl, warlock.WithMinHold(minHold))
+				locktest.LockFace(t, f)
+				next := locktest.NewMutex(s, locktest.Long)
+				done := locktest.Result(func() error { return next.LockContext(t.Context()) })
+				locktest.Queues(t, s, 1)
+				locktest.UnlockFace(t, f)
+				if took, left := time.Since(began), s.TTL(locktest.Key); took != 0 || left != minHold {
+					t.Errorf("the unlock took %v, and the key expires in %v", took, left)
+				}
+				if locktest.NewMutex(s, locktest.Long).TryLock() || !f.Reads() && f.TryLock() {
+					t.Fatal("the lock was taken before the minimum hold was over")
+				}
+				f.Unused(t)
+				_ = client.Close()
+				err := locktest.WaitExactly(t, minHold+time.Millisecond, done, "the waiter has the lock")
+				if err != nil {
+					t.Fatal(err)
+				}
+				locktest.Unlock(t, next)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// The first waiter gives up or dies during the minimum hold. The second has the lock
+// when that is over, and not when it would poll.
+func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
+	for name, end := range map[string]func(client *redis.Client, cancel func()){
+		"gives up": func(_ *redis.Client, cancel func()) { cancel() },
+		"dies":     func(client *redis.Client, _ func()) { _ = client.Close() }, // its place stays
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+				f := newFace(s.Client(), locktest.Long, warlock.WithMinHold(minHold))
+				locktest.LockFace(t, f)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				client, next := s.Client(), locktest.NewMutex(s, locktest.Long)
+				m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+				first := locktest.Result(func() error { return m.LockContext(ctx) })
+				locktest.Queues(t, s, 1)
+				second := locktest.Result(func() error { return next.LockContext(t.Context()) })
+				time.Sleep(minHold / 3)
+				locktest.UnlockFace(t, f)
+				time.Sleep(minHold / 3)
+				end(client, cancel)
+				if locktest.Wait(t, first, "the first wait ends") == nil {
+					t.Fatal("the first waiter has the lock")
+				}
+				err := locktest.WaitExactly(t, minHold/3+time.Millisecond, second, "the second has the lock")
+				if err != nil {
+					t.Fatal(err)
+				}
+			})
+		})
+	}
+}
+
+// Of five machines that start a short job within one period, one runs it. Retention does
+// not prolong the period.
+func TestMinHoldRunsAJobOncePerPeriod(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var machines []*warlock.Mutex
+		for range 5 {
+			machines = append(machines, locktest.NewMutex(s, locktest.Long,
+				warlock.WithMinHold(minHold), warlock.WithRetention(time.Hour)))
+		}
+		for period := range 4 {
+			runs := 0
+			for _, m := range machines {
+				_, err := m.TryDo(t.Context(), func(context.Context) error { runs++; return nil })
+				if err != nil {
+					t.Error(err)
+				}
+				time.Sleep(minHold / 5)
+			}
+			time.Sleep(time.Millisecond)
+			if id := s.Get(locktest.Key); runs != 1 || id != "" {
+				t.Fatalf("period %d had %d runs, and %q has the lock after it", period, runs, id)
+			}
+		}
+	})
+}
+
+// The minimum hold does not apply to the IDs of a LockAll that fails.
+func TestMinHoldOfAnUnusedLock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.Long, warlock.WithMinHold(minHold))
+		other := locktest.NewMutex(s, locktest.Long)
+		locktest.Lock(t, other)
+		ctx, cancel := context.WithTimeout(t.Context(), minHold/2)
+		defer cancel()
+		_, err := k.LockAll(ctx, "1", locktest.ID, "7")
+		wantOnly(t, err, context.DeadlineExceeded)
+		locktest.Unlock(t, other)
+		locktest.Unused(t, k)
+		locktest.OnlyFence(t, s)
+	})
+}
