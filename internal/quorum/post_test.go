@@ -13,6 +13,7 @@ import (
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -214,16 +215,36 @@ func TestProposalsOfAnIDRise(t *testing.T) {
 	})
 }
 
-// A ballot that was not answered may run after the release, so a second release follows.
-func TestStrayBallotIsSwept(t *testing.T) {
-	onStage(t, func(t *testing.T, s *stage) {
-		s.meets("ballot", breaks)
-		s.ask("a", 0, true)
-		s.expect(time.Second, "ballot ballot refill", "a")
-		s.release("a")
-		s.expect(0, "release", "")
-		s.expect(time.Minute, "release", "")
-	})
+// A ballot or refill that was not answered may run after its ID has ended. So the server
+// gets another release, when that request can no longer be in flight.
+func TestStrayRequestsAreSwept(t *testing.T) {
+	for name, c := range map[string]struct {
+		taken    []int
+		fails    string // the first request of this kind
+		requests string
+		holder   string
+	}{
+		"granted ballot": {nil, "ballot", "ballot ballot", "a"},
+		"refused ballot": {[]int{0, 1}, "ballot", "ballot ballot release", ""},
+		"refill":         {[]int{2}, "refill", "ballot( refill)+", "other"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onStage(t, func(t *testing.T, s *stage) {
+				s.take(c.taken...)
+				s.meets(c.fails, func() error { s.meets("", nil); return errBroken })
+				s.ask("a", 0, len(c.taken) < 2)
+				s.expect(time.Second, c.requests, c.holder)
+				s.End("a")
+				s.requests(0)
+				if err := s.servers[2].Set("k", "a"); err != nil { // the late request
+					t.Fatal(err)
+				}
+				s.expect(debt.StraysEnd-1, "", "a")
+				s.expect(1, "release", "")
+				s.expect(time.Minute, "", "")
+			})
+		})
+	}
 }
 
 // The same goes for a release during which a hook of the client has panicked.

@@ -2,8 +2,8 @@ package quorum_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"log/slog"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,95 +12,71 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-const (
-	key = "k"
-	ttl = 9 * time.Second
-	ms  = time.Millisecond
-)
+// These tests are of split votes, and of servers at unequal distances.
 
-// A process has a Mutex on three servers, and controls its own network.
-type process struct {
+// A contender is a process with a Mutex.
+type contender struct {
+	*process
 	*warlock.Mutex
-	delay       [3]atomic.Int64 // of each script, by server
-	ballotDelay [3]atomic.Int64 // additional delay of ballots
-	requests    atomic.Int64    // scripts sent, without probes of the mailbox
+	ballotDelay atomic.Int64 // of ballots to server 2
 	released    atomic.Bool
 }
 
-// start returns a process that has just waited for another lock. So its mailboxes
-// are open, and every server can hand a lock to it after its first request.
-func (v voters) start(t *testing.T) *process {
-	p := new(process)
-	var clients []redis.UniversalClient
-	for i, r := range v {
-		c := r.Client()
-		c.AddHook(p.hook(i))
-		t.Cleanup(func() { _ = c.Close() })
-		clients = append(clients, c)
-	}
-	quiet := warlock.WithLogger(slog.New(slog.DiscardHandler))
-	opts := []warlock.Option{warlock.QuorumPersistent(), quiet}
-	other := warlock.NewQuorumMutex(clients, "other", ttl, opts...)
-	other.Lock()
-	synctest.Wait()
+// contender returns a process that has just waited for another lock. So its mailboxes
+// are open, and every server can hand a lock to it after its first request. It has spare
+// connections, so no request is delayed by a handshake.
+func (s servers) contender(t *testing.T) *contender {
+	p := &contender{process: s.process(failFast, func(o *redis.Options) {
+		o.ReadTimeout = 5 * time.Second
+	})}
+	p.intercept(2, func(cmd redis.Cmder) bool {
+		if redistest.IsBallot(cmd) {
+			time.Sleep(time.Duration(p.ballotDelay.Load()))
+		}
+		return true
+	})
+	other := warlock.NewQuorumMutex(p.clients, "other", ttl, warlock.QuorumPersistent())
+	lock(t, other)
 	ctx, cancel := context.WithTimeout(t.Context(), ms)
 	defer cancel()
-	if warlock.NewQuorumMutex(clients, "other", ttl, opts...).LockContext(ctx) == nil {
+	second := warlock.NewQuorumMutex(p.clients, "other", ttl, warlock.QuorumPersistent())
+	if second.LockContext(ctx) == nil {
 		t.Fatal("two hold the lock")
 	}
 	other.Unlock()
 	synctest.Wait()
-	p.Mutex = warlock.NewQuorumMutex(clients, key, ttl, opts...)
+	for _, client := range p.clients {
+		for range 3 {
+			conn := client.(*redis.Client).Conn()
+			defer conn.Close()
+			conn.Ping(t.Context())
+		}
+	}
+	p.Mutex = p.mutex()
 	return p
 }
 
-func (p *process) hook(server int) redis.Hook {
-	send := func(cmd redis.Cmder) {
-		if !redistest.IsScript(cmd) {
-			return
-		}
-		if !redistest.IsProbe(cmd) && cmd.Name() == "evalsha" {
-			p.requests.Add(1)
-		}
-		d := p.delay[server].Load()
-		if redistest.IsBallot(cmd) {
-			d += p.ballotDelay[server].Load()
-		}
-		time.Sleep(time.Duration(d))
-	}
-	return redistest.Hook{
-		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			send(cmd)
-			return next(ctx, cmd)
-		},
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			send(cmds[0])
-			return next(ctx, cmds)
-		},
-	}
-}
-
-// setDelay delays the requests of the processes to a server, until the test ends.
-func setDelay(t *testing.T, server int, d time.Duration, processes ...*process) {
+// setTrip sets the round trip between some processes and a server.
+func setTrip(server int, trip time.Duration, processes ...*contender) {
 	for _, p := range processes {
-		p.delay[server].Store(int64(d))
-		t.Cleanup(func() { p.delay[server].Store(0) })
+		p.lines[server].SetDelay(trip / 2)
 	}
 }
 
-// lock locks, and lets all requests that take no time end: Lock only waits for
-// a majority.
-func (p *process) lock() {
-	p.Lock()
-	synctest.Wait()
+// freeze freezes the lines from some processes to a server.
+func freeze(server int, processes ...*contender) {
+	for _, p := range processes {
+		p.lines[server].Freeze()
+	}
 }
 
 // wait starts to wait for the lock, and returns a millisecond later. The result
 // yields the time of the grant. The lock is released when the test ends.
-func (p *process) wait(t *testing.T) <-chan time.Time {
+func (p *contender) wait(t *testing.T) <-chan time.Time {
 	granted := make(chan time.Time, 1)
 	go func() {
 		if p.LockContext(t.Context()) == nil {
@@ -114,64 +90,47 @@ func (p *process) wait(t *testing.T) <-chan time.Time {
 }
 
 // release unlocks the lock that wait got, unless that was done before.
-func (p *process) release() {
+func (p *contender) release() {
 	if !p.released.Swap(true) {
 		p.Unlock()
 	}
-}
-
-// holder returns the value of the lock on a server.
-func (v voters) holder(server int) string {
-	synctest.Wait()
-	id, _ := v[server].Mini.Get(key)
-	return id
-}
-
-// timeUntilHeld returns how long it takes until a server has the lease of p.
-func (v voters) timeUntilHeld(server int, p *process) time.Duration {
-	began, id := time.Now(), p.Lease().ID()
-	for v.holder(server) != id && time.Since(began) < ttl {
-		time.Sleep(ms)
-	}
-	return time.Since(began)
 }
 
 // split releases a lock so that servers 0 and 1 hand it to the first of the late
 // processes, and server 2 hands it to loser. The late processes asked first, but
 // their requests reach server 2 just after the release. The result yields the
 // times of their grants.
-func (v voters) split(t *testing.T, loser *process, late ...*process) []<-chan time.Time {
-	holder := v.start(t)
-	holder.lock()
+func (s servers) split(t *testing.T, loser *contender, late ...*contender) []<-chan time.Time {
+	holder := s.contender(t)
+	lock(t, holder.Mutex)
 	var grants []<-chan time.Time
 	for _, p := range late {
-		p.ballotDelay[2].Store(int64(time.Duration(len(late)+2) * ms))
+		p.ballotDelay.Store(int64(time.Duration(len(late)+2) * ms))
 		grants = append(grants, p.wait(t))
-		p.ballotDelay[2].Store(0)
+		p.ballotDelay.Store(0)
 	}
 	loser.wait(t)
 	holder.Unlock()
 	<-grants[0]
-	if id := late[0].Lease().ID(); v.holder(0) != id || v.holder(2) == id || v.holder(2) == "" {
-		t.Fatalf("the votes are not split: %q, %q", v.holder(0), v.holder(2))
+	if id := late[0].Lease().ID(); s.holder(0) != id || s.holder(2) == id || s.holder(2) == "" {
+		t.Fatalf("the votes are not split: %q, %q", s.holder(0), s.holder(2))
 	}
 	return grants
 }
 
-// A waiter returns a lock that only a minority handed to it, so the lease of the
+// Fault 96: a waiter returns a lock that only a minority handed to it, so the lease of the
 // winner reaches all servers and survives the failure of any one.
 func TestPromiseAMinorityHandOffIsReturned(t *testing.T) {
-	inBubble(t, func(t *testing.T, v voters) {
-		winner, loser := v.start(t), v.start(t)
-		v.split(t, loser, winner)
-		lease := winner.Lease().Context()
-		if took := v.timeUntilHeld(2, winner); took != 10*ms {
-			t.Errorf("the lease was on a bare majority for %v, want 10ms", took)
-		}
-		setDelay(t, 0, frozen, winner, loser)
+	inBubble(t, func(t *testing.T, s servers) {
+		winner, loser := s.contender(t), s.contender(t)
+		s.split(t, loser, winner)
+		lease := winner.Lease()
+		redistest.After(t, 10*ms, func() bool { return s[2].Get(key) == lease.ID() },
+			"all servers have the lease")
+		freeze(0, winner, loser)
 		time.Sleep(2 * ttl)
-		if lease.Err() != nil {
-			t.Error(context.Cause(lease))
+		if err := context.Cause(lease.Context()); err != nil {
+			t.Error(err)
 		}
 	})
 }
@@ -181,19 +140,40 @@ func TestPromiseAMinorityHandOffIsReturned(t *testing.T) {
 func TestReleaseAfterASplitBesideAFrozenServer(t *testing.T) {
 	for hold, want := range map[time.Duration]time.Duration{5 * ms: 5 * ms, 100 * ms: 0} {
 		t.Run(fmt.Sprint("held for ", hold), func(t *testing.T) {
-			inBubble(t, func(t *testing.T, v voters) {
-				winner, next, loser := v.start(t), v.start(t), v.start(t)
-				grants := v.split(t, loser, winner, next)
+			inBubble(t, func(t *testing.T, s servers) {
+				winner, next, loser := s.contender(t), s.contender(t), s.contender(t)
+				grants := s.split(t, loser, winner, next)
 				time.Sleep(hold)
-				setDelay(t, 0, frozen, winner, next, loser)
-				released := time.Now()
+				freeze(0, winner, next, loser)
 				go winner.release()
-				if idle := (<-grants[1]).Sub(released); idle != want {
-					t.Errorf("the lock was idle for %v, want %v", idle, want)
-				}
+				locktest.WaitExactly(t, want, grants[1], "the next waiter has the lock")
 			})
 		})
 	}
+}
+
+// Fault 74: two waiters have a vote each, and the third server is frozen. They do not wait
+// for it.
+func TestSplitVotesBesideAFrozenServer(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		a, b := s.contender(t), s.contender(t)
+		setTrip(0, ms, a)
+		setTrip(1, ms, b)
+		freeze(2, a, b)
+		done := make(chan error, 2)
+		for _, p := range []*contender{a, b} {
+			go func() { done <- p.Do(t.Context(), func(context.Context) error { return nil }) }()
+			time.Sleep(ms / 10) // a is first in the queue
+		}
+		for range 2 {
+			// Two ballots, each after a pause of up to 4 ms, and with a timeout of 10 ms and
+			// four round trips.
+			const most = 2 * (4 + 10 + 4) * ms
+			if err := locktest.WaitBy(t, most, done, "a waiter has had the lock"); err != nil {
+				t.Error(err)
+			}
+		}
+	})
 }
 
 // Server 1 missed a release, so a majority needs server 2, which is far away.
@@ -203,90 +183,74 @@ func TestPromiseADistantServerCounts(t *testing.T) {
 		// ballot. Its next ballot has to wait for that late vote.
 		for known, want := range map[bool]time.Duration{true: trip, false: 3 * trip} {
 			t.Run(fmt.Sprintf("%v, known %v", trip, known), func(t *testing.T) {
-				inBubble(t, func(t *testing.T, v voters) {
-					p := v.start(t)
-					setDelay(t, 2, trip, p)
+				inBubble(t, func(t *testing.T, s servers) {
+					p := s.contender(t)
+					setTrip(2, trip, p)
 					if known {
-						p.lock()
-						p.Unlock()
-						time.Sleep(2 * time.Second)
+						use(t, p.Mutex)
 					}
-					v.missRelease(t, 1)
-					began := time.Now()
-					if took := (<-p.wait(t)).Sub(began); took != want {
-						t.Errorf("the waiter got the lock after %v, want %v", took, want)
-					}
+					s.missRelease(1)
+					takes(t, want, "Lock", p.LockContext)
+					p.Unlock()
 				})
 			})
 		}
 	}
 }
 
+// missRelease leaves the lease of another process on a server.
+func (s servers) missRelease(server int) {
+	s[server].Do("SET", key, "00000000-0000-0000-0000-000000000000:1", "PX", ttl.Milliseconds())
+}
+
+// TryLock waits for a distant server too, if the outcome depends on it.
+func TestTryWaitsForADistantServer(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const trip = 400 * ms
+		p := s.contender(t)
+		setTrip(2, trip, p)
+		use(t, p.Mutex)
+		s.missRelease(1)
+		began := time.Now()
+		if ok, took := p.TryLock(), time.Since(began); !ok || took != trip {
+			t.Fatalf("TryLock returns %v after %v, want true after %v", ok, took, trip)
+		}
+		p.Unlock()
+	})
+}
+
 // Server 1 misses the release, and server 2 has become slow since the waiter last
 // asked. The waiter gives up on its ballot. It would then sleep until its next
 // poll, but the late vote wakes it.
 func TestLateVoteWakesTheWaiter(t *testing.T) {
-	inBubble(t, func(t *testing.T, v voters) {
+	inBubble(t, func(t *testing.T, s servers) {
 		const trip = 100 * ms
-		holder, waiter := v.start(t), v.start(t)
-		holder.lock()
+		holder, waiter := s.contender(t), s.contender(t)
+		lock(t, holder.Mutex)
 		granted := waiter.wait(t)
-		setDelay(t, 1, frozen, holder)
-		setDelay(t, 2, trip, holder, waiter)
-		released := time.Now()
-		holder.Unlock()
+		freeze(1, holder)
+		setTrip(2, trip, holder, waiter)
+		go holder.Unlock()
 		const want = 3*trip + 2*ms // the release, two ballots, and the delay of the wake-up
-		if took := (<-granted).Sub(released); took != want {
-			t.Errorf("the waiter got the lock after %v, want %v", took, want)
-		}
-	})
-}
-
-// missRelease leaves the lease of another process on a server.
-func (v voters) missRelease(t *testing.T, server int) {
-	const id = "00000000-0000-0000-0000-000000000000:1"
-	if err := v[server].Mini.Set(key, id); err != nil {
-		t.Fatal(err)
-	}
-	v[server].Mini.SetTTL(key, ttl)
-}
-
-// A try waits for a distant server too, if the outcome depends on it.
-func TestTryWaitsForADistantServer(t *testing.T) {
-	inBubble(t, func(t *testing.T, v voters) {
-		const trip = 400 * ms
-		p := v.start(t)
-		setDelay(t, 2, trip, p)
-		p.lock()
-		p.Unlock()
-		time.Sleep(time.Second)
-		v.missRelease(t, 1)
-		began := time.Now()
-		if !p.TryLock() {
-			t.Fatal("TryLock failed though a majority had the lock free")
-		}
-		if took := time.Since(began); took != trip {
-			t.Errorf("TryLock took %v, want %v", took, trip)
-		}
-		p.Unlock()
+		locktest.WaitExactly(t, want, granted, "the waiter has the lock")
 	})
 }
 
 // Hand-offs from servers at unequal distances make a majority without a ballot.
 func TestHandOffWaitsForADistantServer(t *testing.T) {
-	inBubble(t, func(t *testing.T, v voters) {
-		holder, waiter := v.start(t), v.start(t)
-		setDelay(t, 1, 50*ms, holder, waiter)
-		setDelay(t, 2, 80*ms, holder, waiter)
-		holder.lock()
+	inBubble(t, func(t *testing.T, s servers) {
+		holder, waiter := s.contender(t), s.contender(t)
+		setTrip(1, 50*ms, holder, waiter)
+		setTrip(2, 80*ms, holder, waiter)
+		lock(t, holder.Mutex)
 		time.Sleep(time.Second)
 		granted := waiter.wait(t)
 		time.Sleep(ttl / 2) // it has polled since its mailboxes opened
 		waiter.requests.Store(0)
-		released := time.Now()
 		go holder.Unlock()
-		if took, n := (<-granted).Sub(released), waiter.requests.Load(); took != 50*ms || n != 0 {
-			t.Errorf("the hand-off took %v and %d requests, want 50ms and none", took, n)
+		locktest.WaitExactly(t, 50*ms, granted, "the hand-off")
+		if n := waiter.requests.Load(); n != 0 {
+			t.Errorf("the hand-off cost the waiter %d requests", n)
 		}
 	})
 }
@@ -294,43 +258,36 @@ func TestHandOffWaitsForADistantServer(t *testing.T) {
 // One server renews the lease, one does not have it, and one is frozen. The
 // holder restores the lease on the second, and the next renewal succeeds.
 func TestPromiseAFailedRenewalRefills(t *testing.T) {
-	inBubble(t, func(t *testing.T, v voters) {
-		p := v.start(t)
-		<-p.wait(t)
-		lease := p.Lease().Context()
-		v[1].Mini.Del(key)
-		setDelay(t, 2, frozen, p)
-		began := time.Now().Add(-ms)
-		v.timeUntilHeld(1, p)
-		if took := time.Since(began); took != ttl/3+4*ms {
-			t.Errorf("the server had the lease again after %v, want %v", took, ttl/3+4*ms)
-		}
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.contender(t)
+		lease := lock(t, p.Mutex)
+		s[1].Expire(key)
+		freeze(2, p)
+		redistest.After(t, ttl/3+refillDelay, func() bool { return s[1].Get(key) == lease.ID() },
+			"the server has the lease")
 		time.Sleep(2 * ttl)
-		if lease.Err() != nil {
-			t.Error(context.Cause(lease))
-		}
+		locktest.Unlock(t, p.Mutex)
 	})
 }
 
 // A lease that a majority does not have is lost, and is not restored, even if
 // the answers of that majority are far apart.
 func TestPromiseALeaseThatAMajorityLacksIsLost(t *testing.T) {
-	inBubble(t, func(t *testing.T, v voters) {
-		p := v.start(t)
-		<-p.wait(t)
-		began, lease := time.Now().Add(-ms), p.Lease().Context()
-		v[0].Mini.Del(key)
-		v[1].Mini.Del(key)
-		setDelay(t, 1, 100*ms, p)
-		<-lease.Done()
-		if took := time.Since(began); took != ttl/3+100*ms {
-			t.Errorf("the lease ended after %v, want %v", took, ttl/3+100*ms)
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.contender(t)
+		lease := lock(t, p.Mutex)
+		if err := lease.Extend(t.Context(), ttl); err != nil { // loads the script
+			t.Fatal(err)
 		}
+		synctest.Wait()
+		s[0].Expire(key)
+		s[1].Expire(key)
+		setTrip(1, 100*ms, p)
+		locktest.WaitExactly(t, ttl/3+100*ms, lease.Context().Done(), "the lease ends")
 		time.Sleep(time.Second)
-		for server := range v {
-			if id := v.holder(server); id != "" {
-				t.Errorf("server %d still has %q", server, id)
-			}
+		s.wantHolder(t, "")
+		if err := p.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("UnlockContext: %v", err)
 		}
 	})
 }
@@ -345,13 +302,13 @@ func TestPromiseAWaiterThatCannotWinOnlyPolls(t *testing.T) {
 	}{
 		"near":   {0, polls * 4},
 		"far":    {100 * ms, polls * 4},
-		"frozen": {frozen, polls * 2},
+		"frozen": {time.Hour, polls*2 + polls/2}, // a ballot times out after the next poll
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, v voters) {
-				holder, waiter := v.start(t), v.start(t)
-				setDelay(t, 2, frozen, holder) // so the third server stays free
-				setDelay(t, 2, c.trip, waiter)
+			inBubble(t, func(t *testing.T, s servers) {
+				holder, waiter := s.contender(t), s.contender(t)
+				freeze(2, holder) // so the third server stays free
+				setTrip(2, c.trip, waiter)
 				<-holder.wait(t)
 				waiter.wait(t)
 				time.Sleep(time.Second)
@@ -363,4 +320,37 @@ func TestPromiseAWaiterThatCannotWinOnlyPolls(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Waiters take turns on a server that lacks the lease. They do not wake each other for
+// that, because none can win a majority.
+func TestPromiseWaitersLeaveALostServerAlone(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const waiters = 12
+		holder := s.contender(t)
+		<-holder.wait(t)
+		freeze(0, holder) // so it cannot refill the server
+		var processes []*process
+		for range waiters {
+			p := s.process()
+			processes = append(processes, p)
+			go func() {
+				if p.reader().LockContext(t.Context()) == nil {
+					t.Error("two hold the lock")
+				}
+			}()
+			time.Sleep(ttl / 3 / (waiters + 1))
+		}
+		s[0].Expire(key)
+		for _, p := range processes {
+			p.requests.Store(0)
+		}
+		time.Sleep(ttl)
+		for _, p := range processes {
+			// Three polls: three ballots, and a concession if the waiter got the vote.
+			if n := p.requests.Load(); n < 3*3 || n > 3*4 {
+				t.Errorf("a waiter sent %d requests within a ttl", n)
+			}
+		}
+	})
 }

@@ -1,0 +1,156 @@
+package quorum_test
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests are of servers that forget their votes.
+
+// Fault 72: a server that has forgotten a lease does not vote for a ttl.
+func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
+	for name, forget := range map[string]func(s servers){
+		"restart":  func(s servers) { s[0].Kill(); s[0].Restart() },
+		"FLUSHALL": func(s servers) { s[0].Do("FLUSHALL") },
+		"FLUSHALL on all servers": func(s servers) {
+			for _, server := range s {
+				server.Do("FLUSHALL")
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				p, other := s.process(failFast), s.process(failFast).guardedMutex()
+				use(t, other)
+				p.lines[2].Down()
+				lock(t, p.guardedMutex(warlock.WithoutRenewal()))
+				forget(s)
+				forgot := time.Now()
+				if other.TryLock() {
+					t.Fatal("two hold the lock")
+				}
+				time.Sleep(time.Until(forgot.Add(ttl - ms)))
+				s[1].Line.Down() // so that a majority needs server 0
+				_, err := other.TryLockContext(t.Context())
+				locktest.Contains(t, fmt.Sprint(err), "may have forgotten locks")
+				time.Sleep(ms + memoryDelay)
+				takes(t, 0, "Lock after the quarantine", other.LockContext)
+				locktest.Unlock(t, other)
+			})
+		})
+	}
+}
+
+// Servers that have just started may all have lost power together.
+func TestNewServersVoteAfterATTL(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, first *redistest.Server) {
+		s := servers{first, redistest.StartInBubble(t), redistest.StartInBubble(t)}
+		m := s.process().guardedMutex()
+		for _, pause := range []time.Duration{ttl - ms, ms} {
+			_, err := m.TryLockContext(t.Context())
+			locktest.Contains(t, fmt.Sprint(err), "it has just started")
+			time.Sleep(pause)
+		}
+		takes(t, 0, "Lock", m.LockContext)
+		locktest.Unlock(t, m)
+	})
+}
+
+// Fault 90: without INFO, a server cannot tell that it has restarted with older data.
+func TestPromiseNoVoteWithoutARunID(t *testing.T) {
+	onRedis(t, func(t *testing.T, s servers) {
+		err := locktest.Wait(t, start(t, s.process().guardedMutex().LockContext), "Lock")
+		locktest.Contains(t, fmt.Sprint(err), "QuorumPersistent")
+		use(t, s.process().mutex())
+	}, "--rename-command", "INFO", "HIDDEN")
+}
+
+// A renewal finds that a server has forgotten the lease. The server gets a new memory, so
+// that its quarantine begins although nobody asks for a lock, and then the lease.
+func TestQuorumRefills(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		m := s.process().guardedMutex()
+		lease, renewal := lock(t, m), time.Now()
+		for _, server := range s {
+			server.Do("FLUSHALL")
+			renewal = renewal.Add(ttl / 3)
+			redistest.After(t, time.Until(renewal)+refillDelay+memoryDelay,
+				func() bool { return server.Get(key) == lease.ID() }, "the server has the lease")
+			s.wantMemory(t, ttl)
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
+// Fault 75: a server's clock jumps ahead, which ends the lease there. The next renewal
+// restores it although readers wait, so nobody gets the lock when a second clock jumps.
+func TestPromiseALostLeaseComesBackSoon(t *testing.T) {
+	onRedis(t, func(t *testing.T, s servers) {
+		const readers = 12
+		m := s.process().mutex()
+		lease := lock(t, m)
+		for range readers { // they poll at different times
+			time.Sleep(ttl / 3 / (readers + 1))
+			r := s.process().reader()
+			go func() {
+				if r.LockContext(t.Context()) == nil {
+					t.Error("two hold the lock")
+				}
+			}()
+		}
+		time.Sleep(time.Until(lease.Deadline().Add(-ttl / 2))) // between two renewals
+		for _, server := range s[:2] {
+			renewal := time.Now().Add(server.TTL(key) - 2*ttl/3)
+			server.SetClock(time.Minute)
+			redistest.After(t, time.Until(renewal)+refillDelay,
+				func() bool { return server.Get(key) == lease.ID() }, "the server has the lease")
+		}
+		time.Sleep(ttl)
+		if err := context.Cause(lease.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A waiter keeps its subscriptions when it learns that the servers' memories have changed.
+func TestQuorumWaiterKeepsItsSubscriptions(t *testing.T) {
+	onRedis(t, func(t *testing.T, s servers) {
+		holder := s.process().guardedMutex()
+		waiter := s.process(func(o *redis.Options) { o.ClientName = "waiter" }).guardedMutex()
+		lock(t, holder)
+		locked := start(t, waiter.LockContext)
+		time.Sleep(time.Second)
+		before := s.subscriptions("waiter")
+		use(t, warlock.NewQuorumMutex(s.process().clients, "other", 2*ttl))
+		s.wantMemory(t, 2*ttl)
+		time.Sleep(ttl)
+		if after := s.subscriptions("waiter"); len(before) != 3 || !slices.Equal(after, before) {
+			t.Errorf("the subscriptions were %q, and are %q", before, after)
+		}
+		locktest.Unlock(t, holder)
+		wantAfter(t, 0, "the hand-off", locked)
+		locktest.Unlock(t, waiter)
+	})
+}
+
+// subscriptions returns the IDs of the subscribed connections that have a name.
+func (s servers) subscriptions(name string) (ids []string) {
+	line := regexp.MustCompile(`(?m)^id=(\d+) .* name=` + name + ` `)
+	for _, server := range s {
+		list := fmt.Sprint(server.Do("CLIENT", "LIST", "TYPE", "pubsub"))
+		for _, match := range line.FindAllStringSubmatch(list, -1) {
+			ids = append(ids, match[1])
+		}
+	}
+	return ids
+}

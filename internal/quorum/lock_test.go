@@ -1,0 +1,259 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests are of the features of a lock, on servers that work.
+
+// Each process is nearest to another server, so processes that ask at once split the votes.
+func TestPromiseExclusionByMajority(t *testing.T) {
+	for name, c := range map[string]struct {
+		servers int
+		opts    []warlock.Option
+	}{
+		"3 servers":     {3, nil},
+		"5 servers":     {5, nil},
+		"without queue": {3, []warlock.Option{warlock.WithRetry(1000, 10*ms)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.Bubble(t, func(t *testing.T) {
+				s := servers{}.grow(t, c.servers)
+				var mutexes []*warlock.Mutex
+				for i := range 4 {
+					p := s.process()
+					for j, line := range p.lines {
+						line.SetDelay(time.Duration(1+(i+j)%len(s)) * ms / 10)
+					}
+					mutexes = append(mutexes, p.mutex(c.opts...))
+					use(t, mutexes[i])
+				}
+				hammer(t, append(mutexes, mutexes...))
+				time.Sleep(3 * ms) // three round trips to the farthest server
+				s.wantOnlyFences(t)
+			})
+		})
+	}
+}
+
+// hammer locks each mutex repeatedly in a goroutine. Holders must not overlap, and their
+// tokens must rise.
+func hammer(t *testing.T, mutexes []*warlock.Mutex) {
+	var inside, last atomic.Int64
+	var group sync.WaitGroup
+	for _, m := range mutexes {
+		group.Go(func() {
+			for range 5 {
+				err := m.Do(locktest.Within(t), func(context.Context) error {
+					defer inside.Add(-1)
+					if n := inside.Add(1); n != 1 {
+						t.Errorf("%d hold the lock", n)
+					}
+					token := m.Lease().Fence()
+					if before := last.Swap(token); before >= token {
+						t.Errorf("token %d comes after %d", token, before)
+					}
+					time.Sleep(4 * ms)
+					return nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	group.Wait()
+}
+
+// A release hands the lock off. That takes one message, and the waiter sends nothing.
+func TestQuorumHandsOff(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		holder, waiter := s.process().mutex(), s.contender(t)
+		for server := range s {
+			setTrip(server, 2*ms, waiter)
+		}
+		for i := range 8 {
+			first := lock(t, holder).Fence()
+			locked := start(t, waiter.LockContext)
+			time.Sleep(100 * ms)
+			s.wantWaiters(t, 1)
+			waiter.requests.Store(0)
+			takes(t, 0, "Unlock", holder.UnlockContext)
+			wantAfter(t, ms, "the hand-off", locked)
+			time.Sleep(100 * ms)
+			if n := waiter.requests.Load(); n != 0 {
+				t.Errorf("hand-off %d cost the waiter %d requests", i, n)
+			}
+			if token := waiter.Lease().Fence(); token <= first {
+				t.Errorf("token %d comes after %d", token, first)
+			}
+			s.wantHolder(t, waiter.Lease().ID())
+			takes(t, 2*ms, "Unlock", waiter.UnlockContext)
+		}
+	})
+}
+
+func TestQuorumKeyed(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		k, other := s.process().keyed(), s.process().keyed()
+		var ids []string
+		for i := range 50 {
+			ids = append(ids, strconv.Itoa(i))
+		}
+		unlock, err := k.LockAll(t.Context(), ids...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		takes(t, 0, "TryLock", refused(locktest.WritesOfID(other, "7").TryLockContext))
+		unlock()
+		synctest.Wait()
+		takes(t, 0, "DoAll", func(ctx context.Context) error {
+			return other.DoAll(ctx, ids, func(context.Context) error { return nil })
+		})
+		s.wantOnlyFences(t)
+	})
+}
+
+// Readers share the lock, and a waiting writer blocks later readers.
+func TestQuorumReaders(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		readers := []locktest.Face{s.process().reader(), s.process().reader()}
+		for _, r := range readers {
+			takes(t, 0, "RLock", r.LockContext)
+			time.Sleep(ms)
+		}
+		writer := s.process().mutex()
+		takes(t, 0, "TryLock", refused(writer.TryLockContext))
+		locked := start(t, writer.LockContext)
+		time.Sleep(time.Second)
+		s.wantWaiters(t, 1)
+		takes(t, 0, "TryRLock", refused(s.process().reader().TryLockContext))
+		for _, r := range readers {
+			s.wantHolder(t, locktest.Shared)
+			takes(t, 0, "RUnlock", r.UnlockContext)
+		}
+		wantAfter(t, 0, "Lock", locked)
+		locktest.Unlock(t, writer)
+	})
+}
+
+// A retained lock is released as soon as another process asks for it.
+func TestQuorumRetains(t *testing.T) {
+	const trip = 2 * ms
+	for want, call := range map[time.Duration]func(*warlock.Mutex){
+		2 * trip:      (*warlock.Mutex).Lock,                  // ballot, recall, release, hand-off
+		2*trip + ms/4: func(m *warlock.Mutex) { m.TryLock() }, // it retries after a pause
+	} {
+		inBubble(t, func(t *testing.T, s servers) {
+			p := s.process()
+			for _, line := range p.lines {
+				line.SetDelay(trip / 2)
+			}
+			retainer := p.mutex(warlock.WithRetention(5 * time.Second))
+			use(t, retainer)
+			use(t, retainer)
+			if s.holder(0) == "" {
+				t.Fatal("the lock is not retained")
+			}
+			other := s.contender(t)
+			for server := range s {
+				setTrip(server, trip, other)
+			}
+			takes(t, want, "the recall", func(context.Context) error { call(other.Mutex); return nil })
+			locktest.Unlock(t, other.Mutex)
+		})
+	}
+}
+
+// Servers remember a minimum hold that is longer than the ttl, because a quarantine must
+// outlast it.
+func TestQuorumMinHold(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		m := s.process().guardedMutex(warlock.WithMinHold(time.Minute))
+		lock(t, m)
+		s.wantMemory(t, time.Minute)
+		takes(t, 0, "Unlock", m.UnlockContext)
+		other := s.process().guardedMutex()
+		time.Sleep(time.Minute - ms)
+		takes(t, 0, "TryLock", refused(other.TryLockContext))
+		time.Sleep(2 * ms)
+		takes(t, 0, "Lock", other.LockContext)
+		locktest.Unlock(t, other)
+	})
+}
+
+// wantMemory fails the test unless all servers remember that leases may last for d.
+func (s servers) wantMemory(t *testing.T, d time.Duration) {
+	t.Helper()
+	synctest.Wait()
+	for i, server := range s {
+		m := server.Get(protocol.MemoryKey)
+		if !strings.HasSuffix(m, fmt.Sprint(" ", d.Milliseconds())) {
+			t.Errorf("server %d remembers %q, want %v", i, m, d)
+		}
+	}
+}
+
+// A server remembers the longer ttl before it extends a lease.
+func TestQuorumExtends(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		for i, server := range s {
+			p.intercept(i, func(cmd redis.Cmder) bool {
+				if redistest.IsRenewal(cmd) && !strings.HasSuffix(server.Get(protocol.MemoryKey), " 60000") {
+					t.Errorf("server %d extends the lease for longer than it remembers", i)
+				}
+				return true
+			})
+		}
+		m := p.guardedMutex()
+		if err := lock(t, m).Extend(t.Context(), time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		s.wantMemory(t, time.Minute)
+		for i, server := range s {
+			if left := server.TTL(key); left != time.Minute {
+				t.Errorf("the lease lasts for %v on server %d", left, i)
+			}
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
+// Quorums of different clients are independent, even if the clients print the same.
+func TestQuorumsOfValues(t *testing.T) {
+	type valueClient struct{ *redis.Client }
+	inBubble(t, func(t *testing.T, s servers) {
+		var first, second process
+		for _, server := range s {
+			first.clients = append(first.clients, valueClient{server.Client()})
+			second.clients = append(second.clients, valueClient{server.Client()})
+		}
+		a, b := first.mutex(), second.mutex()
+		use(t, a)
+		for _, client := range first.clients {
+			_ = client.Close()
+		}
+		use(t, b)
+		if _, err := a.TryLockContext(t.Context()); !errors.Is(err, redis.ErrClosed) {
+			t.Errorf("TryLock with closed clients: %v", err)
+		}
+	})
+}
