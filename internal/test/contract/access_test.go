@@ -1,8 +1,10 @@
 package contract_test
 
 import (
-	"errors"
+	"context"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -11,73 +13,181 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// LockAll with a closed client fails at once, and so does the unlock of what was
-// locked when it was closed. Nothing stays locked in the process.
-func TestLockAllWithAClosedClient(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		log := new(redistest.Log)
-		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithLogger(log.Logger()))
-		unlock, err := k.LockAll(locktest.Within(t), "a", "b", "c")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := client.Close(); err != nil {
-			t.Fatal(err)
-		}
-		locktest.Wait(t, locktest.Result(func() error { unlock(); return nil }), "the unlock returns")
-		locktest.Contains(t, log.String(), "unlock failed", "client is closed")
-		done := locktest.Result(func() error { _, err := k.LockAll(locktest.Within(t), "d", "e"); return err })
-		if err := locktest.Wait(t, done, "LockAll returns"); !errors.Is(err, redis.ErrClosed) {
-			t.Errorf("LockAll: %v, want redis.ErrClosed", err)
-		}
-		locktest.Unused(t, k)
-	})
+// setBilling applies ACL rules to the user of asBilling, who starts with all rights.
+func setBilling(s *redistest.Server, rules ...any) {
+	all := []any{"ACL", "SETUSER", "billing", "reset", "on", ">secret", "~*", "allchannels", "+@all"}
+	s.Do(append(all, rules...)...)
 }
 
-func TestClientClosedWhileWaiting(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
-		client := s.Client()
-		count := redistest.CountScripts(client)
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-		done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
-		redistest.Eventually(t, func() bool { return count.Load() > 0 }, "LockContext waits")
-		if err := client.Close(); err != nil {
-			t.Fatal(err)
-		}
-		err := locktest.Wait(t, done, "LockContext returns")
-		if !errors.Is(err, redis.ErrClosed) {
-			t.Fatalf("LockContext: %v, want redis.ErrClosed", err)
-		}
-		locktest.Contains(t, err.Error(), `"invoice:42"`, "keep the client open")
-		locktest.Contains(t, locktest.PanicOf(m.Lock), "client is closed")
-	})
+func asBilling(o *redis.Options) { o.Username, o.Password = "billing", "secret" }
+
+// A client that the server has never accepted gets a permanent error, with advice.
+func TestDeniedAccessIsPermanent(t *testing.T) {
+	const login = "username and password"
+	for name, c := range map[string]struct {
+		user, password string
+		rules          []any
+		says           []string
+	}{
+		"no password":    {"", "", nil, []string{"unauthenticated", login}},
+		"wrong password": {"", "wrong", nil, []string{"WRONGPASS", login}},
+		"unknown user":   {"nobody", "secret", nil, []string{"WRONGPASS"}},
+		"scripts":        {"billing", "secret", []any{"-@scripting"}, []string{"NOPERM", "EVALSHA"}},
+		"the key": {"billing", "secret", []any{"resetkeys", "~other:*"},
+			[]string{"NOPERM", "EVALSHA", `on "invoice:42"`}},
+		"the fence": {"billing", "secret", []any{"resetkeys", "~" + locktest.Key},
+			[]string{"NOPERM", "EVALSHA", "warlock:{invoice:42}:fence"}},
+		"SET in the script":  {"billing", "secret", []any{"-set"}, []string{"script", "SET"}},
+		"TIME in the script": {"billing", "secret", []any{"-time"}, []string{"script", "TIME"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				setBilling(s, c.rules...)
+				s.Do("CONFIG", "SET", "requirepass", "secret")
+				failsPermanently(t, s, func(o *redis.Options) {
+					o.Username, o.Password = c.user, c.password
+				}, c.says...)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
 }
 
-// A closed client under a held lock: the lock is free when the lease has run
-// out.
-func TestClientClosedWhileHeld(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		log := new(redistest.Log)
-		for _, unlock := range []func(m *warlock.Mutex) error{
-			func(m *warlock.Mutex) error { return m.UnlockContext(t.Context()) },
-			func(m *warlock.Mutex) error { m.Unlock(); return redis.ErrClosed },
-		} {
-			client := s.Client()
-			m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger()))
-			locktest.Lock(t, m)
-			if err := client.Close(); err != nil {
+// A user's password or rights change while processes wait and hold. The waiter logs that and
+// waits on. The release is retried until the server accepts the client again.
+func TestAccessIsChanged(t *testing.T) {
+	for name, c := range map[string]struct {
+		rules []any
+		says  string
+	}{
+		"the password": {[]any{"resetpass", ">other"}, "WRONGPASS"},
+		"the user":     {[]any{"reset"}, "WRONGPASS"},
+		"the commands": {[]any{"-@scripting"}, "NOPERM"},
+		"the keys":     {[]any{"resetkeys"}, "NOPERM"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				testAccessIsChanged(t, s, c.rules, c.says)
+			})
+		})
+	}
+}
+
+func testAccessIsChanged(t *testing.T, s *redistest.Server, rules []any, says string) {
+	setBilling(s)
+	log := new(redistest.Log)
+	newMutex := func(opts ...warlock.Option) *warlock.Mutex {
+		return warlock.NewMutex(s.Client(asBilling, retryAtOnce), locktest.Key, locktest.Long, opts...)
+	}
+	holder, waiter := newMutex(), newMutex(warlock.WithLogger(log.Logger()))
+	holder.Lock()
+	locked := goCall(t.Context(), waiter.LockContext)
+	awaitSleepers(t, s, 1)
+
+	s.Line.Freeze() // no request comes between the two commands
+	setBilling(s, rules...)
+	s.Do("CLIENT", "KILL", "USER", "billing")
+	s.Line.Thaw()
+	s.Settle()
+	locktest.Contains(t, log.String(), "trying again", says, "accepted before")
+	err := returnsAfter(deadlineIn(t, 0), t, unlockTimeout, holder.UnlockContext)
+	mustMatch(t, err, warlock.ErrUnavailable)
+	mustNotMatch(t, returnsAfter(t.Context(), t, 0, newMutex().LockContext), warlock.ErrUnavailable)
+
+	setBilling(s)
+	succeedsBy(t, 2*maxPoll, locked) // a pause of the release, and one of the waiter
+	locktest.Unlock(t, waiter)
+}
+
+// The error of a batch names the key that is denied, and the other ids do not stay locked.
+func TestDeniedKeyInABatch(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		setBilling(s, "resetkeys", "~invoice:a*", "~warlock:{invoice:a*")
+		k := warlock.NewKeyed(s.Client(asBilling), locktest.Prefix, locktest.Long)
+		for range 2 { // the second time, the server has the script
+			unlock, err := k.LockAll(t.Context(), "a1", "a2", "a3")
+			if err != nil {
 				t.Fatal(err)
 			}
-			if err := unlock(m); !errors.Is(err, redis.ErrClosed) {
-				t.Errorf("UnlockContext: %v, want redis.ErrClosed", err)
-			}
-			if m.Lease() != nil || m.TryLock() {
-				t.Error("the Mutex is locked, or can be, without a client")
-			}
-			s.Expire(locktest.Key)
+			unlock()
 		}
-		locktest.Contains(t, log.String(), "Unlock failed", "TryLock failed", "client is closed", "invoice:42")
+		err := returnsAfter(t.Context(), t, 0, lockAllCall(k, "a1", "a2", "b"))
+		mustNotMatch(t, err, warlock.ErrUnavailable)
+		locktest.Contains(t, err.Error(), "NOPERM", `"invoice:b"`)
+		locktest.Unused(t, k)
+		locktest.OnlyFence(t, s)
 	})
+}
+
+// lockAllCall returns a call that locks ids, and keeps them.
+func lockAllCall(k *warlock.Keyed, ids ...string) func(context.Context) error {
+	return func(ctx context.Context) error { _, err := k.LockAll(ctx, ids...); return err }
+}
+
+// The script fails after its writes, because the user may not read the queue. What it has written
+// expires.
+func TestPromiseNothingIsLeftOfADeniedWait(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		setBilling(s, "-zrange")
+		locktest.NewMutex(s, locktest.Long).Lock()
+		m := warlock.NewMutex(s.Client(asBilling), locktest.Key, locktest.Long)
+		mustNotMatch(t, m.LockContext(locktest.Within(t)), context.DeadlineExceeded)
+		for _, key := range s.Keys() {
+			if s.Do("PTTL", key) == int64(-1) {
+				t.Errorf("%s never expires", key)
+			}
+		}
+	})
+}
+
+// wantMute fails the test unless the ID of l says that its client may not publish.
+func wantMute(t *testing.T, l *warlock.Lease) {
+	t.Helper()
+	if !strings.Contains(l.ID(), "m/") {
+		t.Errorf("the ID %s does not say that the client may not publish", l.ID())
+	}
+}
+
+// A request is granted, and its reply is lost. Then the client may no longer publish, so it
+// changes its ID. It has to release the first ID, which holds the lock.
+func TestIDThatIsReplacedIsReleased(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		setBilling(s)
+		cacheScripts(t, s)
+		m := warlock.NewMutex(s.Client(failFast, asBilling), locktest.Key, locktest.Long)
+		s.Line.Break(func(n int) redistest.Fault {
+			if n == 1 {
+				return redistest.Cut
+			}
+			s.Do("ACL", "SETUSER", "billing", "-publish")
+			return redistest.None
+		})
+		succeedsBy(t, minPoll, goCall(t.Context(), m.LockContext))
+		wantMute(t, m.Lease())
+		locktest.Unlock(t, m)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// If the first request of a client gets no reply, a later one finds out that it may not publish.
+func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
+	for name, timeout := range map[string]time.Duration{"lost": time.Hour, "not sent": 0} {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				setBilling(s, "resetchannels")
+				client := s.Client(failFast, asBilling)
+				s.Line.BreakFirst(1, redistest.Lost)
+				first := warlock.NewMutex(client, "other", locktest.Long, warlock.WithRetry(1, 0))
+				mustNotMatch(t, first.LockContext(deadlineIn(t, timeout)))
+				s.Line.Break(nil)
+
+				m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+				wantMute(t, locktest.Lock(t, m))
+				next := goCall(t.Context(), locktest.NewMutex(s, locktest.Long).LockContext)
+				locktest.Queues(t, s, 1)
+				locktest.Unlock(t, m)
+				succeedsBy(t, minPoll+2*minPoll, next) // it polls, and has asked twice
+			})
+		})
+	}
 }

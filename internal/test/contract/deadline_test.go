@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"runtime/debug"
 	"testing"
 	"time"
 
@@ -13,99 +14,239 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// timeouts are options of a client that say how long it waits, and for what.
-var timeouts = map[string]func(*redis.Options){
-	"defaults":                        func(*redis.Options) {},
-	"ReadTimeout -1":                  func(o *redis.Options) { o.ReadTimeout = -1 },
-	"ReadTimeout -2":                  func(o *redis.Options) { o.ReadTimeout = -2 },
-	"WriteTimeout -2":                 func(o *redis.Options) { o.WriteTimeout = -2 },
-	"ReadTimeout a minute":            func(o *redis.Options) { o.ReadTimeout = time.Minute },
-	"ContextTimeoutEnabled":           func(o *redis.Options) { o.ContextTimeoutEnabled = true },
-	"ContextTimeoutEnabled, never -2": func(o *redis.Options) { o.ContextTimeoutEnabled, o.ReadTimeout = true, -2 },
-	"DialTimeout, PoolTimeout a minute": func(o *redis.Options) {
-		o.DialTimeout, o.PoolTimeout, o.MinRetryBackoff = time.Minute, time.Minute, time.Minute
-		o.MaxRetryBackoff = time.Minute
-	},
-	"no pipeline pool": func(o *redis.Options) { o.PipelinePoolSize, o.ReadTimeout = -1, -2 },
+// A blockingCall is a call with a context that needs a reply from Redis.
+type blockingCall struct {
+	prepare func(*redis.Client) func(context.Context) error
+
+	// grace is how long it waits for Redis after its context has ended.
+	grace time.Duration
+
+	// inline says that it sends on the caller's goroutine, if its deadline is far away.
+	inline bool
+
+	// batched says that it does not wait for Redis after a cancellation.
+	batched bool
+
+	// holds says that the lock is held after the call has failed.
+	holds bool
 }
 
-// calls prepare what has a context, with a client whose server still answers.
-var calls = map[string]func(t *testing.T, c *redis.Client) func(context.Context) error{
-	"LockContext": func(_ *testing.T, c *redis.Client) func(context.Context) error {
-		return warlock.NewMutex(c, locktest.Key, time.Minute).LockContext
-	},
-	"TryLockContext": func(_ *testing.T, c *redis.Client) func(context.Context) error {
-		m := warlock.NewMutex(c, locktest.Key, time.Minute)
-		return func(ctx context.Context) error { _, err := m.TryLockContext(ctx); return err }
-	},
-	"UnlockContext": func(t *testing.T, c *redis.Client) func(context.Context) error {
-		m := warlock.NewMutex(c, locktest.Key, time.Minute)
-		locktest.Lock(t, m)
-		return m.UnlockContext
-	},
-	"Lease.Extend": func(t *testing.T, c *redis.Client) func(context.Context) error {
-		l := locktest.Lock(t, warlock.NewMutex(c, locktest.Key, time.Minute))
-		return func(ctx context.Context) error { return l.Extend(ctx, time.Minute) }
-	},
-	"RLockContext": func(_ *testing.T, c *redis.Client) func(context.Context) error {
-		return warlock.NewRWMutex(c, locktest.Key, time.Minute).RLockContext
-	},
-	"RLockContext beside a reader": func(t *testing.T, c *redis.Client) func(context.Context) error {
-		rw := warlock.NewRWMutex(c, locktest.Key, time.Minute)
-		locktest.RLock(t, rw)
-		time.Sleep(time.Second) // Redis has to be asked again
+func mutexOf(c *redis.Client) *warlock.Mutex { return warlock.NewMutex(c, locktest.Key, time.Minute) }
+func rwOf(c *redis.Client) *warlock.RWMutex  { return warlock.NewRWMutex(c, locktest.Key, time.Minute) }
+func keyedOf(c *redis.Client) *warlock.Keyed {
+	return warlock.NewKeyed(c, locktest.Prefix, time.Minute)
+}
+
+type contextCall = func(context.Context) error
+
+var blockingCalls = map[string]blockingCall{
+	"LockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+		return mutexOf(c).LockContext
+	}},
+	"TryLockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+		return errOfTry(mutexOf(c).TryLockContext)
+	}},
+	"RLockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+		return rwOf(c).RLockContext
+	}},
+	"RLockContext beside a reader": {holds: true, prepare: func(c *redis.Client) contextCall {
+		rw := rwOf(c)
+		rw.RLock()
+		time.Sleep(time.Second) // the next reader has to check for waiting writers
 		return rw.RLockContext
-	},
-	"RUnlockContext": func(t *testing.T, c *redis.Client) func(context.Context) error {
-		rw := warlock.NewRWMutex(c, locktest.Key, time.Minute)
-		locktest.RLock(t, rw)
+	}},
+	"Keyed.LockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+		return locktest.WritesOfID(keyedOf(c), locktest.ID).LockContext
+	}},
+	"LockAll": {grace: cleanupTimeout, batched: true, prepare: func(c *redis.Client) contextCall {
+		return lockAllCall(keyedOf(c), locktest.ID, "43")
+	}},
+	"UnlockContext": {grace: unlockTimeout, prepare: func(c *redis.Client) contextCall {
+		m := mutexOf(c)
+		m.Lock()
+		return m.UnlockContext
+	}},
+	"RUnlockContext": {grace: unlockTimeout, prepare: func(c *redis.Client) contextCall {
+		rw := rwOf(c)
+		rw.RLock()
 		return rw.RUnlockContext
-	},
-	"Keyed.LockContext": func(_ *testing.T, c *redis.Client) func(context.Context) error {
-		k := warlock.NewKeyed(c, "invoice:", time.Minute)
-		return func(ctx context.Context) error { return k.LockContext(ctx, "42") }
-	},
-	"LockAll": func(_ *testing.T, c *redis.Client) func(context.Context) error {
-		k := warlock.NewKeyed(c, "invoice:", time.Minute)
-		return func(ctx context.Context) error { _, err := k.LockAll(ctx, "42", "43"); return err }
-	},
-	"Inspect": func(_ *testing.T, c *redis.Client) func(context.Context) error {
+	}},
+	"Lease.Extend": {holds: true, prepare: func(c *redis.Client) contextCall {
+		m := mutexOf(c)
+		m.Lock()
+		return func(ctx context.Context) error { return m.Lease().Extend(ctx, time.Minute) }
+	}},
+	"Inspect": {prepare: func(c *redis.Client) contextCall {
 		return func(ctx context.Context) error {
 			_, err := warlock.Inspect(ctx, c, locktest.Key)
 			return err
 		}
-	},
-	"Release": func(_ *testing.T, c *redis.Client) func(context.Context) error {
+	}},
+	"Release": {prepare: func(c *redis.Client) contextCall {
 		return func(ctx context.Context) error { return warlock.Release(ctx, c, locktest.Key, "a:1") }
-	},
-	"Extend": func(_ *testing.T, c *redis.Client) func(context.Context) error {
-		return func(ctx context.Context) error { return warlock.Extend(ctx, c, locktest.Key, "a:1", time.Minute) }
-	},
+	}},
+	"Extend": {prepare: func(c *redis.Client) contextCall {
+		return func(ctx context.Context) error {
+			return warlock.Extend(ctx, c, locktest.Key, "a:1", time.Minute)
+		}
+	}},
 }
 
-// A call returns within a second after the deadline of its context, whatever the options of the
-// client say. The server hangs.
+// onFrozenServer makes the call while the server is not responding. It must fail with the error of
+// its context after exactly want. When the server runs the requests at last, they leave nothing.
+func (c blockingCall) onFrozenServer(
+	t *testing.T, option func(*redis.Options), newContext func(*testing.T) context.Context,
+	want time.Duration,
+) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(option)
+		locktest.LockOnce(t, mutexOf(client)) // so the last request was answered
+		call := c.prepare(client)
+		s.Pause()
+		ctx := newContext(t)
+		err := returnsAfter(ctx, t, want, call)
+		<-ctx.Done() // the deadline of a connection may come first, at the same instant
+		mustMatch(t, err, ctx.Err(), warlock.ErrUnavailable)
+		locktest.Contains(t, err.Error(), `"invoice:4`)
+		s.Resume()
+		if !c.holds {
+			time.Sleep(sweepDelay)
+			locktest.OnlyFence(t, s)
+		}
+	})
+}
+
 func TestDeadlinesWhateverTheClientsOptions(t *testing.T) {
-	const deadline = time.Second
-	for option, set := range timeouts {
-		for name, prepare := range calls {
+	const deadline, minute = 800 * time.Millisecond, time.Minute
+	newContext := func(t *testing.T) context.Context { return deadlineIn(t, deadline) }
+	for option, set := range map[string]func(*redis.Options){
+		"defaults":              func(*redis.Options) {},
+		"ReadTimeout -1":        func(o *redis.Options) { o.ReadTimeout = -1 },
+		"ReadTimeout -2":        func(o *redis.Options) { o.ReadTimeout = -2 },
+		"WriteTimeout -2":       func(o *redis.Options) { o.WriteTimeout = -2 },
+		"no pipeline pool":      func(o *redis.Options) { o.PipelinePoolSize, o.ReadTimeout = -1, -2 },
+		"ContextTimeoutEnabled": func(o *redis.Options) { o.ContextTimeoutEnabled = true },
+		"ContextTimeoutEnabled, ReadTimeout -2": func(o *redis.Options) {
+			o.ContextTimeoutEnabled, o.ReadTimeout = true, -2
+		},
+		"timeouts of a minute": func(o *redis.Options) {
+			o.ReadTimeout, o.DialTimeout, o.PoolTimeout = minute, minute, minute
+			o.MinRetryBackoff, o.MaxRetryBackoff = minute, minute
+		},
+	} {
+		for name, c := range blockingCalls {
 			t.Run(option+"/"+name, func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					line := new(redistest.Line)
-					client := line.Client(s, set)
-					locktest.LockOnce(t, warlock.NewMutex(client, "other", time.Minute)) // the server answers promptly
-					call := prepare(t, client)
-					line.Break(func(int) redistest.Fault { return redistest.Lost })
-					ctx, cancel := context.WithTimeout(t.Context(), deadline)
-					defer cancel()
-					began := time.Now()
-					err := call(ctx)
-					if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took > deadline+time.Second {
-						t.Errorf("%v after %v", err, took)
-					}
-					line.Break(nil)
-				})
+				c.onFrozenServer(t, set, newContext, deadline+c.grace)
 			})
 		}
 	}
+}
+
+// A deadline counts however near it is. A cancellation may go unnoticed for inlineTimeout.
+func TestCallsEndWithTheirContext(t *testing.T) {
+	const soon = 30 * time.Millisecond
+	noTimeout := func(o *redis.Options) { o.ReadTimeout = -1 }
+	for name, c := range blockingCalls {
+		t.Run("deadline/"+name, func(t *testing.T) {
+			newContext := func(t *testing.T) context.Context { return deadlineIn(t, soon) }
+			c.onFrozenServer(t, noTimeout, newContext, soon+c.grace)
+		})
+		t.Run("cancel/"+name, func(t *testing.T) {
+			want := soon + c.grace
+			if c.inline {
+				want = inlineTimeout + c.grace
+			} else if c.batched {
+				want = soon
+			}
+			newContext := func(t *testing.T) context.Context { return canceledIn(t, soon) }
+			c.onFrozenServer(t, noTimeout, newContext, want)
+		})
+	}
+}
+
+func TestMaxWaitOnAFrozenServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const limit = 50 * time.Millisecond
+		m := locktest.NewMutex(s, time.Minute, warlock.WithMaxWait(limit))
+		locktest.LockOnce(t, m)
+		s.Pause()
+		err := returnsAfter(t.Context(), t, limit+cleanupTimeout, m.LockContext)
+		mustMatch(t, err, warlock.ErrUnavailable)
+	})
+}
+
+// A try without a deadline gives up after the ttl, because a later grant would be worthless.
+func TestTryOnAFrozenServer(t *testing.T) {
+	const ttl = 4 * time.Second
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), ttl)
+		for _, fails := range []func() bool{
+			func() bool { return !f.TryLock() },
+			func() bool { return errors.Is(errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable) },
+		} {
+			succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
+			f.Unlock()
+			s.Pause()
+			if began := time.Now(); !fails() || time.Since(began) != ttl+cleanupTimeout {
+				t.Errorf("the try did not fail as it should, or took %v", time.Since(began))
+			}
+			s.Resume()
+			locktest.OnlyFence(t, s)
+		}
+	})
+}
+
+// So does a try that waits for the reply to another reader's request.
+func TestTryBesideAReaderOnAFrozenServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 4 * time.Second
+		rw := locktest.NewRW(s, ttl)
+		rw.RLock()
+		rw.RUnlock()
+		s.Pause()
+		first := goCall(t.Context(), rw.RLockContext)
+		s.Settle()
+		err := returnsAfter(context.Background(), t, ttl, errOfTry(rw.TryRLockContext))
+		mustMatch(t, err, warlock.ErrUnavailable)
+		s.Resume()
+		succeedsBy(t, minPoll, first)
+		locktest.RUnlock(t, rw)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// To keep a deadline, the library sends by a clone of the client. The clone must have the hooks
+// that were added since the last request.
+func TestHooksThatAreAddedLater(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		for i := range 3 {
+			seen := redistest.CountScripts(client)
+			locktest.LockOnce(t, m)
+			if n := seen.Load(); n != 2 {
+				t.Errorf("hook %d has seen %d requests, want 2", i, n)
+			}
+		}
+	})
+}
+
+// Lock and Unlock send on the caller's goroutine, also with a context that may end.
+func TestLockAndUnlockStartNoGoroutine(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		for _, enabled := range []bool{false, true} {
+			client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = enabled })
+			var stack string // from which the last script was sent
+			client.AddHook(redistest.Before(func(redis.Cmder) { stack = string(debug.Stack()) }))
+			m := mutexOf(client)
+			locktest.LockOnce(t, m)
+			for _, ctx := range []context.Context{context.Background(), t.Context(), locktest.Within(t)} {
+				mustMatch(t, m.LockContext(ctx), nil)
+				locktest.Contains(t, stack, "(*Mutex).LockContext(")
+				m.Unlock()
+				locktest.Contains(t, stack, "(*Mutex).Unlock(")
+			}
+		}
+	})
 }

@@ -16,14 +16,16 @@ import (
 
 // These tests are of locks that expire, and that no holder unlocks in time.
 
+const expiringTTL = 2 * time.Second
+
 // eachBackend runs a test with the mutexes of one server, and with those of a
-// quorum. Their leases last for locktest.Short, and are not renewed.
+// quorum. Their leases last for expiringTTL, and are not renewed.
 func eachBackend(t *testing.T, test func(t *testing.T, newMutex func() *warlock.Mutex)) {
 	t.Run("server", func(t *testing.T) {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			client := s.Client()
 			test(t, func() *warlock.Mutex {
-				return warlock.NewMutex(client, locktest.Key, locktest.Short, warlock.WithoutRenewal())
+				return warlock.NewMutex(client, locktest.Key, expiringTTL, warlock.WithoutRenewal())
 			})
 		})
 	})
@@ -33,7 +35,7 @@ func eachBackend(t *testing.T, test func(t *testing.T, newMutex func() *warlock.
 				s.Client(), redistest.StartInBubble(t).Client(), redistest.StartInBubble(t).Client(),
 			}
 			test(t, func() *warlock.Mutex {
-				return warlock.NewQuorumMutex(clients, locktest.Key, locktest.Short,
+				return warlock.NewQuorumMutex(clients, locktest.Key, expiringTTL,
 					warlock.WithoutRenewal(), warlock.QuorumPersistent())
 			})
 		})
@@ -47,7 +49,7 @@ func TestPromiseNothingIsLeftOfALockThatExpires(t *testing.T) {
 		m, other := newMutex(), newMutex() // other keeps alive what the locks of a client share
 		m.Lock()
 		dropped := weak.Make(m)
-		time.Sleep(time.Minute) // of the bubble
+		time.Sleep(time.Minute)
 		runtime.GC()
 		if dropped.Value() != nil {
 			t.Error("the Mutex is still in memory")
@@ -61,12 +63,12 @@ func TestUnlockLongAfterTheExpiry(t *testing.T) {
 	eachBackend(t, func(t *testing.T, newMutex func() *warlock.Mutex) {
 		m, successor := newMutex(), newMutex()
 		m.Lock()
-		time.Sleep(time.Minute) // of the bubble
+		time.Sleep(time.Minute)
 		successor.Lock()
 		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("UnlockContext: %v, want ErrLeaseLost", err)
 		}
-		time.Sleep(locktest.Short / 2) // the release in the background is done
+		time.Sleep(expiringTTL / 2) // the release in the background is done
 		locktest.Unlock(t, successor)
 		locktest.LockOnce(t, m)
 	})
@@ -75,10 +77,10 @@ func TestUnlockLongAfterTheExpiry(t *testing.T) {
 // No message tells of an expiry. So a waiter's pause ends with the holder's lease.
 func TestWaiterAsksWhenTheLeaseEnds(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		locktest.NewMutex(s, locktest.Short, warlock.WithoutRenewal()).Lock()
-		ends := time.Now().Add(locktest.Short)
+		locktest.NewMutex(s, expiringTTL, warlock.WithoutRenewal()).Lock()
+		ends := time.Now().Add(expiringTTL)
 		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long))
-		if late := time.Since(ends); late < 0 || late > 2*time.Millisecond {
+		if late := time.Since(ends); late != time.Millisecond { // Redis expires a key just after its time
 			t.Errorf("the waiter had the lock %v after the expiry", late)
 		}
 	})

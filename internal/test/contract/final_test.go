@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -14,76 +15,154 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// An answer that nobody knows is waited out for 3 s, logged at once, and final
-// when it has been the only answer for that long.
-func TestStrangeAnswers(t *testing.T) {
-	const text, final, pause = "ERR no such word", 3 * time.Second, 128 * time.Millisecond
-	for name, lasts := range map[string]time.Duration{"passes": final - 1, "lasts": time.Hour} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				client, log := s.Client(locktest.NoRetries), new(redistest.Log)
-				m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger()))
-				locktest.LockOnce(t, m)
-				s.Line.SetError(text)
-				time.AfterFunc(1, func() { locktest.Contains(t, log.String(), text, "trying again") })
-				time.AfterFunc(lasts, func() { s.Line.SetError("") })
-				start := time.Now()
-				err := m.LockContext(locktest.Within(t))
-				if after := time.Since(start); after < min(lasts, final) || after > final+pause {
-					t.Errorf("LockContext returned after %v", after)
-				}
-				switch {
-				case lasts < final && err == nil:
-					locktest.Unlock(t, m)
-				case lasts < final || err == nil || !strings.Contains(err.Error(), text):
-					t.Errorf("LockContext: %v", err)
-				}
-			})
+// failsPermanently checks that each kind of lock fails at once, with an error that has the key and
+// says. Lock panics with it.
+func failsPermanently(t *testing.T, s *redistest.Server, option func(*redis.Options), says ...string) {
+	t.Helper()
+	says = append(says, "warlock: ", `"invoice:42"`)
+	for _, newFace := range locktest.Faces {
+		f := func() locktest.Face { return newFace(s.Client(failFast, option), locktest.Long) }
+		for _, call := range []contextCall{f().LockContext, errOfTry(f().TryLockContext)} {
+			err := returnsAfter(t.Context(), t, 0, call)
+			mustNotMatch(t, err, warlock.ErrUnavailable)
+			locktest.Contains(t, err.Error(), says...)
+		}
+		locktest.Contains(t, locktest.PanicOf(f().Lock), says...)
+	}
+}
+
+func TestDBOutOfRange(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		failsPermanently(t, s, func(o *redis.Options) { o.DB = 99 }, "a DB that the server has")
+	})
+}
+
+func TestProxyThatRefusesScripts(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Line.SetError("ERR bad lua script for redis cluster, all the keys that the script uses " +
+			"should be passed using the KEYS array")
+		failsPermanently(t, s, failFast, "proxy")
+	})
+}
+
+// An unknown error reply is logged at once and retried. After 3 s it counts as permanent.
+func TestUnknownErrorReply(t *testing.T) {
+	const text, limit = "ERR no such word", 3 * time.Second
+	for _, lasts := range []time.Duration{limit - 1, time.Hour} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			log := new(redistest.Log)
+			m := locktest.NewMutex(s, locktest.Long, warlock.WithLogger(log.Logger()))
+			locktest.LockOnce(t, m)
+			s.Line.SetError(text)
+			done := goCall(t.Context(), m.LockContext)
+			s.Settle()
+			locktest.Contains(t, log.String(), text, "trying again")
+			time.Sleep(limit - 1)
+			s.Settle()
+			if len(done) > 0 {
+				t.Fatalf("LockContext returned early: %v", <-done)
+			}
+			if lasts < limit {
+				s.Line.SetError("")
+				succeedsBy(t, maxPoll, done)
+				return
+			}
+			err := locktest.WaitBy(t, maxPoll, done, "LockContext fails")
+			locktest.Contains(t, fmt.Sprint(err), text)
 		})
 	}
 }
 
-// The requests of some calls go together. Each fails with the error of the connection, or of
-// the hook, by which all failed.
-func TestErrorsOfRequestsThatGoTogether(t *testing.T) {
-	const ttl = 10 * time.Second
+// A permanent error ends a writer's wait although goroutines of its process read.
+func TestFinalErrorBesideReaders(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, locktest.Long)
+		rw.RLock()
+		s.Do("SET", locktest.Queue, "data")
+		locktest.Contains(t, fmt.Sprint(returnsAfter(t.Context(), t, 0, rw.LockContext)), "WRONGTYPE")
+	})
+}
+
+// When a connection or a hook fails a whole pipeline, each call in it reports that error.
+func TestErrorOfAPipeline(t *testing.T) {
+	errRefused := errors.New("refused by a hook")
 	refuse := redistest.Hook{
-		Process: func(context.Context, redis.Cmder, redis.ProcessHook) error {
-			return errors.New("refused by a hook")
-		},
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			if !redistest.IsScript(cmds[0]) { // the handshake of a connection
-				return next(ctx, cmds)
-			}
-			return errors.New("refused by a hook")
+		Process: func(context.Context, redis.Cmder, redis.ProcessHook) error { return errRefused },
+		Pipeline: func(context.Context, []redis.Cmder, redis.ProcessPipelineHook) error {
+			return errRefused
 		},
 	}
 	for says, begin := range map[string]func(*redistest.Server, *redis.Client){
-		"WRONGPASS":         func(s *redistest.Server, _ *redis.Client) { s.Mini.RequireUserAuth("billing", "secret") },
-		"refused by a hook": func(_ *redistest.Server, client *redis.Client) { client.AddHook(refuse) },
+		"WRONGPASS": func(s *redistest.Server, _ *redis.Client) {
+			s.Line.SetError("WRONGPASS invalid username-password pair")
+		},
+		errRefused.Error(): func(_ *redistest.Server, client *redis.Client) { client.AddHook(refuse) },
 	} {
-		for name, call := range map[string]func(context.Context, *redis.Client) error{
-			"with WAIT": func(ctx context.Context, client *redis.Client) error {
-				return warlock.NewMutex(client, locktest.Key, ttl, warlock.WithReplicas(1)).LockContext(ctx)
-			},
-			"in a script for several": func(ctx context.Context, client *redis.Client) error {
-				_, err := warlock.NewKeyed(client, locktest.Prefix, ttl).LockAll(ctx, "a", "b", "c")
-				return err
-			},
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := s.Client(failFast, asBilling)
+			begin(s, client)
+			for _, call := range []func(context.Context) error{
+				warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithReplicas(1)).LockContext,
+				lockAllCall(warlock.NewKeyed(client, locktest.Prefix, locktest.Long), "a", "b", "c"),
+			} {
+				locktest.Contains(t, fmt.Sprint(call(deadlineIn(t, time.Second))), says)
+			}
+		})
+	}
+}
+
+// An unusable key or id is ErrBadKey, whether a call returns it or panics with it.
+func TestBadKeysAreOneCondition(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		panicked := func(f func()) (err error) {
+			defer func() { err, _ = recover().(error) }()
+			f()
+			return nil
+		}
+		k := warlock.NewKeyed(client, "invoice:", locktest.Long)
+		for name, err := range map[string]error{
+			"NewMutex":       panicked(func() { warlock.NewMutex(client, "", locktest.Long) }),
+			"NewRWMutex":     panicked(func() { warlock.NewRWMutex(client, "a{}", locktest.Long) }),
+			"NewKeyed":       panicked(func() { warlock.NewKeyed(client, "", locktest.Long) }),
+			"a quorum's key": panicked(func() { warlock.NewMutex(client, "warlock:quorum:memory", locktest.Long) }),
+			"Lock":           panicked(func() { k.Lock("") }),
+			"TryLock":        panicked(func() { k.TryLock("{}") }),
+			"Unlock":         panicked(func() { k.Unlock("") }),
+			"LockContext":    k.LockContext(t.Context(), ""),
+			"RLockContext":   k.RLockContext(t.Context(), strings.Repeat("x", 1<<17)),
+			"UnlockContext":  k.UnlockContext(t.Context(), ""),
+			"Release":        warlock.Release(t.Context(), client, "", "id"),
+			"Extend":         warlock.Extend(t.Context(), client, "a{}", "id", locktest.Long),
+			"LockAll":        func() error { _, err := k.LockAll(t.Context(), "1", ""); return err }(),
+			"TryLockContext": func() error { _, err := k.TryLockContext(t.Context(), ""); return err }(),
 		} {
-			t.Run(name+", "+says, func(t *testing.T) {
-				redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
-					client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.Username, o.Password = "billing", "wrong" })
-					begin(s, client)
-					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-					defer cancel()
-					err := call(ctx, client)
-					if err == nil {
-						t.Fatal("it is locked")
-					}
-					locktest.Contains(t, err.Error(), says)
-				})
-			})
+			if !errors.Is(err, warlock.ErrBadKey) {
+				t.Errorf("%s: %v is not ErrBadKey", name, err)
+			}
+		}
+	})
+}
+
+// A client that switches to another server during an outage would grant a lock twice.
+func TestClientThatGoesElsewhereIsRefused(t *testing.T) {
+	ring := redis.NewRing(new(redis.RingOptions))
+	defer ring.Close()
+	for client, says := range map[redis.UniversalClient][]string{
+		ring:                               {"redis.Ring", "another shard"},
+		new(redis.MultiDBClient):           {"redis.MultiDBClient", "another database"},
+		wrapped{ring}:                      {"redis.Ring", "another shard"},
+		&wrapped{new(redis.MultiDBClient)}: {"redis.MultiDBClient", "another database"},
+	} {
+		says = append(says, "invoice:", "ClusterClient")
+		for name, said := range map[string]string{
+			"NewMutex":   locktest.PanicOf(func() { warlock.NewMutex(client, locktest.Key, locktest.Long) }),
+			"NewRWMutex": locktest.PanicOf(func() { warlock.NewRWMutex(client, locktest.Key, locktest.Long) }),
+			"NewKeyed":   locktest.PanicOf(func() { warlock.NewKeyed(client, "invoice:", locktest.Long) }),
+			"Release":    fmt.Sprint(warlock.Release(t.Context(), client, locktest.Key, "id")),
+			"Extend":     fmt.Sprint(warlock.Extend(t.Context(), client, locktest.Key, "id", locktest.Long)),
+		} {
+			t.Run(says[0]+" "+name, func(t *testing.T) { locktest.Contains(t, said, says...) })
 		}
 	}
 }

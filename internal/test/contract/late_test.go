@@ -2,189 +2,187 @@ package contract_test
 
 import (
 	"context"
-	"errors"
-	"io"
+	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of what comes late, or ends early, or is never answered.
+// These tests are of replies and goroutines that are late.
 
-// Promise: exclusion. A lease that was extended stands to its end, though a
-// later reader of its process has a shorter one.
-func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
-	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
-		tl := newTimeline(s)
+// slowFirstReply returns a Mutex whose first grant arrives when its lease has just run out.
+func slowFirstReply(s *redistest.Server, ttl time.Duration) *warlock.Mutex {
+	var first sync.Once
+	client := s.Client()
+	client.AddHook(redistest.Before(func(redis.Cmder) {
+		first.Do(func() { time.Sleep(ttl - lease.Margin(ttl)) })
+	}))
+	return warlock.NewMutex(client, locktest.Key, ttl)
+}
+
+func TestReplyAfterTheLease(t *testing.T) {
+	const ttl = time.Second
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		mustMatch(t, errOfTry(slowFirstReply(s, ttl).TryLockContext)(t.Context()), warlock.ErrLeaseLost)
+		locktest.OnlyFence(t, s)
+	})
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m, valid := slowFirstReply(s, ttl), ttl-lease.Margin(ttl)
+		succeedsBy(t, valid+minPoll, goCall(t.Context(), m.LockContext))
+		if left := time.Until(m.Lease().Deadline()); left != valid {
+			t.Errorf("the lease has %v left, want %v from a second request", left, valid)
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
+// A process may exit right after a failed LockContext. So the call waits for the reply that is in
+// flight, and then for its withdrawal.
+func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
+	const trip = 10 * time.Millisecond
+	for name, c := range map[string]struct {
+		held            bool
+		cancel, returns time.Duration
+	}{
+		"grant in flight":   {false, trip * 3 / 4, 2 * trip},
+		"refusal in flight": {true, trip * 3 / 4, 2 * trip},
+		"queued":            {true, time.Second, time.Second + trip},
+	} {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			client := s.Client()
+			f := newFace(client, locktest.Long)
+			f.Lock() // connects
+			f.Unlock()
+			want := ""
+			if c.held {
+				want = locktest.Lock(t, locktest.NewMutex(s, locktest.Long)).ID()
+			}
+			s.Line.SetDelay(trip / 2)
+			err := returnsAfter(canceledIn(t, c.cancel), t, c.returns, f.LockContext)
+			mustMatch(t, err, context.Canceled)
+			if got, n := s.Get(locktest.Key), s.Do("ZCARD", locktest.Queue); got != want || n != int64(0) {
+				t.Errorf("%q holds the lock and %v wait, want %q and 0", got, n, want)
+			}
+		})
+	}
+}
+
+// The release of an abandoned acquisition could overtake it on another connection. So it is sent
+// only after the reply, also by a client that stops reading at the deadline of a context.
+func TestAbandonedAcquisitionIsAnsweredBeforeItsRelease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) {
+			o.ContextTimeoutEnabled, o.ReadTimeout = true, time.Hour
+		})
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		locktest.LockOnce(t, m)
+		scripts := redistest.CountScripts(client)
+		s.Pause()
+		mustMatch(t, errOfTry(m.TryLockContext)(deadlineIn(t, 50*time.Millisecond)), context.DeadlineExceeded)
+		time.Sleep(time.Minute)
+		if n := scripts.Load(); n != 1 {
+			t.Errorf("%d requests were sent before the reply, want 1", n)
+		}
+		s.Resume()
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A stopper is an Observer that stops a goroutine when it begins to wait, until the channel in
+// its context is closed.
+type stopper struct{}
+
+func (stopper) Observe(ctx context.Context, e warlock.Event) {
+	if resume, ok := ctx.Value(stopper{}).(chan struct{}); ok && e.Kind == warlock.EventWaiting {
+		<-resume
+	}
+}
+
+// A lease is handed to a goroutine that does not run until the lease is lost. Its Lock must not
+// return that lease.
+func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = time.Second
-		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal(), warlock.WithClock(tl)), locktest.NewMutex(s, locktest.Long)
-		old := locktest.RLock(t, rw)
-		if err := old.Extend(t.Context(), time.Minute); err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		written := locktest.Result(func() error { return writer.LockContext(ctx) })
-		locktest.Queues(t, s, 1)
-		read := locktest.Result(func() error { return rw.RLockContext(locktest.Within(t)) }) // behind the writer
-		redistest.Eventually(t, func() bool { return locktest.AtTurn(rw) == 1 && locktest.Asleep(s) == 1 }, "both wait")
+		m, resume := locktest.NewMutex(s, ttl, warlock.WithObserver(stopper{})), make(chan struct{})
+		m.Lock()
+		second := goCall(t.Context(), m.LockContext)
 		s.Settle()
+		third := goCall(context.WithValue(t.Context(), stopper{}, resume), m.LockContext)
+		s.Settle()
+		m.Unlock() // through Redis, which reserves tokens for hand-offs
+		succeedsBy(t, 0, second)
+		m.Unlock()
+		if s.Get(locktest.Key) == "" || len(third) > 0 {
+			t.Fatal("the lease was not handed to a stopped goroutine")
+		}
+		s.Expire(locktest.Key)
+		time.Sleep(ttl)
+		close(resume)
+		succeedsBy(t, 0, third)
+		if l := m.Lease(); l == nil || l.Context().Err() != nil {
+			t.Fatal("Lock returned a lost lease")
+		}
+		locktest.Unlock(t, m)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A read lease that was extended lasts to its end, although a later reader of its process gets a
+// shorter one.
+func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = time.Second
+		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal()), locktest.NewMutex(s, locktest.Long)
+		old := locktest.RLock(t, rw)
+		mustMatch(t, old.Extend(t.Context(), time.Minute), nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		written := goCall(ctx, writer.LockContext)
+		awaitSleepers(t, s, 1)
+		read := goCall(t.Context(), rw.RLockContext)
+		redistest.Eventually(t, func() bool { return locktest.AtTurn(rw) == 1 }, "the reader waits")
 		cancel()
-		if err := locktest.Wait(t, written, "the writer gives up"); !errors.Is(err, context.Canceled) {
-			t.Fatal(err)
-		}
-		letIn(t, tl, read)
-		for range 10 { // the later lease runs out first
-			tl.pass(ttl)
-			if err := old.Context().Err(); err != nil {
-				t.Fatalf("the extended lease ended: %v", err)
-			}
-			if ok, err := writer.TryLockContext(t.Context()); ok || err != nil {
-				t.Fatalf("a writer beside the reader: %v, %v", ok, err)
-			}
-		}
-		for range 2 {
-			if err := rw.RUnlockContext(locktest.Within(t)); err != nil && !errors.Is(err, warlock.ErrLeaseLost) {
-				t.Error(err)
-			}
+		mustMatch(t, locktest.Wait(t, written, "the writer gives up"), context.Canceled)
+		succeedsBy(t, minPoll, read)
+		time.Sleep(10 * ttl)
+		if err := old.Context().Err(); err != nil || writer.TryLock() {
+			t.Fatalf("the extended lease has ended (%v), or a writer got in", err)
 		}
 	})
 }
 
-// Who gives up while its request is under way leaves nothing behind when it
-// returns, if Redis answers soon.
-func TestGiveUpWhileAnAnswerIsOnItsWay(t *testing.T) {
-	for name, held := range map[string]bool{"free": false, "held": true} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, client := locktest.NewMutex(s, locktest.Long), s.Client()
-				m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-				locktest.LockOnce(t, m) // connects
-				want := ""
-				if held {
-					want = locktest.Lock(t, holder).ID()
-				}
-				ctx, cancel := context.WithCancel(t.Context())
-				client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-					err := next(ctx, cmd)
-					cancel() // when the server has answered, and the client does not know
-					<-time.After(15 * time.Millisecond)
-					return err
-				}})
-				if err := m.LockContext(ctx); !errors.Is(err, context.Canceled) {
-					t.Errorf("LockContext: %v", err)
-				}
-				if got := s.Get(locktest.Key); got != want {
-					t.Errorf("the lock is held by %q when LockContext has returned, want %q", got, want)
-				}
-				if n := s.Do("ZCARD", locktest.Queue); n != int64(0) {
-					t.Errorf("%v wait when LockContext has returned", n)
-				}
-				if held {
-					locktest.Unlock(t, holder)
-				}
-				locktest.OnlyFence(t, s)
-			})
-		})
-	}
-}
-
-// A limited acquisition whose first try is not answered goes on to the next try.
-// The request of the first try is carried out when all is over. The lock must not
-// stay with an ID that nobody has.
-func TestLateRequestOfAnEarlierTry(t *testing.T) {
-	const ttl = time.Second
-	for name, free := range map[string]bool{"refused": false, "granted": true} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, client, late := locktest.NewMutex(s, locktest.Long), s.Client(), make(chan error, 1)
-				if locktest.LockOnce(t, holder); !free { // the server knows the scripts
-					locktest.Lock(t, holder)
-				}
-				var scripts atomic.Int64
-				holdUp := func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-					if !redistest.IsScript(cmd) || scripts.Add(1) > 1 {
-						return next(ctx, cmd)
-					}
-					time.Sleep(10 * ttl) // as a proxy may hold it up; all else is over
-					late <- next(context.WithoutCancel(ctx), cmd)
-					return cmd.Err()
-				}
-				client.AddHook(redistest.Hook{Process: holdUp})
-				m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithRetry(2, time.Millisecond))
-				switch err := m.LockContext(locktest.Within(t)); {
-				case free && err == nil:
-					locktest.Unlock(t, m)
-				case free || !errors.Is(err, warlock.ErrNotAcquired):
-					t.Fatalf("LockContext: %v", err)
-				default:
-					locktest.Unlock(t, holder)
-				}
-				if err := locktest.Wait(t, late, "the late request is answered"); err != nil {
-					t.Fatal(err)
-				}
-				time.Sleep(ttl / 2) // a lease of the request has as much left
-				synctest.Wait()
-				if id := s.Get(locktest.Key); id != "" {
-					t.Errorf("the lock stays with %s", id)
-				}
-			})
-		})
-	}
-}
-
-// A limit that the docs name: a request to lock that was lost is carried out when
-// the lock was granted, and released by its ID, and another has had it since. The
-// lock is the first ID's again, and its holder learns of nothing. Its token is
-// lower than the other's.
-func TestALostRequestBringsALeaseBack(t *testing.T) {
+// A refusal says that the client is not subscribed, but arrives when it has subscribed again. The
+// new subscription must not be taken for one with the wrong server, however often that happens.
+func TestStaleRefusalsLeaveASubscriptionAlone(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		other := locktest.NewMutex(s, locktest.Long)
-		locktest.LockOnce(t, other) // the server knows the scripts
-		client, carryOut, late := s.Client(), make(chan struct{}), make(chan error, 1)
-		var scripts atomic.Int64
+		const waiters, ttl = 5, 200 * time.Millisecond
+		locktest.NewMutex(s, locktest.Long).Lock()
+		var armed atomic.Bool
+		client := s.Client()
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-				if !redistest.IsScript(cmd) || scripts.Add(1) > 1 {
-					return next(ctx, cmd)
+				if redistest.IsScript(cmd) && !redistest.IsProbe(cmd) && armed.Swap(false) {
+					s.Line.BreakSubscriptions()
+					defer time.Sleep(2 * minPoll)
 				}
-				lost := cmd.Clone()
-				go func() {
-					<-carryOut
-					late <- next(context.WithoutCancel(ctx), lost)
-				}()
-				return io.ErrUnexpectedEOF
+				return next(ctx, cmd)
 			},
 		})
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-		locktest.Lock(t, m)
-		id, token := m.Lease().ID(), m.Lease().Fence()
-		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, id); err != nil {
-			t.Fatal(err)
+		for range waiters {
+			goCall(t.Context(), warlock.NewMutex(client, locktest.Key, ttl).LockContext)
 		}
-		locktest.Lock(t, other)
-		if got := other.Lease().Fence(); got <= token {
-			t.Errorf("the token %d of the later holder is not above %d", got, token)
+		awaitSleepers(t, s, waiters)
+		for range 10 {
+			armed.Store(true)
+			time.Sleep(ttl / 3) // until the next requests
+			time.Sleep(2 * minPoll)
+			awaitSleepers(t, s, waiters)
 		}
-		locktest.Unlock(t, other)
-
-		close(carryOut)
-		if err := locktest.Wait(t, late, "the lost request is answered"); err != nil {
-			t.Fatal(err)
-		}
-		if got := s.Get(locktest.Key); got != id {
-			t.Fatalf("%q holds the lock, want %q: then the docs need not name this limit", got, id)
-		}
-		if err := m.Lease().Context().Err(); err != nil || m.Lease().Fence() != token {
-			t.Errorf("the holder has learned of it: %v, token %d", err, m.Lease().Fence())
-		}
-		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
 	})
 }

@@ -2,10 +2,9 @@ package contract_test
 
 import (
 	"context"
-	"errors"
+	"crypto/tls"
 	"fmt"
 	"net"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -19,137 +18,39 @@ import (
 )
 
 func TestNameThatDoesNotResolveIsWaitedOut(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		var dials atomic.Int64
-		client := s.Client(locktest.NoRetries, func(o *redis.Options) {
-			o.DialerRetryTimeout = time.Millisecond
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		errDNS := &net.DNSError{Err: "no such host", Name: "redis.example", IsNotFound: true}
+		resolves := time.Now().Add(time.Second)
+		m := mutexOf(s.Client(failFast, func(o *redis.Options) {
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-				if dials.Add(1) <= 10 {
-					return nil, &net.DNSError{Err: "no such host", Name: "redis.example", IsNotFound: true}
+				if time.Now().Before(resolves) {
+					return nil, errDNS
 				}
 				return s.Dial(ctx, network, addr)
 			}
-		})
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-		_, err := m.TryLockContext(t.Context())
-		if dns := new(net.DNSError); !errors.As(err, &dns) {
-			t.Errorf("TryLockContext: %v, want the DNS error", err)
-		}
-		locktest.Lock(t, m)
+		}))
+		mustMatch(t, errOfTry(m.TryLockContext)(t.Context()), errDNS, warlock.ErrUnavailable)
+		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), m.LockContext))
 	})
 }
 
-// Nobody listens at the server's address. A short wait says so, and a try soon.
+// go-redis dials five times before it reports a refused connection. A shorter wait still names it.
 func TestRefusedConnectionIsNamed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client(func(o *redis.Options) {
-			o.Dialer = func(_ context.Context, network, _ string) (net.Conn, error) {
-				return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
-			}
-		})
-		m := warlock.NewMutex(client, locktest.Key, time.Second)
-		for name, c := range map[string]struct {
-			call   func() error
-			within time.Duration
-		}{
-			"a wait": {func() error {
-				ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-				defer cancel()
-				return m.LockContext(ctx)
-			}, 300 * time.Millisecond},
-			"a try": {func() error { _, err := m.TryLockContext(t.Context()); return err }, 500 * time.Millisecond},
-		} {
-			began := time.Now()
-			err := c.call()
-			if !errors.Is(err, syscall.ECONNREFUSED) || !errors.Is(err, warlock.ErrUnavailable) {
-				t.Errorf("%s: %v, want the refused connection", name, err)
-			}
-			if d := time.Since(began); d > c.within {
-				t.Errorf("%s took %v", name, d)
-			}
-		}
+		const deadline, dials = 200 * time.Millisecond, 4 * 100 * time.Millisecond
+		s.Line.Down()
+		m := locktest.NewMutex(s, time.Second)
+		err := returnsAfter(t.Context(), t, dials, errOfTry(m.TryLockContext))
+		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
+		m = locktest.NewMutex(s, time.Second)
+		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout, m.LockContext)
+		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
 	})
 }
 
-func TestServerThatForgetsScripts(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
-		for range 3 {
-			s.Do("SCRIPT", "FLUSH")
-			l := locktest.Lock(t, m)
-			s.Do("SCRIPT", "FLUSH")
-			if err := l.Extend(t.Context(), 2*locktest.Long); err != nil {
-				t.Error(err)
-			}
-			s.Do("SCRIPT", "FLUSH")
-			if err := warlock.Extend(t.Context(), s.Client(), locktest.Key, l.ID(), 2*locktest.Long); err != nil {
-				t.Error(err)
-			}
-			s.Do("SCRIPT", "FLUSH")
-			locktest.Unlock(t, m)
-		}
-		locktest.Lock(t, m)
-		s.Kill()
-		s.Restart()
-		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
-	})
-}
-
-// The holder is told at its next renewal that its key is gone, the key is not
-// made again, and tokens do not fall.
-func TestKeyDisappears(t *testing.T) {
-	t.Parallel() // it mostly waits
-	for name, begin := range map[string]func(*testing.T, *redistest.Server){
-		"FLUSHALL": locktest.Command("FLUSHALL"), "DEL": locktest.Command("DEL", locktest.Key), "overwritten": locktest.Command("SET", locktest.Key, "thief", "PX", 50),
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-				m := locktest.NewMutex(s, 300*time.Millisecond)
-				l := locktest.Lock(t, m)
-				begin(t, s)
-				locktest.Wait(t, l.Context().Done(), "the holder is told")
-				if err := context.Cause(l.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-					t.Errorf("the cause is %v", err)
-				}
-				if got := s.Get(locktest.Key); got == l.ID() {
-					t.Error("the key was made again")
-				}
-				s.Do("DEL", locktest.Key)
-				if next := locktest.Lock(t, locktest.NewMutex(s, locktest.Long)); next.Fence() <= l.Fence() {
-					t.Errorf("the token fell from %d to %d", l.Fence(), next.Fence())
-				}
-				if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-					t.Errorf("UnlockContext: %v", err)
-				}
-			})
-		})
-	}
-}
-
-// While Redis is away, the log does not blame the holder for the wait.
-func TestOutageIsNoStuckHolder(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = 2 * time.Second
-		log := new(redistest.Log)
-		locktest.Lock(t, locktest.NewMutex(s, ttl))
-		m := warlock.NewMutex(s.Client(), locktest.Key, ttl, warlock.WithLogger(log.Logger()))
-		ctx, cancel := context.WithTimeout(t.Context(), 5*ttl)
-		defer cancel()
-		done := locktest.Result(func() error { return m.LockContext(ctx) })
-		queued(t, s)
-		s.Kill()
-		<-done
-		if log.Count("behind one holder") > 0 {
-			t.Errorf("Redis is away, and the log blames the holder:\n%s", log)
-		}
-	})
-}
-
-// A slow server gets no connection for each lock that wants to know why it does not answer.
+// To learn why a server does not respond, all locks of a client share one dial.
 func TestSlowServerIsDialledSeldom(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const locks, seconds = 100, 3
 		var dials atomic.Int64
 		client := s.Client(func(o *redis.Options) {
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -158,20 +59,118 @@ func TestSlowServerIsDialledSeldom(t *testing.T) {
 			}
 		})
 		client.AddHook(redistest.Before(func(redis.Cmder) { <-t.Context().Done() }))
-		ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
-		defer cancel()
-		var calls sync.WaitGroup
-		for i := range locks {
+		ctx := deadlineIn(t, 3*time.Second)
+		var waits []<-chan error
+		for i := range 100 {
 			m := warlock.NewMutex(client, fmt.Sprint("lock:", i), locktest.Long)
-			calls.Go(func() {
-				if err := m.LockContext(ctx); !errors.Is(err, warlock.ErrUnavailable) {
-					t.Errorf("LockContext says %v", err)
-				}
+			waits = append(waits, goCall(ctx, m.LockContext))
+		}
+		for _, done := range waits {
+			mustMatch(t, <-done, warlock.ErrUnavailable)
+		}
+		if n := dials.Load(); n != 2 {
+			t.Errorf("%d dials, want one for the log and one for the errors", n)
+		}
+	})
+}
+
+// The error and the log suggest TLS if a client uses it and the server does not, or the reverse.
+func TestErrorsNameTLS(t *testing.T) {
+	for name, option := range map[string]func(*redis.Options){
+		"the server ignores the handshake": func(o *redis.Options) {
+			o.TLSConfig = new(tls.Config)
+			o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+		},
+		"the server hangs up on plain text": func(o *redis.Options) {
+			o.Dialer = func(context.Context, string, string) (net.Conn, error) {
+				client, server := net.Pipe()
+				go func() {
+					_, _ = server.Read(make([]byte, 1<<16))
+					_ = server.Close()
+				}()
+				return client, nil
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				log := new(redistest.Log)
+				m := warlock.NewMutex(s.Client(retryAtOnce, option), locktest.Key, locktest.Long,
+					warlock.WithLogger(log.Logger()), warlock.WithMaxWait(2*time.Second))
+				locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "TLS?")
+				locktest.Contains(t, log.String(), "TLS?")
 			})
+		})
+	}
+}
+
+func TestServerThatForgetsScripts(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		ctx, client := t.Context(), s.Client()
+		m := mutexOf(client)
+		extend := func(context.Context) error { return m.Lease().Extend(ctx, time.Hour) }
+		extendByID := func(context.Context) error {
+			return warlock.Extend(ctx, client, locktest.Key, m.Lease().ID(), time.Hour)
 		}
-		calls.Wait()
-		if n := dials.Load(); n == 0 || n > seconds {
-			t.Errorf("%d locks have dialled %d times in %d seconds", locks, n, seconds)
+		for range 2 { // a client sends the source of some scripts the first time
+			for _, call := range []contextCall{m.LockContext, extend, extendByID, m.UnlockContext} {
+				s.Do("SCRIPT", "FLUSH")
+				succeedsBy(t, 0, goCall(ctx, call))
+			}
 		}
+		s.Kill()
+		s.Restart()
+		succeedsBy(t, 0, goCall(ctx, m.LockContext))
+	})
+}
+
+// A server at its memory limit still renews and releases.
+func TestFullServer(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, time.Second)
+		m.Lock()
+		s.Do("CONFIG", "SET", "maxmemory", 1)
+		time.Sleep(2 * time.Second)
+		succeedsBy(t, 0, goCall(t.Context(), m.UnlockContext))
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// The holder learns at its next renewal that its key is gone. The renewal does not create the key
+// again, and tokens do not fall.
+func TestKeyDisappears(t *testing.T) {
+	const ttl = 300 * time.Millisecond
+	for _, command := range [][]any{{"FLUSHALL"}, {"DEL", locktest.Key}, {"SET", locktest.Key, "x"}} {
+		t.Run(fmt.Sprint(command[0]), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				m := locktest.NewMutex(s, ttl)
+				l := locktest.Lock(t, m)
+				s.Do(command...)
+				locktest.WaitExactly(t, ttl/3, l.Context().Done(), "the lease ends")
+				mustMatch(t, context.Cause(l.Context()), warlock.ErrLeaseLost)
+				if s.Get(locktest.Key) == l.ID() {
+					t.Error("the key was created again")
+				}
+				s.Do("DEL", locktest.Key)
+				if next := locktest.Lock(t, locktest.NewMutex(s, ttl)); next.Fence() <= l.Fence() {
+					t.Errorf("the token fell from %d to %d", l.Fence(), next.Fence())
+				}
+				mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+			})
+		})
+	}
+}
+
+// No message announces a deletion. However long the ttl is, a waiter asks again after 4 s.
+func TestKeyDeletedByHandIsFound(t *testing.T) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		locktest.NewMutex(s, locktest.Long).Lock()
+		locked := goCall(t.Context(), newFace(s.Client(), locktest.Long).LockContext)
+		awaitSleepers(t, s, 1)
+		s.Do("DEL", locktest.Key)
+		mustMatch(t, locktest.WaitExactly(t, 4*time.Second, locked, "the waiter has the lock"), nil)
 	})
 }

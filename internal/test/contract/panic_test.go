@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"os/exec"
+	"net"
 	"runtime"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -22,240 +20,304 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A panic of a hook reaches the caller with its value. The lock works
-// afterwards, and nothing is left of the call in Redis.
-func TestPanicOfAHook(t *testing.T) {
-	t.Parallel() // sweeps take a second
-	for name, newFace := range locktest.Faces {
-		for when, place := range locktest.HookTimes {
-			for what, c := range locktest.HookedCalls {
-				t.Run(fmt.Sprint(name, "/", what, "/", when), func(t *testing.T) {
-					t.Parallel()
-					redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-						hook, client := new(locktest.BrokenHook), s.Client()
-						client.AddHook(hook.Hook())
-						f := newFace(client, locktest.Long)
-						locktest.LockFace(t, f) // loads the scripts
-						locktest.UnlockFace(t, f)
-						if c.Held {
-							locktest.LockFace(t, f)
-						}
-						breaks := func() { panic(locktest.ErrOfHook) }
-						place(hook).Store(&breaks)
-						if v := locktest.ValueOf(func() { c.Call(t, f) }); v != locktest.ErrOfHook {
-							t.Errorf("%s panicked with %v, want the hook's own value", what, v)
-						}
-						hook.Mend()
-						if what == "Extend" {
-							locktest.UnlockFace(t, f)
-						}
-						locktest.OnlyFence(t, s)
-						locktest.LockFace(t, f)
-						locktest.UnlockFace(t, f)
-						locktest.OnlyFence(t, s)
-					})
-				})
+// A hook of the client is the user's code, and the library calls it on its own goroutines too. The
+// panic of a hook must reach the caller or become an error; it must never end the process.
+
+// hookEnds has the ways in which a hook can fail to return. t.FailNow calls runtime.Goexit.
+var hookEnds = map[string]func(){
+	"panics": func() { panic(locktest.ErrOfHook) },
+	"exits":  runtime.Goexit,
+}
+
+// A hookedCall is a call that sends a request.
+type hookedCall struct {
+	call          func(context.Context, locktest.Face)
+	held, unlocks bool
+}
+
+var hookedCalls = map[string]hookedCall{
+	"Lock":    {call: func(_ context.Context, f locktest.Face) { f.Lock() }},
+	"TryLock": {call: func(_ context.Context, f locktest.Face) { f.TryLock() }},
+	"LockContext": {call: func(ctx context.Context, f locktest.Face) {
+		_ = f.LockContext(context.WithoutCancel(ctx))
+	}},
+	"LockContext with a deadline": {call: func(ctx context.Context, f locktest.Face) {
+		_ = f.LockContext(ctx)
+	}},
+	"TryLockContext": {call: func(ctx context.Context, f locktest.Face) {
+		_, _ = f.TryLockContext(ctx)
+	}},
+	"Extend": {held: true, call: func(ctx context.Context, f locktest.Face) {
+		_ = f.Lease().Extend(ctx, 2*locktest.Long)
+	}},
+	"Unlock": {held: true, unlocks: true, call: func(_ context.Context, f locktest.Face) { f.Unlock() }},
+	"UnlockContext": {held: true, unlocks: true, call: func(ctx context.Context, f locktest.Face) {
+		_ = f.UnlockContext(ctx)
+	}},
+}
+
+// hookedClient returns a client that calls what is stored in at, at the given moment of a request.
+func hookedClient(s *redistest.Server, moment string) (*redis.Client, *atomic.Pointer[func()]) {
+	hook := new(locktest.BrokenHook)
+	at := &hook.Before
+	if moment == "after" {
+		at = &hook.After
+	}
+	if moment != "OnConnect" {
+		client := s.Client()
+		client.AddHook(hook.Hook())
+		return client, at
+	}
+	return s.Client(func(o *redis.Options) {
+		o.OnConnect = func(context.Context, *redis.Conn) error {
+			if f := at.Load(); f != nil {
+				(*f)()
 			}
+			return nil
+		}
+	}), at
+}
+
+// breakOnce makes the next call of the hook end with end.
+func breakOnce(at *atomic.Pointer[func()], end func()) {
+	once := func() {
+		if at.Swap(nil) != nil {
+			end()
 		}
 	}
+	at.Store(&once)
 }
 
-// A hook that ends its goroutine, as t.FailNow does, leaves the turn to others.
-func TestHookThatExits(t *testing.T) {
-	t.Parallel() // sweeps take a second
-	for name, newFace := range locktest.Faces {
-		for when, place := range locktest.HookTimes {
-			for what, c := range locktest.HookedCalls {
-				t.Run(fmt.Sprint(name, "/", what, "/", when), func(t *testing.T) {
-					t.Parallel()
-					redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-						hook, client := new(locktest.BrokenHook), s.Client()
-						client.AddHook(hook.Hook())
-						f := newFace(client, locktest.Long)
-						locktest.LockFace(t, f) // loads the scripts
-						locktest.UnlockFace(t, f)
-						if c.Held {
-							locktest.LockFace(t, f)
-						}
-						var once sync.Once
-						breaks := func() { once.Do(runtime.Goexit) }
-						place(hook).Store(&breaks)
-						ended := make(chan struct{})
-						go func() {
-							defer close(ended)
-							c.Call(t, f)
-						}()
-						locktest.Wait(t, ended, what+" ends")
-						hook.Mend()
-						if f.Lease() != nil {
-							locktest.UnlockFace(t, f)
-						}
-						locktest.LockFace(t, f)
-						locktest.UnlockFace(t, f)
-						locktest.OnlyFence(t, s)
-					})
-				})
-			}
-		}
-	}
-}
-
-// manyIDs returns so many ids that their requests go in batches.
-func manyIDs() (ids []string) {
-	for i := range 100 {
-		ids = append(ids, fmt.Sprint("batch ", i))
-	}
-	return ids
-}
-
-// A hook that breaks while requests go in batches, on goroutines of the
-// library, fails each call in a batch. A panic reaches the caller of each.
-func TestPanicOfAHookUnderBatches(t *testing.T) {
-	for name, breaks := range map[string]func(){
-		"panics": func() { panic(locktest.ErrOfHook) },
-		"exits":  runtime.Goexit,
-	} {
-		for when, place := range locktest.HookTimes {
-			t.Run(name+"/"+when, func(t *testing.T) {
-				t.Parallel()
-				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-					hook, client := &locktest.BrokenHook{Batched: make(chan struct{})}, s.Client()
-					k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
-					k.Lock(locktest.ID) // loads the scripts
-					k.Unlock(locktest.ID)
-					client.AddHook(hook.Hook())
-					late := func() { // the first requests go by themselves until others have gathered
-						<-hook.Batched
-						breaks()
-					}
-					place(hook).Store(&late)
-					eachOf(t, manyIDs(), func(id string) {
-						v := locktest.ValueOf(func() {
-							if ok, err := k.TryLockContext(locktest.Within(t), id); ok || err == nil {
-								t.Errorf("TryLockContext: %v, %v, want an error", ok, err)
-							}
-						})
-						if name == "panics" && v != locktest.ErrOfHook {
-							t.Errorf("TryLockContext panicked with %v, want the hook's own value", v)
-						}
-					})
-					hook.Mend()
-					locktest.Unused(t, k)
-					locktest.OnlyFence(t, s)
-					eachOf(t, manyIDs(), func(id string) {
-						if err := k.LockContext(locktest.Within(t), id); err != nil {
-							t.Error(err)
-							return
-						}
-						k.Unlock(id)
-					})
-					locktest.Unused(t, k)
-					locktest.OnlyFence(t, s)
-				})
-			})
-		}
-	}
-}
-
-// A renewal that a hook ends has failed, and Observers hear of it. The next one keeps the
-// lease.
-func TestHookEndsARenewal(t *testing.T) {
-	for name, breaks := range map[string]func(){
-		"panics": func() { panic(locktest.ErrOfHook) }, "exits": runtime.Goexit,
-	} {
-		for face, newFace := range locktest.Faces {
-			t.Run(name+"/"+face, func(t *testing.T) {
-				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					const ttl = 9 * time.Second
-					n, hook, client := new(locktest.Notebook), new(locktest.BrokenHook), s.Client()
-					client.AddHook(hook.Hook())
-					f := newFace(client, ttl, warlock.WithObserver(n))
-					locktest.LockFace(t, f)
-					hook.Before.Store(&breaks)
-					time.Sleep(ttl/3 + time.Second)
-					if got := locktest.KindsOf(n.Copied()); !strings.Contains(got, "renewal failed") {
-						t.Errorf("the events are %q", got)
-					}
-					hook.Mend()
-					time.Sleep(ttl)
-					locktest.UnlockFace(t, f)
-				})
-			})
-		}
-	}
-}
-
-// eachOf runs f for all of ids at a time, each on a goroutine that f may end.
-func eachOf(t *testing.T, ids []string, f func(id string)) {
-	t.Helper()
-	var group sync.WaitGroup
-	for _, id := range ids {
-		group.Go(func() { f(id) })
-	}
-	ended := make(chan struct{})
+// goRecover runs f in a goroutine that f may end, and yields what f panics with.
+func goRecover(f func()) <-chan any {
+	ended := make(chan any, 1)
 	go func() {
-		group.Wait()
-		close(ended)
+		defer func() { ended <- recover() }()
+		f()
 	}()
-	locktest.Wait(t, ended, "all calls end")
+	return ended
 }
 
-// A panic of a hook in a renewal ends nothing: the lease is renewed when the
-// hook is mended.
-func TestPanicOfAHookInARenewal(t *testing.T) {
-	t.Parallel() // it mostly waits
-	for name, newFace := range locktest.Faces {
-		for ends, breaks := range map[string]func(){"panics": func() { panic(locktest.ErrOfHook) }, "exits": runtime.Goexit} {
-			t.Run(name+"/"+ends, func(t *testing.T) {
-				t.Parallel()
-				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-					hook, client := new(locktest.BrokenHook), s.Client()
-					client.AddHook(hook.Hook())
-					f := newFace(client, 4*time.Second)
-					l := locktest.LockFace(t, f)
-					first := l.Deadline()
-					broken := make(chan struct{})
-					once := func() {
-						hook.Mend()
-						close(broken)
-						breaks()
-					}
-					hook.Before.Store(&once)
-					locktest.Wait(t, broken, "a renewal meets the hook")
-					redistest.Eventually(t, func() bool { return l.Deadline().After(first) }, "the lease is renewed")
-					if err := l.Context().Err(); err != nil {
-						t.Errorf("the lease ended: %v", context.Cause(l.Context()))
-					}
-					locktest.UnlockFace(t, f)
-					locktest.OnlyFence(t, s)
+// A panic reaches the caller with its value. After a panic or an exit, nothing of the call stays
+// in Redis, and the lock works.
+func TestHookBreaksACall(t *testing.T) {
+	for how := range hookEnds {
+		for _, moment := range []string{"before", "after", "OnConnect"} {
+			for name, c := range hookedCalls {
+				forFaces(t, how+"/"+moment+"/"+name,
+					func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+						c.test(t, s, newFace, how, moment)
+					})
+			}
+		}
+	}
+}
+
+func (c hookedCall) test(
+	t *testing.T, s *redistest.Server, newFace locktest.NewFace, how, moment string,
+) {
+	client, at := hookedClient(s, moment)
+	f := newFace(client, locktest.Long)
+	f.Lock()
+	f.Unlock()
+	if c.held {
+		f.Lock()
+	}
+	if moment == "OnConnect" {
+		dropConnections(s)
+	}
+	breakOnce(at, hookEnds[how])
+	ctx := locktest.Within(t)
+	ended := goRecover(func() { c.call(ctx, f) })
+	if how == "exits" { // if it was a goroutine of the library, the call retries
+		locktest.WaitBy(t, minPoll, ended, "the call ends")
+	} else if v := locktest.Wait(t, ended, "the call ends"); v != locktest.ErrOfHook {
+		t.Errorf("the call panicked with %v, want the hook's value", v)
+	}
+	if f.Lease() != nil {
+		locktest.UnlockFace(t, f)
+	}
+	if c.unlocks && moment != "after" { // the release was not sent
+		time.Sleep(sweepDelay)
+	}
+	locktest.OnlyFence(t, s)
+	f.Unused(t)
+	succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
+	locktest.UnlockFace(t, f)
+	locktest.OnlyFence(t, s)
+}
+
+// A batch is sent by a goroutine of the library. A broken hook fails each call in it, and its panic
+// reaches each caller.
+func TestHookBreaksABatch(t *testing.T) {
+	for how := range hookEnds {
+		for _, moment := range []string{"before", "after"} {
+			t.Run(how+"/"+moment, func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					testHookBreaksABatch(t, s, how, moment)
 				})
 			})
 		}
+	}
+}
+
+func testHookBreaksABatch(t *testing.T, s *redistest.Server, how, moment string) {
+	client, at := hookedClient(s, moment)
+	k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+	k.Lock(locktest.ID)
+	k.Unlock(locktest.ID)
+	slow := func() { // the other requests gather behind the first ones
+		time.Sleep(20 * time.Millisecond)
+		hookEnds[how]()
+	}
+	at.Store(&slow)
+	var calls []<-chan any
+	for i := range 100 {
+		calls = append(calls, goRecover(func() {
+			if ok, err := k.TryLockContext(t.Context(), fmt.Sprint(i)); ok || err == nil {
+				t.Errorf("TryLockContext: %v, %v, want an error", ok, err)
+			}
+		}))
+	}
+	for _, ended := range calls {
+		if v := <-ended; how == "panics" && v != locktest.ErrOfHook {
+			t.Errorf("TryLockContext panicked with %v, want the hook's value", v)
+		}
+	}
+	at.Store(nil)
+	time.Sleep(sweepDelay + maxPoll)
+	locktest.Unused(t, k)
+	locktest.OnlyFence(t, s)
+	for i := range 100 {
+		succeedsBy(t, 0, goCall(t.Context(), locktest.WritesOfID(k, fmt.Sprint(i)).LockContext))
+		k.Unlock(fmt.Sprint(i))
+	}
+}
+
+// Whichever request of LockAll meets the panic, no id stays locked.
+func TestHookBreaksLockAll(t *testing.T) {
+	for _, moment := range []string{"before", "after"} {
+		for n := range int64(6) {
+			t.Run(fmt.Sprint(moment, "/request ", n), func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					testHookBreaksLockAll(t, s, moment, n)
+				})
+			})
+		}
+	}
+}
+
+func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n int64) {
+	client, at := hookedClient(s, moment)
+	k, other := keyedOf(client), keyedOf(s.Client())
+	lockAll := func() {
+		if unlock, err := k.LockAll(t.Context(), "1", "2", "3", "4", "5", "6"); err != nil {
+			t.Error(err)
+		} else {
+			unlock()
+		}
+	}
+	lockAll()
+	other.Lock("3") // so LockAll releases the later ids, and waits
+	var requests atomic.Int64
+	nth := func() {
+		if requests.Add(1) == n+1 {
+			panic(locktest.ErrOfHook)
+		}
+	}
+	at.Store(&nth)
+	ended := goRecover(lockAll)
+	s.Settle()
+	other.Unlock("3")
+	v := locktest.WaitBy(t, sweepDelay, ended, "LockAll ends")
+	if requests.Load() <= n {
+		t.Fatalf("LockAll made only %d requests", requests.Load())
+	}
+	if v != locktest.ErrOfHook && (v != nil || n < 2) { // a later request may have no caller
+		t.Errorf("LockAll panicked with %v, want the hook's value", v)
+	}
+	time.Sleep(sweepDelay)
+	locktest.Unused(t, k)
+	locktest.OnlyFence(t, s)
+	lockAll()
+	locktest.OnlyFence(t, s)
+}
+
+// The renewal has failed, as the Observer learns. The next one keeps the lease.
+func TestHookBreaksARenewal(t *testing.T) {
+	const ttl = 9 * time.Second
+	for how, end := range hookEnds {
+		forFaces(t, how, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			client, at := hookedClient(s, "before")
+			events := new(locktest.Notebook)
+			f := newFace(client, ttl, warlock.WithObserver(events))
+			f.Lock()
+			events.Take()
+			breakOnce(at, end)
+			time.Sleep(ttl/3 + ttl/6)
+			s.Settle()
+			events.Want(t, "renewal failed, renewed")
+			time.Sleep(ttl)
+			locktest.UnlockFace(t, f)
+			locktest.OnlyFence(t, s)
+		})
 	}
 }
 
 // A lease runs out because a hook panics in each renewal. The unlock reports the loss and its
 // cause. It does not panic, because the renewals were not its requests.
 func TestUnlockAfterRenewalsPanicked(t *testing.T) {
-	for name, newFace := range locktest.Faces {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				hook, client := new(locktest.BrokenHook), s.Client()
-				client.AddHook(hook.Hook())
-				f := newFace(client, time.Second)
-				locktest.LockFace(t, f)
-				breaks := func() { panic(locktest.ErrOfHook) }
-				hook.Before.Store(&breaks)
-				time.Sleep(2 * time.Second)
-				hook.Mend()
-				err := f.UnlockContext(t.Context())
-				if !errors.Is(err, warlock.ErrLeaseLost) {
-					t.Fatalf("UnlockContext: %v, want ErrLeaseLost", err)
-				}
-				locktest.Contains(t, err.Error(), locktest.ErrOfHook.Error())
-			})
-		})
-	}
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client, at := hookedClient(s, "before")
+		f, panics := newFace(client, time.Second), hookEnds["panics"]
+		f.Lock()
+		at.Store(&panics)
+		time.Sleep(time.Second)
+		at.Store(nil)
+		err := f.UnlockContext(t.Context())
+		mustMatch(t, err, warlock.ErrLeaseLost)
+		locktest.Contains(t, err.Error(), locktest.ErrOfHook.Error())
+	})
+}
+
+// panicInDials makes a hook of client panic in each dial during the next d.
+func panicInDials(client *redis.Client, d time.Duration) {
+	end := time.Now().Add(d)
+	client.AddHook(redistest.Hook{Dial: func(next redis.DialHook) redis.DialHook {
+		return func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if time.Now().Before(end) {
+				panic(locktest.ErrOfHook)
+			}
+			return next(ctx, network, addr)
+		}
+	}})
+}
+
+func TestHookBreaksADial(t *testing.T) {
+	// The pool of go-redis turns the panic into an error, which is transient.
+	forFaces(t, "pool", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client := s.Client(failFast)
+		panicInDials(client, time.Second)
+		f := newFace(client, locktest.Long)
+		mustMatch(t, errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), f.LockContext))
+		locktest.UnlockFace(t, f)
+		locktest.OnlyFence(t, s)
+	})
+	// The subscriber dials on a goroutine of the library. Without it the waiter polls.
+	forFaces(t, "subscriber", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client, holder := s.Client(), locktest.NewMutex(s, locktest.Long)
+		locktest.LockOnce(t, mutexOf(client)) // connects
+		panicInDials(client, time.Hour)
+		holder.Lock()
+		f := newFace(client, locktest.Long)
+		locked := goCall(t.Context(), f.LockContext)
+		time.Sleep(time.Second)
+		holder.Unlock()
+		succeedsBy(t, maxPoll, locked)
+		locktest.UnlockFace(t, f)
+		locktest.OnlyFence(t, s)
+	})
 }
 
 // A faulty is a Clock and a slog.Handler that panics once, at the nth use by a goroutine that runs
@@ -296,7 +358,7 @@ func callFaulty(t *testing.T, s *redistest.Server, f locktest.Face) {
 	if f.LockContext(ctx) == nil { // it reads
 		f.Unlock()
 	}
-	s.Mini.FlushAll()
+	s.Do("FLUSHALL")
 	f.Unlock() // logs the loss
 }
 
@@ -306,7 +368,7 @@ func TestPanicLeavesNoMutexLocked(t *testing.T) {
 	for name, newFace := range locktest.Faces {
 		t.Run(name, func(t *testing.T) {
 			for n, panicked := int64(1), true; panicked; n++ {
-				redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					user := &faulty{Clock: clockwork.NewRealClock(), Handler: slog.DiscardHandler}
 					user.n.Store(n)
 					f := newFace(s.Client(), 10*time.Second,
@@ -325,23 +387,4 @@ func TestPanicLeavesNoMutexLocked(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A panic that the library recovers fails the tests, unless a test has injected it.
-func TestUnexpectedPanicFailsTheTests(t *testing.T) {
-	const child = "WARLOCK_TEST_UNEXPECTED_PANIC"
-	if os.Getenv(child) != "" {
-		client := redistest.StartMini(t).Client()
-		var missing *redis.Options
-		client.AddHook(redistest.Before(func(redis.Cmder) { missing.DB++ }))
-		locktest.ValueOf(warlock.NewMutex(client, locktest.Key, locktest.Long).Lock)
-		return
-	}
-	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), child+"=1")
-	out, err := cmd.CombinedOutput()
-	if err == nil {
-		t.Error("the test passes")
-	}
-	locktest.Contains(t, string(out), "no test injected", "nil pointer dereference")
 }

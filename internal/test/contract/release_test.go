@@ -13,7 +13,7 @@ import (
 )
 
 func TestReleaseByID(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		m := locktest.NewMutex(s, locktest.Long)
 		l := locktest.Lock(t, m)
@@ -39,14 +39,14 @@ func TestReleaseByID(t *testing.T) {
 }
 
 func TestExtendByID(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		m := locktest.NewMutex(s, time.Minute)
 		l := locktest.Lock(t, m)
-		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); err != nil || s.TTL(locktest.Key) < 59*time.Minute {
+		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); err != nil || s.TTL(locktest.Key) != time.Hour {
 			t.Errorf("Extend: %v, the key lives for %v", err, s.TTL(locktest.Key))
 		}
-		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Second); err != nil || s.TTL(locktest.Key) < 59*time.Minute {
+		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Second); err != nil || s.TTL(locktest.Key) != time.Hour {
 			t.Errorf("Extend by less: %v, the key lives for %v", err, s.TTL(locktest.Key))
 		}
 		if err := warlock.Extend(t.Context(), client, locktest.Key, "somebody else", time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
@@ -85,24 +85,21 @@ func TestByIDWithBadArguments(t *testing.T) {
 	})
 }
 
-// Release gives up after a while, and then says why Redis did not answer.
+// Release retries for a second, and then reports the last error.
 func TestReleaseWithoutRedis(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		err := warlock.Release(t.Context(), down(t, s), locktest.Key, "id")
-		if !errors.Is(err, warlock.ErrUnavailable) || !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("Release: %v, want an ErrUnavailable that says why", err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
-		defer cancel()
-		err = warlock.Release(ctx, down(t, s), locktest.Key, "id")
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Release until the end of its context: %v", err)
-		}
+		s.Line.Down()
+		release := blockingCalls["Release"].prepare(s.Client(failFast))
+		err := returnsAfter(t.Context(), t, time.Second, release)
+		mustMatch(t, err, warlock.ErrUnavailable, syscall.ECONNREFUSED)
+		const deadline = 700 * time.Millisecond
+		err = returnsAfter(deadlineIn(t, deadline), t, deadline, release)
+		mustMatch(t, err, context.DeadlineExceeded)
 	})
 }
 
 func TestByIDOnAnotherType(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("RPUSH", locktest.Key, "id")
 		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, "id"); !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Release: %v", err)
@@ -115,7 +112,7 @@ func TestByIDOnAnotherType(t *testing.T) {
 
 // The ID of a holder frees a lock that stays taken after the holder's unlock.
 func TestReleaseOfALockThatStaysTaken(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, locktest.Long, warlock.WithMinHold(locktest.Long))
 		id := locktest.Lock(t, m).ID()
 		locktest.Unlock(t, m)
@@ -133,7 +130,7 @@ func TestReleaseOfALockThatStaysTaken(t *testing.T) {
 
 // An ID of another program frees no lock of a similar ID.
 func TestReleaseOfASimilarID(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("SET", locktest.Key, "job:01", "PX", 60_000)
 		err := warlock.Release(t.Context(), s.Client(), locktest.Key, "job:1")
 		if !errors.Is(err, warlock.ErrNotHeld) || s.Get(locktest.Key) != "job:01" {

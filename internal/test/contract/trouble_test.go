@@ -3,11 +3,13 @@ package contract_test
 import (
 	"context"
 	"errors"
-	"runtime"
+	"maps"
+	"net"
+	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -15,121 +17,209 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Promise: idempotence. Of an ID it is known whether a request of it may still
-// run, however it came to that; and then it is released once more, later.
-func TestPromiseIdempotenceOfLateRequests(t *testing.T) {
-	faults := map[string]redistest.Fault{"": redistest.Cut, ", by a proxy's word": redistest.Disowned}
-	type call func(t *testing.T, s *redistest.Server, client *redis.Client, line *redistest.Line, lost redistest.Fault, clock *clockwork.FakeClock)
-	keyed := func(client *redis.Client, clock *clockwork.FakeClock) *warlock.Keyed {
-		return warlock.NewKeyed(client, "invoice:", locktest.Long, warlock.WithClock(clock))
+// A transientFault is a condition of a server or a client that passes.
+type transientFault struct {
+	begin  func(r *faultRig) (end func())
+	option func(*redis.Options) // of the client; may be nil
+	says   string               // in the error of a request
+	real   bool                 // the server words the error, so it takes a real one
+}
+
+// A faultRig has a client that meets a transientFault. Other clients meet only those of the server.
+type faultRig struct {
+	transientFault
+	t      *testing.T
+	s      *redistest.Server
+	line   *redistest.Line
+	client *redis.Client
+}
+
+// errorReply is the fault in which the server answers each command with text.
+func errorReply(text string) transientFault {
+	return transientFault{says: text, begin: func(r *faultRig) func() {
+		r.line.SetError(text)
+		return func() { r.line.SetError("") }
+	}}
+}
+
+// setting is the fault that a server has while one of its settings is 1.
+func setting(says, name string) transientFault {
+	return transientFault{says: says, real: true, begin: func(r *faultRig) func() {
+		r.s.Do("CONFIG", "SET", name, 1)
+		return func() { r.s.Do("CONFIG", "SET", name, 0) }
+	}}
+}
+
+// A breaker is a redis.Limiter that rejects all commands while it is open.
+type breaker struct{ open atomic.Bool }
+
+func (*breaker) ReportResult(error) {}
+func (b *breaker) Allow() error {
+	if b.open.Load() {
+		return errors.New("the breaker is open")
 	}
-	// refused lets the lock be held while ask is refused, after a first answer
-	// was lost.
-	refused := func(ask func(client *redis.Client, clock *clockwork.FakeClock) bool) call {
-		return func(t *testing.T, s *redistest.Server, client *redis.Client, line *redistest.Line, lost redistest.Fault, clock *clockwork.FakeClock) {
-			holder := locktest.NewMutex(s, locktest.Long)
-			locktest.Lock(t, holder)
-			line.BreakFirst(1, lost)
-			if ask(client, clock) {
-				t.Error("a held lock was locked")
-			}
-			line.Break(nil)
-			locktest.Unlock(t, holder)
-		}
-	}
-	for name, do := range map[string]call{
-		"a try that is repeated and refused": refused(func(client *redis.Client, clock *clockwork.FakeClock) bool {
-			return warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock)).TryLock()
-		}),
-		"a try of a Keyed that is repeated and refused": refused(func(client *redis.Client, clock *clockwork.FakeClock) bool {
-			return keyed(client, clock).TryLock("42")
-		}),
-		"a try to read that is repeated and refused": refused(func(client *redis.Client, clock *clockwork.FakeClock) bool {
-			return warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock)).TryRLock()
-		}),
-		"the last try of some": refused(func(client *redis.Client, clock *clockwork.FakeClock) bool {
-			m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock), warlock.WithRetry(1, 0))
-			return m.LockContext(context.Background()) == nil
-		}),
-		"a wait whose context ends before the answer": func(t *testing.T, _ *redistest.Server, client *redis.Client, line *redistest.Line, lost redistest.Fault, clock *clockwork.FakeClock) {
-			ctx, cancel := context.WithCancel(t.Context())
-			line.Break(func(n int) redistest.Fault {
-				if n == 1 { // is repeated; and the second is answered after the end
-					return lost
-				}
-				cancel()
-				return redistest.None
-			})
-			if err := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock)).LockContext(ctx); !errors.Is(err, context.Canceled) {
-				t.Errorf("LockContext: %v", err)
-			}
-			line.Break(nil)
+	return nil
+}
+
+// transientFaults fail acquisitions and releases.
+var transientFaults = map[string]transientFault{
+	"LOADING":     errorReply("LOADING Redis is loading the dataset in memory"),
+	"TRYAGAIN":    errorReply("TRYAGAIN Multiple keys request during rehashing of slot"),
+	"MASTERDOWN":  errorReply("MASTERDOWN Link with MASTER is down"),
+	"CLUSTERDOWN": errorReply("CLUSTERDOWN The cluster is down"),
+	"BUSY":        errorReply("BUSY Redis is busy running a script"),
+	"maxclients":  errorReply("ERR max number of clients reached"),
+	"NOREPLICAS":  setting("NOREPLICAS", "min-replicas-to-write"),
+	"READONLY":    {says: "READONLY", real: true, begin: becomeReplica},
+	"MISCONF":     {says: "MISCONF", real: true, begin: failToSave},
+	"connection refused": {begin: func(r *faultRig) func() {
+		r.line.Down()
+		return r.line.Up
+	}},
+	"open Limiter": {
+		option: func(o *redis.Options) { o.Limiter = new(breaker) },
+		begin: func(r *faultRig) func() {
+			b := r.client.Options().Limiter.(*breaker)
+			b.open.Store(true)
+			return func() { b.open.Store(false) }
 		},
-	} {
-		for how, lost := range faults {
-			t.Run(name+how, func(t *testing.T) {
-				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-					locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long)) // loads the scripts
-					line, clock := new(redistest.Line), clockwork.NewFakeClock()
-					client := line.Client(s)
-					id := lastID(client)
-					do(t, s, client, line, lost, clock)
-					redistest.Eventually(t, func() bool { return s.Get(locktest.Key) == "" }, "the lock is released")
-					s.Do("SET", locktest.Key, id(), "PX", locktest.Long.Milliseconds()) // as the request would, if it came now
-					redistest.Eventually(t, func() bool { clock.Advance(time.Second); return s.Get(locktest.Key) == "" }, "it is released again")
+	},
+	"exhausted pool": {
+		option: oneConnection(20 * time.Millisecond),
+		begin:  func(r *faultRig) func() { return takeConnection(r.t, r.client) },
+	},
+}
+
+// becomeReplica makes the server the replica of a master that never responds.
+func becomeReplica(r *faultRig) (end func()) {
+	master, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(func() { _ = master.Close() })
+	r.s.Do("REPLICAOF", "127.0.0.1", master.Addr().(*net.TCPAddr).Port)
+	return func() { r.s.Do("REPLICAOF", "NO", "ONE") }
+}
+
+// failToSave makes a background save fail, after which the server rejects writes.
+func failToSave(r *faultRig) (end func()) {
+	dir := r.s.Admin.ConfigGet(r.t.Context(), "dir").Val()["dir"]
+	if err := os.Remove(dir); err != nil {
+		r.t.Fatal(err)
+	}
+	r.s.Do("CONFIG", "SET", "save", "3600 1")
+	r.s.Do("BGSAVE")
+	for r.s.Info("rdb_bgsave_in_progress") != "0" { // in real time, while the bubble's stands still
+	}
+	return func() { r.s.Do("CONFIG", "SET", "stop-writes-on-bgsave-error", "no") }
+}
+
+// eachTransientFault runs test in a bubble for each of faults.
+func eachTransientFault(
+	t *testing.T, faults map[string]transientFault, test func(*testing.T, *faultRig),
+) {
+	for name, fault := range faults {
+		t.Run(name, func(t *testing.T) {
+			run := func(t *testing.T, s *redistest.Server) {
+				r := &faultRig{transientFault: fault, t: t, s: s, line: new(redistest.Line)}
+				r.client = r.line.Client(s, failFast, func(o *redis.Options) {
+					if fault.option != nil {
+						fault.option(o)
+					}
 				})
-			})
-		}
+				locktest.LockOnce(t, mutexOf(r.client))
+				test(t, r)
+				locktest.OnlyFence(t, s)
+			}
+			if fault.option != nil {
+				redistest.AllowPoolWaits(t)
+			}
+			if fault.real {
+				redistest.OnRedis(t, run, "--hz", "500") // it notices a failed save soon
+			} else {
+				redistest.InBubble(t, run)
+			}
+		})
 	}
 }
 
-// A proxy has lost the server for longer than an unknown answer is waited out. Lock waits, and
-// what the server has carried out meanwhile is neither lost nor left.
-func TestProxyThatHasLostTheServer(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
-		m := warlock.NewMutex(line.Client(s), locktest.Key, locktest.Long)
-		locktest.LockOnce(t, m)
-		line.Break(func(int) redistest.Fault { return redistest.Disowned })
-		if ok, err := m.TryLockContext(t.Context()); ok || !errors.Is(err, warlock.ErrUnavailable) {
-			t.Errorf("TryLockContext: %v, %v, want ErrUnavailable", ok, err)
+// A try fails. LockContext retries, for longer than it would after an unknown error reply.
+func TestTransientFaultIsWaitedOut(t *testing.T) {
+	faults := maps.Clone(transientFaults)
+	faults["OOM"] = setting("OOM", "maxmemory") // releases work: see TestFullServer
+	eachTransientFault(t, faults, func(t *testing.T, r *faultRig) {
+		m, end := mutexOf(r.client), r.begin(r)
+		err := errOfTry(m.TryLockContext)(t.Context())
+		mustMatch(t, err, warlock.ErrUnavailable)
+		locktest.Contains(t, err.Error(), r.says, `"invoice:42"`)
+		if m.TryLock() {
+			t.Fatal("TryLock succeeded")
 		}
-		done := locktest.Result(func() error { m.Lock(); return nil })
-		time.Sleep(10 * time.Second)
-		line.Break(nil)
-		locktest.Wait(t, done, "Lock returns")
-		line.BreakFirst(1, redistest.Disowned)
+		locked := goCall(t.Context(), m.LockContext)
+		time.Sleep(4 * time.Second)
+		end()
+		succeedsBy(t, maxPoll, locked)
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
 	})
 }
 
-// Promise: the holder knows. A lease that is lost between its hand-off in the
-// process and the next goroutine is not returned by Lock.
-func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
-	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
-		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the next goroutine runs when this one lets it
-		const ttl = time.Second
-		tl := newTimeline(s)
-		m := locktest.NewMutex(s, ttl, warlock.WithClock(tl))
-		locktest.Lock(t, m)
-		second := locktest.Result(func() error { return m.LockContext(context.Background()) })
-		redistest.Eventually(t, func() bool { return locktest.AtTurn(m) == 1 }, "one waits")
-		third := locktest.Result(func() error { return m.LockContext(context.Background()) })
-		redistest.Eventually(t, func() bool { return locktest.AtTurn(m) == 2 }, "another waits")
-		locktest.Unlock(t, m) // through Redis
-		if err := locktest.Wait(t, second, "Lock returns"); err != nil {
-			t.Fatal(err)
+// A release is retried, and the next waiter has the lock as soon as it succeeds.
+func TestUnlockDuringATransientFault(t *testing.T) {
+	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
+		holder, next := mutexOf(r.client), mutexOf(r.s.Client())
+		holder.Lock()
+		locked := goCall(t.Context(), next.LockContext)
+		awaitSleepers(t, r.s, 1)
+		end := r.begin(r)
+		unlocked := goCall(t.Context(), holder.UnlockContext)
+		time.Sleep(2 * time.Second)
+		end()
+		succeedsBy(t, maxPoll, unlocked)
+		succeedsBy(t, 0, locked)
+		locktest.Unlock(t, next)
+	})
+}
+
+// If the fault outlasts its context, UnlockContext reports it. The Mutex is unlocked all the same,
+// and the retries go on.
+func TestUnlockDuringALongFault(t *testing.T) {
+	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
+		m := mutexOf(r.client)
+		m.Lock()
+		end := r.begin(r)
+		err := returnsAfter(deadlineIn(t, time.Second), t, time.Second+unlockTimeout, m.UnlockContext)
+		mustMatch(t, err, warlock.ErrUnavailable)
+		mustNotMatch(t, err, warlock.ErrLeaseLost, warlock.ErrNotHeld)
+		locktest.Contains(t, err.Error(), r.says, `"invoice:42"`)
+		if m.Lease() != nil {
+			t.Error("the Mutex still has a lease")
 		}
-		m.Unlock()       // handed on
-		tl.jump(2 * ttl) // and the process was stopped meanwhile
-		if err := locktest.Wait(t, third, "Lock returns"); err != nil {
-			t.Fatal(err)
-		}
-		if l := m.Lease(); l == nil || l.Context().Err() != nil {
-			t.Error("a lease is returned that is lost")
-		}
+		end()
+		redistest.By(t, maxPoll, keyIsGone(r.s), "the lock is released")
+		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+	})
+}
+
+// A wait that is canceled during the fault leaves the queue afterwards, and delays nobody.
+func TestWithdrawalDuringATransientFault(t *testing.T) {
+	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
+		holder, next := mutexOf(r.s.Client()), mutexOf(r.s.Client())
+		holder.Lock()
+		ctx, cancel := context.WithCancel(t.Context())
+		canceled := goCall(ctx, mutexOf(r.client).LockContext)
+		awaitSleepers(t, r.s, 1)
+		locked := goCall(t.Context(), next.LockContext)
+		awaitSleepers(t, r.s, 2)
+		end := r.begin(r)
+		cancel()
+		mustMatch(t, locktest.WaitBy(t, cleanupTimeout, canceled, "the wait ends"), context.Canceled)
+		time.Sleep(time.Second)
+		end()
+		time.Sleep(maxPoll)
+		locktest.Queues(t, r.s, 1)
+		locktest.Unlock(t, holder)
+		succeedsBy(t, 0, locked)
+		locktest.Unlock(t, next)
 	})
 }

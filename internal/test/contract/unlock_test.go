@@ -2,180 +2,218 @@ package contract_test
 
 import (
 	"context"
-	"errors"
-	"strings"
+	"fmt"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/auth"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Without an answer, an unlock returns at the lease's deadline, and not a moment later.
-func TestUnlockDoesNotOutlastTheLease(t *testing.T) {
-	for _, ttl := range []time.Duration{100 * time.Millisecond, time.Minute} {
-		for _, mindsContexts := range []bool{true, false} {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line := new(redistest.Line)
-				client := line.Client(s, func(o *redis.Options) { o.ContextTimeoutEnabled = mindsContexts })
-				m := warlock.NewMutex(client, locktest.Key, ttl)
-				l := locktest.Lock(t, m)
-				line.BreakFirst(100, redistest.Lost)
-				began, deadline := time.Now(), l.Deadline()
-				err := m.UnlockContext(context.Background())
-				if took := time.Since(began); took != deadline.Sub(began) {
-					t.Errorf("Unlock took %v, until %v after the deadline", took, time.Since(deadline))
-				}
-				if err == nil || errors.Is(err, warlock.ErrLeaseLost) || errors.Is(err, warlock.ErrNotHeld) {
-					t.Errorf("UnlockContext without an answer: %v", err)
-				}
-				locktest.Contains(t, err.Error(), `"invoice:42"`, "free when the lease has run out")
-				line.Break(nil)
-				locktest.Lock(t, m) // it can be locked again
-			})
-		}
+// A stall blocks the callbacks that a user has given a client, whatever their contexts say.
+type stall struct {
+	on   atomic.Bool
+	over <-chan struct{}
+}
+
+func (g *stall) pass() {
+	if g.on.Load() {
+		<-g.over
 	}
 }
 
-// Unlock has no context, and waits for a second.
-func TestUnlockWaitsForASecond(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		var w way
-		m := warlock.NewMutex(w.client(s), locktest.Key, time.Minute)
-		locktest.Lock(t, m)
-		w.close(hangs)
-		began := time.Now()
-		m.Unlock()
-		if took := time.Since(began); took != time.Second {
-			t.Errorf("Unlock took %v", took)
-		}
-		w.open()
-	})
+func (g *stall) Allow() error       { g.pass(); return nil }
+func (g *stall) ReportResult(error) {}
+
+func (g *stall) Subscribe(auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
+	g.pass()
+	return auth.NewBasicCredentials("", ""), func() error { return nil }, nil
 }
 
-// UnlockContext waits for a Redis that is busy, and for a second after its context has
-// ended.
-func TestUnlockWaitsForABusyRedis(t *testing.T) {
-	const busy = 2500 * time.Millisecond
-	for name, c := range map[string]struct {
-		ends time.Duration // the context
-		took time.Duration
-		err  error
-	}{
-		"in time":            {ends: time.Minute, took: busy},
-		"the context ends":   {ends: time.Second, took: 2 * time.Second, err: context.DeadlineExceeded},
-		"it has ended":       {ends: 0, took: time.Second, err: context.DeadlineExceeded},
-		"it ends just after": {ends: busy - 500*time.Millisecond, took: busy},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				var w way
-				m := warlock.NewMutex(w.client(s), locktest.Key, time.Minute)
-				locktest.Lock(t, m)
-				ctx, cancel := context.WithTimeout(t.Context(), c.ends)
-				defer cancel()
-				w.close(hangs)
-				time.AfterFunc(busy, w.open)
-				began := time.Now()
-				if err := m.UnlockContext(ctx); !errors.Is(err, c.err) || time.Since(began) != c.took {
-					t.Errorf("after %v: %v, want %v after %v", time.Since(began), err, c.err, c.took)
-				}
-				time.Sleep(busy)
-				if holder := s.Get(locktest.Key); holder != "" {
-					t.Errorf("%s still has the lock", holder)
-				}
-			})
+var stalledCallbacks = map[string]func(*redis.Options, *stall){
+	"Limiter":                      func(o *redis.Options, g *stall) { o.Limiter = g },
+	"StreamingCredentialsProvider": func(o *redis.Options, g *stall) { o.StreamingCredentialsProvider = g },
+	"CredentialsProvider": func(o *redis.Options, g *stall) {
+		o.CredentialsProvider = func() (user, password string) { g.pass(); return }
+	},
+	"CredentialsProviderContext": func(o *redis.Options, g *stall) {
+		o.CredentialsProviderContext = func(context.Context) (_, _ string, _ error) { g.pass(); return }
+	},
+	"OnConnect": func(o *redis.Options, g *stall) {
+		o.OnConnect = func(context.Context, *redis.Conn) error { g.pass(); return nil }
+	},
+	"Dialer": func(o *redis.Options, g *stall) {
+		dial := o.Dialer
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			g.pass()
+			return dial(ctx, network, addr)
+		}
+	},
+}
+
+// dropConnections closes the open connections, so the next request has to dial.
+func dropConnections(s *redistest.Server) {
+	s.Line.Down()
+	s.Line.Up()
+}
+
+// unlocksAtDeadline checks that an unlock that gets no reply returns at the lease's deadline.
+func unlocksAtDeadline(t *testing.T, f locktest.Face) {
+	t.Helper()
+	err := returnsAfter(context.Background(), t, time.Until(f.Lease().Deadline()), f.UnlockContext)
+	mustNotMatch(t, err, warlock.ErrLeaseLost, warlock.ErrNotHeld)
+	locktest.Contains(t, err.Error(), `"invoice:42"`, "free when the lease has run out")
+	if f.Lease() != nil {
+		t.Error("there is still a lease")
+	}
+}
+
+// ContextTimeoutEnabled does not bound the user's callbacks, so the library has to.
+func TestUnlockDoesNotWaitForCallbacks(t *testing.T) {
+	for name, set := range stalledCallbacks {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			g := &stall{over: t.Context().Done()}
+			f := newFace(s.Client(func(o *redis.Options) {
+				o.ContextTimeoutEnabled = true
+				set(o, g)
+			}), 300*time.Millisecond)
+			f.Lock()
+			g.on.Store(true)
+			dropConnections(s)
+			unlocksAtDeadline(t, f)
 		})
 	}
 }
 
-// The server may keep a lease for longer than its holder counts on: a waiter learns of its grant
-// later than it has asked. A release that Redis refuses is tried until the server has ended the
-// lease, and not until the holder has.
+func TestUnlockDoesNotOutlastTheLease(t *testing.T) {
+	for name, block := range map[string]func(*testing.T, *redistest.Server, *redis.Client){
+		"reply": func(_ *testing.T, s *redistest.Server, _ *redis.Client) { s.Pause() },
+		"handshake": func(_ *testing.T, s *redistest.Server, _ *redis.Client) {
+			dropConnections(s)
+			s.Pause()
+		},
+		"pool": func(t *testing.T, _ *redistest.Server, c *redis.Client) {
+			t.Cleanup(takeConnection(t, c))
+		},
+	} {
+		for _, ttl := range []time.Duration{100 * time.Millisecond, 10 * time.Second} {
+			for _, enabled := range []bool{false, true} {
+				t.Run(fmt.Sprint(name, "/", ttl, "/ContextTimeoutEnabled=", enabled), func(t *testing.T) {
+					redistest.AllowPoolWaits(t)
+					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+						client := s.Client(oneConnection(time.Hour), func(o *redis.Options) {
+							o.ContextTimeoutEnabled, o.ReadTimeout = enabled, time.Hour
+						})
+						f := locktest.Faces["Mutex"](client, ttl)
+						f.Lock()
+						block(t, s, client)
+						unlocksAtDeadline(t, f)
+					})
+				})
+			}
+		}
+	}
+}
+
+// An unlock waits for a frozen server until unlockTimeout after its context has ended, by the real
+// clock. The lock is released when the server resumes.
+func TestUnlockWaitsForAFrozenServer(t *testing.T) {
+	const frozen, second = 2500 * time.Millisecond, time.Second
+	for name, c := range map[string]struct {
+		deadline, took time.Duration
+		err            error
+		opts           []warlock.Option
+	}{
+		"in time":          {deadline: time.Minute, took: frozen},
+		"just in time":     {deadline: frozen - second/2, took: frozen},
+		"the context ends": {deadline: second, took: 2 * second, err: context.DeadlineExceeded},
+		"it has ended":     {took: second, err: context.DeadlineExceeded},
+		"on a fake clock": {took: second, err: warlock.ErrUnavailable,
+			opts: []warlock.Option{warlock.WithClock(clockwork.NewFakeClock())}},
+	} {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			f := newFace(s.Client(retryAtOnce), time.Minute, c.opts...)
+			f.Lock()
+			s.Pause()
+			time.AfterFunc(frozen, s.Resume)
+			mustMatch(t, returnsAfter(deadlineIn(t, c.deadline), t, c.took, f.UnlockContext), c.err)
+			time.Sleep(frozen - c.took)
+			locktest.OnlyFence(t, s)
+		})
+	}
+}
+
+func TestUnlockWaitsForASecond(t *testing.T) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		f := newFace(s.Client(), time.Minute)
+		f.Lock()
+		s.Pause()
+		began := time.Now()
+		if f.Unlock(); time.Since(began) != unlockTimeout {
+			t.Errorf("Unlock took %v", time.Since(began))
+		}
+	})
+}
+
+// A waiter counts its lease from its last request, and the server from the grant. So a rejected
+// release has to be retried beyond the holder's deadline.
 func TestReleaseIsTriedForAsLongAsTheServerKeepsTheLease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = 10 * time.Second
+		const ttl, early = 10 * time.Second, 100 * time.Millisecond
 		first := locktest.NewMutex(s, ttl)
-		second := locktest.NewMutex(s, ttl, warlock.WithoutRenewal())
-		locktest.Lock(t, first)
-		locked := locktest.Result(func() error { return second.LockContext(t.Context()) })
+		second := warlock.NewMutex(s.Client(failFast), locktest.Key, ttl, warlock.WithoutRenewal())
+		first.Lock()
+		locked := goCall(t.Context(), second.LockContext)
 		time.Sleep(ttl / 4) // less than between two requests
-		locktest.Unlock(t, first)
-		if err := <-locked; err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Until(second.Lease().Deadline()) - 100*time.Millisecond)
+		first.Unlock()
+		succeedsBy(t, 0, locked)
+		time.Sleep(time.Until(second.Lease().Deadline()) - early)
 		s.Line.SetError("READONLY You can't write against a read only replica.")
-		if err := second.UnlockContext(t.Context()); err == nil {
-			t.Error("UnlockContext: no error")
-		}
+		mustMatch(t, returnsAfter(t.Context(), t, early, second.UnlockContext), warlock.ErrUnavailable)
 		time.Sleep(time.Second)
+		if s.Get(locktest.Key) == "" {
+			t.Fatal("the key has expired")
+		}
 		s.Line.SetError("")
-		time.Sleep(time.Second) // go-redis may pause for half of that
-		if !first.TryLock() {
-			t.Errorf("the lock stays taken for %v", s.TTL(locktest.Key))
-		}
+		redistest.By(t, maxPoll, keyIsGone(s), "the lock is released")
 	})
 }
 
-// What is released in the background is given up when it must have run out.
+// A release in the background is given up after a ttl, when the lease must have expired.
 func TestBackgroundReleaseIsBounded(t *testing.T) {
+	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client(func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize, o.PoolTimeout = 1, -1, time.Hour })
-		const ttl = time.Minute
-		clock, log := clockwork.NewFakeClock(), new(redistest.Log)
-		m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithClock(clock), warlock.WithoutRenewal(), warlock.WithLogger(log.Logger()))
-		locktest.Lock(t, m)
-		conn := client.Conn() // the only one
-		defer conn.Close()
-		if err := conn.Ping(t.Context()).Err(); err != nil {
-			t.Fatal(err)
-		}
-		clock.Advance(ttl)
-		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("UnlockContext: %v", err)
-		}
+		const ttl = 2 * time.Second
+		client, log := s.Client(oneConnection(time.Hour)), new(redistest.Log)
+		m := warlock.NewMutex(client, locktest.Key, ttl,
+			warlock.WithoutRenewal(), warlock.WithLogger(log.Logger()))
+		m.Lock()
+		defer takeConnection(t, client)()
 		time.Sleep(ttl)
-		redistest.Eventually(t, func() bool { return strings.Contains(log.String(), "could not be released") }, "it is given up")
+		mustMatch(t, returnsAfter(t.Context(), t, 0, m.UnlockContext), warlock.ErrLeaseLost)
+		redistest.After(t, ttl, func() bool { return log.Count("could not be released") > 0 },
+			"the release is given up")
 	})
 }
 
-func TestMutexIsUsableAfterAFailedRelease(t *testing.T) {
-	t.Parallel() // it mostly waits
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		m := warlock.NewMutex(s.Client(), locktest.Key, 2*time.Second)
-		for _, unlock := range []func(){
-			m.Unlock,
-			func() {
-				if err := m.UnlockContext(t.Context()); err == nil {
-					t.Error("UnlockContext succeeded without a server")
-				}
-			},
-		} {
-			locktest.Lock(t, m)
-			s.Kill()
-			unlock()
-			s.Restart()
-		}
-		locktest.LockOnce(t, m)
-	})
-}
-
-// The ttl of a lock on a fake clock says nothing of how long Redis may take for an answer.
+// The ttl of a lock on a fake clock does not limit how long Redis may take to reply.
 func TestCallsOnAFakeClockWaitForRedis(t *testing.T) {
-	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 10 * time.Millisecond
 		client := s.Client()
 		m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithClock(clockwork.NewFakeClock()))
-		client.AddHook(redistest.Before(func(redis.Cmder) { <-time.After(10 * ttl) }))
+		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(10 * ttl) }))
 		if ok, err := m.TryLockContext(t.Context()); !ok {
-			t.Fatalf("the try fails: %v", err)
+			t.Fatalf("TryLockContext: %v", err)
 		}
-		s.Mini.SetTTL(locktest.Key, time.Hour) // the time of a test's server stands still too
+		s.Do("PERSIST", locktest.Key) // as if the server had the fake clock too
 		locktest.Unlock(t, m)
 	})
 }

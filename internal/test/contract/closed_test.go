@@ -1,0 +1,126 @@
+package contract_test
+
+import (
+	"errors"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// libraryStack returns the stack of a goroutine that runs the library in a bubble, or "".
+func libraryStack() string {
+	library := regexp.MustCompile(`(?m)^github.com/warlock-go/warlock(\.|/internal/)`)
+	helpers := strings.NewReplacer("warlock/internal/test/", "", "warlock/internal/bubble", "")
+	buf := make([]byte, 1<<20)
+	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+		if strings.Contains(stack, "synctest bubble") && library.MatchString(helpers.Replace(stack)) {
+			return stack
+		}
+	}
+	return ""
+}
+
+// closeAndCheck closes a client that is subscribed. No goroutine of the library may outlast that
+// by more than the first pause of the subscriber.
+func closeAndCheck(t *testing.T, s *redistest.Server, client *redis.Client) {
+	t.Helper()
+	s.Settle()
+	if locktest.Mailboxes(t, s) != 1 || libraryStack() == "" {
+		t.Fatal("the client is not subscribed")
+	}
+	if err := client.Close(); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(minPoll)
+	s.Settle()
+	if stack := libraryStack(); stack != "" {
+		t.Errorf("a goroutine is left:\n%s", stack)
+	}
+}
+
+func TestClientClosedWhileWaiting(t *testing.T) {
+	test := func(t *testing.T, s *redistest.Server, newFace locktest.NewFace, waiters int) {
+		locktest.NewMutex(s, locktest.Long).Lock()
+		client := s.Client()
+		f := newFace(client, locktest.Long)
+		var waits []<-chan error
+		for range waiters {
+			waits = append(waits, goCall(t.Context(), f.LockContext))
+		}
+		closeAndCheck(t, s, client)
+		for _, done := range waits {
+			err := locktest.Wait(t, done, "the wait ends")
+			mustMatch(t, err, redis.ErrClosed)
+			locktest.Contains(t, err.Error(), `"invoice:42"`, "keep the client open")
+		}
+		locktest.Contains(t, locktest.PanicOf(f.Lock), "client is closed")
+	}
+	for name, waiters := range map[string]int{"one": 1, "several": 5} {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			test(t, s, newFace, waiters)
+		})
+	}
+}
+
+func TestClientClosedAfterUse(t *testing.T) {
+	forFaces(t, "contended", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client, holder := s.Client(), locktest.NewMutex(s, locktest.Long)
+		f := newFace(client, locktest.Long)
+		holder.Lock()
+		locked := goCall(t.Context(), f.LockContext)
+		awaitSleepers(t, s, 1)
+		holder.Unlock()
+		succeedsBy(t, 0, locked)
+		locktest.UnlockFace(t, f)
+		closeAndCheck(t, s, client)
+	})
+	forFaces(t, "retained", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client := s.Client()
+		f := newFace(client, locktest.Long, warlock.WithRetention(time.Hour))
+		for range 5 {
+			f.Lock()
+			s.Settle()
+			f.Unlock()
+		}
+		if s.Get(locktest.Key) == "" {
+			t.Fatal("the lock is not retained")
+		}
+		closeAndCheck(t, s, client)
+	})
+}
+
+// Each way to unlock fails at once with a closed client, and leaves nothing locked in the process.
+func TestClientClosedWhileHeld(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		log, client, began := new(redistest.Log), s.Client(), time.Now()
+		logged := warlock.WithLogger(log.Logger())
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long, logged)
+		k := warlock.NewKeyed(client, "order:", locktest.Long, logged)
+		m.Lock()
+		k.Lock("1")
+		unlockAll, err := k.LockAll(t.Context(), "2", "3", "4")
+		if err := errors.Join(err, client.Close()); err != nil {
+			t.Fatal(err)
+		}
+		mustMatch(t, k.UnlockContext(t.Context(), "1"), redis.ErrClosed)
+		unlockAll()
+		locktest.Unused(t, k)
+		m.Unlock()
+		if m.Lease() != nil || m.TryLock() {
+			t.Error("the Mutex is locked, or can be locked, without a client")
+		}
+		if took := time.Since(began); took != 0 {
+			t.Errorf("the calls took %v", took)
+		}
+		locktest.Contains(t, log.String(),
+			"unlock failed", "Unlock failed", "TryLock failed", "client is closed", "invoice:42")
+	})
+}

@@ -1,0 +1,144 @@
+package contract_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/lease"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests set the wall clock of a real server.
+
+// The lease expires on the server. The holder goes by its own clock, and finds out when it renews.
+func TestServersClockJumpsAhead(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.Long)
+		l := locktest.Lock(t, m)
+		s.SetClock(2 * locktest.Long)
+		next := locktest.NewMutex(s, locktest.Long)
+		if !next.TryLock() || next.Lease().Fence() <= l.Fence() {
+			t.Fatal("the next holder has no lock, or no higher token")
+		}
+		locktest.WaitExactly(t, locktest.Long/3, l.Context().Done(), "the lease ends")
+		mustMatch(t, context.Cause(l.Context()), lease.ErrTaken)
+		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+	})
+}
+
+// The server keeps the key for longer. The lease still ends at the holder's deadline, and the
+// unlock deletes the key.
+func TestServersClockStepsBack(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = locktest.Long
+		m := locktest.NewMutex(s, ttl, warlock.WithoutRenewal())
+		l := locktest.Lock(t, m)
+		s.SetClock(-2 * time.Minute)
+		if left := s.TTL(locktest.Key); left != ttl+2*time.Minute {
+			t.Fatalf("the key lives for %v", left)
+		}
+		locktest.WaitExactly(t, ttl-lease.Margin(ttl), l.Context().Done(), "the lease ends")
+		mustMatch(t, context.Cause(l.Context()), warlock.ErrLeaseLost)
+		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// Tokens rise although the clock steps back by almost the lifetime of the fence key, after a lease
+// or during one.
+func TestPromiseTokensRiseOverAStepBack(t *testing.T) {
+	const back = -119 * time.Second
+	for name, end := range map[string]func(*redistest.Server, *warlock.Mutex){
+		"released": func(_ *redistest.Server, m *warlock.Mutex) { m.Unlock() },
+		"deleted":  func(s *redistest.Server, _ *warlock.Mutex) { s.Do("DEL", locktest.Key) },
+		"expired": func(s *redistest.Server, _ *warlock.Mutex) {
+			time.Sleep(2 * time.Second)
+			s.Get(locktest.Key) // else the step back would revive the key
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				var last int64
+				for step := range time.Duration(3) {
+					s.SetClock(step * back)
+					m := locktest.NewMutex(s, time.Second, warlock.WithoutRenewal())
+					token := locktest.Lock(t, m).Fence()
+					if token <= last {
+						t.Fatalf("the token went from %d to %d", last, token)
+					}
+					last = token
+					end(s, m)
+				}
+			})
+		})
+	}
+}
+
+// The clock jumps by more than the ttl of the waiters, and by less than two. The release drops
+// them all as dead, but wakes one. The others come back with their next periodic request.
+func TestWaitersOutliveAJumpOfTheClock(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		const waiters = 3
+		holder := locktest.NewMutex(s, locktest.Long)
+		holder.Lock()
+		served := make(chan error, waiters)
+		for range waiters {
+			m := locktest.NewMutex(s, 40*time.Second)
+			go func() { served <- m.Do(t.Context(), func(context.Context) error { return nil }) }()
+		}
+		awaitSleepers(t, s, waiters)
+		s.SetClock(time.Minute)
+		holder.Unlock()
+		for _, limit := range [waiters]time.Duration{0, 4 * time.Second, 0} {
+			succeedsBy(t, limit, served)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A server of a quorum restarts empty, and then its clock is set, as after a boot. It must not vote
+// before all leases that it may have forgotten have ended.
+func TestPromiseNoVoteAfterALeapOfTheClock(t *testing.T) {
+	for _, jump := range []time.Duration{time.Minute, -time.Minute} {
+		t.Run(jump.String(), func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) { testNoVoteAfter(t, s, jump) })
+		})
+	}
+}
+
+func testNoVoteAfter(t *testing.T, s *redistest.Server, jump time.Duration) {
+	const ttl = 4 * time.Second
+	second, third := redistest.StartInBubble(t), redistest.StartInBubble(t)
+	clients := func(toThird *redistest.Line) []redis.UniversalClient {
+		return []redis.UniversalClient{
+			s.Client(failFast), second.Client(failFast), toThird.Client(third, failFast),
+		}
+	}
+	up, down := new(redistest.Line), new(redistest.Line)
+	down.Down()
+	witness := warlock.NewQuorumKeyed(clients(up), "witness:", ttl)
+	witness.Lock("1") // all three servers learn the longest ttl
+	held := locktest.Lock(t,
+		warlock.NewQuorumMutex(clients(down), locktest.Key, ttl, warlock.WithoutRenewal()))
+
+	s.Settle()
+	s.Kill()
+	s.Restart()
+	witness.TryLock("2")
+	redistest.By(t, ttl/3, func() bool { return s.Get("warlock:quorum:memory") != "" },
+		"the witness records the restart, at its next renewal at the latest")
+	s.SetClock(jump)
+
+	other := warlock.NewQuorumMutex(clients(up), locktest.Key, ttl)
+	for ; held.Context().Err() == nil; time.Sleep(ttl / 16) {
+		if other.TryLock() {
+			t.Fatal("two processes hold the lock")
+		}
+	}
+	succeedsBy(t, ttl, goCall(t.Context(), other.LockContext))
+}

@@ -1,0 +1,128 @@
+package contract_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// oneConnection gives a client a pool of one connection, and none for pipelines.
+func oneConnection(poolTimeout time.Duration) func(*redis.Options) {
+	return func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize, o.PoolTimeout = 1, -1, poolTimeout }
+}
+
+// takeConnection takes a connection out of the pool of client.
+func takeConnection(t *testing.T, client *redis.Client) (giveBack func()) {
+	t.Helper()
+	conn := client.Conn()
+	if err := conn.Ping(t.Context()).Err(); err != nil {
+		t.Fatal(err)
+	}
+	return func() { _ = conn.Close() }
+}
+
+// Renewals queue for the only connection with the program's commands. If the program keeps it,
+// the lease ends at its deadline, and no call blocks for ever.
+func TestSmallPool(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 300 * time.Millisecond
+		client := s.Client(failFast, oneConnection(time.Hour))
+		m := warlock.NewMutex(client, locktest.Key, ttl)
+		l := locktest.Lock(t, m)
+		for range 20 {
+			giveBack := takeConnection(t, client)
+			time.Sleep(ttl / 7)
+			giveBack()
+		}
+		giveBack := takeConnection(t, client)
+		s.Settle()
+		mustMatch(t, l.Context().Err(), nil)
+		locktest.WaitExactly(t, time.Until(l.Deadline()), l.Context().Done(), "the lease ends")
+		mustMatch(t, returnsAfter(t.Context(), t, 0, m.UnlockContext), warlock.ErrLeaseLost)
+		err := returnsAfter(t.Context(), t, ttl, errOfTry(m.TryLockContext))
+		mustMatch(t, err, warlock.ErrUnavailable)
+		const deadline = 200 * time.Millisecond
+		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout, m.LockContext)
+		mustMatch(t, err, context.DeadlineExceeded)
+		giveBack()
+		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))
+	})
+}
+
+// Waiting takes no connection of the pool. So one is enough for processes whose readers and
+// writers contend for some ids, while a lease is renewed.
+func TestOneConnectionIsEnough(t *testing.T) {
+	const ttl = 600 * time.Millisecond
+	option := func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 1, 1 }
+	for name, kind := range locktest.Kinds {
+		t.Run(name, func(t *testing.T) {
+			redistest.AllowPoolWaits(t)
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Line.SetDelay(time.Millisecond)
+				processes := []locktest.Process{kind(s.Client(option), ttl), kind(s.Client(option), ttl)}
+				held, _ := processes[0].Lock("held")
+				held.Lock()
+				end := time.Now().Add(ttl)
+				var group sync.WaitGroup
+				for i := range 18 {
+					f, reads := processes[i%2].Lock(fmt.Sprint(i % 3))
+					if i >= 6 && reads.Exists() {
+						f = reads
+					}
+					group.Go(func() {
+						for time.Now().Before(end) {
+							f.Lock()
+							time.Sleep(20 * time.Millisecond)
+							f.Unlock()
+						}
+					})
+				}
+				group.Wait()
+				locktest.UnlockFace(t, held)
+				locktest.OnlyFence(t, s)
+			})
+		})
+	}
+}
+
+// The first renewal is one round trip on an existing connection. On a busy processor each wait for
+// the network takes seconds.
+func TestFirstRenewalWaitsOnce(t *testing.T) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		client := s.Client()
+		trips := locktest.CountTrips(client) // includes the handshake of a new connection
+		l := locktest.LockFace(t, newFace(client, locktest.Long))
+		first := l.Deadline()
+		trips.Store(0)
+		time.Sleep(locktest.Long / 2)
+		if !l.Deadline().After(first) || trips.Load() != 1 {
+			t.Errorf("%d round trips have renewed the lease by %v", trips.Load(), l.Deadline().Sub(first))
+		}
+	})
+}
+
+// A renewal leaves the last idle connections to a program that uses half of them.
+func TestRenewalBesideABusyProgram(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 2 })
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+		k.Lock(locktest.ID)
+		defer takeConnection(t, client)()
+		takeConnection(t, client)() // is idle from now on
+		before := client.PoolStats().PipelineStats.TotalConns
+		time.Sleep(locktest.Long / 2)
+		if after := client.PoolStats().PipelineStats.TotalConns; before != 0 || after != 1 {
+			t.Errorf("the connections for pipelines went from %d to %d, want from 0 to 1", before, after)
+		}
+		k.Unlock(locktest.ID)
+	})
+}
