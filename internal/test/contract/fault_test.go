@@ -25,7 +25,7 @@ const (
 	maxPoll        = backoff.Last           // and no pause after a failed request is longer
 )
 
-// failFast leaves every fault to the library: go-redis repeats no command and no dial.
+// failFast makes a client repeat no command and no dial.
 func failFast(o *redis.Options) { o.MaxRetries, o.DialerRetries = -1, 1 }
 
 // retryAtOnce lets go-redis repeat a command without its random pause.

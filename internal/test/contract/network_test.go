@@ -131,7 +131,7 @@ func TestFailedRenewalIsRetried(t *testing.T) {
 // what the server has run meanwhile is neither lost nor left behind.
 func TestProxyThatHasLostTheServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := mutexOf(s.Client(retryAtOnce))
+		m := mutexOf(s.Client(failFast))
 		locktest.LockOnce(t, m)
 		s.Line.Break(func(int) redistest.Fault { return redistest.Disowned })
 		mustMatch(t, returnsAfter(t.Context(), t, 0, errOfTry(m.TryLockContext)), warlock.ErrUnavailable)

@@ -51,7 +51,7 @@ func TestSmallPool(t *testing.T) {
 		err := returnsAfter(t.Context(), t, ttl, errOfTry(m.TryLockContext))
 		mustMatch(t, err, warlock.ErrUnavailable)
 		const deadline = 200 * time.Millisecond
-		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout, m.LockContext)
+		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout, mutexOf(client).LockContext)
 		mustMatch(t, err, context.DeadlineExceeded)
 		giveBack()
 		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))

@@ -10,6 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -76,7 +77,7 @@ var strayEnds = map[string]func(r strayRig){
 		cancel()
 		r.s.Settle()
 		r.line.Thaw()
-		mustMatch(r.t, locktest.Wait(r.t, done, "the wait ends"), context.Canceled)
+		mustMatch(r.t, locktest.WaitBy(r.t, backoff.First, done, "the wait ends"), context.Canceled)
 	},
 	"refused": func(r strayRig) { r.whileHeld(r.mutex().TryLock) },
 	"refused to a reader": func(r strayRig) {
