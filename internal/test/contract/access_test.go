@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -88,6 +89,7 @@ func testAccessIsChanged(t *testing.T, s *redistest.Server, rules []any, says st
 	setBilling(s, rules...)
 	s.Do("CLIENT", "KILL", "USER", "billing")
 	s.Line.Thaw()
+	time.Sleep(backoff.First) // a request that meets the closed connection is repeated
 	s.Settle()
 	locktest.Contains(t, log.String(), "trying again", says, "accepted before")
 	err := returnsAfter(deadlineIn(t, 0), t, unlockTimeout, holder.UnlockContext)

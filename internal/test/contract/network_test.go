@@ -58,6 +58,8 @@ func TestLimitedTriesThatFailLeaveNothing(t *testing.T) {
 		m := warlock.NewMutex(s.Client(failFast), locktest.Key, locktest.Long, warlock.WithRetry(2, 0))
 		s.Line.Break(func(int) redistest.Fault { return redistest.Cut })
 		mustMatch(t, returnsAfter(t.Context(), t, 0, m.LockContext), warlock.ErrUnavailable)
+		s.Line.Break(nil)
+		redistest.By(t, maxPoll, keyIsGone(s), "the IDs are released")
 		locktest.OnlyFence(t, s)
 	})
 }

@@ -254,7 +254,7 @@ func TestHookBreaksARenewal(t *testing.T) {
 			f.Lock()
 			events.Take()
 			breakOnce(at, end)
-			time.Sleep(ttl/3 + ttl/6)
+			time.Sleep(ttl/3 + ttl/6 + ttl/100) // a renewal of a Keyed may wait for others
 			s.Settle()
 			events.Want(t, "renewal failed, renewed")
 			time.Sleep(ttl)
