@@ -73,10 +73,6 @@ func Counted(s *redistest.Server, opts ...warlock.Option) (*warlock.Mutex, *cloc
 	return warlock.NewMutex(client, Key, Long, append(opts, warlock.WithClock(clock))...), clock, count
 }
 
-// Timeless gives a lock a clock that stands still. However slow the machine is,
-// a reader then joins other readers without a request.
-func Timeless() warlock.Option { return warlock.WithClock(clockwork.NewFakeClock()) }
-
 // CountTrips counts the round trips of a client from now on.
 func CountTrips(client *redis.Client) *atomic.Int64 {
 	trips := new(atomic.Int64)

@@ -128,7 +128,7 @@ func LockOnce(t *testing.T, m *warlock.Mutex) {
 // Wait receives from c. In a bubble no time may pass, as with redistest.Eventually.
 func Wait[T any](t testing.TB, c <-chan T, what string) T {
 	t.Helper()
-	if redistest.Virtual() && redistest.Strict {
+	if redistest.Virtual() {
 		return WaitBy(t, 0, c, what)
 	}
 	return WaitBy(t, redistest.Patience, c, what)

@@ -84,7 +84,7 @@ var clockLibrary = sync.OnceValues(func() (*os.File, error) {
 	}
 	defer os.RemoveAll(dir)
 	library := filepath.Join(dir, "clock.so")
-	gcc := exec.Command("gcc", "-shared", "-fPIC", "-O1", "-o", library, "-x", "c", "-")
+	gcc := exec.Command("gcc", "-shared", "-fPIC", "-O1", "-o", library, "-x", "c", "-", "-ldl")
 	gcc.Stdin = strings.NewReader(clockSource)
 	if out, err := gcc.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("gcc: %w\n%s", err, out)

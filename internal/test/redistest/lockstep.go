@@ -2,6 +2,7 @@ package redistest
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -100,7 +101,7 @@ func (l *link) Carry(p []byte) {
 	}
 	s.process.StopClock(time.Now().Add(s.offset))
 	l.send(request)
-	l.receiveLocked()
+	l.receiveLocked(len(commands))
 
 	others := slices.DeleteFunc(slices.Clone(s.links), func(other *link) bool {
 		return other == l || !other.listens && !mayDisconnect
@@ -109,7 +110,7 @@ func (l *link) Carry(p []byte) {
 		other.send(nil)
 	}
 	for _, other := range others {
-		other.receiveLocked()
+		other.receiveLocked(0)
 	}
 }
 
@@ -130,15 +131,19 @@ func (l *link) send(request []byte) {
 	_, _ = l.socket.Write(append(request, stepMarker.request()...)) // the next read fails too
 }
 
-// receiveLocked passes on all that the server sends before the marker.
-func (l *link) receiveLocked() {
+// receiveLocked passes on all that the server sends before the marker, which
+// follows that many commands.
+func (l *link) receiveLocked(commands int) {
 	var replies []byte
-	for {
+	for ; ; commands-- {
 		more, err := appendValue(replies, l.in)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			panic("redistest: the server does not reply; a command that blocks cannot run in a bubble")
 		}
-		if err != nil || stepMarker.isReply(more[len(replies):]) {
+		// Valkey 9 asks for the password before it looks a command up.
+		last := more[len(replies):]
+		refused := commands <= 0 && bytes.HasPrefix(last, []byte("-NOAUTH"))
+		if err != nil || refused || stepMarker.isReply(last) {
 			l.client.Deliver(replies)
 			if err != nil {
 				l.closeLocked()

@@ -62,12 +62,6 @@ type Server struct {
 	gone  chan struct{} // closed when proc has ended
 }
 
-// EachInTurn is InBubble.
-func EachInTurn(t *testing.T, test func(t *testing.T, s *Server)) {
-	t.Helper()
-	InBubble(t, test)
-}
-
 // StartNamed is Start for the root module, whose tests need no server: it skips a
 // test unless WARLOCK_REDIS_SERVER names one. A benchmark always has a server.
 func StartNamed(tb TB, args ...string) *Server {

@@ -2,7 +2,6 @@ package redistest
 
 import (
 	"fmt"
-	"os"
 	"testing/synctest"
 	"time"
 )
@@ -10,15 +9,12 @@ import (
 // Patience is the one limit on real time. A test that waits this long has hung.
 const Patience = 60 * time.Second
 
-// Strict is temporary.
-var Strict = os.Getenv("WARLOCK_STRICT") != ""
-
 // Eventually fails the test unless cond comes to hold. In real time it polls for
 // up to Patience. In a bubble no time may pass: cond must hold when all other
 // goroutines are blocked. By and After let time pass.
 func Eventually(tb TB, cond func() bool, format string, args ...any) {
 	tb.Helper()
-	if Virtual() && Strict {
+	if Virtual() {
 		By(tb, 0, cond, format, args...)
 		return
 	}

@@ -6,9 +6,13 @@
 // administrator sets the time.
 
 #define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
@@ -62,4 +66,21 @@ time_t time(time_t *t)
 	if (t)
 		*t = ts.tv_sec;
 	return ts.tv_sec;
+}
+
+// Valkey 9 extrapolates the wall clock for up to a millisecond if it finds a
+// constant time stamp counter in /proc/cpuinfo. Without the file it asks each time.
+FILE *fopen64(const char *restrict name, const char *restrict mode)
+{
+	if (strcmp(name, "/proc/cpuinfo") == 0) {
+		errno = ENOENT;
+		return NULL;
+	}
+	FILE *(*next)(const char *, const char *) = dlsym(RTLD_NEXT, "fopen64");
+	return next(name, mode);
+}
+
+FILE *fopen(const char *restrict name, const char *restrict mode)
+{
+	return fopen64(name, mode);
 }
