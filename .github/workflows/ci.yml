@@ -3,11 +3,14 @@ on: [push, pull_request]
 jobs:
   test:
     runs-on: ubuntu-latest
-    container: golang:1.26 # Debian, as .ci/run and .ci/servers expect
+    container: golang:1.26 # Debian, as .ci/run expects
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # systemtest/install needs the history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # its owner is another user
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run
