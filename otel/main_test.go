@@ -19,6 +19,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 	warlockotel "github.com/warlock-go/warlock/otel"
 )
@@ -143,10 +144,10 @@ func (v *view) balanced() {
 	}
 }
 
-// eventually waits until a series has a value of at least n.
+// eventually fails the test unless a series is n when all other goroutines are blocked.
 func (v *view) eventually(series string, n int64) {
 	v.t.Helper()
-	reached := func() bool { return v.figures()[series] >= n }
+	reached := func() bool { return v.figures()[series] == n }
 	redistest.Eventually(v.t, reached, "%s is %d", series, n)
 }
 
@@ -201,11 +202,5 @@ func locking(ctx context.Context, l locker) <-chan error {
 // received returns the error of locking.
 func received(t *testing.T, done <-chan error) error {
 	t.Helper()
-	select {
-	case err := <-done:
-		return err
-	case <-within(t).Done():
-		t.Fatal("no answer in time")
-		return nil
-	}
+	return locktest.WaitBy(t, 0, done, "LockContext returns")
 }

@@ -152,23 +152,25 @@ func TestLockAll(t *testing.T) {
 
 // A call that learns nothing about the lock has the outcome error.
 func TestWaitThatFails(t *testing.T) {
-	s, v := redistest.StartMini(t), newView(t)
-	client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
-	m := warlock.NewMutex(client, key, long, warlock.WithObserver(v), warlock.WithRetry(1, 0))
-	s.Mini.Close()
-	if _, err := m.TryLockContext(within(t)); !errors.Is(err, warlock.ErrUnavailable) {
-		t.Fatal(err)
-	}
-	if err := m.LockContext(within(t)); !errors.Is(err, warlock.ErrUnavailable) {
-		t.Fatal(err)
-	}
-	if err := client.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.LockContext(within(t)); err == nil || errors.Is(err, warlock.ErrUnavailable) {
-		t.Fatal(err)
-	}
-	v.want(map[string]int64{"wait.duration{mode=write outcome=error}": 3})
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		v := newView(t)
+		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
+		m := warlock.NewMutex(client, key, long, warlock.WithObserver(v), warlock.WithRetry(1, 0))
+		s.Kill()
+		if _, err := m.TryLockContext(within(t)); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Fatal(err)
+		}
+		if err := m.LockContext(within(t)); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Fatal(err)
+		}
+		if err := client.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if err := m.LockContext(within(t)); err == nil || errors.Is(err, warlock.ErrUnavailable) {
+			t.Fatal(err)
+		}
+		v.want(map[string]int64{"wait.duration{mode=write outcome=error}": 3})
+	})
 }
 
 // A loss is how a test loses a lease, and the error.type that it has.
@@ -182,7 +184,6 @@ const lossTTL = 2 * time.Second
 
 // A lease that was lost counts once, by its cause, and its hold until the unlock.
 func TestLost(t *testing.T) {
-	t.Parallel() // it mostly waits
 	for name, how := range map[string]loss{
 		"deleted":         {"taken", func(s *redistest.Server) { s.Do("DEL", key) }, nil},
 		"without renewal": {"expired", nil, []warlock.Option{warlock.WithoutRenewal()}},
@@ -191,16 +192,15 @@ func TestLost(t *testing.T) {
 	} {
 		for _, mode := range []string{"read", "write"} {
 			t.Run(name+" "+mode, func(t *testing.T) {
-				t.Parallel()
-				how.happens(t, mode)
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { how.happens(t, s, mode) })
 			})
 		}
 	}
 }
 
 // happens locks, loses the lease, and unlocks.
-func (how loss) happens(t *testing.T, mode string) {
-	s, v := redistest.Start(t), newView(t)
+func (how loss) happens(t *testing.T, s *redistest.Server, mode string) {
+	v := newView(t)
 	client := s.Client(func(o *redis.Options) {
 		o.MaxRetries, o.DialerRetries, o.ReadTimeout = -1, 1, lossTTL/4
 	})
@@ -208,9 +208,11 @@ func (how loss) happens(t *testing.T, mode string) {
 	l := sideOf(rw, mode)
 	lock(t, l)
 	if how.does != nil {
+		time.Sleep(lossTTL / 3)
 		v.eventually("renewal.slack{mode="+mode+"}", 1)
 		how.does(s)
 	}
+	time.Sleep(lossTTL/2 + lossTTL) // the longest hold, and the lease that it leaves
 	lost := "lost{error.type=" + how.cause + " mode=" + mode + "}"
 	v.eventually(lost, 1)
 	if n := v.figures()["held{mode="+mode+"}"]; n != 1 {
@@ -297,11 +299,12 @@ func TestRetained(t *testing.T) {
 				rw := warlock.NewRWMutex(s.Client(), key, long,
 					warlock.WithRetention(time.Hour), warlock.WithObserver(v))
 				l := sideOf(rw, mode)
-				redistest.Eventually(t, func() bool {
+				for range 3 { // the first use opens the subscription, the second retains the lock
 					lock(t, l)
 					unlock(t, l)
-					return v.figures()[used] > 0
-				}, "it is retained")
+					s.Settle()
+				}
+				v.eventually(used, 1)
 				lock(t, l)
 				if n := v.figures()["retained{mode="+mode+"}"]; n != 0 {
 					t.Errorf("%d are retained while it is held", n)
@@ -323,59 +326,66 @@ func TestRetained(t *testing.T) {
 
 // Histograms have boundaries from 100 us to a minute, and are in seconds.
 func TestHistograms(t *testing.T) {
-	s, v := redistest.Start(t), newView(t)
-	m := warlock.NewMutex(s.Client(), key, lossTTL, warlock.WithObserver(v))
-	lock(t, m)
-	v.eventually("renewal.slack{mode=write}", 1)
-	unlock(t, m)
-	found := 0
-	for _, metric := range v.metrics() {
-		data, ok := metric.Data.(metricdata.Histogram[float64])
-		if !ok {
-			continue
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		v := newView(t)
+		m := warlock.NewMutex(s.Client(), key, lossTTL, warlock.WithObserver(v))
+		lock(t, m)
+		time.Sleep(lossTTL / 2)
+		unlock(t, m)
+		sums := map[string][2]float64{ // the least and the most
+			"wait.duration": {0, 0}, "hold.duration": {1, 1}, "renewal.slack": {1.3, 1.5},
 		}
-		found++
-		p := data.DataPoints[0]
-		if p.Bounds[0] != 0.0001 || p.Bounds[len(p.Bounds)-1] != 60 || metric.Unit != "s" {
-			t.Errorf("%s is in %s, with boundaries %v", metric.Name, metric.Unit, p.Bounds)
+		found := 0
+		for _, metric := range v.metrics() {
+			data, ok := metric.Data.(metricdata.Histogram[float64])
+			if !ok {
+				continue
+			}
+			found++
+			p := data.DataPoints[0]
+			if p.Bounds[0] != 0.0001 || p.Bounds[len(p.Bounds)-1] != 60 || metric.Unit != "s" {
+				t.Errorf("%s is in %s, with boundaries %v", metric.Name, metric.Unit, p.Bounds)
+			}
+			if want := sums[short(metric.Name)]; p.Count != 1 || p.Sum < want[0] || p.Sum > want[1] {
+				t.Errorf("%s has the sum %v of %d", metric.Name, p.Sum, p.Count)
+			}
 		}
-		if p.Sum <= 0 || p.Sum > redistest.Patience.Seconds()*float64(p.Count) {
-			t.Errorf("%s has the sum %v of %d", metric.Name, p.Sum, p.Count)
+		if found != 3 {
+			t.Errorf("%d histograms have values", found)
 		}
-	}
-	if found != 3 {
-		t.Errorf("%d histograms have values", found)
-	}
+	})
 }
 
 // A call that waits, and ends by a panic of a hook of the client, waits no more.
 func TestWaitThatPanics(t *testing.T) {
-	s, v := redistest.StartMini(t), newView(t)
-	lock(t, warlock.NewMutex(s.Client(), key, long))
-	client, broken := s.Client(), new(atomic.Bool)
-	client.AddHook(redistest.Before(func(redis.Cmder) {
-		if broken.Load() {
-			panic("the hook is broken")
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		v := newView(t)
+		lock(t, warlock.NewMutex(s.Client(), key, long))
+		client, broken := s.Client(), new(atomic.Bool)
+		client.AddHook(redistest.Before(func(redis.Cmder) {
+			if broken.Load() {
+				panic("the hook is broken")
+			}
+		}))
+		m := warlock.NewMutex(client, key, long,
+			warlock.WithObserver(v), warlock.WithRetry(1<<30, time.Millisecond))
+		done := make(chan any)
+		go func() {
+			defer func() { done <- recover() }()
+			_ = m.LockContext(t.Context())
+		}()
+		v.eventually("waiting{mode=write}", 1)
+		broken.Store(true)
+		select {
+		case <-within(t).Done():
+			t.Fatal("it waits on")
+		case value := <-done:
+			if value == nil {
+				t.Error("no panic")
+			}
 		}
-	}))
-	m := warlock.NewMutex(client, key, long,
-		warlock.WithObserver(v), warlock.WithRetry(1<<30, time.Millisecond))
-	done := make(chan any)
-	go func() {
-		defer func() { done <- recover() }()
-		_ = m.LockContext(t.Context())
-	}()
-	v.eventually("waiting{mode=write}", 1)
-	broken.Store(true)
-	select {
-	case <-within(t).Done():
-		t.Fatal("it waits on")
-	case value := <-done:
-		if value == nil {
-			t.Error("no panic")
-		}
-	}
-	v.want(map[string]int64{"wait.duration{mode=write outcome=error}": 1})
+		v.want(map[string]int64{"wait.duration{mode=write outcome=error}": 1})
+	})
 }
 
 // Counters are 0 from the first event on, so that Prometheus sees the first increase.

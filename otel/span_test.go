@@ -52,7 +52,7 @@ func (v *view) only(want map[string]string) tracetest.SpanStub {
 	return spans[0]
 }
 
-// A call that waits has a span under the caller's, as long as the wait.
+// A call that waits has a span under the caller's, from the start of the wait to its end.
 func TestSpanOfAWait(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
@@ -64,9 +64,7 @@ func TestSpanOfAWait(t *testing.T) {
 		began := time.Now()
 		done := locking(ctx, m)
 		v.eventually("waiting{mode=write name=invoices}", 1)
-		waits := time.Now()
-		<-time.After(time.Millisecond) // the wait lasts
-		unlocks := time.Now()
+		time.Sleep(time.Second)
 		unlock(t, holder)
 		if err := received(t, done); err != nil {
 			t.Fatal(err)
@@ -82,26 +80,28 @@ func TestSpanOfAWait(t *testing.T) {
 		if span.Status.Code != codes.Unset {
 			t.Errorf("the span has the status %v", span.Status)
 		}
-		const doubt = 5 * time.Millisecond // of two readings of the clock
-		if span.StartTime.Before(began.Add(-doubt)) || span.EndTime.Before(waits) ||
-			span.EndTime.Sub(span.StartTime) < unlocks.Sub(waits) {
-			t.Errorf("it is from %v to %v, the wait from %v", span.StartTime, span.EndTime, began)
+		ended := began.Add(time.Second)
+		if !span.StartTime.Equal(began) || !span.EndTime.Equal(ended) {
+			t.Errorf("the span is from %v to %v, want %v to %v",
+				span.StartTime, span.EndTime, began, ended)
 		}
 	})
 }
 
 // A call that gets the lock at once, or finds it taken, has no span.
 func TestNoSpanWithoutAWait(t *testing.T) {
-	s, v := redistest.StartMini(t), newView(t)
-	m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
-	lock(t, m)
-	if m.TryLock() {
-		t.Fatal("it is taken")
-	}
-	unlock(t, m)
-	if spans := v.waitSpans(); len(spans) != 0 {
-		t.Errorf("there are %d spans", len(spans))
-	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		v := newView(t)
+		m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
+		lock(t, m)
+		if m.TryLock() {
+			t.Fatal("it is taken")
+		}
+		unlock(t, m)
+		if spans := v.waitSpans(); len(spans) != 0 {
+			t.Errorf("there are %d spans", len(spans))
+		}
+	})
 }
 
 // A wait in vain has the status error. Only with WithKeys it names the key.
@@ -110,29 +110,31 @@ func TestSpanOfAWaitInVain(t *testing.T) {
 		"without keys": nil, "with keys": {warlockotel.WithKeys()},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, v := redistest.StartMini(t), newView(t, opts...)
-			lock(t, warlock.NewMutex(s.Client(), key, long, warlock.WithOwner("api-7")))
-			m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
-			ctx, cancel := context.WithCancel(t.Context())
-			done := locking(ctx, m)
-			v.eventually("waiting{mode=write}", 1)
-			cancel()
-			err := received(t, done)
-			want := map[string]string{
-				"mode": "write", "outcome": "not_acquired", "error.type": "canceled",
-				"owner": "api-7",
-			}
-			text := "canceled"
-			if opts != nil {
-				want["key"], text = key, err.Error()
-			}
-			span := v.only(want)
-			if span.Status.Code != codes.Error || span.Status.Description != text {
-				t.Errorf("the status is %v", span.Status)
-			}
-			if all := fmt.Sprint(span); strings.Contains(all, key) != (opts != nil) {
-				t.Errorf("the span is %s", all)
-			}
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				v := newView(t, opts...)
+				lock(t, warlock.NewMutex(s.Client(), key, long, warlock.WithOwner("api-7")))
+				m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
+				ctx, cancel := context.WithCancel(t.Context())
+				done := locking(ctx, m)
+				v.eventually("waiting{mode=write}", 1)
+				cancel()
+				err := received(t, done)
+				want := map[string]string{
+					"mode": "write", "outcome": "not_acquired", "error.type": "canceled",
+					"owner": "api-7",
+				}
+				text := "canceled"
+				if opts != nil {
+					want["key"], text = key, err.Error()
+				}
+				span := v.only(want)
+				if span.Status.Code != codes.Error || span.Status.Description != text {
+					t.Errorf("the status is %v", span.Status)
+				}
+				if all := fmt.Sprint(span); strings.Contains(all, key) != (opts != nil) {
+					t.Errorf("the span is %s", all)
+				}
+			})
 		})
 	}
 }
@@ -165,18 +167,20 @@ func TestErrorTypesOfSpans(t *testing.T) {
 
 // The error.type of a span tells of trouble.
 func TestErrorTypesOfTrouble(t *testing.T) {
-	s, v := redistest.StartMini(t), newView(t)
-	client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
-	s.Mini.Close()
-	down := warlock.NewMutex(client, key, long,
-		warlock.WithRetry(2, time.Millisecond), warlock.WithObserver(v))
-	if err := down.LockContext(within(t)); !errors.Is(err, warlock.ErrUnavailable) {
-		t.Fatal(err)
-	}
-	v.only(map[string]string{"mode": "write", "outcome": "error", "error.type": "unavailable"})
-	v.Observe(t.Context(), warlock.Event{
-		Kind: warlock.EventNotAcquired, Mode: warlock.ModeWrite, Waited: true,
-		Err: warlock.ErrBadKey,
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		v := newView(t)
+		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
+		s.Kill()
+		down := warlock.NewMutex(client, key, long,
+			warlock.WithRetry(2, time.Millisecond), warlock.WithObserver(v))
+		if err := down.LockContext(within(t)); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Fatal(err)
+		}
+		v.only(map[string]string{"mode": "write", "outcome": "error", "error.type": "unavailable"})
+		v.Observe(t.Context(), warlock.Event{
+			Kind: warlock.EventNotAcquired, Mode: warlock.ModeWrite, Waited: true,
+			Err: warlock.ErrBadKey,
+		})
+		v.only(map[string]string{"mode": "write", "outcome": "error", "error.type": "_OTHER"})
 	})
-	v.only(map[string]string{"mode": "write", "outcome": "error", "error.type": "_OTHER"})
 }

@@ -8,8 +8,11 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/alicebob/miniredis/v2/server"
+	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -54,20 +57,6 @@ func TestNoUpdateIsLost(t *testing.T) {
 		`highest fencing token +\d{16}`)
 }
 
-func TestNoUpdateIsLostOnARealServer(t *testing.T) {
-	s := redistest.StartNamed(t)
-	table, err := counted(t, "-procs", "3", "-n", "50", "-redis", s.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	expect(t, table, `counted +150`, `lost updates +0`)
-	for _, key := range s.Keys() {
-		if s.TTL(key) <= 0 {
-			t.Errorf("%s is left for ever", key)
-		}
-	}
-}
-
 // TestURL counts in another database than 0, as a user with a password. The
 // default user may only look.
 func TestURL(t *testing.T) {
@@ -83,14 +72,31 @@ func TestURL(t *testing.T) {
 	if keys := s.Keys(); len(keys) > 0 {
 		t.Errorf("database 0 has the keys %q", keys)
 	}
+	admin := s.Client(func(o *redis.Options) { o.Username, o.Password, o.DB = "counter", "s3cret", 3 })
+	for _, key := range admin.Keys(t.Context(), "*").Val() {
+		if admin.PTTL(t.Context(), key).Val() == -1 {
+			t.Errorf("%s never expires", key)
+		}
+	}
 }
 
-func TestUpdatesAreLostWithoutTheLock(t *testing.T) {
-	table, err := counted(t, "-procs", "4", "-n", "250", "-unlocked")
+// Whether workers without the lock collide is left to chance. So here the server loses the
+// updates: it acknowledges each write but the first, and drops it.
+func TestLostUpdatesAreReported(t *testing.T) {
+	s := redistest.StartMini(t)
+	var writes atomic.Int64
+	s.Mini.Server().SetPreHook(func(peer *server.Peer, command string, _ ...string) bool {
+		drop := command == "SET" && writes.Add(1) > 1
+		if drop {
+			peer.WriteOK()
+		}
+		return drop
+	})
+	table, err := counted(t, "-procs", "2", "-n", "5", "-unlocked", "-redis", s.Addr)
 	if !errors.Is(err, errLost) {
 		t.Fatalf("%v, want lost updates:\n%s", err, table)
 	}
-	expect(t, table, `expected +1000`, `lost updates +[1-9]\d*`)
+	expect(t, table, `expected +10`, `counted +1`, `lost updates +9`, `updates/s +\d+`)
 }
 
 func TestWrongArguments(t *testing.T) {
