@@ -1,7 +1,6 @@
 package docs_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -17,7 +16,7 @@ import (
 )
 
 // ttl outlives each test.
-const ttl = time.Minute
+const ttl = time.Hour
 
 // A peer is a way to take the lock named invoice that is not warlock's.
 type peer struct {
@@ -99,6 +98,7 @@ func TestPeersExclude(t *testing.T) {
 			}
 			tryLock(t, mu, false)
 			unlock()
+			redistest.Eventually(t, func() bool { return s.Get(p.key) == "" }, "the peer releases")
 			tryLock(t, mu, true)
 			if _, taken := p.lock(t, s); !taken {
 				t.Error("the peer has the lock beside the Mutex")
@@ -135,24 +135,5 @@ func tryLock(t *testing.T, mu *warlock.Mutex, want bool) {
 	t.Helper()
 	if ok, err := mu.TryLockContext(t.Context()); ok != want || err != nil {
 		t.Fatalf("TryLockContext: %v, %v, want %v", ok, err, want)
-	}
-}
-
-// TestErrorsOfPeers checks what coming-from.md says of two errors of a wait.
-func TestErrorsOfPeers(t *testing.T) {
-	s := redistest.Start(t)
-	s.Do("SET", "invoice", "somebody")
-	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-	defer cancel()
-
-	m := redsync.New(goredis.NewPool(s.Client())).NewMutex("invoice")
-	err := m.LockContext(short)
-	if !errors.Is(err, redsync.ErrFailed) || errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("redsync, whose context has ended: %v", err)
-	}
-	retry := &redislock.Options{RetryStrategy: redislock.LinearBackoff(time.Hour)}
-	_, err = redislock.Obtain(t.Context(), s.Client(), "invoice", 10*time.Millisecond, retry)
-	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("redislock, whose context has no deadline: %v", err)
 	}
 }

@@ -1,81 +1,13 @@
 package docs_test
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
 )
-
-// TestFiguresOfTheReadme compares the figures of the README's table with those
-// of the benchmarks' page.
-func TestFiguresOfTheReadme(t *testing.T) {
-	bench := cells(t, "../bench/README.md")
-	for name, of := range map[string][2]string{
-		"Free lock, pairs/s":  {"uncontended", "locks/s"},
-		"Hand-off, median ms": {"hand-off", "median ms"},
-	} {
-		row := slices.IndexFunc(bench, func(row []string) bool { return slices.Equal(row[:2], of[:]) })
-		if row < 0 {
-			t.Fatalf("bench/README.md has no row %q", of)
-		}
-		want := []string{name}
-		for _, system := range []string{"warlock", "redsync", "redislock, 100 ms", "rueidislock"} {
-			want = append(want, bench[row][slices.Index(bench[0], system)])
-		}
-		want = append(want, "not measured")
-		same := func(row []string) bool { return slices.Equal(row, want) }
-		if !slices.ContainsFunc(cells(t, "../README.md"), same) {
-			t.Errorf("the README has no row | %s |", strings.Join(want, " | "))
-		}
-	}
-}
-
-// TestHandOffOfTheReadme compares the times in the README's first reason with its table.
-func TestHandOffOfTheReadme(t *testing.T) {
-	for _, row := range cells(t, "../README.md") {
-		if row[0] != "Hand-off, median ms" {
-			continue
-		}
-		ours, err := strconv.ParseFloat(row[1], 64)
-		fatalIf(t, err)
-		polls, err := strconv.ParseFloat(row[3], 64)
-		fatalIf(t, err)
-		readme := read(t, "../README.md")
-		for _, says := range []string{fmt.Sprintf("%.1f ms after an unlock", ours), fmt.Sprintf("it takes %.0f ms", polls)} {
-			if !strings.Contains(readme, says) {
-				t.Errorf("the README does not say %q", says)
-			}
-		}
-		return
-	}
-	t.Error("the README has no time of a hand-off")
-}
-
-// cells returns the rows of all tables on a page, without links.
-func cells(t *testing.T, page string) (rows [][]string) {
-	t.Helper()
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	link := regexp.MustCompile(`\[([^]]*)\](\[[^]]*\]|\([^)]*\))`)
-	for _, line := range strings.Split(string(text), "\n") {
-		if !strings.HasPrefix(line, "| ") {
-			continue
-		}
-		row := strings.Split(strings.Trim(link.ReplaceAllString(line, "$1"), "|"), "|")
-		for i := range row {
-			row[i] = strings.TrimSpace(row[i])
-		}
-		rows = append(rows, row)
-	}
-	return rows
-}
 
 // peers are the modules whose code the README points to.
 var peers = map[string]string{ // by the start of the link

@@ -1,9 +1,7 @@
 package docs_test
 
 import (
-	"bufio"
 	"encoding/json"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -75,27 +74,16 @@ func (i image) runCronJob(t *testing.T) {
 
 // runDeployment starts two pods, and stops the one that works.
 func (i image) runDeployment(t *testing.T) {
-	leads := make(chan *exec.Cmd, 2)
-	for range 2 {
-		pod := i.container(t, "Deployment")
-		out, err := pod.StdoutPipe()
-		fatalIf(t, err)
-		fatalIf(t, pod.Start())
-		go func() {
-			if line, err := bufio.NewReader(out).ReadString('\n'); line == "leading\n" {
-				leads <- pod
-			} else if err != io.EOF {
-				t.Errorf("a pod prints %q: %v", line, err)
-			}
-		}()
-	}
+	first := child.Start(t, i.container(t, "Deployment"))
+	first.Await("leading")
+	second := child.Start(t, i.container(t, "Deployment"))
 	awaitQueue(t, i.server, "leader:reports")
-	for range 2 {
-		pod := receive(t, leads, "a pod works")
-		if len(leads) > 0 {
-			t.Error("both pods work")
-		}
-		fatalIf(t, pod.Process.Signal(syscall.SIGTERM))
-		_ = pod.Wait() // its status is that of a program that was stopped
+	if second.Stdout() != "" {
+		t.Error("both pods work")
 	}
+	first.Signal(syscall.SIGTERM)
+	first.Wait()
+	second.Await("leading")
+	second.Signal(syscall.SIGTERM)
+	second.Wait()
 }

@@ -40,12 +40,13 @@ func receive[T any](t *testing.T, c <-chan T, what string) (value T) {
 
 // A machine whose tick comes when the job is done does not run it again.
 func TestGocronRunsAJobOnOneMachine(t *testing.T) {
-	s := redistest.Start(t)
-	for machine, want := range []string{"ran", "refused"} {
-		if got := tickGocron(t, s.Client()); got != want {
-			t.Errorf("machine %d %s, want %s", machine+1, got, want)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		for machine, want := range []string{"ran", "refused"} {
+			if got := tickGocron(t, s.Client()); got != want {
+				t.Errorf("machine %d %s, want %s", machine+1, got, want)
+			}
 		}
-	}
+	})
 }
 
 // tickGocron has a machine tick once. It returns what the machine did then.
@@ -70,20 +71,23 @@ func tickGocron(t *testing.T, client redis.UniversalClient) string {
 
 // The process that leads runs all jobs. When it has stopped, another one does.
 func TestGocronHasALeader(t *testing.T) {
-	s := redistest.Start(t)
-	runs, stop := startGocronLeader(t, s.Client())
-	redistest.Eventually(t, func() bool { return runs.Load() > 0 }, "the first process leads")
-	others, _ := startGocronLeader(t, s.Client())
-	more := runs.Load() + 5
-	redistest.Eventually(t, func() bool { return runs.Load() >= more }, "the first process goes on")
-	if n := others.Load(); n > 0 {
-		t.Errorf("the second process ran %d jobs, and the first one leads", n)
-	}
-	stop()
-	redistest.Eventually(t, func() bool { return others.Load() > 0 }, "the second process leads")
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		runs, stop := startGocronLeader(t, s.Client())
+		time.Sleep(1500 * time.Millisecond)
+		others, _ := startGocronLeader(t, s.Client())
+		time.Sleep(3200 * time.Millisecond)
+		if first, second := runs.Load(), others.Load(); first != 4 || second != 0 {
+			t.Errorf("the processes ran %d and %d jobs, want 4 and 0", first, second)
+		}
+		stop()
+		time.Sleep(2 * time.Second)
+		if first, second := runs.Load(), others.Load(); first != 4 || second != 2 {
+			t.Errorf("after the first stopped, they ran %d and %d jobs, want 4 and 2", first, second)
+		}
+	})
 }
 
-// startGocronLeader starts a process that counts the runs of a job, until stop is called.
+// startGocronLeader starts a process that counts the runs of a job, one a second, until stop is called.
 func startGocronLeader(
 	t *testing.T, client redis.UniversalClient,
 ) (runs *atomic.Int64, stop func()) {
@@ -93,7 +97,7 @@ func startGocronLeader(
 	fatalIf(t, err)
 	runs = new(atomic.Int64)
 	count := gocron.NewTask(func() { runs.Add(1) })
-	_, err = scheduler.NewJob(gocron.DurationJob(time.Millisecond), count)
+	_, err = scheduler.NewJob(gocron.DurationJob(time.Second), count)
 	fatalIf(t, err)
 	scheduler.Start()
 	stop = sync.OnceFunc(func() {
@@ -108,26 +112,28 @@ func startGocronLeader(
 
 // A process that has lost its lease can lead again.
 func TestGocronLeadsAgain(t *testing.T) {
-	s := redistest.Start(t)
-	leader := warlock.NewMutex(s.Client(), "leader:jobs", 100*time.Millisecond)
-	elector := &jobElector{mu: leader}
-	for range 2 {
-		fatalIf(t, elector.IsLeader(t.Context()))
-		s.Do("DEL", "leader:jobs")
-		receive(t, leader.Lease().Context().Done(), "the lease is lost")
-	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		leader := warlock.NewMutex(s.Client(), "leader:jobs", 100*time.Millisecond)
+		elector := &jobElector{mu: leader}
+		for range 2 {
+			fatalIf(t, elector.IsLeader(t.Context()))
+			s.Do("DEL", "leader:jobs")
+			receive(t, leader.Lease().Context().Done(), "the lease is lost")
+		}
+	})
 }
 
 func TestCronRunsAJobOnOneMachine(t *testing.T) {
-	s := redistest.Start(t)
-	var runs atomic.Int64
-	report := func(context.Context) error { runs.Add(1); return nil }
-	for machine := 1; machine <= 2; machine++ {
-		tickCron(t, s.Client(), report)
-		if n := runs.Load(); n != 1 {
-			t.Errorf("after the tick of machine %d, the job has run %d times, want 1", machine, n)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var runs atomic.Int64
+		report := func(context.Context) error { runs.Add(1); return nil }
+		for machine := 1; machine <= 2; machine++ {
+			tickCron(t, s.Client(), report)
+			if n := runs.Load(); n != 1 {
+				t.Errorf("after the tick of machine %d, the job has run %d times, want 1", machine, n)
+			}
 		}
-	}
+	})
 }
 
 // tickCron has a machine tick once, and returns after that.

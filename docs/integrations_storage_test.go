@@ -121,39 +121,42 @@ func (d slowDatabase) SetVersion(version int, dirty bool) error {
 
 // Two processes migrate a database. One does, and the other one finds it done.
 func TestMigrateRunsOnce(t *testing.T) {
-	s := redistest.Start(t)
-	opened, err := new(stub.Stub).Open("stub://")
-	fatalIf(t, err)
-	shared := opened.(*stub.Stub)
-	driver := slowDatabase{shared, func() { awaitQueue(t, s, "migrate:billing") }}
-	migrated := make(chan error)
-	for range 2 {
-		client := s.Client()
-		files, err := iofs.New(fstest.MapFS{"1_invoice.up.sql": {Data: []byte("CREATE")}}, ".")
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		opened, err := new(stub.Stub).Open("stub://")
 		fatalIf(t, err)
-		mu := warlock.NewMutex(client, "migrate:billing", 10*time.Second)
-		m, err := migrate.NewWithInstance("files", files, "billing", lockedDriver{driver, mu})
-		fatalIf(t, err)
-		go func() { migrated <- m.Up() }()
-	}
-	found := map[error]int{}
-	for range 2 {
-		found[receive(t, migrated, "a process has migrated")]++
-	}
-	once := found[nil] == 1 && found[migrate.ErrNoChange] == 1
-	if !once || !shared.EqualSequence([]string{"CREATE"}) {
-		t.Errorf("the processes return %v, and run %q", found, shared.MigrationSequence)
-	}
+		shared := opened.(*stub.Stub)
+		driver := slowDatabase{shared, func() { awaitQueue(t, s, "migrate:billing") }}
+		migrated := make(chan error)
+		for range 2 {
+			client := s.Client()
+			files, err := iofs.New(fstest.MapFS{"1_invoice.up.sql": {Data: []byte("CREATE")}}, ".")
+			fatalIf(t, err)
+			mu := warlock.NewMutex(client, "migrate:billing", 10*time.Second)
+			m, err := migrate.NewWithInstance("files", files, "billing", lockedDriver{driver, mu})
+			fatalIf(t, err)
+			go func() { migrated <- m.Up() }()
+		}
+		found := map[error]int{}
+		for range 2 {
+			found[receive(t, migrated, "a process has migrated")]++
+		}
+		once := found[nil] == 1 && found[migrate.ErrNoChange] == 1
+		if !once || !shared.EqualSequence([]string{"CREATE"}) {
+			t.Errorf("the processes return %v, and run %q", found, shared.MigrationSequence)
+		}
+	})
 }
 
 // A process that waits gives up before migrate does, which would leave the lock taken.
 func TestMigrateGivesUp(t *testing.T) {
-	s := redistest.Start(t)
-	s.Do("SET", "migrate:billing", "somebody")
-	defer func(d time.Duration) { migrate.DefaultLockTimeout = d }(migrate.DefaultLockTimeout)
-	migrate.DefaultLockTimeout = 15 * time.Millisecond
-	driver := lockedDriver{mu: warlock.NewMutex(s.Client(), "migrate:billing", 10*time.Second)}
-	if err := driver.Lock(); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Lock: %v", err)
-	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("SET", "migrate:billing", "somebody")
+		driver := lockedDriver{mu: warlock.NewMutex(s.Client(), "migrate:billing", 10*time.Second)}
+		began := time.Now()
+		err := driver.Lock()
+		took := time.Since(began)
+		if !errors.Is(err, context.DeadlineExceeded) || took != migrate.DefaultLockTimeout*2/3 {
+			t.Errorf("Lock: %v after %v", err, took)
+		}
+	})
 }

@@ -27,7 +27,7 @@ func startTusd(t *testing.T, client redis.UniversalClient, folder string) string
 	locks := warlock.NewKeyed(client, "upload:", 6*time.Second)
 	composer.UseLocker(uploadLocker{locks})
 	h, err := handler.NewHandler(handler.Config{
-		StoreComposer: composer, BasePath: "/files/",
+		StoreComposer: composer, BasePath: "/files/", AcquireLockTimeout: redistest.Patience,
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	})
 	fatalIf(t, err)
@@ -85,23 +85,24 @@ func TestTusdHandsAnUploadOver(t *testing.T) {
 
 // A holder that does not let go keeps the upload. One that has lost its lease is told.
 func TestTusdLock(t *testing.T) {
-	s := redistest.Start(t)
-	lock := func() handler.Lock {
-		l, err := uploadLocker{warlock.NewKeyed(s.Client(), "upload:", time.Second)}.NewLock("42")
-		fatalIf(t, err)
-		return l
-	}
-	told := make(chan bool, 1)
-	holder := lock()
-	fatalIf(t, holder.Lock(t.Context(), func() { told <- true }))
-	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-	defer cancel()
-	if err := lock().Lock(short, func() {}); !errors.Is(err, handler.ErrLockTimeout) {
-		t.Errorf("the second request gets %v", err)
-	}
-	s.Do("DEL", "upload:42")
-	receive(t, told, "the holder learns that its lease is lost")
-	if err := holder.Unlock(); !errors.Is(err, warlock.ErrLeaseLost) {
-		t.Errorf("Unlock: %v", err)
-	}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		lock := func() handler.Lock {
+			l, err := uploadLocker{warlock.NewKeyed(s.Client(), "upload:", time.Second)}.NewLock("42")
+			fatalIf(t, err)
+			return l
+		}
+		told := make(chan bool, 1)
+		holder := lock()
+		fatalIf(t, holder.Lock(t.Context(), func() { told <- true }))
+		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		if err := lock().Lock(short, func() {}); !errors.Is(err, handler.ErrLockTimeout) {
+			t.Errorf("the second request gets %v", err)
+		}
+		s.Do("DEL", "upload:42")
+		receive(t, told, "the holder learns that its lease is lost")
+		if err := holder.Unlock(); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Unlock: %v", err)
+		}
+	})
 }

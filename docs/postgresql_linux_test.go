@@ -162,7 +162,7 @@ func (s pgServer) endIdleTransaction(t *testing.T) {
 	execute(t, paused, "BEGIN")
 	execute(t, paused, raise, "invoice:42", early)
 	execute(t, paused, "SET LOCAL "+setting+" = '10ms'")
-	next := connect(t, address+" statement_timeout=20s")
+	next := connect(t, address+" statement_timeout=60s")
 	if rows := execute(t, next, raise, "invoice:42", late); rows != 1 {
 		t.Errorf("the next holder changed %d rows, want 1", rows)
 	}

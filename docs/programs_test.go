@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -67,13 +68,19 @@ func TestProgramsOfTheGuide(t *testing.T) { runPrograms(t, "guide.md") }
 // TestPostgreSQL runs that program.
 const billing = "host=localhost dbname=billing"
 
-// runPrograms runs each program on a page as it is shown, on a server of its own.
+// unhurried lengthens the ttls and timeouts of a program, which a slow machine might exceed.
+var unhurried = strings.NewReplacer(
+	"10*time.Second", "10*time.Minute", "50*time.Second", "50*time.Minute",
+	"2*time.Second", "2*time.Minute")
+
+// runPrograms runs each program on a page, on a server of its own.
 func runPrograms(t *testing.T, page string) {
 	for _, p := range programs(t, page) {
 		if strings.Contains(p.source, billing) {
 			continue
 		}
 		t.Run(p.name, func(t *testing.T) {
+			p.source = unhurried.Replace(p.source)
 			p.expectOutput(t, redistest.Start(t).Addr)
 		})
 	}
@@ -102,7 +109,7 @@ func TestDeadlineProgram(t *testing.T) {
 		t.Fatal("no program of the guide tells a taken lock from a Redis in trouble")
 	}
 
-	s.Do("SET", "invoice:42", "somebody", "NX", "PX", redistest.Patience.Milliseconds())
+	s.Do("SET", "invoice:42", "somebody", "NX", "PX", time.Hour.Milliseconds())
 	expectStart(t, run(t, binary), "another process had the lock: ")
 	s.Kill()
 	expectStart(t, run(t, binary), "Redis is in trouble: ")

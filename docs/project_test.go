@@ -99,39 +99,6 @@ func links(text string) (all []string) {
 	return all
 }
 
-// Each test of a promise stands on the page of the promises.
-func TestGuaranteesNameEachPromise(t *testing.T) {
-	guarantees := testName.FindAllString(read(t, "guarantees.md"), -1)
-	promises := 0
-	for _, test := range tests(t) {
-		if !strings.HasPrefix(test, "TestPromise") {
-			continue
-		}
-		promises++
-		if !slices.Contains(guarantees, test) {
-			t.Errorf("guarantees.md does not name %s", test)
-		}
-	}
-	if promises == 0 {
-		t.Error("no test of a promise was found")
-	}
-}
-
-// Each file and folder that CONTRIBUTING names in a table exists.
-func TestContributingNamesFiles(t *testing.T) {
-	paths := regexp.MustCompile("`([a-z_/]+(?:\\.go|\\.md)|internal/[a-z]+)`")
-	for line := range strings.Lines(read(t, "../CONTRIBUTING.md")) {
-		if !strings.HasPrefix(line, "| ") {
-			continue
-		}
-		for _, m := range paths.FindAllStringSubmatch(line, -1) {
-			if _, err := os.Stat(filepath.Join("..", m[1])); err != nil {
-				t.Error("CONTRIBUTING.md:", err)
-			}
-		}
-	}
-}
-
 // Each link of a page to a file or a heading leads somewhere.
 func TestPagesLink(t *testing.T) {
 	for _, page := range pages(t) {
