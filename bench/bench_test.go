@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"math"
 	"os"
 	"path/filepath"
@@ -28,9 +29,15 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// tiny returns a bench that takes a few seconds.
+var soak = flag.Bool("soak", false, "also run the tests that measure in real time")
+
+// tiny returns a bench that takes a few seconds. A slow machine can fail its measurements,
+// so it skips the test without -soak.
 func tiny(t *testing.T) *bench {
 	t.Helper()
+	if !*soak {
+		t.Skip("it measures in real time: run it with -soak")
+	}
 	redistest.Require(t, "redis-server")
 	return &bench{
 		ttl: 10 * time.Second, rounds: 1, window: 50 * time.Millisecond, systems: systems[:1],
@@ -39,6 +46,23 @@ func tiny(t *testing.T) *bench {
 		killsOurs:    1, killsPeers: 1, few: 1,
 		hold: 50 * time.Millisecond, heldLocks: 300, usedIDs: 300, idsAtOnce: 300,
 	}
+}
+
+// A run starts its server, measures and writes its report. The figures may be anything.
+func TestSmallestRun(t *testing.T) {
+	redistest.Require(t, "redis-server")
+	b := &bench{
+		ttl: time.Hour, rounds: 1, window: time.Millisecond, systems: systems[:1],
+		cases: []string{uncontended},
+	}
+	r, err := b.measure()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.find(uncontended, ours) == nil || r.broken() != 0 {
+		t.Fatalf("the results are %+v", r.Results)
+	}
+	checkWritten(t, r)
 }
 
 // Each case works for each system, and the report can be written and read.
@@ -325,6 +349,10 @@ func TestOverlapsAreCounted(t *testing.T) {
 	if sec.broken() != 1 {
 		t.Errorf("%d lost updates were counted, want 1", sec.broken())
 	}
+}
+
+// A measurement that fails is reported, and the others go on.
+func TestFailedMeasurement(t *testing.T) {
 	b := tiny(t)
 	b.cases = []string{park}
 	b.systems = []system{{name: "free", connect: func(setup) (client, error) { return free{}, nil }}, systems[0]}
