@@ -58,7 +58,9 @@ func TestReadersOfAProcessShareALease(t *testing.T) {
 				t.Errorf("%s took %d scripts, want %d", what, got, want)
 			}
 		}
-		after := func(d time.Duration) func() { return func() { time.Sleep(d); rw.RLock(); rw.RUnlock() } }
+		after := func(d time.Duration) func() {
+			return func() { time.Sleep(d); locktest.RLock(t, rw); rw.RUnlock() }
+		}
 		expect("the first RLock", 1, rw.RLock)
 		l := rw.RLease()
 		expect("another reader", 0, after(0), after(lock.HandOffTime-1))
