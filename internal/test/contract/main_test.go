@@ -6,8 +6,6 @@ import (
 
 	"github.com/jonboulle/clockwork"
 
-	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/keyed"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -38,9 +36,4 @@ func (tl timeline) jump(d time.Duration) {
 	tl.s.Mini.FastForward(d)
 	tl.s.Mini.SetTime(tl.Now().Add(d))
 	tl.Advance(d)
-}
-
-// atTurnFor returns how many goroutines of this process wait for their turn at id.
-func atTurnFor(k *warlock.Keyed, id string) int {
-	return locktest.Inner[keyed.Table](k, "table").Waiting(id)
 }

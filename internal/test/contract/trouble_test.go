@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -69,7 +70,7 @@ var transientFaults = map[string]transientFault{
 	"CLUSTERDOWN": errorReply("CLUSTERDOWN The cluster is down"),
 	"BUSY":        errorReply("BUSY Redis is busy running a script"),
 	"maxclients":  errorReply("ERR max number of clients reached"),
-	"NOREPLICAS":  setting("NOREPLICAS", "min-replicas-to-write"),
+	"NOREPLICAS":  {says: "NOREPLICAS", real: true, begin: demandAReplica},
 	"READONLY":    {says: "READONLY", real: true, begin: becomeReplica},
 	"MISCONF":     {says: "MISCONF", real: true, begin: failToSave},
 	"connection refused": {begin: func(r *faultRig) func() {
@@ -88,6 +89,14 @@ var transientFaults = map[string]transientFault{
 		option: oneConnection(20 * time.Millisecond),
 		begin:  func(r *faultRig) func() { return takeConnection(r.t, r.client) },
 	},
+}
+
+// demandAReplica makes the server reject writes for lack of a replica.
+func demandAReplica(r *faultRig) (end func()) {
+	if strings.HasPrefix(r.s.Info("redis_version"), "6.") {
+		r.t.Skip("the scripts of Redis 6 ignore min-replicas-to-write")
+	}
+	return setting("", "min-replicas-to-write").begin(r)
 }
 
 // becomeReplica makes the server the replica of a master that never responds.
