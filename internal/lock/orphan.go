@@ -81,6 +81,9 @@ func (l *Lock) askPastOrphans(
 		}
 		failed := o.Cause != nil && !errors.Is(o.Cause, ErrNotDurable) // its release has
 		if failed || !o.Await(ctx, deadline) {
+			if o.Cause == nil && answer.HolderNotDurable { // the WAIT has used up the time
+				return answer, orphanError{ErrNotDurable}, nil
+			}
 			return answer, orphanError{cmp.Or(o.Cause, errNotReleased)}, nil
 		}
 		l.locked(func() {

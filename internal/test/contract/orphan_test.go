@@ -261,3 +261,19 @@ func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
 		group.Wait()
 	})
 }
+
+// A try is refused because of a wait that was given up, and the WAIT behind its request outlasts
+// the time for which it would wait for that release. Redis has answered the release, so the error
+// must name the missing replica.
+func TestTryBehindAWaitThatWasGivenUpWithoutReplicas(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		s.Line.SetReplicas(1)
+		client := onReleases(s, func() error { time.Sleep(500 * time.Millisecond); return nil })
+		l, holder := newLock(client, warlock.WithReplicas(1)), locktest.NewMutex(s, locktest.Long)
+		holder.Lock()
+		mustMatch(t, callWithin(time.Second, l.lock), context.DeadlineExceeded)
+		holder.Unlock() // hands the lock to the ID that is being released
+		s.Line.SetReplicas(0)
+		wantNotBusy(t, "try", l.tryErr(t.Context()), warlock.ErrNotDurable)
+	})
+}
