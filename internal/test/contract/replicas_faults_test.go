@@ -1,0 +1,193 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// The longest first and second pauses between the requests of a call. A waiter uses up the
+// first while its subscription opens.
+const replicaRetry, confirmRetry = 4 * time.Millisecond, 8 * time.Millisecond
+
+// Fault 76: a denied or unknown WAIT is a permanent error, so Lock panics.
+func TestWaitIsRefused(t *testing.T) {
+	for says, c := range map[string]struct {
+		rule string
+		args []string
+	}{
+		"NOPERM":          {"-wait", nil},
+		"unknown command": {"+@all", []string{"--rename-command", "WAIT", ""}},
+	} {
+		t.Run(says, func(t *testing.T) {
+			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+				s.Do("ACL", "SETUSER", locktest.User, "on", ">"+locktest.Password,
+					"~*", "&*", "+@all", c.rule)
+				f := locktest.Faces["Mutex"](s.Client(asBilling), locktest.Long, oneReplica)
+				lock := func(context.Context) error { return errors.New(locktest.PanicOf(f.Lock)) }
+				for _, call := range []func(context.Context) error{f.LockContext, tryLockError(t, f), lock} {
+					done := locktest.Result(func() error { return call(t.Context()) })
+					err := locktest.Wait(t, done, "the call fails")
+					if errors.Is(err, warlock.ErrUnavailable) {
+						t.Errorf("got %v, want a permanent error", err)
+					}
+					locktest.Contains(t, fmt.Sprint(err), "warlock: ", `"invoice:42"`, says, "WithReplicas")
+					locktest.OnlyFence(t, s)
+				}
+			}, c.args...)
+		})
+	}
+}
+
+// A master that is demoted during a WAIT replies UNBLOCKED. The call retries.
+func TestMasterIsDemotedWhileItWaits(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Line.SetReplicas(1)
+		client := s.Client(locktest.NoRetries)
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long))
+		var waits atomic.Int64
+		onWait(client, func(wait redis.Cmder) {
+			if waits.Add(1) == 1 {
+				wait.SetErr(serverError("UNBLOCKED force unblock from blocking operation, " +
+					"instance state changed (master -> replica?)"))
+			}
+		})
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica)
+		locktest.Begin(t, m.LockContext).SucceedsAfter(0, replicaRetry)
+		if n := waits.Load(); n != 2 {
+			t.Errorf("%d WAITs, want 2", n)
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
+// A connection that breaks between a grant and the reply to its WAIT says nothing about
+// replicas. The call asks again.
+func TestConnectionBreaksBeforeTheAnswerToWait(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Line.SetReplicas(0)
+		client := s.Client(locktest.NoRetries)
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long))
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica)
+		call := locktest.Begin(t, m.LockContext)
+		s.Line.Down()
+		s.Line.Up()
+		time.Sleep(replicaWait / 2)
+		call.Blocked()
+		s.Line.SetReplicas(1)
+		call.Succeeds()
+		locktest.Unlock(t, m)
+	})
+}
+
+// A context that ends during a WAIT ends the call, which allows its withdrawal 100 ms. The
+// lock is free when the WAIT ends.
+func TestContextEndsWhileReplicasAreWaitedFor(t *testing.T) {
+	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Face) {
+		s.Line.SetReplicas(0)
+		ctx, cancel := context.WithCancel(t.Context())
+		done := locktest.Result(func() error { return f.LockContext(ctx) })
+		redistest.Eventually(t, func() bool { return s.Get(locktest.Key) != "" }, "it is granted")
+		cancel()
+		err := locktest.WaitExactly(t, 100*time.Millisecond, done, "LockContext returns")
+		if !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrNotDurable) {
+			t.Errorf("LockContext: %v", err)
+		}
+		time.Sleep(replicaWait - 100*time.Millisecond)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// handOffWithFault starts wait behind a holder and hands it the lock. The request by which
+// the waiter confirms its grant calls fault and then fails without being sent.
+func handOffWithFault(t *testing.T, s *redistest.Server, client *redis.Client, wait, fault func()) {
+	t.Helper()
+	s.Line.SetReplicas(1)
+	var armed atomic.Bool
+	client.AddHook(redistest.Hook{
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			if !redistest.IsScript(cmds[0]) || !armed.Swap(false) {
+				return next(ctx, cmds)
+			}
+			fault()
+			for _, cmd := range cmds {
+				cmd.SetErr(io.EOF)
+			}
+			return io.EOF
+		},
+	})
+	holder := locktest.NewMutex(s, locktest.Long)
+	holder.Lock()
+	go wait()
+	time.Sleep(time.Second) // the waiter has stopped polling
+	armed.Store(true)
+	holder.Unlock()
+	redistest.Eventually(t, func() bool { return !armed.Load() }, "the waiter confirms its grant")
+}
+
+// A waiter that cannot confirm its grant tries again.
+func TestGrantCannotBeConfirmed(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, n, done := s.Client(locktest.NoRetries), new(locktest.Notebook), make(chan error, 1)
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica, warlock.WithObserver(n))
+		handOffWithFault(t, s, client, func() { done <- m.LockContext(t.Context()) }, func() {})
+		if err := locktest.WaitBy(t, confirmRetry, done, "LockContext returns"); err != nil {
+			t.Fatal(err)
+		}
+		m.Unlock()
+		n.Want(t, "waiting, acquired by queued, released")
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A hook that ends the goroutine of the confirmation leaves the lock free.
+func TestGoroutineEndsWhileAGrantIsConfirmed(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, ended := s.Client(locktest.NoRetries), make(chan struct{})
+		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica)
+		handOffWithFault(t, s, client, func() {
+			defer close(ended)
+			_ = m.Do(context.Background(), func(context.Context) error { return nil })
+		}, runtime.Goexit)
+		locktest.WaitBy(t, confirmRetry, ended, "the call ends")
+		locktest.OnlyFence(t, s)
+		if ok, err := m.TryLockContext(t.Context()); !ok {
+			t.Fatalf("TryLockContext: %v", err)
+		}
+		m.Unlock()
+	})
+}
+
+// A closed client is an error at once.
+func TestReplicasAndAClosedClient(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		for name, newFace := range locktest.Faces {
+			client := s.Client()
+			f := newFace(client, locktest.Long, oneReplica)
+			if err := client.Close(); err != nil {
+				t.Fatal(err)
+			}
+			for _, call := range []func(context.Context) error{f.LockContext, tryLockError(t, f)} {
+				done := locktest.Result(func() error { return call(t.Context()) })
+				err := locktest.Wait(t, done, "the call fails")
+				if !errors.Is(err, redis.ErrClosed) || errors.Is(err, warlock.ErrNotDurable) {
+					t.Errorf("%s: %v, want ErrClosed", name, err)
+				}
+			}
+			if locktest.PanicOf(f.Lock) == "" {
+				t.Errorf("%s: Lock did not panic", name)
+			}
+		}
+	})
+}
