@@ -12,7 +12,6 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,9 +74,6 @@ func LibraryGoroutine() string {
 // Long is a ttl that no test outlives. A waiter that is woken within it was told: it would
 // not ask by itself in time.
 const Long = 10 * time.Minute
-
-// Short is a ttl that a test can wait out. A lease of it lasts on a busy machine too.
-const Short = 2 * time.Second
 
 // NewMutex returns a Mutex on key with a client of its own, as another process
 // would have.
@@ -158,29 +154,6 @@ func WaitExactly[T any](t testing.TB, d time.Duration, c <-chan T, what string) 
 		t.Fatalf("after %v, want after %v: %s", took, d, what)
 	}
 	return v
-}
-
-// Stopwatch starts to count time, and returns how much it has counted. It is
-// for bounds from above: of time in which a busy machine did not get round to
-// this process it counts little, and on one that is idle all of it.
-func Stopwatch(t testing.TB) (counted func() time.Duration) {
-	const most = 2 * time.Millisecond // of what a millisecond took
-	var sum atomic.Int64
-	stop := make(chan struct{})
-	t.Cleanup(func() { close(stop) })
-	go func() {
-		for last := time.Now(); ; {
-			select {
-			case <-stop:
-				return
-			case <-time.After(time.Millisecond):
-				now := time.Now()
-				sum.Add(int64(min(now.Sub(last), most)))
-				last = now
-			}
-		}
-	}()
-	return func() time.Duration { return time.Duration(sum.Load()) }
 }
 
 // Result runs f in a goroutine and returns a channel of its error.
