@@ -1,0 +1,64 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A lock that is released together with others goes to its waiter at once.
+func TestJointReleaseHandsOff(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		k := warlock.NewKeyed(s.Client(), "k:", time.Minute)
+		waiter, acquired := warlock.NewMutex(s.Client(), "k:a", time.Minute), make(chan time.Time, 1)
+		err := k.DoAll(t.Context(), []string{"a", "b"}, func(context.Context) error {
+			go func() {
+				waiter.Lock()
+				defer waiter.Unlock()
+				acquired <- time.Now()
+			}()
+			time.Sleep(time.Second)
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		released := time.Now()
+		if took := (<-acquired).Sub(released); took != 0 {
+			t.Errorf("the waiter got the lock %v after the release, want at once", took)
+		}
+		s.Settle()
+	})
+}
+
+// A renewal that is sent together with others leaves the key of another holder alone. Renewals
+// are spread over a part of the ttl, so it takes many locks and a short ttl to batch them.
+func TestJointRenewalChecksTheHolder(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		k := warlock.NewKeyed(s.Client(), "k:", 300*time.Millisecond)
+		var ids []string
+		for i := range 64 {
+			ids = append(ids, strconv.Itoa(i))
+		}
+		err := k.DoAll(t.Context(), ids, func(context.Context) error {
+			for _, id := range ids {
+				s.Do("SET", "k:"+id, "another", "PX", 200)
+			}
+			time.Sleep(150 * time.Millisecond) // the renewals are due after a third of the ttl
+			for _, id := range ids {
+				if left := s.TTL("k:" + id); left != 50*time.Millisecond {
+					t.Errorf("the other holder's key k:%s expires in %v, want 50ms", id, left)
+				}
+			}
+			return nil
+		})
+		if !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("DoAll: %v, want ErrLeaseLost", err)
+		}
+	})
+}
