@@ -152,12 +152,13 @@ func TestWaitCancelledAtItsGrant(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				pause := new(pauseAtWait)
-				f := locktest.Faces[c.face](s.Client(), locktest.Long, warlock.WithObserver(pause))
+				pause, line := new(pauseAtWait), new(redistest.Line)
+				f := locktest.Faces[c.face](line.Client(s), locktest.Long, warlock.WithObserver(pause))
 				holder, next := f, f
 				if !c.local {
 					holder = locktest.Faces["Mutex"](s.Client(), locktest.Long)
 					next = locktest.Faces["Mutex"](s.Client(), locktest.Long)
+					cancelBeforeMessage(t, line, holder, f, next)
 				}
 				// A select decides which of the two the call notices. Within a process,
 				// only later rounds hand the lock over without Redis.
@@ -171,6 +172,19 @@ func TestWaitCancelledAtItsGrant(t *testing.T) {
 			})
 		})
 	}
+}
+
+// cancelBeforeMessage cancels a call of f whose grant has not reached it over line.
+func cancelBeforeMessage(t *testing.T, line *redistest.Line, holder, f, next locktest.Face) {
+	locktest.LockFace(t, holder)
+	first, behind := locktest.Begin(t, f.LockContext), locktest.Begin(t, next.LockContext)
+	line.DropMessages(true)
+	defer line.DropMessages(false)
+	holder.Unlock()
+	behind.Blocked()
+	first.Cancel()
+	behind.Succeeds()
+	locktest.UnlockFace(t, next)
 }
 
 // pauseAtWait is an Observer that runs a function in the next call that has to wait.
