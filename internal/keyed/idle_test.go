@@ -10,6 +10,7 @@ import (
 
 // A Table retains about maxIdle ids, however many are used again and again.
 func TestIdleLeasesOfATableAreLimited(t *testing.T) {
+	redistest.Long(t)
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), time.Minute, time.Hour)
 		ids := make([]string, maxIdle+1000)
@@ -17,7 +18,7 @@ func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 			ids[i] = fmt.Sprint(i)
 		}
 		many := maxIdle * 9 / 10 // goroutines that find one too many at once each give one back
-		for range 3 { // the second use opens the mailbox
+		for range 3 {            // the second use opens the mailbox
 			unlock, err := table.LockAll(t.Context(), ids...)
 			if err != nil {
 				t.Fatal(err)

@@ -33,6 +33,7 @@ func newTable(client redis.UniversalClient, ttl, retention time.Duration) *Table
 // An id that is not in use any more takes no memory, however many were in use
 // at a time, and also while another one stays in use.
 func TestMemoryAfterAPeak(t *testing.T) {
+	redistest.Long(t)
 	const peak = 100_000
 	for _, stay := range []int{0, 1, 100} {
 		t.Run(fmt.Sprint(stay, " stay"), func(t *testing.T) {
@@ -82,6 +83,7 @@ func TestMemoryAfterAPeak(t *testing.T) {
 // An id for which goroutines have waited takes no memory when it is not in use any more,
 // however long its ttl is.
 func TestMemoryAfterWaits(t *testing.T) {
+	redistest.Long(t)
 	const n, enough = 1000, 400 // bytes for each: a lock takes many times that
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), 24*time.Hour, 0)

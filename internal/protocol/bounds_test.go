@@ -95,6 +95,7 @@ func within(t *testing.T, what string, all []work, limit work) {
 // Promise: bounded work. Each call of a script does the same work among 100 000 waiters or
 // readers, dead or alive, as among 1 000.
 func TestPromiseBoundedWork(t *testing.T) {
+	redistest.Long(t)
 	for _, k := range crowds {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()

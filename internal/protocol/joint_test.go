@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/redis/go-redis/v9"
 
@@ -51,7 +52,8 @@ var lockRequests = []string{
 // alone, whatever the state of its lock. Its neighbours in the batch are served.
 func TestJointRequestsAreAsRequestsAlone(t *testing.T) {
 	t.Parallel()
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+	// The Lua of miniredis detaches closures from their variables when pcall catches an error.
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		alone, joint, b := newPlayer(t, redistest.StartInBubble(t)), newPlayer(t, s), newBatcher(t, s)
 		joint.locks["batch"] = b.lock(key)
 		for _, state := range lockStates {
@@ -173,6 +175,7 @@ func (b *batcher) together(fs ...func(context.Context)) int64 {
 			defer gathering.Leave()
 			f(ctx)
 		})
+		synctest.Wait() // so that the batch has this order
 	}
 	all.Wait()
 	return b.sent.Load() - before

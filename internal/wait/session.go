@@ -40,7 +40,7 @@ type session struct {
 type subscription struct {
 	*redis.PubSub
 	ctx   context.Context
-	abort context.CancelFunc // ends ctx, so that listen returns
+	abort context.CancelFunc // ends ctx; listen returns once it is connected and acknowledged
 }
 
 var errMisplaced = errors.New("the subscription is not with the server that the locks are on")

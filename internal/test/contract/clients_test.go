@@ -29,6 +29,7 @@ type wrapped struct{ redis.UniversalClient }
 // A hook that adds a prefix, or a wrapper, changes no answer in the matrix of plain use. The
 // hook takes each call through each state, and the wrapper two of them.
 func TestPlainUseOfOtherClients(t *testing.T) {
+	redistest.Long(t)
 	if os.Getenv("WARLOCK_REDIS_SERVER") != "" {
 		t.Skip("what clients do with keys is the same on each server")
 	}

@@ -89,7 +89,11 @@ func TestManyRenewalsThatAreLost(t *testing.T) {
 func TestManyWaits(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		const n, pool = 300, 5
+		const pool = 5
+		n := 10_000
+		if testing.Short() {
+			n = 300
+		}
 		client := s.Client(func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = pool, pool })
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup

@@ -102,14 +102,6 @@ func (l *Line) Down() {
 // Up accepts connections again.
 func (l *Line) Up() { l.change(func(s *lineState) { s.down = false }) }
 
-// Blackhole lets the open connections die silently: they deliver nothing any more,
-// and neither end is notified. New connections work.
-func (l *Line) Blackhole() {
-	for _, c := range l.connections() {
-		c.setFault(Lost)
-	}
-}
-
 // BreakSubscriptions closes the connections on which clients have subscribed.
 func (l *Line) BreakSubscriptions() {
 	for _, c := range l.connections() {

@@ -2,12 +2,22 @@ package redistest
 
 import (
 	"fmt"
+	"testing"
 	"testing/synctest"
 	"time"
 )
 
 // Patience is the one limit on real time. A test that waits this long has hung.
 const Patience = 60 * time.Second
+
+// Long skips the test with -short, so that the gate runs it once and not for each
+// server.
+func Long(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("it takes long")
+	}
+}
 
 // Eventually fails the test unless cond comes to hold. In real time it polls for
 // up to Patience. In a bubble no time may pass: cond must hold when all other
