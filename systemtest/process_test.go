@@ -14,7 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	childproc "github.com/warlock-go/warlock/internal/test/child"
+	"github.com/warlock-go/warlock/internal/test/child"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -52,7 +52,7 @@ func holdUntilInput(t *testing.T, newFace locktest.NewFace) {
 }
 
 // printed returns the rest of the next line of p that begins with prefix.
-func printed(p *childproc.Process, prefix string) string {
+func printed(p *child.Process, prefix string) string {
 	for {
 		if rest, ok := strings.CutPrefix(p.Line(), prefix); ok {
 			return rest
@@ -62,16 +62,16 @@ func printed(p *childproc.Process, prefix string) string {
 
 // eachHolder runs test with a child that has locked, for each kind of lock. takeOver
 // waits for the lock, and checks that its token is above the child's.
-func eachHolder(t *testing.T, test func(t *testing.T, p *childproc.Process, takeOver func() *warlock.Mutex)) {
+func eachHolder(t *testing.T, test func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex)) {
 	for name, newFace := range holderKinds {
 		t.Run(name, func(t *testing.T) {
-			if childproc.Role() != "" {
+			if child.Role() != "" {
 				holdUntilInput(t, newFace)
 				return
 			}
 			t.Parallel()
 			s := redistest.Start(t)
-			p := childproc.Rerun(t, childAddr+"="+s.Addr)
+			p := child.Rerun(t, childAddr+"="+s.Addr)
 			token, err := strconv.ParseInt(printed(p, "token "), 10, 64)
 			if err != nil {
 				t.Fatal(err)
@@ -88,7 +88,7 @@ func eachHolder(t *testing.T, test func(t *testing.T, p *childproc.Process, take
 }
 
 func TestHolderIsKilled(t *testing.T) {
-	eachHolder(t, func(t *testing.T, p *childproc.Process, takeOver func() *warlock.Mutex) {
+	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
 		p.Kill()
 		locktest.Unlock(t, takeOver())
 	})
@@ -97,7 +97,7 @@ func TestHolderIsKilled(t *testing.T) {
 // A process that was stopped past its TTL finds its lease lost when it resumes, and
 // leaves the next holder alone.
 func TestPromiseTheHolderKnowsAfterItWasStopped(t *testing.T) {
-	eachHolder(t, func(t *testing.T, p *childproc.Process, takeOver func() *warlock.Mutex) {
+	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
 		redistest.Stop(t, p.Cmd.Process)
 		m := takeOver()
 		redistest.GoOn(t, p.Cmd.Process)
@@ -110,15 +110,15 @@ func TestPromiseTheHolderKnowsAfterItWasStopped(t *testing.T) {
 // Readers and writers of several processes exclude each other. The first lease IDs of
 // the processes differ.
 func TestPromiseExclusionOfReadersAndWritersInProcesses(t *testing.T) {
-	if childproc.Role() != "" {
+	if child.Role() != "" {
 		visitFromChild(t, childClient())
 		return
 	}
 	s := redistest.Start(t)
-	var children []*childproc.Process
+	var children []*child.Process
 	ids := make(map[string]bool)
 	for range 3 {
-		p := childproc.Rerun(t, childAddr+"="+s.Addr)
+		p := child.Rerun(t, childAddr+"="+s.Addr)
 		children, ids[printed(p, "id ")] = append(children, p), true
 	}
 	if len(ids) != len(children) {
