@@ -106,12 +106,6 @@ func TestCancelledCallsAreNotLogged(t *testing.T) {
 	})
 }
 
-// queued waits until somebody waits for the lock of key in Redis.
-func queued(t *testing.T, s *redistest.Server) {
-	t.Helper()
-	redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue).(int64) > 0 }, "it waits")
-}
-
 // A context may end at the instant at which the next try is due. The error still says what
 // the last try found.
 func TestEndOfTheContextBetweenTries(t *testing.T) {

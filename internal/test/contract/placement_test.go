@@ -90,26 +90,6 @@ func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string))
 	locktest.OnlyFence(t, s)
 }
 
-// wakeUp lets time go by until a wait is over: it may sleep behind what was
-// flushed.
-func wakeUp(t *testing.T, clock *clockwork.FakeClock, done <-chan error) {
-	t.Helper()
-	redistest.Eventually(t, func() bool { clock.Advance(time.Second); return len(done) > 0 }, "the wait is over")
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
-}
-
-// letIn waits until a reader is let in that waited behind a writer elsewhere, while others of its process
-// read.
-func letIn(t *testing.T, tl timeline, done <-chan error) {
-	t.Helper()
-	redistest.Eventually(t, func() bool { tl.pass(10 * time.Millisecond); return len(done) > 0 }, "the reader is let in")
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
-}
-
 // Promise: order. A writer that waits behind readers of its own process stops
 // later readers in others.
 func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {

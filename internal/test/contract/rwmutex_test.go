@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -29,16 +27,6 @@ func loadedRW(t *testing.T, client *redis.Client, opts ...warlock.Option) *warlo
 	}
 	locktest.RUnlock(t, rw)
 	return rw
-}
-
-// countedRW is loadedRW with a fake clock and a count of later scripts.
-func countedRW(
-	t *testing.T, client *redis.Client, opts ...warlock.Option,
-) (*warlock.RWMutex, *clockwork.FakeClock, *atomic.Int64) {
-	t.Helper()
-	clock := clockwork.NewFakeClock()
-	rw := loadedRW(t, client, append(opts, warlock.WithClock(clock))...)
-	return rw, clock, redistest.CountScripts(client)
 }
 
 // The readers of a process share one lease. Without a subscription, a reader that comes
