@@ -201,8 +201,8 @@ func TestTryBesideAReaderOnAFrozenServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 4 * time.Second
 		rw := locktest.NewRW(s, ttl)
-		rw.RLock()
-		rw.RUnlock()
+		locktest.RLock(t, rw)
+		locktest.RUnlock(t, rw)
 		s.Pause()
 		first := goCall(t.Context(), rw.RLockContext)
 		s.Settle()

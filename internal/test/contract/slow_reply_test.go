@@ -8,6 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -71,8 +72,7 @@ func TestRecallOvertakesTheGrant(t *testing.T) {
 			}()
 			time.Sleep(time.Millisecond)
 		}
-		m.Lock()
-		m.Unlock()
+		locktest.LockOnce(t, m)
 		unlocked := time.Now()
 		if took := (<-acquired).Sub(unlocked); took != 0 {
 			t.Errorf("the waiter got the lock %v after the unlock, want at once", took)
