@@ -87,7 +87,8 @@ func TestGocronHasALeader(t *testing.T) {
 	})
 }
 
-// startGocronLeader starts a process that counts the runs of a job, one a second, until stop is called.
+// startGocronLeader starts a process that counts the runs of a job, one a second, until
+// stop is called.
 func startGocronLeader(
 	t *testing.T, client redis.UniversalClient,
 ) (runs *atomic.Int64, stop func()) {

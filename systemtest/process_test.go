@@ -62,7 +62,9 @@ func printed(p *child.Process, prefix string) string {
 
 // eachHolder runs test with a child that has locked, for each kind of lock. takeOver
 // waits for the lock, and checks that its token is above the child's.
-func eachHolder(t *testing.T, test func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex)) {
+func eachHolder(
+	t *testing.T, test func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex),
+) {
 	for name, newFace := range holderKinds {
 		t.Run(name, func(t *testing.T) {
 			if child.Role() != "" {

@@ -49,7 +49,8 @@ func testStarved(t *testing.T, s *redistest.Server, client redis.UniversalClient
 	for range starvedPool {
 		go client.BLPop(t.Context(), 0, "work") // until the client is closed
 	}
-	redistest.Eventually(t, func() bool { return s.Info("blocked_clients") == strconv.Itoa(starvedPool) },
+	redistest.Eventually(t,
+		func() bool { return s.Info("blocked_clients") == strconv.Itoa(starvedPool) },
 		"all connections are blocked")
 	first := l.Deadline()
 	clock.Advance(locktest.Long / 3)

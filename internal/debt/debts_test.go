@@ -179,7 +179,8 @@ func TestDebtsOfAClosedClient(t *testing.T) {
 		const n = 1000
 		var tries atomic.Int32
 		var ended sync.WaitGroup
-		closed := protocol.NewReleaseBy(func(context.Context) error { tries.Add(1); return redis.ErrClosed })
+		closed := protocol.NewReleaseBy(
+			func(context.Context) error { tries.Add(1); return redis.ErrClosed })
 		for range n {
 			ended.Add(1)
 			d.Owe(closed, time.Hour, 2*time.Hour, func(err error) {

@@ -194,6 +194,7 @@ func TestAlarmsHammered(t *testing.T) {
 			})
 		}
 		group.Wait()
-		redistest.By(t, 6*time.Millisecond, func() bool { return rang.Load() == due.Load() }, "all alarms ring")
+		redistest.By(t, 6*time.Millisecond, func() bool { return rang.Load() == due.Load() },
+			"all alarms ring")
 	})
 }

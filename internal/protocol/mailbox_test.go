@@ -14,7 +14,9 @@ func TestParseNotice(t *testing.T) {
 			t.Errorf("%q was parsed as %+v", bad, n)
 		}
 	}
-	want := protocol.Notice{ID: "a:1" + protocol.Label("a:b c 1 2"), Round: 2, Token: 3, Key: "the key"}
+	want := protocol.Notice{
+		ID: "a:1" + protocol.Label("a:b c 1 2"), Round: 2, Token: 3, Key: "the key",
+	}
 	if got, ok := protocol.ParseNotice(want.ID + " 2 3 the key"); !ok || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, ok, want)
 	}

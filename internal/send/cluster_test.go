@@ -107,7 +107,8 @@ func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 	p := send.NewPipeline(client)
 	const n = 200
 	acquireAll(t, p, 0, n).Wait()
-	if onA, onB := a.Do("DBSIZE").(int64), b.Do("DBSIZE").(int64); onA == 0 || onB == 0 || onA+onB != 2*n {
+	if onA, onB := a.Do("DBSIZE").(int64), b.Do("DBSIZE").(int64); onA == 0 || onB == 0 ||
+		onA+onB != 2*n {
 		t.Errorf("%d and %d keys on the nodes, want a lock and a fence for each, on both", onA, onB)
 	}
 	if len(p.Lanes()) != 2 {
@@ -133,7 +134,8 @@ func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 	}
 	later := func(l *protocol.Lock) error {
 		answer := make(chan error, 1)
-		l.RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour}, func(_ bool, err error) { answer <- err })
+		l.RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
+			func(_ bool, err error) { answer <- err })
 		return <-answer
 	}
 	each("acquisition", func(l *protocol.Lock) error { grant(t, l); return nil })

@@ -233,7 +233,8 @@ func TestStuckBatchesAreBounded(t *testing.T) {
 		var stuck []*sync.WaitGroup
 		for i := range send.HardLimit - send.SoftLimit { // one after another, so that each goes in a batch of its own
 			stuck = append(stuck, acquireAll(t, p, send.SoftLimit+i, send.SoftLimit+i+1))
-			redistest.After(t, send.Linger, func() bool { return len(g.sizes()) == i+1 }, "it goes, though others are stuck")
+			redistest.After(t, send.Linger, func() bool { return len(g.sizes()) == i+1 },
+				"it goes, though others are stuck")
 		}
 		last := acquireAll(t, p, send.HardLimit, send.HardLimit+1)
 		redistest.Eventually(t, queued(p, 1), "one more waits")

@@ -242,7 +242,9 @@ func TestSubscriptionThatDoesNotConnect(t *testing.T) {
 // to a frozen server. To close the subscription then would stop a bubble's time.
 func TestMailboxClosesWhileItConnects(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		b := newMailbox(s.Client(func(o *redis.Options) { o.ReadTimeout, o.MaxRetries = 2*time.Second, -1 }))
+		b := newMailbox(s.Client(func(o *redis.Options) {
+			o.ReadTimeout, o.MaxRetries = 2*time.Second, -1
+		}))
 		s.Pause()
 		id, _ := b.NewID("")
 		w := listen(b, id, prober(t, b))

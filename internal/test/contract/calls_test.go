@@ -34,7 +34,8 @@ func TestTryDo(t *testing.T) {
 		f.Unused(t)
 		locktest.OnlyFence(t, s)
 		locktest.Lock(t, other)
-		if ran, err := f.TryDo(locktest.Within(t), func(context.Context) error { panic("it runs") }); ran || err != nil {
+		if ran, err := f.TryDo(locktest.Within(t),
+			func(context.Context) error { panic("it runs") }); ran || err != nil {
 			t.Errorf("of a taken lock: %v, %v, want false and no error", ran, err)
 		}
 		locktest.Unlock(t, other)
@@ -55,10 +56,12 @@ func TestLeaseFrom(t *testing.T) {
 	}
 	for name, call := range map[string]func(l *warlock.Lease){
 		"ID": func(l *warlock.Lease) { l.ID() }, "Fence": func(l *warlock.Lease) { l.Fence() },
-		"Context": func(l *warlock.Lease) { l.Context() }, "Deadline": func(l *warlock.Lease) { l.Deadline() },
-		"Extend": func(l *warlock.Lease) { _ = l.Extend(t.Context(), locktest.Long) },
+		"Context":  func(l *warlock.Lease) { l.Context() },
+		"Deadline": func(l *warlock.Lease) { l.Deadline() },
+		"Extend":   func(l *warlock.Lease) { _ = l.Extend(t.Context(), locktest.Long) },
 	} {
-		if text := locktest.PanicOf(func() { call(nil) }); !strings.Contains(text, "warlock: the *Lease is nil") {
+		if text := locktest.PanicOf(func() { call(nil) }); !strings.Contains(text,
+			"warlock: the *Lease is nil") {
 			t.Errorf("%s of a nil Lease panics with %q", name, text)
 		}
 	}

@@ -243,7 +243,8 @@ func TestGrantWhileARequestIsInFlight(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, readTimeout = 9 * time.Second, time.Second
 		line, holder := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
-		client := line.Client(s, locktest.NoRetries, func(o *redis.Options) { o.ReadTimeout = readTimeout })
+		client := line.Client(s, locktest.NoRetries,
+			func(o *redis.Options) { o.ReadTimeout = readTimeout })
 		locktest.Lock(t, holder)
 		ctx, cancel := context.WithCancel(t.Context())
 		m := warlock.NewMutex(client, locktest.Key, ttl)

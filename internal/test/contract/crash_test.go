@@ -65,7 +65,8 @@ func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.Ne
 
 	c.end(line)
 	for _, err := range []error{
-		context.Cause(old.Context()), old.Extend(t.Context(), crashTTL), holder.UnlockContext(t.Context()),
+		context.Cause(old.Context()), old.Extend(t.Context(), crashTTL),
+		holder.UnlockContext(t.Context()),
 	} {
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("the old holder got %v, want ErrLeaseLost", err)

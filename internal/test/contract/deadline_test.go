@@ -31,8 +31,12 @@ type blockingCall struct {
 	holds bool
 }
 
-func mutexOf(c *redis.Client) *warlock.Mutex { return warlock.NewMutex(c, locktest.Key, time.Minute) }
-func rwOf(c *redis.Client) *warlock.RWMutex  { return warlock.NewRWMutex(c, locktest.Key, time.Minute) }
+func mutexOf(c *redis.Client) *warlock.Mutex {
+	return warlock.NewMutex(c, locktest.Key, time.Minute)
+}
+func rwOf(c *redis.Client) *warlock.RWMutex {
+	return warlock.NewRWMutex(c, locktest.Key, time.Minute)
+}
 func keyedOf(c *redis.Client) *warlock.Keyed {
 	return warlock.NewKeyed(c, locktest.Prefix, time.Minute)
 }
@@ -43,7 +47,9 @@ var blockingCalls = map[string]blockingCall{
 	"LockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
 		return mutexOf(c).LockContext
 	}},
-	"TryLockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+	"TryLockContext": {grace: cleanupTimeout, inline: true, prepare: func(
+		c *redis.Client,
+	) contextCall {
 		return errOfTry(mutexOf(c).TryLockContext)
 	}},
 	"RLockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
@@ -55,7 +61,9 @@ var blockingCalls = map[string]blockingCall{
 		time.Sleep(time.Second) // the next reader has to check for waiting writers
 		return rw.RLockContext
 	}},
-	"Keyed.LockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+	"Keyed.LockContext": {grace: cleanupTimeout, inline: true, prepare: func(
+		c *redis.Client,
+	) contextCall {
 		return locktest.WritesOfID(keyedOf(c), locktest.ID).LockContext
 	}},
 	"LockAll": {grace: cleanupTimeout, batched: true, prepare: func(c *redis.Client) contextCall {
@@ -182,7 +190,9 @@ func TestTryOnAFrozenServer(t *testing.T) {
 		f := newFace(s.Client(), ttl)
 		for _, fails := range []func() bool{
 			func() bool { return !f.TryLock() },
-			func() bool { return errors.Is(errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable) },
+			func() bool {
+				return errors.Is(errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+			},
 		} {
 			succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
 			f.Unlock()

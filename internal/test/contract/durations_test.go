@@ -24,7 +24,8 @@ func TestLongestTTL(t *testing.T) {
 		client := s.Client()
 		f := newFace(client, year)
 		l := locktest.LockFace(t, f)
-		if left, key := time.Until(l.Deadline()), s.TTL(locktest.Key); left != year-lease.Margin(year) || key != year {
+		if left, key := time.Until(l.Deadline()), s.TTL(locktest.Key); left != year-lease.Margin(year) ||
+			key != year {
 			t.Errorf("the lease ends in %v, and the key expires in %v", left, key)
 		}
 		for _, ttl := range []time.Duration{year + 1, longest} {

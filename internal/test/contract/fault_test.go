@@ -20,9 +20,10 @@ const (
 	unlockTimeout  = time.Second            // of Unlock, and of UnlockContext after its context
 	inlineTimeout  = 500 * time.Millisecond // until a caller that sends notices a cancellation
 	cleanupTimeout = 100 * time.Millisecond // for which a failed call waits for its withdrawal
-	sweepDelay     = debt.StraysEnd         // until an ID whose request may still run is released again
-	minPoll        = 4 * time.Millisecond   // the first pause of a waiter is at most this
-	maxPoll        = backoff.Last           // and no pause after a failed request is longer
+	// until an ID whose request may still run is released again
+	sweepDelay = debt.StraysEnd
+	minPoll    = 4 * time.Millisecond // the first pause of a waiter is at most this
+	maxPoll    = backoff.Last         // and no pause after a failed request is longer
 )
 
 // failFast makes a client repeat no command and no dial.
@@ -112,7 +113,9 @@ func awaitSleepers(t *testing.T, s *redistest.Server, n int) {
 }
 
 // forFaces runs test in a bubble for each of locktest.Faces, one after another.
-func forFaces(t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewFace)) {
+func forFaces(
+	t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewFace),
+) {
 	for face, newFace := range locktest.Faces {
 		t.Run(strings.TrimPrefix(name+"/"+face, "/"), func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })

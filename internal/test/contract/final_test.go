@@ -17,7 +17,9 @@ import (
 
 // failsPermanently checks that each kind of lock fails at once, with an error that has the key and
 // says. Lock panics with it.
-func failsPermanently(t *testing.T, s *redistest.Server, option func(*redis.Options), says ...string) {
+func failsPermanently(
+	t *testing.T, s *redistest.Server, option func(*redis.Options), says ...string,
+) {
 	t.Helper()
 	says = append(says, "warlock: ", `"invoice:42"`)
 	for _, newFace := range locktest.Faces {
@@ -122,10 +124,12 @@ func TestBadKeysAreOneCondition(t *testing.T) {
 		}
 		k := warlock.NewKeyed(client, "invoice:", locktest.Long)
 		for name, err := range map[string]error{
-			"NewMutex":       panicked(func() { warlock.NewMutex(client, "", locktest.Long) }),
-			"NewRWMutex":     panicked(func() { warlock.NewRWMutex(client, "a{}", locktest.Long) }),
-			"NewKeyed":       panicked(func() { warlock.NewKeyed(client, "", locktest.Long) }),
-			"a quorum's key": panicked(func() { warlock.NewMutex(client, "warlock:quorum:memory", locktest.Long) }),
+			"NewMutex":   panicked(func() { warlock.NewMutex(client, "", locktest.Long) }),
+			"NewRWMutex": panicked(func() { warlock.NewRWMutex(client, "a{}", locktest.Long) }),
+			"NewKeyed":   panicked(func() { warlock.NewKeyed(client, "", locktest.Long) }),
+			"a quorum's key": panicked(func() {
+				warlock.NewMutex(client, "warlock:quorum:memory", locktest.Long)
+			}),
 			"Lock":           panicked(func() { k.Lock("") }),
 			"TryLock":        panicked(func() { k.TryLock("{}") }),
 			"Unlock":         panicked(func() { k.Unlock("") }),
@@ -156,11 +160,13 @@ func TestClientThatGoesElsewhereIsRefused(t *testing.T) {
 	} {
 		says = append(says, "invoice:", "ClusterClient")
 		for name, said := range map[string]string{
-			"NewMutex":   locktest.PanicOf(func() { warlock.NewMutex(client, locktest.Key, locktest.Long) }),
-			"NewRWMutex": locktest.PanicOf(func() { warlock.NewRWMutex(client, locktest.Key, locktest.Long) }),
-			"NewKeyed":   locktest.PanicOf(func() { warlock.NewKeyed(client, "invoice:", locktest.Long) }),
-			"Release":    fmt.Sprint(warlock.Release(t.Context(), client, locktest.Key, "id")),
-			"Extend":     fmt.Sprint(warlock.Extend(t.Context(), client, locktest.Key, "id", locktest.Long)),
+			"NewMutex": locktest.PanicOf(func() { warlock.NewMutex(client, locktest.Key, locktest.Long) }),
+			"NewRWMutex": locktest.PanicOf(func() {
+				warlock.NewRWMutex(client, locktest.Key, locktest.Long)
+			}),
+			"NewKeyed": locktest.PanicOf(func() { warlock.NewKeyed(client, "invoice:", locktest.Long) }),
+			"Release":  fmt.Sprint(warlock.Release(t.Context(), client, locktest.Key, "id")),
+			"Extend":   fmt.Sprint(warlock.Extend(t.Context(), client, locktest.Key, "id", locktest.Long)),
 		} {
 			t.Run(says[0]+" "+name, func(t *testing.T) { locktest.Contains(t, said, says...) })
 		}

@@ -88,10 +88,12 @@ func TestKeyedWithBadIDs(t *testing.T) {
 			_, readTried := k.TryRLockContext(ctx, id)
 			_, all := k.LockAll(ctx, "41", id)
 			for name, err := range map[string]error{
-				"LockContext": k.LockContext(ctx, id), "TryLockContext": tried, "UnlockContext": k.UnlockContext(ctx, id),
-				"RLockContext": k.RLockContext(ctx, id), "TryRLockContext": readTried, "RUnlockContext": k.RUnlockContext(ctx, id),
-				"LockAll": all,
-				"Do":      k.Do(ctx, id, func(context.Context) error { t.Error("fn ran"); return nil }),
+				"LockContext": k.LockContext(ctx, id), "TryLockContext": tried,
+				"UnlockContext": k.UnlockContext(ctx, id),
+				"RLockContext":  k.RLockContext(ctx, id), "TryRLockContext": readTried,
+				"RUnlockContext": k.RUnlockContext(ctx, id),
+				"LockAll":        all,
+				"Do":             k.Do(ctx, id, func(context.Context) error { t.Error("fn ran"); return nil }),
 			} {
 				if err == nil {
 					t.Fatalf("%s of id %q succeeded", name, named)
@@ -102,8 +104,10 @@ func TestKeyedWithBadIDs(t *testing.T) {
 				}
 			}
 			for name, f := range map[string]func(){
-				"Lock": func() { k.Lock(id) }, "TryLock": func() { k.TryLock(id) }, "Unlock": func() { k.Unlock(id) },
-				"RLock": func() { k.RLock(id) }, "TryRLock": func() { k.TryRLock(id) }, "RUnlock": func() { k.RUnlock(id) },
+				"Lock": func() { k.Lock(id) }, "TryLock": func() { k.TryLock(id) },
+				"Unlock": func() { k.Unlock(id) },
+				"RLock":  func() { k.RLock(id) }, "TryRLock": func() { k.TryRLock(id) },
+				"RUnlock": func() { k.RUnlock(id) },
 			} {
 				if text := locktest.PanicOf(f); !strings.Contains(text, says) {
 					t.Errorf("%s of id %q panics with %q", name, named, text)

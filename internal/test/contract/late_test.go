@@ -85,7 +85,8 @@ func TestAbandonedAcquisitionIsAnsweredBeforeItsRelease(t *testing.T) {
 		locktest.LockOnce(t, m)
 		scripts := redistest.CountScripts(client)
 		s.Pause()
-		mustMatch(t, errOfTry(m.TryLockContext)(deadlineIn(t, 50*time.Millisecond)), context.DeadlineExceeded)
+		mustMatch(t, errOfTry(m.TryLockContext)(deadlineIn(t, 50*time.Millisecond)),
+			context.DeadlineExceeded)
 		time.Sleep(time.Minute)
 		if n := scripts.Load(); n != 1 {
 			t.Errorf("%d requests were sent before the reply, want 1", n)
@@ -139,7 +140,8 @@ func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
 func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = time.Second
-		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal()), locktest.NewMutex(s, locktest.Long)
+		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal()),
+			locktest.NewMutex(s, locktest.Long)
 		old := locktest.RLock(t, rw)
 		mustMatch(t, old.Extend(t.Context(), time.Minute), nil)
 		ctx, cancel := context.WithCancel(t.Context())

@@ -110,7 +110,9 @@ func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
 }
 
 // holdAll holds the chosen IDs for d, and counts itself among their holders.
-func holdAll(t *testing.T, k *warlock.Keyed, holders []atomic.Int64, chosen []int, d time.Duration) {
+func holdAll(
+	t *testing.T, k *warlock.Keyed, holders []atomic.Int64, chosen []int, d time.Duration,
+) {
 	var ids []string
 	for _, i := range chosen {
 		ids = append(ids, fmt.Sprint(i))

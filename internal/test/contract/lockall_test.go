@@ -81,7 +81,9 @@ func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 
 // startLockAll calls LockAll in a goroutine, and returns when that waits. The result
 // unlocks, after it has checked that LockAll has returned and all ids are held.
-func startLockAll(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string) (finish func()) {
+func startLockAll(
+	t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string,
+) (finish func()) {
 	var unlock func()
 	done := locktest.Result(func() (err error) {
 		unlock, err = k.LockAll(t.Context(), ids...)
@@ -230,7 +232,8 @@ func TestLockAllLetsGoOfWhatIsLimited(t *testing.T) {
 func TestLockAllAfterALeaseWasLost(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
-		k, other := locktest.NewKeyed(s, locktest.Long, warlock.WithLogger(log.Logger())), locktest.NewKeyed(s, locktest.Long)
+		k, other := locktest.NewKeyed(s, locktest.Long, warlock.WithLogger(log.Logger())),
+			locktest.NewKeyed(s, locktest.Long)
 		unlock, err := k.LockAll(t.Context(), "a", "b", "c")
 		if err != nil {
 			t.Fatal(err)

@@ -32,7 +32,8 @@ var boundedCalls = map[string]func(context.Context, *warlock.Keyed) error{
 }
 
 func eachBoundedCall(
-	t *testing.T, test func(*testing.T, *redistest.Server, func(context.Context, *warlock.Keyed) error),
+	t *testing.T,
+	test func(*testing.T, *redistest.Server, func(context.Context, *warlock.Keyed) error),
 ) {
 	for name, call := range boundedCalls {
 		t.Run(name, func(t *testing.T) {

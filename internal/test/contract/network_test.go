@@ -80,7 +80,8 @@ func TestEndOfAWaitReportsTheLastError(t *testing.T) {
 		mustMatch(t, err, context.Canceled, io.EOF)
 		locktest.Contains(t, err.Error(), "the last try failed")
 		s.Line.Break(nil)
-		redistest.By(t, client.Options().ReadTimeout, keyIsGone(s), "the ID is released when its request has failed")
+		redistest.By(t, client.Options().ReadTimeout, keyIsGone(s),
+			"the ID is released when its request has failed")
 		locktest.OnlyFence(t, s)
 	})
 }

@@ -84,10 +84,12 @@ func TestObserverOfATakenLock(t *testing.T) {
 		want := []warlock.Event{
 			{Kind: warlock.EventNotAcquired, Owner: "api-7"},
 			{Kind: warlock.EventWaiting},
-			{Kind: warlock.EventNotAcquired, Owner: "api-7", Waited: true, Wait: time.Second, Err: ctx.Err()},
+			{Kind: warlock.EventNotAcquired, Owner: "api-7", Waited: true,
+				Wait: time.Second, Err: ctx.Err()},
 			{Kind: warlock.EventNotAcquired, Err: ctx.Err()},
 			{Kind: warlock.EventWaiting},
-			{Kind: warlock.EventAcquired, Path: warlock.PathQueued, Owner: "api-7", Waited: true, Wait: 2 * time.Second},
+			{Kind: warlock.EventAcquired, Path: warlock.PathQueued, Owner: "api-7",
+				Waited: true, Wait: 2 * time.Second},
 			{Kind: warlock.EventReleased, Held: 3 * time.Second},
 		}
 		got := n.Take()

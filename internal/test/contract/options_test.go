@@ -160,7 +160,8 @@ func TestEndOfLimitedTries(t *testing.T) {
 				client, retry := s.Client(), warlock.WithRetry(c.attempts, c.pause)
 				holder := warlock.NewMutex(client, locktest.Key, locktest.Long, retry)
 				locktest.Lock(t, holder)
-				other, scripts := warlock.NewMutex(client, locktest.Key, locktest.Long, retry), redistest.CountScripts(client)
+				other, scripts := warlock.NewMutex(client, locktest.Key, locktest.Long, retry),
+					redistest.CountScripts(client)
 				for _, m := range []*warlock.Mutex{holder, other} {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					defer cancel()
@@ -179,7 +180,8 @@ func TestLimitedTriesFollowTheClock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
 		clock := clockwork.NewFakeClock()
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(clock), warlock.WithRetry(2, time.Hour))
+		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(clock),
+			warlock.WithRetry(2, time.Hour))
 		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
 		s.Settle()
 		clock.Advance(time.Hour)
@@ -189,7 +191,9 @@ func TestLimitedTriesFollowTheClock(t *testing.T) {
 
 // Lock ignores the limit on attempts, and a release wakes it however long its pauses are.
 func TestLockIgnoresTheLimit(t *testing.T) {
-	for _, pause := range []time.Duration{time.Second, longest/2 + 1, longest - time.Millisecond, longest} {
+	for _, pause := range []time.Duration{
+		time.Second, longest/2 + 1, longest - time.Millisecond, longest,
+	} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			holder := locktest.NewMutex(s, locktest.Long)
 			holder.Lock()

@@ -50,7 +50,9 @@ var hookedCalls = map[string]hookedCall{
 	"Extend": {held: true, call: func(ctx context.Context, f locktest.Face) {
 		_ = f.Lease().Extend(ctx, 2*locktest.Long)
 	}},
-	"Unlock": {held: true, unlocks: true, call: func(_ context.Context, f locktest.Face) { f.Unlock() }},
+	"Unlock": {held: true, unlocks: true, call: func(_ context.Context, f locktest.Face) {
+		f.Unlock()
+	}},
 	"UnlockContext": {held: true, unlocks: true, call: func(ctx context.Context, f locktest.Face) {
 		_ = f.UnlockContext(ctx)
 	}},

@@ -27,7 +27,8 @@ func TestGrantToNobodyIsHandedOn(t *testing.T) {
 		id := s.Do("ZRANGE", locktest.Queue, 0, 0).([]any)[0].(string)
 		mailbox, _, _ := strings.Cut(id, ":")
 		ghost := mailbox + ":4711" // as a request of it would queue that comes late
-		s.Do("HSET", locktest.WaiterNotes, ghost, strings.Replace(s.Do("HGET", locktest.WaiterNotes, id).(string), " r", " w", 1))
+		s.Do("HSET", locktest.WaiterNotes, ghost,
+			strings.Replace(s.Do("HGET", locktest.WaiterNotes, id).(string), " r", " w", 1))
 		s.Do("ZADD", locktest.Queue, 1, ghost)
 		locktest.Unlock(t, holder)
 		if err := locktest.Wait(t, done, "the waiter behind it has the lock"); err != nil {
@@ -131,7 +132,8 @@ func TestSomeMayNotPublish(t *testing.T) {
 				log := new(redistest.Log)
 				var all []*warlock.RWMutex
 				for _, c := range []*redis.Client{s.Client(mute), s.Client(), s.Client(mute), s.Client()} {
-					all = append(all, warlock.NewRWMutex(c, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger())))
+					all = append(all,
+						warlock.NewRWMutex(c, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger())))
 				}
 				pollInTurn(t, s, locktest.WritesOf(all[0]), all[1:])
 				pollInTurn(t, s, locktest.ReadsOf(all[0]), all[1:])
@@ -146,7 +148,9 @@ func TestSomeMayNotPublish(t *testing.T) {
 
 // pollInTurn queues waiters behind holder. Each must have the lock within a poll of
 // the release before it.
-func pollInTurn(t *testing.T, s *redistest.Server, holder locktest.Face, waiters []*warlock.RWMutex) {
+func pollInTurn(
+	t *testing.T, s *redistest.Server, holder locktest.Face, waiters []*warlock.RWMutex,
+) {
 	const longestPoll = 128 * time.Millisecond
 	locktest.LockFace(t, holder)
 	var done []<-chan error

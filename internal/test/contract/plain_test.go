@@ -64,7 +64,8 @@ var plainCalls = slices.Concat(
 			return p.keyed.DoAll(ctx, []string{p.id, p.id + " too"}, func(context.Context) error { use(); return nil })
 		}},
 		{name: "WithMaxWait", opts: []warlock.Option{warlock.WithMaxWait(tooShort)}, call: lockContext},
-		{name: "WithRetry", opts: []warlock.Option{warlock.WithRetry(3, 3*tooShort/20)}, call: lockContext},
+		{name: "WithRetry", opts: []warlock.Option{warlock.WithRetry(3, 3*tooShort/20)},
+			call: lockContext},
 		{name: "WithRetention", opts: []warlock.Option{warlock.WithRetention(time.Second)}, wait: enough, call: lockContext},
 	},
 )

@@ -16,7 +16,9 @@ import (
 
 // oneConnection gives a client a pool of one connection, and none for pipelines.
 func oneConnection(poolTimeout time.Duration) func(*redis.Options) {
-	return func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize, o.PoolTimeout = 1, -1, poolTimeout }
+	return func(o *redis.Options) {
+		o.PoolSize, o.PipelinePoolSize, o.PoolTimeout = 1, -1, poolTimeout
+	}
 }
 
 // takeConnection takes a connection out of the pool of client.
@@ -51,7 +53,8 @@ func TestSmallPool(t *testing.T) {
 		err := returnsAfter(t.Context(), t, ttl, errOfTry(m.TryLockContext))
 		mustMatch(t, err, warlock.ErrUnavailable)
 		const deadline = 200 * time.Millisecond
-		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout, mutexOf(client).LockContext)
+		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout,
+			mutexOf(client).LockContext)
 		mustMatch(t, err, context.DeadlineExceeded)
 		giveBack()
 		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))

@@ -256,7 +256,9 @@ func TestTryBesideARequestWithoutAnAnswer(t *testing.T) {
 			t.Errorf("TryRLockContext: %t, %v", ok, err)
 		}
 		cancel()
-		if err := locktest.WaitBy(t, 100*time.Millisecond, asks, "the other gives up"); !errors.Is(err, context.Canceled) {
+		if err := locktest.WaitBy(t, 100*time.Millisecond, asks, "the other gives up"); !errors.Is(
+			err, context.Canceled,
+		) {
 			t.Errorf("RLockContext: %v", err)
 		}
 	})

@@ -43,10 +43,12 @@ func TestExtendByID(t *testing.T) {
 		client := s.Client()
 		m := locktest.NewMutex(s, time.Minute)
 		l := locktest.Lock(t, m)
-		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); err != nil || s.TTL(locktest.Key) != time.Hour {
+		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); err != nil ||
+			s.TTL(locktest.Key) != time.Hour {
 			t.Errorf("Extend: %v, the key lives for %v", err, s.TTL(locktest.Key))
 		}
-		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Second); err != nil || s.TTL(locktest.Key) != time.Hour {
+		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Second); err != nil ||
+			s.TTL(locktest.Key) != time.Hour {
 			t.Errorf("Extend by less: %v, the key lives for %v", err, s.TTL(locktest.Key))
 		}
 		if err := warlock.Extend(t.Context(), client, locktest.Key, "somebody else", time.Hour); !errors.Is(err, warlock.ErrNotHeld) {

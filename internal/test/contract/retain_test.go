@@ -221,7 +221,8 @@ func TestTryLockOfADeadRetainer(t *testing.T) {
 			client, began := s.Client(), time.Now()
 			scripts := redistest.CountScripts(client)
 			ok, err := warlock.NewMutex(client, locktest.Key, c.ttl).TryLockContext(t.Context())
-			if took := time.Since(began); ok || err != nil || took != c.took || scripts.Load() != c.requests {
+			if took := time.Since(began); ok || err != nil || took != c.took ||
+				scripts.Load() != c.requests {
 				t.Errorf("%v: %v, %v after %v and %d requests", c, ok, err, took, scripts.Load())
 			}
 		}

@@ -243,7 +243,8 @@ func TestReadersWhoseLeaseWasLost(t *testing.T) {
 			if other := locktest.NewRW(s, locktest.Long); other.TryLock() {
 				t.Errorf("a writer got in, with %d to leave", 3-n)
 			}
-			if err := rw.RUnlockContext(t.Context()); (n < 2) != errors.Is(err, warlock.ErrLeaseLost) || n == 2 && err != nil {
+			if err := rw.RUnlockContext(t.Context()); (n < 2) != errors.Is(err, warlock.ErrLeaseLost) ||
+				n == 2 && err != nil {
 				t.Errorf("RUnlockContext number %d: %v", n, err)
 			}
 		}

@@ -201,7 +201,8 @@ func TestLeaseIsHandedOnUntilTheTurnIsOver(t *testing.T) {
 // another process gets its turn.
 func TestBusyProcessLetsOthersIn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		c, other := newCrew(t, locktest.NewMutex(s, locktest.Long), 2), locktest.NewMutex(s, locktest.Long)
+		c, other := newCrew(t, locktest.NewMutex(s, locktest.Long), 2),
+			locktest.NewMutex(s, locktest.Long)
 		c.next()
 		waiter := locktest.Begin(t, other.LockContext)
 		for range lock.MaxHandOffs {

@@ -70,7 +70,8 @@ func TestDoWhoseLeaseIsLost(t *testing.T) {
 		"cause":   {work: context.Cause},
 		"none":    {work: func(context.Context) error { return nil }},
 		"another": {func(context.Context) error { return failed }, false, true},
-		"both":    {func(ctx context.Context) error { return errors.Join(ctx.Err(), failed) }, true, true},
+		"both": {func(ctx context.Context) error { return errors.Join(ctx.Err(), failed) },
+			true, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -32,14 +32,18 @@ func (g *stall) pass() {
 func (g *stall) Allow() error       { g.pass(); return nil }
 func (g *stall) ReportResult(error) {}
 
-func (g *stall) Subscribe(auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
+func (g *stall) Subscribe(
+	auth.CredentialsListener,
+) (auth.Credentials, auth.UnsubscribeFunc, error) {
 	g.pass()
 	return auth.NewBasicCredentials("", ""), func() error { return nil }, nil
 }
 
 var stalledCallbacks = map[string]func(*redis.Options, *stall){
-	"Limiter":                      func(o *redis.Options, g *stall) { o.Limiter = g },
-	"StreamingCredentialsProvider": func(o *redis.Options, g *stall) { o.StreamingCredentialsProvider = g },
+	"Limiter": func(o *redis.Options, g *stall) { o.Limiter = g },
+	"StreamingCredentialsProvider": func(o *redis.Options, g *stall) {
+		o.StreamingCredentialsProvider = g
+	},
 	"CredentialsProvider": func(o *redis.Options, g *stall) {
 		o.CredentialsProvider = func() (user, password string) { g.pass(); return }
 	},

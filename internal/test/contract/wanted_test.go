@@ -22,7 +22,9 @@ func isClosed(c <-chan struct{}) bool {
 // that another process does. TryLock does not count as waiting.
 func TestWanted(t *testing.T) {
 	const ttl = 3 * time.Second
-	eachOfThese(t, facesAndPermit(), func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachOfThese(t, facesAndPermit(), func(
+		t *testing.T, s *redistest.Server, newFace locktest.NewFace,
+	) {
 		f := newFace(s.Client(), ttl)
 		others := map[time.Duration]locktest.Face{
 			ttl/3 + batchDelay: locktest.Faces["Mutex"](s.Client(), ttl),

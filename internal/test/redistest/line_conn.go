@@ -59,7 +59,8 @@ func (c *lineConn) Carry(p []byte) {
 	c.mu.Lock()
 	commands := c.splitter.split(p)
 	c.mu.Unlock()
-	if slices.ContainsFunc(commands, func(c command) bool { return strings.HasPrefix(c.name, "eval") }) {
+	if slices.ContainsFunc(commands,
+		func(c command) bool { return strings.HasPrefix(c.name, "eval") }) {
 		if f := c.line.nextFault(); f != None {
 			c.setFault(f)
 		}
@@ -85,7 +86,8 @@ func (c *lineConn) request(commands []command) (request []byte) {
 		case state.fakeReplicas && cmd.name == "wait" && len(cmd.args) == 2:
 			replicas, _ := strconv.Atoi(string(cmd.args[0]))
 			ms, _ := strconv.Atoi(string(cmd.args[1]))
-			c.stubs = append(c.stubs, stub{replicas: replicas, timeout: time.Duration(ms) * time.Millisecond})
+			c.stubs = append(c.stubs,
+				stub{replicas: replicas, timeout: time.Duration(ms) * time.Millisecond})
 			// The server still decides whether the user may call WAIT.
 			request = append(request, c.marker.request()...)
 			request = append(request, "*3\r\n$4\r\nwait\r\n$1\r\n0\r\n$1\r\n0\r\n"...)

@@ -65,7 +65,8 @@ func TestDiagnoseTLS(t *testing.T) {
 		"redis://" + addr:  "speaks TLS: begin the URL of Redis with rediss://",
 		"rediss://" + addr: "", // the client's own error names the certificate
 		"rediss://:" + hardURL + "@" + addr + "?skip_verify=true": "",
-		"rediss://" + redistest.Start(t).Addr:                     "does not speak TLS: begin the URL of Redis with redis://",
+		"rediss://" +
+			redistest.Start(t).Addr: "does not speak TLS: begin the URL of Redis with redis://",
 	} {
 		// The verdicts are the same whenever the first attempt times out.
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)

@@ -238,7 +238,9 @@ func testLogin(p *tab, on *redistest.Server) {
 	// The browser is still logged in when it comes by a link of another site.
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
-		fmt.Fprintf(w, `<link rel="icon" href="data:,"><a id="there" href="%s/lock?key=a%%2Fb">a/b</a>`, s.base)
+		fmt.Fprintf(w,
+			`<link rel="icon" href="data:,"><a id="there" href="%s/lock?key=a%%2Fb">a/b</a>`,
+			s.base)
 	}))
 	p.Cleanup(other.Close)
 	p.Cleanup(other.CloseClientConnections)

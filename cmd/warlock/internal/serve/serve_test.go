@@ -35,7 +35,9 @@ func TestEachAnswerIsProtected(t *testing.T) {
 }
 
 func TestForeignHostIsRefused(t *testing.T) {
-	inSite(t, Options{Hosts: []string{"locks.example"}}, func(t *testing.T, _ *redistest.Server, s *site) {
+	inSite(t, Options{Hosts: []string{"locks.example"}}, func(
+		t *testing.T, _ *redistest.Server, s *site,
+	) {
 		host := func(h string) func(*http.Request) { return func(r *http.Request) { r.Host = h } }
 		for _, target := range []string{"/", "/page.css", "/events", "/lock?key=a"} {
 			answer := s.do("GET", target, "", host("evil.example:7379"))
@@ -50,7 +52,9 @@ func TestForeignHostIsRefused(t *testing.T) {
 }
 
 func TestEachRequestNeedsTheToken(t *testing.T) {
-	inSite(t, Options{Token: token, AllowBreak: true}, func(t *testing.T, _ *redistest.Server, s *site) {
+	inSite(t, Options{Token: token, AllowBreak: true}, func(
+		t *testing.T, _ *redistest.Server, s *site,
+	) {
 		requests := []struct{ method, target string }{
 			{"GET", "/"}, {"GET", "/lock?key=a"}, {"GET", "/nothing"}, {"GET", "/list.js"},
 			{"GET", "/lock.js"}, {"GET", "/live.js"}, {"GET", "/rows.js"}, {"GET", "/events"},
