@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net"
 	"sync/atomic"
 	"syscall"
@@ -74,6 +75,12 @@ func TestSlowServerIsDialledSeldom(t *testing.T) {
 	})
 }
 
+// A hungUp is a connection that the server closes after the first request.
+type hungUp struct{ net.Conn }
+
+func (hungUp) Write(p []byte) (int, error) { return len(p), nil }
+func (hungUp) Read([]byte) (int, error)    { return 0, io.EOF }
+
 // The error and the log suggest TLS if a client uses it and the server does not, or the reverse.
 func TestErrorsNameTLS(t *testing.T) {
 	for name, option := range map[string]func(*redis.Options){
@@ -86,12 +93,8 @@ func TestErrorsNameTLS(t *testing.T) {
 		},
 		"the server hangs up on plain text": func(o *redis.Options) {
 			o.Dialer = func(context.Context, string, string) (net.Conn, error) {
-				client, server := net.Pipe()
-				go func() {
-					_, _ = server.Read(make([]byte, 1<<16))
-					_ = server.Close()
-				}()
-				return client, nil
+				conn, _ := net.Pipe()
+				return hungUp{conn}, nil
 			}
 		},
 	} {

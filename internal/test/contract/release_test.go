@@ -91,7 +91,7 @@ func TestByIDWithBadArguments(t *testing.T) {
 func TestReleaseWithoutRedis(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Line.Down()
-		release := blockingCalls["Release"].prepare(s.Client(failFast))
+		release := blockingCalls["Release"].prepare(s.Client(locktest.NoRetries)) // dials for 400 ms
 		err := returnsAfter(t.Context(), t, time.Second, release)
 		mustMatch(t, err, warlock.ErrUnavailable, syscall.ECONNREFUSED)
 		const deadline = 700 * time.Millisecond
