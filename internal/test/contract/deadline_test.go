@@ -201,6 +201,7 @@ func TestTryOnAFrozenServer(t *testing.T) {
 				t.Errorf("the try did not fail as it should, or took %v", time.Since(began))
 			}
 			s.Resume()
+			time.Sleep(sweepDelay) // the request that timed out may run after the release
 			locktest.OnlyFence(t, s)
 		}
 	})
@@ -219,6 +220,7 @@ func TestTryBesideAReaderOnAFrozenServer(t *testing.T) {
 		err := returnsAfter(context.Background(), t, ttl, errOfTry(rw.TryRLockContext))
 		mustMatch(t, err, warlock.ErrUnavailable)
 		s.Resume()
+		s.Settle()
 		succeedsBy(t, minPoll, first)
 		locktest.RUnlock(t, rw)
 		locktest.OnlyFence(t, s)

@@ -159,18 +159,30 @@ func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
 	})
 }
 
+// A subscribeCounter counts the subscriptions of a client.
+type subscribeCounter struct {
+	redis.UniversalClient
+	calls atomic.Int64
+}
+
+func (c *subscribeCounter) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+	c.calls.Add(1)
+	return c.UniversalClient.Subscribe(ctx, channels...)
+}
+
 // A refusal says that the client is not subscribed, but arrives when it has subscribed again. The
 // new subscription must not be taken for one with the wrong server, however often that happens.
 func TestStaleRefusalsLeaveASubscriptionAlone(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const waiters, ttl = 5, 200 * time.Millisecond
+		const waiters, breaks, ttl = 5, 10, 200 * time.Millisecond
 		locktest.NewMutex(s, locktest.Long).Lock()
 		var armed atomic.Bool
-		client := s.Client()
+		client := &subscribeCounter{UniversalClient: s.Client()}
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 				if redistest.IsScript(cmd) && !redistest.IsProbe(cmd) && armed.Swap(false) {
 					s.Line.BreakSubscriptions()
+					time.Sleep(time.Microsecond) // the server notices
 					defer time.Sleep(2 * minPoll)
 				}
 				return next(ctx, cmd)
@@ -180,11 +192,13 @@ func TestStaleRefusalsLeaveASubscriptionAlone(t *testing.T) {
 			goCall(t.Context(), warlock.NewMutex(client, locktest.Key, ttl).LockContext)
 		}
 		awaitSleepers(t, s, waiters)
-		for range 10 {
+		for range breaks {
 			armed.Store(true)
-			time.Sleep(ttl / 3) // until the next requests
-			time.Sleep(2 * minPoll)
+			time.Sleep(ttl/3 + 3*minPoll) // until the next request is answered
 			awaitSleepers(t, s, waiters)
+		}
+		if n := client.calls.Load(); n != 1+breaks {
+			t.Errorf("%d subscriptions, want %d", n, 1+breaks)
 		}
 	})
 }
