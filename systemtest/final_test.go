@@ -20,9 +20,13 @@ func TestPlainClientOfACluster(t *testing.T) {
 	if _, moved := redis.IsMovedError(a.Admin.Get(t.Context(), locktest.Key).Err()); !moved {
 		other = b
 	}
+	inDB, dbAdvice := a.Client(func(o *redis.Options) { o.DB = 1 }), "no DB"
+	if redis.HasErrorPrefix(inDB.Ping(t.Context()).Err(), "DB index") {
+		dbAdvice = "a DB that the server has" // a cluster of Valkey 9 may have several
+	}
 	for advice, client := range map[string]*redis.Client{
 		"ClusterClient": other.Client(),
-		"no DB":         a.Client(func(o *redis.Options) { o.DB = 1 }),
+		dbAdvice:        inDB,
 	} {
 		for name, newFace := range locktest.Faces {
 			f := newFace(client, locktest.Long)

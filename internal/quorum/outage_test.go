@@ -205,11 +205,20 @@ func TestQuorumOfServersThatNotifyNobody(t *testing.T) {
 		}{{false, 0}, {true, 128 * ms}} { // the longest pause of a waiter that polls
 			s[i].Do("ACL", "SETUSER", "default", "resetchannels")
 			log := new(redistest.Log)
-			holder, waiter := s.process().mutex(), s.process().mutex(warlock.WithLogger(log.Logger()))
+			waiting := s.process()
+			holder, waiter := s.process().mutex(), waiting.mutex(warlock.WithLogger(log.Logger()))
 			lock(t, holder)
 			locked := start(t, waiter.LockContext)
 			time.Sleep(time.Second)
+			// The release reaches all servers before the waiter reacts to the first message.
+			for _, line := range waiting.lines {
+				line.Freeze()
+			}
 			locktest.Unlock(t, holder)
+			s[0].Settle()
+			for _, line := range waiting.lines {
+				line.Thaw()
+			}
 			if err := locktest.WaitBy(t, c.delay, locked, "Lock"); err != nil {
 				t.Fatal(err)
 			}

@@ -416,7 +416,7 @@ func plainTables(t *testing.T, kind string, variant plainVariant) string {
 			for j, state := range plainStates {
 				t.Run(who.name+"/"+call.name+"/"+state.name, func(t *testing.T) {
 					t.Parallel()
-					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					redistest.InBubbleWithScripts(t, func(t *testing.T, s *redistest.Server) {
 						c := &plainCell{s: s, kind: kind, variant: variant, id: fmt.Sprint(i, ".", j)}
 						cells[i][j] = c.fill(t, call, state, who.processes, who.goroutines)
 					})

@@ -29,6 +29,16 @@ func InBubble(t *testing.T, test func(t *testing.T, s *Server)) {
 	Bubble(t, func(t *testing.T) { test(t, StartInBubble(t)) })
 }
 
+// InBubbleWithScripts is InBubble for thousands of small tests to which it does not
+// matter whether the server knows the scripts. A real server keeps them from one such
+// test to the next, because to load them takes longer than the test.
+func InBubbleWithScripts(t *testing.T, test func(t *testing.T, s *Server)) {
+	t.Helper()
+	Bubble(t, func(t *testing.T) {
+		test(t, startVirtual(t, &virtual{real: named(), keepScripts: true}))
+	})
+}
+
 // Each is InBubble in a parallel subtest. It may return before the test has begun.
 func Each(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
@@ -105,8 +115,9 @@ func named() bool { return os.Getenv(serverVariable) != "" }
 
 // virtual is what a Server in a bubble has instead of a port.
 type virtual struct {
-	real bool
-	args []string
+	real        bool
+	args        []string
+	keepScripts bool
 
 	mu      sync.Mutex // guards backend
 	backend backend
@@ -140,7 +151,7 @@ func (s *Server) boot() {
 	v := s.virtual
 	var b backend
 	if v.real {
-		b = &lockstep{process: acquireProcess(s.tb, v.args)}
+		b = &lockstep{process: acquireProcess(s.tb, v.args, v.keepScripts)}
 	} else {
 		mini := bubble.Start()
 		b, s.Mini = mini, mini.Mini

@@ -12,22 +12,26 @@ type process struct {
 	*Server
 	testbed *Testbed
 	changed bool // it differs from a new one in more than its data and scripts
+
+	keepScripts bool // see InBubbleWithScripts
 }
 
 // epoch is the time at which every bubble starts.
 var epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // idle has the empty processes that were started at epoch, without arguments.
-var idle = make(chan *process, 16)
+// Those of idle[true] have kept their scripts.
+var idle = map[bool]chan *process{false: make(chan *process, 16), true: make(chan *process, 16)}
 
 // acquireProcess returns an empty server that was started now, by the bubble's clock.
-func acquireProcess(tb TB, args []string) *process {
+func acquireProcess(tb TB, args []string, keepScripts bool) *process {
 	tb.Helper()
 	now := time.Now()
 	p := &process{testbed: new(Testbed), changed: len(args) > 0 || !now.Equal(epoch)}
+	p.keepScripts = keepScripts
 	if !p.changed {
 		select {
-		case reused := <-idle:
+		case reused := <-idle[keepScripts]:
 			return reused
 		default:
 		}
@@ -56,13 +60,15 @@ func (p *process) release() {
 		if !p.changed {
 			p.StopClock(epoch)
 			p.Do("FLUSHALL")
-			p.Do("SCRIPT", "FLUSH")
+			if !p.keepScripts {
+				p.Do("SCRIPT", "FLUSH")
+			}
 			p.Do("CONFIG", "RESETSTAT")
 		}
 	})
 	if err == nil && !p.changed {
 		select {
-		case idle <- p:
+		case idle[p.keepScripts] <- p:
 			return
 		default:
 		}
