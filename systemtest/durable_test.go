@@ -120,4 +120,6 @@ func attach(t *testing.T, master, replica *redistest.Server) {
 	redistest.Eventually(t, func() bool {
 		return replica.Admin.ClusterReplicate(t.Context(), id).Err() == nil
 	}, "the node becomes a replica")
+	// Until then it would tell a client that the cluster has no masters.
+	redistest.Eventually(t, func() bool { return redistest.ClusterOK(replica) }, "it knows all slots")
 }
