@@ -13,8 +13,9 @@ import (
 // says more, and names the key. It also wraps a context's own error, and
 // go-redis's.
 var (
-	// ErrNotAcquired says that the tries of [WithRetry] are used up, or that the
-	// time of [WithMaxWait] is. A [BusyError] beside it says who had the lock.
+	// ErrNotAcquired says that the lock was busy: for [TryAcquire], for all attempts of
+	// [WithRetry], or for the time of [WithMaxWait]. A [BusyError] beside it says who
+	// had the lock.
 	ErrNotAcquired = lock.ErrNotAcquired
 
 	// ErrUnavailable says that Redis could not be reached, or was in trouble,
@@ -32,7 +33,7 @@ var (
 	// ErrBadKey says that a key, or the id of a [Keyed], cannot be used.
 	ErrBadKey = lock.ErrBadKey
 
-	// ErrNotHeld says that the lock is not held through this Mutex, or not by
+	// ErrNotHeld says that the lock is not held through this Mutex or Lock, or not by
 	// this ID.
 	ErrNotHeld = lock.ErrNotHeld
 
@@ -71,7 +72,7 @@ func (e BusyError) Error() string {
 	}
 	held := "held by " + who
 	if remote.LimitOf(e.Holder) > 0 {
-		held = "all permits are held or waited for, one is " + held
+		held = "a permit is " + held
 	}
 	switch d := e.Remaining; {
 	case d < 0: // a lock of this library, whose key was made to persist

@@ -41,13 +41,19 @@ func (l *Lease) Fence() int64 { return l.hold().Fence() }
 // released. It ends by the deadline, even if Redis does not answer.
 func (l *Lease) Context() context.Context { return l.hold().Context() }
 
-// Wanted returns a channel that is closed when another goroutine or process waits for the
-// lock: for a leader that hands over, a long upload, or batch work that yields. A try does not
-// wait. Of a [Semaphore], it is closed when anybody waits for a permit.
+// Wanted returns a channel that is closed when this lease blocks a waiter: a goroutine or a
+// process that waits for the lock and cannot hold it beside this lease. Use it for work that
+// can yield, such as a batch job or a stalled upload. Do not use it to end a leader's term: a
+// standby always waits.
 //
-// A goroutine of this process is noticed at once. So is another process where the holder is told
-// of others, as with [WithRetention]. Otherwise it is noticed at the next renewal, after a third of
-// the ttl at most, and never [WithoutRenewal].
+// Attempts that do not queue (TryLock, [WithRetry] with a limit) do not count, nor do waiters
+// that have given up or are known to be dead. When a [Semaphore] is full, all its holders
+// block the waiter.
+//
+// A goroutine that waits on the same Mutex, RWMutex, Keyed or Semaphore is noticed at once.
+// Any other waiter is noticed within a few round trips if the lock is retained (see
+// [WithRetention]), and otherwise one round trip after the next renewal. Renewals are a third
+// of the ttl apart. [Lease.Extend] postpones the next one, and [WithoutRenewal] there is none.
 func (l *Lease) Wanted() <-chan struct{} { return l.hold().Wanted() }
 
 // Deadline returns until when the lease is valid if nothing renews it, by the

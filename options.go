@@ -1,6 +1,7 @@
 package warlock
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -10,21 +11,54 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// An Option changes how a lock behaves. Options are for the constructors.
+// An Option changes how a lock behaves. Options are for the constructors and for [Acquire].
 type Option func(*options)
 
 type options = lock.Options
 
-func newOptions(opts []Option) options {
+// applyOptions returns the defaults as changed by opts.
+func applyOptions(opts []Option) (options, error) {
 	o := lock.Defaults()
 	o.Busy = newBusyError
 	for _, opt := range opts {
 		if opt == nil {
-			panic("warlock: nil Option")
+			return o, errors.New("warlock: nil Option")
 		}
 		opt(&o)
 	}
+	return o, nil
+}
+
+// newOptions is applyOptions for a constructor, which panics on a bad option.
+func newOptions(opts []Option) options {
+	o, err := applyOptions(opts)
+	switch {
+	case err != nil:
+		panic(err.Error())
+	case o.Limit != nil:
+		panic("warlock: WithLimit is only for Acquire and TryAcquire: " +
+			"to construct a lock with several permits, use NewSemaphore")
+	case o.Shared:
+		panic("warlock: WithShared is only for Acquire and TryAcquire: " +
+			"to construct a lock with readers, use NewRWMutex and call RLock")
+	}
 	return o
+}
+
+// WithLimit makes [Acquire] and [TryAcquire] take one of n permits. The key may be shared
+// with a [Semaphore] and with the command "warlock run --max". As there, the limit belongs to
+// the caller: it gets a permit when fewer than n are held.
+//
+// Acquire returns an error if n is less than 1, or if [WithShared] or [WithMinHold] is set too.
+// Constructors panic with this option.
+func WithLimit(n int) Option {
+	return func(o *options) { o.Limit = &n }
+}
+
+// WithShared makes [Acquire] and [TryAcquire] take a read lock. The key may be shared with
+// an [RWMutex] and with the command "warlock run --shared". Constructors panic with this option.
+func WithShared() Option {
+	return func(o *options) { o.Shared = true }
 }
 
 // WithClock makes clock drive all of the lock's timers and deadlines, so that a
@@ -101,7 +135,8 @@ func WithOwner(label string) Option {
 }
 
 // WithoutRenewal makes a lease live for its ttl and no longer, unless
-// [Lease.Extend] is called.
+// [Lease.Extend] is called. A [Lock] may then be left to expire. A Mutex, a Keyed or a
+// Semaphore must still be unlocked.
 func WithoutRenewal() Option {
 	return func(o *options) { o.NoRenewal = true }
 }

@@ -26,15 +26,19 @@ import (
 //
 // The limit belongs to the process that asks, and is not kept in Redis. So no count can be
 // wrong after a crash, and a new version of a program may have another limit than the old one:
-// a process gets a permit when fewer are held than its own limit.
+// a process gets a permit when fewer are held than its own limit. While the limits differ, a
+// waiter with the lower limit also delays the waiters behind it.
 //
-// Waiters are served in order, as by a [Mutex]: processes in the order in which they asked
-// Redis, and the goroutines of one Semaphore in the order in which they came. A release wakes
-// one waiter. A process hands a permit from goroutine to goroutine for at most 10 ms before
-// another process gets it.
+// Waiters are served in FIFO order: the goroutines of one Semaphore in the order of their calls,
+// and all requests in the order in which they reach Redis. A Semaphore requests permits for up
+// to n goroutines at once, and the others wait in the process. A release wakes one waiter.
 //
-// A key is that of a Semaphore or of a Mutex. If both have it, each finds it taken while the
-// other holds it.
+// A goroutine counts against the limit of its own Semaphore until it releases, even if its
+// lease was lost.
+//
+// For a limit on each of many keys, such as one for each tenant, use [Acquire] with [WithLimit].
+//
+// A Semaphore and a Mutex with the same key exclude each other.
 type Semaphore struct {
 	semaphore lock.Semaphore
 }
@@ -71,8 +75,9 @@ func (s *Semaphore) TryAcquireContext(ctx context.Context) (bool, error) {
 // Release releases a permit that Acquire or TryAcquire has taken. It panics if this Semaphore
 // has none. It logs errors as [Mutex.Unlock] does.
 //
-// The goroutines that hold permits need not release their own: if a lease was lost, the next
-// Release is that of its permit.
+// Call Release once for each successful Acquire. Permits are interchangeable: lost ones are
+// released first, and then the oldest. So [WithMaxHold] cannot tell which goroutine is stuck.
+// For that, use Do, or the function [Acquire] with [WithLimit].
 func (s *Semaphore) Release() { s.semaphore.Release() }
 
 // ReleaseContext releases a permit as Release does. It returns errors, and waits, as

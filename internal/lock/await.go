@@ -54,7 +54,7 @@ func (l *Lock) await(ctx context.Context, w *waiter) bool {
 		if w.hold == nil || w.hold.grant.lease.Err() == nil {
 			return w.hold != nil
 		}
-		l.dispose(w) // the process was stopped, or a request took long, between the grant and now
+		w.dispose() // the process was stopped, or a request took long, between the grant and now
 		w.again()
 	}
 }
@@ -62,6 +62,10 @@ func (l *Lock) await(ctx context.Context, w *waiter) bool {
 // arrive puts w in the line. If the process then has to ask Redis for w, the
 // goroutine may make that request itself. arrive reports whether it did.
 func (l *Lock) arrive(ctx context.Context, w *waiter) (asked bool) {
+	if l.gate != nil {
+		l.gate.enter(w)
+		return false
+	}
 	var space [4]order
 	do, c, r := l.enqueue(ctx, w, space[:0])
 	if c == nil {
@@ -185,7 +189,18 @@ func (l *Lock) sleep(ctx context.Context, w *waiter) bool {
 
 // giveUp takes w out of the line, whose context has ended.
 func (l *Lock) giveUp(w *waiter) {
-	var served bool
+	leave := l.leaveStation
+	if l.gate != nil {
+		leave = l.gate.leave
+	}
+	if served := leave(w); served && w.hold != nil {
+		farewell(w.dispose())
+		w.hold = nil
+	}
+}
+
+// leaveStation takes w out of the station, or reports that it was served in the meantime.
+func (l *Lock) leaveStation(w *waiter) (served bool) {
 	var do []order
 	var gone <-chan struct{}
 	l.locked(func() {
@@ -196,16 +211,13 @@ func (l *Lock) giveUp(w *waiter) {
 		}
 	})
 	if served {
-		if w.hold != nil {
-			farewell(l.dispose(w))
-			w.hold = nil
-		}
-		return
+		return true
 	}
 	l.carryOut(w.ctx, do)
 	if gone == nil || !farewell(gone) {
 		l.forget()
 	}
+	return false
 }
 
 // farewell waits until nothing of a wait is left in Redis, so that a process

@@ -41,6 +41,7 @@ type server interface {
 	Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error)
 	RenewLater(ctx context.Context, r protocol.Renewal, done func(waiting bool, err error))
 	Busy(ctx context.Context, id string, ttl time.Duration) error
+	Blocks(ctx context.Context, id string) (bool, error)
 	NewRelease(id string, used int64) *protocol.Release
 	NewSoleRelease(id string) *protocol.Release
 	NewLingeringRelease(id string, left func() time.Duration) *protocol.Release
@@ -71,12 +72,13 @@ type member interface {
 	Leave()
 }
 
-// onServer returns the backend of one server, or of one cluster. It panics if o
+// onServer returns the backend of one server, or of one cluster. It returns an error if o
 // asks for what the client cannot do.
-func onServer(client redis.UniversalClient, ttl time.Duration, o *Options) backend {
+func onServer(client redis.UniversalClient, ttl time.Duration, o *Options) (backend, error) {
 	replicas, err := protocol.NeedReplicas(client, o.Replicas, ttl)
 	if err != nil {
-		panic(fmt.Errorf("warlock: WithReplicas for key %s: %w", protocol.Quote(o.Prefix), err))
+		return backend{}, fmt.Errorf("warlock: WithReplicas for key %s: %w",
+			protocol.Quote(o.Prefix), err)
 	}
 	sender, mailbox := o.Sending(client), wait.Of(client)
 	return backend{
@@ -92,7 +94,7 @@ func onServer(client redis.UniversalClient, ttl time.Duration, o *Options) backe
 			l.Replicated(replicas)
 			return l, nil
 		},
-	}
+	}, nil
 }
 
 // A box is the mailbox of one server, whose locks are each a [protocol.Lock].

@@ -23,7 +23,17 @@ type call struct {
 	refusal refusal         // says who had the lock, if Redis has said so
 	came    uint64          // refusals of that number or a later one have come since it did; 0: it has not come
 
+	blocked bool // at a gate, it has waited for more than its own request
+
 	*visit // nil: nobody observes
+}
+
+// serve wakes the goroutine, which has its hold or has failed.
+func (c *call) serve() {
+	c.served = true
+	if c.woken != nil {
+		c.woken <- struct{}{}
+	}
 }
 
 // Lock waits for as long as it takes. It panics with an error that no waiting

@@ -54,6 +54,7 @@ type talk struct {
 	identity
 	channel      string    // of the mailbox; "": Redis has said whether the client may publish
 	retains      bool      // the ID says so: it is told of others that ask
+	limit        int       // that the ID names, if it asks for a permit
 	sent         time.Time // when the last request was sent
 	began        time.Time // the same in real time
 	asker        *waiter   // makes the request itself, and notices nothing else; nil: none does
@@ -108,7 +109,7 @@ func (l *Lock) insist(ctx context.Context, c *claim, r protocol.Request) (protoc
 // publish.
 func (l *Lock) request(ctx context.Context, c *claim, r protocol.Request) (protocol.Grant, error) {
 	if r.Round > 0 {
-		l.silent.begin()
+		l.silent.begin(l.terms)
 		defer l.silent.end()
 	}
 	answer, err := l.server.Acquire(ctx, r)
@@ -131,7 +132,7 @@ func (l *Lock) prepare(c *claim) protocol.Request {
 }
 
 func (l *Lock) prepareLocked(c *claim) protocol.Request {
-	if c.id == "" {
+	if c.id == "" || c.limit != l.limit { // a new ID keeps the place of the old one
 		l.nameLocked(c, l.retainsLocked())
 	}
 	if c.queues {
@@ -172,7 +173,7 @@ func (l *Lock) nameLocked(c *claim, retains bool) {
 	}
 	c.identity = identity{gone: c.gone}
 	label := l.label
-	if l.limit > 0 {
+	if c.limit = l.limit; l.limit > 0 {
 		label = protocol.PermitLabel(label, l.limit)
 	}
 	c.id, c.channel = l.box.NewID(label)
@@ -232,7 +233,7 @@ func (l *Lock) refusedLocked(
 		l.problem, l.refusal = own, refusal{}
 		return l.unanswered(c, do)
 	}
-	l.refuse(refusal{answer.Holder, answer.Remaining, now})
+	l.refuse(refusal{answer.Holder, answer.Remaining, now, answer.Permits, c.limit})
 	return l.refused(c, do)
 }
 

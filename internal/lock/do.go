@@ -43,9 +43,7 @@ func HoldFrom(ctx context.Context) *Hold {
 
 // do runs fn under h, and then unlocks, also if fn panics.
 func (l *Lock) do(ctx context.Context, h *Hold, fn func(context.Context) error) error {
-	unlock := func(ctx context.Context) error {
-		return l.unlockHold(ctx, h, h.grant.mode, l.answerTime())
-	}
+	unlock := func(ctx context.Context) error { return h.unlock(ctx, l.answerTime()) }
 	return DoUnder(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
 }
 

@@ -34,8 +34,7 @@ type tenure struct {
 
 	overdue *time.Timer // calls disown; nil: no holder has lost the lease
 
-	watched bool // a holder wants to know whether others wait: each renewal asks
-	others  bool // Redis has said that they do. The station's wanted is also set if they may
+	watch watch
 
 	rest
 }
@@ -68,6 +67,7 @@ func (l *Lock) grantLocked(c *claim, token int64, alone bool, do []order) ([]ord
 	}
 	g.hears = c.retains && alone && c.listening
 	g.wanted = c.called && c.listening
+	g.watch.hinted = g.wanted
 	if listens := g.hears || g.mode == Read && g.listening; !listens && g.member != nil {
 		g.member.Suspend()
 	}

@@ -60,9 +60,6 @@ func (l *Lock) mayHandOffLocked(g *grant, now time.Time) bool {
 	if l.MinHold > 0 || l.NoRenewal { // count from an acquisition
 		return false
 	}
-	if l.limit > 0 && len(l.permits) > l.limit { // SetLimit has lowered it
-		return false
-	}
 	return g.undisturbed() || now.Sub(g.turn) < HandOffTime && g.passed < g.last-g.first
 }
 

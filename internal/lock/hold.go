@@ -2,7 +2,6 @@ package lock
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -18,10 +17,12 @@ type Hold struct {
 	fate    atomic.Int32 // undecided, own or handedOff
 	mourned atomic.Bool  // Observers were told that the lease has ended
 
+	released atomic.Bool // Release was called
+
 	// The mu of the Lock guards the following.
 	ctx    context.Context // ends with the hold; nil until it is needed
 	end    context.CancelFunc
-	wanted chan struct{} // closed when others wait; nil until it is needed
+	wanted chan struct{} // closed when it blocks a waiter; nil until it is needed
 }
 
 // The fates of a hold. Each excludes the others.
@@ -61,34 +62,6 @@ func (h *Hold) Context() context.Context {
 		}
 	}
 	return h.ctx
-}
-
-// Wanted returns a channel that is closed when others wait for the lock.
-func (h *Hold) Wanted() <-chan struct{} {
-	l := h.grant.lock
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if h.wanted == nil {
-		h.wanted = make(chan struct{})
-		h.grant.watched = true
-		l.watchers = append(l.watchers, h)
-		l.tellWatchersLocked()
-	}
-	return h.wanted
-}
-
-// tellWatchersLocked closes the channels of holders that want to know whether others wait, if
-// others do. It forgets the holds that have ended.
-func (l *Lock) tellWatchersLocked() {
-	waits := slices.ContainsFunc(l.line, func(w *waiter) bool { return !w.try })
-	l.watchers = slices.DeleteFunc(l.watchers, func(h *Hold) bool {
-		held := h.grant.hold == h && h.grant.holders > 0
-		if held && (waits || h.grant.others) {
-			close(h.wanted)
-			return true
-		}
-		return !held
-	})
 }
 
 // Deadline returns until when the lease is valid if nothing renews it.

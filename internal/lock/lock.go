@@ -19,7 +19,12 @@
 //   - free.go: the lock goes back to Redis.
 //   - orphan.go: an ID that was given up still has the lock in Redis.
 //   - retain.go: the process keeps the lock while no goroutine uses it.
-//   - semaphore.go: the process has the lock several times.
+//   - wanted.go: a holder learns that it blocks a waiter.
+//
+// Two things are built from Locks that serve a single hold each:
+//
+//   - acquire.go: a lock by key, for one call.
+//   - semaphore.go, gate.go, permit.go: a semaphore, with a Lock for each permit.
 //
 // No mutex is held during a request to Redis.
 package lock
@@ -84,18 +89,33 @@ type Lock struct {
 	turns    bool          // a goroutine has waited for another one: they take turns
 	released chan struct{} // closed when no release is under way any more; nil: nobody waits for that
 	recalled *grant        // others want it: Observers are to be told when mu is free
-	watchers []*Hold       // are to be told when others wait
+	watcher  *Hold         // is notified when it blocks a waiter; nil: none has asked
+	limit    int           // of the requests for a permit; 0: it makes none
 
-	rests func() // called when the station may be at rest; nil: nobody retires the lock
+	rests  func()  // called after each event of the background; nil: nobody retires the lock
+	gate   *gate   // where the goroutines of a Semaphore wait; nil: they wait in the station
+	permit *permit // of a Semaphore, for which this Lock was made; nil: it was not
 }
 
 // Init makes l the lock named key. It panics if an argument cannot be used.
 func (l *Lock) Init(client redis.UniversalClient, key string, ttl time.Duration, o Options) {
 	o.complete(key)
-	if err := protocol.Check(client); err != nil {
-		panic(fmt.Errorf("warlock: the client for key %s %w", protocol.Quote(o.Prefix), err))
+	if err := checkClient(client, o.Prefix); err != nil {
+		panic(err)
 	}
-	l.init(onServer(client, ttl, &o), key, ttl, o)
+	b, err := onServer(client, ttl, &o)
+	if err != nil {
+		panic(err)
+	}
+	l.init(b, key, ttl, o)
+}
+
+// checkClient returns an error if client cannot keep the lock named key.
+func checkClient(client redis.UniversalClient, key string) error {
+	if err := protocol.Check(client); err != nil {
+		return fmt.Errorf("warlock: the client for key %s %w", protocol.Quote(key), err)
+	}
+	return nil
 }
 
 // InitQuorum is Init for a lock that the servers of clients keep by majority.
@@ -113,7 +133,7 @@ func (l *Lock) init(b backend, key string, ttl time.Duration, o Options) {
 	if err != nil {
 		panic(err)
 	}
-	l.site = site{s, newTerms(b, ttl, o)}
+	l.site = site{s, newTerms(b, ttl, o, new(silence))}
 }
 
 // InitLike makes l the lock named key, on the terms of other. past is what the

@@ -30,6 +30,9 @@ type refusal struct {
 	holder    string        // the ID of one holder; empty: it is not known
 	remaining time.Duration // of its lease; negative: that never ends
 	at        time.Time     // when the refusal came
+
+	// Of a request for a permit: how many were held, and its limit. 0: not known.
+	permits, limit int
 }
 
 const (
@@ -72,6 +75,9 @@ func (n *news) note(now time.Time, err error) (barred bool) {
 
 // refuse takes in that a goroutine waits behind a holder.
 func (n *news) refuse(r refusal) {
+	if n.stuck.behind == "" { // the timer was armed before the first answer
+		n.stuck.behind = r.holder
+	}
 	n.refusal = r
 	n.refusals++
 }
@@ -80,7 +86,7 @@ func (n *news) refuse(r refusal) {
 // the last request, for whose answer it waited.
 func (l *Lock) tellLocked(w *waiter) (known bool) {
 	w.problem, w.refusal = nil, refusal{}
-	if l.excludes(w.mode) {
+	if l.grant.excludes(w.mode) {
 		w.refusal = l.lastKnownLocked()
 		return true
 	}
@@ -107,7 +113,7 @@ func (l *Lock) failLocked(w *waiter) {
 func (l *Lock) tellLastLocked(w *waiter) {
 	known := l.tellLocked(w)
 	silent := !l.asked.IsZero() && time.Since(l.asked) >= silentFor
-	if w.problem == nil && (!known || silent && !l.excludes(w.mode)) {
+	if w.problem == nil && (!known || silent && !l.grant.excludes(w.mode)) {
 		w.problem = errNotYet
 	}
 	w.problem = send.Defuse(w.problem)
@@ -116,14 +122,11 @@ func (l *Lock) tellLastLocked(w *waiter) {
 // lastKnownLocked returns who has the lock, as far as this process knows.
 func (l *Lock) lastKnownLocked() refusal {
 	g := l.grant
-	if l.limit > 0 && l.excludes(Permit) { // no other process has a permit
-		g = l.permits[0]
-	}
 	if g == nil || g.holders == 0 {
 		return l.refusal
 	}
 	now := l.Clock.Now()
-	return refusal{g.id, max(0, g.lease.Deadline().Sub(now)), now}
+	return refusal{holder: g.id, remaining: max(0, g.lease.Deadline().Sub(now)), at: now}
 }
 
 // waited reports whether a goroutine waits.
@@ -193,7 +196,20 @@ func (s site) busy(err error, r refusal) error {
 		remaining = max(0, remaining-s.Clock.Since(r.at))
 	}
 	busy := s.Busy(s.server.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
-	return fmt.Errorf("%w: %w", err, busy)
+	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
+}
+
+// occupancy says how full a semaphore was, as the start of a sentence, or returns "".
+func (r refusal) occupancy() string {
+	switch {
+	case r.permits == 0:
+		return ""
+	case r.permits < r.limit:
+		return fmt.Sprintf("%d of %d permits are held, and others are queued; ", r.permits, r.limit)
+	case r.permits > r.limit:
+		return fmt.Sprintf("%d permits are held, and the limit is %d; ", r.permits, r.limit)
+	}
+	return fmt.Sprintf("%d of %d permits are held; ", r.permits, r.limit)
 }
 
 // A waitLimit is why a wait ended that lasted for MaxWait.

@@ -136,7 +136,7 @@ func (l *Lock) visitObserved(
 		e.Owner = protocol.OwnerOf(w.refusal.holder)
 		if h != nil {
 			e.Kind, e.Path, e.Fence, e.TTL = Acquired, w.path, h.fence, l.ttl
-			l.begin(h)
+			h.begin()
 			w.begun = true
 			if w.path == ByRetention {
 				l.observe(w.ctx, Event{Kind: Returned, Mode: w.mode, Fence: h.fence})
@@ -194,7 +194,8 @@ func (l *Lock) pathLocked(g *grant, w *waiter) Path {
 }
 
 // begin notes when a goroutine got the lock.
-func (l *Lock) begin(h *Hold) {
+func (h *Hold) begin() {
+	l := h.grant.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h.shown.Store(true) // by its token
@@ -227,7 +228,7 @@ func (l *Lock) leaves(ctx context.Context, left leaving, err error) {
 	if left.began.IsZero() || !l.observed() {
 		return
 	}
-	if errors.Is(err, ErrLeaseLost) {
+	if errors.Is(err, ErrLeaseLost) && !l.mayExpire {
 		l.loses(left, err)
 	}
 	l.observe(ctx, Event{

@@ -55,10 +55,7 @@ func (l *Lock) serveLocked(do []order) (rest []order) {
 			rest = append(rest, o)
 			continue
 		}
-		o.to.served = true
-		if o.to.woken != nil {
-			o.to.woken <- struct{}{}
-		}
+		o.to.serve()
 	}
 	if has := l.grant != nil; has != l.hasGrant.Load() {
 		l.hasGrant.Store(has)
@@ -66,9 +63,7 @@ func (l *Lock) serveLocked(do []order) (rest []order) {
 	if len(l.line) == 0 {
 		l.unwatchLocked()
 	}
-	if len(l.watchers) > 0 {
-		l.tellWatchersLocked()
-	}
+	l.updateWatcherLocked()
 	return rest
 }
 

@@ -57,7 +57,7 @@ func (l *Lock) seen(g *grant, waiting bool, err error) {
 		if err == nil && !waiting {
 			g.quietAt = l.Clock.Now()
 		}
-		g.others = g.others || waiting
+		g.watch.hinted = g.watch.hinted || waiting
 		do = l.saw(g, err == nil, waiting, do)
 		if l.looked {
 			l.Clock.AfterFunc(g.looks.Varied(), func() { l.happens(l.lookAgain) })
@@ -97,7 +97,9 @@ func (r *renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, e
 func (r *renewer) renewal(ttl time.Duration) protocol.Renewal {
 	r.lock.mu.Lock()
 	defer r.lock.mu.Unlock()
-	return protocol.Renewal{ID: r.id, Mode: r.mode, Token: r.last, TTL: ttl, AskWaiting: r.watched}
+	return protocol.Renewal{
+		ID: r.id, Mode: r.mode, Token: r.last, TTL: ttl, AskWaiting: r.watch.enabled,
+	}
 }
 
 func (r *renewer) RenewLater(ctx context.Context, ttl time.Duration, done func(error)) {
@@ -131,7 +133,7 @@ func (r *renewer) Lost(err error) (concerns bool) {
 	g, l := (*grant)(r), r.lock
 	var left leaving
 	l.happens(func(do []order) []order {
-		if concerns = g.holders > 0; concerns {
+		if concerns = g.holders > 0 && !l.mayExpire; concerns {
 			g.overdue = time.AfterFunc(l.ttl, g.disown)
 		}
 		left = leaving{hold: g.hold, mode: g.mode}
@@ -158,7 +160,7 @@ func (g *grant) disown() {
 func (l *Lock) renewed(g *grant, waiting bool) {
 	if waiting {
 		l.happens(func(do []order) []order {
-			g.others = true
+			g.watch.hinted = true
 			return l.wantLocked(g, do)
 		})
 	}

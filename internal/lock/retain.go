@@ -155,7 +155,7 @@ func (l *Lock) recallLocked(g *grant, s wait.Signal, do []order) []order {
 		return do
 	}
 	if g.hears || g.listening { // else the mailbox may just have opened
-		g.others = true
+		g.watch.hinted = g.watch.hinted || s.Token == 0 // else a try asks
 		do = l.wantLocked(g, do)
 	}
 	if s.Token != 0 {

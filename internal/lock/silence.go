@@ -10,21 +10,27 @@ import (
 const silentFor = time.Second
 
 // A silence notices a Redis that does not answer while calls wait for it. It
-// calls report after silentFor, and again each logEvery: a client may dial for
+// is logged after silentFor, and again each logEvery: a client may dial for
 // half a minute before it returns an error. One timer, which is left to run
 // out, looks after all requests. A timer for each request would make an
 // uncontended lock 5 % slower (BenchmarkUncontended). Its methods may be called
 // concurrently.
 type silence struct {
-	report  func(silent time.Duration) // called when no request has returned for so long
-	asking  atomic.Int32               // requests under way
-	answers atomic.Uint32              // requests that have returned
-	armed   atomic.Bool                // the timer runs
+	last    atomic.Value  // the silenceReporter of the last request
+	asking  atomic.Int32  // requests under way
+	answers atomic.Uint32 // requests that have returned
+	armed   atomic.Bool   // the timer runs
 }
+
+// A silenceReporter logs that no request has returned for so long.
+type silenceReporter interface{ reportSilence(time.Duration) }
 
 // begin notes that a request is sent. The caller must call end when the request
 // has returned.
-func (s *silence) begin() {
+func (s *silence) begin(r silenceReporter) {
+	if s.last.Load() != r {
+		s.last.Store(r)
+	}
 	s.asking.Add(1)
 	s.start()
 }
@@ -53,7 +59,7 @@ func (s *silence) arm(d, silent time.Duration) {
 				s.start()
 			}
 		case s.answers.Load() == before:
-			s.report(silent + d)
+			s.last.Load().(silenceReporter).reportSilence(silent + d)
 			s.arm(logEvery, silent+d)
 		default:
 			s.arm(silentFor, 0)

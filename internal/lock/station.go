@@ -19,11 +19,6 @@ type station struct {
 	grant *grant    // what Redis has granted to this process; nil: nothing
 	claim *claim    // this process's request for the lock; nil: none
 
-	// Of a semaphore, which the process may have several times: each goroutine holds under a grant
-	// of its own, a permit.
-	limit   int      // how many permits all processes may have; 0: the lock is no semaphore
-	permits []*grant // those under which goroutines hold, the oldest first; grant is nil then
-
 	lost    []*grant // each ended while goroutines shared the lock under it, and some still do
 	freeing int      // grants that go back to Redis, which has not answered yet
 	looking bool     // Redis was asked whether others wait, and has not answered yet
@@ -90,18 +85,7 @@ func (g *grant) covers(mode Mode) bool {
 // excludes reports whether goroutines hold under g beside which none can hold for
 // mode.
 func (g *grant) excludes(mode Mode) bool {
-	return g != nil && g.holders > 0 && (g.mode == Write || mode == Write)
-}
-
-// excludes reports whether goroutines of this process hold beside which none can hold for mode.
-func (s *station) excludes(mode Mode) bool {
-	return s.grant.excludes(mode) || s.limit > 0 && len(s.permits) >= s.limit
-}
-
-// returns reports whether the process must know that a release is done before it asks Redis:
-// what it asks for may be on its way back.
-func (s *station) returns() bool {
-	return s.freeing > 0 && len(s.permits)+s.freeing >= s.limit
+	return g != nil && g.holders > 0 && (g.mode != Read || mode != Read)
 }
 
 // settle brings the station to rest, and appends to do what is to be done.
@@ -109,7 +93,7 @@ func (s *station) settle(do []order) []order {
 	// 1. The first in line holds the lock, as long as the grant covers it.
 	for len(s.line) > 0 && s.grant.covers(s.line[0].mode) {
 		do = append(do, order{task: hold, to: s.line[0], grant: s.grant})
-		s.begin()
+		s.grant.holders++
 		s.leaveLine(0)
 	}
 	// 2. A grant that nobody uses goes back, if anybody else wants the lock.
@@ -132,14 +116,6 @@ func (s *station) settle(do []order) []order {
 	return do
 }
 
-// begin has one more goroutine hold under the grant.
-func (s *station) begin() {
-	s.grant.holders++
-	if s.limit > 0 {
-		s.permits, s.grant = append(s.permits, s.grant), nil
-	}
-}
-
 // failTries fails the tries for which hopeless reports true.
 func (s *station) failTries(hopeless func(w *waiter) bool, do []order) []order {
 	if s.tries == 0 {
@@ -158,10 +134,10 @@ func (s *station) failTries(hopeless func(w *waiter) bool, do []order) []order {
 
 // taken reports whether it is known that w cannot have the lock at once.
 func (s *station) taken(w *waiter) bool {
-	if s.excludes(w.mode) {
+	if s.grant.excludes(w.mode) {
 		return true
 	}
-	return !s.returns() && !s.looking && (s.claim == nil || !s.claim.asking)
+	return s.freeing == 0 && !s.looking && (s.claim == nil || !s.claim.asking)
 }
 
 // needs reports whether the first in line needs a claim for mode.
@@ -170,7 +146,7 @@ func (s *station) needs(mode Mode) bool {
 		return false
 	}
 	if s.grant == nil {
-		return !s.excludes(mode)
+		return true
 	}
 	return s.grant.mode == Read && mode == Write && s.waits()
 }
@@ -190,7 +166,7 @@ func (s *station) waits() bool {
 
 // askForFirst asks Redis what the first in line needs to know.
 func (s *station) askForFirst(do []order) []order {
-	if len(s.line) == 0 || s.returns() {
+	if len(s.line) == 0 || s.freeing > 0 {
 		return do
 	}
 	mode := s.line[0].mode
@@ -250,7 +226,7 @@ func (s *station) admit(mode Mode) bool {
 	if len(s.line) > 0 || !s.grant.covers(mode) {
 		return false
 	}
-	s.begin()
+	s.grant.holders++
 	return true
 }
 
@@ -284,9 +260,6 @@ func (s *station) unlock(g *grant, spent bool, do []order) []order {
 			do = s.sendBack(g, do)
 		}
 		return s.settle(do)
-	}
-	if i := slices.Index(s.permits, g); i >= 0 { // the next in line takes it, unless it is spent
-		s.permits, s.grant = slices.Delete(s.permits, i, i+1), g
 	}
 	if g.holders == 0 {
 		g.spent = g.spent || spent
@@ -367,16 +340,6 @@ func (s *station) again(c *claim, do []order) []order {
 	return append(do, order{task: ask, claim: c})
 }
 
-// setLimit changes the limit of a semaphore. A claim in the queue asks again, because Redis has
-// recorded it with the old limit.
-func (s *station) setLimit(limit int, do []order) []order {
-	s.limit = limit
-	if c := s.claim; c != nil && s.polls(c) {
-		do = s.again(c, do)
-	}
-	return s.settle(do)
-}
-
 // abandon takes in that the request of c will not be waited for any longer. The
 // process asks anew, by another claim.
 func (s *station) abandon(c *claim, do []order) []order {
@@ -429,14 +392,9 @@ func (s *station) freed(do []order) []order {
 }
 
 // lose takes in that the lease of g has ended. The goroutines behind one that
-// writes wait for its unlock, as those of a sync.Mutex do. Those behind readers, or permits,
-// do not.
+// writes wait for its unlock, as those of a sync.Mutex do. Those behind readers do not.
 func (s *station) lose(g *grant, do []order) []order {
-	if i := slices.Index(s.permits, g); i >= 0 {
-		s.permits, s.lost = slices.Delete(s.permits, i, i+1), append(s.lost, g)
-		return s.settle(do)
-	}
-	if s.grant != g || g.mode == Write {
+	if s.grant != g || g.mode != Read {
 		return s.giveBack(g, do)
 	}
 	return s.settle(s.bury(do))
@@ -472,6 +430,5 @@ func (s *station) written() bool {
 // wants it.
 func (s *station) atRest() bool {
 	return len(s.line) == 0 && s.grant == nil && s.claim == nil &&
-		len(s.lost) == 0 && len(s.permits) == 0 &&
-		s.freeing == 0 && !s.looking
+		len(s.lost) == 0 && s.freeing == 0 && !s.looking
 }

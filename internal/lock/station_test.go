@@ -12,7 +12,7 @@ import (
 
 // TestStationInAllOrders takes the stations of two processes through all orders of
 // events: goroutines come, unlock and give up, requests and answers overtake each other,
-// messages and answers are lost, leases end, and limits change. At no time may two goroutines
+// messages and answers are lost, and leases end. At no time may two goroutines
 // hold what excludes the other. When nothing moves any more, each goroutine must have been served,
 // and nothing may be left in Redis. The test tells the shortest story that ends otherwise.
 func TestStationInAllOrders(t *testing.T) {
@@ -32,7 +32,6 @@ func TestStationInAllOrders(t *testing.T) {
 	if t.Failed() { // the others may have very many stories now
 		return
 	}
-	semaphores(t)
 	for load, faults := range map[string][]world{
 		"0w 0w 1w": each, "0r 0w 1r": each, "0r 0r 1w": each,
 		"0W 0w 1w": each, "0R 0r 1w": each, "0r 0W 1r": each,
@@ -44,31 +43,6 @@ func TestStationInAllOrders(t *testing.T) {
 			t.Parallel()
 			for _, w := range faults {
 				w.mayFail(t, load)
-			}
-		})
-	}
-}
-
-// semaphores does the same for semaphores.
-func semaphores(t *testing.T) {
-	each := []world{{}, {deaf: 1}, {mute: 1}, {leaves: 1}, {ends: 1}, {wipes: 1}, {slow: 1}, {rings: 1}}
-	for _, c := range []struct {
-		load   string
-		limit  int
-		faults []world
-	}{
-		{"0p 0p 1p", 1, each}, {"0p 0p 1p", 2, each}, {"0p 0p 0p", 2, each},
-		{"0p 0p 1p", 2, []world{{resizes: 2}}}, {"0p 0P 0p 1p", 2, []world{{resizes: 1}}},
-		{"0p 0P 0p", 2, []world{{resizes: 2}, {resizes: 1, mute: 1}}},
-		{"0p 0P 0p", 1, []world{{ends: 1, mute: 1}}},
-		{"0p 0P 1p", 2, []world{{}, {mute: 1}}}, {"0P 0P 1P", 2, each[:1]}, {"0p 0p 1p 1p", 2, each[:1]},
-	} {
-		t.Run(fmt.Sprintf("%s, limit %d", c.load, c.limit), func(t *testing.T) {
-			t.Parallel()
-			for _, w := range c.faults {
-				w.limit = c.limit
-				w.stations[0].limit, w.stations[1].limit = c.limit, c.limit
-				w.mayFail(t, c.load)
 			}
 		})
 	}
@@ -116,7 +90,6 @@ type world struct {
 	mail     []letter // under way, in any order
 	ids      int
 	retains  bool
-	limit    int // the highest limit, if the lock is a semaphore
 
 	ticks   int    // how often time went by since a goroutine last got on
 	asks    int    // how many requests there were for the lock since then
@@ -131,8 +104,6 @@ type world struct {
 	wipes  int // locks that may be deleted in Redis
 	slow   int // requests that may be abandoned
 	rings  int // timers of claims that may ring at any time
-
-	resizes int // times that process 0 may lower its limit by one, or restore it
 }
 
 type actor struct {
@@ -158,7 +129,6 @@ type place struct {
 	id    string
 	mode  Mode
 	round int64 // of the last request
-	limit int
 }
 
 // A letter is a request, its answer, or a message of Redis.
@@ -169,7 +139,6 @@ type letter struct {
 	task    task   // of a request
 	mode    Mode
 	queues  bool
-	limit   int
 	kind    kind
 	yes     bool // the answer: granted, or others wait
 	lost    bool // the answer: the ID does not hold the lock
@@ -188,11 +157,8 @@ const (
 func (w *world) people(load string) {
 	for _, word := range strings.Fields(load) {
 		mode, try := Write, word[1] < 'a'
-		switch strings.ToLower(word[1:]) {
-		case "r":
+		if strings.ToLower(word[1:]) == "r" {
 			mode = Read
-		case "p":
-			mode = Permit
 		}
 		w.actors = append(w.actors, actor{process: int(word[0] - '0'), waiter: &waiter{mode: mode, try: try}})
 	}
@@ -260,9 +226,6 @@ func (w *world) fault(ended bool) string {
 	if !w.deleted && (writers > 1 || writers == 1 && readers > 0) {
 		return "two hold what excludes the other"
 	}
-	if !w.deleted && w.limit > 0 && readers > w.limit {
-		return "more hold a permit than there are"
-	}
 	if !ended {
 		return ""
 	}
@@ -318,8 +281,6 @@ func (w *world) steps(to func(what func() string, then *world)) {
 					g := s.grant
 					if a.state == bereft && a.waiter.mode == Read {
 						g = s.lost[0]
-					} else if w.limit > 0 {
-						g = s.permit(a.under)
 					}
 					w.do(a.process, s.unlock(g, spent, nil))
 				})
@@ -364,7 +325,6 @@ func (w *world) steps(to func(what func() string, then *world)) {
 			}
 		}
 	}
-	w.resize(step)
 	if moved {
 		return
 	}
@@ -384,37 +344,12 @@ func (w *world) steps(to func(what func() string, then *world)) {
 	}
 }
 
-// resize offers the step in which process 0 calls SetLimit.
-func (w *world) resize(step func(func() string, func(*world))) {
-	if w.resizes == 0 {
-		return
-	}
-	limit := w.limit
-	if w.stations[0].limit == limit {
-		limit--
-	}
-	step(text("process 0 sets its limit to %d", limit), func(w *world) {
-		w.resizes--
-		w.do(0, w.stations[0].setLimit(limit, nil))
-	})
-}
-
 // grants returns those whose leases have not ended.
 func (s *station) grants() []*grant {
 	if s.grant == nil {
-		return s.permits
+		return nil
 	}
-	return append([]*grant{s.grant}, s.permits...)
-}
-
-// permit returns the grant with that ID under which a goroutine holds, or held, a permit.
-func (s *station) permit(id string) *grant {
-	for _, g := range slices.Concat(s.permits, s.lost) {
-		if g.id == id {
-			return g
-		}
-	}
-	return nil
+	return []*grant{s.grant}
 }
 
 // sleeps reports whether a timer is to wake s.
@@ -425,7 +360,7 @@ func (w *world) mayGoOn(s *station) bool {
 	if len(s.line) > 0 {
 		return s.line[0].mode != Read
 	}
-	return w.retains && w.limit == 0
+	return w.retains
 }
 
 func (w *world) deliver(i int, l letter, step func(func() string, func(*world))) {
@@ -497,7 +432,7 @@ func (w *world) do(process int, orders []order) {
 				return l.task == ask && l.about == o.claim.id && l.kind < grants
 			}
 			switch {
-			case w.stations[process].returns() && o.claim.round == 1: // it has no place in the queue yet
+			case w.stations[process].freeing > 0 && o.claim.round == 1: // it has no place in the queue yet
 				w.wrong = "a process asks for the lock that it gives back"
 			case slices.ContainsFunc(w.mail, underWay):
 				w.wrong = "two requests of an ID are under way"
@@ -505,7 +440,6 @@ func (w *world) do(process int, orders []order) {
 				w.wrong = "processes ask again and again, and nobody gets on"
 			}
 			l.about, l.mode, l.queues, l.round = o.claim.id, o.claim.mode, o.claim.queues, o.claim.round
-			l.limit = w.stations[process].limit
 		case withdraw:
 			l.about = o.claim.id
 		default:
@@ -519,7 +453,7 @@ func (w *world) do(process int, orders []order) {
 // goroutine has the lock, or waits for it, and the last request was answered.
 func (w *world) knows(s *station, mode Mode) bool {
 	waits := func(w *waiter) bool { return !w.try }
-	return s.grant != nil && s.grant.holders > 0 && !s.blind || s.excludes(mode) ||
+	return s.grant != nil && s.grant.holders > 0 && !s.blind || s.grant.excludes(mode) ||
 		!s.blind && slices.ContainsFunc(s.line, waits)
 }
 
@@ -606,7 +540,7 @@ func (w *world) serve(l letter) {
 }
 
 func (w *world) acquire(l letter) bool {
-	if len(w.queue) == 0 && (len(w.lock) == 0 || l.mode != Write && !w.writes && !w.full(l.limit)) {
+	if len(w.queue) == 0 && (len(w.lock) == 0 || l.mode != Write && !w.writes) {
 		w.lock, w.writes = append(slices.Clone(w.lock), l.about), l.mode == Write
 		return true
 	}
@@ -616,7 +550,7 @@ func (w *world) acquire(l letter) bool {
 		if i < 0 {
 			i, w.queue = len(w.queue), append(w.queue, place{})
 		}
-		w.queue[i] = place{l.about, l.mode, l.round, l.limit}
+		w.queue[i] = place{l.about, l.mode, l.round}
 	}
 	if !l.queues || w.queue[0].id == l.about { // the first in the queue tells those who hold the lock
 		for _, id := range w.lock {
@@ -628,15 +562,12 @@ func (w *world) acquire(l letter) bool {
 	return false
 }
 
-// full reports whether all permits are held for a request with that limit.
-func (w *world) full(limit int) bool { return limit > 0 && len(w.lock) >= limit }
-
 func (w *world) release(id string) {
 	w.lock = slices.DeleteFunc(slices.Clone(w.lock), func(held string) bool { return held == id })
 	w.queue = slices.DeleteFunc(slices.Clone(w.queue), func(e place) bool { return e.id == id })
 	for len(w.queue) > 0 {
 		first := w.queue[0]
-		if len(w.lock) > 0 && (w.writes || first.mode == Write || w.full(first.limit)) {
+		if len(w.lock) > 0 && (w.writes || first.mode == Write) {
 			return
 		}
 		w.queue = w.queue[1:]
@@ -670,11 +601,6 @@ func (w *world) clone() *world {
 		for i, g := range s.lost {
 			g := *g
 			s.lost[i] = &g
-		}
-		s.permits = slices.Clone(s.permits)
-		for i, g := range s.permits {
-			g := *g
-			s.permits[i] = &g
 		}
 		if s.claim != nil {
 			k := *s.claim
@@ -724,8 +650,8 @@ func (w *world) name() uint64 {
 	for i := range w.stations {
 		s := &w.stations[i]
 		flags(s.looking, s.looked, s.blind, s.grant != nil, s.claim != nil)
-		put(s.limit, s.freeing, len(s.lost), len(s.line), len(s.permits))
-		for _, g := range slices.Concat(s.lost, s.permits) {
+		put(s.freeing, len(s.lost), len(s.line))
+		for _, g := range s.lost {
 			put(number(g.id), g.holders)
 		}
 		for _, l := range s.line {
@@ -742,9 +668,6 @@ func (w *world) name() uint64 {
 	}
 	for _, a := range w.actors {
 		put(int(a.state))
-		if w.limit > 0 && (a.state == holding || a.state == bereft) {
-			put(number(a.under))
-		}
 		flags(a.told && a.waiter.try && a.state == waiting)
 	}
 	put(len(w.lock), len(w.queue))
@@ -753,19 +676,19 @@ func (w *world) name() uint64 {
 		put(number(id))
 	}
 	for _, e := range w.queue {
-		put(number(e.id), int(e.mode), w.late(e.id, e.round), e.limit)
+		put(number(e.id), int(e.mode), w.late(e.id, e.round))
 	}
 	letters := make([]string, len(w.mail))
 	for i, l := range w.mail {
 		n := number(l.about)
 		at := len(b)
-		put(l.process, n, int(l.task), int(l.mode), int(l.kind), w.late(l.about, l.round), l.limit)
+		put(l.process, n, int(l.task), int(l.mode), int(l.kind), w.late(l.about, l.round))
 		flags(l.queues, l.yes, l.lost)
 		letters[i] = string(b[at:])
 		b = b[:at]
 	}
 	slices.Sort(letters)
-	put(w.deaf, w.mute, w.leaves, w.ends, w.wipes, w.slow, w.rings, w.resizes, w.ticks, w.asks)
+	put(w.deaf, w.mute, w.leaves, w.ends, w.wipes, w.slow, w.rings, w.ticks, w.asks)
 	return maphash.Bytes(seed, append(b, strings.Join(letters, "")...))
 }
 

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"errors"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -47,9 +48,12 @@ func (l *Lock) lookAround() {
 	if protocol.IsData(behind, last.remaining) {
 		behind = "a value that is no lock's"
 	}
-	l.log().Warn("warlock: Lock has waited for longer than the ttl behind one holder; "+
-		"it may be stuck, never expire, or be this goroutine's own: a lock is not reentrant",
-		"holder", behind, "waited", waited)
+	const message = "warlock: Lock has waited for longer than the ttl behind one holder; " +
+		"it may be stuck, never expire, or be this goroutine's own: a lock is not reentrant"
+	// Calls of Acquire, and permits, have a Lock each. The client's log joins their lines.
+	if first := l.logLine(message, errors.New("held by "+behind)); first != nil {
+		l.log().Warn(message, "holder", behind, "waited", waited)
+	}
 }
 
 // checkStuck returns the holder and how long goroutines have waited for it, and
@@ -61,7 +65,8 @@ func (l *Lock) checkStuck() (last refusal, waited time.Duration, long bool) {
 	behind, waited := last.holder, l.Clock.Since(s.since)         // by the lock's clock, too
 	known := l.problem == nil && l.Clock.Since(last.at) < l.ttl/2 // a claim asks more often
 	same := behind != "" && behind == s.behind && s.gots == s.before
-	long = l.limit == 0 && len(l.line) > 0 && known && same && behind != s.warned && waited >= l.ttl
+	usual := l.limit > 0 && protocol.LimitOf(behind) > 0
+	long = !usual && len(l.line) > 0 && known && same && behind != s.warned && waited >= l.ttl
 	if long {
 		s.warned = behind
 	}

@@ -47,6 +47,10 @@ type Options struct {
 	Persistent bool            // the servers of a quorum keep each write over a restart
 	Retention  time.Duration   // an idle lease stays with the process for that long; 0: none does
 
+	// Of Acquire.
+	Limit  *int // it takes one of so many permits; nil: it takes no permit
+	Shared bool // it takes a read lock
+
 	// Of locks that are made together (InitLike).
 	Prefix  string                                  // with which their keys begin; empty: the whole key
 	Sending func(redis.UniversalClient) send.Sender // carries their requests; nil: send.Direct
@@ -113,17 +117,18 @@ type terms struct {
 	backend
 	ttl    time.Duration
 	label  string       // ends the IDs, and names the owner
-	silent silence      // of their requests
+	silent *silence     // of their requests
 	idles  atomic.Int64 // how many of their leases are idle
+
+	mayExpire bool // a holder need not release its lease, so the end of that is no loss
 }
 
 // newTerms returns the terms of locks that b keeps.
-func newTerms(b backend, ttl time.Duration, o Options) *terms {
-	t := &terms{
-		Options: o, backend: b, ttl: ttl.Truncate(time.Millisecond), label: protocol.Label(o.Owner),
+func newTerms(b backend, ttl time.Duration, o Options, silent *silence) *terms {
+	return &terms{
+		Options: o, backend: b, ttl: ttl.Truncate(time.Millisecond),
+		label: protocol.Label(o.Owner), silent: silent,
 	}
-	t.silent.report = t.reportSilence
-	return t
 }
 
 // answerTime returns for how long, in real time, an answer of Redis is waited

@@ -42,6 +42,11 @@ func (l *Lock) Undo(ctx context.Context) error {
 	return l.Release(ctx)
 }
 
+// unlock ends h, whichever Lock it belongs to. It waits for Redis within that real time.
+func (h *Hold) unlock(ctx context.Context, within time.Duration) error {
+	return h.grant.lock.unlockHold(ctx, h, h.grant.mode, within)
+}
+
 // unlockHold is UnlockContext for the goroutine that locked with h. It waits for Redis
 // within that real time.
 func (l *Lock) unlockHold(ctx context.Context, h *Hold, mode Mode, within time.Duration) error {
@@ -51,6 +56,9 @@ func (l *Lock) unlockHold(ctx context.Context, h *Hold, mode Mode, within time.D
 // endHold is unlockHold, but returns the panic of a hook as an error.
 func (l *Lock) endHold(ctx context.Context, h *Hold, mode Mode, within time.Duration) error {
 	l.check()
+	if l.permit != nil {
+		l.permit.beginRelease()
+	}
 	var space [4]order
 	left, retained, do := l.dropHold(h, mode, l.Clock.Now(), space[:0])
 	if left.hold == nil {
@@ -86,7 +94,7 @@ func (l *Lock) dropHold(
 		return left, false, l.serveLocked(do)
 	}
 	left = g.hold.leavingLocked()
-	if under := cmp.Or(h, g.hold).grant; under != l.grant && !slices.Contains(l.permits, under) {
+	if under := cmp.Or(h, g.hold).grant; under != l.grant {
 		left.lost = l.server.Explain(names[mode].unlocks, under.lease.Err())
 	}
 	goesOn := left.lost == nil && g.holders == 1 && l.goesOnLocked(g, now)
@@ -127,8 +135,8 @@ func (l *Lock) unlocked(ctx context.Context, left leaving, do []order, within ti
 
 // dispose unlocks for a goroutine that was served, and does not use the lock. It
 // closes gone when that is done.
-func (l *Lock) dispose(w *waiter) (gone <-chan struct{}) {
-	h, mode, done := w.hold, w.mode, make(chan struct{})
+func (w *waiter) dispose() (gone <-chan struct{}) {
+	l, h, mode, done := w.hold.grant.lock, w.hold, w.mode, make(chan struct{})
 	l.locked(func() {
 		h.grant.users--
 		if l.observed() && !w.begun { // Observers are not told that it ends

@@ -90,6 +90,7 @@ type Grant struct {
 	Place      int64         // the waiter's, for its next request
 	Subscribed bool          // the server has a subscriber of the mailbox, or was not asked
 	Holder     string        // the ID of one holder
+	Permits    int           // how many are held, if a permit was asked for; 0: none
 
 	// HolderNotDurable says that the holder is of the same client, and that replicas are
 	// missing. Its grant may then never have counted.
@@ -170,10 +171,15 @@ func granted(reply any, err error) (Grant, error) {
 	return Grant{}, unexpected("acquire", reply)
 }
 
-// refusal reads the five parts of a refusal.
+// refusal reads the five parts of a refusal, and the sixth that one of a permit may have.
 func refusal(reply []any) (g Grant, ok bool) {
 	const parts = 5
-	if len(reply) != parts {
+	var permits int64
+	if len(reply) == parts+1 {
+		if permits, ok = reply[parts].(int64); !ok {
+			return g, false
+		}
+	} else if len(reply) != parts {
 		return g, false
 	}
 	var numbers [parts - 1]int64
@@ -185,6 +191,6 @@ func refusal(reply []any) (g Grant, ok bool) {
 	holder, ok := reply[parts-1].(string)
 	return Grant{
 		Remaining: milliseconds(numbers[0]), HandsOff: numbers[1] == 1, Asked: numbers[1] == 2,
-		Place: numbers[2], Subscribed: numbers[3] == 1, Holder: holder,
+		Place: numbers[2], Subscribed: numbers[3] == 1, Holder: holder, Permits: int(permits),
 	}, ok
 }

@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/send"
@@ -84,6 +85,15 @@ func (l *Lock) renewed(reply any, err error, copies *send.Copies) (waiting bool,
 func (l *Lock) Busy(ctx context.Context, id string, ttl time.Duration) error {
 	keys := l.keys[:keyCount-1] // not the deadlines of waiters
 	return yes(l.runKeys(ctx, repeatable, busyScript, send.Way{}, keys, []any{id, ttl.Milliseconds()}))
+}
+
+// Blocks reports whether id holds the lock, and a live waiter cannot hold it beside id.
+func (l *Lock) Blocks(ctx context.Context, id string) (bool, error) {
+	err := yes(l.run(ctx, repeatable, blocksScript, send.Way{}, id))
+	if errors.Is(err, ErrNotHeld) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // Extend is Renew for a caller that knows nothing of the lease but its ID.

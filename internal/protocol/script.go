@@ -31,6 +31,7 @@ var (
 	aloneScript   = newScript("alone.lua")
 	lingerScript  = newScript("linger.lua")
 	busyScript    = newScript("busy.lua")
+	blocksScript  = newScript("blocks.lua")
 	probeScript   = newScript("probe.lua")
 	inspectScript = newScript("inspect.lua")
 

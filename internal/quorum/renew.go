@@ -121,6 +121,24 @@ func (l *Lock) Busy(ctx context.Context, id string, ttl time.Duration) error {
 	}).outcome("noted it")
 }
 
+// Blocks reports whether id blocks a live waiter on any server of the first majority that answers.
+func (l *Lock) Blocks(ctx context.Context, id string) (bool, error) {
+	var blocks atomic.Bool
+	err := l.quorum.canvass(ctx, mostBound, func(ctx context.Context, s *server) error {
+		return s.do(ctx, mostBound, func(ctx context.Context) error {
+			yes, err := l.at[s.number].Blocks(ctx, id)
+			if yes {
+				blocks.Store(true)
+			}
+			return err
+		})
+	}).outcome("answered")
+	if blocks.Load() {
+		return true, nil
+	}
+	return false, err
+}
+
 // canvass has one make a request to each server, and returns the answers once the outcome is
 // known. The other requests go on. Such a request creates no lock, so it need not wait for a post:
 // a renewal that hangs must not hold up the next.

@@ -26,8 +26,8 @@ type address struct {
 }
 
 // NameOf returns a comparable value that only client has while it is in use, or
-// nil if there is none.
-func NameOf(client redis.UniversalClient) any {
+// nil if there is none. client may also be another object, such as a clock.
+func NameOf(client any) any {
 	switch v := reflect.ValueOf(client); {
 	case v.Kind() == reflect.Pointer:
 		return address{v.Type(), v.Pointer()}

@@ -99,6 +99,9 @@ local function contend(holder, waiting, free, last)
   if holder ~= ID and not free and not joins then
     reply, alone = queue_up(now, holder, shared, waiting)
   end
+  if LIMIT and type(reply) == 'table' and reply[5] and redis.call('GET', LOCK) == PERMITS then
+    reply[6] = redis.call('ZCARD', READERS)
+  end
   if reply or not has_token({id = ID}) then
     return reply
   elseif holder == ID then -- granted before: the reply or the message was lost

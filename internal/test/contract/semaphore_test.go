@@ -117,49 +117,6 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 	})
 }
 
-// Goroutines of one process hand permits to each other without Redis, for a while.
-func TestPermitsGoFromHandToHand(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		sem := warlock.NewSemaphore(client, locktest.Key, 2, locktest.Long)
-		take(t, sem, 1)
-		giveBack(t, sem, 1) // loads the scripts
-		take(t, sem, 2)
-		const n = 9
-		holds, goOn := make(chan int64, n), make(chan struct{})
-		var group sync.WaitGroup
-		work := func(ctx context.Context) error {
-			holds <- warlock.LeaseFrom(ctx).Fence()
-			<-goOn
-			return nil
-		}
-		for range n {
-			group.Go(func() { doTimes(t, sem, 1, work) })
-		}
-		s.Settle()
-		scripts, seen := redistest.CountScripts(client), map[int64]bool{}
-		giveBack(t, sem, 2)
-		for range n - 2 {
-			token := locktest.Wait(t, holds, "a goroutine has a permit")
-			if seen[token] {
-				t.Errorf("two permits have the token %d", token)
-			}
-			seen[token] = true
-			goOn <- struct{}{}
-		}
-		if got := scripts.Load(); got != 0 {
-			t.Errorf("%d permits went from hand to hand with %d scripts, want none", n, got)
-		}
-		time.Sleep(lock.HandOffTime)
-		close(goOn)
-		group.Wait()
-		if got := scripts.Load(); got != 2 {
-			t.Errorf("the permits were released with %d scripts, want 2", got)
-		}
-		locktest.OnlyFence(t, s)
-	})
-}
-
 // SetLimit counts at once for goroutines that wait. What is held stays held.
 func TestSetLimit(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
@@ -358,7 +315,8 @@ func TestSemaphoreIsBusy(t *testing.T) {
 			if !errors.As(err, &busy) || busy.Owner != "web-3" || busy.Holder == "" {
 				t.Errorf("%s: Acquire returns %v", name, err)
 			}
-			locktest.Contains(t, fmt.Sprint(err), `acquire "`+locktest.Key+`"`, "all permits are held or waited for, one is held by web-3")
+			locktest.Contains(t, fmt.Sprint(err), `acquire "`+locktest.Key+`"`,
+				"2 of 2 permits are held; a permit is held by web-3")
 		}
 		status, err := warlock.Inspect(t.Context(), s.Client(), locktest.Key)
 		if err != nil || status.Mode != warlock.ModePermit || len(status.Holders) != 2 || status.Limit != 2 ||

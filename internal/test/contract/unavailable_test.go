@@ -119,30 +119,26 @@ func TestLostLeaseIsLogged(t *testing.T) {
 	})
 }
 
-// A Lock that waits behind one known holder for a whole ttl logs that, once. The first ttl does
-// not count if the wait began before the holder was known.
+// A Lock that waits behind one holder for a whole ttl logs that, once.
 func TestLongWaitIsLogged(t *testing.T) {
 	const ttl = time.Second
-	for name, c := range map[string]struct {
-		take  func(*redistest.Server, *warlock.Mutex)
-		after time.Duration
-	}{
-		"itself": {func(_ *redistest.Server, m *warlock.Mutex) { m.Lock() }, ttl},
-		"another process": {func(s *redistest.Server, _ *warlock.Mutex) {
+	for name, take := range map[string]func(*redistest.Server, *warlock.Mutex){
+		"itself": func(_ *redistest.Server, m *warlock.Mutex) { m.Lock() },
+		"another process": func(s *redistest.Server, _ *warlock.Mutex) {
 			locktest.NewMutex(s, locktest.Long).Lock()
-		}, 2 * ttl},
-		"a key that never expires": {func(s *redistest.Server, _ *warlock.Mutex) {
+		},
+		"a key that never expires": func(s *redistest.Server, _ *warlock.Mutex) {
 			s.Do("SET", locktest.Key, "a cron job")
-		}, 2 * ttl},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				log := new(redistest.Log)
 				m := locktest.NewMutex(s, ttl, warlock.WithLogger(log.Logger()))
-				c.take(s, m)
+				take(s, m)
 				goCall(t.Context(), m.LockContext)
 				once := func() bool { return log.Count("longer than the ttl") == 1 }
-				redistest.After(t, c.after, once, "the wait is logged")
+				redistest.After(t, ttl, once, "the wait is logged")
 				time.Sleep(3 * ttl)
 				redistest.Eventually(t, once, "it is not logged again")
 			})

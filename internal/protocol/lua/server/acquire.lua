@@ -19,7 +19,7 @@
 --          Each argument costs time. So the last may be left out, as far as
 --          ARGV[4], if they are 0, 1, 0, 0, w and empty.
 -- reply    granted: the fencing token, as text. To a reader that has the lock alone: as a number
---          refused: an array of 5
+--          refused: an array of 5 or 6
 --            1. ms until the holder's lease ends. 0: ask again at once; -1: the
 --               lease never ends
 --            2. 1: the holder, or the waiter right before the ID, will hand the
@@ -30,6 +30,7 @@
 --            4. 0: this server was asked, and has no subscriber of the mailbox. Else 1.
 --               2 is added if the script has run ZSCORE (see rights.go)
 --            5. the ID of a holder
+--            6. only if the ID asks for a permit and others have one: how many have
 --          the client may not publish: an array of 1, the error of PUBLISH. The
 --          script did nothing else.
 --
