@@ -27,25 +27,29 @@
 // A [Semaphore] lets a limited number of goroutines work at once, in all processes
 // together.
 //
+// [Acquire] locks any key in one call, and returns a [Lock] to release.
+//
 // # Start here
 //
 // Which type:
 //
+//   - the key or the ttl comes with each request: a [Lock], from [Acquire]
 //   - one piece of work at a time: a [Mutex], by [Mutex.Do]
 //   - the same for each of many ids: a [Keyed]; for several ids at once [Keyed.DoAll]
-//   - many readers, or one writer: an [RWMutex]
-//   - at most n at a time: a [Semaphore]
+//   - many readers, or one writer: an [RWMutex], or Acquire and [WithShared]
+//   - at most n at a time: a [Semaphore]; for each of many keys, Acquire and [WithLimit]
 //
 // Which call:
 //
 //   - wait for as long as it takes: Do, or Lock and Unlock
 //   - wait until a deadline: LockContext, or [WithMaxWait] if the work may take longer
-//   - skip work that another process does: TryDo
+//   - skip work that another process does: TryDo, or [TryAcquire]
 //   - know who has a lock, and who waits: [BusyError], [Inspect]
 //
 // Which option:
 //
 //   - a job that starts on many machines at the same tick runs once: [WithMinHold]
+//   - a Lock is never released, and is to expire: [WithoutRenewal]
 //   - a stuck holder loses the lock: [WithMaxHold]
 //   - a process that locks the same ids again and again asks Redis less often: [WithRetention]
 //   - a failover rarely loses the lock: [WithReplicas]

@@ -29,6 +29,87 @@ func Example() {
 	// Output: this process alone handles invoice 42
 }
 
+func ExampleAcquire() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	ctx := context.Background()
+
+	lock, err := warlock.Acquire(ctx, client, "lock:invoice:42", 10*time.Second)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer lock.Release(ctx)
+
+	// Pass lock.Context() to the work: it ends if the lease is lost.
+	fmt.Println("held:", lock.Context().Err() == nil)
+	// Output: held: true
+}
+
+// At most one reminder is sent per hour. The lock is never released, so it needs
+// WithoutRenewal in order to expire.
+func ExampleTryAcquire() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	ctx := context.Background()
+
+	for range 2 {
+		_, err := warlock.TryAcquire(ctx, client, "lock:reminder:alice", time.Hour,
+			warlock.WithoutRenewal())
+		switch {
+		case err == nil:
+			fmt.Println("send the reminder")
+		case errors.Is(err, warlock.ErrNotAcquired):
+			fmt.Println("sent within the last hour")
+		default:
+			log.Fatal(err)
+		}
+	}
+	// Output:
+	// send the reminder
+	// sent within the last hour
+}
+
+// Each tenant may run two exports at a time.
+func ExampleWithLimit() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	ctx := context.Background()
+
+	for _, tenant := range []string{"acme", "acme", "acme", "globex"} {
+		lock, err := warlock.TryAcquire(ctx, client, "lock:exports:"+tenant, 10*time.Second,
+			warlock.WithLimit(2))
+		switch {
+		case err == nil:
+			defer lock.Release(ctx) // when the export ends
+			fmt.Println(tenant, "exports")
+		case errors.Is(err, warlock.ErrNotAcquired):
+			fmt.Println(tenant, "has too many exports")
+		default:
+			log.Fatal(err)
+		}
+	}
+	// Output:
+	// acme exports
+	// acme exports
+	// acme has too many exports
+	// globex exports
+}
+
 func ExampleKeyed() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {

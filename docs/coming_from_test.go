@@ -81,7 +81,7 @@ func fatalIf(t *testing.T, err error) {
 }
 
 // TestPeersExclude checks the table of coming-from.md: a lock of a peer and a
-// Mutex on its key exclude each other.
+// Mutex or a Lock on its key exclude each other.
 func TestPeersExclude(t *testing.T) {
 	for name, p := range map[string]peer{
 		"redsync":            {"invoice", lockRedsync},
@@ -104,8 +104,19 @@ func TestPeersExclude(t *testing.T) {
 				t.Error("the peer has the lock beside the Mutex")
 			}
 			mu.Unlock()
+
+			lock, err := warlock.TryAcquire(t.Context(), s.Client(), p.key, ttl)
+			fatalIf(t, err)
+			if _, taken := p.lock(t, s); !taken {
+				t.Error("the peer has the lock beside the Lock")
+			}
+			fatalIf(t, lock.Release(t.Context()))
 			if _, taken := p.lock(t, s); taken {
-				t.Error("the peer finds the lock taken after Unlock")
+				t.Error("the peer finds the lock taken after Release")
+			}
+			_, err = warlock.TryAcquire(t.Context(), s.Client(), p.key, ttl)
+			if !errors.Is(err, warlock.ErrNotAcquired) {
+				t.Errorf("TryAcquire of the peer's lock: %v, want ErrNotAcquired", err)
 			}
 		})
 	}

@@ -42,27 +42,37 @@ func TestOperationsExplainTheLog(t *testing.T) {
 const anyWord = "\x00"
 
 // messages returns the messages that the library logs, as patterns. A string is a
-// message if it begins as one, and is given to a function that makes neither an
-// error nor a panic.
+// message if it begins as one, and is declared as a constant or given to a function
+// that makes neither an error nor a panic.
 func messages(t *testing.T) map[string]*regexp.Regexp {
 	t.Helper()
+	const prefix = "warlock: "
 	patterns := make(map[string]*regexp.Regexp)
 	sources(t, "../internal", func(path string, file *ast.File) {
 		ast.Inspect(file, func(n ast.Node) bool {
-			call, ok := n.(*ast.CallExpr)
-			if !ok || makesError(call) || isTest(path) {
-				return true
-			}
-			for _, arg := range call.Args {
-				if m := literal(arg); strings.HasPrefix(m, "warlock: ") {
+			for _, e := range candidates(n) {
+				if m := literal(e); strings.HasPrefix(m, prefix) && m != prefix {
 					quoted := strings.ReplaceAll(regexp.QuoteMeta(m), anyWord, `\w+`)
 					patterns[m] = regexp.MustCompile("^" + quoted + "$")
 				}
 			}
-			return true
+			return !isTest(path)
 		})
 	})
 	return patterns
+}
+
+// candidates returns the expressions of n that may be messages.
+func candidates(n ast.Node) []ast.Expr {
+	switch n := n.(type) {
+	case *ast.ValueSpec:
+		return n.Values
+	case *ast.CallExpr:
+		if !makesError(n) {
+			return n.Args
+		}
+	}
+	return nil
 }
 
 func makesError(call *ast.CallExpr) bool {

@@ -28,14 +28,17 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-func main() {
+func main() { _ = fragments() }
+
+func fragments() error {
 	var ctx context.Context
 	var client *redis.Client
 	var mu *warlock.Mutex
 	var transfer, importNext func(context.Context) error
 	var save func(ctx context.Context, fence int64) error
 	_ = []any{ctx, client, mu, transfer, importNext, save, errors.Is, log.Print, time.Second}
-%s}
+%s	return nil
+}
 `
 
 // The fragments of Go on the README compile. The guide has whole programs.
