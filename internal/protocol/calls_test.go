@@ -30,7 +30,7 @@ var calls = map[string]func(*call) string{
 	"release": (*call).release, "linger": (*call).linger,
 	"renew": (*call).renew, "extend": (*call).extend, "busy": (*call).busy,
 	"vote": (*call).vote, "concede": (*call).concede, "remember": (*call).remember,
-	"inspect": (*call).inspect, "old": (*call).old,
+	"blocks": (*call).blocks, "inspect": (*call).inspect, "old": (*call).old,
 }
 
 func (p *player) call(verb string, args []string) string {
@@ -140,7 +140,8 @@ func (c *call) acquire(round string) string {
 func refusal(g protocol.Grant) string {
 	return "refused holder=" + g.Holder + " remaining=" + short(g.Remaining) +
 		when(g.Place != 0, fmt.Sprint(" place=", g.Place)) + when(g.HandsOff, " hands-off") +
-		when(g.Asked, " asked") + when(!g.Subscribed, " no-subscriber")
+		when(g.Asked, " asked") + when(!g.Subscribed, " no-subscriber") +
+		when(g.Permits != 0, fmt.Sprint(" permits=", g.Permits))
 }
 
 func when(condition bool, text string) string {
@@ -199,6 +200,14 @@ func renewed(waiting bool, err error) string { return result(err) + when(waiting
 
 func (c *call) extend() string { return result(c.lock().Extend(c.ctx, c.id, c.ttl())) }
 func (c *call) busy() string   { return result(c.lock().Busy(c.ctx, c.id, c.ttl())) }
+
+func (c *call) blocks() string {
+	blocks, err := c.lock().Blocks(c.ctx, c.id)
+	if err != nil {
+		return result(err)
+	}
+	return fmt.Sprint(blocks)
+}
 
 func (c *call) inspect() string {
 	status, err := c.lock().Inspect(c.ctx)

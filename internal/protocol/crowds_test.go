@@ -50,6 +50,10 @@ var asks = slices.Concat(
 	[]ask{
 		{"renew", func(c *crowded) error { return c.lock.Extend(c.Context(), "holder", ttl) }},
 		{"busy", func(c *crowded) error { return c.lock.Busy(c.Context(), "holder", ttl) }},
+		{"blocks", func(c *crowded) error {
+			_, err := c.lock.Blocks(c.Context(), "holder")
+			return err
+		}},
 		{"linger", func(c *crowded) error {
 			left := func() time.Duration { return time.Second }
 			return c.lock.NewLingeringRelease("holder", left).Try(c.Context())

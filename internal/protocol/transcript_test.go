@@ -17,6 +17,7 @@ func TestQueue(t *testing.T)              { play(t, "queue") }
 func TestReaders(t *testing.T)            { play(t, "readers") }
 func TestPermits(t *testing.T)            { play(t, "permits") }
 func TestRetention(t *testing.T)          { play(t, "retention") }
+func TestBlockedWaiters(t *testing.T)     { play(t, "blocks") }
 func TestLingering(t *testing.T)          { play(t, "lingering") }
 func TestGarbage(t *testing.T)            { play(t, "garbage") }
 func TestServerFaults(t *testing.T)       { play(t, "faults") }

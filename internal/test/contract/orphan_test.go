@@ -23,6 +23,7 @@ type anyLock struct {
 	lock, unlock func(context.Context) error
 	try          func(context.Context) (bool, error)
 	reads        bool
+	perCall      bool // calls wait for each other in Redis, as processes do
 }
 
 type newAnyLock func(client redis.UniversalClient, opts ...warlock.Option) anyLock
@@ -36,10 +37,33 @@ func eachLock(t *testing.T, test func(t *testing.T, s *redistest.Server, newLock
 			return anyLock{lock: s.Acquire, unlock: s.ReleaseContext, try: s.TryAcquireContext}
 		},
 	}
+	kinds["Acquire"] = func(client redis.UniversalClient, opts ...warlock.Option) anyLock {
+		var held atomic.Pointer[warlock.Lock]
+		keep := func(l *warlock.Lock, err error) error {
+			if err == nil {
+				held.Store(l)
+			}
+			return err
+		}
+		return anyLock{
+			perCall: true,
+			lock: func(ctx context.Context) error {
+				return keep(warlock.Acquire(ctx, client, locktest.Key, ttl, opts...))
+			},
+			unlock: func(ctx context.Context) error { return held.Load().Release(ctx) },
+			try: func(ctx context.Context) (bool, error) {
+				err := keep(warlock.TryAcquire(ctx, client, locktest.Key, ttl, opts...))
+				if errors.Is(err, warlock.ErrNotAcquired) {
+					return false, nil
+				}
+				return err == nil, err
+			},
+		}
+	}
 	for name, newFace := range locktest.Faces {
 		kinds[name] = func(client redis.UniversalClient, opts ...warlock.Option) anyLock {
 			f := newFace(client, ttl, opts...)
-			return anyLock{f.LockContext, f.UnlockContext, f.TryLockContext, f.Reads()}
+			return anyLock{f.LockContext, f.UnlockContext, f.TryLockContext, f.Reads(), false}
 		}
 	}
 	for name, newLock := range kinds {
@@ -175,8 +199,8 @@ func TestCallsBehindAReleaseThatFails(t *testing.T) {
 func TestWaitBehindAReleaseThatHangs(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		l := newLock(onReleases(s, func() error { time.Sleep(10 * time.Second); return nil }))
-		if err := l.lock(t.Context()); err != nil || l.reads {
-			return // a reader does not wait behind readers
+		if err := l.lock(t.Context()); err != nil || l.reads || l.perCall {
+			return // the next call would not wait in the process
 		}
 		waited := locktest.Result(func() error { return callWithin(5*time.Second, l.lock) })
 		time.Sleep(time.Second) // too long for a local hand-off

@@ -1,8 +1,14 @@
 package contract_test
 
 import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
@@ -18,38 +24,281 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// A holder learns at once that a goroutine of its process waits, and by its next renewal
-// that another process does. TryLock does not count as waiting.
+const (
+	wantedTTL = 3 * time.Second
+
+	// byRenewal is the longest time until a holder has renewed its lease.
+	byRenewal = wantedTTL/3 + batchDelay
+)
+
+// A heldLease is a Lease or a Lock.
+type heldLease interface {
+	Wanted() <-chan struct{}
+	Extend(context.Context, time.Duration) error
+}
+
+// A use acquires a lock, runs fn, and releases the lock.
+type use func(ctx context.Context, fn func(heldLease)) error
+
+func useDo(do func(context.Context, func(context.Context) error) error) use {
+	return func(ctx context.Context, fn func(heldLease)) error {
+		return do(ctx, func(ctx context.Context) error { fn(warlock.LeaseFrom(ctx)); return nil })
+	}
+}
+
+func useAcquire(client *redis.Client, opts ...warlock.Option) use {
+	return func(ctx context.Context, fn func(heldLease)) error {
+		l, err := warlock.Acquire(ctx, client, locktest.Key, wantedTTL, opts...)
+		if err != nil {
+			return err
+		}
+		fn(l)
+		return l.Release(ctx)
+	}
+}
+
+// once returns u for a caller that releases at once.
+func (u use) once(ctx context.Context) error { return u(ctx, func(heldLease) {}) }
+
+// A wantedLock is a holder, and the other calls on the same object.
+type wantedLock struct {
+	hold    use
+	blocked use         // nil: the holder blocks no call on the object
+	try     func() bool // fails; nil: there is none
+	shares  bool        // hold also succeeds beside the holder
+	retains bool        // it accepts WithRetention
+}
+
+type newWantedLock func(*redis.Client, ...warlock.Option) wantedLock
+
+func wantedLocks() map[string]newWantedLock {
+	locks := map[string]newWantedLock{}
+	for name, kind := range locktest.Kinds {
+		sides := func(c *redis.Client, opts []warlock.Option) (writes, reads locktest.Face) {
+			return kind(c, wantedTTL, opts...).Lock(locktest.ID)
+		}
+		locks[name] = func(c *redis.Client, opts ...warlock.Option) wantedLock {
+			w, _ := sides(c, opts)
+			return wantedLock{useDo(w.Do), useDo(w.Do), w.TryLock, false, true}
+		}
+		if name != "Mutex" {
+			locks[name+" reader"] = func(c *redis.Client, opts ...warlock.Option) wantedLock {
+				w, r := sides(c, opts)
+				return wantedLock{useDo(r.Do), useDo(w.Do), w.TryLock, true, true}
+			}
+		}
+	}
+	locks["the only permit"] = func(c *redis.Client, opts ...warlock.Option) wantedLock {
+		s := warlock.NewSemaphore(c, locktest.Key, 1, wantedTTL, opts...)
+		return wantedLock{hold: useDo(s.Do), blocked: useDo(s.Do), try: s.TryAcquire}
+	}
+	locks["one permit of 100"] = func(c *redis.Client, opts ...warlock.Option) wantedLock {
+		s := warlock.NewSemaphore(c, locktest.Key, 100, wantedTTL, opts...)
+		return wantedLock{hold: useDo(s.Do), shares: true}
+	}
+	for name, mode := range map[string][]warlock.Option{
+		"Acquire": nil, "WithShared": {warlock.WithShared()}, "WithLimit": {warlock.WithLimit(100)},
+	} {
+		locks[name] = func(c *redis.Client, opts ...warlock.Option) wantedLock {
+			return wantedLock{hold: useAcquire(c, slices.Concat(mode, opts)...), shares: mode != nil}
+		}
+	}
+	return locks
+}
+
+// A wantedScene is a holder, and a second process with the same kind of lock.
+type wantedScene struct {
+	*testing.T
+	s            *redistest.Server
+	line         redistest.Line // of the holder
+	here, there  wantedLock
+	writer       use // of the second process
+	lease        heldLease
+	renews, told bool // the holder renews its lease; it receives messages
+}
+
+func (c *wantedScene) must(err error) {
+	c.Helper()
+	if err != nil {
+		c.Fatal(err)
+	}
+}
+
+// giveUp lets a call wait for a while, and cancels it.
+func (c *wantedScene) giveUp(u use) {
+	waiter := locktest.Begin(c, u.once)
+	time.Sleep(byRenewal / 2)
+	waiter.Cancel()
+}
+
+// wantedNoise is what can happen to a holder while nobody waits. Each calls Wanted as early as
+// that is true.
+var wantedNoise = map[string]func(c *wantedScene){
+	"nothing": func(c *wantedScene) { c.lease.Wanted() },
+	"tries": func(c *wantedScene) {
+		c.lease.Wanted()
+		if c.here.try != nil && c.here.try() {
+			c.Error("a try in the process succeeded")
+		}
+		retries := useAcquire(c.s.Client(), warlock.WithRetry(2, time.Millisecond))
+		if err := retries.once(c.Context()); !errors.Is(err, warlock.ErrNotAcquired) {
+			c.Errorf("the tries of another process: %v", err)
+		}
+	},
+	"others share the lock": func(c *wantedScene) {
+		if c.lease.Wanted(); c.here.shares {
+			time.Sleep(byRenewal / 2) // so long that a reader has to ask Redis
+			c.must(errors.Join(c.here.hold.once(c.Context()), c.there.hold.once(c.Context())))
+		}
+	},
+	"an extension": func(c *wantedScene) {
+		c.lease.Wanted()
+		c.must(c.lease.Extend(c.Context(), wantedTTL))
+	},
+	"a short outage": func(c *wantedScene) {
+		c.lease.Wanted()
+		c.line.Down()
+		c.s.Settle()
+		c.line.Up()
+	},
+	"a goroutine gave up": func(c *wantedScene) {
+		if c.here.blocked != nil {
+			c.giveUp(c.here.blocked)
+		}
+	},
+	"a process gave up": func(c *wantedScene) { c.giveUp(c.writer) },
+	"a waiter died": func(c *wantedScene) {
+		line := new(redistest.Line)
+		waiter := locktest.Begin(c, useAcquire(line.Client(c.s, locktest.NoRetries)).once)
+		line.Down()
+		time.Sleep(byRenewal / 2)
+		c.Cleanup(waiter.Cancel)
+	},
+}
+
+// Wanted is closed when the holder blocks a waiter, within the documented time, and for no other
+// reason. The table is: kind of lock, option, what happens to the holder, and who waits then.
 func TestWanted(t *testing.T) {
-	const ttl = 3 * time.Second
+	options := map[string]warlock.Option{
+		"":               warlock.WithName("no option"),
+		"WithRetention":  warlock.WithRetention(time.Minute),
+		"WithoutRenewal": warlock.WithoutRenewal(),
+		"WithMaxHold":    warlock.WithMaxHold(time.Minute),
+	}
+	for name, newLock := range wantedLocks() {
+		for option, opt := range options {
+			t.Run(name+" "+option, func(t *testing.T) {
+				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+					c := &wantedScene{T: t, s: s, there: newLock(s.Client()), writer: useAcquire(s.Client())}
+					c.renews, c.told = option != "WithoutRenewal", option == "WithRetention"
+					if c.told && !c.there.retains {
+						return
+					}
+					for i, noise := range slices.Sorted(maps.Keys(wantedNoise)) {
+						c.here = newLock(c.line.Client(s), opt)
+						c.play(noise, i%2 == 0 && c.here.blocked != nil)
+					}
+				})
+			})
+		}
+	}
+}
+
+// play holds the lock through the noise, and then lets a goroutine or another process wait.
+func (c *wantedScene) play(noise string, local bool) {
+	for c.told && c.s.Get(locktest.Key) != "" { // an earlier holder may retain the lock
+		time.Sleep(wantedTTL)
+	}
+	for range 2 { // the second use retains it
+		c.must(c.here.hold.once(c.Context()))
+		c.s.Settle()
+	}
+	var waiter *locktest.Pending
+	c.must(c.here.hold(c.Context(), func(l heldLease) {
+		c.lease = l
+		wantedNoise[noise](c)
+		wanted := l.Wanted()
+		time.Sleep(byRenewal)
+		if c.s.Settle(); isClosed(wanted) {
+			c.Errorf("%s: Wanted is closed, and nobody waits", noise)
+		}
+		waiter = c.wait(noise, local)
+	}))
+	waiter.SucceedsAfter(0, wantedTTL) // a dead waiter may be first
+}
+
+// wait starts a call that the holder blocks, and checks when the holder is notified.
+func (c *wantedScene) wait(noise string, local bool) *locktest.Pending {
+	call := c.writer
+	if local {
+		call = c.here.blocked
+	}
+	waiter := locktest.Begin(c, call.once)
+	undisturbed := noise == "nothing" || noise == "tries"
+	switch {
+	case local, c.told && undisturbed:
+		locktest.Wait(c, c.lease.Wanted(), noise+": the holder is notified at once")
+	case c.renews:
+		locktest.WaitBy(c, byRenewal, c.lease.Wanted(), noise+": the holder is notified")
+	}
+	return waiter
+}
+
+// A waiter that arrived before Wanted was called counts too, and the next holder is not
+// notified of its own wait.
+func TestWantedAfterTheWaiterArrived(t *testing.T) {
 	eachOfThese(t, facesAndPermit(), func(
 		t *testing.T, s *redistest.Server, newFace locktest.NewFace,
 	) {
-		f := newFace(s.Client(), ttl)
-		others := map[time.Duration]locktest.Face{
-			ttl/3 + batchDelay: locktest.Faces["Mutex"](s.Client(), ttl),
+		f, other := newFace(s.Client(), wantedTTL), locktest.NewMutex(s, wantedTTL)
+		l := locktest.LockFace(t, f)
+		waiter := locktest.Begin(t, other.LockContext)
+		locktest.WaitBy(t, byRenewal, l.Wanted(), "the holder is notified")
+		locktest.UnlockFace(t, f)
+		waiter.Succeeds()
+		wanted := other.Lease().Wanted()
+		if time.Sleep(2 * byRenewal); isClosed(wanted) {
+			t.Error("the next holder was notified of its own wait")
 		}
-		if f.TryDo != nil { // an exclusive lock, for any number of goroutines
-			others[0] = f
-		}
-		for limit, other := range others {
-			l := locktest.LockFace(t, f)
+		locktest.Unlock(t, other)
+	})
+}
+
+// A goroutine that Redis refuses a permit is blocked by the holders of its own process too.
+func TestWantedOfASemaphoreThatOthersFill(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, other := newSemaphore(s, 2), newSemaphore(s, 2)
+		take(t, other, 1)
+		var waiter *locktest.Pending
+		err := useDo(sem.Do)(t.Context(), func(l heldLease) {
 			wanted := l.Wanted()
-			if other.TryLock() || isClosed(wanted) {
-				t.Error("TryLock succeeded, or notified the holder")
-			}
-			waiter := locktest.Begin(t, other.LockContext)
-			locktest.WaitBy(t, limit, wanted, "the holder is notified")
-			if !isClosed(l.Wanted()) {
-				t.Error("a second call of Wanted returned an open channel")
-			}
-			locktest.UnlockFace(t, f)
-			waiter.Succeeds()
-			if isClosed(other.Lease().Wanted()) {
-				t.Error("the next holder was notified of its own wait")
-			}
-			locktest.UnlockFace(t, other)
+			waiter = locktest.Begin(t, sem.Acquire)
+			locktest.Wait(t, wanted, "the holder is notified")
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
+		waiter.Succeeds()
+	})
+}
+
+// If the check for waiters fails, that is logged, and the next renewal repeats it.
+func TestWantedAfterAFailedCheck(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line, log := new(redistest.Line), new(redistest.Log)
+		client := line.Client(s, locktest.NoRetries)
+		m := warlock.NewMutex(client, locktest.Key, wantedTTL, warlock.WithLogger(log.Logger()))
+		wanted := locktest.Lock(t, m).Wanted()
+		time.Sleep(wantedTTL / 2) // the first renewal loads its script
+		waiter := locktest.Begin(t, locktest.NewMutex(s, wantedTTL).LockContext)
+		line.Break(func(n int) redistest.Fault {
+			return map[int]redistest.Fault{2: redistest.Lost}[n]
+		})
+		locktest.WaitExactly(t, wantedTTL/2, wanted, "the holder is notified")
+		redistest.Eventually(t, func() bool { return log.Count("could not check for waiters") == 1 },
+			"the failure is logged")
+		locktest.Unlock(t, m)
+		waiter.Succeeds()
 	})
 }
 
@@ -61,24 +310,5 @@ func TestWantedWithoutRenewal(t *testing.T) {
 		if isClosed(wanted) {
 			t.Error("the holder was notified")
 		}
-	})
-}
-
-// The holder of a retained lock is subscribed, so it is notified at once.
-func TestWantedOfARetainedLock(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithRetention(time.Minute))
-		for range 3 {
-			locktest.LockOnce(t, m)
-			s.Settle()
-		}
-		if s.Get(locktest.Key) == "" {
-			t.Fatal("the lock is not retained")
-		}
-		wanted := locktest.Lock(t, m).Wanted()
-		waiter := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
-		locktest.Wait(t, wanted, "the holder is notified")
-		locktest.Unlock(t, m)
-		waiter.Succeeds()
 	})
 }

@@ -1,0 +1,138 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+	"weak"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// scale returns how many Locks a test of scale takes. miniredis is slow at scripts.
+func scale() int {
+	if testing.Short() || !onServer {
+		return 500
+	}
+	return 10_000
+}
+
+// acquireAll acquires n keys concurrently, 250 at a time.
+func acquireAll(t *testing.T, client *redis.Client, n int, opts ...warlock.Option) []*warlock.Lock {
+	locks := make([]*warlock.Lock, n)
+	var group sync.WaitGroup
+	for i, key := range numberedIDs(n) {
+		group.Go(func() {
+			var err error
+			if locks[i], err = warlock.Acquire(t.Context(), client, key, acquireTTL, opts...); err != nil {
+				t.Error(err)
+			}
+		})
+		if i%250 == 249 {
+			group.Wait()
+		}
+	}
+	group.Wait()
+	return locks
+}
+
+// Held Locks need no goroutines, are renewed in batches, and share the lines of the log.
+func TestManyLocksAreHeld(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		n, log, line := scale(), new(redistest.Log), new(redistest.Line)
+		client, before := line.Client(s, failFast), runtime.NumGoroutine()
+		locks := acquireAll(t, client, n, warlock.WithLogger(log.Logger()))
+		trips := locktest.CountTrips(client)
+		time.Sleep(acquireTTL/3 + batchDelay)
+		s.Settle()
+		const spread = int(acquireTTL / 12 / batchDelay) // batches that the timer sends
+		if got, most := int(trips.Load()), 2*(n/64+spread); got == 0 || got > most {
+			t.Errorf("%d renewals took %d round trips, want at most %d", n, got, most)
+		}
+		if more := runtime.NumGoroutine() - before; more > 100 { // miniredis has one per connection
+			t.Errorf("%d locks keep %d goroutines", n, more)
+		}
+		line.Down()
+		time.Sleep(acquireTTL / 2)
+		line.Up()
+		time.Sleep(acquireTTL / 2)
+		for _, l := range locks {
+			if err := context.Cause(l.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if lines := log.Count("\n"); lines != 1 {
+			t.Errorf("the outage is logged in %d lines, want 1", lines)
+		}
+	})
+}
+
+// Calls that wait for a server that hangs, or behind one holder, share the lines of the log too.
+func TestManyAcquiresWait(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		log, line := new(redistest.Log), new(redistest.Line)
+		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
+		s.Do("SET", locktest.Key, strangerID)
+		ctx, cancel := context.WithCancel(t.Context())
+		var group sync.WaitGroup
+		logger := warlock.WithLogger(log.Logger())
+		line.Freeze()
+		for range 50 {
+			group.Go(func() {
+				_, err := warlock.Acquire(ctx, client, locktest.Key, acquireTTL, logger)
+				if !errors.Is(err, context.Canceled) {
+					t.Errorf("Acquire: %v", err)
+				}
+			})
+		}
+		time.Sleep(acquireTTL / 2)
+		line.Thaw()
+		time.Sleep(acquireTTL)
+		if log.Count("has not answered") != 1 || log.Count("longer than the ttl") != 1 {
+			t.Errorf("want one line for the silence and one for the long wait:\n%s", log)
+		}
+		cancel()
+		group.Wait()
+	})
+}
+
+// Locks that are left to expire log nothing and leave nothing in the process, although the
+// client stays in use.
+func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		n, log, client := scale(), new(redistest.Log), s.Client()
+		var observers []weak.Pointer[locktest.Notebook] // each is reachable from one Lock
+		for _, key := range numberedIDs(n) {
+			events := new(locktest.Notebook)
+			observers = append(observers, weak.Make(events))
+			_, err := warlock.Acquire(t.Context(), client, key, acquireTTL, warlock.WithoutRenewal(),
+				warlock.WithLogger(log.Logger()), warlock.WithObserver(events))
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		defer wantRelease(t, mustAcquire(t, client), nil)
+		time.Sleep(acquireTTL)
+		s.Settle()
+		runtime.GC()
+		alive := slices.DeleteFunc(observers, func(p weak.Pointer[locktest.Notebook]) bool {
+			return p.Value() == nil
+		})
+		if len(alive) > 0 {
+			t.Errorf("%d of %d expired Locks are still in memory", len(alive), n)
+		}
+		if log.String() != "" {
+			t.Errorf("the log is %q", log)
+		}
+	})
+}

@@ -1,0 +1,313 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+const acquireTTL = 3 * time.Second
+
+// eachMode runs test in a bubble with the options of each mode of Acquire.
+func eachMode(t *testing.T, test func(*testing.T, *redistest.Server, ...warlock.Option)) {
+	for name, mode := range map[string][]warlock.Option{
+		"exclusive": nil, "shared": {warlock.WithShared()}, "limit": {warlock.WithLimit(1)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.Each(t, func(t *testing.T, s *redistest.Server) { test(t, s, mode...) })
+		})
+	}
+}
+
+func mustAcquire(t *testing.T, client redis.UniversalClient, opts ...warlock.Option) *warlock.Lock {
+	t.Helper()
+	l, err := warlock.Acquire(locktest.Within(t), client, locktest.Key, acquireTTL, opts...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// wantRelease releases l, and fails the test unless that returns want.
+func wantRelease(t *testing.T, l *warlock.Lock, want error) {
+	t.Helper()
+	if err := l.Release(t.Context()); !errors.Is(err, want) {
+		t.Errorf("Release: %v, want %v", err, want)
+	}
+}
+
+// The context bounds the wait and not the hold. Release works after the context has ended.
+func TestAcquireHoldsUntilRelease(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		ctx, cancel := context.WithCancel(t.Context())
+		l, err := warlock.Acquire(ctx, s.Client(), locktest.Key, acquireTTL, mode...)
+		if cancel(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * acquireTTL)
+		holders := locktest.Inspect(t, s.Client(), locktest.Key).Holders
+		if len(holders) != 1 || holders[0].ID != l.ID() || l.Context().Err() != nil || l.Fence() <= 0 {
+			t.Errorf("the holders are %v, want %s with a valid lease", holders, l.ID())
+		}
+		if err := l.Extend(t.Context(), time.Hour); err != nil || time.Until(l.Deadline()) < time.Hour/2 {
+			t.Errorf("Extend: %v, and the deadline is in %v", err, time.Until(l.Deadline()))
+		}
+		if err := l.Release(ctx); err != nil || context.Cause(l.Context()) != context.Canceled {
+			t.Errorf("Release: %v, and the context ends with %v", err, context.Cause(l.Context()))
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A second Release sends nothing, and so cannot free the next holder's lock.
+func TestReleaseTwice(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		client := s.Client()
+		first := mustAcquire(t, client, mode...)
+		a := locktest.Result(func() error { return first.Release(t.Context()) })
+		b := locktest.Result(func() error { return first.Release(t.Context()) })
+		if a, b := <-a, <-b; (a == nil) == (b == nil) || !errors.Is(errors.Join(a, b), warlock.ErrNotHeld) {
+			t.Errorf("two concurrent calls return %v and %v, want nil and ErrNotHeld", a, b)
+		}
+		next, scripts := mustAcquire(t, client, mode...), redistest.CountScripts(client)
+		for _, l := range []*warlock.Lock{first, nil, {}} {
+			wantRelease(t, l, warlock.ErrNotHeld)
+		}
+		if s.Settle(); scripts.Load() != 0 {
+			t.Errorf("%d scripts were sent, want none", scripts.Load())
+		}
+		wantRelease(t, next, nil)
+	})
+}
+
+// A Lock whose lease was lost says so, and leaves the next holder alone.
+func TestAcquiredLockIsLost(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		log, events := new(redistest.Log), new(locktest.Notebook)
+		l := mustAcquire(t, s.Client(),
+			append(mode, warlock.WithLogger(log.Logger()), warlock.WithObserver(events))...)
+		s.Do("DEL", locktest.Key)
+		next := mustAcquire(t, s.Client())
+		locktest.WaitBy(t, acquireTTL/3+batchDelay, l.Context().Done(), "the loss is noticed")
+		s.Settle()
+		wantRelease(t, l, warlock.ErrLeaseLost)
+		wantRelease(t, l, warlock.ErrNotHeld)
+		s.Settle()
+		events.Want(t, "acquired by free, lost, released")
+		locktest.Contains(t, log.String(), "a lease was lost", locktest.Key)
+		wantRelease(t, next, nil)
+	})
+}
+
+// TryAcquire names the holder. Of a semaphore it also says how full that is.
+func TestTryAcquireIsBusy(t *testing.T) {
+	type options = []warlock.Option
+	limit := func(n int) options { return options{warlock.WithLimit(n)} }
+	const prefix = `warlock: lock not acquired (`
+	for want, c := range map[string]struct {
+		holders     int
+		held, tries options
+	}{
+		`lock "invoice:42"): held by web-3`:                               {1, nil, options{warlock.WithShared()}},
+		`acquire "invoice:42"): held by web-3`:                            {2, options{warlock.WithShared()}, limit(5)},
+		`lock "invoice:42"): a permit is held by web-3`:                   {1, limit(5), nil},
+		`acquire "invoice:42"): 2 of 2 permits are held; `:                {2, limit(2), limit(2)},
+		`acquire "invoice:42"): 3 permits are held, and the limit is 2; `: {3, limit(3), limit(2)},
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			for range c.holders {
+				mustAcquire(t, s.Client(), append(c.held, warlock.WithOwner("web-3"))...)
+			}
+			client := s.Client()
+			scripts := redistest.CountScripts(client)
+			l, err := warlock.TryAcquire(t.Context(), client, locktest.Key, acquireTTL,
+				append(c.tries, warlock.WithRetry(3, time.Second))...)
+			busy, ok := errors.AsType[*warlock.BusyError](err)
+			if l != nil || !errors.Is(err, warlock.ErrNotAcquired) || !ok || busy.Owner != "web-3" {
+				t.Errorf("TryAcquire: %v, %v", l, err)
+			}
+			if !strings.HasPrefix(fmt.Sprint(err), prefix+want) || scripts.Load() != 1 {
+				t.Errorf("%q after %d scripts, want %q after one", err, scripts.Load(), prefix+want)
+			}
+		})
+	}
+}
+
+// A permit is free, but a writer is ahead in the queue.
+func TestTryAcquireBehindAWaiter(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		mustAcquire(t, s.Client(), warlock.WithLimit(5))
+		locktest.Begin(t, locktest.NewMutex(s, acquireTTL).LockContext)
+		_, err := warlock.TryAcquire(t.Context(), s.Client(), locktest.Key, acquireTTL,
+			warlock.WithLimit(5))
+		locktest.Contains(t, fmt.Sprint(err), "1 of 5 permits are held, and others are queued")
+	})
+}
+
+// Acquire shares a key with the types, and queues with them in order of arrival.
+func TestAcquireSharesKeys(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		sem, rw := newSemaphore(s, 2), locktest.NewRW(s, locktest.Long)
+		take(t, sem, 1)
+		permit := mustAcquire(t, client, warlock.WithLimit(2))
+		var third, reader *warlock.Lock
+		waitsForPermit := locktest.Begin(t, func(ctx context.Context) (err error) {
+			third, err = warlock.Acquire(ctx, client, locktest.Key, acquireTTL, warlock.WithLimit(2))
+			return err
+		})
+		rlock := locktest.Begin(t, rw.RLockContext)
+		waitsToRead := locktest.Begin(t, func(ctx context.Context) (err error) {
+			reader, err = warlock.Acquire(ctx, client, locktest.Key, acquireTTL, warlock.WithShared())
+			return err
+		})
+		waitsForPermit.Blocked()
+		giveBack(t, sem, 1)
+		waitsForPermit.Succeeds()
+		wantRelease(t, permit, nil)
+		waitsToRead.Blocked()
+		wantRelease(t, third, nil)
+		rlock.Succeeds()
+		waitsToRead.Succeeds()
+		wantRelease(t, reader, nil)
+		locktest.RUnlock(t, rw)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// Bad arguments are errors, and nothing is sent.
+func TestAcquireRejectsArguments(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		scripts := redistest.CountScripts(client)
+		type options = []warlock.Option
+		ok, two := time.Second, warlock.WithLimit(2)
+		for _, c := range []struct {
+			client redis.UniversalClient
+			key    string
+			ttl    time.Duration
+			opts   options
+			says   string
+		}{
+			{client, "", ok, nil, "unusable key: the key is empty"},
+			{client, "job {}", ok, nil, "unusable key: the braces"},
+			{client, "k", 0, nil, "at least 10ms"},
+			{client, "k", 2 * 365 * 24 * time.Hour, nil, "a year"},
+			{nil, "k", ok, nil, "is nil"},
+			{(*redis.Client)(nil), "k", ok, nil, "is nil"},
+			{client, "k", ok, options{nil}, "nil Option"},
+			{client, "k", ok, options{warlock.WithLimit(0)}, "has 0 permits"},
+			{client, "k", ok, options{two, warlock.WithShared()}, "WithLimit and WithShared"},
+			{client, "k", ok, options{two, warlock.WithMinHold(ok)}, "WithMinHold"},
+			{client, "k", ok, options{warlock.WithRetention(ok)}, "use a Mutex or a Keyed"},
+			{wrapped{client}, "k", ok, options{warlock.WithReplicas(1)}, "WithReplicas"},
+		} {
+			_, tried := warlock.TryAcquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
+			l, err := warlock.Acquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
+			locktest.Contains(t, fmt.Sprint(err), "warlock: ", c.says)
+			if l != nil || fmt.Sprint(tried) != fmt.Sprint(err) || errors.Is(err, warlock.ErrUnavailable) ||
+				errors.Is(err, warlock.ErrBadKey) != (c.key != "k") {
+				t.Errorf("%s: Acquire: %v, %v; TryAcquire: %v", c.says, l, err, tried)
+			}
+		}
+		if scripts.Load() != 0 {
+			t.Errorf("%d scripts were sent", scripts.Load())
+		}
+		locktest.Contains(t, locktest.PanicOf(func() { (*warlock.Lock)(nil).ID() }), "check the error")
+	})
+}
+
+func TestConstructorsRejectOptionsOfAcquire(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		c := s.Client()
+		three := []redis.UniversalClient{c, s.Client(), s.Client()}
+		for right, opt := range map[string]warlock.Option{
+			"use NewSemaphore": warlock.WithLimit(2), "use NewRWMutex": warlock.WithShared(),
+		} {
+			for _, construct := range []func(){
+				func() { warlock.NewMutex(c, "k", time.Second, opt) },
+				func() { warlock.NewRWMutex(c, "k", time.Second, opt) },
+				func() { warlock.NewKeyed(c, "k", time.Second, opt) },
+				func() { warlock.NewSemaphore(c, "k", 2, time.Second, opt) },
+				func() { warlock.NewQuorumMutex(three, "k", time.Second, opt) },
+				func() { warlock.NewQuorumKeyed(three, "k", time.Second, opt) },
+			} {
+				locktest.Contains(t, locktest.PanicOf(construct), "only for Acquire", right)
+			}
+		}
+	})
+}
+
+// The options that bound the wait and the hold work as they do for a Mutex.
+func TestAcquireWithOptions(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		wantRelease(t, mustAcquire(t, client, warlock.WithMinHold(time.Minute)), nil)
+		for after, opt := range map[time.Duration]warlock.Option{
+			time.Second: warlock.WithMaxWait(time.Second), 2 * time.Second: warlock.WithRetry(3, time.Second),
+		} {
+			failed := locktest.Result(func() error {
+				_, err := warlock.Acquire(t.Context(), client, locktest.Key, acquireTTL, opt)
+				return err
+			})
+			err := locktest.WaitExactly(t, after, failed, "Acquire fails")
+			if !errors.Is(err, warlock.ErrNotAcquired) {
+				t.Errorf("Acquire: %v, want ErrNotAcquired", err)
+			}
+		}
+		s.Do("DEL", locktest.Key)
+		stuck := mustAcquire(t, client, warlock.WithMaxHold(time.Minute))
+		time.Sleep(time.Minute)
+		if stuck.Context().Err() != nil {
+			t.Error("the lease has ended before WithMaxHold")
+		}
+		locktest.WaitBy(t, acquireTTL, stuck.Context().Done(), "the lease ends")
+		wantRelease(t, stuck, warlock.ErrLeaseLost)
+	})
+}
+
+// Without renewal, it is normal that a Lock expires, or that another process releases or
+// extends it by its ID.
+func TestLockIsLeftToExpire(t *testing.T) {
+	byID := map[string]func(context.Context, *redis.Client, string) error{
+		"dropped": func(context.Context, *redis.Client, string) error { return nil },
+		"released": func(ctx context.Context, c *redis.Client, id string) error {
+			return warlock.Release(ctx, c, locktest.Key, id)
+		},
+		"extended": func(ctx context.Context, c *redis.Client, id string) error {
+			return warlock.Extend(ctx, c, locktest.Key, id, time.Hour)
+		},
+	}
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		for name, other := range byID {
+			log, events, client := new(redistest.Log), new(locktest.Notebook), s.Client()
+			l := mustAcquire(t, client, append(mode, warlock.WithoutRenewal(),
+				warlock.WithLogger(log.Logger()), warlock.WithObserver(events))...)
+			if err := other(t.Context(), s.Client(), l.ID()); err != nil {
+				t.Fatal(err)
+			}
+			scripts := redistest.CountScripts(client)
+			time.Sleep(3 * acquireTTL)
+			if e := events.Want(t, "acquired by free, released"); e[len(e)-1].Err != nil {
+				t.Errorf("%s: the event has the error %v", name, e[len(e)-1].Err)
+			}
+			if held := s.Get(locktest.Key) != ""; held != (name == "extended") || scripts.Load() != 0 {
+				t.Errorf("%s: held: %v, after %d scripts", name, held, scripts.Load())
+			}
+			wantRelease(t, l, warlock.ErrLeaseLost)
+			s.Settle()
+			if events.Want(t, ""); log.String() != "" || s.Get(locktest.Key) != "" {
+				t.Errorf("%s: the key is %q, and the log is %q", name, s.Get(locktest.Key), log)
+			}
+		}
+	})
+}

@@ -1,0 +1,312 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests are of many goroutines that share one Semaphore.
+
+const roundTrip = 10 * time.Millisecond
+
+// distantSemaphore returns a Semaphore whose scripts take a roundTrip each, or each pipeline.
+func distantSemaphore(
+	t *testing.T, s *redistest.Server, n int, opts ...warlock.Option,
+) (*warlock.Semaphore, *redistest.Line) {
+	line := new(redistest.Line)
+	client := line.Client(s, func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 32, 32 })
+	wantRelease(t, mustAcquire(t, client), nil) // loads the scripts
+	line.Break(func(int) redistest.Fault { time.Sleep(roundTrip); return redistest.None })
+	return warlock.NewSemaphore(client, locktest.Key, n, locktest.Long, opts...), line
+}
+
+// A burst of calls gets free permits within two round trips, however many calls there are.
+func TestBurstOfAcquisitions(t *testing.T) {
+	for name, acquire := range map[string]func(*warlock.Semaphore, context.Context) error{
+		"Acquire": (*warlock.Semaphore).Acquire,
+		"TryAcquireContext": func(s *warlock.Semaphore, ctx context.Context) error {
+			if ok, err := s.TryAcquireContext(ctx); !ok {
+				return errors.Join(errors.New("no permit"), err)
+			}
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				const n = 200
+				sem, _ := distantSemaphore(t, s, n)
+				began := time.Now()
+				var group sync.WaitGroup
+				for range n {
+					group.Go(func() {
+						if err := acquire(sem, t.Context()); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				if group.Wait(); time.Since(began) != 2*roundTrip {
+					t.Errorf("the burst took %v, want %v", time.Since(began), 2*roundTrip)
+				}
+			})
+		})
+	}
+}
+
+// When the last Do has returned, nothing is held or in flight, so the program may exit.
+func TestNoPermitOutlivesTheLastCall(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		for _, limit := range []int{1, 2, 5} {
+			for goroutines := 2; goroutines <= 8; goroutines += 2 {
+				sem, line := distantSemaphore(t, s, limit)
+				var group sync.WaitGroup
+				for i := range goroutines {
+					job := func(context.Context) error { time.Sleep(time.Duration(i) * time.Millisecond); return nil }
+					group.Go(func() { doTimes(t, sem, 1, job) })
+				}
+				group.Wait()
+				line.Break(func(int) redistest.Fault { return redistest.Lost }) // the program has ended
+				time.Sleep(2 * roundTrip)
+				locktest.OnlyFence(t, s)
+			}
+		}
+	})
+}
+
+// A goroutine counts against the limit of its process until it releases, even if its lease
+// is lost.
+func TestLostPermitsStillCount(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 3, acquireTTL)
+		take(t, sem, 3)
+		s.Do("DEL", locktest.Key)
+		waiter := locktest.Begin(t, sem.Acquire)
+		time.Sleep(2 * acquireTTL)
+		if waiter.Blocked(); sem.TryAcquire() {
+			t.Error("got a fourth permit")
+		}
+		for i := range 3 {
+			if err := sem.ReleaseContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+				t.Errorf("release %d: %v, want ErrLeaseLost", i+1, err)
+			}
+			if i == 0 {
+				waiter.Succeeds()
+			}
+		}
+		giveBack(t, sem, 1)
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// Release takes a lost permit first, although older ones are held.
+func TestLostPermitIsReleasedFirst(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 3, acquireTTL)
+		for range 3 {
+			take(t, sem, 1)
+			time.Sleep(time.Millisecond)
+		}
+		newest := locktest.Inspect(t, s.Client(), locktest.Key).Holders[0].ID
+		s.Do("ZREM", locktest.Readers, newest)
+		time.Sleep(byRenewal)
+		s.Settle()
+		if err := sem.ReleaseContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("the first release: %v, want ErrLeaseLost", err)
+		}
+		giveBack(t, sem, 2)
+	})
+}
+
+// Goroutines are served in call order, even if their requests reach Redis in the opposite one.
+// A goroutine that gives up leaves the better places in the queue to the others.
+func TestPromisePermitsInCallOrder(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, line := distantSemaphore(t, s, 3)
+		other := newSemaphore(s, 3)
+		take(t, other, 3)
+		line.Break(func(n int) redistest.Fault {
+			time.Sleep(time.Duration(max(0, 4-n)) * time.Millisecond)
+			return redistest.None
+		})
+		var waiters []*locktest.Pending
+		for range 5 {
+			waiters = append(waiters, locktest.Begin(t, sem.Acquire))
+		}
+		time.Sleep(roundTrip)
+		last := locktest.Begin(t, newSemaphore(s, 3).Acquire)
+		for _, i := range []int{4, 3, 0} {
+			waiters[i].Cancel()
+		}
+		locktest.Queues(t, s, 3)
+		for _, next := range []*locktest.Pending{waiters[1], waiters[2], last} {
+			next.Blocked()
+			giveBack(t, other, 1)
+			next.Succeeds()
+		}
+	})
+}
+
+// Tries beyond the limit wait for the requests in flight, and then fail without one of their own.
+func TestTriesBeyondTheLimit(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, _ := distantSemaphore(t, s, 3)
+		var got atomic.Int64
+		var group sync.WaitGroup
+		began := time.Now()
+		for range 100 {
+			group.Go(func() {
+				if ok, err := sem.TryAcquireContext(t.Context()); err != nil {
+					t.Error(err)
+				} else if ok {
+					got.Add(1)
+				}
+			})
+		}
+		if group.Wait(); got.Load() != 3 || time.Since(began) != roundTrip {
+			t.Errorf("%d tries succeeded in %v, want 3 in one round trip", got.Load(), time.Since(began))
+		}
+		released := locktest.Begin(t, sem.ReleaseContext)
+		if !sem.TryAcquire() {
+			t.Error("a try did not wait for the release in flight")
+		}
+		released.Succeeds()
+	})
+}
+
+// A goroutine whose context ends says that the semaphore was busy if it waited for holders, and
+// that Redis is unavailable only if it waited for nothing but an answer.
+func TestErrorsAtTheGate(t *testing.T) {
+	for name, c := range map[string]struct {
+		held, released int // before and after the call begins
+		freezes        bool
+		timeout        time.Duration
+		busy           bool
+	}{
+		"its first request is in flight":           {timeout: roundTrip / 2},
+		"the process holds all permits":            {held: 2, freezes: true, timeout: time.Minute, busy: true},
+		"the release before its turn is in flight": {held: 2, released: 1, timeout: roundTrip / 2, busy: true},
+		"its request after a release is in flight": {held: 2, released: 1, timeout: 3 * roundTrip / 2, busy: true},
+		"the release before its turn hangs":        {held: 2, released: 1, freezes: true, timeout: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				sem, line := distantSemaphore(t, s, 2)
+				if take(t, sem, c.held); c.freezes {
+					line.Freeze()
+				}
+				failed := locktest.Result(func() error { return callWithin(c.timeout, sem.Acquire) })
+				for range c.released {
+					s.Settle()
+					locktest.Begin(t, sem.ReleaseContext)
+				}
+				err := <-failed
+				if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, warlock.ErrUnavailable) == c.busy ||
+					errors.As(err, new(*warlock.BusyError)) != c.busy {
+					t.Errorf("Acquire: %v, want busy: %v", err, c.busy)
+				}
+				line.Thaw()
+			})
+		})
+	}
+}
+
+// Observers are told of each call once, whichever request its permit came from.
+func TestEventsAtTheGate(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		events, other := new(locktest.Notebook), newSemaphore(s, 2, warlock.WithOwner("web-3"))
+		sem := newSemaphore(s, 2, warlock.WithObserver(events))
+		take(t, other, 1)
+		take(t, sem, 1)
+		events.Want(t, "acquired by free")
+		inRedis, atGate := locktest.Begin(t, sem.Acquire), locktest.Begin(t, sem.Acquire)
+		events.Want(t, "waiting, waiting")
+		time.Sleep(time.Second)
+		giveBack(t, other, 1)
+		inRedis.Succeeds()
+		if e := events.Want(t, "acquired by queued")[0]; e.Wait != time.Second || e.Owner == "" {
+			t.Errorf("the event is %+v", e)
+		}
+		atGate.Cancel()
+		giveBack(t, sem, 2)
+		events.Want(t, "not acquired, released, released")
+	})
+}
+
+// A request that waits when the limit changes keeps its place, and says the new limit.
+func TestSetLimitOfAQueuedRequest(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		other, sem := newSemaphore(s, 3), newSemaphore(s, 2)
+		take(t, other, 3)
+		first := locktest.Begin(t, sem.Acquire)
+		time.Sleep(time.Millisecond)
+		second := locktest.Begin(t, other.Acquire)
+		other.SetLimit(4)
+		s.Settle()
+		sem.SetLimit(5)
+		first.Succeeds()
+		second.Blocked()
+		status := locktest.Inspect(t, s.Client(), locktest.Key)
+		if got := fmt.Sprint(len(status.Holders), " of ", status.Limit); got != "4 of 5" {
+			t.Errorf("Inspect shows %s permits, want 4 of 5", got)
+		}
+	})
+}
+
+// A lower limit withdraws the requests beyond it.
+func TestSetLimitWithdrawsRequests(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		other, sem := newSemaphore(s, 3), newSemaphore(s, 3)
+		take(t, other, 3)
+		var waiters []*locktest.Pending
+		for range 3 {
+			waiters = append(waiters, locktest.Begin(t, sem.Acquire))
+		}
+		locktest.Queues(t, s, 3)
+		sem.SetLimit(1)
+		locktest.Queues(t, s, 1)
+		giveBack(t, other, 3)
+		for i, w := range waiters {
+			w.Succeeds()
+			if slices.ContainsFunc(waiters[i+1:], (*locktest.Pending).Returned) {
+				t.Error("two goroutines hold the only permit")
+			}
+			giveBack(t, sem, 1)
+		}
+		locktest.OnlyFence(t, s)
+	})
+}
+
+// A wait for a key that holds data is logged once. A wait behind permits is usual.
+func TestLongWaitForAPermit(t *testing.T) {
+	for lines, block := range []func(*testing.T, *redistest.Server){
+		0: func(t *testing.T, s *redistest.Server) { take(t, newSemaphore(s, 3), 3) },
+		1: func(_ *testing.T, s *redistest.Server) { s.Do("SET", locktest.Key, `{"total": 42}`) },
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			log := new(redistest.Log)
+			sem := warlock.NewSemaphore(s.Client(), locktest.Key, 3, acquireTTL,
+				warlock.WithLogger(log.Logger()))
+			block(t, s)
+			for range 3 {
+				locktest.Begin(t, sem.Acquire)
+			}
+			for _, d := range []time.Duration{acquireTTL, time.Minute} {
+				time.Sleep(d)
+				if s.Settle(); log.Count("\n") != lines || log.Count("no lock's") != lines {
+					t.Errorf("want %d lines:\n%s", lines, log)
+				}
+			}
+		})
+	}
+}
