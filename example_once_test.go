@@ -2,9 +2,9 @@ package warlock_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
@@ -15,16 +15,17 @@ import (
 
 // runOnce runs job unless another machine has run it for the same tick. Each
 // tick has a key of its own, which stays until the ttl is over: choose a ttl
-// longer than the machines' clocks differ. The lease then ends as lost, which
-// the lock would log.
+// longer than the machines' clocks differ.
 func runOnce(ctx context.Context, client *redis.Client, tick time.Time, job func()) error {
-	mu := warlock.NewMutex(client, "report:"+tick.UTC().Format(time.RFC3339), time.Minute,
-		warlock.WithoutRenewal(), warlock.WithLogger(slog.New(slog.DiscardHandler)))
-	first, err := mu.TryLockContext(ctx)
-	if err != nil || !first {
+	key := "lock:report:" + tick.UTC().Format(time.RFC3339)
+	_, err := warlock.TryAcquire(ctx, client, key, time.Minute, warlock.WithoutRenewal())
+	switch {
+	case errors.Is(err, warlock.ErrNotAcquired):
+		return nil
+	case err != nil:
 		return err
 	}
-	job() // no Unlock: a machine that comes later finds the key
+	job() // no Release: a machine that comes later finds the key
 	return nil
 }
 

@@ -45,6 +45,7 @@ var (
 	ErrUnanswered = fmt.Errorf("%w: the last renewal failed", errRanOut)
 
 	errRanOut  = fmt.Errorf("%w: it ran out without a renewal that was answered in time", ErrLost)
+	errExpired = fmt.Errorf("%w: it ran out, because renewal is off", ErrLost)
 	errMaxHold = fmt.Errorf("%w: it was held for the longest time allowed", ErrLost)
 )
 
@@ -281,6 +282,8 @@ func (l *Lease) checkLocked(now time.Time) {
 		return
 	}
 	switch {
+	case l.terms.Renewals == 0:
+		l.endLocked(errExpired)
 	case l.renewalsEndedLocked(now):
 		l.endLocked(errMaxHold)
 	case l.unanswered != nil:

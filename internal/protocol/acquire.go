@@ -112,8 +112,11 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
 	var pauses backoff.Pauses
 	for repeats, stray := send.Repeats(l.sender.Client()), false; ; repeats-- {
 		copies := l.copies()
-		reply, err := l.run(ctx, send.Once, acquireScript,
-			send.Way{Part: r.part(), Copies: copies}, r.args()...)
+		way := send.Way{Copies: copies}
+		if copies == nil { // a request that the joint script leaves would wait for replicas twice
+			way.Part = r.part()
+		}
+		reply, err := l.run(ctx, send.Once, acquireScript, way, r.args()...)
 		if repeats > 0 && isRepeated(err) && backoff.Sleep(ctx, pauses.Varied()) {
 			stray = stray || send.Lost(err)
 			continue
