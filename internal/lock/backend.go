@@ -90,7 +90,7 @@ func onServer(client redis.UniversalClient, ttl time.Duration, o *Options) (back
 			if err != nil {
 				return nil, err
 			}
-			l.Accepted(&mailbox.Accepted)
+			l.Accepted(mailbox.Accepted)
 			l.Replicated(replicas)
 			return l, nil
 		},

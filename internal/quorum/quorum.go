@@ -212,7 +212,7 @@ func (q *Quorum) Lock(senders Senders, key string) (*Lock, error) {
 		if err != nil {
 			return nil, err
 		}
-		at.Accepted(&q.servers[i].box.Accepted)
+		at.Accepted(q.servers[i].box.Accepted)
 		l.at = append(l.at, at)
 	}
 	return l, nil

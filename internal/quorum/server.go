@@ -39,7 +39,7 @@ func newServer(number int, client redis.UniversalClient, mailbox string) *server
 		learning: make(chan struct{}, 1), box: wait.Named(client, mailbox, releaseAt),
 		releasing: make(map[string]*post),
 	}
-	s.own.Accepted(&s.box.Accepted)
+	s.own.Accepted(s.box.Accepted)
 	return s
 }
 

@@ -71,3 +71,25 @@ func (p *PerClient[T]) forget(name any) {
 		delete(p.of, name)
 	}
 }
+
+// A Lasting has one T for each client, for as long as the client exists, even while no lock
+// uses it. A T must not refer to its client. The zero value is empty. Its methods may be called
+// concurrently.
+type Lasting[T any] struct {
+	of sync.Map // *T, by a weak pointer to the client
+}
+
+// Of returns the T of client. A client without an address has a new T each time.
+func (l *Lasting[T]) Of(client redis.UniversalClient) *T {
+	v := reflect.ValueOf(Underlying(client))
+	if v.Kind() != reflect.Pointer {
+		return new(T)
+	}
+	start := (*byte)(v.UnsafePointer())
+	key := any(weak.Make(start))
+	t, known := l.of.LoadOrStore(key, new(T))
+	if !known {
+		runtime.AddCleanup(start, l.of.Delete, key)
+	}
+	return t.(*T)
+}

@@ -73,8 +73,9 @@ type Mailbox struct {
 	// Troubles are those of the client's locks.
 	Troubles trouble.Log
 
-	// Accepted is what the locks of the client share, see [protocol.Lock.Accepted].
-	Accepted protocol.Rights
+	// Accepted is what the locks of the client share, see [protocol.Lock.Accepted]. It
+	// outlives the mailbox, which may be collected between two calls of Acquire.
+	Accepted *protocol.Rights
 
 	// Read without mu, written with mu held.
 	open         atomic.Bool
@@ -102,7 +103,10 @@ type Mailbox struct {
 	troubleTaken bool        // TakeTrouble has returned an error
 }
 
-var mailboxes send.PerClient[Mailbox]
+var (
+	mailboxes send.PerClient[Mailbox]
+	rights    send.Lasting[protocol.Rights]
+)
 
 // Of returns the mailbox of client.
 func Of(client redis.UniversalClient) *Mailbox { return mailboxes.Of(client, newMailbox) }
@@ -127,6 +131,8 @@ func Named(
 		release: release,
 		times:   defaults,
 		waiters: make(map[string]*Waiter),
+
+		Accepted: rights.Of(client),
 	}
 }
 
@@ -219,7 +225,7 @@ func (b *Mailbox) releaseOrphan(n protocol.Notice) {
 	if err != nil { // another program sent the notice
 		return
 	}
-	lock.Accepted(&b.Accepted)
+	lock.Accepted(b.Accepted)
 	b.Debts.Owe(b.release(lock, n.ID), 0, b.times.orphan, func(error) {})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -309,5 +310,23 @@ func TestLockIsLeftToExpire(t *testing.T) {
 				t.Errorf("%s: the key is %q, and the log is %q", name, s.Get(locktest.Key), log)
 			}
 		}
+	})
+}
+
+// A client that Redis has accepted before waits while its password is rotated, even if no lock
+// of it has existed in between.
+func TestAcquireWhileAPasswordIsRotated(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Line)
+		client := line.Client(s)
+		wantRelease(t, mustAcquire(t, client), nil)
+		time.Sleep(time.Minute)
+		runtime.GC()
+		line.SetError("WRONGPASS invalid username-password pair or user is disabled.")
+		waiter := locktest.Begin(t, useAcquire(client).once)
+		time.Sleep(time.Second)
+		waiter.Blocked()
+		line.SetError("")
+		waiter.SucceedsAfter(0, acquireTTL/3)
 	})
 }
