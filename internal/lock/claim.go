@@ -68,6 +68,10 @@ type talk struct {
 	subscription int64     // of the mailbox, that the last request asked about
 	pauses       backoff.Pauses
 	timer        clockwork.Timer // of the next request; nil: it was never set
+
+	// replaced are IDs that name an old limit. They keep the place in the queue until the
+	// request of the new ID is answered.
+	replaced []identity
 }
 
 // ask makes the request r of c, and has the station take in what comes of it.
@@ -132,7 +136,11 @@ func (l *Lock) prepare(c *claim) protocol.Request {
 }
 
 func (l *Lock) prepareLocked(c *claim) protocol.Request {
-	if c.id == "" || c.limit != l.limit { // a new ID keeps the place of the old one
+	if c.id != "" && c.limit != l.limit { // the new ID takes over the place in the queue
+		c.replaced = append(c.replaced, identity{id: c.id, member: c.member, trace: c.trace})
+		c.identity = identity{gone: c.gone}
+	}
+	if c.id == "" {
 		l.nameLocked(c, l.retainsLocked())
 	}
 	if c.queues {
@@ -195,6 +203,9 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, own, err error) {
 		defer l.dismissLocked(c)
 		now := l.Clock.Now()
 		c.trace.Add(debt.Of(answer, err))
+		for ; len(c.replaced) > 0; c.replaced = c.replaced[1:] {
+			l.owe(c.replaced[0])
+		}
 		if l.claim != c { // it was abandoned
 			return append(do, order{task: withdraw, claim: c})
 		}

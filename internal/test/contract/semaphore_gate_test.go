@@ -246,15 +246,18 @@ func TestEventsAtTheGate(t *testing.T) {
 // A request that waits when the limit changes keeps its place, and says the new limit.
 func TestSetLimitOfAQueuedRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		other, sem := newSemaphore(s, 3), newSemaphore(s, 2)
-		take(t, other, 3)
+		line := new(redistest.Line)
+		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.Long)
+		take(t, newSemaphore(s, 3), 3)
 		first := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Millisecond)
-		second := locktest.Begin(t, other.Acquire)
-		other.SetLimit(4)
-		s.Settle()
+		second := locktest.Begin(t, newSemaphore(s, 4).Acquire)
+		line.Break(func(n int) redistest.Fault { // a later request could overtake the first
+			time.Sleep(map[int]time.Duration{1: roundTrip}[n])
+			return redistest.None
+		})
 		sem.SetLimit(5)
-		first.Succeeds()
+		first.SucceedsAfter(roundTrip, roundTrip)
 		second.Blocked()
 		status := locktest.Inspect(t, s.Client(), locktest.Key)
 		if got := fmt.Sprint(len(status.Holders), " of ", status.Limit); got != "4 of 5" {
