@@ -149,7 +149,7 @@ type attempt struct {
 func (s *lockSet) newAttempt(o *judge.Op, read bool, w *worker) *attempt {
 	a := &attempt{drive.Attempt{Op: o}, w, s.hooks}
 	a.Use(s.locks[o.Key], s.keyed, read)
-	o.Limit = w.Load.Permits
+	o.Limit, o.LocalLimit = w.Load.Permits, w.Load.Permits
 	if w.Load.Single {
 		o.Kind, o.Single = singleMutex, true
 	}
@@ -170,7 +170,7 @@ func (a *attempt) lock(c choices) (bool, error) {
 // noteGrant notes what was granted. It does not ask the lease of a writer for
 // its ID: then the process would no longer hand the lease on.
 func (a *attempt) noteGrant() {
-	if !a.NoteGrant(now()) {
+	if !a.NoteGrant(now(), a.Lease()) {
 		return
 	}
 	if a.Read || a.Limit > 0 {

@@ -79,6 +79,7 @@ type options struct {
 	simulate  bool
 	quorums   bool
 	permits   bool
+	acquire   bool
 }
 
 // parse returns the options in args. Its error says how to correct them.
@@ -99,6 +100,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"simulate processes, servers and faults, from -seed on; -for counts for all")
 	flags.BoolVar(&o.quorums, "quorum", false,
 		"with -sim: only runs whose servers are a quorum")
+	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
 	flags.BoolVar(&o.permits, "semaphore", false,
 		"with -sim: only runs with semaphores")
 	if err := flags.Parse(args); err != nil {
@@ -123,6 +125,8 @@ func (o *options) check(rest []string) error {
 		return errors.New("-quorum is for -sim: no scenario has a quorum")
 	case o.permits && !o.simulate:
 		return errors.New("-semaphore is for -sim: the scenario permits has semaphores")
+	case o.acquire && (!o.simulate || o.quorums):
+		return errors.New("-acquire is for -sim, without -quorum")
 	case o.permits && o.quorums:
 		return errors.New("-semaphore and -quorum do not go together: no semaphore has a quorum")
 	}

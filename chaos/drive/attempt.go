@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/judge"
@@ -16,7 +17,24 @@ import (
 type Attempt struct {
 	*judge.Op
 	Face locktest.Face
-	Held *warlock.Lease // nil until the lock is granted
+	Held Lease // nil until the lock is granted
+}
+
+// A Lease is a *warlock.Lease or a *warlock.Lock.
+type Lease interface {
+	ID() string
+	Fence() int64
+	Context() context.Context
+	Deadline() time.Time
+	Extend(ctx context.Context, ttl time.Duration) error
+}
+
+// Lease returns the lease of the lock that Use has set, or nil.
+func (a *Attempt) Lease() Lease {
+	if l := a.Face.Lease(); l != nil {
+		return l
+	}
+	return nil
 }
 
 // Use sets the lock: a Mutex, an RWMutex, a Semaphore, or an id of keyed. The op
@@ -55,8 +73,8 @@ func (a *Attempt) NoteProblem(format string, args ...any) {
 }
 
 // NoteGrant notes the lease and its token, and reports whether there is a lease.
-func (a *Attempt) NoteGrant(at judge.Instant) bool {
-	a.Granted, a.Held = at, a.Face.Lease()
+func (a *Attempt) NoteGrant(at judge.Instant, held Lease) bool {
+	a.Granted, a.Held = at, held
 	if a.Held == nil {
 		a.NoteProblem("it holds no lease")
 		return false
@@ -80,7 +98,7 @@ func (a *Attempt) NoteUnlock(at judge.Instant, err error) {
 	if errors.Is(err, warlock.ErrNotHeld) {
 		a.NoteProblem("UnlockContext: %v", err)
 	}
-	if a.Read { // the error of a reader's unlock may tell of another reader's loss
+	if a.Read && !a.Single { // the error of a reader's unlock may tell of another reader's loss
 		return
 	}
 	a.Taken = a.Taken || errors.Is(err, lease.ErrTaken)

@@ -131,7 +131,10 @@ const (
 	jointArgs  = 5
 
 	roundArg   = 4
+	placeArg   = 5
 	listensArg = 6
+
+	placeInRefusal = 2
 )
 
 // scripts has the scripts of one server, by their number of arguments, and ballots
@@ -194,6 +197,9 @@ func (h *Hook) single(name any, keys int, args []any) *judge.Request {
 	q := h.request(script, name, args)
 	if q != nil && q.Script == judge.Acquire {
 		q.Queues, q.Refills, q.Listens = round > 0, round < 0, listens == 1
+		if keys == scriptKeys && len(args) > placeArg {
+			q.Place, _ = args[placeArg].(int64)
+		}
 	}
 	return q
 }
@@ -238,6 +244,9 @@ func (h *Hook) end(requests []*judge.Request, cmd redis.Cmder, err error, few bo
 		}
 		if q != nil {
 			q.Replied, q.Answer, q.Stray = h.now(), answerOf(q.Script, reply, err), stray
+			if refusal, ok := reply.([]any); ok && len(refusal) > placeInRefusal {
+				q.GotPlace, _ = refusal[placeInRefusal].(int64)
+			}
 			if few && q.Answer == judge.Yes {
 				q.Answer = judge.Unknown
 			}

@@ -37,13 +37,11 @@ func judgeEvents(h *History) []Violation {
 		token int64
 	}
 	byLock, byOp := make(map[lock][]*Event), make(map[call][]*Event)
-	lost := make(map[hold]bool)
+	byHold := make(map[hold][]*Event)
 	for _, e := range h.Events {
 		l, c := lock{e.Process, e.Key}, call{e.Process, e.Op}
 		byLock[l], byOp[c] = append(byLock[l], e), append(byOp[c], e)
-		if e.Kind == EventLost {
-			lost[hold{l, e.Fence}] = true
-		}
+		byHold[hold{l, e.Fence}] = append(byHold[hold{l, e.Fence}], e)
 	}
 	for process, p := range h.Processes {
 		for key := range h.Keys {
@@ -57,8 +55,11 @@ func judgeEvents(h *History) []Violation {
 			continue
 		}
 		f.judgeEventsOf(o, byOp[call{o.Process, o.Number}])
-		told := lost[hold{lock{o.Process, o.Key}, o.Token}]
-		if o.Lost != 0 && !o.Read && p.Ended == 0 && !told {
+		told := count(byHold[hold{lock{o.Process, o.Key}, o.Token}], EventLost) > 0
+		switch {
+		case o.Expires && told:
+			f.Add(o.Key, "%s may expire, and was reported as lost", o)
+		case !o.Expires && o.Lost != 0 && (!o.Read || o.Single) && p.Ended == 0 && !told:
 			f.Add(o.Key, "%s was lost, which caused no event", o)
 		}
 	}
@@ -153,14 +154,15 @@ func (f *Findings) judgeEventsOf(o *Op, events []*Event) {
 		f.Add(o.Key, "%s caused %d acquisitions, %d refusals and %d waits as events", o, acquired,
 			refused, count(events, EventWaiting))
 	}
-	if o.Read || o.Loose || !o.granted() {
+	if o.Read && !o.Single || o.Loose || !o.granted() {
 		return
 	}
 	other := func(e *Event) bool { return e.Fence != 0 && e.Fence != o.Token }
 	if i := slices.IndexFunc(events, other); i >= 0 {
 		f.Add(o.Key, "%s caused an event with token %d", o, events[i].Fence)
 	}
-	if released := count(events, EventReleased); o.Unlocked != 0 && released != 1 {
+	expired := o.Expires && !o.Released // then the event may come from the expiry, without an op
+	if released := count(events, EventReleased); o.Unlocked != 0 && !expired && released != 1 {
 		f.Add(o.Key, "%s has unlocked, which caused %d events", o, released)
 	}
 }

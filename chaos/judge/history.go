@@ -66,9 +66,12 @@ type Op struct {
 	Single    bool   // by a lock that only this op uses
 	Many      bool   // by a call that locks several, and may let go of some while it waits
 	Limited   bool   // the lease is not renewed for as long as it is held
+	Expires   bool   // by Acquire without renewal: the end of the lease is not reported as a loss
 	Bounded   bool   // by a call that waits for no longer than the MaxWait of its process
 	Limit     int    // of a permit: the most permits that its process has asked for so far; 0: it is none
 	Loose     bool   // a permit that any goroutine of its process may release; it has no ID
+
+	LocalLimit int // the highest limit of its Semaphore during the call; 0: it uses none
 
 	Called  Instant // when the locking call began
 	Granted Instant // when it returned with the lock; 0: it did not
@@ -86,6 +89,7 @@ type Op struct {
 	Lost  Instant // when the holder learned that the lease is lost; 0: it did not
 	Taken bool    // the lease is lost because another has the lock, or no one
 
+	Dropped      bool    // the lease has ended, and no unlocking call will follow
 	UnlockCalled Instant // when the unlocking call began; 0: it did not
 	Unlocked     Instant // when it returned; 0: it did not
 	Released     bool    // it returned no error
@@ -114,10 +118,12 @@ type Request struct {
 	TTL           time.Duration // that it asks for; 0: the history's
 	Sent, Replied Instant
 	Answer        Answer
-	Stray         bool // no answer came: it may be carried out at any later time
-	Queues        bool // an acquisition that queues if it is refused
-	Refills       bool // an acquisition that tells a server of a lease that others have granted
-	Listens       bool // the mailbox of an acquisition that queues was open
+	Stray         bool  // no answer came: it may be carried out at any later time
+	Queues        bool  // an acquisition that queues if it is refused
+	Place         int64 // in the queue, that an acquisition names; 0: none
+	GotPlace      int64 // in the queue, that a refusal names; 0: none
+	Refills       bool  // an acquisition that tells a server of a lease that others have granted
+	Listens       bool  // the mailbox of an acquisition that queues was open
 }
 
 // A Script is the kind of a Request.
@@ -253,6 +259,19 @@ func (h *History) expiry(o *Op) Instant {
 		return max(o.Granted, o.Checked.At, o.Lost).Add(h.TTL)
 	}
 	return h.aliveUntil[o.ID].Add(-time.Millisecond)
+}
+
+// droppedUntil returns when the lease of a dropped op has expired in Redis at the latest. That
+// is later than its holder thinks: after a hand-off, Redis counts from the grant, and the holder
+// from its last request.
+func (h *History) droppedUntil(o *Op) Instant {
+	until := o.Granted.Add(h.TTL)
+	for _, q := range h.Requests {
+		if q.ID == o.ID && q.Script == Renew && q.Answer != No {
+			until = max(until, q.Replied.Add(h.ttlOf(q)))
+		}
+	}
+	return until
 }
 
 // ttlOf returns the ttl that a request asks for.

@@ -40,7 +40,9 @@ func (h *History) gaps(key int) (gaps []gap) {
 			if b.end > last.end {
 				last = b
 			}
-			if b.end != b.op.UnlockCalled {
+			if b.op.Dropped {
+				deadUntil = max(deadUntil, h.droppedUntil(b.op))
+			} else if b.end != b.op.UnlockCalled {
 				deadUntil = max(deadUntil, h.expiry(b.op))
 			}
 			return true
@@ -72,7 +74,7 @@ func (h *History) onlyPermits(key int) (limit int) {
 func (h *History) freeInProcess(o *Op) (at Instant) {
 	for _, b := range h.Ops {
 		same := b != o && b.Process == o.Process && b.Key == o.Key
-		if same && b.Lost != 0 && b.UnlockCalled <= o.Granted {
+		if same && !o.Single && b.Lost != 0 && b.UnlockCalled <= o.Granted {
 			at = max(at, b.UnlockCalled)
 		}
 	}

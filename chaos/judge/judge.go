@@ -55,7 +55,7 @@ func Safety(h *History) *Report {
 	overlaps, excused := judgeOverlap(h)
 	r.Excused = excused
 	r.Violations = slices.Concat(judgeModel(h, manySteps), overlaps, judgeBelief(h),
-		judgeTokens(h), judgeRevived(h), judgeCalls(h))
+		judgeTokens(h), judgeRevived(h), judgeLocalLimit(h), judgeCalls(h))
 	return r
 }
 

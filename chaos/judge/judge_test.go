@@ -656,7 +656,9 @@ var histories = map[string]madeUp{
 // finds what a fault excuses.
 func TestJudges(t *testing.T) { testJudges(t, histories) }
 
-var safetyJudges = []string{"model", "overlap", "belief", "tokens", "revived", "calls"}
+var safetyJudges = []string{
+	"model", "overlap", "belief", "tokens", "revived", "local limit", "calls",
+}
 
 func testJudges(t *testing.T, histories map[string]madeUp) {
 	for name, c := range histories {

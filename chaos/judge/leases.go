@@ -58,6 +58,28 @@ func (h *History) tooMany(open []*Op, b *Op) bool {
 	return held > limit || earlier >= b.Limit && h.grantedOnce(b)
 }
 
+// judgeLocalLimit finds a Semaphore that had more goroutines inside than its limit. A goroutine
+// counts until it releases, even if its lease is lost, so no fault is an exemption.
+func judgeLocalLimit(h *History) []Violation {
+	f := &Findings{Judge: "local limit"}
+	for key := range h.Keys {
+		inside := make(map[int][]*Op) // by process
+		for _, b := range h.grantsOf(key) {
+			if b.LocalLimit == 0 {
+				continue
+			}
+			others := slices.DeleteFunc(inside[b.Process], func(a *Op) bool {
+				return cmp.Or(a.UnlockCalled, never) <= b.Granted
+			})
+			if len(others) >= b.LocalLimit {
+				f.Add(key, "%s entered a Semaphore of %d beside %d others", b, b.LocalLimit, len(others))
+			}
+			inside[b.Process] = append(others, b)
+		}
+	}
+	return f.Violations
+}
+
 // grantedOnce reports whether the token of o tells when Redis granted it the lock. An ID that asks
 // again after its grant gets a new token.
 func (h *History) grantedOnce(o *Op) bool {

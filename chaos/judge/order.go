@@ -41,7 +41,7 @@ func (h *History) arrivals(key int) (as []*arrival) {
 // asked again in time, if that is so on a majority of the servers. It counts as sent when
 // the first server was asked.
 func (h *History) arrival(o *Op, requests []*Request) *arrival {
-	a := &arrival{op: o, sent: requests[0].Sent}
+	a := &arrival{op: o, sent: h.firstAsked(requests[0])}
 	refused, refusedLive := h.newPerServer(), h.newPerServer()
 	live := 0
 	for server, requests := range h.byServer(requests) {
@@ -63,6 +63,17 @@ func (h *History) arrival(o *Op, requests []*Request) *arrival {
 	return a
 }
 
+// firstAsked returns when the process asked for the place of q, the first request of an ID.
+// After SetLimit, a new ID takes over the place that Redis gave to an earlier one.
+func (h *History) firstAsked(q *Request) Instant {
+	for _, b := range h.Requests { // in the order in which they were sent
+		if q.Place != 0 && b.GotPlace == q.Place && b.Process == q.Process && b.Key == q.Key {
+			return b.Sent
+		}
+	}
+	return q.Sent
+}
+
 // arrivalAt is arrival for one server.
 func (h *History) arrivalAt(o *Op, requests []*Request) *arrival {
 	a := &arrival{op: o, sent: requests[0].Sent, live: requests[0].Answer != Unknown}
@@ -81,8 +92,8 @@ func (h *History) arrivalAt(o *Op, requests []*Request) *arrival {
 	return a
 }
 
-// judgeOrder finds processes that were granted the lock too early. Another
-// process had queued before they asked, and was granted the lock after them.
+// judgeOrder finds requests that were granted the lock too early. Another
+// request had queued before they asked, and was granted the lock after them.
 //
 // Tokens tell the order of grants, but not among readers that hold together: a
 // reader that asks again after its grant gets a new token. So it is with permits, but
@@ -98,7 +109,9 @@ func judgeOrder(h *History) []Violation {
 		as := h.arrivals(key)
 		for i, b := range as {
 			for _, a := range as[:i] { // granted before b
-				if a.op.Process == b.op.Process || h.together(a.op, b.op) {
+				// Goroutines that share a lock share its place in the queue: see judgeTurns.
+				onePlace := a.op.Process == b.op.Process && !a.op.Single && a.op.Limit == 0
+				if onePlace || h.together(a.op, b.op) {
 					continue
 				}
 				passed := b.refused != 0 && b.refused.Add(h.placeSlack()) < h.placed(a) && b.live &&
@@ -121,7 +134,8 @@ func (h *History) together(a, b *Op) bool {
 }
 
 // judgeTurns finds goroutines that were granted the lock before another
-// goroutine of their process that had called earlier.
+// goroutine of their process that had called earlier. A Semaphore gives each grant to its first
+// waiter, so no fault exempts it.
 func judgeTurns(h *History) []Violation {
 	f := &Findings{Judge: "turns"}
 	byLock := make(map[[2]int][]*Op) // by process and key; in the order of their calls
@@ -139,7 +153,8 @@ func judgeTurns(h *History) []Violation {
 					continue
 				}
 				passed := b.Granted < a.Granted && !(a.Read && b.Read)
-				if passed && !h.excused(a.Slot, anyTrouble, a.Called-h.aftermath(), a.Granted) {
+				exempt := a.Limit == 0 && h.excused(a.Slot, anyTrouble, a.Called-h.aftermath(), a.Granted)
+				if passed && !exempt {
 					f.Add(a.Key, "%s called %v before %s, and was granted the lock after it", a, lead, b)
 				}
 			}

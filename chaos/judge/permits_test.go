@@ -9,6 +9,30 @@ func (b *builder) permit(limit, process, called, granted, unlock int, token int6
 	return o
 }
 
+// afterLoss lets a goroutine enter a Semaphore of 1 at 51. Another goroutine has lost its lease
+// before that, and releases at unlock.
+func afterLoss(unlock int) func(*builder) {
+	return func(h *builder) {
+		h.suffers(MayLoseData, everywhere, 0, 20, 21)
+		lost := h.permit(1, 0, 0, 1, unlock, 10)
+		lost.LocalLimit, lost.Lost, lost.Taken = 1, at(30), true
+		h.permit(1, 0, 50, 51, 70, 20).LocalLimit = 1
+	}
+}
+
+// requeued lets a permit that asks at 60 and names place get in before a writer that queued at 50.
+// At 5, Redis gave place 7 to an earlier ID of a process.
+func requeued(process int, place int64) func(*builder) {
+	return func(h *builder) {
+		h.holds(0, 0, 1, 100, 10)
+		h.asks(&Op{Process: process, ID: "earlier"}, Acquire, 5, No).GotPlace = 7
+		h.holds(2, 50, 201, 210, 30)
+		first := len(h.Requests)
+		h.permit(2, 1, 60, 101, 200, 20)
+		h.Requests[first].Place = place
+	}
+}
+
 // permitted are made-up histories with permits, by their names.
 var permitted = map[string]madeUp{
 	"as many permits as there are": {func(h *builder) {
@@ -112,6 +136,18 @@ var permitted = map[string]madeUp{
 		h.permit(2, 1, 5, 102, 210, 30)
 		h.permit(2, 2, 50, 101, 200, 20)
 	}, nil},
+	"a goroutine that enters beside one that has lost its lease": {
+		afterLoss(60), []string{"local limit"},
+	},
+	"a goroutine that enters after one that has lost its lease": {afterLoss(40), nil},
+	"a goroutine that passes another of its Semaphore during a fault": {func(h *builder) {
+		h.permit(1, 0, 5, 201, 210, 30)
+		h.permit(1, 0, 50, 101, 200, 20)
+		h.suffers(DelaysMessages, everywhere, AllKeys, 0, 300)
+	}, []string{"turns"}},
+	"a new ID with the place of an old one":      {requeued(1, 7), nil},
+	"a new ID without a place":                   {requeued(1, 0), []string{"order"}},
+	"a new ID with the place of another process": {requeued(3, 7), []string{"order"}},
 	"a try that gets no free permit": {func(h *builder) {
 		h.Permits = 2
 		h.permit(2, 0, 0, 1, 100, 10)

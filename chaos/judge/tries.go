@@ -40,6 +40,8 @@ func (h *History) wantedUntil(o *Op) Instant {
 		return o.Unlocked
 	case o.Unlocked != 0: // the lease may live until it runs out
 		return max(o.Unlocked, h.expiry(o)).Add(h.TTL)
+	case o.Dropped:
+		return h.droppedUntil(o).Add(afterwards)
 	case ended != 0:
 		return max(ended, h.expiry(o)).Add(h.TTL)
 	}

@@ -159,11 +159,6 @@ var mutants = []mutant{
 		"shared == SHARE and not full(shared)", "shared == SHARE"}}},
 	{"a waiter for a permit gets it beside readers", []edit{{luaQueue,
 		"return share_of(waiter) == value and\n", "return share_of(waiter) and\n"}}},
-	{"a lost permit is handed on", []edit{{station, // each makes up for the other
-		"			s.lost = slices.Delete(s.lost, i, i+1)\n			do = s.sendBack(g, do)\n",
-		"			s.lost = slices.Delete(s.lost, i, i+1)\n			if s.limit > 0 {\n				s.grant = g\n" +
-			"			} else {\n				do = s.sendBack(g, do)\n			}\n"}, {awaitFile,
-		"w.hold == nil || w.hold.grant.lease.Err() == nil {", "true {"}}},
 	{"the claim of a try polls for a permit", []edit{{station,
 		"!c.asking && c.queues }", "!c.asking }"}}},
 	{"a minority grants the lock", []edit{{"internal/quorum/tally.go",

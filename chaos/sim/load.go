@@ -133,6 +133,10 @@ func (p *process) runOp(r, faces *rand.Rand, g int) {
 	if c.release {
 		p.releaseByID(c.key)
 	}
+	if p.acquires {
+		p.runAcquire(c, faces, g)
+		return
+	}
 	if s, ok := p.locks[c.key].(*semaphore); ok {
 		p.runPermit(s, c, faces, g)
 		return
@@ -151,7 +155,7 @@ func (p *process) runOp(r, faces *rand.Rand, g int) {
 		a.refused(err, c)
 		return
 	}
-	a.granted()
+	a.granted(a.Lease())
 	a.hold(c)
 	a.unlock(c)
 	if p.retains && r.IntN(yieldsOneOf) == 0 {
@@ -191,7 +195,8 @@ func (p *process) context(c choices, a *attempt) (context.Context, func() time.T
 // An attempt is an op of a simulated process, which tells its story.
 type attempt struct {
 	drive.Attempt
-	process *process
+	process    *process
+	firstLimit int // of a Semaphore: the index in its limits at the call
 }
 
 // newAttempt returns the attempt of an op.
@@ -201,8 +206,11 @@ func (p *process) newAttempt(c choices, g int) *attempt {
 		Process: p.number, Slot: p.slot, Number: int(p.ops.Add(1)), Goroutine: g, Key: c.key,
 		Try: c.way == tries || p.habit == retries,
 	}
-	if s, ok := p.locks[c.key].(*semaphore); ok {
-		a.Kind, a.Limit = permit, s.mostSoFar()
+	if p.acquires {
+		a.useAcquire(c.read)
+	} else if s, ok := p.locks[c.key].(*semaphore); ok {
+		a.Kind = permit
+		s.noteCall(a)
 	} else {
 		a.Use(p.locks[c.key], p.keyed[p.siteOf(c.key)], c.read)
 	}
@@ -269,18 +277,15 @@ func (a *attempt) refused(err error, c choices) {
 
 // granted notes what was granted. It does not ask the lease of a writer for its
 // ID: then the process would no longer hand the lease on.
-func (a *attempt) granted() {
+func (a *attempt) granted(held drive.Lease) {
 	p := a.process
-	if !a.NoteGrant(p.now()) {
+	if !a.NoteGrant(p.now(), held) {
 		a.note()
 		return
 	}
-	switch {
-	case a.Read || a.Limit > 0 && a.Number%permitsNamedOneOf == 0:
+	if a.Read || a.Limit > 0 || a.Single {
 		a.ID = a.Held.ID()
-	case a.Limit > 0: // which of its IDs it is, only the lease knows: see nameLeases
-		p.keepLease(a)
-	default:
+	} else {
 		a.ID = drive.LastIDOf(p.hooksOf(a.Key), a.Key)
 	}
 	p.setHolder(a.Key, a.ID)

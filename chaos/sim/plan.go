@@ -39,6 +39,7 @@ type Plan struct {
 	Limits     []int         // of the semaphores of processes, by number, in turn; nil: there are none
 	Beside     bool          // every third process has its usual locks beside the semaphores
 	NewLimits  bool          // processes change the limits of their semaphores
+	Acquire    bool          // about half of the processes use Acquire and TryAcquire
 	Faults     []Fault
 
 	// Of a quorum whose servers are at unequal distances.
@@ -82,6 +83,9 @@ func (p *Plan) String() string {
 		s += ", which each lock needs"
 	}
 	s += p.semaphores()
+	if p.Acquire {
+		s += ", with Acquire"
+	}
 	for _, f := range p.Faults {
 		s += "; " + f.String()
 	}
@@ -232,6 +236,7 @@ func NewPlan(seed uint64) *Plan {
 	}
 	p.drawQuorum()
 	p.drawSemaphores()
+	p.drawAcquire()
 	return p
 }
 

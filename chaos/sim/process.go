@@ -27,6 +27,7 @@ type process struct {
 	clock        *clock
 	habit        habit
 	retains      bool            // locks, with the plan's Retention
+	acquires     bool            // it uses Acquire and TryAcquire, and not its locks
 	uses         judge.Options   // of its locks
 	clients      []*redis.Client // by site
 	hooks        []*drive.Hook   // by site
@@ -148,7 +149,8 @@ func (w *world) start(slot int) *process {
 	}
 	habits := [...]habit{plain, plain, plain, retries, withoutRenewal, withoutRenewal, maxHold}
 	p.habit = habits[chance.IntN(len(habits))]
-	p.retains = w.plan.Retention > 0 && number%3 > 0 && !w.plan.hasSemaphores(number)
+	p.acquires = w.plan.Acquire && chance.IntN(2) == 0
+	p.retains = w.plan.Retention > 0 && number%3 > 0 && !w.plan.hasSemaphores(number) && !p.acquires
 	p.chooseOptions()
 	for site := range w.plan.Sites {
 		hook := drive.NewHook(number, slot, w.keys, w.now, p.noteRequest)

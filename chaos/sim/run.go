@@ -13,7 +13,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/judge"
 	"github.com/warlock-go/warlock/internal/jitter"
 )
@@ -73,7 +72,6 @@ func newWorld(plan *Plan) *world {
 	w := &world{
 		plan: plan, began: time.Now(), scheduler: newScheduler(), digest: fnv.New64a(),
 		processes: make([]*process, plan.Processes), happened: make(map[string]int),
-		leases: make(map[[2]int]*warlock.Lease),
 	}
 	for i := range max(keysOfRun, plan.Keys) {
 		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))
@@ -215,7 +213,6 @@ func leftGoroutines(before int) []string {
 // outcome judges the run.
 func (w *world) outcome(left []string) *Outcome {
 	h := w.recorder.History()
-	w.nameLeases(h.Ops)
 	h.Faults, h.Breaks = append(h.Faults, w.faults...), w.breaks
 	o := &Outcome{
 		Plan: w.plan, Report: judge.Judge(h), Ops: len(h.Ops), Mishaps: make(map[string]int),

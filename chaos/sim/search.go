@@ -34,6 +34,7 @@ type Search struct {
 	Shrinks  int           // how many seeds that fail each worker makes smaller
 	Quorums  bool          // only seeds whose plans have a quorum
 	Permits  bool          // only seeds whose plans have semaphores
+	Acquire  bool          // only seeds whose plans use Acquire
 	Progress func(*Totals) // is called after each seed; nil: nothing is
 }
 
@@ -80,7 +81,7 @@ func (s *Search) Run(ctx context.Context) (*Totals, error) {
 	var group sync.WaitGroup
 	for i := range workers {
 		j := job{From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks}
-		j.Quorums, j.Permits = s.Quorums, s.Permits
+		j.Quorums, j.Permits, j.Acquire = s.Quorums, s.Permits, s.Acquire
 		if s.Most > 0 {
 			if j.Most = (s.Most + int(workers-1-i)) / int(workers); j.Most == 0 {
 				continue

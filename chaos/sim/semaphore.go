@@ -65,6 +65,9 @@ func (p *Plan) hasSemaphores(process int) bool {
 	return len(p.Limits) > 0 && !(p.Beside && process%3 == 2)
 }
 
+// limitOf returns the first limit of a process that has semaphores.
+func (p *Plan) limitOf(process int) int { return p.Limits[process%len(p.Limits)] }
+
 // A semaphore is a Semaphore of a process.
 //
 // The holder of a permit that Do took has its lease. A permit that Acquire took is loose: a
@@ -74,7 +77,7 @@ type semaphore struct {
 	process *process
 
 	mu        sync.Mutex // guards the following, and the ops of loose permits
-	most      int        // the highest limit that it has had
+	limits    []int      // all that it has had, in order
 	calls     map[int]*attempt
 	held      map[int64]*attempt // the attempts that have a loose permit, by its token
 	lost      map[int64]bool     // by token
@@ -83,11 +86,11 @@ type semaphore struct {
 }
 
 func (p *process) newSemaphore(key int) *semaphore {
-	limit := p.plan.Limits[p.number%len(p.plan.Limits)]
+	limit := p.plan.limitOf(p.number)
 	client := p.clients[p.siteOf(key)]
 	return &semaphore{
 		Semaphore: warlock.NewSemaphore(client, p.keys[key], limit, p.plan.TTL, p.options()...),
-		process:   p, most: limit,
+		process:   p, limits: []int{limit},
 		calls: make(map[int]*attempt), held: make(map[int64]*attempt),
 		lost: make(map[int64]bool), released: make(map[int]int64),
 	}
@@ -96,15 +99,22 @@ func (p *process) newSemaphore(key int) *semaphore {
 // setLimit changes the limit.
 func (s *semaphore) setLimit(limit int) {
 	s.mu.Lock()
-	s.most = max(s.most, limit)
+	s.limits = append(s.limits, limit)
 	s.mu.Unlock()
 	s.SetLimit(limit)
 }
 
-func (s *semaphore) mostSoFar() int {
+// noteCall notes the limits at the call of a.
+func (s *semaphore) noteCall(a *attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.most
+	a.firstLimit = len(s.limits) - 1
+	s.noteLimitsLocked(a)
+}
+
+// noteLimitsLocked notes the highest limits so far: of all time, and since the call of a.
+func (s *semaphore) noteLimitsLocked(a *attempt) {
+	a.Limit, a.LocalLimit = slices.Max(s.limits), slices.Max(s.limits[a.firstLimit:])
 }
 
 // observe notes which permits calls take and release, and which are lost.
@@ -114,7 +124,8 @@ func (s *semaphore) observe(op int, e warlock.Event) {
 	switch e.Kind {
 	case warlock.EventAcquired:
 		if a := s.calls[op]; a != nil {
-			a.Token, a.Granted, a.Limit = e.Fence, s.process.now(), s.most
+			a.Token, a.Granted = e.Fence, s.process.now()
+			s.noteLimitsLocked(a)
 			s.held[e.Fence] = a
 		}
 	case warlock.EventLost:
@@ -156,9 +167,10 @@ func (a *attempt) doPermit(
 	hold := func(ctx context.Context) error {
 		ran = true
 		a.noteEnd(ended())
-		a.Limit = s.mostSoFar()
-		a.Face.Lease = func() *warlock.Lease { return warlock.LeaseFrom(ctx) }
-		a.granted()
+		s.mu.Lock()
+		s.noteLimitsLocked(a)
+		s.mu.Unlock()
+		a.granted(warlock.LeaseFrom(ctx))
 		a.hold(c)
 		a.checkLease()
 		a.UnlockCalled = p.now()
@@ -181,7 +193,6 @@ func (a *attempt) doPermit(
 		a.NoteProblem("Do returned %v though the lease was lost", err)
 	}
 	a.Unlocked, a.Taken = p.now(), a.Taken || errors.Is(err, lease.ErrTaken)
-	a.ID = judge.InRedis(a.Held.ID())
 	a.tell("has released its permit: %v", err)
 	a.note()
 }
@@ -269,26 +280,6 @@ func (s *semaphore) release(a *attempt, c choices) {
 	}
 	a.UnlockCalled = called
 	a.unlocked(err)
-}
-
-// permitsNamedOneOf is of how many permits one is asked for its ID while it is held. Its process
-// does not hand it on.
-const permitsNamedOneOf = 4
-
-// keepLease keeps the lease of an op for nameLeases.
-func (w *world) keepLease(a *attempt) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.leases[[2]int{a.Process, a.Number}] = a.Held
-}
-
-// nameLeases gives the ops of permits their IDs that their processes did not come to ask for.
-func (w *world) nameLeases(ops []*judge.Op) {
-	for _, o := range ops {
-		if l := w.leases[[2]int{o.Process, o.Number}]; l != nil && o.ID == "" {
-			o.ID = judge.InRedis(l.ID())
-		}
-	}
 }
 
 // sameLimits reports whether p and q have the same semaphores.

@@ -77,7 +77,7 @@ func (s *several) returned(err error) {
 		if err != nil {
 			a.refused(err, s.choices)
 		} else {
-			a.granted()
+			a.granted(a.Lease())
 		}
 	}
 }

@@ -59,6 +59,7 @@ func (s *shrinker) shrinkOnce() bool {
 		func(q *Plan) { q.Distances, q.Regions, q.Rush = nil, false, 0 },
 		func(q *Plan) { q.Beside = false },
 		func(q *Plan) { q.NewLimits = false },
+		func(q *Plan) { q.Acquire = false },
 	} {
 		q := *p
 		change(&q)
@@ -105,5 +106,6 @@ func (p *Plan) same(q *Plan) bool {
 	return p.Processes == q.Processes && p.Goroutines == q.Goroutines && p.Ops == q.Ops &&
 		p.Replicas == q.Replicas && p.Durable == q.Durable && p.Reads == q.Reads &&
 		p.MinHold == q.MinHold && slices.Equal(p.Distances, q.Distances) &&
-		p.MaxWait == q.MaxWait && p.Observed == q.Observed && p.sameLimits(q)
+		p.MaxWait == q.MaxWait && p.Observed == q.Observed && p.Acquire == q.Acquire &&
+		p.sameLimits(q)
 }

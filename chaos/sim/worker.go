@@ -36,6 +36,7 @@ type job struct {
 	Record     bool   // it records each run, and leaves out seeds that cannot be replayed
 	Quorums    bool   // it leaves out seeds whose plans have no quorum
 	Permits    bool   // it leaves out seeds whose plans have no semaphores
+	Acquire    bool   // it leaves out seeds whose plans do not use Acquire
 }
 
 // A Result is what came of a seed.
@@ -97,7 +98,7 @@ func (j *job) work(out *json.Encoder, stopped <-chan struct{}) {
 	for n, seed := 0, j.From; j.Most == 0 || n < j.Most; seed += j.Step {
 		plan := NewPlan(seed)
 		if j.Record && !plan.replayable() || j.Quorums && !plan.Quorum ||
-			j.Permits && plan.Limits == nil {
+			j.Permits && plan.Limits == nil || j.Acquire && !plan.Acquire {
 			continue
 		}
 		n++

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/chaos/judge"
 )
 
@@ -39,9 +38,8 @@ type world struct {
 	holders  []string // by key: the ID under which it was last granted
 	faults   []*judge.Fault
 	breaks   []judge.Break
-	leases   map[[2]int]*warlock.Lease // of permits, by process and op
-	happened map[string]int            // by kind
-	problems []string                  // with the queues of servers
+	happened map[string]int // by kind
+	problems []string       // with the queues of servers
 	closing  bool
 }
 

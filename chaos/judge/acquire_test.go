@@ -1,0 +1,49 @@
+package judge
+
+import "testing"
+
+// drops adds a Lock without renewal that process 0 asks for at 0, is handed at 300, and drops.
+// Its holder believes in it until 990, and Redis keeps it until 1300.
+func (b *builder) drops() *Op {
+	b.holds(2, -10, -9, 299, 5)
+	o := b.holds(0, 0, 300, 0, 10)
+	o.Single, o.Expires, o.Limited, o.Dropped, o.Lost = true, true, true, true, at(990)
+	return o
+}
+
+// waitsForDropped lets a waiter be granted the lock after a dropped Lock.
+func waitsForDropped(granted int) func(*builder) {
+	return func(h *builder) {
+		h.drops()
+		h.holds(1, 900, granted, granted+1, 20)
+	}
+}
+
+// expiresWith lets an Observer receive these events of a dropped Lock.
+func expiresWith(kinds ...EventKind) func(*builder) {
+	return func(h *builder) {
+		h.Processes[0].Observed = true
+		h.told(h.drops(), kinds...)
+	}
+}
+
+func TestJudgesOfAcquire(t *testing.T) {
+	testJudges(t, map[string]madeUp{
+		"a waiter that gets a dropped Lock at its expiry": {waitsForDropped(1301), nil},
+		"a waiter that gets a dropped Lock late":          {waitsForDropped(1600), []string{"idle"}},
+		"a try that is refused long after a dropped Lock has expired": {func(h *builder) {
+			h.drops()
+			h.tries(1, 1600, 1601)
+		}, []string{"tries"}},
+		"an expiry that is reported as a release": {expiresWith(EventAcquired, EventReleased), nil},
+		"an expiry that is not reported":          {expiresWith(EventAcquired), []string{"events"}},
+		"an expiry that is reported as a loss": {
+			expiresWith(EventAcquired, EventLost, EventReleased), []string{"events"},
+		},
+		"a call that passes another of its process": {func(h *builder) {
+			h.holds(1, 0, 1, 100, 10)
+			h.holds(0, 5, 201, 210, 30).Single = true
+			h.holds(0, 50, 101, 200, 20).Single = true
+		}, []string{"order"}},
+	})
+}
