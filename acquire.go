@@ -29,7 +29,8 @@ import (
 // plain error for a bad client, ttl or combination of options. [WithRetention] is an error,
 // because no later call could reuse the lock.
 func Acquire(
-	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
+	ctx context.Context, client redis.UniversalClient,
+	key string, ttl time.Duration, opts ...Option,
 ) (*Lock, error) {
 	o, err := applyOptions(opts)
 	if err != nil {
@@ -42,7 +43,8 @@ func Acquire(
 // lock is busy, it returns a nil Lock and [ErrNotAcquired], with a [BusyError] that names the
 // holder. It ignores [WithRetry] and [WithMaxWait].
 func TryAcquire(
-	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
+	ctx context.Context, client redis.UniversalClient,
+	key string, ttl time.Duration, opts ...Option,
 ) (*Lock, error) {
 	o, err := applyOptions(opts)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 func Acquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	l, err := newSingleUse(client, key, ttl, o)
+	l, err := newSingleUse(ctx, client, key, ttl, o)
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func Acquire(
 func TryAcquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	l, err := newSingleUse(client, key, ttl, o)
+	l, err := newSingleUse(ctx, client, key, ttl, o)
 	if err != nil {
 		return nil, err
 	}
@@ -57,8 +57,11 @@ var errReleased = fmt.Errorf("%w: it was released before", ErrNotHeld)
 
 // newSingleUse returns a Lock for one call of Acquire or TryAcquire.
 func newSingleUse(
-	client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Lock, error) {
+	if ctx == nil {
+		return nil, errors.New("warlock: nil Context")
+	}
 	if err := errors.Join(checkClient(client, key), CheckTTL(key, ttl), o.check(key)); err != nil {
 		return nil, err
 	}

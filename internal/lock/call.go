@@ -23,7 +23,7 @@ type call struct {
 	refusal refusal         // says who had the lock, if Redis has said so
 	came    uint64          // refusals of that number or a later one have come since it did; 0: it has not come
 
-	blocked bool // at a gate, it has waited for more than its own request
+	blocked bool // at a gate, it has waited for more than its first request
 
 	*visit // nil: nobody observes
 }

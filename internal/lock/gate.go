@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"container/list"
 	"slices"
-	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A gate is the local side of a Semaphore. It queues the goroutines, and requests one permit
@@ -80,7 +78,11 @@ func (g *gate) enter(w *waiter) {
 	g.lock.mu.Lock()
 	defer g.lock.mu.Unlock()
 	w.woken = make(chan struct{}, 2) // for Observers, and when it is served
-	w.came = cmp.Or(w.came, g.news+1)
+	if w.came == 0 {
+		w.came = g.news + 1
+	} else { // an earlier attempt has failed
+		w.blocked = true
+	}
 	if w.try {
 		g.tries = append(g.tries, try{w, g.started})
 	} else {
@@ -198,37 +200,6 @@ func (g *gate) failTriesLocked(result call) {
 	g.tries = nil
 }
 
-// noteLocked records the error of a request, or else a holder.
-func (g *gate) noteLocked(problem error, r refusal) {
-	g.problem = send.Defuse(problem)
-	if r.holder != "" {
-		g.holder = r
-	}
-	g.news++
-}
-
-// ownLocked returns p, a permit of this process, as the reason for a refusal.
-func (g *gate) ownLocked(p *permit) refusal {
-	now, grant := g.lock.Clock.Now(), p.request.hold.grant
-	r := refusal{holder: grant.id, remaining: max(0, grant.lease.Deadline().Sub(now)), at: now}
-	if g.full() {
-		r.permits, r.limit = g.count(held, kept), g.limit
-	}
-	return r
-}
-
-// explainLocked records in w why it has no permit.
-func (g *gate) explainLocked(w *waiter) {
-	w.problem, w.refusal = nil, g.holder
-	if g.full() {
-		w.refusal = g.ownLocked(g.oldest(held, kept))
-	} else if p := g.oldest(queued); p != nil {
-		w.problem, w.refusal = p.explain()
-	} else if g.news >= w.came {
-		w.problem = g.problem
-	}
-}
-
 // leave takes w out of the gate, or reports that it was served in the meantime.
 func (g *gate) leave(w *waiter) (served bool) {
 	var surplus []*permit
@@ -261,19 +232,6 @@ func (g *gate) removeLocked(w *waiter) (surplus []*permit) {
 		}
 	}
 	return g.trimLocked()
-}
-
-// unknownLocked reports whether w gives up for lack of an answer from Redis. That is not so
-// if it has waited for a holder, and the next request has only just been sent.
-func (g *gate) unknownLocked(w *waiter) bool {
-	p := g.oldest(asking, trying, ending)
-	switch {
-	case w.try:
-		return true
-	case g.full() || g.count(queued) > 0 || p == nil:
-		return false
-	}
-	return !w.blocked || g.news < w.came || time.Since(p.since) >= silentFor
 }
 
 // trimLocked returns the requests beyond the number of waiters and beyond the limit, for the

@@ -24,7 +24,7 @@
 // Two things are built from Locks that serve a single hold each:
 //
 //   - acquire.go: a lock by key, for one call.
-//   - semaphore.go, gate.go, permit.go: a semaphore, with a Lock for each permit.
+//   - semaphore.go, gate*.go, permit.go: a semaphore, with a Lock for each permit.
 //
 // No mutex is held during a request to Redis.
 package lock

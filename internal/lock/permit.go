@@ -16,6 +16,7 @@ type permit struct {
 	state   permitState
 	since   time.Time     // when the state began, in real time
 	element *list.Element // in the gate's list for the state
+	overdue *time.Timer   // abandons a cancelled request; nil: there is none
 	refused bool          // Redis has answered the last request with no
 }
 
@@ -50,6 +51,8 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	}
 	if p.state, p.element = to, nil; to != ended {
 		p.element = g.permits[to].PushBack(p)
+	} else if p.overdue != nil {
+		p.overdue.Stop()
 	}
 }
 
@@ -107,10 +110,18 @@ func (p *permit) lost() bool {
 	return p.request.hold.grant.spent
 }
 
-// cancel ends the request of p, which is in the state ending.
+// cancel ends the request of p, which is in the state ending. A request in flight counts
+// against the limit until it is answered, but not for longer than a grant could last.
 func (p *permit) cancel() {
-	defer p.update()
-	p.lock.giveUp(&p.request)
+	g, l := p.gate, &p.lock
+	l.giveUp(&p.request)
+	g.lock.locked(func() {
+		if g.updateLocked(p); p.state == ending {
+			p.overdue = time.AfterFunc(l.answerTime(), func() {
+				l.happens(func(do []order) []order { return l.abandon(l.claim, do) })
+			})
+		}
+	})
 }
 
 // watch has the holder of p notified when a goroutine is blocked at the gate.

@@ -81,7 +81,7 @@ func (l *Lock) renewFor(ctx context.Context, g *grant) (waiting bool, err error)
 }
 
 // Renewing is how many renewals of this process are under way, up to when the holder
-// knows the answer. Package warlocktest looks at it.
+// knows the answer, including the checks for Wanted. Package warlocktest looks at it.
 var Renewing atomic.Int64
 
 // A renewer is a grant as its lease renews it.

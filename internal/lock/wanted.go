@@ -56,6 +56,7 @@ func (l *Lock) updateWatcherLocked() {
 		l.notifyWatcherLocked()
 	case g.watch.hinted && !g.watch.checking:
 		g.watch.hinted, g.watch.checking = false, true
+		Renewing.Add(1)
 		go l.checkBlocked(g)
 	}
 }
@@ -69,6 +70,7 @@ func (l *Lock) notifyWatcherLocked() {
 
 // checkBlocked asks Redis whether g blocks a waiter, and notifies the watcher if so.
 func (l *Lock) checkBlocked(g *grant) {
+	defer Renewing.Add(-1)
 	ctx, cancel := context.WithTimeout(context.Background(), l.answerTime()/askShare)
 	defer cancel()
 	var blocks bool // the request's until it has returned nil
@@ -79,9 +81,7 @@ func (l *Lock) checkBlocked(g *grant) {
 	l.happens(func(do []order) []order {
 		g.watch.checking = false
 		if err == nil && blocks && l.grant == g {
-			if l.watcher == nil { // the next holder under g checks again
-				g.watch.hinted = true
-			}
+			g.watch.hinted = true // for the next holder under g
 			l.notifyWatcherLocked()
 		}
 		return do

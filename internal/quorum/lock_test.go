@@ -109,6 +109,24 @@ func TestQuorumHandsOff(t *testing.T) {
 	})
 }
 
+// A holder learns of a waiter by its next renewal, although a server is down, and not of one
+// that has given up.
+func TestQuorumWanted(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		holder, other := s.process(failFast).mutex(), s.process(failFast).mutex()
+		wanted := lock(t, holder).Wanted()
+		locktest.Begin(t, other.LockContext).Cancel()
+		s[0].Line.Down()
+		select {
+		case <-wanted:
+			t.Error("Wanted is closed, and nobody waits")
+		case <-time.After(ttl / 2):
+		}
+		locktest.Begin(t, other.LockContext)
+		locktest.WaitBy(t, ttl/3, wanted, "the holder is notified")
+	})
+}
+
 func TestQuorumKeyed(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		k, other := s.process().keyed(), s.process().keyed()

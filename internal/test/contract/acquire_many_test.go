@@ -31,8 +31,8 @@ func acquireAll(t *testing.T, client *redis.Client, n int, opts ...warlock.Optio
 	var group sync.WaitGroup
 	for i, key := range numberedIDs(n) {
 		group.Go(func() {
-			var err error
-			if locks[i], err = warlock.Acquire(t.Context(), client, key, acquireTTL, opts...); err != nil {
+			l, err := warlock.Acquire(t.Context(), client, key, acquireTTL, opts...)
+			if locks[i] = l; err != nil {
 				t.Error(err)
 			}
 		})
@@ -115,8 +115,8 @@ func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 		for _, key := range numberedIDs(n) {
 			events := new(locktest.Notebook)
 			observers = append(observers, weak.Make(events))
-			_, err := warlock.Acquire(t.Context(), client, key, acquireTTL, warlock.WithoutRenewal(),
-				warlock.WithLogger(log.Logger()), warlock.WithObserver(events))
+			_, err := warlock.Acquire(t.Context(), client, key, acquireTTL,
+				warlock.WithoutRenewal(), warlock.WithLogger(log.Logger()), warlock.WithObserver(events))
 			if err != nil {
 				t.Fatal(err)
 			}

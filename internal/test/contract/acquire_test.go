@@ -56,10 +56,12 @@ func TestAcquireHoldsUntilRelease(t *testing.T) {
 		}
 		time.Sleep(3 * acquireTTL)
 		holders := locktest.Inspect(t, s.Client(), locktest.Key).Holders
-		if len(holders) != 1 || holders[0].ID != l.ID() || l.Context().Err() != nil || l.Fence() <= 0 {
+		valid := l.Context().Err() == nil && l.Fence() > 0
+		if len(holders) != 1 || holders[0].ID != l.ID() || !valid {
 			t.Errorf("the holders are %v, want %s with a valid lease", holders, l.ID())
 		}
-		if err := l.Extend(t.Context(), time.Hour); err != nil || time.Until(l.Deadline()) < time.Hour/2 {
+		err = l.Extend(t.Context(), time.Hour)
+		if err != nil || time.Until(l.Deadline()) < time.Hour/2 {
 			t.Errorf("Extend: %v, and the deadline is in %v", err, time.Until(l.Deadline()))
 		}
 		if err := l.Release(ctx); err != nil || context.Cause(l.Context()) != context.Canceled {
@@ -76,8 +78,9 @@ func TestReleaseTwice(t *testing.T) {
 		first := mustAcquire(t, client, mode...)
 		a := locktest.Result(func() error { return first.Release(t.Context()) })
 		b := locktest.Result(func() error { return first.Release(t.Context()) })
-		if a, b := <-a, <-b; (a == nil) == (b == nil) || !errors.Is(errors.Join(a, b), warlock.ErrNotHeld) {
-			t.Errorf("two concurrent calls return %v and %v, want nil and ErrNotHeld", a, b)
+		x, y := <-a, <-b
+		if (x == nil) == (y == nil) || !errors.Is(errors.Join(x, y), warlock.ErrNotHeld) {
+			t.Errorf("two concurrent calls return %v and %v, want nil and ErrNotHeld", x, y)
 		}
 		next, scripts := mustAcquire(t, client, mode...), redistest.CountScripts(client)
 		for _, l := range []*warlock.Lock{first, nil, {}} {
@@ -113,13 +116,14 @@ func TestAcquiredLockIsLost(t *testing.T) {
 func TestTryAcquireIsBusy(t *testing.T) {
 	type options = []warlock.Option
 	limit := func(n int) options { return options{warlock.WithLimit(n)} }
+	shared := options{warlock.WithShared()}
 	const prefix = `warlock: lock not acquired (`
 	for want, c := range map[string]struct {
 		holders     int
 		held, tries options
 	}{
-		`lock "invoice:42"): held by web-3`:                               {1, nil, options{warlock.WithShared()}},
-		`acquire "invoice:42"): held by web-3`:                            {2, options{warlock.WithShared()}, limit(5)},
+		`lock "invoice:42"): held by web-3`:                               {1, nil, shared},
+		`acquire "invoice:42"): held by web-3`:                            {2, shared, limit(5)},
 		`lock "invoice:42"): a permit is held by web-3`:                   {1, limit(5), nil},
 		`acquire "invoice:42"): 2 of 2 permits are held; `:                {2, limit(2), limit(2)},
 		`acquire "invoice:42"): 3 permits are held, and the limit is 2; `: {3, limit(3), limit(2)},
@@ -160,15 +164,16 @@ func TestAcquireSharesKeys(t *testing.T) {
 		client := s.Client()
 		sem, rw := newSemaphore(s, 2), locktest.NewRW(s, locktest.Long)
 		take(t, sem, 1)
-		permit := mustAcquire(t, client, warlock.WithLimit(2))
+		two, shared := warlock.WithLimit(2), warlock.WithShared()
+		permit := mustAcquire(t, client, two)
 		var third, reader *warlock.Lock
 		waitsForPermit := locktest.Begin(t, func(ctx context.Context) (err error) {
-			third, err = warlock.Acquire(ctx, client, locktest.Key, acquireTTL, warlock.WithLimit(2))
+			third, err = warlock.Acquire(ctx, client, locktest.Key, acquireTTL, two)
 			return err
 		})
 		rlock := locktest.Begin(t, rw.RLockContext)
 		waitsToRead := locktest.Begin(t, func(ctx context.Context) (err error) {
-			reader, err = warlock.Acquire(ctx, client, locktest.Key, acquireTTL, warlock.WithShared())
+			reader, err = warlock.Acquire(ctx, client, locktest.Key, acquireTTL, shared)
 			return err
 		})
 		waitsForPermit.Blocked()
@@ -215,15 +220,18 @@ func TestAcquireRejectsArguments(t *testing.T) {
 			_, tried := warlock.TryAcquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
 			l, err := warlock.Acquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
 			locktest.Contains(t, fmt.Sprint(err), "warlock: ", c.says)
-			if l != nil || fmt.Sprint(tried) != fmt.Sprint(err) || errors.Is(err, warlock.ErrUnavailable) ||
+			if l != nil || fmt.Sprint(tried) != fmt.Sprint(err) ||
+				errors.Is(err, warlock.ErrUnavailable) ||
 				errors.Is(err, warlock.ErrBadKey) != (c.key != "k") {
 				t.Errorf("%s: Acquire: %v, %v; TryAcquire: %v", c.says, l, err, tried)
 			}
 		}
-		if scripts.Load() != 0 {
-			t.Errorf("%d scripts were sent", scripts.Load())
+		var none context.Context
+		if _, err := warlock.Acquire(none, client, "k", ok); err == nil || scripts.Load() != 0 {
+			t.Errorf("with a nil Context: %v; %d scripts were sent", err, scripts.Load())
 		}
-		locktest.Contains(t, locktest.PanicOf(func() { (*warlock.Lock)(nil).ID() }), "check the error")
+		said := locktest.PanicOf(func() { (*warlock.Lock)(nil).ID() })
+		locktest.Contains(t, said, "check the error")
 	})
 }
 
@@ -254,7 +262,8 @@ func TestAcquireWithOptions(t *testing.T) {
 		client := s.Client()
 		wantRelease(t, mustAcquire(t, client, warlock.WithMinHold(time.Minute)), nil)
 		for after, opt := range map[time.Duration]warlock.Option{
-			time.Second: warlock.WithMaxWait(time.Second), 2 * time.Second: warlock.WithRetry(3, time.Second),
+			time.Second:     warlock.WithMaxWait(time.Second),
+			2 * time.Second: warlock.WithRetry(3, time.Second),
 		} {
 			failed := locktest.Result(func() error {
 				_, err := warlock.Acquire(t.Context(), client, locktest.Key, acquireTTL, opt)
@@ -301,7 +310,8 @@ func TestLockIsLeftToExpire(t *testing.T) {
 			if e := events.Want(t, "acquired by free, released"); e[len(e)-1].Err != nil {
 				t.Errorf("%s: the event has the error %v", name, e[len(e)-1].Err)
 			}
-			if held := s.Get(locktest.Key) != ""; held != (name == "extended") || scripts.Load() != 0 {
+			held := s.Get(locktest.Key) != ""
+			if held != (name == "extended") || scripts.Load() != 0 {
 				t.Errorf("%s: held: %v, after %d scripts", name, held, scripts.Load())
 			}
 			wantRelease(t, l, warlock.ErrLeaseLost)

@@ -69,15 +69,16 @@ func TestNoPermitOutlivesTheLastCall(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, limit := range []int{1, 2, 5} {
 			for goroutines := 2; goroutines <= 8; goroutines += 2 {
-				sem, line := distantSemaphore(t, s, limit)
+				sem, _ := distantSemaphore(t, s, limit)
 				var group sync.WaitGroup
 				for i := range goroutines {
-					job := func(context.Context) error { time.Sleep(time.Duration(i) * time.Millisecond); return nil }
+					job := func(context.Context) error {
+						time.Sleep(time.Duration(i) * time.Millisecond)
+						return nil
+					}
 					group.Go(func() { doTimes(t, sem, 1, job) })
 				}
 				group.Wait()
-				line.Break(func(int) redistest.Fault { return redistest.Lost }) // the program has ended
-				time.Sleep(2 * roundTrip)
 				locktest.OnlyFence(t, s)
 			}
 		}
@@ -174,7 +175,8 @@ func TestTriesBeyondTheLimit(t *testing.T) {
 			})
 		}
 		if group.Wait(); got.Load() != 3 || time.Since(began) != roundTrip {
-			t.Errorf("%d tries succeeded in %v, want 3 in one round trip", got.Load(), time.Since(began))
+			t.Errorf("%d tries succeeded in %v, want 3 in %v",
+				got.Load(), time.Since(began), roundTrip)
 		}
 		released := locktest.Begin(t, sem.ReleaseContext)
 		if !sem.TryAcquire() {
@@ -193,11 +195,11 @@ func TestErrorsAtTheGate(t *testing.T) {
 		timeout        time.Duration
 		busy           bool
 	}{
-		"its first request is in flight":           {timeout: roundTrip / 2},
-		"the process holds all permits":            {held: 2, freezes: true, timeout: time.Minute, busy: true},
-		"the release before its turn is in flight": {held: 2, released: 1, timeout: roundTrip / 2, busy: true},
-		"its request after a release is in flight": {held: 2, released: 1, timeout: 3 * roundTrip / 2, busy: true},
-		"the release before its turn hangs":        {held: 2, released: 1, freezes: true, timeout: time.Second},
+		"its first request is in flight":           {0, 0, false, roundTrip / 2, false},
+		"the process holds all permits":            {2, 0, true, time.Minute, true},
+		"a release is in flight":                   {2, 1, false, roundTrip / 2, true},
+		"its request after a release is in flight": {2, 1, false, 3 * roundTrip / 2, true},
+		"a release hangs":                          {2, 1, true, time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -205,13 +207,14 @@ func TestErrorsAtTheGate(t *testing.T) {
 				if take(t, sem, c.held); c.freezes {
 					line.Freeze()
 				}
-				failed := locktest.Result(func() error { return callWithin(c.timeout, sem.Acquire) })
+				failed := goCall(deadlineIn(t, c.timeout), sem.Acquire)
 				for range c.released {
 					s.Settle()
 					locktest.Begin(t, sem.ReleaseContext)
 				}
 				err := <-failed
-				if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, warlock.ErrUnavailable) == c.busy ||
+				if !errors.Is(err, context.DeadlineExceeded) ||
+					errors.Is(err, warlock.ErrUnavailable) == c.busy ||
 					errors.As(err, new(*warlock.BusyError)) != c.busy {
 					t.Errorf("Acquire: %v, want busy: %v", err, c.busy)
 				}
@@ -219,6 +222,32 @@ func TestErrorsAtTheGate(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With WithRetry, a context that ends during a later attempt reports what the earlier ones found.
+func TestRetriesEndDuringAnAttempt(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, _ := distantSemaphore(t, s, 2, warlock.WithRetry(100, 0))
+		take(t, newSemaphore(s, 2), 2)
+		err := callWithin(5*roundTrip/2, sem.Acquire)
+		if errors.Is(err, warlock.ErrUnavailable) || !errors.As(err, new(*warlock.BusyError)) {
+			t.Errorf("Acquire: %v, want a BusyError", err)
+		}
+	})
+}
+
+// A request that was given up and is never answered stops counting against the limit after the ttl.
+func TestCancelledRequestThatHangs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Line)
+		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
+		sem := warlock.NewSemaphore(client, locktest.Key, 1, acquireTTL)
+		line.BreakFirst(1, redistest.Lost)
+		if err := callWithin(roundTrip, sem.Acquire); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("Acquire: %v, want ErrUnavailable", err)
+		}
+		locktest.Begin(t, sem.Acquire).SucceedsAfter(acquireTTL, acquireTTL)
+	})
 }
 
 // Observers are told of each call once, whichever request its permit came from.
