@@ -26,8 +26,8 @@ import (
 // with testdata/plain.txt, which has a legend. A new call or option brings its
 // row, a new state its column.
 //
-// The tests of systemtest/released run these files on the last release. So they use
-// nothing that it lacks.
+// The tests of systemtest/released run the files plain*_test.go on the last release, so
+// these use nothing that it lacks. A file with another name adds the rows of a newer call.
 
 // A plainCall is a row: it locks, calls use while it has the lock, and unlocks.
 type plainCall struct {
@@ -42,11 +42,15 @@ type plainLocks struct {
 	writes, reads locktest.Face
 	keyed         *warlock.Keyed // has the lock under id
 	id            string
-	newer         any // what the process has of types that the last release lacks
+	semaphore     func() *warlock.Semaphore // made on first use: it refuses some rows' options
+
+	// For calls that take these as arguments.
+	client redis.UniversalClient
+	key    string
+	opts   []warlock.Option
 }
 
-// newerLocks makes the newer of plainLocks. Another file replaces it, and adds rows and columns.
-var newerLocks = func(redis.UniversalClient, string, ...warlock.Option) any { return nil }
+const plainPermits = 2 // of a semaphore
 
 const (
 	endsAfter = 2 * time.Second  // the state of a cell ends, and the lock is free
@@ -54,7 +58,11 @@ const (
 	enough    = 10 * time.Second // and one that does not
 )
 
-var plainCalls = slices.Concat(
+// plainCalls are all rows.
+var plainCalls = slices.Concat(lockCalls, semaphoreCalls)
+
+// lockCalls are the rows that are filled in for each type of lock.
+var lockCalls = slices.Concat(
 	plainCallsOf("", func(p plainLocks) locktest.Face { return p.writes }),
 	plainCallsOf("R", func(p plainLocks) locktest.Face { return p.reads }),
 	[]plainCall{
@@ -213,6 +221,7 @@ var plainStates = []plainState{
 	}},
 	{"server away", func(_ *testing.T, c *plainCell) func() { c.line.Down(); return c.line.Up }},
 	{"server frozen", func(_ *testing.T, c *plainCell) func() { c.line.Freeze(); return c.line.Thaw }},
+	{"permits held", holdPermits},
 }
 
 // A plainVariant is what a program makes of its client. It must change no answer.
@@ -248,7 +257,11 @@ func (c *plainCell) locks(plain *redis.Client, opts ...warlock.Option) plainLock
 	if c.variant.client != nil {
 		client = c.variant.client(plain)
 	}
-	p := plainLocks{id: c.id, newer: newerLocks(client, c.key(), opts...), keyed: warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opts...)}
+	p := plainLocks{id: c.id, client: client, key: c.key(), opts: opts}
+	p.keyed = warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opts...)
+	p.semaphore = sync.OnceValue(func() *warlock.Semaphore {
+		return warlock.NewSemaphore(client, c.key(), plainPermits, locktest.Long, opts...)
+	})
 	p.writes, p.reads = locktest.Kinds[c.kind](client, locktest.Long, opts...).Lock(c.id)
 	return p
 }
@@ -392,32 +405,31 @@ func TestPlainUse(t *testing.T) {
 	if err != nil && file == "" {
 		t.Fatal(err)
 	}
-	for _, kind := range []string{"Keyed", "RWMutex"} {
-		got := plainTables(t, kind, plainVariant{})
-		if file != "" {
-			if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			return
+	got := plainTables(t, "Keyed", plainCalls)
+	if file != "" {
+		if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
+			t.Fatal(err)
 		}
-		if compare(t, kind, string(want), got); onServer {
-			return // the types differ only inside the process
-		}
+		return
+	}
+	compare(t, "Keyed", string(want), got)
+	if !onServer { // the types differ only inside the process
+		compare(t, "RWMutex", string(want), plainTables(t, "RWMutex", lockCalls))
 	}
 }
 
-// plainTables returns the matrix for one type of lock.
-func plainTables(t *testing.T, kind string, variant plainVariant) string {
-	cells := make([][]string, len(plainCrowds)*len(plainCalls))
+// plainTables returns those rows of the matrix for one type of lock.
+func plainTables(t *testing.T, kind string, calls []plainCall) string {
+	cells := make([][]string, len(plainCrowds)*len(calls))
 	t.Run(kind, func(t *testing.T) {
 		for i := range cells {
 			cells[i] = make([]string, len(plainStates))
-			who, call := plainCrowds[i/len(plainCalls)], plainCalls[i%len(plainCalls)]
+			who, call := plainCrowds[i/len(calls)], calls[i%len(calls)]
 			for j, state := range plainStates {
 				t.Run(who.name+"/"+call.name+"/"+state.name, func(t *testing.T) {
 					t.Parallel()
 					redistest.InBubbleWithScripts(t, func(t *testing.T, s *redistest.Server) {
-						c := &plainCell{s: s, kind: kind, variant: variant, id: fmt.Sprint(i, ".", j)}
+						c := &plainCell{s: s, kind: kind, id: fmt.Sprint(i, ".", j)}
 						cells[i][j] = c.fill(t, call, state, who.processes, who.goroutines)
 					})
 				})
@@ -427,14 +439,14 @@ func plainTables(t *testing.T, kind string, variant plainVariant) string {
 	text := new(strings.Builder)
 	lines := tabwriter.NewWriter(text, 0, 0, 1, ' ', tabwriter.Debug)
 	for i, row := range cells {
-		if i%len(plainCalls) == 0 {
-			fmt.Fprint(lines, "\n", plainCrowds[i/len(plainCalls)].name)
+		if i%len(calls) == 0 {
+			fmt.Fprint(lines, "\n", plainCrowds[i/len(calls)].name)
 			for _, state := range plainStates {
 				fmt.Fprint(lines, "\t ", state.name)
 			}
 			fmt.Fprintln(lines)
 		}
-		fmt.Fprintln(lines, plainCalls[i%len(plainCalls)].name+"\t "+strings.Join(row, "\t "))
+		fmt.Fprintln(lines, calls[i%len(calls)].name+"\t "+strings.Join(row, "\t "))
 	}
 	_ = lines.Flush() // to memory
 	return text.String()

@@ -1,0 +1,45 @@
+package contract_test
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+)
+
+// The rows of Acquire and TryAcquire in the matrix of plain use. The last release lacks them.
+func init() {
+	plainCalls = slices.Concat(plainCalls,
+		acquireCalls("Acquire()"),
+		acquireCalls("Acquire(shared)", warlock.WithShared()),
+		acquireCalls("Acquire(limit)", warlock.WithLimit(plainPermits)))
+}
+
+type acquireFunc func(
+	context.Context, redis.UniversalClient, string, time.Duration, ...warlock.Option,
+) (*warlock.Lock, error)
+
+// acquireCalls returns the rows of one mode. Its option stays out of plainCall.opts, which
+// also go to constructors.
+func acquireCalls(name string, mode ...warlock.Option) []plainCall {
+	with := func(acquire acquireFunc) func(context.Context, plainLocks, func()) error {
+		return func(ctx context.Context, p plainLocks, use func()) error {
+			opts := slices.Concat(p.opts, mode)
+			lock, err := acquire(ctx, p.client, p.key, locktest.Long, opts...)
+			if err != nil {
+				return err
+			}
+			use()
+			return lock.Release(ctx)
+		}
+	}
+	return []plainCall{
+		{name: name, wait: enough, call: with(warlock.Acquire)},
+		{name: name + ", short", wait: tooShort, call: with(warlock.Acquire)},
+		{name: "Try" + name, wait: enough, call: with(warlock.TryAcquire)},
+	}
+}
