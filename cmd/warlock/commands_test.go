@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,6 +54,26 @@ func TestPermitsAreShown(t *testing.T) {
 		begin(t, s, "show k").wait(0).prints("k: 3 of 5 permits held, fencing token …\n\n" +
 			"HOLDER…\nweb…\nweb…\nweb…\n\nWAITER…\njob…\n")
 		begin(t, s, "show k --json").wait(0).prints(`{"key":"k","mode":"permit",…"limit":5…` + "\n")
+	})
+}
+
+// Each goroutine for which a Semaphore has requested a permit is a waiter.
+func TestWaitersOfOneSemaphoreAreShown(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		m := hold(t, s, "k", "web")
+		defer m.Unlock()
+		permits := warlock.NewSemaphore(s.Client(), "k", 2, longTTL, warlock.WithOwner("job"))
+		ctx, cancel := context.WithCancel(t.Context())
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		defer cancel()
+		for range 3 { // the third waits in its process
+			waiting.Go(func() { _ = permits.Acquire(ctx) })
+		}
+		wantLock(t, s, "k", 1, 2)
+		begin(t, s, "ls").wait(0).prints("KEY…\nk…web…  2\n")
+		begin(t, s, "show k").wait(0).prints("k: held…\n\nHOLDER…\nweb…\n\n" +
+			"WAITER…\njob…permit…\njob…permit…\n")
 	})
 }
 
@@ -186,6 +208,7 @@ func TestWrongUse(t *testing.T) {
 			"run --try --wait 1s k -- true":       "--try does not wait",
 			"run --owner \x01 k -- true":          "--owner",
 			"run --conflict-exit-code 256":        "256",
+			"run --max 5 --ttl 1ms k -- true":     "10ms",
 			"run --max 0":                         number,
 			"run --max five":                      number,
 			"run --max 2147483648":                number,

@@ -113,7 +113,7 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	if err := r.acquire(cmd, set, signals); err != nil {
 		return err
 	}
-	outcome, err := r.runJob(r.command(cmd, set, program, command), set.lease(r.ttl), signals)
+	outcome, err := r.runJob(r.command(cmd, set, program, command), set.lease(), signals)
 	lost, unlockErr := r.release(set, signals, outcome.Told)
 	if err != nil {
 		return notStarted(command[0], err)
@@ -205,8 +205,11 @@ func (r *runner) options(cmd *cobra.Command) []warlock.Option {
 	if r.log {
 		opts = append(opts, warlock.WithObserver(recorder{log}))
 	}
-	if r.wait > 0 {
-		opts = append(opts, warlock.WithMaxWait(r.wait))
+	if r.shared {
+		opts = append(opts, warlock.WithShared())
+	}
+	if r.max > 0 {
+		opts = append(opts, warlock.WithLimit(int(r.max)))
 	}
 	if r.minHold > 0 {
 		opts = append(opts, warlock.WithMinHold(r.minHold))
@@ -325,7 +328,7 @@ func (s *set) names() string {
 func (s *set) environment() []string {
 	ids, fences := make([]string, len(s.keys)), make([]string, len(s.keys))
 	for i, key := range s.keys {
-		l := s.leases[key]
+		l := s.held[key]
 		ids[i], fences[i] = l.ID(), strconv.FormatInt(l.Fence(), 10)
 	}
 	return []string{

@@ -111,7 +111,7 @@ func TestMax(t *testing.T) {
 		first := begin(t, s, "run --max 2 --owner web k -- sleep")
 		begin(t, s, "run --max 2 --owner web k -- sleep")
 		const busy = `lock not acquired …(acquire "k"): ` +
-			`all permits are held or waited for, one is held by web…`
+			`2 of 2 permits are held; a permit is held by web…`
 		begin(t, s, "run --max 2 --try k -- true").wait(exitTimeout).after(0).reports(busy)
 		begin(t, s, "run --max 2 --wait 1s b k -- true").wait(exitTimeout).after(time.Second).
 			reports(busy)
@@ -123,6 +123,20 @@ func TestMax(t *testing.T) {
 		first.finish <- job.Outcome{}
 		next.wait(0).after(0).prints("")
 		wantLock(t, s, "k", 1, 0)
+	})
+}
+
+// All keys share one --wait.
+func TestWaitForSeveralKeys(t *testing.T) {
+	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
+		a := hold(t, s, "a", "web")
+		hold(t, s, "b", "web")
+		c := begin(t, s, run+" --wait 5s a b -- true")
+		time.Sleep(2 * time.Second)
+		a.Unlock()
+		c.wait(exitTimeout).after(5 * time.Second)
+		c.reports(`lock not acquired …"b"…held by web…`)
+		wantLock(t, s, "a", 0, 0)
 	})
 }
 

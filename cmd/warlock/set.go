@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -16,31 +15,16 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
 
-// A locker is a lock in the way in which a command holds it.
-type locker interface {
-	LockContext(ctx context.Context) error
-	TryLockContext(ctx context.Context) (bool, error)
-	UnlockContext(ctx context.Context) error
-	Lease() *warlock.Lease
-}
-
-// A reader holds a lock beside other readers.
-type reader struct{ *warlock.RWMutex }
-
-func (r reader) LockContext(ctx context.Context) error            { return r.RLockContext(ctx) }
-func (r reader) TryLockContext(ctx context.Context) (bool, error) { return r.TryRLockContext(ctx) }
-func (r reader) UnlockContext(ctx context.Context) error          { return r.RUnlockContext(ctx) }
-func (r reader) Lease() *warlock.Lease                            { return r.RLease() }
-
 // A set is the locks that one command holds.
 type set struct {
 	client redis.UniversalClient
 	keys   []string // as the user has named them
 	max    limit    // permits of each; 0: they are locks
-	locks  map[string]locker
-	leases map[string]*warlock.Lease // of the locks that are held
-	lost   chan struct{}             // closed when a lease of those is lost
-	once   sync.Once                 // closes lost
+	ttl    time.Duration
+	opts   []warlock.Option
+	held   map[string]*warlock.Lock
+	lost   chan struct{} // closed when a lease of those is lost
+	once   sync.Once     // closes lost
 }
 
 // locks returns the locks of keys. The library's words about a bad argument become an
@@ -59,30 +43,14 @@ func (r *runner) locks(
 			panic(p)
 		}
 	}()
-	s = &set{
-		client: client, keys: unique(keys), max: r.max, locks: make(map[string]locker),
-		leases: make(map[string]*warlock.Lease), lost: make(chan struct{}),
+	for _, key := range keys {
+		// Reject a bad key or ttl as a usage error, before any lock is taken.
+		warlock.NewMutex(client, key, r.ttl)
 	}
-	opts := r.options(cmd)
-	for _, key := range s.keys {
-		s.locks[key] = r.locker(client, key, opts)
-	}
-	return s, nil
-}
-
-// locker returns the lock of key, or a permit of its semaphore.
-func (r *runner) locker(client redis.UniversalClient, key string, opts []warlock.Option) locker {
-	if r.max > 0 {
-		p := new(permit)
-		opts = append(slices.Clone(opts), warlock.WithObserver(p))
-		p.semaphore = warlock.NewSemaphore(client, key, int(r.max), r.ttl, opts...)
-		return p
-	}
-	lock := warlock.NewRWMutex(client, key, r.ttl, opts...)
-	if r.shared {
-		return reader{lock}
-	}
-	return lock
+	return &set{
+		client: client, keys: unique(keys), max: r.max, ttl: r.ttl, opts: r.options(cmd),
+		held: make(map[string]*warlock.Lock), lost: make(chan struct{}),
+	}, nil
 }
 
 // lock locks all of s, or none. It waits for that long at most; 0: as long as it takes.
@@ -91,11 +59,6 @@ func (r *runner) locker(client redis.UniversalClient, key string, opts []warlock
 func (s *set) lock(ctx context.Context, wait time.Duration, try bool) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if wait > 0 && len(s.keys) > 1 { // one lock minds WithMaxWait, and says so
-		var cancel func()
-		ctx, cancel = context.WithTimeout(ctx, wait)
-		defer cancel()
-	}
 	go func() { // no other lock helps when one is lost
 		select {
 		case <-s.lost:
@@ -111,39 +74,48 @@ func (s *set) lock(ctx context.Context, wait time.Duration, try bool) (err error
 			err = lost
 		}
 	}()
+	began := time.Now()
 	for _, key := range slices.Sorted(slices.Values(s.keys)) {
+		var l *warlock.Lock
 		if try {
-			err = s.tryOne(ctx, key)
+			l, err = s.tryOne(ctx, key)
 		} else {
-			err = s.locks[key].LockContext(ctx)
+			l, err = s.awaitOne(ctx, key, wait, began)
 		}
 		if err != nil {
 			return err
 		}
-		s.hold(key)
+		s.hold(key, l)
 	}
 	return nil
 }
 
-func (s *set) tryOne(ctx context.Context, key string) error {
-	if ok, err := s.locks[key].TryLockContext(ctx); ok || err != nil {
-		return err
+// awaitOne waits for the lock of key, for what is left of a wait that all keys share.
+func (s *set) awaitOne(
+	ctx context.Context, key string, wait time.Duration, began time.Time,
+) (*warlock.Lock, error) {
+	opts := slices.Clone(s.opts)
+	if wait > 0 {
+		left := wait - time.Since(began).Truncate(time.Millisecond) // errors print it
+		opts = append(opts, warlock.WithMaxWait(max(left, time.Millisecond)))
 	}
-	text := "somebody else has it"
-	if status, err := warlock.Inspect(ctx, s.client, key); err == nil && len(status.Holders) > 0 {
-		h := status.Holders[0]
-		if s.max > 0 {
-			return noPermit(warlock.BusyError{Key: key, Holder: h.ID, Owner: h.Owner, Remaining: h.Remaining})
-		}
-		text = "held by " + holderText(h)
+	return warlock.Acquire(ctx, s.client, key, s.ttl, opts...)
+}
+
+// tryOne makes one attempt. It describes the holder of a lock as the other commands do.
+func (s *set) tryOne(ctx context.Context, key string) (*warlock.Lock, error) {
+	l, err := warlock.TryAcquire(ctx, s.client, key, s.ttl, s.opts...)
+	var busy warlock.BusyError
+	if s.max == 0 && errors.As(err, &busy) && errors.Is(err, warlock.ErrNotAcquired) {
+		h := warlock.Holder{ID: busy.Holder, Owner: busy.Owner, Remaining: busy.Remaining}
+		err = fmt.Errorf("%w (lock %q): held by %s", warlock.ErrNotAcquired, key, holderText(h))
 	}
-	return fmt.Errorf("%w (lock %s): %s", warlock.ErrNotAcquired, strconv.Quote(key), text)
+	return l, err
 }
 
 // hold notes that the lock of key is held.
-func (s *set) hold(key string) {
-	l := s.locks[key].Lease()
-	s.leases[key] = l
+func (s *set) hold(key string, l *warlock.Lock) {
+	s.held[key] = l
 	context.AfterFunc(l.Context(), func() {
 		if errors.Is(context.Cause(l.Context()), warlock.ErrLeaseLost) {
 			s.once.Do(func() { close(s.lost) })
@@ -152,12 +124,12 @@ func (s *set) hold(key string) {
 }
 
 // lease returns what the leases of s allow together.
-func (s *set) lease(ttl time.Duration) job.Lease {
+func (s *set) lease() job.Lease {
 	return job.Lease{
-		TTL:  ttl,
+		TTL:  s.ttl,
 		Lost: s.lost,
 		Deadline: func() (first time.Time) {
-			for _, l := range s.leases {
+			for _, l := range s.held {
 				if d := l.Deadline(); first.IsZero() || d.Before(first) {
 					first = d
 				}
@@ -170,14 +142,14 @@ func (s *set) lease(ttl time.Duration) job.Lease {
 // unlock unlocks what is held. lost says that a lease was lost before, and err that
 // Redis did not confirm a release.
 func (s *set) unlock() (lost, err error) {
-	for key := range s.leases {
-		e := s.locks[key].UnlockContext(context.Background())
+	for key, l := range s.held {
+		e := l.Release(context.Background())
 		if errors.Is(e, warlock.ErrLeaseLost) {
 			lost = e
 		} else if e != nil {
 			err = e
 		}
-		delete(s.leases, key)
+		delete(s.held, key)
 	}
 	return lost, err
 }
