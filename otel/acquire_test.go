@@ -1,0 +1,124 @@
+package warlockotel_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+	warlockotel "github.com/warlock-go/warlock/otel"
+)
+
+// eachMode runs test with the options of each mode of Acquire, which include the view.
+func eachMode(
+	t *testing.T, test func(*testing.T, *redistest.Server, *view, string, []warlock.Option),
+) {
+	for mode, opts := range map[string][]warlock.Option{
+		"write": nil, "read": {warlock.WithShared()}, "permit": {warlock.WithLimit(2)},
+	} {
+		t.Run(mode, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				v := newView(t, warlockotel.WithKeys())
+				test(t, s, v, mode, append(opts, warlock.WithObserver(v)))
+			})
+		})
+	}
+}
+
+func acquire(t *testing.T, client *redis.Client, key string, o ...warlock.Option) *warlock.Lock {
+	t.Helper()
+	l, err := warlock.Acquire(t.Context(), client, key, long, o...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+func TestAcquire(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, v *view, mode string, o []warlock.Option) {
+		client, opts := s.Client(), append(o, warlock.WithName("invoices"))
+		holder := acquire(t, s.Client(), key, warlock.WithOwner("api-7"))
+		_, err := warlock.TryAcquire(t.Context(), client, key, long, opts...)
+		if !errors.Is(err, warlock.ErrNotAcquired) {
+			t.Fatalf("TryAcquire: %v", err)
+		}
+		labels := "mode=" + mode + " name=invoices"
+		time.AfterFunc(time.Second, func() {
+			if n := v.figures()["waiting{"+labels+"}"]; n != 1 {
+				t.Errorf("%d calls wait, want 1", n)
+			}
+			_ = holder.Release(t.Context())
+		})
+		ctx, parent := v.traces.Tracer("test").Start(t.Context(), "request")
+		l, err := warlock.Acquire(ctx, client, key, long, opts...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		span := v.only(map[string]string{
+			"name": "invoices", "mode": mode, "outcome": "acquired", "path": "queued",
+			"fence": fmt.Sprint(l.Fence()), "owner": "api-7", "key": key,
+		})
+		took := span.EndTime.Sub(span.StartTime)
+		if span.Parent.SpanID() != parent.SpanContext().SpanID() || took != time.Second {
+			t.Errorf("the span has the parent %v and took %v", span.Parent, took)
+		}
+		for range 2 { // the second call counts for nothing
+			_ = l.Release(ctx)
+		}
+		v.want(map[string]int64{
+			"wait.duration{" + labels + " outcome=not_acquired}":         1,
+			"wait.duration{" + labels + " outcome=acquired path=queued}": 1,
+			"hold.duration{end=released " + labels + "}":                 1,
+		})
+	})
+}
+
+// Locks on many keys share their series, even with WithKeys. So the observer, which keeps
+// nothing but series, does not grow with the keys. Expiry without renewal is a normal end.
+func TestAcquireAndLetExpire(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, v *view, mode string, o []warlock.Option) {
+		const n = 20
+		client, opts := s.Client(), append(o, warlock.WithoutRenewal())
+		first := acquire(t, client, key, opts...)
+		series := len(v.figures())
+		for i := range n - 1 {
+			acquire(t, client, fmt.Sprint("job:", i), opts...)
+		}
+		if got := len(v.figures()); got != series {
+			t.Errorf("%d series for %d keys, and %d for one", got, n, series)
+		}
+		waits := "wait.duration{mode=" + mode + " outcome=acquired path=free}"
+		v.want(map[string]int64{waits: n, "held{mode=" + mode + "}": n})
+
+		time.Sleep(long)
+		s.Settle()
+		expired := map[string]int64{waits: n, "hold.duration{end=released mode=" + mode + "}": n}
+		v.want(expired)
+		if err := first.Release(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Release after the expiry: %v", err)
+		}
+		v.want(expired)
+	})
+}
+
+// A Lock that is renewed and then taken away is a loss.
+func TestAcquireAndLose(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, v *view, mode string, o []warlock.Option) {
+		l := acquire(t, s.Client(), key, o...)
+		s.Do("SET", key, "another holder")
+		<-l.Context().Done()
+		if err := l.Release(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Release: %v", err)
+		}
+		s.Settle()
+		v.want(map[string]int64{
+			"wait.duration{mode=" + mode + " outcome=acquired path=free}": 1,
+			"lost{error.type=taken mode=" + mode + "}":                    1,
+			"hold.duration{end=lost mode=" + mode + "}":                   1,
+		})
+	})
+}
