@@ -25,7 +25,8 @@ import (
 // the clock has started may not have run yet. So Advance looks at the server. A
 // lease that is overdue there is waited for, with a bound, since its holder may
 // have chosen not to renew it. The bound counts ticks of the machine's clock, which
-// come late if the machine is busy. Nothing depends on a single wait: a holder has
+// come late if the machine is busy. It starts over with each renewal that arrives, so it
+// does not limit the number of locks. Nothing depends on a single wait: a holder has
 // three more tries, and each is waited for.
 const (
 	stepsPerTTL  = 12               // so 4 of them from one renewal to the next
@@ -40,7 +41,8 @@ const (
 // ttl is shorter than what Redis is down for.
 //
 // Each step takes about 1 ms of real time, and up to 30 ms where a lease is
-// overdue for its renewal. A longer d needs no more steps if no lock is held.
+// overdue for its renewal, or longer while renewals keep arriving. A longer d needs
+// no more steps if no lock is held.
 //
 // When Advance returns, all leases of the time are renewed. It does not wait for
 // anything else that the passing of time has started: wait for the end of a lease
@@ -85,7 +87,10 @@ func (r *Redis) follow() {
 func (r *Redis) settle() {
 	for n := 1; ; n++ {
 		<-time.After(tick)
-		overdue := r.leases.look(r.server.Mini, r.clock.Now())
+		overdue, renewed := r.leases.look(r.server.Mini, r.clock.Now())
+		if renewed {
+			n = 1
+		}
 		if !r.network.isUp() {
 			return
 		}
@@ -118,8 +123,8 @@ type lease struct {
 }
 
 // look looks at the server, whose time is now. It reports whether a lease is
-// overdue.
-func (l *leases) look(mini *miniredis.Miniredis, now time.Time) (overdue bool) {
+// overdue, and whether one was renewed since the last call.
+func (l *leases) look(mini *miniredis.Miniredis, now time.Time) (overdue, renewed bool) {
 	found := make(leases)
 	eachLease(mini, now, func(id leaseID, left time.Duration) {
 		le := (*l)[id]
@@ -127,14 +132,14 @@ func (l *leases) look(mini *miniredis.Miniredis, now time.Time) (overdue bool) {
 		case le == nil:
 			le = newLease(ends, left)
 		case ends.After(le.ends): // it was renewed, or extended
-			le = newLease(ends, min(left, le.ttl))
+			le, renewed = newLease(ends, min(left, le.ttl)), true
 		}
 		le.left = left
 		found[id] = le
 		overdue = overdue || left < le.overdue
 	})
 	*l = found
-	return overdue
+	return overdue, renewed
 }
 
 // newLease returns a lease of ttl. Its renewal is due when 2/3 of the ttl are left.

@@ -95,6 +95,27 @@ func TestAdvanceWaitsForRenewals(t *testing.T) {
 	}
 }
 
+// Advance waits for as long as renewals keep arriving, as those of many locks do on a slow
+// machine. Here each takes 20 ms longer than the one before.
+func TestAdvanceWaitsWhileRenewalsArrive(t *testing.T) {
+	started(t, func(t *testing.T, r *warlocktest.Redis) {
+		var locks []*warlock.Mutex
+		for i := range 20 {
+			delay := time.Duration(i) * 20 * time.Millisecond
+			client := slow{UniversalClient: r.Client(), before: delay}
+			mu := warlock.NewMutex(client, fmt.Sprint("job:", i), ttl, warlock.WithClock(r.Clock()))
+			mu.Lock()
+			locks = append(locks, mu)
+		}
+		r.Advance(2 * ttl)
+		for _, mu := range locks {
+			if err := mu.UnlockContext(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
 // A slow client takes real time before it sends a command, and when it has the answer. A
 // first renewal takes two commands: the server does not know its script yet.
 type slow struct {
