@@ -54,6 +54,7 @@ func (d deployment) everyCallWithAPrefix(t *testing.T, prefix, format string) {
 			one, other := variant(d.client(t), prefix), variant(d.client(t), prefix)
 			keyedWithAPrefix(t, one, other, format)
 			othersWithAPrefix(t, one, other, format)
+			acquireWithAPrefix(t, one, other, format)
 			for _, s := range d.masters {
 				for _, key := range s.Keys() {
 					if !strings.HasPrefix(key, prefix) || strings.Count(key, prefix) != 1 {
@@ -97,7 +98,10 @@ func refused(got bool, err error) error {
 }
 
 // renewed advances clock to the next renewal, and waits until it has prolonged all leases.
-func renewed(t *testing.T, clock *clockwork.FakeClock, leases ...*warlock.Lease) {
+func renewed[L interface {
+	Context() context.Context
+	Deadline() time.Time
+}](t *testing.T, clock *clockwork.FakeClock, leases ...L) {
 	t.Helper()
 	granted := clock.Now()
 	clock.Advance(locktest.Long / 2)
@@ -153,6 +157,29 @@ func listed(t *testing.T, client redis.UniversalClient, pattern string) (keys []
 	}
 	slices.Sort(keys)
 	return keys
+}
+
+// acquireWithAPrefix takes Locks of each mode through batches, renewals and hand-offs.
+func acquireWithAPrefix(t *testing.T, one, other redis.UniversalClient, format string) {
+	for name, mode := range map[string][]warlock.Option{
+		"exclusive": nil, "shared": {warlock.WithShared()}, "limit": {warlock.WithLimit(2)},
+	} {
+		ctx, clock, keys := locktest.Within(t), clockwork.NewFakeClock(), keysOf(format, name, 12)
+		locks, opts := make([]*warlock.Lock, len(keys)), append(mode, warlock.WithClock(clock))
+		atOnce(t, "acquire", keys, func(key string) (err error) {
+			i := slices.Index(keys, key)
+			locks[i], err = warlock.Acquire(ctx, one, key, locktest.Long, opts...)
+			return err
+		})
+		renewed(t, clock, locks...)
+		atOnce(t, "hand off", keys, func(key string) error {
+			next := locktest.Result(func() error {
+				l, err := warlock.Acquire(ctx, other, key, locktest.Long)
+				return errors.Join(err, l.Release(ctx))
+			})
+			return errors.Join(locks[slices.Index(keys, key)].Release(ctx), <-next)
+		})
+	}
 }
 
 // othersWithAPrefix holds a lock of each other kind, and uses the calls that take an ID.

@@ -18,15 +18,24 @@ git -C ../.. archive "$0" | tar -x -C "$1"
 cp -r testdata/worker ../../go.mod ../../go.sum "$1" # these dependencies are compiled already
 cd "$1"
 [ -d internal/quorum ] || rm worker/quorum.go
+[ -f semaphore.go ] || rm worker/permits.go
+[ -f acquire.go ] || rm worker/acquire.go
 GOWORK=off go build -trimpath -buildvcs=false -o run ./worker
 `
 
+// A command starts a worker.
+type command struct {
+	path    string
+	permits string // the API by which it takes permits; empty: it takes locks
+}
+
 // Processes of each release since 0.1.0, and of this version, read and write under one lock.
-// No two hold it at once, tokens rise, and each process gets its turns.
+// No two hold it at once, tokens rise, and each process gets its turns. Those that have
+// semaphores share one, and never exceed its limit.
 func TestPromiseARolloutSharesLocks(t *testing.T) {
 	t.Parallel()
 	const withoutQuorums = "0ff5970"
-	programs := make(map[string]string)
+	programs := make(map[string]command)
 	for _, version := range []string{withoutQuorums, "2f313a0", "4c8d611", release, "today"} {
 		if version != "today" {
 			needCommit(t, version)
@@ -35,11 +44,18 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 		if out, err := exec.Command("sh", "-c", build, version, dir).CombinedOutput(); err != nil {
 			t.Fatalf("the worker of %s: %v\n%s", version, err, out)
 		}
-		programs[version] = dir + "/run"
+		programs[version] = command{path: dir + "/run"}
 	}
 	// The ttl is longer than the test waits, so a lease that nobody releases fails it.
 	t.Run("server", func(t *testing.T) {
 		takeTurns(t, programs, redistest.Start(t), "10m", redistest.Start(t).Addr)
+	})
+	t.Run("permits", func(t *testing.T) {
+		takeTurns(t, map[string]command{
+			release + " Semaphore": {programs[release].path, "Semaphore"},
+			"today Semaphore":      {programs["today"].path, "Semaphore"},
+			"today Acquire":        {programs["today"].path, "Acquire"},
+		}, redistest.Start(t), "10m", redistest.Start(t).Addr)
 	})
 	// Released versions may leave a vote behind until it expires. The workers' checks hold
 	// whenever a lease expires, so the ttl can be short.
@@ -55,11 +71,14 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 }
 
 // takeTurns runs two workers of each program, until each has had 20 turns while all are running.
-func takeTurns(t *testing.T, programs map[string]string, ledger *redistest.Server, args ...string) {
+func takeTurns(
+	t *testing.T, programs map[string]command, ledger *redistest.Server, args ...string,
+) {
 	workers := make(map[string]*child.Process)
 	for version, program := range programs {
 		for _, name := range []string{version + " a", version + " b"} {
-			cmd := exec.Command(program, append([]string{name, ledger.Addr}, args...)...)
+			cmd := exec.Command(program.path, append([]string{name, ledger.Addr}, args...)...)
+			cmd.Env = append(cmd.Environ(), "WORKER_PERMITS="+program.permits)
 			workers[name] = child.Start(t, cmd)
 		}
 	}

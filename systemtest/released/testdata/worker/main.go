@@ -4,7 +4,7 @@
 //	worker NAME LEDGER TTL SERVER...
 //
 // Several servers are a quorum. In the Redis at LEDGER, the worker counts its turns and
-// looks for other holders.
+// looks for other holders. With WORKER_PERMITS=Semaphore or Acquire, it takes permits instead.
 package main
 
 import (
@@ -40,6 +40,15 @@ if writes then redis.call('SET', 'token', token) end
 redis.call('ZADD', writes and 'writers' or 'readers', deadline, name)
 return redis.call('INCR', name)`
 
+// takePermits is nil in a release without semaphores, which is built without permits.go.
+var takePermits func(running context.Context, api string, w worker)
+
+type worker struct {
+	name           string
+	server, ledger redis.UniversalClient
+	ttl            time.Duration
+}
+
 // onQuorum is nil in a release without quorums, which is built without quorum.go.
 var onQuorum func(servers []redis.UniversalClient, ttl time.Duration) *warlock.Keyed
 
@@ -59,6 +68,10 @@ func main() {
 	}
 	running, stop := context.WithCancel(context.Background())
 	go func() { _, _ = io.Copy(io.Discard, os.Stdin); stop() }()
+	if api := os.Getenv("WORKER_PERMITS"); api != "" {
+		takePermits(running, api, worker{name, servers[0], ledger, ttl})
+		return
+	}
 	for n := 0; running.Err() == nil; n++ {
 		if err := turn(k, ledger, name, n%3 != 0); err != nil {
 			log.Fatal(name, ": ", err)

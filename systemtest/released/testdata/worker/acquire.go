@@ -1,0 +1,20 @@
+package main
+
+import (
+	"context"
+	"errors"
+
+	"github.com/warlock-go/warlock"
+)
+
+func init() {
+	permitAPIs["Acquire"] = func(w worker) doFunc {
+		return func(ctx context.Context, fn func(context.Context) error) error {
+			lock, err := warlock.Acquire(ctx, w.server, permitKey, w.ttl, warlock.WithLimit(limit))
+			if err != nil {
+				return err
+			}
+			return errors.Join(fn(ctx), lock.Release(ctx))
+		}
+	}
+}

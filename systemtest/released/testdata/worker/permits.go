@@ -1,0 +1,52 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log"
+	"sync"
+
+	"github.com/warlock-go/warlock"
+)
+
+const (
+	permitKey = "permits"
+	limit     = 3
+)
+
+// A doFunc runs fn under a permit.
+type doFunc func(ctx context.Context, fn func(context.Context) error) error
+
+var permitAPIs = map[string]func(worker) doFunc{
+	"Semaphore": func(w worker) doFunc {
+		return warlock.NewSemaphore(w.server, permitKey, limit, w.ttl).Do
+	},
+}
+
+func init() {
+	takePermits = func(running context.Context, api string, w worker) {
+		do := permitAPIs[api](w)
+		var group sync.WaitGroup
+		for range limit + 1 { // so one of a Semaphore's goroutines waits in the process
+			group.Go(func() {
+				for running.Err() == nil {
+					if err := do(context.Background(), w.usePermit); err != nil {
+						log.Fatal(w.name, ": ", err)
+					}
+				}
+			})
+		}
+		group.Wait()
+	}
+}
+
+// usePermit counts a turn, and fails if there are more holders than the limit. It assumes
+// that no lease expires during the test.
+func (w worker) usePermit(ctx context.Context) error {
+	holders, err := w.ledger.Incr(ctx, "holders").Result()
+	if holders > limit {
+		err = fmt.Errorf("%d hold a permit, of %d", holders, limit)
+	}
+	return cmp.Or(err, w.ledger.Incr(ctx, w.name).Err(), w.ledger.Decr(ctx, "holders").Err())
+}
