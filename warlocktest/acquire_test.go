@@ -136,3 +136,24 @@ func holdMany(t *testing.T, r *warlocktest.Redis, n int, o ...warlock.Option) {
 		t.Errorf("%d of %d Locks were lost", lost, n)
 	}
 }
+
+// A renewal is sent at a random time and then waits for a batch. Whatever that time is, the
+// holder learns of a loss within a third of the ttl.
+func TestEveryLossIsNoticedInAThirdOfTheTTL(t *testing.T) {
+	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
+		const ttl = time.Second // the batch delay is the largest share of this ttl
+		client := r.Client()
+		for range 100 {
+			l, err := warlock.Acquire(t.Context(), client, key, ttl)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.Expire(key)
+			r.Advance(ttl / 3)
+			if l.Context().Err() == nil {
+				t.Fatal("the holder has not noticed the loss")
+			}
+			_ = l.Release(t.Context()) // it is lost
+		}
+	})
+}

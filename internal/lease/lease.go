@@ -308,12 +308,14 @@ func (l *Lease) prolongLocked(sent time.Time, ttl time.Duration) {
 	l.renewAt = sent.Add(ttl - ordinary + ordinary/renewDivisor - l.randomSpread())
 }
 
-// randomSpread returns by how much the next renewal is sent early.
+// randomSpread returns by how much the next renewal is sent early. The minimum covers the
+// time that the renewal may wait for a batch, so that it still leaves by a third of the ttl.
 func (l *Lease) randomSpread() time.Duration {
 	if l.terms.Spread == 0 {
 		return 0
 	}
-	return jitter.Of(l.terms.Spread)
+	least := l.terms.Spread / 8
+	return least + jitter.Of(l.terms.Spread-least)
 }
 
 // nextLocked returns when the lease is to be renewed, or else ends.
