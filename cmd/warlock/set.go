@@ -74,30 +74,30 @@ func (s *set) lock(ctx context.Context, wait time.Duration, try bool) (err error
 			err = lost
 		}
 	}()
-	began := time.Now()
+	began, left := time.Now(), wait
 	for _, key := range slices.Sorted(slices.Values(s.keys)) {
 		var l *warlock.Lock
 		if try {
 			l, err = s.tryOne(ctx, key)
 		} else {
-			l, err = s.awaitOne(ctx, key, wait, began)
+			l, err = s.awaitOne(ctx, key, left)
 		}
 		if err != nil {
 			return err
 		}
 		s.hold(key, l)
+		if wait > 0 { // all keys share it
+			left = max(wait-time.Since(began), time.Millisecond).Round(time.Millisecond)
+		}
 	}
 	return nil
 }
 
-// awaitOne waits for the lock of key, for what is left of a wait that all keys share.
-func (s *set) awaitOne(
-	ctx context.Context, key string, wait time.Duration, began time.Time,
-) (*warlock.Lock, error) {
+// awaitOne waits for the lock of key, for that long at most; 0: as long as it takes.
+func (s *set) awaitOne(ctx context.Context, key string, wait time.Duration) (*warlock.Lock, error) {
 	opts := slices.Clone(s.opts)
 	if wait > 0 {
-		left := wait - time.Since(began).Truncate(time.Millisecond) // errors print it
-		opts = append(opts, warlock.WithMaxWait(max(left, time.Millisecond)))
+		opts = append(opts, warlock.WithMaxWait(wait))
 	}
 	return warlock.Acquire(ctx, s.client, key, s.ttl, opts...)
 }
