@@ -22,12 +22,14 @@ import (
 // released, unless [WithoutRenewal] is set. [WithShared] takes a read lock instead, and
 // [WithLimit] one of several permits.
 //
-// Each call queues in Redis by itself. If many goroutines of a process wait for one key,
-// a [Mutex] that they share is cheaper.
+// Calls that pass the same client pointer share batches, timers and one subscription. If they
+// also pass the same logger, an outage is logged in a few lines. Each call queues in Redis by
+// itself: if many goroutines of a process wait for one key, a [Mutex] that they share is cheaper.
 //
 // Acquire does not panic on its arguments. It returns [ErrBadKey] for an unusable key, and a
 // plain error for a bad client, ttl or combination of options. [WithRetention] is an error,
-// because no later call could reuse the lock.
+// because no later call could reuse the lock. Functions that make an option, such as
+// [WithMaxWait], still panic on a bad value.
 func Acquire(
 	ctx context.Context, client redis.UniversalClient,
 	key string, ttl time.Duration, opts ...Option,

@@ -137,6 +137,9 @@ func WithOwner(label string) Option {
 // WithoutRenewal makes a lease live for its ttl and no longer, unless
 // [Lease.Extend] is called. A [Lock] may then be left to expire. A Mutex, a Keyed or a
 // Semaphore must still be unlocked.
+//
+// After a wait, the holder counts the ttl from its last request, so its [Lease.Deadline] can be
+// up to a third of the ttl earlier than the key's expiry.
 func WithoutRenewal() Option {
 	return func(o *options) { o.NoRenewal = true }
 }

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,7 +63,7 @@ func newSingleUse(
 	if ctx == nil {
 		return nil, errors.New("warlock: nil Context")
 	}
-	if err := errors.Join(checkClient(client, key), CheckTTL(key, ttl), o.check(key)); err != nil {
+	if err := checkClient(client, key); err != nil {
 		return nil, err
 	}
 	shared := sharedBy(client, &o)
@@ -73,7 +74,7 @@ func newSingleUse(
 		return nil, err
 	}
 	server, err := b.open(key)
-	if err != nil {
+	if err := cmp.Or(err, CheckTTL(key, ttl), o.check(key)); err != nil {
 		return nil, err
 	}
 	t := newTerms(b, ttl, o, &shared.silence)
@@ -145,6 +146,13 @@ func (l *Lock) watchExpiry(h *Hold) {
 		g.disown()
 		var left leaving
 		l.locked(func() { left = h.leavingLocked() }) // a later Release reports no event
-		l.leaves(context.Background(), left, nil)
+		err := g.lease.Err()
+		if l.expired(err) {
+			err = nil
+		}
+		l.leaves(context.Background(), left, err)
 	})
 }
+
+// expired reports whether err, the reason why a lease has ended, is its normal expiry.
+func (t *terms) expired(err error) bool { return t.mayExpire && !errors.Is(err, lease.ErrTaken) }

@@ -203,9 +203,7 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, own, err error) {
 		defer l.dismissLocked(c)
 		now := l.Clock.Now()
 		c.trace.Add(debt.Of(answer, err))
-		for ; len(c.replaced) > 0; c.replaced = c.replaced[1:] {
-			l.owe(c.replaced[0])
-		}
+		l.withdrawReplacedLocked(c)
 		if l.claim != c { // it was abandoned
 			return append(do, order{task: withdraw, claim: c})
 		}
@@ -232,6 +230,18 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, own, err error) {
 		l.cannotAsk(err)
 	}
 	l.reportMailbox()
+}
+
+// withdrawReplacedLocked releases the IDs that c had before. The call waits for that before it
+// returns, so that a process that exits then leaves nothing in Redis.
+func (l *Lock) withdrawReplacedLocked(c *claim) {
+	for _, i := range c.replaced {
+		if len(l.line) > 0 {
+			l.line[0].gone = i.goneLocked()
+		}
+		l.owe(i)
+	}
+	c.replaced = nil
 }
 
 // refusedLocked handles a refusal. One that an orphan has caused counts as a failed
@@ -289,7 +299,11 @@ func (l *Lock) pauseLocked(c *claim, answer protocol.Grant, told bool) {
 	if l.Clock.Since(c.sent) >= pause { // the answer took so long that the next request is due
 		pause = 0
 	}
-	if !told || !l.box.Open() || l.Interval > 0 {
+	polls := !told || !l.box.Open() || l.Interval > 0
+	if l.permit != nil {
+		polls = l.permit.poller.polls(polls)
+	}
+	if polls {
 		pause = min(pause, c.pauses.Varied())
 	}
 	if answer.Remaining >= 0 { // the holder's lease may end then. The server counts in whole ms

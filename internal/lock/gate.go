@@ -19,8 +19,8 @@ import (
 //     in flight when the last call has returned.
 //  3. A grant goes to the first waiter, whichever request it answers. So goroutines are served
 //     in call order, although requests overtake each other on their way to Redis.
-//  4. A try has a request of its own. If the limit allows none, it waits for the requests and
-//     releases that are in flight, because only they can tell "busy" from "Redis is down".
+//  4. A try has a request of its own. If the limit allows none, it waits for the requests
+//     ahead of it, because only their outcome can tell "busy" from "Redis is down".
 //
 // The mu of lock guards the gate. It is locked before the mu of a permit's Lock.
 type gate struct {
@@ -33,8 +33,7 @@ type gate struct {
 	permits  [permitStates]list.List // by state, the oldest first
 	watchers map[*permit]struct{}    // the held permits whose holders have called Wanted
 
-	// Requests and releases that were started, and how many have had their first outcome.
-	started, finished uint64
+	grants uint64 // how many permits Redis has granted
 
 	// What was last learned of the semaphore, and how often something was.
 	problem error   // of the last request; nil: Redis answered it
@@ -45,7 +44,7 @@ type gate struct {
 // A try is a call that does not wait for holders.
 type try struct {
 	*waiter
-	due uint64 // it fails when gate.finished has reached this
+	due uint64 // when gate.grants has reached this, others have taken what was free at its call
 }
 
 // count returns how many permits are in any of the states.
@@ -84,36 +83,49 @@ func (g *gate) enter(w *waiter) {
 		w.blocked = true
 	}
 	if w.try {
-		g.tries = append(g.tries, try{w, g.started})
+		g.tries = append(g.tries, try{w, g.grants + uint64(g.count(trying, asking, queued, ending))})
 	} else {
 		g.waiters = append(g.waiters, w)
 	}
 	g.advanceLocked()
 }
 
-// advanceLocked starts the requests that the limit allows, fails the tries that cannot
-// succeed, and notifies those who want to know that a goroutine is blocked.
+// advanceLocked starts the requests that the limit allows, and notifies those who want to know
+// that a goroutine is blocked.
 func (g *gate) advanceLocked() {
 	for g.room() > 0 && g.count(asking, queued) < len(g.waiters) {
 		g.requestLocked(g.waiters[g.count(asking, queued)], asking)
 	}
-	for len(g.tries) > 0 && (g.room() > 0 || g.full() || g.tries[0].due <= g.finished) {
-		w := g.tries[0].waiter
-		g.tries = dropFirst(g.tries)
-		if g.room() > 0 {
-			g.requestLocked(w, trying)
-		} else {
-			g.explainLocked(w)
-			w.barred = protocol.Permanent(w.problem)
-			w.serve()
-		}
+	if p := g.oldest(queued); p != nil {
+		p.lead()
 	}
+	g.advanceTriesLocked()
 	g.markBlockedLocked()
-	if len(g.watchers) > 0 && g.blocksLocked() {
+	if len(g.waiters) > 0 && g.full() {
 		for p := range g.watchers {
 			p.lock.locked(p.lock.notifyWatcherLocked)
 		}
 		clear(g.watchers)
+	}
+}
+
+// advanceTriesLocked starts the requests of tries, and fails the tries that cannot succeed.
+func (g *gate) advanceTriesLocked() {
+	for ; len(g.tries) > 0; g.tries = dropFirst(g.tries) {
+		t, first := g.tries[0], g.oldest(queued)
+		switch {
+		case g.room() > 0:
+			g.requestLocked(t.waiter, trying)
+		case g.full() || t.due <= g.grants || first != nil && first.refused:
+			g.explainLocked(t.waiter)
+			t.problem = nil
+			t.serve()
+		case first != nil: // its last request failed, but Redis may be back
+			first.lock.locked(first.repeatLocked)
+			return
+		default:
+			return
+		}
 	}
 }
 
@@ -129,15 +141,6 @@ func (g *gate) markBlockedLocked() {
 		rest[n-1].blocked = true
 		g.lock.wakeLocked(rest[n-1])
 	}
-}
-
-// blocksLocked reports whether a goroutine waits for the holders, and not only for Redis.
-func (g *gate) blocksLocked() bool {
-	if len(g.waiters) == 0 {
-		return false
-	}
-	p := g.oldest(queued)
-	return g.full() || p != nil && p.refused
 }
 
 // updateLocked handles what has happened to the Lock of p.
@@ -160,7 +163,7 @@ func (g *gate) updateLocked(p *permit) {
 // collectLocked handles the outcome of the request of p, if it has one.
 func (g *gate) collectLocked(p *permit) {
 	result, answered := p.result()
-	if !answered || p.state == queued && !result.served {
+	if !answered {
 		return
 	}
 	if result.hold == nil {
@@ -168,7 +171,7 @@ func (g *gate) collectLocked(p *permit) {
 		g.failTriesLocked(result)
 	}
 	if !result.served {
-		g.moveLocked(p, queued)
+		g.queueLocked(p)
 		return
 	}
 	w := p.try
@@ -181,13 +184,31 @@ func (g *gate) collectLocked(p *permit) {
 		w.path = result.path
 	}
 	if w.hold != nil {
+		g.grants++
 		g.moveLocked(p, held)
+		g.spreadPollsLocked(p)
 		g.noteLocked(nil, g.ownLocked(p))
 	} else {
 		g.moveLocked(p, ending)
 		defer g.updateLocked(p) // its Lock may be at rest already
 	}
 	w.serve()
+}
+
+// queueLocked handles a request that goes on after a refusal or an error.
+func (g *gate) queueLocked(p *permit) {
+	if p.state != queued {
+		g.moveLocked(p, queued)
+	}
+	g.rankLocked(p)
+	if !p.refused {
+		return
+	}
+	for holder := range g.watchers { // they may be the reason
+		if !holder.hint() {
+			delete(g.watchers, holder)
+		}
+	}
 }
 
 // failTriesLocked fails the tries that waited for a request which was refused or has failed.

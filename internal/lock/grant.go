@@ -83,6 +83,9 @@ func (l *Lock) passLocked(g *grant) *Hold {
 	l.stuck.gots++
 	l.reusedLocked(g)
 	g.users++
+	if l.watcher != g.hold { // a closed channel concerns only earlier readers
+		g.hold.wanted = nil
+	}
 	if l.MinHold > 0 {
 		g.lastIn = l.Clock.Now()
 	}

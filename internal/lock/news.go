@@ -18,6 +18,7 @@ type news struct {
 	strange  time.Time // when Redis began to answer in ways not known; zero: it does not
 	refusal  refusal   // the last
 	refusals uint64    // how many there were
+	answers  uint64    // how many requests have had an outcome
 	crowded  bool      // when this process last asked, others had the lock or waited for it
 	asked    time.Time // since when, in real time, a request has not been answered; zero: all are
 
@@ -69,6 +70,7 @@ func (n *news) note(now time.Time, err error) (barred bool) {
 		n.strange = now
 	}
 	n.problem, n.asked = err, time.Time{}
+	n.answers++
 	stranger := kind == protocol.Strange && now.Sub(n.strange) >= strangeFor
 	return kind == protocol.Final || errors.Is(err, ErrNotDurable) || stranger
 }

@@ -228,7 +228,7 @@ func (l *Lock) leaves(ctx context.Context, left leaving, err error) {
 	if left.began.IsZero() || !l.observed() {
 		return
 	}
-	if errors.Is(err, ErrLeaseLost) && !l.mayExpire {
+	if errors.Is(err, ErrLeaseLost) && !l.expired(err) {
 		l.loses(left, err)
 	}
 	l.observe(ctx, Event{

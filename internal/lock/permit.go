@@ -17,7 +17,9 @@ type permit struct {
 	since   time.Time     // when the state began, in real time
 	element *list.Element // in the gate's list for the state
 	overdue *time.Timer   // abandons a cancelled request; nil: there is none
-	refused bool          // Redis has answered the last request with no
+	answers uint64        // how many outcomes of its requests the gate has handled
+	poller  poller
+	refused bool // Redis has answered the last request with no
 }
 
 type permitState int
@@ -34,21 +36,12 @@ const (
 	permitStates
 )
 
-// inFlight reports whether a permit in state s waits for one outcome from Redis.
-func (s permitState) inFlight() bool { return s == trying || s == asking || s == ending }
-
 // moveLocked changes the state of p.
 func (g *gate) moveLocked(p *permit, to permitState) {
 	if p.element != nil {
 		g.permits[p.state].Remove(p.element)
 	}
-	switch from := p.state; {
-	case to.inFlight() && !from.inFlight():
-		g.started++
-		p.since = time.Now()
-	case from.inFlight() && !to.inFlight():
-		g.finished++
-	}
+	p.since = time.Now()
 	if p.state, p.element = to, nil; to != ended {
 		p.element = g.permits[to].PushBack(p)
 	} else if p.overdue != nil {
@@ -82,7 +75,7 @@ func (p *permit) update() {
 	p.gate.lock.locked(func() { p.gate.updateLocked(p) })
 }
 
-// result returns the state of the request, and whether Redis has answered it or has failed.
+// result returns the state of the request, and whether it has an outcome that is new.
 // If the request goes on, problem and refusal are those of its last attempt.
 func (p *permit) result() (c call, answered bool) {
 	l := &p.lock
@@ -92,8 +85,9 @@ func (p *permit) result() (c call, answered bool) {
 		return c, true
 	}
 	c.problem, c.refusal = l.problem, l.refusal
-	p.refused = l.problem == nil && l.refusals > 0
-	return c, l.problem != nil || l.refusals > 0
+	answered, p.answers = l.answers > p.answers, l.answers
+	p.refused = l.problem == nil
+	return c, answered
 }
 
 // explain returns why the request has not been granted, for a goroutine that gives up.
@@ -135,8 +129,30 @@ func (p *permit) watch() {
 			g.watchers = make(map[*permit]struct{})
 		}
 		g.watchers[p] = struct{}{}
-		g.advanceLocked()
+		if g.advanceLocked(); g.count(queued) > 0 {
+			p.hint()
+		}
 	})
+}
+
+// hint makes the holder of p ask Redis whether it blocks a waiter. It reports false if the holder
+// was notified before.
+func (p *permit) hint() (watching bool) {
+	l := &p.lock
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p.request.hold.grant.watch.hinted = true
+	l.updateWatcherLocked()
+	return l.watcher != nil
+}
+
+// repeatLocked sends the next request of p now, unless one is in flight. It needs the mu of
+// the permit's Lock.
+func (p *permit) repeatLocked() {
+	if l := &p.lock; l.claim != nil {
+		p.poller.slowed = false
+		l.carryOut(p.request.ctx, l.again(l.claim, nil))
+	}
 }
 
 // beginRelease records that the holder of p releases it.

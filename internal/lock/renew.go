@@ -133,7 +133,7 @@ func (r *renewer) Lost(err error) (concerns bool) {
 	g, l := (*grant)(r), r.lock
 	var left leaving
 	l.happens(func(do []order) []order {
-		if concerns = g.holders > 0 && !l.mayExpire; concerns {
+		if concerns = g.holders > 0 && !l.expired(err); concerns {
 			g.overdue = time.AfterFunc(l.ttl, g.disown)
 		}
 		left = leaving{hold: g.hold, mode: g.mode}

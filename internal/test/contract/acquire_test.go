@@ -204,7 +204,7 @@ func TestAcquireRejectsArguments(t *testing.T) {
 			opts   options
 			says   string
 		}{
-			{client, "", ok, nil, "unusable key: the key is empty"},
+			{client, "", 0, nil, "unusable key: the key is empty"},
 			{client, "job {}", ok, nil, "unusable key: the braces"},
 			{client, "k", 0, nil, "at least 10ms"},
 			{client, "k", 2 * 365 * 24 * time.Hour, nil, "a year"},
@@ -338,5 +338,20 @@ func TestAcquireWhileAPasswordIsRotated(t *testing.T) {
 		waiter.Blocked()
 		line.SetError("")
 		waiter.SucceedsAfter(0, acquireTTL/3)
+	})
+}
+
+// Only its expiry is normal. A Lock without renewal that finds its key deleted was lost.
+func TestLockWithoutRenewalIsLost(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		events := new(locktest.Notebook)
+		l := mustAcquire(t, s.Client(), warlock.WithoutRenewal(), warlock.WithObserver(events))
+		s.Do("DEL", locktest.Key)
+		if err := l.Extend(t.Context(), acquireTTL); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Extend: %v, want ErrLeaseLost", err)
+		}
+		s.Settle()
+		wantRelease(t, l, warlock.ErrLeaseLost)
+		events.Want(t, "acquired by free, lost, released")
 	})
 }

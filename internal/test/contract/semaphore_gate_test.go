@@ -186,6 +186,76 @@ func TestTriesBeyondTheLimit(t *testing.T) {
 	})
 }
 
+// Tries that waited for a request which was given up do not say "busy": nobody holds a permit.
+func TestTriesBehindACancelledRequest(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, line := distantSemaphore(t, s, 1)
+		line.Break(func(n int) redistest.Fault {
+			time.Sleep(roundTrip)
+			if n > 1 {
+				line.SetError("LOADING Redis is loading the dataset in memory")
+			}
+			return redistest.None
+		})
+		goCall(deadlineIn(t, roundTrip/2), sem.Acquire)
+		s.Settle()
+		var group sync.WaitGroup
+		for range 3 {
+			group.Go(func() {
+				if ok, err := sem.TryAcquireContext(t.Context()); ok || err == nil {
+					t.Errorf("TryAcquireContext: %v, %v, want an error", ok, err)
+				}
+			})
+		}
+		group.Wait()
+	})
+}
+
+// A try behind a waiter whose last request failed does not repeat that error if Redis is back.
+func TestTryAfterAnOutage(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, line := distantSemaphore(t, s, 1, warlock.WithRetry(0, time.Minute))
+		line.SetError("NOREPLICAS Not enough good replicas to write.")
+		waiter := locktest.Begin(t, sem.Acquire)
+		time.Sleep(time.Second)
+		if _, err := sem.TryAcquireContext(t.Context()); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("during the outage: %v, want ErrUnavailable", err)
+		}
+		line.SetError("")
+		if ok, err := sem.TryAcquireContext(t.Context()); ok || err != nil {
+			t.Errorf("after the outage: %v, %v, want false, nil", ok, err)
+		}
+		waiter.Succeeds()
+	})
+}
+
+// Where no message wakes them, the waiters of a Semaphore poll about as often as one does. They
+// still get many free permits at once.
+func TestWaitersAtAGatePollTogether(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const n = 60
+		client := s.Client()
+		sem := warlock.NewSemaphore(client, locktest.Key, n, locktest.Long)
+		s.Line.DropMessages(true)
+		writer := mustAcquire(t, s.Client())
+		var waiters []*locktest.Pending
+		for range n {
+			waiters = append(waiters, locktest.Begin(t, sem.Acquire))
+		}
+		time.Sleep(time.Second / 2)
+		scripts := redistest.CountScripts(client)
+		time.Sleep(time.Second)
+		if got, most := scripts.Load(), int64(2*time.Second/maxPoll+1); got > most {
+			t.Errorf("%d waiters sent %d scripts in a second, want at most %d", n, got, most)
+		}
+		wantRelease(t, writer, nil)
+		time.Sleep(maxPoll)
+		for _, w := range waiters {
+			w.Succeeds()
+		}
+	})
+}
+
 // A goroutine whose context ends says that the semaphore was busy if it waited for holders, and
 // that Redis is unavailable only if it waited for nothing but an answer.
 func TestErrorsAtTheGate(t *testing.T) {
@@ -291,6 +361,23 @@ func TestSetLimitOfAQueuedRequest(t *testing.T) {
 		status := locktest.Inspect(t, s.Client(), locktest.Key)
 		if got := fmt.Sprint(len(status.Holders), " of ", status.Limit); got != "4 of 5" {
 			t.Errorf("Inspect shows %s permits, want 4 of 5", got)
+		}
+	})
+}
+
+// Redis grants a permit to the ID that SetLimit replaces. That is released before the call returns.
+func TestNoPermitOutlivesSetLimit(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, _ := distantSemaphore(t, s, 1)
+		writer := mustAcquire(t, s.Client())
+		waiter := locktest.Begin(t, sem.Acquire)
+		time.Sleep(time.Second / 2)
+		sem.SetLimit(2)
+		s.Settle()
+		wantRelease(t, writer, nil)
+		waiter.SucceedsAfter(2*roundTrip, 2*roundTrip)
+		if n := s.Do("ZCARD", locktest.Readers); n != int64(1) {
+			t.Errorf("%d permits are held, want 1", n)
 		}
 	})
 }

@@ -282,6 +282,44 @@ func TestWantedOfASemaphoreThatOthersFill(t *testing.T) {
 	})
 }
 
+// Goroutines that were refused earlier, and whose grants are on their way, are not blocked.
+func TestWantedAfterAWaitForFreePermits(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, line := distantSemaphore(t, s, 100)
+		writer := mustAcquire(t, s.Client())
+		var waiters []*locktest.Pending
+		for range 20 {
+			waiters = append(waiters, locktest.Begin(t, func(ctx context.Context) error {
+				return useDo(sem.Do)(ctx, func(l heldLease) {
+					wanted := l.Wanted()
+					if time.Sleep(time.Second); isClosed(wanted) {
+						t.Error("Wanted is closed, and 80 permits are free")
+					}
+				})
+			}))
+		}
+		time.Sleep(time.Second)
+		line.Break(nil)
+		wantRelease(t, writer, nil) // grants 16 permits; the other waiters ask again
+		for _, w := range waiters {
+			w.SucceedsAfter(0, time.Second)
+		}
+	})
+}
+
+// A reader that joins after a writer has given up does not find the channel of the others closed.
+func TestWantedOfALaterReader(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, wantedTTL)
+		wanted := locktest.RLock(t, rw).Wanted()
+		locktest.Begin(t, rw.LockContext).Cancel()
+		later := locktest.RLock(t, rw).Wanted()
+		if s.Settle(); !isClosed(wanted) || isClosed(later) {
+			t.Errorf("closed: %v and %v, want true and false", isClosed(wanted), isClosed(later))
+		}
+	})
+}
+
 // If the check for waiters fails, that is logged, and the next renewal repeats it.
 func TestWantedAfterAFailedCheck(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
