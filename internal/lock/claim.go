@@ -157,6 +157,9 @@ func (l *Lock) prepareLocked(c *claim) protocol.Request {
 		c.member.Resume(l.server)
 	}
 	c.listening = c.member != nil && l.box.Open()
+	if l.mayRetain() { // not earlier, or the signal of its opening could pass for a recall
+		l.box.KeepOpen(l.server, l.keep())
+	}
 	c.reserve = l.reserveLocked(c)
 	c.called, c.told = false, 0
 	subscription, counts := l.box.Subscription()

@@ -57,12 +57,10 @@ type rest struct {
 // retainsLocked reports whether the lock is to be asked for with an ID that
 // retains it.
 func (l *Lock) retainsLocked() bool {
-	if l.Retention == 0 || l.NoRenewal || l.MinHold > 0 {
-		return false
-	}
-	l.box.KeepOpen(l.server, l.keep())
-	return l.past.pays(l.Clock.Now(), l.keep()) && l.box.Reaches()
+	return l.mayRetain() && l.past.pays(l.Clock.Now(), l.keep()) && l.box.Reaches()
 }
+
+func (t *terms) mayRetain() bool { return t.Retention > 0 && !t.NoRenewal && t.MinHold == 0 }
 
 // keep is for how long a grant may be idle.
 func (t *terms) keep() time.Duration { return min(t.Retention, 2*t.ttl/3) }
