@@ -201,10 +201,10 @@ func (g *gate) queueLocked(p *permit) {
 		g.moveLocked(p, queued)
 	}
 	g.rankLocked(p)
-	if !p.refused {
+	if p.found < g.limit {
 		return
 	}
-	for holder := range g.watchers { // they may be the reason
+	for holder := range g.watchers { // they are among the reasons, unless the refusal is stale
 		if !holder.hint() {
 			delete(g.watchers, holder)
 		}

@@ -20,6 +20,7 @@ type permit struct {
 	answers uint64        // how many outcomes of its requests the gate has handled
 	poller  poller
 	refused bool // Redis has answered the last request with no
+	found   int  // how many permits were held then
 }
 
 type permitState int
@@ -86,7 +87,9 @@ func (p *permit) result() (c call, answered bool) {
 	}
 	c.problem, c.refusal = l.problem, l.refusal
 	answered, p.answers = l.answers > p.answers, l.answers
-	p.refused = l.problem == nil
+	if p.refused, p.found = l.problem == nil, 0; p.refused {
+		p.found = l.refusal.permits
+	}
 	return c, answered
 }
 
@@ -129,7 +132,8 @@ func (p *permit) watch() {
 			g.watchers = make(map[*permit]struct{})
 		}
 		g.watchers[p] = struct{}{}
-		if g.advanceLocked(); g.count(queued) > 0 {
+		g.advanceLocked()
+		if first := g.oldest(queued); first != nil && first.found >= g.limit {
 			p.hint()
 		}
 	})

@@ -307,6 +307,31 @@ func TestWantedAfterAWaitForFreePermits(t *testing.T) {
 	})
 }
 
+// The request that SetLimit replaces is still in the queue when the first new permits arrive.
+func TestWantedAfterTheLimitWasRaised(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem, line := distantSemaphore(t, s, 2)
+		take(t, newSemaphore(s, 2), 1)
+		err := useDo(sem.Do)(t.Context(), func(l heldLease) {
+			waiter := locktest.Begin(t, sem.Acquire)
+			time.Sleep(time.Second / 2)
+			line.Break(func(n int) redistest.Fault { // a later request overtakes the first
+				time.Sleep(map[int]time.Duration{1: roundTrip}[n])
+				return redistest.None
+			})
+			sem.SetLimit(100)
+			s.Settle()
+			wanted := l.Wanted()
+			if waiter.SucceedsAfter(roundTrip, roundTrip); isClosed(wanted) {
+				t.Error("Wanted is closed, and 97 permits are free")
+			}
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // A reader that joins after a writer has given up does not find the channel of the others closed.
 func TestWantedOfALaterReader(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
