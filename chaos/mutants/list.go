@@ -34,6 +34,7 @@ const (
 	claimFile  = "internal/lock/claim.go"
 	freeFile   = "internal/lock/free.go"
 	station    = "internal/lock/station.go"
+	gateFile   = "internal/lock/gate.go"
 	observing  = "internal/lock/observe.go"
 )
 
@@ -159,8 +160,22 @@ var mutants = []mutant{
 		"shared == SHARE and not full(shared)", "shared == SHARE"}}},
 	{"a waiter for a permit gets it beside readers", []edit{{luaQueue,
 		"return share_of(waiter) == value and\n", "return share_of(waiter) and\n"}}},
-	{"the claim of a try polls for a permit", []edit{{station,
+	{"the claim of a try polls", []edit{{station,
 		"!c.asking && c.queues }", "!c.asking }"}}},
+	{"the gate ignores its limit", []edit{{gateFile,
+		"return g.limit - g.count(trying, asking, queued, held, kept, ending)", "return 1"}}},
+	{"a permit goes to the last waiter", []edit{{gateFile,
+		"		w = g.waiters[0]\n		g.waiters = dropFirst(g.waiters)\n",
+		"		last := len(g.waiters) - 1\n		w, g.waiters = g.waiters[last], g.waiters[:last]\n"}}},
+	{"a lost permit frees its slot at the gate", []edit{{gateFile,
+		"			g.permits[kept].MoveToFront(p.element)\n",
+		"			g.permits[kept].MoveToFront(p.element)\n			g.limit++\n"}}},
+	{"a second Release succeeds", []edit{{"internal/lock/acquire.go",
+		"return l.server.Explain(names[mode].unlocks, errReleased)", "_, _ = l, mode\n		return nil"}}},
+	{"the expiry of a Lock without renewal is reported as a loss", []edit{{"internal/lock/renew.go",
+		"g.holders > 0 && !l.mayExpire;", "g.holders > 0;"}}},
+	{"Wanted trusts a hint", []edit{{"internal/lock/wanted.go",
+		"blocks, err = l.server.Blocks(ctx, g.id)", "blocks = true"}}},
 	{"a minority grants the lock", []edit{{"internal/quorum/tally.go",
 		"t.won = granted >= majority", "t.won = granted > 0"}}},
 	{"a minority hands the lock off", []edit{{"internal/quorum/handoff.go",
