@@ -235,8 +235,8 @@ func (l *Lock) answered(c *claim, answer protocol.Grant, own, err error) {
 	l.reportMailbox()
 }
 
-// withdrawReplacedLocked releases the IDs that c had before. The call waits for that before it
-// returns, so that a process that exits then leaves nothing in Redis.
+// withdrawReplacedLocked releases the IDs that c had before. A failed call, or the release of
+// the permit, waits for that, so that a process that exits then leaves nothing in Redis.
 func (l *Lock) withdrawReplacedLocked(c *claim) {
 	for _, i := range c.replaced {
 		if len(l.line) > 0 {

@@ -184,6 +184,7 @@ func (g *gate) collectLocked(p *permit) {
 		w.path = result.path
 	}
 	if w.hold != nil {
+		w.gone = nil // the release waits for it: a wait now would let later waiters in first
 		g.grants++
 		g.moveLocked(p, held)
 		g.spreadPollsLocked(p)

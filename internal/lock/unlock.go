@@ -58,6 +58,9 @@ func (l *Lock) endHold(ctx context.Context, h *Hold, mode Mode, within time.Dura
 	l.check()
 	if l.permit != nil {
 		l.permit.beginRelease()
+		if gone := l.permit.request.gone; gone != nil { // of an ID that SetLimit replaced
+			defer farewell(gone)
+		}
 	}
 	var space [4]order
 	left, retained, do := l.dropHold(h, mode, l.Clock.Now(), space[:0])

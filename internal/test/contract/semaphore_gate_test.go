@@ -365,7 +365,8 @@ func TestSetLimitOfAQueuedRequest(t *testing.T) {
 	})
 }
 
-// Redis grants a permit to the ID that SetLimit replaces. That is released before the call returns.
+// Redis grants a permit to the ID that SetLimit replaces. That does not delay Acquire, and is
+// released before Release returns.
 func TestNoPermitOutlivesSetLimit(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, _ := distantSemaphore(t, s, 1)
@@ -375,9 +376,10 @@ func TestNoPermitOutlivesSetLimit(t *testing.T) {
 		sem.SetLimit(2)
 		s.Settle()
 		wantRelease(t, writer, nil)
-		waiter.SucceedsAfter(2*roundTrip, 2*roundTrip)
-		if n := s.Do("ZCARD", locktest.Readers); n != int64(1) {
-			t.Errorf("%d permits are held, want 1", n)
+		waiter.SucceedsAfter(roundTrip, roundTrip)
+		sem.Release()
+		if n := s.Do("ZCARD", locktest.Readers); n != int64(0) {
+			t.Errorf("%d permits are held, want 0", n)
 		}
 	})
 }
