@@ -40,6 +40,11 @@ func TestJudgesOfAcquire(t *testing.T) {
 		"an expiry that is reported as a loss": {
 			expiresWith(EventAcquired, EventLost, EventReleased), []string{"events"},
 		},
+		"a deletion that is not reported as a loss": {func(h *builder) {
+			expiresWith(EventAcquired, EventReleased)(h)
+			h.Ops[1].Taken = true
+			h.suffers(MayLoseData, everywhere, 0, 900, 901)
+		}, []string{"events"}},
 		"a call that passes another of its process": {func(h *builder) {
 			h.holds(1, 0, 1, 100, 10)
 			h.holds(0, 5, 201, 210, 30).Single = true

@@ -56,10 +56,11 @@ func judgeEvents(h *History) []Violation {
 		}
 		f.judgeEventsOf(o, byOp[call{o.Process, o.Number}])
 		told := count(byHold[hold{lock{o.Process, o.Key}, o.Token}], EventLost) > 0
+		expires := o.Expires && !o.Taken // a deleted key is a loss even without renewal
 		switch {
-		case o.Expires && told:
-			f.Add(o.Key, "%s may expire, and was reported as lost", o)
-		case !o.Expires && o.Lost != 0 && (!o.Read || o.Single) && p.Ended == 0 && !told:
+		case expires && told && (p.Ended == 0 || o.Lost != 0):
+			f.Add(o.Key, "%s has expired, and was reported as lost", o)
+		case !expires && o.Lost != 0 && (!o.Read || o.Single) && p.Ended == 0 && !told:
 			f.Add(o.Key, "%s was lost, which caused no event", o)
 		}
 	}

@@ -66,7 +66,7 @@ type Op struct {
 	Single    bool   // by a lock that only this op uses
 	Many      bool   // by a call that locks several, and may let go of some while it waits
 	Limited   bool   // the lease is not renewed for as long as it is held
-	Expires   bool   // by Acquire without renewal: the end of the lease is not reported as a loss
+	Expires   bool   // by Acquire without renewal: its expiry is not reported as a loss
 	Bounded   bool   // by a call that waits for no longer than the MaxWait of its process
 	Limit     int    // of a permit: the most permits that its process has asked for so far; 0: it is none
 	Loose     bool   // a permit that any goroutine of its process may release; it has no ID

@@ -173,7 +173,7 @@ var mutants = []mutant{
 	{"a second Release succeeds", []edit{{"internal/lock/acquire.go",
 		"return l.server.Explain(names[mode].unlocks, errReleased)", "_, _ = l, mode\n		return nil"}}},
 	{"the expiry of a Lock without renewal is reported as a loss", []edit{{"internal/lock/renew.go",
-		"g.holders > 0 && !l.mayExpire;", "g.holders > 0;"}}},
+		"g.holders > 0 && !l.expired(err);", "g.holders > 0;"}}},
 	{"Wanted trusts a hint", []edit{{"internal/lock/wanted.go",
 		"blocks, err = l.server.Blocks(ctx, g.id)", "blocks = true"}}},
 	{"a minority grants the lock", []edit{{"internal/quorum/tally.go",
