@@ -79,7 +79,7 @@ var mutants = []mutant{
 		"renewDivisor = 3", "renewDivisor = 1"}}},
 	{"no try after subscribing", []edit{{session, // each of these makes up for the other
 		"if !b.open.Swap(true) {", "if b.open.Store(true); false {"}, {claimFile,
-		"if !told || !l.box.Open() || l.Interval > 0 {", "if l.Interval > 0 {"}}},
+		"polls := !told || !l.box.Open() || l.Interval > 0", "polls := l.Interval > 0"}}},
 	{"who asks again does not find itself the holder", []edit{{luaContend,
 		"if holder ~= ID and not free and", "if not free and"}}},
 	{"a lease counts from the answer to its request", []edit{{grantFile,
