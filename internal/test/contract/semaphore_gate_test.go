@@ -369,10 +369,14 @@ func TestSetLimitOfAQueuedRequest(t *testing.T) {
 // released before Release returns.
 func TestNoPermitOutlivesSetLimit(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem, _ := distantSemaphore(t, s, 1)
+		sem, line := distantSemaphore(t, s, 1)
 		writer := mustAcquire(t, s.Client())
 		waiter := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Second / 2)
+		line.Break(func(n int) redistest.Fault { // the new request, and the slow withdrawal
+			time.Sleep(map[int]time.Duration{1: roundTrip, 2: 5 * roundTrip}[n])
+			return redistest.None
+		})
 		sem.SetLimit(2)
 		s.Settle()
 		wantRelease(t, writer, nil)
