@@ -10,6 +10,7 @@ import (
 
 	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/bubble"
@@ -88,6 +89,9 @@ func (r *Redis) Client() *redis.Client {
 		PoolSize:        poolSize,
 		MinRetryBackoff: time.Millisecond,
 		MaxRetryBackoff: time.Millisecond,
+
+		// go-redis holds a mutex while it retries this handshake, which can stop a bubble's time.
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	})
 	client.AddHook(&r.scripts)
 	r.t.Cleanup(func() { _ = client.Close() }) // the test may have closed it

@@ -20,6 +20,7 @@ import (
 	"github.com/alicebob/miniredis/v2"
 	"github.com/alicebob/miniredis/v2/server"
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
 // Addr is the address of every Redis of this package. go-redis would look up
@@ -75,6 +76,8 @@ func (r *Redis) Dial(_ context.Context, network, _ string) (net.Conn, error) {
 // Client returns a new client of the server. The caller closes it.
 func (r *Redis) Client(change ...func(*redis.Options)) *redis.Client {
 	o := &redis.Options{Addr: Addr, Dialer: r.Dial}
+	// go-redis holds a mutex while it retries this handshake, which can stop a bubble's time.
+	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	for _, c := range change {
 		c(o)
 	}

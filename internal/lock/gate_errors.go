@@ -34,7 +34,7 @@ func (g *gate) explainLocked(w *waiter) {
 	if g.full() {
 		w.refusal = g.ownLocked(g.oldest(held, kept))
 	} else if p := g.oldest(queued); p != nil {
-		w.problem, w.refusal = p.explain()
+		w.refusal, w.problem = p.explain()
 	} else if g.news >= w.came {
 		w.problem = g.problem
 	}

@@ -94,10 +94,10 @@ func (p *permit) result() (c call, answered bool) {
 }
 
 // explain returns why the request has not been granted, for a goroutine that gives up.
-func (p *permit) explain() (problem error, r refusal) {
+func (p *permit) explain() (r refusal, problem error) {
 	w := waiter{mode: Permit, call: call{came: 1}}
 	p.lock.locked(func() { p.lock.tellLastLocked(&w) })
-	return w.problem, w.refusal
+	return w.refusal, w.problem
 }
 
 // lost reports whether the lease of a held permit has ended.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/backoff"
@@ -35,6 +36,8 @@ func clusterClientOf(
 	t *testing.T, s *redistest.Server, change ...func(*redis.ClusterOptions),
 ) *redis.ClusterClient {
 	opts := &redis.ClusterOptions{Addrs: []string{s.Addr}, Dialer: s.Dial, PoolSize: 1000}
+	off := &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
+	opts.MaintNotificationsConfig = off // as in s.Client
 	for _, c := range change {
 		c(opts)
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
 // TB is what a server needs of its test. A program that is no test has a
@@ -359,6 +360,10 @@ func (s *Server) Client(change ...func(*redis.Options)) *redis.Client {
 	opts := &redis.Options{Addr: s.Addr}
 	if s.virtual != nil {
 		opts.Dialer, opts.PoolSize = s.Dial, 1000 // see AllowPoolWaits
+		// go-redis holds a mutex while it retries this handshake, which can stop a bubble's time.
+		opts.MaintNotificationsConfig = &maintnotifications.Config{
+			Mode: maintnotifications.ModeDisabled,
+		}
 	} else {
 		// The timeouts of go-redis are bounds on real time too.
 		opts.DialTimeout, opts.ReadTimeout = Patience, Patience
