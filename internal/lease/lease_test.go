@@ -274,15 +274,17 @@ func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 		"Release": (*lease.Lease).Release,
 		"Extend":  func(l *lease.Lease) error { return extend(t, l, ttl) },
 	}
-	for name, call := range calls {
+	for name, use := range calls {
 		t.Run(name, func(t *testing.T) {
 			k := &keeper{t: t, clock: clockwork.NewFakeClock(), log: new(redistest.Log)}
+			k.calls, k.over = make(chan call, 1), make(chan struct{})
+			close(k.over) // a renewal fails instead of blocking
 			l, err := lease.Start(k.terms(stopped{k.clock}, -1), k.clock.Now())
 			if err != nil {
 				t.Fatal(err)
 			}
 			k.clock.Advance(ttl - lease.Margin(ttl))
-			if err := call(l); !errors.Is(err, lease.ErrLost) {
+			if err := use(l); !errors.Is(err, lease.ErrLost) {
 				t.Errorf("%s of a lease past its deadline: %v, want ErrLost", name, err)
 			}
 		})

@@ -83,7 +83,8 @@ func (g *gate) enter(w *waiter) {
 		w.blocked = true
 	}
 	if w.try {
-		g.tries = append(g.tries, try{w, g.grants + uint64(g.count(trying, asking, queued, ending))})
+		unheld := g.count(trying, asking, queued, ending)
+		g.tries = append(g.tries, try{w, g.grants + uint64(unheld)})
 	} else {
 		g.waiters = append(g.waiters, w)
 	}

@@ -116,7 +116,8 @@ func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 			events := new(locktest.Notebook)
 			observers = append(observers, weak.Make(events))
 			_, err := warlock.Acquire(t.Context(), client, key, acquireTTL,
-				warlock.WithoutRenewal(), warlock.WithLogger(log.Logger()), warlock.WithObserver(events))
+				warlock.WithoutRenewal(), warlock.WithLogger(log.Logger()),
+				warlock.WithObserver(events))
 			if err != nil {
 				t.Fatal(err)
 			}

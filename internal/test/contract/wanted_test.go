@@ -100,7 +100,8 @@ func wantedLocks() map[string]newWantedLock {
 		"Acquire": nil, "WithShared": {warlock.WithShared()}, "WithLimit": {warlock.WithLimit(100)},
 	} {
 		locks[name] = func(c *redis.Client, opts ...warlock.Option) wantedLock {
-			return wantedLock{hold: useAcquire(c, slices.Concat(mode, opts)...), shares: mode != nil}
+			hold := useAcquire(c, slices.Concat(mode, opts)...)
+			return wantedLock{hold: hold, shares: mode != nil}
 		}
 	}
 	return locks
@@ -189,7 +190,8 @@ func TestWanted(t *testing.T) {
 		for option, opt := range options {
 			t.Run(name+" "+option, func(t *testing.T) {
 				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-					c := &wantedScene{T: t, s: s, there: newLock(s.Client()), writer: useAcquire(s.Client())}
+					c := &wantedScene{T: t, s: s}
+					c.there, c.writer = newLock(s.Client()), useAcquire(s.Client())
 					c.renews, c.told = option != "WithoutRenewal", option == "WithRetention"
 					if c.told && !c.there.retains {
 						return
@@ -358,8 +360,8 @@ func TestWantedAfterAFailedCheck(t *testing.T) {
 			return map[int]redistest.Fault{2: redistest.Lost}[n]
 		})
 		locktest.WaitExactly(t, wantedTTL/2, wanted, "the holder is notified")
-		redistest.Eventually(t, func() bool { return log.Count("could not check for waiters") == 1 },
-			"the failure is logged")
+		logged := func() bool { return log.Count("could not check for waiters") == 1 }
+		redistest.Eventually(t, logged, "the failure is logged")
 		locktest.Unlock(t, m)
 		waiter.Succeeds()
 	})
@@ -368,7 +370,8 @@ func TestWantedAfterAFailedCheck(t *testing.T) {
 // Without renewals, a holder does not learn that another process waits.
 func TestWantedWithoutRenewal(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		wanted := locktest.Lock(t, locktest.NewMutex(s, crashTTL, warlock.WithoutRenewal())).Wanted()
+		m := locktest.NewMutex(s, crashTTL, warlock.WithoutRenewal())
+		wanted := locktest.Lock(t, m).Wanted()
 		succeedsAtExpiry(t, locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext))
 		if isClosed(wanted) {
 			t.Error("the holder was notified")
