@@ -2,6 +2,7 @@ package send
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -70,6 +71,9 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 		r = d.process(ctx, c)
 		return r.Err
 	})
+	if errors.Is(r.Err, redis.ErrPoolExhausted) { // others took the connections after usedUp
+		return d.spare.Send(ctx, c)
+	}
 	return r
 }
 
