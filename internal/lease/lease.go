@@ -18,6 +18,7 @@
 package lease
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -68,9 +69,6 @@ type Terms struct {
 	TTL    time.Duration
 	Server Server
 
-	// Note takes in what the log is to be told. It returns what writes a line, or nil.
-	Note func(message string, err error) (write func())
-
 	// Renewals is how long a holder's lease is renewed, counted from when the
 	// hold began. 0: never; negative: for as long as the lease is held.
 	Renewals time.Duration
@@ -107,6 +105,10 @@ type Server interface {
 	// reason err. It reports whether that concerns a holder, who may read of it in
 	// the log.
 	Lost(err error) (concerns bool)
+
+	// Note records a problem for the log. It returns a function that writes the line, or
+	// nil if none is due.
+	Note(message string, err error) (write func())
 }
 
 // A Lease is what a Server has granted until its release or loss. Its methods
@@ -128,26 +130,27 @@ type Lease struct {
 	timer       clockwork.Timer // calls tick; nil unless held
 	unanswered  error           // the error of the last renewal; nil: it was answered
 
-	ctx context.Context // ends with the lease; nil until it is needed
-	end context.CancelCauseFunc
+	ctx   context.Context // ends with the lease; nil until it is needed
+	end   context.CancelCauseFunc
+	bound list.List // of context.CancelCauseFunc, see Bind
 }
 
-// Start returns the lease that was granted to a request sent at sent. It
-// returns ErrLost if the answer came too late: the lease has already run out.
-func Start(terms Terms, sent time.Time) (*Lease, error) {
-	l := &Lease{terms: terms, start: sent}
+// Start makes the zero Lease l the lease that was granted to a request sent at sent.
+// If the answer came too late, it returns ErrLost, and l must not be used.
+func (l *Lease) Start(terms Terms, sent time.Time) error {
+	l.terms, l.start = terms, sent
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := terms.Clock.Now()
 	l.prolongLocked(sent, terms.TTL)
 	if !now.Before(l.deadline) {
-		return nil, errRanOut
+		return errRanOut
 	}
 	if terms.Renewals > 0 {
 		l.renewalsEnd = sent.Add(terms.Renewals)
 	}
 	l.timer = terms.Timers.AfterFunc(l.nextLocked().Sub(now), l.tick)
-	return l, nil
+	return nil
 }
 
 // Context returns a context that ends with the lease. Its cause is an ErrLost
@@ -274,6 +277,7 @@ func (l *Lease) endLocked(err error) {
 	if l.end != nil {
 		l.end(l.causeLocked())
 	}
+	l.cancelBoundLocked(l.causeLocked())
 }
 
 // checkLocked ends the lease if its deadline has passed.
@@ -408,9 +412,9 @@ func (l *Lease) report(err error) {
 	case err == nil, errors.Is(err, protocol.ErrNotHeld): // ErrNotHeld: it was released meanwhile
 		return
 	case lost:
-		write = l.terms.Note("warlock: a lease was lost while the lock was held", err)
+		write = l.terms.Server.Note("warlock: a lease was lost while the lock was held", err)
 	default:
-		write = l.terms.Note("warlock: a renewal was not answered; trying again", err)
+		write = l.terms.Server.Note("warlock: a renewal was not answered; trying again", err)
 	}
 	if write != nil {
 		go write()

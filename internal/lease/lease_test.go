@@ -46,7 +46,8 @@ func start(t *testing.T, renewals time.Duration) *keeper {
 	k := &keeper{t: t, clock: clock, start: clock.Now(), log: new(redistest.Log)}
 	k.calls, k.answered = make(chan call, 100), make(chan struct{}, 100)
 	k.over = make(chan struct{})
-	l, err := lease.Start(k.terms(clock, renewals), clock.Now())
+	l := new(lease.Lease)
+	err := l.Start(k.terms(clock, renewals), clock.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,17 +57,15 @@ func start(t *testing.T, renewals time.Duration) *keeper {
 }
 
 func (k *keeper) terms(clock clockwork.Clock, renewals time.Duration) lease.Terms {
-	return lease.Terms{
-		Clock: clock, Timers: clock, TTL: ttl, Renewals: renewals,
-		Note: func(message string, err error) func() {
-			return func() { k.log.Logger().Warn(message, "key", "invoice:42", "error", err) }
-		},
-		Server: (*server)(k),
-	}
+	return lease.Terms{Clock: clock, Timers: clock, TTL: ttl, Renewals: renewals, Server: (*server)(k)}
 }
 
 // A server is a keeper as the lease sees it.
 type server keeper
+
+func (s *server) Note(message string, err error) (write func()) {
+	return func() { s.log.Logger().Warn(message, "key", "invoice:42", "error", err) }
+}
 
 func (s *server) Renew(_ context.Context, ttl time.Duration) (waiting bool, err error) {
 	c := call{s.clock.Now(), ttl, make(chan error, 1)}
@@ -279,7 +278,8 @@ func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 			k := &keeper{t: t, clock: clockwork.NewFakeClock(), log: new(redistest.Log)}
 			k.calls, k.over = make(chan call, 1), make(chan struct{})
 			close(k.over) // a renewal fails instead of blocking
-			l, err := lease.Start(k.terms(stopped{k.clock}, -1), k.clock.Now())
+			l := new(lease.Lease)
+			err := l.Start(k.terms(stopped{k.clock}, -1), k.clock.Now())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -357,7 +357,7 @@ func TestAnswerTooLate(t *testing.T) {
 		k := &keeper{t: t, clock: clockwork.NewFakeClock()}
 		sent := k.clock.Now()
 		k.clock.Advance(ttl - lease.Margin(ttl))
-		if _, err := lease.Start(k.terms(k.clock, -1), sent); !errors.Is(err, lease.ErrLost) {
+		if err := new(lease.Lease).Start(k.terms(k.clock, -1), sent); !errors.Is(err, lease.ErrLost) {
 			t.Errorf("Start of a lease that has run out: %v, want ErrLost", err)
 		}
 		k.idle()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/warlock-go/warlock/internal/debt"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // atOnce returns the hold of a goroutine that need not wait, or nil.
@@ -73,9 +74,9 @@ func (l *Lock) arrive(ctx context.Context, w *waiter) (asked bool) {
 		return false
 	}
 	if ctx.Done() != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, itself)
-		defer cancel()
+		timeout := send.WithTimeout(ctx, itself)
+		defer timeout.Stop()
+		ctx = timeout
 	}
 	l.ask(ctx, c, r)
 	return true

@@ -61,7 +61,7 @@ type mailbox interface {
 	Subscription() (number int64, ask bool)
 	TakeTrouble() error
 	KeepOpen(lock server, d time.Duration)
-	Register(id string, hear func(wait.Signal)) member
+	Register(id string, to wait.Listener) member
 }
 
 // A member is one ID in a mailbox. [wait.Waiter] says what the methods do.
@@ -104,8 +104,8 @@ func (b box) KeepOpen(lock server, d time.Duration) {
 	b.Mailbox.KeepOpen(lock.(*protocol.Lock), d)
 }
 
-func (b box) Register(id string, hear func(wait.Signal)) member {
-	return subscriber{b.Mailbox.Register(id, hear)}
+func (b box) Register(id string, to wait.Listener) member {
+	return subscriber{b.Mailbox.Register(id, to)}
 }
 
 // A subscriber is an ID in a box.
@@ -145,8 +145,8 @@ type ballotBox struct{ *quorum.Mailbox }
 
 func (b ballotBox) KeepOpen(_ server, d time.Duration) { b.Mailbox.KeepOpen(d) }
 
-func (b ballotBox) Register(id string, hear func(wait.Signal)) member {
-	return voter{b.Mailbox.Register(id, hear)}
+func (b ballotBox) Register(id string, to wait.Listener) member {
+	return voter{b.Mailbox.Register(id, to)}
 }
 
 // A voter is an ID in a ballotBox.

@@ -151,8 +151,7 @@ func (l *Lock) prepareLocked(c *claim) protocol.Request {
 		c.timer.Stop()
 	}
 	if c.member == nil && (c.queues || c.retains) {
-		id := c.id
-		c.member = l.box.Register(id, func(s wait.Signal) { l.hear(id, s) })
+		c.member = l.box.Register(c.id, l)
 	}
 	if c.member != nil && (c.retains || l.box.Open()) {
 		c.member.Resume(l.server)
@@ -322,8 +321,8 @@ func (l *Lock) pauseLocked(c *claim, answer protocol.Grant, told bool) {
 	}
 }
 
-// hear takes in what the mailbox tells an ID. It does not block.
-func (l *Lock) hear(id string, s wait.Signal) {
+// Hear handles a signal from the mailbox for one of the IDs of l. It does not block.
+func (l *Lock) Hear(id string, s wait.Signal) {
 	l.happens(func(do []order) []order {
 		if g := l.grant; g != nil && g.id == id {
 			return l.recallLocked(g, s, do)

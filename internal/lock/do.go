@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/warlock-go/warlock/internal/lease"
 )
 
 // names are what the methods of a mode are called.
@@ -54,15 +56,14 @@ func DoUnder(
 ) (err error) {
 	caller := ctx
 	ctx, cancel := context.WithCancelCause(ctx)
-	stops := make([]func() bool, len(holds))
+	bindings := make([]lease.Binding, len(holds))
 	for i, h := range holds {
 		h.shown.Store(true)
-		held := h.Context()
-		stops[i] = context.AfterFunc(held, func() { cancel(context.Cause(held)) })
+		h.grant.lock.locked(func() { bindings[i] = h.bindLocked(cancel) })
 	}
 	defer func() {
-		for _, stop := range stops {
-			stop()
+		for i, h := range holds {
+			h.grant.lease.Unbind(bindings[i])
 		}
 		lost := errors.Is(context.Cause(ctx), ErrLeaseLost)
 		cancel(nil)

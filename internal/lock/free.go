@@ -91,21 +91,9 @@ func (l *Lock) onFreed(g *grant, err error) {
 func (l *Lock) release(
 	ctx context.Context, g *grant, deadline time.Time, within time.Duration,
 ) (err error) {
-	used, ends := g.hold.fence, g.lingersUntil()
-	if used+fewTokens >= g.last { // the others are worth less than the release takes
-		used = 0
-	}
-	r := l.server.NewRelease(g.id, used)
-	left := l.Clock.Until(ends)
-	if left > 0 {
-		r = l.server.NewLingeringRelease(g.id, func() time.Duration { return l.Clock.Until(ends) })
-	} else if g.alone && g.mode == Write && used == 0 {
-		r = l.server.NewSoleRelease(g.id)
-	}
-	patient, cancel := patientFor(ctx, within)
-	defer cancel()
+	r := l.newRelease(g)
 	lasts := max(l.ttl, l.Clock.Until(deadline)) // the server counts from later than the holder
-	send.Call(func() error { return l.pursue(patient, g.id, r, lasts) }, func(outcome error) {
+	send.Call(func() error { return l.pursue(ctx, g.id, r, lasts, within) }, func(outcome error) {
 		i := g.identity
 		if err = outcome; send.Broke(err) { // the release may not have been sent
 			i.trace = debt.Stray
@@ -118,14 +106,31 @@ func (l *Lock) release(
 	return noAnswer(ctx, err)
 }
 
-// patientFor returns a context that ends after a time, and patience after ctx.
-func patientFor(ctx context.Context, within time.Duration) (context.Context, context.CancelFunc) {
-	if ctx.Done() == nil {
-		return context.WithTimeout(context.WithoutCancel(ctx), within)
+// newRelease returns the cheapest kind of release that will do for g.
+func (l *Lock) newRelease(g *grant) *protocol.Release {
+	used, ends := g.hold.fence, g.lingersUntil()
+	if used+fewTokens >= g.last { // the others are worth less than the release takes
+		used = 0
 	}
-	longer, end := send.Outlive(ctx, patience)
-	patient, cancel := context.WithTimeout(longer, within)
-	return patient, func() { cancel(); end() }
+	switch {
+	case l.MinHold > 0 && l.Clock.Until(ends) > 0:
+		return l.server.NewLingeringRelease(g.id, func() time.Duration { return l.Clock.Until(ends) })
+	case g.alone && g.mode == Write && used == 0:
+		return l.server.NewSoleRelease(g.id)
+	}
+	return l.server.NewRelease(g.id, used)
+}
+
+// afterPatience returns a channel that is closed patience after ctx has ended, unless stop
+// was called before ctx ended.
+func afterPatience(ctx context.Context) (_ <-chan struct{}, stop func() bool) {
+	if ctx.Done() == nil {
+		return nil, func() bool { return false }
+	}
+	closed := make(chan struct{})
+	return closed, context.AfterFunc(ctx, func() {
+		time.AfterFunc(patience, func() { close(closed) })
+	})
 }
 
 // lingersUntil returns until when the lock stays taken in Redis although it is
@@ -139,11 +144,15 @@ func (g *grant) lingersUntil() (ends time.Time) {
 }
 
 // pursue makes the release r of id, and again if Redis is in trouble, for as long as the
-// lease lasts there. If ctx ends before that is over, it goes on in the background.
+// lease lasts there. The caller waits for at most within, and for patience after ctx has ended.
+// Then the retries go on in the background.
 func (l *Lock) pursue(
-	ctx context.Context, id string, r *protocol.Release, lasts time.Duration,
+	ctx context.Context, id string, r *protocol.Release, lasts, within time.Duration,
 ) error {
-	late, err := l.tryWithin(ctx, r)
+	deadline := time.Now().Add(within)
+	impatient, stop := afterPatience(ctx)
+	defer stop()
+	late, err := l.tryWithin(ctx, r, min(within, patience))
 	if late == nil && protocol.CommandDenied(err) {
 		l.orphan(id, protocol.Retried(err))
 		l.retryRelease(id, r, lasts, func(error) {})
@@ -167,9 +176,12 @@ func (l *Lock) pursue(
 	} else {
 		go l.followRelease(id, r, lasts, late, over)
 	}
+	timeout, cancel := context.WithDeadline(context.Background(), deadline)
+	defer cancel()
 	select {
 	case err = <-answered:
-	case <-ctx.Done():
+	case <-timeout.Done():
+	case <-impatient:
 	}
 	return err
 }
@@ -226,15 +238,17 @@ func noAnswer(ctx context.Context, err error) error {
 	return err
 }
 
-// tryWithin makes one request, for patience at most. If it is not answered in time, late
-// yields what comes of it, or it is broken off.
-func (l *Lock) tryWithin(ctx context.Context, r *protocol.Release) (late <-chan error, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
+// tryWithin makes one request and waits at most d for it, even if ctx has ended. A request
+// that is not answered in time is either abandoned, or its result is sent on late.
+func (l *Lock) tryWithin(
+	ctx context.Context, r *protocol.Release, d time.Duration,
+) (late <-chan error, err error) {
+	timeout := send.WithOnlyTimeout(ctx, d)
+	defer timeout.Stop()
 	if l.server.KeepsDeadlines() {
-		return nil, r.Try(ctx)
+		return nil, r.Try(timeout)
 	}
-	return send.Wait(ctx, func() error { return r.Try(context.WithoutCancel(ctx)) })
+	return send.Wait(timeout, func() error { return r.Try(context.WithoutCancel(ctx)) })
 }
 
 // owe has Redis get back what an ID has that no goroutine has any more: the

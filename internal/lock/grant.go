@@ -12,9 +12,11 @@ import (
 type tenure struct {
 	identity
 	lock  *Lock
-	lease *lease.Lease
+	lease lease.Lease
 	hold  *Hold // of the goroutine that writes, of all that read, or of the next if none does
 	alone bool  // Redis granted the lock at once: probably nobody else wants it
+
+	firstHold Hold // allocated with the grant, because most grants have no other
 
 	first int64     // the token of the first hold
 	last  int64     // the highest of those that were reserved with it
@@ -47,15 +49,15 @@ func (l *Lock) grantLocked(c *claim, token int64, alone bool, do []order) ([]ord
 		identity: c.identity, lock: l, alone: alone,
 		first: token, last: token + c.reserve, turn: now, known: time.Now(), looks: polls,
 	}}
-	var err error
-	g.lease, err = lease.Start(lease.Terms{
+	err := g.lease.Start(lease.Terms{
 		Clock: l.Clock, TTL: l.ttl, Renewals: l.Renewals(), Timers: l.Timers, Spread: l.Spread,
-		Note: l.logLine, Server: (*renewer)(g),
+		Server: (*renewer)(g),
 	}, c.sent)
 	if err != nil {
 		return do, err
 	}
-	g.hold = &Hold{grant: g, fence: token}
+	g.firstHold.grant, g.firstHold.fence = g, token
+	g.hold = &g.firstHold
 	if c.timer != nil {
 		c.timer.Stop()
 	}

@@ -88,6 +88,7 @@ func (l *Lock) carryOut(ctx context.Context, do []order) {
 		ctx, done := context.WithoutCancel(ctx), l.track()
 		go func() {
 			defer done()
+			send.GrowStack()
 			l.perform(ctx, o)
 		}()
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // look has Redis asked whether others want the lock that goroutines read under
@@ -38,7 +37,7 @@ func (l *Lock) listenFor(g *grant) {
 		return
 	}
 	if g.member == nil {
-		g.member = l.box.Register(g.id, func(s wait.Signal) { l.hear(g.id, s) })
+		g.member = l.box.Register(g.id, l)
 	}
 	g.member.Resume(l.server)
 	g.listening = l.box.Open()
@@ -123,6 +122,10 @@ func (r *renewer) Answered(left time.Duration, err error) {
 		e = Event{Kind: RenewalFailed, Mode: r.mode, Err: err}
 	}
 	l.announce(e)
+}
+
+func (r *renewer) Note(message string, err error) (write func()) {
+	return r.lock.logLine(message, err)
 }
 
 func (r *renewer) Lost(err error) (concerns bool) {

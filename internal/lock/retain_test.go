@@ -83,7 +83,7 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 			g := l.grant
 			var ends sync.WaitGroup
 			for _, f := range []func(){
-				func() { l.hear(g.id, wait.Signal{}) },
+				func() { l.Hear(g.id, wait.Signal{}) },
 				func() { g.lapse() },
 				func() { l.expire(g) },
 				func() { _ = l.Yield(t.Context()) },

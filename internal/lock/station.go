@@ -208,7 +208,7 @@ func (s *station) leaveLine(i int) {
 	if s.line[i].try {
 		s.tries--
 	}
-	if i == 0 {
+	if i == 0 && len(s.line) > 1 { // the last waiter leaves the array for the next one
 		s.line[0] = nil
 		s.line = s.line[1:]
 		return

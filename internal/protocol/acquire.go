@@ -47,14 +47,15 @@ func (r *Request) part() *send.Part {
 // args returns the arguments of acquire.lua, without those at the end that may be left
 // out.
 func (r *Request) args() []any {
+	id, ttl, fence := any(r.ID), any(r.TTL.Milliseconds()), any(fenceTTL(r.TTL))
+	if *r == (Request{ID: r.ID, TTL: r.TTL, Round: 1, Crowded: r.Crowded}) { // the usual case
+		return []any{id, ttl, fence}
+	}
 	counted := 0
 	if r.AskSubscribed {
 		counted = 1
 	}
-	args := []any{
-		r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL), r.Reserve, r.Round, r.Place, counted,
-		modes[r.Mode], r.Channel,
-	}
+	args := []any{id, ttl, fence, r.Reserve, r.Round, r.Place, counted, modes[r.Mode], r.Channel}
 	if r.Mode == Permit {
 		args[3] = PermitTokens + min(r.Limit, MaxLimit)
 		if r.Round > 0 {
@@ -68,10 +69,8 @@ func (r *Request) args() []any {
 		return args[:8]
 	case r.AskSubscribed:
 		return args[:7]
-	case r.Reserve != 0 || r.Round != 1 || r.Place != 0:
-		return args[:6]
 	}
-	return args[:3]
+	return args[:6]
 }
 
 // A Grant is the answer to an acquisition.

@@ -308,8 +308,8 @@ func objectionOf(err error) (o objection) {
 
 // mentions reports whether err is a server's answer that contains one of texts.
 func mentions(err error, texts ...string) bool {
-	var reply redis.Error
-	if !errors.As(err, &reply) {
+	reply, ok := errors.AsType[redis.Error](err)
+	if !ok {
 		return false
 	}
 	answer := reply.Error()

@@ -90,8 +90,9 @@ func Over(sender send.Sender, key string) (*Lock, error) {
 		return nil, err
 	}
 	l := &Lock{sender: sender}
-	for i, name := range names {
-		l.keys[i] = name
+	boxed := reflect.ValueOf(names) // its elements become interfaces without an allocation each
+	for i := range l.keys {
+		l.keys[i] = boxed.Index(i).Interface()
 	}
 	return l, nil
 }

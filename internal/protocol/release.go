@@ -15,18 +15,18 @@ import (
 // A Release frees a lock that an ID holds, or takes the ID out of the queue. It
 // may make several requests, one at a time. It is not safe for concurrent use.
 type Release struct {
-	ask        func(context.Context) error // makes one request; ErrNotHeld: the ID did not hold the lock
+	ask        func(context.Context) error // makes one request; nil: release.lua is run on lock
 	lock       *Lock                       // nil: not known
 	unanswered bool                        // the server may have carried out a request that failed
+
+	// For release.lua.
+	args [2]any // the second may be nil
+	part *send.Part
 }
 
 // NewReleaseBy returns the release whose requests ask makes. ask returns nil if the ID
 // held the lock, and ErrNotHeld if it did not.
 func NewReleaseBy(ask func(context.Context) error) *Release { return &Release{ask: ask} }
-
-func (l *Lock) newRelease(ask func(context.Context) error) *Release {
-	return &Release{ask: ask, lock: l}
-}
 
 // Server returns the client of the server that r goes to, as far as that is known, or nil.
 func (r *Release) Server() *redis.Client {
@@ -39,27 +39,29 @@ func (r *Release) Server() *redis.Client {
 // NewRelease returns the release of id. used is the last token used of those
 // that were reserved with its own; 0: none were.
 func (l *Lock) NewRelease(id string, used int64) *Release {
-	return l.newRelease(func(ctx context.Context) error {
-		return l.release(ctx, send.Way{}, id, used)
-	})
+	r := &Release{lock: l, args: [2]any{id}}
+	if used != 0 || Retains(id) || strings.HasPrefix(id, "warlock:") { // see release.lua
+		r.args[1] = used
+	}
+	return r
 }
 
 // NewSoleRelease returns the release of id, which probably writes alone: no
 // other ID waits for the lock. It goes together with the requests of other locks,
 // where it can.
 func (l *Lock) NewSoleRelease(id string) *Release {
-	return l.newRelease(func(ctx context.Context) error {
-		return l.release(ctx, send.Way{Part: releasePart}, id, 0)
-	})
+	r := l.NewRelease(id, 0)
+	r.part = releasePart
+	return r
 }
 
 // NewLingeringRelease returns the release of id after which the lock stays taken for
 // as long as left says when a request is sent.
 func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *Release {
-	return l.newRelease(func(ctx context.Context) error {
+	return &Release{lock: l, ask: func(ctx context.Context) error {
 		left := left()
 		if left <= 0 {
-			return l.release(ctx, send.Way{}, id, 0)
+			return l.NewRelease(id, 0).request(ctx)
 		}
 		left += time.Millisecond - 1 // to round up
 		told := 2
@@ -67,19 +69,23 @@ func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *Releas
 			told = 1
 		}
 		return yes(l.run(ctx, send.Once, lingerScript, send.Way{}, id, left.Milliseconds(), told))
-	})
+	}}
 }
 
 // End says that an ID makes no more requests. A single server keeps nothing for it here.
 func (l *Lock) End(string) {}
 
-// release asks the server once to free the lock.
-func (l *Lock) release(ctx context.Context, way send.Way, id string, used int64) error {
-	args := []any{id, used}
-	if used == 0 && !Retains(id) && !strings.HasPrefix(id, "warlock:") { // see release.lua
+// request asks the server once to free the lock. It returns ErrNotHeld if the ID did not
+// hold it.
+func (r *Release) request(ctx context.Context) error {
+	if r.ask != nil {
+		return r.ask(ctx)
+	}
+	args := r.args[:]
+	if args[1] == nil {
 		args = args[:1]
 	}
-	return yes(l.run(ctx, send.Once, releaseScript, way, args...))
+	return yes(r.lock.run(ctx, send.Once, releaseScript, send.Way{Part: r.part}, args...))
 }
 
 // Try makes one request, which go-redis never repeats. If the ID holds the lock, the
@@ -87,7 +93,7 @@ func (l *Lock) release(ctx context.Context, way send.Way, id string, used int64)
 // the queue, and Try returns ErrNotHeld. After a request that was not answered Try
 // returns nil in that case: the server may have carried that request out.
 func (r *Release) Try(ctx context.Context) error {
-	err := r.ask(ctx)
+	err := r.request(ctx)
 	if errors.Is(err, ErrNotHeld) && r.unanswered {
 		return nil
 	}

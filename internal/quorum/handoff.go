@@ -29,8 +29,8 @@ const patience = 2 * time.Millisecond
 
 // A listener is an ID as its mailbox knows it.
 type listener struct {
-	tell func(wait.Signal) // called without mu; nil: the ID is not registered
-	late *time.Timer       // wakes the waiter after patience; nil: not armed
+	user wait.Listener // called without mu; nil: the ID is not registered
+	late *time.Timer   // wakes the waiter after patience; nil: not armed
 }
 
 // A hearing is what one server has told an ID since its last request.
@@ -45,10 +45,10 @@ type hearing struct {
 // withdrawn is the handedOff of a server that gets back what it has granted.
 const withdrawn = -1
 
-// hear handles a message from the server, and passes it on if it concerns the lock's user.
-func (p *post) hear(s wait.Signal) {
+// Hear handles a message from the server, and passes it on if it concerns the lock's user.
+func (p *post) Hear(id string, s wait.Signal) {
 	if s, tell := p.handle(s); tell {
-		p.id.tell(s)
+		p.id.user.Hear(id, s)
 	}
 }
 
@@ -125,12 +125,12 @@ func (p *post) wakeLocked() bool {
 
 // wakeSoonLocked wakes the waiter after patience, if a majority may have the lock free then.
 func (x *ID) wakeSoonLocked() {
-	if x.late != nil || x.tell == nil {
+	if x.late != nil || x.user == nil {
 		return
 	}
 	x.late = time.AfterFunc(patience, func() {
 		if x.wakesLate() {
-			x.tell(wait.Signal{})
+			x.user.Hear(x.name, wait.Signal{})
 		}
 	})
 }

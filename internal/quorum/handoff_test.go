@@ -13,7 +13,7 @@ import (
 // newWaiter returns a waiter that all servers have refused in round 2, and what it is told.
 func (s *stage) newWaiter() (x *ID, told chan wait.Signal) {
 	told = make(chan wait.Signal, 9)
-	x = s.quorum.mailbox.Register("a", func(s wait.Signal) { told <- s })
+	x = s.quorum.mailbox.Register("a", wait.ListenerFunc(func(s wait.Signal) { told <- s }))
 	s.take(0, 1, 2)
 	s.ask("a", 2, false)
 	synctest.Wait()
@@ -48,7 +48,7 @@ func TestHandOffsOfAMajority(t *testing.T) {
 				x, told := s.newWaiter()
 				for _, each := range c.told {
 					if p := x.posts[each.server]; each.signal.Round != back {
-						p.hear(each.signal)
+						p.Hear("a", each.signal)
 					} else {
 						undo := x.ballot.concession(protocol.Vote{})
 						p.happens(func() { p.undo, p.due = undo, time.Time{} })
@@ -74,7 +74,7 @@ func TestWakesAfterAHandOff(t *testing.T) {
 		x, told := s.newWaiter()
 		grant := wait.Signal{Round: 2, Token: 9}
 		for _, p := range x.posts {
-			p.hear(grant)
+			p.Hear("a", grant)
 		}
 		s.expect(time.Second, "ballot", "other") // and no refill
 		if s := <-told; s != grant || len(told) > 0 {
@@ -92,10 +92,10 @@ func TestPromiseAReturnedHandOffIsNoLease(t *testing.T) {
 				x, told := s.newWaiter()
 				s.meets("release", fault)
 				grant := wait.Signal{Round: 2, Token: time.Now().Add(time.Second).UnixMicro()}
-				x.posts[2].hear(grant)
+				x.posts[2].Hear("a", grant)
 				s.expect(splitTimeout, "ballot release", "other")
-				x.posts[0].hear(grant)
-				x.posts[1].hear(grant)
+				x.posts[0].Hear("a", grant)
+				x.posts[1].Hear("a", grant)
 				if got := <-told; got != (wait.Signal{}) || len(told) > 0 {
 					t.Errorf("the waiter receives %+v, and %d more signals", got, len(told))
 				}
@@ -133,7 +133,7 @@ func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
 	onStage(t, func(t *testing.T, s *stage) {
 		s.meets("ballot", delay(time.Millisecond))
 		x, _ := s.newWaiter()
-		x.posts[2].hear(wait.Signal{Round: 2, Token: 9})
+		x.posts[2].Hear("a", wait.Signal{Round: 2, Token: 9})
 		s.expect(splitTimeout, "ballot release", "other")
 	})
 }
@@ -144,7 +144,7 @@ func TestPanicLeavesTheMutexUnlocked(t *testing.T) {
 		x, _ := s.newWaiter()
 		posts := x.posts
 		for name, f := range map[string]func(){
-			"hear":      func() { posts[0].hear(wait.Signal{}) },
+			"hear":      func() { posts[0].Hear("a", wait.Signal{}) },
 			"wakesLate": func() { x.late = time.NewTimer(time.Hour); x.wakesLate() },
 		} {
 			x.posts = nil // both index it

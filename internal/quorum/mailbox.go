@@ -68,15 +68,15 @@ func (b *Mailbox) KeepOpen(d time.Duration) {
 	}
 }
 
-// Register registers id until it leaves, and has hear called with each signal. The result does not
+// Register sends the signals for id to a Listener until the result leaves. The result does not
 // wait. Its methods do what those of [wait.Waiter] do.
-func (b *Mailbox) Register(id string, hear func(wait.Signal)) *ID {
+func (b *Mailbox) Register(id string, to wait.Listener) *ID {
 	b.quorum.mu.Lock()
 	defer b.quorum.mu.Unlock()
 	x := b.quorum.idLocked(id)
-	x.tell = hear
+	x.user = to
 	for _, p := range x.posts {
-		p.member = p.server.box.Register(id, p.hear)
+		p.member = p.server.box.Register(id, p)
 	}
 	return x
 }

@@ -69,7 +69,7 @@ func (p *post) lacksLease() bool { return p.granted != p.id.token || p.missed }
 // and with mu held.
 func (p *post) sendLocked(request func() error, take func(error)) {
 	p.busy = true
-	go send.Call(request, func(err error) {
+	send.Go(request, func(err error) {
 		p.happens(func() {
 			p.busy = false
 			take(err)

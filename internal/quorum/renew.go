@@ -147,7 +147,7 @@ func (q *Quorum) canvass(
 ) *tally {
 	answers := make(chan answer, len(q.servers))
 	for _, s := range q.servers {
-		go send.Call(func() error { return one(context.WithoutCancel(ctx), s) },
+		send.Go(func() error { return one(context.WithoutCancel(ctx), s) },
 			func(err error) { answers <- answer{server: s, err: err} })
 	}
 	t, late := newTally(q), time.After(within)

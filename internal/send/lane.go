@@ -23,6 +23,8 @@ type lane struct {
 	waiting []*request  // for the next batch, in the order in which they came
 	overdue *time.Timer // sends requests that have waited for linger; nil: none has waited yet
 
+	slow chan struct{} // is closed within slowAfter; nil: no request has needed it since
+
 	// Requests for which no caller waits. They go along with the next batch, or
 	// when there are enough of them for one, or when one has waited for long
 	// enough. While there are any, due is armed.
@@ -40,6 +42,7 @@ type request struct {
 	result   Result        // the lane's until the request is answered
 	later    func(Result)  // called with the answer; nil: a caller waits for it
 	answered chan struct{} // closed with the answer; nil if later is not
+	slow     chan struct{} // the lane's when the request was enqueued; nil: it was gathered
 }
 
 func (l *lane) idle() bool {
@@ -48,25 +51,50 @@ func (l *lane) idle() bool {
 	return l.busy == 0 && len(l.patient) == 0
 }
 
-// enqueue lets r wait for the next batch. It returns false if r need not wait:
-// the caller then sends the command and calls done after it.
-func (l *lane) enqueue(r *request) bool {
+// enqueue adds c to the next batch. It returns nil if c need not wait: the caller then
+// sends the command and calls done after it.
+func (l *lane) enqueue(ctx context.Context, c Command) *request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.busy < softLimit {
 		l.busy++
-		return false
+		return nil
 	}
-	r.answered = make(chan struct{})
+	r := &request{Command: c, ctx: ctx, answered: make(chan struct{}), slow: l.slowLocked()}
 	l.waiting = append(l.waiting, r)
 	if len(l.waiting) == 1 {
 		l.lingerLocked()
 	}
-	return true
+	return r
+}
+
+// slowAfter is the longest time for which a request waits without a timer of its own.
+const slowAfter = 100 * time.Millisecond
+
+// slowLocked returns a channel that is closed within slowAfter. Many requests share it.
+func (l *lane) slowLocked() chan struct{} {
+	if l.slow == nil {
+		l.slow = make(chan struct{})
+		time.AfterFunc(slowAfter, func() {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			close(l.slow)
+			l.slow = nil
+		})
+	}
+	return l.slow
 }
 
 // await waits for the answer to r. It returns an error if the context of r ends that.
 func (l *lane) await(r *request) error {
+	if t, ok := r.ctx.(*Timeout); ok && r.slow != nil && time.Until(t.deadline) > slowAfter {
+		select { // t cannot expire before r.slow is closed, so it needs no timer until then
+		case <-r.answered:
+			return nil
+		case <-t.cancelled():
+		case <-r.slow:
+		}
+	}
 	select {
 	case <-r.answered:
 		return nil
@@ -207,12 +235,13 @@ func (l *lane) sendAll(requests []*request) {
 // context has ended. A request that a script has served does not wait for the
 // requests that the script has left.
 func (l *lane) send(batch []*request) {
+	GrowStack()
 	left := batch  // not answered yet
 	defer func() { // also if a hook ends this goroutine
 		l.done()
 		l.deliver(left, nil)
 	}()
-	var live []*request
+	live := make([]*request, 0, len(batch))
 	for _, r := range batch {
 		if err := r.ctx.Err(); err != nil {
 			r.result.Err = NotSent(err)

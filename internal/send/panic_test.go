@@ -77,7 +77,7 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 		"mailbox": func(client redis.UniversalClient) error {
 			l, _ := protocol.New(client, "key")
 			b := wait.Of(client)
-			w := b.Register("id", func(wait.Signal) {})
+			w := b.Register("id", wait.ListenerFunc(func(wait.Signal) {}))
 			w.Resume(l)
 			defer w.Leave()
 			time.Sleep(time.Hour)

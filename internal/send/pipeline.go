@@ -88,11 +88,11 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 	} else if err != nil {
 		return p.alone(ctx, c)
 	}
-	r := &request{Command: c, ctx: ctx}
+	var r *request
 	if g := gatheringOf(ctx); g != nil {
-		r.answered = make(chan struct{})
+		r = &request{Command: c, ctx: ctx, answered: make(chan struct{})}
 		g.add(l, r)
-	} else if !l.enqueue(r) {
+	} else if r = l.enqueue(ctx, c); r == nil {
 		defer l.done()
 		return p.alone(ctx, c)
 	}

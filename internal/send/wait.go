@@ -15,7 +15,7 @@ func Wait(ctx context.Context, op func() error) (late <-chan error, err error) {
 		return nil, op()
 	}
 	done := make(chan error, 1)
-	go Call(op, func(err error) { done <- err })
+	Go(op, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return nil, err

@@ -210,7 +210,7 @@ func (b *Mailbox) deliver(n protocol.Notice) {
 	b.mu.Unlock()
 	switch {
 	case w != nil:
-		w.hear(Signal{Round: n.Round, Token: n.Token})
+		w.to.Hear(w.id, Signal{Round: n.Round, Token: n.Token})
 	case n.Round > 0:
 		go b.releaseOrphan(n)
 	}
@@ -232,7 +232,7 @@ func (b *Mailbox) releaseOrphan(n protocol.Notice) {
 // callAll tells waiters to ask again, and holders that others may wait.
 func callAll(waiters []*Waiter) {
 	for _, w := range waiters {
-		w.hear(Signal{})
+		w.to.Hear(w.id, Signal{})
 	}
 }
 
@@ -256,7 +256,7 @@ func (b *Mailbox) KeepOpen(lock Prober, d time.Duration) {
 	if b.kept == nil {
 		b.registered++
 		b.kept = &Waiter{
-			mailbox: b, id: b.name, hear: func(Signal) {}, number: b.registered,
+			mailbox: b, id: b.name, to: ListenerFunc(func(Signal) {}), number: b.registered,
 		}
 		b.waiters[b.name] = b.kept
 		b.keptTimer = time.AfterFunc(d, b.endKept)

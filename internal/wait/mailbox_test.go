@@ -28,7 +28,7 @@ type ear struct {
 // listen has an ear wait for lock.
 func listen(b *Mailbox, id string, lock Prober) *ear {
 	signals := make(chan Signal, 1000)
-	w := b.Register(id, func(s Signal) { signals <- s })
+	w := b.Register(id, ListenerFunc(func(s Signal) { signals <- s }))
 	w.Resume(lock)
 	return &ear{w, signals}
 }

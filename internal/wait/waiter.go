@@ -11,7 +11,7 @@ import (
 type Waiter struct {
 	mailbox *Mailbox
 	id      string
-	hear    func(Signal)
+	to      Listener
 	number  uint64 // counts the waiters of the mailbox
 
 	// Guarded by the mailbox's mu.
@@ -30,10 +30,22 @@ type Prober interface {
 	Probe(ctx context.Context, mailbox string) (keyPrefix string, err error)
 }
 
-// Register registers id until it leaves, and has hear called with each signal. hear must not
-// block. It is called without a mutex of the mailbox. The result does not wait.
-func (b *Mailbox) Register(id string, hear func(Signal)) *Waiter {
-	w := &Waiter{mailbox: b, id: id, hear: hear}
+// A Listener receives the signals for the IDs that it has registered.
+type Listener interface {
+	// Hear must not block. It is called without a mutex of the mailbox.
+	Hear(id string, s Signal)
+}
+
+// ListenerFunc makes a function a Listener.
+type ListenerFunc func(Signal)
+
+// Hear calls f.
+func (f ListenerFunc) Hear(_ string, s Signal) { f(s) }
+
+// Register sends the signals for id to a Listener until the result leaves. The result does
+// not wait.
+func (b *Mailbox) Register(id string, to Listener) *Waiter {
+	w := &Waiter{mailbox: b, id: id, to: to}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.registered++

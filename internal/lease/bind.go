@@ -1,0 +1,44 @@
+package lease
+
+import (
+	"container/list"
+	"context"
+)
+
+// A Binding ties a context to a lease. It does the job of context.AfterFunc on the lease's
+// Context with one allocation instead of a dozen, and without a goroutine.
+type Binding = *list.Element
+
+// Bind has cancel called when the lease ends, with the cause that Context has then. If the
+// lease has ended already, Bind calls cancel and returns nil.
+func (l *Lease) Bind(cancel context.CancelCauseFunc) Binding {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.checkLocked(l.terms.Clock.Now()); l.ended != nil {
+		cancel(l.causeLocked())
+		return nil
+	}
+	return l.bound.PushBack(cancel)
+}
+
+// Unbind undoes Bind. It does nothing if b is nil or has been cancelled.
+func (l *Lease) Unbind(b Binding) {
+	if b != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.bound.Remove(b)
+	}
+}
+
+// CancelBound cancels the contexts that are bound now. The lease goes on.
+func (l *Lease) CancelBound() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cancelBoundLocked(context.Canceled)
+}
+
+func (l *Lease) cancelBoundLocked(cause error) {
+	for l.bound.Len() > 0 {
+		l.bound.Remove(l.bound.Front()).(context.CancelCauseFunc)(cause)
+	}
+}

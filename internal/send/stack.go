@@ -1,0 +1,22 @@
+package send
+
+// Go runs [Call] on a new goroutine.
+func Go(request func() error, done func(error)) {
+	go func() {
+		GrowStack()
+		Call(request, done)
+	}()
+}
+
+// GrowStack gives a new goroutine the stack that a call through go-redis needs. Otherwise
+// the runtime doubles the stack several times on the way down and copies every frame each
+// time, which took a quarter of the CPU time of a quorum's Lock and Unlock.
+//
+//go:noinline
+func GrowStack() {
+	var frame [8 << 10]byte // the stack grows to the next power of two
+	keep(frame[:])
+}
+
+//go:noinline
+func keep([]byte) {}

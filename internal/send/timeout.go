@@ -1,0 +1,84 @@
+package send
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A Timeout is a context with a deadline, like one from context.WithTimeout, that starts its
+// timer and registers with its parent only when Done is first called. Most commands in a
+// batch are answered without that (see lane.await), which saves a tenth of their CPU time.
+type Timeout struct {
+	parent   context.Context
+	detached bool // only the values of parent are used
+	deadline time.Time
+
+	once    sync.Once
+	started atomic.Bool     // the following are set
+	ctx     context.Context // the equivalent standard context
+	cancel  context.CancelFunc
+}
+
+// WithTimeout returns a context that ends with parent, or after d. The caller must call Stop.
+func WithTimeout(parent context.Context, d time.Duration) *Timeout {
+	deadline := time.Now().Add(d)
+	if earlier, ok := parent.Deadline(); ok && earlier.Before(deadline) {
+		deadline = earlier
+	}
+	return &Timeout{parent: parent, deadline: deadline}
+}
+
+// WithOnlyTimeout is WithTimeout of context.WithoutCancel(parent).
+func WithOnlyTimeout(parent context.Context, d time.Duration) *Timeout {
+	return &Timeout{parent: parent, detached: true, deadline: time.Now().Add(d)}
+}
+
+// cancelled returns a channel that is closed if t ends before its deadline, or nil.
+func (t *Timeout) cancelled() <-chan struct{} {
+	if t.detached {
+		return nil
+	}
+	return t.parent.Done()
+}
+
+func (t *Timeout) start() context.Context {
+	t.once.Do(func() {
+		parent := t.parent
+		if t.detached && parent.Done() != nil {
+			parent = context.WithoutCancel(parent)
+		}
+		t.ctx, t.cancel = context.WithDeadline(parent, t.deadline)
+		t.started.Store(true)
+	})
+	return t.ctx
+}
+
+// Stop cancels t if Done has been called. Otherwise there is nothing to free, and t still
+// ends at its deadline.
+func (t *Timeout) Stop() {
+	if t.started.Load() {
+		t.cancel()
+	}
+}
+
+func (t *Timeout) Deadline() (time.Time, bool) { return t.deadline, true }
+
+func (t *Timeout) Done() <-chan struct{} { return t.start().Done() }
+
+func (t *Timeout) Err() error {
+	if !t.started.Load() && (t.detached || t.parent.Err() == nil) && time.Until(t.deadline) > 0 {
+		return nil
+	}
+	return t.start().Err()
+}
+
+// Value passes through the standard context once there is one, so that context.Cause and
+// derived contexts find it.
+func (t *Timeout) Value(key any) any {
+	if t.started.Load() {
+		return t.ctx.Value(key)
+	}
+	return t.parent.Value(key)
+}
