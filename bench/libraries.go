@@ -1,0 +1,218 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/bsm/redislock"
+	"github.com/go-redsync/redsync/v4"
+	redsyncredis "github.com/go-redsync/redsync/v4/redis"
+	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+	"github.com/redis/rueidis/rueidislock"
+
+	"github.com/warlock-go/warlock"
+)
+
+// A library is a lock implementation in one configuration.
+type library struct {
+	name    string
+	poll    time.Duration // mean pause between a waiter's attempts; 0 if waiters are notified
+	connect func(env) client
+}
+
+// A client has its own connections, like one process of a service. It returns a locker for one
+// goroutine, and must not be called concurrently.
+type client func(key string) locker
+
+// A locker's lock waits until it holds the lock or the context ends. Its unlock returns when the
+// library has finished releasing.
+type locker struct{ lock, unlock func(context.Context) error }
+
+// shared returns a client whose goroutines share one locker per key.
+func shared(newLocker client) client {
+	lockers := make(map[string]locker)
+	return func(key string) locker {
+		if _, ok := lockers[key]; !ok {
+			lockers[key] = newLocker(key)
+		}
+		return lockers[key]
+	}
+}
+
+func warlockMutex(name string, opts ...warlock.Option) library {
+	return library{name: name, connect: func(e env) client {
+		c := e.newRedis(e.addrs[0])
+		return shared(func(key string) locker {
+			m := warlock.NewMutex(c, key, e.ttl, opts...)
+			return locker{m.LockContext, m.UnlockContext}
+		})
+	}}
+}
+
+var warlockKeyed = library{name: "warlock", connect: func(e env) client {
+	k := warlock.NewKeyed(e.newRedis(e.addrs[0]), "k:", e.ttl)
+	return func(id string) locker {
+		return locker{
+			func(ctx context.Context) error { return k.LockContext(ctx, id) },
+			func(ctx context.Context) error { return k.UnlockContext(ctx, id) },
+		}
+	}
+}}
+
+var warlockAcquire = library{name: "warlock", connect: func(e env) client {
+	c := e.newRedis(e.addrs[0])
+	return func(key string) locker {
+		var held *warlock.Lock
+		lock := func(ctx context.Context) (err error) {
+			held, err = warlock.Acquire(ctx, c, key, e.ttl)
+			return err
+		}
+		return locker{lock, func(ctx context.Context) error { return held.Release(ctx) }}
+	}
+}}
+
+var warlockQuorum = library{name: "warlock", connect: func(e env) client {
+	var clients []redis.UniversalClient
+	for _, addr := range e.addrs {
+		clients = append(clients, e.newRedis(addr))
+	}
+	return shared(func(key string) locker {
+		m := warlock.NewQuorumMutex(clients, key, e.ttl, e.quorumOpts...)
+		return locker{m.LockContext, m.UnlockContext}
+	})
+}}
+
+func warlockSemaphore(permits int) library {
+	return library{name: "warlock", connect: func(e env) client {
+		c := e.newRedis(e.addrs[0])
+		return shared(func(key string) locker {
+			s := warlock.NewSemaphore(c, key, permits, e.ttl)
+			return locker{s.Acquire, s.ReleaseContext}
+		})
+	}}
+}
+
+func redsyncOn(servers int, name string, poll time.Duration, opts ...redsync.Option) library {
+	return library{name, poll, func(e env) client {
+		var pools []redsyncredis.Pool
+		for _, addr := range e.addrs[:servers] {
+			pools = append(pools, goredis.NewPool(e.newRedis(addr)))
+		}
+		sync := redsync.New(pools...)
+		// By default, redsync gives up after 32 attempts.
+		opts := append(slices.Clip(opts), redsync.WithExpiry(e.ttl), redsync.WithTries(math.MaxInt))
+		return func(key string) locker {
+			m := sync.NewMutex(key, opts...) // has the state of one holder, so it is not shared
+			return locker{m.LockContext, func(ctx context.Context) error {
+				_, err := m.UnlockContext(ctx)
+				return err
+			}}
+		}
+	}}
+}
+
+func redislockEvery(name string, poll time.Duration) library {
+	return library{name, poll, func(e env) client {
+		c := redislock.New(e.newRedis(e.addrs[0]))
+		opts := &redislock.Options{RetryStrategy: redislock.LinearBackoff(poll)}
+		return func(key string) locker {
+			var held *redislock.Lock
+			lock := func(ctx context.Context) (err error) {
+				held, err = c.Obtain(ctx, key, e.ttl, opts)
+				return err
+			}
+			return locker{lock, func(ctx context.Context) error { return held.Release(ctx) }}
+		}
+	}}
+}
+
+// rueidisRetrying is rueidislock. On a busy machine, its waiters sometimes miss the notification
+// and then wait forever for a free lock, so a wait that takes longer than limit is restarted.
+func rueidisRetrying(limit time.Duration) library {
+	return library{name: "rueidislock", connect: func(e env) client {
+		l, err := rueidislock.NewLocker(rueidislock.LockerOption{
+			ClientOption: rueidis.ClientOption{InitAddress: e.addrs[:1]},
+			KeyValidity:  e.ttl, KeyMajority: 1, NoLoopTracking: true,
+			TryNextAfter: e.ttl, // the default of 20 ms would abort slow attempts on the only key
+		})
+		if err != nil {
+			e.tb.Fatal(err)
+		}
+		e.tb.Cleanup(l.Close)
+		return func(key string) locker { return rueidisLocker(l, key, limit) }
+	}}
+}
+
+func rueidisLocker(l rueidislock.Locker, key string, limit time.Duration) locker {
+	var attempt context.Context // reused with its timer, so that the limit costs almost nothing
+	var timer *time.Timer
+	var abort, release context.CancelFunc // release returns once Redis has deleted the key
+	lock := func(ctx context.Context) (err error) {
+		for {
+			if attempt == nil || attempt.Err() != nil {
+				attempt, abort = context.WithCancel(ctx)
+				timer = time.AfterFunc(limit, abort)
+			}
+			timer.Reset(limit)
+			if _, release, err = l.WithContext(attempt, key); timer.Stop() {
+				return err
+			}
+			if abort(); err == nil {
+				release()
+			}
+		}
+	}
+	return locker{lock, func(context.Context) error { release(); return nil }}
+}
+
+var addMember = redis.NewScript(`
+local time = redis.call('TIME')
+local now = time[1] * 1000 + math.floor(time[2] / 1000)
+redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', now)
+if redis.call('ZCARD', KEYS[1]) >= tonumber(ARGV[1]) then return 0 end
+redis.call('ZADD', KEYS[1], now + ARGV[2], ARGV[3])
+return redis.call('PEXPIRE', KEYS[1], ARGV[2])`)
+
+// sortedSet is the usual do-it-yourself semaphore. None of the other libraries has one.
+func sortedSet(permits int) library {
+	return library{"sorted set, 1 ms", time.Millisecond, func(e env) client {
+		c, ttl := e.newRedis(e.addrs[0]), e.ttl.Milliseconds()
+		return func(key string) locker {
+			id := rand.Text()
+			lock := func(ctx context.Context) error {
+				for ; ; time.Sleep(time.Millisecond) {
+					added, err := addMember.Run(ctx, c, []string{key}, permits, ttl, id).Bool()
+					if added || err != nil {
+						return err
+					}
+				}
+			}
+			unlock := func(ctx context.Context) error { return c.ZRem(ctx, key, id).Err() }
+			return locker{lock, unlock}
+		}
+	}}
+}
+
+var deleteIfEqual = redis.NewScript(`
+if redis.call('GET', KEYS[1]) == ARGV[1] then
+  return redis.call('DEL', KEYS[1])
+end
+return 0`)
+
+// rawCommands is the least that a lock can do. It does not wait, so it fails under contention.
+var rawCommands = library{name: "raw", connect: func(e env) client {
+	c, id := e.newRedis(e.addrs[0]), rand.Text()
+	args := redis.SetArgs{Mode: "NX", TTL: e.ttl}
+	return func(key string) locker {
+		keys := []string{key}
+		return locker{
+			func(ctx context.Context) error { return c.SetArgs(ctx, key, id, args).Err() },
+			func(ctx context.Context) error { return deleteIfEqual.Run(ctx, c, keys, id).Err() },
+		}
+	}
+}}
