@@ -101,7 +101,7 @@ func run(cfg config, out io.Writer) (err error) {
 // runCases prints the result of each case, and publishes it if cfg says so.
 func runCases(e env, cfg config, out io.Writer) error {
 	end := time.Now().Add(runBudget)
-	setup := describeSetup(e) + "A PING through the relay took " + duration(e.ping()) + ".\n"
+	setup := describeSetup(e) + "With the delay, a PING took " + duration(e.ping()) + ".\n"
 	fmt.Fprint(out, setup, "\n", tableHeader)
 	if cfg.write {
 		if err := publishSetup(setup, len(cfg.cases)); err != nil {
