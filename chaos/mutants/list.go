@@ -112,7 +112,7 @@ var mutants = []mutant{
 	{"a reader does not look whether others wait", []edit{{grantFile,
 		"g.quietAt.IsZero() || !recent || !renewed", "!recent && false"}}},
 	{"the script for many locks hands nothing on", []edit{{luaJoint,
-		"~= id or flagged(id, 'r') or redis.call('ZCARD', QUEUE) > 0 then", "~= id or flagged(id, 'r') then"}}},
+		"~= id or redis.call('ZCARD', QUEUE) > 0 then", "~= id then"}}},
 	{"the script for many locks renews another's lease", []edit{{luaJoint,
 		"if redis.call('GET', LOCK) ~= id or flagged(id, 'r') and",
 		"if not redis.call('GET', LOCK) or flagged(id, 'r') and"}}},

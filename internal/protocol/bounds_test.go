@@ -80,7 +80,7 @@ func measure(t *testing.T, s *redistest.Server, f func()) (all []work) {
 var (
 	mostForOneLock = work{417, 1416}
 	mostForInspect = work{36, 14074}
-	mostForABatch  = work{193, 834}
+	mostForABatch  = work{321, 834}
 )
 
 func within(t *testing.T, what string, all []work, limit work) {
@@ -135,6 +135,7 @@ func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		b := batcherOf(t, meteredClient(s))
 		for i, call := range []lockCall{takes, renews, frees} {
+			time.Sleep(time.Second) // a renewal does less for a lease that has not aged
 			all := measure(t, s, func() { b.each(200, call) })
 			within(t, fmt.Sprint("requests of kind ", i), all, mostForABatch)
 		}

@@ -81,11 +81,11 @@ func (r *Release) request(ctx context.Context) error {
 	if r.ask != nil {
 		return r.ask(ctx)
 	}
-	args := r.args[:]
+	args, way := r.args[:], send.Way{}
 	if args[1] == nil {
-		args = args[:1]
+		args, way.Part = args[:1], r.part
 	}
-	return yes(r.lock.run(ctx, send.Once, releaseScript, send.Way{Part: r.part}, args...))
+	return yes(r.lock.run(ctx, send.Once, releaseScript, way, args...))
 }
 
 // Try makes one request, which go-redis never repeats. If the ID holds the lock, the

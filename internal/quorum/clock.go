@@ -63,7 +63,8 @@ func (c *clock) heard(server int, told, sent time.Time) {
 }
 
 // knownLocked returns what f yields of each server whose time is known, in order.
-func (c *clock) knownLocked(f func(offset) time.Duration) (known []time.Duration) {
+func (c *clock) knownLocked(f func(offset) time.Duration) []time.Duration {
+	known := make([]time.Duration, 0, len(c.offsets))
 	for _, o := range c.offsets {
 		if !o.at.IsZero() {
 			known = append(known, f(o))

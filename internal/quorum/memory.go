@@ -97,6 +97,9 @@ func (q *Quorum) quarantinedLocked(s *server) time.Duration {
 		return 0
 	}
 	now, left := time.Now(), time.Until(s.latest)
+	if left <= 0 {
+		return 0
+	}
 	if reached, ok := q.clock.reached(s.number, now); ok {
 		left = min(left, time.UnixMilli(from).Sub(reached))
 	}

@@ -40,7 +40,7 @@ func (l *lane) parcels(requests []*request) (all []*parcel) {
 	for _, r := range requests {
 		g := l.groupOf(r)
 		p := groups[g]
-		if g == (group{}) || p == nil || len(p.requests) == maxBatch {
+		if g == (group{}) || p == nil || len(p.requests) == maxJoint {
 			p = &parcel{joint: g.joint}
 			groups[g] = p
 			all = append(all, p)

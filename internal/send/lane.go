@@ -18,10 +18,11 @@ type lane struct {
 	linger time.Duration
 	apart  atomic.Bool // a script with the keys of several locks is refused
 
-	mu      sync.Mutex  // guards the following; never held over a call to Redis
-	busy    int         // commands and batches under way; at least softLimit if others wait
-	waiting []*request  // for the next batch, in the order in which they came
-	overdue *time.Timer // sends requests that have waited for linger; nil: none has waited yet
+	mu       sync.Mutex  // guards the following; never held over a call to Redis
+	busy     int         // single commands and batches in flight; above 0 if others wait
+	inFlight int         // the commands in those
+	waiting  []*request  // for the next batch, in the order in which they came
+	overdue  *time.Timer // sends requests that have waited for linger; nil: none has waited yet
 
 	slow chan struct{} // is closed within slowAfter; nil: no request has needed it since
 
@@ -56,16 +57,24 @@ func (l *lane) idle() bool {
 func (l *lane) enqueue(ctx context.Context, c Command) *request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.busy < softLimit {
+	if len(l.waiting) == 0 && l.worthSendingLocked(1) {
 		l.busy++
+		l.inFlight++
 		return nil
 	}
 	r := &request{Command: c, ctx: ctx, answered: make(chan struct{}), slow: l.slowLocked()}
 	l.waiting = append(l.waiting, r)
-	if len(l.waiting) == 1 {
+	if l.worthSendingLocked(len(l.waiting)) {
+		l.sendLocked(l.takeLocked())
+	} else if len(l.waiting) == 1 {
 		l.lingerLocked()
 	}
 	return r
+}
+
+// worthSendingLocked reports whether n commands should go now rather than wait for more.
+func (l *lane) worthSendingLocked(n int) bool {
+	return l.busy < softLimit && (l.inFlight-n < softLimit-1 || n >= maxBatch)
 }
 
 // slowAfter is the longest time for which a request waits without a timer of its own.
@@ -184,14 +193,15 @@ func (l *lane) hurry() {
 	}
 }
 
-// done notes that a command or a batch is under way no more. It sends the next
-// batch, unless more than softLimit are under way and the batch can still grow.
-func (l *lane) done() {
+// done records the end of a single command, or of a batch of so many commands. It sends
+// the next batch if that is full or worth sending.
+func (l *lane) done(commands int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.busy--
+	l.inFlight -= commands
 	n := len(l.waiting)
-	if n > 0 && (l.busy < softLimit || n >= maxBatch) || len(l.patient) >= maxBatch {
+	if n > 0 && l.worthSendingLocked(n) || max(n, len(l.patient)) >= maxBatch {
 		l.sendLocked(l.takeLocked())
 	}
 }
@@ -219,6 +229,7 @@ func (l *lane) takeLocked() []*request {
 // sendLocked sends a batch on a goroutine of its own.
 func (l *lane) sendLocked(batch []*request) {
 	l.busy++
+	l.inFlight += len(batch)
 	go l.send(batch)
 }
 
@@ -238,7 +249,7 @@ func (l *lane) send(batch []*request) {
 	GrowStack()
 	left := batch  // not answered yet
 	defer func() { // also if a hook ends this goroutine
-		l.done()
+		l.done(len(batch))
 		l.deliver(left, nil)
 	}()
 	live := make([]*request, 0, len(batch))

@@ -14,11 +14,11 @@ import (
 // node, so each batch has the commands of one server. Its methods may be called
 // concurrently.
 //
-// While fewer than softLimit commands or batches are under way to a server, a
-// Pipeline sends one more command at once, by itself. Commands that come later
-// wait for each other and go together when one of those under way is done. So a
-// batch is as large as the server and the network need it to be. (This is
-// Nagle's algorithm, RFC 896, applied to commands.)
+// While fewer than softLimit commands are in flight to a server, a Pipeline sends
+// one more command at once, by itself. Later commands wait until they are about as
+// many as those in flight, and then go together. So batches grow with the load, and
+// the server works on one half of the commands while the client prepares the other.
+// (This is a variant of Nagle's algorithm, RFC 896.)
 //
 // A slow or dead connection holds up no other command: a command that has
 // waited for linger goes on another connection. Up to hardLimit commands and
@@ -52,13 +52,13 @@ type route struct {
 // A server answers all commands at once that it has read at once. So few large
 // batches leave the server idle while the client makes the next one, and many
 // small batches cost both sides more system calls. With 256 goroutines on two
-// cores, 4 batches of up to 64 commands kept both sides the busiest
-// (BenchmarkPipeline).
+// cores, these limits kept both sides the busiest (the case "keys" in bench).
 const (
 	softLimit = 4                     // commands and batches under way at which others wait
 	hardLimit = 32                    // the same, for commands that have waited for linger
-	maxBatch  = 64                    // commands in a batch, and in a script
-	maxAtOnce = 16 * maxBatch         // commands in a batch of requests that were gathered
+	maxJoint  = 64                    // commands in a script
+	maxBatch  = 2 * maxJoint          // commands in a batch
+	maxAtOnce = 16 * maxJoint         // commands in a batch of requests that were gathered
 	linger    = 10 * time.Millisecond // of a Pipeline
 )
 
@@ -93,7 +93,7 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 		r = &request{Command: c, ctx: ctx, answered: make(chan struct{})}
 		g.add(l, r)
 	} else if r = l.enqueue(ctx, c); r == nil {
-		defer l.done()
+		defer l.done(1)
 		return p.alone(ctx, c)
 	}
 	if err := l.await(r); err != nil {

@@ -12,9 +12,10 @@
 --          acquire: the fencing token. renew: 1 or 3, as in renew.lua. release: 1
 --
 --  1. A request is simple if nobody waits for the lock, and no reader holds it
---     or asks for it. A release that gives tokens back is not simple.
---  2. If a command fails, its request is not served. The caller meets the error
---     again by the request's own script.
+--     or asks for it. The caller sends only releases that have one argument.
+--  2. If a command fails, its request is not served. If the final DEL fails, the whole
+--     script does, and the caller repeats every request by its own script. Either way,
+--     the caller gets the error from there.
 --  3. A request of an ID that holds the lock already is not simple: another
 --     request of that ID was carried out before.
 
@@ -22,6 +23,8 @@
 --include time.lua
 --include values.lua
 --include server/token.lua
+
+local now = tonumber(NOW)
 
 local function acquire(id, ttl, fence_ttl, reserve)
   if redis.call('ZCARD', QUEUE) > 0 or not redis.call('SET', LOCK, id, 'NX', 'PX', ttl) then
@@ -32,7 +35,7 @@ local function acquire(id, ttl, fence_ttl, reserve)
     redis.call('DEL', LOCK)
     return 0
   end
-  return tonumber(token)
+  return token == NOW and now or tonumber(token)
 end
 
 local function renew(id, ttl, fence_ttl, token)
@@ -53,11 +56,14 @@ local function renew(id, ttl, fence_ttl, token)
   return aged and 1 or 3
 end
 
+local released = {} -- one DEL for all is faster
+
 local function release(id)
-  if redis.call('GET', LOCK) ~= id or flagged(id, 'r') or redis.call('ZCARD', QUEUE) > 0 then
+  if redis.call('GET', LOCK) ~= id or redis.call('ZCARD', QUEUE) > 0 then
     return 0
   end
-  return redis.call('DEL', LOCK)
+  released[#released + 1] = LOCK
+  return 1
 end
 
 local serve = {acquire = acquire, renew = renew, release = release}
@@ -68,5 +74,8 @@ for i = 1, #KEYS / 3 do
   local done, reply = pcall(
     serve[ARGV[at]], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3], ARGV[at + 4])
   replies[i] = done and reply or 0
+end
+if released[1] then
+  redis.call('DEL', unpack(released))
 end
 return replies
