@@ -112,8 +112,8 @@ func (l *Lock) enqueue(
 const itself = 500 * time.Millisecond
 
 // asksItself reports whether a goroutine makes its process's request, instead of
-// another that it would have to start: an uncontended Lock is about 10 % faster
-// for that (BenchmarkUncontended).
+// another that it would have to start. That makes an uncontended Lock and Unlock
+// about 10 % faster, also behind a network (the case "free" in bench).
 func (l *Lock) asksItself(ctx context.Context) bool {
 	if ctx.Done() == nil {
 		return true

@@ -72,6 +72,8 @@ type talk struct {
 	// replaced are IDs that name an old limit. They keep the place in the queue until the
 	// request of the new ID is answered.
 	replaced []identity
+
+	space [1]order // for the order that follows the grant, which saves an allocation
 }
 
 // ask makes the request r of c, and has the station take in what comes of it.

@@ -76,6 +76,9 @@ func (l *Lock) grantLocked(c *claim, token int64, alone bool, do []order) ([]ord
 	if old := l.grant; old != nil { // readers, whose leases have ended: Redis grants no other way
 		old.lease.Take()
 	}
+	if do == nil {
+		do = c.space[:0]
+	}
 	return l.granted(g, do), nil
 }
 

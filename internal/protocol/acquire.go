@@ -47,15 +47,19 @@ func (r *Request) part() *send.Part {
 // args returns the arguments of acquire.lua, without those at the end that may be left
 // out.
 func (r *Request) args() []any {
-	id, ttl, fence := any(r.ID), any(r.TTL.Milliseconds()), any(fenceTTL(r.TTL))
+	args := make([]any, 3)
+	box(args, struct {
+		ID            string
+		TTL, FenceTTL int64
+	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
 	if *r == (Request{ID: r.ID, TTL: r.TTL, Round: 1, Crowded: r.Crowded}) { // the usual case
-		return []any{id, ttl, fence}
+		return args
 	}
 	counted := 0
 	if r.AskSubscribed {
 		counted = 1
 	}
-	args := []any{id, ttl, fence, r.Reserve, r.Round, r.Place, counted, modes[r.Mode], r.Channel}
+	args = append(args, r.Reserve, r.Round, r.Place, counted, modes[r.Mode], r.Channel)
 	if r.Mode == Permit {
 		args[3] = PermitTokens + min(r.Limit, MaxLimit)
 		if r.Round > 0 {

@@ -90,10 +90,7 @@ func Over(sender send.Sender, key string) (*Lock, error) {
 		return nil, err
 	}
 	l := &Lock{sender: sender}
-	boxed := reflect.ValueOf(names) // its elements become interfaces without an allocation each
-	for i := range l.keys {
-		l.keys[i] = boxed.Index(i).Interface()
-	}
+	box(l.keys[:], names)
 	return l, nil
 }
 

@@ -3,6 +3,7 @@ package protocol
 import (
 	"context"
 	"embed"
+	"reflect"
 	"strings"
 	"time"
 
@@ -48,6 +49,19 @@ var (
 // source and keys are of type any, as commands take them: to convert them for
 // each command took 15 of 47 allocations of an uncontended Lock and Unlock.
 type script struct{ hash, source any }
+
+// box fills words with the elements of an array or the fields of a struct. They all point
+// into values, so it costs one allocation where a conversion of each would cost one each.
+func box(words []any, values any) {
+	v := reflect.ValueOf(values)
+	for i := range words {
+		if v.Kind() == reflect.Array {
+			words[i] = v.Index(i).Interface()
+		} else {
+			words[i] = v.Field(i).Interface()
+		}
+	}
+}
 
 func newScript(name string) script {
 	source := sourceOf(name)

@@ -31,6 +31,10 @@ func callsUser(o *redis.Options) bool {
 // the answer until a timeout of its own. If ctx has a deadline, dated returns a
 // clone that minds it. A wrapped client cannot be cloned.
 //
+// A clone has the hooks that the client had when it was made, and go-redis does not say
+// when a hook is added. So each command gets a new clone. Reusing one would make an
+// uncontended lock only 2 % faster.
+//
 // To clone a client may wait for another connection that is being made, unless
 // one was made before.
 func (d *direct) dated(ctx context.Context) redis.UniversalClient {

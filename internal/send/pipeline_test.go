@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -198,6 +199,33 @@ func TestRequestsGather(t *testing.T) {
 		tokens := slices.DeleteFunc(g.replies, func(reply any) bool { _, ok := reply.(int64); return !ok })
 		if len(tokens) != n {
 			t.Errorf("a hook could read %d tokens granted in batches, of %d", len(tokens), n)
+		}
+	})
+}
+
+// While a batch is in flight, later requests wait until they are about as many.
+func TestBatchesGrowWithTheLoad(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+		p, g := gated(t, s.Client())
+		p.SetLinger(never)
+		g.stuck = make(chan struct{})
+		alone := occupy(t, p, g)
+		first := acquireAll(t, p, 100, 120)
+		synctest.Wait()
+		close(g.opened)
+		alone.Wait()
+		second := acquireAll(t, p, 200, 217)
+		if synctest.Wait(); !slices.Equal(g.sizes(), []int{20}) || p.Waiting() != 17 {
+			t.Errorf("batches of %d were sent and %d requests wait, want [20] and 17",
+				g.sizes(), p.Waiting())
+		}
+		last := acquireAll(t, p, 217, 218)
+		if synctest.Wait(); !slices.Equal(g.sizes(), []int{20, 18}) {
+			t.Errorf("batches of %d were sent, want [20 18]", g.sizes())
+		}
+		close(g.stuck)
+		for _, group := range []*sync.WaitGroup{first, second, last} {
+			group.Wait()
 		}
 	})
 }

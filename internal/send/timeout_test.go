@@ -1,0 +1,103 @@
+package send_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+type valueKey struct{}
+
+var errShutdown = errors.New("shutdown")
+
+// timeoutCases have a parent that is cancelled with errShutdown at some time.
+var timeoutCases = []struct {
+	name            string
+	with            func(context.Context, time.Duration) *send.Timeout
+	timeout, cancel time.Duration
+	ends            time.Duration
+	err, cause      error
+}{
+	{"a short timeout", send.WithTimeout, 30 * ms, never, 30 * ms, exceeded, exceeded},
+	{"a long timeout", send.WithTimeout, 730 * ms, never, 730 * ms, exceeded, exceeded},
+	{"cancelled early", send.WithTimeout, 730 * ms, 30 * ms, 30 * ms, context.Canceled, errShutdown},
+	{"cancelled late", send.WithTimeout, 730 * ms, 430 * ms, 430 * ms, context.Canceled, errShutdown},
+	{"detached", send.WithOnlyTimeout, 730 * ms, 30 * ms, 730 * ms, exceeded, exceeded},
+}
+
+const ms = time.Millisecond
+
+var exceeded = context.DeadlineExceeded
+
+func cancelledAfter(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithCancelCause(context.WithValue(t.Context(), valueKey{}, "value"))
+	time.AfterFunc(d, func() { cancel(errShutdown) })
+	return ctx
+}
+
+// A Timeout behaves like a standard context, whether or not Done is called before it ends.
+func TestTimeoutEnds(t *testing.T) {
+	for _, c := range timeoutCases {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				parent := cancelledAfter(t, c.cancel)
+				idle, awaited := c.with(parent, c.timeout), c.with(parent, c.timeout)
+				child, cancel := context.WithCancel(awaited)
+				defer cancel()
+				check := func(err, cause error) {
+					t.Helper()
+					synctest.Wait()
+					for i, ctx := range []context.Context{idle, awaited, child} {
+						if ctx.Err() != err || context.Cause(ctx) != cause || ctx.Value(valueKey{}) != "value" {
+							t.Errorf("context %d: error %v, cause %v, value %v; want %v, %v, value",
+								i, ctx.Err(), context.Cause(ctx), ctx.Value(valueKey{}), err, cause)
+						}
+					}
+				}
+				time.Sleep(c.ends - 1)
+				check(nil, nil)
+				time.Sleep(1)
+				check(c.err, c.cause)
+			})
+		})
+	}
+}
+
+func TestTimeoutKeepsAnEarlierDeadline(t *testing.T) {
+	parent, cancel := context.WithTimeout(t.Context(), anHour)
+	defer cancel()
+	want, _ := parent.Deadline()
+	if got, _ := send.WithTimeout(parent, 2*anHour).Deadline(); !got.Equal(want) {
+		t.Errorf("WithTimeout has the deadline %v, want the parent's, %v", got, want)
+	}
+	if got, _ := send.WithOnlyTimeout(parent, 2*anHour).Deadline(); !got.After(want) {
+		t.Errorf("WithOnlyTimeout has the deadline %v, want one after the parent's, %v", got, want)
+	}
+}
+
+// A command in a batch has no timer at first, and still returns exactly when its Timeout ends.
+func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
+	for _, c := range timeoutCases {
+		t.Run(c.name, func(t *testing.T) {
+			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+				p, g := gated(t, s.Client())
+				g.stuck = make(chan struct{})
+				alone := occupy(t, p, g)
+				began, ctx := time.Now(), c.with(cancelledAfter(t, c.cancel), c.timeout)
+				defer ctx.Stop()
+				err := p.Send(ctx, send.Echo("lock")).Err
+				if took := time.Since(began); took != c.ends || !errors.Is(err, c.err) {
+					t.Errorf("Send returned %v after %v, want %v after %v", err, took, c.err, c.ends)
+				}
+				close(g.stuck)
+				close(g.opened)
+				alone.Wait()
+			})
+		})
+	}
+}
