@@ -13,7 +13,7 @@ const silentFor = time.Second
 // is logged after silentFor, and again each logEvery: a client may dial for
 // half a minute before it returns an error. One timer, which is left to run
 // out, looks after all requests. A timer for each request would make an
-// uncontended lock 5 % slower (BenchmarkUncontended). Its methods may be called
+// uncontended lock 5 % slower on loopback. Its methods may be called
 // concurrently.
 type silence struct {
 	last    atomic.Value  // the silenceReporter of the last request

@@ -478,37 +478,3 @@ func TestLanesAreDropped(t *testing.T) {
 		}
 	})
 }
-
-// BenchmarkPipeline measures an acquisition and a release of a free lock by a
-// pipeline of a real server: by one goroutine, whose requests go by themselves,
-// and by 64 at a time, whose requests go in batches.
-func BenchmarkPipeline(b *testing.B) {
-	for _, goroutines := range []int{1, 64} {
-		b.Run(fmt.Sprint(goroutines), func(b *testing.B) {
-			p := send.NewPipeline(redistest.StartNamed(b).Client())
-			b.ReportAllocs()
-			var left atomic.Int64
-			left.Store(int64(b.N))
-			var group sync.WaitGroup
-			for i := range goroutines {
-				l, err := protocol.Over(p, fmt.Sprint("lock", i))
-				if err != nil {
-					b.Fatal(err)
-				}
-				group.Go(func() {
-					for left.Add(-1) >= 0 {
-						if _, err := l.Acquire(context.Background(), protocol.Request{ID: "a", TTL: time.Minute}); err != nil {
-							b.Error(err)
-							return
-						}
-						if err := l.NewRelease("a", 0).Try(context.Background()); err != nil {
-							b.Error(err)
-							return
-						}
-					}
-				})
-			}
-			group.Wait()
-		})
-	}
-}
