@@ -140,7 +140,7 @@ var mutants = []mutant{
 	{"MaxWait ends no wait", []edit{{"internal/lock/news.go",
 		"if o.MaxWait == 0 {", "if true {"}}},
 	{"the context of DoAll outlives a lease", []edit{{"internal/lock/do.go",
-		"h.bindLocked(cancel) })", "nil })"}}},
+		"bindings[i] = h.bind(cancel)", "bindings[i] = nil"}}},
 	{"no Observer is told of the unlock of a lost lock", []edit{{observing,
 		"		l.loses(left, err)\n	}\n", "		l.loses(left, err)\n		return\n	}\n"}}},
 	{"an Observer is told twice that a lock is lost", []edit{{observing,

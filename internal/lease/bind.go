@@ -6,19 +6,19 @@ import (
 )
 
 // A Binding ties a context to a lease. It does the job of context.AfterFunc on the lease's
-// Context with one allocation instead of a dozen, and without a goroutine.
+// Context with one allocation instead of a dozen.
 type Binding = *list.Element
 
-// Bind has cancel called when the lease ends, with the cause that Context has then. If the
-// lease has ended already, Bind calls cancel and returns nil.
+// Bind has cancel called when the lease ends or has ended, with the cause that Context has
+// then. cancel runs on a goroutine of its own, because it calls methods of the user's context.
 func (l *Lease) Bind(cancel context.CancelCauseFunc) Binding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	b := l.bound.PushBack(cancel)
 	if l.checkLocked(l.terms.Clock.Now()); l.ended != nil {
-		cancel(l.causeLocked())
-		return nil
+		l.cancelBoundLocked(l.causeLocked())
 	}
-	return l.bound.PushBack(cancel)
+	return b
 }
 
 // Unbind undoes Bind. It does nothing if b is nil or has been cancelled.
@@ -39,6 +39,6 @@ func (l *Lease) CancelBound() {
 
 func (l *Lease) cancelBoundLocked(cause error) {
 	for l.bound.Len() > 0 {
-		l.bound.Remove(l.bound.Front()).(context.CancelCauseFunc)(cause)
+		go l.bound.Remove(l.bound.Front()).(context.CancelCauseFunc)(cause)
 	}
 }

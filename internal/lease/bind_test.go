@@ -3,36 +3,42 @@ package lease_test
 import (
 	"context"
 	"errors"
-	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
 func TestBoundContextsAreCancelledOnce(t *testing.T) {
-	k := start(t, 0)
-	var causes []error
-	record := func(cause error) { causes = append(causes, cause) }
-	expect := func(after string, want ...error) {
-		t.Helper()
-		if !slices.EqualFunc(causes, want, errors.Is) {
-			t.Errorf("after %s: cancelled with %v, want %v", after, causes, want)
+	synctest.Test(t, func(t *testing.T) {
+		k := start(t, 0)
+		causes := make(chan error, 10)
+		record := func(cause error) { causes <- cause }
+		expect := func(after string, n int, want error) {
+			t.Helper()
+			if synctest.Wait(); len(causes) != n {
+				t.Fatalf("after %s: %d contexts were cancelled, want %d", after, len(causes), n)
+			}
+			for range n {
+				if got := <-causes; !errors.Is(got, want) {
+					t.Errorf("after %s: the cause is %v, want %v", after, got, want)
+				}
+			}
 		}
-		causes = nil
-	}
 
-	first := k.Bind(record)
-	k.Unbind(k.Bind(record))
-	expect("Bind")
-	k.CancelBound()
-	expect("CancelBound", context.Canceled)
+		first := k.Bind(record)
+		k.Unbind(k.Bind(record))
+		expect("Bind", 0, nil)
+		k.CancelBound()
+		expect("CancelBound", 1, context.Canceled)
 
-	k.Bind(record)
-	k.Bind(record)
-	k.Unbind(first)
-	k.Take()
-	expect("the loss", lease.ErrTaken, lease.ErrTaken)
+		k.Bind(record)
+		k.Bind(record)
+		k.Unbind(first)
+		k.Take()
+		expect("the loss", 2, lease.ErrTaken)
 
-	k.Unbind(k.Bind(record))
-	expect("Bind to a lost lease", lease.ErrTaken)
+		k.Unbind(k.Bind(record))
+		expect("Bind to a lost lease", 1, lease.ErrTaken)
+	})
 }

@@ -59,7 +59,7 @@ func DoUnder(
 	bindings := make([]lease.Binding, len(holds))
 	for i, h := range holds {
 		h.shown.Store(true)
-		h.grant.lock.locked(func() { bindings[i] = h.bindLocked(cancel) })
+		bindings[i] = h.bind(cancel)
 	}
 	defer func() {
 		for i, h := range holds {

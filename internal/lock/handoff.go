@@ -82,6 +82,9 @@ func (g *grant) succeed(now time.Time) bool {
 	if !ok || !h.fate.CompareAndSwap(undecided, handedOff) {
 		return false
 	}
+	if h.end != nil {
+		h.end()
+	}
 	g.lease.CancelBound()
 	g.hold = &Hold{grant: g, fence: fence}
 	return true

@@ -22,7 +22,8 @@ type Hold struct {
 
 	// The mu of the Lock guards the following.
 	ctx    context.Context // ends with the hold; nil until it is needed
-	wanted chan struct{}   // closed when it blocks a waiter; nil until it is needed
+	end    context.CancelFunc
+	wanted chan struct{} // closed when it blocks a waiter; nil until it is needed
 }
 
 // The fates of a hold. Each excludes the others.
@@ -52,23 +53,26 @@ func (h *Hold) Fence() int64 { return h.fence }
 
 // Context ends with the hold.
 func (h *Hold) Context() context.Context {
-	l := h.grant.lock
-	_ = h.grant.lease.Err() // ends the lease if it has run out
+	l, leased := h.grant.lock, h.grant.lease.Context() // which ends the lease if it has run out
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.ctx == nil {
-		ctx, cancel := context.WithCancelCause(context.Background())
-		h.bindLocked(cancel)
-		h.ctx = ctx
+		h.ctx, h.end = context.WithCancel(leased)
+		if h.fate.Load() == handedOff {
+			h.end()
+		}
 	}
 	return h.ctx
 }
 
-// bindLocked has cancel called when h ends: when its lease ends, or when the next hold under
-// that lease begins (see succeed).
-func (h *Hold) bindLocked(cancel context.CancelCauseFunc) lease.Binding {
+// bind has cancel called when h ends: when its lease ends, or when the next hold under that
+// lease begins (see succeed).
+func (h *Hold) bind(cancel context.CancelCauseFunc) lease.Binding {
+	l := h.grant.lock
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if h.fate.Load() == handedOff {
-		cancel(nil)
+		go cancel(nil) // as the lease would call it
 		return nil
 	}
 	return h.grant.lease.Bind(cancel)

@@ -586,6 +586,11 @@ func (w *world) tell(e place, what kind) {
 	}
 }
 
+// cloneGrant copies what the station and this test use of g. Its lease must not be copied.
+func cloneGrant(g *grant) *grant {
+	return &grant{g.mode, g.holders, g.spent, g.wanted, g.unsure, tenure{identity: g.identity}}
+}
+
 // clone returns a copy of w that shares nothing which changes.
 func (w *world) clone() *world {
 	c := *w
@@ -594,13 +599,11 @@ func (w *world) clone() *world {
 		s := &c.stations[i]
 		s.line = slices.Clone(s.line)
 		if s.grant != nil {
-			g := *s.grant
-			s.grant = &g
+			s.grant = cloneGrant(s.grant)
 		}
 		s.lost = slices.Clone(s.lost)
 		for i, g := range s.lost {
-			g := *g
-			s.lost[i] = &g
+			s.lost[i] = cloneGrant(g)
 		}
 		if s.claim != nil {
 			k := *s.claim

@@ -72,7 +72,8 @@ func (l *lane) enqueue(ctx context.Context, c Command) *request {
 	return r
 }
 
-// worthSendingLocked reports whether n commands should go now rather than wait for more.
+// worthSendingLocked reports whether n commands should go now rather than wait for more. They
+// may be a few less than those in flight, so that the first softLimit commands each go alone.
 func (l *lane) worthSendingLocked(n int) bool {
 	return l.busy < softLimit && (l.inFlight-n < softLimit-1 || n >= maxBatch)
 }
@@ -83,12 +84,15 @@ const slowAfter = 100 * time.Millisecond
 // slowLocked returns a channel that is closed within slowAfter. Many requests share it.
 func (l *lane) slowLocked() chan struct{} {
 	if l.slow == nil {
-		l.slow = make(chan struct{})
+		slow := make(chan struct{})
+		l.slow = slow
 		time.AfterFunc(slowAfter, func() {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			close(l.slow)
-			l.slow = nil
+			close(slow)
+			if l.slow == slow {
+				l.slow = nil
+			}
 		})
 	}
 	return l.slow
@@ -204,11 +208,18 @@ func (l *lane) done(commands int) {
 	if n > 0 && l.worthSendingLocked(n) || max(n, len(l.patient)) >= maxBatch {
 		l.sendLocked(l.takeLocked())
 	}
+	if l.busy == 0 { // the next request may come from another synctest bubble
+		l.slow = nil
+	}
 }
 
 // takeLocked returns the next batch: waiting requests, and then patient ones.
 func (l *lane) takeLocked() []*request {
-	n := min(len(l.waiting), maxBatch)
+	size := maxBatch
+	if l.busy >= softLimit { // the server may be stuck, and each request keeps a goroutine
+		size = maxJoint
+	}
+	n := min(len(l.waiting), size)
 	batch := l.waiting[:n:n]
 	l.waiting = l.waiting[n:]
 	if len(l.waiting) == 0 {
@@ -217,7 +228,7 @@ func (l *lane) takeLocked() []*request {
 			l.overdue.Stop()
 		}
 	}
-	n = min(len(l.patient), maxBatch-n)
+	n = min(len(l.patient), size-n)
 	batch = append(batch, l.patient[:n]...)
 	l.patient = l.patient[n:]
 	if len(l.patient) == 0 {

@@ -14,11 +14,11 @@ import (
 // node, so each batch has the commands of one server. Its methods may be called
 // concurrently.
 //
-// While fewer than softLimit commands are in flight to a server, a Pipeline sends
-// one more command at once, by itself. Later commands wait until they are about as
-// many as those in flight, and then go together. So batches grow with the load, and
-// the server works on one half of the commands while the client prepares the other.
-// (This is a variant of Nagle's algorithm, RFC 896.)
+// The first softLimit concurrent commands to a server go at once, each by itself.
+// Later commands wait until fewer than softLimit batches are in flight and they are
+// about as many as the commands in those, and then go together. So batches grow with
+// the load, and the server works on one half of the commands while the client prepares
+// the other. (This is a variant of Nagle's algorithm, RFC 896.)
 //
 // A slow or dead connection holds up no other command: a command that has
 // waited for linger goes on another connection. Up to hardLimit commands and

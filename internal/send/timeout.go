@@ -46,7 +46,7 @@ func (t *Timeout) cancelled() <-chan struct{} {
 func (t *Timeout) start() context.Context {
 	t.once.Do(func() {
 		parent := t.parent
-		if t.detached && parent.Done() != nil {
+		if _, dated := parent.Deadline(); t.detached && (dated || parent.Done() != nil) {
 			parent = context.WithoutCancel(parent)
 		}
 		t.ctx, t.cancel = context.WithDeadline(parent, t.deadline)
@@ -55,8 +55,8 @@ func (t *Timeout) start() context.Context {
 	return t.ctx
 }
 
-// Stop cancels t if Done has been called. Otherwise there is nothing to free, and t still
-// ends at its deadline.
+// Stop cancels t if its timer has been started. Otherwise there is nothing to free, and t
+// still ends at its deadline.
 func (t *Timeout) Stop() {
 	if t.started.Load() {
 		t.cancel()

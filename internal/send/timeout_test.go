@@ -3,9 +3,12 @@ package send_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -98,6 +101,36 @@ func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
 				close(g.opened)
 				alone.Wait()
 			})
+		})
+	}
+}
+
+// Batched commands share a channel, and to use one of another bubble is a fatal error. Hooks
+// stand in for the server here, so that no connection is shared.
+func TestOnePipelineInTwoBubbles(t *testing.T) {
+	client := redis.NewClient(&redis.Options{})
+	defer client.Close()
+	slowly := func() error { time.Sleep(ms); return nil }
+	client.AddHook(redistest.Hook{
+		Process: func(context.Context, redis.Cmder, redis.ProcessHook) error { return slowly() },
+		Pipeline: func(context.Context, []redis.Cmder, redis.ProcessPipelineHook) error {
+			return slowly()
+		},
+	})
+	p := send.NewPipeline(client)
+	for range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			var group sync.WaitGroup
+			for range 2 * send.SoftLimit {
+				group.Go(func() {
+					ctx := send.WithTimeout(t.Context(), time.Second)
+					defer ctx.Stop()
+					if err := p.Send(ctx, send.Echo("lock")).Err; err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			group.Wait()
 		})
 	}
 }

@@ -127,7 +127,7 @@ func TestManyGiveUpInAnOutage(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const callers, calls, ttl = 300, 20, 100 * time.Millisecond
-		const inFlight = 32 * 64 // the most requests that a Keyed sends to one server at a time
+		const inFlight = 32 * 64 // about the most requests that a Keyed has in flight to a server
 		k := warlock.NewKeyed(s.Client(func(o *redis.Options) { o.PoolSize = 10 }), locktest.Prefix, ttl)
 		k.Lock("0")
 		k.Unlock("0")

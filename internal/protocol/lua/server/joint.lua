@@ -12,7 +12,8 @@
 --          acquire: the fencing token. renew: 1 or 3, as in renew.lua. release: 1
 --
 --  1. A request is simple if nobody waits for the lock, and no reader holds it
---     or asks for it. The caller sends only releases that have one argument.
+--     or asks for it. The caller sends only releases that have one argument in
+--     release.lua: none that gives tokens back, and none of an ID that retains.
 --  2. If a command fails, its request is not served. If the final DEL fails, the whole
 --     script does, and the caller repeats every request by its own script. Either way,
 --     the caller gets the error from there.
