@@ -112,8 +112,8 @@ func (l *Lock) enqueue(
 const itself = 500 * time.Millisecond
 
 // asksItself reports whether a goroutine makes its process's request, instead of
-// another that it would have to start. That makes an uncontended Lock and Unlock
-// about 10 % faster, also behind a network (the case "free" in bench).
+// another that it would have to start. Behind a network, that makes a free lock about
+// 5 % faster, and 256 busy keys 30 %.
 func (l *Lock) asksItself(ctx context.Context) bool {
 	if ctx.Done() == nil {
 		return true

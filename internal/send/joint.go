@@ -12,7 +12,7 @@ import "github.com/redis/go-redis/v9"
 // command, and else the reply to the command. It serves a command as if that
 // had gone by itself, or not at all.
 //
-// That saves the server a quarter of its time, and makes 256 busy keys about 25 % faster.
+// That saves the server a third of its time, and makes 256 busy keys 30 to 40 % faster.
 type Joint struct {
 	Hash, Source any
 	Keys, Args   int
