@@ -16,7 +16,7 @@ import (
 // an RWMutex with the key prefix + id, and behaves like one.
 //
 // An id that no goroutine of this process holds or waits for takes no memory.
-// In Redis, its last fencing token takes about 140 bytes, until two minutes after
+// In Redis, its last fencing token takes about 130 bytes, until two minutes after
 // its last lease would have expired.
 //
 // Its zero value is not usable: make it with [NewKeyed]. It must not be copied

@@ -48,7 +48,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	names := flags.String("cases", "", "run only these comma-separated `names`: "+caseNames())
 	flags.DurationVar(&cfg.delay, "delay", 400*time.Microsecond,
 		"time added to each round trip; 0 connects to Redis directly")
-	flags.IntVar(&cfg.rounds, "rounds", 0, "minimum number of rounds (default 13; 3 with -short)")
+	flags.IntVar(&cfg.rounds, "rounds", 0, "minimum number of rounds (default 21; 3 with -short)")
 	flags.BoolVar(&cfg.short, "short", false, "take a quick look, without enforcing the control")
 	flags.BoolVar(&cfg.write, "write", false, "update README.md and "+chartFile)
 	flags.StringVar(&cfg.cpuProfile, "cpuprofile", "", "write a CPU profile to `file`")
@@ -65,7 +65,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	case cfg.rounds == 0 && cfg.short:
 		cfg.rounds = 3
 	case cfg.rounds == 0:
-		cfg.rounds = 13
+		cfg.rounds = 21
 	}
 	cfg.cases, err = selectCases(*names)
 	return cfg, err
