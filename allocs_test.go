@@ -14,7 +14,8 @@ import (
 func TestUncontendedAllocations(t *testing.T) {
 	client := redistest.StartNamed(t).Client()
 	m := warlock.NewMutex(client, "invoice:42", time.Hour)
-	if n := allocations(func() { m.Lock(); m.Unlock() }); n > 55 {
+	lock, unlock := m.Lock, m.Unlock
+	if n := allocations(func() { lock(); unlock() }); n > 55 {
 		t.Errorf("Lock and Unlock allocate %v times, want at most 55", n)
 	}
 

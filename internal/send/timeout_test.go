@@ -56,15 +56,16 @@ func TestTimeoutEnds(t *testing.T) {
 					t.Helper()
 					synctest.Wait()
 					for i, ctx := range []context.Context{idle, awaited, child} {
-						if ctx.Err() != err || context.Cause(ctx) != cause || ctx.Value(valueKey{}) != "value" {
+						value := ctx.Value(valueKey{})
+						if ctx.Err() != err || context.Cause(ctx) != cause || value != "value" {
 							t.Errorf("context %d: error %v, cause %v, value %v; want %v, %v, value",
-								i, ctx.Err(), context.Cause(ctx), ctx.Value(valueKey{}), err, cause)
+								i, ctx.Err(), context.Cause(ctx), value, err, cause)
 						}
 					}
 				}
-				time.Sleep(c.ends - 1)
+				time.Sleep(c.ends - time.Nanosecond)
 				check(nil, nil)
-				time.Sleep(1)
+				time.Sleep(time.Nanosecond)
 				check(c.err, c.cause)
 			})
 		})
