@@ -80,7 +80,9 @@ func measure(t *testing.T, s *redistest.Server, f func()) (all []work) {
 var (
 	mostForOneLock = work{417, 1416}
 	mostForInspect = work{36, 14074}
-	mostForABatch  = work{321, 834}
+	mostForABatch  = work{193, 834}
+
+	mostForRenewals = work{321, 770} // of a batch whose leases have aged: two PEXPIREs more each
 )
 
 func within(t *testing.T, what string, all []work, limit work) {
@@ -134,11 +136,11 @@ func (c *crowded) measureAsks(t *testing.T) (all [][]work) {
 func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
 		b := batcherOf(t, meteredClient(s))
-		for i, call := range []lockCall{takes, renews, frees} {
-			time.Sleep(time.Second) // a renewal does less for a lease that has not aged
-			all := measure(t, s, func() { b.each(200, call) })
-			within(t, fmt.Sprint("requests of kind ", i), all, mostForABatch)
-		}
+		batches := func(call lockCall) []work { return measure(t, s, func() { b.each(200, call) }) }
+		within(t, "acquisitions", batches(takes), mostForABatch)
+		time.Sleep(time.Second) // a renewal does less for a lease that has not aged
+		within(t, "renewals", batches(renews), mostForRenewals)
+		within(t, "releases", batches(frees), mostForABatch)
 	})
 }
 

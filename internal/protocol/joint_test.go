@@ -175,7 +175,9 @@ func (b *batcher) together(fs ...func(context.Context)) int64 {
 			defer gathering.Leave()
 			f(ctx)
 		})
-		synctest.Wait() // so that the batch has this order
+		if _, inBubble := b.t.(*testing.T); inBubble { // a benchmark runs in real time
+			synctest.Wait() // so that the batch has this order
+		}
 	}
 	all.Wait()
 	return b.sent.Load() - before
