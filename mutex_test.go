@@ -22,7 +22,7 @@ var (
 func TestMain(m *testing.M) { locktest.Main(m) }
 
 func TestVetReportsCopies(t *testing.T) {
-	redistest.Long(t)
+	redistest.SkipIfShort(t)
 	redistest.Require(t, "go")
 	out, err := exec.CommandContext(t.Context(), "go", "vet", "./testdata/copies").CombinedOutput()
 	if err == nil {
@@ -55,13 +55,13 @@ func TestMutex(t *testing.T) {
 			t.Errorf("got token %d after %d", got, fence)
 		}
 		second.Unlock()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 func TestGoroutinesAreServedInOrder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
+		m := locktest.NewMutex(s, locktest.LongTTL)
 		m.Lock()
 		var waiters []*locktest.Pending
 		for range 10 {
@@ -86,7 +86,7 @@ func TestKeysOfAllKinds(t *testing.T) {
 			"a\x00b", "a b\n", "größe 锁", "\xff\xfe",
 			strings.Repeat("k", 64<<10), strings.Repeat("k", 32<<10) + "{tag}",
 		} {
-			m := warlock.NewMutex(client, key, locktest.Long)
+			m := warlock.NewMutex(client, key, locktest.LongTTL)
 			if ok, err := m.TryLockContext(t.Context()); !ok {
 				t.Fatalf("TryLockContext of %.20q: false, %v", key, err)
 			}
@@ -98,7 +98,7 @@ func TestKeysOfAllKinds(t *testing.T) {
 		for _, m := range held {
 			locktest.Unlock(t, m)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -128,7 +128,7 @@ func TestConstructorsPanicOnBadArguments(t *testing.T) {
 			func() { warlock.NewKeyed(c.client, c.key, c.ttl) },
 			func() { warlock.NewSemaphore(c.client, c.key, 1, c.ttl) },
 		} {
-			locktest.Contains(t, locktest.PanicOf(construct), append(c.want, "warlock: ")...)
+			locktest.Contains(t, locktest.PanicText(construct), append(c.want, "warlock: ")...)
 		}
 	}
 	for key, want := range map[string]string{
@@ -136,10 +136,10 @@ func TestConstructorsPanicOnBadArguments(t *testing.T) {
 		"{a}:warlock:fence":   "fence of another lock",
 		"warlock:{a}:readers": "readers of another lock",
 	} {
-		got := locktest.PanicOf(func() { warlock.NewMutex(client, key, ttl) })
+		got := locktest.PanicText(func() { warlock.NewMutex(client, key, ttl) })
 		locktest.Contains(t, got, "warlock: ", key, want)
 	}
-	got := locktest.PanicOf(func() { warlock.NewMutex(client, key, ttl, nil) })
+	got := locktest.PanicText(func() { warlock.NewMutex(client, key, ttl, nil) })
 	locktest.Contains(t, got, "warlock: ", "nil Option")
 }
 
@@ -151,6 +151,6 @@ func TestOptionsPanicOnBadArguments(t *testing.T) {
 		"WithRetention(0s)": func() { warlock.WithRetention(0) },
 		"WithMaxHold(0s)":   func() { warlock.WithMaxHold(0) },
 	} {
-		locktest.Contains(t, locktest.PanicOf(option), "warlock: ", want)
+		locktest.Contains(t, locktest.PanicText(option), "warlock: ", want)
 	}
 }

@@ -19,7 +19,7 @@ type options = lock.Options
 // applyOptions returns the defaults as changed by opts.
 func applyOptions(opts []Option) (options, error) {
 	o := lock.Defaults()
-	o.Busy = newBusyError
+	o.BusyError = newBusyError
 	for _, opt := range opts {
 		if opt == nil {
 			return o, errors.New("warlock: nil Option")
@@ -90,7 +90,7 @@ func WithRetry(attempts int, wait time.Duration) Option {
 		panic(fmt.Sprintf("warlock: WithRetry(%d, %v): the wait is negative: give the time between two tries",
 			attempts, wait))
 	}
-	return func(o *options) { o.Attempts, o.Interval = max(attempts, 0), wait }
+	return func(o *options) { o.Attempts, o.RetryInterval = max(attempts, 0), wait }
 }
 
 // WithMaxWait makes LockContext, RLockContext, LockAll and the Do methods wait for d

@@ -36,17 +36,17 @@ var polling = []warlock.Option{warlock.WithRetry(0, pollInterval)}
 
 var networks = map[string]network{
 	// A release hands the lock over at once.
-	"good": {client: redistest.Good},
+	"good": {client: redistest.Reliable},
 
 	// Each process may be granted the lock, and give up just before it polls.
-	"no messages": {client: redistest.Deaf, opts: polling, maxIdle: processes * pollInterval},
+	"no messages": {client: redistest.NoMessages, opts: polling, maxIdle: processes * pollInterval},
 
 	// Retries end long before their backoff reaches its limit.
-	"lost replies": {client: redistest.Lossy, opts: polling, maxIdle: backoff.Last},
+	"lost replies": {client: redistest.Lossy, opts: polling, maxIdle: backoff.Max},
 
 	// A client subscribes again within 4 ms, and then all its waiters retry.
 	"broken subscriptions": {
-		client:  redistest.Good,
+		client:  redistest.Reliable,
 		disturb: (*redistest.Server).BreakSubscriptions,
 		maxIdle: 4 * time.Millisecond,
 	},
@@ -57,10 +57,10 @@ func TestPromiseExclusion(t *testing.T) {
 		kind string
 		load locktest.Load
 	}{
-		"Mutex":          {"Mutex", locktest.Load{IDs: 1, Writers: 4, Visits: 8}},
-		"RWMutex":        {"RWMutex", locktest.Load{IDs: 1, Readers: 1, Writers: 1, Visits: 12}},
-		"mostly readers": {"RWMutex", locktest.Load{IDs: 1, Readers: 5, Writers: 2, Visits: 5}},
-		"Keyed":          {"Keyed", locktest.Load{IDs: 4, Readers: 2, Writers: 2, Visits: 3}},
+		"Mutex":          {"Mutex", locktest.Load{IDs: 1, Writers: 4, Iterations: 8}},
+		"RWMutex":        {"RWMutex", locktest.Load{IDs: 1, Readers: 1, Writers: 1, Iterations: 12}},
+		"mostly readers": {"RWMutex", locktest.Load{IDs: 1, Readers: 5, Writers: 2, Iterations: 5}},
+		"Keyed":          {"Keyed", locktest.Load{IDs: 4, Readers: 2, Writers: 2, Iterations: 3}},
 	} {
 		for networkName, n := range networks {
 			t.Run(name+"/"+networkName, func(t *testing.T) {
@@ -76,7 +76,7 @@ func (n network) hammer(t *testing.T, s *redistest.Server, kind locktest.Kind, l
 	var all []locktest.Process
 	for i := range processes {
 		client := n.client(s, func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
-		all = append(all, kind(client, locktest.Long, n.opts...))
+		all = append(all, kind(client, locktest.LongTTL, n.opts...))
 	}
 	if n.disturb != nil {
 		go func() {
@@ -87,7 +87,7 @@ func (n network) hammer(t *testing.T, s *redistest.Server, kind locktest.Kind, l
 	}
 	load.MaxIdle = n.maxIdle
 	locktest.Hammer(t, all, load)
-	locktest.OnlyFence(t, s)
+	locktest.AssertOnlyFences(t, s)
 }
 
 // Nobody unlocks. A lease ends for its holder before the next one begins, also when
@@ -97,7 +97,7 @@ func TestPromiseExclusionOfLeasesThatRunOut(t *testing.T) {
 		var last atomic.Pointer[warlock.Lease]
 		var group sync.WaitGroup
 		for i := range processes {
-			line := new(redistest.Line)
+			line := new(redistest.Link)
 			line.SetDelay(time.Duration(i) * 3 * time.Millisecond)
 			client := line.Client(s)
 			group.Go(func() {
@@ -132,13 +132,13 @@ func TestPromiseNobodyStarves(t *testing.T) {
 				ctx, stop := context.WithCancel(t.Context())
 				var group sync.WaitGroup
 				for range processes {
-					f := locktest.Faces[c.crowd](s.Client(), locktest.Long)
+					f := locktest.Lockers[c.crowd](s.Client(), locktest.LongTTL)
 					for range 3 {
 						group.Go(func() { keepBusy(ctx, f, hold) })
 						time.Sleep(hold / 3)
 					}
 				}
-				single := locktest.Faces[c.single](s.Client(), locktest.Long)
+				single := locktest.Lockers[c.single](s.Client(), locktest.LongTTL)
 				for range 3 {
 					time.Sleep(turn)
 					locktest.Begin(t, single.LockContext).SucceedsAfter(0, c.limit)
@@ -146,13 +146,13 @@ func TestPromiseNobodyStarves(t *testing.T) {
 				}
 				stop()
 				group.Wait()
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
 }
 
-func keepBusy(ctx context.Context, f locktest.Face, hold time.Duration) {
+func keepBusy(ctx context.Context, f locktest.Locker, hold time.Duration) {
 	for f.LockContext(ctx) == nil {
 		time.Sleep(hold)
 		f.Unlock()
@@ -162,13 +162,13 @@ func keepBusy(ctx context.Context, f locktest.Face, hold time.Duration) {
 // Other goroutines may use a Lease while its holder unlocks.
 func TestConcurrentUse(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
+		m := locktest.NewMutex(s, locktest.LongTTL)
 		var group sync.WaitGroup
 		share := func(ctx context.Context) error {
 			l := warlock.LeaseFrom(ctx)
 			group.Go(func() {
 				_, _, _, _, _ = l.ID(), l.Fence(), l.Deadline(), l.Context().Err(), m.Lease()
-				err := l.Extend(t.Context(), locktest.Long)
+				err := l.Extend(t.Context(), locktest.LongTTL)
 				if err != nil && !errors.Is(err, warlock.ErrNotHeld) {
 					t.Errorf("Extend: %v", err)
 				}
@@ -188,6 +188,6 @@ func TestConcurrentUse(t *testing.T) {
 			})
 		}
 		group.Wait()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -44,7 +44,7 @@ func printInstructions(e env, pairs int, out io.Writer) error {
 func countInstructions(e env, lib library, clients, pairs int) (total int, err error) {
 	file := filepath.Join(e.tb.TempDir(), "callgrind.out")
 	valgrind := []string{"valgrind", "--tool=callgrind", "--callgrind-out-file=" + file}
-	s := redistest.StartBy(e.tb, valgrind, "--hz", "1") // minimizes background work
+	s := redistest.StartUnder(e.tb, valgrind, "--hz", "1") // minimizes background work
 	e.addrs = []string{s.Addr}
 	var lockers []locker
 	for range clients {

@@ -51,7 +51,7 @@ func lockRueidislock(t *testing.T, s *redistest.Server) (unlock func(), taken bo
 		ClientOption: rueidis.ClientOption{InitAddress: []string{s.Addr}},
 		KeyValidity:  ttl,
 		KeyMajority:  1,
-		TryNextAfter: redistest.Patience,
+		TryNextAfter: redistest.HangTimeout,
 	})
 	fatalIf(t, err)
 	t.Cleanup(locker.Close)

@@ -79,7 +79,7 @@ func obtain(
 ) *certmagic.Config {
 	config := newCertmagic(s, client, storage, s.work(server, 15*time.Second))
 	s.start(server, func() error { return config.ManageSync(ctx, []string{domain}) })
-	s.Settle()
+	s.WaitIdle()
 	return config
 }
 
@@ -136,7 +136,7 @@ func TestCertmagicWithoutRedis(t *testing.T) {
 		storage := newStorage(t)
 		obtain(t.Context(), s, "a", s.Client(), storage)
 		s.at(20)
-		s.Line.Down()
+		s.Link.Down()
 		obtain(t.Context(), s, "b", s.Client(), storage)
 		s.expect("0s a starts", "15s a finishes", "15s a returns nil", "20s b returns nil")
 	})

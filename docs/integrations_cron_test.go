@@ -40,7 +40,7 @@ func TestCron(t *testing.T) {
 	play(t, "the lease is lost", func(t *testing.T, s *scene) {
 		startCron(s, s.Client(), 0, s.work("a", 30*time.Second))
 		s.at(61)
-		s.Line.Down()
+		s.Link.Down()
 		s.at(90)
 		s.expect("60s a starts", "69s a is cancelled")
 		s.expectLog("ERROR job failed started=true")

@@ -43,7 +43,7 @@ func schedule(s *scene, scheduler gocron.Scheduler, jobs []task, stop func() err
 		fatalIf(s.t, err)
 	}
 	scheduler.Start()
-	s.Settle()
+	s.WaitIdle()
 	stop = sync.OnceValue(stop)
 	s.t.Cleanup(func() { _ = stop() })
 	return stop

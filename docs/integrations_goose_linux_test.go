@@ -67,7 +67,7 @@ func (db gooseDatabase) start(
 		})
 		return err
 	})
-	s.Settle()
+	s.WaitIdle()
 }
 
 func (db gooseDatabase) testMigrates(t *testing.T) {

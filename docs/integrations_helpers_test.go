@@ -56,22 +56,22 @@ func play(t *testing.T, name string, test func(t *testing.T, s *scene)) {
 // s.endOutage makes it usable.
 func playOutages(t *testing.T, test func(t *testing.T, s *scene)) {
 	t.Helper()
-	play(t, "Redis is down", func(t *testing.T, s *scene) { s.Line.Down(); test(t, s) })
-	play(t, "Redis hangs", func(t *testing.T, s *scene) { s.Line.Freeze(); test(t, s) })
+	play(t, "Redis is down", func(t *testing.T, s *scene) { s.Link.Down(); test(t, s) })
+	play(t, "Redis hangs", func(t *testing.T, s *scene) { s.Link.Freeze(); test(t, s) })
 }
 
-func (s *scene) rejectPassword() { s.Line.SetError("WRONGPASS invalid username-password pair") }
+func (s *scene) rejectPassword() { s.Link.SetError("WRONGPASS invalid username-password pair") }
 
 func (s *scene) endOutage() {
-	s.Line.SetError("")
-	s.Line.Up()
-	s.Line.Thaw()
+	s.Link.SetError("")
+	s.Link.Up()
+	s.Link.Thaw()
 }
 
 // partitioned returns a client that loses its connection to Redis after one second, for good.
 // A lease with a ttl of 10 s that it took at the start ends in second 9.
 func (s *scene) partitioned() *redis.Client {
-	line := new(redistest.Line)
+	line := new(redistest.Link)
 	time.AfterFunc(time.Second, line.Down)
 	return line.Client(s.Server)
 }

@@ -96,7 +96,7 @@ func startMigrate(
 		})
 		return err
 	})
-	s.Settle()
+	s.WaitIdle()
 }
 
 func TestMigrate(t *testing.T) {

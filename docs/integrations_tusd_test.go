@@ -60,7 +60,7 @@ func (server tusServer) send(method, id, offset string, body io.Reader) {
 		detail, _, _ := strings.Cut(w.Body.String(), ":")
 		server.scene.record("%s %d %s", method, w.Code, detail+w.Header().Get("Upload-Offset"))
 	}()
-	server.scene.Settle()
+	server.scene.WaitIdle()
 }
 
 // stall starts a request that sends the first 3 bytes and then hangs.
@@ -70,7 +70,7 @@ func (server tusServer) stall() {
 	server.send("PATCH", "42", "0", body)
 	_, err := io.WriteString(data, "inv")
 	fatalIf(server.scene.t, err)
-	server.scene.Settle()
+	server.scene.WaitIdle()
 }
 
 func TestTusd(t *testing.T) {

@@ -95,7 +95,7 @@ func TestAcquireAndLetExpire(t *testing.T) {
 		v.want(map[string]int64{waits: n, "held{mode=" + mode + "}": n})
 
 		time.Sleep(long)
-		s.Settle()
+		s.WaitIdle()
 		expired := map[string]int64{waits: n, "hold.duration{end=released mode=" + mode + "}": n}
 		v.want(expired)
 		if err := first.Release(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
@@ -114,7 +114,7 @@ func TestAcquireAndLose(t *testing.T) {
 		if err := l.Release(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Release: %v", err)
 		}
-		s.Settle()
+		s.WaitIdle()
 		v.want(map[string]int64{
 			"wait.duration{mode=" + mode + " outcome=acquired path=free}": 1,
 			"lost{error.type=taken mode=" + mode + "}":                    1,

@@ -187,7 +187,7 @@ func unlock(t *testing.T, l locker) {
 
 // within returns a context that ends when a test has waited for too long.
 func within(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }

@@ -18,7 +18,7 @@ import (
 
 // Calls that lock, and holds, are counted by mode, path, outcome and end.
 func TestWaitsAndHolds(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
 		rw := warlock.NewRWMutex(s.Client(), key, long,
 			warlock.WithName("invoices"), warlock.WithObserver(v))
@@ -49,7 +49,7 @@ func TestWaitsAndHolds(t *testing.T) {
 
 // Each permit of a semaphore is a hold, and has a mode of its own.
 func TestPermits(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
 		sem := warlock.NewSemaphore(s.Client(), key, 2, long, warlock.WithObserver(v))
 		for n := range 3 {
@@ -71,7 +71,7 @@ func TestPermits(t *testing.T) {
 
 // A call waits from its first refusal until it has the lock, or gives up.
 func TestWaiting(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
 		holder := warlock.NewMutex(s.Client(), key, long)
 		m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
@@ -103,7 +103,7 @@ func TestWaiting(t *testing.T) {
 // The gauge of calls that wait also falls if the call waited and then found the lock
 // free, and stays if it did not wait: here goroutines of one process take turns.
 func TestWaitingInsideAProcess(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
 		m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
 		lock(t, m)
@@ -131,7 +131,7 @@ func TestWaitingInsideAProcess(t *testing.T) {
 
 // LockAll takes its locks one by one, or lets them go, and each counts.
 func TestLockAll(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
 		k := warlock.NewKeyed(s.Client(), "invoice:", long, warlock.WithObserver(v))
 		ids := []string{"1", "2", "3"}
@@ -272,7 +272,7 @@ func TestRenewalThatIsAnsweredLate(t *testing.T) {
 
 // The unlock may find the loss first.
 func TestLostUntilTheUnlock(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
 		m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
 		lock(t, m)
@@ -293,7 +293,7 @@ func TestLostUntilTheUnlock(t *testing.T) {
 func TestRetained(t *testing.T) {
 	for _, mode := range []string{"read", "write"} {
 		t.Run(mode, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				v := newView(t)
 				used := "wait.duration{mode=" + mode + " outcome=acquired path=retained}"
 				rw := warlock.NewRWMutex(s.Client(), key, long,
@@ -302,7 +302,7 @@ func TestRetained(t *testing.T) {
 				for range 3 { // the first use opens the subscription, the second retains the lock
 					lock(t, l)
 					unlock(t, l)
-					s.Settle()
+					s.WaitIdle()
 				}
 				v.eventually(used, 1)
 				lock(t, l)

@@ -131,7 +131,7 @@ func causeOf(err error) cause {
 	switch {
 	case errors.Is(err, lease.ErrTaken):
 		return taken
-	case errors.Is(err, lease.ErrUnanswered):
+	case errors.Is(err, lease.ErrRenewalFailed):
 		return unreachable
 	}
 	return expired

@@ -54,7 +54,7 @@ func (v *view) only(want map[string]string) tracetest.SpanStub {
 
 // A call that waits has a span under the caller's, from the start of the wait to its end.
 func TestSpanOfAWait(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		v := newView(t)
 		holder := warlock.NewMutex(s.Client(), key, long, warlock.WithOwner("api-7"))
 		m := warlock.NewMutex(s.Client(), key, long,

@@ -104,22 +104,22 @@ func renewed[L interface {
 }](t *testing.T, clock *clockwork.FakeClock, leases ...L) {
 	t.Helper()
 	granted := clock.Now()
-	clock.Advance(locktest.Long / 2)
+	clock.Advance(locktest.LongTTL / 2)
 	for _, l := range leases {
 		redistest.Eventually(t, func() bool {
 			if l.Context().Err() != nil {
 				t.Fatal(context.Cause(l.Context()))
 			}
-			return l.Deadline().After(granted.Add(locktest.Long))
+			return l.Deadline().After(granted.Add(locktest.LongTTL))
 		}, "the lease is renewed")
 	}
 }
 
 // keyedWithAPrefix takes a Keyed through batches, renewals, List and hand-offs.
 func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format string) {
-	ctx, clock, keys := locktest.Within(t), clockwork.NewFakeClock(), keysOf(format, "id", 24)
-	first := warlock.NewKeyed(one, "k:", locktest.Long, warlock.WithClock(clock))
-	second := warlock.NewKeyed(other, "k:", locktest.Long)
+	ctx, clock, keys := locktest.Context(t), clockwork.NewFakeClock(), keysOf(format, "id", 24)
+	first := warlock.NewKeyed(one, "k:", locktest.LongTTL, warlock.WithClock(clock))
+	second := warlock.NewKeyed(other, "k:", locktest.LongTTL)
 	unlock, err := first.LockAll(ctx, keys[:12]...)
 	if err != nil {
 		t.Fatal(err)
@@ -137,7 +137,7 @@ func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format str
 			t.Errorf("List(%q) has %d of 24 locks: %q", pattern, len(got), got)
 		}
 	}
-	waited := locktest.Result(func() error {
+	waited := locktest.Go(func() error {
 		return second.DoAll(ctx, keys, func(context.Context) error { return nil })
 	})
 	unlock()
@@ -164,17 +164,17 @@ func acquireWithAPrefix(t *testing.T, one, other redis.UniversalClient, format s
 	for name, mode := range map[string][]warlock.Option{
 		"exclusive": nil, "shared": {warlock.WithShared()}, "limit": {warlock.WithLimit(2)},
 	} {
-		ctx, clock, keys := locktest.Within(t), clockwork.NewFakeClock(), keysOf(format, name, 12)
+		ctx, clock, keys := locktest.Context(t), clockwork.NewFakeClock(), keysOf(format, name, 12)
 		locks, opts := make([]*warlock.Lock, len(keys)), append(mode, warlock.WithClock(clock))
 		atOnce(t, "acquire", keys, func(key string) (err error) {
 			i := slices.Index(keys, key)
-			locks[i], err = warlock.Acquire(ctx, one, key, locktest.Long, opts...)
+			locks[i], err = warlock.Acquire(ctx, one, key, locktest.LongTTL, opts...)
 			return err
 		})
 		renewed(t, clock, locks...)
 		atOnce(t, "hand off", keys, func(key string) error {
-			next := locktest.Result(func() error {
-				l, err := warlock.Acquire(ctx, other, key, locktest.Long)
+			next := locktest.Go(func() error {
+				l, err := warlock.Acquire(ctx, other, key, locktest.LongTTL)
 				return errors.Join(err, l.Release(ctx))
 			})
 			return errors.Join(locks[slices.Index(keys, key)].Release(ctx), <-next)
@@ -184,19 +184,19 @@ func acquireWithAPrefix(t *testing.T, one, other redis.UniversalClient, format s
 
 // othersWithAPrefix holds a lock of each other kind, and uses the calls that take an ID.
 func othersWithAPrefix(t *testing.T, one, other redis.UniversalClient, format string) {
-	ctx, clock, keys := locktest.Within(t), clockwork.NewFakeClock(), keysOf(format, "lock", 5)
+	ctx, clock, keys := locktest.Context(t), clockwork.NewFakeClock(), keysOf(format, "lock", 5)
 	fake := warlock.WithClock(clock)
-	kept := warlock.NewMutex(one, keys[0], locktest.Long, warlock.WithMinHold(locktest.Long))
-	retained := warlock.NewMutex(one, keys[1], locktest.Long, warlock.WithRetention(time.Minute))
-	m := warlock.NewMutex(one, keys[2], locktest.Long, fake)
-	rw := warlock.NewRWMutex(one, keys[3], locktest.Long, fake)
-	sem := warlock.NewSemaphore(one, keys[4], 1, locktest.Long, fake)
+	kept := warlock.NewMutex(one, keys[0], locktest.LongTTL, warlock.WithMinHold(locktest.LongTTL))
+	retained := warlock.NewMutex(one, keys[1], locktest.LongTTL, warlock.WithRetention(time.Minute))
+	m := warlock.NewMutex(one, keys[2], locktest.LongTTL, fake)
+	rw := warlock.NewRWMutex(one, keys[3], locktest.LongTTL, fake)
+	sem := warlock.NewSemaphore(one, keys[4], 1, locktest.LongTTL, fake)
 	locktest.LockOnce(t, kept)
 	locktest.Lock(t, retained)
 	err := sem.Do(ctx, func(held context.Context) error {
 		renewed(t, clock, locktest.Lock(t, m), locktest.RLock(t, rw), warlock.LeaseFrom(held))
 		atOnce(t, "try", keys, func(key string) error {
-			return refused(warlock.NewMutex(other, key, locktest.Long).TryLockContext(ctx))
+			return refused(warlock.NewMutex(other, key, locktest.LongTTL).TryLockContext(ctx))
 		})
 		return nil
 	})
@@ -209,12 +209,12 @@ func othersWithAPrefix(t *testing.T, one, other redis.UniversalClient, format st
 	if s, err := warlock.Inspect(ctx, other, keys[2]); len(s.Holders) != 1 || s.Holders[0].ID != id {
 		t.Errorf("Inspect: %+v, %v", s, err)
 	}
-	err = warlock.Extend(ctx, other, keys[2], id, 2*locktest.Long)
+	err = warlock.Extend(ctx, other, keys[2], id, 2*locktest.LongTTL)
 	if err = errors.Join(err, warlock.Release(ctx, other, keys[2], id)); err != nil {
 		t.Fatal(err)
 	}
 	for _, key := range keys[1:] {
-		locktest.LockOnce(t, warlock.NewMutex(other, key, locktest.Long))
+		locktest.LockOnce(t, warlock.NewMutex(other, key, locktest.LongTTL))
 	}
 	if err := m.UnlockContext(ctx); !errors.Is(err, warlock.ErrLeaseLost) {
 		t.Errorf("unlock after Release: %v", err)

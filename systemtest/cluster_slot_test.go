@@ -60,16 +60,16 @@ func (d deployment) documentedClient(t *testing.T, without string) redis.Univers
 
 // waitInMovingSlot locks while the old node has the fence, but not the other keys of the script.
 func (d deployment) waitInMovingSlot(t *testing.T) {
-	locktest.LockOnce(t, warlock.NewMutex(d.client(t), movingKey, locktest.Long))
+	locktest.LockOnce(t, warlock.NewMutex(d.client(t), movingKey, locktest.LongTTL))
 	from, _ := d.openSlot(t)
 	client := from.Client(locktest.NoRetries)
-	m := warlock.NewMutex(client, movingKey, locktest.Long)
+	m := warlock.NewMutex(client, movingKey, locktest.LongTTL)
 	_, err := m.TryLockContext(t.Context())
 	if text := fmt.Sprint(err); !strings.Contains(text, "TRYAGAIN") {
 		t.Fatalf("TryLockContext: %v, want TRYAGAIN", err)
 	}
 	attempts := redistest.CountScripts(client)
-	done := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
+	done := locktest.Go(func() error { return m.LockContext(locktest.Context(t)) })
 	redistest.Eventually(t, func() bool { return attempts.Load() > 2 }, "the waiter retries")
 	d.stabilize()
 	if err := locktest.Wait(t, done, "LockContext returns"); err != nil {
@@ -81,15 +81,15 @@ func (d deployment) waitInMovingSlot(t *testing.T) {
 // renewInMovingSlot renews and extends a lease of each kind, wherever its keys are.
 func (d deployment) renewInMovingSlot(t *testing.T, moved string) {
 	client, clock := d.documentedClient(t, ""), clockwork.NewFakeClock()
-	m := warlock.NewMutex(client, movingKey+"m", locktest.Long, warlock.WithClock(clock))
-	rw := warlock.NewRWMutex(client, movingKey+"rw", locktest.Long, warlock.WithClock(clock))
-	k := warlock.NewKeyed(client, movingKey, locktest.Long, warlock.WithClock(clock))
-	sem := warlock.NewSemaphore(client, movingKey+"s", 2, locktest.Long, warlock.WithClock(clock))
+	m := warlock.NewMutex(client, movingKey+"m", locktest.LongTTL, warlock.WithClock(clock))
+	rw := warlock.NewRWMutex(client, movingKey+"rw", locktest.LongTTL, warlock.WithClock(clock))
+	k := warlock.NewKeyed(client, movingKey, locktest.LongTTL, warlock.WithClock(clock))
+	sem := warlock.NewSemaphore(client, movingKey+"s", 2, locktest.LongTTL, warlock.WithClock(clock))
 	held := map[string]*warlock.Lease{
 		"m": locktest.Lock(t, m), "rw": locktest.RLock(t, rw),
-		"k": locktest.LockFace(t, locktest.WritesOfID(k, "k")),
+		"k": locktest.MustLock(t, locktest.KeyedWriteLocker(k, "k")),
 	}
-	err := sem.Do(locktest.Within(t), func(ctx context.Context) error {
+	err := sem.Do(locktest.Context(t), func(ctx context.Context) error {
 		held["s"] = warlock.LeaseFrom(ctx)
 		from, to := d.openSlot(t)
 		moveSomeKeys(t, from, to, moved)
@@ -122,15 +122,15 @@ func moveSomeKeys(t *testing.T, from, to *redistest.Server, which string) {
 // renewWithoutASKING checks that the log and the loss of the lease name the command.
 func (d deployment) renewWithoutASKING(t *testing.T) {
 	clock, log := clockwork.NewFakeClock(), new(redistest.Log)
-	m := warlock.NewMutex(d.documentedClient(t, "+asking"), movingKey, locktest.Long,
+	m := warlock.NewMutex(d.documentedClient(t, "+asking"), movingKey, locktest.LongTTL,
 		warlock.WithClock(clock), warlock.WithLogger(log.Logger()))
 	lease := locktest.Lock(t, m)
 	from, to := d.openSlot(t)
 	moveSomeKeys(t, from, to, "all")
-	clock.Advance(locktest.Long / 2)
+	clock.Advance(locktest.LongTTL / 2)
 	redistest.Eventually(t, func() bool { return log.String() != "" }, "the failure is logged")
 	locktest.Contains(t, log.String(), "'asking'")
-	clock.Advance(locktest.Long)
+	clock.Advance(locktest.LongTTL)
 	locktest.Wait(t, lease.Context().Done(), "the lease ends")
 	err := m.UnlockContext(t.Context())
 	if !errors.Is(err, warlock.ErrLeaseLost) {

@@ -28,7 +28,7 @@ func twoMasters(t *testing.T) deployment {
 func (d deployment) clusterOptions() *redis.ClusterOptions {
 	return &redis.ClusterOptions{
 		Addrs:       []string{d.masters[0].Addr, d.masters[1].Addr},
-		DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+		DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 	}
 }
 
@@ -64,14 +64,14 @@ func TestBehindSentinel(t *testing.T) {
 	d := deployment{[]*redistest.Server{s}, func() redis.UniversalClient {
 		return redis.NewFailoverClient(&redis.FailoverOptions{
 			MasterName: "locks", SentinelAddrs: []string{sentinel.Addr},
-			DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+			DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 		})
 	}}
 	t.Run("waiting", func(t *testing.T) { d.waiting(t, locktest.Key) })
 	t.Run("prefix", func(t *testing.T) { d.everyCallWithAPrefix(t, "app:", "%s:{%d}") })
 	t.Run("a Client at the Sentinel's port", func(t *testing.T) {
 		client := sentinel.Client(locktest.NoRetries)
-		err := warlock.NewMutex(client, locktest.Key, locktest.Long).LockContext(locktest.Within(t))
+		err := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(locktest.Context(t))
 		locktest.Contains(t, fmt.Sprint(err), "Sentinel's", "NewFailoverClient")
 		if errors.Is(err, warlock.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v, want a permanent error", err)
@@ -84,18 +84,18 @@ func (d deployment) waiting(t *testing.T, key string) {
 	d.passTwice(t, key)
 	readAndWrite(t, key, d.client(t), d.client(t), d.client(t))
 	for _, s := range d.masters {
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	}
 }
 
 // passTwice hands the lock to a waiter on another client, and back.
 func (d deployment) passTwice(t *testing.T, key string) {
 	t.Helper()
-	first := warlock.NewMutex(d.client(t), key, locktest.Long)
-	second := warlock.NewMutex(d.client(t), key, locktest.Long)
+	first := warlock.NewMutex(d.client(t), key, locktest.LongTTL)
+	second := warlock.NewMutex(d.client(t), key, locktest.LongTTL)
 	locktest.Lock(t, first)
 	for range 2 {
-		done := locktest.Result(func() error { return second.LockContext(locktest.Within(t)) })
+		done := locktest.Go(func() error { return second.LockContext(locktest.Context(t)) })
 		redistest.Eventually(t, func() bool { return d.subscribed(t, key) }, "the waiter subscribes")
 		fence := first.Lease().Fence()
 		locktest.Unlock(t, first)
@@ -127,8 +127,8 @@ func (d deployment) subscribed(t *testing.T, key string) bool {
 // readAndWrite hands the lock from readers to a writer, and back.
 func readAndWrite(t *testing.T, key string, watch, one, other redis.UniversalClient) {
 	t.Helper()
-	a := warlock.NewRWMutex(one, key, locktest.Long)
-	b := warlock.NewRWMutex(other, key, locktest.Long)
+	a := warlock.NewRWMutex(one, key, locktest.LongTTL)
+	b := warlock.NewRWMutex(other, key, locktest.LongTTL)
 	queued := func() {
 		t.Helper()
 		redistest.Eventually(t, func() bool {
@@ -136,17 +136,17 @@ func readAndWrite(t *testing.T, key string, watch, one, other redis.UniversalCli
 		}, "one waits in Redis")
 	}
 	locktest.RLock(t, a)
-	if err := locktest.RLock(t, b).Extend(t.Context(), 2*locktest.Long); err != nil {
+	if err := locktest.RLock(t, b).Extend(t.Context(), 2*locktest.LongTTL); err != nil {
 		t.Error(err)
 	}
 	locktest.RUnlock(t, a)
-	written := locktest.Result(func() error { return a.LockContext(locktest.Within(t)) })
+	written := locktest.Go(func() error { return a.LockContext(locktest.Context(t)) })
 	queued()
 	locktest.RUnlock(t, b)
 	if err := locktest.Wait(t, written, "the writer has the lock"); err != nil {
 		t.Fatal(err)
 	}
-	read := locktest.Result(func() error { return b.RLockContext(locktest.Within(t)) })
+	read := locktest.Go(func() error { return b.RLockContext(locktest.Context(t)) })
 	queued()
 	a.Unlock()
 	if err := locktest.Wait(t, read, "the reader has the lock"); err != nil {
@@ -158,11 +158,11 @@ func readAndWrite(t *testing.T, key string, watch, one, other redis.UniversalCli
 func (d deployment) hammerKeyed(t *testing.T) {
 	var processes []locktest.Process
 	for range 3 {
-		processes = append(processes, locktest.Kinds["Keyed"](d.client(t), locktest.Long))
+		processes = append(processes, locktest.Kinds["Keyed"](d.client(t), locktest.LongTTL))
 	}
-	locktest.Hammer(t, processes, locktest.Load{IDs: 8, Readers: 2, Writers: 2, Visits: 3})
+	locktest.Hammer(t, processes, locktest.Load{IDs: 8, Readers: 2, Writers: 2, Iterations: 3})
 	for _, s := range d.masters {
-		if locktest.OnlyFence(t, s); len(s.Keys()) == 0 {
+		if locktest.AssertOnlyFences(t, s); len(s.Keys()) == 0 {
 			t.Error("a node had none of the locks")
 		}
 	}
@@ -192,10 +192,10 @@ func TestClientOfAFailingClusterIsClosed(t *testing.T) {
 	t.Parallel() // it mostly waits
 	master, addrs, _ := replicatedCluster(t, 0)
 	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: addrs})
-	locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long))
+	locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
 	master.Kill()
-	done := locktest.Result(func() error {
-		return warlock.NewMutex(client, locktest.Key, locktest.Long).LockContext(locktest.Within(t))
+	done := locktest.Go(func() error {
+		return warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(locktest.Context(t))
 	})
 	redistest.Eventually(t, func() bool {
 		err := client.Get(t.Context(), locktest.Key).Err()

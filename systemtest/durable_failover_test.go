@@ -31,15 +31,15 @@ func killUnderLoad(
 	defer group.Wait()
 	defer cancel()
 	leases = new(sync.Map)
-	k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opt)
+	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, opt)
 	var last, taken atomic.Int64
 	for g := range goroutines {
 		group.Go(func() {
 			for ctx.Err() == nil {
 				id := fmt.Sprint(last.Add(1))
-				f := locktest.WritesOfID(k, id)
+				f := locktest.KeyedWriteLocker(k, id)
 				if g%2 == 0 {
-					f = locktest.WritesOf(warlock.NewMutex(client, locktest.Prefix+id, locktest.Long, opt))
+					f = locktest.WriteLocker(warlock.NewMutex(client, locktest.Prefix+id, locktest.LongTTL, opt))
 				}
 				if f.LockContext(ctx) == nil {
 					leases.Store(locktest.Prefix+id, f.Lease().ID())
@@ -159,11 +159,11 @@ func testHolderFollows(t *testing.T, fail func(*redistest.Server)) {
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	plain := warlock.NewMutex(client(), "plain", locktest.Long)
-	durable := warlock.NewMutex(client(), "durable", locktest.Long, warlock.WithReplicas(1))
-	keyed := warlock.NewKeyed(client(), "keyed:", locktest.Long)
+	plain := warlock.NewMutex(client(), "plain", locktest.LongTTL)
+	durable := warlock.NewMutex(client(), "durable", locktest.LongTTL, warlock.WithReplicas(1))
+	keyed := warlock.NewKeyed(client(), "keyed:", locktest.LongTTL)
 	others := client()
-	warlock.NewMutex(others, "first", locktest.Long).Lock() // the client knows the old master
+	warlock.NewMutex(others, "first", locktest.LongTTL).Lock() // the client knows the old master
 	plain.Lock()
 	durable.Lock()
 	keyed.Lock("1")
@@ -172,12 +172,12 @@ func testHolderFollows(t *testing.T, fail func(*redistest.Server)) {
 	replicas[0].Do("CLUSTER", "FAILOVER", "TAKEOVER")
 	for _, lease := range []*warlock.Lease{plain.Lease(), durable.Lease(), keyed.Lease("1")} {
 		redistest.Eventually(t, func() bool {
-			err := lease.Extend(locktest.Within(t), locktest.Long)
+			err := lease.Extend(locktest.Context(t), locktest.LongTTL)
 			if errors.Is(err, warlock.ErrLeaseLost) {
 				t.Fatal(err)
 			}
 			return err == nil
 		}, "the lease is renewed")
 	}
-	locktest.Lock(t, warlock.NewMutex(others, "second", locktest.Long))
+	locktest.Lock(t, warlock.NewMutex(others, "second", locktest.LongTTL))
 }

@@ -17,7 +17,7 @@ import (
 func untilDurable(t *testing.T, call func(context.Context) error) {
 	t.Helper()
 	redistest.Eventually(t, func() bool {
-		err := call(locktest.Within(t))
+		err := call(locktest.Context(t))
 		if err != nil && !errors.Is(err, warlock.ErrNotDurable) {
 			t.Fatal(err)
 		}
@@ -26,16 +26,16 @@ func untilDurable(t *testing.T, call func(context.Context) error) {
 }
 
 // durableFace returns a face on master that needs one replica.
-func durableFace(master *redistest.Server, newFace locktest.NewFace) locktest.Face {
-	client := master.Client(func(o *redis.Options) { o.ReadTimeout = redistest.Patience })
-	return newFace(client, locktest.Long, warlock.WithReplicas(1))
+func durableFace(master *redistest.Server, newFace locktest.NewLocker) locktest.Locker {
+	client := master.Client(func(o *redis.Options) { o.ReadTimeout = redistest.HangTimeout })
+	return newFace(client, locktest.LongTTL, warlock.WithReplicas(1))
 }
 
 // Promise: durability. A grant or a renewal is on the replica when the call returns.
 func TestPromiseAReplicaHasTheLock(t *testing.T) {
 	t.Parallel()
 	master, replicas := redistest.StartReplicated(t, 1)
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		f := durableFace(master, newFace)
 		untilDurable(t, f.LockContext)
 		lease := f.Lease()
@@ -44,11 +44,11 @@ func TestPromiseAReplicaHasTheLock(t *testing.T) {
 			status.Fence < lease.Fence() {
 			t.Errorf("%s: the replica has %+v, want the lease %s", name, status, lease.ID())
 		}
-		untilDurable(t, func(ctx context.Context) error { return lease.Extend(ctx, 2*locktest.Long) })
-		if ttl := replicas[0].TTL(locktest.Key); ttl <= locktest.Long {
+		untilDurable(t, func(ctx context.Context) error { return lease.Extend(ctx, 2*locktest.LongTTL) })
+		if ttl := replicas[0].TTL(locktest.Key); ttl <= locktest.LongTTL {
 			t.Errorf("%s: the replica lacks the renewal: its ttl is %v", name, ttl)
 		}
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 	}
 }
 
@@ -58,9 +58,9 @@ func TestReplicaIsStopped(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			master, replicas := redistest.StartReplicated(t, 1)
-			f := durableFace(master, locktest.Faces[name])
+			f := durableFace(master, locktest.Lockers[name])
 			replicas[0].Pause()
-			if err := f.LockContext(locktest.Within(t)); !errors.Is(err, warlock.ErrNotDurable) {
+			if err := f.LockContext(locktest.Context(t)); !errors.Is(err, warlock.ErrNotDurable) {
 				t.Errorf("LockContext: %v, want ErrNotDurable", err)
 			}
 			if f.Lease() != nil {
@@ -69,7 +69,7 @@ func TestReplicaIsStopped(t *testing.T) {
 			redistest.Eventually(t, func() bool { return master.Get(locktest.Key) == "" }, "it is free")
 			replicas[0].Resume()
 			untilDurable(t, f.LockContext)
-			locktest.UnlockFace(t, f)
+			locktest.MustUnlock(t, f)
 		})
 	}
 }
@@ -88,15 +88,15 @@ func TestReplicasOnACluster(t *testing.T) {
 			attach(t, a, replica)
 			a.AwaitReplicas(1)
 			client := redis.NewClusterClient(&redis.ClusterOptions{
-				Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.Patience,
+				Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.HangTimeout,
 			})
 			defer client.Close()
-			f := locktest.Faces[name](client, locktest.Long, warlock.WithReplicas(1))
+			f := locktest.Lockers[name](client, locktest.LongTTL, warlock.WithReplicas(1))
 			untilDurable(t, f.LockContext)
-			locktest.UnlockFace(t, f)
+			locktest.MustUnlock(t, f)
 			redistest.MoveSlot(t, a, b, locktest.Key, func() {})
 			// TryLockContext does not retry, so it must follow the slot within its request.
-			ok, err := f.TryLockContext(locktest.Within(t))
+			ok, err := f.TryLockContext(locktest.Context(t))
 			if ok || !errors.Is(err, warlock.ErrNotDurable) {
 				t.Errorf("on the master without a replica: %t, %v, want ErrNotDurable", ok, err)
 			}

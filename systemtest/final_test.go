@@ -28,16 +28,16 @@ func TestPlainClientOfACluster(t *testing.T) {
 		"ClusterClient": other.Client(),
 		dbAdvice:        inDB,
 	} {
-		for name, newFace := range locktest.Faces {
-			f := newFace(client, locktest.Long)
-			_, tryErr := f.TryLockContext(locktest.Within(t))
-			for _, err := range []error{tryErr, f.LockContext(locktest.Within(t))} {
+		for name, newFace := range locktest.Lockers {
+			f := newFace(client, locktest.LongTTL)
+			_, tryErr := f.TryLockContext(locktest.Context(t))
+			for _, err := range []error{tryErr, f.LockContext(locktest.Context(t))} {
 				if err == nil || errors.Is(err, warlock.ErrUnavailable) {
 					t.Fatalf("%s: %v, want a permanent error", name, err)
 				}
 				locktest.Contains(t, err.Error(), advice, locktest.Key)
 			}
-			locktest.Contains(t, locktest.PanicOf(f.Lock), advice)
+			locktest.Contains(t, locktest.PanicText(f.Lock), advice)
 		}
 	}
 }

@@ -16,10 +16,10 @@ func TestListOnACluster(t *testing.T) {
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
 	client := patientClusterClient(t, a, b)
-	k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 	const locks = 20
 	for i := range locks {
-		if err := k.LockContext(locktest.Within(t), fmt.Sprint(i)); err != nil {
+		if err := k.LockContext(locktest.Context(t), fmt.Sprint(i)); err != nil {
 			t.Fatal(err)
 		}
 		if got := locktest.Inspect(t, client, locktest.Prefix+fmt.Sprint(i)); got.Mode != warlock.ModeWrite {

@@ -47,10 +47,10 @@ func TestPromiseExclusionWhileSubscriptionsAreAstray(t *testing.T) {
 	for _, n := range []int64{1, math.MaxInt64, math.MaxInt64} {
 		client := &misplacedClient{UniversalClient: master.Client(), replica: replica.Client()}
 		client.left.Store(n)
-		processes = append(processes, locktest.Kinds["Mutex"](client, locktest.Long))
+		processes = append(processes, locktest.Kinds["Mutex"](client, locktest.LongTTL))
 	}
-	locktest.Hammer(t, processes, locktest.Load{IDs: 1, Writers: 2, Visits: 30})
-	locktest.OnlyFence(t, master)
+	locktest.Hammer(t, processes, locktest.Load{IDs: 1, Writers: 2, Iterations: 30})
+	locktest.AssertOnlyFences(t, master)
 }
 
 // A client whose subscription was left on a demoted master finds that it is not
@@ -67,11 +67,11 @@ func TestSubscriptionIsLeftOnADemotedMaster(t *testing.T) {
 			}
 		})
 	}
-	holder, waiter := warlock.NewMutex(moving(), locktest.Key, locktest.Long), warlock.NewMutex(moving(), locktest.Key, locktest.Long)
+	holder, waiter := warlock.NewMutex(moving(), locktest.Key, locktest.LongTTL), warlock.NewMutex(moving(), locktest.Key, locktest.LongTTL)
 	locktest.Lock(t, holder)
-	done := locktest.Result(func() error { return waiter.LockContext(locktest.Within(t)) })
-	redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, old) == 1 }, "the waiter listens")
-	locktest.Queues(t, old, 1)
+	done := locktest.Go(func() error { return waiter.LockContext(locktest.Context(t)) })
+	redistest.Eventually(t, func() bool { return locktest.Subscribers(t, old) == 1 }, "the waiter listens")
+	locktest.WaitQueued(t, old, 1)
 
 	redistest.Eventually(t, func() bool { return next.Do("ZCARD", locktest.Queue) == int64(1) }, "the replica has what the master has")
 	next.Do("REPLICAOF", "NO", "ONE")
@@ -83,7 +83,7 @@ func TestSubscriptionIsLeftOnADemotedMaster(t *testing.T) {
 	old.Do("REPLICAOF", host, port)
 	old.Do("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
 
-	redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, next) == 1 && locktest.Mailboxes(t, old) == 0 }, "the waiter listens at the new master")
+	redistest.Eventually(t, func() bool { return locktest.Subscribers(t, next) == 1 && locktest.Subscribers(t, old) == 0 }, "the waiter listens at the new master")
 	locktest.Unlock(t, holder)
 	if err := locktest.Wait(t, done, "the waiter has the lock"); err != nil {
 		t.Fatal(err)

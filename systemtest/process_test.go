@@ -26,20 +26,20 @@ import (
 const childAddr = "WARLOCK_TEST_SERVER"
 
 func childClient() *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: os.Getenv(childAddr), ReadTimeout: redistest.Patience})
+	return redis.NewClient(&redis.Options{Addr: os.Getenv(childAddr), ReadTimeout: redistest.HangTimeout})
 }
 
-var holderKinds = map[string]locktest.NewFace{
-	"Mutex":     locktest.Faces["Mutex"],
-	"reader":    locktest.Faces["Keyed reads"],
-	"Semaphore": locktest.OnlyPermit,
+var holderKinds = map[string]locktest.NewLocker{
+	"Mutex":     locktest.Lockers["Mutex"],
+	"reader":    locktest.Lockers["Keyed reads"],
+	"Semaphore": locktest.PermitLocker,
 }
 
 // holdUntilInput runs in a child. It locks and prints the token. When its input ends,
 // the lease must be lost.
-func holdUntilInput(t *testing.T, newFace locktest.NewFace) {
+func holdUntilInput(t *testing.T, newFace locktest.NewLocker) {
 	f := newFace(childClient(), time.Second)
-	l := locktest.LockFace(t, f)
+	l := locktest.MustLock(t, f)
 	fmt.Println("token", l.Fence())
 	_, _ = fmt.Scanln()
 	for _, err := range []error{
@@ -79,7 +79,7 @@ func eachHolder(
 				t.Fatal(err)
 			}
 			test(t, p, func() *warlock.Mutex {
-				m := locktest.NewMutex(s, locktest.Long)
+				m := locktest.NewMutex(s, locktest.LongTTL)
 				if got := locktest.Lock(t, m).Fence(); got <= token {
 					t.Errorf("got token %d after %d", got, token)
 				}
@@ -102,7 +102,7 @@ func TestPromiseTheHolderKnowsAfterItWasStopped(t *testing.T) {
 	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
 		redistest.Stop(t, p.Cmd.Process)
 		m := takeOver()
-		redistest.GoOn(t, p.Cmd.Process)
+		redistest.Continue(t, p.Cmd.Process)
 		p.CloseInput()
 		p.WantExit(0)
 		locktest.Unlock(t, m)
@@ -137,7 +137,7 @@ func TestPromiseExclusionOfReadersAndWritersInProcesses(t *testing.T) {
 // visitFromChild runs in a child. Those who hold the lock count themselves in Redis.
 func visitFromChild(t *testing.T, client *redis.Client) {
 	defer client.Close()
-	rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long)
+	rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 	fmt.Println("id", locktest.RLock(t, rw).ID())
 	locktest.RUnlock(t, rw)
 	_, _ = fmt.Scanln() // all children begin together

@@ -17,15 +17,15 @@ func TestRetainedLockOnACluster(t *testing.T) {
 	t.Parallel() // a cluster takes two seconds to come up
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
-	other := warlock.NewMutex(patientClusterClient(t, a, b), locktest.Key, locktest.Long)
-	for _, newFace := range locktest.Faces {
+	other := warlock.NewMutex(patientClusterClient(t, a, b), locktest.Key, locktest.LongTTL)
+	for _, newFace := range locktest.Lockers {
 		for _, tries := range []bool{false, true} {
 			client := patientClusterClient(t, a, b)
 			r := &locktest.Retainer{
-				Face: newFace(client, locktest.Long, warlock.WithRetention(time.Hour)),
-				T:    t, Scripts: redistest.CountScripts(client),
+				Locker: newFace(client, locktest.LongTTL, warlock.WithRetention(time.Hour)),
+				T:      t, Scripts: redistest.CountScripts(client),
 			}
-			redistest.Eventually(t, func() bool { return r.Asks(r.Use) == 0 }, "the lock is retained")
+			redistest.Eventually(t, func() bool { return r.CountRequests(r.Use) == 0 }, "the lock is retained")
 			if !tries {
 				locktest.LockOnce(t, other)
 			} else if other.TryLock() { // it waits 50 ms for the holder, who may be slower
@@ -40,7 +40,7 @@ func TestRetainedLockOnACluster(t *testing.T) {
 
 func patientClusterClient(t *testing.T, a, b *redistest.Server) *redis.ClusterClient {
 	client := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs: []string{a.Addr, b.Addr}, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+		Addrs: []string{a.Addr, b.Addr}, DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 	})
 	t.Cleanup(func() { _ = client.Close() })
 	return client

@@ -28,7 +28,7 @@ func TestLocksOfAStarvedClusterClient(t *testing.T) {
 	redistest.Eventually(t, func() bool { return redistest.ClusterOK(s) }, "the cluster is up")
 	testStarved(t, s, redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: []string{s.Addr}, PoolSize: starvedPool, PoolTimeout: time.Hour,
-		DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+		DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 	}))
 }
 
@@ -37,14 +37,14 @@ func TestLocksOfAStarvedFailoverClient(t *testing.T) {
 	testStarved(t, s, redis.NewFailoverClient(&redis.FailoverOptions{
 		MasterName: "work", SentinelAddrs: []string{s.StartSentinel("work").Addr},
 		PoolSize: starvedPool, PoolTimeout: time.Hour,
-		DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+		DialTimeout: redistest.HangTimeout, ReadTimeout: redistest.HangTimeout,
 	}))
 }
 
 func testStarved(t *testing.T, s *redistest.Server, client redis.UniversalClient) {
 	defer client.Close()
 	clock := clockwork.NewFakeClock()
-	m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock))
+	m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithClock(clock))
 	l := locktest.Lock(t, m)
 	for range starvedPool {
 		go client.BLPop(t.Context(), 0, "work") // until the client is closed
@@ -53,9 +53,9 @@ func testStarved(t *testing.T, s *redistest.Server, client redis.UniversalClient
 		func() bool { return s.Info("blocked_clients") == strconv.Itoa(starvedPool) },
 		"all connections are blocked")
 	first := l.Deadline()
-	clock.Advance(locktest.Long / 3)
+	clock.Advance(locktest.LongTTL / 3)
 	redistest.Eventually(t, func() bool { return l.Deadline().After(first) }, "the lease is renewed")
-	if err := l.Extend(locktest.Within(t), 2*locktest.Long); err != nil {
+	if err := l.Extend(locktest.Context(t), 2*locktest.LongTTL); err != nil {
 		t.Error(err)
 	}
 	locktest.Unlock(t, m)

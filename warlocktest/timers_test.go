@@ -82,7 +82,7 @@ func TestAdvanceGivesTheCauseOfALoss(t *testing.T) {
 		"Steal":  {(*warlocktest.Redis).Steal, lease.ErrTaken},
 		"Expire": {(*warlocktest.Redis).Expire, lease.ErrTaken},
 		"DEL":    {del, lease.ErrTaken},
-		"Down":   {func(r *warlocktest.Redis, _ string) { r.Down() }, lease.ErrUnanswered},
+		"Down":   {func(r *warlocktest.Redis, _ string) { r.Down() }, lease.ErrRenewalFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {

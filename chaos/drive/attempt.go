@@ -16,7 +16,7 @@ import (
 // gives the times: they are real, or simulated.
 type Attempt struct {
 	*judge.Op
-	Face locktest.Face
+	Face locktest.Locker
 	Held Lease // nil until the lock is granted
 }
 
@@ -40,16 +40,16 @@ func (a *Attempt) Lease() Lease {
 // Use sets the lock: a Mutex, an RWMutex, a Semaphore, or an id of keyed. The op
 // reads if read is set and the lock has readers.
 func (a *Attempt) Use(lock any, keyed *warlock.Keyed, read bool) {
-	var reads locktest.Face
+	var reads locktest.Locker
 	switch l := lock.(type) {
 	case *warlock.Mutex:
-		a.Kind, a.Face = "Mutex", locktest.WritesOf(l)
+		a.Kind, a.Face = "Mutex", locktest.WriteLocker(l)
 	case *warlock.RWMutex:
-		a.Kind, a.Face, reads = "RWMutex", locktest.WritesOf(l), locktest.ReadsOf(l)
+		a.Kind, a.Face, reads = "RWMutex", locktest.WriteLocker(l), locktest.ReadLocker(l)
 	case *warlock.Semaphore:
 		a.Kind, a.Face = "Semaphore", permitFace(l)
 	case string:
-		a.Kind, a.Face, reads = "Keyed", locktest.WritesOfID(keyed, l), locktest.ReadsOfID(keyed, l)
+		a.Kind, a.Face, reads = "Keyed", locktest.KeyedWriteLocker(keyed, l), locktest.KeyedReadLocker(keyed, l)
 	}
 	if read && reads.Exists() {
 		a.Read, a.Face = true, reads

@@ -10,7 +10,7 @@ import (
 // permitFace returns the face of one permit of s, for one use. The face has
 // only LockContext, TryLockContext, UnlockContext and Lease. Do holds the
 // permit on a goroutine of its own: only Do tells a holder its lease.
-func permitFace(s *warlock.Semaphore) locktest.Face {
+func permitFace(s *warlock.Semaphore) locktest.Locker {
 	var lease *warlock.Lease
 	held, release, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	hold := func(ctx context.Context) error {
@@ -28,7 +28,7 @@ func permitFace(s *warlock.Semaphore) locktest.Face {
 			return false, err
 		}
 	}
-	return locktest.Face{
+	return locktest.Locker{
 		LockContext: func(ctx context.Context) error {
 			_, err := take(func() error { return s.Do(ctx, hold) })
 			return err

@@ -69,7 +69,7 @@ func awaitReports(t *testing.T, name, id string, reported <-chan *judge.Request)
 			if seen[q.Script] = true; q.Script == judge.Acquire && !q.Queues && !q.Refills {
 				t.Errorf("%s: reported %+v, which queues", name, q)
 			}
-		case <-time.After(redistest.Patience):
+		case <-time.After(redistest.HangTimeout):
 			t.Fatalf("%s: only %v were reported", name, seen)
 		}
 	}

@@ -25,8 +25,8 @@ const (
 	luaWaiters = "internal/protocol/lua/waiters.lua"
 	luaRenew   = "internal/protocol/lua/renew.lua"
 	leaseFile  = "internal/lease/lease.go"
-	mailbox    = "internal/wait/mailbox.go"
-	session    = "internal/wait/session.go"
+	mailbox    = "internal/notify/mailbox.go"
+	session    = "internal/notify/session.go"
 	retainFile = "internal/lock/retain.go"
 	grantFile  = "internal/lock/grant.go"
 	awaitFile  = "internal/lock/await.go"
@@ -145,7 +145,7 @@ var mutants = []mutant{
 		"		l.loses(left, err)\n	}\n", "		l.loses(left, err)\n		return\n	}\n"}}},
 	{"an Observer is told twice that a lock is lost", []edit{{observing,
 		"if left.hold.mourned.Swap(true) {", "if false {"}}},
-	{"a release that is refused is not tried again", []edit{{"internal/debt/debts.go",
+	{"a release that is refused is not tried again", []edit{{"internal/cleanup/debts.go",
 		"if answered || !now.Before(x.ends) {", "if true {"}}},
 	{"a grant counts that no replica has", []edit{{
 		"internal/protocol/acquire.go",

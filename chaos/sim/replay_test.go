@@ -331,7 +331,7 @@ func (r *replay) link(name string) (*replayLink, error) {
 
 // ask sends a command that is not in the recording, and returns what comes next.
 func (l *replayLink) ask(words ...string) (string, error) {
-	if err := l.conn.SetDeadline(time.Now().Add(redistest.Patience)); err != nil {
+	if err := l.conn.SetDeadline(time.Now().Add(redistest.HangTimeout)); err != nil {
 		return "", err
 	}
 	var text strings.Builder
@@ -354,7 +354,7 @@ func (r *replay) compare(e Entry) error {
 	var wants []string
 	wants, l.answered = values(append(l.answered, e.Text...))
 	for _, want := range wants {
-		if err := l.conn.SetDeadline(time.Now().Add(redistest.Patience)); err != nil {
+		if err := l.conn.SetDeadline(time.Now().Add(redistest.HangTimeout)); err != nil {
 			return err
 		}
 		got, err := proto.Read(l.in)

@@ -43,7 +43,7 @@ func sourceOf(s *redistest.Server, url string) connect.Source {
 // the words of line, followed by more.
 func begin(t *testing.T, s *redistest.Server, line string, more ...string) *call {
 	c := beginAt(t, sourceOf(s, urlOf(s)), line, more...)
-	s.Settle()
+	s.WaitIdle()
 	return c
 }
 
@@ -90,7 +90,7 @@ func (c *call) wait(status int) *call {
 	c.t.Helper()
 	select {
 	case <-c.done:
-	case <-time.After(redistest.Patience):
+	case <-time.After(redistest.HangTimeout):
 		c.t.Fatalf("%q does not end; it wrote %q and %q", c.args, &c.stdout, &c.stderr)
 	}
 	if c.status != status {

@@ -19,7 +19,7 @@ const (
 )
 
 func TestListAndShow(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "show invoice:42").wait(0).prints("invoice:42: free\n" + redisLine)
 		hold(t, s, "report:2026", "cron-1/7")
 		hold(t, s, "invoice:42", "web-3/4711")
@@ -47,7 +47,7 @@ func TestListAndShow(t *testing.T) {
 }
 
 func TestPermitsAreShown(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		permits := warlock.NewSemaphore(s.Client(), "k", 5, longTTL, warlock.WithOwner("web"))
 		for range 3 {
 			if err := permits.Acquire(t.Context()); err != nil {
@@ -64,7 +64,7 @@ func TestPermitsAreShown(t *testing.T) {
 
 // Each goroutine for which a Semaphore has requested a permit is a waiter.
 func TestWaitersOfOneSemaphoreAreShown(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := hold(t, s, "k", "web")
 		defer m.Unlock()
 		permits := warlock.NewSemaphore(s.Client(), "k", 2, longTTL, warlock.WithOwner("job"))
@@ -83,7 +83,7 @@ func TestWaitersOfOneSemaphoreAreShown(t *testing.T) {
 }
 
 func TestShowForeignKeys(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("SET", "plain", "by hand", "PX", 5000)
 		begin(t, s, "show plain").wait(0).prints(
 			"plain: held\n\nHOLDER…\n" + `"by hand"  5.0 s  "by hand"` + "\n" + redisLine)
@@ -105,7 +105,7 @@ func TestShowForeignKeys(t *testing.T) {
 
 // A wrong database must not look like an idle one.
 func TestTheDatabaseIsNamed(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "k", "web")
 		name := "redis://" + s.Addr + "/3"
 		at := func(line string) *call { return beginAt(t, sourceOf(s, name), line) }
@@ -114,13 +114,13 @@ func TestTheDatabaseIsNamed(t *testing.T) {
 		at("ls k*").wait(0).reports(`no lock that matches "k*" is held or waited for in ` + name)
 		at("ls --json").wait(0).prints("")
 		at("break k").wait(exitNo).reports(`lock "k": nobody holds it in ` + name)
-		s.Line.Down()
+		s.Link.Down()
 		at("ls").wait(exitUnavailable).reports("…connection refused…")
 	})
 }
 
 func TestFinishedJobIsShown(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "run --owner cron --min-hold 50m k -- true").wait(0)
 		time.Sleep(2 * time.Second)
 		begin(t, s, "ls").wait(0).prints(
@@ -140,7 +140,7 @@ func TestFinishedJobIsShown(t *testing.T) {
 
 // Redis lists the finished reader first, because it has more time left.
 func TestRunningReaderIsNamedFirst(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "run --shared --owner cron --min-hold 50m k -- true").wait(0)
 		warlock.NewRWMutex(s.Client(), "k", longTTL, warlock.WithOwner("web")).RLock()
 		begin(t, s, "ls").wait(0).prints("KEY…\nk    read  web and 1 more  10 min 0 s  0\n")
@@ -152,7 +152,7 @@ func TestRunningReaderIsNamedFirst(t *testing.T) {
 
 // Only --json has the value, as the ID.
 func TestDataIsNotShownAsAHolder(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("SET", "k", "confidential")
 		begin(t, s, "show k").wait(0).prints("k: held by a value without an expiry\n\n" +
 			"The key has no expiry, so…probably data…\n…warlock break.\n" + redisLine)
@@ -187,7 +187,7 @@ func TestHolderText(t *testing.T) {
 }
 
 func TestWait(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "wait k").wait(0).after(0).prints("")
 		m := hold(t, s, "k", "web")
 		begin(t, s, "wait k --wait 1s").wait(exitTimeout).after(time.Second).reports(
@@ -202,7 +202,7 @@ func TestWait(t *testing.T) {
 }
 
 func TestRelease(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		id := hold(t, s, "k", "web").Lease().ID()
 		begin(t, s, "release k another").wait(exitNo).reports(
 			`lock "k" is not held by the ID another: web holds it, with the ID ` + id)
@@ -212,7 +212,7 @@ func TestRelease(t *testing.T) {
 }
 
 func TestBreak(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "break k --yes").wait(exitNo).reports(
 			`lock "k": nobody holds it in redis://…/0`)
 		hold(t, s, "k", "web")
@@ -242,7 +242,7 @@ func TestURLsOfOtherServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at := func(addr, line string) *call {
 			source := sourceOf(node, "redis://"+addr)
-			source.Dial = redistest.DialPatiently
+			source.Dial = redistest.DialWithoutTimeouts
 			return beginAt(t, source, line)
 		}
 		for _, line := range []string{ // the other node has the key foo
@@ -262,7 +262,7 @@ func TestWaitByTLSWithoutIt(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	source := sourceOf(s, "rediss://"+s.Addr)
-	source.Dial = redistest.DialPatiently
+	source.Dial = redistest.DialWithoutTimeouts
 	c := beginAt(t, source, "run k -- true")
 	diagnosed := func() bool { return strings.Count(c.stderr.String(), "\n") > 1 }
 	redistest.Eventually(t, diagnosed, "it reports")
@@ -271,7 +271,7 @@ func TestWaitByTLSWithoutIt(t *testing.T) {
 
 func TestWrongUse(t *testing.T) {
 	const number = "use a whole number from 1 to 2147483647 (see warlock run --help)"
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for line, says := range map[string]string{
 			"--log":             "no command",
 			"nonsense":          `unknown command "nonsense" for "warlock" (see warlock --help)`,

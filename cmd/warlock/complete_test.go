@@ -26,7 +26,7 @@ func offers(t *testing.T, s *redistest.Server, words, last, want string) *call {
 }
 
 func TestKeysComplete(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		for _, key := range []string{
 			"invoice:42", "invoice:43", "inventory", "other",
@@ -49,7 +49,7 @@ func TestKeysComplete(t *testing.T) {
 }
 
 func TestCompletionIsSilent(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		offers(t, s, "--redis=http://x top", "x", noFiles)
 		s.Pause()
 		offers(t, s, "top", "x", noFiles).after(time.Second)
@@ -59,7 +59,7 @@ func TestCompletionIsSilent(t *testing.T) {
 }
 
 func TestFlagsComplete(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for words, want := range map[string]string{
 			"top --password-file": files, "--user-file": files, "serve --token-file": files,
 			"top --redis": noFiles, "top --every": noFiles, "top --user": noFiles,

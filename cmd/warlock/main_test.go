@@ -95,8 +95,8 @@ func wantLock(t *testing.T, s *redistest.Server, key string, holders, waiters in
 		status := inspect(t, s, key)
 		return len(status.Holders) == holders && len(status.Waiting) == waiters
 	}
-	if redistest.Virtual() {
-		redistest.By(t, 0, cond, format, key, holders, waiters)
+	if redistest.InVirtualTime() {
+		redistest.Within(t, 0, cond, format, key, holders, waiters)
 	} else {
 		redistest.Eventually(t, cond, format, key, holders, waiters)
 	}

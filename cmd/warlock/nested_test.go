@@ -21,7 +21,7 @@ func (c *call) inside(s *redistest.Server, line string) *call {
 		}
 	}
 	source := connect.Source{Dial: s.Dial, Getenv: func(name string) string { return env[name] }}
-	defer s.Settle()
+	defer s.WaitIdle()
 	return beginAt(c.t, source, line)
 }
 
@@ -50,7 +50,7 @@ func TestNestedRun(t *testing.T) {
 
 // There is no warning if the nested run does not wait, or waits for someone else.
 func TestHarmlessNesting(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, run := range []string{"run --shared a", "run --max 2 b"} {
 			begin(t, s, run+" -- sleep").inside(s, run+" -- true").wait(0).prints("")
 		}

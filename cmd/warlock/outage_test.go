@@ -24,7 +24,7 @@ func available(after string) string {
 func eachWait(t *testing.T, test func(t *testing.T, s *redistest.Server, c *call)) {
 	for _, line := range []string{"run --ttl 3s k -- true", "wait k"} {
 		t.Run(line, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Do("SET", "k", "web", "PX", 86_400_000)
 				// go-redis would add random pauses between its retries.
 				c := beginAt(t, sourceOf(s, urlOf(s)+"&max_retries=-1"), line)
@@ -49,15 +49,15 @@ func disturb(begin, end func(), d time.Duration) {
 
 func TestEachOutageIsReported(t *testing.T) {
 	eachWait(t, func(t *testing.T, s *redistest.Server, c *call) {
-		fail := func(text string) func() { return func() { s.Line.SetError(text) } }
-		disturb(s.Line.Freeze, s.Line.Thaw, outageDelay-time.Millisecond)
+		fail := func(text string) func() { return func() { s.Link.SetError(text) } }
+		disturb(s.Link.Freeze, s.Link.Thaw, outageDelay-time.Millisecond)
 		c.prints("")
 
-		disturb(s.Line.Down, s.Line.Up, 10*time.Minute)
+		disturb(s.Link.Down, s.Link.Up, 10*time.Minute)
 		want := unavailable("…connection refused") + available("…m…s")
 		c.wrote("", want)
 
-		disturb(s.Line.Freeze, s.Line.Thaw, 30*time.Second)
+		disturb(s.Link.Freeze, s.Link.Thaw, 30*time.Second)
 		want += unavailable("it does not respond") + available("…s")
 		c.wrote("", want)
 
@@ -69,23 +69,23 @@ func TestEachOutageIsReported(t *testing.T) {
 // Redis comes back without its scripts, which is no new cause, and then with another problem.
 func TestNewCauseIsReported(t *testing.T) {
 	eachWait(t, func(t *testing.T, s *redistest.Server, c *call) {
-		s.Line.SetError("LOADING Redis is loading")
-		disturb(s.Line.Down, s.Line.Up, 30*time.Second)
+		s.Link.SetError("LOADING Redis is loading")
+		disturb(s.Link.Down, s.Link.Up, 30*time.Second)
 		s.Do("SCRIPT", "FLUSH")
-		s.Line.SetError("")
+		s.Link.SetError("")
 		time.Sleep(5 * time.Second)
 		c.wrote("", unavailable("…")+unavailable("LOADING…")+available("…s"))
 	})
 }
 
 func TestHangFromTheStartIsReported(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.Freeze()
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.Freeze()
 		c := begin(t, s, "run k -- true")
 		time.Sleep(outageDelay)
-		s.Settle()
+		s.WaitIdle()
 		c.wrote("", unavailable("it does not respond"))
-		s.Line.Thaw()
+		s.Link.Thaw()
 		c.wait(0).wrote("", unavailable("it does not respond")+available("2s"))
 	})
 }
@@ -107,7 +107,7 @@ func TestPartialOutage(t *testing.T) {
 func TestReportsAreRateLimited(t *testing.T) {
 	eachWait(t, func(t *testing.T, s *redistest.Server, c *call) {
 		for range 60 { // 10 minutes
-			disturb(s.Line.Freeze, s.Line.Thaw, 5*time.Second)
+			disturb(s.Link.Freeze, s.Link.Thaw, 5*time.Second)
 		}
 		// The first five, and one for each full minute after the first report.
 		c.wrote("", strings.Repeat(unavailable("…")+available("…s"), reportBurst+9))

@@ -123,7 +123,7 @@ func TestIgnoredSignalsAreTheCommandsToo(t *testing.T) {
 }
 
 func TestCommandCannotBeStarted(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for name, status := range map[string]int{"no-such-command": 127, "./no/file": 127, "/": 126} {
 			begin(t, s, "run k --", name).wait(status).reports(name + ": …cannot be started…")
 		}

@@ -17,14 +17,14 @@ import (
 // Many runs wait for long, with their keys in any order. They run one after the other,
 // without a gap or a word.
 func TestRunsTakeTurns(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		var calls []*call
 		for range 5 {
 			calls = append(calls, begin(t, s, "run a b -- sleep"), begin(t, s, "run b a -- sleep"))
 		}
 		for i, c := range calls {
 			time.Sleep(time.Second)
-			s.Settle()
+			s.WaitIdle()
 			if slices.ContainsFunc(calls[i+1:], func(c *call) bool { return c.job != nil }) {
 				t.Fatalf("a later job runs beside job %d", i)
 			}
@@ -35,7 +35,7 @@ func TestRunsTakeTurns(t *testing.T) {
 }
 
 func TestRunWhileTheLockIsTaken(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "k", "web")
 		const busy = `lock not acquired…"k"…held by web…`
 		for flags, wait := range map[string]time.Duration{
@@ -54,12 +54,12 @@ func TestRunWhileTheLockIsTaken(t *testing.T) {
 }
 
 func TestJobLearnsOfItsLocks(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, start := hold(t, s, "b", "web"), time.Now()
 		c := begin(t, s, "run --owner cron@db-1 --kill-after 3s b a b -- sleep 5")
 		time.Sleep(time.Second)
 		m.Unlock()
-		s.Settle()
+		s.WaitIdle()
 		a, b := inspect(t, s, "a"), inspect(t, s, "b")
 		want := []string{
 			"WARLOCK_KEY=b\na",
@@ -83,7 +83,7 @@ func TestJobLearnsOfItsLocks(t *testing.T) {
 }
 
 func TestShared(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run --shared k -- sleep")
 		begin(t, s, "run --shared --try k -- true").wait(0)
 		begin(t, s, "run --shared k -- true").wait(0).after(0)
@@ -95,7 +95,7 @@ func TestShared(t *testing.T) {
 }
 
 func TestMinHold(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run --min-hold 700ms k -- sleep")
 		time.Sleep(200 * time.Millisecond)
 		c.finish <- job.Outcome{}
@@ -137,7 +137,7 @@ func TestMinHoldWithoutACommand(t *testing.T) {
 	} {
 		for _, run := range []string{"run --min-hold 50m", "run --min-hold 50m --shared"} {
 			t.Run(name+"/"+run, func(t *testing.T) {
-				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+				redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 					hold(t, s, "busy", "web")
 					test(t, s, run)
 					wantLock(t, s, "a", 0, 0)
@@ -149,7 +149,7 @@ func TestMinHoldWithoutACommand(t *testing.T) {
 }
 
 func TestMax(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		first := begin(t, s, "run --max 2 --owner web k -- sleep")
 		begin(t, s, "run --max 2 --owner web k -- sleep")
 		const busy = `lock not acquired …(acquire "k"): ` +
@@ -298,7 +298,7 @@ func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
 }
 
 func TestJobEndedForTheLease(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run k -- sleep")
 		c.finish <- job.Outcome{Overtime: true, Told: true}
 		c.wait(exitLost).reports(`lock "k": the lease was about to expire, ` +
@@ -311,7 +311,7 @@ func TestJobEndedForTheLease(t *testing.T) {
 }
 
 func TestRedisHangsForAMoment(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run --ttl 3s k -- sleep")
 		s.Pause()
 		time.Sleep(2 * time.Second)
@@ -323,7 +323,7 @@ func TestRedisHangsForAMoment(t *testing.T) {
 }
 
 func TestRedisIsDown(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Kill()
 		// go-redis would add random pauses between its retries.
 		at := func(line string) *call {
@@ -338,7 +338,7 @@ func TestRedisIsDown(t *testing.T) {
 
 		waiting := []*call{at("run --quiet k -- true"), at("wait k")}
 		time.Sleep(outageDelay - time.Nanosecond)
-		s.Settle()
+		s.WaitIdle()
 		for _, c := range waiting {
 			c.prints("")
 		}
@@ -352,11 +352,11 @@ func TestRedisIsDown(t *testing.T) {
 
 // A permanent error ends a run at once, although it would wait for the lock.
 func TestRunThatCannotHaveItsLock(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("LPUSH", "list", "x")
 		begin(t, s, "run list -- true").wait(exitUnavailable).after(0).reports("…WRONGTYPE…")
 
-		s.Line.SetError("WRONGPASS invalid username-password pair")
+		s.Link.SetError("WRONGPASS invalid username-password pair")
 		c := begin(t, s, "run k --password-file", fileOf(t, "wr0ng "), "--", "true")
 		c.wait(exitUnavailable).after(0)
 		c.reports("…WRONGPASS… (the password begins or ends with a space)")
@@ -367,7 +367,7 @@ func TestRunThatCannotHaveItsLock(t *testing.T) {
 }
 
 func TestLog(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := hold(t, s, "k", "web")
 		c := begin(t, s, "run --log k -- true")
 		time.Sleep(time.Second)

@@ -11,7 +11,7 @@ import (
 )
 
 func TestTopJSON(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "top invoice:* --json --every 2s")
 		hold(t, s, "invoice:<42>", "web")
 		hold(t, s, "other", "web")

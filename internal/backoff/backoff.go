@@ -10,31 +10,31 @@ import (
 
 // The pauses after requests that a server has not answered.
 const (
-	First = time.Millisecond
-	Last  = 128 * time.Millisecond
+	Min = time.Millisecond
+	Max = 128 * time.Millisecond
 )
 
-// Pauses double from a first to a last one. Those of the zero value double from
+// Backoff double from a first to a last one. Those of the zero value double from
 // First to Last. They are not safe for concurrent use.
-type Pauses struct{ next, last time.Duration }
+type Backoff struct{ next, last time.Duration }
 
-// Between returns pauses that double from first to last.
-func Between(first, last time.Duration) Pauses { return Pauses{first, last} }
+// New returns pauses that double from first to last.
+func New(first, last time.Duration) Backoff { return Backoff{first, last} }
 
-// Full returns the next pause.
-func (p *Pauses) Full() time.Duration {
+// Next returns the next pause.
+func (p *Backoff) Next() time.Duration {
 	if p.last == 0 {
-		*p = Between(First, Last)
+		*p = New(Min, Max)
 	}
 	pause := p.next
 	p.next += min(p.next, p.last-p.next) // doubled, it might overflow
 	return pause
 }
 
-// Varied returns a random part of the next pause, from 1/2 to all. So callers
+// NextJittered returns a random part of the next pause, from 1/2 to all. So callers
 // that have failed together try apart.
-func (p *Pauses) Varied() time.Duration {
-	half := p.Full() / 2
+func (p *Backoff) NextJittered() time.Duration {
+	half := p.Next() / 2
 	return half + jitter.Of(half+1)
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // spread returns the shortest and the longest n-th pause of many waiters.
-func spread(n int, newPauses func() Pauses) (shortest, longest time.Duration) {
+func spread(n int, newPauses func() Backoff) (shortest, longest time.Duration) {
 	jitter.Seed(rand.New(rand.NewPCG(1, 2)))
 	defer jitter.Seed(nil)
 	shortest = 1<<63 - 1
@@ -18,7 +18,7 @@ func spread(n int, newPauses func() Pauses) (shortest, longest time.Duration) {
 		b := newPauses()
 		var pause time.Duration
 		for range n {
-			pause = b.Varied()
+			pause = b.NextJittered()
 		}
 		shortest, longest = min(shortest, pause), max(longest, pause)
 	}
@@ -28,7 +28,7 @@ func spread(n int, newPauses func() Pauses) (shortest, longest time.Duration) {
 func TestPausesDoubleAndSpread(t *testing.T) {
 	want := time.Millisecond
 	for n := 1; n <= 10; n++ {
-		shortest, longest := spread(n, func() Pauses { return Pauses{} })
+		shortest, longest := spread(n, func() Backoff { return Backoff{} })
 		lowest, highest := want*11/20, want*19/20
 		if shortest < want/2 || shortest > lowest || longest > want || longest < highest {
 			t.Errorf("pause %d is between %v and %v, want all from %v to %v",
@@ -40,7 +40,7 @@ func TestPausesDoubleAndSpread(t *testing.T) {
 
 func TestSteady(t *testing.T) {
 	for _, n := range []int{1, 2, 9} {
-		shortest, longest := spread(n, func() Pauses { return Between(time.Second, time.Second) })
+		shortest, longest := spread(n, func() Backoff { return New(time.Second, time.Second) })
 		lowest, highest := 550*time.Millisecond, 950*time.Millisecond
 		if shortest < time.Second/2 || shortest > lowest || longest > time.Second || longest < highest {
 			t.Errorf("pause %d is between %v and %v, want all from 500ms to 1s", n, shortest, longest)
@@ -54,13 +54,13 @@ func TestNoPauseOverflows(t *testing.T) {
 		1, 3, longest/2 - 1, longest / 2, longest/2 + 1, longest - 1, longest,
 	} {
 		for _, first := range []time.Duration{1, full} {
-			b := Between(first, full)
+			b := New(first, full)
 			for n := range 100 {
-				if pause := b.Varied(); pause < 0 || pause > full {
+				if pause := b.NextJittered(); pause < 0 || pause > full {
 					t.Fatalf("pause %d from %v to %v is %v", n, first, full, pause)
 				}
 			}
-			if shortest := b.Varied(); shortest < full/2 {
+			if shortest := b.NextJittered(); shortest < full/2 {
 				t.Errorf("the pauses from %v do not grow to %v: the last is %v", first, full, shortest)
 			}
 		}

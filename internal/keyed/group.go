@@ -100,7 +100,7 @@ func (t *Table) DoAll(ctx context.Context, ids []string, fn func(context.Context
 			holds = append(holds, h)
 		}
 	}
-	return lock.DoUnder(ctx, holds, fn, func(ctx context.Context) error {
+	return lock.RunHolding(ctx, holds, fn, func(ctx context.Context) error {
 		var lost []error
 		for i, err := range t.unlockAll(ctx, ids) {
 			switch {
@@ -146,12 +146,12 @@ func (t *Table) lockAll(ctx context.Context, ids []string) (ordered []string, er
 	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
 	var unused lock.Lock
 	for _, id := range ids {
-		if err := t.open(&unused, t.opts.Prefix+id, lock.Past{}, nil); err != nil {
+		if err := t.open(&unused, t.opts.Prefix+id, lock.RetentionStats{}, nil); err != nil {
 			return nil, err
 		}
 	}
 	caller := ctx
-	ctx, stop := t.opts.LimitWait(ctx)
+	ctx, stop := t.opts.WithMaxWait(ctx)
 	defer stop()
 	g := &group{t: t, ids: ids, held: make([]bool, len(ids))}
 	all := false
@@ -170,7 +170,7 @@ func (t *Table) lockAll(ctx context.Context, ids []string) (ordered []string, er
 // unlockAll unlocks ids, and returns the error of each.
 func (t *Table) unlockAll(ctx context.Context, ids []string) []error {
 	return each(ctx, ids, func(ctx context.Context, id string) error {
-		return t.unlock(id, func(l *lock.Lock) error { return l.Release(ctx) })
+		return t.unlock(id, func(l *lock.Lock) error { return l.UnlockNoPanic(ctx) })
 	})
 }
 
@@ -259,7 +259,7 @@ func (g *group) try(ctx context.Context, indices []int) (errs []error) {
 	}()
 	together(ctx, len(indices), func(ctx context.Context, n int) {
 		errs[n] = g.t.with(g.ids[indices[n]], func(l *lock.Lock) (err error) {
-			locked[n], err = l.Attempt(ctx)
+			locked[n], err = l.TryLockNoPanic(ctx)
 			return err
 		})
 	})
@@ -317,7 +317,7 @@ func (g *group) lockNext(ctx context.Context, next int) error {
 // waits for the id of index next. If limited is false, they may be kept for as
 // long as it takes.
 func (g *group) patience(next int) (patience time.Duration, limited bool) {
-	t, renewals := g.t, g.t.opts.Renewals()
+	t, renewals := g.t, g.t.opts.RenewFor()
 	if renewals < 0 || !slices.Contains(g.held, true) {
 		return 0, false
 	}
@@ -359,7 +359,7 @@ func (t *Table) letGo(ctx context.Context, ids []string) (denied error) {
 	if len(ids) == 0 {
 		return nil
 	}
-	patient, cancel := send.Outlive(ctx, letGoTime)
+	patient, cancel := send.WithGracePeriod(ctx, letGoTime)
 	defer cancel()
 	_, err := send.Wait(patient, func() error {
 		errs := make([]error, len(ids))
@@ -368,7 +368,7 @@ func (t *Table) letGo(ctx context.Context, ids []string) (denied error) {
 		})
 		return cmp.Or(errs...)
 	})
-	if protocol.Denied(err) && protocol.Permanent(err) {
+	if protocol.IsDenied(err) && protocol.IsPermanent(err) {
 		return err
 	}
 	return nil
@@ -377,7 +377,7 @@ func (t *Table) letGo(ctx context.Context, ids []string) (denied error) {
 // unlockOrLog unlocks id for LockAll, and logs what went wrong: there may be no
 // caller any more.
 func (t *Table) unlockOrLog(ctx context.Context, id string) error {
-	err := t.unlock(id, func(l *lock.Lock) error { return l.Undo(ctx) })
+	err := t.unlock(id, func(l *lock.Lock) error { return l.Rollback(ctx) })
 	if err != nil && !errors.Is(err, lock.ErrLeaseLost) {
 		t.warn(id, "warlock: LockAll could not unlock", err)
 	}
@@ -401,7 +401,7 @@ func each(ctx context.Context, ids []string, f func(ctx context.Context, id stri
 // Redis together. f runs on other goroutines, so it must return the panic of a
 // hook as an error.
 func together(ctx context.Context, n int, f func(ctx context.Context, i int)) {
-	ctx, gathering := send.Gather(ctx, n)
+	ctx, gathering := send.NewBatchGroup(ctx, n)
 	call := func(i int) {
 		defer gathering.Leave() // also if the call ends its goroutine
 		f(ctx, i)

@@ -15,11 +15,11 @@ const maxIdle = 4096
 
 // limitIdle lets a lease go back if too many are idle.
 func (t *Table) limitIdle() {
-	if t.model.Idles() <= maxIdle {
+	if t.model.IdleCount() <= maxIdle {
 		return
 	}
 	if oldest := t.longIdle(); oldest != nil {
-		oldest.YieldLater()
+		oldest.YieldAsync()
 	}
 }
 
@@ -52,7 +52,7 @@ func (t *Table) Yield(ctx context.Context) error {
 	ids := slices.Sorted(maps.Keys(idle))
 	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
 		defer t.tidy(id, idle[id])
-		return idle[id].ReleaseIdle(ctx)
+		return idle[id].YieldNoPanic(ctx)
 	})...)
 }
 

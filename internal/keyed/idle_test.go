@@ -10,7 +10,7 @@ import (
 
 // A Table retains about maxIdle ids, however many are used again and again.
 func TestIdleLeasesOfATableAreLimited(t *testing.T) {
-	redistest.Long(t)
+	redistest.SkipIfShort(t)
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), time.Minute, time.Hour)
 		ids := make([]string, maxIdle+1000)
@@ -24,16 +24,16 @@ func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 				t.Fatal(err)
 			}
 			unlock()
-			s.Settle()
+			s.WaitIdle()
 		}
-		if n := table.model.Idles(); n < many || n > maxIdle+16 {
+		if n := table.model.IdleCount(); n < many || n > maxIdle+16 {
 			t.Errorf("%d leases are idle, want about %d", n, maxIdle)
 		}
 		redistest.Eventually(t, func() bool { return table.Len() == 0 }, "the others have gone back")
 		if err := table.Yield(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if n := table.model.Idles(); n != 0 {
+		if n := table.model.IdleCount(); n != 0 {
 			t.Errorf("%d leases are idle after Yield", n)
 		}
 		redistest.Eventually(t, func() bool { return table.Len() == 0 }, "no id is in use")

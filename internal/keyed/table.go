@@ -27,10 +27,10 @@ type Table struct {
 	ttl   time.Duration
 	model lock.Lock // on whose terms the others are made; it is never locked
 
-	mu      sync.Mutex        // guards the following; never held during a request to Redis
-	entries map[string]*entry // of the ids in use
-	peak    int               // the map keeps room for as many entries: the most that it has had
-	pasts   *pasts[lock.Past] // of ids that are not in use; nil: nothing is retained
+	mu      sync.Mutex                  // guards the following; never held during a request to Redis
+	entries map[string]*entry           // of the ids in use
+	peak    int                         // the map keeps room for as many entries: the most that it has had
+	pasts   *pasts[lock.RetentionStats] // of ids that are not in use; nil: nothing is retained
 }
 
 // An entry is the lock of one id, for as long as a call uses it, or the process has
@@ -78,10 +78,10 @@ func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 		o.Name = prefix
 	}
 	o.Prefix = prefix
-	o.ForMany(ttl)
+	o.EnableBatching(ttl)
 	t.opts, t.ttl, t.entries = o, ttl, make(map[string]*entry)
 	if o.Retention > 0 {
-		t.pasts = newPasts[lock.Past]()
+		t.pasts = newPasts[lock.RetentionStats]()
 	}
 }
 
@@ -174,7 +174,7 @@ func (t *Table) Waiting(id string) int {
 func (t *Table) Len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.entries) - t.model.Idles()
+	return len(t.entries) - t.model.IdleCount()
 }
 
 // with has f use the lock of id, and returns its error. It returns an ErrBadKey,
@@ -189,7 +189,7 @@ func (t *Table) with(id string, f func(*lock.Lock) error) error {
 }
 
 // open makes l the lock with that key. It returns an error if there can be none.
-func (t *Table) open(l *lock.Lock, key string, past lock.Past, rests func()) error {
+func (t *Table) open(l *lock.Lock, key string, past lock.RetentionStats, rests func()) error {
 	switch id := key[len(t.opts.Prefix):]; {
 	case id == "":
 		return fmt.Errorf("%w: the id is empty: name which of %s is to be locked",
@@ -198,7 +198,7 @@ func (t *Table) open(l *lock.Lock, key string, past lock.Past, rests func()) err
 		return fmt.Errorf("%w: the id %s is longer than 64 KiB: use a hash of it",
 			lock.ErrBadKey, protocol.Quote(id))
 	}
-	return l.InitLike(&t.model, key, past, rests)
+	return l.InitFrom(&t.model, key, past, rests)
 }
 
 // check panics if t is a zero value.
@@ -229,7 +229,7 @@ func (t *Table) use(id string) (*entry, error) {
 func (t *Table) addLocked(id string) (*entry, error) {
 	key := t.opts.Prefix + id
 	id = key[len(t.opts.Prefix):] // the entry keeps one copy of it
-	var past lock.Past
+	var past lock.RetentionStats
 	if t.pasts != nil {
 		past = t.pasts.of(id)
 	}
@@ -291,5 +291,5 @@ func (t *Table) lookUp(id string) *entry {
 
 // warn logs that the lock of id is in trouble.
 func (t *Table) warn(id, message string, err error) {
-	t.model.WarnOf(t.opts.Prefix+id, message, err)
+	t.model.WarnKey(t.opts.Prefix+id, message, err)
 }

@@ -33,7 +33,7 @@ func newTable(client redis.UniversalClient, ttl, retention time.Duration) *Table
 // An id that is not in use any more takes no memory, however many were in use
 // at a time, and also while another one stays in use.
 func TestMemoryAfterAPeak(t *testing.T) {
-	redistest.Long(t)
+	redistest.SkipIfShort(t)
 	const peak = 100_000
 	for _, stay := range []int{0, 1, 100} {
 		t.Run(fmt.Sprint(stay, " stay"), func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestMemoryAfterAPeak(t *testing.T) {
 // An id for which goroutines have waited takes no memory when it is not in use any more,
 // however long its ttl is.
 func TestMemoryAfterWaits(t *testing.T) {
-	redistest.Long(t)
+	redistest.SkipIfShort(t)
 	const n, enough = 1000, 400 // bytes for each: a lock takes many times that
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), 24*time.Hour, 0)
@@ -95,7 +95,7 @@ func TestMemoryAfterWaits(t *testing.T) {
 				served, givenUp := make(chan error, 1), make(chan error, 1)
 				go func() { served <- table.LockContext(t.Context(), id, lock.Write) }()
 				go func() { givenUp <- table.LockContext(ctx, id, lock.Write) }()
-				s.Settle()
+				s.WaitIdle()
 				giveUp()
 				if err := <-givenUp; !errors.Is(err, context.Canceled) {
 					t.Fatal(err)
@@ -106,7 +106,7 @@ func TestMemoryAfterWaits(t *testing.T) {
 				}
 				table.Unlock(id, lock.Write)
 			}
-			s.Settle()
+			s.WaitIdle()
 			s.Do("FLUSHALL") // the server is in this process, too
 		}
 		use(0) // connects

@@ -8,12 +8,12 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// Alarms are many timers in one. Those that are due together ring one after
+// TimerQueue are many timers in one. Those that are due together ring one after
 // another on one goroutine. Timers of the runtime would each start a goroutine:
 // on a busy machine, most of 100 000 leases were lost for that.
 // A function that an alarm calls must not block. The methods of Alarms, and of
 // its timers, may be called concurrently.
-type Alarms struct {
+type TimerQueue struct {
 	clock clockwork.Clock
 
 	mu      sync.Mutex      // guards the following, and each alarm; not held while one rings
@@ -25,17 +25,17 @@ type Alarms struct {
 
 // An alarm is one of several timers.
 type alarm struct {
-	alarms *Alarms
+	alarms *TimerQueue
 	ring   func()
 	at     time.Time // when it is due
 	index  int       // in the heap; -1: the alarm is not set
 }
 
-// NewAlarms returns Alarms that go by clock. None is set.
-func NewAlarms(clock clockwork.Clock) *Alarms { return &Alarms{clock: clock} }
+// NewTimerQueue returns Alarms that go by clock. None is set.
+func NewTimerQueue(clock clockwork.Clock) *TimerQueue { return &TimerQueue{clock: clock} }
 
 // AfterFunc sets an alarm that calls f after d.
-func (a *Alarms) AfterFunc(d time.Duration, f func()) clockwork.Timer {
+func (a *TimerQueue) AfterFunc(d time.Duration, f func()) clockwork.Timer {
 	al := &alarm{alarms: a, ring: f, index: -1}
 	al.Reset(d)
 	return al
@@ -78,7 +78,7 @@ func (al *alarm) Stop() bool {
 func (al *alarm) Chan() <-chan time.Time { return nil }
 
 // armLocked arms the timer for at.
-func (a *Alarms) armLocked(at time.Time) {
+func (a *TimerQueue) armLocked(at time.Time) {
 	d := at.Sub(a.clock.Now())
 	if a.timer == nil {
 		a.timer = a.clock.AfterFunc(d, a.ring)
@@ -89,7 +89,7 @@ func (a *Alarms) armLocked(at time.Time) {
 }
 
 // ring rings the alarms that are due, until none is.
-func (a *Alarms) ring() {
+func (a *TimerQueue) ring() {
 	if !a.startRinging() { // the other call rings all that are due
 		return
 	}
@@ -99,7 +99,7 @@ func (a *Alarms) ring() {
 }
 
 // startRinging reports whether the caller is the only goroutine that rings.
-func (a *Alarms) startRinging() bool {
+func (a *TimerQueue) startRinging() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	first := !a.ringing
@@ -109,7 +109,7 @@ func (a *Alarms) startRinging() bool {
 
 // nextDue removes and returns an alarm that is due. If there is none, it ends
 // the ringing, arms the timer and returns nil.
-func (a *Alarms) nextDue() *alarm {
+func (a *TimerQueue) nextDue() *alarm {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.set) > 0 && !a.set[0].at.After(a.clock.Now()) {

@@ -44,7 +44,7 @@ func (r *rung) expect(t *testing.T, names ...string) {
 // armed waits until n timers of the clock are armed.
 func armed(t *testing.T, clock *clockwork.FakeClock, n int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
 	defer cancel()
 	if err := clock.BlockUntilContext(ctx, n); err != nil {
 		t.Fatalf("%d timers are not armed: %v", n, err)
@@ -54,7 +54,7 @@ func armed(t *testing.T, clock *clockwork.FakeClock, n int) {
 func TestAlarms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := clockwork.NewFakeClock()
-		a, r := NewAlarms(clock), new(rung)
+		a, r := NewTimerQueue(clock), new(rung)
 		a.AfterFunc(3*time.Second, r.ring("c"))
 		first := a.AfterFunc(time.Second, r.ring("a"))
 		second := a.AfterFunc(2*time.Second, r.ring("b"))
@@ -93,7 +93,7 @@ func TestAlarms(t *testing.T) {
 func TestAlarmsThatAreDueTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := clockwork.NewFakeClock()
-		a, r := NewAlarms(clock), new(rung)
+		a, r := NewTimerQueue(clock), new(rung)
 		var ringing atomic.Int32
 		const n = 1000
 		var names []string
@@ -122,7 +122,7 @@ func TestAlarmsThatAreDueTogether(t *testing.T) {
 // An alarm that becomes due while another rings waits for it.
 func TestAlarmThatIsDueWhileAnotherRings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := NewAlarms(clockwork.NewRealClock())
+		a := NewTimerQueue(clockwork.NewRealClock())
 		rang, done := make(chan struct{}), make(chan struct{})
 		a.AfterFunc(0, func() {
 			defer close(done)
@@ -142,7 +142,7 @@ func TestAlarmThatIsDueWhileAnotherRings(t *testing.T) {
 func TestStoppedAlarmsLeaveNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := clockwork.NewFakeClock()
-		a := NewAlarms(clock)
+		a := NewTimerQueue(clock)
 		for range 2 {
 			var timers []clockwork.Timer
 			for i := range 10 {
@@ -165,7 +165,7 @@ func TestStoppedAlarmsLeaveNothing(t *testing.T) {
 // Many goroutines set and stop alarms. Each alarm that stays set rings.
 func TestAlarmsHammered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := NewAlarms(clockwork.NewRealClock())
+		a := NewTimerQueue(clockwork.NewRealClock())
 		var due, rang, ringing atomic.Int64
 		ring := func() {
 			if ringing.Add(1) > 1 {
@@ -194,7 +194,7 @@ func TestAlarmsHammered(t *testing.T) {
 			})
 		}
 		group.Wait()
-		redistest.By(t, 6*time.Millisecond, func() bool { return rang.Load() == due.Load() },
+		redistest.Within(t, 6*time.Millisecond, func() bool { return rang.Load() == due.Load() },
 			"all alarms ring")
 	})
 }

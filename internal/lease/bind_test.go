@@ -35,7 +35,7 @@ func TestBoundContextsAreCancelledOnce(t *testing.T) {
 		k.Bind(record)
 		k.Bind(record)
 		k.Unbind(first)
-		k.Take()
+		k.MarkTaken()
 		expect("the loss", 2, lease.ErrTaken)
 
 		k.Unbind(k.Bind(record))

@@ -41,9 +41,9 @@ var (
 	// ErrTaken is an ErrLost: the lock turned out to be free, or another ID's.
 	ErrTaken = fmt.Errorf("%w: the lock is no longer this lease's", ErrLost)
 
-	// ErrUnanswered is an ErrLost: the lease ran out after its last renewal failed.
+	// ErrRenewalFailed is an ErrLost: the lease ran out after its last renewal failed.
 	// It is wrapped together with the error of that renewal.
-	ErrUnanswered = fmt.Errorf("%w: the last renewal failed", errRanOut)
+	ErrRenewalFailed = fmt.Errorf("%w: the last renewal failed", errRanOut)
 
 	errRanOut  = fmt.Errorf("%w: it ran out without a renewal that was answered in time", ErrLost)
 	errExpired = fmt.Errorf("%w: it ran out, because renewal is off", ErrLost)
@@ -63,22 +63,22 @@ const (
 // https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/).
 func Margin(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
-// Terms say how a lease is kept.
-type Terms struct {
-	Clock  clockwork.Clock
-	TTL    time.Duration
-	Server Server
+// Config say how a lease is kept.
+type Config struct {
+	Clock   clockwork.Clock
+	TTL     time.Duration
+	Renewer Renewer
 
-	// Renewals is how long a holder's lease is renewed, counted from when the
+	// RenewFor is how long a holder's lease is renewed, counted from when the
 	// hold began. 0: never; negative: for as long as the lease is held.
-	Renewals time.Duration
+	RenewFor time.Duration
 
 	// Timers are the Clock itself, or timers that many leases share.
 	Timers Timers
 
-	// Spread is the longest time by which a renewal is sent early. The actual
+	// Jitter is the longest time by which a renewal is sent early. The actual
 	// time is random, so leases that began together are renewed apart.
-	Spread time.Duration
+	Jitter time.Duration
 }
 
 // Timers call f after d, as a clock does. f does not block.
@@ -86,35 +86,35 @@ type Timers interface {
 	AfterFunc(d time.Duration, f func()) clockwork.Timer
 }
 
-// A Server keeps the lease's other side.
-type Server interface {
+// A Renewer keeps the lease's other side.
+type Renewer interface {
 	// Renew asks the server to let the lease live for ttl. waiting is passed on
 	// to the caller of Extend. err is nil, protocol.ErrNotHeld, or an error
 	// after which it is not known whether the lease was renewed.
 	Renew(ctx context.Context, ttl time.Duration) (waiting bool, err error)
 
-	// RenewLater is Renew for a caller that does not wait. It calls done with
+	// RenewAsync is Renew for a caller that does not wait. It calls done with
 	// the error, before or after it returns. It may end the lease instead.
-	RenewLater(ctx context.Context, ttl time.Duration, done func(error))
+	RenewAsync(ctx context.Context, ttl time.Duration, done func(error))
 
-	// Answered takes in what came of a renewal: what was left of the lease when
+	// OnRenewal takes in what came of a renewal: what was left of the lease when
 	// the answer came, or an error after which it is tried again.
-	Answered(left time.Duration, err error)
+	OnRenewal(left time.Duration, err error)
 
-	// Lost takes in that a renewal, or the time, has ended the lease, for the
+	// OnLost takes in that a renewal, or the time, has ended the lease, for the
 	// reason err. It reports whether that concerns a holder, who may read of it in
 	// the log.
-	Lost(err error) (concerns bool)
+	OnLost(err error) (concerns bool)
 
-	// Note records a problem for the log. It returns a function that writes the line, or
+	// Log records a problem for the log. It returns a function that writes the line, or
 	// nil if none is due.
-	Note(message string, err error) (write func())
+	Log(message string, err error) (write func())
 }
 
 // A Lease is what a Server has granted until its release or loss. Its methods
 // may be called concurrently.
 type Lease struct {
-	terms Terms
+	terms Config
 	start time.Time
 
 	// validUntil is the deadline, in ns after start, for readers without mu. It
@@ -137,7 +137,7 @@ type Lease struct {
 
 // Start makes the zero Lease l the lease that was granted to a request sent at sent.
 // If the answer came too late, it returns ErrLost, and l must not be used.
-func (l *Lease) Start(terms Terms, sent time.Time) error {
+func (l *Lease) Start(terms Config, sent time.Time) error {
 	l.terms, l.start = terms, sent
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -146,8 +146,8 @@ func (l *Lease) Start(terms Terms, sent time.Time) error {
 	if !now.Before(l.deadline) {
 		return errRanOut
 	}
-	if terms.Renewals > 0 {
-		l.renewalsEnd = sent.Add(terms.Renewals)
+	if terms.RenewFor > 0 {
+		l.renewalsEnd = sent.Add(terms.RenewFor)
 	}
 	l.timer = terms.Timers.AfterFunc(l.nextLocked().Sub(now), l.tick)
 	return nil
@@ -195,7 +195,7 @@ func (l *Lease) Extend(ctx context.Context, ttl time.Duration) (waiting bool, er
 	if err := l.errAt(sent); err != nil {
 		return false, err
 	}
-	waiting, err = l.terms.Server.Renew(ctx, ttl)
+	waiting, err = l.terms.Renewer.Renew(ctx, ttl)
 	_, err = l.takeAnswer(sent, ttl, err)
 	return waiting, err
 }
@@ -215,18 +215,18 @@ func (l *Lease) Release() error {
 	return nil
 }
 
-// Take ends the lease as a renewal does that finds it taken: the server has granted the
+// MarkTaken ends the lease as a renewal does that finds it taken: the server has granted the
 // lock to another. It does nothing if the lease has ended. It tells the Server in the
 // background, so the caller may hold a mutex that the Server needs.
-func (l *Lease) Take() {
+func (l *Lease) MarkTaken() {
 	_, err := l.takeAnswer(time.Time{}, 0, protocol.ErrNotHeld)
 	go l.report(err)
 }
 
-// Joinable reports whether one more holder may use the lease at now: it is held,
+// CanAddHolder reports whether one more holder may use the lease at now: it is held,
 // and its renewals have not ended. It changes nothing.
-func (l *Lease) Joinable(now time.Time) bool {
-	if l.terms.Renewals <= 0 { // the usual case, for which many readers ask
+func (l *Lease) CanAddHolder(now time.Time) bool {
+	if l.terms.RenewFor <= 0 { // the usual case, for which many readers ask
 		return l.validAt(now)
 	}
 	l.mu.Lock()
@@ -234,13 +234,13 @@ func (l *Lease) Joinable(now time.Time) bool {
 	return l.ended == nil && now.Before(l.deadline) && !l.renewalsEndedLocked(now)
 }
 
-// Join takes in that one more holder uses the lease, if it is held. The time for
+// AddHolder takes in that one more holder uses the lease, if it is held. The time for
 // which the lease is renewed counts anew from now, also if it has ended.
-func (l *Lease) Join(now time.Time) {
+func (l *Lease) AddHolder(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.terms.Renewals > 0 && l.ended == nil && now.Before(l.deadline) {
-		l.renewalsEnd = now.Add(l.terms.Renewals)
+	if l.terms.RenewFor > 0 && l.ended == nil && now.Before(l.deadline) {
+		l.renewalsEnd = now.Add(l.terms.RenewFor)
 		l.armLocked(now) // the timer may be armed for a later time
 	}
 }
@@ -286,12 +286,12 @@ func (l *Lease) checkLocked(now time.Time) {
 		return
 	}
 	switch {
-	case l.terms.Renewals == 0:
+	case l.terms.RenewFor == 0:
 		l.endLocked(errExpired)
 	case l.renewalsEndedLocked(now):
 		l.endLocked(errMaxHold)
 	case l.unanswered != nil:
-		l.endLocked(fmt.Errorf("%w: %w", ErrUnanswered, l.unanswered))
+		l.endLocked(fmt.Errorf("%w: %w", ErrRenewalFailed, l.unanswered))
 	default:
 		l.endLocked(errRanOut)
 	}
@@ -315,16 +315,16 @@ func (l *Lease) prolongLocked(sent time.Time, ttl time.Duration) {
 // randomSpread returns by how much the next renewal is sent early. The minimum covers the
 // time that the renewal may wait for a batch, so that it still leaves by a third of the ttl.
 func (l *Lease) randomSpread() time.Duration {
-	if l.terms.Spread == 0 {
+	if l.terms.Jitter == 0 {
 		return 0
 	}
-	least := l.terms.Spread / 8
-	return least + jitter.Of(l.terms.Spread-least)
+	least := l.terms.Jitter / 8
+	return least + jitter.Of(l.terms.Jitter-least)
 }
 
 // nextLocked returns when the lease is to be renewed, or else ends.
 func (l *Lease) nextLocked() time.Time {
-	renews := l.terms.Renewals != 0 && !l.renewalsEndedLocked(l.renewAt)
+	renews := l.terms.RenewFor != 0 && !l.renewalsEndedLocked(l.renewAt)
 	if !renews || l.deadline.Before(l.renewAt) {
 		return l.deadline
 	}
@@ -348,10 +348,10 @@ func (l *Lease) tick() {
 		l.report(err)
 		return
 	}
-	l.terms.Server.RenewLater(ctx, l.terms.TTL, func(answer error) {
+	l.terms.Renewer.RenewAsync(ctx, l.terms.TTL, func(answer error) {
 		left, err := l.takeAnswer(sent, l.terms.TTL, answer)
 		if !errors.Is(err, ErrLost) && !errors.Is(err, protocol.ErrNotHeld) {
-			l.terms.Server.Answered(left, err)
+			l.terms.Renewer.OnRenewal(left, err)
 		}
 		l.report(err)
 	})
@@ -390,7 +390,7 @@ func (l *Lease) takeAnswer(
 		l.endLocked(ErrTaken)
 		return 0, ErrTaken
 	case answer != nil:
-		l.unanswered = send.Defuse(answer)
+		l.unanswered = send.WithoutRepanic(answer)
 		return 0, answer
 	}
 	left, l.unanswered = l.deadline.Sub(now), nil
@@ -404,7 +404,7 @@ func (l *Lease) takeAnswer(
 // find it.
 func (l *Lease) report(err error) {
 	lost := errors.Is(err, ErrLost)
-	if lost && (l.lossReported.Swap(true) || !l.terms.Server.Lost(err)) {
+	if lost && (l.lossReported.Swap(true) || !l.terms.Renewer.OnLost(err)) {
 		return
 	}
 	var write func()
@@ -412,9 +412,9 @@ func (l *Lease) report(err error) {
 	case err == nil, errors.Is(err, protocol.ErrNotHeld): // ErrNotHeld: it was released meanwhile
 		return
 	case lost:
-		write = l.terms.Server.Note("warlock: a lease was lost while the lock was held", err)
+		write = l.terms.Renewer.Log("warlock: a lease was lost while the lock was held", err)
 	default:
-		write = l.terms.Server.Note("warlock: a renewal was not answered; trying again", err)
+		write = l.terms.Renewer.Log("warlock: a renewal was not answered; trying again", err)
 	}
 	if write != nil {
 		go write()

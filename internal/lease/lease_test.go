@@ -56,14 +56,14 @@ func start(t *testing.T, renewals time.Duration) *keeper {
 	return k
 }
 
-func (k *keeper) terms(clock clockwork.Clock, renewals time.Duration) lease.Terms {
-	return lease.Terms{Clock: clock, Timers: clock, TTL: ttl, Renewals: renewals, Server: (*server)(k)}
+func (k *keeper) terms(clock clockwork.Clock, renewals time.Duration) lease.Config {
+	return lease.Config{Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewals, Renewer: (*server)(k)}
 }
 
 // A server is a keeper as the lease sees it.
 type server keeper
 
-func (s *server) Note(message string, err error) (write func()) {
+func (s *server) Log(message string, err error) (write func()) {
 	return func() { s.log.Logger().Warn(message, "key", "invoice:42", "error", err) }
 }
 
@@ -78,15 +78,15 @@ func (s *server) Renew(_ context.Context, ttl time.Duration) (waiting bool, err 
 	return true, err
 }
 
-// Lost says that a holder is to know.
-func (s *server) Lost(error) bool {
+// OnLost says that a holder is to know.
+func (s *server) OnLost(error) bool {
 	s.losses.Add(1)
 	return true
 }
 
-func (s *server) Answered(time.Duration, error) {}
+func (s *server) OnRenewal(time.Duration, error) {}
 
-func (s *server) RenewLater(ctx context.Context, ttl time.Duration, done func(error)) {
+func (s *server) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	_, err := s.Renew(ctx, ttl)
 	done(err)
 	s.answered <- struct{}{}
@@ -115,7 +115,7 @@ func (k *keeper) renewal(d time.Duration) call {
 			k.t.Fatalf("a renewal was sent at %v, want %v", at, d)
 		}
 		return c
-	case <-time.After(redistest.Patience):
+	case <-time.After(redistest.HangTimeout):
 		k.t.Fatalf("no renewal was sent at %v", d)
 		panic("unreachable")
 	}
@@ -136,7 +136,7 @@ func (k *keeper) ends() error {
 	select {
 	case <-k.Context().Done():
 		return context.Cause(k.Context())
-	case <-time.After(redistest.Patience):
+	case <-time.After(redistest.HangTimeout):
 		k.t.Fatal("the lease does not end")
 		panic("unreachable")
 	}
@@ -229,7 +229,7 @@ func TestUnansweredRenewalIsTheCause(t *testing.T) {
 			}
 			k.clock.Advance(2 * ttl) // as in a process that was stopped
 			err := k.ends()
-			if errors.Is(err, lease.ErrUnanswered) != failed || errors.Is(err, errHiccup) != failed {
+			if errors.Is(err, lease.ErrRenewalFailed) != failed || errors.Is(err, errHiccup) != failed {
 				t.Errorf("the cause is %v", err)
 			}
 			if !errors.Is(err, lease.ErrLost) || err.Error() != text {
@@ -395,7 +395,7 @@ func TestRenewalsEndForEachHolder(t *testing.T) {
 		k.to(ttl / 3)
 		k.renewal(ttl / 3).answer <- nil
 		k.deadline(ttl/3+ttl, ttl)
-		k.Join(k.clock.Now()) // its renewals end 1 ns after two thirds of the ttl
+		k.AddHolder(k.clock.Now()) // its renewals end 1 ns after two thirds of the ttl
 		k.to(2 * ttl / 3)
 		k.renewal(2 * ttl / 3).answer <- nil
 		k.deadline(2*ttl/3+ttl, ttl)
@@ -495,10 +495,10 @@ func TestJoin(t *testing.T) {
 // wantJoin fails the test unless Joinable returns want at now. Then a holder joins.
 func (k *keeper) wantJoin(now time.Time, want bool) {
 	k.t.Helper()
-	if joinable := k.Joinable(now); joinable != want {
+	if joinable := k.CanAddHolder(now); joinable != want {
 		k.t.Errorf("%v after the start: Joinable is %v, want %v", now.Sub(k.start), joinable, want)
 	}
-	k.Join(now)
+	k.AddHolder(now)
 }
 
 // Joinable asks only: renewals end as if it had not been called.
@@ -508,14 +508,14 @@ func TestJoinableChangesNothing(t *testing.T) {
 		k.to(ttl / 3)
 		k.renewal(ttl / 3).answer <- nil
 		k.deadline(ttl/3+ttl, ttl)
-		if !k.Joinable(k.clock.Now()) {
+		if !k.CanAddHolder(k.clock.Now()) {
 			t.Error("a renewed lease is not joinable")
 		}
 		k.to(ttl / 2)
-		if k.Joinable(k.clock.Now()) {
+		if k.CanAddHolder(k.clock.Now()) {
 			t.Error("a lease whose renewals have ended is joinable")
 		}
-		if late := k.start.Add(time.Hour); k.Joinable(late) || k.Context().Err() != nil {
+		if late := k.start.Add(time.Hour); k.CanAddHolder(late) || k.Context().Err() != nil {
 			t.Errorf("Joinable ended the lease: %v", k.Err())
 		}
 	})
@@ -533,7 +533,7 @@ func TestJoinCountsTheLongestHoldAnew(t *testing.T) {
 		k.renewal(2 * ttl / 3).answer <- nil
 		k.deadline(2*ttl/3+ttl, ttl)
 		k.to(ttl)
-		if k.Joinable(k.clock.Now()) {
+		if k.CanAddHolder(k.clock.Now()) {
 			t.Error("a lease whose renewals have ended is joinable")
 		}
 		k.to(2*ttl/3 + ttl - lease.Margin(ttl))
@@ -548,7 +548,7 @@ func TestJoinAfterTheLongestHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := start(t, ttl/6)
 		k.to(ttl / 2)
-		k.Join(k.clock.Now())
+		k.AddHolder(k.clock.Now())
 		k.renewal(ttl / 2).answer <- nil // which was due at ttl/3
 		k.deadline(ttl/2+ttl, ttl)
 	})

@@ -38,7 +38,7 @@ func TryAcquire(
 	h, err := l.try(ctx, o.mode())
 	if h == nil && err == nil {
 		l.locked(func() {
-			err = l.busy(l.server.Explain(names[o.mode()].locks, ErrNotAcquired), l.refusal)
+			err = l.busy(l.server.WrapError(names[o.mode()].locks, ErrNotAcquired), l.refusal)
 		})
 	}
 	l.watchExpiry(h)
@@ -49,7 +49,7 @@ func TryAcquire(
 func (h *Hold) Release(ctx context.Context) error {
 	l, mode := h.grant.lock, h.grant.mode
 	if h.released.Swap(true) {
-		return l.server.Explain(names[mode].unlocks, errReleased)
+		return l.server.WrapError(names[mode].unlocks, errReleased)
 	}
 	return h.unlock(ctx, l.answerTime())
 }
@@ -68,8 +68,8 @@ func newSingleUse(
 	}
 	o.Instrument(ttl, client)
 	shared := sharedBy(client, &o)
-	o.Prefix, o.Timers, o.Spread = key, shared.alarms, ttl/spreadShare
-	o.Sending = func(redis.UniversalClient) send.Sender { return shared.pipeline }
+	o.Prefix, o.Timers, o.RenewalJitter = key, shared.alarms, ttl/spreadShare
+	o.NewSender = func(redis.UniversalClient) send.Sender { return shared.pipeline }
 	b, err := onServer(client, ttl, &o)
 	if err != nil {
 		return nil, err
@@ -116,8 +116,8 @@ func (o *Options) check(key string) error {
 // shared is what the calls of Acquire with one client and one clock have in common, as the
 // locks of a Keyed do. It lives for as long as one of their Locks.
 type shared struct {
-	pipeline *send.Pipeline // keeps the client, and so its name, in use
-	alarms   *lease.Alarms  // does the same for the clock
+	pipeline *send.Pipeline    // keeps the client, and so its name, in use
+	alarms   *lease.TimerQueue // does the same for the clock
 	silence  silence
 }
 
@@ -125,11 +125,11 @@ var allShared send.PerClient[shared]
 
 func sharedBy(client redis.UniversalClient, o *Options) *shared {
 	var name any
-	if client, clock := send.NameOf(client), send.NameOf(o.Clock); client != nil && clock != nil {
+	if client, clock := send.Identity(client), send.Identity(o.Clock); client != nil && clock != nil {
 		name = [2]any{client, clock}
 	}
-	return allShared.Named(name, func() *shared {
-		return &shared{pipeline: send.NewPipeline(client), alarms: lease.NewAlarms(o.Clock)}
+	return allShared.ByIdentity(name, func() *shared {
+		return &shared{pipeline: send.NewPipeline(client), alarms: lease.NewTimerQueue(o.Clock)}
 	})
 }
 

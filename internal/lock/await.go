@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -123,7 +123,7 @@ func (l *Lock) asksItself(ctx context.Context) bool {
 	}
 	deadline, dated := ctx.Deadline()
 	soon := dated && time.Until(deadline) < itself || l.MaxWait > 0 && l.MaxWait < itself
-	return !soon && l.server.KeepsDeadlines()
+	return !soon && l.server.HonorsDeadline()
 }
 
 // dismissLocked takes in that no goroutine makes the request of c itself any
@@ -143,7 +143,7 @@ func (l *Lock) handsOver(ctx context.Context, c *claim) bool {
 		return false
 	}
 	l.locked(func() {
-		c.trace.Add(debt.Stray)
+		c.trace.Merge(cleanup.Unknown)
 		l.dismissLocked(c)
 	})
 	l.carryOut(ctx, []order{{task: ask, claim: c}})

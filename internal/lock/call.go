@@ -62,7 +62,7 @@ func (l *Lock) getDurable(w *waiter) (*Hold, error) {
 		}
 		l.waits(w)
 		l.warn("warlock: too few replicas have the lock; trying again", err)
-		<-time.After(pauses.Varied())
+		<-time.After(pauses.NextJittered())
 	}
 }
 
@@ -75,7 +75,7 @@ func (l *Lock) LockContext(ctx context.Context, mode Mode) error {
 // acquire locks as LockContext does.
 func (l *Lock) acquire(ctx context.Context, mode Mode) (*Hold, error) {
 	l.check()
-	ctx, stop := l.LimitWait(ctx)
+	ctx, stop := l.WithMaxWait(ctx)
 	defer stop()
 	get := (*Lock).get
 	if l.Attempts > 0 {
@@ -118,8 +118,8 @@ func (l *Lock) try(ctx context.Context, mode Mode) (*Hold, error) {
 	return h, repanic(err)
 }
 
-// Attempt is TryLockContext for writing, but returns the panic of a hook as an error.
-func (l *Lock) Attempt(ctx context.Context) (bool, error) {
+// TryLockNoPanic is TryLockContext for writing, but returns the panic of a hook as an error.
+func (l *Lock) TryLockNoPanic(ctx context.Context) (bool, error) {
 	h, err := l.visit(ctx, Write, (*Lock).tryOnce)
 	return h != nil, err
 }
@@ -163,7 +163,7 @@ func (l *Lock) tryOften(w *waiter) (*Hold, error) {
 		if w.problem != nil {
 			l.cannotAsk(w.problem)
 		}
-		timer := l.Clock.NewTimer(l.Interval)
+		timer := l.Clock.NewTimer(l.RetryInterval)
 		done()
 		select {
 		case <-timer.Chan():

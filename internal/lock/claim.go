@@ -8,10 +8,10 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"github.com/warlock-go/warlock/internal/backoff"
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 const (
@@ -26,13 +26,13 @@ const (
 
 // polls are the pauses of a waiter that no message wakes. So it notices early
 // when a short hold ends, and asks seldom during a long one.
-var polls = backoff.Between(4*time.Millisecond, 128*time.Millisecond)
+var polls = backoff.New(4*time.Millisecond, 128*time.Millisecond)
 
 // An identity is an ID as Redis and the mailbox know it.
 type identity struct {
 	id     string
-	member member     // in the mailbox, from before the first request that queues; nil: none
-	trace  debt.Trace // of its requests
+	member member              // in the mailbox, from before the first request that queues; nil: none
+	trace  cleanup.RemoteState // of its requests
 
 	// gone is closed when nothing of the ID is left in Redis; nil: nobody waits
 	// for that.
@@ -66,7 +66,7 @@ type talk struct {
 	called       bool      // a message came that was no grant, since the last request was sent
 	told         int64     // the token that a message granted for the last request; 0: none did
 	subscription int64     // of the mailbox, that the last request asked about
-	pauses       backoff.Pauses
+	pauses       backoff.Backoff
 	timer        clockwork.Timer // of the next request; nil: it was never set
 
 	// replaced are IDs that name an old limit. They keep the place in the queue until the
@@ -94,18 +94,18 @@ func (l *Lock) ask(ctx context.Context, c *claim, r protocol.Request) {
 // insist returns the answer to r. If the lock may be idle in another process,
 // that process was asked for it, and insist asks again for a moment.
 func (l *Lock) insist(ctx context.Context, c *claim, r protocol.Request) (protocol.Grant, error) {
-	pauses := backoff.Between(firstPursuit, maxPursuit)
+	pauses := backoff.New(firstPursuit, maxPursuit)
 	for began := time.Now(); ; r = l.prepare(c) {
 		answer, err := l.request(ctx, c, r)
 		switch {
 		case ctx.Err() == nil || err == nil:
-		case send.Unsent(err):
+		case send.IsNotSent(err):
 			err = errNotAsked
 		default:
 			err = errNotYet
 		}
-		pause := pauses.Full()
-		if err != nil || !answer.Asked || time.Since(began)+pause > l.pursuit() {
+		pause := pauses.Next()
+		if err != nil || !answer.Recalled || time.Since(began)+pause > l.pursuit() {
 			return answer, err
 		}
 		<-time.After(pause)
@@ -155,12 +155,12 @@ func (l *Lock) prepareLocked(c *claim) protocol.Request {
 	if c.member == nil && (c.queues || c.retains) {
 		c.member = l.box.Register(c.id, l)
 	}
-	if c.member != nil && (c.retains || l.box.Open()) {
+	if c.member != nil && (c.retains || l.box.Active()) {
 		c.member.Resume(l.server)
 	}
-	c.listening = c.member != nil && l.box.Open()
+	c.listening = c.member != nil && l.box.Active()
 	if l.mayRetain() { // not earlier, or the signal of its opening could pass for a recall
-		l.box.KeepOpen(l.server, l.keep())
+		l.box.KeepActive(l.server, l.keep())
 	}
 	c.reserve = l.reserveLocked(c)
 	c.called, c.told = false, 0
@@ -172,17 +172,17 @@ func (l *Lock) prepareLocked(c *claim) protocol.Request {
 	}
 	return protocol.Request{
 		ID: c.id, Mode: c.mode, TTL: l.ttl, Reserve: c.reserve, Limit: l.limit,
-		Round: c.round, Place: c.place,
-		AskSubscribed: c.listening && counts, Channel: c.channel, Crowded: l.crowded,
+		Round: c.round, Position: c.place,
+		CheckSubscribed: c.listening && counts, Channel: c.channel, Contended: l.crowded,
 	}
 }
 
 // nameLocked gives c an ID of its own.
 func (l *Lock) nameLocked(c *claim, retains bool) {
-	if c.trace != debt.None { // of the ID that it had
+	if c.trace != cleanup.Clean { // of the ID that it had
 		l.owe(identity{id: c.id, member: c.member, trace: c.trace})
 	} else if c.member != nil {
-		c.member.Leave()
+		c.member.Unregister()
 	}
 	c.identity = identity{gone: c.gone}
 	label := l.label
@@ -191,10 +191,10 @@ func (l *Lock) nameLocked(c *claim, retains bool) {
 	}
 	c.id, c.channel = l.box.NewID(label)
 	if c.retains = retains; retains {
-		c.id = protocol.Retaining(c.id)
+		c.id = protocol.RetainingID(c.id)
 	}
-	if c.pauses = polls; l.Interval > 0 {
-		c.pauses = backoff.Between(l.Interval, l.Interval)
+	if c.pauses = polls; l.RetryInterval > 0 {
+		c.pauses = backoff.New(l.RetryInterval, l.RetryInterval)
 	}
 }
 
@@ -202,12 +202,12 @@ func (l *Lock) nameLocked(c *claim, retains bool) {
 // to report if an orphan of this process has caused a refusal.
 func (l *Lock) answered(c *claim, answer protocol.Grant, own, err error) {
 	l.logNotes()
-	told := err == nil && !answer.Granted && c.listening && c.member.TakeRefusal(answer, c.subscription)
+	told := err == nil && !answer.Granted && c.listening && c.member.OnRefusal(answer, c.subscription)
 	barred := false
 	l.happens(func(do []order) []order {
 		defer l.dismissLocked(c)
 		now := l.Clock.Now()
-		c.trace.Add(debt.Of(answer, err))
+		c.trace.Merge(cleanup.StateAfter(answer, err))
 		l.withdrawReplacedLocked(c)
 		if l.claim != c { // it was abandoned
 			return append(do, order{task: withdraw, claim: c})
@@ -254,7 +254,7 @@ func (l *Lock) withdrawReplacedLocked(c *claim) {
 func (l *Lock) refusedLocked(
 	c *claim, answer protocol.Grant, own error, now time.Time, do []order,
 ) []order {
-	l.crowded, c.place = true, answer.Place
+	l.crowded, c.place = true, answer.Position
 	if own != nil {
 		l.problem, l.refusal = own, refusal{}
 		return l.unanswered(c, do)
@@ -276,7 +276,7 @@ func (l *Lock) waitOnLocked(c *claim, answer protocol.Grant, told bool, do []ord
 
 // barLocked ends c, which no waiting can help.
 func (l *Lock) barLocked(c *claim, do []order) []order {
-	if c.trace != debt.None && len(l.line) > 0 { // the goroutine's next call is not to meet that
+	if c.trace != cleanup.Clean && len(l.line) > 0 { // the goroutine's next call is not to meet that
 		l.line[0].gone = c.goneLocked()
 	}
 	if len(l.line) > 0 && errors.Is(l.problem, ErrNotDurable) { // tries wait for one answer only
@@ -292,7 +292,7 @@ func (l *Lock) acceptLocked(c *claim, answer protocol.Grant, do []order) ([]orde
 	if answer.NotDurable != nil {
 		return do, answer.NotDurable
 	}
-	alone := c.round <= 1 && c.place == 0 && c.trace != debt.Stray
+	alone := c.round <= 1 && c.place == 0 && c.trace != cleanup.Unknown
 	return l.grantLocked(c, answer.Token, alone, do)
 }
 
@@ -304,12 +304,12 @@ func (l *Lock) pauseLocked(c *claim, answer protocol.Grant, told bool) {
 	if l.Clock.Since(c.sent) >= pause { // the answer took so long that the next request is due
 		pause = 0
 	}
-	polls := !told || !l.box.Open() || l.Interval > 0
+	polls := !told || !l.box.Active() || l.RetryInterval > 0
 	if l.permit != nil {
 		polls = l.permit.poller.polls(polls)
 	}
 	if polls {
-		pause = min(pause, c.pauses.Varied())
+		pause = min(pause, c.pauses.NextJittered())
 	}
 	if answer.Remaining >= 0 { // the holder's lease may end then. The server counts in whole ms
 		pause = min(pause, answer.Remaining+time.Millisecond)
@@ -323,8 +323,8 @@ func (l *Lock) pauseLocked(c *claim, answer protocol.Grant, told bool) {
 	}
 }
 
-// Hear handles a signal from the mailbox for one of the IDs of l. It does not block.
-func (l *Lock) Hear(id string, s wait.Signal) {
+// OnSignal handles a signal from the mailbox for one of the IDs of l. It does not block.
+func (l *Lock) OnSignal(id string, s notify.Signal) {
 	l.happens(func(do []order) []order {
 		if g := l.grant; g != nil && g.id == id {
 			return l.recallLocked(g, s, do)
@@ -380,7 +380,7 @@ func (l *Lock) withdraw(c *claim) {
 	if c.timer != nil {
 		c.timer.Stop()
 	}
-	if c.trace != debt.None {
+	if c.trace != cleanup.Clean {
 		l.owe(c.identity)
 	} else {
 		l.end(c.identity)

@@ -46,12 +46,12 @@ func HoldFrom(ctx context.Context) *Hold {
 // do runs fn under h, and then unlocks, also if fn panics.
 func (l *Lock) do(ctx context.Context, h *Hold, fn func(context.Context) error) error {
 	unlock := func(ctx context.Context) error { return h.unlock(ctx, l.answerTime()) }
-	return DoUnder(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
+	return RunHolding(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
 }
 
-// DoUnder runs fn under a context that ends with the first of holds, and then
+// RunHolding runs fn under a context that ends with the first of holds, and then
 // unlock, also if fn panics.
-func DoUnder(
+func RunHolding(
 	ctx context.Context, holds []*Hold, fn, unlock func(context.Context) error,
 ) (err error) {
 	caller := ctx

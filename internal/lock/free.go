@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
@@ -17,7 +17,7 @@ import (
 // How a lock is freed in Redis. What holds:
 //
 //  1. If Redis does not answer a release, or a withdrawal from the queue, that
-//     is a debt of the client (debt.Debts): it is tried again for as long as
+//     is a debt of the client (cleanup.Debts): it is tried again for as long as
 //     the lease or the place could last. So is one that Redis denies, even if the
 //     denial is permanent and the caller does not wait.
 //  2. A caller with a context waits for that until the lease has ended, and for patience
@@ -45,7 +45,7 @@ func (l *Lock) free(ctx context.Context, g *grant, within time.Duration) (err er
 	deadline := g.lease.Deadline()
 	err = g.lease.Release()
 	switch {
-	case errors.Is(err, lease.ErrTaken) && g.trace != debt.Stray: // nothing of it is left in Redis
+	case errors.Is(err, lease.ErrTaken) && g.trace != cleanup.Unknown: // nothing of it is left in Redis
 		l.end(g.identity)
 	case err != nil: // what is left of it in Redis need not wait for its expiry
 		l.owe(g.identity)
@@ -61,7 +61,7 @@ func (l *Lock) free(ctx context.Context, g *grant, within time.Duration) (err er
 	if err == nil || send.IsPanic(err) {
 		return err
 	}
-	return l.server.Explain(names[g.mode].unlocks, err)
+	return l.server.WrapError(names[g.mode].unlocks, err)
 }
 
 // onFreed tells the station that the release of g has ended with err, or continues
@@ -95,12 +95,12 @@ func (l *Lock) release(
 	lasts := max(l.ttl, l.Clock.Until(deadline)) // the server counts from later than the holder
 	send.Call(func() error { return l.pursue(ctx, g.id, r, lasts, within) }, func(outcome error) {
 		i := g.identity
-		if err = outcome; send.Broke(err) { // the release may not have been sent
-			i.trace = debt.Stray
+		if err = outcome; send.IsHookFailure(err) { // the release may not have been sent
+			i.trace = cleanup.Unknown
 		}
 		l.end(i)
 	})
-	if protocol.Settled(err) {
+	if protocol.IsReleaseDone(err) {
 		return err
 	}
 	return noAnswer(ctx, err)
@@ -114,9 +114,9 @@ func (l *Lock) newRelease(g *grant) *protocol.Release {
 	}
 	switch {
 	case l.MinHold > 0 && l.Clock.Until(ends) > 0:
-		return l.server.NewLingeringRelease(g.id, func() time.Duration { return l.Clock.Until(ends) })
+		return l.server.NewMinHoldRelease(g.id, func() time.Duration { return l.Clock.Until(ends) })
 	case g.alone && g.mode == Write && used == 0:
-		return l.server.NewSoleRelease(g.id)
+		return l.server.NewUncontendedRelease(g.id)
 	}
 	return l.server.NewRelease(g.id, used)
 }
@@ -153,18 +153,18 @@ func (l *Lock) pursue(
 	impatient, stop := afterPatience(ctx)
 	defer stop()
 	late, err := l.tryWithin(ctx, r, min(within, patience))
-	if late == nil && protocol.CommandDenied(err) {
-		l.orphan(id, protocol.Retried(err))
+	if late == nil && protocol.IsPermanentDenial(err) {
+		l.orphan(id, protocol.AsTransient(err))
 		l.retryRelease(id, r, lasts, func(error) {})
 		return err
 	}
-	if late == nil && protocol.Settled(err) {
+	if late == nil && protocol.IsReleaseDone(err) {
 		if err != nil {
 			l.onReleased(id, err)
 		}
 		return err
 	}
-	if send.Lost(err) { // the next caller must not take our timeout for that of its context
+	if send.IsUnanswered(err) { // the next caller must not take our timeout for that of its context
 		l.orphan(id, errNotReleased)
 	} else {
 		l.orphan(id, err)
@@ -190,7 +190,7 @@ func (l *Lock) pursue(
 func (l *Lock) followRelease(
 	id string, r *protocol.Release, lasts time.Duration, late <-chan error, over func(error),
 ) {
-	if err := <-late; protocol.Settled(err) && !protocol.CommandDenied(err) {
+	if err := <-late; protocol.IsReleaseDone(err) && !protocol.IsPermanentDenial(err) {
 		l.onReleased(id, err)
 		over(err)
 	} else {
@@ -201,8 +201,8 @@ func (l *Lock) followRelease(
 // retryRelease has the release r of the orphan id retried in the background. It calls over with
 // the outcome, or with the first permanent denial, after which the retries go on.
 func (l *Lock) retryRelease(id string, r *protocol.Release, lasts time.Duration, over func(error)) {
-	l.debts.OweAndFollow(r, 0, lasts, func(err error) {
-		if protocol.CommandDenied(err) {
+	l.debts.AddAndFollow(r, 0, lasts, func(err error) {
+		if protocol.IsPermanentDenial(err) {
 			l.onDenied(id, err)
 		} else {
 			l.onReleased(id, err)
@@ -217,9 +217,9 @@ func (l *Lock) retryRelease(id string, r *protocol.Release, lasts time.Duration,
 // onDenied makes err, the denial of its release, the reason why the orphan id is still there.
 func (l *Lock) onDenied(id string, err error) {
 	orphans, key := &l.debts.Orphans, l.server.Key()
-	for _, o := range orphans.Of(key) {
+	for _, o := range orphans.Get(key) {
 		if o.ID == id {
-			o.Cause = protocol.Retried(err)
+			o.Cause = protocol.AsTransient(err)
 			orphans.Remove(key, id)
 			orphans.Add(key, o)
 		}
@@ -229,7 +229,7 @@ func (l *Lock) onDenied(id string, err error) {
 // noAnswer returns the error of a caller whose release goes on without it, after
 // err.
 func noAnswer(ctx context.Context, err error) error {
-	if send.Lost(err) {
+	if send.IsUnanswered(err) {
 		err = errNoAnswer
 	}
 	if ended := ctx.Err(); ended != nil {
@@ -243,9 +243,9 @@ func noAnswer(ctx context.Context, err error) error {
 func (l *Lock) tryWithin(
 	ctx context.Context, r *protocol.Release, d time.Duration,
 ) (late <-chan error, err error) {
-	timeout := send.WithOnlyTimeout(ctx, d)
+	timeout := send.WithDetachedTimeout(ctx, d)
 	defer timeout.Stop()
-	if l.server.KeepsDeadlines() {
+	if l.server.HonorsDeadline() {
 		return nil, r.Try(timeout)
 	}
 	return send.Wait(timeout, func() error { return r.Try(context.WithoutCancel(ctx)) })
@@ -267,10 +267,10 @@ func (l *Lock) owe(i identity) {
 // end ends an ID that was released, or needs no release.
 func (l *Lock) end(i identity) {
 	if i.member != nil {
-		i.member.Leave()
+		i.member.Unregister()
 	}
 	l.server.End(i.id)
-	l.debts.Sweep(i.trace, l.ttl, func() *protocol.Release { return l.server.NewRelease(i.id, 0) })
+	l.debts.RepeatIfUnknown(i.trace, l.ttl, func() *protocol.Release { return l.server.NewRelease(i.id, 0) })
 	if i.gone != nil {
 		close(i.gone)
 	}

@@ -217,7 +217,7 @@ func (g *gate) queueLocked(p *permit) {
 func (g *gate) failTriesLocked(result call) {
 	for _, w := range g.tries {
 		w.problem, w.refusal = result.problem, result.refusal
-		w.barred = protocol.Permanent(w.problem)
+		w.barred = protocol.IsPermanent(w.problem)
 		w.serve()
 	}
 	g.tries = nil

@@ -11,7 +11,7 @@ import (
 
 // noteLocked records the error of a request, or else a holder.
 func (g *gate) noteLocked(problem error, r refusal) {
-	g.problem = send.Defuse(problem)
+	g.problem = send.WithoutRepanic(problem)
 	if r.holder != "" {
 		g.holder = r
 	}

@@ -30,7 +30,7 @@ type tenure struct {
 	// Of readers.
 	quietAt   time.Time // when Redis last said that nobody waits; zero: it did not
 	listening bool      // the mailbox was open before that
-	looks     backoff.Pauses
+	looks     backoff.Backoff
 
 	began []time.Time // when the goroutines got the lock, for Observers
 
@@ -49,9 +49,9 @@ func (l *Lock) grantLocked(c *claim, token int64, alone bool, do []order) ([]ord
 		identity: c.identity, lock: l, alone: alone,
 		first: token, last: token + c.reserve, turn: now, known: time.Now(), looks: polls,
 	}}
-	err := g.lease.Start(lease.Terms{
-		Clock: l.Clock, TTL: l.ttl, Renewals: l.Renewals(), Timers: l.Timers, Spread: l.Spread,
-		Server: (*renewer)(g),
+	err := g.lease.Start(lease.Config{
+		Clock: l.Clock, TTL: l.ttl, RenewFor: l.RenewFor(), Timers: l.Timers, Jitter: l.RenewalJitter,
+		Renewer: (*renewer)(g),
 	}, c.sent)
 	if err != nil {
 		return do, err
@@ -74,7 +74,7 @@ func (l *Lock) grantLocked(c *claim, token int64, alone bool, do []order) ([]ord
 		g.member.Suspend()
 	}
 	if old := l.grant; old != nil { // readers, whose leases have ended: Redis grants no other way
-		old.lease.Take()
+		old.lease.MarkTaken()
 	}
 	if do == nil {
 		do = c.space[:0]
@@ -95,7 +95,7 @@ func (l *Lock) passLocked(g *grant) *Hold {
 		g.lastIn = l.Clock.Now()
 	}
 	if l.MaxHold > 0 { // counts from the last goroutine
-		g.lease.Join(l.Clock.Now())
+		g.lease.AddHolder(l.Clock.Now())
 	}
 	if l.NoRenewal { // each reader gets a whole ttl
 		g.unsure = true
@@ -111,7 +111,7 @@ func (l *Lock) updateLocked(now time.Time, do []order) []order {
 	if g == nil {
 		return do
 	}
-	renewed := g.lease.Joinable(now) // else it has ended, or ends soon
+	renewed := g.lease.CanAddHolder(now) // else it has ended, or ends soon
 	switch {
 	case !renewed && g.lease.Err() != nil:
 		return l.lose(g, do)
@@ -119,7 +119,7 @@ func (l *Lock) updateLocked(now time.Time, do []order) []order {
 		return l.giveBack(g, do)
 	}
 	if g.mode == Read {
-		recent := now.Sub(g.quietAt) < HandOffTime || g.listening && l.box.Open()
+		recent := now.Sub(g.quietAt) < HandOffTime || g.listening && l.box.Active()
 		g.unsure = g.unsure || g.quietAt.IsZero() || !recent || !renewed
 	}
 	return do

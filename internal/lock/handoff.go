@@ -72,7 +72,7 @@ func (g *grant) undisturbed() bool { return g.hears && !g.wanted }
 // false if the lease is lost, the last hold its holder's own, or no token left.
 func (g *grant) succeed(now time.Time) bool {
 	h := g.hold
-	if !g.lease.Joinable(now) {
+	if !g.lease.CanAddHolder(now) {
 		return false
 	}
 	if !h.shown.Load() {

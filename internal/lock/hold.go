@@ -43,7 +43,7 @@ func (h *Hold) makeOwn() bool {
 // ID that holds nothing.
 func (h *Hold) ID() string {
 	if !h.makeOwn() {
-		return protocol.Former(h.grant.id, h.fence)
+		return protocol.HandedOffID(h.grant.id, h.fence)
 	}
 	return h.grant.id
 }
@@ -88,7 +88,7 @@ func (h *Hold) Extend(ctx context.Context, ttl time.Duration) error {
 		return err
 	}
 	h.makeOwn() // the next holder must not inherit a longer lease than its own
-	return Within(ctx, server, "extend", func() error {
+	return CallWithContext(ctx, server, "extend", func() error {
 		if h.fate.Load() == handedOff {
 			return ErrNotHeld
 		}

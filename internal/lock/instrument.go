@@ -85,16 +85,16 @@ func (o *Options) track() (done func()) {
 // sender returns what carries the requests of client.
 func (o *Options) sender(client redis.UniversalClient) send.Sender {
 	if o.Track != nil {
-		return eager{o.Sending(client)}
+		return eager{o.NewSender(client)}
 	}
-	return o.Sending(client)
+	return o.NewSender(client)
 }
 
 // An eager sender does not delay a renewal to fill a batch, because that delay is in real time.
 type eager struct{ send.Sender }
 
-func (e eager) SendLater(
+func (e eager) SendAsync(
 	ctx context.Context, c send.Command, _ time.Duration, done func(send.Result),
 ) {
-	e.Sender.SendLater(ctx, c, 0, done)
+	e.Sender.SendAsync(ctx, c, 0, done)
 }

@@ -85,12 +85,12 @@ type Lock struct {
 	mu sync.Mutex // guards the following, and the grant and the claim of the station
 	station
 	news
-	past     Past          // of the lock, in order to retain it only where that pays
-	turns    bool          // a goroutine has waited for another one: they take turns
-	released chan struct{} // closed when no release is under way any more; nil: nobody waits for that
-	recalled *grant        // others want it: Observers are to be told when mu is free
-	watcher  *Hold         // is notified when it blocks a waiter; nil: none has asked
-	limit    int           // of the requests for a permit; 0: it makes none
+	past     RetentionStats // of the lock, in order to retain it only where that pays
+	turns    bool           // a goroutine has waited for another one: they take turns
+	released chan struct{}  // closed when no release is under way any more; nil: nobody waits for that
+	recalled *grant         // others want it: Observers are to be told when mu is free
+	watcher  *Hold          // is notified when it blocks a waiter; nil: none has asked
+	limit    int            // of the requests for a permit; 0: it makes none
 
 	rests  func()  // called after each event of the background; nil: nobody retires the lock
 	gate   *gate   // where the goroutines of a Semaphore wait; nil: they wait in the station
@@ -138,10 +138,10 @@ func (l *Lock) init(b backend, key string, ttl time.Duration, o Options) {
 	l.site = site{s, newTerms(b, ttl, o, new(silence))}
 }
 
-// InitLike makes l the lock named key, on the terms of other. past is what the
+// InitFrom makes l the lock named key, on the terms of other. past is what the
 // last lock of that key has left, if it is known. l calls rests when it may be
-// time for Retire. InitLike returns an error if key cannot be used.
-func (l *Lock) InitLike(other *Lock, key string, past Past, rests func()) error {
+// time for Retire. InitFrom returns an error if key cannot be used.
+func (l *Lock) InitFrom(other *Lock, key string, past RetentionStats, rests func()) error {
 	server, err := other.open(key)
 	l.site, l.past, l.rests = site{server, other.terms}, past, rests
 	return err
@@ -163,7 +163,7 @@ func (l *Lock) tidy() {
 
 // Retire reports whether the station is at rest, and returns what the next lock
 // of that key should know. Then l is not used any more.
-func (l *Lock) Retire() (past Past, retired bool) {
+func (l *Lock) Retire() (past RetentionStats, retired bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.atRest() {

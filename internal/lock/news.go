@@ -64,15 +64,15 @@ func notYet(s server) error {
 // help.
 func (n *news) note(now time.Time, err error) (barred bool) {
 	kind := protocol.KindOf(err)
-	if kind != protocol.Strange {
+	if kind != protocol.KindUnrecognized {
 		n.strange = time.Time{}
 	} else if n.strange.IsZero() {
 		n.strange = now
 	}
 	n.problem, n.asked = err, time.Time{}
 	n.answers++
-	stranger := kind == protocol.Strange && now.Sub(n.strange) >= strangeFor
-	return kind == protocol.Final || errors.Is(err, ErrNotDurable) || stranger
+	stranger := kind == protocol.KindUnrecognized && now.Sub(n.strange) >= strangeFor
+	return kind == protocol.KindPermanent || errors.Is(err, ErrNotDurable) || stranger
 }
 
 // refuse takes in that a goroutine waits behind a holder.
@@ -107,7 +107,7 @@ func (l *Lock) failLocked(w *waiter) {
 	if !w.try { // no waiting helps, so the holder does not matter
 		w.problem = l.problem
 	}
-	w.barred = !w.try || protocol.Permanent(w.problem)
+	w.barred = !w.try || protocol.IsPermanent(w.problem)
 }
 
 // tellLastLocked is tellLocked for a goroutine that gives up, while an answer may be
@@ -118,7 +118,7 @@ func (l *Lock) tellLastLocked(w *waiter) {
 	if w.problem == nil && (!known || silent && !l.grant.excludes(w.mode)) {
 		w.problem = errNotYet
 	}
-	w.problem = send.Defuse(w.problem)
+	w.problem = send.WithoutRepanic(w.problem)
 }
 
 // lastKnownLocked returns who has the lock, as far as this process knows.
@@ -151,17 +151,17 @@ func (l *Lock) failure(w *waiter) error {
 	if !w.barred && w.ctx.Err() != nil {
 		return l.ended(w)
 	}
-	return l.server.Explain(names[w.mode].locks, w.problem)
+	return l.server.WrapError(names[w.mode].locks, w.problem)
 }
 
 // exhausted returns the error of a call whose tries are used up.
 func (l *Lock) exhausted(w *waiter) error {
 	doing := names[w.mode].locks
 	if w.problem != nil {
-		return l.server.Explain(doing,
+		return l.server.WrapError(doing,
 			fmt.Errorf("%w (%d tries): %w", protocol.ErrUnavailable, l.Attempts, w.problem))
 	}
-	err := l.server.Explain(doing, fmt.Errorf("%w in %d tries", ErrNotAcquired, l.Attempts))
+	err := l.server.WrapError(doing, fmt.Errorf("%w in %d tries", ErrNotAcquired, l.Attempts))
 	return l.busy(err, w.refusal)
 }
 
@@ -172,32 +172,32 @@ func (l *Lock) ended(w *waiter) error {
 	within := time.Duration(limit)
 	switch {
 	case w.problem != nil && limited:
-		return l.server.Explain(doing,
+		return l.server.WrapError(doing,
 			fmt.Errorf("%w (tried for %v): %w", protocol.ErrUnavailable, within, w.problem))
 	case w.problem != nil:
-		return l.server.ExplainEnd(w.ctx, doing, w.problem)
+		return l.server.WrapContextError(w.ctx, doing, w.problem)
 	case limited:
 		err := fmt.Errorf("%w within %v", ErrNotAcquired, within)
-		return l.busy(l.server.Explain(doing, err), w.refusal)
+		return l.busy(l.server.WrapError(doing, err), w.refusal)
 	}
-	return l.busy(l.server.ExplainEnd(w.ctx, doing, nil), w.refusal)
+	return l.busy(l.server.WrapContextError(w.ctx, doing, nil), w.refusal)
 }
 
-// A Busy returns the error that says who had a lock when it was last asked for:
+// A BusyErrorFunc returns the error that says who had a lock when it was last asked for:
 // the ID of one holder, its owner, and for how much longer its lease lasts,
 // which is negative if it never ends.
-type Busy func(key, holder, owner string, remaining time.Duration) error
+type BusyErrorFunc func(key, holder, owner string, remaining time.Duration) error
 
 // busy returns err, and who had the lock if that is known.
 func (s site) busy(err error, r refusal) error {
-	if s.Busy == nil || r.holder == "" {
+	if s.BusyError == nil || r.holder == "" {
 		return err
 	}
 	remaining := r.remaining
 	if remaining > 0 {
 		remaining = max(0, remaining-s.Clock.Since(r.at))
 	}
-	busy := s.Busy(s.server.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
+	busy := s.BusyError(s.server.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
 	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
 }
 
@@ -221,9 +221,9 @@ func (w waitLimit) Error() string {
 	return fmt.Sprintf("the wait has lasted for %v", time.Duration(w))
 }
 
-// LimitWait returns a context that ends with ctx, and after MaxWait by the
+// WithMaxWait returns a context that ends with ctx, and after MaxWait by the
 // lock's clock. The caller calls stop when its wait has ended.
-func (o *Options) LimitWait(ctx context.Context) (limited context.Context, stop func()) {
+func (o *Options) WithMaxWait(ctx context.Context) (limited context.Context, stop func()) {
 	if o.MaxWait == 0 {
 		return ctx, func() {}
 	}
@@ -247,7 +247,7 @@ func (o *Options) LimitWait(ctx context.Context) (limited context.Context, stop 
 
 // logNotes logs what people are to read of the servers of a quorum.
 func (s site) logNotes() {
-	for _, n := range s.server.TakeNotes() {
+	for _, n := range s.server.TakeVotingChanges() {
 		if n.Err == nil {
 			s.log().Info("warlock: a server of the quorum votes again", "server", n.Server)
 			continue
@@ -259,7 +259,7 @@ func (s site) logNotes() {
 
 // reportMailbox logs, once for each client, why waiters are not told of grants.
 func (s site) reportMailbox() {
-	if err := s.box.TakeTrouble(); err != nil {
+	if err := s.box.TakeErr(); err != nil {
 		s.log().Warn("warlock: waiters cannot be told of their grants; they ask at intervals",
 			"error", err)
 	}

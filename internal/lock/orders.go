@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -71,7 +71,7 @@ func (l *Lock) serveLocked(do []order) (rest []order) {
 // after mu is released.
 func (l *Lock) beforeLocked(o order) {
 	switch {
-	case o.task == withdraw && o.claim.trace != debt.None:
+	case o.task == withdraw && o.claim.trace != cleanup.Clean:
 		l.orphanWaiter(o.claim.id, l.problem)
 	case o.task == free:
 		l.returnsLocked(o.grant)

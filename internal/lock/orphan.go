@@ -9,7 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -32,14 +32,14 @@ func (e orphanError) Error() string {
 // orphan records that id is given up. cause is the error of its release, or nil if
 // that has not been tried yet.
 func (l *Lock) orphan(id string, cause error) {
-	o := debt.Orphan{ID: id, Cause: send.Defuse(cause), Holds: cause != nil}
+	o := cleanup.Orphan{ID: id, Cause: send.WithoutRepanic(cause), Holds: cause != nil}
 	l.debts.Orphans.Add(l.server.Key(), o)
 }
 
 // orphanWaiter records that id has stopped waiting. problem is the error of its last
 // request, or nil.
 func (l *Lock) orphanWaiter(id string, problem error) {
-	o := debt.Orphan{ID: id}
+	o := cleanup.Orphan{ID: id}
 	if errors.Is(problem, ErrNotDurable) {
 		o.Cause, o.Holds = problem, true
 		if e, ok := errors.AsType[orphanError](problem); ok { // the grant was another ID's
@@ -54,7 +54,7 @@ func (l *Lock) orphanWaiter(id string, problem error) {
 func (l *Lock) onReleased(id string, err error) {
 	orphans, key := &l.debts.Orphans, l.server.Key()
 	orphans.Remove(key, id)
-	if protocol.Permanent(err) && !send.IsPanic(err) && !errors.Is(err, redis.ErrClosed) {
+	if protocol.IsPermanent(err) && !send.IsPanic(err) && !errors.Is(err, redis.ErrClosed) {
 		l.orphan(id, err)
 		time.AfterFunc(l.ttl, func() { orphans.Remove(key, id) })
 	}
@@ -68,11 +68,11 @@ func (l *Lock) askPastOrphans(
 ) (answer protocol.Grant, own, err error) {
 	orphans, key := &l.debts.Orphans, l.server.Key()
 	for deadline := time.Now().Add(min(patience, l.answerTime()/4)); ; r = l.prepare(c) {
-		before := orphans.Of(key) // one of these may be released before the answer arrives
+		before := orphans.Get(key) // one of these may be released before the answer arrives
 		if answer, err = l.insist(ctx, c, r); err != nil || answer.Granted {
 			return answer, nil, err
 		}
-		o := culprit(slices.Concat(before, orphans.Of(key)), r.Mode, answer.Holder)
+		o := culprit(slices.Concat(before, orphans.Get(key)), r.Mode, answer.Holder)
 		switch {
 		case o == nil && answer.HolderNotDurable: // it becomes an orphan when its WAIT ends
 			return answer, orphanError{ErrNotDurable}, nil
@@ -87,18 +87,18 @@ func (l *Lock) askPastOrphans(
 			return answer, orphanError{cmp.Or(o.Cause, errNotReleased)}, nil
 		}
 		l.locked(func() {
-			c.trace.Add(debt.Of(answer, nil))
-			c.place = answer.Place
+			c.trace.Merge(cleanup.StateAfter(answer, nil))
+			c.place = answer.Position
 		})
 	}
 }
 
 // culprit returns the orphan that has caused a refusal, or nil.
-func culprit(orphans []debt.Orphan, mode Mode, holder string) *debt.Orphan {
+func culprit(orphans []cleanup.Orphan, mode Mode, holder string) *cleanup.Orphan {
 	for i, o := range orphans {
 		// A refusal names only one holder of a semaphore, so any orphan with a permit may
 		// be in the way. One that stays for a whole ttl is not blamed on a guess.
-		if o.ID == holder || mode == Permit && o.Holds && !protocol.Permanent(o.Cause) {
+		if o.ID == holder || mode == Permit && o.Holds && !protocol.IsPermanent(o.Cause) {
 			return &orphans[i]
 		}
 	}

@@ -40,7 +40,7 @@ func (l *Lock) listenFor(g *grant) {
 		g.member = l.box.Register(g.id, l)
 	}
 	g.member.Resume(l.server)
-	g.listening = l.box.Open()
+	g.listening = l.box.Active()
 }
 
 // seen takes in what came of a look. That the lease of g has ended is an answer, and
@@ -59,7 +59,7 @@ func (l *Lock) seen(g *grant, waiting bool, err error) {
 		g.watch.hinted = g.watch.hinted || waiting
 		do = l.saw(g, err == nil, waiting, do)
 		if l.looked {
-			l.Clock.AfterFunc(g.looks.Varied(), func() { l.happens(l.lookAgain) })
+			l.Clock.AfterFunc(g.looks.NextJittered(), func() { l.happens(l.lookAgain) })
 		}
 		l.wakeWaitersLocked()
 		return do
@@ -70,7 +70,7 @@ func (l *Lock) seen(g *grant, waiting bool, err error) {
 // limited, it does so only if nobody else waits: readers that wait must not keep
 // the lease of a stuck one alive.
 func (l *Lock) renewFor(ctx context.Context, g *grant) (waiting bool, err error) {
-	if l.Renewals() >= 0 {
+	if l.RenewFor() >= 0 {
 		waiting, err = g.lease.Extend(ctx, g.lease.Deadline().Sub(l.Clock.Now()))
 		if waiting || err != nil {
 			return waiting, err
@@ -93,25 +93,25 @@ func (r *renewer) renewal(ttl time.Duration) protocol.Renewal {
 	r.lock.mu.Lock()
 	defer r.lock.mu.Unlock()
 	return protocol.Renewal{
-		ID: r.id, Mode: r.mode, Token: r.last, TTL: ttl, AskWaiting: r.watch.enabled,
+		ID: r.id, Mode: r.mode, Token: r.last, TTL: ttl, ReportWaiters: r.watch.enabled,
 	}
 }
 
-func (r *renewer) RenewLater(ctx context.Context, ttl time.Duration, done func(error)) {
+func (r *renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	g := (*grant)(r)
 	if g.lapse() {
 		return
 	}
 	l := r.lock
 	handled := l.track()
-	l.server.RenewLater(ctx, r.renewal(ttl), func(waiting bool, err error) {
+	l.server.RenewAsync(ctx, r.renewal(ttl), func(waiting bool, err error) {
 		defer handled()
 		l.renewed(g, waiting)
 		done(err)
 	})
 }
 
-func (r *renewer) Answered(left time.Duration, err error) {
+func (r *renewer) OnRenewal(left time.Duration, err error) {
 	l := r.lock
 	l.logNotes()
 	if !l.observed() {
@@ -124,11 +124,11 @@ func (r *renewer) Answered(left time.Duration, err error) {
 	l.announce(e)
 }
 
-func (r *renewer) Note(message string, err error) (write func()) {
+func (r *renewer) Log(message string, err error) (write func()) {
 	return r.lock.logLine(message, err)
 }
 
-func (r *renewer) Lost(err error) (concerns bool) {
+func (r *renewer) OnLost(err error) (concerns bool) {
 	g, l := (*grant)(r), r.lock
 	var left leaving
 	l.happens(func(do []order) []order {

@@ -8,8 +8,8 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"github.com/warlock-go/warlock/internal/lease"
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // With Retention, the grant of a lock may stay with the process while no
@@ -57,7 +57,7 @@ type rest struct {
 // retainsLocked reports whether the lock is to be asked for with an ID that
 // retains it.
 func (l *Lock) retainsLocked() bool {
-	return l.mayRetain() && l.past.pays(l.Clock.Now(), l.keep()) && l.box.Reaches()
+	return l.mayRetain() && l.past.pays(l.Clock.Now(), l.keep()) && l.box.Reachable()
 }
 
 func (t *terms) mayRetain() bool { return t.Retention > 0 && !t.NoRenewal && t.MinHold == 0 }
@@ -71,7 +71,7 @@ func (l *Lock) retainLocked(g *grant, now time.Time) bool {
 	if l.Retention == 0 {
 		return false
 	}
-	quiet := g.mode == Write || g.listening && !g.unsure && l.box.Open()
+	quiet := g.mode == Write || g.listening && !g.unsure && l.box.Active()
 	if !g.undisturbed() || g.asked || !quiet || !g.succeed(now) {
 		return false
 	}
@@ -148,7 +148,7 @@ func (g *grant) lapse() (lapsed bool) {
 }
 
 // recallLocked takes in what the mailbox tells the ID of g.
-func (l *Lock) recallLocked(g *grant, s wait.Signal, do []order) []order {
+func (l *Lock) recallLocked(g *grant, s notify.Signal, do []order) []order {
 	if s.Round != 0 { // of the grant itself
 		return do
 	}
@@ -182,7 +182,7 @@ func (l *Lock) wantLocked(g *grant, do []order) []order {
 func (l *Lock) answer(g *grant) {
 	ctx, cancel := context.WithTimeout(context.Background(), l.pursuit())
 	defer cancel()
-	_, err := send.Wait(ctx, func() error { return l.server.Busy(ctx, g.id, l.ttl) })
+	_, err := send.Wait(ctx, func() error { return l.server.ReportInUse(ctx, g.id, l.ttl) })
 	if send.IsPanic(err) {
 		l.log().Error("warlock: an answer to another process panicked", "panic", err)
 	}
@@ -202,10 +202,10 @@ const (
 
 // Yield gives the grant back that is idle, if one is, and waits for the releases
 // that are under way.
-func (l *Lock) Yield(ctx context.Context) error { return repanic(l.ReleaseIdle(ctx)) }
+func (l *Lock) Yield(ctx context.Context) error { return repanic(l.YieldNoPanic(ctx)) }
 
-// ReleaseIdle is Yield, but returns the panic of a hook as an error.
-func (l *Lock) ReleaseIdle(ctx context.Context) error {
+// YieldNoPanic is Yield, but returns the panic of a hook as an error.
+func (l *Lock) YieldNoPanic(ctx context.Context) error {
 	l.check()
 	var do []order
 	l.locked(func() {
@@ -233,12 +233,12 @@ func (l *Lock) ReleaseIdle(ctx context.Context) error {
 	case <-released:
 		return nil
 	case <-ctx.Done():
-		return l.server.ExplainEnd(ctx, "yield", errNotYet)
+		return l.server.WrapContextError(ctx, "yield", errNotYet)
 	}
 }
 
-// YieldLater is Yield for a caller that does not wait.
-func (l *Lock) YieldLater() {
+// YieldAsync is Yield for a caller that does not wait.
+func (l *Lock) YieldAsync() {
 	l.happens(func(do []order) []order {
 		if g := l.grant; g != nil && g.idle {
 			return l.giveBack(g, do)
@@ -259,12 +259,12 @@ func (l *Lock) IdleSince() (since time.Time, yields bool) {
 	return since, l.freeing > 0
 }
 
-// Idles returns how many leases are idle, of l and the locks like it.
-func (l *Lock) Idles() int { return int(l.idles.Load()) }
+// IdleCount returns how many leases are idle, of l and the locks like it.
+func (l *Lock) IdleCount() int { return int(l.idles.Load()) }
 
-// A Past is what a process remembers of a lock between two grants, in order to
+// A RetentionStats is what a process remembers of a lock between two grants, in order to
 // retain it only where that pays.
-type Past struct {
+type RetentionStats struct {
 	used   time.Time     // when this process last unlocked it; zero: not yet
 	cooled time.Time     // the lock is not retained until then
 	pause  time.Duration // the last cool-down
@@ -283,13 +283,13 @@ const paid = 4
 
 // pays reports whether to retain the lock that is asked for at now: it was used
 // less than keep ago, when a lease would still be idle.
-func (p *Past) pays(now time.Time, keep time.Duration) bool {
+func (p *RetentionStats) pays(now time.Time, keep time.Duration) bool {
 	return !p.used.IsZero() && now.Sub(p.used) < keep && !now.Before(p.cooled)
 }
 
 // recalled notes that others wanted the lock, whose lease had been idle and used
 // again so often.
-func (p *Past) recalled(now time.Time, uses int) {
+func (p *RetentionStats) recalled(now time.Time, uses int) {
 	p.used = now
 	switch {
 	case uses >= paid:
@@ -303,4 +303,4 @@ func (p *Past) recalled(now time.Time, uses int) {
 }
 
 // kept notes that the idle lease went back without a recall.
-func (p *Past) kept(now time.Time) { p.used, p.pause = now, p.pause/2 }
+func (p *RetentionStats) kept(now time.Time) { p.used, p.pause = now, p.pause/2 }

@@ -6,26 +6,26 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/test/redistest"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // The past of a lock that was used a moment ago.
-var usedNow = Past{used: time.Unix(1_000_000, 0)}
+var usedNow = RetentionStats{used: time.Unix(1_000_000, 0)}
 
 // A lock is retained from its second use in a row on.
 func TestPastOfALock(t *testing.T) {
 	const keep = time.Second
 	now := usedNow.used.Add(keep / 2)
 	for name, c := range map[string]struct {
-		past Past
+		past RetentionStats
 		want bool
 	}{
-		"not used before":          {Past{}, false},
+		"not used before":          {RetentionStats{}, false},
 		"used a moment ago":        {usedNow, true},
-		"used long ago":            {Past{used: now.Add(-keep)}, false},
-		"cools down":               {Past{used: usedNow.used, cooled: now.Add(1)}, false},
-		"has cooled down just now": {Past{used: usedNow.used, cooled: now}, true},
+		"used long ago":            {RetentionStats{used: now.Add(-keep)}, false},
+		"cools down":               {RetentionStats{used: usedNow.used, cooled: now.Add(1)}, false},
+		"has cooled down just now": {RetentionStats{used: usedNow.used, cooled: now}, true},
 	} {
 		if got := c.past.pays(now, keep); got != c.want {
 			t.Errorf("%s: to retain it pays: %v, want %v", name, got, c.want)
@@ -66,7 +66,7 @@ func retained(t *testing.T, s *redistest.Server) *Lock {
 	for range 3 { // the second use opens the mailbox
 		l.Lock(Write)
 		l.Unlock(Write)
-		s.Settle()
+		s.WaitIdle()
 	}
 	if idle, _ := l.IdleSince(); idle.IsZero() {
 		t.Fatal("the lock is not retained")
@@ -83,7 +83,7 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 			g := l.grant
 			var ends sync.WaitGroup
 			for _, f := range []func(){
-				func() { l.Hear(g.id, wait.Signal{}) },
+				func() { l.OnSignal(g.id, notify.Signal{}) },
 				func() { g.lapse() },
 				func() { l.expire(g) },
 				func() { _ = l.Yield(t.Context()) },
@@ -95,7 +95,7 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 			if err := l.Yield(t.Context()); err != nil {
 				t.Error(err)
 			}
-			s.Settle()
+			s.WaitIdle()
 			if id := s.Get("invoice:42"); id != "" {
 				t.Fatalf("%s still has the lock", id)
 			}

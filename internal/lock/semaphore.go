@@ -28,7 +28,7 @@ func (s *Semaphore) Init(
 		panic(err.Error())
 	}
 	o.Instrument(ttl, client)
-	o.ForMany(ttl)
+	o.EnableBatching(ttl)
 	s.lock.Init(client, key, ttl, o)
 	s.lock.gate = &gate{lock: &s.lock, limit: limit}
 }
@@ -119,7 +119,7 @@ func (s *Semaphore) ReleaseContext(ctx context.Context) error {
 func (s *Semaphore) release(ctx context.Context, within time.Duration) error {
 	h := s.lock.gate.take()
 	if h == nil {
-		return s.lock.server.Explain(names[Permit].unlocks, errUnlocked[Permit])
+		return s.lock.server.WrapError(names[Permit].unlocks, errUnlocked[Permit])
 	}
 	return h.unlock(ctx, within)
 }

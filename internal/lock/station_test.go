@@ -16,7 +16,7 @@ import (
 // hold what excludes the other. When nothing moves any more, each goroutine must have been served,
 // and nothing may be left in Redis. The test tells the shortest story that ends otherwise.
 func TestStationInAllOrders(t *testing.T) {
-	redistest.Long(t)
+	redistest.SkipIfShort(t)
 	// A goroutine is its process, and w: it writes, r: reads, W or R: tries to.
 	each := []world{{}, {deaf: 1}, {mute: 1}, {leaves: 1}, {ends: 1}, {wipes: 1}, {slow: 1}, {rings: 1},
 		{leaves: 1, deaf: 1}, {ends: 1, leaves: 1}}

@@ -13,9 +13,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/lease"
+	"github.com/warlock-go/warlock/internal/lograte"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/trouble"
 )
 
 // The bounds of a ttl. The shortest leaves room for a round trip, a renewal and
@@ -31,31 +31,31 @@ const MaxTTL = maxTTL
 
 // Options say how a lock behaves.
 type Options struct {
-	Clock      clockwork.Clock // of timers and deadlines; never nil
-	Logger     *slog.Logger    // nil: slog.Default(), as of when it is used
-	Busy       Busy            // nil: errors do not say who has the lock
-	Owner      string          // names this process to people
-	Name       string          // of the group of locks, for Observers
-	Observers  []Observer      // are told of events
-	Attempts   int             // tries of LockContext; 0: no limit, and the call queues
-	Interval   time.Duration   // between two tries or requests; 0: the defaults of interval
-	MaxWait    time.Duration   // the longest time for which LockContext waits; 0: no limit
-	MinHold    time.Duration   // the lock is not free earlier than that after its acquisition
-	NoRenewal  bool            // a lease lives for its ttl and no longer
-	MaxHold    time.Duration   // a lease is renewed for that long; 0: no limit
-	Replicas   int             // that must have a grant or a renewal; 0: none
-	Persistent bool            // the servers of a quorum keep each write over a restart
-	Retention  time.Duration   // an idle lease stays with the process for that long; 0: none does
+	Clock         clockwork.Clock // of timers and deadlines; never nil
+	Logger        *slog.Logger    // nil: slog.Default(), as of when it is used
+	BusyError     BusyErrorFunc   // nil: errors do not say who has the lock
+	Owner         string          // names this process to people
+	Name          string          // of the group of locks, for Observers
+	Observers     []Observer      // are told of events
+	Attempts      int             // tries of LockContext; 0: no limit, and the call queues
+	RetryInterval time.Duration   // between two tries or requests; 0: the defaults of interval
+	MaxWait       time.Duration   // the longest time for which LockContext waits; 0: no limit
+	MinHold       time.Duration   // the lock is not free earlier than that after its acquisition
+	NoRenewal     bool            // a lease lives for its ttl and no longer
+	MaxHold       time.Duration   // a lease is renewed for that long; 0: no limit
+	Replicas      int             // that must have a grant or a renewal; 0: none
+	Persistent    bool            // the servers of a quorum keep each write over a restart
+	Retention     time.Duration   // an idle lease stays with the process for that long; 0: none does
 
 	// Of Acquire.
 	Limit  *int // it takes one of so many permits; nil: it takes no permit
 	Shared bool // it takes a read lock
 
-	// Of locks that are made together (InitLike).
-	Prefix  string                                  // with which their keys begin; empty: the whole key
-	Sending func(redis.UniversalClient) send.Sender // carries their requests; nil: send.Direct
-	Timers  lease.Timers                            // of their leases; nil: Clock
-	Spread  time.Duration                           // a renewal may be ahead of its time by up to that
+	// Of locks that are made together (InitFrom).
+	Prefix        string                                  // with which their keys begin; empty: the whole key
+	NewSender     func(redis.UniversalClient) send.Sender // carries their requests; nil: send.Direct
+	Timers        lease.Timers                            // of their leases; nil: Clock
+	RenewalJitter time.Duration                           // a renewal may be ahead of its time by up to that
 
 	// Of package warlocktest.
 	Track        func() (done func()) // is called when work starts; nil: none is tracked
@@ -66,17 +66,17 @@ type Options struct {
 // were granted together are spread, each time further.
 const spreadShare = 12
 
-// ForMany makes o serve many leases of that ttl: they have one timer, and are renewed together.
-func (o *Options) ForMany(ttl time.Duration) {
-	o.Timers, o.Spread = lease.NewAlarms(o.Clock), ttl/spreadShare
-	o.Sending = func(client redis.UniversalClient) send.Sender { return send.NewPipeline(client) }
+// EnableBatching makes o serve many leases of that ttl: they have one timer, and are renewed together.
+func (o *Options) EnableBatching(ttl time.Duration) {
+	o.Timers, o.RenewalJitter = lease.NewTimerQueue(o.Clock), ttl/spreadShare
+	o.NewSender = func(client redis.UniversalClient) send.Sender { return send.NewPipeline(client) }
 }
 
 // complete sets what is left to the lock named key.
 func (o *Options) complete(key string) {
 	o.Prefix = cmp.Or(o.Prefix, key)
-	if o.Sending == nil {
-		o.Sending = send.Direct
+	if o.NewSender == nil {
+		o.NewSender = send.Direct
 	}
 	if o.Timers == nil {
 		o.Timers = o.Clock
@@ -95,8 +95,8 @@ func IsData(value string, lasts time.Duration) bool { return protocol.IsData(val
 // RealClock is the clock of a lock that was given none.
 var RealClock = clockwork.NewRealClock()
 
-// Renewals returns for how long a lease is renewed, as lease.Terms has it.
-func (o *Options) Renewals() time.Duration {
+// RenewFor returns for how long a lease is renewed, as lease.Terms has it.
+func (o *Options) RenewFor() time.Duration {
 	switch {
 	case o.NoRenewal:
 		return 0
@@ -153,7 +153,7 @@ func (t *terms) reportSilence(silent time.Duration) {
 			err = fmt.Errorf("%w: %w", err, why)
 		}
 	}
-	t.WarnOf(t.Prefix, "warlock: Redis has not answered for a while; waiting on", err)
+	t.WarnKey(t.Prefix, "warlock: Redis has not answered for a while; waiting on", err)
 }
 
 // CheckTTL returns an error that says so if a lease of key cannot have that
@@ -179,37 +179,37 @@ type site struct {
 }
 
 // warn logs that the lock is in trouble: at once, or soon together with others.
-func (s site) warn(message string, err error) { s.WarnOf(s.server.Key(), message, err) }
+func (s site) warn(message string, err error) { s.WarnKey(s.server.Key(), message, err) }
 
 // logLine is warn for a caller that writes the line itself, if there is one to be written.
 func (s site) logLine(message string, err error) (write func()) {
 	return s.logLineOf(s.server.Key(), message, err)
 }
 
-// WarnOf is warn for any lock on the same terms.
-func (t *terms) WarnOf(key, message string, err error) {
+// WarnKey is warn for any lock on the same terms.
+func (t *terms) WarnKey(key, message string, err error) {
 	if write := t.logLineOf(key, message, err); write != nil {
 		write()
 	}
 }
 
 func (t *terms) logLineOf(key, message string, err error) (write func()) {
-	return t.troubles.Note(trouble.Kind{
-		Logger: t.CurrentLogger(), Clock: t.Clock, Message: message, Named: errors.Is(err, ErrLeaseLost),
+	return t.troubles.Record(lograte.Kind{
+		Logger: t.CurrentLogger(), Clock: t.Clock, Message: message, PerKey: errors.Is(err, ErrLeaseLost),
 	}, key, err)
 }
 
 func (s site) log() *slog.Logger { return s.CurrentLogger().With("key", s.server.Key()) }
 
-// Within runs op, which asks Redis, for no longer than ctx lasts. It returns
+// CallWithContext runs op, which asks Redis, for no longer than ctx lasts. It returns
 // the error as users see it.
-func Within(ctx context.Context, server server, doing string, op func() error) error {
+func CallWithContext(ctx context.Context, server server, doing string, op func() error) error {
 	_, err := send.Wait(ctx, op)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
-		return server.ExplainEnd(ctx, doing, notYet(server))
+		return server.WrapContextError(ctx, doing, notYet(server))
 	}
-	return server.Explain(doing, repanic(err))
+	return server.WrapError(doing, repanic(err))
 }

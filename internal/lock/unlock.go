@@ -25,21 +25,21 @@ func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
 	return l.unlockHold(ctx, nil, mode, l.answerTime())
 }
 
-// Release is UnlockContext for a goroutine that writes, but returns the panic of
+// UnlockNoPanic is UnlockContext for a goroutine that writes, but returns the panic of
 // a hook as an error.
-func (l *Lock) Release(ctx context.Context) error {
+func (l *Lock) UnlockNoPanic(ctx context.Context) error {
 	return l.endHold(ctx, nil, Write, l.answerTime())
 }
 
-// Undo is Release for a goroutine that has not used the lock: MinHold does not
+// Rollback is Release for a goroutine that has not used the lock: MinHold does not
 // count.
-func (l *Lock) Undo(ctx context.Context) error {
+func (l *Lock) Rollback(ctx context.Context) error {
 	l.locked(func() {
 		if l.written() {
 			l.grant.users--
 		}
 	})
-	return l.Release(ctx)
+	return l.UnlockNoPanic(ctx)
 }
 
 // unlock ends h, whichever Lock it belongs to. It waits for Redis within that real time.
@@ -66,7 +66,7 @@ func (l *Lock) endHold(ctx context.Context, h *Hold, mode Mode, within time.Dura
 	left, retained, do := l.dropHold(h, mode, l.Clock.Now(), space[:0])
 	if left.hold == nil {
 		l.carryOut(ctx, do)
-		return l.server.Explain(names[mode].unlocks, errUnlocked[mode])
+		return l.server.WrapError(names[mode].unlocks, errUnlocked[mode])
 	}
 	if !l.observed() {
 		return l.unlocked(ctx, left, do, within)
@@ -98,7 +98,7 @@ func (l *Lock) dropHold(
 	}
 	left = g.hold.leavingLocked()
 	if under := cmp.Or(h, g.hold).grant; under != l.grant {
-		left.lost = l.server.Explain(names[mode].unlocks, under.lease.Err())
+		left.lost = l.server.WrapError(names[mode].unlocks, under.lease.Err())
 	}
 	goesOn := left.lost == nil && g.holders == 1 && l.goesOnLocked(g, now)
 	do = l.serveLocked(l.unlock(g, !goesOn, do))

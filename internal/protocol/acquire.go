@@ -21,24 +21,24 @@ type Request struct {
 	Limit   int           // of a Permit: how many IDs may have one at once
 
 	// Of a waiter, which queues if it is refused.
-	Round         int64 // of this request: 1 for the first, and one more each time; 0: do not queue
-	Place         int64 // from the last refusal; 0: none yet
-	AskSubscribed bool  // the server is to say whether it has a subscriber of the open mailbox
+	Round           int64 // of this request: 1 for the first, and one more each time; 0: do not queue
+	Position        int64 // from the last refusal; 0: none yet
+	CheckSubscribed bool  // the server is to say whether it has a subscriber of the open mailbox
 
 	// Channel is that of the mailbox, if the server is to say first whether
 	// this client may publish there, and else empty.
 	Channel string
 
-	// Crowded says that the lock is probably taken or waited for. Then the request
+	// Contended says that the lock is probably taken or waited for. Then the request
 	// costs a round trip less if it goes by its own script.
-	Crowded bool
+	Contended bool
 }
 
 // part returns how the request may be served together with those of other locks,
 // or nil if it may not. The script for several locks queues no waiter and lets in
 // no reader.
-func (r *Request) part() *send.Part {
-	if r.Crowded || r.Mode != Write || r.Place != 0 || r.Channel != "" {
+func (r *Request) part() *send.MultiKeyOp {
+	if r.Contended || r.Mode != Write || r.Position != 0 || r.Channel != "" {
 		return nil
 	}
 	return acquirePart
@@ -52,14 +52,14 @@ func (r *Request) args() []any {
 		ID            string
 		TTL, FenceTTL int64
 	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
-	if *r == (Request{ID: r.ID, TTL: r.TTL, Round: 1, Crowded: r.Crowded}) { // the usual case
+	if *r == (Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended}) { // the usual case
 		return args
 	}
 	counted := 0
-	if r.AskSubscribed {
+	if r.CheckSubscribed {
 		counted = 1
 	}
-	args = append(args, r.Reserve, r.Round, r.Place, counted, modes[r.Mode], r.Channel)
+	args = append(args, r.Reserve, r.Round, r.Position, counted, modes[r.Mode], r.Channel)
 	if r.Mode == Permit {
 		args[3] = PermitTokens + min(r.Limit, MaxLimit)
 		if r.Round > 0 {
@@ -71,7 +71,7 @@ func (r *Request) args() []any {
 		return args
 	case r.Mode != Write:
 		return args[:8]
-	case r.AskSubscribed:
+	case r.CheckSubscribed:
 		return args[:7]
 	}
 	return args[:6]
@@ -89,8 +89,8 @@ type Grant struct {
 	// If refused:
 	Remaining  time.Duration // until the holder's lease ends; negative if it never does
 	HandsOff   bool          // the holder hands the lock to the first waiter, and tells it
-	Asked      bool          // the lock may be idle. Its holder gives it back then, or answers by Busy
-	Place      int64         // the waiter's, for its next request
+	Recalled   bool          // the lock may be idle. Its holder gives it back then, or answers by Busy
+	Position   int64         // the waiter's, for its next request
 	Subscribed bool          // the server has a subscriber of the mailbox, or was not asked
 	Holder     string        // the ID of one holder
 	Permits    int           // how many are held, if a permit was asked for; 0: none
@@ -103,25 +103,25 @@ type Grant struct {
 	// that, and nil if it may. If it is set, the server did nothing else.
 	CannotPublish error
 
-	// Stray says that a request was not answered and then repeated. The server
+	// MayRunLate says that a request was not answered and then repeated. The server
 	// may carry it out late, even after a release that comes soon.
-	Stray bool
+	MayRunLate bool
 }
 
 // Acquire asks for the lock. It grants the lock again to the ID that holds it.
 // Acquire repeats a request that failed on its way as often as go-redis would:
 // go-redis does not say whether it repeated one.
 func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
-	var pauses backoff.Pauses
-	for repeats, stray := send.Repeats(l.sender.Client()), false; ; repeats-- {
+	var pauses backoff.Backoff
+	for repeats, stray := send.MaxRetries(l.sender.Client()), false; ; repeats-- {
 		copies := l.copies()
-		way := send.Way{Copies: copies}
+		way := send.Options{ReplicaWait: copies}
 		if copies == nil { // a request that the joint script leaves would wait for replicas twice
-			way.Part = r.part()
+			way.MultiKeyOp = r.part()
 		}
 		reply, err := l.run(ctx, send.Once, acquireScript, way, r.args()...)
-		if repeats > 0 && isRepeated(err) && backoff.Sleep(ctx, pauses.Varied()) {
-			stray = stray || send.Lost(err)
+		if repeats > 0 && isRepeated(err) && backoff.Sleep(ctx, pauses.NextJittered()) {
+			stray = stray || send.IsUnanswered(err)
 			continue
 		}
 		grant, err := granted(reply, err)
@@ -130,11 +130,11 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
 		} else if copies != nil && err == nil && sameClient(grant.Holder, r.ID) {
 			grant.HolderNotDurable = errors.Is(durable(copies), ErrNotDurable)
 		}
-		if err == nil && grant.CannotPublish == nil && !Permanent(grant.NotDurable) {
+		if err == nil && grant.CannotPublish == nil && !IsPermanent(grant.NotDurable) {
 			l.serve()
 			l.rights.note(waysOf(&r, reply, &grant))
 		}
-		grant.Stray = stray
+		grant.MayRunLate = stray
 		return grant, err
 	}
 }
@@ -151,7 +151,7 @@ func isRepeated(err error) bool {
 	if errors.As(err, &network) && network.Op == "dial" {
 		return false
 	}
-	return KindOf(err) == Passing && (send.Lost(err) || mentions(err, "READONLY"))
+	return KindOf(err) == KindTransient && (send.IsUnanswered(err) || mentions(err, "READONLY"))
 }
 
 // granted reads the reply to an acquisition.
@@ -196,7 +196,7 @@ func refusal(reply []any) (g Grant, ok bool) {
 	}
 	holder, ok := reply[parts-1].(string)
 	return Grant{
-		Remaining: milliseconds(numbers[0]), HandsOff: numbers[1] == 1, Asked: numbers[1] == 2,
-		Place: numbers[2], Subscribed: numbers[3] == 1, Holder: holder, Permits: int(permits),
+		Remaining: milliseconds(numbers[0]), HandsOff: numbers[1] == 1, Recalled: numbers[1] == 2,
+		Position: numbers[2], Subscribed: numbers[3] == 1, Holder: holder, Permits: int(permits),
 	}, ok
 }

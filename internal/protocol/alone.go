@@ -31,9 +31,9 @@ func slotMoves(err error) bool {
 }
 
 // renewAlone renews a lease key by key. It does not find out whether others wait.
-func (l *Lock) renewAlone(ctx context.Context, r Renewal, copies *send.Copies) error {
+func (l *Lock) renewAlone(ctx context.Context, r Renewal, copies *send.ReplicaWait) error {
 	prolong := func(key int, args ...any) error {
-		return yes(l.runKeys(ctx, repeatable, aloneScript, send.Way{Copies: copies}, l.keys[key:key+1], args))
+		return yes(l.runKeys(ctx, repeatable, aloneScript, send.Options{ReplicaWait: copies}, l.keys[key:key+1], args))
 	}
 	ttl := r.TTL.Milliseconds()
 	value := r.ID

@@ -97,7 +97,7 @@ func within(t *testing.T, what string, all []work, limit work) {
 // Promise: bounded work. Each call of a script does the same work among 100 000 waiters or
 // readers, dead or alive, as among 1 000.
 func TestPromiseBoundedWork(t *testing.T) {
-	redistest.Long(t)
+	redistest.SkipIfShort(t)
 	for _, k := range crowds {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()
@@ -134,7 +134,7 @@ func (c *crowded) measureAsks(t *testing.T) (all [][]work) {
 
 // Promise: bounded work. However many requests go together, one script serves only some.
 func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := batcherOf(t, meteredClient(s))
 		batches := func(call lockCall) []work { return measure(t, s, func() { b.each(200, call) }) }
 		within(t, "acquisitions", batches(takes), mostForABatch)
@@ -147,7 +147,7 @@ func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 // Promise: no leaks. While 50 waiters a second die behind a long holder, the queue stays short
 // and keeps its live waiter.
 func TestPromiseTheDeadAreFew(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		l, live, longest := newLock(t, s.Client()), id(1, 1), int64(0)
 		ask := func(id string) protocol.Grant {
 			g, err := l.Acquire(t.Context(), protocol.Request{ID: id, TTL: time.Second / 2, Round: 1})
@@ -157,9 +157,9 @@ func TestPromiseTheDeadAreFew(t *testing.T) {
 			return g
 		}
 		acquire(t, l, id(0, 0))
-		place := ask(live).Place
+		place := ask(live).Position
 		for n := range 150 {
-			if n%8 == 0 && ask(live).Place != place {
+			if n%8 == 0 && ask(live).Position != place {
 				t.Fatal("the live waiter has lost its place")
 			}
 			ask(id(2, n))

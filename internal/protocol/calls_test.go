@@ -78,10 +78,10 @@ func (c *call) lock() *protocol.Lock {
 			o.Username, o.Password = user, "secret"
 		}
 	})
-	open := protocol.Over
+	open := protocol.NewWithSender
 	switch by {
 	case "voter":
-		open = protocol.OnVoter
+		open = protocol.NewVoter
 	case "moving":
 		client.AddHook(redistest.Hook{Process: refuseSeveralKeys})
 	}
@@ -112,8 +112,8 @@ func refuseSeveralKeys(ctx context.Context, cmd redis.Cmder, next redis.ProcessH
 func (c *call) request(round string) protocol.Request {
 	r := protocol.Request{
 		ID: c.id, TTL: c.ttl(), Round: c.number(c.option("round", round)),
-		Limit: int(min(c.int("permit"), math.MaxInt)),
-		Place: c.int("place"), Reserve: c.int("reserve"), AskSubscribed: c.flag("listening"),
+		Limit:    int(min(c.int("permit"), math.MaxInt)),
+		Position: c.int("place"), Reserve: c.int("reserve"), CheckSubscribed: c.flag("listening"),
 	}
 	if c.flag("write"); c.flag("read") {
 		r.Mode = protocol.Read
@@ -142,8 +142,8 @@ func (c *call) acquire(round string) string {
 
 func refusal(g protocol.Grant) string {
 	return "refused holder=" + g.Holder + " remaining=" + short(g.Remaining) +
-		when(g.Place != 0, fmt.Sprint(" place=", g.Place)) + when(g.HandsOff, " hands-off") +
-		when(g.Asked, " asked") + when(!g.Subscribed, " no-subscriber") +
+		when(g.Position != 0, fmt.Sprint(" place=", g.Position)) + when(g.HandsOff, " hands-off") +
+		when(g.Recalled, " asked") + when(!g.Subscribed, " no-subscriber") +
 		when(g.Permits != 0, fmt.Sprint(" permits=", g.Permits))
 }
 
@@ -165,7 +165,7 @@ func result(err error) string {
 		return "not held"
 	}
 	code := cmp.Or(errorCode.FindString(err.Error()), err.Error())
-	if protocol.Permanent(err) {
+	if protocol.IsPermanent(err) {
 		return "permanent error " + code
 	}
 	return "transient error " + code
@@ -173,14 +173,14 @@ func result(err error) string {
 
 func (c *call) release() string {
 	if c.flag("sole") {
-		return result(c.lock().NewSoleRelease(c.id).Try(c.ctx))
+		return result(c.lock().NewUncontendedRelease(c.id).Try(c.ctx))
 	}
 	return result(c.lock().NewRelease(c.id, c.int("used")).Try(c.ctx))
 }
 
 func (c *call) linger() string {
 	left := c.duration(c.option("for", ""))
-	release := c.lock().NewLingeringRelease(c.id, func() time.Duration { return left })
+	release := c.lock().NewMinHoldRelease(c.id, func() time.Duration { return left })
 	return result(release.Try(c.ctx))
 }
 
@@ -195,14 +195,14 @@ func (c *call) renew() string {
 
 func renewLater(ctx context.Context, l *protocol.Lock, r protocol.Renewal) string {
 	done := make(chan string, 1)
-	l.RenewLater(ctx, r, func(waiting bool, err error) { done <- renewed(waiting, err) })
+	l.RenewAsync(ctx, r, func(waiting bool, err error) { done <- renewed(waiting, err) })
 	return <-done
 }
 
 func renewed(waiting bool, err error) string { return result(err) + when(waiting, ", others wait") }
 
 func (c *call) extend() string { return result(c.lock().Extend(c.ctx, c.id, c.ttl())) }
-func (c *call) busy() string   { return result(c.lock().Busy(c.ctx, c.id, c.ttl())) }
+func (c *call) busy() string   { return result(c.lock().ReportInUse(c.ctx, c.id, c.ttl())) }
 
 func (c *call) blocks() string {
 	blocks, err := c.lock().Blocks(c.ctx, c.id)
@@ -229,36 +229,36 @@ func (c *call) inspect() string {
 }
 
 // memory returns the memory of the option "run". The run "this" is the server's own.
-func (c *call) memory() protocol.Memory {
+func (c *call) memory() protocol.Epoch {
 	run := c.option("run", "")
 	switch run {
 	case "":
-		return protocol.Memory{}
+		return protocol.Epoch{}
 	case "this":
 		run = c.s.Info("run_id")
 	}
-	return protocol.Memory{Run: run, From: 1, TTL: time.Minute}
+	return protocol.Epoch{RunID: run, From: 1, TTL: time.Minute}
 }
 
 func (c *call) vote() string {
-	ballot := protocol.Ballot{Request: c.request("0"), Token: c.int("token"), Memory: c.memory()}
+	ballot := protocol.Ballot{Request: c.request("0"), Token: c.int("token"), Epoch: c.memory()}
 	v, err := c.lock().Vote(c.ctx, ballot)
 	switch {
 	case err != nil:
 		return result(err)
 	case v.Refused():
 		return refusal(v.Grant)
-	case v.Low:
-		return fmt.Sprint("too low floor=", v.Floor, when(v.Held, " held"))
-	case v.Forgotten:
+	case v.TokenTooLow:
+		return fmt.Sprint("too low floor=", v.LastToken, when(v.Held, " held"))
+	case v.EpochChanged:
 		return "forgotten"
 	}
-	return fmt.Sprint("granted ", v.Token, " before=", v.Before)
+	return fmt.Sprint("granted ", v.Token, " before=", v.PrevFence)
 }
 
 func (c *call) concede() string {
-	return result(c.lock().Concede(c.ctx, protocol.Concession{
-		Request: c.request("0"), Memory: c.memory(),
+	return result(c.lock().ReturnVote(c.ctx, protocol.VoteReturn{
+		Request: c.request("0"), Epoch: c.memory(),
 		Fence: c.int("fence"), Only: c.int("only"), Next: c.int("next"),
 	}))
 }
@@ -266,10 +266,10 @@ func (c *call) concede() string {
 // remember reads the memory of the server and replaces it.
 func (c *call) remember() string {
 	l := c.lock()
-	before, err := l.Recollect(c.ctx, c.id+uuidTail)
+	before, err := l.ReadEpoch(c.ctx, c.id+uuidTail)
 	c.check(err)
-	after, err := l.Remember(c.ctx, c.id+uuidTail, before, c.memory())
+	after, err := l.WriteEpoch(c.ctx, c.id+uuidTail, before, c.memory())
 	c.check(err)
-	text := fmt.Sprintf("run=%s before=%v after=%v", before.Run, before.Memory, after.Memory)
+	text := fmt.Sprintf("run=%s before=%v after=%v", before.RunID, before.Epoch, after.Epoch)
 	return strings.ReplaceAll(text, c.s.Info("run_id"), "this")
 }

@@ -49,14 +49,14 @@ var asks = slices.Concat(
 	releases("stranger", func(*crowded) string { return "new" }),
 	[]ask{
 		{"renew", func(c *crowded) error { return c.lock.Extend(c.Context(), "holder", ttl) }},
-		{"busy", func(c *crowded) error { return c.lock.Busy(c.Context(), "holder", ttl) }},
+		{"busy", func(c *crowded) error { return c.lock.ReportInUse(c.Context(), "holder", ttl) }},
 		{"blocks", func(c *crowded) error {
 			_, err := c.lock.Blocks(c.Context(), "holder")
 			return err
 		}},
 		{"linger", func(c *crowded) error {
 			left := func() time.Duration { return time.Second }
-			return c.lock.NewLingeringRelease("holder", left).Try(c.Context())
+			return c.lock.NewMinHoldRelease("holder", left).Try(c.Context())
 		}},
 	},
 )
@@ -64,7 +64,7 @@ var asks = slices.Concat(
 // acquisitions returns the asks that make r on a single server and on a voter, for a lock that
 // is held and for one that is free.
 func acquisitions(name string, r protocol.Request) []ask {
-	r.ID, r.TTL, r.AskSubscribed = "new", ttl, true
+	r.ID, r.TTL, r.CheckSubscribed = "new", ttl, true
 	all := []ask{{name, func(c *crowded) error {
 		_, err := c.lock.Acquire(c.Context(), r)
 		return err
@@ -72,7 +72,7 @@ func acquisitions(name string, r protocol.Request) []ask {
 	if r.Mode != protocol.Permit { // a quorum has no semaphores
 		all = append(all, ask{name + ", voter", func(c *crowded) error {
 			b := protocol.Ballot{Request: r, Token: c.now.UnixMicro()}
-			b.Place = b.Token
+			b.Position = b.Token
 			_, err := c.lock.Vote(c.Context(), b)
 			return err
 		}})
@@ -93,7 +93,7 @@ func releases(who string, id func(*crowded) string) []ask {
 		}},
 		{"concession by " + who, func(c *crowded) error {
 			r := protocol.Request{ID: id(c), TTL: ttl}
-			return c.lock.Concede(c.Context(), protocol.Concession{Request: r})
+			return c.lock.ReturnVote(c.Context(), protocol.VoteReturn{Request: r})
 		}},
 	}
 }

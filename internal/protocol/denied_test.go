@@ -14,11 +14,11 @@ import (
 func TestReleaseDeniedHalfway(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		release := newLock(t, s.Client()).NewRelease(id(0, 0), 0)
-		s.Line.SetError("ERR ACL failure in script: no permissions to run the 'zrange' command")
+		s.Link.SetError("ERR ACL failure in script: no permissions to run the 'zrange' command")
 		if err := release.Try(t.Context()); err == nil {
 			t.Fatal("the denied release succeeded")
 		}
-		s.Line.SetError("")
+		s.Link.SetError("")
 		if err := release.Try(t.Context()); err != nil {
 			t.Errorf("the retry: %v", err)
 		}
@@ -31,12 +31,12 @@ func TestReleaseDeniedBeforeItsWrite(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, command := range []string{"get", "time"} {
 			release := newLock(t, s.Client()).NewRelease(id(0, 0), 0)
-			s.Line.SetError(
+			s.Link.SetError(
 				"ERR ACL failure in script: no permissions to run the '" + command + "' command")
 			if err := release.Try(t.Context()); err == nil {
 				t.Fatal("the denied release succeeded")
 			}
-			s.Line.SetError("")
+			s.Link.SetError("")
 			if err := release.Try(t.Context()); !errors.Is(err, protocol.ErrNotHeld) {
 				t.Errorf("the retry after a denied %s: %v, want ErrNotHeld", command, err)
 			}
@@ -48,7 +48,7 @@ func TestReleaseDeniedBeforeItsWrite(t *testing.T) {
 func TestRenewalShowsTheRightToPEXPIRE(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		l := newLock(t, s.Client())
-		l.Accepted(new(protocol.Rights))
+		l.SharePermissions(new(protocol.Permissions))
 		if _, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl}); err != nil {
 			t.Fatal(err)
 		}
@@ -56,11 +56,11 @@ func TestRenewalShowsTheRightToPEXPIRE(t *testing.T) {
 			if err := l.Extend(t.Context(), "a", to); err != nil {
 				t.Fatal(err)
 			}
-			s.Line.SetError("NOPERM no permissions to run the 'pexpire' command")
-			if err := l.Extend(t.Context(), "a", to); protocol.Permanent(err) != (to < ttl) {
+			s.Link.SetError("NOPERM no permissions to run the 'pexpire' command")
+			if err := l.Extend(t.Context(), "a", to); protocol.IsPermanent(err) != (to < ttl) {
 				t.Errorf("after a renewal to %v: %v: Kind %d", to, err, protocol.KindOf(err))
 			}
-			s.Line.SetError("")
+			s.Link.SetError("")
 		}
 	})
 }

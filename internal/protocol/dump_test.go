@@ -13,7 +13,7 @@ import (
 
 // The keys that transcripts know, and their names there.
 var (
-	keys     = []string{key, fence, readers, queue, waiters, deadlines, protocol.MemoryKey}
+	keys     = []string{key, fence, readers, queue, waiters, deadlines, protocol.EpochKey}
 	keyNames = []string{"lock", "fence", "readers", "queue", "waiters", "deadlines", "memory"}
 )
 

@@ -20,10 +20,10 @@ var ErrUnavailable = errors.New("warlock: Redis is unavailable")
 type Kind int
 
 const (
-	None    Kind = iota // no error, or ErrNotHeld
-	Passing             // try again: no server answered, or the server will recover
-	Final               // do not try again: the same error will come back
-	Strange             // an unknown answer of a server: Final if it lasts
+	KindNone         Kind = iota // no error, or ErrNotHeld
+	KindTransient                // try again: no server answered, or the server will recover
+	KindPermanent                // do not try again: the same error will come back
+	KindUnrecognized             // an unknown answer of a server: Final if it lasts
 )
 
 // An objection is a text in the answers of a server that refuses a request. Asked
@@ -95,8 +95,8 @@ func (e misdirected) Unwrap() error { return e.error }
 const movedAdvice = "the server is a cluster's: use a redis.ClusterClient, " +
 	"or more than one address with NewUniversalClient"
 
-// ErrPart ends a search for locks on one of the servers of a cluster.
-var ErrPart error = misdirected{errors.New("this server has only a part of the locks")}
+// ErrPartialScan ends a search for locks on one of the servers of a cluster.
+var ErrPartialScan error = misdirected{errors.New("this server has only a part of the locks")}
 
 // atSentinel returns err, the error of a command that the server does not know, with an advice if
 // that is a Sentinel.
@@ -165,31 +165,31 @@ const (
 func KindOf(err error) Kind {
 	switch {
 	case err == nil || errors.Is(err, ErrNotHeld):
-		return None
+		return KindNone
 	case advice(err) != "":
-		return Final
+		return KindPermanent
 	case send.IsPanic(err):
-		return Final
-	case send.Lost(err) || mentions(err, passing...) || errors.As(err, new(momentary)),
+		return KindPermanent
+	case send.IsUnanswered(err) || mentions(err, passing...) || errors.As(err, new(momentary)),
 		errors.As(err, new(barred)):
-		return Passing
+		return KindTransient
 	default:
-		return Strange
+		return KindUnrecognized
 	}
 }
 
-// Permanent reports whether err is Final: for example a closed client, a failed
+// IsPermanent reports whether err is Final: for example a closed client, a failed
 // authentication, a denied command, or a key of another type.
-func Permanent(err error) bool { return KindOf(err) == Final }
+func IsPermanent(err error) bool { return KindOf(err) == KindPermanent }
 
-// Settled reports whether a release with that outcome is over for its caller. It is not to be
-// tried again, except in the background if it is [CommandDenied].
-func Settled(err error) bool { return KindOf(err) == None || Permanent(err) }
+// IsReleaseDone reports whether a release with that outcome is over for its caller. It is not to be
+// tried again, except in the background if it is [IsPermanentDenial].
+func IsReleaseDone(err error) bool { return KindOf(err) == KindNone || IsPermanent(err) }
 
-// Explain returns err as users see it: the operation, the key, the error and an
+// WrapError returns err as users see it: the operation, the key, the error and an
 // advice. The result is an ErrUnavailable unless err is Final or one of
 // warlock's own errors. doing names the operation.
-func (l *Lock) Explain(doing string, err error) error {
+func (l *Lock) WrapError(doing string, err error) error {
 	a := advice(err)
 	switch {
 	case send.IsPanic(err):
@@ -202,9 +202,9 @@ func (l *Lock) Explain(doing string, err error) error {
 	return unavailable{fmt.Errorf(prefix+"%s %s: %w", doing, Quote(l.Key()), err)}
 }
 
-// ExplainList returns the error of a search for the locks that match pattern, as
+// WrapListError returns the error of a search for the locks that match pattern, as
 // Explain does for one lock. The search has ended by itself, and not with its context.
-func ExplainList(pattern string, err error) error {
+func WrapListError(pattern string, err error) error {
 	a := advice(err)
 	explained := fmt.Errorf(prefix+"list %s: %w", Quote(pattern), err)
 	switch {
@@ -224,10 +224,10 @@ type unavailable struct{ error }
 func (e unavailable) Unwrap() error        { return e.error }
 func (e unavailable) Is(target error) bool { return target == ErrUnavailable }
 
-// ExplainEnd returns the error that users see of a call whose context has
+// WrapContextError returns the error that users see of a call whose context has
 // ended. problem is the error of the last request to Redis, or nil. With a
 // problem, the result is an ErrUnavailable too.
-func (l *Lock) ExplainEnd(ctx context.Context, doing string, problem error) error {
+func (l *Lock) WrapContextError(ctx context.Context, doing string, problem error) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); cause != err {
 		err = fmt.Errorf("%w: %w", err, cause)
@@ -251,7 +251,7 @@ func (l *Lock) names() string {
 		quoted = append(quoted, Quote(key.(string)))
 	}
 	if l.votes {
-		quoted = append(quoted, Quote(MemoryKey))
+		quoted = append(quoted, Quote(EpochKey))
 	}
 	last := len(quoted) - 1
 	return strings.Join(quoted[:last], ", ") + " and " + quoted[last]
@@ -271,7 +271,7 @@ func advice(err error) string {
 	if h := new(hopeless); errors.As(err, h) {
 		return h.advice
 	}
-	if r := new(send.Refusal); errors.As(err, r) {
+	if r := new(send.UnsafeClientError); errors.As(err, r) {
 		return r.Advice
 	}
 	if o := objectionOf(err); o.advice == noperm {

@@ -14,7 +14,7 @@ import (
 
 // answers has the kinds of errors, and for each what servers answer.
 var answers = map[protocol.Kind][]string{
-	protocol.Final: {
+	protocol.KindPermanent: {
 		"NOAUTH Authentication required.",
 		"WRONGPASS invalid username-password pair or user is disabled.",
 		"NOPERM this user has no permissions to run the 'evalsha' command",
@@ -30,7 +30,7 @@ var answers = map[protocol.Kind][]string{
 		"DENIED Redis is running in protected mode",
 		"ERR Could not find scripting engine 'lua'", // Valkey 9.1 without its module
 	},
-	protocol.Passing: {
+	protocol.KindTransient: {
 		"LOADING Redis is loading the dataset in memory",
 		"READONLY You can't write against a read only replica.",
 		"MASTERDOWN Link with MASTER is down",
@@ -50,7 +50,7 @@ var answers = map[protocol.Kind][]string{
 		"ERR Script attempted to access a non local key in a cluster node script: f_0",
 		"ERR Can not execute the command on a stale replica script: f_0",
 	},
-	protocol.Strange: {"ERR something that nobody has heard of", "ERR unknown horrors"},
+	protocol.KindUnrecognized: {"ERR something that nobody has heard of", "ERR unknown horrors"},
 }
 
 // ofProxies has what proxies answer that have lost their server.
@@ -69,16 +69,16 @@ func TestKindOfAnswers(t *testing.T) {
 		warm(t, newLock(t, client))
 		check := func(text string, want protocol.Kind, answered bool) {
 			l := newLock(t, client)
-			s.Line.SetError(text)
+			s.Link.SetError(text)
 			_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
-			s.Line.SetError("")
-			if err == nil || protocol.KindOf(err) != want || send.Answered(err) != answered {
-				t.Errorf("%v: Kind %d, answered: %v", err, protocol.KindOf(err), send.Answered(err))
+			s.Link.SetError("")
+			if err == nil || protocol.KindOf(err) != want || send.IsServerError(err) != answered {
+				t.Errorf("%v: Kind %d, answered: %v", err, protocol.KindOf(err), send.IsServerError(err))
 				return
 			}
-			said := l.Explain("lock", err).Error()
+			said := l.WrapError("lock", err).Error()
 			if !strings.HasPrefix(said, `warlock: lock "invoice:42": `+text) ||
-				(want == protocol.Final) != strings.HasSuffix(said, ")") {
+				(want == protocol.KindPermanent) != strings.HasSuffix(said, ")") {
 				t.Errorf("explained as %q", said)
 			}
 		}
@@ -88,7 +88,7 @@ func TestKindOfAnswers(t *testing.T) {
 			}
 		}
 		for _, text := range ofProxies {
-			check(text, protocol.Passing, false)
+			check(text, protocol.KindTransient, false)
 		}
 	})
 }
@@ -96,13 +96,13 @@ func TestKindOfAnswers(t *testing.T) {
 // A server that has served a client refuses it: waiting helps, for as long as what is
 // refused was served before.
 func TestRefusalAfterService(t *testing.T) {
-	const waits, fails = protocol.Passing, protocol.Final
+	const waits, fails = protocol.KindTransient, protocol.KindPermanent
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
-		accepted := new(protocol.Rights)
+		accepted := new(protocol.Permissions)
 		served, other, stranger := newLock(t, client), newLock(t, client), newLock(t, client)
-		served.Accepted(accepted)
-		other.Accepted(accepted)
+		served.SharePermissions(accepted)
+		other.SharePermissions(accepted)
 		warm(t, served)
 		for text, kinds := range map[string][]protocol.Kind{
 			"NOAUTH Authentication required.":                        {waits, waits, fails},
@@ -112,14 +112,14 @@ func TestRefusalAfterService(t *testing.T) {
 			"NOPERM No permissions to access a key":                  {waits, fails, fails},
 			"WRONGTYPE Operation against a key":                      {fails, fails, fails},
 		} {
-			s.Line.SetError(text)
+			s.Link.SetError(text)
 			for i, l := range []*protocol.Lock{served, other, stranger} {
 				_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
 				if err == nil || protocol.KindOf(err) != kinds[i] {
 					t.Errorf("lock %d: %v: Kind %d, want %d", i, err, protocol.KindOf(err), kinds[i])
 				}
 			}
-			s.Line.SetError("")
+			s.Link.SetError("")
 		}
 	})
 }
@@ -132,7 +132,7 @@ func TestClosedClientIsPermanent(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
-		if !protocol.Permanent(err) || !errors.Is(l.Explain("lock", err), redis.ErrClosed) {
+		if !protocol.IsPermanent(err) || !errors.Is(l.WrapError("lock", err), redis.ErrClosed) {
 			t.Errorf("acquire with a closed client: %v", err)
 		}
 	})
@@ -143,7 +143,7 @@ func TestUnreachableServerIsNotPermanent(t *testing.T) {
 		l := newLock(t, s.Client())
 		s.Kill()
 		_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
-		if err == nil || protocol.Permanent(err) || send.Answered(err) {
+		if err == nil || protocol.IsPermanent(err) || send.IsServerError(err) {
 			t.Errorf("acquire without a server: %v", err)
 		}
 	})

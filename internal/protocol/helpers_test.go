@@ -50,7 +50,7 @@ func acquire(t *testing.T, l *protocol.Lock, id string) int64 {
 
 // release releases id, and retries after transient errors.
 func release(t *testing.T, l *protocol.Lock, id string) error {
-	ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
 	defer cancel()
 	return l.NewRelease(id, 0).Run(ctx, func(error) {})
 }

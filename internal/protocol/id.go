@@ -22,8 +22,8 @@ import (
 // other IDs.
 
 const (
-	// Mute flags the IDs of a client that may not publish.
-	Mute = 'm'
+	// NoPublishFlag flags the IDs of a client that may not publish.
+	NoPublishFlag = 'm'
 
 	retains = "r" // flags the holders that are told of others who ask for the lock
 	label   = "/" // begins the label
@@ -35,23 +35,23 @@ func NewID(mailbox string, number uint64, mute bool, label string) string {
 	text := append(make([]byte, 0, 96), mailbox...)
 	text = strconv.AppendUint(append(text, ':'), number, 10)
 	if mute {
-		text = append(text, Mute)
+		text = append(text, NoPublishFlag)
 	}
 	return string(append(text, label...))
 }
 
-// Retaining returns id, which has not been used yet, as one of a holder that may
+// RetainingID returns id, which has not been used yet, as one of a holder that may
 // keep the lock while no goroutine uses it.
-func Retaining(id string) string { return flagged(id, retains) }
+func RetainingID(id string) string { return flagged(id, retains) }
 
-// Former returns an ID that holds nothing, for a hold whose ID another hold has.
-func Former(id string, fence int64) string {
+// HandedOffID returns an ID that holds nothing, for a hold whose ID another hold has.
+func HandedOffID(id string, fence int64) string {
 	return flagged(id, "."+strconv.FormatInt(fence, 10))
 }
 
-// Staying returns the ID under which a lock stays taken after the release of
+// MinHoldID returns the ID under which a lock stays taken after the release of
 // id. linger.lua makes the same.
-func Staying(id string) string {
+func MinHoldID(id string) string {
 	unique, _, _ := strings.Cut(id, label)
 	if !isUnique(unique) { // another program's, to which a 0 may make a difference
 		return id
@@ -67,8 +67,8 @@ func flagged(id, flag string) string {
 	return unique + flag + label + rest
 }
 
-// Retains reports whether Retaining returned id.
-func Retains(id string) bool {
+// IsRetainingID reports whether Retaining returned id.
+func IsRetainingID(id string) bool {
 	unique, _, _ := strings.Cut(id, label)
 	return strings.HasSuffix(unique, retains)
 }
@@ -177,7 +177,7 @@ func isUnique(text string) bool {
 			return false
 		}
 	}
-	number := strings.TrimRight(text[uuidLength+1:], retains+string(Mute))
+	number := strings.TrimRight(text[uuidLength+1:], retains+string(NoPublishFlag))
 	_, err := strconv.ParseUint(number, 10, 64)
 	return err == nil
 }

@@ -17,15 +17,15 @@ func TestOwnerOf(t *testing.T) {
 		if strings.ContainsAny(id[len(unique):], " :") {
 			t.Errorf("the label of %q has a space or a colon", id)
 		}
-		for _, id := range []string{id, protocol.Retaining(id), unique + "m" + protocol.Label(owner)} {
+		for _, id := range []string{id, protocol.RetainingID(id), unique + "m" + protocol.Label(owner)} {
 			if got := protocol.OwnerOf(id); got != owner {
 				t.Errorf("the owner of %q is %q, want %q", id, got, owner)
 			}
 		}
-		if retaining := protocol.Retaining(id); !protocol.Retains(retaining) || protocol.Retains(id) {
-			t.Errorf("%q and %q: retains %v and %v", id, retaining, protocol.Retains(id), protocol.Retains(retaining))
+		if retaining := protocol.RetainingID(id); !protocol.IsRetainingID(retaining) || protocol.IsRetainingID(id) {
+			t.Errorf("%q and %q: retains %v and %v", id, retaining, protocol.IsRetainingID(id), protocol.IsRetainingID(retaining))
 		}
-		if former := protocol.Former(id, 77); protocol.OwnerOf(former) != "" || former == id {
+		if former := protocol.HandedOffID(id, 77); protocol.OwnerOf(former) != "" || former == id {
 			t.Errorf("an ID that holds nothing is %q", former)
 		}
 	}
@@ -46,7 +46,7 @@ func TestOwnerOf(t *testing.T) {
 // Staying returns the ID that linger.lua makes, which names the same owner.
 func TestStaying(t *testing.T) {
 	label := protocol.Label("billing:eu")
-	got := protocol.Staying(expand("a:1") + label)
+	got := protocol.MinHoldID(expand("a:1") + label)
 	if got != expand("a:01")+label || protocol.OwnerOf(got) != "billing:eu" {
 		t.Errorf("got %q, whose owner is %q", got, protocol.OwnerOf(got))
 	}

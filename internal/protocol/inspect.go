@@ -18,9 +18,9 @@ type Status struct {
 	Key         string
 	Held        bool
 	Mode        Mode     // if it is held
-	Holders     []Holder // one that writes, or those that share the lock, at most MostInspected
+	Holders     []Holder // one that writes, or those that share the lock, at most MaxInspected
 	MoreHolders int      // beside these
-	Waiting     []Waiter // in their order, at most MostInspected
+	Waiting     []Waiter // in their order, at most MaxInspected
 	MoreWaiting int      // beside these; some may be dead
 	Fence       int64    // the last token; 0: none is known
 }
@@ -38,35 +38,35 @@ type Waiter struct {
 	For  time.Duration
 }
 
-// MostInspected is of how many holders, and of how many waiters, Inspect tells.
-const MostInspected = 1000
+// MaxInspected is of how many holders, and of how many waiters, Inspect tells.
+const MaxInspected = 1000
 
 // Inspect asks who holds the lock and who waits for it. It changes nothing.
 func (l *Lock) Inspect(ctx context.Context) (Status, error) {
-	reply, err := l.run(ctx, repeatable, inspectScript, send.Way{}, MostInspected)
+	reply, err := l.run(ctx, repeatable, inspectScript, send.Options{}, MaxInspected)
 	if err != nil {
 		return Status{}, err
 	}
 	return l.status(reply)
 }
 
-// InspectTogether is Inspect for many locks of one client, whose requests go to the
+// InspectAll is Inspect for many locks of one client, whose requests go to the
 // servers together. Each lock has a status or an error.
-func InspectTogether(
+func InspectAll(
 	ctx context.Context, client redis.UniversalClient, locks []*Lock,
 ) ([]Status, []error) {
 	statuses, errs := make([]Status, len(locks)), make([]error, len(locks))
 	commands := make([]send.Command, len(locks))
 	for i, l := range locks {
 		commands[i] = send.Command{
-			Script: inspectScript.hash, Keys: l.keys[:], Args: []any{MostInspected}, Retry: repeatable,
+			Script: inspectScript.hash, Keys: l.keys[:], Args: []any{MaxInspected}, Retry: repeatable,
 		}
 	}
-	for i, r := range send.Together(ctx, client, commands) {
+	for i, r := range send.Batch(ctx, client, commands) {
 		switch {
 		case r.Err == nil:
 			statuses[i], errs[i] = locks[i].status(r.Reply)
-		case send.Lost(r.Err):
+		case send.IsUnanswered(r.Err):
 			errs[i] = r.Err
 		default: // by itself, it loads the script and explains the error
 			statuses[i], errs[i] = locks[i].Inspect(ctx)
@@ -124,8 +124,8 @@ func (l *Lock) status(reply any) (Status, error) {
 	for now := parts.number(); len(pages.values) > 0; {
 		s.Waiting = append(s.Waiting, pages.living(now)...)
 	}
-	if beyond := len(s.Waiting) - MostInspected; beyond > 0 {
-		s.Waiting, s.MoreWaiting = s.Waiting[:MostInspected], s.MoreWaiting+beyond
+	if beyond := len(s.Waiting) - MaxInspected; beyond > 0 {
+		s.Waiting, s.MoreWaiting = s.Waiting[:MaxInspected], s.MoreWaiting+beyond
 	}
 	if parts.bad || holders.bad || pages.bad {
 		return Status{}, unexpected("inspect", reply)

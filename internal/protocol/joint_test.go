@@ -95,7 +95,7 @@ func (b *batcher) between(p *player, request string) (reply []string) {
 
 // Simple requests for many locks are one command.
 func TestSimpleRequestsAreOneCommand(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newBatcher(t, s)
 		for i, call := range []lockCall{takes, renews, frees} {
 			if sent := b.each(10, call); sent != 1 {
@@ -139,7 +139,7 @@ func batcherOf(tb testing.TB, client *redis.Client) *batcher {
 }
 
 func (b *batcher) lock(key string) *protocol.Lock {
-	l, err := protocol.Over(b.pipeline, key)
+	l, err := protocol.NewWithSender(b.pipeline, key)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func (b *batcher) each(n int, call lockCall) int64 {
 // together calls fs concurrently, and returns how many commands their requests took.
 func (b *batcher) together(fs ...func(context.Context)) int64 {
 	before := b.sent.Load()
-	ctx, gathering := send.Gather(b.t.Context(), len(fs))
+	ctx, gathering := send.NewBatchGroup(b.t.Context(), len(fs))
 	var all sync.WaitGroup
 	for _, f := range fs {
 		all.Go(func() {
@@ -199,5 +199,5 @@ func renews(ctx context.Context, l *protocol.Lock) string {
 }
 
 func frees(ctx context.Context, l *protocol.Lock) string {
-	return result(l.NewSoleRelease(id(1, 1)).Try(ctx))
+	return result(l.NewUncontendedRelease(id(1, 1)).Try(ctx))
 }

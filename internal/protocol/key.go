@@ -46,7 +46,7 @@ func keys(key string) (names [keyCount]string, err error) {
 		return names, fmt.Errorf("%w: the key %s is named as the %s of another lock: "+
 			"choose another name", ErrBadKey, Quote(key), c[1:])
 	}
-	if key == MemoryKey {
+	if key == EpochKey {
 		return names, fmt.Errorf("%w: %s is the key in which a server of a quorum notes what it "+
 			"remembers: choose another name", ErrBadKey, Quote(key))
 	}

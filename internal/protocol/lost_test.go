@@ -11,18 +11,18 @@ import (
 // go-redis sends a request again if its reply is lost. So does Release: then
 // "not held" counts as success.
 func TestLostReplies(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Link)
 		l := newLock(t, line.Client(s))
 		warm(t, l)
 
-		line.BreakFirst(2, redistest.Cut)
+		line.BreakFirst(2, redistest.Disconnected)
 		first := acquire(t, l, "a")
-		line.BreakFirst(2, redistest.Cut)
+		line.BreakFirst(2, redistest.Disconnected)
 		if _, err := l.Renew(t.Context(), protocol.Renewal{ID: "a", Token: first, TTL: ttl}); err != nil {
 			t.Errorf("renew: %v", err)
 		}
-		line.BreakFirst(2, redistest.Cut)
+		line.BreakFirst(2, redistest.Disconnected)
 		if err := release(t, l, "a"); err != nil {
 			t.Errorf("release: %v", err)
 		}
@@ -30,7 +30,7 @@ func TestLostReplies(t *testing.T) {
 			t.Errorf("the lock holds %q", s.Get(key))
 		}
 
-		line.BreakFirst(100, redistest.Cut)
+		line.BreakFirst(100, redistest.Disconnected)
 		if err := l.NewRelease("a", 0).Try(t.Context()); err == nil ||
 			errors.Is(err, protocol.ErrNotHeld) {
 			t.Errorf("release without any reply: %v, want an error that is not ErrNotHeld", err)
@@ -41,9 +41,9 @@ func TestLostReplies(t *testing.T) {
 // A release is sent again after another ID has acquired the lock. It leaves the
 // newer lease alone.
 func TestLostReplyOfReleaseAndASuccessor(t *testing.T) {
-	for _, lost := range []redistest.Fault{redistest.Cut, redistest.Disowned} {
-		redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-			line := new(redistest.Line)
+	for _, lost := range []redistest.Fault{redistest.Disconnected, redistest.ProxyError} {
+		redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+			line := new(redistest.Link)
 			l, other := newLock(t, line.Client(s)), newLock(t, s.Client())
 			warm(t, l)
 			acquire(t, l, "a")

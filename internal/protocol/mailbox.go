@@ -13,23 +13,23 @@ import (
 // its mailbox, a colon and a number.
 func Channel(mailbox string) string { return "warlock:mailbox:" + mailbox }
 
-// A Notice tells a waiter that it was granted the lock. If Round and Token are
+// A Notification tells a waiter that it was granted the lock. If Round and Token are
 // 0, it tells the waiter to ask again, and a holder that others wait. If Round is
 // 0 and Token is 1, it asks a holder whether it has the lock in use.
-type Notice struct {
+type Notification struct {
 	ID    string
 	Round int64  // of the last request that the server had; the lease began later
 	Token int64  // the fencing token
 	Key   string // of the lock, as the server has it
 }
 
-// ParseNotice parses a message. ok is false if the message is not a notice.
-func ParseNotice(message string) (n Notice, ok bool) {
+// ParseNotification parses a message. ok is false if the message is not a notice.
+func ParseNotification(message string) (n Notification, ok bool) {
 	var errs [2]error
 	id, rest, _ := strings.Cut(message, " ")
 	round, rest, _ := strings.Cut(rest, " ")
 	token, key, _ := strings.Cut(rest, " ")
-	n = Notice{ID: id, Key: key}
+	n = Notification{ID: id, Key: key}
 	n.Round, errs[0] = strconv.ParseInt(round, 10, 64)
 	n.Token, errs[1] = strconv.ParseInt(token, 10, 64)
 	return n, errs == [2]error{} && key != ""
@@ -43,7 +43,7 @@ const probePrefix = "probe "
 // key of l, and so what the key in a notice begins with.
 func (l *Lock) Probe(ctx context.Context, mailbox string) (prefix string, err error) {
 	args := []any{Channel(mailbox)}
-	reply, err := l.runKeys(ctx, repeatable, probeScript, send.Way{}, l.keys[:1], args)
+	reply, err := l.runKeys(ctx, repeatable, probeScript, send.Options{}, l.keys[:1], args)
 	key, _ := reply.(string)
 	if prefix, ok := strings.CutSuffix(key, l.Key()); ok {
 		return prefix, err

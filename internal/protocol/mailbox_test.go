@@ -10,14 +10,14 @@ func TestParseNotice(t *testing.T) {
 	for _, bad := range []string{
 		"", "a", "a 1", "a b 1", "a 1 b", "a 1 2", "a 1 2 ", "free", "probe 1",
 	} {
-		if n, ok := protocol.ParseNotice(bad); ok {
+		if n, ok := protocol.ParseNotification(bad); ok {
 			t.Errorf("%q was parsed as %+v", bad, n)
 		}
 	}
-	want := protocol.Notice{
+	want := protocol.Notification{
 		ID: "a:1" + protocol.Label("a:b c 1 2"), Round: 2, Token: 3, Key: "the key",
 	}
-	if got, ok := protocol.ParseNotice(want.ID + " 2 3 the key"); !ok || got != want {
+	if got, ok := protocol.ParseNotification(want.ID + " 2 3 the key"); !ok || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, ok, want)
 	}
 }

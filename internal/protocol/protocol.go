@@ -23,17 +23,17 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// FloorLifetime is how long the last fencing token of a lock outlives the
+// FenceLifetime is how long the last fencing token of a lock outlives the
 // lease, in the server's time: a step back of the server's clock by up to as
 // much does not bring tokens down. A lock that has not been held for its ttl
 // and this has left nothing in Redis.
-const FloorLifetime = 2 * time.Minute
+const FenceLifetime = 2 * time.Minute
 
-const floorLifetime = int64(FloorLifetime / time.Millisecond) // as the scripts take it; FLOOR in lock.lua
+const floorLifetime = int64(FenceLifetime / time.Millisecond) // as the scripts take it; FLOOR in lock.lua
 
 // fenceTTL returns how long the fence of a lease of that ttl lives, as the scripts
 // take it.
-func fenceTTL(ttl time.Duration) int64 { return (ttl + FloorLifetime).Milliseconds() }
+func fenceTTL(ttl time.Duration) int64 { return (ttl + FenceLifetime).Milliseconds() }
 
 // ErrNotHeld is the definite answer that the lock is not the ID's: free, or
 // another's.
@@ -47,11 +47,11 @@ type Lock struct {
 	sender   send.Sender
 	keys     [keyCount]any // the lock and its companions: strings, as commands take them
 	replicas Replicas      // that must have a grant or a renewal
-	votes    bool          // the server is one of a quorum: requests have the MemoryKey too
+	votes    bool          // the server is one of a quorum: requests have the EpochKey too
 
 	// Whether the server has granted or refused a lock: see concern.
-	served atomic.Bool // this one
-	rights *Rights     // what it has done for the client; nil: not known
+	served atomic.Bool  // this one
+	rights *Permissions // what it has done for the client; nil: not known
 }
 
 // New returns the lock named key on the server of client. It errs if the client
@@ -60,7 +60,7 @@ func New(client redis.UniversalClient, key string) (*Lock, error) {
 	if err := Check(client); err != nil {
 		return nil, fmt.Errorf("warlock: the client for key %s %w", Quote(key), err)
 	}
-	return Over(send.Direct(client), key)
+	return NewWithSender(send.Direct(client), key)
 }
 
 // Check returns an error that says why client cannot be used, if it cannot.
@@ -82,9 +82,9 @@ func Check(client redis.UniversalClient) error {
 		kind, elsewhere)
 }
 
-// Over returns the lock named key, whose requests go by sender. It errs if the
+// NewWithSender returns the lock named key, whose requests go by sender. It errs if the
 // key is unusable.
-func Over(sender send.Sender, key string) (*Lock, error) {
+func NewWithSender(sender send.Sender, key string) (*Lock, error) {
 	names, err := keys(key)
 	if err != nil {
 		return nil, err
@@ -94,9 +94,9 @@ func Over(sender send.Sender, key string) (*Lock, error) {
 	return l, nil
 }
 
-// Accepted has l share rights with the other locks of its client: what the server has done
+// SharePermissions has l share rights with the other locks of its client: what the server has done
 // for any of them. It is called before l is used.
-func (l *Lock) Accepted(rights *Rights) { l.rights = rights }
+func (l *Lock) SharePermissions(rights *Permissions) { l.rights = rights }
 
 // serve notes that the server has granted or refused the lock.
 func (l *Lock) serve() {
@@ -109,9 +109,9 @@ func (l *Lock) serve() {
 // Key returns the name of the lock.
 func (l *Lock) Key() string { return l.keys[0].(string) }
 
-// KeepsDeadlines reports whether a request of the lock ends at the deadline of
+// HonorsDeadline reports whether a request of the lock ends at the deadline of
 // its context by itself.
-func (l *Lock) KeepsDeadlines() bool { return l.sender.KeepsDeadlines() }
+func (l *Lock) HonorsDeadline() bool { return l.sender.HonorsDeadline() }
 
 // Unreachable returns why no connection to the server can be made, or nil. It takes a
 // moment at most.

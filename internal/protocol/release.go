@@ -21,12 +21,12 @@ type Release struct {
 
 	// For release.lua.
 	args [2]any // the second may be nil
-	part *send.Part
+	part *send.MultiKeyOp
 }
 
-// NewReleaseBy returns the release whose requests ask makes. ask returns nil if the ID
+// NewReleaseFunc returns the release whose requests ask makes. ask returns nil if the ID
 // held the lock, and ErrNotHeld if it did not.
-func NewReleaseBy(ask func(context.Context) error) *Release { return &Release{ask: ask} }
+func NewReleaseFunc(ask func(context.Context) error) *Release { return &Release{ask: ask} }
 
 // Server returns the client of the server that r goes to, as far as that is known, or nil.
 func (r *Release) Server() *redis.Client {
@@ -40,24 +40,24 @@ func (r *Release) Server() *redis.Client {
 // that were reserved with its own; 0: none were.
 func (l *Lock) NewRelease(id string, used int64) *Release {
 	r := &Release{lock: l, args: [2]any{id}}
-	if used != 0 || Retains(id) || strings.HasPrefix(id, "warlock:") { // see release.lua
+	if used != 0 || IsRetainingID(id) || strings.HasPrefix(id, "warlock:") { // see release.lua
 		r.args[1] = used
 	}
 	return r
 }
 
-// NewSoleRelease returns the release of id, which probably writes alone: no
+// NewUncontendedRelease returns the release of id, which probably writes alone: no
 // other ID waits for the lock. It goes together with the requests of other locks,
 // where it can.
-func (l *Lock) NewSoleRelease(id string) *Release {
+func (l *Lock) NewUncontendedRelease(id string) *Release {
 	r := l.NewRelease(id, 0)
 	r.part = releasePart
 	return r
 }
 
-// NewLingeringRelease returns the release of id after which the lock stays taken for
+// NewMinHoldRelease returns the release of id after which the lock stays taken for
 // as long as left says when a request is sent.
-func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *Release {
+func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *Release {
 	return &Release{lock: l, ask: func(ctx context.Context) error {
 		left := left()
 		if left <= 0 {
@@ -68,7 +68,7 @@ func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *Releas
 		if l.votes {
 			told = 1
 		}
-		return yes(l.run(ctx, send.Once, lingerScript, send.Way{}, id, left.Milliseconds(), told))
+		return yes(l.run(ctx, send.Once, lingerScript, send.Options{}, id, left.Milliseconds(), told))
 	}}
 }
 
@@ -81,9 +81,9 @@ func (r *Release) request(ctx context.Context) error {
 	if r.ask != nil {
 		return r.ask(ctx)
 	}
-	args, way := r.args[:], send.Way{}
+	args, way := r.args[:], send.Options{}
 	if args[1] == nil {
-		args, way.Part = args[:1], r.part
+		args, way.MultiKeyOp = args[:1], r.part
 	}
 	return yes(r.lock.run(ctx, send.Once, releaseScript, way, args...))
 }
@@ -97,14 +97,14 @@ func (r *Release) Try(ctx context.Context) error {
 	if errors.Is(err, ErrNotHeld) && r.unanswered {
 		return nil
 	}
-	r.unanswered = r.unanswered || send.Lost(err) || r.deniedAfterWrite(err)
+	r.unanswered = r.unanswered || send.IsUnanswered(err) || r.deniedAfterWrite(err)
 	return err
 }
 
 // deniedAfterWrite reports whether err denies a command that a script can run after it has
 // ended the lease.
 func (r *Release) deniedAfterWrite(err error) bool {
-	if !DeniedInScript(err) {
+	if !IsDeniedInScript(err) {
 		return false
 	}
 	switch deniedCommand(err) {
@@ -121,13 +121,13 @@ func (r *Release) deniedAfterWrite(err error) bool {
 // waiting can help. It calls trouble with each error after which it tries
 // again.
 func (r *Release) Run(ctx context.Context, trouble func(error)) error {
-	for pauses := new(backoff.Pauses); ; {
+	for pauses := new(backoff.Backoff); ; {
 		err := r.Try(ctx)
-		if Settled(err) || ctx.Err() != nil {
+		if IsReleaseDone(err) || ctx.Err() != nil {
 			return err
 		}
 		trouble(err)
-		if !backoff.Sleep(ctx, pauses.Varied()) {
+		if !backoff.Sleep(ctx, pauses.NextJittered()) {
 			return err
 		}
 	}

@@ -47,7 +47,7 @@ func releasedScript(t *testing.T, commit, name string) string {
 
 // old runs a script of a released commit, for a writer whose mailbox is open.
 func (c *call) old() string {
-	floor, lease := protocol.FloorLifetime.Milliseconds(), c.ttl().Milliseconds()
+	floor, lease := protocol.FenceLifetime.Milliseconds(), c.ttl().Milliseconds()
 	name, args := "acquire",
 		[]any{c.id, lease, lease + floor, 0, c.option("round", "1"), 0, 1, "w", ""}
 	if c.flag("acquire"); c.flag("release") {

@@ -36,7 +36,7 @@ func TestReplicaDoesNotSayNo(t *testing.T) {
 			"renew":   l.Extend(t.Context(), id(1, 9), ttl),
 			"release": l.NewRelease(id(1, 9), 0).Try(t.Context()),
 		} {
-			if err == nil || errors.Is(err, protocol.ErrNotHeld) || protocol.Permanent(err) {
+			if err == nil || errors.Is(err, protocol.ErrNotHeld) || protocol.IsPermanent(err) {
 				t.Errorf("%s of %s: %v, want a transient error", what, l.Key(), err)
 			}
 		}

@@ -24,10 +24,10 @@ const (
 	replicasMost  = time.Second
 )
 
-// NeedReplicas returns Replicas for locks of that ttl. It errs if WAIT cannot be sent
+// NewReplicas returns Replicas for locks of that ttl. It errs if WAIT cannot be sent
 // to the server of a lock: a client of a type of the user's own may send it to any
 // server, and that would count the replicas of others.
-func NeedReplicas(
+func NewReplicas(
 	client redis.UniversalClient, want int, ttl time.Duration,
 ) (r Replicas, err error) {
 	var read time.Duration
@@ -50,30 +50,30 @@ func NeedReplicas(
 	return Replicas{want, max(within, time.Millisecond)}, nil // 0 would have no end
 }
 
-// Replicated makes l a lock whose grants and renewals so many replicas must have. It
+// RequireReplicas makes l a lock whose grants and renewals so many replicas must have. It
 // is called before l is used.
-func (l *Lock) Replicated(r Replicas) { l.replicas = r }
+func (l *Lock) RequireReplicas(r Replicas) { l.replicas = r }
 
 // copies returns what the server is asked about the replicas of one request, or nil.
-func (l *Lock) copies() *send.Copies {
+func (l *Lock) copies() *send.ReplicaWait {
 	if l.replicas.want == 0 {
 		return nil
 	}
-	return &send.Copies{Want: l.replicas.want, Within: l.replicas.within}
+	return &send.ReplicaWait{Replicas: l.replicas.want, Timeout: l.replicas.within}
 }
 
 // durable returns why a write that c is of is not durable, or nil if it is. A server
 // that becomes a replica while it waits answers UNBLOCKED: that passes.
-func durable(c *send.Copies) error {
+func durable(c *send.ReplicaWait) error {
 	err := c.Check()
 	if err == nil {
 		return nil
 	}
-	var few *send.FewCopies
+	var few *send.ReplicasError
 	switch {
 	case errors.As(err, &few):
 		return fmt.Errorf("%w: %w", ErrNotDurable, err)
-	case send.Answered(err) && !mentions(err, passing...):
+	case send.IsServerError(err) && !mentions(err, passing...):
 		return &noWait{err}
 	}
 	return err

@@ -13,13 +13,13 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Rights record what a server has done for a client, and so which commands its user was
+// Permissions record what a server has done for a client, and so which commands its user was
 // allowed. If the server denies one of those, the user is probably being changed, and
 // retrying helps. The denial of any other command is a permanent error.
 //
 // The zero value says that the server has done nothing yet. The methods may be called
 // concurrently.
-type Rights struct{ seen atomic.Uint32 }
+type Permissions struct{ seen atomic.Uint32 }
 
 // A way is something that a server does for a client by a script. Its number is a bit of Rights.
 type way uint32
@@ -81,9 +81,9 @@ func waysOf(r *Request, reply any, g *Grant) way {
 		return answers | grants | readsMore | joins
 	case g.Granted:
 		return answers | grants | readsMore
-	case g.Place == 0 && r.Mode != Permit && g.Remaining != 0:
+	case g.Position == 0 && r.Mode != Permit && g.Remaining != 0:
 		return answers | refuses | timesLease
-	case g.Place == 0:
+	case g.Position == 0:
 		return answers | refuses
 	}
 	return answers | refuses | queues
@@ -95,7 +95,7 @@ const pathMark = 2
 
 // notePath records the path that s took according to its reply, and returns the reply without
 // the mark.
-func (r *Rights) notePath(s script, reply any) any {
+func (r *Permissions) notePath(s script, reply any) any {
 	switch s.hash {
 	case releaseScript.hash, concedeScript.hash:
 		if reply == int64(1) {
@@ -123,17 +123,17 @@ func (r *Rights) notePath(s script, reply any) any {
 }
 
 // note notes what the server has done.
-func (r *Rights) note(ways way) {
+func (r *Permissions) note(ways way) {
 	if r != nil && way(r.seen.Load())&ways != ways {
 		r.seen.Or(uint32(ways))
 	}
 }
 
 // none reports whether the server has done nothing for the client.
-func (r *Rights) none() bool { return r == nil || r.seen.Load() == 0 }
+func (r *Permissions) none() bool { return r == nil || r.seen.Load() == 0 }
 
 // had reports whether the user is known to have been allowed a command.
-func (r *Rights) had(command string) bool {
+func (r *Permissions) had(command string) bool {
 	command, _, _ = strings.Cut(command, " ") // without a subcommand
 	for w, commands := range uses {
 		if r != nil && way(r.seen.Load())&w != 0 && hasWord(commands, command) {
@@ -159,7 +159,7 @@ func (l *Lock) allowedBefore(err error) bool {
 }
 
 // durableGrant is durable for a grant. It records that the user may run WAIT.
-func (l *Lock) durableGrant(c *send.Copies) error {
+func (l *Lock) durableGrant(c *send.ReplicaWait) error {
 	err := durable(c)
 	if c != nil && (err == nil || errors.Is(err, ErrNotDurable)) {
 		l.rights.note(replicates)
@@ -171,20 +171,20 @@ func hasWord(list, word string) bool {
 	return slices.Contains(strings.Fields(strings.ReplaceAll(list, ",", "")), word)
 }
 
-// DeniedInScript reports whether the server has denied a command in the middle of a script.
+// IsDeniedInScript reports whether the server has denied a command in the middle of a script.
 // The script's earlier writes remain.
-func DeniedInScript(err error) bool {
+func IsDeniedInScript(err error) bool {
 	return mentions(err, "The user executing the script", "ACL failure in script")
 }
 
-// CommandDenied reports whether err is the permanent denial of a command. A call returns it at
+// IsPermanentDenial reports whether err is the permanent denial of a command. A call returns it at
 // once. A release is still retried in the background, because the user may be allowed the command
 // before the lease ends.
-func CommandDenied(err error) bool { return Permanent(err) && deniedCommand(err) != "" }
+func IsPermanentDenial(err error) bool { return IsPermanent(err) && deniedCommand(err) != "" }
 
-// Retried returns the denial of a release as the transient error of the calls behind it. Waiting
+// AsTransient returns the denial of a release as the transient error of the calls behind it. Waiting
 // helps them: either a retry succeeds, or the lease ends.
-func Retried(err error) error { return retried{barred{err, advice(err)}} }
+func AsTransient(err error) error { return retried{barred{err, advice(err)}} }
 
 type retried struct{ denial barred }
 

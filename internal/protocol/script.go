@@ -36,13 +36,13 @@ var (
 	probeScript   = newScript("probe.lua")
 	inspectScript = newScript("inspect.lua")
 
-	joint = &send.Joint{
+	joint = &send.MultiKey{
 		Hash: jointScript.hash, Source: jointScript.source, Keys: 3, Args: 5, Tag: tagOf,
 	}
 
-	acquirePart = &send.Part{Joint: joint, Name: "acquire"}
-	renewPart   = &send.Part{Joint: joint, Name: "renew"}
-	releasePart = &send.Part{Joint: joint, Name: "release"}
+	acquirePart = &send.MultiKeyOp{Script: joint, Name: "acquire"}
+	renewPart   = &send.MultiKeyOp{Script: joint, Name: "renew"}
+	releasePart = &send.MultiKeyOp{Script: joint, Name: "release"}
 )
 
 // A script is known to a server by its hash, once it has run there. Hash,
@@ -88,19 +88,19 @@ func sourceOf(name string) string {
 // run runs a script by its hash, or by its source where the server does not
 // know it, and returns the reply.
 func (l *Lock) run(
-	ctx context.Context, retry send.Retry, s script, way send.Way, args ...any,
+	ctx context.Context, retry send.Retry, s script, way send.Options, args ...any,
 ) (reply any, err error) {
 	return l.runKeys(ctx, retry, s, way, l.keys[:], args)
 }
 
 // runKeys is run with other keys than those of the lock.
 func (l *Lock) runKeys(
-	ctx context.Context, retry send.Retry, s script, way send.Way, keys, args []any,
+	ctx context.Context, retry send.Retry, s script, way send.Options, keys, args []any,
 ) (reply any, err error) {
-	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Way: way}
+	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Options: way}
 	r := l.sender.Send(ctx, c)
 	if isUnknown(r.Err) {
-		c.Script, c.BySource, c.Part = s.source, true, nil
+		c.Script, c.BySource, c.MultiKeyOp = s.source, true, nil
 		if r = l.sender.Send(ctx, c); r.Err == nil {
 			l.rights.note(evaluates)
 		}
@@ -114,24 +114,24 @@ func (l *Lock) runKeys(
 // runLater is run for a caller that does not wait: it calls done with the
 // reply.
 func (l *Lock) runLater(
-	ctx context.Context, s script, way send.Way, patience time.Duration,
+	ctx context.Context, s script, way send.Options, patience time.Duration,
 	done func(any, error), args ...any,
 ) {
-	c := send.Command{Script: s.hash, Keys: l.keys[:], Args: args, Retry: repeatable, Way: way}
+	c := send.Command{Script: s.hash, Keys: l.keys[:], Args: args, Retry: repeatable, Options: way}
 	if send.FirstRun(l.sender.Client(), s.hash) {
 		c.Script, c.BySource = s.source, true
 	}
 	finish := func(r send.Result) {
 		done(l.rights.notePath(s, r.Reply), l.judged(s.named(r.Err)))
 	}
-	l.sender.SendLater(ctx, c, patience, func(r send.Result) {
+	l.sender.SendAsync(ctx, c, patience, func(r send.Result) {
 		if !isUnknown(r.Err) {
 			finish(r)
 			return
 		}
 		c := c
-		c.Script, c.BySource, c.Part = s.source, true, nil
-		l.sender.SendLater(ctx, c, 0, finish)
+		c.Script, c.BySource, c.MultiKeyOp = s.source, true, nil
+		l.sender.SendAsync(ctx, c, 0, finish)
 	})
 }
 

@@ -49,7 +49,7 @@ func TestShardedPublish(t *testing.T) {
 					calls[i] = locktest.Begin(t, locks[i].LockContext)
 				}
 				for i, mu := range locks {
-					calls[i].SucceedsAfter(0, backoff.Last)
+					calls[i].SucceedsAfter(0, backoff.Max)
 					time.Sleep(ttl / 2)
 					for _, later := range calls[i+1:] {
 						later.Blocked()

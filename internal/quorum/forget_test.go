@@ -40,7 +40,7 @@ func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 					t.Fatal("two hold the lock")
 				}
 				time.Sleep(time.Until(forgot.Add(ttl - ms)))
-				s[1].Line.Down() // so that a majority needs server 0
+				s[1].Link.Down() // so that a majority needs server 0
 				_, err := other.TryLockContext(t.Context())
 				locktest.Contains(t, fmt.Sprint(err), "may have forgotten locks")
 				time.Sleep(ms + memoryDelay)

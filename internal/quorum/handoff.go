@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // A release reaches the servers one after another. Each hands the lock off to its
@@ -29,32 +29,32 @@ const patience = 2 * time.Millisecond
 
 // A listener is an ID as its mailbox knows it.
 type listener struct {
-	user wait.Listener // called without mu; nil: the ID is not registered
-	late *time.Timer   // wakes the waiter after patience; nil: not armed
+	user notify.Listener // called without mu; nil: the ID is not registered
+	late *time.Timer     // wakes the waiter after patience; nil: not armed
 }
 
 // A hearing is what one server has told an ID since its last request.
 type hearing struct {
-	member    *wait.Waiter // in the server's mailbox; nil: the ID is not registered
-	refused   bool         // it has refused the request
-	tells     bool         // it will tell the ID, as far as is known
-	woken     bool         // it has told the ID something
-	handedOff int64        // the token with which it handed the lock off; 0: it has not
+	member    *notify.Waiter // in the server's mailbox; nil: the ID is not registered
+	refused   bool           // it has refused the request
+	tells     bool           // it will tell the ID, as far as is known
+	woken     bool           // it has told the ID something
+	handedOff int64          // the token with which it handed the lock off; 0: it has not
 }
 
 // withdrawn is the handedOff of a server that gets back what it has granted.
 const withdrawn = -1
 
-// Hear handles a message from the server, and passes it on if it concerns the lock's user.
-func (p *post) Hear(id string, s wait.Signal) {
+// OnSignal handles a message from the server, and passes it on if it concerns the lock's user.
+func (p *post) OnSignal(id string, s notify.Signal) {
 	if s, tell := p.handle(s); tell {
-		p.id.user.Hear(id, s)
+		p.id.user.OnSignal(id, s)
 	}
 }
 
 // handle returns the signal that follows from s, if any. While the ID holds the lock, one server
 // suffices: others ask for the lock, or the mailbox with the server is broken.
-func (p *post) handle(s wait.Signal) (_ wait.Signal, tell bool) {
+func (p *post) handle(s notify.Signal) (_ notify.Signal, tell bool) {
 	x := p.id
 	x.quorum.mu.Lock()
 	defer x.quorum.mu.Unlock()
@@ -68,7 +68,7 @@ func (p *post) handle(s wait.Signal) (_ wait.Signal, tell bool) {
 			p.returnLaterLocked(s.Token + x.ballot.Reserve)
 			p.stepLocked()
 		}
-		return wait.Signal{}, p.wakeLocked()
+		return notify.Signal{}, p.wakeLocked()
 	case s.Round > 0: // of the same hand-off
 		return s, false
 	}
@@ -76,12 +76,12 @@ func (p *post) handle(s wait.Signal) (_ wait.Signal, tell bool) {
 		p.due = time.Time{}
 		p.stepLocked()
 	}
-	broke := s == wait.Signal{} && !p.server.box.Open()
-	return s, !broke || !x.quorum.mailbox.Open() // else the other servers tell it
+	broke := s == notify.Signal{} && !p.server.box.Active()
+	return s, !broke || !x.quorum.mailbox.Active() // else the other servers tell it
 }
 
 // countLocked counts a hand-off by the server. It reports whether the ID has the lock by that.
-func (p *post) countLocked(s wait.Signal) bool {
+func (p *post) countLocked(s notify.Signal) bool {
 	x := p.id
 	if x.ballot == nil || s.Round != x.ballot.Round || p.handedOff == withdrawn {
 		return false
@@ -106,9 +106,9 @@ func (p *post) returnLaterLocked(fence int64) {
 	if p.undo != nil && p.undo.Only >= fence { // it returns this grant, or a later one
 		return
 	}
-	p.undo = &protocol.Concession{Request: x.ballot.Request, Only: fence}
+	p.undo = &protocol.VoteReturn{Request: x.ballot.Request, Only: fence}
 	timeout := min(splitTimeout+latency(x.quorum.servers), bound(x.ballot.TTL))
-	p.due, p.pauses = time.Now().Add(timeout), backoff.Pauses{}
+	p.due, p.pauses = time.Now().Add(timeout), backoff.Backoff{}
 }
 
 // wakeLocked reports whether the waiter is to ask now: enough servers have told it something.
@@ -130,7 +130,7 @@ func (x *ID) wakeSoonLocked() {
 	}
 	x.late = time.AfterFunc(patience, func() {
 		if x.wakesLate() {
-			x.user.Hear(x.name, wait.Signal{})
+			x.user.OnSignal(x.name, notify.Signal{})
 		}
 	})
 }

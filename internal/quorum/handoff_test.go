@@ -6,14 +6,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // newWaiter returns a waiter that all servers have refused in round 2, and what it is told.
-func (s *stage) newWaiter() (x *ID, told chan wait.Signal) {
-	told = make(chan wait.Signal, 9)
-	x = s.quorum.mailbox.Register("a", wait.ListenerFunc(func(s wait.Signal) { told <- s }))
+func (s *stage) newWaiter() (x *ID, told chan notify.Signal) {
+	told = make(chan notify.Signal, 9)
+	x = s.quorum.mailbox.Register("a", notify.ListenerFunc(func(s notify.Signal) { told <- s }))
 	s.take(0, 1, 2)
 	s.ask("a", 2, false)
 	synctest.Wait()
@@ -21,11 +21,11 @@ func (s *stage) newWaiter() (x *ID, told chan wait.Signal) {
 }
 
 func TestHandOffsOfAMajority(t *testing.T) {
-	grant := func(round, token int64) wait.Signal { return wait.Signal{Round: round, Token: token} }
+	grant := func(round, token int64) notify.Signal { return notify.Signal{Round: round, Token: token} }
 	const back = 0 // the round of a grant that goes back
 	type told struct {
 		server int
-		signal wait.Signal
+		signal notify.Signal
 	}
 	for name, c := range map[string]struct {
 		told    []told
@@ -48,7 +48,7 @@ func TestHandOffsOfAMajority(t *testing.T) {
 				x, told := s.newWaiter()
 				for _, each := range c.told {
 					if p := x.posts[each.server]; each.signal.Round != back {
-						p.Hear("a", each.signal)
+						p.OnSignal("a", each.signal)
 					} else {
 						undo := x.ballot.concession(protocol.Vote{})
 						p.happens(func() { p.undo, p.due = undo, time.Time{} })
@@ -56,7 +56,7 @@ func TestHandOffsOfAMajority(t *testing.T) {
 				}
 				grants := 0
 				for len(told) > 0 {
-					if <-told != (wait.Signal{}) { // else it is to ask anew
+					if <-told != (notify.Signal{}) { // else it is to ask anew
 						grants++
 					}
 				}
@@ -72,9 +72,9 @@ func TestHandOffsOfAMajority(t *testing.T) {
 func TestWakesAfterAHandOff(t *testing.T) {
 	onStage(t, func(t *testing.T, s *stage) {
 		x, told := s.newWaiter()
-		grant := wait.Signal{Round: 2, Token: 9}
+		grant := notify.Signal{Round: 2, Token: 9}
 		for _, p := range x.posts {
-			p.Hear("a", grant)
+			p.OnSignal("a", grant)
 		}
 		s.expect(time.Second, "ballot", "other") // and no refill
 		if s := <-told; s != grant || len(told) > 0 {
@@ -91,12 +91,12 @@ func TestPromiseAReturnedHandOffIsNoLease(t *testing.T) {
 			onStage(t, func(t *testing.T, s *stage) {
 				x, told := s.newWaiter()
 				s.meets("release", fault)
-				grant := wait.Signal{Round: 2, Token: time.Now().Add(time.Second).UnixMicro()}
-				x.posts[2].Hear("a", grant)
+				grant := notify.Signal{Round: 2, Token: time.Now().Add(time.Second).UnixMicro()}
+				x.posts[2].OnSignal("a", grant)
 				s.expect(splitTimeout, "ballot release", "other")
-				x.posts[0].Hear("a", grant)
-				x.posts[1].Hear("a", grant)
-				if got := <-told; got != (wait.Signal{}) || len(told) > 0 {
+				x.posts[0].OnSignal("a", grant)
+				x.posts[1].OnSignal("a", grant)
+				if got := <-told; got != (notify.Signal{}) || len(told) > 0 {
 					t.Errorf("the waiter receives %+v, and %d more signals", got, len(told))
 				}
 				s.servers[0].Del("k")
@@ -133,7 +133,7 @@ func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
 	onStage(t, func(t *testing.T, s *stage) {
 		s.meets("ballot", delay(time.Millisecond))
 		x, _ := s.newWaiter()
-		x.posts[2].Hear("a", wait.Signal{Round: 2, Token: 9})
+		x.posts[2].OnSignal("a", notify.Signal{Round: 2, Token: 9})
 		s.expect(splitTimeout, "ballot release", "other")
 	})
 }
@@ -144,7 +144,7 @@ func TestPanicLeavesTheMutexUnlocked(t *testing.T) {
 		x, _ := s.newWaiter()
 		posts := x.posts
 		for name, f := range map[string]func(){
-			"hear":      func() { posts[0].Hear("a", wait.Signal{}) },
+			"hear":      func() { posts[0].OnSignal("a", notify.Signal{}) },
 			"wakesLate": func() { x.late = time.NewTimer(time.Hour); x.wakesLate() },
 		} {
 			x.posts = nil // both index it

@@ -17,7 +17,7 @@ import (
 // late, and it answers no other, it gets no more.
 type health struct {
 	mu       sync.Mutex // guards the following
-	pauses   backoff.Pauses
+	pauses   backoff.Backoff
 	rests    time.Time // until then the server is left alone, for failure
 	failure  error
 	underway []*lateness   // the requests, the oldest first
@@ -132,10 +132,10 @@ func (h *health) end(l *lateness, err error) {
 	if isLocal(err) || errors.Is(err, context.Canceled) {
 		return
 	}
-	if !send.Lost(err) || errors.Is(err, protocol.ErrNotHeld) || protocol.Permanent(err) {
-		h.pauses, h.failure, h.rests = backoff.Pauses{}, nil, time.Time{}
+	if !send.IsUnanswered(err) || errors.Is(err, protocol.ErrNotHeld) || protocol.IsPermanent(err) {
+		h.pauses, h.failure, h.rests = backoff.Backoff{}, nil, time.Time{}
 		h.heard, h.trip = time.Now(), time.Since(l.began)
 		return
 	}
-	h.rests, h.failure = time.Now().Add(h.pauses.Full()), err
+	h.rests, h.failure = time.Now().Add(h.pauses.Next()), err
 }

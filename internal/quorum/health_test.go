@@ -27,10 +27,10 @@ func TestServerRestsAfterAFailure(t *testing.T) {
 				t.Fatalf("it is not asked after %d ms", pause)
 			}
 		}
-		for _, known := range []error{nil, protocol.ErrNotHeld, protocol.Hopeless("no", "give up")} {
+		for _, known := range []error{nil, protocol.ErrNotHeld, protocol.PermanentError("no", "give up")} {
 			h.begin(time.Now())(errBroken)
 			h.begin(time.Now())(known)
-			if h.absent(time.Now()) != nil || h.pauses != (backoff.Pauses{}) {
+			if h.absent(time.Now()) != nil || h.pauses != (backoff.Backoff{}) {
 				t.Errorf("it is not asked after the answer %v", known)
 			}
 		}

@@ -30,7 +30,7 @@ func TestATryDoesNotMeetTheReleaseBeforeIt(t *testing.T) {
 			t.Fatalf("the answer is %+v, %v", grant, err)
 		}
 		clients[2].(*redis.Client).AddHook(redistest.Before(func(cmd redis.Cmder) {
-			if redistest.IsConcession(cmd) {
+			if redistest.IsVoteReturn(cmd) {
 				<-time.After(50 * time.Millisecond)
 			}
 		}))
@@ -91,7 +91,7 @@ func TestFinalErrorsLeaveNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = l.Acquire(t.Context(), protocol.Request{ID: "a:1", TTL: time.Minute, Round: 1})
-		if err == nil || !protocol.Permanent(err) {
+		if err == nil || !protocol.IsPermanent(err) {
 			t.Fatalf("the error is %v", err)
 		}
 		l.End("a:1")

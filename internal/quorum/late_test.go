@@ -28,7 +28,7 @@ func TestPromiseALateConcessionTakesNoLaterGrant(t *testing.T) {
 				time.Sleep(50 * ms) // the others have answered
 				return false
 			}
-			if redistest.IsConcession(cmd) && cmd.Args()[id] == lost.Load() {
+			if redistest.IsVoteReturn(cmd) && cmd.Args()[id] == lost.Load() {
 				time.Sleep(2 * time.Second)
 				late.Add(1)
 			}
@@ -63,7 +63,7 @@ func TestPromiseAReaderOfAQuorumKeepsItsShare(t *testing.T) {
 		began := time.Now()
 		var ballots, concessions atomic.Int64
 		p.intercept(0, func(cmd redis.Cmder) bool {
-			if !redistest.IsConcession(cmd) || time.Since(began) > 900*ms {
+			if !redistest.IsVoteReturn(cmd) || time.Since(began) > 900*ms {
 				return true
 			}
 			concessions.Add(1)
@@ -75,7 +75,7 @@ func TestPromiseAReaderOfAQuorumKeepsItsShare(t *testing.T) {
 		})
 		p.lines[2].Down()
 		r := p.reader()
-		locktest.LockFace(t, r)
+		locktest.MustLock(t, r)
 		if concessions.Load() == 0 {
 			t.Error("no concession failed")
 		}
@@ -83,7 +83,7 @@ func TestPromiseAReaderOfAQuorumKeepsItsShare(t *testing.T) {
 			s[:2].wantHolder(t, locktest.Shared)
 			time.Sleep(ms)
 		}
-		locktest.UnlockFace(t, r)
+		locktest.MustUnlock(t, r)
 	})
 }
 
@@ -115,7 +115,7 @@ func TestQuorumRefillsAServerThatFailedARenewal(t *testing.T) {
 func TestQuorumRefillsAReader(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		a, b := s.process().reader(), s.process().reader()
-		lease := locktest.LockFace(t, a)
+		lease := locktest.MustLock(t, a)
 		s.wantHolder(t, locktest.Shared)
 		s[2].Do("FLUSHALL")
 		if err := lease.Extend(t.Context(), 2*ttl); err != nil {
@@ -123,10 +123,10 @@ func TestQuorumRefillsAReader(t *testing.T) {
 		}
 		redistest.After(t, refillDelay, func() bool { return s[2].Get(key) == locktest.Shared },
 			"the server has the share")
-		s[0].Line.SetDelay(time.Second)
+		s[0].Link.SetDelay(time.Second)
 		time.Sleep(ms)
 		takes(t, 2*ms, "a second reader", b.LockContext)
-		locktest.UnlockFace(t, b)
-		locktest.UnlockFace(t, a)
+		locktest.MustUnlock(t, b)
+		locktest.MustUnlock(t, a)
 	})
 }

@@ -60,7 +60,7 @@ func hammer(t *testing.T, mutexes []*warlock.Mutex) {
 	for _, m := range mutexes {
 		group.Go(func() {
 			for range 5 {
-				err := m.Do(locktest.Within(t), func(context.Context) error {
+				err := m.Do(locktest.Context(t), func(context.Context) error {
 					defer inside.Add(-1)
 					if n := inside.Add(1); n != 1 {
 						t.Errorf("%d hold the lock", n)
@@ -116,7 +116,7 @@ func TestQuorumWanted(t *testing.T) {
 		holder, other := s.process(failFast).mutex(), s.process(failFast).mutex()
 		wanted := lock(t, holder).Wanted()
 		locktest.Begin(t, other.LockContext).Cancel()
-		s[0].Line.Down()
+		s[0].Link.Down()
 		select {
 		case <-wanted:
 			t.Error("Wanted is closed, and nobody waits")
@@ -139,7 +139,7 @@ func TestQuorumKeyed(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		takes(t, 0, "TryLock", refused(locktest.WritesOfID(other, "7").TryLockContext))
+		takes(t, 0, "TryLock", refused(locktest.KeyedWriteLocker(other, "7").TryLockContext))
 		unlock()
 		synctest.Wait()
 		takes(t, 0, "DoAll", func(ctx context.Context) error {
@@ -152,7 +152,7 @@ func TestQuorumKeyed(t *testing.T) {
 // Readers share the lock, and a waiting writer blocks later readers.
 func TestQuorumReaders(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		readers := []locktest.Face{s.process().reader(), s.process().reader()}
+		readers := []locktest.Locker{s.process().reader(), s.process().reader()}
 		for _, r := range readers {
 			takes(t, 0, "RLock", r.LockContext)
 			time.Sleep(ms)
@@ -222,7 +222,7 @@ func (s servers) wantMemory(t *testing.T, d time.Duration) {
 	t.Helper()
 	synctest.Wait()
 	for i, server := range s {
-		m := server.Get(protocol.MemoryKey)
+		m := server.Get(protocol.EpochKey)
 		if !strings.HasSuffix(m, fmt.Sprint(" ", d.Milliseconds())) {
 			t.Errorf("server %d remembers %q, want %v", i, m, d)
 		}
@@ -235,7 +235,7 @@ func TestQuorumExtends(t *testing.T) {
 		p := s.process()
 		for i, server := range s {
 			p.intercept(i, func(cmd redis.Cmder) bool {
-				if redistest.IsRenewal(cmd) && !strings.HasSuffix(server.Get(protocol.MemoryKey), " 60000") {
+				if redistest.IsRenewal(cmd) && !strings.HasSuffix(server.Get(protocol.EpochKey), " 60000") {
 					t.Errorf("server %d extends the lease for longer than it remembers", i)
 				}
 				return true

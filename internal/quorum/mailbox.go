@@ -4,73 +4,73 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/lograte"
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/trouble"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
-// A Mailbox tells the IDs of a quorum that they may have the lock, and that others ask for
+// A Subscriber tells the IDs of a quorum that they may have the lock, and that others ask for
 // it. It has a mailbox with each server, all of one name. Its methods do what those of
-// [wait.Mailbox] do.
-type Mailbox struct {
+// [notify.Mailbox] do.
+type Subscriber struct {
 	name     string
 	quorum   *Quorum
-	sequence atomic.Uint64 // the number of the last ID
-	Debts    debt.Debts    // releases that no majority has answered
-	Troubles trouble.Log   // of the locks
+	sequence atomic.Uint64        // the number of the last ID
+	Releases cleanup.ReleaseQueue // releases that no majority has answered
+	Log      lograte.Limiter      // of the locks
 }
 
 // NewID returns an ID that no other acquisition has. No request needs to check whether
 // the client may publish: that was found out with the server's memory.
-func (b *Mailbox) NewID(label string) (id, channel string) {
+func (b *Subscriber) NewID(label string) (id, channel string) {
 	mute := false
 	for _, s := range b.quorum.servers {
-		mute = mute || s.box.Mute()
+		mute = mute || s.box.CannotPublish()
 	}
 	return protocol.NewID(b.name, b.sequence.Add(1), mute, label), ""
 }
 
 // PublishChecked does nothing: no request checks it.
-func (b *Mailbox) PublishChecked(error) {}
+func (b *Subscriber) PublishChecked(error) {}
 
-// Open reports whether waiters hear of releases: whether a majority tells them.
-func (b *Mailbox) Open() bool {
-	return b.quorum.most(func(s *server) bool { return s.box.Open() })
+// Active reports whether waiters hear of releases: whether a majority tells them.
+func (b *Subscriber) Active() bool {
+	return b.quorum.most(func(s *server) bool { return s.box.Active() })
 }
 
-// Reaches reports whether a majority of the servers reach the mailbox.
-func (b *Mailbox) Reaches() bool {
-	return b.quorum.most(func(s *server) bool { return s.box.Reaches() })
+// Reachable reports whether a majority of the servers reach the mailbox.
+func (b *Subscriber) Reachable() bool {
+	return b.quorum.most(func(s *server) bool { return s.box.Reachable() })
 }
 
 // Subscription returns nothing of use: each server is asked about its own.
-func (b *Mailbox) Subscription() (number int64, ask bool) { return 0, false }
+func (b *Subscriber) Subscription() (number int64, ask bool) { return 0, false }
 
-// TakeTrouble returns why waiters do not hear of releases from one of the servers, once
+// TakeErr returns why waiters do not hear of releases from one of the servers, once
 // for each, unless a majority tells them.
-func (b *Mailbox) TakeTrouble() error {
-	if b.quorum.most(func(s *server) bool { return s.box.Trouble() == nil }) {
+func (b *Subscriber) TakeErr() error {
+	if b.quorum.most(func(s *server) bool { return s.box.Err() == nil }) {
 		return nil
 	}
 	for _, s := range b.quorum.servers {
-		if err := s.box.TakeTrouble(); err != nil {
+		if err := s.box.TakeErr(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// KeepOpen opens the mailboxes, and keeps them open for about d from now.
-func (b *Mailbox) KeepOpen(d time.Duration) {
+// KeepActive opens the mailboxes, and keeps them open for about d from now.
+func (b *Subscriber) KeepActive(d time.Duration) {
 	for _, s := range b.quorum.servers {
-		s.box.KeepOpen(s.own, d)
+		s.box.KeepActive(s.own, d)
 	}
 }
 
 // Register sends the signals for id to a Listener until the result leaves. The result does not
-// wait. Its methods do what those of [wait.Waiter] do.
-func (b *Mailbox) Register(id string, to wait.Listener) *ID {
+// wait. Its methods do what those of [notify.Waiter] do.
+func (b *Subscriber) Register(id string, to notify.Listener) *ID {
 	b.quorum.mu.Lock()
 	defer b.quorum.mu.Unlock()
 	x := b.quorum.idLocked(id)
@@ -81,8 +81,8 @@ func (b *Mailbox) Register(id string, to wait.Listener) *ID {
 	return x
 }
 
-// TakeRefusal reports whether the waiter will be told when to ask.
-func (x *ID) TakeRefusal(refusal protocol.Grant, _ int64) (told bool) { return refusal.Subscribed }
+// OnRefusal reports whether the waiter will be told when to ask.
+func (x *ID) OnRefusal(refusal protocol.Grant, _ int64) (told bool) { return refusal.Subscribed }
 
 // Resume lets a suspended waiter wait again.
 func (x *ID) Resume() {
@@ -98,9 +98,9 @@ func (x *ID) Suspend() {
 	}
 }
 
-// Leave ends the wait and the registration.
-func (x *ID) Leave() {
+// Unregister ends the wait and the registration.
+func (x *ID) Unregister() {
 	for _, p := range x.posts {
-		p.member.Leave()
+		p.member.Unregister()
 	}
 }

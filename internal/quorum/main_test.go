@@ -84,7 +84,7 @@ func (s servers) wantHolder(t *testing.T, want string) {
 func (s servers) wantWaiters(t *testing.T, n int) {
 	t.Helper()
 	for _, server := range s {
-		locktest.Queues(t, server, n)
+		locktest.WaitQueued(t, server, n)
 	}
 }
 
@@ -95,7 +95,7 @@ func (s servers) wantOnlyFences(t *testing.T) {
 	synctest.Wait()
 	for i, server := range s {
 		for _, k := range server.Keys() {
-			if !strings.HasSuffix(k, ":fence") && k != protocol.MemoryKey || server.TTL(k) <= 0 {
+			if !strings.HasSuffix(k, ":fence") && k != protocol.EpochKey || server.TTL(k) <= 0 {
 				t.Errorf("server %d still has %s, for %v", i, k, server.TTL(k))
 			}
 		}
@@ -105,7 +105,7 @@ func (s servers) wantOnlyFences(t *testing.T) {
 // A process has its own client of each server, and its own line to it.
 type process struct {
 	clients  []redis.UniversalClient
-	lines    []*redistest.Line
+	lines    []*redistest.Link
 	requests atomic.Int64 // scripts sent, without probes of the mailbox
 }
 
@@ -117,7 +117,7 @@ func (s servers) process(change ...func(*redis.Options)) *process {
 		}
 	})
 	for _, server := range s {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		client := line.Client(server, change...)
 		client.AddHook(count)
 		p.clients, p.lines = append(p.clients, client), append(p.lines, line)
@@ -144,7 +144,7 @@ func (p *process) keyed() *warlock.Keyed {
 }
 
 // reader returns the read side of the lock.
-func (p *process) reader() locktest.Face { return locktest.ReadsOfID(p.keyed(), locktest.ID) }
+func (p *process) reader() locktest.Locker { return locktest.KeyedReadLocker(p.keyed(), locktest.ID) }
 
 // intercept calls f before each single command to a server. If f returns false, the
 // command fails as on a broken connection, and is not sent.
@@ -184,7 +184,7 @@ func takes(t *testing.T, d time.Duration, what string, f func(context.Context) e
 
 // start runs f in a goroutine.
 func start(t *testing.T, f func(context.Context) error) <-chan error {
-	return locktest.Result(func() error { return f(t.Context()) })
+	return locktest.Go(func() error { return f(t.Context()) })
 }
 
 // wantAfter fails the test unless result yields nil after exactly d.

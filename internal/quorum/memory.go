@@ -41,7 +41,7 @@ import (
 // memory of a server that forgets nothing is zero.
 func (q *Quorum) eligible(
 	ctx context.Context, s *server, ttl time.Duration,
-) (m protocol.Memory, err error) {
+) (m protocol.Epoch, err error) {
 	if err := q.mismatch(); err != nil {
 		return m, err
 	}
@@ -54,22 +54,22 @@ func (q *Quorum) eligible(
 		return m, local(fmt.Sprintf("it has just started, or may have forgotten locks by a restart or "+
 			"FLUSHALL: it votes in %v", left.Round(time.Millisecond)))
 	}
-	return s.said.Memory, nil
+	return s.said.Epoch, nil
 }
 
 // memoryOf returns the memory with which s votes now, as far as this process knows. votes: it
 // does.
-func (q *Quorum) memoryOf(s *server) (m protocol.Memory, votes bool) {
+func (q *Quorum) memoryOf(s *server) (m protocol.Epoch, votes bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	votes = !s.learned.IsZero() && q.quarantinedLocked(s) == 0
-	return s.said.Memory, votes
+	return s.said.Epoch, votes
 }
 
 // memoryFor returns the memory with which s may be sent b, or why it may not. The vote
 // on a refill counts for nothing, so s gives it in quarantine too.
-func (q *Quorum) memoryFor(s *server, b protocol.Ballot) (protocol.Memory, error) {
-	if b.Round != protocol.Refill {
+func (q *Quorum) memoryFor(s *server, b protocol.Ballot) (protocol.Epoch, error) {
+	if b.Round != protocol.RepairRound {
 		return q.eligible(context.Background(), s, b.TTL)
 	}
 	err := q.expect(context.Background(), s, b.TTL)
@@ -92,7 +92,7 @@ func (q *Quorum) expect(ctx context.Context, s *server, ttl time.Duration) error
 // quarantinedLocked returns for how long s may not vote yet. This process waits for no longer
 // than the longest ttl, counted by its own clock.
 func (q *Quorum) quarantinedLocked(s *server) time.Duration {
-	from := s.said.Memory.From
+	from := s.said.Epoch.From
 	if q.persistent || from == 0 {
 		return 0
 	}
@@ -113,8 +113,8 @@ const learnEvery = 12 * time.Hour
 func (s *server) remembers(ttl time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.said.Memory
-	enough := m.TTL >= ttl || m == (protocol.Memory{}) // it forgets nothing
+	m := s.said.Epoch
+	enough := m.TTL >= ttl || m == (protocol.Epoch{}) // it forgets nothing
 	return time.Since(s.learned) < learnEvery && enough
 }
 
@@ -187,7 +187,7 @@ func (q *Quorum) recordAll(
 // A finding is what a server has said of its memory, or why it has not.
 type finding struct {
 	server *server
-	said   protocol.Recollection
+	said   protocol.ServerInfo
 	err    error
 }
 
@@ -233,7 +233,7 @@ func (q *Quorum) founds(found []finding) bool {
 func (q *Quorum) askOne(
 	ctx context.Context, s *server, within time.Duration, answers chan<- finding,
 ) {
-	var said protocol.Recollection
+	var said protocol.ServerInfo
 	ctx = context.WithoutCancel(ctx) // the client's time-outs end it: they say something of s
 	send.Call(func() error {
 		return s.do(ctx, within, func(ctx context.Context) (err error) {
@@ -261,10 +261,10 @@ func (q *Quorum) askRest(ctx context.Context, found []finding, within time.Durat
 // askAgain goes on to ask those servers, for a moment, that have no memory while others
 // have one: another process may be about to write the first memory of each.
 func (q *Quorum) askAgain(ctx context.Context, found []finding, within time.Duration) {
-	var pauses backoff.Pauses
+	var pauses backoff.Backoff
 	for range foundingPauses {
 		without := q.without(found)
-		if len(without) == 0 || fresh(found) || !backoff.Sleep(ctx, pauses.Full()) {
+		if len(without) == 0 || fresh(found) || !backoff.Sleep(ctx, pauses.Next()) {
 			return
 		}
 		for _, s := range without {
@@ -279,7 +279,7 @@ const foundingPauses = 6
 // without returns the servers that have answered, and have no memory.
 func (q *Quorum) without(found []finding) (without []*server) {
 	for _, s := range q.servers {
-		if f := found[s.number]; f.err == nil && f.said.Memory == (protocol.Memory{}) {
+		if f := found[s.number]; f.err == nil && f.said.Epoch == (protocol.Epoch{}) {
 			without = append(without, s)
 		}
 	}
@@ -289,7 +289,7 @@ func (q *Quorum) without(found []finding) (without []*server) {
 // fresh reports whether no server that has answered has a memory.
 func fresh(found []finding) bool {
 	return !slices.ContainsFunc(found, func(f finding) bool {
-		return f.err == nil && f.said.Memory != (protocol.Memory{})
+		return f.err == nil && f.said.Epoch != (protocol.Epoch{})
 	})
 }
 
@@ -301,7 +301,7 @@ func (q *Quorum) record(
 ) (err error) {
 	said := found[s.number].said
 	for range 3 { // another client may write it meanwhile
-		m, ok := said.Memory, standing(said)
+		m, ok := said.Epoch, standing(said)
 		if ok && m.TTL >= ttl {
 			break
 		}
@@ -311,16 +311,16 @@ func (q *Quorum) record(
 			}
 		}
 		m.TTL = max(m.TTL, ttl)
-		if said, err = s.own.Remember(ctx, s.box.Name(), said, m); err != nil {
+		if said, err = s.own.WriteEpoch(ctx, s.box.Name(), said, m); err != nil {
 			return err
 		}
 	}
 	q.founded.Store(true)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, before := time.Now(), s.said.Memory
-	if s.latest.IsZero() || before.Run != said.Memory.Run || before.From != said.Memory.From {
-		s.latest = now.Add(said.Memory.TTL)
+	now, before := time.Now(), s.said.Epoch
+	if s.latest.IsZero() || before.RunID != said.Epoch.RunID || before.From != said.Epoch.From {
+		s.latest = now.Add(said.Epoch.TTL)
 	}
 	s.said, s.learned = said, now
 	if !standing(said) {
@@ -337,33 +337,33 @@ const (
 )
 
 // standing reports whether a memory is of the server's present run.
-func standing(r protocol.Recollection) bool {
-	return r.Memory != (protocol.Memory{}) && r.Memory.Run == r.Run
+func standing(r protocol.ServerInfo) bool {
+	return r.Epoch != (protocol.Epoch{}) && r.Epoch.RunID == r.RunID
 }
 
 // recollect asks s what it remembers, and takes in what it says beside that.
-func (q *Quorum) recollect(ctx context.Context, s *server) (protocol.Recollection, error) {
+func (q *Quorum) recollect(ctx context.Context, s *server) (protocol.ServerInfo, error) {
 	sent := time.Now()
-	said, err := s.own.Recollect(ctx, s.box.Name())
+	said, err := s.own.ReadEpoch(ctx, s.box.Name())
 	if err != nil {
 		return said, err
 	}
 	q.clock.heard(s.number, said.Now, sent)
-	s.box.PublishChecked(said.Muted)
-	if said.Hidden != nil && !q.persistent {
-		return said, protocol.Hopeless(said.Hidden.Error(), adviceOn(said.Hidden))
+	s.box.PublishChecked(said.CannotPublish)
+	if said.RunIDHidden != nil && !q.persistent {
+		return said, protocol.PermanentError(said.RunIDHidden.Error(), adviceOn(said.RunIDHidden))
 	}
-	q.setRun(s, said.Run)
-	return said, q.compare(s, said.Run)
+	q.setRun(s, said.RunID)
+	return said, q.compare(s, said.RunID)
 }
 
 // setRun records the run ID of s. Of a persistent server nothing else is needed.
 func (q *Quorum) setRun(s *server, run string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.said.Run = run
+	s.said.RunID = run
 	if q.persistent {
-		s.said, s.learned = protocol.Recollection{Run: run}, time.Now()
+		s.said, s.learned = protocol.ServerInfo{RunID: run}, time.Now()
 	}
 }
 
@@ -371,12 +371,12 @@ func (q *Quorum) setRun(s *server, run string) {
 func (s *server) run() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.said.Run
+	return s.said.RunID
 }
 
 // adviceOn returns what a user can do about a server that hides its run ID, for that reason.
 func adviceOn(hidden error) string {
-	if protocol.Denied(hidden) {
+	if protocol.IsDenied(hidden) {
 		return "allow the user INFO: it tells whether a server has restarted"
 	}
 	return "scripts cannot tell whether this server has restarted and lost its last writes: " +
@@ -404,23 +404,23 @@ func (q *Quorum) compare(s *server, run string) error {
 // noted the ttl of each. So one of any as many others as make a majority knows it.
 func (q *Quorum) renewed(
 	s *server, found []finding, isNew bool, ttl time.Duration,
-) (protocol.Memory, error) {
+) (protocol.Epoch, error) {
 	said, others := found[s.number].said, 0
-	m := protocol.Memory{Run: said.Run, TTL: max(ttl, said.Memory.TTL)}
+	m := protocol.Epoch{RunID: said.RunID, TTL: max(ttl, said.Epoch.TTL)}
 	for i, f := range found {
 		if f.err == nil && i != s.number {
 			others++
 		}
-		m.TTL = max(m.TTL, f.said.Memory.TTL)
+		m.TTL = max(m.TTL, f.said.Epoch.TTL)
 	}
 	since := said.Now // it may have forgotten something at any time
 	switch {
 	case !isNew && others < q.majority || others+1 < q.majority:
 		return m, errTooFew
-	case isNew && said.Up < 0:
+	case isNew && said.Uptime < 0:
 		return m, nil
-	case isNew && said.Up > time.Second:
-		since = said.Now.Add(time.Second - said.Up)
+	case isNew && said.Uptime > time.Second:
+		since = said.Now.Add(time.Second - said.Uptime)
 	}
 	m.From = since.Add(m.TTL).UnixMilli()
 	return m, nil

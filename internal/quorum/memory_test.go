@@ -18,11 +18,11 @@ import (
 func TestMemoryAfterLoss(t *testing.T) {
 	now := time.UnixMilli(1_800_000_000_000)
 	says := func(ttl time.Duration) finding {
-		return finding{said: protocol.Recollection{
-			Now: now, Memory: protocol.Memory{Run: "a", From: 1, TTL: ttl},
+		return finding{said: protocol.ServerInfo{
+			Now: now, Epoch: protocol.Epoch{RunID: "a", From: 1, TTL: ttl},
 		}}
 	}
-	lost := finding{said: protocol.Recollection{Now: now, Run: "b", Up: time.Hour}}
+	lost := finding{said: protocol.ServerInfo{Now: now, RunID: "b", Uptime: time.Hour}}
 	away := finding{err: errBound}
 	q := newVoters(t, 3)
 	for name, c := range map[string]struct {
@@ -97,7 +97,7 @@ func TestQuarantineOfAClockThatWasSetBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		memory := fmt.Sprintf(" %d %d", time.Now().Add(time.Hour).UnixMilli(), 10_000)
 		for _, server := range servers {
-			if err := server.Set(protocol.MemoryKey, memory); err != nil {
+			if err := server.Set(protocol.EpochKey, memory); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -20,11 +20,11 @@ import (
 
 // These tests are of servers that do not vote.
 
-var outages = map[string]func(*redistest.Line){
-	"down":    (*redistest.Line).Down,
-	"frozen":  (*redistest.Line).Freeze,
-	"slow":    func(l *redistest.Line) { l.SetDelay(time.Second) },
-	"loading": func(l *redistest.Line) { l.SetError("LOADING Redis is loading the dataset") },
+var outages = map[string]func(*redistest.Link){
+	"down":    (*redistest.Link).Down,
+	"frozen":  (*redistest.Link).Freeze,
+	"slow":    func(l *redistest.Link) { l.SetDelay(time.Second) },
+	"loading": func(l *redistest.Link) { l.SetError("LOADING Redis is loading the dataset") },
 }
 
 // Fault 71: beside a minority that fails, a request takes one round trip to the median server.
@@ -33,12 +33,12 @@ func TestQuorumOutlivesAMinority(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				const trip = 4 * ms
-				s[0].Line.SetDelay(trip / 4)
-				s[2].Line.SetDelay(trip / 2)
+				s[0].Link.SetDelay(trip / 4)
+				s[2].Link.SetDelay(trip / 2)
 				a, b := s.process().mutex(), s.process().mutex()
 				use(t, a)
 				use(t, b)
-				begin(s[1].Line)
+				begin(s[1].Link)
 				for range 6 { // more requests than a frozen server is sent
 					takes(t, trip, "Lock", a.LockContext)
 					takes(t, trip, "TryLock", refused(b.TryLockContext))
@@ -66,8 +66,8 @@ func TestQuorumWithoutAMajority(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				m := s.process(failFast).mutex()
 				use(t, m)
-				begin(s[0].Line)
-				begin(s[2].Line)
+				begin(s[0].Link)
+				begin(s[2].Link)
 				named := []string{"server 1 (" + s[0].Addr + ")", "server 3 (" + s[2].Addr + ")"}
 				ctx, cancel := context.WithTimeout(t.Context(), 500*ms)
 				defer cancel()
@@ -92,14 +92,14 @@ func TestQuorumWithoutAMajority(t *testing.T) {
 // that answers has a permanent error.
 func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		s[0].Line.Down()
-		s[1].Line.Down()
-		s[2].Line.SetError("NOAUTH Authentication required.")
+		s[0].Link.Down()
+		s[1].Link.Down()
+		s[2].Link.SetError("NOAUTH Authentication required.")
 		m := s.process(failFast).mutex()
 		locked := start(t, m.LockContext)
 		time.Sleep(5 * time.Second)
-		s[0].Line.Up()
-		s[1].Line.Up()
+		s[0].Link.Up()
+		s[1].Link.Up()
 		const longest = 2 * 128 * ms // the pause of a server that has failed, and of the waiter
 		if err := locktest.WaitBy(t, longest, locked, "Lock"); err != nil {
 			t.Fatal(err)
@@ -118,7 +118,7 @@ func TestQuorumSaysWhichServersAreDown(t *testing.T) {
 				s = append(s, redistest.StartInBubble(t))
 			}
 			for _, server := range s[:down] {
-				server.Line.Down()
+				server.Link.Down()
 			}
 			m := s.process().guardedMutex()
 			for range 2 {
@@ -136,7 +136,7 @@ func TestQuorumSaysWhichServersAreDown(t *testing.T) {
 func TestQuorumOfMisconfiguredServers(t *testing.T) {
 	for advice, misconfigure := range map[string]func(*testing.T, *redistest.Server){
 		"give the client a username and password": func(_ *testing.T, s *redistest.Server) {
-			s.Line.SetError("NOAUTH Authentication required.")
+			s.Link.SetError("NOAUTH Authentication required.")
 		},
 		"allow the user INFO":   locktest.Command("ACL", "SETUSER", "default", "-info"),
 		"holds no lock's value": locktest.Command("LPUSH", key, "x"),
@@ -166,7 +166,7 @@ func TestQuorumOfMisconfiguredServers(t *testing.T) {
 // Two clients of one server are detected by its run ID.
 func TestQuorumOfOneServerTwice(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
-		s[1].Line.SetDelay(ms) // else a majority could answer before the second client does
+		s[1].Link.SetDelay(ms) // else a majority could answer before the second client does
 		m := servers{s[0], s[1], s[0]}.process().mutex()
 		locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "are one server")
 	})
@@ -177,18 +177,18 @@ func TestQuorumOfOneServerTwice(t *testing.T) {
 func TestQuorumLogsAServerThatDoesNotVote(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		log := new(redistest.Log)
-		s[0].Line.SetDelay(ms) // so server 1 answers before a call returns
-		s[2].Line.SetDelay(ms)
+		s[0].Link.SetDelay(ms) // so server 1 answers before a call returns
+		s[2].Link.SetDelay(ms)
 		m := s.process(failFast).mutex(warlock.WithLogger(log.Logger()))
 		use(t, m)
-		s[1].Line.SetError("NOAUTH Authentication required.")
+		s[1].Link.SetError("NOAUTH Authentication required.")
 		for second, want := range []int{0, 1, 1, 1} {
 			use(t, m)
 			if n := log.Count("does not vote; the others do"); n != want {
 				t.Fatalf("after %d s, the log has %d warnings, want %d:\n%v", second, n, want, log)
 			}
 		}
-		s[1].Line.SetError("")
+		s[1].Link.SetError("")
 		use(t, m)
 		if log.Count("votes again") != 1 || log.Count(`server="server 2`) != 2 || log.Count("\n") != 2 {
 			t.Errorf("the log says\n%v", log)
@@ -215,7 +215,7 @@ func TestQuorumOfServersThatNotifyNobody(t *testing.T) {
 				line.Freeze()
 			}
 			locktest.Unlock(t, holder)
-			s[0].Settle()
+			s[0].WaitIdle()
 			for _, line := range waiting.lines {
 				line.Thaw()
 			}
@@ -251,7 +251,7 @@ func TestQuorumWithAFaultyHook(t *testing.T) {
 			use(t, m)
 			faulty.Store(true)
 			for range 6 { // more requests than a frozen server is sent
-				got := locktest.PanicOf(func() {
+				got := locktest.PanicText(func() {
 					if ok, err := m.TryLockContext(t.Context()); ok || err == nil {
 						t.Errorf("TryLockContext: %v, %v", ok, err)
 					}

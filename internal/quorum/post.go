@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/backoff"
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -20,9 +20,9 @@ type post struct {
 	server *server
 
 	// What the server has of the ID.
-	trace   debt.Trace           // all that it may have
+	trace   cleanup.RemoteState  // all that it may have
 	asked   *ballot              // the last ballot that it was sent
-	undo    *protocol.Concession // gives its last vote back; nil: it has given none
+	undo    *protocol.VoteReturn // gives its last vote back; nil: it has given none
 	granted int64                // the token of its last grant
 	missed  bool                 // it has not carried out the last renewal, or refill
 	record  record               // its answers to renewals, which decide whether it may be refilled
@@ -38,7 +38,7 @@ type post struct {
 	followers []*post   // wait for the release of this post
 	repeats   bool      // the release has become a debt
 	due       time.Time // no concession and no refill before
-	pauses    backoff.Pauses
+	pauses    backoff.Backoff
 	timer     *time.Timer // nil: it was never set
 
 	hearing
@@ -113,12 +113,12 @@ const firstPause = 4 * time.Millisecond
 
 // soonLocked makes the next request due after the first pause.
 func (p *post) soonLocked() {
-	p.pauses = backoff.Between(firstPause, p.id.ttl)
+	p.pauses = backoff.New(firstPause, p.id.ttl)
 	p.laterLocked()
 }
 
 // laterLocked makes the next request due after a longer pause than the last.
-func (p *post) laterLocked() { p.due = time.Now().Add(p.pauses.Full()) }
+func (p *post) laterLocked() { p.due = time.Now().Add(p.pauses.Next()) }
 
 // at returns the lock on the server.
 func (p *post) at() *protocol.Lock { return p.id.lock.at[p.server.number] }
@@ -128,9 +128,9 @@ func (p *post) noteLocked(r protocol.Request, answer protocol.Grant, err error) 
 	if isLocal(err) {
 		err = nil
 	} else if r.Round != 0 { // a script may fail after it has queued the ID
-		p.trace.Add(debt.Stands)
+		p.trace.Merge(cleanup.Present)
 	}
-	p.trace.Add(debt.Of(answer, err))
+	p.trace.Merge(cleanup.StateAfter(answer, err))
 }
 
 // voteLocked asks for the server's vote on b.
@@ -138,13 +138,13 @@ func (p *post) voteLocked(b *ballot) {
 	p.asked = b
 	subscription, counts := p.server.box.Subscription()
 	request, member, shunned, undo := b.Ballot, p.member, p.shunned, p.undo
-	request.AskSubscribed = member != nil && counts
+	request.CheckSubscribed = member != nil && counts
 	var vote protocol.Vote
 	var tells bool
 	p.sendLocked(func() (err error) {
 		vote, err = p.ask(request, shunned)
 		if err == nil && vote.Refused() && member != nil {
-			tells = member.TakeRefusal(vote.Grant, subscription)
+			tells = member.OnRefusal(vote.Grant, subscription)
 		}
 		return err
 	}, func(err error) {
@@ -152,9 +152,9 @@ func (p *post) voteLocked(b *ballot) {
 		switch {
 		case vote.Granted:
 			p.granted, p.undo = b.Token, b.concession(vote)
-			p.due, p.pauses = time.Time{}, backoff.Pauses{}
+			p.due, p.pauses = time.Time{}, backoff.Backoff{}
 		case vote.Held:
-			p.returnLaterLocked(vote.Floor)
+			p.returnLaterLocked(vote.LastToken)
 		case err == nil && vote.Refused():
 			p.refused, p.tells = true, tells
 			if p.undo == undo { // else a hand-off has overtaken the refusal
@@ -181,19 +181,19 @@ func (p *post) concedeLocked() {
 	p.granted, p.handedOff, p.revocable = 0, withdrawn, max(revocable, c.Only)
 	p.sendLocked(func() error {
 		return p.server.do(context.Background(), bound(c.TTL), func(ctx context.Context) error {
-			return p.at().Concede(ctx, *c)
+			return p.at().ReturnVote(ctx, *c)
 		})
 	}, func(err error) {
-		if err == nil && p.asked.Round == 0 && p.trace == debt.Stands {
-			p.trace = debt.None
+		if err == nil && p.asked.Round == 0 && p.trace == cleanup.Present {
+			p.trace = cleanup.Clean
 		}
-		if !protocol.Settled(err) {
+		if !protocol.IsReleaseDone(err) {
 			p.laterLocked()
 		} else if p.undo == c {
 			p.undo = nil
 		}
-		if protocol.KindOf(err) != protocol.None && !isLocal(err) && send.Lost(err) {
-			p.trace, p.shunned = debt.Stray, time.Now().Add(debt.StraysEnd)
+		if protocol.KindOf(err) != protocol.KindNone && !isLocal(err) && send.IsUnanswered(err) {
+			p.trace, p.shunned = cleanup.Unknown, time.Now().Add(cleanup.LateRequestWindow)
 		} else {
 			p.revocable = revocable
 		}
@@ -205,7 +205,7 @@ func (p *post) refillLocked() {
 	r, shunned := p.id.lease, p.shunned
 	left := max(inMilliseconds(time.Until(p.id.expires)), time.Millisecond)
 	b := protocol.Ballot{Token: r.Token, Request: protocol.Request{
-		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.Refill,
+		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.RepairRound,
 	}}
 	p.granted, p.missed = p.id.token, false // a renewal may be missed meanwhile
 	p.record.refilled = p.id.checks.latest
@@ -229,11 +229,11 @@ func (p *post) ask(b protocol.Ballot, shunned time.Time) (vote protocol.Vote, er
 		return vote, errLostConcession
 	}
 	for tries, stray := 1, false; ; tries++ {
-		vote = protocol.Vote{Grant: protocol.Grant{Stray: stray}}
+		vote = protocol.Vote{Grant: protocol.Grant{MayRunLate: stray}}
 		if tries > mostTries {
 			return vote, errUnsettled
 		}
-		if b.Memory, err = p.id.quorum.memoryFor(p.server, b); err != nil {
+		if b.Epoch, err = p.id.quorum.memoryFor(p.server, b); err != nil {
 			return vote, err
 		}
 		sent := time.Now()
@@ -242,13 +242,13 @@ func (p *post) ask(b protocol.Ballot, shunned time.Time) (vote protocol.Vote, er
 			return err
 		})
 		p.id.quorum.clock.heard(p.server.number, vote.Now, sent)
-		broke := send.Lost(err) && !isLocal(err) && !send.Unsent(err) && !protocol.Permanent(err)
-		switch vote.Stray = stray; {
-		case vote.Forgotten:
+		broke := send.IsUnanswered(err) && !isLocal(err) && !send.IsNotSent(err) && !protocol.IsPermanent(err)
+		switch vote.MayRunLate = stray; {
+		case vote.EpochChanged:
 			p.server.forgets()
 		case broke && tries == 1 && time.Since(sent) <= bound(b.TTL)/2:
 			stray = true
-			<-time.After(backoff.First) // the server is left alone for so long
+			<-time.After(backoff.Min) // the server is left alone for so long
 		default:
 			return vote, err
 		}

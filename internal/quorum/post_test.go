@@ -13,7 +13,7 @@ import (
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -51,11 +51,11 @@ func onStage(t *testing.T, test func(t *testing.T, s *stage)) {
 func (s *stage) process(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 	var kind string
 	switch {
-	case redistest.IsRefill(cmd):
+	case redistest.IsRepair(cmd):
 		kind = "refill"
 	case redistest.IsBallot(cmd):
 		kind = "ballot"
-	case redistest.IsConcession(cmd):
+	case redistest.IsVoteReturn(cmd):
 		kind = "release"
 	default:
 		return next(ctx, cmd)
@@ -239,7 +239,7 @@ func TestStrayRequestsAreSwept(t *testing.T) {
 				if err := s.servers[2].Set("k", "a"); err != nil { // the late request
 					t.Fatal(err)
 				}
-				s.expect(debt.StraysEnd-1, "", "a")
+				s.expect(cleanup.LateRequestWindow-1, "", "a")
 				s.expect(1, "release", "")
 				s.expect(time.Minute, "", "")
 			})
@@ -306,7 +306,7 @@ func TestRefillNoticesAServerThatForgot(t *testing.T) {
 		s.expect(0, "ballot", "other")
 		s.servers[2].FlushAll()
 		s.expect(time.Second, "refill refill", "a")
-		if !s.servers[2].Exists(protocol.MemoryKey) {
+		if !s.servers[2].Exists(protocol.EpochKey) {
 			t.Error("the server has the lease, and no memory")
 		}
 	})

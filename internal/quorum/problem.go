@@ -31,9 +31,9 @@ func newProblem(q *Quorum, failures []failure, what string) error {
 		switch {
 		case isLocal(f.err):
 			continue
-		case protocol.KindOf(f.err) == protocol.Final:
+		case protocol.KindOf(f.err) == protocol.KindPermanent:
 			final = append(final, f.err)
-		case send.Lost(f.err):
+		case send.IsUnanswered(f.err):
 			lost = append(lost, f.err)
 		default:
 			passing = append(passing, f.err)
@@ -46,7 +46,7 @@ func newProblem(q *Quorum, failures []failure, what string) error {
 	case len(lost) > 0:
 		p.causes = lost
 	default: // also after a strange answer: other servers may yet make a majority
-		p.causes = append(passing, protocol.Momentary(what))
+		p.causes = append(passing, protocol.TransientError(what))
 	}
 	return p
 }

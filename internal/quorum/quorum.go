@@ -66,9 +66,9 @@ type Quorum struct {
 	servers    []*server
 	majority   int
 	persistent bool // the servers forget nothing
-	mailbox    *Mailbox
+	mailbox    *Subscriber
 	clock      clock
-	notes      chan protocol.Note // see TakeNotes
+	notes      chan protocol.VotingChange // see TakeVotingChanges
 
 	// One goroutine at a time meets the servers: it has sent to meeting.
 	meeting chan struct{}
@@ -105,7 +105,7 @@ func Check(clients []redis.UniversalClient) error {
 			return fmt.Errorf("has a client %d that is a ClusterClient: a cluster loses writes when "+
 				"it fails over, so it is no single vote: give a client of one server", i+1)
 		}
-		name := send.NameOf(client)
+		name := send.Identity(client)
 		if first, twice := seen[name]; twice && name != nil {
 			return fmt.Errorf("has one client twice, as number %d and %d: "+
 				"give a client of another server each", first, i+1)
@@ -121,7 +121,7 @@ func nameOf(clients []redis.UniversalClient, persistent bool) any {
 	type longer struct{ before, last any }
 	name := any(persistent)
 	for _, client := range clients {
-		last := send.NameOf(client)
+		last := send.Identity(client)
 		if last == nil {
 			return nil
 		}
@@ -130,10 +130,10 @@ func nameOf(clients []redis.UniversalClient, persistent bool) any {
 	return name
 }
 
-// Of returns the Quorum of clients, which Check has passed. persistent says that the
+// For returns the Quorum of clients, which Check has passed. persistent says that the
 // servers keep each write over a restart.
-func Of(clients []redis.UniversalClient, persistent bool) *Quorum {
-	return quorums.Named(nameOf(clients, persistent), func() *Quorum {
+func For(clients []redis.UniversalClient, persistent bool) *Quorum {
+	return quorums.ByIdentity(nameOf(clients, persistent), func() *Quorum {
 		return newQuorum(clients, persistent)
 	})
 }
@@ -142,13 +142,13 @@ func newQuorum(clients []redis.UniversalClient, persistent bool) *Quorum {
 	q := &Quorum{
 		majority: len(clients)/2 + 1, persistent: persistent, ids: make(map[string]*ID),
 		clock: newClock(len(clients), time.Now()), meeting: make(chan struct{}, 1),
-		notes: make(chan protocol.Note, mostNotes),
+		notes: make(chan protocol.VotingChange, mostNotes),
 	}
 	name := uuid.NewString()
 	for i, client := range clients {
 		q.servers = append(q.servers, newServer(i, client, name))
 	}
-	q.mailbox = &Mailbox{name: name, quorum: q}
+	q.mailbox = &Subscriber{name: name, quorum: q}
 	return q
 }
 
@@ -163,8 +163,8 @@ func (q *Quorum) most(f func(*server) bool) bool {
 	return n >= q.majority
 }
 
-// Mailbox returns the mailbox of the quorum's locks.
-func (q *Quorum) Mailbox() *Mailbox { return q.mailbox }
+// Subscriber returns the mailbox of the quorum's locks.
+func (q *Quorum) Subscriber() *Subscriber { return q.mailbox }
 
 // Senders carry requests to the servers of a quorum, in their order.
 type Senders []send.Sender
@@ -208,11 +208,11 @@ type Lock struct {
 func (q *Quorum) Lock(senders Senders, key string) (*Lock, error) {
 	l := &Lock{quorum: q}
 	for i, sender := range senders {
-		at, err := protocol.OnVoter(sender, key)
+		at, err := protocol.NewVoter(sender, key)
 		if err != nil {
 			return nil, err
 		}
-		at.Accepted(q.servers[i].box.Accepted)
+		at.SharePermissions(q.servers[i].box.Permissions)
 		l.at = append(l.at, at)
 	}
 	return l, nil
@@ -221,9 +221,9 @@ func (q *Quorum) Lock(senders Senders, key string) (*Lock, error) {
 // Key returns the name of the lock.
 func (l *Lock) Key() string { return l.at[0].Key() }
 
-// KeepsDeadlines reports that a request ends at the deadline of its context: it waits
+// HonorsDeadline reports that a request ends at the deadline of its context: it waits
 // for no server for longer.
-func (l *Lock) KeepsDeadlines() bool { return true }
+func (l *Lock) HonorsDeadline() bool { return true }
 
 // Unreachable returns which servers do not answer, and why, or nil.
 func (l *Lock) Unreachable() error {
@@ -240,13 +240,13 @@ func (l *Lock) Unreachable() error {
 		fmt.Sprintf("%d of %d servers do not answer", len(silent), len(l.quorum.servers)))
 }
 
-// Explain returns err as users see it, as that of [protocol.Lock] does.
-func (l *Lock) Explain(doing string, err error) error { return l.at[0].Explain(doing, err) }
+// WrapError returns err as users see it, as that of [protocol.Lock] does.
+func (l *Lock) WrapError(doing string, err error) error { return l.at[0].WrapError(doing, err) }
 
-// ExplainEnd returns the error of a call whose context has ended, as that of
+// WrapContextError returns the error of a call whose context has ended, as that of
 // [protocol.Lock] does.
-func (l *Lock) ExplainEnd(ctx context.Context, doing string, problem error) error {
-	return l.at[0].ExplainEnd(ctx, doing, problem)
+func (l *Lock) WrapContextError(ctx context.Context, doing string, problem error) error {
+	return l.at[0].WrapContextError(ctx, doing, problem)
 }
 
 // mismatch returns an error if two of the servers are one.
@@ -255,7 +255,7 @@ func (q *Quorum) mismatch() error {
 	if twins == nil {
 		return nil
 	}
-	return protocol.Hopeless(*twins, "give a client of another server each: one server has one vote")
+	return protocol.PermanentError(*twins, "give a client of another server each: one server has one vote")
 }
 
 // bound is for how long, in real time, a request waits for servers that do not answer.

@@ -13,10 +13,10 @@ import (
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // A holder is the ID "a" on three servers. Its network has one letter per
@@ -119,7 +119,7 @@ func (h *holder) notify() {
 	var posts []*post
 	h.quorum.with("a", func(x *ID) { posts = slices.Clone(x.posts) })
 	for _, p := range posts {
-		p.handle(wait.Signal{})
+		p.handle(notify.Signal{})
 	}
 }
 

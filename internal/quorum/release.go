@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -29,12 +29,12 @@ func (l *Lock) NewRelease(id string, used int64) *protocol.Release {
 	return l.newRelease(id, &release{used: used})
 }
 
-// NewSoleRelease is NewRelease of an ID that used no other token.
-func (l *Lock) NewSoleRelease(id string) *protocol.Release { return l.NewRelease(id, 0) }
+// NewUncontendedRelease is NewRelease of an ID that used no other token.
+func (l *Lock) NewUncontendedRelease(id string) *protocol.Release { return l.NewRelease(id, 0) }
 
-// NewLingeringRelease returns the release of id after which the lock stays taken for as
+// NewMinHoldRelease returns the release of id after which the lock stays taken for as
 // long as left says when a request is sent.
-func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *protocol.Release {
+func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *protocol.Release {
 	return l.newRelease(id, &release{left: left})
 }
 
@@ -43,7 +43,7 @@ func (l *Lock) NewLingeringRelease(id string, left func() time.Duration) *protoc
 func (l *Lock) newRelease(id string, r *release) *protocol.Release {
 	var x *ID
 	l.quorum.with(id, func(found *ID) { x = found })
-	return protocol.NewReleaseBy(func(ctx context.Context) error {
+	return protocol.NewReleaseFunc(func(ctx context.Context) error {
 		if x == nil {
 			return protocol.ErrNotHeld
 		}
@@ -79,7 +79,7 @@ func (x *ID) leaveLocked(ctx context.Context, r *release) {
 		r.next = x.quorum.clock.token(cmp.Or(r.used, x.lease.Token))
 	}
 	for _, p := range x.posts {
-		if p.busy || p.trace != debt.None {
+		if p.busy || p.trace != cleanup.Clean {
 			p.server.releasing[x.lock.Key()] = p
 			p.afterLocked(bound(x.ttl), p.overdueLocked)
 		}
@@ -112,25 +112,25 @@ func (p *post) dismissLocked() {
 // more are needed, they are debts: an outage may leave thousands.
 func (p *post) releaseLocked() {
 	r, trace := p.id.release, p.trace
-	if trace == debt.None {
+	if trace == cleanup.Clean {
 		if slices.Contains(r.tally.pending, p.server) {
 			r.tally.confirm(p.server, protocol.ErrNotHeld)
 		}
 		p.dismissLocked()
 		return
 	}
-	p.trace = debt.None
-	c := protocol.Concession{Fence: r.used, Next: r.next}
+	p.trace = cleanup.Clean
+	c := protocol.VoteReturn{Fence: r.used, Next: r.next}
 	p.sendLocked(func() error { return p.giveBack(r.ctx, c) }, func(err error) {
 		p.releasedLocked(err)
-		if !protocol.Settled(err) {
+		if !protocol.IsReleaseDone(err) {
 			p.oweLocked()
-		} else if send.Broke(err) { // the release may not have been sent
-			trace = debt.Stray
-		} else if protocol.CommandDenied(err) { // the caller has the error, but the ACL may change
-			p.server.box.Debts.Owe(p.newDebt(), 0, p.id.ttl, func(error) {})
+		} else if send.IsHookFailure(err) { // the release may not have been sent
+			trace = cleanup.Unknown
+		} else if protocol.IsPermanentDenial(err) { // the caller has the error, but the ACL may change
+			p.server.box.Releases.Add(p.newDebt(), 0, p.id.ttl, func(error) {})
 		}
-		p.server.box.Debts.Sweep(trace, p.id.ttl, p.newDebt)
+		p.server.box.Releases.RepeatIfUnknown(trace, p.id.ttl, p.newDebt)
 	})
 }
 
@@ -150,14 +150,14 @@ func (p *post) oweLocked() {
 		lasts = max(lasts, left())
 	}
 	p.repeats = true
-	p.server.box.Debts.Owe(p.newDebt(), 0, lasts, func(err error) {
+	p.server.box.Releases.Add(p.newDebt(), 0, lasts, func(err error) {
 		p.happens(func() { p.releasedLocked(err) })
 	})
 }
 
 func (p *post) newDebt() *protocol.Release {
-	return protocol.NewReleaseBy(func(ctx context.Context) error {
-		return p.giveBack(ctx, protocol.Concession{})
+	return protocol.NewReleaseFunc(func(ctx context.Context) error {
+		return p.giveBack(ctx, protocol.VoteReturn{})
 	})
 }
 
@@ -170,16 +170,16 @@ func (p *post) releasedLocked(err error) {
 }
 
 // giveBack makes one request by which the ID, which is gone, leaves the server.
-func (p *post) giveBack(ctx context.Context, c protocol.Concession) error {
+func (p *post) giveBack(ctx context.Context, c protocol.VoteReturn) error {
 	x := p.id
 	return p.server.do(ctx, bound(x.ttl), func(ctx context.Context) error {
 		if left := x.release.left; left != nil && left() > 0 {
-			return p.at().NewLingeringRelease(x.name, left).Try(ctx)
+			return p.at().NewMinHoldRelease(x.name, left).Try(ctx)
 		}
 		memory, votes := x.quorum.memoryOf(p.server)
-		if c.ID, c.TTL, c.Memory = x.name, x.ttl, memory; !votes {
+		if c.ID, c.TTL, c.Epoch = x.name, x.ttl, memory; !votes {
 			c.Next = 0
 		}
-		return p.at().Concede(ctx, c)
+		return p.at().ReturnVote(ctx, c)
 	})
 }

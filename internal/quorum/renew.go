@@ -84,8 +84,8 @@ func (l *Lock) whileHeld(id string, f func(*ID)) {
 	})
 }
 
-// RenewLater is Renew for a caller that does not wait: it calls done with the answer.
-func (l *Lock) RenewLater(
+// RenewAsync is Renew for a caller that does not wait: it calls done with the answer.
+func (l *Lock) RenewAsync(
 	ctx context.Context, r protocol.Renewal, done func(waiting bool, err error),
 ) {
 	go func() { done(l.Renew(ctx, r)) }()
@@ -100,7 +100,7 @@ func (l *Lock) renewOn(
 	}
 	err = s.do(ctx, bound(r.TTL), func(ctx context.Context) error {
 		answered := make(chan error, 1)
-		l.at[s.number].RenewLater(ctx, r, func(w bool, err error) { // along with other leases
+		l.at[s.number].RenewAsync(ctx, r, func(w bool, err error) { // along with other leases
 			waiting = w
 			answered <- err
 		})
@@ -112,11 +112,11 @@ func (l *Lock) renewOn(
 	return waiting, err
 }
 
-// Busy answers, on all servers, the requests that asked whether id has the lock in use.
-func (l *Lock) Busy(ctx context.Context, id string, ttl time.Duration) error {
+// ReportInUse answers, on all servers, the requests that asked whether id has the lock in use.
+func (l *Lock) ReportInUse(ctx context.Context, id string, ttl time.Duration) error {
 	return l.quorum.canvass(ctx, bound(ttl), func(ctx context.Context, s *server) error {
 		return s.do(ctx, bound(ttl), func(ctx context.Context) error {
-			return l.at[s.number].Busy(ctx, id, ttl)
+			return l.at[s.number].ReportInUse(ctx, id, ttl)
 		})
 	}).outcome("noted it")
 }

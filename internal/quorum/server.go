@@ -9,9 +9,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // A server is one of a quorum.
@@ -19,7 +19,7 @@ type server struct {
 	number int
 	client redis.UniversalClient
 	own    *protocol.Lock // its memory
-	box    *wait.Mailbox
+	box    *notify.Subscriber
 	health health
 
 	// By key: the post that has last begun a release. The Quorum's mu guards it.
@@ -28,25 +28,25 @@ type server struct {
 	learning chan struct{} // a goroutine that learns what the server remembers has sent to it
 
 	mu      sync.Mutex // guards the following
-	said    protocol.Recollection
+	said    protocol.ServerInfo
 	learned time.Time // when the server said what it remembers; zero: that is not known
 	latest  time.Time // from then on it may vote, whatever the clocks of the servers say
 }
 
 func newServer(number int, client redis.UniversalClient, mailbox string) *server {
 	s := &server{
-		number: number, client: client, own: protocol.MemoryOf(send.Direct(client)),
-		learning: make(chan struct{}, 1), box: wait.Named(client, mailbox, releaseAt),
+		number: number, client: client, own: protocol.EpochLock(send.Direct(client)),
+		learning: make(chan struct{}, 1), box: notify.NewSubscriber(client, mailbox, releaseAt),
 		releasing: make(map[string]*post),
 	}
-	s.own.Accepted(s.box.Accepted)
+	s.own.SharePermissions(s.box.Permissions)
 	return s
 }
 
 // releaseAt returns the release of an ID on one server, which hands the lock off to nobody.
 func releaseAt(at *protocol.Lock, id string) *protocol.Release {
-	return protocol.NewReleaseBy(func(ctx context.Context) error {
-		return at.Concede(ctx, protocol.Concession{Request: protocol.Request{ID: id}})
+	return protocol.NewReleaseFunc(func(ctx context.Context) error {
+		return at.ReturnVote(ctx, protocol.VoteReturn{Request: protocol.Request{ID: id}})
 	})
 }
 

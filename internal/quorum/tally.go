@@ -51,9 +51,9 @@ func (t *tally) add(a answer) {
 		t.failed = append(t.failed, failure{a.server, a.err})
 	case a.err == nil && a.vote.Granted:
 		t.granted = append(t.granted, a.server)
-	case a.err == nil && a.vote.Low:
+	case a.err == nil && a.vote.TokenTooLow:
 		t.low++
-		t.floor = max(t.floor, a.vote.Floor)
+		t.floor = max(t.floor, a.vote.LastToken)
 	default:
 		t.taken = append(t.taken, a.vote.Grant)
 	}
@@ -122,18 +122,18 @@ func (t *tally) refusal(r protocol.Request) (protocol.Grant, error) {
 	if !t.answered() {
 		return protocol.Grant{}, t.problem("granted it", "had it taken")
 	}
-	g := protocol.Grant{Place: r.Place}
+	g := protocol.Grant{Position: r.Position}
 	var tell, asked int
 	for _, v := range t.taken {
 		if v.HandsOff {
 			tell++
 		}
-		if v.Asked {
+		if v.Recalled {
 			asked++
 		}
 	}
 	g.HandsOff = tell >= t.quorum.majority || tell == len(t.taken) && t.split
-	g.Asked = asked+len(t.granted)+t.low >= t.quorum.majority && asked > 0
+	g.Recalled = asked+len(t.granted)+t.low >= t.quorum.majority && asked > 0
 	g.Holder, g.Remaining = t.holder()
 	return g, nil
 }

@@ -59,7 +59,7 @@ func TestTally(t *testing.T) {
 			case 'g':
 				vote.Granted = true
 			case 'l':
-				vote.Low, vote.Floor = true, 7
+				vote.TokenTooLow, vote.LastToken = true, 7
 			case 'f':
 				err = errors.New("down")
 			}
@@ -94,21 +94,21 @@ func (refusal) RedisError()     {}
 
 // Whether to wait, and whether a request may still run, follows from all failures.
 func TestProblem(t *testing.T) {
-	final := protocol.Hopeless("no", "mend it")
+	final := protocol.PermanentError("no", "mend it")
 	lost, local, loads := errors.New("broken pipe"), error(errLate), refusal("LOADING it loads")
 	for _, c := range []struct {
 		errs []error
 		kind protocol.Kind
 		lost bool
 	}{
-		{[]error{final}, protocol.Passing, false},
-		{[]error{final, final}, protocol.Final, true},
-		{[]error{final, lost}, protocol.Passing, true},
-		{[]error{final, loads}, protocol.Passing, false},
-		{[]error{lost, lost, lost}, protocol.Passing, true},
-		{[]error{local, local}, protocol.Passing, false},
-		{[]error{local, refusal("ERR strange")}, protocol.Passing, false},
-		{[]error{local, lost}, protocol.Passing, true},
+		{[]error{final}, protocol.KindTransient, false},
+		{[]error{final, final}, protocol.KindPermanent, true},
+		{[]error{final, lost}, protocol.KindTransient, true},
+		{[]error{final, loads}, protocol.KindTransient, false},
+		{[]error{lost, lost, lost}, protocol.KindTransient, true},
+		{[]error{local, local}, protocol.KindTransient, false},
+		{[]error{local, refusal("ERR strange")}, protocol.KindTransient, false},
+		{[]error{local, lost}, protocol.KindTransient, true},
 	} {
 		q := newVoters(t, 3)
 		var failures []failure
@@ -119,8 +119,8 @@ func TestProblem(t *testing.T) {
 		if kind := protocol.KindOf(err); kind != c.kind {
 			t.Errorf("%v is of kind %v, want %v", c.errs, kind, c.kind)
 		}
-		if c.kind != protocol.Final && send.Lost(err) != c.lost {
-			t.Errorf("a request may run after %v: %v, want %v", c.errs, send.Lost(err), c.lost)
+		if c.kind != protocol.KindPermanent && send.IsUnanswered(err) != c.lost {
+			t.Errorf("a request may run after %v: %v, want %v", c.errs, send.IsUnanswered(err), c.lost)
 		}
 		if !strings.HasPrefix(err.Error(), "it failed: server 1 (127.0.0.1:1): "+c.errs[0].Error()) {
 			t.Errorf("the error says %q", err)

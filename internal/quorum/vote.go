@@ -31,8 +31,8 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Grant,
 	if err := l.meet(ctx, r.TTL); err != nil {
 		return protocol.Grant{}, err
 	}
-	if r.Round > 0 && r.Place == 0 {
-		r.Place = l.quorum.clock.now()
+	if r.Round > 0 && r.Position == 0 {
+		r.Position = l.quorum.clock.now()
 	}
 	l.quorum.mu.Lock()
 	defer l.quorum.mu.Unlock()
@@ -44,7 +44,7 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Grant,
 		case t.won:
 			return protocol.Grant{Granted: true, Token: x.token}, nil
 		case x.want == holds: // by a hand-off, of which the mailbox tells
-			return protocol.Grant{Place: r.Place, Remaining: -1}, nil
+			return protocol.Grant{Position: r.Position, Remaining: -1}, nil
 		case t.floor > 0 && ballots < mostBallots && ctx.Err() == nil: // nobody has it: ask higher
 			floor = t.floor
 		case t.split && r.Round == 0 && ballots < mostTries && ctx.Err() == nil:
@@ -52,7 +52,7 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Grant,
 			_ = x.awaitLocked(ctx, pause, func() bool { return false })
 		default:
 			grant, err := t.refusal(r)
-			grant.Subscribed = x.most(func(p *post) bool { return p.tells && p.server.box.Open() })
+			grant.Subscribed = x.most(func(p *post) bool { return p.tells && p.server.box.Active() })
 			return grant, err
 		}
 	}
@@ -162,7 +162,7 @@ func (b *ballot) count(a answer) {
 // whether this vote completes a majority that had the lock free, which means
 // that the ballot gave up too early.
 func (b *ballot) countLate(vote protocol.Vote) bool {
-	if !vote.Granted && !vote.Low {
+	if !vote.Granted && !vote.TokenTooLow {
 		return false
 	}
 	b.late++
@@ -184,8 +184,8 @@ func (b *ballot) close(err error) {
 
 // concession gives back what a vote has granted. The fence goes back to where it was: nobody
 // has held the lock under the token.
-func (b *ballot) concession(vote protocol.Vote) *protocol.Concession {
-	return &protocol.Concession{
-		Request: b.Request, Only: b.Token + b.Reserve, Fence: cmp.Or(vote.Before, protocol.NoFence),
+func (b *ballot) concession(vote protocol.Vote) *protocol.VoteReturn {
+	return &protocol.VoteReturn{
+		Request: b.Request, Only: b.Token + b.Reserve, Fence: cmp.Or(vote.PrevFence, protocol.NoFence),
 	}
 }

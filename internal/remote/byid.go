@@ -21,9 +21,9 @@ func Release(ctx context.Context, client redis.UniversalClient, key, id string) 
 	if err != nil {
 		return err
 	}
-	return lock.Within(ctx, server, "release", func() error {
+	return lock.CallWithContext(ctx, server, "release", func() error {
 		err := release(ctx, server, id)
-		if stays := protocol.Staying(id); stays != id && errors.Is(err, protocol.ErrNotHeld) {
+		if stays := protocol.MinHoldID(id); stays != id && errors.Is(err, protocol.ErrNotHeld) {
 			err = release(ctx, server, stays)
 		}
 		return err
@@ -52,5 +52,5 @@ func Extend(ctx context.Context, client redis.UniversalClient, key, id string, t
 	if err != nil {
 		return err
 	}
-	return lock.Within(ctx, server, "extend", func() error { return server.Extend(ctx, id, ttl) })
+	return lock.CallWithContext(ctx, server, "extend", func() error { return server.Extend(ctx, id, ttl) })
 }

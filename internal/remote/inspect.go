@@ -31,7 +31,7 @@ func Inspect(ctx context.Context, client redis.UniversalClient, key string) (s S
 		return s, err
 	}
 	var answer Status // belongs to the request while that is under way
-	err = lock.Within(ctx, server, "inspect", func() (err error) {
+	err = lock.CallWithContext(ctx, server, "inspect", func() (err error) {
 		answer, err = server.Inspect(ctx)
 		return err
 	})

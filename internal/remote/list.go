@@ -65,8 +65,8 @@ func checkWhole(ctx context.Context, server redis.UniversalClient) error {
 	info, err := server.ClusterInfo(ctx).Result() // an error outside a cluster
 	switch {
 	case err == nil && !strings.Contains(info, "cluster_size:1\r"):
-		return protocol.ErrPart
-	case protocol.Denied(err) && isNode(ctx, server):
+		return protocol.ErrPartialScan
+	case protocol.IsDenied(err) && isNode(ctx, server):
 		return err
 	}
 	return nil
@@ -83,7 +83,7 @@ func explain(ctx context.Context, pattern string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("warlock: list %s: %w", protocol.Quote(pattern), err)
 	}
-	return protocol.ExplainList(pattern, err)
+	return protocol.WrapListError(pattern, err)
 }
 
 // errLeft says that the loop over a List was left.
@@ -148,7 +148,7 @@ func (l *lister) scan(ctx context.Context, server redis.UniversalClient, names s
 
 // inspect yields those of locks that are held or waited for.
 func (l *lister) inspect(ctx context.Context, locks []*protocol.Lock) error {
-	statuses, errs := protocol.InspectTogether(ctx, l.client, locks)
+	statuses, errs := protocol.InspectAll(ctx, l.client, locks)
 	for i, s := range statuses {
 		err := errs[i]
 		send.Repanic(err)
@@ -156,7 +156,7 @@ func (l *lister) inspect(ctx context.Context, locks []*protocol.Lock) error {
 		case err != nil && ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
-			err = locks[i].Explain("list", err)
+			err = locks[i].WrapError("list", err)
 			s.Key = locks[i].Key()
 		case !s.Held && len(s.Waiting) == 0:
 			continue

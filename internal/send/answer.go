@@ -24,9 +24,9 @@ var serverLost = []string{
 // connection.
 const twemproxyUnknown = "ERR unknown"
 
-// Answered reports whether err is a server's answer: the server refused the
+// IsServerError reports whether err is a server's answer: the server refused the
 // command, and nothing of it is under way.
-func Answered(err error) bool {
+func IsServerError(err error) bool {
 	var reply redis.Error
 	if !errors.As(err, &reply) {
 		return false
@@ -40,13 +40,13 @@ func Answered(err error) bool {
 	return answer != twemproxyUnknown
 }
 
-// Lost reports whether err says that a command was not answered, or by a proxy
+// IsUnanswered reports whether err says that a command was not answered, or by a proxy
 // alone. The server may have carried it out, or may do so yet.
-func Lost(err error) bool { return err != nil && !Answered(err) }
+func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 
-// Unsent reports whether err says that a command was not sent: no connection could be
+// IsNotSent reports whether err says that a command was not sent: no connection could be
 // had, or its context ended first. Nothing of the command is under way.
-func Unsent(err error) bool {
+func IsNotSent(err error) bool {
 	var network *net.OpError
 	return errors.Is(err, redis.ErrPoolTimeout) || errors.As(err, new(unsent)) ||
 		errors.As(err, &network) && network.Op == "dial"

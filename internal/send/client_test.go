@@ -119,7 +119,7 @@ func TestDryRunIsNotSent(t *testing.T) {
 		client.Ping(t.Context()) // both pools get a connection
 		_, _ = client.Pipelined(t.Context(), ping)
 		shown, before := redistest.CountScripts(client), s.Mini.CommandCount()
-		r := send.Together(t.Context(), client, []send.Command{send.Echo("key")})
+		r := send.Batch(t.Context(), client, []send.Command{send.Echo("key")})
 		if r[0].Reply != "key" {
 			t.Errorf("the result is %+v", r[0])
 		}

@@ -28,7 +28,7 @@ func (d *direct) watch() (ends func(error)) {
 	timer := time.AfterFunc(silence, reload)
 	return func(err error) {
 		timer.Stop()
-		if Lost(err) && !Broke(err) && !errors.Is(err, context.Canceled) {
+		if IsUnanswered(err) && !IsHookFailure(err) && !errors.Is(err, context.Canceled) {
 			reload()
 		}
 	}

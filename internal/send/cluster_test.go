@@ -59,7 +59,7 @@ func (p *parcels) hook() redistest.Hook {
 func testOneScriptPerTag(t *testing.T, a, b *redistest.Server) {
 	var count parcels
 	client := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.Patience,
+		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.HangTimeout,
 		NewClient: func(o *redis.Options) *redis.Client {
 			c := redis.NewClient(o)
 			c.AddHook(count.hook())
@@ -101,7 +101,7 @@ func testCrossSlotScript(t *testing.T, a, _ *redistest.Server) {
 // has gone.
 func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 	client := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.Patience,
+		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.HangTimeout,
 	})
 	defer client.Close()
 	p := send.NewPipeline(client)
@@ -134,7 +134,7 @@ func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 	}
 	later := func(l *protocol.Lock) error {
 		answer := make(chan error, 1)
-		l.RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
+		l.RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
 			func(_ bool, err error) { answer <- err })
 		return <-answer
 	}

@@ -13,7 +13,7 @@ type Command struct {
 	BySource   bool
 	Keys, Args []any
 	Retry      Retry
-	Way
+	Options
 }
 
 // Retry says whether a Command may be sent again without its caller's knowledge.
@@ -24,16 +24,16 @@ const (
 	Once       Retry = false // it matters whether an unanswered attempt was carried out
 )
 
-// A Way says how a command may be sent, and what else is to be sent with it. The zero
+// A Options says how a command may be sent, and what else is to be sent with it. The zero
 // Way is by itself.
-type Way struct {
-	// Part lets a Sender that sends commands together serve the command by a Joint. nil:
+type Options struct {
+	// MultiKeyOp lets a Sender that sends commands together serve the command by a Joint. nil:
 	// it may not.
-	Part *Part
+	MultiKeyOp *MultiKeyOp
 
-	// Copies has the server say how many replicas have what the command wrote. nil: it
+	// ReplicaWait has the server say how many replicas have what the command wrote. nil: it
 	// is not asked.
-	Copies *Copies
+	ReplicaWait *ReplicaWait
 }
 
 // A Result is the outcome of a Command. Reply is nil if Err is not.

@@ -8,56 +8,56 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Copies asks a server how many replicas have what a command wrote, by WAIT. It is the
+// ReplicaWait asks a server how many replicas have what a command wrote, by WAIT. It is the
 // sender's while the command is under way, and the caller's again with the answer.
 //
 // WAIT goes in one packet with the command, on the same connection, behind it. So it
 // costs no round trip, and the server answers as soon as enough replicas have the
 // write. One WAIT serves all commands of a batch.
-type Copies struct {
-	Want   int           // for so many replicas
-	Within time.Duration // the server waits at most
+type ReplicaWait struct {
+	Replicas int           // for so many replicas
+	Timeout  time.Duration // the server waits at most
 
 	have int64 // the replicas that have the write
 	err  error // of WAIT
 }
 
 // Check returns nil if enough replicas have what the command wrote. Otherwise it
-// returns a *FewCopies, or the server's error.
-func (c *Copies) Check() error {
+// returns a *ReplicasError, or the server's error.
+func (c *ReplicaWait) Check() error {
 	switch {
 	case c == nil:
 		return nil
 	case c.err != nil:
 		return c.err
-	case c.have < int64(c.Want):
-		return &FewCopies{Have: c.have, Copies: *c}
+	case c.have < int64(c.Replicas):
+		return &ReplicasError{Have: c.have, ReplicaWait: *c}
 	}
 	return nil
 }
 
-// FewCopies is the error of a write that too few replicas have.
-type FewCopies struct {
+// ReplicasError is the error of a write that too few replicas have.
+type ReplicasError struct {
 	Have int64
-	Copies
+	ReplicaWait
 }
 
-func (f *FewCopies) Error() string {
-	return fmt.Sprintf("%d of %d replicas have it within %v", f.Have, f.Want, f.Within)
+func (f *ReplicasError) Error() string {
+	return fmt.Sprintf("%d of %d replicas have it within %v", f.Have, f.Replicas, f.Timeout)
 }
 
 // list returns c as a list, which is empty if c is nil.
-func (c *Copies) list() []*Copies {
+func (c *ReplicaWait) list() []*ReplicaWait {
 	if c == nil {
 		return nil
 	}
-	return []*Copies{c}
+	return []*ReplicaWait{c}
 }
 
 // most returns the arguments of a WAIT that serves all of copies.
-func most(copies []*Copies) (want int, within time.Duration) {
+func most(copies []*ReplicaWait) (want int, within time.Duration) {
 	for _, c := range copies {
-		want, within = max(want, c.Want), max(within, c.Within)
+		want, within = max(want, c.Replicas), max(within, c.Timeout)
 	}
 	return want, within
 }
@@ -68,7 +68,7 @@ const tick = 100 * time.Millisecond
 
 // outwaiting returns via, or a clone that reads twice as long as a WAIT for copies
 // may take. With less, it would take missing replicas for a broken connection.
-func outwaiting(via redis.Cmdable, copies []*Copies) redis.Cmdable {
+func outwaiting(via redis.Cmdable, copies []*ReplicaWait) redis.Cmdable {
 	_, within := most(copies)
 	least := 2 * (within + tick)
 	c, ok := via.(*redis.Client)
@@ -79,7 +79,7 @@ func outwaiting(via redis.Cmdable, copies []*Copies) redis.Cmdable {
 }
 
 // waitFor returns a WAIT for all of copies, or nil if there are none.
-func waitFor(ctx context.Context, copies []*Copies) *redis.IntCmd {
+func waitFor(ctx context.Context, copies []*ReplicaWait) *redis.IntCmd {
 	if len(copies) == 0 {
 		return nil
 	}
@@ -89,7 +89,7 @@ func waitFor(ctx context.Context, copies []*Copies) *redis.IntCmd {
 
 // pipelineToNode is pipeline for commands with a WAIT, on one node of a cluster.
 func (d *direct) pipelineToNode(
-	ctx context.Context, node *redis.Client, commands []Command, copies []*Copies,
+	ctx context.Context, node *redis.Client, commands []Command, copies []*ReplicaWait,
 ) []Result {
 	if err := d.checkNode(ctx, node, commands[0].key()); err != nil {
 		return notSent(err, commands)
@@ -104,7 +104,7 @@ func (d *direct) sendToMaster(ctx context.Context, c Command) Result {
 	const mostMoves = 3 // as a ClusterClient follows a command
 	node, err := d.masterOf(ctx, c.key())
 	for moves := 0; err == nil; moves++ {
-		r := d.pipelineToNode(ctx, node, []Command{c}, c.Copies.list())[0]
+		r := d.pipelineToNode(ctx, node, []Command{c}, c.ReplicaWait.list())[0]
 		if moves == mostMoves || !wrongServer(r.Err) {
 			return r
 		}

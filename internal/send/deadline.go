@@ -6,9 +6,9 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// KeepsDeadlines holds for a plain client of one server whose last command was
+// HonorsDeadline holds for a plain client of one server whose last command was
 // answered. Other clients may have to find a server first.
-func (d *direct) KeepsDeadlines() bool {
+func (d *direct) HonorsDeadline() bool {
 	c, ok := d.client.(*redis.Client)
 	return ok && d.answers.Load() == prompt && mayKeepDeadlines(c.Options())
 }

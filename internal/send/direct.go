@@ -63,7 +63,7 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 	switch {
 	case d.usedUp(c.key()):
 		return d.spare.Send(ctx, c)
-	case c.Copies != nil:
+	case c.ReplicaWait != nil:
 		return d.sendPipelined(ctx, c)
 	}
 	var r Result
@@ -77,11 +77,11 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 	return r
 }
 
-func (d *direct) SendLater(
+func (d *direct) SendAsync(
 	ctx context.Context, c Command, patience time.Duration, done func(Result),
 ) {
 	if d.usedUp(c.key()) {
-		d.spare.SendLater(ctx, c, patience, done)
+		d.spare.SendAsync(ctx, c, patience, done)
 		return
 	}
 	callSend(func() Result { return d.Send(ctx, c) }, done)
@@ -91,18 +91,18 @@ func (d *direct) SendLater(
 func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
 	var r Result
 	r.Err = d.roundTrip(ctx, func(ctx context.Context) error {
-		if c.Copies != nil && d.cluster != nil {
+		if c.ReplicaWait != nil && d.cluster != nil {
 			r = d.sendToMaster(ctx, c)
 		} else {
-			r = d.pipeline(ctx, d.dated(ctx), []Command{c}, c.Copies.list())[0]
+			r = d.pipeline(ctx, d.dated(ctx), []Command{c}, c.ReplicaWait.list())[0]
 		}
 		return r.Err
 	})
 	return r
 }
 
-// Together sends commands in one pipeline of client, and returns their results.
-func Together(ctx context.Context, client redis.UniversalClient, commands []Command) []Result {
+// Batch sends commands in one pipeline of client, and returns their results.
+func Batch(ctx context.Context, client redis.UniversalClient, commands []Command) []Result {
 	if len(commands) == 0 {
 		return nil
 	}
@@ -144,13 +144,13 @@ func (d *direct) process(ctx context.Context, c Command) Result {
 // pipeline sends commands in one pipeline of via, followed by one WAIT for all
 // of copies, and returns their results.
 func (d *direct) pipeline(
-	ctx context.Context, via redis.Cmdable, commands []Command, copies []*Copies,
+	ctx context.Context, via redis.Cmdable, commands []Command, copies []*ReplicaWait,
 ) []Result {
 	err := d.checkPipelines(ctx, commands[0].key())
 	if err == nil {
 		return exec(ctx, via, commands, copies)
 	}
-	if len(copies) > 0 || Lost(err) && err != errPipelinesSkipHooks {
+	if len(copies) > 0 || IsUnanswered(err) && err != errPipelinesSkipHooks {
 		return notSent(err, commands)
 	}
 	return d.processEach(ctx, commands, nil)
@@ -168,7 +168,7 @@ func (d *direct) processEach(
 		default:
 		}
 		r := d.process(ctx, c)
-		if results = append(results, r); Lost(r.Err) {
+		if results = append(results, r); IsUnanswered(r.Err) {
 			return append(results, notSent(r.Err, commands[i+1:])...)
 		}
 	}
@@ -181,7 +181,7 @@ func notSent(err error, commands []Command) []Result {
 }
 
 // exec is pipeline without the check of the hooks.
-func exec(ctx context.Context, via redis.Cmdable, commands []Command, copies []*Copies) []Result {
+func exec(ctx context.Context, via redis.Cmdable, commands []Command, copies []*ReplicaWait) []Result {
 	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
 	for i := range commands {
 		cmds[i] = commands[i].build(ctx)
@@ -222,7 +222,7 @@ func execute(ctx context.Context, via redis.Cmdable, cmds []redis.Cmder) error {
 // note records whether the server has answered a command that ended with err.
 func (d *direct) note(err error) {
 	now := prompt
-	if Lost(err) {
+	if IsUnanswered(err) {
 		now = min(d.answers.Load(), earlier)
 	}
 	if d.answers.Load() != now {

@@ -42,7 +42,7 @@ func TestLostCommandWhoseContextHasEnded(t *testing.T) {
 		go func() { done <- p.Send(ctx, c).Err }()
 		select {
 		case err := <-done:
-			if !errors.Is(err, io.ErrUnexpectedEOF) || !send.Lost(err) || batches.Load() != 1 {
+			if !errors.Is(err, io.ErrUnexpectedEOF) || !send.IsUnanswered(err) || batches.Load() != 1 {
 				t.Errorf("after %d batches, want 1: %v", batches.Load(), err)
 			}
 		case <-g.waiting: // it is at the gate, by itself

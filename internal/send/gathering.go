@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// A Gathering lets the commands of some goroutines, its members, go together.
+// A BatchGroup lets the commands of some goroutines, its members, go together.
 // Each command waits until no member can send another one first: all have sent
 // one and wait for its answer, or have left. Then all go at once.
 //
 // If no command comes for memberLingers times the linger of its Pipeline, those
 // that wait go without the rest. A goroutine that is no member may send a command
 // as well, which goes along.
-type Gathering struct {
+type BatchGroup struct {
 	mu       sync.Mutex // guards the following
 	members  int        // that neither wait for an answer nor have left
 	requests map[*lane][]*request
@@ -27,21 +27,21 @@ const memberLingers = 5
 // gatheringKey is the context key for a Gathering.
 type gatheringKey struct{}
 
-// Gather returns a Gathering of so many members, and the context under which they
+// NewBatchGroup returns a Gathering of so many members, and the context under which they
 // send.
-func Gather(ctx context.Context, members int) (context.Context, *Gathering) {
-	g := &Gathering{members: members, requests: make(map[*lane][]*request)}
+func NewBatchGroup(ctx context.Context, members int) (context.Context, *BatchGroup) {
+	g := &BatchGroup{members: members, requests: make(map[*lane][]*request)}
 	return context.WithValue(ctx, gatheringKey{}, g), g
 }
 
 // gatheringOf returns the Gathering under which a command is sent, or nil.
-func gatheringOf(ctx context.Context) *Gathering {
-	g, _ := ctx.Value(gatheringKey{}).(*Gathering)
+func gatheringOf(ctx context.Context) *BatchGroup {
+	g, _ := ctx.Value(gatheringKey{}).(*BatchGroup)
 	return g
 }
 
 // Leave says that a member sends no more commands.
-func (g *Gathering) Leave() {
+func (g *BatchGroup) Leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.members--
@@ -51,7 +51,7 @@ func (g *Gathering) Leave() {
 }
 
 // add lets r wait for the others.
-func (g *Gathering) add(l *lane, r *request) {
+func (g *BatchGroup) add(l *lane, r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.requests[l]) == 0 {
@@ -69,14 +69,14 @@ func (g *Gathering) add(l *lane, r *request) {
 	}
 }
 
-func (g *Gathering) hurry() {
+func (g *BatchGroup) hurry() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.sendLocked()
 }
 
 // sendLocked sends the requests.
-func (g *Gathering) sendLocked() {
+func (g *BatchGroup) sendLocked() {
 	if g.overdue != nil {
 		g.overdue.Stop()
 		g.overdue = nil

@@ -2,7 +2,7 @@ package send
 
 import "github.com/redis/go-redis/v9"
 
-// A Joint is a script that serves several commands at once, each of which would
+// A MultiKey is a script that serves several commands at once, each of which would
 // run a script of its own. For each command it takes the first Keys of the
 // command's keys. It takes Args arguments: the name of the command's Part, and
 // the first arguments of the command, with empty ones behind them if there are
@@ -13,7 +13,7 @@ import "github.com/redis/go-redis/v9"
 // had gone by itself, or not at all.
 //
 // That saves the server a third of its time, and makes 256 busy keys 30 to 40 % faster.
-type Joint struct {
+type MultiKey struct {
 	Hash, Source any
 	Keys, Args   int
 
@@ -21,18 +21,18 @@ type Joint struct {
 	Tag func(key string) string
 }
 
-// A Part says how a Joint may serve a command.
-type Part struct {
-	Joint *Joint
-	Name  any
+// A MultiKeyOp says how a Joint may serve a command.
+type MultiKeyOp struct {
+	Script *MultiKey
+	Name   any
 }
 
 // A parcel is a command as it goes to the server: that of one request, or the
 // script that serves several.
 type parcel struct {
 	requests []*request
-	joint    *Joint // nil: the command is the request's own
-	loads    bool   // the command brings the source of the joint
+	joint    *MultiKey // nil: the command is the request's own
+	loads    bool      // the command brings the source of the joint
 }
 
 // parcels returns the parcels by which requests go to the server of l. Requests
@@ -62,18 +62,18 @@ func (l *lane) parcels(requests []*request) (all []*parcel) {
 // A group is what requests have in common that go by one parcel. The zero group
 // has nothing in common.
 type group struct {
-	joint *Joint
+	joint *MultiKey
 	tag   string
 }
 
 func (l *lane) groupOf(r *request) group {
-	if r.Part == nil || l.apart.Load() {
+	if r.MultiKeyOp == nil || l.apart.Load() {
 		return group{}
 	}
 	if l.direct.cluster != nil {
-		return group{r.Part.Joint, r.Part.Joint.Tag(l.direct.asSent(r.key()))}
+		return group{r.MultiKeyOp.Script, r.MultiKeyOp.Script.Tag(l.direct.asSent(r.key()))}
 	}
-	return group{joint: r.Part.Joint}
+	return group{joint: r.MultiKeyOp.Script}
 }
 
 // command returns the command of the joint, or of the one request. go-redis does not
@@ -94,7 +94,7 @@ func (p *parcel) command() Command {
 	}
 	for i, r := range p.requests {
 		c.Keys = append(c.Keys, r.Keys[:j.Keys]...)
-		c.Args = append(append(c.Args, r.Part.Name), r.Args[:min(len(r.Args), j.Args-1)]...)
+		c.Args = append(append(c.Args, r.MultiKeyOp.Name), r.Args[:min(len(r.Args), j.Args-1)]...)
 		for len(c.Args) < (i+1)*j.Args {
 			c.Args = append(c.Args, "")
 		}
@@ -106,7 +106,7 @@ func (p *parcel) command() Command {
 // parcels that must be sent for requests which the joint has not served.
 func (p *parcel) deal(l *lane, result Result) (more []*parcel) {
 	switch err := result.Err; {
-	case p.joint == nil || Lost(err):
+	case p.joint == nil || IsUnanswered(err):
 		for _, r := range p.requests {
 			r.result = result
 		}

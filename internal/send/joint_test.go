@@ -18,7 +18,7 @@ import (
 // take acquires locks together, each of which must be granted.
 func take(t *testing.T, p *send.Pipeline, id string, keys ...string) {
 	t.Helper()
-	ctx, gathering := send.Gather(t.Context(), len(keys))
+	ctx, gathering := send.NewBatchGroup(t.Context(), len(keys))
 	var all sync.WaitGroup
 	for _, key := range keys {
 		l := pipelined(t, p, key)
@@ -36,7 +36,7 @@ func take(t *testing.T, p *send.Pipeline, id string, keys ...string) {
 // Renewals go when there are as many as a batch has, though they would wait for
 // longer.
 func TestRenewalsGoInFullBatches(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		p := send.NewPipeline(client)
 		p.SetLinger(never)
@@ -46,7 +46,7 @@ func TestRenewalsGoInFullBatches(t *testing.T) {
 			s.Do("SET", key, holder, "PX", 60000)
 			answered.Add(1)
 			renewal := protocol.Renewal{ID: holder, TTL: 100 * never}
-			pipelined(t, p, key).RenewLater(t.Context(), renewal, func(_ bool, err error) {
+			pipelined(t, p, key).RenewAsync(t.Context(), renewal, func(_ bool, err error) {
 				if err != nil {
 					t.Errorf("renewal of %s: %v", key, err)
 				}
@@ -63,10 +63,10 @@ func TestRenewalsGoInFullBatches(t *testing.T) {
 // A member of a gathering that neither sends nor leaves holds the others up for
 // a short time only.
 func TestGatheringDoesNotWaitLong(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p := send.NewPipeline(s.Client())
 		warm(t, p)
-		ctx, gathering := send.Gather(t.Context(), 2)
+		ctx, gathering := send.NewBatchGroup(t.Context(), 2)
 		l, began := pipelined(t, p, "lock"), time.Now()
 		g, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
 		if err != nil || !g.Granted || time.Since(began) != send.GatherTimeout {
@@ -84,7 +84,7 @@ func TestGatheringDoesNotWaitLong(t *testing.T) {
 // A request that the script has served is answered, while the requests that the
 // script has left are still under way.
 func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		p := send.NewPipeline(client)
 		take(t, p, holder, "warm:1", "warm:2")
@@ -98,7 +98,7 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 				return next(ctx, cmds)
 			},
 		})
-		ctx, gathering := send.Gather(t.Context(), 2)
+		ctx, gathering := send.NewBatchGroup(t.Context(), 2)
 		refused := make(chan protocol.Grant, 1)
 		l := pipelined(t, p, "taken")
 		go func() {
@@ -129,7 +129,7 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 // A renewal that waits while as many batches are under way as may be, all stuck,
 // goes when they are done, though nothing else is sent.
 func TestRenewalBehindStuckBatchesGoes(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		g.stuck = make(chan struct{})
 		groups := []*sync.WaitGroup{occupy(t, p, g)}
@@ -140,7 +140,7 @@ func TestRenewalBehindStuckBatchesGoes(t *testing.T) {
 		}
 		s.Do("SET", "held", holder, "PX", 60000)
 		answered := make(chan error, 1)
-		pipelined(t, p, "held").RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
+		pipelined(t, p, "held").RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
 			func(_ bool, err error) { answered <- err })
 		time.Sleep(2 * send.Linger) // its timer finds no room for a batch
 		close(g.stuck)
@@ -157,12 +157,12 @@ func TestRenewalBehindStuckBatchesGoes(t *testing.T) {
 // A renewal waits for others for a hundredth of its ttl, however long others may
 // wait.
 func TestRenewalWaitsForAShareOfItsTTL(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p := send.NewPipeline(s.Client())
 		p.SetLinger(never)
 		s.Do("SET", "held", holder, "PX", 60000)
 		answered := make(chan error, 1)
-		pipelined(t, p, "held").RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: time.Second},
+		pipelined(t, p, "held").RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: time.Second},
 			func(_ bool, err error) { answered <- err })
 		if err := locktest.WaitExactly(t, time.Second/100, answered, "the renewal"); err != nil {
 			t.Error(err)

@@ -287,11 +287,11 @@ func (l *lane) send(batch []*request) {
 // trip sends parcels together, and returns their results.
 func (l *lane) trip(ctx context.Context, parcels []*parcel) (results []Result) {
 	d, commands := l.direct, make([]Command, len(parcels))
-	var copies []*Copies
+	var copies []*ReplicaWait
 	for i, p := range parcels {
 		commands[i] = p.command()
 		for _, r := range p.requests {
-			copies = append(copies, r.Copies.list()...)
+			copies = append(copies, r.ReplicaWait.list()...)
 		}
 	}
 	_ = d.roundTrip(ctx, func(ctx context.Context) error {

@@ -65,9 +65,9 @@ func newPanic(v any) *Panic {
 // IsPanic reports whether err is a Panic.
 func IsPanic(err error) bool { return err != nil && errors.As(err, new(*Panic)) }
 
-// Broke reports whether err says that a hook of the client panicked or ended
+// IsHookFailure reports whether err says that a hook of the client panicked or ended
 // its goroutine.
-func Broke(err error) bool { return IsPanic(err) || errors.Is(err, ErrExited) }
+func IsHookFailure(err error) bool { return IsPanic(err) || errors.Is(err, ErrExited) }
 
 // Repanic panics with the value of the Panic that err is. It does nothing if
 // err is none.
@@ -77,9 +77,9 @@ func Repanic(err error) {
 	}
 }
 
-// Defuse returns err in a form that Repanic ignores. A hook's panic comes out of
+// WithoutRepanic returns err in a form that Repanic ignores. A hook's panic comes out of
 // the call that made the request; other calls only report it as a cause.
-func Defuse(err error) error {
+func WithoutRepanic(err error) error {
 	if p, ok := errors.AsType[*Panic](err); ok {
 		return fmt.Errorf("a hook of the client panicked: %v", p.Value)
 	}

@@ -12,11 +12,11 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/remote"
 	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/locktest"
-	"github.com/warlock-go/warlock/internal/wait"
 )
 
 // panicking returns a client of a cluster. The function by which it looks for the
@@ -66,7 +66,7 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 		},
 		"inspect together": func(client redis.UniversalClient) error {
 			l, _ := protocol.New(client, "key")
-			_, errs := protocol.InspectTogether(ctx, client, []*protocol.Lock{l})
+			_, errs := protocol.InspectAll(ctx, client, []*protocol.Lock{l})
 			return errs[0]
 		},
 		"list": func(client redis.UniversalClient) (err error) {
@@ -76,19 +76,19 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 		},
 		"mailbox": func(client redis.UniversalClient) error {
 			l, _ := protocol.New(client, "key")
-			b := wait.Of(client)
-			w := b.Register("id", wait.ListenerFunc(func(wait.Signal) {}))
+			b := notify.For(client)
+			w := b.Register("id", notify.ListenerFunc(func(notify.Signal) {}))
 			w.Resume(l)
-			defer w.Leave()
+			defer w.Unregister()
 			time.Sleep(time.Hour)
-			return b.Trouble()
+			return b.Err()
 		},
 	}
 	for name := range senders(nil) {
-		for way, copies := range map[string]*send.Copies{"": nil, " with copies": {Want: 1}} {
+		for way, copies := range map[string]*send.ReplicaWait{"": nil, " with copies": {Replicas: 1}} {
 			calls[name+way] = func(client redis.UniversalClient) error {
 				c := send.Echo("key")
-				c.Copies = copies
+				c.ReplicaWait = copies
 				err := senders(client)[name].Send(ctx, c).Err
 				if errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("%s: %v, but the context has no deadline", name+way, err)
@@ -99,7 +99,7 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 		calls[name+" later"] = func(client redis.UniversalClient) error {
 			done := make(chan error)
 			answered := func(r send.Result) { done <- r.Err }
-			go senders(client)[name].SendLater(ctx, send.Echo("key"), 0, answered)
+			go senders(client)[name].SendAsync(ctx, send.Echo("key"), 0, answered)
 			return <-done
 		}
 	}
@@ -148,7 +148,7 @@ func TestOwnPanicPropagates(t *testing.T) {
 		"Call": func() { send.Call(bug, func(err error) { t.Errorf("done got %v", err) }) },
 		"Wait": func() { _, _ = send.Wait(context.Background(), bug) },
 	} {
-		if v := locktest.ValueOf(call); v != io.ErrNoProgress {
+		if v := locktest.PanicValue(call); v != io.ErrNoProgress {
 			t.Errorf("%s panicked with %v, want the value of the request", name, v)
 		}
 	}

@@ -25,9 +25,9 @@ type address struct {
 	pointer uintptr
 }
 
-// NameOf returns a comparable value that only client has while it is in use, or
+// Identity returns a comparable value that only client has while it is in use, or
 // nil if there is none. client may also be another object, such as a clock.
-func NameOf(client any) any {
+func Identity(client any) any {
 	switch v := reflect.ValueOf(client); {
 	case v.Kind() == reflect.Pointer:
 		return address{v.Type(), v.Pointer()}
@@ -40,11 +40,11 @@ func NameOf(client any) any {
 // Of returns the T of client, which make returns if there is none. The T must
 // keep client. A client without a name has a new T each time.
 func (p *PerClient[T]) Of(client redis.UniversalClient, make func(redis.UniversalClient) *T) *T {
-	return p.Named(NameOf(client), func() *T { return make(client) })
+	return p.ByIdentity(Identity(client), func() *T { return make(client) })
 }
 
-// Named is Of for clients that have a name together; nil: they have none.
-func (p *PerClient[T]) Named(name any, make func() *T) *T {
+// ByIdentity is Of for clients that have a name together; nil: they have none.
+func (p *PerClient[T]) ByIdentity(name any, make func() *T) *T {
 	if name == nil {
 		return make()
 	}
@@ -72,15 +72,15 @@ func (p *PerClient[T]) forget(name any) {
 	}
 }
 
-// A Lasting has one T for each client, for as long as the client exists, even while no lock
+// A ClientState has one T for each client, for as long as the client exists, even while no lock
 // uses it. A T must not refer to its client. The zero value is empty. Its methods may be called
 // concurrently.
-type Lasting[T any] struct {
+type ClientState[T any] struct {
 	of sync.Map // *T, by a weak pointer to the client
 }
 
 // Of returns the T of client. A client without an address has a new T each time.
-func (l *Lasting[T]) Of(client redis.UniversalClient) *T {
+func (l *ClientState[T]) Of(client redis.UniversalClient) *T {
 	v := reflect.ValueOf(Underlying(client))
 	if v.Kind() != reflect.Pointer {
 		return new(T)

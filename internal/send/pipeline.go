@@ -75,9 +75,9 @@ func newPipeline(d *direct, alone alone) *Pipeline {
 // Client returns the client.
 func (p *Pipeline) Client() redis.UniversalClient { return p.direct.client }
 
-// KeepsDeadlines reports what the client does: a batch is waited for until the
+// HonorsDeadline reports what the client does: a batch is waited for until the
 // deadline in any case.
-func (p *Pipeline) KeepsDeadlines() bool { return p.direct.KeepsDeadlines() }
+func (p *Pipeline) HonorsDeadline() bool { return p.direct.HonorsDeadline() }
 
 // Send waits for a command that goes in a batch until the deadline of ctx. If ctx
 // ends before the command is sent, it never is, and Send returns at once.
@@ -101,15 +101,15 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 	}
 	// The client would have retried a command that went by itself.
 	err = r.result.Err
-	if wrongServer(err) || Lost(err) && !Broke(err) && c.Retry == Repeatable && ctx.Err() == nil {
+	if wrongServer(err) || IsUnanswered(err) && !IsHookFailure(err) && c.Retry == Repeatable && ctx.Err() == nil {
 		return p.alone(ctx, c)
 	}
 	return r.result
 }
 
-// SendLater does not repeat a command that was not answered. It follows a
+// SendAsync does not repeat a command that was not answered. It follows a
 // command only to the server that the answer names.
-func (p *Pipeline) SendLater(
+func (p *Pipeline) SendAsync(
 	ctx context.Context, c Command, patience time.Duration, done func(Result),
 ) {
 	l, err := p.lane(ctx, c)
@@ -130,7 +130,7 @@ func (p *Pipeline) lane(ctx context.Context, c Command) (_ *lane, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r := route{server, c.Copies != nil}
+	r := route{server, c.ReplicaWait != nil}
 	l := p.lanes[r]
 	if l == nil {
 		for old, l := range p.lanes { // the server of an idle lane may be gone

@@ -54,7 +54,7 @@ func warm(t *testing.T, p *send.Pipeline) {
 	if err := giveBack(l); err != nil {
 		t.Fatal(err)
 	}
-	ctx, gathering := send.Gather(t.Context(), 2)
+	ctx, gathering := send.NewBatchGroup(t.Context(), 2)
 	var both sync.WaitGroup
 	for i := range 2 {
 		l := pipelined(t, p, fmt.Sprint("warm:", i))
@@ -130,7 +130,7 @@ func (g *gate) sizes() []int {
 
 func pipelined(t *testing.T, p *send.Pipeline, key string) *protocol.Lock {
 	t.Helper()
-	l, err := protocol.Over(p, key)
+	l, err := protocol.NewWithSender(p, key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func queued(p *send.Pipeline, n int) func() bool {
 }
 
 func TestRequestsGather(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		p.SetLinger(never)
 		alone := occupy(t, p, g)
@@ -205,7 +205,7 @@ func TestRequestsGather(t *testing.T) {
 
 // While a batch is in flight, later requests wait until they are about as many.
 func TestBatchesGrowWithTheLoad(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		p.SetLinger(never)
 		g.stuck = make(chan struct{})
@@ -232,7 +232,7 @@ func TestBatchesGrowWithTheLoad(t *testing.T) {
 
 // Requests that are under way on connections that are dead hold up nobody else.
 func TestNoRequestWaitsLong(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		alone := occupy(t, p, g)
 		for range 3 { // also once there are more under way than that
@@ -254,7 +254,7 @@ func TestNoRequestWaitsLong(t *testing.T) {
 // There are no more than so many batches under way, though all are stuck; and
 // as soon as one is not, others go.
 func TestStuckBatchesAreBounded(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		g.stuck = make(chan struct{})
 		alone := occupy(t, p, g)
@@ -272,7 +272,7 @@ func TestStuckBatchesAreBounded(t *testing.T) {
 		}
 		g.stuck <- struct{}{}
 		sent := func() bool { return len(g.sizes()) == send.HardLimit-send.SoftLimit+1 }
-		redistest.By(t, send.Linger, sent, "it goes, when another has")
+		redistest.Within(t, send.Linger, sent, "it goes, when another has")
 		close(g.stuck)
 		close(g.opened)
 		for _, group := range append(stuck, alone, last) {
@@ -284,7 +284,7 @@ func TestStuckBatchesAreBounded(t *testing.T) {
 // Who waits in a batch may leave when its deadline is past, and the batch goes
 // on.
 func TestWaiterInABatchLeavesAtItsDeadline(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		p.SetLinger(never)
 		alone := occupy(t, p, g)
@@ -307,7 +307,7 @@ func TestWaiterInABatchLeavesAtItsDeadline(t *testing.T) {
 // A request that is given up while it waits for its turn is not sent. Its goroutine ends at once,
 // and not when the server answers again: an outage would leave thousands.
 func TestGivenUpRequestIsNotSent(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		p.SetLinger(never)
 		alone := occupy(t, p, g)
@@ -319,8 +319,8 @@ func TestGivenUpRequestIsNotSent(t *testing.T) {
 		}()
 		redistest.Eventually(t, queued(p, 1), "it waits")
 		cancel()
-		if err := <-failed; !errors.Is(err, context.Canceled) || !send.Unsent(err) || !queued(p, 0)() {
-			t.Errorf("acquire: %v; is known not to be sent: %v", err, send.Unsent(err))
+		if err := <-failed; !errors.Is(err, context.Canceled) || !send.IsNotSent(err) || !queued(p, 0)() {
+			t.Errorf("acquire: %v; is known not to be sent: %v", err, send.IsNotSent(err))
 		}
 		close(g.opened)
 		alone.Wait()
@@ -334,8 +334,8 @@ func TestGivenUpRequestIsNotSent(t *testing.T) {
 // release knows that it may have been carried out. A renewal is not: its timer
 // asks again.
 func TestLostRepliesOfABatch(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Link)
 		client := line.Client(s)
 		p := send.NewPipeline(client)
 		locks := make([]*protocol.Lock, 40)
@@ -359,7 +359,7 @@ func TestLostRepliesOfABatch(t *testing.T) {
 				grant(t, l)
 			},
 		} {
-			line.BreakFirst(2, redistest.Cut)
+			line.BreakFirst(2, redistest.Disconnected)
 			each(op)
 			line.Break(nil)
 			for _, l := range locks {
@@ -368,10 +368,10 @@ func TestLostRepliesOfABatch(t *testing.T) {
 				}
 			}
 		}
-		line.BreakFirst(10, redistest.Cut) // more than go-redis tries
+		line.BreakFirst(10, redistest.Disconnected) // more than go-redis tries
 		failed := make(chan error, 1)
-		locks[0].RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: 2 * anHour}, func(_ bool, err error) { failed <- err })
-		if err := <-failed; err == nil || send.Answered(err) {
+		locks[0].RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: 2 * anHour}, func(_ bool, err error) { failed <- err })
+		if err := <-failed; err == nil || send.IsServerError(err) {
 			t.Errorf("a renewal whose reply was lost: %v", err)
 		}
 	})
@@ -380,11 +380,11 @@ func TestLostRepliesOfABatch(t *testing.T) {
 // Of a request that was not answered in a batch, and was repeated, it is known
 // that it may yet be carried out.
 func TestStrays(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Link)
 		p, g := gated(t, line.Client(s))
 		alone := occupy(t, p, g)
-		line.BreakFirst(1, redistest.Cut) // the first batch
+		line.BreakFirst(1, redistest.Disconnected) // the first batch
 		var group sync.WaitGroup
 		var strays atomic.Int64
 		for i := range 10 {
@@ -394,7 +394,7 @@ func TestStrays(t *testing.T) {
 				if err != nil || !answer.Granted {
 					t.Errorf("acquire of %s: %+v, %v", l.Key(), answer, err)
 				}
-				if answer.Stray {
+				if answer.MayRunLate {
 					strays.Add(1)
 				}
 			})
@@ -405,23 +405,23 @@ func TestStrays(t *testing.T) {
 		if strays.Load() == 0 {
 			t.Error("no request that was repeated says so")
 		}
-		if answer, err := pipelined(t, p, "calm").Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); err != nil || answer.Stray {
+		if answer, err := pipelined(t, p, "calm").Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); err != nil || answer.MayRunLate {
 			t.Errorf("one that was answered at once: %+v, %v", answer, err)
 		}
 	})
 }
 
-// RenewLater finds a server that has lost its scripts, and tells what Renew
+// RenewAsync finds a server that has lost its scripts, and tells what Renew
 // would.
 func TestRenewLater(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for name, l := range map[string]*protocol.Lock{
 			"together": pipelined(t, send.NewPipeline(s.Client()), "lock"),
 			"alone":    must(protocol.New(s.Client(), "lock")),
 		} {
 			later := func() error {
 				answer := make(chan error, 1)
-				l.RenewLater(t.Context(), protocol.Renewal{ID: holder, TTL: anHour}, func(_ bool, err error) { answer <- err })
+				l.RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour}, func(_ bool, err error) { answer <- err })
 				return <-answer
 			}
 			s.Do("SET", "lock", holder, "PX", 60000)
@@ -455,7 +455,7 @@ func TestPipelineOfAClosedClient(t *testing.T) {
 		for i := range 40 {
 			l := pipelined(t, p, fmt.Sprint("lock:", i))
 			group.Go(func() {
-				if _, err := l.Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); !protocol.Permanent(err) {
+				if _, err := l.Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); !protocol.IsPermanent(err) {
 					t.Errorf("acquire: %v", err)
 				}
 			})

@@ -12,20 +12,20 @@ import (
 // is safe as long as each command passes the hook exactly once. This file deals
 // with the cases in which the library has to know what the hook does.
 
-// A Refusal is the error of a command that was not sent, because it would not be
+// A UnsafeClientError is the error of a command that was not sent, because it would not be
 // safe through this client. Retrying does not help.
-type Refusal struct{ Problem, Advice string }
+type UnsafeClientError struct{ Problem, Advice string }
 
-func (r Refusal) Error() string { return r.Problem }
+func (r UnsafeClientError) Error() string { return r.Problem }
 
 var (
-	errNodesSkipHooks = Refusal{
+	errNodesSkipHooks = UnsafeClientError{
 		"the ClusterClient rewrites keys, and WAIT has to go through the client of one node, " +
 			"which does not",
 		"with WithReplicas on a Cluster, put the prefix into the lock's key, " +
 			"and use a client without that hook",
 	}
-	errPipelinesSkipHooks = Refusal{
+	errPipelinesSkipHooks = UnsafeClientError{
 		"the client rewrites the keys of single commands, but not those in pipelines, " +
 			"which WithReplicas needs",
 		"rewrite keys in ProcessPipelineHook too",
@@ -124,7 +124,7 @@ func (d *direct) checkNode(ctx context.Context, node *redis.Client, key string) 
 		return nil
 	}
 	byNode := exec(ctx, node, []Command{echo(key)}, nil)[0] // the hook may be the node's
-	if Lost(byNode.Err) {
+	if IsUnanswered(byNode.Err) {
 		return byNode.Err
 	}
 	if byNode.Reply != byClient.Reply {
@@ -150,7 +150,7 @@ func KeyPrefix(ctx context.Context, client redis.UniversalClient, key string) (s
 	}
 	prefix, ok := strings.CutSuffix(sent, key)
 	if !ok {
-		return "", Refusal{
+		return "", UnsafeClientError{
 			fmt.Sprintf("the client rewrites %q to %q, and only a prefix can be undone", key, sent),
 			"use a client without that hook",
 		}

@@ -27,25 +27,25 @@ import (
 // called concurrently.
 type Sender interface {
 	// Send sends c and returns when it has been answered or has failed. Where
-	// KeepsDeadlines reports true, Send also returns at the deadline of ctx.
+	// HonorsDeadline reports true, Send also returns at the deadline of ctx.
 	Send(ctx context.Context, c Command) Result
 
-	// SendLater sends c as Send does, and calls done with the result. It may
+	// SendAsync sends c as Send does, and calls done with the result. It may
 	// return before that, or after. c may wait for others for as long as
 	// patience. done must not block.
-	SendLater(ctx context.Context, c Command, patience time.Duration, done func(Result))
+	SendAsync(ctx context.Context, c Command, patience time.Duration, done func(Result))
 
-	// KeepsDeadlines reports whether Send returns at the deadline of its
+	// HonorsDeadline reports whether Send returns at the deadline of its
 	// context by itself, so that a caller with a deadline needs no Wait. It may
 	// change with each command.
-	KeepsDeadlines() bool
+	HonorsDeadline() bool
 
 	// Client returns the client.
 	Client() redis.UniversalClient
 }
 
-// Repeats returns how often client retries a command that failed.
-func Repeats(client redis.UniversalClient) int {
+// MaxRetries returns how often client retries a command that failed.
+func MaxRetries(client redis.UniversalClient) int {
 	const byDefault = 3
 	if c, ok := Underlying(client).(*redis.Client); ok {
 		return c.Options().MaxRetries

@@ -21,7 +21,7 @@ func TestRequestsBesideAProgramThatHasAllConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client(func(o *redis.Options) { o.PoolSize = 1 })
-				l, err := protocol.Over(sender(client), "lock")
+				l, err := protocol.NewWithSender(sender(client), "lock")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -66,10 +66,10 @@ func requestsOfALease(t *testing.T, l *protocol.Lock) func() bool {
 			func() error { _, err := l.Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); return err },
 			func() error { _, err := l.Renew(t.Context(), renewal); return err },
 			func() error {
-				l.RenewLater(t.Context(), renewal, func(_ bool, err error) { later <- err })
+				l.RenewAsync(t.Context(), renewal, func(_ bool, err error) { later <- err })
 				return <-later
 			},
-			func() error { return l.Busy(t.Context(), holder, anHour) },
+			func() error { return l.ReportInUse(t.Context(), holder, anHour) },
 			func() error { return l.NewRelease(holder, 0).Try(context.Background()) },
 		} {
 			if err := request(); err != nil {

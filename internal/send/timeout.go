@@ -30,8 +30,8 @@ func WithTimeout(parent context.Context, d time.Duration) *Timeout {
 	return &Timeout{parent: parent, deadline: deadline}
 }
 
-// WithOnlyTimeout is WithTimeout of context.WithoutCancel(parent).
-func WithOnlyTimeout(parent context.Context, d time.Duration) *Timeout {
+// WithDetachedTimeout is WithTimeout of context.WithoutCancel(parent).
+func WithDetachedTimeout(parent context.Context, d time.Duration) *Timeout {
 	return &Timeout{parent: parent, detached: true, deadline: time.Now().Add(d)}
 }
 

@@ -30,7 +30,7 @@ var timeoutCases = []struct {
 	{"a long timeout", send.WithTimeout, 730 * ms, never, 730 * ms, exceeded, exceeded},
 	{"cancelled early", send.WithTimeout, 730 * ms, 30 * ms, 30 * ms, context.Canceled, errShutdown},
 	{"cancelled late", send.WithTimeout, 730 * ms, 430 * ms, 430 * ms, context.Canceled, errShutdown},
-	{"detached", send.WithOnlyTimeout, 730 * ms, 30 * ms, 730 * ms, exceeded, exceeded},
+	{"detached", send.WithDetachedTimeout, 730 * ms, 30 * ms, 730 * ms, exceeded, exceeded},
 }
 
 const ms = time.Millisecond
@@ -79,7 +79,7 @@ func TestTimeoutKeepsAnEarlierDeadline(t *testing.T) {
 	if got, _ := send.WithTimeout(parent, 2*anHour).Deadline(); !got.Equal(want) {
 		t.Errorf("WithTimeout has the deadline %v, want the parent's, %v", got, want)
 	}
-	if got, _ := send.WithOnlyTimeout(parent, 2*anHour).Deadline(); !got.After(want) {
+	if got, _ := send.WithDetachedTimeout(parent, 2*anHour).Deadline(); !got.After(want) {
 		t.Errorf("WithOnlyTimeout has the deadline %v, want one after the parent's, %v", got, want)
 	}
 }
@@ -88,7 +88,7 @@ func TestTimeoutKeepsAnEarlierDeadline(t *testing.T) {
 func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
 	for _, c := range timeoutCases {
 		t.Run(c.name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				p, g := gated(t, s.Client())
 				g.stuck = make(chan struct{})
 				alone := occupy(t, p, g)

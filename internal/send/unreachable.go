@@ -90,7 +90,7 @@ func (d *dials) begin(o *redis.Options) *dial {
 		})
 	}, func(err error) {
 		defer cancel()
-		if Broke(err) {
+		if IsHookFailure(err) {
 			err = nil
 		}
 		d.mu.Lock()

@@ -33,9 +33,9 @@ type withoutDeadline struct{ context.Context }
 
 func (withoutDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
-// Outlive returns a context that ends d of real time after ctx has ended, or
+// WithGracePeriod returns a context that ends d of real time after ctx has ended, or
 // when it is cancelled. The caller must cancel it.
-func Outlive(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+func WithGracePeriod(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	if ctx.Done() == nil {
 		return longer, cancel

@@ -48,7 +48,7 @@ func TestDeniedAccessIsPermanent(t *testing.T) {
 				failsPermanently(t, s, func(o *redis.Options) {
 					o.Username, o.Password = c.user, c.password
 				}, c.says...)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -78,19 +78,19 @@ func testAccessIsChanged(t *testing.T, s *redistest.Server, rules []any, says st
 	setBilling(s)
 	log := new(redistest.Log)
 	newMutex := func(opts ...warlock.Option) *warlock.Mutex {
-		return warlock.NewMutex(s.Client(asBilling, retryAtOnce), locktest.Key, locktest.Long, opts...)
+		return warlock.NewMutex(s.Client(asBilling, retryAtOnce), locktest.Key, locktest.LongTTL, opts...)
 	}
 	holder, waiter := newMutex(), newMutex(warlock.WithLogger(log.Logger()))
 	holder.Lock()
 	locked := goCall(t.Context(), waiter.LockContext)
 	awaitSleepers(t, s, 1)
 
-	s.Line.Freeze() // no request comes between the two commands
+	s.Link.Freeze() // no request comes between the two commands
 	setBilling(s, rules...)
 	s.Do("CLIENT", "KILL", "USER", "billing")
-	s.Line.Thaw()
-	time.Sleep(backoff.First) // a request that meets the closed connection is repeated
-	s.Settle()
+	s.Link.Thaw()
+	time.Sleep(backoff.Min) // a request that meets the closed connection is repeated
+	s.WaitIdle()
 	locktest.Contains(t, log.String(), "trying again", says, "accepted before")
 	err := returnsAfter(deadlineIn(t, 0), t, unlockTimeout, holder.UnlockContext)
 	mustMatch(t, err, warlock.ErrUnavailable)
@@ -105,7 +105,7 @@ func testAccessIsChanged(t *testing.T, s *redistest.Server, rules []any, says st
 func TestDeniedKeyInABatch(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		setBilling(s, "resetkeys", "~invoice:a*", "~warlock:{invoice:a*")
-		k := warlock.NewKeyed(s.Client(asBilling), locktest.Prefix, locktest.Long)
+		k := warlock.NewKeyed(s.Client(asBilling), locktest.Prefix, locktest.LongTTL)
 		for range 2 { // the second time, the server has the script
 			unlock, err := k.LockAll(t.Context(), "a1", "a2", "a3")
 			if err != nil {
@@ -116,8 +116,8 @@ func TestDeniedKeyInABatch(t *testing.T) {
 		err := returnsAfter(t.Context(), t, 0, lockAllCall(k, "a1", "a2", "b"))
 		mustNotMatch(t, err, warlock.ErrUnavailable)
 		locktest.Contains(t, err.Error(), "NOPERM", `"invoice:b"`)
-		locktest.Unused(t, k)
-		locktest.OnlyFence(t, s)
+		locktest.AssertUnused(t, k)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -131,9 +131,9 @@ func lockAllCall(k *warlock.Keyed, ids ...string) func(context.Context) error {
 func TestPromiseNothingIsLeftOfADeniedWait(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		setBilling(s, "-zrange")
-		locktest.NewMutex(s, locktest.Long).Lock()
-		m := warlock.NewMutex(s.Client(asBilling), locktest.Key, locktest.Long)
-		mustNotMatch(t, m.LockContext(locktest.Within(t)), context.DeadlineExceeded)
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		m := warlock.NewMutex(s.Client(asBilling), locktest.Key, locktest.LongTTL)
+		mustNotMatch(t, m.LockContext(locktest.Context(t)), context.DeadlineExceeded)
 		for _, key := range s.Keys() {
 			if s.Do("PTTL", key) == int64(-1) {
 				t.Errorf("%s never expires", key)
@@ -156,10 +156,10 @@ func TestIDThatIsReplacedIsReleased(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		setBilling(s)
 		cacheScripts(t, s)
-		m := warlock.NewMutex(s.Client(failFast, asBilling), locktest.Key, locktest.Long)
-		s.Line.Break(func(n int) redistest.Fault {
+		m := warlock.NewMutex(s.Client(failFast, asBilling), locktest.Key, locktest.LongTTL)
+		s.Link.Break(func(n int) redistest.Fault {
 			if n == 1 {
-				return redistest.Cut
+				return redistest.Disconnected
 			}
 			s.Do("ACL", "SETUSER", "billing", "-publish")
 			return redistest.None
@@ -167,7 +167,7 @@ func TestIDThatIsReplacedIsReleased(t *testing.T) {
 		succeedsBy(t, minPoll, goCall(t.Context(), m.LockContext))
 		wantMute(t, m.Lease())
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -178,15 +178,15 @@ func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				setBilling(s, "resetchannels")
 				client := s.Client(failFast, asBilling)
-				s.Line.BreakFirst(1, redistest.Lost)
-				first := warlock.NewMutex(client, "other", locktest.Long, warlock.WithRetry(1, 0))
+				s.Link.BreakFirst(1, redistest.Dropped)
+				first := warlock.NewMutex(client, "other", locktest.LongTTL, warlock.WithRetry(1, 0))
 				mustNotMatch(t, first.LockContext(deadlineIn(t, timeout)))
-				s.Line.Break(nil)
+				s.Link.Break(nil)
 
-				m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 				wantMute(t, locktest.Lock(t, m))
-				next := goCall(t.Context(), locktest.NewMutex(s, locktest.Long).LockContext)
-				locktest.Queues(t, s, 1)
+				next := goCall(t.Context(), locktest.NewMutex(s, locktest.LongTTL).LockContext)
+				locktest.WaitQueued(t, s, 1)
 				locktest.Unlock(t, m)
 				succeedsBy(t, minPoll+2*minPoll, next) // it polls, and has asked twice
 			})

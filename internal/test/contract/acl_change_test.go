@@ -51,7 +51,7 @@ func TestCommandThatWasAllowedOnce(t *testing.T) {
 				}
 				locktest.SetUser(s, "+@all")
 				what := use + " without " + rule
-				if err := locktest.WaitBy(t, backoff.Last, done, what); err != nil {
+				if err := locktest.WaitBy(t, backoff.Max, done, what); err != nil {
 					t.Errorf("%s: %v", what, err)
 				}
 				_ = client.Close()
@@ -64,14 +64,14 @@ const aclForeignHold = 10 * time.Millisecond
 
 // startACLUse locks and unlocks. "waits" finds the lock held by another program.
 func startACLUse(t *testing.T, s *redistest.Server, client *redis.Client, use string) <-chan error {
-	do := warlock.NewMutex(client, locktest.Key, locktest.Long).Do
+	do := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).Do
 	switch use {
 	case "reads":
-		do = warlock.NewRWMutex(client, locktest.Key, locktest.Long).RDo
+		do = warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL).RDo
 	case "waits":
 		s.Do("SET", locktest.Key, "another program", "PX", aclForeignHold.Milliseconds())
 	}
-	return locktest.Result(func() error { return do(t.Context(), noWork) })
+	return locktest.Go(func() error { return do(t.Context(), noWork) })
 }
 
 // A user loses commands around an unlock. The release is retried until they are back. The call
@@ -86,21 +86,21 @@ func TestDeniedReleaseIsRetried(t *testing.T) {
 			{"-del", 1, ""}, {"-@write", 1, ""}, {"-@keyspace", 1, ""},
 			{"-@sortedset", 1, "ZRANGE"}, {"-del", 0, "DEL"},
 		} {
-			m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.Long)
+			m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.LongTTL)
 			for range c.earlier {
 				locktest.LockOnce(t, m)
 			}
 			locktest.Lock(t, m)
 			locktest.SetUser(s, c.rule)
-			done := locktest.Result(func() error { return m.UnlockContext(t.Context()) })
+			done := locktest.Go(func() error { return m.UnlockContext(t.Context()) })
 			if c.names != "" {
 				err := locktest.Wait(t, done, "the unlock returns")
 				locktest.Contains(t, fmt.Sprint(err), "allow the user "+c.names)
 			}
 			time.Sleep(aclOutage)
 			locktest.SetUser(s, "+@all")
-			time.Sleep(backoff.Last)
-			if s.Settle(); s.Get(locktest.Key) != "" {
+			time.Sleep(backoff.Max)
+			if s.WaitIdle(); s.Get(locktest.Key) != "" {
 				t.Fatalf("%v: the lock is not released", c)
 			}
 			if c.names == "" {
@@ -119,7 +119,7 @@ func TestDeniedReleaseIsRetried(t *testing.T) {
 // because the lock becomes free either way.
 func TestCallBehindADeniedRelease(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.Long)
+		m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.LongTTL)
 		locktest.Lock(t, m)
 		locktest.SetUser(s, "-del")
 		if err := m.UnlockContext(t.Context()); err == nil {
@@ -131,8 +131,8 @@ func TestCallBehindADeniedRelease(t *testing.T) {
 		}
 		locktest.Contains(t, err.Error(), "allow the user DEL")
 		locktest.SetUser(s, "+del")
-		done := locktest.Result(func() error { return m.Do(t.Context(), noWork) })
-		if err := locktest.WaitBy(t, backoff.Last, done, "the next call has the lock"); err != nil {
+		done := locktest.Go(func() error { return m.Do(t.Context(), noWork) })
+		if err := locktest.WaitBy(t, backoff.Max, done, "the next call has the lock"); err != nil {
 			t.Error(err)
 		}
 	})
@@ -148,13 +148,13 @@ func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
 				locktest.SetUser(s, "on", ">"+locktest.Password, "~*", "&*", "+@all")
 				clients = append(clients, s.Client(asACLUser))
 			}
-			m := warlock.NewQuorumMutex(clients, locktest.Key, locktest.Long)
+			m := warlock.NewQuorumMutex(clients, locktest.Key, locktest.LongTTL)
 			for range earlierUnlocks {
 				locktest.LockOnce(t, m)
-				s.Settle()
+				s.WaitIdle()
 			}
 			locktest.Lock(t, m)
-			s.Settle()
+			s.WaitIdle()
 			unlockWithoutDEL(t, m, servers)
 		}
 	})
@@ -164,7 +164,7 @@ func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
 func unlockWithoutDEL(t *testing.T, m *warlock.Mutex, servers []*redistest.Server) {
 	holding := func() (n int64) {
 		for _, s := range servers {
-			s.Settle()
+			s.WaitIdle()
 			n += s.Do("EXISTS", locktest.Key).(int64)
 		}
 		return n
@@ -173,7 +173,7 @@ func unlockWithoutDEL(t *testing.T, m *warlock.Mutex, servers []*redistest.Serve
 	for _, s := range servers {
 		locktest.SetUser(s, "-del")
 	}
-	done := locktest.Result(func() error { return m.UnlockContext(t.Context()) })
+	done := locktest.Go(func() error { return m.UnlockContext(t.Context()) })
 	time.Sleep(time.Second)
 	if n := holding(); n != granted || n < 2 {
 		t.Fatalf("%d servers have granted the lock, and %d still have it", granted, n)
@@ -194,15 +194,15 @@ func TestDeniedWaiterKeepsWaiting(t *testing.T) {
 		const retryEvery = 4 * time.Second
 		for _, command := range []string{"PEXPIRE", "ZSCORE"} {
 			log := new(redistest.Log)
-			m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.Long,
+			m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.LongTTL,
 				warlock.WithLogger(log.Logger()))
-			holder := locktest.NewMutex(s, locktest.Long)
+			holder := locktest.NewMutex(s, locktest.LongTTL)
 			locktest.Lock(t, holder)
-			done := locktest.Result(func() error { return m.Do(t.Context(), noWork) })
+			done := locktest.Go(func() error { return m.Do(t.Context(), noWork) })
 			time.Sleep(retryEvery)
-			s.Settle()
+			s.WaitIdle()
 			locktest.SetUser(s, "-"+command)
-			s.Do("PEXPIRE", locktest.WaiterNotes, locktest.Long.Milliseconds()/2) // needs renewing
+			s.Do("PEXPIRE", locktest.Waiters, locktest.LongTTL.Milliseconds()/2) // needs renewing
 			warned := func() bool { return log.Count("allow the user "+command) > 0 }
 			redistest.After(t, retryEvery, warned, "the waiter warns of %s", command)
 			time.Sleep(aclOutage)
@@ -234,8 +234,8 @@ func TestDeniedOptionsAreNamed(t *testing.T) {
 				o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1
 			}),
 		} {
-			m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 			err := locktest.Wait(t, done, says)
 			if locktest.Contains(t, fmt.Sprint(err), says); errors.Is(err, warlock.ErrUnavailable) {
 				t.Errorf("%v is ErrUnavailable", err)

@@ -44,23 +44,23 @@ func (s aclSite) keyed(opts []warlock.Option) (k *warlock.Keyed, id string) {
 
 type aclKind func(aclSite, ...warlock.Option) aclLock
 
-func aclLockOf(f locktest.Face) aclLock {
+func aclLockOf(f locktest.Locker) aclLock {
 	return aclLock{f.LockContext, f.UnlockContext, f.TryLockContext}
 }
 
 func aclMutex(s aclSite, opts ...warlock.Option) aclLock {
 	if len(s.clients) > 1 {
-		return aclLockOf(locktest.WritesOf(warlock.NewQuorumMutex(s.clients, s.key, s.ttl, opts...)))
+		return aclLockOf(locktest.WriteLocker(warlock.NewQuorumMutex(s.clients, s.key, s.ttl, opts...)))
 	}
-	return aclLockOf(locktest.WritesOf(warlock.NewMutex(s.clients[0], s.key, s.ttl, opts...)))
+	return aclLockOf(locktest.WriteLocker(warlock.NewMutex(s.clients[0], s.key, s.ttl, opts...)))
 }
 
 func aclWriter(s aclSite, opts ...warlock.Option) aclLock {
-	return aclLockOf(locktest.WritesOfID(s.keyed(opts)))
+	return aclLockOf(locktest.KeyedWriteLocker(s.keyed(opts)))
 }
 
 func aclReader(s aclSite, opts ...warlock.Option) aclLock {
-	return aclLockOf(locktest.ReadsOfID(s.keyed(opts)))
+	return aclLockOf(locktest.KeyedReadLocker(s.keyed(opts)))
 }
 
 func aclSemaphore(limit int) aclKind {
@@ -97,7 +97,7 @@ type aclPair struct {
 }
 
 var (
-	aclRetention = warlock.WithRetention(locktest.Long)
+	aclRetention = warlock.WithRetention(locktest.LongTTL)
 	aclRetaining = aclWith(aclMutex, aclRetention)
 	aclMinHold   = warlock.WithMinHold(20 * time.Millisecond)
 	aclReplicas  = warlock.WithReplicas(1)
@@ -168,21 +168,21 @@ func (c *aclCase) newLock(kind aclKind, ttl time.Duration) aclLock {
 
 // newRival returns an administrator's lock.
 func (c *aclCase) newRival(kind aclKind) aclLock {
-	return kind(aclSite{c.admins, c.key, locktest.Long})
+	return kind(aclSite{c.admins, c.key, locktest.LongTTL})
 }
 
 // heldByRival returns a rival that holds the lock.
 func (c *aclCase) heldByRival(kind aclKind) aclLock {
 	rival := c.newRival(kind)
 	c.must(rival.lock(c.ctx))
-	c.servers[0].Settle()
+	c.servers[0].WaitIdle()
 	return rival
 }
 
 // queue starts a wait for l, and returns once that blocks or has ended.
 func (c *aclCase) queue(ctx context.Context, l aclLock) <-chan error {
-	done := locktest.Result(func() error { return l.lock(ctx) })
-	c.servers[0].Settle()
+	done := locktest.Go(func() error { return l.lock(ctx) })
+	c.servers[0].WaitIdle()
 	return done
 }
 
@@ -209,7 +209,7 @@ func (c *aclCase) awaitRival(rival <-chan error) {
 }
 
 func (p aclPair) refused(c *aclCase) {
-	l := c.newLock(p.user, locktest.Long)
+	l := c.newLock(p.user, locktest.LongTTL)
 	if l.try == nil {
 		return
 	}
@@ -220,27 +220,27 @@ func (p aclPair) refused(c *aclCase) {
 }
 
 func (p aclPair) locksAndUnlocks(c *aclCase) {
-	l, rival := c.newLock(p.user, locktest.Long), c.newRival(p.rival)
+	l, rival := c.newLock(p.user, locktest.LongTTL), c.newRival(p.rival)
 	if c.failed(l.lock(c.ctx)) {
 		c.awaitCleanup(func(s warlock.Status) bool { return len(s.Holders) == 0 })
 		return
 	}
-	c.servers[0].Settle()
+	c.servers[0].WaitIdle()
 	ok, err := rival.try(c.ctx)
 	if c.must(err); ok {
 		c.fatalf("two holders")
 	}
 	if !c.failed(l.unlock(c.ctx)) {
-		c.awaitRival(locktest.Result(func() error { return rival.lock(c.ctx) }))
+		c.awaitRival(locktest.Go(func() error { return rival.lock(c.ctx) }))
 	}
 }
 
 func (p aclPair) handsOff(c *aclCase) {
-	l := c.newLock(p.user, locktest.Long)
+	l := c.newLock(p.user, locktest.LongTTL)
 	if c.failed(l.lock(c.ctx)) {
 		return
 	}
-	c.servers[0].Settle()
+	c.servers[0].WaitIdle()
 	rival := c.queue(c.ctx, c.newRival(p.rival))
 	if len(rival) > 0 {
 		c.fatalf("the rival did not wait: %v", <-rival)
@@ -251,7 +251,7 @@ func (p aclPair) handsOff(c *aclCase) {
 }
 
 func (p aclPair) waits(c *aclCase) {
-	l, rival := c.newLock(p.user, locktest.Long), c.heldByRival(p.rival)
+	l, rival := c.newLock(p.user, locktest.LongTTL), c.heldByRival(p.rival)
 	done := c.queue(c.ctx, l)
 	if !c.checkStillWaits(done) {
 		return
@@ -267,7 +267,7 @@ func (p aclPair) givesUp(c *aclCase) {
 	c.heldByRival(p.rival)
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
-	done := c.queue(ctx, c.newLock(p.user, locktest.Long))
+	done := c.queue(ctx, c.newLock(p.user, locktest.LongTTL))
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) && !c.failed(err) {
 		c.fatalf("two holders")
@@ -290,7 +290,7 @@ func (p aclPair) renews(c *aclCase) {
 		return
 	}
 	time.Sleep(aclShort + aclShort/6)
-	c.servers[0].Settle()
+	c.servers[0].WaitIdle()
 	held := c.everywhere(func(s warlock.Status) bool { return len(s.Holders) > 0 })
 	lost := c.log.Count("lease was lost") > 0
 	if !held && !lost {
@@ -309,7 +309,7 @@ func (p aclPair) renews(c *aclCase) {
 // joins shares the lock with a rival of the same kind.
 func (c *aclCase) joins(kind aclKind) {
 	c.heldByRival(kind)
-	l := c.newLock(kind, locktest.Long)
+	l := c.newLock(kind, locktest.LongTTL)
 	ok, err := l.try(c.ctx)
 	if c.failed(err) {
 		return
@@ -329,14 +329,14 @@ func (c *aclCase) waitsAhead() {
 	}
 	c.queue(c.ctx, c.newRival(aclMutex))
 	time.Sleep(aclShort * 2 / 3) // it retries twice
-	c.servers[0].Settle()
+	c.servers[0].WaitIdle()
 	c.checkStillWaits(done)
 }
 
 func (c *aclCase) extendsLease() {
-	m := warlock.NewMutex(c.clients[0], c.key, locktest.Long)
+	m := warlock.NewMutex(c.clients[0], c.key, locktest.LongTTL)
 	if !c.failed(m.LockContext(c.ctx)) && !c.failed(m.Lease().Extend(c.ctx, time.Second)) {
-		c.failed(m.Lease().Extend(c.ctx, 2*locktest.Long))
+		c.failed(m.Lease().Extend(c.ctx, 2*locktest.LongTTL))
 	}
 }
 
@@ -374,7 +374,7 @@ func (c *aclCase) extendsAndReleases() {
 	c.heldByRival(aclMutex)
 	waiter := c.queue(c.ctx, c.newRival(aclMutex))
 	id := c.admins[0].Get(c.ctx, c.key).Val()
-	c.failed(warlock.Extend(c.ctx, c.clients[0], c.key, id, 2*locktest.Long))
+	c.failed(warlock.Extend(c.ctx, c.clients[0], c.key, id, 2*locktest.LongTTL))
 	if !c.failed(warlock.Release(c.ctx, c.clients[0], c.key, id)) {
 		c.awaitRival(waiter)
 	}

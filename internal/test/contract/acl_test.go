@@ -104,7 +104,7 @@ func eachACLSetup(t *testing.T, test func(*testing.T, aclSetup, []*redistest.Ser
 func TestErrorListsTheDocumentedCommands(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		locktest.SetUser(s, "on", ">"+locktest.Password, "-@all")
-		m := warlock.NewMutex(s.Client(asACLUser), locktest.Key, locktest.Long)
+		m := warlock.NewMutex(s.Client(asACLUser), locktest.Key, locktest.LongTTL)
 		_, err := m.TryLockContext(t.Context())
 		_, listed, _ := strings.Cut(fmt.Sprint(err), "locks need ")
 		want := []string{"publish", "subscribe", "pubsub|numsub", "select", "client|setname"}
@@ -156,7 +156,7 @@ func (s aclSetup) newCase(t *testing.T, servers []*redistest.Server, denied stri
 }
 
 func prepareACLServer(_ *testing.T, s *redistest.Server) []*redistest.Server {
-	s.Line.SetReplicas(1)
+	s.Link.SetReplicas(1)
 	return []*redistest.Server{s}
 }
 
@@ -167,7 +167,7 @@ func prepareACLCluster(_ *testing.T, s *redistest.Server) []*redistest.Server {
 
 func prepareACLQuorum(t *testing.T, s *redistest.Server) []*redistest.Server {
 	servers := []*redistest.Server{s, redistest.StartInBubble(t), redistest.StartInBubble(t)}
-	time.Sleep(2 * locktest.Long) // a new server does not vote for a ttl
+	time.Sleep(2 * locktest.LongTTL) // a new server does not vote for a ttl
 	return servers
 }
 
@@ -210,13 +210,13 @@ type aclCase struct {
 
 func (c *aclCase) run(scenarios []aclScenario) {
 	for i, scenario := range scenarios {
-		ctx, cancel := context.WithTimeout(c.t.Context(), redistest.Patience)
+		ctx, cancel := context.WithTimeout(c.t.Context(), redistest.HangTimeout)
 		c.name = fmt.Sprintf("%s, without %q", scenario.name, c.denied)
 		c.ctx, c.key = ctx, fmt.Sprint(locktest.Prefix, i, ":lock")
 		c.log, c.reported = new(redistest.Log), false
 		scenario.run(c)
 		cancel()
-		c.servers[0].Settle()
+		c.servers[0].WaitIdle()
 		for line := range strings.Lines(c.log.String()) {
 			c.checkNames(line)
 		}
@@ -312,7 +312,7 @@ func (c *aclCase) await(what string, cond func() bool) {
 	if c.denied != "" {
 		limit = 4 * time.Second
 	}
-	redistest.By(c.t, limit, cond, "%s: %s; the log has: %s", c.name, what, c.log)
+	redistest.Within(c.t, limit, cond, "%s: %s; the log has: %s", c.name, what, c.log)
 }
 
 // everywhere reports whether cond holds for the lock on each server.

@@ -48,12 +48,12 @@ func acquireAll(t *testing.T, client *redis.Client, n int, opts ...warlock.Optio
 func TestManyLocksAreHeld(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n, log, line := scale(), new(redistest.Log), new(redistest.Line)
+		n, log, line := scale(), new(redistest.Log), new(redistest.Link)
 		client, before := line.Client(s, failFast), runtime.NumGoroutine()
 		locks := acquireAll(t, client, n, warlock.WithLogger(log.Logger()))
 		trips := locktest.CountTrips(client)
 		time.Sleep(acquireTTL/3 + batchDelay)
-		s.Settle()
+		s.WaitIdle()
 		const spread = int(acquireTTL / 12 / batchDelay) // batches that the timer sends
 		if got, most := int(trips.Load()), 2*(n/64+spread); got == 0 || got > most {
 			t.Errorf("%d renewals took %d round trips, want at most %d", n, got, most)
@@ -80,7 +80,7 @@ func TestManyLocksAreHeld(t *testing.T) {
 func TestManyAcquiresWait(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		log, line := new(redistest.Log), new(redistest.Line)
+		log, line := new(redistest.Log), new(redistest.Link)
 		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
 		s.Do("SET", locktest.Key, strangerID)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -111,9 +111,9 @@ func TestManyAcquiresWait(t *testing.T) {
 func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		n, log, client := scale(), new(redistest.Log), s.Client()
-		var observers []weak.Pointer[locktest.Notebook] // each is reachable from one Lock
+		var observers []weak.Pointer[locktest.Recorder] // each is reachable from one Lock
 		for _, key := range numberedIDs(n) {
-			events := new(locktest.Notebook)
+			events := new(locktest.Recorder)
 			observers = append(observers, weak.Make(events))
 			_, err := warlock.Acquire(t.Context(), client, key, acquireTTL,
 				warlock.WithoutRenewal(), warlock.WithLogger(log.Logger()),
@@ -124,9 +124,9 @@ func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 		}
 		defer wantRelease(t, mustAcquire(t, client), nil)
 		time.Sleep(acquireTTL)
-		s.Settle()
+		s.WaitIdle()
 		runtime.GC()
-		alive := slices.DeleteFunc(observers, func(p weak.Pointer[locktest.Notebook]) bool {
+		alive := slices.DeleteFunc(observers, func(p weak.Pointer[locktest.Recorder]) bool {
 			return p.Value() == nil
 		})
 		if len(alive) > 0 {

@@ -29,7 +29,7 @@ func acquireCalls(name string, mode ...warlock.Option) []plainCall {
 	with := func(acquire acquireFunc) func(context.Context, plainLocks, func()) error {
 		return func(ctx context.Context, p plainLocks, use func()) error {
 			opts := slices.Concat(p.opts, mode)
-			lock, err := acquire(ctx, p.client, p.key, locktest.Long, opts...)
+			lock, err := acquire(ctx, p.client, p.key, locktest.LongTTL, opts...)
 			if err != nil {
 				return err
 			}

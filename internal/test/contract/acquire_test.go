@@ -24,14 +24,14 @@ func eachMode(t *testing.T, test func(*testing.T, *redistest.Server, ...warlock.
 		"exclusive": nil, "shared": {warlock.WithShared()}, "limit": {warlock.WithLimit(1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) { test(t, s, mode...) })
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, mode...) })
 		})
 	}
 }
 
 func mustAcquire(t *testing.T, client redis.UniversalClient, opts ...warlock.Option) *warlock.Lock {
 	t.Helper()
-	l, err := warlock.Acquire(locktest.Within(t), client, locktest.Key, acquireTTL, opts...)
+	l, err := warlock.Acquire(locktest.Context(t), client, locktest.Key, acquireTTL, opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestAcquireHoldsUntilRelease(t *testing.T) {
 		if err := l.Release(ctx); err != nil || context.Cause(l.Context()) != context.Canceled {
 			t.Errorf("Release: %v, and the context ends with %v", err, context.Cause(l.Context()))
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -76,8 +76,8 @@ func TestReleaseTwice(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
 		client := s.Client()
 		first := mustAcquire(t, client, mode...)
-		a := locktest.Result(func() error { return first.Release(t.Context()) })
-		b := locktest.Result(func() error { return first.Release(t.Context()) })
+		a := locktest.Go(func() error { return first.Release(t.Context()) })
+		b := locktest.Go(func() error { return first.Release(t.Context()) })
 		x, y := <-a, <-b
 		if (x == nil) == (y == nil) || !errors.Is(errors.Join(x, y), warlock.ErrNotHeld) {
 			t.Errorf("two concurrent calls return %v and %v, want nil and ErrNotHeld", x, y)
@@ -86,7 +86,7 @@ func TestReleaseTwice(t *testing.T) {
 		for _, l := range []*warlock.Lock{first, nil, {}} {
 			wantRelease(t, l, warlock.ErrNotHeld)
 		}
-		if s.Settle(); scripts.Load() != 0 {
+		if s.WaitIdle(); scripts.Load() != 0 {
 			t.Errorf("%d scripts were sent, want none", scripts.Load())
 		}
 		wantRelease(t, next, nil)
@@ -96,16 +96,16 @@ func TestReleaseTwice(t *testing.T) {
 // A Lock whose lease was lost says so, and leaves the next holder alone.
 func TestAcquiredLockIsLost(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
-		log, events := new(redistest.Log), new(locktest.Notebook)
+		log, events := new(redistest.Log), new(locktest.Recorder)
 		l := mustAcquire(t, s.Client(),
 			append(mode, warlock.WithLogger(log.Logger()), warlock.WithObserver(events))...)
 		s.Do("DEL", locktest.Key)
 		next := mustAcquire(t, s.Client())
 		locktest.WaitBy(t, acquireTTL/3+batchDelay, l.Context().Done(), "the loss is noticed")
-		s.Settle()
+		s.WaitIdle()
 		wantRelease(t, l, warlock.ErrLeaseLost)
 		wantRelease(t, l, warlock.ErrNotHeld)
-		s.Settle()
+		s.WaitIdle()
 		events.Want(t, "acquired by free, lost, released")
 		locktest.Contains(t, log.String(), "a lease was lost", locktest.Key)
 		wantRelease(t, next, nil)
@@ -162,7 +162,7 @@ func TestTryAcquireBehindAWaiter(t *testing.T) {
 func TestAcquireSharesKeys(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		sem, rw := newSemaphore(s, 2), locktest.NewRW(s, locktest.Long)
+		sem, rw := newSemaphore(s, 2), locktest.NewRW(s, locktest.LongTTL)
 		take(t, sem, 1)
 		two, shared := warlock.WithLimit(2), warlock.WithShared()
 		permit := mustAcquire(t, client, two)
@@ -186,7 +186,7 @@ func TestAcquireSharesKeys(t *testing.T) {
 		waitsToRead.Succeeds()
 		wantRelease(t, reader, nil)
 		locktest.RUnlock(t, rw)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -230,7 +230,7 @@ func TestAcquireRejectsArguments(t *testing.T) {
 		if _, err := warlock.Acquire(none, client, "k", ok); err == nil || scripts.Load() != 0 {
 			t.Errorf("with a nil Context: %v; %d scripts were sent", err, scripts.Load())
 		}
-		said := locktest.PanicOf(func() { (*warlock.Lock)(nil).ID() })
+		said := locktest.PanicText(func() { (*warlock.Lock)(nil).ID() })
 		locktest.Contains(t, said, "check the error")
 	})
 }
@@ -250,7 +250,7 @@ func TestConstructorsRejectOptionsOfAcquire(t *testing.T) {
 				func() { warlock.NewQuorumMutex(three, "k", time.Second, opt) },
 				func() { warlock.NewQuorumKeyed(three, "k", time.Second, opt) },
 			} {
-				locktest.Contains(t, locktest.PanicOf(construct), "only for Acquire", right)
+				locktest.Contains(t, locktest.PanicText(construct), "only for Acquire", right)
 			}
 		}
 	})
@@ -265,7 +265,7 @@ func TestAcquireWithOptions(t *testing.T) {
 			time.Second:     warlock.WithMaxWait(time.Second),
 			2 * time.Second: warlock.WithRetry(3, time.Second),
 		} {
-			failed := locktest.Result(func() error {
+			failed := locktest.Go(func() error {
 				_, err := warlock.Acquire(t.Context(), client, locktest.Key, acquireTTL, opt)
 				return err
 			})
@@ -299,7 +299,7 @@ func TestLockIsLeftToExpire(t *testing.T) {
 	}
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
 		for name, other := range byID {
-			log, events, client := new(redistest.Log), new(locktest.Notebook), s.Client()
+			log, events, client := new(redistest.Log), new(locktest.Recorder), s.Client()
 			l := mustAcquire(t, client, append(mode, warlock.WithoutRenewal(),
 				warlock.WithLogger(log.Logger()), warlock.WithObserver(events))...)
 			if err := other(t.Context(), s.Client(), l.ID()); err != nil {
@@ -315,7 +315,7 @@ func TestLockIsLeftToExpire(t *testing.T) {
 				t.Errorf("%s: held: %v, after %d scripts", name, held, scripts.Load())
 			}
 			wantRelease(t, l, warlock.ErrLeaseLost)
-			s.Settle()
+			s.WaitIdle()
 			if events.Want(t, ""); log.String() != "" || s.Get(locktest.Key) != "" {
 				t.Errorf("%s: the key is %q, and the log is %q", name, s.Get(locktest.Key), log)
 			}
@@ -327,7 +327,7 @@ func TestLockIsLeftToExpire(t *testing.T) {
 // of it has existed in between.
 func TestAcquireWhileAPasswordIsRotated(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		client := line.Client(s)
 		wantRelease(t, mustAcquire(t, client), nil)
 		time.Sleep(time.Minute)
@@ -344,13 +344,13 @@ func TestAcquireWhileAPasswordIsRotated(t *testing.T) {
 // Only its expiry is normal. A Lock without renewal that finds its key deleted was lost.
 func TestLockWithoutRenewalIsLost(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		events := new(locktest.Notebook)
+		events := new(locktest.Recorder)
 		l := mustAcquire(t, s.Client(), warlock.WithoutRenewal(), warlock.WithObserver(events))
 		s.Do("DEL", locktest.Key)
 		if err := l.Extend(t.Context(), acquireTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Extend: %v, want ErrLeaseLost", err)
 		}
-		s.Settle()
+		s.WaitIdle()
 		wantRelease(t, l, warlock.ErrLeaseLost)
 		events.Want(t, "acquired by free, lost, released")
 	})

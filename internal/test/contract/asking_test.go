@@ -36,12 +36,12 @@ func TestWaiterAsksAServerInTroubleSeldom(t *testing.T) {
 		}})
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		err := warlock.NewMutex(client, locktest.Key, locktest.Long).LockContext(ctx)
+		err := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(ctx)
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(loading)) {
 			t.Errorf("LockContext: %v", err)
 		}
 		// After five shorter pauses, each lasts from 64 to 128 ms.
-		const least, most = int64(10 * time.Second / backoff.Last), int64(20*time.Second/backoff.Last) + 6
+		const least, most = int64(10 * time.Second / backoff.Max), int64(20*time.Second/backoff.Max) + 6
 		if n := asked.Load(); n < least || n > most {
 			t.Errorf("%d requests in 10 s, want %d to %d", n, least, most)
 		}
@@ -54,10 +54,10 @@ func TestWaiterAsksAtOnceAfterALateAnswer(t *testing.T) {
 	for name, answer := range map[string]error{"a grant that has run out": nil, "an error": loading{}} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				client, clock, late := redistest.Deaf(s), clockwork.NewFakeClock(), new(atomic.Bool)
+				client, clock, late := redistest.NoMessages(s), clockwork.NewFakeClock(), new(atomic.Bool)
 				client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 					if redistest.IsScript(cmd) && !late.Swap(true) {
-						clock.Advance(locktest.Long)
+						clock.Advance(locktest.LongTTL)
 						if answer != nil {
 							return answer
 						}
@@ -65,7 +65,7 @@ func TestWaiterAsksAtOnceAfterALateAnswer(t *testing.T) {
 					return next(ctx, cmd)
 				}})
 				began := time.Now()
-				locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock)))
+				locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithClock(clock)))
 				if took := time.Since(began); took > 0 {
 					t.Errorf("the waiter had the lock after %v", took)
 				}
@@ -88,7 +88,7 @@ func (c *ringingClock) AfterFunc(d time.Duration, f func()) clockwork.Timer {
 // does not ring: just after the answer, it would cost one more request.
 func TestWokenWaiterStopsItsTimer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder := locktest.NewMutex(s, locktest.Long)
+		holder := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		client, clock := s.Client(), &ringingClock{FakeClock: clockwork.NewFakeClock()}
 		asked := redistest.CountScripts(client)
@@ -97,9 +97,9 @@ func TestWokenWaiterStopsItsTimer(t *testing.T) {
 				clock.Advance(10 * time.Millisecond) // more than the first pause
 			}
 		}))
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithClock(clock))
-		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
-		s.Settle()
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithClock(clock))
+		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
+		s.WaitIdle()
 		if n, rung := asked.Load(), clock.rung.Load(); n != 2 || rung != 0 {
 			t.Errorf("%d requests were made and %d timers rang, want 2 and 0", n, rung)
 		}

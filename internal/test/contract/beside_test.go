@@ -21,11 +21,11 @@ import (
 
 // RDo tells of the loss of its lease, also if RUnlock of another reader was told of it first.
 func TestRDoAfterAnotherWasToldOfTheLoss(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, locktest.LongTTL)
 		err := rw.RDo(t.Context(), func(ctx context.Context) error {
 			s.Do("DEL", locktest.Key, locktest.Readers)
-			if err := warlock.LeaseFrom(ctx).Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
+			if err := warlock.LeaseFrom(ctx).Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 				t.Errorf("Extend: %v", err)
 			}
 			locktest.RLock(t, rw)
@@ -37,7 +37,7 @@ func TestRDoAfterAnotherWasToldOfTheLoss(t *testing.T) {
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("RDo: %v, want ErrLeaseLost", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -71,20 +71,20 @@ func TestFinalErrorsBesideAReader(t *testing.T) {
 	for name, breaks := range map[string]func(client *redis.Client, hook *locktest.BrokenHook){
 		"the client is closed": func(client *redis.Client, _ *locktest.BrokenHook) { _ = client.Close() },
 		"a hook panics": func(_ *redis.Client, hook *locktest.BrokenHook) {
-			always := func() { panic(locktest.ErrOfHook) } // the mailbox may meet it first
+			always := func() { panic(locktest.ErrHookPanic) } // the mailbox may meet it first
 			hook.Before.Store(&always)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				client, hook := s.Client(), new(locktest.BrokenHook)
 				client.AddHook(hook.Hook())
-				rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithoutRenewal()) // each reader asks Redis
+				rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithoutRenewal()) // each reader asks Redis
 				rw.RLock()
 				breaks(client, hook)
 				var err error
-				v := locktest.ValueOf(func() { err = rw.RLockContext(locktest.Within(t)) })
-				hook.Mend()
+				v := locktest.PanicValue(func() { err = rw.RLockContext(locktest.Context(t)) })
+				hook.Reset()
 				if v == nil && (err == nil || errors.Is(err, context.DeadlineExceeded)) {
 					t.Errorf("RLockContext: %v", err)
 				}
@@ -107,13 +107,13 @@ func TestReaderWhoseRequestIsNeverAnswered(t *testing.T) {
 			}
 		}))
 		defer close(never)
-		rw, other := warlock.NewRWMutex(client, locktest.Key, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		rw, other := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		rw.RLock()
 		time.Sleep(time.Second) // a later reader has to ask Redis
-		read := locktest.Result(func() error { rw.RLock(); return nil })
+		read := locktest.Go(func() error { rw.RLock(); return nil })
 		<-asked
 		rw.RUnlock()
-		s.Settle()
+		s.WaitIdle()
 		select {
 		case <-read:
 		default:
@@ -138,7 +138,7 @@ func TestReadersBesideADeadConnection(t *testing.T) {
 			}
 		}))
 		defer close(never)
-		rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long)
+		rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 		rw.RLock()
 		time.Sleep(time.Second) // a later reader has to ask Redis
 		began := time.Now()
@@ -147,7 +147,7 @@ func TestReadersBesideADeadConnection(t *testing.T) {
 			readers.Go(rw.RLock)
 		}
 		readers.Wait()
-		if took := time.Since(began); took < time.Second || took > time.Second+backoff.Last {
+		if took := time.Since(began); took < time.Second || took > time.Second+backoff.Max {
 			t.Errorf("they waited for %v, want a second and one pause", took)
 		}
 		for range 4 {
@@ -166,7 +166,7 @@ func readsAlone(t *testing.T, s *redistest.Server, opts ...warlock.Option) *warl
 	t.Helper()
 	for { // which comes first for that goroutine is chance
 		var wait func()
-		rw := locktest.NewRW(s, locktest.Long, append(opts, warlock.WithObserver(observe(func(e warlock.Event) {
+		rw := locktest.NewRW(s, locktest.LongTTL, append(opts, warlock.WithObserver(observe(func(e warlock.Event) {
 			if e.Kind == warlock.EventWaiting {
 				wait()
 			}
@@ -174,8 +174,8 @@ func readsAlone(t *testing.T, s *redistest.Server, opts ...warlock.Option) *warl
 		locktest.RLock(t, rw)
 		time.Sleep(time.Second) // a later reader has to ask Redis
 		writes, leave := context.WithCancel(t.Context())
-		written := locktest.Result(func() error { return locktest.NewMutex(s, locktest.Long).LockContext(writes) })
-		s.Settle()
+		written := locktest.Go(func() error { return locktest.NewMutex(s, locktest.LongTTL).LockContext(writes) })
+		s.WaitIdle()
 		ctx, cancel := context.WithCancel(t.Context())
 		wait = func() {
 			leave()
@@ -184,7 +184,7 @@ func readsAlone(t *testing.T, s *redistest.Server, opts ...warlock.Option) *warl
 			cancel()
 		}
 		if err := rw.RLockContext(ctx); err != nil {
-			s.Settle()
+			s.WaitIdle()
 			return rw
 		}
 		locktest.RUnlock(t, rw)
@@ -220,7 +220,7 @@ func TestMinHoldBesideAReaderThatGivesUp(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := readsAlone(t, s, warlock.WithMinHold(time.Minute))
 		locktest.RUnlock(t, rw)
-		if locktest.NewMutex(s, locktest.Long).TryLock() {
+		if locktest.NewMutex(s, locktest.LongTTL).TryLock() {
 			t.Error("the lock is free right after the unlock")
 		}
 	})

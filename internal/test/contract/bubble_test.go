@@ -51,7 +51,7 @@ func TestBubblesInTurn(t *testing.T) {
 					if batches.Load() == 0 {
 						t.Error("no request went in a batch: the test shows nothing")
 					}
-					locktest.Unused(t, k)
+					locktest.AssertUnused(t, k)
 				}()
 				for i := range 40 {
 					group.Go(func() {

@@ -19,8 +19,8 @@ import (
 
 // TryDo runs its function under the lock, or says that it did not.
 func TestTryDo(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f, other := newFace(s.Client(), locktest.Long), locktest.NewMutex(s, locktest.Long)
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		f, other := newFace(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		failed := errors.New("the invoice is paid")
 		work := func(ctx context.Context) error {
 			if warlock.LeaseFrom(ctx) == nil || !holds(s, f) {
@@ -28,13 +28,13 @@ func TestTryDo(t *testing.T) {
 			}
 			return failed
 		}
-		if ran, err := f.TryDo(locktest.Within(t), work); !ran || err != failed {
+		if ran, err := f.TryDo(locktest.Context(t), work); !ran || err != failed {
 			t.Errorf("of a free lock: %v, %v, want true and the function's error as it is", ran, err)
 		}
-		f.Unused(t)
-		locktest.OnlyFence(t, s)
+		f.AssertUnused(t)
+		locktest.AssertOnlyFences(t, s)
 		locktest.Lock(t, other)
-		if ran, err := f.TryDo(locktest.Within(t),
+		if ran, err := f.TryDo(locktest.Context(t),
 			func(context.Context) error { panic("it runs") }); ran || err != nil {
 			t.Errorf("of a taken lock: %v, %v, want false and no error", ran, err)
 		}
@@ -44,8 +44,8 @@ func TestTryDo(t *testing.T) {
 		if ran, err := f.TryDo(ended, nil); ran || !errors.Is(err, context.Canceled) {
 			t.Errorf("with an ended context: %v, %v", ran, err)
 		}
-		f.Unused(t)
-		locktest.OnlyFence(t, s)
+		f.AssertUnused(t)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -58,16 +58,16 @@ func TestLeaseFrom(t *testing.T) {
 		"ID": func(l *warlock.Lease) { l.ID() }, "Fence": func(l *warlock.Lease) { l.Fence() },
 		"Context":  func(l *warlock.Lease) { l.Context() },
 		"Deadline": func(l *warlock.Lease) { l.Deadline() },
-		"Extend":   func(l *warlock.Lease) { _ = l.Extend(t.Context(), locktest.Long) },
+		"Extend":   func(l *warlock.Lease) { _ = l.Extend(t.Context(), locktest.LongTTL) },
 	} {
-		if text := locktest.PanicOf(func() { call(nil) }); !strings.Contains(text,
+		if text := locktest.PanicText(func() { call(nil) }); !strings.Contains(text,
 			"warlock: the *Lease is nil") {
 			t.Errorf("%s of a nil Lease panics with %q", name, text)
 		}
 	}
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long)
-		err := k.Do(locktest.Within(t), "1", func(ctx context.Context) error {
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL)
+		err := k.Do(locktest.Context(t), "1", func(ctx context.Context) error {
 			outer := warlock.LeaseFrom(ctx)
 			return k.Do(ctx, "2", func(ctx context.Context) error {
 				if inner := warlock.LeaseFrom(ctx); inner == outer || inner != k.Lease("2") {
@@ -87,7 +87,7 @@ func TestLeaseFrom(t *testing.T) {
 func TestCancelledCallsAreNotLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, log := s.Client(), new(redistest.Log)
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithLogger(log.Logger()))
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, warlock.WithLogger(log.Logger()))
 		k.Lock("0") // the client's last command was answered
 		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(100 * time.Millisecond) }))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -114,7 +114,7 @@ func TestCancelledCallsAreNotLogged(t *testing.T) {
 func TestEndOfTheContextBetweenTries(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const pause = 100 * time.Millisecond
-		locktest.NewMutex(s, locktest.Long).Lock()
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		readOnly := s.Client()
 		readOnly.AddHook(redistest.Hook{
 			Process: func(context.Context, redis.Cmder, redis.ProcessHook) error {
@@ -123,7 +123,7 @@ func TestEndOfTheContextBetweenTries(t *testing.T) {
 		})
 		for range 20 { // which of the two comes first is chance
 			for client, want := range map[*redis.Client]string{s.Client(): "held by", readOnly: "READONLY"} {
-				m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithRetry(5, pause))
+				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetry(5, pause))
 				ctx, cancel := context.WithTimeout(t.Context(), pause)
 				if err := m.LockContext(ctx); err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("LockContext returns %v, want %q in it", err, want)

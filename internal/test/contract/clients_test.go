@@ -29,7 +29,7 @@ type wrapped struct{ redis.UniversalClient }
 // A hook that adds a prefix, or a wrapper, changes no answer in the matrix of plain use. The
 // hook takes each call through each state, and the wrapper two of them.
 func TestPlainUseOfOtherClients(t *testing.T) {
-	redistest.Long(t)
+	redistest.SkipIfShort(t)
 	if os.Getenv("WARLOCK_REDIS_SERVER") != "" {
 		t.Skip("what clients do with keys is the same on each server")
 	}
@@ -132,7 +132,7 @@ func TestCommandsThatAreSentAgainHaveOnePrefix(t *testing.T) {
 					}
 					prefixedOnce(t, s)
 				}
-				s.Settle()
+				s.WaitIdle()
 				if keys := slices.DeleteFunc(s.Keys(), isFence); len(keys) > 0 {
 					t.Errorf("after the unlock the server has %q", keys)
 				}
@@ -181,12 +181,12 @@ func TestExhaustedPoolOfOtherClients(t *testing.T) {
 		if err := program.Ping(t.Context()).Err(); err != nil { // takes the connection
 			t.Fatal(err)
 		}
-		for _, face := range locktest.Faces {
+		for _, face := range locktest.Lockers {
 			f := face(client, time.Second)
-			locktest.LockFace(t, f)
+			locktest.MustLock(t, f)
 			time.Sleep(3 * time.Second)
 			prefixedOnce(t, s)
-			locktest.UnlockFace(t, f)
+			locktest.MustUnlock(t, f)
 		}
 	})
 }
@@ -219,9 +219,9 @@ func TestRenewalsOfOtherClientsNeedNoNewConnection(t *testing.T) {
 // List retries its first command on another connection, like any other.
 func TestListAfterABrokenConnection(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		client := line.Client(s)
-		line.BreakFirst(1, redistest.Cut)
+		line.BreakFirst(1, redistest.Disconnected)
 		for _, err := range warlock.List(t.Context(), client, "*") {
 			t.Error(err)
 		}
@@ -233,7 +233,7 @@ func TestListAfterABrokenConnection(t *testing.T) {
 func TestOrphanedGrantWithAPrefix(t *testing.T) {
 	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
 		s.Do("SET", app+"other", "another", "PX", 60000)
-		waiter := warlock.NewMutex(variant(s.Client(), app), "other", locktest.Long)
+		waiter := warlock.NewMutex(variant(s.Client(), app), "other", locktest.LongTTL)
 		go func() { _ = waiter.LockContext(t.Context()) }() // keeps the mailbox open
 		time.Sleep(time.Second)
 		channel := locktest.Channels(t, s)[0]

@@ -32,25 +32,25 @@ func libraryStack() string {
 // by more than the first pause of the subscriber.
 func closeAndCheck(t *testing.T, s *redistest.Server, client *redis.Client) {
 	t.Helper()
-	s.Settle()
-	if locktest.Mailboxes(t, s) != 1 || libraryStack() == "" {
+	s.WaitIdle()
+	if locktest.Subscribers(t, s) != 1 || libraryStack() == "" {
 		t.Fatal("the client is not subscribed")
 	}
 	if err := client.Close(); err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(minPoll)
-	s.Settle()
+	s.WaitIdle()
 	if stack := libraryStack(); stack != "" {
 		t.Errorf("a goroutine is left:\n%s", stack)
 	}
 }
 
 func TestClientClosedWhileWaiting(t *testing.T) {
-	test := func(t *testing.T, s *redistest.Server, newFace locktest.NewFace, waiters int) {
-		locktest.NewMutex(s, locktest.Long).Lock()
+	test := func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker, waiters int) {
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		client := s.Client()
-		f := newFace(client, locktest.Long)
+		f := newFace(client, locktest.LongTTL)
 		var waits []<-chan error
 		for range waiters {
 			waits = append(waits, goCall(t.Context(), f.LockContext))
@@ -61,33 +61,33 @@ func TestClientClosedWhileWaiting(t *testing.T) {
 			mustMatch(t, err, redis.ErrClosed)
 			locktest.Contains(t, err.Error(), `"invoice:42"`, "keep the client open")
 		}
-		locktest.Contains(t, locktest.PanicOf(f.Lock), "client is closed")
+		locktest.Contains(t, locktest.PanicText(f.Lock), "client is closed")
 	}
 	for name, waiters := range map[string]int{"one": 1, "several": 5} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 			test(t, s, newFace, waiters)
 		})
 	}
 }
 
 func TestClientClosedAfterUse(t *testing.T) {
-	forFaces(t, "contended", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		client, holder := s.Client(), locktest.NewMutex(s, locktest.Long)
-		f := newFace(client, locktest.Long)
+	forFaces(t, "contended", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
+		f := newFace(client, locktest.LongTTL)
 		holder.Lock()
 		locked := goCall(t.Context(), f.LockContext)
 		awaitSleepers(t, s, 1)
 		holder.Unlock()
 		succeedsBy(t, 0, locked)
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 		closeAndCheck(t, s, client)
 	})
-	forFaces(t, "retained", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	forFaces(t, "retained", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client()
-		f := newFace(client, locktest.Long, warlock.WithRetention(time.Hour))
+		f := newFace(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		for range 5 {
 			f.Lock()
-			s.Settle()
+			s.WaitIdle()
 			f.Unlock()
 		}
 		if s.Get(locktest.Key) == "" {
@@ -102,8 +102,8 @@ func TestClientClosedWhileHeld(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log, client, began := new(redistest.Log), s.Client(), time.Now()
 		logged := warlock.WithLogger(log.Logger())
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, logged)
-		k := warlock.NewKeyed(client, "order:", locktest.Long, logged)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, logged)
+		k := warlock.NewKeyed(client, "order:", locktest.LongTTL, logged)
 		m.Lock()
 		k.Lock("1")
 		unlockAll, err := k.LockAll(t.Context(), "2", "3", "4")
@@ -112,7 +112,7 @@ func TestClientClosedWhileHeld(t *testing.T) {
 		}
 		mustMatch(t, k.UnlockContext(t.Context(), "1"), redis.ErrClosed)
 		unlockAll()
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 		m.Unlock()
 		if m.Lease() != nil || m.TryLock() {
 			t.Error("the Mutex is locked, or can be locked, without a client")

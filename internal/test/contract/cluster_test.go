@@ -48,7 +48,7 @@ func clusterClientOf(
 
 // splitClient returns a client of two masters, both of which are s. It reaches the one with the
 // lower half of the slots, and so the key "b", over lower. The other has the key "a".
-func splitClient(t *testing.T, s *redistest.Server, lower *redistest.Line) *redis.ClusterClient {
+func splitClient(t *testing.T, s *redistest.Server, lower *redistest.Link) *redis.ClusterClient {
 	return clusterClientOf(t, s, func(o *redis.ClusterOptions) {
 		o.ClusterSlots = func(context.Context) ([]redis.ClusterSlot, error) {
 			return []redis.ClusterSlot{
@@ -67,21 +67,21 @@ func splitClient(t *testing.T, s *redistest.Server, lower *redistest.Line) *redi
 
 // halfFrozen returns a splitClient whose master of the key "b" does not answer.
 func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
-	frozen := new(redistest.Line)
-	frozen.Break(func(int) redistest.Fault { return redistest.Lost })
+	frozen := new(redistest.Link)
+	frozen.Break(func(int) redistest.Fault { return redistest.Dropped })
 	return splitClient(t, s, frozen)
 }
 
 // A waiter retries while its slot is not served.
 func TestClusterDownIsWaitedOut(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.Long)
+		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.LongTTL)
 		_, err := m.TryLockContext(t.Context())
 		locktest.Contains(t, fmt.Sprint(err), "CLUSTERDOWN")
-		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		time.Sleep(time.Second)
 		serveAllSlots(s)
-		if err := locktest.WaitBy(t, backoff.Last, done, "LockContext returns"); err != nil {
+		if err := locktest.WaitBy(t, backoff.Max, done, "LockContext returns"); err != nil {
 			t.Fatal(err)
 		}
 		locktest.Unlock(t, m)
@@ -94,11 +94,11 @@ func TestPromiseOneSlotOnACluster(t *testing.T) {
 		serveAllSlots(s)
 		ctx, client := t.Context(), clusterClientOf(t, s)
 		for _, key := range []string{"a", "{a}", "x{a}y", "}{a}", "a{b"} {
-			m := warlock.NewMutex(client, key, locktest.Long)
+			m := warlock.NewMutex(client, key, locktest.LongTTL)
 			lease := locktest.Lock(t, m)
 			err := errors.Join(
-				lease.Extend(ctx, 2*locktest.Long),
-				warlock.Extend(ctx, client, key, lease.ID(), 3*locktest.Long),
+				lease.Extend(ctx, 2*locktest.LongTTL),
+				warlock.Extend(ctx, client, key, lease.ID(), 3*locktest.LongTTL),
 				m.UnlockContext(ctx),
 				warlock.Release(ctx, client, key, locktest.Lock(t, m).ID()),
 			)
@@ -123,7 +123,7 @@ func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) erro
 	t.Helper()
 	var results []<-chan error
 	for _, id := range ids {
-		results = append(results, locktest.Result(func() error { return f(t.Context(), id) }))
+		results = append(results, locktest.Go(func() error { return f(t.Context(), id) }))
 	}
 	for i, result := range results {
 		if err := locktest.Wait(t, result, "the call for "+ids[i]+" returns"); err != nil {
@@ -140,19 +140,19 @@ func TestRefusalsOnAClusterWithAPrefix(t *testing.T) {
 		for _, name := range []string{"hook", "hook that restores the keys", "hook without pipelines"} {
 			client := redistest.Variants[name](clusterClientOf(t, s), app)
 			for kind, process := range locktest.Kinds {
-				untagged, _ := process(client, locktest.Long).Lock("42")
-				durable, _ := process(client, locktest.Long, replicas).Lock("{42}")
-				for says, f := range map[string]locktest.Face{
+				untagged, _ := process(client, locktest.LongTTL).Lock("42")
+				durable, _ := process(client, locktest.LongTTL, replicas).Lock("{42}")
+				for says, f := range map[string]locktest.Locker{
 					"hash tag": untagged, "WithReplicas": durable,
 				} {
-					done := locktest.Result(func() error { return f.LockContext(t.Context()) })
+					done := locktest.Go(func() error { return f.LockContext(t.Context()) })
 					err := locktest.Wait(t, done, "LockContext returns")
 					if !strings.Contains(fmt.Sprint(err), says) || errors.Is(err, warlock.ErrUnavailable) {
 						t.Errorf("%s, %s: %v, want a permanent error with %q", name, kind, err, says)
 					}
 				}
 			}
-			k := warlock.NewKeyed(client, "k:", locktest.Long, replicas)
+			k := warlock.NewKeyed(client, "k:", locktest.LongTTL, replicas)
 			_, err := k.LockAll(t.Context(), taggedIDs("a", 20)...)
 			locktest.Contains(t, fmt.Sprint(err), "WithReplicas")
 		}
@@ -166,7 +166,7 @@ func TestRefusalsOnAClusterWithAPrefix(t *testing.T) {
 func TestReplicasWithAPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		serveAllSlots(s)
-		s.Line.SetReplicas(1)
+		s.Link.SetReplicas(1)
 		cluster := clusterClientOf(t, s)
 		cluster.OnNewNode(func(node *redis.Client) { redistest.Prefixed(node, app) })
 		ids := slices.Concat(taggedIDs("a", 10), taggedIDs("b", 10))
@@ -191,14 +191,14 @@ func TestFrozenMasterDelaysNoOther(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const ttl = 3 * time.Second
-				lower, sound, frozen := new(redistest.Line), taggedIDs("a", 60), taggedIDs("b", 60)
+				lower, sound, frozen := new(redistest.Link), taggedIDs("a", 60), taggedIDs("b", 60)
 				k := warlock.NewKeyed(redistest.Variants[name](splitClient(t, s, lower), app), "k:", ttl)
 				callAtOnce(t, slices.Concat(frozen, sound[:20]), k.LockContext)
 				lower.Freeze()
 				time.Sleep(ttl / 2)
 				callAtOnce(t, sound[20:], k.LockContext)
 				time.Sleep(ttl / 3)
-				s.Settle()
+				s.WaitIdle()
 				for _, id := range sound {
 					if left := s.TTL(app + "k:" + id); left < ttl*2/3 {
 						t.Fatalf("%s has %v left: its renewal is late", id, left)

@@ -22,23 +22,23 @@ import (
 func TestPromiseProcessesAreServedInOrder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 5
-		holder, scripts := locktest.NewMutex(s, locktest.Long), new(atomic.Int64)
+		holder, scripts := locktest.NewMutex(s, locktest.LongTTL), new(atomic.Int64)
 		var mutexes []*warlock.Mutex
 		for range n {
 			client := s.Client()
 			client.AddHook(redistest.Counting(scripts))
-			mutexes = append(mutexes, warlock.NewMutex(client, locktest.Key, locktest.Long))
+			mutexes = append(mutexes, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
 		}
 		for round := range 2 { // the first opens the subscriptions
 			locktest.Lock(t, holder)
 			scripts.Store(0)
-			impatient := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
+			impatient := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
 			var waiters []*locktest.Pending
 			for _, m := range mutexes {
 				waiters = append(waiters, locktest.Begin(t, m.LockContext))
 			}
 			impatient.Cancel()
-			locktest.Queues(t, s, n)
+			locktest.WaitQueued(t, s, n)
 			locktest.Unlock(t, holder)
 			for i, m := range mutexes {
 				waiters[i].Succeeds()
@@ -48,7 +48,7 @@ func TestPromiseProcessesAreServedInOrder(t *testing.T) {
 				t.Errorf("%d acquisitions took %d scripts, want two each", n, got)
 			}
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -65,22 +65,22 @@ func (c caller) Subscribe(ctx context.Context, channels ...string) *redis.PubSub
 
 // A release between the try and the subscription is not missed.
 func TestReleaseBeforeTheSubscription(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		holder := locktest.NewMutex(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		subscribes, released := make(chan struct{}), make(chan struct{})
 		m := warlock.NewMutex(&caller{s.Client(), sync.OnceFunc(func() {
 			close(subscribes)
 			<-released
-		})}, locktest.Key, locktest.Long)
+		})}, locktest.Key, locktest.LongTTL)
 		waiter := locktest.Begin(t, m.LockContext)
 		locktest.Wait(t, subscribes, "the waiter is about to subscribe")
-		locktest.Queues(t, s, 1)
+		locktest.WaitQueued(t, s, 1)
 		locktest.Unlock(t, holder)
 		close(released)
 		waiter.Succeeds()
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -90,8 +90,8 @@ func waitBehindStranger(
 	t *testing.T, s *redistest.Server,
 ) (m *warlock.Mutex, waiter *locktest.Pending, scripts *atomic.Int64) {
 	client := s.Client()
-	m = warlock.NewMutex(client, locktest.Key, locktest.Long)
-	s.Do("SET", locktest.Key, strangerID, "PX", locktest.Long.Milliseconds())
+	m = warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+	s.Do("SET", locktest.Key, strangerID, "PX", locktest.LongTTL.Milliseconds())
 	waiter = locktest.Begin(t, m.LockContext)
 	return m, waiter, redistest.CountScripts(client)
 }
@@ -103,7 +103,7 @@ const strangerID = "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a:1"
 func TestPromiseTheHolderKnowsSinceWhenItWasGranted(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, waiter, _ := waitBehindStranger(t, s)
-		want := time.Now().Add(locktest.Long - lease.Margin(locktest.Long))
+		want := time.Now().Add(locktest.LongTTL - lease.Margin(locktest.LongTTL))
 		time.Sleep(3 * time.Second) // it would poll after 4 s
 		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, strangerID); err != nil {
 			t.Fatal(err)
@@ -152,12 +152,12 @@ func TestWaitCancelledAtItsGrant(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				pause, line := new(pauseAtWait), new(redistest.Line)
-				f := locktest.Faces[c.face](line.Client(s), locktest.Long, warlock.WithObserver(pause))
+				pause, line := new(pauseAtWait), new(redistest.Link)
+				f := locktest.Lockers[c.face](line.Client(s), locktest.LongTTL, warlock.WithObserver(pause))
 				holder, next := f, f
 				if !c.local {
-					holder = locktest.Faces["Mutex"](s.Client(), locktest.Long)
-					next = locktest.Faces["Mutex"](s.Client(), locktest.Long)
+					holder = locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
+					next = locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
 					cancelBeforeMessage(t, line, holder, f, next)
 				}
 				// A select decides which of the two the call notices. Within a process,
@@ -167,16 +167,16 @@ func TestWaitCancelledAtItsGrant(t *testing.T) {
 						canceled++
 					}
 				}
-				f.Unused(t)
-				locktest.OnlyFence(t, s)
+				f.AssertUnused(t)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
 }
 
 // cancelBeforeMessage cancels a call of f whose grant has not reached it over line.
-func cancelBeforeMessage(t *testing.T, line *redistest.Line, holder, f, next locktest.Face) {
-	locktest.LockFace(t, holder)
+func cancelBeforeMessage(t *testing.T, line *redistest.Link, holder, f, next locktest.Locker) {
+	locktest.MustLock(t, holder)
 	first, behind := locktest.Begin(t, f.LockContext), locktest.Begin(t, next.LockContext)
 	line.DropMessages(true)
 	defer line.DropMessages(false)
@@ -184,7 +184,7 @@ func cancelBeforeMessage(t *testing.T, line *redistest.Line, holder, f, next loc
 	behind.Blocked()
 	first.Cancel()
 	behind.Succeeds()
-	locktest.UnlockFace(t, next)
+	locktest.MustUnlock(t, next)
 }
 
 // pauseAtWait is an Observer that runs a function in the next call that has to wait.
@@ -201,8 +201,8 @@ func (p *pauseAtWait) Observe(_ context.Context, e warlock.Event) {
 
 // cancelAtGrant grants the lock to a call of f and cancels the call while it is paused.
 // It reports whether the call failed.
-func cancelAtGrant(t *testing.T, pause *pauseAtWait, holder, f, next locktest.Face) bool {
-	locktest.LockFace(t, holder)
+func cancelAtGrant(t *testing.T, pause *pauseAtWait, holder, f, next locktest.Locker) bool {
+	locktest.MustLock(t, holder)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var behind *locktest.Pending
@@ -220,7 +220,7 @@ func cancelAtGrant(t *testing.T, pause *pauseAtWait, holder, f, next locktest.Fa
 		t.Fatalf("LockContext: %v", err)
 	}
 	behind.Succeeds()
-	locktest.UnlockFace(t, next)
+	locktest.MustUnlock(t, next)
 	return err != nil
 }
 
@@ -229,7 +229,7 @@ func TestTryLockDoesNotOvertake(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, waiter, _ := waitBehindStranger(t, s)
 		s.Do("DEL", locktest.Key)
-		if locktest.NewMutex(s, locktest.Long).TryLock() {
+		if locktest.NewMutex(s, locktest.LongTTL).TryLock() {
 			t.Error("TryLock overtook a waiter")
 		}
 		waiter.Succeeds()
@@ -242,25 +242,25 @@ func TestTryLockDoesNotOvertake(t *testing.T) {
 func TestGrantWhileARequestIsInFlight(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, readTimeout = 9 * time.Second, time.Second
-		line, holder := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
+		line, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 		client := line.Client(s, locktest.NoRetries,
 			func(o *redis.Options) { o.ReadTimeout = readTimeout })
 		locktest.Lock(t, holder)
 		ctx, cancel := context.WithCancel(t.Context())
 		m := warlock.NewMutex(client, locktest.Key, ttl)
-		done := locktest.Result(func() error { return m.LockContext(ctx) })
-		s.Settle()
+		done := locktest.Go(func() error { return m.LockContext(ctx) })
+		s.WaitIdle()
 		line.BreakFirst(1, redistest.Unanswered)
 		time.Sleep(ttl / 3) // it polls
-		s.Settle()
+		s.WaitIdle()
 		locktest.Unlock(t, holder)
-		s.Settle()
+		s.WaitIdle()
 		cancel()
 		err := locktest.WaitBy(t, 100*time.Millisecond, done, "LockContext stops waiting for its cleanup")
 		if !errors.Is(err, context.Canceled) {
 			t.Fatalf("LockContext: %v", err)
 		}
 		time.Sleep(readTimeout - 100*time.Millisecond)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

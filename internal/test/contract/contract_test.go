@@ -21,36 +21,36 @@ import (
 // over each face.
 
 // eachFace runs a test for each face.
-func eachFace(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewFace)) {
+func eachFace(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker)) {
 	t.Helper()
-	eachOfThese(t, locktest.Faces, test)
+	eachOfThese(t, locktest.Lockers, test)
 }
 
 // eachWriter is eachFace for the faces that write.
-func eachWriter(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewFace)) {
+func eachWriter(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker)) {
 	t.Helper()
-	writers := make(map[string]locktest.NewFace)
+	writers := make(map[string]locktest.NewLocker)
 	for name, kind := range locktest.Kinds {
-		writers[name] = kind.Writes
+		writers[name] = kind.WriteLocker
 	}
 	eachOfThese(t, writers, test)
 }
 
 func eachOfThese(
-	t *testing.T, faces map[string]locktest.NewFace, test func(*testing.T, *redistest.Server, locktest.NewFace),
+	t *testing.T, faces map[string]locktest.NewLocker, test func(*testing.T, *redistest.Server, locktest.NewLocker),
 ) {
 	t.Helper()
 	for name, newFace := range faces {
 		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
 		})
 	}
 }
 
 // holds reports whether f holds its lease, as the server has it.
-func holds(s *redistest.Server, f locktest.Face) bool {
+func holds(s *redistest.Server, f locktest.Locker) bool {
 	id := f.Lease().ID()
-	if f.Reads() {
+	if f.IsReader() {
 		return s.Get(locktest.Key) == locktest.Shared && s.Do("ZSCORE", locktest.Readers, id) != nil
 	}
 	return s.Get(locktest.Key) == id && id != ""
@@ -65,14 +65,14 @@ func wantDeadline(t *testing.T, l *warlock.Lease, ttl time.Duration) {
 }
 
 // facesAndPermit is locktest.Faces and a Semaphore.
-func facesAndPermit() map[string]locktest.NewFace {
-	faces := maps.Clone(locktest.Faces)
-	faces["Semaphore"] = locktest.OnlyPermit
+func facesAndPermit() map[string]locktest.NewLocker {
+	faces := maps.Clone(locktest.Lockers)
+	faces["Semaphore"] = locktest.PermitLocker
 	return faces
 }
 
 func TestLockUnlock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		f := newFace(s.Client(), time.Minute)
 		if f.Lease() != nil {
 			t.Error("a new lock has a lease")
@@ -93,14 +93,14 @@ func TestLockUnlock(t *testing.T) {
 			t.Errorf("the context of a held lease: %v", err)
 		}
 		go f.Unlock() // any goroutine may unlock
-		s.Settle()
+		s.WaitIdle()
 		if f.Lease() != nil {
 			t.Error("an unlocked lock has a lease")
 		}
 		if err := context.Cause(l.Context()); err != context.Canceled {
 			t.Errorf("after Unlock the cause is %v, want context.Canceled", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -110,19 +110,19 @@ func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
 	for name, newHolder := range facesAndPermit() {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, client := newHolder(s.Client(), locktest.Long), s.Client()
+				holder, client := newHolder(s.Client(), locktest.LongTTL), s.Client()
 				var last int64
 				for otherName, newOther := range facesAndPermit() {
-					other := newOther(client, locktest.Long)
-					last = wantHigherToken(t, locktest.LockFace(t, holder), last)
+					other := newOther(client, locktest.LongTTL)
+					last = wantHigherToken(t, locktest.MustLock(t, holder), last)
 					shares := strings.HasSuffix(name, "reads") && strings.HasSuffix(otherName, "reads")
 					wantTry(t, other, shares)
 					if s.Do("SET", locktest.Key, "plain", "NX") != nil {
 						t.Error("SET NX succeeded on a held lock")
 					}
-					locktest.UnlockFace(t, holder)
-					last = wantHigherToken(t, locktest.LockFace(t, other), last)
-					locktest.UnlockFace(t, other)
+					locktest.MustUnlock(t, holder)
+					last = wantHigherToken(t, locktest.MustLock(t, other), last)
+					locktest.MustUnlock(t, other)
 				}
 				s.Do("SET", locktest.Key, "plain", "NX", "PX", 60000)
 				wantTry(t, holder, false)
@@ -130,21 +130,21 @@ func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
 					t.Errorf("Release of a plain lock: %v", err)
 				}
 				wantTry(t, holder, true)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
 }
 
 // wantTry checks the result of both ways to try f, and leaves f unlocked.
-func wantTry(t *testing.T, f locktest.Face, want bool) {
+func wantTry(t *testing.T, f locktest.Locker, want bool) {
 	t.Helper()
 	got, err := f.TryLockContext(t.Context())
 	if got != want || err != nil {
 		t.Errorf("TryLockContext: %v, %v, want %v, nil", got, err, want)
 	}
 	if got {
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 	}
 	if f.TryLock == nil {
 		return
@@ -167,12 +167,12 @@ func wantHigherToken(t *testing.T, l *warlock.Lease, last int64) int64 {
 }
 
 func TestRoundTrips(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
-		f := newFace(client, locktest.Long)
-		locktest.LockFace(t, f) // loads the scripts
-		locktest.UnlockFace(t, f)
+		f := newFace(client, locktest.LongTTL)
+		locktest.MustLock(t, f) // loads the scripts
+		locktest.MustUnlock(t, f)
 		count.Store(0)
 		expect := func(what string, n int64) {
 			t.Helper()
@@ -182,7 +182,7 @@ func TestRoundTrips(t *testing.T) {
 		}
 		f.Lock()
 		expect("Lock", 1)
-		if ok := f.TryLock(); ok != f.Reads() {
+		if ok := f.TryLock(); ok != f.IsReader() {
 			t.Errorf("TryLock of what this process holds: %v", ok)
 		} else if ok {
 			f.Unlock()
@@ -204,22 +204,22 @@ type lockers func(client redis.UniversalClient) (write, read sync.Locker)
 func TestCond(t *testing.T) {
 	for name, lockers := range map[string]lockers{
 		"Mutex": func(client redis.UniversalClient) (write, read sync.Locker) {
-			m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 			return m, m
 		},
 		"RWMutex": func(client redis.UniversalClient) (write, read sync.Locker) {
-			rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long)
+			rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 			return rw, rw.RLocker()
 		},
 		"Keyed": func(client redis.UniversalClient) (write, read sync.Locker) {
-			k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+			k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 			return k.Locker(locktest.ID), k.RLocker(locktest.ID)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				testCond(t, lockers, s)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -234,7 +234,7 @@ func testCond(t *testing.T, lockers lockers, s *redistest.Server) {
 	for _, cond := range conds {
 		for range 3 {
 			waits := make(chan struct{})
-			done = append(done, locktest.Result(func() error {
+			done = append(done, locktest.Go(func() error {
 				cond.L.Lock()
 				defer cond.L.Unlock()
 				close(waits)
@@ -258,53 +258,53 @@ func testCond(t *testing.T, lockers lockers, s *redistest.Server) {
 }
 
 func TestUnlockOfUnlocked(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), locktest.Long)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		f := newFace(s.Client(), locktest.LongTTL)
 		for range 2 {
-			locktest.Contains(t, locktest.PanicOf(f.Unlock), f.Misused(), `"invoice:42"`)
+			locktest.Contains(t, locktest.PanicText(f.Unlock), f.UnlockPanicText(), `"invoice:42"`)
 			if err := f.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
 				t.Errorf("UnlockContext of what is not locked: %v", err)
 			}
-			locktest.LockFace(t, f)
-			locktest.UnlockFace(t, f)
+			locktest.MustLock(t, f)
+			locktest.MustUnlock(t, f)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // One side of a lock that is held does not unlock the other side, nor another
 // id.
 func TestUnlockOfAnother(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for name, kind := range locktest.Kinds {
-			p := kind(s.Client(), locktest.Long)
+			p := kind(s.Client(), locktest.LongTTL)
 			writes, reads := p.Lock(locktest.ID)
 			other, _ := p.Lock("43")
-			locktest.LockFace(t, writes)
-			locktest.Contains(t, locktest.PanicOf(other.Unlock), "unlocked mutex", `"invoice:43"`)
+			locktest.MustLock(t, writes)
+			locktest.Contains(t, locktest.PanicText(other.Unlock), "unlocked mutex", `"invoice:43"`)
 			if !reads.Exists() {
-				locktest.UnlockFace(t, writes)
+				locktest.MustUnlock(t, writes)
 				continue
 			}
 			if writes.Lease() == nil || reads.Lease() != nil {
 				t.Errorf("%s: a writer's lease is not its own", name)
 			}
-			locktest.Contains(t, locktest.PanicOf(reads.Unlock), "not read-locked", `"invoice:42"`)
+			locktest.Contains(t, locktest.PanicText(reads.Unlock), "not read-locked", `"invoice:42"`)
 			if err := reads.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
 				t.Errorf("%s: unlock of a reader that is none: %v", name, err)
 			}
-			locktest.UnlockFace(t, writes)
-			locktest.LockFace(t, reads)
+			locktest.MustUnlock(t, writes)
+			locktest.MustLock(t, reads)
 			if reads.Lease() == nil || writes.Lease() != nil {
 				t.Errorf("%s: a reader's lease is not its own", name)
 			}
-			locktest.Contains(t, locktest.PanicOf(writes.Unlock), "unlocked mutex", `"invoice:42"`)
-			locktest.UnlockFace(t, reads)
-			locktest.LockFace(t, writes) // it is whole
-			locktest.UnlockFace(t, writes)
-			p.Unused(t)
+			locktest.Contains(t, locktest.PanicText(writes.Unlock), "unlocked mutex", `"invoice:42"`)
+			locktest.MustUnlock(t, reads)
+			locktest.MustLock(t, writes) // it is whole
+			locktest.MustUnlock(t, writes)
+			p.AssertUnused(t)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -321,28 +321,28 @@ func TestZeroValues(t *testing.T) {
 		{func() { new(warlock.Keyed).Unlock(locktest.ID) }, "NewKeyed"},
 		{func() { _, _ = new(warlock.Keyed).LockAll(t.Context(), locktest.ID, "43") }, "NewKeyed"},
 	} {
-		locktest.Contains(t, locktest.PanicOf(c.call), "warlock: ", c.says)
+		locktest.Contains(t, locktest.PanicText(c.call), "warlock: ", c.says)
 	}
 }
 
 func TestUnlockWithEndedContext(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), locktest.Long)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		f := newFace(s.Client(), locktest.LongTTL)
 		f.Lock()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := f.UnlockContext(ctx); err != nil {
 			t.Errorf("UnlockContext: %v", err)
 		}
-		f.Unused(t)
-		locktest.OnlyFence(t, s)
+		f.AssertUnused(t)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 func TestUnlockAfterExpiryLeavesTheSuccessorAlone(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		late, next := newFace(s.Client(), locktest.Long), locktest.NewMutex(s, locktest.Long)
-		before := locktest.LockFace(t, late)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		late, next := newFace(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
+		before := locktest.MustLock(t, late)
 		s.Expire(locktest.Key)
 		after := locktest.Lock(t, next)
 		if after.Fence() <= before.Fence() {
@@ -358,18 +358,18 @@ func TestUnlockAfterExpiryLeavesTheSuccessorAlone(t *testing.T) {
 		}
 		locktest.Unlock(t, next)
 
-		locktest.LockFace(t, late)
+		locktest.MustLock(t, late)
 		s.Expire(locktest.Key)
 		late.Unlock() // does not panic
-		locktest.LockFace(t, late)
+		locktest.MustLock(t, late)
 	})
 }
 
 func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		const ttl = 3 * time.Second
 		f := newFace(s.Client(), ttl)
-		l := locktest.LockFace(t, f)
+		l := locktest.MustLock(t, f)
 		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
 		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the first renewal ends the lease")
 		if err := context.Cause(l.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
@@ -394,9 +394,9 @@ func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
 }
 
 func TestExtendLease(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		f := newFace(s.Client(), time.Minute)
-		l := locktest.LockFace(t, f)
+		l := locktest.MustLock(t, f)
 		for _, d := range []time.Duration{time.Hour, time.Minute} { // it never shortens the lease
 			if err := l.Extend(t.Context(), d); err != nil {
 				t.Fatal(err)
@@ -415,18 +415,18 @@ func TestExtendLease(t *testing.T) {
 		if err := l.Extend(t.Context(), time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Extend after Unlock: %v", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 func TestLockContextEnds(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		holder, f := locktest.NewMutex(s, locktest.Long), newFace(s.Client(), locktest.Long)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		holder, f := locktest.NewMutex(s, locktest.LongTTL), newFace(s.Client(), locktest.LongTTL)
 		locktest.Lock(t, holder)
 		ctx, cancel := context.WithCancelCause(t.Context())
-		waiting := locktest.Result(func() error { return f.LockContext(ctx) })
-		local := locktest.Result(func() error { return f.LockContext(ctx) })
-		s.Settle()
+		waiting := locktest.Go(func() error { return f.LockContext(ctx) })
+		local := locktest.Go(func() error { return f.LockContext(ctx) })
+		s.WaitIdle()
 		reason := errors.New("the shop is closed")
 		cancel(reason)
 		for _, c := range []<-chan error{waiting, local} {
@@ -439,7 +439,7 @@ func TestLockContextEnds(t *testing.T) {
 
 		late, cancelLate := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancelLate()
-		waiting = locktest.Result(func() error { return f.LockContext(late) })
+		waiting = locktest.Go(func() error { return f.LockContext(late) })
 		err := locktest.WaitExactly(t, time.Millisecond, waiting, "LockContext returns")
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("LockContext: %v, want context.DeadlineExceeded", err)
@@ -450,18 +450,18 @@ func TestLockContextEnds(t *testing.T) {
 		if f.Lease() != nil {
 			t.Error("a lock that was not locked has a lease")
 		}
-		f.Unused(t)
-		locktest.Queues(t, s, 0)
+		f.AssertUnused(t)
+		locktest.WaitQueued(t, s, 0)
 		locktest.Unlock(t, holder)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 func TestEndedContextSendsNothing(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
-		f := newFace(client, locktest.Long)
+		f := newFace(client, locktest.LongTTL)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := f.LockContext(ctx); !errors.Is(err, context.Canceled) {
@@ -477,10 +477,10 @@ func TestEndedContextSendsNothing(t *testing.T) {
 }
 
 func TestDo(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		f := newFace(s.Client(), locktest.Long)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		f := newFace(s.Client(), locktest.LongTTL)
 		type ctxKey struct{}
-		ctx, cancel := context.WithCancel(context.WithValue(locktest.Within(t), ctxKey{}, "value"))
+		ctx, cancel := context.WithCancel(context.WithValue(locktest.Context(t), ctxKey{}, "value"))
 		fail := errors.New("the invoice is paid")
 		err := f.Do(ctx, func(ctx context.Context) error {
 			if f.Lease() == nil || !holds(s, f) {
@@ -499,26 +499,26 @@ func TestDo(t *testing.T) {
 		if err != fail {
 			t.Errorf("Do returned %v, want fn's error as it is", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 		if err := f.Do(ctx, nil); !errors.Is(err, context.Canceled) {
 			t.Errorf("Do with an ended context: %v", err)
 		}
-		if text := locktest.PanicOf(func() {
-			_ = f.Do(locktest.Within(t), func(context.Context) error { panic("out of paper") })
+		if text := locktest.PanicText(func() {
+			_ = f.Do(locktest.Context(t), func(context.Context) error { panic("out of paper") })
 		}); text != "out of paper" {
 			t.Errorf("Do panicked with %q, want fn's panic", text)
 		}
-		f.Unused(t)
-		locktest.OnlyFence(t, s)
+		f.AssertUnused(t)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 func TestDoAfterTheLeaseWasLost(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		const ttl = 3 * time.Second
 		f := newFace(s.Client(), ttl)
 		fail := errors.New("written halfway")
-		err := f.Do(locktest.Within(t), func(ctx context.Context) error {
+		err := f.Do(locktest.Context(t), func(ctx context.Context) error {
 			s.Do("SET", locktest.Key, "a thief", "PX", 60000)
 			locktest.WaitBy(t, ttl/3+batchDelay, ctx.Done(), "the first renewal ends fn's context")
 			if cause := context.Cause(ctx); !errors.Is(cause, warlock.ErrLeaseLost) {
@@ -529,40 +529,40 @@ func TestDoAfterTheLeaseWasLost(t *testing.T) {
 		if !errors.Is(err, fail) || !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Do returned %v, want fn's error and ErrLeaseLost", err)
 		}
-		f.Unused(t)
+		f.AssertUnused(t)
 		s.Do("DEL", locktest.Key)
-		err = f.Do(locktest.Within(t), func(context.Context) error { s.Do("DEL", locktest.Key); return nil })
+		err = f.Do(locktest.Context(t), func(context.Context) error { s.Do("DEL", locktest.Key); return nil })
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Do returned %v, want ErrLeaseLost", err)
 		}
-		f.Unused(t)
+		f.AssertUnused(t)
 	})
 }
 
 // wantPermanentError checks that each way to lock f fails at once, with these texts.
-func wantPermanentError(t *testing.T, f locktest.Face, says ...string) {
+func wantPermanentError(t *testing.T, f locktest.Locker, says ...string) {
 	t.Helper()
 	says = append(says, `"invoice:42"`)
-	done := locktest.Result(func() error { return f.LockContext(t.Context()) })
+	done := locktest.Go(func() error { return f.LockContext(t.Context()) })
 	err := locktest.Wait(t, done, "LockContext returns")
 	if err == nil {
 		t.Fatal("LockContext succeeded")
 	}
 	locktest.Contains(t, err.Error(), says...)
-	if ok, err := f.TryLockContext(locktest.Within(t)); ok || err == nil {
+	if ok, err := f.TryLockContext(locktest.Context(t)); ok || err == nil {
 		t.Errorf("TryLockContext: %v, %v", ok, err)
 	}
 	if f.TryLock() {
 		t.Error("TryLock succeeded")
 	}
-	locktest.Contains(t, locktest.PanicOf(f.Lock), says...)
-	f.Unused(t)
+	locktest.Contains(t, locktest.PanicText(f.Lock), says...)
+	f.AssertUnused(t)
 }
 
 func TestKeyOfAnotherType(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		s.Do("RPUSH", locktest.Key, "an element")
-		wantPermanentError(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", "another key")
+		wantPermanentError(t, newFace(s.Client(), locktest.LongTTL), "WRONGTYPE", "another key")
 		if n := s.Do("LLEN", locktest.Key); n != int64(1) {
 			t.Errorf("the list has %v elements", n)
 		}
@@ -573,10 +573,10 @@ func TestKeyOfAnotherType(t *testing.T) {
 }
 
 func TestFenceOfAnotherType(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		fence := "warlock:{" + locktest.Key + "}:fence"
 		s.Do("RPUSH", fence, "an element")
-		wantPermanentError(t, newFace(s.Client(), locktest.Long), "WRONGTYPE", fence)
+		wantPermanentError(t, newFace(s.Client(), locktest.LongTTL), "WRONGTYPE", fence)
 		if len(s.Keys()) != 1 {
 			t.Errorf("keys were left: %q", s.Keys())
 		}
@@ -584,9 +584,9 @@ func TestFenceOfAnotherType(t *testing.T) {
 }
 
 func TestClosedClient(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client()
-		f := newFace(client, locktest.Long)
+		f := newFace(client, locktest.LongTTL)
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -19,11 +19,11 @@ import (
 const crashTTL = 3 * time.Second
 
 // A crash is one way in which a process fails.
-type crash struct{ begin, end func(*redistest.Line) }
+type crash struct{ begin, end func(*redistest.Link) }
 
 var crashes = map[string]crash{
-	"killed":  {(*redistest.Line).Down, (*redistest.Line).Up},
-	"stopped": {(*redistest.Line).Freeze, (*redistest.Line).Thaw},
+	"killed":  {(*redistest.Link).Down, (*redistest.Link).Up},
+	"stopped": {(*redistest.Link).Freeze, (*redistest.Link).Thaw},
 }
 
 // succeedsAtExpiry checks that waiter gets the lock when a lease of crashTTL, which
@@ -43,10 +43,10 @@ func TestPromiseADeadHolderLosesTheLock(t *testing.T) {
 	}
 }
 
-func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-	line, next := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
+func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	line, next := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 	holder := newFace(line.Client(s), crashTTL)
-	old := locktest.LockFace(t, holder)
+	old := locktest.MustLock(t, holder)
 	waiter := locktest.Begin(t, next.LockContext)
 	time.Sleep(2 * crashTTL)
 	waiter.Blocked()
@@ -72,17 +72,17 @@ func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.Ne
 			t.Errorf("the old holder got %v, want ErrLeaseLost", err)
 		}
 	}
-	s.Settle()
+	s.WaitIdle()
 	locktest.Unlock(t, next)
 }
 
 // All that wait behind a dead holder and may hold the lock together get it together.
 func TestWaitersShareAfterADeadWriter(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		warlock.NewMutex(line.Client(s), locktest.Key, crashTTL).Lock()
-		first := locktest.Begin(t, locktest.NewRW(s, locktest.Long).RLockContext)
-		second := locktest.Begin(t, locktest.NewRW(s, locktest.Long).RLockContext)
+		first := locktest.Begin(t, locktest.NewRW(s, locktest.LongTTL).RLockContext)
+		second := locktest.Begin(t, locktest.NewRW(s, locktest.LongTTL).RLockContext)
 		line.Down()
 		succeedsAtExpiry(t, first)
 		second.Succeeds()
@@ -91,12 +91,12 @@ func TestWaitersShareAfterADeadWriter(t *testing.T) {
 
 func TestAllLocksOfADeadHolderAreFree(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, k := new(redistest.Line), locktest.NewKeyed(s, locktest.Long)
+		line, k := new(redistest.Link), locktest.NewKeyed(s, locktest.LongTTL)
 		dead := warlock.NewKeyed(line.Client(s), locktest.Prefix, crashTTL)
 		var waiters []*locktest.Pending
 		for _, id := range numberedIDs(20) {
 			dead.Lock(id)
-			waiters = append(waiters, locktest.Begin(t, locktest.WritesOfID(k, id).LockContext))
+			waiters = append(waiters, locktest.Begin(t, locktest.KeyedWriteLocker(k, id).LockContext))
 		}
 		line.Down()
 		succeedsAtExpiry(t, waiters[0])
@@ -109,7 +109,7 @@ func TestAllLocksOfADeadHolderAreFree(t *testing.T) {
 // The permits of a dead process expire, and the others stay.
 func TestPromisePermitsOfTheDeadAreFree(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, alive := new(redistest.Line), newSemaphore(s, 3)
+		line, alive := new(redistest.Link), newSemaphore(s, 3)
 		take(t, warlock.NewSemaphore(line.Client(s), locktest.Key, 3, crashTTL), 2)
 		take(t, alive, 1)
 		first, second := locktest.Begin(t, alive.Acquire), locktest.Begin(t, alive.Acquire)
@@ -117,7 +117,7 @@ func TestPromisePermitsOfTheDeadAreFree(t *testing.T) {
 		succeedsAtExpiry(t, first)
 		second.Succeeds()
 		giveBack(t, alive, 3)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -125,35 +125,35 @@ func TestPromisePermitsOfTheDeadAreFree(t *testing.T) {
 // other's does not prolong it.
 func TestPromiseReadersHaveDeadlinesOfTheirOwn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, lasting := new(redistest.Line), locktest.NewRW(s, locktest.Long)
+		line, lasting := new(redistest.Link), locktest.NewRW(s, locktest.LongTTL)
 		lasting.RLock()
 		warlock.NewRWMutex(line.Client(s), locktest.Key, crashTTL).RLock()
-		writer := locktest.NewMutex(s, locktest.Long)
+		writer := locktest.NewMutex(s, locktest.LongTTL)
 		waiter := locktest.Begin(t, writer.LockContext)
 		time.Sleep(2 * crashTTL) // ends with a renewal
-		s.Settle()
-		if got, want := s.TTL(locktest.Key), locktest.Long-2*crashTTL; got != want {
+		s.WaitIdle()
+		if got, want := s.TTL(locktest.Key), locktest.LongTTL-2*crashTTL; got != want {
 			t.Errorf("the key expires in %v, want %v", got, want)
 		}
 		line.Down()
 		locktest.RUnlock(t, lasting)
 		succeedsAtExpiry(t, waiter)
 		locktest.Unlock(t, writer)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // The first renewal by another reader after the deadline removes a dead reader.
 func TestReaderDiesWhileOthersRenew(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, alive := new(redistest.Line), locktest.NewRW(s, crashTTL)
+		line, alive := new(redistest.Link), locktest.NewRW(s, crashTTL)
 		warlock.NewRWMutex(line.Client(s), locktest.Key, crashTTL).RLock()
 		line.Down()
 		time.Sleep(time.Millisecond)
 		alive.RLock()
-		redistest.After(t, crashTTL, func() bool { return locktest.Reads(s) == 1 }, "one reader is left")
+		redistest.After(t, crashTTL, func() bool { return locktest.ReaderCount(s) == 1 }, "one reader is left")
 		locktest.RUnlock(t, alive)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -163,7 +163,7 @@ func TestPromiseTheDeadDoNotHoldUpTheQueue(t *testing.T) {
 	for name, c := range crashes {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line, holder := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
+				line, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 				locktest.Lock(t, holder)
 				for range 20 {
 					locktest.Begin(t, warlock.NewMutex(line.Client(s), locktest.Key, crashTTL).LockContext)
@@ -185,7 +185,7 @@ func TestPromiseTheDeadDoNotHoldUpTheQueue(t *testing.T) {
 // A waiter that was stopped until its grant expired does not use that grant.
 func TestStoppedWaiterWaitsAgain(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, holder := new(redistest.Line), locktest.NewMutex(s, crashTTL)
+		line, holder := new(redistest.Link), locktest.NewMutex(s, crashTTL)
 		m := warlock.NewMutex(line.Client(s), locktest.Key, crashTTL)
 		locktest.Lock(t, holder)
 		stopped := locktest.Begin(t, m.LockContext)
@@ -208,8 +208,8 @@ func TestReaderBehindADeadWaitingWriter(t *testing.T) {
 	for name, want := range map[string]time.Duration{"killed": poll, "stopped": crashTTL + poll} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line := new(redistest.Line)
-				locktest.NewRW(s, locktest.Long).RLock()
+				line := new(redistest.Link)
+				locktest.NewRW(s, locktest.LongTTL).RLock()
 				locktest.Begin(t, warlock.NewMutex(line.Client(s), locktest.Key, crashTTL).LockContext)
 				reader := locktest.Begin(t, locktest.NewRW(s, crashTTL).RLockContext)
 				crashes[name].begin(line)

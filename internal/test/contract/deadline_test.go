@@ -64,7 +64,7 @@ var blockingCalls = map[string]blockingCall{
 	"Keyed.LockContext": {grace: cleanupTimeout, inline: true, prepare: func(
 		c *redis.Client,
 	) contextCall {
-		return locktest.WritesOfID(keyedOf(c), locktest.ID).LockContext
+		return locktest.KeyedWriteLocker(keyedOf(c), locktest.ID).LockContext
 	}},
 	"LockAll": {grace: cleanupTimeout, batched: true, prepare: func(c *redis.Client) contextCall {
 		return lockAllCall(keyedOf(c), locktest.ID, "43")
@@ -119,7 +119,7 @@ func (c blockingCall) onFrozenServer(
 		s.Resume()
 		if !c.holds {
 			time.Sleep(sweepDelay)
-			locktest.OnlyFence(t, s)
+			locktest.AssertOnlyFences(t, s)
 		}
 	})
 }
@@ -186,7 +186,7 @@ func TestMaxWaitOnAFrozenServer(t *testing.T) {
 // A try without a deadline gives up after the ttl, because a later grant would be worthless.
 func TestTryOnAFrozenServer(t *testing.T) {
 	const ttl = 4 * time.Second
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		f := newFace(s.Client(), ttl)
 		for _, fails := range []func() bool{
 			func() bool { return !f.TryLock() },
@@ -202,7 +202,7 @@ func TestTryOnAFrozenServer(t *testing.T) {
 			}
 			s.Resume()
 			time.Sleep(sweepDelay) // the request that timed out may run after the release
-			locktest.OnlyFence(t, s)
+			locktest.AssertOnlyFences(t, s)
 		}
 	})
 }
@@ -216,14 +216,14 @@ func TestTryBesideAReaderOnAFrozenServer(t *testing.T) {
 		locktest.RUnlock(t, rw)
 		s.Pause()
 		first := goCall(t.Context(), rw.RLockContext)
-		s.Settle()
+		s.WaitIdle()
 		err := returnsAfter(context.Background(), t, ttl, errOfTry(rw.TryRLockContext))
 		mustMatch(t, err, warlock.ErrUnavailable)
 		s.Resume()
-		s.Settle()
+		s.WaitIdle()
 		succeedsBy(t, minPoll, first)
 		locktest.RUnlock(t, rw)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -253,7 +253,7 @@ func TestLockAndUnlockStartNoGoroutine(t *testing.T) {
 			client.AddHook(redistest.Before(func(redis.Cmder) { stack = string(debug.Stack()) }))
 			m := mutexOf(client)
 			locktest.LockOnce(t, m)
-			for _, ctx := range []context.Context{context.Background(), t.Context(), locktest.Within(t)} {
+			for _, ctx := range []context.Context{context.Background(), t.Context(), locktest.Context(t)} {
 				mustMatch(t, m.LockContext(ctx), nil)
 				locktest.Contains(t, stack, "(*Mutex).LockContext(")
 				m.Unlock()

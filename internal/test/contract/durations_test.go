@@ -20,16 +20,16 @@ const (
 )
 
 func TestLongestTTL(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client()
 		f := newFace(client, year)
-		l := locktest.LockFace(t, f)
+		l := locktest.MustLock(t, f)
 		if left, key := time.Until(l.Deadline()), s.TTL(locktest.Key); left != year-lease.Margin(year) ||
 			key != year {
 			t.Errorf("the lease ends in %v, and the key expires in %v", left, key)
 		}
 		for _, ttl := range []time.Duration{year + 1, longest} {
-			locktest.Contains(t, locktest.PanicOf(func() { newFace(client, ttl) }),
+			locktest.Contains(t, locktest.PanicText(func() { newFace(client, ttl) }),
 				"warlock: ", `"invoice:`, ttl.String(), "at most 8760h0m0s", "a year", "renewed")
 			for _, err := range []error{
 				l.Extend(t.Context(), ttl), warlock.Extend(t.Context(), client, locktest.Key, l.ID(), ttl),
@@ -40,8 +40,8 @@ func TestLongestTTL(t *testing.T) {
 		if err := l.Extend(t.Context(), year); err != nil {
 			t.Errorf("Extend by a year: %v", err)
 		}
-		locktest.UnlockFace(t, f)
-		locktest.OnlyFence(t, s)
+		locktest.MustUnlock(t, f)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -64,6 +64,6 @@ func TestLongestMaxHold(t *testing.T) {
 			t.Errorf("the lease has ended: %v", err)
 		}
 		locktest.RUnlock(t, rw)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -79,7 +79,7 @@ func TestWaiterAsksWhenTheLeaseEnds(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.NewMutex(s, expiringTTL, warlock.WithoutRenewal()).Lock()
 		ends := time.Now().Add(expiringTTL)
-		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long))
+		locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
 		if late := time.Since(ends); late != time.Millisecond { // Redis expires a key just after its time
 			t.Errorf("the waiter had the lock %v after the expiry", late)
 		}

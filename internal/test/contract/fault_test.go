@@ -10,7 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/backoff"
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -21,9 +21,9 @@ const (
 	inlineTimeout  = 500 * time.Millisecond // until a caller that sends notices a cancellation
 	cleanupTimeout = 100 * time.Millisecond // for which a failed call waits for its withdrawal
 	// until an ID whose request may still run is released again
-	sweepDelay = debt.StraysEnd
+	sweepDelay = cleanup.LateRequestWindow
 	minPoll    = 4 * time.Millisecond // the first pause of a waiter is at most this
-	maxPoll    = backoff.Last         // and no pause after a failed request is longer
+	maxPoll    = backoff.Max          // and no pause after a failed request is longer
 )
 
 // failFast makes a client repeat no command and no dial.
@@ -35,12 +35,12 @@ func retryAtOnce(o *redis.Options) { o.MinRetryBackoff, o.MaxRetryBackoff = -1, 
 // cacheScripts makes s cache the scripts that lock and unlock, so each takes one request.
 func cacheScripts(t *testing.T, s *redistest.Server) {
 	t.Helper()
-	locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long))
+	locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
 }
 
 // goCall calls f in a goroutine.
 func goCall(ctx context.Context, f func(context.Context) error) <-chan error {
-	return locktest.Result(func() error { return f(ctx) })
+	return locktest.Go(func() error { return f(ctx) })
 }
 
 // returnsAfter calls f, which must take exactly d.
@@ -109,14 +109,14 @@ func keyIsGone(s *redistest.Server) func() bool {
 // awaitSleepers checks that n waiters are queued, and wait for a notification.
 func awaitSleepers(t *testing.T, s *redistest.Server, n int) {
 	t.Helper()
-	redistest.Eventually(t, func() bool { return locktest.Asleep(s) == n }, "%d waiters sleep", n)
+	redistest.Eventually(t, func() bool { return locktest.SubscribedWaiters(s) == n }, "%d waiters sleep", n)
 }
 
 // forFaces runs test in a bubble for each of locktest.Faces, one after another.
 func forFaces(
-	t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewFace),
+	t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewLocker),
 ) {
-	for face, newFace := range locktest.Faces {
+	for face, newFace := range locktest.Lockers {
 		t.Run(strings.TrimPrefix(name+"/"+face, "/"), func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
 		})

@@ -22,14 +22,14 @@ func failsPermanently(
 ) {
 	t.Helper()
 	says = append(says, "warlock: ", `"invoice:42"`)
-	for _, newFace := range locktest.Faces {
-		f := func() locktest.Face { return newFace(s.Client(failFast, option), locktest.Long) }
+	for _, newFace := range locktest.Lockers {
+		f := func() locktest.Locker { return newFace(s.Client(failFast, option), locktest.LongTTL) }
 		for _, call := range []contextCall{f().LockContext, errOfTry(f().TryLockContext)} {
 			err := returnsAfter(t.Context(), t, 0, call)
 			mustNotMatch(t, err, warlock.ErrUnavailable)
 			locktest.Contains(t, err.Error(), says...)
 		}
-		locktest.Contains(t, locktest.PanicOf(f().Lock), says...)
+		locktest.Contains(t, locktest.PanicText(f().Lock), says...)
 	}
 }
 
@@ -41,7 +41,7 @@ func TestDBOutOfRange(t *testing.T) {
 
 func TestProxyThatRefusesScripts(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.SetError("ERR bad lua script for redis cluster, all the keys that the script uses " +
+		s.Link.SetError("ERR bad lua script for redis cluster, all the keys that the script uses " +
 			"should be passed using the KEYS array")
 		failsPermanently(t, s, failFast, "proxy")
 	})
@@ -53,19 +53,19 @@ func TestUnknownErrorReply(t *testing.T) {
 	for _, lasts := range []time.Duration{limit - 1, time.Hour} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			log := new(redistest.Log)
-			m := locktest.NewMutex(s, locktest.Long, warlock.WithLogger(log.Logger()))
+			m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithLogger(log.Logger()))
 			locktest.LockOnce(t, m)
-			s.Line.SetError(text)
+			s.Link.SetError(text)
 			done := goCall(t.Context(), m.LockContext)
-			s.Settle()
+			s.WaitIdle()
 			locktest.Contains(t, log.String(), text, "trying again")
 			time.Sleep(limit - 1)
-			s.Settle()
+			s.WaitIdle()
 			if len(done) > 0 {
 				t.Fatalf("LockContext returned early: %v", <-done)
 			}
 			if lasts < limit {
-				s.Line.SetError("")
+				s.Link.SetError("")
 				succeedsBy(t, maxPoll, done)
 				return
 			}
@@ -78,7 +78,7 @@ func TestUnknownErrorReply(t *testing.T) {
 // A permanent error ends a writer's wait although goroutines of its process read.
 func TestFinalErrorBesideReaders(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.Long)
+		rw := locktest.NewRW(s, locktest.LongTTL)
 		rw.RLock()
 		s.Do("SET", locktest.Queue, "data")
 		locktest.Contains(t, fmt.Sprint(returnsAfter(t.Context(), t, 0, rw.LockContext)), "WRONGTYPE")
@@ -96,7 +96,7 @@ func TestErrorOfAPipeline(t *testing.T) {
 	}
 	for says, begin := range map[string]func(*redistest.Server, *redis.Client){
 		"WRONGPASS": func(s *redistest.Server, _ *redis.Client) {
-			s.Line.SetError("WRONGPASS invalid username-password pair")
+			s.Link.SetError("WRONGPASS invalid username-password pair")
 		},
 		errRefused.Error(): func(_ *redistest.Server, client *redis.Client) { client.AddHook(refuse) },
 	} {
@@ -104,8 +104,8 @@ func TestErrorOfAPipeline(t *testing.T) {
 			client := s.Client(failFast, asBilling)
 			begin(s, client)
 			for _, call := range []func(context.Context) error{
-				warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithReplicas(1)).LockContext,
-				lockAllCall(warlock.NewKeyed(client, locktest.Prefix, locktest.Long), "a", "b", "c"),
+				warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithReplicas(1)).LockContext,
+				lockAllCall(warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL), "a", "b", "c"),
 			} {
 				locktest.Contains(t, fmt.Sprint(call(deadlineIn(t, time.Second))), says)
 			}
@@ -122,13 +122,13 @@ func TestBadKeysAreOneCondition(t *testing.T) {
 			f()
 			return nil
 		}
-		k := warlock.NewKeyed(client, "invoice:", locktest.Long)
+		k := warlock.NewKeyed(client, "invoice:", locktest.LongTTL)
 		for name, err := range map[string]error{
-			"NewMutex":   panicked(func() { warlock.NewMutex(client, "", locktest.Long) }),
-			"NewRWMutex": panicked(func() { warlock.NewRWMutex(client, "a{}", locktest.Long) }),
-			"NewKeyed":   panicked(func() { warlock.NewKeyed(client, "", locktest.Long) }),
+			"NewMutex":   panicked(func() { warlock.NewMutex(client, "", locktest.LongTTL) }),
+			"NewRWMutex": panicked(func() { warlock.NewRWMutex(client, "a{}", locktest.LongTTL) }),
+			"NewKeyed":   panicked(func() { warlock.NewKeyed(client, "", locktest.LongTTL) }),
 			"a quorum's key": panicked(func() {
-				warlock.NewMutex(client, "warlock:quorum:memory", locktest.Long)
+				warlock.NewMutex(client, "warlock:quorum:memory", locktest.LongTTL)
 			}),
 			"Lock":           panicked(func() { k.Lock("") }),
 			"TryLock":        panicked(func() { k.TryLock("{}") }),
@@ -137,7 +137,7 @@ func TestBadKeysAreOneCondition(t *testing.T) {
 			"RLockContext":   k.RLockContext(t.Context(), strings.Repeat("x", 1<<17)),
 			"UnlockContext":  k.UnlockContext(t.Context(), ""),
 			"Release":        warlock.Release(t.Context(), client, "", "id"),
-			"Extend":         warlock.Extend(t.Context(), client, "a{}", "id", locktest.Long),
+			"Extend":         warlock.Extend(t.Context(), client, "a{}", "id", locktest.LongTTL),
 			"LockAll":        func() error { _, err := k.LockAll(t.Context(), "1", ""); return err }(),
 			"TryLockContext": func() error { _, err := k.TryLockContext(t.Context(), ""); return err }(),
 		} {
@@ -160,13 +160,13 @@ func TestClientThatGoesElsewhereIsRefused(t *testing.T) {
 	} {
 		says = append(says, "invoice:", "ClusterClient")
 		for name, said := range map[string]string{
-			"NewMutex": locktest.PanicOf(func() { warlock.NewMutex(client, locktest.Key, locktest.Long) }),
-			"NewRWMutex": locktest.PanicOf(func() {
-				warlock.NewRWMutex(client, locktest.Key, locktest.Long)
+			"NewMutex": locktest.PanicText(func() { warlock.NewMutex(client, locktest.Key, locktest.LongTTL) }),
+			"NewRWMutex": locktest.PanicText(func() {
+				warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 			}),
-			"NewKeyed": locktest.PanicOf(func() { warlock.NewKeyed(client, "invoice:", locktest.Long) }),
+			"NewKeyed": locktest.PanicText(func() { warlock.NewKeyed(client, "invoice:", locktest.LongTTL) }),
 			"Release":  fmt.Sprint(warlock.Release(t.Context(), client, locktest.Key, "id")),
-			"Extend":   fmt.Sprint(warlock.Extend(t.Context(), client, locktest.Key, "id", locktest.Long)),
+			"Extend":   fmt.Sprint(warlock.Extend(t.Context(), client, locktest.Key, "id", locktest.LongTTL)),
 		} {
 			t.Run(says[0]+" "+name, func(t *testing.T) { locktest.Contains(t, said, says...) })
 		}

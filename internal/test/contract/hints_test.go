@@ -19,23 +19,23 @@ func TestPromiseWakeUpsAreHints(t *testing.T) {
 		subscribed       bool // messages get lost only after the subscription has worked
 		earliest, latest time.Duration
 	}{
-		"no message ever arrives": {false, 0, backoff.Last},
+		"no message ever arrives": {false, 0, backoff.Max},
 		"the grant is lost":       {true, ttl / 3, ttl / 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-				line, holder := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+				line, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 				f := newFace(line.Client(s), ttl)
 				locktest.Lock(t, holder)
 				line.DropMessages(!c.subscribed)
 				waiter := locktest.Begin(t, f.LockContext)
 				line.DropMessages(true)
 				time.Sleep(ttl / 3)
-				s.Settle()
+				s.WaitIdle()
 				locktest.Unlock(t, holder)
 				waiter.SucceedsAfter(c.earliest, c.latest)
-				locktest.UnlockFace(t, f)
-				locktest.OnlyFence(t, s)
+				locktest.MustUnlock(t, f)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -46,7 +46,7 @@ func TestPromiseWakeUpsAreHints(t *testing.T) {
 func TestPromiseWakeUpsAreHintsForReaders(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 3 * time.Second
-		line, writer := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
+		line, writer := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 		client := line.Client(s)
 		listens(t, s, client)
 		rw := warlock.NewRWMutex(client, locktest.Key, ttl)
@@ -54,10 +54,10 @@ func TestPromiseWakeUpsAreHintsForReaders(t *testing.T) {
 		line.DropMessages(true)
 		writing := locktest.Begin(t, writer.LockContext)
 		time.Sleep(ttl/3 - time.Nanosecond)
-		wantTry(t, locktest.ReadsOf(rw), true)
+		wantTry(t, locktest.ReadLocker(rw), true)
 		time.Sleep(time.Nanosecond)
-		s.Settle()
-		wantTry(t, locktest.ReadsOf(rw), false)
+		s.WaitIdle()
+		wantTry(t, locktest.ReadLocker(rw), false)
 		rw.RUnlock()
 		writing.Succeeds()
 		writer.Unlock()
@@ -67,17 +67,17 @@ func TestPromiseWakeUpsAreHintsForReaders(t *testing.T) {
 // A waiter whose subscription breaks subscribes again within 4 ms, and retries.
 func TestSubscriptionIsKilled(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, m := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		holder, m := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		for range 3 {
 			locktest.Lock(t, holder)
 			waiter := locktest.Begin(t, m.LockContext)
 			s.BreakSubscriptions()
-			s.Settle()
+			s.WaitIdle()
 			locktest.Unlock(t, holder)
 			waiter.SucceedsAfter(0, 4*time.Millisecond)
 			locktest.Unlock(t, m)
 			time.Sleep(4 * time.Millisecond)
-			s.Settle()
+			s.WaitIdle()
 		}
 	})
 }
@@ -94,22 +94,22 @@ func TestWakeUpsDenied(t *testing.T) {
 				s.Do(append([]any{"ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all"}, rules...)...)
 				login := func(o *redis.Options) { o.Username, o.Password = "app", "secret" }
 				log := new(redistest.Log)
-				holder := warlock.NewMutex(s.Client(login), locktest.Key, locktest.Long)
-				m := warlock.NewMutex(s.Client(login), locktest.Key, locktest.Long,
+				holder := warlock.NewMutex(s.Client(login), locktest.Key, locktest.LongTTL)
+				m := warlock.NewMutex(s.Client(login), locktest.Key, locktest.LongTTL,
 					warlock.WithLogger(log.Logger()))
 				for range 3 {
 					locktest.Lock(t, holder)
 					waiter := locktest.Begin(t, m.LockContext)
 					time.Sleep(time.Second)
 					locktest.Unlock(t, holder)
-					waiter.SucceedsAfter(0, backoff.Last)
+					waiter.SucceedsAfter(0, backoff.Max)
 					locktest.Unlock(t, m)
 				}
 				if n := log.Count("level="); n != 1 {
 					t.Errorf("logged %d lines, want one:\n%s", n, log)
 				}
 				locktest.Contains(t, log.String(), "WARN", "ask at intervals", locktest.Key)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -121,15 +121,15 @@ func TestWaitersPollBehindAnotherProgram(t *testing.T) {
 	for _, givesUp := range []bool{false, true} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			s.Do("SET", locktest.Key, "plain", "PX", time.Hour.Milliseconds())
-			next := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
-			second := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
+			next := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
+			second := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
 			time.Sleep(time.Second)
 			if givesUp {
 				next.Cancel()
 				next = second
 			}
 			s.Do("DEL", locktest.Key)
-			next.SucceedsAfter(0, backoff.Last)
+			next.SucceedsAfter(0, backoff.Max)
 		})
 	}
 }

@@ -35,8 +35,8 @@ func (q longQueue) fill(t *testing.T, s *redistest.Server) (live []string) {
 	for i := range q.dead + q.live {
 		id, ttl, record := fmt.Sprint(heard, ":", i), q.ttl, q.record
 		if i >= q.dead {
-			live, ttl, record = append(live, id), locktest.Long, "1 0 1 w"
-		} else if ttl == locktest.Long {
+			live, ttl, record = append(live, id), locktest.LongTTL, "1 0 1 w"
+		} else if ttl == locktest.LongTTL {
 			id = "0" + id[1:] // its mailbox has no subscriber
 		}
 		places = append(places, asked.UnixMicro()+int64(i), id)
@@ -57,13 +57,13 @@ func TestInspectOfALongQueue(t *testing.T) {
 		"all live":           {0, 201, 0, "", 201, 0},
 		"too many":           {0, 1500, 0, "", 1000, 500},
 		"past their ttl":     {250, 1250, time.Millisecond, "1 0 1 w", 1000, 250},
-		"without a listener": {250, 1250, locktest.Long, "1 0 1 w", 1000, 250},
+		"without a listener": {250, 1250, locktest.LongTTL, "1 0 1 w", 1000, 250},
 		"without a record":   {250, 5, time.Minute, "", 5, 0},
 		"with a bad record":  {250, 5, time.Minute, "nonsense", 5, 0},
 		"too many dead":      {1990, 110, time.Millisecond, "1 0 1 w", 10, 100},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				live := q.fill(t, s)
 				got := locktest.Inspect(t, s.Client(), locktest.Key)
 				same := func(w warlock.Waiter, id string) bool { return w.ID == id }

@@ -20,14 +20,14 @@ import (
 
 // Inspect tells who has a lock, in one request that changes nothing.
 func TestInspect(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client()
 		got := locktest.Inspect(t, client, locktest.Key)
 		if got.Mode != warlock.ModeFree || got.Key != locktest.Key || got.Holders != nil {
 			t.Errorf("a lock that never was: %+v", got)
 		}
-		f := newFace(s.Client(), locktest.Long, warlock.WithOwner("api 7%/4711"))
-		lease := locktest.LockFace(t, f)
+		f := newFace(s.Client(), locktest.LongTTL, warlock.WithOwner("api 7%/4711"))
+		lease := locktest.MustLock(t, f)
 		before, scripts := s.Keys(), redistest.CountScripts(client)
 		got = locktest.Inspect(t, client, locktest.Key)
 		if n := scripts.Load(); n != 1 {
@@ -38,17 +38,17 @@ func TestInspect(t *testing.T) {
 			t.Errorf("the keys were %q and are %q", before, after)
 		}
 		want := warlock.ModeWrite
-		if f.Reads() {
+		if f.IsReader() {
 			want = warlock.ModeRead
 		}
 		if got.Mode != want || got.Fence != lease.Fence() || len(got.Holders) != 1 || got.Waiting != nil {
 			t.Fatalf("a held lock: %+v", got)
 		}
 		h := got.Holders[0]
-		if h.ID != lease.ID() || h.Owner != "api 7%/4711" || h.Remaining != locktest.Long {
+		if h.ID != lease.ID() || h.Owner != "api 7%/4711" || h.Remaining != locktest.LongTTL {
 			t.Errorf("the holder: %+v", h)
 		}
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 		if got := locktest.Inspect(t, client, locktest.Key); got.Mode != warlock.ModeFree || got.Fence != lease.Fence() {
 			t.Errorf("a free lock: %+v", got)
 		}
@@ -57,7 +57,7 @@ func TestInspect(t *testing.T) {
 
 // Inspect knows holders of other programs, and values that are none.
 func TestInspectOfOthers(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		s.Do("SET", locktest.Key, "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a/root", "PX", 5000)
 		got := locktest.Inspect(t, client, locktest.Key)
@@ -90,14 +90,14 @@ func TestInspectOfOthers(t *testing.T) {
 
 // Inspect lists the waiters in order, and leaves out the dead.
 func TestInspectTellsTheQueue(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for range 2 {
-			locktest.RLock(t, locktest.NewRW(s, locktest.Long))
+			locktest.RLock(t, locktest.NewRW(s, locktest.LongTTL))
 		}
-		go locktest.NewRW(s, locktest.Long, warlock.WithOwner("first")).LockContext(t.Context())
+		go locktest.NewRW(s, locktest.LongTTL, warlock.WithOwner("first")).LockContext(t.Context())
 		time.Sleep(time.Second)
 		s.Do("ZADD", locktest.Queue, time.Now().UnixMicro()-1, "a dead waiter")
-		go locktest.NewRW(s, locktest.Long, warlock.WithOwner("second")).RLockContext(t.Context())
+		go locktest.NewRW(s, locktest.LongTTL, warlock.WithOwner("second")).RLockContext(t.Context())
 		time.Sleep(time.Second)
 		got := locktest.Inspect(t, s.Client(), locktest.Key)
 		if got.Mode != warlock.ModeRead || len(got.Holders) != 2 || got.MoreHolders != 0 {
@@ -120,8 +120,8 @@ func TestInspectTellsTheQueue(t *testing.T) {
 
 // The default owner is the host and the process, and GET shows it.
 func TestDefaultOwner(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, m)
 		host, err := os.Hostname()
 		if err != nil {
@@ -132,7 +132,7 @@ func TestDefaultOwner(t *testing.T) {
 			t.Errorf("GET shows %q, want it to end with %q", id, want)
 		}
 		locktest.Unlock(t, m)
-		nameless := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(""))
+		nameless := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner(""))
 		locktest.Lock(t, nameless)
 		if id := s.Get(locktest.Key); strings.Contains(id, "/") {
 			t.Errorf("without an owner GET shows %q", id)
@@ -143,17 +143,17 @@ func TestDefaultOwner(t *testing.T) {
 
 // Errors say who has the lock.
 func TestBusyError(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner("api-7/4711"))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
 		lease := locktest.Lock(t, holder)
-		f := newFace(s.Client(), locktest.Long, warlock.WithRetry(2, time.Millisecond))
-		err := f.LockContext(locktest.Within(t))
+		f := newFace(s.Client(), locktest.LongTTL, warlock.WithRetry(2, time.Millisecond))
+		err := f.LockContext(locktest.Context(t))
 		var busy *warlock.BusyError
 		if !errors.Is(err, warlock.ErrNotAcquired) || !errors.As(err, &busy) {
 			t.Fatalf("LockContext: %v, want an ErrNotAcquired with a BusyError", err)
 		}
 		if busy.Key != locktest.Key || busy.Holder != lease.ID() || busy.Owner != "api-7/4711" ||
-			busy.Remaining != locktest.Long-time.Millisecond {
+			busy.Remaining != locktest.LongTTL-time.Millisecond {
 			t.Errorf("it says %+v", *busy)
 		}
 		locktest.Contains(t, err.Error(), `"`+locktest.Key+`"`, "held by api-7/4711, whose lease has ", " left")
@@ -195,13 +195,13 @@ func TestKeyOfData(t *testing.T) {
 // also lets somebody wait for the lock of a plain holder, until ctx ends.
 func manyLocks(t *testing.T, ctx context.Context, s *redistest.Server) (waits <-chan error) {
 	t.Helper()
-	k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long)
+	k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL)
 	for i := range 1200 { // more than a page
 		id := fmt.Sprint(i)
 		if i%3 == 0 {
 			id = "{tagged}:" + id
 		}
-		if err := k.LockContext(locktest.Within(t), id); err != nil {
+		if err := k.LockContext(locktest.Context(t), id); err != nil {
 			t.Fatal(err)
 		}
 		if i%2 == 1 {
@@ -211,7 +211,7 @@ func manyLocks(t *testing.T, ctx context.Context, s *redistest.Server) (waits <-
 	s.Do("SET", "cache:1", "x", "PX", 60000)
 	const plain = "plain:1"
 	s.Do("SET", plain, "x", "PX", 60000)
-	waits = locktest.Result(func() error { return warlock.NewMutex(s.Client(), plain, locktest.Long).LockContext(ctx) })
+	waits = locktest.Go(func() error { return warlock.NewMutex(s.Client(), plain, locktest.LongTTL).LockContext(ctx) })
 	redistest.Eventually(t, func() bool {
 		return s.Do("ZCARD", "warlock:{"+plain+"}:queue").(int64) > 0
 	}, "somebody waits for a plain holder")
@@ -220,7 +220,7 @@ func manyLocks(t *testing.T, ctx context.Context, s *redistest.Server) (waits <-
 
 // List finds the locks that are held or waited for.
 func TestList(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		ctx, cancel := context.WithCancel(t.Context())
 		waits := manyLocks(t, ctx, s)
@@ -248,8 +248,8 @@ func TestList(t *testing.T) {
 
 // A closed client, and a server that is down, are told apart.
 func TestInspectWithoutRedis(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		closed, down := s.Client(), s.Client(locktest.Impatient)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		closed, down := s.Client(), s.Client(locktest.ShortTimeouts)
 		_ = closed.Close()
 		if _, err := warlock.Inspect(t.Context(), closed, locktest.Key); !errors.Is(err, redis.ErrClosed) ||
 			errors.Is(err, warlock.ErrUnavailable) {
@@ -267,7 +267,7 @@ func TestInspectWithoutRedis(t *testing.T) {
 
 // List says what is wrong, and with which lock.
 func TestListFails(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -325,15 +325,15 @@ func firstOf(list iter.Seq2[warlock.Status, error]) (warlock.Status, error) {
 
 // Whatever characters an owner has, Inspect reports it and its waiter is notified.
 func TestOwnersAreData(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, owner := range []string{
 			"a:b", "r", "m", "x/r", "m/r", "% :", "^%d+$", "warlock:readers", "a b c 1 2", "'\"\\",
 		} {
-			holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner))
-			m := locktest.NewMutex(s, locktest.Long, warlock.WithOwner(owner))
+			holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner(owner))
+			m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner(owner))
 			locktest.Lock(t, holder)
-			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
-			s.Settle()
+			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
+			s.WaitIdle()
 			got := locktest.Inspect(t, s.Admin, locktest.Key)
 			if len(got.Waiting) != 1 || got.Waiting[0].Owner != owner || got.Holders[0].Owner != owner {
 				t.Errorf("%q: Inspect says %+v", owner, got)
@@ -341,7 +341,7 @@ func TestOwnersAreData(t *testing.T) {
 			locktest.Unlock(t, holder)
 			atOnce(t, s, done, owner+" has the lock")
 			locktest.Unlock(t, m)
-			locktest.OnlyFence(t, s)
+			locktest.AssertOnlyFences(t, s)
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 
 // A lock that is released together with others goes to its waiter at once.
 func TestJointReleaseHandsOff(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := warlock.NewKeyed(s.Client(), "k:", time.Minute)
 		waiter, acquired := warlock.NewMutex(s.Client(), "k:a", time.Minute), make(chan time.Time, 1)
 		err := k.DoAll(t.Context(), []string{"a", "b"}, func(context.Context) error {
@@ -32,14 +32,14 @@ func TestJointReleaseHandsOff(t *testing.T) {
 		if took := (<-acquired).Sub(released); took != 0 {
 			t.Errorf("the waiter got the lock %v after the release, want at once", took)
 		}
-		s.Settle()
+		s.WaitIdle()
 	})
 }
 
 // A renewal that is sent together with others leaves the key of another holder alone. Renewals
 // are spread over a part of the ttl, so it takes many locks and a short ttl to batch them.
 func TestJointRenewalChecksTheHolder(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := warlock.NewKeyed(s.Client(), "k:", 300*time.Millisecond)
 		var ids []string
 		for i := range 64 {

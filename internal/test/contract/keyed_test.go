@@ -19,7 +19,7 @@ import (
 // Len counts the ids that are held or waited for.
 func TestKeyedLen(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		k, other := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long)
+		k, other := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
 		wantLen := func(when string, want int) {
 			t.Helper()
 			if got := k.Len(); got != want {
@@ -39,7 +39,7 @@ func TestKeyedLen(t *testing.T) {
 		wantLen("after the unlocks", 0)
 
 		other.Lock(locktest.ID)
-		f := locktest.WritesOfID(k, locktest.ID)
+		f := locktest.KeyedWriteLocker(k, locktest.ID)
 		wantTry(t, f, false)
 		wantLen("after a failed attempt", 0)
 		first, second := locktest.Begin(t, f.LockContext), locktest.Begin(t, f.LockContext)
@@ -50,13 +50,13 @@ func TestKeyedLen(t *testing.T) {
 		second.Succeeds()
 		f.Unlock()
 		wantLen("at the end", 0)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 func TestKeyedLockers(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		k := locktest.NewKeyed(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL)
 		l := k.Locker(locktest.ID)
 		l.Lock()
 		if k.Lease(locktest.ID) == nil {
@@ -70,13 +70,13 @@ func TestKeyedLockers(t *testing.T) {
 		}
 		r.Unlock()
 		r.Unlock()
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 	})
 }
 
 func TestKeyedWithBadIDs(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		k, ctx := locktest.NewKeyed(s, locktest.Long), t.Context()
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		k, ctx := locktest.NewKeyed(s, locktest.LongTTL), t.Context()
 		for id, says := range map[string]string{
 			"":                            "the id is empty",
 			"}":                           "hash tag",
@@ -109,12 +109,12 @@ func TestKeyedWithBadIDs(t *testing.T) {
 				"RLock":  func() { k.RLock(id) }, "TryRLock": func() { k.TryRLock(id) },
 				"RUnlock": func() { k.RUnlock(id) },
 			} {
-				if text := locktest.PanicOf(f); !strings.Contains(text, says) {
+				if text := locktest.PanicText(f); !strings.Contains(text, says) {
 					t.Errorf("%s of id %q panics with %q", name, named, text)
 				}
 			}
 		}
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 		if keys := s.Keys(); len(keys) > 0 {
 			t.Errorf("bad ids left %q", keys)
 		}
@@ -154,15 +154,15 @@ type writerFunc func(p []byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestLockAllOfAClosedClient(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := k.LockAll(t.Context(), "41", locktest.ID); !errors.Is(err, redis.ErrClosed) {
 			t.Errorf("LockAll: %v", err)
 		}
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 	})
 }

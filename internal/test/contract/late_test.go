@@ -31,7 +31,7 @@ func TestReplyAfterTheLease(t *testing.T) {
 	const ttl = time.Second
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		mustMatch(t, errOfTry(slowFirstReply(s, ttl).TryLockContext)(t.Context()), warlock.ErrLeaseLost)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, valid := slowFirstReply(s, ttl), ttl-lease.Margin(ttl)
@@ -55,16 +55,16 @@ func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
 		"refusal in flight": {true, trip * 3 / 4, 2 * trip},
 		"queued":            {true, time.Second, time.Second + trip},
 	} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 			client := s.Client()
-			f := newFace(client, locktest.Long)
+			f := newFace(client, locktest.LongTTL)
 			f.Lock() // connects
 			f.Unlock()
 			want := ""
 			if c.held {
-				want = locktest.Lock(t, locktest.NewMutex(s, locktest.Long)).ID()
+				want = locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL)).ID()
 			}
-			s.Line.SetDelay(trip / 2)
+			s.Link.SetDelay(trip / 2)
 			err := returnsAfter(canceledIn(t, c.cancel), t, c.returns, f.LockContext)
 			mustMatch(t, err, context.Canceled)
 			if got, n := s.Get(locktest.Key), s.Do("ZCARD", locktest.Queue); got != want || n != int64(0) {
@@ -81,7 +81,7 @@ func TestAbandonedAcquisitionIsAnsweredBeforeItsRelease(t *testing.T) {
 		client := s.Client(func(o *redis.Options) {
 			o.ContextTimeoutEnabled, o.ReadTimeout = true, time.Hour
 		})
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		locktest.LockOnce(t, m)
 		scripts := redistest.CountScripts(client)
 		s.Pause()
@@ -92,7 +92,7 @@ func TestAbandonedAcquisitionIsAnsweredBeforeItsRelease(t *testing.T) {
 			t.Errorf("%d requests were sent before the reply, want 1", n)
 		}
 		s.Resume()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -114,9 +114,9 @@ func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
 		m, resume := locktest.NewMutex(s, ttl, warlock.WithObserver(stopper{})), make(chan struct{})
 		m.Lock()
 		second := goCall(t.Context(), m.LockContext)
-		s.Settle()
+		s.WaitIdle()
 		third := goCall(context.WithValue(t.Context(), stopper{}, resume), m.LockContext)
-		s.Settle()
+		s.WaitIdle()
 		m.Unlock() // through Redis, which reserves tokens for hand-offs
 		succeedsBy(t, 0, second)
 		m.Unlock()
@@ -131,7 +131,7 @@ func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
 			t.Fatal("Lock returned a lost lease")
 		}
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -141,14 +141,14 @@ func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = time.Second
 		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal()),
-			locktest.NewMutex(s, locktest.Long)
+			locktest.NewMutex(s, locktest.LongTTL)
 		old := locktest.RLock(t, rw)
 		mustMatch(t, old.Extend(t.Context(), time.Minute), nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		written := goCall(ctx, writer.LockContext)
 		awaitSleepers(t, s, 1)
 		read := goCall(t.Context(), rw.RLockContext)
-		redistest.Eventually(t, func() bool { return locktest.AtTurn(rw) == 1 }, "the reader waits")
+		redistest.Eventually(t, func() bool { return locktest.LocalWaiters(rw) == 1 }, "the reader waits")
 		cancel()
 		mustMatch(t, locktest.Wait(t, written, "the writer gives up"), context.Canceled)
 		succeedsBy(t, minPoll, read)
@@ -175,13 +175,13 @@ func (c *subscribeCounter) Subscribe(ctx context.Context, channels ...string) *r
 func TestStaleRefusalsLeaveASubscriptionAlone(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const waiters, breaks, ttl = 5, 10, 200 * time.Millisecond
-		locktest.NewMutex(s, locktest.Long).Lock()
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		var armed atomic.Bool
 		client := &subscribeCounter{UniversalClient: s.Client()}
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 				if redistest.IsScript(cmd) && !redistest.IsProbe(cmd) && armed.Swap(false) {
-					s.Line.BreakSubscriptions()
+					s.Link.BreakSubscriptions()
 					time.Sleep(time.Microsecond) // the server notices
 					defer time.Sleep(2 * minPoll)
 				}

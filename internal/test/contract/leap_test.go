@@ -18,14 +18,14 @@ import (
 // The lease expires on the server. The holder goes by its own clock, and finds out when it renews.
 func TestServersClockJumpsAhead(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
+		m := locktest.NewMutex(s, locktest.LongTTL)
 		l := locktest.Lock(t, m)
-		s.SetClock(2 * locktest.Long)
-		next := locktest.NewMutex(s, locktest.Long)
+		s.SetClock(2 * locktest.LongTTL)
+		next := locktest.NewMutex(s, locktest.LongTTL)
 		if !next.TryLock() || next.Lease().Fence() <= l.Fence() {
 			t.Fatal("the next holder has no lock, or no higher token")
 		}
-		locktest.WaitExactly(t, locktest.Long/3, l.Context().Done(), "the lease ends")
+		locktest.WaitExactly(t, locktest.LongTTL/3, l.Context().Done(), "the lease ends")
 		mustMatch(t, context.Cause(l.Context()), lease.ErrTaken)
 		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
 	})
@@ -35,7 +35,7 @@ func TestServersClockJumpsAhead(t *testing.T) {
 // unlock deletes the key.
 func TestServersClockStepsBack(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = locktest.Long
+		const ttl = locktest.LongTTL
 		m := locktest.NewMutex(s, ttl, warlock.WithoutRenewal())
 		l := locktest.Lock(t, m)
 		s.SetClock(-2 * time.Minute)
@@ -45,7 +45,7 @@ func TestServersClockStepsBack(t *testing.T) {
 		locktest.WaitExactly(t, ttl-lease.Margin(ttl), l.Context().Done(), "the lease ends")
 		mustMatch(t, context.Cause(l.Context()), warlock.ErrLeaseLost)
 		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -84,7 +84,7 @@ func TestPromiseTokensRiseOverAStepBack(t *testing.T) {
 func TestWaitersOutliveAJumpOfTheClock(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const waiters = 3
-		holder := locktest.NewMutex(s, locktest.Long)
+		holder := locktest.NewMutex(s, locktest.LongTTL)
 		holder.Lock()
 		served := make(chan error, waiters)
 		for range waiters {
@@ -97,7 +97,7 @@ func TestWaitersOutliveAJumpOfTheClock(t *testing.T) {
 		for _, limit := range [waiters]time.Duration{0, 4 * time.Second, 0} {
 			succeedsBy(t, limit, served)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -114,23 +114,23 @@ func TestPromiseNoVoteAfterALeapOfTheClock(t *testing.T) {
 func testNoVoteAfter(t *testing.T, s *redistest.Server, jump time.Duration) {
 	const ttl = 4 * time.Second
 	second, third := redistest.StartInBubble(t), redistest.StartInBubble(t)
-	clients := func(toThird *redistest.Line) []redis.UniversalClient {
+	clients := func(toThird *redistest.Link) []redis.UniversalClient {
 		return []redis.UniversalClient{
 			s.Client(failFast), second.Client(failFast), toThird.Client(third, failFast),
 		}
 	}
-	up, down := new(redistest.Line), new(redistest.Line)
+	up, down := new(redistest.Link), new(redistest.Link)
 	down.Down()
 	witness := warlock.NewQuorumKeyed(clients(up), "witness:", ttl)
 	witness.Lock("1") // all three servers learn the longest ttl
 	held := locktest.Lock(t,
 		warlock.NewQuorumMutex(clients(down), locktest.Key, ttl, warlock.WithoutRenewal()))
 
-	s.Settle()
+	s.WaitIdle()
 	s.Kill()
 	s.Restart()
 	witness.TryLock("2")
-	redistest.By(t, ttl/3, func() bool { return s.Get("warlock:quorum:memory") != "" },
+	redistest.Within(t, ttl/3, func() bool { return s.Get("warlock:quorum:memory") != "" },
 		"the witness records the restart, at its next renewal at the latest")
 	s.SetClock(jump)
 

@@ -30,14 +30,14 @@ func leaseLimits(ttl time.Duration) map[string][]warlock.Option {
 func keepContended(t *testing.T, s *redistest.Server, id string, n int, hold time.Duration) {
 	var others sync.WaitGroup
 	for range n {
-		k := locktest.NewKeyed(s, locktest.Long)
+		k := locktest.NewKeyed(s, locktest.LongTTL)
 		others.Go(func() {
 			for k.LockContext(t.Context(), id) == nil {
 				time.Sleep(hold)
 				k.Unlock(id)
 			}
 		})
-		s.Settle()
+		s.WaitIdle()
 	}
 	t.Cleanup(others.Wait)
 }
@@ -68,7 +68,7 @@ func TestPromiseLockAllUnderContention(t *testing.T) {
 					}
 					wantHeld(t, s, k, ids...)
 					unlock()
-					locktest.Unused(t, k)
+					locktest.AssertUnused(t, k)
 				})
 			})
 		}
@@ -92,7 +92,7 @@ func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
 				for i, limit := range limits {
 					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
 					k := warlock.NewKeyed(client, locktest.Prefix, ttl, leaseLimits(ttl)[limit]...)
-					defer locktest.Unused(t, k)
+					defer locktest.AssertUnused(t, k)
 					for j := range 3 {
 						random := rand.New(rand.NewPCG(uint64(i), uint64(j)))
 						workers.Go(func() {
@@ -103,7 +103,7 @@ func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
 					}
 				}
 				workers.Wait()
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}

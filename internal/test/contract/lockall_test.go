@@ -18,8 +18,8 @@ import (
 )
 
 func TestLockAll(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		k, other := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		k, other := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
 		unlock, err := k.LockAll(t.Context(), "b", "a", "c", "a", "b")
 		if err != nil {
 			t.Fatal(err)
@@ -33,8 +33,8 @@ func TestLockAll(t *testing.T) {
 			t.Errorf("%d ids are in use, want 3: twice the same counts once", k.Len())
 		}
 		unlock()
-		locktest.Unused(t, k)
-		locktest.Contains(t, locktest.PanicOf(unlock), "LockAll", "twice")
+		locktest.AssertUnused(t, k)
+		locktest.Contains(t, locktest.PanicText(unlock), "LockAll", "twice")
 		for _, id := range []string{"a", "b", "c"} {
 			if !other.TryLock(id) {
 				t.Errorf("%s is not free", id)
@@ -46,15 +46,15 @@ func TestLockAll(t *testing.T) {
 			t.Fatalf("LockAll of nothing: %v", err)
 		}
 		unlock()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // LockAll of free IDs, and its unlock, each take one round trip for 1024 IDs.
 func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 		trips := locktest.CountTrips(client)
 		use := func(n int) (locked, unlocked int64) {
 			trips.Store(0)
@@ -72,7 +72,7 @@ func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 				t.Errorf("%d IDs: %d round trips to lock and %d to unlock, want %d", n, locked, unlocked, want)
 			}
 		}
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 		if n, _ := s.Admin.Exists(t.Context(), "invoice:0", "invoice:1025").Result(); n != 0 {
 			t.Errorf("%d keys are left", n)
 		}
@@ -85,11 +85,11 @@ func startLockAll(
 	t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string,
 ) (finish func()) {
 	var unlock func()
-	done := locktest.Result(func() (err error) {
+	done := locktest.Go(func() (err error) {
 		unlock, err = k.LockAll(t.Context(), ids...)
 		return err
 	})
-	s.Settle()
+	s.WaitIdle()
 	return func() {
 		t.Helper()
 		if err := locktest.Wait(t, done, "LockAll returns"); err != nil {
@@ -97,15 +97,15 @@ func startLockAll(
 		}
 		wantHeld(t, s, k, ids...)
 		unlock()
-		locktest.Unused(t, k)
-		locktest.OnlyFence(t, s)
+		locktest.AssertUnused(t, k)
+		locktest.AssertOnlyFences(t, s)
 	}
 }
 
 // wantHeld fails the test unless k holds each of ids, as both k and the server see it.
 func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string) {
 	t.Helper()
-	s.Settle()
+	s.WaitIdle()
 	for _, id := range ids {
 		if l := k.Lease(id); l == nil || l.Context().Err() != nil || s.Get(locktest.Prefix+id) != l.ID() {
 			t.Fatalf("%s is not held", id)
@@ -116,7 +116,7 @@ func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string
 // wantFree fails the test if the server has the key of one of ids.
 func wantFree(t *testing.T, s *redistest.Server, ids ...string) {
 	t.Helper()
-	s.Settle()
+	s.WaitIdle()
 	for _, id := range ids {
 		if holder := s.Get(locktest.Prefix + id); holder != "" {
 			t.Fatalf("%s is held by %s", id, holder)
@@ -126,8 +126,8 @@ func wantFree(t *testing.T, s *redistest.Server, ids ...string) {
 
 // While LockAll waits for an ID, it holds the IDs before that one, and no others.
 func TestLockAllWaitsInOrder(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		holder, k := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, k := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
 		holder.Lock("b")
 		finish := startLockAll(t, s, k, "d", "c", "b", "a")
 		wantHeld(t, s, k, "a")
@@ -158,15 +158,15 @@ func TestLockAllThatFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Do(c.command...)
-				k := locktest.NewKeyed(s, locktest.Long, c.opts...)
+				k := locktest.NewKeyed(s, locktest.LongTTL, c.opts...)
 				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 				defer cancel()
 				_, err := k.LockAll(ctx, "a", "b", "c")
 				wantOnly(t, err, c.want)
 				locktest.Contains(t, fmt.Sprint(err), c.says)
-				locktest.Unused(t, k)
+				locktest.AssertUnused(t, k)
 				s.Do("DEL", "invoice:b")
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -180,13 +180,13 @@ func TestPromiseLockAllHoldsAll(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, k := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, ttl, opts...)
+				holder, k := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, ttl, opts...)
 				holder.Lock("b")
 				finish := startLockAll(t, s, k, "a", "b")
 				first := k.Lease("a").Context()
 				s.Do("DEL", "invoice:a")
 				locktest.WaitBy(t, ttl/3+batchDelay, first.Done(), "the lease ends")
-				s.Settle()
+				s.WaitIdle()
 				holder.Unlock("b")
 				finish()
 			})
@@ -208,18 +208,18 @@ func TestLockAllLetsGoOfWhatIsLimited(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				holder, next := locktest.NewKeyed(s, locktest.Long), locktest.NewKeyed(s, locktest.Long)
+				holder, next := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
 				k := locktest.NewKeyed(s, ttl, c.limit)
 				holder.Lock("b")
 				finish := startLockAll(t, s, k, "a", "b", "c")
-				queued := locktest.Result(func() error { return next.LockContext(t.Context(), "b") })
+				queued := locktest.Go(func() error { return next.LockContext(t.Context(), "b") })
 				redistest.After(t, c.life/3, func() bool { return holder.TryLock("a") }, "a is released")
 				holder.Unlock("b")
 				wantHeld(t, s, k, "b")
 				if err := locktest.WaitExactly(t, ttl/12, queued, "b is released"); err != nil {
 					t.Fatal(err)
 				}
-				s.Settle()
+				s.WaitIdle()
 				holder.Unlock("a")
 				wantHeld(t, s, k, "a")
 				next.Unlock("b")
@@ -230,10 +230,10 @@ func TestLockAllLetsGoOfWhatIsLimited(t *testing.T) {
 }
 
 func TestLockAllAfterALeaseWasLost(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
-		k, other := locktest.NewKeyed(s, locktest.Long, warlock.WithLogger(log.Logger())),
-			locktest.NewKeyed(s, locktest.Long)
+		k, other := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithLogger(log.Logger())),
+			locktest.NewKeyed(s, locktest.LongTTL)
 		unlock, err := k.LockAll(t.Context(), "a", "b", "c")
 		if err != nil {
 			t.Fatal(err)
@@ -242,26 +242,26 @@ func TestLockAllAfterALeaseWasLost(t *testing.T) {
 		other.Lock("b")
 		unlock()
 		locktest.Contains(t, log.String(), "lease lost", "invoice:b")
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 		if other.Lease("b").Context().Err() != nil || s.Get("invoice:b") != other.Lease("b").ID() {
 			t.Error("the successor's lease was ended")
 		}
 		other.Unlock("b")
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // With a server that hangs, LockAll returns 300 ms after its context has ended: it waits
 // 100 ms to leave the queue, and 200 ms for its releases. They complete in the background.
 func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
-	for name, limit := range leaseLimits(locktest.Long) {
+	for name, limit := range leaseLimits(locktest.LongTTL) {
 		for _, timeouts := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", ContextTimeoutEnabled ", timeouts), func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = timeouts })
-					k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, limit...)
+					k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, limit...)
 					cancelLockAll(t, s, k, 300*time.Millisecond, func() {
-						s.Settle()
+						s.WaitIdle()
 						s.Pause()
 					})
 				})
@@ -274,15 +274,15 @@ func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 // 500 ms for which the caller's goroutine makes the next request itself.
 func TestLockAllEndsWithItsContextWhileItTries(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.Break(func(int) redistest.Fault {
+		s.Link.Break(func(int) redistest.Fault {
 			if s.Get("invoice:0") != "" {
 				s.Pause()
 			}
 			return redistest.None
 		})
-		cancelLockAll(t, s, locktest.NewKeyed(s, locktest.Long), 800*time.Millisecond, func() {
-			s.Settle()
-			s.Line.Break(nil)
+		cancelLockAll(t, s, locktest.NewKeyed(s, locktest.LongTTL), 800*time.Millisecond, func() {
+			s.WaitIdle()
+			s.Link.Break(nil)
 		})
 	})
 }
@@ -292,10 +292,10 @@ func TestLockAllEndsWithItsContextWhileItTries(t *testing.T) {
 func cancelLockAll(
 	t *testing.T, s *redistest.Server, k *warlock.Keyed, d time.Duration, hang func(),
 ) {
-	ids, holder := numberedIDs(10), locktest.NewKeyed(s, locktest.Long)
+	ids, holder := numberedIDs(10), locktest.NewKeyed(s, locktest.LongTTL)
 	holder.Lock(ids[9])
 	ctx, cancel := context.WithCancel(t.Context())
-	done := locktest.Result(func() error { _, err := k.LockAll(ctx, ids...); return err })
+	done := locktest.Go(func() error { _, err := k.LockAll(ctx, ids...); return err })
 	hang()
 	wantHeld(t, s, k, ids[:9]...)
 	cancel()
@@ -308,14 +308,14 @@ func cancelLockAll(
 	s.Resume()
 	wantFree(t, s, ids[:9]...)
 	holder.Unlock(ids[9])
-	locktest.Unused(t, k)
-	locktest.OnlyFence(t, s)
+	locktest.AssertUnused(t, k)
+	locktest.AssertOnlyFences(t, s)
 }
 
 // DoAll runs its function under all locks, and returns its error as it is.
 func TestDoAll(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		k, failed := locktest.NewKeyed(s, locktest.Long), errors.New("the invoice is paid")
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		k, failed := locktest.NewKeyed(s, locktest.LongTTL), errors.New("the invoice is paid")
 		for _, ids := range [][]string{{"2", "1", "2"}, nil} {
 			err := k.DoAll(t.Context(), ids, func(ctx context.Context) error {
 				if wantHeld(t, s, k, ids...); warlock.LeaseFrom(ctx) != nil {
@@ -330,7 +330,7 @@ func TestDoAll(t *testing.T) {
 		if err := k.DoAll(t.Context(), []string{"1", ""}, nil); !errors.Is(err, warlock.ErrBadKey) {
 			t.Errorf("DoAll of an empty ID: %v", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -353,8 +353,8 @@ func TestDoAllLosesLeases(t *testing.T) {
 			t.Fatalf("DoAll returns %q, want ErrLeaseLost alone, in one line", err)
 		}
 		locktest.Contains(t, err.Error(), `"invoice:2"`, `"invoice:3"`)
-		locktest.Unused(t, k)
-		locktest.OnlyFence(t, s)
+		locktest.AssertUnused(t, k)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -362,7 +362,7 @@ func TestDoAllLosesLeases(t *testing.T) {
 func TestGoroutinesOfLockAll(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 		ids := numberedIDs(100)
 		use := func() {
 			if err := k.DoAll(t.Context(), ids, func(context.Context) error { return nil }); err != nil {
@@ -370,7 +370,7 @@ func TestGoroutinesOfLockAll(t *testing.T) {
 			}
 		}
 		use()
-		s.Settle()
+		s.WaitIdle()
 		before := runtime.NumGoroutine()
 		client.AddHook(redistest.Hook{Pipeline: func(
 			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,

@@ -48,7 +48,7 @@ func TestRenewalsOfAKeyedAreSpread(t *testing.T) {
 		first := leases[0].Deadline()
 		renewedAfter := func(d time.Duration) (renewed int) {
 			time.Sleep(d)
-			s.Settle()
+			s.WaitIdle()
 			for _, l := range leases {
 				if l.Deadline().After(first) {
 					renewed++
@@ -74,7 +74,7 @@ func TestManyRenewalsThatAreLost(t *testing.T) {
 		const ttl = 3 * time.Second
 		client := s.Client(func(o *redis.Options) { o.ReadTimeout = 2 * ttl })
 		leases := lockEach(warlock.NewKeyed(client, locktest.Prefix, ttl), numberedIDs(50))
-		s.Line.BreakFirst(4, redistest.Lost) // as many as may be in flight before others queue
+		s.Link.BreakFirst(4, redistest.Dropped) // as many as may be in flight before others queue
 		time.Sleep(ttl)
 		for i, l := range leases {
 			if err := context.Cause(l.Context()); err != nil {
@@ -100,15 +100,15 @@ func TestManyWaits(t *testing.T) {
 		for _, key := range numberedIDs(n) {
 			s.Do("SET", key, strangerID)
 			group.Go(func() {
-				err := warlock.NewMutex(client, key, locktest.Long).LockContext(ctx)
+				err := warlock.NewMutex(client, key, locktest.LongTTL).LockContext(ctx)
 				if !errors.Is(err, context.Canceled) {
 					t.Errorf("LockContext: %v", err)
 				}
 			})
 		}
-		s.Settle()
-		if got := s.Do("DBSIZE"); got != int64(4*n) || locktest.Mailboxes(t, s) != 1 {
-			t.Errorf("%d keys and %d subscriptions, want %d and 1", got, locktest.Mailboxes(t, s), 4*n)
+		s.WaitIdle()
+		if got := s.Do("DBSIZE"); got != int64(4*n) || locktest.Subscribers(t, s) != 1 {
+			t.Errorf("%d keys and %d subscriptions, want %d and 1", got, locktest.Subscribers(t, s), 4*n)
 		}
 		if got := client.PoolStats(); got.PubSubStats.Created != 1 || got.Misses > pool {
 			t.Errorf("the client has dialed too often: %+v", got)
@@ -116,7 +116,7 @@ func TestManyWaits(t *testing.T) {
 		cancel()
 		group.Wait()
 		redistest.Eventually(t, func() bool { return s.Do("DBSIZE") == int64(n) }, "the queues are gone")
-		redistest.After(t, time.Second, func() bool { return locktest.Mailboxes(t, s) == 0 },
+		redistest.After(t, time.Second, func() bool { return locktest.Subscribers(t, s) == 0 },
 			"the subscription ends")
 	})
 }
@@ -144,7 +144,7 @@ func TestManyGiveUpInAnOutage(t *testing.T) {
 			})
 		}
 		group.Wait()
-		s.Settle()
+		s.WaitIdle()
 		if left := runtime.NumGoroutine() - before; left > inFlight+2*callers {
 			t.Errorf("%d calls left %d goroutines", callers*calls, left)
 		}
@@ -156,7 +156,7 @@ func TestManyGiveUpInAnOutage(t *testing.T) {
 func TestPromiseNothingIsLeftOfUsedIDs(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const n = 1000
-		k, ids := locktest.NewKeyed(s, locktest.Long), numberedIDs(n+10)
+		k, ids := locktest.NewKeyed(s, locktest.LongTTL), numberedIDs(n+10)
 		heapAfter := func(ids []string) uint64 {
 			for _, id := range ids {
 				k.Lock(id)
@@ -173,6 +173,6 @@ func TestPromiseNothingIsLeftOfUsedIDs(t *testing.T) {
 			t.Errorf("the heap grew by %d bytes over %d ids", after-before, n)
 		}
 		runtime.KeepAlive(ids)
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 	})
 }

@@ -60,23 +60,23 @@ func TestMaxWait(t *testing.T) {
 	eachBoundedCall(t, func(
 		t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
 	) {
-		holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner("api-7/4711"))
+		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
 		id := locktest.Lock(t, holder).ID()
-		k := locktest.NewKeyed(s, locktest.Long, warlock.WithMaxWait(maxWait))
+		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
 		for timeout, want := range map[time.Duration]error{
 			maxWait + 1: warlock.ErrNotAcquired, maxWait - 1: context.DeadlineExceeded,
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
-			done := locktest.Result(func() error { return call(ctx, k) })
+			done := locktest.Go(func() error { return call(ctx, k) })
 			err := locktest.WaitExactly(t, min(timeout, maxWait), done, "the call gives up")
 			wantOnly(t, err, want)
 			busy := new(warlock.BusyError)
 			if !errors.As(err, &busy) || busy.Owner != "api-7/4711" || busy.Holder != id {
 				t.Errorf("%v does not name the holder", err)
 			}
-			locktest.Queues(t, s, 0)
-			locktest.Unused(t, k)
+			locktest.WaitQueued(t, s, 0)
+			locktest.AssertUnused(t, k)
 		}
 	})
 }
@@ -84,16 +84,16 @@ func TestMaxWait(t *testing.T) {
 // The caller has cancelled nothing, so the error is not a context's.
 func TestMaxWaitWithoutRedis(t *testing.T) {
 	const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
-	for name, fail := range map[string]func(*redistest.Line){
-		"down": (*redistest.Line).Down, "frozen": (*redistest.Line).Freeze,
+	for name, fail := range map[string]func(*redistest.Link){
+		"down": (*redistest.Link).Down, "frozen": (*redistest.Link).Freeze,
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachBoundedCall(t, func(
 				t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
 			) {
-				k := locktest.NewKeyed(s, locktest.Long, warlock.WithMaxWait(maxWait))
-				fail(s.Line)
-				done := locktest.Result(func() error { return call(t.Context(), k) })
+				k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
+				fail(s.Link)
+				done := locktest.Go(func() error { return call(t.Context(), k) })
 				err := locktest.WaitExactly(t, maxWait+cleanup, done, "the call gives up")
 				wantOnly(t, err, warlock.ErrUnavailable)
 			})
@@ -103,10 +103,10 @@ func TestMaxWaitWithoutRedis(t *testing.T) {
 
 func TestMaxWaitFollowsTheClock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
+		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 		clock := clockwork.NewFakeClock()
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(clock), warlock.WithMaxWait(maxWait))
-		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithClock(clock), warlock.WithMaxWait(maxWait))
+		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		time.Sleep(2 * maxWait)
 		if len(done) > 0 {
 			t.Fatal("the wait has ended while the clock stood still")
@@ -118,14 +118,14 @@ func TestMaxWaitFollowsTheClock(t *testing.T) {
 
 func TestMaxWaitLeavesTheWorkAlone(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		k := locktest.NewKeyed(s, locktest.Long, warlock.WithMaxWait(maxWait))
+		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
 		work := func(ctx context.Context) error { time.Sleep(2 * maxWait); return ctx.Err() }
 		ctx := t.Context()
 		err := errors.Join(k.Do(ctx, "1", work), k.RDo(ctx, "1", work), k.DoAll(ctx, []string{"1"}, work))
 		if err != nil {
 			t.Error(err)
 		}
-		locktest.Unused(t, k)
-		locktest.OnlyFence(t, s)
+		locktest.AssertUnused(t, k)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

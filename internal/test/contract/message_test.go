@@ -21,10 +21,10 @@ import (
 func listens(t *testing.T, s *redistest.Server, client *redis.Client) {
 	t.Helper()
 	const key = "invoice:7"
-	holder := warlock.NewMutex(s.Client(), key, locktest.Long)
+	holder := warlock.NewMutex(s.Client(), key, locktest.LongTTL)
 	locktest.Lock(t, holder)
 	ctx, cancel := context.WithCancel(t.Context())
-	done := locktest.Result(func() error { return warlock.NewMutex(client, key, locktest.Long).LockContext(ctx) })
+	done := locktest.Go(func() error { return warlock.NewMutex(client, key, locktest.LongTTL).LockContext(ctx) })
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
@@ -32,7 +32,7 @@ func listens(t *testing.T, s *redistest.Server, client *redis.Client) {
 		}
 		holder.Unlock()
 	})
-	s.Settle()
+	s.WaitIdle()
 }
 
 // A stop holds up one script of a client for the lock, or the answer to it.
@@ -65,7 +65,7 @@ func newStop(client *redis.Client) *stop {
 // atOnce fails the test unless done yields nil although no time passes.
 func atOnce(t *testing.T, s *redistest.Server, done <-chan error, what string) {
 	t.Helper()
-	s.Settle()
+	s.WaitIdle()
 	select {
 	case err := <-done:
 		if err != nil {
@@ -80,32 +80,32 @@ func atOnce(t *testing.T, s *redistest.Server, done <-chan error, what string) {
 // A waiter has the lock because it asked again. The message of a grant comes late, to the
 // holder, during its unlock, or after that. It frees nothing.
 func TestLateMessageOfAGrant(t *testing.T) {
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const least = 20 * time.Second
 				client := s.Client()
 				listens(t, s, client)
-				stop, f := newStop(client), newFace(client, locktest.Long, warlock.WithMinHold(least))
+				stop, f := newStop(client), newFace(client, locktest.LongTTL, warlock.WithMinHold(least))
 				stop.before.Store(true)
 				id := lockByPolling(t, s, f)
 				tell(s, id, 1, 12345)
-				s.Settle()
+				s.WaitIdle()
 				if !holds(s, f) {
 					t.Error("the holder has lost the lock")
 				}
-				if err := f.Lease().Extend(t.Context(), locktest.Long); err != nil {
+				if err := f.Lease().Extend(t.Context(), locktest.LongTTL); err != nil {
 					t.Errorf("the holder extends its lease: %v", err)
 				}
 				stop.armed.Store(true)
-				unlocked := locktest.Result(func() error { return f.UnlockContext(t.Context()) })
+				unlocked := locktest.Go(func() error { return f.UnlockContext(t.Context()) })
 				locktest.Wait(t, stop.reached, "the unlock is under way")
 				tell(s, id, 1, 12345)
-				s.Settle()
+				s.WaitIdle()
 				close(stop.goOn)
 				atOnce(t, s, unlocked, "the unlock returns")
 				tell(s, id, 1, 12345)
-				s.Settle()
+				s.WaitIdle()
 				if left := s.TTL(locktest.Key); left != least {
 					t.Errorf("the key expires in %v, want the minimum hold of %v", left, least)
 				}
@@ -115,10 +115,10 @@ func TestLateMessageOfAGrant(t *testing.T) {
 }
 
 // lockByPolling locks f behind a plain holder, which sends no message, and returns the ID.
-func lockByPolling(t *testing.T, s *redistest.Server, f locktest.Face) (id string) {
+func lockByPolling(t *testing.T, s *redistest.Server, f locktest.Locker) (id string) {
 	t.Helper()
 	s.Do("SET", locktest.Key, "other", "PX", 1)
-	done := locktest.Result(func() error { return f.LockContext(t.Context()) })
+	done := locktest.Go(func() error { return f.LockContext(t.Context()) })
 	if err := locktest.WaitExactly(t, 2*time.Millisecond, done, "it has the lock"); err != nil {
 		t.Fatal(err)
 	}
@@ -128,15 +128,15 @@ func lockByPolling(t *testing.T, s *redistest.Server, f locktest.Face) (id strin
 // The ends that an acquisition can come to. Each leaves the lock free.
 var ends = map[string]func(t *testing.T, s *redistest.Server, client *redis.Client){
 	"unlocked": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
-		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long))
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
 	},
 	"given up": func(t *testing.T, s *redistest.Server, client *redis.Client) {
-		s.Do("SET", locktest.Key, "other", "PX", locktest.Long.Milliseconds())
+		s.Do("SET", locktest.Key, "other", "PX", locktest.LongTTL.Milliseconds())
 		ctx, cancel := context.WithCancel(t.Context())
-		done := locktest.Result(func() error {
-			return warlock.NewMutex(client, locktest.Key, locktest.Long).LockContext(ctx)
+		done := locktest.Go(func() error {
+			return warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(ctx)
 		})
-		s.Settle()
+		s.WaitIdle()
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
 			t.Errorf("LockContext: %v", err)
@@ -144,10 +144,10 @@ var ends = map[string]func(t *testing.T, s *redistest.Server, client *redis.Clie
 		s.Do("DEL", locktest.Key)
 	},
 	"lost": func(t *testing.T, s *redistest.Server, client *redis.Client) {
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		l := locktest.Lock(t, m)
 		s.Do("DEL", locktest.Key)
-		if err := l.Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
+		if err := l.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Extend: %v", err)
 		}
 		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
@@ -155,20 +155,20 @@ var ends = map[string]func(t *testing.T, s *redistest.Server, client *redis.Clie
 		}
 	},
 	"too few replicas": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithReplicas(1))
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithReplicas(1))
 		if err := m.LockContext(t.Context()); !errors.Is(err, warlock.ErrNotDurable) {
 			t.Errorf("LockContext: %v", err)
 		}
 	},
 	"of another type": func(t *testing.T, s *redistest.Server, client *redis.Client) {
 		s.Do("HSET", locktest.Queue, "a", "b")
-		if err := warlock.NewMutex(client, locktest.Key, locktest.Long).LockContext(t.Context()); err == nil {
+		if err := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(t.Context()); err == nil {
 			t.Error("LockContext succeeded")
 		}
 		s.Do("DEL", locktest.Queue)
 	},
 	"retained and given back": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour))
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		for range 3 {
 			locktest.LockOnce(t, m)
 		}
@@ -210,9 +210,9 @@ func TestNothingIsKeptOfAnID(t *testing.T) {
 					t.Fatalf("%q has the lock, and the IDs were %v", id, ids)
 				}
 				for id := range ids {
-					s.Do("SET", locktest.Key, id, "PX", locktest.Long.Milliseconds())
+					s.Do("SET", locktest.Key, id, "PX", locktest.LongTTL.Milliseconds())
 					tell(s, id, 1, 12345)
-					s.Settle()
+					s.WaitIdle()
 					if s.Get(locktest.Key) != "" {
 						t.Errorf("the process still stands for %s", id)
 					}
@@ -225,16 +225,16 @@ func TestNothingIsKeptOfAnID(t *testing.T) {
 // A waiter that has become the holder hears no messages, so the connection for them closes.
 func TestHolderDoesNotListen(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, m := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		holder, m := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
-		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
-		s.Settle()
-		if n := locktest.Mailboxes(t, s); n != 1 {
+		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
+		s.WaitIdle()
+		if n := locktest.Subscribers(t, s); n != 1 {
 			t.Errorf("%d clients listen while one waits", n)
 		}
 		locktest.Unlock(t, holder)
 		atOnce(t, s, done, "the waiter has the lock")
-		closed := func() bool { return locktest.Mailboxes(t, s) == 0 }
+		closed := func() bool { return locktest.Subscribers(t, s) == 0 }
 		redistest.After(t, time.Second, closed, "the subscription ends")
 		locktest.Unlock(t, m)
 	})
@@ -243,27 +243,27 @@ func TestHolderDoesNotListen(t *testing.T) {
 // Another process asks for the lock before this one has the answer to its own request. This
 // one does not go on with the lock after its unlock.
 func TestOthersAskBeforeTheAnswer(t *testing.T) {
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				f := newFace(client, locktest.Long, warlock.WithRetention(time.Hour))
+				f := newFace(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 				stop := newStop(client)
-				r := &locktest.Retainer{Face: f, T: t, S: s, Scripts: redistest.CountScripts(client)}
+				r := &locktest.Retainer{Locker: f, T: t, S: s, Scripts: redistest.CountScripts(client)}
 				r.Retain()
 				if err := f.Yield(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Second)
 				stop.armed.Store(true)
-				done := locktest.Result(func() error { return f.LockContext(t.Context()) })
+				done := locktest.Go(func() error { return f.LockContext(t.Context()) })
 				locktest.Wait(t, stop.reached, "the lock is granted, and this process does not know")
-				other := locktest.NewMutex(s, locktest.Long)
-				waits := locktest.Result(func() error { return other.LockContext(t.Context()) })
-				s.Settle()
+				other := locktest.NewMutex(s, locktest.LongTTL)
+				waits := locktest.Go(func() error { return other.LockContext(t.Context()) })
+				s.WaitIdle()
 				close(stop.goOn)
 				atOnce(t, s, done, "this process has the lock")
-				locktest.UnlockFace(t, f)
+				locktest.MustUnlock(t, f)
 				atOnce(t, s, waits, "the other has the lock after the unlock")
 				locktest.Unlock(t, other)
 			})
@@ -281,21 +281,21 @@ func TestAWriterQueuesBeforeTheAnswerToAReader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line := new(redistest.Line)
+				line := new(redistest.Link)
 				client := line.Client(s)
 				if c.hears {
 					listens(t, s, client)
 				}
-				stop, rw, writer := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.Long), locktest.NewMutex(s, locktest.Long)
+				stop, rw, writer := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 				locktest.LockOnce(t, writer) // the server knows the scripts
 				if c.lost {
-					line.BreakFirst(1, redistest.Cut)
+					line.BreakFirst(1, redistest.Disconnected)
 				}
 				stop.armed.Store(true)
-				read := locktest.Result(func() error { return rw.RLockContext(t.Context()) })
+				read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
 				locktest.Wait(t, stop.reached, "the reader has the lock, and does not know")
-				written := locktest.Result(func() error { return writer.LockContext(t.Context()) })
-				s.Settle()
+				written := locktest.Go(func() error { return writer.LockContext(t.Context()) })
+				s.WaitIdle()
 				close(stop.goOn)
 				const firstPoll = 4 * time.Millisecond
 				if err := locktest.WaitBy(t, firstPoll, read, "the reader has the lock"); err != nil {
@@ -321,24 +321,24 @@ func TestReadersUnlockWhileRedisIsAskedForMore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				stop, rw := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.Long)
+				stop, rw := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 				stop.before.Store(before)
 				locktest.RLock(t, rw)
 				time.Sleep(time.Second) // what Redis said of writers is not good any more
 				stop.armed.Store(true)
-				read := locktest.Result(func() error { return rw.RLockContext(t.Context()) })
+				read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
 				locktest.Wait(t, stop.reached, "Redis is asked")
 				locktest.RUnlock(t, rw)
-				s.Settle()
+				s.WaitIdle()
 				close(stop.goOn)
 				if err := locktest.Wait(t, read, "the new reader has the lock"); err != nil {
 					t.Fatal(err)
 				}
-				if err := rw.RLease().Extend(t.Context(), locktest.Long); err != nil || locktest.Reads(s) != 1 {
-					t.Errorf("%d leases read in Redis, and that of the new reader: %v", locktest.Reads(s), err)
+				if err := rw.RLease().Extend(t.Context(), locktest.LongTTL); err != nil || locktest.ReaderCount(s) != 1 {
+					t.Errorf("%d leases read in Redis, and that of the new reader: %v", locktest.ReaderCount(s), err)
 				}
 				locktest.RUnlock(t, rw)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -347,14 +347,14 @@ func TestReadersUnlockWhileRedisIsAskedForMore(t *testing.T) {
 // Redis does not answer whether a writer waits. One does. No reader gets in ahead of it.
 func TestReadersWithoutAnAnswerLetAWriterIn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
-		rw := warlock.NewRWMutex(line.Client(s, locktest.NoRetries), locktest.Key, locktest.Long)
+		line := new(redistest.Link)
+		rw := warlock.NewRWMutex(line.Client(s, locktest.NoRetries), locktest.Key, locktest.LongTTL)
 		locktest.RLock(t, rw)
 		time.Sleep(time.Second) // what Redis said of writers is not good any more
-		writer := locktest.NewMutex(s, locktest.Long)
-		written := locktest.Result(func() error { return writer.LockContext(t.Context()) })
-		s.Settle()
-		line.BreakFirst(1, redistest.Cut)
+		writer := locktest.NewMutex(s, locktest.LongTTL)
+		written := locktest.Go(func() error { return writer.LockContext(t.Context()) })
+		s.WaitIdle()
+		line.BreakFirst(1, redistest.Disconnected)
 		for n := range 3 {
 			if rw.TryRLock() {
 				t.Errorf("try %d got in ahead of the writer", n)
@@ -374,12 +374,12 @@ func TestLateRequestOfAWaitThatWasGivenUp(t *testing.T) {
 		client := s.Client(func(o *redis.Options) { // so that LockContext waits beside the request
 			o.OnConnect = func(context.Context, *redis.Conn) error { return nil }
 		})
-		stop, m := newStop(client), warlock.NewMutex(client, locktest.Key, locktest.Long)
+		stop, m := newStop(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		stop.before.Store(true)
 		locktest.LockOnce(t, m)
 		stop.armed.Store(true)
 		ctx, cancel := context.WithCancel(t.Context())
-		done := locktest.Result(func() error { return m.LockContext(ctx) })
+		done := locktest.Go(func() error { return m.LockContext(ctx) })
 		locktest.Wait(t, stop.reached, "the request is on its way")
 		cancel()
 		const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
@@ -389,7 +389,7 @@ func TestLateRequestOfAWaitThatWasGivenUp(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		close(stop.goOn)
-		s.Settle()
+		s.WaitIdle()
 		if id := s.Get(locktest.Key); id != "" {
 			t.Errorf("%s has the lock, for which nobody waits", id)
 		}
@@ -402,11 +402,11 @@ func TestClientListensBeforeARefusalIsKnown(t *testing.T) {
 	for name, early := range map[string]bool{"freed before that": true, "freed after that": false} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				client, holder := s.Client(), locktest.NewMutex(s, locktest.Long)
-				stop, m := newStop(client), warlock.NewMutex(client, locktest.Key, locktest.Long)
+				client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
+				stop, m := newStop(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 				locktest.Lock(t, holder)
 				stop.armed.Store(true)
-				done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+				done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 				locktest.Wait(t, stop.reached, "the waiter is refused")
 				if early {
 					locktest.Unlock(t, holder)
@@ -414,7 +414,7 @@ func TestClientListensBeforeARefusalIsKnown(t *testing.T) {
 				listens(t, s, client)
 				close(stop.goOn)
 				if !early {
-					s.Settle()
+					s.WaitIdle()
 					locktest.Unlock(t, holder)
 				}
 				atOnce(t, s, done, "the waiter has the lock")

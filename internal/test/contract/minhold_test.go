@@ -18,30 +18,30 @@ const minHold = 3 * time.Second
 // An early unlock returns at once, and leaves the key to expire after the minimum hold,
 // even if the process ends. The first waiter has the lock a millisecond later.
 func TestMinHold(t *testing.T) {
-	for _, ttl := range []time.Duration{minHold / 2, locktest.Long} {
+	for _, ttl := range []time.Duration{minHold / 2, locktest.LongTTL} {
 		t.Run(fmt.Sprint("ttl ", ttl), func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 				client, began := s.Client(), time.Now()
 				f := newFace(client, ttl, warlock.WithMinHold(minHold))
-				locktest.LockFace(t, f)
-				next := locktest.NewMutex(s, locktest.Long)
-				done := locktest.Result(func() error { return next.LockContext(t.Context()) })
-				locktest.Queues(t, s, 1)
-				locktest.UnlockFace(t, f)
+				locktest.MustLock(t, f)
+				next := locktest.NewMutex(s, locktest.LongTTL)
+				done := locktest.Go(func() error { return next.LockContext(t.Context()) })
+				locktest.WaitQueued(t, s, 1)
+				locktest.MustUnlock(t, f)
 				if took, left := time.Since(began), s.TTL(locktest.Key); took != 0 || left != minHold {
 					t.Errorf("the unlock took %v, and the key expires in %v", took, left)
 				}
-				if locktest.NewMutex(s, locktest.Long).TryLock() || !f.Reads() && f.TryLock() {
+				if locktest.NewMutex(s, locktest.LongTTL).TryLock() || !f.IsReader() && f.TryLock() {
 					t.Fatal("the lock was taken before the minimum hold was over")
 				}
-				f.Unused(t)
+				f.AssertUnused(t)
 				_ = client.Close()
 				err := locktest.WaitExactly(t, minHold+time.Millisecond, done, "the waiter has the lock")
 				if err != nil {
 					t.Fatal(err)
 				}
 				locktest.Unlock(t, next)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -55,18 +55,18 @@ func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
 		"dies":     func(client *redis.Client, _ func()) { _ = client.Close() }, // its place stays
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-				f := newFace(s.Client(), locktest.Long, warlock.WithMinHold(minHold))
-				locktest.LockFace(t, f)
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+				f := newFace(s.Client(), locktest.LongTTL, warlock.WithMinHold(minHold))
+				locktest.MustLock(t, f)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				client, next := s.Client(), locktest.NewMutex(s, locktest.Long)
-				m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-				first := locktest.Result(func() error { return m.LockContext(ctx) })
-				locktest.Queues(t, s, 1)
-				second := locktest.Result(func() error { return next.LockContext(t.Context()) })
+				client, next := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
+				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+				first := locktest.Go(func() error { return m.LockContext(ctx) })
+				locktest.WaitQueued(t, s, 1)
+				second := locktest.Go(func() error { return next.LockContext(t.Context()) })
 				time.Sleep(minHold / 3)
-				locktest.UnlockFace(t, f)
+				locktest.MustUnlock(t, f)
 				time.Sleep(minHold / 3)
 				end(client, cancel)
 				if locktest.Wait(t, first, "the first wait ends") == nil {
@@ -87,7 +87,7 @@ func TestMinHoldRunsAJobOncePerPeriod(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var machines []*warlock.Mutex
 		for range 5 {
-			machines = append(machines, locktest.NewMutex(s, locktest.Long,
+			machines = append(machines, locktest.NewMutex(s, locktest.LongTTL,
 				warlock.WithMinHold(minHold), warlock.WithRetention(time.Hour)))
 		}
 		for period := range 4 {
@@ -110,15 +110,15 @@ func TestMinHoldRunsAJobOncePerPeriod(t *testing.T) {
 // The minimum hold does not apply to the IDs of a LockAll that fails.
 func TestMinHoldOfAnUnusedLock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		k := locktest.NewKeyed(s, locktest.Long, warlock.WithMinHold(minHold))
-		other := locktest.NewMutex(s, locktest.Long)
+		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMinHold(minHold))
+		other := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, other)
 		ctx, cancel := context.WithTimeout(t.Context(), minHold/2)
 		defer cancel()
 		_, err := k.LockAll(ctx, "1", locktest.ID, "7")
 		wantOnly(t, err, context.DeadlineExceeded)
 		locktest.Unlock(t, other)
-		locktest.Unused(t, k)
-		locktest.OnlyFence(t, s)
+		locktest.AssertUnused(t, k)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -75,10 +75,10 @@ type run struct {
 func TestModel(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				r := &run{t: t, s: s}
 				for i := range r.clients {
-					r.clients[i] = locktest.NewRW(s, locktest.Long)
+					r.clients[i] = locktest.NewRW(s, locktest.LongTTL)
 				}
 				random := rand.New(rand.NewPCG(seed, 1))
 				for range 60 {
@@ -87,7 +87,7 @@ func TestModel(t *testing.T) {
 				for len(r.model.holders) > 0 {
 					r.unlock(r.model.holders[0])
 				}
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -107,7 +107,7 @@ func (r *run) step(random *rand.Rand) {
 	case len(r.model.holders) > 0:
 		r.unlock(r.model.holders[random.IntN(len(r.model.holders))])
 	}
-	r.s.Settle()
+	r.s.WaitIdle()
 	r.check()
 }
 
@@ -129,9 +129,9 @@ func (r *run) lock(client int, mode string) {
 	rw := r.clients[client]
 	c := &call{client: client, mode: mode, cancel: cancel}
 	if mode == toRead {
-		c.done = locktest.Result(func() error { return rw.RLockContext(ctx) })
+		c.done = locktest.Go(func() error { return rw.RLockContext(ctx) })
 	} else {
-		c.done = locktest.Result(func() error { return rw.LockContext(ctx) })
+		c.done = locktest.Go(func() error { return rw.LockContext(ctx) })
 	}
 	if r.model.enter(c) {
 		r.granted(c)
@@ -193,9 +193,9 @@ func (r *run) unlock(c *call) {
 	let := r.model.leave(c)
 	err := error(nil)
 	if c.mode == toRead {
-		err = r.clients[c.client].RUnlockContext(locktest.Within(r.t))
+		err = r.clients[c.client].RUnlockContext(locktest.Context(r.t))
 	} else {
-		err = r.clients[c.client].UnlockContext(locktest.Within(r.t))
+		err = r.clients[c.client].UnlockContext(locktest.Context(r.t))
 	}
 	if err != nil {
 		r.t.Fatalf("%v unlocks: %v", c, err)

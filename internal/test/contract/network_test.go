@@ -20,14 +20,14 @@ func TestAcquisitionWhoseReplyIsLostIsHeld(t *testing.T) {
 	for _, option := range []func(*redis.Options){retryAtOnce, failFast} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			cacheScripts(t, s)
-			m := warlock.NewMutex(s.Client(option), locktest.Key, locktest.Long)
-			s.Line.BreakFirst(1, redistest.Cut)
+			m := warlock.NewMutex(s.Client(option), locktest.Key, locktest.LongTTL)
+			s.Link.BreakFirst(1, redistest.Disconnected)
 			succeedsBy(t, minPoll, goCall(t.Context(), m.LockContext))
 			if got, want := s.Get(locktest.Key), m.Lease().ID(); got != want {
 				t.Errorf("the key holds %q, want %q", got, want)
 			}
 			locktest.Unlock(t, m)
-			locktest.OnlyFence(t, s)
+			locktest.AssertOnlyFences(t, s)
 		})
 	}
 }
@@ -36,18 +36,18 @@ func TestAcquisitionWhoseReplyIsLostIsHeld(t *testing.T) {
 func TestPromiseNothingIsLeftOfWhatWasGivenUp(t *testing.T) {
 	const readTimeout = 50 * time.Millisecond
 	option := func(o *redis.Options) { o.MaxRetries, o.ReadTimeout = -1, readTimeout }
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		cacheScripts(t, s)
-		f := newFace(s.Client(option), locktest.Long)
+		f := newFace(s.Client(option), locktest.LongTTL)
 		for _, call := range []contextCall{f.LockContext, errOfTry(f.TryLockContext)} {
-			s.Line.BreakFirst(1, redistest.Unanswered)
+			s.Link.BreakFirst(1, redistest.Unanswered)
 			ctx, cancel := context.WithCancel(t.Context())
 			done := goCall(ctx, call)
 			redistest.Eventually(t, func() bool { return s.Get(locktest.Key) != "" }, "the request runs")
 			cancel()
 			mustMatch(t, locktest.WaitExactly(t, readTimeout, done, "the call returns"), context.Canceled)
-			locktest.OnlyFence(t, s)
-			f.Unused(t)
+			locktest.AssertOnlyFences(t, s)
+			f.AssertUnused(t)
 		}
 	})
 }
@@ -55,12 +55,12 @@ func TestPromiseNothingIsLeftOfWhatWasGivenUp(t *testing.T) {
 func TestLimitedTriesThatFailLeaveNothing(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
-		m := warlock.NewMutex(s.Client(failFast), locktest.Key, locktest.Long, warlock.WithRetry(2, 0))
-		s.Line.Break(func(int) redistest.Fault { return redistest.Cut })
+		m := warlock.NewMutex(s.Client(failFast), locktest.Key, locktest.LongTTL, warlock.WithRetry(2, 0))
+		s.Link.Break(func(int) redistest.Fault { return redistest.Disconnected })
 		mustMatch(t, returnsAfter(t.Context(), t, 0, m.LockContext), warlock.ErrUnavailable)
-		s.Line.Break(nil)
-		redistest.By(t, maxPoll, keyIsGone(s), "the IDs are released")
-		locktest.OnlyFence(t, s)
+		s.Link.Break(nil)
+		redistest.Within(t, maxPoll, keyIsGone(s), "the IDs are released")
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -69,34 +69,34 @@ func TestEndOfAWaitReportsTheLastError(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
 		client := s.Client(failFast)
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
-		s.Line.Break(func(n int) redistest.Fault {
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		s.Link.Break(func(n int) redistest.Fault {
 			if n == 1 {
-				return redistest.Cut
+				return redistest.Disconnected
 			}
-			return redistest.Lost
+			return redistest.Dropped
 		})
 		err := returnsAfter(canceledIn(t, maxPoll), t, maxPoll, m.LockContext)
 		mustMatch(t, err, context.Canceled, io.EOF)
 		locktest.Contains(t, err.Error(), "the last try failed")
-		s.Line.Break(nil)
-		redistest.By(t, client.Options().ReadTimeout, keyIsGone(s),
+		s.Link.Break(nil)
+		redistest.Within(t, client.Options().ReadTimeout, keyIsGone(s),
 			"the ID is released when its request has failed")
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // The repeated release neither fails nor touches the lease of the next holder.
 func TestUnlockWhoseReplyIsLost(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, next := new(redistest.Line), locktest.NewMutex(s, locktest.Long)
-		m := warlock.NewMutex(line.Client(s, retryAtOnce), locktest.Key, locktest.Long)
+		line, next := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+		m := warlock.NewMutex(line.Client(s, retryAtOnce), locktest.Key, locktest.LongTTL)
 		locktest.LockOnce(t, m)
 		m.Lock()
 		requests := 0
 		line.Break(func(n int) redistest.Fault {
 			if requests = n; n == 1 {
-				return redistest.Cut
+				return redistest.Disconnected
 			}
 			next.TryLock()
 			return redistest.None
@@ -112,14 +112,14 @@ func TestUnlockWhoseReplyIsLost(t *testing.T) {
 // A lease is renewed after a third of its ttl, and after a failure a sixth later.
 func TestFailedRenewalIsRetried(t *testing.T) {
 	for name, fault := range map[string]redistest.Fault{
-		"lost": redistest.Lost, "unanswered": redistest.Unanswered, "cut": redistest.Cut,
+		"lost": redistest.Dropped, "unanswered": redistest.Unanswered, "cut": redistest.Disconnected,
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const ttl = 9 * time.Second
 				m := warlock.NewMutex(s.Client(failFast), locktest.Key, ttl)
 				l := locktest.Lock(t, m)
-				s.Line.BreakFirst(1, fault)
+				s.Link.BreakFirst(1, fault)
 				first := l.Deadline()
 				redistest.After(t, ttl/3+ttl/6, func() bool { return l.Deadline().After(first) },
 					"the lease is renewed")
@@ -136,14 +136,14 @@ func TestProxyThatHasLostTheServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := mutexOf(s.Client(failFast))
 		locktest.LockOnce(t, m)
-		s.Line.Break(func(int) redistest.Fault { return redistest.Disowned })
+		s.Link.Break(func(int) redistest.Fault { return redistest.ProxyError })
 		mustMatch(t, returnsAfter(t.Context(), t, 0, errOfTry(m.TryLockContext)), warlock.ErrUnavailable)
 		locked := goCall(t.Context(), m.LockContext)
 		time.Sleep(4 * time.Second)
-		s.Line.Break(nil)
+		s.Link.Break(nil)
 		succeedsBy(t, maxPoll, locked)
-		s.Line.BreakFirst(1, redistest.Disowned)
+		s.Link.BreakFirst(1, redistest.ProxyError)
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -19,11 +19,11 @@ import (
 
 // Observers are told of a free lock, and of an unlock.
 func TestObserver(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		n, second := new(locktest.Notebook), new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithName("invoices"),
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		n, second := new(locktest.Recorder), new(locktest.Recorder)
+		f := newFace(s.Client(), locktest.LongTTL, warlock.WithName("invoices"),
 			warlock.WithObserver(n), warlock.WithObserver(second))
-		ctx := context.WithValue(locktest.Within(t), locktest.NotebookKey{}, "the caller's")
+		ctx := context.WithValue(locktest.Context(t), locktest.RecorderKey{}, "the caller's")
 		if err := f.LockContext(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +35,7 @@ func TestObserver(t *testing.T) {
 			t.Errorf("the contexts have %v", n.Values)
 		}
 		mode := warlock.ModeWrite
-		if f.Reads() {
+		if f.IsReader() {
 			mode = warlock.ModeRead
 		}
 		for _, e := range n.Want(t, "acquired by free, released") {
@@ -50,15 +50,15 @@ func TestObserver(t *testing.T) {
 // The name of a group is the prefix of a Keyed, unless WithName gives another.
 func TestNameOfAGroup(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n := new(locktest.Notebook)
+		n := new(locktest.Recorder)
 		o := warlock.WithObserver(n)
-		k, named := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long, o),
-			warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.Long, o, warlock.WithName("invoices"))
+		k, named := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL, o),
+			warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL, o, warlock.WithName("invoices"))
 		k.TryLock("1")
 		named.TryLock("2")
-		locktest.NewMutex(s, locktest.Long, o).TryLock()
+		locktest.NewMutex(s, locktest.LongTTL, o).TryLock()
 		for i, want := range []string{locktest.Prefix, "invoices", ""} {
-			if got := n.Copied()[i].Name; got != want {
+			if got := n.Events()[i].Name; got != want {
 				t.Errorf("name %d is %q, want %q", i, got, want)
 			}
 		}
@@ -67,10 +67,10 @@ func TestNameOfAGroup(t *testing.T) {
 
 // Events say who had a busy lock, whether and how long a call waited, and how long it held.
 func TestObserverOfATakenLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		n := new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(n))
-		holder := locktest.NewMutex(s, locktest.Long, warlock.WithOwner("api-7"))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		n := new(locktest.Recorder)
+		f := newFace(s.Client(), locktest.LongTTL, warlock.WithObserver(n))
+		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7"))
 		fence := locktest.Lock(t, holder).Fence()
 		f.TryLock()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -78,9 +78,9 @@ func TestObserverOfATakenLock(t *testing.T) {
 		_ = f.LockContext(ctx)
 		_ = f.LockContext(ctx) // which has ended
 		time.AfterFunc(2*time.Second, holder.Unlock)
-		locktest.LockFace(t, f)
+		locktest.MustLock(t, f)
 		time.Sleep(3 * time.Second)
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 		want := []warlock.Event{
 			{Kind: warlock.EventNotAcquired, Owner: "api-7"},
 			{Kind: warlock.EventWaiting},
@@ -108,13 +108,13 @@ func sameOutcome(got, want warlock.Event) bool {
 // A renewal reports how much was left of the lease, and a loss how long it was held.
 func TestObserverOfALease(t *testing.T) {
 	const ttl = 9 * time.Second
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		n := new(locktest.Notebook)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		n := new(locktest.Recorder)
 		f := newFace(s.Client(), ttl, warlock.WithObserver(n))
-		began, l := time.Now(), locktest.LockFace(t, f)
+		began, l := time.Now(), locktest.MustLock(t, f)
 		first := l.Deadline()
 		time.Sleep(ttl/3 + batchDelay)
-		s.Settle()
+		s.WaitIdle()
 		events := n.Want(t, "acquired by free, renewed")
 		left := ttl - lease.Margin(ttl) - l.Deadline().Sub(first) // when the renewal was due
 		e := events[1]
@@ -123,17 +123,17 @@ func TestObserverOfALease(t *testing.T) {
 		}
 		s.Do("DEL", locktest.Key)
 		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the lease is lost")
-		s.Settle()
+		s.WaitIdle()
 		f.Unlock()
 		for _, e := range n.Want(t, "lost, released") {
 			if !errors.Is(e.Err, warlock.ErrLeaseLost) || e.Held != time.Since(began) || e.TTL != 0 {
 				t.Errorf("after %v the event is %+v", time.Since(began), e)
 			}
 		}
-		locktest.LockFace(t, f)
+		locktest.MustLock(t, f)
 		s.Kill()
 		time.Sleep(ttl - lease.Margin(ttl))
-		s.Settle()
+		s.WaitIdle()
 		got := slices.CompactFunc(n.Take(), func(a, b warlock.Event) bool { return a.Kind == b.Kind })
 		if got := locktest.KindsOf(got); got != "acquired by free, renewal failed, lost" {
 			t.Errorf("in an outage the events are %q", got)
@@ -144,8 +144,8 @@ func TestObserverOfALease(t *testing.T) {
 // Inside a process, readers share the lock, and writers hand it off.
 func TestObserverInsideAProcess(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n := new(locktest.Notebook)
-		rw := locktest.NewRW(s, locktest.Long, warlock.WithObserver(n))
+		n := new(locktest.Recorder)
+		rw := locktest.NewRW(s, locktest.LongTTL, warlock.WithObserver(n))
 		locktest.RLock(t, rw)
 		locktest.RLock(t, rw)
 		locktest.RUnlock(t, rw)
@@ -154,11 +154,11 @@ func TestObserverInsideAProcess(t *testing.T) {
 		rw.Lock()
 		go rw.Lock()
 		go rw.Lock()
-		s.Settle()
+		s.WaitIdle()
 		n.Want(t, "acquired by free, waiting, waiting")
 		for _, path := range []string{"free", "local"} { // the first lease has no spare tokens
 			rw.Unlock()
-			s.Settle()
+			s.WaitIdle()
 			events := n.Take() // of two goroutines, in any order
 			slices.SortFunc(events, func(a, b warlock.Event) int { return int(a.Kind) - int(b.Kind) })
 			if got, want := locktest.KindsOf(events), "acquired by "+path+", released"; got != want {
@@ -170,15 +170,15 @@ func TestObserverInsideAProcess(t *testing.T) {
 
 // Events say when a lock is retained, used again, recalled and returned.
 func TestObserverOfARetainedLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		n := new(locktest.Notebook)
-		r := locktest.NewRetainer(t, s, newFace, locktest.Long, warlock.WithObserver(n))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		n := new(locktest.Recorder)
+		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL, warlock.WithObserver(n))
 		r.Retain()
 		n.Take()
 		r.Use()
 		n.Want(t, "returned, acquired by retained, retained, released")
-		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
-		s.Settle()
+		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
+		s.WaitIdle()
 		n.Want(t, "recalled, returned")
 	})
 }
@@ -187,13 +187,13 @@ func TestObserverOfARetainedLock(t *testing.T) {
 // error. A try that finds the lock taken has none.
 func TestObserverOfACallThatAHookEnds(t *testing.T) {
 	for name, breaks := range map[string]func(){
-		"panics": func() { panic(locktest.ErrOfHook) }, "exits": runtime.Goexit,
+		"panics": func() { panic(locktest.ErrHookPanic) }, "exits": runtime.Goexit,
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-				n, hook, client := new(locktest.Notebook), new(locktest.BrokenHook), s.Client()
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+				n, hook, client := new(locktest.Recorder), new(locktest.BrokenHook), s.Client()
 				client.AddHook(hook.Hook())
-				f := newFace(client, locktest.Long, warlock.WithObserver(n))
+				f := newFace(client, locktest.LongTTL, warlock.WithObserver(n))
 				hook.Before.Store(&breaks)
 				ended := make(chan struct{})
 				go func() {
@@ -202,14 +202,14 @@ func TestObserverOfACallThatAHookEnds(t *testing.T) {
 					f.TryLock()
 				}()
 				locktest.Wait(t, ended, "the call ends")
-				hook.Mend()
+				hook.Reset()
 				for _, e := range n.Want(t, "not acquired") {
 					exited, panicked := errors.Is(e.Err, send.ErrExited), send.IsPanic(e.Err)
 					if exited != (name == "exits") || panicked != (name == "panics") || e.Mode == 0 {
 						t.Errorf("the event is %+v", e)
 					}
 				}
-				f.Unused(t)
+				f.AssertUnused(t)
 			})
 		})
 	}
@@ -217,14 +217,14 @@ func TestObserverOfACallThatAHookEnds(t *testing.T) {
 
 // An Observer that panics does no harm to the lock, or to other Observers.
 func TestObserverPanics(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		n := new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(panics{}), warlock.WithObserver(n))
-		locktest.LockFace(t, f)
-		locktest.UnlockFace(t, f)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		n := new(locktest.Recorder)
+		f := newFace(s.Client(), locktest.LongTTL, warlock.WithObserver(panics{}), warlock.WithObserver(n))
+		locktest.MustLock(t, f)
+		locktest.MustUnlock(t, f)
 		n.Want(t, "acquired by free, released")
-		f.Unused(t)
-		locktest.OnlyFence(t, s)
+		f.AssertUnused(t)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -235,9 +235,9 @@ func (panics) Observe(context.Context, warlock.Event) { panic("out of paper") }
 // However calls end, each acquisition is followed by one release, and each wait by
 // one end.
 func TestObserverCountsBalance(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		n := new(locktest.Notebook)
-		f := newFace(s.Client(), locktest.Long, warlock.WithObserver(n))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		n := new(locktest.Recorder)
+		f := newFace(s.Client(), locktest.LongTTL, warlock.WithObserver(n))
 		var all sync.WaitGroup
 		for i := range 8 {
 			all.Go(func() {
@@ -252,7 +252,7 @@ func TestObserverCountsBalance(t *testing.T) {
 			})
 		}
 		all.Wait()
-		s.Settle()
+		s.WaitIdle()
 		held, waiting := 0, 0
 		for _, e := range n.Take() {
 			switch {
@@ -278,8 +278,8 @@ func TestObserverCountsBalance(t *testing.T) {
 // Each is told of as released.
 func TestObserverOfReadersThatLoseTheirLeases(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n := new(locktest.Notebook)
-		rw := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long, warlock.WithObserver(n))
+		n := new(locktest.Recorder)
+		rw := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.LongTTL, warlock.WithObserver(n))
 		const readers = 4
 		for range readers {
 			rw.RLock()

@@ -30,7 +30,7 @@ func TestHeldAsLongAsItTakes(t *testing.T) {
 			t.Error("the lease was lost")
 		}
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 
 		time.Sleep(ttl + 2*time.Minute + time.Millisecond) // the lifetime of the fence
 		if keys := s.Keys(); len(keys) != 0 {
@@ -57,7 +57,7 @@ func renewals(t *testing.T, s *redistest.Server, l *warlock.Lease, ttl time.Dura
 // later.
 func endsInTime(t *testing.T, l *warlock.Lease) {
 	t.Helper()
-	locktest.WaitBy(t, locktest.Long, l.Context().Done(), "the lease ends")
+	locktest.WaitBy(t, locktest.LongTTL, l.Context().Done(), "the lease ends")
 	if late := time.Since(l.Deadline()); late != 0 {
 		t.Errorf("the lease ended %v after its deadline", late)
 	}
@@ -84,7 +84,7 @@ func TestWithoutRenewal(t *testing.T) {
 				if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 					t.Errorf("UnlockContext: %v", err)
 				}
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -117,14 +117,14 @@ func TestLimitedTries(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
-				s.Line.SetError(c.fault)
+				locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
+				s.Link.SetError(c.fault)
 				client, start := s.Client(locktest.NoRetries), time.Now()
 				var at []time.Duration // of each try
 				note := func(redis.Cmder) { at = append(at, time.Since(start)) }
 				client.AddHook(redistest.Before(note))
-				m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithRetry(4, pause))
-				err := m.LockContext(locktest.Within(t))
+				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetry(4, pause))
+				err := m.LockContext(locktest.Context(t))
 				if !errors.Is(err, c.want) || errors.Is(err, c.not) {
 					t.Errorf("LockContext: %v, want %v alone", err, c.want)
 				}
@@ -158,14 +158,14 @@ func TestEndOfLimitedTries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client, retry := s.Client(), warlock.WithRetry(c.attempts, c.pause)
-				holder := warlock.NewMutex(client, locktest.Key, locktest.Long, retry)
+				holder := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, retry)
 				locktest.Lock(t, holder)
-				other, scripts := warlock.NewMutex(client, locktest.Key, locktest.Long, retry),
+				other, scripts := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, retry),
 					redistest.CountScripts(client)
 				for _, m := range []*warlock.Mutex{holder, other} {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					defer cancel()
-					done := locktest.Result(func() error { return m.LockContext(ctx) })
+					done := locktest.Go(func() error { return m.LockContext(ctx) })
 					wantOnly(t, locktest.WaitExactly(t, c.took, done, "the call gives up"), c.want)
 				}
 				if got, want := scripts.Load(), int64(1+c.took/c.pause); got != want {
@@ -178,12 +178,12 @@ func TestEndOfLimitedTries(t *testing.T) {
 
 func TestLimitedTriesFollowTheClock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
+		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 		clock := clockwork.NewFakeClock()
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithClock(clock),
+		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithClock(clock),
 			warlock.WithRetry(2, time.Hour))
-		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
-		s.Settle()
+		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
+		s.WaitIdle()
 		clock.Advance(time.Hour)
 		wantOnly(t, locktest.Wait(t, done, "the call gives up"), warlock.ErrNotAcquired)
 	})
@@ -195,15 +195,15 @@ func TestLockIgnoresTheLimit(t *testing.T) {
 		time.Second, longest/2 + 1, longest - time.Millisecond, longest,
 	} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			holder := locktest.NewMutex(s, locktest.Long)
+			holder := locktest.NewMutex(s, locktest.LongTTL)
 			holder.Lock()
-			m := locktest.NewMutex(s, locktest.Long, warlock.WithRetry(1, pause))
-			done := locktest.Result(func() error { m.Lock(); return nil })
+			m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithRetry(1, pause))
+			done := locktest.Go(func() error { m.Lock(); return nil })
 			time.Sleep(10 * time.Second)
 			locktest.Unlock(t, holder)
 			locktest.Wait(t, done, "Lock returns")
 			locktest.Unlock(t, m)
-			locktest.OnlyFence(t, s)
+			locktest.AssertOnlyFences(t, s)
 		})
 	}
 }
@@ -213,8 +213,8 @@ func TestNoPauseBeyondTheHoldersLease(t *testing.T) {
 	for _, pause := range []time.Duration{time.Hour, longest} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			s.Do("SET", locktest.Key, "a process that died", "PX", 50)
-			m := locktest.NewMutex(s, locktest.Long, warlock.WithRetry(0, pause))
-			done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+			m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithRetry(0, pause))
+			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 			if err := locktest.WaitExactly(t, 51*time.Millisecond, done, "it has the lock"); err != nil {
 				t.Error(err)
 			}
@@ -225,24 +225,24 @@ func TestNoPauseBeyondTheHoldersLease(t *testing.T) {
 func TestLogger(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
-		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.Long,
+		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.LongTTL,
 			warlock.WithLogger(log.Logger()))
 		l := locktest.Lock(t, m)
 		s.Do("DEL", locktest.Key)
-		locktest.WaitExactly(t, locktest.Long/3, l.Context().Done(), "the lease is lost")
+		locktest.WaitExactly(t, locktest.LongTTL/3, l.Context().Done(), "the lease is lost")
 		m.Unlock()
-		s.Settle()
+		s.WaitIdle()
 		locktest.Contains(t, log.String(), "invoice:42", "lost")
 
-		s.Line.SetError("LOADING Redis is loading the dataset in memory")
+		s.Link.SetError("LOADING Redis is loading the dataset in memory")
 		if m.TryLock() {
 			t.Error("TryLock succeeded")
 		}
 		locktest.Contains(t, log.String(), "TryLock failed", "LOADING")
-		done := locktest.Result(func() error { return m.LockContext(t.Context()) })
-		s.Settle()
+		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
+		s.WaitIdle()
 		locktest.Contains(t, log.String(), "trying again")
-		s.Line.SetError("")
+		s.Link.SetError("")
 		const firstPoll = 4 * time.Millisecond
 		if err := locktest.WaitBy(t, firstPoll, done, "LockContext returns"); err != nil {
 			t.Error(err)
@@ -261,7 +261,7 @@ func TestBadOptionsPanic(t *testing.T) {
 		"at most 64":       func() { warlock.WithOwner(strings.Repeat("x", 65)) },
 		"printable":        func() { warlock.WithOwner("a\nb") },
 	} {
-		locktest.Contains(t, locktest.PanicOf(call), want)
+		locktest.Contains(t, locktest.PanicText(call), want)
 	}
 }
 

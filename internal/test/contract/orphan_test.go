@@ -60,10 +60,10 @@ func eachLock(t *testing.T, test func(t *testing.T, s *redistest.Server, newLock
 			},
 		}
 	}
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		kinds[name] = func(client redis.UniversalClient, opts ...warlock.Option) anyLock {
 			f := newFace(client, ttl, opts...)
-			return anyLock{f.LockContext, f.UnlockContext, f.TryLockContext, f.Reads(), false}
+			return anyLock{f.LockContext, f.UnlockContext, f.TryLockContext, f.IsReader(), false}
 		}
 	}
 	for name, newLock := range kinds {
@@ -143,8 +143,8 @@ func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
 		for _, takes := range []time.Duration{time.Millisecond, 3 * time.Second} {
 			t.Run(name+", a release takes "+takes.String(), func(t *testing.T) {
 				eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-					locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long)) // loads the scripts
-					s.Line.SetReplicas(0)
+					locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL)) // loads the scripts
+					s.Link.SetReplicas(0)
 					client := onReleases(s, func() error { time.Sleep(takes); return nil })
 					l := newLock(client, append(c.opts, warlock.WithReplicas(1))...)
 					var group sync.WaitGroup
@@ -202,7 +202,7 @@ func TestWaitBehindAReleaseThatHangs(t *testing.T) {
 		if err := l.lock(t.Context()); err != nil || l.reads || l.perCall {
 			return // the next call would not wait in the process
 		}
-		waited := locktest.Result(func() error { return callWithin(5*time.Second, l.lock) })
+		waited := locktest.Go(func() error { return callWithin(5*time.Second, l.lock) })
 		time.Sleep(time.Second) // too long for a local hand-off
 		_ = l.unlock(t.Context())
 		wantNotBusy(t, "lock", <-waited, warlock.ErrUnavailable)
@@ -220,9 +220,9 @@ func TestTryBehindAWaitThatWasGivenUp(t *testing.T) {
 			}
 			return nil
 		}))
-		holder := locktest.NewMutex(s, locktest.Long)
+		holder := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
-		waited := locktest.Result(func() error { return callWithin(time.Second, l.lock) })
+		waited := locktest.Go(func() error { return callWithin(time.Second, l.lock) })
 		time.Sleep(time.Second / 2)
 		slow.Store(true)
 		if err := <-waited; !errors.As(err, new(*warlock.BusyError)) {
@@ -241,7 +241,7 @@ func TestTryBehindAWaitThatWasGivenUp(t *testing.T) {
 func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
 	const trip = 40 * time.Millisecond
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-		locktest.Lock(t, locktest.NewMutex(s, locktest.Long))
+		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 		client := s.Client()
 		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(trip) }))
 		_ = callWithin(time.Second, newLock(client).lock) // loads the scripts
@@ -270,7 +270,7 @@ func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
 // The same as TestCallsBehindGrantsThatAreNotDurable, with a lock for each call on one client.
 func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-		s.Line.SetReplicas(0)
+		s.Link.SetReplicas(0)
 		client := s.Client()
 		var group sync.WaitGroup
 		for range 12 {
@@ -291,13 +291,13 @@ func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
 // must name the missing replica.
 func TestTryBehindAWaitThatWasGivenUpWithoutReplicas(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-		s.Line.SetReplicas(1)
+		s.Link.SetReplicas(1)
 		client := onReleases(s, func() error { time.Sleep(500 * time.Millisecond); return nil })
-		l, holder := newLock(client, warlock.WithReplicas(1)), locktest.NewMutex(s, locktest.Long)
+		l, holder := newLock(client, warlock.WithReplicas(1)), locktest.NewMutex(s, locktest.LongTTL)
 		holder.Lock()
 		mustMatch(t, callWithin(time.Second, l.lock), context.DeadlineExceeded)
 		holder.Unlock() // hands the lock to the ID that is being released
-		s.Line.SetReplicas(0)
+		s.Link.SetReplicas(0)
 		wantNotBusy(t, "try", l.tryErr(t.Context()), warlock.ErrNotDurable)
 	})
 }

@@ -39,7 +39,7 @@ func TestNameThatDoesNotResolveIsWaitedOut(t *testing.T) {
 func TestRefusedConnectionIsNamed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const deadline, dials = 200 * time.Millisecond, 4 * 100 * time.Millisecond
-		s.Line.Down()
+		s.Link.Down()
 		m := locktest.NewMutex(s, time.Second)
 		err := returnsAfter(t.Context(), t, dials, errOfTry(m.TryLockContext))
 		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
@@ -63,7 +63,7 @@ func TestSlowServerIsDialledSeldom(t *testing.T) {
 		ctx := deadlineIn(t, 3*time.Second)
 		var waits []<-chan error
 		for i := range 100 {
-			m := warlock.NewMutex(client, fmt.Sprint("lock:", i), locktest.Long)
+			m := warlock.NewMutex(client, fmt.Sprint("lock:", i), locktest.LongTTL)
 			waits = append(waits, goCall(ctx, m.LockContext))
 		}
 		for _, done := range waits {
@@ -101,7 +101,7 @@ func TestErrorsNameTLS(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				log := new(redistest.Log)
-				m := warlock.NewMutex(s.Client(retryAtOnce, option), locktest.Key, locktest.Long,
+				m := warlock.NewMutex(s.Client(retryAtOnce, option), locktest.Key, locktest.LongTTL,
 					warlock.WithLogger(log.Logger()), warlock.WithMaxWait(2*time.Second))
 				locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "TLS?")
 				locktest.Contains(t, log.String(), "TLS?")
@@ -138,7 +138,7 @@ func TestFullServer(t *testing.T) {
 		s.Do("CONFIG", "SET", "maxmemory", 1)
 		time.Sleep(2 * time.Second)
 		succeedsBy(t, 0, goCall(t.Context(), m.UnlockContext))
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -169,9 +169,9 @@ func TestKeyDisappears(t *testing.T) {
 
 // No message announces a deletion. However long the ttl is, a waiter asks again after 4 s.
 func TestKeyDeletedByHandIsFound(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		locktest.NewMutex(s, locktest.Long).Lock()
-		locked := goCall(t.Context(), newFace(s.Client(), locktest.Long).LockContext)
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		locked := goCall(t.Context(), newFace(s.Client(), locktest.LongTTL).LockContext)
 		awaitSleepers(t, s, 1)
 		s.Do("DEL", locktest.Key)
 		mustMatch(t, locktest.WaitExactly(t, 4*time.Second, locked, "the waiter has the lock"), nil)

@@ -25,35 +25,35 @@ import (
 
 // hookEnds has the ways in which a hook can fail to return. t.FailNow calls runtime.Goexit.
 var hookEnds = map[string]func(){
-	"panics": func() { panic(locktest.ErrOfHook) },
+	"panics": func() { panic(locktest.ErrHookPanic) },
 	"exits":  runtime.Goexit,
 }
 
 // A hookedCall is a call that sends a request.
 type hookedCall struct {
-	call          func(context.Context, locktest.Face)
+	call          func(context.Context, locktest.Locker)
 	held, unlocks bool
 }
 
 var hookedCalls = map[string]hookedCall{
-	"Lock":    {call: func(_ context.Context, f locktest.Face) { f.Lock() }},
-	"TryLock": {call: func(_ context.Context, f locktest.Face) { f.TryLock() }},
-	"LockContext": {call: func(ctx context.Context, f locktest.Face) {
+	"Lock":    {call: func(_ context.Context, f locktest.Locker) { f.Lock() }},
+	"TryLock": {call: func(_ context.Context, f locktest.Locker) { f.TryLock() }},
+	"LockContext": {call: func(ctx context.Context, f locktest.Locker) {
 		_ = f.LockContext(context.WithoutCancel(ctx))
 	}},
-	"LockContext with a deadline": {call: func(ctx context.Context, f locktest.Face) {
+	"LockContext with a deadline": {call: func(ctx context.Context, f locktest.Locker) {
 		_ = f.LockContext(ctx)
 	}},
-	"TryLockContext": {call: func(ctx context.Context, f locktest.Face) {
+	"TryLockContext": {call: func(ctx context.Context, f locktest.Locker) {
 		_, _ = f.TryLockContext(ctx)
 	}},
-	"Extend": {held: true, call: func(ctx context.Context, f locktest.Face) {
-		_ = f.Lease().Extend(ctx, 2*locktest.Long)
+	"Extend": {held: true, call: func(ctx context.Context, f locktest.Locker) {
+		_ = f.Lease().Extend(ctx, 2*locktest.LongTTL)
 	}},
-	"Unlock": {held: true, unlocks: true, call: func(_ context.Context, f locktest.Face) {
+	"Unlock": {held: true, unlocks: true, call: func(_ context.Context, f locktest.Locker) {
 		f.Unlock()
 	}},
-	"UnlockContext": {held: true, unlocks: true, call: func(ctx context.Context, f locktest.Face) {
+	"UnlockContext": {held: true, unlocks: true, call: func(ctx context.Context, f locktest.Locker) {
 		_ = f.UnlockContext(ctx)
 	}},
 }
@@ -107,7 +107,7 @@ func TestHookBreaksACall(t *testing.T) {
 		for _, moment := range []string{"before", "after", "OnConnect"} {
 			for name, c := range hookedCalls {
 				forFaces(t, how+"/"+moment+"/"+name,
-					func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+					func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 						c.test(t, s, newFace, how, moment)
 					})
 			}
@@ -116,10 +116,10 @@ func TestHookBreaksACall(t *testing.T) {
 }
 
 func (c hookedCall) test(
-	t *testing.T, s *redistest.Server, newFace locktest.NewFace, how, moment string,
+	t *testing.T, s *redistest.Server, newFace locktest.NewLocker, how, moment string,
 ) {
 	client, at := hookedClient(s, moment)
-	f := newFace(client, locktest.Long)
+	f := newFace(client, locktest.LongTTL)
 	f.Lock()
 	f.Unlock()
 	if c.held {
@@ -129,24 +129,24 @@ func (c hookedCall) test(
 		dropConnections(s)
 	}
 	breakOnce(at, hookEnds[how])
-	ctx := locktest.Within(t)
+	ctx := locktest.Context(t)
 	ended := goRecover(func() { c.call(ctx, f) })
 	if how == "exits" { // if it was a goroutine of the library, the call retries
 		locktest.WaitBy(t, minPoll, ended, "the call ends")
-	} else if v := locktest.Wait(t, ended, "the call ends"); v != locktest.ErrOfHook {
+	} else if v := locktest.Wait(t, ended, "the call ends"); v != locktest.ErrHookPanic {
 		t.Errorf("the call panicked with %v, want the hook's value", v)
 	}
 	if f.Lease() != nil {
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 	}
 	if c.unlocks && moment != "after" { // the release was not sent
 		time.Sleep(sweepDelay)
 	}
-	locktest.OnlyFence(t, s)
-	f.Unused(t)
+	locktest.AssertOnlyFences(t, s)
+	f.AssertUnused(t)
 	succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
-	locktest.UnlockFace(t, f)
-	locktest.OnlyFence(t, s)
+	locktest.MustUnlock(t, f)
+	locktest.AssertOnlyFences(t, s)
 }
 
 // A batch is sent by a goroutine of the library. A broken hook fails each call in it, and its panic
@@ -165,7 +165,7 @@ func TestHookBreaksABatch(t *testing.T) {
 
 func testHookBreaksABatch(t *testing.T, s *redistest.Server, how, moment string) {
 	client, at := hookedClient(s, moment)
-	k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 	k.Lock(locktest.ID)
 	k.Unlock(locktest.ID)
 	slow := func() { // the other requests gather behind the first ones
@@ -182,16 +182,16 @@ func testHookBreaksABatch(t *testing.T, s *redistest.Server, how, moment string)
 		}))
 	}
 	for _, ended := range calls {
-		if v := <-ended; how == "panics" && v != locktest.ErrOfHook {
+		if v := <-ended; how == "panics" && v != locktest.ErrHookPanic {
 			t.Errorf("TryLockContext panicked with %v, want the hook's value", v)
 		}
 	}
 	at.Store(nil)
 	time.Sleep(sweepDelay + maxPoll)
-	locktest.Unused(t, k)
-	locktest.OnlyFence(t, s)
+	locktest.AssertUnused(t, k)
+	locktest.AssertOnlyFences(t, s)
 	for i := range 100 {
-		succeedsBy(t, 0, goCall(t.Context(), locktest.WritesOfID(k, fmt.Sprint(i)).LockContext))
+		succeedsBy(t, 0, goCall(t.Context(), locktest.KeyedWriteLocker(k, fmt.Sprint(i)).LockContext))
 		k.Unlock(fmt.Sprint(i))
 	}
 }
@@ -224,44 +224,44 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 	var requests atomic.Int64
 	nth := func() {
 		if requests.Add(1) == n+1 {
-			panic(locktest.ErrOfHook)
+			panic(locktest.ErrHookPanic)
 		}
 	}
 	at.Store(&nth)
 	ended := goRecover(lockAll)
-	s.Settle()
+	s.WaitIdle()
 	other.Unlock("3")
 	v := locktest.WaitBy(t, sweepDelay, ended, "LockAll ends")
 	if requests.Load() <= n {
 		t.Fatalf("LockAll made only %d requests", requests.Load())
 	}
-	if v != locktest.ErrOfHook && (v != nil || n < 2) { // a later request may have no caller
+	if v != locktest.ErrHookPanic && (v != nil || n < 2) { // a later request may have no caller
 		t.Errorf("LockAll panicked with %v, want the hook's value", v)
 	}
 	time.Sleep(sweepDelay)
-	locktest.Unused(t, k)
-	locktest.OnlyFence(t, s)
+	locktest.AssertUnused(t, k)
+	locktest.AssertOnlyFences(t, s)
 	lockAll()
-	locktest.OnlyFence(t, s)
+	locktest.AssertOnlyFences(t, s)
 }
 
 // The renewal has failed, as the Observer learns. The next one keeps the lease.
 func TestHookBreaksARenewal(t *testing.T) {
 	const ttl = 9 * time.Second
 	for how, end := range hookEnds {
-		forFaces(t, how, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		forFaces(t, how, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 			client, at := hookedClient(s, "before")
-			events := new(locktest.Notebook)
+			events := new(locktest.Recorder)
 			f := newFace(client, ttl, warlock.WithObserver(events))
 			f.Lock()
 			events.Take()
 			breakOnce(at, end)
 			time.Sleep(ttl/3 + ttl/6 + ttl/100) // a renewal of a Keyed may wait for others
-			s.Settle()
+			s.WaitIdle()
 			events.Want(t, "renewal failed, renewed")
 			time.Sleep(ttl)
-			locktest.UnlockFace(t, f)
-			locktest.OnlyFence(t, s)
+			locktest.MustUnlock(t, f)
+			locktest.AssertOnlyFences(t, s)
 		})
 	}
 }
@@ -269,7 +269,7 @@ func TestHookBreaksARenewal(t *testing.T) {
 // A lease runs out because a hook panics in each renewal. The unlock reports the loss and its
 // cause. It does not panic, because the renewals were not its requests.
 func TestUnlockAfterRenewalsPanicked(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client, at := hookedClient(s, "before")
 		f, panics := newFace(client, time.Second), hookEnds["panics"]
 		f.Lock()
@@ -278,7 +278,7 @@ func TestUnlockAfterRenewalsPanicked(t *testing.T) {
 		at.Store(nil)
 		err := f.UnlockContext(t.Context())
 		mustMatch(t, err, warlock.ErrLeaseLost)
-		locktest.Contains(t, err.Error(), locktest.ErrOfHook.Error())
+		locktest.Contains(t, err.Error(), locktest.ErrHookPanic.Error())
 	})
 }
 
@@ -288,7 +288,7 @@ func panicInDials(client *redis.Client, d time.Duration) {
 	client.AddHook(redistest.Hook{Dial: func(next redis.DialHook) redis.DialHook {
 		return func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if time.Now().Before(end) {
-				panic(locktest.ErrOfHook)
+				panic(locktest.ErrHookPanic)
 			}
 			return next(ctx, network, addr)
 		}
@@ -297,28 +297,28 @@ func panicInDials(client *redis.Client, d time.Duration) {
 
 func TestHookBreaksADial(t *testing.T) {
 	// The pool of go-redis turns the panic into an error, which is transient.
-	forFaces(t, "pool", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	forFaces(t, "pool", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client(failFast)
 		panicInDials(client, time.Second)
-		f := newFace(client, locktest.Long)
+		f := newFace(client, locktest.LongTTL)
 		mustMatch(t, errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
 		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), f.LockContext))
-		locktest.UnlockFace(t, f)
-		locktest.OnlyFence(t, s)
+		locktest.MustUnlock(t, f)
+		locktest.AssertOnlyFences(t, s)
 	})
 	// The subscriber dials on a goroutine of the library. Without it the waiter polls.
-	forFaces(t, "subscriber", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		client, holder := s.Client(), locktest.NewMutex(s, locktest.Long)
+	forFaces(t, "subscriber", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.LockOnce(t, mutexOf(client)) // connects
 		panicInDials(client, time.Hour)
 		holder.Lock()
-		f := newFace(client, locktest.Long)
+		f := newFace(client, locktest.LongTTL)
 		locked := goCall(t.Context(), f.LockContext)
 		time.Sleep(time.Second)
 		holder.Unlock()
 		succeedsBy(t, maxPoll, locked)
-		locktest.UnlockFace(t, f)
-		locktest.OnlyFence(t, s)
+		locktest.MustUnlock(t, f)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -351,7 +351,7 @@ func (f *faulty) AfterFunc(d time.Duration, fn func()) clockwork.Timer {
 }
 
 // callFaulty locks f when it is free and when it is held, and unlocks it after the lease was lost.
-func callFaulty(t *testing.T, s *redistest.Server, f locktest.Face) {
+func callFaulty(t *testing.T, s *redistest.Server, f locktest.Locker) {
 	f.Lock()
 	f.Unlock()
 	f.Lock()
@@ -367,7 +367,7 @@ func callFaulty(t *testing.T, s *redistest.Server, f locktest.Face) {
 // The library calls the user's Clock with its mutexes held. Wherever the Clock or the log panics,
 // the caller gets that panic, and later calls still end with their contexts.
 func TestPanicLeavesNoMutexLocked(t *testing.T) {
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			for n, panicked := int64(1), true; panicked; n++ {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -375,7 +375,7 @@ func TestPanicLeavesNoMutexLocked(t *testing.T) {
 					user.n.Store(n)
 					f := newFace(s.Client(), 10*time.Second,
 						warlock.WithClock(user), warlock.WithLogger(slog.New(user)))
-					v := locktest.ValueOf(func() { callFaulty(t, s, f) })
+					v := locktest.PanicValue(func() { callFaulty(t, s, f) })
 					if panicked = user.n.Load() <= 0; panicked != (v == errFaulty) {
 						t.Errorf("use %d: the call panicked with %v", n, v)
 					}

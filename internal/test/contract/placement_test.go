@@ -18,24 +18,24 @@ import (
 // A grant to an ID for which nobody stands is released at once, and so handed
 // on.
 func TestGrantToNobodyIsHandedOn(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		holder, first := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, first := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
-		done := locktest.Result(func() error { return first.LockContext(locktest.Within(t)) })
-		locktest.Queues(t, s, 1)
-		redistest.Eventually(t, func() bool { return locktest.Mailboxes(t, s) == 1 }, "it listens")
+		done := locktest.Go(func() error { return first.LockContext(locktest.Context(t)) })
+		locktest.WaitQueued(t, s, 1)
+		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 1 }, "it listens")
 		id := s.Do("ZRANGE", locktest.Queue, 0, 0).([]any)[0].(string)
 		mailbox, _, _ := strings.Cut(id, ":")
 		ghost := mailbox + ":4711" // as a request of it would queue that comes late
-		s.Do("HSET", locktest.WaiterNotes, ghost,
-			strings.Replace(s.Do("HGET", locktest.WaiterNotes, id).(string), " r", " w", 1))
+		s.Do("HSET", locktest.Waiters, ghost,
+			strings.Replace(s.Do("HGET", locktest.Waiters, id).(string), " r", " w", 1))
 		s.Do("ZADD", locktest.Queue, 1, ghost)
 		locktest.Unlock(t, holder)
 		if err := locktest.Wait(t, done, "the waiter behind it has the lock"); err != nil {
 			t.Fatal(err)
 		}
 		locktest.Unlock(t, first)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -62,19 +62,19 @@ func TestPromiseAFreshReadLeaseIsKept(t *testing.T) {
 func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string)) {
 	const longestPoll = 4 * time.Second
 	clock := clockwork.NewFakeClock() // so that the writer notices first
-	rw := locktest.NewRW(s, locktest.Long, warlock.WithClock(clock))
-	old, writer := locktest.RLock(t, rw), locktest.NewMutex(s, locktest.Long)
-	written := locktest.Result(func() error { return writer.LockContext(t.Context()) })
-	locktest.Queues(t, s, 1)
+	rw := locktest.NewRW(s, locktest.LongTTL, warlock.WithClock(clock))
+	old, writer := locktest.RLock(t, rw), locktest.NewMutex(s, locktest.LongTTL)
+	written := locktest.Go(func() error { return writer.LockContext(t.Context()) })
+	locktest.WaitQueued(t, s, 1)
 	clock.Advance(lock.HandOffTime) // the next reader checks for writers
-	read := locktest.Result(func() error { return rw.RLockContext(t.Context()) })
-	redistest.Eventually(t, func() bool { return locktest.AtTurn(rw) == 1 }, "the reader waits")
+	read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
+	redistest.Eventually(t, func() bool { return locktest.LocalWaiters(rw) == 1 }, "the reader waits")
 	endShare(old.ID())
 	if err := locktest.WaitBy(t, longestPoll, written, "the writer has the lock"); err != nil {
 		t.Fatal(err)
 	}
 	locktest.Unlock(t, writer)
-	s.Settle()
+	s.WaitIdle()
 	clock.Advance(longestPoll)
 	atOnce(t, s, read, "the reader has the lock")
 	if ok, err := writer.TryLockContext(t.Context()); ok || err != nil {
@@ -88,22 +88,22 @@ func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string))
 			t.Error(err)
 		}
 	}
-	locktest.OnlyFence(t, s)
+	locktest.AssertOnlyFences(t, s)
 }
 
 // Promise: order. A writer that waits behind readers of its own process stops
 // later readers in others.
 func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		ours, theirs := locktest.NewRW(s, locktest.Long), locktest.NewRW(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		ours, theirs := locktest.NewRW(s, locktest.LongTTL), locktest.NewRW(s, locktest.LongTTL)
 		locktest.RLock(t, ours)
-		written := locktest.Result(func() error { return ours.LockContext(locktest.Within(t)) })
-		locktest.Queues(t, s, 1)
+		written := locktest.Go(func() error { return ours.LockContext(locktest.Context(t)) })
+		locktest.WaitQueued(t, s, 1)
 		if theirs.TryRLock() {
 			t.Fatal("a reader of another process got past a writer that waits")
 		}
-		read := locktest.Result(func() error { return theirs.RLockContext(locktest.Within(t)) })
-		locktest.Queues(t, s, 2)
+		read := locktest.Go(func() error { return theirs.RLockContext(locktest.Context(t)) })
+		locktest.WaitQueued(t, s, 2)
 		locktest.RUnlock(t, ours)
 		if err := locktest.Wait(t, written, "the writer has the lock"); err != nil {
 			t.Fatal(err)
@@ -116,7 +116,7 @@ func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 		locktest.RUnlock(t, theirs)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -133,14 +133,14 @@ func TestSomeMayNotPublish(t *testing.T) {
 				var all []*warlock.RWMutex
 				for _, c := range []*redis.Client{s.Client(mute), s.Client(), s.Client(mute), s.Client()} {
 					all = append(all,
-						warlock.NewRWMutex(c, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger())))
+						warlock.NewRWMutex(c, locktest.Key, locktest.LongTTL, warlock.WithLogger(log.Logger())))
 				}
-				pollInTurn(t, s, locktest.WritesOf(all[0]), all[1:])
-				pollInTurn(t, s, locktest.ReadsOf(all[0]), all[1:])
+				pollInTurn(t, s, locktest.WriteLocker(all[0]), all[1:])
+				pollInTurn(t, s, locktest.ReadLocker(all[0]), all[1:])
 				if n := log.Count("ask at intervals"); n != 2 {
 					t.Errorf("%d warnings, want one for each client that may not publish:\n%s", n, log)
 				}
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -149,17 +149,17 @@ func TestSomeMayNotPublish(t *testing.T) {
 // pollInTurn queues waiters behind holder. Each must have the lock within a poll of
 // the release before it.
 func pollInTurn(
-	t *testing.T, s *redistest.Server, holder locktest.Face, waiters []*warlock.RWMutex,
+	t *testing.T, s *redistest.Server, holder locktest.Locker, waiters []*warlock.RWMutex,
 ) {
 	const longestPoll = 128 * time.Millisecond
-	locktest.LockFace(t, holder)
+	locktest.MustLock(t, holder)
 	var done []<-chan error
 	for _, m := range waiters {
-		done = append(done, locktest.Result(func() error { return m.LockContext(t.Context()) }))
+		done = append(done, locktest.Go(func() error { return m.LockContext(t.Context()) }))
 		time.Sleep(longestPoll)
-		locktest.Queues(t, s, len(done))
+		locktest.WaitQueued(t, s, len(done))
 	}
-	locktest.UnlockFace(t, holder)
+	locktest.MustUnlock(t, holder)
 	for i, m := range waiters {
 		if err := locktest.WaitBy(t, longestPoll, done[i], "the next has the lock"); err != nil {
 			t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 func holdPermits(t *testing.T, c *plainCell) (end func()) {
 	other := c.process().semaphore()
 	for range plainPermits {
-		if err := other.Acquire(locktest.Within(t)); err != nil {
+		if err := other.Acquire(locktest.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -39,7 +39,7 @@ type plainCall struct {
 
 // plainLocks are the locks of one process, all with the key of the cell.
 type plainLocks struct {
-	writes, reads locktest.Face
+	writes, reads locktest.Locker
 	keyed         *warlock.Keyed // has the lock under id
 	id            string
 	semaphore     func() *warlock.Semaphore // made on first use: it refuses some rows' options
@@ -63,8 +63,8 @@ var plainCalls = slices.Concat(lockCalls, semaphoreCalls)
 
 // lockCalls are the rows that are filled in for each type of lock.
 var lockCalls = slices.Concat(
-	plainCallsOf("", func(p plainLocks) locktest.Face { return p.writes }),
-	plainCallsOf("R", func(p plainLocks) locktest.Face { return p.reads }),
+	plainCallsOf("", func(p plainLocks) locktest.Locker { return p.writes }),
+	plainCallsOf("R", func(p plainLocks) locktest.Locker { return p.reads }),
 	[]plainCall{
 		{name: "LockAll", wait: enough, call: lockAll},
 		{name: "LockAll, short", wait: tooShort, call: lockAll},
@@ -97,7 +97,7 @@ func lockAll(ctx context.Context, p plainLocks, use func()) error {
 }
 
 // plainCallsOf returns the rows of the calls of one side of a lock.
-func plainCallsOf(r string, side func(plainLocks) locktest.Face) []plainCall {
+func plainCallsOf(r string, side func(plainLocks) locktest.Locker) []plainCall {
 	lock := func(ctx context.Context, p plainLocks, use func()) error {
 		f := side(p)
 		if err := f.LockContext(ctx); err != nil {
@@ -161,26 +161,26 @@ func nothing() {}
 var plainStates = []plainState{
 	{"free", func(*testing.T, *plainCell) func() { return nothing }},
 	{"locked here", func(t *testing.T, c *plainCell) func() {
-		locktest.LockFace(t, c.callers[0].writes)
+		locktest.MustLock(t, c.callers[0].writes)
 		return c.callers[0].writes.Unlock
 	}},
 	{"read here", func(t *testing.T, c *plainCell) func() {
-		locktest.LockFace(t, c.callers[0].reads)
+		locktest.MustLock(t, c.callers[0].reads)
 		return c.callers[0].reads.Unlock
 	}},
 	{"locked elsewhere", func(t *testing.T, c *plainCell) func() {
 		other := c.process()
-		locktest.LockFace(t, other.writes)
+		locktest.MustLock(t, other.writes)
 		return other.writes.Unlock
 	}},
 	{"read elsewhere", func(t *testing.T, c *plainCell) func() {
 		other := c.process()
-		locktest.LockFace(t, other.reads)
+		locktest.MustLock(t, other.reads)
 		return other.reads.Unlock
 	}},
 	{"waited for", func(t *testing.T, c *plainCell) func() {
 		other, third := c.process(), c.process()
-		locktest.LockFace(t, other.writes)
+		locktest.MustLock(t, other.writes)
 		go func() {
 			if third.writes.LockContext(t.Context()) == nil {
 				third.writes.Unlock()
@@ -193,9 +193,9 @@ var plainStates = []plainState{
 	{"retained elsewhere", func(t *testing.T, c *plainCell) func() {
 		other := c.process(warlock.WithRetention(time.Minute))
 		for range 2 { // the first use opens the mailbox
-			locktest.LockFace(t, other.writes)
-			locktest.UnlockFace(t, other.writes)
-			c.s.Settle()
+			locktest.MustLock(t, other.writes)
+			locktest.MustUnlock(t, other.writes)
+			c.s.WaitIdle()
 		}
 		if c.s.Get(c.stored()) == "" {
 			t.Fatal("the lock is not retained")
@@ -208,9 +208,9 @@ var plainStates = []plainState{
 	}},
 	{"lease lost here", func(t *testing.T, c *plainCell) func() {
 		f := c.callers[0].writes
-		lease := locktest.LockFace(t, f)
+		lease := locktest.MustLock(t, f)
 		c.s.Do("DEL", c.stored())
-		if err := lease.Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
+		if err := lease.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Extend returns %v", err)
 		}
 		return f.Unlock
@@ -237,7 +237,7 @@ type plainCell struct {
 	kind    string // of the lock
 	variant plainVariant
 	id      string         // of its own: all cells may have one server
-	line    redistest.Line // of the callers
+	line    redistest.Link // of the callers
 	log     redistest.Log
 	callers []plainLocks
 }
@@ -258,11 +258,11 @@ func (c *plainCell) locks(plain *redis.Client, opts ...warlock.Option) plainLock
 		client = c.variant.client(plain)
 	}
 	p := plainLocks{id: c.id, client: client, key: c.key(), opts: opts}
-	p.keyed = warlock.NewKeyed(client, locktest.Prefix, locktest.Long, opts...)
+	p.keyed = warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, opts...)
 	p.semaphore = sync.OnceValue(func() *warlock.Semaphore {
-		return warlock.NewSemaphore(client, c.key(), plainPermits, locktest.Long, opts...)
+		return warlock.NewSemaphore(client, c.key(), plainPermits, locktest.LongTTL, opts...)
 	})
-	p.writes, p.reads = locktest.Kinds[c.kind](client, locktest.Long, opts...).Lock(c.id)
+	p.writes, p.reads = locktest.Kinds[c.kind](client, locktest.LongTTL, opts...).Lock(c.id)
 	return p
 }
 
@@ -303,7 +303,7 @@ func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, process
 	} else {
 		<-ended
 	}
-	c.s.Settle()
+	c.s.WaitIdle()
 	return inOneCell(count, c.log.String() != "")
 }
 

@@ -46,7 +46,7 @@ func TestSmallPool(t *testing.T) {
 			giveBack()
 		}
 		giveBack := takeConnection(t, client)
-		s.Settle()
+		s.WaitIdle()
 		mustMatch(t, l.Context().Err(), nil)
 		locktest.WaitExactly(t, time.Until(l.Deadline()), l.Context().Done(), "the lease ends")
 		mustMatch(t, returnsAfter(t.Context(), t, 0, m.UnlockContext), warlock.ErrLeaseLost)
@@ -70,7 +70,7 @@ func TestOneConnectionIsEnough(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.AllowPoolWaits(t)
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				s.Line.SetDelay(time.Millisecond)
+				s.Link.SetDelay(time.Millisecond)
 				processes := []locktest.Process{kind(s.Client(option), ttl), kind(s.Client(option), ttl)}
 				held, _ := processes[0].Lock("held")
 				held.Lock()
@@ -90,8 +90,8 @@ func TestOneConnectionIsEnough(t *testing.T) {
 					})
 				}
 				group.Wait()
-				locktest.UnlockFace(t, held)
-				locktest.OnlyFence(t, s)
+				locktest.MustUnlock(t, held)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -100,13 +100,13 @@ func TestOneConnectionIsEnough(t *testing.T) {
 // The first renewal is one round trip on an existing connection. On a busy processor each wait for
 // the network takes seconds.
 func TestFirstRenewalWaitsOnce(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		client := s.Client()
 		trips := locktest.CountTrips(client) // includes the handshake of a new connection
-		l := locktest.LockFace(t, newFace(client, locktest.Long))
+		l := locktest.MustLock(t, newFace(client, locktest.LongTTL))
 		first := l.Deadline()
 		trips.Store(0)
-		time.Sleep(locktest.Long / 2)
+		time.Sleep(locktest.LongTTL / 2)
 		if !l.Deadline().After(first) || trips.Load() != 1 {
 			t.Errorf("%d round trips have renewed the lease by %v", trips.Load(), l.Deadline().Sub(first))
 		}
@@ -117,12 +117,12 @@ func TestFirstRenewalWaitsOnce(t *testing.T) {
 func TestRenewalBesideABusyProgram(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) { o.PoolSize = 2 })
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 		k.Lock(locktest.ID)
 		defer takeConnection(t, client)()
 		takeConnection(t, client)() // is idle from now on
 		before := client.PoolStats().PipelineStats.TotalConns
-		time.Sleep(locktest.Long / 2)
+		time.Sleep(locktest.LongTTL / 2)
 		if after := client.PoolStats().PipelineStats.TotalConns; before != 0 || after != 1 {
 			t.Errorf("the connections for pipelines went from %d to %d, want from 0 to 1", before, after)
 		}

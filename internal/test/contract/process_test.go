@@ -24,13 +24,13 @@ import (
 func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
 	const callers, calls, most = 200, 10, 50
 	for name, outage := range map[string]redistest.Fault{
-		"nobody answers":                redistest.Lost,
-		"connections break":             redistest.Cut,
+		"nobody answers":                redistest.Dropped,
+		"connections break":             redistest.Disconnected,
 		"nobody listens at its address": redistest.None,
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line := new(redistest.Line)
+				line := new(redistest.Link)
 				client := line.Client(s)
 				if outage == redistest.None {
 					line.Down()
@@ -97,7 +97,7 @@ func TestPromiseTakenIsNotDown(t *testing.T) {
 func TestNoGoroutineForAFreeLock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		locktest.LockOnce(t, m) // the server knows the scripts
 		requests := 0
 		client.AddHook(redistest.Before(func(redis.Cmder) {
@@ -121,7 +121,7 @@ func TestNoGoroutineForAFreeLock(t *testing.T) {
 func TestTurnsOfTwoGoroutines(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		locktest.LockOnce(t, m) // the server knows the scripts
 		requests := redistest.CountScripts(client)
 		for _, want := range []int64{4, 2, 2} { // the process learns that they take turns
@@ -143,9 +143,9 @@ func TestTurnsOfTwoGoroutines(t *testing.T) {
 // without a request.
 func TestPromiseAProcessKeepsItsPlace(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, later := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		holder, later := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		client := s.Client()
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		first, second := locktest.Begin(t, m.LockContext), locktest.Begin(t, m.LockContext)
 		last := locktest.Begin(t, later.LockContext)
@@ -165,11 +165,11 @@ func TestPromiseAProcessKeepsItsPlace(t *testing.T) {
 
 // A renewal that reaches Redis after the release does not bring the key back.
 func TestRenewalRacingUnlock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		const ttl = 3 * time.Second
 		f, sent, arrive := newFace(s.Client(), ttl), make(chan struct{}), make(chan struct{})
-		locktest.LockFace(t, f)
-		s.Line.Break(func(n int) redistest.Fault {
+		locktest.MustLock(t, f)
+		s.Link.Break(func(n int) redistest.Fault {
 			if n == 1 {
 				close(sent)
 				<-arrive
@@ -177,9 +177,9 @@ func TestRenewalRacingUnlock(t *testing.T) {
 			return redistest.None
 		})
 		locktest.WaitBy(t, ttl/3+batchDelay, sent, "the renewal is sent")
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 		close(arrive)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -187,7 +187,7 @@ func TestRenewalRacingUnlock(t *testing.T) {
 // of it then, and their unlocks count for the lost lease.
 func TestAWritersGrantTellsOfALostReadLease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.Long)
+		rw := locktest.NewRW(s, locktest.LongTTL)
 		reads := []*warlock.Lease{locktest.RLock(t, rw), locktest.RLock(t, rw)}
 		writer := locktest.Begin(t, rw.LockContext)
 		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, reads[0].ID()); err != nil {
@@ -206,7 +206,7 @@ func TestAWritersGrantTellsOfALostReadLease(t *testing.T) {
 			t.Error("the writer's lease has ended")
 		}
 		rw.Unlock()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -216,9 +216,9 @@ func TestUnlockCountsForTheLostReadLease(t *testing.T) {
 	for name, opts := range map[string][]warlock.Option{"renewed": nil, "not renewed": {warlock.WithoutRenewal()}} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				rw := locktest.NewRW(s, locktest.Long, opts...)
+				rw := locktest.NewRW(s, locktest.LongTTL, opts...)
 				lost := locktest.RLock(t, rw)
-				if err := lost.Extend(t.Context(), 2*locktest.Long); err != nil { // so it would end last
+				if err := lost.Extend(t.Context(), 2*locktest.LongTTL); err != nil { // so it would end last
 					t.Fatal(err)
 				}
 				if err := warlock.Release(t.Context(), s.Client(), locktest.Key, lost.ID()); err != nil {
@@ -230,11 +230,11 @@ func TestUnlockCountsForTheLostReadLease(t *testing.T) {
 				if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 					t.Errorf("the first RUnlockContext: %v, want ErrLeaseLost", err)
 				}
-				if err := kept.Extend(t.Context(), locktest.Long); err != nil {
+				if err := kept.Extend(t.Context(), locktest.LongTTL); err != nil {
 					t.Errorf("the later reader extends its lease: %v", err)
 				}
 				locktest.RUnlock(t, rw)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -244,13 +244,13 @@ func TestUnlockCountsForTheLostReadLease(t *testing.T) {
 // unavailable, also when the process has asked anew meanwhile.
 func TestTryBesideARequestWithoutAnAnswer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		rw := warlock.NewRWMutex(line.Client(s, func(o *redis.Options) { o.ReadTimeout = -1 }), locktest.Key, time.Second)
 		locktest.RLock(t, rw) // connects
 		locktest.RUnlock(t, rw)
-		line.Break(func(int) redistest.Fault { return redistest.Lost })
+		line.Break(func(int) redistest.Fault { return redistest.Dropped })
 		ctx, cancel := context.WithCancel(t.Context())
-		asks := locktest.Result(func() error { return rw.RLockContext(ctx) })
+		asks := locktest.Go(func() error { return rw.RLockContext(ctx) })
 		time.Sleep(50 * time.Millisecond) // of the bubble
 		if ok, err := rw.TryRLockContext(t.Context()); ok || !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("TryRLockContext: %t, %v", ok, err)

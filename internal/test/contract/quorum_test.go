@@ -44,7 +44,7 @@ func TestQuorumRefusesServers(t *testing.T) {
 				func() { warlock.NewQuorumMutex(c.clients, "k", time.Second, c.opts...) },
 				func() { warlock.NewQuorumKeyed(c.clients, "k:", time.Second, c.opts...) },
 			} {
-				message := fmt.Sprint(locktest.PanicOf(make))
+				message := fmt.Sprint(locktest.PanicText(make))
 				if !strings.Contains(message, c.says) || !strings.Contains(message, `"k`) {
 					t.Errorf("the panic says %q", message)
 				}

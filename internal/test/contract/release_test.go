@@ -15,7 +15,7 @@ import (
 func TestReleaseByID(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		m := locktest.NewMutex(s, locktest.Long)
+		m := locktest.NewMutex(s, locktest.LongTTL)
 		l := locktest.Lock(t, m)
 		err := warlock.Release(t.Context(), client, locktest.Key, "somebody else")
 		if !errors.Is(err, warlock.ErrNotHeld) {
@@ -28,7 +28,7 @@ func TestReleaseByID(t *testing.T) {
 		if err := warlock.Release(t.Context(), client, locktest.Key, l.ID()); err != nil {
 			t.Errorf("Release: %v", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 		if err := warlock.Release(t.Context(), client, locktest.Key, l.ID()); !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Release of a free lock: %v", err)
 		}
@@ -58,7 +58,7 @@ func TestExtendByID(t *testing.T) {
 		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Extend of a free lock: %v", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -74,8 +74,8 @@ func TestByIDWithBadArguments(t *testing.T) {
 			"release: empty key":  {warlock.Release(ctx, client, "", "id"), []string{"key is empty"}},
 			"release: braces":     {warlock.Release(ctx, client, "a{}", "id"), []string{`"a{}"`, "hash tag"}},
 			"release: empty ID":   {warlock.Release(ctx, client, locktest.Key, ""), []string{`"invoice:42"`, "lock not held"}},
-			"extend: nil client":  {warlock.Extend(ctx, nil, locktest.Key, "id", locktest.Long), []string{"client", `"invoice:42"`}},
-			"extend: empty key":   {warlock.Extend(ctx, client, "", "id", locktest.Long), []string{"key is empty"}},
+			"extend: nil client":  {warlock.Extend(ctx, nil, locktest.Key, "id", locktest.LongTTL), []string{"client", `"invoice:42"`}},
+			"extend: empty key":   {warlock.Extend(ctx, client, "", "id", locktest.LongTTL), []string{"key is empty"}},
 			"extend: short ttl":   {warlock.Extend(ctx, client, locktest.Key, "id", time.Millisecond), []string{`"invoice:42"`, "1ms", "10ms"}},
 		} {
 			if c.err == nil {
@@ -90,7 +90,7 @@ func TestByIDWithBadArguments(t *testing.T) {
 // Release retries for a second, and then reports the last error.
 func TestReleaseWithoutRedis(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.Down()
+		s.Link.Down()
 		release := blockingCalls["Release"].prepare(s.Client(locktest.NoRetries)) // dials for 400 ms
 		err := returnsAfter(t.Context(), t, time.Second, release)
 		mustMatch(t, err, warlock.ErrUnavailable, syscall.ECONNREFUSED)
@@ -115,7 +115,7 @@ func TestByIDOnAnotherType(t *testing.T) {
 // The ID of a holder frees a lock that stays taken after the holder's unlock.
 func TestReleaseOfALockThatStaysTaken(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long, warlock.WithMinHold(locktest.Long))
+		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithMinHold(locktest.LongTTL))
 		id := locktest.Lock(t, m).ID()
 		locktest.Unlock(t, m)
 		if s.Get(locktest.Key) == "" {

@@ -34,16 +34,16 @@ func TestWaitIsRefused(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				s.Do("ACL", "SETUSER", locktest.User, "on", ">"+locktest.Password,
 					"~*", "&*", "+@all", c.rule)
-				f := locktest.Faces["Mutex"](s.Client(asBilling), locktest.Long, oneReplica)
-				lock := func(context.Context) error { return errors.New(locktest.PanicOf(f.Lock)) }
+				f := locktest.Lockers["Mutex"](s.Client(asBilling), locktest.LongTTL, oneReplica)
+				lock := func(context.Context) error { return errors.New(locktest.PanicText(f.Lock)) }
 				for _, call := range []func(context.Context) error{f.LockContext, tryLockError(t, f), lock} {
-					done := locktest.Result(func() error { return call(t.Context()) })
+					done := locktest.Go(func() error { return call(t.Context()) })
 					err := locktest.Wait(t, done, "the call fails")
 					if errors.Is(err, warlock.ErrUnavailable) {
 						t.Errorf("got %v, want a permanent error", err)
 					}
 					locktest.Contains(t, fmt.Sprint(err), "warlock: ", `"invoice:42"`, says, "WithReplicas")
-					locktest.OnlyFence(t, s)
+					locktest.AssertOnlyFences(t, s)
 				}
 			}, c.args...)
 		})
@@ -53,9 +53,9 @@ func TestWaitIsRefused(t *testing.T) {
 // A master that is demoted during a WAIT replies UNBLOCKED. The call retries.
 func TestMasterIsDemotedWhileItWaits(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.SetReplicas(1)
+		s.Link.SetReplicas(1)
 		client := s.Client(locktest.NoRetries)
-		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long))
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
 		var waits atomic.Int64
 		onWait(client, func(wait redis.Cmder) {
 			if waits.Add(1) == 1 {
@@ -63,7 +63,7 @@ func TestMasterIsDemotedWhileItWaits(t *testing.T) {
 					"instance state changed (master -> replica?)"))
 			}
 		})
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica)
 		locktest.Begin(t, m.LockContext).SucceedsAfter(0, replicaRetry)
 		if n := waits.Load(); n != 2 {
 			t.Errorf("%d WAITs, want 2", n)
@@ -76,16 +76,16 @@ func TestMasterIsDemotedWhileItWaits(t *testing.T) {
 // replicas. The call asks again.
 func TestConnectionBreaksBeforeTheAnswerToWait(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.SetReplicas(0)
+		s.Link.SetReplicas(0)
 		client := s.Client(locktest.NoRetries)
-		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long))
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica)
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica)
 		call := locktest.Begin(t, m.LockContext)
-		s.Line.Down()
-		s.Line.Up()
+		s.Link.Down()
+		s.Link.Up()
 		time.Sleep(replicaWait / 2)
 		call.Blocked()
-		s.Line.SetReplicas(1)
+		s.Link.SetReplicas(1)
 		call.Succeeds()
 		locktest.Unlock(t, m)
 	})
@@ -94,10 +94,10 @@ func TestConnectionBreaksBeforeTheAnswerToWait(t *testing.T) {
 // A context that ends during a WAIT ends the call, which allows its withdrawal 100 ms. The
 // lock is free when the WAIT ends.
 func TestContextEndsWhileReplicasAreWaitedFor(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Face) {
-		s.Line.SetReplicas(0)
+	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+		s.Link.SetReplicas(0)
 		ctx, cancel := context.WithCancel(t.Context())
-		done := locktest.Result(func() error { return f.LockContext(ctx) })
+		done := locktest.Go(func() error { return f.LockContext(ctx) })
 		redistest.Eventually(t, func() bool { return s.Get(locktest.Key) != "" }, "it is granted")
 		cancel()
 		err := locktest.WaitExactly(t, 100*time.Millisecond, done, "LockContext returns")
@@ -105,7 +105,7 @@ func TestContextEndsWhileReplicasAreWaitedFor(t *testing.T) {
 			t.Errorf("LockContext: %v", err)
 		}
 		time.Sleep(replicaWait - 100*time.Millisecond)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -113,7 +113,7 @@ func TestContextEndsWhileReplicasAreWaitedFor(t *testing.T) {
 // the waiter confirms its grant calls fault and then fails without being sent.
 func handOffWithFault(t *testing.T, s *redistest.Server, client *redis.Client, wait, fault func()) {
 	t.Helper()
-	s.Line.SetReplicas(1)
+	s.Link.SetReplicas(1)
 	var armed atomic.Bool
 	client.AddHook(redistest.Hook{
 		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
@@ -127,7 +127,7 @@ func handOffWithFault(t *testing.T, s *redistest.Server, client *redis.Client, w
 			return io.EOF
 		},
 	})
-	holder := locktest.NewMutex(s, locktest.Long)
+	holder := locktest.NewMutex(s, locktest.LongTTL)
 	holder.Lock()
 	go wait()
 	time.Sleep(time.Second) // the waiter has stopped polling
@@ -139,15 +139,15 @@ func handOffWithFault(t *testing.T, s *redistest.Server, client *redis.Client, w
 // A waiter that cannot confirm its grant tries again.
 func TestGrantCannotBeConfirmed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client, n, done := s.Client(locktest.NoRetries), new(locktest.Notebook), make(chan error, 1)
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica, warlock.WithObserver(n))
+		client, n, done := s.Client(locktest.NoRetries), new(locktest.Recorder), make(chan error, 1)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica, warlock.WithObserver(n))
 		handOffWithFault(t, s, client, func() { done <- m.LockContext(t.Context()) }, func() {})
 		if err := locktest.WaitBy(t, confirmRetry, done, "LockContext returns"); err != nil {
 			t.Fatal(err)
 		}
 		m.Unlock()
 		n.Want(t, "waiting, acquired by queued, released")
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -155,13 +155,13 @@ func TestGrantCannotBeConfirmed(t *testing.T) {
 func TestGoroutineEndsWhileAGrantIsConfirmed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, ended := s.Client(locktest.NoRetries), make(chan struct{})
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica)
 		handOffWithFault(t, s, client, func() {
 			defer close(ended)
 			_ = m.Do(context.Background(), func(context.Context) error { return nil })
 		}, runtime.Goexit)
 		locktest.WaitBy(t, confirmRetry, ended, "the call ends")
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 		if ok, err := m.TryLockContext(t.Context()); !ok {
 			t.Fatalf("TryLockContext: %v", err)
 		}
@@ -172,20 +172,20 @@ func TestGoroutineEndsWhileAGrantIsConfirmed(t *testing.T) {
 // A closed client is an error at once.
 func TestReplicasAndAClosedClient(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		for name, newFace := range locktest.Faces {
+		for name, newFace := range locktest.Lockers {
 			client := s.Client()
-			f := newFace(client, locktest.Long, oneReplica)
+			f := newFace(client, locktest.LongTTL, oneReplica)
 			if err := client.Close(); err != nil {
 				t.Fatal(err)
 			}
 			for _, call := range []func(context.Context) error{f.LockContext, tryLockError(t, f)} {
-				done := locktest.Result(func() error { return call(t.Context()) })
+				done := locktest.Go(func() error { return call(t.Context()) })
 				err := locktest.Wait(t, done, "the call fails")
 				if !errors.Is(err, redis.ErrClosed) || errors.Is(err, warlock.ErrNotDurable) {
 					t.Errorf("%s: %v, want ErrClosed", name, err)
 				}
 			}
-			if locktest.PanicOf(f.Lock) == "" {
+			if locktest.PanicText(f.Lock) == "" {
 				t.Errorf("%s: Lock did not panic", name)
 			}
 		}

@@ -21,13 +21,13 @@ const replicaWait = time.Second
 var oneReplica = warlock.WithReplicas(1)
 
 // eachReplicatedFace runs test with each face, which needs a replica and has one.
-func eachReplicatedFace(t *testing.T, test func(*testing.T, *redistest.Server, locktest.Face)) {
-	for name, newFace := range locktest.Faces {
+func eachReplicatedFace(t *testing.T, test func(*testing.T, *redistest.Server, locktest.Locker)) {
+	for name, newFace := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				s.Line.SetReplicas(1)
+				s.Link.SetReplicas(1)
 				loadLeaseScripts(t, s)
-				test(t, s, newFace(s.Client(), locktest.Long, oneReplica))
+				test(t, s, newFace(s.Client(), locktest.LongTTL, oneReplica))
 			})
 		})
 	}
@@ -37,8 +37,8 @@ func eachReplicatedFace(t *testing.T, test func(*testing.T, *redistest.Server, l
 // unknown script is sent twice, and each time has its own WAIT.
 func loadLeaseScripts(t *testing.T, s *redistest.Server) {
 	t.Helper()
-	m := locktest.NewMutex(s, locktest.Long)
-	if err := locktest.Lock(t, m).Extend(t.Context(), locktest.Long); err != nil {
+	m := locktest.NewMutex(s, locktest.LongTTL)
+	if err := locktest.Lock(t, m).Extend(t.Context(), locktest.LongTTL); err != nil {
 		t.Fatal(err)
 	}
 	locktest.Unlock(t, m)
@@ -47,7 +47,7 @@ func loadLeaseScripts(t *testing.T, s *redistest.Server) {
 // notDurableAfter fails the test unless call returns ErrNotDurable after exactly d.
 func notDurableAfter(t *testing.T, d time.Duration, call func(context.Context) error) error {
 	t.Helper()
-	done := locktest.Result(func() error { return call(t.Context()) })
+	done := locktest.Go(func() error { return call(t.Context()) })
 	err := locktest.WaitExactly(t, d, done, "the call returns")
 	if !errors.Is(err, warlock.ErrNotDurable) || errors.Is(err, warlock.ErrUnavailable) {
 		t.Fatalf("got %v, want ErrNotDurable", err)
@@ -56,7 +56,7 @@ func notDurableAfter(t *testing.T, d time.Duration, call func(context.Context) e
 }
 
 // tryLockError returns a call of TryLockContext that must not get the lock.
-func tryLockError(t *testing.T, f locktest.Face) func(context.Context) error {
+func tryLockError(t *testing.T, f locktest.Locker) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ok, err := f.TryLockContext(ctx)
 		if ok {
@@ -92,59 +92,59 @@ func countWaits(client *redis.Client) *atomic.Int64 {
 func TestReplicasNeedAKnownClient(t *testing.T) {
 	client := wrapped{redistest.StartMini(t).Client()}
 	for _, f := range []func(){
-		func() { warlock.NewMutex(client, locktest.Key, locktest.Long, oneReplica) },
-		func() { warlock.NewKeyed(client, locktest.Prefix, locktest.Long, oneReplica) },
+		func() { warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica) },
+		func() { warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, oneReplica) },
 	} {
-		locktest.Contains(t, locktest.PanicOf(f),
+		locktest.Contains(t, locktest.PanicText(f),
 			"warlock: WithReplicas", "wrapped", "*redis.ClusterClient")
 	}
 }
 
 // Fault 76: without the replica, a call fails when its WAIT ends, and holds nothing.
 func TestReplicaIsMissing(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Face) {
-		s.Line.SetReplicas(0)
+	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+		s.Link.SetReplicas(0)
 		for _, call := range []func(context.Context) error{f.LockContext, tryLockError(t, f)} {
 			err := notDurableAfter(t, replicaWait, call)
 			locktest.Contains(t, err.Error(), `"invoice:42"`, "0 of 1 replicas")
 			if f.Lease() != nil {
 				t.Error("a lease is held")
 			}
-			locktest.OnlyFence(t, s)
+			locktest.AssertOnlyFences(t, s)
 		}
 		if f.TryLock() {
 			t.Error("TryLock got the lock")
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // An acquisition returns as soon as the replica has it.
 func TestReplicaIsLate(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Face) {
-		s.Line.SetReplicas(0)
+	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+		s.Link.SetReplicas(0)
 		call := locktest.Begin(t, f.LockContext)
 		time.Sleep(replicaWait - time.Millisecond)
 		call.Blocked()
-		s.Line.SetReplicas(1)
+		s.Link.SetReplicas(1)
 		call.Succeeds()
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 	})
 }
 
 // Lock retries until the replica is back. Observers see one call.
 func TestLockOutlastsAMissingReplica(t *testing.T) {
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				s.Line.SetReplicas(0)
+				s.Link.SetReplicas(0)
 				loadLeaseScripts(t, s)
-				n := new(locktest.Notebook)
-				f := newFace(s.Client(), locktest.Long, oneReplica, warlock.WithObserver(n))
+				n := new(locktest.Recorder)
+				f := newFace(s.Client(), locktest.LongTTL, oneReplica, warlock.WithObserver(n))
 				call := locktest.Begin(t, func(context.Context) error { f.Lock(); return nil })
 				time.Sleep(replicaWait * 5 / 2) // into the third WAIT
 				call.Blocked()
-				s.Line.SetReplicas(1)
+				s.Link.SetReplicas(1)
 				call.Succeeds()
 				f.Unlock()
 				n.Want(t, "waiting, acquired by free, released")
@@ -157,19 +157,19 @@ func TestLockOutlastsAMissingReplica(t *testing.T) {
 // shortest. So missing replicas are not mistaken for a broken connection.
 func TestHowLongReplicasAreWaitedFor(t *testing.T) {
 	for _, c := range []struct{ ttl, read, want time.Duration }{
-		{locktest.Long, 100 * time.Millisecond, 50 * time.Millisecond},
-		{locktest.Long, -1, time.Second},
-		{locktest.Long, -2, time.Second},
+		{locktest.LongTTL, 100 * time.Millisecond, 50 * time.Millisecond},
+		{locktest.LongTTL, -1, time.Second},
+		{locktest.LongTTL, -2, time.Second},
 		{3 * time.Second, 3 * time.Second, 500 * time.Millisecond},
 	} {
 		for _, contexts := range []bool{false, true} {
 			t.Run(fmt.Sprint(c.ttl, c.read, contexts), func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					s.Line.SetReplicas(0)
+					s.Link.SetReplicas(0)
 					client := s.Client(func(o *redis.Options) {
 						o.ReadTimeout, o.ContextTimeoutEnabled = c.read, contexts
 					})
-					f := locktest.Faces["Mutex"](client, c.ttl, oneReplica)
+					f := locktest.Lockers["Mutex"](client, c.ttl, oneReplica)
 					loadLeaseScripts(t, s)
 					notDurableAfter(t, c.want, f.LockContext)
 					notDurableAfter(t, c.want, tryLockError(t, f))
@@ -194,7 +194,7 @@ func TestWaitEndsLate(t *testing.T) {
 }
 
 func testWaitEndsLate(t *testing.T, s *redistest.Server, name string, read time.Duration) {
-	s.Line.SetReplicas(0)
+	s.Link.SetReplicas(0)
 	client := s.Client(func(o *redis.Options) { o.ReadTimeout = read })
 	locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, time.Minute))
 	waits, ids := countWaits(client), []string{"1", "2", "3"}
@@ -204,37 +204,37 @@ func testWaitEndsLate(t *testing.T, s *redistest.Server, name string, read time.
 		waits int64
 		call  func(context.Context) error
 	}{
-		"LockContext":    {1, locktest.WritesOfID(k, "1").LockContext},
-		"TryLockContext": {1, tryLockError(t, locktest.WritesOfID(k, "1"))},
+		"LockContext":    {1, locktest.KeyedWriteLocker(k, "1").LockContext},
+		"TryLockContext": {1, tryLockError(t, locktest.KeyedWriteLocker(k, "1"))},
 		"LockAll":        {2, lockAllCall(k, ids...)}, // it tries, then waits
 		"DoAll":          {2, func(ctx context.Context) error { return k.DoAll(ctx, ids, run) }},
 	}[name]
-	done := locktest.Result(func() error { return c.call(t.Context()) })
+	done := locktest.Go(func() error { return c.call(t.Context()) })
 	for range c.waits {
-		s.Settle()
-		s.Line.Freeze()
+		s.WaitIdle()
+		s.Link.Freeze()
 		time.Sleep(min(read/2, replicaWait) + 100*time.Millisecond)
-		s.Line.Thaw()
+		s.Link.Thaw()
 	}
 	err := locktest.Wait(t, done, "the call returns")
 	if n := waits.Load(); !errors.Is(err, warlock.ErrNotDurable) || n != c.waits {
 		t.Errorf("%v after %d WAITs, want ErrNotDurable after %d", err, n, c.waits)
 	}
-	locktest.Unused(t, k)
-	locktest.OnlyFence(t, s)
+	locktest.AssertUnused(t, k)
+	locktest.AssertOnlyFences(t, s)
 }
 
 // A renewal that no replica has does not extend the lease.
 func TestRenewalNeedsTheReplica(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Face) {
-		lease := locktest.LockFace(t, f)
+	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+		lease := locktest.MustLock(t, f)
 		ctx, first := lease.Context(), lease.Deadline()
-		time.Sleep(locktest.Long / 2)
-		s.Settle()
+		time.Sleep(locktest.LongTTL / 2)
+		s.WaitIdle()
 		if !lease.Deadline().After(first) {
 			t.Fatal("the lease was not renewed")
 		}
-		s.Line.SetReplicas(0)
+		s.Link.SetReplicas(0)
 		locktest.WaitExactly(t, time.Until(lease.Deadline()), ctx.Done(), "the lease ends")
 		err := context.Cause(ctx)
 		if !errors.Is(err, warlock.ErrLeaseLost) || !errors.Is(err, warlock.ErrNotDurable) {
@@ -248,31 +248,31 @@ func TestRenewalNeedsTheReplica(t *testing.T) {
 
 // An Extend that no replica has leaves the lease as it was.
 func TestExtendNeedsTheReplica(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Face) {
-		lease := locktest.LockFace(t, f)
+	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+		lease := locktest.MustLock(t, f)
 		deadline := lease.Deadline()
-		s.Line.SetReplicas(0)
+		s.Link.SetReplicas(0)
 		notDurableAfter(t, replicaWait, func(ctx context.Context) error {
-			return lease.Extend(ctx, 2*locktest.Long)
+			return lease.Extend(ctx, 2*locktest.LongTTL)
 		})
 		if moved := lease.Deadline().Sub(deadline); moved != 0 {
 			t.Errorf("the deadline moved by %v", moved)
 		}
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 	})
 }
 
 // A waiter that is handed the lock waits for the replica itself. The holder does not.
 func TestHandOffIsConfirmed(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Face) {
-		holder := locktest.NewMutex(s, locktest.Long)
+	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+		holder := locktest.NewMutex(s, locktest.LongTTL)
 		holder.Lock()
-		done := locktest.Result(func() error { return f.LockContext(t.Context()) })
-		locktest.Queues(t, s, 1)
-		s.Line.SetReplicas(0)
+		done := locktest.Go(func() error { return f.LockContext(t.Context()) })
+		locktest.WaitQueued(t, s, 1)
+		s.Link.SetReplicas(0)
 		locktest.Begin(t, holder.UnlockContext).Succeeds()
 		notDurableAfter(t, replicaWait, func(context.Context) error { return <-done })
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -280,18 +280,18 @@ func TestHandOffIsConfirmed(t *testing.T) {
 func TestUnlockDoesNotWaitForReplicas(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 50
-		s.Line.SetReplicas(1)
-		k := locktest.NewKeyed(s, locktest.Long, oneReplica)
+		s.Link.SetReplicas(1)
+		k := locktest.NewKeyed(s, locktest.LongTTL, oneReplica)
 		for i := range n {
 			k.Lock(fmt.Sprint("held", i))
 		}
-		s.Line.SetReplicas(0)
+		s.Link.SetReplicas(0)
 		for i := range n {
-			locktest.Begin(t, locktest.WritesOfID(k, fmt.Sprint("wanted", i)).LockContext).Blocked()
+			locktest.Begin(t, locktest.KeyedWriteLocker(k, fmt.Sprint("wanted", i)).LockContext).Blocked()
 		}
 		for i := range n {
 			id := fmt.Sprint("held", i)
-			locktest.Begin(t, locktest.WritesOfID(k, id).UnlockContext).Succeeds()
+			locktest.Begin(t, locktest.KeyedWriteLocker(k, id).UnlockContext).Succeeds()
 			if s.Get(locktest.Prefix+id) != "" {
 				t.Fatalf("%s is still locked", id)
 			}
@@ -302,14 +302,14 @@ func TestUnlockDoesNotWaitForReplicas(t *testing.T) {
 // One WAIT serves a whole batch.
 func TestOneWaitForABatch(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.SetReplicas(1)
+		s.Link.SetReplicas(1)
 		client := s.Client()
-		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.Long))
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
 		waits, ids := countWaits(client), make([]string, 100)
 		for i := range ids {
 			ids[i] = fmt.Sprint(i)
 		}
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, oneReplica)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, oneReplica)
 		unlock, err := k.LockAll(t.Context(), ids...)
 		if err != nil {
 			t.Fatal(err)

@@ -26,14 +26,14 @@ const firstRecheck = 250 * time.Microsecond
 // A lock that no goroutine uses is another process's at once: its holder is told,
 // and releases it by one request.
 func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
-	for way, take := range locktest.Takings {
+	for way, take := range locktest.AcquireMethods {
 		t.Run(way, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-				r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+				r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
 				r.Retain()
-				other := locktest.Faces["Mutex"](s.Client(), locktest.Long)
-				n := r.Asks(func() {
-					taken := locktest.Result(func() error { return take(other) })
+				other := locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
+				n := r.CountRequests(func() {
+					taken := locktest.Go(func() error { return take(other) })
 					if err := locktest.WaitBy(t, firstRecheck, taken, "the other has it"); err != nil {
 						t.Fatal(err)
 					}
@@ -44,9 +44,9 @@ func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 				if r.TryLock() {
 					t.Error("two hold the lock")
 				}
-				locktest.UnlockFace(t, other)
-				r.Unused(t)
-				locktest.OnlyFence(t, s)
+				locktest.MustUnlock(t, other)
+				r.AssertUnused(t)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -54,18 +54,18 @@ func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 
 // A process that can hear no recall any more gives its idle lock back at once.
 func TestBrokenMailboxGivesARetainedLockBack(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		var deaf atomic.Bool // a mailbox that opens again would recall the lock too
 		r := locktest.NewRetainer(t, s, func(
 			c redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
-		) locktest.Face {
+		) locktest.Locker {
 			return newFace(turnsDeaf{c, &deaf}, ttl, opts...)
-		}, locktest.Long)
+		}, locktest.LongTTL)
 		r.Retain()
 		deaf.Store(true)
 		s.BreakSubscriptions()
-		r.WantGone("the mailbox is broken")
-		r.Unused(t)
+		r.AssertReleased("the mailbox is broken")
+		r.AssertUnused(t)
 	})
 }
 
@@ -85,13 +85,13 @@ func (c turnsDeaf) Subscribe(ctx context.Context, channels ...string) *redis.Pub
 // A recall is lost. The lock is returned at its next renewal, which finds the waiter.
 func TestPromiseARetainedLockIsGivenBackThoughNobodyIsTold(t *testing.T) {
 	const ttl = 9 * time.Second
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		r := locktest.NewRetainer(t, s, newFace, ttl)
 		r.Retain()
-		s.Line.DropMessages(true)
-		other := warlock.NewMutex(s.Admin, locktest.Key, locktest.Long) // not on that line
-		done := locktest.Result(func() error { return other.LockContext(t.Context()) })
-		locktest.Queues(t, s, 1)
+		s.Link.DropMessages(true)
+		other := warlock.NewMutex(s.Admin, locktest.Key, locktest.LongTTL) // not on that line
+		done := locktest.Go(func() error { return other.LockContext(t.Context()) })
+		locktest.WaitQueued(t, s, 1)
 		if err := locktest.WaitBy(t, ttl/3+batchDelay, done, "the other has the lock"); err != nil {
 			t.Error(err)
 		}
@@ -101,18 +101,18 @@ func TestPromiseARetainedLockIsGivenBackThoughNobodyIsTold(t *testing.T) {
 // A process whose lease is idle dies or stops. The lock is free after the ttl.
 func TestRetainerIsKilled(t *testing.T) {
 	const ttl = 3 * time.Second
-	for name, end := range map[string]func(*redistest.Line){
-		"killed": (*redistest.Line).Down, "stopped": (*redistest.Line).Freeze,
+	for name, end := range map[string]func(*redistest.Link){
+		"killed": (*redistest.Link).Down, "stopped": (*redistest.Link).Freeze,
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 				r := locktest.NewRetainer(t, s, newFace, ttl)
 				r.Retain()
-				fence := locktest.LockFace(t, r.Face).Fence()
+				fence := locktest.MustLock(t, r.Locker).Fence()
 				r.Unlock()
-				end(s.Line)
-				m := warlock.NewMutex(s.Admin, locktest.Key, locktest.Long) // not on that line
-				done := locktest.Result(func() error { return m.LockContext(t.Context()) })
+				end(s.Link)
+				m := warlock.NewMutex(s.Admin, locktest.Key, locktest.LongTTL) // not on that line
+				done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 				if err := locktest.WaitExactly(t, ttl+time.Millisecond, done, "it has the lock"); err != nil {
 					t.Fatal(err)
 				}
@@ -126,12 +126,12 @@ func TestRetainerIsKilled(t *testing.T) {
 
 // A relock makes no request. It has its own token and its own context.
 func TestPromiseTokensRiseOverRelocks(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
 		id := r.Retain()
 		var last *warlock.Lease
 		for range 10 {
-			if n := r.Asks(r.Lock); n != 0 {
+			if n := r.CountRequests(r.Lock); n != 0 {
 				t.Errorf("a relock made %d requests", n)
 			}
 			l := r.Lease()
@@ -148,7 +148,7 @@ func TestPromiseTokensRiseOverRelocks(t *testing.T) {
 		if got := last.ID(); r.Holder() != id || got == id {
 			t.Errorf("an ended lease has the ID %q; the idle one had %q, and has %q", got, id, r.Holder())
 		}
-		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.Long)); next.Fence() <= last.Fence() {
+		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL)); next.Fence() <= last.Fence() {
 			t.Errorf("another process got token %d after %d", next.Fence(), last.Fence())
 		}
 	})
@@ -158,16 +158,16 @@ func TestPromiseTokensRiseOverRelocks(t *testing.T) {
 // a round trip. So the next holder has a higher token even if the server loses the fence.
 func TestPromiseTokensRiseOverRelocksThatTheServerForgot(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		r := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
+		r := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL)
 		r.Retain()
-		s.Line.SetDelay(10 * time.Microsecond)
+		s.Link.SetDelay(10 * time.Microsecond)
 		var last int64
 		for range 200 {
-			last = locktest.LockFace(t, r.Face).Fence()
+			last = locktest.MustLock(t, r.Locker).Fence()
 			r.Unlock()
 		}
 		s.Do("FLUSHALL")
-		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.Long)); next.Fence() <= last {
+		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL)); next.Fence() <= last {
 			t.Errorf("another process got token %d after %d", next.Fence(), last)
 		}
 	})
@@ -176,26 +176,26 @@ func TestPromiseTokensRiseOverRelocksThatTheServerForgot(t *testing.T) {
 // A request that does not queue learns that the lock is in use. After that, others
 // learn it from the server.
 func TestTryLockOfARetainedLockInUse(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
 		r.Retain()
-		locktest.LockFace(t, r.Face)
-		other := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
+		locktest.MustLock(t, r.Locker)
+		other := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL)
 		try := func() {
 			if ok, err := other.TryLockContext(t.Context()); ok || err != nil {
 				t.Fatalf("TryLock of a lock in use: %v, %v", ok, err)
 			}
 		}
-		if first, second := other.Asks(try), other.Asks(try); first != 2 || second != 1 {
+		if first, second := other.CountRequests(try), other.CountRequests(try); first != 2 || second != 1 {
 			t.Errorf("two calls made %d and %d requests, want 2 and 1", first, second)
 		}
-		locktest.UnlockFace(t, r.Face)
-		r.WantGone("it was asked for while it was in use")
+		locktest.MustUnlock(t, r.Locker)
+		r.AssertReleased("it was asked for while it was in use")
 		if !other.TryLock() {
 			t.Error("the lock is taken after its unlock")
 		}
 		other.Unlock()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -203,19 +203,19 @@ func TestTryLockOfARetainedLockInUse(t *testing.T) {
 // or a tenth of the ttl. It does not wait for a plain holder, whatever its ID ends with.
 func TestTryLockOfADeadRetainer(t *testing.T) {
 	const retainer = "b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77:5r"
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long)) // loads the script
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL)) // loads the script
 		for _, c := range []struct {
 			holder    string
 			ttl, took time.Duration
 			requests  int64
 		}{
-			{retainer, locktest.Long, 31750 * time.Microsecond, 8},
+			{retainer, locktest.LongTTL, 31750 * time.Microsecond, 8},
 			{retainer, 200 * time.Millisecond, 15750 * time.Microsecond, 7},
-			{"r", locktest.Long, 0, 1},
-			{"other", locktest.Long, 0, 1},
-			{"0b1c:7r", locktest.Long, 0, 1},
-			{"billing-service:12r", locktest.Long, 0, 1},
+			{"r", locktest.LongTTL, 0, 1},
+			{"other", locktest.LongTTL, 0, 1},
+			{"0b1c:7r", locktest.LongTTL, 0, 1},
+			{"billing-service:12r", locktest.LongTTL, 0, 1},
 		} {
 			s.Do("SET", locktest.Key, c.holder, "PX", 600_000)
 			client, began := s.Client(), time.Now()
@@ -237,29 +237,29 @@ func TestWhatIsNotRetained(t *testing.T) {
 		use  func(t *testing.T, r *locktest.Retainer)
 	}{
 		"its ID was asked for": {use: func(t *testing.T, r *locktest.Retainer) {
-			if id := locktest.LockFace(t, r.Face).ID(); id != r.Holder() {
+			if id := locktest.MustLock(t, r.Locker).ID(); id != r.Holder() {
 				t.Errorf("the ID is %q, and %q in Redis", id, r.Holder())
 			}
 		}},
 		"it was extended": {use: func(t *testing.T, r *locktest.Retainer) {
-			if err := locktest.LockFace(t, r.Face).Extend(t.Context(), 2*locktest.Long); err != nil {
+			if err := locktest.MustLock(t, r.Locker).Extend(t.Context(), 2*locktest.LongTTL); err != nil {
 				t.Error(err)
 			}
 		}},
 		"its lease is not renewed": {[]warlock.Option{warlock.WithoutRenewal()},
-			func(t *testing.T, r *locktest.Retainer) { locktest.LockFace(t, r.Face) }},
+			func(t *testing.T, r *locktest.Retainer) { locktest.MustLock(t, r.Locker) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				for _, face := range []string{"Mutex", "RWMutex reads", "Keyed writes"} {
-					r := locktest.NewRetainer(t, s, locktest.Faces[face], locktest.Long, c.opts...)
+					r := locktest.NewRetainer(t, s, locktest.Lockers[face], locktest.LongTTL, c.opts...)
 					if c.opts == nil {
 						r.Retain()
 					}
 					for range 3 {
 						c.use(t, r)
-						locktest.UnlockFace(t, r.Face)
-						r.WantGone(face)
+						locktest.MustUnlock(t, r.Locker)
+						r.AssertReleased(face)
 					}
 				}
 			})
@@ -273,16 +273,16 @@ const firstCoolDown = 10 * time.Millisecond
 // A process does not retain a lock right after others have asked for it.
 func TestARecalledLockCoolsDown(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		r := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long)
+		r := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL)
 		r.Retain()
-		locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long).Use()
-		s.Settle()
+		locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL).Use()
+		s.WaitIdle()
 		for _, retains := range []bool{false, true} {
-			locktest.LockFace(t, r.Face)
-			if id := r.Holder(); protocol.Retains(id) != retains {
+			locktest.MustLock(t, r.Locker)
+			if id := r.Holder(); protocol.IsRetainingID(id) != retains {
 				t.Errorf("the ID is %q; may it retain the lock: want %v", id, retains)
 			}
-			locktest.UnlockFace(t, r.Face)
+			locktest.MustUnlock(t, r.Locker)
 			time.Sleep(firstCoolDown)
 		}
 	})
@@ -291,12 +291,12 @@ func TestARecalledLockCoolsDown(t *testing.T) {
 // An ID that is used once costs two requests, and is free when Unlock returns. So a program
 // that exits then leaves nothing behind.
 func TestIDsUsedOnceAreNotRetained(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, locktest.Long, warlock.WithRetention(time.Hour))
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		k.Lock("first") // loads the scripts, and opens the mailbox
 		k.Unlock("first")
-		s.Settle()
+		s.WaitIdle()
 		scripts := redistest.CountScripts(client)
 		for _, id := range numberedIDs(10) {
 			k.Lock(id)
@@ -305,15 +305,15 @@ func TestIDsUsedOnceAreNotRetained(t *testing.T) {
 				t.Errorf("%q has the lock after %d requests", holder, n)
 			}
 		}
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 	})
 }
 
 // Yield gives back what is idle, and leaves alone what is held.
 func TestYield(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
-		if n := r.Asks(func() {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
+		if n := r.CountRequests(func() {
 			if err := r.Yield(t.Context()); err != nil {
 				t.Error("nothing is retained:", err)
 			}
@@ -321,37 +321,37 @@ func TestYield(t *testing.T) {
 			t.Errorf("it made %d requests", n)
 		}
 		r.Retain()
-		locktest.LockFace(t, r.Face)
+		locktest.MustLock(t, r.Locker)
 		if err := r.Yield(t.Context()); err != nil || s.Get(locktest.Key) == "" {
 			t.Errorf("Yield of a held lock: %v", err)
 		}
-		locktest.UnlockFace(t, r.Face)
+		locktest.MustUnlock(t, r.Locker)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := r.Yield(ctx); err != nil {
 			t.Error(err)
 		}
-		r.WantGone("the process yields it")
-		r.Unused(t)
+		r.AssertReleased("the process yields it")
+		r.AssertUnused(t)
 		r.Retain()
 		r.S.Do("DEL", locktest.Key, locktest.Readers)
 		if err := r.Yield(t.Context()); err != nil {
 			t.Errorf("the idle lease was lost, which concerns nobody: %v", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // Leases are idle beside leases in use. Len counts the ids in use.
 func TestYieldOfManyIDs(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		k := locktest.NewKeyed(s, locktest.Long, warlock.WithRetention(time.Hour))
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		ids := numberedIDs(20)
 		for range 2 {
 			if err := k.DoAll(t.Context(), ids, func(context.Context) error { return nil }); err != nil {
 				t.Fatal(err)
 			}
-			s.Settle()
+			s.WaitIdle()
 		}
 		if s.Get(locktest.Prefix+ids[0]) == "" {
 			t.Fatal("the IDs are not retained")
@@ -372,19 +372,19 @@ func TestYieldOfManyIDs(t *testing.T) {
 		if err := k.Yield(t.Context()); err != nil {
 			t.Error(err)
 		}
-		locktest.Unused(t, k)
+		locktest.AssertUnused(t, k)
 	})
 }
 
 // A recall may come twice, and after the release.
 func TestRecallsAreHarmless(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.Long)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
 		id := r.Retain()
 		for range 2 {
 			tell(s, id, 0, 0)
 			tell(s, id, 0, 1)
-			r.WantGone("it was recalled")
+			r.AssertReleased("it was recalled")
 		}
 		time.Sleep(firstCoolDown)
 		if r.Retain() == id {
@@ -408,14 +408,14 @@ func TestRetentionEnds(t *testing.T) {
 		2 * ttl / 3:     {warlock.WithMaxHold(time.Second)},
 	} {
 		t.Run(idle.String(), func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 				r := locktest.NewRetainer(t, s, newFace, ttl, opts...)
 				r.Retain()
 				time.Sleep(time.Second / 2)
 				r.Use() // the time counts from the last use
 				free := func() bool { return s.Get(locktest.Key) == "" }
 				redistest.After(t, idle, free, "the lock is returned")
-				r.Unused(t)
+				r.AssertUnused(t)
 			})
 		})
 	}
@@ -424,7 +424,7 @@ func TestRetentionEnds(t *testing.T) {
 // An idle lease is not kept alive: it goes back when its renewal is due for the
 // second time, and is renewed once at most. A lease that is used is kept.
 func TestIdleLeaseIsNotRenewed(t *testing.T) {
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const ttl = 9 * time.Second
@@ -438,13 +438,13 @@ func TestIdleLeaseIsNotRenewed(t *testing.T) {
 						t.Fatal("a lease that is used goes back")
 					}
 				}
-				if n := r.Asks(func() { time.Sleep(2*ttl/3 + time.Millisecond) }); n > 2 {
+				if n := r.CountRequests(func() { time.Sleep(2*ttl/3 + time.Millisecond) }); n > 2 {
 					t.Errorf("%d requests, want a renewal and a release at most", n)
 				}
 				if s.Get(locktest.Key) != "" {
 					t.Error("an idle lease is kept for longer than two thirds of the ttl")
 				}
-				r.Unused(t)
+				r.AssertUnused(t)
 			})
 		})
 	}
@@ -455,17 +455,17 @@ func TestIdleLeaseIsLost(t *testing.T) {
 	for how, lose := range map[string][]any{
 		"FLUSHALL": {"FLUSHALL"}, "DEL": {"DEL", locktest.Key, locktest.Readers},
 	} {
-		for name, newFace := range locktest.Faces {
+		for name, newFace := range locktest.Lockers {
 			t.Run(how+", "+name, func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					const ttl = 9 * time.Second
 					r := locktest.NewRetainer(t, s, newFace, ttl)
 					r.Retain()
 					s.Do(lose...)
-					other := locktest.Faces["Mutex"](s.Client(), ttl)
-					token := locktest.LockFace(t, other).Fence()
+					other := locktest.Lockers["Mutex"](s.Client(), ttl)
+					token := locktest.MustLock(t, other).Fence()
 					time.Sleep(time.Second)
-					if n := r.Asks(r.Lock); n != 0 {
+					if n := r.CountRequests(r.Lock); n != 0 {
 						t.Fatalf("the relock made %d requests, want none: the lock is lost unnoticed", n)
 					}
 					ctx := r.Lease().Context()
@@ -474,8 +474,8 @@ func TestIdleLeaseIsLost(t *testing.T) {
 						t.Errorf("at its tick the context says %v, want ErrLeaseLost", err)
 					}
 					r.Unlock()
-					locktest.UnlockFace(t, other)
-					if next := locktest.LockFace(t, r.Face).Fence(); next <= token {
+					locktest.MustUnlock(t, other)
+					if next := locktest.MustLock(t, r.Locker).Fence(); next <= token {
 						t.Errorf("token %d after %d", next, token)
 					}
 				})
@@ -489,10 +489,10 @@ func TestIdleLeaseIsLost(t *testing.T) {
 func TestLocalHandOffsHaveNoEnd(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, clock := s.Client(), clockwork.NewFakeClock()
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long,
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL,
 			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
 		scripts := redistest.CountScripts(client)
-		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: scripts}
+		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: scripts}
 		id := r.Retain()
 		c := newCrew(t, m, 4)
 		c.next()
@@ -501,8 +501,8 @@ func TestLocalHandOffsHaveNoEnd(t *testing.T) {
 		if s.Get(locktest.Key) != id {
 			t.Fatal("the lock went through Redis, and nobody else wants it")
 		}
-		other := locktest.Faces["Mutex"](s.Client(), locktest.Long)
-		done := locktest.Result(func() error { return other.LockContext(locktest.Within(t)) })
+		other := locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
+		done := locktest.Go(func() error { return other.LockContext(locktest.Context(t)) })
 		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) }, "another waits")
 		scriptsOf := scripts.Load()
 		tell(s, id, 0, 1) // the answer says that the message before has arrived
@@ -517,13 +517,13 @@ func TestLocalHandOffsHaveNoEnd(t *testing.T) {
 		if err := locktest.Wait(t, done, "the other has its turn"); err != nil {
 			t.Fatal(err)
 		}
-		locktest.UnlockFace(t, other)
+		locktest.MustUnlock(t, other)
 		c.next()
 		c.rest(1)
 		if err := m.Yield(t.Context()); err != nil {
 			t.Error(err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -532,17 +532,17 @@ func TestLocalHandOffsHaveNoEnd(t *testing.T) {
 func eachRWRetainer(t *testing.T, test func(t *testing.T, writes, reads *locktest.Retainer)) {
 	for _, k := range []string{"RWMutex", "Keyed"} {
 		t.Run(k, func(t *testing.T) {
-			redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				p := locktest.Kinds[k](client, locktest.Long, warlock.WithRetention(time.Hour))
+				p := locktest.Kinds[k](client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 				writes, reads := p.Lock(locktest.ID)
 				scripts := redistest.CountScripts(client)
-				test(t, &locktest.Retainer{Face: writes, T: t, S: s, Scripts: scripts}, &locktest.Retainer{Face: reads, T: t, S: s, Scripts: scripts})
+				test(t, &locktest.Retainer{Locker: writes, T: t, S: s, Scripts: scripts}, &locktest.Retainer{Locker: reads, T: t, S: s, Scripts: scripts})
 				if err := writes.Yield(t.Context()); err != nil {
 					t.Error(err)
 				}
-				p.Unused(t)
-				locktest.OnlyFence(t, s)
+				p.AssertUnused(t)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -557,7 +557,7 @@ func TestRetainedForTheOtherMode(t *testing.T) {
 			if !other.TryLock() {
 				t.Fatal("TryLock fails although nobody holds the lock")
 			}
-			locktest.UnlockFace(t, other.Face)
+			locktest.MustUnlock(t, other.Locker)
 			time.Sleep(longestCoolDown)
 			now.Retain()
 			other.Use()
@@ -591,7 +591,7 @@ func TestModesOfARetainedLockAtOnce(t *testing.T) {
 				all.Go(func() { use(reads, 1) })
 				all.Go(func() { use(writes, writer) })
 			}
-			done := locktest.Result(func() error { all.Wait(); return nil })
+			done := locktest.Go(func() error { all.Wait(); return nil })
 			locktest.WaitBy(t, 4*5*time.Millisecond, done, "all have had the lock")
 			time.Sleep(longestCoolDown)
 		}
@@ -602,7 +602,7 @@ func TestModesOfARetainedLockAtOnce(t *testing.T) {
 func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var waiting func()
-		r := locktest.NewRetainer(t, s, locktest.Faces["Keyed writes"], locktest.Long,
+		r := locktest.NewRetainer(t, s, locktest.Lockers["Keyed writes"], locktest.LongTTL,
 			warlock.WithObserver(observe(func(e warlock.Event) {
 				if e.Kind == warlock.EventWaiting {
 					waiting()
@@ -616,7 +616,7 @@ func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
 			if r.LockContext(ctx) == nil {
 				r.Unlock()
 			}
-			r.Unused(t)
+			r.AssertUnused(t)
 			if err := r.Yield(t.Context()); err != nil || s.Get(locktest.Key) != "" {
 				t.Fatalf("Yield: %v; the key has %q", err, s.Get(locktest.Key))
 			}
@@ -627,27 +627,27 @@ func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
 // A holder that reads answers that the lock is in use. The lock is not retained
 // after that: others would go on to believe the answer.
 func TestLockIsNotRetainedAfterAnAnswer(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		r := locktest.NewRetainer(t, s, locktest.Faces["RWMutex reads"], locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		r := locktest.NewRetainer(t, s, locktest.Lockers["RWMutex reads"], locktest.LongTTL)
 		r.Retain()
 		r.Lock()
-		if locktest.NewMutex(s, locktest.Long).TryLock() {
+		if locktest.NewMutex(s, locktest.LongTTL).TryLock() {
 			t.Fatal("two hold the lock")
 		}
 		r.Use() // asks Redis whether others wait
 		r.Unlock()
-		r.WantGone("another has asked for it")
+		r.AssertReleased("another has asked for it")
 	})
 }
 
 // Two goroutines try to read a lock that another process retains. Both read.
 func TestTwoTriesOfARetainedLock(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		locktest.NewRetainer(t, s, locktest.Faces["Mutex"], locktest.Long).Retain()
-		other := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL).Retain()
+		other := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.LongTTL)
 		var tries []<-chan error
 		for range 2 {
-			tries = append(tries, locktest.Result(func() error { return locktest.Takings["TryLockContext"](locktest.ReadsOf(other)) }))
+			tries = append(tries, locktest.Go(func() error { return locktest.AcquireMethods["TryLockContext"](locktest.ReadLocker(other)) }))
 		}
 		for _, try := range tries {
 			if err := locktest.WaitBy(t, firstRecheck, try, "the try ends"); err != nil {
@@ -660,10 +660,10 @@ func TestTwoTriesOfARetainedLock(t *testing.T) {
 
 // Yield waits for a release that is under way.
 func TestYieldDuringARelease(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour))
-		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour))
+		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
 		id := r.Retain()
 		reached, open := make(chan struct{}), make(chan struct{})
 		client.AddHook(redistest.Before(func(redis.Cmder) {
@@ -677,7 +677,7 @@ func TestYieldDuringARelease(t *testing.T) {
 		if err := m.Yield(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("Yield with a cancelled context: %v", err)
 		}
-		done := locktest.Result(func() error { return m.Yield(t.Context()) })
+		done := locktest.Go(func() error { return m.Yield(t.Context()) })
 		close(open)
 		if err := locktest.Wait(t, done, "Yield returns"); err != nil || s.Get(locktest.Key) != "" {
 			t.Errorf("Yield: %v; the key has %q", err, s.Get(locktest.Key))
@@ -690,13 +690,13 @@ func TestYieldDuringARelease(t *testing.T) {
 func TestYieldDuringTwoReleases(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour))
+		rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		locktest.RLock(t, rw)
 		locktest.RUnlock(t, rw) // the server learns the script
-		s.Settle()
+		s.WaitIdle()
 		rw.RLock()
-		writes := locktest.Result(func() error { rw.Lock(); return nil })
-		s.Settle()
+		writes := locktest.Go(func() error { rw.Lock(); return nil })
+		s.WaitIdle()
 		first, second := newStop(client), newStop(client)
 		first.armed.Store(true)
 		go rw.RUnlock()
@@ -705,10 +705,10 @@ func TestYieldDuringTwoReleases(t *testing.T) {
 		second.armed.Store(true)
 		go rw.Unlock()
 		locktest.Wait(t, second.reached, "the writer's release is carried out")
-		yields := locktest.Result(func() error { return rw.Yield(t.Context()) })
-		s.Settle()
+		yields := locktest.Go(func() error { return rw.Yield(t.Context()) })
+		s.WaitIdle()
 		close(first.goOn)
-		s.Settle()
+		s.WaitIdle()
 		if len(yields) > 0 {
 			t.Error("Yield returns before the second release is answered")
 		}
@@ -722,7 +722,7 @@ func TestYieldDuringTwoReleases(t *testing.T) {
 // A hook of the client panics in the release of a lease that was idle. The panic
 // reaches a caller, and the lock can be used afterwards.
 func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		var panics atomic.Bool
 		client.AddHook(redistest.Before(func(redis.Cmder) {
@@ -730,9 +730,9 @@ func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
 				panic("a hook")
 			}
 		}))
-		m := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithRetention(time.Hour),
+		m := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour),
 			warlock.WithLogger(slog.New(slog.DiscardHandler)))
-		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
 		for name, f := range map[string]func(){
 			"RLock":    m.RLock,
 			"TryRLock": func() { m.TryRLock() },
@@ -740,7 +740,7 @@ func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
 		} {
 			r.Retain()
 			panics.Store(true)
-			if p := locktest.PanicOf(f); p != "a hook" {
+			if p := locktest.PanicText(f); p != "a hook" {
 				t.Errorf("%s panics with %q", name, p)
 			}
 			panics.Store(false)
@@ -756,26 +756,26 @@ func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
 func TestTurnOfARetainerBeforeOthers(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, clock := s.Client(), clockwork.NewFakeClock()
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long,
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL,
 			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
-		r := &locktest.Retainer{Face: locktest.WritesOf(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
 		r.Retain()
 		if err := m.Yield(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		before, after := locktest.NewMutex(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
+		before, after := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, before)
-		mine := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
+		mine := locktest.Go(func() error { return m.LockContext(locktest.Context(t)) })
 		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) }, "it waits")
-		theirs := locktest.Result(func() error { return after.LockContext(locktest.Within(t)) })
+		theirs := locktest.Go(func() error { return after.LockContext(locktest.Context(t)) })
 		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(2) }, "another waits")
 		locktest.Unlock(t, before)
 		if err := locktest.Wait(t, mine, "it has the lock"); err != nil {
 			t.Fatal(err)
 		}
 		id := s.Get(locktest.Key)
-		next := locktest.Result(func() error { return m.LockContext(locktest.Within(t)) })
-		redistest.Eventually(t, func() bool { return locktest.AtTurn(m) == 1 }, "a goroutine waits")
+		next := locktest.Go(func() error { return m.LockContext(locktest.Context(t)) })
+		redistest.Eventually(t, func() bool { return locktest.LocalWaiters(m) == 1 }, "a goroutine waits")
 		clock.Advance(time.Second)
 		answered := r.Scripts.Load()
 		tell(s, id, 0, 1) // another asks late
@@ -795,7 +795,7 @@ func TestTurnOfARetainerBeforeOthers(t *testing.T) {
 // Nothing is left of a lease that is lost while it is idle, though nobody locks
 // again. It is nobody's loss, so the log does not tell of it.
 func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
-	for name, newFace := range locktest.Faces {
+	for name, newFace := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const ttl = 9 * time.Second
@@ -805,13 +805,13 @@ func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
 				r.Retain()
 				s.Do("DEL", locktest.Key, locktest.Readers)
 				time.Sleep(2 * ttl) // and a mailbox stays open for a second
-				if n := locktest.Mailboxes(t, s); n != 0 {
+				if n := locktest.Subscribers(t, s); n != 0 {
 					t.Errorf("%d mailboxes are open", n)
 				}
 				if text := log.String(); text != "" {
 					t.Errorf("the log says %s", text)
 				}
-				r.Unused(t)
+				r.AssertUnused(t)
 			})
 		})
 	}
@@ -821,12 +821,12 @@ func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
 func TestRetainedLeaseBeyondMaxHold(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 10 * time.Second
-		r := locktest.NewRetainer(t, s, locktest.Faces["Mutex"], ttl, warlock.WithMaxHold(ttl/4))
+		r := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], ttl, warlock.WithMaxHold(ttl/4))
 		r.Retain()
 		time.Sleep(ttl / 2)
-		if left := time.Until(locktest.LockFace(t, r.Face).Deadline()); left < ttl/2 {
+		if left := time.Until(locktest.MustLock(t, r.Locker).Deadline()); left < ttl/2 {
 			t.Errorf("a new holder has %v left of its lease", left)
 		}
-		locktest.UnlockFace(t, r.Face)
+		locktest.MustUnlock(t, r.Locker)
 	})
 }

@@ -21,8 +21,8 @@ import (
 // counts once.
 func loadedRW(t *testing.T, client *redis.Client, opts ...warlock.Option) *warlock.RWMutex {
 	t.Helper()
-	rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long, opts...)
-	if err := locktest.RLock(t, rw).Extend(t.Context(), locktest.Long); err != nil {
+	rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, opts...)
+	if err := locktest.RLock(t, rw).Extend(t.Context(), locktest.LongTTL); err != nil {
 		t.Fatal(err)
 	}
 	locktest.RUnlock(t, rw)
@@ -40,7 +40,7 @@ func TestReadersOfAProcessShareALease(t *testing.T) {
 			t.Helper()
 			for _, call := range calls {
 				call()
-				s.Settle()
+				s.WaitIdle()
 			}
 			if got := scripts.Swap(0); got != want {
 				t.Errorf("%s took %d scripts, want %d", what, got, want)
@@ -52,18 +52,18 @@ func TestReadersOfAProcessShareALease(t *testing.T) {
 		expect("the first RLock", 1, rw.RLock)
 		l := rw.RLease()
 		expect("another reader", 0, after(0), after(lock.HandOffTime-1))
-		expect("TryLock", 0, func() { wantTry(t, locktest.WritesOf(rw), false) })
+		expect("TryLock", 0, func() { wantTry(t, locktest.WriteLocker(rw), false) })
 		expect("a reader after HandOffTime", 1, after(1))
 		expect("the first reader after the subscription", 1, after(lock.HandOffTime))
 		expect("later readers", 0, after(lock.HandOffTime), after(6*time.Second), after(time.Minute))
-		if rw.RLease() != l || locktest.Reads(s) != 1 {
-			t.Errorf("the lease has changed, or Redis has %d", locktest.Reads(s))
+		if rw.RLease() != l || locktest.ReaderCount(s) != 1 {
+			t.Errorf("the lease has changed, or Redis has %d", locktest.ReaderCount(s))
 		}
 		expect("the last RUnlock", 1, rw.RUnlock)
 		expect("RLock while subscribed", 1, rw.RLock)
 		expect("a reader beside that", 0, after(time.Minute))
 		rw.RUnlock()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -72,7 +72,7 @@ func TestWaitingWriterStopsLaterReaders(t *testing.T) {
 	for name, subscribed := range map[string]bool{"subscribed": true, "not subscribed": false} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				client, writer := s.Client(), locktest.NewRW(s, locktest.Long)
+				client, writer := s.Client(), locktest.NewRW(s, locktest.LongTTL)
 				if subscribed {
 					listens(t, s, client)
 				}
@@ -105,8 +105,8 @@ func TestWaitingWriterStopsLaterReaders(t *testing.T) {
 // together.
 func TestGoroutinesThatReadAndWriteAreServedInOrder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.Long)
-		faces := map[rune]locktest.Face{'r': locktest.ReadsOf(rw), 'w': locktest.WritesOf(rw)}
+		rw := locktest.NewRW(s, locktest.LongTTL)
+		faces := map[rune]locktest.Locker{'r': locktest.ReadLocker(rw), 'w': locktest.WriteLocker(rw)}
 		groups := []string{"rr", "w", "r", "w", "w", "rr"}
 		rw.Lock()
 		var queue []*locktest.Pending
@@ -128,7 +128,7 @@ func TestGoroutinesThatReadAndWriteAreServedInOrder(t *testing.T) {
 				faces[mode].Unlock()
 			}
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -136,20 +136,20 @@ func TestGoroutinesThatReadAndWriteAreServedInOrder(t *testing.T) {
 // readers. When it gives up, they join the first reader.
 func TestWriterThatGivesUpLetsReadersIn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.Long)
+		rw := locktest.NewRW(s, locktest.LongTTL)
 		l := locktest.RLock(t, rw)
 		writing := locktest.Begin(t, rw.LockContext)
-		wantTry(t, locktest.ReadsOf(rw), false)
+		wantTry(t, locktest.ReadLocker(rw), false)
 		reading := locktest.Begin(t, rw.RLockContext)
 		reading.Blocked()
 		writing.Cancel()
 		reading.Succeeds()
-		if rw.RLease() != l || l.Context().Err() != nil || locktest.Reads(s) != 1 {
+		if rw.RLease() != l || l.Context().Err() != nil || locktest.ReaderCount(s) != 1 {
 			t.Error("the readers do not share the first lease")
 		}
 		rw.RUnlock()
 		rw.RUnlock()
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -157,7 +157,7 @@ func TestWriterThatGivesUpLetsReadersIn(t *testing.T) {
 // a writer of another process, and poll until it has given up.
 func readBehindWriterThatGivesUp(t *testing.T, s *redistest.Server, rw *warlock.RWMutex, n int) {
 	t.Helper()
-	writing := locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext)
+	writing := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
 	time.Sleep(lock.HandOffTime)
 	var readers []*locktest.Pending
 	for range n {
@@ -165,7 +165,7 @@ func readBehindWriterThatGivesUp(t *testing.T, s *redistest.Server, rw *warlock.
 	}
 	readers[0].Blocked()
 	writing.Cancel()
-	readers[0].SucceedsAfter(0, backoff.Last)
+	readers[0].SucceedsAfter(0, backoff.Max)
 	for _, r := range readers[1:] {
 		r.Succeeds()
 	}
@@ -179,30 +179,30 @@ func TestWriterElsewhereThatGivesUpLetsReadersIn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				rw := locktest.NewRW(s, locktest.Long, opts...)
+				rw := locktest.NewRW(s, locktest.LongTTL, opts...)
 				l := locktest.RLock(t, rw)
 				time.Sleep(time.Minute)
 				readBehindWriterThatGivesUp(t, s, rw, 2)
-				if rw.RLease() != l || l.Context().Err() != nil || locktest.Reads(s) != 1 {
+				if rw.RLease() != l || l.Context().Err() != nil || locktest.ReaderCount(s) != 1 {
 					t.Error("the readers do not share the first lease")
 				}
-				wantDeadline(t, l, locktest.Long)
+				wantDeadline(t, l, locktest.LongTTL)
 				for range 3 {
-					wantTry(t, locktest.Faces["Mutex"](s.Client(), locktest.Long), false)
+					wantTry(t, locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL), false)
 					locktest.RUnlock(t, rw)
 				}
 				if l.Context().Err() == nil {
 					t.Error("the lease has not ended")
 				}
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
 }
 
 func TestRLocker(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, locktest.LongTTL)
 		r := rw.RLocker()
 		r.Lock()
 		r.Lock()
@@ -211,7 +211,7 @@ func TestRLocker(t *testing.T) {
 		}
 		r.Unlock()
 		r.Unlock()
-		locktest.Contains(t, locktest.PanicOf(r.Unlock), "not read-locked")
+		locktest.Contains(t, locktest.PanicText(r.Unlock), "not read-locked")
 		locktest.WLock(t, rw)
 		rw.Unlock()
 	})
@@ -220,12 +220,12 @@ func TestRLocker(t *testing.T) {
 // A lease that was lost under some readers does not stop others, who have one
 // of their own; each unlocks once.
 func TestReadersWhoseLeaseWasLost(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, locktest.LongTTL)
 		lost := locktest.RLock(t, rw)
 		locktest.RLock(t, rw)
 		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
-		if err := lost.Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
+		if err := lost.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Fatalf("Extend: %v", err)
 		}
 		if rw.RLease() != lost || !errors.Is(context.Cause(lost.Context()), warlock.ErrLeaseLost) {
@@ -240,7 +240,7 @@ func TestReadersWhoseLeaseWasLost(t *testing.T) {
 			t.Error("the next reader has no lease of its own")
 		}
 		for n := range 3 {
-			if other := locktest.NewRW(s, locktest.Long); other.TryLock() {
+			if other := locktest.NewRW(s, locktest.LongTTL); other.TryLock() {
 				t.Errorf("a writer got in, with %d to leave", 3-n)
 			}
 			if err := rw.RUnlockContext(t.Context()); (n < 2) != errors.Is(err, warlock.ErrLeaseLost) ||
@@ -248,8 +248,8 @@ func TestReadersWhoseLeaseWasLost(t *testing.T) {
 				t.Errorf("RUnlockContext number %d: %v", n, err)
 			}
 		}
-		locktest.Contains(t, locktest.PanicOf(rw.RUnlock), "not read-locked")
-		locktest.OnlyFence(t, s)
+		locktest.Contains(t, locktest.PanicText(rw.RUnlock), "not read-locked")
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -273,7 +273,7 @@ func TestReadersWithoutRenewal(t *testing.T) {
 		margin := lease.Margin(time.Minute)
 		locktest.WaitExactly(t, time.Minute-margin, l.Context().Done(), "the lease ends")
 		time.Sleep(margin + time.Millisecond)
-		if !locktest.NewRW(s, locktest.Long).TryLock() {
+		if !locktest.NewRW(s, locktest.LongTTL).TryLock() {
 			t.Error("the lock is not free")
 		}
 	})
@@ -291,7 +291,7 @@ func TestReadersWithMaxHold(t *testing.T) {
 				rw := warlock.NewRWMutex(client, locktest.Key, ttl, warlock.WithMaxHold(maxHold))
 				rw.RLock()
 				time.Sleep(arrival)
-				s.Settle()
+				s.WaitIdle()
 				l := locktest.RLock(t, rw)
 				wantDeadline(t, l, ttl)
 				lasts := maxHold - ttl/3 + ttl - lease.Margin(ttl)
@@ -307,10 +307,10 @@ func TestReadersWithMaxHold(t *testing.T) {
 func TestRLockWithRetry(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		rw := warlock.NewRWMutex(client, locktest.Key, locktest.Long, warlock.WithRetry(3, time.Second))
-		locktest.NewMutex(s, locktest.Long).Lock()
+		rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetry(3, time.Second))
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		scripts := redistest.CountScripts(client)
-		done := locktest.Result(func() error { return rw.RLockContext(t.Context()) })
+		done := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
 		err := locktest.WaitExactly(t, 2*time.Second, done, "RLockContext returns")
 		if !errors.Is(err, warlock.ErrNotAcquired) || scripts.Load() != 3 {
 			t.Errorf("RLockContext: %v after %d attempts, want ErrNotAcquired after 3", err, scripts.Load())
@@ -321,14 +321,14 @@ func TestRLockWithRetry(t *testing.T) {
 // TryRLock waits for the reply to another reader's request, and shares its result.
 func TestTryRLockWhileAnotherAsks(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw, m := locktest.NewRW(s, locktest.Long), locktest.NewMutex(s, locktest.Long)
-		s.Line.Freeze()
+		rw, m := locktest.NewRW(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
+		s.Link.Freeze()
 		results := make(chan bool, 3)
 		for range cap(results) {
 			go func() { results <- rw.TryRLock() }()
-			s.Settle()
+			s.WaitIdle()
 		}
-		s.Line.Thaw()
+		s.Link.Thaw()
 		for range cap(results) {
 			if !locktest.Wait(t, results, "TryRLock returns") {
 				t.Fatal("TryRLock failed on a free lock")
@@ -339,10 +339,10 @@ func TestTryRLockWhileAnotherAsks(t *testing.T) {
 		}
 		locktest.Lock(t, m)
 		reading := locktest.Begin(t, rw.RLockContext)
-		wantTry(t, locktest.ReadsOf(rw), false)
+		wantTry(t, locktest.ReadLocker(rw), false)
 		reading.Cancel()
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -365,7 +365,7 @@ func TestRLockOverAnOutage(t *testing.T) {
 		reading := locktest.Begin(t, rw.RLockContext)
 		time.Sleep(time.Second)
 		s.Restart()
-		reading.SucceedsAfter(0, backoff.Last)
+		reading.SucceedsAfter(0, backoff.Max)
 		locktest.RUnlock(t, rw)
 	})
 }
@@ -373,24 +373,24 @@ func TestRLockOverAnOutage(t *testing.T) {
 // Requests of readers whose replies are lost find themselves done, and what was
 // given up is released.
 func TestReadersWhoseRepliesAreLost(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long))
-		line := new(redistest.Line)
-		rw := warlock.NewRWMutex(line.Client(s, locktest.NoRetries), locktest.Key, locktest.Long)
-		line.BreakFirst(1, redistest.Cut)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
+		line := new(redistest.Link)
+		rw := warlock.NewRWMutex(line.Client(s, locktest.NoRetries), locktest.Key, locktest.LongTTL)
+		line.BreakFirst(1, redistest.Disconnected)
 		locktest.RLock(t, rw)
-		if n := locktest.Reads(s); n != 1 {
+		if n := locktest.ReaderCount(s); n != 1 {
 			t.Errorf("%d leases read, want 1", n)
 		}
-		line.BreakFirst(1, redistest.Cut)
+		line.BreakFirst(1, redistest.Disconnected)
 		locktest.RUnlock(t, rw)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 
-		line.BreakFirst(1, redistest.Cut)
+		line.BreakFirst(1, redistest.Disconnected)
 		if ok, err := rw.TryRLockContext(t.Context()); ok || err == nil {
 			t.Errorf("TryRLockContext: %v, %v, want an error", ok, err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 		locktest.RLock(t, rw)
 		locktest.RUnlock(t, rw)
 	})
@@ -408,7 +408,7 @@ func TestUnlockOfALaterReaderLeavesAnExtendedLease(t *testing.T) {
 		readBehindWriterThatGivesUp(t, s, rw, 1)
 		locktest.RUnlock(t, rw)
 		time.Sleep(2 * ttl)
-		wantTry(t, locktest.Faces["Mutex"](s.Client(), ttl), false)
+		wantTry(t, locktest.Lockers["Mutex"](s.Client(), ttl), false)
 		if err := context.Cause(first.Context()); err != nil {
 			t.Errorf("the first reader's lease ended: %v", err)
 		}

@@ -24,12 +24,12 @@ const roundTrip = 10 * time.Millisecond
 // distantSemaphore returns a Semaphore whose scripts take a roundTrip each, or each pipeline.
 func distantSemaphore(
 	t *testing.T, s *redistest.Server, n int, opts ...warlock.Option,
-) (*warlock.Semaphore, *redistest.Line) {
-	line := new(redistest.Line)
+) (*warlock.Semaphore, *redistest.Link) {
+	line := new(redistest.Link)
 	client := line.Client(s, func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 32, 32 })
 	wantRelease(t, mustAcquire(t, client), nil) // loads the scripts
 	line.Break(func(int) redistest.Fault { time.Sleep(roundTrip); return redistest.None })
-	return warlock.NewSemaphore(client, locktest.Key, n, locktest.Long, opts...), line
+	return warlock.NewSemaphore(client, locktest.Key, n, locktest.LongTTL, opts...), line
 }
 
 // A burst of calls gets free permits within two round trips, however many calls there are.
@@ -79,7 +79,7 @@ func TestNoPermitOutlivesTheLastCall(t *testing.T) {
 					group.Go(func() { doTimes(t, sem, 1, job) })
 				}
 				group.Wait()
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			}
 		}
 	})
@@ -106,7 +106,7 @@ func TestLostPermitsStillCount(t *testing.T) {
 			}
 		}
 		giveBack(t, sem, 1)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -121,7 +121,7 @@ func TestLostPermitIsReleasedFirst(t *testing.T) {
 		newest := locktest.Inspect(t, s.Client(), locktest.Key).Holders[0].ID
 		s.Do("ZREM", locktest.Readers, newest)
 		time.Sleep(byRenewal)
-		s.Settle()
+		s.WaitIdle()
 		if err := sem.ReleaseContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("the first release: %v, want ErrLeaseLost", err)
 		}
@@ -149,7 +149,7 @@ func TestPromisePermitsInCallOrder(t *testing.T) {
 		for _, i := range []int{4, 3, 0} {
 			waiters[i].Cancel()
 		}
-		locktest.Queues(t, s, 3)
+		locktest.WaitQueued(t, s, 3)
 		for _, next := range []*locktest.Pending{waiters[1], waiters[2], last} {
 			next.Blocked()
 			giveBack(t, other, 1)
@@ -198,7 +198,7 @@ func TestTriesBehindACancelledRequest(t *testing.T) {
 			return redistest.None
 		})
 		goCall(deadlineIn(t, roundTrip/2), sem.Acquire)
-		s.Settle()
+		s.WaitIdle()
 		var group sync.WaitGroup
 		for range 3 {
 			group.Go(func() {
@@ -235,8 +235,8 @@ func TestWaitersAtAGatePollTogether(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 60
 		client := s.Client()
-		sem := warlock.NewSemaphore(client, locktest.Key, n, locktest.Long)
-		s.Line.DropMessages(true)
+		sem := warlock.NewSemaphore(client, locktest.Key, n, locktest.LongTTL)
+		s.Link.DropMessages(true)
 		writer := mustAcquire(t, s.Client())
 		var waiters []*locktest.Pending
 		for range n {
@@ -279,7 +279,7 @@ func TestErrorsAtTheGate(t *testing.T) {
 				}
 				failed := goCall(deadlineIn(t, c.timeout), sem.Acquire)
 				for range c.released {
-					s.Settle()
+					s.WaitIdle()
 					locktest.Begin(t, sem.ReleaseContext)
 				}
 				err := <-failed
@@ -309,10 +309,10 @@ func TestRetriesEndDuringAnAttempt(t *testing.T) {
 // A request that was given up and is never answered stops counting against the limit after the ttl.
 func TestCancelledRequestThatHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
 		sem := warlock.NewSemaphore(client, locktest.Key, 1, acquireTTL)
-		line.BreakFirst(1, redistest.Lost)
+		line.BreakFirst(1, redistest.Dropped)
 		if err := callWithin(roundTrip, sem.Acquire); !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("Acquire: %v, want ErrUnavailable", err)
 		}
@@ -323,7 +323,7 @@ func TestCancelledRequestThatHangs(t *testing.T) {
 // Observers are told of each call once, whichever request its permit came from.
 func TestEventsAtTheGate(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		events, other := new(locktest.Notebook), newSemaphore(s, 2, warlock.WithOwner("web-3"))
+		events, other := new(locktest.Recorder), newSemaphore(s, 2, warlock.WithOwner("web-3"))
 		sem := newSemaphore(s, 2, warlock.WithObserver(events))
 		take(t, other, 1)
 		take(t, sem, 1)
@@ -345,8 +345,8 @@ func TestEventsAtTheGate(t *testing.T) {
 // A request that waits when the limit changes keeps its place, and says the new limit.
 func TestSetLimitOfAQueuedRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
-		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.Long)
+		line := new(redistest.Link)
+		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.LongTTL)
 		take(t, newSemaphore(s, 3), 3)
 		first := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Millisecond)
@@ -378,7 +378,7 @@ func TestNoPermitOutlivesSetLimit(t *testing.T) {
 			return redistest.None
 		})
 		sem.SetLimit(2)
-		s.Settle()
+		s.WaitIdle()
 		wantRelease(t, writer, nil)
 		waiter.SucceedsAfter(roundTrip, roundTrip)
 		sem.Release()
@@ -397,9 +397,9 @@ func TestSetLimitWithdrawsRequests(t *testing.T) {
 		for range 3 {
 			waiters = append(waiters, locktest.Begin(t, sem.Acquire))
 		}
-		locktest.Queues(t, s, 3)
+		locktest.WaitQueued(t, s, 3)
 		sem.SetLimit(1)
-		locktest.Queues(t, s, 1)
+		locktest.WaitQueued(t, s, 1)
 		giveBack(t, other, 3)
 		for i, w := range waiters {
 			w.Succeeds()
@@ -408,7 +408,7 @@ func TestSetLimitWithdrawsRequests(t *testing.T) {
 			}
 			giveBack(t, sem, 1)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -428,7 +428,7 @@ func TestLongWaitForAPermit(t *testing.T) {
 			}
 			for _, d := range []time.Duration{acquireTTL, time.Minute} {
 				time.Sleep(d)
-				if s.Settle(); log.Count("\n") != lines || log.Count("no lock's") != lines {
+				if s.WaitIdle(); log.Count("\n") != lines || log.Count("no lock's") != lines {
 					t.Errorf("want %d lines:\n%s", lines, log)
 				}
 			}

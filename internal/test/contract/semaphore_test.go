@@ -17,14 +17,14 @@ import (
 
 // newSemaphore returns a Semaphore with a client of its own, as another process would have.
 func newSemaphore(s *redistest.Server, n int, opts ...warlock.Option) *warlock.Semaphore {
-	return warlock.NewSemaphore(s.Client(), locktest.Key, n, locktest.Long, opts...)
+	return warlock.NewSemaphore(s.Client(), locktest.Key, n, locktest.LongTTL, opts...)
 }
 
 // take takes n permits.
 func take(t *testing.T, s *warlock.Semaphore, n int) {
 	t.Helper()
 	for range n {
-		if err := s.Acquire(locktest.Within(t)); err != nil {
+		if err := s.Acquire(locktest.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -34,7 +34,7 @@ func take(t *testing.T, s *warlock.Semaphore, n int) {
 func giveBack(t *testing.T, s *warlock.Semaphore, n int) {
 	t.Helper()
 	for range n {
-		if err := s.ReleaseContext(locktest.Within(t)); err != nil {
+		if err := s.ReleaseContext(locktest.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -65,7 +65,7 @@ func TestPromisePermitsHaveALimit(t *testing.T) {
 		for _, limit := range limits {
 			client := s.Client()
 			client.AddHook(redistest.Counting(&scripts))
-			sem := warlock.NewSemaphore(client, locktest.Key, limit, locktest.Long)
+			sem := warlock.NewSemaphore(client, locktest.Key, limit, locktest.LongTTL)
 			for range goroutines {
 				group.Go(func() { doTimes(t, sem, each, work) })
 			}
@@ -75,13 +75,13 @@ func TestPromisePermitsHaveALimit(t *testing.T) {
 			t.Errorf("%d acquisitions reached the limit %d times with %d scripts, want at most 2.5 each",
 				n, peaks.Load(), scripts.Load())
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 func doTimes(t *testing.T, sem *warlock.Semaphore, n int, work func(context.Context) error) {
 	for range n {
-		if err := sem.Do(locktest.Within(t), work); err != nil {
+		if err := sem.Do(locktest.Context(t), work); err != nil {
 			t.Error(err)
 		}
 	}
@@ -98,7 +98,7 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 		for range n {
 			client := s.Client()
 			client.AddHook(redistest.Counting(scripts))
-			sem := warlock.NewSemaphore(client, locktest.Key, 2, locktest.Long)
+			sem := warlock.NewSemaphore(client, locktest.Key, 2, locktest.LongTTL)
 			sems, waiters = append(sems, sem), append(waiters, locktest.Begin(t, sem.Acquire))
 		}
 		last := holder
@@ -113,17 +113,17 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 			t.Errorf("%d waiters sent %d scripts, want three each", n, got)
 		}
 		giveBack(t, holder, 1)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // SetLimit counts at once for goroutines that wait. What is held stays held.
 func TestSetLimit(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		other, sem := newSemaphore(s, 2), newSemaphore(s, 2)
 		take(t, other, 2)
 		waiter := locktest.Begin(t, sem.Acquire)
-		locktest.Queues(t, s, 1)
+		locktest.WaitQueued(t, s, 1)
 		sem.SetLimit(3)
 		waiter.Succeeds()
 		sem.SetLimit(1)
@@ -138,13 +138,13 @@ func TestSetLimit(t *testing.T) {
 		giveBack(t, sem, 1)
 		take(t, sem, 1)
 		giveBack(t, sem, 1)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // A limit that is lowered counts for goroutines of the process that wait already.
 func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := newSemaphore(s, 3)
 		take(t, sem, 3)
 		waiter := locktest.Begin(t, sem.Acquire)
@@ -158,23 +158,23 @@ func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
 		giveBack(t, sem, 1)
 		waiter.Succeeds()
 		giveBack(t, sem, 1)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // A permit that was deleted in Redis is lost alone. The next release is that of the lost permit,
 // and the others stay.
 func TestLostPermit(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := newSemaphore(s, 3)
 		take(t, sem, 1)
-		err := sem.Do(locktest.Within(t), func(ctx context.Context) error {
+		err := sem.Do(locktest.Context(t), func(ctx context.Context) error {
 			l := warlock.LeaseFrom(ctx)
 			take(t, sem, 1)
 			if err := warlock.Release(ctx, s.Client(), locktest.Key, l.ID()); err != nil {
 				t.Error(err)
 			}
-			if err := l.Extend(ctx, locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
+			if err := l.Extend(ctx, locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 				t.Errorf("an extension: %v", err)
 			}
 			<-ctx.Done()
@@ -187,7 +187,7 @@ func TestLostPermit(t *testing.T) {
 		if err := sem.ReleaseContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("a third release: %v", err)
 		}
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
@@ -208,7 +208,7 @@ func TestSemaphoreOfAServerThatForgot(t *testing.T) {
 				for range cap(ended) {
 					go func() { ended <- sem.Do(t.Context(), work) }()
 				}
-				s.Settle()
+				s.WaitIdle()
 				waiter := locktest.Begin(t, other.Acquire)
 				forget(s)
 				time.Sleep(ttl/3 + batchDelay)
@@ -223,7 +223,7 @@ func TestSemaphoreOfAServerThatForgot(t *testing.T) {
 				}
 				giveBack(t, sem, 1)
 				giveBack(t, other, 1)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
@@ -244,20 +244,20 @@ func TestSemaphoreOverAStepBack(t *testing.T) {
 		waiter.SucceedsAfter(0, 4*time.Second)
 		giveBack(t, holder, 1)
 		giveBack(t, sem, 1)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }
 
 // The permits of a process are renewed together.
 func TestPermitsAreRenewedTogether(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n, ttl = 100, time.Second
 		client := s.Client()
 		sem := warlock.NewSemaphore(client, locktest.Key, n, ttl)
 		take(t, sem, n)
 		trips := locktest.CountTrips(client)
 		time.Sleep(ttl + ttl/6) // three or four renewals of each
-		s.Settle()
+		s.WaitIdle()
 		if got := s.Do("ZCARD", locktest.Readers); got != int64(n) {
 			t.Errorf("%d permits are left of %d", got, n)
 		}
@@ -270,7 +270,7 @@ func TestPermitsAreRenewedTogether(t *testing.T) {
 
 // What cannot be is said in a sentence.
 func TestSemaphoreMisuse(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		sem := func(n int, opts ...warlock.Option) *warlock.Semaphore {
 			return warlock.NewSemaphore(client, "jobs", n, time.Minute, opts...)
@@ -284,7 +284,7 @@ func TestSemaphoreMisuse(t *testing.T) {
 			"no permit is held; the usual cause is":                                    func() { sem(1).Release() },
 			"the client for key \"jobs\" is nil":                                       func() { warlock.NewSemaphore(nil, "jobs", 1, time.Minute) },
 		} {
-			locktest.Contains(t, locktest.PanicOf(f), want)
+			locktest.Contains(t, locktest.PanicText(f), want)
 		}
 		for _, use := range []func(*warlock.Semaphore){
 			func(s *warlock.Semaphore) { _ = s.Acquire(t.Context()) },
@@ -293,7 +293,7 @@ func TestSemaphoreMisuse(t *testing.T) {
 			func(s *warlock.Semaphore) { _ = s.ReleaseContext(t.Context()) },
 			func(s *warlock.Semaphore) { s.SetLimit(1) },
 		} {
-			said := locktest.PanicOf(func() { use(new(warlock.Semaphore)) })
+			said := locktest.PanicText(func() { use(new(warlock.Semaphore)) })
 			locktest.Contains(t, said, "was not made by NewMutex, NewRWMutex or NewSemaphore")
 		}
 	})
@@ -301,7 +301,7 @@ func TestSemaphoreMisuse(t *testing.T) {
 
 // The error of a call that has no permit says who holds one.
 func TestSemaphoreIsBusy(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder := newSemaphore(s, 2, warlock.WithOwner("web-3"))
 		take(t, holder, 2)
 		for name, sem := range map[string]*warlock.Semaphore{
@@ -331,23 +331,23 @@ func TestSemaphoreIsBusy(t *testing.T) {
 // try. The try is refused, and the waiter cannot join the queue until the release is answered.
 func TestLimitIsLoweredDuringATryAndARelease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, other := new(redistest.Line), newSemaphore(s, 3)
-		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.Long)
+		line, other := new(redistest.Link), newSemaphore(s, 3)
+		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.LongTTL)
 		take(t, sem, 1)
 		take(t, other, 2)
 		delays := map[int]time.Duration{1: 200 * time.Millisecond, 2: 100 * time.Millisecond}
 		line.Break(func(n int) redistest.Fault { time.Sleep(delays[n]); return redistest.None })
-		released := locktest.Result(func() error { return sem.ReleaseContext(t.Context()) })
-		s.Settle()
-		tried := locktest.Result(func() error {
+		released := locktest.Go(func() error { return sem.ReleaseContext(t.Context()) })
+		s.WaitIdle()
+		tried := locktest.Go(func() error {
 			if ok, err := sem.TryAcquireContext(t.Context()); ok || err != nil {
 				return fmt.Errorf("TryAcquireContext: %v, %v, want false, nil", ok, err)
 			}
 			return nil
 		})
-		s.Settle()
-		acquired := locktest.Result(func() error { return sem.Acquire(t.Context()) })
-		s.Settle()
+		s.WaitIdle()
+		acquired := locktest.Go(func() error { return sem.Acquire(t.Context()) })
+		s.WaitIdle()
 		sem.SetLimit(1)
 		if err := errors.Join(<-tried, <-released); err != nil {
 			t.Error(err)
@@ -357,6 +357,6 @@ func TestLimitIsLoweredDuringATryAndARelease(t *testing.T) {
 			t.Fatal(err)
 		}
 		giveBack(t, sem, 1)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -14,8 +14,8 @@ import (
 
 // A renewed lease counts from when the renewal was sent, not from its reply.
 func TestRenewalCountsFromItsRequest(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Link)
 		m := warlock.NewMutex(line.Client(s), "key", time.Minute)
 		m.Lock()
 		defer m.Unlock()
@@ -34,8 +34,8 @@ func TestRenewalCountsFromItsRequest(t *testing.T) {
 
 // With WithReplicas, a renewal that no replica acknowledges does not move the deadline.
 func TestUnreplicatedRenewalDoesNotCount(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Link)
 		line.SetReplicas(1)
 		m := warlock.NewMutex(line.Client(s), "key", 9*time.Second, warlock.WithReplicas(1))
 		m.Lock()
@@ -44,7 +44,7 @@ func TestUnreplicatedRenewalDoesNotCount(t *testing.T) {
 		deadline, ctx := held.Deadline(), held.Context()
 		line.SetReplicas(0)
 		time.Sleep(time.Until(deadline))
-		s.Settle()
+		s.WaitIdle()
 		if ctx.Err() == nil {
 			t.Errorf("the lease lasts %v beyond its first deadline", time.Until(held.Deadline()))
 		}
@@ -54,7 +54,7 @@ func TestUnreplicatedRenewalDoesNotCount(t *testing.T) {
 // A request for a lock may reach its new holder before the reply that grants it. The holder must
 // release the lock at its unlock, and not retain it.
 func TestRecallOvertakesTheGrant(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, afterReply := s.Client(), make(chan func(), 1)
 		client.AddHook(runAfterScript(afterReply))
 		m := retainedMutex(t, s, client, "key")
@@ -77,7 +77,7 @@ func TestRecallOvertakesTheGrant(t *testing.T) {
 		if took := (<-acquired).Sub(unlocked); took != 0 {
 			t.Errorf("the waiter got the lock %v after the unlock, want at once", took)
 		}
-		s.Settle()
+		s.WaitIdle()
 	})
 }
 
@@ -101,9 +101,9 @@ func retainedMutex(t *testing.T, s *redistest.Server, c *redis.Client, key strin
 	m := warlock.NewMutex(c, key, time.Minute, warlock.WithRetention(time.Hour))
 	for range 3 {
 		m.Lock()
-		s.Settle()
+		s.WaitIdle()
 		m.Unlock()
-		s.Settle()
+		s.WaitIdle()
 	}
 	if s.Get(key) == "" {
 		t.Fatalf("%s is not retained", key)

@@ -34,7 +34,7 @@ func TestLocksOfAStarvedClient(t *testing.T) {
 			redistest.AllowPoolWaits(t)
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client(option)
-				var faces []locktest.Face
+				var faces []locktest.Locker
 				for name, kind := range locktest.Kinds {
 					writes, _ := kind(client, starvedTTL).Lock(name)
 					_, reads := kind(client, starvedTTL).Lock("read " + name)
@@ -53,9 +53,9 @@ func TestManyLocksOfAStarvedClient(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(smallPool)
 		embedding := struct{ *redis.Client }{client}
-		var faces []locktest.Face
+		var faces []locktest.Locker
 		for _, key := range numberedIDs(30) {
-			faces = append(faces, locktest.WritesOf(warlock.NewMutex(embedding, key, starvedTTL)))
+			faces = append(faces, locktest.WriteLocker(warlock.NewMutex(embedding, key, starvedTTL)))
 		}
 		testStarved(t, faces, client)
 	})
@@ -64,10 +64,10 @@ func TestManyLocksOfAStarvedClient(t *testing.T) {
 func TestReplicatedLockOfAStarvedClient(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Line.SetReplicas(1)
+		s.Link.SetReplicas(1)
 		client := s.Client(smallPool)
 		m := warlock.NewMutex(client, locktest.Key, starvedTTL, warlock.WithReplicas(1))
-		testStarved(t, []locktest.Face{locktest.WritesOf(m)}, client)
+		testStarved(t, []locktest.Locker{locktest.WriteLocker(m)}, client)
 	})
 }
 
@@ -78,14 +78,14 @@ func TestQuorumLockOfStarvedClients(t *testing.T) {
 		b, c := redistest.StartInBubble(t).Client(smallPool), redistest.StartInBubble(t).Client(smallPool)
 		m := warlock.NewQuorumMutex([]redis.UniversalClient{a, b, c}, locktest.Key, starvedTTL,
 			warlock.QuorumPersistent())
-		testStarved(t, []locktest.Face{locktest.WritesOf(m)}, a, b, c)
+		testStarved(t, []locktest.Locker{locktest.WriteLocker(m)}, a, b, c)
 	})
 }
 
 // testStarved locks faces and takes all connections of clients. The leases must be
 // renewed, and no call may wait for a connection.
-func testStarved(t *testing.T, faces []locktest.Face, clients ...*redis.Client) {
-	together := func(limit time.Duration, call func(locktest.Face) error) {
+func testStarved(t *testing.T, faces []locktest.Locker, clients ...*redis.Client) {
+	together := func(limit time.Duration, call func(locktest.Locker) error) {
 		t.Helper()
 		results := make(chan error, len(faces))
 		for _, f := range faces {
@@ -98,8 +98,8 @@ func testStarved(t *testing.T, faces []locktest.Face, clients ...*redis.Client) 
 		}
 		synctest.Wait()
 	}
-	lock := func(f locktest.Face) error { return f.LockContext(t.Context()) }
-	unlock := func(f locktest.Face) error { return f.UnlockContext(t.Context()) }
+	lock := func(f locktest.Locker) error { return f.LockContext(t.Context()) }
+	unlock := func(f locktest.Locker) error { return f.UnlockContext(t.Context()) }
 	together(0, lock)
 	for _, client := range clients {
 		for range starvedPool {
@@ -111,7 +111,7 @@ func testStarved(t *testing.T, faces []locktest.Face, clients ...*redis.Client) 
 		}
 	}
 	time.Sleep(starvedTTL)
-	together(batchDelay, func(f locktest.Face) error {
+	together(batchDelay, func(f locktest.Locker) error {
 		return f.Lease().Extend(t.Context(), 2*starvedTTL)
 	})
 	together(0, unlock)

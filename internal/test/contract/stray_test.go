@@ -22,17 +22,17 @@ import (
 type strayRig struct {
 	t      *testing.T
 	s      *redistest.Server
-	line   *redistest.Line
+	line   *redistest.Link
 	client *redis.Client
 }
 
 func (r strayRig) mutex(opts ...warlock.Option) *warlock.Mutex {
-	return warlock.NewMutex(r.client, locktest.Key, locktest.Long, opts...)
+	return warlock.NewMutex(r.client, locktest.Key, locktest.LongTTL, opts...)
 }
 
 // whileHeld checks that try fails while another process holds the lock.
 func (r strayRig) whileHeld(try func() bool) {
-	holder := locktest.NewMutex(r.s, locktest.Long)
+	holder := locktest.NewMutex(r.s, locktest.LongTTL)
 	holder.Lock()
 	if try() {
 		r.t.Error("a held lock was acquired")
@@ -49,7 +49,7 @@ var strayEnds = map[string]func(r strayRig){
 		var locked [2]<-chan error
 		for i := range locked {
 			locked[i] = goCall(r.t.Context(), m.LockContext)
-			r.s.Settle()
+			r.s.WaitIdle()
 		}
 		r.line.Thaw()
 		for _, done := range locked {
@@ -61,7 +61,7 @@ var strayEnds = map[string]func(r strayRig){
 		m := r.mutex()
 		l := locktest.Lock(r.t, m)
 		r.s.Expire(locktest.Key)
-		mustMatch(r.t, l.Extend(r.t.Context(), locktest.Long), warlock.ErrLeaseLost)
+		mustMatch(r.t, l.Extend(r.t.Context(), locktest.LongTTL), warlock.ErrLeaseLost)
 		mustMatch(r.t, m.UnlockContext(r.t.Context()), warlock.ErrLeaseLost)
 	},
 	"tried": func(r strayRig) {
@@ -73,18 +73,18 @@ var strayEnds = map[string]func(r strayRig){
 		r.line.Freeze()
 		ctx, cancel := context.WithCancel(r.t.Context())
 		done := goCall(ctx, r.mutex().LockContext)
-		r.s.Settle()
+		r.s.WaitIdle()
 		cancel()
-		r.s.Settle()
+		r.s.WaitIdle()
 		r.line.Thaw()
-		mustMatch(r.t, locktest.WaitBy(r.t, backoff.First, done, "the wait ends"), context.Canceled)
+		mustMatch(r.t, locktest.WaitBy(r.t, backoff.Min, done, "the wait ends"), context.Canceled)
 	},
 	"refused": func(r strayRig) { r.whileHeld(r.mutex().TryLock) },
 	"refused to a reader": func(r strayRig) {
-		r.whileHeld(warlock.NewRWMutex(r.client, locktest.Key, locktest.Long).TryRLock)
+		r.whileHeld(warlock.NewRWMutex(r.client, locktest.Key, locktest.LongTTL).TryRLock)
 	},
 	"refused to a Keyed": func(r strayRig) {
-		r.whileHeld(locktest.Kinds["Keyed"].Writes(r.client, locktest.Long).TryLock)
+		r.whileHeld(locktest.Kinds["Keyed"].WriteLocker(r.client, locktest.LongTTL).TryLock)
 	},
 	"refused in the last attempt": func(r strayRig) {
 		m := r.mutex(warlock.WithRetry(1, 0))
@@ -98,15 +98,15 @@ func TestPromiseIdempotenceOfLateRequests(t *testing.T) {
 		fault  redistest.Fault
 		option func(*redis.Options)
 	}{
-		"cut":              {redistest.Cut, failFast},
-		"cut and repeated": {redistest.Cut, retryAtOnce},
-		"error of a proxy": {redistest.Disowned, retryAtOnce},
+		"cut":              {redistest.Disconnected, failFast},
+		"cut and repeated": {redistest.Disconnected, retryAtOnce},
+		"error of a proxy": {redistest.ProxyError, retryAtOnce},
 	} {
 		for name, end := range strayEnds {
 			t.Run(how+"/"+name, func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					cacheScripts(t, s)
-					line := new(redistest.Line)
+					line := new(redistest.Link)
 					client := line.Client(s, c.option)
 					var first atomic.Value // ID
 					client.AddHook(redistest.Before(func(script redis.Cmder) {
@@ -154,14 +154,14 @@ func TestLateRequestOfAnEarlierTry(t *testing.T) {
 					warlock.WithRetry(2, time.Millisecond))
 				holder := m
 				if want != nil {
-					holder = locktest.NewMutex(s, locktest.Long)
+					holder = locktest.NewMutex(s, locktest.LongTTL)
 					holder.Lock()
 				}
 				mustMatch(t, m.LockContext(t.Context()), want)
 				locktest.Unlock(t, holder)
 				fence := s.Get("warlock:{invoice:42}:fence")
 				<-arrives
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 				if s.Get("warlock:{invoice:42}:fence") == fence {
 					t.Error("the late request was not granted")
 				}
@@ -183,16 +183,16 @@ func TestALostRequestBringsALeaseBack(t *testing.T) {
 				lost = slices.Clone(script.Args())
 			}
 		}))
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		l := locktest.Lock(t, m)
 		mustMatch(t, warlock.Release(t.Context(), s.Client(), locktest.Key, l.ID()), nil)
-		locktest.LockOnce(t, locktest.NewMutex(s, locktest.Long))
+		locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
 
 		s.Do(lost...)
 		if got := s.Get(locktest.Key); got != l.ID() {
 			t.Fatalf("%q holds the lock, want %q: then the docs need not name this limit", got, l.ID())
 		}
 		locktest.Unlock(t, m)
-		locktest.OnlyFence(t, s)
+		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -31,7 +31,7 @@ type faultRig struct {
 	transientFault
 	t      *testing.T
 	s      *redistest.Server
-	line   *redistest.Line
+	line   *redistest.Link
 	client *redis.Client
 }
 
@@ -130,7 +130,7 @@ func eachTransientFault(
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
 			run := func(t *testing.T, s *redistest.Server) {
-				r := &faultRig{transientFault: fault, t: t, s: s, line: new(redistest.Line)}
+				r := &faultRig{transientFault: fault, t: t, s: s, line: new(redistest.Link)}
 				r.client = r.line.Client(s, failFast, func(o *redis.Options) {
 					if fault.option != nil {
 						fault.option(o)
@@ -138,7 +138,7 @@ func eachTransientFault(
 				})
 				locktest.LockOnce(t, mutexOf(r.client))
 				test(t, r)
-				locktest.OnlyFence(t, s)
+				locktest.AssertOnlyFences(t, s)
 			}
 			if fault.option != nil {
 				redistest.AllowPoolWaits(t)
@@ -204,7 +204,7 @@ func TestUnlockDuringALongFault(t *testing.T) {
 			t.Error("the Mutex still has a lease")
 		}
 		end()
-		redistest.By(t, maxPoll, keyIsGone(r.s), "the lock is released")
+		redistest.Within(t, maxPoll, keyIsGone(r.s), "the lock is released")
 		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))
 		locktest.Unlock(t, m)
 	})
@@ -226,7 +226,7 @@ func TestWithdrawalDuringATransientFault(t *testing.T) {
 		time.Sleep(time.Second)
 		end()
 		time.Sleep(maxPoll)
-		locktest.Queues(t, r.s, 1)
+		locktest.WaitQueued(t, r.s, 1)
 		locktest.Unlock(t, holder)
 		succeedsBy(t, 0, locked)
 		locktest.Unlock(t, next)

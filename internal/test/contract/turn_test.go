@@ -70,7 +70,7 @@ func (c *crew) rest(n int) {
 // each has its own, higher token and its own context.
 func TestPromiseTokensRiseOverLocalHandOffs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m, _, count := locktest.Counted(s)
+		m, _, count := locktest.CountingMutex(s)
 		const n = 20
 		c := newCrew(t, m, n)
 		first := c.next()
@@ -86,7 +86,7 @@ func TestPromiseTokensRiseOverLocalHandOffs(t *testing.T) {
 			if context.Cause(ended) != context.Canceled || l.Context().Err() != nil || m.Lease() != l {
 				t.Errorf("the old context ended with %v, the new one with %v", context.Cause(ended), l.Context().Err())
 			}
-			if err := last.Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrNotHeld) {
+			if err := last.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrNotHeld) {
 				t.Errorf("Extend of the old lease: %v", err)
 			}
 			last = l
@@ -95,7 +95,7 @@ func TestPromiseTokensRiseOverLocalHandOffs(t *testing.T) {
 			t.Errorf("%d hand-offs took %d scripts, want none", n-1, got)
 		}
 		c.rest(1)
-		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.Long)); next.Fence() <= last.Fence() {
+		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL)); next.Fence() <= last.Fence() {
 			t.Errorf("another process got token %d after %d", next.Fence(), last.Fence())
 		}
 	})
@@ -104,7 +104,7 @@ func TestPromiseTokensRiseOverLocalHandOffs(t *testing.T) {
 // An ID that has left the process never comes to stand for another's hold.
 func TestLeaseWhoseIDWasAskedForIsNotHandedOn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m, _, _ := locktest.Counted(s)
+		m, _, _ := locktest.CountingMutex(s)
 		c := newCrew(t, m, 3)
 		first := c.next()
 		c.goOn <- func() {}
@@ -140,14 +140,14 @@ func TestLeasesThatAreNotHandedOn(t *testing.T) {
 		before func(t *testing.T, s *redistest.Server, l *warlock.Lease, clock *clockwork.FakeClock)
 	}{
 		"extended": {before: func(t *testing.T, _ *redistest.Server, l *warlock.Lease, _ *clockwork.FakeClock) {
-			if err := l.Extend(t.Context(), 2*locktest.Long); err != nil {
+			if err := l.Extend(t.Context(), 2*locktest.LongTTL); err != nil {
 				t.Error(err)
 			}
 		}},
 		"without renewal": {opts: []warlock.Option{warlock.WithoutRenewal()}},
 		"lost": {before: func(t *testing.T, s *redistest.Server, l *warlock.Lease, _ *clockwork.FakeClock) {
 			s.Do("SET", locktest.Key, "a thief", "PX", 50)
-			if err := l.Extend(t.Context(), locktest.Long); !errors.Is(err, warlock.ErrLeaseLost) {
+			if err := l.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 				t.Errorf("Extend: %v", err)
 			}
 			s.Do("DEL", locktest.Key)
@@ -158,7 +158,7 @@ func TestLeasesThatAreNotHandedOn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				m, clock, _ := locktest.Counted(s, c.opts...)
+				m, clock, _ := locktest.CountingMutex(s, c.opts...)
 				crew := newCrew(t, m, 2)
 				l := crew.next()
 				id := s.Get(locktest.Key)
@@ -179,7 +179,7 @@ func TestLeasesThatAreNotHandedOn(t *testing.T) {
 
 func TestLeaseIsHandedOnUntilTheTurnIsOver(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m, clock, _ := locktest.Counted(s)
+		m, clock, _ := locktest.CountingMutex(s)
 		c := newCrew(t, m, 3)
 		c.next()
 		id := s.Get(locktest.Key)
@@ -201,8 +201,8 @@ func TestLeaseIsHandedOnUntilTheTurnIsOver(t *testing.T) {
 // another process gets its turn.
 func TestBusyProcessLetsOthersIn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		c, other := newCrew(t, locktest.NewMutex(s, locktest.Long), 2),
-			locktest.NewMutex(s, locktest.Long)
+		c, other := newCrew(t, locktest.NewMutex(s, locktest.LongTTL), 2),
+			locktest.NewMutex(s, locktest.LongTTL)
 		c.next()
 		waiter := locktest.Begin(t, other.LockContext)
 		for range lock.MaxHandOffs {

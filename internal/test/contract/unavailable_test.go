@@ -42,9 +42,9 @@ func TestTakenAndDownAreToldApart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				locktest.NewMutex(s, locktest.Long).Lock()
+				locktest.NewMutex(s, locktest.LongTTL).Lock()
 				if slices.Contains(c.want, down) {
-					s.Line.Down()
+					s.Link.Down()
 				}
 				err := c.call(s.Client(retryAtOnce))(deadlineIn(t, 2*time.Second))
 				for _, target := range []error{expired, busy, down, refused} {
@@ -97,7 +97,7 @@ func TestDoWhoseLeaseIsLost(t *testing.T) {
 func TestCanceledDoWhoseLeaseIsLost(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		ctx, cancel := context.WithCancel(t.Context())
-		mustMatch(t, locktest.NewMutex(s, locktest.Long).Do(ctx, func(ctx context.Context) error {
+		mustMatch(t, locktest.NewMutex(s, locktest.LongTTL).Do(ctx, func(ctx context.Context) error {
 			cancel()
 			s.Expire(locktest.Key)
 			return ctx.Err()
@@ -111,7 +111,7 @@ func TestLostLeaseIsLogged(t *testing.T) {
 		log := new(redistest.Log)
 		defer slog.SetDefault(slog.Default())
 		slog.SetDefault(log.Logger())
-		m := locktest.NewMutex(s, locktest.Long)
+		m := locktest.NewMutex(s, locktest.LongTTL)
 		m.Lock()
 		s.Expire(locktest.Key)
 		m.Unlock()
@@ -125,7 +125,7 @@ func TestLongWaitIsLogged(t *testing.T) {
 	for name, take := range map[string]func(*redistest.Server, *warlock.Mutex){
 		"itself": func(_ *redistest.Server, m *warlock.Mutex) { m.Lock() },
 		"another process": func(s *redistest.Server, _ *warlock.Mutex) {
-			locktest.NewMutex(s, locktest.Long).Lock()
+			locktest.NewMutex(s, locktest.LongTTL).Lock()
 		},
 		"a key that never expires": func(s *redistest.Server, _ *warlock.Mutex) {
 			s.Do("SET", locktest.Key, "a cron job")
@@ -151,14 +151,14 @@ func TestOutageIsLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, every = 2 * time.Second, 10 * time.Second
 		log := new(redistest.Log)
-		locktest.NewMutex(s, locktest.Long).Lock()
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		m := warlock.NewMutex(s.Client(failFast), locktest.Key, ttl, warlock.WithLogger(log.Logger()))
 		goCall(t.Context(), m.LockContext)
 		awaitSleepers(t, s, 1)
-		s.Line.Down()
+		s.Link.Down()
 		for n := 1; n <= 3; n++ {
 			logged := func() bool { return log.Count("trying again") == n }
-			redistest.By(t, maxPoll, logged, "line %d is logged", n)
+			redistest.Within(t, maxPoll, logged, "line %d is logged", n)
 			time.Sleep(every - maxPoll)
 			redistest.Eventually(t, logged, "no line follows line %d early", n)
 			time.Sleep(maxPoll)
@@ -174,7 +174,7 @@ func TestFrozenServerIsLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
 		client := s.Client(func(o *redis.Options) { o.ReadTimeout = time.Hour })
-		m := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithLogger(log.Logger()))
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithLogger(log.Logger()))
 		s.Pause()
 		locked := goCall(t.Context(), m.LockContext)
 		redistest.After(t, time.Second, func() bool { return log.Count("has not answered") == 1 },

@@ -64,12 +64,12 @@ var stalledCallbacks = map[string]func(*redis.Options, *stall){
 
 // dropConnections closes the open connections, so the next request has to dial.
 func dropConnections(s *redistest.Server) {
-	s.Line.Down()
-	s.Line.Up()
+	s.Link.Down()
+	s.Link.Up()
 }
 
 // unlocksAtDeadline checks that an unlock that gets no reply returns at the lease's deadline.
-func unlocksAtDeadline(t *testing.T, f locktest.Face) {
+func unlocksAtDeadline(t *testing.T, f locktest.Locker) {
 	t.Helper()
 	err := returnsAfter(context.Background(), t, time.Until(f.Lease().Deadline()), f.UnlockContext)
 	mustNotMatch(t, err, warlock.ErrLeaseLost, warlock.ErrNotHeld)
@@ -82,7 +82,7 @@ func unlocksAtDeadline(t *testing.T, f locktest.Face) {
 // ContextTimeoutEnabled does not bound the user's callbacks, so the library has to.
 func TestUnlockDoesNotWaitForCallbacks(t *testing.T) {
 	for name, set := range stalledCallbacks {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 			g := &stall{over: t.Context().Done()}
 			f := newFace(s.Client(func(o *redis.Options) {
 				o.ContextTimeoutEnabled = true
@@ -115,7 +115,7 @@ func TestUnlockDoesNotOutlastTheLease(t *testing.T) {
 						client := s.Client(oneConnection(time.Hour), func(o *redis.Options) {
 							o.ContextTimeoutEnabled, o.ReadTimeout = enabled, time.Hour
 						})
-						f := locktest.Faces["Mutex"](client, ttl)
+						f := locktest.Lockers["Mutex"](client, ttl)
 						f.Lock()
 						block(t, s, client)
 						unlocksAtDeadline(t, f)
@@ -142,20 +142,20 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 		"on a fake clock": {took: second, err: warlock.ErrUnavailable,
 			opts: []warlock.Option{warlock.WithClock(clockwork.NewFakeClock())}},
 	} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 			f := newFace(s.Client(retryAtOnce), time.Minute, c.opts...)
 			f.Lock()
 			s.Pause()
 			time.AfterFunc(frozen, s.Resume)
 			mustMatch(t, returnsAfter(deadlineIn(t, c.deadline), t, c.took, f.UnlockContext), c.err)
 			time.Sleep(frozen - c.took)
-			locktest.OnlyFence(t, s)
+			locktest.AssertOnlyFences(t, s)
 		})
 	}
 }
 
 func TestUnlockWaitsForASecond(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewFace) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
 		f := newFace(s.Client(), time.Minute)
 		f.Lock()
 		s.Pause()
@@ -179,14 +179,14 @@ func TestReleaseIsTriedForAsLongAsTheServerKeepsTheLease(t *testing.T) {
 		first.Unlock()
 		succeedsBy(t, 0, locked)
 		time.Sleep(time.Until(second.Lease().Deadline()) - early)
-		s.Line.SetError("READONLY You can't write against a read only replica.")
+		s.Link.SetError("READONLY You can't write against a read only replica.")
 		mustMatch(t, returnsAfter(t.Context(), t, early, second.UnlockContext), warlock.ErrUnavailable)
 		time.Sleep(time.Second)
 		if s.Get(locktest.Key) == "" {
 			t.Fatal("the key has expired")
 		}
-		s.Line.SetError("")
-		redistest.By(t, maxPoll, keyIsGone(s), "the lock is released")
+		s.Link.SetError("")
+		redistest.Within(t, maxPoll, keyIsGone(s), "the lock is released")
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 // Any goroutine may unlock. If that hands the lease to another goroutine while Do runs, the
 // context of that Do ends, and the next holder's context does not.
 func TestLocalHandOffEndsTheContextOfDo(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := warlock.NewMutex(s.Client(), "invoice:42", time.Minute)
 		started, finish := make(chan context.Context), make(chan struct{})
 		m.Lock()
@@ -45,7 +45,7 @@ func TestLocalHandOffEndsTheContextOfDo(t *testing.T) {
 		}
 		close(finish)
 		<-started
-		s.Settle()
+		s.WaitIdle()
 	})
 }
 
@@ -66,7 +66,7 @@ func (c *blockingContext) Value(key any) any {
 // Cancelling a context calls methods of its parent, which may wait for a mutex of the user's.
 // That must not hold up the call that finds a lease lost.
 func TestLossDoesNotWaitForTheUsersContext(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := warlock.NewMutex(s.Client(), "invoice:42", time.Minute)
 		parent := &blockingContext{Context: t.Context(), unblocked: make(chan struct{})}
 		err := m.Do(parent, func(ctx context.Context) error {
@@ -94,8 +94,8 @@ func (neverDone) Done() <-chan struct{} { return nil }
 func (neverDone) Err() error            { return nil }
 
 func TestUnlockWithAContextThatIgnoresItsDeadline(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		line := new(redistest.Link)
 		wrapped := struct{ redis.UniversalClient }{line.Client(s)}
 		m := warlock.NewMutex(wrapped, "invoice:42", 2*time.Second)
 		m.Lock()
@@ -109,6 +109,6 @@ func TestUnlockWithAContextThatIgnoresItsDeadline(t *testing.T) {
 				"want ErrUnavailable at the deadline", err, late)
 		}
 		line.Thaw()
-		s.Settle()
+		s.WaitIdle()
 	})
 }

@@ -20,9 +20,9 @@ import (
 func TestNothingIsKeptOfAMutex(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		locktest.NewMutex(s, locktest.Long).Lock()
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		waits := func() weak.Pointer[warlock.Mutex] {
-			m := warlock.NewMutex(client, locktest.Key, locktest.Long)
+			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			if m.LockContext(ctx) == nil {
@@ -43,14 +43,14 @@ func TestNothingIsKeptOfAMutex(t *testing.T) {
 // too, so the process asks again after the ttl. The lock goes to the goroutine that notices.
 func TestLockWhoseRequestHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = 2 * time.Minute })
 		m := warlock.NewMutex(client, locktest.Key, 10*time.Second)
 		locktest.LockOnce(t, m)
-		line.BreakFirst(1, redistest.Lost)
-		first := locktest.Result(func() error { m.Lock(); return nil })
-		s.Settle()
-		second := locktest.Result(func() error { return m.LockContext(t.Context()) })
+		line.BreakFirst(1, redistest.Dropped)
+		first := locktest.Go(func() error { m.Lock(); return nil })
+		s.WaitIdle()
+		second := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		locktest.WaitExactly(t, 10*time.Second, second, "the second has the lock after the ttl")
 		locktest.Unlock(t, m)
 		const retryBackoff = 30 * time.Millisecond // of go-redis, at most
@@ -63,9 +63,9 @@ func TestLockWhoseRequestHangs(t *testing.T) {
 // has done that.
 func TestUnlockOfDoWithoutAnAnswer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, log := new(redistest.Line), new(redistest.Log)
+		line, log := new(redistest.Link), new(redistest.Log)
 		m := warlock.NewMutex(line.Client(s), locktest.Key, time.Minute, warlock.WithLogger(log.Logger()))
-		if err := m.Do(t.Context(), func(context.Context) error { line.BreakFirst(100, redistest.Lost); return nil }); err != nil {
+		if err := m.Do(t.Context(), func(context.Context) error { line.BreakFirst(100, redistest.Dropped); return nil }); err != nil {
 			t.Error(err)
 		}
 		line.Break(nil)
@@ -79,8 +79,8 @@ func TestUnlockOfDoWithoutAnAnswer(t *testing.T) {
 // goroutines ask at once.
 func TestObserverOfAFormerHolder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n, client := new(locktest.Notebook), s.Client()
-		m, former := warlock.NewMutex(client, locktest.Key, locktest.Long, warlock.WithObserver(n)), locktest.NewMutex(s, locktest.Long)
+		n, client := new(locktest.Recorder), s.Client()
+		m, former := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithObserver(n)), locktest.NewMutex(s, locktest.LongTTL)
 		stop := newStop(client)
 		former.Lock()
 		m.TryLock()
@@ -90,10 +90,10 @@ func TestObserverOfAFormerHolder(t *testing.T) {
 		stop.armed.Store(true)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // too short for the goroutine to ask by itself
 		defer cancel()
-		first := locktest.Result(func() error { return m.LockContext(ctx) })
+		first := locktest.Go(func() error { return m.LockContext(ctx) })
 		locktest.Wait(t, stop.reached, "the first goroutine has the lock, and does not know")
-		second := locktest.Result(func() error { return m.LockContext(t.Context()) })
-		s.Settle()
+		second := locktest.Go(func() error { return m.LockContext(t.Context()) })
+		s.WaitIdle()
 		close(stop.goOn)
 		atOnce(t, s, first, "the first has the lock")
 		m.Unlock()
@@ -109,8 +109,8 @@ func TestObserverOfAFormerHolder(t *testing.T) {
 
 // A function under Do unlocks by mistake, and another goroutine locks. Do leaves that one alone.
 func TestUnlockInsideDo(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.Long)
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.LongTTL)
 		var next *warlock.Lease
 		err := m.Do(t.Context(), func(context.Context) error {
 			m.Unlock()
@@ -144,8 +144,8 @@ func TestObserverThatExits(t *testing.T) {
 					defer m.Unlock()
 				}()
 				<-ended
-				other := locktest.NewMutex(s, locktest.Long)
-				done := locktest.Result(func() error { return other.LockContext(t.Context()) })
+				other := locktest.NewMutex(s, locktest.LongTTL)
+				done := locktest.Go(func() error { return other.LockContext(t.Context()) })
 				atOnce(t, s, done, "another process has the lock")
 			})
 		})

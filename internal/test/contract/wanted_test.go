@@ -74,7 +74,7 @@ type newWantedLock func(*redis.Client, ...warlock.Option) wantedLock
 func wantedLocks() map[string]newWantedLock {
 	locks := map[string]newWantedLock{}
 	for name, kind := range locktest.Kinds {
-		sides := func(c *redis.Client, opts []warlock.Option) (writes, reads locktest.Face) {
+		sides := func(c *redis.Client, opts []warlock.Option) (writes, reads locktest.Locker) {
 			return kind(c, wantedTTL, opts...).Lock(locktest.ID)
 		}
 		locks[name] = func(c *redis.Client, opts ...warlock.Option) wantedLock {
@@ -111,7 +111,7 @@ func wantedLocks() map[string]newWantedLock {
 type wantedScene struct {
 	*testing.T
 	s            *redistest.Server
-	line         redistest.Line // of the holder
+	line         redistest.Link // of the holder
 	here, there  wantedLock
 	writer       use // of the second process
 	lease        heldLease
@@ -159,7 +159,7 @@ var wantedNoise = map[string]func(c *wantedScene){
 	"a short outage": func(c *wantedScene) {
 		c.lease.Wanted()
 		c.line.Down()
-		c.s.Settle()
+		c.s.WaitIdle()
 		c.line.Up()
 	},
 	"a goroutine gave up": func(c *wantedScene) {
@@ -169,7 +169,7 @@ var wantedNoise = map[string]func(c *wantedScene){
 	},
 	"a process gave up": func(c *wantedScene) { c.giveUp(c.writer) },
 	"a waiter died": func(c *wantedScene) {
-		line := new(redistest.Line)
+		line := new(redistest.Link)
 		waiter := locktest.Begin(c, useAcquire(line.Client(c.s, locktest.NoRetries)).once)
 		line.Down()
 		time.Sleep(byRenewal / 2)
@@ -189,7 +189,7 @@ func TestWanted(t *testing.T) {
 	for name, newLock := range wantedLocks() {
 		for option, opt := range options {
 			t.Run(name+" "+option, func(t *testing.T) {
-				redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+				redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 					c := &wantedScene{T: t, s: s}
 					c.there, c.writer = newLock(s.Client()), useAcquire(s.Client())
 					c.renews, c.told = option != "WithoutRenewal", option == "WithRetention"
@@ -213,7 +213,7 @@ func (c *wantedScene) play(noise string, local bool) {
 	}
 	for range 2 { // the second use retains it
 		c.must(c.here.hold.once(c.Context()))
-		c.s.Settle()
+		c.s.WaitIdle()
 	}
 	var waiter *locktest.Pending
 	c.must(c.here.hold(c.Context(), func(l heldLease) {
@@ -221,7 +221,7 @@ func (c *wantedScene) play(noise string, local bool) {
 		wantedNoise[noise](c)
 		wanted := l.Wanted()
 		time.Sleep(byRenewal)
-		if c.s.Settle(); isClosed(wanted) {
+		if c.s.WaitIdle(); isClosed(wanted) {
 			c.Errorf("%s: Wanted is closed, and nobody waits", noise)
 		}
 		waiter = c.wait(noise, local)
@@ -250,13 +250,13 @@ func (c *wantedScene) wait(noise string, local bool) *locktest.Pending {
 // notified of its own wait.
 func TestWantedAfterTheWaiterArrived(t *testing.T) {
 	eachOfThese(t, facesAndPermit(), func(
-		t *testing.T, s *redistest.Server, newFace locktest.NewFace,
+		t *testing.T, s *redistest.Server, newFace locktest.NewLocker,
 	) {
 		f, other := newFace(s.Client(), wantedTTL), locktest.NewMutex(s, wantedTTL)
-		l := locktest.LockFace(t, f)
+		l := locktest.MustLock(t, f)
 		waiter := locktest.Begin(t, other.LockContext)
 		locktest.WaitBy(t, byRenewal, l.Wanted(), "the holder is notified")
-		locktest.UnlockFace(t, f)
+		locktest.MustUnlock(t, f)
 		waiter.Succeeds()
 		wanted := other.Lease().Wanted()
 		if time.Sleep(2 * byRenewal); isClosed(wanted) {
@@ -322,7 +322,7 @@ func TestWantedAfterTheLimitWasRaised(t *testing.T) {
 				return redistest.None
 			})
 			sem.SetLimit(100)
-			s.Settle()
+			s.WaitIdle()
 			wanted := l.Wanted()
 			if waiter.SucceedsAfter(roundTrip, roundTrip); isClosed(wanted) {
 				t.Error("Wanted is closed, and 97 permits are free")
@@ -341,7 +341,7 @@ func TestWantedOfALaterReader(t *testing.T) {
 		wanted := locktest.RLock(t, rw).Wanted()
 		locktest.Begin(t, rw.LockContext).Cancel()
 		later := locktest.RLock(t, rw).Wanted()
-		if s.Settle(); !isClosed(wanted) || isClosed(later) {
+		if s.WaitIdle(); !isClosed(wanted) || isClosed(later) {
 			t.Errorf("closed: %v and %v, want true and false", isClosed(wanted), isClosed(later))
 		}
 	})
@@ -350,14 +350,14 @@ func TestWantedOfALaterReader(t *testing.T) {
 // If the check for waiters fails, that is logged, and the next renewal repeats it.
 func TestWantedAfterAFailedCheck(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, log := new(redistest.Line), new(redistest.Log)
+		line, log := new(redistest.Link), new(redistest.Log)
 		client := line.Client(s, locktest.NoRetries)
 		m := warlock.NewMutex(client, locktest.Key, wantedTTL, warlock.WithLogger(log.Logger()))
 		wanted := locktest.Lock(t, m).Wanted()
 		time.Sleep(wantedTTL / 2) // the first renewal loads its script
 		waiter := locktest.Begin(t, locktest.NewMutex(s, wantedTTL).LockContext)
 		line.Break(func(n int) redistest.Fault {
-			return map[int]redistest.Fault{2: redistest.Lost}[n]
+			return map[int]redistest.Fault{2: redistest.Dropped}[n]
 		})
 		locktest.WaitExactly(t, wantedTTL/2, wanted, "the holder is notified")
 		logged := func() bool { return log.Count("could not check for waiters") == 1 }
@@ -372,7 +372,7 @@ func TestWantedWithoutRenewal(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, crashTTL, warlock.WithoutRenewal())
 		wanted := locktest.Lock(t, m).Wanted()
-		succeedsAtExpiry(t, locktest.Begin(t, locktest.NewMutex(s, locktest.Long).LockContext))
+		succeedsAtExpiry(t, locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext))
 		if isClosed(wanted) {
 			t.Error("the holder was notified")
 		}

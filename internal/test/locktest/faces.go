@@ -13,9 +13,9 @@ import (
 
 // Many tests do the same with each type of lock, for readers and for writers.
 
-// A Face is one lock as a test uses it: a Mutex, or one side of an RWMutex or
+// A Locker is one lock as a test uses it: a Mutex, or one side of an RWMutex or
 // of an id of a Keyed.
-type Face struct {
+type Locker struct {
 	Lock           func()
 	LockContext    func(ctx context.Context) error
 	TryLock        func() bool
@@ -34,27 +34,27 @@ type Face struct {
 }
 
 // Exists reports whether the type of lock has that side.
-func (f Face) Exists() bool { return f.Lock != nil }
+func (f Locker) Exists() bool { return f.Lock != nil }
 
-// Unused fails the test if f's process keeps the id of f.
-func (f Face) Unused(t testing.TB) {
+// AssertUnused fails the test if f's process keeps the id of f.
+func (f Locker) AssertUnused(t testing.TB) {
 	t.Helper()
-	f.Process.Unused(t)
+	f.Process.AssertUnused(t)
 }
 
 // A Process stands for a process that has locks of one type, with one client.
 type Process struct {
 	// lock returns both sides of the lock of an id, whose key is prefix+id. A
 	// Mutex has no side that reads.
-	Lock func(id string) (writes, reads Face)
+	Lock func(id string) (writes, reads Locker)
 
 	// inUse returns how many ids the process keeps.
 	InUse func() int
 }
 
-// Unused fails the test if p keeps an id once its background requests are done. In
+// AssertUnused fails the test if p keeps an id once its background requests are done. In
 // a bubble they may take no time.
-func (p Process) Unused(t testing.TB) {
+func (p Process) AssertUnused(t testing.TB) {
 	t.Helper()
 	redistest.Eventually(t, func() bool { return p.InUse() == 0 }, "no id is in use")
 }
@@ -65,26 +65,26 @@ type Kind func(redis.UniversalClient, time.Duration, ...warlock.Option) Process
 // Kinds has each type of lock by its name.
 var Kinds = map[string]Kind{
 	"Mutex": func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Process {
-		return Process{func(id string) (writes, reads Face) {
-			return WritesOf(warlock.NewMutex(client, Prefix+id, ttl, opts...)), Face{}
+		return Process{func(id string) (writes, reads Locker) {
+			return WriteLocker(warlock.NewMutex(client, Prefix+id, ttl, opts...)), Locker{}
 		}, func() int { return 0 }}
 	},
 	"RWMutex": func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Process {
-		return Process{func(id string) (writes, reads Face) {
+		return Process{func(id string) (writes, reads Locker) {
 			rw := warlock.NewRWMutex(client, Prefix+id, ttl, opts...)
-			return WritesOf(rw), ReadsOf(rw)
+			return WriteLocker(rw), ReadLocker(rw)
 		}, func() int { return 0 }}
 	},
 	"Keyed": func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Process {
 		k := warlock.NewKeyed(client, Prefix, ttl, opts...)
-		return Process{func(id string) (writes, reads Face) {
-			return WritesOfID(k, id), ReadsOfID(k, id)
+		return Process{func(id string) (writes, reads Locker) {
+			return KeyedWriteLocker(k, id), KeyedReadLocker(k, id)
 		}, k.Len}
 	},
 }
 
-// WritesOf returns the face of m that writes.
-func WritesOf(m interface {
+// WriteLocker returns the face of m that writes.
+func WriteLocker(m interface {
 	Lock()
 	LockContext(ctx context.Context) error
 	TryLock() bool
@@ -95,24 +95,24 @@ func WritesOf(m interface {
 	Yield(ctx context.Context) error
 	Do(ctx context.Context, fn func(context.Context) error) error
 	TryDo(ctx context.Context, fn func(context.Context) error) (bool, error)
-}) Face {
-	return Face{
+}) Locker {
+	return Locker{
 		m.Lock, m.LockContext, m.TryLock, m.TryLockContext, m.Unlock, m.UnlockContext, m.Lease,
 		m.Yield, m.Do, m.TryDo, Process{},
 	}
 }
 
-// ReadsOf returns the face of rw that reads.
-func ReadsOf(rw *warlock.RWMutex) Face {
-	return Face{
+// ReadLocker returns the face of rw that reads.
+func ReadLocker(rw *warlock.RWMutex) Locker {
+	return Locker{
 		rw.RLock, rw.RLockContext, rw.TryRLock, rw.TryRLockContext, rw.RUnlock, rw.RUnlockContext,
 		rw.RLease, rw.Yield, rw.RDo, nil, Process{},
 	}
 }
 
-// WritesOfID returns the face of an id of k that writes.
-func WritesOfID(k *warlock.Keyed, id string) Face {
-	return Face{
+// KeyedWriteLocker returns the face of an id of k that writes.
+func KeyedWriteLocker(k *warlock.Keyed, id string) Locker {
+	return Locker{
 		func() { k.Lock(id) },
 		func(ctx context.Context) error { return k.LockContext(ctx, id) },
 		func() bool { return k.TryLock(id) },
@@ -131,9 +131,9 @@ func WritesOfID(k *warlock.Keyed, id string) Face {
 	}
 }
 
-// ReadsOfID returns the face of an id of k that reads.
-func ReadsOfID(k *warlock.Keyed, id string) Face {
-	return Face{
+// KeyedReadLocker returns the face of an id of k that reads.
+func KeyedReadLocker(k *warlock.Keyed, id string) Locker {
+	return Locker{
 		func() { k.RLock(id) },
 		func(ctx context.Context) error { return k.RLockContext(ctx, id) },
 		func() bool { return k.TryRLock(id) },
@@ -150,56 +150,56 @@ func ReadsOfID(k *warlock.Keyed, id string) Face {
 	}
 }
 
-// A NewFace makes a face on key with a client.
-type NewFace func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Face
+// A NewLocker makes a face on key with a client.
+type NewLocker func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker
 
-// Faces has each face of each type by its name.
-var Faces = map[string]NewFace{
-	"Mutex":          Kinds["Mutex"].Writes,
-	"RWMutex writes": Kinds["RWMutex"].Writes,
+// Lockers has each face of each type by its name.
+var Lockers = map[string]NewLocker{
+	"Mutex":          Kinds["Mutex"].WriteLocker,
+	"RWMutex writes": Kinds["RWMutex"].WriteLocker,
 	"RWMutex reads":  Kinds["RWMutex"].reads,
-	"Keyed writes":   Kinds["Keyed"].Writes,
+	"Keyed writes":   Kinds["Keyed"].WriteLocker,
 	"Keyed reads":    Kinds["Keyed"].reads,
 }
 
-func (k Kind) Writes(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Face {
+func (k Kind) WriteLocker(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker {
 	p := k(client, ttl, opts...)
 	f, _ := p.Lock(ID)
 	f.Process = p
 	return f
 }
 
-func (k Kind) reads(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Face {
+func (k Kind) reads(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker {
 	p := k(client, ttl, opts...)
 	_, f := p.Lock(ID)
 	f.Process = p
 	return f
 }
 
-// LockFace locks f and returns the lease.
-func LockFace(t testing.TB, f Face) *warlock.Lease {
+// MustLock locks f and returns the lease.
+func MustLock(t testing.TB, f Locker) *warlock.Lease {
 	t.Helper()
-	if err := f.LockContext(Within(t)); err != nil {
+	if err := f.LockContext(Context(t)); err != nil {
 		t.Fatalf("lock: %v", err)
 	}
 	return f.Lease()
 }
 
-// UnlockFace unlocks f, which holds its lease.
-func UnlockFace(t testing.TB, f Face) {
+// MustUnlock unlocks f, which holds its lease.
+func MustUnlock(t testing.TB, f Locker) {
 	t.Helper()
-	if err := f.UnlockContext(Within(t)); err != nil {
+	if err := f.UnlockContext(Context(t)); err != nil {
 		t.Fatalf("unlock: %v", err)
 	}
 }
 
-// Misused returns what Unlock of a face that is not locked says.
-func (f Face) Misused() string {
-	if f.Reads() {
+// UnlockPanicText returns what Unlock of a face that is not locked says.
+func (f Locker) UnlockPanicText() string {
+	if f.IsReader() {
 		return "not read-locked"
 	}
 	return "unlocked mutex"
 }
 
-// Reads reports whether f is a side that reads.
-func (f Face) Reads() bool { return f.TryDo == nil }
+// IsReader reports whether f is a side that reads.
+func (f Locker) IsReader() bool { return f.TryDo == nil }

@@ -18,7 +18,7 @@ import (
 type Load struct {
 	IDs              int // locks in each process
 	Readers, Writers int // goroutines for each ID in each process
-	Visits           int // acquisitions by each goroutine
+	Iterations       int // acquisitions by each goroutine
 
 	// MaxIdle is how long a lock may stay unused while a goroutine is blocked in
 	// Lock. It is checked only in a bubble.
@@ -39,24 +39,24 @@ func Hammer(t *testing.T, processes []Process, l Load) {
 	}
 	awaitVisits(t, &group, sections)
 	for i, sec := range sections {
-		if redistest.Virtual() && sec.longestIdle > l.MaxIdle {
+		if redistest.InVirtualTime() && sec.longestIdle > l.MaxIdle {
 			t.Errorf("lock %d was unused for %v while Lock was blocked, want at most %v",
 				i, sec.longestIdle, l.MaxIdle)
 		}
 	}
 	for _, p := range processes {
-		p.Unused(t)
+		p.AssertUnused(t)
 	}
 }
 
 // awaitVisits waits for group, and turns a hang into a failure.
 func awaitVisits(t *testing.T, group *sync.WaitGroup, sections []*section) {
-	done := Result(func() error { group.Wait(); return nil })
+	done := Go(func() error { group.Wait(); return nil })
 	for before := 0; ; {
 		select {
 		case <-done:
 			return
-		case <-time.After(redistest.Patience):
+		case <-time.After(redistest.HangTimeout):
 		}
 		visits := 0
 		for _, sec := range sections {
@@ -65,7 +65,7 @@ func awaitVisits(t *testing.T, group *sync.WaitGroup, sections []*section) {
 		if visits == before {
 			// t.Fatal would close the clients, and the panic of a waiter would hide why.
 			debug.SetTraceback("all")
-			panic(fmt.Sprintf("%s: no goroutine got a lock for %v", t.Name(), redistest.Patience))
+			panic(fmt.Sprintf("%s: no goroutine got a lock for %v", t.Name(), redistest.HangTimeout))
 		}
 		before = visits
 	}
@@ -76,10 +76,10 @@ func (l Load) start(group *sync.WaitGroup, sec *section, p Process, id, process 
 	writes, reads := p.Lock(strconv.Itoa(id))
 	seeds := rand.New(rand.NewPCG(uint64(id), uint64(process)))
 	written := 0 // guarded only by the lock under test, for the race detector
-	run := func(f Face, use func()) {
+	run := func(f Locker, use func()) {
 		v := visitor{f, sec, rand.New(rand.NewPCG(seeds.Uint64(), 0))}
 		group.Go(func() {
-			for range l.Visits {
+			for range l.Iterations {
 				v.visit(use)
 			}
 		})
@@ -95,7 +95,7 @@ func (l Load) start(group *sync.WaitGroup, sec *section, p Process, id, process 
 // A visitor is one goroutine of Hammer. Its delays are whole milliseconds, so that
 // in a bubble timeouts coincide with unlocks.
 type visitor struct {
-	face   Face
+	face   Locker
 	sec    *section
 	random *rand.Rand
 }
@@ -157,16 +157,16 @@ func (sec *section) update(change func()) {
 	change()
 }
 
-func (sec *section) enter(f Face) {
+func (sec *section) enter(f Locker) {
 	fence := f.Lease().Fence()
 	sec.update(func() {
-		if sec.writers > 0 || !f.Reads() && sec.readers > 0 {
+		if sec.writers > 0 || !f.IsReader() && sec.readers > 0 {
 			sec.t.Errorf("got the lock beside %d readers and %d writers", sec.readers, sec.writers)
 		}
 		if fence <= sec.fence {
 			sec.t.Errorf("got token %d after a writer had %d", fence, sec.fence)
 		}
-		if sec.visits++; f.Reads() {
+		if sec.visits++; f.IsReader() {
 			sec.readers++
 		} else {
 			sec.writers++
@@ -175,9 +175,9 @@ func (sec *section) enter(f Face) {
 	})
 }
 
-func (sec *section) leave(f Face) {
+func (sec *section) leave(f Locker) {
 	sec.update(func() {
-		if f.Reads() {
+		if f.IsReader() {
 			sec.readers--
 		} else {
 			sec.writers--

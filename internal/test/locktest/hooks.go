@@ -10,8 +10,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// ErrOfHook is what the hooks of tests panic with.
-var ErrOfHook = errors.New("a hook is broken")
+// ErrHookPanic is what the hooks of tests panic with.
+var ErrHookPanic = errors.New("a hook is broken")
 
 // A BrokenHook calls Before ahead of each request that runs a script, and After behind it. The
 // zero value calls nothing.
@@ -19,8 +19,8 @@ type BrokenHook struct {
 	Before, After atomic.Pointer[func()]
 }
 
-// Mend makes the hook call nothing.
-func (h *BrokenHook) Mend() {
+// Reset makes the hook call nothing.
+func (h *BrokenHook) Reset() {
 	h.Before.Store(nil)
 	h.After.Store(nil)
 }
@@ -51,8 +51,8 @@ func runHook(f *atomic.Pointer[func()]) {
 	}
 }
 
-// ValueOf returns what f panics with, and nil if it does not.
-func ValueOf(f func()) (v any) {
+// PanicValue returns what f panics with, and nil if it does not.
+func PanicValue(f func()) (v any) {
 	defer func() { v = recover() }()
 	f()
 	return nil

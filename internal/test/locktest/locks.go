@@ -19,10 +19,10 @@ func NewKeyed(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *w
 	return warlock.NewKeyed(s.Client(), Prefix, ttl, opts...)
 }
 
-// Unused fails the test if k keeps anything.
-func Unused(t testing.TB, k *warlock.Keyed) {
+// AssertUnused fails the test if k keeps anything.
+func AssertUnused(t testing.TB, k *warlock.Keyed) {
 	t.Helper()
-	Process{InUse: k.Len}.Unused(t)
+	Process{InUse: k.Len}.AssertUnused(t)
 }
 
 // NewRW returns an RWMutex on Key with a client of its own, as another process
@@ -34,7 +34,7 @@ func NewRW(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *warl
 // RLock locks rw for reading and returns the lease.
 func RLock(t testing.TB, rw *warlock.RWMutex) *warlock.Lease {
 	t.Helper()
-	if err := rw.RLockContext(Within(t)); err != nil {
+	if err := rw.RLockContext(Context(t)); err != nil {
 		t.Fatalf("rlock: %v", err)
 	}
 	return rw.RLease()
@@ -43,7 +43,7 @@ func RLock(t testing.TB, rw *warlock.RWMutex) *warlock.Lease {
 // RUnlock undoes RLock.
 func RUnlock(t testing.TB, rw *warlock.RWMutex) {
 	t.Helper()
-	if err := rw.RUnlockContext(Within(t)); err != nil {
+	if err := rw.RUnlockContext(Context(t)); err != nil {
 		t.Fatalf("runlock: %v", err)
 	}
 }
@@ -51,14 +51,14 @@ func RUnlock(t testing.TB, rw *warlock.RWMutex) {
 // WLock locks rw for writing and returns the lease.
 func WLock(t testing.TB, rw *warlock.RWMutex) *warlock.Lease {
 	t.Helper()
-	if err := rw.LockContext(Within(t)); err != nil {
+	if err := rw.LockContext(Context(t)); err != nil {
 		t.Fatalf("lock: %v", err)
 	}
 	return rw.Lease()
 }
 
-// Reads returns how many leases read, as Redis has it.
-func Reads(s *redistest.Server) int64 {
+// ReaderCount returns how many leases read, as Redis has it.
+func ReaderCount(s *redistest.Server) int64 {
 	if s.Get(Key) != Shared {
 		return 0
 	}
@@ -66,11 +66,11 @@ func Reads(s *redistest.Server) int64 {
 	return n
 }
 
-// Counted returns a Mutex on a fake clock, and a count of the scripts it runs.
-func Counted(s *redistest.Server, opts ...warlock.Option) (*warlock.Mutex, *clockwork.FakeClock, *atomic.Int64) {
+// CountingMutex returns a Mutex on a fake clock, and a count of the scripts it runs.
+func CountingMutex(s *redistest.Server, opts ...warlock.Option) (*warlock.Mutex, *clockwork.FakeClock, *atomic.Int64) {
 	client, clock := s.Client(), clockwork.NewFakeClock()
 	count := redistest.CountScripts(client)
-	return warlock.NewMutex(client, Key, Long, append(opts, warlock.WithClock(clock))...), clock, count
+	return warlock.NewMutex(client, Key, LongTTL, append(opts, warlock.WithClock(clock))...), clock, count
 }
 
 // CountTrips counts the round trips of a client from now on.

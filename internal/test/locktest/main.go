@@ -40,7 +40,7 @@ func Main(m *testing.M) {
 // goroutinesLeft returns the stack of a goroutine of the library, if there
 // still is one after some patience.
 func goroutinesLeft() string {
-	for limit := time.Now().Add(redistest.Patience); ; <-time.After(time.Millisecond) {
+	for limit := time.Now().Add(redistest.HangTimeout); ; <-time.After(time.Millisecond) {
 		left := LibraryGoroutine()
 		if left == "" || time.Now().After(limit) {
 			return left
@@ -71,9 +71,9 @@ func LibraryGoroutine() string {
 	return ""
 }
 
-// Long is a ttl that no test outlives. A waiter that is woken within it was told: it would
+// LongTTL is a ttl that no test outlives. A waiter that is woken within it was told: it would
 // not ask by itself in time.
-const Long = 10 * time.Minute
+const LongTTL = 10 * time.Minute
 
 // NewMutex returns a Mutex on key with a client of its own, as another process
 // would have.
@@ -81,9 +81,9 @@ func NewMutex(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *w
 	return warlock.NewMutex(s.Client(), Key, ttl, opts...)
 }
 
-// Within returns a context that ends when a test has waited too long.
-func Within(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+// Context returns a context that ends when a test has waited too long.
+func Context(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -91,8 +91,8 @@ func Within(t testing.TB) context.Context {
 // NoRetries leaves every fault to the library.
 func NoRetries(o *redis.Options) { o.MaxRetries = -1 }
 
-// Impatient makes a client give up soon on an answer that does not come.
-func Impatient(o *redis.Options) {
+// ShortTimeouts makes a client give up soon on an answer that does not come.
+func ShortTimeouts(o *redis.Options) {
 	o.MaxRetries = -1
 	o.ReadTimeout = 50 * time.Millisecond
 }
@@ -100,7 +100,7 @@ func Impatient(o *redis.Options) {
 // Lock locks m and returns the lease.
 func Lock(t testing.TB, m *warlock.Mutex) *warlock.Lease {
 	t.Helper()
-	if err := m.LockContext(Within(t)); err != nil {
+	if err := m.LockContext(Context(t)); err != nil {
 		t.Fatalf("lock: %v", err)
 	}
 	return m.Lease()
@@ -109,7 +109,7 @@ func Lock(t testing.TB, m *warlock.Mutex) *warlock.Lease {
 // Unlock unlocks m, which holds its lease.
 func Unlock(t testing.TB, m *warlock.Mutex) {
 	t.Helper()
-	if err := m.UnlockContext(Within(t)); err != nil {
+	if err := m.UnlockContext(Context(t)); err != nil {
 		t.Fatalf("unlock: %v", err)
 	}
 }
@@ -124,10 +124,10 @@ func LockOnce(t *testing.T, m *warlock.Mutex) {
 // Wait receives from c. In a bubble no time may pass, as with redistest.Eventually.
 func Wait[T any](t testing.TB, c <-chan T, what string) T {
 	t.Helper()
-	if redistest.Virtual() {
+	if redistest.InVirtualTime() {
 		return WaitBy(t, 0, c, what)
 	}
-	return WaitBy(t, redistest.Patience, c, what)
+	return WaitBy(t, redistest.HangTimeout, c, what)
 }
 
 // WaitBy receives from c, and fails the test if that takes longer than limit.
@@ -136,7 +136,7 @@ func WaitBy[T any](t testing.TB, limit time.Duration, c <-chan T, what string) (
 	begin := time.Now()
 	select {
 	case v = <-c:
-	case <-time.After(limit + redistest.Patience):
+	case <-time.After(limit + redistest.HangTimeout):
 		t.Fatalf("not within %v: %s", time.Since(begin), what)
 	}
 	if took := time.Since(begin); took > limit {
@@ -156,15 +156,15 @@ func WaitExactly[T any](t testing.TB, d time.Duration, c <-chan T, what string) 
 	return v
 }
 
-// Result runs f in a goroutine and returns a channel of its error.
-func Result(f func() error) <-chan error {
+// Go runs f in a goroutine and returns a channel of its error.
+func Go(f func() error) <-chan error {
 	c := make(chan error, 1)
 	go func() { c <- f() }()
 	return c
 }
 
-// PanicOf returns what f panics with, as text, and "" if it does not.
-func PanicOf(f func()) (text string) {
+// PanicText returns what f panics with, as text, and "" if it does not.
+func PanicText(f func()) (text string) {
 	defer func() {
 		if v := recover(); v != nil {
 			text = fmt.Sprint(v)
@@ -184,9 +184,9 @@ func Contains(t testing.TB, text string, parts ...string) {
 	}
 }
 
-// OnlyFence fails the test if the server holds anything but fences, or a fence
+// AssertOnlyFences fails the test if the server holds anything but fences, or a fence
 // that does not expire.
-func OnlyFence(t testing.TB, s *redistest.Server) {
+func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 	t.Helper()
 	redistest.Eventually(t, func() bool {
 		for _, k := range s.Keys() {
@@ -198,9 +198,9 @@ func OnlyFence(t testing.TB, s *redistest.Server) {
 	}, "only expiring fences are left of %q", s.Keys())
 }
 
-// AtTurn returns how many goroutines of this process wait for their turn at m, which is a
+// LocalWaiters returns how many goroutines of this process wait for their turn at m, which is a
 // Mutex or an RWMutex. The types do not tell their users.
-func AtTurn(m any) int { return Inner[lock.Lock](m, "lock").Waiting() }
+func LocalWaiters(m any) int { return Inner[lock.Lock](m, "lock").Waiting() }
 
 // Inner returns the field of a struct that has the type T.
 func Inner[T any](of any, name string) *T {

@@ -10,25 +10,25 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// A Notebook is an Observer that keeps what it is told.
-type Notebook struct {
+// A Recorder is an Observer that keeps what it is told.
+type Recorder struct {
 	mu     sync.Mutex
 	events []warlock.Event
-	Values []any // of the contexts, for NotebookKey
+	Values []any // of the contexts, for RecorderKey
 }
 
-// NotebookKey is the key of a value in a context that a Notebook keeps.
-type NotebookKey struct{}
+// RecorderKey is the key of a value in a context that a Notebook keeps.
+type RecorderKey struct{}
 
 // Observe keeps e.
-func (n *Notebook) Observe(ctx context.Context, e warlock.Event) {
+func (n *Recorder) Observe(ctx context.Context, e warlock.Event) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.events, n.Values = append(n.events, e), append(n.Values, ctx.Value(NotebookKey{}))
+	n.events, n.Values = append(n.events, e), append(n.Values, ctx.Value(RecorderKey{}))
 }
 
 // Take returns the events so far, and forgets them.
-func (n *Notebook) Take() []warlock.Event {
+func (n *Recorder) Take() []warlock.Event {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	taken := n.events
@@ -50,7 +50,7 @@ func KindsOf(events []warlock.Event) string {
 }
 
 // Want fails the test unless the events since the last Take are those, as KindsOf says them.
-func (n *Notebook) Want(t *testing.T, want string) []warlock.Event {
+func (n *Recorder) Want(t *testing.T, want string) []warlock.Event {
 	t.Helper()
 	events := n.Take()
 	if got := KindsOf(events); got != want {
@@ -59,8 +59,8 @@ func (n *Notebook) Want(t *testing.T, want string) []warlock.Event {
 	return events
 }
 
-// Copied returns the events so far.
-func (n *Notebook) Copied() []warlock.Event {
+// Events returns the events so far.
+func (n *Recorder) Events() []warlock.Event {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.events)

@@ -19,7 +19,7 @@ type Pending struct {
 // of the call ends with the test.
 func Begin(t testing.TB, call func(context.Context) error) *Pending {
 	ctx, cancel := context.WithCancel(t.Context())
-	p := &Pending{t, Result(func() error { return call(ctx) }), cancel}
+	p := &Pending{t, Go(func() error { return call(ctx) }), cancel}
 	synctest.Wait()
 	return p
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// OnlyPermit is a NewFace for a Semaphore with one permit, for use by one goroutine.
+// PermitLocker is a NewLocker for a Semaphore with one permit, for use by one goroutine.
 // The face has only LockContext, TryLockContext, UnlockContext and Lease. After
 // TryLockContext there is no lease, because a Semaphore shows it only to Do.
-func OnlyPermit(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Face {
+func PermitLocker(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker {
 	p := &permit{sem: warlock.NewSemaphore(client, Key, 1, ttl, opts...)}
-	return Face{
+	return Locker{
 		LockContext:    p.acquire,
 		TryLockContext: p.sem.TryAcquireContext,
 		UnlockContext:  p.release,
@@ -32,7 +32,7 @@ type permit struct {
 func (p *permit) acquire(ctx context.Context) (err error) {
 	leases := make(chan *warlock.Lease)
 	p.end = make(chan struct{})
-	p.done = Result(func() error {
+	p.done = Go(func() error {
 		return p.sem.Do(ctx, func(ctx context.Context) error {
 			leases <- warlock.LeaseFrom(ctx)
 			<-p.end

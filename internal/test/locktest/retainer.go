@@ -14,7 +14,7 @@ import (
 
 // A Retainer is a process that retains a lock.
 type Retainer struct {
-	Face
+	Locker
 	T       *testing.T
 	S       *redistest.Server
 	Scripts *atomic.Int64 // that its client sends by itself
@@ -23,7 +23,7 @@ type Retainer struct {
 // NewRetainer returns a retainer whose lock is free. A lease may be idle for an
 // hour, so only disuse or a recall ends it.
 func NewRetainer(
-	t *testing.T, s *redistest.Server, newFace NewFace, ttl time.Duration, opts ...warlock.Option,
+	t *testing.T, s *redistest.Server, newFace NewLocker, ttl time.Duration, opts ...warlock.Option,
 ) *Retainer {
 	t.Helper()
 	client := s.Client()
@@ -31,8 +31,8 @@ func NewRetainer(
 	return &Retainer{newFace(client, ttl, opts...), t, s, redistest.CountScripts(client)}
 }
 
-// Asks returns how many requests f makes.
-func (r *Retainer) Asks(f func()) int64 {
+// CountRequests returns how many requests f makes.
+func (r *Retainer) CountRequests(f func()) int64 {
 	before := r.Scripts.Load()
 	f()
 	return r.Scripts.Load() - before
@@ -41,8 +41,8 @@ func (r *Retainer) Asks(f func()) int64 {
 // Use locks and unlocks.
 func (r *Retainer) Use() {
 	r.T.Helper()
-	LockFace(r.T, r.Face)
-	UnlockFace(r.T, r.Face)
+	MustLock(r.T, r.Locker)
+	MustUnlock(r.T, r.Locker)
 }
 
 // Retain uses the lock until the process retains it, and returns the ID of the idle
@@ -61,7 +61,7 @@ func (r *Retainer) Retain() (id string) {
 // the first opens the mailbox, and the second gets a lease that may become idle.
 func retain(tb testing.TB, use func(), scripts *atomic.Int64) {
 	tb.Helper()
-	if redistest.Virtual() {
+	if redistest.InVirtualTime() {
 		for range 2 {
 			use()
 			synctest.Wait()
@@ -86,20 +86,20 @@ func (r *Retainer) Holder() string {
 	return id
 }
 
-// WantGone fails the test unless the lock is free. In a bubble no time may pass.
-func (r *Retainer) WantGone(why string) {
+// AssertReleased fails the test unless the lock is free. In a bubble no time may pass.
+func (r *Retainer) AssertReleased(why string) {
 	r.T.Helper()
 	redistest.Eventually(r.T, func() bool { return r.S.Get(Key) == "" }, "the lock goes back: %s", why)
 }
 
-// Takings are the ways in which another process takes a lock.
-var Takings = map[string]func(f Face) error{
-	"LockContext":    func(f Face) error { return f.LockContext(context.Background()) },
+// AcquireMethods are the ways in which another process takes a lock.
+var AcquireMethods = map[string]func(f Locker) error{
+	"LockContext":    func(f Locker) error { return f.LockContext(context.Background()) },
 	"TryLockContext": tryRetained,
 }
 
 // tryRetained makes one attempt. That waits 50 ms for the holder, so it needs a bubble.
-func tryRetained(f Face) error {
+func tryRetained(f Locker) error {
 	if ok, err := f.TryLockContext(context.Background()); ok || err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func tryRetained(f Face) error {
 func RetainedMutex(tb testing.TB, s *redistest.Server, opts ...warlock.Option) *warlock.Mutex {
 	tb.Helper()
 	client := s.Client()
-	m := warlock.NewMutex(client, Key, Long, append(opts, warlock.WithRetention(time.Hour))...)
+	m := warlock.NewMutex(client, Key, LongTTL, append(opts, warlock.WithRetention(time.Hour))...)
 	lock, unlock := m.Lock, m.Unlock
 	retain(tb, func() { lock(); unlock() }, redistest.CountScripts(client))
 	return m

@@ -13,23 +13,23 @@ import (
 
 // The lock that most tests use, and what Redis has of it.
 const (
-	Prefix      = "invoice:"
-	ID          = "42" // of a Keyed
-	Key         = Prefix + ID
-	Queue       = "warlock:{" + Key + "}:queue"
-	Readers     = "warlock:{" + Key + "}:readers"
-	WaiterNotes = "warlock:{" + Key + "}:waiters"
-	Shared      = "warlock:readers" // what the key holds while readers do
+	Prefix  = "invoice:"
+	ID      = "42" // of a Keyed
+	Key     = Prefix + ID
+	Queue   = "warlock:{" + Key + "}:queue"
+	Readers = "warlock:{" + Key + "}:readers"
+	Waiters = "warlock:{" + Key + "}:waiters"
+	Shared  = "warlock:readers" // what the key holds while readers do
 )
 
-// Queues waits until n wait in Redis.
-func Queues(t testing.TB, s *redistest.Server, n int) {
+// WaitQueued waits until n wait in Redis.
+func WaitQueued(t testing.TB, s *redistest.Server, n int) {
 	t.Helper()
 	redistest.Eventually(t, func() bool { return s.Do("ZCARD", Queue) == int64(n) }, "%d wait in Redis", n)
 }
 
-// Mailboxes returns how many mailboxes are open on the server.
-func Mailboxes(t testing.TB, s *redistest.Server) int {
+// Subscribers returns how many mailboxes are open on the server.
+func Subscribers(t testing.TB, s *redistest.Server) int {
 	t.Helper()
 	return len(Channels(t, s))
 }
@@ -44,10 +44,10 @@ func Channels(t testing.TB, s *redistest.Server) []string {
 	return open
 }
 
-// Asleep returns how many waiters have asked since their mailboxes were open,
+// SubscribedWaiters returns how many waiters have asked since their mailboxes were open,
 // and so sleep until they are told.
-func Asleep(s *redistest.Server) (n int) {
-	for _, note := range s.Admin.HVals(context.Background(), WaiterNotes).Val() {
+func SubscribedWaiters(s *redistest.Server) (n int) {
+	for _, note := range s.Admin.HVals(context.Background(), Waiters).Val() {
 		if strings.HasSuffix(note, " 1 r") || strings.HasSuffix(note, " 1 w") {
 			n++
 		}

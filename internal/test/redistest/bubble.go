@@ -39,8 +39,8 @@ func InBubbleWithScripts(t *testing.T, test func(t *testing.T, s *Server)) {
 	})
 }
 
-// Each is InBubble in a parallel subtest. It may return before the test has begun.
-func Each(t *testing.T, test func(t *testing.T, s *Server)) {
+// ParallelInBubble is InBubble in a parallel subtest. It may return before the test has begun.
+func ParallelInBubble(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
 	name := "memory"
 	if named() {
@@ -97,16 +97,16 @@ func AllowPoolWaits(t *testing.T) {
 	t.Cleanup(emptyPools)
 }
 
-// Settle waits until all other goroutines of the bubble are blocked. It does
+// WaitIdle waits until all other goroutines of the bubble are blocked. It does
 // nothing for a server in real time.
-func (s *Server) Settle() {
+func (s *Server) WaitIdle() {
 	if s.virtual != nil {
 		synctest.Wait()
 	}
 }
 
-// Virtual reports whether the caller runs in a bubble.
-func Virtual() bool {
+// InVirtualTime reports whether the caller runs in a bubble.
+func InVirtualTime() bool {
 	now := time.Now()
 	return now == now.Round(0) // a bubble's time has no monotonic reading
 }
@@ -135,13 +135,13 @@ func startVirtual(t *testing.T, v *virtual) *Server {
 	t.Helper()
 	// Nobody listens at the address. go-redis would look up a name.
 	addr := fmt.Sprint("127.0.0.1:", 1+virtualServers.Add(1)%65535)
-	s := &Server{Addr: addr, Line: new(Line), tb: t, virtual: v}
+	s := &Server{Addr: addr, Link: new(Link), tb: t, virtual: v}
 	s.boot()
 	t.Cleanup(s.Kill)
 	if v.real {
-		s.Line.SetReplicas(0)
+		s.Link.SetReplicas(0)
 	}
-	s.Admin = s.Client(func(o *redis.Options) { o.Dialer = new(Line).Dialer(v.dial) })
+	s.Admin = s.Client(func(o *redis.Options) { o.Dialer = new(Link).Dialer(v.dial) })
 	return s
 }
 

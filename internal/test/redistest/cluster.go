@@ -74,7 +74,7 @@ func OpenSlot(tb TB, from, to *Server, key string) {
 func MoveKeys(tb TB, from, to *Server, keys ...any) {
 	tb.Helper()
 	host, port := hostPort(tb, to)
-	from.Do(append([]any{"MIGRATE", host, port, "", 0, Patience.Milliseconds(), "KEYS"}, keys...)...)
+	from.Do(append([]any{"MIGRATE", host, port, "", 0, HangTimeout.Milliseconds(), "KEYS"}, keys...)...)
 }
 
 // epoch returns the node's own epoch, "my", or the highest that it knows, "current".

@@ -73,13 +73,13 @@ const keyWords, quorumKeyWords = 3 + 6, 3 + 7
 // IsBallot reports whether cmd asks a server of a quorum for its vote.
 func IsBallot(cmd redis.Cmder) bool { return IsScript(cmd) && len(cmd.Args()) == quorumKeyWords+11 }
 
-// IsRefill reports whether cmd tells a server of a quorum of a lease that others have.
-func IsRefill(cmd redis.Cmder) bool {
+// IsRepair reports whether cmd tells a server of a quorum of a lease that others have.
+func IsRepair(cmd redis.Cmder) bool {
 	return IsBallot(cmd) && fmt.Sprint(cmd.Args()[quorumKeyWords+4]) == "-1"
 }
 
-// IsConcession reports whether cmd gives a lock back on a server of a quorum.
-func IsConcession(cmd redis.Cmder) bool {
+// IsVoteReturn reports whether cmd gives a lock back on a server of a quorum.
+func IsVoteReturn(cmd redis.Cmder) bool {
 	return IsScript(cmd) && len(cmd.Args()) == quorumKeyWords+13
 }
 

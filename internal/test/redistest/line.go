@@ -14,10 +14,10 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A Line is the network between some clients and their servers, which a test can
+// A Link is the network between some clients and their servers, which a test can
 // slow down and break. It works in a bubble and in real time. The zero value
 // delivers everything at once. Its methods may be called concurrently.
-type Line struct {
+type Link struct {
 	mu      sync.Mutex // guards all fields
 	state   lineState
 	fault   func(n int) Fault
@@ -39,14 +39,14 @@ type lineState struct {
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // Client returns a client of s that connects over the line.
-func (l *Line) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
+func (l *Link) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
 	s.tb.Cleanup(l.Down) // see Freeze
 	over := func(o *redis.Options) { o.Dialer = l.Dialer(s.Dial) }
 	return s.Client(append([]func(*redis.Options){over}, change...)...)
 }
 
 // Dialer returns a DialFunc that connects with dial, over the line.
-func (l *Line) Dialer(dial DialFunc) DialFunc {
+func (l *Link) Dialer(dial DialFunc) DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if l.current().down || resubscribing() {
 			return nil, refused(network)
@@ -70,7 +70,7 @@ func (l *Line) Dialer(dial DialFunc) DialFunc {
 // deadlock the bubble with a call of Close. The library discards that connection
 // anyway.
 func resubscribing() bool {
-	return Virtual() && bytes.Contains(debug.Stack(), []byte("(*PubSub).reconnect("))
+	return InVirtualTime() && bytes.Contains(debug.Stack(), []byte("(*PubSub).reconnect("))
 }
 
 func refused(network string) error {
@@ -79,20 +79,20 @@ func refused(network string) error {
 
 // SetDelay makes each request and each reply take d, so a round trip takes 2d.
 // To connect takes no time, but go-redis's handshake takes round trips.
-func (l *Line) SetDelay(d time.Duration) { l.change(func(s *lineState) { s.delay = d }) }
+func (l *Link) SetDelay(d time.Duration) { l.change(func(s *lineState) { s.delay = d }) }
 
 // Freeze holds back everything that is sent, in both directions, until Thaw.
 //
 // go-redis holds a mutex while it reconnects a subscription, and a bubble's time stands
 // still while a goroutine waits for a mutex. So a test hangs if a mailbox closes during
 // such a handshake on a frozen line, unless Thaw or Down follows at once.
-func (l *Line) Freeze() { l.change(func(s *lineState) { s.frozen = true }) }
+func (l *Link) Freeze() { l.change(func(s *lineState) { s.frozen = true }) }
 
 // Thaw delivers what Freeze held back, even requests whose client has given up.
-func (l *Line) Thaw() { l.change(func(s *lineState) { s.frozen = false }) }
+func (l *Link) Thaw() { l.change(func(s *lineState) { s.frozen = false }) }
 
 // Down closes all connections, and refuses new ones until Up.
-func (l *Line) Down() {
+func (l *Link) Down() {
 	l.change(func(s *lineState) { s.down = true })
 	for _, c := range l.connections() {
 		c.cut()
@@ -100,10 +100,10 @@ func (l *Line) Down() {
 }
 
 // Up accepts connections again.
-func (l *Line) Up() { l.change(func(s *lineState) { s.down = false }) }
+func (l *Link) Up() { l.change(func(s *lineState) { s.down = false }) }
 
 // BreakSubscriptions closes the connections on which clients have subscribed.
-func (l *Line) BreakSubscriptions() {
+func (l *Link) BreakSubscriptions() {
 	for _, c := range l.connections() {
 		if c.subscribed.Load() {
 			c.cut()
@@ -112,15 +112,15 @@ func (l *Line) BreakSubscriptions() {
 }
 
 // DropMessages sets whether pub/sub messages get lost.
-func (l *Line) DropMessages(drop bool) { l.change(func(s *lineState) { s.dropMessages = drop }) }
+func (l *Link) DropMessages(drop bool) { l.change(func(s *lineState) { s.dropMessages = drop }) }
 
 // SetError answers every command with an error reply, such as "LOADING ...",
 // instead of running it. An empty text ends that.
-func (l *Line) SetError(text string) { l.change(func(s *lineState) { s.errorReply = text }) }
+func (l *Link) SetError(text string) { l.change(func(s *lineState) { s.errorReply = text }) }
 
 // SetReplicas answers WAIT as if n replicas acknowledged every write at once. A
 // WAIT for more returns at its timeout, or when SetReplicas provides them.
-func (l *Line) SetReplicas(n int) {
+func (l *Link) SetReplicas(n int) {
 	l.change(func(s *lineState) { s.fakeReplicas, s.replicas = true, n })
 }
 
@@ -128,23 +128,23 @@ func (l *Line) SetReplicas(n int) {
 type Fault int
 
 const (
-	None       Fault = iota
-	Lost             // it never arrives, and the connection stays silent
-	Unanswered       // it runs, and the connection stays silent
-	Cut              // it runs, and the connection closes before the reply
-	Disowned         // it runs, and a proxy replies that it has lost the server
+	None         Fault = iota
+	Dropped            // it never arrives, and the connection stays silent
+	Unanswered         // it runs, and the connection stays silent
+	Disconnected       // it runs, and the connection closes before the reply
+	ProxyError         // it runs, and a proxy replies that it has lost the server
 )
 
 // Break calls fault for each request that runs a script from now on, counting from
 // 1. A pipeline is one request. Break(nil) leaves later requests alone.
-func (l *Line) Break(fault func(n int) Fault) {
+func (l *Link) Break(fault func(n int) Fault) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.fault, l.scripts = fault, 0
 }
 
 // BreakFirst applies f to the next n requests that run a script.
-func (l *Line) BreakFirst(n int, f Fault) {
+func (l *Link) BreakFirst(n int, f Fault) {
 	l.Break(func(i int) Fault {
 		if i > n {
 			return None
@@ -154,7 +154,7 @@ func (l *Line) BreakFirst(n int, f Fault) {
 }
 
 // nextFault returns the fault of the next request that runs a script.
-func (l *Line) nextFault() Fault {
+func (l *Link) nextFault() Fault {
 	l.mu.Lock()
 	l.scripts++
 	fault, n := l.fault, l.scripts
@@ -165,14 +165,14 @@ func (l *Line) nextFault() Fault {
 	return fault(n) // may block
 }
 
-func (l *Line) current() lineState {
+func (l *Link) current() lineState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.state
 }
 
 // change changes the state, and delivers what was waiting for that.
-func (l *Line) change(f func(*lineState)) {
+func (l *Link) change(f func(*lineState)) {
 	l.mu.Lock()
 	f(&l.state)
 	l.mu.Unlock()
@@ -183,7 +183,7 @@ func (l *Line) change(f func(*lineState)) {
 }
 
 // add registers c, unless the line is down.
-func (l *Line) add(c *lineConn) bool {
+func (l *Link) add(c *lineConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.state.down {
@@ -196,14 +196,14 @@ func (l *Line) add(c *lineConn) bool {
 	return true
 }
 
-func (l *Line) remove(c *lineConn) {
+func (l *Link) remove(c *lineConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.conns, c)
 }
 
 // connections returns the open connections, the oldest first.
-func (l *Line) connections() []*lineConn {
+func (l *Link) connections() []*lineConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.SortedFunc(maps.Keys(l.conns), func(a, b *lineConn) int { return int(a.id - b.id) })

@@ -21,7 +21,7 @@ import (
 type lineConn struct {
 	*bubble.Conn // the client's end
 	id           int64
-	line         *Line
+	line         *Link
 	server       net.Conn
 	marker       marker // of its stubs; a Line may lead to another
 
@@ -36,7 +36,7 @@ type lineConn struct {
 
 var connections atomic.Int64
 
-func newLineConn(l *Line, server net.Conn) *lineConn {
+func newLineConn(l *Link, server net.Conn) *lineConn {
 	c := &lineConn{id: connections.Add(1), line: l, server: server}
 	c.marker = marker(fmt.Sprintf("%s%d.", markerPrefix, c.id))
 	c.Conn = bubble.NewConn(c)
@@ -75,7 +75,7 @@ func (c *lineConn) request(commands []command) (request []byte) {
 	state := c.line.current()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.fault == Lost || state.down { // Down closes the connections one by one
+	if c.fault == Dropped || state.down { // Down closes the connections one by one
 		return nil
 	}
 	for _, cmd := range commands {
@@ -144,7 +144,7 @@ func (c *lineConn) takeFault() Fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := c.fault
-	if f == Disowned {
+	if f == ProxyError {
 		c.fault = None
 	}
 	return f
@@ -155,10 +155,10 @@ func (c *lineConn) receive() {
 	for in := bufio.NewReader(c.server); ; {
 		reply, err := c.read(in)
 		switch f := c.takeFault(); {
-		case f == Lost || f == Unanswered:
-		case err != nil || f == Cut:
+		case f == Dropped || f == Unanswered:
+		case err != nil || f == Disconnected:
 			c.replies.push(packet{})
-		case f == Disowned:
+		case f == ProxyError:
 			c.replies.push(packet{data: []byte("-upstream failure\r\n")}) // as Envoy does
 		case c.subscribed.Load() && c.line.current().dropMessages && isMessage(reply.data):
 		default:

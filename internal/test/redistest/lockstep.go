@@ -127,7 +127,7 @@ func administers(c command) bool {
 
 // send sends request, and a marker behind it.
 func (l *link) send(request []byte) {
-	_ = l.socket.SetDeadline(time.Now().Add(Patience))              // a socket counts real time
+	_ = l.socket.SetDeadline(time.Now().Add(HangTimeout))           // a socket counts real time
 	_, _ = l.socket.Write(append(request, stepMarker.request()...)) // the next read fails too
 }
 
@@ -167,7 +167,7 @@ func (l *link) closeLocked() {
 	l.server.links = slices.DeleteFunc(l.server.links, func(other *link) bool { return other == l })
 	l.client.End(io.EOF)
 	// The connection may be closed already.
-	_ = l.socket.SetDeadline(time.Now().Add(Patience))
+	_ = l.socket.SetDeadline(time.Now().Add(HangTimeout))
 	_, _ = io.WriteString(l.socket, "QUIT\r\n")
 	_, _ = io.Copy(io.Discard, l.in)
 	_ = l.socket.Close()

@@ -9,8 +9,8 @@ import (
 // A Network returns a client of s. Good, Lossy and Deaf differ in what gets lost.
 type Network func(s *Server, change ...func(*redis.Options)) redis.UniversalClient
 
-// Good returns a client of s that loses nothing.
-func Good(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
+// Reliable returns a client of s that loses nothing.
+func Reliable(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
 	return s.Client(change...)
 }
 
@@ -18,10 +18,10 @@ func Good(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
 // fixed sequence. The server runs the script, and the connection breaks before the
 // reply. go-redis retries once, without a pause.
 func Lossy(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
-	line := new(Line)
+	line := new(Link)
 	line.Break(func(n int) Fault {
 		if rand.New(rand.NewPCG(1, uint64(n))).IntN(10) == 0 {
-			return Cut
+			return Disconnected
 		}
 		return None
 	})
@@ -29,9 +29,9 @@ func Lossy(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
 	return line.Client(s, append([]func(*redis.Options){once}, change...)...)
 }
 
-// Deaf returns a client of s that can subscribe but receives no messages.
-func Deaf(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
-	line := new(Line)
+// NoMessages returns a client of s that can subscribe but receives no messages.
+func NoMessages(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
+	line := new(Link)
 	line.DropMessages(true)
 	return line.Client(s, change...)
 }

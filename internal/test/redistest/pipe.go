@@ -9,7 +9,7 @@ import (
 // A pipe is one direction of a connection over a Line. It delivers packets in
 // order, each when the line lets it.
 type pipe struct {
-	line    *Line
+	line    *Link
 	deliver func(data []byte) // called with mu held
 
 	mu     sync.Mutex // guards the following

@@ -45,8 +45,8 @@ type Server struct {
 	// Admin is a client for looking into the server and for changing it.
 	Admin *redis.Client
 
-	// Line is the network of all clients but Admin. It is nil outside a bubble.
-	Line *Line
+	// Link is the network of all clients but Admin. It is nil outside a bubble.
+	Link *Link
 
 	tb      TB
 	virtual *virtual // nil outside a bubble
@@ -114,12 +114,12 @@ func StartMini(tb TB) *Server {
 //     PATH. Otherwise the test is skipped.
 func Start(tb TB, args ...string) *Server {
 	tb.Helper()
-	return StartBy(tb, nil, args...)
+	return StartUnder(tb, nil, args...)
 }
 
-// StartBy is Start for a server that another program runs in its own process,
+// StartUnder is Start for a server that another program runs in its own process,
 // as valgrind does. The command line of that program is by.
-func StartBy(tb TB, by []string, args ...string) *Server {
+func StartUnder(tb TB, by []string, args ...string) *Server {
 	tb.Helper()
 	s := &Server{tb: tb, by: by, args: args}
 	s.start()
@@ -250,7 +250,7 @@ func answers(addr string, pid int) bool {
 		return false
 	}
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(Patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(HangTimeout)); err != nil {
 		return false
 	}
 	if _, err := io.WriteString(conn, "INFO server\r\n"); err != nil {
@@ -270,7 +270,7 @@ func answers(addr string, pid int) bool {
 // Kill ends the server as a crash does: nothing is saved.
 func (s *Server) Kill() {
 	if s.virtual != nil {
-		s.Line.Down()
+		s.Link.Down()
 		s.virtual.current().Close()
 		return
 	}
@@ -300,8 +300,8 @@ func (s *Server) Restart() {
 	s.tb.Helper()
 	if s.virtual != nil {
 		s.boot()
-		s.Line.Thaw()
-		s.Line.Up()
+		s.Link.Thaw()
+		s.Link.Up()
 		return
 	}
 	if s.Mini != nil {
@@ -321,7 +321,7 @@ func (s *Server) Restart() {
 func (s *Server) Pause() {
 	s.tb.Helper()
 	if s.virtual != nil {
-		s.Line.Freeze()
+		s.Link.Freeze()
 		return
 	}
 	Stop(s.tb, s.proc.Process)
@@ -331,17 +331,17 @@ func (s *Server) Pause() {
 func (s *Server) Resume() {
 	s.tb.Helper()
 	if s.virtual != nil {
-		s.Line.Thaw()
+		s.Link.Thaw()
 		return
 	}
-	GoOn(s.tb, s.proc.Process)
+	Continue(s.tb, s.proc.Process)
 }
 
 // BreakSubscriptions closes the connections on which clients have subscribed.
 func (s *Server) BreakSubscriptions() {
 	s.tb.Helper()
 	if s.virtual != nil {
-		s.Line.BreakSubscriptions()
+		s.Link.BreakSubscriptions()
 		return
 	}
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
@@ -350,7 +350,7 @@ func (s *Server) BreakSubscriptions() {
 // Dial connects as the clients of the server do.
 func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if s.virtual != nil {
-		return s.Line.Dialer(s.virtual.dial)(ctx, network, addr)
+		return s.Link.Dialer(s.virtual.dial)(ctx, network, addr)
 	}
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
@@ -366,7 +366,7 @@ func (s *Server) Client(change ...func(*redis.Options)) *redis.Client {
 		}
 	} else {
 		// The timeouts of go-redis are bounds on real time too.
-		opts.DialTimeout, opts.ReadTimeout = Patience, Patience
+		opts.DialTimeout, opts.ReadTimeout = HangTimeout, HangTimeout
 	}
 	for _, c := range change {
 		c(opts)

@@ -10,5 +10,5 @@ func Stop(tb TB, _ *os.Process) {
 	tb.Skip("a process can be stopped on Unix only")
 }
 
-// GoOn is for processes that were stopped, of which there are none.
-func GoOn(TB, *os.Process) {}
+// Continue is for processes that were stopped, of which there are none.
+func Continue(TB, *os.Process) {}

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// Stop stops a process that this one started, until GoOn. It returns when all
+// Stop stops a process that this one started, until Continue. It returns when all
 // threads of the process have stopped: the signal is only sent before that.
 func Stop(tb TB, p *os.Process) {
 	tb.Helper()
@@ -26,8 +26,8 @@ func Stop(tb TB, p *os.Process) {
 	}
 }
 
-// GoOn lets a stopped process go on.
-func GoOn(tb TB, p *os.Process) {
+// Continue lets a stopped process go on.
+func Continue(tb TB, p *os.Process) {
 	tb.Helper()
 	signal(tb, p, syscall.SIGCONT)
 }

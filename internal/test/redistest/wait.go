@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Patience is the one limit on real time. A test that waits this long has hung.
-const Patience = 60 * time.Second
+// HangTimeout is the one limit on real time. A test that waits this long has hung.
+const HangTimeout = 60 * time.Second
 
-// Long skips the test with -short, so that the gate runs it once and not for each
+// SkipIfShort skips the test with -short, so that the gate runs it once and not for each
 // server.
-func Long(t *testing.T) {
+func SkipIfShort(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("it takes long")
@@ -24,31 +24,31 @@ func Long(t *testing.T) {
 // goroutines are blocked. By and After let time pass.
 func Eventually(tb TB, cond func() bool, format string, args ...any) {
 	tb.Helper()
-	if Virtual() {
-		By(tb, 0, cond, format, args...)
+	if InVirtualTime() {
+		Within(tb, 0, cond, format, args...)
 		return
 	}
 	const shortest, longest = time.Millisecond, 10 * time.Millisecond
 	for begin := time.Now(); !cond(); {
 		waited := time.Since(begin)
-		if waited > Patience {
-			tb.Fatalf("not within %v: %s", Patience, fmt.Sprintf(format, args...))
+		if waited > HangTimeout {
+			tb.Fatalf("not within %v: %s", HangTimeout, fmt.Sprintf(format, args...))
 		}
 		time.Sleep(min(longest, shortest+waited/50))
 	}
 }
 
-// By fails the test unless cond comes to hold within limit of a bubble's time. It
+// Within fails the test unless cond comes to hold within limit of a bubble's time. It
 // polls every millisecond at first, and less often later. A failure says how long
 // it would have taken.
-func By(tb TB, limit time.Duration, cond func() bool, format string, args ...any) {
+func Within(tb TB, limit time.Duration, cond func() bool, format string, args ...any) {
 	tb.Helper()
 	begin := time.Now()
 	if poll(limit, cond) {
 		return
 	}
 	what := fmt.Sprintf(format, args...)
-	if poll(Patience, cond) {
+	if poll(HangTimeout, cond) {
 		tb.Fatalf("after %v, want within %v: %s", time.Since(begin), limit, what)
 	}
 	tb.Fatalf("not within %v: %s", time.Since(begin), what)
@@ -63,7 +63,7 @@ func After(tb TB, d time.Duration, cond func() bool, format string, args ...any)
 		tb.Fatalf("earlier than after %v: %s", d, fmt.Sprintf(format, args...))
 	}
 	time.Sleep(time.Nanosecond)
-	By(tb, 0, cond, "%s, beyond the %v that it should take", fmt.Sprintf(format, args...), d)
+	Within(tb, 0, cond, "%s, beyond the %v that it should take", fmt.Sprintf(format, args...), d)
 }
 
 // poll reports whether cond comes to hold within limit of a bubble's time.

@@ -60,7 +60,7 @@ func look(t *testing.T, b *Board) Snapshot {
 }
 
 func TestTheBusiestComeFirst(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client()}
 		wantKeys(t, look(t, b))
 		hold(t, s, "old")
@@ -85,7 +85,7 @@ func TestTheBusiestComeFirst(t *testing.T) {
 }
 
 func TestSinceIsOfTheHolder(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client(), Every: time.Second}
 		// want looks after a pause, and checks for how long the holder of k has been known.
 		want := func(pause, known time.Duration, longer bool) {
@@ -149,19 +149,19 @@ func TestReadersStandInTheOrderInWhichTheyCame(t *testing.T) {
 }
 
 func TestAnErrorKeepsTheLocks(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "k")
 		for _, pattern := range []string{"*", "k"} { // the search fails, or the read
 			b := &Board{Client: s.Client(), Pattern: pattern}
 			before := look(t, b)
-			s.Line.Down()
+			s.Link.Down()
 			time.Sleep(time.Second)
 			got := b.Look(t.Context())
 			wantKeys(t, got, "k")
 			if got.Err == nil || got.At != time.Now() || got.Found != before.At {
 				t.Errorf("%s: without Redis: %+v", pattern, got)
 			}
-			s.Line.Up()
+			s.Link.Up()
 			wantKeys(t, look(t, b), "k")
 		}
 	})
@@ -169,7 +169,7 @@ func TestAnErrorKeepsTheLocks(t *testing.T) {
 
 // A lock that cannot be read stays as it was, and the others are still updated.
 func TestAnErrorOfOneLock(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client()}
 		hold(t, s, "bad")
 		look(t, b)
@@ -187,7 +187,7 @@ func TestAnErrorOfOneLock(t *testing.T) {
 
 // Run pauses for Every, or for 30 times the server's work on the locks if that is longer.
 func TestRunPauses(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "a")
 		hold(t, s, "b")
 		for every, pause := range map[time.Duration]time.Duration{
@@ -208,7 +208,7 @@ func TestRunPauses(t *testing.T) {
 }
 
 func TestAServerThatHangsIsReported(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client(func(o *redis.Options) {
 			o.ContextTimeoutEnabled, o.ReadTimeout = true, time.Minute
 		})}
@@ -225,7 +225,7 @@ func TestAServerThatHangsIsReported(t *testing.T) {
 
 // A refused login is an error of the whole server, also where no search reports it first.
 func TestARefusedLoginFindsNothing(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, pattern := range []string{"*", "k"} {
 			b := &Board{Pattern: pattern, Client: s.Client(func(o *redis.Options) {
 				o.Username, o.Password = "nobody", "wrong"
@@ -238,7 +238,7 @@ func TestARefusedLoginFindsNothing(t *testing.T) {
 }
 
 func TestFinishedHoldersComeLast(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client()}
 		reader := func(key, owner string) *warlock.RWMutex {
 			m := warlock.NewRWMutex(s.Client(), key, 10*time.Minute,

@@ -38,7 +38,7 @@ func crowded(s *redistest.Server, n uint64, at map[uint64]string, scanned *int) 
 // The first look searches for 2 s. Each later one continues for a 25th of the pause, which
 // keeps the server's load below 5 %. Locks appear as they are found, and stay.
 func TestSearchIsSpreadOverLooks(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "a")
 		hold(t, s, "b")
 		scanned := 0
@@ -65,7 +65,7 @@ func TestSearchIsSpreadOverLooks(t *testing.T) {
 }
 
 func TestPatternThatIsAKeyNeedsNoSearch(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "deploy:api")
 		s.Do("SET", "plain", "by hand")
 		scanned := 0
@@ -80,7 +80,7 @@ func TestPatternThatIsAKeyNeedsNoSearch(t *testing.T) {
 
 // The names of a lock's other keys lead back to its key, whatever bytes that has.
 func TestKeysOfAllKinds(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		want := []string{"a{b}c", "plain", "{tag}", "warlock", "x{"}
 		if s.Mini == nil { // the patterns of miniredis match no newline
 			want = append(want, "k\n\xff")
@@ -102,7 +102,7 @@ func TestLocksOfACluster(t *testing.T) {
 	}
 	redistest.Bubble(t, func(t *testing.T) {
 		client := redis.NewClusterClient(&redis.ClusterOptions{
-			Addrs: []string{a.Addr, b.Addr}, Dialer: redistest.DialPatiently,
+			Addrs: []string{a.Addr, b.Addr}, Dialer: redistest.DialWithoutTimeouts,
 		})
 		defer client.Close()
 		wantKeys(t, look(t, &Board{Client: client}), "a", "b")

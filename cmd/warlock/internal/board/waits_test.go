@@ -34,7 +34,7 @@ func delayed(s *redistest.Server, delays func(key string) (to, from time.Duratio
 
 // The waiters arrive 10 µs apart, and each read takes up to 40 ms, differently in each look.
 func TestRowsStayInOrderAfterABurst(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const locks = 12
 		for i := range locks {
 			key := string(rune('a' + i))
@@ -70,7 +70,7 @@ func TestRowsStayInOrderAfterABurst(t *testing.T) {
 }
 
 func TestWaitsAreAsOfTheSnapshot(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := hold(t, s, "k")
 		wait(t, s, "k")
 		wait(t, s, "k")
@@ -96,7 +96,7 @@ func TestWaitsAreAsOfTheSnapshot(t *testing.T) {
 		want(0, 5*sec, 4*sec)     // and a fast one corrects them
 		want(3*sec, 8*sec, 7*sec) // for good
 		m.Unlock()
-		s.Settle()
+		s.WaitIdle()
 		want(0, 7*sec)
 		s.Do("ZINCRBY", "warlock:{k}:queue", (5 * sec).Microseconds(),
 			look(t, b).Locks[0].Waiting[0].ID) // as if the server's clock were set back

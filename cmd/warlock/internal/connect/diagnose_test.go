@@ -46,7 +46,7 @@ func TestDiagnose(t *testing.T) {
 // wantDiagnosis checks that the diagnosis of url contains says, or is nil if says is empty.
 func wantDiagnosis(t *testing.T, url, says string) {
 	t.Helper()
-	s := Source{URL: url, Getenv: environment{}.get, Dial: redistest.DialPatiently}
+	s := Source{URL: url, Getenv: environment{}.get, Dial: redistest.DialWithoutTimeouts}
 	err := s.Diagnose(t.Context())
 	text := fmt.Sprint(err)
 	if (err == nil) != (says == "") || !strings.Contains(text, says) {

@@ -18,7 +18,7 @@ func wantState(t *testing.T, s *redistest.Server, key string, want State) warloc
 }
 
 func TestStatesOfTheLibrary(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		for _, owner := range []string{"", "web-1/7", "a:01/b c"} {
 			key := "of " + owner
@@ -36,7 +36,7 @@ func TestStatesOfTheLibrary(t *testing.T) {
 }
 
 func TestStatesOfReaders(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		reader := func(owner string) *warlock.RWMutex {
 			m := warlock.NewRWMutex(s.Client(), "k", time.Minute,
 				warlock.WithOwner(owner), warlock.WithMinHold(time.Hour))
@@ -58,7 +58,7 @@ func TestStatesOfReaders(t *testing.T) {
 
 func TestStatesOfOtherPrograms(t *testing.T) {
 	const uuid = "018f3c2a-77aa-4bcd-8def-0123456789ab"
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, id := range []string{
 			"host:01", "12:05:00", "job:07/web", uuid, uuid + ":0", uuid + ":007", uuid + ":10",
 			uuid + ":01x", uuid + ":01:2", uuid + ":1/a:01", "x" + uuid + ":01", uuid[1:] + ":01",

@@ -47,7 +47,7 @@ func startBrowser(t *testing.T) context.Context {
 		chromedp.Flag("disable-features",
 			"BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,Translate"),
 		chromedp.DisableGPU,
-		chromedp.WSURLReadTimeout(redistest.Patience),
+		chromedp.WSURLReadTimeout(redistest.HangTimeout),
 	)
 	allocated, cancel := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(cancel)
@@ -159,7 +159,7 @@ func (p *tab) hear(event any) {
 
 func (p *tab) run(actions ...chromedp.Action) {
 	p.Helper()
-	ctx, cancel := context.WithTimeout(p.ctx, redistest.Patience)
+	ctx, cancel := context.WithTimeout(p.ctx, redistest.HangTimeout)
 	defer cancel()
 	if err := chromedp.Run(ctx, actions...); err != nil {
 		p.Fatal(err)

@@ -213,7 +213,7 @@ func queue(t *testing.T, on *redistest.Server, key, owner string, nth int) <-cha
 			close(locked)
 		}
 	}()
-	on.Settle()
+	on.WaitIdle()
 	redistest.Eventually(t, func() bool {
 		s, err := warlock.Inspect(t.Context(), on.Admin, key)
 		return err == nil && len(s.Waiting) == nth

@@ -101,12 +101,12 @@ func TestStreamsReportAnOutage(t *testing.T) {
 			}
 			stream := s.watch(query)
 			before := news[view](stream, 0)
-			on.Line.Down()
+			on.Link.Down()
 			var during view // comes after the random pauses of go-redis
 			if stream.next(&during); during.Error == "" || !during.Old || during.At != before.At {
 				t.Errorf("%q: during the outage: %+v", query, during)
 			}
-			on.Line.Up()
+			on.Link.Up()
 			if after := news[view](stream, pause); after.Error != "" || after.Old {
 				t.Errorf("%q: after the outage: %+v", query, after)
 			}
@@ -149,7 +149,7 @@ func TestRedisIsLeftAloneWithoutPages(t *testing.T) {
 		for _, stream := range streams {
 			_ = stream.close()
 		}
-		redistest.By(t, 0, func() bool { return s.sources() == 0 }, "the sources have ended")
+		redistest.Within(t, 0, func() bool { return s.sources() == 0 }, "the sources have ended")
 	})
 }
 
@@ -195,7 +195,7 @@ func TestServerStops(t *testing.T) {
 	})
 	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
 		s.watch("") // is not read, and so blocks a write
-		on.Settle()
+		on.WaitIdle()
 		start := time.Now()
 		if s.stop(); time.Since(start) != longestStop {
 			t.Errorf("with a stuck page it took %v to stop, want %v", time.Since(start), longestStop)

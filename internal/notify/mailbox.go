@@ -1,6 +1,6 @@
-// Package wait is how a waiter learns that it has a lock, or should ask for it
+// Package notify is how a waiter learns that it has a lock, or should ask for it
 // again: its client's mailbox tells it.
-package wait
+package notify
 
 import (
 	"cmp"
@@ -14,10 +14,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/internal/debt"
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/lograte"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/trouble"
 )
 
 // The times of a mailbox. They are in real time, whatever clock a lock has,
@@ -37,7 +37,7 @@ var defaults = times{
 	publish: time.Minute, misplaced: time.Minute, orphan: 10 * time.Second,
 }
 
-// A Mailbox tells the waiters of one client that they were granted a lock. It
+// A Subscriber tells the waiters of one client that they were granted a lock. It
 // has one subscription, however many locks and waiters there are. The first
 // waiter that joins opens the mailbox. It closes soon after the last wait has
 // ended, and opens again after its connection broke.
@@ -59,7 +59,7 @@ var defaults = times{
 //     release is answered.
 //
 // Its methods may be called concurrently.
-type Mailbox struct {
+type Subscriber struct {
 	client   redis.UniversalClient
 	name     string
 	sequence atomic.Uint64 // the number of the last ID
@@ -67,15 +67,15 @@ type Mailbox struct {
 	times    times
 	release  func(lock *protocol.Lock, id string) *protocol.Release
 
-	// Debts are those of the client.
-	Debts debt.Debts
+	// Releases are those of the client.
+	Releases cleanup.ReleaseQueue
 
-	// Troubles are those of the client's locks.
-	Troubles trouble.Log
+	// Log are those of the client's locks.
+	Log lograte.Limiter
 
-	// Accepted is what the locks of the client share, see [protocol.Lock.Accepted]. It
+	// Permissions is what the locks of the client share, see [protocol.Lock.Accepted]. It
 	// outlives the mailbox, which may be collected between two calls of Acquire.
-	Accepted *protocol.Rights
+	Permissions *protocol.Permissions
 
 	// Read without mu, written with mu held.
 	open         atomic.Bool
@@ -95,36 +95,36 @@ type Mailbox struct {
 	waiters      map[string]*Waiter
 	registered   uint64      // how many waiters there have been
 	waiting      int         // how many of the waiters wait
-	kept         *Waiter     // waits for nothing, see KeepOpen; nil: the mailbox may close
+	kept         *Waiter     // waits for nothing, see KeepActive; nil: the mailbox may close
 	keptTimer    *time.Timer // ends kept; armed while there is one
 	session      *session    // nil: closed
 	idle         *time.Timer // closes the session; armed when the last wait ends
 	trouble      error       // why waiters must ask at intervals; nil: they need not
-	troubleTaken bool        // TakeTrouble has returned an error
+	troubleTaken bool        // TakeErr has returned an error
 }
 
 var (
-	mailboxes send.PerClient[Mailbox]
-	rights    send.Lasting[protocol.Rights]
+	mailboxes send.PerClient[Subscriber]
+	rights    send.ClientState[protocol.Permissions]
 )
 
-// Of returns the mailbox of client.
-func Of(client redis.UniversalClient) *Mailbox { return mailboxes.Of(client, newMailbox) }
+// For returns the mailbox of client.
+func For(client redis.UniversalClient) *Subscriber { return mailboxes.Of(client, newMailbox) }
 
-func newMailbox(client redis.UniversalClient) *Mailbox {
-	return Named(client, uuid.NewString(), func(lock *protocol.Lock, id string) *protocol.Release {
+func newMailbox(client redis.UniversalClient) *Subscriber {
+	return NewSubscriber(client, uuid.NewString(), func(lock *protocol.Lock, id string) *protocol.Release {
 		return lock.NewRelease(id, 0)
 	})
 }
 
-// Named returns a new mailbox of client with a name that no mailbox of this client has.
+// NewSubscriber returns a new mailbox of client with a name that no mailbox of this client has.
 // release returns the release of an ID that was granted a lock and is not registered.
-func Named(
+func NewSubscriber(
 	client redis.UniversalClient, name string,
 	release func(lock *protocol.Lock, id string) *protocol.Release,
-) *Mailbox {
+) *Subscriber {
 	_, cluster := send.Underlying(client).(*redis.ClusterClient)
-	return &Mailbox{
+	return &Subscriber{
 		client:  client,
 		name:    name,
 		cluster: cluster,
@@ -132,12 +132,12 @@ func Named(
 		times:   defaults,
 		waiters: make(map[string]*Waiter),
 
-		Accepted: rights.Of(client),
+		Permissions: rights.Of(client),
 	}
 }
 
 // Name returns the name, with which each ID of the mailbox begins.
-func (b *Mailbox) Name() string { return b.name }
+func (b *Subscriber) Name() string { return b.name }
 
 // NewID returns an ID that no other acquisition has. It names its mailbox, says
 // whether the client may publish, and ends with the label.
@@ -145,7 +145,7 @@ func (b *Mailbox) Name() string { return b.name }
 // channel is the mailbox's channel if the request of the ID is to check whether
 // the client may publish, and empty otherwise. The caller reports the result to
 // PublishChecked.
-func (b *Mailbox) NewID(label string) (id, channel string) {
+func (b *Subscriber) NewID(label string) (id, channel string) {
 	if time.Now().UnixNano()-b.checkedAt.Load() >= int64(b.times.publish) {
 		channel = protocol.Channel(b.name)
 	}
@@ -154,7 +154,7 @@ func (b *Mailbox) NewID(label string) (id, channel string) {
 
 // PublishChecked records whether the client may publish: err is why it may not,
 // or nil. NewID goes by that until the next check.
-func (b *Mailbox) PublishChecked(err error) {
+func (b *Subscriber) PublishChecked(err error) {
 	b.cannotPublish.Store(err != nil)
 	b.checkedAt.Store(time.Now().UnixNano())
 	if err != nil {
@@ -164,35 +164,35 @@ func (b *Mailbox) PublishChecked(err error) {
 	}
 }
 
-// Open reports whether waiters are told of their grants.
-func (b *Mailbox) Open() bool { return b.open.Load() }
+// Active reports whether waiters are told of their grants.
+func (b *Subscriber) Active() bool { return b.open.Load() }
 
-// Mute reports whether the client may not publish, as far as is known.
-func (b *Mailbox) Mute() bool { return b.cannotPublish.Load() }
+// CannotPublish reports whether the client may not publish, as far as is known.
+func (b *Subscriber) CannotPublish() bool { return b.cannotPublish.Load() }
 
-// Reaches reports whether the server of the locks reaches the mailbox, as far as
+// Reachable reports whether the server of the locks reaches the mailbox, as far as
 // is known.
-func (b *Mailbox) Reaches() bool {
+func (b *Subscriber) Reachable() bool {
 	return b.open.Load() && (b.cluster || b.direct.Load() || b.forwarded.Load())
 }
 
 // Subscription returns the number of the current subscription, counted from 1.
 // ask says that a request should ask its server whether it has a subscriber of
 // the mailbox.
-func (b *Mailbox) Subscription() (number int64, ask bool) {
+func (b *Subscriber) Subscription() (number int64, ask bool) {
 	return b.subscription.Load(), !b.cluster && b.direct.Load() && b.open.Load()
 }
 
-// Trouble returns why waiters are not told of their grants, or nil.
-func (b *Mailbox) Trouble() error {
+// Err returns why waiters are not told of their grants, or nil.
+func (b *Subscriber) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.trouble
 }
 
-// TakeTrouble returns why waiters are not told of their grants. It does so once
+// TakeErr returns why waiters are not told of their grants. It does so once
 // in the life of the mailbox, and returns nil otherwise.
-func (b *Mailbox) TakeTrouble() error {
+func (b *Subscriber) TakeErr() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.trouble == nil || b.troubleTaken {
@@ -204,20 +204,20 @@ func (b *Mailbox) TakeTrouble() error {
 
 // deliver passes a notice to its waiter. It releases a grant to an ID that is
 // not registered.
-func (b *Mailbox) deliver(n protocol.Notice) {
+func (b *Subscriber) deliver(n protocol.Notification) {
 	b.mu.Lock()
 	w := b.waiters[n.ID]
 	b.mu.Unlock()
 	switch {
 	case w != nil:
-		w.to.Hear(w.id, Signal{Round: n.Round, Token: n.Token})
+		w.to.OnSignal(w.id, Signal{Round: n.Round, Token: n.Token})
 	case n.Round > 0:
 		go b.releaseOrphan(n)
 	}
 }
 
 // releaseOrphan releases a grant to an ID that is not registered.
-func (b *Mailbox) releaseOrphan(n protocol.Notice) {
+func (b *Subscriber) releaseOrphan(n protocol.Notification) {
 	if prefix := b.keyPrefix.Load(); prefix != nil { // the client will add it again
 		n.Key = strings.TrimPrefix(n.Key, *prefix)
 	}
@@ -225,27 +225,27 @@ func (b *Mailbox) releaseOrphan(n protocol.Notice) {
 	if err != nil { // another program sent the notice
 		return
 	}
-	lock.Accepted(b.Accepted)
-	b.Debts.Owe(b.release(lock, n.ID), 0, b.times.orphan, func(error) {})
+	lock.SharePermissions(b.Permissions)
+	b.Releases.Add(b.release(lock, n.ID), 0, b.times.orphan, func(error) {})
 }
 
 // callAll tells waiters to ask again, and holders that others may wait.
 func callAll(waiters []*Waiter) {
 	for _, w := range waiters {
-		w.to.Hear(w.id, Signal{})
+		w.to.OnSignal(w.id, Signal{})
 	}
 }
 
 // inOrderLocked returns the waiters in the order in which they joined.
-func (b *Mailbox) inOrderLocked() []*Waiter {
+func (b *Subscriber) inOrderLocked() []*Waiter {
 	return slices.SortedFunc(maps.Values(b.waiters), func(v, w *Waiter) int {
 		return cmp.Compare(v.number, w.number)
 	})
 }
 
-// KeepOpen opens the mailbox, and keeps it open for about d from now. lock stands
+// KeepActive opens the mailbox, and keeps it open for about d from now. lock stands
 // for the locks that need it open.
-func (b *Mailbox) KeepOpen(lock Prober, d time.Duration) {
+func (b *Subscriber) KeepActive(lock Prober, d time.Duration) {
 	now := time.Now().UnixNano()
 	if b.keptUntil.Load()-now > int64(d-d/4) { // most calls change nothing
 		return
@@ -264,8 +264,8 @@ func (b *Mailbox) KeepOpen(lock Prober, d time.Duration) {
 	b.kept.waitLocked(lock)
 }
 
-// endKept ends what KeepOpen has begun, unless that was called again.
-func (b *Mailbox) endKept() {
+// endKept ends what KeepActive has begun, unless that was called again.
+func (b *Subscriber) endKept() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if left := b.keptUntil.Load() - time.Now().UnixNano(); left > 0 && b.session != nil {
@@ -279,7 +279,7 @@ func (b *Mailbox) endKept() {
 
 // endWaitLocked counts a wait that has ended, and lets the mailbox close after
 // the last.
-func (b *Mailbox) endWaitLocked() {
+func (b *Subscriber) endWaitLocked() {
 	b.waiting--
 	if b.waiting > 0 {
 		return
@@ -292,7 +292,7 @@ func (b *Mailbox) endWaitLocked() {
 }
 
 // closeIdle closes the mailbox if nobody waits.
-func (b *Mailbox) closeIdle() {
+func (b *Subscriber) closeIdle() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.waiting == 0 && b.session != nil {
@@ -300,7 +300,7 @@ func (b *Mailbox) closeIdle() {
 	}
 }
 
-func (b *Mailbox) closeLocked() {
+func (b *Subscriber) closeLocked() {
 	b.session.cancel()
 	b.session = nil
 	b.open.Store(false)

@@ -1,4 +1,4 @@
-package debt
+package cleanup
 
 import (
 	"context"
@@ -77,8 +77,8 @@ func (o *Orphan) Await(ctx context.Context, deadline time.Time) bool {
 	return true
 }
 
-// Of returns the orphans of key. The caller must not modify them.
-func (s *Orphans) Of(key string) []Orphan {
+// Get returns the orphans of key. The caller must not modify them.
+func (s *Orphans) Get(key string) []Orphan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byKey[key]

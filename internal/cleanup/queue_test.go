@@ -1,4 +1,4 @@
-package debt
+package cleanup
 
 import (
 	"context"
@@ -27,7 +27,7 @@ type debtor struct {
 
 // release returns a release that fails while there is trouble. It does not take time.
 func (d *debtor) release() *protocol.Release {
-	return protocol.NewReleaseBy(func(context.Context) error {
+	return protocol.NewReleaseFunc(func(context.Context) error {
 		d.most.Store(max(d.most.Load(), d.under.Add(1)))
 		defer d.under.Add(-1)
 		d.tries.Add(1)
@@ -44,20 +44,20 @@ func (d *debtor) ends(error) { d.over.Add(1) }
 // server is back, they are over after that pause.
 func TestDebtsShareAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, x := new(Debts), new(debtor)
+		d, x := new(ReleaseQueue), new(debtor)
 		x.trouble.Store(&errRefused)
 		const n, outage = 1000, time.Minute
 		for range n {
-			d.Owe(x.release(), 0, time.Hour, x.ends)
+			d.Add(x.release(), 0, time.Hour, x.ends)
 		}
 		time.Sleep(outage)
 		tries := x.tries.Load()
-		most := int32(mostPayers * (outage/(backoff.Last/2) + 10))
+		most := int32(mostPayers * (outage/(backoff.Max/2) + 10))
 		if tries > most || x.most.Load() > mostPayers {
 			t.Errorf("%d tries in %v, %d at once", tries, outage, x.most.Load())
 		}
 		x.trouble.Store(nil)
-		time.Sleep(backoff.Last)
+		time.Sleep(backoff.Max)
 		synctest.Wait()
 		if over, more := x.over.Load(), x.tries.Load()-tries; over != n || more > n {
 			t.Errorf("the server is back: %d of %d debts are over, after %d tries", over, n, more)
@@ -68,12 +68,12 @@ func TestDebtsShareAPause(t *testing.T) {
 // A release that fails once is tried again a moment later. An answer ends the pause of all.
 func TestDebtsGoOnAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, x := new(Debts), new(debtor)
+		d, x := new(ReleaseQueue), new(debtor)
 		answer := make(chan error)
-		slow := protocol.NewReleaseBy(func(context.Context) error { return <-answer })
-		d.Owe(slow, 0, time.Hour, x.ends)
+		slow := protocol.NewReleaseFunc(func(context.Context) error { return <-answer })
+		d.Add(slow, 0, time.Hour, x.ends)
 		x.trouble.Store(&errRefused)
-		d.Owe(x.release(), 0, time.Hour, x.ends)
+		d.Add(x.release(), 0, time.Hour, x.ends)
 		synctest.Wait()
 		x.trouble.Store(nil)
 		answer <- nil
@@ -82,13 +82,13 @@ func TestDebtsGoOnAtOnce(t *testing.T) {
 			t.Error("a release waits although the server answers")
 		}
 		x.trouble.Store(&errRefused)
-		d.Owe(x.release(), 0, time.Hour, x.ends)
+		d.Add(x.release(), 0, time.Hour, x.ends)
 		synctest.Wait()
 		x.trouble.Store(nil)
-		time.Sleep(backoff.First)
+		time.Sleep(backoff.Min)
 		synctest.Wait()
 		if x.over.Load() != 3 {
-			t.Errorf("a release that has failed once waits for longer than %v", backoff.First)
+			t.Errorf("a release that has failed once waits for longer than %v", backoff.Min)
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestDebtsOfAFrozenServer(t *testing.T) {
 			return ctx.Err()
 		}
 		frozen.AddHook(redistest.Hook{Process: hang})
-		d, at := new(Debts), make(map[*redis.Client]*debtor)
+		d, at := new(ReleaseQueue), make(map[*redis.Client]*debtor)
 		for _, client := range []*redis.Client{frozen, s.Client()} {
 			l, err := protocol.New(client, "invoice:42")
 			if err != nil {
@@ -112,10 +112,10 @@ func TestDebtsOfAFrozenServer(t *testing.T) {
 			x := new(debtor)
 			at[client] = x
 			for range mostPayers {
-				d.Owe(l.NewRelease("a:1", 0), 0, 10*time.Second, func(error) {})
+				d.Add(l.NewRelease("a:1", 0), 0, 10*time.Second, func(error) {})
 			}
 			for range 10 * mostPayers {
-				d.Owe(l.NewRelease("a:1", 0), 0, time.Second, x.ends)
+				d.Add(l.NewRelease("a:1", 0), 0, time.Second, x.ends)
 			}
 		}
 		synctest.Wait()
@@ -135,14 +135,14 @@ func TestDebtsOfAFrozenServer(t *testing.T) {
 // Some releases always fail, as in a slot of a cluster that is half moved. Others pass them.
 func TestDebtsThatAlwaysFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, stuck, x := new(Debts), new(debtor), new(debtor)
+		d, stuck, x := new(ReleaseQueue), new(debtor), new(debtor)
 		stuck.trouble.Store(&errRefused)
 		for range 1000 {
-			d.Owe(stuck.release(), 0, time.Minute, stuck.ends)
+			d.Add(stuck.release(), 0, time.Minute, stuck.ends)
 		}
 		time.Sleep(time.Second)
-		d.Owe(x.release(), 0, time.Minute, x.ends)
-		time.Sleep(backoff.Last)
+		d.Add(x.release(), 0, time.Minute, x.ends)
+		time.Sleep(backoff.Max)
 		synctest.Wait()
 		if x.over.Load() != 1 {
 			t.Error("a release waits behind others that fail")
@@ -156,11 +156,11 @@ func TestDebtsThatAlwaysFail(t *testing.T) {
 
 // A caller may hold a mutex that the end of a debt needs, also if there are too many debts.
 func TestTooManyDebts(t *testing.T) {
-	d := &Debts{owed: mostDebts}
+	d := &ReleaseQueue{owed: mostDebts}
 	var mu sync.Mutex
 	ended := make(chan error)
 	mu.Lock()
-	d.Owe(protocol.NewReleaseBy(nil), 0, time.Hour, func(err error) {
+	d.Add(protocol.NewReleaseFunc(nil), 0, time.Hour, func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		ended <- err
@@ -175,15 +175,15 @@ func TestTooManyDebts(t *testing.T) {
 // of a cluster takes 0.1 s to say that it is closed, to each request.
 func TestDebtsOfAClosedClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := new(Debts)
+		d := new(ReleaseQueue)
 		const n = 1000
 		var tries atomic.Int32
 		var ended sync.WaitGroup
-		closed := protocol.NewReleaseBy(
+		closed := protocol.NewReleaseFunc(
 			func(context.Context) error { tries.Add(1); return redis.ErrClosed })
 		for range n {
 			ended.Add(1)
-			d.Owe(closed, time.Hour, 2*time.Hour, func(err error) {
+			d.Add(closed, time.Hour, 2*time.Hour, func(err error) {
 				if err != redis.ErrClosed {
 					t.Errorf("a debt ends with %v", err)
 				}
@@ -191,7 +191,7 @@ func TestDebtsOfAClosedClient(t *testing.T) {
 			})
 		}
 		ended.Add(1)
-		d.Owe(closed, 0, time.Hour, func(error) { ended.Done() })
+		d.Add(closed, 0, time.Hour, func(error) { ended.Done() })
 		ended.Wait()
 		if got := tries.Load(); got != 1 {
 			t.Errorf("%d requests were made, want 1", got)
@@ -202,13 +202,13 @@ func TestDebtsOfAClosedClient(t *testing.T) {
 // BenchmarkDebtsInAnOutage is a call that gives up while many others have, and the server does
 // not answer.
 func BenchmarkDebtsInAnOutage(b *testing.B) {
-	d := new(Debts)
-	frozen := protocol.NewReleaseBy(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+	d := new(ReleaseQueue)
+	frozen := protocol.NewReleaseFunc(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 	for range mostDebts / 2 {
-		d.Owe(frozen, 0, time.Hour, func(error) {})
+		d.Add(frozen, 0, time.Hour, func(error) {})
 	}
 	for b.Loop() {
-		d.Owe(frozen, 0, time.Hour, func(error) {})
+		d.Add(frozen, 0, time.Hour, func(error) {})
 	}
 }
 
@@ -217,21 +217,21 @@ func TestTraces(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer protocol.Grant
 		err    error
-		want   Trace
+		want   RemoteState
 	}{
-		"a refused try":      {want: None},
-		"a request not sent": {err: redis.ErrPoolTimeout, want: None},
-		"a grant":            {answer: protocol.Grant{Granted: true}, want: Stands},
-		"a place":            {answer: protocol.Grant{Place: 1}, want: Stands},
-		"no answer":          {err: io.EOF, want: Stray},
-		"a repeated request": {answer: protocol.Grant{Granted: true, Stray: true}, want: Stray},
+		"a refused try":      {want: Clean},
+		"a request not sent": {err: redis.ErrPoolTimeout, want: Clean},
+		"a grant":            {answer: protocol.Grant{Granted: true}, want: Present},
+		"a place":            {answer: protocol.Grant{Position: 1}, want: Present},
+		"no answer":          {err: io.EOF, want: Unknown},
+		"a repeated request": {answer: protocol.Grant{Granted: true, MayRunLate: true}, want: Unknown},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			d, x, trace := new(Debts), new(debtor), Of(c.answer, c.err)
-			trace.Add(None) // a later request takes nothing back
-			d.Sweep(trace, time.Minute, x.release)
+			d, x, trace := new(ReleaseQueue), new(debtor), StateAfter(c.answer, c.err)
+			trace.Merge(Clean) // a later request takes nothing back
+			d.RepeatIfUnknown(trace, time.Minute, x.release)
 			time.Sleep(time.Minute)
-			if swept := x.tries.Load() > 0; trace != c.want || swept != (c.want == Stray) {
+			if swept := x.tries.Load() > 0; trace != c.want || swept != (c.want == Unknown) {
 				t.Errorf("%s leaves the trace %d, want %d; swept: %v", name, trace, c.want, swept)
 			}
 		})

@@ -1,4 +1,4 @@
-package wait
+package notify
 
 import (
 	"strings"
@@ -38,10 +38,10 @@ func TestProbeOfAForbiddenLock(t *testing.T) {
 		otherID, _ := b.NewID("")
 		other := listen(b, otherID, forbidden)
 		time.Sleep(40 * defaults.silence) // each probe tries the locks in random order
-		other.Leave()
+		other.Unregister()
 		time.Sleep(2 * defaults.silence)
 		tell(s, id, 3, 4)
 		w.expect(t, Signal{Round: 3, Token: 4})
-		w.Leave()
+		w.Unregister()
 	})
 }

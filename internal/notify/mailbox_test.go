@@ -1,4 +1,4 @@
-package wait
+package notify
 
 import (
 	"context"
@@ -26,7 +26,7 @@ type ear struct {
 }
 
 // listen has an ear wait for lock.
-func listen(b *Mailbox, id string, lock Prober) *ear {
+func listen(b *Subscriber, id string, lock Prober) *ear {
 	signals := make(chan Signal, 1000)
 	w := b.Register(id, ListenerFunc(func(s Signal) { signals <- s }))
 	w.Resume(lock)
@@ -56,7 +56,7 @@ func (w *ear) expect(t *testing.T, want ...Signal) {
 const key = "invoice:42"
 
 // prober returns the lock, as the waiters of b probe it.
-func prober(t *testing.T, b *Mailbox) Prober {
+func prober(t *testing.T, b *Subscriber) Prober {
 	t.Helper()
 	l, err := protocol.New(b.client, key)
 	if err != nil {
@@ -66,22 +66,22 @@ func prober(t *testing.T, b *Mailbox) Prober {
 }
 
 // join adds a waiter to b, which opens at once.
-func join(t *testing.T, b *Mailbox) (w *ear, id string) {
+func join(t *testing.T, b *Subscriber) (w *ear, id string) {
 	t.Helper()
 	id, _ = b.NewID("")
-	open := b.Open()
+	open := b.Active()
 	w = listen(b, id, prober(t, b))
 	if !open {
 		w.expect(t, retry)
 	}
-	if !b.Open() {
+	if !b.Active() {
 		t.Fatal("the mailbox is not open")
 	}
 	return w, id
 }
 
 // closed returns a function that reports whether b has no session.
-func closed(b *Mailbox) func() bool {
+func closed(b *Subscriber) func() bool {
 	return func() bool {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -113,9 +113,9 @@ func tell(s *redistest.Server, id string, round, token int) {
 
 // One subscription serves all waiters of a client. It ends a second after the last.
 func TestMailbox(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newMailbox(s.Client())
-		if b.NewID(""); b.Open() || subscriptions(t, s) != 0 {
+		if b.NewID(""); b.Active() || subscriptions(t, s) != 0 {
 			t.Error("the mailbox is open before anybody waits")
 		}
 		for range 2 { // the mailbox can open again
@@ -130,13 +130,13 @@ func TestMailbox(t *testing.T) {
 			tell(s, id1, 4, 8)
 			second.expect(t, Signal{Round: 3, Token: 7})
 			first.expect(t, Signal{Round: 4, Token: 8})
-			first.Leave()
+			first.Unregister()
 			b.closeIdle() // as the timer does if it fires late
 			tell(s, id2, 5, 9)
 			second.expect(t, Signal{Round: 5, Token: 9})
-			second.Leave()
+			second.Unregister()
 			redistest.After(t, defaults.linger, func() bool {
-				return subscriptions(t, s) == 0 && !b.Open()
+				return subscriptions(t, s) == 0 && !b.Active()
 			}, "the mailbox closes")
 		}
 	})
@@ -156,12 +156,12 @@ func TestSubscriptionIsOpenedAgain(t *testing.T) {
 				w2, _ := join(t, b)
 				breaks(s)
 				w1.expect(t, retry)
-				redistest.By(t, firstRetry, b.Open, "the mailbox opens again")
+				redistest.Within(t, firstRetry, b.Active, "the mailbox opens again")
 				tell(s, id, 2, 3)
 				w1.expect(t, retry, Signal{Round: 2, Token: 3})
 				w2.expect(t, retry, retry)
-				w1.Leave()
-				w2.Leave()
+				w1.Unregister()
+				w2.Unregister()
 			})
 		})
 	}
@@ -169,7 +169,7 @@ func TestSubscriptionIsOpenedAgain(t *testing.T) {
 
 // The mailbox probes a silent connection, and replaces it only if it is dead.
 func TestSilentConnection(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		b := newMailbox(client)
 		w, _ := join(t, b)
@@ -179,20 +179,20 @@ func TestSilentConnection(t *testing.T) {
 		if n, _ := b.Subscription(); n != 1 || count.Load() != 10 {
 			t.Errorf("%d subscriptions and %d probes, want 1 and 10", n, count.Load())
 		}
-		s.Line.DropMessages(true)
-		redistest.After(t, defaults.silence+defaults.patience, func() bool { return !b.Open() },
+		s.Link.DropMessages(true)
+		redistest.After(t, defaults.silence+defaults.patience, func() bool { return !b.Active() },
 			"the mailbox gives the connection up")
-		s.Line.DropMessages(false)
-		redistest.By(t, firstRetry, b.Open, "the mailbox is open again")
+		s.Link.DropMessages(false)
+		redistest.Within(t, firstRetry, b.Active, "the mailbox is open again")
 		w.expect(t, retry, retry)
-		w.Leave()
+		w.Unregister()
 	})
 }
 
 // A subscription is acknowledged when nobody waits any more. The mailbox closes
 // at once, and opens for the next waiter.
 func TestNobodyWaitsWhenAProbeIsDue(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newMailbox(s.Client())
 		id, _ := b.NewID("")
 		lock := prober(t, b)
@@ -205,8 +205,8 @@ func TestNobodyWaitsWhenAProbeIsDue(t *testing.T) {
 			t.Errorf("the mailbox subscribed %d times, want once", n)
 		}
 		w.Resume(lock)
-		redistest.Eventually(t, b.Open, "the mailbox opens")
-		w.Leave()
+		redistest.Eventually(t, b.Active, "the mailbox opens")
+		w.Unregister()
 	})
 }
 
@@ -232,16 +232,16 @@ func TestSubscriptionThatDoesNotConnect(t *testing.T) {
 		b := newMailbox(client)
 		id, _ := b.NewID("")
 		w := listen(b, id, prober(t, b))
-		redistest.After(t, defaults.connect, func() bool { return b.Trouble() != nil }, "it times out")
-		redistest.By(t, firstRetry, b.Open, "the mailbox opens")
-		w.Leave()
+		redistest.After(t, defaults.connect, func() bool { return b.Err() != nil }, "it times out")
+		redistest.Within(t, firstRetry, b.Active, "the mailbox opens")
+		w.Unregister()
 	})
 }
 
 // The last waiter leaves while go-redis holds the subscription's mutex, to connect
 // to a frozen server. To close the subscription then would stop a bubble's time.
 func TestMailboxClosesWhileItConnects(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newMailbox(s.Client(func(o *redis.Options) {
 			o.ReadTimeout, o.MaxRetries = 2*time.Second, -1
 		}))
@@ -249,26 +249,26 @@ func TestMailboxClosesWhileItConnects(t *testing.T) {
 		id, _ := b.NewID("")
 		w := listen(b, id, prober(t, b))
 		time.Sleep(2 * time.Second) // Subscribe fails, and Receive connects
-		w.Leave()
+		w.Unregister()
 		redistest.After(t, defaults.linger, closed(b), "the mailbox closes")
 	})
 }
 
 // expectDenied fails the test unless b stays closed, and reports why once. Then the
 // user gets the right, and b must open at its next attempt.
-func expectDenied(t *testing.T, s *redistest.Server, b *Mailbox, w *ear, right string) {
+func expectDenied(t *testing.T, s *redistest.Server, b *Subscriber, w *ear, right string) {
 	t.Helper()
 	w.expect(t, retry)
-	if err := b.TakeTrouble(); err == nil || b.Open() {
-		t.Errorf("the error is %v; open: %v", err, b.Open())
+	if err := b.TakeErr(); err == nil || b.Active() {
+		t.Errorf("the error is %v; open: %v", err, b.Active())
 	}
 	time.Sleep(firstRetry)
 	w.expect(t, retry)
-	if err := b.TakeTrouble(); err != nil {
+	if err := b.TakeErr(); err != nil {
 		t.Errorf("the error was returned twice: %v", err)
 	}
 	s.Do("ACL", "SETUSER", "billing", right)
-	redistest.By(t, 2*firstRetry, b.Open, "the mailbox opens once the client is allowed")
+	redistest.Within(t, 2*firstRetry, b.Active, "the mailbox opens once the client is allowed")
 }
 
 func TestSubscriptionDenied(t *testing.T) {
@@ -276,12 +276,12 @@ func TestSubscriptionDenied(t *testing.T) {
 		b := newMailbox(asUser(s, "~*", "+@all", "resetchannels"))
 		id, _ := b.NewID("")
 		w := listen(b, id, prober(t, b))
-		s.Settle()
-		if err := b.Trouble(); err == nil || !strings.Contains(err.Error(), "NOPERM") {
+		s.WaitIdle()
+		if err := b.Err(); err == nil || !strings.Contains(err.Error(), "NOPERM") {
 			t.Errorf("the error is %v", err)
 		}
 		expectDenied(t, s, b, w, "allchannels")
-		w.Leave()
+		w.Unregister()
 	})
 }
 
@@ -307,7 +307,7 @@ func TestClientThatMayNotPublish(t *testing.T) {
 		newID(true, true)
 		b.PublishChecked(nil)
 		newID(false, false)
-		w.Leave()
+		w.Unregister()
 	})
 }
 
@@ -344,7 +344,7 @@ func TestMisplacedSubscription(t *testing.T) {
 				id, _ := b.NewID("")
 				w := listen(b, id, lock)
 				w.expect(t, retry)
-				redistest.By(t, firstRetry, b.Open, "the mailbox opens")
+				redistest.Within(t, firstRetry, b.Active, "the mailbox opens")
 				time.Sleep(10 * defaults.silence)
 				if _, got := b.Subscription(); got != (misplaced == 1) || dials.Load() != 2 {
 					t.Errorf("requests ask for it: %v, after %d subscriptions", got, dials.Load())
@@ -352,7 +352,7 @@ func TestMisplacedSubscription(t *testing.T) {
 				tell(master, id, 3, 4)
 				tell(replica, id, 3, 4)
 				w.expect(t, retry, Signal{Round: 3, Token: 4})
-				w.Leave()
+				w.Unregister()
 			})
 		})
 	}
@@ -361,34 +361,34 @@ func TestMisplacedSubscription(t *testing.T) {
 // An open mailbox subscribes anew if a server says that it has no subscriber of
 // it. If that happens again, the mailbox keeps its subscription.
 func TestServerHasNoSubscriber(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newMailbox(s.Client())
 		w, _ := join(t, b)
 		subscription, asks := b.Subscription()
-		if !asks || !w.TakeRefusal(protocol.Grant{Subscribed: true}, subscription) {
+		if !asks || !w.OnRefusal(protocol.Grant{Subscribed: true}, subscription) {
 			t.Error("the server has a subscriber, and the waiter will not be notified")
 		}
-		if w.TakeRefusal(protocol.Grant{Subscribed: false}, subscription) || b.Open() {
+		if w.OnRefusal(protocol.Grant{Subscribed: false}, subscription) || b.Active() {
 			t.Error("the server has no subscriber, and the mailbox relies on it")
 		}
 		w.expect(t, retry)
-		redistest.By(t, firstRetry, b.Open, "the mailbox opens again")
-		if w.TakeRefusal(protocol.Grant{Subscribed: false}, subscription); !b.Open() {
+		redistest.Within(t, firstRetry, b.Active, "the mailbox opens again")
+		if w.OnRefusal(protocol.Grant{Subscribed: false}, subscription); !b.Active() {
 			t.Error("the mailbox gave up a subscription for a refusal that concerns an earlier one")
 		}
 		subscription, _ = b.Subscription()
-		told := w.TakeRefusal(protocol.Grant{Subscribed: false}, subscription)
-		if _, asks := b.Subscription(); !told || asks || !b.Open() {
+		told := w.OnRefusal(protocol.Grant{Subscribed: false}, subscription)
+		if _, asks := b.Subscription(); !told || asks || !b.Active() {
 			t.Error("the mailbox gave up a second subscription")
 		}
-		w.Leave()
+		w.Unregister()
 	})
 }
 
 // The mailbox releases a grant to an ID that is not registered. It does not
 // release one to an ID that holds.
 func TestGrantToNobody(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newMailbox(s.Client())
 		w, id := join(t, b)
 		w.Suspend()
@@ -399,24 +399,24 @@ func TestGrantToNobody(t *testing.T) {
 			t.Error("the mailbox released the lock of an ID that holds it")
 		}
 		other, _ := join(t, b) // keeps the mailbox open
-		w.Leave()
+		w.Unregister()
 		tell(s, id, 1, 5)
 		redistest.Eventually(t, func() bool { return s.Get(key) == "" }, "the lock is released")
-		other.Leave()
+		other.Unregister()
 	})
 }
 
 // The mailbox closes when its client is closed.
 func TestClientIsClosed(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		b := newMailbox(client)
 		w, _ := join(t, b)
-		w.Leave()
+		w.Unregister()
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}
-		redistest.By(t, firstRetry, closed(b), "the mailbox closes")
+		redistest.Within(t, firstRetry, closed(b), "the mailbox closes")
 	})
 }
 
@@ -430,11 +430,11 @@ type uncomparable struct {
 func TestMailboxesOfClients(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		b := Of(client)
-		if Of(client) != b || Of(s.Client()) == b {
+		b := For(client)
+		if For(client) != b || For(s.Client()) == b {
 			t.Error("two clients share a mailbox, or one client has two")
 		}
-		if c := (uncomparable{UniversalClient: client}); Of(c) == nil || Of(c) == b {
+		if c := (uncomparable{UniversalClient: client}); For(c) == nil || For(c) == b {
 			t.Error("a client that cannot be compared has no mailbox of its own")
 		}
 		runtime.KeepAlive(b)
@@ -444,7 +444,7 @@ func TestMailboxesOfClients(t *testing.T) {
 // A leads is a hook of a client that leads to its mailbox.
 type leads struct {
 	redis.Hook
-	to *Mailbox
+	to *Subscriber
 }
 
 func (l leads) DialHook(next redis.DialHook) redis.DialHook          { return next }
@@ -459,7 +459,7 @@ func TestClientWhoseHookLeadsToItsMailboxIsCollected(t *testing.T) {
 	func() {
 		client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 		defer client.Close()
-		b := Of(client)
+		b := For(client)
 		client.AddHook(&leads{to: b})
 		runtime.AddCleanup(b, func(c *atomic.Bool) { c.Store(true) }, &collected)
 	}()
@@ -474,8 +474,8 @@ func TestClientsOfOneAddress(t *testing.T) {
 	type wrapper struct{ redis.Client }
 	w := &wrapper{*redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})}
 	defer w.Close()
-	inner, outer := Of(&w.Client), Of(w)
-	if inner == outer || Of(w) != outer || Of(&w.Client) != inner {
+	inner, outer := For(&w.Client), For(w)
+	if inner == outer || For(w) != outer || For(&w.Client) != inner {
 		t.Error("two clients share a mailbox, or one client has two")
 	}
 }
@@ -485,7 +485,7 @@ func TestClientByValue(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		type value struct{ redis.UniversalClient }
 		client := value{s.Client()}
-		if b := Of(client); Of(client) != b || Of(value{s.Client()}) == b {
+		if b := For(client); For(client) != b || For(value{s.Client()}) == b {
 			t.Error("two clients share a mailbox, or one client has two")
 		}
 	})
@@ -505,13 +505,13 @@ func TestIDs(t *testing.T) {
 
 // A waiter that leaves does not end the wait of a later waiter of the same ID.
 func TestWaitersOfOneID(t *testing.T) {
-	redistest.Each(t, func(t *testing.T, s *redistest.Server) {
-		b := Of(s.Client())
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		b := For(s.Client())
 		first, id := join(t, b)
 		second := listen(b, id, prober(t, b))
-		first.Leave()
+		first.Unregister()
 		tell(s, id, 3, 4)
 		second.expect(t, Signal{Round: 3, Token: 4})
-		second.Leave()
+		second.Unregister()
 	})
 }

@@ -1,6 +1,6 @@
-// Package trouble logs what goes wrong with the locks of a client. An outage meets
+// Package lograte logs what goes wrong with the locks of a client. An outage meets
 // thousands of locks at once, and the log tells of it in few lines.
-package trouble
+package lograte
 
 import (
 	"context"
@@ -13,11 +13,11 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// A Log tells of the first lock in trouble at once. Of others with the same trouble
+// A Limiter tells of the first lock in trouble at once. Of others with the same trouble
 // it tells together, after a time, and so on while the trouble lasts.
 //
 // The zero value has told nothing. The methods may be called concurrently.
-type Log struct {
+type Limiter struct {
 	mu    sync.Mutex // guards the following; not held while a line is written
 	since map[Kind]*told
 }
@@ -27,7 +27,7 @@ type Kind struct {
 	Logger  *slog.Logger
 	Clock   clockwork.Clock
 	Message string
-	Named   bool // each lock is named, and not only counted
+	PerKey  bool // each lock is named, and not only counted
 }
 
 // Told is what the log was not told yet, of one kind.
@@ -44,9 +44,9 @@ const (
 	mostNamed  = 100              // in one line
 )
 
-// Note takes in that the lock with that key is in trouble. It returns a function that
+// Record takes in that the lock with that key is in trouble. It returns a function that
 // writes a line, or nil if there is none to be written now.
-func (l *Log) Note(k Kind, key string, err error) (write func()) {
+func (l *Limiter) Record(k Kind, key string, err error) (write func()) {
 	if !k.Logger.Enabled(context.Background(), slog.LevelWarn) {
 		return nil
 	}
@@ -61,34 +61,34 @@ func (l *Log) Note(k Kind, key string, err error) (write func()) {
 		l.since[k] = &told{first: key, keys: make(map[string]struct{})}
 		l.wakeLater(k)
 		return func() { k.Logger.Warn(k.Message, "key", key, "error", err) }
-	case key == t.first && !k.Named:
+	case key == t.first && !k.PerKey:
 		return nil
 	}
 	t.last, t.err = key, err
 	t.keys[key] = struct{}{}
-	if k.Named && len(t.keys) == mostNamed {
+	if k.PerKey && len(t.keys) == mostNamed {
 		return t.take(k)
 	}
 	return nil
 }
 
-func (l *Log) wakeLater(k Kind) {
+func (l *Limiter) wakeLater(k Kind) {
 	after := every
-	if k.Named {
+	if k.PerKey {
 		after = namedEvery
 	}
 	k.Clock.AfterFunc(after, func() { l.wake(k) })
 }
 
 // wake writes what has gathered. If nothing has, the next lock is told of at once.
-func (l *Log) wake(k Kind) {
+func (l *Limiter) wake(k Kind) {
 	if write := l.flush(k); write != nil {
 		write()
 	}
 }
 
 // flush returns a function that writes what has gathered, or nil.
-func (l *Log) flush(k Kind) (write func()) {
+func (l *Limiter) flush(k Kind) (write func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if write = l.since[k].take(k); write == nil {
@@ -108,7 +108,7 @@ func (t *told) take(k Kind) (write func()) {
 	t.first, t.keys = "", make(map[string]struct{})
 	return func() {
 		args := []any{"key", last, "error", err, "locks", len(keys)}
-		if k.Named {
+		if k.PerKey {
 			args = append(args, "keys", slices.Sorted(maps.Keys(keys)))
 		}
 		k.Logger.Warn(k.Message, args...)

@@ -1,4 +1,4 @@
-package debt
+package cleanup
 
 import (
 	"container/heap"
@@ -15,7 +15,7 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Debts are the releases that a client owes its servers: of IDs that may have a
+// ReleaseQueue are the releases that a client owes its servers: of IDs that may have a
 // lock, or a place in a queue, for nobody. They are tried until the server has
 // answered or the ID can have nothing any more. All times are real: they concern
 // a server.
@@ -25,7 +25,7 @@ import (
 // that does not answer holds up no release at another.
 //
 // The zero value has none. The methods may be called concurrently.
-type Debts struct {
+type ReleaseQueue struct {
 	Orphans Orphans // the IDs whose release is pending, as far as their locks record them
 
 	mu    sync.Mutex // guards the following
@@ -39,12 +39,12 @@ type Debts struct {
 
 // Dues are the debts that are due at one server.
 type dues struct {
-	payers  int            // the goroutines that try one each
-	fresh   []debt         // were not tried yet. The last comes first: older ones may always fail
-	failed  []debt         // were tried. The first comes first, when none is fresh
-	pauses  backoff.Pauses // begin anew when a try is answered
-	until   time.Time      // when the pause ends
-	trouble error          // of the last try that failed
+	payers  int             // the goroutines that try one each
+	fresh   []debt          // were not tried yet. The last comes first: older ones may always fail
+	failed  []debt          // were tried. The first comes first, when none is fresh
+	pauses  backoff.Backoff // begin anew when a try is answered
+	until   time.Time       // when the pause ends
+	trouble error           // of the last try that failed
 }
 
 type debt struct {
@@ -53,7 +53,7 @@ type debt struct {
 	from    time.Time     // not before
 	ends    time.Time     // what the ID has expires by then
 	over    func(error)
-	retried func() // see OweAndFollow
+	retried func() // see AddAndFollow
 	denied  bool   // over was called with a denial
 }
 
@@ -61,7 +61,7 @@ const (
 	mostDebts  = 1 << 16 // what goes beyond that expires
 	mostPayers = 8       // of a server
 	longestTry = 3 * time.Second
-	sweepEvery = backoff.Last
+	sweepEvery = backoff.Max
 )
 
 var (
@@ -69,18 +69,18 @@ var (
 	errNotTried  = errors.New("no release was answered in time")
 )
 
-// Owe has r tried, after a time, until that is answered, or the ID can have
+// Add has r tried, after a time, until that is answered, or the ID can have
 // nothing any more because lasts have passed. Then it calls over with the last
 // error, on another goroutine. over must not block.
 //
-// If the release is [protocol.CommandDenied], over is called at once, and the retries go on.
-func (d *Debts) Owe(r *protocol.Release, after, lasts time.Duration, over func(error)) {
-	d.OweAndFollow(r, after, lasts, over, func() {})
+// If the release is [protocol.IsPermanentDenial], over is called at once, and the retries go on.
+func (d *ReleaseQueue) Add(r *protocol.Release, after, lasts time.Duration, over func(error)) {
+	d.AddAndFollow(r, after, lasts, over, func() {})
 }
 
-// OweAndFollow is Owe. If over was called early with a denial, it also calls retried when
+// AddAndFollow is Owe. If over was called early with a denial, it also calls retried when
 // the retries have ended and over has returned. retried must not block.
-func (d *Debts) OweAndFollow(
+func (d *ReleaseQueue) AddAndFollow(
 	r *protocol.Release, after, lasts time.Duration, over func(error), retried func(),
 ) {
 	from := time.Now().Add(after)
@@ -99,13 +99,13 @@ func (d *Debts) OweAndFollow(
 }
 
 // endLocked ends a debt. goOnLocked then tells of it.
-func (d *Debts) endLocked(x debt, err error) {
+func (d *ReleaseQueue) endLocked(x debt, err error) {
 	d.owed--
 	d.ended = append(d.ended, func() { x.over(err) })
 }
 
 // reportDenialLocked has the first denial of x reported, and returns the debt that remains.
-func (d *Debts) reportDenialLocked(x debt, err error) debt {
+func (d *ReleaseQueue) reportDenialLocked(x debt, err error) debt {
 	over, retried, reported := x.over, x.retried, make(chan struct{})
 	d.ended = append(d.ended, func() {
 		defer close(reported)
@@ -120,7 +120,7 @@ func (d *Debts) reportDenialLocked(x debt, err error) debt {
 }
 
 // goOnLocked does what is to be done now, and sets the alarm for the rest.
-func (d *Debts) goOnLocked() {
+func (d *ReleaseQueue) goOnLocked() {
 	now := time.Now()
 	d.fallDueLocked(now)
 	if now.Sub(d.swept) >= sweepEvery {
@@ -162,7 +162,7 @@ func earlier(t, u time.Time) time.Time {
 }
 
 // setAlarmLocked has wake called at next, unless that is zero.
-func (d *Debts) setAlarmLocked(next, now time.Time) {
+func (d *ReleaseQueue) setAlarmLocked(next, now time.Time) {
 	switch {
 	case next.IsZero():
 		if d.alarm != nil {
@@ -175,14 +175,14 @@ func (d *Debts) setAlarmLocked(next, now time.Time) {
 	}
 }
 
-func (d *Debts) wake() {
+func (d *ReleaseQueue) wake() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.goOnLocked()
 }
 
 // fallDueLocked has the debts wait at their servers that are due by now.
-func (d *Debts) fallDueLocked(now time.Time) {
+func (d *ReleaseQueue) fallDueLocked(now time.Time) {
 	for len(d.later) > 0 && !d.later[0].from.After(now) {
 		x := heap.Pop(&d.later).(debt)
 		at := d.due[x.server]
@@ -198,7 +198,7 @@ func (d *Debts) fallDueLocked(now time.Time) {
 }
 
 // sweepLocked ends the debts that have expired while they waited for a try.
-func (d *Debts) sweepLocked(now time.Time) {
+func (d *ReleaseQueue) sweepLocked(now time.Time) {
 	for _, at := range d.due {
 		expired := func(x debt) bool {
 			if now.Before(x.ends) {
@@ -213,7 +213,7 @@ func (d *Debts) sweepLocked(now time.Time) {
 }
 
 // expireLocked ends a debt that has expired before its next try.
-func (d *Debts) expireLocked(at *dues, x debt) {
+func (d *ReleaseQueue) expireLocked(at *dues, x debt) {
 	err := at.trouble
 	if err == nil {
 		err = errNotTried
@@ -222,7 +222,7 @@ func (d *Debts) expireLocked(at *dues, x debt) {
 }
 
 // payLocked has a few debts tried at a server, unless it is time for a pause.
-func (d *Debts) payLocked(at *dues, now time.Time) {
+func (d *ReleaseQueue) payLocked(at *dues, now time.Time) {
 	for at.payers < mostPayers && !now.Before(at.until) {
 		x, ok := at.take()
 		switch {
@@ -258,18 +258,18 @@ func (x debt) pay() error {
 }
 
 // tried takes in what came of a try.
-func (d *Debts) tried(at *dues, x debt, err error) {
-	answered := protocol.Settled(err) && !protocol.CommandDenied(err)
+func (d *ReleaseQueue) tried(at *dues, x debt, err error) {
+	answered := protocol.IsReleaseDone(err) && !protocol.IsPermanentDenial(err)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
 	at.payers--
 	if answered {
-		at.pauses, at.until, at.trouble = backoff.Pauses{}, time.Time{}, nil
+		at.pauses, at.until, at.trouble = backoff.Backoff{}, time.Time{}, nil
 	} else if at.trouble = err; !now.Before(at.until) { // else another has failed just before
-		at.until = now.Add(at.pauses.Varied())
+		at.until = now.Add(at.pauses.NextJittered())
 	}
-	if protocol.CommandDenied(err) && !x.denied {
+	if protocol.IsPermanentDenial(err) && !x.denied {
 		x = d.reportDenialLocked(x, err)
 	}
 	if answered || !now.Before(x.ends) {
@@ -284,7 +284,7 @@ func (d *Debts) tried(at *dues, x debt, err error) {
 }
 
 // endAllLocked ends the debts that are not being tried.
-func (d *Debts) endAllLocked(err error) {
+func (d *ReleaseQueue) endAllLocked(err error) {
 	all := d.later
 	d.later = nil
 	for _, at := range d.due {

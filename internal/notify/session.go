@@ -1,4 +1,4 @@
-package wait
+package notify
 
 import (
 	"context"
@@ -53,10 +53,10 @@ const (
 
 // serve keeps the mailbox subscribed until the session ends with ctx, or the
 // client is closed.
-func (b *Mailbox) serve(ctx context.Context, s *session) {
-	for pauses := backoff.Between(firstRetry, lastRetry); ; {
+func (b *Subscriber) serve(ctx context.Context, s *session) {
+	for pauses := backoff.New(firstRetry, lastRetry); ; {
 		err := b.listen(ctx, s)
-		if !b.unsubscribed(s, err, &pauses) || !backoff.Sleep(ctx, pauses.Varied()) {
+		if !b.unsubscribed(s, err, &pauses) || !backoff.Sleep(ctx, pauses.NextJittered()) {
 			return
 		}
 	}
@@ -64,7 +64,7 @@ func (b *Mailbox) serve(ctx context.Context, s *session) {
 
 // unsubscribed records that the subscription of s has ended, by err. It reports
 // whether the mailbox is to subscribe again.
-func (b *Mailbox) unsubscribed(s *session, err error, pauses *backoff.Pauses) bool {
+func (b *Subscriber) unsubscribed(s *session, err error, pauses *backoff.Backoff) bool {
 	var told []*Waiter
 	defer func() { callAll(told) }() // without mu
 	b.mu.Lock()
@@ -79,7 +79,7 @@ func (b *Mailbox) unsubscribed(s *session, err error, pauses *backoff.Pauses) bo
 	b.direct.Store(false)
 	switch {
 	case b.open.Swap(false) || errors.Is(err, errMisplaced): // the next may be good
-		*pauses = backoff.Between(firstRetry, lastRetry)
+		*pauses = backoff.New(firstRetry, lastRetry)
 	default:
 		b.trouble = err
 	}
@@ -92,7 +92,7 @@ func (b *Mailbox) unsubscribed(s *session, err error, pauses *backoff.Pauses) bo
 
 // listen subscribes, and takes in messages until the connection breaks or ctx
 // ends. It returns why it ended.
-func (b *Mailbox) listen(ctx context.Context, s *session) error {
+func (b *Subscriber) listen(ctx context.Context, s *session) error {
 	// Without a bound, a client of Sentinels may look for the master for most of a minute.
 	connecting, cancel := context.WithTimeout(ctx, b.times.connect)
 	sub := new(subscription)
@@ -122,7 +122,7 @@ func (b *Mailbox) listen(ctx context.Context, s *session) error {
 
 // receiveAll handles the messages of sub, and returns why it ended. It sends a probe
 // at the start, and after each silence.
-func (b *Mailbox) receiveAll(ctx context.Context, s *session, sub *subscription) error {
+func (b *Subscriber) receiveAll(ctx context.Context, s *session, sub *subscription) error {
 	go b.probe(ctx, s, sub)
 	for limit, probed := b.times.patience, true; ; {
 		message, err := b.next(sub, limit)
@@ -143,7 +143,7 @@ func (b *Mailbox) receiveAll(ctx context.Context, s *session, sub *subscription)
 }
 
 // next waits up to limit for the next message of sub.
-func (b *Mailbox) next(sub *subscription, limit time.Duration) (message any, err error) {
+func (b *Subscriber) next(sub *subscription, limit time.Duration) (message any, err error) {
 	ctx, cancel := context.WithTimeout(sub.ctx, limit+b.times.connect) // it may connect first
 	defer cancel()
 	err = send.Guard(func() (err error) {
@@ -159,7 +159,7 @@ func isTimeout(err error) bool {
 }
 
 // subscribed records that sub is the new subscription of s.
-func (b *Mailbox) subscribed(s *session, sub *subscription) {
+func (b *Subscriber) subscribed(s *session, sub *subscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.sub = sub
@@ -172,7 +172,7 @@ func (b *Mailbox) subscribed(s *session, sub *subscription) {
 // lock, or one master of a cluster, alone. If all fail, it closes sub. If nobody
 // waits any more, it ends the session. It ends soon after ctx, by the client's
 // time-outs.
-func (b *Mailbox) probe(ctx context.Context, s *session, sub *subscription) {
+func (b *Subscriber) probe(ctx context.Context, s *session, sub *subscription) {
 	const tries = 8
 	var err error
 	var late []<-chan error
@@ -202,7 +202,7 @@ func (b *Mailbox) probe(ctx context.Context, s *session, sub *subscription) {
 }
 
 // probeBy sends one probe, and records the key prefix that its reply shows.
-func (b *Mailbox) probeBy(ctx context.Context, prober Prober) error {
+func (b *Subscriber) probeBy(ctx context.Context, prober Prober) error {
 	prefix, err := prober.Probe(ctx, b.name)
 	if err == nil {
 		b.keyPrefix.Store(&prefix)
@@ -213,7 +213,7 @@ func (b *Mailbox) probeBy(ctx context.Context, prober Prober) error {
 // probersOrClose returns the probers of at most limit waiters, chosen at random.
 // If nobody waits, it closes the mailbox instead: whether the subscription works
 // cannot be found out. The next waiter opens the mailbox again.
-func (b *Mailbox) probersOrClose(s *session, limit int) (probers []Prober) {
+func (b *Subscriber) probersOrClose(s *session, limit int) (probers []Prober) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.session == s && b.waiting == 0 {
@@ -233,11 +233,11 @@ func (b *Mailbox) probersOrClose(s *session, limit int) (probers []Prober) {
 
 // receive takes in a message. It returns an error if the subscription is to be
 // closed.
-func (b *Mailbox) receive(s *session, message string) error {
+func (b *Subscriber) receive(s *session, message string) error {
 	if subscribers, ok := protocol.ParseProbe(message); ok {
 		return b.probeArrived(s, subscribers)
 	}
-	if n, ok := protocol.ParseNotice(message); ok {
+	if n, ok := protocol.ParseNotification(message); ok {
 		b.deliver(n)
 	}
 	return nil
@@ -246,7 +246,7 @@ func (b *Mailbox) receive(s *session, message string) error {
 // probeArrived opens the mailbox. subscribers is how many subscribers of the
 // mailbox the server that sent the probe has. It returns an error if the
 // subscription is misplaced and is to be closed.
-func (b *Mailbox) probeArrived(s *session, subscribers int64) error {
+func (b *Subscriber) probeArrived(s *session, subscribers int64) error {
 	var told []*Waiter
 	defer func() { callAll(told) }() // without mu
 	b.mu.Lock()
@@ -274,7 +274,7 @@ func (b *Mailbox) probeArrived(s *session, subscribers int64) error {
 
 // countMisplacedLocked counts a subscription of s that is misplaced. It accepts
 // the second in a row.
-func (b *Mailbox) countMisplacedLocked(s *session) {
+func (b *Subscriber) countMisplacedLocked(s *session) {
 	now := time.Now()
 	if now.Sub(s.misplacedAt) > b.times.misplaced {
 		s.misplaced = 0

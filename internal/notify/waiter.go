@@ -1,4 +1,4 @@
-package wait
+package notify
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 // A Waiter is one ID that waits for one lock. It stays registered with its
 // mailbox while it holds the lock.
 type Waiter struct {
-	mailbox *Mailbox
+	mailbox *Subscriber
 	id      string
 	to      Listener
 	number  uint64 // counts the waiters of the mailbox
@@ -32,19 +32,19 @@ type Prober interface {
 
 // A Listener receives the signals for the IDs that it has registered.
 type Listener interface {
-	// Hear must not block. It is called without a mutex of the mailbox.
-	Hear(id string, s Signal)
+	// OnSignal must not block. It is called without a mutex of the mailbox.
+	OnSignal(id string, s Signal)
 }
 
 // ListenerFunc makes a function a Listener.
 type ListenerFunc func(Signal)
 
-// Hear calls f.
-func (f ListenerFunc) Hear(_ string, s Signal) { f(s) }
+// OnSignal calls f.
+func (f ListenerFunc) OnSignal(_ string, s Signal) { f(s) }
 
 // Register sends the signals for id to a Listener until the result leaves. The result does
 // not wait.
-func (b *Mailbox) Register(id string, to Listener) *Waiter {
+func (b *Subscriber) Register(id string, to Listener) *Waiter {
 	w := &Waiter{mailbox: b, id: id, to: to}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,8 +90,8 @@ func (w *Waiter) Suspend() {
 	}
 }
 
-// Leave ends the wait and the registration.
-func (w *Waiter) Leave() {
+// Unregister ends the wait and the registration.
+func (w *Waiter) Unregister() {
 	b := w.mailbox
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -109,12 +109,12 @@ func (w *Waiter) leaveLocked() {
 	}
 }
 
-// TakeRefusal records whether the server that refused the waiter has a
+// OnRefusal records whether the server that refused the waiter has a
 // subscriber of the mailbox. It reports whether the waiter will be told of its
 // grant nevertheless. If not, the mailbox subscribes anew. subscription is the
 // number of the subscription when the request was sent: a refusal says nothing
 // of a later one.
-func (w *Waiter) TakeRefusal(refusal protocol.Grant, subscription int64) (told bool) {
+func (w *Waiter) OnRefusal(refusal protocol.Grant, subscription int64) (told bool) {
 	b := w.mailbox
 	if refusal.Subscribed {
 		return true
@@ -128,7 +128,7 @@ func (w *Waiter) TakeRefusal(refusal protocol.Grant, subscription int64) (told b
 // misplaced records that the subscription of that number is misplaced, if it is the
 // current one and the mailbox took it for direct. It returns the subscription if
 // it is to be closed, and nil otherwise.
-func (b *Mailbox) misplaced(number int64) *subscription {
+func (b *Subscriber) misplaced(number int64) *subscription {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := b.session

@@ -1,4 +1,4 @@
-package trouble
+package lograte
 
 import (
 	"errors"
@@ -19,11 +19,11 @@ var errGone = errors.New("connection refused")
 func in(t *testing.T, test func(t *testing.T, note func(key string, named bool), log *redistest.Log)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		log, troubles := new(redistest.Log), new(Log)
+		log, troubles := new(redistest.Log), new(Limiter)
 		logger, clock := log.Logger(), clockwork.NewRealClock()
 		test(t, func(key string, named bool) {
-			k := Kind{Logger: logger, Clock: clock, Message: "trying again", Named: named}
-			if write := troubles.Note(k, key, errGone); write != nil {
+			k := Kind{Logger: logger, Clock: clock, Message: "trying again", PerKey: named}
+			if write := troubles.Record(k, key, errGone); write != nil {
 				write()
 			}
 		}, log)
