@@ -64,7 +64,7 @@ func newBusyError(key, holder, owner string, remaining time.Duration) error {
 // the error around it. If the key has a value that is no lock's, Error says only that.
 func (e BusyError) Error() string {
 	if e.Owner == "" && lock.IsData(e.Holder, e.Remaining) {
-		return "its key has a value that is no lock's: use another key, or delete that value"
+		return "the key holds data, not a lock: use another key, or delete the value"
 	}
 	who := e.Owner
 	if who == "" {
@@ -76,7 +76,7 @@ func (e BusyError) Error() string {
 	}
 	switch d := e.Remaining; {
 	case d < 0: // a lock of this library, whose key was made to persist
-		return held + ", whose lease never ends"
+		return held + ", whose lease never expires"
 	case d < time.Second:
 		return fmt.Sprintf("%s, whose lease has %d ms left", held, d.Milliseconds())
 	case d < 2*time.Minute:

@@ -13,7 +13,7 @@ type Lease lock.Hold
 
 func (l *Lease) hold() *lock.Hold {
 	if l == nil {
-		panic("warlock: the *Lease is nil: the lock is not held, or the context is not that of a Do")
+		panic("warlock: nil *Lease: the lock is not held, or the context did not come from Do")
 	}
 	return (*lock.Hold)(l)
 }

@@ -132,9 +132,9 @@ func TestConstructorsPanicOnBadArguments(t *testing.T) {
 		}
 	}
 	for key, want := range map[string]string{
-		"warlock:{a}:fence":   "fence of another lock",
-		"{a}:warlock:fence":   "fence of another lock",
-		"warlock:{a}:readers": "readers of another lock",
+		"warlock:{a}:fence":   "another lock's fence",
+		"{a}:warlock:fence":   "another lock's fence",
+		"warlock:{a}:readers": "another lock's readers",
 	} {
 		got := locktest.PanicText(func() { warlock.NewMutex(client, key, ttl) })
 		locktest.Contains(t, got, "warlock: ", key, want)

@@ -125,7 +125,7 @@ func (p Path) String() string {
 // Without an Observer, events cost nothing. WithObserver panics if o is nil.
 func WithObserver(o Observer) Option {
 	if o == nil {
-		panic("warlock: WithObserver(nil): leave the option out")
+		panic("warlock: WithObserver(nil): omit the option")
 	}
 	return func(opts *options) {
 		opts.Observers = append(opts.Observers, func(ctx context.Context, e lock.Event) {

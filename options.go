@@ -65,7 +65,7 @@ func WithShared() Option {
 // test can use a fake one. Keys in Redis expire by the server's own clock.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
-		panic("warlock: WithClock(nil): leave the option out for the real clock")
+		panic("warlock: WithClock(nil): omit the option for the real clock")
 	}
 	return func(o *options) { o.Clock = clock }
 }
@@ -87,7 +87,7 @@ func WithClock(clock clockwork.Clock) Option {
 // grow from 4 ms to 128 ms. WithRetry panics if wait is negative.
 func WithRetry(attempts int, wait time.Duration) Option {
 	if wait < 0 {
-		panic(fmt.Sprintf("warlock: WithRetry(%d, %v): the wait is negative: give the time between two tries",
+		panic(fmt.Sprintf("warlock: WithRetry(%d, %v): negative retry interval",
 			attempts, wait))
 	}
 	return func(o *options) { o.Attempts, o.RetryInterval = max(attempts, 0), wait }
@@ -100,7 +100,7 @@ func WithRetry(attempts int, wait time.Duration) Option {
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
 		panic(fmt.Sprintf("warlock: WithMaxWait(%v): not positive: "+
-			"leave the option out to wait until the context ends, or use TryLock", d))
+			"omit the option to wait until the context ends, or use TryLock", d))
 	}
 	return func(o *options) { o.MaxWait = d }
 }
@@ -116,8 +116,8 @@ func WithMaxWait(d time.Duration) Option {
 // panics if d is not positive or longer than a year.
 func WithMinHold(d time.Duration) Option {
 	if d <= 0 || d > lock.MaxTTL {
-		panic(fmt.Sprintf("warlock: WithMinHold(%v): give the time, up to a year, "+
-			"for which an early unlock leaves the lock taken", d))
+		panic(fmt.Sprintf("warlock: WithMinHold(%v): must be positive and at most a year: it is the time "+
+			"that the lock stays held after an early unlock", d))
 	}
 	return func(o *options) { o.MinHold = d }
 }
@@ -150,7 +150,7 @@ func WithoutRenewal() Option {
 func WithMaxHold(d time.Duration) Option {
 	if d <= 0 {
 		panic(fmt.Sprintf("warlock: WithMaxHold(%v): not positive: "+
-			"leave the option out for no limit, or use WithoutRenewal", d))
+			"omit the option for no limit, or use WithoutRenewal", d))
 	}
 	return func(o *options) { o.MaxHold = d }
 }
@@ -183,7 +183,7 @@ func WithMaxHold(d time.Duration) Option {
 func WithRetention(d time.Duration) Option {
 	if d <= 0 {
 		panic(fmt.Sprintf("warlock: WithRetention(%v): not positive: "+
-			"leave the option out to free a lock at its unlock", d))
+			"omit the option to release the lock on unlock", d))
 	}
 	return func(o *options) { o.Retention = d }
 }
@@ -225,7 +225,7 @@ func WithRetention(d time.Duration) Option {
 func WithReplicas(n int) Option {
 	if n <= 0 {
 		panic(fmt.Sprintf("warlock: WithReplicas(%d): not positive: "+
-			"leave the option out to wait for no replica", n))
+			"omit the option if no replica has to acknowledge a lock", n))
 	}
 	return func(o *options) { o.Replicas = n }
 }
@@ -243,8 +243,8 @@ func QuorumPersistent() Option { return func(o *options) { o.Persistent = true }
 // slog.New(slog.DiscardHandler).
 func WithLogger(logger *slog.Logger) Option {
 	if logger == nil {
-		panic("warlock: WithLogger(nil): leave the option out for slog.Default(), " +
-			"or give it slog.New(slog.DiscardHandler) for silence")
+		panic("warlock: WithLogger(nil): omit the option for slog.Default(), " +
+			"or pass slog.New(slog.DiscardHandler) to disable logging")
 	}
 	return func(o *options) { o.Logger = logger }
 }

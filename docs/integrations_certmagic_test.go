@@ -98,7 +98,7 @@ func TestCertmagic(t *testing.T) {
 		s.at(60)
 		s.expect("0s a starts", "10s b starts", "15s a finishes", "15s a returns nil",
 			"25s b finishes", "25s b returns nil")
-		s.expectLog("a lease was lost", "unable to unlock")
+		s.expectLog("lease lost while", "unable to unlock")
 	})
 	play(t, "shutdown", func(t *testing.T, s *scene) {
 		config := obtain(t.Context(), s, "a", s.Client(), newStorage(t))

@@ -56,7 +56,7 @@ func TestGocronLocker(t *testing.T) {
 	play(t, "a failed unlock is logged", func(t *testing.T, s *scene) {
 		startWithLocker(s, s.partitioned(), s.work("a", 2*time.Second))
 		s.at(30)
-		s.expectLog("Unlock failed")
+		s.expectLog(`release failed" op=Unlock`)
 	})
 	play(t, "a job unlocks after Shutdown timed out", func(t *testing.T, s *scene) {
 		s.start("a", startWithLocker(s, s.Client(), s.stubborn("a", 55*time.Second)))
@@ -110,7 +110,7 @@ func testGocronWorks(t *testing.T, start gocronProcess) {
 		start(s, s.Client(), s.work("b", time.Second))
 		s.at(70)
 		s.expect("0s a starts", "20s b starts", "21s b finishes", "30s a finishes")
-		s.expectLog("a lease was lost")
+		s.expectLog("lease lost while")
 	})
 }
 

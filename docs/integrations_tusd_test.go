@@ -97,7 +97,7 @@ func TestTusd(t *testing.T) {
 		newTusd(s, s.Client(), store).send("HEAD", "42", "", nil)
 		s.at(30)
 		s.expect("5s PATCH 400 ERR_UPLOAD_INTERRUPTED", "6s HEAD 200 3")
-		s.expectLog("a lease was lost")
+		s.expectLog("lease lost while")
 	})
 	play(t, "shutdown", func(t *testing.T, s *scene) {
 		server := newTusd(s, s.Client(), newUpload(t))
@@ -137,7 +137,7 @@ func TestTusdErrors(t *testing.T) {
 		s.at(1)
 		server.stop(handler.ErrServerShutdown)
 		s.at(30)
-		s.expectLog("Unlock failed")
+		s.expectLog(`release failed" op=Unlock`)
 	})
 	play(t, "an id that cannot be a key", func(t *testing.T, s *scene) {
 		server := newTusd(s, s.Client(), newUpload(t))

@@ -61,9 +61,9 @@ func New(opts ...Option) (warlock.Observer, error) {
 	}
 	switch {
 	case o.meters == nil:
-		return nil, errors.New("warlockotel: WithMeterProvider(nil): leave the option out")
+		return nil, errors.New("warlockotel: WithMeterProvider(nil): omit the option")
 	case o.tracers == nil:
-		return nil, errors.New("warlockotel: WithTracerProvider(nil): leave the option out")
+		return nil, errors.New("warlockotel: WithTracerProvider(nil): omit the option")
 	}
 	ins, err := newInstruments(o.meters.Meter(scope))
 	if err != nil {

@@ -72,7 +72,7 @@ func TestBehindSentinel(t *testing.T) {
 	t.Run("a Client at the Sentinel's port", func(t *testing.T) {
 		client := sentinel.Client(locktest.NoRetries)
 		err := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(locktest.Context(t))
-		locktest.Contains(t, fmt.Sprint(err), "Sentinel's", "NewFailoverClient")
+		locktest.Contains(t, fmt.Sprint(err), "is a Sentinel", "NewFailoverClient")
 		if errors.Is(err, warlock.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v, want a permanent error", err)
 		}
@@ -177,7 +177,7 @@ func (d deployment) listOnOneNode(t *testing.T) {
 	})
 	locktest.SetUser(node, locktest.DocumentedACL(t, "..", locktest.ACLList)...)
 	for _, c := range []struct{ rule, says string }{
-		{"+cluster|info", "only a part of the locks"}, {"-cluster", "CLUSTER"},
+		{"+cluster|info", "only some of the locks"}, {"-cluster", "CLUSTER"},
 	} {
 		locktest.SetUser(node, c.rule)
 		var last error

@@ -20,9 +20,9 @@ func TestPlainClientOfACluster(t *testing.T) {
 	if _, moved := redis.IsMovedError(a.Admin.Get(t.Context(), locktest.Key).Err()); !moved {
 		other = b
 	}
-	inDB, dbAdvice := a.Client(func(o *redis.Options) { o.DB = 1 }), "no DB"
+	inDB, dbAdvice := a.Client(func(o *redis.Options) { o.DB = 1 }), "leave DB unset"
 	if redis.HasErrorPrefix(inDB.Ping(t.Context()).Err(), "DB index") {
-		dbAdvice = "a DB that the server has" // a cluster of Valkey 9 may have several
+		dbAdvice = "a DB that exists on the server" // a cluster of Valkey 9 may have several
 	}
 	for advice, client := range map[string]*redis.Client{
 		"ClusterClient": other.Client(),

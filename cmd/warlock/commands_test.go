@@ -181,7 +181,7 @@ func TestHolderText(t *testing.T) {
 		}
 	}
 	persisted := warlock.Holder{Owner: "web", Remaining: -1}
-	if got := holderText(persisted); got != "web, whose lease never ends" {
+	if got := holderText(persisted); got != "web, whose lease never expires" {
 		t.Errorf("after PERSIST: %q", got)
 	}
 }

@@ -42,7 +42,7 @@ func holderText(h warlock.Holder) string {
 	case state == holder.Finished:
 		return name + ", which has finished: its minimum hold " + leaseText(h)
 	case h.Remaining < 0:
-		return name + ", whose lease never ends"
+		return name + ", whose lease never expires"
 	}
 	return name + ", whose lease has " + leaseText(h) + " left"
 }

@@ -65,8 +65,8 @@ const (
 )
 
 var (
-	errManyDebts = errors.New("too many locks wait for their release: this one expires")
-	errNotTried  = errors.New("no release was answered in time")
+	errManyDebts = errors.New("too many pending releases: this lock will expire instead")
+	errNotTried  = errors.New("the release timed out")
 )
 
 // Add has r tried, after a time, until that is answered, or the ID can have

@@ -75,14 +75,14 @@ func (t *Table) LockAll(ctx context.Context, ids ...string) (unlock func(), err 
 	var called atomic.Bool
 	return func() {
 		if called.Swap(true) {
-			panic("warlock: unlock of LockAll was called twice")
+			panic("warlock: the unlock function of LockAll was called twice")
 		}
 		for i, err := range t.unlockAll(context.Background(), ids) {
 			switch {
 			case errors.Is(err, lock.ErrNotHeld):
 				panic(err)
 			case err != nil:
-				t.warn(ids[i], "warlock: unlock failed", err)
+				t.logReleaseError(ids[i], "LockAll", err)
 			}
 		}
 	}, nil
@@ -107,7 +107,7 @@ func (t *Table) DoAll(ctx context.Context, ids []string, fn func(context.Context
 			case errors.Is(err, lock.ErrLeaseLost), errors.Is(err, lock.ErrNotHeld):
 				lost = append(lost, err)
 			case err != nil:
-				t.warn(ids[i], "warlock: DoAll could not unlock", err)
+				t.logReleaseError(ids[i], "DoAll", err)
 			}
 		}
 		return inOneLine(lost)
@@ -379,7 +379,7 @@ func (t *Table) letGo(ctx context.Context, ids []string) (denied error) {
 func (t *Table) unlockOrLog(ctx context.Context, id string) error {
 	err := t.unlock(id, func(l *lock.Lock) error { return l.Rollback(ctx) })
 	if err != nil && !errors.Is(err, lock.ErrLeaseLost) {
-		t.warn(id, "warlock: LockAll could not unlock", err)
+		t.logReleaseError(id, "rollback", err)
 	}
 	return err
 }

@@ -192,7 +192,7 @@ func (t *Table) with(id string, f func(*lock.Lock) error) error {
 func (t *Table) open(l *lock.Lock, key string, past lock.RetentionStats, rests func()) error {
 	switch id := key[len(t.opts.Prefix):]; {
 	case id == "":
-		return fmt.Errorf("%w: the id is empty: name which of %s is to be locked",
+		return fmt.Errorf("%w: empty id for the prefix %s",
 			lock.ErrBadKey, protocol.Quote(t.opts.Prefix))
 	case len(id) > maxID:
 		return fmt.Errorf("%w: the id %s is longer than 64 KiB: use a hash of it",
@@ -204,7 +204,7 @@ func (t *Table) open(l *lock.Lock, key string, past lock.RetentionStats, rests f
 // check panics if t is a zero value.
 func (t *Table) check() {
 	if t.entries == nil {
-		panic("warlock: the Keyed was not made by NewKeyed")
+		panic("warlock: uninitialized Keyed: use NewKeyed")
 	}
 }
 
@@ -289,7 +289,7 @@ func (t *Table) lookUp(id string) *entry {
 	return t.entries[id]
 }
 
-// warn logs that the lock of id is in trouble.
-func (t *Table) warn(id, message string, err error) {
-	t.model.WarnKey(t.opts.Prefix+id, message, err)
+// logReleaseError logs that op failed to release id.
+func (t *Table) logReleaseError(id, op string, err error) {
+	t.model.LogReleaseError(t.opts.Prefix+id, op, err)
 }

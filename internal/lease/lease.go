@@ -39,15 +39,15 @@ var (
 	ErrLost = errors.New("warlock: lease lost")
 
 	// ErrTaken is an ErrLost: the lock turned out to be free, or another ID's.
-	ErrTaken = fmt.Errorf("%w: the lock is no longer this lease's", ErrLost)
+	ErrTaken = fmt.Errorf("%w: the key was deleted or taken by another holder", ErrLost)
 
 	// ErrRenewalFailed is an ErrLost: the lease ran out after its last renewal failed.
 	// It is wrapped together with the error of that renewal.
 	ErrRenewalFailed = fmt.Errorf("%w: the last renewal failed", errRanOut)
 
-	errRanOut  = fmt.Errorf("%w: it ran out without a renewal that was answered in time", ErrLost)
-	errExpired = fmt.Errorf("%w: it ran out, because renewal is off", ErrLost)
-	errMaxHold = fmt.Errorf("%w: it was held for the longest time allowed", ErrLost)
+	errRanOut  = fmt.Errorf("%w: it expired before a renewal succeeded", ErrLost)
+	errExpired = fmt.Errorf("%w: it expired, and renewal is disabled", ErrLost)
+	errMaxHold = fmt.Errorf("%w: the WithMaxHold limit was reached", ErrLost)
 )
 
 // A lease is renewed after 1/3 of its ttl. If that is not answered, it is
@@ -412,9 +412,9 @@ func (l *Lease) report(err error) {
 	case err == nil, errors.Is(err, protocol.ErrNotHeld): // ErrNotHeld: it was released meanwhile
 		return
 	case lost:
-		write = l.terms.Renewer.Log("warlock: a lease was lost while the lock was held", err)
+		write = l.terms.Renewer.Log("warlock: lease lost while the lock was held", err)
 	default:
-		write = l.terms.Renewer.Log("warlock: a renewal was not answered; trying again", err)
+		write = l.terms.Renewer.Log("warlock: renewal failed; retrying", err)
 	}
 	if write != nil {
 		go write()

@@ -213,7 +213,7 @@ func TestFailedRenewalIsRetriedInsideTheLease(t *testing.T) {
 // The cause of a lease that ran out says whether its last renewal failed, and why.
 func TestUnansweredRenewalIsTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const ranOut = "warlock: lease lost: it ran out without a renewal that was answered in time"
+		const ranOut = "warlock: lease lost: it expired before a renewal succeeded"
 		for failed, text := range map[bool]string{
 			true: ranOut + ": the last renewal failed: the network hiccups", false: ranOut,
 		} {
@@ -381,7 +381,7 @@ func TestRenewalsEnd(t *testing.T) {
 			k.deadline(at*time.Second+ttl, ttl)
 		}
 		k.to(18*time.Second - lease.Margin(ttl))
-		if err := k.ends(); !errors.Is(err, lease.ErrLost) || !strings.Contains(err.Error(), "longest") {
+		if err := k.ends(); !errors.Is(err, lease.ErrLost) || !strings.Contains(err.Error(), "WithMaxHold") {
 			t.Errorf("the cause is %v, want ErrLost for the longest hold", err)
 		}
 		k.idle()
@@ -400,7 +400,7 @@ func TestRenewalsEndForEachHolder(t *testing.T) {
 		k.renewal(2 * ttl / 3).answer <- nil
 		k.deadline(2*ttl/3+ttl, ttl)
 		k.to(2*ttl/3 + ttl - lease.Margin(ttl))
-		if err := k.ends(); !strings.Contains(err.Error(), "longest time") {
+		if err := k.ends(); !strings.Contains(err.Error(), "WithMaxHold") {
 			t.Errorf("the lease ended with %v", err)
 		}
 	})

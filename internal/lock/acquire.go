@@ -54,7 +54,7 @@ func (h *Hold) Release(ctx context.Context) error {
 	return h.unlock(ctx, l.answerTime())
 }
 
-var errReleased = fmt.Errorf("%w: it was released before", ErrNotHeld)
+var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
 
 // newSingleUse returns a Lock for one call of Acquire or TryAcquire.
 func newSingleUse(

@@ -120,8 +120,8 @@ func onQuorum(clients []redis.UniversalClient, ttl time.Duration, o *Options) ba
 		panic(fmt.Errorf("warlock: the quorum for key %s %w", protocol.Quote(o.Prefix), err))
 	}
 	if o.Replicas > 0 {
-		panic(fmt.Errorf("warlock: WithReplicas for key %s, which a quorum keeps: leave the option out: "+
-			"a majority of the servers has each grant", protocol.Quote(o.Prefix)))
+		panic(fmt.Errorf("warlock: WithReplicas for key %s: not supported on a quorum: "+
+			"each lock is already on a majority of the servers", protocol.Quote(o.Prefix)))
 	}
 	q := quorum.For(clients, o.Persistent)
 	q.Prepare(max(ttl, o.MinHold)) // for so long a lock may stand

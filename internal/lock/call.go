@@ -61,7 +61,7 @@ func (l *Lock) getDurable(w *waiter) (*Hold, error) {
 			return h, err
 		}
 		l.waits(w)
-		l.warn("warlock: too few replicas have the lock; trying again", err)
+		l.warn("warlock: too few replicas have the lock; retrying", err)
 		<-time.After(pauses.NextJittered())
 	}
 }
@@ -99,7 +99,7 @@ func (l *Lock) get(w *waiter) (*Hold, error) {
 func (l *Lock) TryLock(mode Mode) bool {
 	h, err := l.try(context.Background(), mode)
 	if err != nil {
-		l.warn("warlock: "+names[mode].try+" failed", err)
+		l.logTryError(names[mode].try, err)
 	}
 	return h != nil
 }

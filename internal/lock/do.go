@@ -69,11 +69,11 @@ func RunHolding(
 		cancel(nil)
 		switch unlocked := unlock(caller); {
 		case errors.Is(unlocked, ErrLeaseLost) && lost && err != nil && onlyCancelled(err):
-			err = fmt.Errorf("%w (so the work was ended: %v)", unlocked, err)
+			err = fmt.Errorf("%w (the function was canceled: %v)", unlocked, err)
 		case errors.Is(unlocked, ErrLeaseLost), errors.Is(unlocked, ErrNotHeld):
 			err = errors.Join(err, unlocked)
 		case unlocked != nil:
-			holds[0].grant.lock.warn("warlock: Do could not unlock", unlocked)
+			holds[0].grant.lock.logReleaseError("Do", unlocked)
 		}
 	}()
 	return fn(ctx)

@@ -33,7 +33,7 @@ import (
 const patience = time.Second
 
 var errNoAnswer = errors.New(
-	"no answer from Redis in time: the lock is free when the lease has run out")
+	"timed out waiting for Redis: the lock will be free when its lease expires")
 
 // free ends the lease of g, and frees the lock in Redis. It waits for that until the
 // lease would have ended, and within that real time.
@@ -257,7 +257,7 @@ func (l *Lock) owe(i identity) {
 	l.orphan(i.id, nil)
 	l.retryRelease(i.id, l.server.NewRelease(i.id, 0), l.ttl, func(err error) {
 		if err != nil && !errors.Is(err, protocol.ErrNotHeld) && !errors.Is(err, redis.ErrClosed) {
-			l.warn("warlock: a lock that was given up could not be released; it expires", err)
+			l.logReleaseError("cleanup", err)
 		}
 		l.end(i)
 		l.happens(l.lookAgain) // it may have been the one that waited

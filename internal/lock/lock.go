@@ -65,7 +65,7 @@ var (
 )
 
 var errUnlocked = [...]error{
-	Permit: fmt.Errorf("%w: release of a semaphore of which no permit is held; "+
+	Permit: fmt.Errorf("%w: release of a semaphore with no permit held; "+
 		"the usual cause is a Release after an Acquire or TryAcquire that failed", ErrNotHeld),
 	Write: fmt.Errorf("%w: unlock of an unlocked mutex; "+
 		"the usual cause is an Unlock after a LockContext or TryLock that failed", ErrNotHeld),
@@ -150,7 +150,7 @@ func (l *Lock) InitFrom(other *Lock, key string, past RetentionStats, rests func
 // check panics if l is a zero value.
 func (l *Lock) check() {
 	if l.server == nil {
-		panic("warlock: the lock was not made by NewMutex, NewRWMutex or NewSemaphore")
+		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 	}
 }
 

@@ -47,7 +47,7 @@ const (
 )
 
 var (
-	errNotYet   = errors.New("no answer from Redis yet")
+	errNotYet   = errors.New("no reply from Redis yet")
 	errNotAsked = send.NotSent(errNotYet) // the request was given up before it was sent
 )
 
@@ -140,7 +140,7 @@ func (l *Lock) waited() bool {
 
 // cannotAsk logs that Redis is in trouble, for which a goroutine waits.
 func (l *Lock) cannotAsk(err error) {
-	l.warn("warlock: the lock cannot be asked for; trying again", err)
+	l.warn("warlock: lock request failed; retrying", err)
 }
 
 // failure returns the error of a call that has no lock.
@@ -159,9 +159,9 @@ func (l *Lock) exhausted(w *waiter) error {
 	doing := names[w.mode].locks
 	if w.problem != nil {
 		return l.server.WrapError(doing,
-			fmt.Errorf("%w (%d tries): %w", protocol.ErrUnavailable, l.Attempts, w.problem))
+			fmt.Errorf("%w (%d attempts): %w", protocol.ErrUnavailable, l.Attempts, w.problem))
 	}
-	err := l.server.WrapError(doing, fmt.Errorf("%w in %d tries", ErrNotAcquired, l.Attempts))
+	err := l.server.WrapError(doing, fmt.Errorf("%w in %d attempts", ErrNotAcquired, l.Attempts))
 	return l.busy(err, w.refusal)
 }
 
@@ -218,7 +218,7 @@ func (r refusal) occupancy() string {
 type waitLimit time.Duration
 
 func (w waitLimit) Error() string {
-	return fmt.Sprintf("the wait has lasted for %v", time.Duration(w))
+	return fmt.Sprintf("wait timed out after %v", time.Duration(w))
 }
 
 // WithMaxWait returns a context that ends with ctx, and after MaxWait by the
@@ -249,10 +249,10 @@ func (o *Options) WithMaxWait(ctx context.Context) (limited context.Context, sto
 func (s site) logNotes() {
 	for _, n := range s.server.TakeVotingChanges() {
 		if n.Err == nil {
-			s.log().Info("warlock: a server of the quorum votes again", "server", n.Server)
+			s.log().Info("warlock: quorum server is voting again", "server", n.Server)
 			continue
 		}
-		s.log().Warn("warlock: a server of the quorum does not vote; the others do",
+		s.log().Warn("warlock: quorum server is not voting; a majority still is",
 			"server", n.Server, "error", n.Err)
 	}
 }
@@ -260,7 +260,7 @@ func (s site) logNotes() {
 // reportMailbox logs, once for each client, why waiters are not told of grants.
 func (s site) reportMailbox() {
 	if err := s.box.TakeErr(); err != nil {
-		s.log().Warn("warlock: waiters cannot be told of their grants; they ask at intervals",
+		s.log().Warn("warlock: pub/sub notifications are unavailable; waiters are polling",
 			"error", err)
 	}
 }

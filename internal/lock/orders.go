@@ -116,7 +116,7 @@ func (l *Lock) perform(ctx context.Context, o order) {
 	case free:
 		err := l.free(ctx, o.grant, patience)
 		if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
-			l.warn("warlock: an unlock in the background failed", err)
+			l.logReleaseError("background", err)
 		}
 	}
 }

@@ -19,14 +19,14 @@ import (
 // an orphan has caused to be refused briefly waits for its release, and is repeated.
 // If the orphan stays, the error says why.
 
-var errNotReleased = errors.New("no answer from Redis to a release")
+var errNotReleased = errors.New("no reply from Redis to a release")
 
 // An orphanError is reported in place of a refusal that an orphan has caused.
 type orphanError struct{ cause error }
 
 func (e orphanError) Unwrap() error { return e.cause }
 func (e orphanError) Error() string {
-	return e.cause.Error() + " (an earlier request of this process is not released yet)"
+	return e.cause.Error() + " (an earlier request from this process has not been released yet)"
 }
 
 // orphan records that id is given up. cause is the error of its release, or nil if

@@ -184,7 +184,7 @@ func (l *Lock) answer(g *grant) {
 	defer cancel()
 	_, err := send.Wait(ctx, func() error { return l.server.ReportInUse(ctx, g.id, l.ttl) })
 	if send.IsPanic(err) {
-		l.log().Error("warlock: an answer to another process panicked", "panic", err)
+		l.log().Error("warlock: a client hook panicked in the background", "panic", err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -41,15 +41,15 @@ func (o *Options) checkSemaphore(key string, limit int) error {
 		return fmt.Errorf("warlock: the semaphore %s has %d permits: at least 1 is needed",
 			protocol.Quote(key), limit)
 	case o.MinHold > 0:
-		option, reason = "WithMinHold", "a permit is free when it is released"
+		option, reason = "WithMinHold", "a permit is free as soon as it is released"
 	case o.Retention > 0:
-		option, reason = "WithRetention", "a permit that nobody uses is released at once"
+		option, reason = "WithRetention", "unused permits are not retained"
 	case o.Persistent:
-		option, reason = "QuorumPersistent", "one server keeps it"
+		option, reason = "QuorumPersistent", "a semaphore uses a single server"
 	default:
 		return nil
 	}
-	return fmt.Errorf("warlock: %s for the semaphore %s: leave the option out: %s",
+	return fmt.Errorf("warlock: %s is not supported for the semaphore %s: %s",
 		option, protocol.Quote(key), reason)
 }
 
@@ -75,7 +75,7 @@ func (s *Semaphore) Acquire(ctx context.Context) error {
 func (s *Semaphore) TryAcquire() bool {
 	acquired, err := s.TryAcquireContext(context.Background())
 	if err != nil {
-		s.lock.warn("warlock: TryAcquire failed", err)
+		s.lock.logTryError("TryAcquire", err)
 	}
 	return acquired
 }
@@ -106,7 +106,7 @@ func (s *Semaphore) Release() {
 	case errors.Is(err, ErrNotHeld):
 		panic(err)
 	case err != nil:
-		s.lock.warn("warlock: Release failed", err)
+		s.lock.logReleaseError("Release", err)
 	}
 }
 

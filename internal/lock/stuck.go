@@ -46,10 +46,10 @@ func (l *Lock) lookAround() {
 	}
 	behind := last.holder
 	if protocol.IsData(behind, last.remaining) {
-		behind = "a value that is no lock's"
+		behind = "data that is not a lock"
 	}
-	const message = "warlock: Lock has waited for longer than the ttl behind one holder; " +
-		"it may be stuck, never expire, or be this goroutine's own: a lock is not reentrant"
+	const message = "warlock: waited longer than the TTL for the same holder; " +
+		"it may be stuck, have no expiry, or be this goroutine (locks are not reentrant)"
 	// Calls of Acquire, and permits, have a Lock each. The client's log joins their lines.
 	if first := l.logLine(message, errors.New("held by "+behind)); first != nil {
 		l.log().Warn(message, "holder", behind, "waited", waited)

@@ -147,13 +147,13 @@ func (t *terms) answerTime() time.Duration {
 
 // reportSilence logs that Redis has not answered for that time, and why if that is known.
 func (t *terms) reportSilence(silent time.Duration) {
-	err := fmt.Errorf("no answer for %v", silent)
+	err := fmt.Errorf("no reply for %v", silent)
 	if server, failed := t.open(t.Prefix); failed == nil {
 		if why := server.Unreachable(); why != nil {
 			err = fmt.Errorf("%w: %w", err, why)
 		}
 	}
-	t.WarnKey(t.Prefix, "warlock: Redis has not answered for a while; waiting on", err)
+	t.warnKey(t.Prefix, "warlock: Redis is not responding; still waiting", "", err)
 }
 
 // CheckTTL returns an error that says so if a lease of key cannot have that
@@ -164,8 +164,8 @@ func CheckTTL(key string, ttl time.Duration) error {
 		return fmt.Errorf("warlock: the ttl of key %s is %v: at least %v is needed",
 			protocol.Quote(key), ttl, minTTL)
 	case ttl > maxTTL:
-		return fmt.Errorf("warlock: the ttl of key %s is %v: at most %v, a year, is possible: "+
-			"a held lock is renewed, so give the time for which it may stay taken after its holder died",
+		return fmt.Errorf("warlock: the ttl of key %s is %v: the maximum is %v (a year): "+
+			"held locks are renewed, so the ttl only bounds how long a crashed holder blocks others",
 			protocol.Quote(key), ttl, maxTTL)
 	}
 	return nil
@@ -178,24 +178,35 @@ type site struct {
 	*terms
 }
 
-// warn logs that the lock is in trouble: at once, or soon together with others.
-func (s site) warn(message string, err error) { s.WarnKey(s.server.Key(), message, err) }
+// warn logs a problem with the lock, subject to the client's rate limit.
+func (s site) warn(message string, err error) { s.warnKey(s.server.Key(), message, "", err) }
 
 // logLine is warn for a caller that writes the line itself, if there is one to be written.
 func (s site) logLine(message string, err error) (write func()) {
-	return s.logLineOf(s.server.Key(), message, err)
+	return s.logLineOf(s.server.Key(), message, "", err)
 }
 
-// WarnKey is warn for any lock on the same terms.
-func (t *terms) WarnKey(key, message string, err error) {
-	if write := t.logLineOf(key, message, err); write != nil {
+func (s site) logTryError(op string, err error) {
+	s.warnKey(s.server.Key(), "warlock: lock attempt failed", op, err)
+}
+
+func (s site) logReleaseError(op string, err error) { s.LogReleaseError(s.server.Key(), op, err) }
+
+// LogReleaseError logs that op failed to release key.
+func (t *terms) LogReleaseError(key, op string, err error) {
+	t.warnKey(key, "warlock: release failed", op, err)
+}
+
+func (t *terms) warnKey(key, message, op string, err error) {
+	if write := t.logLineOf(key, message, op, err); write != nil {
 		write()
 	}
 }
 
-func (t *terms) logLineOf(key, message string, err error) (write func()) {
+func (t *terms) logLineOf(key, message, op string, err error) (write func()) {
 	return t.troubles.Record(lograte.Kind{
-		Logger: t.CurrentLogger(), Clock: t.Clock, Message: message, PerKey: errors.Is(err, ErrLeaseLost),
+		Logger: t.CurrentLogger(), Clock: t.Clock, Message: message, Op: op,
+		PerKey: errors.Is(err, ErrLeaseLost),
 	}, key, err)
 }
 

@@ -16,7 +16,7 @@ func (l *Lock) Unlock(mode Mode) {
 	case errors.Is(err, ErrNotHeld):
 		panic(err)
 	case err != nil:
-		l.warn("warlock: "+names[mode].unlock+" failed", err)
+		l.logReleaseError(names[mode].unlock, err)
 	}
 }
 
@@ -150,7 +150,7 @@ func (w *waiter) dispose() (gone <-chan struct{}) {
 		defer close(done)
 		err := l.endHold(context.Background(), h, mode, patience)
 		if err != nil && !errors.Is(err, ErrLeaseLost) {
-			l.warn("warlock: an unlock in the background failed", err)
+			l.logReleaseError("background", err)
 		}
 		l.tidy()
 	}()

@@ -27,7 +27,15 @@ type Kind struct {
 	Logger  *slog.Logger
 	Clock   clockwork.Clock
 	Message string
-	PerKey  bool // each lock is named, and not only counted
+	Op      string // the value of the attribute "op"; empty: none
+	PerKey  bool   // each lock is named, and not only counted
+}
+
+func (k Kind) warn(args ...any) {
+	if k.Op != "" {
+		args = append([]any{"op", k.Op}, args...)
+	}
+	k.Logger.Warn(k.Message, args...)
 }
 
 // Told is what the log was not told yet, of one kind.
@@ -60,7 +68,7 @@ func (l *Limiter) Record(k Kind, key string, err error) (write func()) {
 		}
 		l.since[k] = &told{first: key, keys: make(map[string]struct{})}
 		l.wakeLater(k)
-		return func() { k.Logger.Warn(k.Message, "key", key, "error", err) }
+		return func() { k.warn("key", key, "error", err) }
 	case key == t.first && !k.PerKey:
 		return nil
 	}
@@ -111,6 +119,6 @@ func (t *told) take(k Kind) (write func()) {
 		if k.PerKey {
 			args = append(args, "keys", slices.Sorted(maps.Keys(keys)))
 		}
-		k.Logger.Warn(k.Message, args...)
+		k.warn(args...)
 	}
 }

@@ -22,7 +22,7 @@ func in(t *testing.T, test func(t *testing.T, note func(key string, named bool),
 		log, troubles := new(redistest.Log), new(Limiter)
 		logger, clock := log.Logger(), clockwork.NewRealClock()
 		test(t, func(key string, named bool) {
-			k := Kind{Logger: logger, Clock: clock, Message: "trying again", PerKey: named}
+			k := Kind{Logger: logger, Clock: clock, Message: "retrying", PerKey: named}
 			if write := troubles.Record(k, key, errGone); write != nil {
 				write()
 			}
@@ -41,7 +41,7 @@ func in(t *testing.T, test func(t *testing.T, note func(key string, named bool),
 func TestManyLocksInTrouble(t *testing.T) {
 	in(t, func(t *testing.T, note func(string, bool), log *redistest.Log) {
 		note("a", false)
-		if got := log.String(); !strings.Contains(got, `msg="trying again" key=a error="connection refused"`) {
+		if got := log.String(); !strings.Contains(got, `msg="retrying" key=a error="connection refused"`) {
 			t.Errorf("the log says at once: %s", got)
 		}
 		for range 25 { // seconds

@@ -43,7 +43,7 @@ type subscription struct {
 	abort context.CancelFunc // ends ctx; listen returns once it is connected and acknowledged
 }
 
-var errMisplaced = errors.New("the subscription is not with the server that the locks are on")
+var errMisplaced = errors.New("subscribed to a different server than the one that has the locks")
 
 // The pauses between two subscriptions double from firstRetry to lastRetry.
 const (
@@ -106,7 +106,7 @@ func (b *Subscriber) listen(ctx context.Context, s *session) error {
 	}
 	defer sub.Close()
 	if late != nil {
-		return fmt.Errorf("no connection to subscribe by within %v: %w", b.times.connect, late)
+		return fmt.Errorf("no connection for the subscription within %v: %w", b.times.connect, late)
 	}
 	sub.ctx, sub.abort = context.WithCancel(ctx)
 	defer sub.abort()

@@ -168,7 +168,7 @@ func granted(reply any, err error) (Grant, error) {
 		}
 	case []any:
 		if len(reply) == 1 {
-			return Grant{CannotPublish: fmt.Errorf("PUBLISH by a script: %v", reply[0])}, nil
+			return Grant{CannotPublish: fmt.Errorf("PUBLISH in a script: %v", reply[0])}, nil
 		}
 		if g, ok := refusal(reply); ok {
 			return g, nil

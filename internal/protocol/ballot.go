@@ -224,7 +224,7 @@ func (l *Lock) recollect(ctx context.Context, mailbox, before, after string) (Se
 	l.served.Store(true) // the memory alone: locks may need more
 	parts, _ := reply.([]any)
 	if len(parts) != 6 {
-		return ServerInfo{}, unexpected("the memory", reply)
+		return ServerInfo{}, unexpected("the quorum epoch", reply)
 	}
 	texts := make(map[int]string)
 	for _, i := range []int{0, 1, 4, 5} {
@@ -233,14 +233,14 @@ func (l *Lock) recollect(ctx context.Context, mailbox, before, after string) (Se
 	up, _ := parts[2].(int64)
 	now, ok := parts[3].(int64)
 	if !ok {
-		return ServerInfo{}, unexpected("the memory", reply)
+		return ServerInfo{}, unexpected("the quorum epoch", reply)
 	}
 	r := ServerInfo{
 		Epoch: parseMemory(texts[0]), RunID: texts[1], Uptime: time.Duration(up) * time.Second,
 		Now: time.UnixMilli(now), written: texts[0],
 	}
 	if texts[4] != "" {
-		r.CannotPublish = fmt.Errorf("PUBLISH by a script: %s", texts[4])
+		r.CannotPublish = fmt.Errorf("PUBLISH in a script: %s", texts[4])
 	}
 	r.RunIDHidden = hidden(r.RunID, texts[5])
 	return r, nil
@@ -258,7 +258,7 @@ func hidden(run, problem string) error {
 	case problem == "":
 		problem = "it has no run_id"
 	}
-	return surprise("INFO by a script: " + problem)
+	return surprise("INFO in a script: " + problem)
 }
 
 // IsDenied reports whether err says that the user may not use a command.

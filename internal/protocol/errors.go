@@ -49,9 +49,9 @@ const (
 // errors of a script's commands in its own words, which depend on its version. So
 // each text may stand anywhere in an error, and the first that does counts.
 var final = []objection{
-	{"permissions to access database", ofClient, "allow the user this database, or give the client another DB"},
-	{"run the 'select' command", ofClient, "allow the user SELECT, or give the client no DB"},
-	{"run the 'client", ofClient, "allow the user CLIENT SETNAME, or give the client no ClientName"},
+	{"permissions to access database", ofClient, "allow the user this database, or set another DB"},
+	{"run the 'select' command", ofClient, "allow the user SELECT, or leave DB unset"},
+	{"run the 'client", ofClient, "allow the user CLIENT SETNAME, or leave ClientName unset"},
 	{"run the 'cluster|s", ofClient, "allow the user CLUSTER SHARDS, CLUSTER SLOTS and COMMAND"},
 	{"permissions to access", ofLock, noperm},
 	{"can't access at least one of the keys", ofLock, noperm},
@@ -60,22 +60,22 @@ var final = []objection{
 	{"WRONGPASS", ofClient, checkLogin},
 	{"invalid password", ofClient, checkLogin},
 	{"invalid username-password pair", ofClient, checkLogin},
-	{"without any password configured", ofClient, "the server has no password: give the client none"},
+	{"without any password configured", ofClient, "the server has no password: remove the client's"},
 	{"NOPERM", ofClient, noperm},
 	{"The user executing the script", ofClient, noperm},
 	{"ACL failure in script", ofClient, noperm},
-	{"DENIED", ofClient, "the server is in protected mode: give it a password or a bind address"},
-	{wrongType, always, "one of KEYS holds no lock's value: use another key, or delete that value"},
+	{"DENIED", ofClient, "the server is in protected mode: set its password or bind address"},
+	{wrongType, always, "one of KEYS holds data, not a lock: use another key, or delete the value"},
 	{"CROSSSLOT", always, "KEYS must share a hash slot: if a hook puts a prefix in front of " +
 		"them, give the key or the prefix a hash tag, such as {42}"},
-	{"Could not find scripting engine", always, "the server has no Lua: load its module for Lua, or use another server"},
-	{"unknown command", always, "the server must offer " + commands},
+	{"Could not find scripting engine", always, "the server has no Lua engine: load its Lua module, or use another server"},
+	{"unknown command", always, "the server must support " + commands},
 	{"Unknown command called from script", always, offerToScripts},
 	{"unknown Redis command", always, offerToScripts},
 	{"Unknown Redis command", always, offerToScripts},
-	{"DB index is out of range", always, "give the client a DB that the server has"},
-	{"SELECT is not allowed in cluster mode", always, "a cluster has DB 0 only: give the client no DB"},
-	{"bad lua script", always, "a proxy refuses scripts of several keys: connect to the server itself"},
+	{"DB index is out of range", always, "set a DB that exists on the server"},
+	{"SELECT is not allowed in cluster mode", always, "a cluster has only DB 0: leave DB unset"},
+	{"bad lua script", always, "the proxy rejects multi-key scripts: connect directly to the server"},
 }
 
 // passing lists the texts in the answers of a server that will recover. A script's
@@ -92,11 +92,11 @@ type misdirected struct{ error }
 
 func (e misdirected) Unwrap() error { return e.error }
 
-const movedAdvice = "the server is a cluster's: use a redis.ClusterClient, " +
+const movedAdvice = "the server is a cluster node: use a redis.ClusterClient, " +
 	"or more than one address with NewUniversalClient"
 
 // ErrPartialScan ends a search for locks on one of the servers of a cluster.
-var ErrPartialScan error = misdirected{errors.New("this server has only a part of the locks")}
+var ErrPartialScan error = misdirected{errors.New("this server has only some of the locks")}
 
 // atSentinel returns err, the error of a command that the server does not know, with an advice if
 // that is a Sentinel.
@@ -110,7 +110,7 @@ func (l *Lock) atSentinel(ctx context.Context, err error) error {
 		return err
 	})
 	if failed == nil && strings.Contains(info, "mode:sentinel") {
-		return hopeless{err, "the address is a Sentinel's: use redis.NewFailoverClient, with the name of the master"}
+		return hopeless{err, "the address is a Sentinel: use redis.NewFailoverClient with the master name"}
 	}
 	return err
 }
@@ -122,7 +122,7 @@ func (l *Lock) withoutTLS(err error) error {
 	if !one || client.Options().TLSConfig != nil || !l.rights.none() || !errors.Is(err, io.EOF) {
 		return err
 	}
-	return fmt.Errorf("%w: does the server want TLS?", err)
+	return fmt.Errorf("%w: does the server require TLS?", err)
 }
 
 // A noWait error is the answer of a server that does not carry out WAIT.
@@ -137,25 +137,25 @@ type barred struct {
 }
 
 func (e barred) Error() string {
-	return fmt.Sprintf("%v (this client was accepted before; if the refusal lasts, %s)",
+	return fmt.Sprintf("%v (this client was accepted before; if the error persists, %s)",
 		e.error, e.advice)
 }
 
 func (e barred) Unwrap() error { return e.error }
 
-const noWaitAdvice = "WithReplicas needs WAIT: allow it to the user, " +
-	"on a server that knows it and is the master, " +
-	"or leave WithReplicas out"
+const noWaitAdvice = "WithReplicas needs WAIT: allow it for the user " +
+	"on a master that supports it, " +
+	"or remove WithReplicas"
 
-const scanAdvice = "a list of locks needs SCAN: allow it to the user, on a server that offers it"
+const scanAdvice = "listing locks needs SCAN: allow it for the user on a server that supports it"
 
 const (
 	prefix         = "warlock: "
 	wrongType      = "WRONGTYPE"
-	login          = "give the client a username and password"
+	login          = "set the client's username and password"
 	checkLogin     = "check the client's username and password"
 	noperm         = "allow the user " + commands + " on KEYS"
-	offerToScripts = "the server must offer, also to scripts, " + commands
+	offerToScripts = "the server must support these commands in scripts: " + commands
 	commands       = "EVALSHA, EVAL, SET, GET, DEL, UNLINK, TIME, PTTL, PEXPIRE, " +
 		"HSET, HGET, HDEL, HMGET, ZADD, ZCARD, ZCOUNT, ZRANGE, ZRANGEBYSCORE, " +
 		"ZREVRANGEBYSCORE, ZRANK, ZREM and ZSCORE"
@@ -236,7 +236,7 @@ func (l *Lock) WrapContextError(ctx context.Context, doing string, problem error
 	if problem == nil {
 		return err
 	}
-	return unavailable{fmt.Errorf("%w (the last try failed: %w)", err, problem)}
+	return unavailable{fmt.Errorf("%w (the last attempt failed: %w)", err, problem)}
 }
 
 // named returns an advice about this lock.
@@ -260,7 +260,7 @@ func (l *Lock) names() string {
 // advice returns what a user can do about a Final error, and "" for any other.
 func advice(err error) string {
 	if errors.Is(err, redis.ErrClosed) {
-		return "keep the client open for as long as its locks are in use"
+		return "keep the client open while its locks are in use"
 	}
 	if errors.As(err, new(barred)) {
 		return ""

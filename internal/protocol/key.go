@@ -40,23 +40,23 @@ var ErrBadKey = errors.New("warlock: unusable key")
 // in the scripts. It returns an ErrBadKey if the key cannot be used.
 func keys(key string) (names [keyCount]string, err error) {
 	if key == "" {
-		return names, fmt.Errorf("%w: the key is empty: name what is to be locked", ErrBadKey)
+		return names, fmt.Errorf("%w: the key is empty", ErrBadKey)
 	}
 	if c := companionOf(key); c != "" {
-		return names, fmt.Errorf("%w: the key %s is named as the %s of another lock: "+
+		return names, fmt.Errorf("%w: the key %s has the name of another lock's %s: "+
 			"choose another name", ErrBadKey, Quote(key), c[1:])
 	}
 	if key == EpochKey {
-		return names, fmt.Errorf("%w: %s is the key in which a server of a quorum notes what it "+
-			"remembers: choose another name", ErrBadKey, Quote(key))
+		return names, fmt.Errorf("%w: %s is reserved for the state of a quorum "+
+			"server: choose another name", ErrBadKey, Quote(key))
 	}
 	base := prefixed + key + "}"
 	switch {
 	case hasTag(key):
 		base = key + tagged
 	case strings.Contains(key, "}"):
-		return names, fmt.Errorf("%w: the braces of key %s give it no usable hash tag: "+
-			"put something between { and }, or use none", ErrBadKey, Quote(key))
+		return names, fmt.Errorf("%w: the braces in key %s do not form a hash tag: "+
+			"put something between { and }, or remove them", ErrBadKey, Quote(key))
 	}
 	names[0] = key
 	companionNames(base, names[1:])

@@ -74,8 +74,8 @@ func TestUnusableKeys(t *testing.T) {
 		"a}b":   "hash tag",
 		"}{":    "hash tag",
 
-		"warlock:{a}:fence": "fence of another lock",
-		"{a}:warlock:fence": "fence of another lock",
+		"warlock:{a}:fence": "another lock's fence",
+		"{a}:warlock:fence": "another lock's fence",
 	} {
 		_, err := keys(key)
 		if err == nil {

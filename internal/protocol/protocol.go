@@ -71,14 +71,14 @@ func Check(client redis.UniversalClient) error {
 	var kind, elsewhere string
 	switch send.Underlying(client).(type) {
 	case *redis.Ring:
-		kind, elsewhere = "Ring", "looks for a key on another shard"
+		kind, elsewhere = "Ring", "moves a key to another shard"
 	case interface{ ActiveDatabaseID() int }: // experimental: a later go-redis may not have the type
-		kind, elsewhere = "MultiDBClient", "goes to another database"
+		kind, elsewhere = "MultiDBClient", "switches to another database"
 	default:
 		return nil
 	}
-	return fmt.Errorf("is a redis.%s, which %s while its own cannot be reached, "+
-		"so that two could hold one lock: use a client of one server, or a ClusterClient",
+	return fmt.Errorf("is a redis.%s, which %s when a server is unreachable, "+
+		"so a lock could have two holders: use a single-server client or a ClusterClient",
 		kind, elsewhere)
 }
 

@@ -39,7 +39,7 @@ func NewReplicas(
 	default:
 		if want > 0 {
 			err = fmt.Errorf("the client is a %T: pass a *redis.Client or a *redis.ClusterClient, "+
-				"which can ask the lock's own server", client)
+				"which can send WAIT to the lock's server", client)
 		}
 		return r, err
 	}

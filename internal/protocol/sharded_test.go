@@ -56,7 +56,7 @@ func TestShardedPublish(t *testing.T) {
 					}
 					locktest.Unlock(t, mu)
 				}
-				locktest.Contains(t, log.String(), "ask at intervals")
+				locktest.Contains(t, log.String(), "waiters are polling")
 			})
 		})
 	}

@@ -42,7 +42,7 @@ func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 				time.Sleep(time.Until(forgot.Add(ttl - ms)))
 				s[1].Link.Down() // so that a majority needs server 0
 				_, err := other.TryLockContext(t.Context())
-				locktest.Contains(t, fmt.Sprint(err), "may have forgotten locks")
+				locktest.Contains(t, fmt.Sprint(err), "may have lost locks")
 				time.Sleep(ms + memoryDelay)
 				takes(t, 0, "Lock after the quarantine", other.LockContext)
 				locktest.Unlock(t, other)

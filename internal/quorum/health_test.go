@@ -113,7 +113,7 @@ func TestErrorsOfSilentServers(t *testing.T) {
 	knows.learned = time.Now()
 	for s, want := range map[*server]string{
 		rests: errBroken.Error(), knows: errBound.Error(),
-		unknown: "it was not asked yet: what it remembers is not known",
+		unknown: "its epoch record has not been read yet",
 	} {
 		if got := q.noAnswer(s, errBound); got.Error() != want || isLocal(got) {
 			t.Errorf("%v: %v, want %q", s, got, want)
@@ -135,8 +135,8 @@ func TestSilentServersAreNamed(t *testing.T) {
 		}
 		time.Sleep(silence + time.Millisecond)
 		q.servers[2].health.begin(time.Now())(nil) // it answers another request
-		const want = "2 of 3 servers do not answer: server 1 (127.0.0.1:1): the connection broke; " +
-			"server 2 (127.0.0.1:1): it has not answered for a while"
+		const want = "2 of 3 servers are not responding: server 1 (127.0.0.1:1): the connection broke; " +
+			"server 2 (127.0.0.1:1): it is not responding"
 		if err := l.Unreachable(); err == nil || err.Error() != want {
 			t.Errorf("the error is %v, want %s", err, want)
 		}

@@ -51,8 +51,8 @@ func (q *Quorum) eligible(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if left := q.quarantinedLocked(s); left > 0 {
-		return m, local(fmt.Sprintf("it has just started, or may have forgotten locks by a restart or "+
-			"FLUSHALL: it votes in %v", left.Round(time.Millisecond)))
+		return m, local(fmt.Sprintf("it has just started, or may have lost locks in a restart or "+
+			"FLUSHALL: it will vote in %v", left.Round(time.Millisecond)))
 	}
 	return s.said.Epoch, nil
 }
@@ -293,7 +293,7 @@ func fresh(found []finding) bool {
 	})
 }
 
-const errNotAsked = local("it was not asked")
+const errNotAsked = local("no request was sent")
 
 // record has s remember what it is to remember from now on, and takes that in.
 func (q *Quorum) record(
@@ -331,8 +331,8 @@ func (q *Quorum) record(
 }
 
 const (
-	errUnsettled = local("other clients write to its memory")
-	errTooFew    = local("it may have forgotten locks, and too few other servers say for how long " +
+	errUnsettled = local("other clients keep changing its epoch record")
+	errTooFew    = local("it may have lost locks, and too few other servers report how long " +
 		"they may be held")
 )
 
@@ -377,10 +377,10 @@ func (s *server) run() string {
 // adviceOn returns what a user can do about a server that hides its run ID, for that reason.
 func adviceOn(hidden error) string {
 	if protocol.IsDenied(hidden) {
-		return "allow the user INFO: it tells whether a server has restarted"
+		return "allow the user INFO: it is needed to detect restarts"
 	}
-	return "scripts cannot tell whether this server has restarted and lost its last writes: " +
-		"use another server, or QuorumPersistent if it keeps each write"
+	return "scripts cannot detect whether this server restarted and lost writes: " +
+		"use another server, or QuorumPersistent if it persists every write"
 }
 
 // compare returns an error if another server has the run ID of s.
@@ -390,7 +390,7 @@ func (q *Quorum) compare(s *server, run string) error {
 	}
 	for _, other := range q.servers {
 		if other != s && other.run() == run {
-			q.twins.Store(new(fmt.Sprintf("%v and %v are one server", s, other)))
+			q.twins.Store(new(fmt.Sprintf("%v and %v are the same server", s, other)))
 			return q.mismatch()
 		}
 	}

@@ -82,7 +82,7 @@ func TestQuorumWithoutAMajority(t *testing.T) {
 					t.Fatalf("TryLockContext: %v, %v", ok, err)
 				}
 				locktest.Contains(t, err.Error(),
-					append(named, "1 of 3 servers granted it, 0 had it taken, 2 failed")...)
+					append(named, "1 of 3 servers granted it, 0 refused it, 2 failed")...)
 			})
 		})
 	}
@@ -135,11 +135,11 @@ func TestQuorumSaysWhichServersAreDown(t *testing.T) {
 // A misconfigured minority does no harm. A majority is a permanent error, with advice.
 func TestQuorumOfMisconfiguredServers(t *testing.T) {
 	for advice, misconfigure := range map[string]func(*testing.T, *redistest.Server){
-		"give the client a username and password": func(_ *testing.T, s *redistest.Server) {
+		"set the client's username and password": func(_ *testing.T, s *redistest.Server) {
 			s.Link.SetError("NOAUTH Authentication required.")
 		},
-		"allow the user INFO":   locktest.Command("ACL", "SETUSER", "default", "-info"),
-		"holds no lock's value": locktest.Command("LPUSH", key, "x"),
+		"allow the user INFO":    locktest.Command("ACL", "SETUSER", "default", "-info"),
+		"holds data, not a lock": locktest.Command("LPUSH", key, "x"),
 		`and "warlock:quorum:memory"`: locktest.Command(
 			"ACL", "SETUSER", "default", "resetkeys", "~"+key, "~warlock:{*"),
 	} {
@@ -168,7 +168,7 @@ func TestQuorumOfOneServerTwice(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
 		s[1].Link.SetDelay(ms) // else a majority could answer before the second client does
 		m := servers{s[0], s[1], s[0]}.process().mutex()
-		locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "are one server")
+		locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "are the same server")
 	})
 }
 
@@ -184,13 +184,13 @@ func TestQuorumLogsAServerThatDoesNotVote(t *testing.T) {
 		s[1].Link.SetError("NOAUTH Authentication required.")
 		for second, want := range []int{0, 1, 1, 1} {
 			use(t, m)
-			if n := log.Count("does not vote; the others do"); n != want {
+			if n := log.Count("is not voting; a majority still is"); n != want {
 				t.Fatalf("after %d s, the log has %d warnings, want %d:\n%v", second, n, want, log)
 			}
 		}
 		s[1].Link.SetError("")
 		use(t, m)
-		if log.Count("votes again") != 1 || log.Count(`server="server 2`) != 2 || log.Count("\n") != 2 {
+		if log.Count("is voting again") != 1 || log.Count(`server="server 2`) != 2 || log.Count("\n") != 2 {
 			t.Errorf("the log says\n%v", log)
 		}
 	})
@@ -223,7 +223,7 @@ func TestQuorumOfServersThatNotifyNobody(t *testing.T) {
 				t.Fatal(err)
 			}
 			locktest.Unlock(t, waiter)
-			if warns := log.Count("cannot be told") > 0; warns != c.warns {
+			if warns := log.Count("notifications are unavailable") > 0; warns != c.warns {
 				t.Errorf("with %d such servers the log says\n%v", i+1, log)
 			}
 			time.Sleep(time.Second)

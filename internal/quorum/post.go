@@ -220,7 +220,7 @@ func (p *post) refillLocked() {
 	})
 }
 
-const errLostConcession = local("it may yet carry out that it is to take back what it grants")
+const errLostConcession = local("an unanswered request to return its vote may still run")
 
 // ask sends the server a ballot, unless that is a reader's and the server is shunned. It asks
 // again if the server has another memory by now, and once if its connection broke soon.

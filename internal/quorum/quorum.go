@@ -91,9 +91,9 @@ func Check(clients []redis.UniversalClient) error {
 	n := len(clients)
 	switch {
 	case n == 1:
-		return errors.New("has 1 server: give 3 or 5, an odd number, of independent servers")
+		return errors.New("has 1 server: use an odd number of independent servers, such as 3 or 5")
 	case n < 3 || n%2 == 0:
-		return fmt.Errorf("has %d servers: give 3 or 5, an odd number, of independent servers", n)
+		return fmt.Errorf("has %d servers: use an odd number of independent servers, such as 3 or 5", n)
 	}
 	seen := make(map[any]int)
 	for i, client := range clients {
@@ -102,13 +102,13 @@ func Check(clients []redis.UniversalClient) error {
 		}
 		client = send.Underlying(client)
 		if _, ok := client.(*redis.ClusterClient); ok {
-			return fmt.Errorf("has a client %d that is a ClusterClient: a cluster loses writes when "+
-				"it fails over, so it is no single vote: give a client of one server", i+1)
+			return fmt.Errorf("has a client %d that is a ClusterClient: a cluster can lose writes when "+
+				"it fails over, so it cannot vote: use a single-server client", i+1)
 		}
 		name := send.Identity(client)
 		if first, twice := seen[name]; twice && name != nil {
-			return fmt.Errorf("has one client twice, as number %d and %d: "+
-				"give a client of another server each", first, i+1)
+			return fmt.Errorf("has the same client twice, as numbers %d and %d: "+
+				"use a different server for each client", first, i+1)
 		}
 		seen[name] = i + 1
 	}
@@ -237,7 +237,7 @@ func (l *Lock) Unreachable() error {
 		return nil
 	}
 	return newProblem(l.quorum, silent,
-		fmt.Sprintf("%d of %d servers do not answer", len(silent), len(l.quorum.servers)))
+		fmt.Sprintf("%d of %d servers are not responding", len(silent), len(l.quorum.servers)))
 }
 
 // WrapError returns err as users see it, as that of [protocol.Lock] does.
@@ -255,7 +255,7 @@ func (q *Quorum) mismatch() error {
 	if twins == nil {
 		return nil
 	}
-	return protocol.PermanentError(*twins, "give a client of another server each: one server has one vote")
+	return protocol.PermanentError(*twins, "use a different server for each client: a server has one vote")
 }
 
 // bound is for how long, in real time, a request waits for servers that do not answer.
@@ -270,4 +270,4 @@ const (
 	leastBound = 2 * time.Millisecond
 )
 
-var errBound = errors.New("no answer in time")
+var errBound = errors.New("timed out waiting for a reply")

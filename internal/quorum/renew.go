@@ -118,7 +118,7 @@ func (l *Lock) ReportInUse(ctx context.Context, id string, ttl time.Duration) er
 		return s.do(ctx, bound(ttl), func(ctx context.Context) error {
 			return l.at[s.number].ReportInUse(ctx, id, ttl)
 		})
-	}).outcome("noted it")
+	}).outcome("recorded it")
 }
 
 // Blocks reports whether id blocks a live waiter on any server of the first majority that answers.

@@ -63,7 +63,7 @@ type local string
 
 func (e local) Error() string { return string(e) }
 
-const errLate = local("it has not answered for a while")
+const errLate = local("it is not responding")
 
 // isLocal reports whether err says that no request was made.
 func isLocal(err error) bool { return err != nil && errors.As(err, new(local)) }
@@ -87,7 +87,7 @@ func (q *Quorum) noAnswer(s *server, reason error) error {
 		return errors.New(err.Error())
 	}
 	if errors.Is(reason, errBound) && !s.remembers(0) && !q.persistent {
-		return errors.New("it was not asked yet: what it remembers is not known")
+		return errors.New("its epoch record has not been read yet")
 	}
 	return reason
 }

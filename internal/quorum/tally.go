@@ -120,7 +120,7 @@ func (t *tally) answered() bool {
 // majority has answered, and else an error.
 func (t *tally) refusal(r protocol.Request) (protocol.Grant, error) {
 	if !t.answered() {
-		return protocol.Grant{}, t.problem("granted it", "had it taken")
+		return protocol.Grant{}, t.problem("granted it", "refused it")
 	}
 	g := protocol.Grant{Position: r.Position}
 	var tell, asked int

@@ -73,7 +73,7 @@ func (l *Lock) meet(ctx context.Context, ttl time.Duration) error {
 	if l.quorum.clock.known() > 0 {
 		return nil
 	}
-	return newProblem(l.quorum, failures, fmt.Sprintf("none of %d servers can be asked",
+	return newProblem(l.quorum, failures, fmt.Sprintf("none of %d servers is available",
 		len(l.quorum.servers)))
 }
 

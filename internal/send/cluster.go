@@ -113,8 +113,8 @@ func (d *direct) hidesItsEnd(err error) bool {
 // for the look-up then lasts as long as its context: at most lookUp.
 const lookUp = time.Minute
 
-var errLookUp = errors.New("the client has looked for the servers of the cluster for " +
-	lookUp.String() + " (if a function that it calls has panicked, make a new client)")
+var errLookUp = errors.New("the client has been loading the cluster topology for " +
+	lookUp.String() + " (if one of its callbacks panicked, create a new client)")
 
 // bounded runs call, which uses the client, and returns its error. The context of call
 // ends with ctx. For a client of a cluster it also ends after a minute.

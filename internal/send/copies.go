@@ -43,7 +43,7 @@ type ReplicasError struct {
 }
 
 func (f *ReplicasError) Error() string {
-	return fmt.Sprintf("%d of %d replicas have it within %v", f.Have, f.Replicas, f.Timeout)
+	return fmt.Sprintf("%d of %d replicas acknowledged it within %v", f.Have, f.Replicas, f.Timeout)
 }
 
 // list returns c as a list, which is empty if c is nil.

@@ -9,7 +9,7 @@ import (
 // ErrExited says that a hook of the client ended the goroutine of a command, as
 // runtime.Goexit and testing's FailNow do. Whether the server carried out the
 // command is not known.
-var ErrExited = errors.New("a hook of the client ended its goroutine")
+var ErrExited = errors.New("a client hook exited its goroutine")
 
 // A Panic is the error of a command during which a user's function, such as a
 // hook of the client, panicked. Whether the server carried out the command is
@@ -81,7 +81,7 @@ func Repanic(err error) {
 // the call that made the request; other calls only report it as a cause.
 func WithoutRepanic(err error) error {
 	if p, ok := errors.AsType[*Panic](err); ok {
-		return fmt.Errorf("a hook of the client panicked: %v", p.Value)
+		return fmt.Errorf("a client hook panicked: %v", p.Value)
 	}
 	return err
 }

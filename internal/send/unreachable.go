@@ -21,7 +21,7 @@ const (
 var (
 	errNoConnection = errors.New("no connection in " + dialFor.String())
 	errNoTLS        = errors.New(
-		"no connection by TLS in " + dialFor.String() + ": does the server speak TLS?")
+		"no TLS connection in " + dialFor.String() + ": does the server support TLS?")
 )
 
 // Unreachable returns why no connection to the server of key can be made, or

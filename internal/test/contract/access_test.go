@@ -91,7 +91,7 @@ func testAccessIsChanged(t *testing.T, s *redistest.Server, rules []any, says st
 	s.Link.Thaw()
 	time.Sleep(backoff.Min) // a request that meets the closed connection is repeated
 	s.WaitIdle()
-	locktest.Contains(t, log.String(), "trying again", says, "accepted before")
+	locktest.Contains(t, log.String(), "retrying", says, "accepted before")
 	err := returnsAfter(deadlineIn(t, 0), t, unlockTimeout, holder.UnlockContext)
 	mustMatch(t, err, warlock.ErrUnavailable)
 	mustNotMatch(t, returnsAfter(t.Context(), t, 0, newMutex().LockContext), warlock.ErrUnavailable)

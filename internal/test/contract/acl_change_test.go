@@ -225,7 +225,7 @@ func TestDeniedOptionsAreNamed(t *testing.T) {
 			lookup = "CLUSTER"
 		}
 		for says, client := range map[string]redis.UniversalClient{
-			"allow the user SELECT, or give the client no DB": s.Client(asACLUser,
+			"allow the user SELECT, or leave DB unset": s.Client(asACLUser,
 				func(o *redis.Options) { o.Protocol, o.DB = 2, 1 }),
 			"allow the user CLIENT SETNAME, or": s.Client(asACLUser,
 				func(o *redis.Options) { o.Protocol, o.ClientName = 2, "billing" }),

@@ -201,7 +201,7 @@ func (c *aclCase) awaitRival(rival <-chan error) {
 		time.Sleep(21 * time.Millisecond) // a key expires 1 ms after its time
 	}
 	c.await("the rival has the lock, or the log says why not", func() bool {
-		return len(rival) > 0 || c.log.Count("failed")+c.log.Count("could not") > 0
+		return len(rival) > 0 || c.log.Count("attempt failed")+c.log.Count("release failed") > 0
 	})
 	if len(rival) > 0 {
 		c.must(<-rival)
@@ -279,7 +279,7 @@ func (p aclPair) givesUp(c *aclCase) {
 // rivals would find the lock busy although nobody holds it.
 func (c *aclCase) awaitCleanup(clean func(warlock.Status) bool) {
 	c.await("the call has left nothing in Redis, or the log says why", func() bool {
-		return c.log.Count("could not") > 0 || c.everywhere(clean)
+		return c.log.Count("op=cleanup") > 0 || c.everywhere(clean)
 	})
 }
 
@@ -292,7 +292,7 @@ func (p aclPair) renews(c *aclCase) {
 	time.Sleep(aclShort + aclShort/6)
 	c.servers[0].WaitIdle()
 	held := c.everywhere(func(s warlock.Status) bool { return len(s.Holders) > 0 })
-	lost := c.log.Count("lease was lost") > 0
+	lost := c.log.Count("lease lost while") > 0
 	if !held && !lost {
 		c.fatalf("the lock is free, and no loss is logged")
 	}

@@ -253,7 +253,7 @@ func (c *aclCase) checkNothingDenied() {
 
 // aclBlamed matches each place in which a message says that a command is denied.
 var aclBlamed = regexp.MustCompile(
-	`run the '(\w+)|\(command ([A-Z]+)\)|allow the user ([A-Z]+)|([A-Z]+) by a script`)
+	`run the '(\w+)|\(command ([A-Z]+)\)|allow the user ([A-Z]+)|([A-Z]+) in a script`)
 
 // checkNames fails the test unless text blames the denied command, and no other.
 func (c *aclCase) checkNames(text string) {

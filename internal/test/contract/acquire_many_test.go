@@ -98,7 +98,7 @@ func TestManyAcquiresWait(t *testing.T) {
 		time.Sleep(acquireTTL / 2)
 		line.Thaw()
 		time.Sleep(acquireTTL)
-		if log.Count("has not answered") != 1 || log.Count("longer than the ttl") != 1 {
+		if log.Count("is not responding") != 1 || log.Count("longer than the TTL") != 1 {
 			t.Errorf("want one line for the silence and one for the long wait:\n%s", log)
 		}
 		cancel()

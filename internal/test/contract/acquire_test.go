@@ -107,7 +107,7 @@ func TestAcquiredLockIsLost(t *testing.T) {
 		wantRelease(t, l, warlock.ErrNotHeld)
 		s.WaitIdle()
 		events.Want(t, "acquired by free, lost, released")
-		locktest.Contains(t, log.String(), "a lease was lost", locktest.Key)
+		locktest.Contains(t, log.String(), "lease lost while", locktest.Key)
 		wantRelease(t, next, nil)
 	})
 }

@@ -61,7 +61,7 @@ func TestLeaseFrom(t *testing.T) {
 		"Extend":   func(l *warlock.Lease) { _ = l.Extend(t.Context(), locktest.LongTTL) },
 	} {
 		if text := locktest.PanicText(func() { call(nil) }); !strings.Contains(text,
-			"warlock: the *Lease is nil") {
+			"warlock: nil *Lease") {
 			t.Errorf("%s of a nil Lease panics with %q", name, text)
 		}
 	}

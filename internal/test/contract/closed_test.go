@@ -121,6 +121,7 @@ func TestClientClosedWhileHeld(t *testing.T) {
 			t.Errorf("the calls took %v", took)
 		}
 		locktest.Contains(t, log.String(),
-			"unlock failed", "Unlock failed", "TryLock failed", "client is closed", "invoice:42")
+			`release failed" op=LockAll`, `release failed" op=Unlock`, `attempt failed" op=TryLock`,
+			"client is closed", "invoice:42")
 	})
 }

@@ -30,11 +30,11 @@ func TestLongestTTL(t *testing.T) {
 		}
 		for _, ttl := range []time.Duration{year + 1, longest} {
 			locktest.Contains(t, locktest.PanicText(func() { newFace(client, ttl) }),
-				"warlock: ", `"invoice:`, ttl.String(), "at most 8760h0m0s", "a year", "renewed")
+				"warlock: ", `"invoice:`, ttl.String(), "maximum is 8760h0m0s", "a year", "renewed")
 			for _, err := range []error{
 				l.Extend(t.Context(), ttl), warlock.Extend(t.Context(), client, locktest.Key, l.ID(), ttl),
 			} {
-				locktest.Contains(t, fmt.Sprint(err), `"invoice:42"`, "at most 8760h0m0s")
+				locktest.Contains(t, fmt.Sprint(err), `"invoice:42"`, "maximum is 8760h0m0s")
 			}
 		}
 		if err := l.Extend(t.Context(), year); err != nil {

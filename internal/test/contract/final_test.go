@@ -35,7 +35,7 @@ func failsPermanently(
 
 func TestDBOutOfRange(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		failsPermanently(t, s, func(o *redis.Options) { o.DB = 99 }, "a DB that the server has")
+		failsPermanently(t, s, func(o *redis.Options) { o.DB = 99 }, "a DB that exists on the server")
 	})
 }
 
@@ -58,7 +58,7 @@ func TestUnknownErrorReply(t *testing.T) {
 			s.Link.SetError(text)
 			done := goCall(t.Context(), m.LockContext)
 			s.WaitIdle()
-			locktest.Contains(t, log.String(), text, "trying again")
+			locktest.Contains(t, log.String(), text, "retrying")
 			time.Sleep(limit - 1)
 			s.WaitIdle()
 			if len(done) > 0 {

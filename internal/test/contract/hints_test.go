@@ -108,7 +108,7 @@ func TestWakeUpsDenied(t *testing.T) {
 				if n := log.Count("level="); n != 1 {
 					t.Errorf("logged %d lines, want one:\n%s", n, log)
 				}
-				locktest.Contains(t, log.String(), "WARN", "ask at intervals", locktest.Key)
+				locktest.Contains(t, log.String(), "WARN", "waiters are polling", locktest.Key)
 				locktest.AssertOnlyFences(t, s)
 			})
 		})

@@ -182,7 +182,7 @@ func TestKeyOfData(t *testing.T) {
 				t.Errorf("LockContext: %v", err)
 			}
 			for _, text := range []string{fmt.Sprint(err), log.String()} {
-				locktest.Contains(t, text, locktest.Key, "value that is no lock's")
+				locktest.Contains(t, text, locktest.Key, "not a lock")
 				if strings.Contains(text, "Ann") {
 					t.Errorf("this has the data: %s", text)
 				}

@@ -78,7 +78,7 @@ func TestKeyedWithBadIDs(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k, ctx := locktest.NewKeyed(s, locktest.LongTTL), t.Context()
 		for id, says := range map[string]string{
-			"":                            "the id is empty",
+			"":                            "empty id",
 			"}":                           "hash tag",
 			"4}2":                         "hash tag",
 			strings.Repeat("x", 64<<10+1): "longer than 64 KiB",

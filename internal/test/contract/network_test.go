@@ -78,7 +78,7 @@ func TestEndOfAWaitReportsTheLastError(t *testing.T) {
 		})
 		err := returnsAfter(canceledIn(t, maxPoll), t, maxPoll, m.LockContext)
 		mustMatch(t, err, context.Canceled, io.EOF)
-		locktest.Contains(t, err.Error(), "the last try failed")
+		locktest.Contains(t, err.Error(), "the last attempt failed")
 		s.Link.Break(nil)
 		redistest.Within(t, client.Options().ReadTimeout, keyIsGone(s),
 			"the ID is released when its request has failed")

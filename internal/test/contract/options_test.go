@@ -128,7 +128,7 @@ func TestLimitedTries(t *testing.T) {
 				if !errors.Is(err, c.want) || errors.Is(err, c.not) {
 					t.Errorf("LockContext: %v, want %v alone", err, c.want)
 				}
-				locktest.Contains(t, err.Error(), `"invoice:42"`, "4 tries", c.fault)
+				locktest.Contains(t, err.Error(), `"invoice:42"`, "4 attempts", c.fault)
 				synctest.Wait() // there is no other try
 				if want := []time.Duration{0, pause, 2 * pause, 3 * pause}; !slices.Equal(at, want) {
 					t.Errorf("tries at %v, want %v", at, want)
@@ -238,10 +238,10 @@ func TestLogger(t *testing.T) {
 		if m.TryLock() {
 			t.Error("TryLock succeeded")
 		}
-		locktest.Contains(t, log.String(), "TryLock failed", "LOADING")
+		locktest.Contains(t, log.String(), `attempt failed" op=TryLock`, "LOADING")
 		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		s.WaitIdle()
-		locktest.Contains(t, log.String(), "trying again")
+		locktest.Contains(t, log.String(), "retrying")
 		s.Link.SetError("")
 		const firstPoll = 4 * time.Millisecond
 		if err := locktest.WaitBy(t, firstPoll, done, "LockContext returns"); err != nil {
@@ -254,7 +254,7 @@ func TestBadOptionsPanic(t *testing.T) {
 	for want, call := range map[string]func(){
 		"WithMaxWait(0s)":  func() { warlock.WithMaxWait(0) },
 		"WithMinHold(-1s)": func() { warlock.WithMinHold(-time.Second) },
-		"up to a year":     func() { warlock.WithMinHold(9000 * time.Hour) },
+		"at most a year":   func() { warlock.WithMinHold(9000 * time.Hour) },
 		"WithReplicas(0)":  func() { warlock.WithReplicas(0) },
 		"WithReplicas(-1)": func() { warlock.WithReplicas(-1) },
 		"WithOwner":        func() { warlock.WithOwner("caf\u00e9") },

@@ -137,7 +137,7 @@ func TestSomeMayNotPublish(t *testing.T) {
 				}
 				pollInTurn(t, s, locktest.WriteLocker(all[0]), all[1:])
 				pollInTurn(t, s, locktest.ReadLocker(all[0]), all[1:])
-				if n := log.Count("ask at intervals"); n != 2 {
+				if n := log.Count("waiters are polling"); n != 2 {
 					t.Errorf("%d warnings, want one for each client that may not publish:\n%s", n, log)
 				}
 				locktest.AssertOnlyFences(t, s)

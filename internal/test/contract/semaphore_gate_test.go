@@ -428,7 +428,7 @@ func TestLongWaitForAPermit(t *testing.T) {
 			}
 			for _, d := range []time.Duration{acquireTTL, time.Minute} {
 				time.Sleep(d)
-				if s.WaitIdle(); log.Count("\n") != lines || log.Count("no lock's") != lines {
+				if s.WaitIdle(); log.Count("\n") != lines || log.Count("not a lock") != lines {
 					t.Errorf("want %d lines:\n%s", lines, log)
 				}
 			}

@@ -278,11 +278,11 @@ func TestSemaphoreMisuse(t *testing.T) {
 		for want, f := range map[string]func(){
 			`warlock: the semaphore "jobs" has 0 permits: at least 1 is needed`: func() { sem(0) },
 			`has -1 permits`: func() { sem(1).SetLimit(-1) },
-			`warlock: WithMinHold for the semaphore "jobs": leave the option out`:      func() { sem(1, warlock.WithMinHold(time.Second)) },
-			`warlock: WithRetention for the semaphore "jobs": leave the option out`:    func() { sem(1, warlock.WithRetention(time.Second)) },
-			`warlock: QuorumPersistent for the semaphore "jobs": leave the option out`: func() { sem(1, warlock.QuorumPersistent()) },
-			"no permit is held; the usual cause is":                                    func() { sem(1).Release() },
-			"the client for key \"jobs\" is nil":                                       func() { warlock.NewSemaphore(nil, "jobs", 1, time.Minute) },
+			`warlock: WithMinHold is not supported for the semaphore "jobs"`:      func() { sem(1, warlock.WithMinHold(time.Second)) },
+			`warlock: WithRetention is not supported for the semaphore "jobs"`:    func() { sem(1, warlock.WithRetention(time.Second)) },
+			`warlock: QuorumPersistent is not supported for the semaphore "jobs"`: func() { sem(1, warlock.QuorumPersistent()) },
+			"no permit held; the usual cause is":                                  func() { sem(1).Release() },
+			"the client for key \"jobs\" is nil":                                  func() { warlock.NewSemaphore(nil, "jobs", 1, time.Minute) },
 		} {
 			locktest.Contains(t, locktest.PanicText(f), want)
 		}
@@ -294,7 +294,7 @@ func TestSemaphoreMisuse(t *testing.T) {
 			func(s *warlock.Semaphore) { s.SetLimit(1) },
 		} {
 			said := locktest.PanicText(func() { use(new(warlock.Semaphore)) })
-			locktest.Contains(t, said, "was not made by NewMutex, NewRWMutex or NewSemaphore")
+			locktest.Contains(t, said, "uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 		}
 	})
 }

@@ -115,7 +115,7 @@ func TestLostLeaseIsLogged(t *testing.T) {
 		m.Lock()
 		s.Expire(locktest.Key)
 		m.Unlock()
-		locktest.Contains(t, log.String(), "WARN", "Unlock failed", "lease lost", locktest.Key)
+		locktest.Contains(t, log.String(), "WARN", `release failed" op=Unlock`, "lease lost", locktest.Key)
 	})
 }
 
@@ -137,7 +137,7 @@ func TestLongWaitIsLogged(t *testing.T) {
 				m := locktest.NewMutex(s, ttl, warlock.WithLogger(log.Logger()))
 				take(s, m)
 				goCall(t.Context(), m.LockContext)
-				once := func() bool { return log.Count("longer than the ttl") == 1 }
+				once := func() bool { return log.Count("longer than the TTL") == 1 }
 				redistest.After(t, ttl, once, "the wait is logged")
 				time.Sleep(3 * ttl)
 				redistest.Eventually(t, once, "it is not logged again")
@@ -157,13 +157,13 @@ func TestOutageIsLogged(t *testing.T) {
 		awaitSleepers(t, s, 1)
 		s.Link.Down()
 		for n := 1; n <= 3; n++ {
-			logged := func() bool { return log.Count("trying again") == n }
+			logged := func() bool { return log.Count("retrying") == n }
 			redistest.Within(t, maxPoll, logged, "line %d is logged", n)
 			time.Sleep(every - maxPoll)
 			redistest.Eventually(t, logged, "no line follows line %d early", n)
 			time.Sleep(maxPoll)
 		}
-		if log.Count("behind one holder") > 0 {
+		if log.Count("for the same holder") > 0 {
 			t.Errorf("the log blames the holder:\n%s", log)
 		}
 	})
@@ -177,7 +177,7 @@ func TestFrozenServerIsLogged(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithLogger(log.Logger()))
 		s.Pause()
 		locked := goCall(t.Context(), m.LockContext)
-		redistest.After(t, time.Second, func() bool { return log.Count("has not answered") == 1 },
+		redistest.After(t, time.Second, func() bool { return log.Count("is not responding") == 1 },
 			"the silence is logged")
 		s.Resume()
 		succeedsBy(t, 0, locked)

@@ -73,7 +73,7 @@ func unlocksAtDeadline(t *testing.T, f locktest.Locker) {
 	t.Helper()
 	err := returnsAfter(context.Background(), t, time.Until(f.Lease().Deadline()), f.UnlockContext)
 	mustNotMatch(t, err, warlock.ErrLeaseLost, warlock.ErrNotHeld)
-	locktest.Contains(t, err.Error(), `"invoice:42"`, "free when the lease has run out")
+	locktest.Contains(t, err.Error(), `"invoice:42"`, "free when its lease expires")
 	if f.Lease() != nil {
 		t.Error("there is still a lease")
 	}
@@ -202,7 +202,7 @@ func TestBackgroundReleaseIsBounded(t *testing.T) {
 		defer takeConnection(t, client)()
 		time.Sleep(ttl)
 		mustMatch(t, returnsAfter(t.Context(), t, 0, m.UnlockContext), warlock.ErrLeaseLost)
-		redistest.After(t, ttl, func() bool { return log.Count("could not be released") > 0 },
+		redistest.After(t, ttl, func() bool { return log.Count(`release failed" op=cleanup`) > 0 },
 			"the release is given up")
 	})
 }

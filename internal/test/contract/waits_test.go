@@ -69,7 +69,7 @@ func TestUnlockOfDoWithoutAnAnswer(t *testing.T) {
 			t.Error(err)
 		}
 		line.Break(nil)
-		if log.Count("no answer") != 1 || log.Count("context canceled") != 0 {
+		if log.Count("timed out waiting for Redis") != 1 || log.Count("context canceled") != 0 {
 			t.Errorf("the log says: %s", log)
 		}
 	})

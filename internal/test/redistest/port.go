@@ -34,7 +34,7 @@ func freePort(tb TB, offset int) int {
 			return port
 		}
 	}
-	tb.Fatalf("no free port in %d tries between %d and %d", tries, first, last)
+	tb.Fatalf("no free port in %d attempts between %d and %d", tries, first, last)
 	return 0
 }
 
