@@ -20,10 +20,10 @@ import (
 	warlockotel "github.com/warlock-go/warlock/otel"
 )
 
-// An exposition has what Prometheus reads of all instruments.
+// An exposition holds the names that appear in a Prometheus scrape.
 type exposition struct {
-	families map[string]bool // as the instruments are named there
-	samples  map[string]bool // their lines: a histogram has several
+	families map[string]bool // one per instrument
+	samples  map[string]bool // sample names; a histogram has several
 	labels   map[string]bool
 }
 
@@ -33,8 +33,8 @@ var (
 	labelName  = regexp.MustCompile(`(\w+)="`)
 )
 
-// expose tells an Observer of all kinds of events, and reads what the exporter writes.
-func expose(t *testing.T) exposition {
+// scrape sends an Observer every kind of event and parses the exporter's output.
+func scrape(t *testing.T) exposition {
 	t.Helper()
 	registry := prometheus.NewRegistry()
 	reader, err := exporter.New(exporter.WithRegisterer(registry))
@@ -54,7 +54,7 @@ func expose(t *testing.T) exposition {
 	return expositionOf(textOf(t, registry))
 }
 
-// textOf returns what a registry has, as Prometheus reads it.
+// textOf returns the registry's contents in the Prometheus text format.
 func textOf(t *testing.T, registry *prometheus.Registry) string {
 	t.Helper()
 	families, err := registry.Gather()
@@ -94,8 +94,8 @@ var (
 	matcher    = regexp.MustCompile(`(\w+)(?:=~|!~|!=|=)"`)
 )
 
-// check fails the test if a query has a metric or a label that does not exist. It
-// returns the metrics.
+// check fails the test if query uses an unknown metric or label. It returns the
+// metrics that query uses.
 func (e exposition) check(t *testing.T, query string) []string {
 	t.Helper()
 	var labels []string
@@ -110,13 +110,13 @@ func (e exposition) check(t *testing.T, query string) []string {
 	}
 	for _, label := range labels {
 		if !e.labels[label] {
-			t.Errorf("no series has the label %s, in %s", label, query)
+			t.Errorf("unknown label %s in %s", label, query)
 		}
 	}
 	found := metricName.FindAllString(matchers.ReplaceAllString(query, ""), -1)
 	for _, name := range found {
 		if !e.samples[name] {
-			t.Errorf("there is no %s, in %s", name, query)
+			t.Errorf("unknown metric %s in %s", name, query)
 		}
 	}
 	if len(found) == 0 {
@@ -134,7 +134,7 @@ func read(t *testing.T, name string) []byte {
 	return text
 }
 
-// Each alert asks for metrics and labels that exist.
+// Each alert uses existing metrics and labels, and is documented.
 func TestRules(t *testing.T) {
 	var rules struct {
 		Groups []struct {
@@ -144,7 +144,7 @@ func TestRules(t *testing.T) {
 	if err := yaml.Unmarshal(read(t, "prometheus/warlock.rules.yml"), &rules); err != nil {
 		t.Fatal(err)
 	}
-	e, page := expose(t), string(read(t, "../docs/operations.md"))
+	e, page := scrape(t), string(read(t, "../docs/operations.md"))
 	for _, rule := range rules.Groups[0].Rules {
 		e.check(t, rule.Expr)
 		if !strings.Contains(page, "`"+rule.Alert+"`") {
@@ -153,12 +153,12 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// Prometheus takes the rules, and they alert when they should. Without promtool the
-// test is skipped, or fails if the environment variable WARLOCK_REQUIRE_PROMTOOL is 1.
+// The rules are valid and fire when they should. Without promtool the test is
+// skipped, unless WARLOCK_REQUIRE_PROMTOOL=1 makes that a failure.
 func TestRulesByPromtool(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
-		const missing = "there is no promtool in PATH: Debian's package prometheus has it"
+		const missing = "promtool is not in PATH (Debian package: prometheus)"
 		if os.Getenv("WARLOCK_REQUIRE_PROMTOOL") == "1" {
 			t.Fatal(missing + ", and WARLOCK_REQUIRE_PROMTOOL=1")
 		}
@@ -175,7 +175,7 @@ func TestRulesByPromtool(t *testing.T) {
 	}
 }
 
-// A dashboard is what matters of a dashboard of Grafana.
+// A dashboard is the part of a Grafana dashboard that the test checks.
 type dashboard struct {
 	Panels []struct {
 		ID          int
@@ -191,17 +191,17 @@ type dashboard struct {
 
 var labelValues = regexp.MustCompile(`^label_values\((.*), (\w+)\)$`)
 
-// Each panel asks for metrics and labels that exist, and each instrument has a panel.
+// Each panel uses existing metrics and labels, and each instrument has a panel.
 func TestDashboard(t *testing.T) {
 	var d dashboard
 	if err := json.Unmarshal(read(t, "grafana/warlock.json"), &d); err != nil {
 		t.Fatal(err)
 	}
-	e := expose(t)
+	e := scrape(t)
 	missing, ids := maps.Clone(e.families), make(map[int]bool)
 	for _, panel := range d.Panels {
 		if ids[panel.ID] || (panel.Type != "row" && len(panel.Targets) == 0) {
-			t.Errorf("the panel %s has no query, or an ID that another has", panel.Title)
+			t.Errorf("panel %s has no query, or a duplicate ID", panel.Title)
 		}
 		ids[panel.ID] = true
 		for _, target := range panel.Targets {
@@ -217,7 +217,7 @@ func TestDashboard(t *testing.T) {
 		switch {
 		case v.Type == "datasource":
 		case m == nil || !e.labels[m[2]]:
-			t.Errorf("the variable %s is %s", v.Name, v.Definition)
+			t.Errorf("variable %s has a bad definition: %s", v.Name, v.Definition)
 		default:
 			e.check(t, m[1])
 		}
@@ -227,25 +227,25 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// The table of the page has each instrument under both names, and each attribute.
-func TestPageHasTheInstruments(t *testing.T) {
-	page, e := string(read(t, "../docs/operations.md")), expose(t)
-	row := regexp.MustCompile("(?m)^\\| `(warlock\\.lock\\.[a-z.]+)` \\| `(warlock_\\w+)` \\|")
+// The package comment lists every instrument under both names, and every attribute.
+func TestPackageDocListsInstruments(t *testing.T) {
+	doc, e := string(read(t, "otel.go")), scrape(t)
+	row := regexp.MustCompile(`(?m)^//   - (warlock\.lock\.[a-z.]+) \((warlock_\w+)\):`)
 	named := make(map[string]bool)
-	for _, m := range row.FindAllStringSubmatch(page, -1) {
+	for _, m := range row.FindAllStringSubmatch(doc, -1) {
 		if !e.families[m[2]] || !strings.HasPrefix(m[2], strings.ReplaceAll(m[1], ".", "_")) {
-			t.Errorf("the page has %s as %s", m[1], m[2])
+			t.Errorf("otel.go lists %s as %s", m[1], m[2])
 		}
 		named[m[2]] = true
 	}
 	if !maps.Equal(named, e.families) {
-		t.Errorf("the page has %v, and there are %v", named, e.families)
+		t.Errorf("otel.go lists %v, want %v", named, e.families)
 	}
 	for label := range e.labels {
 		attribute := strings.ReplaceAll(label, "_", ".")
 		own := strings.HasPrefix(label, "warlock_") || label == "error_type"
-		if own && !strings.Contains(page, "| `"+attribute+"` |") {
-			t.Errorf("the page does not explain %s", attribute)
+		if own && !strings.Contains(doc, "//   - "+attribute+": ") {
+			t.Errorf("otel.go does not document %s", attribute)
 		}
 	}
 }

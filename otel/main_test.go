@@ -26,17 +26,17 @@ import (
 
 const (
 	key  = "invoice:42"
-	long = 10 * time.Minute // a ttl that no test outlives
+	long = 10 * time.Minute // longer than any test
 )
 
 func TestMain(m *testing.M) {
-	logging.Disable() // go-redis's: servers are killed on purpose
+	logging.Disable() // go-redis would log the servers that tests kill
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	os.Exit(m.Run())
 }
 
-// A view is an Observer, and what it has measured.
-type view struct {
+// A recorder is an Observer with in-memory metric and span exporters.
+type recorder struct {
 	warlock.Observer
 	t      *testing.T
 	reader *sdkmetric.ManualReader
@@ -44,27 +44,27 @@ type view struct {
 	traces *sdktrace.TracerProvider
 }
 
-func newView(t *testing.T, opts ...warlockotel.Option) *view {
+func newRecorder(t *testing.T, opts ...warlockotel.Option) *recorder {
 	t.Helper()
-	v := &view{t: t, reader: sdkmetric.NewManualReader(), spans: tracetest.NewInMemoryExporter()}
-	v.traces = sdktrace.NewTracerProvider(sdktrace.WithSyncer(v.spans))
-	meters := sdkmetric.NewMeterProvider(sdkmetric.WithReader(v.reader))
+	r := &recorder{t: t, reader: sdkmetric.NewManualReader(), spans: tracetest.NewInMemoryExporter()}
+	r.traces = sdktrace.NewTracerProvider(sdktrace.WithSyncer(r.spans))
+	meters := sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.reader))
 	opts = append(opts, warlockotel.WithMeterProvider(meters),
-		warlockotel.WithTracerProvider(v.traces))
+		warlockotel.WithTracerProvider(r.traces))
 	o, err := warlockotel.New(opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	v.Observer = o
-	return v
+	r.Observer = o
+	return r
 }
 
-// figures returns the value of each series: of a histogram, the number of its values.
-// A series is named "held{mode=write name=invoices}": without the common prefixes.
-func (v *view) figures() map[string]int64 {
-	v.t.Helper()
+// values returns the value of each series, or the count for a histogram. Keys
+// omit the common prefix, as in "held{mode=write name=invoices}".
+func (r *recorder) values() map[string]int64 {
+	r.t.Helper()
 	all := make(map[string]int64)
-	for _, m := range v.metrics() {
+	for _, m := range r.metrics() {
 		switch data := m.Data.(type) {
 		case metricdata.Sum[int64]:
 			for _, p := range data.DataPoints {
@@ -75,18 +75,17 @@ func (v *view) figures() map[string]int64 {
 				all[seriesName(m.Name, p.Attributes)] = int64(p.Count)
 			}
 		default:
-			v.t.Errorf("%s is a %T", m.Name, m.Data)
+			r.t.Errorf("%s is a %T", m.Name, m.Data)
 		}
 	}
 	return all
 }
 
-// metrics returns what the instruments have measured.
-func (v *view) metrics() []metricdata.Metrics {
-	v.t.Helper()
+func (r *recorder) metrics() []metricdata.Metrics {
+	r.t.Helper()
 	var data metricdata.ResourceMetrics
-	if err := v.reader.Collect(context.Background(), &data); err != nil {
-		v.t.Fatal(err)
+	if err := r.reader.Collect(context.Background(), &data); err != nil {
+		r.t.Fatal(err)
 	}
 	var all []metricdata.Metrics
 	for _, scope := range data.ScopeMetrics {
@@ -105,34 +104,33 @@ func seriesName(name string, set attribute.Set) string {
 
 func short(name string) string { return strings.TrimPrefix(name, "warlock.lock.") }
 
-// want fails the test unless the series have exactly these values. Those that are 0
-// may be left out.
-func (v *view) want(want map[string]int64) {
-	v.t.Helper()
-	got := v.figures()
+// want checks that the nonzero series are exactly those in want.
+func (r *recorder) want(want map[string]int64) {
+	r.t.Helper()
+	got := r.values()
 	maps.DeleteFunc(got, func(_ string, n int64) bool { return n == 0 })
 	if !maps.Equal(got, want) {
-		v.t.Errorf("measured\n%s\nwant\n%s", lines(got), lines(want))
+		r.t.Errorf("measured\n%s\nwant\n%s", lines(got), lines(want))
 	}
 }
 
-func lines(figures map[string]int64) string {
+func lines(values map[string]int64) string {
 	var all []string
-	for _, name := range slices.Sorted(maps.Keys(figures)) {
-		all = append(all, fmt.Sprintf("\t%s %d", name, figures[name]))
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		all = append(all, fmt.Sprintf("\t%s %d", name, values[name]))
 	}
 	return strings.Join(all, "\n")
 }
 
-// balanced fails the test unless all gauges are 0, and each acquisition is a hold.
-func (v *view) balanced() {
-	v.t.Helper()
+// checkBalanced checks that all gauges are 0 and every acquisition recorded a hold.
+func (r *recorder) checkBalanced() {
+	r.t.Helper()
 	var acquired, ended int64
-	for name, n := range v.figures() {
+	for name, n := range r.values() {
 		kind, attributes, _ := strings.Cut(name, "{")
 		switch {
 		case slices.Contains([]string{"held", "waiting", "retained"}, kind) && n != 0:
-			v.t.Errorf("%s is %d at the end", name, n)
+			r.t.Errorf("%s is %d at the end", name, n)
 		case kind == "wait.duration" && strings.Contains(attributes, "outcome=acquired"):
 			acquired += n
 		case kind == "hold.duration":
@@ -140,67 +138,66 @@ func (v *view) balanced() {
 		}
 	}
 	if acquired != ended || acquired == 0 {
-		v.t.Errorf("%d acquisitions, %d holds", acquired, ended)
+		r.t.Errorf("%d acquisitions, %d holds", acquired, ended)
 	}
 }
 
-// eventually fails the test unless a series is n when all other goroutines are blocked.
-func (v *view) eventually(series string, n int64) {
-	v.t.Helper()
-	reached := func() bool { return v.figures()[series] == n }
-	redistest.Eventually(v.t, reached, "%s is %d", series, n)
+// eventually checks that a series equals n once all other goroutines are blocked.
+func (r *recorder) eventually(series string, n int64) {
+	r.t.Helper()
+	reached := func() bool { return r.values()[series] == n }
+	redistest.Eventually(r.t, reached, "%s is %d", series, n)
 }
 
-// A locker is a lock of any type.
 type locker interface {
 	LockContext(ctx context.Context) error
 	UnlockContext(ctx context.Context) error
 }
 
-// A reading is the side of an RWMutex that reads.
-type reading struct{ *warlock.RWMutex }
+// A readLocker is the read side of an RWMutex.
+type readLocker struct{ *warlock.RWMutex }
 
-func (r reading) LockContext(ctx context.Context) error   { return r.RLockContext(ctx) }
-func (r reading) UnlockContext(ctx context.Context) error { return r.RUnlockContext(ctx) }
+func (r readLocker) LockContext(ctx context.Context) error   { return r.RLockContext(ctx) }
+func (r readLocker) UnlockContext(ctx context.Context) error { return r.RUnlockContext(ctx) }
 
-// sideOf returns the side of rw that locks in that mode.
-func sideOf(rw *warlock.RWMutex, mode string) locker {
+// lockerFor returns the read or write side of rw.
+func lockerFor(rw *warlock.RWMutex, mode string) locker {
 	if mode == "read" {
-		return reading{rw}
+		return readLocker{rw}
 	}
 	return rw
 }
 
 func lock(t *testing.T, l locker) {
 	t.Helper()
-	if err := l.LockContext(within(t)); err != nil {
+	if err := l.LockContext(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func unlock(t *testing.T, l locker) {
 	t.Helper()
-	if err := l.UnlockContext(within(t)); err != nil {
+	if err := l.UnlockContext(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// within returns a context that ends when a test has waited for too long.
-func within(t *testing.T) context.Context {
+// testContext returns a context that times out if the test hangs.
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// locking locks l on a goroutine of its own, and sends the error.
-func locking(ctx context.Context, l locker) <-chan error {
+// lockAsync locks l in a new goroutine and sends the result.
+func lockAsync(ctx context.Context, l locker) <-chan error {
 	done := make(chan error, 1)
 	go func() { done <- l.LockContext(ctx) }()
 	return done
 }
 
-// received returns the error of locking.
-func received(t *testing.T, done <-chan error) error {
+// lockResult waits for the result of lockAsync.
+func lockResult(t *testing.T, done <-chan error) error {
 	t.Helper()
 	return locktest.WaitBy(t, 0, done, "LockContext returns")
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
-// An observer measures events. Its methods may be called concurrently.
+// An observer turns events into metrics and spans. It is safe for concurrent use.
 type observer struct {
 	instruments
 	tracer trace.Tracer
@@ -18,25 +18,25 @@ type observer struct {
 	series cache
 }
 
-// A renewal is late if less than ttl/lateDivisor was left when its answer came. It
-// is sent when 2/3 of the ttl are left, and again after each further sixth. So a late
-// answer came when three tries had passed.
+// A renewal is late if its reply arrives with less than TTL/lateDivisor left.
+// The first attempt is sent with 2/3 of the TTL left and retried every sixth,
+// so by then three attempts have failed or timed out.
 const lateDivisor = 6
 
-// Observe takes in one event.
+// Observe implements [warlock.Observer].
 func (o *observer) Observe(ctx context.Context, e warlock.Event) {
-	if ctx.Err() != nil { // an instrument may ignore what happens in an ended context
+	if ctx.Err() != nil { // instruments may drop measurements made with a done context
 		ctx = context.WithoutCancel(ctx)
 	}
-	s := o.series.of(seriesKey{e.Name, e.Mode}, o.countFromZero)
+	s := o.series.get(seriesKey{e.Name, e.Mode}, o.initCounters)
 	switch e.Kind {
 	case warlock.EventWaiting:
 		o.waiting.Add(ctx, 1, s.plain.add...)
 	case warlock.EventAcquired:
 		o.held.Add(ctx, 1, s.plain.add...)
-		o.waitEnds(ctx, s, e, s.by(e.Path))
+		o.recordWait(ctx, s, e, s.acquiredBy(e.Path))
 	case warlock.EventNotAcquired:
-		o.waitEnds(ctx, s, e, s.notAcquired[outcomeOf(e)])
+		o.recordWait(ctx, s, e, s.notAcquired[outcomeOf(e)])
 	case warlock.EventReleased:
 		o.held.Add(ctx, -1, s.plain.add...)
 		o.holds.Record(ctx, e.Held.Seconds(), s.ended[endOf(e)].record...)
@@ -58,9 +58,9 @@ func (o *observer) Observe(ctx context.Context, e warlock.Event) {
 	}
 }
 
-// countFromZero has counters say 0 before they say 1: the increase of a counter that
-// begins with 1 is not seen.
-func (o *observer) countFromZero(s *series) {
+// initCounters exports a 0 for each counter, because Prometheus misses the
+// first increase of a series that starts at 1.
+func (o *observer) initCounters(s *series) {
 	ctx := context.Background()
 	for _, l := range s.lost {
 		o.lost.Add(ctx, 0, l.add...)
@@ -70,22 +70,22 @@ func (o *observer) countFromZero(s *series) {
 	o.recalls.Add(ctx, 0, s.plain.add...)
 }
 
-// waitEnds takes in that a call got the lock, or did not.
-func (o *observer) waitEnds(ctx context.Context, s *series, e warlock.Event, l label) {
+// recordWait records the end of a lock call, whether or not it succeeded.
+func (o *observer) recordWait(ctx context.Context, s *series, e warlock.Event, l attrSet) {
 	o.waits.Record(ctx, e.Wait.Seconds(), l.record...)
 	if e.Waited {
 		o.waiting.Add(ctx, -1, s.plain.add...)
-		o.span(ctx, e)
+		o.recordSpan(ctx, e)
 	}
 }
 
-// An outcome says what came of a wait.
+// An outcome is the result of a lock call.
 type outcome string
 
 const (
 	acquired    outcome = "acquired"
-	notAcquired outcome = "not_acquired" // it was taken, or the call gave up
-	failed      outcome = "error"        // Redis was in trouble, or no waiting can help
+	notAcquired outcome = "not_acquired" // the lock was busy, or the call gave up
+	failed      outcome = "error"        // a transient or permanent error
 )
 
 func outcomeOf(e warlock.Event) outcome {
@@ -94,7 +94,7 @@ func outcomeOf(e warlock.Event) outcome {
 		return acquired
 	case e.Err == nil:
 		return notAcquired
-	case errors.Is(e.Err, warlock.ErrUnavailable): // may stand beside those below
+	case errors.Is(e.Err, warlock.ErrUnavailable): // may also wrap the errors below
 		return failed
 	case errors.Is(e.Err, warlock.ErrNotAcquired), errors.Is(e.Err, context.Canceled),
 		errors.Is(e.Err, context.DeadlineExceeded):
@@ -103,31 +103,31 @@ func outcomeOf(e warlock.Event) outcome {
 	return failed
 }
 
-// An end says how a hold ended.
-type end string
+// A holdEnd is how a hold ended.
+type holdEnd string
 
 const (
-	released end = "released"
-	lost     end = "lost" // before the unlock
+	released holdEnd = "released"
+	lost     holdEnd = "lost" // before the unlock
 )
 
-func endOf(e warlock.Event) end {
+func endOf(e warlock.Event) holdEnd {
 	if errors.Is(e.Err, warlock.ErrLeaseLost) {
 		return lost
 	}
 	return released
 }
 
-// A cause says why a lease was lost.
-type cause string
+// A lossCause is why a lease was lost.
+type lossCause string
 
 const (
-	expired     cause = "expired"     // it ran out: a pause, the end of renewal, or no answer at all
-	taken       cause = "taken"       // the key was deleted, overwritten or evicted
-	unreachable cause = "unreachable" // it ran out after a renewal failed
+	expired     lossCause = "expired"     // a pause, renewal stopped, or no reply at all
+	taken       lossCause = "taken"       // the key was deleted, overwritten or evicted
+	unreachable lossCause = "unreachable" // expired after a failed renewal
 )
 
-func causeOf(err error) cause {
+func causeOf(err error) lossCause {
 	switch {
 	case errors.Is(err, lease.ErrTaken):
 		return taken

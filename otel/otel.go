@@ -1,13 +1,54 @@
-// Package warlockotel shows locks of package warlock to OpenTelemetry: as metrics,
-// and as a span for each wait.
+// Package warlockotel exports OpenTelemetry metrics and spans for warlock locks.
 //
 //	observer, err := warlockotel.New()
 //	// ...
-//	mu := warlock.NewMutex(client, "invoice:42", ttl,
+//	mu := warlock.NewMutex(client, "lock:invoice:42", ttl,
 //		warlock.WithName("invoices"), warlock.WithObserver(observer))
 //
-// One Observer serves all locks of a process. The page docs/operations.md of the
-// project has a table of the instruments, and says what to alert on.
+// Share one Observer among all locks in a process. For alerts, see
+// docs/operations.md in the repository.
+//
+// # Metrics
+//
+// The Prometheus names are in parentheses.
+//
+//   - warlock.lock.wait.duration (warlock_lock_wait_duration_seconds):
+//     time until a call acquired the lock or gave up
+//   - warlock.lock.hold.duration (warlock_lock_hold_duration_seconds):
+//     time from acquisition to unlock
+//   - warlock.lock.renewal.slack (warlock_lock_renewal_slack_seconds):
+//     time left on a lease when the reply to its renewal arrived
+//   - warlock.lock.held (warlock_lock_held): locks not yet unlocked, counting
+//     each reader
+//   - warlock.lock.waiting (warlock_lock_waiting): calls waiting for a lock
+//   - warlock.lock.retained (warlock_lock_retained): idle retained locks
+//   - warlock.lock.lost (warlock_lock_lost_total): leases lost before the unlock
+//   - warlock.lock.renewal.failed (warlock_lock_renewal_failed_total):
+//     renewals that failed and were retried
+//   - warlock.lock.renewal.late (warlock_lock_renewal_late_total):
+//     renewals confirmed with less than a sixth of the TTL left
+//   - warlock.lock.recalls (warlock_lock_recalls_total): held or retained locks
+//     that another process recalled
+//
+// # Attributes
+//
+//   - warlock.lock.name: the [warlock.WithName] name, or a Keyed's prefix;
+//     otherwise omitted
+//   - warlock.lock.mode: "read", "write" or "permit"
+//   - warlock.lock.outcome: for waits, "acquired", "not_acquired" (the lock was
+//     busy or the call gave up) or "error"
+//   - warlock.lock.path: how the lock was acquired: "free" (on the first
+//     request), "queued" (later), "local" (from another goroutine; never a
+//     permit), "shared" (by joining other readers) or "retained"
+//   - warlock.lock.end: for holds, "released" or "lost". A Lock left to expire
+//     under [warlock.WithoutRenewal] counts as released.
+//   - error.type: for lost leases, "taken" (the key was deleted, overwritten or
+//     evicted), "unreachable" (the last renewal failed) or "expired"
+//
+// # Spans
+//
+// Each call that has to wait records a span named warlock.lock.wait, with the
+// fencing token and the owner it waited for.
 package warlockotel
 
 import (
@@ -21,10 +62,10 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// scope is the name of the instrumentation scope.
+// scope is the instrumentation scope name.
 const scope = "github.com/warlock-go/warlock/otel"
 
-// An Option changes what [New] returns.
+// An Option configures [New].
 type Option func(*options)
 
 type options struct {
@@ -33,27 +74,27 @@ type options struct {
 	keys    bool
 }
 
-// WithMeterProvider sets where metrics go. The default is the global
-// MeterProvider, [otel.GetMeterProvider].
+// WithMeterProvider sets the provider for metrics. The default is
+// [otel.GetMeterProvider].
 func WithMeterProvider(p metric.MeterProvider) Option {
 	return func(o *options) { o.meters = p }
 }
 
-// WithTracerProvider sets where spans go. The default is the global
-// TracerProvider, [otel.GetTracerProvider].
+// WithTracerProvider sets the provider for spans. The default is
+// [otel.GetTracerProvider].
 func WithTracerProvider(p trace.TracerProvider) Option {
 	return func(o *options) { o.tracers = p }
 }
 
-// WithKeys gives spans the key of the lock, and the text of an error, which names
-// the key. Without it, nothing that is sent names a key. Metrics never have the key,
-// since each value of an attribute is a series of its own.
+// WithKeys adds the lock's key to spans, along with error messages, which
+// contain the key. By default no keys are exported. Metrics never include them,
+// because each key would create its own time series.
 func WithKeys() Option {
 	return func(o *options) { o.keys = true }
 }
 
-// New returns an Observer for [warlock.WithObserver]. It fails if a provider is nil,
-// or if the MeterProvider refuses an instrument.
+// New returns an Observer for [warlock.WithObserver]. It returns an error if a
+// provider is nil or an instrument cannot be created.
 func New(opts ...Option) (warlock.Observer, error) {
 	o := options{meters: otel.GetMeterProvider(), tracers: otel.GetTracerProvider()}
 	for _, opt := range opts {

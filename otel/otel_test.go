@@ -27,12 +27,12 @@ func TestNew(t *testing.T) {
 	}
 }
 
-// A provider that is nil, or that refuses an instrument, is an error.
+// New fails if a provider is nil or cannot create an instrument.
 func TestNewFails(t *testing.T) {
 	for want, opt := range map[string]warlockotel.Option{
 		"warlockotel: WithMeterProvider(nil)":         warlockotel.WithMeterProvider(nil),
 		"warlockotel: WithTracerProvider(nil)":        warlockotel.WithTracerProvider(nil),
-		"warlockotel: no counters today\nno counters": warlockotel.WithMeterProvider(refusing{}),
+		"warlockotel: no counters today\nno counters": warlockotel.WithMeterProvider(failingProvider{}),
 	} {
 		_, err := warlockotel.New(opt)
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
@@ -41,32 +41,31 @@ func TestNewFails(t *testing.T) {
 	}
 }
 
-// A refusing MeterProvider, and its Meter, have no counters.
-type refusing struct{ noop.MeterProvider }
+// A failingProvider cannot create counters.
+type failingProvider struct{ noop.MeterProvider }
 
-func (refusing) Meter(string, ...metric.MeterOption) metric.Meter { return refusingMeter{} }
+func (failingProvider) Meter(string, ...metric.MeterOption) metric.Meter { return failingMeter{} }
 
-type refusingMeter struct{ noop.Meter }
+type failingMeter struct{ noop.Meter }
 
-func (refusingMeter) Int64Counter(
+func (failingMeter) Int64Counter(
 	string, ...metric.Int64CounterOption,
 ) (metric.Int64Counter, error) {
 	return nil, errors.New("no counters today")
 }
 
-// More names than the cache keeps are measured all the same, and so is an event with
-// a path that is not known yet.
+// Names beyond the cache limit are still measured, as are events with an unknown path.
 func TestManyNames(t *testing.T) {
-	v := newView(t)
+	r := newRecorder(t)
 	const names = 600
 	for i := range names {
 		for range 2 {
-			v.Observe(t.Context(), warlock.Event{
+			r.Observe(t.Context(), warlock.Event{
 				Kind: warlock.EventAcquired, Name: fmt.Sprint(i), Mode: warlock.ModeRead, Path: 99,
 			})
 		}
 	}
-	got := v.figures()
+	got := r.values()
 	for i := range names {
 		held := fmt.Sprintf("held{mode=read name=%d}", i)
 		wait := fmt.Sprintf("wait.duration{mode=read name=%d outcome=acquired}", i)
@@ -76,7 +75,7 @@ func TestManyNames(t *testing.T) {
 	}
 }
 
-// hold is what an Observer is told of one acquisition without a wait.
+// hold sends o the events of one uncontended acquisition and release.
 func hold(ctx context.Context, o warlock.Observer) {
 	e := warlock.Event{
 		Kind: warlock.EventAcquired, Name: "invoices", Key: key, Mode: warlock.ModeWrite,
@@ -87,16 +86,16 @@ func hold(ctx context.Context, o warlock.Observer) {
 	o.Observe(ctx, e)
 }
 
-// An acquisition without a wait, and its unlock, allocate nothing.
+// Observing an uncontended acquisition and release does not allocate.
 func TestNoAllocations(t *testing.T) {
-	v := newView(t)
+	r := newRecorder(t)
 	ctx := t.Context()
-	if n := testing.AllocsPerRun(1000, func() { hold(ctx, v.Observer) }); n != 0 {
+	if n := testing.AllocsPerRun(1000, func() { hold(ctx, r.Observer) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
-// BenchmarkHold measures what metrics add to an acquisition and its unlock.
+// BenchmarkHold measures the overhead of metrics on an acquisition and release.
 func BenchmarkHold(b *testing.B) {
 	for name, run := range map[string]func(b *testing.B, o warlock.Observer){
 		"alone": func(b *testing.B, o warlock.Observer) {

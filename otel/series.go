@@ -11,51 +11,50 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// The attributes.
 const (
 	nameKey    = attribute.Key("warlock.lock.name")
 	modeKey    = attribute.Key("warlock.lock.mode")
-	outcomeKey = attribute.Key("warlock.lock.outcome") // of waits
-	pathKey    = attribute.Key("warlock.lock.path")    // of waits that got the lock
-	endKey     = attribute.Key("warlock.lock.end")     // of holds
-	errorKey   = attribute.Key("error.type")           // of losses, and of spans
+	outcomeKey = attribute.Key("warlock.lock.outcome") // on waits
+	pathKey    = attribute.Key("warlock.lock.path")    // on successful waits
+	endKey     = attribute.Key("warlock.lock.end")     // on holds
+	errorKey   = attribute.Key("error.type")           // on lost leases and spans
 
-	lockKey  = attribute.Key("warlock.lock.key")   // of spans, with WithKeys
-	fenceKey = attribute.Key("warlock.lock.fence") // of spans
-	ownerKey = attribute.Key("warlock.lock.owner") // of spans
+	lockKey  = attribute.Key("warlock.lock.key")   // on spans, with WithKeys
+	fenceKey = attribute.Key("warlock.lock.fence") // on spans
+	ownerKey = attribute.Key("warlock.lock.owner") // on spans
 )
 
-// A label is a set of attributes in the forms that instruments take. It is made
-// once, so that a measurement allocates nothing.
-type label struct {
+// An attrSet is a set of attributes, prebuilt as instrument options so that
+// measurements do not allocate.
+type attrSet struct {
 	add    []metric.AddOption
 	record []metric.RecordOption
 }
 
-func newLabel(attributes ...attribute.KeyValue) label {
+func newAttrSet(attributes ...attribute.KeyValue) attrSet {
 	set := metric.WithAttributeSet(attribute.NewSet(attributes...))
-	return label{[]metric.AddOption{set}, []metric.RecordOption{set}}
+	return attrSet{[]metric.AddOption{set}, []metric.RecordOption{set}}
 }
 
-// A series has the labels of the locks of one name in one mode.
+// A series holds the attribute sets for one lock name and mode.
 type series struct {
-	plain       label                           // name and mode
-	acquired    [warlock.PathRetained + 1]label // by path; 0: any other
-	notAcquired map[outcome]label               // by outcome
-	ended       map[end]label                   // by end
-	lost        map[cause]label                 // by error.type
+	plain       attrSet                           // name and mode
+	acquired    [warlock.PathRetained + 1]attrSet // by path; index 0 is for unknown paths
+	notAcquired map[outcome]attrSet               // by outcome
+	ended       map[holdEnd]attrSet               // by end
+	lost        map[lossCause]attrSet             // by error.type
 }
 
-func newSeries(of seriesKey) *series {
-	base := of.attributes()
-	with := func(more ...attribute.KeyValue) label {
-		return newLabel(append(base[:len(base):len(base)], more...)...)
+func newSeries(k seriesKey) *series {
+	base := k.attributes()
+	with := func(more ...attribute.KeyValue) attrSet {
+		return newAttrSet(append(base[:len(base):len(base)], more...)...)
 	}
 	s := &series{
 		plain:       with(),
-		notAcquired: make(map[outcome]label),
-		ended:       make(map[end]label),
-		lost:        make(map[cause]label),
+		notAcquired: make(map[outcome]attrSet),
+		ended:       make(map[holdEnd]attrSet),
+		lost:        make(map[lossCause]attrSet),
 	}
 	got := outcomeKey.String(string(acquired))
 	s.acquired[0] = with(got)
@@ -65,30 +64,29 @@ func newSeries(of seriesKey) *series {
 	for _, o := range []outcome{notAcquired, failed} {
 		s.notAcquired[o] = with(outcomeKey.String(string(o)))
 	}
-	for _, e := range []end{released, lost} {
+	for _, e := range []holdEnd{released, lost} {
 		s.ended[e] = with(endKey.String(string(e)))
 	}
-	for _, c := range []cause{expired, taken, unreachable} {
+	for _, c := range []lossCause{expired, taken, unreachable} {
 		s.lost[c] = with(errorKey.String(string(c)))
 	}
 	return s
 }
 
-// by returns the label of acquisitions by that path.
-func (s *series) by(p warlock.Path) label {
+// acquiredBy returns the attributes for an acquisition by path p.
+func (s *series) acquiredBy(p warlock.Path) attrSet {
 	if p < 0 || int(p) >= len(s.acquired) {
 		p = 0
 	}
 	return s.acquired[p]
 }
 
-// A seriesKey is what the labels of a series have in common.
 type seriesKey struct {
 	name string
 	mode warlock.Mode
 }
 
-// attributes returns the name, if there is one, and the mode.
+// attributes returns the mode, preceded by the name unless it is empty.
 func (k seriesKey) attributes() []attribute.KeyValue {
 	all := make([]attribute.KeyValue, 0, 2)
 	if k.name != "" {
@@ -97,31 +95,31 @@ func (k seriesKey) attributes() []attribute.KeyValue {
 	return append(all, modeKey.String(k.mode.String()))
 }
 
-// maxSeries bounds the cache. Names are of groups of locks, and so there are few.
+// maxSeries bounds the cache. Names identify groups of locks, so few are expected.
 const maxSeries = 512
 
-// A cache keeps the series that were used first. A series beyond maxSeries is made
-// anew for each event, which is slower, and takes no memory. The zero value is empty.
+// A cache holds the first maxSeries series. Any others are rebuilt for each
+// event, which is slower but bounds memory. The zero value is ready to use.
 type cache struct {
-	known atomic.Pointer[map[seriesKey]*series] // not changed once it is stored
-	mu    sync.Mutex                            // held to store
+	known atomic.Pointer[map[seriesKey]*series] // copy-on-write
+	mu    sync.Mutex                            // serializes writers
 }
 
-// of returns the series of k. It calls made with a series that it makes.
-func (c *cache) of(k seriesKey, made func(*series)) *series {
+// get returns the series for k. If it has to build one, it calls onNew with it.
+func (c *cache) get(k seriesKey, onNew func(*series)) *series {
 	if known := c.known.Load(); known != nil {
 		if s := (*known)[k]; s != nil {
 			return s
 		}
 	}
 	s := newSeries(k)
-	made(s)
-	c.keep(k, s)
+	onNew(s)
+	c.add(k, s)
 	return s
 }
 
-// keep stores s, if there is room.
-func (c *cache) keep(k seriesKey, s *series) {
+// add stores s unless the cache is full.
+func (c *cache) add(k seriesKey, s *series) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := make(map[seriesKey]*series)

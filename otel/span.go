@@ -12,11 +12,10 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// spanName is the name of the span of a wait.
 const spanName = "warlock.lock.wait"
 
-// span makes the span of a wait that has ended, a child of the span in ctx.
-func (o *observer) span(ctx context.Context, e warlock.Event) {
+// recordSpan records a finished wait as a child of the span in ctx.
+func (o *observer) recordSpan(ctx context.Context, e warlock.Event) {
 	now := time.Now()
 	_, span := o.tracer.Start(ctx, spanName, trace.WithTimestamp(now.Add(-e.Wait)))
 	defer span.End(trace.WithTimestamp(now))
@@ -51,8 +50,7 @@ func (o *observer) details(e warlock.Event) (all []attribute.KeyValue) {
 	return all
 }
 
-// errorType returns the error.type of a wait that ended with err. Its text names no
-// key.
+// errorType returns the error.type for err. Unlike err's message, it contains no key.
 func errorType(err error) string {
 	switch {
 	case errors.Is(err, warlock.ErrUnavailable):
@@ -64,5 +62,5 @@ func errorType(err error) string {
 	case errors.Is(err, context.Canceled):
 		return "canceled"
 	}
-	return "_OTHER" // the value that OpenTelemetry reserves for this
+	return "_OTHER" // OpenTelemetry's fallback value
 }

@@ -27,49 +27,48 @@ func attributesOf(span tracetest.SpanStub) map[string]string {
 	return all
 }
 
-// waitSpans returns the spans of waits so far, and forgets them.
-func (v *view) waitSpans() (all []tracetest.SpanStub) {
-	for _, span := range v.spans.GetSpans() {
+// waitSpans returns the wait spans recorded so far and resets the exporter.
+func (r *recorder) waitSpans() (all []tracetest.SpanStub) {
+	for _, span := range r.spans.GetSpans() {
 		if span.Name == "warlock.lock.wait" {
 			all = append(all, span)
 		}
 	}
-	v.spans.Reset()
+	r.spans.Reset()
 	return all
 }
 
-// only returns the one span of a wait. It fails the test unless the span has these
-// attributes.
-func (v *view) only(want map[string]string) tracetest.SpanStub {
-	v.t.Helper()
-	spans := v.waitSpans()
+// onlySpan returns the single wait span and checks that its attributes equal want.
+func (r *recorder) onlySpan(want map[string]string) tracetest.SpanStub {
+	r.t.Helper()
+	spans := r.waitSpans()
 	if len(spans) != 1 {
-		v.t.Fatalf("there are %d spans", len(spans))
+		r.t.Fatalf("got %d spans", len(spans))
 	}
 	if got := attributesOf(spans[0]); !maps.Equal(got, want) {
-		v.t.Errorf("the span has %v, want %v", got, want)
+		r.t.Errorf("the span has %v, want %v", got, want)
 	}
 	return spans[0]
 }
 
-// A call that waits has a span under the caller's, from the start of the wait to its end.
-func TestSpanOfAWait(t *testing.T) {
+// A call that waits records a child span that covers the wait.
+func TestWaitSpan(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		v := newView(t)
+		r := newRecorder(t)
 		holder := warlock.NewMutex(s.Client(), key, long, warlock.WithOwner("api-7"))
 		m := warlock.NewMutex(s.Client(), key, long,
-			warlock.WithName("invoices"), warlock.WithObserver(v))
+			warlock.WithName("invoices"), warlock.WithObserver(r))
 		lock(t, holder)
-		ctx, parent := v.traces.Tracer("test").Start(within(t), "request")
+		ctx, parent := r.traces.Tracer("test").Start(testContext(t), "request")
 		began := time.Now()
-		done := locking(ctx, m)
-		v.eventually("waiting{mode=write name=invoices}", 1)
+		done := lockAsync(ctx, m)
+		r.eventually("waiting{mode=write name=invoices}", 1)
 		time.Sleep(time.Second)
 		unlock(t, holder)
-		if err := received(t, done); err != nil {
+		if err := lockResult(t, done); err != nil {
 			t.Fatal(err)
 		}
-		span := v.only(map[string]string{
+		span := r.onlySpan(map[string]string{
 			"name": "invoices", "mode": "write", "outcome": "acquired", "path": "queued",
 			"fence": fmt.Sprint(m.Lease().Fence()), "owner": "api-7",
 		})
@@ -88,37 +87,37 @@ func TestSpanOfAWait(t *testing.T) {
 	})
 }
 
-// A call that gets the lock at once, or finds it taken, has no span.
+// A call that does not wait records no span.
 func TestNoSpanWithoutAWait(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		v := newView(t)
-		m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
+		r := newRecorder(t)
+		m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(r))
 		lock(t, m)
 		if m.TryLock() {
-			t.Fatal("it is taken")
+			t.Fatal("TryLock succeeded on a held lock")
 		}
 		unlock(t, m)
-		if spans := v.waitSpans(); len(spans) != 0 {
-			t.Errorf("there are %d spans", len(spans))
+		if spans := r.waitSpans(); len(spans) != 0 {
+			t.Errorf("got %d spans", len(spans))
 		}
 	})
 }
 
-// A wait in vain has the status error. Only with WithKeys it names the key.
-func TestSpanOfAWaitInVain(t *testing.T) {
+// A failed wait has an error status, which includes the key only with WithKeys.
+func TestFailedWaitSpan(t *testing.T) {
 	for name, opts := range map[string][]warlockotel.Option{
 		"without keys": nil, "with keys": {warlockotel.WithKeys()},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				v := newView(t, opts...)
+				r := newRecorder(t, opts...)
 				lock(t, warlock.NewMutex(s.Client(), key, long, warlock.WithOwner("api-7")))
-				m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(v))
+				m := warlock.NewMutex(s.Client(), key, long, warlock.WithObserver(r))
 				ctx, cancel := context.WithCancel(t.Context())
-				done := locking(ctx, m)
-				v.eventually("waiting{mode=write}", 1)
+				done := lockAsync(ctx, m)
+				r.eventually("waiting{mode=write}", 1)
 				cancel()
-				err := received(t, done)
+				err := lockResult(t, done)
 				want := map[string]string{
 					"mode": "write", "outcome": "not_acquired", "error.type": "canceled",
 					"owner": "api-7",
@@ -127,7 +126,7 @@ func TestSpanOfAWaitInVain(t *testing.T) {
 				if opts != nil {
 					want["key"], text = key, err.Error()
 				}
-				span := v.only(want)
+				span := r.onlySpan(want)
 				if span.Status.Code != codes.Error || span.Status.Description != text {
 					t.Errorf("the status is %v", span.Status)
 				}
@@ -139,13 +138,13 @@ func TestSpanOfAWaitInVain(t *testing.T) {
 	}
 }
 
-// The error.type of a span tells the ends of a wait apart.
-func TestErrorTypesOfSpans(t *testing.T) {
+// A span's error.type distinguishes WithMaxWait from a context deadline.
+func TestSpanErrorTypeOnTimeout(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		v := newView(t)
+		r := newRecorder(t)
 		lock(t, warlock.NewMutex(s.Client(), key, long, warlock.WithOwner("api-7")))
 		m := func(opts ...warlock.Option) *warlock.Mutex {
-			return warlock.NewMutex(s.Client(), key, long, append(opts, warlock.WithObserver(v))...)
+			return warlock.NewMutex(s.Client(), key, long, append(opts, warlock.WithObserver(r))...)
 		}
 		want := map[string]string{
 			"mode": "write", "outcome": "not_acquired", "error.type": "not_acquired", "owner": "api-7",
@@ -154,33 +153,33 @@ func TestErrorTypesOfSpans(t *testing.T) {
 		if !errors.Is(err, warlock.ErrNotAcquired) {
 			t.Fatal(err)
 		}
-		v.only(want)
+		r.onlySpan(want)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := m().LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatal(err)
 		}
 		want["error.type"] = "deadline_exceeded"
-		v.only(want)
+		r.onlySpan(want)
 	})
 }
 
-// The error.type of a span tells of trouble.
-func TestErrorTypesOfTrouble(t *testing.T) {
+// A span's error.type distinguishes an outage from other errors.
+func TestSpanErrorTypeOnFailure(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		v := newView(t)
+		r := newRecorder(t)
 		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
 		s.Kill()
 		down := warlock.NewMutex(client, key, long,
-			warlock.WithRetry(2, time.Millisecond), warlock.WithObserver(v))
-		if err := down.LockContext(within(t)); !errors.Is(err, warlock.ErrUnavailable) {
+			warlock.WithRetry(2, time.Millisecond), warlock.WithObserver(r))
+		if err := down.LockContext(testContext(t)); !errors.Is(err, warlock.ErrUnavailable) {
 			t.Fatal(err)
 		}
-		v.only(map[string]string{"mode": "write", "outcome": "error", "error.type": "unavailable"})
-		v.Observe(t.Context(), warlock.Event{
+		r.onlySpan(map[string]string{"mode": "write", "outcome": "error", "error.type": "unavailable"})
+		r.Observe(t.Context(), warlock.Event{
 			Kind: warlock.EventNotAcquired, Mode: warlock.ModeWrite, Waited: true,
 			Err: warlock.ErrBadKey,
 		})
-		v.only(map[string]string{"mode": "write", "outcome": "error", "error.type": "_OTHER"})
+		r.onlySpan(map[string]string{"mode": "write", "outcome": "error", "error.type": "_OTHER"})
 	})
 }

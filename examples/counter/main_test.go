@@ -19,19 +19,19 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if _, ok := jobOfWorker(); ok {
+	if _, ok := jobFromEnv(); ok {
 		if err := run(context.Background(), nil, os.Stdout, os.Stderr); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(2)
 		}
 		os.Exit(0)
 	}
-	logging.Disable() // go-redis's own
+	logging.Disable() // silence go-redis
 	os.Exit(m.Run())
 }
 
-// counted runs the program and returns what it writes.
-func counted(t *testing.T, args ...string) (string, error) {
+// runCounter runs the program and returns its output.
+func runCounter(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	var out strings.Builder
 	err := run(t.Context(), args, &out, io.Discard)
@@ -48,7 +48,7 @@ func expect(t *testing.T, table string, rows ...string) {
 }
 
 func TestNoUpdateIsLost(t *testing.T) {
-	table, err := counted(t, "-procs", "3", "-n", "50")
+	table, err := runCounter(t, "-procs", "3", "-n", "50")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,14 +57,14 @@ func TestNoUpdateIsLost(t *testing.T) {
 		`highest fencing token +\d{16}`)
 }
 
-// TestURL counts in another database than 0, as a user with a password. The
-// default user may only look.
+// TestURL uses a non-default database and a user with a password. The default
+// user may only run KEYS.
 func TestURL(t *testing.T) {
 	s := redistest.StartNamed(t)
 	s.Do("ACL", "SETUSER", "counter", "on", ">s3cret", "~*", "&*", "+@all")
 	s.Do("ACL", "SETUSER", "default", "-@all", "+keys")
 	url := "redis://counter:s3cret@" + s.Addr + "/3"
-	table, err := counted(t, "-procs", "2", "-n", "20", "-redis", url)
+	table, err := runCounter(t, "-procs", "2", "-n", "20", "-redis", url)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,8 +80,8 @@ func TestURL(t *testing.T) {
 	}
 }
 
-// Whether workers without the lock collide is left to chance. So here the server loses the
-// updates: it acknowledges each write but the first, and drops it.
+// Unlocked workers collide only by chance, so this test makes the server lose
+// updates: it acknowledges every write but applies only the first.
 func TestLostUpdatesAreReported(t *testing.T) {
 	s := redistest.StartMini(t)
 	var writes atomic.Int64
@@ -92,7 +92,7 @@ func TestLostUpdatesAreReported(t *testing.T) {
 		}
 		return drop
 	})
-	table, err := counted(t, "-procs", "2", "-n", "5", "-unlocked", "-redis", s.Addr)
+	table, err := runCounter(t, "-procs", "2", "-n", "5", "-unlocked", "-redis", s.Addr)
 	if !errors.Is(err, errLost) {
 		t.Fatalf("%v, want lost updates:\n%s", err, table)
 	}
@@ -100,23 +100,24 @@ func TestLostUpdatesAreReported(t *testing.T) {
 }
 
 func TestWrongArguments(t *testing.T) {
-	for says, args := range map[string][]string{
-		"-procs is 0":                   {"-procs", "0"},
-		"-n is -1":                      {"-n", "-1"},
-		`unexpected argument "x"`:       {"x"},
-		"no Redis answers at 127.0.0.1": {"-redis", fmt.Sprintf("127.0.0.1:%d", redistest.FreePort(t))},
-		"no Redis answers at 127.0.0.1:": {"-redis",
+	for want, args := range map[string][]string{
+		"-procs is 0":             {"-procs", "0"},
+		"-n is -1":                {"-n", "-1"},
+		`unexpected argument "x"`: {"x"},
+		"cannot reach Redis at 127.0.0.1": {"-redis",
+			fmt.Sprintf("127.0.0.1:%d", redistest.FreePort(t))},
+		"cannot reach Redis at 127.0.0.1:": {"-redis",
 			fmt.Sprintf("redis://:s3cret@127.0.0.1:%d", redistest.FreePort(t))},
-		`-redis is "localhost": give host:port`: {"-redis", "localhost"},
-		`its port "redis" is no number`:         {"-redis", "localhost:redis"},
-		`its port "65536" is no number`:         {"-redis", "localhost:65536"},
+		`-redis is "localhost": want host:port`: {"-redis", "localhost"},
+		`port "redis" is not a number`:          {"-redis", "localhost:redis"},
+		`port "65536" is not a number`:          {"-redis", "localhost:65536"},
 		"invalid URL scheme: http":              {"-redis", "http://:s3cret@localhost"},
 		"invalid port":                          {"-redis", "redis://:s3cret@localhost:x"},
 		`invalid database number: "x"`:          {"-redis", "redis://:s3cret@localhost/x"},
 	} {
-		_, err := counted(t, args...)
-		if err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%q: %v, want %q", args, err, says)
+		_, err := runCounter(t, args...)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", args, err, want)
 		}
 		if err != nil && strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%q: %v shows the password", args, err)

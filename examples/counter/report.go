@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// A progress is a line that says how far the workers are. On a terminal the
-// line is replaced 20 times a second. Elsewhere a new line is written each
-// second.
+// A progress prints a progress line: in place 20 times a second on a terminal,
+// otherwise a new line every second.
 type progress struct {
 	out    io.Writer
 	total  int
@@ -19,7 +18,7 @@ type progress struct {
 	shown  time.Time
 	every  time.Duration
 	before string // written before each line
-	after  string // written behind each line
+	after  string // written after each line
 }
 
 func newProgress(out io.Writer, total, procs int) *progress {
@@ -81,11 +80,10 @@ func (r *result) write(out io.Writer) {
 	} else {
 		row("updates/s", fmt.Sprintf("%.0f", float64(r.expected)/r.took.Seconds()))
 	}
-	_ = table.Flush() // an error is ignored, as fmt.Println's are
+	_ = table.Flush() // output errors are ignored, as with fmt.Println
 }
 
-// percentile returns the wait that p % of the waits do not exceed. The waits
-// are sorted.
+// percentile returns the p'th percentile of r.waits, which must be sorted.
 func (r *result) percentile(p int) time.Duration {
 	return r.waits[(len(r.waits)*p+99)/100-1].Round(time.Microsecond)
 }

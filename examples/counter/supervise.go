@@ -11,43 +11,43 @@ import (
 	"time"
 )
 
-// A worker is a process of this program that counts.
+// A worker is a child process that increments the counter.
 type worker struct {
-	cmd  *exec.Cmd
-	in   io.Closer // closed to let it start
-	says *json.Decoder
+	cmd *exec.Cmd
+	in  io.Closer // stdin; closing it starts the work
+	out *json.Decoder
 }
 
-// A news is a message of a worker, or the error with which the worker failed.
-type news struct {
+// An update is a message from a worker, or an error reading one.
+type update struct {
 	worker int
 	message
 	err error
 }
 
-// supervise starts the workers, shows how far they are, and returns what they
-// measured. When supervise returns, no worker is running.
+// supervise runs the workers, shows their progress, and returns their
+// measurements. All workers have exited when it returns.
 func supervise(ctx context.Context, j job, procs int, stderr io.Writer) (*result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	workers, err := startAll(ctx, j, procs, stderr)
 	defer func() {
 		cancel()
 		for _, w := range workers {
-			_ = w.cmd.Wait() // its failure was reported, or cancel caused it
+			_ = w.cmd.Wait() // any failure was already reported, or caused by cancel
 		}
 	}()
 	if err != nil {
 		return nil, err
 	}
-	said := make(chan news)
+	updates := make(chan update)
 	for i, w := range workers {
-		go w.listen(ctx, i, said)
+		go w.listen(ctx, i, updates)
 	}
-	if err := await(ctx, said, procs, func(news) bool { return true }); err != nil {
+	if err := await(ctx, updates, procs, func(update) bool { return true }); err != nil {
 		return nil, err
 	}
 	began := time.Now()
-	for _, w := range workers { // which lets it begin
+	for _, w := range workers {
 		if err := w.in.Close(); err != nil {
 			return nil, err
 		}
@@ -55,7 +55,7 @@ func supervise(ctx context.Context, j job, procs int, stderr io.Writer) (*result
 	r := &result{expected: procs * j.Increments}
 	p := newProgress(stderr, r.expected, procs)
 	defer p.end()
-	err = await(ctx, said, procs, func(n news) bool {
+	err = await(ctx, updates, procs, func(n update) bool {
 		p.show(n.worker, n.Done)
 		return r.add(n)
 	})
@@ -63,8 +63,7 @@ func supervise(ctx context.Context, j job, procs int, stderr io.Writer) (*result
 	return r, err
 }
 
-// startAll starts so many workers. It returns those that it has started also
-// with an error.
+// startAll starts procs workers. On error it also returns the ones already started.
 func startAll(ctx context.Context, j job, procs int, stderr io.Writer) ([]*worker, error) {
 	workers := make([]*worker, 0, procs)
 	for range procs {
@@ -77,8 +76,8 @@ func startAll(ctx context.Context, j job, procs int, stderr io.Writer) ([]*worke
 	return workers, nil
 }
 
-// add takes in what a worker has said, and reports whether that was its last.
-func (r *result) add(n news) (last bool) {
+// add merges a worker's final message into r, and reports whether n was final.
+func (r *result) add(n update) (last bool) {
 	if n.Final == nil {
 		return false
 	}
@@ -107,16 +106,16 @@ func start(ctx context.Context, j job, stderr io.Writer) (*worker, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &worker{cmd: cmd, in: in, says: json.NewDecoder(out)}, cmd.Start()
+	return &worker{cmd: cmd, in: in, out: json.NewDecoder(out)}, cmd.Start()
 }
 
-// listen sends each message of the worker to said, up to the final one.
-func (w *worker) listen(ctx context.Context, i int, said chan<- news) {
+// listen forwards the worker's messages to updates, up to the final one.
+func (w *worker) listen(ctx context.Context, i int, updates chan<- update) {
 	for {
-		n := news{worker: i}
-		n.err = w.says.Decode(&n.message)
+		n := update{worker: i}
+		n.err = w.out.Decode(&n.message)
 		select {
-		case said <- n:
+		case updates <- n:
 		case <-ctx.Done():
 			return
 		}
@@ -126,18 +125,18 @@ func (w *worker) listen(ctx context.Context, i int, said chan<- news) {
 	}
 }
 
-// await calls take with each message, until take has returned true procs times.
-func await(ctx context.Context, said <-chan news, procs int, take func(news) bool) error {
+// await calls handle with each update until it has returned true procs times.
+func await(ctx context.Context, updates <-chan update, procs int, handle func(update) bool) error {
 	for procs > 0 {
 		select {
-		case n := <-said:
+		case n := <-updates:
 			if errors.Is(n.err, io.EOF) {
-				return fmt.Errorf("process %d ended before its work was done", n.worker+1)
+				return fmt.Errorf("process %d exited early", n.worker+1)
 			}
 			if n.err != nil {
 				return fmt.Errorf("process %d: %w", n.worker+1, n.err)
 			}
-			if take(n) {
+			if handle(n) {
 				procs--
 			}
 		case <-ctx.Done():

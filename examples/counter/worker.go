@@ -13,51 +13,50 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// jobVar is the environment variable that makes a process a worker. It holds
-// the worker's job.
+// jobVar is the environment variable that passes a job to a worker, as JSON.
 const jobVar = "WARLOCK_COUNTER_JOB"
 
-// ttl is how long the others wait if a worker dies under the lock.
+// ttl is how long the others wait if a worker crashes while holding the lock.
 const ttl = 5 * time.Second
 
 // A job is what each worker does.
 type job struct {
 	Redis      string // host:port, or a URL
-	Counter    string // the key to count in
+	Counter    string // the counter's key
 	Increments int
 	Unlocked   bool
 }
 
 func (j job) lockKey() string { return j.Counter + ":lock" }
 
-func jobOfWorker() (j job, ok bool) {
+func jobFromEnv() (j job, ok bool) {
 	text, ok := os.LookupEnv(jobVar)
 	return j, ok && json.Unmarshal([]byte(text), &j) == nil
 }
 
-// A message is what a worker sends: first that it is ready, then how far it is,
-// and at last what it measured.
+// A message goes from a worker to the parent. The first signals readiness,
+// later ones report progress, and the last has the measurements.
 type message struct {
 	Done  int
 	Final *tally `json:",omitempty"`
 }
 
 type tally struct {
-	Waits []time.Duration // for the lock, one per increment
+	Waits []time.Duration // lock wait time for each increment
 	Fence int64           // the highest fencing token
 }
 
-// work counts when stdin has ended.
+// work waits for stdin to close, then runs the job.
 func work(ctx context.Context, j job, stdin io.Reader, stdout io.Writer) error {
-	options, err := connection(j.Redis)
+	options, err := redisOptions(j.Redis)
 	if err != nil {
 		return err
 	}
 	client := redis.NewClient(options)
 	defer client.Close()
 	mu := warlock.NewMutex(client, j.lockKey(), ttl)
-	say := json.NewEncoder(stdout)
-	if err := say.Encode(message{}); err != nil {
+	out := json.NewEncoder(stdout)
+	if err := out.Encode(message{}); err != nil {
 		return err
 	}
 	if _, err := io.Copy(io.Discard, stdin); err != nil {
@@ -65,21 +64,21 @@ func work(ctx context.Context, j job, stdin io.Reader, stdout io.Writer) error {
 	}
 	var t tally
 	const interval = 50 * time.Millisecond
-	for n, told := 1, time.Now(); n <= j.Increments; n++ {
+	for n, reported := 1, time.Now(); n <= j.Increments; n++ {
 		if err := j.step(ctx, client, mu, &t); err != nil {
 			return fmt.Errorf("increment %d: %w", n, err)
 		}
-		if time.Since(told) > interval {
-			told = time.Now()
-			if err := say.Encode(message{Done: n}); err != nil {
+		if time.Since(reported) > interval {
+			reported = time.Now()
+			if err := out.Encode(message{Done: n}); err != nil {
 				return err
 			}
 		}
 	}
-	return say.Encode(message{Done: j.Increments, Final: &t})
+	return out.Encode(message{Done: j.Increments, Final: &t})
 }
 
-// step adds one to the counter. It holds the lock meanwhile, unless j.Unlocked.
+// step increments the counter, under the lock unless j.Unlocked is set.
 func (j job) step(ctx context.Context, client *redis.Client, mu *warlock.Mutex, t *tally) error {
 	if j.Unlocked {
 		return j.increment(ctx, client)
@@ -92,7 +91,7 @@ func (j job) step(ctx context.Context, client *redis.Client, mu *warlock.Mutex, 
 	})
 }
 
-// increment reads and then writes. Without a lock that loses updates.
+// increment is a read-modify-write, so it loses updates without a lock.
 func (j job) increment(ctx context.Context, client *redis.Client) error {
 	n, err := client.Get(ctx, j.Counter).Int()
 	if err != nil && err != redis.Nil {

@@ -1,8 +1,7 @@
-// Command http is a service that pays invoices. It locks the invoice for each
-// request. A request waits for the lock for 200 ms at most, and is then answered
-// with 409 and the name of the holder. Run several of it on one Redis.
-//
-// Its metrics, those of the locks among them, are at /metrics.
+// Command http is a service that pays invoices, locking the invoice for each
+// request. If the lock stays busy for 200 ms, it responds with 409 and the
+// holder's name. Run several instances against one Redis. Lock metrics are
+// served at /metrics.
 package main
 
 import (
@@ -32,7 +31,7 @@ func main() {
 // run serves until ctx ends.
 func run(ctx context.Context) error {
 	address := flag.String("redis", "localhost:6379", "address of Redis")
-	listen := flag.String("listen", "localhost:8080", "address to serve at")
+	listen := flag.String("listen", "localhost:8080", "address to listen on")
 	work := flag.Duration("work", 50*time.Millisecond, "how long a payment takes")
 	flag.Parse()
 
@@ -44,7 +43,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	service := newService(client, pay, observer)
-	defer service.leave()
+	defer service.close()
 	mux := http.NewServeMux()
 	mux.Handle("/", service)
 	mux.Handle("GET /metrics", metrics)
@@ -62,9 +61,9 @@ func run(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	patient, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	shutdownCtx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	return errors.Join(server.Shutdown(patient), ignoreClosed(<-served))
+	return errors.Join(server.Shutdown(shutdownCtx), ignoreClosed(<-served))
 }
 
 func ignoreClosed(err error) error {

@@ -12,8 +12,7 @@ import (
 	warlockotel "github.com/warlock-go/warlock/otel"
 )
 
-// newMetrics returns an Observer of locks, and a handler that serves what it counts
-// as Prometheus reads it.
+// newMetrics returns a lock Observer and a handler that serves its Prometheus metrics.
 func newMetrics() (warlock.Observer, http.Handler, error) {
 	registry := prometheus.NewRegistry()
 	reader, err := exporter.New(exporter.WithRegisterer(registry))

@@ -14,37 +14,37 @@ import (
 
 const (
 	ttl     = 10 * time.Second
-	maxWait = 200 * time.Millisecond // for the lock; the work may take longer
+	maxWait = 200 * time.Millisecond // bounds the wait for the lock, not the work
 )
 
-// A service pays invoices, each at most once at a time in all processes.
+// A service pays invoices, one payment per invoice at a time across all processes.
 type service struct {
 	http.Handler
 	invoices *warlock.Keyed
 	pay      func(ctx context.Context, id string) error // does the work
 }
 
-// newService returns a service whose locks have these options, too.
+// newService returns a service. opts are extra options for its locks.
 func newService(
 	client redis.UniversalClient, pay func(context.Context, string) error, observer warlock.Observer,
 	opts ...warlock.Option,
 ) *service {
 	opts = append(opts, warlock.WithMaxWait(maxWait), warlock.WithName("invoices"),
 		warlock.WithObserver(observer),
-		// The requests for an invoice mostly meet the same process.
+		// Requests for one invoice usually reach the same process.
 		warlock.WithRetention(time.Second))
-	s := &service{invoices: warlock.NewKeyed(client, "invoice:", ttl, opts...), pay: pay}
+	s := &service{invoices: warlock.NewKeyed(client, "lock:invoice:", ttl, opts...), pay: pay}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /invoices/{id}/pay", s.servePay)
 	s.Handler = mux
 	return s
 }
 
-// leave gives back the locks that stayed with this process.
-func (s *service) leave() {
+// close releases the locks that this process has retained.
+func (s *service) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = s.invoices.Yield(ctx) // else they expire
+	_ = s.invoices.Yield(ctx) // on error, they expire
 }
 
 func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
@@ -68,7 +68,7 @@ func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// holder names who has the lock.
+// holder returns a display name for the lock's holder.
 func holder(busy *warlock.BusyError) string {
 	if busy.Owner == "" {
 		return "another program"

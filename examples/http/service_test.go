@@ -13,7 +13,7 @@ import (
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// start starts a service on r, whose payments are made by pay.
+// start returns a service that locks on r and calls pay.
 func start(
 	t *testing.T, r *warlocktest.Redis, pay func(context.Context, string) error,
 ) (s *service, metrics http.Handler) {
@@ -23,22 +23,22 @@ func start(
 		t.Fatal(err)
 	}
 	s = newService(r.Client(), pay, observer, warlock.WithOwner("web-1"))
-	t.Cleanup(s.leave)
+	t.Cleanup(s.close)
 	return s, metrics
 }
 
-// ask sends a request to pay, and returns the answer.
-func ask(s *service, id string) *httptest.ResponseRecorder {
-	answer := httptest.NewRecorder()
-	s.ServeHTTP(answer, httptest.NewRequest("POST", "/invoices/"+id+"/pay", nil))
-	return answer
+// postPay sends a payment request and returns the response.
+func postPay(s *service, id string) *httptest.ResponseRecorder {
+	resp := httptest.NewRecorder()
+	s.ServeHTTP(resp, httptest.NewRequest("POST", "/invoices/"+id+"/pay", nil))
+	return resp
 }
 
-// want fails the test unless the answer has that status, and says that.
-func want(t *testing.T, answer *httptest.ResponseRecorder, status int, says string) {
+// want checks the response's status and that its body contains text.
+func want(t *testing.T, resp *httptest.ResponseRecorder, status int, text string) {
 	t.Helper()
-	if answer.Code != status || !strings.Contains(answer.Body.String(), says) {
-		t.Errorf("the answer is %d %q, want %d and %q", answer.Code, answer.Body, status, says)
+	if resp.Code != status || !strings.Contains(resp.Body.String(), text) {
+		t.Errorf("got %d %q, want %d and %q", resp.Code, resp.Body, status, text)
 	}
 }
 
@@ -47,39 +47,39 @@ func paid(context.Context, string) error { return nil }
 func TestPay(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, paid)
-		want(t, ask(s, "42"), http.StatusOK, "paid")
-		want(t, ask(s, "42"), http.StatusOK, "paid")
+		want(t, postPay(s, "42"), http.StatusOK, "paid")
+		want(t, postPay(s, "42"), http.StatusOK, "paid")
 	})
 }
 
-// The answer comes after 200 ms, and names who has the invoice.
+// The response comes after 200 ms and names the holder.
 func TestPayWhileAnotherProcessPays(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, paid)
-		clerk := warlock.NewMutex(r.Client(), "invoice:42", ttl, warlock.WithOwner("clerk 3"))
+		clerk := warlock.NewMutex(r.Client(), "lock:invoice:42", ttl, warlock.WithOwner("clerk 3"))
 		clerk.Lock()
 		began := time.Now()
-		want(t, ask(s, "42"), http.StatusConflict, "in use by clerk 3")
+		want(t, postPay(s, "42"), http.StatusConflict, "in use by clerk 3")
 		if took := time.Since(began); took != maxWait {
-			t.Errorf("the answer took %v, want %v", took, maxWait)
+			t.Errorf("the response took %v, want %v", took, maxWait)
 		}
 		clerk.Unlock()
-		want(t, ask(s, "42"), http.StatusOK, "paid")
+		want(t, postPay(s, "42"), http.StatusOK, "paid")
 	})
 }
 
-// The work ends when the lock is lost, and the client may ask again.
-func TestPayWhoseLockIsStolen(t *testing.T) {
+// Losing the lock cancels the work, and the client is asked to retry.
+func TestPayWithStolenLock(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, func(ctx context.Context, id string) error {
-			r.Steal("invoice:" + id)
+			r.Steal("lock:invoice:" + id)
 			<-ctx.Done()
 			if !errors.Is(context.Cause(ctx), warlock.ErrLeaseLost) {
 				t.Errorf("the cause is %v", context.Cause(ctx))
 			}
 			return ctx.Err()
 		})
-		want(t, ask(s, "42"), http.StatusServiceUnavailable, "try again later")
+		want(t, postPay(s, "42"), http.StatusServiceUnavailable, "try again later")
 	})
 }
 
@@ -87,26 +87,26 @@ func TestPayWhileRedisIsDown(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, paid)
 		r.Down()
-		want(t, ask(s, "42"), http.StatusServiceUnavailable, "try again later")
+		want(t, postPay(s, "42"), http.StatusServiceUnavailable, "try again later")
 		r.Up()
-		want(t, ask(s, "42"), http.StatusOK, "paid")
+		want(t, postPay(s, "42"), http.StatusOK, "paid")
 	})
 }
 
 func TestPayThatFails(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, func(context.Context, string) error { return errors.New("no money") })
-		want(t, ask(s, "42"), http.StatusInternalServerError, "the payment failed")
+		want(t, postPay(s, "42"), http.StatusInternalServerError, "the payment failed")
 	})
 }
 
-// The metrics name the group of locks, and no invoice.
+// The metrics include the lock group's name but no invoice key.
 func TestMetrics(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, metrics := start(t, r, paid)
-		release := r.Hold("invoice:7")
-		ask(s, "42")
-		ask(s, "7")
+		release := r.Hold("lock:invoice:7")
+		postPay(s, "42")
+		postPay(s, "7")
 		release()
 		dump := httptest.NewRecorder()
 		metrics.ServeHTTP(dump, httptest.NewRequest("GET", "/metrics", nil))

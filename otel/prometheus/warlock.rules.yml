@@ -1,5 +1,5 @@
-# Alerts on locks, for the metrics of warlockotel as the Prometheus exporter of
-# OpenTelemetry names them. docs/operations.md says what to do about each.
+# Alerts for warlockotel metrics, as named by the OpenTelemetry Prometheus exporter.
+# See docs/operations.md for how to respond to each.
 groups:
   - name: warlock
     rules:
@@ -11,13 +11,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A lease of {{ $labels.warlock_lock_name }} was lost
+          summary: Lease lost on {{ $labels.warlock_lock_name }}
           description: >-
-            {{ $labels.job }} lost the lease of a lock that it held
-            ({{ $labels.error_type }}). Two processes may have worked at the same time.
+            {{ $labels.job }} lost a lease while holding the lock
+            ({{ $labels.error_type }}). Two holders may have overlapped.
 
-      # In a group that is always busy, each call may wait for a moment only, and still
-      # somebody waits at each scrape. Leave such a group out by its name.
+      # An always-busy group has waiters at every scrape even if each wait is short.
+      # Exclude such groups by name.
       - alert: WarlockWaiting
         expr: >-
           sum by (job, warlock_lock_name, warlock_lock_mode) (warlock_lock_waiting) > 0
@@ -25,10 +25,9 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: Calls have waited for {{ $labels.warlock_lock_name }} for 5 minutes
+          summary: Waiters on {{ $labels.warlock_lock_name }} for 5 minutes
           description: >-
-            {{ $value }} calls of {{ $labels.job }} wait now, and somebody waited at
-            each moment of the last 5 minutes.
+            {{ $labels.job }} has had waiters for 5 minutes and has {{ $value }} now.
 
       - alert: WarlockStuck
         expr: >-
@@ -41,13 +40,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Nobody gets a lock of {{ $labels.warlock_lock_name }}
+          summary: No acquisitions on {{ $labels.warlock_lock_name }}
           description: >-
-            Calls of {{ $labels.job }} have waited for 5 minutes, and none of the group
-            got a lock. A holder may be stuck, or Redis may be down.
+            {{ $labels.job }} has had waiters for 5 minutes, and none acquired a lock.
+            A holder may be stuck, or Redis may be down.
 
-      # A renewal is sent when 2/3 of the ttl are left, and again after each further
-      # sixth. An answer in the last sixth of the ttl means that three tries had passed.
+      # A renewal is sent with 2/3 of the TTL left and retried every sixth, so a reply
+      # in the last sixth means that three attempts failed or timed out.
       - alert: WarlockRenewalsLate
         expr: >-
           sum by (job, warlock_lock_name) (
@@ -56,7 +55,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Leases of {{ $labels.warlock_lock_name }} were nearly lost
+          summary: Lease nearly lost on {{ $labels.warlock_lock_name }}
           description: >-
-            Less than a sixth of the ttl was left when {{ $labels.job }} renewed a
-            lease. Redis was slow or away, or the process was paused.
+            {{ $labels.job }} renewed a lease with less than a sixth of the TTL left.
+            Redis was slow or unreachable, or the process was paused.

@@ -18,14 +18,14 @@ tests:
           - exp_labels:
               {severity: warning, job: billing, warlock_lock_name: invoices, error_type: taken}
             exp_annotations:
-              summary: A lease of invoices was lost
+              summary: Lease lost on invoices
               description: >-
-                billing lost the lease of a lock that it held (taken). Two processes may
-                have worked at the same time.
+                billing lost a lease while holding the lock (taken). Two holders may
+                have overlapped.
       - eval_time: 15m
         alertname: WarlockLeaseLost
 
-  - name: calls wait, while others get the lock, and then nobody does
+  - name: waiters make progress, then get stuck
     interval: 1m
     input_series:
       - series: warlock_lock_waiting{job="billing", warlock_lock_name="invoices", warlock_lock_mode="write"}
@@ -43,10 +43,9 @@ tests:
           - exp_labels:
               {severity: info, job: billing, warlock_lock_name: invoices, warlock_lock_mode: write}
             exp_annotations:
-              summary: Calls have waited for invoices for 5 minutes
+              summary: Waiters on invoices for 5 minutes
               description: >-
-                2 calls of billing wait now, and somebody waited at each moment of the
-                last 5 minutes.
+                billing has had waiters for 5 minutes and has 2 now.
       - eval_time: 10m
         alertname: WarlockStuck
       - eval_time: 25m
@@ -54,10 +53,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: billing, warlock_lock_name: invoices}
             exp_annotations:
-              summary: Nobody gets a lock of invoices
+              summary: No acquisitions on invoices
               description: >-
-                Calls of billing have waited for 5 minutes, and none of the group got a
-                lock. A holder may be stuck, or Redis may be down.
+                billing has had waiters for 5 minutes, and none acquired a lock.
+                A holder may be stuck, or Redis may be down.
 
   - name: renewals are late
     interval: 1m
@@ -76,9 +75,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: billing, warlock_lock_name: invoices}
             exp_annotations:
-              summary: Leases of invoices were nearly lost
+              summary: Lease nearly lost on invoices
               description: >-
-                Less than a sixth of the ttl was left when billing renewed a lease. Redis
-                was slow or away, or the process was paused.
+                billing renewed a lease with less than a sixth of the TTL left. Redis
+                was slow or unreachable, or the process was paused.
       - eval_time: 15m
         alertname: WarlockRenewalsLate
