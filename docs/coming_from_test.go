@@ -15,10 +15,10 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// ttl outlives each test.
+// ttl is longer than any test.
 const ttl = time.Hour
 
-// A peer is a way to take the lock named invoice that is not warlock's.
+// A peer is another library's way to take the lock named "invoice".
 type peer struct {
 	key  string // in Redis
 	lock func(t *testing.T, s *redistest.Server) (unlock func(), taken bool)
@@ -63,7 +63,7 @@ func lockRueidislock(t *testing.T, s *redistest.Server) (unlock func(), taken bo
 	return cancel, false
 }
 
-// lockNode does what node-redis-warlock does, and anybody who uses SET NX PX.
+// lockNode mimics node-redis-warlock, or any other client that uses SET NX PX.
 func lockNode(t *testing.T, s *redistest.Server) (unlock func(), taken bool) {
 	set, err := s.Admin.SetNX(t.Context(), "invoice:lock", "an ID", ttl).Result()
 	fatalIf(t, err)
@@ -80,8 +80,8 @@ func fatalIf(t *testing.T, err error) {
 	}
 }
 
-// TestPeersExclude checks the table of coming-from.md: a lock of a peer and a
-// Mutex or a Lock on its key exclude each other.
+// TestPeersExclude checks the key table in coming-from.md: each peer excludes a
+// Mutex or Lock on that key, and vice versa.
 func TestPeersExclude(t *testing.T) {
 	for name, p := range map[string]peer{
 		"redsync":            {"invoice", lockRedsync},
@@ -94,25 +94,25 @@ func TestPeersExclude(t *testing.T) {
 			mu := warlock.NewMutex(s.Client(), p.key, ttl)
 			unlock, taken := p.lock(t, s)
 			if taken {
-				t.Fatal("the peer finds a free lock taken")
+				t.Fatal("the peer cannot take a free lock")
 			}
 			tryLock(t, mu, false)
 			unlock()
 			redistest.Eventually(t, func() bool { return s.Get(p.key) == "" }, "the peer releases")
 			tryLock(t, mu, true)
 			if _, taken := p.lock(t, s); !taken {
-				t.Error("the peer has the lock beside the Mutex")
+				t.Error("the peer took a lock that a Mutex holds")
 			}
 			mu.Unlock()
 
 			lock, err := warlock.TryAcquire(t.Context(), s.Client(), p.key, ttl)
 			fatalIf(t, err)
 			if _, taken := p.lock(t, s); !taken {
-				t.Error("the peer has the lock beside the Lock")
+				t.Error("the peer took a lock that a Lock holds")
 			}
 			fatalIf(t, lock.Release(t.Context()))
 			if _, taken := p.lock(t, s); taken {
-				t.Error("the peer finds the lock taken after Release")
+				t.Error("the peer cannot take the lock after Release")
 			}
 			_, err = warlock.TryAcquire(t.Context(), s.Client(), p.key, ttl)
 			if !errors.Is(err, warlock.ErrNotAcquired) {
@@ -122,8 +122,7 @@ func TestPeersExclude(t *testing.T) {
 	}
 }
 
-// TestUnlockServesWaitersBeforePeers checks that a peer does not get a lock that
-// another process of warlock waits for.
+// An unlock hands the lock to a warlock waiter before a peer can take it.
 func TestUnlockServesWaitersBeforePeers(t *testing.T) {
 	s := redistest.Start(t)
 	mu := warlock.NewMutex(s.Client(), "invoice", ttl)
@@ -136,7 +135,7 @@ func TestUnlockServesWaitersBeforePeers(t *testing.T) {
 	}, "the other process waits")
 	mu.Unlock()
 	if _, taken := lockRedislock(t, s); !taken {
-		t.Error("redislock got the lock before the process that waited")
+		t.Error("redislock got the lock before the waiter")
 	}
 	fatalIf(t, <-locked)
 	waiting.Unlock()

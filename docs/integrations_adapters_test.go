@@ -14,7 +14,7 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// What follows is taken from integrations.md: go test -run Shown . -take
+// What follows is copied from integrations.md: go test -run Shown . -take
 
 // A jobLocker lets one machine run a job.
 type jobLocker struct{ locks *warlock.Keyed }

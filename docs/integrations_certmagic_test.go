@@ -25,7 +25,7 @@ const (
 	certLock = "certmagic:issue_cert_" + domain
 )
 
-// An authority issues a certificate after doing its task.
+// An authority is a fake CA that runs its task and then issues a certificate.
 type authority task
 
 func (authority) IssuerKey() string { return "authority" }
@@ -50,9 +50,9 @@ func newStorage(t *testing.T) *certmagic.FileStorage {
 	return &certmagic.FileStorage{Path: t.TempDir()}
 }
 
-// newCertmagic returns the config of a server. It logs to the scene, at all levels.
+// newCertmagic returns one server's config, which logs to s at all levels.
 func newCertmagic(
-	s *scene, client *redis.Client, storage certmagic.Storage, issue task,
+	s *scenario, client *redis.Client, storage certmagic.Storage, issue task,
 ) *certmagic.Config {
 	before := certmagic.Default.Storage
 	defer func() { certmagic.Default.Storage = before }()
@@ -75,7 +75,8 @@ func newCertmagic(
 
 // obtain starts a server that needs the certificate. The authority takes 15 s.
 func obtain(
-	ctx context.Context, s *scene, server string, client *redis.Client, storage certmagic.Storage,
+	ctx context.Context, s *scenario, server string, client *redis.Client,
+	storage certmagic.Storage,
 ) *certmagic.Config {
 	config := newCertmagic(s, client, storage, s.work(server, 15*time.Second))
 	s.start(server, func() error { return config.ManageSync(ctx, []string{domain}) })
@@ -84,14 +85,14 @@ func obtain(
 }
 
 func TestCertmagic(t *testing.T) {
-	play(t, "one server requests the certificate", func(t *testing.T, s *scene) {
+	runScenario(t, "one server requests the certificate", func(t *testing.T, s *scenario) {
 		storage := newStorage(t)
 		obtain(t.Context(), s, "a", s.Client(), storage)
 		obtain(t.Context(), s, "b", s.Client(), storage)
 		s.at(60)
 		s.expect("0s a starts", "15s a finishes", "15s a returns nil", "15s b returns nil")
 	})
-	play(t, "the lease is lost", func(t *testing.T, s *scene) {
+	runScenario(t, "the lease is lost", func(t *testing.T, s *scenario) {
 		storage := newStorage(t)
 		obtain(t.Context(), s, "a", s.partitioned(), storage)
 		obtain(t.Context(), s, "b", s.Client(), storage)
@@ -100,14 +101,14 @@ func TestCertmagic(t *testing.T) {
 			"25s b finishes", "25s b returns nil")
 		s.expectLog("lease lost while", "unable to unlock")
 	})
-	play(t, "shutdown", func(t *testing.T, s *scene) {
+	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		config := obtain(t.Context(), s, "a", s.Client(), newStorage(t))
 		certmagic.CleanUpOwnLocks(t.Context(), config.Logger)
 		s.expectFree(certLock)
 		s.at(60)
 		s.expect("0s a starts", "15s a finishes", "15s a returns nil")
 	})
-	play(t, "timeout", func(t *testing.T, s *scene) {
+	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
 		s.hold(certLock, 20*time.Second)
 		obtain(s.timeout(5*time.Second), s, "a", s.Client(), newStorage(t))
 		s.at(20)
@@ -117,7 +118,7 @@ func TestCertmagic(t *testing.T) {
 }
 
 func TestCertmagicWithoutRedis(t *testing.T) {
-	playOutages(t, func(t *testing.T, s *scene) {
+	runOutages(t, func(t *testing.T, s *scenario) {
 		obtain(t.Context(), s, "a", s.Client(), newStorage(t))
 		s.at(30)
 		s.expect()
@@ -126,13 +127,13 @@ func TestCertmagicWithoutRedis(t *testing.T) {
 		s.at(60)
 		s.expectUntimed("a starts", "a finishes", "a returns nil")
 	})
-	play(t, "wrong password", func(t *testing.T, s *scene) {
+	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
 		s.rejectPassword()
 		obtain(t.Context(), s, "a", s.Client(), newStorage(t))
 		s.at(60)
 		s.expect("0s a returns WRONGPASS")
 	})
-	play(t, "a stored certificate loads", func(t *testing.T, s *scene) {
+	runScenario(t, "a stored certificate loads", func(t *testing.T, s *scenario) {
 		storage := newStorage(t)
 		obtain(t.Context(), s, "a", s.Client(), storage)
 		s.at(20)
@@ -144,7 +145,7 @@ func TestCertmagicWithoutRedis(t *testing.T) {
 
 // certmagic skips optional work if TryLock finds the lock busy.
 func TestCertmagicTryLock(t *testing.T) {
-	play(t, "busy, then free", func(t *testing.T, s *scene) {
+	runScenario(t, "busy, then free", func(t *testing.T, s *scenario) {
 		locker := newCertmagic(s, s.Client(), newStorage(t), nil).Storage.(certmagic.TryLocker)
 		s.hold("certmagic:ari", time.Second)
 		if ok, err := locker.TryLock(t.Context(), "ari"); ok || err != nil {
@@ -158,7 +159,7 @@ func TestCertmagicTryLock(t *testing.T) {
 	})
 }
 
-// A secretStorage has a password, as the storages for databases do.
+// A secretStorage has a password field, like a database-backed storage.
 type secretStorage struct {
 	certmagic.Storage
 	Password string
@@ -185,7 +186,7 @@ func TestCertmagicLogsNoPassword(t *testing.T) {
 	for _, storage := range []certmagic.Storage{
 		secret(), stringerStorage{secret()}, marshalerStorage{secret()},
 	} {
-		play(t, fmt.Sprintf("%T", storage), func(t *testing.T, s *scene) {
+		runScenario(t, fmt.Sprintf("%T", storage), func(t *testing.T, s *scenario) {
 			config := newCertmagic(s, s.Client(), storage, func(context.Context) error {
 				s.Do("DEL", certLock) // so that the unlock fails
 				return nil

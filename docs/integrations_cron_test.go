@@ -11,7 +11,7 @@ import (
 )
 
 // startCron starts a scheduler that ticks at 60 s, 120 s and so on, each time late by lag.
-func startCron(s *scene, client *redis.Client, lag time.Duration, report task) *cron.Cron {
+func startCron(s *scenario, client *redis.Client, lag time.Duration, report task) *cron.Cron {
 	scheduler := cron.New(cron.WithLocation(time.UTC), cron.WithChain(func(job cron.Job) cron.Job {
 		return cron.FuncJob(func() { time.Sleep(lag); job.Run() })
 	}))
@@ -24,28 +24,28 @@ func startCron(s *scene, client *redis.Client, lag time.Duration, report task) *
 }
 
 func TestCron(t *testing.T) {
-	play(t, "a late tick is skipped silently", func(t *testing.T, s *scene) {
+	runScenario(t, "a late tick is skipped silently", func(t *testing.T, s *scenario) {
 		startCron(s, s.Client(), 0, s.work("a", time.Second))
 		startCron(s, s.Client(), 5*time.Second, s.work("b", time.Second))
 		s.at(90)
 		s.expect("60s a starts", "61s a finishes")
 		s.expectLog()
 	})
-	play(t, "a job overruns its period", func(t *testing.T, s *scene) {
+	runScenario(t, "a job overruns its period", func(t *testing.T, s *scenario) {
 		startCron(s, s.Client(), 0, s.work("a", 70*time.Second))
 		startCron(s, s.Client(), 5*time.Second, s.work("b", time.Second))
 		s.at(170)
 		s.expect("60s a starts", "130s a finishes")
 	})
-	play(t, "the lease is lost", func(t *testing.T, s *scene) {
+	runScenario(t, "the lease is lost", func(t *testing.T, s *scenario) {
 		startCron(s, s.Client(), 0, s.work("a", 30*time.Second))
 		s.at(61)
 		s.Link.Down()
 		s.at(90)
-		s.expect("60s a starts", "69s a is cancelled")
+		s.expect("60s a starts", "69s a is canceled")
 		s.expectLog("ERROR job failed started=true")
 	})
-	play(t, "shutdown", func(t *testing.T, s *scene) {
+	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		scheduler := startCron(s, s.Client(), 0, s.work("a", 55*time.Second))
 		s.at(61)
 		<-scheduler.Stop().Done()
@@ -55,7 +55,7 @@ func TestCron(t *testing.T) {
 }
 
 func TestCronWithoutRedis(t *testing.T) {
-	skipsOneTick := func(t *testing.T, s *scene) {
+	skipsOneTick := func(t *testing.T, s *scenario) {
 		startCron(s, s.Client(), 0, s.work("a", time.Second))
 		s.at(90)
 		s.expectLog("ERROR job failed started=false")
@@ -63,8 +63,8 @@ func TestCronWithoutRedis(t *testing.T) {
 		s.at(130)
 		s.expect("120s a starts", "121s a finishes")
 	}
-	playOutages(t, skipsOneTick)
-	play(t, "wrong password", func(t *testing.T, s *scene) {
+	runOutages(t, skipsOneTick)
+	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
 		s.rejectPassword()
 		skipsOneTick(t, s)
 		s.expectLog("WRONGPASS")

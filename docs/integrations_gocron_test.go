@@ -13,16 +13,16 @@ import (
 )
 
 // A gocronProcess starts a scheduler that runs each job now and then once a minute.
-type gocronProcess func(s *scene, client *redis.Client, jobs ...task) (shutdown func() error)
+type gocronProcess func(s *scenario, client *redis.Client, jobs ...task) (shutdown func() error)
 
-func startWithLocker(s *scene, client *redis.Client, jobs ...task) func() error {
+func startWithLocker(s *scenario, client *redis.Client, jobs ...task) func() error {
 	locks := warlock.NewKeyed(client, "job:", 10*time.Second, warlock.WithMinHold(50*time.Second))
 	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(jobLocker{locks}))
 	fatalIf(s.t, err)
 	return schedule(s, scheduler, jobs, scheduler.Shutdown)
 }
 
-func startWithElector(s *scene, client *redis.Client, jobs ...task) func() error {
+func startWithElector(s *scenario, client *redis.Client, jobs ...task) func() error {
 	ctx := context.Background()
 	leader := warlock.NewMutex(client, "leader:jobs", 10*time.Second)
 	scheduler, err := gocron.NewScheduler(gocron.WithDistributedElector(&jobElector{leader: leader}))
@@ -36,7 +36,9 @@ func startWithElector(s *scene, client *redis.Client, jobs ...task) func() error
 	})
 }
 
-func schedule(s *scene, scheduler gocron.Scheduler, jobs []task, stop func() error) func() error {
+func schedule(
+	s *scenario, scheduler gocron.Scheduler, jobs []task, stop func() error,
+) func() error {
 	for _, job := range jobs {
 		_, err := scheduler.NewJob(gocron.DurationJob(time.Minute), gocron.NewTask(job),
 			gocron.WithName("report"), gocron.WithStartAt(gocron.WithStartImmediately()))
@@ -53,13 +55,13 @@ func TestGocronLocker(t *testing.T) {
 	testGocronWorks(t, startWithLocker)
 	testGocronWithoutRedis(t, startWithLocker)
 	testGocronShutdown(t, startWithLocker)
-	play(t, "a failed unlock is logged", func(t *testing.T, s *scene) {
+	runScenario(t, "a failed unlock is logged", func(t *testing.T, s *scenario) {
 		startWithLocker(s, s.partitioned(), s.work("a", 2*time.Second))
 		s.at(30)
-		s.expectLog(`release failed" op=Unlock`)
+		s.expectLog("warlock: release failed op=Unlock ")
 	})
-	play(t, "a job unlocks after Shutdown timed out", func(t *testing.T, s *scene) {
-		s.start("a", startWithLocker(s, s.Client(), s.stubborn("a", 55*time.Second)))
+	runScenario(t, "a job unlocks after Shutdown timed out", func(t *testing.T, s *scenario) {
+		s.start("a", startWithLocker(s, s.Client(), s.uncancelable("a", 55*time.Second)))
 		s.at(55)
 		s.expectFree("job:report")
 	})
@@ -69,11 +71,11 @@ func TestGocronElector(t *testing.T) {
 	testGocronWorks(t, startWithElector)
 	testGocronWithoutRedis(t, startWithElector)
 	testGocronShutdown(t, startWithElector)
-	play(t, "jobs of one tick all run", func(t *testing.T, s *scene) {
+	runScenario(t, "jobs of one tick all run", func(t *testing.T, s *scenario) {
 		startWithElector(s, s.Client(), s.work("x", 0), s.work("y", 0))
 		s.expect("0s x starts", "0s x finishes", "0s y starts", "0s y finishes")
 	})
-	play(t, "a lost lease is taken again", func(t *testing.T, s *scene) {
+	runScenario(t, "a lost lease is taken again", func(t *testing.T, s *scenario) {
 		startWithElector(s, s.Client(), s.work("a", 0))
 		s.Do("DEL", "leader:jobs")
 		s.at(60)
@@ -82,10 +84,11 @@ func TestGocronElector(t *testing.T) {
 			t.Error("the job ran without the lock")
 		}
 	})
-	play(t, "a second Shutdown does not wait", func(t *testing.T, s *scene) {
+	runScenario(t, "a second Shutdown does not wait", func(t *testing.T, s *scenario) {
 		scheduler, err := gocron.NewScheduler()
 		fatalIf(t, err)
-		s.start("a", schedule(s, scheduler, []task{s.stubborn("a", time.Minute)}, scheduler.Shutdown))
+		s.start("a",
+			schedule(s, scheduler, []task{s.uncancelable("a", time.Minute)}, scheduler.Shutdown))
 		s.at(11)
 		s.start("a", scheduler.Shutdown)
 		s.at(11)
@@ -96,7 +99,7 @@ func TestGocronElector(t *testing.T) {
 var stopTimedOut = gocron.ErrStopJobsTimedOut.Error()
 
 func testGocronWorks(t *testing.T, start gocronProcess) {
-	play(t, "a late tick is skipped silently", func(t *testing.T, s *scene) {
+	runScenario(t, "a late tick is skipped silently", func(t *testing.T, s *scenario) {
 		start(s, s.Client(), s.work("a", time.Second))
 		s.at(5)
 		start(s, s.Client(), s.work("b", time.Second))
@@ -104,7 +107,7 @@ func testGocronWorks(t *testing.T, start gocronProcess) {
 		s.expect("0s a starts", "1s a finishes", "60s a starts", "61s a finishes")
 		s.expectLog()
 	})
-	play(t, "a lost lease does not stop the job", func(t *testing.T, s *scene) {
+	runScenario(t, "a lost lease does not stop the job", func(t *testing.T, s *scenario) {
 		start(s, s.partitioned(), s.work("a", 30*time.Second))
 		s.at(20)
 		start(s, s.Client(), s.work("b", time.Second))
@@ -115,7 +118,7 @@ func testGocronWorks(t *testing.T, start gocronProcess) {
 }
 
 func testGocronWithoutRedis(t *testing.T, start gocronProcess) {
-	skipsOneTick := func(t *testing.T, s *scene) {
+	skipsOneTick := func(t *testing.T, s *scenario) {
 		start(s, s.Client(), s.work("a", time.Second))
 		s.at(30)
 		s.expectLog("ERROR job skipped")
@@ -123,8 +126,8 @@ func testGocronWithoutRedis(t *testing.T, start gocronProcess) {
 		s.at(70)
 		s.expect("60s a starts", "61s a finishes")
 	}
-	playOutages(t, skipsOneTick)
-	play(t, "wrong password", func(t *testing.T, s *scene) {
+	runOutages(t, skipsOneTick)
+	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
 		s.rejectPassword()
 		skipsOneTick(t, s)
 		s.expectLog("WRONGPASS")
@@ -132,20 +135,20 @@ func testGocronWithoutRedis(t *testing.T, start gocronProcess) {
 }
 
 func testGocronShutdown(t *testing.T, start gocronProcess) {
-	play(t, "shutdown", func(t *testing.T, s *scene) {
+	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		shutdown := start(s, s.Client(), s.work("a", time.Hour))
 		s.at(55)
 		s.start("a", shutdown)
 		s.at(56)
 		start(s, s.Client(), s.work("b", time.Second))
 		s.at(57)
-		s.expect("0s a starts", "55s a is cancelled", "55s a returns nil",
+		s.expect("0s a starts", "55s a is canceled", "55s a returns nil",
 			"56s b starts", "57s b finishes")
 		s.expectLog()
 	})
-	play(t, "Shutdown times out", func(t *testing.T, s *scene) {
+	runScenario(t, "Shutdown times out", func(t *testing.T, s *scenario) {
 		client := s.Client()
-		s.start("a", start(s, client, s.stubborn("a", 70*time.Second)))
+		s.start("a", start(s, client, s.uncancelable("a", 70*time.Second)))
 		s.at(60)
 		start(s, s.Client(), s.work("b", time.Second))
 		s.at(65)

@@ -48,7 +48,7 @@ func (db gooseDatabase) expectApplied(t *testing.T, want string) {
 
 // start starts a process with one migration, which writes a row and then takes 15 s.
 func (db gooseDatabase) start(
-	ctx context.Context, s *scene, process string, client *redis.Client,
+	ctx context.Context, s *scenario, process string, client *redis.Client,
 ) {
 	up := &goose.GoFunc{RunTx: func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, "INSERT INTO applied VALUES ($1)", process); err != nil {
@@ -71,7 +71,7 @@ func (db gooseDatabase) start(
 }
 
 func (db gooseDatabase) testMigrates(t *testing.T) {
-	play(t, "one process migrates", func(t *testing.T, s *scene) {
+	runScenario(t, "one process migrates", func(t *testing.T, s *scenario) {
 		db.reset(t)
 		db.start(t.Context(), s, "a", s.Client())
 		db.start(t.Context(), s, "b", s.Client())
@@ -79,29 +79,29 @@ func (db gooseDatabase) testMigrates(t *testing.T) {
 		s.expect("0s a starts", "15s a finishes", "15s a returns nil", "15s b returns nil")
 		db.expectApplied(t, "a")
 	})
-	play(t, "the lease is lost", func(t *testing.T, s *scene) {
+	runScenario(t, "the lease is lost", func(t *testing.T, s *scenario) {
 		db.reset(t)
 		db.start(t.Context(), s, "a", s.partitioned())
 		s.at(11)
 		db.start(t.Context(), s, "b", s.Client())
 		s.at(60)
-		s.expect("0s a starts", "9s a is cancelled", "9s a returns ErrLeaseLost",
+		s.expect("0s a starts", "9s a is canceled", "9s a returns ErrLeaseLost",
 			"11s b starts", "26s b finishes", "26s b returns nil")
 		db.expectApplied(t, "b")
 	})
-	play(t, "shutdown", func(t *testing.T, s *scene) {
+	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		db.reset(t)
 		db.start(s.shutdown(time.Second), s, "a", s.Client())
 		db.start(t.Context(), s, "b", s.Client())
 		s.at(60)
-		s.expect("0s a starts", "1s a is cancelled", "1s a returns Canceled",
+		s.expect("0s a starts", "1s a is canceled", "1s a returns Canceled",
 			"1s b starts", "16s b finishes", "16s b returns nil")
 		db.expectApplied(t, "b")
 	})
 }
 
 func (db gooseDatabase) testWaits(t *testing.T) {
-	play(t, "timeout", func(t *testing.T, s *scene) {
+	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
 		db.reset(t)
 		s.hold("migrate:billing", 5*time.Second)
 		db.start(s.timeout(time.Second), s, "a", s.Client())
@@ -109,7 +109,7 @@ func (db gooseDatabase) testWaits(t *testing.T) {
 		s.expect("1s a returns DeadlineExceeded")
 		s.expectFree("migrate:billing")
 	})
-	playOutages(t, func(t *testing.T, s *scene) {
+	runOutages(t, func(t *testing.T, s *scenario) {
 		db.reset(t)
 		db.start(t.Context(), s, "a", s.Client())
 		s.at(30)
@@ -119,7 +119,7 @@ func (db gooseDatabase) testWaits(t *testing.T) {
 		s.at(60)
 		s.expectUntimed("a starts", "a finishes", "a returns nil")
 	})
-	play(t, "wrong password", func(t *testing.T, s *scene) {
+	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
 		db.reset(t)
 		s.rejectPassword()
 		db.start(t.Context(), s, "a", s.Client())

@@ -17,7 +17,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// awaitQueue waits until somebody waits for the lock of a key.
+// awaitQueue waits until the lock on key has a waiter.
 func awaitQueue(t *testing.T, s *redistest.Server, key string) {
 	t.Helper()
 	redistest.Eventually(t, func() bool {
@@ -27,8 +27,8 @@ func awaitQueue(t *testing.T, s *redistest.Server, key string) {
 	}, "somebody waits for %s", key)
 }
 
-// A scene is one test of an adapter, in virtual time. It records what the processes do and log.
-type scene struct {
+// A scenario is one adapter test in virtual time. It records events and log output.
+type scenario struct {
 	*redistest.Server
 	t     *testing.T
 	began time.Time
@@ -38,60 +38,61 @@ type scene struct {
 	events []string
 }
 
-// play runs test as a subtest in a bubble. It redirects the default logger, so t must not be
-// parallel.
-func play(t *testing.T, name string, test func(t *testing.T, s *scene)) {
+// runScenario runs test as a subtest in a synctest bubble. It redirects the
+// default logger, so t must not be parallel.
+func runScenario(t *testing.T, name string, test func(t *testing.T, s *scenario)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
 		defer log.SetOutput(log.Writer())
 		redistest.InBubble(t, func(t *testing.T, server *redistest.Server) {
-			s := &scene{Server: server, t: t, began: time.Now()}
+			s := &scenario{Server: server, t: t, began: time.Now()}
 			log.SetOutput(&s.log)
 			test(t, s)
 		})
 	})
 }
 
-// playOutages plays test once for each way in which Redis can be unusable from the start.
-// s.endOutage makes it usable.
-func playOutages(t *testing.T, test func(t *testing.T, s *scene)) {
+// runOutages runs test with Redis down, then with Redis hanging, in both cases
+// from the start until s.endOutage is called.
+func runOutages(t *testing.T, test func(t *testing.T, s *scenario)) {
 	t.Helper()
-	play(t, "Redis is down", func(t *testing.T, s *scene) { s.Link.Down(); test(t, s) })
-	play(t, "Redis hangs", func(t *testing.T, s *scene) { s.Link.Freeze(); test(t, s) })
+	runScenario(t, "Redis is down", func(t *testing.T, s *scenario) { s.Link.Down(); test(t, s) })
+	runScenario(t, "Redis hangs", func(t *testing.T, s *scenario) { s.Link.Freeze(); test(t, s) })
 }
 
-func (s *scene) rejectPassword() { s.Link.SetError("WRONGPASS invalid username-password pair") }
+func (s *scenario) rejectPassword() { s.Link.SetError("WRONGPASS invalid username-password pair") }
 
-func (s *scene) endOutage() {
+func (s *scenario) endOutage() {
 	s.Link.SetError("")
 	s.Link.Up()
 	s.Link.Thaw()
 }
 
-// partitioned returns a client that loses its connection to Redis after one second, for good.
-// A lease with a ttl of 10 s that it took at the start ends in second 9.
-func (s *scene) partitioned() *redis.Client {
-	line := new(redistest.Link)
-	time.AfterFunc(time.Second, line.Down)
-	return line.Client(s.Server)
+// partitioned returns a client that permanently loses its connection after one
+// second. A 10 s lease that it acquires at the start ends in second 9.
+func (s *scenario) partitioned() *redis.Client {
+	link := new(redistest.Link)
+	time.AfterFunc(time.Second, link.Down)
+	return link.Client(s.Server)
 }
 
-// at waits until the scene is that many seconds old and all other goroutines are blocked.
-func (s *scene) at(second time.Duration) {
+// at waits until the given second of the scenario, and then until all other
+// goroutines are blocked.
+func (s *scenario) at(second time.Duration) {
 	time.Sleep(time.Until(s.began.Add(second * time.Second)))
 	synctest.Wait()
 }
 
-// record adds an event, with the second in which it happens.
-func (s *scene) record(format string, args ...any) {
+// record adds an event, prefixed with the current second.
+func (s *scenario) record(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	second := time.Since(s.began) / time.Second
 	s.events = append(s.events, fmt.Sprintf("%ds %s", second, fmt.Sprintf(format, args...)))
 }
 
-// expect checks the events since its last call. Those of one second may come in any order.
-func (s *scene) expect(want ...string) {
+// expect checks the events since the last check, in any order within a second.
+func (s *scenario) expect(want ...string) {
 	s.t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,7 +104,7 @@ func (s *scene) expect(want ...string) {
 
 // expectUntimed checks the events in order, without their times, which after an outage depend on
 // the jitter of retries.
-func (s *scene) expectUntimed(want ...string) {
+func (s *scenario) expectUntimed(want ...string) {
 	s.t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,7 +116,7 @@ func (s *scene) expectUntimed(want ...string) {
 }
 
 // expectLog checks that the log contains each part. Without parts, it must be empty.
-func (s *scene) expectLog(parts ...string) {
+func (s *scenario) expectLog(parts ...string) {
 	s.t.Helper()
 	if len(parts) == 0 && s.log.String() != "" {
 		s.t.Errorf("unexpected log:\n%s", &s.log)
@@ -128,7 +129,7 @@ func (s *scene) expectLog(parts ...string) {
 }
 
 // expectFree checks that the lock is neither held nor awaited.
-func (s *scene) expectFree(key string) {
+func (s *scenario) expectFree(key string) {
 	s.t.Helper()
 	status, err := warlock.Inspect(s.t.Context(), s.Admin, key)
 	fatalIf(s.t, err)
@@ -138,7 +139,7 @@ func (s *scene) expectFree(key string) {
 }
 
 // hold takes a lock as another process, and releases it after d.
-func (s *scene) hold(key string, d time.Duration) {
+func (s *scenario) hold(key string, d time.Duration) {
 	s.t.Helper()
 	lock, err := warlock.TryAcquire(s.t.Context(), s.Client(), key, 10*time.Second)
 	fatalIf(s.t, err)
@@ -149,7 +150,7 @@ func (s *scene) hold(key string, d time.Duration) {
 type task = func(context.Context) error
 
 // work returns a task that takes d, unless its context ends first.
-func (s *scene) work(process string, d time.Duration) task {
+func (s *scenario) work(process string, d time.Duration) task {
 	return func(ctx context.Context) error {
 		s.record("%s starts", process)
 		select {
@@ -157,19 +158,19 @@ func (s *scene) work(process string, d time.Duration) task {
 			s.record("%s finishes", process)
 			return nil
 		case <-ctx.Done():
-			s.record("%s is cancelled", process)
+			s.record("%s is canceled", process)
 			return ctx.Err()
 		}
 	}
 }
 
-// stubborn is like work, but the task ignores its context.
-func (s *scene) stubborn(process string, d time.Duration) task {
+// uncancelable is like work, but the task ignores its context.
+func (s *scenario) uncancelable(process string, d time.Duration) task {
 	return func(context.Context) error { return s.work(process, d)(context.Background()) }
 }
 
 // start runs f in a goroutine, and records what it returns.
-func (s *scene) start(process string, f func() error) {
+func (s *scenario) start(process string, f func() error) {
 	go func() { s.record("%s returns %s", process, describe(f())) }()
 }
 
@@ -192,14 +193,14 @@ func describe(err error) string {
 }
 
 // timeout returns a context that ends after d.
-func (s *scene) timeout(d time.Duration) context.Context {
+func (s *scenario) timeout(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(s.t.Context(), d)
 	s.t.Cleanup(cancel)
 	return ctx
 }
 
-// shutdown returns a context that is cancelled after d, as by a signal.
-func (s *scene) shutdown(d time.Duration) context.Context {
+// shutdown returns a context that is canceled after d, as if by a signal.
+func (s *scenario) shutdown(d time.Duration) context.Context {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	time.AfterFunc(d, cancel)
 	return ctx

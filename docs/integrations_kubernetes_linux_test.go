@@ -14,7 +14,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// An image has the programs that the containers of integrations.md run, and their Secret.
+// An image is a directory with the programs and the Secret that the containers
+// in integrations.md use.
 type image struct {
 	dir    string
 	server *redistest.Server
@@ -35,7 +36,7 @@ func newImage(t *testing.T) image {
 	return i
 }
 
-// container returns the process that a manifest of the page starts in a pod.
+// container returns the command that the page's manifest of that kind would run.
 func (i image) container(t *testing.T, kind string) *exec.Cmd {
 	t.Helper()
 	manifest := find(t, read(t, "integrations.md"), "(?s)```yaml\n([^`]*kind: "+kind+"\n[^`]*)```")
@@ -46,7 +47,7 @@ func (i image) container(t *testing.T, kind string) *exec.Cmd {
 	variable := regexp.MustCompile(`{name: (\w+), value: "?([^"}]*)"?}`)
 	for _, m := range variable.FindAllStringSubmatch(manifest, -1) {
 		value := strings.ReplaceAll(m[2], "/redis/", i.dir+"/")
-		if m[1] == "WARLOCK_REDIS" { // the test has a server without TLS
+		if m[1] == "WARLOCK_REDIS" { // the test server has no TLS
 			value = "redis://" + i.server.Addr
 		}
 		cmd.Env = append(cmd.Env, m[1]+"="+value)
@@ -60,7 +61,7 @@ func TestKubernetes(t *testing.T) {
 	t.Run("Deployment", i.runDeployment)
 }
 
-// runCronJob starts the job in two clusters. One runs it.
+// runCronJob starts the job in two clusters and checks that only one runs it.
 func (i image) runCronJob(t *testing.T) {
 	out, err := i.container(t, "CronJob").Output()
 	if string(out) != "reported\n" || err != nil {
@@ -72,14 +73,14 @@ func (i image) runCronJob(t *testing.T) {
 	}
 }
 
-// runDeployment starts two pods, and stops the one that works.
+// runDeployment starts two pods, stops the active one, and expects a takeover.
 func (i image) runDeployment(t *testing.T) {
 	first := child.Start(t, i.container(t, "Deployment"))
 	first.Await("leading")
 	second := child.Start(t, i.container(t, "Deployment"))
 	awaitQueue(t, i.server, "leader:reports")
 	if second.Stdout() != "" {
-		t.Error("both pods work")
+		t.Error("both pods are active")
 	}
 	first.Signal(syscall.SIGTERM)
 	first.Wait()

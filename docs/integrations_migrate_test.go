@@ -30,12 +30,12 @@ type schema struct {
 // migration.
 type slowDriver struct {
 	*stub.Stub
-	schema  *schema
-	scene   *scene
-	process string
+	schema   *schema
+	scenario *scenario
+	process  string
 }
 
-// slowDrivers has the drivers by URL.
+// slowDrivers maps URLs to drivers.
 var slowDrivers sync.Map
 
 func init() { database.Register("slow", slowDriver{}) }
@@ -62,7 +62,7 @@ func (d slowDriver) SetVersion(version int, dirty bool) error {
 	defer d.schema.mu.Unlock()
 	d.schema.version, d.schema.dirty = version, dirty
 	if !dirty {
-		d.scene.record("%s applies %d", d.process, version)
+		d.scenario.record("%s applies %d", d.process, version)
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func newSchema() *schema { return &schema{version: database.NilVersion} }
 // startMigrate starts a process with two migrations. The second is empty and takes no time,
 // because migrate leaks the goroutine that prefetches a migration that it never runs.
 func startMigrate(
-	ctx context.Context, s *scene, process string, client *redis.Client, db *schema,
+	ctx context.Context, s *scenario, process string, client *redis.Client, db *schema,
 ) {
 	dir := s.t.TempDir()
 	for _, file := range []string{"1_invoice.up.sql", "2_index.down.sql"} {
@@ -100,14 +100,14 @@ func startMigrate(
 }
 
 func TestMigrate(t *testing.T) {
-	play(t, "one process migrates", func(t *testing.T, s *scene) {
+	runScenario(t, "one process migrates", func(t *testing.T, s *scenario) {
 		db := newSchema()
 		startMigrate(t.Context(), s, "a", s.Client(), db)
 		startMigrate(t.Context(), s, "b", s.Client(), db)
 		s.at(60)
 		s.expect("15s a applies 1", "15s a applies 2", "15s a returns nil", "15s b returns nil")
 	})
-	play(t, "the lease is lost", func(t *testing.T, s *scene) {
+	runScenario(t, "the lease is lost", func(t *testing.T, s *scenario) {
 		db := newSchema()
 		startMigrate(t.Context(), s, "a", s.partitioned(), db)
 		s.at(11)
@@ -118,7 +118,7 @@ func TestMigrate(t *testing.T) {
 		s.expect("11s b returns "+migrate.ErrDirty{Version: 1}.Error(),
 			"15s a applies 1", "15s a returns ErrLeaseLost", "20s b applies 2", "20s b returns nil")
 	})
-	play(t, "shutdown", func(t *testing.T, s *scene) {
+	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		db := newSchema()
 		startMigrate(s.shutdown(time.Second), s, "a", s.Client(), db)
 		startMigrate(t.Context(), s, "b", s.Client(), db)
@@ -128,7 +128,7 @@ func TestMigrate(t *testing.T) {
 }
 
 func TestMigrateWaits(t *testing.T) {
-	play(t, "for longer than LockTimeout", func(t *testing.T, s *scene) {
+	runScenario(t, "for longer than LockTimeout", func(t *testing.T, s *scenario) {
 		defer func(d time.Duration) { migrate.DefaultLockTimeout = d }(migrate.DefaultLockTimeout)
 		migrate.DefaultLockTimeout = time.Second
 		s.hold("migrate:billing", 5*time.Second)
@@ -137,14 +137,14 @@ func TestMigrateWaits(t *testing.T) {
 		s.expect("20s a applies 1", "20s a applies 2", "20s a returns nil")
 		s.expectFree("migrate:billing")
 	})
-	play(t, "until a timeout", func(t *testing.T, s *scene) {
+	runScenario(t, "until a timeout", func(t *testing.T, s *scenario) {
 		s.hold("migrate:billing", 5*time.Second)
 		startMigrate(s.timeout(time.Second), s, "a", s.Client(), newSchema())
 		s.at(5)
 		s.expect("1s a returns DeadlineExceeded")
 		s.expectFree("migrate:billing")
 	})
-	playOutages(t, func(t *testing.T, s *scene) {
+	runOutages(t, func(t *testing.T, s *scenario) {
 		startMigrate(t.Context(), s, "a", s.Client(), newSchema())
 		s.at(30)
 		s.expect()
@@ -153,7 +153,7 @@ func TestMigrateWaits(t *testing.T) {
 		s.at(60)
 		s.expectUntimed("a applies 1", "a applies 2", "a returns nil")
 	})
-	play(t, "not with a wrong password", func(t *testing.T, s *scene) {
+	runScenario(t, "not with a wrong password", func(t *testing.T, s *scenario) {
 		s.rejectPassword()
 		startMigrate(t.Context(), s, "a", s.Client(), newSchema())
 		s.at(60)

@@ -12,14 +12,14 @@ import (
 	"testing"
 )
 
-// adapters is a file of tests. Its end has the types and functions of integrations.md, so that
-// they are built together, with all other tests.
+// adapters is the test file that ends with a copy of the types and functions in
+// integrations.md, so that they are compiled with the tests.
 const adapters = "integrations_adapters_test.go"
 
-var take = flag.Bool("take", false, "take the adapters of integrations.md into "+adapters)
+var take = flag.Bool("take", false, "copy the adapters in integrations.md to "+adapters)
 
-// What integrations.md shows is what the tests run: its types and functions are in adapters, and
-// each of its other blocks stands in a test.
+// The tests run exactly the code in integrations.md: its declarations are
+// copied to adapters, and every other Go block appears verbatim in a test.
 func TestIntegrationsAreShownAsTheyRun(t *testing.T) {
 	header := regexp.MustCompile(`(?s)\A.*\n// What follows [^\n]*\n`).FindString(read(t, adapters))
 	want, inTests := header, unindentedTests(t)
@@ -38,11 +38,11 @@ func TestIntegrationsAreShownAsTheyRun(t *testing.T) {
 	if *take {
 		fatalIf(t, os.WriteFile(adapters, []byte(want), 0o644))
 	} else if read(t, adapters) != want {
-		t.Errorf("%s has other adapters than integrations.md: run go test -run Shown . -take", adapters)
+		t.Errorf("%s differs from integrations.md: run go test -run Shown . -take", adapters)
 	}
 }
 
-// unindentedTests returns the tests of the page, without the space at the start of lines.
+// unindentedTests returns the source of the page's tests without indentation.
 func unindentedTests(t *testing.T) string {
 	t.Helper()
 	files, err := filepath.Glob("integrations_*_test.go")

@@ -28,13 +28,13 @@ func newUpload(t *testing.T) filestore.FileStore {
 
 // A tusServer is a tusd without a network.
 type tusServer struct {
-	scene   *scene
-	handler http.Handler
-	stop    context.CancelCauseFunc // cancels base
-	base    context.Context
+	scenario *scenario
+	handler  http.Handler
+	stop     context.CancelCauseFunc // cancels base
+	base     context.Context
 }
 
-func newTusd(s *scene, client *redis.Client, store filestore.FileStore) tusServer {
+func newTusd(s *scenario, client *redis.Client, store filestore.FileStore) tusServer {
 	composer := handler.NewStoreComposer()
 	store.UseIn(composer)
 	locks := warlock.NewKeyed(client, "upload:", 6*time.Second)
@@ -46,7 +46,7 @@ func newTusd(s *scene, client *redis.Client, store filestore.FileStore) tusServe
 	return tusServer{s, h, stop, base}
 }
 
-// send starts a request. The scene records its status, with the error code or the offset.
+// send starts a request. The scenario records its status, with the error code or the offset.
 func (server tusServer) send(method, id, offset string, body io.Reader) {
 	ctx, cancel := context.WithCancel(server.base)
 	request := httptest.NewRequestWithContext(ctx, method, "/"+url.PathEscape(id), body)
@@ -58,23 +58,23 @@ func (server tusServer) send(method, id, offset string, body io.Reader) {
 		w := httptest.NewRecorder()
 		server.handler.ServeHTTP(w, request)
 		detail, _, _ := strings.Cut(w.Body.String(), ":")
-		server.scene.record("%s %d %s", method, w.Code, detail+w.Header().Get("Upload-Offset"))
+		server.scenario.record("%s %d %s", method, w.Code, detail+w.Header().Get("Upload-Offset"))
 	}()
-	server.scene.WaitIdle()
+	server.scenario.WaitIdle()
 }
 
 // stall starts a request that sends the first 3 bytes and then hangs.
 func (server tusServer) stall() {
 	body, data := io.Pipe()
-	server.scene.t.Cleanup(func() { _ = data.Close() })
+	server.scenario.t.Cleanup(func() { _ = data.Close() })
 	server.send("PATCH", "42", "0", body)
 	_, err := io.WriteString(data, "inv")
-	fatalIf(server.scene.t, err)
-	server.scene.WaitIdle()
+	fatalIf(server.scenario.t, err)
+	server.scenario.WaitIdle()
 }
 
 func TestTusd(t *testing.T) {
-	play(t, "an upload resumes at another server", func(t *testing.T, s *scene) {
+	runScenario(t, "an upload resumes at another server", func(t *testing.T, s *scenario) {
 		store := newUpload(t)
 		newTusd(s, s.Client(), store).stall()
 		second := newTusd(s, s.Client(), store)
@@ -85,13 +85,13 @@ func TestTusd(t *testing.T) {
 		s.expect("1s PATCH 400 ERR_UPLOAD_INTERRUPTED", "1s HEAD 200 3", "3s PATCH 204 7")
 		s.expectFree("upload:42")
 	})
-	play(t, "an upload resumes at the same server", func(t *testing.T, s *scene) {
+	runScenario(t, "an upload resumes at the same server", func(t *testing.T, s *scenario) {
 		server := newTusd(s, s.Client(), newUpload(t))
 		server.stall()
 		server.send("HEAD", "42", "", nil)
 		s.expect("0s PATCH 400 ERR_UPLOAD_INTERRUPTED", "0s HEAD 200 3")
 	})
-	play(t, "the lease is lost", func(t *testing.T, s *scene) {
+	runScenario(t, "the lease is lost", func(t *testing.T, s *scenario) {
 		store := newUpload(t)
 		newTusd(s, s.partitioned(), store).stall()
 		newTusd(s, s.Client(), store).send("HEAD", "42", "", nil)
@@ -99,7 +99,7 @@ func TestTusd(t *testing.T) {
 		s.expect("5s PATCH 400 ERR_UPLOAD_INTERRUPTED", "6s HEAD 200 3")
 		s.expectLog("lease lost while")
 	})
-	play(t, "shutdown", func(t *testing.T, s *scene) {
+	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		server := newTusd(s, s.Client(), newUpload(t))
 		server.stall()
 		server.stop(handler.ErrServerShutdown)
@@ -110,36 +110,36 @@ func TestTusd(t *testing.T) {
 }
 
 func TestTusdErrors(t *testing.T) {
-	timesOut := func(t *testing.T, s *scene) {
+	timesOut := func(t *testing.T, s *scenario) {
 		newTusd(s, s.Client(), newUpload(t)).send("GET", "42", "", nil)
 		s.at(30)
 		s.expect("20s GET 500 ERR_LOCK_TIMEOUT")
 	}
-	play(t, "timeout", func(t *testing.T, s *scene) {
+	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
 		s.hold("upload:42", 30*time.Second)
 		timesOut(t, s)
 		s.expectFree("upload:42")
 	})
-	playOutages(t, func(t *testing.T, s *scene) {
+	runOutages(t, func(t *testing.T, s *scenario) {
 		timesOut(t, s)
 		s.expectLog("warlock: ")
 	})
-	play(t, "wrong password", func(t *testing.T, s *scene) {
+	runScenario(t, "wrong password", func(t *testing.T, s *scenario) {
 		s.rejectPassword()
 		newTusd(s, s.Client(), newUpload(t)).send("GET", "42", "", nil)
 		s.at(30)
 		s.expect("0s GET 500 ERR_INTERNAL_SERVER_ERROR")
 		s.expectLog("WRONGPASS")
 	})
-	play(t, "a failed unlock is logged", func(t *testing.T, s *scene) {
+	runScenario(t, "a failed unlock is logged", func(t *testing.T, s *scenario) {
 		server := newTusd(s, s.partitioned(), newUpload(t))
 		server.stall()
 		s.at(1)
 		server.stop(handler.ErrServerShutdown)
 		s.at(30)
-		s.expectLog(`release failed" op=Unlock`)
+		s.expectLog("warlock: release failed op=Unlock ")
 	})
-	play(t, "an id that cannot be a key", func(t *testing.T, s *scene) {
+	runScenario(t, "an ID that cannot be a key", func(t *testing.T, s *scenario) {
 		server := newTusd(s, s.Client(), newUpload(t))
 		for _, id := range []string{"{}", "a}b", strings.Repeat("x", 64<<10+1)} {
 			for _, method := range []string{"GET", "PATCH", "DELETE"} {

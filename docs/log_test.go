@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// Each message that the library logs stands on the page, and no other.
+// operations.md lists exactly the messages that the library logs.
 func TestOperationsExplainTheLog(t *testing.T) {
 	logged := messages(t)
 	if len(logged) == 0 {
@@ -37,13 +37,12 @@ func TestOperationsExplainTheLog(t *testing.T) {
 	}
 }
 
-// anyWord stands in a message of the log for a part that is known only when the
-// library logs it.
+// anyWord is a placeholder for a part of a message that is computed at run time.
 const anyWord = "\x00"
 
-// messages returns the messages that the library logs, as patterns. A string is a
-// message if it begins as one, and is declared as a constant or given to a function
-// that makes neither an error nor a panic.
+// messages returns a pattern for each message that the library logs. A string
+// counts as a message if it starts with "warlock: " and is either declared as a
+// constant or passed to a function that does not build an error or panic.
 func messages(t *testing.T) map[string]*regexp.Regexp {
 	t.Helper()
 	const prefix = "warlock: "
@@ -62,7 +61,7 @@ func messages(t *testing.T) map[string]*regexp.Regexp {
 	return patterns
 }
 
-// candidates returns the expressions of n that may be messages.
+// candidates returns the expressions in n that could be log messages.
 func candidates(n ast.Node) []ast.Expr {
 	switch n := n.(type) {
 	case *ast.ValueSpec:
@@ -85,9 +84,8 @@ func makesError(call *ast.CallExpr) bool {
 	return false
 }
 
-// literal returns the string that an expression of literals makes, with anyWord
-// for its other parts. It returns "" if the expression does not begin with a
-// literal.
+// literal evaluates a string concatenation, substituting anyWord for operands
+// that are not literals. It returns "" unless the first operand is a literal.
 func literal(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BasicLit:
