@@ -1,4 +1,4 @@
-// Package backoff has the pauses between tries that fail.
+// Package backoff computes exponential delays between retries.
 package backoff
 
 import (
@@ -8,33 +8,33 @@ import (
 	"github.com/warlock-go/warlock/internal/jitter"
 )
 
-// The pauses after requests that a server has not answered.
+// The default range of delays, for requests that a server has not answered.
 const (
 	Min = time.Millisecond
 	Max = 128 * time.Millisecond
 )
 
-// Backoff double from a first to a last one. Those of the zero value double from
-// First to Last. They are not safe for concurrent use.
-type Backoff struct{ next, last time.Duration }
+// A Backoff yields delays that double up to a limit. The zero value doubles
+// from Min to Max. It is not safe for concurrent use.
+type Backoff struct{ next, limit time.Duration }
 
-// New returns pauses that double from first to last.
-func New(first, last time.Duration) Backoff { return Backoff{first, last} }
+// New returns a Backoff that doubles from first to limit.
+func New(first, limit time.Duration) Backoff { return Backoff{first, limit} }
 
-// Next returns the next pause.
-func (p *Backoff) Next() time.Duration {
-	if p.last == 0 {
-		*p = New(Min, Max)
+// Next returns the next delay.
+func (b *Backoff) Next() time.Duration {
+	if b.limit == 0 {
+		*b = New(Min, Max)
 	}
-	pause := p.next
-	p.next += min(p.next, p.last-p.next) // doubled, it might overflow
-	return pause
+	delay := b.next
+	b.next += min(b.next, b.limit-b.next) // plain doubling could overflow
+	return delay
 }
 
-// NextJittered returns a random part of the next pause, from 1/2 to all. So callers
-// that have failed together try apart.
-func (p *Backoff) NextJittered() time.Duration {
-	half := p.Next() / 2
+// NextJittered returns between half and all of the next delay, at random, so
+// that callers that failed together do not retry together.
+func (b *Backoff) NextJittered() time.Duration {
+	half := b.Next() / 2
 	return half + jitter.Of(half+1)
 }
 

@@ -7,13 +7,14 @@ import (
 	"time"
 )
 
-// An Orphan is an ID that no goroutine uses and that may still hold its lock,
-// because its release has not succeeded yet. Redis may refuse the client's next
-// request because of it. That must not be reported as a busy lock.
+// An Orphan is an ID that no goroutine uses and that may still hold its lock, because
+// its release has not succeeded yet. If it causes a refusal, the client awaits the
+// release and retries, for at most a second or a quarter of the TTL. If the orphan
+// remains, the call reports the cause, such as ErrNotDurable, and not a busy lock.
 type Orphan struct {
 	ID    string
-	Cause error // why the ID was given up or not released; nil: nothing has failed
-	Holds bool  // it was granted the lock; otherwise it may only have a place in the queue
+	Cause error // why the ID was abandoned or not released, or nil if nothing failed
+	Holds bool  // it was granted the lock; otherwise it may only be queued
 
 	removed chan struct{}
 }
@@ -22,8 +23,7 @@ type Orphan struct {
 // The oldest are kept, because they are the likeliest to hold the lock.
 const maxOrphans = 64
 
-// Orphans are the orphans of one client. The zero value has none. The methods
-// may be called concurrently.
+// Orphans holds one client's orphans. The zero value is ready for concurrent use.
 type Orphans struct {
 	mu    sync.Mutex          // guards byKey
 	byKey map[string][]Orphan // the slices are copied on write
@@ -61,8 +61,7 @@ func (s *Orphans) Remove(key, id string) {
 	}
 }
 
-// Await waits until o is removed, until ctx ends or until deadline. It reports false in the
-// last case only.
+// Await waits until o is removed or ctx ends. It returns false at the deadline.
 func (o *Orphan) Await(ctx context.Context, deadline time.Time) bool {
 	left := time.Until(deadline)
 	if left <= 0 {

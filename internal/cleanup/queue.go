@@ -15,139 +15,136 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// ReleaseQueue are the releases that a client owes its servers: of IDs that may have a
-// lock, or a place in a queue, for nobody. They are tried until the server has
-// answered or the ID can have nothing any more. All times are real: they concern
-// a server.
+// A ReleaseQueue retries a client's pending releases in the background, each until the
+// server replies or the ID's lease has expired. It uses real time, as the server does.
 //
-// Few are tried at a time at each server. If one fails, all wait for the same
-// pause. So an outage costs little, however many calls have given up. A server
-// that does not answer holds up no release at another.
+// Only a few releases are in flight per server, and after a failure they all share one
+// backoff delay. So an outage costs little however many calls have given up, and a
+// server that is not responding delays no release on another.
 //
-// The zero value has none. The methods may be called concurrently.
+// The zero value is empty. It is safe for concurrent use.
 type ReleaseQueue struct {
-	Orphans Orphans // the IDs whose release is pending, as far as their locks record them
+	Orphans Orphans // IDs with a pending release, if their locks record them
 
-	mu    sync.Mutex // guards the following
-	owed  int        // how many there are
-	later debtHeap   // that are not due yet
-	due   map[*redis.Client]*dues
-	swept time.Time   // when those that are due were last searched for expired ones
-	ended []func()    // tell of debts that have ended
-	alarm *time.Timer // calls wake; nil: it was never set
+	mu         sync.Mutex  // guards the following
+	size       int         // number of pending releases
+	delayed    releaseHeap // releases that are not due yet
+	due        map[*redis.Client]*serverQueue
+	lastExpiry time.Time   // when dropExpiredLocked last ran
+	callbacks  []func()    // done callbacks for advanceLocked to run
+	timer      *time.Timer // calls wake; nil until first used
 }
 
-// Dues are the debts that are due at one server.
-type dues struct {
-	payers  int             // the goroutines that try one each
-	fresh   []debt          // were not tried yet. The last comes first: older ones may always fail
-	failed  []debt          // were tried. The first comes first, when none is fresh
-	pauses  backoff.Backoff // begin anew when a try is answered
-	until   time.Time       // when the pause ends
-	trouble error           // of the last try that failed
+// A serverQueue holds the releases that are due on one server.
+type serverQueue struct {
+	inFlight    int              // attempts in flight, one goroutine each
+	fresh       []pendingRelease // not attempted yet; LIFO, because older ones may always fail
+	failed      []pendingRelease // attempted before; FIFO, served when fresh is empty
+	backoff     backoff.Backoff  // reset by a reply
+	pausedUntil time.Time        // end of the backoff delay
+	lastErr     error            // error of the last failed attempt
 }
 
-type debt struct {
-	release *protocol.Release
-	server  *redis.Client // that the release goes to; nil: not known
-	from    time.Time     // not before
-	ends    time.Time     // what the ID has expires by then
-	over    func(error)
-	retried func() // see AddAndFollow
-	denied  bool   // over was called with a denial
+type pendingRelease struct {
+	release   *protocol.Release
+	server    *redis.Client // nil if unknown
+	notBefore time.Time
+	expires   time.Time // by then the ID has expired on the server
+	done      func(error)
+	retried   func() // see AddAndFollow
+	denied    bool   // done has been called with a denial
 }
 
 const (
-	mostDebts  = 1 << 16 // what goes beyond that expires
-	mostPayers = 8       // of a server
-	longestTry = 3 * time.Second
-	sweepEvery = backoff.Max
+	maxPending     = 1 << 16 // further releases are dropped, and their locks expire
+	maxInFlight    = 8       // per server
+	attemptTimeout = 3 * time.Second
+	expiryInterval = backoff.Max
 )
 
 var (
-	errManyDebts = errors.New("too many pending releases: this lock will expire instead")
+	errQueueFull = errors.New("too many pending releases: this lock will expire instead")
 	errNotTried  = errors.New("the release timed out")
 )
 
-// Add has r tried, after a time, until that is answered, or the ID can have
-// nothing any more because lasts have passed. Then it calls over with the last
-// error, on another goroutine. over must not block.
-//
-// If the release is [protocol.IsPermanentDenial], over is called at once, and the retries go on.
-func (d *ReleaseQueue) Add(r *protocol.Release, after, lasts time.Duration, over func(error)) {
-	d.AddAndFollow(r, after, lasts, over, func() {})
+// Add attempts r after delay, and retries until it is answered or lifetime has
+// passed. It then calls done with the last error, on another goroutine. done
+// must not block. After a [protocol.IsPermanentDenial] error, done is called at
+// once and the retries continue.
+func (q *ReleaseQueue) Add(r *protocol.Release, delay, lifetime time.Duration, done func(error)) {
+	q.AddAndFollow(r, delay, lifetime, done, func() {})
 }
 
-// AddAndFollow is Owe. If over was called early with a denial, it also calls retried when
-// the retries have ended and over has returned. retried must not block.
-func (d *ReleaseQueue) AddAndFollow(
-	r *protocol.Release, after, lasts time.Duration, over func(error), retried func(),
+// AddAndFollow is like Add. If done was called early with a denial, it also calls
+// retried once the retries have ended and done has returned. retried must not block.
+func (q *ReleaseQueue) AddAndFollow(
+	r *protocol.Release, delay, lifetime time.Duration, done func(error), retried func(),
 ) {
-	from := time.Now().Add(after)
-	x := debt{
-		release: r, server: r.Server(), from: from, ends: from.Add(lasts),
-		over: over, retried: retried,
+	notBefore := time.Now().Add(delay)
+	p := pendingRelease{
+		release: r, server: r.Server(), notBefore: notBefore, expires: notBefore.Add(lifetime),
+		done: done, retried: retried,
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.owed++; d.owed > mostDebts {
-		d.endLocked(x, errManyDebts)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.size++; q.size > maxPending {
+		q.finishLocked(p, errQueueFull)
 	} else {
-		heap.Push(&d.later, x)
+		heap.Push(&q.delayed, p)
 	}
-	d.goOnLocked()
+	q.advanceLocked()
 }
 
-// endLocked ends a debt. goOnLocked then tells of it.
-func (d *ReleaseQueue) endLocked(x debt, err error) {
-	d.owed--
-	d.ended = append(d.ended, func() { x.over(err) })
+// finishLocked ends a pending release. The next advanceLocked runs its callback.
+func (q *ReleaseQueue) finishLocked(p pendingRelease, err error) {
+	q.size--
+	q.callbacks = append(q.callbacks, func() { p.done(err) })
 }
 
-// reportDenialLocked has the first denial of x reported, and returns the debt that remains.
-func (d *ReleaseQueue) reportDenialLocked(x debt, err error) debt {
-	over, retried, reported := x.over, x.retried, make(chan struct{})
-	d.ended = append(d.ended, func() {
+// reportDenialLocked reports the first denial of p, and returns the release to retry.
+func (q *ReleaseQueue) reportDenialLocked(p pendingRelease, err error) pendingRelease {
+	done, retried, reported := p.done, p.retried, make(chan struct{})
+	q.callbacks = append(q.callbacks, func() {
 		defer close(reported)
-		over(err)
+		done(err)
 	})
-	x.denied = true
-	x.over = func(error) {
+	p.denied = true
+	p.done = func(error) {
 		<-reported
 		retried()
 	}
-	return x
+	return p
 }
 
-// goOnLocked does what is to be done now, and sets the alarm for the rest.
-func (d *ReleaseQueue) goOnLocked() {
+// advanceLocked does all work that is due, and sets the timer for the rest.
+func (q *ReleaseQueue) advanceLocked() {
 	now := time.Now()
-	d.fallDueLocked(now)
-	if now.Sub(d.swept) >= sweepEvery {
-		d.swept = now
-		d.sweepLocked(now)
+	q.moveDueLocked(now)
+	if now.Sub(q.lastExpiry) >= expiryInterval {
+		q.lastExpiry = now
+		q.dropExpiredLocked(now)
 	}
-	var next time.Time // when there is more to do
-	if len(d.later) > 0 {
-		next = d.later[0].from
+	var next time.Time // when more work is due
+	if len(q.delayed) > 0 {
+		next = q.delayed[0].notBefore
 	}
-	for server, at := range d.due {
-		d.payLocked(at, now)
-		if len(at.fresh)+len(at.failed) > 0 {
-			next = earlier(next, d.swept.Add(sweepEvery))
-			if at.payers == 0 {
-				next = earlier(next, at.until)
+	for server, sq := range q.due {
+		q.startAttemptsLocked(sq, now)
+		if len(sq.fresh)+len(sq.failed) > 0 {
+			next = earlier(next, q.lastExpiry.Add(expiryInterval))
+			if sq.inFlight == 0 {
+				next = earlier(next, sq.pausedUntil)
 			}
-		} else if at.payers == 0 {
-			delete(d.due, server)
+		} else if sq.inFlight == 0 {
+			delete(q.due, server)
 		}
 	}
-	d.setAlarmLocked(next, now)
-	if ended := d.ended; len(ended) > 0 {
-		d.ended = nil
-		go func() { // over may need a mutex that the caller holds
-			for _, tell := range ended {
-				tell()
+	q.setTimerLocked(next, now)
+	if callbacks := q.callbacks; len(callbacks) > 0 {
+		q.callbacks = nil
+		go func() { // a callback may need a mutex that the caller holds
+			for _, callback := range callbacks {
+				callback()
 			}
 		}()
 	}
@@ -161,153 +158,152 @@ func earlier(t, u time.Time) time.Time {
 	return t
 }
 
-// setAlarmLocked has wake called at next, unless that is zero.
-func (d *ReleaseQueue) setAlarmLocked(next, now time.Time) {
+// setTimerLocked schedules wake for next, or stops the timer if next is zero.
+func (q *ReleaseQueue) setTimerLocked(next, now time.Time) {
 	switch {
 	case next.IsZero():
-		if d.alarm != nil {
-			d.alarm.Stop()
+		if q.timer != nil {
+			q.timer.Stop()
 		}
-	case d.alarm == nil:
-		d.alarm = time.AfterFunc(next.Sub(now), d.wake)
+	case q.timer == nil:
+		q.timer = time.AfterFunc(next.Sub(now), q.wake)
 	default:
-		d.alarm.Reset(next.Sub(now))
+		q.timer.Reset(next.Sub(now))
 	}
 }
 
-func (d *ReleaseQueue) wake() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.goOnLocked()
+func (q *ReleaseQueue) wake() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.advanceLocked()
 }
 
-// fallDueLocked has the debts wait at their servers that are due by now.
-func (d *ReleaseQueue) fallDueLocked(now time.Time) {
-	for len(d.later) > 0 && !d.later[0].from.After(now) {
-		x := heap.Pop(&d.later).(debt)
-		at := d.due[x.server]
-		if at == nil {
-			if d.due == nil {
-				d.due = make(map[*redis.Client]*dues)
+// moveDueLocked moves the releases that are due to their servers' queues.
+func (q *ReleaseQueue) moveDueLocked(now time.Time) {
+	for len(q.delayed) > 0 && !q.delayed[0].notBefore.After(now) {
+		p := heap.Pop(&q.delayed).(pendingRelease)
+		sq := q.due[p.server]
+		if sq == nil {
+			if q.due == nil {
+				q.due = make(map[*redis.Client]*serverQueue)
 			}
-			at = new(dues)
-			d.due[x.server] = at
+			sq = new(serverQueue)
+			q.due[p.server] = sq
 		}
-		at.fresh = append(at.fresh, x)
+		sq.fresh = append(sq.fresh, p)
 	}
 }
 
-// sweepLocked ends the debts that have expired while they waited for a try.
-func (d *ReleaseQueue) sweepLocked(now time.Time) {
-	for _, at := range d.due {
-		expired := func(x debt) bool {
-			if now.Before(x.ends) {
+// dropExpiredLocked ends the releases that expired while they waited for an attempt.
+func (q *ReleaseQueue) dropExpiredLocked(now time.Time) {
+	for _, sq := range q.due {
+		expired := func(p pendingRelease) bool {
+			if now.Before(p.expires) {
 				return false
 			}
-			d.expireLocked(at, x)
+			q.expireLocked(sq, p)
 			return true
 		}
-		at.fresh = slices.DeleteFunc(at.fresh, expired)
-		at.failed = slices.DeleteFunc(at.failed, expired)
+		sq.fresh = slices.DeleteFunc(sq.fresh, expired)
+		sq.failed = slices.DeleteFunc(sq.failed, expired)
 	}
 }
 
-// expireLocked ends a debt that has expired before its next try.
-func (d *ReleaseQueue) expireLocked(at *dues, x debt) {
-	err := at.trouble
+func (q *ReleaseQueue) expireLocked(sq *serverQueue, p pendingRelease) {
+	err := sq.lastErr
 	if err == nil {
 		err = errNotTried
 	}
-	d.endLocked(x, err)
+	q.finishLocked(p, err)
 }
 
-// payLocked has a few debts tried at a server, unless it is time for a pause.
-func (d *ReleaseQueue) payLocked(at *dues, now time.Time) {
-	for at.payers < mostPayers && !now.Before(at.until) {
-		x, ok := at.take()
+// startAttemptsLocked starts releases up to maxInFlight, except during a backoff delay.
+func (q *ReleaseQueue) startAttemptsLocked(sq *serverQueue, now time.Time) {
+	for sq.inFlight < maxInFlight && !now.Before(sq.pausedUntil) {
+		p, ok := sq.pop()
 		switch {
 		case !ok:
 			return
-		case now.Before(x.ends):
-			at.payers++
-			go send.Call(x.pay, func(err error) { d.tried(at, x, err) })
+		case now.Before(p.expires):
+			sq.inFlight++
+			go send.Call(p.attempt, func(err error) { q.onResult(sq, p, err) })
 		default:
-			d.expireLocked(at, x)
+			q.expireLocked(sq, p)
 		}
 	}
 }
 
-// take returns the debt that is to be tried next, if there is one.
-func (at *dues) take() (x debt, ok bool) {
-	if last := len(at.fresh) - 1; last >= 0 {
-		x, at.fresh = at.fresh[last], at.fresh[:last]
-		return x, true
+// pop removes and returns the next release to attempt, if any.
+func (sq *serverQueue) pop() (p pendingRelease, ok bool) {
+	if last := len(sq.fresh) - 1; last >= 0 {
+		p, sq.fresh = sq.fresh[last], sq.fresh[:last]
+		return p, true
 	}
-	if len(at.failed) == 0 {
-		return x, false
+	if len(sq.failed) == 0 {
+		return p, false
 	}
-	x, at.failed = at.failed[0], at.failed[1:]
-	return x, true
+	p, sq.failed = sq.failed[0], sq.failed[1:]
+	return p, true
 }
 
-// pay makes one request.
-func (x debt) pay() error {
-	ctx, cancel := context.WithTimeout(context.Background(), min(longestTry, time.Until(x.ends)))
+func (p pendingRelease) attempt() error {
+	ctx, cancel := context.WithTimeout(context.Background(),
+		min(attemptTimeout, time.Until(p.expires)))
 	defer cancel()
-	return x.release.Try(ctx)
+	return p.release.Try(ctx)
 }
 
-// tried takes in what came of a try.
-func (d *ReleaseQueue) tried(at *dues, x debt, err error) {
+// onResult handles the result of an attempt.
+func (q *ReleaseQueue) onResult(sq *serverQueue, p pendingRelease, err error) {
 	answered := protocol.IsReleaseDone(err) && !protocol.IsPermanentDenial(err)
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	now := time.Now()
-	at.payers--
+	sq.inFlight--
 	if answered {
-		at.pauses, at.until, at.trouble = backoff.Backoff{}, time.Time{}, nil
-	} else if at.trouble = err; !now.Before(at.until) { // else another has failed just before
-		at.until = now.Add(at.pauses.NextJittered())
+		sq.backoff, sq.pausedUntil, sq.lastErr = backoff.Backoff{}, time.Time{}, nil
+	} else if sq.lastErr = err; !now.Before(sq.pausedUntil) { // unless already paused
+		sq.pausedUntil = now.Add(sq.backoff.NextJittered())
 	}
-	if protocol.IsPermanentDenial(err) && !x.denied {
-		x = d.reportDenialLocked(x, err)
+	if protocol.IsPermanentDenial(err) && !p.denied {
+		p = q.reportDenialLocked(p, err)
 	}
-	if answered || !now.Before(x.ends) {
-		d.endLocked(x, err)
+	if answered || !now.Before(p.expires) {
+		q.finishLocked(p, err)
 	} else {
-		at.failed = append(at.failed, x)
+		sq.failed = append(sq.failed, p)
 	}
-	if errors.Is(err, redis.ErrClosed) { // so it is for all
-		d.endAllLocked(err)
+	if errors.Is(err, redis.ErrClosed) { // all others would fail too
+		q.finishAllLocked(err)
 	}
-	d.goOnLocked()
+	q.advanceLocked()
 }
 
-// endAllLocked ends the debts that are not being tried.
-func (d *ReleaseQueue) endAllLocked(err error) {
-	all := d.later
-	d.later = nil
-	for _, at := range d.due {
-		all = append(append(all, at.fresh...), at.failed...)
-		at.fresh, at.failed = nil, nil
+// finishAllLocked ends all releases that are not in flight.
+func (q *ReleaseQueue) finishAllLocked(err error) {
+	all := q.delayed
+	q.delayed = nil
+	for _, sq := range q.due {
+		all = append(append(all, sq.fresh...), sq.failed...)
+		sq.fresh, sq.failed = nil, nil
 	}
-	for _, x := range all {
-		d.endLocked(x, err)
+	for _, p := range all {
+		q.finishLocked(p, err)
 	}
 }
 
-// A debtHeap has the debt that is due first at index 0.
-type debtHeap []debt
+// A releaseHeap is a min-heap ordered by notBefore.
+type releaseHeap []pendingRelease
 
-func (h debtHeap) Len() int           { return len(h) }
-func (h debtHeap) Less(i, j int) bool { return h[i].from.Before(h[j].from) }
-func (h debtHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *debtHeap) Push(x any)        { *h = append(*h, x.(debt)) }
+func (h releaseHeap) Len() int           { return len(h) }
+func (h releaseHeap) Less(i, j int) bool { return h[i].notBefore.Before(h[j].notBefore) }
+func (h releaseHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *releaseHeap) Push(x any)        { *h = append(*h, x.(pendingRelease)) }
 
-func (h *debtHeap) Pop() any {
+func (h *releaseHeap) Pop() any {
 	last := len(*h) - 1
-	x := (*h)[last]
-	(*h)[last] = debt{}
+	p := (*h)[last]
+	(*h)[last] = pendingRelease{}
 	*h = (*h)[:last]
-	return x
+	return p
 }

@@ -19,83 +19,83 @@ import (
 
 var errRefused = errors.New("connection refused")
 
-// A debtor counts what comes of its debts.
-type debtor struct {
-	tries, under, most, over atomic.Int32
-	trouble                  atomic.Pointer[error] // nil: the server answers
+// A fakeServer counts release attempts and their results.
+type fakeServer struct {
+	attempts, inFlight, peak, finished atomic.Int32
+	err                                atomic.Pointer[error] // returned by every attempt, or nil
 }
 
-// release returns a release that fails while there is trouble. It does not take time.
-func (d *debtor) release() *protocol.Release {
+// release returns a release that returns err immediately.
+func (f *fakeServer) release() *protocol.Release {
 	return protocol.NewReleaseFunc(func(context.Context) error {
-		d.most.Store(max(d.most.Load(), d.under.Add(1)))
-		defer d.under.Add(-1)
-		d.tries.Add(1)
-		if err := d.trouble.Load(); err != nil {
+		f.peak.Store(max(f.peak.Load(), f.inFlight.Add(1)))
+		defer f.inFlight.Add(-1)
+		f.attempts.Add(1)
+		if err := f.err.Load(); err != nil {
 			return *err
 		}
 		return nil
 	})
 }
 
-func (d *debtor) ends(error) { d.over.Add(1) }
+func (f *fakeServer) done(error) { f.finished.Add(1) }
 
-// A server refuses 1000 releases for a minute. All wait for one pause, so few are tried. When the
-// server is back, they are over after that pause.
-func TestDebtsShareAPause(t *testing.T) {
+// 1000 releases fail for a minute. They share one backoff delay, so few are
+// attempted, and all finish within that delay once the server is back.
+func TestReleasesShareABackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, x := new(ReleaseQueue), new(debtor)
-		x.trouble.Store(&errRefused)
+		q, x := new(ReleaseQueue), new(fakeServer)
+		x.err.Store(&errRefused)
 		const n, outage = 1000, time.Minute
 		for range n {
-			d.Add(x.release(), 0, time.Hour, x.ends)
+			q.Add(x.release(), 0, time.Hour, x.done)
 		}
 		time.Sleep(outage)
-		tries := x.tries.Load()
-		most := int32(mostPayers * (outage/(backoff.Max/2) + 10))
-		if tries > most || x.most.Load() > mostPayers {
-			t.Errorf("%d tries in %v, %d at once", tries, outage, x.most.Load())
+		attempts := x.attempts.Load()
+		limit := int32(maxInFlight * (outage/(backoff.Max/2) + 10))
+		if attempts > limit || x.peak.Load() > maxInFlight {
+			t.Errorf("%d attempts in %v, %d at once", attempts, outage, x.peak.Load())
 		}
-		x.trouble.Store(nil)
+		x.err.Store(nil)
 		time.Sleep(backoff.Max)
 		synctest.Wait()
-		if over, more := x.over.Load(), x.tries.Load()-tries; over != n || more > n {
-			t.Errorf("the server is back: %d of %d debts are over, after %d tries", over, n, more)
+		if finished, more := x.finished.Load(), x.attempts.Load()-attempts; finished != n || more > n {
+			t.Errorf("the server is back: %d of %d releases finished, after %d attempts", finished, n, more)
 		}
 	})
 }
 
-// A release that fails once is tried again a moment later. An answer ends the pause of all.
-func TestDebtsGoOnAtOnce(t *testing.T) {
+// A release that fails once is retried promptly. A reply ends the delay for all.
+func TestReplyResetsTheBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, x := new(ReleaseQueue), new(debtor)
-		answer := make(chan error)
-		slow := protocol.NewReleaseFunc(func(context.Context) error { return <-answer })
-		d.Add(slow, 0, time.Hour, x.ends)
-		x.trouble.Store(&errRefused)
-		d.Add(x.release(), 0, time.Hour, x.ends)
+		q, x := new(ReleaseQueue), new(fakeServer)
+		reply := make(chan error)
+		slow := protocol.NewReleaseFunc(func(context.Context) error { return <-reply })
+		q.Add(slow, 0, time.Hour, x.done)
+		x.err.Store(&errRefused)
+		q.Add(x.release(), 0, time.Hour, x.done)
 		synctest.Wait()
-		x.trouble.Store(nil)
-		answer <- nil
+		x.err.Store(nil)
+		reply <- nil
 		synctest.Wait()
-		if x.over.Load() != 2 {
+		if x.finished.Load() != 2 {
 			t.Error("a release waits although the server answers")
 		}
-		x.trouble.Store(&errRefused)
-		d.Add(x.release(), 0, time.Hour, x.ends)
+		x.err.Store(&errRefused)
+		q.Add(x.release(), 0, time.Hour, x.done)
 		synctest.Wait()
-		x.trouble.Store(nil)
+		x.err.Store(nil)
 		time.Sleep(backoff.Min)
 		synctest.Wait()
-		if x.over.Load() != 3 {
+		if x.finished.Load() != 3 {
 			t.Errorf("a release that has failed once waits for longer than %v", backoff.Min)
 		}
 	})
 }
 
-// A server that does not answer holds up no release at another. What it is owed ends when that has
-// expired, also if it could not be tried.
-func TestDebtsOfAFrozenServer(t *testing.T) {
+// A frozen server delays no release on another. Its own releases end when they
+// expire, even if they were never attempted.
+func TestFrozenServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		frozen := s.Client()
 		hang := func(ctx context.Context, _ redis.Cmder, _ redis.ProcessHook) error {
@@ -103,136 +103,136 @@ func TestDebtsOfAFrozenServer(t *testing.T) {
 			return ctx.Err()
 		}
 		frozen.AddHook(redistest.Hook{Process: hang})
-		d, at := new(ReleaseQueue), make(map[*redis.Client]*debtor)
+		q, at := new(ReleaseQueue), make(map[*redis.Client]*fakeServer)
 		for _, client := range []*redis.Client{frozen, s.Client()} {
 			l, err := protocol.New(client, "invoice:42")
 			if err != nil {
 				t.Fatal(err)
 			}
-			x := new(debtor)
+			x := new(fakeServer)
 			at[client] = x
-			for range mostPayers {
-				d.Add(l.NewRelease("a:1", 0), 0, 10*time.Second, func(error) {})
+			for range maxInFlight {
+				q.Add(l.NewRelease("a:1", 0), 0, 10*time.Second, func(error) {})
 			}
-			for range 10 * mostPayers {
-				d.Add(l.NewRelease("a:1", 0), 0, time.Second, x.ends)
+			for range 10 * maxInFlight {
+				q.Add(l.NewRelease("a:1", 0), 0, time.Second, x.done)
 			}
 		}
 		synctest.Wait()
 		for client, x := range at {
-			if over := x.over.Load(); client != frozen && over != 10*mostPayers {
-				t.Errorf("%d releases are over at the server that answers", over)
+			if finished := x.finished.Load(); client != frozen && finished != 10*maxInFlight {
+				t.Errorf("%d releases finished on the server that answers", finished)
 			}
 		}
-		time.Sleep(time.Second + sweepEvery)
+		time.Sleep(time.Second + expiryInterval)
 		synctest.Wait()
-		if over := at[frozen].over.Load(); over != 10*mostPayers {
-			t.Errorf("%d releases are over at the frozen server, after their ttl", over)
+		if finished := at[frozen].finished.Load(); finished != 10*maxInFlight {
+			t.Errorf("%d releases finished on the frozen server, after their TTL", finished)
 		}
 	})
 }
 
-// Some releases always fail, as in a slot of a cluster that is half moved. Others pass them.
-func TestDebtsThatAlwaysFail(t *testing.T) {
+// Releases that always fail, as in a half-migrated cluster slot, do not block others.
+func TestReleasesThatAlwaysFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, stuck, x := new(ReleaseQueue), new(debtor), new(debtor)
-		stuck.trouble.Store(&errRefused)
+		q, stuck, x := new(ReleaseQueue), new(fakeServer), new(fakeServer)
+		stuck.err.Store(&errRefused)
 		for range 1000 {
-			d.Add(stuck.release(), 0, time.Minute, stuck.ends)
+			q.Add(stuck.release(), 0, time.Minute, stuck.done)
 		}
 		time.Sleep(time.Second)
-		d.Add(x.release(), 0, time.Minute, x.ends)
+		q.Add(x.release(), 0, time.Minute, x.done)
 		time.Sleep(backoff.Max)
 		synctest.Wait()
-		if x.over.Load() != 1 {
+		if x.finished.Load() != 1 {
 			t.Error("a release waits behind others that fail")
 		}
 		time.Sleep(time.Minute)
-		if over := stuck.over.Load(); over != 1000 {
-			t.Errorf("%d of 1000 debts end with the lease", over)
+		if finished := stuck.finished.Load(); finished != 1000 {
+			t.Errorf("%d of 1000 releases end with the lease", finished)
 		}
 	})
 }
 
-// A caller may hold a mutex that the end of a debt needs, also if there are too many debts.
-func TestTooManyDebts(t *testing.T) {
-	d := &ReleaseQueue{owed: mostDebts}
+// The caller may hold a mutex that done needs, even if the queue is full.
+func TestQueueFull(t *testing.T) {
+	q := &ReleaseQueue{size: maxPending}
 	var mu sync.Mutex
 	ended := make(chan error)
 	mu.Lock()
-	d.Add(protocol.NewReleaseFunc(nil), 0, time.Hour, func(err error) {
+	q.Add(protocol.NewReleaseFunc(nil), 0, time.Hour, func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		ended <- err
 	})
 	mu.Unlock()
-	if err := <-ended; err != errManyDebts {
-		t.Errorf("the debt ends with %v", err)
+	if err := <-ended; err != errQueueFull {
+		t.Errorf("the release ends with %v", err)
 	}
 }
 
-// When the client is closed, no request helps any more. All debts end at once: the client
-// of a cluster takes 0.1 s to say that it is closed, to each request.
-func TestDebtsOfAClosedClient(t *testing.T) {
+// All releases end at once when the client is closed, because a cluster client
+// takes 0.1 s per request to report that.
+func TestClosedClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := new(ReleaseQueue)
+		q := new(ReleaseQueue)
 		const n = 1000
-		var tries atomic.Int32
+		var attempts atomic.Int32
 		var ended sync.WaitGroup
 		closed := protocol.NewReleaseFunc(
-			func(context.Context) error { tries.Add(1); return redis.ErrClosed })
+			func(context.Context) error { attempts.Add(1); return redis.ErrClosed })
 		for range n {
 			ended.Add(1)
-			d.Add(closed, time.Hour, 2*time.Hour, func(err error) {
+			q.Add(closed, time.Hour, 2*time.Hour, func(err error) {
 				if err != redis.ErrClosed {
-					t.Errorf("a debt ends with %v", err)
+					t.Errorf("a release ends with %v", err)
 				}
 				ended.Done()
 			})
 		}
 		ended.Add(1)
-		d.Add(closed, 0, time.Hour, func(error) { ended.Done() })
+		q.Add(closed, 0, time.Hour, func(error) { ended.Done() })
 		ended.Wait()
-		if got := tries.Load(); got != 1 {
+		if got := attempts.Load(); got != 1 {
 			t.Errorf("%d requests were made, want 1", got)
 		}
 	})
 }
 
-// BenchmarkDebtsInAnOutage is a call that gives up while many others have, and the server does
-// not answer.
-func BenchmarkDebtsInAnOutage(b *testing.B) {
-	d := new(ReleaseQueue)
-	frozen := protocol.NewReleaseFunc(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
-	for range mostDebts / 2 {
-		d.Add(frozen, 0, time.Hour, func(error) {})
+// BenchmarkAddInAnOutage adds to a long queue while the server is not responding.
+func BenchmarkAddInAnOutage(b *testing.B) {
+	q := new(ReleaseQueue)
+	frozen := protocol.NewReleaseFunc(
+		func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+	for range maxPending / 2 {
+		q.Add(frozen, 0, time.Hour, func(error) {})
 	}
 	for b.Loop() {
-		d.Add(frozen, 0, time.Hour, func(error) {})
+		q.Add(frozen, 0, time.Hour, func(error) {})
 	}
 }
 
-// An ID is released a second time only if a request of it may still run.
-func TestTraces(t *testing.T) {
+// An ID is released a second time only if one of its requests may still run.
+func TestRemoteState(t *testing.T) {
 	for name, c := range map[string]struct {
-		answer protocol.Grant
-		err    error
-		want   RemoteState
+		reply protocol.Grant
+		err   error
+		want  RemoteState
 	}{
-		"a refused try":      {want: Clean},
-		"a request not sent": {err: redis.ErrPoolTimeout, want: Clean},
-		"a grant":            {answer: protocol.Grant{Granted: true}, want: Present},
-		"a place":            {answer: protocol.Grant{Position: 1}, want: Present},
-		"no answer":          {err: io.EOF, want: Unknown},
-		"a repeated request": {answer: protocol.Grant{Granted: true, MayRunLate: true}, want: Unknown},
+		"a refusal": {want: Clean},
+		"not sent":  {err: redis.ErrPoolTimeout, want: Clean},
+		"a grant":   {reply: protocol.Grant{Granted: true}, want: Present},
+		"queued":    {reply: protocol.Grant{Position: 1}, want: Present},
+		"no reply":  {err: io.EOF, want: Unknown},
+		"retried":   {reply: protocol.Grant{Granted: true, MayRunLate: true}, want: Unknown},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			d, x, trace := new(ReleaseQueue), new(debtor), StateAfter(c.answer, c.err)
-			trace.Merge(Clean) // a later request takes nothing back
-			d.RepeatIfUnknown(trace, time.Minute, x.release)
+			q, x, state := new(ReleaseQueue), new(fakeServer), StateAfter(c.reply, c.err)
+			state.Merge(Clean) // a later request never lowers the state
+			q.RepeatIfUnknown(state, time.Minute, x.release)
 			time.Sleep(time.Minute)
-			if swept := x.tries.Load() > 0; trace != c.want || swept != (c.want == Unknown) {
-				t.Errorf("%s leaves the trace %d, want %d; swept: %v", name, trace, c.want, swept)
+			if repeated := x.attempts.Load() > 0; state != c.want || repeated != (c.want == Unknown) {
+				t.Errorf("%s leaves state %d, want %d; repeated: %v", name, state, c.want, repeated)
 			}
 		})
 	}

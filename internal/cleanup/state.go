@@ -1,9 +1,10 @@
-// Package cleanup answers one question: which IDs may still have a lock in Redis,
-// or a place in its queue, although no goroutine wants it?
+// Package cleanup releases IDs that may still hold a lock or a queue position
+// in Redis although no goroutine uses them.
 //
-// While an ID is in use, a [Trace] says what its requests may have left on a
-// server. An ID of a quorum has one for each server. When the ID has ended,
-// [Debts] remove what its Trace says.
+// While an ID is in use, a [RemoteState] tracks what its requests may have left
+// on a server; on a quorum it has one per server. When the ID ends, that state
+// decides how often it is released. Failed releases go to the client's
+// [ReleaseQueue], and until one succeeds the ID is an [Orphan].
 package cleanup
 
 import (
@@ -13,38 +14,40 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A RemoteState says what the requests of one ID may have left on one server.
+// A RemoteState is what the requests of one ID may have left on one server.
 type RemoteState uint8
 
-// Each Trace includes those before it.
+// Each state includes the ones before it.
 const (
-	Clean   RemoteState = iota // nothing: the ID needs no release
-	Present                    // the lock, or a place in the queue: one release removes that
-	Unknown                    // a request may still run, even after the release: a second one follows
+	Clean   RemoteState = iota // nothing was sent, or an attempt was refused: no release
+	Present                    // the ID was granted the lock or queued: one release
+	Unknown                    // an unanswered request may run late: a second release follows
 )
 
-// LateRequestWindow is by when a server has carried out a request whose connection
-// broke. Later it hardly ever does.
+// LateRequestWindow is how long a request may still run after its connection
+// failed. A server hardly ever runs it later.
 const LateRequestWindow = time.Second
 
-// Merge notes that the ID may have left more.
-func (t *RemoteState) Merge(more RemoteState) { *t = max(*t, more) }
+// Merge raises the state to other, if that is higher.
+func (s *RemoteState) Merge(other RemoteState) { *s = max(*s, other) }
 
-// StateAfter returns what a request has left that ended so.
-func StateAfter(answer protocol.Grant, err error) RemoteState {
+// StateAfter returns the state that a request with this result has left.
+func StateAfter(grant protocol.Grant, err error) RemoteState {
 	switch {
-	case answer.MayRunLate || send.IsUnanswered(err) && !send.IsNotSent(err):
+	case grant.MayRunLate || send.IsUnanswered(err) && !send.IsNotSent(err):
 		return Unknown
-	case answer.Granted || answer.Position > 0 || protocol.IsDeniedInScript(err):
+	case grant.Granted || grant.Position > 0 || protocol.IsDeniedInScript(err):
 		return Present
 	}
 	return Clean
 }
 
-// RepeatIfUnknown releases an ID once more, later, if t says that a request may run
-// after its release. ttl is that of its lease.
-func (d *ReleaseQueue) RepeatIfUnknown(t RemoteState, ttl time.Duration, release func() *protocol.Release) {
-	if t == Unknown {
-		d.Add(release(), min(LateRequestWindow, ttl/2), ttl, func(error) {})
+// RepeatIfUnknown schedules a second release, within LateRequestWindow, if a
+// request may run after the first. ttl is the TTL of the ID's lease.
+func (q *ReleaseQueue) RepeatIfUnknown(
+	state RemoteState, ttl time.Duration, release func() *protocol.Release,
+) {
+	if state == Unknown {
+		q.Add(release(), min(LateRequestWindow, ttl/2), ttl, func(error) {})
 	}
 }

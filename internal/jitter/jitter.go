@@ -1,6 +1,5 @@
-// Package jitter is the library's chance: random times by which things that
-// would happen together happen apart. A simulation seeds it, to have a run
-// again.
+// Package jitter is the library's source of random delays. A simulation can
+// seed it to make a run reproducible.
 package jitter
 
 import (
@@ -10,7 +9,7 @@ import (
 	"time"
 )
 
-// current is the source of chance; nil: the runtime's.
+// current is the seeded source, or nil to use the runtime's.
 var current atomic.Pointer[source]
 
 type source struct {
@@ -18,8 +17,8 @@ type source struct {
 	rand *rand.Rand
 }
 
-// Of returns a random time from 0 up to d, without d itself. It returns 0 for
-// 0, as a coarse clock measures a short time.
+// Of returns a random duration in [0, d). It returns 0 if d is 0, which a
+// coarse clock may report for a short interval.
 func Of(d time.Duration) time.Duration {
 	d = max(d, 1)
 	s := current.Load()
@@ -31,8 +30,8 @@ func Of(d time.Duration) time.Duration {
 	return time.Duration(s.rand.Int64N(int64(d)))
 }
 
-// Seed makes all later times depend on r alone, and on the order of the calls.
-// It is for a simulation. nil ends that.
+// Seed makes all later results depend only on r and the order of the calls.
+// Seed(nil) restores the default.
 func Seed(r *rand.Rand) {
 	if r == nil {
 		current.Store(nil)

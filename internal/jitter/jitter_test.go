@@ -9,14 +9,13 @@ import (
 	"github.com/warlock-go/warlock/internal/jitter"
 )
 
-// Times are below their bound. They are the same again with the same seed, and
-// others without one.
+// Results are in range, and repeat only with the same seed.
 func TestJitter(t *testing.T) {
 	draw := func() (times []time.Duration) {
 		for range 20 {
 			d := jitter.Of(time.Second)
 			if d < 0 || d >= time.Second {
-				t.Errorf("a time of %v", d)
+				t.Errorf("Of(1s) = %v", d)
 			}
 			times = append(times, d)
 		}
@@ -29,15 +28,15 @@ func TestJitter(t *testing.T) {
 	}
 	first := seeded()
 	if !slices.Equal(first, seeded()) {
-		t.Error("other times with the same seed")
+		t.Error("different results with the same seed")
 	}
 	if slices.Equal(first, draw()) {
-		t.Error("the same times without a seed")
+		t.Error("the same results without a seed")
 	}
 }
 
-func TestOfNoTime(t *testing.T) {
+func TestOfZero(t *testing.T) {
 	if d := jitter.Of(0); d != 0 {
-		t.Errorf("a part of no time is %v", d)
+		t.Errorf("Of(0) = %v", d)
 	}
 }

@@ -1,5 +1,5 @@
-// Package lograte logs what goes wrong with the locks of a client. An outage meets
-// thousands of locks at once, and the log tells of it in few lines.
+// Package lograte rate-limits the warnings of a client's locks. An outage
+// affects thousands of locks at once, but should produce only a few log lines.
 package lograte
 
 import (
@@ -13,22 +13,21 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// A Limiter tells of the first lock in trouble at once. Of others with the same trouble
-// it tells together, after a time, and so on while the trouble lasts.
-//
-// The zero value has told nothing. The methods may be called concurrently.
+// A Limiter logs the first error of each Kind at once, and then periodic
+// summaries for as long as errors continue. The zero value is ready to use. It
+// is safe for concurrent use.
 type Limiter struct {
-	mu    sync.Mutex // guards the following; not held while a line is written
-	since map[Kind]*told
+	mu      sync.Mutex // guards the following; not held while a line is written
+	pending map[Kind]*summary
 }
 
-// A Kind is what lines have in common that are told together.
+// A Kind identifies the log lines that are summarized together.
 type Kind struct {
 	Logger  *slog.Logger
 	Clock   clockwork.Clock
 	Message string
-	Op      string // the value of the attribute "op"; empty: none
-	PerKey  bool   // each lock is named, and not only counted
+	Op      string // value of the "op" attribute, or empty to omit it
+	PerKey  bool   // summaries list every key instead of only counting them
 }
 
 func (k Kind) warn(args ...any) {
@@ -38,82 +37,82 @@ func (k Kind) warn(args ...any) {
 	k.Logger.Warn(k.Message, args...)
 }
 
-// Told is what the log was not told yet, of one kind.
-type told struct {
-	first string // the key of which it was told last; "": that was of several
-	last  string // the key of the last lock in trouble
-	err   error  // its trouble
-	keys  map[string]struct{}
+// A summary collects the errors of one Kind that have not been logged yet.
+type summary struct {
+	loggedKey string // key of the first line, or empty once a summary has been logged
+	lastKey   string // key of the most recent error
+	err       error  // the most recent error
+	keys      map[string]struct{}
 }
 
 const (
-	every      = 10 * time.Second // between two lines of a kind
-	namedEvery = time.Second      // the same, if each lock is named
-	mostNamed  = 100              // in one line
+	interval       = 10 * time.Second // between two lines of a Kind
+	perKeyInterval = time.Second      // the same, with PerKey
+	maxKeysPerLine = 100
 )
 
-// Record takes in that the lock with that key is in trouble. It returns a function that
-// writes a line, or nil if there is none to be written now.
+// Record records an error of the lock on key. It returns a function that writes
+// a log line, or nil if none is due.
 func (l *Limiter) Record(k Kind, key string, err error) (write func()) {
 	if !k.Logger.Enabled(context.Background(), slog.LevelWarn) {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	t := l.since[k]
+	s := l.pending[k]
 	switch {
-	case t == nil:
-		if l.since == nil {
-			l.since = make(map[Kind]*told)
+	case s == nil:
+		if l.pending == nil {
+			l.pending = make(map[Kind]*summary)
 		}
-		l.since[k] = &told{first: key, keys: make(map[string]struct{})}
-		l.wakeLater(k)
+		l.pending[k] = &summary{loggedKey: key, keys: make(map[string]struct{})}
+		l.scheduleFlush(k)
 		return func() { k.warn("key", key, "error", err) }
-	case key == t.first && !k.PerKey:
+	case key == s.loggedKey && !k.PerKey:
 		return nil
 	}
-	t.last, t.err = key, err
-	t.keys[key] = struct{}{}
-	if k.PerKey && len(t.keys) == mostNamed {
-		return t.take(k)
+	s.lastKey, s.err = key, err
+	s.keys[key] = struct{}{}
+	if k.PerKey && len(s.keys) == maxKeysPerLine {
+		return s.take(k)
 	}
 	return nil
 }
 
-func (l *Limiter) wakeLater(k Kind) {
-	after := every
+func (l *Limiter) scheduleFlush(k Kind) {
+	after := interval
 	if k.PerKey {
-		after = namedEvery
+		after = perKeyInterval
 	}
-	k.Clock.AfterFunc(after, func() { l.wake(k) })
+	k.Clock.AfterFunc(after, func() { l.onTimer(k) })
 }
 
-// wake writes what has gathered. If nothing has, the next lock is told of at once.
-func (l *Limiter) wake(k Kind) {
+func (l *Limiter) onTimer(k Kind) {
 	if write := l.flush(k); write != nil {
 		write()
 	}
 }
 
-// flush returns a function that writes what has gathered, or nil.
+// flush returns a function that logs the summary. If the summary is empty, it
+// returns nil and resets k, so that the next error is logged at once.
 func (l *Limiter) flush(k Kind) (write func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if write = l.since[k].take(k); write == nil {
-		delete(l.since, k)
+	if write = l.pending[k].take(k); write == nil {
+		delete(l.pending, k)
 	} else {
-		l.wakeLater(k)
+		l.scheduleFlush(k)
 	}
 	return write
 }
 
-// take returns what writes a line of the locks that have gathered, or nil if there are none.
-func (t *told) take(k Kind) (write func()) {
-	if len(t.keys) == 0 {
+// take empties the summary. It returns a function that logs it, or nil if it was empty.
+func (s *summary) take(k Kind) (write func()) {
+	if len(s.keys) == 0 {
 		return nil
 	}
-	last, err, keys := t.last, t.err, t.keys
-	t.first, t.keys = "", make(map[string]struct{})
+	last, err, keys := s.lastKey, s.err, s.keys
+	s.loggedKey, s.keys = "", make(map[string]struct{})
 	return func() {
 		args := []any{"key", last, "error", err, "locks", len(keys)}
 		if k.PerKey {

@@ -13,40 +13,39 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-var errGone = errors.New("connection refused")
+var errRefused = errors.New("connection refused")
 
-// in runs test in a bubble. note has a lock in trouble, of a kind that is named or not.
-func in(t *testing.T, test func(t *testing.T, note func(key string, named bool), log *redistest.Log)) {
+// withLimiter runs test in a bubble, with a func(key, perKey) that records an error.
+func withLimiter(t *testing.T, test func(*testing.T, func(string, bool), *redistest.Log)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		log, troubles := new(redistest.Log), new(Limiter)
+		log, limiter := new(redistest.Log), new(Limiter)
 		logger, clock := log.Logger(), clockwork.NewRealClock()
-		test(t, func(key string, named bool) {
-			k := Kind{Logger: logger, Clock: clock, Message: "retrying", PerKey: named}
-			if write := troubles.Record(k, key, errGone); write != nil {
+		test(t, func(key string, perKey bool) {
+			k := Kind{Logger: logger, Clock: clock, Message: "retrying", PerKey: perKey}
+			if write := limiter.Record(k, key, errRefused); write != nil {
 				write()
 			}
 		}, log)
 		time.Sleep(time.Minute)
-		troubles.mu.Lock()
-		defer troubles.mu.Unlock()
-		if left := len(troubles.since); left > 0 {
+		limiter.mu.Lock()
+		defer limiter.mu.Unlock()
+		if left := len(limiter.pending); left > 0 {
 			t.Errorf("%d kinds are kept", left)
 		}
 	})
 }
 
-// The first lock in trouble is told of at once, and the others together. While the trouble lasts,
-// there is a line every 10 seconds.
-func TestManyLocksInTrouble(t *testing.T) {
-	in(t, func(t *testing.T, note func(string, bool), log *redistest.Log) {
-		note("a", false)
-		if got := log.String(); !strings.Contains(got, `msg="retrying" key=a error="connection refused"`) {
+// The first error is logged at once, and the rest in a summary every 10 seconds.
+func TestManyFailingLocks(t *testing.T) {
+	withLimiter(t, func(t *testing.T, record func(string, bool), log *redistest.Log) {
+		record("a", false)
+		if got := log.String(); !strings.Contains(got, `msg=retrying key=a error="connection refused"`) {
 			t.Errorf("the log says at once: %s", got)
 		}
 		for range 25 { // seconds
 			for i := range 5000 {
-				note(fmt.Sprint(i), false)
+				record(fmt.Sprint(i), false)
 			}
 			time.Sleep(time.Second)
 		}
@@ -56,11 +55,11 @@ func TestManyLocksInTrouble(t *testing.T) {
 	})
 }
 
-// One lock in trouble has a line every 10 seconds, and none when that is over.
-func TestOneLockInTrouble(t *testing.T) {
-	in(t, func(t *testing.T, note func(string, bool), log *redistest.Log) {
+// One failing lock logs a line every 10 seconds, and nothing once it has recovered.
+func TestOneFailingLock(t *testing.T) {
+	withLimiter(t, func(t *testing.T, record func(string, bool), log *redistest.Log) {
 		for range 25 {
-			note("a", false)
+			record("a", false)
 			time.Sleep(time.Second)
 		}
 		time.Sleep(time.Minute)
@@ -70,14 +69,14 @@ func TestOneLockInTrouble(t *testing.T) {
 	})
 }
 
-// Where each lock matters, the log names each within a second.
-func TestEachLockIsNamed(t *testing.T) {
-	in(t, func(t *testing.T, note func(string, bool), log *redistest.Log) {
+// With PerKey, every key is logged within a second.
+func TestPerKey(t *testing.T) {
+	withLimiter(t, func(t *testing.T, record func(string, bool), log *redistest.Log) {
 		const n = 1000
 		for i := range n {
-			note(fmt.Sprintf("<%d>", i), true)
+			record(fmt.Sprintf("<%d>", i), true)
 		}
-		note("<0>", true) // once more
+		record("<0>", true) // once more
 		time.Sleep(time.Second)
 		synctest.Wait()
 		for i := range n {
@@ -85,7 +84,7 @@ func TestEachLockIsNamed(t *testing.T) {
 				t.Fatalf("%d is not named", i)
 			}
 		}
-		if lines := log.Count("\n"); lines > n/mostNamed+1 {
+		if lines := log.Count("\n"); lines > n/maxKeysPerLine+1 {
 			t.Errorf("there are %d lines", lines)
 		}
 	})

@@ -19,13 +19,12 @@ func probes(client *redis.Client) *atomic.Int64 {
 	return count
 }
 
-// A client waits for two locks, and may not touch one of them. Its mailbox
-// stays open for the other, both during and after the wait for the forbidden
-// one.
+// A client waits for two locks and is denied access to one. Its subscriber
+// stays active for the other, both during and after that wait.
 func TestProbeOfAForbiddenLock(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		client := asUser(s, "~invoice:*", "~warlock:{invoice:*", "allchannels", "+@all")
-		b := newMailbox(client)
+		b := newSubscriber(client)
 		w, id := join(t, b)
 		forbidden, err := protocol.New(client, "order:1")
 		if err != nil {
@@ -37,10 +36,10 @@ func TestProbeOfAForbiddenLock(t *testing.T) {
 		}
 		otherID, _ := b.NewID("")
 		other := listen(b, otherID, forbidden)
-		time.Sleep(40 * defaults.silence) // each probe tries the locks in random order
+		time.Sleep(40 * defaults.probeAfter) // each probe tries the locks in random order
 		other.Unregister()
-		time.Sleep(2 * defaults.silence)
-		tell(s, id, 3, 4)
+		time.Sleep(2 * defaults.probeAfter)
+		publishGrant(s, id, 3, 4)
 		w.expect(t, Signal{Round: 3, Token: 4})
 		w.Unregister()
 	})

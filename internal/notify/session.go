@@ -15,20 +15,20 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A session lasts from the opening of a mailbox to its closing, over all
-// subscriptions in between. Its mailbox's mu guards it, except for cancel.
+// A session lasts from the start of a Subscriber until it stops, across
+// resubscriptions. Subscriber.mu guards all fields but cancel.
 type session struct {
-	cancel  context.CancelFunc
-	sub     *subscription // nil: between two subscriptions
-	fresh   bool          // no probe has arrived by sub yet
-	failure error         // why the mailbox closed sub; nil: it did not
+	cancel   context.CancelFunc
+	sub      *subscription // nil between two subscriptions
+	unprobed bool          // no probe has arrived on sub yet
+	failure  error         // why the subscriber closed sub, or nil
 
-	// A subscription is misplaced if it is with another server than the locks.
-	misplaced   int       // how many subscriptions in a row were
-	misplacedAt time.Time // when the last one was found out
+	// A subscription is misplaced if it is on a different server than the locks.
+	misplaced   int       // consecutive misplaced subscriptions
+	misplacedAt time.Time // when the last one was detected
 
-	// The mailbox keeps a misplaced subscription: another would be misplaced as
-	// well, and messages arrive by this one.
+	// acceptMisplaced keeps a misplaced subscription, because messages do
+	// arrive on it and the next one would be misplaced too.
 	acceptMisplaced bool
 }
 
@@ -40,33 +40,31 @@ type session struct {
 type subscription struct {
 	*redis.PubSub
 	ctx   context.Context
-	abort context.CancelFunc // ends ctx; listen returns once it is connected and acknowledged
+	abort context.CancelFunc // cancels ctx; listen returns once connected and acknowledged
 }
 
 var errMisplaced = errors.New("subscribed to a different server than the one that has the locks")
 
-// The pauses between two subscriptions double from firstRetry to lastRetry.
+// The range of the backoff between two subscriptions.
 const (
-	firstRetry = 4 * time.Millisecond
-	lastRetry  = 4 * time.Second
+	minRetryDelay = 4 * time.Millisecond
+	maxRetryDelay = 4 * time.Second
 )
 
-// serve keeps the mailbox subscribed until the session ends with ctx, or the
-// client is closed.
+// serve keeps resubscribing until ctx ends or the client is closed.
 func (b *Subscriber) serve(ctx context.Context, s *session) {
-	for pauses := backoff.New(firstRetry, lastRetry); ; {
+	for delays := backoff.New(minRetryDelay, maxRetryDelay); ; {
 		err := b.listen(ctx, s)
-		if !b.unsubscribed(s, err, &pauses) || !backoff.Sleep(ctx, pauses.NextJittered()) {
+		if !b.onDisconnect(s, err, &delays) || !backoff.Sleep(ctx, delays.NextJittered()) {
 			return
 		}
 	}
 }
 
-// unsubscribed records that the subscription of s has ended, by err. It reports
-// whether the mailbox is to subscribe again.
-func (b *Subscriber) unsubscribed(s *session, err error, pauses *backoff.Backoff) bool {
-	var told []*Waiter
-	defer func() { callAll(told) }() // without mu
+// onDisconnect handles the end of a subscription, and reports whether to resubscribe.
+func (b *Subscriber) onDisconnect(s *session, err error, delays *backoff.Backoff) bool {
+	var waiters []*Waiter
+	defer func() { signalAll(waiters) }() // after mu is unlocked
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.session != s {
@@ -78,41 +76,41 @@ func (b *Subscriber) unsubscribed(s *session, err error, pauses *backoff.Backoff
 	s.sub = nil
 	b.direct.Store(false)
 	switch {
-	case b.open.Swap(false) || errors.Is(err, errMisplaced): // the next may be good
-		*pauses = backoff.New(firstRetry, lastRetry)
+	case b.active.Swap(false) || errors.Is(err, errMisplaced): // the next one may work
+		*delays = backoff.New(minRetryDelay, maxRetryDelay)
 	default:
-		b.trouble = err
+		b.err = err
 	}
 	if errors.Is(err, redis.ErrClosed) { // the client is closed for good
-		b.closeLocked()
+		b.stopLocked()
 	}
-	told = b.inOrderLocked()
+	waiters = b.inOrderLocked()
 	return b.session == s
 }
 
-// listen subscribes, and takes in messages until the connection breaks or ctx
-// ends. It returns why it ended.
+// listen subscribes and handles messages until the connection fails or ctx ends.
 func (b *Subscriber) listen(ctx context.Context, s *session) error {
-	// Without a bound, a client of Sentinels may look for the master for most of a minute.
-	connecting, cancel := context.WithTimeout(ctx, b.times.connect)
+	// Without a timeout, a Sentinel client may seek the master for nearly a minute.
+	connecting, cancel := context.WithTimeout(ctx, b.timeouts.connect)
 	sub := new(subscription)
 	err := send.Guard(func() error {
 		sub.PubSub = b.client.Subscribe(connecting, protocol.Channel(b.name))
 		return nil
 	})
-	late := connecting.Err()
+	connectErr := connecting.Err()
 	if cancel(); err != nil {
 		return err
 	}
 	defer sub.Close()
-	if late != nil {
-		return fmt.Errorf("no connection for the subscription within %v: %w", b.times.connect, late)
+	if connectErr != nil {
+		return fmt.Errorf("no connection for the subscription within %v: %w",
+			b.timeouts.connect, connectErr)
 	}
 	sub.ctx, sub.abort = context.WithCancel(ctx)
 	defer sub.abort()
-	b.subscribed(s, sub)
-	// This waits for the acknowledgement. It connects first if Subscribe could not.
-	if _, err := b.next(sub, b.times.patience); err != nil {
+	b.onSubscribe(s, sub)
+	// Wait for the acknowledgment. This connects first if Subscribe could not.
+	if _, err := b.next(sub, b.timeouts.reply); err != nil {
 		return err
 	}
 	stop := context.AfterFunc(sub.ctx, func() { sub.Close() }) // go-redis ignores the context
@@ -120,31 +118,31 @@ func (b *Subscriber) listen(ctx context.Context, s *session) error {
 	return b.receiveAll(ctx, s, sub)
 }
 
-// receiveAll handles the messages of sub, and returns why it ended. It sends a probe
-// at the start, and after each silence.
+// receiveAll handles the messages of sub until it fails. It sends a probe at
+// the start, and whenever no message has arrived for timeouts.probeAfter.
 func (b *Subscriber) receiveAll(ctx context.Context, s *session, sub *subscription) error {
 	go b.probe(ctx, s, sub)
-	for limit, probed := b.times.patience, true; ; {
+	for limit, probed := b.timeouts.reply, true; ; {
 		message, err := b.next(sub, limit)
 		if err != nil && (probed || !isTimeout(err)) {
 			return err
 		}
 		switch message := message.(type) {
 		case *redis.Message:
-			limit, probed = b.times.silence, false
+			limit, probed = b.timeouts.probeAfter, false
 			if err := b.receive(s, message.Payload); err != nil {
 				return err
 			}
-		case *redis.Subscription, nil: // nil: there was no message for a while
+		case *redis.Subscription, nil: // nil after a timeout
 			go b.probe(ctx, s, sub)
-			limit, probed = b.times.patience, true
+			limit, probed = b.timeouts.reply, true
 		}
 	}
 }
 
 // next waits up to limit for the next message of sub.
 func (b *Subscriber) next(sub *subscription, limit time.Duration) (message any, err error) {
-	ctx, cancel := context.WithTimeout(sub.ctx, limit+b.times.connect) // it may connect first
+	ctx, cancel := context.WithTimeout(sub.ctx, limit+b.timeouts.connect) // it may connect first
 	defer cancel()
 	err = send.Guard(func() (err error) {
 		message, err = sub.ReceiveTimeout(ctx, limit)
@@ -158,51 +156,49 @@ func isTimeout(err error) bool {
 	return errors.As(err, &e) && e.Timeout()
 }
 
-// subscribed records that sub is the new subscription of s.
-func (b *Subscriber) subscribed(s *session, sub *subscription) {
+func (b *Subscriber) onSubscribe(s *session, sub *subscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.sub = sub
-	s.fresh = true
+	s.unprobed = true
 	b.subscription.Add(1)
 }
 
-// probe sends a probe by the server of one waiter's lock. If that fails, or is not
-// answered soon, it tries the locks of other waiters: the failure may concern one
-// lock, or one master of a cluster, alone. If all fail, it closes sub. If nobody
-// waits any more, it ends the session. It ends soon after ctx, by the client's
-// time-outs.
+// probe sends a probe through the server of one waiter's lock. If that fails or
+// is slow, it tries other waiters' locks, because the failure may affect only one
+// lock or one cluster node. If all fail, it closes sub. If nobody is waiting, it
+// ends the session. After ctx ends, it returns within the client's timeouts.
 func (b *Subscriber) probe(ctx context.Context, s *session, sub *subscription) {
-	const tries = 8
+	const maxProbers = 8
 	var err error
 	var late []<-chan error
-	for _, prober := range b.probersOrClose(s, tries) {
-		soon, cancel := context.WithTimeout(ctx, b.times.patience/tries)
-		var answer <-chan error
-		answer, err = send.Wait(soon, func() error { return b.probeBy(ctx, prober) })
+	for _, prober := range b.probersOrStop(s, maxProbers) {
+		probeCtx, cancel := context.WithTimeout(ctx, b.timeouts.reply/maxProbers)
+		var result <-chan error
+		result, err = send.Wait(probeCtx, func() error { return b.probeVia(ctx, prober) })
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if answer != nil {
-			late = append(late, answer)
+		if result != nil {
+			late = append(late, result)
 		}
 	}
-	for _, answer := range late {
-		if err = <-answer; err == nil || ctx.Err() != nil {
+	for _, result := range late {
+		if err = <-result; err == nil || ctx.Err() != nil {
 			return
 		}
 	}
 	b.mu.Lock()
 	if b.session == s && s.sub == sub {
-		s.failure = err // and not that sub is closed
+		s.failure = err // report this instead of the closed connection
 	}
 	b.mu.Unlock()
 	sub.abort()
 }
 
-// probeBy sends one probe, and records the key prefix that its reply shows.
-func (b *Subscriber) probeBy(ctx context.Context, prober Prober) error {
+// probeVia sends one probe, and records the key prefix from its reply.
+func (b *Subscriber) probeVia(ctx context.Context, prober Prober) error {
 	prefix, err := prober.Probe(ctx, b.name)
 	if err == nil {
 		b.keyPrefix.Store(&prefix)
@@ -210,17 +206,17 @@ func (b *Subscriber) probeBy(ctx context.Context, prober Prober) error {
 	return err
 }
 
-// probersOrClose returns the probers of at most limit waiters, chosen at random.
-// If nobody waits, it closes the mailbox instead: whether the subscription works
-// cannot be found out. The next waiter opens the mailbox again.
-func (b *Subscriber) probersOrClose(s *session, limit int) (probers []Prober) {
+// probersOrStop returns the probers of up to limit random waiters. If nobody is
+// waiting, the subscription cannot be tested, so it stops the subscriber until
+// the next wait.
+func (b *Subscriber) probersOrStop(s *session, limit int) (probers []Prober) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.session == s && b.waiting == 0 {
-		b.closeLocked()
+		b.stopLocked()
 	}
 	for _, w := range b.inOrderLocked() {
-		if w.waits && w.prober != nil {
+		if w.waiting && w.prober != nil {
 			probers = append(probers, w.prober)
 		}
 	}
@@ -231,11 +227,10 @@ func (b *Subscriber) probersOrClose(s *session, limit int) (probers []Prober) {
 	return probers[:min(limit, len(probers))]
 }
 
-// receive takes in a message. It returns an error if the subscription is to be
-// closed.
+// receive handles a message. It returns an error if the subscription must be closed.
 func (b *Subscriber) receive(s *session, message string) error {
 	if subscribers, ok := protocol.ParseProbe(message); ok {
-		return b.probeArrived(s, subscribers)
+		return b.onProbe(s, subscribers)
 	}
 	if n, ok := protocol.ParseNotification(message); ok {
 		b.deliver(n)
@@ -243,22 +238,21 @@ func (b *Subscriber) receive(s *session, message string) error {
 	return nil
 }
 
-// probeArrived opens the mailbox. subscribers is how many subscribers of the
-// mailbox the server that sent the probe has. It returns an error if the
-// subscription is misplaced and is to be closed.
-func (b *Subscriber) probeArrived(s *session, subscribers int64) error {
-	var told []*Waiter
-	defer func() { callAll(told) }() // without mu
+// onProbe makes the subscriber active, or returns errMisplaced if the subscription must
+// be closed. subscribers is the channel's subscriber count on the publishing server.
+func (b *Subscriber) onProbe(s *session, subscribers int64) error {
+	var waiters []*Waiter
+	defer func() { signalAll(waiters) }() // after mu is unlocked
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.session != s {
 		return nil
 	}
-	if s.fresh && subscribers > 0 {
+	if s.unprobed && subscribers > 0 {
 		s.acceptMisplaced = false // this one is not misplaced
 	}
-	s.fresh = false
-	b.trouble = nil
+	s.unprobed = false
+	b.err = nil
 	if !b.cluster && subscribers == 0 && !s.acceptMisplaced {
 		if b.countMisplacedLocked(s); !s.acceptMisplaced {
 			return errMisplaced
@@ -266,17 +260,16 @@ func (b *Subscriber) probeArrived(s *session, subscribers int64) error {
 	}
 	b.direct.Store(subscribers > 0 && !s.acceptMisplaced)
 	b.forwarded.Store(!b.direct.Load())
-	if !b.open.Swap(true) {
-		told = b.inOrderLocked()
+	if !b.active.Swap(true) {
+		waiters = b.inOrderLocked()
 	}
 	return nil
 }
 
-// countMisplacedLocked counts a subscription of s that is misplaced. It accepts
-// the second in a row.
+// countMisplacedLocked counts a misplaced subscription. The second in a row is kept.
 func (b *Subscriber) countMisplacedLocked(s *session) {
 	now := time.Now()
-	if now.Sub(s.misplacedAt) > b.times.misplaced {
+	if now.Sub(s.misplacedAt) > b.timeouts.misplaced {
 		s.misplaced = 0
 	}
 	s.misplaced++

@@ -6,69 +6,67 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Waiter is one ID that waits for one lock. It stays registered with its
-// mailbox while it holds the lock.
+// A Waiter is one ID that waits for one lock. It stays registered as the holder.
 type Waiter struct {
-	mailbox *Subscriber
-	id      string
-	to      Listener
-	number  uint64 // counts the waiters of the mailbox
+	subscriber *Subscriber
+	id         string
+	listener   Listener
+	seq        uint64 // order of registration
 
-	// Guarded by the mailbox's mu.
-	prober Prober // of the lock that it last waited for; nil: it never waited
-	waits  bool   // false: it is only registered, for it holds the lock
+	// Guarded by Subscriber.mu.
+	prober  Prober // the lock that it last waited for, or nil
+	waiting bool   // false while it is suspended
 }
 
-// A Signal tells a waiter that it was granted the lock, for its request of that
-// round. A zero Signal tells it to ask again, and a holder that others may wait.
-// Of round 0 and token 1 it asks a holder whether it has the lock in use.
+// A Signal with a positive Round is a grant for the waiter's request of that round.
+// The zero Signal means that a waiter should retry, or, to a holder, that others
+// may be waiting. Round 0 with Token 1 asks a holder whether its lock is in use.
 type Signal struct{ Round, Token int64 }
 
-// A Prober sends the mailbox a message by the server that would tell it of a
-// grant.
+// A Prober publishes a probe to a subscriber from the server that sends its grants.
 type Prober interface {
-	Probe(ctx context.Context, mailbox string) (keyPrefix string, err error)
+	Probe(ctx context.Context, subscriber string) (keyPrefix string, err error)
 }
 
 // A Listener receives the signals for the IDs that it has registered.
 type Listener interface {
-	// OnSignal must not block. It is called without a mutex of the mailbox.
+	// OnSignal must not block. It is called without Subscriber.mu held.
 	OnSignal(id string, s Signal)
 }
 
-// ListenerFunc makes a function a Listener.
+// ListenerFunc adapts a function to a Listener.
 type ListenerFunc func(Signal)
 
 // OnSignal calls f.
 func (f ListenerFunc) OnSignal(_ string, s Signal) { f(s) }
 
-// Register sends the signals for id to a Listener until the result leaves. The result does
-// not wait.
+// Register delivers the signals for id to a Listener until Unregister is
+// called. The Waiter is suspended at first.
 func (b *Subscriber) Register(id string, to Listener) *Waiter {
-	w := &Waiter{mailbox: b, id: id, to: to}
+	w := &Waiter{subscriber: b, id: id, listener: to}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.registered++
-	w.number = b.registered
+	w.seq = b.registered
 	b.waiters[id] = w
 	return w
 }
 
-// Resume lets the waiter wait for lock, and opens the mailbox if it is closed.
+// Resume starts or resumes the wait for lock, and starts the subscriber if necessary.
 func (w *Waiter) Resume(lock Prober) {
-	b := w.mailbox
+	b := w.subscriber
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w.waitLocked(lock)
 }
 
 func (w *Waiter) waitLocked(lock Prober) {
-	b := w.mailbox
-	if b.waiters[w.id] != w { // it has left
+	b := w.subscriber
+	if b.waiters[w.id] != w { // no longer registered
 		return
 	}
-	if !w.waits {
-		w.waits = true
+	if !w.waiting {
+		w.waiting = true
 		b.waiting++
 	}
 	if b.session == nil {
@@ -79,56 +77,54 @@ func (w *Waiter) waitLocked(lock Prober) {
 	w.prober = lock
 }
 
-// Suspend ends the wait. The ID stays registered, for it holds the lock.
+// Suspend ends the wait. The ID stays registered, because it holds the lock.
 func (w *Waiter) Suspend() {
-	b := w.mailbox
+	b := w.subscriber
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.waiters[w.id] == w && w.waits {
-		w.waits = false
+	if b.waiters[w.id] == w && w.waiting {
+		w.waiting = false
 		b.endWaitLocked()
 	}
 }
 
 // Unregister ends the wait and the registration.
 func (w *Waiter) Unregister() {
-	b := w.mailbox
+	b := w.subscriber
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	w.leaveLocked()
+	w.unregisterLocked()
 }
 
-func (w *Waiter) leaveLocked() {
-	b := w.mailbox
-	if b.waiters[w.id] != w { // it has left before
+func (w *Waiter) unregisterLocked() {
+	b := w.subscriber
+	if b.waiters[w.id] != w { // no longer registered
 		return
 	}
 	delete(b.waiters, w.id)
-	if w.waits {
+	if w.waiting {
 		b.endWaitLocked()
 	}
 }
 
-// OnRefusal records whether the server that refused the waiter has a
-// subscriber of the mailbox. It reports whether the waiter will be told of its
-// grant nevertheless. If not, the mailbox subscribes anew. subscription is the
-// number of the subscription when the request was sent: a refusal says nothing
-// of a later one.
-func (w *Waiter) OnRefusal(refusal protocol.Grant, subscription int64) (told bool) {
-	b := w.mailbox
+// OnRefusal reports whether the refused waiter will be notified of its grant.
+// If the server saw no subscriber on the channel, the subscription is misplaced
+// and may be replaced. subscription is the number that was current when the
+// request was sent, because a refusal says nothing about a later subscription.
+func (w *Waiter) OnRefusal(refusal protocol.Grant, subscription int64) (willNotify bool) {
+	b := w.subscriber
 	if refusal.Subscribed {
 		return true
 	}
-	if sub := b.misplaced(subscription); sub != nil {
-		sub.abort() // serve goes on with another
+	if sub := b.markMisplaced(subscription); sub != nil {
+		sub.abort() // serve resubscribes
 	}
 	return b.forwarded.Load()
 }
 
-// misplaced records that the subscription of that number is misplaced, if it is the
-// current one and the mailbox took it for direct. It returns the subscription if
-// it is to be closed, and nil otherwise.
-func (b *Subscriber) misplaced(number int64) *subscription {
+// markMisplaced records that the numbered subscription is misplaced, if it is current
+// and was believed to be direct. It returns the subscription if that must be closed.
+func (b *Subscriber) markMisplaced(number int64) *subscription {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := b.session
@@ -139,7 +135,7 @@ func (b *Subscriber) misplaced(number int64) *subscription {
 	if s.acceptMisplaced {
 		return nil
 	}
-	b.open.Store(false)
+	b.active.Store(false)
 	s.failure = errMisplaced
 	return s.sub
 }

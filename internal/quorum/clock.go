@@ -6,64 +6,61 @@ import (
 	"time"
 )
 
-// A clock tells the time of the servers of a quorum, for the tokens and places that a
-// client proposes: the earliest time that a majority of the servers have reached. So
-// the clocks of clients do not matter, nor those of a minority of the servers. Two
-// processes differ by about a round trip.
+// A clock estimates the servers' time, from which a client derives the tokens
+// and queue positions that it proposes. It follows the median server, so
+// neither the local clock nor a minority of wrong clocks matters. The estimates
+// of two processes differ by about a round trip.
 type clock struct {
-	start time.Time // this process's time counts from then: it does not step with the wall clock
+	start time.Time // origin of local time, which does not follow wall clock changes
 
 	mu      sync.Mutex // guards the following
-	offsets []offset   // of each server
+	offsets []offset   // indexed by server
 }
 
-// newClock returns the clock of so many servers. start is the present time.
 func newClock(servers int, start time.Time) clock {
 	return clock{start: start, offsets: make([]offset, servers)}
 }
 
-// local returns the time of this process that time.Now returned as now. If somebody sets the
-// wall clock, local goes on as before.
+// local converts a result of time.Now to a time that ignores wall clock changes.
 func (c *clock) local(now time.Time) time.Time { return c.start.Round(0).Add(now.Sub(c.start)) }
 
-// An offset is how far a server's clock is ahead of this process's. The server read its
-// clock at some time between the request and its answer. So the offset is wrong by half of
-// that time at most.
+// An offset is how far a server's clock is ahead of the local one. The server read its
+// clock between the request and the reply, so the error is at most half a round trip.
 type offset struct {
-	by    time.Duration
-	wrong time.Duration // by that at most, when it was heard
-	at    time.Time     // when it was heard; zero: never
+	value    time.Duration
+	maxError time.Duration // error bound when it was measured
+	at       time.Time     // when it was measured, or zero if never
 }
 
-// drift is how far two clocks drift apart in a unit of time, at most.
-const drift = 1.0 / 1024
+// maxDrift is the highest rate at which two clocks are assumed to drift apart.
+const maxDrift = 1.0 / 1024
 
-// wrongAt returns by how much the offset may be wrong by now.
-func (o offset) wrongAt(now time.Time) time.Duration {
-	return o.wrong + time.Duration(float64(now.Sub(o.at))*drift)
+func (o offset) maxErrorAt(now time.Time) time.Duration {
+	return o.maxError + time.Duration(float64(now.Sub(o.at))*maxDrift)
 }
 
-// heard notes the time that a server told in the answer to a request, now. A better answer
-// from before stays, unless the clock has leapt since (as NTP's clock filter has it, RFC
-// 5905).
-func (c *clock) heard(server int, told, sent time.Time) {
-	if told.IsZero() {
+// observe records the time that a server reported in a reply that has just
+// arrived. It keeps an earlier, more accurate sample unless the clock has
+// jumped since, as NTP's clock filter does (RFC 5905).
+func (c *clock) observe(server int, serverTime, sent time.Time) {
+	if serverTime.IsZero() {
 		return
 	}
 	now := time.Now()
 	half := now.Sub(sent) / 2
-	o := offset{by: told.Sub(c.local(now).Add(-half)), wrong: half, at: now}
+	o := offset{value: serverTime.Sub(c.local(now).Add(-half)), maxError: half, at: now}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := c.offsets[server]
-	wrong := before.wrongAt(now)
-	if before.at.IsZero() || o.wrong <= wrong || (o.by-before.by).Abs() > o.wrong+wrong {
+	maxError := before.maxErrorAt(now)
+	if before.at.IsZero() || o.maxError <= maxError ||
+		(o.value-before.value).Abs() > o.maxError+maxError {
 		c.offsets[server] = o
 	}
 }
 
-// knownLocked returns what f yields of each server whose time is known, in order.
-func (c *clock) knownLocked(f func(offset) time.Duration) []time.Duration {
+// sortedLocked returns f of each known offset, in ascending order.
+func (c *clock) sortedLocked(f func(offset) time.Duration) []time.Duration {
 	known := make([]time.Duration, 0, len(c.offsets))
 	for _, o := range c.offsets {
 		if !o.at.IsZero() {
@@ -74,39 +71,39 @@ func (c *clock) knownLocked(f func(offset) time.Duration) []time.Duration {
 	return known
 }
 
-func (o offset) ahead() time.Duration { return o.by }
+func (o offset) ahead() time.Duration { return o.value }
 
-// now returns the time of the servers, in microseconds of Unix time.
+// now returns the servers' time in Unix microseconds.
 func (c *clock) now() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.local(time.Now())
-	if known := c.knownLocked(offset.ahead); len(known) > 0 {
+	if known := c.sortedLocked(offset.ahead); len(known) > 0 {
 		now = now.Add(known[min(len(c.offsets)/2, len(known)-1)])
 	}
 	return now.UnixMicro()
 }
 
-// reached returns a time that the clock of a server has reached, and that of some other server
-// whose clock is right. So the result is not ahead, though the clocks of a minority of the
-// servers have leapt ahead. ok is false if too few servers have told their time.
+// reached returns a time that the given server's clock has certainly reached, and at
+// least one correct clock too. The result is therefore not in the future even if a
+// minority of the clocks have jumped ahead. ok is false if too few times are known.
 func (c *clock) reached(server int, now time.Time) (reached time.Time, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	surely := func(o offset) time.Duration { return o.by - o.wrongAt(now) }
-	known, minority, own := c.knownLocked(surely), (len(c.offsets)-1)/2, c.offsets[server]
+	atLeast := func(o offset) time.Duration { return o.value - o.maxErrorAt(now) }
+	known, minority, own := c.sortedLocked(atLeast), (len(c.offsets)-1)/2, c.offsets[server]
 	if len(known) <= minority || own.at.IsZero() {
 		return reached, false
 	}
-	return c.local(now).Add(min(surely(own), known[len(known)-1-minority])), true
+	return c.local(now).Add(min(atLeast(own), known[len(known)-1-minority])), true
 }
 
-// token returns a token above floor.
+// token returns a fencing token above floor.
 func (c *clock) token(floor int64) int64 { return max(c.now(), floor+1) }
 
-// known returns of how many servers the time is known.
-func (c *clock) known() int {
+// numKnown returns the number of servers whose time is known.
+func (c *clock) numKnown() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.knownLocked(offset.ahead))
+	return len(c.sortedLocked(offset.ahead))
 }

@@ -7,10 +7,10 @@ import (
 	"unsafe"
 )
 
-// The clock shows what a majority of the servers have reached, whatever a minority says.
-func TestClockIsThatOfAMajority(t *testing.T) {
+// The clock follows the median server, whatever a minority reports.
+func TestClockFollowsTheMedian(t *testing.T) {
 	for _, c := range []struct {
-		ahead []time.Duration // of each server that has told its time
+		ahead []time.Duration // of each server whose time is known
 		want  time.Duration
 	}{
 		{nil, 0},
@@ -22,25 +22,25 @@ func TestClockIsThatOfAMajority(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			clock := newClock(3, time.Now())
 			for i, ahead := range c.ahead {
-				clock.heard(i, time.Now().Add(ahead), time.Now())
+				clock.observe(i, time.Now().Add(ahead), time.Now())
 			}
 			if got := clock.now() - time.Now().UnixMicro(); got != c.want.Microseconds() {
 				t.Errorf("with %v the clock is ahead by %d us, want %v", c.ahead, got, c.want)
 			}
-			if clock.known() != len(c.ahead) {
-				t.Errorf("the time of %d servers is known, want %d", clock.known(), len(c.ahead))
+			if clock.numKnown() != len(c.ahead) {
+				t.Errorf("the time of %d servers is known, want %d", clock.numKnown(), len(c.ahead))
 			}
 		})
 	}
 }
 
-// A time counts as reached only if a server whose clock is right has reached it, and if the
-// server in question has.
-func TestClocksOfAMinorityReachNothing(t *testing.T) {
+// A time counts as reached only if both that server and a correct clock have
+// reached it.
+func TestClockIgnoresAMinorityThatIsAhead(t *testing.T) {
 	const none = -1
 	for _, c := range []struct {
-		ahead []time.Duration // of each server that has told its time
-		want  time.Duration   // of the first one
+		ahead []time.Duration // of each server whose time is known
+		want  time.Duration   // for the first server
 	}{
 		{[]time.Duration{time.Minute}, none},
 		{[]time.Duration{time.Minute, time.Second}, time.Second},
@@ -52,7 +52,7 @@ func TestClocksOfAMinorityReachNothing(t *testing.T) {
 			now := time.Now()
 			clock := newClock(3, now)
 			for i, ahead := range c.ahead {
-				clock.heard(i, now.Add(ahead), now)
+				clock.observe(i, now.Add(ahead), now)
 			}
 			got, ok := clock.reached(0, now)
 			if ok != (c.want != none) || ok && got.Sub(now) != c.want {
@@ -62,62 +62,62 @@ func TestClocksOfAMinorityReachNothing(t *testing.T) {
 	}
 }
 
-// An answer that was long under way replaces no better one, unless the clock has leapt.
-func TestClockKeepsTheBestAnswer(t *testing.T) {
+// A slow reply does not replace a more accurate one, unless the clock has jumped.
+func TestClockKeepsTheBestSample(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClock(1, time.Now())
 		ahead := func() time.Duration {
 			return time.Duration(c.now()-time.Now().UnixMicro()) * time.Microsecond
 		}
-		answer := func(after time.Duration, ahead time.Duration) {
+		sample := func(after time.Duration, ahead time.Duration) {
 			sent := time.Now()
-			told := sent.Add(ahead) // the server read its clock at once
+			serverTime := sent.Add(ahead) // the server read its clock at once
 			time.Sleep(after)
-			c.heard(0, told, sent)
+			c.observe(0, serverTime, sent)
 		}
-		answer(2*time.Millisecond, time.Second)
+		sample(2*time.Millisecond, time.Second)
 		best := ahead()
 		if wrong := (best - time.Second).Abs(); wrong > time.Millisecond {
 			t.Errorf("the offset is wrong by %v", wrong)
 		}
-		answer(500*time.Millisecond, time.Second)
+		sample(500*time.Millisecond, time.Second)
 		if ahead() != best {
-			t.Errorf("a slow answer moved the clock from %v to %v", best, ahead())
+			t.Errorf("a slow reply moved the clock from %v to %v", best, ahead())
 		}
-		answer(500*time.Millisecond, time.Minute)
+		sample(500*time.Millisecond, time.Minute)
 		if got := ahead(); got < 59*time.Second {
-			t.Errorf("after a leap the clock is ahead by %v", got)
+			t.Errorf("after a jump the clock is ahead by %v", got)
 		}
-		answer(2*time.Millisecond, time.Second)
+		sample(2*time.Millisecond, time.Second)
 		if wrong := (ahead() - time.Second).Abs(); wrong > time.Millisecond {
-			t.Errorf("after a leap back the offset is wrong by %v", wrong)
+			t.Errorf("after a backward jump the offset is wrong by %v", wrong)
 		}
 	})
 }
 
-// The clock does not follow the wall clock of this process, which somebody may set.
+// The clock ignores changes to the local wall clock.
 func TestClockDoesNotStep(t *testing.T) {
 	c, now := newClock(1, time.Now()), time.Now()
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		later := stepped(now, step)
 		if got := later.Round(0).Sub(now.Round(0)); got != step {
-			t.Fatalf("the wall clock was set by %v, want %v", got, step)
+			t.Fatalf("the wall clock moved by %v, want %v", got, step)
 		}
 		if got := c.local(later).Sub(c.local(now)); got != 0 {
-			t.Errorf("the wall clock was set by %v, and the clock went %v", step, got)
+			t.Errorf("the wall clock moved by %v, and the local time by %v", step, got)
 		}
 	}
 }
 
-// stepped returns t, which [time.Now] has returned, as if the wall clock had been set by d just
-// before. The first word of such a time has the seconds above 30 bits of nanoseconds.
+// stepped returns t, a result of [time.Now], as if the wall clock had just been moved
+// by d. The first word of such a time holds the seconds above 30 bits of nanoseconds.
 func stepped(t time.Time, d time.Duration) time.Time {
 	*(*uint64)(unsafe.Pointer(&t)) += uint64(d/time.Second) << 30
 	return t
 }
 
-// A token is above the last, also when the clock of the servers is not.
-func TestClockMakesTokensRise(t *testing.T) {
+// Tokens increase even if the servers' time does not.
+func TestClockTokensIncrease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // no time passes
 		c := newClock(1, time.Now())
 		first := c.token(0)

@@ -9,151 +9,154 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A release reaches the servers one after another. Each hands the lock off to its
-// first waiter, or tells that waiter to ask.
+// A release proposes the next token and reaches the servers at different times. Each
+// server hands the lock off to its first waiter, or notifies that waiter to retry.
 //
-//  1. A majority of hand-offs with one token is the lock, as with a ballot. The token is above
-//     each earlier one, because each server has compared it with its fence.
-//  2. Only what answers the last request counts. So the lease counts from before that
-//     request was sent.
-//  3. A ballot that is lost gives back what servers granted, also what a hand-off granted
-//     before. Such a server counts for no hand-off until the next request.
-//  4. Any other message is a hint. The waiter asks when a majority has told it. If fewer have,
-//     it asks after patience, unless a majority still has the lock taken. Otherwise waiters would
-//     take turns on a server that the holder does not reach, and wake each other without end.
-//  5. A waiter returns a hand-off that no majority confirms in time. Otherwise the winner's
-//     lease would stay on a bare majority, and the next waiter could not use that server.
+//  1. Hand-offs of one token by a majority win the lock, as in a ballot. The token
+//     is above all earlier ones, because each server has compared it with its fence.
+//  2. Only hand-offs for the waiter's last request count, so the lease can be timed
+//     from before that request was sent.
+//  3. A lost ballot returns all votes, including earlier hand-offs. A server whose
+//     vote was returned counts toward no hand-off until the next request.
+//  4. Any other notification is a hint. The waiter retries once a majority has
+//     notified it. If fewer have, it retries after wakeDelay, unless the lock is
+//     still taken on a majority, so that it cannot win. Otherwise waiters would take
+//     turns on a server that the holder cannot reach, and wake each other forever.
+//  5. A waiter returns a hand-off that no majority confirms within the split
+//     timeout, also if the notification was lost and its next ballot finds the
+//     grant. Otherwise the winner's lease would stay on a bare majority, and the
+//     next waiter could not use that server.
 
-// patience is for how long a waiter that one server has told waits for others.
-const patience = 2 * time.Millisecond
+// wakeDelay is how long a waiter that one server has notified waits for the others.
+const wakeDelay = 2 * time.Millisecond
 
-// A listener is an ID as its mailbox knows it.
+// A listener holds the fields of an ID that deliver notifications.
 type listener struct {
-	user notify.Listener // called without mu; nil: the ID is not registered
-	late *time.Timer     // wakes the waiter after patience; nil: not armed
+	target    notify.Listener // nil unless the ID is registered; called without mu
+	wakeTimer *time.Timer     // wakes the waiter after wakeDelay; nil if not running
 }
 
-// A hearing is what one server has told an ID since its last request.
-type hearing struct {
-	member    *notify.Waiter // in the server's mailbox; nil: the ID is not registered
-	refused   bool           // it has refused the request
-	tells     bool           // it will tell the ID, as far as is known
-	woken     bool           // it has told the ID something
-	handedOff int64          // the token with which it handed the lock off; 0: it has not
+// A notifyState is what one server has reported to an ID since its last request.
+type notifyState struct {
+	waiter     *notify.Waiter // registration with the server's subscriber, or nil
+	refused    bool           // the server refused the request
+	willNotify bool           // the server is expected to notify the ID
+	woken      bool           // the server has sent a notification
+	handedOff  int64          // token of its hand-off, 0 if none, or withdrawn
 }
 
-// withdrawn is the handedOff of a server that gets back what it has granted.
+// withdrawn is the value of handedOff for a server whose vote is being returned.
 const withdrawn = -1
 
-// OnSignal handles a message from the server, and passes it on if it concerns the lock's user.
-func (p *post) OnSignal(id string, s notify.Signal) {
-	if s, tell := p.handle(s); tell {
-		p.id.user.OnSignal(id, s)
+// OnSignal handles a signal from the server, and forwards it if the ID must act.
+func (p *peer) OnSignal(id string, s notify.Signal) {
+	if s, forward := p.handleSignal(s); forward {
+		p.id.target.OnSignal(id, s)
 	}
 }
 
-// handle returns the signal that follows from s, if any. While the ID holds the lock, one server
-// suffices: others ask for the lock, or the mailbox with the server is broken.
-func (p *post) handle(s notify.Signal) (_ notify.Signal, tell bool) {
+// handleSignal returns the signal to forward, if any. A holder needs no
+// majority: one server's report that others want the lock is forwarded at once.
+func (p *peer) handleSignal(s notify.Signal) (_ notify.Signal, forward bool) {
 	x := p.id
 	x.quorum.mu.Lock()
 	defer x.quorum.mu.Unlock()
 	switch {
-	case x.want == gone:
+	case x.goal == goalLeave:
 		return s, false
-	case s.Round > 0 && p.countLocked(s):
+	case s.Round > 0 && p.countHandOffLocked(s):
 		return s, true
-	case x.want != holds:
+	case x.goal != goalHold:
 		if s.Round > 0 && x.ballot != nil {
 			p.returnLaterLocked(s.Token + x.ballot.Reserve)
 			p.stepLocked()
 		}
 		return notify.Signal{}, p.wakeLocked()
-	case s.Round > 0: // of the same hand-off
+	case s.Round > 0: // a late part of the hand-off that won the lock
 		return s, false
 	}
-	if p.lacksLease() { // a refused refill has queued the ID, so the server may be free now
+	if p.lacksLease() { // a refused repair has queued the ID, so the server may be free now
 		p.due = time.Time{}
 		p.stepLocked()
 	}
-	broke := s == notify.Signal{} && !p.server.box.Active()
-	return s, !broke || !x.quorum.mailbox.Active() // else the other servers tell it
+	disconnected := s == notify.Signal{} && !p.server.subscriber.Active()
+	return s, !disconnected || !x.quorum.subscriber.Active() // unless the others can still notify
 }
 
-// countLocked counts a hand-off by the server. It reports whether the ID has the lock by that.
-func (p *post) countLocked(s notify.Signal) bool {
+// countHandOffLocked counts the server's hand-off, and reports whether it wins
+// the lock.
+func (p *peer) countHandOffLocked(s notify.Signal) bool {
 	x := p.id
 	if x.ballot == nil || s.Round != x.ballot.Round || p.handedOff == withdrawn {
 		return false
 	}
-	p.handedOff, p.granted = s.Token, s.Token
-	if x.want == holds || !x.most(func(p *post) bool { return p.handedOff == s.Token }) {
+	p.handedOff, p.grantedToken = s.Token, s.Token
+	if x.goal == goalHold || !x.majorityOf(func(p *peer) bool { return p.handedOff == s.Token }) {
 		return false
 	}
 	fence := s.Token + x.ballot.Reserve
-	if slices.ContainsFunc(x.posts, func(p *post) bool { return p.revocable >= fence }) {
-		return false // the waiter is woken, and its ballot has a higher token
+	if slices.ContainsFunc(x.peers, func(p *peer) bool { return p.revocable >= fence }) {
+		return false // see invariant 2; the waiter is woken and proposes a higher token
 	}
 	x.holdLocked(s.Token)
 	return true
 }
 
-// returnLaterLocked schedules the concession of a hand-off that raised the server's fence to
-// fence. It is not sent if the ID gets the lock first. The other servers need longer to
-// confirm the hand-off the farther away they are.
-func (p *post) returnLaterLocked(fence int64) {
+// returnLaterLocked schedules the return of a hand-off that raised the server's fence
+// to fence. It is sent after the split timeout, unless the ID wins the lock first.
+func (p *peer) returnLaterLocked(fence int64) {
 	x := p.id
-	if p.undo != nil && p.undo.Only >= fence { // it returns this grant, or a later one
+	if p.voteReturn != nil && p.voteReturn.Only >= fence { // this grant, or a later one, is covered
 		return
 	}
-	p.undo = &protocol.VoteReturn{Request: x.ballot.Request, Only: fence}
-	timeout := min(splitTimeout+latency(x.quorum.servers), bound(x.ballot.TTL))
-	p.due, p.pauses = time.Now().Add(timeout), backoff.Backoff{}
+	p.voteReturn = &protocol.VoteReturn{Request: x.ballot.Request, Only: fence}
+	timeout := min(splitTimeout+latency(x.quorum.servers), replyTimeout(x.ballot.TTL))
+	p.due, p.backoff = time.Now().Add(timeout), backoff.Backoff{}
 }
 
-// wakeLocked reports whether the waiter is to ask now: enough servers have told it something.
-func (p *post) wakeLocked() bool {
+// wakeLocked records a hint, and reports whether a majority has now sent one.
+func (p *peer) wakeLocked() bool {
 	x := p.id
 	p.woken = true
-	if x.most(func(p *post) bool { return p.woken }) {
-		x.calmLocked()
+	if x.majorityOf(func(p *peer) bool { return p.woken }) {
+		x.resetWakeLocked()
 		return true
 	}
 	x.wakeSoonLocked()
 	return false
 }
 
-// wakeSoonLocked wakes the waiter after patience, if a majority may have the lock free then.
+// wakeSoonLocked wakes the waiter after wakeDelay, if shouldWake agrees then.
 func (x *ID) wakeSoonLocked() {
-	if x.late != nil || x.user == nil {
+	if x.wakeTimer != nil || x.target == nil {
 		return
 	}
-	x.late = time.AfterFunc(patience, func() {
-		if x.wakesLate() {
-			x.user.OnSignal(x.name, notify.Signal{})
+	x.wakeTimer = time.AfterFunc(wakeDelay, func() {
+		if x.shouldWake() {
+			x.target.OnSignal(x.name, notify.Signal{})
 		}
 	})
 }
 
-// wakesLate reports whether a majority may have the lock free. A server has not if it has
-// refused the waiter, and told it nothing since.
-func (x *ID) wakesLate() bool {
+// shouldWake reports whether the lock may be free on a majority. It counts as
+// taken on a server that refused the waiter and has not notified it since.
+func (x *ID) shouldWake() bool {
 	x.quorum.mu.Lock()
 	defer x.quorum.mu.Unlock()
-	wakes := x.late != nil && x.most(func(p *post) bool { return p.woken || !p.refused })
-	if x.late = nil; wakes {
-		x.calmLocked()
+	wakes := x.wakeTimer != nil && x.majorityOf(func(p *peer) bool { return p.woken || !p.refused })
+	if x.wakeTimer = nil; wakes {
+		x.resetWakeLocked()
 	}
 	return wakes
 }
 
-// calmLocked forgets that servers have woken the waiter.
-func (x *ID) calmLocked() {
-	for _, p := range x.posts {
+// resetWakeLocked discards the hints received so far.
+func (x *ID) resetWakeLocked() {
+	for _, p := range x.peers {
 		p.woken = false
 	}
-	if x.late != nil {
-		x.late.Stop()
-		x.late = nil
+	if x.wakeTimer != nil {
+		x.wakeTimer.Stop()
+		x.wakeTimer = nil
 	}
 }

@@ -10,98 +10,100 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// newWaiter returns a waiter that all servers have refused in round 2, and what it is told.
-func (s *stage) newWaiter() (x *ID, told chan notify.Signal) {
-	told = make(chan notify.Signal, 9)
-	x = s.quorum.mailbox.Register("a", notify.ListenerFunc(func(s notify.Signal) { told <- s }))
-	s.take(0, 1, 2)
-	s.ask("a", 2, false)
+// newWaiter returns a waiter that all servers have refused in round 2, and its signals.
+func (s *fixture) newWaiter() (x *ID, signals chan notify.Signal) {
+	signals = make(chan notify.Signal, 9)
+	x = s.quorum.subscriber.Register("a", notify.ListenerFunc(func(s notify.Signal) { signals <- s }))
+	s.occupy(0, 1, 2)
+	s.acquire("a", 2, false)
 	synctest.Wait()
-	return x, told
+	return x, signals
 }
 
-func TestHandOffsOfAMajority(t *testing.T) {
-	grant := func(round, token int64) notify.Signal { return notify.Signal{Round: round, Token: token} }
-	const back = 0 // the round of a grant that goes back
-	type told struct {
+func TestHandOffNeedsAMajority(t *testing.T) {
+	grant := func(r, token int64) notify.Signal { return notify.Signal{Round: r, Token: token} }
+	const returned = 0 // this round stands for a returned vote
+	type event struct {
 		server int
 		signal notify.Signal
 	}
 	for name, c := range map[string]struct {
-		told    []told
+		events  []event
 		accepts bool
 	}{
-		"of one token":          {[]told{{0, grant(2, 9)}, {2, grant(2, 9)}, {1, grant(2, 9)}}, true},
-		"of two tokens":         {[]told{{0, grant(2, 8)}, {2, grant(2, 9)}}, false},
-		"of the later token":    {[]told{{0, grant(2, 8)}, {2, grant(2, 9)}, {0, grant(2, 9)}}, true},
-		"by one server twice":   {[]told{{0, grant(2, 9)}, {0, grant(2, 9)}}, false},
-		"of an earlier request": {[]told{{0, grant(1, 9)}, {2, grant(1, 9)}}, false},
-		"of which one goes back": {
-			[]told{{2, grant(back, 0)}, {0, grant(2, 9)}, {2, grant(2, 9)}}, false,
+		"same token":       {[]event{{0, grant(2, 9)}, {2, grant(2, 9)}, {1, grant(2, 9)}}, true},
+		"two tokens":       {[]event{{0, grant(2, 8)}, {2, grant(2, 9)}}, false},
+		"later token":      {[]event{{0, grant(2, 8)}, {2, grant(2, 9)}, {0, grant(2, 9)}}, true},
+		"one server twice": {[]event{{0, grant(2, 9)}, {0, grant(2, 9)}}, false},
+		"earlier request":  {[]event{{0, grant(1, 9)}, {2, grant(1, 9)}}, false},
+		"one returned before": {
+			[]event{{2, grant(returned, 0)}, {0, grant(2, 9)}, {2, grant(2, 9)}}, false,
 		},
-		"of which one went back": {
-			[]told{{2, grant(2, 9)}, {2, grant(back, 0)}, {0, grant(2, 9)}}, false,
+		"one returned after": {
+			[]event{{2, grant(2, 9)}, {2, grant(returned, 0)}, {0, grant(2, 9)}}, false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onStage(t, func(t *testing.T, s *stage) {
-				x, told := s.newWaiter()
-				for _, each := range c.told {
-					if p := x.posts[each.server]; each.signal.Round != back {
+			withFixture(t, func(t *testing.T, s *fixture) {
+				x, signals := s.newWaiter()
+				for _, each := range c.events {
+					if p := x.peers[each.server]; each.signal.Round != returned {
 						p.OnSignal("a", each.signal)
 					} else {
-						undo := x.ballot.concession(protocol.Vote{})
-						p.happens(func() { p.undo, p.due = undo, time.Time{} })
+						ret := x.ballot.voteReturn(protocol.Vote{})
+						p.update(func() { p.voteReturn, p.due = ret, time.Time{} })
 					}
 				}
 				grants := 0
-				for len(told) > 0 {
-					if <-told != (notify.Signal{}) { // else it is to ask anew
+				for len(signals) > 0 {
+					if <-signals != (notify.Signal{}) { // otherwise it is a hint to retry
 						grants++
 					}
 				}
-				if (x.want == holds) != c.accepts || (grants == 1) != c.accepts {
-					t.Errorf("the waiter wants %d, and is told of %d grants", x.want, grants)
+				if (x.goal == goalHold) != c.accepts || (grants == 1) != c.accepts {
+					t.Errorf("the waiter has goal %d and received %d grants", x.goal, grants)
 				}
 			})
 		})
 	}
 }
 
-// What servers say after they have handed the lock off wakes nobody.
-func TestWakesAfterAHandOff(t *testing.T) {
-	onStage(t, func(t *testing.T, s *stage) {
-		x, told := s.newWaiter()
+// The remaining notifications of a hand-off that has been won wake nobody.
+func TestNoWakeAfterAHandOff(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		x, signals := s.newWaiter()
 		grant := notify.Signal{Round: 2, Token: 9}
-		for _, p := range x.posts {
+		for _, p := range x.peers {
 			p.OnSignal("a", grant)
 		}
-		s.expect(time.Second, "ballot", "other") // and no refill
-		if s := <-told; s != grant || len(told) > 0 {
-			t.Errorf("the waiter is told %+v, and %d signals more", s, len(told))
+		s.expect(time.Second, "ballot", "other") // and no repair
+		if s := <-signals; s != grant || len(signals) > 0 {
+			t.Errorf("the waiter received %+v and %d more signals", s, len(signals))
 		}
 	})
 }
 
-// A concession that was not answered may still run. It would remove a lease that
-// has its token, so later hand-offs of that token only wake the waiter.
+// An unanswered vote return may still run. It would remove a lease with its
+// token, so later hand-offs of that token only wake the waiter.
 func TestPromiseAReturnedHandOffIsNoLease(t *testing.T) {
-	for name, fault := range map[string]func() error{"in flight": delay(time.Second), "lost": breaks} {
+	for name, fault := range map[string]func() error{
+		"in flight": delay(time.Second), "lost": disconnect,
+	} {
 		t.Run(name, func(t *testing.T) {
-			onStage(t, func(t *testing.T, s *stage) {
-				x, told := s.newWaiter()
-				s.meets("release", fault)
+			withFixture(t, func(t *testing.T, s *fixture) {
+				x, signals := s.newWaiter()
+				s.inject("release", fault)
 				grant := notify.Signal{Round: 2, Token: time.Now().Add(time.Second).UnixMicro()}
-				x.posts[2].OnSignal("a", grant)
+				x.peers[2].OnSignal("a", grant)
 				s.expect(splitTimeout, "ballot release", "other")
-				x.posts[0].OnSignal("a", grant)
-				x.posts[1].OnSignal("a", grant)
-				if got := <-told; got != (notify.Signal{}) || len(told) > 0 {
-					t.Errorf("the waiter receives %+v, and %d more signals", got, len(told))
+				x.peers[0].OnSignal("a", grant)
+				x.peers[1].OnSignal("a", grant)
+				if got := <-signals; got != (notify.Signal{}) || len(signals) > 0 {
+					t.Errorf("the waiter receives %+v, and %d more signals", got, len(signals))
 				}
 				s.servers[0].Del("k")
 				s.servers[1].Del("k")
-				if g := s.ask("a", 3, true); g.Token <= grant.Token {
+				if g := s.acquire("a", 3, true); g.Token <= grant.Token {
 					t.Errorf("the waiter holds token %d, and returned %d", g.Token, grant.Token)
 				}
 				s.release("a")
@@ -110,18 +112,18 @@ func TestPromiseAReturnedHandOffIsNoLease(t *testing.T) {
 	}
 }
 
-// The message of a minority's hand-off is lost. The waiter's next ballot finds
-// the grant and returns it, even if its token is too low for that server.
-func TestUnheardHandOffIsReturned(t *testing.T) {
-	onStage(t, func(t *testing.T, s *stage) {
-		s.take(0, 1)
+// The notification of a minority's hand-off is lost. The waiter's next ballot
+// finds the grant and returns it, even if its token is too low for that server.
+func TestUnnotifiedHandOffIsReturned(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		s.occupy(0, 1)
 		fence := strconv.FormatInt(time.Now().Add(time.Second).UnixMicro(), 10)
 		for key, value := range map[string]string{"k": "a", "warlock:{k}:fence": fence} {
 			if err := s.servers[2].Set(key, value); err != nil {
 				t.Fatal(err)
 			}
 		}
-		s.ask("a", 2, false)
+		s.acquire("a", 2, false)
 		s.expect(splitTimeout-1, "ballot", "a")
 		s.expect(1, "release", "")
 	})
@@ -130,30 +132,30 @@ func TestUnheardHandOffIsReturned(t *testing.T) {
 // A hand-off and the refusal before it travel on different connections, and may
 // arrive in either order.
 func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
-	onStage(t, func(t *testing.T, s *stage) {
-		s.meets("ballot", delay(time.Millisecond))
+	withFixture(t, func(t *testing.T, s *fixture) {
+		s.inject("ballot", delay(time.Millisecond))
 		x, _ := s.newWaiter()
-		x.posts[2].OnSignal("a", notify.Signal{Round: 2, Token: 9})
+		x.peers[2].OnSignal("a", notify.Signal{Round: 2, Token: 9})
 		s.expect(splitTimeout, "ballot release", "other")
 	})
 }
 
 // A panic in the package's own code leaves the mutex unlocked.
 func TestPanicLeavesTheMutexUnlocked(t *testing.T) {
-	onStage(t, func(t *testing.T, s *stage) {
+	withFixture(t, func(t *testing.T, s *fixture) {
 		x, _ := s.newWaiter()
-		posts := x.posts
+		peers := x.peers
 		for name, f := range map[string]func(){
-			"hear":      func() { posts[0].OnSignal("a", notify.Signal{}) },
-			"wakesLate": func() { x.late = time.NewTimer(time.Hour); x.wakesLate() },
+			"OnSignal":   func() { peers[0].OnSignal("a", notify.Signal{}) },
+			"shouldWake": func() { x.wakeTimer = time.NewTimer(time.Hour); x.shouldWake() },
 		} {
-			x.posts = nil // both index it
+			x.peers = nil // both index it
 			func() {
 				defer func() { _ = recover() }()
 				f()
 				t.Errorf("%s did not panic", name)
 			}()
-			if x.posts = posts; !s.quorum.mu.TryLock() {
+			if x.peers = peers; !s.quorum.mu.TryLock() {
 				t.Errorf("%s left the mutex locked", name)
 			}
 			s.quorum.mu.Unlock()

@@ -12,130 +12,131 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A health says whether a server is to be asked. A server that is down or frozen must not slow
-// the others down. After a failure it is left alone for a pause. While some requests to it are
-// late, and it answers no other, it gets no more.
+// A health is a circuit breaker for one server, so that a server that is down
+// or frozen does not slow the others. The server is skipped for a backoff delay
+// after a failure, and while it is stalled.
 type health struct {
-	mu       sync.Mutex // guards the following
-	pauses   backoff.Backoff
-	rests    time.Time // until then the server is left alone, for failure
-	failure  error
-	underway []*lateness   // the requests, the oldest first
-	heard    time.Time     // when the server last answered a request
-	trip     time.Duration // how long that request took
-	ails     time.Time     // since when the server has not voted; zero: it votes
-	reported time.Time     // when that was last reported; zero: it was not
+	mu           sync.Mutex // guards the following
+	backoff      backoff.Backoff
+	skipUntil    time.Time // end of the backoff delay after lastErr
+	lastErr      error
+	inFlight     []*pendingRequest // oldest first
+	lastReply    time.Time         // when the server last replied
+	rtt          time.Duration     // round-trip time of that request
+	failingSince time.Time         // when it stopped voting, or zero if it votes
+	lastReport   time.Time         // when that was last reported, or zero
 }
 
-// A lateness is a request that is under way. The server is late with it from due on.
-type lateness struct{ began, due time.Time }
+// A pendingRequest is a request in flight. It is overdue from due on.
+type pendingRequest struct{ began, due time.Time }
 
+// A server is stalled if its maxOverdue oldest requests are overdue and it has
+// not replied to any other for stallTimeout.
 const (
-	mostLate = 4
-	silence  = 100 * time.Millisecond // of a server that is late
+	maxOverdue   = 4
+	stallTimeout = 100 * time.Millisecond
 )
 
-// A server of which people are to hear has not voted for ailsFor. They hear of it again each
-// reportEvery.
+// A server is reported once it has not voted for reportAfter, then every reportEvery.
 const (
-	ailsFor     = time.Second
+	reportAfter = time.Second
 	reportEvery = time.Minute
 )
 
-// votes notes whether the server has voted, by the error for which it has not. It reports
-// whether people are to hear of that: that it does not vote, or that it does again.
-func (h *health) votes(now time.Time, err error) (report bool) {
+// recordVote records that the server voted, or the error that kept it from voting.
+// It returns whether to report that the server is not voting, or is voting again.
+func (h *health) recordVote(now time.Time, err error) (report bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
 	case err == nil:
-		report = !h.reported.IsZero()
-		h.ails, h.reported = time.Time{}, time.Time{}
+		report = !h.lastReport.IsZero()
+		h.failingSince, h.lastReport = time.Time{}, time.Time{}
 		return report
-	case h.ails.IsZero():
-		h.ails = now
+	case h.failingSince.IsZero():
+		h.failingSince = now
 	}
-	if now.Sub(h.ails) < ailsFor || !h.reported.IsZero() && now.Sub(h.reported) < reportEvery {
+	if now.Sub(h.failingSince) < reportAfter ||
+		!h.lastReport.IsZero() && now.Sub(h.lastReport) < reportEvery {
 		return false
 	}
-	h.reported = now
+	h.lastReport = now
 	return true
 }
 
-// absent returns why the server is not to be asked now, or nil.
-func (h *health) absent(now time.Time) error {
+// skipReason returns why the server must not be sent a request now, or nil.
+func (h *health) skipReason(now time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
-	case h.isLateLocked(now):
-		return errLate
-	case now.Before(h.rests):
-		return local(h.failure.Error())
+	case h.isStalledLocked(now):
+		return errStalled
+	case now.Before(h.skipUntil):
+		return localError(h.lastErr.Error())
 	}
 	return nil
 }
 
-// trouble returns why the server has not answered the last request, or nil.
-func (h *health) trouble(now time.Time) error {
+// err returns why the server has not replied to the last request, or nil.
+func (h *health) err(now time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.failure == nil && len(h.underway) > 0 &&
-		now.Sub(h.underway[0].began) > silence && now.Sub(h.heard) > silence {
-		return errLate
+	if h.lastErr == nil && len(h.inFlight) > 0 &&
+		now.Sub(h.inFlight[0].began) > stallTimeout && now.Sub(h.lastReply) > stallTimeout {
+		return errStalled
 	}
-	return h.failure
+	return h.lastErr
 }
 
-// tripsPerAnswer is how many round trips an answer may take: a ballot may have
-// to wait for the previous request of its ID, and then for a concession.
-const tripsPerAnswer = 3
+// tripsPerReply is how many round trips a reply may take: a ballot may have to
+// wait for the previous request of its ID, and then for a vote return.
+const tripsPerReply = 3
 
-// latency returns how long the server may need to answer, judging by its last
-// round trip. It returns 0 if the server has failed or has been silent for
+// latency returns how long the server may need to reply, judging by its last
+// round trip. It returns 0 if the server has failed or has not responded for
 // longer than that, because waiting for it is pointless.
 func (h *health) latency(now time.Time) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	d := tripsPerAnswer * h.trip
-	silent := len(h.underway) > 0 && now.Sub(h.underway[0].began) > d && now.Sub(h.heard) > d
-	if h.failure != nil || silent {
+	d := tripsPerReply * h.rtt
+	stalled := len(h.inFlight) > 0 && now.Sub(h.inFlight[0].began) > d && now.Sub(h.lastReply) > d
+	if h.lastErr != nil || stalled {
 		return 0
 	}
 	return d
 }
 
-// isLateLocked reports whether the server is late with its oldest requests.
-func (h *health) isLateLocked(now time.Time) bool {
-	if len(h.underway) < mostLate || now.Sub(h.heard) <= silence {
+func (h *health) isStalledLocked(now time.Time) bool {
+	if len(h.inFlight) < maxOverdue || now.Sub(h.lastReply) <= stallTimeout {
 		return false
 	}
-	inTime := func(l *lateness) bool { return now.Before(l.due) }
-	return !slices.ContainsFunc(h.underway[:mostLate], inTime)
+	inTime := func(r *pendingRequest) bool { return now.Before(r.due) }
+	return !slices.ContainsFunc(h.inFlight[:maxOverdue], inTime)
 }
 
-// begin notes that a request begins, whose answer is due then. The result notes its end.
+// begin records the start of a request. The caller passes its result to end.
 func (h *health) begin(due time.Time) (end func(error)) {
-	l := &lateness{time.Now(), due}
+	r := &pendingRequest{time.Now(), due}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.underway = append(h.underway, l)
-	return func(err error) { h.end(l, err) }
+	h.inFlight = append(h.inFlight, r)
+	return func(err error) { h.end(r, err) }
 }
 
-// end notes how a request ended. That its caller has gone says nothing of the server, nor does
-// an error of this process.
-func (h *health) end(l *lateness, err error) {
+// end records the result of a request. Cancellations and local errors say
+// nothing about the server, and are ignored.
+func (h *health) end(r *pendingRequest, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	i := slices.Index(h.underway, l)
-	h.underway = slices.Delete(h.underway, i, i+1)
+	i := slices.Index(h.inFlight, r)
+	h.inFlight = slices.Delete(h.inFlight, i, i+1)
 	if isLocal(err) || errors.Is(err, context.Canceled) {
 		return
 	}
 	if !send.IsUnanswered(err) || errors.Is(err, protocol.ErrNotHeld) || protocol.IsPermanent(err) {
-		h.pauses, h.failure, h.rests = backoff.Backoff{}, nil, time.Time{}
-		h.heard, h.trip = time.Now(), time.Since(l.began)
+		h.backoff, h.lastErr, h.skipUntil = backoff.Backoff{}, nil, time.Time{}
+		h.lastReply, h.rtt = time.Now(), time.Since(r.began)
 		return
 	}
-	h.rests, h.failure = time.Now().Add(h.pauses.Next()), err
+	h.skipUntil, h.lastErr = time.Now().Add(h.backoff.Next()), err
 }

@@ -8,57 +8,55 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// An ID is one acquisition, from its first request until [Lock.End]. It says what
-// it wants of all servers, and its posts bring each server there.
-//
-// The Quorum's mu guards its fields.
+// An ID is one acquisition, from its first request until [Lock.End]. It has one goal
+// for all servers, and its peers drive each server there. Quorum.mu guards its fields.
 type ID struct {
 	quorum *Quorum
 	name   string
-	lock   *Lock         // nil: it has not asked yet
-	ttl    time.Duration // the longest that it asked for: a grant, or a place, lives no longer
-	posts  []*post       // by server
+	lock   *Lock         // nil before the first request
+	ttl    time.Duration // longest TTL requested; no grant or queue position outlives it
+	peers  []*peer       // indexed by server
 
-	want    want
-	asked   time.Time        // when its last request began
-	ballot  *ballot          // the last; nil: there was none
-	token   int64            // of holds: a majority has granted that token
-	lease   protocol.Renewal // of holds: what a majority has
-	expires time.Time        // of holds: the earliest time at which that can expire
-	checks  checks           // of holds: see refill.go
-	release *release         // of gone
+	goal         goal
+	requestStart time.Time        // when the last Acquire call began
+	ballot       *ballot          // the last ballot, or nil
+	token        int64            // goalHold: the token that a majority granted
+	lease        protocol.Renewal // goalHold: the lease that a majority has
+	expires      time.Time        // goalHold: the earliest time at which it can expire
+	checks       checks           // goalHold: see repair.go
+	release      *release         // goalLeave: how to release
 
-	awaited func() bool   // what a caller waits for; nil: none waits
-	reached chan struct{} // closed when awaited reports true
+	waitCond func() bool   // condition that a caller is waiting for, or nil
+	waitDone chan struct{} // closed when waitCond becomes true
 
 	listener
 }
 
-// A want is the state in which an ID wants all servers.
-type want int
+// A goal is the state that an ID wants every server to reach.
+type goal int
 
 const (
-	asks  want = iota // the server has voted on the last ballot
-	waits             // that was lost: the ID has no vote there. It has a place, unless it only tries
-	holds             // a majority has granted the lock: the server has the lease too
-	gone              // the server has nothing of the ID. No other want follows
+	goalVote  goal = iota // the server has voted on the last ballot
+	goalWait              // ballot lost: the vote is returned, but a waiter stays queued
+	goalHold              // a majority granted the lock: this server has the lease too
+	goalLeave             // the server has nothing left of the ID; this goal is final
 )
 
-// idLocked returns the ID of that name, which may be new.
+// idLocked returns the named ID, creating it if necessary.
 func (q *Quorum) idLocked(name string) *ID {
 	x := q.ids[name]
 	if x == nil {
-		x = &ID{quorum: q, name: name, posts: make([]*post, len(q.servers))}
+		x = &ID{quorum: q, name: name, peers: make([]*peer, len(q.servers))}
 		for i, s := range q.servers {
-			x.posts[i] = &post{id: x, server: s}
+			x.peers[i] = &peer{id: x, server: s}
 		}
 		q.ids[name] = x
 	}
 	return x
 }
 
-// with calls f with the mu of q held, unless the ID of that name has ended.
-func (q *Quorum) with(name string, f func(*ID)) {
+// withID calls f with q.mu held, unless the named ID has ended.
+func (q *Quorum) withID(name string, f func(*ID)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if x := q.ids[name]; x != nil {
@@ -66,62 +64,61 @@ func (q *Quorum) with(name string, f func(*ID)) {
 	}
 }
 
-// wantLocked has the posts bring their servers to w.
-func (x *ID) wantLocked(w want) {
-	x.want = w
-	for _, p := range x.posts {
+func (x *ID) setGoalLocked(g goal) {
+	x.goal = g
+	for _, p := range x.peers {
 		p.stepLocked()
 	}
-	x.changedLocked()
+	x.wakeCallerLocked()
 }
 
-// holdLocked takes in that a majority has granted the lock with token.
+// holdLocked records that a majority has granted the lock with token.
 func (x *ID) holdLocked(token int64) {
 	b := x.ballot
 	x.token = token
-	x.calmLocked()
+	x.resetWakeLocked()
 	x.checks.latest++
 	x.checks.confirmed = x.checks.latest
-	for _, p := range x.posts {
-		p.record = record{}
-		p.soonLocked()
+	for _, p := range x.peers {
+		p.history = checkHistory{}
+		p.resetBackoffLocked()
 	}
 	x.expires = time.Time{}
 	r := protocol.Renewal{ID: x.name, Mode: b.Mode, Token: token + b.Reserve, TTL: b.TTL}
-	x.leaseLocked(r, x.asked)
+	x.setLeaseLocked(r, x.requestStart)
 }
 
-// leaseLocked records that a majority has the lease r, by a request that was
-// sent at sent. Like a server, it never shortens the lease.
-func (x *ID) leaseLocked(r protocol.Renewal, sent time.Time) {
+// setLeaseLocked records that a majority has the lease r, through a request
+// sent at the given time. Like a server, it never shortens the lease.
+func (x *ID) setLeaseLocked(r protocol.Renewal, sent time.Time) {
 	x.lease = r
 	if expires := sent.Add(r.TTL); expires.After(x.expires) {
 		x.expires = expires
 	}
-	x.wantLocked(holds)
+	x.setGoalLocked(goalHold)
 }
 
-// most reports whether f holds for a majority of the posts.
-func (x *ID) most(f func(*post) bool) bool {
-	return x.quorum.most(func(s *server) bool { return f(x.posts[s.number]) })
+// majorityOf reports whether f is true for a majority of the peers.
+func (x *ID) majorityOf(f func(*peer) bool) bool {
+	return x.quorum.majorityOf(func(s *server) bool { return f(x.peers[s.index]) })
 }
 
-// awaitLocked waits until reached reports true, and frees mu meanwhile. It returns
-// errBound after within, or the error of ctx. One caller waits at a time.
-func (x *ID) awaitLocked(ctx context.Context, within time.Duration, reached func() bool) error {
-	if reached() {
+// awaitLocked unlocks mu and waits until cond is true. Otherwise it returns
+// errReplyTimeout or ctx's error. Only one caller may wait at a time.
+func (x *ID) awaitLocked(ctx context.Context, timeout time.Duration, cond func() bool) error {
+	if cond() {
 		return nil
 	}
 	done := make(chan struct{})
-	x.awaited, x.reached = reached, done
-	x.quorum.sleepLocked(ctx, within, done)
-	if x.awaited = nil; reached() {
+	x.waitCond, x.waitDone = cond, done
+	x.quorum.sleepLocked(ctx, timeout, done)
+	if x.waitCond = nil; cond() {
 		return nil
 	}
-	return cmp.Or(ctx.Err(), errBound)
+	return cmp.Or(ctx.Err(), errReplyTimeout)
 }
 
-// sleepLocked frees mu until done is closed, ctx ends or d has passed.
+// sleepLocked unlocks mu until done is closed, ctx ends or d has passed.
 func (q *Quorum) sleepLocked(ctx context.Context, d time.Duration, done <-chan struct{}) {
 	q.mu.Unlock()
 	defer q.mu.Lock() // the caller's deferred Unlock also runs after a panic
@@ -132,10 +129,10 @@ func (q *Quorum) sleepLocked(ctx context.Context, d time.Duration, done <-chan s
 	}
 }
 
-// changedLocked wakes the caller that waits, if its wait is over.
-func (x *ID) changedLocked() {
-	if x.awaited != nil && x.awaited() {
-		x.awaited = nil
-		close(x.reached)
+// wakeCallerLocked ends the wait in awaitLocked if its condition is true.
+func (x *ID) wakeCallerLocked() {
+	if x.waitCond != nil && x.waitCond() {
+		x.waitCond = nil
+		close(x.waitDone)
 	}
 }

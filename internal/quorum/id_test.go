@@ -16,18 +16,18 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A try that follows an unlock finds the lock free, though one server is slow with the release, and
-// another is away.
-func TestATryDoesNotMeetTheReleaseBeforeIt(t *testing.T) {
+// An attempt after an unlock finds the lock free, although one server is slow
+// to release it and another is unreachable.
+func TestAttemptWaitsForThePreviousRelease(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		q := newQuorum(clients, true)
 		l, err := q.Lock(q.Senders(send.Direct), "k")
 		if err != nil {
 			t.Fatal(err)
 		}
-		first := protocol.Request{ID: q.mailbox.name + ":1", TTL: time.Minute}
+		first := protocol.Request{ID: q.subscriber.name + ":1", TTL: time.Minute}
 		if grant, err := l.Acquire(t.Context(), first); err != nil || !grant.Granted {
-			t.Fatalf("the answer is %+v, %v", grant, err)
+			t.Fatalf("Acquire returned %+v, %v", grant, err)
 		}
 		clients[2].(*redis.Client).AddHook(redistest.Before(func(cmd redis.Cmder) {
 			if redistest.IsVoteReturn(cmd) {
@@ -40,18 +40,18 @@ func TestATryDoesNotMeetTheReleaseBeforeIt(t *testing.T) {
 		if err := clients[0].Close(); err != nil {
 			t.Fatal(err)
 		}
-		if l, err = q.Lock(q.Senders(send.Direct), "k"); err != nil { // as a Keyed has it anew
+		if l, err = q.Lock(q.Senders(send.Direct), "k"); err != nil { // a new one, as in a Keyed
 			t.Fatal(err)
 		}
-		second := protocol.Request{ID: q.mailbox.name + ":2", TTL: time.Minute}
+		second := protocol.Request{ID: q.subscriber.name + ":2", TTL: time.Minute}
 		if grant, err := l.Acquire(t.Context(), second); err != nil || !grant.Granted {
-			t.Errorf("the answer is %+v, %v", grant, err)
+			t.Errorf("Acquire returned %+v, %v", grant, err)
 		}
 	})
 }
 
-// inBubble runs test in a bubble of testing/synctest, with three servers in memory and a
-// client of each.
+// inBubble runs test in a synctest bubble, with three in-memory servers and
+// their clients.
 func inBubble(
 	t *testing.T, test func(*testing.T, []*miniredis.Miniredis, []redis.UniversalClient),
 ) {
@@ -68,14 +68,14 @@ func inBubble(
 			for _, client := range clients {
 				_ = client.Close()
 			}
-			time.Sleep(time.Minute) // goroutines of the clients end
+			time.Sleep(time.Minute) // let the clients' goroutines end
 		})
 		test(t, servers, clients)
 	})
 }
 
-// A request that fails for good leaves nothing behind: no ID here, and no place on a server.
-func TestFinalErrorsLeaveNothing(t *testing.T) {
+// A permanent error leaves no ID in the process and no queue position on a server.
+func TestPermanentErrorsLeaveNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		q := newQuorum(clients, true)
 		l, err := q.Lock(q.Senders(send.Direct), "k")
@@ -87,7 +87,7 @@ func TestFinalErrorsLeaveNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := servers[2].Set("k", "of another"); err != nil {
+		if err := servers[2].Set("k", "other"); err != nil {
 			t.Fatal(err)
 		}
 		_, err = l.Acquire(t.Context(), protocol.Request{ID: "a:1", TTL: time.Minute, Round: 1})
@@ -103,8 +103,8 @@ func TestFinalErrorsLeaveNothing(t *testing.T) {
 	})
 }
 
-// A request asks each server 6 times at most, whatever the servers answer.
-func TestBallotsOfARequestAreFew(t *testing.T) {
+// One request sends each server at most 6 ballots, whatever the replies.
+func TestBallotsPerRequestAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		var ballots, fence atomic.Int64
 		fence.Store(time.Now().Add(time.Hour).UnixMicro())
@@ -123,10 +123,10 @@ func TestBallotsOfARequestAreFew(t *testing.T) {
 		}
 		grant, err := l.Acquire(t.Context(), protocol.Request{ID: "a:1", TTL: time.Minute})
 		if err != nil || grant.Granted {
-			t.Errorf("the answer is %+v, %v", grant, err)
+			t.Errorf("Acquire returned %+v, %v", grant, err)
 		}
 		if n := ballots.Load(); n > 6*3 || n < 6*2 {
-			t.Errorf("3 servers were asked %d times", n)
+			t.Errorf("3 servers received %d ballots", n)
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of single requests that fail, or that a server runs late.
+// Tests of single requests that fail or run late.
 
 // A server does not answer the ballot of a refused attempt, so it is sent a release. That
 // release runs after a later attempt was granted the lock, and must leave it alone.
@@ -38,7 +38,7 @@ func TestPromiseALateConcessionTakesNoLaterGrant(t *testing.T) {
 		m := p.mutex(warlock.WithRetry(1000, 100*ms))
 		locked := start(t, m.LockContext)
 		time.Sleep(60 * ms)
-		p.lines[2].Down() // so m needs the vote of server 0
+		p.links[2].Down() // so m needs the vote of server 0
 		locktest.Unlock(t, first)
 		if err := <-locked; err != nil || late.Load() > 0 {
 			t.Fatalf("Lock returns %v after %d late releases", err, late.Load())
@@ -54,30 +54,30 @@ func TestPromiseALateConcessionTakesNoLaterGrant(t *testing.T) {
 	})
 }
 
-// A reader's concession names no token. If its reply is lost, neither its late execution
-// nor its retry takes a share that the reader wins later.
+// A reader's vote return names no token. If its reply is lost, neither its late
+// execution nor its retry removes a share that the reader wins later.
 func TestPromiseAReaderOfAQuorumKeepsItsShare(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.process(failFast)
-		use(t, p.mutex())
+		warmUp(t, p.mutex())
 		began := time.Now()
-		var ballots, concessions atomic.Int64
+		var ballots, returns atomic.Int64
 		p.intercept(0, func(cmd redis.Cmder) bool {
 			if !redistest.IsVoteReturn(cmd) || time.Since(began) > 900*ms {
 				return true
 			}
-			concessions.Add(1)
+			returns.Add(1)
 			time.AfterFunc(500*ms, func() { s[0].Admin.Do(context.Background(), cmd.Args()...) })
 			return false
 		})
 		p.intercept(1, func(cmd redis.Cmder) bool { // the first ballot fails, and its retry
 			return !redistest.IsBallot(cmd) || ballots.Add(1) > 2
 		})
-		p.lines[2].Down()
+		p.links[2].Down()
 		r := p.reader()
 		locktest.MustLock(t, r)
-		if concessions.Load() == 0 {
-			t.Error("no concession failed")
+		if returns.Load() == 0 {
+			t.Error("no vote return failed")
 		}
 		for range 1000 {
 			s[:2].wantHolder(t, locktest.Shared)
@@ -87,9 +87,9 @@ func TestPromiseAReaderOfAQuorumKeepsItsShare(t *testing.T) {
 	})
 }
 
-// A server that fails a renewal is refilled, whether it fails before or after a majority
-// has renewed the lease.
-func TestQuorumRefillsAServerThatFailedARenewal(t *testing.T) {
+// A server that fails a renewal is repaired, whether it fails before or after a
+// majority has renewed the lease.
+func TestQuorumRepairsAServerThatFailedARenewal(t *testing.T) {
 	for _, after := range []time.Duration{0, 200 * ms} {
 		inBubble(t, func(t *testing.T, s servers) {
 			p := s.process()
@@ -101,9 +101,9 @@ func TestQuorumRefillsAServerThatFailedARenewal(t *testing.T) {
 			})
 			m := p.mutex()
 			lease := lock(t, m)
-			p.lines[0].SetDelay(ms)
+			p.links[0].SetDelay(ms)
 			extended := start(t, func(ctx context.Context) error { return lease.Extend(ctx, time.Hour) })
-			redistest.After(t, after+refillDelay, func() bool { return s[2].TTL(key) > ttl },
+			redistest.After(t, after+repairDelay, func() bool { return s[2].TTL(key) > ttl },
 				"the server has the longer lease")
 			wantAfter(t, 0, "Extend", extended)
 			locktest.Unlock(t, m)
@@ -111,8 +111,8 @@ func TestQuorumRefillsAServerThatFailedARenewal(t *testing.T) {
 	}
 }
 
-// A reader's lease is refilled as a share, beside which others may read.
-func TestQuorumRefillsAReader(t *testing.T) {
+// A reader's lease is repaired as a share, so other readers can still join.
+func TestQuorumRepairsAReader(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		a, b := s.process().reader(), s.process().reader()
 		lease := locktest.MustLock(t, a)
@@ -121,7 +121,7 @@ func TestQuorumRefillsAReader(t *testing.T) {
 		if err := lease.Extend(t.Context(), 2*ttl); err != nil {
 			t.Fatal(err)
 		}
-		redistest.After(t, refillDelay, func() bool { return s[2].Get(key) == locktest.Shared },
+		redistest.After(t, repairDelay, func() bool { return s[2].Get(key) == locktest.Shared },
 			"the server has the share")
 		s[0].Link.SetDelay(time.Second)
 		time.Sleep(ms)

@@ -20,9 +20,9 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of the features of a lock, on servers that work.
+// Tests of lock features on healthy servers.
 
-// Each process is nearest to another server, so processes that ask at once split the votes.
+// Each process is nearest to a different server, so concurrent ballots split the votes.
 func TestPromiseExclusionByMajority(t *testing.T) {
 	for name, c := range map[string]struct {
 		servers int
@@ -38,11 +38,11 @@ func TestPromiseExclusionByMajority(t *testing.T) {
 				var mutexes []*warlock.Mutex
 				for i := range 4 {
 					p := s.process()
-					for j, line := range p.lines {
-						line.SetDelay(time.Duration(1+(i+j)%len(s)) * ms / 10)
+					for j, link := range p.links {
+						link.SetDelay(time.Duration(1+(i+j)%len(s)) * ms / 10)
 					}
 					mutexes = append(mutexes, p.mutex(c.opts...))
-					use(t, mutexes[i])
+					warmUp(t, mutexes[i])
 				}
 				hammer(t, append(mutexes, mutexes...))
 				time.Sleep(3 * ms) // three round trips to the farthest server
@@ -52,8 +52,8 @@ func TestPromiseExclusionByMajority(t *testing.T) {
 	}
 }
 
-// hammer locks each mutex repeatedly in a goroutine. Holders must not overlap, and their
-// tokens must rise.
+// hammer locks each mutex repeatedly, and checks that holds do not overlap and
+// tokens rise.
 func hammer(t *testing.T, mutexes []*warlock.Mutex) {
 	var inside, last atomic.Int64
 	var group sync.WaitGroup
@@ -86,7 +86,7 @@ func TestQuorumHandsOff(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		holder, waiter := s.process().mutex(), s.contender(t)
 		for server := range s {
-			setTrip(server, 2*ms, waiter)
+			setRTT(server, 2*ms, waiter)
 		}
 		for i := range 8 {
 			first := lock(t, holder).Fence()
@@ -109,8 +109,8 @@ func TestQuorumHandsOff(t *testing.T) {
 	})
 }
 
-// A holder learns of a waiter by its next renewal, although a server is down, and not of one
-// that has given up.
+// A holder learns of a waiter by its next renewal although a server is down,
+// and ignores one that has given up.
 func TestQuorumWanted(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		holder, other := s.process(failFast).mutex(), s.process(failFast).mutex()
@@ -181,18 +181,18 @@ func TestQuorumRetains(t *testing.T) {
 	} {
 		inBubble(t, func(t *testing.T, s servers) {
 			p := s.process()
-			for _, line := range p.lines {
-				line.SetDelay(trip / 2)
+			for _, link := range p.links {
+				link.SetDelay(trip / 2)
 			}
 			retainer := p.mutex(warlock.WithRetention(5 * time.Second))
-			use(t, retainer)
-			use(t, retainer)
+			warmUp(t, retainer)
+			warmUp(t, retainer)
 			if s.holder(0) == "" {
 				t.Fatal("the lock is not retained")
 			}
 			other := s.contender(t)
 			for server := range s {
-				setTrip(server, trip, other)
+				setRTT(server, trip, other)
 			}
 			takes(t, want, "the recall", func(context.Context) error { call(other.Mutex); return nil })
 			locktest.Unlock(t, other.Mutex)
@@ -200,13 +200,13 @@ func TestQuorumRetains(t *testing.T) {
 	}
 }
 
-// Servers remember a minimum hold that is longer than the ttl, because a quarantine must
-// outlast it.
+// The epoch covers a minimum hold longer than the TTL, because a quarantine
+// must outlast it.
 func TestQuorumMinHold(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		m := s.process().guardedMutex(warlock.WithMinHold(time.Minute))
 		lock(t, m)
-		s.wantMemory(t, time.Minute)
+		s.wantEpochTTL(t, time.Minute)
 		takes(t, 0, "Unlock", m.UnlockContext)
 		other := s.process().guardedMutex()
 		time.Sleep(time.Minute - ms)
@@ -217,26 +217,26 @@ func TestQuorumMinHold(t *testing.T) {
 	})
 }
 
-// wantMemory fails the test unless all servers remember that leases may last for d.
-func (s servers) wantMemory(t *testing.T, d time.Duration) {
+// wantEpochTTL fails the test unless every server's epoch has the TTL d.
+func (s servers) wantEpochTTL(t *testing.T, d time.Duration) {
 	t.Helper()
 	synctest.Wait()
 	for i, server := range s {
 		m := server.Get(protocol.EpochKey)
 		if !strings.HasSuffix(m, fmt.Sprint(" ", d.Milliseconds())) {
-			t.Errorf("server %d remembers %q, want %v", i, m, d)
+			t.Errorf("server %d has epoch %q, want TTL %v", i, m, d)
 		}
 	}
 }
 
-// A server remembers the longer ttl before it extends a lease.
+// A server's epoch covers the longer TTL before the lease is extended.
 func TestQuorumExtends(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.process()
 		for i, server := range s {
 			p.intercept(i, func(cmd redis.Cmder) bool {
 				if redistest.IsRenewal(cmd) && !strings.HasSuffix(server.Get(protocol.EpochKey), " 60000") {
-					t.Errorf("server %d extends the lease for longer than it remembers", i)
+					t.Errorf("server %d extends the lease beyond its epoch's TTL", i)
 				}
 				return true
 			})
@@ -245,7 +245,7 @@ func TestQuorumExtends(t *testing.T) {
 		if err := lock(t, m).Extend(t.Context(), time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		s.wantMemory(t, time.Minute)
+		s.wantEpochTTL(t, time.Minute)
 		for i, server := range s {
 			if left := server.TTL(key); left != time.Minute {
 				t.Errorf("the lease lasts for %v on server %d", left, i)
@@ -256,7 +256,7 @@ func TestQuorumExtends(t *testing.T) {
 }
 
 // Quorums of different clients are independent, even if the clients print the same.
-func TestQuorumsOfValues(t *testing.T) {
+func TestQuorumsOfValueClients(t *testing.T) {
 	type valueClient struct{ *redis.Client }
 	inBubble(t, func(t *testing.T, s servers) {
 		var first, second process
@@ -265,11 +265,11 @@ func TestQuorumsOfValues(t *testing.T) {
 			second.clients = append(second.clients, valueClient{server.Client()})
 		}
 		a, b := first.mutex(), second.mutex()
-		use(t, a)
+		warmUp(t, a)
 		for _, client := range first.clients {
 			_ = client.Close()
 		}
-		use(t, b)
+		warmUp(t, b)
 		if _, err := a.TryLockContext(t.Context()); !errors.Is(err, redis.ErrClosed) {
 			t.Errorf("TryLock with closed clients: %v", err)
 		}

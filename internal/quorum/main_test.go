@@ -34,11 +34,10 @@ const (
 	ttl   = 9 * time.Second
 	ms    = time.Millisecond
 
-	refillDelay = 4 * ms  // from the answer "not held" to the refill
-	memoryDelay = 63 * ms // for which a client waits for another one to write a missing memory
+	repairDelay    = 4 * ms  // from a "not held" reply to the repair
+	bootstrapDelay = 63 * ms // wait for another client to write a missing epoch
 )
 
-// servers are the servers of a quorum.
 type servers []*redistest.Server
 
 // inBubble runs test with three servers.
@@ -88,8 +87,7 @@ func (s servers) wantWaiters(t *testing.T, n int) {
 	}
 }
 
-// wantOnlyFences fails the test if a server has more than fences and its memory, or if
-// those do not expire.
+// wantOnlyFences fails the test unless all keys are fences or epochs, and expire.
 func (s servers) wantOnlyFences(t *testing.T) {
 	t.Helper()
 	synctest.Wait()
@@ -102,11 +100,11 @@ func (s servers) wantOnlyFences(t *testing.T) {
 	}
 }
 
-// A process has its own client of each server, and its own line to it.
+// A process has its own client and network link for each server.
 type process struct {
 	clients  []redis.UniversalClient
-	lines    []*redistest.Link
-	requests atomic.Int64 // scripts sent, without probes of the mailbox
+	links    []*redistest.Link
+	requests atomic.Int64 // scripts sent, not counting probes
 }
 
 func (s servers) process(change ...func(*redis.Options)) *process {
@@ -117,23 +115,23 @@ func (s servers) process(change ...func(*redis.Options)) *process {
 		}
 	})
 	for _, server := range s {
-		line := new(redistest.Link)
-		client := line.Client(server, change...)
+		link := new(redistest.Link)
+		client := link.Client(server, change...)
 		client.AddHook(count)
-		p.clients, p.lines = append(p.clients, client), append(p.lines, line)
+		p.clients, p.links = append(p.clients, client), append(p.links, link)
 	}
 	return p
 }
 
-// failFast turns off the retries of go-redis, which pause for random times.
+// failFast disables the retries of go-redis, which have random delays.
 func failFast(o *redis.Options) { o.MaxRetries, o.DialerRetries = -1, 1 }
 
-// mutex returns a Mutex that takes the servers for persistent.
+// mutex returns a Mutex that treats the servers as persistent.
 func (p *process) mutex(opts ...warlock.Option) *warlock.Mutex {
 	return p.guardedMutex(append(opts, warlock.QuorumPersistent())...)
 }
 
-// guardedMutex returns a Mutex that checks whether servers have forgotten their votes.
+// guardedMutex returns a Mutex that checks the servers' epochs.
 func (p *process) guardedMutex(opts ...warlock.Option) *warlock.Mutex {
 	return warlock.NewQuorumMutex(p.clients, key, ttl, opts...)
 }
@@ -144,7 +142,9 @@ func (p *process) keyed() *warlock.Keyed {
 }
 
 // reader returns the read side of the lock.
-func (p *process) reader() locktest.Locker { return locktest.KeyedReadLocker(p.keyed(), locktest.ID) }
+func (p *process) reader() locktest.Locker {
+	return locktest.KeyedReadLocker(p.keyed(), locktest.ID)
+}
 
 // intercept calls f before each single command to a server. If f returns false, the
 // command fails as on a broken connection, and is not sent.
@@ -160,16 +160,17 @@ func (p *process) intercept(server int, f func(cmd redis.Cmder) (send bool)) {
 	})
 }
 
-// lock locks m, and lets the requests that take no time end: Lock only waits for a majority.
+// lock locks m and lets the remaining requests finish, as Lock only waits for a
+// majority.
 func lock(t *testing.T, m *warlock.Mutex) *warlock.Lease {
 	t.Helper()
 	defer synctest.Wait()
 	return locktest.Lock(t, m)
 }
 
-// use locks and unlocks m, and lets a second pass so that no request is in flight. The
-// process then has connections to the servers, and the servers have the scripts.
-func use(t *testing.T, m *warlock.Mutex) {
+// warmUp locks and unlocks m, which opens the connections and loads the
+// scripts. It then waits a second so that no request is in flight.
+func warmUp(t *testing.T, m *warlock.Mutex) {
 	t.Helper()
 	lock(t, m)
 	locktest.Unlock(t, m)

@@ -18,7 +18,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of servers that do not vote.
+// Tests of servers that do not vote.
 
 var outages = map[string]func(*redistest.Link){
 	"down":    (*redistest.Link).Down,
@@ -27,7 +27,8 @@ var outages = map[string]func(*redistest.Link){
 	"loading": func(l *redistest.Link) { l.SetError("LOADING Redis is loading the dataset") },
 }
 
-// Fault 71: beside a minority that fails, a request takes one round trip to the median server.
+// Fault 71: while a minority fails, a request takes one round trip to the
+// median server.
 func TestQuorumOutlivesAMinority(t *testing.T) {
 	for name, begin := range outages {
 		t.Run(name, func(t *testing.T) {
@@ -36,10 +37,10 @@ func TestQuorumOutlivesAMinority(t *testing.T) {
 				s[0].Link.SetDelay(trip / 4)
 				s[2].Link.SetDelay(trip / 2)
 				a, b := s.process().mutex(), s.process().mutex()
-				use(t, a)
-				use(t, b)
+				warmUp(t, a)
+				warmUp(t, b)
 				begin(s[1].Link)
-				for range 6 { // more requests than a frozen server is sent
+				for range 6 { // more than maxOverdue
 					takes(t, trip, "Lock", a.LockContext)
 					takes(t, trip, "TryLock", refused(b.TryLockContext))
 					takes(t, trip, "Unlock", a.UnlockContext)
@@ -65,7 +66,7 @@ func TestQuorumWithoutAMajority(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				m := s.process(failFast).mutex()
-				use(t, m)
+				warmUp(t, m)
 				begin(s[0].Link)
 				begin(s[2].Link)
 				named := []string{"server 1 (" + s[0].Addr + ")", "server 3 (" + s[2].Addr + ")"}
@@ -88,8 +89,8 @@ func TestQuorumWithoutAMajority(t *testing.T) {
 	}
 }
 
-// Lock waits while servers are down that may yet make a majority, although the only server
-// that answers has a permanent error.
+// Lock waits for servers that are down and could still form a majority,
+// although the only server that replies has a permanent error.
 func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		s[0].Link.Down()
@@ -100,7 +101,7 @@ func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		s[0].Link.Up()
 		s[1].Link.Up()
-		const longest = 2 * 128 * ms // the pause of a server that has failed, and of the waiter
+		const longest = 2 * 128 * ms // the backoff of the failed server plus the waiter's
 		if err := locktest.WaitBy(t, longest, locked, "Lock"); err != nil {
 			t.Fatal(err)
 		}
@@ -108,9 +109,9 @@ func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 	})
 }
 
-// The first call of a process says why each server is unreachable, although go-redis is
-// slow to give up, and the other servers are too young to vote.
-func TestQuorumSaysWhichServersAreDown(t *testing.T) {
+// The first call of a process reports why each server is unreachable, although
+// go-redis is slow to give up and the other servers are still in quarantine.
+func TestQuorumReportsWhichServersAreDown(t *testing.T) {
 	for _, down := range []int{2, 3} {
 		redistest.OnRedis(t, func(t *testing.T, first *redistest.Server) {
 			s := servers{first}
@@ -147,7 +148,7 @@ func TestQuorumOfMisconfiguredServers(t *testing.T) {
 			onRedis(t, func(t *testing.T, s servers) {
 				misconfigure(t, s[0])
 				m := s.process().guardedMutex()
-				takes(t, 0, "Lock beside a minority", m.LockContext)
+				takes(t, 0, "Lock despite a minority", m.LockContext)
 				locktest.Unlock(t, m)
 				for _, server := range s[1:] {
 					synctest.Wait()
@@ -163,10 +164,10 @@ func TestQuorumOfMisconfiguredServers(t *testing.T) {
 	}
 }
 
-// Two clients of one server are detected by its run ID.
+// Two clients of the same server are detected by its run ID.
 func TestQuorumOfOneServerTwice(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
-		s[1].Link.SetDelay(ms) // else a majority could answer before the second client does
+		s[1].Link.SetDelay(ms) // otherwise a majority could reply before the second client
 		m := servers{s[0], s[1], s[0]}.process().mutex()
 		locktest.Contains(t, fmt.Sprint(m.LockContext(t.Context())), "are the same server")
 	})
@@ -180,29 +181,30 @@ func TestQuorumLogsAServerThatDoesNotVote(t *testing.T) {
 		s[0].Link.SetDelay(ms) // so server 1 answers before a call returns
 		s[2].Link.SetDelay(ms)
 		m := s.process(failFast).mutex(warlock.WithLogger(log.Logger()))
-		use(t, m)
+		warmUp(t, m)
 		s[1].Link.SetError("NOAUTH Authentication required.")
 		for second, want := range []int{0, 1, 1, 1} {
-			use(t, m)
+			warmUp(t, m)
 			if n := log.Count("is not voting; a majority still is"); n != want {
 				t.Fatalf("after %d s, the log has %d warnings, want %d:\n%v", second, n, want, log)
 			}
 		}
 		s[1].Link.SetError("")
-		use(t, m)
-		if log.Count("is voting again") != 1 || log.Count(`server="server 2`) != 2 || log.Count("\n") != 2 {
+		warmUp(t, m)
+		if log.Count("is voting again") != 1 || log.Count(`server="server 2`) != 2 ||
+			log.Count("\n") != 2 {
 			t.Errorf("the log says\n%v", log)
 		}
 	})
 }
 
-// It is only logged that servers may not notify waiters if they are a majority.
+// Servers that cannot notify waiters are only logged if they are a majority.
 func TestQuorumOfServersThatNotifyNobody(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
 		for i, c := range []struct {
 			warns bool
 			delay time.Duration
-		}{{false, 0}, {true, 128 * ms}} { // the longest pause of a waiter that polls
+		}{{false, 0}, {true, 128 * ms}} { // the longest polling interval
 			s[i].Do("ACL", "SETUSER", "default", "resetchannels")
 			log := new(redistest.Log)
 			waiting := s.process()
@@ -211,13 +213,13 @@ func TestQuorumOfServersThatNotifyNobody(t *testing.T) {
 			locked := start(t, waiter.LockContext)
 			time.Sleep(time.Second)
 			// The release reaches all servers before the waiter reacts to the first message.
-			for _, line := range waiting.lines {
-				line.Freeze()
+			for _, link := range waiting.links {
+				link.Freeze()
 			}
 			locktest.Unlock(t, holder)
 			s[0].WaitIdle()
-			for _, line := range waiting.lines {
-				line.Thaw()
+			for _, link := range waiting.links {
+				link.Thaw()
 			}
 			if err := locktest.WaitBy(t, c.delay, locked, "Lock"); err != nil {
 				t.Fatal(err)
@@ -234,8 +236,8 @@ func TestQuorumOfServersThatNotifyNobody(t *testing.T) {
 // A hook that panics or ends its goroutine fails the call. The servers vote again afterwards.
 func TestQuorumWithAFaultyHook(t *testing.T) {
 	for wantPanic, fault := range map[string]func(){
-		"":            runtime.Goexit,
-		"of the hook": func() { panic("of the hook") },
+		"":           runtime.Goexit,
+		"hook panic": func() { panic("hook panic") },
 	} {
 		inBubble(t, func(t *testing.T, s servers) {
 			p := s.process()
@@ -248,9 +250,9 @@ func TestQuorumWithAFaultyHook(t *testing.T) {
 				}))
 			}
 			m := p.mutex()
-			use(t, m)
+			warmUp(t, m)
 			faulty.Store(true)
-			for range 6 { // more requests than a frozen server is sent
+			for range 6 { // more than maxOverdue
 				got := locktest.PanicText(func() {
 					if ok, err := m.TryLockContext(t.Context()); ok || err == nil {
 						t.Errorf("TryLockContext: %v, %v", ok, err)

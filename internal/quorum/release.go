@@ -12,37 +12,37 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A release is how an ID leaves all servers.
+// A release describes how an ID leaves all servers.
 type release struct {
-	ctx   context.Context      // its values go to the hooks of the clients
-	used  int64                // the token that the fence goes back to; 0: it stays
-	left  func() time.Duration // for how long the lock stays taken; nil: it is free at once
-	next  int64                // the token with which servers hand the lock off; 0: they do not
-	tally *tally
+	ctx         context.Context      // carries the caller's values to the clients' hooks
+	used        int64                // token to reset the fence to, or 0 to leave it
+	minHoldLeft func() time.Duration // remaining minimum hold, or nil if none
+	next        int64                // token for the hand-off, or 0 for no hand-off
+	tally       *tally
 }
 
-// NewRelease returns the release of id on all servers, as that of [protocol.Lock] is. used
-// is the last token that the process used of those that its ID reserved; 0: it reserved none.
-// Each server hands the lock off to its first waiter, all with one token. A server that gets
-// the lock back later, as a debt, hands it off to nobody.
+// NewRelease is like [protocol.Lock.NewRelease] for all servers. used is the
+// last reserved token that the process used, or 0 if it reserved none. Each
+// server hands the lock to its first waiter with the same token, except in a
+// background retry, which hands nothing off.
 func (l *Lock) NewRelease(id string, used int64) *protocol.Release {
 	return l.newRelease(id, &release{used: used})
 }
 
-// NewUncontendedRelease is NewRelease of an ID that used no other token.
+// NewUncontendedRelease is NewRelease for an ID that used no reserved tokens.
 func (l *Lock) NewUncontendedRelease(id string) *protocol.Release { return l.NewRelease(id, 0) }
 
-// NewMinHoldRelease returns the release of id after which the lock stays taken for as
-// long as left says when a request is sent.
+// NewMinHoldRelease returns a release that keeps the lock taken for the rest of
+// its minimum hold. left is called whenever a request is sent.
 func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *protocol.Release {
-	return l.newRelease(id, &release{left: left})
+	return l.newRelease(id, &release{minHoldLeft: left})
 }
 
-// newRelease returns a release whose first try has the ID leave all servers by r. Each try waits
-// for a majority of them.
+// newRelease returns a release whose first attempt makes the ID leave all
+// servers as r describes. Every attempt waits for a majority.
 func (l *Lock) newRelease(id string, r *release) *protocol.Release {
 	var x *ID
-	l.quorum.with(id, func(found *ID) { x = found })
+	l.quorum.withID(id, func(found *ID) { x = found })
 	return protocol.NewReleaseFunc(func(ctx context.Context) error {
 		if x == nil {
 			return protocol.ErrNotHeld
@@ -51,135 +51,135 @@ func (l *Lock) newRelease(id string, r *release) *protocol.Release {
 		defer l.quorum.mu.Unlock()
 		x.leaveLocked(ctx, r)
 		t := x.release.tally
-		if err := x.awaitLocked(ctx, bound(x.ttl), t.settled); err != nil {
-			t.missing(err)
+		if err := x.awaitLocked(ctx, replyTimeout(x.ttl), t.settled); err != nil {
+			t.failPending(err)
 		}
-		if t.answered() && len(t.taken) < l.quorum.majority { // a majority has the lock free
+		if t.majorityReplied() && len(t.refused) < l.quorum.majority { // free on a majority
 			return nil
 		}
 		return t.outcome("released it")
 	})
 }
 
-// End says that id makes no more requests. The servers get back what is left of it.
+// End declares that id makes no more requests, and removes it from the servers.
 func (l *Lock) End(id string) {
-	l.quorum.with(id, func(x *ID) {
+	l.quorum.withID(id, func(x *ID) {
 		x.leaveLocked(context.Background(), new(release))
 		delete(l.quorum.ids, id)
 	})
 }
 
-// leaveLocked has x leave all servers by r, unless it leaves them already.
+// leaveLocked starts to remove x from all servers, unless that has already begun.
 func (x *ID) leaveLocked(ctx context.Context, r *release) {
-	if x.want == gone {
+	if x.goal == goalLeave {
 		return
 	}
 	x.release, r.ctx, r.tally = r, context.WithoutCancel(ctx), newTally(x.quorum)
-	if x.want == holds { // else nobody would know that the lock is free
+	if x.goal == goalHold { // otherwise the lock is not known to become free
 		r.next = x.quorum.clock.token(cmp.Or(r.used, x.lease.Token))
 	}
-	for _, p := range x.posts {
-		if p.busy || p.trace != cleanup.Clean {
+	for _, p := range x.peers {
+		if p.inFlight || p.remote != cleanup.Clean {
 			p.server.releasing[x.lock.Key()] = p
-			p.afterLocked(bound(x.ttl), p.overdueLocked)
+			p.afterLocked(replyTimeout(x.ttl), p.onReleaseTimeoutLocked)
 		}
 	}
-	x.wantLocked(gone)
+	x.setGoalLocked(goalLeave)
 }
 
-// followLocked has p wait for the last release of its lock by this process. So a
-// goroutine that has unlocked does not find the lock taken by itself.
-func (p *post) followLocked() {
+// followLocked blocks p until this process's last release of the lock has
+// finished on the server, so that a goroutine that has just unlocked is not
+// refused by its own old lease.
+func (p *peer) followLocked() {
 	if before := p.server.releasing[p.id.lock.Key()]; before != nil {
-		p.follows, before.followers = true, append(before.followers, p)
+		p.blocked, before.followers = true, append(before.followers, p)
 	}
 }
 
-// dismissLocked lets the followers of p go on.
-func (p *post) dismissLocked() {
+func (p *peer) unblockFollowersLocked() {
 	p.stopTimerLocked()
 	if l := p.id.lock; l != nil && p.server.releasing[l.Key()] == p {
 		delete(p.server.releasing, l.Key())
 	}
 	for _, f := range p.followers {
-		f.follows = false
+		f.blocked = false
 		f.stepLocked()
 	}
 	p.followers = nil
 }
 
-// releaseLocked removes the trace of the ID from the server. It makes one request. If
-// more are needed, they are debts: an outage may leave thousands.
-func (p *post) releaseLocked() {
-	r, trace := p.id.release, p.trace
-	if trace == cleanup.Clean {
+// releaseLocked removes the ID from the server with one request. Retries go
+// through the release queue, because an outage may leave thousands of them.
+func (p *peer) releaseLocked() {
+	r, remote := p.id.release, p.remote
+	if remote == cleanup.Clean {
 		if slices.Contains(r.tally.pending, p.server) {
 			r.tally.confirm(p.server, protocol.ErrNotHeld)
 		}
-		p.dismissLocked()
+		p.unblockFollowersLocked()
 		return
 	}
-	p.trace = cleanup.Clean
-	c := protocol.VoteReturn{Fence: r.used, Next: r.next}
-	p.sendLocked(func() error { return p.giveBack(r.ctx, c) }, func(err error) {
-		p.releasedLocked(err)
+	p.remote = cleanup.Clean
+	ret := protocol.VoteReturn{Fence: r.used, Next: r.next}
+	p.sendLocked(func() error { return p.sendRelease(r.ctx, ret) }, func(err error) {
+		p.onReleaseLocked(err)
 		if !protocol.IsReleaseDone(err) {
-			p.oweLocked()
+			p.enqueueReleaseLocked()
 		} else if send.IsHookFailure(err) { // the release may not have been sent
-			trace = cleanup.Unknown
-		} else if protocol.IsPermanentDenial(err) { // the caller has the error, but the ACL may change
-			p.server.box.Releases.Add(p.newDebt(), 0, p.id.ttl, func(error) {})
+			remote = cleanup.Unknown
+		} else if protocol.IsPermanentDenial(err) { // reported, but the ACL may change
+			p.server.subscriber.Releases.Add(p.backgroundRelease(), 0, p.id.ttl, func(error) {})
 		}
-		p.server.box.Releases.RepeatIfUnknown(trace, p.id.ttl, p.newDebt)
+		p.server.subscriber.Releases.RepeatIfUnknown(remote, p.id.ttl, p.backgroundRelease)
 	})
 }
 
-// overdueLocked takes in that the server has not answered in time. Its connection may be dead,
-// so a release goes by another one.
-func (p *post) overdueLocked() {
-	if p.busy {
-		p.oweLocked()
-		p.dismissLocked()
+// onReleaseTimeoutLocked handles a server that has not replied in time. Its
+// connection may be dead, so the release is also sent on another one.
+func (p *peer) onReleaseTimeoutLocked() {
+	if p.inFlight {
+		p.enqueueReleaseLocked()
+		p.unblockFollowersLocked()
 	}
 }
 
-// oweLocked has the release repeated until the server answers, or can have nothing any more.
-func (p *post) oweLocked() {
-	lasts := p.id.ttl
-	if left := p.id.release.left; left != nil {
-		lasts = max(lasts, left())
+// enqueueReleaseLocked retries the release until it is answered or the lease expires.
+func (p *peer) enqueueReleaseLocked() {
+	lifetime := p.id.ttl
+	if left := p.id.release.minHoldLeft; left != nil {
+		lifetime = max(lifetime, left())
 	}
-	p.repeats = true
-	p.server.box.Releases.Add(p.newDebt(), 0, lasts, func(err error) {
-		p.happens(func() { p.releasedLocked(err) })
+	p.releaseQueued = true
+	p.server.subscriber.Releases.Add(p.backgroundRelease(), 0, lifetime, func(err error) {
+		p.update(func() { p.onReleaseLocked(err) })
 	})
 }
 
-func (p *post) newDebt() *protocol.Release {
+func (p *peer) backgroundRelease() *protocol.Release {
 	return protocol.NewReleaseFunc(func(ctx context.Context) error {
-		return p.giveBack(ctx, protocol.VoteReturn{})
+		return p.sendRelease(ctx, protocol.VoteReturn{})
 	})
 }
 
-// releasedLocked counts the answer to a release.
-func (p *post) releasedLocked(err error) {
-	if p.repeats && errors.Is(err, protocol.ErrNotHeld) { // another request may have released it
+// onReleaseLocked counts the reply to a release.
+func (p *peer) onReleaseLocked(err error) {
+	if p.releaseQueued && errors.Is(err, protocol.ErrNotHeld) { // perhaps already released
 		err = nil
 	}
 	p.id.release.tally.confirm(p.server, err)
 }
 
-// giveBack makes one request by which the ID, which is gone, leaves the server.
-func (p *post) giveBack(ctx context.Context, c protocol.VoteReturn) error {
+// sendRelease sends one request that removes the ID from the server.
+func (p *peer) sendRelease(ctx context.Context, ret protocol.VoteReturn) error {
 	x := p.id
-	return p.server.do(ctx, bound(x.ttl), func(ctx context.Context) error {
-		if left := x.release.left; left != nil && left() > 0 {
-			return p.at().NewMinHoldRelease(x.name, left).Try(ctx)
+	return p.server.do(ctx, replyTimeout(x.ttl), func(ctx context.Context) error {
+		if left := x.release.minHoldLeft; left != nil && left() > 0 {
+			return p.voter().NewMinHoldRelease(x.name, left).Try(ctx)
 		}
-		memory, votes := x.quorum.memoryOf(p.server)
-		if c.ID, c.TTL, c.Epoch = x.name, x.ttl, memory; !votes {
-			c.Next = 0
+		epoch, votes := x.quorum.cachedEpoch(p.server)
+		if ret.ID, ret.TTL, ret.Epoch = x.name, x.ttl, epoch; !votes {
+			ret.Next = 0
 		}
-		return p.at().ReturnVote(ctx, c)
+		return p.voter().ReturnVote(ctx, ret)
 	})
 }

@@ -11,10 +11,9 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Renew makes a lease live for at least its TTL on a majority of the servers, as that of
-// [protocol.Lock] does on one. Servers that lack the lease are refilled as far as the rules in
-// refill.go allow. A refill only lasts until the lease expires: only a majority of renewals
-// extends it. If a majority has lacked the lease, the ID leaves all servers.
+// Renew is like [protocol.Lock.Renew] on a majority of the servers. Servers that lack
+// the lease are repaired as far as repair.go allows. A repair never extends the lease;
+// only a majority of renewals does. If the lease is lost, the ID leaves all servers.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	sent := time.Now()
 	l.quorum.Prepare(r.TTL)
@@ -23,51 +22,52 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 	l.whileHeld(r.ID, func(x *ID) {
 		x.ttl = max(x.ttl, r.TTL)
 		x.checks.latest++
-		check, grace = x.checks.latest, x.grace(r.TTL)
+		check, grace = x.checks.latest, x.gracePeriod(r.TTL)
 	})
-	var othersWait atomic.Bool // a server said so
-	answered := make(chan struct{}, len(l.quorum.servers))
-	err = l.quorum.canvass(ctx, bound(r.TTL), func(ctx context.Context, s *server) error {
-		defer func() { answered <- struct{}{} }()
+	var othersWait atomic.Bool // some server reported a waiter
+	replied := make(chan struct{}, len(l.quorum.servers))
+	err = l.quorum.broadcast(ctx, replyTimeout(r.TTL), func(ctx context.Context, s *server) error {
+		defer func() { replied <- struct{}{} }()
 		waiting, err := l.renewOn(ctx, s, r)
 		if waiting {
 			othersWait.Store(true)
 		}
-		l.whileHeld(r.ID, func(x *ID) { x.posts[s.number].recordLocked(check, err) })
+		l.whileHeld(r.ID, func(x *ID) { x.peers[s.index].onRenewalLocked(check, err) })
 		return err
 	}).outcome("renewed it")
 	if err == nil && grace > 0 {
-		awaitAll(ctx, answered, grace-time.Since(sent))
+		awaitAll(ctx, replied, grace-time.Since(sent))
 	}
 	l.whileHeld(r.ID, func(x *ID) {
 		if x.lost() || errors.Is(err, protocol.ErrNotHeld) {
-			err, x.want = protocol.ErrNotHeld, waits // it has no lock to hand off
+			err, x.goal = protocol.ErrNotHeld, goalWait // it has no lock to hand off
 			x.leaveLocked(ctx, new(release))
 		} else if err == nil {
 			x.confirmLocked(check)
-			x.leaseLocked(r, sent)
+			x.setLeaseLocked(r, sent)
 		}
 	})
 	return othersWait.Load(), err
 }
 
-// grace returns for how long a renewal waits for all servers, although a majority has renewed.
-// After a failed renewal that majority may depend on a refill, and the slowest server may be the
-// one that shows that the lease was lost. The wait ends well before the lease does.
-func (x *ID) grace(ttl time.Duration) time.Duration {
-	if !slices.ContainsFunc(x.posts, (*post).foundLacking) {
+// gracePeriod returns how long a renewal waits for all servers although a
+// majority has renewed. After a "not held" reply that majority may depend on a
+// repair, and the slowest server may be the one that shows that the lease was
+// lost. The wait is at most replyTimeout and a quarter of the lease's time left.
+func (x *ID) gracePeriod(ttl time.Duration) time.Duration {
+	if !slices.ContainsFunc(x.peers, (*peer).foundLacking) {
 		return 0
 	}
-	return min(bound(ttl), time.Until(x.expires)/4)
+	return min(replyTimeout(ttl), time.Until(x.expires)/4)
 }
 
-// awaitAll receives cap(answered) values, unless ctx ends or the timeout passes first.
-func awaitAll(ctx context.Context, answered <-chan struct{}, timeout time.Duration) {
-	late := time.After(timeout)
-	for range cap(answered) {
+// awaitAll receives cap(replied) values, unless ctx ends or the timeout passes first.
+func awaitAll(ctx context.Context, replied <-chan struct{}, timeout time.Duration) {
+	expired := time.After(timeout)
+	for range cap(replied) {
 		select {
-		case <-answered:
-		case <-late:
+		case <-replied:
+		case <-expired:
 			return
 		case <-ctx.Done():
 			return
@@ -75,58 +75,57 @@ func awaitAll(ctx context.Context, answered <-chan struct{}, timeout time.Durati
 	}
 }
 
-// whileHeld calls f with the Quorum's mu held, if id holds the lock.
+// whileHeld calls f with Quorum.mu held, if id holds the lock.
 func (l *Lock) whileHeld(id string, f func(*ID)) {
-	l.quorum.with(id, func(x *ID) {
-		if x.want == holds {
+	l.quorum.withID(id, func(x *ID) {
+		if x.goal == goalHold {
 			f(x)
 		}
 	})
 }
 
-// RenewAsync is Renew for a caller that does not wait: it calls done with the answer.
+// RenewAsync calls Renew in the background and passes the result to done.
 func (l *Lock) RenewAsync(
 	ctx context.Context, r protocol.Renewal, done func(waiting bool, err error),
 ) {
 	go func() { done(l.Renew(ctx, r)) }()
 }
 
-// renewOn renews the lease on s.
 func (l *Lock) renewOn(
 	ctx context.Context, s *server, r protocol.Renewal,
 ) (waiting bool, err error) {
-	if err := l.quorum.expect(ctx, s, r.TTL); err != nil {
+	if err := l.quorum.ensureEpoch(ctx, s, r.TTL); err != nil {
 		return false, err
 	}
-	err = s.do(ctx, bound(r.TTL), func(ctx context.Context) error {
-		answered := make(chan error, 1)
-		l.at[s.number].RenewAsync(ctx, r, func(w bool, err error) { // along with other leases
+	err = s.do(ctx, replyTimeout(r.TTL), func(ctx context.Context) error {
+		replied := make(chan error, 1)
+		l.voters[s.index].RenewAsync(ctx, r, func(w bool, err error) { // batched
 			waiting = w
-			answered <- err
+			replied <- err
 		})
-		return <-answered
+		return <-replied
 	})
 	if errors.Is(err, protocol.ErrNotHeld) {
-		s.forgets() // perhaps it has: who tells it of the lease asks
+		s.invalidateEpoch() // it may have lost data; the repair rereads the epoch
 	}
 	return waiting, err
 }
 
-// ReportInUse answers, on all servers, the requests that asked whether id has the lock in use.
+// ReportInUse is like [protocol.Lock.ReportInUse] on all servers.
 func (l *Lock) ReportInUse(ctx context.Context, id string, ttl time.Duration) error {
-	return l.quorum.canvass(ctx, bound(ttl), func(ctx context.Context, s *server) error {
-		return s.do(ctx, bound(ttl), func(ctx context.Context) error {
-			return l.at[s.number].ReportInUse(ctx, id, ttl)
+	return l.quorum.broadcast(ctx, replyTimeout(ttl), func(ctx context.Context, s *server) error {
+		return s.do(ctx, replyTimeout(ttl), func(ctx context.Context) error {
+			return l.voters[s.index].ReportInUse(ctx, id, ttl)
 		})
 	}).outcome("recorded it")
 }
 
-// Blocks reports whether id blocks a live waiter on any server of the first majority that answers.
+// Blocks reports whether id blocks a live waiter on any of the first majority to reply.
 func (l *Lock) Blocks(ctx context.Context, id string) (bool, error) {
 	var blocks atomic.Bool
-	err := l.quorum.canvass(ctx, mostBound, func(ctx context.Context, s *server) error {
-		return s.do(ctx, mostBound, func(ctx context.Context) error {
-			yes, err := l.at[s.number].Blocks(ctx, id)
+	err := l.quorum.broadcast(ctx, maxReplyTimeout, func(ctx context.Context, s *server) error {
+		return s.do(ctx, maxReplyTimeout, func(ctx context.Context) error {
+			yes, err := l.voters[s.index].Blocks(ctx, id)
 			if yes {
 				blocks.Store(true)
 			}
@@ -139,26 +138,26 @@ func (l *Lock) Blocks(ctx context.Context, id string) (bool, error) {
 	return false, err
 }
 
-// canvass has one make a request to each server, and returns the answers once the outcome is
-// known. The other requests go on. Such a request creates no lock, so it need not wait for a post:
-// a renewal that hangs must not hold up the next.
-func (q *Quorum) canvass(
-	ctx context.Context, within time.Duration, one func(context.Context, *server) error,
+// broadcast runs request on each server and returns once the outcome is known;
+// the remaining requests continue. It bypasses the peers, because these
+// requests create no lock, and a renewal that hangs must not delay the next.
+func (q *Quorum) broadcast(
+	ctx context.Context, timeout time.Duration, request func(context.Context, *server) error,
 ) *tally {
-	answers := make(chan answer, len(q.servers))
+	replies := make(chan reply, len(q.servers))
 	for _, s := range q.servers {
-		send.Go(func() error { return one(context.WithoutCancel(ctx), s) },
-			func(err error) { answers <- answer{server: s, err: err} })
+		send.Go(func() error { return request(context.WithoutCancel(ctx), s) },
+			func(err error) { replies <- reply{server: s, err: err} })
 	}
-	t, late := newTally(q), time.After(within)
+	t, expired := newTally(q), time.After(timeout)
 	for !t.settled() {
 		select {
-		case a := <-answers:
-			t.confirm(a.server, a.err)
-		case <-late:
-			t.missing(errBound)
+		case r := <-replies:
+			t.confirm(r.server, r.err)
+		case <-expired:
+			t.failPending(errReplyTimeout)
 		case <-ctx.Done():
-			t.missing(ctx.Err())
+			t.failPending(ctx.Err())
 		}
 	}
 	return t

@@ -16,7 +16,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of split votes, and of servers at unequal distances.
+// Tests of split votes, and of servers with different latencies.
 
 // A contender is a process with a Mutex.
 type contender struct {
@@ -26,9 +26,9 @@ type contender struct {
 	released    atomic.Bool
 }
 
-// contender returns a process that has just waited for another lock. So its mailboxes
-// are open, and every server can hand a lock to it after its first request. It has spare
-// connections, so no request is delayed by a handshake.
+// contender returns a process that has just waited for another lock, so its
+// subscribers are active and every server can hand a lock to it after its first
+// request. It has spare connections, so no request is delayed by a handshake.
 func (s servers) contender(t *testing.T) *contender {
 	p := &contender{process: s.process(failFast, func(o *redis.Options) {
 		o.ReadTimeout = 5 * time.Second
@@ -60,17 +60,16 @@ func (s servers) contender(t *testing.T) *contender {
 	return p
 }
 
-// setTrip sets the round trip between some processes and a server.
-func setTrip(server int, trip time.Duration, processes ...*contender) {
+// setRTT sets the round-trip time between some processes and a server.
+func setRTT(server int, trip time.Duration, processes ...*contender) {
 	for _, p := range processes {
-		p.lines[server].SetDelay(trip / 2)
+		p.links[server].SetDelay(trip / 2)
 	}
 }
 
-// freeze freezes the lines from some processes to a server.
 func freeze(server int, processes ...*contender) {
 	for _, p := range processes {
-		p.lines[server].Freeze()
+		p.links[server].Freeze()
 	}
 }
 
@@ -89,7 +88,7 @@ func (p *contender) wait(t *testing.T) <-chan time.Time {
 	return granted
 }
 
-// release unlocks the lock that wait got, unless that was done before.
+// release unlocks the lock that wait acquired, at most once.
 func (p *contender) release() {
 	if !p.released.Swap(true) {
 		p.Unlock()
@@ -137,7 +136,7 @@ func TestPromiseAMinorityHandOffIsReturned(t *testing.T) {
 
 // After a split, one of the winner's servers freezes and the winner unlocks. The
 // next waiter needs the server that voted for the loser.
-func TestReleaseAfterASplitBesideAFrozenServer(t *testing.T) {
+func TestReleaseAfterASplitWithAFrozenServer(t *testing.T) {
 	for hold, want := range map[time.Duration]time.Duration{5 * ms: 5 * ms, 100 * ms: 0} {
 		t.Run(fmt.Sprint("held for ", hold), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
@@ -152,13 +151,13 @@ func TestReleaseAfterASplitBesideAFrozenServer(t *testing.T) {
 	}
 }
 
-// Fault 74: two waiters have a vote each, and the third server is frozen. They do not wait
-// for it.
-func TestSplitVotesBesideAFrozenServer(t *testing.T) {
+// Fault 74: two waiters have one vote each, and do not wait for the frozen
+// third server.
+func TestSplitVotesWithAFrozenServer(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		a, b := s.contender(t), s.contender(t)
-		setTrip(0, ms, a)
-		setTrip(1, ms, b)
+		setRTT(0, ms, a)
+		setRTT(1, ms, b)
 		freeze(2, a, b)
 		done := make(chan error, 2)
 		for _, p := range []*contender{a, b} {
@@ -185,9 +184,9 @@ func TestPromiseADistantServerCounts(t *testing.T) {
 			t.Run(fmt.Sprintf("%v, known %v", trip, known), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, s servers) {
 					p := s.contender(t)
-					setTrip(2, trip, p)
+					setRTT(2, trip, p)
 					if known {
-						use(t, p.Mutex)
+						warmUp(t, p.Mutex)
 					}
 					s.missRelease(1)
 					takes(t, want, "Lock", p.LockContext)
@@ -204,12 +203,12 @@ func (s servers) missRelease(server int) {
 }
 
 // TryLock waits for a distant server too, if the outcome depends on it.
-func TestTryWaitsForADistantServer(t *testing.T) {
+func TestTryLockWaitsForADistantServer(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		const trip = 400 * ms
 		p := s.contender(t)
-		setTrip(2, trip, p)
-		use(t, p.Mutex)
+		setRTT(2, trip, p)
+		warmUp(t, p.Mutex)
 		s.missRelease(1)
 		began := time.Now()
 		if ok, took := p.TryLock(), time.Since(began); !ok || took != trip {
@@ -229,7 +228,7 @@ func TestLateVoteWakesTheWaiter(t *testing.T) {
 		lock(t, holder.Mutex)
 		granted := waiter.wait(t)
 		freeze(1, holder)
-		setTrip(2, trip, holder, waiter)
+		setRTT(2, trip, holder, waiter)
 		go holder.Unlock()
 		const want = 3*trip + 2*ms // the release, two ballots, and the delay of the wake-up
 		locktest.WaitExactly(t, want, granted, "the waiter has the lock")
@@ -240,12 +239,12 @@ func TestLateVoteWakesTheWaiter(t *testing.T) {
 func TestHandOffWaitsForADistantServer(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		holder, waiter := s.contender(t), s.contender(t)
-		setTrip(1, 50*ms, holder, waiter)
-		setTrip(2, 80*ms, holder, waiter)
+		setRTT(1, 50*ms, holder, waiter)
+		setRTT(2, 80*ms, holder, waiter)
 		lock(t, holder.Mutex)
 		time.Sleep(time.Second)
 		granted := waiter.wait(t)
-		time.Sleep(ttl / 2) // it has polled since its mailboxes opened
+		time.Sleep(ttl / 2) // it has polled since its subscribers became active
 		waiter.requests.Store(0)
 		go holder.Unlock()
 		locktest.WaitExactly(t, 50*ms, granted, "the hand-off")
@@ -263,7 +262,7 @@ func TestPromiseAFailedRenewalRefills(t *testing.T) {
 		lease := lock(t, p.Mutex)
 		s[1].Expire(key)
 		freeze(2, p)
-		redistest.After(t, ttl/3+refillDelay, func() bool { return s[1].Get(key) == lease.ID() },
+		redistest.After(t, ttl/3+repairDelay, func() bool { return s[1].Get(key) == lease.ID() },
 			"the server has the lease")
 		time.Sleep(2 * ttl)
 		locktest.Unlock(t, p.Mutex)
@@ -282,7 +281,7 @@ func TestPromiseALeaseThatAMajorityLacksIsLost(t *testing.T) {
 		synctest.Wait()
 		s[0].Expire(key)
 		s[1].Expire(key)
-		setTrip(1, 100*ms, p)
+		setRTT(1, 100*ms, p)
 		locktest.WaitExactly(t, ttl/3+100*ms, lease.Context().Done(), "the lease ends")
 		time.Sleep(time.Second)
 		s.wantHolder(t, "")
@@ -293,7 +292,7 @@ func TestPromiseALeaseThatAMajorityLacksIsLost(t *testing.T) {
 }
 
 // A waiter that cannot win only polls, whatever the third server does. A poll is
-// three ballots, and a concession if the third server votes for the waiter.
+// three ballots, plus a vote return if the third server votes for the waiter.
 func TestPromiseAWaiterThatCannotWinOnlyPolls(t *testing.T) {
 	const polls = 6
 	for name, c := range map[string]struct {
@@ -308,7 +307,7 @@ func TestPromiseAWaiterThatCannotWinOnlyPolls(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				holder, waiter := s.contender(t), s.contender(t)
 				freeze(2, holder) // so the third server stays free
-				setTrip(2, c.trip, waiter)
+				setRTT(2, c.trip, waiter)
 				<-holder.wait(t)
 				waiter.wait(t)
 				time.Sleep(time.Second)
@@ -329,7 +328,7 @@ func TestPromiseWaitersLeaveALostServerAlone(t *testing.T) {
 		const waiters = 12
 		holder := s.contender(t)
 		<-holder.wait(t)
-		freeze(0, holder) // so it cannot refill the server
+		freeze(0, holder) // so it cannot repair the server
 		var processes []*process
 		for range waiters {
 			p := s.process()
@@ -347,9 +346,10 @@ func TestPromiseWaitersLeaveALostServerAlone(t *testing.T) {
 		}
 		time.Sleep(ttl)
 		for _, p := range processes {
-			// Three polls: three ballots, and a concession if the waiter got the vote.
+			// Three polls: three ballots each, plus a vote return if the waiter
+			// got the vote.
 			if n := p.requests.Load(); n < 3*3 || n > 3*4 {
-				t.Errorf("a waiter sent %d requests within a ttl", n)
+				t.Errorf("a waiter sent %d requests within a TTL", n)
 			}
 		}
 	})

@@ -10,29 +10,29 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// An answer is what a server has said, or why it has said nothing.
-type answer struct {
+// A reply is one server's vote or error.
+type reply struct {
 	server *server
 	vote   protocol.Vote
 	err    error
 }
 
-// A tally counts the answers to one request to all servers.
+// A tally counts the replies to a request that was sent to all servers.
 type tally struct {
 	quorum  *Quorum
 	granted []*server
-	taken   []protocol.Grant // the refusals
-	low     int              // servers that have the lock free, and a higher token
+	refused []protocol.Grant
+	tooLow  int // servers that have the lock free but need a higher token
 	failed  []failure
-	pending []*server // that have not answered
+	pending []*server // servers that have not replied
 
 	// Set by decide.
 	won   bool
-	floor int64 // above 0: a majority would grant a token above that
-	split bool  // some servers granted it, and others had it taken
+	floor int64 // if positive, a majority would grant a token above it
+	split bool  // some servers granted the lock and others refused it
 }
 
-// A failure is why a server has not voted.
+// A failure is the reason why a server did not vote.
 type failure struct {
 	server *server
 	err    error
@@ -40,29 +40,29 @@ type failure struct {
 
 func newTally(q *Quorum) *tally { return &tally{quorum: q, pending: slices.Clone(q.servers)} }
 
-// add counts an answer. It takes the place of a failure of that server, and of no other answer.
-func (t *tally) add(a answer) {
-	open := len(t.pending) + len(t.failed)
-	t.pending = slices.DeleteFunc(t.pending, func(s *server) bool { return s == a.server })
-	t.failed = slices.DeleteFunc(t.failed, func(f failure) bool { return f.server == a.server })
+// add counts a reply. A server's second reply only counts if its first was a failure.
+func (t *tally) add(r reply) {
+	unresolved := len(t.pending) + len(t.failed)
+	t.pending = slices.DeleteFunc(t.pending, func(s *server) bool { return s == r.server })
+	t.failed = slices.DeleteFunc(t.failed, func(f failure) bool { return f.server == r.server })
 	switch {
-	case len(t.pending)+len(t.failed) == open:
-	case a.err != nil && !errors.Is(a.err, protocol.ErrNotHeld):
-		t.failed = append(t.failed, failure{a.server, a.err})
-	case a.err == nil && a.vote.Granted:
-		t.granted = append(t.granted, a.server)
-	case a.err == nil && a.vote.TokenTooLow:
-		t.low++
-		t.floor = max(t.floor, a.vote.LastToken)
+	case len(t.pending)+len(t.failed) == unresolved:
+	case r.err != nil && !errors.Is(r.err, protocol.ErrNotHeld):
+		t.failed = append(t.failed, failure{r.server, r.err})
+	case r.err == nil && r.vote.Granted:
+		t.granted = append(t.granted, r.server)
+	case r.err == nil && r.vote.TokenTooLow:
+		t.tooLow++
+		t.floor = max(t.floor, r.vote.LastToken)
 	default:
-		t.taken = append(t.taken, a.vote.Grant)
+		t.refused = append(t.refused, r.vote.Grant)
 	}
 }
 
-// missing counts the servers that have not answered as failed, and decides.
-func (t *tally) missing(err error) {
+// failPending counts the servers that have not replied as failed, and decides.
+func (t *tally) failPending(err error) {
 	for _, s := range t.pending {
-		t.failed = append(t.failed, failure{s, t.quorum.noAnswer(s, err)})
+		t.failed = append(t.failed, failure{s, t.quorum.noReplyError(s, err)})
 	}
 	t.pending = nil
 	t.decide()
@@ -72,7 +72,7 @@ func (t *tally) missing(err error) {
 func (t *tally) decide() bool {
 	majority, granted, pending := t.quorum.majority, len(t.granted), len(t.pending)
 	t.won = granted >= majority
-	t.split = granted > 0 && len(t.taken) > 0
+	t.split = granted > 0 && len(t.refused) > 0
 	if t.won {
 		t.floor = 0
 		return true
@@ -80,72 +80,71 @@ func (t *tally) decide() bool {
 	if granted+pending >= majority {
 		return false
 	}
-	answered := granted + t.low + len(t.taken)
-	if granted+t.low+pending < majority {
+	replied := granted + t.tooLow + len(t.refused)
+	if granted+t.tooLow+pending < majority {
 		t.floor = 0 // a higher token would not help
-		// The servers that are pending decide only between refused and failed.
-		return answered >= majority || pending == 0
+		// The pending servers can only decide between refused and failed.
+		return replied >= majority || pending == 0
 	}
-	return granted+t.low >= majority || pending == 0
+	return granted+t.tooLow >= majority || pending == 0
 }
 
-// confirm counts the answer to a request that concerns a lease: nil, ErrNotHeld or a failure.
+// confirm counts the reply to a request about a lease: nil, ErrNotHeld or a failure.
 func (t *tally) confirm(s *server, err error) {
-	t.add(answer{s, protocol.Vote{Grant: protocol.Grant{Granted: true}}, err})
+	t.add(reply{s, protocol.Vote{Grant: protocol.Grant{Granted: true}}, err})
 }
 
-// settled reports whether the outcome of a request that concerns a lease is known.
+// settled reports whether the outcome of a request about a lease is known.
 func (t *tally) settled() bool {
-	return max(len(t.granted), len(t.taken)) >= t.quorum.majority || len(t.pending) == 0
+	return max(len(t.granted), len(t.refused)) >= t.quorum.majority || len(t.pending) == 0
 }
 
-// outcome returns nil if a majority has carried such a request out, and ErrNotHeld if a majority
-// answers that. Else it returns why too few have answered. does names the request in that error.
-func (t *tally) outcome(does string) error {
+// outcome returns nil if a majority confirmed a request about a lease, ErrNotHeld if a
+// majority replied that, and otherwise an error that describes the request with verb.
+func (t *tally) outcome(verb string) error {
 	switch {
 	case len(t.granted) >= t.quorum.majority:
 		return nil
-	case len(t.taken) >= t.quorum.majority:
+	case len(t.refused) >= t.quorum.majority:
 		return protocol.ErrNotHeld
 	}
-	return t.problem(does, "did not have it")
+	return t.noMajorityError(verb, "did not have it")
 }
 
-// answered reports whether a majority has voted.
-func (t *tally) answered() bool {
-	return len(t.granted)+len(t.taken)+t.low >= t.quorum.majority
+func (t *tally) majorityReplied() bool {
+	return len(t.granted)+len(t.refused)+t.tooLow >= t.quorum.majority
 }
 
-// refusal returns the answer to a request that was not granted the lock: refused, if a
-// majority has answered, and else an error.
+// refusal returns the result of a lost ballot: a refusal if a majority has
+// replied, and otherwise an error.
 func (t *tally) refusal(r protocol.Request) (protocol.Grant, error) {
-	if !t.answered() {
-		return protocol.Grant{}, t.problem("granted it", "refused it")
+	if !t.majorityReplied() {
+		return protocol.Grant{}, t.noMajorityError("granted it", "refused it")
 	}
 	g := protocol.Grant{Position: r.Position}
-	var tell, asked int
-	for _, v := range t.taken {
+	var handsOff, recalled int
+	for _, v := range t.refused {
 		if v.HandsOff {
-			tell++
+			handsOff++
 		}
 		if v.Recalled {
-			asked++
+			recalled++
 		}
 	}
-	g.HandsOff = tell >= t.quorum.majority || tell == len(t.taken) && t.split
-	g.Recalled = asked+len(t.granted)+t.low >= t.quorum.majority && asked > 0
+	g.HandsOff = handsOff >= t.quorum.majority || handsOff == len(t.refused) && t.split
+	g.Recalled = recalled+len(t.granted)+t.tooLow >= t.quorum.majority && recalled > 0
 	g.Holder, g.Remaining = t.holder()
 	return g, nil
 }
 
-// holder returns the ID that most servers name, and until when its lease lasts on them.
+// holder returns the holder that most servers report, and its longest remaining TTL.
 func (t *tally) holder() (id string, remaining time.Duration) {
-	named := make(map[string]int)
-	for _, v := range t.taken {
-		named[v.Holder]++
+	count := make(map[string]int)
+	for _, v := range t.refused {
+		count[v.Holder]++
 	}
-	for _, v := range t.taken {
-		switch c := cmp.Compare(named[v.Holder], named[id]); {
+	for _, v := range t.refused {
+		switch c := cmp.Compare(count[v.Holder], count[id]); {
 		case c > 0 || c == 0 && v.Holder > id:
 			id, remaining = v.Holder, v.Remaining
 		case v.Holder == id && remaining >= 0:
@@ -155,12 +154,12 @@ func (t *tally) holder() (id string, remaining time.Duration) {
 	return id, remaining
 }
 
-// problem returns why there is no majority. yes and no say what the servers do that answer so.
-func (t *tally) problem(yes, no string) error {
+// noMajorityError describes the tally. yes and no are the verbs for the two replies.
+func (t *tally) noMajorityError(yes, no string) error {
 	what := fmt.Sprintf("%d of %d servers %s, %d %s, %d failed",
-		len(t.granted), len(t.quorum.servers), yes, len(t.taken), no, len(t.failed))
-	if t.low > 0 {
-		what += fmt.Sprintf(", %d asked for a higher token", t.low)
+		len(t.granted), len(t.quorum.servers), yes, len(t.refused), no, len(t.failed))
+	if t.tooLow > 0 {
+		what += fmt.Sprintf(", %d asked for a higher token", t.tooLow)
 	}
-	return newProblem(t.quorum, t.failed, what)
+	return newQuorumError(t.quorum, t.failed, what)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// newVoters returns a quorum of n servers that no test asks.
+// newVoters returns a quorum of n servers that are never contacted.
 func newVoters(t *testing.T, n int) *Quorum {
 	var clients []redis.UniversalClient
 	for range n {
@@ -22,11 +22,11 @@ func newVoters(t *testing.T, n int) *Quorum {
 	return newQuorum(clients, true)
 }
 
-// The answers of servers to a ballot, a letter each: g granted, t taken, l low, f failed.
+// Each letter is one server's reply: g granted, t taken, l token too low, f failed.
 func TestTally(t *testing.T) {
 	for _, c := range []struct {
 		servers int
-		answers string
+		replies string
 		decided bool
 		outcome string // won, higher, refused or failed
 	}{
@@ -53,7 +53,7 @@ func TestTally(t *testing.T) {
 	} {
 		q := newVoters(t, c.servers)
 		tally, decided := newTally(q), false
-		for i, a := range c.answers {
+		for i, a := range c.replies {
 			vote, err := protocol.Vote{}, error(nil)
 			switch a {
 			case 'g':
@@ -63,12 +63,12 @@ func TestTally(t *testing.T) {
 			case 'f':
 				err = errors.New("down")
 			}
-			tally.add(answer{q.servers[i], vote, err})
+			tally.add(reply{q.servers[i], vote, err})
 			decided = tally.decide()
 		}
 		if got := outcome(q, tally); decided != c.decided || decided && got != c.outcome {
 			t.Errorf("%s of %d: decided: %v, %s; want %v, %s",
-				c.answers, c.servers, decided, got, c.decided, c.outcome)
+				c.replies, c.servers, decided, got, c.decided, c.outcome)
 		}
 	}
 }
@@ -86,28 +86,29 @@ func outcome(q *Quorum, t *tally) string {
 	return "refused"
 }
 
-// A refusal is an error that a server has answered.
-type refusal string
+// A serverError is an error reply from Redis.
+type serverError string
 
-func (r refusal) Error() string { return string(r) }
-func (refusal) RedisError()     {}
+func (r serverError) Error() string { return string(r) }
+func (serverError) RedisError()     {}
 
-// Whether to wait, and whether a request may still run, follows from all failures.
-func TestProblem(t *testing.T) {
-	final := protocol.PermanentError("no", "mend it")
-	lost, local, loads := errors.New("broken pipe"), error(errLate), refusal("LOADING it loads")
+// All failures together decide whether the error is permanent and a request may
+// still run.
+func TestQuorumError(t *testing.T) {
+	permanent := protocol.PermanentError("no", "fix it")
+	lost, local, loading := errors.New("broken pipe"), error(errStalled), serverError("LOADING data")
 	for _, c := range []struct {
 		errs []error
 		kind protocol.Kind
 		lost bool
 	}{
-		{[]error{final}, protocol.KindTransient, false},
-		{[]error{final, final}, protocol.KindPermanent, true},
-		{[]error{final, lost}, protocol.KindTransient, true},
-		{[]error{final, loads}, protocol.KindTransient, false},
+		{[]error{permanent}, protocol.KindTransient, false},
+		{[]error{permanent, permanent}, protocol.KindPermanent, true},
+		{[]error{permanent, lost}, protocol.KindTransient, true},
+		{[]error{permanent, loading}, protocol.KindTransient, false},
 		{[]error{lost, lost, lost}, protocol.KindTransient, true},
 		{[]error{local, local}, protocol.KindTransient, false},
-		{[]error{local, refusal("ERR strange")}, protocol.KindTransient, false},
+		{[]error{local, serverError("ERR strange")}, protocol.KindTransient, false},
 		{[]error{local, lost}, protocol.KindTransient, true},
 	} {
 		q := newVoters(t, 3)
@@ -115,7 +116,7 @@ func TestProblem(t *testing.T) {
 		for i, err := range c.errs {
 			failures = append(failures, failure{q.servers[i], err})
 		}
-		err := newProblem(q, failures, "it failed")
+		err := newQuorumError(q, failures, "it failed")
 		if kind := protocol.KindOf(err); kind != c.kind {
 			t.Errorf("%v is of kind %v, want %v", c.errs, kind, c.kind)
 		}

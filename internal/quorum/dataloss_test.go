@@ -15,9 +15,9 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of servers that forget their votes.
+// Tests of servers that lose data.
 
-// Fault 72: a server that has forgotten a lease does not vote for a ttl.
+// Fault 72: a server that has lost a lease does not vote for one TTL.
 func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 	for name, forget := range map[string]func(s servers){
 		"restart":  func(s servers) { s[0].Kill(); s[0].Restart() },
@@ -31,8 +31,8 @@ func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				p, other := s.process(failFast), s.process(failFast).guardedMutex()
-				use(t, other)
-				p.lines[2].Down()
+				warmUp(t, other)
+				p.links[2].Down()
 				lock(t, p.guardedMutex(warlock.WithoutRenewal()))
 				forget(s)
 				forgot := time.Now()
@@ -43,7 +43,7 @@ func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 				s[1].Link.Down() // so that a majority needs server 0
 				_, err := other.TryLockContext(t.Context())
 				locktest.Contains(t, fmt.Sprint(err), "may have lost locks")
-				time.Sleep(ms + memoryDelay)
+				time.Sleep(ms + bootstrapDelay)
 				takes(t, 0, "Lock after the quarantine", other.LockContext)
 				locktest.Unlock(t, other)
 			})
@@ -51,7 +51,8 @@ func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
 	}
 }
 
-// Servers that have just started may all have lost power together.
+// Servers that have just started may all have lost power together, so they do
+// not vote yet.
 func TestNewServersVoteAfterATTL(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, first *redistest.Server) {
 		s := servers{first, redistest.StartInBubble(t), redistest.StartInBubble(t)}
@@ -66,27 +67,27 @@ func TestNewServersVoteAfterATTL(t *testing.T) {
 	})
 }
 
-// Fault 90: without INFO, a server cannot tell that it has restarted with older data.
+// Fault 90: without INFO, a restart with older data cannot be detected.
 func TestPromiseNoVoteWithoutARunID(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
 		err := locktest.Wait(t, start(t, s.process().guardedMutex().LockContext), "Lock")
 		locktest.Contains(t, fmt.Sprint(err), "QuorumPersistent")
-		use(t, s.process().mutex())
+		warmUp(t, s.process().mutex())
 	}, "--rename-command", "INFO", "HIDDEN")
 }
 
-// A renewal finds that a server has forgotten the lease. The server gets a new memory, so
-// that its quarantine begins although nobody asks for a lock, and then the lease.
-func TestQuorumRefills(t *testing.T) {
+// A renewal finds that a server has lost the lease. The server gets a new epoch,
+// so that its quarantine begins even without a ballot, and is then repaired.
+func TestQuorumRepairs(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		m := s.process().guardedMutex()
 		lease, renewal := lock(t, m), time.Now()
 		for _, server := range s {
 			server.Do("FLUSHALL")
 			renewal = renewal.Add(ttl / 3)
-			redistest.After(t, time.Until(renewal)+refillDelay+memoryDelay,
+			redistest.After(t, time.Until(renewal)+repairDelay+bootstrapDelay,
 				func() bool { return server.Get(key) == lease.ID() }, "the server has the lease")
-			s.wantMemory(t, ttl)
+			s.wantEpochTTL(t, ttl)
 		}
 		locktest.Unlock(t, m)
 	})
@@ -112,7 +113,7 @@ func TestPromiseALostLeaseComesBackSoon(t *testing.T) {
 		for _, server := range s[:2] {
 			renewal := time.Now().Add(server.TTL(key) - 2*ttl/3)
 			server.SetClock(time.Minute)
-			redistest.After(t, time.Until(renewal)+refillDelay,
+			redistest.After(t, time.Until(renewal)+repairDelay,
 				func() bool { return server.Get(key) == lease.ID() }, "the server has the lease")
 		}
 		time.Sleep(ttl)
@@ -122,7 +123,7 @@ func TestPromiseALostLeaseComesBackSoon(t *testing.T) {
 	})
 }
 
-// A waiter keeps its subscriptions when it learns that the servers' memories have changed.
+// A waiter keeps its subscriptions when the servers' epochs change.
 func TestQuorumWaiterKeepsItsSubscriptions(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
 		holder := s.process().guardedMutex()
@@ -131,8 +132,8 @@ func TestQuorumWaiterKeepsItsSubscriptions(t *testing.T) {
 		locked := start(t, waiter.LockContext)
 		time.Sleep(time.Second)
 		before := s.subscriptions("waiter")
-		use(t, warlock.NewQuorumMutex(s.process().clients, "other", 2*ttl))
-		s.wantMemory(t, 2*ttl)
+		warmUp(t, warlock.NewQuorumMutex(s.process().clients, "other", 2*ttl))
+		s.wantEpochTTL(t, 2*ttl)
 		time.Sleep(ttl)
 		if after := s.subscriptions("waiter"); len(before) != 3 || !slices.Equal(after, before) {
 			t.Errorf("the subscriptions were %q, and are %q", before, after)
@@ -143,7 +144,7 @@ func TestQuorumWaiterKeepsItsSubscriptions(t *testing.T) {
 	})
 }
 
-// subscriptions returns the IDs of the subscribed connections that have a name.
+// subscriptions returns the IDs of the pub/sub connections with that client name.
 func (s servers) subscriptions(name string) (ids []string) {
 	line := regexp.MustCompile(`(?m)^id=(\d+) .* name=` + name + ` `)
 	for _, server := range s {

@@ -22,12 +22,12 @@ import (
 // A holder is the ID "a" on three servers. Its network has one letter per
 // server: '.' works, 'x' fails, 's' is slow and 'f' is frozen.
 type holder struct {
-	*stage
+	*fixture
 	lease   protocol.Renewal
 	network atomic.Value
 }
 
-// asHolder runs test after "a" has got the lock. Another ID has it on the taken servers.
+// asHolder runs test once "a" holds the lock. Another ID has it on the taken servers.
 func asHolder(t *testing.T, taken []int, test func(h *holder)) {
 	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		h := new(holder)
@@ -40,9 +40,9 @@ func asHolder(t *testing.T, taken []int, test func(h *holder)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.stage = &stage{Lock: l, t: t, servers: servers}
-		h.take(taken...)
-		h.lease = protocol.Renewal{ID: "a", Token: h.ask("a", 0, true).Token, TTL: time.Minute}
+		h.fixture = &fixture{Lock: l, t: t, servers: servers}
+		h.occupy(taken...)
+		h.lease = protocol.Renewal{ID: "a", Token: h.acquire("a", 0, true).Token, TTL: time.Minute}
 		defer h.End("a")
 		time.Sleep(time.Second)
 		test(h)
@@ -114,12 +114,12 @@ func (h *holder) expectKeys(want string) {
 	}
 }
 
-// notify delivers a message from each server, which makes a pending refill due.
+// notify delivers a notification from each server, which makes a pending repair due.
 func (h *holder) notify() {
-	var posts []*post
-	h.quorum.with("a", func(x *ID) { posts = slices.Clone(x.posts) })
-	for _, p := range posts {
-		p.handle(notify.Signal{})
+	var peers []*peer
+	h.quorum.withID("a", func(x *ID) { peers = slices.Clone(x.peers) })
+	for _, p := range peers {
+		p.handleSignal(notify.Signal{})
 	}
 }
 
@@ -147,7 +147,7 @@ func TestPromiseRefillsRebuildNoMajority(t *testing.T) {
 			h.renew("..x", "failed", "aa-")
 			h.renew("..s", "lost", "---")
 		},
-		"an outage leaves no refills pending": func(h *holder) {
+		"an outage leaves no repairs pending": func(h *holder) {
 			h.renew("xxx", "failed", "aaa")
 			h.renew("...", "renewed", "aaa")
 			h.del(0, 1, 2)
@@ -159,8 +159,8 @@ func TestPromiseRefillsRebuildNoMajority(t *testing.T) {
 	}
 }
 
-// A refill that was pending creates the key after all servers have lost it.
-// That server then renews the lease, which must not justify another refill.
+// A pending repair creates the key after all servers have lost it. That server
+// then renews the lease, which must not justify another repair.
 func TestPromiseARefillJustifiesNoOther(t *testing.T) {
 	asHolder(t, []int{2}, func(h *holder) {
 		h.del(0, 1, 2)
@@ -171,8 +171,9 @@ func TestPromiseARefillJustifiesNoOther(t *testing.T) {
 	})
 }
 
-// A refill that was pending before a failed renewal would hide that two servers lack the lease.
-func TestFailedRenewalSuspendsPendingRefills(t *testing.T) {
+// A repair left over from before a failed renewal would hide that two servers
+// lack the lease.
+func TestFailedRenewalSuspendsPendingRepairs(t *testing.T) {
 	asHolder(t, []int{2}, func(h *holder) {
 		h.del(1)
 		h.renew("..x", "failed", "aa-")
@@ -183,7 +184,7 @@ func TestFailedRenewalSuspendsPendingRefills(t *testing.T) {
 	})
 }
 
-func TestRefillsKeepALease(t *testing.T) {
+func TestRepairsKeepALease(t *testing.T) {
 	for name, test := range map[string]func(h *holder){
 		"servers lose it in turn": func(h *holder) {
 			for server := range 3 {
@@ -199,7 +200,7 @@ func TestRefillsKeepALease(t *testing.T) {
 			h.del(0)
 			h.renew("...", "renewed", "aaa")
 		},
-		"a slow server was refilled earlier": func(h *holder) {
+		"a slow server was repaired earlier": func(h *holder) {
 			h.del(2)
 			h.renew("..s", "renewed", "aaa")
 			h.renew("..s", "renewed", "aaa")

@@ -1,0 +1,295 @@
+// Package notify delivers pub/sub notifications to waiters: that they were
+// granted a lock, or that they should retry.
+package notify
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/lograte"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// timeouts use real time, whatever clock a lock has, because they concern a connection.
+type timeouts struct {
+	idle         time.Duration // how long the subscriber stays active after the last wait
+	connect      time.Duration // bounds connecting for a subscription
+	probeAfter   time.Duration // time without a message before a probe is sent
+	reply        time.Duration // bounds the wait for a probe or an acknowledgment
+	publishCheck time.Duration // how long a check of the permission to publish is trusted
+	misplaced    time.Duration // how long a misplaced subscription is remembered
+	orphan       time.Duration // how long the release of an orphaned grant is retried
+}
+
+var defaults = timeouts{
+	idle: time.Second, connect: 5 * time.Second, probeAfter: 10 * time.Second,
+	reply: 3 * time.Second, publishCheck: time.Minute, misplaced: time.Minute,
+	orphan: 10 * time.Second,
+}
+
+// A Subscriber notifies the waiters of one client of their grants. It has a single
+// subscription, however many locks and waiters there are. It starts with the first
+// wait, stops soon after the last, and resubscribes after a disconnect.
+//
+// It tests the subscription with a probe: a message to itself, which a script
+// publishes on the server of a waiter's lock, just like a grant. The subscriber
+// becomes active when the first probe arrives. So it stays inactive if the client
+// may not publish, or if it is subscribed to a server that grants do not reach. It
+// probes again whenever it has received nothing for a while.
+//
+// A notification is a hint: it may be lost, duplicated or late. These rules hold:
+//
+//  1. Every waiter is signaled when the subscriber becomes active and when it
+//     disconnects. A waiter that then retries misses no earlier grant.
+//  2. A waiter that registers with an active subscriber before it sends a request is
+//     notified of every grant after that request, unless the subscriber disconnects.
+//  3. A grant to an ID that is not registered is released.
+//  4. An ID is registered from before its first queueing request is sent until its
+//     release is answered.
+//
+// A Subscriber is safe for concurrent use.
+type Subscriber struct {
+	client   redis.UniversalClient
+	name     string
+	sequence atomic.Uint64 // number of the last ID
+	cluster  bool          // all nodes forward messages, so no subscription is misplaced
+	timeouts timeouts
+	release  func(lock *protocol.Lock, id string) *protocol.Release
+
+	Releases cleanup.ReleaseQueue // the client's pending releases
+	Log      lograte.Limiter      // shared by the client's locks
+
+	// Permissions is shared by the client's locks; see
+	// [protocol.Lock.SharePermissions]. It outlives the Subscriber, which may
+	// be garbage collected between two Acquire calls.
+	Permissions *protocol.Permissions
+
+	// Read without mu, written with mu held.
+	active       atomic.Bool
+	subscription atomic.Int64 // number of the last subscription, from 1
+	direct       atomic.Bool  // subscribed to the server that has the locks
+	forwarded    atomic.Bool  // messages from other servers arrive too
+
+	// Written by PublishChecked.
+	cannotPublish atomic.Bool
+	checkedAt     atomic.Int64 // in Unix nanoseconds, or 0 if never
+
+	keyPrefix atomic.Pointer[string] // added by the client's hooks; nil until a probe succeeds
+
+	keepUntil atomic.Int64 // end of keepAlive in Unix nanoseconds; written with mu held
+
+	mu         sync.Mutex // guards the following
+	waiters    map[string]*Waiter
+	registered uint64      // total number of registrations
+	waiting    int         // number of waiters that are not suspended
+	keepAlive  *Waiter     // placeholder waiter for KeepActive, or nil
+	keepTimer  *time.Timer // ends keepAlive; running while that is set
+	session    *session    // nil while stopped
+	idleTimer  *time.Timer // stops the session; started when the last wait ends
+	err        error       // why waiters must poll, or nil
+	errTaken   bool        // TakeErr has returned an error
+}
+
+var (
+	byClient    send.PerClient[Subscriber]
+	permissions send.ClientState[protocol.Permissions]
+)
+
+// For returns the Subscriber of client.
+func For(client redis.UniversalClient) *Subscriber { return byClient.Of(client, newSubscriber) }
+
+func newSubscriber(client redis.UniversalClient) *Subscriber {
+	return NewSubscriber(client, uuid.NewString(),
+		func(lock *protocol.Lock, id string) *protocol.Release { return lock.NewRelease(id, 0) })
+}
+
+// NewSubscriber returns a new Subscriber. name must be unique for client.
+// release builds the release for a grant to an ID that is not registered.
+func NewSubscriber(
+	client redis.UniversalClient, name string,
+	release func(lock *protocol.Lock, id string) *protocol.Release,
+) *Subscriber {
+	_, cluster := send.Underlying(client).(*redis.ClusterClient)
+	return &Subscriber{
+		client:   client,
+		name:     name,
+		cluster:  cluster,
+		release:  release,
+		timeouts: defaults,
+		waiters:  make(map[string]*Waiter),
+
+		Permissions: permissions.Of(client),
+	}
+}
+
+// Name returns the subscriber's name, which is the prefix of all its IDs.
+func (b *Subscriber) Name() string { return b.name }
+
+// NewID returns a unique ID, made of the subscriber's name, a number, a flag
+// for whether the client may publish, and label.
+//
+// channel is set if the ID's request should check that the client may publish
+// there. The caller passes the result to PublishChecked.
+func (b *Subscriber) NewID(label string) (id, channel string) {
+	if time.Now().UnixNano()-b.checkedAt.Load() >= int64(b.timeouts.publishCheck) {
+		channel = protocol.Channel(b.name)
+	}
+	return protocol.NewID(b.name, b.sequence.Add(1), b.cannotPublish.Load(), label), channel
+}
+
+// PublishChecked records why the client may not publish, or nil if it may.
+// NewID uses the result until the next check.
+func (b *Subscriber) PublishChecked(err error) {
+	b.cannotPublish.Store(err != nil)
+	b.checkedAt.Store(time.Now().UnixNano())
+	if err != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.err = err
+	}
+}
+
+// Active reports whether waiters are notified of their grants.
+func (b *Subscriber) Active() bool { return b.active.Load() }
+
+// CannotPublish reports whether the last check found that the client may not publish.
+func (b *Subscriber) CannotPublish() bool { return b.cannotPublish.Load() }
+
+// Reachable reports whether the locks' server is known to reach the subscriber.
+func (b *Subscriber) Reachable() bool {
+	return b.active.Load() && (b.cluster || b.direct.Load() || b.forwarded.Load())
+}
+
+// Subscription returns the number of the current subscription, from 1. If check is
+// true, a request should ask its server whether the channel has a subscriber there.
+func (b *Subscriber) Subscription() (number int64, check bool) {
+	return b.subscription.Load(), !b.cluster && b.direct.Load() && b.active.Load()
+}
+
+// Err returns why waiters are not notified of their grants, or nil.
+func (b *Subscriber) Err() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.err
+}
+
+// TakeErr is like Err, but returns an error only once in the subscriber's lifetime.
+func (b *Subscriber) TakeErr() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.err == nil || b.errTaken {
+		return nil
+	}
+	b.errTaken = true
+	return b.err
+}
+
+// deliver passes a notification to its waiter, or releases a grant that has none.
+func (b *Subscriber) deliver(n protocol.Notification) {
+	b.mu.Lock()
+	w := b.waiters[n.ID]
+	b.mu.Unlock()
+	switch {
+	case w != nil:
+		w.listener.OnSignal(w.id, Signal{Round: n.Round, Token: n.Token})
+	case n.Round > 0:
+		go b.releaseOrphan(n)
+	}
+}
+
+func (b *Subscriber) releaseOrphan(n protocol.Notification) {
+	if prefix := b.keyPrefix.Load(); prefix != nil { // the client's hooks will add it again
+		n.Key = strings.TrimPrefix(n.Key, *prefix)
+	}
+	lock, err := protocol.New(b.client, n.Key)
+	if err != nil { // another program published this message
+		return
+	}
+	lock.SharePermissions(b.Permissions)
+	b.Releases.Add(b.release(lock, n.ID), 0, b.timeouts.orphan, func(error) {})
+}
+
+// signalAll sends the zero Signal: waiters retry, and holders assume that others wait.
+func signalAll(waiters []*Waiter) {
+	for _, w := range waiters {
+		w.listener.OnSignal(w.id, Signal{})
+	}
+}
+
+// inOrderLocked returns the waiters in order of registration.
+func (b *Subscriber) inOrderLocked() []*Waiter {
+	return slices.SortedFunc(maps.Values(b.waiters), func(v, w *Waiter) int {
+		return cmp.Compare(v.seq, w.seq)
+	})
+}
+
+// KeepActive starts the subscriber and keeps it active for about d. Probes use lock.
+func (b *Subscriber) KeepActive(lock Prober, d time.Duration) {
+	now := time.Now().UnixNano()
+	if b.keepUntil.Load()-now > int64(d-d/4) { // fast path: there is enough time left
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.keepUntil.Store(max(b.keepUntil.Load(), now+int64(d)))
+	if b.keepAlive == nil {
+		b.registered++
+		b.keepAlive = &Waiter{
+			subscriber: b, id: b.name, listener: ListenerFunc(func(Signal) {}), seq: b.registered,
+		}
+		b.waiters[b.name] = b.keepAlive
+		b.keepTimer = time.AfterFunc(d, b.endKeepAlive)
+	}
+	b.keepAlive.waitLocked(lock)
+}
+
+// endKeepAlive undoes KeepActive, unless a later call has extended it.
+func (b *Subscriber) endKeepAlive() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if left := b.keepUntil.Load() - time.Now().UnixNano(); left > 0 && b.session != nil {
+		b.keepTimer.Reset(time.Duration(left))
+		return
+	}
+	b.keepUntil.Store(0)
+	b.keepAlive.unregisterLocked()
+	b.keepAlive = nil
+}
+
+// endWaitLocked records the end of a wait, and starts the idle timer after the last.
+func (b *Subscriber) endWaitLocked() {
+	b.waiting--
+	if b.waiting > 0 {
+		return
+	}
+	if b.idleTimer == nil {
+		b.idleTimer = time.AfterFunc(b.timeouts.idle, b.stopIfIdle)
+	} else {
+		b.idleTimer.Reset(b.timeouts.idle)
+	}
+}
+
+func (b *Subscriber) stopIfIdle() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.waiting == 0 && b.session != nil {
+		b.stopLocked()
+	}
+}
+
+func (b *Subscriber) stopLocked() {
+	b.session.cancel()
+	b.session = nil
+	b.active.Store(false)
+	b.direct.Store(false)
+}

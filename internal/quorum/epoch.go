@@ -1,0 +1,426 @@
+package quorum
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A server that has lost its votes must not vote until every lease that it may have
+// voted for has expired. Each server therefore stores an epoch record, a key that says
+// from when on it may vote (see protocol.EpochKey).
+//
+//   - FLUSHALL or an empty restart removes the record. A restart from older data, or a
+//     failover to a replica, changes the run ID from the one in the record. Every vote
+//     checks both in the same script, so no vote can follow an undetected loss.
+//   - The client that detects the loss writes a new epoch, which puts the server in
+//     quarantine for the longest TTL in use.
+//   - No client counts the server's votes until then. All clients agree, because they
+//     read the epoch from the server.
+//   - The server's clock may jump ahead meanwhile, as after a boot. So the quarantine
+//     only ends when other servers' clocks agree; see quarantineLeftLocked.
+//
+// A client considers the quorum new if no server that replies has an epoch, and it has
+// never read one. A server's quarantine then counts from its start, because all of
+// them may have lost power together. This leaves one gap: a new process mistakes a
+// quorum for new if all servers that reply within a second were emptied or never used.
+//
+// A server whose scripts may not call INFO hides its run ID. It could restart with
+// older data unnoticed, so it does not vote unless the servers are persistent.
+
+// eligible returns the epoch in which s may vote for a lease of ttl, or why it may not
+// vote. It reads the epoch first if necessary. A persistent server's epoch is zero.
+func (q *Quorum) eligible(
+	ctx context.Context, s *server, ttl time.Duration,
+) (epoch protocol.Epoch, err error) {
+	if err := q.duplicateErr(); err != nil {
+		return epoch, err
+	}
+	if err := q.ensureEpoch(ctx, s, ttl); err != nil {
+		return epoch, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if left := q.quarantineLeftLocked(s); left > 0 {
+		return epoch, localError(fmt.Sprintf("it has just started, or may have lost locks in a "+
+			"restart or FLUSHALL: it will vote in %v", left.Round(time.Millisecond)))
+	}
+	return s.info.Epoch, nil
+}
+
+// cachedEpoch returns the last known epoch of s, and whether s may vote in it now.
+func (q *Quorum) cachedEpoch(s *server) (epoch protocol.Epoch, votes bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	votes = !s.syncedAt.IsZero() && q.quarantineLeftLocked(s) == 0
+	return s.info.Epoch, votes
+}
+
+// epochFor returns the epoch to send to s with b, or why b may not be sent.
+// Repairs are also sent during a quarantine, because their votes are not counted.
+func (q *Quorum) epochFor(s *server, b protocol.Ballot) (protocol.Epoch, error) {
+	if b.Round != protocol.RepairRound {
+		return q.eligible(context.Background(), s, b.TTL)
+	}
+	err := q.ensureEpoch(context.Background(), s, b.TTL)
+	epoch, _ := q.cachedEpoch(s)
+	return epoch, err
+}
+
+// ensureEpoch makes sure that the epoch of s is known and covers leases of ttl.
+func (q *Quorum) ensureEpoch(ctx context.Context, s *server, ttl time.Duration) error {
+	ttl = max(ceilMillis(ttl), q.longestTTL())
+	if s.epochCovers(ttl) {
+		return nil
+	}
+	if err := s.skipReason(); err != nil {
+		return err
+	}
+	return q.syncEpoch(ctx, s, ttl)
+}
+
+// quarantineLeftLocked returns how long s may not vote yet. Whatever the servers'
+// clocks say, this process waits at most the epoch's TTL by its own clock.
+func (q *Quorum) quarantineLeftLocked(s *server) time.Duration {
+	from := s.info.Epoch.From
+	if q.persistent || from == 0 {
+		return 0
+	}
+	now, left := time.Now(), time.Until(s.quarantineEnd)
+	if left <= 0 {
+		return 0
+	}
+	if reached, ok := q.clock.reached(s.index, now); ok {
+		left = min(left, time.UnixMilli(from).Sub(reached))
+	}
+	return max(left, 0)
+}
+
+// epochRefreshInterval is how long an epoch is cached. The record lives longer.
+const epochRefreshInterval = 12 * time.Hour
+
+// epochCovers reports whether the epoch of s is cached and covers leases of ttl.
+func (s *server) epochCovers(ttl time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	epoch := s.info.Epoch
+	enough := epoch.TTL >= ttl || epoch == (protocol.Epoch{}) // zero for a persistent server
+	return time.Since(s.syncedAt) < epochRefreshInterval && enough
+}
+
+func (s *server) invalidateEpoch() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.syncedAt = time.Time{}
+}
+
+// syncEpoch reads the epoch of s, and writes one that covers ttl if necessary.
+// One goroutine syncs a server at a time. The first sync covers all servers, so
+// that each is seen as it was before this process wrote to any.
+func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) error {
+	sem := s.syncing
+	if !q.synced.Load() {
+		sem = q.firstSync
+	}
+	select {
+	case sem <- struct{}{}:
+		defer func() { <-sem }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if s.epochCovers(ttl) { // another goroutine has synced it
+		return nil
+	}
+	targets, timeout := []*server{s}, replyTimeout(ttl)
+	if !q.synced.Load() {
+		targets, timeout = q.servers, maxReplyTimeout
+	}
+	replies := q.readEpochs(ctx, targets, timeout)
+	if !q.persistent && !hasCurrentEpoch(replies[s.index].info) {
+		q.readRemaining(ctx, replies, timeout)
+		q.rereadMissing(ctx, replies, timeout)
+	}
+	q.writeEpochs(ctx, targets, replies, ttl)
+	for _, s := range targets {
+		if replies[s.index].err == nil {
+			q.synced.Store(true)
+		}
+	}
+	return replies[s.index].err
+}
+
+// writeEpochs calls writeEpoch for the targets that replied, noting errors in replies.
+func (q *Quorum) writeEpochs(
+	ctx context.Context, targets []*server, replies []epochReply, ttl time.Duration,
+) {
+	if q.persistent {
+		return
+	}
+	isNew, errs := q.isNewQuorum(replies), make([]error, len(replies))
+	var all sync.WaitGroup
+	for _, s := range targets {
+		if replies[s.index].err == nil {
+			write := func() error { return q.writeEpoch(ctx, s, replies, isNew, ttl) }
+			all.Go(func() { send.Call(write, func(err error) { errs[s.index] = err }) })
+		}
+	}
+	all.Wait()
+	for i, err := range errs {
+		if err != nil {
+			replies[i].err = err
+		}
+	}
+}
+
+// An epochReply is the result of reading one server's epoch.
+type epochReply struct {
+	server *server
+	info   protocol.ServerInfo
+	err    error
+}
+
+// readEpochs reads the epochs of some servers. The result is indexed by server.
+// Once a majority has replied, it only waits as long again, because the rest
+// may be frozen. For a new quorum it waits for all, because a server that
+// misses the bootstrap starts in quarantine.
+func (q *Quorum) readEpochs(
+	ctx context.Context, servers []*server, timeout time.Duration,
+) []epochReply {
+	replies := make([]epochReply, len(q.servers))
+	for i := range replies {
+		replies[i].err = errNotSent
+	}
+	out := make(chan epochReply, len(servers))
+	for _, s := range servers {
+		go q.readOne(ctx, s, timeout, out)
+		replies[s.index].err = errReplyTimeout
+	}
+	began, end, good, shortened := time.Now(), time.After(timeout), 0, false
+	for range servers {
+		select {
+		case f := <-out:
+			replies[f.server.index] = f
+			if f.err == nil {
+				good++
+			}
+		case <-end:
+			return replies
+		case <-ctx.Done():
+			return replies
+		}
+		if !shortened && good >= q.majority && !q.isNewQuorum(replies) {
+			shortened, end = true, time.After(minReplyTimeout+time.Since(began))
+		}
+	}
+	return replies
+}
+
+// isNewQuorum reports whether this process should write the servers' first epochs.
+func (q *Quorum) isNewQuorum(replies []epochReply) bool {
+	return !q.persistent && !q.bootstrapped.Load() && noEpochs(replies)
+}
+
+// readOne reads the epoch of s and sends the result on out.
+func (q *Quorum) readOne(
+	ctx context.Context, s *server, timeout time.Duration, out chan<- epochReply,
+) {
+	var info protocol.ServerInfo
+	ctx = context.WithoutCancel(ctx) // leave it to the client's timeouts, which count against s
+	send.Call(func() error {
+		return s.do(ctx, timeout, func(ctx context.Context) (err error) {
+			info, err = q.readEpoch(ctx, s)
+			return err
+		})
+	}, func(err error) { out <- epochReply{s, info, err} })
+}
+
+// readRemaining reads the epochs of the servers that have not been tried yet.
+func (q *Quorum) readRemaining(ctx context.Context, replies []epochReply, timeout time.Duration) {
+	var rest []*server
+	for _, s := range q.servers {
+		if errors.Is(replies[s.index].err, errNotSent) && s.skipReason() == nil {
+			rest = append(rest, s)
+		}
+	}
+	for i, f := range q.readEpochs(ctx, rest, timeout) {
+		if !errors.Is(f.err, errNotSent) {
+			replies[i] = f
+		}
+	}
+}
+
+// rereadMissing briefly polls the servers that lack an epoch while others have
+// one, because another process may be bootstrapping the quorum right now.
+func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeout time.Duration) {
+	var pauses backoff.Backoff
+	for range bootstrapRetries {
+		without := q.withoutEpoch(replies)
+		if len(without) == 0 || noEpochs(replies) || !backoff.Sleep(ctx, pauses.Next()) {
+			return
+		}
+		for _, s := range without {
+			replies[s.index] = q.readEpochs(ctx, []*server{s}, timeout)[s.index]
+		}
+	}
+}
+
+// bootstrapRetries take 63 ms, longer than writing the first epoch to all servers.
+const bootstrapRetries = 6
+
+// withoutEpoch returns the servers that replied and have no epoch.
+func (q *Quorum) withoutEpoch(replies []epochReply) (without []*server) {
+	for _, s := range q.servers {
+		if f := replies[s.index]; f.err == nil && f.info.Epoch == (protocol.Epoch{}) {
+			without = append(without, s)
+		}
+	}
+	return without
+}
+
+// noEpochs reports whether none of the servers that replied has an epoch.
+func noEpochs(replies []epochReply) bool {
+	return !slices.ContainsFunc(replies, func(f epochReply) bool {
+		return f.err == nil && f.info.Epoch != (protocol.Epoch{})
+	})
+}
+
+const errNotSent = localError("no request was sent")
+
+// writeEpoch gives s a current epoch that covers ttl, unless it has one, and caches it.
+func (q *Quorum) writeEpoch(
+	ctx context.Context, s *server, replies []epochReply, isNew bool, ttl time.Duration,
+) (err error) {
+	info := replies[s.index].info
+	for range 3 { // another client may write it concurrently
+		epoch, ok := info.Epoch, hasCurrentEpoch(info)
+		if ok && epoch.TTL >= ttl {
+			break
+		}
+		if !ok {
+			if epoch, err = q.newEpoch(s, replies, isNew, ttl); err != nil {
+				return err
+			}
+		}
+		epoch.TTL = max(epoch.TTL, ttl)
+		if info, err = s.epochLock.WriteEpoch(ctx, s.subscriber.Name(), info, epoch); err != nil {
+			return err
+		}
+	}
+	q.bootstrapped.Store(true)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, before := time.Now(), s.info.Epoch
+	if s.quarantineEnd.IsZero() || before.RunID != info.Epoch.RunID || before.From != info.Epoch.From {
+		s.quarantineEnd = now.Add(info.Epoch.TTL)
+	}
+	s.info, s.syncedAt = info, now
+	if !hasCurrentEpoch(info) {
+		s.syncedAt = time.Time{}
+		return errEpochUnstable
+	}
+	return nil
+}
+
+const (
+	errEpochUnstable = localError("other clients keep changing its epoch record")
+	errTooFew        = localError("it may have lost locks, and too few other servers report " +
+		"how long they may be held")
+)
+
+// hasCurrentEpoch reports whether the server has an epoch with its current run ID.
+func hasCurrentEpoch(r protocol.ServerInfo) bool {
+	return r.Epoch != (protocol.Epoch{}) && r.Epoch.RunID == r.RunID
+}
+
+// readEpoch reads the epoch of s, and records the time, run ID and permission
+// to publish that come with it.
+func (q *Quorum) readEpoch(ctx context.Context, s *server) (protocol.ServerInfo, error) {
+	sent := time.Now()
+	info, err := s.epochLock.ReadEpoch(ctx, s.subscriber.Name())
+	if err != nil {
+		return info, err
+	}
+	q.clock.observe(s.index, info.Now, sent)
+	s.subscriber.PublishChecked(info.CannotPublish)
+	if info.RunIDHidden != nil && !q.persistent {
+		return info, protocol.PermanentError(info.RunIDHidden.Error(), adviceOn(info.RunIDHidden))
+	}
+	q.setRunID(s, info.RunID)
+	return info, q.checkDuplicate(s, info.RunID)
+}
+
+// setRunID records the run ID of s, which is all that a persistent server needs.
+func (q *Quorum) setRunID(s *server, runID string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.info.RunID = runID
+	if q.persistent {
+		s.info, s.syncedAt = protocol.ServerInfo{RunID: runID}, time.Now()
+	}
+}
+
+func (s *server) runID() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.info.RunID
+}
+
+// adviceOn returns advice for the user about a server that hides its run ID.
+func adviceOn(hidden error) string {
+	if protocol.IsDenied(hidden) {
+		return "allow the user INFO: it is needed to detect restarts"
+	}
+	return "scripts cannot detect whether this server restarted and lost writes: " +
+		"use another server, or QuorumPersistent if it persists every write"
+}
+
+// checkDuplicate returns an error if another server has the same run ID as s.
+func (q *Quorum) checkDuplicate(s *server, runID string) error {
+	if runID == "" {
+		return nil
+	}
+	for _, other := range q.servers {
+		if other != s && other.runID() == runID {
+			q.duplicate.Store(new(fmt.Sprintf("%v and %v are the same server", s, other)))
+			return q.duplicateErr()
+		}
+	}
+	return nil
+}
+
+// newEpoch returns the epoch for s, which may have lost data. isNew is the
+// result of isNewQuorum, and ttl is the TTL of the lease being requested.
+//
+// The quarantine must outlast every lease that s may have voted for. A majority
+// that included s recorded the TTL of each, so if q.majority other servers have
+// replied, at least one of them knows it.
+func (q *Quorum) newEpoch(
+	s *server, replies []epochReply, isNew bool, ttl time.Duration,
+) (protocol.Epoch, error) {
+	info, others := replies[s.index].info, 0
+	epoch := protocol.Epoch{RunID: info.RunID, TTL: max(ttl, info.Epoch.TTL)}
+	for i, f := range replies {
+		if f.err == nil && i != s.index {
+			others++
+		}
+		epoch.TTL = max(epoch.TTL, f.info.Epoch.TTL)
+	}
+	since := info.Now // it may have lost data at any time until now
+	switch {
+	case !isNew && others < q.majority || others+1 < q.majority:
+		return epoch, errTooFew
+	case isNew && info.Uptime < 0:
+		return epoch, nil
+	case isNew && info.Uptime > time.Second:
+		since = info.Now.Add(time.Second - info.Uptime)
+	}
+	epoch.From = since.Add(epoch.TTL).UnixMilli()
+	return epoch, nil
+}

@@ -1,0 +1,109 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// After data loss, the quarantine lasts for the longest TTL that the other
+// servers know. No epoch is written until enough of them have replied.
+func TestEpochAfterDataLoss(t *testing.T) {
+	now := time.UnixMilli(1_800_000_000_000)
+	has := func(ttl time.Duration) epochReply {
+		return epochReply{info: protocol.ServerInfo{
+			Now: now, Epoch: protocol.Epoch{RunID: "a", From: 1, TTL: ttl},
+		}}
+	}
+	lost := epochReply{info: protocol.ServerInfo{Now: now, RunID: "b", Uptime: time.Hour}}
+	short, long, down := has(time.Second), has(time.Minute), epochReply{err: errReplyTimeout}
+	q := newVoters(t, 3)
+	for name, c := range map[string]struct {
+		replies []epochReply
+		isNew   bool
+		want    time.Duration // end of the quarantine, relative to now
+		err     error
+	}{
+		"both others reply":  {[]epochReply{lost, short, long}, false, time.Minute, nil},
+		"own TTL is longest": {[]epochReply{lost, short, short}, false, 10 * time.Second, nil},
+		"one down":           {[]epochReply{lost, short, down}, false, 0, errTooFew},
+		"new, up an hour":    {[]epochReply{lost, lost, lost}, true, 11*time.Second - time.Hour, nil},
+		"new, one down":      {[]epochReply{lost, lost, down}, true, 11*time.Second - time.Hour, nil},
+		"new, two down":      {[]epochReply{lost, down, down}, true, 0, errTooFew},
+		"all lost, not new":  {[]epochReply{lost, lost, lost}, false, 10 * time.Second, nil},
+	} {
+		m, err := q.newEpoch(q.servers[0], c.replies, c.isNew, 10*time.Second)
+		if !errors.Is(err, c.err) {
+			t.Errorf("%s: error %v, want %v", name, err, c.err)
+			continue
+		}
+		if got := time.UnixMilli(m.From).Sub(now); err == nil && got != c.want {
+			t.Errorf("%s: it votes after %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// A server that replies late during the bootstrap is not quarantined, however
+// short the TTL.
+func TestLateReplyDuringBootstrap(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		clients[2].(*redis.Client).AddHook(redistest.Before(func(redis.Cmder) {
+			<-time.After(50 * time.Millisecond) // far longer than the two others take
+		}))
+		q := newQuorum(clients, false)
+		for _, s := range q.servers {
+			if _, err := q.eligible(t.Context(), s, 100*time.Millisecond); err != nil {
+				t.Errorf("%v may not vote: %v", s, err)
+			}
+		}
+	})
+}
+
+// A distant server votes too, but the others do not wait for it.
+func TestFarServersVote(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		syncAll := func() (took time.Duration) {
+			began, q := time.Now(), newQuorum(clients, false)
+			for i, s := range q.servers {
+				if i == 2 {
+					took = time.Since(began)
+				}
+				if _, err := q.eligible(t.Context(), s, time.Minute); err != nil {
+					t.Errorf("%v may not vote: %v", s, err)
+				}
+			}
+			return took
+		}
+		syncAll() // the servers have epochs now
+		clients[2].(*redis.Client).AddHook(redistest.Before(func(redis.Cmder) {
+			<-time.After(100 * time.Millisecond)
+		}))
+		if took := syncAll(); took >= 100*time.Millisecond {
+			t.Errorf("the others may vote after %v", took)
+		}
+	})
+}
+
+// A server whose clock was set back is quarantined for no more than the longest TTL.
+func TestQuarantineOfAClockThatWasSetBack(t *testing.T) {
+	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		epoch := fmt.Sprintf(" %d %d", time.Now().Add(time.Hour).UnixMilli(), 10_000)
+		for _, server := range servers {
+			if err := server.Set(protocol.EpochKey, epoch); err != nil {
+				t.Fatal(err)
+			}
+		}
+		q := newQuorum(clients, false)
+		_, err := q.eligible(t.Context(), q.servers[0], time.Second)
+		if left := q.quarantineLeftLocked(q.servers[0]); !isLocal(err) || left > 10*time.Second {
+			t.Errorf("the server is quarantined for %v: %v", left, err)
+		}
+	})
+}

@@ -1,0 +1,55 @@
+package quorum
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A quorumError is the error of a request that did not reach a majority.
+type quorumError struct {
+	text   string
+	causes []error
+}
+
+// newQuorumError combines the failures of several servers. The result is permanent
+// only if the servers with permanent errors leave no majority. Otherwise it counts
+// as unanswered if any request was, because that request may still run.
+func newQuorumError(q *Quorum, failures []failure, what string) error {
+	if err := q.duplicateErr(); err != nil {
+		return err
+	}
+	var permanent, unanswered, transient []error
+	var texts []string
+	slices.SortFunc(failures, func(f, g failure) int { return f.server.index - g.server.index })
+	for _, f := range failures {
+		text, _, _ := strings.Cut(f.err.Error(), "\n") // drop the stack trace of a panic
+		texts = append(texts, fmt.Sprintf("%v: %s", f.server, text))
+		switch {
+		case isLocal(f.err):
+			continue
+		case protocol.KindOf(f.err) == protocol.KindPermanent:
+			permanent = append(permanent, f.err)
+		case send.IsUnanswered(f.err):
+			unanswered = append(unanswered, f.err)
+		default:
+			transient = append(transient, f.err)
+		}
+	}
+	e := &quorumError{text: what + ": " + strings.Join(texts, "; ")}
+	switch {
+	case len(permanent) > len(q.servers)-q.majority:
+		e.causes = permanent
+	case len(unanswered) > 0:
+		e.causes = unanswered
+	default: // includes unrecognized replies: other servers may still form a majority
+		e.causes = append(transient, protocol.TransientError(what))
+	}
+	return e
+}
+
+func (e *quorumError) Error() string   { return e.text }
+func (e *quorumError) Unwrap() []error { return e.causes }

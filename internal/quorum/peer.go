@@ -1,0 +1,259 @@
+package quorum
+
+import (
+	"context"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A peer drives one server to the goal of one ID. It sends one request at a time
+// and retries failed ones. A slow server skips outdated goals: for example, a
+// server that was sent no ballot is sent no release. Quorum.mu guards the fields.
+type peer struct {
+	id     *ID
+	server *server
+
+	// The state of the ID on the server.
+	remote       cleanup.RemoteState  // what the ID's requests may have left there
+	lastBallot   *ballot              // the last ballot sent
+	voteReturn   *protocol.VoteReturn // returns its last vote; nil if there is none to return
+	grantedToken int64                // token of its last grant
+	missed       bool                 // it did not apply the last renewal or repair
+	history      checkHistory         // decides whether it may be repaired
+	noReadsUntil time.Time            // a reader's unanswered vote return may run until then
+
+	// revocable is the highest fence named by a vote return that is in flight
+	// or unanswered. It may still run, so the ID may only hold the lock with a
+	// higher token.
+	revocable int64
+
+	// Scheduling of the next request.
+	inFlight      bool
+	blocked       bool      // waiting for the server to acknowledge an earlier ID's release
+	followers     []*peer   // peers that are blocked on this peer's release
+	releaseQueued bool      // the release has been added to the release queue
+	due           time.Time // earliest time for a vote return or repair
+	backoff       backoff.Backoff
+	timer         *time.Timer // nil until first used
+
+	notifyState
+}
+
+// stepLocked sends the next request toward the ID's goal, if one is due. It is
+// called after every change to the ID or the peer.
+func (p *peer) stepLocked() {
+	x := p.id
+	switch {
+	case p.inFlight: // its reply triggers the next step
+	case x.goal == goalLeave:
+		p.releaseLocked()
+	case p.blocked:
+	case p.lastBallot != x.ballot && (x.goal == goalVote || x.goal == goalWait && x.ballot.Round > 0):
+		p.voteLocked(x.ballot)
+	case x.goal == goalWait && p.voteReturn != nil:
+		p.whenDueLocked(p.returnVoteLocked)
+	case x.goal == goalHold && p.lacksLease() && p.mayRepair():
+		p.whenDueLocked(p.repairLocked)
+	}
+}
+
+// lacksLease reports whether the server may lack the lease that the ID holds.
+func (p *peer) lacksLease() bool { return p.grantedToken != p.id.token || p.missed }
+
+// sendLocked runs request in the background, then calls done with mu held.
+func (p *peer) sendLocked(request func() error, done func(error)) {
+	p.inFlight = true
+	send.Go(request, func(err error) {
+		p.update(func() {
+			p.inFlight = false
+			done(err)
+		})
+	})
+}
+
+// update calls event with mu held, then takes the next step.
+func (p *peer) update(event func()) {
+	p.id.quorum.mu.Lock()
+	defer p.id.quorum.mu.Unlock()
+	event()
+	p.stepLocked()
+	p.id.wakeCallerLocked()
+}
+
+// afterLocked schedules update(event) after d, replacing any earlier timer.
+func (p *peer) afterLocked(d time.Duration, event func()) {
+	p.stopTimerLocked()
+	p.timer = time.AfterFunc(d, func() { p.update(event) })
+}
+
+func (p *peer) stopTimerLocked() {
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+}
+
+// whenDueLocked calls request if it is due, and otherwise schedules another step.
+func (p *peer) whenDueLocked(request func()) {
+	if left := time.Until(p.due); left > 0 {
+		p.afterLocked(left, func() {})
+	} else {
+		request()
+	}
+}
+
+// firstRepairDelay is longer than a release usually needs to reach all servers. A
+// server most often lacks a lease because the previous holder still had the lock there.
+const firstRepairDelay = 4 * time.Millisecond
+
+// resetBackoffLocked restarts the exponential backoff between repairs.
+func (p *peer) resetBackoffLocked() {
+	p.backoff = backoff.New(firstRepairDelay, p.id.ttl)
+	p.backOffLocked()
+}
+
+func (p *peer) backOffLocked() { p.due = time.Now().Add(p.backoff.Next()) }
+
+func (p *peer) voter() *protocol.Lock { return p.id.lock.voters[p.server.index] }
+
+// updateRemoteLocked records what a request may have left on the server.
+func (p *peer) updateRemoteLocked(r protocol.Request, grant protocol.Grant, err error) {
+	if isLocal(err) {
+		err = nil
+	} else if r.Round != 0 { // a script may fail after it has queued the ID
+		p.remote.Merge(cleanup.Present)
+	}
+	p.remote.Merge(cleanup.StateAfter(grant, err))
+}
+
+// voteLocked requests the server's vote on b.
+func (p *peer) voteLocked(b *ballot) {
+	p.lastBallot = b
+	subscription, check := p.server.subscriber.Subscription()
+	request, waiter, noReadsUntil, prevReturn := b.Ballot, p.waiter, p.noReadsUntil, p.voteReturn
+	request.CheckSubscribed = waiter != nil && check
+	var vote protocol.Vote
+	var willNotify bool
+	p.sendLocked(func() (err error) {
+		vote, err = p.sendBallot(request, noReadsUntil)
+		if err == nil && vote.Refused() && waiter != nil {
+			willNotify = waiter.OnRefusal(vote.Grant, subscription)
+		}
+		return err
+	}, func(err error) {
+		p.updateRemoteLocked(b.Request, vote.Grant, err)
+		switch {
+		case vote.Granted:
+			p.grantedToken, p.voteReturn = b.Token, b.voteReturn(vote)
+			p.due, p.backoff = time.Time{}, backoff.Backoff{}
+		case vote.Held:
+			p.returnLaterLocked(vote.LastToken)
+		case err == nil && vote.Refused():
+			p.refused, p.willNotify = true, willNotify
+			if p.voteReturn == prevReturn { // otherwise a hand-off has overtaken the refusal
+				p.voteReturn = nil
+			}
+		}
+		p.retryIfLateLocked(b, vote)
+		b.count(reply{p.server, vote, err})
+	})
+}
+
+// retryIfLateLocked wakes the waiter if this late vote would have completed a
+// majority for b. It postpones the vote return, which would delay the next
+// ballot by a long round trip.
+func (p *peer) retryIfLateLocked(b *ballot, vote protocol.Vote) {
+	if x := p.id; x.goal == goalWait && x.ballot == b && b.Round > 0 && b.countLate(vote) {
+		p.due = time.Now().Add(splitTimeout)
+		x.wakeSoonLocked()
+	}
+}
+
+// returnVoteLocked returns a vote that did not win. A waiter keeps its position.
+func (p *peer) returnVoteLocked() {
+	ret, revocable := p.voteReturn, p.revocable
+	p.grantedToken, p.handedOff, p.revocable = 0, withdrawn, max(revocable, ret.Only)
+	p.sendLocked(func() error {
+		return p.server.do(context.Background(), replyTimeout(ret.TTL), func(ctx context.Context) error {
+			return p.voter().ReturnVote(ctx, *ret)
+		})
+	}, func(err error) {
+		if err == nil && p.lastBallot.Round == 0 && p.remote == cleanup.Present {
+			p.remote = cleanup.Clean
+		}
+		if !protocol.IsReleaseDone(err) {
+			p.backOffLocked()
+		} else if p.voteReturn == ret {
+			p.voteReturn = nil
+		}
+		if protocol.KindOf(err) != protocol.KindNone && !isLocal(err) && send.IsUnanswered(err) {
+			p.remote, p.noReadsUntil = cleanup.Unknown, time.Now().Add(cleanup.LateRequestWindow)
+		} else {
+			p.revocable = revocable
+		}
+	})
+}
+
+// repairLocked writes the lease to a server that lacks it, with only the time that the
+// lease has left. If another ID has the lock there, the server puts this one at the
+// head of its queue, and handleSignal repairs again as soon as the server notifies it.
+func (p *peer) repairLocked() {
+	r, noReadsUntil := p.id.lease, p.noReadsUntil
+	left := max(ceilMillis(time.Until(p.id.expires)), time.Millisecond)
+	b := protocol.Ballot{Token: r.Token, Request: protocol.Request{
+		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.RepairRound,
+	}}
+	p.grantedToken, p.missed = p.id.token, false // a missed renewal may set it again
+	p.history.repaired = p.id.checks.latest
+	var vote protocol.Vote
+	p.sendLocked(func() (err error) {
+		vote, err = p.sendBallot(b, noReadsUntil)
+		return err
+	}, func(err error) {
+		p.updateRemoteLocked(b.Request, vote.Grant, err)
+		p.missed = p.missed || !vote.Granted
+		p.backOffLocked()
+	})
+}
+
+const errReturnPending = localError("an unanswered request to return its vote may still run")
+
+// sendBallot sends b to the server, unless it is a reader's and noReadsUntil has not
+// passed. It retries if the epoch has changed, and once if the connection failed early.
+func (p *peer) sendBallot(
+	b protocol.Ballot, noReadsUntil time.Time,
+) (vote protocol.Vote, err error) {
+	if b.Mode == protocol.Read && time.Now().Before(noReadsUntil) {
+		return vote, errReturnPending
+	}
+	for attempt, mayRunLate := 1, false; ; attempt++ {
+		vote = protocol.Vote{Grant: protocol.Grant{MayRunLate: mayRunLate}}
+		if attempt > maxAttempts {
+			return vote, errEpochUnstable
+		}
+		if b.Epoch, err = p.id.quorum.epochFor(p.server, b); err != nil {
+			return vote, err
+		}
+		sent := time.Now()
+		err = p.server.do(context.Background(), replyTimeout(b.TTL),
+			func(ctx context.Context) (err error) {
+				vote, err = p.voter().Vote(ctx, b) // bounded by the client's timeouts
+				return err
+			})
+		p.id.quorum.clock.observe(p.server.index, vote.Now, sent)
+		disconnected := send.IsUnanswered(err) && !isLocal(err) && !send.IsNotSent(err) &&
+			!protocol.IsPermanent(err)
+		switch vote.MayRunLate = mayRunLate; {
+		case vote.EpochChanged:
+			p.server.invalidateEpoch()
+		case disconnected && attempt == 1 && time.Since(sent) <= replyTimeout(b.TTL)/2:
+			mayRunLate = true
+			<-time.After(backoff.Min) // the server is skipped for that long
+		default:
+			return vote, err
+		}
+	}
+}
