@@ -9,7 +9,7 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// Acquire waits for the lock named key and returns it.
+// Acquire locks key, waiting if necessary, and returns a Lock to release.
 //
 //	lock, err := warlock.Acquire(ctx, client, "lock:invoice:42", 10*time.Second)
 //	if err != nil {
@@ -17,19 +17,20 @@ import (
 //	}
 //	defer lock.Release(ctx)
 //
-// The key and the ttl mean the same as for [NewMutex], and Acquire waits and fails like
-// [Mutex.LockContext]. The context bounds only the wait: the lock is renewed until it is
-// released, unless [WithoutRenewal] is set. [WithShared] takes a read lock instead, and
-// [WithLimit] one of several permits.
+// See [NewMutex] for key and ttl. Acquire waits and returns errors as
+// [Mutex.LockContext] does. The context bounds only the wait: the lock is renewed
+// until it is released, unless [WithoutRenewal] is set. Use [WithShared] to take
+// a read lock, or [WithLimit] to take one of several permits.
 //
-// Calls that pass the same client pointer share batches, timers and one subscription. If they
-// also pass the same logger, an outage is logged in a few lines. Each call queues in Redis by
-// itself: if many goroutines of a process wait for one key, a [Mutex] that they share is cheaper.
+// Calls that pass the same client pointer share batches, timers and one pub/sub
+// subscription. If they also pass the same logger, their log messages about an
+// outage are merged. Each call queues in Redis separately, so if many goroutines
+// in a process wait for the same key, a shared [Mutex] is cheaper.
 //
-// Acquire does not panic on its arguments. It returns [ErrBadKey] for an unusable key, and a
-// plain error for a bad client, ttl or combination of options. [WithRetention] is an error,
-// because no later call could reuse the lock. Functions that make an option, such as
-// [WithMaxWait], still panic on a bad value.
+// Acquire does not panic on invalid arguments. It returns [ErrBadKey] for an
+// invalid key, and a plain error for an invalid client, ttl or combination of
+// options. [WithRetention] is an error, because no later call could reuse the
+// lock. Option functions such as [WithMaxWait] still panic on invalid values.
 func Acquire(
 	ctx context.Context, client redis.UniversalClient,
 	key string, ttl time.Duration, opts ...Option,
@@ -41,8 +42,8 @@ func Acquire(
 	return newLock(lock.Acquire(ctx, client, key, ttl, o))
 }
 
-// TryAcquire is like [Acquire] but makes one attempt, as [Mutex.TryLockContext] does. If the
-// lock is busy, it returns a nil Lock and [ErrNotAcquired], with a [BusyError] that names the
+// TryAcquire is like [Acquire] but makes a single attempt. If the lock is busy,
+// it returns a nil Lock and [ErrNotAcquired], with a [BusyError] that names the
 // holder. It ignores [WithRetry] and [WithMaxWait].
 func TryAcquire(
 	ctx context.Context, client redis.UniversalClient,
@@ -55,13 +56,13 @@ func TryAcquire(
 	return newLock(lock.TryAcquire(ctx, client, key, ttl, o))
 }
 
-// A Lock is one acquisition by [Acquire] or [TryAcquire]. It has the methods of a [Lease].
-// They may be called concurrently, and after Release.
+// A Lock is a lock acquired by [Acquire] or [TryAcquire]. It has the methods of
+// a [Lease]; they may be called concurrently, and after Release.
 //
-// A Lock must be released, or it is renewed for as long as the process lives. The exception
-// is a Lock acquired [WithoutRenewal], which may be dropped, or handed to another process by
-// its ID. Its expiry is normal: nothing is logged, and observers receive [EventReleased]
-// instead of [EventLost].
+// A Lock must be released, or it is renewed for as long as the process lives.
+// The exception is a Lock acquired with [WithoutRenewal], which may be dropped,
+// or handed to another process by its ID. Its expiry is not an error: nothing is
+// logged, and observers receive [EventReleased] instead of [EventLost].
 type Lock struct {
 	hold *lock.Hold
 }
@@ -73,10 +74,10 @@ func newLock(h *lock.Hold, err error) (*Lock, error) {
 	return &Lock{h}, nil
 }
 
-// Release releases this acquisition and no other. A second call, or a call on a nil Lock,
-// does nothing and returns [ErrNotHeld]. Otherwise Release behaves like
-// [Mutex.UnlockContext]: it releases the lock even if ctx has ended, and returns
-// [ErrLeaseLost] if the lease ended first.
+// Release releases this acquisition, and never a later one. A second call, or a
+// call on a nil Lock, does nothing and returns [ErrNotHeld]. Otherwise Release
+// behaves like [Mutex.UnlockContext]: it releases the lock even if ctx is done,
+// and returns [ErrLeaseLost] if the lease was lost.
 func (l *Lock) Release(ctx context.Context) error {
 	if l == nil || l.hold == nil {
 		return ErrNotHeld
@@ -84,24 +85,27 @@ func (l *Lock) Release(ctx context.Context) error {
 	return l.hold.Release(ctx)
 }
 
-// ID returns the ID of the lease, with which any process can [Release] or [Extend] it.
+// ID returns the lease ID, which any process can pass to [Release] or [Extend].
 func (l *Lock) ID() string { return l.lease().ID() }
 
 // Fence returns the fencing token. See [Lease.Fence].
 func (l *Lock) Fence() int64 { return l.lease().Fence() }
 
-// Context returns a context that ends when the lock is released or lost. See [Lease.Context].
+// Context returns a context that is canceled when the lock is released or lost.
+// See [Lease.Context].
 func (l *Lock) Context() context.Context { return l.lease().Context() }
 
-// Deadline returns when the lease ends unless it is renewed. See [Lease.Deadline].
+// Deadline returns when the lease ends unless it is renewed. See
+// [Lease.Deadline].
 func (l *Lock) Deadline() time.Time { return l.lease().Deadline() }
 
-// Extend makes the lease live for at least ttl from now. See [Lease.Extend].
+// Extend makes the lease last at least ttl from now. See [Lease.Extend].
 func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	return l.lease().Extend(ctx, ttl)
 }
 
-// Wanted returns a channel that is closed when this Lock blocks a waiter. See [Lease.Wanted].
+// Wanted returns a channel that is closed when l blocks a waiter. See
+// [Lease.Wanted].
 func (l *Lock) Wanted() <-chan struct{} { return l.lease().Wanted() }
 
 func (l *Lock) lease() *Lease {

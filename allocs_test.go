@@ -13,13 +13,13 @@ import (
 // needs a real server, because miniredis would allocate in this process.
 func TestUncontendedAllocations(t *testing.T) {
 	client := redistest.StartNamed(t).Client()
-	m := warlock.NewMutex(client, "invoice:42", time.Hour)
+	m := warlock.NewMutex(client, "lock:invoice:42", time.Hour)
 	lock, unlock := m.Lock, m.Unlock
 	if n := allocations(func() { lock(); unlock() }); n > 55 {
 		t.Errorf("Lock and Unlock allocate %v times, want at most 55", n)
 	}
 
-	k := warlock.NewKeyed(client, "account:", time.Hour)
+	k := warlock.NewKeyed(client, "lock:account:", time.Hour)
 	do := func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 		defer cancel()
@@ -32,8 +32,8 @@ func TestUncontendedAllocations(t *testing.T) {
 	}
 }
 
-// allocations returns the lowest of several averages, so that a stall of the machine, after
-// which a request is retried, does not count.
+// allocations returns the lowest of several averages, to ignore requests that were retried
+// because the machine stalled.
 func allocations(f func()) float64 {
 	n := testing.AllocsPerRun(50, f)
 	for range 10 {

@@ -9,12 +9,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// BenchmarkObserver measures a lock that stays with its process, without an Observer
-// and with an Observer that does nothing. Such a lock asks Redis nothing, so the time
-// is the library's own.
+// BenchmarkObserver measures the overhead of a no-op Observer. The lock is
+// retained and sends nothing to Redis, so all the time is spent in the library.
 func BenchmarkObserver(b *testing.B) {
 	for name, opts := range map[string][]warlock.Option{
-		"none": nil, "one": {warlock.WithObserver(ignores{})},
+		"none": nil, "one": {warlock.WithObserver(nopObserver{})},
 	} {
 		b.Run(name, func(b *testing.B) {
 			m := locktest.RetainedMutex(b, redistest.StartNamed(b), opts...)
@@ -28,6 +27,6 @@ func BenchmarkObserver(b *testing.B) {
 	}
 }
 
-type ignores struct{}
+type nopObserver struct{}
 
-func (ignores) Observe(context.Context, warlock.Event) {}
+func (nopObserver) Observe(context.Context, warlock.Event) {}

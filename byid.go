@@ -9,22 +9,26 @@ import (
 	"github.com/warlock-go/warlock/internal/remote"
 )
 
-// Release frees the lock under key if id holds it, or hands it to the first
-// waiter. It works from any process. The id is what [Lease.ID] returned to the
-// holder, or what a client set with SET key id NX PX ttl.
+// Release releases the lock on key if id holds it, and returns [ErrNotHeld]
+// otherwise. The lock passes to the first waiter, if any. Any process can call
+// Release, with an ID from [Lease.ID] or the value that a client set with
+// SET key id NX PX ttl. For a quorum lock, call it for each server.
 //
-// Call Release for each server of a quorum.
-//
-// Release returns [ErrNotHeld] if the lock is free or another's. A holder that
-// lives finds its lease lost at its next renewal.
+// If the holder is still running, it finds its lease lost at the next renewal.
+// There is one exception: if a server or proxy runs a delayed copy of the
+// holder's acquire request after Release, the lease comes back. The holder then
+// does not notice that others held the lock in between, but its fencing token is
+// lower than theirs.
 func Release(ctx context.Context, client redis.UniversalClient, key, id string) error {
 	return remote.Release(ctx, client, key, id)
 }
 
-// Extend makes the lease of id on the lock under key live for at least ttl from
-// now. It works from any process. It never shortens a lease, since the holder
-// would not know. It returns [ErrNotHeld] if the lock is free or another's. Call
-// Extend for each server of a quorum.
-func Extend(ctx context.Context, client redis.UniversalClient, key, id string, ttl time.Duration) error {
+// Extend makes the lease on key last at least ttl from now if id holds it, and
+// returns [ErrNotHeld] otherwise. It never shortens a lease, because the holder
+// would not know. Any process can call Extend. For a quorum lock, call it for
+// each server.
+func Extend(
+	ctx context.Context, client redis.UniversalClient, key, id string, ttl time.Duration,
+) error {
 	return remote.Extend(ctx, client, key, id, ttl)
 }

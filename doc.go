@@ -1,81 +1,50 @@
-// Package warlock is sync.Mutex for many processes. The goroutines of every
-// process with access to one Redis respect its locks.
+// Package warlock provides distributed locks on Redis. They work like the locks
+// in package sync, but exclude goroutines in every process that uses the same
+// Redis.
 //
-//	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+//	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
 //
 //	mu.Lock()
 //	defer mu.Unlock()
 //
-// A [Mutex] is used like a [sync.Mutex]. Behind it stands a lease: a key in
-// Redis that expires after the ttl. The process renews the lease until Unlock.
-// A process or a machine that dies stops renewing, and the lock is free after
-// at most 1 ttl. A goroutine that dies or gets stuck keeps the lock, since its
-// process goes on renewing. Use [Mutex.Do] or defer Unlock against the first,
-// and [WithMaxHold] against the second.
+// There are five ways to lock:
 //
-// An [RWMutex] is used like a [sync.RWMutex]: any number of readers in any
-// number of processes hold it, or one writer does. An RWMutex and a Mutex can
-// have the same key.
+//   - A [Mutex] admits one holder at a time.
+//   - An [RWMutex] admits many readers or one writer.
+//   - A [Semaphore] admits up to n holders.
+//   - A [Keyed] has a lock for each ID, and can lock several IDs at once.
+//   - [Acquire] locks any key in one call and returns a [Lock] to release.
 //
-// A [Keyed] has a lock for each ID:
+// Waiters are served in FIFO order. As in package sync, locks are not reentrant:
+// a goroutine that locks a lock it already holds deadlocks. There is no Close;
+// the package's goroutines exit when no lock is held or awaited.
 //
-//	invoices := warlock.NewKeyed(client, "invoice:", 10*time.Second)
+// The [guide] has complete programs for common tasks.
 //
-//	invoices.Lock("42")
-//	defer invoices.Unlock("42")
+// # Leases
 //
-// A [Semaphore] lets a limited number of goroutines work at once, in all processes
-// together.
+// A held lock is a lease: a Redis key that expires after a time to live (TTL).
+// The process renews the lease in the background until the lock is unlocked, so
+// the work may take longer than the TTL. If the process crashes, the lock
+// expires after the TTL.
 //
-// [Acquire] locks any key in one call, and returns a [Lock] to release.
+// Renewal continues as long as the process lives, even if the goroutine that
+// locked has exited or is stuck. Use [Mutex.Do] or defer Unlock so that the lock
+// is always released, and [WithMaxHold] to limit how long it can be held.
 //
-// # Start here
-//
-// Which type:
-//
-//   - the key or the ttl comes with each request: a [Lock], from [Acquire]
-//   - one piece of work at a time: a [Mutex], by [Mutex.Do]
-//   - the same for each of many ids: a [Keyed]; for several ids at once [Keyed.DoAll]
-//   - many readers, or one writer: an [RWMutex], or Acquire and [WithShared]
-//   - at most n at a time: a [Semaphore]; for each of many keys, Acquire and [WithLimit]
-//
-// Which call:
-//
-//   - wait for as long as it takes: Do, or Lock and Unlock
-//   - wait until a deadline: LockContext, or [WithMaxWait] if the work may take longer
-//   - skip work that another process does: TryDo, or [TryAcquire]
-//   - know who has a lock, and who waits: [BusyError], [Inspect]
-//
-// Which option:
-//
-//   - a job that starts on many machines at the same tick runs once: [WithMinHold]
-//   - a Lock is never released, and is to expire: [WithoutRenewal]
-//   - a stuck holder loses the lock: [WithMaxHold]
-//   - a process that locks the same ids again and again asks Redis less often: [WithRetention]
-//   - a failover rarely loses the lock: [WithReplicas]
-//   - the lock outlives the loss of a server: [NewQuorumMutex]
-//
-// # What to know before use
-//
-// A lock is not reentrant: a goroutine that locks a lock that it holds waits
-// for itself.
-//
-// A Mutex, an RWMutex, a Keyed and a Semaphore must not be copied after first
-// use. Go vet reports such a copy.
-//
-// A lease can end while the lock is held: its process was stopped for longer
-// than the ttl, could not reach Redis to renew, or found the key deleted.
-// [Lease.Context] ends with the lease, and [Mutex.Do] passes such a context to
-// the work. But no lock can take back a write that is on its way. Fencing
-// tokens are for that.
+// A lease can be lost while the lock is held: the process is paused for longer
+// than the TTL, cannot reach Redis to renew, or finds that the key is gone
+// after a failover, an eviction or a deletion. [Lease.Context] is then canceled,
+// as is the context that Do passes to its function. The project's [guarantees]
+// list the limits in full.
 //
 // # Fencing tokens
 //
-// Each acquisition of a key has a number, [Lease.Fence]. It is higher than the
-// number of each earlier acquisition. Send it along with each write to the
-// storage that the lock protects. Let the storage refuse a write whose number
-// is lower than the highest that it has seen. In SQL, give each row a column
-// for it:
+// No lock can stop a write that is already in flight when its lease ends, so the
+// storage has to reject it. Every acquisition of a key has a fencing token,
+// [Lease.Fence], that is higher than the tokens of earlier acquisitions. Send
+// the token with each write, and have the storage reject tokens lower than the
+// highest it has seen. In SQL, add a column for it:
 //
 //	CREATE TABLE invoice (
 //		id    BIGINT PRIMARY KEY,
@@ -85,9 +54,8 @@
 //
 //	INSERT INTO invoice (id, total) VALUES (42, 0)
 //
-// The column must be NOT NULL: a comparison with NULL is never true, so a row
-// whose fence is NULL would refuse every write. The column must be a BIGINT,
-// since a token has up to 53 bits. Write like this:
+// The column must be a BIGINT, because a token has up to 53 bits, and NOT NULL,
+// because a NULL fence would reject every write. Then write like this:
 //
 //	result, err := db.ExecContext(ctx,
 //		"UPDATE invoice SET total = $1, fence = $2 WHERE id = 42 AND fence <= $2",
@@ -101,25 +69,18 @@
 //	}
 //	return err
 //
-// The database reports no error when the UPDATE changes no row: RowsAffected
-// alone says that the write was refused. A holder that was stopped, lost its
-// lease, and woke up then does no harm. (With MySQL, open the database with
-// clientFoundRows=true. RowsAffected otherwise leaves out a row that has the
-// same values already.)
+// Always check RowsAffected, because a rejected UPDATE is not an error. With
+// MySQL, connect with clientFoundRows=true, or RowsAffected will not count a row
+// that already has the new values.
+//
+// A column is enough if each write touches one row and depends on no earlier
+// read. All writers of the row must use the same lock key, and deleting the row
+// deletes its fence. For transactions, see the [guide].
 //
 // The idea comes from Gray and Cheriton's leases (1989) and Chubby's sequencers
-// (Burrows, 2006). The name comes from Kleppmann's "How to do distributed
-// locking" (2016).
+// (Burrows, 2006), the name from Kleppmann's "How to do distributed locking"
+// (2016).
 //
-// # What is not promised
-//
-//   - A process that is paused past its ttl can believe that it still holds the lock, until
-//     it next looks at its lease.
-//   - A failover to a replica without the lock's key loses the lock.
-//   - An eviction policy, or a user who may write to this Redis, can take any lock.
-//   - Tokens can fall if the server has lost the last one, and its clock is behind that.
-//
-// The [limits] say more of each, and what helps.
-//
-// [limits]: https://github.com/warlock-go/warlock/blob/main/docs/guarantees.md#what-is-not-guaranteed
+// [guide]: https://github.com/warlock-go/warlock/blob/main/docs/guide.md
+// [guarantees]: https://github.com/warlock-go/warlock/blob/main/docs/guarantees.md
 package warlock

@@ -9,50 +9,48 @@ import (
 	"github.com/warlock-go/warlock/internal/remote"
 )
 
-// The conditions that callers tell apart, with [errors.Is]. A returned error
-// says more, and names the key. It also wraps a context's own error, and
-// go-redis's.
+// Errors to test for with [errors.Is]. The errors that this package returns add
+// details such as the key, and wrap any context or go-redis error.
 var (
-	// ErrNotAcquired says that the lock was busy: for [TryAcquire], for all attempts of
-	// [WithRetry], or for the time of [WithMaxWait]. A [BusyError] beside it says who
-	// had the lock.
+	// ErrNotAcquired means that the lock was busy: in [TryAcquire], on every
+	// attempt of [WithRetry], or until [WithMaxWait] timed out. The error also
+	// wraps a [BusyError] that names the holder.
 	ErrNotAcquired = lock.ErrNotAcquired
 
-	// ErrUnavailable says that Redis could not be reached, or was in trouble,
-	// when it was last asked. So it is not known whether the lock is free. A
-	// wait that ended with its context then returns it beside the context's own
-	// error. When tries, or the time to wait, are used up then, it stands in place
-	// of ErrNotAcquired.
+	// ErrUnavailable means that the last request to Redis failed with a
+	// transient error or got no reply, so the lock may or may not be free. If a
+	// wait ends during an outage, its error matches ErrUnavailable as well as the
+	// context's error, so test for ErrUnavailable first. It replaces
+	// ErrNotAcquired if WithRetry or WithMaxWait reaches its limit in an outage.
 	ErrUnavailable = lock.ErrUnavailable
 
-	// ErrNotDurable says that too few replicas had the lock in time, see [WithReplicas].
-	// The lock is not held. Waiting may help. LockContext returns it before its context
-	// ends, and Lock tries again.
+	// ErrNotDurable means that too few replicas acknowledged the lock in time
+	// (see [WithReplicas]), so it is not held. A retry may succeed: Lock retries,
+	// but LockContext returns the error without waiting for its context.
 	ErrNotDurable = lock.ErrNotDurable
 
-	// ErrBadKey says that a key, or the id of a [Keyed], cannot be used.
+	// ErrBadKey means that a key, or an ID passed to a [Keyed], is invalid.
 	ErrBadKey = lock.ErrBadKey
 
-	// ErrNotHeld says that the lock is not held through this Mutex or Lock, or not by
-	// this ID.
+	// ErrNotHeld means that the lock is not held by this Mutex, Lock or lease ID.
 	ErrNotHeld = lock.ErrNotHeld
 
-	// ErrLeaseLost says that the lease ended before the lock was unlocked: it
-	// ran out, or its key was deleted or overwritten.
+	// ErrLeaseLost means that the lease ended before the lock was unlocked: it
+	// expired, or its key was deleted or overwritten.
 	ErrLeaseLost = lock.ErrLeaseLost
 )
 
-// A BusyError says who had the lock that a call did not get, as of when it was last
-// asked for. [errors.As] finds it in an [ErrNotAcquired], and in the error of a wait
-// that ended with its context, if it is known who had the lock. The target may be of
-// type *BusyError or BusyError.
+// A BusyError describes who held a lock when a call last failed to acquire it.
+// If the holder is known, [errors.As] finds a BusyError in [ErrNotAcquired]
+// errors and in the error of a wait whose context ended. The target may be a
+// *BusyError or a BusyError.
 type BusyError struct {
 	Key    string
-	Holder string // the ID of one holder; others may read, or have permits, beside it
-	Owner  string // whom the ID names, see [WithOwner]; empty: not known
+	Holder string // lease ID of the holder, or of one of the readers or permits
+	Owner  string // owner label in that ID (see [WithOwner]), or "" if unknown
 
-	// Remaining is for how much longer the holder's lease lasts unless it is
-	// renewed. It is negative if the lease never ends.
+	// Remaining is how long the holder's lease lasts unless it is renewed. It is
+	// negative if the key has no expiry.
 	Remaining time.Duration
 }
 
@@ -60,8 +58,8 @@ func newBusyError(key, holder, owner string, remaining time.Duration) error {
 	return &BusyError{key, holder, owner, remaining}
 }
 
-// Error names the holder, and says what is left of its lease. It leaves the key to
-// the error around it. If the key has a value that is no lock's, Error says only that.
+// Error names the holder and the time left on its lease, or says that the key
+// holds data rather than a lock. It omits the key, which the wrapping error names.
 func (e BusyError) Error() string {
 	if e.Owner == "" && lock.IsData(e.Holder, e.Remaining) {
 		return "the key holds data, not a lock: use another key, or delete the value"
@@ -75,7 +73,7 @@ func (e BusyError) Error() string {
 		held = "a permit is " + held
 	}
 	switch d := e.Remaining; {
-	case d < 0: // a lock of this library, whose key was made to persist
+	case d < 0: // one of our locks, but its expiry was removed
 		return held + ", whose lease never expires"
 	case d < time.Second:
 		return fmt.Sprintf("%s, whose lease has %d ms left", held, d.Milliseconds())
@@ -86,7 +84,7 @@ func (e BusyError) Error() string {
 	}
 }
 
-// As lets [errors.As] find a BusyError, too.
+// As lets [errors.As] match a target of type BusyError as well as *BusyError.
 func (e *BusyError) As(target any) bool {
 	value, ok := target.(*BusyError)
 	if ok {

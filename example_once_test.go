@@ -13,9 +13,8 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// runOnce runs job unless another machine has run it for the same tick. Each
-// tick has a key of its own, which stays until the ttl is over: choose a ttl
-// longer than the machines' clocks differ.
+// runOnce runs job unless another machine has already run it for this tick. Each
+// tick has its own key, whose TTL must exceed the clock skew between machines.
 func runOnce(ctx context.Context, client *redis.Client, tick time.Time, job func()) error {
 	key := "lock:report:" + tick.UTC().Format(time.RFC3339)
 	_, err := warlock.TryAcquire(ctx, client, key, time.Minute, warlock.WithoutRenewal())
@@ -25,14 +24,13 @@ func runOnce(ctx context.Context, client *redis.Client, tick time.Time, job func
 	case err != nil:
 		return err
 	}
-	job() // no Release: a machine that comes later finds the key
+	job() // no Release, so that a late machine still finds the key
 	return nil
 }
 
-// A job runs once per tick on many machines.
-//
-// A lock that is unlocked when the job is done does not do that: a machine
-// whose tick comes after the end of a short job finds the lock free.
+// This example runs a job once per tick across many machines, even if the job
+// outlasts the tick. The lock is left to expire: if it were released, a machine
+// whose tick comes late would run the job again.
 func Example_oncePerTick() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {

@@ -21,12 +21,12 @@ func Example() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
 
 	mu.Lock()
-	fmt.Println("this process alone handles invoice 42")
+	fmt.Println("only this process is handling invoice 42")
 	mu.Unlock()
-	// Output: this process alone handles invoice 42
+	// Output: only this process is handling invoice 42
 }
 
 func ExampleAcquire() {
@@ -45,13 +45,13 @@ func ExampleAcquire() {
 	}
 	defer lock.Release(ctx)
 
-	// Pass lock.Context() to the work: it ends if the lease is lost.
+	// Pass lock.Context() to the work: it is canceled if the lease is lost.
 	fmt.Println("held:", lock.Context().Err() == nil)
 	// Output: held: true
 }
 
-// At most one reminder is sent per hour. The lock is never released, so it needs
-// WithoutRenewal in order to expire.
+// This example sends at most one reminder per hour. The lock is never released,
+// so it needs WithoutRenewal in order to expire.
 func ExampleTryAcquire() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {
@@ -118,7 +118,7 @@ func ExampleKeyed() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	invoices := warlock.NewKeyed(client, "invoice:", 10*time.Second)
+	invoices := warlock.NewKeyed(client, "lock:invoice:", 10*time.Second)
 
 	invoices.Lock("42")
 	fmt.Println("42 can be locked again:", invoices.TryLock("42"))
@@ -140,7 +140,7 @@ func ExampleSemaphore() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	imports := warlock.NewSemaphore(client, "imports", 2, 10*time.Second)
+	imports := warlock.NewSemaphore(client, "lock:imports", 2, 10*time.Second)
 
 	fmt.Println(imports.TryAcquire(), imports.TryAcquire(), imports.TryAcquire())
 	imports.Release()
@@ -161,7 +161,7 @@ func ExampleKeyed_LockAll() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	accounts := warlock.NewKeyed(client, "account:", 10*time.Second)
+	accounts := warlock.NewKeyed(client, "lock:account:", 10*time.Second)
 	balance := map[string]int{"alice": 100, "bob": 100}
 	transfer := func(from, to string, amount int) error {
 		unlock, err := accounts.LockAll(context.Background(), from, to)
@@ -174,9 +174,9 @@ func ExampleKeyed_LockAll() {
 		return nil
 	}
 
-	back := make(chan error)
-	go func() { back <- transfer("bob", "alice", 10) }()
-	fmt.Println(transfer("alice", "bob", 30), <-back)
+	reverse := make(chan error)
+	go func() { reverse <- transfer("bob", "alice", 10) }()
+	fmt.Println(transfer("alice", "bob", 30), <-reverse)
 	fmt.Println(balance["alice"], balance["bob"])
 	// Output:
 	// <nil> <nil>
@@ -191,10 +191,10 @@ func ExampleMutex_Do() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
 
 	err = mu.Do(context.Background(), func(ctx context.Context) error {
-		// ctx ends if the lease is lost: pass it to each call here.
+		// Pass ctx to the work: it is canceled if the lease is lost.
 		fmt.Println("locked:", mu.Lease() != nil)
 		return ctx.Err()
 	})
@@ -204,7 +204,7 @@ func ExampleMutex_Do() {
 	// error: <nil>
 }
 
-// A handler tells a lock that is taken from a Redis in trouble.
+// The error says whether the lock is busy or Redis is down.
 func ExampleMutex_LockContext() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {
@@ -213,23 +213,23 @@ func ExampleMutex_LockContext() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	elsewhere := warlock.NewMutex(client, "invoice:42", 10*time.Second) // as in another process
-	elsewhere.Lock()
-	defer elsewhere.Unlock()
+	other := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second) // another process
+	other.Lock()
+	defer other.Unlock()
 
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second/2)
 	defer cancel()
-	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
 	switch err := mu.LockContext(ctx); {
 	case err == nil:
 		defer mu.Unlock()
 		fmt.Println("locked")
 	case errors.Is(err, warlock.ErrUnavailable):
-		fmt.Println("Redis is in trouble")
+		fmt.Println("Redis is unavailable")
 	case errors.Is(err, context.DeadlineExceeded):
-		fmt.Println("another process has the lock")
+		fmt.Println("timed out: the lock is busy")
 	}
-	// Output: another process has the lock
+	// Output: timed out: the lock is busy
 }
 
 func ExampleMutex_TryLockContext() {
@@ -240,8 +240,8 @@ func ExampleMutex_TryLockContext() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	a := warlock.NewMutex(client, "invoice:42", 10*time.Second)
-	b := warlock.NewMutex(client, "invoice:42", 10*time.Second) // as in another process
+	a := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
+	b := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second) // another process
 
 	ok, err := a.TryLockContext(context.Background())
 	fmt.Println(ok, err)
@@ -252,8 +252,8 @@ func ExampleMutex_TryLockContext() {
 	// false <nil>
 }
 
-// Storage refuses a holder that was paused, lost its lease, and woke up. It
-// compares fencing tokens.
+// By comparing fencing tokens, the storage rejects a write from a holder that
+// was paused until its lease expired.
 func ExampleLease_Fence() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {
@@ -276,14 +276,14 @@ func ExampleLease_Fence() {
 	}
 
 	ctx := context.Background()
-	paused := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+	paused := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
 	paused.Lock()
 	fence := paused.Lease().Fence()
-	if err := client.Del(ctx, "invoice:42").Err(); err != nil { // as if the lease ran out
+	if err := client.Del(ctx, "lock:invoice:42").Err(); err != nil { // simulate expiry
 		log.Fatal(err)
 	}
 
-	next := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+	next := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
 	next.Lock()
 	defer next.Unlock()
 	fmt.Println("the next holder writes:", write(200, next.Lease().Fence()))
@@ -292,7 +292,7 @@ func ExampleLease_Fence() {
 	// Output:
 	// the next holder writes: true
 	// the paused holder writes: false
-	// warlock: lease lost: the key was deleted or taken by another holder (unlock "invoice:42")
+	// warlock: lease lost: the key was deleted or taken by another holder (unlock "lock:invoice:42")
 }
 
 func ExampleWithRetry() {
@@ -303,12 +303,12 @@ func ExampleWithRetry() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	elsewhere := warlock.NewMutex(client, "invoice:42", 10*time.Second, // as in another process
+	other := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second, // another process
 		warlock.WithOwner("web-2/4711"))
-	elsewhere.Lock()
-	defer elsewhere.Unlock()
+	other.Lock()
+	defer other.Unlock()
 
-	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second,
+	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second,
 		warlock.WithRetry(3, 5*time.Millisecond))
 	err = mu.LockContext(context.Background())
 	fmt.Println(errors.Is(err, warlock.ErrNotAcquired))
@@ -318,7 +318,7 @@ func ExampleWithRetry() {
 	}
 	// Output:
 	// true
-	// invoice:42 is held by web-2/4711
+	// lock:invoice:42 is held by web-2/4711
 }
 
 // Any process that knows a lease's ID can release the lock.
@@ -330,15 +330,15 @@ func ExampleRelease() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	mu := warlock.NewMutex(client, "invoice:42", 10*time.Second)
+	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
 	mu.Lock()
 	id := mu.Lease().ID() // send it along with the job
 
-	fmt.Println(warlock.Release(context.Background(), client, "invoice:42", id))
+	fmt.Println(warlock.Release(context.Background(), client, "lock:invoice:42", id))
 	fmt.Println(mu.UnlockContext(context.Background()))
 	// Output:
 	// <nil>
-	// warlock: lease lost: the key was deleted or taken by another holder (unlock "invoice:42")
+	// warlock: lease lost: the key was deleted or taken by another holder (unlock "lock:invoice:42")
 }
 
 func ExampleRWMutex() {
@@ -349,20 +349,20 @@ func ExampleRWMutex() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	prices := warlock.NewRWMutex(client, "prices", 10*time.Second)
-	elsewhere := warlock.NewRWMutex(client, "prices", 10*time.Second) // as in another process
+	prices := warlock.NewRWMutex(client, "lock:prices", 10*time.Second)
+	other := warlock.NewRWMutex(client, "lock:prices", 10*time.Second) // another process
 
 	prices.RLock()
 	fmt.Println("one process reads")
-	fmt.Println("another can read:", elsewhere.TryRLock())
-	elsewhere.RUnlock()
-	fmt.Println("another can write:", elsewhere.TryLock())
+	fmt.Println("another can read:", other.TryRLock())
+	other.RUnlock()
+	fmt.Println("another can write:", other.TryLock())
 	prices.RUnlock()
 
-	elsewhere.Lock()
+	other.Lock()
 	fmt.Println("one process writes")
 	fmt.Println("another can read:", prices.TryRLock())
-	elsewhere.Unlock()
+	other.Unlock()
 	// Output:
 	// one process reads
 	// another can read: true
@@ -371,7 +371,7 @@ func ExampleRWMutex() {
 	// another can read: false
 }
 
-// One of three servers is lost, and the lock goes on.
+// One of three servers goes down, but the lock is still held.
 func ExampleNewQuorumMutex() {
 	var servers []*miniredis.Miniredis
 	var clients []redis.UniversalClient
@@ -385,7 +385,7 @@ func ExampleNewQuorumMutex() {
 		defer client.Close()
 		servers, clients = append(servers, server), append(clients, client)
 	}
-	mu := warlock.NewQuorumMutex(clients, "invoice:42", 10*time.Second)
+	mu := warlock.NewQuorumMutex(clients, "lock:invoice:42", 10*time.Second)
 
 	mu.Lock()
 	servers[0].Close()

@@ -11,15 +11,15 @@ import (
 	"github.com/warlock-go/warlock/internal/remote"
 )
 
-// A Mode is what a lock is held for, or waited for.
+// A Mode is the way in which a lock is held or requested.
 type Mode int
 
-// The modes.
+// Lock modes.
 const (
 	ModeFree   Mode = iota // not held
-	ModeRead               // beside others that read
-	ModeWrite              // alone
-	ModePermit             // a Semaphore: beside others, up to its limit
+	ModeRead               // shared with other readers
+	ModeWrite              // exclusive
+	ModePermit             // one permit of a semaphore
 )
 
 // String returns "free", "read", "write" or "permit".
@@ -36,52 +36,49 @@ func (m Mode) String() string {
 	}
 }
 
-// A Status says who held a lock, and who waited for it, at one instant.
+// A Status is a snapshot of a lock's holders and waiters.
 type Status struct {
 	Key  string
 	Mode Mode
 
-	// Holders has the one holder that writes, or set the key by SET NX, or a holder
-	// for each process that reads, or for each permit of a Semaphore. A thousand are
-	// named at most. MoreHolders counts the others.
+	// Holders lists the writer, each reading process, or each held permit, up to
+	// 1000 entries. MoreHolders counts the rest.
 	Holders     []Holder
 	MoreHolders int
 
-	// Limit is how many permits of a Semaphore there are. Processes may have
-	// different limits: it is the highest under which a holder or a waiter has asked.
-	// 0: the lock is none, or nobody has it.
+	// Limit is the number of permits of a semaphore: the highest limit that any
+	// holder or waiter uses. It is 0 for other locks and for an unused semaphore.
 	Limit int
 
-	// Waiting has the waiters, in the order in which they will be served: all
-	// goroutines of a Mutex together are one. A thousand are named at most.
-	// MoreWaiting counts the others, of which some may be dead.
+	// Waiting lists up to 1000 waiters in the order in which they will be served.
+	// The goroutines of one Mutex count as one waiter. MoreWaiting counts the
+	// rest, some of which may be dead.
 	Waiting     []Waiter
 	MoreWaiting int
 
-	// Fence is the last fencing token of the lock, or of those that the holder has
-	// reserved. 0: none is known.
+	// Fence is the highest fencing token issued so far, including tokens that the
+	// holder has reserved, or 0 if none is known.
 	Fence int64
 }
 
-// A Holder is an ID that holds a lock.
+// A Holder describes one holder of a lock.
 type Holder struct {
 	ID        string
-	Owner     string        // whom the ID names, see [WithOwner]; empty: not known
-	Remaining time.Duration // of its lease, unless that is renewed; negative: it never ends
+	Owner     string        // owner label in ID (see [WithOwner]), or "" if unknown
+	Remaining time.Duration // time left on the lease; negative if it has no expiry
 }
 
-// A Waiter is an ID that waits for a lock.
+// A Waiter describes one entry in a lock's wait queue.
 type Waiter struct {
 	ID    string
-	Owner string // whom the ID names, see [WithOwner]; empty: not known
+	Owner string // owner label in ID (see [WithOwner]), or "" if unknown
 	Mode  Mode
 	For   time.Duration // how long it has waited
 }
 
-// Inspect asks Redis who holds the lock under key, and who waits for it. It makes
-// one request, which changes nothing and reads one instant. It works from any
-// process, also for a lock that was taken by SET key id NX PX ttl. It errs if the
-// key holds another type of value.
+// Inspect returns the holders and waiters of the lock on key, using one atomic,
+// read-only request. It works from any process, and also on a lock taken with
+// SET key id NX PX ttl. It returns an error if the key is not a string.
 func Inspect(ctx context.Context, client redis.UniversalClient, key string) (Status, error) {
 	s, err := remote.Inspect(ctx, client, key)
 	if err != nil {
@@ -90,18 +87,17 @@ func Inspect(ctx context.Context, client redis.UniversalClient, key string) (Sta
 	return statusOf(s), nil
 }
 
-// List yields the locks that are held or waited for and whose keys match pattern, as
-// [Inspect] does, in no order. The pattern is one of Redis, such as "invoice:*"; an
-// empty one matches all. List finds locks by what this library keeps beside them, so
-// it leaves out a lock that was taken by SET NX, unless a Mutex waits for it.
+// List yields the status of every held or awaited lock whose key matches a Redis
+// glob pattern, such as "lock:invoice:*", in no particular order. An empty
+// pattern matches all keys. List finds locks by their auxiliary keys, so it omits
+// a lock taken with a plain SET NX unless a Mutex is waiting for it. If a client
+// hook adds a key prefix, List yields only locks with that prefix, and strips it.
 //
-// If a hook of the client puts a prefix in front of keys, List yields only the locks
-// with that prefix, and leaves it out of their keys.
-//
-// List scans all keys of the server, or of all masters of a cluster, in small steps.
-// A lock that is taken or freed meanwhile may be missing. With the error of one lock,
-// List yields its key alone, and goes on. It ends with any other error. One is that the
-// client is for one server of a cluster, which has only a part of the locks.
+// List incrementally scans all keys of the server, or of every master in a
+// cluster, and may miss a lock that is acquired or released meanwhile. If one
+// lock cannot be inspected, List yields its key with the error and continues.
+// Any other error ends the iteration, including the error for a client that is
+// connected to just one node of a cluster.
 func List(
 	ctx context.Context, client redis.UniversalClient, pattern string,
 ) iter.Seq2[Status, error] {
@@ -127,7 +123,8 @@ func statusOf(s remote.Status) Status {
 	}
 	for _, w := range s.Waiting {
 		status.Limit = max(status.Limit, remote.LimitOf(w.ID))
-		status.Waiting = append(status.Waiting, Waiter{w.ID, remote.OwnerOf(w.ID), modeOf(w.Mode), w.For})
+		status.Waiting = append(status.Waiting,
+			Waiter{w.ID, remote.OwnerOf(w.ID), modeOf(w.Mode), w.For})
 	}
 	return status
 }

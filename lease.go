@@ -7,8 +7,8 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// A Lease is one hold of a lock, from its acquisition until its release or
-// loss. Its methods may be called concurrently, and after its end.
+// A Lease represents one hold of a lock, from acquisition until release or loss.
+// Its methods may be called concurrently, and after it has ended.
 type Lease lock.Hold
 
 func (l *Lease) hold() *lock.Hold {
@@ -18,53 +18,57 @@ func (l *Lease) hold() *lock.Hold {
 	return (*lock.Hold)(l)
 }
 
-// LeaseFrom returns the lease under which a function runs, given the context that
-// Do, TryDo or RDo gave it, or a context made from that. It returns nil for any
-// other context, also that of [Keyed.DoAll], which has several leases. Unlike
-// [Keyed.Lease], it never returns the lease of another goroutine that locks later.
+// LeaseFrom returns the lease of the Do, TryDo or RDo call that ctx derives
+// from. It returns nil for any other context, including one from [Keyed.DoAll],
+// which holds several leases. Unlike [Keyed.Lease], it never returns the lease
+// of a goroutine that locked later.
 func LeaseFrom(ctx context.Context) *Lease { return (*Lease)(lock.HoldFrom(ctx)) }
 
-// ID returns the value under the lock's key in Redis while the lease lasts.
-// With the ID any process can [Release] or [Extend] the lease.
+// ID returns the lease ID, which is the value of the lock's key in Redis. Any
+// process can pass it to [Release] or [Extend].
 //
-// A lease whose ID was asked for goes back to Redis when it is unlocked. After
-// the unlock of another lease, ID may return an ID that holds nothing: the
-// lease in Redis may live on as another goroutine's.
+// Call ID before unlocking. That makes Unlock release the lease in Redis rather
+// than pass it to another goroutine or retain it. If ID is first called after
+// the unlock, it may return an ID that holds nothing.
 func (l *Lease) ID() string { return l.hold().ID() }
 
-// Fence returns the fencing token. It is above that of every earlier
-// acquisition of the key, and below 2^53.
+// Fence returns the fencing token. It is higher than the token of every earlier
+// acquisition of the key, and less than 2^53.
 func (l *Lease) Fence() int64 { return l.hold().Fence() }
 
-// Context returns a context that ends with the lease. Its [context.Cause] is
+// Context returns a context that is canceled when the lease ends, at the latest
+// at its deadline, even if Redis is not responding. Its [context.Cause] is
 // [ErrLeaseLost] if the lease was lost, and [context.Canceled] if it was
-// released. It ends by the deadline, even if Redis does not answer.
+// released.
 func (l *Lease) Context() context.Context { return l.hold().Context() }
 
-// Wanted returns a channel that is closed when this lease blocks a waiter: a goroutine or a
-// process that waits for the lock and cannot hold it beside this lease. Use it for work that
-// can yield, such as a batch job or a stalled upload. Do not use it to end a leader's term: a
-// standby always waits.
+// Wanted returns a channel that is closed when this lease blocks a waiter in any
+// process. Use it for work that can yield, such as a batch job or a stalled
+// upload. Do not use it to make a leader step down, because a standby is always
+// waiting.
 //
-// Attempts that do not queue (TryLock, [WithRetry] with a limit) do not count, nor do waiters
-// that have given up or are known to be dead. When a [Semaphore] is full, all its holders
-// block the waiter.
+// Attempts that do not queue (TryLock, [WithRetry] with a limit) do not count,
+// nor do waiters that have given up or are known to be dead. When a [Semaphore]
+// is full, all its holders block the waiter.
 //
-// A goroutine that waits on the same Mutex, RWMutex, Keyed or Semaphore is noticed at once.
-// Any other waiter is noticed within a few round trips if the lock is retained (see
-// [WithRetention]), and otherwise one round trip after the next renewal. Renewals are a third
-// of the ttl apart. [Lease.Extend] postpones the next one, and [WithoutRenewal] there is none.
+// A waiter on the same Mutex, RWMutex, Keyed or Semaphore is noticed at once.
+// Any other waiter is noticed within a few round trips if the lock is retained
+// (see [WithRetention]), and otherwise one round trip after the next renewal.
+// Renewals are a third of the TTL apart; [Lease.Extend] postpones the next one,
+// and with [WithoutRenewal] there are none.
 func (l *Lease) Wanted() <-chan struct{} { return l.hold().Wanted() }
 
-// Deadline returns until when the lease is valid if nothing renews it, by the
-// clock of this process. It allows for clocks that run at different rates.
+// Deadline returns the local time at which the lease ends unless it is renewed.
+// It counts from before the request was sent, on the monotonic clock, and is
+// early by 1% of the TTL plus 2 ms to allow for clock drift.
 func (l *Lease) Deadline() time.Time { return l.hold().Deadline() }
 
-// Extend makes the lease live for at least ttl from now. It never shortens the
-// lease. The next renewal is sent when 2/3 of the lock's own ttl are left. Until
-// then, the holder does not learn that the lock was taken away. Extend returns
-// [ErrLeaseLost] or [ErrNotHeld] if the lease has ended. After any other error the
-// lease is as it was.
+// Extend makes the lease last at least ttl from now; it never shortens it. The
+// next renewal is postponed until two thirds of the lock's own TTL remain, and
+// until then the holder will not notice if the lock is taken away.
+//
+// Extend returns [ErrLeaseLost] or [ErrNotHeld] if the lease has ended. After
+// any other error the lease is unchanged.
 func (l *Lease) Extend(ctx context.Context, ttl time.Duration) error {
 	return l.hold().Extend(ctx, ttl)
 }

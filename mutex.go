@@ -9,62 +9,71 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// A Mutex is a mutual exclusion lock between processes. It implements
-// [sync.Locker].
+// A Mutex is a distributed mutual exclusion lock. It implements [sync.Locker].
 //
-// Its zero value is not usable: make it with [NewMutex]. It must not be copied
-// after first use. Its methods may be called concurrently.
+// Create a Mutex with [NewMutex]; the zero value is not usable. A Mutex is safe
+// for concurrent use and must not be copied after first use. It is cheap to
+// create and needs no cleanup once it is unlocked.
 //
-// A Mutex serves waiters in order. Processes get the lock in the order in which
-// they asked Redis for it. The goroutines of one Mutex get it in the order in
-// which they called Lock. A process that has the lock hands it from goroutine
-// to goroutine for at most 10 ms before the next process gets it. With
-// [WithRetention] the 10 ms count from when another process asks. TryLock, and
-// the tries of [WithRetry], do not queue: they find the lock taken while others
-// wait for it.
+// A Mutex is fair. Processes get the lock in the order in which their requests
+// reached Redis, and the goroutines that share a Mutex get it in the order of
+// their calls. To save round trips, a process passes the lock among its own
+// goroutines for up to 10 ms before the next process gets it. With
+// [WithRetention], the 10 ms start when another process requests the lock.
 //
-// In the terminology of the Go memory model, within a process the n'th call of
-// Unlock “synchronizes before” the m'th call of Lock for any n < m, as with
-// sync.Mutex. Between processes, what a holder wrote to Redis or any other
-// storage before Unlock is there for the next holder to read.
+// In the terminology of the Go memory model, within a process the n'th call to
+// Unlock “synchronizes before” the m'th call to Lock for any n < m, as with
+// sync.Mutex. Across processes, writes to Redis or other storage that completed
+// before Unlock are visible to the next holder.
 type Mutex struct {
 	lock lock.Lock
 }
 
-// NewMutex returns an unlocked Mutex. Mutexes with the same key on the same
-// Redis exclude each other in all processes. A Mutex also excludes any client
-// that sets the key with SET key id NX PX ttl.
+// NewMutex returns an unlocked Mutex. It excludes every Mutex with the same key
+// on the same Redis, and any client that locks with SET key id NX PX ttl.
 //
-// The ttl is how long the lock stays taken after its holder died. It is at
-// least 10 ms and at most a year, and counts in whole milliseconds; 5 to 30
-// seconds suit most uses. A held lock is renewed each third of the ttl.
+// The lock is stored under key itself, so do not use a key that stores data. A
+// string value would look like a held lock, and a value of another type, such as
+// a hash, is an error. Use a separate key, such as "lock:invoice:42".
 //
-// NewMutex panics if client is nil, if ttl is too short or too long, if key is
-// empty, or if the braces in key give it no usable hash tag.
+// The ttl is how long the lock stays held after its holder crashes; 5 to 30
+// seconds suit most uses. It must be between 10 ms and one year, and is counted
+// in whole milliseconds. A held lock is renewed every third of the TTL.
+//
+// NewMutex panics if ttl is out of range, if key is empty or has braces that
+// form no usable hash tag, or if client is nil, a [redis.Ring] or a
+// [redis.MultiDBClient].
 func NewMutex(client redis.UniversalClient, key string, ttl time.Duration, opts ...Option) *Mutex {
 	m := new(Mutex)
 	m.lock.Init(client, key, ttl, newOptions(opts))
 	return m
 }
 
-// NewQuorumMutex returns an unlocked Mutex that several independent servers keep. It
-// is locked while a majority of the servers say so. So it outlives the loss of 1
-// server of 3, or of 2 servers of 5. Give one client for each server. Mutexes with
-// the same key on the same servers exclude each other in all processes. They do not
-// exclude a Mutex of NewMutex on one of these servers: use another key for that.
+// NewQuorumMutex returns an unlocked Mutex that is held on a majority of
+// independent servers, so it survives the loss of 1 of 3 servers, or 2 of 5.
+// Pass one client per server. It excludes every quorum Mutex with the same key
+// on the same servers, but not a Mutex that [NewMutex] created on one of them.
 //
-// Each request asks all servers at once, and takes as long as the median server.
-// TryLock may ask up to 6 times if others try at the same time.
+// Each request goes to all servers at once and takes as long as the median
+// server. A server may count as failed if its round trip takes more than a
+// twelfth of the TTL or half a second. Under contention, TryLock may make up to
+// 6 requests, and waiters are served in FIFO order to within about a round trip.
 //
-// A server that has just started, or was emptied by FLUSHALL, may have forgotten
-// locks. It does not vote until the longest ttl has passed that was asked for on
-// these servers, or the longest [WithMinHold]. So new servers give their first lock
-// one ttl after they started. [QuorumPersistent] is for servers that forget nothing.
+// A new lease may start on a bare majority. If nothing fails, the other servers
+// have it within 25 ms plus 8 round trips to the farthest one. The holder also
+// restores the lease on a server that has lost it, but only for the time that
+// remains, and restored keys alone never form a majority. The lease is lost once
+// a majority has replied "not held" since the last successful renewal.
 //
-// NewQuorumMutex panics as NewMutex does. It also panics if the number of clients is
-// even or less than 3, if one is a ClusterClient, if two are the same, and with
-// [WithReplicas]. If two clients lead to one server, LockContext returns an error,
-// and Lock panics, until the process ends.
+// A server that has just started or was flushed may have forgotten locks, so it
+// does not vote until the longest TTL or [WithMinHold] used on these servers has
+// passed. New servers therefore grant their first lock one TTL after they start.
+// See [QuorumPersistent] to avoid the wait.
+//
+// NewQuorumMutex panics in the same cases as NewMutex. It also panics if the
+// number of clients is even or less than 3, if a client is a ClusterClient or is
+// passed twice, or if [WithReplicas] is set. If two clients connect to the same
+// server, LockContext returns an error and Lock panics until the process exits.
 func NewQuorumMutex(
 	clients []redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
 ) *Mutex {
@@ -73,87 +82,89 @@ func NewQuorumMutex(
 	return m
 }
 
-// Lock locks m. It waits for as long as it takes, also while Redis cannot be
-// reached, and returns only while holding the lock.
+// Lock locks m. It blocks until it holds the lock, with no timeout, and keeps
+// retrying while Redis is unreachable.
 //
-// Lock panics with an error that no waiting can mend: the client is closed,
-// authentication fails, a command is denied, or the key is of another type. Lock
-// waits if the server has accepted the client before: a password or a user is
-// being changed.
+// Lock panics on a permanent error: the client is closed, authentication fails,
+// a command is denied, or the key holds a value of the wrong type. If the server
+// has accepted the client before, Lock retries authentication errors instead, so
+// that credentials can be rotated.
 func (m *Mutex) Lock() { m.lock.Lock(lock.Write) }
 
-// LockContext locks m. It waits until ctx ends, and then returns the error of
-// ctx, within a second. (A hook of the client that blocks may hold it up.) With
-// [WithRetry] it returns [ErrNotAcquired] when the tries are used up. It
-// returns at once an error with which Lock would panic.
+// LockContext is like [Mutex.Lock] but returns permanent errors instead of
+// panicking, and gives up when ctx is done. It then returns within a second,
+// unless a client hook blocks, with an error that wraps ctx.Err(). If it reaches
+// the limit of [WithMaxWait] or [WithRetry] first, it returns [ErrNotAcquired].
+// See [ErrUnavailable] for how to distinguish a busy lock from an outage.
 //
-// After an error, do not unlock m: that would unlock it for the goroutine that has
-// it. Nothing of the call stays in Redis.
+// A failed call cleans up after itself. Do not call Unlock after an error,
+// because that would release another goroutine's lock.
 func (m *Mutex) LockContext(ctx context.Context) error {
 	return m.lock.LockContext(ctx, lock.Write)
 }
 
-// TryLock tries once to lock m and reports whether it did. It reports false on
-// any error, and logs the error. It asks Redis once, or not at all if this
-// process knows that m is locked. It waits for an answer for at most the ttl. If
-// another process retains m, TryLock asks again until that process has answered,
-// for a tenth of the ttl and 50 ms at most.
+// TryLock tries to lock m without waiting and reports whether it succeeded. It
+// does not queue, so it also fails while others are waiting. On an error it logs
+// the error and returns false. Call Unlock only if TryLock returned true.
 //
-// After false, do not unlock m: another goroutine may have it.
+// TryLock takes one round trip, or none if this process knows that m is locked,
+// and times out after the TTL. If another process retains the lock (see
+// [WithRetention]), TryLock retries until that process responds, for at most
+// 50 ms or a tenth of the TTL, whichever is shorter.
 func (m *Mutex) TryLock() bool { return m.lock.TryLock(lock.Write) }
 
-// TryLockContext tries once to lock m and reports whether it did. It returns an
-// error if it is not known whether the lock is free. Unlock m only after true.
+// TryLockContext is like [Mutex.TryLock] but returns errors instead of logging
+// them. It returns false and a nil error if the lock is busy.
 func (m *Mutex) TryLockContext(ctx context.Context) (bool, error) {
 	return m.lock.TryLockContext(ctx, lock.Write)
 }
 
-// Unlock unlocks m. It panics if m is not locked: the usual cause is an Unlock after a
-// LockContext or TryLock that failed. If the lease was lost, or if
-// Redis does not answer in time, Unlock logs that and returns. It leaves the
-// next holder alone.
+// Unlock unlocks m. It panics if m is not locked, which usually means that it
+// was called after a failed LockContext or TryLock. If the lease was lost or
+// Redis does not reply in time, Unlock logs the error and returns. It never
+// releases the lock of a later holder.
 //
 // A locked Mutex is not associated with a particular goroutine: one goroutine
 // may lock it and another unlock it.
 func (m *Mutex) Unlock() { m.lock.Unlock(lock.Write) }
 
-// UnlockContext unlocks m. It returns [ErrNotHeld] if m is not locked, and
-// [ErrLeaseLost] if the lease was lost before. It returns another error if
-// Redis did not confirm the release: the lock is then free when the lease has
-// run out. In each case m can be locked again.
+// UnlockContext is like [Mutex.Unlock] but returns errors: [ErrNotHeld] if m is
+// not locked, [ErrLeaseLost] if the lease was lost, or another error if Redis
+// did not confirm the release. In every case m can be locked again.
 //
-// UnlockContext releases the lock even if ctx has ended already. It waits for
-// the answer until the lease's deadline, and for a second after the end of ctx, at
-// most. The release then goes on in the background until the lease has run out. A
-// hook of the client that blocks may hold UnlockContext up.
+// UnlockContext releases the lock even if ctx is already done. It waits for the
+// reply until the lease's deadline or one second after ctx is done, whichever
+// comes first, unless a client hook blocks. An unconfirmed release is retried in
+// the background until the lease expires.
 func (m *Mutex) UnlockContext(ctx context.Context) error {
 	return m.lock.UnlockContext(ctx, lock.Write)
 }
 
-// Do locks m, runs fn, and unlocks m, also when fn panics. The context of fn
-// ends with ctx and with the lease.
+// Do locks m, calls fn, and unlocks m, even if fn panics. The context passed to
+// fn is canceled when ctx is done or the lease is lost. Use [LeaseFrom] to get
+// the lease from it.
 //
-// Do returns the error of LockContext, or that of fn. It joins the error of fn
-// with [ErrLeaseLost] if the lease was lost before fn was done. If fn returned
-// only that its context was cancelled, and the loss is why, Do returns
-// ErrLeaseLost alone.
+// If locking fails, Do returns the error from [Mutex.LockContext]. Otherwise it
+// returns fn's error, joined with [ErrLeaseLost] if the lease was lost before fn
+// returned. If fn only reported the cancellation that the loss caused, Do
+// returns ErrLeaseLost alone.
 func (m *Mutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return m.lock.Do(ctx, lock.Write, fn)
 }
 
-// TryDo tries once to lock m, as TryLockContext does. If it gets the lock, it runs
-// fn as Do does, and returns true and the error of that. It returns false, and does
-// not run fn, if the lock is taken, or if an error leaves that unknown.
+// TryDo is like [Mutex.Do] but does not wait for the lock, and reports whether
+// fn ran. It returns false and a nil error if the lock is busy, and false and
+// the error if [Mutex.TryLockContext] fails.
 func (m *Mutex) TryDo(ctx context.Context, fn func(context.Context) error) (bool, error) {
 	return m.lock.TryDo(ctx, lock.Write, fn)
 }
 
-// Yield gives m back to Redis if this process retains it idle, see [WithRetention],
-// and leaves a locked m alone. A process that ends soon may call it, so that
-// others need not wait for the lease to run out. It returns errors as
-// UnlockContext does, and releases the lock even if ctx has ended already.
+// Yield releases the lock if it is unlocked but retained (see [WithRetention]).
+// It leaves a locked m alone. Call it before the process exits, so that others
+// need not wait for the lease to expire. It handles ctx and returns errors as
+// [Mutex.UnlockContext] does.
 func (m *Mutex) Yield(ctx context.Context) error { return m.lock.Yield(ctx) }
 
-// Lease returns the lease under which m is locked, or nil if m is not locked.
-// Lease goes on to return a lease that was lost until m is unlocked.
+// Lease returns the current lease, or nil if m is not locked. If the lease is
+// lost, Lease keeps returning it until m is unlocked.
 func (m *Mutex) Lease() *Lease { return (*Lease)(m.lock.Held(lock.Write)) }

@@ -32,13 +32,13 @@ func TestVetReportsCopies(t *testing.T) {
 		"warlock.Mutex", "warlock.RWMutex", "warlock.Keyed")
 }
 
-// Each client stands for a process. The test runs in virtual time, in which a request
-// takes no time: see redistest.InBubble.
+// Each client simulates a process. The test runs in virtual time, where requests
+// are instantaneous; see redistest.InBubble.
 func TestMutex(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 10 * time.Second
-		first := warlock.NewMutex(s.Client(), "invoice:42", ttl)
-		second := warlock.NewMutex(s.Client(), "invoice:42", ttl)
+		first := warlock.NewMutex(s.Client(), "lock:invoice:42", ttl)
+		second := warlock.NewMutex(s.Client(), "lock:invoice:42", ttl)
 
 		first.Lock()
 		fence := first.Lease().Fence()
@@ -76,7 +76,7 @@ func TestGoroutinesAreServedInOrder(t *testing.T) {
 	})
 }
 
-// Any string with a usable hash tag is a key, and different keys are different locks.
+// Any string with a usable hash tag is a valid key, and different keys are different locks.
 func TestKeysOfAllKinds(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -88,7 +88,7 @@ func TestKeysOfAllKinds(t *testing.T) {
 		} {
 			m := warlock.NewMutex(client, key, locktest.LongTTL)
 			if ok, err := m.TryLockContext(t.Context()); !ok {
-				t.Fatalf("TryLockContext of %.20q: false, %v", key, err)
+				t.Fatalf("TryLockContext(%.20q) = false, %v", key, err)
 			}
 			if got := s.Get(key); got != m.Lease().ID() {
 				t.Errorf("key %.20q holds %q, want the lease ID", key, got)
@@ -105,7 +105,7 @@ func TestKeysOfAllKinds(t *testing.T) {
 func TestConstructorsPanicOnBadArguments(t *testing.T) {
 	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0"}) // never connects
 	defer client.Close()
-	const key, ttl = "invoice:42", time.Minute
+	const key, ttl = "lock:invoice:42", time.Minute
 	for _, c := range []struct {
 		client redis.UniversalClient
 		key    string

@@ -7,93 +7,96 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// An Observer is told what happens to locks, see [WithObserver].
+// An Observer receives lock events. See [WithObserver].
 type Observer interface {
-	// Observe is called on the goroutine on which the event happens, which may be
-	// that of a timer. It must not block, and must not use the lock. It may be
-	// called concurrently. A panic is logged, and does no harm to the lock.
+	// Observe is called synchronously, possibly from a timer's goroutine and
+	// concurrently with other calls. It must not block or use the lock. A panic in
+	// Observe is logged and does not affect the lock.
 	//
-	// The context is that of the call that waits, locks or unlocks, and may have
-	// ended. For other events it is [context.Background].
+	// If a call that waits, locks or unlocks caused the event, ctx is that call's
+	// context, and may already be done. Otherwise it is [context.Background].
 	Observe(ctx context.Context, e Event)
 }
 
-// An Event is something that happened to a lock in this process.
+// An Event describes something that happened to a lock in this process. Fields
+// whose comments list kinds of events are set for those kinds.
 type Event struct {
 	Kind EventKind
-	Name string // of the group, see WithName
+	Name string // name of the lock's group; see WithName
 	Key  string
 	Mode Mode // ModeRead, ModeWrite or ModePermit
-	Path Path // of EventAcquired: how the call got the lock
+	Path Path // how the call got the lock (EventAcquired)
 
-	Wait  time.Duration // since the call: of EventWaiting, EventAcquired and EventNotAcquired
-	Held  time.Duration // since the lock was acquired: of EventReleased and EventLost
-	Slack time.Duration // of EventRenewed: what was left of the lease when the answer came
+	Wait  time.Duration // time since the call began (EventWaiting, EventAcquired, EventNotAcquired)
+	Held  time.Duration // time since the lock was acquired (EventReleased, EventLost)
+	Slack time.Duration // time left on the lease when the renewal's reply arrived (EventRenewed)
 
-	// TTL is the ttl of the lock: of EventAcquired and EventRenewed. Each renewal asks
-	// for it. At an EventAcquired less may be left, if the lease is older than the call.
+	// TTL is the lock's TTL (EventAcquired, EventRenewed). At EventAcquired, less
+	// may remain if the lease is older than the call.
 	TTL time.Duration
 
-	// Waited is whether the call has caused an EventWaiting: of EventAcquired and
-	// EventNotAcquired.
+	// Waited reports whether the call emitted EventWaiting (EventAcquired,
+	// EventNotAcquired).
 	Waited bool
 
-	// Owner is who had the lock while the call waited, as far as Redis has said so:
-	// of EventAcquired and EventNotAcquired. See WithOwner.
+	// Owner is the label of the holder that the call waited for, if known
+	// (EventAcquired, EventNotAcquired). See WithOwner.
 	Owner string
 
-	Fence int64 // the fencing token: of EventAcquired, EventReleased, EventLost and EventRetained
-	Err   error // of EventNotAcquired, EventRenewalFailed, EventReleased and EventLost
+	Fence int64 // fencing token (EventAcquired, EventReleased, EventLost, EventRetained)
+	Err   error // what failed (EventNotAcquired, EventRenewalFailed, EventReleased, EventLost)
 }
 
-// An EventKind says what happened.
+// An EventKind identifies the kind of an [Event].
 type EventKind int
 
-// The kinds of events. A call that locks causes an EventAcquired or an
-// EventNotAcquired. If it has to wait, it causes one EventWaiting before. Each
-// EventAcquired is followed by one EventReleased, when the lock is unlocked, also if
-// the lease was lost.
+// Every call that locks emits either EventAcquired or EventNotAcquired, preceded
+// by one EventWaiting if it has to wait. Every EventAcquired is followed by one
+// EventReleased when the lock is unlocked, even if the lease was lost.
 const (
-	// EventWaiting: a call begins to wait.
+	// EventWaiting means that a call started to wait.
 	EventWaiting EventKind = iota + 1
 
-	// EventAcquired: a call got the lock.
+	// EventAcquired means that a call got the lock.
 	EventAcquired
 
-	// EventNotAcquired: a call did not get the lock. Err is nil only if a try found
-	// the lock taken.
+	// EventNotAcquired means that a call did not get the lock. Err is nil only if
+	// a single attempt, such as TryLock, found the lock busy.
 	EventNotAcquired
 
-	// EventRenewed: the lease lives for another ttl.
+	// EventRenewed means that the lease was renewed for another TTL.
 	EventRenewed
 
-	// EventRenewalFailed: a renewal was not answered with yes or no. It is tried again.
+	// EventRenewalFailed means that a renewal got an error or no reply, and will
+	// be retried.
 	EventRenewalFailed
 
-	// EventReleased: a goroutine has unlocked. Err says what went wrong.
+	// EventReleased means that the lock was unlocked. Err is set if that failed.
 	EventReleased
 
-	// EventLost: the lease has ended while the lock was held. Err wraps ErrLeaseLost.
+	// EventLost means that the lease ended while the lock was held. Err wraps
+	// ErrLeaseLost.
 	EventLost
 
-	// EventRetained: the lock was unlocked, and stays with the process. See
+	// EventRetained means that the process kept the lock after an unlock. See
 	// WithRetention.
 	EventRetained
 
-	// EventReturned: a lock that stayed with the process is used again, or goes back.
+	// EventReturned means that a retained lock was reused or released.
 	EventReturned
 
-	// EventRecalled: another process asks for a lock that this one holds or retains.
+	// EventRecalled means that another process requested a lock that this process
+	// holds or retains.
 	EventRecalled
 )
 
-// String returns the kind in lower case: "waiting", "acquired", "not acquired" ...
+// String returns the kind in lower case, such as "waiting" or "not acquired".
 func (k EventKind) String() string {
 	return nameOf(int(k), "waiting", "acquired", "not acquired", "renewed", "renewal failed",
 		"released", "lost", "retained", "returned", "recalled")
 }
 
-// nameOf returns the i'th of names, counted from 1.
+// nameOf returns the i'th name, counting from 1.
 func nameOf(i int, names ...string) string {
 	switch {
 	case i == 0:
@@ -104,25 +107,25 @@ func nameOf(i int, names ...string) string {
 	return names[i-1]
 }
 
-// A Path says how a call got a lock.
+// A Path identifies how a call got a lock.
 type Path int
 
-// The paths.
+// The ways to get a lock.
 const (
-	PathFree     Path = iota + 1 // Redis granted it at the first request
-	PathQueued                   // Redis granted it later
-	PathLocal                    // another goroutine of this process handed it over
-	PathShared                   // other goroutines of this process read under the same lease
-	PathRetained                 // it had stayed with this process
+	PathFree     Path = iota + 1 // granted by Redis on the first request
+	PathQueued                   // granted by Redis after waiting
+	PathLocal                    // handed off by another goroutine in this process
+	PathShared                   // joined the read lease of other goroutines in this process
+	PathRetained                 // reused a lock that this process had retained
 )
 
-// String returns the path in lower case: "free", "queued" ...
+// String returns the path in lower case, such as "free" or "queued".
 func (p Path) String() string {
 	return nameOf(int(p), "free", "queued", "local", "shared", "retained")
 }
 
-// WithObserver has o told what happens to the lock. It may be given several times.
-// Without an Observer, events cost nothing. WithObserver panics if o is nil.
+// WithObserver sends the lock's events to o. It may be passed more than once.
+// Without an observer, events cost nothing. WithObserver panics if o is nil.
 func WithObserver(o Observer) Option {
 	if o == nil {
 		panic("warlock: WithObserver(nil): omit the option")
@@ -138,8 +141,8 @@ func WithObserver(o Observer) Option {
 	}
 }
 
-// WithName gives the lock a name in events and metrics, for the group of locks to
-// which it belongs. The default is the prefix of a [Keyed], and else "".
+// WithName sets the name under which events and metrics group the lock. The
+// default is the prefix for a [Keyed], and "" for other locks.
 func WithName(name string) Option {
 	return func(o *options) { o.Name = name }
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// An Option changes how a lock behaves. Options are for the constructors and for [Acquire].
+// An Option configures a lock. Pass options to a constructor or to [Acquire].
 type Option func(*options)
 
 type options = lock.Options
 
-// applyOptions returns the defaults as changed by opts.
+// applyOptions applies opts to the default options.
 func applyOptions(opts []Option) (options, error) {
 	o := lock.Defaults()
 	o.BusyError = newBusyError
@@ -29,7 +29,7 @@ func applyOptions(opts []Option) (options, error) {
 	return o, nil
 }
 
-// newOptions is applyOptions for a constructor, which panics on a bad option.
+// newOptions is applyOptions for constructors: it panics on an invalid option.
 func newOptions(opts []Option) options {
 	o, err := applyOptions(opts)
 	switch {
@@ -45,24 +45,26 @@ func newOptions(opts []Option) options {
 	return o
 }
 
-// WithLimit makes [Acquire] and [TryAcquire] take one of n permits. The key may be shared
-// with a [Semaphore] and with the command "warlock run --max". As there, the limit belongs to
-// the caller: it gets a permit when fewer than n are held.
+// WithLimit makes [Acquire] and [TryAcquire] take one of n permits. The key may
+// be shared with a [Semaphore] and with the command "warlock run --max". As with
+// a Semaphore, each caller applies its own limit: it gets a permit when fewer
+// than n are held.
 //
-// Acquire returns an error if n is less than 1, or if [WithShared] or [WithMinHold] is set too.
-// Constructors panic with this option.
+// Acquire returns an error if n is less than 1, or if [WithShared] or
+// [WithMinHold] is also set. Constructors panic if given this option.
 func WithLimit(n int) Option {
 	return func(o *options) { o.Limit = &n }
 }
 
-// WithShared makes [Acquire] and [TryAcquire] take a read lock. The key may be shared with
-// an [RWMutex] and with the command "warlock run --shared". Constructors panic with this option.
+// WithShared makes [Acquire] and [TryAcquire] take a read lock. The key may be
+// shared with an [RWMutex] and with the command "warlock run --shared".
+// Constructors panic if given this option.
 func WithShared() Option {
 	return func(o *options) { o.Shared = true }
 }
 
-// WithClock makes clock drive all of the lock's timers and deadlines, so that a
-// test can use a fake one. Keys in Redis expire by the server's own clock.
+// WithClock sets the clock for all of the lock's timers and deadlines, so that
+// tests can use a fake one. Keys in Redis still expire by the server's clock.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		panic("warlock: WithClock(nil): omit the option for the real clock")
@@ -70,21 +72,22 @@ func WithClock(clock clockwork.Clock) Option {
 	return func(o *options) { o.Clock = clock }
 }
 
-// WithRetry sets the optimistic retry loop: try, wait, try again.
+// WithRetry limits the number of attempts to lock, or sets the polling interval.
+// Most programs do not need it, because by default a waiter queues and is
+// notified when it gets the lock.
 //
-// With attempts above 0, LockContext makes that many tries, that far apart, and
-// then returns [ErrNotAcquired]. Its tries do not queue: they find the lock
-// taken for as long as others wait for it.
+// If attempts is positive, LockContext makes that many attempts, wait apart, and
+// then returns [ErrNotAcquired]. The attempts do not queue, so they fail for as
+// long as others are waiting.
 //
-// With attempts of 0 or less, the default, LockContext queues until its context
-// ends, as Lock always does, and is woken with the lock. It also asks by
-// itself. The wait is the longest time between two such requests. They are
-// spread over its second half, and come sooner if the holder's lease ends
-// sooner.
+// Otherwise LockContext queues until its context is done, as Lock always does.
+// A queued waiter also polls, in case a notification is lost, and wait is the
+// longest interval between polls. Each interval is between wait/2 and wait, or
+// shorter if the holder's lease expires sooner. A wait of 0 selects the default:
+// a third of the TTL, up to 4 s. If no notification can be expected, as when the
+// holder used a plain SET NX, the default is a backoff from 4 ms to 128 ms.
 //
-// A wait of 0 without a limit stands for the default: a third of the ttl, and
-// at most 4 s. Where no message would wake a waiter, the default is pauses that
-// grow from 4 ms to 128 ms. WithRetry panics if wait is negative.
+// WithRetry panics if wait is negative.
 func WithRetry(attempts int, wait time.Duration) Option {
 	if wait < 0 {
 		panic(fmt.Sprintf("warlock: WithRetry(%d, %v): negative retry interval",
@@ -93,10 +96,10 @@ func WithRetry(attempts int, wait time.Duration) Option {
 	return func(o *options) { o.Attempts, o.RetryInterval = max(attempts, 0), wait }
 }
 
-// WithMaxWait makes LockContext, RLockContext, LockAll and the Do methods wait for d
-// at most, by the lock's clock, and then return [ErrNotAcquired]. What runs under
-// the lock may take longer, so one context serves for the wait and the work.
-// WithMaxWait panics if d is not positive.
+// WithMaxWait sets a timeout for acquiring the lock. After waiting for d on the
+// lock's clock, LockContext, RLockContext, LockAll, Acquire and the Do methods
+// return [ErrNotAcquired]. Unlike a context deadline passed to Do, it does not
+// limit the work done under the lock. WithMaxWait panics if d is not positive.
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
 		panic(fmt.Sprintf("warlock: WithMaxWait(%v): not positive: "+
@@ -105,48 +108,51 @@ func WithMaxWait(d time.Duration) Option {
 	return func(o *options) { o.MaxWait = d }
 }
 
-// WithMinHold makes a lock that is unlocked early stay taken in Redis until d after
-// its acquisition. So of many machines that start a short job at about the same
-// time, by TryLock or TryDo, one runs it. The unlock itself does not wait. It wakes
-// no waiter, and outlives the process.
+// WithMinHold keeps the lock held in Redis until d after it was acquired, even
+// if it is unlocked sooner. Use it with TryLock or TryDo so that only one of many
+// machines runs a short job that they all start at about the same time.
 //
-// With WithMinHold, each acquisition asks Redis: a process hands the lock from
-// goroutine to goroutine through Redis, and retains nothing. The lock is free
-// earlier than d only if its lease is lost, or if [Release] frees it. WithMinHold
-// panics if d is not positive or longer than a year.
+// Unlock does not wait for the minimum hold to end, and wakes no waiter. The
+// hold applies even if the job returned an error or panicked, and outlives the
+// process. The lock is free before d only if [Release] frees it or the lease is
+// lost, for example because the process crashed before unlocking.
+//
+// With this option, every acquisition goes through Redis: the lock is neither
+// handed off between goroutines nor retained. WithMinHold panics if d is not
+// positive or is longer than a year.
 func WithMinHold(d time.Duration) Option {
 	if d <= 0 || d > lock.MaxTTL {
-		panic(fmt.Sprintf("warlock: WithMinHold(%v): must be positive and at most a year: it is the time "+
-			"that the lock stays held after an early unlock", d))
+		panic(fmt.Sprintf("warlock: WithMinHold(%v): must be positive and at most a year: "+
+			"it is the time that the lock stays held after an early unlock", d))
 	}
 	return func(o *options) { o.MinHold = d }
 }
 
-// WithOwner names this process to people: label is part of each lease's ID, which is
-// the value of the lock's key in Redis, and of [BusyError]. The default is the name
-// of the host and the number of the process, as in web-3/4711. An empty label leaves
-// the owner out. WithOwner panics if label is longer than 64 bytes, or has
-// characters that are not printable ASCII.
+// WithOwner sets the label that identifies this process as a holder or waiter.
+// The label is part of every lease ID, so it appears in the lock's Redis value
+// and in [BusyError]. The default is the host name and process ID, such as
+// web-3/4711; an empty label omits it. WithOwner panics if label is longer than
+// 64 bytes or is not printable ASCII.
 func WithOwner(label string) Option {
 	if !lock.IsOwner(label) {
-		panic(fmt.Sprintf("warlock: WithOwner(%.80q): use at most 64 printable ASCII characters", label))
+		panic(fmt.Sprintf("warlock: WithOwner(%.80q): use at most 64 printable ASCII characters",
+			label))
 	}
 	return func(o *options) { o.Owner = label }
 }
 
-// WithoutRenewal makes a lease live for its ttl and no longer, unless
-// [Lease.Extend] is called. A [Lock] may then be left to expire. A Mutex, a Keyed or a
-// Semaphore must still be unlocked.
+// WithoutRenewal disables automatic renewal, so the lease expires after the TTL
+// unless [Lease.Extend] is called. A [Lock] may then be left to expire, but a
+// Mutex, RWMutex, Keyed or Semaphore must still be unlocked.
 //
-// After a wait, the holder counts the ttl from its last request, so its [Lease.Deadline] can be
-// up to a third of the ttl earlier than the key's expiry.
+// A holder that had to wait counts the TTL from its last request, so its
+// [Lease.Deadline] can be up to a third of the TTL earlier than the key's expiry.
 func WithoutRenewal() Option {
 	return func(o *options) { o.NoRenewal = true }
 }
 
-// WithMaxHold ends the renewal of a lease d after its acquisition, so that a
-// stuck holder lets go: other processes get the lock at most a ttl later.
-// WithMaxHold panics if d is not positive.
+// WithMaxHold stops renewing a lease d after it was acquired, so that a stuck
+// holder loses the lock at most one TTL later. It panics if d is not positive.
 func WithMaxHold(d time.Duration) Option {
 	if d <= 0 {
 		panic(fmt.Sprintf("warlock: WithMaxHold(%v): not positive: "+
@@ -155,31 +161,30 @@ func WithMaxHold(d time.Duration) Option {
 	return func(o *options) { o.MaxHold = d }
 }
 
-// WithRetention lets a lock stay with this process after an unlock, idle, for up to
-// d. The next goroutine here that locks takes it without a request to Redis. A
-// goroutine of another process that asks for it gets it within two messages, as
-// soon as no goroutine here uses it.
+// WithRetention lets the process keep a lock for up to d after it is unlocked,
+// so that the next Lock in this process needs no round trip. When another
+// process requests the lock, it is released within two messages, or as soon as
+// no goroutine is using it. If a message is lost, that takes up to a third of
+// the TTL.
 //
-// A lock is retained from its second use in a row on. An idle lock goes back
-// earlier than d if it was not used for a third to two thirds of the ttl. A lock
-// that other processes ask for often is not retained for a while. A Keyed retains
-// at most 4096 ids. [Mutex.Yield] gives an idle lock back at once.
+// A lock is retained starting with its second consecutive use. It is released
+// before d if it stays idle for between one and two thirds of the TTL, or if
+// [Mutex.Yield] is called. A lock that other processes request often is not
+// retained for a while, and a Keyed retains at most 4096 IDs. A lock that is not
+// retained is free when Unlock returns, as it is without this option.
 //
-// A lock that is not retained is free when Unlock returns, as without the option.
+// Retention has costs:
 //
-// What it costs:
+//   - If a failover or a deletion removes a retained lock, the process keeps
+//     using it until the next renewal. Fencing tokens still protect the storage.
+//   - Clients that lock with SET key id NX PX ttl, and warlock 0.1.0, cannot
+//     request a retained lock. They find it busy until it is released.
+//   - A process that crashes with a retained lock blocks others for up to the
+//     TTL, as if it held the lock.
 //
-//   - A lock that is taken without a request to Redis may have been lost in
-//     Redis, by a failover or a deletion. That is found at the next renewal. The
-//     fencing token still protects.
-//   - A client that takes the lock by SET key id NX PX ttl cannot ask for it. It
-//     finds the lock taken until the idle lock goes back.
-//   - A process that dies with an idle lock holds it up for at most the ttl, as
-//     with a lock in use.
-//
-// A lock is not retained with [WithoutRenewal], nor after its lease's ID was asked
-// for, or its lease extended, or beyond [WithMaxHold]. WithRetention panics if d
-// is not positive.
+// A lock is not retained with [WithoutRenewal] or [WithMinHold], beyond
+// [WithMaxHold], or after a call to [Lease.ID] or [Lease.Extend]. WithRetention
+// panics if d is not positive.
 func WithRetention(d time.Duration) Option {
 	if d <= 0 {
 		panic(fmt.Sprintf("warlock: WithRetention(%v): not positive: "+
@@ -188,40 +193,38 @@ func WithRetention(d time.Duration) Option {
 	return func(o *options) { o.Retention = d }
 }
 
-// WithReplicas makes an acquisition count only once n replicas of the server have it.
-// So a failover to one of them does not lose the lock. The same holds for renewals: one
-// that too few replicas have does not extend the lease, and is tried again.
+// WithReplicas makes an acquisition succeed only after n replicas have
+// acknowledged it, so that a failover to one of them keeps the lock. Likewise, a
+// renewal that too few replicas acknowledge does not extend the lease, and is
+// retried. Unlocking does not wait for replicas.
 //
-// The server waits for its replicas for a sixth of the ttl, a second, or half of the
-// client's ReadTimeout, whichever is shortest. If too few have the acquisition by then,
-// the lock is released, and LockContext and TryLockContext return [ErrNotDurable]. Lock
-// tries again. An unlock does not wait for replicas. An idle server may answer 100 ms
-// late, so these requests may exceed the ReadTimeout by up to 200 ms.
+// The server waits for its replicas for a sixth of the TTL, one second, or half
+// the client's ReadTimeout, whichever is shortest. If that times out, the lock is
+// released; LockContext and TryLockContext return [ErrNotDurable], and Lock
+// retries. An idle server may reply 100 ms late, so these requests may exceed
+// ReadTimeout by up to 200 ms.
 //
-// WithReplicas narrows the window in which a failover loses a lock, and does not close
-// it:
+// A failover can still lose the lock in these cases:
 //
-//   - A replica that has not got the acquisition may become the master. Give all
-//     replicas as n, or have Sentinel or the Cluster choose a replica that has it.
-//   - A replica has the acquisition in memory. If it restarts before it writes that to
-//     disk, the lock is lost there.
-//   - An old master that is cut off from its replicas goes on to serve its clients. It
-//     gives no lock to a process with WithReplicas. It does give locks to processes
-//     without: use it in all processes.
+//   - A replica that has not received the lock is promoted. Set n to the number
+//     of replicas, or have Sentinel or the Cluster promote one that has it.
+//   - A replica restarts before writing the lock to disk, and is then promoted.
+//   - A partitioned old master keeps granting locks to processes that do not use
+//     WithReplicas. Use the option in all processes.
 //
-// Replicas need not have what [WithMinHold] adds after an unlock: a failover may free
-// such a lock early.
+// A failover may also end a [WithMinHold] early, because the minimum hold is set
+// by the unlock.
 //
-// Each request waits for the slowest replica that it needs, and keeps a connection of
-// the client's pipelines meanwhile. If replicas are missing, each request takes the full
-// wait, also a TryLock of a lock that is taken. If more requests wait at once than
-// PipelinePoolSize, they take connections of the client's other pool, and an unlock may
-// have to wait for one.
+// Each request occupies a pipeline connection until the slowest replica it needs
+// has replied. While replicas are missing, every request takes the full timeout,
+// even a TryLock on a busy lock. If more than PipelinePoolSize requests wait at
+// once, they use the client's main pool, and an unlock may have to wait for a
+// connection.
 //
-// WithReplicas needs a [redis.Client] or a [redis.ClusterClient]. A client of a type of
-// your own might ask another server than the lock's, so a constructor panics if it is
-// given one. With a ClusterClient whose hooks rewrite keys, each acquisition fails with
-// an error. WithReplicas panics if n is not positive.
+// WithReplicas requires a [redis.Client] or a [redis.ClusterClient]. Constructors
+// panic on a wrapper type, which might send WAIT to a different server. With a
+// ClusterClient whose hooks rewrite keys, every acquisition returns an error.
+// WithReplicas panics if n is not positive.
 func WithReplicas(n int) Option {
 	if n <= 0 {
 		panic(fmt.Sprintf("warlock: WithReplicas(%d): not positive: "+
@@ -230,16 +233,16 @@ func WithReplicas(n int) Option {
 	return func(o *options) { o.Replicas = n }
 }
 
-// QuorumPersistent says that the servers of a quorum forget nothing: each writes a
-// command to disk before it answers (appendonly yes, appendfsync always), and nobody
-// empties it. Such a server votes as soon as it has restarted. If a server forgets
-// nevertheless, two processes may hold one lock. Give the option in all processes or
-// in none. It has no effect on a lock of a single server.
+// QuorumPersistent declares that the servers of a quorum never lose data: each
+// writes to disk before it replies (appendonly yes, appendfsync always), and none
+// is ever flushed. A restarted server may then vote immediately. If a server
+// does lose data, two processes may hold the same lock. Set the option in all
+// processes or in none. It has no effect on a single-server lock.
 func QuorumPersistent() Option { return func(o *options) { o.Persistent = true } }
 
-// WithLogger makes the lock log to logger in place of [slog.Default]. The lock
-// logs what a caller does not otherwise learn: lost leases, failed renewals and
-// releases, and the reason for a long wait. For silence, give it
+// WithLogger sets the lock's logger, which defaults to [slog.Default]. The lock
+// logs problems that it cannot return to a caller: lost leases, failed renewals
+// and releases, and the reason for a long wait. To disable logging, pass
 // slog.New(slog.DiscardHandler).
 func WithLogger(logger *slog.Logger) Option {
 	if logger == nil {

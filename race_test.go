@@ -17,12 +17,12 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests let many goroutines compete for a lock. Each client stands for a
-// process. They run in virtual time, and are most useful with -race.
+// In these tests many goroutines compete for a lock, and each client simulates a
+// process. They run in virtual time and are most useful with -race.
 
 const processes = 3
 
-// A network is how the processes of TestPromiseExclusion reach their server.
+// A network describes the network faults in one case of TestPromiseExclusion.
 type network struct {
 	client  redistest.Network
 	opts    []warlock.Option
@@ -35,16 +35,16 @@ const pollInterval = 2 * time.Millisecond
 var polling = []warlock.Option{warlock.WithRetry(0, pollInterval)}
 
 var networks = map[string]network{
-	// A release hands the lock over at once.
-	"good": {client: redistest.Reliable},
+	// A release hands off the lock immediately.
+	"reliable": {client: redistest.Reliable},
 
-	// Each process may be granted the lock, and give up just before it polls.
+	// In the worst case, each process is granted the lock and gives up just before it polls.
 	"no messages": {client: redistest.NoMessages, opts: polling, maxIdle: processes * pollInterval},
 
 	// Retries end long before their backoff reaches its limit.
 	"lost replies": {client: redistest.Lossy, opts: polling, maxIdle: backoff.Max},
 
-	// A client subscribes again within 4 ms, and then all its waiters retry.
+	// A client resubscribes within 4 ms, and then all its waiters retry.
 	"broken subscriptions": {
 		client:  redistest.Reliable,
 		disturb: (*redistest.Server).BreakSubscriptions,
@@ -57,10 +57,10 @@ func TestPromiseExclusion(t *testing.T) {
 		kind string
 		load locktest.Load
 	}{
-		"Mutex":          {"Mutex", locktest.Load{IDs: 1, Writers: 4, Iterations: 8}},
-		"RWMutex":        {"RWMutex", locktest.Load{IDs: 1, Readers: 1, Writers: 1, Iterations: 12}},
-		"mostly readers": {"RWMutex", locktest.Load{IDs: 1, Readers: 5, Writers: 2, Iterations: 5}},
-		"Keyed":          {"Keyed", locktest.Load{IDs: 4, Readers: 2, Writers: 2, Iterations: 3}},
+		"Mutex":      {"Mutex", locktest.Load{IDs: 1, Writers: 4, Iterations: 8}},
+		"RWMutex":    {"RWMutex", locktest.Load{IDs: 1, Readers: 1, Writers: 1, Iterations: 12}},
+		"read-heavy": {"RWMutex", locktest.Load{IDs: 1, Readers: 5, Writers: 2, Iterations: 5}},
+		"Keyed":      {"Keyed", locktest.Load{IDs: 4, Readers: 2, Writers: 2, Iterations: 3}},
 	} {
 		for networkName, n := range networks {
 			t.Run(name+"/"+networkName, func(t *testing.T) {
@@ -90,16 +90,16 @@ func (n network) hammer(t *testing.T, s *redistest.Server, kind locktest.Kind, l
 	locktest.AssertOnlyFences(t, s)
 }
 
-// Nobody unlocks. A lease ends for its holder before the next one begins, also when
-// the grant took time to arrive.
+// Nobody unlocks. Each holder must see its lease end before the next lease begins,
+// even if its grant was delayed.
 func TestPromiseExclusionOfLeasesThatRunOut(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var last atomic.Pointer[warlock.Lease]
 		var group sync.WaitGroup
 		for i := range processes {
-			line := new(redistest.Link)
-			line.SetDelay(time.Duration(i) * 3 * time.Millisecond)
-			client := line.Client(s)
+			link := new(redistest.Link)
+			link.SetDelay(time.Duration(i) * 3 * time.Millisecond)
+			client := link.Client(s)
 			group.Go(func() {
 				for range 3 {
 					m := warlock.NewMutex(client, locktest.Key, 50*time.Millisecond,
@@ -115,14 +115,14 @@ func TestPromiseExclusionOfLeasesThatRunOut(t *testing.T) {
 	})
 }
 
-// A writer gets in among readers that overlap, and a reader among busy writers. A
-// process keeps the lock for at most one turn while another waits.
+// Overlapping readers do not starve a writer, nor busy writers a reader. A process
+// keeps the lock for at most one hand-off period while another is waiting.
 func TestPromiseNobodyStarves(t *testing.T) {
 	const hold = time.Millisecond
 	const turn = lock.HandOffTime + hold
 	for name, c := range map[string]struct {
-		crowd, single string
-		limit         time.Duration
+		many, single string
+		limit        time.Duration
 	}{
 		"writer among readers": {"RWMutex reads", "RWMutex writes", turn},
 		"reader among writers": {"RWMutex writes", "RWMutex reads", processes * turn},
@@ -132,9 +132,9 @@ func TestPromiseNobodyStarves(t *testing.T) {
 				ctx, stop := context.WithCancel(t.Context())
 				var group sync.WaitGroup
 				for range processes {
-					f := locktest.Lockers[c.crowd](s.Client(), locktest.LongTTL)
+					l := locktest.Lockers[c.many](s.Client(), locktest.LongTTL)
 					for range 3 {
-						group.Go(func() { keepBusy(ctx, f, hold) })
+						group.Go(func() { keepBusy(ctx, l, hold) })
 						time.Sleep(hold / 3)
 					}
 				}
@@ -152,10 +152,10 @@ func TestPromiseNobodyStarves(t *testing.T) {
 	}
 }
 
-func keepBusy(ctx context.Context, f locktest.Locker, hold time.Duration) {
-	for f.LockContext(ctx) == nil {
+func keepBusy(ctx context.Context, l locktest.Locker, hold time.Duration) {
+	for l.LockContext(ctx) == nil {
 		time.Sleep(hold)
-		f.Unlock()
+		l.Unlock()
 	}
 }
 

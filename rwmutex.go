@@ -10,151 +10,145 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// An RWMutex is a reader/writer mutual exclusion lock between processes. Any
-// number of readers in any number of processes hold it, or one writer. It
-// implements [sync.Locker] for the writer; [RWMutex.RLocker] is the reader's.
+// An RWMutex is a distributed reader/writer lock. It can be held by any number
+// of readers, in any number of processes, or by a single writer. Both readers
+// and writers exclude a [Mutex] with the same key, and any client that locks it
+// with SET key id NX PX ttl.
 //
-// Its zero value is not usable: make it with [NewRWMutex]. It must not be
-// copied after first use. Its methods may be called concurrently.
+// Create an RWMutex with [NewRWMutex]; the zero value is not usable. An RWMutex
+// is safe for concurrent use and must not be copied after first use.
 //
-// An RWMutex excludes a [Mutex] with the same key, and any client that sets
-// that key with SET key id NX PX ttl, and they exclude its readers and writers.
+// Readers and writers wait in one FIFO queue, and consecutive readers get the
+// lock together. A waiting writer blocks later readers, so neither side starves.
+// As with sync.RWMutex, this prohibits recursive read-locking, and a read lock
+// cannot be upgraded: a goroutine that calls RLock or Lock while it holds a read
+// lock can deadlock.
 //
-// Readers and writers wait in one order, as for a Mutex. Readers that wait side
-// by side get the lock together. A writer that waits stops later readers, so
-// neither starves the other. As with sync.RWMutex, this forbids recursive
-// read-locking: a goroutine that calls RLock again may wait for a writer that
-// waits for it. Nor can a read lock become a write lock: a goroutine that calls
-// Lock while it has RLock waits for itself, and with LockContext until its
-// context ends.
+// The goroutines that read through one RWMutex share one lease, which is renewed
+// and expires independently of other readers' leases. For the first 10 ms,
+// further readers join it without a round trip, unless a writer is waiting. A
+// later reader may make one round trip, after which Redis notifies the RWMutex
+// of waiting writers. If a reader has to wait for another process's writer while
+// its own RWMutex is read-locked, it joins the queue only after that read lock
+// is released.
 //
-// Each process that reads has a lease of its own and renews it. If the process
-// dies, its lease ends at its deadline, whatever other processes do. The
-// goroutines that read through one RWMutex share that lease. Once one of them
-// reads, another makes no round trip to Redis while no writer waits. This holds
-// for 10 ms. A later reader may make one round trip, and from then on the
-// RWMutex is told of a writer that waits.
-//
-// In the terminology of the Go memory model, within a process the n'th call of
-// Unlock “synchronizes before” the m'th call of Lock for any n < m. For any
-// call of RLock there is an n such that the n'th call of Unlock “synchronizes
+// In the terminology of the Go memory model, within a process the n'th call to
+// Unlock “synchronizes before” the m'th call to Lock for any n < m. For any
+// call to RLock there is an n such that the n'th call to Unlock “synchronizes
 // before” the return of RLock, and the matching RUnlock “synchronizes before”
-// the return of the n+1'th call of Lock, as with sync.RWMutex.
+// the return of the n+1'th call to Lock, as with sync.RWMutex.
 type RWMutex struct {
 	lock lock.Lock
 }
 
-// NewRWMutex returns an unlocked RWMutex. Its arguments are those of
-// [NewMutex], and it panics as NewMutex does.
-func NewRWMutex(client redis.UniversalClient, key string, ttl time.Duration, opts ...Option) *RWMutex {
+// NewRWMutex returns an unlocked RWMutex. It takes the same arguments and panics
+// in the same cases as [NewMutex].
+func NewRWMutex(
+	client redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
+) *RWMutex {
 	rw := new(RWMutex)
 	rw.lock.Init(client, key, ttl, newOptions(opts))
 	return rw
 }
 
-// Lock locks rw for writing, as [Mutex.Lock] does.
+// Lock locks rw for writing. See [Mutex.Lock].
 func (rw *RWMutex) Lock() { rw.lock.Lock(lock.Write) }
 
-// LockContext locks rw for writing, as [Mutex.LockContext] does. After an error, do not
-// unlock rw.
+// LockContext locks rw for writing, or returns an error, after which the caller
+// must not unlock rw. See [Mutex.LockContext].
 func (rw *RWMutex) LockContext(ctx context.Context) error {
 	return rw.lock.LockContext(ctx, lock.Write)
 }
 
-// TryLock tries once to lock rw for writing, as [Mutex.TryLock] does. After false, do
-// not unlock rw.
+// TryLock tries to lock rw for writing. Call Unlock only if it returned true.
+// See [Mutex.TryLock].
 func (rw *RWMutex) TryLock() bool { return rw.lock.TryLock(lock.Write) }
 
-// TryLockContext tries once to lock rw for writing, as [Mutex.TryLockContext]
-// does. Unlock rw only after true.
+// TryLockContext is like TryLock but returns errors. See [Mutex.TryLockContext].
 func (rw *RWMutex) TryLockContext(ctx context.Context) (bool, error) {
 	return rw.lock.TryLockContext(ctx, lock.Write)
 }
 
-// Unlock unlocks rw for writing, as [Mutex.Unlock] does. It panics if rw is not
-// locked for writing.
+// Unlock unlocks rw for writing. It panics if rw is not locked for writing. See
+// [Mutex.Unlock].
 func (rw *RWMutex) Unlock() { rw.lock.Unlock(lock.Write) }
 
-// UnlockContext unlocks rw for writing, as [Mutex.UnlockContext] does.
+// UnlockContext is like Unlock but returns errors. See [Mutex.UnlockContext].
 func (rw *RWMutex) UnlockContext(ctx context.Context) error {
 	return rw.lock.UnlockContext(ctx, lock.Write)
 }
 
-// Do locks rw for writing, runs fn, and unlocks rw, as [Mutex.Do] does.
+// Do calls fn with rw locked for writing. See [Mutex.Do].
 func (rw *RWMutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return rw.lock.Do(ctx, lock.Write, fn)
 }
 
-// TryDo tries once to lock rw for writing, as TryLockContext does. If it gets the lock, it runs
-// fn as Do does, and returns true and the error of that. It returns false, and does
-// not run fn, if the lock is taken, or if an error leaves that unknown.
+// TryDo is like Do but does not wait for the lock, and reports whether fn ran.
+// See [Mutex.TryDo].
 func (rw *RWMutex) TryDo(ctx context.Context, fn func(context.Context) error) (bool, error) {
 	return rw.lock.TryDo(ctx, lock.Write, fn)
 }
 
-// RDo locks rw for reading, runs fn, and unlocks rw, as [Mutex.Do] does. The lease is
-// that of the readers of this process, which may be others' too.
+// RDo calls fn with rw locked for reading, under the lease that all readers of
+// rw share. See [Mutex.Do].
 func (rw *RWMutex) RDo(ctx context.Context, fn func(context.Context) error) error {
 	return rw.lock.Do(ctx, lock.Read, fn)
 }
 
-// Yield gives rw back to Redis if this process retains it idle, as [Mutex.Yield]
-// does.
+// Yield releases the lock if it is unlocked but retained. See [Mutex.Yield].
 func (rw *RWMutex) Yield(ctx context.Context) error { return rw.lock.Yield(ctx) }
 
-// Lease returns the lease under which rw is locked for writing, or nil if it is
-// not, as [Mutex.Lease] does.
+// Lease returns the writer's lease, or nil if rw is not locked for writing. See
+// [Mutex.Lease].
 func (rw *RWMutex) Lease() *Lease { return (*Lease)(rw.lock.Held(lock.Write)) }
 
-// RLock locks rw for reading. It waits, and panics, as Lock does.
+// RLock locks rw for reading. It blocks and panics as [Mutex.Lock] does.
 func (rw *RWMutex) RLock() { rw.lock.Lock(lock.Read) }
 
-// RLockContext locks rw for reading. It waits, and returns errors, as
-// LockContext does. After an error, do not unlock rw: that would end the hold of
-// another reader.
+// RLockContext locks rw for reading. It waits and returns errors as
+// [Mutex.LockContext] does. Do not call RUnlock after an error, because that
+// would release another reader's lock.
 func (rw *RWMutex) RLockContext(ctx context.Context) error {
 	return rw.lock.LockContext(ctx, lock.Read)
 }
 
-// TryRLock tries once to lock rw for reading and reports whether it did. It
-// reports false if a writer has the lock or waits for it, and on any error. After
-// false, do not unlock rw.
+// TryRLock tries to lock rw for reading and reports whether it succeeded. It
+// fails if a writer holds or is waiting for the lock, and on any error. Call
+// RUnlock only if it returned true.
 func (rw *RWMutex) TryRLock() bool { return rw.lock.TryLock(lock.Read) }
 
-// TryRLockContext tries once to lock rw for reading and reports whether it did.
-// It returns an error if it is not known whether the lock is free. Unlock rw only
-// after true.
+// TryRLockContext is like TryRLock but returns errors. See
+// [Mutex.TryLockContext].
 func (rw *RWMutex) TryRLockContext(ctx context.Context) (bool, error) {
 	return rw.lock.TryLockContext(ctx, lock.Read)
 }
 
-// RUnlock undoes one RLock. It panics if rw is not locked for reading. The last
-// reader of this process frees the lock, as Unlock does. The others do not ask
-// Redis.
+// RUnlock undoes a single RLock call. It panics if rw is not locked for reading.
+// Only the last reader of rw contacts Redis, to release the lease.
 func (rw *RWMutex) RUnlock() { rw.lock.Unlock(lock.Read) }
 
-// RUnlockContext undoes one RLock. It returns [ErrNotHeld] if rw is not locked
-// for reading, [ErrLeaseLost] if the lease was lost before, and otherwise what
-// UnlockContext returns.
+// RUnlockContext is like RUnlock but returns errors, as [Mutex.UnlockContext]
+// does. Readers are indistinguishable, so a lost lease is reported to the next
+// reader that unlocks, even if that reader locked under a later lease.
 func (rw *RWMutex) RUnlockContext(ctx context.Context) error {
 	return rw.lock.UnlockContext(ctx, lock.Read)
 }
 
-// RLocker returns a [sync.Locker] whose Lock and Unlock are RLock and RUnlock
-// of rw.
+// RLocker returns a [sync.Locker] whose Lock and Unlock methods call rw.RLock
+// and rw.RUnlock.
 func (rw *RWMutex) RLocker() sync.Locker { return &locker{rw.RLock, rw.RUnlock} }
 
-// RLease returns the lease under which rw is locked for reading, or nil if it
-// is not. It goes on to return a lease that was lost until another reader locks
-// rw, or the last reader has unlocked it.
+// RLease returns the readers' lease, or nil if rw is not locked for reading. If
+// the lease is lost, RLease keeps returning it until another reader locks rw or
+// the last reader unlocks it.
 //
-// The goroutines that read through rw have one lease, with one ID and one
-// fencing token, which is above that of every earlier writer. The lease ends
-// when the last of them unlocks. [WithMaxHold] counts from when the last of
-// them came. [WithoutRenewal] lets the lease live for the ttl from then.
+// All readers of rw share the lease, with one ID and one fencing token, which is
+// higher than every earlier writer's. The lease ends when the last reader
+// unlocks. [WithMaxHold], and the TTL under [WithoutRenewal], count from when the
+// most recent reader joined.
 func (rw *RWMutex) RLease() *Lease { return (*Lease)(rw.lock.Held(lock.Read)) }
 
-// A locker is a sync.Locker of two methods that have other names.
+// A locker adapts a pair of functions to sync.Locker.
 type locker struct{ lock, unlock func() }
 
 func (l *locker) Lock()   { l.lock() }

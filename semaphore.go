@@ -9,45 +9,40 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// A Semaphore lets a limited number of goroutines work at once, in all processes together.
-// Each of them holds a permit.
+// A Semaphore limits how many goroutines, across all processes, do something at
+// the same time. Each of them holds one permit.
 //
-//	imports := warlock.NewSemaphore(client, "imports", 5, 10*time.Second)
+//	imports := warlock.NewSemaphore(client, "lock:imports", 5, 10*time.Second)
+//	err := imports.Do(ctx, importNext) // at most 5 at a time
 //
-//	err := imports.Do(ctx, func(ctx context.Context) error {
-//		return importNext(ctx) // at most 5 at a time
-//	})
+// Create a Semaphore with [NewSemaphore]; the zero value is not usable. A
+// Semaphore is safe for concurrent use and must not be copied after first use.
+// It excludes a Mutex with the same key. For a limit on each of many keys, such
+// as one per tenant, use [Acquire] with [WithLimit].
 //
-// Its zero value is not usable: make it with [NewSemaphore]. It must not be
-// copied after first use. Its methods may be called concurrently.
+// Each permit has its own lease. If a process crashes, its permits expire after
+// the TTL. A permit whose lease was lost still counts against its own Semaphore
+// until it is released. Fencing tokens are of no use here, because permits that
+// are held at the same time have different tokens, in no particular order.
 //
-// Each permit has a lease of its own, which this process renews. If the process dies, its
-// permits are free after at most 1 ttl.
+// The limit is not stored in Redis: a process gets a permit when fewer than its
+// own limit are held. A crash therefore cannot corrupt the count, and a rollout
+// can change the limit. While limits differ, a waiter with the lower limit also
+// delays the waiters behind it.
 //
-// The limit belongs to the process that asks, and is not kept in Redis. So no count can be
-// wrong after a crash, and a new version of a program may have another limit than the old one:
-// a process gets a permit when fewer are held than its own limit. While the limits differ, a
-// waiter with the lower limit also delays the waiters behind it.
-//
-// Waiters are served in FIFO order: the goroutines of one Semaphore in the order of their calls,
-// and all requests in the order in which they reach Redis. A Semaphore requests permits for up
-// to n goroutines at once, and the others wait in the process. A release wakes one waiter.
-//
-// A goroutine counts against the limit of its own Semaphore until it releases, even if its
-// lease was lost.
-//
-// For a limit on each of many keys, such as one for each tenant, use [Acquire] with [WithLimit].
-//
-// A Semaphore and a Mutex with the same key exclude each other.
+// Waiters are served in FIFO order: the goroutines of one Semaphore in the order
+// of their calls, and all requests in the order in which they reach Redis. A
+// Semaphore requests permits for up to n goroutines at once, while the rest wait
+// locally. A release wakes one waiter.
 type Semaphore struct {
 	semaphore lock.Semaphore
 }
 
-// NewSemaphore returns a Semaphore of n permits, none of which this process holds. The key and
-// the ttl are those of [NewMutex].
+// NewSemaphore returns a Semaphore with n permits. See [NewMutex] for key and
+// ttl.
 //
-// NewSemaphore panics if n is less than 1, and as NewMutex does. It panics with [WithMinHold],
-// [WithRetention] and [QuorumPersistent], which mean nothing for a semaphore.
+// NewSemaphore panics in the same cases as NewMutex, if n is less than 1, or if
+// [WithMinHold], [WithRetention] or [QuorumPersistent] is set.
 func NewSemaphore(
 	client redis.UniversalClient, key string, n int, ttl time.Duration, opts ...Option,
 ) *Semaphore {
@@ -56,50 +51,49 @@ func NewSemaphore(
 	return s
 }
 
-// Acquire takes a permit. It waits for one until ctx ends, and returns errors as
-// [Mutex.LockContext] does. After an error, do not call Release: that would release the permit
-// of another goroutine.
+// Acquire takes a permit. It waits and returns errors as [Mutex.LockContext]
+// does. Do not call Release after an error, because that would release another
+// goroutine's permit.
 func (s *Semaphore) Acquire(ctx context.Context) error { return s.semaphore.Acquire(ctx) }
 
-// TryAcquire tries once to take a permit, as [Mutex.TryLock] tries to lock. It reports false if
-// all permits are held, or if others wait for one, and on any error. After false, do not call
-// Release.
+// TryAcquire tries to take a permit without waiting and reports whether it
+// succeeded. It fails if all permits are held or others are waiting, and on any
+// error. Call Release only if it returned true. See [Mutex.TryLock].
 func (s *Semaphore) TryAcquire() bool { return s.semaphore.TryAcquire() }
 
-// TryAcquireContext is TryAcquire, and returns an error if it is not known whether a permit is
-// free. Call Release only after true.
+// TryAcquireContext is like TryAcquire but returns errors. See
+// [Mutex.TryLockContext].
 func (s *Semaphore) TryAcquireContext(ctx context.Context) (bool, error) {
 	return s.semaphore.TryAcquireContext(ctx)
 }
 
-// Release releases a permit that Acquire or TryAcquire has taken. It panics if this Semaphore
-// has none. It logs errors as [Mutex.Unlock] does.
+// Release releases a permit. Call it once for each successful Acquire or
+// TryAcquire. It panics if s holds no permit, and logs errors as [Mutex.Unlock]
+// does.
 //
-// Call Release once for each successful Acquire. Permits are interchangeable: lost ones are
-// released first, and then the oldest. So [WithMaxHold] cannot tell which goroutine is stuck.
-// For that, use Do, or the function [Acquire] with [WithLimit].
+// Permits are interchangeable: Release releases a lost one first, and otherwise
+// the oldest, which need not be the caller's. [WithMaxHold] therefore cannot
+// single out a stuck goroutine. If you need that, use Do, or the function
+// [Acquire] with [WithLimit].
 func (s *Semaphore) Release() { s.semaphore.Release() }
 
-// ReleaseContext releases a permit as Release does. It returns errors, and waits, as
-// [Mutex.UnlockContext] does.
+// ReleaseContext is like Release but returns errors. See [Mutex.UnlockContext].
 func (s *Semaphore) ReleaseContext(ctx context.Context) error {
 	return s.semaphore.ReleaseContext(ctx)
 }
 
-// Do takes a permit, runs fn, and releases the permit, as [Mutex.Do] does with a lock.
-// [LeaseFrom] returns the lease of the permit.
+// Do calls fn while holding a permit. [LeaseFrom] returns the permit's lease.
+// See [Mutex.Do].
 func (s *Semaphore) Do(ctx context.Context, fn func(context.Context) error) error {
 	return s.semaphore.Do(ctx, fn)
 }
 
-// TryDo tries once to take a permit, as TryAcquireContext does. If it gets one, it runs fn as Do
-// does, and returns true and the error of that. It returns false, and does not run fn, if no
-// permit is free, or if an error leaves that unknown.
+// TryDo is like Do but does not wait for a permit, and reports whether fn ran.
+// See [Mutex.TryDo].
 func (s *Semaphore) TryDo(ctx context.Context, fn func(context.Context) error) (bool, error) {
 	return s.semaphore.TryDo(ctx, fn)
 }
 
-// SetLimit changes the number of permits for what this process asks from now on, also for
-// goroutines that wait already. Permits that are held stay held. SetLimit panics if n is less
-// than 1.
+// SetLimit changes the limit of s to n, for waiting goroutines as well as future
+// calls. It does not revoke held permits. SetLimit panics if n is less than 1.
 func (s *Semaphore) SetLimit(n int) { s.semaphore.SetLimit(n) }

@@ -1,3 +1,3 @@
-// Package docs holds the project's pages, and tests that run the programs on
-// them. It is a module of its own, since the pages show other libraries too.
+// Package docs holds the documentation and the tests that run its programs. It
+// is a separate module because those programs import third-party libraries.
 package docs

@@ -9,17 +9,16 @@ import (
 	"testing"
 )
 
-// peers are the modules whose code the README points to.
-var peers = map[string]string{ // by the start of the link
+// peers maps the prefix of a source link in the README to its module.
+var peers = map[string]string{
 	"https://github.com/go-redsync/redsync/blob/": "github.com/go-redsync/redsync/v4",
 	"https://github.com/bsm/redislock/blob/":      "github.com/bsm/redislock",
 	"https://github.com/redis/rueidis/blob/":      "github.com/redis/rueidis",
 }
 
-// TestSourcesOfTheTable looks up the lines of the peers' code that the README's
-// table points to.
-func TestSourcesOfTheTable(t *testing.T) {
-	says := map[string]string{ // what stands in those lines, by the link's name
+// Each source link in the README's comparison table points to the expected code.
+func TestComparisonLinks(t *testing.T) {
+	expected := map[string]string{ // by link name
 		"rs-wait":    "tries:  32",
 		"rs-extend":  "func (m *Mutex) Extend()",
 		"rs-until":   "func (m *Mutex) Until()",
@@ -39,30 +38,30 @@ func TestSourcesOfTheTable(t *testing.T) {
 	links := regexp.MustCompile(`(?m)^\[(r[slu]-\w+)\]: ` +
 		`(https://github\.com/\S+/blob/)([^/\s]+)/(\S+)#L(\d+)(?:-L(\d+))?$`)
 	for _, m := range links.FindAllStringSubmatch(string(readme), -1) {
-		name, start, version, file := m[1], m[2], m[3], m[4]
-		lines := linesOf(t, peers[start], version, file)
+		name, prefix, version, file := m[1], m[2], m[3], m[4]
+		lines := moduleFile(t, peers[prefix], version, file)
 		first, _ := strconv.Atoi(m[5])
 		last := first
 		if m[6] != "" {
 			last, _ = strconv.Atoi(m[6])
 		}
 		text := strings.Join(lines[first-1:last], "\n")
-		if want := says[name]; want == "" || !strings.Contains(text, want) {
-			t.Errorf("[%s] points to\n%s\nwhich does not say %q", name, text, want)
+		if want := expected[name]; want == "" || !strings.Contains(text, want) {
+			t.Errorf("[%s] points to\n%s\nwhich does not contain %q", name, text, want)
 		}
-		delete(says, name)
+		delete(expected, name)
 	}
-	if len(says) > 0 {
-		t.Errorf("the README has no links %v", says)
+	if len(expected) > 0 {
+		t.Errorf("links missing from the README: %v", expected)
 	}
 }
 
-// linesOf returns the lines of a file of a module, which go.mod has in that version.
-func linesOf(t *testing.T, module, version, file string) []string {
+// moduleFile returns the lines of a file in module, which go.mod must require at version.
+func moduleFile(t *testing.T, module, version, file string) []string {
 	t.Helper()
 	found := strings.Fields(run(t, "go", "list", "-m", "-f", "{{.Version}} {{.Dir}}", module))
 	if len(found) < 2 || found[0] != version {
-		t.Fatalf("the README points to %s %s, and go.mod has %v", module, version, found)
+		t.Fatalf("the README links to %s %s, but go.mod has %v", module, version, found)
 	}
 	text, err := os.ReadFile(filepath.Join(found[1], file))
 	if err != nil {

@@ -13,11 +13,11 @@ var (
 	inlineLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	namedLink  = regexp.MustCompile(`(?m)^\[[^]]+\]: (\S+)$`)
 	heading    = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	noSlug     = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+	nonSlug    = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
-// follow fails the test if a link of a page leads to no file, or to no heading.
-func follow(t *testing.T, page, link string) {
+// checkLink fails the test if link points to a missing file or heading.
+func checkLink(t *testing.T, page, link string) {
 	t.Helper()
 	file, anchor, _ := strings.Cut(link, "#")
 	target := page
@@ -34,10 +34,10 @@ func follow(t *testing.T, page, link string) {
 	}
 }
 
-// anchors returns the anchors of the headings of a page.
+// anchors returns the anchors of a page's headings.
 func anchors(text string) (names []string) {
 	for _, m := range heading.FindAllStringSubmatch(text, -1) {
-		slug := noSlug.ReplaceAllString(strings.ToLower(m[1]), "")
+		slug := nonSlug.ReplaceAllString(strings.ToLower(m[1]), "")
 		names = append(names, strings.ReplaceAll(slug, " ", "-"))
 	}
 	return names

@@ -16,18 +16,18 @@ import (
 
 // A program is a Go program on a page.
 type program struct {
-	name   string // the page, and the program's number on it, from 1
+	name   string // page name and position on the page, counting from 1
 	source string
-	output string // what the comment at its end says that it prints
+	output string // expected output, from the trailing Output comment
 }
 
 var (
-	goBlock    = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
-	outputPart = regexp.MustCompile(`(?ms)^// Output:[ \n](.*)\z`)
+	goBlock       = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
+	outputComment = regexp.MustCompile(`(?ms)^// Output:[ \n](.*)\z`)
 )
 
-// programs returns the programs on a page. It fails the test if a block of Go
-// is not a whole program, or does not say what it prints.
+// programs returns the programs on a page. It fails the test if a Go code block
+// is not a complete program with an Output comment.
 func programs(t *testing.T, page string) []program {
 	t.Helper()
 	text, err := os.ReadFile(page)
@@ -38,9 +38,9 @@ func programs(t *testing.T, page string) []program {
 	for i, block := range goBlock.FindAllSubmatch(text, -1) {
 		name := fmt.Sprint(filepath.Base(page), " ", i+1)
 		p := program{name: name, source: string(block[1])}
-		output := outputPart.FindStringSubmatch(p.source)
+		output := outputComment.FindStringSubmatch(p.source)
 		if !strings.HasPrefix(p.source, "package main\n") || output == nil {
-			t.Errorf("%s is no program with an Output comment at its end:\n%s", p.name, p.source)
+			t.Errorf("%s is not a program ending in an Output comment:\n%s", p.name, p.source)
 			continue
 		}
 		p.output = regexp.MustCompile(`(?m)^// ?`).ReplaceAllString(output[1], "")
@@ -52,9 +52,9 @@ func programs(t *testing.T, page string) []program {
 	return all
 }
 
-// limit is how long a build or a run of a program may take. The first build
-// compiles all that the pages use.
-const limit = 4 * time.Minute
+// commandTimeout bounds one build or run of a program. It is long because the
+// first build compiles all dependencies.
+const commandTimeout = 4 * time.Minute
 
 // build compiles p for the server at addr and returns the executable's path.
 func (p program) build(t *testing.T, addr string) string {
@@ -77,11 +77,10 @@ func (p program) build(t *testing.T, addr string) string {
 	return binary
 }
 
-// run runs a command, and returns what it prints. The test fails if the command
-// does.
+// run returns a command's standard output, and fails the test if the command fails.
 func run(t *testing.T, command string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, command, args...)
 	var stderr strings.Builder

@@ -22,8 +22,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// TestPostgreSQL checks what the guide and the package comment say of fencing
-// tokens in a database, on a PostgreSQL of its own.
+// TestPostgreSQL checks the fencing examples in the guide and the package comment
+// against a private PostgreSQL server.
 func TestPostgreSQL(t *testing.T) {
 	s := startPostgreSQL(t)
 	t.Run("program", s.runProgram)
@@ -39,7 +39,7 @@ func (s pgServer) runProgram(t *testing.T) {
 	p.expectOutput(t, redistest.Start(t).Addr)
 }
 
-// databaseProgram returns the guide's program that has a database.
+// databaseProgram returns the guide's program that uses a database.
 func databaseProgram(t *testing.T) program {
 	t.Helper()
 	for _, p := range programs(t, "guide.md") {
@@ -47,24 +47,24 @@ func databaseProgram(t *testing.T) program {
 			return p
 		}
 	}
-	t.Fatalf("no program of the guide connects to %q", billing)
+	t.Fatalf("no program in the guide connects to %q", billing)
 	return program{}
 }
 
-// find returns what the first group of a pattern finds.
+// find returns the first submatch of pattern in text.
 func find(t *testing.T, text, pattern string) string {
 	t.Helper()
 	found := regexp.MustCompile(pattern).FindStringSubmatch(text)
 	if found == nil {
-		t.Fatalf("there is no %s", pattern)
+		t.Fatalf("no match for %s", pattern)
 	}
 	return found[1]
 }
 
 const early, late = 1 << 52, 1<<52 + 1 // tokens
 
-// runPackageComment runs the SQL of the package comment: the write of a later
-// holder stays, and the fence cannot be NULL.
+// runPackageComment runs the SQL in the package comment, and checks that stale
+// writes and a NULL fence are rejected.
 func (s pgServer) runPackageComment(t *testing.T) {
 	source, err := os.ReadFile("../doc.go")
 	fatalIf(t, err)
@@ -77,54 +77,54 @@ func (s pgServer) runPackageComment(t *testing.T) {
 		{early, 1}, {late, 1}, {late, 1}, {early, 0},
 	} {
 		if rows := execute(t, conn, update, 100, write.fence); rows != write.rows {
-			t.Errorf("the write with %d changes %d rows, want %d", write.fence, rows, write.rows)
+			t.Errorf("write with token %d changed %d rows, want %d", write.fence, rows, write.rows)
 		}
 	}
 	if _, err := conn.Exec(t.Context(), "UPDATE invoice SET fence = NULL"); err == nil {
-		t.Error("the column takes NULL")
+		t.Error("the fence column accepts NULL")
 	}
 }
 
-// guard returns a database with the guide's tables, and the statement that begins
-// each transaction.
-func (s pgServer) guard(t *testing.T, name string) (address, raise string) {
+// guideDatabase creates a database with the guide's tables. It also returns the
+// statement that checks the fencing token.
+func (s pgServer) guideDatabase(t *testing.T, name string) (address, checkFence string) {
 	t.Helper()
 	source := databaseProgram(t).source
 	address = s.database(t, name)
 	execute(t, connect(t, address), find(t, source, "const tables = `([^`]*)`"))
-	return address, find(t, source, "const raise = `([^`]*)`")
+	return address, find(t, source, "const checkFence = `([^`]*)`")
 }
 
-// raceAtEachLevel lets two holders begin a transaction each, before one of them
-// comes to the guard row. The second one waits for the first to commit.
+// raceAtEachLevel runs two concurrent transactions at each isolation level. The
+// second blocks on the guard row until the first commits.
 func (s pgServer) raceAtEachLevel(t *testing.T) {
-	const again = "40001" // the SQLSTATE of a transaction that is to begin again
-	address, raise := s.guard(t, "race")
+	const retry = "40001" // SQLSTATE of a serialization failure
+	address, checkFence := s.guideDatabase(t, "race")
 	for level, want := range map[pgx.TxIsoLevel]string{
-		pgx.ReadCommitted: "", pgx.RepeatableRead: again, pgx.Serializable: again,
+		pgx.ReadCommitted: "", pgx.RepeatableRead: retry, pgx.Serializable: retry,
 	} {
 		for tokens, wantRows := range map[[2]int64]int64{{late, early}: 0, {early, late}: 1} {
-			name := fmt.Sprint(level, tokens) // of a lock
+			name := fmt.Sprint(level, tokens) // lock name
 			second, first := begin(t, address, level), begin(t, address, level)
-			_, err := first.Exec(t.Context(), raise, name, tokens[0])
+			_, err := first.Exec(t.Context(), checkFence, name, tokens[0])
 			fatalIf(t, err)
-			answer := make(chan error)
+			done := make(chan error)
 			var tag pgconn.CommandTag
 			go func() {
 				var err error
-				tag, err = second.Exec(t.Context(), raise, name, tokens[1])
-				answer <- err
+				tag, err = second.Exec(t.Context(), checkFence, name, tokens[1])
+				done <- err
 			}()
 			waitForWaiter(t, address)
 			fatalIf(t, first.Commit(t.Context()))
 			state := ""
-			if pgErr, ok := errors.AsType[*pgconn.PgError](<-answer); ok {
+			if pgErr, ok := errors.AsType[*pgconn.PgError](<-done); ok {
 				state = pgErr.Code
 			}
 			_ = second.Rollback(t.Context())
 			rows := tag.RowsAffected()
-			if state == again {
-				rows = execute(t, connect(t, address), raise, name, tokens[1])
+			if state == retry {
+				rows = execute(t, connect(t, address), checkFence, name, tokens[1])
 			}
 			if rows != wantRows || state != want {
 				t.Errorf("%s: %d rows, SQLSTATE %q, want %d, %q", name, rows, state, wantRows, want)
@@ -140,7 +140,7 @@ func begin(t *testing.T, address string, level pgx.TxIsoLevel) pgx.Tx {
 	return tx
 }
 
-// waitForWaiter returns when a transaction waits for another one to end.
+// waitForWaiter blocks until one transaction is waiting for another.
 func waitForWaiter(t *testing.T, address string) {
 	t.Helper()
 	const waiters = `SELECT count(*) FROM pg_stat_activity
@@ -153,33 +153,33 @@ func waitForWaiter(t *testing.T, address string) {
 	}, "a transaction waits")
 }
 
-// endIdleTransaction lets a holder pause inside its transaction, on a connection
-// with the guide's setting. The test shortens its time.
+// endIdleTransaction checks that the guide's idle timeout, shortened here, aborts
+// the transaction of a paused holder.
 func (s pgServer) endIdleTransaction(t *testing.T) {
-	address, raise := s.guard(t, "pause")
+	address, checkFence := s.guideDatabase(t, "pause")
 	setting := find(t, databaseProgram(t).source, ` (idle_in_transaction_session_timeout)=`)
 	paused := connect(t, address)
 	execute(t, paused, "BEGIN")
-	execute(t, paused, raise, "invoice:42", early)
+	execute(t, paused, checkFence, "lock:invoice:42", early)
 	execute(t, paused, "SET LOCAL "+setting+" = '10ms'")
 	next := connect(t, address+" statement_timeout=60s")
-	if rows := execute(t, next, raise, "invoice:42", late); rows != 1 {
+	if rows := execute(t, next, checkFence, "lock:invoice:42", late); rows != 1 {
 		t.Errorf("the next holder changed %d rows, want 1", rows)
 	}
 	if _, err := paused.Exec(t.Context(), "COMMIT"); err == nil {
-		t.Error("the paused holder has committed")
+		t.Error("the paused holder was able to commit")
 	}
 }
 
-// A pgServer is a PostgreSQL that ends with its test. It listens on a unix
-// socket in this folder, and on no port.
+// A pgServer is a PostgreSQL server that stops when its test ends. The value is
+// the directory of its Unix socket; it listens on no TCP port.
 type pgServer string
 
-// programsOfPostgreSQL returns the folder of initdb. Without one, the test is
+// pgBinDir returns the directory of initdb. If there is none, the test is
 // skipped, or fails if WARLOCK_REQUIRE_POSTGRES is 1.
-func programsOfPostgreSQL(t *testing.T) string {
+func pgBinDir(t *testing.T) string {
 	t.Helper()
-	// Debian has a folder for each version, and none of them is in PATH.
+	// Debian has one directory per version, none of them in PATH.
 	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	fatalIf(t, err)
 	if path, err := exec.LookPath("initdb"); err == nil {
@@ -197,15 +197,15 @@ func programsOfPostgreSQL(t *testing.T) string {
 
 func startPostgreSQL(t *testing.T) pgServer {
 	t.Helper()
-	programs := programsOfPostgreSQL(t)
-	// The path of a socket has 107 bytes at most, and that of t.TempDir has more.
+	binDir := pgBinDir(t)
+	// t.TempDir is too long for a socket path, which is limited to 107 bytes.
 	dir, err := os.MkdirTemp("", "warlock")
 	fatalIf(t, err)
-	t.Cleanup(func() { _ = os.RemoveAll(dir) }) // what is left is in a temporary folder
+	t.Cleanup(func() { _ = os.RemoveAll(dir) }) // best effort
 	attr, data := unprivileged(t, dir), filepath.Join(dir, "data")
 	var log bytes.Buffer
 	command := func(name string, args ...string) *exec.Cmd {
-		cmd := exec.Command(filepath.Join(programs, name), args...)
+		cmd := exec.Command(filepath.Join(binDir, name), args...)
 		cmd.Dir, cmd.SysProcAttr, cmd.Stdout, cmd.Stderr = dir, attr, &log, &log
 		return cmd
 	}
@@ -216,23 +216,23 @@ func startPostgreSQL(t *testing.T) pgServer {
 	server := command("postgres", "-D", data, "-k", dir, "-c", "listen_addresses=", "-F")
 	fatalIf(t, server.Start())
 	t.Cleanup(func() {
-		_ = server.Process.Signal(syscall.SIGQUIT) // it may have ended by itself
-		_ = server.Wait()                          // how it ended is of no interest
+		_ = server.Process.Signal(syscall.SIGQUIT) // it may already have exited
+		_ = server.Wait()                          // the exit status does not matter
 		if t.Failed() {
-			t.Logf("the log of PostgreSQL:\n%s", &log)
+			t.Logf("PostgreSQL log:\n%s", &log)
 		}
 	})
 	s := pgServer(dir)
 	redistest.Eventually(t, func() bool {
 		conn, err := pgx.Connect(t.Context(), s.address("postgres"))
 		return err == nil && conn.Close(t.Context()) == nil
-	}, "PostgreSQL answers")
+	}, "PostgreSQL accepts connections")
 	return s
 }
 
-// unprivileged lets a process run as the owner of dir. PostgreSQL refuses to run
-// as root, so a test that is root's gives dir to another user. The kernel ends a
-// server whose test was killed, and so cannot clean up.
+// unprivileged returns the attributes for running PostgreSQL, which refuses to
+// run as root: under root, it uses the user nobody and makes it the owner of dir.
+// Pdeathsig stops the server if the test is killed.
 func unprivileged(t *testing.T, dir string) *syscall.SysProcAttr {
 	t.Helper()
 	attr := &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT}
@@ -250,19 +250,19 @@ func unprivileged(t *testing.T, dir string) *syscall.SysProcAttr {
 	return attr
 }
 
-// address returns how to connect to a database.
+// address returns the connection string for a database.
 func (s pgServer) address(database string) string {
 	return fmt.Sprintf("host=%s user=postgres dbname=%s", string(s), database)
 }
 
-// database makes a database and returns its address.
+// database creates a database and returns its address.
 func (s pgServer) database(t *testing.T, name string) string {
 	t.Helper()
 	execute(t, connect(t, s.address("postgres")), "CREATE DATABASE "+name)
 	return s.address(name)
 }
 
-// connect returns a connection that is closed with the test.
+// connect returns a connection that is closed when the test ends.
 func connect(t *testing.T, address string) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), address)
@@ -271,8 +271,7 @@ func connect(t *testing.T, address string) *pgx.Conn {
 	return conn
 }
 
-// execute runs a statement, which must not fail. It returns how many rows the
-// statement has changed.
+// execute runs a statement that must succeed, and returns the number of rows affected.
 func execute(t *testing.T, conn *pgx.Conn, statement string, args ...any) int64 {
 	t.Helper()
 	tag, err := conn.Exec(t.Context(), statement, args...)

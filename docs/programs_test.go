@@ -13,9 +13,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// around is a program in which the fragments of the README stand, each in a block of its own. It
-// has what they take for granted.
-const around = `package main
+// readmeTemplate wraps the README's snippets and declares the variables they use.
+const readmeTemplate = `package main
 
 import (
 	"context"
@@ -28,9 +27,9 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-func main() { _ = fragments() }
+func main() { _ = snippets() }
 
-func fragments() error {
+func snippets() error {
 	var ctx context.Context
 	var client *redis.Client
 	var mu *warlock.Mutex
@@ -41,11 +40,10 @@ func fragments() error {
 }
 `
 
-// The fragments of Go on the README compile. The guide has whole programs.
-func TestFragmentsOfTheReadme(t *testing.T) {
+func TestReadmeSnippetsCompile(t *testing.T) {
 	blocks, declared := "", regexp.MustCompile(`(?m)^(\w+) :=`)
-	fragments := goBlock.FindAllStringSubmatch(read(t, "../README.md"), -1)
-	for _, f := range fragments {
+	snippets := goBlock.FindAllStringSubmatch(read(t, "../README.md"), -1)
+	for _, f := range snippets {
 		blocks += "{\n" + f[1]
 		for _, name := range declared.FindAllStringSubmatch(f[1], -1) {
 			blocks += "_ = " + name[1] + "\n"
@@ -55,52 +53,56 @@ func TestFragmentsOfTheReadme(t *testing.T) {
 			t.Errorf("not formatted with gofmt (%v):\n%s", err, f[1])
 		}
 	}
-	if len(fragments) < 2 {
-		t.Fatalf("the README has %d fragments of Go", len(fragments))
+	if len(snippets) < 2 {
+		t.Fatalf("the README has only %d Go snippets", len(snippets))
 	}
 	file := filepath.Join(t.TempDir(), "main.go")
-	if err := os.WriteFile(file, fmt.Appendf(nil, around, blocks), 0o600); err != nil {
+	if err := os.WriteFile(file, fmt.Appendf(nil, readmeTemplate, blocks), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	run(t, "go", "vet", file)
 }
 
-func TestProgramsOfTheGuide(t *testing.T) { runPrograms(t, "guide.md") }
+func TestGuidePrograms(t *testing.T) { runPrograms(t, "guide.md") }
 
-// billing is the address of the database in a program that has one.
-// TestPostgreSQL runs that program.
+// billing is the database address in programs that need PostgreSQL. They are run
+// by TestPostgreSQL.
 const billing = "host=localhost dbname=billing"
 
-// unhurried lengthens the ttls and timeouts of a program, which a slow machine might exceed.
-var unhurried = strings.NewReplacer(
+// longTimeouts lengthens a program's TTLs and timeouts for the sake of slow machines.
+var longTimeouts = strings.NewReplacer(
 	"10*time.Second", "10*time.Minute", "50*time.Second", "50*time.Minute",
 	"2*time.Second", "2*time.Minute")
 
-// runPrograms runs each program on a page, on a server of its own.
+// runPrograms runs each program on a page against fresh servers.
 func runPrograms(t *testing.T, page string) {
 	for _, p := range programs(t, page) {
 		if strings.Contains(p.source, billing) {
 			continue
 		}
 		t.Run(p.name, func(t *testing.T) {
-			p.source = unhurried.Replace(p.source)
+			p.source = longTimeouts.Replace(p.source)
+			for _, addr := range []string{"localhost:6380", "localhost:6381"} { // for a quorum
+				if strings.Contains(p.source, addr) {
+					p.source = strings.ReplaceAll(p.source, addr, redistest.Start(t).Addr)
+				}
+			}
 			p.expectOutput(t, redistest.Start(t).Addr)
 		})
 	}
 }
 
-// expectOutput runs p on the server at addr.
+// expectOutput runs p against the server at addr and checks its output.
 func (p program) expectOutput(t *testing.T, addr string) {
 	t.Helper()
 	printed := run(t, p.build(t, addr))
 	if strings.TrimSpace(printed) != strings.TrimSpace(p.output) {
-		t.Errorf("printed\n%s\nand the page says\n%s", printed, p.output)
+		t.Errorf("printed\n%s\nbut the page says\n%s", printed, p.output)
 	}
 }
 
-// TestDeadlineProgram runs the guide's program with a deadline in the cases that
-// its Output comment does not show.
-func TestDeadlineProgram(t *testing.T) {
+// The guide's timeout example also handles a busy lock and an outage.
+func TestTimeoutProgram(t *testing.T) {
 	s := redistest.Start(t)
 	var binary string
 	for _, p := range programs(t, "guide.md") {
@@ -109,18 +111,18 @@ func TestDeadlineProgram(t *testing.T) {
 		}
 	}
 	if binary == "" {
-		t.Fatal("no program of the guide tells a taken lock from a Redis in trouble")
+		t.Fatal("no program in the guide checks for ErrUnavailable")
 	}
 
-	s.Do("SET", "invoice:42", "somebody", "NX", "PX", time.Hour.Milliseconds())
-	expectStart(t, run(t, binary), "another process had the lock: ")
+	s.Do("SET", "lock:invoice:42", "somebody", "NX", "PX", time.Hour.Milliseconds())
+	expectPrefix(t, run(t, binary), "the lock is busy: ")
 	s.Kill()
-	expectStart(t, run(t, binary), "Redis is in trouble: ")
+	expectPrefix(t, run(t, binary), "Redis is unavailable: ")
 }
 
-func expectStart(t *testing.T, printed, start string) {
+func expectPrefix(t *testing.T, printed, prefix string) {
 	t.Helper()
-	if !strings.HasPrefix(printed, start) {
-		t.Errorf("printed %q, want %q at the start", printed, start)
+	if !strings.HasPrefix(printed, prefix) {
+		t.Errorf("printed %q, want prefix %q", printed, prefix)
 	}
 }

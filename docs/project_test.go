@@ -23,10 +23,10 @@ func read(t *testing.T, page string) string {
 	return string(text)
 }
 
-// sources calls visit with each Go file under a folder.
-func sources(t *testing.T, folder string, visit func(path string, file *ast.File)) {
+// sources calls visit with each Go file under dir.
+func sources(t *testing.T, dir string, visit func(path string, file *ast.File)) {
 	t.Helper()
-	err := filepath.WalkDir(folder, func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || filepath.Ext(path) != ".go" {
 			return err
 		}
@@ -60,7 +60,7 @@ func tests(t *testing.T) (names []string) {
 	return names
 }
 
-// Each test that a page names exists.
+// Every test that a page mentions exists.
 func TestPagesNameTests(t *testing.T) {
 	exist := tests(t)
 	for _, page := range pages(t) {
@@ -72,7 +72,7 @@ func TestPagesNameTests(t *testing.T) {
 	}
 }
 
-// pages returns the paths of the pages to which links lead from the README.
+// pages returns the paths of all pages reachable from the README.
 func pages(t *testing.T) []string {
 	t.Helper()
 	paths := []string{"../README.md"}
@@ -88,7 +88,7 @@ func pages(t *testing.T) []string {
 	return paths
 }
 
-// links returns the links of a page to the project's own files and headings.
+// links returns a page's links to files and headings in this repository.
 func links(text string) (all []string) {
 	found := inlineLink.FindAllStringSubmatch(text, -1)
 	for _, link := range append(found, namedLink.FindAllStringSubmatch(text, -1)...) {
@@ -99,11 +99,11 @@ func links(text string) (all []string) {
 	return all
 }
 
-// Each link of a page to a file or a heading leads somewhere.
+// No page has a broken link to a file or heading.
 func TestPagesLink(t *testing.T) {
 	for _, page := range pages(t) {
 		for _, link := range links(read(t, page)) {
-			follow(t, page, link)
+			checkLink(t, page, link)
 		}
 	}
 }
