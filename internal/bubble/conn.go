@@ -9,60 +9,58 @@ import (
 	"time"
 )
 
-// A Conn is one end of a connection in memory. What is written to an end is
-// given to its Carrier, which passes it to the other end: at once, later,
-// altered or not at all. So a write never waits, unlike one to a net.Pipe.
-//
-// Its methods may be called concurrently.
+// A Conn is one end of an in-memory connection. Writes go to its Carrier, which
+// may deliver them to the other end, delay, alter or drop them. Unlike a
+// net.Pipe, it never blocks a write. It is safe for concurrent use.
 type Conn struct {
 	carrier Carrier
 
-	mu       sync.Mutex // guards the following
-	changed  sync.Cond  // signalled when a Read may go on
-	inbox    []byte     // what has arrived and is not read yet
-	end      error      // what a Read returns after inbox; nil: more may arrive
-	closed   bool       // by Close
-	deadline time.Time  // of a Read; zero: none
-	alarm    *time.Timer
+	mu       sync.Mutex // guards the fields below
+	changed  sync.Cond  // signaled when a blocked Read should recheck
+	buf      []byte     // delivered but not yet read
+	endErr   error      // returned once buf is drained; nil while more may arrive
+	closed   bool       // Close was called
+	deadline time.Time  // read deadline, or zero if none
+	timer    *time.Timer
 }
 
-// A Carrier carries what is written to a Conn. Neither method may wait.
+// A Carrier transports what is written to a Conn. Its methods must not block.
 type Carrier interface {
-	// Carry takes what was written. It may keep p.
+	// Carry is called for each write. It may keep p.
 	Carry(p []byte)
-	// Closed says that the end was closed.
+	// Closed is called when the Conn is closed.
 	Closed()
 }
 
-// NewConn returns an end whose writes c carries.
+// NewConn returns a Conn that passes its writes to c.
 func NewConn(c Carrier) *Conn {
 	conn := &Conn{carrier: c}
 	conn.changed.L = &conn.mu
 	return conn
 }
 
-// Deliver lets p arrive at c. It does nothing if c is closed or at its end.
+// Deliver makes p available to Read. It does nothing after Close or End.
 func (c *Conn) Deliver(p []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.end == nil && !c.closed {
-		c.inbox = append(c.inbox, p...)
+	if c.endErr == nil && !c.closed {
+		c.buf = append(c.buf, p...)
 		c.changed.Broadcast()
 	}
 }
 
-// End lets reads return err when they have returned what has arrived, and
-// writes fail with err at once. err is io.EOF if the other end was closed.
+// End makes writes fail at once, and reads return err after the data already
+// delivered. Pass io.EOF if the other end was closed.
 func (c *Conn) End(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.end == nil {
-		c.end = err
+	if c.endErr == nil {
+		c.endErr = err
 		c.changed.Broadcast()
 	}
 }
 
-// Read waits until something has arrived, or until the deadline.
+// Read blocks until data arrives, the connection ends or the deadline passes.
 func (c *Conn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,29 +70,29 @@ func (c *Conn) Read(p []byte) (int, error) {
 			return 0, net.ErrClosed
 		case !c.deadline.IsZero() && !time.Now().Before(c.deadline):
 			return 0, os.ErrDeadlineExceeded
-		case len(c.inbox) > 0:
-			n := copy(p, c.inbox)
-			c.inbox = c.inbox[n:]
+		case len(c.buf) > 0:
+			n := copy(p, c.buf)
+			c.buf = c.buf[n:]
 			return n, nil
-		case c.end != nil:
-			return 0, c.end
+		case c.endErr != nil:
+			return 0, c.endErr
 		}
 		c.armLocked()
 		c.changed.Wait()
 	}
 }
 
-// armLocked lets a Read that waits look again at the deadline.
+// armLocked sets the timer that wakes a blocked Read at the deadline.
 func (c *Conn) armLocked() {
 	switch {
 	case c.deadline.IsZero():
-		if c.alarm != nil {
-			c.alarm.Stop()
+		if c.timer != nil {
+			c.timer.Stop()
 		}
-	case c.alarm == nil:
-		c.alarm = time.AfterFunc(time.Until(c.deadline), c.wake)
+	case c.timer == nil:
+		c.timer = time.AfterFunc(time.Until(c.deadline), c.wake)
 	default:
-		c.alarm.Reset(time.Until(c.deadline))
+		c.timer.Reset(time.Until(c.deadline))
 	}
 }
 
@@ -107,7 +105,7 @@ func (c *Conn) wake() {
 // Write passes p to the carrier.
 func (c *Conn) Write(p []byte) (int, error) {
 	c.mu.Lock()
-	end, closed := c.end, c.closed
+	end, closed := c.endErr, c.closed
 	c.mu.Unlock()
 	switch {
 	case closed:
@@ -121,13 +119,13 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Close ends reads and writes with net.ErrClosed.
+// Close makes reads and writes fail with net.ErrClosed.
 func (c *Conn) Close() error {
 	c.mu.Lock()
 	closed := c.closed
 	c.closed = true
-	if c.alarm != nil {
-		c.alarm.Stop()
+	if c.timer != nil {
+		c.timer.Stop()
 	}
 	c.changed.Broadcast()
 	c.mu.Unlock()
@@ -138,7 +136,7 @@ func (c *Conn) Close() error {
 	return nil
 }
 
-// SetReadDeadline sets the deadline of reads, also of a Read that waits.
+// SetReadDeadline sets the deadline for future and blocked reads.
 func (c *Conn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -150,16 +148,16 @@ func (c *Conn) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// SetWriteDeadline does nothing: no write waits.
+// SetWriteDeadline does nothing, because writes never block.
 func (c *Conn) SetWriteDeadline(time.Time) error { return nil }
 
-// SetDeadline is SetReadDeadline.
+// SetDeadline is the same as SetReadDeadline.
 func (c *Conn) SetDeadline(t time.Time) error { return c.SetReadDeadline(t) }
 
-// LocalAddr returns the address of every Conn.
+// LocalAddr returns Addr.
 func (c *Conn) LocalAddr() net.Addr { return address{} }
 
-// RemoteAddr returns the address of every Conn.
+// RemoteAddr returns Addr.
 func (c *Conn) RemoteAddr() net.Addr { return address{} }
 
 type address struct{}

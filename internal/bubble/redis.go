@@ -1,14 +1,12 @@
-// Package bubble has a Redis that works in a bubble of testing/synctest.
+// Package bubble provides a Redis server for use in a testing/synctest bubble.
 //
-// In a bubble, time passes when all goroutines wait. A goroutine that reads from
-// a real connection does not count as waiting, so the server and the
-// connections to it are in memory. The server's keys expire by the bubble's
-// time.
+// Time in a bubble advances only when all goroutines are blocked, and a read
+// from a real socket does not count. So the server and its connections are in
+// memory, and keys expire by the bubble's clock.
 //
-// go-redis keeps timers in a package variable. They belong to the bubble that
-// made them, and their use in another bubble is a fatal error. A client that
-// waits for a connection of its pool takes such a timer. So a process in which
-// a pool may be used up can have one bubble.
+// go-redis pools timers in a package variable, and uses one when a client waits
+// for a pooled connection. Using a timer from another bubble is a fatal error,
+// so a process that may exhaust a connection pool can have only one bubble.
 package bubble
 
 import (
@@ -23,18 +21,17 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// Addr is the address of every Redis of this package. go-redis would look up
-// the name of a host, which is fatal in a bubble.
+// Addr is the address of every server. It is an IP address because a DNS lookup
+// is fatal in a bubble.
 const Addr = "127.0.0.1:6379"
 
-// A Redis is a server in memory. It belongs to the bubble in which it is
-// started.
+// A Redis is an in-memory server. It belongs to the bubble that started it.
 type Redis struct{ Mini *miniredis.Miniredis }
 
-// Start starts a Redis. The caller closes it, after all clients.
+// Start starts a server. The caller must close it, after closing all clients.
 func Start() *Redis {
 	mini := miniredis.NewMiniRedis()
-	conn, err := mini.Dial() // which starts it without a listener
+	conn, err := mini.Dial() // starts it without a listener
 	if err != nil {
 		panic(err) // Dial fails only if a command is registered twice
 	}
@@ -43,10 +40,10 @@ func Start() *Redis {
 	return &Redis{mini}
 }
 
-// Close ends all connections, and stops the server.
+// Close closes all connections and stops the server.
 func (r *Redis) Close() { r.Mini.Close() }
 
-// Serve lets the server answer at its end of a connection, until that ends.
+// Serve starts serving c, the server's end of a connection.
 func (r *Redis) Serve(c *Conn) {
 	if server := r.server(); server != nil {
 		server.ServeConn(c)
@@ -55,14 +52,14 @@ func (r *Redis) Serve(c *Conn) {
 	}
 }
 
-// server returns what answers on connections, or nil if the Redis is closed.
+// server returns the underlying server, or nil after Close.
 func (r *Redis) server() *server.Server {
 	r.Mini.Lock()
 	defer r.Mini.Unlock()
 	return r.Mini.Server()
 }
 
-// Dial connects to the server. Nothing on the connection takes any time.
+// Dial opens a connection with no latency.
 func (r *Redis) Dial(_ context.Context, network, _ string) (net.Conn, error) {
 	if r.server() == nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
@@ -73,10 +70,10 @@ func (r *Redis) Dial(_ context.Context, network, _ string) (net.Conn, error) {
 	return client.conn, nil
 }
 
-// Client returns a new client of the server. The caller closes it.
+// Client returns a new client for the server. The caller must close it.
 func (r *Redis) Client(change ...func(*redis.Options)) *redis.Client {
 	o := &redis.Options{Addr: Addr, Dialer: r.Dial}
-	// go-redis holds a mutex while it retries this handshake, which can stop a bubble's time.
+	// go-redis retries this handshake under a mutex, which can stall a bubble's clock.
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	for _, c := range change {
 		c(o)
@@ -84,7 +81,7 @@ func (r *Redis) Client(change ...func(*redis.Options)) *redis.Client {
 	return redis.NewClient(o)
 }
 
-// A wire carries what the other end writes to conn.
+// A wire is a Carrier that delivers to conn immediately.
 type wire struct{ conn *Conn }
 
 func (w *wire) Carry(p []byte) { w.conn.Deliver(p) }

@@ -14,8 +14,7 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// A key expires by the bubble's time, a message arrives, and a read of a client
-// ends at its time-out.
+// Key expiry, pub/sub and read timeouts all work in virtual time.
 func TestRedis(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := bubble.Start()
@@ -28,11 +27,11 @@ func TestRedis(t *testing.T) {
 		}
 		time.Sleep(time.Minute - time.Millisecond)
 		if got := client.Get(ctx, "key").Val(); got != "value" {
-			t.Errorf("before its end the key has %q", got)
+			t.Errorf("before expiry, the key has %q", got)
 		}
 		time.Sleep(time.Millisecond)
 		if err := client.Get(ctx, "key").Err(); !errors.Is(err, redis.Nil) {
-			t.Errorf("after its end: %v", err)
+			t.Errorf("after expiry: %v", err)
 		}
 
 		sub := client.Subscribe(ctx, "channel")
@@ -45,7 +44,7 @@ func TestRedis(t *testing.T) {
 			t.Errorf("without a message: %v", err)
 		}
 		if took := time.Since(began); took != time.Second {
-			t.Errorf("the read ended after %v, want its time-out", took)
+			t.Errorf("the read ended after %v, want its timeout", took)
 		}
 		client.Publish(ctx, "channel", "hello")
 		if message, err := sub.ReceiveMessage(ctx); err != nil || message.Payload != "hello" {
@@ -54,7 +53,7 @@ func TestRedis(t *testing.T) {
 	})
 }
 
-// A carrier keeps what is written.
+// A carrier records what is written.
 type carrier struct {
 	written []byte
 	closed  bool
@@ -63,14 +62,14 @@ type carrier struct {
 func (c *carrier) Carry(p []byte) { c.written = append(c.written, p...) }
 func (c *carrier) Closed()        { c.closed = true }
 
-// A read returns what was delivered before it returns the end.
+// Read returns delivered data before the error from End.
 func TestConn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		way := new(carrier)
-		conn := bubble.NewConn(way)
+		sink := new(carrier)
+		conn := bubble.NewConn(sink)
 		const text = "to the other end"
-		if _, err := io.WriteString(conn, text); err != nil || string(way.written) != text {
-			t.Errorf("carried %q, %v", way.written, err)
+		if _, err := io.WriteString(conn, text); err != nil || string(sink.written) != text {
+			t.Errorf("carried %q, %v", sink.written, err)
 		}
 		read := func() string {
 			p := make([]byte, 100)
@@ -82,7 +81,7 @@ func TestConn(t *testing.T) {
 		}
 		got := make(chan string)
 		go func() { got <- read() }()
-		synctest.Wait() // it waits
+		synctest.Wait() // until the read blocks
 		conn.Deliver([]byte("hello"))
 		if text := <-got; text != "hello" {
 			t.Errorf("a read that waited: %q", text)
@@ -99,8 +98,8 @@ func TestConn(t *testing.T) {
 		if _, err := conn.Write([]byte("x")); err == nil {
 			t.Error("a write to a connection that has ended succeeds")
 		}
-		if err := conn.Close(); err != nil || !way.closed {
-			t.Errorf("close: %v; the carrier knows: %v", err, way.closed)
+		if err := conn.Close(); err != nil || !sink.closed {
+			t.Errorf("close: %v; carrier notified: %v", err, sink.closed)
 		}
 		if _, err := conn.Read(nil); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("a read after Close: %v", err)
@@ -108,8 +107,8 @@ func TestConn(t *testing.T) {
 	})
 }
 
-// A new deadline ends a read that waits already.
-func TestDeadlineOfAReadThatWaits(t *testing.T) {
+// A new deadline applies to a read that is already blocked.
+func TestDeadlineOfBlockedRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn := bubble.NewConn(new(carrier))
 		failed := make(chan error)
@@ -122,7 +121,8 @@ func TestDeadlineOfAReadThatWaits(t *testing.T) {
 		if err := conn.SetReadDeadline(began.Add(time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		if err := <-failed; !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != time.Second {
+		err := <-failed
+		if !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 		_ = conn.Close()

@@ -8,30 +8,29 @@ import (
 	"time"
 )
 
-// maxIdle is how many leases of a Table may be idle. Each takes about 1.2 KB in
-// this process. If there are more, a lease goes back that has been idle for
-// long.
+// maxIdle limits a Table's idle leases, which take about 1.2 KB each in this
+// process. Beyond it, one that has been idle for a long time is released.
 const maxIdle = 4096
 
-// limitIdle lets a lease go back if too many are idle.
+// limitIdle releases one idle lease if there are too many.
 func (t *Table) limitIdle() {
-	if t.model.IdleCount() <= maxIdle {
+	if t.template.IdleCount() <= maxIdle {
 		return
 	}
-	if oldest := t.longIdle(); oldest != nil {
+	if oldest := t.oldestIdle(); oldest != nil {
 		oldest.YieldAsync()
 	}
 }
 
-// longIdle samples a few idle leases and returns the entry of the oldest, or nil.
-// That approximates the least recently used.
-func (t *Table) longIdle() (oldest *entry) {
+// oldestIdle approximates LRU: it samples a few idle leases and returns the
+// entry of the oldest, or nil.
+func (t *Table) oldestIdle() (oldest *entry) {
 	const sample = 8
 	var oldestSince time.Time
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := 0
-	for _, e := range t.entries { // the order is random
+	for _, e := range t.entries { // map order is random
 		if since, _ := e.IdleSince(); !since.IsZero() {
 			if n++; oldest == nil || since.Before(oldestSince) {
 				oldest, oldestSince = e, since
@@ -44,19 +43,19 @@ func (t *Table) longIdle() (oldest *entry) {
 	return oldest
 }
 
-// Yield gives all leases back that are idle. It returns their errors when all
-// are released, and when releases have ended that were under way before.
+// Yield releases all idle leases. It waits for those releases and any already
+// in flight, and returns their errors.
 func (t *Table) Yield(ctx context.Context) error {
 	t.check()
 	idle := t.idleEntries()
 	ids := slices.Sorted(maps.Keys(idle))
 	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
-		defer t.tidy(id, idle[id])
+		defer t.evict(id, idle[id])
 		return idle[id].YieldNoPanic(ctx)
 	})...)
 }
 
-// idleEntries returns the entries whose leases are idle or being released, by id.
+// idleEntries returns the entries whose leases are idle or being released, by ID.
 func (t *Table) idleEntries() map[string]*entry {
 	idle := make(map[string]*entry)
 	t.mu.Lock()
@@ -65,7 +64,7 @@ func (t *Table) idleEntries() map[string]*entry {
 		if _, yields := e.IdleSince(); yields {
 			idle[id] = e
 		} else {
-			t.tidyLocked(id, e) // its release may have ended just now
+			t.evictLocked(id, e) // its release may have just finished
 		}
 	}
 	return idle

@@ -8,7 +8,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A Table retains about maxIdle ids, however many are used again and again.
+// A Table retains about maxIdle IDs, however many are reused.
 func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 	redistest.SkipIfShort(t)
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
@@ -17,8 +17,8 @@ func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 		for i := range ids {
 			ids[i] = fmt.Sprint(i)
 		}
-		many := maxIdle * 9 / 10 // goroutines that find one too many at once each give one back
-		for range 3 {            // the second use opens the mailbox
+		many := maxIdle * 9 / 10 // concurrent evictions may overshoot
+		for range 3 {            // the second use activates the subscriber
 			unlock, err := table.LockAll(t.Context(), ids...)
 			if err != nil {
 				t.Fatal(err)
@@ -26,14 +26,14 @@ func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 			unlock()
 			s.WaitIdle()
 		}
-		if n := table.model.IdleCount(); n < many || n > maxIdle+16 {
+		if n := table.template.IdleCount(); n < many || n > maxIdle+16 {
 			t.Errorf("%d leases are idle, want about %d", n, maxIdle)
 		}
-		redistest.Eventually(t, func() bool { return table.Len() == 0 }, "the others have gone back")
+		redistest.Eventually(t, func() bool { return table.Len() == 0 }, "the others are released")
 		if err := table.Yield(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if n := table.model.IdleCount(); n != 0 {
+		if n := table.template.IdleCount(); n != 0 {
 			t.Errorf("%d leases are idle after Yield", n)
 		}
 		redistest.Eventually(t, func() bool { return table.Len() == 0 }, "no id is in use")

@@ -10,7 +10,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	logging.Disable() // go-redis's: clients are broken on purpose
+	logging.Disable() // the tests break clients on purpose
 	slog.SetDefault(slog.New(slog.NewTextHandler(io.Discard, nil)))
 	os.Exit(m.Run())
 }

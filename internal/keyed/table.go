@@ -1,7 +1,6 @@
-// Package keyed is many locks by id, on top of package lock. A Table
-// (table.go) has a lock for each id in use. group.go locks several ids at once.
-// idle.go bounds the leases that no goroutine uses, and pasts.go what is
-// remembered of ids that are not in use.
+// Package keyed manages many locks by ID, on top of package lock. A Table
+// (table.go) has one lock for each ID in use. group.go locks several IDs at once,
+// idle.go limits idle leases, and statscache.go remembers IDs no longer in use.
 package keyed
 
 import (
@@ -18,61 +17,60 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Table has a Lock for each id in use, and sends their requests together.
-// Init makes it usable. It must not be copied after that. Its methods may be
-// called concurrently. Those that Lock has too do the same for the lock of an
-// id.
+// A Table has a lock.Lock for each ID in use, and batches their requests.
+// Methods named after those of lock.Lock apply to one ID's lock. A Table must
+// be initialized, must not be copied afterward, and is safe for concurrent use.
 type Table struct {
-	opts  lock.Options
-	ttl   time.Duration
-	model lock.Lock // on whose terms the others are made; it is never locked
+	opts     lock.Options
+	ttl      time.Duration
+	template lock.Lock // source of the other locks' configuration; never locked
 
-	mu      sync.Mutex                  // guards the following; never held during a request to Redis
-	entries map[string]*entry           // of the ids in use
-	peak    int                         // the map keeps room for as many entries: the most that it has had
-	pasts   *pasts[lock.RetentionStats] // of ids that are not in use; nil: nothing is retained
+	mu      sync.Mutex                       // guards the rest; not held across Redis calls
+	entries map[string]*entry                // by ID
+	peak    int                              // largest size of the current map
+	stats   *statsCache[lock.RetentionStats] // for IDs not in use; nil without retention
 }
 
-// An entry is the lock of one id, for as long as a call uses it, or the process has
-// something of it.
+// An entry is one ID's lock. It exists while a call uses it or the lock has state.
 type entry struct {
 	lock.Lock
-	calls int // that are under way; the Table's mu guards it
+	calls int // calls in progress; guarded by Table.mu
 }
 
-// maxID is the longest id, in bytes.
+// maxID is the maximum length of an ID, in bytes.
 const maxID = 64 << 10
 
-// A Go map never shrinks: after 100 000 ids it kept 35 bytes for each of them
-// (TestMemoryAfterAPeak). So the entries move to a new map when few of them are
-// left after a peak. A move costs little, since it copies at most 1 of 64
-// entries.
+// A Go map never shrinks: after 100,000 IDs it kept 35 bytes for each
+// (TestMemoryAfterAPeak). So when few entries are left after a peak, they are
+// copied to a new map. That is cheap, because at most 1 in 64 is copied.
 const (
-	smallPeak = 1024 // a map that never had more entries stays
-	peakShare = 64   // the entries move when fewer than 1 of so many is left
+	minShrinkPeak = 1024 // do not shrink a map that never grew beyond this
+	shrinkRatio   = 64   // shrink when fewer than peak/shrinkRatio entries are left
 )
 
-// Init makes t a table of locks whose keys begin with prefix. It panics if an
-// argument cannot be used.
-func (t *Table) Init(client redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options) {
+// Init initializes t for keys that start with prefix. It panics on an invalid argument.
+func (t *Table) Init(
+	client redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options,
+) {
 	o.Instrument(ttl, client)
 	t.init(prefix, ttl, o)
-	t.model.Init(client, prefix+"0", ttl, t.opts)
+	t.template.Init(client, prefix+"0", ttl, t.opts)
 }
 
-// InitQuorum is Init for locks that the servers of clients keep by majority.
+// InitQuorum is like Init, for locks held on a majority of the clients' servers.
 func (t *Table) InitQuorum(
 	clients []redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options,
 ) {
 	o.Instrument(ttl, clients...)
 	t.init(prefix, ttl, o)
-	t.model.InitQuorum(clients, prefix+"0", ttl, t.opts)
+	t.template.InitQuorum(clients, prefix+"0", ttl, t.opts)
 }
 
-// init prepares t for its model.
+// init sets up everything except the template.
 func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 	if prefix == "" {
-		panic(fmt.Errorf(`%w: the prefix is empty: name what is to be locked, such as "invoice:"`, lock.ErrBadKey))
+		panic(fmt.Errorf(`%w: the prefix is empty: name what is to be locked, such as "invoice:"`,
+			lock.ErrBadKey))
 	}
 	if o.Name == "" {
 		o.Name = prefix
@@ -81,11 +79,11 @@ func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 	o.EnableBatching(ttl)
 	t.opts, t.ttl, t.entries = o, ttl, make(map[string]*entry)
 	if o.Retention > 0 {
-		t.pasts = newPasts[lock.RetentionStats]()
+		t.stats = newStatsCache[lock.RetentionStats]()
 	}
 }
 
-// Lock waits for the lock of id.
+// Lock locks id, waiting as long as necessary. It panics if id is invalid.
 func (t *Table) Lock(id string, mode lock.Mode) {
 	err := t.with(id, func(l *lock.Lock) error { l.Lock(mode); return nil })
 	if err != nil {
@@ -93,12 +91,12 @@ func (t *Table) Lock(id string, mode lock.Mode) {
 	}
 }
 
-// LockContext waits until ctx ends, or until the tries are used up.
+// LockContext locks id, waiting until ctx ends or the attempts are exhausted.
 func (t *Table) LockContext(ctx context.Context, id string, mode lock.Mode) error {
 	return t.with(id, func(l *lock.Lock) error { return l.LockContext(ctx, mode) })
 }
 
-// TryLock tries once. It panics if id cannot be used, and logs any other error.
+// TryLock makes one attempt. It panics if id is invalid, and logs other errors.
 func (t *Table) TryLock(id string, mode lock.Mode) (locked bool) {
 	err := t.with(id, func(l *lock.Lock) error { locked = l.TryLock(mode); return nil })
 	if err != nil {
@@ -107,8 +105,10 @@ func (t *Table) TryLock(id string, mode lock.Mode) (locked bool) {
 	return locked
 }
 
-// TryLockContext tries once.
-func (t *Table) TryLockContext(ctx context.Context, id string, mode lock.Mode) (locked bool, err error) {
+// TryLockContext makes one attempt to lock id.
+func (t *Table) TryLockContext(
+	ctx context.Context, id string, mode lock.Mode,
+) (locked bool, err error) {
 	err = t.with(id, func(l *lock.Lock) (err error) {
 		locked, err = l.TryLockContext(ctx, mode)
 		return err
@@ -124,12 +124,12 @@ func (t *Table) Unlock(id string, mode lock.Mode) {
 	}
 }
 
-// UnlockContext ends a hold of id, as that of Lock does.
+// UnlockContext unlocks id and returns any error.
 func (t *Table) UnlockContext(ctx context.Context, id string, mode lock.Mode) error {
 	return t.unlock(id, func(l *lock.Lock) error { return l.UnlockContext(ctx, mode) })
 }
 
-// unlock has f unlock id. An id that cannot be used is not locked.
+// unlock calls f on id's lock. An invalid ID is also reported as not held.
 func (t *Table) unlock(id string, f func(*lock.Lock) error) error {
 	err := t.with(id, f)
 	if errors.Is(err, lock.ErrBadKey) {
@@ -139,11 +139,13 @@ func (t *Table) unlock(id string, f func(*lock.Lock) error) error {
 }
 
 // Do locks id, runs fn, and unlocks id.
-func (t *Table) Do(ctx context.Context, id string, mode lock.Mode, fn func(context.Context) error) error {
+func (t *Table) Do(
+	ctx context.Context, id string, mode lock.Mode, fn func(context.Context) error,
+) error {
 	return t.with(id, func(l *lock.Lock) error { return l.Do(ctx, mode, fn) })
 }
 
-// TryDo is Do with one try. It reports whether fn ran.
+// TryDo is like Do, but makes one attempt. It reports whether fn ran.
 func (t *Table) TryDo(
 	ctx context.Context, id string, mode lock.Mode, fn func(context.Context) error,
 ) (ran bool, err error) {
@@ -154,42 +156,43 @@ func (t *Table) TryDo(
 	return ran, err
 }
 
-// Held returns the hold under which id is locked, or nil.
+// Held returns the current hold on id, or nil.
 func (t *Table) Held(id string, mode lock.Mode) *lock.Hold {
-	if e := t.lookUp(id); e != nil {
+	if e := t.lookup(id); e != nil {
 		return e.Held(mode)
 	}
 	return nil
 }
 
-// Waiting returns how many goroutines wait for their turn at id.
+// Waiting returns the number of goroutines in id's local queue.
 func (t *Table) Waiting(id string) int {
-	if e := t.lookUp(id); e != nil {
+	if e := t.lookup(id); e != nil {
 		return e.Waiting()
 	}
 	return 0
 }
 
-// Len returns how many ids are in use, apart from those whose leases are idle.
+// Len returns the number of IDs in use, not counting idle leases.
 func (t *Table) Len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.entries) - t.model.IdleCount()
+	return len(t.entries) - t.template.IdleCount()
 }
 
-// with has f use the lock of id, and returns its error. It returns an ErrBadKey,
-// and does not call f, if id cannot be used.
+// with calls f on id's lock. If id is invalid, it returns an ErrBadKey instead.
 func (t *Table) with(id string, f func(*lock.Lock) error) error {
-	e, err := t.use(id)
+	e, err := t.ref(id)
 	if err != nil {
 		return err
 	}
-	defer t.leave(id, e)
+	defer t.unref(id, e)
 	return f(&e.Lock)
 }
 
-// open makes l the lock with that key. It returns an error if there can be none.
-func (t *Table) open(l *lock.Lock, key string, past lock.RetentionStats, rests func()) error {
+// initLock validates key and initializes l as its lock.
+func (t *Table) initLock(
+	l *lock.Lock, key string, stats lock.RetentionStats, onUnused func(),
+) error {
 	switch id := key[len(t.opts.Prefix):]; {
 	case id == "":
 		return fmt.Errorf("%w: empty id for the prefix %s",
@@ -198,18 +201,18 @@ func (t *Table) open(l *lock.Lock, key string, past lock.RetentionStats, rests f
 		return fmt.Errorf("%w: the id %s is longer than 64 KiB: use a hash of it",
 			lock.ErrBadKey, protocol.Quote(id))
 	}
-	return l.InitFrom(&t.model, key, past, rests)
+	return l.InitFrom(&t.template, key, stats, onUnused)
 }
 
-// check panics if t is a zero value.
+// check panics if t is uninitialized.
 func (t *Table) check() {
 	if t.entries == nil {
 		panic("warlock: uninitialized Keyed: use NewKeyed")
 	}
 }
 
-// use returns the entry of id, counted once more.
-func (t *Table) use(id string) (*entry, error) {
+// ref returns id's entry, creating it if needed, and increments its call count.
+func (t *Table) ref(id string) (*entry, error) {
 	t.check()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -225,56 +228,55 @@ func (t *Table) use(id string) (*entry, error) {
 	return e, nil
 }
 
-// addLocked adds an entry for id.
 func (t *Table) addLocked(id string) (*entry, error) {
 	key := t.opts.Prefix + id
-	id = key[len(t.opts.Prefix):] // the entry keeps one copy of it
-	var past lock.RetentionStats
-	if t.pasts != nil {
-		past = t.pasts.of(id)
+	id = key[len(t.opts.Prefix):] // share the key's bytes
+	var stats lock.RetentionStats
+	if t.stats != nil {
+		stats = t.stats.get(id)
 	}
 	e := new(entry)
-	if err := t.open(&e.Lock, key, past, func() { t.tidy(id, e) }); err != nil {
+	if err := t.initLock(&e.Lock, key, stats, func() { t.evict(id, e) }); err != nil {
 		return nil, err
 	}
 	t.entries[id] = e
 	return e, nil
 }
 
-// leave counts one call less that uses the entry of id.
-func (t *Table) leave(id string, e *entry) {
+// unref undoes ref.
+func (t *Table) unref(id string, e *entry) {
 	defer t.limitIdle()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.calls--
-	t.tidyLocked(id, e)
+	t.evictLocked(id, e)
 }
 
-// tidy drops the entry of id if nothing uses it.
-func (t *Table) tidy(id string, e *entry) {
+// evict removes id's entry if it is unused.
+func (t *Table) evict(id string, e *entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.tidyLocked(id, e)
+	t.evictLocked(id, e)
 }
 
-func (t *Table) tidyLocked(id string, e *entry) {
+func (t *Table) evictLocked(id string, e *entry) {
 	if e.calls > 0 || t.entries[id] != e {
 		return
 	}
-	past, retired := e.Retire()
+	stats, retired := e.Retire()
 	if !retired {
 		return
 	}
-	if t.pasts != nil {
-		t.pasts.keep(id, past)
+	if t.stats != nil {
+		t.stats.put(id, stats)
 	}
 	delete(t.entries, id)
-	if t.peak > smallPeak && len(t.entries) < t.peak/peakShare {
+	if t.peak > minShrinkPeak && len(t.entries) < t.peak/shrinkRatio {
 		t.shrinkLocked()
 	}
 }
 
-// shrinkLocked moves the entries to a map that has room for no more than these.
+// shrinkLocked copies the entries to a map of the right size.
 func (t *Table) shrinkLocked() {
 	t.peak = len(t.entries)
 	entries := make(map[string]*entry, t.peak)
@@ -282,8 +284,8 @@ func (t *Table) shrinkLocked() {
 	t.entries = entries
 }
 
-// lookUp returns the entry of id, or nil if it is not in use.
-func (t *Table) lookUp(id string) *entry {
+// lookup returns id's entry, or nil if id is not in use.
+func (t *Table) lookup(id string) *entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.entries[id]
@@ -291,5 +293,5 @@ func (t *Table) lookUp(id string) *entry {
 
 // logReleaseError logs that op failed to release id.
 func (t *Table) logReleaseError(id, op string, err error) {
-	t.model.LogReleaseError(t.opts.Prefix+id, op, err)
+	t.template.LogReleaseError(t.opts.Prefix+id, op, err)
 }

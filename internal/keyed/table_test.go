@@ -14,34 +14,33 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// heapUsed returns the bytes of the heap in use.
+// heapUsed returns the size of the live heap.
 func heapUsed() int64 {
 	var m runtime.MemStats
 	runtime.GC()
-	runtime.GC() // of what the first found to be garbage
+	runtime.GC() // frees what the first cycle finalized
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }
 
-// newTable returns a table of the locks of ids of "invoice:".
+// newTable returns a table with the prefix "invoice:".
 func newTable(client redis.UniversalClient, ttl, retention time.Duration) *Table {
 	table := new(Table)
 	table.Init(client, "invoice:", ttl, lock.Options{Clock: lock.RealClock, Retention: retention})
 	return table
 }
 
-// An id that is not in use any more takes no memory, however many were in use
-// at a time, and also while another one stays in use.
+// An unused ID takes no memory, whatever the peak was and even if others stay in use.
 func TestMemoryAfterAPeak(t *testing.T) {
 	redistest.SkipIfShort(t)
 	const peak = 100_000
 	for _, stay := range []int{0, 1, 100} {
 		t.Run(fmt.Sprint(stay, " stay"), func(t *testing.T) {
-			client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // which is not asked
+			client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // never dialed
 			defer client.Close()
 			table := newTable(client, time.Minute, 0)
 			use := func(i int) *entry {
-				e, err := table.use(fmt.Sprint(i))
+				e, err := table.ref(fmt.Sprint(i))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -56,22 +55,22 @@ func TestMemoryAfterAPeak(t *testing.T) {
 				entries[i] = use(i)
 			}
 			for i, e := range entries {
-				table.leave(fmt.Sprint(i), e)
+				table.unref(fmt.Sprint(i), e)
 			}
 			entries = nil
 			if grown := heapUsed() - before; grown > peak {
-				t.Errorf("the heap has grown by %d bytes after a peak of %d ids, want less than a byte for each", grown, peak)
+				t.Errorf("heap grew by %d bytes after %d IDs, want under 1 per ID", grown, peak)
 			}
 			if table.Len() != stay {
 				t.Errorf("%d ids are in use, want %d", table.Len(), stay)
 			}
 			for i := range stay {
 				id := fmt.Sprint(-1 - i)
-				e := table.lookUp(id)
+				e := table.lookup(id)
 				if e == nil || e.calls != 1 {
 					t.Fatalf("the id %s, which stayed in use, was forgotten", id)
 				}
-				table.leave(id, e)
+				table.unref(id, e)
 			}
 			if table.Len() != 0 {
 				t.Errorf("%d ids are in use, want none", table.Len())
@@ -80,11 +79,10 @@ func TestMemoryAfterAPeak(t *testing.T) {
 	}
 }
 
-// An id for which goroutines have waited takes no memory when it is not in use any more,
-// however long its ttl is.
+// An ID that had waiters takes no memory once it is unused, however long its TTL.
 func TestMemoryAfterWaits(t *testing.T) {
 	redistest.SkipIfShort(t)
-	const n, enough = 1000, 400 // bytes for each: a lock takes many times that
+	const n, enough = 1000, 400 // bytes per ID; a lock takes many times that
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), 24*time.Hour, 0)
 		use := func(from int) {
@@ -107,13 +105,13 @@ func TestMemoryAfterWaits(t *testing.T) {
 				table.Unlock(id, lock.Write)
 			}
 			s.WaitIdle()
-			s.Do("FLUSHALL") // the server is in this process, too
+			s.Do("FLUSHALL") // the server shares this heap
 		}
 		use(0) // connects
 		before := heapUsed()
 		use(n)
 		if grown := heapUsed() - before; grown > enough*n {
-			t.Errorf("the heap has grown by %d bytes after waits for %d ids, want less than %d for each", grown, n, enough)
+			t.Errorf("heap grew by %d bytes after %d IDs, want under %d per ID", grown, n, enough)
 		}
 		if table.Len() != 0 {
 			t.Errorf("%d ids are in use, want none", table.Len())

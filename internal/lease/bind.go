@@ -5,23 +5,23 @@ import (
 	"context"
 )
 
-// A Binding ties a context to a lease. It does the job of context.AfterFunc on the lease's
-// Context with one allocation instead of a dozen.
+// A Binding ties a context to a lease. It is like context.AfterFunc on the
+// lease's Context, but needs one allocation instead of a dozen.
 type Binding = *list.Element
 
-// Bind has cancel called when the lease ends or has ended, with the cause that Context has
-// then. cancel runs on a goroutine of its own, because it calls methods of the user's context.
+// Bind arranges for cancel to be called with the Context's cause once the lease has
+// ended. It runs on its own goroutine, because it calls into the user's context.
 func (l *Lease) Bind(cancel context.CancelCauseFunc) Binding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b := l.bound.PushBack(cancel)
-	if l.checkLocked(l.terms.Clock.Now()); l.ended != nil {
+	if l.checkLocked(l.config.Clock.Now()); l.ended != nil {
 		l.cancelBoundLocked(l.causeLocked())
 	}
 	return b
 }
 
-// Unbind undoes Bind. It does nothing if b is nil or has been cancelled.
+// Unbind undoes Bind. It does nothing if b is nil or already canceled.
 func (l *Lease) Unbind(b Binding) {
 	if b != nil {
 		l.mu.Lock()
@@ -30,7 +30,7 @@ func (l *Lease) Unbind(b Binding) {
 	}
 }
 
-// CancelBound cancels the contexts that are bound now. The lease goes on.
+// CancelBound cancels the currently bound contexts without ending the lease.
 func (l *Lease) CancelBound() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,15 +9,15 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
-func TestBoundContextsAreCancelledOnce(t *testing.T) {
+func TestBoundContextsAreCanceledOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, 0)
+		f := start(t, 0)
 		causes := make(chan error, 10)
 		record := func(cause error) { causes <- cause }
 		expect := func(after string, n int, want error) {
 			t.Helper()
 			if synctest.Wait(); len(causes) != n {
-				t.Fatalf("after %s: %d contexts were cancelled, want %d", after, len(causes), n)
+				t.Fatalf("after %s: %d contexts were canceled, want %d", after, len(causes), n)
 			}
 			for range n {
 				if got := <-causes; !errors.Is(got, want) {
@@ -26,19 +26,19 @@ func TestBoundContextsAreCancelledOnce(t *testing.T) {
 			}
 		}
 
-		first := k.Bind(record)
-		k.Unbind(k.Bind(record))
+		first := f.Bind(record)
+		f.Unbind(f.Bind(record))
 		expect("Bind", 0, nil)
-		k.CancelBound()
+		f.CancelBound()
 		expect("CancelBound", 1, context.Canceled)
 
-		k.Bind(record)
-		k.Bind(record)
-		k.Unbind(first)
-		k.MarkTaken()
+		f.Bind(record)
+		f.Bind(record)
+		f.Unbind(first)
+		f.MarkTaken()
 		expect("the loss", 2, lease.ErrTaken)
 
-		k.Unbind(k.Bind(record))
+		f.Unbind(f.Bind(record))
 		expect("Bind to a lost lease", 1, lease.ErrTaken)
 	})
 }

@@ -18,10 +18,10 @@ import (
 
 const ttl = 9 * time.Second
 
-var errHiccup = errors.New("the network hiccups")
+var errNetwork = errors.New("network error")
 
-// A keeper is a lease with its clock and the server that renews it.
-type keeper struct {
+// A fixture is a lease with a fake clock and a fake Renewer.
+type fixture struct {
 	*lease.Lease
 	t     *testing.T
 	clock *clockwork.FakeClock
@@ -29,207 +29,207 @@ type keeper struct {
 	calls chan call
 	log   *redistest.Log
 
-	losses   atomic.Int64  // of which the server was told
-	answered chan struct{} // one for each renewal whose answer was taken in
-	over     chan struct{} // closed when the test ends
+	losses   atomic.Int64  // calls of OnLost
+	handled  chan struct{} // receives a value after each renewal's result is handled
+	testDone chan struct{} // closed when the test ends
 }
 
-// A call is a renewal that waits for its answer.
+// A call is a renewal that is waiting for its reply.
 type call struct {
-	at     time.Time
-	ttl    time.Duration
-	answer chan error
+	at    time.Time
+	ttl   time.Duration
+	reply chan error
 }
 
-func start(t *testing.T, renewals time.Duration) *keeper {
+func start(t *testing.T, renewals time.Duration) *fixture {
 	clock := clockwork.NewFakeClock()
-	k := &keeper{t: t, clock: clock, start: clock.Now(), log: new(redistest.Log)}
-	k.calls, k.answered = make(chan call, 100), make(chan struct{}, 100)
-	k.over = make(chan struct{})
+	f := &fixture{t: t, clock: clock, start: clock.Now(), log: new(redistest.Log)}
+	f.calls, f.handled = make(chan call, 100), make(chan struct{}, 100)
+	f.testDone = make(chan struct{})
 	l := new(lease.Lease)
-	err := l.Start(k.terms(clock, renewals), clock.Now())
+	err := l.Start(f.config(clock, renewals), clock.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.Lease = l
-	t.Cleanup(func() { close(k.over) })
-	return k
+	f.Lease = l
+	t.Cleanup(func() { close(f.testDone) })
+	return f
 }
 
-func (k *keeper) terms(clock clockwork.Clock, renewals time.Duration) lease.Config {
-	return lease.Config{Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewals, Renewer: (*server)(k)}
+func (f *fixture) config(clock clockwork.Clock, renewals time.Duration) lease.Config {
+	return lease.Config{
+		Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewals, Renewer: (*renewer)(f),
+	}
 }
 
-// A server is a keeper as the lease sees it.
-type server keeper
+// A renewer is a fixture in the role of lease.Renewer.
+type renewer fixture
 
-func (s *server) Log(message string, err error) (write func()) {
+func (s *renewer) Log(message string, err error) (write func()) {
 	return func() { s.log.Logger().Warn(message, "key", "invoice:42", "error", err) }
 }
 
-func (s *server) Renew(_ context.Context, ttl time.Duration) (waiting bool, err error) {
+func (s *renewer) Renew(_ context.Context, ttl time.Duration) (waiting bool, err error) {
 	c := call{s.clock.Now(), ttl, make(chan error, 1)}
 	s.calls <- c
 	select {
-	case err = <-c.answer:
-	case <-s.over:
-		err = errHiccup
+	case err = <-c.reply:
+	case <-s.testDone:
+		err = errNetwork
 	}
 	return true, err
 }
 
-// OnLost says that a holder is to know.
-func (s *server) OnLost(error) bool {
+func (s *renewer) OnLost(error) bool {
 	s.losses.Add(1)
 	return true
 }
 
-func (s *server) OnRenewal(time.Duration, error) {}
+func (s *renewer) OnRenewal(time.Duration, error) {}
 
-func (s *server) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
+func (s *renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	_, err := s.Renew(ctx, ttl)
 	done(err)
-	s.answered <- struct{}{}
+	s.handled <- struct{}{}
 }
 
-// to moves the clock to d after the start, once the timer is armed.
-func (k *keeper) to(d time.Duration) {
-	k.t.Helper()
-	redistest.Eventually(k.t, k.armed, "the timer is armed")
-	k.clock.Advance(k.start.Add(d).Sub(k.clock.Now()))
+// advanceTo waits for the timer to be armed, then moves the clock to start+d.
+func (f *fixture) advanceTo(d time.Duration) {
+	f.t.Helper()
+	redistest.Eventually(f.t, f.armed, "the timer is armed")
+	f.clock.Advance(f.start.Add(d).Sub(f.clock.Now()))
 }
 
 // armed reports whether a timer is armed.
-func (k *keeper) armed() bool {
+func (f *fixture) armed() bool {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
-	return k.clock.BlockUntilContext(ended, 1) == nil
+	return f.clock.BlockUntilContext(ended, 1) == nil
 }
 
-// renewal returns the renewal that is sent at d after the start.
-func (k *keeper) renewal(d time.Duration) call {
-	k.t.Helper()
+// renewal returns the next renewal, which must have been sent at start+d.
+func (f *fixture) renewal(d time.Duration) call {
+	f.t.Helper()
 	select {
-	case c := <-k.calls:
-		if at := c.at.Sub(k.start); at != d {
-			k.t.Fatalf("a renewal was sent at %v, want %v", at, d)
+	case c := <-f.calls:
+		if at := c.at.Sub(f.start); at != d {
+			f.t.Fatalf("a renewal was sent at %v, want %v", at, d)
 		}
 		return c
 	case <-time.After(redistest.HangTimeout):
-		k.t.Fatalf("no renewal was sent at %v", d)
+		f.t.Fatalf("no renewal was sent at %v", d)
 		panic("unreachable")
 	}
 }
 
-// deadline waits until the deadline is d after the start, less the margin of
-// ttl.
-func (k *keeper) deadline(d, ttl time.Duration) {
-	k.t.Helper()
-	redistest.Eventually(k.t, func() bool {
-		return k.Deadline().Sub(k.start) == d-lease.Margin(ttl)
-	}, "the deadline is %v less the margin; it is %v", d, k.Deadline().Sub(k.start))
+// wantDeadline waits until the deadline is start+d minus the margin for ttl.
+func (f *fixture) wantDeadline(d, ttl time.Duration) {
+	f.t.Helper()
+	redistest.Eventually(f.t, func() bool {
+		return f.Deadline().Sub(f.start) == d-lease.Margin(ttl)
+	}, "the deadline is %v less the margin; it is %v", d, f.Deadline().Sub(f.start))
 }
 
-// ends waits until the lease ends, and returns the cause.
-func (k *keeper) ends() error {
-	k.t.Helper()
+// waitEnd waits for the lease to end and returns the cause.
+func (f *fixture) waitEnd() error {
+	f.t.Helper()
 	select {
-	case <-k.Context().Done():
-		return context.Cause(k.Context())
+	case <-f.Context().Done():
+		return context.Cause(f.Context())
 	case <-time.After(redistest.HangTimeout):
-		k.t.Fatal("the lease does not end")
+		f.t.Fatal("the lease does not end")
 		panic("unreachable")
 	}
 }
 
-// runsOut moves the clock to the deadline of a lease that was never renewed.
-// The test fails unless the lease ends there, and not earlier.
-func (k *keeper) runsOut() {
-	k.t.Helper()
+// wantExpiry checks that a lease that was never renewed ends exactly at its deadline.
+func (f *fixture) wantExpiry() {
+	f.t.Helper()
 	end := ttl - lease.Margin(ttl)
-	k.to(end - 1)
-	if err := k.Context().Err(); err != nil {
-		k.t.Errorf("the lease ended before its deadline: %v", err)
+	f.advanceTo(end - 1)
+	if err := f.Context().Err(); err != nil {
+		f.t.Errorf("the lease ended before its deadline: %v", err)
 	}
-	k.to(end)
-	if err := k.ends(); !errors.Is(err, lease.ErrLost) {
-		k.t.Errorf("the cause is %v", err)
+	f.advanceTo(end)
+	if err := f.waitEnd(); !errors.Is(err, lease.ErrLost) {
+		f.t.Errorf("the cause is %v", err)
 	}
 }
 
-// idle fails the test if a renewal was sent, or if a timer stays armed.
-func (k *keeper) idle() {
-	k.t.Helper()
-	redistest.Eventually(k.t, func() bool { return !k.armed() }, "no timer is armed")
+// wantIdle checks that no renewal was sent and no timer remains armed.
+func (f *fixture) wantIdle() {
+	f.t.Helper()
+	redistest.Eventually(f.t, func() bool { return !f.armed() }, "no timer is armed")
 	select {
-	case c := <-k.calls:
-		k.t.Errorf("a renewal was sent at %v", c.at.Sub(k.start))
+	case c := <-f.calls:
+		f.t.Errorf("a renewal was sent at %v", c.at.Sub(f.start))
 	default:
 	}
 }
 
 func TestRenewedEachThird(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, -1)
-		k.deadline(ttl, ttl)
+		f := start(t, -1)
+		f.wantDeadline(ttl, ttl)
 		for at := ttl / 3; at <= 4*ttl; at += ttl / 3 {
-			k.to(at - 1)
-			k.to(at)
-			c := k.renewal(at)
+			f.advanceTo(at - 1)
+			f.advanceTo(at)
+			c := f.renewal(at)
 			if c.ttl != ttl {
 				t.Fatalf("the renewal asks for %v, want %v", c.ttl, ttl)
 			}
-			c.answer <- nil
-			k.deadline(at+ttl, ttl)
+			c.reply <- nil
+			f.wantDeadline(at+ttl, ttl)
 		}
-		if err := k.Context().Err(); err != nil {
+		if err := f.Context().Err(); err != nil {
 			t.Errorf("a renewed lease ended: %v", err)
 		}
-		if err := k.Release(); err != nil {
+		if err := f.Release(); err != nil {
 			t.Error(err)
 		}
-		k.idle()
+		f.wantIdle()
 	})
 }
 
 func TestFailedRenewalIsRetriedInsideTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, -1)
-		k.to(3 * time.Second)
-		k.renewal(3 * time.Second).answer <- errHiccup
-		k.to(4500 * time.Millisecond)
-		k.renewal(4500 * time.Millisecond).answer <- nil
-		k.deadline(4500*time.Millisecond+ttl, ttl)
-		k.to(7500 * time.Millisecond)
-		k.renewal(7500 * time.Millisecond).answer <- nil
-		k.deadline(7500*time.Millisecond+ttl, ttl)
-		if err := k.Context().Err(); err != nil {
+		f := start(t, -1)
+		f.advanceTo(3 * time.Second)
+		f.renewal(3 * time.Second).reply <- errNetwork
+		f.advanceTo(4500 * time.Millisecond)
+		f.renewal(4500 * time.Millisecond).reply <- nil
+		f.wantDeadline(4500*time.Millisecond+ttl, ttl)
+		f.advanceTo(7500 * time.Millisecond)
+		f.renewal(7500 * time.Millisecond).reply <- nil
+		f.wantDeadline(7500*time.Millisecond+ttl, ttl)
+		if err := f.Context().Err(); err != nil {
 			t.Errorf("the lease ended: %v", err)
 		}
-		logSays(t, k.log, "invoice:42", errHiccup.Error())
+		wantLog(t, f.log, "invoice:42", errNetwork.Error())
 	})
 }
 
-// The cause of a lease that ran out says whether its last renewal failed, and why.
-func TestUnansweredRenewalIsTheCause(t *testing.T) {
+// The cause of an expired lease includes the last renewal's error, if it failed.
+func TestFailedRenewalIsTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ranOut = "warlock: lease lost: it expired before a renewal succeeded"
 		for failed, text := range map[bool]string{
-			true: ranOut + ": the last renewal failed: the network hiccups", false: ranOut,
+			true: ranOut + ": the last renewal failed: network error", false: ranOut,
 		} {
-			k := start(t, -1)
+			f := start(t, -1)
 			first, second := 3*time.Second, 4500*time.Millisecond
-			k.to(first)
-			k.renewal(first).answer <- errHiccup
-			redistest.Eventually(t, func() bool { return k.log.String() != "" }, "it has failed")
+			f.advanceTo(first)
+			f.renewal(first).reply <- errNetwork
+			redistest.Eventually(t, func() bool { return f.log.String() != "" }, "it has failed")
 			if !failed {
-				k.to(second)
-				k.renewal(second).answer <- nil
-				k.deadline(second+ttl, ttl)
+				f.advanceTo(second)
+				f.renewal(second).reply <- nil
+				f.wantDeadline(second+ttl, ttl)
 			}
-			k.clock.Advance(2 * ttl) // as in a process that was stopped
-			err := k.ends()
-			if errors.Is(err, lease.ErrRenewalFailed) != failed || errors.Is(err, errHiccup) != failed {
+			f.clock.Advance(2 * ttl) // as if the process were paused
+			err := f.waitEnd()
+			if errors.Is(err, lease.ErrRenewalFailed) != failed ||
+				errors.Is(err, errNetwork) != failed {
 				t.Errorf("the cause is %v", err)
 			}
 			if !errors.Is(err, lease.ErrLost) || err.Error() != text {
@@ -239,33 +239,33 @@ func TestUnansweredRenewalIsTheCause(t *testing.T) {
 	})
 }
 
-// Promise: the holder knows. Its context is done by the deadline, even if every
-// call hangs. A later answer changes nothing.
+// Promise: the holder knows. The context is done by the deadline even if every
+// call hangs, and a late reply changes nothing.
 func TestPromiseTheHolderKnowsThoughCallsHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, -1)
+		f := start(t, -1)
 		var hung []call
 		for _, at := range []time.Duration{3000, 4500, 6000, 7500} {
-			k.to(at * time.Millisecond)
-			hung = append(hung, k.renewal(at*time.Millisecond))
+			f.advanceTo(at * time.Millisecond)
+			hung = append(hung, f.renewal(at*time.Millisecond))
 		}
-		k.runsOut()
+		f.wantExpiry()
 		for _, c := range hung {
-			c.answer <- nil
-			<-k.answered
+			c.reply <- nil
+			<-f.handled
 		}
-		if n := k.losses.Load(); n != 1 { // each of them finds it lost
+		if n := f.losses.Load(); n != 1 { // although every renewal finds it lost
 			t.Errorf("the loss is reported %d times", n)
 		}
-		if err := k.Release(); !errors.Is(err, lease.ErrLost) {
+		if err := f.Release(); !errors.Is(err, lease.ErrLost) {
 			t.Errorf("Release of a lost lease: %v", err)
 		}
-		k.idle()
-		logSays(t, k.log, "lost", "invoice:42")
+		f.wantIdle()
+		wantLog(t, f.log, "lost", "invoice:42")
 	})
 }
 
-// Promise: the holder knows. A process that was stopped sees the loss at its
+// Promise: the holder knows. A process that was paused sees the loss on its
 // first call, before any timer has run.
 func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 	calls := map[string]func(l *lease.Lease) error{
@@ -275,15 +275,15 @@ func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 	}
 	for name, use := range calls {
 		t.Run(name, func(t *testing.T) {
-			k := &keeper{t: t, clock: clockwork.NewFakeClock(), log: new(redistest.Log)}
-			k.calls, k.over = make(chan call, 1), make(chan struct{})
-			close(k.over) // a renewal fails instead of blocking
+			f := &fixture{t: t, clock: clockwork.NewFakeClock(), log: new(redistest.Log)}
+			f.calls, f.testDone = make(chan call, 1), make(chan struct{})
+			close(f.testDone) // a renewal fails instead of blocking
 			l := new(lease.Lease)
-			err := l.Start(k.terms(stopped{k.clock}, -1), k.clock.Now())
+			err := l.Start(f.config(stopped{f.clock}, -1), f.clock.Now())
 			if err != nil {
 				t.Fatal(err)
 			}
-			k.clock.Advance(ttl - lease.Margin(ttl))
+			f.clock.Advance(ttl - lease.Margin(ttl))
 			if err := use(l); !errors.Is(err, lease.ErrLost) {
 				t.Errorf("%s of a lease past its deadline: %v, want ErrLost", name, err)
 			}
@@ -291,7 +291,7 @@ func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 	}
 }
 
-// stopped is the clock of a process whose timers have not run yet.
+// stopped is a clock whose timers never fire, as in a process that just resumed.
 type stopped struct{ *clockwork.FakeClock }
 
 func (s stopped) AfterFunc(time.Duration, func()) clockwork.Timer {
@@ -300,166 +300,167 @@ func (s stopped) AfterFunc(time.Duration, func()) clockwork.Timer {
 
 func TestTakenLeaseEndsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, -1)
-		k.to(3 * time.Second)
-		k.renewal(3 * time.Second).answer <- protocol.ErrNotHeld
-		if err := k.ends(); !errors.Is(err, lease.ErrTaken) {
+		f := start(t, -1)
+		f.advanceTo(3 * time.Second)
+		f.renewal(3 * time.Second).reply <- protocol.ErrNotHeld
+		if err := f.waitEnd(); !errors.Is(err, lease.ErrTaken) {
 			t.Errorf("the cause is %v, want ErrTaken", err)
 		}
-		if err := k.Release(); !errors.Is(err, lease.ErrLost) {
+		if err := f.Release(); !errors.Is(err, lease.ErrLost) {
 			t.Errorf("Release: %v", err)
 		}
-		k.idle()
+		f.wantIdle()
 	})
 }
 
-func TestStaleAnswerTakesNothingBack(t *testing.T) {
+func TestStaleReplyDoesNotShortenLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, -1)
-		k.to(3 * time.Second)
-		first := k.renewal(3 * time.Second)
-		k.to(4500 * time.Millisecond)
-		k.renewal(4500 * time.Millisecond).answer <- nil
-		k.deadline(4500*time.Millisecond+ttl, ttl)
-		first.answer <- nil
-		k.to(7500 * time.Millisecond)
-		k.renewal(7500 * time.Millisecond).answer <- errHiccup
-		k.deadline(4500*time.Millisecond+ttl, ttl)
+		f := start(t, -1)
+		f.advanceTo(3 * time.Second)
+		first := f.renewal(3 * time.Second)
+		f.advanceTo(4500 * time.Millisecond)
+		f.renewal(4500 * time.Millisecond).reply <- nil
+		f.wantDeadline(4500*time.Millisecond+ttl, ttl)
+		first.reply <- nil
+		f.advanceTo(7500 * time.Millisecond)
+		f.renewal(7500 * time.Millisecond).reply <- errNetwork
+		f.wantDeadline(4500*time.Millisecond+ttl, ttl)
 	})
 }
 
 func TestReleaseDuringRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, answer := range []error{nil, errHiccup, protocol.ErrNotHeld} {
-			k := start(t, -1)
-			k.to(3 * time.Second)
-			c := k.renewal(3 * time.Second)
-			if err := k.Release(); err != nil {
+		for _, reply := range []error{nil, errNetwork, protocol.ErrNotHeld} {
+			f := start(t, -1)
+			f.advanceTo(3 * time.Second)
+			c := f.renewal(3 * time.Second)
+			if err := f.Release(); err != nil {
 				t.Errorf("Release: %v", err)
 			}
-			c.answer <- answer
-			if err := k.ends(); err != context.Canceled {
+			c.reply <- reply
+			if err := f.waitEnd(); err != context.Canceled {
 				t.Errorf("the cause is %v, want context.Canceled", err)
 			}
-			if err := k.Release(); !errors.Is(err, protocol.ErrNotHeld) {
+			if err := f.Release(); !errors.Is(err, protocol.ErrNotHeld) {
 				t.Errorf("Release twice: %v", err)
 			}
-			k.idle()
-			if k.log.String() != "" {
-				t.Errorf("a release was logged: %s", k.log)
+			f.wantIdle()
+			if f.log.String() != "" {
+				t.Errorf("a release was logged: %s", f.log)
 			}
 		}
 	})
 }
 
-func TestAnswerTooLate(t *testing.T) {
+func TestStartAfterDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &keeper{t: t, clock: clockwork.NewFakeClock()}
-		sent := k.clock.Now()
-		k.clock.Advance(ttl - lease.Margin(ttl))
-		if err := new(lease.Lease).Start(k.terms(k.clock, -1), sent); !errors.Is(err, lease.ErrLost) {
+		f := &fixture{t: t, clock: clockwork.NewFakeClock()}
+		sent := f.clock.Now()
+		f.clock.Advance(ttl - lease.Margin(ttl))
+		err := new(lease.Lease).Start(f.config(f.clock, -1), sent)
+		if !errors.Is(err, lease.ErrLost) {
 			t.Errorf("Start of a lease that has run out: %v, want ErrLost", err)
 		}
-		k.idle()
+		f.wantIdle()
 	})
 }
 
 func TestWithoutRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, 0)
-		k.runsOut()
-		k.idle()
+		f := start(t, 0)
+		f.wantExpiry()
+		f.wantIdle()
 	})
 }
 
 func TestRenewalsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, 10*time.Second)
+		f := start(t, 10*time.Second)
 		for _, at := range []time.Duration{3, 6, 9} {
-			k.to(at * time.Second)
-			k.renewal(at * time.Second).answer <- nil
-			k.deadline(at*time.Second+ttl, ttl)
+			f.advanceTo(at * time.Second)
+			f.renewal(at * time.Second).reply <- nil
+			f.wantDeadline(at*time.Second+ttl, ttl)
 		}
-		k.to(18*time.Second - lease.Margin(ttl))
-		if err := k.ends(); !errors.Is(err, lease.ErrLost) || !strings.Contains(err.Error(), "WithMaxHold") {
-			t.Errorf("the cause is %v, want ErrLost for the longest hold", err)
+		f.advanceTo(18*time.Second - lease.Margin(ttl))
+		err := f.waitEnd()
+		if !errors.Is(err, lease.ErrLost) || !strings.Contains(err.Error(), "WithMaxHold") {
+			t.Errorf("the cause is %v, want ErrLost for WithMaxHold", err)
 		}
-		k.idle()
+		f.wantIdle()
 	})
 }
 
-// The longest time of a hold counts anew for each holder.
+// The RenewFor period restarts for each holder.
 func TestRenewalsEndForEachHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, ttl/3+1)
-		k.to(ttl / 3)
-		k.renewal(ttl / 3).answer <- nil
-		k.deadline(ttl/3+ttl, ttl)
-		k.AddHolder(k.clock.Now()) // its renewals end 1 ns after two thirds of the ttl
-		k.to(2 * ttl / 3)
-		k.renewal(2 * ttl / 3).answer <- nil
-		k.deadline(2*ttl/3+ttl, ttl)
-		k.to(2*ttl/3 + ttl - lease.Margin(ttl))
-		if err := k.ends(); !strings.Contains(err.Error(), "WithMaxHold") {
+		f := start(t, ttl/3+1)
+		f.advanceTo(ttl / 3)
+		f.renewal(ttl / 3).reply <- nil
+		f.wantDeadline(ttl/3+ttl, ttl)
+		f.AddHolder(f.clock.Now()) // renewals now end 1 ns after 2/3 of the TTL
+		f.advanceTo(2 * ttl / 3)
+		f.renewal(2 * ttl / 3).reply <- nil
+		f.wantDeadline(2*ttl/3+ttl, ttl)
+		f.advanceTo(2*ttl/3 + ttl - lease.Margin(ttl))
+		if err := f.waitEnd(); !strings.Contains(err.Error(), "WithMaxHold") {
 			t.Errorf("the lease ended with %v", err)
 		}
 	})
 }
 
-// extend extends l, and returns the error. It fails the test if Extend drops
-// what the server says of waiters.
+// extend calls l.Extend, and checks that it passes on the waiting flag.
 func extend(t *testing.T, l *lease.Lease, ttl time.Duration) error {
 	waiting, err := l.Extend(t.Context(), ttl)
 	if err == nil && !waiting {
-		t.Error("Extend does not say that others wait")
+		t.Error("Extend dropped the waiting flag")
 	}
 	return err
 }
 
 func TestExtend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, -1)
-		answered := func(ttl time.Duration, answer error) error {
+		f := start(t, -1)
+		answered := func(ttl time.Duration, reply error) error {
 			t.Helper()
 			done := make(chan error, 1)
-			go func() { done <- extend(t, k.Lease, ttl) }()
-			c := k.renewal(k.clock.Since(k.start))
+			go func() { done <- extend(t, f.Lease, ttl) }()
+			c := f.renewal(f.clock.Since(f.start))
 			if c.ttl != ttl {
 				t.Errorf("Extend asks for %v, want %v", c.ttl, ttl)
 			}
-			c.answer <- answer
+			c.reply <- reply
 			return <-done
 		}
 		if err := answered(time.Minute, nil); err != nil {
 			t.Fatal(err)
 		}
-		k.deadline(time.Minute, time.Minute)
+		f.wantDeadline(time.Minute, time.Minute)
 		if err := answered(ttl, nil); err != nil {
 			t.Fatal(err)
 		}
-		k.deadline(time.Minute, time.Minute) // never shortened
-		if err := answered(time.Hour, errHiccup); err != errHiccup {
+		f.wantDeadline(time.Minute, time.Minute) // never shortened
+		if err := answered(time.Hour, errNetwork); err != errNetwork {
 			t.Fatalf("Extend: %v", err)
 		}
-		k.deadline(time.Minute, time.Minute)
+		f.wantDeadline(time.Minute, time.Minute)
 
-		// Renewals go on once two thirds of an ordinary lease are left.
-		k.to(54 * time.Second)
-		k.renewal(54 * time.Second).answer <- nil
-		k.deadline(54*time.Second+ttl, ttl)
+		// Renewals resume when 2/3 of the configured TTL is left.
+		f.advanceTo(54 * time.Second)
+		f.renewal(54 * time.Second).reply <- nil
+		f.wantDeadline(54*time.Second+ttl, ttl)
 
 		if err := answered(time.Minute, protocol.ErrNotHeld); !errors.Is(err, lease.ErrLost) {
 			t.Errorf("Extend of a lease that was taken: %v", err)
 		}
-		if err := extend(t, k.Lease, time.Minute); !errors.Is(err, lease.ErrLost) {
+		if err := extend(t, f.Lease, time.Minute); !errors.Is(err, lease.ErrLost) {
 			t.Errorf("Extend of a lost lease: %v", err)
 		}
-		k.idle()
+		f.wantIdle()
 	})
 }
 
-// logSays waits until the log has each of parts.
-func logSays(t *testing.T, log *redistest.Log, parts ...string) {
+// wantLog waits until the log contains all of parts.
+func wantLog(t *testing.T, log *redistest.Log, parts ...string) {
 	t.Helper()
 	redistest.Eventually(t, func() bool {
 		for _, part := range parts {
@@ -468,88 +469,89 @@ func logSays(t *testing.T, log *redistest.Log, parts ...string) {
 			}
 		}
 		return true
-	}, "the log says %q", parts)
+	}, "the log contains %q", parts)
 }
 
-// A reader can join while the lease is held. Joinable says so beforehand.
-func TestJoin(t *testing.T) {
+// A holder can be added only while the lease is held.
+func TestAddHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, -1)
-		k.wantJoin(k.clock.Now(), true)
-		if err := k.Err(); err != nil {
+		f := start(t, -1)
+		f.wantJoin(f.clock.Now(), true)
+		if err := f.Err(); err != nil {
 			t.Errorf("a held lease: %v", err)
 		}
-		end := k.start.Add(ttl - lease.Margin(ttl))
-		k.wantJoin(end.Add(-1), true)
-		k.wantJoin(end, false)
-		if err := k.Release(); err != nil {
+		end := f.start.Add(ttl - lease.Margin(ttl))
+		f.wantJoin(end.Add(-1), true)
+		f.wantJoin(end, false)
+		if err := f.Release(); err != nil {
 			t.Fatal(err)
 		}
-		k.wantJoin(k.clock.Now(), false)
-		if err := k.Err(); !errors.Is(err, protocol.ErrNotHeld) {
+		f.wantJoin(f.clock.Now(), false)
+		if err := f.Err(); !errors.Is(err, protocol.ErrNotHeld) {
 			t.Errorf("a released lease: %v, want ErrNotHeld", err)
 		}
 	})
 }
 
-// wantJoin fails the test unless Joinable returns want at now. Then a holder joins.
-func (k *keeper) wantJoin(now time.Time, want bool) {
-	k.t.Helper()
-	if joinable := k.CanAddHolder(now); joinable != want {
-		k.t.Errorf("%v after the start: Joinable is %v, want %v", now.Sub(k.start), joinable, want)
+// wantJoin checks that CanAddHolder(now) returns want, then calls AddHolder.
+func (f *fixture) wantJoin(now time.Time, want bool) {
+	f.t.Helper()
+	if got := f.CanAddHolder(now); got != want {
+		f.t.Errorf("CanAddHolder(start+%v) = %v, want %v", now.Sub(f.start), got, want)
 	}
-	k.AddHolder(now)
+	f.AddHolder(now)
 }
 
-// Joinable asks only: renewals end as if it had not been called.
-func TestJoinableChangesNothing(t *testing.T) {
+// CanAddHolder does not affect when renewals end.
+func TestCanAddHolderHasNoSideEffects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, ttl/2)
-		k.to(ttl / 3)
-		k.renewal(ttl / 3).answer <- nil
-		k.deadline(ttl/3+ttl, ttl)
-		if !k.CanAddHolder(k.clock.Now()) {
-			t.Error("a renewed lease is not joinable")
+		f := start(t, ttl/2)
+		f.advanceTo(ttl / 3)
+		f.renewal(ttl / 3).reply <- nil
+		f.wantDeadline(ttl/3+ttl, ttl)
+		if !f.CanAddHolder(f.clock.Now()) {
+			t.Error("CanAddHolder is false for a renewed lease")
 		}
-		k.to(ttl / 2)
-		if k.CanAddHolder(k.clock.Now()) {
-			t.Error("a lease whose renewals have ended is joinable")
+		f.advanceTo(ttl / 2)
+		if f.CanAddHolder(f.clock.Now()) {
+			t.Error("CanAddHolder is true after renewals have ended")
 		}
-		if late := k.start.Add(time.Hour); k.CanAddHolder(late) || k.Context().Err() != nil {
-			t.Errorf("Joinable ended the lease: %v", k.Err())
+		if late := f.start.Add(time.Hour); f.CanAddHolder(late) || f.Context().Err() != nil {
+			t.Errorf("CanAddHolder ended the lease: %v", f.Err())
 		}
 	})
 }
 
-// A reader that joins is renewed for as long as the first.
-func TestJoinCountsTheLongestHoldAnew(t *testing.T) {
+// An added holder gets a full RenewFor period.
+func TestAddHolderRestartsMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, ttl/2)
-		k.to(ttl / 3)
-		k.renewal(ttl / 3).answer <- nil
-		k.deadline(ttl/3+ttl, ttl)
-		k.wantJoin(k.clock.Now(), true) // renewals now end at ttl/3 + ttl/2
-		k.to(2 * ttl / 3)
-		k.renewal(2 * ttl / 3).answer <- nil
-		k.deadline(2*ttl/3+ttl, ttl)
-		k.to(ttl)
-		if k.CanAddHolder(k.clock.Now()) {
-			t.Error("a lease whose renewals have ended is joinable")
+		f := start(t, ttl/2)
+		f.advanceTo(ttl / 3)
+		f.renewal(ttl / 3).reply <- nil
+		f.wantDeadline(ttl/3+ttl, ttl)
+		f.wantJoin(f.clock.Now(), true) // renewals now end at ttl/3 + ttl/2
+		f.advanceTo(2 * ttl / 3)
+		f.renewal(2 * ttl / 3).reply <- nil
+		f.wantDeadline(2*ttl/3+ttl, ttl)
+		f.advanceTo(ttl)
+		if f.CanAddHolder(f.clock.Now()) {
+			t.Error("CanAddHolder is true after renewals have ended")
 		}
-		k.to(2*ttl/3 + ttl - lease.Margin(ttl))
-		if err := k.ends(); !errors.Is(err, lease.ErrLost) || !errors.Is(k.Err(), lease.ErrLost) {
-			t.Errorf("the lease ended with %v, then %v", err, k.Err())
+		f.advanceTo(2*ttl/3 + ttl - lease.Margin(ttl))
+		err := f.waitEnd()
+		if !errors.Is(err, lease.ErrLost) || !errors.Is(f.Err(), lease.ErrLost) {
+			t.Errorf("the lease ended with %v, then %v", err, f.Err())
 		}
 	})
 }
 
-// A reader that joins when the renewals have ended begins them anew.
-func TestJoinAfterTheLongestHold(t *testing.T) {
+// Adding a holder after renewals have ended restarts them.
+func TestAddHolderAfterMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := start(t, ttl/6)
-		k.to(ttl / 2)
-		k.AddHolder(k.clock.Now())
-		k.renewal(ttl / 2).answer <- nil // which was due at ttl/3
-		k.deadline(ttl/2+ttl, ttl)
+		f := start(t, ttl/6)
+		f.advanceTo(ttl / 2)
+		f.AddHolder(f.clock.Now())
+		f.renewal(ttl / 2).reply <- nil // overdue since ttl/3
+		f.wantDeadline(ttl/2+ttl, ttl)
 	})
 }

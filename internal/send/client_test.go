@@ -13,7 +13,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests pin what the package takes from go-redis beyond its documentation.
+// These tests pin undocumented go-redis behavior that this package relies on.
 
 type (
 	byInterface struct{ redis.UniversalClient }
@@ -42,16 +42,16 @@ func TestUnderlying(t *testing.T) {
 	empty, cyclic := new(byInterface), new(byInterface)
 	cyclic.UniversalClient = cyclic
 	for name, c := range map[string]struct{ outer, want redis.UniversalClient }{
-		"plain":                    {client, client},
-		"embedded interface":       {byInterface{cluster}, cluster},
-		"embedded pointer":         {&byPointer{client}, client},
-		"unexported field":         {hidden{client}, client},
-		"nested":                   {&nested{byInterface{hidden{cluster}}}, cluster},
-		"beside a named field":     {withReplica{new(redis.Client), &byPointer{client}}, client},
-		"AutoPipeliner":            {auto(client), client},
-		"wrapped AutoPipeliner":    {byInterface{auto(cluster)}, cluster},
-		"nothing embedded":         {empty, empty},
-		"a type that holds itself": {cyclic, cyclic},
+		"plain":                   {client, client},
+		"embedded interface":      {byInterface{cluster}, cluster},
+		"embedded pointer":        {&byPointer{client}, client},
+		"unexported field":        {hidden{client}, client},
+		"nested":                  {&nested{byInterface{hidden{cluster}}}, cluster},
+		"beside a named field":    {withReplica{new(redis.Client), &byPointer{client}}, client},
+		"AutoPipeliner":           {auto(client), client},
+		"wrapped AutoPipeliner":   {byInterface{auto(cluster)}, cluster},
+		"nothing embedded":        {empty, empty},
+		"a type embedding itself": {cyclic, cyclic},
 	} {
 		if got := send.Underlying(c.outer); got != c.want {
 			t.Errorf("%s: got a %T, want the %T", name, got, c.want)
@@ -59,8 +59,8 @@ func TestUnderlying(t *testing.T) {
 	}
 }
 
-// A change of a clone's options takes effect, and leaves the user's client alone.
-// The clone has the user's hooks and connections.
+// Changing a clone's options takes effect and does not affect the user's
+// client. The clone shares the user's hooks and connections.
 func TestClone(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*redis.Options)
@@ -84,10 +84,10 @@ func TestClone(t *testing.T) {
 				if got := clone.Options().WriteTimeout; got != time.Minute {
 					t.Errorf("the clone's WriteTimeout is %v", got)
 				}
-				if took := timeOut(t, s, clone); took != c.want {
+				if took := timeToFail(t, s, clone); took != c.want {
 					t.Errorf("the clone gives up after %v, want %v", took, c.want)
 				}
-				if took := timeOut(t, s, client); took != 3*time.Second {
+				if took := timeToFail(t, s, client); took != 3*time.Second {
 					t.Errorf("the client gives up after %v, want its ReadTimeout", took)
 				}
 			})
@@ -95,9 +95,8 @@ func TestClone(t *testing.T) {
 	}
 }
 
-// timeOut returns how long client waits for an answer that does not come, under
-// a context of a second.
-func timeOut(t *testing.T, s *redistest.Server, client *redis.Client) time.Duration {
+// timeToFail returns how long client waits for a paused server, with a 1s context.
+func timeToFail(t *testing.T, s *redistest.Server, client *redis.Client) time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
@@ -111,12 +110,12 @@ func timeOut(t *testing.T, s *redistest.Server, client *redis.Client) time.Durat
 	return time.Since(began)
 }
 
-// If the first command of a client is in a pipeline, the package first shows the hooks
-// a command whose context has ended. go-redis does not send it.
+// If a client's first command is pipelined, the package first passes a command
+// with a canceled context through the hooks. go-redis must not send it.
 func TestDryRunIsNotSent(t *testing.T) {
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		client.Ping(t.Context()) // both pools get a connection
+		client.Ping(t.Context()) // give both pools a connection
 		_, _ = client.Pipelined(t.Context(), ping)
 		shown, before := redistest.CountScripts(client), s.Mini.CommandCount()
 		r := send.Batch(t.Context(), client, []send.Command{send.Echo("key")})
@@ -124,7 +123,7 @@ func TestDryRunIsNotSent(t *testing.T) {
 			t.Errorf("the result is %+v", r[0])
 		}
 		if sent := s.Mini.CommandCount() - before; sent != 1 || shown.Load() != 1 {
-			t.Errorf("the server got %d commands, and the hook saw %d: want 1 and 1", sent, shown.Load())
+			t.Errorf("server got %d commands, hook saw %d; want 1 and 1", sent, shown.Load())
 		}
 	})
 }

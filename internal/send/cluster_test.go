@@ -25,7 +25,7 @@ func TestCluster(t *testing.T) {
 	}{
 		{"one script per tag", testOneScriptPerTag},
 		{"cross-slot script", testCrossSlotScript},
-		{"moving slot", testMovingSlot}, // last, because it moves one
+		{"moving slot", testMovingSlot}, // last, because it changes the slot map
 	} {
 		a.Do("FLUSHALL")
 		b.Do("FLUSHALL")
@@ -33,18 +33,19 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// parcels is a hook that counts the commands in pipelines: scripts that serve
-// several requests, and others.
-type parcels struct{ joint, alone atomic.Int64 }
+// scriptCounter counts pipelined scripts: MultiKey calls and single requests.
+type scriptCounter struct{ multiKey, alone atomic.Int64 }
 
-func (p *parcels) hook() redistest.Hook {
+func (p *scriptCounter) hook() redistest.Hook {
 	return redistest.Hook{
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+		Pipeline: func(
+			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+		) error {
 			for _, cmd := range cmds {
-				switch n := requestsOf([]redis.Cmder{cmd}); {
-				case !redistest.IsScript(cmd): // of a connection that begins
+				switch n := countRequests([]redis.Cmder{cmd}); {
+				case !redistest.IsScript(cmd): // connection handshake
 				case n > 1:
-					p.joint.Add(1)
+					p.multiKey.Add(1)
 				default:
 					p.alone.Add(1)
 				}
@@ -54,10 +55,9 @@ func (p *parcels) hook() redistest.Hook {
 	}
 }
 
-// On a cluster, requests whose keys have one hash tag go by one script, and all
-// others by their own.
+// On a cluster, only requests with the same hash tag share a MultiKey call.
 func testOneScriptPerTag(t *testing.T, a, b *redistest.Server) {
-	var count parcels
+	var count scriptCounter
 	client := redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.HangTimeout,
 		NewClient: func(o *redis.Options) *redis.Client {
@@ -68,15 +68,14 @@ func testOneScriptPerTag(t *testing.T, a, b *redistest.Server) {
 	})
 	defer client.Close()
 	p := send.NewPipeline(client)
-	p.SetLinger(never) // a gathering waits for all its members
-	take(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "z:1", "z:2")
-	if joint, alone := count.joint.Load(), count.alone.Load(); joint == 0 || alone < 2 {
-		t.Errorf("%d scripts for several, and %d others", joint, alone)
+	p.SetMaxDelay(never) // so that a batch group waits for all members
+	acquireBatch(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "z:1", "z:2")
+	if multiKey, alone := count.multiKey.Load(), count.alone.Load(); multiKey == 0 || alone < 2 {
+		t.Errorf("got %d multi-key and %d single scripts", multiKey, alone)
 	}
 }
 
-// A server that takes no script with keys of several slots gets each request by
-// its own script, and the other kind only once.
+// After a server rejects a cross-slot MultiKey call, requests are no longer merged.
 func testCrossSlotScript(t *testing.T, a, _ *redistest.Server) {
 	var keys []string
 	for i := 0; len(keys) < 5; i++ {
@@ -86,19 +85,18 @@ func testCrossSlotScript(t *testing.T, a, _ *redistest.Server) {
 		}
 	}
 	client := a.Client()
-	var count parcels
+	var count scriptCounter
 	client.AddHook(count.hook())
 	p := send.NewPipeline(client)
-	p.SetLinger(never) // a gathering waits for all its members
-	take(t, p, holder, keys...)
-	take(t, p, holder, keys...)
-	if joint := count.joint.Load(); joint != 1 {
-		t.Errorf("%d scripts for several, want 1", joint)
+	p.SetMaxDelay(never) // so that a batch group waits for all members
+	acquireBatch(t, p, holder, keys...)
+	acquireBatch(t, p, holder, keys...)
+	if multiKey := count.multiKey.Load(); multiKey != 1 {
+		t.Errorf("got %d multi-key scripts, want 1", multiKey)
 	}
 }
 
-// On a cluster, requests of one node go together, and are followed where a slot
-// has gone.
+// On a cluster, requests are batched per node and follow a slot that moves.
 func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 	client := redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: []string{a.Addr, b.Addr}, ReadTimeout: redistest.HangTimeout,
@@ -111,11 +109,11 @@ func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 		onA+onB != 2*n {
 		t.Errorf("%d and %d keys on the nodes, want a lock and a fence for each, on both", onA, onB)
 	}
-	if len(p.Lanes()) != 2 {
-		t.Errorf("%d lanes, want one for each node", len(p.Lanes()))
+	if len(p.Servers()) != 2 {
+		t.Errorf("%d queues, want one for each node", len(p.Servers()))
 	}
 
-	// All of one slot, which moves.
+	// These locks share one slot, which then moves.
 	locks := make([]*protocol.Lock, n)
 	for i := range locks {
 		locks[i] = pipelined(t, p, fmt.Sprint("{moving}:", i))
@@ -132,7 +130,7 @@ func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 		}
 		group.Wait()
 	}
-	later := func(l *protocol.Lock) error {
+	async := func(l *protocol.Lock) error {
 		answer := make(chan error, 1)
 		l.RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
 			func(_ bool, err error) { answer <- err })
@@ -144,8 +142,8 @@ func testMovingSlot(t *testing.T, a, b *redistest.Server) {
 		from, to = b, a
 	}
 	redistest.MoveSlot(t, from, to, "{moving}", func() {
-		each("renewal amidst the move", later)
+		each("renewal during the move", async)
 	})
-	each("renewal after the move", later)
-	each("release", giveBack)
+	each("renewal after the move", async)
+	each("release", release)
 }

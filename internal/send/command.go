@@ -6,8 +6,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A Command describes one run of a script. It is never changed. Hooks of the
-// client may change the redis.Cmder that they see, so each send builds a new one.
+// A Command describes one script call and is immutable. Client hooks may modify
+// the redis.Cmder that they see, so each send builds a new one.
 type Command struct {
 	Script     any // the hash, or the source if BySource is set
 	BySource   bool
@@ -16,36 +16,33 @@ type Command struct {
 	Options
 }
 
-// Retry says whether a Command may be sent again without its caller's knowledge.
+// Retry is whether a Command may be resent without the caller's knowledge.
 type Retry bool
 
 const (
 	Repeatable Retry = true
-	Once       Retry = false // it matters whether an unanswered attempt was carried out
+	Once       Retry = false // the caller must know if an attempt went unanswered
 )
 
-// A Options says how a command may be sent, and what else is to be sent with it. The zero
-// Way is by itself.
+// Options control how a Command is sent. The zero value sends just the command.
 type Options struct {
-	// MultiKeyOp lets a Sender that sends commands together serve the command by a Joint. nil:
-	// it may not.
+	// MultiKeyOp, if not nil, lets a Pipeline merge the command into a MultiKey.
 	MultiKeyOp *MultiKeyOp
 
-	// ReplicaWait has the server say how many replicas have what the command wrote. nil: it
-	// is not asked.
+	// ReplicaWait, if not nil, sends WAIT after the command.
 	ReplicaWait *ReplicaWait
 }
 
-// A Result is the outcome of a Command. Reply is nil if Err is not.
+// A Result is the outcome of a Command. Reply is nil if Err is set.
 type Result struct {
 	Reply any
 	Err   error
 }
 
-// FirstKey is the index of the first key among the words of a command.
+// FirstKey is the index of the first key in the arguments of EVAL or EVALSHA.
 const FirstKey = 3
 
-// key returns the first key of c, which decides the slot, or "" if c has none.
+// key returns the first key of c, which determines the slot, or "" if it has none.
 func (c *Command) key() (key string) {
 	if len(c.Keys) > 0 {
 		key, _ = c.Keys[0].(string)
@@ -53,13 +50,13 @@ func (c *Command) key() (key string) {
 	return key
 }
 
-// build returns a new command of go-redis, which shares no slice with c.
-func (c *Command) build(ctx context.Context) script {
+// build returns a new go-redis command that shares no slice with c.
+func (c *Command) build(ctx context.Context) scriptCmd {
 	var cmd *redis.Cmd
 	if c.BySource {
-		cmd = command(ctx, "eval", c)
+		cmd = newCmd(ctx, "eval", c)
 	} else {
-		cmd = command(ctx, "evalsha", c)
+		cmd = newCmd(ctx, "evalsha", c)
 	}
 	if c.Retry == Once {
 		return once{cmd}
@@ -67,21 +64,21 @@ func (c *Command) build(ctx context.Context) script {
 	return repeatable{cmd}
 }
 
-func command(ctx context.Context, name any, c *Command) *redis.Cmd {
-	words := make([]any, 0, FirstKey+len(c.Keys)+len(c.Args))
-	words = append(words, name, c.Script, len(c.Keys))
-	words = append(append(words, c.Keys...), c.Args...)
-	cmd := redis.NewCmd(ctx, words...)
+func newCmd(ctx context.Context, name any, c *Command) *redis.Cmd {
+	args := make([]any, 0, FirstKey+len(c.Keys)+len(c.Args))
+	args = append(args, name, c.Script, len(c.Keys))
+	args = append(append(args, c.Keys...), c.Args...)
+	cmd := redis.NewCmd(ctx, args...)
 	if len(c.Keys) > 0 {
 		cmd.SetFirstKeyPos(FirstKey)
 	}
 	return cmd
 }
 
-// A script is a Command as go-redis takes it. Only a wrapper can stop go-redis
-// from retrying. The other commands are wrapped too, or a hook that looks for a
-// *redis.Cmd would rewrite the keys of some commands and not of others.
-type script interface {
+// A scriptCmd is a Command in go-redis form. Only a wrapper type can disable
+// go-redis's retries. Repeatable commands are wrapped too, because otherwise a
+// hook that matches *redis.Cmd would rewrite the keys of only some commands.
+type scriptCmd interface {
 	redis.Cmder
 	Result() (any, error)
 }
@@ -95,11 +92,11 @@ type once struct{ *redis.Cmd }
 func (c once) NoRetry() bool      { return true }
 func (c once) Clone() redis.Cmder { return once{c.Cmd.Clone().(*redis.Cmd)} }
 
-// resultOf returns the outcome of cmd. failed is an error of the call that sent
-// cmd and takes precedence, or nil.
-func resultOf(cmd script, failed error) Result {
-	if failed != nil {
-		return Result{Err: failed}
+// resultOf returns the outcome of cmd. A non-nil callErr, from the call that
+// sent cmd, takes precedence.
+func resultOf(cmd scriptCmd, callErr error) Result {
+	if callErr != nil {
+		return Result{Err: callErr}
 	}
 	reply, err := cmd.Result()
 	if err != nil {

@@ -6,49 +6,48 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// HonorsDeadline holds for a plain client of one server whose last command was
-// answered. Other clients may have to find a server first.
+// HonorsDeadline is true for an unwrapped single-server client whose last
+// command got a reply. Other clients may have to locate a server first.
 func (d *direct) HonorsDeadline() bool {
 	c, ok := d.client.(*redis.Client)
-	return ok && d.answers.Load() == prompt && mayKeepDeadlines(c.Options())
+	return ok && d.replyState.Load() == repliedLast && canHonorDeadline(c.Options())
 }
 
-// mayKeepDeadlines reports whether a client with these options can be made to mind a context
-// with a deadline. A function that the user gave the client may not mind it. A timeout of -2,
-// which Options have as -1, says that no connection is ever given a deadline: the next command
-// on it would meet that.
-func mayKeepDeadlines(o *redis.Options) bool {
-	return !callsUser(o) && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
+// canHonorDeadline reports whether a client with these options can be made to
+// honor context deadlines. User callbacks might ignore the context. A timeout
+// of -2 (stored as -1) disables connection deadlines, so one that we set would
+// never be reset and would hit the next command on that connection.
+func canHonorDeadline(o *redis.Options) bool {
+	return !hasCallbacks(o) && o.ReadTimeout >= 0 && o.WriteTimeout >= 0
 }
 
-// callsUser reports whether a client calls functions of the user's beside hooks.
-func callsUser(o *redis.Options) bool {
+// hasCallbacks reports whether a client calls user code other than hooks.
+func hasCallbacks(o *redis.Options) bool {
 	return o.OnConnect != nil || o.Limiter != nil || o.CredentialsProvider != nil ||
 		o.CredentialsProviderContext != nil || o.StreamingCredentialsProvider != nil
 }
 
-// dated returns the client for a command under ctx. By default, a client reads
-// the answer until a timeout of its own. If ctx has a deadline, dated returns a
-// clone that minds it. A wrapped client cannot be cloned.
+// clientFor returns the client to use under ctx. By default go-redis reads
+// until its own timeout, so if ctx has a deadline, clientFor returns a clone
+// that honors it. A wrapped client cannot be cloned.
 //
-// A clone has the hooks that the client had when it was made, and go-redis does not say
-// when a hook is added. So each command gets a new clone. Reusing one would make an
-// uncontended lock only 2 % faster.
-//
-// To clone a client may wait for another connection that is being made, unless
-// one was made before.
-func (d *direct) dated(ctx context.Context) redis.UniversalClient {
+// A clone misses hooks added later, and go-redis does not report additions, so
+// each command gets a new clone. Reusing one would make an uncontended lock
+// only 2% faster. Until the client has connected once, cloning may block on a
+// connection that is being set up.
+func (d *direct) clientFor(ctx context.Context) redis.UniversalClient {
 	c, ok := d.client.(*redis.Client)
-	if _, dated := ctx.Deadline(); !ok || !dated || d.answers.Load() == none ||
-		c.Options().ContextTimeoutEnabled || !mayKeepDeadlines(c.Options()) {
+	_, hasDeadline := ctx.Deadline()
+	if !ok || !hasDeadline || d.replyState.Load() == neverReplied ||
+		c.Options().ContextTimeoutEnabled || !canHonorDeadline(c.Options()) {
 		return d.client
 	}
 	return clone(c, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 }
 
-// clone returns a client with the connections and the current hooks of c, and
-// with changed options. go-redis does not promise that a change of Options has an
-// effect, or stays with the clone. TestClone fails if either stops being so.
+// clone returns a client that shares c's connections and current hooks but has
+// modified options. go-redis does not guarantee that changing Options takes
+// effect, or affects only the clone; TestClone checks both.
 func clone(c *redis.Client, change func(*redis.Options)) *redis.Client {
 	cloned := c.WithTimeout(c.Options().ReadTimeout)
 	cloned.Options().WriteTimeout = c.Options().WriteTimeout

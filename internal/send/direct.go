@@ -11,58 +11,58 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Direct returns a Sender that sends each command by itself.
+// Direct returns a Sender that sends each command individually.
 func Direct(client redis.UniversalClient) Sender { return directOf(client) }
 
-// directOf returns the direct of client.
+// directOf returns the direct that all users of client share.
 func directOf(client redis.UniversalClient) *direct {
 	return directs.Of(client, newDirect)
 }
 
 func newDirect(client redis.UniversalClient) *direct {
-	d := &direct{client: client, dials: dials{last: make(map[*redis.Client]*dial)}}
+	d := &direct{client: client, dials: dialCache{last: make(map[*redis.Client]*dial)}}
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
 		d.single = c
 	case *redis.ClusterClient:
 		d.cluster = c
 	}
-	d.spare = newPipeline(d, d.sendPipelined)
+	d.fallback = newPipeline(d, d.sendPipelined)
 	return d
 }
 
 var directs PerClient[direct]
 
 type direct struct {
-	client redis.UniversalClient // carries the commands
+	client redis.UniversalClient // the user's client, which sends the commands
 
-	// The Underlying client. Both are nil if it is of neither kind.
+	// The Underlying client, by type. Both are nil if it is of another type.
 	single  *redis.Client
 	cluster *redis.ClusterClient
 
-	spare   *Pipeline    // carries commands while the program has used up the connections
-	answers atomic.Int32 // none, earlier or prompt
-	ran     sync.Map     // the hashes of scripts, see FirstRun
-	dials   dials
+	fallback   *Pipeline    // used while the connection pool is exhausted
+	replyState atomic.Int32 // neverReplied, repliedEarlier or repliedLast
+	scripts    sync.Map     // hashes of the scripts sent so far; see FirstRun
+	dials      dialCache
 
-	rewrite      atomic.Pointer[rewrite] // what hooks do to keys; nil: not known yet
-	pipelines    atomic.Pointer[error]   // the result of checkPipelines; nil: not known yet
+	rewrite      atomic.Pointer[rewrite] // what hooks do to keys, or nil if unknown
+	pipelineErr  atomic.Pointer[error]   // cached checkPipelines result, or nil
 	nodesChecked atomic.Bool             // see checkNode
 }
 
-// What a client's server has answered.
+// Values of direct.replyState.
 const (
-	none    int32 = iota // no command
-	earlier              // a command, and not the last one
-	prompt               // the last command
+	neverReplied   int32 = iota // no command has had a reply
+	repliedEarlier              // some command had a reply, but not the last
+	repliedLast                 // the last command had a reply
 )
 
 func (d *direct) Client() redis.UniversalClient { return d.client }
 
 func (d *direct) Send(ctx context.Context, c Command) Result {
 	switch {
-	case d.usedUp(c.key()):
-		return d.spare.Send(ctx, c)
+	case d.poolExhausted(c.key()):
+		return d.fallback.Send(ctx, c)
 	case c.ReplicaWait != nil:
 		return d.sendPipelined(ctx, c)
 	}
@@ -71,17 +71,17 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 		r = d.process(ctx, c)
 		return r.Err
 	})
-	if errors.Is(r.Err, redis.ErrPoolExhausted) { // others took the connections after usedUp
-		return d.spare.Send(ctx, c)
+	if errors.Is(r.Err, redis.ErrPoolExhausted) { // the pool ran out after the check above
+		return d.fallback.Send(ctx, c)
 	}
 	return r
 }
 
 func (d *direct) SendAsync(
-	ctx context.Context, c Command, patience time.Duration, done func(Result),
+	ctx context.Context, c Command, delay time.Duration, done func(Result),
 ) {
-	if d.usedUp(c.key()) {
-		d.spare.SendAsync(ctx, c, patience, done)
+	if d.poolExhausted(c.key()) {
+		d.fallback.SendAsync(ctx, c, delay, done)
 		return
 	}
 	callSend(func() Result { return d.Send(ctx, c) }, done)
@@ -94,7 +94,7 @@ func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
 		if c.ReplicaWait != nil && d.cluster != nil {
 			r = d.sendToMaster(ctx, c)
 		} else {
-			r = d.pipeline(ctx, d.dated(ctx), []Command{c}, c.ReplicaWait.list())[0]
+			r = d.pipeline(ctx, d.clientFor(ctx), []Command{c}, c.ReplicaWait.list())[0]
 		}
 		return r.Err
 	})
@@ -108,56 +108,57 @@ func Batch(ctx context.Context, client redis.UniversalClient, commands []Command
 	}
 	d := directOf(client)
 	var results []Result
-	_ = d.bounded(ctx, func(ctx context.Context) error {
+	_ = d.withTopologyTimeout(ctx, func(ctx context.Context) error {
 		results = d.pipeline(ctx, client, commands, nil)
 		return nil
 	})
 	return results
 }
 
-// roundTrip runs send, records whether the server answered, and returns the error.
+// roundTrip runs send and records whether the server replied.
 func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error) error {
-	err, ends := ErrExited, d.watch()
-	defer func() { // also if a hook of the client ends this goroutine
-		ends(err)
-		d.note(err)
+	err, finish := ErrExited, d.reloadIfUnanswered()
+	defer func() { // also runs if a hook exits the goroutine
+		finish(err)
+		d.recordReply(err)
 	}()
-	if err = d.bounded(ctx, send); d.hidesItsEnd(err) {
+	if err = d.withTopologyTimeout(ctx, send); d.isClosedCluster(err) {
 		err = redis.ErrClosed
 	}
 	return err
 }
 
-// process sends c by the client's Process.
+// process sends c through the client's Process method.
 func (d *direct) process(ctx context.Context, c Command) Result {
-	client, cmd := d.dated(ctx), c.build(ctx)
+	client, cmd := d.clientFor(ctx), c.build(ctx)
 	err := Guard(func() error { return client.Process(ctx, cmd) })
 	if !IsPanic(err) && cmd.Err() != nil {
-		err = nil // the command has the error without the client's routing data
+		err = nil // prefer cmd's error, which omits the client's routing details
 	}
 	if len(c.Keys) > 0 && !IsPanic(err) {
-		d.noteRewrite(c.key(), cmd)
+		d.recordRewrite(c.key(), cmd)
 	}
 	return resultOf(cmd, err)
 }
 
 // pipeline sends commands in one pipeline of via, followed by one WAIT for all
-// of copies, and returns their results.
+// of waits. If pipelines would skip a hook that rewrites keys, it sends the
+// commands one by one, or fails them if they need a WAIT.
 func (d *direct) pipeline(
-	ctx context.Context, via redis.Cmdable, commands []Command, copies []*ReplicaWait,
+	ctx context.Context, via redis.Cmdable, commands []Command, waits []*ReplicaWait,
 ) []Result {
 	err := d.checkPipelines(ctx, commands[0].key())
 	if err == nil {
-		return exec(ctx, via, commands, copies)
+		return exec(ctx, via, commands, waits)
 	}
-	if len(copies) > 0 || IsUnanswered(err) && err != errPipelinesSkipHooks {
+	if len(waits) > 0 || IsUnanswered(err) && err != errPipelinesSkipHooks {
 		return notSent(err, commands)
 	}
 	return d.processEach(ctx, commands, nil)
 }
 
-// processEach sends commands one after another by Process, until one is not
-// answered. Once ready is closed, it sends the rest in a pipeline.
+// processEach sends commands one by one through Process, and stops when one
+// gets no reply. Once ready is closed, it pipelines the rest.
 func (d *direct) processEach(
 	ctx context.Context, commands []Command, ready <-chan struct{},
 ) (results []Result) {
@@ -180,30 +181,32 @@ func notSent(err error, commands []Command) []Result {
 	return slices.Repeat([]Result{{Err: NotSent(err)}}, len(commands))
 }
 
-// exec is pipeline without the check of the hooks.
-func exec(ctx context.Context, via redis.Cmdable, commands []Command, copies []*ReplicaWait) []Result {
+// exec is like pipeline, but does not check the hooks.
+func exec(
+	ctx context.Context, via redis.Cmdable, commands []Command, waits []*ReplicaWait,
+) []Result {
 	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
 	for i := range commands {
 		cmds[i] = commands[i].build(ctx)
 	}
-	wait := waitFor(ctx, copies)
+	wait := waitCmd(ctx, waits)
 	if wait != nil {
-		cmds, via = append(cmds, wait), outwaiting(via, copies)
+		cmds, via = append(cmds, wait), withWaitTimeout(via, waits)
 	}
-	failed := execute(ctx, via, cmds)
+	failed := execCmds(ctx, via, cmds)
 	results := make([]Result, len(commands))
 	for i := range results {
-		results[i] = resultOf(cmds[i].(script), failed)
+		results[i] = resultOf(cmds[i].(scriptCmd), failed)
 	}
-	for _, c := range copies {
-		c.have, c.err = wait.Result()
+	for _, c := range waits {
+		c.acked, c.err = wait.Result()
 	}
 	return results
 }
 
-// execute sends cmds in one pipeline of via. It returns an error only if the
-// commands do not carry it: if a hook panicked, or refused the pipeline.
-func execute(ctx context.Context, via redis.Cmdable, cmds []redis.Cmder) error {
+// execCmds sends cmds in one pipeline of via. It returns only errors that the
+// commands do not carry themselves: a hook panicked or rejected the pipeline.
+func execCmds(ctx context.Context, via redis.Cmdable, cmds []redis.Cmder) error {
 	err := Guard(func() error {
 		pipe := via.Pipeline()
 		for _, cmd := range cmds {
@@ -219,13 +222,13 @@ func execute(ctx context.Context, via redis.Cmdable, cmds []redis.Cmder) error {
 	return err
 }
 
-// note records whether the server has answered a command that ended with err.
-func (d *direct) note(err error) {
-	now := prompt
+// recordReply updates replyState after a command finished with err.
+func (d *direct) recordReply(err error) {
+	state := repliedLast
 	if IsUnanswered(err) {
-		now = min(d.answers.Load(), earlier)
+		state = min(d.replyState.Load(), repliedEarlier)
 	}
-	if d.answers.Load() != now {
-		d.answers.Store(now)
+	if d.replyState.Load() != state {
+		d.replyState.Store(state)
 	}
 }

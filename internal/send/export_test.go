@@ -11,58 +11,55 @@ const (
 	SoftLimit = softLimit
 	HardLimit = hardLimit
 	MaxBatch  = maxBatch
-	Linger    = linger
+	MaxDelay  = maxBatchDelay
 
-	GatherTimeout = memberLingers * linger
+	GroupDelay = groupDelayFactor * maxBatchDelay
 )
 
-// Echo returns a command whose reply is key as the server sees it.
 var Echo = echo
 
-// Clone is clone.
 var Clone = clone
 
-// SetLinger begins p anew, with another linger.
-func (p *Pipeline) SetLinger(d time.Duration) {
+// SetMaxDelay resets p with a different maxDelay.
+func (p *Pipeline) SetMaxDelay(d time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.lanes, p.linger = make(map[route]*lane), d
+	p.queues, p.maxDelay = make(map[route]*nodeQueue), d
 }
 
-// Waiting returns how many requests wait in the lanes of p.
+// Waiting returns the number of requests waiting in p's queues.
 func (p *Pipeline) Waiting() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, l := range p.lanes {
-		l.mu.Lock()
-		n += len(l.waiting)
-		l.mu.Unlock()
+	for _, q := range p.queues {
+		q.mu.Lock()
+		n += len(q.waiting)
+		q.mu.Unlock()
 	}
 	return n
 }
 
-// Lanes returns the servers to which p has lanes.
-func (p *Pipeline) Lanes() (servers []*redis.Client) {
+// Servers returns the servers for which p has queues.
+func (p *Pipeline) Servers() (servers []*redis.Client) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for r := range p.lanes {
+	for r := range p.queues {
 		servers = append(servers, r.server)
 	}
 	return servers
 }
 
-// AddLane adds a lane to server with so many commands under way.
-func (p *Pipeline) AddLane(server *redis.Client, busy int) {
-	p.lanes[route{server: server}] = &lane{busy: busy}
+// AddQueue adds a queue for server with busy round trips in flight.
+func (p *Pipeline) AddQueue(server *redis.Client, busy int) {
+	p.queues[route{server: server}] = &nodeQueue{roundTrips: busy}
 }
 
-// LaneOf makes the lane for a lock, as its first command would.
-func (p *Pipeline) LaneOf(ctx context.Context) Lane {
-	l, _ := p.lane(ctx, echo("lock")) // fails only on a cluster
-	return Lane{l}
+// Queue returns the queue for a lock, creating it as a first command would.
+func (p *Pipeline) Queue(ctx context.Context) Queue {
+	q, _ := p.queueFor(ctx, echo("lock")) // fails only on a cluster
+	return Queue{q}
 }
 
-// A Lane is a lane as tests use it.
-type Lane struct{ lane *lane }
+type Queue struct{ queue *nodeQueue }
 
-func (l Lane) Idle() bool { return l.lane.idle() }
+func (q Queue) Idle() bool { return q.queue.idle() }

@@ -6,27 +6,24 @@ import (
 	"runtime/debug"
 )
 
-// ErrExited says that a hook of the client ended the goroutine of a command, as
-// runtime.Goexit and testing's FailNow do. Whether the server carried out the
-// command is not known.
+// ErrExited means that a client hook exited the command's goroutine, as
+// runtime.Goexit and t.FailNow do. The server may or may not have run the command.
 var ErrExited = errors.New("a client hook exited its goroutine")
 
-// A Panic is the error of a command during which a user's function, such as a
-// hook of the client, panicked. Whether the server carried out the command is
-// not known.
+// A Panic is the error of a command during which user code, such as a client
+// hook, panicked. The server may or may not have run the command.
 type Panic struct {
 	Value any
-	Stack []byte // of the goroutine that panicked
+	Stack []byte // stack of the panicking goroutine
 }
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v\n\n%s", p.Value, p.Stack) }
 
-// Call runs request, which uses a client, and calls done with its error on the
-// same goroutine. If a hook of the client ends the goroutine, the error is
-// ErrExited.
+// Call runs request and then calls done with its error on the same goroutine.
+// If a client hook exits the goroutine, the error is ErrExited.
 //
-// Guard has turned the panics of hooks into errors, so a panic of request is a
-// bug of this library. It propagates, and done is not called.
+// Guard turns panics in hooks into errors, so a panic in request is a bug in
+// this library. It propagates, and done is not called.
 func Call(request func() error, done func(error)) {
 	err := ErrExited // unless request returns
 	defer func() {
@@ -38,9 +35,9 @@ func Call(request func() error, done func(error)) {
 	err = request()
 }
 
-// Guard runs call, which must do nothing but call the user's code: a method of
-// the client, and through it hooks, dialers and credential providers. It
-// returns the error of call, or a *Panic if call panics.
+// Guard runs call and returns its error, or a *Panic if it panics. call must
+// only invoke user code: a client method, and through it hooks, dialers and
+// credential providers.
 func Guard(call func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -50,8 +47,8 @@ func Guard(call func() error) (err error) {
 	return call()
 }
 
-// Recovered, if not nil, is called with each panic that Guard recovers, on the
-// goroutine that panicked. Only package redistest sets it, while it is initialized.
+// Recovered, if not nil, is called on the panicking goroutine for each panic
+// that Guard recovers. Only package redistest sets it, during initialization.
 var Recovered func(*Panic)
 
 func newPanic(v any) *Panic {
@@ -65,20 +62,18 @@ func newPanic(v any) *Panic {
 // IsPanic reports whether err is a Panic.
 func IsPanic(err error) bool { return err != nil && errors.As(err, new(*Panic)) }
 
-// IsHookFailure reports whether err says that a hook of the client panicked or ended
-// its goroutine.
+// IsHookFailure reports whether a client hook panicked or exited its goroutine.
 func IsHookFailure(err error) bool { return IsPanic(err) || errors.Is(err, ErrExited) }
 
-// Repanic panics with the value of the Panic that err is. It does nothing if
-// err is none.
+// Repanic panics with the original value if err is a Panic.
 func Repanic(err error) {
 	if p, ok := errors.AsType[*Panic](err); ok {
 		panic(p.Value)
 	}
 }
 
-// WithoutRepanic returns err in a form that Repanic ignores. A hook's panic comes out of
-// the call that made the request; other calls only report it as a cause.
+// WithoutRepanic returns err in a form that Repanic ignores. Only the call that
+// sent the request rethrows a hook's panic; other calls report it as a cause.
 func WithoutRepanic(err error) error {
 	if p, ok := errors.AsType[*Panic](err); ok {
 		return fmt.Errorf("a client hook panicked: %v", p.Value)

@@ -19,8 +19,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// panicking returns a client of a cluster. The function by which it looks for the
-// servers panics.
+// panicking returns a ClusterClient whose ClusterSlots callback panics.
 func panicking(t *testing.T) *redis.ClusterClient {
 	slots := func(context.Context) ([]redis.ClusterSlot, error) { panic("slots") }
 	client := redis.NewClusterClient(&redis.ClusterOptions{ClusterSlots: slots})
@@ -28,16 +27,14 @@ func panicking(t *testing.T) *redis.ClusterClient {
 	return client
 }
 
-// senders returns both Senders of client.
 func senders(client redis.UniversalClient) map[string]send.Sender {
 	return map[string]send.Sender{
 		"direct": send.Direct(client), "pipeline": send.NewPipeline(client),
 	}
 }
 
-// A function that the user gave a client of a cluster panics when a Sender looks
-// for the server of a command. The panic becomes the command's error, as any other
-// does: on a goroutine of the library it would end the process.
+// A panic in ClusterSlots while a Sender looks up a node becomes the command's
+// error. Otherwise, on a library goroutine, it would crash the process.
 func TestPanicOfClusterSlots(t *testing.T) {
 	for name := range senders(nil) {
 		t.Run(name, func(t *testing.T) {
@@ -54,9 +51,9 @@ func TestPanicOfClusterSlots(t *testing.T) {
 	}
 }
 
-// After such a panic, go-redis lets all later calls wait for a look-up that never
-// ends. Each call of the library ends nevertheless, also without a deadline. (A
-// call that does not end is a deadlock of the bubble.)
+// After such a panic, go-redis blocks all later calls on a topology load that
+// never finishes. Every library call must still return, even without a
+// deadline. (One that does not deadlocks the bubble.)
 func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 	ctx := context.Background()
 	calls := map[string]func(client redis.UniversalClient) error{
@@ -74,7 +71,7 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 			}
 			return err
 		},
-		"mailbox": func(client redis.UniversalClient) error {
+		"subscriber": func(client redis.UniversalClient) error {
 			l, _ := protocol.New(client, "key")
 			b := notify.For(client)
 			w := b.Register("id", notify.ListenerFunc(func(notify.Signal) {}))
@@ -85,18 +82,18 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 		},
 	}
 	for name := range senders(nil) {
-		for way, copies := range map[string]*send.ReplicaWait{"": nil, " with copies": {Replicas: 1}} {
-			calls[name+way] = func(client redis.UniversalClient) error {
+		for suffix, w := range map[string]*send.ReplicaWait{"": nil, " with WAIT": {Replicas: 1}} {
+			calls[name+suffix] = func(client redis.UniversalClient) error {
 				c := send.Echo("key")
-				c.ReplicaWait = copies
+				c.ReplicaWait = w
 				err := senders(client)[name].Send(ctx, c).Err
 				if errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("%s: %v, but the context has no deadline", name+way, err)
+					t.Errorf("%s: %v, but the context has no deadline", name+suffix, err)
 				}
 				return err
 			}
 		}
-		calls[name+" later"] = func(client redis.UniversalClient) error {
+		calls[name+" async"] = func(client redis.UniversalClient) error {
 			done := make(chan error)
 			answered := func(r send.Result) { done <- r.Err }
 			go senders(client)[name].SendAsync(ctx, send.Echo("key"), 0, answered)
@@ -114,17 +111,17 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 				if call(client) == nil {
 					t.Error("no error")
 				}
-				time.Sleep(time.Minute) // the mailbox closes
+				time.Sleep(time.Minute) // let the subscriber stop
 			})
 		})
 	}
 }
 
-// A request ends in one callback, whether it returns or ends its goroutine.
+// Call invokes its callback once, whether the request returns or exits.
 func TestCallEndsInOneCallback(t *testing.T) {
 	for name, c := range map[string]struct {
 		request func() error
-		says    func(error) bool
+		matches func(error) bool
 	}{
 		"returns": {func() error { return io.EOF }, func(err error) bool { return err == io.EOF }},
 		"exits": {
@@ -132,16 +129,16 @@ func TestCallEndsInOneCallback(t *testing.T) {
 			func(err error) bool { return err == send.ErrExited },
 		},
 	} {
-		var told []error
+		var results []error
 		var call sync.WaitGroup
-		call.Go(func() { send.Call(c.request, func(err error) { told = append(told, err) }) })
-		if call.Wait(); len(told) != 1 || !c.says(told[0]) {
-			t.Errorf("a request that %s ends with %v", name, told)
+		call.Go(func() { send.Call(c.request, func(err error) { results = append(results, err) }) })
+		if call.Wait(); len(results) != 1 || !c.matches(results[0]) {
+			t.Errorf("a request that %s ends with %v", name, results)
 		}
 	}
 }
 
-// A panic outside of Guard is the library's own. It becomes no error, and no callback runs.
+// A panic outside Guard is a library bug: it propagates, and no callback runs.
 func TestOwnPanicPropagates(t *testing.T) {
 	bug := func() error { panic(io.ErrNoProgress) }
 	for name, call := range map[string]func(){

@@ -7,7 +7,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A PerClient forgets what is not in use, and then makes it anew.
+// A PerClient drops an unused value and recreates it on demand.
 func TestPerClientForgets(t *testing.T) {
 	type thing struct{ client redis.UniversalClient }
 	var things PerClient[thing]
@@ -16,19 +16,19 @@ func TestPerClientForgets(t *testing.T) {
 	defer client.Close()
 	first := things.Of(client, make)
 	if things.Of(client, make) != first {
-		t.Error("one client has two")
+		t.Error("got two values for one client")
 	}
 	runtime.KeepAlive(first)
 	forgotten := func() bool {
 		runtime.GC()
 		things.mu.Lock()
 		defer things.mu.Unlock()
-		return len(things.of) == 0
+		return len(things.values) == 0
 	}
-	for !forgotten() { // the test's time-out ends this
+	for !forgotten() { // bounded by the test timeout
 		runtime.Gosched()
 	}
 	if things.Of(client, make) == nil {
-		t.Error("the client has none any more")
+		t.Error("the value was not recreated")
 	}
 }

@@ -9,119 +9,116 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A Pipeline is a Sender that sends the commands of many goroutines together,
-// in pipelines of their client. A pipeline of a cluster ends with its slowest
-// node, so each batch has the commands of one server. Its methods may be called
-// concurrently.
+// A Pipeline is a Sender that batches the commands of many goroutines into
+// go-redis pipelines. Each batch is for one server, because a cluster pipeline
+// is as slow as its slowest node. It is safe for concurrent use.
 //
-// The first softLimit concurrent commands to a server go at once, each by itself.
-// Later commands wait until fewer than softLimit batches are in flight and they are
-// about as many as the commands in those, and then go together. So batches grow with
-// the load, and the server works on one half of the commands while the client prepares
-// the other. (This is a variant of Nagle's algorithm, RFC 896.)
+// The first softLimit concurrent commands to a server are sent individually, at
+// once. Later commands wait until fewer than softLimit round trips are in flight
+// and about as many commands are waiting as are in flight. Batches thus grow
+// with the load, and the server works on one half of the commands while the
+// client prepares the other. This is a variant of Nagle's algorithm (RFC 896).
 //
-// A slow or dead connection holds up no other command: a command that has
-// waited for linger goes on another connection. Up to hardLimit commands and
-// batches are under way.
+// A slow or dead connection does not block other commands: after maxDelay they
+// are sent on another connection, up to hardLimit concurrent round trips.
 //
-// In a batch, commands with a Part go by one script where they can: see Joint. The
-// commands of a Gathering wait for each other, however few are under way.
-// Commands for which no caller waits are patient, also if nothing is under way.
-//
-// Each batch has a goroutine of its own. So a caller that waits for an answer
-// may leave, and a caller that need not wait costs no goroutine.
+// Within a batch, commands with a MultiKeyOp are merged where possible.
+// Commands in a BatchGroup, and those from SendAsync, wait for others even if
+// nothing is in flight. Each batch runs on its own goroutine, so a waiting
+// caller can return early and an async caller needs no goroutine.
 type Pipeline struct {
-	direct *direct       // of the client
-	alone  alone         // sends a command that goes by itself
-	linger time.Duration // the longest time for which a command waits for others
+	direct   *direct
+	sendOne  sendFunc      // sends a command outside a batch
+	maxDelay time.Duration // how long a command may wait for a batch to fill
 
-	mu    sync.Mutex // guards lanes
-	lanes map[route]*lane
+	mu     sync.Mutex // guards queues
+	queues map[route]*nodeQueue
 }
 
-// An alone sends one command as Send does.
-type alone func(context.Context, Command) Result
+type sendFunc func(context.Context, Command) Result
 
-// A route is what the commands of a lane have in common. Commands that want copies go
-// apart from others: an unlock does not wait for replicas.
+// A route identifies a nodeQueue. Commands with a ReplicaWait have their own
+// queue, so that an unlock does not wait for replicas.
 type route struct {
-	server *redis.Client // nil: the client does not say which servers it has
-	copied bool
+	server      *redis.Client // nil if the client's servers are unknown
+	replicaWait bool
 }
 
-// A server answers all commands at once that it has read at once. So few large
-// batches leave the server idle while the client makes the next one, and many
-// small batches cost both sides more system calls. With 256 goroutines on two
-// cores, these limits kept both sides the busiest (the case "keys" in bench).
+// Redis replies at once to all the commands that it read together. A few large
+// batches leave it idle while the client builds the next, and many small ones
+// cost both sides more system calls. These limits kept both sides busiest with
+// 256 goroutines on two cores (the "keys" case in bench).
 const (
-	softLimit = 4                     // commands and batches under way at which others wait
-	hardLimit = 32                    // the same, for commands that have waited for linger
-	maxJoint  = 64                    // commands in a script
-	maxBatch  = 2 * maxJoint          // commands in a batch
-	maxAtOnce = 16 * maxJoint         // commands in a batch of requests that were gathered
-	linger    = 10 * time.Millisecond // of a Pipeline
+	softLimit     = 4                // round trips in flight at which commands start to wait
+	hardLimit     = 32               // the same, for commands that have waited for maxDelay
+	maxMultiKey   = 64               // commands per MultiKey call
+	maxBatch      = 2 * maxMultiKey  // commands per batch
+	maxGroupBatch = 16 * maxMultiKey // commands per batch from a BatchGroup
+
+	maxBatchDelay = 10 * time.Millisecond
 )
 
-// NewPipeline returns a pipeline of client, in which nothing is under way.
+// NewPipeline returns a new Pipeline for client.
 func NewPipeline(client redis.UniversalClient) *Pipeline {
 	d := directOf(client)
 	return newPipeline(d, d.Send)
 }
 
-func newPipeline(d *direct, alone alone) *Pipeline {
-	return &Pipeline{direct: d, alone: alone, linger: linger, lanes: make(map[route]*lane)}
+func newPipeline(d *direct, sendOne sendFunc) *Pipeline {
+	return &Pipeline{
+		direct: d, sendOne: sendOne, maxDelay: maxBatchDelay, queues: make(map[route]*nodeQueue),
+	}
 }
 
-// Client returns the client.
 func (p *Pipeline) Client() redis.UniversalClient { return p.direct.client }
 
-// HonorsDeadline reports what the client does: a batch is waited for until the
-// deadline in any case.
+// HonorsDeadline depends only on the client, because the wait for a batch
+// always ends at the deadline.
 func (p *Pipeline) HonorsDeadline() bool { return p.direct.HonorsDeadline() }
 
-// Send waits for a command that goes in a batch until the deadline of ctx. If ctx
-// ends before the command is sent, it never is, and Send returns at once.
+// Send waits for a batched command until ctx's deadline. If ctx ends while the
+// command is still queued, Send returns at once and the command is never sent.
 func (p *Pipeline) Send(ctx context.Context, c Command) Result {
-	l, err := p.lane(ctx, c)
+	q, err := p.queueFor(ctx, c)
 	if IsPanic(err) {
 		return Result{Err: err}
 	} else if err != nil {
-		return p.alone(ctx, c)
+		return p.sendOne(ctx, c)
 	}
 	var r *request
-	if g := gatheringOf(ctx); g != nil {
-		r = &request{Command: c, ctx: ctx, answered: make(chan struct{})}
-		g.add(l, r)
-	} else if r = l.enqueue(ctx, c); r == nil {
-		defer l.done(1)
-		return p.alone(ctx, c)
+	if g := batchGroupOf(ctx); g != nil {
+		r = &request{Command: c, ctx: ctx, done: make(chan struct{})}
+		g.add(q, r)
+	} else if r = q.enqueue(ctx, c); r == nil {
+		defer q.finish(1)
+		return p.sendOne(ctx, c)
 	}
-	if err := l.await(r); err != nil {
+	if err := q.await(r); err != nil {
 		return Result{Err: err}
 	}
-	// The client would have retried a command that went by itself.
+	// Retry where go-redis would have retried an unbatched command.
 	err = r.result.Err
-	if wrongServer(err) || IsUnanswered(err) && !IsHookFailure(err) && c.Retry == Repeatable && ctx.Err() == nil {
-		return p.alone(ctx, c)
+	if wrongServer(err) ||
+		IsUnanswered(err) && !IsHookFailure(err) && c.Retry == Repeatable && ctx.Err() == nil {
+		return p.sendOne(ctx, c)
 	}
 	return r.result
 }
 
-// SendAsync does not repeat a command that was not answered. It follows a
-// command only to the server that the answer names.
+// SendAsync does not retry an unanswered command. It only follows MOVED replies.
 func (p *Pipeline) SendAsync(
-	ctx context.Context, c Command, patience time.Duration, done func(Result),
+	ctx context.Context, c Command, delay time.Duration, done func(Result),
 ) {
-	l, err := p.lane(ctx, c)
+	q, err := p.queueFor(ctx, c)
 	if err != nil {
-		go callSend(func() Result { return p.alone(ctx, c) }, done)
+		go callSend(func() Result { return p.sendOne(ctx, c) }, done)
 		return
 	}
-	l.enqueueLater(&request{Command: c, ctx: ctx, later: done}, min(patience, p.linger))
+	q.enqueueAsync(&request{Command: c, ctx: ctx, callback: done}, min(delay, p.maxDelay))
 }
 
-// lane returns the lane to the server of c, or an error if a cluster does not name one.
-func (p *Pipeline) lane(ctx context.Context, c Command) (_ *lane, err error) {
+// queueFor returns the queue for c's server. It fails if a cluster names none.
+func (p *Pipeline) queueFor(ctx context.Context, c Command) (_ *nodeQueue, err error) {
 	server := p.direct.serverOf(c.key())
 	if server == nil && p.direct.cluster != nil {
 		if server, err = p.direct.masterOf(ctx, c.key()); err != nil {
@@ -131,25 +128,25 @@ func (p *Pipeline) lane(ctx context.Context, c Command) (_ *lane, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := route{server, c.ReplicaWait != nil}
-	l := p.lanes[r]
-	if l == nil {
-		for old, l := range p.lanes { // the server of an idle lane may be gone
-			if l.idle() {
-				delete(p.lanes, old)
+	q := p.queues[r]
+	if q == nil {
+		for old, q := range p.queues { // an idle queue's server may be gone
+			if q.idle() {
+				delete(p.queues, old)
 			}
 		}
-		l = &lane{direct: p.direct, server: server, alone: p.alone, linger: p.linger}
-		p.lanes[r] = l
+		q = &nodeQueue{direct: p.direct, server: server, sendOne: p.sendOne, maxDelay: p.maxDelay}
+		p.queues[r] = q
 	}
-	return l, nil
+	return q, nil
 }
 
-// wrongServer reports whether err says that the server has not carried out a
-// command: another server has its key, or it is not the master, or not ready.
+// wrongServer reports whether err means that the server did not run a command
+// because another node has its key, or it is not the master, or it is not ready.
 func wrongServer(err error) bool {
 	_, moved := redis.IsMovedError(err)
 	_, asked := redis.IsAskError(err)
 	return moved || asked || errors.Is(err, redis.ErrClosed) ||
-		redis.IsReadOnlyError(err) || redis.IsMasterDownError(err) || redis.IsClusterDownError(err) ||
-		redis.IsTryAgainError(err) || redis.IsLoadingError(err)
+		redis.IsReadOnlyError(err) || redis.IsMasterDownError(err) ||
+		redis.IsClusterDownError(err) || redis.IsTryAgainError(err) || redis.IsLoadingError(err)
 }

@@ -21,22 +21,22 @@ import (
 
 const (
 	anHour = time.Hour
-	never  = time.Hour // no test is so patient
+	never  = time.Hour // longer than any test waits
 )
 
-// A gate is a hook that lets requests that go by themselves wait until it is
-// opened, and notes how large batches are.
+// A gate is a hook that blocks unbatched requests until it is opened, and
+// records batch sizes.
 type gate struct {
 	opened  chan struct{}
-	waiting chan struct{} // yields for each that waits
-	stuck   chan struct{} // yields for each batch that may go; nil: all may
+	waiting chan struct{} // receives a value for each blocked request
+	stuck   chan struct{} // if not nil, each batch must receive from it first
 
 	mu      sync.Mutex
 	batches []int
-	replies []any // of those in batches, as a hook reads them
+	replies []any // replies to batched requests, as a hook sees them
 }
 
-// gated returns a pipeline whose requests have to pass a gate.
+// gated returns a pipeline whose requests pass through a gate.
 func gated(t *testing.T, client *redis.Client) (*send.Pipeline, *gate) {
 	t.Helper()
 	p := send.NewPipeline(client)
@@ -46,21 +46,21 @@ func gated(t *testing.T, client *redis.Client) (*send.Pipeline, *gate) {
 	return p, g
 }
 
-// warm lets the server know the scripts.
+// warm loads the scripts into the server.
 func warm(t *testing.T, p *send.Pipeline) {
 	t.Helper()
 	l := pipelined(t, p, "warm")
 	grant(t, l)
-	if err := giveBack(l); err != nil {
+	if err := release(l); err != nil {
 		t.Fatal(err)
 	}
-	ctx, gathering := send.NewBatchGroup(t.Context(), 2)
+	ctx, batch := send.NewBatchGroup(t.Context(), 2)
 	var both sync.WaitGroup
 	for i := range 2 {
 		l := pipelined(t, p, fmt.Sprint("warm:", i))
 		both.Go(func() {
-			defer gathering.Leave()
-			if _, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour}); err != nil {
+			defer batch.Leave()
+			if _, err := l.Acquire(ctx, request); err != nil {
 				t.Error(err)
 			}
 		})
@@ -82,9 +82,9 @@ func (g *gate) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 
 func (g *gate) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		if strings.HasPrefix(cmds[0].Name(), "eval") { // and not of a connection that begins
+		if strings.HasPrefix(cmds[0].Name(), "eval") { // not a connection handshake
 			g.mu.Lock()
-			g.batches = append(g.batches, requestsOf(cmds))
+			g.batches = append(g.batches, countRequests(cmds))
 			g.mu.Unlock()
 			if g.stuck != nil {
 				<-g.stuck
@@ -106,9 +106,9 @@ func (g *gate) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Process
 	}
 }
 
-// requestsOf returns how many requests a batch has. The script that serves
-// several has 3 keys for each.
-func requestsOf(batch []redis.Cmder) (n int) {
+// countRequests returns the number of requests in batch. A MultiKey call has 3
+// keys per request.
+func countRequests(batch []redis.Cmder) (n int) {
 	const keys, keysEach, argsEach = 2, 3, 5
 	for _, cmd := range batch {
 		count, _ := cmd.Args()[keys].(int)
@@ -121,7 +121,7 @@ func requestsOf(batch []redis.Cmder) (n int) {
 	return n
 }
 
-// sizes returns those of the batches so far.
+// sizes returns the batch sizes so far.
 func (g *gate) sizes() []int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -139,18 +139,20 @@ func pipelined(t *testing.T, p *send.Pipeline, key string) *protocol.Lock {
 
 const holder = "5f0c5b6e-8c3c-4f3e-9d6b-0d9d0e6f3b1a:1"
 
+var request = protocol.Request{ID: holder, TTL: anHour}
+
 func grant(t *testing.T, l *protocol.Lock) {
 	t.Helper()
-	if g, err := l.Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); err != nil || !g.Granted {
+	if g, err := l.Acquire(t.Context(), request); err != nil || !g.Granted {
 		t.Errorf("acquire of %s: %+v, %v", l.Key(), g, err)
 	}
 }
 
-func giveBack(l *protocol.Lock) error {
+func release(l *protocol.Lock) error {
 	return l.NewRelease(holder, 0).Run(context.Background(), func(error) {})
 }
 
-// acquireAll acquires a lock for each number from..to-1, all at a time.
+// acquireAll concurrently acquires the locks numbered from to to-1.
 func acquireAll(t *testing.T, p *send.Pipeline, from, to int) *sync.WaitGroup {
 	var group sync.WaitGroup
 	for i := from; i < to; i++ {
@@ -160,7 +162,7 @@ func acquireAll(t *testing.T, p *send.Pipeline, from, to int) *sync.WaitGroup {
 	return &group
 }
 
-// occupy lets as many requests as go by themselves be under way, at the gate.
+// occupy blocks SoftLimit unbatched requests at the gate.
 func occupy(t *testing.T, p *send.Pipeline, g *gate) *sync.WaitGroup {
 	group := acquireAll(t, p, 0, send.SoftLimit)
 	for range send.SoftLimit {
@@ -169,21 +171,21 @@ func occupy(t *testing.T, p *send.Pipeline, g *gate) *sync.WaitGroup {
 	return group
 }
 
-// queued reports whether n requests wait in the lanes of p.
+// queued returns a condition that holds when n requests are waiting in p.
 func queued(p *send.Pipeline, n int) func() bool {
 	return func() bool { return p.Waiting() == n }
 }
 
-func TestRequestsGather(t *testing.T) {
+func TestRequestsAreBatched(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
-		p.SetLinger(never)
+		p.SetMaxDelay(never)
 		alone := occupy(t, p, g)
 		const n = send.MaxBatch + 10
 		others := acquireAll(t, p, send.SoftLimit, send.SoftLimit+n)
 		redistest.Eventually(t, queued(p, n), "all others wait")
 		if sizes := g.sizes(); len(sizes) > 0 {
-			t.Errorf("batches of %d went while as many were under way as may be", sizes)
+			t.Errorf("batches of %d were sent at the soft limit", sizes)
 		}
 		close(g.opened)
 		alone.Wait()
@@ -191,12 +193,13 @@ func TestRequestsGather(t *testing.T) {
 		sizes := g.sizes()
 		slices.Sort(sizes)
 		if !slices.Equal(sizes, []int{10, send.MaxBatch}) {
-			t.Errorf("batches of %d, want as many as may be in one, and the rest in another", sizes)
+			t.Errorf("batches of %d, want one full batch and one with the rest", sizes)
 		}
-		if !p.LaneOf(t.Context()).Idle() {
-			t.Error("the lane is busy, when all is done")
+		if !p.Queue(t.Context()).Idle() {
+			t.Error("the queue is not idle after all requests finished")
 		}
-		tokens := slices.DeleteFunc(g.replies, func(reply any) bool { _, ok := reply.(int64); return !ok })
+		notToken := func(reply any) bool { _, ok := reply.(int64); return !ok }
+		tokens := slices.DeleteFunc(g.replies, notToken)
 		if len(tokens) != n {
 			t.Errorf("a hook could read %d tokens granted in batches, of %d", len(tokens), n)
 		}
@@ -207,7 +210,7 @@ func TestRequestsGather(t *testing.T) {
 func TestBatchesGrowWithTheLoad(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
-		p.SetLinger(never)
+		p.SetMaxDelay(never)
 		g.stuck = make(chan struct{})
 		alone := occupy(t, p, g)
 		first := acquireAll(t, p, 100, 120)
@@ -230,14 +233,14 @@ func TestBatchesGrowWithTheLoad(t *testing.T) {
 	})
 }
 
-// Requests that are under way on connections that are dead hold up nobody else.
+// Requests stuck on dead connections do not block others.
 func TestNoRequestWaitsLong(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		alone := occupy(t, p, g)
-		for range 3 { // also once there are more under way than that
+		for range 3 { // each one exceeds the soft limit
 			acquireAll(t, p, send.SoftLimit, send.SoftLimit+1).Wait()
-			if err := giveBack(pipelined(t, p, fmt.Sprint("lock:", send.SoftLimit))); err != nil {
+			if err := release(pipelined(t, p, fmt.Sprint("lock:", send.SoftLimit))); err != nil {
 				t.Error(err)
 			}
 		}
@@ -251,28 +254,28 @@ func TestNoRequestWaitsLong(t *testing.T) {
 	})
 }
 
-// There are no more than so many batches under way, though all are stuck; and
-// as soon as one is not, others go.
+// No more than HardLimit round trips are in flight. When one ends, the next starts.
 func TestStuckBatchesAreBounded(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		g.stuck = make(chan struct{})
 		alone := occupy(t, p, g)
 		var stuck []*sync.WaitGroup
-		for i := range send.HardLimit - send.SoftLimit { // one after another, so that each goes in a batch of its own
+		for i := range send.HardLimit - send.SoftLimit { // one batch each
 			stuck = append(stuck, acquireAll(t, p, send.SoftLimit+i, send.SoftLimit+i+1))
-			redistest.After(t, send.Linger, func() bool { return len(g.sizes()) == i+1 },
-				"it goes, though others are stuck")
+			redistest.After(t, send.MaxDelay, func() bool { return len(g.sizes()) == i+1 },
+				"the batch is sent although others are stuck")
 		}
 		last := acquireAll(t, p, send.HardLimit, send.HardLimit+1)
 		redistest.Eventually(t, queued(p, 1), "one more waits")
-		time.Sleep(2 * send.Linger)
+		time.Sleep(2 * send.MaxDelay)
 		if n := len(g.sizes()); n != send.HardLimit-send.SoftLimit || !queued(p, 1)() {
-			t.Errorf("%d batches are under way beside %d requests, want %d", n, send.SoftLimit, send.HardLimit-send.SoftLimit)
+			t.Errorf("%d batches in flight besides %d single requests, want %d",
+				n, send.SoftLimit, send.HardLimit-send.SoftLimit)
 		}
 		g.stuck <- struct{}{}
 		sent := func() bool { return len(g.sizes()) == send.HardLimit-send.SoftLimit+1 }
-		redistest.Within(t, send.Linger, sent, "it goes, when another has")
+		redistest.Within(t, send.MaxDelay, sent, "it is sent once another batch finishes")
 		close(g.stuck)
 		close(g.opened)
 		for _, group := range append(stuck, alone, last) {
@@ -281,12 +284,11 @@ func TestStuckBatchesAreBounded(t *testing.T) {
 	})
 }
 
-// Who waits in a batch may leave when its deadline is past, and the batch goes
-// on.
+// A caller waiting for a batch returns at its deadline.
 func TestWaiterInABatchLeavesAtItsDeadline(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
-		p.SetLinger(never)
+		p.SetMaxDelay(never)
 		alone := occupy(t, p, g)
 		l := pipelined(t, p, "released")
 		s.Do("SET", "released", holder, "PX", 60000)
@@ -299,44 +301,44 @@ func TestWaiterInABatchLeavesAtItsDeadline(t *testing.T) {
 		alone.Wait()
 		redistest.Eventually(t, queued(p, 0), "the batch is sent")
 		if got := s.Get("released"); got != holder {
-			t.Errorf("a request that was given up before it was sent left %q", got)
+			t.Errorf("a release that expired before it was sent left the key at %q", got)
 		}
 	})
 }
 
-// A request that is given up while it waits for its turn is not sent. Its goroutine ends at once,
-// and not when the server answers again: an outage would leave thousands.
-func TestGivenUpRequestIsNotSent(t *testing.T) {
+// A request canceled while queued is not sent. Its goroutine must exit at once,
+// or an outage would leave thousands behind.
+func TestCanceledRequestIsNotSent(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
-		p.SetLinger(never)
+		p.SetMaxDelay(never)
 		alone := occupy(t, p, g)
 		ctx, cancel := context.WithCancel(t.Context())
-		l, failed := pipelined(t, p, "given up"), make(chan error, 1)
+		l, failed := pipelined(t, p, "canceled"), make(chan error, 1)
 		go func() {
-			_, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
+			_, err := l.Acquire(ctx, request)
 			failed <- err
 		}()
 		redistest.Eventually(t, queued(p, 1), "it waits")
 		cancel()
-		if err := <-failed; !errors.Is(err, context.Canceled) || !send.IsNotSent(err) || !queued(p, 0)() {
-			t.Errorf("acquire: %v; is known not to be sent: %v", err, send.IsNotSent(err))
+		err := <-failed
+		if !errors.Is(err, context.Canceled) || !send.IsNotSent(err) || !queued(p, 0)() {
+			t.Errorf("acquire: %v; IsNotSent = %v", err, send.IsNotSent(err))
 		}
 		close(g.opened)
 		alone.Wait()
-		if got := s.Get("given up"); got != "" {
+		if got := s.Get("canceled"); got != "" {
 			t.Errorf("the lock holds %q", got)
 		}
 	})
 }
 
-// Replies to a batch that get lost are asked for again, one by one, and a
-// release knows that it may have been carried out. A renewal is not: its timer
-// asks again.
+// Requests whose batch replies are lost are retried individually, and a release
+// allows for having run already. A renewal is not retried: its timer does that.
 func TestLostRepliesOfABatch(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		client := line.Client(s)
+		link := new(redistest.Link)
+		client := link.Client(s)
 		p := send.NewPipeline(client)
 		locks := make([]*protocol.Lock, 40)
 		for i := range locks {
@@ -353,84 +355,85 @@ func TestLostRepliesOfABatch(t *testing.T) {
 		for name, op := range map[string]func(l *protocol.Lock){
 			"acquire": func(l *protocol.Lock) { grant(t, l) },
 			"release": func(l *protocol.Lock) {
-				if err := giveBack(l); err != nil {
+				if err := release(l); err != nil {
 					t.Errorf("release of %s: %v", l.Key(), err)
 				}
 				grant(t, l)
 			},
 		} {
-			line.BreakFirst(2, redistest.Disconnected)
+			link.BreakFirst(2, redistest.Disconnected)
 			each(op)
-			line.Break(nil)
+			link.Break(nil)
 			for _, l := range locks {
 				if got := s.Get(l.Key()); got != holder {
 					t.Errorf("after %s %s holds %q", name, l.Key(), got)
 				}
 			}
 		}
-		line.BreakFirst(10, redistest.Disconnected) // more than go-redis tries
+		link.BreakFirst(10, redistest.Disconnected) // more than go-redis retries
 		failed := make(chan error, 1)
-		locks[0].RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: 2 * anHour}, func(_ bool, err error) { failed <- err })
+		locks[0].RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: 2 * anHour},
+			func(_ bool, err error) { failed <- err })
 		if err := <-failed; err == nil || send.IsServerError(err) {
 			t.Errorf("a renewal whose reply was lost: %v", err)
 		}
 	})
 }
 
-// Of a request that was not answered in a batch, and was repeated, it is known
-// that it may yet be carried out.
-func TestStrays(t *testing.T) {
+// A request that was retried after an unanswered batch reports MayRunLate.
+func TestRetriedRequestMayRunLate(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		p, g := gated(t, line.Client(s))
+		link := new(redistest.Link)
+		p, g := gated(t, link.Client(s))
 		alone := occupy(t, p, g)
-		line.BreakFirst(1, redistest.Disconnected) // the first batch
+		link.BreakFirst(1, redistest.Disconnected) // the first batch
 		var group sync.WaitGroup
-		var strays atomic.Int64
+		var late atomic.Int64
 		for i := range 10 {
-			l := pipelined(t, p, fmt.Sprint("stray:", i))
+			l := pipelined(t, p, fmt.Sprint("retried:", i))
 			group.Go(func() {
-				answer, err := l.Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour})
+				answer, err := l.Acquire(t.Context(), request)
 				if err != nil || !answer.Granted {
 					t.Errorf("acquire of %s: %+v, %v", l.Key(), answer, err)
 				}
 				if answer.MayRunLate {
-					strays.Add(1)
+					late.Add(1)
 				}
 			})
 		}
 		group.Wait()
 		close(g.opened)
 		alone.Wait()
-		if strays.Load() == 0 {
-			t.Error("no request that was repeated says so")
+		if late.Load() == 0 {
+			t.Error("no retried request reports MayRunLate")
 		}
-		if answer, err := pipelined(t, p, "calm").Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); err != nil || answer.MayRunLate {
-			t.Errorf("one that was answered at once: %+v, %v", answer, err)
+		answer, err := pipelined(t, p, "calm").Acquire(t.Context(), request)
+		if err != nil || answer.MayRunLate {
+			t.Errorf("request that was not retried: %+v, %v", answer, err)
 		}
 	})
 }
 
-// RenewAsync finds a server that has lost its scripts, and tells what Renew
-// would.
-func TestRenewLater(t *testing.T) {
+// RenewAsync recovers from SCRIPT FLUSH and reports the same errors as Renew.
+func TestRenewAsync(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for name, l := range map[string]*protocol.Lock{
 			"together": pipelined(t, send.NewPipeline(s.Client()), "lock"),
 			"alone":    must(protocol.New(s.Client(), "lock")),
 		} {
-			later := func() error {
+			async := func() error {
 				answer := make(chan error, 1)
-				l.RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour}, func(_ bool, err error) { answer <- err })
+				l.RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
+					func(_ bool, err error) { answer <- err })
 				return <-answer
 			}
 			s.Do("SET", "lock", holder, "PX", 60000)
 			s.Do("SCRIPT", "FLUSH")
-			if err := later(); err != nil || s.TTL("lock") <= time.Minute {
+			if err := async(); err != nil || s.TTL("lock") <= time.Minute {
 				t.Errorf("%s: %v, the lock lives for %v", name, err, s.TTL("lock"))
 			}
 			s.Do("SET", "lock", "another", "PX", 60000)
-			if err := later(); !errors.Is(err, protocol.ErrNotHeld) {
+			if err := async(); !errors.Is(err, protocol.ErrNotHeld) {
 				t.Errorf("%s: renewal of another's lock: %v", name, err)
 			}
 		}
@@ -455,7 +458,7 @@ func TestPipelineOfAClosedClient(t *testing.T) {
 		for i := range 40 {
 			l := pipelined(t, p, fmt.Sprint("lock:", i))
 			group.Go(func() {
-				if _, err := l.Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); !protocol.IsPermanent(err) {
+				if _, err := l.Acquire(t.Context(), request); !protocol.IsPermanent(err) {
 					t.Errorf("acquire: %v", err)
 				}
 			})
@@ -464,17 +467,18 @@ func TestPipelineOfAClosedClient(t *testing.T) {
 	})
 }
 
-// Lanes to servers that are no more are dropped, unless something is under way.
-func TestLanesAreDropped(t *testing.T) {
+// Idle queues are dropped, because their servers may be gone.
+func TestIdleQueuesAreDropped(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, idle, busy := s.Client(), s.Client(), s.Client()
 		p := send.NewPipeline(client)
-		p.AddLane(idle, 0)
-		p.AddLane(busy, 1)
-		p.LaneOf(t.Context())
-		lanes := p.Lanes()
-		if len(lanes) != 2 || !slices.Contains(lanes, client) || !slices.Contains(lanes, busy) {
-			t.Errorf("the lanes lead to %v", lanes)
+		p.AddQueue(idle, 0)
+		p.AddQueue(busy, 1)
+		p.Queue(t.Context())
+		servers := p.Servers()
+		if len(servers) != 2 || !slices.Contains(servers, client) ||
+			!slices.Contains(servers, busy) {
+			t.Errorf("got queues for %v", servers)
 		}
 	})
 }

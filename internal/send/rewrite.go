@@ -8,12 +8,12 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// go-redis has no option for a key prefix, so programs add one with a hook. That
-// is safe as long as each command passes the hook exactly once. This file deals
-// with the cases in which the library has to know what the hook does.
+// go-redis has no key prefix option, so programs add a prefix with a hook. That
+// is safe as long as each command passes through the hook exactly once. This
+// file handles the cases where the library needs to know what the hook does.
 
-// A UnsafeClientError is the error of a command that was not sent, because it would not be
-// safe through this client. Retrying does not help.
+// An UnsafeClientError reports that a command was not sent because this client
+// cannot send it safely. It is permanent.
 type UnsafeClientError struct{ Problem, Advice string }
 
 func (r UnsafeClientError) Error() string { return r.Problem }
@@ -32,22 +32,22 @@ var (
 	}
 )
 
-// A rewrite is an example of what the hooks of a client did to a key.
+// A rewrite is a sample of what a client's hooks did to a key.
 type rewrite struct{ key, sent string }
 
 // changes reports whether r shows that hooks rewrite keys.
 func (r *rewrite) changes() bool { return r != nil && r.sent != r.key }
 
-// noteRewrite records what the hooks have made of key, the first key of cmd. It
-// keeps the first example in which they changed it.
-func (d *direct) noteRewrite(key string, cmd redis.Cmder) {
+// recordRewrite records what the hooks did to key, the first key of cmd. The
+// first sample that shows a change is kept.
+func (d *direct) recordRewrite(key string, cmd redis.Cmder) {
 	old := d.rewrite.Load()
 	if sent := firstKeyOf(cmd); old == nil || !old.changes() && sent != key {
 		d.rewrite.CompareAndSwap(old, &rewrite{key: key, sent: sent})
 	}
 }
 
-// firstKeyOf returns the first key of a script, as the hooks have left it.
+// firstKeyOf returns the first key of a script call, after hooks have run.
 func firstKeyOf(cmd redis.Cmder) string {
 	switch key := cmd.Args()[FirstKey].(type) {
 	case string:
@@ -59,8 +59,8 @@ func firstKeyOf(cmd redis.Cmder) string {
 	}
 }
 
-// asSent guesses the name that key has on the server. The guess is for scheduling
-// only: it misses a hook that changes a copy of the command.
+// asSent guesses the name of key on the server. Use it only for scheduling: it
+// misses a hook that modifies a copy of the command.
 func (d *direct) asSent(key string) string {
 	if r := d.rewrite.Load(); r.changes() {
 		if prefix, ok := strings.CutSuffix(r.sent, r.key); ok {
@@ -70,30 +70,30 @@ func (d *direct) asSent(key string) string {
 	return key
 }
 
-// echo returns a command whose reply is key as the server sees it. go-redis does
-// not retry it, so that the request behind it learns of an outage as soon as any other.
+// echo returns a command whose reply is key as the server sees it. It is not
+// retried, so that it does not delay reporting an outage to the request behind it.
 func echo(key string) Command {
 	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: Once}
 }
 
-// checkPipelines returns errPipelinesSkipHooks if a pipeline would not lock the keys
-// that Process locks, because a hook implements only ProcessHook. It returns another
-// error if the server did not say. Only a client that was seen to rewrite a key pays
-// for the question.
+// checkPipelines returns errPipelinesSkipHooks if a pipeline would lock
+// different keys than Process does, because a hook implements only ProcessHook.
+// Any other error means that the check failed. It costs a round trip only for a
+// client that has been seen to rewrite keys.
 func (d *direct) checkPipelines(ctx context.Context, key string) error {
-	if d.rewrite.Load() == nil { // show the hooks a command that go-redis will not send
-		d.process(ended, echo(key))
+	if d.rewrite.Load() == nil { // dry run: hooks see the command, but it is not sent
+		d.process(canceledCtx, echo(key))
 	}
-	example := d.rewrite.Load()
-	if !example.changes() {
+	sample := d.rewrite.Load()
+	if !sample.changes() {
 		return nil
 	}
-	if verdict := d.pipelines.Load(); verdict != nil {
+	if verdict := d.pipelineErr.Load(); verdict != nil {
 		return *verdict
 	}
-	// The example decides, but its node may be frozen. So key is tried first.
+	// The sample is conclusive, but its node may be frozen, so try key first.
 	var verdict error
-	for _, want := range []rewrite{{key, d.asSent(key)}, *example} {
+	for _, want := range []rewrite{{key, d.asSent(key)}, *sample} {
 		r := exec(ctx, d.client, []Command{echo(want.key)}, nil)[0]
 		if r.Err != nil {
 			return r.Err
@@ -103,14 +103,14 @@ func (d *direct) checkPipelines(ctx context.Context, key string) error {
 			break
 		}
 	}
-	d.pipelines.Store(&verdict)
+	d.pipelineErr.Store(&verdict)
 	return verdict
 }
 
-// checkNode returns an error unless key has the same name on the server through
-// node as through the user's client. A ClusterClient cannot send WAIT behind a
-// command, so those go through the client of a node, and skip the hooks of the
-// ClusterClient. A client that has never rewritten a key is checked once.
+// checkNode returns an error unless node and the user's client give key the
+// same name on the server. A ClusterClient cannot send WAIT after a command, so
+// such commands use a node's client and skip the ClusterClient's hooks. A
+// client that has never rewritten a key is checked only once.
 func (d *direct) checkNode(ctx context.Context, node *redis.Client, key string) error {
 	if d.nodesChecked.Load() && !d.rewrite.Load().changes() {
 		return nil
@@ -123,7 +123,7 @@ func (d *direct) checkNode(ctx context.Context, node *redis.Client, key string) 
 		d.nodesChecked.Store(true)
 		return nil
 	}
-	byNode := exec(ctx, node, []Command{echo(key)}, nil)[0] // the hook may be the node's
+	byNode := exec(ctx, node, []Command{echo(key)}, nil)[0] // the hook may be on the node
 	if IsUnanswered(byNode.Err) {
 		return byNode.Err
 	}
@@ -133,9 +133,8 @@ func (d *direct) checkNode(ctx context.Context, node *redis.Client, key string) 
 	return nil
 }
 
-// KeyPrefix returns what client puts in front of key. It asks the server. If the
-// user may not access key, or another server has it, the answer is what the hooks
-// were seen to do.
+// KeyPrefix queries the server for the prefix that client adds to key. If access to
+// key is denied, or another node has it, it uses what the hooks were seen to do.
 func KeyPrefix(ctx context.Context, client redis.UniversalClient, key string) (string, error) {
 	d, c := directOf(client), echo(key)
 	c.Retry = Repeatable

@@ -8,8 +8,8 @@ func Go(request func() error, done func(error)) {
 	}()
 }
 
-// GrowStack gives a new goroutine the stack that a call through go-redis needs. Otherwise
-// the runtime doubles the stack several times on the way down and copies every frame each
+// GrowStack grows a new goroutine's stack to the size that go-redis needs.
+// Otherwise the runtime doubles it several times and copies every frame each
 // time, which took a quarter of the CPU time of a quorum's Lock and Unlock.
 //
 //go:noinline

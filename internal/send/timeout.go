@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// A Timeout is a context with a deadline, like one from context.WithTimeout, that starts its
-// timer and registers with its parent only when Done is first called. Most commands in a
-// batch are answered without that (see lane.await), which saves a tenth of their CPU time.
+// A Timeout is like a context from context.WithTimeout, but starts its timer and
+// registers with its parent only on the first call to Done. Most batched commands
+// never need that (see nodeQueue.await), which saves a tenth of their CPU time.
 type Timeout struct {
 	parent   context.Context
-	detached bool // only the values of parent are used
+	detached bool // use only parent's values
 	deadline time.Time
 
 	once    sync.Once
-	started atomic.Bool     // the following are set
+	started atomic.Bool     // ctx and cancel are set
 	ctx     context.Context // the equivalent standard context
 	cancel  context.CancelFunc
 }
@@ -30,13 +30,13 @@ func WithTimeout(parent context.Context, d time.Duration) *Timeout {
 	return &Timeout{parent: parent, deadline: deadline}
 }
 
-// WithDetachedTimeout is WithTimeout of context.WithoutCancel(parent).
+// WithDetachedTimeout is like WithTimeout(context.WithoutCancel(parent), d).
 func WithDetachedTimeout(parent context.Context, d time.Duration) *Timeout {
 	return &Timeout{parent: parent, detached: true, deadline: time.Now().Add(d)}
 }
 
-// cancelled returns a channel that is closed if t ends before its deadline, or nil.
-func (t *Timeout) cancelled() <-chan struct{} {
+// canceled returns a channel that is closed if t is canceled early, or nil.
+func (t *Timeout) canceled() <-chan struct{} {
 	if t.detached {
 		return nil
 	}
@@ -46,7 +46,8 @@ func (t *Timeout) cancelled() <-chan struct{} {
 func (t *Timeout) start() context.Context {
 	t.once.Do(func() {
 		parent := t.parent
-		if _, dated := parent.Deadline(); t.detached && (dated || parent.Done() != nil) {
+		_, hasDeadline := parent.Deadline()
+		if t.detached && (hasDeadline || parent.Done() != nil) {
 			parent = context.WithoutCancel(parent)
 		}
 		t.ctx, t.cancel = context.WithDeadline(parent, t.deadline)
@@ -55,8 +56,8 @@ func (t *Timeout) start() context.Context {
 	return t.ctx
 }
 
-// Stop cancels t if its timer has been started. Otherwise there is nothing to free, and t
-// still ends at its deadline.
+// Stop cancels t if its timer has started. Otherwise there is nothing to free,
+// and t still ends at its deadline.
 func (t *Timeout) Stop() {
 	if t.started.Load() {
 		t.cancel()
@@ -74,7 +75,7 @@ func (t *Timeout) Err() error {
 	return t.start().Err()
 }
 
-// Value passes through the standard context once there is one, so that context.Cause and
+// Value uses the standard context once it exists, so that context.Cause and
 // derived contexts find it.
 func (t *Timeout) Value(key any) any {
 	if t.started.Load() {

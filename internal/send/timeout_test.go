@@ -18,7 +18,7 @@ type valueKey struct{}
 
 var errShutdown = errors.New("shutdown")
 
-// timeoutCases have a parent that is cancelled with errShutdown at some time.
+// In each case the parent is canceled with errShutdown after cancel.
 var timeoutCases = []struct {
 	name            string
 	with            func(context.Context, time.Duration) *send.Timeout
@@ -28,8 +28,9 @@ var timeoutCases = []struct {
 }{
 	{"a short timeout", send.WithTimeout, 30 * ms, never, 30 * ms, exceeded, exceeded},
 	{"a long timeout", send.WithTimeout, 730 * ms, never, 730 * ms, exceeded, exceeded},
-	{"cancelled early", send.WithTimeout, 730 * ms, 30 * ms, 30 * ms, context.Canceled, errShutdown},
-	{"cancelled late", send.WithTimeout, 730 * ms, 430 * ms, 430 * ms, context.Canceled, errShutdown},
+	{"canceled early", send.WithTimeout, 730 * ms, 30 * ms, 30 * ms, context.Canceled, errShutdown},
+	{"canceled late", send.WithTimeout, 730 * ms, 430 * ms, 430 * ms,
+		context.Canceled, errShutdown},
 	{"detached", send.WithDetachedTimeout, 730 * ms, 30 * ms, 730 * ms, exceeded, exceeded},
 }
 
@@ -37,7 +38,7 @@ const ms = time.Millisecond
 
 var exceeded = context.DeadlineExceeded
 
-func cancelledAfter(t *testing.T, d time.Duration) context.Context {
+func canceledAfter(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithCancelCause(context.WithValue(t.Context(), valueKey{}, "value"))
 	time.AfterFunc(d, func() { cancel(errShutdown) })
 	return ctx
@@ -48,7 +49,7 @@ func TestTimeoutEnds(t *testing.T) {
 	for _, c := range timeoutCases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				parent := cancelledAfter(t, c.cancel)
+				parent := canceledAfter(t, c.cancel)
 				idle, awaited := c.with(parent, c.timeout), c.with(parent, c.timeout)
 				child, cancel := context.WithCancel(awaited)
 				defer cancel()
@@ -80,7 +81,7 @@ func TestTimeoutKeepsAnEarlierDeadline(t *testing.T) {
 		t.Errorf("WithTimeout has the deadline %v, want the parent's, %v", got, want)
 	}
 	if got, _ := send.WithDetachedTimeout(parent, 2*anHour).Deadline(); !got.After(want) {
-		t.Errorf("WithOnlyTimeout has the deadline %v, want one after the parent's, %v", got, want)
+		t.Errorf("WithDetachedTimeout: deadline %v, want after the parent's, %v", got, want)
 	}
 }
 
@@ -92,11 +93,11 @@ func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
 				p, g := gated(t, s.Client())
 				g.stuck = make(chan struct{})
 				alone := occupy(t, p, g)
-				began, ctx := time.Now(), c.with(cancelledAfter(t, c.cancel), c.timeout)
+				began, ctx := time.Now(), c.with(canceledAfter(t, c.cancel), c.timeout)
 				defer ctx.Stop()
 				err := p.Send(ctx, send.Echo("lock")).Err
 				if took := time.Since(began); took != c.ends || !errors.Is(err, c.err) {
-					t.Errorf("Send returned %v after %v, want %v after %v", err, took, c.err, c.ends)
+					t.Errorf("Send = %v after %v, want %v after %v", err, took, c.err, c.ends)
 				}
 				close(g.stuck)
 				close(g.opened)
@@ -106,8 +107,8 @@ func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
 	}
 }
 
-// Batched commands share a channel, and to use one of another bubble is a fatal error. Hooks
-// stand in for the server here, so that no connection is shared.
+// Batched commands share a channel, and using one from another bubble is a
+// fatal error. Hooks replace the server here, so that no connection is shared.
 func TestOnePipelineInTwoBubbles(t *testing.T) {
 	client := redis.NewClient(&redis.Options{})
 	defer client.Close()

@@ -6,19 +6,19 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Underlying returns the go-redis client that client embeds, at any depth, or
-// that an AutoPipeliner is made from. If there is none, it returns client.
+// Underlying returns the go-redis client that client embeds at any depth, or
+// that an AutoPipeliner wraps. If there is none, it returns client.
 //
-// The result is for questions that redis.UniversalClient has no method for: which
-// node has a key, how large the pool is, whether the client is a Ring. Commands
-// must not be sent through it, because client may override Process or Pipeline.
+// Use the result only for what redis.UniversalClient does not expose, such as a
+// key's node, the pool size, or whether the client is a Ring. Commands must not
+// be sent through it, because client may override Process or Pipeline.
 func Underlying(client redis.UniversalClient) redis.UniversalClient {
 	switch client.(type) {
 	case *redis.Client, *redis.ClusterClient:
 		return client
 	}
-	const deepest = 16 // a type may embed a pointer to itself
-	if inner := innermost(reflect.ValueOf(client), deepest); inner != nil {
+	const maxDepth = 16 // a type may embed a pointer to itself
+	if inner := innermost(reflect.ValueOf(client), maxDepth); inner != nil {
 		return inner
 	}
 	return client
@@ -26,7 +26,7 @@ func Underlying(client redis.UniversalClient) redis.UniversalClient {
 
 var autoPipeliner = reflect.TypeFor[redis.AutoPipeliner]()
 
-// innermost returns the first client of package redis that v is or embeds, or nil.
+// innermost returns the first go-redis client that v is or embeds, or nil.
 func innermost(v reflect.Value, depth int) redis.UniversalClient {
 	for v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer {
 		v = v.Elem()
@@ -47,7 +47,8 @@ func innermost(v reflect.Value, depth int) redis.UniversalClient {
 		if !delegatesTo(v.Type(), field) {
 			continue
 		}
-		readable := reflect.NewAt(field.Type, value.Addr().UnsafePointer()).Elem() // also if unexported
+		// NewAt makes unexported fields readable.
+		readable := reflect.NewAt(field.Type, value.Addr().UnsafePointer()).Elem()
 		if client := innermost(readable, depth-1); client != nil {
 			return client
 		}
@@ -55,8 +56,8 @@ func innermost(v reflect.Value, depth int) redis.UniversalClient {
 	return nil
 }
 
-// delegatesTo reports whether a struct of type t may get the methods of a client
-// from field. Named fields of the user's types are not read: a mutex may guard them.
+// delegatesTo reports whether a struct of type t may get its client methods from
+// field. Named fields of user types are skipped, because a mutex may guard them.
 func delegatesTo(t reflect.Type, field reflect.StructField) bool {
 	if t == autoPipeliner {
 		return field.Type.Implements(reflect.TypeFor[redis.UniversalClient]())

@@ -11,72 +11,72 @@ import (
 )
 
 const (
-	dialFor = 30 * time.Millisecond
+	dialTimeout = 30 * time.Millisecond
 
-	// dialEvery is for how long the outcome of a dial stands. Thousands of locks
-	// may ask at once, and the server may be slow because it has too much to do.
-	dialEvery = time.Second
+	// dialCacheTTL is how long a dial's result is reused. Thousands of locks
+	// may check at once, and the server may be slow because it is overloaded.
+	dialCacheTTL = time.Second
 )
 
 var (
-	errNoConnection = errors.New("no connection in " + dialFor.String())
+	errNoConnection = errors.New("no connection in " + dialTimeout.String())
 	errNoTLS        = errors.New(
-		"no TLS connection in " + dialFor.String() + ": does the server support TLS?")
+		"no TLS connection in " + dialTimeout.String() + ": does the server support TLS?")
 )
 
-// Unreachable returns why no connection to the server of key can be made, or
-// nil. go-redis says that only when it has dialled several times. Unreachable
-// dials once, for a moment. All callers with one client share that dial.
+// Unreachable returns the reason why the server for key cannot be reached, or
+// nil. go-redis reports that only after several dials; Unreachable dials once,
+// with a short timeout. All callers with the same client share that dial.
 func Unreachable(client redis.UniversalClient, key string) error {
 	d := directOf(client)
 	server := d.serverOf(key)
 	if server == nil {
 		return nil
 	}
-	return d.dials.outcome(server)
+	return d.dials.result(server)
 }
 
-// Dials are the last dials of Unreachable, one for each server of a client.
-type dials struct {
-	mu   sync.Mutex // guards last, and each dial
+// A dialCache holds Unreachable's latest dial to each server of a client.
+type dialCache struct {
+	mu   sync.Mutex // guards last and every dial in it
 	last map[*redis.Client]*dial
 }
 
 type dial struct {
-	over  <-chan struct{} // closed at its end, or after dialFor; nil: it has ended
-	ended time.Time       // zero: it is under way
-	err   error           // of a dial under way: that it takes too long
+	done  <-chan struct{} // closed on completion or after dialTimeout; nil once finished
+	ended time.Time       // zero while in progress
+	err   error           // a timeout error while in progress
 }
 
-// outcome returns the error of a recent dial, or else of a new one.
-func (d *dials) outcome(server *redis.Client) error {
-	x, over := d.recent(server)
-	if over != nil {
-		<-over
+// result returns the error from a recent dial, dialing if there is none.
+func (d *dialCache) result(server *redis.Client) error {
+	x, done := d.recent(server)
+	if done != nil {
+		<-done
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return x.err
 }
 
-// recent returns a recent dial or a new one, and its channel over.
-func (d *dials) recent(server *redis.Client) (*dial, <-chan struct{}) {
+// recent returns a recent or new dial, and its done channel.
+func (d *dialCache) recent(server *redis.Client) (*dial, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	maps.DeleteFunc(d.last, func(_ *redis.Client, x *dial) bool {
-		return x.over == nil && time.Since(x.ended) >= dialEvery
+		return x.done == nil && time.Since(x.ended) >= dialCacheTTL
 	})
 	if d.last[server] == nil {
-		d.last[server] = d.begin(server.Options())
+		d.last[server] = d.start(server.Options())
 	}
-	return d.last[server], d.last[server].over
+	return d.last[server], d.last[server].done
 }
 
-// begin dials in the background. A Dialer of the user's that panics says nothing.
-func (d *dials) begin(o *redis.Options) *dial {
-	deadline := time.Now().Add(dialFor) // a socket may notice it before ctx does
+// start dials in the background. A panic in the user's Dialer counts as no error.
+func (d *dialCache) start(o *redis.Options) *dial {
+	deadline := time.Now().Add(dialTimeout) // a socket may notice it before ctx does
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
-	x := &dial{over: ctx.Done(), err: errNoConnection}
+	x := &dial{done: ctx.Done(), err: errNoConnection}
 	if o.TLSConfig != nil {
 		x.err = errNoTLS
 	}
@@ -95,7 +95,7 @@ func (d *dials) begin(o *redis.Options) *dial {
 		}
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if x.over, x.ended = nil, time.Now(); x.ended.Before(deadline) {
+		if x.done, x.ended = nil, time.Now(); x.ended.Before(deadline) {
 			x.err = err
 		}
 	})

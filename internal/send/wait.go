@@ -6,10 +6,9 @@ import (
 )
 
 // Wait runs op, which sends commands, and returns its error. If ctx ends first,
-// Wait returns the error of ctx. op then goes on by itself, and late yields its
-// error.
+// Wait returns ctx's error; op keeps running and its error is sent on late.
 //
-// A ctx that never ends costs no goroutine. A panic of op propagates, as in Call.
+// If ctx can never end, op runs inline. A panic in op propagates, as in Call.
 func Wait(ctx context.Context, op func() error) (late <-chan error, err error) {
 	if ctx.Done() == nil {
 		return nil, op()
@@ -24,17 +23,16 @@ func Wait(ctx context.Context, op func() error) (late <-chan error, err error) {
 	}
 }
 
-// WithoutDeadline returns ctx with its end and without its deadline. A command
-// that was sent under it is read to its end, also by a client that keeps
-// deadlines.
+// WithoutDeadline returns a context that ends with ctx but reports no deadline,
+// so that even a client that honors deadlines reads a sent command's reply.
 func WithoutDeadline(ctx context.Context) context.Context { return withoutDeadline{ctx} }
 
 type withoutDeadline struct{ context.Context }
 
 func (withoutDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
-// WithGracePeriod returns a context that ends d of real time after ctx has ended, or
-// when it is cancelled. The caller must cancel it.
+// WithGracePeriod returns a context that ends d after ctx does, in real time.
+// The caller must cancel it.
 func WithGracePeriod(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	if ctx.Done() == nil {

@@ -9,10 +9,10 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The login of the ACL user in operations.md.
+// User and Password are the credentials of the ACL user in operations.md.
 const User, Password = "billing", "secret"
 
-// The rows of the table of additional permissions in operations.md.
+// Row labels in the table of additional permissions in operations.md.
 const (
 	ACLList     = "`List`, and `warlock ls`, `top` and `serve`"
 	ACLReplicas = "`WithReplicas`"
@@ -20,8 +20,8 @@ const (
 	ACLQuorum   = "a quorum"
 )
 
-// DocumentedACL returns the rules of the ACL in operations.md, followed by those of some
-// table rows. root is the path of the repository.
+// DocumentedACL returns the ACL rules in operations.md, followed by the rules
+// in the given table rows. root is the path of the repository.
 func DocumentedACL(t testing.TB, root string, rows ...string) (rules []string) {
 	t.Helper()
 	page, err := os.ReadFile(root + "/docs/operations.md")

@@ -37,7 +37,7 @@ func Hammer(t *testing.T, processes []Process, l Load) {
 			l.start(&group, sections[i], p, i, j)
 		}
 	}
-	awaitVisits(t, &group, sections)
+	awaitWorkers(t, &group, sections)
 	for i, sec := range sections {
 		if redistest.InVirtualTime() && sec.longestIdle > l.MaxIdle {
 			t.Errorf("lock %d was unused for %v while Lock was blocked, want at most %v",
@@ -49,8 +49,8 @@ func Hammer(t *testing.T, processes []Process, l Load) {
 	}
 }
 
-// awaitVisits waits for group, and turns a hang into a failure.
-func awaitVisits(t *testing.T, group *sync.WaitGroup, sections []*section) {
+// awaitWorkers waits for group, and panics if the workers stop making progress.
+func awaitWorkers(t *testing.T, group *sync.WaitGroup, sections []*section) {
 	done := Go(func() error { group.Wait(); return nil })
 	for before := 0; ; {
 		select {
@@ -58,29 +58,30 @@ func awaitVisits(t *testing.T, group *sync.WaitGroup, sections []*section) {
 			return
 		case <-time.After(redistest.HangTimeout):
 		}
-		visits := 0
+		entries := 0
 		for _, sec := range sections {
-			sec.update(func() { visits += sec.visits })
+			sec.update(func() { entries += sec.entries })
 		}
-		if visits == before {
-			// t.Fatal would close the clients, and the panic of a waiter would hide why.
+		if entries == before {
+			// t.Fatal would close the clients, and a waiter's panic would hide
+			// the cause.
 			debug.SetTraceback("all")
 			panic(fmt.Sprintf("%s: no goroutine got a lock for %v", t.Name(), redistest.HangTimeout))
 		}
-		before = visits
+		before = entries
 	}
 }
 
-// start starts the readers and writers of one ID in p, the process of that number.
+// start starts the readers and writers for one ID in p, whose index is process.
 func (l Load) start(group *sync.WaitGroup, sec *section, p Process, id, process int) {
 	writes, reads := p.Lock(strconv.Itoa(id))
 	seeds := rand.New(rand.NewPCG(uint64(id), uint64(process)))
 	written := 0 // guarded only by the lock under test, for the race detector
 	run := func(f Locker, use func()) {
-		v := visitor{f, sec, rand.New(rand.NewPCG(seeds.Uint64(), 0))}
+		w := worker{f, sec, rand.New(rand.NewPCG(seeds.Uint64(), 0))}
 		group.Go(func() {
 			for range l.Iterations {
-				v.visit(use)
+				w.iterate(use)
 			}
 		})
 	}
@@ -92,43 +93,43 @@ func (l Load) start(group *sync.WaitGroup, sec *section, p Process, id, process 
 	}
 }
 
-// A visitor is one goroutine of Hammer. Its delays are whole milliseconds, so that
-// in a bubble timeouts coincide with unlocks.
-type visitor struct {
-	face   Locker
+// A worker is one goroutine of Hammer. Its delays are whole milliseconds, so
+// that timeouts coincide with unlocks in a bubble.
+type worker struct {
+	locker Locker
 	sec    *section
 	random *rand.Rand
 }
 
-// visit acquires the lock, calls use, and holds the lock for up to 2 ms.
-func (v visitor) visit(use func()) {
-	for !v.attempt() {
+// iterate acquires the lock, calls use, and holds the lock for up to 2 ms.
+func (w worker) iterate(use func()) {
+	for !w.attempt() {
 	}
 	use() // outside of enter and leave, whose mutex would hide a data race
-	v.sec.enter(v.face)
-	time.Sleep(time.Duration(v.random.IntN(3)) * time.Millisecond)
-	v.sec.leave(v.face)
+	w.sec.enter(w.locker)
+	time.Sleep(time.Duration(w.random.IntN(3)) * time.Millisecond)
+	w.sec.leave(w.locker)
 	use()
-	v.face.Unlock()
+	w.locker.Unlock()
 }
 
 // attempt calls a random locking method and reports whether it succeeded.
-func (v visitor) attempt() bool {
-	timeout := time.Duration(v.random.IntN(5)) * time.Millisecond
+func (w worker) attempt() bool {
+	timeout := time.Duration(w.random.IntN(5)) * time.Millisecond
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	switch v.random.IntN(4) {
+	switch w.random.IntN(4) {
 	case 0:
-		return v.face.TryLock()
+		return w.locker.TryLock()
 	case 1:
-		ok, err := v.face.TryLockContext(ctx)
+		ok, err := w.locker.TryLockContext(ctx)
 		return ok && err == nil
 	case 2:
-		return v.face.LockContext(ctx) == nil
+		return w.locker.LockContext(ctx) == nil
 	}
-	v.sec.update(func() { v.sec.blocked++ })
-	v.face.Lock()
-	v.sec.update(func() { v.sec.blocked-- })
+	w.sec.update(func() { w.sec.blocked++ })
+	w.locker.Lock()
+	w.sec.update(func() { w.sec.blocked-- })
 	return true
 }
 
@@ -136,11 +137,11 @@ func (v visitor) attempt() bool {
 type section struct {
 	t *testing.T
 
-	mu               sync.Mutex // guards the following
-	readers, writers int        // inside
-	blocked          int        // in Lock
-	visits           int
-	fence            int64 // of the last writer
+	mu               sync.Mutex // guards the fields below
+	readers, writers int        // current holders
+	blocked          int        // goroutines blocked in Lock
+	entries          int
+	fence            int64 // the last writer's token
 	idleSince        time.Time
 	longestIdle      time.Duration
 }
@@ -161,12 +162,12 @@ func (sec *section) enter(f Locker) {
 	fence := f.Lease().Fence()
 	sec.update(func() {
 		if sec.writers > 0 || !f.IsReader() && sec.readers > 0 {
-			sec.t.Errorf("got the lock beside %d readers and %d writers", sec.readers, sec.writers)
+			sec.t.Errorf("lock also held by %d readers and %d writers", sec.readers, sec.writers)
 		}
 		if fence <= sec.fence {
 			sec.t.Errorf("got token %d after a writer had %d", fence, sec.fence)
 		}
-		if sec.visits++; f.IsReader() {
+		if sec.entries++; f.IsReader() {
 			sec.readers++
 		} else {
 			sec.writers++

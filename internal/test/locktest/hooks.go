@@ -10,22 +10,21 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// ErrHookPanic is what the hooks of tests panic with.
+// ErrHookPanic is the value that test hooks panic with.
 var ErrHookPanic = errors.New("a hook is broken")
 
-// A BrokenHook calls Before ahead of each request that runs a script, and After behind it. The
-// zero value calls nothing.
+// A BrokenHook calls Before and After, if set, around each script request.
 type BrokenHook struct {
 	Before, After atomic.Pointer[func()]
 }
 
-// Reset makes the hook call nothing.
+// Reset clears Before and After.
 func (h *BrokenHook) Reset() {
 	h.Before.Store(nil)
 	h.After.Store(nil)
 }
 
-// Hook returns h as a client takes it.
+// Hook returns h as a client hook.
 func (h *BrokenHook) Hook() redistest.Hook {
 	return redistest.Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
@@ -51,7 +50,7 @@ func runHook(f *atomic.Pointer[func()]) {
 	}
 }
 
-// PanicValue returns what f panics with, and nil if it does not.
+// PanicValue returns the value that f panics with, or nil.
 func PanicValue(f func()) (v any) {
 	defer func() { v = recover() }()
 	f()

@@ -13,20 +13,18 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// NewKeyed returns a Keyed with a client of its own, as another process would
-// have.
+// NewKeyed returns a Keyed with its own client, like a separate process.
 func NewKeyed(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *warlock.Keyed {
 	return warlock.NewKeyed(s.Client(), Prefix, ttl, opts...)
 }
 
-// AssertUnused fails the test if k keeps anything.
+// AssertUnused fails the test if k still tracks an ID.
 func AssertUnused(t testing.TB, k *warlock.Keyed) {
 	t.Helper()
 	Process{InUse: k.Len}.AssertUnused(t)
 }
 
-// NewRW returns an RWMutex on Key with a client of its own, as another process
-// would have.
+// NewRW returns an RWMutex on Key with its own client, like a separate process.
 func NewRW(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *warlock.RWMutex {
 	return warlock.NewRWMutex(s.Client(), Key, ttl, opts...)
 }
@@ -57,7 +55,7 @@ func WLock(t testing.TB, rw *warlock.RWMutex) *warlock.Lease {
 	return rw.Lease()
 }
 
-// ReaderCount returns how many leases read, as Redis has it.
+// ReaderCount returns the number of read leases on Key in Redis.
 func ReaderCount(s *redistest.Server) int64 {
 	if s.Get(Key) != Shared {
 		return 0
@@ -67,13 +65,16 @@ func ReaderCount(s *redistest.Server) int64 {
 }
 
 // CountingMutex returns a Mutex on a fake clock, and a count of the scripts it runs.
-func CountingMutex(s *redistest.Server, opts ...warlock.Option) (*warlock.Mutex, *clockwork.FakeClock, *atomic.Int64) {
+func CountingMutex(
+	s *redistest.Server, opts ...warlock.Option,
+) (*warlock.Mutex, *clockwork.FakeClock, *atomic.Int64) {
 	client, clock := s.Client(), clockwork.NewFakeClock()
 	count := redistest.CountScripts(client)
-	return warlock.NewMutex(client, Key, LongTTL, append(opts, warlock.WithClock(clock))...), clock, count
+	m := warlock.NewMutex(client, Key, LongTTL, append(opts, warlock.WithClock(clock))...)
+	return m, clock, count
 }
 
-// CountTrips counts the round trips of a client from now on.
+// CountTrips counts client's round trips from now on.
 func CountTrips(client *redis.Client) *atomic.Int64 {
 	trips := new(atomic.Int64)
 	client.AddHook(redistest.Hook{

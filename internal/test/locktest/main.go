@@ -1,5 +1,5 @@
-// Package locktest has what the tests of locks share: the types of locks under one face,
-// and what locks, waits and checks in a line.
+// Package locktest has helpers for testing locks: a common wrapper for all lock
+// types, and one-line functions to lock, wait and assert.
 package locktest
 
 import (
@@ -23,12 +23,13 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Main is the TestMain of a package whose tests lock. It fails if goroutines of the
-// library outlive the tests.
+// Main is the TestMain for packages that test locks. It fails if library
+// goroutines outlive the tests.
 func Main(m *testing.M) {
-	logging.Disable()                              // go-redis's: clients are broken on purpose
-	slog.SetDefault(slog.New(slog.DiscardHandler)) // clients are broken on purpose
-	_ = flag.Set("test.parallel", "16")            // they mostly wait. More of them stall each other at their start
+	logging.Disable() // the tests break clients on purpose
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	// Tests mostly wait, but more than 16 stall each other while starting.
+	_ = flag.Set("test.parallel", "16")
 	code := m.Run()
 	if left := goroutinesLeft(); code == 0 && left != "" {
 		fmt.Println("FAIL: the library left goroutines:\n" + left)
@@ -37,8 +38,8 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
-// goroutinesLeft returns the stack of a goroutine of the library, if there
-// still is one after some patience.
+// goroutinesLeft waits up to HangTimeout for the library's goroutines to exit.
+// It returns the stack of one that did not, or "".
 func goroutinesLeft() string {
 	for limit := time.Now().Add(redistest.HangTimeout); ; <-time.After(time.Millisecond) {
 		left := LibraryGoroutine()
@@ -48,20 +49,19 @@ func goroutinesLeft() string {
 	}
 }
 
-// places matches the lines of a stack that say in which files its functions are. A
-// checkout may lie in any folder, also in one that has the name of a package.
-var places = regexp.MustCompile(`(?m)^\t.*$`)
+// fileLines matches the file paths in a stack trace. They are ignored because
+// the checkout's directory may be named like a package.
+var fileLines = regexp.MustCompile(`(?m)^\t.*$`)
 
-// ofTests drops the names of packages whose functions are no part of the library.
-var ofTests = strings.NewReplacer("warlock/internal/test/", "")
+// testPackages strips the paths of test helpers, which are not library code.
+var testPackages = strings.NewReplacer("warlock/internal/test/", "")
 
-// LibraryGoroutine returns the stack of a goroutine of the library, and "" if
-// there is none.
+// LibraryGoroutine returns the stack of a library goroutine, or "" if there is none.
 func LibraryGoroutine() string {
 	buf := make([]byte, 1<<20)
 	buf = buf[:runtime.Stack(buf, true)]
 	for stack := range strings.SplitSeq(string(buf), "\n\n") {
-		functions := ofTests.Replace(places.ReplaceAllString(stack, ""))
+		functions := testPackages.Replace(fileLines.ReplaceAllString(stack, ""))
 		for _, ours := range []string{"warlock-go/warlock.", "warlock/internal/"} {
 			if strings.Contains(functions, ours) {
 				return stack
@@ -71,27 +71,26 @@ func LibraryGoroutine() string {
 	return ""
 }
 
-// LongTTL is a ttl that no test outlives. A waiter that is woken within it was told: it would
-// not ask by itself in time.
+// LongTTL outlasts every test. A waiter that wakes within it must have been
+// notified, because it would not have polled yet.
 const LongTTL = 10 * time.Minute
 
-// NewMutex returns a Mutex on key with a client of its own, as another process
-// would have.
+// NewMutex returns a Mutex on Key with its own client, like a separate process.
 func NewMutex(s *redistest.Server, ttl time.Duration, opts ...warlock.Option) *warlock.Mutex {
 	return warlock.NewMutex(s.Client(), Key, ttl, opts...)
 }
 
-// Context returns a context that ends when a test has waited too long.
+// Context returns a context that ends with the test, or after HangTimeout.
 func Context(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// NoRetries leaves every fault to the library.
+// NoRetries disables go-redis's retries, so that the library sees every fault.
 func NoRetries(o *redis.Options) { o.MaxRetries = -1 }
 
-// ShortTimeouts makes a client give up soon on an answer that does not come.
+// ShortTimeouts disables retries and sets a short read timeout.
 func ShortTimeouts(o *redis.Options) {
 	o.MaxRetries = -1
 	o.ReadTimeout = 50 * time.Millisecond
@@ -106,7 +105,7 @@ func Lock(t testing.TB, m *warlock.Mutex) *warlock.Lease {
 	return m.Lease()
 }
 
-// Unlock unlocks m, which holds its lease.
+// Unlock unlocks m and fails the test on any error.
 func Unlock(t testing.TB, m *warlock.Mutex) {
 	t.Helper()
 	if err := m.UnlockContext(Context(t)); err != nil {
@@ -145,7 +144,7 @@ func WaitBy[T any](t testing.TB, limit time.Duration, c <-chan T, what string) (
 	return v
 }
 
-// WaitExactly receives from c, which must take exactly d of a bubble's time.
+// WaitExactly receives from c, which must take exactly d of virtual time.
 func WaitExactly[T any](t testing.TB, d time.Duration, c <-chan T, what string) T {
 	t.Helper()
 	begin := time.Now()
@@ -156,14 +155,14 @@ func WaitExactly[T any](t testing.TB, d time.Duration, c <-chan T, what string) 
 	return v
 }
 
-// Go runs f in a goroutine and returns a channel of its error.
+// Go runs f in a goroutine and returns a channel that receives its error.
 func Go(f func() error) <-chan error {
 	c := make(chan error, 1)
 	go func() { c <- f() }()
 	return c
 }
 
-// PanicText returns what f panics with, as text, and "" if it does not.
+// PanicText returns the value that f panics with as a string, or "".
 func PanicText(f func()) (text string) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -174,18 +173,17 @@ func PanicText(f func()) (text string) {
 	return ""
 }
 
-// Contains fails the test unless text holds each of parts.
+// Contains fails the test unless text contains all of parts.
 func Contains(t testing.TB, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
-			t.Errorf("got %q, which does not say %q", text, part)
+			t.Errorf("got %q, want it to contain %q", text, part)
 		}
 	}
 }
 
-// AssertOnlyFences fails the test if the server holds anything but fences, or a fence
-// that does not expire.
+// AssertOnlyFences fails the test unless all remaining keys are fences with a TTL.
 func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 	t.Helper()
 	redistest.Eventually(t, func() bool {
@@ -198,11 +196,11 @@ func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 	}, "only expiring fences are left of %q", s.Keys())
 }
 
-// LocalWaiters returns how many goroutines of this process wait for their turn at m, which is a
-// Mutex or an RWMutex. The types do not tell their users.
+// LocalWaiters returns the length of the local queue of m, a *Mutex or
+// *RWMutex. The public API does not expose it.
 func LocalWaiters(m any) int { return Inner[lock.Lock](m, "lock").Waiting() }
 
-// Inner returns the field of a struct that has the type T.
-func Inner[T any](of any, name string) *T {
-	return (*T)(reflect.ValueOf(of).Elem().FieldByName(name).Addr().UnsafePointer())
+// Inner returns a pointer to the named field of *ptr, which must have type T.
+func Inner[T any](ptr any, name string) *T {
+	return (*T)(reflect.ValueOf(ptr).Elem().FieldByName(name).Addr().UnsafePointer())
 }

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// A Pending is a call that runs beside a test in a bubble, such as LockContext.
+// A Pending is a call, such as LockContext, running in the background in a bubble.
 type Pending struct {
 	t      testing.TB
 	done   <-chan error
 	cancel context.CancelFunc
 }
 
-// Begin runs call in a goroutine, and returns when the bubble is idle. The context
-// of the call ends with the test.
+// Begin starts call in a goroutine and waits until the bubble is idle. The
+// call's context ends with the test.
 func Begin(t testing.TB, call func(context.Context) error) *Pending {
 	ctx, cancel := context.WithCancel(t.Context())
 	p := &Pending{t, Go(func() error { return call(ctx) }), cancel}
@@ -24,7 +24,7 @@ func Begin(t testing.TB, call func(context.Context) error) *Pending {
 	return p
 }
 
-// Returned reports whether the call has returned when the bubble is idle.
+// Returned waits until the bubble is idle and reports whether the call has returned.
 func (p *Pending) Returned() bool {
 	synctest.Wait()
 	return len(p.done) > 0

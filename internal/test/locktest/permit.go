@@ -9,9 +9,9 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// PermitLocker is a NewLocker for a Semaphore with one permit, for use by one goroutine.
-// The face has only LockContext, TryLockContext, UnlockContext and Lease. After
-// TryLockContext there is no lease, because a Semaphore shows it only to Do.
+// PermitLocker is a NewLocker for a Semaphore with one permit, for use by one
+// goroutine. It sets only LockContext, TryLockContext, UnlockContext and Lease.
+// Lease is nil after TryLockContext, because a Semaphore exposes it only to Do.
 func PermitLocker(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker {
 	p := &permit{sem: warlock.NewSemaphore(client, Key, 1, ttl, opts...)}
 	return Locker{

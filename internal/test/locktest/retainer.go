@@ -17,18 +17,19 @@ type Retainer struct {
 	Locker
 	T       *testing.T
 	S       *redistest.Server
-	Scripts *atomic.Int64 // that its client sends by itself
+	Scripts *atomic.Int64 // see redistest.CountScripts
 }
 
-// NewRetainer returns a retainer whose lock is free. A lease may be idle for an
-// hour, so only disuse or a recall ends it.
+// NewRetainer returns a Retainer whose lock is free. Its retention time is an
+// hour, so only disuse or a recall releases an idle lease.
 func NewRetainer(
-	t *testing.T, s *redistest.Server, newFace NewLocker, ttl time.Duration, opts ...warlock.Option,
+	t *testing.T, s *redistest.Server, newLocker NewLocker,
+	ttl time.Duration, opts ...warlock.Option,
 ) *Retainer {
 	t.Helper()
 	client := s.Client()
 	opts = append([]warlock.Option{warlock.WithRetention(time.Hour)}, opts...)
-	return &Retainer{newFace(client, ttl, opts...), t, s, redistest.CountScripts(client)}
+	return &Retainer{newLocker(client, ttl, opts...), t, s, redistest.CountScripts(client)}
 }
 
 // CountRequests returns how many requests f makes.
@@ -57,8 +58,8 @@ func (r *Retainer) Retain() (id string) {
 	return id
 }
 
-// retain calls use until that runs no script. In a bubble it must be the third call:
-// the first opens the mailbox, and the second gets a lease that may become idle.
+// retain calls use until a call runs no script. In a bubble that must be the third:
+// the first activates the subscriber, and the second gets a retainable lease.
 func retain(tb testing.TB, use func(), scripts *atomic.Int64) {
 	tb.Helper()
 	if redistest.InVirtualTime() {
@@ -74,7 +75,7 @@ func retain(tb testing.TB, use func(), scripts *atomic.Int64) {
 	}, "the lock is retained")
 }
 
-// Holder returns the ID under the key, or of a reader.
+// Holder returns the ID that holds Key, or the first reader's ID.
 func (r *Retainer) Holder() string {
 	id := r.S.Get(Key)
 	if id == "warlock:readers" {
@@ -89,16 +90,17 @@ func (r *Retainer) Holder() string {
 // AssertReleased fails the test unless the lock is free. In a bubble no time may pass.
 func (r *Retainer) AssertReleased(why string) {
 	r.T.Helper()
-	redistest.Eventually(r.T, func() bool { return r.S.Get(Key) == "" }, "the lock goes back: %s", why)
+	redistest.Eventually(r.T, func() bool { return r.S.Get(Key) == "" },
+		"the lock is released: %s", why)
 }
 
-// AcquireMethods are the ways in which another process takes a lock.
+// AcquireMethods lists the ways in which another process can acquire a lock.
 var AcquireMethods = map[string]func(f Locker) error{
 	"LockContext":    func(f Locker) error { return f.LockContext(context.Background()) },
 	"TryLockContext": tryRetained,
 }
 
-// tryRetained makes one attempt. That waits 50 ms for the holder, so it needs a bubble.
+// tryRetained makes one attempt. It allows the holder only 50 ms, so it needs a bubble.
 func tryRetained(f Locker) error {
 	if ok, err := f.TryLockContext(context.Background()); ok || err != nil {
 		return err

@@ -11,30 +11,31 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The lock that most tests use, and what Redis has of it.
+// The lock that most tests use, and its keys in Redis.
 const (
 	Prefix  = "invoice:"
-	ID      = "42" // of a Keyed
+	ID      = "42" // for a Keyed
 	Key     = Prefix + ID
 	Queue   = "warlock:{" + Key + "}:queue"
 	Readers = "warlock:{" + Key + "}:readers"
 	Waiters = "warlock:{" + Key + "}:waiters"
-	Shared  = "warlock:readers" // what the key holds while readers do
+	Shared  = "warlock:readers" // the value of Key while readers hold it
 )
 
-// WaitQueued waits until n wait in Redis.
+// WaitQueued waits until n waiters are in the Redis queue.
 func WaitQueued(t testing.TB, s *redistest.Server, n int) {
 	t.Helper()
-	redistest.Eventually(t, func() bool { return s.Do("ZCARD", Queue) == int64(n) }, "%d wait in Redis", n)
+	redistest.Eventually(t, func() bool { return s.Do("ZCARD", Queue) == int64(n) },
+		"%d waiters are queued in Redis", n)
 }
 
-// Subscribers returns how many mailboxes are open on the server.
+// Subscribers returns the number of active subscribers on the server.
 func Subscribers(t testing.TB, s *redistest.Server) int {
 	t.Helper()
 	return len(Channels(t, s))
 }
 
-// Channels returns the channels of the mailboxes that are open on the server.
+// Channels returns the channels of the active subscribers.
 func Channels(t testing.TB, s *redistest.Server) []string {
 	t.Helper()
 	open, err := s.Admin.PubSubChannels(t.Context(), "warlock:mailbox:*").Result()
@@ -44,23 +45,23 @@ func Channels(t testing.TB, s *redistest.Server) []string {
 	return open
 }
 
-// SubscribedWaiters returns how many waiters have asked since their mailboxes were open,
-// and so sleep until they are told.
+// SubscribedWaiters returns how many waiters have sent a request since their
+// subscriber became active, and so sleep until they are notified.
 func SubscribedWaiters(s *redistest.Server) (n int) {
-	for _, note := range s.Admin.HVals(context.Background(), Waiters).Val() {
-		if strings.HasSuffix(note, " 1 r") || strings.HasSuffix(note, " 1 w") {
+	for _, record := range s.Admin.HVals(context.Background(), Waiters).Val() {
+		if strings.HasSuffix(record, " 1 r") || strings.HasSuffix(record, " 1 w") {
 			n++
 		}
 	}
 	return n
 }
 
-// Command returns a function that has the administrator run a command.
+// Command returns a function that runs a command through the server's Admin client.
 func Command(words ...any) func(*testing.T, *redistest.Server) {
 	return func(t *testing.T, s *redistest.Server) { t.Helper(); s.Do(words...) }
 }
 
-// Inspect returns what warlock.Inspect says of key.
+// Inspect calls warlock.Inspect and fails the test on error.
 func Inspect(t *testing.T, client redis.UniversalClient, key string) warlock.Status {
 	t.Helper()
 	status, err := warlock.Inspect(t.Context(), client, key)

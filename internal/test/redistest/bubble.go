@@ -17,33 +17,34 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// InBubble runs test in a bubble of testing/synctest, with a server whose clock is
-// the bubble's. Requests take no time. The server is the one that
-// WARLOCK_REDIS_SERVER names, or else a miniredis. They differ by a millisecond:
-// a key of miniredis expires at its deadline, and a key of Redis just after it.
+// InBubble runs test in a testing/synctest bubble, with a server that follows
+// the bubble's clock. Requests take no time. The server is WARLOCK_REDIS_SERVER
+// if that is set, and otherwise miniredis. They differ by a millisecond:
+// miniredis expires a key at its deadline, and Redis just after it.
 //
-// The test fails if a goroutine is left a minute after it. If its callers wait for
-// a connection of a pool, it must call AllowPoolWaits first.
+// The test fails if a goroutine outlives it by a minute. A test that exhausts a
+// connection pool must call AllowPoolWaits first.
 func InBubble(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
 	Bubble(t, func(t *testing.T) { test(t, StartInBubble(t)) })
 }
 
-// InBubbleWithScripts is InBubble for thousands of small tests to which it does not
-// matter whether the server knows the scripts. A real server keeps them from one such
-// test to the next, because to load them takes longer than the test.
+// InBubbleWithScripts is like InBubble, but a real server keeps its script
+// cache between such tests. It is for thousands of small tests that do not
+// depend on the cache and take less time than loading the scripts.
 func InBubbleWithScripts(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
 	Bubble(t, func(t *testing.T) {
-		test(t, startVirtual(t, &virtual{real: named(), keepScripts: true}))
+		test(t, startVirtual(t, &virtual{real: useRealServer(), keepScripts: true}))
 	})
 }
 
-// ParallelInBubble is InBubble in a parallel subtest. It may return before the test has begun.
+// ParallelInBubble runs InBubble in a parallel subtest, which may start after
+// it returns.
 func ParallelInBubble(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
 	name := "memory"
-	if named() {
+	if useRealServer() {
 		name = "server"
 	}
 	t.Run(name, func(t *testing.T) {
@@ -52,24 +53,24 @@ func ParallelInBubble(t *testing.T, test func(t *testing.T, s *Server)) {
 	})
 }
 
-// OnRedis is InBubble for a test that needs a real server, which it starts with
-// args. It skips the test unless WARLOCK_REDIS_SERVER names one.
+// OnRedis is like InBubble, but needs a real server, which it starts with args.
+// It skips the test unless WARLOCK_REDIS_SERVER is set.
 func OnRedis(t *testing.T, test func(t *testing.T, s *Server), args ...string) {
 	t.Helper()
 	SkipUnlessNamed(t)
 	Bubble(t, func(t *testing.T) { test(t, StartInBubble(t, args...)) })
 }
 
-// OnMiniredis is InBubble for a test that needs s.Mini.
+// OnMiniredis is like InBubble, but always uses miniredis, available as s.Mini.
 func OnMiniredis(t *testing.T, test func(t *testing.T, s *Server)) {
 	t.Helper()
 	Bubble(t, func(t *testing.T) { test(t, startVirtual(t, &virtual{})) })
 }
 
-// Bubble is InBubble for a test that starts its servers itself.
+// Bubble is like InBubble, for a test that starts its own servers.
 func Bubble(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
-	if named() {
+	if useRealServer() {
 		requireServer(t)
 		requireClock(t)
 	}
@@ -79,17 +80,17 @@ func Bubble(t *testing.T, test func(t *testing.T)) {
 	})
 }
 
-// StartInBubble starts one more server in a bubble. A miniredis ignores args.
+// StartInBubble starts another server in the current bubble. miniredis ignores args.
 func StartInBubble(t *testing.T, args ...string) *Server {
 	t.Helper()
-	return startVirtual(t, &virtual{real: named(), args: args})
+	return startVirtual(t, &virtual{real: useRealServer(), args: args})
 }
 
-// AllowPoolWaits lets the one bubble of t exhaust the pool of a client. Call it
-// before the bubble. Neither t nor its parents may be parallel.
+// AllowPoolWaits lets t's single bubble exhaust a connection pool. Call it
+// before starting the bubble. Neither t nor its parents may be parallel.
 //
-// go-redis keeps the timers for such waits in a global sync.Pool, and to use a
-// timer of another bubble is fatal. Two garbage collections empty a sync.Pool.
+// go-redis keeps the timers for pool waits in a global sync.Pool, and using a
+// timer from another bubble is fatal. Two garbage collections empty a sync.Pool.
 func AllowPoolWaits(t *testing.T) {
 	t.Setenv("REDISTEST_ALONE", "1") // panics in a parallel test
 	emptyPools := func() { runtime.GC(); runtime.GC() }
@@ -97,8 +98,8 @@ func AllowPoolWaits(t *testing.T) {
 	t.Cleanup(emptyPools)
 }
 
-// WaitIdle waits until all other goroutines of the bubble are blocked. It does
-// nothing for a server in real time.
+// WaitIdle waits until all other goroutines in the bubble are blocked. Outside
+// a bubble it does nothing.
 func (s *Server) WaitIdle() {
 	if s.virtual != nil {
 		synctest.Wait()
@@ -111,9 +112,9 @@ func InVirtualTime() bool {
 	return now == now.Round(0) // a bubble's time has no monotonic reading
 }
 
-func named() bool { return os.Getenv(serverVariable) != "" }
+func useRealServer() bool { return os.Getenv(serverVariable) != "" }
 
-// virtual is what a Server in a bubble has instead of a port.
+// virtual is the state of a Server that runs in a bubble.
 type virtual struct {
 	real        bool
 	args        []string
@@ -123,7 +124,7 @@ type virtual struct {
 	backend backend
 }
 
-// A backend is one run of a server in a bubble: a *bubble.Redis or a *lockstep.
+// A backend is a *bubble.Redis or a *lockstep. A restart replaces it.
 type backend interface {
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	Close()
@@ -133,7 +134,7 @@ var virtualServers atomic.Int64
 
 func startVirtual(t *testing.T, v *virtual) *Server {
 	t.Helper()
-	// Nobody listens at the address. go-redis would look up a name.
+	// Nothing listens on this address. A host name would cause a DNS lookup.
 	addr := fmt.Sprint("127.0.0.1:", 1+virtualServers.Add(1)%65535)
 	s := &Server{Addr: addr, Link: new(Link), tb: t, virtual: v}
 	s.boot()

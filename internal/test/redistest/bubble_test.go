@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Every exact time in the tests on real servers rests on this.
+// Every exact timing assertion against a real server depends on this.
 func TestServerFollowsTheBubble(t *testing.T) {
 	OnRedis(t, func(t *testing.T, s *Server) {
 		for range 100 {

@@ -8,16 +8,16 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// This file has what programs make of their clients: hooks that put a prefix in
-// front of keys, written in several ways, and types that wrap a client.
+// This file has the ways in which programs customize their clients: several
+// styles of hook that prefixes keys, and wrapper types.
 
-// A Variant returns a client that behaves like client, and puts prefix in front
-// of the keys of scripts. It may add a hook to client.
+// A Variant returns a client that behaves like client but adds prefix to the
+// keys of scripts. It may add a hook to client.
 type Variant func(client redis.UniversalClient, prefix string) redis.UniversalClient
 
 type client = redis.UniversalClient
 
-// Variants has each Variant by its name.
+// Variants lists every Variant by name.
 var Variants = map[string]Variant{
 	"hook": Prefixed,
 	"hook that restores the keys": func(c client, prefix string) client {
@@ -49,16 +49,16 @@ var Variants = map[string]Variant{
 	"AutoPipeliner with a hook": func(c client, prefix string) client {
 		auto, err := Prefixed(c, prefix).AutoPipeline()
 		if err != nil {
-			panic(err) // only a Ring has none
+			panic(err) // fails only for a Ring
 		}
 		return auto
 	},
 }
 
-// A wrapper has only the methods of the interface.
+// A wrapper hides the client's concrete type.
 type wrapper struct{ redis.UniversalClient }
 
-// Prefixed adds the usual hook to client, which changes each command in place.
+// Prefixed adds the usual prefix hook, which modifies commands in place.
 func Prefixed(client redis.UniversalClient, prefix string) redis.UniversalClient {
 	client.AddHook(prefixing(prefix))
 	return client
@@ -89,7 +89,7 @@ func prefixing(prefix string) Hook {
 	}
 }
 
-// restoring is prefixing, and leaves no trace in the commands.
+// restoring is like prefixing, but restores the arguments afterward.
 func restoring(prefix string) Hook {
 	inner := prefixing(prefix)
 	return Hook{
@@ -106,7 +106,7 @@ func restoring(prefix string) Hook {
 	}
 }
 
-// copying is prefixing, and sends clones of the scripts.
+// copying is like prefixing, but modifies and sends clones of the commands.
 func copying(prefix string) Hook {
 	pipeline := func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
 		if !IsScript(cmds[0]) {
@@ -134,13 +134,13 @@ func copying(prefix string) Hook {
 	}
 }
 
-// untyped has the methods for the reply of a script.
+// untyped gives access to a script's reply.
 type untyped interface {
 	Val() any
 	SetVal(any)
 }
 
-// checkingContext passes on no command whose context has ended, as a rate limiter does.
+// checkingContext rejects commands whose context has ended, like a rate limiter.
 var checkingContext = Hook{
 	Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		if ctx.Err() != nil {
@@ -156,7 +156,7 @@ var checkingContext = Hook{
 	},
 }
 
-// An overriding client adds the prefix in its own Process and Pipeline.
+// An overriding client adds the prefix in its own Process and Pipeline methods.
 type overriding struct {
 	redis.UniversalClient
 	prefix string

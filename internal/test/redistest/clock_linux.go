@@ -16,8 +16,8 @@ import (
 //go:embed testdata/clock.c
 var clockSource string
 
-// StartWithClock starts a real server whose wall clock SetClock and StopClock
-// set. It needs Linux and a C compiler, because the clock is a preloaded library.
+// StartWithClock starts a real server whose wall clock is controlled by SetClock
+// and StopClock. It preloads a library, so it needs Linux and a C compiler.
 func StartWithClock(tb TB, args ...string) *Server {
 	tb.Helper()
 	s := &Server{tb: tb, args: args}
@@ -26,8 +26,8 @@ func StartWithClock(tb TB, args ...string) *Server {
 	return s
 }
 
-// SetClock sets the clock of a real server ahead by offset, from the bubble's clock
-// or, in whole seconds, from the machine's. The clock goes on from there.
+// SetClock makes a real server's clock run offset ahead of the bubble's clock
+// or, outside a bubble and in whole seconds, ahead of the machine's.
 func (s *Server) SetClock(offset time.Duration) {
 	if s.virtual != nil {
 		s.virtual.current().(*lockstep).setOffset(offset)
@@ -37,8 +37,8 @@ func (s *Server) SetClock(offset time.Duration) {
 	binary.NativeEndian.PutUint64(s.clock[8:], 0)
 }
 
-// StopClock stops the clock of a server from StartWithClock at a time, in whole
-// microseconds.
+// StopClock freezes the clock of a server from StartWithClock at the given
+// time, truncated to microseconds.
 func (s *Server) StopClock(at time.Time) {
 	binary.NativeEndian.PutUint64(s.clock[8:], uint64(at.UnixMicro()))
 }
@@ -48,8 +48,8 @@ func requireClock(tb TB) {
 	Require(tb, "gcc")
 }
 
-// preloadClock prepares s to start with clock.c. The server gets the library and
-// its settings as open files that have no name, so nothing is left on disk.
+// preloadClock configures s to start with clock.c. The library and its settings
+// are passed as unlinked open files, so nothing is left on disk.
 func (s *Server) preloadClock() {
 	s.tb.Helper()
 	requireClock(s.tb)
@@ -63,7 +63,7 @@ func (s *Server) preloadClock() {
 	}
 	defer os.Remove(settings.Name())
 	s.tb.Cleanup(func() { _ = settings.Close() })
-	const size = 16 // of struct setting
+	const size = 16 // sizeof(struct setting)
 	if err := settings.Truncate(size); err != nil {
 		s.tb.Fatal(err)
 	}

@@ -4,7 +4,7 @@ package redistest
 
 import "time"
 
-// StartWithClock skips the test: a server's clock can be set on Linux only.
+// StartWithClock skips the test: setting a server's clock needs Linux.
 func StartWithClock(tb TB, _ ...string) *Server {
 	tb.Helper()
 	requireClock(tb)

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Cluster makes two nodes a cluster, each with half of the slots.
+// Cluster joins two nodes into a cluster, each with half of the slots.
 func Cluster(tb TB, a, b *Server) {
 	tb.Helper()
 	a.AddSlots(0, 8191)
@@ -16,7 +16,8 @@ func Cluster(tb TB, a, b *Server) {
 	Eventually(tb, func() bool { return ClusterOK(a) && ClusterOK(b) }, "the cluster is up")
 }
 
-// AddSlots assigns the slots from first to last to a node. Redis 6.2 has no ADDSLOTSRANGE.
+// AddSlots assigns slots first to last to a node. It avoids ADDSLOTSRANGE,
+// which Redis 6.2 lacks.
 func (s *Server) AddSlots(first, last int) {
 	s.tb.Helper()
 	if err := s.Admin.ClusterAddSlotsRange(context.Background(), first, last).Err(); err != nil {
@@ -24,36 +25,36 @@ func (s *Server) AddSlots(first, last int) {
 	}
 }
 
-// Meet lets two nodes know each other.
+// Meet introduces b to a, and waits until a lists it.
 func Meet(tb TB, a, b *Server) {
 	tb.Helper()
 	host, port := hostPort(tb, b)
 	id := b.nodeID()
 	Eventually(tb, func() bool {
-		a.Do("CLUSTER", "MEET", host, port) // again, since a handshake may fail
+		a.Do("CLUSTER", "MEET", host, port) // repeated because a handshake may fail
 		return strings.Contains(fmt.Sprint(a.Do("CLUSTER", "NODES")), id)
 	}, "the nodes have met")
 }
 
-// ClusterOK reports whether, as s sees it, the cluster serves all slots.
+// ClusterOK reports whether s considers all slots served.
 func ClusterOK(s *Server) bool {
 	info, err := s.Admin.ClusterInfo(context.Background()).Result()
 	return err == nil && strings.Contains(info, "cluster_state:ok")
 }
 
-// MoveSlot moves the slot of key, with all that is in it, from one node to the
-// other, and runs during when the keys have moved and the slot has not.
+// MoveSlot migrates key's slot and all its keys between two nodes. It calls
+// during after the keys have moved but before the slot is reassigned.
 func MoveSlot(tb TB, from, to *Server, key string, during func()) {
 	tb.Helper()
 	slot := from.Do("CLUSTER", "KEYSLOT", key)
-	// The new owner must get the higher epoch. Else a late message of the old one takes
-	// the slot back, and each node names the other.
+	// The new owner must get the higher epoch. Otherwise a late message from
+	// the old owner takes the slot back, and the nodes redirect to each other.
 	Eventually(tb, func() bool {
 		return from.epoch("current") == to.epoch("current") && from.epoch("my") != to.epoch("my")
 	}, "the nodes agree on their epochs")
 	OpenSlot(tb, from, to, key)
-	const most = 10000 // keys
-	if keys := from.Do("CLUSTER", "GETKEYSINSLOT", slot, most).([]any); len(keys) > 0 {
+	const maxKeys = 10000
+	if keys := from.Do("CLUSTER", "GETKEYSINSLOT", slot, maxKeys).([]any); len(keys) > 0 {
 		MoveKeys(tb, from, to, keys...)
 	}
 	during()
@@ -62,7 +63,7 @@ func MoveSlot(tb TB, from, to *Server, key string, during func()) {
 	}
 }
 
-// OpenSlot begins to move the slot of key from one node to the other, and moves none of its keys.
+// OpenSlot starts migrating key's slot, without moving any keys.
 func OpenSlot(tb TB, from, to *Server, key string) {
 	tb.Helper()
 	slot := from.Do("CLUSTER", "KEYSLOT", key)
@@ -70,14 +71,15 @@ func OpenSlot(tb TB, from, to *Server, key string) {
 	from.Do("CLUSTER", "SETSLOT", slot, "MIGRATING", to.nodeID())
 }
 
-// MoveKeys moves keys of a slot that is open.
+// MoveKeys migrates keys after OpenSlot.
 func MoveKeys(tb TB, from, to *Server, keys ...any) {
 	tb.Helper()
 	host, port := hostPort(tb, to)
-	from.Do(append([]any{"MIGRATE", host, port, "", 0, HangTimeout.Milliseconds(), "KEYS"}, keys...)...)
+	migrate := []any{"MIGRATE", host, port, "", 0, HangTimeout.Milliseconds(), "KEYS"}
+	from.Do(append(migrate, keys...)...)
 }
 
-// epoch returns the node's own epoch, "my", or the highest that it knows, "current".
+// epoch returns the node's own epoch ("my") or the highest it knows ("current").
 func (s *Server) epoch(which string) string {
 	s.tb.Helper()
 	_, rest, _ := strings.Cut(fmt.Sprint(s.Do("CLUSTER", "INFO")), "cluster_"+which+"_epoch:")

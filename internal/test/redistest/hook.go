@@ -9,17 +9,15 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A Hook is a redis.Hook made of functions. Each function runs in place of the
-// step that it is named for, and calls next to take the step. A step whose
-// function is nil is taken as it is.
+// A Hook is a redis.Hook built from functions. Each one wraps the step that it
+// is named after, and calls next to perform it. A nil function changes nothing.
 type Hook struct {
 	Dial     func(next redis.DialHook) redis.DialHook
 	Process  func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error
 	Pipeline func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error
 }
 
-// Before returns a Hook that calls f with each script that a client sends by
-// itself, before the client sends it.
+// Before returns a Hook that calls f before each script that is not pipelined.
 func Before(f func(script redis.Cmder)) Hook {
 	return Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		if IsScript(cmd) {
@@ -58,47 +56,47 @@ func (h Hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessP
 // IsScript reports whether cmd runs a script.
 func IsScript(cmd redis.Cmder) bool { return strings.HasPrefix(cmd.Name(), "eval") }
 
-// IsProbe reports whether cmd runs the script by which a mailbox sends itself a
-// message. The channel is the script's only argument, behind one key.
+// IsProbe reports whether cmd is the script with which a subscriber publishes
+// to its own channel. It has one key, and the channel as its only argument.
 func IsProbe(cmd redis.Cmder) bool {
 	args := cmd.Args()
 	channel, _ := args[len(args)-1].(string)
 	return IsScript(cmd) && len(args) == 3+1+1 && strings.HasPrefix(channel, "warlock:mailbox:")
 }
 
-// The words of a script's command in front of its arguments: EVALSHA, the hash, the number
-// of keys, and the keys of a lock, or of a lock on a server of a quorum.
-const keyWords, quorumKeyWords = 3 + 6, 3 + 7
+// The length of a script command before its arguments: EVALSHA, the hash, the
+// key count, and the keys of an ordinary or a quorum lock.
+const headerLen, quorumHeaderLen = 3 + 6, 3 + 7
 
-// IsBallot reports whether cmd asks a server of a quorum for its vote.
-func IsBallot(cmd redis.Cmder) bool { return IsScript(cmd) && len(cmd.Args()) == quorumKeyWords+11 }
+// IsBallot reports whether cmd requests a quorum server's vote.
+func IsBallot(cmd redis.Cmder) bool {
+	return IsScript(cmd) && len(cmd.Args()) == quorumHeaderLen+11
+}
 
-// IsRepair reports whether cmd tells a server of a quorum of a lease that others have.
+// IsRepair reports whether cmd writes a held lease to a quorum server that lacks it.
 func IsRepair(cmd redis.Cmder) bool {
-	return IsBallot(cmd) && fmt.Sprint(cmd.Args()[quorumKeyWords+4]) == "-1"
+	return IsBallot(cmd) && fmt.Sprint(cmd.Args()[quorumHeaderLen+4]) == "-1"
 }
 
-// IsVoteReturn reports whether cmd gives a lock back on a server of a quorum.
+// IsVoteReturn reports whether cmd returns a vote to a quorum server.
 func IsVoteReturn(cmd redis.Cmder) bool {
-	return IsScript(cmd) && len(cmd.Args()) == quorumKeyWords+13
+	return IsScript(cmd) && len(cmd.Args()) == quorumHeaderLen+13
 }
 
-// IsRenewal reports whether cmd makes a lease live longer.
+// IsRenewal reports whether cmd renews a lease.
 func IsRenewal(cmd redis.Cmder) bool {
-	args := len(cmd.Args()) - keyWords // that of a permit says so
+	args := len(cmd.Args()) - headerLen // a permit's renewal has one more
 	return IsScript(cmd) && (args == 4 || args == 5)
 }
 
-// CountScripts returns a count of the scripts that client sends by itself for
-// its locks.
+// CountScripts adds a Counting hook to client and returns its counter.
 func CountScripts(client redis.UniversalClient) *atomic.Int64 {
 	count := new(atomic.Int64)
 	client.AddHook(Counting(count))
 	return count
 }
 
-// Counting returns a Hook that counts the scripts that a client sends by itself
-// for its locks. The count leaves out the probes of the client's mailbox.
+// Counting returns a Hook that counts scripts, except pipelined ones and probes.
 func Counting(count *atomic.Int64) Hook {
 	return Before(func(script redis.Cmder) {
 		if !IsProbe(script) {

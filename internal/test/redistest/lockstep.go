@@ -16,32 +16,32 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// A lockstep is a real server that runs in the virtual time of a bubble.
+// A lockstep is a real server that runs in a bubble's virtual time.
 //
-// A bubble's time stands still while a goroutine reads from a socket. So each
-// request is a step: set the server's clock to the bubble's, send the request, and
-// read its replies and all the messages it published. No goroutine reads from the
-// server in between, so the bubble's time can pass. However slow the machine is, a
-// request takes no virtual time.
+// A bubble's clock stops while a goroutine reads from a socket, so each request
+// is one synchronous step: set the server's clock to the bubble's, send the
+// request, and read its replies and any messages that it published. Nothing
+// reads from the server between steps, so virtual time can advance. A request
+// takes no virtual time, however slow the machine is.
 //
-// Commands that block in the server, such as BLPOP or CLIENT PAUSE, cannot work. A
-// Line answers WAIT.
+// Commands that block in the server, such as BLPOP or CLIENT PAUSE, cannot
+// work. WAIT is emulated by the Link.
 type lockstep struct {
-	mu      sync.Mutex // held for a step; guards the following
-	process *process   // nil: killed
+	mu      sync.Mutex // held during a step; guards the fields below
+	process *process   // nil after Close
 	offset  time.Duration
-	links   []*link
+	conns   []*lockstepConn
 }
 
-// A link is a connection to a lockstep.
-type link struct {
+// A lockstepConn is a connection to a lockstep.
+type lockstepConn struct {
 	server *lockstep
 	client *bubble.Conn
 	socket net.Conn
 	in     *bufio.Reader
 
-	splitter splitter
-	listens  bool // the server may send without being asked
+	splitter  splitter
+	listening bool // the server may push messages
 }
 
 const stepMarker marker = markerPrefix + "step"
@@ -56,18 +56,18 @@ func (s *lockstep) Dial(_ context.Context, network, _ string) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
-	l := &link{server: s, socket: socket, in: bufio.NewReader(socket)}
-	l.client = bubble.NewConn(l)
-	s.links = append(s.links, l)
-	return l.client, nil
+	c := &lockstepConn{server: s, socket: socket, in: bufio.NewReader(socket)}
+	c.client = bubble.NewConn(c)
+	s.conns = append(s.conns, c)
+	return c.client, nil
 }
 
-// Close closes all connections, and gives the process up.
+// Close closes all connections and releases the process.
 func (s *lockstep) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.links) > 0 {
-		s.links[0].closeLocked()
+	for len(s.conns) > 0 {
+		s.conns[0].closeLocked()
 	}
 	if s.process != nil {
 		s.process.release()
@@ -81,30 +81,31 @@ func (s *lockstep) setOffset(d time.Duration) {
 	s.offset = d
 }
 
-// Carry implements bubble.Carrier. It takes one step.
-func (l *link) Carry(p []byte) {
-	s := l.server
+// Carry implements bubble.Carrier by running one step.
+func (c *lockstepConn) Carry(p []byte) {
+	s := c.server
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	commands := l.splitter.split(p)
-	if len(commands) == 0 || !slices.Contains(s.links, l) {
+	commands := c.splitter.split(p)
+	if len(commands) == 0 || !slices.Contains(s.conns, c) {
 		return
 	}
 	var request []byte
-	mayDisconnect := false // other clients
-	for _, c := range commands {
-		request = append(request, c.raw...)
-		l.listens = l.listens || strings.HasSuffix(c.name, "subscribe") || c.name == "monitor"
-		if administers(c) {
-			s.process.changed, mayDisconnect = true, true
+	mayDisconnect := false // whether other clients may be disconnected
+	for _, cmd := range commands {
+		request = append(request, cmd.raw...)
+		c.listening = c.listening || strings.HasSuffix(cmd.name, "subscribe") ||
+			cmd.name == "monitor"
+		if isAdmin(cmd) {
+			s.process.dirty, mayDisconnect = true, true
 		}
 	}
 	s.process.StopClock(time.Now().Add(s.offset))
-	l.send(request)
-	l.receiveLocked(len(commands))
+	c.send(request)
+	c.receiveLocked(len(commands))
 
-	others := slices.DeleteFunc(slices.Clone(s.links), func(other *link) bool {
-		return other == l || !other.listens && !mayDisconnect
+	others := slices.DeleteFunc(slices.Clone(s.conns), func(other *lockstepConn) bool {
+		return other == c || !other.listening && !mayDisconnect
 	})
 	for _, other := range others {
 		other.send(nil)
@@ -114,8 +115,8 @@ func (l *link) Carry(p []byte) {
 	}
 }
 
-// administers reports whether c may change more than a server's data and scripts.
-func administers(c command) bool {
+// isAdmin reports whether c may change more than the server's data and scripts.
+func isAdmin(c command) bool {
 	switch c.name {
 	case "acl", "config", "debug", "replicaof", "shutdown", "cluster", "function":
 		return true
@@ -125,28 +126,28 @@ func administers(c command) bool {
 	return false
 }
 
-// send sends request, and a marker behind it.
-func (l *link) send(request []byte) {
-	_ = l.socket.SetDeadline(time.Now().Add(HangTimeout))           // a socket counts real time
-	_, _ = l.socket.Write(append(request, stepMarker.request()...)) // the next read fails too
+// send writes request followed by a marker.
+func (c *lockstepConn) send(request []byte) {
+	_ = c.socket.SetDeadline(time.Now().Add(HangTimeout))           // sockets use real time
+	_, _ = c.socket.Write(append(request, stepMarker.request()...)) // the next read reports errors
 }
 
-// receiveLocked passes on all that the server sends before the marker, which
-// follows that many commands.
-func (l *link) receiveLocked(commands int) {
+// receiveLocked forwards everything that the server sends before the marker's
+// reply. commands is the number of commands that preceded the marker.
+func (c *lockstepConn) receiveLocked(commands int) {
 	var replies []byte
 	for ; ; commands-- {
-		more, err := appendValue(replies, l.in)
+		more, err := appendValue(replies, c.in)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			panic("redistest: the server does not reply; a command that blocks cannot run in a bubble")
+			panic("redistest: no reply from the server; blocking commands cannot run in a bubble")
 		}
-		// Valkey 9 asks for the password before it looks a command up.
+		// Valkey 9 checks authentication before it looks up a command.
 		last := more[len(replies):]
 		refused := commands <= 0 && bytes.HasPrefix(last, []byte("-NOAUTH"))
 		if err != nil || refused || stepMarker.isReply(last) {
-			l.client.Deliver(replies)
+			c.client.Deliver(replies)
 			if err != nil {
-				l.closeLocked()
+				c.closeLocked()
 			}
 			return
 		}
@@ -155,20 +156,20 @@ func (l *link) receiveLocked(commands int) {
 }
 
 // Closed implements bubble.Carrier.
-func (l *link) Closed() {
-	l.server.mu.Lock()
-	defer l.server.mu.Unlock()
-	l.closeLocked()
+func (c *lockstepConn) Closed() {
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	c.closeLocked()
 }
 
-// closeLocked returns when the server has dropped the connection, so that the next
-// step no longer counts it as a subscriber.
-func (l *link) closeLocked() {
-	l.server.links = slices.DeleteFunc(l.server.links, func(other *link) bool { return other == l })
-	l.client.End(io.EOF)
-	// The connection may be closed already.
-	_ = l.socket.SetDeadline(time.Now().Add(HangTimeout))
-	_, _ = io.WriteString(l.socket, "QUIT\r\n")
-	_, _ = io.Copy(io.Discard, l.in)
-	_ = l.socket.Close()
+// closeLocked waits until the server has dropped the connection, so that the
+// next step no longer counts it as a subscriber.
+func (c *lockstepConn) closeLocked() {
+	c.server.conns = slices.DeleteFunc(c.server.conns, func(o *lockstepConn) bool { return o == c })
+	c.client.End(io.EOF)
+	// The connection may already be closed.
+	_ = c.socket.SetDeadline(time.Now().Add(HangTimeout))
+	_, _ = io.WriteString(c.socket, "QUIT\r\n")
+	_, _ = io.Copy(io.Discard, c.in)
+	_ = c.socket.Close()
 }

@@ -7,14 +7,13 @@ import (
 	"sync"
 )
 
-// A Log keeps what is written to it. Its methods may be called concurrently.
-// The zero value is an empty Log.
+// A Log collects log output. The zero value is ready for concurrent use.
 type Log struct {
 	mu  sync.Mutex
 	buf bytes.Buffer // guarded by mu
 }
 
-// Logger returns a logger that writes lines of text to l.
+// Logger returns a logger that writes to l in text format.
 func (l *Log) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
 // Write appends p to l.
@@ -24,12 +23,12 @@ func (l *Log) Write(p []byte) (int, error) {
 	return l.buf.Write(p)
 }
 
-// String returns all that was written so far.
+// String returns everything written so far.
 func (l *Log) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.buf.String()
 }
 
-// Count returns how often part was written so far.
+// Count returns the number of occurrences of part so far.
 func (l *Log) Count(part string) int { return strings.Count(l.String(), part) }

@@ -6,32 +6,34 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A Network returns a client of s. Good, Lossy and Deaf differ in what gets lost.
+// A Network returns a client for s. See Reliable, Lossy and NoMessages.
 type Network func(s *Server, change ...func(*redis.Options)) redis.UniversalClient
 
-// Reliable returns a client of s that loses nothing.
+// Reliable returns a client without injected faults.
 func Reliable(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
 	return s.Client(change...)
 }
 
-// Lossy returns a client of s that loses about one in ten replies to scripts, in a
-// fixed sequence. The server runs the script, and the connection breaks before the
-// reply. go-redis retries once, without a pause.
+// Lossy returns a client that loses about one in ten script replies, in a fixed
+// sequence: the script runs, and the connection closes before the reply.
+// go-redis retries once, without backoff.
 func Lossy(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
-	line := new(Link)
-	line.Break(func(n int) Fault {
+	link := new(Link)
+	link.Break(func(n int) Fault {
 		if rand.New(rand.NewPCG(1, uint64(n))).IntN(10) == 0 {
 			return Disconnected
 		}
 		return None
 	})
-	once := func(o *redis.Options) { o.MinRetryBackoff, o.MaxRetryBackoff, o.MaxRetries = -1, -1, 1 }
-	return line.Client(s, append([]func(*redis.Options){once}, change...)...)
+	once := func(o *redis.Options) {
+		o.MinRetryBackoff, o.MaxRetryBackoff, o.MaxRetries = -1, -1, 1
+	}
+	return link.Client(s, append([]func(*redis.Options){once}, change...)...)
 }
 
-// NoMessages returns a client of s that can subscribe but receives no messages.
+// NoMessages returns a client that can subscribe but receives no messages.
 func NoMessages(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
-	line := new(Link)
-	line.DropMessages(true)
-	return line.Client(s, change...)
+	link := new(Link)
+	link.DropMessages(true)
+	return link.Client(s, change...)
 }

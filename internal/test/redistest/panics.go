@@ -9,20 +9,20 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// The library turns a panic of the user's code into an error, which a test might
-// take for a network fault. So in each program that imports this package, a
-// recovered panic ends the process unless a test injected it.
+// The library turns a panic in user code into an error, which a test could
+// mistake for a network fault. So in any program that imports this package, a
+// recovered panic exits the process unless a test injected it.
 func init() {
 	send.Recovered = func(p *send.Panic) {
 		if !injected() {
 			fmt.Fprintf(os.Stderr, "FAIL: the library recovered a panic that no test injected\n%v", p)
-			os.Exit(2) // a test could recover another panic
+			os.Exit(2) // not a panic, which a test could recover
 		}
 	}
 }
 
-// injected reports whether the current panic comes from a call of panic in a
-// _test.go file. A run-time error, such as a nil dereference, does not.
+// injected reports whether the current panic is an explicit call to panic in a
+// _test.go file, as opposed to a run-time error such as a nil dereference.
 func injected() bool {
 	pcs := make([]uintptr, 32)
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs)])

@@ -6,27 +6,28 @@ import (
 	"time"
 )
 
-// A pipe is one direction of a connection over a Line. It delivers packets in
-// order, each when the line lets it.
+// A pipe is one direction of a linkConn. It delivers packets in order, subject
+// to the link's state.
 type pipe struct {
-	line    *Link
+	link    *Link
 	deliver func(data []byte) // called with mu held
 
-	mu     sync.Mutex // guards the following
+	mu     sync.Mutex // guards the fields below
 	queue  []packet
-	timer  *time.Timer // set for the first packet
+	timer  *time.Timer // fires when the first packet is due
 	closed bool        // no more packets are accepted
 }
 
-// A packet is data in flight. One without data or wait closes the connection.
+// A packet is data in flight. A packet with neither data nor wait closes the
+// connection.
 type packet struct {
 	data []byte
-	wait *stub // the packet is the reply to this WAIT
+	wait *stub // if set, the packet is the reply to this WAIT
 	due  time.Time
 }
 
 func (p *pipe) push(next packet) {
-	next.due = time.Now().Add(p.line.current().delay)
+	next.due = time.Now().Add(p.link.current().delay)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.closed {
@@ -48,7 +49,7 @@ func (p *pipe) flushLocked() {
 		p.timer.Stop()
 	}
 	for len(p.queue) > 0 {
-		next, state := p.queue[0], p.line.current()
+		next, state := p.queue[0], p.link.current()
 		if state.frozen {
 			return
 		}

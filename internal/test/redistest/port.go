@@ -7,38 +7,37 @@ import (
 	"sync"
 )
 
-// ports has the ports that FreePort has returned, or found taken.
+// ports holds the ports that FreePort has already returned or found in use.
 var ports sync.Map
 
-// FreePort returns a TCP port that nobody listens on, on loopback. It is none
-// of those that systems give to outgoing connections (Linux from 32768, others
-// from 49152), for which a server that starts anew might lose its port. It
-// returns each port once: two tests at a time would take the server that has
-// the port for the server of both. Tests of other processes leave the port alone
-// until tb ends, also while its server is down: tb holds the UDP port of that number.
+// FreePort returns an unused loopback TCP port. It avoids the ephemeral range
+// (from 32768 on Linux, 49152 elsewhere), where a restarting server could lose
+// its port. It never returns a port twice, because concurrent tests would then
+// share a server. tb holds the UDP port of the same number until it ends, which
+// keeps other test processes away even while the server is down.
 func FreePort(tb TB) int {
 	tb.Helper()
 	return freePort(tb, 0)
 }
 
-// busOffset is how far above its own port a node of a cluster listens for other nodes.
+// busOffset is the distance from a cluster node's port to its cluster bus port.
 const busOffset = 10000
 
-// freePort is FreePort, and also reserves the port that is offset above.
+// freePort is like FreePort, but also reserves port+offset.
 func freePort(tb TB, offset int) int {
 	tb.Helper()
-	const first, last, tries = 10000, 32767, 100
-	for range tries {
+	const first, last, attempts = 10000, 32767, 100
+	for range attempts {
 		port := first + rand.IntN(last-offset-first+1)
 		if reserve(tb, port) && (offset == 0 || reserve(tb, port+offset)) {
 			return port
 		}
 	}
-	tb.Fatalf("no free port in %d attempts between %d and %d", tries, first, last)
+	tb.Fatalf("no free port in %d attempts between %d and %d", attempts, first, last)
 	return 0
 }
 
-// reserve reports whether port is free, and keeps other tests from taking it.
+// reserve reports whether port is free, and reserves it against other tests.
 func reserve(tb TB, port int) bool {
 	if _, given := ports.LoadOrStore(port, true); given {
 		return false
@@ -48,9 +47,9 @@ func reserve(tb TB, port int) bool {
 	if err != nil {
 		return false
 	}
-	tb.Cleanup(func() { _ = mark.Close() }) // nothing was written
-	// Listening instead would hold the port for as long as a process that
-	// is just being started has a copy of the listener.
+	tb.Cleanup(func() { _ = mark.Close() })
+	// Dial rather than listen: a child process that is being forked would
+	// inherit the listener and keep the port busy.
 	conn, err := net.Dial("tcp", addr)
 	if err == nil {
 		_ = conn.Close()

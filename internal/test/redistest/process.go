@@ -6,41 +6,41 @@ import (
 	"time"
 )
 
-// A process is a redis-server for bubbles. It belongs to no test, so that the next
-// test can reuse it. The kernel ends it with the test binary.
+// A process is a redis-server for use in bubbles. It belongs to no test, so that
+// later tests can reuse it. The kernel kills it when the test binary exits.
 type process struct {
 	*Server
 	testbed *Testbed
-	changed bool // it differs from a new one in more than its data and scripts
+	dirty   bool // not reusable: differs in more than its data and scripts
 
 	keepScripts bool // see InBubbleWithScripts
 }
 
-// epoch is the time at which every bubble starts.
-var epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+// bubbleStart is the time at which every bubble's clock starts.
+var bubbleStart = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// idle has the empty processes that were started at epoch, without arguments.
-// Those of idle[true] have kept their scripts.
+// idle pools empty processes that were started at bubbleStart without
+// arguments. idle[true] holds the ones that kept their scripts.
 var idle = map[bool]chan *process{false: make(chan *process, 16), true: make(chan *process, 16)}
 
-// acquireProcess returns an empty server that was started now, by the bubble's clock.
+// acquireProcess returns an empty server whose start time is the bubble's now.
 func acquireProcess(tb TB, args []string, keepScripts bool) *process {
 	tb.Helper()
 	now := time.Now()
-	p := &process{testbed: new(Testbed), changed: len(args) > 0 || !now.Equal(epoch)}
+	p := &process{testbed: new(Testbed), dirty: len(args) > 0 || !now.Equal(bubbleStart)}
 	p.keepScripts = keepScripts
-	if !p.changed {
+	if !p.dirty {
 		select {
 		case reused := <-idle[keepScripts]:
 			return reused
 		default:
 		}
 	}
-	err := outside(func() {
+	err := outsideBubble(func() {
 		p.Server = &Server{tb: p.testbed, args: args}
-		if !p.changed {
-			// Nobody would remove a directory of its own. It writes no file, and
-			// must not find one to load.
+		if !p.dirty {
+			// A private directory would never be removed. The server writes no
+			// file, and must not find one to load.
 			p.dir, p.args = os.TempDir(), []string{"--dbfilename", "warlock-none.rdb"}
 		}
 		p.preloadClock()
@@ -54,11 +54,11 @@ func acquireProcess(tb TB, args []string, keepScripts bool) *process {
 	return p
 }
 
-// release empties p for the next test, or ends it.
+// release resets p and returns it to the pool, or stops it.
 func (p *process) release() {
-	err := outside(func() {
-		if !p.changed {
-			p.StopClock(epoch)
+	err := outsideBubble(func() {
+		if !p.dirty {
+			p.StopClock(bubbleStart)
 			p.Do("FLUSHALL")
 			if !p.keepScripts {
 				p.Do("SCRIPT", "FLUSH")
@@ -66,20 +66,19 @@ func (p *process) release() {
 			p.Do("CONFIG", "RESETSTAT")
 		}
 	})
-	if err == nil && !p.changed {
+	if err == nil && !p.dirty {
 		select {
 		case idle[p.keepScripts] <- p:
 			return
 		default:
 		}
 	}
-	_ = outside(p.testbed.Stop) // no cleanup fails
+	_ = outsideBubble(p.testbed.Stop) // cleanups do not fail
 }
 
-// outside runs f in real time, and returns the failure of a Testbed that ended it.
-// The bubble's time stands still meanwhile, because a goroutine that waits for a
-// mutex is not durably blocked.
-func outside(f func()) (err error) {
+// outsideBubble runs f in real time and returns any Testbed failure. The bubble's
+// clock stops meanwhile, because waiting for a mutex is not durable blocking.
+func outsideBubble(f func()) (err error) {
 	var running sync.Mutex
 	running.Lock()
 	tasks <- func() {
@@ -91,7 +90,7 @@ func outside(f func()) (err error) {
 	return err
 }
 
-// tasks is read by a goroutine that belongs to no bubble.
+// tasks is read by a goroutine outside any bubble.
 var tasks = make(chan func())
 
 func init() {

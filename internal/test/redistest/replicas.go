@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// StartReplicated starts a real master with args, and n replicas of it. It returns
-// when all replicas acknowledge the master's writes.
+// StartReplicated starts a real master with args, and n replicas. It returns
+// once all of them acknowledge writes.
 func StartReplicated(tb TB, n int, args ...string) (master *Server, replicas []*Server) {
 	tb.Helper()
 	master = Start(tb, append([]string{"--repl-diskless-sync-delay", "0"}, args...)...)
@@ -18,17 +18,17 @@ func StartReplicated(tb TB, n int, args ...string) (master *Server, replicas []*
 	return master, replicas
 }
 
-// AwaitReplicas waits until n replicas acknowledge the writes of s, which may be
-// the master of a cluster.
+// AwaitReplicas waits until n replicas acknowledge writes to s, which may be a
+// cluster master.
 func (s *Server) AwaitReplicas(n int) {
 	s.tb.Helper()
-	// A master does not count the writes that precede its first replica. A WAIT for
-	// such a write succeeds although the replica may get no later one for a second.
+	// A master does not count writes made before its first replica connects, so a
+	// WAIT for one succeeds even though later writes may not replicate for a second.
 	Eventually(s.tb, func() bool { return s.Do("WAIT", n, 100) == int64(n) },
 		"%d replicas are connected", n)
 	ctx, key := context.Background(), s.ownKey()
 	Eventually(s.tb, func() bool {
-		pipe := s.Admin.Pipeline() // one connection
+		pipe := s.Admin.Pipeline() // keeps the commands on one connection
 		pipe.Set(ctx, key, 1, 0)
 		pipe.Del(ctx, key)
 		acknowledged := pipe.Do(ctx, "WAIT", n, 100)

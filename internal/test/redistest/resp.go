@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// appendValue reads one RESP value from r, and appends it to p as it was sent.
+// appendValue reads one RESP value from r and appends its raw bytes to p.
 func appendValue(p []byte, r *bufio.Reader) ([]byte, error) {
 	for left := 1; left > 0; left-- {
 		line, err := r.ReadBytes('\n')
@@ -36,12 +36,12 @@ func appendValue(p []byte, r *bufio.Reader) ([]byte, error) {
 	return p, nil
 }
 
-// length returns the number in the first line of a string or an array.
+// length returns the length in the header line of a RESP string or aggregate.
 func length(line []byte) int {
 	if !bytes.ContainsAny(line[:1], "*~>%$=!") {
 		return 0
 	}
-	n, _ := strconv.Atoi(string(bytes.TrimSpace(line[1:]))) // both ends speak RESP
+	n, _ := strconv.Atoi(string(bytes.TrimSpace(line[1:]))) // the input is valid RESP
 	return n
 }
 
@@ -49,13 +49,13 @@ func length(line []byte) int {
 type command struct {
 	name string   // in lower case
 	args [][]byte // after the name
-	raw  []byte   // as it was sent
+	raw  []byte   // the encoded command
 }
 
-// A splitter cuts the bytes that a client writes into commands.
+// A splitter splits a client's byte stream into commands.
 type splitter struct{ rest []byte }
 
-// split returns the commands that are complete with p.
+// split consumes p and returns the commands that are now complete.
 func (s *splitter) split(p []byte) (commands []command) {
 	s.rest = append(s.rest, p...)
 	for {
@@ -67,8 +67,8 @@ func (s *splitter) split(p []byte) (commands []command) {
 	}
 }
 
-// firstCommand parses the array of strings at the start of p, if it is complete. Other data, such
-// as a TLS handshake with its random bytes, is never complete.
+// firstCommand parses the array of strings at the start of p, if it is
+// complete. Other data, such as a TLS handshake, is never complete.
 func firstCommand(p []byte) (c command, ok bool) {
 	header, rest, ok := bytes.Cut(p, []byte("\r\n"))
 	if !ok || p[0] != '*' {
@@ -88,9 +88,9 @@ func firstCommand(p []byte) (c command, ok bool) {
 	return command{strings.ToLower(string(words[0])), words[1:], p[:len(p)-len(rest)]}, true
 }
 
-// A marker is a command that no server knows. Its reply marks a place in the
-// stream of replies. Unlike PING or ECHO, it is answered in every state of a
-// connection, needs no permission, and does not count in INFO commandstats.
+// A marker is an unknown command whose error reply marks a position in the
+// reply stream. Unlike PING or ECHO, it gets a reply in every connection state,
+// needs no permission, and is not counted in INFO commandstats.
 type marker string
 
 const markerPrefix = "redistest-"

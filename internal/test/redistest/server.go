@@ -1,8 +1,8 @@
-// Package redistest gives tests their Redis servers, and the means to break them.
+// Package redistest provides Redis servers and fault injection for tests.
 //
-// Most tests run in virtual time: see InBubble. Those of real processes, signals,
-// replicas and clusters call Start, and assert no upper bound on time. A Line breaks
-// the network in both.
+// Most tests run in virtual time: see InBubble. Tests of real processes,
+// signals, replicas and clusters call Start, and assert no upper bounds on
+// time. A Link injects network faults in either mode.
 package redistest
 
 import (
@@ -25,8 +25,7 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// TB is what a server needs of its test. A program that is no test has a
-// Testbed.
+// TB is the part of testing.TB that a server needs. Other programs use a Testbed.
 type TB interface {
 	Helper()
 	Cleanup(f func())
@@ -42,29 +41,29 @@ type Server struct {
 	Addr string
 	Mini *miniredis.Miniredis // nil for a real server
 
-	// Admin is a client for looking into the server and for changing it.
+	// Admin is a client for inspecting and modifying the server.
 	Admin *redis.Client
 
-	// Link is the network of all clients but Admin. It is nil outside a bubble.
+	// Link carries all clients except Admin. It is nil outside a bubble.
 	Link *Link
 
 	tb      TB
 	virtual *virtual // nil outside a bubble
 
 	// The process of a real server outside a bubble.
-	by    []string // the command line that runs the server; nil: it runs by itself
-	args  []string
-	env   []string
-	files []*os.File // that it inherits
-	dir   string     // in which it works; empty: a new one
-	node  bool       // of a cluster
-	clock []byte     // shared with clock.c
-	proc  *exec.Cmd
-	gone  chan struct{} // closed when proc has ended
+	launcher []string // command that runs the server, or nil to run it directly
+	args     []string
+	env      []string
+	files    []*os.File // inherited by the process
+	dir      string     // working directory; created if empty
+	node     bool       // whether it is a cluster node
+	clock    []byte     // shared with clock.c
+	proc     *exec.Cmd
+	exited   chan struct{} // closed when proc has exited
 }
 
-// StartNamed is Start for the root module, whose tests need no server: it skips a
-// test unless WARLOCK_REDIS_SERVER names one. A benchmark always has a server.
+// StartNamed is like Start, but skips a test unless WARLOCK_REDIS_SERVER is set,
+// because the root module's tests must not need a server. Benchmarks always run.
 func StartNamed(tb TB, args ...string) *Server {
 	tb.Helper()
 	if t, isTest := tb.(*testing.T); isTest {
@@ -73,28 +72,27 @@ func StartNamed(tb TB, args ...string) *Server {
 	return Start(tb, args...)
 }
 
-// SkipUnlessNamed skips the test unless WARLOCK_REDIS_SERVER names a server.
+// SkipUnlessNamed skips the test unless WARLOCK_REDIS_SERVER is set.
 func SkipUnlessNamed(t *testing.T) {
 	t.Helper()
-	if !named() {
+	if !useRealServer() {
 		t.Skipf("%s=redis-server runs this test, on a real server", serverVariable)
 	}
 }
 
-// tries is how often a server is started on another port: another process may
-// take a port before the server does.
-const tries = 5
+// startAttempts is how many ports to try. Another process may take a port first.
+const startAttempts = 5
 
 // StartMini starts a miniredis.
 func StartMini(tb TB) *Server {
 	tb.Helper()
 	mini := miniredis.NewMiniRedis()
-	for try := 1; ; try++ { // another process, or test, may take the port first
+	for attempt := 1; ; attempt++ {
 		err := mini.StartAddr("127.0.0.1:" + strconv.Itoa(FreePort(tb)))
 		if err == nil {
 			break
 		}
-		if try == tries {
+		if attempt == startAttempts {
 			tb.Fatal(err)
 		}
 	}
@@ -104,30 +102,28 @@ func StartMini(tb TB) *Server {
 	return s
 }
 
-// Start starts a real redis-server with args. Two environment variables matter:
+// Start starts a real redis-server with args. It reads two environment variables:
 //
-//   - WARLOCK_REDIS_SERVER is the path of a redis-server or a valkey-server.
-//     Tests start this program, also as a node of a cluster and as a Sentinel.
-//     If the path names no program, the test fails. If the variable is empty,
-//     tests start the redis-server in PATH.
-//   - WARLOCK_REQUIRE_REDIS set to 1 fails a test that finds no redis-server in
-//     PATH. Otherwise the test is skipped.
+//   - WARLOCK_REDIS_SERVER is the path of the redis-server or valkey-server to
+//     run, also for cluster nodes and Sentinels. The test fails if it does not
+//     exist. The default is the redis-server in PATH.
+//   - WARLOCK_REQUIRE_REDIS=1 fails the test, instead of skipping it, if there
+//     is no redis-server in PATH.
 func Start(tb TB, args ...string) *Server {
 	tb.Helper()
 	return StartUnder(tb, nil, args...)
 }
 
-// StartUnder is Start for a server that another program runs in its own process,
-// as valgrind does. The command line of that program is by.
-func StartUnder(tb TB, by []string, args ...string) *Server {
+// StartUnder is like Start, but runs the server under the command line
+// launcher. That program must run it in its own process, as valgrind does.
+func StartUnder(tb TB, launcher []string, args ...string) *Server {
 	tb.Helper()
-	s := &Server{tb: tb, by: by, args: args}
+	s := &Server{tb: tb, launcher: launcher, args: args}
 	s.start()
 	return s
 }
 
-// StartNode starts a real redis-server with args as the node of a cluster,
-// which serves no slots yet.
+// StartNode starts a real cluster node with args. It serves no slots yet.
 func StartNode(tb TB, args ...string) *Server {
 	tb.Helper()
 	args = append([]string{"--cluster-enabled", "yes", "--cluster-node-timeout", "5000"}, args...)
@@ -150,7 +146,7 @@ func (s *Server) start() {
 	if s.node {
 		offset = busOffset
 	}
-	for range tries {
+	for range startAttempts {
 		port := strconv.Itoa(freePort(s.tb, offset))
 		s.Addr = "127.0.0.1:" + port
 		if s.run(append([]string{"--port", port}, args...)) {
@@ -158,29 +154,30 @@ func (s *Server) start() {
 			return
 		}
 	}
-	s.tb.Fatalf("%s does not start with %q", serverPath(), s.args)
+	s.tb.Fatalf("%s failed to start with %q", serverPath(), s.args)
 }
 
-// StartSentinel starts a Sentinel that watches s under the name master, alone.
+// StartSentinel starts a single Sentinel that monitors s under the name master.
 func (s *Server) StartSentinel(master string) *Server {
 	s.tb.Helper()
 	host, port := hostPort(s.tb, s)
-	file := filepath.Join(s.tb.TempDir(), "sentinel.conf") // which Sentinel writes to as well
-	if err := os.WriteFile(file, fmt.Appendf(nil, "sentinel monitor %s %s %s 1\n", master, host, port), 0o600); err != nil {
+	file := filepath.Join(s.tb.TempDir(), "sentinel.conf") // Sentinel also writes to it
+	config := fmt.Appendf(nil, "sentinel monitor %s %s %s 1\n", master, host, port)
+	if err := os.WriteFile(file, config, 0o600); err != nil {
 		s.tb.Fatal(err)
 	}
 	own := strconv.Itoa(FreePort(s.tb))
 	sentinel := &Server{Addr: "127.0.0.1:" + own, tb: s.tb}
 	s.tb.Cleanup(sentinel.Kill)
 	if !sentinel.run([]string{file, "--sentinel", "--bind", "127.0.0.1", "--port", own}) {
-		s.tb.Fatal("the Sentinel does not start")
+		s.tb.Fatal("Sentinel failed to start")
 	}
 	return sentinel
 }
 
 const serverVariable = "WARLOCK_REDIS_SERVER"
 
-// serverPath returns the program that a real server runs, see Start.
+// serverPath returns the server program; see Start.
 func serverPath() string {
 	if path := os.Getenv(serverVariable); path != "" {
 		return path
@@ -188,8 +185,7 @@ func serverPath() string {
 	return "redis-server" // in PATH
 }
 
-// requireServer ends the test if the program of a real server is missing, see
-// Start.
+// requireServer skips or fails the test if the server program is missing; see Start.
 func requireServer(tb TB) {
 	tb.Helper()
 	path := os.Getenv(serverVariable)
@@ -198,12 +194,12 @@ func requireServer(tb TB) {
 		return
 	}
 	if _, err := exec.LookPath(path); err != nil {
-		tb.Fatalf("%s names no program: %v", serverVariable, err)
+		tb.Fatalf("%s is not an executable: %v", serverVariable, err)
 	}
 }
 
-// Require skips the test if there is no such program, or fails it if the
-// environment variable WARLOCK_REQUIRE_REDIS is 1.
+// Require skips the test if program is missing, or fails it if
+// WARLOCK_REQUIRE_REDIS is 1.
 func Require(tb TB, program string) {
 	tb.Helper()
 	if _, err := exec.LookPath(program); err == nil {
@@ -215,25 +211,25 @@ func Require(tb TB, program string) {
 	tb.Skipf("there is no %s in PATH: install it", program)
 }
 
-// run starts a process and reports whether it came to answer.
+// run starts the server process and reports whether it became ready.
 func (s *Server) run(args []string) bool {
-	line := slices.Concat(s.by, []string{serverPath()}, args)
+	line := slices.Concat(s.launcher, []string{serverPath()}, args)
 	proc := exec.Command(line[0], line[1:]...)
 	proc.Env = append(os.Environ(), s.env...)
 	proc.ExtraFiles = s.files
-	proc.SysProcAttr = endWithTest()
+	proc.SysProcAttr = killWithParent()
 	if err := proc.Start(); err != nil {
 		s.tb.Fatal(err)
 	}
-	gone := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
-		defer close(gone)
-		_ = proc.Wait() // how it ended is of no interest
+		defer close(exited)
+		_ = proc.Wait() // the exit status does not matter
 	}()
-	s.proc, s.gone = proc, gone
-	for !answers(s.Addr, proc.Process.Pid) {
+	s.proc, s.exited = proc, exited
+	for !isServing(s.Addr, proc.Process.Pid) {
 		select {
-		case <-gone:
+		case <-exited:
 			return false
 		case <-time.After(time.Millisecond):
 		}
@@ -241,10 +237,10 @@ func (s *Server) run(args []string) bool {
 	return true
 }
 
-// answers reports whether the process pid answers at addr. Another test's server
-// may have taken the port first. A server that only listens may still end,
-// because the port of its cluster's bus is taken.
-func answers(addr string, pid int) bool {
+// isServing reports whether process pid replies at addr. Accepting a connection
+// is not enough: another test's server may have the port, or the server may
+// still exit because its cluster bus port is taken.
+func isServing(addr string, pid int) bool {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
 		return false
@@ -260,14 +256,14 @@ func answers(addr string, pid int) bool {
 		if id, ok := strings.CutPrefix(lines.Text(), "process_id:"); ok {
 			return id == strconv.Itoa(pid)
 		}
-		if strings.HasPrefix(lines.Text(), "-") { // it demands a password
+		if strings.HasPrefix(lines.Text(), "-") { // it requires a password
 			return true
 		}
 	}
 	return false
 }
 
-// Kill ends the server as a crash does: nothing is saved.
+// Kill simulates a crash: the server stops without saving.
 func (s *Server) Kill() {
 	if s.virtual != nil {
 		s.Link.Down()
@@ -279,23 +275,23 @@ func (s *Server) Kill() {
 		return
 	}
 	if s.proc != nil {
-		_ = s.proc.Process.Kill() // it may have ended by itself
-		<-s.gone
+		_ = s.proc.Process.Kill() // it may have exited already
+		<-s.exited
 	}
 }
 
-// ShutDown lets a real server end by itself, and waits until it has ended.
+// ShutDown sends SHUTDOWN NOSAVE to a real server and waits for it to exit.
 func (s *Server) ShutDown() {
 	s.tb.Helper()
 	once := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
 	if err := once.ShutdownNoSave(context.Background()).Err(); err != nil {
 		s.tb.Fatal(err)
 	}
-	<-s.gone
+	<-s.exited
 }
 
-// Restart starts the server anew after Kill, empty and under the same address. In
-// a bubble it has a new s.Mini.
+// Restart starts an empty server at the same address after Kill. In a bubble it
+// replaces s.Mini.
 func (s *Server) Restart() {
 	s.tb.Helper()
 	if s.virtual != nil {
@@ -306,18 +302,17 @@ func (s *Server) Restart() {
 	}
 	if s.Mini != nil {
 		s.Mini.FlushAll()
-		// A process that is being started holds the closed listener until it is
-		// executed.
-		Eventually(s.tb, func() bool { return s.Mini.Restart() == nil }, "the miniredis starts again")
+		// A child process that is being forked holds the closed listener until exec.
+		Eventually(s.tb, func() bool { return s.Mini.Restart() == nil }, "miniredis restarts")
 		return
 	}
-	if !s.run(s.proc.Args[len(s.by)+1:]) {
-		s.tb.Fatalf("%s does not start again at %s", serverPath(), s.Addr)
+	if !s.run(s.proc.Args[len(s.launcher)+1:]) {
+		s.tb.Fatalf("%s failed to restart at %s", serverPath(), s.Addr)
 	}
 }
 
-// Pause stops the server: connections stay, and are not answered. In a bubble,
-// Admin is still answered. Outside, it skips the test on systems without SIGSTOP.
+// Pause freezes the server: connections stay open but get no replies. In a bubble,
+// Admin still works. Outside one, it skips the test on systems without SIGSTOP.
 func (s *Server) Pause() {
 	s.tb.Helper()
 	if s.virtual != nil {
@@ -327,7 +322,7 @@ func (s *Server) Pause() {
 	Stop(s.tb, s.proc.Process)
 }
 
-// Resume lets a paused server go on.
+// Resume undoes Pause.
 func (s *Server) Resume() {
 	s.tb.Helper()
 	if s.virtual != nil {
@@ -347,7 +342,7 @@ func (s *Server) BreakSubscriptions() {
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
 }
 
-// Dial connects as the clients of the server do.
+// Dial connects to the server the way its clients do.
 func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if s.virtual != nil {
 		return s.Link.Dialer(s.virtual.dial)(ctx, network, addr)
@@ -355,17 +350,17 @@ func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, erro
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
-// Client returns a new client of the server, which is closed with the test.
+// Client returns a new client for the server, which is closed when the test ends.
 func (s *Server) Client(change ...func(*redis.Options)) *redis.Client {
 	opts := &redis.Options{Addr: s.Addr}
 	if s.virtual != nil {
 		opts.Dialer, opts.PoolSize = s.Dial, 1000 // see AllowPoolWaits
-		// go-redis holds a mutex while it retries this handshake, which can stop a bubble's time.
+		// go-redis retries this handshake under a mutex, which can stall a bubble.
 		opts.MaintNotificationsConfig = &maintnotifications.Config{
 			Mode: maintnotifications.ModeDisabled,
 		}
 	} else {
-		// The timeouts of go-redis are bounds on real time too.
+		// The default timeouts would be upper bounds on real time.
 		opts.DialTimeout, opts.ReadTimeout = HangTimeout, HangTimeout
 	}
 	for _, c := range change {
@@ -376,7 +371,7 @@ func (s *Server) Client(change ...func(*redis.Options)) *redis.Client {
 	return client
 }
 
-// Do runs a command as the administrator and returns its reply.
+// Do runs a command through Admin and returns its reply. An error fails the test.
 func (s *Server) Do(words ...any) any {
 	s.tb.Helper()
 	reply, err := s.Admin.Do(context.Background(), words...).Result()
@@ -386,7 +381,7 @@ func (s *Server) Do(words ...any) any {
 	return reply
 }
 
-// Get returns the string under key, and "" if there is none.
+// Get returns the value of key, or "" if it does not exist.
 func (s *Server) Get(key string) string {
 	s.tb.Helper()
 	value, _ := s.Do("GET", key).(string)
@@ -403,8 +398,7 @@ func (s *Server) Keys() []string {
 	return keys
 }
 
-// TTL returns how long key has to live; negative if it has no end or is not
-// there.
+// TTL returns key's remaining TTL, which is negative if it has none or is missing.
 func (s *Server) TTL(key string) time.Duration {
 	s.tb.Helper()
 	ttl, err := s.Admin.PTTL(context.Background(), key).Result()
@@ -414,7 +408,7 @@ func (s *Server) TTL(key string) time.Duration {
 	return ttl
 }
 
-// Expire ends key as if its time were over.
+// Expire simulates the expiry of key by deleting it.
 func (s *Server) Expire(key string) {
 	s.tb.Helper()
 	s.Do("DEL", key)

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// Stop stops a process that this one started, until Continue. It returns when all
-// threads of the process have stopped: the signal is only sent before that.
+// Stop suspends a child process until Continue. It returns once all threads
+// have stopped, which is some time after the signal is sent.
 func Stop(tb TB, p *os.Process) {
 	tb.Helper()
 	signal(tb, p, syscall.SIGSTOP)
@@ -20,13 +20,13 @@ func Stop(tb TB, p *os.Process) {
 			continue
 		}
 		if err != nil || !status.Stopped() {
-			tb.Fatalf("process %d does not stop: status %#x, %v", p.Pid, status, err)
+			tb.Fatalf("process %d did not stop: status %#x, %v", p.Pid, status, err)
 		}
 		return
 	}
 }
 
-// Continue lets a stopped process go on.
+// Continue resumes a stopped process.
 func Continue(tb TB, p *os.Process) {
 	tb.Helper()
 	signal(tb, p, syscall.SIGCONT)

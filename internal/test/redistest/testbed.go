@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// A Testbed is the TB of a program that is no test. Its Fatal and Skip panic,
-// and Catch turns that panic into an error. The zero value is ready for use.
+// A Testbed is a TB for programs that are not tests. Its Fatal and Skip methods
+// panic, and Catch turns that panic into an error. The zero value is ready to use.
 type Testbed struct{ cleanups []func() }
 
-// A failure is the value with which a Testbed panics.
+// A failure is the panic value of a Testbed.
 type failure struct{ error }
 
 func (t *Testbed) Helper()          {}
@@ -21,7 +21,7 @@ func (t *Testbed) TempDir() string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) }) // the system empties its folder of temporary files
+	t.Cleanup(func() { _ = os.RemoveAll(dir) }) // best effort
 	return dir
 }
 
@@ -34,14 +34,14 @@ func (t *Testbed) Fatalf(format string, args ...any) {
 func (t *Testbed) Skip(args ...any)                 { t.Fatal(args...) }
 func (t *Testbed) Skipf(format string, args ...any) { t.Fatalf(format, args...) }
 
-// Stop calls the cleanups, the last one first.
+// Stop runs the cleanups in reverse order.
 func (t *Testbed) Stop() {
 	for _, f := range slices.Backward(t.cleanups) {
 		f()
 	}
 }
 
-// Catch runs f, and returns the failure of a Testbed that ended f, or nil.
+// Catch runs f and returns the Testbed failure that ended it, or nil.
 func Catch(f func()) (err error) {
 	defer func() {
 		switch r := recover().(type) {

@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// HangTimeout is the one limit on real time. A test that waits this long has hung.
+// HangTimeout is the only real-time limit. A test that waits this long has hung.
 const HangTimeout = 60 * time.Second
 
-// SkipIfShort skips the test with -short, so that the gate runs it once and not for each
-// server.
+// SkipIfShort skips the test under -short, so that CI runs it once rather than
+// once per server.
 func SkipIfShort(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("it takes long")
+		t.Skip("slow test")
 	}
 }
 
-// Eventually fails the test unless cond comes to hold. In real time it polls for
-// up to Patience. In a bubble no time may pass: cond must hold when all other
-// goroutines are blocked. By and After let time pass.
+// Eventually fails the test unless cond becomes true. In real time it polls for
+// up to HangTimeout. In a bubble no time may pass: cond must be true once all
+// other goroutines are blocked. Use Within or After to let time pass.
 func Eventually(tb TB, cond func() bool, format string, args ...any) {
 	tb.Helper()
 	if InVirtualTime() {
@@ -38,9 +38,9 @@ func Eventually(tb TB, cond func() bool, format string, args ...any) {
 	}
 }
 
-// Within fails the test unless cond comes to hold within limit of a bubble's time. It
-// polls every millisecond at first, and less often later. A failure says how long
-// it would have taken.
+// Within fails the test unless cond becomes true within limit of virtual time.
+// It polls every millisecond at first, then less often. A failure reports how
+// long it really took.
 func Within(tb TB, limit time.Duration, cond func() bool, format string, args ...any) {
 	tb.Helper()
 	begin := time.Now()
@@ -54,8 +54,7 @@ func Within(tb TB, limit time.Duration, cond func() bool, format string, args ..
 	tb.Fatalf("not within %v: %s", time.Since(begin), what)
 }
 
-// After fails the test unless cond comes to hold after exactly d of a bubble's
-// time: not a nanosecond earlier, and not later.
+// After fails the test unless cond becomes true after exactly d of virtual time.
 func After(tb TB, d time.Duration, cond func() bool, format string, args ...any) {
 	tb.Helper()
 	time.Sleep(d - time.Nanosecond)
@@ -66,7 +65,7 @@ func After(tb TB, d time.Duration, cond func() bool, format string, args ...any)
 	Within(tb, 0, cond, "%s, beyond the %v that it should take", fmt.Sprintf(format, args...), d)
 }
 
-// poll reports whether cond comes to hold within limit of a bubble's time.
+// poll reports whether cond becomes true within limit of virtual time.
 func poll(limit time.Duration, cond func() bool) bool {
 	for begin := time.Now(); ; {
 		synctest.Wait()

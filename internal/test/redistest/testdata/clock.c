@@ -1,9 +1,8 @@
-// Preloaded into a redis-server, this sets its wall clock. The file named by
-// REDISTEST_CLOCK holds two native 64-bit integers: by how many seconds the
-// clock is off from the machine's; and the time at which the clock stands
-// still, in microseconds since 1970, or 0 if it goes on. The file is mapped, so
-// a change counts at once. The monotonic clock goes on as it is, as when an
-// administrator sets the time.
+// This library is preloaded into redis-server to control its wall clock. The
+// file named by REDISTEST_CLOCK holds two native 64-bit integers: an offset from
+// the machine's clock in seconds, and a frozen time in microseconds since 1970,
+// or 0 if the clock is running. The file is mapped, so changes apply at once.
+// The monotonic clock is unaffected, as when an administrator sets the time.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -68,8 +67,8 @@ time_t time(time_t *t)
 	return ts.tv_sec;
 }
 
-// Valkey 9 extrapolates the wall clock for up to a millisecond if it finds a
-// constant time stamp counter in /proc/cpuinfo. Without the file it asks each time.
+// Valkey 9 extrapolates the wall clock for up to a millisecond if /proc/cpuinfo
+// lists a constant time stamp counter. Hiding the file makes it read the clock.
 FILE *fopen64(const char *restrict name, const char *restrict mode)
 {
 	if (strcmp(name, "/proc/cpuinfo") == 0) {

@@ -15,15 +15,15 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// take acquires locks together, each of which must be granted.
-func take(t *testing.T, p *send.Pipeline, id string, keys ...string) {
+// acquireBatch acquires keys in one batch group. Each must be granted.
+func acquireBatch(t *testing.T, p *send.Pipeline, id string, keys ...string) {
 	t.Helper()
-	ctx, gathering := send.NewBatchGroup(t.Context(), len(keys))
+	ctx, batch := send.NewBatchGroup(t.Context(), len(keys))
 	var all sync.WaitGroup
 	for _, key := range keys {
 		l := pipelined(t, p, key)
 		all.Go(func() {
-			defer gathering.Leave()
+			defer batch.Leave()
 			g, err := l.Acquire(ctx, protocol.Request{ID: id, TTL: anHour})
 			if err != nil || !g.Granted {
 				t.Errorf("acquire of %s: %+v, %v", key, g, err)
@@ -33,13 +33,12 @@ func take(t *testing.T, p *send.Pipeline, id string, keys ...string) {
 	all.Wait()
 }
 
-// Renewals go when there are as many as a batch has, though they would wait for
-// longer.
-func TestRenewalsGoInFullBatches(t *testing.T) {
+// Renewals are sent without further delay once they fill a batch.
+func TestFullRenewalBatchIsSentAtOnce(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		p := send.NewPipeline(client)
-		p.SetLinger(never)
+		p.SetMaxDelay(never)
 		var answered sync.WaitGroup
 		for i := range send.MaxBatch {
 			key := fmt.Sprint("lock:", i)
@@ -60,60 +59,61 @@ func TestRenewalsGoInFullBatches(t *testing.T) {
 	})
 }
 
-// A member of a gathering that neither sends nor leaves holds the others up for
-// a short time only.
-func TestGatheringDoesNotWaitLong(t *testing.T) {
+// A member that neither sends nor leaves delays its batch group only briefly.
+func TestBatchGroupDoesNotWaitLong(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p := send.NewPipeline(s.Client())
 		warm(t, p)
-		ctx, gathering := send.NewBatchGroup(t.Context(), 2)
+		ctx, batch := send.NewBatchGroup(t.Context(), 2)
 		l, began := pipelined(t, p, "lock"), time.Now()
-		g, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
-		if err != nil || !g.Granted || time.Since(began) != send.GatherTimeout {
+		g, err := l.Acquire(ctx, request)
+		if err != nil || !g.Granted || time.Since(began) != send.GroupDelay {
 			t.Errorf("acquire: %+v, %v, after %v", g, err, time.Since(began))
 		}
-		gathering.Leave()
-		gathering.Leave()
+		batch.Leave()
+		batch.Leave()
 		grant(t, pipelined(t, p, "later"))
-		if g, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour}); err != nil || !g.Granted {
+		if g, err := l.Acquire(ctx, request); err != nil || !g.Granted {
 			t.Errorf("acquire after all have left: %+v, %v", g, err)
 		}
 	})
 }
 
-// A request that the script has served is answered, while the requests that the
-// script has left are still under way.
+// A request that the MultiKey script handled returns while the ones that it
+// skipped are still in flight.
 func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		p := send.NewPipeline(client)
-		take(t, p, holder, "warm:1", "warm:2")
+		acquireBatch(t, p, holder, "warm:1", "warm:2")
 		s.Do("SET", "taken", "another", "PX", 60000)
 		held := make(chan struct{})
 		client.AddHook(redistest.Hook{
-			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-				if redistest.IsScript(cmds[0]) && requestsOf(cmds) == 1 {
+			Pipeline: func(
+				ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+			) error {
+				if redistest.IsScript(cmds[0]) && countRequests(cmds) == 1 {
 					<-held
 				}
 				return next(ctx, cmds)
 			},
 		})
-		ctx, gathering := send.NewBatchGroup(t.Context(), 2)
+		ctx, batch := send.NewBatchGroup(t.Context(), 2)
 		refused := make(chan protocol.Grant, 1)
 		l := pipelined(t, p, "taken")
 		go func() {
-			defer gathering.Leave()
-			g, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
+			defer batch.Leave()
+			g, err := l.Acquire(ctx, request)
 			if err != nil {
 				t.Error(err)
 			}
 			refused <- g
 		}()
-		g, err := pipelined(t, p, "free").Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
+		g, err := pipelined(t, p, "free").Acquire(ctx, request)
 		if err != nil || !g.Granted {
 			t.Errorf("acquire of a free lock: %+v, %v", g, err)
 		}
-		gathering.Leave()
+		batch.Leave()
 		select {
 		case g := <-refused:
 			t.Errorf("the other request was not held up: %+v", g)
@@ -126,43 +126,44 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 	})
 }
 
-// A renewal that waits while as many batches are under way as may be, all stuck,
-// goes when they are done, though nothing else is sent.
-func TestRenewalBehindStuckBatchesGoes(t *testing.T) {
+// A renewal queued at the hard limit is sent once the stuck batches finish,
+// even if nothing else is sent.
+func TestRenewalBehindStuckBatchesIsSent(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		g.stuck = make(chan struct{})
 		groups := []*sync.WaitGroup{occupy(t, p, g)}
-		for i := send.SoftLimit; i < send.HardLimit; i++ { // each in a batch of its own
+		for i := send.SoftLimit; i < send.HardLimit; i++ { // one batch each
 			groups = append(groups, acquireAll(t, p, i, i+1))
 			batches := i - send.SoftLimit + 1
-			redistest.After(t, send.Linger, func() bool { return len(g.sizes()) == batches }, "it goes")
+			sent := func() bool { return len(g.sizes()) == batches }
+			redistest.After(t, send.MaxDelay, sent, "the batch is sent")
 		}
 		s.Do("SET", "held", holder, "PX", 60000)
 		answered := make(chan error, 1)
 		pipelined(t, p, "held").RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
 			func(_ bool, err error) { answered <- err })
-		time.Sleep(2 * send.Linger) // its timer finds no room for a batch
+		time.Sleep(2 * send.MaxDelay) // its timer fires at the hard limit
 		close(g.stuck)
 		close(g.opened)
 		for _, group := range groups {
 			group.Wait()
 		}
-		if err := locktest.WaitBy(t, send.Linger, answered, "the renewal"); err != nil {
+		if err := locktest.WaitBy(t, send.MaxDelay, answered, "the renewal"); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// A renewal waits for others for a hundredth of its ttl, however long others may
-// wait.
+// A renewal waits for a batch for at most 1% of its TTL, whatever maxDelay is.
 func TestRenewalWaitsForAShareOfItsTTL(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p := send.NewPipeline(s.Client())
-		p.SetLinger(never)
+		p.SetMaxDelay(never)
 		s.Do("SET", "held", holder, "PX", 60000)
 		answered := make(chan error, 1)
-		pipelined(t, p, "held").RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: time.Second},
+		renewal := protocol.Renewal{ID: holder, TTL: time.Second}
+		pipelined(t, p, "held").RenewAsync(t.Context(), renewal,
 			func(_ bool, err error) { answered <- err })
 		if err := locktest.WaitExactly(t, time.Second/100, answered, "the renewal"); err != nil {
 			t.Error(err)

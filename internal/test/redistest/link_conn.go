@@ -17,51 +17,51 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// A lineConn is a client's connection over a Line.
-type lineConn struct {
+// A linkConn is a client's connection over a Link.
+type linkConn struct {
 	*bubble.Conn // the client's end
 	id           int64
-	line         *Link
+	link         *Link
 	server       net.Conn
-	marker       marker // of its stubs; a Line may lead to another
+	marker       marker // unique, because Links can be chained
 
 	requests, replies pipe
 	subscribed, ended atomic.Bool
 
-	mu       sync.Mutex // guards the following
+	mu       sync.Mutex // guards the fields below
 	splitter splitter
 	fault    Fault
-	stubs    []stub // one for each marker whose reply is still to come
+	stubs    []stub // one for each marker that is awaiting its reply
 }
 
 var connections atomic.Int64
 
-func newLineConn(l *Link, server net.Conn) *lineConn {
-	c := &lineConn{id: connections.Add(1), line: l, server: server}
+func newLinkConn(l *Link, server net.Conn) *linkConn {
+	c := &linkConn{id: connections.Add(1), link: l, server: server}
 	c.marker = marker(fmt.Sprintf("%s%d.", markerPrefix, c.id))
 	c.Conn = bubble.NewConn(c)
-	c.requests = pipe{line: l, deliver: c.toServer}
-	c.replies = pipe{line: l, deliver: c.toClient}
+	c.requests = pipe{link: l, deliver: c.toServer}
+	c.replies = pipe{link: l, deliver: c.toClient}
 	return c
 }
 
-// A stub is a reply that the line makes up. The line sends the server a marker
-// in place of the command, so that the stub keeps its place among the replies.
+// A stub is a reply that the link fabricates. The server is sent a marker
+// instead of the command, so that the stub keeps its position among the replies.
 type stub struct {
 	errorReply string
 
-	replicas int // that WAIT asks for, if errorReply is empty
+	replicas int // WAIT's arguments, if errorReply is empty
 	timeout  time.Duration
 }
 
 // Carry implements bubble.Carrier.
-func (c *lineConn) Carry(p []byte) {
+func (c *linkConn) Carry(p []byte) {
 	c.mu.Lock()
 	commands := c.splitter.split(p)
 	c.mu.Unlock()
 	if slices.ContainsFunc(commands,
 		func(c command) bool { return strings.HasPrefix(c.name, "eval") }) {
-		if f := c.line.nextFault(); f != None {
+		if f := c.link.nextFault(); f != None {
 			c.setFault(f)
 		}
 	}
@@ -70,9 +70,9 @@ func (c *lineConn) Carry(p []byte) {
 	}
 }
 
-// request returns what the server gets for commands.
-func (c *lineConn) request(commands []command) (request []byte) {
-	state := c.line.current()
+// request returns the bytes to send to the server for commands.
+func (c *linkConn) request(commands []command) (request []byte) {
+	state := c.link.current()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.fault == Dropped || state.down { // Down closes the connections one by one
@@ -102,21 +102,21 @@ func (c *lineConn) request(commands []command) (request []byte) {
 }
 
 // Closed implements bubble.Carrier.
-func (c *lineConn) Closed() {
+func (c *linkConn) Closed() {
 	c.replies.discard()
-	c.requests.push(packet{}) // behind the requests in flight
+	c.requests.push(packet{}) // close after the requests in flight
 }
 
-func (c *lineConn) toServer(data []byte) {
+func (c *linkConn) toServer(data []byte) {
 	if data == nil {
-		c.line.remove(c)
-		_ = c.server.Close() // the line may have closed it
+		c.link.remove(c)
+		_ = c.server.Close() // may already be closed
 		return
 	}
 	_, _ = c.server.Write(data) // receive notices a broken connection
 }
 
-func (c *lineConn) toClient(data []byte) {
+func (c *linkConn) toClient(data []byte) {
 	if data == nil {
 		c.ended.Store(true)
 		c.End(io.EOF)
@@ -125,22 +125,22 @@ func (c *lineConn) toClient(data []byte) {
 	c.Deliver(data)
 }
 
-// cut closes the connection at both ends. What is in flight gets lost.
-func (c *lineConn) cut() {
+// cut closes both ends of the connection and drops the data in flight.
+func (c *linkConn) cut() {
 	c.requests.discard()
 	c.replies.discard()
 	c.toClient(nil)
 	c.toServer(nil)
 }
 
-func (c *lineConn) setFault(f Fault) {
+func (c *linkConn) setFault(f Fault) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.fault = f
 }
 
-// takeFault returns the fault of the next reply. Only Disowned ends with it.
-func (c *lineConn) takeFault() Fault {
+// takeFault returns the fault for the next reply. Only ProxyError is then cleared.
+func (c *linkConn) takeFault() Fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := c.fault
@@ -150,8 +150,8 @@ func (c *lineConn) takeFault() Fault {
 	return f
 }
 
-// receive passes the server's replies on, until the connection ends.
-func (c *lineConn) receive() {
+// receive forwards the server's replies until the connection ends.
+func (c *linkConn) receive() {
 	for in := bufio.NewReader(c.server); ; {
 		reply, err := c.read(in)
 		switch f := c.takeFault(); {
@@ -160,7 +160,7 @@ func (c *lineConn) receive() {
 			c.replies.push(packet{})
 		case f == ProxyError:
 			c.replies.push(packet{data: []byte("-upstream failure\r\n")}) // as Envoy does
-		case c.subscribed.Load() && c.line.current().dropMessages && isMessage(reply.data):
+		case c.subscribed.Load() && c.link.current().dropMessages && isMessage(reply.data):
 		default:
 			c.replies.push(reply)
 		}
@@ -170,8 +170,8 @@ func (c *lineConn) receive() {
 	}
 }
 
-// read returns the next reply of the server, or the stub that replaces it.
-func (c *lineConn) read(in *bufio.Reader) (packet, error) {
+// read returns the server's next reply, or the stub that replaces it.
+func (c *linkConn) read(in *bufio.Reader) (packet, error) {
 	value, err := appendValue(nil, in)
 	if err != nil || !c.marker.isReply(value) {
 		return packet{data: value}, err
@@ -186,7 +186,7 @@ func (c *lineConn) read(in *bufio.Reader) (packet, error) {
 	return packet{wait: &s}, nil
 }
 
-func (c *lineConn) takeStub() (s stub) {
+func (c *linkConn) takeStub() (s stub) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, c.stubs = c.stubs[0], c.stubs[1:]
@@ -197,9 +197,8 @@ func isMessage(value []byte) bool {
 	return len(value) > 1 && bytes.HasPrefix(value[1:], []byte("3\r\n$7\r\nmessage\r\n"))
 }
 
-// SyscallConn lets go-redis find out that an idle connection has been closed, as
-// it does with a socket.
-func (c *lineConn) SyscallConn() (syscall.RawConn, error) { return idleCheck{&c.ended}, nil }
+// SyscallConn lets go-redis detect a closed idle connection, as it does on a socket.
+func (c *linkConn) SyscallConn() (syscall.RawConn, error) { return idleCheck{&c.ended}, nil }
 
 type idleCheck struct{ ended *atomic.Bool }
 

@@ -13,9 +13,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A command of a batch gets no answer, and its context has ended meanwhile. The
-// command is not sent again.
-func TestLostCommandWhoseContextHasEnded(t *testing.T) {
+// An unanswered batched command is not retried if its context has ended.
+func TestNoRetryAfterContextEnds(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		p, g := gated(t, client)
@@ -24,8 +23,10 @@ func TestLostCommandWhoseContextHasEnded(t *testing.T) {
 		defer cancel()
 		var batches atomic.Int64
 		client.AddHook(redistest.Hook{
-			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-				if !redistest.IsScript(cmds[0]) { // of a connection that begins
+			Pipeline: func(
+				ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+			) error {
+				if !redistest.IsScript(cmds[0]) { // connection handshake
 					return next(ctx, cmds)
 				}
 				batches.Add(1)
@@ -42,11 +43,12 @@ func TestLostCommandWhoseContextHasEnded(t *testing.T) {
 		go func() { done <- p.Send(ctx, c).Err }()
 		select {
 		case err := <-done:
-			if !errors.Is(err, io.ErrUnexpectedEOF) || !send.IsUnanswered(err) || batches.Load() != 1 {
+			if !errors.Is(err, io.ErrUnexpectedEOF) || !send.IsUnanswered(err) ||
+				batches.Load() != 1 {
 				t.Errorf("after %d batches, want 1: %v", batches.Load(), err)
 			}
-		case <-g.waiting: // it is at the gate, by itself
-			t.Error("the lost command is sent again")
+		case <-g.waiting: // resent alone, and stopped at the gate
+			t.Error("the unanswered command was retried")
 		}
 		close(g.opened)
 		group.Wait()

@@ -11,12 +11,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// While a program has all connections of its client, each request of a lock goes by
-// a pipeline. Otherwise it goes by itself.
-func TestRequestsBesideAProgramThatHasAllConnections(t *testing.T) {
+// While the connection pool is exhausted, and only then, every request is pipelined.
+func TestExhaustedPoolUsesPipelines(t *testing.T) {
 	for name, sender := range map[string]func(redis.UniversalClient) send.Sender{
 		"direct":   send.Direct,
-		"together": func(client redis.UniversalClient) send.Sender { return send.NewPipeline(client) },
+		"together": func(c redis.UniversalClient) send.Sender { return send.NewPipeline(c) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -27,24 +26,26 @@ func TestRequestsBesideAProgramThatHasAllConnections(t *testing.T) {
 				}
 				var alone, piped int
 				hook := redistest.Before(func(redis.Cmder) { alone++ })
-				hook.Pipeline = func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-					if redistest.IsScript(cmds[0]) { // and not of a connection that begins
+				hook.Pipeline = func(
+					ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+				) error {
+					if redistest.IsScript(cmds[0]) { // not a connection handshake
 						piped++
 					}
 					return next(ctx, cmds)
 				}
 				client.AddHook(hook)
-				requests := requestsOfALease(t, l)
+				requests := leaseRequests(t, l)
 				requests() // loads the scripts
 				if alone, piped = 0, 0; !requests() || alone < 4 {
-					t.Errorf("%d requests went by themselves, and %d by pipelines", alone, piped)
+					t.Errorf("%d requests were sent alone and %d pipelined", alone, piped)
 				}
 				program := client.Conn()
 				if err := program.Ping(t.Context()).Err(); err != nil { // takes the connection
 					t.Fatal(err)
 				}
 				if alone, piped = 0, 0; !requests() || alone != 0 || piped != 5 {
-					t.Errorf("%d requests waited for a connection, and %d went by pipelines", alone, piped)
+					t.Errorf("%d requests waited for a connection, %d were pipelined", alone, piped)
 				}
 				if err := program.Close(); err != nil {
 					t.Fatal(err)
@@ -54,25 +55,25 @@ func TestRequestsBesideAProgramThatHasAllConnections(t *testing.T) {
 	}
 }
 
-// requestsOfALease returns a function that makes each request of a lease, from its
-// grant to its release. It reports whether all were answered with yes.
-func requestsOfALease(t *testing.T, l *protocol.Lock) func() bool {
+// leaseRequests returns a function that sends every kind of request for a
+// lease, from grant to release, and reports whether all succeeded.
+func leaseRequests(t *testing.T, l *protocol.Lock) func() bool {
 	return func() bool {
 		t.Helper()
 		renewal := protocol.Renewal{ID: holder, TTL: anHour}
-		later := make(chan error, 1)
+		async := make(chan error, 1)
 		ok := true
-		for i, request := range []func() error{
-			func() error { _, err := l.Acquire(t.Context(), protocol.Request{ID: holder, TTL: anHour}); return err },
+		for i, op := range []func() error{
+			func() error { _, err := l.Acquire(t.Context(), request); return err },
 			func() error { _, err := l.Renew(t.Context(), renewal); return err },
 			func() error {
-				l.RenewAsync(t.Context(), renewal, func(_ bool, err error) { later <- err })
-				return <-later
+				l.RenewAsync(t.Context(), renewal, func(_ bool, err error) { async <- err })
+				return <-async
 			},
 			func() error { return l.ReportInUse(t.Context(), holder, anHour) },
 			func() error { return l.NewRelease(holder, 0).Try(context.Background()) },
 		} {
-			if err := request(); err != nil {
+			if err := op(); err != nil {
 				t.Errorf("request %d: %v", i, err)
 				ok = false
 			}

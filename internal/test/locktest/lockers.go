@@ -11,10 +11,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Many tests do the same with each type of lock, for readers and for writers.
-
-// A Locker is one lock as a test uses it: a Mutex, or one side of an RWMutex or
-// of an id of a Keyed.
+// A Locker lets one test cover every lock type. It wraps a Mutex, or the read
+// or write side of an RWMutex or of one ID of a Keyed.
 type Locker struct {
 	Lock           func()
 	LockContext    func(ctx context.Context) error
@@ -23,46 +21,45 @@ type Locker struct {
 	Unlock         func()
 	UnlockContext  func(ctx context.Context) error
 	Lease          func() *warlock.Lease
-	Yield          func(ctx context.Context) error // of all locks of a Keyed
+	Yield          func(ctx context.Context) error // for a Keyed, yields all IDs
 
 	Do func(ctx context.Context, fn func(context.Context) error) error
 
-	// TryDo is nil for a side that reads.
+	// TryDo is nil for a read side.
 	TryDo func(ctx context.Context, fn func(context.Context) error) (bool, error)
 
-	Process Process // to which the lock belongs
+	Process Process // the lock's owner
 }
 
-// Exists reports whether the type of lock has that side.
+// Exists reports whether f is usable. It is false for the read side of a Mutex.
 func (f Locker) Exists() bool { return f.Lock != nil }
 
-// AssertUnused fails the test if f's process keeps the id of f.
+// AssertUnused calls AssertUnused on f's Process.
 func (f Locker) AssertUnused(t testing.TB) {
 	t.Helper()
 	f.Process.AssertUnused(t)
 }
 
-// A Process stands for a process that has locks of one type, with one client.
+// A Process simulates a process with one client and locks of one type.
 type Process struct {
-	// lock returns both sides of the lock of an id, whose key is prefix+id. A
-	// Mutex has no side that reads.
+	// Lock returns both sides of the lock with the key Prefix+id.
 	Lock func(id string) (writes, reads Locker)
 
-	// inUse returns how many ids the process keeps.
+	// InUse returns how many IDs the process is tracking.
 	InUse func() int
 }
 
-// AssertUnused fails the test if p keeps an id once its background requests are done. In
-// a bubble they may take no time.
+// AssertUnused fails the test if p still tracks an ID after its background
+// requests finish. In a bubble no time may pass.
 func (p Process) AssertUnused(t testing.TB) {
 	t.Helper()
 	redistest.Eventually(t, func() bool { return p.InUse() == 0 }, "no id is in use")
 }
 
-// A Kind makes a process whose locks have one type.
+// A Kind creates a Process for one lock type.
 type Kind func(redis.UniversalClient, time.Duration, ...warlock.Option) Process
 
-// Kinds has each type of lock by its name.
+// Kinds lists every lock type by name.
 var Kinds = map[string]Kind{
 	"Mutex": func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Process {
 		return Process{func(id string) (writes, reads Locker) {
@@ -83,7 +80,7 @@ var Kinds = map[string]Kind{
 	},
 }
 
-// WriteLocker returns the face of m that writes.
+// WriteLocker returns a Locker for the write side of m.
 func WriteLocker(m interface {
 	Lock()
 	LockContext(ctx context.Context) error
@@ -102,7 +99,7 @@ func WriteLocker(m interface {
 	}
 }
 
-// ReadLocker returns the face of rw that reads.
+// ReadLocker returns a Locker for the read side of rw.
 func ReadLocker(rw *warlock.RWMutex) Locker {
 	return Locker{
 		rw.RLock, rw.RLockContext, rw.TryRLock, rw.TryRLockContext, rw.RUnlock, rw.RUnlockContext,
@@ -110,7 +107,7 @@ func ReadLocker(rw *warlock.RWMutex) Locker {
 	}
 }
 
-// KeyedWriteLocker returns the face of an id of k that writes.
+// KeyedWriteLocker returns a Locker for the write side of id.
 func KeyedWriteLocker(k *warlock.Keyed, id string) Locker {
 	return Locker{
 		func() { k.Lock(id) },
@@ -131,7 +128,7 @@ func KeyedWriteLocker(k *warlock.Keyed, id string) Locker {
 	}
 }
 
-// KeyedReadLocker returns the face of an id of k that reads.
+// KeyedReadLocker returns a Locker for the read side of id.
 func KeyedReadLocker(k *warlock.Keyed, id string) Locker {
 	return Locker{
 		func() { k.RLock(id) },
@@ -150,26 +147,30 @@ func KeyedReadLocker(k *warlock.Keyed, id string) Locker {
 	}
 }
 
-// A NewLocker makes a face on key with a client.
+// A NewLocker creates a Locker for Key.
 type NewLocker func(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker
 
-// Lockers has each face of each type by its name.
+// Lockers lists each side of every lock type by name.
 var Lockers = map[string]NewLocker{
 	"Mutex":          Kinds["Mutex"].WriteLocker,
 	"RWMutex writes": Kinds["RWMutex"].WriteLocker,
-	"RWMutex reads":  Kinds["RWMutex"].reads,
+	"RWMutex reads":  Kinds["RWMutex"].readLocker,
 	"Keyed writes":   Kinds["Keyed"].WriteLocker,
-	"Keyed reads":    Kinds["Keyed"].reads,
+	"Keyed reads":    Kinds["Keyed"].readLocker,
 }
 
-func (k Kind) WriteLocker(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker {
+func (k Kind) WriteLocker(
+	client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
+) Locker {
 	p := k(client, ttl, opts...)
 	f, _ := p.Lock(ID)
 	f.Process = p
 	return f
 }
 
-func (k Kind) reads(client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option) Locker {
+func (k Kind) readLocker(
+	client redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
+) Locker {
 	p := k(client, ttl, opts...)
 	_, f := p.Lock(ID)
 	f.Process = p
@@ -185,7 +186,7 @@ func MustLock(t testing.TB, f Locker) *warlock.Lease {
 	return f.Lease()
 }
 
-// MustUnlock unlocks f, which holds its lease.
+// MustUnlock unlocks f and fails the test on any error.
 func MustUnlock(t testing.TB, f Locker) {
 	t.Helper()
 	if err := f.UnlockContext(Context(t)); err != nil {
@@ -193,7 +194,8 @@ func MustUnlock(t testing.TB, f Locker) {
 	}
 }
 
-// UnlockPanicText returns what Unlock of a face that is not locked says.
+// UnlockPanicText returns part of the message that Unlock panics with if f is
+// not locked.
 func (f Locker) UnlockPanicText() string {
 	if f.IsReader() {
 		return "not read-locked"
@@ -201,5 +203,5 @@ func (f Locker) UnlockPanicText() string {
 	return "unlocked mutex"
 }
 
-// IsReader reports whether f is a side that reads.
+// IsReader reports whether f is a read side.
 func (f Locker) IsReader() bool { return f.TryDo == nil }

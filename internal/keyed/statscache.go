@@ -1,0 +1,31 @@
+package keyed
+
+import "hash/maphash"
+
+// A statsCache remembers a P for locks that are not in use. It is a fixed-size,
+// direct-mapped cache: IDs whose hashes share a slot evict each other.
+type statsCache[P any] struct {
+	seed  maphash.Seed
+	slots [4096]slot[P]
+}
+
+type slot[P any] struct {
+	hash  uint64
+	stats P
+}
+
+func newStatsCache[P any]() *statsCache[P] { return &statsCache[P]{seed: maphash.MakeSeed()} }
+
+// get returns the value stored for id, or the zero value.
+func (p *statsCache[P]) get(id string) (stats P) {
+	hash := maphash.String(p.seed, id)
+	if s := &p.slots[hash%uint64(len(p.slots))]; s.hash == hash {
+		return s.stats
+	}
+	return stats
+}
+
+func (p *statsCache[P]) put(id string, stats P) {
+	hash := maphash.String(p.seed, id)
+	p.slots[hash%uint64(len(p.slots))] = slot[P]{hash, stats}
+}

@@ -1,0 +1,87 @@
+package send
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// A BatchGroup batches the commands of a set of goroutines, its members. Commands
+// are held until every member has either sent one or left, and then sent at once.
+//
+// If no new command arrives for groupDelayFactor times the Pipeline's maxDelay,
+// the held commands are sent anyway. A non-member may add a command too.
+type BatchGroup struct {
+	mu         sync.Mutex // guards the fields below
+	members    int        // members that are not waiting for a reply and have not left
+	requests   map[*nodeQueue][]*request
+	queues     []*nodeQueue // keys of requests in order of first use, which is the send order
+	flushTimer *time.Timer  // nil if no request is held
+}
+
+// groupDelayFactor gives a busy machine time to schedule all members.
+const groupDelayFactor = 5
+
+type batchGroupKey struct{}
+
+// NewBatchGroup returns a group with the given number of members, and the
+// context that they must send with.
+func NewBatchGroup(ctx context.Context, members int) (context.Context, *BatchGroup) {
+	g := &BatchGroup{members: members, requests: make(map[*nodeQueue][]*request)}
+	return context.WithValue(ctx, batchGroupKey{}, g), g
+}
+
+// batchGroupOf returns the BatchGroup in ctx, or nil.
+func batchGroupOf(ctx context.Context) *BatchGroup {
+	g, _ := ctx.Value(batchGroupKey{}).(*BatchGroup)
+	return g
+}
+
+// Leave records that a member will send no more commands.
+func (g *BatchGroup) Leave() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.members--
+	if g.members <= 0 {
+		g.flushLocked()
+	}
+}
+
+// add holds r until the group is flushed.
+func (g *BatchGroup) add(q *nodeQueue, r *request) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.requests[q]) == 0 {
+		g.queues = append(g.queues, q)
+	}
+	g.requests[q] = append(g.requests[q], r)
+	g.members--
+	switch {
+	case g.members <= 0:
+		g.flushLocked()
+	case g.flushTimer == nil:
+		g.flushTimer = time.AfterFunc(groupDelayFactor*q.maxDelay, g.flush)
+	default:
+		g.flushTimer.Reset(groupDelayFactor * q.maxDelay)
+	}
+}
+
+func (g *BatchGroup) flush() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.flushLocked()
+}
+
+func (g *BatchGroup) flushLocked() {
+	if g.flushTimer != nil {
+		g.flushTimer.Stop()
+		g.flushTimer = nil
+	}
+	for _, q := range g.queues {
+		requests := g.requests[q]
+		g.members += len(requests) // before any reply can arrive
+		q.sendAll(requests)
+	}
+	clear(g.requests)
+	g.queues = nil
+}

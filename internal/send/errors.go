@@ -1,0 +1,59 @@
+package send
+
+import (
+	"errors"
+	"net"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// proxyErrors lists what proxies reply when they lose the connection to the
+// server or cannot parse its reply. The server may have run the command.
+var proxyErrors = []string{
+	"upstream failure", "no upstream host", "upstream protocol error", // Envoy
+	"Connection refused", "Connection reset by peer", "Broken pipe", // twemproxy, from strerror
+	"Connection timed out", "Operation timed out", "No route to host", "Host is down",
+	"Network is unreachable", "Network is down",
+	"no server avaliable", "no server connection avaliable", // predixy (sic)
+	"server connection close", "deliver request fail",
+	"backend conn", // Codis
+}
+
+// twemproxyUnknown is twemproxy's reply when the server closes the connection.
+const twemproxyUnknown = "ERR unknown"
+
+// IsServerError reports whether err is an error reply from the server itself,
+// which means that the command is no longer in flight.
+func IsServerError(err error) bool {
+	var reply redis.Error
+	if !errors.As(err, &reply) {
+		return false
+	}
+	msg := reply.Error()
+	for _, text := range proxyErrors {
+		if strings.Contains(msg, text) {
+			return false
+		}
+	}
+	return msg != twemproxyUnknown
+}
+
+// IsUnanswered reports whether err means that a command got no reply, or only a
+// proxy error. The server may have run the command, or may still run it.
+func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
+
+// IsNotSent reports whether err means that a command was never sent, for
+// example because no connection was available or its context ended first.
+func IsNotSent(err error) bool {
+	var network *net.OpError
+	return errors.Is(err, redis.ErrPoolTimeout) || errors.As(err, new(notSentError)) ||
+		errors.As(err, &network) && network.Op == "dial"
+}
+
+// NotSent wraps err so that IsNotSent reports true for it.
+func NotSent(err error) error { return notSentError{err} }
+
+type notSentError struct{ error }
+
+func (e notSentError) Unwrap() error { return e.error }

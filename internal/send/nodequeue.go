@@ -1,0 +1,342 @@
+package send
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A nodeQueue batches a Pipeline's requests to one server.
+type nodeQueue struct {
+	direct     *direct
+	server     *redis.Client // see route
+	sendOne    sendFunc
+	maxDelay   time.Duration
+	noMultiKey atomic.Bool // the server rejects scripts with the keys of several locks
+
+	mu         sync.Mutex  // guards the fields below; never held across a call to Redis
+	roundTrips int         // single commands and batches in flight; positive if any wait
+	inFlight   int         // total commands in those round trips
+	waiting    []*request  // requests for the next batch, FIFO
+	flushTimer *time.Timer // flushes waiting after maxDelay; created on first use
+
+	slow chan struct{} // closed within slowAfter; created on demand
+
+	// Requests from SendAsync. They are sent with the next batch, when they fill a
+	// batch, or when one reaches its delay. asyncTimer runs while there are any.
+	async      []*request
+	asyncTimer *time.Timer // created on first use
+	asyncDue   time.Time   // when asyncTimer fires
+}
+
+// A request is a command in a batch. Requests are never reused, because using a
+// channel from another testing/synctest bubble is a fatal error.
+type request struct {
+	Command
+	ctx      context.Context
+	result   Result        // owned by the queue until it is delivered
+	callback func(Result)  // receives the result, or nil if the caller waits
+	done     chan struct{} // closed on delivery; nil if callback is set
+	slow     chan struct{} // the queue's slow channel when enqueued; nil in a BatchGroup
+}
+
+func (q *nodeQueue) idle() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.roundTrips == 0 && len(q.async) == 0
+}
+
+// enqueue adds c to the next batch. It returns nil if c need not wait, in which
+// case the caller sends c itself and then calls finish.
+func (q *nodeQueue) enqueue(ctx context.Context, c Command) *request {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) == 0 && q.worthSendingLocked(1) {
+		q.roundTrips++
+		q.inFlight++
+		return nil
+	}
+	r := &request{Command: c, ctx: ctx, done: make(chan struct{}), slow: q.slowLocked()}
+	q.waiting = append(q.waiting, r)
+	if q.worthSendingLocked(len(q.waiting)) {
+		q.sendLocked(q.takeLocked())
+	} else if len(q.waiting) == 1 {
+		q.scheduleFlushLocked()
+	}
+	return r
+}
+
+// worthSendingLocked reports whether n commands should be sent now. n may be a
+// little below inFlight, so that the first softLimit commands are each sent alone.
+func (q *nodeQueue) worthSendingLocked(n int) bool {
+	return q.roundTrips < softLimit && (q.inFlight-n < softLimit-1 || n >= maxBatch)
+}
+
+// slowAfter is the longest that a request waits without its own timer.
+const slowAfter = 100 * time.Millisecond
+
+// slowLocked returns a shared channel that is closed within slowAfter.
+func (q *nodeQueue) slowLocked() chan struct{} {
+	if q.slow == nil {
+		slow := make(chan struct{})
+		q.slow = slow
+		time.AfterFunc(slowAfter, func() {
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			close(slow)
+			if q.slow == slow {
+				q.slow = nil
+			}
+		})
+	}
+	return q.slow
+}
+
+// await waits for r's result. If r's context ends first, it returns the
+// context's error, unless r is already in a batch and has no deadline.
+func (q *nodeQueue) await(r *request) error {
+	if t, ok := r.ctx.(*Timeout); ok && r.slow != nil && time.Until(t.deadline) > slowAfter {
+		select { // t cannot expire before r.slow is closed, so it needs no timer until then
+		case <-r.done:
+			return nil
+		case <-t.canceled():
+		case <-r.slow:
+		}
+	}
+	select {
+	case <-r.done:
+		return nil
+	case <-r.ctx.Done():
+	}
+	if q.withdraw(r) {
+		return NotSent(r.ctx.Err())
+	}
+	if _, hasDeadline := r.ctx.Deadline(); hasDeadline { // r stays in its batch
+		return r.ctx.Err()
+	}
+	<-r.done
+	return nil
+}
+
+// withdraw removes r from the queue and reports whether it was still waiting.
+func (q *nodeQueue) withdraw(r *request) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	i := slices.Index(q.waiting, r)
+	if i >= 0 {
+		q.waiting = slices.Delete(q.waiting, i, i+1)
+	}
+	return i >= 0
+}
+
+// enqueueAsync queues r to be sent after at most delay.
+func (q *nodeQueue) enqueueAsync(r *request, delay time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.async = append(q.async, r)
+	if len(q.async) >= maxBatch && q.roundTrips < hardLimit {
+		q.sendLocked(q.takeLocked())
+		return
+	}
+	if delay <= 0 {
+		// Avoid a timer: in a synctest bubble under the race detector, Go 1.26
+		// crashes if two goroutines concurrently set timers that are already due.
+		go q.flushAsync()
+		return
+	}
+	if q.asyncTimer == nil || len(q.async) == 1 || time.Now().Add(delay).Before(q.asyncDue) {
+		q.scheduleAsyncLocked(delay)
+	}
+}
+
+// scheduleAsyncLocked schedules flushAsync after d.
+func (q *nodeQueue) scheduleAsyncLocked(d time.Duration) {
+	if q.asyncDue = time.Now().Add(d); q.asyncTimer == nil {
+		q.asyncTimer = time.AfterFunc(d, q.flushAsync)
+	} else {
+		q.asyncTimer.Reset(d)
+	}
+}
+
+// flushAsync sends the async requests. At hardLimit it reschedules itself,
+// because finish does not always send them.
+func (q *nodeQueue) flushAsync() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for len(q.async) > 0 && q.roundTrips < hardLimit {
+		q.sendLocked(q.takeLocked())
+	}
+	if len(q.async) > 0 {
+		q.scheduleAsyncLocked(q.maxDelay)
+	}
+}
+
+// scheduleFlushLocked schedules flush after maxDelay.
+func (q *nodeQueue) scheduleFlushLocked() {
+	if q.flushTimer == nil {
+		q.flushTimer = time.AfterFunc(q.maxDelay, q.flush)
+	} else {
+		q.flushTimer.Reset(q.maxDelay)
+	}
+}
+
+// flush sends the waiting requests without waiting for earlier round trips.
+func (q *nodeQueue) flush() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for len(q.waiting) > 0 && q.roundTrips < hardLimit {
+		q.sendLocked(q.takeLocked())
+	}
+	if len(q.waiting) > 0 {
+		q.scheduleFlushLocked()
+	}
+}
+
+// finish records the end of a round trip with the given number of commands. It
+// sends the next batch if that is full or worth sending.
+func (q *nodeQueue) finish(commands int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.roundTrips--
+	q.inFlight -= commands
+	n := len(q.waiting)
+	if n > 0 && q.worthSendingLocked(n) || max(n, len(q.async)) >= maxBatch {
+		q.sendLocked(q.takeLocked())
+	}
+	if q.roundTrips == 0 { // the next request may come from another synctest bubble
+		q.slow = nil
+	}
+}
+
+// takeLocked removes and returns the next batch: waiting requests, then async ones.
+func (q *nodeQueue) takeLocked() []*request {
+	size := maxBatch
+	if q.roundTrips >= softLimit { // the server may be stuck, and each request pins a goroutine
+		size = maxMultiKey
+	}
+	n := min(len(q.waiting), size)
+	batch := q.waiting[:n:n]
+	q.waiting = q.waiting[n:]
+	if len(q.waiting) == 0 {
+		q.waiting = nil
+		if q.flushTimer != nil {
+			q.flushTimer.Stop()
+		}
+	}
+	n = min(len(q.async), size-n)
+	batch = append(batch, q.async[:n]...)
+	q.async = q.async[n:]
+	if len(q.async) == 0 {
+		q.async = nil
+	}
+	return batch
+}
+
+// sendLocked sends a batch on a new goroutine.
+func (q *nodeQueue) sendLocked(batch []*request) {
+	q.roundTrips++
+	q.inFlight += len(batch)
+	go q.send(batch)
+}
+
+// sendAll sends requests immediately, regardless of how many are in flight.
+func (q *nodeQueue) sendAll(requests []*request) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for batch := range slices.Chunk(requests, maxGroupBatch) {
+		q.sendLocked(batch)
+	}
+}
+
+// send sends a batch, skipping requests whose context has ended, and calls
+// finish. Requests that a MultiKey script handled are delivered without waiting
+// for the ones that it skipped.
+func (q *nodeQueue) send(batch []*request) {
+	GrowStack()
+	left := batch  // not delivered yet
+	defer func() { // also runs if a hook exits the goroutine
+		q.finish(len(batch))
+		q.deliver(left, nil)
+	}()
+	live := make([]*request, 0, len(batch))
+	for _, r := range batch {
+		if err := r.ctx.Err(); err != nil {
+			r.result.Err = NotSent(err)
+			continue
+		}
+		r.result.Err = ErrExited // until a result replaces it
+		live = append(live, r)
+	}
+	ctx := context.WithoutCancel(batch[0].ctx)
+	for items := q.pack(live); len(items) > 0; {
+		var more []*batchItem
+		for i, result := range q.sendItems(ctx, items) {
+			more = append(more, items[i].distribute(q, result)...)
+		}
+		if items = more; len(more) > 0 {
+			left = q.deliver(left, more)
+		}
+	}
+}
+
+// sendItems sends items together and returns their results.
+func (q *nodeQueue) sendItems(ctx context.Context, items []*batchItem) (results []Result) {
+	d, commands := q.direct, make([]Command, len(items))
+	var waits []*ReplicaWait
+	for i, item := range items {
+		commands[i] = item.command()
+		for _, r := range item.requests {
+			waits = append(waits, r.ReplicaWait.list()...)
+		}
+	}
+	_ = d.roundTrip(ctx, func(ctx context.Context) error {
+		switch renews := items[0].requests[0].callback != nil; {
+		case len(waits) > 0 && d.cluster != nil:
+			results = d.pipelineToNode(ctx, q.server, commands, waits)
+		case len(waits) == 0 && renews && mustDial(q.server):
+			results = d.processWhileDialing(ctx, commands)
+		default:
+			results = d.pipeline(ctx, d.client, commands, waits)
+		}
+		return results[0].Err
+	})
+	return results
+}
+
+// deliver passes each request's result to its caller, and resends async requests
+// that were redirected. It skips and returns the requests that are in more.
+func (q *nodeQueue) deliver(requests []*request, more []*batchItem) (left []*request) {
+	resent := make(map[*request]bool)
+	for _, item := range more {
+		for _, r := range item.requests {
+			resent[r] = true
+		}
+	}
+	for _, r := range requests {
+		switch {
+		case resent[r]:
+			left = append(left, r)
+		case r.callback == nil:
+			close(r.done)
+		case q.redirected(r):
+			go callSend(func() Result { return q.sendOne(r.ctx, r.Command) }, r.callback)
+		default:
+			r.callback(r.result)
+		}
+	}
+	return left
+}
+
+// redirected reports whether r got a MOVED reply, which a pipeline with a WAIT
+// does not follow. After any other error it reloads the cluster's slot map.
+func (q *nodeQueue) redirected(r *request) bool {
+	_, moved := redis.IsMovedError(r.result.Err)
+	if q.direct.cluster != nil && r.result.Err != nil && !moved {
+		q.direct.cluster.ReloadState(r.ctx)
+	}
+	return moved
+}

@@ -1,0 +1,68 @@
+package send
+
+import (
+	"context"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A program may exhaust its client's connection pool, with BLPOP or many slow
+// commands. A lock command would then wait up to PoolTimeout, and the lease
+// could expire although Redis is healthy. go-redis has a separate pool for
+// pipelines, so while the main pool is exhausted, even single commands are
+// pipelined. Concurrent ones are batched, so a few connections suffice.
+
+// poolExhausted reports whether a command for key must be pipelined to avoid
+// waiting for a connection. It does not block.
+func (d *direct) poolExhausted(key string) bool {
+	server := d.serverOf(key)
+	if server == nil {
+		return false
+	}
+	pool, o := server.PoolStats(), server.Options()
+	if pool.PipelineStats == nil { // no separate pool for pipelines
+		return false
+	}
+	size := o.PoolSize
+	if o.MaxActiveConns > 0 {
+		size = min(size, o.MaxActiveConns)
+	}
+	return int(pool.TotalConns)-int(pool.IdleConns)+int(pool.PendingRequests) >= size
+}
+
+// mustDial reports whether a pipeline to server needs a new connection while a
+// single command would find an idle one. It reports false if half the pool is
+// in use, because the program might take the idle connection first.
+func mustDial(server *redis.Client) bool {
+	if server == nil {
+		return false
+	}
+	pool := server.PoolStats()
+	inUse := int(pool.TotalConns) - int(pool.IdleConns)
+	return pool.IdleConns > 0 && inUse < server.Options().PoolSize/2 &&
+		pool.PipelineStats != nil && pool.PipelineStats.IdleConns == 0
+}
+
+// processWhileDialing sends renewals one by one until the pipeline pool has a
+// connection. On a busy CPU, connecting can take longer than a lease lasts.
+func (d *direct) processWhileDialing(ctx context.Context, commands []Command) []Result {
+	connected := make(chan struct{})
+	if len(commands) > 1 {
+		go func() {
+			defer close(connected)
+			exec(context.WithoutCancel(ctx), d.client, []Command{echo(commands[0].key())}, nil)
+		}()
+	}
+	return d.processEach(ctx, commands, connected)
+}
+
+// FirstRun reports whether this is the first time that client runs the script with
+// this hash. If so, sending the source is cheaper than risking a NOSCRIPT reply.
+func FirstRun(client redis.UniversalClient, hash any) bool {
+	return directOf(client).firstRun(hash)
+}
+
+func (d *direct) firstRun(hash any) bool {
+	_, ran := d.scripts.LoadOrStore(hash, true)
+	return !ran
+}

@@ -1,0 +1,130 @@
+package send
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A ReplicaWait uses WAIT to find out how many replicas have acknowledged a
+// command's writes. The Sender owns it until the command's result is delivered.
+//
+// WAIT follows the command in the same packet on the same connection, so it
+// costs no extra round trip. One WAIT covers a whole batch.
+type ReplicaWait struct {
+	Replicas int           // acknowledgments required
+	Timeout  time.Duration // how long the server waits for them
+
+	acked int64 // acknowledgments received
+	err   error // error from WAIT
+}
+
+// Check returns nil if enough replicas acknowledged the write. Otherwise it
+// returns a *ReplicasError, or the error from WAIT.
+func (c *ReplicaWait) Check() error {
+	switch {
+	case c == nil:
+		return nil
+	case c.err != nil:
+		return c.err
+	case c.acked < int64(c.Replicas):
+		return &ReplicasError{Have: c.acked, ReplicaWait: *c}
+	}
+	return nil
+}
+
+// A ReplicasError reports that too few replicas acknowledged a write.
+type ReplicasError struct {
+	Have int64
+	ReplicaWait
+}
+
+func (f *ReplicasError) Error() string {
+	return fmt.Sprintf("%d of %d replicas acknowledged it within %v", f.Have, f.Replicas, f.Timeout)
+}
+
+// list returns a slice containing c, or nil if c is nil.
+func (c *ReplicaWait) list() []*ReplicaWait {
+	if c == nil {
+		return nil
+	}
+	return []*ReplicaWait{c}
+}
+
+// waitArgs returns the arguments of one WAIT that satisfies all of waits.
+func waitArgs(waits []*ReplicaWait) (want int, timeout time.Duration) {
+	for _, c := range waits {
+		want, timeout = max(want, c.Replicas), max(timeout, c.Timeout)
+	}
+	return want, timeout
+}
+
+// serverTick is how late an idle Redis may time out a WAIT. With the default hz
+// setting, it checks timeouts 10 times a second.
+const serverTick = 100 * time.Millisecond
+
+// withWaitTimeout returns via, or a clone whose read timeout is twice as long as
+// the WAIT may take, so that missing replicas do not look like a dead connection.
+func withWaitTimeout(via redis.Cmdable, waits []*ReplicaWait) redis.Cmdable {
+	_, timeout := waitArgs(waits)
+	minTimeout := 2 * (timeout + serverTick)
+	c, ok := via.(*redis.Client)
+	if !ok || c.Options().ReadTimeout <= 0 || c.Options().ReadTimeout >= minTimeout {
+		return via
+	}
+	return clone(c, func(o *redis.Options) { o.ReadTimeout = minTimeout })
+}
+
+// waitCmd returns one WAIT command for all of waits, or nil if there are none.
+func waitCmd(ctx context.Context, waits []*ReplicaWait) *redis.IntCmd {
+	if len(waits) == 0 {
+		return nil
+	}
+	want, timeout := waitArgs(waits)
+	return redis.NewIntCmd(ctx, "wait", want, timeout.Milliseconds())
+}
+
+// pipelineToNode sends commands and a WAIT to one node of a cluster.
+func (d *direct) pipelineToNode(
+	ctx context.Context, node *redis.Client, commands []Command, waits []*ReplicaWait,
+) []Result {
+	if err := d.checkNode(ctx, node, commands[0].key()); err != nil {
+		return notSent(err, commands)
+	}
+	return exec(ctx, node, commands, waits)
+}
+
+// sendToMaster sends c and a WAIT to the master for its key, following redirects.
+// (During a slot migration, neither node runs a script with several of its keys.)
+func (d *direct) sendToMaster(ctx context.Context, c Command) Result {
+	const maxRedirects = 3 // the ClusterClient default
+	node, err := d.masterOf(ctx, c.key())
+	for redirects := 0; err == nil; redirects++ {
+		r := d.pipelineToNode(ctx, node, []Command{c}, c.ReplicaWait.list())[0]
+		if redirects == maxRedirects || !wrongServer(r.Err) {
+			return r
+		}
+		node, err = d.redirectTarget(ctx, c.key(), r.Err)
+	}
+	return Result{Err: err}
+}
+
+// redirectTarget returns the master to try after the error reply: the one named
+// in a MOVED reply, or else the one that the reloaded slot map has for key.
+func (d *direct) redirectTarget(
+	ctx context.Context, key string, reply error,
+) (*redis.Client, error) {
+	addr, _ := redis.IsMovedError(reply)
+	masters, err := d.masters(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, master := range masters {
+		if master.Options().Addr == addr {
+			return master, nil
+		}
+	}
+	return d.masterOf(ctx, key)
+}

@@ -1,0 +1,210 @@
+package redistest
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"net"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A Link is the network between some clients and their servers, which a test
+// can slow down and break, in a bubble or in real time. The zero value delivers
+// everything immediately. It is safe for concurrent use.
+type Link struct {
+	mu      sync.Mutex // guards all fields
+	state   linkState
+	fault   func(n int) Fault
+	scripts int // script requests since Break
+	conns   map[*linkConn]bool
+}
+
+// linkState is the part of a Link's configuration that applies to all connections.
+type linkState struct {
+	delay        time.Duration
+	down, frozen bool
+	dropMessages bool
+	errorReply   string
+	fakeReplicas bool
+	replicas     int
+}
+
+// A DialFunc has the type of redis.Options.Dialer.
+type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// Client returns a client that connects to s over l.
+func (l *Link) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
+	s.tb.Cleanup(l.Down) // see Freeze
+	over := func(o *redis.Options) { o.Dialer = l.Dialer(s.Dial) }
+	return s.Client(append([]func(*redis.Options){over}, change...)...)
+}
+
+// Dialer wraps dial so that its connections go over l.
+func (l *Link) Dialer(dial DialFunc) DialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if l.current().down || resubscribing() {
+			return nil, refused(network)
+		}
+		server, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		c := newLinkConn(l, server)
+		if !l.add(c) {
+			_ = c.Close()
+			return nil, refused(network)
+		}
+		go c.receive()
+		return c, nil
+	}
+}
+
+// resubscribing reports whether the caller is go-redis reconnecting a PubSub in
+// a bubble. It holds a mutex while it does, so a slow handshake would deadlock
+// the bubble with a call to Close. The library discards that connection anyway.
+func resubscribing() bool {
+	return InVirtualTime() && bytes.Contains(debug.Stack(), []byte("(*PubSub).reconnect("))
+}
+
+func refused(network string) error {
+	return &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+}
+
+// SetDelay delays each request and each reply by d, so a round trip takes 2d.
+// Dialing takes no time, but go-redis's handshake takes round trips.
+func (l *Link) SetDelay(d time.Duration) { l.update(func(s *linkState) { s.delay = d }) }
+
+// Freeze holds all traffic in both directions until Thaw.
+//
+// go-redis holds a mutex while it reconnects a subscription, and a bubble's
+// clock stops while a goroutine waits for a mutex. A test therefore hangs if a
+// subscriber stops during such a handshake, unless Thaw or Down follows at once.
+func (l *Link) Freeze() { l.update(func(s *linkState) { s.frozen = true }) }
+
+// Thaw delivers the held traffic, even requests whose client has given up.
+func (l *Link) Thaw() { l.update(func(s *linkState) { s.frozen = false }) }
+
+// Down closes all connections, and refuses new ones until Up.
+func (l *Link) Down() {
+	l.update(func(s *linkState) { s.down = true })
+	for _, c := range l.connections() {
+		c.cut()
+	}
+}
+
+// Up accepts connections again.
+func (l *Link) Up() { l.update(func(s *linkState) { s.down = false }) }
+
+// BreakSubscriptions closes the connections on which clients have subscribed.
+func (l *Link) BreakSubscriptions() {
+	for _, c := range l.connections() {
+		if c.subscribed.Load() {
+			c.cut()
+		}
+	}
+}
+
+// DropMessages sets whether pub/sub messages are dropped.
+func (l *Link) DropMessages(drop bool) { l.update(func(s *linkState) { s.dropMessages = drop }) }
+
+// SetError makes every command fail with the error reply text, such as "LOADING
+// ...", without running. An empty text restores normal behavior.
+func (l *Link) SetError(text string) { l.update(func(s *linkState) { s.errorReply = text }) }
+
+// SetReplicas makes WAIT behave as if n replicas acknowledged every write at
+// once. A WAIT for more blocks until its timeout, or until SetReplicas adds them.
+func (l *Link) SetReplicas(n int) {
+	l.update(func(s *linkState) { s.fakeReplicas, s.replicas = true, n })
+}
+
+// A Fault is a failure injected into one request on a Link.
+type Fault int
+
+const (
+	None         Fault = iota
+	Dropped            // never arrives, and the connection stops responding
+	Unanswered         // runs, and the connection stops responding
+	Disconnected       // runs, and the connection closes before the reply
+	ProxyError         // runs, and a proxy replies that it lost the server
+)
+
+// Break calls fault to choose the Fault of each later request that runs a script,
+// numbered from 1. A pipeline is one request. Break(nil) stops injecting faults.
+func (l *Link) Break(fault func(n int) Fault) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.fault, l.scripts = fault, 0
+}
+
+// BreakFirst applies f to the next n requests that run a script.
+func (l *Link) BreakFirst(n int, f Fault) {
+	l.Break(func(i int) Fault {
+		if i > n {
+			return None
+		}
+		return f
+	})
+}
+
+// nextFault returns the fault of the next request that runs a script.
+func (l *Link) nextFault() Fault {
+	l.mu.Lock()
+	l.scripts++
+	fault, n := l.fault, l.scripts
+	l.mu.Unlock()
+	if fault == nil {
+		return None
+	}
+	return fault(n) // may block
+}
+
+func (l *Link) current() linkState {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.state
+}
+
+// update modifies the state and delivers any packets that this unblocks.
+func (l *Link) update(f func(*linkState)) {
+	l.mu.Lock()
+	f(&l.state)
+	l.mu.Unlock()
+	for _, c := range l.connections() {
+		c.requests.flush()
+		c.replies.flush()
+	}
+}
+
+// add registers c, unless the link is down.
+func (l *Link) add(c *linkConn) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.state.down {
+		return false
+	}
+	if l.conns == nil {
+		l.conns = make(map[*linkConn]bool)
+	}
+	l.conns[c] = true
+	return true
+}
+
+func (l *Link) remove(c *linkConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.conns, c)
+}
+
+// connections returns the open connections, oldest first.
+func (l *Link) connections() []*linkConn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	byID := func(a, b *linkConn) int { return int(a.id - b.id) }
+	return slices.SortedFunc(maps.Keys(l.conns), byID)
+}
