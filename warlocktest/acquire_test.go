@@ -14,13 +14,13 @@ import (
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// inEachMode is inBoth for each mode of Acquire.
+// inEachMode is withBoth for each mode of Acquire.
 func inEachMode(t *testing.T, test func(*testing.T, *warlocktest.Redis, ...warlock.Option)) {
 	for name, mode := range map[string][]warlock.Option{
 		"exclusive": nil, "shared": {warlock.WithShared()}, "limit": {warlock.WithLimit(2)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+			withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 				test(t, r, slices.Concat(o, mode)...)
 			})
 		})
@@ -43,13 +43,13 @@ func TestAcquireWaitsForHold(t *testing.T) {
 		if !errors.Is(err, warlock.ErrNotAcquired) {
 			t.Fatalf("TryAcquire: %v", err)
 		}
-		done := result(func() error {
+		done := runAsync(func() error {
 			l, err := warlock.Acquire(t.Context(), client, key, ttl, o...)
 			return errors.Join(err, l.Release(t.Context()))
 		})
-		queued(t, r, 1)
+		waitQueued(t, r, 1)
 		r.Advance(2 * ttl)
-		queued(t, r, 1)
+		waitQueued(t, r, 1)
 		release()
 		if err := wait(t, done, "Acquire returns"); err != nil {
 			t.Error(err)
@@ -57,7 +57,7 @@ func TestAcquireWaitsForHold(t *testing.T) {
 	})
 }
 
-func TestLossOfALock(t *testing.T) {
+func TestAcquiredLockIsLost(t *testing.T) {
 	for name, c := range map[string]struct {
 		lose   func(*warlocktest.Redis, string)
 		within time.Duration
@@ -97,9 +97,9 @@ func TestAdvanceLetsALockExpire(t *testing.T) {
 	})
 }
 
-// Locks on one client share their timers, but only with those on the same clock.
+// Locks on one client share timers only if they use the same clock.
 func TestLocksOnTwoClocks(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		client := r.Client()
 		onRealClock := acquire(t, client, "other")
 		defer onRealClock.Release(t.Context())
@@ -112,7 +112,7 @@ func TestLocksOnTwoClocks(t *testing.T) {
 }
 
 func TestAdvanceRenewsManyLocks(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		holdMany(t, r, 1000, warlock.WithClock(r.Clock()))
 	})
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) { holdMany(t, r, 100) })
@@ -153,7 +153,7 @@ func TestEveryLossIsNoticedInAThirdOfTheTTL(t *testing.T) {
 			if l.Context().Err() == nil {
 				t.Fatal("the holder has not noticed the loss")
 			}
-			_ = l.Release(t.Context()) // it is lost
+			_ = l.Release(t.Context()) // the lease is lost
 		}
 	})
 }

@@ -6,72 +6,74 @@ import (
 	"time"
 )
 
-// How time moves.
+// Advance follows these rules:
 //
-//  1. The clock moves first, and the server follows. So the server is never ahead
-//     of the clock, and ends no lease before the holder's deadline has passed.
-//  2. The server follows before a request arrives. So it counts a lease from when
-//     the request was sent, or from later. The holder counts from when it sent it.
-//  3. By 1 and 2 no holder believes in its lease for longer than the server does.
-//  4. The clock stops at each timer of a lock, until the work that the timer started is done.
+//  1. The clock moves first and the server's time follows, so the server never
+//     expires a lease before the holder's deadline.
+//  2. The server's time is updated before each request arrives, so the server
+//     never starts a lease earlier than the holder, which counts from sending.
+//  3. The clock stops at each lock timer until the work it triggers is done.
 //
-// It cannot be known whether the code under test still has something to do. So while it may be
-// active, the steps are short and each is followed by a pause. It may be active at the start,
-// after any event but a renewal, and while it has timers on the clock.
+// There is no way to tell whether the code under test is idle. It is assumed to be
+// active when Advance starts, after any event other than a renewal, and while it
+// has timers on the clock. During that time, Advance takes short steps and pauses
+// after each.
 const (
-	pause       = time.Millisecond // of real time
-	activeSteps = 100              // how many steps are short after a sign of activity
-	stepsPerTTL = 12               // of short steps
+	stepPause   = time.Millisecond // real time between short steps
+	activeSteps = 100              // number of short steps after a sign of activity
+	stepsPerTTL = 12               // a short step is the TTL divided by this
 
-	// exactFirings is how often a timer fires on time in one Advance. After that it fires at
-	// most stepsPerTTL times in a ttl, or a waiter that polls would make a long Advance slow.
+	// exactFirings is how many times a timer fires on time in one Advance. After
+	// that it fires at most stepsPerTTL times per TTL, because a polling waiter
+	// would otherwise make a long Advance slow.
 	exactFirings = 100
 )
 
-// Advance moves the clock and the server forward by d. It stops at each timer of a lock and
-// waits for the requests that are due, so locks behave as they would on a real server over
-// that time: a held lock is renewed, a stolen one is found lost at its next renewal, a lease
-// that is not renewed expires, and a waiter retries or gives up on time.
+// Advance moves the clock and the server's time forward by d. It stops at each
+// lock timer and waits for the resulting requests, so locks behave as they would
+// against a real server: a held lock is renewed, a stolen lock is detected at its
+// next renewal, an unrenewed lease expires, and a waiter retries or times out on
+// schedule.
 //
-// Advance does not wait for the code under test. Before it, call [Redis.WaitForWaiters] if a
-// goroutine has yet to start waiting for a lock. After it, wait for the result of that code,
-// or for [warlock.Lease.Context]. While a lock is held or awaited, other timers of the clock
-// fire up to a twelfth of its ttl late, and get about 1 ms of real time each. So test code that
-// locks and sleeps in a loop with [Bubble], which waits for all goroutines.
+// Advance does not wait for the code under test. If a goroutine is about to wait
+// for a lock, call [Redis.WaitForWaiters] first. Afterwards, wait for the code's
+// result or for [warlock.Lease.Context]. While a lock is held or awaited, other
+// timers on the clock fire up to a twelfth of its TTL late and get about 1 ms of
+// real time each. To test code that locks and sleeps in a loop, use [Bubble],
+// which waits for all goroutines.
 //
-// Each renewal is a real request and takes about 0.4 ms, so a day with a ttl of 10 s
-// takes about 10 s. To advance further while a lock is held, give it a longer ttl. While Redis
-// is down, a minute with a waiter takes about 4 s, for its retries. If no lock is held or
-// awaited, d does not matter. If a hook blocks a request, Advance goes on without it after a
-// second of real time.
+// Each renewal is a real request of about 0.4 ms, so advancing a day with a 10 s
+// TTL takes about 10 s; use a longer TTL to go further. While Redis is down, a
+// waiter's retries cost about 4 s per simulated minute. If no lock is held or
+// awaited, the cost does not depend on d. If a hook blocks a request, Advance
+// stops waiting for it after one second of real time.
 //
-// In a bubble, Advance sleeps for d, and then waits until all other goroutines
-// wait.
+// In a bubble, Advance sleeps for d and then calls [synctest.Wait].
 //
 // Advance fails the test if d is negative.
 func (r *Redis) Advance(d time.Duration) {
 	r.t.Helper()
 	if d < 0 {
-		r.t.Fatalf("warlocktest: Advance(%v): time does not go back", d)
+		r.t.Fatalf("warlocktest: Advance(%v): the duration must not be negative", d)
 	}
 	if r.clock == nil {
 		time.Sleep(d)
 		synctest.Wait()
 		return
 	}
-	r.moving.Lock()
-	defer r.moving.Unlock()
+	r.advanceMu.Lock()
+	defer r.advanceMu.Unlock()
 	r.timers.each(func(t *timer) { t.fired = 0 })
 	for active, began := activeSteps, r.clock.Now(); ; active-- {
-		r.settle()
-		if active >= 0 || d == 0 || r.eventful.Load() {
-			time.Sleep(pause)
-			r.settle()
+		r.waitIdle()
+		if active >= 0 || d == 0 || r.sawEvent.Load() {
+			time.Sleep(stepPause)
+			r.waitIdle()
 		}
 		if d == 0 {
 			return
 		}
-		if r.eventful.Swap(false) || active == 0 && r.timers.hasOthers(r.clock) {
+		if r.sawEvent.Swap(false) || active == 0 && r.timers.hasNonLockTimers(r.clock) {
 			active = activeSteps
 		}
 		step := r.untilNextTimer(d)
@@ -79,17 +81,17 @@ func (r *Redis) Advance(d time.Duration) {
 			step = r.shortStep(r.clock.Since(began), step)
 		}
 		r.timers.advance(r.clock, step)
-		r.follow()
+		r.syncServerTime()
 		d -= step
 	}
 }
 
-// untilNextTimer returns the time until the next timer of a lock is to fire, at most limit.
+// untilNextTimer returns the time until the next lock timer fires, up to limit.
 func (r *Redis) untilNextTimer(limit time.Duration) time.Duration {
 	r.timers.each(func(t *timer) {
 		left := r.clock.Until(t.due)
 		if t.fired >= exactFirings {
-			left = max(left, r.clock.Until(t.from)+t.clock.ttl/stepsPerTTL)
+			left = max(left, r.clock.Until(t.armedAt)+t.clock.ttl/stepsPerTTL)
 		}
 		if left > 0 {
 			limit = min(limit, left)
@@ -98,28 +100,28 @@ func (r *Redis) untilNextTimer(limit time.Duration) time.Duration {
 	return limit
 }
 
-// shortStep returns the time from elapsed to the next multiple of a twelfth of the shortest
-// ttl of the locks that have a timer, at most limit.
+// shortStep returns the time from elapsed to the next step boundary, up to limit.
+// A step is a twelfth of the shortest TTL among the locks with a timer.
 func (r *Redis) shortStep(elapsed, limit time.Duration) time.Duration {
 	step := time.Duration(math.MaxInt64)
 	r.timers.each(func(t *timer) { step = min(step, t.clock.ttl/stepsPerTTL) })
 	return min(limit, step-elapsed%step)
 }
 
-// follow moves the server's time to that of the clock.
-func (r *Redis) follow() {
-	r.following.Lock() // so that no later call is overtaken by an earlier one
-	defer r.following.Unlock()
+// syncServerTime sets the server's time from the clock.
+func (r *Redis) syncServerTime() {
+	r.syncMu.Lock() // concurrent calls must not move the time backwards
+	defer r.syncMu.Unlock()
 	r.server.Mini.SetTime(r.clock.Now())
 }
 
-// settle waits until the locks have done what is due by now.
-func (r *Redis) settle() {
+// waitIdle waits until the locks have finished the work that is due.
+func (r *Redis) waitIdle() {
 	for range maxRounds {
 		r.handoffs.wait(r.server.Mini, &r.waiters)
 		r.timers.each(func(t *timer) {
-			if t.started == nil && t.hasFiredLocked() {
-				t.started = r.work.begin()
+			if t.taskDone == nil && t.hasFiredLocked() {
+				t.taskDone = r.work.begin()
 			}
 		})
 		if !r.work.wait() {

@@ -15,12 +15,11 @@ import (
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// A lock that is renewed is held for as long as time is moved, whatever its ttl and
-// kind.
-func TestAdvanceLetsRenewalsThrough(t *testing.T) {
+// Every kind of lock stays held during Advance, whatever its TTL.
+func TestAdvanceRenewsLeases(t *testing.T) {
 	for _, ttl := range []time.Duration{10 * time.Millisecond, time.Second, ttl, time.Hour} {
 		t.Run(ttl.String(), func(t *testing.T) {
-			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+			withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 				mu := warlock.NewMutex(r.Client(), key, ttl, o...)
 				mu.Lock()
 				rw := warlock.NewRWMutex(r.Client(), "rw", ttl, o...)
@@ -57,9 +56,9 @@ func TestAdvanceLetsRenewalsThrough(t *testing.T) {
 	}
 }
 
-// Of readers that hold one lock, each renews its own share in time.
+// Readers with different TTLs each renew their lease in time.
 func TestAdvanceWithReaders(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		var readers []*warlock.RWMutex
 		for _, ttl := range []time.Duration{8 * ttl, ttl / 2} {
 			rw := warlock.NewRWMutex(r.Client(), key, ttl, o...)
@@ -75,14 +74,14 @@ func TestAdvanceWithReaders(t *testing.T) {
 	})
 }
 
-// A renewal that takes longer, in real time, than the steps of a whole lease is
-// waited for: on its way, and until its holder has read the answer.
+// Advance waits for a slow renewal, both while the request is in flight and until
+// the holder has read the reply.
 func TestAdvanceWaitsForRenewals(t *testing.T) {
-	for name, takes := range map[string]slow{
-		"request": {before: 8 * time.Millisecond}, "answer": {after: 20 * time.Millisecond},
+	for name, takes := range map[string]slowClient{
+		"request": {before: 8 * time.Millisecond}, "reply": {after: 20 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
-			started(t, func(t *testing.T, r *warlocktest.Redis) {
+			withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 				takes.UniversalClient = r.Client()
 				mu := warlock.NewMutex(takes, key, ttl, warlock.WithClock(r.Clock()))
 				mu.Lock()
@@ -98,11 +97,11 @@ func TestAdvanceWaitsForRenewals(t *testing.T) {
 // Advance waits for as long as renewals keep arriving, as those of many locks do on a slow
 // machine. Here each takes 20 ms longer than the one before.
 func TestAdvanceWaitsWhileRenewalsArrive(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		var locks []*warlock.Mutex
 		for i := range 20 {
 			delay := time.Duration(i) * 20 * time.Millisecond
-			client := slow{UniversalClient: r.Client(), before: delay}
+			client := slowClient{UniversalClient: r.Client(), before: delay}
 			mu := warlock.NewMutex(client, fmt.Sprint("job:", i), ttl, warlock.WithClock(r.Clock()))
 			mu.Lock()
 			locks = append(locks, mu)
@@ -116,22 +115,22 @@ func TestAdvanceWaitsWhileRenewalsArrive(t *testing.T) {
 	})
 }
 
-// A slow client takes real time before it sends a command, and when it has the answer. A
-// first renewal takes two commands: the server does not know its script yet.
-type slow struct {
+// A slowClient client sleeps before each command and after each reply. The first renewal
+// takes two commands, because its script is not cached yet.
+type slowClient struct {
 	redis.UniversalClient
 	before, after time.Duration
 }
 
-func (s slow) Process(ctx context.Context, cmd redis.Cmder) error {
+func (s slowClient) Process(ctx context.Context, cmd redis.Cmder) error {
 	<-time.After(s.before)
 	defer func() { <-time.After(s.after) }()
 	return s.UniversalClient.Process(ctx, cmd)
 }
 
-// A lease that was extended is renewed in its time.
+// An extended lease is still renewed.
 func TestAdvanceWithAnExtendedLease(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		mu := warlock.NewMutex(r.Client(), key, ttl, o...)
 		l := lock(t, mu)
 		if err := l.Extend(t.Context(), 10*ttl); err != nil {
@@ -144,15 +143,15 @@ func TestAdvanceWithAnExtendedLease(t *testing.T) {
 	})
 }
 
-// A lease that is not renewed ends at its ttl on the server, and not before.
+// An unrenewed lease expires on the server exactly at its TTL.
 func TestAdvanceEndsALease(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		mu := warlock.NewMutex(r.Client(), key, ttl, append(o, warlock.WithoutRenewal())...)
 		other := warlock.NewMutex(r.Client(), key, ttl, o...)
 		l := lock(t, mu)
 		r.Advance(ttl - time.Millisecond)
 		if l.Context().Err() == nil {
-			t.Error("the holder still believes, right before the server ends the lease")
+			t.Error("the lease's context is still live just before the key expires")
 		}
 		if other.TryLock() {
 			t.Fatal("the lease has ended before its ttl")
@@ -165,8 +164,8 @@ func TestAdvanceEndsALease(t *testing.T) {
 	})
 }
 
-// No lease ends by real time.
-func TestTimeStandsStill(t *testing.T) {
+// Keys do not expire in real time.
+func TestKeysIgnoreRealTime(t *testing.T) {
 	t.Parallel()
 	r := warlocktest.Start(t)
 	client := r.Client()
@@ -184,16 +183,16 @@ func TestTimeStandsStill(t *testing.T) {
 	}
 	r.Advance(time.Millisecond)
 	if err := client.Get(ctx, "a").Err(); !errors.Is(err, redis.Nil) {
-		t.Errorf("at its end the key has the error %v", err)
+		t.Errorf("GET after expiry: %v, want redis.Nil", err)
 	}
 }
 
-// The server is never ahead of the clock. A request finds it no earlier than the
-// request was sent. So no holder believes longer than the server.
+// The server's time is never ahead of the clock, and never behind the time a
+// request was sent, so a holder's deadline never outlasts the key.
 func TestServerAndClock(t *testing.T) {
 	t.Parallel()
 	r := warlocktest.Start(t)
-	client := r.Client().WithTimeout(longest)
+	client := r.Client().WithTimeout(hangTimeout)
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup
 	for range 4 {
@@ -203,7 +202,7 @@ func TestServerAndClock(t *testing.T) {
 				server, err := client.Time(context.Background()).Result()
 				now := r.Clock().Now()
 				if err != nil || server.Before(sent) || server.After(now) {
-					t.Errorf("sent at %v, carried out at %v, answered at %v: %v", sent, server, now, err)
+					t.Errorf("sent at %v, ran at %v, replied at %v: %v", sent, server, now, err)
 					return
 				}
 			}
@@ -211,16 +210,16 @@ func TestServerAndClock(t *testing.T) {
 	}
 	lock(t, warlock.NewMutex(client, key, 100*time.Millisecond, warlock.WithClock(r.Clock())))
 	r.Advance(time.Second)
-	for range 1000 { // the server follows, whoever moves the clock
+	for range 1000 { // the server also follows the clock's own Advance
 		r.Clock().Advance(time.Second)
 	}
 	cancel()
 	group.Wait()
 }
 
-// A waiter of another process keeps its place while time moves.
+// Waiters keep their queue positions during Advance.
 func TestAdvanceWithWaiters(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		release := r.Hold(key)
 		var waiters sync.WaitGroup
 		got := make(chan int, 2)
@@ -231,13 +230,13 @@ func TestAdvanceWithWaiters(t *testing.T) {
 				got <- i
 				mu.Unlock()
 			})
-			queued(t, r, i+1)
+			waitQueued(t, r, i+1)
 		}
 		r.Advance(time.Minute)
 		release()
-		r.Advance(5 * time.Second) // if a waiter did not hear of it
+		r.Advance(5 * time.Second) // in case the notification was missed
 		if first := wait(t, got, "the first waiter gets the lock"); first != 0 {
-			t.Error("the waiters have changed their places")
+			t.Error("the waiters were served out of order")
 		}
 		r.Advance(5 * time.Second)
 		wait(t, got, "the second waiter gets the lock")
@@ -245,29 +244,29 @@ func TestAdvanceWithWaiters(t *testing.T) {
 	})
 }
 
-// queued waits until n wait for the lock.
-func queued(t *testing.T, r *warlocktest.Redis, n int) {
+// waitQueued waits until the Redis queue has n entries.
+func waitQueued(t *testing.T, r *warlocktest.Redis, n int) {
 	t.Helper()
 	client := r.Client()
-	for range longest / time.Millisecond {
+	for range hangTimeout / time.Millisecond {
 		if client.ZCard(t.Context(), "warlock:{"+key+"}:queue").Val() == int64(n) {
 			return
 		}
 		<-time.After(time.Millisecond)
 	}
-	t.Fatalf("not within %v: %d wait", longest, n)
+	t.Fatalf("timed out after %v waiting for %d waiters", hangTimeout, n)
 }
 
-// Advance of no time does nothing, and time does not go back.
-func TestAdvanceByNothing(t *testing.T) {
+// Advance(0) does nothing, and a negative duration fails the test.
+func TestAdvanceByZeroOrLess(t *testing.T) {
 	t.Parallel()
-	test := new(tb)
+	test := new(fakeT)
 	defer test.end()
 	r := warlocktest.Start(test)
 	before := r.Clock().Now()
 	r.Advance(0)
 	failure := test.failureOf(func() { r.Advance(-time.Second) })
-	if !strings.Contains(failure, "Advance(-1s): time does not go back") {
+	if !strings.Contains(failure, "Advance(-1s): the duration must not be negative") {
 		t.Errorf("the failure is %q", failure)
 	}
 	if !r.Clock().Now().Equal(before) {
@@ -275,11 +274,11 @@ func TestAdvanceByNothing(t *testing.T) {
 	}
 }
 
-// A bubble has no fake clock, and says what to do.
+// In a bubble, Clock panics with a hint.
 func TestClockInABubble(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		defer func() {
-			if text := fmt.Sprint(recover()); !strings.Contains(text, "leave warlock.WithClock out") {
+			if text := fmt.Sprint(recover()); !strings.Contains(text, "omit warlock.WithClock") {
 				t.Errorf("Clock panics with %q", text)
 			}
 		}()
@@ -287,7 +286,7 @@ func TestClockInABubble(t *testing.T) {
 	})
 }
 
-// In a bubble, Advance takes as long as it says, of the bubble's time.
+// In a bubble, Advance moves the bubble's time by exactly d.
 func TestAdvanceInABubble(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		begun := time.Now()

@@ -13,7 +13,7 @@ import (
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// ownClient returns a client of r with the options that change makes.
+// ownClient returns a client of r whose options are modified by change.
 func ownClient(t *testing.T, r *warlocktest.Redis, change func(*redis.Options)) *redis.Client {
 	like := r.Client().Options()
 	o := &redis.Options{
@@ -38,16 +38,16 @@ func holdDuring(t *testing.T, r *warlocktest.Redis, mu *warlock.Mutex) {
 	}
 }
 
-// The clock is enough to recognise a lock.
+// The clock alone is enough to recognize a lock.
 func TestClientWithAnotherAddress(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		client := ownClient(t, r, func(o *redis.Options) { o.Addr = "127.0.0.1:1" })
 		holdDuring(t, r, warlock.NewMutex(client, key, ttl, warlock.WithClock(r.Clock())))
 	})
 }
 
 func TestQuorumsInDifferentOrders(t *testing.T) {
-	started(t, func(t *testing.T, a *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, a *warlocktest.Redis) {
 		b, c := warlocktest.Start(t), warlocktest.Start(t)
 		newQuorum := func(key string, clients ...redis.UniversalClient) *warlock.Mutex {
 			return warlock.NewQuorumMutex(clients, key, ttl,
@@ -81,15 +81,15 @@ func delayMessages(o *redis.Options) {
 	}
 }
 
-// A waiter that was granted the lock does not time out while the message is on its way.
+// A waiter that was granted the lock does not time out while the notification is in flight.
 func TestAdvanceWaitsForAHandoff(t *testing.T) {
 	for name, kind := range kinds {
 		t.Run(name, func(t *testing.T) {
-			started(t, func(t *testing.T, r *warlocktest.Redis) {
+			withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 				client := ownClient(t, r, delayMessages)
 				release := r.Hold(key)
 				do := kind(client, warlock.WithClock(r.Clock()), warlock.WithMaxWait(maxWait))
-				done := result(func() error { return do(t.Context(), nothing) })
+				done := runAsync(func() error { return do(t.Context(), noop) })
 				r.WaitForWaiters(key, 1)
 				r.Advance(maxWait - time.Millisecond)
 				release()
@@ -102,14 +102,15 @@ func TestAdvanceWaitsForAHandoff(t *testing.T) {
 	}
 }
 
-// One release grants the lock to several readers, and their messages arrive at different times.
+// One release grants the lock to readers that are notified at different times.
 func TestAdvanceWaitsForEveryHandoff(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		release := r.Hold(key)
 		var results []<-chan error
 		for _, client := range []*redis.Client{r.Client(), ownClient(t, r, delayMessages)} {
-			do := kinds["reader"](client, warlock.WithClock(r.Clock()), warlock.WithMaxWait(maxWait))
-			results = append(results, result(func() error { return do(t.Context(), nothing) }))
+			do := kinds["reader"](client,
+				warlock.WithClock(r.Clock()), warlock.WithMaxWait(maxWait))
+			results = append(results, runAsync(func() error { return do(t.Context(), noop) }))
 			r.WaitForWaiters(key, len(results))
 		}
 		r.Advance(maxWait - time.Millisecond)

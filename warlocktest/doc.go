@@ -1,47 +1,45 @@
-// Package warlocktest is for tests of code that holds locks. It lets a lease run
-// out, be stolen, or meet an outage of Redis, in one line each. It needs no server,
-// and no test needs to sleep.
+// Package warlocktest helps test code that uses warlock. One call expires a lease,
+// steals a lock or simulates a Redis outage. Tests need no Redis server and no
+// sleeps.
 //
 //	func TestPayStopsWhenTheLockIsLost(t *testing.T) {
 //		r := warlocktest.Start(t)
-//		mu := warlock.NewMutex(r.Client(), "invoice:42", ttl, warlock.WithClock(r.Clock()))
+//		mu := warlock.NewMutex(r.Client(), "lock:invoice:42", ttl, warlock.WithClock(r.Clock()))
 //		working, done := make(chan struct{}), make(chan error)
 //		go func() { done <- Pay(t.Context(), mu, working) }() // the code under test
-//		<-working                                             // it holds the lock
-//		r.Steal("invoice:42")
-//		r.Advance(ttl) // it renews its lease, and finds it lost
+//		<-working                                             // Pay holds the lock
+//		r.Steal("lock:invoice:42")
+//		r.Advance(ttl) // the next renewal detects the loss
 //		if err := <-done; !errors.Is(err, warlock.ErrLeaseLost) {
 //			t.Errorf("Pay returned %v", err)
 //		}
 //	}
 //
-// The server is a miniredis in the process of the test. Choose by how the code
-// under test takes its time:
+// The server is an in-process miniredis. There are two ways to control time:
 //
-//   - [Start] is for code that can be given a clock. Time stands still until
-//     [Redis.Advance] moves it.
-//   - [Bubble] is for code that uses package time, and for all else that runs in a
-//     bubble of testing/synctest. Time is the bubble's.
+//   - [Start] provides a fake clock, for code that lets you inject one. Time
+//     passes only when you call [Redis.Advance].
+//   - [Bubble] runs the test in a testing/synctest bubble, for code that uses
+//     package time directly.
 //
-// What can be lost, and how the code under test finds out:
+// There are three ways to make a holder lose its lock:
 //
-//   - [Redis.Steal] and [Redis.Expire] take the lock away on the server. The holder
-//     finds out at its next renewal, a third of its ttl after the last.
-//   - [Redis.Down] keeps renewals from the server. The holder ends its lease by
-//     itself, a little before its ttl is over.
-//   - In a lock that is made [warlock.WithoutRenewal], [Redis.Advance] by the ttl is
-//     enough.
+//   - [Redis.Steal] and [Redis.Expire] remove the lease on the server. The holder
+//     notices at its next renewal, within a third of the TTL.
+//   - [Redis.Down] makes renewals fail. The holder ends its lease shortly before
+//     the TTL elapses.
+//   - If the lock uses [warlock.WithoutRenewal], call [Redis.Advance] with the
+//     TTL.
 //
-// [Redis.Hold], [Redis.HoldShared] and [Redis.HoldPermits] are for the other side: the code
-// under test finds the lock taken. If that code waits in a goroutine, call
+// To test contention, take the lock first with [Redis.Hold], [Redis.HoldShared] or
+// [Redis.HoldPermits]. If the code under test waits for it in a goroutine, call
 // [Redis.WaitForWaiters] before [Redis.Advance].
 //
-// The server has all replicas that [warlock.WithReplicas] asks for, and they have
-// everything at once.
+// [warlock.WithReplicas] works: the server reports at once that the requested
+// number of replicas has acknowledged the write.
 //
-// For locks of a quorum, call [Start] for each server, and give the clients to
-// [warlock.NewQuorumMutex]. Each server has a clock of its own.
+// To test a quorum, call [Start] once per server and pass the clients to
+// [warlock.NewQuorumMutex]. Each server has its own clock.
 //
-// A real Redis differs from miniredis in details. Tests of what depends on them,
-// such as failover, need a real one.
+// Use a real Redis to test what miniredis does not model, such as failover.
 package warlocktest

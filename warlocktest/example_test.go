@@ -13,14 +13,15 @@ import (
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// In a test, t is the *testing.T, and there is no end to call.
+// In a real test, t is the *testing.T and there is no end method to call.
 
 func ExampleStart() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 	mu.Lock()
 	r.Advance(time.Minute)
 	fmt.Println("held after a minute:", mu.Lease().Context().Err() == nil)
@@ -28,31 +29,33 @@ func ExampleStart() {
 	// Output: held after a minute: true
 }
 
-// This is a whole test. In a bubble the code under test needs no clock.
+// A complete test. In a bubble, the code under test needs no fake clock.
 func ExampleBubble() {
 	_ = func(t *testing.T) { // TestPayWaits
 		warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
-			release := r.Hold("invoice:42")
+			release := r.Hold("lock:invoice:42")
 			time.AfterFunc(time.Minute, release)
 
-			mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second)
+			mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second)
 			began := time.Now()
-			mu.Lock() // it waits for a minute, which takes no real time
+			mu.Lock() // blocks for a simulated minute
 			defer mu.Unlock()
 			if waited := time.Since(began); waited < time.Minute {
-				t.Errorf("it waited for %v", waited)
+				t.Errorf("Lock returned after %v, want a minute", waited)
 			}
 		})
 	}
 }
 
-// Each client stands for a process of its own.
+// Each client simulates a separate process.
 func ExampleRedis_Client() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	here := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
-	there := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	here := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
+	there := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 
 	fmt.Println("here:", here.TryLock())
 	fmt.Println("there:", there.TryLock())
@@ -63,10 +66,11 @@ func ExampleRedis_Client() {
 }
 
 func ExampleRedis_Clock() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 
 	mu.Lock()
 	fmt.Println("valid for", r.Clock().Until(mu.Lease().Deadline()))
@@ -74,12 +78,12 @@ func ExampleRedis_Clock() {
 	// Output: valid for 9.898s
 }
 
-// A lease that is not renewed ends.
+// A lease that is not renewed expires.
 func ExampleRedis_Advance() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second,
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
 		warlock.WithClock(r.Clock()), warlock.WithoutRenewal())
 
 	mu.Lock()
@@ -89,14 +93,15 @@ func ExampleRedis_Advance() {
 	// Output: lost: true
 }
 
-// Another process has the lock, so a handler gives up.
+// TryLock fails while another process holds the lock.
 func ExampleRedis_Hold() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 
-	release := r.Hold("invoice:42")
+	release := r.Hold("lock:invoice:42")
 	fmt.Println("while another process holds:", mu.TryLock())
 	release()
 	fmt.Println("after that:", mu.TryLock())
@@ -106,26 +111,26 @@ func ExampleRedis_Hold() {
 	// after that: true
 }
 
-// Another process has 2 of 3 permits, so one is left.
+// Another process holds 2 of 3 permits, so one is left.
 func ExampleRedis_HoldPermits() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	sem := warlock.NewSemaphore(r.Client(), "exports", 3, 10*time.Second,
+	sem := warlock.NewSemaphore(r.Client(), "lock:exports", 3, 10*time.Second,
 		warlock.WithClock(r.Clock()))
 
-	r.HoldPermits("exports", 2, 3)
+	r.HoldPermits("lock:exports", 2, 3)
 	fmt.Println(sem.TryAcquire(), sem.TryAcquire())
 	sem.Release()
 	// Output: true false
 }
 
-// A handler waits 2 seconds for a lock that another process holds, and then answers 409.
+// A handler waits 2 seconds for a busy lock and then responds with 409.
 func ExampleRedis_WaitForWaiters() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second,
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
 		warlock.WithClock(r.Clock()), warlock.WithMaxWait(2*time.Second))
 	handler := func(w http.ResponseWriter, req *http.Request) {
 		err := mu.Do(req.Context(), func(context.Context) error { return nil })
@@ -134,62 +139,65 @@ func ExampleRedis_WaitForWaiters() {
 		}
 	}
 
-	r.Hold("invoice:42")
+	r.Hold("lock:invoice:42")
 	response, done := httptest.NewRecorder(), make(chan struct{})
 	go func() {
 		defer close(done)
 		handler(response, httptest.NewRequest("POST", "/invoices/42/pay", nil))
 	}()
-	r.WaitForWaiters("invoice:42", 1) // otherwise Advance could run before the wait begins
+	r.WaitForWaiters("lock:invoice:42", 1) // otherwise Advance could run before the wait begins
 	r.Advance(2 * time.Second)
 	<-done
 	fmt.Println(response.Code)
 	// Output: 409
 }
 
-// A handler works under a lock, and stops when another process has the lock.
+// Work under a lock stops when another process takes the lock.
 func ExampleRedis_Steal() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 	working, done := make(chan struct{}), make(chan error)
 	go func() {
 		done <- mu.Do(context.Background(), func(ctx context.Context) error {
 			close(working)
-			<-ctx.Done() // the work goes on until its context ends
+			<-ctx.Done() // work until canceled
 			return ctx.Err()
 		})
 	}()
 
 	<-working
-	r.Steal("invoice:42")
+	r.Steal("lock:invoice:42")
 	r.Advance(10 * time.Second)
 	fmt.Println("lost:", errors.Is(<-done, warlock.ErrLeaseLost))
 	// Output: lost: true
 }
 
-// The lease ends too early on the server, as if its clock had leapt ahead. The
-// holder finds out when it unlocks.
+// The lease expires early on the server, as after a clock jump. The holder notices
+// when it unlocks.
 func ExampleRedis_Expire() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 
 	mu.Lock()
-	r.Expire("invoice:42")
+	r.Expire("lock:invoice:42")
 	err := mu.UnlockContext(context.Background())
 	fmt.Println("lost:", errors.Is(err, warlock.ErrLeaseLost))
 	// Output: lost: true
 }
 
-// A handler tells an outage from a lock that is taken.
+// During an outage, TryLockContext returns ErrUnavailable.
 func ExampleRedis_Down() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 
 	r.Down()
 	_, err := mu.TryLockContext(context.Background())
@@ -197,12 +205,13 @@ func ExampleRedis_Down() {
 	// Output: unavailable: true
 }
 
-// A holder outlives an outage that is shorter than its ttl.
+// A holder survives an outage that is shorter than its TTL.
 func ExampleRedis_Up() {
-	t := new(tb) // the *testing.T
+	t := new(fakeT) // stands in for *testing.T
 	defer t.end()
 	r := warlocktest.Start(t)
-	mu := warlock.NewMutex(r.Client(), "invoice:42", 10*time.Second, warlock.WithClock(r.Clock()))
+	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", 10*time.Second,
+		warlock.WithClock(r.Clock()))
 
 	mu.Lock()
 	r.Down()

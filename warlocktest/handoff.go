@@ -8,14 +8,15 @@ import (
 	"github.com/alicebob/miniredis/v2"
 )
 
-// handoffs finds the grants that the server has made to waiters, but whose messages have not
-// arrived. If the clock moved meanwhile, such a waiter could time out.
+// handoffs detects grants whose notification has not yet reached the waiter. If
+// the clock moved in the meantime, that waiter could time out.
 type handoffs struct {
 	mu     sync.Mutex
-	queued map[string][]string // the IDs in the queue of each key, at the last call of wait
+	queued map[string][]string // queued IDs by key, as of the last call to wait
 }
 
-// wait waits until one call has ended its wait for each grant made since the last call of wait.
+// wait blocks until one call has stopped waiting for each grant made since the
+// previous call to wait.
 func (h *handoffs) wait(server *miniredis.Miniredis, w *waiters) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -26,7 +27,9 @@ func (h *handoffs) wait(server *miniredis.Miniredis, w *waiters) {
 		if slices.ContainsFunc(ids, holds) {
 			// Count all that left the queue: a reader may already have unlocked again.
 			queue, _ := server.ZMembers(companion(key, ":queue"))
-			left := slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(queue, id) })
+			left := slices.DeleteFunc(ids, func(id string) bool {
+				return slices.Contains(queue, id)
+			})
 			awaitEnded(w, key, len(left))
 		}
 	}
@@ -40,7 +43,7 @@ func (h *handoffs) wait(server *miniredis.Miniredis, w *waiters) {
 // grant may go to a call that has already returned, or to a client that w does not count.
 func awaitEnded(w *waiters, key string, n int) {
 	timeout := time.After(stallTimeout)
-	for count, changed := w.of(key); count.ended < n; count, changed = w.of(key) {
+	for count, changed := w.get(key); count.ended < n; count, changed = w.get(key) {
 		select {
 		case <-changed:
 		case <-timeout:

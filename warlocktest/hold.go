@@ -10,21 +10,20 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// holdTTL is the ttl of the leases of Hold, HoldShared and HoldPermits.
+// holdTTL is the TTL used by Hold, HoldShared and HoldPermits.
 const holdTTL = time.Minute
 
-// Hold takes the lock key as another process does. That process renews its lease,
-// whose ttl is a minute, until release is called or the test ends. While Redis is
-// down it cannot renew, and loses the lock after a minute, as others do. Hold excludes
-// writers, readers and all permits: see also [Redis.HoldShared] and [Redis.HoldPermits].
+// Hold simulates another process that holds the lock key exclusively, blocking
+// writers, readers and semaphores. It renews its lease until release is called or
+// the test ends. The TTL is one minute, so it loses the lock if Redis is down for
+// that long. See also [Redis.HoldShared] and [Redis.HoldPermits].
 //
-// The function release frees the lock, or hands it to the first that waits. It
-// may be called more than once, and on any goroutine. While Redis is down it
-// returns after a second of real time at most, and the lock is free when the
-// lease has ended.
+// Calling release frees the lock or hands it to the first waiter. It is safe to
+// call more than once and from any goroutine. While Redis is down, it returns
+// within one second of real time, and the lock is free once the lease expires.
 //
-// Hold fails the test if the lock is taken, if anybody waits for it, or if Redis
-// is down. It does not wait.
+// Hold does not wait. It fails the test if the lock is held or has waiters, or if
+// Redis is down.
 func (r *Redis) Hold(key string) (release func()) {
 	r.t.Helper()
 	mu := warlock.NewMutex(r.Client(), key, holdTTL, r.holdOptions()...)
@@ -38,11 +37,12 @@ func (r *Redis) HoldShared(key string) (release func()) {
 	return r.hold(fmt.Sprintf("HoldShared(%q)", key), 1, rw.TryRLockContext, rw.RUnlock)
 }
 
-// HoldPermits is like [Redis.Hold] but takes n permits of the semaphore key, which has limit
-// permits in all. The function release frees all n. To free them one by one, call
-// HoldPermits once for each.
+// HoldPermits is like [Redis.Hold] but takes n of the limit permits of the
+// semaphore key. Calling release frees all n; to free them one at a time, call
+// HoldPermits once per permit.
 //
-// HoldPermits fails the test if fewer than n permits are free, or unless 1 <= n <= limit.
+// HoldPermits fails the test if n is not between 1 and limit, or if fewer than n
+// permits are free.
 func (r *Redis) HoldPermits(key string, n, limit int) (release func()) {
 	r.t.Helper()
 	call := fmt.Sprintf("HoldPermits(%q, %d, %d)", key, n, limit)
@@ -53,7 +53,6 @@ func (r *Redis) HoldPermits(key string, n, limit int) (release func()) {
 	return r.hold(call, n, sem.TryAcquireContext, sem.Release)
 }
 
-// holdOptions returns the options of a lock that the test holds.
 func (r *Redis) holdOptions() []warlock.Option {
 	options := []warlock.Option{warlock.WithLogger(slog.New(slog.DiscardHandler))}
 	if r.clock != nil {
@@ -62,15 +61,15 @@ func (r *Redis) holdOptions() []warlock.Option {
 	return options
 }
 
-// hold calls try n times, and returns a function that calls unlock for each success. call
-// names the caller in failures.
+// hold calls try n times and returns a function that calls unlock once per
+// success. The string call identifies the caller in failure messages.
 func (r *Redis) hold(
 	call string, n int, try func(context.Context) (bool, error), unlock func(),
 ) (release func()) {
 	r.t.Helper()
 	held := 0
 	release = sync.OnceFunc(func() {
-		var unlocks sync.WaitGroup // each takes a while if Redis is down
+		var unlocks sync.WaitGroup // concurrent, because each is slow if Redis is down
 		for range held {
 			unlocks.Go(unlock)
 		}
@@ -85,8 +84,8 @@ func (r *Redis) hold(
 		case err != nil:
 			r.t.Fatalf("warlocktest: %s: %v", call, err)
 		case !locked:
-			r.t.Fatalf("warlocktest: %s: the lock is taken, or somebody waits for it: "+
-				"call it before the code under test locks, or Steal to take the lock away", call)
+			r.t.Fatalf("warlocktest: %s: the lock is held or has waiters: "+
+				"take it before the code under test does, or use Steal", call)
 		}
 	}
 	return release

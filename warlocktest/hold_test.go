@@ -10,7 +10,7 @@ import (
 )
 
 func TestHoldPermits(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		sem := warlock.NewSemaphore(r.Client(), key, 3, ttl, o...)
 		wantFree := func(want int) {
 			t.Helper()
@@ -34,7 +34,7 @@ func TestHoldPermits(t *testing.T) {
 }
 
 func TestHoldShared(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		rw := warlock.NewRWMutex(r.Client(), key, ttl, o...)
 		first, second := r.HoldShared(key), r.HoldShared(key)
 		r.Advance(5 * time.Minute)
@@ -43,7 +43,7 @@ func TestHoldShared(t *testing.T) {
 		}
 		rw.RUnlock()
 		if first(); rw.TryLock() {
-			t.Fatal("a writer has the lock beside a reader")
+			t.Fatal("a writer has the lock together with a reader")
 		}
 		if second(); !rw.TryLock() {
 			t.Fatal("the lock is not free")
@@ -54,15 +54,15 @@ func TestHoldShared(t *testing.T) {
 
 func TestHoldPermitsAndHoldSharedFail(t *testing.T) {
 	t.Parallel()
-	test := new(tb)
+	test := new(fakeT)
 	defer test.end()
 	r := warlocktest.Start(test)
 	r.HoldPermits(key, 2, 3)
 	for want, call := range map[string]func(){
-		`HoldPermits("invoice:42", 2, 3): the lock is taken`: func() { r.HoldPermits(key, 2, 3) },
-		`HoldShared("invoice:42"): the lock is taken`:        func() { r.HoldShared(key) },
-		`0, 3): the number of permits must be`:               func() { r.HoldPermits(key, 0, 3) },
-		`4, 3): the number of permits must be`:               func() { r.HoldPermits(key, 4, 3) },
+		`HoldPermits("invoice:42", 2, 3): the lock is held`: func() { r.HoldPermits(key, 2, 3) },
+		`HoldShared("invoice:42"): the lock is held`:        func() { r.HoldShared(key) },
+		`0, 3): the number of permits must be`:              func() { r.HoldPermits(key, 0, 3) },
+		`4, 3): the number of permits must be`:              func() { r.HoldPermits(key, 4, 3) },
 	} {
 		if failure := test.failureOf(call); !strings.Contains(failure, want) {
 			t.Errorf("the failure is %q, want %q", failure, want)
@@ -72,7 +72,7 @@ func TestHoldPermitsAndHoldSharedFail(t *testing.T) {
 
 // While Redis is down, release returns within a second.
 func TestReleaseWhileDown(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
 		releases := []func(){r.Hold("a"), r.HoldShared("b"), r.HoldPermits("c", 3, 3)}
 		r.Down()
 		for i, release := range releases {

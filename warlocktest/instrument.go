@@ -10,13 +10,13 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// servers counts the servers of this process, to give each an address of its own.
+// servers counts this process's servers, to give each a unique address.
 var servers atomic.Uint32
 
-// connect lets clients reach the server until the test ends, and instruments their locks.
-// before is called before each request arrives.
+// connect makes the server reachable until the test ends, and instruments the
+// locks that use it. The function before runs ahead of each request.
 func (r *Redis) connect(before func()) {
-	// The address is an IP, because go-redis would look up a name, which is fatal in a bubble.
+	// Use an IP address: go-redis would resolve a name, which is fatal in a bubble.
 	n := servers.Add(1) + 1<<16
 	r.addr = fmt.Sprintf("127.%d.%d.%d:6379", byte(n>>16), byte(n>>8), byte(n))
 	r.network = newNetwork(r.server, before)
@@ -24,15 +24,15 @@ func (r *Redis) connect(before func()) {
 	r.t.Cleanup(lock.Instrument(r.addr, r.clock, r.instrument))
 }
 
-// instrument makes a new lock report its events and, if it has a fake clock, its timers and
-// its work.
+// instrument makes a new lock report its events and, if it uses a fake clock, its
+// timers and pending work.
 func (r *Redis) instrument(o lock.Options, ttl time.Duration) lock.Options {
 	o.Observers = append(slices.Clip(o.Observers), r.observe)
 	if r.clock == nil || o.Clock == lock.RealClock {
 		return o
 	}
 	o.Clock = trackedClock{o.Clock, r, ttl}
-	if other := o.Track; other != nil { // the lock of a quorum reports to each server
+	if other := o.Track; other != nil { // a quorum lock reports to every server
 		o.Track = func() func() {
 			otherDone, done := other(), r.work.begin()
 			return func() { otherDone(); done() }
@@ -45,12 +45,12 @@ func (r *Redis) instrument(o lock.Options, ttl time.Duration) lock.Options {
 
 func (r *Redis) observe(_ context.Context, e lock.Event) {
 	if e.Kind != lock.Renewed {
-		r.eventful.Store(true)
+		r.sawEvent.Store(true)
 	}
 	switch {
 	case e.Kind == lock.Waiting:
 		r.waiters.add(e.Key, 1)
-	case e.Waited: // the call has the lock, or has given up
+	case e.Waited: // the call acquired the lock or gave up
 		r.waiters.add(e.Key, -1)
 	}
 }

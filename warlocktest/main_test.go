@@ -18,30 +18,30 @@ import (
 // TestMain runs the tests, and fails if a goroutine of a server, a client or a
 // lock outlives them.
 func TestMain(m *testing.M) {
-	logging.Disable()                              // go-redis's: connections break on purpose
+	logging.Disable()                              // go-redis logging: connections break on purpose
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // leases are lost on purpose
 	code := m.Run()
-	if left := goroutinesLeft(); code == 0 && left != "" {
+	if left := waitForGoroutines(); code == 0 && left != "" {
 		fmt.Println("FAIL: a test left a goroutine:\n" + left)
 		code = 1
 	}
 	os.Exit(code)
 }
 
-// longest is how long a test waits for what should come at once, in real time.
-const longest = time.Minute
+// hangTimeout is the real-time limit for something that should happen immediately.
+const hangTimeout = time.Minute
 
-// goroutinesLeft returns the stack of a goroutine that is left after some
-// patience, or "".
-func goroutinesLeft() string {
-	for limit := time.Now().Add(longest); ; <-time.After(time.Millisecond) {
-		if left := goroutineOfTheTests(); left == "" || time.Now().After(limit) {
+// waitForGoroutines waits for the tests' goroutines to exit. It returns the stack of
+// one that does not, or "".
+func waitForGoroutines() string {
+	for limit := time.Now().Add(hangTimeout); ; <-time.After(time.Millisecond) {
+		if left := findTestGoroutine(); left == "" || time.Now().After(limit) {
 			return left
 		}
 	}
 }
 
-func goroutineOfTheTests() string {
+func findTestGoroutine() string {
 	buf := make([]byte, 1<<20)
 	buf = buf[:runtime.Stack(buf, true)]
 	_, others, _ := strings.Cut(string(buf), "\n\n") // the first is this one
@@ -60,13 +60,13 @@ const (
 	ttl = 10 * time.Second
 )
 
-// wait waits for c to be closed or to yield.
+// wait receives from c, or fails the test after a timeout.
 func wait[T any](t *testing.T, c <-chan T, what string) (v T) {
 	t.Helper()
 	select {
 	case v = <-c:
-	case <-time.After(longest):
-		t.Fatalf("not within %v: %s", longest, what)
+	case <-time.After(hangTimeout):
+		t.Fatalf("timed out after %v waiting until %s", hangTimeout, what)
 	}
 	return v
 }
@@ -74,7 +74,7 @@ func wait[T any](t *testing.T, c <-chan T, what string) (v T) {
 // lock locks m and returns its lease.
 func lock(t *testing.T, m *warlock.Mutex) *warlock.Lease {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), longest)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	if err := m.LockContext(ctx); err != nil {
 		t.Fatal(err)
@@ -82,38 +82,37 @@ func lock(t *testing.T, m *warlock.Mutex) *warlock.Lease {
 	return m.Lease()
 }
 
-// result runs f in a goroutine and returns a channel of its error.
-func result(f func() error) <-chan error {
+// runAsync runs f in a goroutine and returns a channel of its error.
+func runAsync(f func() error) <-chan error {
 	c := make(chan error, 1)
 	go func() { c <- f() }()
 	return c
 }
 
-// A tb is the test of a Redis that a test or an example makes. Its Fatalf ends its
-// goroutine.
-type tb struct {
-	testing.TB // nil: only the following methods are called
+// A fakeT is a fake testing.TB that records failures and cleanups.
+type fakeT struct {
+	testing.TB // nil; only the methods below are called
 	cleanups   []func()
 	failure    string
 }
 
-func (t *tb) Helper()          {}
-func (t *tb) Cleanup(f func()) { t.cleanups = append(t.cleanups, f) }
+func (t *fakeT) Helper()          {}
+func (t *fakeT) Cleanup(f func()) { t.cleanups = append(t.cleanups, f) }
 
-func (t *tb) Fatalf(format string, args ...any) {
+func (t *fakeT) Fatalf(format string, args ...any) {
 	t.failure = fmt.Sprintf(format, args...)
 	runtime.Goexit()
 }
 
-// end ends the test, as package testing does.
-func (t *tb) end() {
+// end runs the cleanups in reverse order, as package testing does.
+func (t *fakeT) end() {
 	for i := len(t.cleanups) - 1; i >= 0; i-- {
 		t.cleanups[i]()
 	}
 }
 
-// failureOf returns how f fails its test, or "".
-func (t *tb) failureOf(f func()) string {
+// failureOf runs f and returns its Fatalf message, or "".
+func (t *fakeT) failureOf(f func()) string {
 	done := make(chan struct{})
 	t.failure = ""
 	go func() {

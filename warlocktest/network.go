@@ -11,76 +11,75 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// errDown is what calls of clients fail with while the network is down.
+// errDown is the error that clients get while the network is down.
 type errDown struct{}
 
-func (errDown) Error() string { return "warlocktest: Redis is down: call Up to go on" }
+func (errDown) Error() string { return "warlocktest: Redis is down: call Up to end the outage" }
 
-// Is reports whether target is io.EOF, the error of a connection that the server
-// has closed. It is not wrapped, since go-redis unwraps some errors.
+// Is makes errDown match io.EOF, as if the server had closed the connection. It
+// does not wrap io.EOF, because go-redis unwraps some errors.
 func (errDown) Is(target error) bool { return target == io.EOF }
 
-var errOver = errors.New("warlocktest: the test of this Redis is over")
+var errClosed = errors.New("warlocktest: Redis used after its test ended")
 
-// A network connects clients with the server, in memory. Its methods may be
-// called concurrently.
+// A network connects clients to the server in memory. It is safe for concurrent
+// use.
 //
-// A connection that nobody uses while the network is down goes on to work after
-// that. A client does not notice that an idle connection of its pool has broken. So
-// its calls would fail on one after another when the network is up again.
+// Connections that stay idle during an outage survive it. A client does not notice
+// that an idle pooled connection is broken, so its calls would otherwise keep
+// failing after the outage, once per connection.
 type network struct {
 	server *bubble.Redis
+	before func() // called before each request reaches the server
 
-	// before is called before a request arrives at the server.
-	before func()
-
-	serving sync.Mutex // held while the server takes a connection, or closes
+	serveMu sync.Mutex // held while the server accepts a connection or closes
 
 	mu    sync.Mutex // guards the following
 	state state
-	conns map[*conn]struct{} // that are not closed
+	conns map[*conn]struct{} // open connections
 }
 
-// A state is what a network does with what is sent.
 type state int
 
 const (
-	up   state = iota // it arrives
-	down              // it breaks its connection
-	over              // and nobody can connect
+	up     state = iota // data is delivered
+	down                // sending data breaks the connection
+	closed              // like down, and dialing fails too
 )
 
 func newNetwork(server *bubble.Redis, before func()) *network {
 	return &network{server: server, before: before, conns: make(map[*conn]struct{})}
 }
 
-// dial connects a client. The connection works only while the network is up. To
-// refuse it would have a client wait before it tries again.
+// dial connects a client. It succeeds even while the network is down, because a
+// failed dial would make the client back off before it retries.
 func (n *network) dial(context.Context, string, string) (net.Conn, error) {
 	c := &conn{network: n}
 	c.Conn = bubble.NewConn(requests{c})
-	c.far = bubble.NewConn(replies{c})
-	n.serving.Lock()
-	defer n.serving.Unlock()
+	c.serverEnd = bubble.NewConn(replies{c})
+	n.serveMu.Lock()
+	defer n.serveMu.Unlock()
 	if !n.add(c) {
-		return nil, errOver
+		return nil, errClosed
 	}
-	n.server.Serve(c.far) // without n.mu: a script that publishes holds the server, and needs n.mu
+	// Do not hold n.mu here: a script that publishes needs it while holding the
+	// server's lock.
+	n.server.Serve(c.serverEnd)
 	return c, nil
 }
 
-// add adds c to the connections, unless the network is closed.
+// add registers c. It returns false if the network is closed.
 func (n *network) add(c *conn) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.state != over {
+	if n.state != closed {
 		n.conns[c] = struct{}{}
 	}
-	return n.state != over
+	return n.state != closed
 }
 
-// set sets the state. Any state but up breaks the connections on which somebody
-// waits for an answer.
+// set changes the state. Any state but up breaks the connections that are waiting
+// for a reply.
 func (n *network) set(s state) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -90,7 +89,7 @@ func (n *network) set(s state) {
 	}
 	for c := range n.conns {
 		if c.reads.Load() > 0 {
-			c.cut()
+			c.disconnect()
 		}
 	}
 }
@@ -101,14 +100,14 @@ func (n *network) isUp() bool {
 	return n.state == up
 }
 
-// carry lets p arrive at an end of c, or breaks c.
-func (n *network) carry(c *conn, to *bubble.Conn, p []byte) {
+// deliver delivers p to one end of c, or breaks c if the network is not up.
+func (n *network) deliver(c *conn, to *bubble.Conn, p []byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.state == up {
 		to.Deliver(p)
 	} else {
-		c.cut()
+		c.disconnect()
 	}
 }
 
@@ -120,34 +119,34 @@ func (n *network) forget(c *conn) {
 
 // close ends all connections and stops the server.
 func (n *network) close() {
-	n.serving.Lock()
-	defer n.serving.Unlock()
-	n.set(over)
+	n.serveMu.Lock()
+	defer n.serveMu.Unlock()
+	n.set(closed)
 	n.server.Close()
 }
 
 // A conn is a client's end of a connection.
 type conn struct {
 	*bubble.Conn
-	far     *bubble.Conn // the server's end
-	network *network
-	reads   atomic.Int32 // under way
+	serverEnd *bubble.Conn // the server's end
+	network   *network
+	reads     atomic.Int32 // number of Read calls in progress
 }
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
 	c.reads.Add(1)
 	defer c.reads.Add(-1)
-	if !c.network.isUp() { // a subscriber sends nothing, and would wait for ever
-		c.cut()
+	if !c.network.isUp() { // a subscriber only reads, so it would block forever
+		c.disconnect()
 	}
 	return c.Conn.Read(p)
 }
 
-// cut breaks the connection at both ends.
-func (c *conn) cut() {
+// disconnect breaks the connection at both ends.
+func (c *conn) disconnect() {
 	c.Conn.End(errDown{})
-	c.far.End(errDown{})
+	c.serverEnd.End(errDown{})
 }
 
 // requests carries what the client writes.
@@ -156,17 +155,17 @@ type requests struct{ conn *conn }
 func (r requests) Carry(p []byte) {
 	n := r.conn.network
 	n.before() // without n.mu: the server may be busy
-	n.carry(r.conn, r.conn.far, p)
+	n.deliver(r.conn, r.conn.serverEnd, p)
 }
 
 func (r requests) Closed() {
-	r.conn.far.End(io.EOF)
+	r.conn.serverEnd.End(io.EOF)
 	r.conn.network.forget(r.conn)
 }
 
 // replies carries what the server writes.
 type replies struct{ conn *conn }
 
-func (r replies) Carry(p []byte) { r.conn.network.carry(r.conn, r.conn.Conn, p) }
+func (r replies) Carry(p []byte) { r.conn.network.deliver(r.conn, r.conn.Conn, p) }
 
 func (r replies) Closed() { r.conn.Conn.End(io.EOF) }

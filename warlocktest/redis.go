@@ -15,9 +15,8 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// A Redis is a server in the process of a test. It ends with the test. Its
-// methods are for the goroutine of the test, while the code under test runs on
-// others.
+// Redis is an in-process Redis server that stops when the test ends. Call its
+// methods from the test's goroutine; the code under test may run on others.
 type Redis struct {
 	t       testing.TB
 	addr    string // identifies the server; nothing listens there
@@ -27,48 +26,47 @@ type Redis struct {
 	work    work
 
 	clock     *clockwork.FakeClock // nil in a bubble
-	following sync.Mutex           // held while the server's time is set
-	moving    sync.Mutex           // held while time moves
+	syncMu    sync.Mutex           // held while the server's time is set
+	advanceMu sync.Mutex           // serializes Advance
 	timers    timers
 	handoffs  handoffs
-	eventful  atomic.Bool // something other than a renewal has happened to a lock
+	sawEvent  atomic.Bool // something other than a renewal has happened to a lock
 }
 
-// Start starts a Redis that ends with t, and a fake clock. Time stands still
-// until [Redis.Advance] moves it: no lease ends by itself, however slow the
-// machine is. Give the clock to the locks under test:
+// Start starts a Redis with a fake clock, and stops it when t ends. Time passes
+// only in [Redis.Advance], so no lease expires unexpectedly on a slow machine.
+// Pass the clock to the locks under test:
 //
-//	mu := warlock.NewMutex(r.Client(), "invoice:42", ttl, warlock.WithClock(r.Clock()))
+//	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", ttl, warlock.WithClock(r.Clock()))
 //
-// The clock begins at the time of the machine. Only locks and the server go by
-// it. Contexts, and the time-outs of the client, are in real time.
+// The clock starts at the current time. It drives only the locks and the server;
+// context deadlines and client timeouts use real time.
 //
-// Each Redis is empty and independent of the others, so tests may run in
-// parallel. End all goroutines that hold or wait for locks before the test ends.
+// Each Redis starts empty and is independent of the others, so tests can run in
+// parallel. Stop all goroutines that hold or wait for locks before the test ends.
 func Start(t testing.TB) *Redis {
 	t.Helper()
 	r := &Redis{t: t, server: startServer(), clock: clockwork.NewFakeClock()}
-	r.follow()
-	r.connect(r.follow)
+	r.syncServerTime()
+	r.connect(r.syncServerTime)
 	return r
 }
 
-// Bubble runs f in a bubble of [testing/synctest], with a Redis whose time is the
-// bubble's. There the code under test needs no fake clock: leave [warlock.WithClock]
-// out. Time passes when all goroutines wait, and a test waits by [time.Sleep],
-// which takes no real time.
+// Bubble runs f in a [testing/synctest] bubble, with a Redis that uses the
+// bubble's time. The code under test needs no fake clock, so omit
+// [warlock.WithClock]. Time advances when all goroutines are blocked, and
+// [time.Sleep] takes no real time.
 //
-// All goroutines that f starts must end before f does, or soon after.
+// Every goroutine that f starts must exit before f returns, or soon after.
 //
-// In a bubble, no call may wait for a connection of its client's pool. Go-redis
-// keeps timers for that which all clients of a process share, and a timer of
-// another bubble makes a test hang or crash. A client of [Redis.Client] lets 1000
-// calls be under way at once before one waits.
+// Do not exhaust a client's connection pool in a bubble. A call that waits for a
+// connection uses timers that go-redis shares across the process, and a timer from
+// another bubble makes the test hang or crash. A client from [Redis.Client] has a
+// pool of 1000 connections.
 func Bubble(t *testing.T, f func(*testing.T, *Redis)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		// When the clients are closed, the last goroutines of locks end within
-		// this time.
+		// Give the locks' goroutines time to exit after the clients are closed.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		r := &Redis{t: t, server: startServer()}
 		r.connect(func() {})
@@ -76,15 +74,13 @@ func Bubble(t *testing.T, f func(*testing.T, *Redis)) {
 	})
 }
 
-// Client returns a new client of the server, as each process has one of its own.
-// It is closed with the test. A call that fails is soon made again, up to 3
-// times.
+// Client returns a new client, which is closed when the test ends. Use one client
+// per simulated process. It retries a failed command up to 3 times.
 //
-// Nothing listens at the client's address. A client of your own needs the Dialer of its Options.
+// Connections are in memory, and nothing listens on the client's address. To build
+// your own client, copy the Dialer from this client's Options.
 func (r *Redis) Client() *redis.Client {
-	// In a pool of that size no call waits for a connection. Such a wait takes a
-	// timer that all clients of the process share, which is fatal in a bubble if
-	// the timer was made outside.
+	// The pool is large so that no call waits for a connection; see Bubble.
 	const poolSize = 1000
 	client := redis.NewClient(&redis.Options{
 		Addr:            r.addr,
@@ -93,81 +89,82 @@ func (r *Redis) Client() *redis.Client {
 		MinRetryBackoff: time.Millisecond,
 		MaxRetryBackoff: time.Millisecond,
 
-		// go-redis holds a mutex while it retries this handshake, which can stop a bubble's time.
+		// go-redis retries this handshake under a mutex, which can stop a bubble's
+		// clock.
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	})
-	client.AddHook(scripts{&r.work})
+	client.AddHook(scriptHook{&r.work})
 	r.t.Cleanup(func() { _ = client.Close() }) // the test may have closed it
 	return client
 }
 
-// Clock returns the clock of the test, for [warlock.WithClock]. Move it by
-// [Redis.Advance]. If it is moved by a method of its own, the server follows, but
-// nothing waits for the renewals that are due.
+// Clock returns the fake clock, for [warlock.WithClock]. Move it with
+// [Redis.Advance]. If you call the clock's own Advance method instead, the
+// server's time follows, but nothing waits for the renewals that become due.
 //
-// Clock panics in a bubble, where the time is the bubble's. Code that must be
-// given a clock there gets [clockwork.NewRealClock].
+// Clock panics in a bubble. If code in a bubble requires a clock, pass it
+// [clockwork.NewRealClock].
 func (r *Redis) Clock() *clockwork.FakeClock {
 	if r.clock == nil {
-		panic("warlocktest: Clock in a bubble, where the time is the bubble's: " +
-			"leave warlock.WithClock out, or give it clockwork.NewRealClock()")
+		panic("warlocktest: Clock called in a bubble, which has no fake clock: " +
+			"omit warlock.WithClock, or pass it clockwork.NewRealClock()")
 	}
 	return r.clock
 }
 
-// thief is the ID of the lease that Steal leaves.
-const thief = "warlocktest:thief"
+// stolenID is the lease ID that Steal writes.
+const stolenID = "warlocktest:thief"
 
-// Steal gives the lock key to somebody else, whoever had it: one writer, many
-// readers or nobody. It overwrites the key, as a client does that respects no
-// lock. A holder finds out when it renews its lease, a third of its ttl after the
-// last time. The thief keeps the lock until [Redis.Expire] or the end of the test.
+// Steal overwrites key so that another holder owns the lock, whether it was free
+// or held by a writer or readers. The previous holder notices at its next renewal,
+// within a third of its TTL. The lock stays held until [Redis.Expire] is called or
+// the test ends.
 //
 // Steal works while Redis is down.
 func (r *Redis) Steal(key string) {
 	r.t.Helper()
 	mini := r.server.Mini
-	if mini.Set(key, thief) == nil {
+	if mini.Set(key, stolenID) == nil {
 		return
 	}
-	mini.Del(key) // it has no string, and so was no lock
-	if err := mini.Set(key, thief); err != nil {
+	mini.Del(key) // the key holds another type
+	if err := mini.Set(key, stolenID); err != nil {
 		r.t.Fatalf("warlocktest: Steal(%q): %v", key, err)
 	}
 }
 
-// Expire ends the lease of the lock key on the server, as if its time were over:
-// that of a writer, of all readers or permits, or of a thief. The lock is free then. A holder
-// finds out when it renews its lease. Those who wait for the lock find out when
-// they next ask: call [Redis.Advance], or sleep in a bubble, for 4 seconds.
+// Expire frees the lock key by expiring all its leases on the server, whether they
+// belong to a writer, readers, permit holders or [Redis.Steal]. A holder notices
+// at its next renewal. Waiters notice when they next poll: call [Redis.Advance],
+// or sleep in a bubble, for 4 seconds.
 //
 // Expire works while Redis is down.
 func (r *Redis) Expire(key string) {
-	// Without its set the readers' lock is nobody's, and stays taken until it is
-	// deleted. In the other order a new reader could lose its share.
+	// Delete the reader set first: the lock stays held until the key is deleted too.
+	// In the other order, a new reader could lose its lease.
 	r.server.Mini.Del(companion(key, readersSuffix))
 	r.server.Mini.Del(key)
 }
 
-// Down lets no connection be answered until [Redis.Up]. Calls that wait for an
-// answer fail at once. So do later calls. The data stays, and leases go on to run
-// out. A request that arrived before may be carried out without an answer.
+// Down simulates an outage until [Redis.Up] is called. Calls in flight fail
+// immediately, and so do new calls. The data is kept, and leases continue to
+// expire. A request that had already arrived may still run without a reply.
 //
-// Down does nothing if Redis is down.
+// Down does nothing if Redis is already down.
 func (r *Redis) Down() { r.network.set(down) }
 
-// Up ends what [Redis.Down] began: calls are answered again. A lock whose request
-// failed asks again after a pause: call [Redis.Advance] for a sixth of the ttl where
-// a renewal failed, and for 4 seconds where somebody waits for the lock. A release that
-// failed is retried in real time, which Advance does not move: test that in a [Bubble].
+// Up ends the outage started by [Redis.Down]. Locks retry failed requests after a
+// delay, so call [Redis.Advance] afterwards: a sixth of the TTL for a failed
+// renewal, or 4 seconds for a waiter. A failed release is retried in real time,
+// which Advance does not affect; use [Bubble] to test that.
 //
-// Up does nothing if Redis is up.
+// Up does nothing if Redis is already up.
 func (r *Redis) Up() { r.network.set(up) }
 
-// readersSuffix ends the name of the set of a lock's readers or permits, see package protocol.
+// readersSuffix names the set of a lock's readers or permit holders.
 const readersSuffix = ":readers"
 
-// companion returns the name of a companion of the lock key.
+// companion returns the name of an auxiliary key, as package protocol does.
 func companion(key, suffix string) string {
 	_, rest, _ := strings.Cut(key, "{")
 	if strings.Index(rest, "}") > 0 { // it has a hash tag

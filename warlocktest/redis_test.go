@@ -17,30 +17,32 @@ import (
 	"github.com/warlock-go/warlock/warlocktest"
 )
 
-// started runs test with a Redis of Start. Advance pauses in real time, so
-// this runs in a bubble too, where the pauses do not depend on the machine.
-func started(t *testing.T, test func(*testing.T, *warlocktest.Redis)) {
+// withStart runs test with a Redis from Start. It uses a bubble, so that the
+// real-time pauses in Advance do not depend on the machine.
+func withStart(t *testing.T, test func(*testing.T, *warlocktest.Redis)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // the goroutines of locks end
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let the locks' goroutines exit
 		test(t, warlocktest.Start(t))
 	})
 }
 
-// inBoth runs test with a Redis of Start, and with one of Bubble. It passes on the
-// options that a lock needs there.
-func inBoth(t *testing.T, test func(*testing.T, *warlocktest.Redis, ...warlock.Option)) {
+// withBoth runs test once with Start and once with Bubble, passing the options that
+// a lock needs in each.
+func withBoth(t *testing.T, test func(*testing.T, *warlocktest.Redis, ...warlock.Option)) {
 	t.Helper()
 	t.Run("Start", func(t *testing.T) {
-		started(t, func(t *testing.T, r *warlocktest.Redis) { test(t, r, warlock.WithClock(r.Clock())) })
+		withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+			test(t, r, warlock.WithClock(r.Clock()))
+		})
 	})
 	t.Run("Bubble", func(t *testing.T) {
 		warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) { test(t, r) })
 	})
 }
 
-// ends waits until the lease ends by loss.
-func ends(t *testing.T, l *warlock.Lease) {
+// waitLost waits for the lease to end and checks that it was lost.
+func waitLost(t *testing.T, l *warlock.Lease) {
 	t.Helper()
 	wait(t, l.Context().Done(), "the lease ends")
 	if cause := context.Cause(l.Context()); !errors.Is(cause, warlock.ErrLeaseLost) {
@@ -48,12 +50,12 @@ func ends(t *testing.T, l *warlock.Lease) {
 	}
 }
 
-// pay is a handler as users have it: it works under a lock, and stops if the lock
-// is lost. It says on working that it has begun.
+// pay is a typical handler: it works under a lock until the lock is lost. It
+// signals on working once it holds the lock.
 func pay(ctx context.Context, mu *warlock.Mutex, working chan<- struct{}) error {
 	return mu.Do(ctx, func(ctx context.Context) error {
 		working <- struct{}{}
-		<-ctx.Done() // it works for long
+		<-ctx.Done() // long-running work
 		return ctx.Err()
 	})
 }
@@ -66,14 +68,14 @@ func TestHandlerLosesItsLock(t *testing.T) {
 	}
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
-			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+			withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 				mu := warlock.NewMutex(r.Client(), key, ttl, o...)
 				working := make(chan struct{})
-				done := result(func() error { return pay(t.Context(), mu, working) })
+				done := runAsync(func() error { return pay(t.Context(), mu, working) })
 				<-working
 				lose(r)
 				r.Advance(ttl/3 + time.Millisecond)
-				if err := wait(t, done, "the handler notices"); !errors.Is(err, warlock.ErrLeaseLost) {
+				if err := wait(t, done, "pay returns"); !errors.Is(err, warlock.ErrLeaseLost) {
 					t.Errorf("the handler returned %v", err)
 				}
 			})
@@ -81,17 +83,17 @@ func TestHandlerLosesItsLock(t *testing.T) {
 	}
 }
 
-// A thief keeps the lock until Expire, for as long as that takes.
-func TestStealLasts(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+// A stolen lock stays held until Expire.
+func TestStealLastsUntilExpire(t *testing.T) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		r.Steal(key)
 		r.Steal(key)
 		r.Advance(time.Hour)
 		mu := warlock.NewMutex(r.Client(), key, ttl, o...)
 		if mu.TryLock() {
-			t.Error("the lock of a thief is free")
+			t.Error("a stolen lock is free")
 		}
-		locked := result(func() error { return mu.LockContext(t.Context()) })
+		locked := runAsync(func() error { return mu.LockContext(t.Context()) })
 		r.Expire(key)
 		r.Advance(5 * time.Second)
 		if err := wait(t, locked, "the waiter gets the lock"); err != nil {
@@ -101,8 +103,8 @@ func TestStealLasts(t *testing.T) {
 	})
 }
 
-// Steal takes any key.
-func TestStealOfAnotherType(t *testing.T) {
+// Steal overwrites a key of any type.
+func TestStealOverwritesAnyType(t *testing.T) {
 	t.Parallel()
 	r := warlocktest.Start(t)
 	client := r.Client()
@@ -115,12 +117,12 @@ func TestStealOfAnotherType(t *testing.T) {
 	}
 }
 
-// Expire ends the leases of all readers, and leaves nothing of them but the fence,
-// whatever the form of the key.
-func TestExpireOfReaders(t *testing.T) {
+// Expire removes all readers and leaves only the fence key, with or without a hash
+// tag.
+func TestExpireReaders(t *testing.T) {
 	for _, key := range []string{"invoice:42", "invoice:{42}:lock"} {
 		t.Run(key, func(t *testing.T) {
-			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+			withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 				var readers []*warlock.RWMutex
 				for range 3 {
 					rw := warlock.NewRWMutex(r.Client(), key, ttl, o...)
@@ -137,7 +139,8 @@ func TestExpireOfReaders(t *testing.T) {
 				}
 				r.Advance(ttl)
 				for _, rw := range readers {
-					if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+					err := rw.RUnlockContext(t.Context())
+					if !errors.Is(err, warlock.ErrLeaseLost) {
 						t.Errorf("a reader unlocks: %v", err)
 					}
 				}
@@ -146,14 +149,13 @@ func TestExpireOfReaders(t *testing.T) {
 	}
 }
 
-// Expire ends the leases of all permits of a semaphore, Steal takes them away, and Hold finds no
-// room beside them.
+// Both Expire and Steal end the leases of all permits. Only Expire frees them.
 func TestLossOfPermits(t *testing.T) {
 	for name, lose := range map[string]func(*warlocktest.Redis, string){
 		"Expire": (*warlocktest.Redis).Expire, "Steal": (*warlocktest.Redis).Steal,
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+			withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 				sem := warlock.NewSemaphore(r.Client(), key, 2, ttl, o...)
 				holds, ended := make(chan bool), make(chan error)
 				for range 2 {
@@ -184,19 +186,19 @@ func TestLossOfPermits(t *testing.T) {
 	}
 }
 
-// Another process holds the lock, and renews it, until it releases it.
+// Hold keeps renewing the lock until it is released.
 func TestHold(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		release := r.Hold(key)
 		mu := warlock.NewMutex(r.Client(), key, ttl, o...)
 		r.Advance(time.Hour)
 		if mu.TryLock() {
 			t.Fatal("the lock is free")
 		}
-		locked := result(func() error { return mu.LockContext(t.Context()) })
+		locked := runAsync(func() error { return mu.LockContext(t.Context()) })
 		release()
 		release()
-		r.Advance(5 * time.Second) // if the waiter did not hear of the release
+		r.Advance(5 * time.Second) // in case the notification was missed
 		if err := wait(t, locked, "the waiter gets the lock"); err != nil {
 			t.Fatal(err)
 		}
@@ -209,18 +211,18 @@ func TestHold(t *testing.T) {
 	})
 }
 
-// A Hold that the test leaves, while Redis is down, hangs nothing up.
+// Cleanup does not hang if a Hold is unreleased and Redis is down.
 func TestHoldEndsWithTheTest(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
 		r.Hold(key)
 		r.Down()
 	})
 }
 
-// Hold says at once, and with the key, why it cannot.
-func TestHoldOfATakenLock(t *testing.T) {
+// Hold fails immediately, and reports the key and the reason.
+func TestHoldFails(t *testing.T) {
 	t.Parallel()
-	test := new(tb)
+	test := new(fakeT)
 	defer test.end()
 	r := warlocktest.Start(test)
 	mu := warlock.NewRWMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()))
@@ -236,7 +238,7 @@ func TestHoldOfATakenLock(t *testing.T) {
 	r.Up()
 	free := test.failureOf(hold)
 	for holder, failure := range map[string]string{"writer": writer, "reader": reader} {
-		if !strings.Contains(failure, `Hold("invoice:42"): the lock is taken`) {
+		if !strings.Contains(failure, `Hold("invoice:42"): the lock is held`) {
 			t.Errorf("the failure with a %s is %q", holder, failure)
 		}
 	}
@@ -248,10 +250,10 @@ func TestHoldOfATakenLock(t *testing.T) {
 	}
 }
 
-// While Redis is down, calls fail, those under way too, and the data stays. When
-// it is up, all works again at once, however many calls have failed.
+// During an outage, new and in-flight calls fail and the data is kept. After it,
+// calls succeed immediately, however many failed before.
 func TestDownAndUp(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
 		ctx, client := t.Context(), r.Client()
 		must := func(err error) {
 			if t.Helper(); err != nil {
@@ -259,22 +261,22 @@ func TestDownAndUp(t *testing.T) {
 			}
 		}
 		must(client.Set(ctx, "a", "1", 0).Err())
-		each(100, func() { must(client.Get(ctx, "a").Err()) }) // they open connections
+		concurrently(100, func() { must(client.Get(ctx, "a").Err()) }) // they open connections
 		sub := client.Subscribe(ctx, "news")
 		defer sub.Close()
 		_, err := sub.Receive(ctx)
 		must(err)
-		popped := result(func() error { return client.BLPop(ctx, 0, "list").Err() })
-		heard := result(func() error { _, err := sub.ReceiveTimeout(ctx, 0); return err })
+		popped := runAsync(func() error { return client.BLPop(ctx, 0, "list").Err() })
+		received := runAsync(func() error { _, err := sub.ReceiveTimeout(ctx, 0); return err })
 		r.Advance(0) // both wait now, in a bubble for certain
 		r.Down()
 		r.Down()
-		for what, c := range map[string]<-chan error{"a call": popped, "a subscriber": heard} {
-			if wait(t, c, what+" that waits ends") == nil {
+		for what, c := range map[string]<-chan error{"a call": popped, "a subscriber": received} {
+			if wait(t, c, what+" fails") == nil {
 				t.Errorf("%s succeeds", what)
 			}
 		}
-		each(500, func() {
+		concurrently(500, func() {
 			if err := client.Get(ctx, "a").Err(); err == nil {
 				t.Error("a call succeeds")
 			} else if !strings.Contains(err.Error(), "call Up") {
@@ -283,14 +285,14 @@ func TestDownAndUp(t *testing.T) {
 		})
 		r.Up()
 		r.Up()
-		each(200, func() { must(client.Get(ctx, "a").Err()) })
-		_, err = sub.ReceiveTimeout(ctx, longest) // it subscribes again
+		concurrently(200, func() { must(client.Get(ctx, "a").Err()) })
+		_, err = sub.ReceiveTimeout(ctx, hangTimeout) // it subscribes again
 		must(err)
 	})
 }
 
-// each calls f n times, at once.
-func each(n int, f func()) {
+// concurrently makes n concurrent calls to f.
+func concurrently(n int, f func()) {
 	var group sync.WaitGroup
 	for range n {
 		group.Go(f)
@@ -298,9 +300,9 @@ func each(n int, f func()) {
 	group.Wait()
 }
 
-// A holder outlives a short outage, and loses its lock in a long one.
+// A holder survives a short outage and loses its lock in a long one.
 func TestOutage(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		mu := warlock.NewMutex(r.Client(), key, ttl, o...)
 		l := lock(t, mu)
 		r.Down()
@@ -312,14 +314,14 @@ func TestOutage(t *testing.T) {
 		}
 		r.Down()
 		r.Advance(ttl)
-		ends(t, l)
+		waitLost(t, l)
 		if err := mu.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("UnlockContext: %v", err)
 		}
 		waiter := warlock.NewMutex(r.Client(), key, ttl, o...)
-		locked := result(func() error { return waiter.LockContext(t.Context()) })
-		tried := result(func() error { _, err := mu.TryLockContext(t.Context()); return err })
-		if err := wait(t, tried, "the try fails"); !errors.Is(err, warlock.ErrUnavailable) {
+		locked := runAsync(func() error { return waiter.LockContext(t.Context()) })
+		tried := runAsync(func() error { _, err := mu.TryLockContext(t.Context()); return err })
+		if err := wait(t, tried, "the attempt fails"); !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("TryLockContext: %v", err)
 		}
 		r.Up()
@@ -333,7 +335,7 @@ func TestOutage(t *testing.T) {
 
 // A test may call all methods while the code under test uses the locks.
 func TestConcurrentUse(t *testing.T) {
-	inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+	withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		ids := warlock.NewKeyed(r.Client(), "id:", ttl, o...)
@@ -361,13 +363,13 @@ func TestConcurrentUse(t *testing.T) {
 	})
 }
 
-// Bubbles in turn share nothing of go-redis, though each has many calls at once.
-func TestBubblesInTurn(t *testing.T) {
+// Consecutive bubbles share no go-redis state, even with many concurrent calls.
+func TestConsecutiveBubbles(t *testing.T) {
 	for range 3 {
 		warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 			client := r.Client()
-			client.AddHook(slowly{})
-			each(200, func() {
+			client.AddHook(slowDial{})
+			concurrently(200, func() {
 				if err := client.Get(t.Context(), key).Err(); !errors.Is(err, redis.Nil) {
 					t.Error(err)
 				}
@@ -376,25 +378,25 @@ func TestBubblesInTurn(t *testing.T) {
 	}
 }
 
-// slowly delays each dialing, so that calls are under way at the same time.
-type slowly struct{}
+// slowDial is a hook that delays each dial, so that calls overlap.
+type slowDial struct{}
 
-func (slowly) DialHook(next redis.DialHook) redis.DialHook {
+func (slowDial) DialHook(next redis.DialHook) redis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		time.Sleep(time.Millisecond) // of the bubble's time
+		time.Sleep(time.Millisecond) // bubble time
 		return next(ctx, network, addr)
 	}
 }
 
-func (slowly) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+func (slowDial) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
 
-func (slowly) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (slowDial) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return next
 }
 
-// A lock with WithReplicas works as any other.
+// A lock with WithReplicas is acquired and renewed normally.
 func TestReplicas(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		mu := warlock.NewMutex(r.Client(), "invoice:42", time.Minute,
 			warlock.WithClock(r.Clock()), warlock.WithReplicas(2))
 		if err := mu.LockContext(t.Context()); err != nil {
@@ -409,9 +411,9 @@ func TestReplicas(t *testing.T) {
 	})
 }
 
-// Three servers make a quorum, which goes on while one of them is down.
-func TestServersOfAQuorum(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+// A quorum of three servers keeps working while one is down.
+func TestQuorum(t *testing.T) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		servers := []*warlocktest.Redis{r, warlocktest.Start(t), warlocktest.Start(t)}
 		quorum := func() *warlock.Mutex {
 			var clients []redis.UniversalClient

@@ -8,8 +8,8 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// startServer starts a server that answers WAIT as if it had as many replicas as it is
-// asked for, and they had everything. (A miniredis says that it has none.)
+// startServer starts a server whose WAIT reports that all the requested replicas
+// have acknowledged. By default, miniredis reports none.
 func startServer() *bubble.Redis {
 	s := bubble.Start()
 	s.Mini.Server().SetPreHook(func(c *server.Peer, cmd string, args ...string) bool {

@@ -8,15 +8,15 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// scripts is a hook that tracks each script in flight as work. Locks only use scripts. Other
-// commands may block for as long as they like.
-type scripts struct{ work *work }
+// scriptHook tracks each script in flight as pending work. Locks use
+// only scripts, so other commands are free to block.
+type scriptHook struct{ work *work }
 
 // DialHook implements redis.Hook.
-func (s scripts) DialHook(next redis.DialHook) redis.DialHook { return next }
+func (s scriptHook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 // ProcessHook implements redis.Hook.
-func (s scripts) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+func (s scriptHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		if isScript(cmd) {
 			defer s.work.begin()()
@@ -26,7 +26,7 @@ func (s scripts) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 }
 
 // ProcessPipelineHook implements redis.Hook.
-func (s scripts) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (s scriptHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
 		if slices.ContainsFunc(cmds, isScript) {
 			defer s.work.begin()()

@@ -8,31 +8,31 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// timers are the armed timers of the locks of a Redis. A fake clock does not say when its
-// timers are due, or whether their functions have returned.
+// timers tracks the locks' armed timers, because a fake clock exposes neither when
+// its timers are due nor whether their functions have returned.
 type timers struct {
-	mu    sync.Mutex // guards armed and the timers; held while a timer is armed or the clock moves
+	mu    sync.Mutex // guards armed and each timer; also held while the clock moves
 	armed map[*timer]struct{}
 }
 
-// A trackedClock is the clock that a lock was given: that of r, or one that wraps it. It is
-// comparable, because calls of Acquire share their timers if their clocks are equal.
+// A trackedClock wraps a lock's clock, which is r's clock or a wrapper of it. It
+// must be comparable: Acquire calls share timers if their clocks are equal.
 type trackedClock struct {
 	clockwork.Clock
 	r   *Redis
-	ttl time.Duration // of the lock
+	ttl time.Duration // the lock's TTL
 }
 
-// A timer is a timer of a trackedClock. One with a channel counts as armed until it is stopped,
-// because the lock stops it once it has woken up.
+// A timer is created by a trackedClock. A channel timer counts as armed until it
+// is stopped, because the lock stops it after waking up.
 type timer struct {
 	clockwork.Timer
 	clock trackedClock
 
-	from, due time.Time // when it was armed and when it fires, by the clock of the Redis
-	ownDue    time.Time // when it fires, by the lock's clock
-	fired     int       // how often, in this call of Advance
-	started   func()    // ends the wait for a timer that has fired; nil: nobody waits
+	armedAt, due time.Time // when it was armed and when it fires, on the server's clock
+	ownDue       time.Time // when it fires, on the lock's clock
+	fired        int       // number of firings in the current Advance
+	taskDone     func()    // completes the task that waits for a fired timer, or nil
 }
 
 func (c trackedClock) NewTimer(d time.Duration) clockwork.Timer {
@@ -71,8 +71,8 @@ func (t *timer) arm(d time.Duration, set func()) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	t.disarmLocked()
-	t.from = t.clock.r.clock.Now()
-	t.due, t.ownDue = t.from.Add(d), t.clock.Now().Add(d)
+	t.armedAt = t.clock.r.clock.Now()
+	t.due, t.ownDue = t.armedAt.Add(d), t.clock.Now().Add(d)
 	set()
 	if ts.armed == nil {
 		ts.armed = make(map[*timer]struct{})
@@ -80,7 +80,7 @@ func (t *timer) arm(d time.Duration, set func()) {
 	ts.armed[t] = struct{}{}
 }
 
-// fire records that the function of t has started.
+// fire records that t's function has started.
 func (t *timer) fire() {
 	ts := &t.clock.r.timers
 	ts.mu.Lock()
@@ -94,13 +94,13 @@ func (t *timer) hasFiredLocked() bool { return !t.clock.Now().Before(t.ownDue) }
 
 func (t *timer) disarmLocked() {
 	delete(t.clock.r.timers.armed, t)
-	if t.started != nil {
-		t.started()
-		t.started = nil
+	if t.taskDone != nil {
+		t.taskDone()
+		t.taskDone = nil
 	}
 }
 
-// each calls f with each armed timer, under mu.
+// each calls f for every armed timer, with mu held.
 func (ts *timers) each(f func(*timer)) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -109,15 +109,14 @@ func (ts *timers) each(f func(*timer)) {
 	}
 }
 
-// advance moves clock by d.
 func (ts *timers) advance(clock *clockwork.FakeClock, d time.Duration) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	clock.Advance(d)
 }
 
-// hasOthers reports whether clock has timers other than those of locks.
-func (ts *timers) hasOthers(clock *clockwork.FakeClock) bool {
+// hasNonLockTimers reports whether clock has timers that do not belong to a lock.
+func (ts *timers) hasNonLockTimers(clock *clockwork.FakeClock) bool {
 	own := 0
 	ts.each(func(t *timer) {
 		if t.clock.Clock == clock && !t.hasFiredLocked() {

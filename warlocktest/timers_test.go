@@ -19,7 +19,7 @@ import (
 // A do runs fn under a lock.
 type do func(ctx context.Context, fn func(context.Context) error) error
 
-// kinds make each kind of lock on key.
+// kinds has a constructor for each kind of lock on key.
 var kinds = map[string]func(*redis.Client, ...warlock.Option) do{
 	"Mutex": func(c *redis.Client, o ...warlock.Option) do {
 		return warlock.NewMutex(c, key, ttl, o...).Do
@@ -59,11 +59,11 @@ var kinds = map[string]func(*redis.Client, ...warlock.Option) do{
 // A newLock makes a lock with a client of its own.
 type newLock func(...warlock.Option) do
 
-// inEachKind is inBoth for each kind of lock.
+// inEachKind is withBoth for each kind of lock.
 func inEachKind(t *testing.T, test func(*testing.T, *warlocktest.Redis, newLock)) {
 	for name, kind := range kinds {
 		t.Run(name, func(t *testing.T) {
-			inBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
+			withBoth(t, func(t *testing.T, r *warlocktest.Redis, o ...warlock.Option) {
 				test(t, r, func(more ...warlock.Option) do {
 					return kind(r.Client(), append(more, o...)...)
 				})
@@ -72,7 +72,7 @@ func inEachKind(t *testing.T, test func(*testing.T, *warlocktest.Redis, newLock)
 	}
 }
 
-// However far Advance goes, a lease ends for the reason that it would have on a real server.
+// A long Advance ends a lease with the same cause as a real server would.
 func TestAdvanceGivesTheCauseOfALoss(t *testing.T) {
 	del := func(r *warlocktest.Redis, key string) { r.Client().Del(context.Background(), key) }
 	for name, c := range map[string]struct {
@@ -102,8 +102,8 @@ func TestAdvanceGivesTheCauseOfALoss(t *testing.T) {
 
 // Advance finds the timers of a lock whose client is a clone and whose clock is wrapped.
 func TestAdvanceWithAWrappedClockAndClient(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
-		client := slow{UniversalClient: r.Client().WithTimeout(longest)}
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		client := slowClient{UniversalClient: r.Client().WithTimeout(hangTimeout)}
 		clock := struct{ clockwork.Clock }{r.Clock()}
 		mu := warlock.NewMutex(client, key, ttl, warlock.WithClock(clock))
 		l := lock(t, mu)
@@ -117,31 +117,31 @@ func TestAdvanceWithAWrappedClockAndClient(t *testing.T) {
 	})
 }
 
-// One Advance covers all attempts of WithRetry, each at its time.
+// One Advance runs every WithRetry attempt on schedule.
 func TestAdvanceThroughRetries(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		r.Steal(key)
 		const attempts, interval = 200, 10 * time.Millisecond
-		client := slow{UniversalClient: r.Client(), before: 5 * time.Millisecond}
+		client := slowClient{UniversalClient: r.Client(), before: 5 * time.Millisecond}
 		mu := warlock.NewMutex(client, key, ttl,
 			warlock.WithClock(r.Clock()), warlock.WithRetry(attempts, interval))
-		done := result(func() error { return mu.LockContext(t.Context()) })
+		done := runAsync(func() error { return mu.LockContext(t.Context()) })
 		r.Advance((attempts-1)*interval - 1)
 		if len(done) > 0 {
 			t.Fatal("the call has returned before its last attempt was due")
 		}
 		r.Advance(1)
-		if err := wait(t, done, "the last attempt"); !errors.Is(err, warlock.ErrNotAcquired) {
+		if err := wait(t, done, "the last attempt fails"); !errors.Is(err, warlock.ErrNotAcquired) {
 			t.Error(err)
 		}
 	})
 }
 
-// While a lock is held, the timers of the code under test run too, however long Advance goes.
+// The code under test's own timers keep firing during a long Advance.
 func TestAdvanceWithTimersOfTheCodeUnderTest(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		r.HoldPermits(key, 1, 1) // it is renewed at random times
-		done := result(func() error {
+		done := runAsync(func() error {
 			for range 500 {
 				r.Clock().Sleep(5 * time.Second) // a twelfth of its ttl
 			}
@@ -155,7 +155,7 @@ func TestAdvanceWithTimersOfTheCodeUnderTest(t *testing.T) {
 // A long Advance costs one request for each renewal, and does not pause between them.
 func TestCostOfALongAdvance(t *testing.T) {
 	for _, name := range []string{"Mutex", "Acquire"} {
-		started(t, func(t *testing.T, r *warlocktest.Redis) {
+		withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 			var renewals renewalCount
 			count := warlock.WithObserver(&renewals)
 			do, began := kinds[name](r.Client(), warlock.WithClock(r.Clock()), count), time.Now()
@@ -164,7 +164,7 @@ func TestCostOfALongAdvance(t *testing.T) {
 				t.Errorf("%s: %d renewals, error %v", name, n, err)
 			}
 			r.Advance(365 * 24 * time.Hour)
-			if paused := time.Since(began); paused > 110*time.Millisecond { // of the bubble's time
+			if paused := time.Since(began); paused > 110*time.Millisecond { // bubble time
 				t.Errorf("%s: Advance has paused for %v", name, paused)
 			}
 		})
@@ -179,14 +179,14 @@ func (c *renewalCount) Observe(_ context.Context, e warlock.Event) {
 	}
 }
 
-// After its first 100 polls, a waiter makes Advance stop only 12 times in a ttl.
+// After its first 100 polls, a waiter makes Advance stop only 12 times per TTL.
 func TestAdvanceWithAWaiterThatPolls(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		r.Steal(key)
 		var requests atomic.Int64
-		client := hooked{r.Client(), func() { requests.Add(1) }}
+		client := hookedClient{r.Client(), func() { requests.Add(1) }}
 		mu := warlock.NewMutex(client, key, ttl, warlock.WithClock(r.Clock()))
-		done := result(func() error { return mu.LockContext(t.Context()) })
+		done := runAsync(func() error { return mu.LockContext(t.Context()) })
 		r.Advance(20 * ttl)
 		if n := requests.Load(); n < 100+18*12 || n > 110+20*12 {
 			t.Errorf("%d requests in 20 ttls", n)
@@ -200,10 +200,10 @@ func TestAdvanceWithAWaiterThatPolls(t *testing.T) {
 	})
 }
 
-// Advance goes on if a hook of the test blocks the renewals, and the lease runs out.
+// If a hook blocks the renewals, Advance continues and the lease expires.
 func TestAdvanceWithARenewalThatHangs(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
-		client := &hooked{r.Client(), func() {}}
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
+		client := &hookedClient{r.Client(), func() {}}
 		l := lock(t, warlock.NewMutex(client, key, ttl, warlock.WithClock(r.Clock())))
 		var renewals atomic.Int64
 		client.before = func() {
@@ -212,21 +212,21 @@ func TestAdvanceWithARenewalThatHangs(t *testing.T) {
 		}
 		began := time.Now()
 		r.Advance(time.Hour)
-		ends(t, l)
+		waitLost(t, l)
 		took, n := time.Since(began), renewals.Load() // took is in the bubble's time
 		if n != 4 || took.Truncate(time.Second) != 4*time.Second {
-			t.Errorf("Advance has waited for %v for %d renewals, want a second for each of 4", took, n)
+			t.Errorf("Advance waited %v for %d renewals, want 1s for each of 4", took, n)
 		}
 	})
 }
 
-// A hooked client calls before with each command.
-type hooked struct {
+// A hookedClient client calls before with each command.
+type hookedClient struct {
 	*redis.Client
 	before func()
 }
 
-func (h hooked) Process(ctx context.Context, cmd redis.Cmder) error {
+func (h hookedClient) Process(ctx context.Context, cmd redis.Cmder) error {
 	h.before()
 	return h.Client.Process(ctx, cmd)
 }

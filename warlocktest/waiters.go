@@ -11,42 +11,42 @@ import (
 // waiterTimeout is how long WaitForWaiters waits.
 const waiterTimeout = 30 * time.Second
 
-// WaitForWaiters blocks until at least n calls are waiting for the lock key. Call it after
-// starting the code under test in a goroutine and before [Redis.Advance], which could otherwise
-// run before the wait has begun. When it returns, the timers of [warlock.WithMaxWait] and
-// [warlock.WithRetry] are running for these calls.
+// WaitForWaiters blocks until at least n calls are waiting for the lock key. Call
+// it after starting the code under test in a goroutine and before [Redis.Advance],
+// which could otherwise run before the wait begins. When it returns, the
+// [warlock.WithMaxWait] and [warlock.WithRetry] timers of those calls are running.
 //
-// It counts the calls of all locks that use a client or the clock of r, whether they wait in
-// Redis, behind another goroutine of the same lock, or for Redis to come back. For a
-// [warlock.Keyed], key is the prefix and the id.
+// It counts calls on every lock that uses r's clock or one of its clients, whether
+// they are queued in Redis, queued behind another goroutine, or waiting out an
+// outage. For a [warlock.Keyed], key is the prefix plus the ID.
 //
-// WaitForWaiters fails the test after 30 seconds. With [Start] that is real time, and the
-// clock does not move. In a bubble it is the bubble's time, which passes until the calls wait.
+// WaitForWaiters fails the test after 30 seconds. With [Start], that is real time
+// and the clock does not move. In a bubble, it is the bubble's time.
 func (r *Redis) WaitForWaiters(key string, n int) {
 	r.t.Helper()
 	timeout := time.After(waiterTimeout)
-	for count, changed := r.waiters.of(key); count.waiting < n; count, changed = r.waiters.of(key) {
+	for c, changed := r.waiters.get(key); c.waiting < n; c, changed = r.waiters.get(key) {
 		select {
 		case <-changed:
 		case <-timeout:
 			r.t.Fatalf("warlocktest: WaitForWaiters(%q, %d): %d waiting after %v: check the key, "+
-				"that the lock is taken, and that the call has not already given up",
-				key, n, count.waiting, waiterTimeout)
+				"that the lock is held, and that the call has not already given up",
+				key, n, c.waiting, waiterTimeout)
 		}
 	}
 	if r.clock == nil {
 		synctest.Wait()
 	} else {
-		r.settle()
+		r.waitIdle()
 	}
 }
 
-// waiters counts the calls that wait for each key. Its methods may be called concurrently.
+// waiters counts the waiting calls per key. It is safe for concurrent use.
 type waiters struct {
 	mu      sync.Mutex
 	counts  map[string]int
 	ended   map[string]int // waits that have ended since resetEnded, for the keys that it returned
-	changed chan struct{}  // closed at the next change; nil: nobody waits for one
+	changed chan struct{}  // closed on the next change; nil if nobody is watching
 }
 
 func (w *waiters) add(key string, delta int) {
@@ -67,7 +67,8 @@ func (w *waiters) add(key string, delta int) {
 	}
 }
 
-// resetEnded returns the keys that calls wait for, and counts their ended waits from zero.
+// resetEnded zeroes the counts of ended waits and returns the keys that have
+// waiters.
 func (w *waiters) resetEnded() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,8 +81,8 @@ func (w *waiters) resetEnded() []string {
 
 type waitCount struct{ waiting, ended int }
 
-// of returns the counts for key, and a channel that is closed when they may have changed.
-func (w *waiters) of(key string) (count waitCount, changed <-chan struct{}) {
+// get returns the counts for key, and a channel that is closed when they may have changed.
+func (w *waiters) get(key string) (count waitCount, changed <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.changed == nil {

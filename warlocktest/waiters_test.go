@@ -14,17 +14,17 @@ import (
 
 const maxWait = 2 * time.Second
 
-func nothing(context.Context) error { return nil }
+func noop(context.Context) error { return nil }
 
-// giveUpOnTime starts n calls of do, and checks that all wait for exactly maxWait and fail
+// checkTimeouts starts n calls of do, and checks that all wait for exactly maxWait and fail
 // with want. The first starts late, as a goroutine may on a busy machine.
-func giveUpOnTime(t *testing.T, r *warlocktest.Redis, do do, n int, want error) {
+func checkTimeouts(t *testing.T, r *warlocktest.Redis, do do, n int, want error) {
 	t.Helper()
 	done := make(chan error, n)
 	for i, late := 1, time.Second; i <= n; i, late = i+1, 0 {
 		go func() {
 			time.Sleep(late)
-			done <- do(t.Context(), nothing)
+			done <- do(t.Context(), noop)
 		}()
 		r.WaitForWaiters(key, i)
 	}
@@ -43,18 +43,18 @@ func giveUpOnTime(t *testing.T, r *warlocktest.Redis, do do, n int, want error) 
 	}
 }
 
-// Of the calls of one lock, the first waits in Redis and the others behind it.
+// The first call on a lock waits in Redis, and the others in the local queue.
 func TestWaitForWaiters(t *testing.T) {
 	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
 		r.Hold(key)
 		do := newLock(warlock.WithMaxWait(maxWait))
 		for range 2 { // calls that gave up do not count
-			giveUpOnTime(t, r, do, 3, warlock.ErrNotAcquired)
+			checkTimeouts(t, r, do, 3, warlock.ErrNotAcquired)
 		}
 	})
 }
 
-// Redis knows nothing of a call that waits for another goroutine of its lock.
+// A call in the local queue counts, although Redis does not know about it.
 func TestWaitForWaitersInsideAProcess(t *testing.T) {
 	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
 		if strings.Contains(t.Name(), "reader") {
@@ -62,7 +62,7 @@ func TestWaitForWaitersInsideAProcess(t *testing.T) {
 		}
 		do := newLock(warlock.WithMaxWait(maxWait))
 		err := do(t.Context(), func(context.Context) error {
-			giveUpOnTime(t, r, do, 2, warlock.ErrNotAcquired)
+			checkTimeouts(t, r, do, 2, warlock.ErrNotAcquired)
 			return nil
 		})
 		if err != nil {
@@ -71,20 +71,20 @@ func TestWaitForWaitersInsideAProcess(t *testing.T) {
 	})
 }
 
-// Nor does it know of a call that retries without a place in the queue.
+// A call that retries without joining the queue counts too.
 func TestWaitForWaitersThatRetry(t *testing.T) {
 	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
 		r.Hold(key)
-		giveUpOnTime(t, r, newLock(warlock.WithRetry(5, maxWait/4)), 1, warlock.ErrNotAcquired)
+		checkTimeouts(t, r, newLock(warlock.WithRetry(5, maxWait/4)), 1, warlock.ErrNotAcquired)
 	})
 }
 
-// A call that cannot reach Redis waits too.
+// So does a call that cannot reach Redis.
 func TestWaitForWaitersWhileDown(t *testing.T) {
 	inEachKind(t, func(t *testing.T, r *warlocktest.Redis, newLock newLock) {
 		r.Down()
 		do := newLock(warlock.WithMaxWait(maxWait))
-		done := result(func() error { return do(t.Context(), nothing) })
+		done := runAsync(func() error { return do(t.Context(), noop) })
 		r.WaitForWaiters(key, 1)
 		r.Advance(maxWait)
 		if err := wait(t, done, "the call gives up"); !errors.Is(err, warlock.ErrUnavailable) {
@@ -93,13 +93,14 @@ func TestWaitForWaitersWhileDown(t *testing.T) {
 	})
 }
 
-// When Advance returns, a call whose time is up has left the queue, so it cannot get the lock.
+// When Advance returns, a call that timed out has left the queue and cannot get
+// the lock.
 func TestAdvanceWaitsForACallThatGivesUp(t *testing.T) {
-	started(t, func(t *testing.T, r *warlocktest.Redis) {
+	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		release := r.Hold(key)
 		mu := warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()),
 			warlock.WithMaxWait(maxWait), warlock.WithObserver(slowToGiveUp{}))
-		done := result(func() error { return mu.LockContext(t.Context()) })
+		done := runAsync(func() error { return mu.LockContext(t.Context()) })
 		r.WaitForWaiters(key, 1)
 		r.Advance(maxWait)
 		release()
@@ -122,14 +123,14 @@ func (slowToGiveUp) Observe(_ context.Context, e warlock.Event) {
 
 // Waiters for another key or on another server do not count, nor do those that were served.
 func TestWaitForWaitersFails(t *testing.T) {
-	started(t, func(t *testing.T, other *warlocktest.Redis) {
-		test := new(tb)
+	withStart(t, func(t *testing.T, other *warlocktest.Redis) {
+		test := new(fakeT)
 		defer test.end()
 		r := warlocktest.Start(test)
 		waitFor := func(r *warlocktest.Redis, key string) (serve func()) {
 			release := r.Hold(key)
 			mu := warlock.NewMutex(r.Client(), key, ttl, warlock.WithClock(r.Clock()))
-			done := result(func() error { return mu.Do(t.Context(), nothing) })
+			done := runAsync(func() error { return mu.Do(t.Context(), noop) })
 			r.WaitForWaiters(key, 1)
 			return func() { release(); r.Advance(ttl); <-done }
 		}

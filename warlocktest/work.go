@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// work is what locks must finish before the clock moves on: the functions of timers, and
-// requests up to the handling of their replies. Its methods may be called concurrently.
+// work tracks what the locks must finish before the clock moves again: timer
+// functions, and requests until their replies are handled. It is safe for
+// concurrent use.
 type work struct {
 	mu    sync.Mutex
 	tasks map[*task]struct{}
@@ -20,8 +21,8 @@ type task struct {
 }
 
 const (
-	// stallTimeout is how long, in real time, work is waited for while none of it ends.
-	// A test may block a request on purpose.
+	// stallTimeout is how long, in real time, to wait without any task finishing. A
+	// test may block a request on purpose.
 	stallTimeout = time.Second
 
 	// maxRounds bounds the wait for tasks that start other tasks. Goroutines that lock and
@@ -59,8 +60,8 @@ func (w *work) pending() []*task {
 	return slices.Collect(maps.Keys(w.tasks))
 }
 
-// wait waits for the pending tasks, and reports whether there were any. If they stall, it
-// forgets them, so that they delay only one call.
+// wait waits for the pending tasks and reports whether there were any. Stalled
+// tasks are dropped, so that they delay only one call.
 func (w *work) wait() (waited bool) {
 	tasks, progress := w.pending(), time.Now()
 	waited = len(tasks) > 0
