@@ -94,7 +94,7 @@ func TestAdvanceWaitsForRenewals(t *testing.T) {
 	}
 }
 
-// Advance waits for as long as renewals keep arriving, as those of many locks do on a slow
+// Advance keeps waiting while renewals arrive, as with many locks on a slow
 // machine. Here each takes 20 ms longer than the one before.
 func TestAdvanceWaitsWhileRenewalsArrive(t *testing.T) {
 	withStart(t, func(t *testing.T, r *warlocktest.Redis) {

@@ -24,8 +24,8 @@ func startTop(t *testing.T, s *redistest.Server, env ...string) *terminal {
 	return inTerminal(t, cmd)
 }
 
-// draws waits until top has text on its screen. It asks for whole frames, because top
-// otherwise sends only the cells that differ from the last frame, which depends on timing.
+// draws waits until top shows text. It forces full redraws, because top otherwise
+// sends only the changed cells, which depend on timing.
 func (x *terminal) draws(text string) {
 	x.t.Helper()
 	polls := 0
@@ -37,7 +37,7 @@ func (x *terminal) draws(text string) {
 	}, "top draws %q", text)
 }
 
-// restores waits for top to exit, and checks that the terminal is as before.
+// restores waits for top to exit and checks that it restored the terminal.
 func (x *terminal) restores(status int) {
 	x.t.Helper()
 	x.WantExit(status)
@@ -62,12 +62,12 @@ func TestTopInATerminal(t *testing.T) {
 	hold(t, s, key, "web-3/4711")
 	x.draws(`k\x1b]0;title\a\x1b[2Jk\u009b31m`)
 	x.types("\r")
-	x.draws("Nobody waits for it.")
+	x.draws("No waiters.")
 	queue(t, s, key, "worker-5/119")
 	x.draws("worker-5/119")
 	x.types("\x1b")
 	x.draws("1 waiter")
-	s.Pause() // a server that hangs does not hold up the keyboard
+	s.Pause() // a hung server must not block the keyboard
 	x.types(controlC)
 	x.restores(0)
 	for _, part := range []string{"\x1b]0;title", "\x1b[2Jk", "\u009b"} {
@@ -88,18 +88,18 @@ func TestTopEndsBySignal(t *testing.T) {
 	}
 }
 
-func TestTopWithoutColours(t *testing.T) {
+func TestTopWithoutColors(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	s.Kill() // errors are red
-	colour := regexp.MustCompile(`\x1b\[[0-9;:]*[34][0-7][0-9;:]*m`)
+	color := regexp.MustCompile(`\x1b\[[0-9;:]*[34][0-7][0-9;:]*m`)
 	for env, want := range map[string]bool{"NO_COLOR=": true, "NO_COLOR=1": false} {
 		x := startTop(t, s, env)
 		x.draws("refused")
 		x.types("q")
 		x.restores(0)
-		if got := colour.MatchString(x.screen.String()); got != want {
-			t.Errorf("with %s, colours: %v", env, got)
+		if got := color.MatchString(x.screen.String()); got != want {
+			t.Errorf("with %s, colors: %v", env, got)
 		}
 	}
 }

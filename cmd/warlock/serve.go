@@ -16,7 +16,7 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/serve"
 )
 
-// A serveCommand has the values of the flags of serve.
+// A serveCommand holds the flags of warlock serve.
 type serveCommand struct {
 	*settings
 	listen     string
@@ -29,12 +29,12 @@ func newServe(s *settings) *cobra.Command {
 	c := &serveCommand{settings: s}
 	cmd := &cobra.Command{
 		Use:   "serve [PATTERN]",
-		Short: "Show the busiest locks, their holders and queues in a browser",
-		Long: `serve shows the locks that are held or waited for in a browser, live, until it is
-interrupted. PATTERN is one of Redis for keys, such as "invoice:*".
+		Short: "Show a live view of the busiest locks in a browser",
+		Long: `serve runs a web server with a live list of the locks that have holders or
+waiters. PATTERN is a Redis glob pattern for keys, such as "invoice:*".
 
-A token protects the pages: each request must have it. Give it in a file, or in
-$WARLOCK_TOKEN. A server that other machines can reach needs a token.`,
+To require authentication, set a token with --token-file or $WARLOCK_TOKEN.
+A token is required unless the server listens on a loopback address.`,
 		Example: `  warlock serve
   warlock serve 'invoice:*' --allow-break
   warlock serve --listen :7379 --host locks.example.com --token-file /etc/warlock/token`,
@@ -43,20 +43,20 @@ $WARLOCK_TOKEN. A server that other machines can reach needs a token.`,
 		RunE:              c.run,
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&c.listen, "listen", "127.0.0.1:7379", "listen at `ADDRESS`, a host and a port")
+	flags.StringVar(&c.listen, "listen", "127.0.0.1:7379", "listen on `ADDRESS` (host:port)")
 	flags.StringArrayVar(&c.hosts, "host", nil,
-		"serve browsers that reach the server by `NAME`, such as that of a proxy; may be given again")
+		"also accept requests for host `NAME`, such as a proxy's; repeatable")
 	flags.StringVar(&c.tokenFile, "token-file", "",
-		"`FILE` with the token of the pages (default: the token is $WARLOCK_TOKEN)")
-	flags.BoolVar(&c.allowBreak, "allow-break", false, "let the pages break locks")
+		"read the access token from `FILE` instead of $WARLOCK_TOKEN")
+	flags.BoolVar(&c.allowBreak, "allow-break", false, "allow breaking locks from the browser")
 	files := cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
 	if err := cmd.RegisterFlagCompletionFunc("token-file", files); err != nil {
-		panic(err) // there is no such flag
+		panic(err) // only if the flag does not exist
 	}
 	return cmd
 }
 
-// run serves until a signal comes.
+// run serves until it receives SIGINT or SIGTERM.
 func (c *serveCommand) run(cmd *cobra.Command, args []string) error {
 	host, token, err := c.check()
 	if err != nil {
@@ -71,7 +71,7 @@ func (c *serveCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return &exit{status: exitUnavailable, err: cannotListen(c.listen, err)}
 	}
-	_, port, _ := net.SplitHostPort(listener.Addr().String()) // has both
+	_, port, _ := net.SplitHostPort(listener.Addr().String()) // cannot fail
 	server := serve.New(serve.Options{
 		Client: client, Redis: c.source.Name(), Pattern: strings.Join(args, ""),
 		Listen: net.JoinHostPort(host, port), Hosts: c.hosts,
@@ -80,35 +80,35 @@ func (c *serveCommand) run(cmd *cobra.Command, args []string) error {
 	fmt.Fprintf(cmd.OutOrStdout(), "Listening at http://%s/\n", listener.Addr())
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	context.AfterFunc(ctx, stop) // let a second signal kill the process
 	if err := server.Run(ctx, listener); err != nil {
 		return &exit{status: exitUnavailable, err: err}
 	}
 	return nil
 }
 
-// cannotListen returns an error about an address at which net.Listen failed.
+// cannotListen explains an error from net.Listen.
 func cannotListen(listen string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("%s is in use: stop the program that listens there, "+
+		return fmt.Errorf("%s is in use: stop the program that is using it, "+
 			"or choose another port with --listen", listen)
 	}
-	return fmt.Errorf("cannot listen at %s: %w", listen, err)
+	return fmt.Errorf("cannot listen on %s: %w", listen, err)
 }
 
-// The lengths of a token (bytes). Nobody guesses one of the shortest.
+// Token length limits, in bytes. The minimum is long enough to resist guessing.
 const (
-	shortestToken = 16
-	longestToken  = 4 << 10
+	minTokenLen = 16
+	maxTokenLen = 4 << 10
 )
 
-// check returns the host to listen at, and the token of the pages. The token is empty
-// if none is given and none is needed.
+// check validates the flags and returns the host to listen on and the access
+// token. The token is empty if none is set and none is required.
 func (c *serveCommand) check() (host, token string, err error) {
 	host, _, err = net.SplitHostPort(c.listen)
 	if err != nil {
-		return "", "", fmt.Errorf("--listen wants a host and a port, such as 127.0.0.1:7379, "+
-			"and not %q", c.listen)
+		return "", "", fmt.Errorf("--listen needs a host and a port, such as 127.0.0.1:7379, "+
+			"not %q", c.listen)
 	}
 	from := "WARLOCK_TOKEN"
 	if c.tokenFile != "" {
@@ -121,26 +121,26 @@ func (c *serveCommand) check() (host, token string, err error) {
 	case err != nil:
 		return "", "", err
 	case strings.Contains(strings.Join(c.hosts, ""), "/"):
-		err = fmt.Errorf("--host wants a name, such as locks.example.com, and no URL: %q", c.hosts)
+		err = fmt.Errorf("--host needs a name, such as locks.example.com, not a URL: %q", c.hosts)
 	case token == "" && c.tokenFile != "":
-		err = fmt.Errorf("%s is empty: put the token into it", from)
+		err = fmt.Errorf("%s is empty: it must contain the token", from)
 	case token == "" && !serve.Loopback(c.listen):
-		err = fmt.Errorf("other machines can reach %s: protect the pages with a token, "+
-			"by --token-file or WARLOCK_TOKEN", c.listen)
-	case token != "" && len(token) < shortestToken, len(token) > longestToken:
-		err = fmt.Errorf("the token of %s has %d bytes: it needs %d to %d, "+
-			"such as those of openssl rand -hex 16", from, len(token), shortestToken, longestToken)
+		err = fmt.Errorf("other machines can reach %s: set an access token "+
+			"with --token-file or WARLOCK_TOKEN", c.listen)
+	case token != "" && len(token) < minTokenLen, len(token) > maxTokenLen:
+		err = fmt.Errorf("the token in %s has %d bytes but needs %d to %d: "+
+			"generate one with openssl rand -hex 16", from, len(token), minTokenLen, maxTokenLen)
 	}
 	return host, token, err
 }
 
-// readToken returns what is in a file, without spaces and line ends around it.
+// readToken returns the contents of file without surrounding white space.
 func readToken(file string) (string, error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, longestToken+2)) // and a line end
+	text, err := io.ReadAll(io.LimitReader(f, maxTokenLen+2)) // allow for CRLF
 	return strings.TrimSpace(string(text)), err
 }

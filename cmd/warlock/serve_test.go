@@ -11,7 +11,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func TestServeOnWrongUse(t *testing.T) {
+func TestServeUsageErrors(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -19,7 +19,7 @@ func TestServeOnWrongUse(t *testing.T) {
 	defer taken.Close()
 	s := redistest.StartMini(t)
 	empty, short := fileOf(t, "\n"), fileOf(t, "0123456789\n")
-	long := fileOf(t, strings.Repeat("x", longestToken+1))
+	long := fileOf(t, strings.Repeat("x", maxTokenLen+1))
 	for _, c := range []struct {
 		args   string
 		token  string // in the environment
@@ -28,12 +28,12 @@ func TestServeOnWrongUse(t *testing.T) {
 	}{
 		{"--listen 0.0.0.0:0", "", exitUsage, "other machines can reach 0.0.0.0:0"},
 		{"--listen :0", "", exitUsage, "other machines can reach :0"},
-		{"--listen localhost", "", exitUsage, "wants a host and a port"},
-		{"--host https://locks.example.com", "", exitUsage, "--host wants a name"},
-		{"--listen :0", "short", exitUsage, "the token of WARLOCK_TOKEN has 5 bytes"},
+		{"--listen localhost", "", exitUsage, "needs a host and a port"},
+		{"--host https://locks.example.com", "", exitUsage, "--host needs a name"},
+		{"--listen :0", "short", exitUsage, "the token in WARLOCK_TOKEN has 5 bytes"},
 		{"--token-file " + empty, "", exitUsage, "is empty"},
 		{"--token-file " + short, "a token that is long enough", exitUsage, "has 10 bytes"},
-		{"--token-file " + long, "", exitUsage, "it needs 16 to 4096"},
+		{"--token-file " + long, "", exitUsage, "but needs 16 to 4096"},
 		{"--token-file " + empty + ".none", "", exitUsage, ".none"},
 		{"--listen " + taken.Addr().String(), "", exitUnavailable, "is in use: stop the program"},
 		{"a b", "", exitUsage, "accepts at most 1 arg"},
@@ -56,7 +56,7 @@ func TestTokenAllowsAPublicAddress(t *testing.T) {
 	}
 }
 
-// Only a request with the token learns which Redis is served, and none learns its password.
+// The Redis address is revealed only with the token, and its password never.
 func TestServeNamesRedis(t *testing.T) {
 	t.Setenv("WARLOCK_TOKEN", token)
 	s := redistest.StartMini(t)
@@ -67,12 +67,12 @@ func TestServeNamesRedis(t *testing.T) {
 	get := func(path, token string) io.Reader {
 		r, _ := http.NewRequestWithContext(t.Context(), "GET", url+path, nil)
 		r.Header.Set("Authorization", "Bearer "+token)
-		answer, err := http.DefaultClient.Do(r)
+		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { answer.Body.Close() })
-		return answer.Body
+		t.Cleanup(func() { resp.Body.Close() })
+		return resp.Body
 	}
 	for _, path := range []string{"", "lock?key=k", "events", "page.css"} {
 		if body, _ := io.ReadAll(get(path, "wrong")); strings.Contains(string(body), s.Addr) {
@@ -93,13 +93,13 @@ func TestServe(t *testing.T) {
 	for auth, want := range map[string]int{"": 401, "Bearer " + token: 200} {
 		r, _ := http.NewRequestWithContext(t.Context(), "GET", url, nil)
 		r.Header.Set("Authorization", auth)
-		answer, err := http.DefaultClient.Do(r)
+		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer.Body.Close()
-		if answer.StatusCode != want {
-			t.Errorf("with %q: %s", auth, answer.Status)
+		resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("with %q: %s", auth, resp.Status)
 		}
 	}
 	c.cancel()

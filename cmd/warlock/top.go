@@ -17,24 +17,24 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/top"
 )
 
-// A topCommand has the values of the flags of top.
+// A topCommand holds the flags of warlock top.
 type topCommand struct {
 	*settings
 	every time.Duration
 	json  bool
 }
 
-// leastEvery is the shortest pause between two looks.
-const leastEvery = 100 * time.Millisecond
+// minEvery is the minimum for --every.
+const minEvery = 100 * time.Millisecond
 
 func newTop(s *settings) *cobra.Command {
 	c := &topCommand{settings: s}
 	cmd := &cobra.Command{
 		Use:   "top [PATTERN]",
-		Short: "Show the busiest locks, their holders and queues, live",
-		Long: `top shows the locks that are held or waited for, those with the most waiters first,
-and goes on until q is pressed. Enter opens a lock: its holders and its queue.
-PATTERN is one of Redis for keys, such as "invoice:*".`,
+		Short: "Show a live view of the busiest locks",
+		Long: `top shows a live list of the locks that have holders or waiters, with the most
+waiters first. Press Enter to see a lock's holders and queue, ? for help and q
+to quit. PATTERN is a Redis glob pattern for keys, such as "invoice:*".`,
 		Example: `  warlock top
   warlock top 'invoice:*' --every 5s
   warlock top --json`,
@@ -42,8 +42,8 @@ PATTERN is one of Redis for keys, such as "invoice:*".`,
 		ValidArgsFunction: completeKeys(s),
 		RunE:              c.run,
 	}
-	cmd.Flags().DurationVar(&c.every, "every", time.Second, "look again after `DURATION`")
-	cmd.Flags().BoolVar(&c.json, "json", false, "print a JSON object a line at each look")
+	cmd.Flags().DurationVar(&c.every, "every", time.Second, "wait `DURATION` between refreshes")
+	cmd.Flags().BoolVar(&c.json, "json", false, "print one line of JSON per refresh")
 	return cmd
 }
 
@@ -52,8 +52,8 @@ func (c *topCommand) run(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		pattern = args[0]
 	}
-	if c.every < leastEvery {
-		err := fmt.Errorf("--every %v is too short: use %v or more", c.every, leastEvery)
+	if c.every < minEvery {
+		err := fmt.Errorf("--every %v is too short: use %v or more", c.every, minEvery)
 		return &exit{status: exitUsage, err: err}
 	}
 	if !c.json && !canDraw(cmd) {
@@ -77,19 +77,20 @@ func (c *topCommand) run(cmd *cobra.Command, args []string) error {
 	})
 }
 
-// canDraw reports whether cmd has a terminal that does more than print lines.
+// canDraw reports whether cmd runs in a terminal that supports a full-screen UI.
 func canDraw(cmd *cobra.Command) bool {
-	return isTerminal(cmd.InOrStdin()) && isTerminal(cmd.OutOrStdout()) && os.Getenv("TERM") != "dumb"
+	return isTerminal(cmd.InOrStdin()) && isTerminal(cmd.OutOrStdout()) &&
+		os.Getenv("TERM") != "dumb"
 }
 
-// isTerminal reports whether an input or output of a command is a terminal.
+// isTerminal reports whether a command's input or output is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// untilSignal returns a context that ends with a signal that ends programs. Its cause
-// is the exit with the status of that signal.
+// untilSignal returns a context that is canceled by SIGINT, SIGTERM or SIGHUP. Its
+// cause is an exit with that signal's status.
 func untilSignal(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)
@@ -108,32 +109,32 @@ func untilSignal(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// A lookJSON is a look at the locks as top --json prints it.
-type lookJSON struct {
+// A snapshotJSON is one line of the output of top --json.
+type snapshotJSON struct {
 	At    time.Time  `json:"at"`
 	Locks []lockJSON `json:"locks"`
-	More  int        `json:"more"` // locks beside these
+	More  int        `json:"more"` // number of locks omitted
 	Error string     `json:"error,omitempty"`
 
-	// Searched is how many keys of Redis are searched, if not all are yet.
+	// Searched is the number of keys scanned, while the first scan is incomplete.
 	Searched int `json:"searched,omitempty"`
 }
 
-// print prints each look. It returns when the context ends, or a line cannot be written.
+// print prints each snapshot until the context is done or a write fails.
 func (c *topCommand) print(cmd *cobra.Command, b *board.Board) error {
 	ctx, cancel := context.WithCancelCause(cmd.Context())
 	defer cancel(nil)
 	out := json.NewEncoder(cmd.OutOrStdout())
 	out.SetEscapeHTML(false)
 	b.Run(ctx, func(s board.Snapshot) {
-		look := lookJSON{At: s.At, Locks: []lockJSON{}, More: s.More, Searched: s.Searched}
+		line := snapshotJSON{At: s.At, Locks: []lockJSON{}, More: s.More, Searched: s.Searched}
 		for _, l := range s.Locks {
-			look.Locks = append(look.Locks, statusJSON(l.Status))
+			line.Locks = append(line.Locks, statusJSON(l.Status))
 		}
 		if s.Err != nil {
-			look.Error = oneLine(s.Err)
+			line.Error = oneLine(s.Err)
 		}
-		if err := out.Encode(look); err != nil {
+		if err := out.Encode(line); err != nil {
 			cancel(&exit{status: exitNo, err: err})
 		}
 	})

@@ -23,7 +23,7 @@ func TestTopJSON(t *testing.T) {
 			`"owner":"web","remaining":598}],"moreholders":0,"waiting":[],"morewaiting":0,"fence":…}]`
 		<-c.done
 		if c.status == 0 {
-			t.Error("the end of the context counts as a success")
+			t.Error("cancellation exits with status 0")
 		}
 		c.wrote(`{"at":"2000-01-01T00:00:00Z","locks":[],"more":0}
 {"at":"2000-01-01T00:00:02Z",`+locks+`,"more":0}

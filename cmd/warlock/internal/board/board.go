@@ -1,5 +1,4 @@
-// Package board looks at the locks of a Redis again and again, for views that show
-// them live.
+// Package board polls the locks on a Redis for the live views, top and serve.
 package board
 
 import (
@@ -17,69 +16,67 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 )
 
-// A Snapshot is what a look at the locks found.
+// A Snapshot is the result of one poll.
 type Snapshot struct {
-	At    time.Time // when it was done
-	Found time.Time // when Locks were found: At, unless a look is broken off
-	Locks []Lock    // the busiest first, at most Board.AtMost
-	More  int       // locks beside these
+	At    time.Time // when the poll ended
+	Found time.Time // when Locks were read; before At if the poll failed
+	Locks []Lock    // busiest first, at most Board.MaxLocks
+	More  int       // number of locks omitted from Locks
 
-	// Searched is about how many keys of Redis the search has seen, while more locks may
-	// show up: it has not seen all keys yet. 0: it has.
+	// Searched is the approximate number of keys scanned so far, or 0 once the
+	// first scan is complete. Until then, more locks may appear.
 	Searched int
 
-	// Err is what went wrong. If the look was broken off, Locks are those of the look
-	// before. If one lock could not be read, it is as the look before found it.
+	// Err is the poll's error. Locks that could not be read, which is all of
+	// them if the whole poll failed, keep their previous state.
 	Err error
 }
 
-// Most is how many locks a Snapshot has at most, if the Board does not say.
-const Most = 1000
+// defaultMaxLocks is the default for Board.MaxLocks.
+const defaultMaxLocks = 1000
 
-// A Lock is a lock as a look found it. Its waits are as of Snapshot.Found.
+// A Lock is the state of one lock. Its wait times are as of Snapshot.Found.
 type Lock struct {
 	warlock.Status
 
-	// Since is when a look first found the first of the Holders, who are in the order in which
-	// they were found, the running ones first. If Longer, it may have had the lock for long
-	// before: no recent look has found the lock without it.
+	// Since is when Holders[0] was first seen. Holders lists running holders first,
+	// then in the order seen. Longer is set if the holder may be much older than
+	// Since, because no recent poll saw the lock without it.
 	Since  time.Time
 	Longer bool
 }
 
-// A Board looks at the locks whose keys match Pattern. It finds them by a search through
-// all keys of Redis, which goes on from look to look. Together that takes less than 5 % of
-// a core of the server, once the first look is done.
+// A Board polls the locks whose keys match Pattern. It discovers them with a
+// SCAN that is spread across polls. After the first poll, scanning and reading
+// together use less than 5% of a server core.
 type Board struct {
-	Client  redis.UniversalClient
-	Pattern string        // one of Redis; empty: all locks
-	Every   time.Duration // how long it pauses between two looks, or longer if there are many locks
-	AtMost  int           // locks in a Snapshot; 0: Most
+	Client   redis.UniversalClient
+	Pattern  string        // Redis glob pattern, or "" for all locks
+	Every    time.Duration // pause between polls; longer if there are many locks
+	MaxLocks int           // maximum locks per Snapshot, or 0 for the default
 
-	search *search
-	hurry  time.Time       // until when the search does not rest; zero: there is a Snapshot
-	since  map[string]seen // by key
-	all    bool            // the last look went through all keys of Redis
-	work   time.Duration   // of the server, to read the locks at the last look
-	last   Snapshot
+	scanner     *scanner
+	fastScanEnd time.Time            // end of the unthrottled scan; zero after the first success
+	since       map[string]sightings // by key
+	sawAllKeys  bool                 // whether the last poll scanned the entire keyspace
+	readCost    time.Duration        // estimated server time to read the locks in the last poll
+	last        Snapshot
 
 	arrivals map[string]arrival // by key
 }
 
-// A seen says when each holder of a lock was first found, by ID.
-type seen map[string]first
+// sightings records when each holder of a lock was first seen, by ID.
+type sightings map[string]sighting
 
-// A first is when a holder was first found, and whether he may have been there for longer.
-type first struct {
+type sighting struct {
 	at     time.Time
-	longer bool
+	longer bool // the holder may have been there well before at
 }
 
-// Run looks until ctx ends, and gives each Snapshot to show. It pauses between the end of
-// a look and the next.
+// Run polls until ctx is done and passes each Snapshot to show.
 func (b *Board) Run(ctx context.Context, show func(Snapshot)) {
 	for ctx.Err() == nil {
-		s := b.Look(ctx)
+		s := b.Poll(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -91,76 +88,75 @@ func (b *Board) Run(ctx context.Context, show func(Snapshot)) {
 	}
 }
 
-// What a server works for a look. A search lasts for what the locks leave of share: so it
-// is fast where there are few locks, and slow where the server is slow.
+// Estimated server costs and their budgets. The scan gets whatever time reading
+// the locks leaves, so it is faster with few locks and slower on a slow server.
 const (
-	workOfKey  = 2 * time.Microsecond  // to say whether a lock is in use
-	workOfLock = 30 * time.Microsecond // to name its holders and its waiters
-	share      = 25                    // one part of so many is the most that the server works
-	shareRead  = 30                    // the same, for the locks alone
+	costPerKey  = 2 * time.Microsecond  // to check whether a lock is in use
+	costPerLock = 30 * time.Microsecond // to read its holders and waiters
+	pollBudget  = 25                    // a poll may use 1/25 of the server's time
+	readBudget  = 30                    // reading the locks alone may use 1/30
 )
 
-// pause returns how long the server rests after a look.
-func (b *Board) pause() time.Duration { return max(b.Every, shareRead*b.work) }
+// pause returns the time to wait before the next poll.
+func (b *Board) pause() time.Duration { return max(b.Every, readBudget*b.readCost) }
 
-// longestLook is for how long a look may take.
-const longestLook = 10 * time.Second
+const pollTimeout = 10 * time.Second
 
-// Look looks once.
-func (b *Board) Look(ctx context.Context) Snapshot {
-	deadline := time.Now().Add(longestLook)
+// Poll scans for more locks and reads the state of all known ones.
+func (b *Board) Poll(ctx context.Context) Snapshot {
+	deadline := time.Now().Add(pollTimeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	until := b.searchUntil()
-	since := make(map[string]seen, len(b.since))
+	until := b.scanDeadline()
+	since := make(map[string]sightings, len(b.since))
 	var s Snapshot
-	err := b.search.goOn(ctx, b.Client, until)
+	err := b.scanner.resume(ctx, b.Client, until)
 	if err == nil {
 		s, err = b.read(ctx, since)
 	}
 	if err != nil {
 		if !time.Now().Before(deadline) {
-			err = fmt.Errorf("no reply within %v: %w", longestLook, err)
+			err = fmt.Errorf("no reply within %v: %w", pollTimeout, err)
 		}
 		s = b.last
 		s.At, s.Err = time.Now(), err
 		return s
 	}
-	if !b.search.whole {
-		s.Searched = b.search.seen
+	if !b.scanner.completed {
+		s.Searched = b.scanner.scanned
 	}
 	slices.SortFunc(s.Locks, busier)
-	if most := cmp.Or(b.AtMost, Most); len(s.Locks) > most {
-		s.Locks, s.More = s.Locks[:most:most], len(s.Locks)-most
+	if limit := cmp.Or(b.MaxLocks, defaultMaxLocks); len(s.Locks) > limit {
+		s.Locks, s.More = s.Locks[:limit:limit], len(s.Locks)-limit
 	}
-	b.since, b.all, b.last, b.hurry = since, b.search.atOnce, s, time.Time{}
+	b.since, b.sawAllKeys, b.last, b.fastScanEnd = since, b.scanner.singlePass, s, time.Time{}
 	return s
 }
 
-// longestFirst is for how long the search for the first Snapshot goes on without a rest.
-const longestFirst = 2 * time.Second
+// firstScanTime bounds the unthrottled scan for the first Snapshot.
+const firstScanTime = 2 * time.Second
 
-// searchUntil returns when the search of a look that begins now has to end.
-func (b *Board) searchUntil() time.Time {
+// scanDeadline returns the scan deadline for a poll that starts now.
+func (b *Board) scanDeadline() time.Time {
 	now := time.Now()
-	if b.search == nil {
-		b.search, b.hurry = newSearch(b.Pattern), now.Add(longestFirst)
+	if b.scanner == nil {
+		b.scanner, b.fastScanEnd = newScanner(b.Pattern), now.Add(firstScanTime)
 	}
-	until := now.Add(b.pause()/share - b.work)
-	if b.hurry.After(until) {
-		return b.hurry
+	until := now.Add(b.pause()/pollBudget - b.readCost)
+	if b.fastScanEnd.After(until) {
+		return b.fastScanEnd
 	}
 	return until
 }
 
-// read returns the locks that are held or waited for, in no order. The error of one lock is in
-// the Snapshot. The error of a server is returned instead of it.
-func (b *Board) read(ctx context.Context, since map[string]seen) (Snapshot, error) {
-	found := b.search.keys()
+// read returns the locks that have holders or waiters, unsorted. An error that
+// affects one lock goes in Snapshot.Err; a server-wide error is returned.
+func (b *Board) read(ctx context.Context, since map[string]sightings) (Snapshot, error) {
+	found := b.scanner.keys()
 	keys := inUse(ctx, b.Client, found)
 	readings := inspect(ctx, b.Client, keys)
-	b.work = time.Duration(len(found))*workOfKey + time.Duration(len(keys))*workOfLock
-	now := time.Now() // one for all, so that those of one look stand in the order of their keys
+	b.readCost = time.Duration(len(found))*costPerKey + time.Duration(len(keys))*costPerLock
+	now := time.Now() // shared, so that holders first seen in one poll sort by key
 	for _, r := range readings {
 		if errors.Is(r.err, warlock.ErrUnavailable) || redis.IsAuthError(r.err) ||
 			r.err != nil && ctx.Err() != nil {
@@ -172,11 +168,11 @@ func (b *Board) read(ctx context.Context, since map[string]seen) (Snapshot, erro
 	for i, r := range readings {
 		switch {
 		case r.err == nil && (r.status.Mode != warlock.ModeFree || len(r.status.Waiting) > 0):
-			s.Locks = append(s.Locks, b.found(r.status, since, now))
-		case r.err == nil, errors.Is(r.err, warlock.ErrBadKey): // free, or no lock
+			s.Locks = append(s.Locks, b.toLock(r.status, since, now))
+		case r.err == nil, errors.Is(r.err, warlock.ErrBadKey): // free, or not a lock
 		default:
 			s.Err = cmp.Or(s.Err, r.err)
-			if l, ok := b.before(keys[i]); ok {
+			if l, ok := b.previous(keys[i]); ok {
 				s.Locks = append(s.Locks, l)
 				since[l.Key] = b.since[l.Key]
 			}
@@ -185,23 +181,23 @@ func (b *Board) read(ctx context.Context, since map[string]seen) (Snapshot, erro
 	return s, nil
 }
 
-// inUse returns the keys of those locks that may be held or waited for. found has the
-// queue of each.
+// inUse returns the keys of the locks that may have holders or waiters. The map
+// found gives each lock's queue key.
 func inUse(
 	ctx context.Context, client redis.UniversalClient, found map[string]string,
 ) (keys []string) {
 	pipe := client.Pipeline()
-	answers := make(map[string][2]*redis.DurationCmd, len(found))
+	replies := make(map[string][2]*redis.DurationCmd, len(found))
 	for key, queue := range found {
 		if queue == "" {
 			keys = append(keys, key)
 			continue
 		}
-		answers[key] = [2]*redis.DurationCmd{pipe.PTTL(ctx, key), pipe.PTTL(ctx, queue)}
+		replies[key] = [2]*redis.DurationCmd{pipe.PTTL(ctx, key), pipe.PTTL(ctx, queue)}
 	}
-	_, _ = pipe.Exec(ctx) // after an error, the lock itself is asked for, which explains it
+	_, _ = pipe.Exec(ctx) // on error the key is kept, and Inspect reports the cause
 	const missing = -2
-	for key, ttls := range answers {
+	for key, ttls := range replies {
 		if ttls[0].Val() != missing || ttls[1].Val() != missing {
 			keys = append(keys, key)
 		}
@@ -209,13 +205,13 @@ func inUse(
 	return keys
 }
 
-// inspect looks at the locks of keys, several at once.
+// inspect calls warlock.Inspect for each key, concurrently.
 func inspect(ctx context.Context, client redis.UniversalClient, keys []string) []reading {
-	const atOnce = 16
+	const workers = 16
 	readings := make([]reading, len(keys))
 	next := make(chan int)
 	var all sync.WaitGroup
-	for range min(atOnce, len(keys)) {
+	for range min(workers, len(keys)) {
 		all.Go(func() {
 			for i := range next {
 				sent := time.Now()
@@ -232,18 +228,18 @@ func inspect(ctx context.Context, client redis.UniversalClient, keys []string) [
 	return readings
 }
 
-// found returns the Lock of a status, and notes in since when its holders were first
-// found.
-func (b *Board) found(status warlock.Status, since map[string]seen, now time.Time) Lock {
+// toLock converts status to a Lock, and records in since when each of its holders
+// was first seen.
+func (b *Board) toLock(status warlock.Status, since map[string]sightings, now time.Time) Lock {
 	l := Lock{Status: status, Since: now}
 	if len(l.Holders) == 0 {
 		return l
 	}
-	at := make(seen, len(l.Holders))
+	at := make(sightings, len(l.Holders))
 	for _, h := range l.Holders {
 		before, ok := b.since[l.Key][h.ID]
 		if !ok {
-			before = first{now, !b.watched(l.Key, now)}
+			before = sighting{now, !b.watched(l.Key, now)}
 		}
 		at[h.ID] = before
 	}
@@ -256,15 +252,15 @@ func (b *Board) found(status warlock.Status, since map[string]seen, now time.Tim
 	return l
 }
 
-// watched reports whether the last look would have found any holder of key, and was not long
-// ago: the process may have been stopped, or Redis away.
+// watched reports whether the previous poll would have seen any holder of key and
+// was recent. It may be old if the process was suspended or Redis was down.
 func (b *Board) watched(key string, now time.Time) bool {
 	_, held := b.since[key]
-	return (held || b.all) && now.Sub(b.last.Found) < 2*b.pause()+time.Second
+	return (held || b.sawAllKeys) && now.Sub(b.last.Found) < 2*b.pause()+time.Second
 }
 
-// before returns the lock under key as the last whole look found it.
-func (b *Board) before(key string) (Lock, bool) {
+// previous returns the state of key in the last successful poll.
+func (b *Board) previous(key string) (Lock, bool) {
 	for _, l := range b.last.Locks {
 		if l.Key == key {
 			return l, true
@@ -273,9 +269,8 @@ func (b *Board) before(key string) (Lock, bool) {
 	return Lock{}, false
 }
 
-// busier compares two locks: the one with more waiters comes first, then the one with
-// the longer wait, then one whose holder still runs, then the lock that is held for longer,
-// then the lower key.
+// busier orders locks by most waiters, longest wait, running holders first,
+// longest held, and finally by key.
 func busier(a, b Lock) int {
 	return cmp.Or(
 		cmp.Compare(b.Waiters(), a.Waiters()),
@@ -286,7 +281,7 @@ func busier(a, b Lock) int {
 	)
 }
 
-// Waiters returns how many wait for l, of whom some may be dead.
+// Waiters returns the number of waiters, which may include crashed ones.
 func (l Lock) Waiters() int { return len(l.Waiting) + l.MoreWaiting }
 
 // LongestWait returns how long the first waiter has waited.

@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	logging.Disable() // go-redis's: servers are killed on purpose
+	logging.Disable() // go-redis logging: servers are killed on purpose
 	os.Exit(m.Run())
 }
 
@@ -31,8 +31,8 @@ func hold(t *testing.T, s *redistest.Server, key string) *warlock.Mutex {
 	return m
 }
 
-// wait lets another process wait for key until the test ends, and lets a second pass.
-func wait(t *testing.T, s *redistest.Server, key string) {
+// addWaiter starts a waiter for key that lasts until the test ends, and sleeps 1s.
+func addWaiter(t *testing.T, s *redistest.Server, key string) {
 	m := warlock.NewMutex(s.Client(), key, 10*time.Minute)
 	go func() { _ = m.LockContext(t.Context()) }()
 	time.Sleep(time.Second)
@@ -49,10 +49,10 @@ func wantKeys(t *testing.T, s Snapshot, want ...string) {
 	}
 }
 
-// look looks once, and fails the test on an error.
-func look(t *testing.T, b *Board) Snapshot {
+// poll polls once and fails the test on an error.
+func poll(t *testing.T, b *Board) Snapshot {
 	t.Helper()
-	s := b.Look(t.Context())
+	s := b.Poll(t.Context())
 	if s.Err != nil {
 		t.Fatal(s.Err)
 	}
@@ -62,47 +62,47 @@ func look(t *testing.T, b *Board) Snapshot {
 func TestTheBusiestComeFirst(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client()}
-		wantKeys(t, look(t, b))
+		wantKeys(t, poll(t, b))
 		hold(t, s, "old")
-		look(t, b)
+		poll(t, b)
 		for _, key := range []string{"b", "a", "one", "two", "waited"} {
 			hold(t, s, key)
 		}
 		for _, key := range []string{"waited", "one", "two", "two"} {
-			wait(t, s, key)
+			addWaiter(t, s, key)
 		}
-		got := look(t, b)
+		got := poll(t, b)
 		wantKeys(t, got, "two", "waited", "one", "old", "a", "b")
 		if l := got.Locks[0]; l.Waiters() != 2 || l.LongestWait() != 2*time.Second {
 			t.Errorf("two has %d waiters, the first for %v", l.Waiters(), l.LongestWait())
 		}
-		wantKeys(t, look(t, &Board{Client: s.Client(), Pattern: "o*"}), "one", "old")
-		got = look(t, &Board{Client: s.Client(), AtMost: 2})
+		wantKeys(t, poll(t, &Board{Client: s.Client(), Pattern: "o*"}), "one", "old")
+		got = poll(t, &Board{Client: s.Client(), MaxLocks: 2})
 		if wantKeys(t, got, "two", "waited"); got.More != 4 {
 			t.Errorf("%d more locks, want 4", got.More)
 		}
 	})
 }
 
-func TestSinceIsOfTheHolder(t *testing.T) {
+func TestSinceTracksTheHolder(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client(), Every: time.Second}
-		// want looks after a pause, and checks for how long the holder of k has been known.
+		// want polls after a pause and checks how long ago k's holder was first seen.
 		want := func(pause, known time.Duration, longer bool) {
 			t.Helper()
 			time.Sleep(pause)
-			l := look(t, b).Locks[0]
+			l := poll(t, b).Locks[0]
 			if got := time.Since(l.Since); got != known || l.Longer != longer {
 				t.Errorf("known for %v, longer: %v; want %v, %v", got, l.Longer, known, longer)
 			}
 		}
 		m := hold(t, s, "k")
-		want(0, 0, true) // it was there before the first look
+		want(0, 0, true) // it was there before the first poll
 		want(time.Second, time.Second, true)
 		m.Unlock()
-		look(t, b)
+		poll(t, b)
 
-		// A holder counts as new if the previous look is less than two pauses and a second old.
+		// A holder counts as new if the last poll is less than two pauses and a second old.
 		m.Lock()
 		want(3*time.Second-1, 0, false)
 		want(time.Minute, time.Minute, false)
@@ -112,8 +112,8 @@ func TestSinceIsOfTheHolder(t *testing.T) {
 	})
 }
 
-// Redis names readers in an order that changes.
-func TestReadersStandInTheOrderInWhichTheyCame(t *testing.T) {
+// The order in which Redis returns readers varies.
+func TestReadersKeepArrivalOrder(t *testing.T) {
 	b := new(Board)
 	status := func(ids ...string) warlock.Status {
 		s := warlock.Status{Key: "k", Mode: warlock.ModeRead}
@@ -134,15 +134,15 @@ func TestReadersStandInTheOrderInWhichTheyCame(t *testing.T) {
 		{nil, nil, false},
 		{[]string{"a"}, []string{"a"}, false},
 	} {
-		since := make(map[string]seen)
-		l := b.found(status(c.ids...), since, time.Unix(int64(i), 0))
+		since := make(map[string]sightings)
+		l := b.toLock(status(c.ids...), since, time.Unix(int64(i), 0))
 		b.since = since
 		var got []string
 		for _, h := range l.Holders {
 			got = append(got, h.ID)
 		}
 		if !slices.Equal(got, c.want) || (l.Since == first) != c.same {
-			t.Errorf("look %d: %q since %v, want %q; before since %v", i, got, l.Since, c.want, first)
+			t.Errorf("poll %d: %q since %v, want %q; was since %v", i, got, l.Since, c.want, first)
 		}
 		first = l.Since
 	}
@@ -153,35 +153,35 @@ func TestAnErrorKeepsTheLocks(t *testing.T) {
 		hold(t, s, "k")
 		for _, pattern := range []string{"*", "k"} { // the search fails, or the read
 			b := &Board{Client: s.Client(), Pattern: pattern}
-			before := look(t, b)
+			before := poll(t, b)
 			s.Link.Down()
 			time.Sleep(time.Second)
-			got := b.Look(t.Context())
+			got := b.Poll(t.Context())
 			wantKeys(t, got, "k")
 			if got.Err == nil || got.At != time.Now() || got.Found != before.At {
 				t.Errorf("%s: without Redis: %+v", pattern, got)
 			}
 			s.Link.Up()
-			wantKeys(t, look(t, b), "k")
+			wantKeys(t, poll(t, b), "k")
 		}
 	})
 }
 
 // A lock that cannot be read stays as it was, and the others are still updated.
-func TestAnErrorOfOneLock(t *testing.T) {
+func TestOneUnreadableLock(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client()}
 		hold(t, s, "bad")
-		look(t, b)
+		poll(t, b)
 		s.Do("DEL", "bad")
 		s.Do("LPUSH", "bad", "x")
 		hold(t, s, "new")
-		got := b.Look(t.Context())
+		got := b.Poll(t.Context())
 		if wantKeys(t, got, "bad", "new"); got.Err == nil {
 			t.Error("no error")
 		}
 		s.Do("DEL", "bad")
-		wantKeys(t, look(t, b), "new")
+		wantKeys(t, poll(t, b), "new")
 	})
 }
 
@@ -191,7 +191,7 @@ func TestRunPauses(t *testing.T) {
 		hold(t, s, "a")
 		hold(t, s, "b")
 		for every, pause := range map[time.Duration]time.Duration{
-			time.Second: time.Second, time.Millisecond: 30 * 2 * (workOfKey + workOfLock),
+			time.Second: time.Second, time.Millisecond: 30 * 2 * (costPerKey + costPerLock),
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*pause/2)
 			start := time.Now()
@@ -201,7 +201,7 @@ func TestRunPauses(t *testing.T) {
 			cancel()
 			want := []time.Duration{0, pause, 2 * pause}
 			if !slices.Equal(got, want) || time.Since(start) != 5*pause/2 {
-				t.Errorf("looks at %v until %v, want %v", got, time.Since(start), want)
+				t.Errorf("polled at %v until %v, want %v", got, time.Since(start), want)
 			}
 		}
 	})
@@ -212,25 +212,25 @@ func TestAServerThatHangsIsReported(t *testing.T) {
 		b := &Board{Client: s.Client(func(o *redis.Options) {
 			o.ContextTimeoutEnabled, o.ReadTimeout = true, time.Minute
 		})}
-		before := look(t, b)
+		before := poll(t, b)
 		s.Pause()
 		defer s.Resume()
-		got := b.Look(t.Context())
-		if got.At.Sub(before.At) != longestLook || got.Found != before.Found ||
+		got := b.Poll(t.Context())
+		if got.At.Sub(before.At) != pollTimeout || got.Found != before.Found ||
 			!strings.HasPrefix(fmt.Sprint(got.Err), "no reply within 10s: ") {
 			t.Errorf("%+v", got)
 		}
 	})
 }
 
-// A refused login is an error of the whole server, also where no search reports it first.
-func TestARefusedLoginFindsNothing(t *testing.T) {
+// An authentication error fails the whole poll, even if no SCAN hits it first.
+func TestAuthErrorFailsThePoll(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, pattern := range []string{"*", "k"} {
 			b := &Board{Pattern: pattern, Client: s.Client(func(o *redis.Options) {
 				o.Username, o.Password = "nobody", "wrong"
 			})}
-			if got := b.Look(t.Context()); got.Err == nil || !got.Found.IsZero() {
+			if got := b.Poll(t.Context()); got.Err == nil || !got.Found.IsZero() {
 				t.Errorf("%s: with a wrong password: %+v", pattern, got)
 			}
 		}
@@ -248,10 +248,10 @@ func TestFinishedHoldersComeLast(t *testing.T) {
 		}
 		reader("a", "finished").RUnlock()
 		reader("b", "finished").RUnlock()
-		look(t, b)
+		poll(t, b)
 		time.Sleep(time.Second)
 		reader("b", "running")
-		got := look(t, b)
+		got := poll(t, b)
 		wantKeys(t, got, "b", "a")
 		if l := got.Locks[0]; l.Holders[0].Owner != "running" || l.Since != got.Found {
 			t.Errorf("b is held by %+v since %v", l.Holders, l.Since)

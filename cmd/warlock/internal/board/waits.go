@@ -14,32 +14,33 @@ type reading struct {
 	sent, received time.Time
 }
 
-// An arrival says when the first waiter of a lock joined the queue, on the local clock.
+// An arrival is when a lock's first waiter joined the queue, on the local clock.
 //
-// Redis reports each wait as of the moment when it read that lock, and that moment varies by
-// more than the arrivals of a burst are apart. So the arrival is estimated once and then kept:
-// a new estimate at each look would shuffle the rows.
+// Redis reports wait times as of the moment it read each lock, and that moment
+// varies by more than the gaps between arrivals in a burst. The arrival is
+// therefore estimated once and kept; a new estimate per poll would shuffle rows.
 type arrival struct {
 	id string
 	at time.Time
 }
 
-// arrivalTolerance is by how much a kept arrival may contradict a reading. It does so if the
-// first reply was slow, or after a clock jump.
+// arrivalTolerance is how far a reading may contradict a stored arrival before it
+// is replaced, as after a slow first reply or a clock jump.
 const arrivalTolerance = 500 * time.Millisecond
 
-// update returns the arrival of the first waiter in r, which is a if that still fits.
+// update returns a if it is consistent with r, and a new estimate otherwise.
 func (a arrival) update(r reading) arrival {
 	w := r.status.Waiting[0]
 	earliest, latest := r.sent.Add(-w.For), r.received.Add(-w.For)
-	if a.id != w.ID || earliest.Sub(a.at) > arrivalTolerance || a.at.Sub(latest) > arrivalTolerance {
+	if a.id != w.ID ||
+		earliest.Sub(a.at) > arrivalTolerance || a.at.Sub(latest) > arrivalTolerance {
 		return arrival{w.ID, latest}
 	}
 	return a
 }
 
-// alignWaits changes the waits in readings to what they are at now, so that the waits of
-// different locks can be compared.
+// alignWaits adjusts the wait times in readings to now, so that they are
+// comparable across locks.
 func (b *Board) alignWaits(readings []reading, now time.Time) {
 	arrivals := make(map[string]arrival, len(b.arrivals))
 	for _, r := range readings {

@@ -14,8 +14,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// delayed returns a client whose scripts take the times that delays returns for the way to
-// the server and back.
+// delayed returns a client that delays each script's request and reply by the
+// durations that delays returns.
 func delayed(s *redistest.Server, delays func(key string) (to, from time.Duration)) *redis.Client {
 	client := s.Client()
 	client.AddHook(redistest.Hook{
@@ -32,7 +32,7 @@ func delayed(s *redistest.Server, delays func(key string) (to, from time.Duratio
 	return client
 }
 
-// The waiters arrive 10 µs apart, and each read takes up to 40 ms, differently in each look.
+// The waiters arrive 10 µs apart, and each read takes up to 40 ms, differently in each poll.
 func TestRowsStayInOrderAfterABurst(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const locks = 12
@@ -48,13 +48,13 @@ func TestRowsStayInOrderAfterABurst(t *testing.T) {
 			n := time.Duration(key[0]) * time.Duration(round.Load()+1)
 			return n * 7 % 19 * time.Millisecond, n * 5 % 23 * time.Millisecond
 		})}
-		first := look(t, b)
+		first := poll(t, b)
 		if len(first.Locks) != locks {
 			t.Fatalf("%d locks, want %d", len(first.Locks), locks)
 		}
 		for round.Add(1) <= 10 {
 			time.Sleep(time.Second)
-			got := look(t, b)
+			got := poll(t, b)
 			for i, l := range got.Locks {
 				was, passed := first.Locks[i], got.Found.Sub(first.Found)
 				if l.Key != was.Key || l.LongestWait() != was.LongestWait()+passed {
@@ -72,8 +72,8 @@ func TestRowsStayInOrderAfterABurst(t *testing.T) {
 func TestWaitsAreAsOfTheSnapshot(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := hold(t, s, "k")
-		wait(t, s, "k")
-		wait(t, s, "k")
+		addWaiter(t, s, "k")
+		addWaiter(t, s, "k")
 		var reply atomic.Int64
 		b := &Board{Pattern: "k", Client: delayed(s, func(string) (to, from time.Duration) {
 			return 0, time.Duration(reply.Load())
@@ -82,7 +82,7 @@ func TestWaitsAreAsOfTheSnapshot(t *testing.T) {
 			t.Helper()
 			reply.Store(int64(delay))
 			var got []time.Duration
-			for _, w := range look(t, b).Locks[0].Waiting {
+			for _, w := range poll(t, b).Locks[0].Waiting {
 				got = append(got, w.For)
 			}
 			if !slices.Equal(got, want) {
@@ -94,12 +94,12 @@ func TestWaitsAreAsOfTheSnapshot(t *testing.T) {
 
 		want(3*sec, 2*sec, 1*sec) // a slow first reply makes the waits look short
 		want(0, 5*sec, 4*sec)     // and a fast one corrects them
-		want(3*sec, 8*sec, 7*sec) // for good
+		want(3*sec, 8*sec, 7*sec) // permanently
 		m.Unlock()
 		s.WaitIdle()
 		want(0, 7*sec)
 		s.Do("ZINCRBY", "warlock:{k}:queue", (5 * sec).Microseconds(),
-			look(t, b).Locks[0].Waiting[0].ID) // as if the server's clock were set back
+			poll(t, b).Locks[0].Waiting[0].ID) // as if the server's clock were set back
 		want(0, 2*sec)
 	})
 }

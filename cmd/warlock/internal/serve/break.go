@@ -10,62 +10,62 @@ import (
 )
 
 const (
-	mostBreak    = 4 << 20          // bytes of a request to break a lock
-	longestBreak = 20 * time.Second // with many readers, it is many requests to Redis
+	maxBreakBytes = 4 << 20          // size limit of a break request
+	breakTimeout  = 20 * time.Second // long, because each holder takes one Redis request
 
-	// forgeryHeader has the token of hello. A stranger's page cannot set it.
-	forgeryHeader = "X-Warlock-Forgery"
+	// csrfHeader carries the CSRF token. A cross-origin page cannot set it.
+	csrfHeader = "X-Warlock-Forgery"
 )
 
-// A broken is what became of a request to break a lock. Each holder of the request
-// is in one of the three lists, as a ref of its ID.
-type broken struct {
-	Freed   []string `json:"freed"`   // holders that had the lock, and lost it
-	NotHeld []string `json:"notHeld"` // holders that no longer had it
-	Unknown []string `json:"unknown"` // holders that may still have it: see Error
+// A breakResult is the response to a break request. Each requested holder's ID, as
+// encoded by ref, is in exactly one list.
+type breakResult struct {
+	Freed   []string `json:"freed"`   // held the lock and was released
+	NotHeld []string `json:"notHeld"` // no longer held the lock
+	Unknown []string `json:"unknown"` // may still hold the lock; see Error
 	Error   string   `json:"error,omitempty"`
 }
 
-// breakLock frees a lock from the holders of the request, whose IDs the page has
-// shown. A holder that took the lock later keeps it.
+// breakLock releases the holders listed in the request, which are the ones the
+// user saw. A holder that acquired the lock later keeps it.
 func (s *Server) breakLock(w http.ResponseWriter, r *http.Request) {
-	if status, problem := s.mayBreak(r); problem != "" {
+	if status, problem := s.checkBreak(r); problem != "" {
 		http.Error(w, problem, status)
 		return
 	}
-	r.Body = http.MaxBytesReader(w, r.Body, mostBreak)
+	r.Body = http.MaxBytesReader(w, r.Body, maxBreakBytes)
 	if err := r.ParseForm(); err != nil {
-		http.Error(w, "the request cannot be read", http.StatusBadRequest)
+		http.Error(w, "cannot parse the request", http.StatusBadRequest)
 		return
 	}
 	key, ids := r.PostForm.Get("key"), r.PostForm["id"]
 	if key == "" || len(ids) == 0 {
-		http.Error(w, "the request names no key or no holder", http.StatusBadRequest)
+		http.Error(w, "the request needs a key and at least one id", http.StatusBadRequest)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), longestBreak)
+	ctx, cancel := context.WithTimeout(r.Context(), breakTimeout)
 	defer cancel()
-	became := s.free(ctx, key, ids)
-	s.Logger.Info("a lock was broken from a page", "key", key, "from", r.RemoteAddr,
-		"freed", became.Freed, "not held", became.NotHeld, "unknown", became.Unknown)
+	result := s.releaseAll(ctx, key, ids)
+	s.Logger.Info("lock broken from the web page", "key", key, "from", r.RemoteAddr,
+		"freed", result.Freed, "not held", result.NotHeld, "unknown", result.Unknown)
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(encode(became)) // the page may have gone
+	_, _ = w.Write(encode(result)) // the client may have disconnected
 }
 
-// mayBreak returns a status and a problem if r may not break a lock.
-func (s *Server) mayBreak(r *http.Request) (status int, problem string) {
+// checkBreak returns an HTTP status and a message if r must be rejected.
+func (s *Server) checkBreak(r *http.Request) (status int, problem string) {
 	switch {
 	case !s.AllowBreak:
-		return http.StatusForbidden, "locks cannot be broken here: start with --allow-break"
-	case !ownPage(r.Header, s.served):
-		return http.StatusForbidden, "the request was sent from another site"
-	case !same(r.Header.Get(forgeryHeader), s.secret.forgeryToken()):
-		return http.StatusForbidden, "the page is of an earlier start of the server: load it again"
+		return http.StatusForbidden, "breaking locks is disabled: restart with --allow-break"
+	case !sameOrigin(r.Header, s.hostAllowed):
+		return http.StatusForbidden, "cross-site request rejected"
+	case !secureEqual(r.Header.Get(csrfHeader), s.secret.csrfToken()):
+		return http.StatusForbidden, "invalid CSRF token, perhaps after a restart: reload the page"
 	}
 	return 0, ""
 }
 
-func (s *Server) free(ctx context.Context, key string, ids []string) (b broken) {
+func (s *Server) releaseAll(ctx context.Context, key string, ids []string) (b breakResult) {
 	for _, id := range ids {
 		name := ref(id)
 		switch err := warlock.Release(ctx, s.Client, key, id); {

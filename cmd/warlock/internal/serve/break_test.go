@@ -22,19 +22,19 @@ func breakForm(key string, ids ...string) string {
 	return form
 }
 
-// broke sends a request to break a lock, as a page does.
-func (s *site) broke(form string) (b broken) {
+// postBreak sends a request to break a lock, as a page does.
+func (s *site) postBreak(form string) (b breakResult) {
 	s.t.Helper()
-	answer := s.do("POST", "/break", form, header(forgeryHeader, s.secret.forgeryToken()),
+	resp := s.do("POST", "/break", form, header(csrfHeader, s.secret.csrfToken()),
 		header("Origin", s.base), header("Sec-Fetch-Site", "same-origin"))
-	text := s.text(answer)
+	text := s.text(resp)
 	if err := json.Unmarshal([]byte(text), &b); err != nil {
-		s.t.Fatalf("%s: %s", answer.Status, text)
+		s.t.Fatalf("%s: %s", resp.Status, text)
 	}
 	return b
 }
 
-func idOf(t *testing.T, on *redistest.Server, key string) string {
+func holderID(t *testing.T, on *redistest.Server, key string) string {
 	t.Helper()
 	s, err := warlock.Inspect(t.Context(), on.Admin, key)
 	if err != nil || len(s.Holders) == 0 {
@@ -47,18 +47,18 @@ func TestBreakNeverFreesANewerHolder(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
 		const key = "invoice:42"
 		hold(t, on, key, "web-1/1")
-		seen := idOf(t, on, key)
+		seen := holderID(t, on, key)
 		second := queue(t, on, key, "web-2/2", 1)
-		b := s.broke(breakForm(key, seen))
+		b := s.postBreak(breakForm(key, seen))
 		if !slices.Equal(b.Freed, []string{ref(seen)}) || b.NotHeld != nil {
 			t.Errorf("the holder that was seen: %+v", b)
 		}
 		<-second
-		b = s.broke(breakForm(key, seen))
+		b = s.postBreak(breakForm(key, seen))
 		if !slices.Equal(b.NotHeld, []string{ref(seen)}) || b.Freed != nil {
 			t.Errorf("a second time: %+v", b)
 		}
-		if id := idOf(t, on, key); id == seen || !strings.Contains(id, "web-2/2") {
+		if id := holderID(t, on, key); id == seen || !strings.Contains(id, "web-2/2") {
 			t.Errorf("%q holds the lock", id)
 		}
 		if log := s.log.String(); !strings.Contains(log, key) {
@@ -71,7 +71,7 @@ func TestBreakOfAnyBytes(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
 		key, id := "k"+everyByte(), "i"+everyByte()
 		on.Do("SET", key, id, "PX", ttl.Milliseconds(), "NX")
-		if b := s.broke(breakForm(key, "other", id)); len(b.Freed) != 1 || len(b.NotHeld) != 1 {
+		if b := s.postBreak(breakForm(key, "other", id)); len(b.Freed) != 1 || len(b.NotHeld) != 1 {
 			t.Errorf("%+v", b)
 		}
 		if on.Do("EXISTS", key) != int64(0) {
@@ -83,7 +83,7 @@ func TestBreakOfAnyBytes(t *testing.T) {
 func TestBreakIsUnknownWithoutRedis(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
 		on.Kill()
-		if b := s.broke(breakForm("a", "x")); len(b.Unknown) != 1 || b.Error == "" {
+		if b := s.postBreak(breakForm("a", "x")); len(b.Unknown) != 1 || b.Error == "" {
 			t.Errorf("%+v", b)
 		}
 	})
@@ -92,8 +92,8 @@ func TestBreakIsUnknownWithoutRedis(t *testing.T) {
 func TestBreakIsProtected(t *testing.T) {
 	inSite(t, breakable, func(t *testing.T, on *redistest.Server, s *site) {
 		hold(t, on, "a", "web-1/1")
-		form := breakForm("a", idOf(t, on, "a"))
-		forgery := header(forgeryHeader, s.secret.forgeryToken())
+		form := breakForm("a", holderID(t, on, "a"))
+		forgery := header(csrfHeader, s.secret.csrfToken())
 		inQuery := func(r *http.Request) { r.URL.RawQuery = form }
 		type change = func(*http.Request)
 		for name, c := range map[string]struct {
@@ -103,20 +103,20 @@ func TestBreakIsProtected(t *testing.T) {
 		}{
 			"no token": {"POST", form, nil, http.StatusForbidden},
 			"a wrong token": {"POST", form,
-				[]change{header(forgeryHeader, "x")}, http.StatusForbidden},
+				[]change{header(csrfHeader, "x")}, http.StatusForbidden},
 			"another origin": {"POST", form,
 				[]change{forgery, header("Origin", "http://evil.example")}, http.StatusForbidden},
 			"another site": {"POST", form,
 				[]change{forgery, header("Sec-Fetch-Site", "cross-site")}, http.StatusForbidden},
-			"no POST":            {"GET", "", []change{forgery}, http.StatusMethodNotAllowed},
-			"no holder":          {"POST", "key=a", []change{forgery}, http.StatusBadRequest},
-			"no key":             {"POST", "id=a", []change{forgery}, http.StatusBadRequest},
-			"a key in the query": {"POST", "x=y", []change{forgery, inQuery}, http.StatusBadRequest},
-			"too long": {"POST", "id=" + strings.Repeat("x", mostBreak),
+			"not a POST":   {"GET", "", []change{forgery}, http.StatusMethodNotAllowed},
+			"no holder":    {"POST", "key=a", []change{forgery}, http.StatusBadRequest},
+			"no key":       {"POST", "id=a", []change{forgery}, http.StatusBadRequest},
+			"key in query": {"POST", "x=y", []change{forgery, inQuery}, http.StatusBadRequest},
+			"too long": {"POST", "id=" + strings.Repeat("x", maxBreakBytes),
 				[]change{forgery}, http.StatusBadRequest},
 		} {
-			if answer := s.do(c.method, "/break", c.form, c.change...); answer.StatusCode != c.want {
-				t.Errorf("%s: %s", name, answer.Status)
+			if resp := s.do(c.method, "/break", c.form, c.change...); resp.StatusCode != c.want {
+				t.Errorf("%s: %s", name, resp.Status)
 			}
 		}
 		if on.Get("a") == "" {
@@ -128,11 +128,11 @@ func TestBreakIsProtected(t *testing.T) {
 func TestBreakMustBeAllowed(t *testing.T) {
 	inSite(t, Options{}, func(t *testing.T, on *redistest.Server, s *site) {
 		hold(t, on, "a", "web-1/1")
-		form := breakForm("a", idOf(t, on, "a"))
-		answer := s.do("POST", "/break", form, header(forgeryHeader, s.secret.forgeryToken()))
-		text := s.text(answer)
-		if answer.StatusCode != http.StatusForbidden || !strings.Contains(text, "--allow-break") {
-			t.Errorf("without --allow-break: %s: %s", answer.Status, text)
+		form := breakForm("a", holderID(t, on, "a"))
+		resp := s.do("POST", "/break", form, header(csrfHeader, s.secret.csrfToken()))
+		text := s.text(resp)
+		if resp.StatusCode != http.StatusForbidden || !strings.Contains(text, "--allow-break") {
+			t.Errorf("without --allow-break: %s: %s", resp.Status, text)
 		}
 		if on.Get("a") == "" {
 			t.Error("the lock was broken")

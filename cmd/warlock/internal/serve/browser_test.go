@@ -21,7 +21,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// fastTimers shortens the pauses of the pages, and disables their watchdog of 30 s.
+// fastTimers speeds up the pages' timers and disables their 30 s watchdog.
 const fastTimers = `{
 	const later = setTimeout;
 	setTimeout = (f, ms) => later(f, ms < 30_000 ? ms / 20 : 3_600_000);
@@ -39,8 +39,9 @@ func startBrowser(t *testing.T) context.Context {
 		t.Skip("there is no chromium in PATH: install it to run this test")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program),
-		chromedp.NoSandbox, // Chromium has none for root, as whom tests run in containers
-		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"),
+		chromedp.NoSandbox, // unavailable to root, which runs the tests in containers
+		chromedp.Flag("host-resolver-rules",
+			"MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"),
 		// Without these, each navigation starts a process.
 		chromedp.Flag("disable-site-isolation-trials", true),
 		chromedp.Flag("renderer-process-limit", "1"),
@@ -69,24 +70,24 @@ func startBrowser(t *testing.T) context.Context {
 type tab struct {
 	*testing.T
 	ctx      context.Context
-	expected []string // parts of messages
+	expected []string // substrings of allowed console messages
 
 	mu       sync.Mutex // guards problems
 	problems []string
 }
 
-// The widths of screens.
+// Screen widths, in pixels.
 const (
 	desktop = 1280
 	phone   = 360
 )
 
-// useTab lends the browser's tab to t. The caller leaves it before it stops its servers.
+// useTab lends the browser's tab to t. Call leave before stopping any servers.
 func useTab(t *testing.T, browser context.Context) *tab {
 	ctx, cancel := context.WithCancel(browser)
 	t.Cleanup(cancel)
 	p := &tab{T: t, ctx: ctx}
-	chromedp.ListenTarget(ctx, p.hear)
+	chromedp.ListenTarget(ctx, p.onConsole)
 	p.emulate(desktop, "light")
 	return p
 }
@@ -97,8 +98,9 @@ func (p *tab) leave() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, problem := range p.problems {
-		if !slices.ContainsFunc(p.expected, func(s string) bool { return strings.Contains(problem, s) }) {
-			p.Errorf("the console says: %s", problem)
+		matches := func(s string) bool { return strings.Contains(problem, s) }
+		if !slices.ContainsFunc(p.expected, matches) {
+			p.Errorf("unexpected console message: %s", problem)
 		}
 	}
 }
@@ -115,7 +117,7 @@ func (p *tab) emulate(width int64, scheme string) {
 			[]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}))
 }
 
-// call waits until the first element of a selector is visible, and calls a method of it.
+// call waits until the selected element is visible and calls one of its methods.
 func (p *tab) call(selector, method string) {
 	p.Helper()
 	element := fmt.Sprintf("document.querySelector(%q)", selector)
@@ -136,8 +138,8 @@ func (p *tab) press(selector, keys string) {
 	p.run(chromedp.KeyEvent(keys))
 }
 
-// hear notes what the console says. A violation of the policy is an entry, too.
-func (p *tab) hear(event any) {
+// onConsole records console messages, including Content-Security-Policy violations.
+func (p *tab) onConsole(event any) {
 	var problem string
 	switch e := event.(type) {
 	case *runtime.EventExceptionThrown:
@@ -173,26 +175,26 @@ func (p *tab) eval(expression string) (value string) {
 	return value
 }
 
-// shows waits until the texts of the visible elements of a selector are as wanted.
+// shows waits until the visible selected elements' texts, joined by "|", match.
 func (p *tab) shows(selector, wanted string) {
 	p.Helper()
 	p.until(fmt.Sprintf(`[...document.querySelectorAll(%q)].filter(e => e.checkVisibility())`+
 		`.map(e => e.innerText).join("|")`, selector), wanted)
 }
 
-// until waits until the value of an expression is as wanted.
+// until waits until expression evaluates to wanted.
 func (p *tab) until(expression, wanted string) {
 	p.Helper()
 	var last string
 	defer func() {
 		if last != wanted {
-			p.Logf("%s was %q, and not %q", expression, last, wanted)
+			p.Logf("%s was %q, want %q", expression, last, wanted)
 		}
 	}()
 	redistest.Eventually(p, func() bool {
 		p.run(chromedp.ActionFunc(func(ctx context.Context) error {
 			if err := chromedp.Evaluate("String("+expression+")", &last).Do(ctx); err != nil {
-				last = err.Error() // the tab may be on its way to another page
+				last = err.Error() // the tab may be navigating
 			}
 			return nil
 		}))
@@ -203,7 +205,7 @@ func (p *tab) until(expression, wanted string) {
 	}, "%s is %q", expression, wanted)
 }
 
-// shot saves a picture of the tab, if WARLOCK_SHOTS names a folder for it.
+// shot saves a screenshot in the directory $WARLOCK_SHOTS, if that is set.
 func (p *tab) shot(name string) {
 	p.Helper()
 	folder := os.Getenv("WARLOCK_SHOTS")

@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// policy is the content security policy of every answer. A page runs the scripts
-// and styles of this server alone, and scripts cannot turn text into markup.
+// policy is the Content-Security-Policy of every response. It allows only this
+// server's scripts and styles, and stops scripts from turning text into markup.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; " +
 	"img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'; " +
 	"require-trusted-types-for 'script'; trusted-types 'none'"
 
-// protect sets the headers that every answer has.
-func protect(h http.Header) {
+// setSecurityHeaders sets the security headers of every response.
+func setSecurityHeaders(h http.Header) {
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
@@ -25,8 +25,7 @@ func protect(h http.Header) {
 	h.Set("Cache-Control", "no-store")
 }
 
-// Loopback reports whether only this machine can reach a server that listens on the
-// address listen.
+// Loopback reports whether the address listen is reachable only locally.
 func Loopback(listen string) bool {
 	host, _ := splitHost(listen)
 	if host == "localhost" {
@@ -36,13 +35,12 @@ func Loopback(listen string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// served reports whether a server that listens on listen serves the Host header
-// host. Without this check, a stranger's page could name this server by a domain of
-// the stranger, and read what it serves.
+// hostAllowed reports whether host is an acceptable Host header for a server that
+// listens on listen. The check prevents DNS rebinding attacks.
 //
-// The server serves loopback and the host that it listens on, with its port. It also
-// serves names. A name without a port is served with any port, or none.
-func served(host, listen string, names []string) bool {
+// It accepts loopback and the listen host on the listen port, and any entry in
+// names. An entry without a port matches any port, or none.
+func hostAllowed(host, listen string, names []string) bool {
 	name, port := splitHost(host)
 	if name == "" {
 		return false
@@ -59,14 +57,13 @@ func served(host, listen string, names []string) bool {
 	})
 }
 
-// samePort reports whether port is that of a request to a server at the port served. A
-// browser leaves out 80 and, behind a proxy that speaks TLS, 443.
+// samePort reports whether a request's port matches the port served. Browsers omit
+// 80 and, behind a TLS proxy, 443.
 func samePort(port, served string) bool {
 	return port == served || port == "" && (served == "80" || served == "443")
 }
 
-// splitHost returns the name and the port of a host, in the form in which hosts are
-// compared. The port is empty if the host has none.
+// splitHost returns host's normalized name and its port, which may be empty.
 func splitHost(host string) (name, port string) {
 	name, port, err := net.SplitHostPort(host)
 	if err != nil {
@@ -81,10 +78,10 @@ func splitHost(host string) (name, port string) {
 	return strings.TrimSuffix(strings.ToLower(name), "."), port
 }
 
-// ownPage reports whether a request comes from a page of a host that is served, or
-// from a program that is no browser. A browser sends at least one of the two headers
-// with each POST.
-func ownPage(h http.Header, served func(host string) bool) bool {
+// sameOrigin reports whether a request comes from a page on an allowed host, or from
+// a client that is not a browser. Browsers send at least one of the two headers
+// with every POST.
+func sameOrigin(h http.Header, served func(host string) bool) bool {
 	if site := h.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" {
 		return false
 	}

@@ -26,7 +26,7 @@ func TestLoopback(t *testing.T) {
 	}
 }
 
-func TestServed(t *testing.T) {
+func TestHostAllowed(t *testing.T) {
 	names := []string{
 		"Locks.Example.com", "other.example:8443", "10.0.0.5", "[fd00::5]",
 		"TLS.example.:443", "plain.example:80", "[FD00:0::6]:443", "fd00:0::7",
@@ -72,13 +72,13 @@ func TestServed(t *testing.T) {
 		{"user@localhost:7379", "127.0.0.1:7379", false},
 		{"[::1", "127.0.0.1:7379", false},
 	} {
-		if got := served(c.host, c.listen, names); got != c.want {
-			t.Errorf("served(%q, %q) = %v", c.host, c.listen, got)
+		if got := hostAllowed(c.host, c.listen, names); got != c.want {
+			t.Errorf("hostAllowed(%q, %q) = %v", c.host, c.listen, got)
 		}
 	}
 }
 
-func TestOwnPage(t *testing.T) {
+func TestSameOrigin(t *testing.T) {
 	served := func(host string) bool { return host == "localhost:7379" }
 	for _, c := range []struct {
 		site, origin string
@@ -88,7 +88,7 @@ func TestOwnPage(t *testing.T) {
 		{"same-origin", "", true},
 		{"", "http://localhost:7379", true},
 		{"same-origin", "http://localhost:7379", true},
-		{"same-origin", "https://localhost:7379", true}, // a proxy may speak TLS
+		{"same-origin", "https://localhost:7379", true}, // behind a TLS proxy
 
 		{"cross-site", "", false},
 		{"same-site", "http://localhost:7379", false},
@@ -106,8 +106,8 @@ func TestOwnPage(t *testing.T) {
 				h.Set(name, value)
 			}
 		}
-		if got := ownPage(h, served); got != c.want {
-			t.Errorf("ownPage(site %q, origin %q) = %v", c.site, c.origin, got)
+		if got := sameOrigin(h, served); got != c.want {
+			t.Errorf("sameOrigin(site %q, origin %q) = %v", c.site, c.origin, got)
 		}
 	}
 }

@@ -6,78 +6,75 @@ import (
 	"sync"
 )
 
-// A source makes messages until ctx ends, and gives each one to show.
+// A source produces messages and passes them to show until ctx is done.
 type source func(ctx context.Context, show func(message []byte))
 
-// A hub gives the messages of sources to subscribers. All subscribers of a name
-// share one source, which runs while there are any.
+// A hub fans messages out from sources to subscribers. All subscribers to a name
+// share one source, which runs only while it has subscribers.
 type hub struct {
-	life    context.Context // ends with the server
-	most    int             // how many subscribers it has at once
-	running sync.WaitGroup  // the goroutines of sources
+	ctx     context.Context // canceled when the server stops
+	limit   int             // maximum number of subscribers
+	running sync.WaitGroup  // source goroutines
 
-	mu     sync.Mutex       // guards what follows
+	mu     sync.Mutex       // guards the following
 	feeds  map[string]*feed // by name
-	count  int              // of subscribers
-	closed bool             // set by close: no source starts any more
+	count  int              // number of subscribers
+	closed bool             // set by close; no more sources start
 }
 
 // A feed is one run of a source. The hub's mutex guards it.
 type feed struct {
-	ctx         context.Context // ends when the last subscriber has left
+	ctx         context.Context // canceled when the last subscriber leaves
 	stop        context.CancelFunc
 	ended       chan struct{} // closed when the source has returned
 	subscribers map[*subscriber]struct{}
-	newest      []byte // nil until the first message
+	latest      []byte // nil until the first message
 }
 
-// A subscriber gets the newest message of a feed.
+// A subscriber receives a feed's latest message. A new message replaces an
+// unread one, so a slow subscriber skips messages instead of queuing them.
 type subscriber struct {
-	feed *feed
-
-	// news has the newest message, until it is taken. A later message replaces it:
-	// a slow subscriber misses messages, and none queue up.
-	news chan []byte
+	feed     *feed
+	messages chan []byte
 }
 
-// The reasons for which a hub takes no subscriber.
 var (
-	errCrowded = errors.New("too many pages watch at once: close one of them")
-	errClosed  = errors.New("the server stops")
+	errTooManyStreams = errors.New("too many open pages: close one")
+	errClosed         = errors.New("the server is shutting down")
 )
 
-func newHub(life context.Context, most int) *hub {
-	return &hub{life: life, most: most, feeds: make(map[string]*feed)}
+func newHub(life context.Context, limit int) *hub {
+	return &hub{ctx: life, limit: limit, feeds: make(map[string]*feed)}
 }
 
-// subscribe returns a subscriber of name. The caller calls leave with it. run is the
-// source of name: it starts if no other subscriber keeps it running.
+// subscribe adds a subscriber to name, and starts run as its source unless one is
+// already running. The caller must call unsubscribe.
 func (h *hub) subscribe(name string, run source) (*subscriber, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
 	case h.closed:
 		return nil, errClosed
-	case h.count == h.most:
-		return nil, errCrowded
+	case h.count == h.limit:
+		return nil, errTooManyStreams
 	}
 	f := h.feeds[name]
 	if f == nil || f.ctx.Err() != nil {
 		f = h.startLocked(name, run, f)
 	}
-	s := &subscriber{feed: f, news: make(chan []byte, 1)}
-	if f.newest != nil {
-		s.news <- f.newest
+	s := &subscriber{feed: f, messages: make(chan []byte, 1)}
+	if f.latest != nil {
+		s.messages <- f.latest
 	}
 	f.subscribers[s] = struct{}{}
 	h.count++
 	return s, nil
 }
 
-// startLocked starts run once the feed before, which may be nil, has ended.
+// startLocked starts run once the previous feed, if any, has ended.
 func (h *hub) startLocked(name string, run source, before *feed) *feed {
 	f := &feed{ended: make(chan struct{}), subscribers: make(map[*subscriber]struct{})}
-	f.ctx, f.stop = context.WithCancel(h.life)
+	f.ctx, f.stop = context.WithCancel(h.ctx)
 	h.feeds[name] = f
 	h.running.Go(func() {
 		if before != nil {
@@ -92,17 +89,17 @@ func (h *hub) startLocked(name string, run source, before *feed) *feed {
 func (h *hub) publish(f *feed, message []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	f.newest = message
+	f.latest = message
 	for s := range f.subscribers {
 		select {
-		case <-s.news: // it was not taken, and is old now
+		case <-s.messages: // discard the unread message
 		default:
 		}
-		s.news <- message // has room: only publish and subscribe send, under mu
+		s.messages <- message // never blocks: only publish and subscribe send, under mu
 	}
 }
 
-// end forgets f, whose source has returned.
+// end removes f after its source has returned.
 func (h *hub) end(name string, f *feed) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -113,8 +110,8 @@ func (h *hub) end(name string, f *feed) {
 	}
 }
 
-// leave ends a subscription. The source ends with its last subscriber.
-func (h *hub) leave(s *subscriber) {
+// unsubscribe removes s, and stops the source if s was its last subscriber.
+func (h *hub) unsubscribe(s *subscriber) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(s.feed.subscribers, s)
@@ -124,8 +121,8 @@ func (h *hub) leave(s *subscriber) {
 	}
 }
 
-// close refuses new subscribers, and waits until the sources have returned or ctx
-// ends. life must have ended.
+// close rejects new subscribers and waits until the sources have returned or ctx
+// is done. The hub's own context must already be canceled.
 func (h *hub) close(ctx context.Context) {
 	h.mu.Lock()
 	h.closed = true

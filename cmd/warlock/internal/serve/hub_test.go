@@ -10,12 +10,12 @@ import (
 )
 
 // inHub runs test in a bubble, with a hub that ends with it.
-func inHub(t *testing.T, most int, test func(t *testing.T, h *hub, stop func())) {
+func inHub(t *testing.T, limit int, test func(t *testing.T, h *hub, stop func())) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		life, stop := context.WithCancel(context.Background())
 		defer stop()
-		h := newHub(life, most)
+		h := newHub(life, limit)
 		test(t, h, stop)
 		stop()
 		h.close(context.Background())
@@ -34,7 +34,7 @@ func subscribe(t *testing.T, h *hub, name string, run source) *subscriber {
 	return s
 }
 
-// idle is a source without messages. running counts it.
+// idle returns a silent source that counts itself in running.
 func idle(running *atomic.Int64) source {
 	return func(ctx context.Context, _ func([]byte)) {
 		running.Add(1)
@@ -58,12 +58,12 @@ func TestSourceRunsWhileThereAreSubscribers(t *testing.T) {
 		expect(1, "with two subscribers of a name")
 		c := subscribe(t, h, "c", idle(&running))
 		expect(2, "with two names")
-		h.leave(a)
-		h.leave(c)
+		h.unsubscribe(a)
+		h.unsubscribe(c)
 		expect(1, "with one subscriber")
-		h.leave(b)
+		h.unsubscribe(b)
 		expect(0, "without subscribers")
-		h.leave(subscribe(t, h, "a", idle(&running)))
+		h.unsubscribe(subscribe(t, h, "a", idle(&running)))
 		expect(0, "after one more")
 	})
 }
@@ -72,7 +72,7 @@ func TestSourceDoesNotRunTwiceAtOnce(t *testing.T) {
 	inHub(t, 10, func(t *testing.T, h *hub, _ func()) {
 		slow := make(chan struct{})
 		first := subscribe(t, h, "a", func(context.Context, func([]byte)) { <-slow })
-		h.leave(first)
+		h.unsubscribe(first)
 		var running atomic.Int64
 		second := subscribe(t, h, "a", idle(&running))
 		third := subscribe(t, h, "a", idle(&running))
@@ -85,8 +85,8 @@ func TestSourceDoesNotRunTwiceAtOnce(t *testing.T) {
 		if n := running.Load(); n != 1 {
 			t.Errorf("%d sources run", n)
 		}
-		h.leave(second)
-		h.leave(third)
+		h.unsubscribe(second)
+		h.unsubscribe(third)
 	})
 }
 
@@ -101,13 +101,13 @@ func TestSlowSubscriberGetsTheNewestMessage(t *testing.T) {
 		synctest.Wait()
 		late := subscribe(t, h, "a", nil)
 		for _, sub := range []*subscriber{s, late} {
-			if got := string(<-sub.news); got != "99" {
+			if got := string(<-sub.messages); got != "99" {
 				t.Errorf("got message %s", got)
 			}
-			if len(sub.news) != 0 {
+			if len(sub.messages) != 0 {
 				t.Error("messages queue up")
 			}
-			h.leave(sub)
+			h.unsubscribe(sub)
 		}
 	})
 }
@@ -119,14 +119,14 @@ func TestMessagesOfAnEndedRunAreForgotten(t *testing.T) {
 			<-ctx.Done()
 		})
 		synctest.Wait()
-		h.leave(s)
+		h.unsubscribe(s)
 		var running atomic.Int64
 		again := subscribe(t, h, "a", idle(&running))
 		synctest.Wait()
-		if len(again.news) != 0 {
-			t.Errorf("got %s", <-again.news)
+		if len(again.messages) != 0 {
+			t.Errorf("got %s", <-again.messages)
 		}
-		h.leave(again)
+		h.unsubscribe(again)
 	})
 }
 
@@ -134,13 +134,13 @@ func TestSubscribersAreBounded(t *testing.T) {
 	inHub(t, 2, func(t *testing.T, h *hub, stop func()) {
 		var running atomic.Int64
 		a, b := subscribe(t, h, "a", idle(&running)), subscribe(t, h, "b", idle(&running))
-		if _, err := h.subscribe("a", idle(&running)); !errors.Is(err, errCrowded) {
+		if _, err := h.subscribe("a", idle(&running)); !errors.Is(err, errTooManyStreams) {
 			t.Errorf("a third subscriber: %v", err)
 		}
-		h.leave(a)
+		h.unsubscribe(a)
 		c := subscribe(t, h, "a", idle(&running))
-		h.leave(b)
-		h.leave(c)
+		h.unsubscribe(b)
+		h.unsubscribe(c)
 		stop()
 		h.close(context.Background())
 		if _, err := h.subscribe("a", idle(&running)); !errors.Is(err, errClosed) {
@@ -149,10 +149,10 @@ func TestSubscribersAreBounded(t *testing.T) {
 	})
 }
 
-func TestCloseDoesNotWaitForEver(t *testing.T) {
+func TestCloseHonorsItsContext(t *testing.T) {
 	inHub(t, 2, func(t *testing.T, h *hub, stop func()) {
 		stuck := make(chan struct{})
-		h.leave(subscribe(t, h, "a", func(context.Context, func([]byte)) { <-stuck }))
+		h.unsubscribe(subscribe(t, h, "a", func(context.Context, func([]byte)) { <-stuck }))
 		stop()
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()

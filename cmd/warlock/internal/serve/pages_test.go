@@ -19,7 +19,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// TestPages uses the pages in one tab of one browser. Its parts only wait for conditions.
+// TestPages runs all browser tests in one tab. They poll instead of sleeping.
 func TestPages(t *testing.T) {
 	t.Parallel()
 	browser := startBrowser(t)
@@ -27,17 +27,17 @@ func TestPages(t *testing.T) {
 		name string
 		test func(*tab, *redistest.Server)
 	}{
-		{"a lock lives", testLockLives},
-		{"a lock breaks", testLockBreaks},
-		{"looks", testLooks},
+		{"live updates", testLiveUpdates},
+		{"break", testBreak},
+		{"appearance", testAppearance},
 		{"search", testSearch},
 		{"sort", testSort},
-		{"strange texts", testStrangeTexts},
+		{"untrusted text", testUntrustedText},
 		{"login", testLogin},
-		{"below a path", testBelowAPath},
-		{"trouble", testTroubleIsShown},
+		{"path prefix", testPathPrefix},
+		{"errors", testErrorsAreShown},
 		{"a wrong password", testWrongPassword},
-		{"holders that do not run", testHoldersThatDoNotRun},
+		{"finished and data holders", testFinishedAndData},
 		{"pause", testPause},
 		{"many locks", testManyLocks},
 		{"many keys", testManyKeys},
@@ -83,11 +83,11 @@ func (p *tab) serve(on *redistest.Server, o Options) webSite {
 	return webSite{s, web.URL, stop}
 }
 
-func testLockLives(p *tab, on *redistest.Server) {
+func testLiveUpdates(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{})
 	p.open(s.base)
 	p.shows("#empty pre", "warlock run KEY -- command")
-	p.shows("#redis, #no-locks", s.Redis+"|No lock is held or waited for in "+s.Redis+".")
+	p.shows("#redis, #no-locks", s.Redis+"|No lock has holders or waiters in "+s.Redis+".")
 	m := hold(p.T, on, "invoice:42", "web-1/1")
 	p.shows("#locks tbody th, #locks tbody td:nth-child(3)", "invoice:42|web-1/1")
 	p.shows("#empty", "")
@@ -104,12 +104,12 @@ func testLockLives(p *tab, on *redistest.Server) {
 	m.Unlock()
 	p.shows("#holders tbody th", "web-2/2")
 	p.shows("#queue tbody th, #queue tbody td:nth-child(2)", "1|web-3/3")
-	p.shows("#break", "") // it may not be broken
+	p.shows("#break", "") // breaking is not allowed
 	p.click(".brand a")
 	p.shows("#locks tbody td:nth-child(6)", "1")
 }
 
-func testLockBreaks(p *tab, on *redistest.Server) {
+func testBreak(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{AllowBreak: true})
 	m := hold(p.T, on, "deploy:api", "web-1/1")
 	queue(p.T, on, "deploy:api", "web-2/2", 1)
@@ -122,17 +122,17 @@ func testLockBreaks(p *tab, on *redistest.Server) {
 	p.until("document.getElementById('ask').open", "false")
 	p.shows("#holders tbody th", "web-1/1")
 
-	// A holder that comes while the dialog is open keeps the lock.
+	// A holder that acquires while the dialog is open keeps the lock.
 	p.click("#break")
 	m.Unlock()
 	p.shows("#holders tbody th", "web-2/2")
 	p.click("#ask-break")
-	p.shows("#result", "No longer held by web-1/1: nothing was taken from it.")
+	p.shows("#result", "Nothing to release for web-1/1: no longer a holder.")
 
 	p.click("#break")
 	p.click("#ask-break")
-	p.shows("#result", "Freed: it was taken from web-2/2.")
-	p.shows("#free", "Nobody holds this lock.")
+	p.shows("#result", "Released the lock held by web-2/2.")
+	p.shows("#free", "This lock is not held.")
 }
 
 func testSearch(p *tab, on *redistest.Server) {
@@ -169,7 +169,8 @@ func testSort(p *tab, on *redistest.Server) {
 	hold(p.T, on, "b", "web-10/1")
 	p.open(s.base)
 	const keys = "#locks tbody th"
-	const state = "[...document.querySelectorAll('[aria-sort]')].map(e => e.innerText + e.ariaSort).join()"
+	const state = "[...document.querySelectorAll('[aria-sort]')]" +
+		".map(e => e.innerText + e.ariaSort).join()"
 	p.shows(keys, "b")
 	p.until(state, "Waitingdescending")
 	p.click("[data-sort=key]")
@@ -179,7 +180,7 @@ func testSort(p *tab, on *redistest.Server) {
 	queue(p.T, on, "c", "web-4/1", 1)
 	p.shows(keys, "a|b|c")
 	p.shows("#locks tbody td:nth-child(6)", "||1")
-	for _, c := range []struct{ by, first, turned, state string }{
+	for _, c := range []struct{ by, first, reversed, state string }{
 		{"waiting", "c|b|a", "a|b|c", "Waitingascending"},
 		{"holder", "c|a|b", "b|a|c", "Holderdescending"},
 		{"held", "b|c|a", "a|c|b", "Held at leastascending"},
@@ -187,7 +188,7 @@ func testSort(p *tab, on *redistest.Server) {
 		p.click("[data-sort=" + c.by + "]")
 		p.shows(keys, c.first)
 		p.press("[data-sort="+c.by+"]", "\r")
-		p.shows(keys, c.turned)
+		p.shows(keys, c.reversed)
 		p.until(state, c.state)
 	}
 	p.open(p.eval("location.href"))
@@ -209,8 +210,8 @@ func testSort(p *tab, on *redistest.Server) {
 	p.until("document.activeElement.innerText + blurs", "a0")
 }
 
-// testStrangeTexts has strangers' markup and bytes in keys, owners and IDs.
-func testStrangeTexts(p *tab, on *redistest.Server) {
+// testUntrustedText puts markup and arbitrary bytes in a key and an owner.
+func testUntrustedText(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{AllowBreak: true})
 	const markup = "<img src=x onerror=alert(1)>"
 	key := markup + everyByte()
@@ -222,27 +223,27 @@ func testStrangeTexts(p *tab, on *redistest.Server) {
 	p.until("document.querySelectorAll('table img').length", "0")
 	p.click("#break")
 	p.click("#ask-break")
-	p.shows("#result", "Freed: it was taken from "+markup+".")
-	p.shows("#free", "Nobody holds this lock.")
+	p.shows("#result", "Released the lock held by "+markup+".")
+	p.shows("#free", "This lock is not held.")
 }
 
 func testLogin(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{Token: token, AllowBreak: true})
-	p.expected = []string{"status of 401"} // of the form
+	p.expected = []string{"status of 401"} // the login form
 	hold(p.T, on, "a/b", "web-1/1")
 	p.open(s.base + "/lock?key=a%2Fb")
 	p.shows("label", "Token")
 	p.shot("login")
 	p.press("#token", "wrong")
 	p.click("button")
-	p.shows("#wrong", "The token is wrong.")
+	p.shows("#wrong", "Incorrect token.")
 	p.press("#token", token)
 	p.click("button")
 	p.shows("#holders tbody th", "web-1/1")
 	p.until("location.search", "?key=a%2Fb")
 	p.until("document.cookie", "")
 
-	// The browser is still logged in when it comes by a link of another site.
+	// The browser stays logged in when it follows a link from another site.
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		fmt.Fprintf(w,
@@ -256,10 +257,10 @@ func testLogin(p *tab, on *redistest.Server) {
 	p.shows("#key", "a/b")
 }
 
-// testBelowAPath reaches the pages through a proxy that serves them below a path.
-func testBelowAPath(p *tab, on *redistest.Server) {
+// testPathPrefix uses the pages through a proxy that adds a path prefix.
+func testPathPrefix(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{Token: token, AllowBreak: true, Hosts: []string{"127.0.0.1"}})
-	p.expected = []string{"status of 401"} // of the form
+	p.expected = []string{"status of 401"} // the login form
 	hold(p.T, on, "a/b", "web-1/1")
 	proxy := httptest.NewServer(http.StripPrefix("/locks", &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -277,27 +278,27 @@ func testBelowAPath(p *tab, on *redistest.Server) {
 	p.shows("#holders tbody th", "web-1/1")
 	p.click("#break")
 	p.click("#ask-break")
-	p.shows("#result", "Freed: it was taken from web-1/1.")
+	p.shows("#result", "Released the lock held by web-1/1.")
 	p.click(".brand a")
 	p.shows("h1", "Locks 0")
 	p.until("location.pathname", "/locks/")
 }
 
-func testTroubleIsShown(p *tab, on *redistest.Server) {
+func testErrorsAreShown(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{})
 	hold(p.T, on, "a", "web-1/1")
 	p.open(s.base)
 	p.shows("#locks tbody th", "a")
 	on.Kill()
-	p.until("document.getElementById('trouble').innerText.startsWith('Redis: ')", "true")
+	p.until("document.getElementById('error').innerText.startsWith('Redis: ')", "true")
 	p.shows("#locks tbody th", "a")
 	p.shows("#state", "stale")
-	p.shot("redis-away")
+	p.shot("redis-down")
 	on.Restart()
-	p.shows("#trouble", "")
+	p.shows("#error", "")
 	p.expected = []string{"net::ERR_"}
 	s.close()
-	p.shows("#trouble", "Connection lost, trying again.")
+	p.shows("#error", "Connection lost, reconnecting.")
 	p.shows("#state", "connection lost")
 	p.shot("lost")
 }
@@ -307,13 +308,13 @@ func testWrongPassword(p *tab, on *redistest.Server) {
 		o.Username, o.Password = "nobody", "wrong"
 	})})
 	p.open(s.base)
-	p.until("document.getElementById('trouble').innerText.includes('WRONGPASS')", "true")
+	p.until("document.getElementById('error').innerText.includes('WRONGPASS')", "true")
 	p.shows("h1, #empty", "Locks")
 	p.until("document.title", "Locks – warlock")
 	p.shot("wrong-password")
 }
 
-func testHoldersThatDoNotRun(p *tab, on *redistest.Server) {
+func testFinishedAndData(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{AllowBreak: true})
 	m := warlock.NewMutex(on.Client(), "cron", ttl,
 		warlock.WithOwner("cron-1/7"), warlock.WithMinHold(time.Hour))
@@ -340,7 +341,7 @@ func testHoldersThatDoNotRun(p *tab, on *redistest.Server) {
 	p.until("document.body.textContent.includes('confidential')", "false")
 	p.shot("data")
 	p.click("#ask-break")
-	p.shows("#free, #data", "Nobody holds this lock.")
+	p.shows("#free, #data", "This lock is not held.")
 }
 
 func testPause(p *tab, on *redistest.Server) {
@@ -354,14 +355,15 @@ func testPause(p *tab, on *redistest.Server) {
 	p.shows("#locks tbody th", "")
 	p.click("#pause")
 	p.shows("#locks tbody th", "a")
-	p.shows("#trouble", "")
+	p.shows("#error", "")
 }
 
 func testManyLocks(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{})
 	client := on.Client()
 	for i := range 300 {
-		m := warlock.NewMutex(client, fmt.Sprintf("invoice:%04d", i), ttl, warlock.WithOwner("web-1/1"))
+		key := fmt.Sprintf("invoice:%04d", i)
+		m := warlock.NewMutex(client, key, ttl, warlock.WithOwner("web-1/1"))
 		if err := m.LockContext(p.Context()); err != nil {
 			p.Fatal(err)
 		}
@@ -373,18 +375,19 @@ func testManyLocks(p *tab, on *redistest.Server) {
 	p.shows("#more", "and 201 more")
 	p.until("document.querySelectorAll('#locks tbody tr').length", "100")
 	p.shot("many")
-	placeStays(p, on)
+	checkScrollPosition(p, on)
 
 	p.click("[data-sort=waiting]")
 	p.call("#locks tbody a", "focus")
 	p.until("document.activeElement.innerText", "the busy one")
 	busy.Unlock()
-	p.shows("#locks tbody tr:last-child th", "the busy one") // it is the last that was taken
+	p.shows("#locks tbody tr:last-child th", "the busy one") // it was acquired last
 	p.until("document.activeElement.innerText", "the busy one")
 }
 
-// placeStays scrolls down the page of 300 locks, while another lock comes, and when one comes back.
-func placeStays(p *tab, on *redistest.Server) {
+// checkScrollPosition checks that the scroll position in a list of 300 locks survives a new
+// lock and back navigation.
+func checkScrollPosition(p *tab, on *redistest.Server) {
 	p.Helper()
 	const count = "document.querySelectorAll('#locks tbody tr').length"
 	p.click("[data-sort=key]")
@@ -392,7 +395,8 @@ func placeStays(p *tab, on *redistest.Server) {
 	p.eval("document.querySelector('#locks tbody tr:nth-child(100) a').focus()")
 	p.until(count, "200")
 	p.until("document.querySelector('#locks thead th').getBoundingClientRect().top", "0")
-	const place = "document.activeElement.innerText + document.activeElement.getBoundingClientRect().top"
+	const place = "document.activeElement.innerText + " +
+		"document.activeElement.getBoundingClientRect().top"
 	before := p.eval(place)
 	hold(p.T, on, "a new one above", "web-1/1")
 	p.shows("#count", "302")
@@ -407,8 +411,7 @@ func placeStays(p *tab, on *redistest.Server) {
 	p.shows("#locks tbody tr:first-child th", "the busy one")
 }
 
-// testManyKeys has a search that does not come to its end for a while. The page says so, and
-// not that there is no lock.
+// testManyKeys checks that an unfinished scan is not shown as "no locks".
 func testManyKeys(p *tab, on *redistest.Server) {
 	on.Do("SET", "other", "1")
 	client := on.Client()
@@ -425,7 +428,7 @@ func testManyKeys(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{Client: client})
 	p.open(s.base)
 	const searching = "document.getElementById('searching').textContent"
-	p.until(searching+".startsWith('Looking for locks: ')", "true")
+	p.until(searching+".startsWith('Scanning for locks: ')", "true")
 	p.until("document.getElementById('empty').hidden", "true")
 	end.Store(true)
 	p.until(searching, "")
@@ -436,7 +439,7 @@ func testLongQueue(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{})
 	hold(p.T, on, "a", "web-1/1")
 	client := on.Client()
-	for range mostRows + 2 {
+	for range maxRows + 2 {
 		m := warlock.NewMutex(client, "a", ttl, warlock.WithOwner("web-2/2"))
 		go func() { _ = m.LockContext(p.Context()) }()
 	}

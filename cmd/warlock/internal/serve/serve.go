@@ -1,4 +1,4 @@
-// Package serve shows locks, their holders and their queues in browsers.
+// Package serve implements the web UI of warlock serve.
 package serve
 
 import (
@@ -17,43 +17,44 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
 )
 
-// Options say what a Server serves, and to whom.
+// Options configures a Server.
 type Options struct {
 	Client     redis.UniversalClient
-	Redis      string   // names the server and its database, without credentials
-	Pattern    string   // of the keys in the list; empty: all
-	Listen     string   // the address at which the server listens, with its port
-	Hosts      []string // what else the Host header of a request may be
-	Token      string   // what each request must have; empty: nothing
+	Redis      string   // server and database to display, without credentials
+	Pattern    string   // Redis glob pattern for the list, or "" for all locks
+	Listen     string   // listen address, including the port
+	Hosts      []string // additional allowed Host headers
+	Token      string   // access token, or "" for no authentication
 	AllowBreak bool
 	Logger     *slog.Logger
 }
 
-// A Server serves the pages. One Board looks at Redis for all pages, while at least
-// one page of the list is open.
+// A Server serves the web UI. All open list pages share one Board, which polls
+// Redis only while at least one of them is open.
 type Server struct {
 	Options
-	secret secret
-	hub    *hub
-	stop   context.CancelFunc // ends the streams
-	board  *board.Board
-	found  atomic.Pointer[board.Snapshot] // the newest; nil: none yet
+	secret   secret
+	hub      *hub
+	stop     context.CancelFunc // ends the event streams
+	board    *board.Board
+	snapshot atomic.Pointer[board.Snapshot] // latest snapshot, or nil
 }
 
 // New returns a Server. It does not listen yet.
 func New(o Options) *Server {
 	life, stop := context.WithCancel(context.Background())
 	return &Server{
-		Options: o, secret: newSecret(), hub: newHub(life, mostStreams), stop: stop,
-		board: &board.Board{Client: o.Client, Pattern: o.Pattern, Every: listPause, AtMost: mostLocks},
+		Options: o, secret: newSecret(), hub: newHub(life, maxStreams), stop: stop,
+		board: &board.Board{
+			Client: o.Client, Pattern: o.Pattern, Every: listPause, MaxLocks: maxLocks,
+		},
 	}
 }
 
-// longestStop is how long Run takes at most to end.
-const longestStop = 5 * time.Second
+const shutdownTimeout = 5 * time.Second
 
-// Run serves on l until ctx ends. It then closes l and all streams, and waits for
-// requests under way, but not for long. It returns nil if ctx is why it ended.
+// Run serves on l until ctx is done, in which case it returns nil. It closes l and
+// all streams, and waits up to shutdownTimeout for requests in flight.
 func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	server := &http.Server{
 		Handler:           s.Handler(),
@@ -71,17 +72,17 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	case err = <-failed:
 	case <-ctx.Done():
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestStop)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
 	s.stop()
 	if server.Shutdown(ctx) != nil {
-		_ = server.Close() // the time is up
+		_ = server.Close() // timed out
 	}
 	s.hub.close(ctx)
 	return err
 }
 
-// Handler returns the handler of all requests.
+// Handler returns the handler for all routes.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, page := range []struct{ path, file string }{
@@ -102,33 +103,32 @@ func (s *Server) Handler() http.Handler {
 	return s.guarded(mux)
 }
 
-// guarded returns a handler that gives next the requests that may be served.
+// guarded wraps next with security headers, the Host check and authentication.
 func (s *Server) guarded(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		protect(w.Header())
+		setSecurityHeaders(w.Header())
 		switch {
-		case !s.served(r.Host):
-			problem := fmt.Sprintf("the host %q is not served: start with --host to serve it", r.Host)
+		case !s.hostAllowed(r.Host):
+			problem := fmt.Sprintf("host %q is not allowed: add it with --host", r.Host)
 			http.Error(w, problem, http.StatusMisdirectedRequest)
-		case s.loggedIn(r) || forAll(r):
+		case s.loggedIn(r) || isPublic(r):
 			next.ServeHTTP(w, r)
 		default:
-			s.askToken(w, r)
+			s.requireLogin(w, r)
 		}
 	})
 }
 
-func (s *Server) served(host string) bool { return served(host, s.Listen, s.Hosts) }
+func (s *Server) hostAllowed(host string) bool { return hostAllowed(host, s.Listen, s.Hosts) }
 
-// The files of which the form of the token consists, beside the form.
+// The assets that the login form needs.
 const (
 	styleFile = "page.css"
 	iconFile  = "icon.svg"
 )
 
-// forAll reports whether a request needs no token: it sends the token, or asks for
-// what the form of the token looks like.
-func forAll(r *http.Request) bool {
+// isPublic reports whether r is a login or fetches one of the login form's assets.
+func isPublic(r *http.Request) bool {
 	switch r.URL.Path {
 	case "/", "/lock":
 		return r.Method == http.MethodPost
@@ -141,21 +141,21 @@ func forAll(r *http.Request) bool {
 //go:embed page
 var files embed.FS
 
-// types has the content types of the files: those of the system may be wrong.
-var types = map[string]string{
+// contentTypes lists the content types, because the system's MIME table may be wrong.
+var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".css":  "text/css; charset=utf-8",
 	".js":   "text/javascript; charset=utf-8",
 	".svg":  "image/svg+xml",
 }
 
-// serveFile answers with a file of the folder page.
+// serveFile responds with a file from the embedded page directory.
 func serveFile(w http.ResponseWriter, status int, name string) {
 	content, err := files.ReadFile("page/" + name)
 	if err != nil {
-		panic(err) // the file is part of this program
+		panic(err) // the file is embedded
 	}
-	w.Header().Set("Content-Type", types[path.Ext(name)])
+	w.Header().Set("Content-Type", contentTypes[path.Ext(name)])
 	w.WriteHeader(status)
-	_, _ = w.Write(content) // the browser may have gone
+	_, _ = w.Write(content) // the client may have disconnected
 }

@@ -9,23 +9,23 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func TestEachAnswerIsProtected(t *testing.T) {
+func TestSecurityHeaders(t *testing.T) {
 	inSite(t, Options{Token: token}, func(t *testing.T, _ *redistest.Server, s *site) {
 		for _, target := range []string{
 			"/", "/lock?key=a", "/page.css", "/list.js", "/nothing", "/events",
 		} {
 			for _, auth := range []string{"", "Bearer " + token} {
-				answer := s.do("GET", target, "", header("Authorization", auth))
+				resp := s.do("GET", target, "", header("Authorization", auth))
 				for name, want := range map[string]string{
 					"Content-Security-Policy": policy, "X-Content-Type-Options": "nosniff",
 					"Cache-Control": "no-store",
 				} {
-					if got := answer.Header.Get(name); got != want {
+					if got := resp.Header.Get(name); got != want {
 						t.Errorf("%s with %q: %s is %q", target, auth, name, got)
 					}
 				}
-				switch got := answer.Header.Get("Referrer-Policy"); got {
-				case "no-referrer", "same-origin": // the second is of the form of the token
+				switch got := resp.Header.Get("Referrer-Policy"); got {
+				case "no-referrer", "same-origin": // the login form uses same-origin
 				default:
 					t.Errorf("%s with %q: Referrer-Policy is %q", target, auth, got)
 				}
@@ -40,13 +40,13 @@ func TestForeignHostIsRefused(t *testing.T) {
 	) {
 		host := func(h string) func(*http.Request) { return func(r *http.Request) { r.Host = h } }
 		for _, target := range []string{"/", "/page.css", "/events", "/lock?key=a"} {
-			answer := s.do("GET", target, "", host("evil.example:7379"))
-			if answer.StatusCode != http.StatusMisdirectedRequest {
-				t.Errorf("%s: %s", target, answer.Status)
+			resp := s.do("GET", target, "", host("evil.example:7379"))
+			if resp.StatusCode != http.StatusMisdirectedRequest {
+				t.Errorf("%s: %s", target, resp.Status)
 			}
 		}
-		if answer := s.do("GET", "/", "", host("locks.example")); answer.StatusCode != http.StatusOK {
-			t.Errorf("a host that is named: %s", answer.Status)
+		if resp := s.do("GET", "/", "", host("locks.example")); resp.StatusCode != http.StatusOK {
+			t.Errorf("an allowed host: %s", resp.Status)
 		}
 	})
 }
@@ -62,13 +62,13 @@ func TestEachRequestNeedsTheToken(t *testing.T) {
 		}
 		for _, r := range requests {
 			for _, auth := range []string{"", "Bearer", "Bearer wrong", "Basic " + token, token} {
-				answer := s.do(r.method, r.target, "", header("Authorization", auth))
-				if answer.StatusCode != http.StatusUnauthorized {
-					t.Errorf("%s %s with %q: %s", r.method, r.target, auth, answer.Status)
+				resp := s.do(r.method, r.target, "", header("Authorization", auth))
+				if resp.StatusCode != http.StatusUnauthorized {
+					t.Errorf("%s %s with %q: %s", r.method, r.target, auth, resp.Status)
 				}
 			}
-			answer := s.do(r.method, r.target, "", header("Authorization", "bearer "+token))
-			if answer.StatusCode == http.StatusUnauthorized {
+			resp := s.do(r.method, r.target, "", header("Authorization", "bearer "+token))
+			if resp.StatusCode == http.StatusUnauthorized {
 				t.Errorf("%s %s is refused with the token", r.method, r.target)
 			}
 		}
@@ -88,28 +88,29 @@ func TestLoginByForm(t *testing.T) {
 		}
 		wrong := s.do("POST", lockPage, "token=wrong")
 		text := s.text(wrong)
-		if wrong.StatusCode != http.StatusUnauthorized || !strings.Contains(text, "The token is wrong") {
+		if wrong.StatusCode != http.StatusUnauthorized ||
+			!strings.Contains(text, "Incorrect token") {
 			t.Errorf("a wrong token: %s\n%s", wrong.Status, text)
 		}
 		foreign := s.do("POST", lockPage, form, header("Origin", "http://evil.example"))
 		if foreign.StatusCode != http.StatusForbidden {
-			t.Errorf("a form of another site: %s", foreign.Status)
+			t.Errorf("a cross-site login: %s", foreign.Status)
 		}
-		let := s.do("POST", lockPage, form, header("Origin", s.base))
-		if let.StatusCode != http.StatusSeeOther || let.Header.Get("Location") != "."+lockPage {
-			t.Fatalf("the token: %s to %q", let.Status, let.Header.Get("Location"))
+		login := s.do("POST", lockPage, form, header("Origin", s.base))
+		if login.StatusCode != http.StatusSeeOther || login.Header.Get("Location") != "."+lockPage {
+			t.Fatalf("the token: %s to %q", login.Status, login.Header.Get("Location"))
 		}
-		cookie := let.Cookies()[0]
+		cookie := login.Cookies()[0]
 		if !cookie.HttpOnly || cookie.SameSite != http.SameSiteLaxMode || cookie.Secure {
 			t.Errorf("the cookie is %v", cookie)
 		}
 		with := func(r *http.Request) { r.AddCookie(cookie) }
-		if answer := s.do("GET", lockPage, "", with); answer.StatusCode != http.StatusOK {
-			t.Errorf("with the cookie: %s", answer.Status)
+		if resp := s.do("GET", lockPage, "", with); resp.StatusCode != http.StatusOK {
+			t.Errorf("with the cookie: %s", resp.Status)
 		}
 		cookie.Value += "0"
-		if answer := s.do("GET", lockPage, "", with); answer.StatusCode != http.StatusUnauthorized {
-			t.Errorf("with another cookie: %s", answer.Status)
+		if resp := s.do("GET", lockPage, "", with); resp.StatusCode != http.StatusUnauthorized {
+			t.Errorf("with another cookie: %s", resp.Status)
 		}
 		if log := s.log.String(); strings.Contains(log+cookie.String(), "horse") {
 			t.Errorf("the token is in the cookie %v or in the log %s", cookie, log)
@@ -117,18 +118,18 @@ func TestLoginByForm(t *testing.T) {
 	})
 }
 
-func TestCookieBehindTLSStaysThere(t *testing.T) {
+func TestCookieIsSecureBehindTLS(t *testing.T) {
 	inSite(t, Options{Token: token}, func(t *testing.T, _ *redistest.Server, s *site) {
-		answer := s.do("POST", lockPage, form, header("X-Forwarded-Proto", "https"))
-		if !answer.Cookies()[0].Secure {
+		resp := s.do("POST", lockPage, form, header("X-Forwarded-Proto", "https"))
+		if !resp.Cookies()[0].Secure {
 			t.Error("a browser may send the cookie without TLS")
 		}
 	})
 }
 
-func TestPassEnds(t *testing.T) {
+func TestSessionExpires(t *testing.T) {
 	secret, now := newSecret(), time.Unix(1_800_000_000, 0)
-	pass := secret.pass(now)
+	pass := secret.newSession(now)
 	until, signature, _ := strings.Cut(pass, ".")
 	for _, c := range []struct {
 		value string
@@ -136,16 +137,16 @@ func TestPassEnds(t *testing.T) {
 		want  bool
 	}{
 		{pass, now, true},
-		{pass, now.Add(loginLasts - 1), true},
-		{pass, now.Add(loginLasts), false},
+		{pass, now.Add(sessionLifetime - 1), true},
+		{pass, now.Add(sessionLifetime), false},
 		{until + "0." + signature, now, false},
-		{until + "." + secret.forgeryToken(), now, false},
+		{until + "." + secret.csrfToken(), now, false},
 		{until, now, false},
 		{"", now, false},
-		{newSecret().pass(now), now, false},
+		{newSecret().newSession(now), now, false},
 	} {
-		if got := secret.passes(c.value, c.at); got != c.want {
-			t.Errorf("passes(%q, %v) = %v", c.value, c.at, got)
+		if got := secret.validSession(c.value, c.at); got != c.want {
+			t.Errorf("validSession(%q, %v) = %v", c.value, c.at, got)
 		}
 	}
 }

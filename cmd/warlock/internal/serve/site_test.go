@@ -21,7 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	logging.Disable()                              // go-redis's: servers are stopped on purpose
+	logging.Disable()                              // servers are stopped on purpose
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // locks are broken on purpose
 	os.Exit(m.Run())
 }
@@ -87,10 +87,11 @@ func (l *listener) Accept() (net.Conn, error) {
 func (l *listener) Close() error   { close(l.closed); return nil }
 func (l *listener) Addr() net.Addr { return new(net.TCPAddr) }
 
-// do sends a request. change may change it first. The body is closed with the test.
+// do sends a request after applying change. Cleanup closes the response body.
 func (s *site) do(method, target, body string, change ...func(*http.Request)) *http.Response {
 	s.t.Helper()
-	r, err := http.NewRequestWithContext(s.t.Context(), method, s.base+target, strings.NewReader(body))
+	ctx := s.t.Context()
+	r, err := http.NewRequestWithContext(ctx, method, s.base+target, strings.NewReader(body))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -100,18 +101,17 @@ func (s *site) do(method, target, body string, change ...func(*http.Request)) *h
 	for _, c := range change {
 		c(r)
 	}
-	answer, err := s.web.RoundTrip(r)
+	resp, err := s.web.RoundTrip(r)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.t.Cleanup(func() { _ = answer.Body.Close() }) // a stream may have ended
-	return answer
+	s.t.Cleanup(func() { _ = resp.Body.Close() }) // a stream may have ended
+	return resp
 }
 
-// text returns the body of an answer.
-func (s *site) text(answer *http.Response) string {
+func (s *site) text(resp *http.Response) string {
 	s.t.Helper()
-	body, err := io.ReadAll(answer.Body)
+	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -122,24 +122,24 @@ func header(name, value string) func(*http.Request) {
 	return func(r *http.Request) { r.Header.Set(name, value) }
 }
 
-// A streamed is a stream of events that a test reads.
-type streamed struct {
+// An eventReader is a stream of events that a test reads.
+type eventReader struct {
 	t     *testing.T
 	lines *bufio.Reader
 	close func() error
 }
 
-func (s *site) events(query string) *streamed {
+func (s *site) events(query string) *eventReader {
 	s.t.Helper()
-	answer := s.do("GET", "/events"+query, "")
-	if answer.StatusCode != http.StatusOK {
-		s.t.Fatalf("a stream: %s: %s", answer.Status, s.text(answer))
+	resp := s.do("GET", "/events"+query, "")
+	if resp.StatusCode != http.StatusOK {
+		s.t.Fatalf("a stream: %s: %s", resp.Status, s.text(resp))
 	}
-	return &streamed{s.t, bufio.NewReader(answer.Body), answer.Body.Close}
+	return &eventReader{s.t, bufio.NewReader(resp.Body), resp.Body.Close}
 }
 
 // next reads the next event into v, and returns its name.
-func (s *streamed) next(v any) string {
+func (s *eventReader) next(v any) string {
 	s.t.Helper()
 	var name string
 	for {
@@ -159,8 +159,7 @@ func (s *streamed) next(v any) string {
 	}
 }
 
-// hello reads the first event.
-func (s *streamed) hello() (h hello) {
+func (s *eventReader) hello() (h hello) {
 	s.t.Helper()
 	if name := s.next(&h); name != "hello" {
 		s.t.Fatalf("the first event is %s", name)
@@ -169,7 +168,7 @@ func (s *streamed) hello() (h hello) {
 }
 
 // news reads the next event, which must come after exactly d.
-func news[T any](s *streamed, d time.Duration) (v T) {
+func news[T any](s *eventReader, d time.Duration) (v T) {
 	s.t.Helper()
 	start := time.Now()
 	if name := s.next(&v); name != "news" || time.Since(start) != d {
@@ -188,8 +187,7 @@ func hold(t *testing.T, on *redistest.Server, key, owner string) *warlock.Mutex 
 	return m
 }
 
-// permits has each of owners ask for a permit of the semaphore of key. Those for whom there
-// is none wait for it.
+// permits has each owner acquire a permit of key, or wait if none is free.
 func permits(t *testing.T, on *redistest.Server, key string, limit int, owners ...string) {
 	t.Helper()
 	for i, owner := range owners {
@@ -202,8 +200,8 @@ func permits(t *testing.T, on *redistest.Server, key string, limit int, owners .
 	}
 }
 
-// queue lets another process wait for key, and returns when it is the nth in the
-// queue. The channel is closed when the process has the lock.
+// queue starts a waiter for key and returns once it is nth in the queue. The
+// channel is closed when it acquires the lock.
 func queue(t *testing.T, on *redistest.Server, key, owner string, nth int) <-chan struct{} {
 	t.Helper()
 	m := warlock.NewMutex(on.Client(), key, ttl, warlock.WithOwner(owner))

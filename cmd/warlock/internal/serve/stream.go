@@ -10,49 +10,49 @@ import (
 )
 
 const (
-	mostStreams = 64               // pages that watch at once
-	heartbeat   = 10 * time.Second // a page that hears nothing for longer connects again
-	slowest     = 10 * time.Second // for which a write may last: then the page is gone
+	maxStreams   = 64               // concurrent event streams
+	heartbeat    = 10 * time.Second // pages reconnect if a stream stays silent
+	writeTimeout = 10 * time.Second // a stream is dropped if a write takes longer
 )
 
 // hello is the first message of a stream.
 type hello struct {
-	Break   bool   `json:"break"`             // locks may be broken
-	Forgery string `json:"forgery,omitempty"` // then: see secret.forgeryToken
-	Redis   string `json:"redis"`             // the server and its database
-	Pattern string `json:"pattern,omitempty"` // of the keys in the list
+	Break   bool   `json:"break"`             // whether breaking locks is allowed
+	Forgery string `json:"forgery,omitempty"` // CSRF token, if Break is set
+	Redis   string `json:"redis"`             // server and database
+	Pattern string `json:"pattern,omitempty"` // key pattern of the list
 }
 
-// A subject is what a stream shows: the list, or the lock under key.
-type subject struct {
+// A topic is what a stream reports on: the list, or the lock key.
+type topic struct {
 	list bool
 	key  string
 }
 
-// subjectOf returns the subject of a query. A key may have any bytes.
-func subjectOf(query string) (subject, error) {
+// parseTopic parses a query string. The key may contain arbitrary bytes.
+func parseTopic(query string) (topic, error) {
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return subject{}, fmt.Errorf("the query cannot be read: %w", err)
+		return topic{}, fmt.Errorf("cannot parse the query: %w", err)
 	}
-	return subject{list: !values.Has("key"), key: values.Get("key")}, nil
+	return topic{list: !values.Has("key"), key: values.Get("key")}, nil
 }
 
-// name returns a name for the hub.
-func (s subject) name() string {
+// name identifies s in the hub.
+func (s topic) name() string {
 	if s.list {
 		return "list"
 	}
 	return "lock " + s.key
 }
 
-// stream sends messages of the subject in the query until the page goes away.
+// stream sends events for the requested topic until the client disconnects.
 func (s *Server) stream(w http.ResponseWriter, r *http.Request) {
-	if !ownPage(r.Header, s.served) {
-		http.Error(w, "the request was sent from another site", http.StatusForbidden)
+	if !sameOrigin(r.Header, s.hostAllowed) {
+		http.Error(w, "cross-site request rejected", http.StatusForbidden)
 		return
 	}
-	what, err := subjectOf(r.URL.RawQuery)
+	what, err := parseTopic(r.URL.RawQuery)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -66,13 +66,13 @@ func (s *Server) stream(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	defer s.hub.leave(sub)
-	s.follow(r.Context(), newEvents(w), sub)
+	defer s.hub.unsubscribe(sub)
+	s.forward(r.Context(), newEventWriter(w), sub)
 }
 
-// follow sends what sub gets, and a heartbeat, until a write fails, ctx ends or the
-// server stops.
-func (s *Server) follow(ctx context.Context, to *events, sub *subscriber) {
+// forward forwards sub's messages, plus heartbeats, until a write fails, ctx is
+// done or the server stops.
+func (s *Server) forward(ctx context.Context, to *eventWriter, sub *subscriber) {
 	beat := time.NewTicker(heartbeat)
 	defer beat.Stop()
 	greeting := hello{Break: s.AllowBreak, Redis: s.Redis}
@@ -80,16 +80,16 @@ func (s *Server) follow(ctx context.Context, to *events, sub *subscriber) {
 		greeting.Pattern = text(s.Pattern)
 	}
 	if s.AllowBreak {
-		greeting.Forgery = s.secret.forgeryToken()
+		greeting.Forgery = s.secret.csrfToken()
 	}
 	err := to.send("hello", encode(greeting))
 	for err == nil {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.hub.life.Done():
+		case <-s.hub.ctx.Done():
 			return
-		case message := <-sub.news:
+		case message := <-sub.messages:
 			err = to.send("news", message)
 		case <-beat.C:
 			err = to.write(": still here\n\n")
@@ -97,40 +97,39 @@ func (s *Server) follow(ctx context.Context, to *events, sub *subscriber) {
 	}
 }
 
-// events writes server-sent events.
-type events struct {
+// eventWriter writes server-sent events.
+type eventWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 }
 
-// newEvents begins the answer. A stream outlives the time limits of the server for
-// requests.
-func newEvents(w http.ResponseWriter) *events {
-	e := &events{w, http.NewResponseController(w)}
-	_ = e.control.SetReadDeadline(time.Time{}) // where it cannot be set, there is none
+// newEventWriter starts the response. A stream must outlive the server's timeouts.
+func newEventWriter(w http.ResponseWriter) *eventWriter {
+	e := &eventWriter{w, http.NewResponseController(w)}
+	_ = e.control.SetReadDeadline(time.Time{}) // fails only if unsupported
 	w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
-	w.Header().Set("X-Accel-Buffering", "no") // nginx would hold messages back
+	w.Header().Set("X-Accel-Buffering", "no") // stop nginx from buffering events
 	return e
 }
 
-// send writes one event. data has no line break.
-func (e *events) send(event string, data []byte) error {
+// send writes one event. The data must not contain a newline.
+func (e *eventWriter) send(event string, data []byte) error {
 	return e.write("event: " + event + "\ndata: " + string(data) + "\n\n")
 }
 
-func (e *events) write(text string) error {
-	_ = e.control.SetWriteDeadline(time.Now().Add(slowest)) // where it cannot be set, there is none
+func (e *eventWriter) write(text string) error {
+	_ = e.control.SetWriteDeadline(time.Now().Add(writeTimeout)) // fails only if unsupported
 	if _, err := e.w.Write([]byte(text)); err != nil {
 		return err
 	}
 	return e.control.Flush()
 }
 
-// encode returns v as JSON in one line.
+// encode returns v as single-line JSON.
 func encode(v any) []byte {
 	text, err := json.Marshal(v)
 	if err != nil {
-		panic(err) // the types of this package can all be encoded
+		panic(err) // cannot happen with this package's types
 	}
 	return text
 }

@@ -12,11 +12,11 @@ import (
 )
 
 // watch opens a stream and reads its greeting.
-func (s *site) watch(query string) *streamed {
+func (s *site) watch(query string) *eventReader {
 	s.t.Helper()
 	stream := s.events(query)
 	if h := stream.hello(); h.Break || h.Forgery != "" {
-		s.t.Errorf("the greeting allows to break locks: %+v", h)
+		s.t.Errorf("the greeting allows breaking locks: %+v", h)
 	}
 	return stream
 }
@@ -39,7 +39,7 @@ func TestStreamOfTheList(t *testing.T) {
 		if row != want {
 			t.Errorf("the row is %+v, want %+v", row, want)
 		}
-		// The page of the lock continues the time of the list.
+		// The lock's page reuses the list's first-seen time.
 		if v := news[lockView](s.watch("?key=invoice:42"), 0); v.Holders[0].Held != "1.0 s" {
 			t.Errorf("the page of the lock has %+v", v)
 		}
@@ -76,7 +76,7 @@ func TestStreamOfALock(t *testing.T) {
 	})
 }
 
-// The value of a key with data leaves the server only where a page needs it to break the lock.
+// A data key's value is sent only if the page needs it to break the lock.
 func TestStreamOfData(t *testing.T) {
 	for mayBreak, ref := range map[bool]string{false: "", true: "confidential"} {
 		inSite(t, Options{AllowBreak: mayBreak}, func(t *testing.T, on *redistest.Server, s *site) {
@@ -102,7 +102,7 @@ func TestStreamsReportAnOutage(t *testing.T) {
 			stream := s.watch(query)
 			before := news[view](stream, 0)
 			on.Link.Down()
-			var during view // comes after the random pauses of go-redis
+			var during view // arrives after go-redis's random backoff
 			if stream.next(&during); during.Error == "" || !during.Old || during.At != before.At {
 				t.Errorf("%q: during the outage: %+v", query, during)
 			}
@@ -127,8 +127,8 @@ func TestStreamsReportUnusableKeys(t *testing.T) {
 		if !strings.HasPrefix(v.Error, "unusable key") {
 			t.Errorf("with an empty hash tag: %+v", v)
 		}
-		if answer := s.do("GET", "/events?key=%zz", ""); answer.StatusCode != http.StatusBadRequest {
-			t.Errorf("a broken query: %s", answer.Status)
+		if resp := s.do("GET", "/events?key=%zz", ""); resp.StatusCode != http.StatusBadRequest {
+			t.Errorf("a broken query: %s", resp.Status)
 		}
 	})
 }
@@ -140,11 +140,11 @@ func (s *Server) sources() int {
 	return len(s.hub.feeds)
 }
 
-func TestRedisIsLeftAloneWithoutPages(t *testing.T) {
+func TestNoPollingWithoutPages(t *testing.T) {
 	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
-		streams := []*streamed{s.watch(""), s.watch(""), s.watch("?key=a"), s.watch("?key=b")}
+		streams := []*eventReader{s.watch(""), s.watch(""), s.watch("?key=a"), s.watch("?key=b")}
 		if n := s.sources(); n != 3 {
-			t.Errorf("%d sources run for 4 streams of 3 subjects", n)
+			t.Errorf("%d sources run for 4 streams of 3 topics", n)
 		}
 		for _, stream := range streams {
 			_ = stream.close()
@@ -156,19 +156,20 @@ func TestRedisIsLeftAloneWithoutPages(t *testing.T) {
 func TestPageThatDoesNotReadIsDropped(t *testing.T) {
 	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
 		news[listView](s.watch(""), 0)
-		redistest.After(t, listPause+slowest, func() bool { return s.sources() == 0 }, "it is dropped")
+		redistest.After(t, listPause+writeTimeout,
+			func() bool { return s.sources() == 0 }, "it is dropped")
 	})
 }
 
 func TestStreamsAreBounded(t *testing.T) {
 	inSite(t, Options{}, func(t *testing.T, _ *redistest.Server, s *site) {
-		for range mostStreams {
+		for range maxStreams {
 			s.watch("")
 		}
-		answer := s.do("GET", "/events", "")
-		text := s.text(answer)
-		if answer.StatusCode != http.StatusServiceUnavailable || !strings.Contains(text, "too many") {
-			t.Errorf("one more: %s: %s", answer.Status, text)
+		resp := s.do("GET", "/events", "")
+		text := s.text(resp)
+		if resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(text, "too many") {
+			t.Errorf("one more: %s: %s", resp.Status, text)
 		}
 		foreign := s.do("GET", "/events", "", header("Sec-Fetch-Site", "cross-site"))
 		if foreign.StatusCode != http.StatusForbidden {
@@ -188,7 +189,7 @@ func TestServerStops(t *testing.T) {
 		if _, err := io.Copy(io.Discard, stream.lines); err != nil || time.Since(start) != 0 {
 			t.Errorf("a stream ends after %v with %v", time.Since(start), err)
 		}
-		// http.Server looks for idle connections after 1 ms, plus up to 10 %.
+		// http.Server checks for idle connections after 1 ms, plus up to 10 %.
 		if took := <-stopped; took > 1100*time.Microsecond {
 			t.Errorf("it took %v to stop", took)
 		}
@@ -197,8 +198,8 @@ func TestServerStops(t *testing.T) {
 		s.watch("") // is not read, and so blocks a write
 		on.WaitIdle()
 		start := time.Now()
-		if s.stop(); time.Since(start) != longestStop {
-			t.Errorf("with a stuck page it took %v to stop, want %v", time.Since(start), longestStop)
+		if s.stop(); time.Since(start) != shutdownTimeout {
+			t.Errorf("stuck page: stopped after %v, want %v", time.Since(start), shutdownTimeout)
 		}
 	})
 }

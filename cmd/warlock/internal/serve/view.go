@@ -17,75 +17,71 @@ import (
 )
 
 const (
-	mostText  = 200     // characters of a key or ID that a page shows
-	mostNews  = 600     // characters of an error that a page shows
-	mostRef   = 4 << 10 // bytes of a key or ID to which a page can refer
-	mostLocks = 5000    // in the list
-	mostRows  = 200     // holders and waiters of one lock that a page names
-	mostNames = 10_000  // holders and waiters in which the list can search: those of the busiest locks
+	maxTextLen  = 200     // characters shown of a key or ID
+	maxErrorLen = 600     // characters shown of an error
+	maxRefBytes = 4 << 10 // bytes in a key or ID that a page can send back
+	maxLocks    = 5000    // locks in the list
+	maxRows     = 200     // holders, and waiters, listed on a lock's page
+	maxNames    = 10_000  // searchable holders and waiters, busiest locks first
 )
 
-// A listView is what the page of all locks shows. Times are texts, as people read
-// them.
+// A listView is the data for the list page. Durations are preformatted.
 type listView struct {
-	At    int64     `json:"at"` // when Locks were found (Unix, ms)
+	At    int64     `json:"at"` // when Locks were read, in Unix ms, or 0 if never
 	Locks []lockRow `json:"locks"`
-	More  int       `json:"more"`            // locks beside these
-	Error string    `json:"error,omitempty"` // of the newest look
-	Old   bool      `json:"old,omitempty"`   // it was broken off: Locks are of an earlier one
+	More  int       `json:"more"`            // number of locks omitted
+	Error string    `json:"error,omitempty"` // error from the latest poll
+	Old   bool      `json:"old,omitempty"`   // the poll failed, so Locks are stale
 
-	Searched int `json:"searched,omitempty"` // keys of Redis, if not all are searched yet
-	Unnamed  int `json:"unnamed,omitempty"`  // holders and waiters who are not in Names
+	Searched int `json:"searched,omitempty"` // keys scanned, until the first scan completes
+	Unnamed  int `json:"unnamed,omitempty"`  // holders and waiters missing from Names
 }
 
-// A lockRow is a row of a listView.
 type lockRow struct {
-	Ref     string `json:"ref"` // for URLs; empty: the key is too long
+	Ref     string `json:"ref"` // URL-encoded key, or "" if it is too long
 	Key     string `json:"key"`
 	Mode    string `json:"mode"`
-	Holder  string `json:"holder"`  // empty: the lock is free
-	Holders int    `json:"holders"` // how many there are
-	Limit   int    `json:"limit"`   // permits of a semaphore; 0: it is none, or that is not known
+	Holder  string `json:"holder"`  // empty if the lock is free
+	Holders int    `json:"holders"` // number of holders
+	Limit   int    `json:"limit"`   // semaphore limit, or 0 if none or unknown
 	Held    string `json:"held"`
 	Lease   string `json:"lease"`
 	Waiting int    `json:"waiting"`
-	Longest string `json:"longest"`         // empty: no waiter is named
-	HeldFor int64  `json:"heldFor"`         // as Held, to sort by (ms)
-	Names   string `json:"names,omitempty"` // of all holders and waiters, to search in
+	Longest string `json:"longest"`         // longest wait, or "" if no waiter is listed
+	HeldFor int64  `json:"heldFor"`         // Held in ms, for sorting
+	Names   string `json:"names,omitempty"` // holders and waiters, for searching
 
-	First string `json:"first,omitempty"` // as Holder, without the count of the others
-	State string `json:"state,omitempty"` // of the first holder, as in a holderRow
+	First string `json:"first,omitempty"` // Holder without "and N more"
+	State string `json:"state,omitempty"` // the first holder's holderRow.State
 }
 
-// A lockView is what the page of one lock shows.
+// A lockView is the data for a lock's page.
 type lockView struct {
-	At          int64       `json:"at"` // when the rest was found (Unix, ms); 0: never
+	At          int64       `json:"at"` // when the lock was read, in Unix ms, or 0 if never
 	Key         string      `json:"key"`
 	Mode        string      `json:"mode"`
-	Limit       int         `json:"limit"` // as in a lockRow
-	Fence       string      `json:"fence"` // empty: none is known
+	Limit       int         `json:"limit"` // see lockRow.Limit
+	Fence       string      `json:"fence"` // empty if unknown
 	Holders     []holderRow `json:"holders"`
-	MoreHolders int         `json:"moreHolders"` // beside these
+	MoreHolders int         `json:"moreHolders"` // number of holders omitted
 	Waiting     []waiterRow `json:"waiting"`
-	MoreWaiting int         `json:"moreWaiting"`     // beside these
-	Error       string      `json:"error,omitempty"` // of the newest look
-	Old         bool        `json:"old,omitempty"`   // it failed: the rest is of an earlier one
+	MoreWaiting int         `json:"moreWaiting"`     // number of waiters omitted
+	Error       string      `json:"error,omitempty"` // error from the latest poll
+	Old         bool        `json:"old,omitempty"`   // the poll failed, so the data is stale
 }
 
-// A holderRow is a holder in a lockView.
 type holderRow struct {
-	Ref   string `json:"ref"` // the ID, to break the lock by; empty: the ID is too long
+	Ref   string `json:"ref"` // URL-encoded ID for /break, or "" if too long or withheld
 	ID    string `json:"id"`
 	Owner string `json:"owner"`
 	Held  string `json:"held"`
 	Lease string `json:"lease"`
-	State string `json:"state,omitempty"` // see stateNames; with one, Held is empty
+	State string `json:"state,omitempty"` // from stateNames; if set, Held is empty
 }
 
 // stateNames names the states of holders that are not running.
 var stateNames = map[holder.State]string{holder.Finished: "finished", holder.Data: "data"}
 
-// A waiterRow is a waiter in a lockView.
 type waiterRow struct {
 	ID    string `json:"id"`
 	Owner string `json:"owner"`
@@ -93,9 +89,8 @@ type waiterRow struct {
 	For   string `json:"for"`
 }
 
-// viewOfList returns the view of a snapshot. Its times are as of when the locks were
-// found.
-func viewOfList(s board.Snapshot) listView {
+// newListView converts a snapshot. Durations are as of s.Found.
+func newListView(s board.Snapshot) listView {
 	view := listView{
 		At: s.Found.UnixMilli(), Locks: make([]lockRow, len(s.Locks)), More: s.More,
 		Error: errorText(s.Err), Old: !s.Found.Equal(s.At), Searched: s.Searched,
@@ -103,9 +98,9 @@ func viewOfList(s board.Snapshot) listView {
 	if s.Found.IsZero() {
 		view.At = 0
 	}
-	left := mostNames
+	left := maxNames
 	for i, l := range s.Locks {
-		view.Locks[i] = rowOf(l, s.Found)
+		view.Locks[i] = newLockRow(l, s.Found)
 		view.Locks[i].Names = names(l.Status, &left)
 		view.Unnamed += l.MoreHolders + l.MoreWaiting
 	}
@@ -113,7 +108,8 @@ func viewOfList(s board.Snapshot) listView {
 	return view
 }
 
-// names returns the IDs and owners of the holders and waiters of a lock, of whom left is the most.
+// names returns the IDs and owners of s's holders and waiters. It decrements *left
+// for each, and omits them once that budget is spent.
 func names(s warlock.Status, left *int) string {
 	var b strings.Builder
 	add := func(id, owner string) {
@@ -121,7 +117,7 @@ func names(s warlock.Status, left *int) string {
 			return
 		}
 		b.WriteString(text(id) + " ")
-		if !strings.Contains(id, owner) { // an ID names its owner, but not each character as it is
+		if !strings.Contains(id, owner) { // an ID embeds its owner, but not always verbatim
 			b.WriteString(text(owner) + " ")
 		}
 	}
@@ -136,13 +132,13 @@ func names(s warlock.Status, left *int) string {
 	return b.String()
 }
 
-func rowOf(l board.Lock, now time.Time) lockRow {
+func newLockRow(l board.Lock, now time.Time) lockRow {
 	row := lockRow{
 		Ref: ref(l.Key), Key: text(l.Key), Mode: l.Mode.String(), Limit: l.Limit,
 		Holders: len(l.Holders) + l.MoreHolders, Waiting: l.Waiters(),
 	}
 	if len(l.Holders) > 0 {
-		first := rowOfHolder(l.Holders[0], now.Sub(l.Since))
+		first := newHolderRow(l.Holders[0], now.Sub(l.Since))
 		row.Holder, row.First, row.State = first.Owner, first.Owner, first.State
 		if more := row.Holders - 1; more > 0 {
 			row.Holder += fmt.Sprintf(" and %d more", more)
@@ -158,8 +154,8 @@ func rowOf(l board.Lock, now time.Time) lockRow {
 	return row
 }
 
-// rowOfHolder returns the row of a holder that has been seen for that long.
-func rowOfHolder(h warlock.Holder, seen time.Duration) holderRow {
+// newHolderRow returns the row for a holder first seen the given time ago.
+func newHolderRow(h warlock.Holder, seen time.Duration) holderRow {
 	state := holder.StateOf(h)
 	row := holderRow{
 		Ref: ref(h.ID), ID: text(h.ID), Owner: holder.Label(h, owner(h.ID, h.Owner)),
@@ -176,10 +172,9 @@ func rowOfHolder(h warlock.Holder, seen time.Duration) holderRow {
 	return row
 }
 
-// viewOfLock returns the view of a lock. since has the time at which each holder was
-// first seen. They are in that order: Redis names those first whose leases last longest, which
-// changes with each renewal.
-func viewOfLock(s warlock.Status, since map[string]time.Time, now time.Time) lockView {
+// newLockView converts a status. It sorts holders by the first-seen times in since,
+// because Redis orders them by expiry, which changes at each renewal.
+func newLockView(s warlock.Status, since map[string]time.Time, now time.Time) lockView {
 	view := lockView{At: now.UnixMilli(), Key: text(s.Key), Mode: s.Mode.String(), Limit: s.Limit}
 	if s.Fence != 0 {
 		view.Fence = strconv.FormatInt(s.Fence, 10)
@@ -191,38 +186,38 @@ func viewOfLock(s warlock.Status, since map[string]time.Time, now time.Time) loc
 	holders, more := firstRows(inOrder)
 	view.MoreHolders = s.MoreHolders + more
 	for _, h := range holders {
-		view.Holders = append(view.Holders, rowOfHolder(h, now.Sub(since[h.ID])))
+		view.Holders = append(view.Holders, newHolderRow(h, now.Sub(since[h.ID])))
 	}
 	waiting, more := firstRows(s.Waiting)
 	view.MoreWaiting = s.MoreWaiting + more
 	for _, w := range waiting {
 		view.Waiting = append(view.Waiting, waiterRow{
-			ID: text(w.ID), Owner: owner(w.ID, w.Owner), Mode: w.Mode.String(), For: span.Text(w.For),
+			ID: text(w.ID), Owner: owner(w.ID, w.Owner), Mode: w.Mode.String(),
+			For: span.Text(w.For),
 		})
 	}
 	return view
 }
 
-// firstRows returns the rows that a page shows, and the number of the others.
+// firstRows returns the rows to show and the number omitted.
 func firstRows[T any](rows []T) (first []T, more int) {
-	n := min(len(rows), mostRows)
+	n := min(len(rows), maxRows)
 	return rows[:n], len(rows) - n
 }
 
-// ref returns s in a form that survives a URL, whatever its bytes are.
+// ref URL-encodes s, which may contain any bytes. It returns "" if s is too long.
 func ref(s string) string {
-	if len(s) > mostRef {
+	if len(s) > maxRefBytes {
 		return ""
 	}
 	return url.QueryEscape(s)
 }
 
-// text returns s for people. A text with bytes that no screen shows, or that change
-// how the rest of a line reads, is quoted as in Go.
-func text(s string) string { return safe.Name(s, mostText, "") }
+// text formats s for display. It uses Go quoting if s contains unprintable
+// characters or ones that change the text direction.
+func text(s string) string { return safe.Name(s, maxTextLen, "") }
 
-// owner returns the name of a holder or waiter: its owner, or its ID if the owner is
-// not known.
+// owner returns the display name of a holder or waiter: its owner, or else its ID.
 func owner(id, owner string) string {
 	if owner == "" {
 		return "ID " + text(id)
@@ -234,10 +229,10 @@ func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
-	return safe.Error(err, mostNews)
+	return safe.Error(err, maxErrorLen)
 }
 
-// lease returns what is left of a lease.
+// lease formats the time left on a lease.
 func lease(d time.Duration) string {
 	if d < 0 {
 		return span.Endless

@@ -12,7 +12,7 @@ import (
 )
 
 func TestText(t *testing.T) {
-	long := strings.Repeat("ü", mostText)
+	long := strings.Repeat("ü", maxTextLen)
 	for s, want := range map[string]string{
 		"invoice:42":      "invoice:42",
 		"größe/1 <b>&amp": "größe/1 <b>&amp",
@@ -20,7 +20,7 @@ func TestText(t *testing.T) {
 		"a\x00b":          `"a\x00b"`,
 		"a\xffb":          `"a\xffb"`,
 		"a\nb":            `"a\nb"`,
-		"a\u202eb":        `"a\u202eb"`, // turns the direction of what follows
+		"a\u202eb":        `"a\u202eb"`, // right-to-left override
 		`"a"`:             `"\"a\""`,
 		long:              long,
 		long + "x":        long + "…",
@@ -32,7 +32,7 @@ func TestText(t *testing.T) {
 	}
 }
 
-// everyByte has all bytes, and more than one kind of text.
+// everyByte returns all 256 byte values, URL syntax and non-ASCII text.
 func everyByte() string {
 	var b strings.Builder
 	for c := range 256 {
@@ -41,9 +41,9 @@ func everyByte() string {
 	return b.String() + "a/b?c=d&key=e#f%00%zz+ü漢 "
 }
 
-func TestRefSurvivesAnAddress(t *testing.T) {
+func TestRefSurvivesAURL(t *testing.T) {
 	for _, key := range []string{"invoice:42", "", "\x00", everyByte()} {
-		what, err := subjectOf("x=1&key=" + ref(key))
+		what, err := parseTopic("x=1&key=" + ref(key))
 		if err != nil || what.list || what.key != key {
 			t.Errorf("%q came back as %q: %v", key, what.key, err)
 		}
@@ -52,13 +52,13 @@ func TestRefSurvivesAnAddress(t *testing.T) {
 			t.Errorf("%q does not survive a URL: %v", key, err)
 		}
 	}
-	if ref(strings.Repeat("x", mostRef+1)) != "" {
-		t.Error("a page refers to a key of any length")
+	if ref(strings.Repeat("x", maxRefBytes+1)) != "" {
+		t.Error("an overlong key has a ref")
 	}
-	if _, err := subjectOf("key=%zz"); err == nil {
-		t.Error("a broken query is read")
+	if _, err := parseTopic("key=%zz"); err == nil {
+		t.Error("a malformed query is accepted")
 	}
-	if what, err := subjectOf(""); err != nil || !what.list {
+	if what, err := parseTopic(""); err != nil || !what.list {
 		t.Errorf("no key means %v, %v", what, err)
 	}
 }
@@ -73,14 +73,15 @@ func TestRowsOfAList(t *testing.T) {
 			Waiting: waiting, MoreWaiting: 5,
 		}},
 		{Since: now, Status: warlock.Status{
-			Key: "b", Mode: warlock.ModeWrite, Holders: []warlock.Holder{{ID: "plain", Remaining: -1}},
+			Key: "b", Mode: warlock.ModeWrite,
+			Holders: []warlock.Holder{{ID: "plain", Remaining: -1}},
 		}},
 		{Status: warlock.Status{Key: "c", Waiting: waiting[:1]}},
 		{Since: now, Status: warlock.Status{
 			Key: "d", Mode: warlock.ModePermit, Holders: readers, MoreHolders: 1, Limit: 5,
 		}},
 	}}
-	view := viewOfList(s)
+	view := newListView(s)
 	want := []lockRow{
 		{"a+b", "a b", "read", "web-1/7 and 2 more", 3, 0, "1 min 0 s", "8.0 s", 7, "9.0 s", 60_000,
 			"x web-1/7 y w1 w2 ", "web-1/7", ""},
@@ -101,19 +102,21 @@ func TestRowsOfAList(t *testing.T) {
 	}
 }
 
-// A list says of how many holders and waiters it has no name.
+// The list reports how many holders and waiters are not searchable.
 func TestNamesOfAListAreBounded(t *testing.T) {
-	busy := board.Lock{Status: warlock.Status{Waiting: make([]warlock.Waiter, mostNames+2), MoreWaiting: 3}}
+	busy := board.Lock{Status: warlock.Status{MoreWaiting: 3}}
+	busy.Waiting = make([]warlock.Waiter, maxNames+2)
 	busy.Holders = []warlock.Holder{{ID: "x", Owner: "a b"}}
 	quiet := board.Lock{Status: warlock.Status{Holders: busy.Holders}}
-	view := viewOfList(board.Snapshot{Locks: []board.Lock{busy, quiet}})
-	if view.Unnamed != 3+3+1 || view.Locks[1].Names != "" || !strings.HasPrefix(view.Locks[0].Names, "x a b ") {
+	view := newListView(board.Snapshot{Locks: []board.Lock{busy, quiet}})
+	if view.Unnamed != 3+3+1 || view.Locks[1].Names != "" ||
+		!strings.HasPrefix(view.Locks[0].Names, "x a b ") {
 		t.Errorf("%d are not named; the last lock has %q", view.Unnamed, view.Locks[1].Names)
 	}
 }
 
-// TestOldListKeepsItsTimes shows what an earlier look has found.
-func TestOldListKeepsItsTimes(t *testing.T) {
+// After a failed poll, times are as of the last successful one.
+func TestStaleListKeepsItsTimes(t *testing.T) {
 	found := time.UnixMilli(1000)
 	s := board.Snapshot{At: found.Add(time.Minute), Found: found, Locks: []board.Lock{
 		{Since: found.Add(-time.Second), Status: warlock.Status{
@@ -121,11 +124,11 @@ func TestOldListKeepsItsTimes(t *testing.T) {
 		}},
 	}}
 	s.Err = errors.New("warlock: list \"*\":\n no route")
-	v := viewOfList(s)
+	v := newListView(s)
 	if !v.Old || v.At != 1000 || v.Locks[0].Held != "1.0 s" || v.Error != `list "*": no route` {
 		t.Errorf("%+v", v)
 	}
-	if v := viewOfList(board.Snapshot{At: found, Err: s.Err}); !v.Old || v.At != 0 {
+	if v := newListView(board.Snapshot{At: found, Err: s.Err}); !v.Old || v.At != 0 {
 		t.Errorf("before anything was found: %+v", v)
 	}
 }
@@ -135,11 +138,11 @@ func TestViewOfALockIsBounded(t *testing.T) {
 		Key: "k", Holders: make([]warlock.Holder, 1000), MoreHolders: 5,
 		Waiting: make([]warlock.Waiter, 1000), MoreWaiting: 7, Fence: 1 << 60,
 	}
-	v := viewOfLock(s, nil, time.Now())
-	if len(v.Holders) != mostRows || v.MoreHolders != 1005-mostRows {
+	v := newLockView(s, nil, time.Now())
+	if len(v.Holders) != maxRows || v.MoreHolders != 1005-maxRows {
 		t.Errorf("%d holders and %d more", len(v.Holders), v.MoreHolders)
 	}
-	if len(v.Waiting) != mostRows || v.MoreWaiting != 1007-mostRows {
+	if len(v.Waiting) != maxRows || v.MoreWaiting != 1007-maxRows {
 		t.Errorf("%d waiters and %d more", len(v.Waiting), v.MoreWaiting)
 	}
 	if v.Fence != "1152921504606846976" {
@@ -152,7 +155,8 @@ func TestHoldersStayInOrder(t *testing.T) {
 	now := time.Now()
 	since := map[string]time.Time{"first": now.Add(-time.Minute), "b": now, "c": now}
 	holders := []warlock.Holder{{ID: "b", Owner: "web-2"}, {ID: "c", Owner: "web-1"}, {ID: "first"}}
-	v := viewOfLock(warlock.Status{Key: "k", Mode: warlock.ModePermit, Limit: 5, Holders: holders}, since, now)
+	s := warlock.Status{Key: "k", Mode: warlock.ModePermit, Limit: 5, Holders: holders}
+	v := newLockView(s, since, now)
 	if v.Holders[0].ID != "first" || v.Holders[1].ID != "c" || v.Holders[2].ID != "b" {
 		t.Errorf("the holders are %+v", v.Holders)
 	}
@@ -161,10 +165,10 @@ func TestHoldersStayInOrder(t *testing.T) {
 	}
 }
 
-func TestStillSeen(t *testing.T) {
+func TestUpdateSeen(t *testing.T) {
 	first, now := time.Unix(1, 0), time.Unix(9, 0)
 	before := map[string]time.Time{"a": first, "gone": first}
-	since := stillSeen(before, []warlock.Holder{{ID: "a"}, {ID: "b"}}, now)
+	since := updateSeen(before, []warlock.Holder{{ID: "a"}, {ID: "b"}}, now)
 	if len(since) != 2 || since["a"] != first || since["b"] != now {
 		t.Errorf("since %v", since)
 	}

@@ -10,36 +10,36 @@ import (
 )
 
 const (
-	listPause   = time.Second            // between two looks at all locks
-	lockPause   = 250 * time.Millisecond // between two looks at one lock
-	longestLook = 10 * time.Second       // at one lock
+	listPause      = time.Second            // between polls of the list
+	lockPause      = 250 * time.Millisecond // between polls of one lock
+	inspectTimeout = 10 * time.Second
 )
 
-// watchList looks at all locks until ctx ends. It never runs twice at once: the hub
-// sees to that.
+// watchList polls all locks until ctx is done. The hub never runs it twice
+// concurrently.
 func (s *Server) watchList(ctx context.Context, show func([]byte)) {
 	s.board.Run(ctx, func(found board.Snapshot) {
-		s.found.Store(&found)
-		show(encode(viewOfList(found)))
+		s.snapshot.Store(&found)
+		show(encode(newListView(found)))
 	})
 }
 
-// watchLock looks at the lock under key until ctx ends.
+// watchLock polls the lock key until ctx is done.
 func (s *Server) watchLock(ctx context.Context, key string, show func([]byte)) {
-	since := s.seen(key)
-	view := viewOfLock(warlock.Status{Key: key}, nil, time.UnixMilli(0))
+	since := s.firstSeen(key)
+	view := newLockView(warlock.Status{Key: key}, nil, time.UnixMilli(0))
 	for ctx.Err() == nil {
-		status, err := s.look(ctx, key)
+		status, err := s.inspect(ctx, key)
 		if ctx.Err() != nil {
 			return
 		}
 		view.Error, view.Old = errorText(err), err != nil
 		if err == nil {
 			now := time.Now()
-			since = stillSeen(since, status.Holders, now)
-			view = viewOfLock(status, since, now)
+			since = updateSeen(since, status.Holders, now)
+			view = newLockView(status, since, now)
 			if !s.AllowBreak && holder.StateOfAll(status) == holder.Data {
-				view.Holders[0].Ref = "" // it is the value, which only a break needs
+				view.Holders[0].Ref = "" // the key's value; send it only if needed for a break
 			}
 		}
 		show(encode(view))
@@ -50,15 +50,15 @@ func (s *Server) watchLock(ctx context.Context, key string, show func([]byte)) {
 	}
 }
 
-func (s *Server) look(ctx context.Context, key string) (warlock.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, longestLook)
+func (s *Server) inspect(ctx context.Context, key string) (warlock.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	return warlock.Inspect(ctx, s.Client, key)
 }
 
-// seen returns when the newest look at all locks had first seen the holder of key.
-func (s *Server) seen(key string) map[string]time.Time {
-	if found := s.found.Load(); found != nil {
+// firstSeen returns when the list first saw key's first holder, by ID, or nil.
+func (s *Server) firstSeen(key string) map[string]time.Time {
+	if found := s.snapshot.Load(); found != nil {
 		for _, l := range found.Locks {
 			if l.Key == key && len(l.Holders) > 0 {
 				return map[string]time.Time{l.Holders[0].ID: l.Since}
@@ -68,8 +68,8 @@ func (s *Server) seen(key string) map[string]time.Time {
 	return nil
 }
 
-// stillSeen returns when each of holders was first seen: as before says, or now.
-func stillSeen(
+// updateSeen returns each holder's first-seen time: from before, or else now.
+func updateSeen(
 	before map[string]time.Time, holders []warlock.Holder, now time.Time,
 ) map[string]time.Time {
 	since := make(map[string]time.Time, len(holders))

@@ -13,7 +13,6 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
 )
 
-// A page is what fills the screen.
 type page int
 
 const (
@@ -22,40 +21,40 @@ const (
 	helpPage
 )
 
-// A model is the state of the program. Update returns the next one.
+// A model is the Bubble Tea state of the UI.
 type model struct {
 	inspect func(key string) (warlock.Status, error)
-	every   time.Duration // between two looks at the open lock
-	redis   string        // names the server and its database
-	pattern string        // of the keys; empty: all locks
+	every   time.Duration // pause between polls of the open lock
+	redis   string        // server and database to display
+	pattern string        // Redis glob pattern, or "" for all locks
 
-	width, height int // of the terminal; 0: not yet known
+	width, height int // terminal size, or 0 if not yet known
 
-	picture   board.Snapshot // the last; its At is zero before the first
-	filter    string         // what the shown locks have in a key or name
-	filtering bool           // the filter is being typed
-	key       string         // of the chosen lock, and of the open one; empty: none
-	line      int            // of the chosen lock among those shown
-	moved     bool           // a lock was chosen by hand; else the busiest is
-	first     int            // the first of the locks in sight
+	snapshot  board.Snapshot // latest snapshot; At is zero until the first arrives
+	filter    string         // substring to find in keys, holders and waiters
+	filtering bool           // whether the filter is being typed
+	key       string         // key of the selected or open lock, or ""
+	selected  int            // index of the selected lock in the filtered list
+	moved     bool           // whether the user selected it; if not, the busiest is selected
+	first     int            // index of the first visible lock
 	page      page
-	back      page // where help goes back to
+	back      page // page to return to from help
 
-	opened int   // how often a lock was opened: answers about an earlier one are late
-	open   *look // at the open lock; nil: none has come
-	scroll int   // the first shown line of lockPage and helpPage
+	generation int         // incremented when a lock is opened or closed, to detect stale messages
+	open       *pollResult // latest result for the open lock, or nil
+	scroll     int         // first visible line of lockPage or helpPage
 }
 
-// A look is what Inspect said of the open lock.
-type look struct {
-	opened int
-	status warlock.Status // the last that was read
-	read   time.Time      // when it was; zero: never
-	err    error          // of this look
+// A pollResult is the result of polling the open lock.
+type pollResult struct {
+	generation int
+	status     warlock.Status // last status read successfully
+	read       time.Time      // when status was read, or zero if never
+	err        error          // error from this poll
 }
 
-// A tick asks for the next look at the open lock.
-type tick struct{ opened int }
+// A tick triggers the next poll of the open lock.
+type tick struct{ generation int }
 
 // Init implements tea.Model.
 func (m model) Init() tea.Cmd { return nil }
@@ -67,19 +66,19 @@ func (m model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case tea.WindowSizeMsg:
 		m.width, m.height = msg.Width, msg.Height
 	case board.Snapshot:
-		m.picture = msg
-	case look:
-		if m.page == listPage || msg.opened != m.opened {
+		m.snapshot = msg
+	case pollResult:
+		if m.page == listPage || msg.generation != m.generation {
 			return m, nil
 		}
 		if msg.err != nil && m.open != nil {
 			msg.status, msg.read = m.open.status, m.open.read
 		}
 		m.open = &msg
-		cmd = tea.Tick(m.every, func(time.Time) tea.Msg { return tick{msg.opened} })
+		cmd = tea.Tick(m.every, func(time.Time) tea.Msg { return tick{msg.generation} })
 	case tick:
-		if msg.opened == m.opened {
-			cmd = m.look()
+		if msg.generation == m.generation {
+			cmd = m.poll()
 		}
 	case tea.PasteMsg:
 		if m.filtering {
@@ -88,22 +87,22 @@ func (m model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case tea.KeyPressMsg:
 		m, cmd = m.press(msg)
 	}
-	return m.settled(), cmd
+	return m.normalized(), cmd
 }
 
-// look returns a command that looks at the open lock.
-func (m model) look() tea.Cmd {
-	key, opened := m.key, m.opened
+// poll returns a command that polls the open lock.
+func (m model) poll() tea.Cmd {
+	key, opened := m.key, m.generation
 	return func() tea.Msg {
 		status, err := m.inspect(key)
 		if err != nil {
-			return look{opened: opened, err: err}
+			return pollResult{generation: opened, err: err}
 		}
-		return look{opened, status, time.Now(), nil}
+		return pollResult{opened, status, time.Now(), nil}
 	}
 }
 
-// press is for a key.
+// press handles a key press.
 func (m model) press(msg tea.KeyPressMsg) (model, tea.Cmd) {
 	if m.filtering && msg.String() != "ctrl+c" {
 		return m.edit(msg), nil
@@ -124,8 +123,8 @@ func (m model) press(msg tea.KeyPressMsg) (model, tea.Cmd) {
 	case "enter", "right", "l":
 		if m.page == listPage && m.key != "" {
 			m.page, m.scroll, m.open, m.moved = lockPage, 0, nil, true
-			m.opened++
-			return m, m.look()
+			m.generation++
+			return m, m.poll()
 		}
 	case "/":
 		m.filtering = m.page == listPage
@@ -135,13 +134,13 @@ func (m model) press(msg tea.KeyPressMsg) (model, tea.Cmd) {
 	return m, nil
 }
 
-// goBack leaves a page, or drops the filter.
+// goBack leaves the current page or clears the filter.
 func (m model) goBack(key string) model {
 	switch m.page {
 	case helpPage:
 		m.page, m.scroll = m.back, 0
 	case lockPage:
-		m.page, m.opened = listPage, m.opened+1
+		m.page, m.generation = listPage, m.generation+1
 	case listPage:
 		if key == "esc" {
 			m.filter = ""
@@ -150,7 +149,7 @@ func (m model) goBack(key string) model {
 	return m
 }
 
-// edit is for a key while the filter is being typed.
+// edit handles a key press while the filter is being typed.
 func (m model) edit(msg tea.KeyPressMsg) model {
 	switch msg.String() {
 	case "esc":
@@ -170,7 +169,7 @@ func (m model) edit(msg tea.KeyPressMsg) model {
 	return m
 }
 
-// printable leaves characters out that are not printable.
+// printable removes unprintable characters from text.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !strconv.IsPrint(r) {
@@ -180,12 +179,12 @@ func printable(text string) string {
 	}, text)
 }
 
-// move is for a key that moves the choice, or scrolls.
+// move handles a key that moves the selection or scrolls.
 func (m model) move(key string) model {
 	by := map[string]int{
 		"down": 1, "j": 1, "up": -1, "k": -1,
-		"pgdown": m.room(), "space": m.room(), "ctrl+f": m.room(),
-		"pgup": -m.room(), "ctrl+b": -m.room(),
+		"pgdown": m.contentHeight(), "space": m.contentHeight(), "ctrl+f": m.contentHeight(),
+		"pgup": -m.contentHeight(), "ctrl+b": -m.contentHeight(),
 		"end": maxLines, "G": maxLines, "home": -maxLines, "g": -maxLines,
 	}[key]
 	if m.page != listPage {
@@ -193,43 +192,45 @@ func (m model) move(key string) model {
 		return m
 	}
 	if locks := m.locks(); len(locks) > 0 {
-		at := m.chosen(locks) + by
+		at := m.selectedIndex(locks) + by
 		m.key = locks[max(0, min(at, len(locks)-1))].Key
 		m.moved = by != -maxLines && (m.moved || by != 0)
 	}
 	return m
 }
 
-// maxLines is more than there are of anything.
+// maxLines exceeds the length of any list or page.
 const maxLines = 1 << 20
 
-// locks returns the locks of the picture that the filter lets through.
+// locks returns the locks in the snapshot that match the filter.
 func (m model) locks() []board.Lock {
 	if m.filter == "" {
-		return m.picture.Locks
+		return m.snapshot.Locks
 	}
-	return slices.DeleteFunc(slices.Clone(m.picture.Locks), func(l board.Lock) bool {
-		return !m.passes(l)
+	return slices.DeleteFunc(slices.Clone(m.snapshot.Locks), func(l board.Lock) bool {
+		return !m.matches(l)
 	})
 }
 
-// passes reports whether the key, a holder or a waiter of l has the filter in it.
-func (m model) passes(l board.Lock) bool {
+// matches reports whether l's key, holders or waiters contain the filter.
+func (m model) matches(l board.Lock) bool {
 	has := func(text string) bool { return strings.Contains(text, m.filter) }
 	return has(quote(l.Key)) ||
 		slices.ContainsFunc(l.Holders, func(h warlock.Holder) bool { return has(holderName(h)) }) ||
-		slices.ContainsFunc(l.Waiting, func(w warlock.Waiter) bool { return has(name(w.Owner, w.ID)) })
+		slices.ContainsFunc(l.Waiting, func(w warlock.Waiter) bool {
+			return has(name(w.Owner, w.ID))
+		})
 }
 
-// chosen returns where the chosen lock is in locks, which are not empty.
-func (m model) chosen(locks []board.Lock) int {
+// selectedIndex returns the index of the selected lock in locks, or 0 if it is absent.
+func (m model) selectedIndex(locks []board.Lock) int {
 	return max(0, slices.IndexFunc(locks, func(l board.Lock) bool { return l.Key == m.key }))
 }
 
-// settled returns m with a lock chosen and in sight. On lockPage the open lock stays,
-// also when it is free.
-func (m model) settled() model {
-	room := m.room()
+// normalized returns m with a valid, visible selection and scroll position. On
+// lockPage the open lock stays selected, even once it is free.
+func (m model) normalized() model {
+	room := m.contentHeight()
 	if m.page != listPage {
 		lines := len(m.body())
 		m.scroll = max(0, min(m.scroll, lines-room))
@@ -244,10 +245,10 @@ func (m model) settled() model {
 	if m.moved {
 		at = slices.IndexFunc(locks, func(l board.Lock) bool { return l.Key == m.key })
 	}
-	if at < 0 { // it is gone: the lock that is now in its line is chosen
-		at = max(0, min(m.line, len(locks)-1))
+	if at < 0 { // the lock is gone: select the one that took its row
+		at = max(0, min(m.selected, len(locks)-1))
 	}
-	m.key, m.line = locks[at].Key, at
+	m.key, m.selected = locks[at].Key, at
 	m.first = max(0, min(m.first, at, len(locks)-room))
 	m.first = max(m.first, at-room+1)
 	return m

@@ -18,9 +18,9 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
-// noon is when the pictures of these tests are of.
+// noon is the time of the test snapshots.
 var noon = time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 
 func writer(key, owner string, held time.Duration, waits ...time.Duration) board.Lock {
@@ -38,8 +38,8 @@ func writer(key, owner string, held time.Duration, waits ...time.Duration) board
 	return l
 }
 
-// picture is one with locks of all kinds.
-func picture() board.Snapshot {
+// snapshot returns a snapshot with every kind of lock.
+func snapshot() board.Snapshot {
 	free := board.Lock{Since: noon}
 	free.Key = "left"
 	free.Waiting = []warlock.Waiter{{ID: "x-1", Mode: warlock.ModeWrite, For: time.Second}}
@@ -59,7 +59,7 @@ func picture() board.Snapshot {
 	}}
 }
 
-// semaphore is a lock of which 5 permits can be held.
+// semaphore returns a semaphore with a limit of 5.
 func semaphore(key string, held int, waits ...time.Duration) board.Lock {
 	l := writer(key, "api-1/30", time.Minute, waits...)
 	l.Mode, l.Limit = warlock.ModePermit, 5
@@ -72,7 +72,7 @@ func semaphore(key string, held int, waits ...time.Duration) board.Lock {
 	return l
 }
 
-// press is a key as the terminal sends it.
+// press returns the message for the named key.
 func press(name string) tea.KeyPressMsg {
 	codes := map[string]rune{
 		"up": tea.KeyUp, "down": tea.KeyDown, "pgup": tea.KeyPgUp, "pgdown": tea.KeyPgDown,
@@ -88,8 +88,8 @@ func press(name string) tea.KeyPressMsg {
 	return tea.KeyPressMsg{Code: []rune(name)[0], Text: name}
 }
 
-// after returns m after messages, of which a string is a key, and the last command.
-func after(t *testing.T, m model, msgs ...any) (model, tea.Cmd) {
+// apply applies msgs to m and returns the last command. Strings are key presses.
+func apply(t *testing.T, m model, msgs ...any) (model, tea.Cmd) {
 	t.Helper()
 	var cmd tea.Cmd
 	for _, msg := range msgs {
@@ -104,8 +104,8 @@ func after(t *testing.T, m model, msgs ...any) (model, tea.Cmd) {
 	return m, cmd
 }
 
-// check fails the test if the screen of m does not fit the terminal, or has an escape
-// sequence that is not of colours.
+// check fails the test if the screen does not fit the terminal or contains control
+// characters other than styling.
 func check(t *testing.T, m model) {
 	t.Helper()
 	if m.width <= 0 || m.height <= 0 {
@@ -160,23 +160,24 @@ func size(width, height int) tea.WindowSizeMsg {
 	return tea.WindowSizeMsg{Width: width, Height: height}
 }
 
-// start is a model that has inspected.
-func start(status warlock.Status, err error) model {
+// newModel returns a model whose inspect function returns status and err.
+func newModel(status warlock.Status, err error) model {
 	inspect := func(string) (warlock.Status, error) { return status, err }
 	return model{every: time.Hour, redis: "redis://localhost:6379/0", inspect: inspect}
 }
 
 func TestScreens(t *testing.T) {
-	failed := picture()
+	failed := snapshot()
 	failed.At = noon.Add(3 * time.Second)
 	failed.Err = errors.New("warlock: list \"*\": dial tcp: refused\x1b[2J")
-	many := picture()
+	many := snapshot()
 	many.More = 200
-	searching := picture()
+	searching := snapshot()
 	searching.Searched = 1_240_000
-	opened := look{opened: 1, status: picture().Locks[0].Status, read: noon.Add(time.Second)}
+	opened := pollResult{1, snapshot().Locks[0].Status, noon.Add(time.Second), nil}
 	opened.status.MoreWaiting = 12
-	lost := look{opened: 1, err: errors.New("warlock: dial tcp: refused")}
+	free := pollResult{generation: 1, read: noon}
+	lost := pollResult{generation: 1, err: errors.New("warlock: dial tcp: refused")}
 	for name, c := range map[string]struct {
 		size tea.WindowSizeMsg
 		msgs []any
@@ -185,40 +186,40 @@ func TestScreens(t *testing.T) {
 		"empty":       {size(80, 12), []any{board.Snapshot{At: noon, Found: noon}}},
 		"searching":   {size(80, 12), []any{searching}},
 		"none-yet":    {size(80, 12), []any{board.Snapshot{At: noon, Found: noon, Searched: 1000}}},
-		"100x16":      {size(100, 16), []any{picture()}},
+		"100x16":      {size(100, 16), []any{snapshot()}},
 		"80x24":       {size(80, 24), []any{many, "down", "down"}},
-		"60x10":       {size(60, 10), []any{picture()}},
-		"40x8":        {size(40, 8), []any{picture()}},
-		"20x5":        {size(20, 5), []any{picture(), "end"}},
-		"8x3":         {size(8, 3), []any{picture()}},
-		"error":       {size(80, 12), []any{picture(), failed}},
+		"60x10":       {size(60, 10), []any{snapshot()}},
+		"40x8":        {size(40, 8), []any{snapshot()}},
+		"20x5":        {size(20, 5), []any{snapshot(), "end"}},
+		"8x3":         {size(8, 3), []any{snapshot()}},
+		"error":       {size(80, 12), []any{snapshot(), failed}},
 		"error-first": {size(80, 12), []any{board.Snapshot{At: noon, Err: failed.Err}}},
-		"filter":      {size(80, 12), []any{picture(), "/", "w", "e", "b"}},
-		"filter-none": {size(80, 12), []any{picture(), "/", "x", "y", "z", "enter"}},
-		"lock":        {size(80, 14), []any{picture(), "enter", opened}},
-		"lock-40x8":   {size(40, 8), []any{picture(), "enter", opened, "down", "down"}},
-		"lock-error":  {size(80, 14), []any{picture(), "enter", opened, lost}},
-		"lock-free":   {size(80, 12), []any{picture(), "enter", look{opened: 1, read: noon}}},
-		"help":        {size(80, 24), []any{picture(), "?"}},
+		"filter":      {size(80, 12), []any{snapshot(), "/", "w", "e", "b"}},
+		"filter-none": {size(80, 12), []any{snapshot(), "/", "x", "y", "z", "enter"}},
+		"lock":        {size(80, 14), []any{snapshot(), "enter", opened}},
+		"lock-40x8":   {size(40, 8), []any{snapshot(), "enter", opened, "down", "down"}},
+		"lock-error":  {size(80, 14), []any{snapshot(), "enter", opened, lost}},
+		"lock-free":   {size(80, 12), []any{snapshot(), "enter", free}},
+		"help":        {size(80, 24), []any{snapshot(), "?"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, _ := after(t, start(warlock.Status{}, nil), append([]any{c.size}, c.msgs...)...)
+			m, _ := apply(t, newModel(warlock.Status{}, nil), append([]any{c.size}, c.msgs...)...)
 			golden(t, m, name)
 		})
 	}
 }
 
-func TestScreensOfSemaphores(t *testing.T) {
+func TestSemaphoreScreens(t *testing.T) {
 	permits := board.Snapshot{At: noon, Found: noon, Locks: []board.Lock{
-		semaphore("geocoder", 5, time.Minute), semaphore("imports", 3), picture().Locks[2],
+		semaphore("geocoder", 5, time.Minute), semaphore("imports", 3), snapshot().Locks[2],
 	}}
-	m, _ := after(t, start(warlock.Status{}, nil), size(80, 12), permits)
+	m, _ := apply(t, newModel(warlock.Status{}, nil), size(80, 12), permits)
 	golden(t, m, "permits")
-	m, _ = after(t, m, "down", "enter")
+	m, _ = apply(t, m, "down", "enter")
 	golden(t, m, "permits-open")
 }
 
-func TestScreensOfHoldersThatDoNotRun(t *testing.T) {
+func TestFinishedAndDataScreens(t *testing.T) {
 	finished := writer("cron:report", "cron-1/7", time.Hour)
 	finished.Holders[0].ID = "018f3c2a-77aa-4bcd-8def-0123456789ab:01/cron-1/7"
 	finished.Holders[0].Remaining = 50 * time.Minute
@@ -227,11 +228,11 @@ func TestScreensOfHoldersThatDoNotRun(t *testing.T) {
 	s := board.Snapshot{At: noon, Found: noon, Locks: []board.Lock{
 		data, finished, semaphore("imports:eu-west-1", 3),
 	}}
-	m, _ := after(t, start(warlock.Status{}, nil), size(80, 12), s)
+	m, _ := apply(t, newModel(warlock.Status{}, nil), size(80, 12), s)
 	golden(t, m, "not-running")
-	m, _ = after(t, m, "enter")
+	m, _ = apply(t, m, "enter")
 	golden(t, m, "lock-data")
-	m, _ = after(t, m, "esc", "down", "enter")
+	m, _ = apply(t, m, "esc", "down", "enter")
 	golden(t, m, "lock-finished")
 }
 
@@ -240,7 +241,7 @@ func TestErrorIsNotShownAsNoLocks(t *testing.T) {
 	err := errors.New("WRONGPASS " + strings.Repeat("and so on ", 8) + "until the end")
 	for _, found := range []time.Time{{}, noon.Add(-time.Minute), noon} {
 		s := board.Snapshot{At: noon, Found: found, Err: err}
-		m, _ := after(t, start(warlock.Status{}, nil), size(80, 12), s)
+		m, _ := apply(t, newModel(warlock.Status{}, nil), size(80, 12), s)
 		got := screen(m)
 		if strings.Contains(got, "No lock") || strings.Contains(got, "0 locks") ||
 			!strings.Contains(got, "until the end") {
@@ -253,117 +254,117 @@ func TestErrorIsNotShownAsNoLocks(t *testing.T) {
 }
 
 func TestEverySizeFits(t *testing.T) {
-	failed := picture()
+	failed := snapshot()
 	failed.Err, failed.More = errors.New(strings.Repeat("failed ", 50)), 10
-	m, _ := after(t, start(picture().Locks[0].Status, nil), size(80, 24), picture())
+	m, _ := apply(t, newModel(snapshot().Locks[0].Status, nil), size(80, 24), snapshot())
 	for _, msgs := range [][]any{
 		{board.Snapshot{At: noon, Found: noon}}, {board.Snapshot{At: noon, Err: failed.Err}},
-		{picture()}, {"end"}, {failed}, {"/", "w"}, {"enter", "enter"}, {"end"}, {"?"}, {"end"},
+		{snapshot()}, {"end"}, {failed}, {"/", "w"}, {"enter", "enter"}, {"end"}, {"?"}, {"end"},
 	} {
-		m, _ = after(t, m, msgs...)
-		// The width decides what a line has, and the height which lines there are.
+		m, _ = apply(t, m, msgs...)
+		// The width affects each line's content, and the height which lines are shown.
 		for width := 1; width < 130; width += 3 {
-			m, _ = after(t, m, size(width, 12))
+			m, _ = apply(t, m, size(width, 12))
 		}
 		for height := 1; height < 30; height++ {
-			m, _ = after(t, m, size(1, height), size(70, height))
+			m, _ = apply(t, m, size(1, height), size(70, height))
 		}
 	}
 }
 
-func TestTheChoiceFollowsItsLock(t *testing.T) {
-	m, _ := after(t, start(warlock.Status{}, nil), size(80, 24), picture())
+func TestSelectionFollowsItsLock(t *testing.T) {
+	m, _ := apply(t, newModel(warlock.Status{}, nil), size(80, 24), snapshot())
 	if m.key != "invoice:42" {
-		t.Errorf("at first, %q is chosen", m.key)
+		t.Errorf("at first, %q is selected", m.key)
 	}
-	turned := picture()
-	turned.Locks[0], turned.Locks[2] = turned.Locks[2], turned.Locks[0]
-	if m, _ := after(t, m, turned); m.key != "price-list" {
-		t.Errorf("where nobody has moved, %q is chosen, not the busiest", m.key)
+	reordered := snapshot()
+	reordered.Locks[0], reordered.Locks[2] = reordered.Locks[2], reordered.Locks[0]
+	if m, _ := apply(t, m, reordered); m.key != "price-list" {
+		t.Errorf("before any key press, %q is selected, not the busiest", m.key)
 	}
-	m, _ = after(t, m, "down", "j", "k", "up", "up", "down")
+	m, _ = apply(t, m, "down", "j", "k", "up", "up", "down")
 	if m.key != "left" {
-		t.Errorf("after moving, %q is chosen", m.key)
+		t.Errorf("after moving, %q is selected", m.key)
 	}
-	turned.Locks[1], turned.Locks[4] = turned.Locks[4], turned.Locks[1]
-	m, _ = after(t, m, turned)
-	if m.key != "left" || m.line != 4 {
-		t.Errorf("the choice is %q in line %d, not where its lock is now", m.key, m.line)
+	reordered.Locks[1], reordered.Locks[4] = reordered.Locks[4], reordered.Locks[1]
+	m, _ = apply(t, m, reordered)
+	if m.key != "left" || m.selected != 4 {
+		t.Errorf("the selection is %q in row %d; it did not follow its lock", m.key, m.selected)
 	}
-	turned.Locks = turned.Locks[:4]
-	m, _ = after(t, m, turned)
-	if m.key != turned.Locks[3].Key {
-		t.Errorf("when its lock is gone, %q is chosen, not the last", m.key)
+	reordered.Locks = reordered.Locks[:4]
+	m, _ = apply(t, m, reordered)
+	if m.key != reordered.Locks[3].Key {
+		t.Errorf("when its lock is gone, %q is selected, not the last", m.key)
 	}
-	m, _ = after(t, m, board.Snapshot{At: noon, Found: noon}, "down", "enter", picture())
+	m, _ = apply(t, m, board.Snapshot{At: noon, Found: noon}, "down", "enter", snapshot())
 	if m.key != "invoice:42" || m.page != listPage {
-		t.Errorf("after a picture without locks, %q is chosen", m.key)
+		t.Errorf("after an empty snapshot, %q is selected", m.key)
 	}
-	m, _ = after(t, m, "G", "g", turned)
+	m, _ = apply(t, m, "G", "g", reordered)
 	if m.key != "price-list" {
-		t.Errorf("after g, %q is chosen, not the busiest", m.key)
+		t.Errorf("after g, %q is selected, not the busiest", m.key)
 	}
 }
 
 func TestFilter(t *testing.T) {
-	m, _ := after(t, start(warlock.Status{}, nil), size(80, 24), picture())
-	m, _ = after(t, m, "/", "a", "backspace", "q", "?", "ctrl+u", "4", "2")
+	m, _ := apply(t, newModel(warlock.Status{}, nil), size(80, 24), snapshot())
+	m, _ = apply(t, m, "/", "a", "backspace", "q", "?", "ctrl+u", "4", "2")
 	if m.filter != "42" || len(m.locks()) != 1 || m.page != listPage {
-		t.Errorf("filter %q lets %d locks through", m.filter, len(m.locks()))
+		t.Errorf("filter %q matches %d locks", m.filter, len(m.locks()))
 	}
-	m, _ = after(t, m, tea.PasteMsg{Content: "\x1b[2J\n"}, "enter", "esc")
+	m, _ = apply(t, m, tea.PasteMsg{Content: "\x1b[2J\n"}, "enter", "esc")
 	if m.filter != "" || m.filtering {
 		t.Errorf("after esc the filter is %q", m.filter)
 	}
-	m, _ = after(t, m, "/", tea.PasteMsg{Content: "api\x1b\n-1"}, "enter")
+	m, _ = apply(t, m, "/", tea.PasteMsg{Content: "api\x1b\n-1"}, "enter")
 	if m.filter != "api-1" || m.key != "price-list" {
-		t.Errorf("filter %q, chosen %q", m.filter, m.key)
+		t.Errorf("filter %q, selected %q", m.filter, m.key)
 	}
-	if m, _ := after(t, m, "/", "ctrl+u", "w", "0"); m.key != "invoice:42" {
-		t.Errorf("filter %q, a waiter, chooses %q", m.filter, m.key)
+	if m, _ := apply(t, m, "/", "ctrl+u", "w", "0"); m.key != "invoice:42" {
+		t.Errorf("filter %q, a waiter, selects %q", m.filter, m.key)
 	}
-	if m, _ = after(t, m, "/", "esc"); m.filter != "" || m.filtering {
+	if m, _ = apply(t, m, "/", "esc"); m.filter != "" || m.filtering {
 		t.Errorf("after esc while typing the filter is %q", m.filter)
 	}
 }
 
 func TestOpenLock(t *testing.T) {
-	status := picture().Locks[0].Status
-	m, cmd := after(t, start(status, nil), size(80, 24), picture(), "enter")
+	status := snapshot().Locks[0].Status
+	m, cmd := apply(t, newModel(status, nil), size(80, 24), snapshot(), "enter")
 	if m.page != lockPage || cmd == nil || !strings.Contains(screen(m), "web-1/4711") {
 		t.Fatalf("enter opens no lock:\n%s", screen(m))
 	}
-	answer := cmd()
-	m, cmd = after(t, m, answer)
+	result := cmd()
+	m, cmd = apply(t, m, result)
 	if m.open == nil || !reflect.DeepEqual(m.open.status, status) || cmd == nil {
-		t.Fatal("the answer is not shown, or no other look is to come")
+		t.Fatal("the result is not shown, or no further poll is scheduled")
 	}
-	m, cmd = after(t, m, tick{m.opened})
+	m, cmd = apply(t, m, tick{m.generation})
 	if cmd == nil {
-		t.Error("a tick asks for no look")
+		t.Error("a tick does not trigger a poll")
 	}
-	m, _ = after(t, m, "?", answer, "?", "esc")
+	m, _ = apply(t, m, "?", result, "?", "esc")
 	if m.page != listPage {
 		t.Errorf("esc leaves page %v", m.page)
 	}
-	if _, cmd = after(t, m, answer); cmd != nil {
-		t.Error("a late answer asks for another look")
+	if _, cmd = apply(t, m, result); cmd != nil {
+		t.Error("a stale result schedules another poll")
 	}
-	if _, cmd = after(t, m, tick{1}); cmd != nil {
-		t.Error("a late tick asks for a look")
+	if _, cmd = apply(t, m, tick{1}); cmd != nil {
+		t.Error("a stale tick triggers a poll")
 	}
-	m.inspect = func(string) (warlock.Status, error) { return warlock.Status{}, errors.New("away") }
-	m, cmd = after(t, m, "enter")
-	m, cmd = after(t, m, cmd())
-	if cmd == nil || !strings.Contains(screen(m), "away") {
-		t.Errorf("an error is not shown, or ends the looks:\n%s", screen(m))
+	m.inspect = func(string) (warlock.Status, error) { return warlock.Status{}, errors.New("down") }
+	m, cmd = apply(t, m, "enter")
+	m, cmd = apply(t, m, cmd())
+	if cmd == nil || !strings.Contains(screen(m), "down") {
+		t.Errorf("an error is not shown, or stops the polling:\n%s", screen(m))
 	}
 }
 
 func TestQuit(t *testing.T) {
-	m, _ := after(t, start(warlock.Status{}, nil), size(80, 24), picture())
-	filtering, _ := after(t, m, "/")
-	lock, _ := after(t, m, "enter")
+	m, _ := apply(t, newModel(warlock.Status{}, nil), size(80, 24), snapshot())
+	filtering, _ := apply(t, m, "/")
+	lock, _ := apply(t, m, "enter")
 	for name, c := range map[string]struct {
 		m   model
 		key string
@@ -371,12 +372,12 @@ func TestQuit(t *testing.T) {
 		"q": {m, "q"}, "ctrl+c": {m, "ctrl+c"},
 		"q in a lock": {lock, "q"}, "ctrl+c in the filter": {filtering, "ctrl+c"},
 	} {
-		_, cmd := after(t, c.m, c.key)
+		_, cmd := apply(t, c.m, c.key)
 		if cmd == nil || cmd() != (tea.QuitMsg{}) {
 			t.Errorf("%s does not quit", name)
 		}
 	}
-	if _, cmd := after(t, m, "ctrl+z"); cmd == nil || cmd() != (tea.SuspendMsg{}) {
+	if _, cmd := apply(t, m, "ctrl+z"); cmd == nil || cmd() != (tea.SuspendMsg{}) {
 		t.Error("ctrl+z does not suspend")
 	}
 }

@@ -7,28 +7,27 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// A Column of a table.
+// A Column describes one column of a table.
 type Column struct {
-	Title, Short string // Short: the title where room is short; empty: Title
-	Right        bool   // its cells stand at the right
-	Least        int    // cells to which it may be narrowed; 0: it is never narrowed
-	Rank         int    // columns of a higher rank are left out first; 0: never
+	Title, Short string // Short, if set, replaces Title when space is tight
+	Right        bool   // right-aligned
+	Least        int    // minimum width, or 0 to never shrink
+	Rank         int    // higher ranks are dropped first; 0 is never dropped
 }
 
-// gutter is the room at the left of a table, where the chosen row is marked; gap is
-// the room between two columns.
+// gutter is the width of the selection mark; gap is the space between columns.
 const gutter, gap = 2, 2
 
-// A table has columns that fit into a width.
+// A table is a set of columns laid out for a given width.
 type table struct {
 	columns []Column
 	titles  []string
-	index   []int // of each column, in the rows
+	index   []int // each column's index in a row
 	widths  []int
 }
 
-// layout chooses the columns that fit into width cells, and the width of each. Where
-// room is short, it shortens titles, then narrows columns, then leaves columns out.
+// layout fits columns into width terminal cells. If space is tight, it shortens
+// titles, then shrinks columns, then drops columns.
 func layout(columns []Column, rows [][]string, width int) table {
 	t := table{columns: slices.Clone(columns)}
 	for i, c := range columns {
@@ -43,7 +42,7 @@ func layout(columns []Column, rows [][]string, width int) table {
 		}
 		t.measure(rows)
 	}
-	for t.narrow(width); t.excess(width) > 0 && t.leaveOut(); t.narrow(width) {
+	for t.shrink(width); t.excess(width) > 0 && t.dropColumn(); t.shrink(width) {
 		t.measure(rows)
 	}
 	if over := t.excess(width); over > 0 { // one column is left
@@ -53,7 +52,7 @@ func layout(columns []Column, rows [][]string, width int) table {
 	return t
 }
 
-// Lines returns the header and the rows of a table that is width cells wide at most.
+// Lines formats a header and rows to fit in width terminal cells.
 func Lines(columns []Column, rows [][]string, width int) []string {
 	t := layout(columns, rows, width+gutter) // no row is marked
 	lines := []string{t.header()}
@@ -78,7 +77,7 @@ func (t *table) measure(rows [][]string) {
 	}
 }
 
-// excess returns by how much the table is too wide.
+// excess returns the number of cells by which the table exceeds width.
 func (t *table) excess(width int) int {
 	total := gutter + gap*(len(t.widths)-1)
 	for _, w := range t.widths {
@@ -87,12 +86,13 @@ func (t *table) excess(width int) int {
 	return total - width
 }
 
-// narrow takes the excess from the widest columns that may be narrowed.
-func (t *table) narrow(width int) {
+// shrink shrinks the widest shrinkable columns until the table fits.
+func (t *table) shrink(width int) {
 	for over := t.excess(width); over > 0; over-- {
 		widest := -1
 		for i, c := range t.columns {
-			if c.Least > 0 && t.widths[i] > c.Least && (widest < 0 || t.widths[i] > t.widths[widest]) {
+			canShrink := c.Least > 0 && t.widths[i] > c.Least
+			if canShrink && (widest < 0 || t.widths[i] > t.widths[widest]) {
 				widest = i
 			}
 		}
@@ -103,9 +103,8 @@ func (t *table) narrow(width int) {
 	}
 }
 
-// leaveOut takes the column of the highest rank out, and reports whether there was
-// one.
-func (t *table) leaveOut() bool {
+// dropColumn drops the highest-ranked column and reports whether there was one.
+func (t *table) dropColumn() bool {
 	out := 0
 	for i, c := range t.columns {
 		if c.Rank > t.columns[out].Rank {
@@ -120,22 +119,21 @@ func (t *table) leaveOut() bool {
 	return true
 }
 
-// header returns the line with the titles.
 func (t *table) header() string { return t.line("", t.titles) }
 
-// row returns the line of a row, after mark.
+// row formats one row, with mark in the gutter.
 func (t *table) row(mark string, cells []string) string {
-	chosen := make([]string, len(t.index))
+	visible := make([]string, len(t.index))
 	for i, index := range t.index {
-		chosen[i] = cells[index]
+		visible[i] = cells[index]
 	}
-	return t.line(mark, chosen)
+	return t.line(mark, visible)
 }
 
 func (t *table) line(mark string, cells []string) string {
 	fitted := make([]string, len(cells))
 	for i, cell := range cells {
-		fitted[i] = fit(short(cell, t.widths[i]), t.widths[i], t.columns[i].Right)
+		fitted[i] = fit(elide(cell, t.widths[i]), t.widths[i], t.columns[i].Right)
 	}
 	return fit(mark, gutter, false) + strings.Join(fitted, strings.Repeat(" ", gap))
 }

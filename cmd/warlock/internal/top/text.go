@@ -14,42 +14,41 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
 )
 
-// longestText is how much of a key or an owner is looked at. No terminal is so wide.
-const longestText = 512
+// maxTextLen limits the length of a key or owner. No terminal is this wide.
+const maxTextLen = 512
 
-// quote returns a name so that a terminal can show it.
-func quote(name string) string { return safe.Name(name, longestText, `"\`) }
+// quote makes a name safe to print on a terminal.
+func quote(name string) string { return safe.Name(name, maxTextLen, `"\`) }
 
-// clean is quote for an error.
-func clean(err error) string { return safe.Error(err, longestText) }
+// errorText makes an error safe to print on a terminal.
+func errorText(err error) string { return safe.Error(err, maxTextLen) }
 
-// ellipsis stands for the part of a text for which there is no room.
 const ellipsis = "…"
 
-// cut shortens text to width cells of a terminal.
-func cut(text string, width int) string {
+// truncate truncates text to width terminal cells.
+func truncate(text string, width int) string {
 	return ansi.Truncate(text, max(width, 0), ellipsis)
 }
 
-// short shortens a name to width cells. It takes them out of the middle: the names of pods
-// differ at their ends. So it keeps more of the end than of the start.
-func short(name string, width int) string {
+// elide shortens name to width cells by eliding the middle. It keeps more of the
+// end, because that is where pod names differ.
+func elide(name string, width int) string {
 	total := ansi.StringWidth(name)
 	if total <= width || width < 3 {
-		return cut(name, width)
+		return truncate(name, width)
 	}
 	start := ansi.Truncate(name, (width-1)*2/5, "")
 	room := width - 1 - ansi.StringWidth(start)
 	end := ansi.TruncateLeft(name, total-room, "")
-	if ansi.StringWidth(end) > room { // it begins with a half of a wide character
+	if ansi.StringWidth(end) > room { // the cut fell inside a wide character
 		end = ansi.TruncateLeft(name, total-room+1, "")
 	}
 	return start + ellipsis + end
 }
 
-// fit brings text to width cells of a terminal.
+// fit truncates or pads text to exactly width terminal cells.
 func fit(text string, width int, right bool) string {
-	text = cut(text, width)
+	text = truncate(text, width)
 	space := strings.Repeat(" ", max(width-ansi.StringWidth(text), 0))
 	if right {
 		return space + text
@@ -57,8 +56,8 @@ func fit(text string, width int, right bool) string {
 	return text + space
 }
 
-// brief returns a duration in six cells at most.
-func brief(d time.Duration) string {
+// shortDuration formats a duration in at most six cells.
+func shortDuration(d time.Duration) string {
 	d = max(d, 0)
 	seconds, minutes, hours := int(d.Seconds()), int(d.Minutes()), int(d.Hours())
 	switch {
@@ -76,7 +75,7 @@ func brief(d time.Duration) string {
 	return fmt.Sprintf("%dd", hours/24)
 }
 
-// count returns a number of things.
+// count formats n with a singular or plural noun.
 func count(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
@@ -84,7 +83,7 @@ func count(n int, one, many string) string {
 	return strconv.Itoa(n) + " " + many
 }
 
-// name returns the owner of an ID, or else the first part of the ID.
+// name returns the owner if it is known, and the first part of the ID otherwise.
 func name(owner, id string) string {
 	if owner != "" {
 		return quote(owner)
@@ -95,28 +94,28 @@ func name(owner, id string) string {
 	return quote(id)
 }
 
-// holderName returns the name of a holder, which says if it is not running.
+// holderName returns a holder's name, with its state if it is not running.
 func holderName(h warlock.Holder) string { return holder.Label(h, name(h.Owner, h.ID)) }
 
-// WaiterNote says what counts as a waiter.
+// WaiterNote explains what counts as a waiter.
 const WaiterNote = "A waiter is usually a process: all goroutines of one Mutex count as one."
 
-// Mode returns for what a lock is held. Of a semaphore it returns how many permits are held.
+// Mode formats a lock's mode or, for a semaphore, the number of permits held.
 func Mode(s warlock.Status) string {
 	held := len(s.Holders) + s.MoreHolders
 	switch {
 	case s.Mode != warlock.ModePermit:
 		return s.Mode.String()
-	case s.Limit < held: // it is not known
+	case s.Limit < held: // the limit is unknown
 		return count(held, "permit", "permits")
 	}
 	return fmt.Sprintf("%d/%d permits", held, s.Limit)
 }
 
-// Permits returns how many permits of a semaphore are held, for a sentence.
+// Permits formats a semaphore's usage as a phrase, such as "3 of 5 permits held".
 func Permits(s warlock.Status) string { return strings.Replace(Mode(s), "/", " of ", 1) + " held" }
 
-// holders names the first holder, and counts the others.
+// holders formats the first holder's name and the number of others.
 func holders(s warlock.Status) string {
 	if len(s.Holders) == 0 {
 		return "-"
@@ -128,13 +127,13 @@ func holders(s warlock.Status) string {
 	return text
 }
 
-// lease returns what is left of the lease of a holder.
+// lease formats the time left on a holder's lease.
 func lease(h warlock.Holder) string {
 	switch {
 	case h.Remaining < 0:
 		return span.Endless
 	case holder.StateOf(h) == holder.Finished:
-		return "(" + brief(h.Remaining) + ")" // words would push columns off a terminal of 80
+		return "(" + shortDuration(h.Remaining) + ")" // words would not fit in 80 columns
 	}
-	return brief(h.Remaining)
+	return shortDuration(h.Remaining)
 }

@@ -26,7 +26,7 @@ func TestQuote(t *testing.T) {
 		"a\x9b31mb":          `"a\x9b31mb"`,
 		"a\u009b31mb":        `"a\u009b31mb"`,
 		"a\nb":               `"a\nb"`,
-		"a\u202eb":           `"a\u202eb"`, // right to left from here
+		"a\u202eb":           `"a\u202eb"`, // right-to-left override
 		"a\u200bb":           `"a\u200bb"`,
 		"a\xffb":             `"a\xffb"`,
 		"\ufffd":             `�`,
@@ -40,16 +40,16 @@ func TestQuote(t *testing.T) {
 	}
 	for _, part := range []string{"a", "語", "\x1b", "\xff"} {
 		got := quote(strings.Repeat(part, 1<<20))
-		if !strings.HasSuffix(got, ellipsis) || len(got) > 5*longestText || !utf8.ValidString(got) {
+		if !strings.HasSuffix(got, ellipsis) || len(got) > 5*maxTextLen || !utf8.ValidString(got) {
 			t.Errorf("many %q become %.20s of %d bytes", part, got, len(got))
 		}
 	}
 }
 
-func TestClean(t *testing.T) {
+func TestErrorText(t *testing.T) {
 	err := errors.New("warlock: list \"\x1b[2J\":\n  bad \xff\u202e thing")
-	if got, want := clean(err), `list "\x1b[2J": bad �\u202e thing`; got != want {
-		t.Errorf("clean = %s, want %s", got, want)
+	if got, want := errorText(err), `list "\x1b[2J": bad �\u202e thing`; got != want {
+		t.Errorf("errorText = %s, want %s", got, want)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestFit(t *testing.T) {
 	}
 }
 
-func TestShortKeepsTheEnd(t *testing.T) {
+func TestElideKeepsTheEnd(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		width int
@@ -82,13 +82,13 @@ func TestShortKeepsTheEnd(t *testing.T) {
 		{"日本語日本語", 8, "日…本語"}, {"日本語日本語", 6, "日…語"},
 		{"abcdef", 3, "…ef"}, {"abcdef", 2, "a…"}, {"abcdef", 1, "…"}, {"abcdef", 0, ""},
 	} {
-		if got := short(c.name, c.width); got != c.want {
-			t.Errorf("short(%q, %d) = %q, want %q", c.name, c.width, got, c.want)
+		if got := elide(c.name, c.width); got != c.want {
+			t.Errorf("elide(%q, %d) = %q, want %q", c.name, c.width, got, c.want)
 		}
 	}
 }
 
-func TestSpan(t *testing.T) {
+func TestShortDuration(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		-time.Second: "0.0s", 0: "0.0s", 9990 * time.Millisecond: "9.9s", 10 * time.Second: "10s",
 		59*time.Second + 999*time.Millisecond: "59s", 61 * time.Second: "1m01s",
@@ -96,8 +96,8 @@ func TestSpan(t *testing.T) {
 		99*24*time.Hour + 23*time.Hour: "99d23h",
 		365 * 24 * time.Hour:           "365d",
 	} {
-		if got := brief(d); got != want || ansi.StringWidth(got) > 6 {
-			t.Errorf("brief(%v) = %s, want %s", d, got, want)
+		if got := shortDuration(d); got != want || ansi.StringWidth(got) > 6 {
+			t.Errorf("shortDuration(%v) = %s, want %s", d, got, want)
 		}
 	}
 }
@@ -122,10 +122,11 @@ func TestNames(t *testing.T) {
 	} {
 		s.Mode = warlock.ModePermit
 		if got := Permits(s); got != want {
-			t.Errorf("%d holders, limit %d: %s, want %s", len(s.Holders)+s.MoreHolders, s.Limit, got, want)
+			t.Errorf("%d holders, limit %d: %s, want %s",
+				len(s.Holders)+s.MoreHolders, s.Limit, got, want)
 		}
 	}
 	if got := lease(warlock.Holder{Remaining: -1}); got != "no expiry" {
-		t.Errorf("a lease without an end: %s", got)
+		t.Errorf("a lease without expiry: %s", got)
 	}
 }

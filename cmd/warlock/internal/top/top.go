@@ -1,4 +1,4 @@
-// Package top shows the locks of a Redis live on a terminal.
+// Package top implements the terminal UI of warlock top.
 package top
 
 import (
@@ -13,28 +13,27 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
 )
 
-// Options say what Run shows, and where.
+// Options configures Run.
 type Options struct {
 	Client  redis.UniversalClient
-	Redis   string        // names the server and its database, without credentials
-	Pattern string        // of keys; empty: all locks
-	Every   time.Duration // between two looks
+	Redis   string        // server and database to display, without credentials
+	Pattern string        // Redis glob pattern, or "" for all locks
+	Every   time.Duration // pause between polls
 	In      io.Reader     // a terminal
 	Out     io.Writer     // the same terminal
-	Env     []string      // as of os.Environ: TERM, NO_COLOR
+	Env     []string      // in os.Environ form, for TERM and NO_COLOR
 }
 
-// longestInspect is for how long a look at one lock may take.
-const longestInspect = 5 * time.Second
+const inspectTimeout = 5 * time.Second
 
-// Run shows the locks until the user quits. Then it returns nil. When ctx ends, it
-// returns the cause. In both cases the terminal is as before.
+// Run shows the locks until the user quits or ctx is done, and then restores the
+// terminal. It returns nil if the user quit, and ctx's cause if ctx is done.
 func Run(ctx context.Context, o Options) error {
-	looking, stop := context.WithCancel(ctx)
+	polling, stop := context.WithCancel(ctx)
 	defer stop()
 	m := model{every: o.Every, redis: o.Redis, pattern: o.Pattern}
 	m.inspect = func(key string) (warlock.Status, error) {
-		ctx, cancel := context.WithTimeout(looking, longestInspect)
+		ctx, cancel := context.WithTimeout(polling, inspectTimeout)
 		defer cancel()
 		return warlock.Inspect(ctx, o.Client, key)
 	}
@@ -43,8 +42,8 @@ func Run(ctx context.Context, o Options) error {
 	// tea.WithContext would kill the program, which closes its input while it is being read.
 	defer context.AfterFunc(ctx, p.Quit)()
 	b := &board.Board{Client: o.Client, Pattern: o.Pattern, Every: o.Every}
-	// The board is not waited for: a server that hangs may hold it up for seconds.
-	go b.Run(looking, func(s board.Snapshot) { p.Send(s) })
+	// Do not wait for this goroutine: a hung server can block it for seconds.
+	go b.Run(polling, func(s board.Snapshot) { p.Send(s) })
 	_, err := p.Run()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -17,17 +17,16 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 )
 
-// A line of the screen, and how it looks.
 type line struct {
 	text  string
-	style *lipgloss.Style // nil: plain
+	style *lipgloss.Style // nil for plain text
 }
 
 var (
-	bold   = lipgloss.NewStyle().Bold(true)
-	faint  = lipgloss.NewStyle().Faint(true)
-	choice = lipgloss.NewStyle().Reverse(true)
-	alarm  = lipgloss.NewStyle().Foreground(lipgloss.Red).Bold(true)
+	bold          = lipgloss.NewStyle().Bold(true)
+	faint         = lipgloss.NewStyle().Faint(true)
+	selectedStyle = lipgloss.NewStyle().Reverse(true)
+	errorStyle    = lipgloss.NewStyle().Foreground(lipgloss.Red).Bold(true)
 )
 
 // View implements tea.Model.
@@ -37,11 +36,11 @@ func (m model) View() tea.View {
 		return v
 	}
 	above, below := m.frame()
-	lines := append(above, m.middle()...)
+	lines := append(above, m.content()...)
 	lines = append(lines, below...)
 	texts := make([]string, len(lines))
 	for i, l := range lines {
-		texts[i] = cut(l.text, m.width)
+		texts[i] = truncate(l.text, m.width)
 		if l.style != nil {
 			texts[i] = l.style.Render(fit(l.text, m.width, false))
 		}
@@ -54,13 +53,13 @@ func (m model) View() tea.View {
 	return v
 }
 
-// room returns how many lines stand between those of frame.
-func (m model) room() int {
+// contentHeight returns the number of lines available inside the frame.
+func (m model) contentHeight() int {
 	above, below := m.frame()
 	return max(1, m.height-len(above)-len(below))
 }
 
-// From these heights on there is room for a part of frame.
+// The minimum terminal height at which each part of the frame is shown.
 const (
 	titleHeight  = 3
 	statusHeight = 4
@@ -70,18 +69,18 @@ const (
 	blankHeight  = 10
 )
 
-// frame returns the lines above and below the locks, or below the text of a page.
+// frame returns the fixed lines above and below the scrolling content.
 func (m model) frame() (above, below []line) {
 	status, bad := m.status()
 	if m.height >= titleHeight {
 		title := line{m.title(), &bold}
 		if bad && m.height < statusHeight {
-			title = line{status, &alarm}
+			title = line{status, &errorStyle}
 		}
 		above = append(above, title)
 	}
 	if m.height >= redisHeight && m.page != helpPage {
-		above = append(above, line{text: short(quote(m.redis), m.width)})
+		above = append(above, line{text: elide(quote(m.redis), m.width)})
 	}
 	if m.height >= blankHeight {
 		above = append(above, line{})
@@ -93,7 +92,7 @@ func (m model) frame() (above, below []line) {
 	if m.height >= statusHeight {
 		l := line{status, &faint}
 		if bad {
-			l.style = &alarm
+			l.style = &errorStyle
 		}
 		below = append(below, l)
 	}
@@ -103,9 +102,9 @@ func (m model) frame() (above, below []line) {
 	return above, below
 }
 
-// middle returns the lines between those of frame, as many as there is room for.
-func (m model) middle() []line {
-	room := m.room()
+// content returns the visible content, padded to fill the frame.
+func (m model) content() []line {
+	room := m.contentHeight()
 	lines := make([]line, 0, room)
 	if m.page == listPage {
 		lines = append(lines, m.list(room)...)
@@ -120,30 +119,30 @@ func (m model) middle() []line {
 	return lines
 }
 
-// title returns the first line: what is shown, and of when.
+// title returns the first line: what is shown, and when it was read.
 func (m model) title() string {
-	left, at := "warlock top", m.picture.Found
+	left, at := "warlock top", m.snapshot.Found
 	switch {
 	case m.page == helpPage:
 		return left + "  help"
 	case m.page == lockPage:
 		left += "  "
-		left += short(quote(m.key), m.width-len(left)-gap-len(time.TimeOnly))
+		left += elide(quote(m.key), m.width-len(left)-gap-len(time.TimeOnly))
 		if m.open != nil && !m.open.read.IsZero() {
 			at = m.open.read
 		}
-	case !at.IsZero() && (m.picture.Err == nil || len(m.picture.Locks) > 0):
+	case !at.IsZero() && (m.snapshot.Err == nil || len(m.snapshot.Locks) > 0):
 		waiters := 0
-		for _, l := range m.picture.Locks {
+		for _, l := range m.snapshot.Locks {
 			waiters += l.Waiters()
 		}
-		left += "  " + count(len(m.picture.Locks)+m.picture.More, "lock", "locks") + ", " +
+		left += "  " + count(len(m.snapshot.Locks)+m.snapshot.More, "lock", "locks") + ", " +
 			count(waiters, "waiter", "waiters")
 		if m.pattern != "" {
-			left += "  keys like " + quote(m.pattern)
+			left += "  matching " + quote(m.pattern)
 		}
 		if m.filter != "" {
-			left += "  with " + quote(m.filter)
+			left += "  filter: " + quote(m.filter)
 		}
 	}
 	if at.IsZero() {
@@ -157,33 +156,32 @@ func (m model) title() string {
 	return left + strings.Repeat(" ", space) + right
 }
 
-// status returns the line above the last, and whether it is about an error.
+// status returns the status line and whether it reports an error.
 func (m model) status() (text string, bad bool) {
-	err, of := m.picture.Err, m.picture.Found
-	current := of.Equal(m.picture.At) // an error is then of single locks
+	err, of := m.snapshot.Err, m.snapshot.Found
+	current := of.Equal(m.snapshot.At) // if so, any error affects only some locks
 	if m.page == lockPage && m.open != nil {
 		err, of, current = m.open.err, m.open.read, false
 	}
 	switch {
 	case err != nil && !of.IsZero() && !current:
-		return "Stale since " + of.Format(time.TimeOnly) + ": " + clean(err), true
+		return "Stale since " + of.Format(time.TimeOnly) + ": " + errorText(err), true
 	case err != nil:
-		return clean(err), true
-	case m.page == listPage && m.picture.More > 0:
-		return count(m.picture.More, "quieter lock is", "quieter locks are") +
-			" left out: give a PATTERN of keys", false
-	case m.page == listPage && m.picture.Searched > 0:
-		return fmt.Sprintf("More may show up: %d keys of Redis are searched so far",
-			m.picture.Searched), false
+		return errorText(err), true
+	case m.page == listPage && m.snapshot.More > 0:
+		return count(m.snapshot.More, "less busy lock", "less busy locks") +
+			" not shown: pass a PATTERN to narrow the list", false
+	case m.page == listPage && m.snapshot.Searched > 0:
+		return fmt.Sprintf("Still scanning: %d keys so far, more locks may appear",
+			m.snapshot.Searched), false
 	}
 	return "", false
 }
 
-// footer returns the last line.
 func (m model) footer() string {
 	switch {
 	case m.filtering:
-		return fit("/"+m.shownFilter(), 20, false) + "  enter keep  esc drop"
+		return fit("/"+m.shownFilter(), 20, false) + "  enter apply  esc clear"
 	case m.page == helpPage:
 		return "esc back  q quit"
 	case m.page == lockPage:
@@ -192,13 +190,12 @@ func (m model) footer() string {
 	return "enter open  / filter  ? help  q quit"
 }
 
-// shownFilter returns the end of the filter, for which there is room.
+// shownFilter returns as much of the end of the filter as fits.
 func (m model) shownFilter() string {
 	const most = 18
 	return ansi.TruncateLeft(m.filter, max(0, ansi.StringWidth(m.filter)-most), "")
 }
 
-// columns are those of the list.
 var columns = []Column{
 	{Title: "KEY", Least: 12},
 	{Title: "MODE", Rank: 4},
@@ -209,7 +206,6 @@ var columns = []Column{
 	{Title: "LONGEST WAIT", Short: "LONGEST", Right: true, Rank: 3},
 }
 
-// table returns the layout of the list, and its rows.
 func (m model) table() (table, [][]string) {
 	var rows [][]string
 	for _, l := range m.locks() {
@@ -218,34 +214,34 @@ func (m model) table() (table, [][]string) {
 	return layout(columns, rows, m.width), rows
 }
 
-// cells returns the cells of a lock, one for each of columns.
+// cells returns l's row, with one cell per column.
 func (m model) cells(l board.Lock) []string {
 	held, left, waiting, longest := "-", "-", "-", "-"
 	if len(l.Holders) > 0 {
 		left = lease(l.Holders[0])
 	}
 	if len(l.Holders) > 0 && holder.StateOf(l.Holders[0]) == holder.Running {
-		held = brief(m.picture.Found.Sub(l.Since))
+		held = shortDuration(m.snapshot.Found.Sub(l.Since))
 		if l.Longer {
 			held = ">" + held
 		}
 	}
 	if n := l.Waiters(); n > 0 {
-		waiting, longest = strconv.Itoa(n), brief(l.LongestWait())
+		waiting, longest = strconv.Itoa(n), shortDuration(l.LongestWait())
 	}
 	return []string{quote(l.Key), Mode(l.Status), holders(l.Status), held, left, waiting, longest}
 }
 
-// list returns the lines of the locks in sight.
+// list returns the visible rows of the lock list.
 func (m model) list(room int) (lines []line) {
 	t, rows := m.table()
 	if len(rows) == 0 {
-		lines = m.nothing()
+		lines = m.emptyList()
 		return lines[:min(len(lines), room)]
 	}
 	for i := m.first; i < min(len(rows), m.first+room); i++ {
-		if i == m.line {
-			lines = append(lines, line{t.row(">", rows[i]), &choice})
+		if i == m.selected {
+			lines = append(lines, line{t.row(">", rows[i]), &selectedStyle})
 		} else {
 			lines = append(lines, line{t.row("", rows[i]), nil})
 		}
@@ -253,28 +249,28 @@ func (m model) list(room int) (lines []line) {
 	return lines
 }
 
-// nothing returns the lines of a list without locks. They say why it is empty.
-func (m model) nothing() []line {
-	where := " is held or waited for in " + quote(m.redis) + "."
+// emptyList returns the lines that explain why the list is empty.
+func (m model) emptyList() []line {
+	where := " has holders or waiters in " + quote(m.redis) + "."
 	switch {
-	case m.picture.Err != nil && len(m.picture.Locks) == 0:
-		return m.failure("Cannot read the locks.", m.picture.Err)
-	case m.picture.Found.IsZero(), m.picture.Searched > 0 && len(m.picture.Locks) == 0:
-		return []line{{text: "Looking for locks."}}
+	case m.snapshot.Err != nil && len(m.snapshot.Locks) == 0:
+		return m.failure("Cannot read the locks.", m.snapshot.Err)
+	case m.snapshot.Found.IsZero(), m.snapshot.Searched > 0 && len(m.snapshot.Locks) == 0:
+		return []line{{text: "Scanning for locks."}}
 	case m.filter != "":
-		text := "No key, holder or waiter has " + quote(m.filter) + " in it. esc drops the filter."
+		text := "No key, holder or waiter contains " + quote(m.filter) + ". Press esc to clear."
 		return []line{{text: text}}
 	case m.pattern != "":
-		return m.paragraph("No lock that matches " + quote(m.pattern) + where)
+		return m.paragraph("No lock matching " + quote(m.pattern) + where)
 	}
-	return append(m.paragraph("No lock"+where+" To take one:"),
+	return append(m.paragraph("No lock"+where+" To take a lock:"),
 		line{}, line{text: "  warlock run KEY -- command"})
 }
 
-// failure returns the lines in place of what could not be read. They have the whole error,
-// which the status line may cut.
+// failure returns the lines shown in place of unreadable content. They include the
+// full error, which the status line may truncate.
 func (m model) failure(what string, err error) []line {
-	return append([]line{{text: what + " Retrying."}, {}}, m.paragraph(clean(err))...)
+	return append([]line{{text: what + " Retrying."}, {}}, m.paragraph(errorText(err))...)
 }
 
 // paragraph wraps text to the width of the terminal.
@@ -285,7 +281,7 @@ func (m model) paragraph(text string) (lines []line) {
 	return lines
 }
 
-// body returns the lines of lockPage or helpPage, of which some are in sight.
+// body returns all lines of lockPage or helpPage, before scrolling.
 func (m model) body() []line {
 	if m.page == helpPage {
 		return help
@@ -295,26 +291,28 @@ func (m model) body() []line {
 	case status == nil && m.open != nil:
 		return m.failure("Cannot read the lock.", m.open.err)
 	case status == nil:
-		return []line{{text: "Looking for the lock."}}
+		return []line{{text: "Loading."}}
 	}
 	lines := append(m.paragraph(summary(*status, since)), line{})
 	lines = append(lines, holderLines(*status, m.width)...)
 	return append(lines, queueLines(*status, m.width)...)
 }
 
-// openLock returns the status of the open lock, and for how long its holder was seen.
+// openLock returns the open lock's status and how long its holder has been seen.
 func (m model) openLock() (status *warlock.Status, held time.Duration) {
 	if m.open != nil && !m.open.read.IsZero() {
 		status = &m.open.status
 	}
-	for _, l := range m.picture.Locks {
+	for _, l := range m.snapshot.Locks {
 		if l.Key != m.key {
 			continue
 		}
 		if status == nil {
-			return &l.Status, m.picture.Found.Sub(l.Since)
+			return &l.Status, m.snapshot.Found.Sub(l.Since)
 		}
-		still := func(h warlock.Holder) bool { return len(l.Holders) > 0 && h.ID == l.Holders[0].ID }
+		still := func(h warlock.Holder) bool {
+			return len(l.Holders) > 0 && h.ID == l.Holders[0].ID
+		}
 		if slices.ContainsFunc(status.Holders, still) {
 			return status, m.open.read.Sub(l.Since)
 		}
@@ -322,9 +320,9 @@ func (m model) openLock() (status *warlock.Status, held time.Duration) {
 	return status, 0
 }
 
-// summary returns a sentence about a lock.
+// summary describes a lock's state in a sentence.
 func summary(s warlock.Status, held time.Duration) string {
-	text := "Free: nobody holds it"
+	text := "Not held"
 	switch s.Mode {
 	case warlock.ModeRead:
 		text = "Held by " + count(len(s.Holders)+s.MoreHolders, "reader", "readers")
@@ -336,19 +334,19 @@ func summary(s warlock.Status, held time.Duration) string {
 	switch state := holder.StateOfAll(s); {
 	case state == holder.Data:
 		return "The key has no expiry, so its value is probably data and not a lock. " +
-			"Nobody can take the lock while the key exists."
+			"The lock cannot be acquired while the key exists."
 	case state == holder.Finished:
-		text = "Finished, and held until its minimum hold ends"
+		text = "Finished, but held until its minimum hold ends"
 	case s.Mode != warlock.ModeFree && held > 0:
-		text += " for at least " + brief(held)
+		text += " for at least " + shortDuration(held)
 	}
 	if s.Fence > 0 {
-		text += fmt.Sprintf(", last token %d", s.Fence)
+		text += fmt.Sprintf(", last fencing token %d", s.Fence)
 	}
 	return text + "."
 }
 
-// The columns of the tables of lockPage.
+// The columns of the tables on lockPage.
 var (
 	holderColumns = []Column{
 		{Title: "HOLDER", Least: 10},
@@ -368,7 +366,7 @@ func holderLines(s warlock.Status, width int) (lines []line) {
 	if len(s.Holders) == 0 || holder.StateOfAll(s) == holder.Data {
 		return nil
 	}
-	// Redis names readers in an order that changes.
+	// Sort, because the order in which Redis returns readers varies.
 	inOrder := slices.SortedFunc(slices.Values(s.Holders), func(a, b warlock.Holder) int {
 		return cmp.Or(holder.Compare(a, b), cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.ID, b.ID))
 	})
@@ -385,23 +383,23 @@ func holderLines(s warlock.Status, width int) (lines []line) {
 
 func queueLines(s warlock.Status, width int) (lines []line) {
 	if len(s.Waiting) == 0 {
-		return []line{{text: "Nobody waits for it."}}
+		return []line{{text: "No waiters."}}
 	}
 	var rows [][]string
 	for i, w := range s.Waiting {
 		rows = append(rows, []string{
-			strconv.Itoa(i + 1), name(w.Owner, w.ID), w.Mode.String(), brief(w.For), quote(w.ID),
+			strconv.Itoa(i + 1), name(w.Owner, w.ID), w.Mode.String(),
+			shortDuration(w.For), quote(w.ID),
 		})
 	}
 	lines = tableLines(queueColumns, rows, width)
 	if s.MoreWaiting > 0 {
-		text := fmt.Sprintf("  and %d more, of whom some may be dead", s.MoreWaiting)
+		text := fmt.Sprintf("  and %d more, some of which may have crashed", s.MoreWaiting)
 		lines = append(lines, line{text: text})
 	}
 	return lines
 }
 
-// tableLines returns a table with its header.
 func tableLines(columns []Column, rows [][]string, width int) []line {
 	t := layout(columns, rows, width)
 	lines := []line{{t.header(), &faint}}
@@ -411,25 +409,24 @@ func tableLines(columns []Column, rows [][]string, width int) []line {
 	return lines
 }
 
-// help is the text of helpPage.
 var help = []line{
-	{text: "up, down, j, k     choose a lock, or scroll"},
-	{text: "pgup, pgdown       the same by a screen"},
-	{text: "g, G               the first, the last"},
-	{text: "enter              open the lock: its holders and its queue"},
-	{text: "esc                back; in the list, drop the filter"},
-	{text: "/                  show locks with a text in their key, holders or waiters"},
-	{text: "ctrl+z             stop, until the shell's fg"},
-	{text: "q, ctrl+c          quit"},
+	{text: "up, down, j, k  select a lock, or scroll"},
+	{text: "pgup, pgdown    move by one screen"},
+	{text: "g, G            go to the top, the bottom"},
+	{text: "enter           show the lock's holders and queue"},
+	{text: "esc             go back, or clear the filter"},
+	{text: "/               filter by key, holder or waiter"},
+	{text: "ctrl+z          suspend (resume with fg)"},
+	{text: "q, ctrl+c       quit"},
 	{},
-	{text: "MODE    write, read, or how many permits of a semaphore are held"},
-	{text: "HOLDER  the owner of the holder, or the beginning of its ID"},
-	{text: "        (finished): it has unlocked, but its --min-hold keeps the lock taken"},
-	{text: "HELD    for how long; >5m: longer, as the holder was there before this list"},
-	{text: "LEASE   the rest of the lease, which the holder renews; (5m): of a --min-hold"},
-	{text: "WAITING places in the queue: all goroutines of one Mutex count as one"},
+	{text: "MODE          write, read, or the number of semaphore permits held"},
+	{text: "HOLDER        the holder's owner name, or the start of its ID"},
+	{text: "              (finished) means unlocked, but still held for its --min-hold"},
+	{text: "HELD          time held; >5m means it was already held when first seen"},
+	{text: "LEASE         time left on the lease; (5m) is the rest of a --min-hold"},
+	{text: "WAITING       queue length; all goroutines of one Mutex count as one"},
 	{text: "LONGEST WAIT  how long the first waiter has waited"},
 	{},
-	{text: "Locks with the most waiters come first. A lock that was taken by SET NX"},
-	{text: "alone is listed while it is waited for: see warlock show KEY."},
+	{text: "Locks with the most waiters come first. A lock taken with plain SET NX is"},
+	{text: "listed only while it has waiters; use warlock show KEY to see it at any time."},
 }

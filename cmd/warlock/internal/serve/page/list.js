@@ -1,77 +1,77 @@
-// The page of all locks.
+// The list page.
 
-import { Rows, at, modeText, put, say, voice, watch } from "./rows.js";
+import { Rows, announcer, byId, modeText, setText, showText, watch } from "./rows.js";
 
-const rows = new Rows(at("locks"));
-const query = at("query");
-const asked = new URLSearchParams(location.search);
+const rows = new Rows(byId("locks"));
+const query = byId("query");
+const params = new URLSearchParams(location.search);
 const busiest = "-waiting"; // the order in which the server sends the locks
-let order = busiest; // by what the locks are sorted; with "-", the most come first
-let room = 100; // for so many rows; it grows as one scrolls
-let left = history.state; // where one was before one opened a lock and came back
-let list = null; // the newest message
+let order = busiest; // sort column; a leading "-" means descending
+let rowLimit = 100; // number of rows to render; grows as the user scrolls
+let savedScroll = history.state; // scroll position to restore after back navigation
+let list = null; // the latest message
 
-query.value = asked.get("q") ?? "";
-sortBy(asked.get("sort"));
+query.value = params.get("q") ?? "";
+sortBy(params.get("sort"));
 
 query.addEventListener("input", () => {
-	remember();
+	saveToURL();
 	if (list) {
-		voice.say(`${locks(show())} found`);
+		announcer.say(`${locks(show())} found`);
 	}
 });
 
-at("search").addEventListener("submit", (event) => event.preventDefault());
+byId("search").addEventListener("submit", (event) => event.preventDefault());
 
-// A click on a heading sorts by it, and the next click turns the order round.
+// Clicking a header sorts by that column, and clicking again reverses the order.
 for (const button of document.querySelectorAll("[data-sort]")) {
 	button.addEventListener("click", () => {
 		const by = button.dataset.sort;
 		const first = by === "held" || by === "waiting" ? `-${by}` : by;
-		sortBy(order === first ? turned(first) : first);
-		remember();
+		sortBy(order === first ? reversed(first) : first);
+		saveToURL();
 		show();
-		if (at("locks").getBoundingClientRect().top < 0) {
-			at("locks").scrollIntoView();
+		if (byId("locks").getBoundingClientRect().top < 0) {
+			byId("locks").scrollIntoView();
 		}
-		voice.say(`Sorted by ${button.textContent}, ${button.closest("th").ariaSort}`);
+		announcer.say(`Sorted by ${button.textContent}, ${button.closest("th").ariaSort}`);
 	});
 }
 
-// More rows come before the last one is in view.
+// Render more rows before the last one scrolls into view.
 const scrolled = new IntersectionObserver(([more]) => {
 	if (more.isIntersecting && list) {
-		room *= 2;
+		rowLimit *= 2;
 		show();
-		scrolled.unobserve(more.target); // to hear of it again if it is still near
+		scrolled.unobserve(more.target); // so that it fires again if still in range
 		scrolled.observe(more.target);
 	}
 }, { rootMargin: "1000px" });
-scrolled.observe(at("more"));
+scrolled.observe(byId("more"));
 
-addEventListener("pagehide", () => history.replaceState({ room, top: scrollY }, ""));
+addEventListener("pagehide", () => history.replaceState({ rowLimit, top: scrollY }, ""));
 
 watch("events", {
 	hello({ redis, pattern }) {
-		const which = pattern ? ` that matches “${pattern}”` : "";
-		put(at("no-locks"), `No lock${which} is held or waited for in ${redis}.`);
+		const which = pattern ? ` matching “${pattern}”` : "";
+		setText(byId("no-locks"), `No lock${which} has holders or waiters in ${redis}.`);
 	},
 	news(data) {
 		if (!data.error && list?.locks.length !== data.locks.length) {
-			voice.say(locks(data.locks.length + data.more));
+			announcer.say(locks(data.locks.length + data.more));
 		}
 		list = data;
-		room = left?.room ?? room;
+		rowLimit = savedScroll?.rowLimit ?? rowLimit;
 		show();
-		if (left) {
-			scrollTo(0, left.top);
-			left = null;
+		if (savedScroll) {
+			scrollTo(0, savedScroll.top);
+			savedScroll = null;
 		}
 	},
 });
 
-// remember keeps the search and the order in the address.
-function remember() {
+// saveToURL stores the search and the sort order in the URL.
+function saveToURL() {
 	const kept = new URLSearchParams();
 	if (query.value !== "") {
 		kept.set("q", query.value);
@@ -82,11 +82,11 @@ function remember() {
 	history.replaceState(null, "", location.pathname + (kept.size > 0 ? `?${kept}` : ""));
 }
 
-function turned(order) {
+function reversed(order) {
 	return order.startsWith("-") ? order.slice(1) : `-${order}`;
 }
 
-// sortBy sets the order, if there is such a one, and marks its heading.
+// sortBy sets the sort order, if it is valid, and marks the column header.
 function sortBy(wanted) {
 	const buttons = [...document.querySelectorAll("[data-sort]")];
 	if (buttons.some(({ dataset }) => [dataset.sort, `-${dataset.sort}`].includes(wanted))) {
@@ -109,7 +109,7 @@ const orders = {
 	waiting: (a, b) => a.waiting - b.waiting,
 };
 
-// sorted returns locks in order. Those without a value in that column come last.
+// sorted returns locks in the current order, with blank values last.
 function sorted(locks) {
 	if (order === busiest) {
 		return locks;
@@ -121,7 +121,7 @@ function sorted(locks) {
 		blank(a) - blank(b) || sign * orders[by](a, b) || compare(a.key, b.key));
 }
 
-// show shows the locks that the search finds, and returns how many they are.
+// show renders the locks that match the search and returns their number.
 function show() {
 	const words = query.value.toLowerCase().split(/\s+/).filter(Boolean);
 	const found = sorted(list.locks.filter(({ key, holder, names }) => {
@@ -129,22 +129,22 @@ function show() {
 		return words.every((word) => text.includes(word));
 	}));
 	const focused = rows.focused();
-	room = Math.max(room, found.findIndex((lock) => lock.ref === focused) + 1);
-	rows.show(found.slice(0, room).map(row));
+	rowLimit = Math.max(rowLimit, found.findIndex((lock) => lock.ref === focused) + 1);
+	rows.show(found.slice(0, rowLimit).map(row));
 	const all = list.locks.length + list.more;
-	const known = all > 0 || !list.error; // after an error, no rows do not mean no locks
+	const known = all > 0 || !list.error; // after an error, an empty list proves nothing
 	const count = words.length > 0 ? `${found.length} of ${all}` : `${all}`;
-	put(at("count"), known ? count : "");
+	setText(byId("count"), known ? count : "");
 	document.title = `${known ? locks(all) : "Locks"} – warlock`;
-	at("note").hidden = !found.some((lock) => lock.waiting > 0);
-	say(at("more"), more(found.length - room, list.more));
-	say(at("unnamed"), words.length > 0 && list.unnamed > 0
-		? `${list.unnamed} of the holders and waiters could not be searched.` : "");
-	say(at("searching"), list.searched
-		? `Looking for locks: ${list.searched.toLocaleString("en")} keys of Redis are searched so far.` : "");
-	at("empty").hidden = all > 0 || Boolean(list.error || list.searched);
+	byId("note").hidden = !found.some((lock) => lock.waiting > 0);
+	showText(byId("more"), more(found.length - rowLimit, list.more));
+	showText(byId("unnamed"), words.length > 0 && list.unnamed > 0
+		? `${list.unnamed} holders and waiters were not searched.` : "");
+	showText(byId("searching"), list.searched
+		? `Scanning for locks: ${list.searched.toLocaleString("en")} keys so far.` : "");
+	byId("empty").hidden = all > 0 || Boolean(list.error || list.searched);
 	const none = all > 0 && found.length === 0;
-	say(at("none"), none ? `No lock matches “${query.value.trim()}”.` : "");
+	showText(byId("none"), none ? `No lock matches “${query.value.trim()}”.` : "");
 	return found.length;
 }
 
@@ -161,13 +161,12 @@ function row(lock, i) {
 	};
 }
 
-// more says how many locks are not shown: those for which there is no room yet, or else those
-// that the server did not send.
+// more describes the locks not yet rendered or, if none, those not sent.
 function more(hidden, unsent) {
 	if (hidden > 0) {
 		return `and ${hidden} more`;
 	}
-	return unsent > 0 ? `and ${unsent} quieter ones: give warlock serve a PATTERN of keys` : "";
+	return unsent > 0 ? `and ${unsent} less busy locks: pass a PATTERN to warlock serve` : "";
 }
 
 function locks(count) {

@@ -1,20 +1,20 @@
-// A stream of server-sent events, which connects again when it breaks.
+// A server-sent event stream that reconnects automatically.
 
-const silence = 30_000; // in ms; the server sends something each 10 s
-const shortestPause = 1_000;
-const longestPause = 15_000;
+const idleTimeout = 30_000; // ms; the server sends a heartbeat every 10 s
+const minBackoff = 1_000;
+const maxBackoff = 15_000;
 
-// A Live reads the stream at url while the page is seen and not paused.
+// Live reads the stream at url while the page is visible and not paused.
 //
-// It calls on.hello(data) after each connect, on.news(data) with each message, and
-// on.state(name, problem) when that changes: "live", "paused" or "lost".
+// It calls on.hello(data) on each connect, on.news(data) for each message, and
+// on.state(name, problem) when the state becomes "live", "paused" or "lost".
 export class Live {
 	#url;
 	#on;
 	#paused = false;
-	#stream = null; // the AbortController of the stream; null: there is none
-	#again = 0; // the timer of the next try
-	#pause = shortestPause;
+	#stream = null; // the open stream's AbortController, or null
+	#retryTimer = 0;
+	#backoff = minBackoff;
 
 	constructor(url, on) {
 		this.#url = url;
@@ -26,16 +26,15 @@ export class Live {
 
 	set paused(paused) {
 		this.#paused = paused;
-		this.#pause = shortestPause;
+		this.#backoff = minBackoff;
 		if (paused) {
 			this.#on.state("paused", "");
 		}
 		this.#update();
 	}
 
-	// update opens or closes the stream.
 	#update() {
-		clearTimeout(this.#again);
+		clearTimeout(this.#retryTimer);
 		const wanted = !this.#paused && !document.hidden;
 		if (wanted && !this.#stream) {
 			this.#read();
@@ -59,26 +58,26 @@ export class Live {
 		}
 		this.#stream = null;
 		this.#on.state("lost", problem);
-		const pause = this.#pause * (0.75 + Math.random() / 2);
-		this.#pause = Math.min(2 * this.#pause, longestPause);
-		this.#again = setTimeout(() => this.#update(), pause);
+		const delay = this.#backoff * (0.75 + Math.random() / 2);
+		this.#backoff = Math.min(2 * this.#backoff, maxBackoff);
+		this.#retryTimer = setTimeout(() => this.#update(), delay);
 	}
 
-	// events hands on the events of one connection. It returns the server's problem
-	// if the server refuses, and "" when the stream ends.
+	// events dispatches the events of one connection. It returns the server's error
+	// message if the request is rejected, and "" when the stream ends.
 	async #events(stream) {
-		const timer = new Watchdog(silence, () => stream.abort());
+		const timer = new Watchdog(idleTimeout, () => stream.abort());
 		try {
-			const answer = await fetch(this.#url, { signal: stream.signal, cache: "no-store" });
-			if (answer.status === 401) {
-				location.reload(); // to the form of the token
+			const response = await fetch(this.#url, { signal: stream.signal, cache: "no-store" });
+			if (response.status === 401) {
+				location.reload(); // show the login form
 				return "";
 			}
-			if (!answer.ok) {
-				return (await answer.text()).trim();
+			if (!response.ok) {
+				return (await response.text()).trim();
 			}
 			let text = "";
-			const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+			const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
 			for (;;) {
 				const { value, done } = await reader.read();
 				if (done) {
@@ -100,7 +99,7 @@ export class Live {
 		const [, kind, data] = /^event: (\w+)\ndata: (.*)$/.exec(event) ?? [];
 		switch (kind) {
 		case "hello":
-			this.#pause = shortestPause;
+			this.#backoff = minBackoff;
 			this.#on.hello(JSON.parse(data));
 			this.#on.state("live", "");
 			break;
@@ -111,21 +110,21 @@ export class Live {
 	}
 }
 
-// A Watchdog calls bark unless it is restarted or stopped in time.
+// A Watchdog calls onTimeout unless it is restarted or stopped in time.
 class Watchdog {
 	#time;
-	#bark;
+	#onTimeout;
 	#timer;
 
-	constructor(time, bark) {
+	constructor(time, onTimeout) {
 		this.#time = time;
-		this.#bark = bark;
+		this.#onTimeout = onTimeout;
 		this.restart();
 	}
 
 	restart() {
 		this.stop();
-		this.#timer = setTimeout(this.#bark, this.#time);
+		this.#timer = setTimeout(this.#onTimeout, this.#time);
 	}
 
 	stop() {

@@ -1,20 +1,20 @@
 // The page of one lock.
 
-import { Rows, at, modeText, put, say, voice, watch } from "./rows.js";
+import { Rows, announcer, byId, modeText, setText, showText, watch } from "./rows.js";
 
-// The key stays as it is in the address: it may have bytes that are no text.
+// Keep the key URL-encoded, because it may not be valid UTF-8.
 const key = /[?&]key=([^&]*)/.exec(location.search)?.[1] ?? "";
 
-const holders = new Rows(at("holders"));
-const queue = new Rows(at("queue"));
-let lock = null; // the newest message
-let spoken = ""; // of the holder
-let forgery = ""; // the token against forgery
+const holders = new Rows(byId("holders"));
+const queue = new Rows(byId("queue"));
+let lock = null; // the latest message
+let spoken = ""; // the last holder announced to screen readers
+let csrfToken = "";
 let mayBreak = false;
 
 watch(`events?key=${key}`, {
 	hello(data) {
-		forgery = data.forgery;
+		csrfToken = data.forgery;
 		mayBreak = data.break;
 	},
 	news(data) {
@@ -23,104 +23,105 @@ watch(`events?key=${key}`, {
 	},
 });
 
-// The address may also have the search and the order of the list from which one came.
+// Carry the list's search and sort order over to the link back.
 const list = location.search.slice(1).split("&").filter((part) => !part.startsWith("key="));
 if (list.length > 0) {
 	document.querySelector(".brand a").href = `.?${list.join("&")}`;
 }
 
 function show() {
-	put(at("key"), lock.key);
+	setText(byId("key"), lock.key);
 	document.title = `${lock.key} – warlock`;
 	if (lock.at === 0) {
-		return; // no look has found anything out yet
+		return; // no poll has succeeded yet
 	}
 	const held = lock.holders ?? [];
 	const waiting = lock.waiting ?? [];
 	const count = waiting.length + lock.moreWaiting;
-	put(at("mode"), modeText(lock, held.length + lock.moreHolders, " of "));
-	put(at("waiting"), `${count}`);
-	put(at("fence"), lock.fence || "not known");
+	setText(byId("mode"), modeText(lock, held.length + lock.moreHolders, " of "));
+	setText(byId("waiting"), `${count}`);
+	setText(byId("fence"), lock.fence || "unknown");
 	holders.show(held.map((h) =>
 		({ name: h.ref || h.id, class: h.state, cells: [h.owner, h.id, h.held, h.lease] })));
 	for (const state of ["finished", "data"]) {
-		at(state).hidden = !held.some((h) => h.state === state);
+		byId(state).hidden = !held.some((h) => h.state === state);
 	}
-	queue.show(waiting.map((w, i) => ({ name: w.id, cells: [`${i + 1}`, w.owner, w.mode, w.for] })));
-	say(at("more-holders"), lock.moreHolders > 0 ? `and ${lock.moreHolders} more` : "");
-	say(at("more-waiting"), lock.moreWaiting > 0 ? `and ${lock.moreWaiting} more` : "");
-	at("free").hidden = held.length > 0;
-	at("nobody").hidden = count > 0;
-	at("note").hidden = count === 0;
-	at("break").hidden = !mayBreak || held.every((h) => h.ref === "");
-	speak(held, count);
+	queue.show(waiting.map((w, i) =>
+		({ name: w.id, cells: [`${i + 1}`, w.owner, w.mode, w.for] })));
+	showText(byId("more-holders"), lock.moreHolders > 0 ? `and ${lock.moreHolders} more` : "");
+	showText(byId("more-waiting"), lock.moreWaiting > 0 ? `and ${lock.moreWaiting} more` : "");
+	byId("free").hidden = held.length > 0;
+	byId("nobody").hidden = count > 0;
+	byId("note").hidden = count === 0;
+	byId("break").hidden = !mayBreak || held.every((h) => h.ref === "");
+	announceHolder(held, count);
 }
 
-// speak tells a screen reader of a new holder. The queue moves too often for that.
-function speak(held, count) {
-	const who = held.length > 0 ? `Held by ${held[0].owner}` : "Nobody holds this lock";
+// announceHolder announces a new holder to screen readers. The queue changes too often.
+function announceHolder(held, count) {
+	const who = held.length > 0 ? `Held by ${held[0].owner}` : "This lock is not held";
 	if (who !== spoken) {
 		spoken = who;
-		voice.say(`${who}, ${count} waiting`);
+		announcer.say(`${who}, ${count} waiting`);
 	}
 }
 
-at("break").addEventListener("click", () => {
+byId("break").addEventListener("click", () => {
 	const seen = lock.holders.filter((h) => h.ref !== "");
-	put(at("ask-key"), lock.key);
-	at("ask-holders").replaceChildren(...names(seen).map((name) => {
+	setText(byId("ask-key"), lock.key);
+	byId("ask-holders").replaceChildren(...names(seen).map((name) => {
 		const item = document.createElement("li");
 		item.textContent = name;
 		return item;
 	}));
-	for (const warning of at("ask").querySelectorAll("[data-state]")) {
+	for (const warning of byId("ask").querySelectorAll("[data-state]")) {
 		warning.hidden = !seen.some((h) => (h.state ?? "running") === warning.dataset.state);
 	}
-	// Not when the dialog closes: that event comes late, and may be of an earlier time.
-	at("ask-break").onclick = () => breakLock(seen);
-	at("ask").showModal();
+	// Avoid the dialog's close event: it fires late and may be from an earlier use.
+	byId("ask-break").onclick = () => breakLock(seen);
+	byId("ask").showModal();
 });
 
-// breakLock frees the lock from the holders that the dialog named. A holder that
-// took the lock meanwhile keeps it.
+// breakLock releases the holders listed in the dialog. A holder that acquired the
+// lock in the meantime keeps it.
 async function breakLock(seen) {
-	const result = at("result");
-	put(result, "Breaking…");
+	const result = byId("result");
+	setText(result, "Breaking…");
 	try {
-		const answer = await fetch("break", {
+		const response = await fetch("break", {
 			method: "POST",
 			headers: {
 				"Content-Type": "application/x-www-form-urlencoded",
-				"X-Warlock-Forgery": forgery,
+				"X-Warlock-Forgery": csrfToken,
 			},
 			body: [`key=${key}`, ...seen.map((h) => `id=${h.ref}`)].join("&"),
 		});
-		if (!answer.ok) {
-			put(result, `Not broken: ${(await answer.text()).trim()}.`);
+		if (!response.ok) {
+			setText(result, `Could not break the lock: ${(await response.text()).trim()}.`);
 			return;
 		}
-		put(result, became(await answer.json(), seen));
+		setText(result, describeResult(await response.json(), seen));
 	} catch {
-		put(result, "It is not known whether the lock was broken: the connection was lost.");
+		setText(result, "The connection was lost. The lock may or may not have been broken.");
 	}
 }
 
-function became({ freed, notHeld, unknown, error }, seen) {
+function describeResult({ freed, notHeld, unknown, error }, seen) {
 	const named = (refs) => names(seen.filter((h) => refs.includes(h.ref))).join(", ");
 	const parts = [];
 	if (freed) {
-		parts.push(`Freed: it was taken from ${named(freed)}.`);
+		parts.push(`Released the lock held by ${named(freed)}.`);
 	}
 	if (notHeld) {
-		parts.push(`No longer held by ${named(notHeld)}: nothing was taken from it.`);
+		parts.push(`Nothing to release for ${named(notHeld)}: no longer a holder.`);
 	}
 	if (unknown) {
-		parts.push(`Not known whether ${named(unknown)} still has it: ${error}.`);
+		parts.push(`The lock may still be held by ${named(unknown)}: ${error}.`);
 	}
 	return parts.join(" ");
 }
 
-// names returns the names of holders, and a count in place of the later ones.
+// names returns the first few holders' names, followed by a count of the rest.
 function names(list) {
 	const most = 5;
 	const first = list.slice(0, most).map((h) => h.owner);

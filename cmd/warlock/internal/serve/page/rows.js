@@ -1,41 +1,38 @@
-// What both pages show: texts, rows, and the state of the connection.
+// Helpers shared by both pages: text, table rows and the connection state.
 
 import { Live } from "./live.js";
 
-// at returns the element of an id.
-export function at(id) {
+export function byId(id) {
 	return document.getElementById(id);
 }
 
-// say sets the text of an element, if it is another. It hides an element without
-// a text.
-export function say(element, text) {
-	put(element, text);
+// showText sets an element's text, and hides the element if the text is empty.
+export function showText(element, text) {
+	setText(element, text);
 	element.hidden = text === "";
 }
 
-// put sets the text of an element, if it is another.
-export function put(element, text) {
+// setText sets an element's text if it has changed.
+export function setText(element, text) {
 	if (element.textContent !== text) {
 		element.textContent = text;
 	}
 }
 
-// modeText says for what a lock is held. Of a semaphore it says how many permits are held, of
-// how many there are.
+// modeText formats a lock's mode or, for a semaphore, the permits held.
 export function modeText({ mode, limit }, held, of = "/") {
 	if (mode !== "permit") {
 		return mode;
 	}
-	return `${held}${limit < held ? "" : of + limit} permits`; // the limit may not be known
+	return `${held}${limit < held ? "" : of + limit} permits`; // the limit may be unknown
 }
 
-// Rows are the rows of a table, which keep their elements, and so the focus, while
-// their values and their order change.
+// Rows manages a table's rows. It reuses their elements across updates, so that
+// they keep the focus.
 export class Rows {
 	#table;
 	#body;
-	#labels; // of the columns
+	#labels; // column labels
 	#classes;
 	#rows = new Map(); // by name
 
@@ -47,17 +44,17 @@ export class Rows {
 		this.#classes = heads.map((head) => head.className);
 	}
 
-	// focused returns the name of the row that has the focus.
+	// focused returns the name of the focused row.
 	focused() {
 		const row = document.activeElement.closest("tr");
 		return [...this.#rows].find(([, other]) => other === row)?.[0];
 	}
 
-	// show shows items in their order, and keeps in place what is in view. Each item has a
-	// name, the texts of its cells, and perhaps the address of a link for the first cell, a
-	// class, and suffixes by column.
+	// show renders items in order and keeps the visible rows in place. Each item has
+	// a name and cell texts, and optionally a link for the first cell, a class, and
+	// suffixes by column.
 	show(items) {
-		const view = new View(this.#table, this.#rows.values());
+		const anchor = new ScrollAnchor(this.#table, this.#rows.values());
 		const rows = new Map();
 		for (const item of items) {
 			const row = this.#rows.get(item.name) ?? this.#make(item);
@@ -65,7 +62,7 @@ export class Rows {
 			row.className = item.class ?? "";
 			item.cells.forEach((text, i) => {
 				const cell = row.cells[i];
-				put(cell.querySelector("a, bdi"), text);
+				setText(cell.querySelector("a, bdi"), text);
 				if (i === 0 && item.link) {
 					cell.firstElementChild.href = item.link;
 				}
@@ -83,7 +80,7 @@ export class Rows {
 		this.#rows = rows;
 		this.#order([...rows.values()]);
 		this.#table.hidden = items.length === 0;
-		view.keep();
+		anchor.keep();
 	}
 
 	#make(item) {
@@ -108,8 +105,8 @@ export class Rows {
 		return row;
 	}
 
-	// order puts rows in order. A row with the focus stays where it is, and the others
-	// move around it: a browser takes the focus from an element that moves.
+	// order rearranges the rows around the focused one, because an element that is
+	// moved loses the focus.
 	#order(rows) {
 		if (rows.length === 0) {
 			return;
@@ -132,7 +129,7 @@ export class Rows {
 	}
 }
 
-// withSuffix returns an element that has text and, on the same line, room for a suffix.
+// withSuffix wraps text in an element with room for a suffix on the same line.
 function withSuffix(text) {
 	const [line, cut, suffix] = ["div", "span", "small"].map((tag) => document.createElement(tag));
 	cut.append(text);
@@ -140,15 +137,15 @@ function withSuffix(text) {
 	return line;
 }
 
-// setSuffix sets the suffix of a line. The text may then be cut, so a tooltip has all of it.
+// setSuffix sets a line's suffix, and a tooltip in case the text is truncated.
 function setSuffix(line, suffix) {
-	put(line.lastChild, suffix);
+	setText(line.lastChild, suffix);
 	line.classList.toggle("suffixed", suffix !== "");
 	line.title = suffix && line.textContent;
 }
 
-// A View is which rows are in view, and where. It has none if the table begins in view.
-class View {
+// A ScrollAnchor records where the visible rows are, if the table's top is scrolled off.
+class ScrollAnchor {
 	#tops = new Map(); // by row
 
 	constructor(table, rows) {
@@ -163,20 +160,19 @@ class View {
 		}
 	}
 
-	// keep scrolls by as much as most of the rows have moved, unless that is far.
+	// keep scrolls by the rows' median movement, unless that is a screen or more.
 	keep() {
 		const moves = [...this.#tops].filter(([row]) => row.isConnected)
 			.map(([row, top]) => row.getBoundingClientRect().top - top).sort((a, b) => a - b);
-		const most = moves[moves.length >> 1] ?? 0;
-		if (Math.abs(most) < innerHeight) {
-			scrollBy(0, most);
+		const median = moves[moves.length >> 1] ?? 0;
+		if (Math.abs(median) < innerHeight) {
+			scrollBy(0, median);
 		}
 	}
 }
 
-// A Voice tells a screen reader the newest text, but not more often than it can be
-// heard.
-class Voice {
+// An Announcer announces the latest text to screen readers, at a limited rate.
+class Announcer {
 	#pause = 5_000; // in ms
 	#next = "";
 	#timer = 0;
@@ -185,40 +181,40 @@ class Voice {
 		this.#next = text;
 		this.#timer ||= setTimeout(() => {
 			this.#timer = 0;
-			put(at("spoken"), this.#next);
-		}, at("spoken").textContent === "" ? 500 : this.#pause);
+			setText(byId("spoken"), this.#next);
+		}, byId("spoken").textContent === "" ? 500 : this.#pause);
 	}
 }
 
-export const voice = new Voice();
+export const announcer = new Announcer();
 
-// watch shows what comes from the stream at url, and the state of the connection.
+// watch subscribes to the stream at url and displays the connection state.
 export function watch(url, { hello, news }) {
-	const trouble = new Trouble();
+	const banner = new ErrorBanner();
 	let connection = "connecting";
 	const show = () => {
-		const state = connection === "live" && trouble.kind === "redis" ? "stale" : connection;
-		put(at("state"), state === "lost" ? "connection lost" : state);
-		at("state").className = state;
+		const state = connection === "live" && banner.kind === "redis" ? "stale" : connection;
+		setText(byId("state"), state === "lost" ? "connection lost" : state);
+		byId("state").className = state;
 	};
 	const live = new Live(url, {
 		hello(data) {
-			say(at("redis"), data.redis);
+			showText(byId("redis"), data.redis);
 			hello(data);
 		},
 		news(data) {
-			trouble.set("redis", data.error && `Redis: ${data.error}. ${age(data)}`);
+			banner.set("redis", data.error && `Redis: ${data.error}. ${age(data)}`);
 			show();
 			news(data);
 		},
 		state(name, problem) {
-			const text = ["Connection lost, trying again", problem].filter(Boolean).join(": ");
-			trouble.set("connection", name === "lost" && `${text}.`);
+			const text = ["Connection lost, reconnecting", problem].filter(Boolean).join(": ");
+			banner.set("connection", name === "lost" && `${text}.`);
 			connection = name;
 			show();
 		},
 	});
-	const pause = at("pause");
+	const pause = byId("pause");
 	pause.addEventListener("click", () => {
 		const paused = pause.getAttribute("aria-pressed") !== "true";
 		pause.setAttribute("aria-pressed", paused);
@@ -226,25 +222,25 @@ export function watch(url, { hello, news }) {
 	});
 }
 
-// age says from when the values on a page are, if they are old.
+// age returns a note on when the values were read, if they are stale.
 function age({ at, old }) {
 	return old && at > 0 ? `The values are from ${new Date(at).toLocaleTimeString()}.` : "";
 }
 
-// A Trouble shows what is wrong with the connection or else with Redis. A screen
-// reader hears when that begins and ends, and not each change of an error's text.
-class Trouble {
-	kind = ""; // of the trouble that is shown; "": there is none
+// An ErrorBanner shows the connection error or, if none, the Redis error. Screen
+// readers are notified when an error starts or ends, not when its text changes.
+class ErrorBanner {
+	kind = ""; // kind of the error shown, or ""
 	#texts = { connection: "", redis: "" };
 
-	// set sets the text of a kind of trouble. There is none without a text.
+	// set sets the error of the given kind. An empty text clears it.
 	set(kind, text) {
 		this.#texts[kind] = text || "";
 		const now = Object.keys(this.#texts).find((k) => this.#texts[k] !== "") ?? "";
-		say(at("trouble"), this.#texts[now] ?? "");
+		showText(byId("error"), this.#texts[now] ?? "");
 		document.body.classList.toggle("stale", now !== "");
 		if (now !== this.kind) {
-			voice.say(this.#texts[now] ?? "The page is live again.");
+			announcer.say(this.#texts[now] ?? "The page is live again.");
 			this.kind = now;
 		}
 	}

@@ -8,16 +8,16 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// testLooks shows both pages in both colour schemes, on a wide and a narrow screen.
-func testLooks(p *tab, on *redistest.Server) {
+// testAppearance checks both pages in both color schemes, on wide and narrow screens.
+func testAppearance(p *tab, on *redistest.Server) {
 	s := p.serve(on, Options{AllowBreak: true})
-	realistic(p.T, on)
+	takeSampleLocks(p.T, on)
 
 	p.open(s.base)
 	p.shows("#locks tbody tr:first-child th", "deploy:api")
 	p.shows("#locks tr.permit td:nth-child(2)", "5/5 permits|3/5 permits")
-	checkLooks(p, "list")
-	for _, width := range []int64{desktop, 900, phone} { // "and 2 more" is whole, beside the name
+	checkAppearance(p, "list")
+	for _, width := range []int64{desktop, 900, phone} { // "and 2 more" fits next to the name
 		p.emulate(width, "light")
 		p.until("innerWidth", fmt.Sprint(width))
 		p.shows(".read small", " and 2 more")
@@ -28,37 +28,37 @@ func testLooks(p *tab, on *redistest.Server) {
 
 	p.open(s.base + "/lock?key=deploy:api")
 	p.shows("#holders tbody th", "ci-runner-2/881")
-	checkLooks(p, "lock")
+	checkAppearance(p, "lock")
 
 	p.open(s.base + "/lock?key=geocoder")
 	p.shows("#mode, #waiting", "5 of 5 permits|2")
 	p.shows("#queue tbody td:nth-child(3)", "permit|permit")
 }
 
-// checkLooks checks the open page, and leaves it on a phone.
-func checkLooks(p *tab, name string) {
+// checkAppearance checks the open page, and leaves the tab at phone width.
+func checkAppearance(p *tab, name string) {
 	const green = `(([r, g]) => +r < +g)(getComputedStyle(document.querySelector("#state.live"),
 		"::before").backgroundColor.match(/\d+/g))`
-	grounds := map[string]string{"light": "rgb(253, 253, 252)", "dark": "rgb(21, 24, 27)"}
+	backgrounds := map[string]string{"light": "rgb(253, 253, 252)", "dark": "rgb(21, 24, 27)"}
 	for _, width := range []int64{desktop, phone} {
-		for scheme, ground := range grounds {
+		for scheme, background := range backgrounds {
 			p.emulate(width, scheme)
-			p.until("getComputedStyle(document.documentElement).backgroundColor", ground)
+			p.until("getComputedStyle(document.documentElement).backgroundColor", background)
 			p.until("innerWidth", fmt.Sprint(width))
 			p.until("document.documentElement.scrollWidth <= innerWidth", "true")
 			p.until(green, "true")
 			p.shot(fmt.Sprintf("%s-%s-%d", name, scheme, width))
 		}
 	}
-	for what, expression := range parts {
+	for what, expression := range accessibilityChecks {
 		if p.eval(expression) != "true" {
-			p.Errorf("the page of the %s lacks %s", name, what)
+			p.Errorf("the %s page lacks %s", name, what)
 		}
 	}
 }
 
-// realistic takes locks as users do.
-func realistic(t *testing.T, on *redistest.Server) {
+// takeSampleLocks takes a realistic mix of locks.
+func takeSampleLocks(t *testing.T, on *redistest.Server) {
 	t.Helper()
 	for key, owner := range map[string]string{
 		"invoice:42": "web-3/4711", "invoice:1077": "web-1/4692", "invoice:1078": "web-2/4655",
@@ -75,8 +75,8 @@ func realistic(t *testing.T, on *redistest.Server) {
 	queue(t, on, "invoice:42", "web-2/4655", 2)
 	queue(t, on, "report:2026-11", "cron-2/29871", 1)
 	permits(t, on, "imports", 5, "worker-1/318", "worker-2/655", "worker-7/912")
-	permits(t, on, "geocoder", 5, "web-1/4692", "web-2/4655", "web-3/4711", "web-4/4702", "web-5/4699",
-		"web-6/4650", "web-7/4653") // the last two wait
+	permits(t, on, "geocoder", 5, "web-1/4692", "web-2/4655", "web-3/4711", "web-4/4702",
+		"web-5/4699", "web-6/4650", "web-7/4653") // the last two wait
 	for i := range 3 {
 		owner := fmt.Sprintf("checkout-worker-7d9f8b6c5-x2k4j/%d", i+1)
 		m := warlock.NewRWMutex(on.Client(), "config:prices", ttl, warlock.WithOwner(owner))
@@ -86,19 +86,18 @@ func realistic(t *testing.T, on *redistest.Server) {
 	}
 }
 
-// parts has what a screen reader needs, and the expression that is true where a page
-// has it.
-var parts = map[string]string{
-	"one heading of the first level": `document.querySelectorAll("h1").length === 1`,
-	"a main part":                    `document.querySelectorAll("main").length === 1`,
-	"a language":                     `document.documentElement.lang === "en"`,
-	"labels of inputs":               all("input", `e.labels.length === 1`),
-	"names of buttons":               all("button", `e.textContent !== ""`),
-	"names of tables": all("table",
+// accessibilityChecks maps each screen reader requirement to an expression that checks it.
+var accessibilityChecks = map[string]string{
+	"exactly one h1": `document.querySelectorAll("h1").length === 1`,
+	"a main element": `document.querySelectorAll("main").length === 1`,
+	"a language":     `document.documentElement.lang === "en"`,
+	"input labels":   all("input", `e.labels.length === 1`),
+	"button names":   all("button", `e.textContent !== ""`),
+	"table names": all("table",
 		`e.ariaLabel || document.getElementById(e.getAttribute("aria-labelledby"))`),
-	"heads of columns": all("thead th", `e.scope === "col" && e.textContent !== ""`),
-	"heads of rows":    all("tbody tr", `e.cells[0].scope === "row"`),
-	"quiet tables":     all("table", `!e.closest("[aria-live], [role=status], [role=alert]")`),
+	"column headers":  all("thead th", `e.scope === "col" && e.textContent !== ""`),
+	"row headers":     all("tbody tr", `e.cells[0].scope === "row"`),
+	"non-live tables": all("table", `!e.closest("[aria-live], [role=status], [role=alert]")`),
 }
 
 // all returns an expression that is true if a condition holds for each element e.

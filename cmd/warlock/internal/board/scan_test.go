@@ -11,9 +11,9 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// crowded returns a client to which s seems to have n pages of keys. Each page takes a
-// millisecond, and adds one to scanned. at has the key of a lock for some pages.
-func crowded(s *redistest.Server, n uint64, at map[uint64]string, scanned *int) *redis.Client {
+// fakeScan returns a client that fakes n SCAN pages. Each takes 1 ms and increments
+// scanned. The map at places a lock on some pages.
+func fakeScan(s *redistest.Server, n uint64, at map[uint64]string, scanned *int) *redis.Client {
 	client := s.Client()
 	client.AddHook(redistest.Hook{Pipeline: func(
 		ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
@@ -35,42 +35,42 @@ func crowded(s *redistest.Server, n uint64, at map[uint64]string, scanned *int) 
 	return client
 }
 
-// The first look searches for 2 s. Each later one continues for a 25th of the pause, which
-// keeps the server's load below 5 %. Locks appear as they are found, and stay.
-func TestSearchIsSpreadOverLooks(t *testing.T) {
+// The first poll scans for 2 s. Later polls scan for 1/25 of the pause, which
+// keeps the server's load below 5%. Locks appear as they are found, and stay.
+func TestScanIsSpreadOverPolls(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "a")
 		hold(t, s, "b")
 		scanned := 0
-		client := crowded(s, 2050, map[uint64]string{1999: "a", 2020: "b"}, &scanned)
+		client := fakeScan(s, 2050, map[uint64]string{1999: "a", 2020: "b"}, &scanned)
 		b := &Board{Client: client, Every: 500 * time.Millisecond}
 		for i, want := range []struct {
 			pages, searched int
 			keys            []string
 		}{
-			{2000, 2000 * pageKeys, []string{"a"}},
-			{20, 2020 * pageKeys, []string{"a"}},
-			{20, 2040 * pageKeys, []string{"a", "b"}},
+			{2000, 2000 * scanCount, []string{"a"}},
+			{20, 2020 * scanCount, []string{"a"}},
+			{20, 2040 * scanCount, []string{"a", "b"}},
 			{10, 0, []string{"a", "b"}},
 			{20, 0, []string{"a", "b"}}, // the second pass
 		} {
 			scanned = 0
-			got := look(t, b)
+			got := poll(t, b)
 			if scanned != want.pages || got.Searched != want.searched {
-				t.Errorf("look %d: %d pages, %d keys searched; want %+v", i, scanned, got.Searched, want)
+				t.Errorf("poll %d: %d pages, %d keys; want %+v", i, scanned, got.Searched, want)
 			}
 			wantKeys(t, got, want.keys...)
 		}
 	})
 }
 
-func TestPatternThatIsAKeyNeedsNoSearch(t *testing.T) {
+func TestExactKeyNeedsNoScan(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "deploy:api")
 		s.Do("SET", "plain", "by hand")
 		scanned := 0
 		for _, key := range []string{"deploy:api", "plain"} {
-			wantKeys(t, look(t, &Board{Client: crowded(s, 1, nil, &scanned), Pattern: key}), key)
+			wantKeys(t, poll(t, &Board{Client: fakeScan(s, 1, nil, &scanned), Pattern: key}), key)
 		}
 		if scanned != 0 {
 			t.Errorf("%d pages were scanned", scanned)
@@ -78,22 +78,22 @@ func TestPatternThatIsAKeyNeedsNoSearch(t *testing.T) {
 	})
 }
 
-// The names of a lock's other keys lead back to its key, whatever bytes that has.
+// A lock's key is recovered from its auxiliary keys, whatever bytes it contains.
 func TestKeysOfAllKinds(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		want := []string{"a{b}c", "plain", "{tag}", "warlock", "x{"}
-		if s.Mini == nil { // the patterns of miniredis match no newline
+		if s.Mini == nil { // miniredis patterns do not match a newline
 			want = append(want, "k\n\xff")
 		}
 		for _, key := range want {
 			hold(t, s, key)
 		}
 		slices.Sort(want)
-		wantKeys(t, look(t, &Board{Client: s.Client()}), want...)
+		wantKeys(t, poll(t, &Board{Client: s.Client()}), want...)
 	})
 }
 
-func TestLocksOfACluster(t *testing.T) {
+func TestCluster(t *testing.T) {
 	t.Parallel()
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
@@ -105,6 +105,6 @@ func TestLocksOfACluster(t *testing.T) {
 			Addrs: []string{a.Addr, b.Addr}, Dialer: redistest.DialWithoutTimeouts,
 		})
 		defer client.Close()
-		wantKeys(t, look(t, &Board{Client: client}), "a", "b")
+		wantKeys(t, poll(t, &Board{Client: client}), "a", "b")
 	})
 }
