@@ -122,7 +122,7 @@ func header(name, value string) func(*http.Request) {
 	return func(r *http.Request) { r.Header.Set(name, value) }
 }
 
-// An eventReader is a stream of events that a test reads.
+// An eventReader reads an event stream.
 type eventReader struct {
 	t     *testing.T
 	lines *bufio.Reader

@@ -336,7 +336,7 @@ func summary(s warlock.Status, held time.Duration) string {
 		return "The key has no expiry, so its value is probably data and not a lock. " +
 			"The lock cannot be acquired while the key exists."
 	case state == holder.Finished:
-		text = "Finished, but held until its minimum hold ends"
+		text = "Finished but held for its minimum hold"
 	case s.Mode != warlock.ModeFree && held > 0:
 		text += " for at least " + shortDuration(held)
 	}
