@@ -12,40 +12,39 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A Request asks for a lock.
+// A Request is one attempt to acquire a lock.
 type Request struct {
 	ID      string
 	Mode    Mode          // the same in all requests of an ID
-	TTL     time.Duration // of the lease, from when the server runs the script
-	Reserve int64         // tokens to reserve above the one granted; of a Permit: PermitTokens
-	Limit   int           // of a Permit: how many IDs may have one at once
+	TTL     time.Duration // counted from when the server runs the script
+	Reserve int64         // tokens to reserve above the granted one; PermitTokens for a Permit
+	Limit   int           // semaphore limit, for a Permit
 
-	// Of a waiter, which queues if it is refused.
-	Round           int64 // of this request: 1 for the first, and one more each time; 0: do not queue
-	Position        int64 // from the last refusal; 0: none yet
-	CheckSubscribed bool  // the server is to say whether it has a subscriber of the open mailbox
+	// These fields are for a waiter, which is queued if it is refused.
+	Round           int64 // request counter, starting at 1; 0 means do not queue
+	Position        int64 // queue position from the last refusal, or 0 if none
+	CheckSubscribed bool  // check that the client's active subscriber is on this server
 
-	// Channel is that of the mailbox, if the server is to say first whether
-	// this client may publish there, and else empty.
+	// Channel, if set, makes the server first test that the client may publish
+	// to it.
 	Channel string
 
-	// Contended says that the lock is probably taken or waited for. Then the request
-	// costs a round trip less if it goes by its own script.
+	// Contended means that the lock is probably held or has waiters. The request
+	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
 }
 
-// part returns how the request may be served together with those of other locks,
-// or nil if it may not. The script for several locks queues no waiter and lets in
-// no reader.
-func (r *Request) part() *send.MultiKeyOp {
+// multiKeyOp returns the op for batching r with requests for other locks, or
+// nil if r needs its own script. The multi-key script does not queue waiters or
+// grant shared locks.
+func (r *Request) multiKeyOp() *send.MultiKeyOp {
 	if r.Contended || r.Mode != Write || r.Position != 0 || r.Channel != "" {
 		return nil
 	}
-	return acquirePart
+	return acquireOp
 }
 
-// args returns the arguments of acquire.lua, without those at the end that may be left
-// out.
+// args returns the arguments of acquire.lua, omitting trailing defaults.
 func (r *Request) args() []any {
 	args := make([]any, 3)
 	box(args, struct {
@@ -55,11 +54,11 @@ func (r *Request) args() []any {
 	if *r == (Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended}) { // the usual case
 		return args
 	}
-	counted := 0
+	checkSubscribed := 0
 	if r.CheckSubscribed {
-		counted = 1
+		checkSubscribed = 1
 	}
-	args = append(args, r.Reserve, r.Round, r.Position, counted, modes[r.Mode], r.Channel)
+	args = append(args, r.Reserve, r.Round, r.Position, checkSubscribed, modes[r.Mode], r.Channel)
 	if r.Mode == Permit {
 		args[3] = PermitTokens + min(r.Limit, MaxLimit)
 		if r.Round > 0 {
@@ -77,73 +76,74 @@ func (r *Request) args() []any {
 	return args[:6]
 }
 
-// A Grant is the answer to an acquisition.
+// A Grant is the reply to a Request: either a grant or a refusal.
 type Grant struct {
 	Granted bool
-	Token   int64 // if granted: the fencing token
+	Token   int64 // fencing token, if granted
 
-	// NotDurable is why the grant does not count, if the lock is Replicated. It may
-	// wrap ErrNotDurable. The ID has the lock nevertheless until it is released.
+	// NotDurable is set if required replicas did not acknowledge the grant, and
+	// may wrap ErrNotDurable. The grant must not be used, but the ID holds the
+	// lock until it is released.
 	NotDurable error
 
-	// If refused:
-	Remaining  time.Duration // until the holder's lease ends; negative if it never does
-	HandsOff   bool          // the holder hands the lock to the first waiter, and tells it
-	Recalled   bool          // the lock may be idle. Its holder gives it back then, or answers by Busy
-	Position   int64         // the waiter's, for its next request
-	Subscribed bool          // the server has a subscriber of the mailbox, or was not asked
-	Holder     string        // the ID of one holder
-	Permits    int           // how many are held, if a permit was asked for; 0: none
+	// These fields describe a refusal.
+	Remaining  time.Duration // until the holder's lease expires; negative if it never does
+	HandsOff   bool          // the lock will be handed off with a notification
+	Recalled   bool          // the holder will release the lock if idle, or call ReportInUse
+	Position   int64         // queue position, to send with the next request
+	Subscribed bool          // false if CheckSubscribed found no subscriber on the server
+	Holder     string        // ID of one holder
+	Permits    int           // number of permits held, if the request was for a permit
 
-	// HolderNotDurable says that the holder is of the same client, and that replicas are
-	// missing. Its grant may then never have counted.
+	// HolderNotDurable means that the holder belongs to the same client and that
+	// replicas are missing, so the holder's grant may never have been used.
 	HolderNotDurable bool
 
-	// CannotPublish is why the client may not publish, if Channel asked for
-	// that, and nil if it may. If it is set, the server did nothing else.
+	// CannotPublish is the error from the test requested by Request.Channel. If
+	// it is set, the script did nothing else.
 	CannotPublish error
 
-	// MayRunLate says that a request was not answered and then repeated. The server
-	// may carry it out late, even after a release that comes soon.
+	// MayRunLate means that an unanswered request was retried. The server may
+	// still run the first copy, even after a prompt release.
 	MayRunLate bool
 }
 
-// Acquire asks for the lock. It grants the lock again to the ID that holds it.
-// Acquire repeats a request that failed on its way as often as go-redis would:
-// go-redis does not say whether it repeated one.
+// Acquire requests the lock. If the ID already holds it, it is granted again.
+//
+// Acquire retries connection failures itself, as often as go-redis would,
+// because go-redis does not report whether it retried.
 func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
-	var pauses backoff.Backoff
-	for repeats, stray := send.MaxRetries(l.sender.Client()), false; ; repeats-- {
-		copies := l.copies()
-		way := send.Options{ReplicaWait: copies}
-		if copies == nil { // a request that the joint script leaves would wait for replicas twice
-			way.MultiKeyOp = r.part()
+	var delays backoff.Backoff
+	for retries, mayRunLate := send.MaxRetries(l.sender.Client()), false; ; retries-- {
+		wait := l.replicaWait()
+		opts := send.Options{ReplicaWait: wait}
+		if wait == nil { // a skipped multi-key op would wait for replicas twice
+			opts.MultiKeyOp = r.multiKeyOp()
 		}
-		reply, err := l.run(ctx, send.Once, acquireScript, way, r.args()...)
-		if repeats > 0 && isRepeated(err) && backoff.Sleep(ctx, pauses.NextJittered()) {
-			stray = stray || send.IsUnanswered(err)
+		reply, err := l.run(ctx, send.Once, acquireScript, opts, r.args()...)
+		if retries > 0 && shouldRetry(err) && backoff.Sleep(ctx, delays.NextJittered()) {
+			mayRunLate = mayRunLate || send.IsUnanswered(err)
 			continue
 		}
-		grant, err := granted(reply, err)
+		grant, err := parseGrant(reply, err)
 		if grant.Granted {
-			grant.NotDurable = l.durableGrant(copies)
-		} else if copies != nil && err == nil && sameClient(grant.Holder, r.ID) {
-			grant.HolderNotDurable = errors.Is(durable(copies), ErrNotDurable)
+			grant.NotDurable = l.checkGrantDurable(wait)
+		} else if wait != nil && err == nil && sameClient(grant.Holder, r.ID) {
+			grant.HolderNotDurable = errors.Is(checkDurable(wait), ErrNotDurable)
 		}
 		if err == nil && grant.CannotPublish == nil && !IsPermanent(grant.NotDurable) {
-			l.serve()
-			l.rights.note(waysOf(&r, reply, &grant))
+			l.markServed()
+			l.perms.record(acquirePaths(&r, reply, &grant))
 		}
-		grant.MayRunLate = stray
+		grant.MayRunLate = mayRunLate
 		return grant, err
 	}
 }
 
-// isRepeated reports whether another connection may do better than one whose
-// request failed with err. The request was not answered, or was answered by a
-// server that was the master when the connection was made. If none can be made,
-// go-redis has tried for 0.4 s by then.
-func isRepeated(err error) bool {
+// shouldRetry reports whether a request that failed with err may succeed on
+// another connection: it got no reply, or reached a demoted master. Dial errors
+// are not retried, because go-redis has already tried for 0.4 s.
+func shouldRetry(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -151,16 +151,17 @@ func isRepeated(err error) bool {
 	if errors.As(err, &network) && network.Op == "dial" {
 		return false
 	}
-	return KindOf(err) == KindTransient && (send.IsUnanswered(err) || mentions(err, "READONLY"))
+	return KindOf(err) == KindTransient &&
+		(send.IsUnanswered(err) || replyContains(err, "READONLY"))
 }
 
-// granted reads the reply to an acquisition.
-func granted(reply any, err error) (Grant, error) {
+// parseGrant parses the reply of acquire.lua.
+func parseGrant(reply any, err error) (Grant, error) {
 	if err != nil {
 		return Grant{}, err
 	}
 	switch reply := reply.(type) {
-	case int64: // of the script for several locks, or to a reader
+	case int64: // from the multi-key script, or for a shared lock
 		return Grant{Granted: true, Token: reply}, nil
 	case string:
 		if token, err := strconv.ParseInt(reply, 10, 64); err == nil {
@@ -170,15 +171,15 @@ func granted(reply any, err error) (Grant, error) {
 		if len(reply) == 1 {
 			return Grant{CannotPublish: fmt.Errorf("PUBLISH in a script: %v", reply[0])}, nil
 		}
-		if g, ok := refusal(reply); ok {
+		if g, ok := parseRefusal(reply); ok {
 			return g, nil
 		}
 	}
 	return Grant{}, unexpected("acquire", reply)
 }
 
-// refusal reads the five parts of a refusal, and the sixth that one of a permit may have.
-func refusal(reply []any) (g Grant, ok bool) {
+// parseRefusal parses a refusal: five elements and an optional permit count.
+func parseRefusal(reply []any) (g Grant, ok bool) {
 	const parts = 5
 	var permits int64
 	if len(reply) == parts+1 {

@@ -12,86 +12,87 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// EpochKey is the key in which a server of a quorum says what it remembers.
+// EpochKey is the key under which a quorum server stores its [Epoch].
 const EpochKey = "warlock:quorum:memory"
 
-// NewVoter is [Over] for a server of a quorum.
+// NewVoter is [NewWithSender] for one server of a quorum.
 func NewVoter(sender send.Sender, key string) (*Lock, error) {
 	l, err := NewWithSender(sender, key)
 	if err == nil {
-		l.votes = true
+		l.isVoter = true
 	}
 	return l, err
 }
 
-// TakeVotingChanges returns nothing: callers learn of all that ails a single server.
+// TakeVotingChanges returns nil: a single server's failures are returned as errors.
 func (l *Lock) TakeVotingChanges() []VotingChange { return nil }
 
-// EpochLock returns the memory of a server of a quorum. Only Recollect, Remember and Probe may be
-// called.
+// EpochLock returns a Lock for a quorum server's epoch record. Only ReadEpoch,
+// WriteEpoch and Probe may be called on it.
 func EpochLock(sender send.Sender) *Lock {
 	l := &Lock{sender: sender}
 	l.keys[0] = EpochKey
 	return l
 }
 
-// memoryLifetime is how long a memory outlives its last use.
-const memoryLifetime = 7 * 24 * time.Hour
+// epochLifetime is the TTL of an epoch record, refreshed whenever it is read.
+const epochLifetime = 7 * 24 * time.Hour
 
-// A Ballot asks one server of a quorum for its vote.
+// A Ballot requests the vote of one quorum server.
 type Ballot struct {
 	Request
-	Token int64 // the fencing token that the client proposes
-	Epoch Epoch // of the server, as the client has read it. Zero: the server forgets nothing
+	Token int64 // proposed fencing token
+	Epoch Epoch // the server's epoch as last read; zero for a persistent server
 }
 
-// RepairRound is the Round of a Ballot of an ID that holds the lock on a majority.
+// RepairRound is the Round of a Ballot that restores a lease on one server while
+// a majority still holds it.
 const RepairRound = -1
 
-// A Vote is the answer to a Ballot.
+// A Vote is the reply to a Ballot: granted, refused, TokenTooLow or EpochChanged.
 type Vote struct {
-	Grant                  // Granted with the Ballot's token, or refused
-	PrevFence    int64     // if Granted: the fence before; 0: there was none
-	TokenTooLow  bool      // neither: the token is not above Floor
-	LastToken    int64     // of the server, if Low
-	Held         bool      // if Low: the ID has the lock there by an earlier grant, up to Floor
-	EpochChanged bool      // neither: the Memory is another by now
-	Now          time.Time // by the server's clock; zero: it did not say
+	Grant                  // if granted, Token is the Ballot's
+	PrevFence    int64     // if granted, the fence before the grant, or 0 if none
+	TokenTooLow  bool      // the proposed token does not exceed LastToken
+	LastToken    int64     // if TokenTooLow, the value to exceed
+	Held         bool      // if TokenTooLow, the ID holds an earlier grant, up to LastToken
+	EpochChanged bool      // the server's epoch differs from the Ballot's
+	Now          time.Time // server time, or zero if not reported
 }
 
-// A VotingChange is what people are to read of a server of a quorum: that it does not vote, though a
-// majority does.
+// A VotingChange reports, for logging, that a server has stopped or resumed
+// voting while a majority still votes.
 type VotingChange struct {
 	Server string
-	Err    error // why it does not vote; nil: it votes again
+	Err    error // why it stopped, or nil if it has resumed
 }
 
-// Refused reports whether the server has refused the lock to the ID: only then it says
-// anything of the ID's place, and of its mailbox.
+// Refused reports whether the vote is a refusal. Only then are the Grant's
+// Position and Subscribed meaningful.
 func (v Vote) Refused() bool { return !v.Granted && !v.TokenTooLow && !v.EpochChanged }
 
-// Vote asks for the server's vote, once.
+// Vote sends the ballot once, without retries.
 func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
-	counted := 0
+	checkSubscribed := 0
 	if b.CheckSubscribed {
-		counted = 1
+		checkSubscribed = 1
 	}
-	reply, err := l.runOver(send.WithoutDeadline(ctx), ballotScript, b.ID, b.TTL.Milliseconds(),
-		fenceTTL(b.TTL), b.Reserve, b.Round, b.Position, counted, modes[b.Mode],
-		b.Token, b.Epoch.text(), b.Epoch.RunID)
+	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript,
+		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), b.Reserve, b.Round, b.Position,
+		checkSubscribed, modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID)
 	if err != nil {
 		return Vote{}, err
 	}
-	l.serve()
-	vote, err := voted(reply, b.Token)
+	l.markServed()
+	vote, err := parseVote(reply, b.Token)
 	if err == nil {
-		l.rights.note(waysOf(&b.Request, nil, &vote.Grant))
+		l.perms.record(acquirePaths(&b.Request, nil, &vote.Grant))
 	}
 	return vote, err
 }
 
-// voted reads the reply to a ballot with that token.
-func voted(reply any, token int64) (Vote, error) {
+// parseVote parses the reply to a ballot that proposed token.
+func parseVote(reply any, token int64) (Vote, error) {
 	if before, ok := reply.(int64); ok {
 		return Vote{Grant: Grant{Granted: true, Token: token}, PrevFence: before}, nil
 	}
@@ -105,11 +106,13 @@ func voted(reply any, token int64) (Vote, error) {
 		floor, err := strconv.ParseInt(text, 10, 64)
 		if ok && err == nil {
 			held := parts[2] == int64(1)
-			return Vote{TokenTooLow: true, LastToken: floor, Held: held, Now: time.UnixMicro(now)}, nil
+			return Vote{
+				TokenTooLow: true, LastToken: floor, Held: held, Now: time.UnixMicro(now),
+			}, nil
 		}
 	case 6:
 		now, ok := parts[5].(int64)
-		grant, is := refusal(parts[:5])
+		grant, is := parseRefusal(parts[:5])
 		if ok && is {
 			return Vote{Grant: grant, Now: time.UnixMicro(now)}, nil
 		}
@@ -117,111 +120,115 @@ func voted(reply any, token int64) (Vote, error) {
 	return Vote{}, unexpected("a ballot", reply)
 }
 
-// A VoteReturn gives a lock back on one server of a quorum.
+// A VoteReturn releases a lock on one quorum server.
 type VoteReturn struct {
-	Request       // with a Round above 0 the ID goes on waiting at its Place, with 0 it leaves
-	Fence   int64 // that the fence goes back to; 0: it stays; NoFence: there was none
-	Only    int64 // concede only a grant whose highest token is this one; 0: any
+	Request       // if Round > 0 the ID keeps waiting at Position; otherwise it leaves
+	Fence   int64 // value to reset the fence to; 0 leaves it, NoFence deletes it
+	Only    int64 // release only the grant with this highest token; 0 for any grant
 
-	// Next is the token with which the server hands the lock off to the first waiter, if it has
-	// this Memory still. 0: it hands it to nobody.
+	// Next is the token for a hand-off to the first waiter, or 0 for no hand-off.
+	// The server only hands off if its epoch still equals Epoch.
 	Next  int64
 	Epoch Epoch
 }
 
-// NoFence is the Fence of a Concession after a grant before which there was none.
+// NoFence as VoteReturn.Fence undoes a grant that created the fence.
 const NoFence = -1
 
-// ReturnVote gives the lock back if the ID holds it, and hands it off to the first waiter, or
-// tells that. It makes one request. It returns ErrNotHeld if the ID does not hold the lock.
+// ReturnVote releases the lock on this server, and hands it off to the first
+// waiter or wakes that waiter. It does not retry. It returns ErrNotHeld if the
+// ID does not hold the lock.
 func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) error {
 	lifetime := fenceTTL(c.TTL)
 	if c.Round == 0 {
-		lifetime = floorLifetime
+		lifetime = fenceLifetimeMS
 	}
-	return yes(l.runOver(ctx, concedeScript, c.ID, c.TTL.Milliseconds(), lifetime,
+	return parseHeld(l.runWithEpoch(ctx, voteReturnScript, c.ID, c.TTL.Milliseconds(), lifetime,
 		c.Reserve, c.Round, c.Position, 0, modes[c.Mode], c.Fence, c.Only,
 		c.Next, c.Epoch.text(), c.Epoch.RunID))
 }
 
-// runOver is run for a script that has the memory as a seventh key. go-redis does not
-// repeat the request.
-func (l *Lock) runOver(ctx context.Context, s script, args ...any) (any, error) {
+// runWithEpoch runs a script that takes EpochKey as its seventh key, with
+// go-redis retries disabled.
+func (l *Lock) runWithEpoch(ctx context.Context, s script, args ...any) (any, error) {
 	keys := append(l.keys[:keyCount:keyCount], EpochKey)
 	return l.runKeys(ctx, send.Once, s, send.Options{}, keys, args)
 }
 
-// A Epoch says from when on a server of a quorum may vote, as it has forgotten nothing since.
+// An Epoch is a period during which a quorum server has lost no data. It
+// determines when the server may vote. See voter/epoch.lua.
 type Epoch struct {
-	RunID string        // the run ID of the server; "": not known
-	From  int64         // by the server's clock (ms of Unix time); 0: since ever
-	TTL   time.Duration // the longest of a lease that it may vote for
+	RunID string        // the server's run ID, or "" if unknown
+	From  int64         // when it may start voting (Unix ms, server time); 0 for always
+	TTL   time.Duration // longest lease TTL that it may vote for
 }
 
-// text returns the memory as the server keeps it; "": none.
-func (m Epoch) text() string {
-	if m == (Epoch{}) {
+// text returns the epoch as stored in Redis, or "" for the zero Epoch.
+func (e Epoch) text() string {
+	if e == (Epoch{}) {
 		return ""
 	}
-	return fmt.Sprintf("%s %d %d", m.RunID, m.From, m.TTL.Milliseconds())
+	return fmt.Sprintf("%s %d %d", e.RunID, e.From, e.TTL.Milliseconds())
 }
 
-// parseMemory reads a memory. The result is zero if there is none.
-func parseMemory(text string) (m Epoch) {
+// parseEpoch is the inverse of text. It returns the zero Epoch for invalid input.
+func parseEpoch(text string) (e Epoch) {
 	parts := strings.Split(text, " ")
 	if len(parts) != 3 {
-		return m
+		return e
 	}
 	since, err := strconv.ParseInt(parts[1], 10, 64)
 	ms, failed := strconv.ParseInt(parts[2], 10, 64)
 	if err != nil || failed != nil || ms <= 0 {
-		return m
+		return e
 	}
 	return Epoch{parts[0], since, milliseconds(ms)}
 }
 
-// A ServerInfo is what a server of a quorum says of itself.
+// ServerInfo is the state of a quorum server, as reported by voter/epoch.lua.
 type ServerInfo struct {
-	Epoch         Epoch         // zero: none
-	RunID         string        // the run ID of the server; "": not known
-	Uptime        time.Duration // for how long it has run, within a second; negative: not known
-	Now           time.Time     // by its clock
-	CannotPublish error         // why the client may not publish; nil: it may
-	RunIDHidden   error         // why nobody can tell that the server came back with old data; nil: Run tells
-	written       string        // the text of the memory
+	Epoch         Epoch         // zero if there is no record
+	RunID         string        // current run ID, or "" if unknown
+	Uptime        time.Duration // accurate to a second; negative if unknown
+	Now           time.Time     // server time
+	CannotPublish error         // why the client may not publish, or nil
+	RunIDHidden   error         // why a restart with stale data is undetectable, or nil
+	rawEpoch      string        // the record as stored, for compare-and-swap
 }
 
-// ReadEpoch asks the server of the lock what it remembers.
-func (l *Lock) ReadEpoch(ctx context.Context, mailbox string) (ServerInfo, error) {
-	return l.recollect(ctx, mailbox, "", "")
+// ReadEpoch reads the server's epoch record. It also tests that the client may
+// publish to the named subscriber.
+func (l *Lock) ReadEpoch(ctx context.Context, subscriber string) (ServerInfo, error) {
+	return l.swapEpoch(ctx, subscriber, "", "")
 }
 
-// WriteEpoch has the server of the lock remember m from now on, in place of what it
-// said. If that is another by now, it stays. Remember returns what stands.
+// WriteEpoch replaces the epoch record with e, unless it has changed since prev
+// was read. It returns the resulting state in either case.
 func (l *Lock) WriteEpoch(
-	ctx context.Context, mailbox string, said ServerInfo, m Epoch,
+	ctx context.Context, subscriber string, prev ServerInfo, e Epoch,
 ) (ServerInfo, error) {
-	return l.recollect(ctx, mailbox, said.written, m.text())
+	return l.swapEpoch(ctx, subscriber, prev.rawEpoch, e.text())
 }
 
-// runMemory runs the script of the memory. It repeats a request that failed on its way, but does
-// not dial for as long as go-redis would.
-func (l *Lock) runMemory(ctx context.Context, args ...any) (reply any, err error) {
-	var pauses backoff.Backoff
-	for repeats := send.MaxRetries(l.sender.Client()); ; repeats-- {
-		reply, err = l.runKeys(ctx, send.Once, memoryScript, send.Options{}, []any{EpochKey}, args)
-		if repeats <= 0 || !isRepeated(err) || !backoff.Sleep(ctx, pauses.NextJittered()) {
+// runEpochScript runs voter/epoch.lua. Like Acquire, it retries connection
+// failures but not dial errors.
+func (l *Lock) runEpochScript(ctx context.Context, args ...any) (reply any, err error) {
+	var delays backoff.Backoff
+	for retries := send.MaxRetries(l.sender.Client()); ; retries-- {
+		reply, err = l.runKeys(ctx, send.Once, epochScript, send.Options{}, []any{EpochKey}, args)
+		if retries <= 0 || !shouldRetry(err) || !backoff.Sleep(ctx, delays.NextJittered()) {
 			return reply, err
 		}
 	}
 }
 
-func (l *Lock) recollect(ctx context.Context, mailbox, before, after string) (ServerInfo, error) {
-	reply, err := l.runMemory(ctx, Channel(mailbox), before, after, memoryLifetime.Milliseconds())
+func (l *Lock) swapEpoch(ctx context.Context, subscriber, old, next string) (ServerInfo, error) {
+	reply, err := l.runEpochScript(ctx, Channel(subscriber), old, next,
+		epochLifetime.Milliseconds())
 	if err != nil {
 		return ServerInfo{}, err
 	}
-	l.served.Store(true) // the memory alone: locks may need more
+	l.served.Store(true) // for the epoch key only: locks may need more permissions
 	parts, _ := reply.([]any)
 	if len(parts) != 6 {
 		return ServerInfo{}, unexpected("the quorum epoch", reply)
@@ -236,54 +243,56 @@ func (l *Lock) recollect(ctx context.Context, mailbox, before, after string) (Se
 		return ServerInfo{}, unexpected("the quorum epoch", reply)
 	}
 	r := ServerInfo{
-		Epoch: parseMemory(texts[0]), RunID: texts[1], Uptime: time.Duration(up) * time.Second,
-		Now: time.UnixMilli(now), written: texts[0],
+		Epoch: parseEpoch(texts[0]), RunID: texts[1], Uptime: time.Duration(up) * time.Second,
+		Now: time.UnixMilli(now), rawEpoch: texts[0],
 	}
 	if texts[4] != "" {
 		r.CannotPublish = fmt.Errorf("PUBLISH in a script: %s", texts[4])
 	}
-	r.RunIDHidden = hidden(r.RunID, texts[5])
+	r.RunIDHidden = runIDError(r.RunID, texts[5])
 	return r, nil
 }
 
-// inMemory is what a miniredis answers in place of its run ID. It never comes back with old
-// data: it loses its memory whenever it loses anything else.
-const inMemory = "section (server) is not supported"
+// miniredisInfoError is miniredis's reply to INFO server. It needs no run ID,
+// because it never restarts with stale data: it loses all its keys or none.
+const miniredisInfoError = "section (server) is not supported"
 
-// hidden returns the Hidden of a Recollection. problem is the error of INFO; "": there is none.
-func hidden(run, problem string) error {
+// runIDError returns ServerInfo.RunIDHidden. problem is the INFO error, or "".
+func runIDError(run, problem string) error {
 	switch {
-	case run != "" || strings.Contains(problem, inMemory):
+	case run != "" || strings.Contains(problem, miniredisInfoError):
 		return nil
 	case problem == "":
 		problem = "it has no run_id"
 	}
-	return surprise("INFO in a script: " + problem)
+	return badReply("INFO in a script: " + problem)
 }
 
-// IsDenied reports whether err says that the user may not use a command.
+// IsDenied reports whether err is an ACL denial of a command or a key.
 func IsDenied(err error) bool {
-	return objectionOf(err).advice == noperm
+	return rejectionOf(err).advice == aclAdvice
 }
 
-// A momentary error is Passing, and says that no request is under way.
-type momentary string
+// A transientError is KindTransient and implies that no request is in flight.
+type transientError string
 
-func (e momentary) Error() string { return string(e) }
+func (e transientError) Error() string { return string(e) }
 
-// RedisError makes it a redis.Error: what it says is known.
-func (momentary) RedisError() {}
+// RedisError implements redis.Error, so the request counts as answered.
+func (transientError) RedisError() {}
 
-// TransientError returns an error that waiting mends, and after which no request may still run.
-func TransientError(problem string) error { return momentary(problem) }
+// TransientError returns a retryable error after which no request may run late.
+func TransientError(problem string) error { return transientError(problem) }
 
-// A hopeless error is Final, with an advice of its own.
-type hopeless struct {
+// A permanentError is KindPermanent and carries its own advice.
+type permanentError struct {
 	error
 	advice string
 }
 
-func (e hopeless) Unwrap() error { return e.error }
+func (e permanentError) Unwrap() error { return e.error }
 
-// PermanentError returns an error that no waiting mends. advice says what a user can do.
-func PermanentError(problem, advice string) error { return hopeless{errors.New(problem), advice} }
+// PermanentError returns a permanent error. advice tells the user how to fix it.
+func PermanentError(problem, advice string) error {
+	return permanentError{errors.New(problem), advice}
+}

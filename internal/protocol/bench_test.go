@@ -9,16 +9,16 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// BenchmarkCrowds reports the longest call of a script for each crowd of 100 000, and for
-// batches. It fails if a call keeps the server for more than 5 ms.
+// BenchmarkCrowds reports the slowest script call for each crowd of 100 000 and for
+// batches. It fails if a call blocks the server for more than 5 ms.
 func BenchmarkCrowds(b *testing.B) {
 	s := redistest.Start(b, "--slowlog-log-slower-than", "0", "--slowlog-max-len", "10000")
 	for _, k := range crowds {
 		b.Run(k.name, func(b *testing.B) {
 			c, w := k.build(b, s, s.Client(), 100_000), stopwatch{B: b, s: s}
 			for b.Loop() {
-				for _, a := range append(asks, inspect) {
-					w.time(a.name, c.reset, func() { c.make(a) })
+				for _, a := range append(operations, inspect) {
+					w.time(a.name, c.reset, func() { c.run(a) })
 				}
 			}
 			w.report()
@@ -28,18 +28,18 @@ func BenchmarkCrowds(b *testing.B) {
 		const locks = 200
 		batch, w := batcherOf(b, s.Client()), stopwatch{B: b, s: s}
 		free := func() { s.Do("FLUSHALL") }
-		take := func() { batch.each(locks, takes) }
+		take := func() { batch.each(locks, acquireCall) }
 		held := func() { free(); take() }
 		for b.Loop() {
 			w.time("acquire", free, take)
-			w.time("renew", held, func() { batch.each(locks, renews) })
-			w.time("release", held, func() { batch.each(locks, frees) })
+			w.time("renew", held, func() { batch.each(locks, renewCall) })
+			w.time("release", held, func() { batch.each(locks, releaseCall) })
 		}
 		w.report()
 	})
 }
 
-// A stopwatch times scripts by the server's slow log.
+// A stopwatch times scripts using the server's slow log.
 type stopwatch struct {
 	*testing.B
 	s       *redistest.Server

@@ -13,14 +13,14 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// work is what one call of a script has made the server do.
+// work is the cost of one script call on the server.
 type work struct {
 	commands int
-	elements int // of arguments and replies, and those that a command freed or skipped
+	elements int // in arguments and replies, plus those freed or skipped by a command
 }
 
-// metered wraps a script, and appends its work to the list "work". It knows only commands whose
-// cost is that of their elements, times a logarithm.
+// metered wraps a script and appends its work to the list "work". It only allows
+// commands whose cost is proportional to their elements, up to a log factor.
 const metered = `
 local server, commands, elements = redis, 0, 0
 local known = ' DEL GET HDEL HGET HMGET HSET PEXPIRE PTTL PUBLISH PUBSUB SET TIME UNLINK ZADD ' ..
@@ -76,16 +76,16 @@ func measure(t *testing.T, s *redistest.Server, f func()) (all []work) {
 	return all
 }
 
-// The most work that the scripts do today. Run BenchmarkCrowds before raising a limit.
+// The scripts' current maximum work. Run BenchmarkCrowds before raising a limit.
 var (
-	mostForOneLock = work{417, 1416}
-	mostForInspect = work{36, 14074}
-	mostForABatch  = work{193, 834}
+	maxForOneLock = work{417, 1416}
+	maxForInspect = work{36, 14074}
+	maxForBatch   = work{193, 834}
 
-	mostForRenewals = work{321, 770} // of a batch whose leases have aged: two PEXPIREs more each
+	maxForRenewals = work{321, 770} // a batch of aged leases: two more PEXPIREs each
 )
 
-func within(t *testing.T, what string, all []work, limit work) {
+func checkWork(t *testing.T, what string, all []work, limit work) {
 	t.Helper()
 	for _, w := range all {
 		if w.commands > limit.commands || w.elements > limit.elements {
@@ -94,8 +94,8 @@ func within(t *testing.T, what string, all []work, limit work) {
 	}
 }
 
-// Promise: bounded work. Each call of a script does the same work among 100 000 waiters or
-// readers, dead or alive, as among 1 000.
+// Promise: bounded work. A script call does the same work with 100 000 waiters or
+// readers, dead or alive, as with 1 000.
 func TestPromiseBoundedWork(t *testing.T) {
 	redistest.SkipIfShort(t)
 	for _, k := range crowds {
@@ -103,44 +103,46 @@ func TestPromiseBoundedWork(t *testing.T) {
 			t.Parallel()
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				client := meteredClient(s)
-				few := k.build(t, s, client, 1_000).measureAsks(t)
+				few := k.build(t, s, client, 1_000).measureAll(t)
 				c := k.build(t, s, client, 100_000)
-				for i, many := range c.measureAsks(t) {
+				for i, many := range c.measureAll(t) {
 					if !slices.Equal(many, few[i]) {
-						t.Errorf("%s: %+v among 100 000, and %+v among 1 000", asks[i].name, many, few[i])
+						t.Errorf("%s: %+v with 100 000 entries, but %+v with 1 000",
+							operations[i].name, many, few[i])
 					}
-					within(t, asks[i].name, many, mostForOneLock)
+					checkWork(t, operations[i].name, many, maxForOneLock)
 				}
 				c.reset()
-				within(t, inspect.name, measure(t, s, func() { c.make(inspect) }), mostForInspect)
+				checkWork(t, inspect.name, measure(t, s, func() { c.run(inspect) }), maxForInspect)
 			})
 		})
 	}
 }
 
-// inspect reads up to 2 000 waiters, so its work among 1 000 is less.
-var inspect = ask{"inspect", func(c *crowded) error {
+// inspect reads up to 2 000 waiters, so it does less work with only 1 000.
+var inspect = operation{"inspect", func(c *crowdedLock) error {
 	_, err := c.lock.Inspect(c.Context())
 	return err
 }}
 
-func (c *crowded) measureAsks(t *testing.T) (all [][]work) {
-	for _, a := range asks {
+func (c *crowdedLock) measureAll(t *testing.T) (all [][]work) {
+	for _, a := range operations {
 		c.reset()
-		all = append(all, measure(t, c.s, func() { c.make(a) }))
+		all = append(all, measure(t, c.s, func() { c.run(a) }))
 	}
 	return all
 }
 
-// Promise: bounded work. However many requests go together, one script serves only some.
+// Promise: bounded work. However large a batch is, one script call serves a bounded
+// number of its requests.
 func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := batcherOf(t, meteredClient(s))
 		batches := func(call lockCall) []work { return measure(t, s, func() { b.each(200, call) }) }
-		within(t, "acquisitions", batches(takes), mostForABatch)
+		checkWork(t, "acquisitions", batches(acquireCall), maxForBatch)
 		time.Sleep(time.Second) // a renewal does less for a lease that has not aged
-		within(t, "renewals", batches(renews), mostForRenewals)
-		within(t, "releases", batches(frees), mostForABatch)
+		checkWork(t, "renewals", batches(renewCall), maxForRenewals)
+		checkWork(t, "releases", batches(releaseCall), maxForBatch)
 	})
 }
 
@@ -149,25 +151,26 @@ func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 func TestPromiseTheDeadAreFew(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		l, live, longest := newLock(t, s.Client()), id(1, 1), int64(0)
-		ask := func(id string) protocol.Grant {
-			g, err := l.Acquire(t.Context(), protocol.Request{ID: id, TTL: time.Second / 2, Round: 1})
+		enqueue := func(id string) protocol.Grant {
+			g, err := l.Acquire(t.Context(),
+				protocol.Request{ID: id, TTL: time.Second / 2, Round: 1})
 			if err != nil || g.Granted {
 				t.Fatalf("%+v, %v, want a refusal", g, err)
 			}
 			return g
 		}
 		acquire(t, l, id(0, 0))
-		place := ask(live).Position
+		position := enqueue(live).Position
 		for n := range 150 {
-			if n%8 == 0 && ask(live).Position != place {
-				t.Fatal("the live waiter has lost its place")
+			if n%8 == 0 && enqueue(live).Position != position {
+				t.Fatal("the live waiter has lost its position")
 			}
-			ask(id(2, n))
+			enqueue(id(2, n))
 			time.Sleep(time.Second / 50)
 			longest = max(longest, s.Do("ZCARD", queue).(int64),
 				s.Do("HLEN", waiters).(int64), s.Do("ZCARD", deadlines).(int64))
 		}
-		if want := int64(1 + 26); longest != want { // those that asked within 500 ms, inclusive
+		if want := int64(1 + 26); longest != want { // the live one, and those at most 500 ms old
 			t.Errorf("up to %d waiters queued, want %d", longest, want)
 		}
 	})

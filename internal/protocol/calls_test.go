@@ -17,19 +17,19 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A call is a command of a transcript that runs a script: a verb, an ID and options.
+// A call is a transcript command that runs a script: a verb, an ID and options.
 type call struct {
 	*player
 	id      string
-	options map[string]string // those that have not been read yet
+	options map[string]string // options not yet consumed
 }
 
 var calls = map[string]func(*call) string{
 	"try":     func(c *call) string { return c.acquire("0") },
 	"acquire": func(c *call) string { return c.acquire("1") },
-	"release": (*call).release, "linger": (*call).linger,
-	"renew": (*call).renew, "extend": (*call).extend, "busy": (*call).busy,
-	"vote": (*call).vote, "concede": (*call).concede, "remember": (*call).remember,
+	"release": (*call).release, "minhold": (*call).minHold,
+	"renew": (*call).renew, "extend": (*call).extend, "in-use": (*call).inUse,
+	"vote": (*call).vote, "return-vote": (*call).returnVote, "write-epoch": (*call).writeEpoch,
 	"blocks": (*call).blocks, "inspect": (*call).inspect, "old": (*call).old,
 }
 
@@ -67,7 +67,7 @@ func (c *call) option(name, otherwise string) string {
 func (c *call) int(name string) int64 { return c.number(c.option(name, "0")) }
 func (c *call) ttl() time.Duration    { return c.duration(c.option("ttl", "1m")) }
 
-// lock returns the lock of the client that the option "by" names.
+// lock returns the lock for the client selected by the "by" option.
 func (c *call) lock() *protocol.Lock {
 	by := c.option("by", "")
 	if c.locks[by] != nil {
@@ -82,13 +82,13 @@ func (c *call) lock() *protocol.Lock {
 	switch by {
 	case "voter":
 		open = protocol.NewVoter
-	case "moving":
+	case "migrating":
 		client.AddHook(redistest.Hook{Process: refuseSeveralKeys})
 	}
 	if c.prelude != "" {
 		changeScripts(client, func(source string) string { return c.prelude + source })
 	}
-	noteNumbers(c.t, client)
+	forbidLargeNumbers(c.t, client)
 	l, err := open(send.Direct(client), key)
 	c.check(err)
 	c.locks[by] = l
@@ -100,7 +100,7 @@ type tryAgain struct{}
 func (tryAgain) Error() string { return "TRYAGAIN Multiple keys request during rehashing of slot" }
 func (tryAgain) RedisError()   {}
 
-// refuseSeveralKeys answers as a cluster does while it moves a slot.
+// refuseSeveralKeys replies like a cluster that is migrating a slot.
 func refuseSeveralKeys(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 	if redistest.IsScript(cmd) && cmd.Args()[2] != 1 {
 		cmd.SetErr(tryAgain{})
@@ -113,7 +113,8 @@ func (c *call) request(round string) protocol.Request {
 	r := protocol.Request{
 		ID: c.id, TTL: c.ttl(), Round: c.number(c.option("round", round)),
 		Limit:    int(min(c.int("permit"), math.MaxInt)),
-		Position: c.int("place"), Reserve: c.int("reserve"), CheckSubscribed: c.flag("listening"),
+		Position: c.int("position"), Reserve: c.int("reserve"),
+		CheckSubscribed: c.flag("subscribed"),
 	}
 	if c.flag("write"); c.flag("read") {
 		r.Mode = protocol.Read
@@ -142,9 +143,9 @@ func (c *call) acquire(round string) string {
 
 func refusal(g protocol.Grant) string {
 	return "refused holder=" + g.Holder + " remaining=" + short(g.Remaining) +
-		when(g.Position != 0, fmt.Sprint(" place=", g.Position)) + when(g.HandsOff, " hands-off") +
-		when(g.Recalled, " asked") + when(!g.Subscribed, " no-subscriber") +
-		when(g.Permits != 0, fmt.Sprint(" permits=", g.Permits))
+		when(g.Position != 0, fmt.Sprint(" position=", g.Position)) +
+		when(g.HandsOff, " hands-off") + when(g.Recalled, " recalled") +
+		when(!g.Subscribed, " no-subscriber") + when(g.Permits != 0, fmt.Sprint(" permits=", g.Permits))
 }
 
 func when(condition bool, text string) string {
@@ -156,7 +157,7 @@ func when(condition bool, text string) string {
 
 var errorCode = regexp.MustCompile(`WRONGTYPE|OOM`)
 
-// result shows an error without its text, which differs between servers.
+// result formats an error without its text, which differs between servers.
 func result(err error) string {
 	switch {
 	case err == nil:
@@ -172,13 +173,13 @@ func result(err error) string {
 }
 
 func (c *call) release() string {
-	if c.flag("sole") {
+	if c.flag("uncontended") {
 		return result(c.lock().NewUncontendedRelease(c.id).Try(c.ctx))
 	}
 	return result(c.lock().NewRelease(c.id, c.int("used")).Try(c.ctx))
 }
 
-func (c *call) linger() string {
+func (c *call) minHold() string {
 	left := c.duration(c.option("for", ""))
 	release := c.lock().NewMinHoldRelease(c.id, func() time.Duration { return left })
 	return result(release.Try(c.ctx))
@@ -187,13 +188,13 @@ func (c *call) linger() string {
 func (c *call) renew() string {
 	r := c.request("0")
 	renewal := protocol.Renewal{ID: r.ID, Mode: r.Mode, TTL: r.TTL, Token: c.int("token")}
-	if c.flag("later") {
-		return renewLater(c.ctx, c.lock(), renewal)
+	if c.flag("async") {
+		return renewAsync(c.ctx, c.lock(), renewal)
 	}
 	return renewed(c.lock().Renew(c.ctx, renewal))
 }
 
-func renewLater(ctx context.Context, l *protocol.Lock, r protocol.Renewal) string {
+func renewAsync(ctx context.Context, l *protocol.Lock, r protocol.Renewal) string {
 	done := make(chan string, 1)
 	l.RenewAsync(ctx, r, func(waiting bool, err error) { done <- renewed(waiting, err) })
 	return <-done
@@ -202,7 +203,7 @@ func renewLater(ctx context.Context, l *protocol.Lock, r protocol.Renewal) strin
 func renewed(waiting bool, err error) string { return result(err) + when(waiting, ", others wait") }
 
 func (c *call) extend() string { return result(c.lock().Extend(c.ctx, c.id, c.ttl())) }
-func (c *call) busy() string   { return result(c.lock().ReportInUse(c.ctx, c.id, c.ttl())) }
+func (c *call) inUse() string  { return result(c.lock().ReportInUse(c.ctx, c.id, c.ttl())) }
 
 func (c *call) blocks() string {
 	blocks, err := c.lock().Blocks(c.ctx, c.id)
@@ -228,8 +229,8 @@ func (c *call) inspect() string {
 	return text
 }
 
-// memory returns the memory of the option "run". The run "this" is the server's own.
-func (c *call) memory() protocol.Epoch {
+// epoch returns the epoch for the "run" option. "this" is the server's own run ID.
+func (c *call) epoch() protocol.Epoch {
 	run := c.option("run", "")
 	switch run {
 	case "":
@@ -241,7 +242,7 @@ func (c *call) memory() protocol.Epoch {
 }
 
 func (c *call) vote() string {
-	ballot := protocol.Ballot{Request: c.request("0"), Token: c.int("token"), Epoch: c.memory()}
+	ballot := protocol.Ballot{Request: c.request("0"), Token: c.int("token"), Epoch: c.epoch()}
 	v, err := c.lock().Vote(c.ctx, ballot)
 	switch {
 	case err != nil:
@@ -251,24 +252,24 @@ func (c *call) vote() string {
 	case v.TokenTooLow:
 		return fmt.Sprint("too low floor=", v.LastToken, when(v.Held, " held"))
 	case v.EpochChanged:
-		return "forgotten"
+		return "epoch changed"
 	}
 	return fmt.Sprint("granted ", v.Token, " before=", v.PrevFence)
 }
 
-func (c *call) concede() string {
+func (c *call) returnVote() string {
 	return result(c.lock().ReturnVote(c.ctx, protocol.VoteReturn{
-		Request: c.request("0"), Epoch: c.memory(),
+		Request: c.request("0"), Epoch: c.epoch(),
 		Fence: c.int("fence"), Only: c.int("only"), Next: c.int("next"),
 	}))
 }
 
-// remember reads the memory of the server and replaces it.
-func (c *call) remember() string {
+// writeEpoch reads the server's epoch record and replaces it.
+func (c *call) writeEpoch() string {
 	l := c.lock()
 	before, err := l.ReadEpoch(c.ctx, c.id+uuidTail)
 	c.check(err)
-	after, err := l.WriteEpoch(c.ctx, c.id+uuidTail, before, c.memory())
+	after, err := l.WriteEpoch(c.ctx, c.id+uuidTail, before, c.epoch())
 	c.check(err)
 	text := fmt.Sprintf("run=%s before=%v after=%v", before.RunID, before.Epoch, after.Epoch)
 	return strings.ReplaceAll(text, c.s.Info("run_id"), "this")

@@ -16,10 +16,10 @@ import (
 // A crowd is a lock with many waiters or readers.
 type crowd struct {
 	name       string
-	mode       string        // of the waiters, as in their records; "": the entries are readers
-	age        time.Duration // how long ago the entries asked. Their ttl is an hour
-	subscribed int           // 1: their mailboxes had subscribers, so they count as dead
-	survivor   bool          // there is a live reader besides, "holder"
+	mode       string        // mode in the waiter records, or "" if the entries are readers
+	age        time.Duration // time since the entries' last request; their TTL is an hour
+	subscribed int           // 1 if they were subscribed, and so now count as dead
+	survivor   bool          // there is also a live reader, "holder"
 }
 
 var crowds = []crowd{
@@ -33,44 +33,46 @@ var crowds = []crowd{
 	{name: "expired readers", age: 2 * time.Hour},
 }
 
-// An ask is one call of a script.
-type ask struct {
+// An operation is one script call on a crowd.
+type operation struct {
 	name string
-	call func(c *crowded) error
+	call func(c *crowdedLock) error
 }
 
-var asks = slices.Concat(
+var operations = slices.Concat(
 	acquisitions("try", protocol.Request{}),
 	acquisitions("write", protocol.Request{Round: 1}),
 	acquisitions("read", protocol.Request{Round: 1, Mode: protocol.Read}),
 	acquisitions("permit", protocol.Request{Round: 1, Mode: protocol.Permit, Limit: 10}),
-	releases("holder", func(*crowded) string { return "holder" }),
-	releases("entry", func(c *crowded) string { return entry(c.n / 2) }),
-	releases("stranger", func(*crowded) string { return "new" }),
-	[]ask{
-		{"renew", func(c *crowded) error { return c.lock.Extend(c.Context(), "holder", ttl) }},
-		{"busy", func(c *crowded) error { return c.lock.ReportInUse(c.Context(), "holder", ttl) }},
-		{"blocks", func(c *crowded) error {
+	releases("holder", func(*crowdedLock) string { return "holder" }),
+	releases("entry", func(c *crowdedLock) string { return entry(c.n / 2) }),
+	releases("unknown ID", func(*crowdedLock) string { return "new" }),
+	[]operation{
+		{"renew", func(c *crowdedLock) error { return c.lock.Extend(c.Context(), "holder", ttl) }},
+		{"in-use", func(c *crowdedLock) error {
+			return c.lock.ReportInUse(c.Context(), "holder", ttl)
+		}},
+		{"blocks", func(c *crowdedLock) error {
 			_, err := c.lock.Blocks(c.Context(), "holder")
 			return err
 		}},
-		{"linger", func(c *crowded) error {
+		{"minhold", func(c *crowdedLock) error {
 			left := func() time.Duration { return time.Second }
 			return c.lock.NewMinHoldRelease("holder", left).Try(c.Context())
 		}},
 	},
 )
 
-// acquisitions returns the asks that make r on a single server and on a voter, for a lock that
-// is held and for one that is free.
-func acquisitions(name string, r protocol.Request) []ask {
+// acquisitions returns the operations that send r to a single server and to a
+// voter, for both a held and a free lock.
+func acquisitions(name string, r protocol.Request) []operation {
 	r.ID, r.TTL, r.CheckSubscribed = "new", ttl, true
-	all := []ask{{name, func(c *crowded) error {
+	all := []operation{{name, func(c *crowdedLock) error {
 		_, err := c.lock.Acquire(c.Context(), r)
 		return err
 	}}}
 	if r.Mode != protocol.Permit { // a quorum has no semaphores
-		all = append(all, ask{name + ", voter", func(c *crowded) error {
+		all = append(all, operation{name + ", voter", func(c *crowdedLock) error {
 			b := protocol.Ballot{Request: r, Token: c.now.UnixMicro()}
 			b.Position = b.Token
 			_, err := c.lock.Vote(c.Context(), b)
@@ -78,7 +80,7 @@ func acquisitions(name string, r protocol.Request) []ask {
 		}})
 	}
 	for _, held := range all {
-		all = append(all, ask{held.name + ", free", func(c *crowded) error {
+		all = append(all, operation{held.name + ", free", func(c *crowdedLock) error {
 			c.s.Do("DEL", key)
 			return held.call(c)
 		}})
@@ -86,20 +88,20 @@ func acquisitions(name string, r protocol.Request) []ask {
 	return all
 }
 
-func releases(who string, id func(*crowded) string) []ask {
-	return []ask{
-		{"release by " + who, func(c *crowded) error {
+func releases(who string, id func(*crowdedLock) string) []operation {
+	return []operation{
+		{"release by " + who, func(c *crowdedLock) error {
 			return c.lock.NewRelease(id(c), 0).Try(c.Context())
 		}},
-		{"concession by " + who, func(c *crowded) error {
+		{"vote return by " + who, func(c *crowdedLock) error {
 			r := protocol.Request{ID: id(c), TTL: ttl}
 			return c.lock.ReturnVote(c.Context(), protocol.VoteReturn{Request: r})
 		}},
 	}
 }
 
-// A crowded is a crowd of n entries on a server.
-type crowded struct {
+// A crowdedLock is a crowd of n entries loaded into a server.
+type crowdedLock struct {
 	testing.TB
 	crowd
 	s    *redistest.Server
@@ -108,13 +110,13 @@ type crowded struct {
 	now  time.Time
 }
 
-// build replaces the data of s by the crowd. Its calls go through client.
-func (k crowd) build(tb testing.TB, s *redistest.Server, client *redis.Client, n int) *crowded {
+// build repositions the data in s with the crowd. Operations use client.
+func (k crowd) build(tb testing.TB, s *redistest.Server, client *redis.Client, n int) *crowdedLock {
 	lock, err := protocol.New(client, key)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	c := &crowded{TB: tb, crowd: k, s: s, lock: lock, n: n, now: time.Now()}
+	c := &crowdedLock{TB: tb, crowd: k, s: s, lock: lock, n: n, now: time.Now()}
 	s.Do("FLUSHALL", "ASYNC")
 	c.fill(0, n)
 	if k.mode == "" {
@@ -125,38 +127,38 @@ func (k crowd) build(tb testing.TB, s *redistest.Server, client *redis.Client, n
 
 func entry(i int) string { return id(i%1000, i) }
 
-// fillScript adds the entries from ARGV[1] to ARGV[2], exclusive, in the order of their numbers.
+// fillScript adds the entries from ARGV[1] up to but excluding ARGV[2], in order.
 const fillScript = `
 local queue, waiters, deadlines, readers = unpack(KEYS)
-local from, to, place, deadline, record = unpack(ARGV)
-local places, ends, records = {}, {}, {}
+local from, to, position, deadline, record = unpack(ARGV)
+local positions, ends, records = {}, {}, {}
 for i = tonumber(from), to - 1 do
   local id, n = string.format('%08x-0000-4000-8000-000000000000:%d', i % 1000, i), #ends
-  places[n + 1], places[n + 2] = place + i, id
+  positions[n + 1], positions[n + 2] = position + i, id
   ends[n + 1], ends[n + 2] = deadline + i, id
   records[n + 1], records[n + 2] = id, record
 end
 redis.call('ZADD', record == '' and readers or deadlines, unpack(ends))
 if record ~= '' then
-  redis.call('ZADD', queue, unpack(places))
+  redis.call('ZADD', queue, unpack(positions))
   redis.call('HSET', waiters, unpack(records))
 end`
 
-func (c *crowded) fill(from, to int) {
-	asked, record := c.now.Add(-c.age), ""
+func (c *crowdedLock) fill(from, to int) {
+	lastSeen, record := c.now.Add(-c.age), ""
 	if c.mode != "" {
-		record = fmt.Sprint(asked.UnixMicro(), " 3600000 1 0 ", c.subscribed, " ", c.mode)
+		record = fmt.Sprint(lastSeen.UnixMicro(), " 3600000 1 0 ", c.subscribed, " ", c.mode)
 	}
 	const batch = 3000 // unpack takes fewer than 8000 values
 	for ; from < to; from += batch {
 		c.s.Do("EVAL", fillScript, 4, queue, waiters, deadlines, readers, from, min(to, from+batch),
-			asked.Add(-time.Second).UnixMicro(), asked.Add(time.Hour).UnixMilli(), record)
+			lastSeen.Add(-time.Second).UnixMicro(), lastSeen.Add(time.Hour).UnixMilli(), record)
 	}
 }
 
-// reset undoes the previous ask. As a call changes only a few entries at the head and the one
-// that it names, that is much cheaper than building the crowd again.
-func (c *crowded) reset() {
+// reset undoes the previous operation. An operation changes only a few entries at
+// the head and the one that it names, so this is much cheaper than rebuilding.
+func (c *crowdedLock) reset() {
 	const head, life = 200, 7200_000
 	value, unused, used := "holder", []any{readers}, []string{queue, waiters, deadlines}
 	if c.mode == "" {
@@ -185,8 +187,8 @@ func (c *crowded) reset() {
 	}
 }
 
-// make makes the call of a, whether or not its ID holds the lock.
-func (c *crowded) make(a ask) {
+// run runs a and ignores ErrNotHeld.
+func (c *crowdedLock) run(a operation) {
 	if err := a.call(c); err != nil && !errors.Is(err, protocol.ErrNotHeld) {
 		c.Fatalf("%s among %d %s: %v", a.name, c.n, c.name, err)
 	}

@@ -45,7 +45,7 @@ func TestReleaseDeniedBeforeItsWrite(t *testing.T) {
 }
 
 // Only a renewal that has run PEXPIRE shows that the user was allowed it.
-func TestRenewalShowsTheRightToPEXPIRE(t *testing.T) {
+func TestRenewalRecordsPEXPIRE(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		l := newLock(t, s.Client())
 		l.SharePermissions(new(protocol.Permissions))

@@ -11,13 +11,13 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// The keys that transcripts know, and their names there.
+// The keys that transcripts can refer to, and their short names.
 var (
 	keys     = []string{key, fence, readers, queue, waiters, deadlines, protocol.EpochKey}
-	keyNames = []string{"lock", "fence", "readers", "queue", "waiters", "deadlines", "memory"}
+	keyNames = []string{"lock", "fence", "readers", "queue", "waiters", "deadlines", "epoch"}
 )
 
-// dumpScript returns the type, the ttl and the contents of each key, and the number of all keys.
+// dumpScript returns the type, TTL and contents of each key, and the total key count.
 var dumpScript = redis.NewScript(`
 local all = {}
 for i, key in ipairs(KEYS) do
@@ -34,7 +34,7 @@ end
 all[#all + 1] = #redis.call('KEYS', '*')
 return all`)
 
-// dump shows the keys with those names or, without names, all keys of the server.
+// dump formats the named keys, or all keys if names is empty.
 func (p *player) dump(names []string) (lines string) {
 	all, err := dumpScript.Run(p.t.Context(), p.s.Admin, keys).Slice()
 	p.check(err)
@@ -65,7 +65,7 @@ func describe(kind string, contents []any) string {
 		return fmt.Sprint(contents[0])
 	case "zset":
 		for pair := range slices.Chunk(contents, 2) {
-			var score float64 // servers write it in different ways
+			var score float64 // servers format scores differently
 			_, _ = fmt.Sscan(fmt.Sprint(pair[1]), &score)
 			parts = append(parts, fmt.Sprintf("%s@%.0f", pair[0], score))
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// answers has the kinds of errors, and for each what servers answer.
-var answers = map[protocol.Kind][]string{
+// errorReplies lists real error replies by their expected Kind.
+var errorReplies = map[protocol.Kind][]string{
 	protocol.KindPermanent: {
 		"NOAUTH Authentication required.",
 		"WRONGPASS invalid username-password pair or user is disabled.",
@@ -46,24 +46,24 @@ var answers = map[protocol.Kind][]string{
 		"ERR Hash slot not served",
 		"ERR Script attempted to access a slot not served script: f_0",
 		"ERR Script attempted to execute a write command while the cluster is down and readonly",
-		"ERR Unable to execute command 'set' in script because undeclared keys were accessed during rehashing of the slot",
+		"ERR Unable to execute command 'set' in script " +
+			"because undeclared keys were accessed during rehashing of the slot",
 		"ERR Script attempted to access a non local key in a cluster node script: f_0",
 		"ERR Can not execute the command on a stale replica script: f_0",
 	},
 	protocol.KindUnrecognized: {"ERR something that nobody has heard of", "ERR unknown horrors"},
 }
 
-// ofProxies has what proxies answer that have lost their server.
-var ofProxies = []string{
+// proxyErrors lists the replies of proxies that have lost their backend.
+var proxyErrors = []string{
 	"upstream failure", "no upstream host", "upstream protocol error", "ERR Connection refused",
 	"ERR Connection timed out", "ERR unknown", "ERR server connection close",
 	"ERR handle response, backend conn reset",
 }
 
-// A server's answer decides whether waiting helps. The code may stand anywhere
-// in its text, or be missing. The answer of a proxy that has lost its server says
-// nothing of the request.
-func TestKindOfAnswers(t *testing.T) {
+// The error code determines the Kind, wherever it appears in the reply, and may be
+// missing. A proxy error leaves the outcome of the request unknown.
+func TestKindOfReplies(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
 		warm(t, newLock(t, client))
@@ -73,50 +73,51 @@ func TestKindOfAnswers(t *testing.T) {
 			_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
 			s.Link.SetError("")
 			if err == nil || protocol.KindOf(err) != want || send.IsServerError(err) != answered {
-				t.Errorf("%v: Kind %d, answered: %v", err, protocol.KindOf(err), send.IsServerError(err))
+				t.Errorf("%v: Kind %d, answered: %v",
+					err, protocol.KindOf(err), send.IsServerError(err))
 				return
 			}
-			said := l.WrapError("lock", err).Error()
-			if !strings.HasPrefix(said, `warlock: lock "invoice:42": `+text) ||
-				(want == protocol.KindPermanent) != strings.HasSuffix(said, ")") {
-				t.Errorf("explained as %q", said)
+			message := l.WrapError("lock", err).Error()
+			if !strings.HasPrefix(message, `warlock: lock "invoice:42": `+text) ||
+				(want == protocol.KindPermanent) != strings.HasSuffix(message, ")") {
+				t.Errorf("wrapped as %q", message)
 			}
 		}
-		for kind, texts := range answers {
+		for kind, texts := range errorReplies {
 			for _, text := range texts {
 				check(text, kind, true)
 			}
 		}
-		for _, text := range ofProxies {
+		for _, text := range proxyErrors {
 			check(text, protocol.KindTransient, false)
 		}
 	})
 }
 
-// A server that has served a client refuses it: waiting helps, for as long as what is
-// refused was served before.
-func TestRefusalAfterService(t *testing.T) {
-	const waits, fails = protocol.KindTransient, protocol.KindPermanent
+// A rejection is transient if the server has previously allowed what it now rejects.
+func TestRejectionAfterSuccess(t *testing.T) {
+	const retry, fail = protocol.KindTransient, protocol.KindPermanent
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
-		accepted := new(protocol.Permissions)
-		served, other, stranger := newLock(t, client), newLock(t, client), newLock(t, client)
-		served.SharePermissions(accepted)
-		other.SharePermissions(accepted)
+		perms := new(protocol.Permissions)
+		served, other, fresh := newLock(t, client), newLock(t, client), newLock(t, client)
+		served.SharePermissions(perms)
+		other.SharePermissions(perms)
 		warm(t, served)
 		for text, kinds := range map[string][]protocol.Kind{
-			"NOAUTH Authentication required.":                        {waits, waits, fails},
-			"WRONGPASS invalid username-password pair":               {waits, waits, fails},
-			"NOPERM this user has no permissions to run 'evalsha'":   {waits, waits, fails},
-			"ERR ACL failure in script: no permissions to run 'set'": {waits, waits, fails},
-			"NOPERM No permissions to access a key":                  {waits, fails, fails},
-			"WRONGTYPE Operation against a key":                      {fails, fails, fails},
+			"NOAUTH Authentication required.":                        {retry, retry, fail},
+			"WRONGPASS invalid username-password pair":               {retry, retry, fail},
+			"NOPERM this user has no permissions to run 'evalsha'":   {retry, retry, fail},
+			"ERR ACL failure in script: no permissions to run 'set'": {retry, retry, fail},
+			"NOPERM No permissions to access a key":                  {retry, fail, fail},
+			"WRONGTYPE Operation against a key":                      {fail, fail, fail},
 		} {
 			s.Link.SetError(text)
-			for i, l := range []*protocol.Lock{served, other, stranger} {
+			for i, l := range []*protocol.Lock{served, other, fresh} {
 				_, err := l.Acquire(t.Context(), protocol.Request{ID: "a", TTL: ttl})
 				if err == nil || protocol.KindOf(err) != kinds[i] {
-					t.Errorf("lock %d: %v: Kind %d, want %d", i, err, protocol.KindOf(err), kinds[i])
+					t.Errorf("lock %d: %v: Kind %d, want %d",
+						i, err, protocol.KindOf(err), kinds[i])
 				}
 			}
 			s.Link.SetError("")

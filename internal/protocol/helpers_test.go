@@ -23,14 +23,14 @@ const (
 	ttl = time.Minute
 )
 
-// id returns the n-th ID of a mailbox.
-func id(mailbox, n int) string {
-	return fmt.Sprintf("%08x-0000-4000-8000-000000000000:%d", mailbox, n)
+// id returns the n-th ID of a subscriber.
+func id(subscriber, n int) string {
+	return fmt.Sprintf("%08x-0000-4000-8000-000000000000:%d", subscriber, n)
 }
 
 func newLock(t *testing.T, client redis.UniversalClient) *protocol.Lock {
 	t.Helper()
-	noteNumbers(t, client)
+	forbidLargeNumbers(t, client)
 	l, err := protocol.New(client, key)
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func newLock(t *testing.T, client redis.UniversalClient) *protocol.Lock {
 	return l
 }
 
-// acquire returns the token of an acquisition. It ends the test unless the lock is granted.
+// acquire takes the lock and returns its token. It fails the test if refused.
 func acquire(t *testing.T, l *protocol.Lock, id string) int64 {
 	t.Helper()
 	grant, err := l.Acquire(t.Context(), protocol.Request{ID: id, TTL: ttl})

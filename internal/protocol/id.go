@@ -8,76 +8,75 @@ import (
 	"time"
 )
 
-// The ID of a request, of a waiter and of a holder is
+// Requests, waiters and holders are identified by an ID of the form
 //
-// MAILBOX:NUMBER[FLAG][/LABEL]
+//	SUBSCRIBER:NUMBER[FLAG][/LABEL]
 //
-// MAILBOX  the name of a mailbox, a UUID
-// NUMBER   counts the IDs of the mailbox
-// FLAG     m: the client may not publish. r: the holder may retain the lock
-// LABEL    names the owner to people. That of a permit ends with %of and the limit
+//	SUBSCRIBER  the UUID of the client's subscriber
+//	NUMBER      a counter per subscriber
+//	FLAG        m if the client cannot publish; r if the holder may retain the lock
+//	LABEL       the owner, for display; for a permit it ends in %of and the limit
 //
-// What stands before the label is unique. The scripts know the flags, and take
-// the label for data. Programs that set a key by SET key id NX PX ttl have
-// other IDs.
+// The part before the label is unique. Scripts interpret the flags and treat the
+// label as opaque. Other programs, which use SET key id NX PX ttl, have IDs of
+// any form.
 
 const (
-	// NoPublishFlag flags the IDs of a client that may not publish.
+	// NoPublishFlag marks the IDs of a client that cannot publish.
 	NoPublishFlag = 'm'
 
-	retains = "r" // flags the holders that are told of others who ask for the lock
-	label   = "/" // begins the label
+	retainFlag     = "r" // marks holders that must be notified of other requests
+	labelSeparator = "/"
 )
 
-// NewID returns the ID of a mailbox with that number. mute says that the client
-// may not publish. The label ends the ID.
-func NewID(mailbox string, number uint64, mute bool, label string) string {
-	text := append(make([]byte, 0, 96), mailbox...)
+// NewID formats an ID. label is the result of [Label] or [PermitLabel].
+func NewID(subscriber string, number uint64, cannotPublish bool, label string) string {
+	text := append(make([]byte, 0, 96), subscriber...)
 	text = strconv.AppendUint(append(text, ':'), number, 10)
-	if mute {
+	if cannotPublish {
 		text = append(text, NoPublishFlag)
 	}
 	return string(append(text, label...))
 }
 
-// RetainingID returns id, which has not been used yet, as one of a holder that may
-// keep the lock while no goroutine uses it.
-func RetainingID(id string) string { return flagged(id, retains) }
+// RetainingID adds the r flag to an unused id. Its holder may then retain the
+// lock while no goroutine uses it.
+func RetainingID(id string) string { return withFlag(id, retainFlag) }
 
-// HandedOffID returns an ID that holds nothing, for a hold whose ID another hold has.
+// HandedOffID returns an ID that matches no lease. It is reported for a hold
+// whose real ID has been handed off to another hold.
 func HandedOffID(id string, fence int64) string {
-	return flagged(id, "."+strconv.FormatInt(fence, 10))
+	return withFlag(id, "."+strconv.FormatInt(fence, 10))
 }
 
-// MinHoldID returns the ID under which a lock stays taken after the release of
-// id. linger.lua makes the same.
+// MinHoldID returns the ID that keeps the lock during the minimum hold after id
+// is released. It must agree with minhold.lua.
 func MinHoldID(id string) string {
-	unique, _, _ := strings.Cut(id, label)
-	if !isUnique(unique) { // another program's, to which a 0 may make a difference
+	unique, _, _ := strings.Cut(id, labelSeparator)
+	if !isUniquePart(unique) { // in another program's ID, a 0 could name a different lease
 		return id
 	}
 	return strings.Replace(id, ":", ":0", 1)
 }
 
-func flagged(id, flag string) string {
-	unique, rest, labelled := strings.Cut(id, label)
-	if !labelled {
+func withFlag(id, flag string) string {
+	unique, rest, labeled := strings.Cut(id, labelSeparator)
+	if !labeled {
 		return unique + flag
 	}
-	return unique + flag + label + rest
+	return unique + flag + labelSeparator + rest
 }
 
-// IsRetainingID reports whether Retaining returned id.
+// IsRetainingID reports whether id has the flag added by [RetainingID].
 func IsRetainingID(id string) bool {
-	unique, _, _ := strings.Cut(id, label)
-	return strings.HasSuffix(unique, retains)
+	unique, _, _ := strings.Cut(id, labelSeparator)
+	return strings.HasSuffix(unique, retainFlag)
 }
 
-// MaxOwner is the longest owner, in bytes.
+// MaxOwner is the maximum length of an owner, in bytes.
 const MaxOwner = 64
 
-// IsOwner reports whether owner can be the owner of a lock: it is not longer
-// than MaxOwner, and has only ASCII characters that can be printed.
+// IsOwner reports whether owner is at most MaxOwner printable ASCII characters.
 func IsOwner(owner string) bool {
 	for _, c := range []byte(owner) {
 		if c < ' ' || c > '~' {
@@ -87,7 +86,7 @@ func IsOwner(owner string) bool {
 	return len(owner) <= MaxOwner
 }
 
-// DefaultOwner returns the name of the host and the number of the process.
+// DefaultOwner returns "hostname/pid".
 var DefaultOwner = sync.OnceValue(func() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -103,69 +102,68 @@ var DefaultOwner = sync.OnceValue(func() string {
 	return host[:min(len(host), MaxOwner-len(pid))] + pid
 })
 
-// A label has no space, because spaces separate the parts of a notice. It has
-// no colon, because the scripts of version 0.1.0 take all before the last colon
-// for the mailbox.
+// A label must not contain spaces, which separate the fields of a notification,
+// or colons, because the scripts of version 0.1.0 take everything before the last
+// colon as the subscriber.
 var (
 	escape   = strings.NewReplacer("%", "%25", " ", "%20", ":", "%3A")
 	unescape = strings.NewReplacer("%25", "%", "%20", " ", "%3A", ":")
 )
 
-// Label returns how the IDs of an owner end.
+// Label returns the ID suffix that names owner.
 func Label(owner string) string {
 	if owner == "" {
 		return ""
 	}
-	return label + escape.Replace(owner)
+	return labelSeparator + escape.Replace(owner)
 }
 
-// of stands between the owner and the limit in the label of a permit. No escaped owner has it.
-const of = "%of"
+// limitSeparator precedes the limit in a permit's label. It cannot occur in an
+// escaped owner.
+const limitSeparator = "%of"
 
-// PermitLabel returns the label of a permit, given that of its owner: it says how many IDs might
-// hold one at once.
+// PermitLabel appends a semaphore's limit to owner, a result of [Label].
 func PermitLabel(owner string, limit int) string {
 	if owner == "" {
-		owner = label
+		owner = labelSeparator
 	}
-	return owner + of + strconv.Itoa(limit)
+	return owner + limitSeparator + strconv.Itoa(limit)
 }
 
-// OwnerOf returns the owner that id names. It returns "" if it names none, or if
-// this library has not made it.
+// OwnerOf returns the owner in id, or "" if there is none or id was not made by
+// this library.
 func OwnerOf(id string) string {
-	owner, _ := labelOf(id)
+	owner, _ := parseLabel(id)
 	return owner
 }
 
-// LimitOf returns how many IDs might hold a permit at once when id asked for one, or 0 if id
-// does not say so.
+// LimitOf returns the semaphore limit in id, or 0 if there is none.
 func LimitOf(id string) int {
-	_, limit := labelOf(id)
+	_, limit := parseLabel(id)
 	return limit
 }
 
-func labelOf(id string) (owner string, limit int) {
-	unique, rest, _ := strings.Cut(id, label)
-	rest, digits, _ := strings.Cut(rest, of)
+func parseLabel(id string) (owner string, limit int) {
+	unique, rest, _ := strings.Cut(id, labelSeparator)
+	rest, digits, _ := strings.Cut(rest, limitSeparator)
 	owner = unescape.Replace(rest)
-	if !isUnique(unique) || !IsOwner(owner) {
+	if !isUniquePart(unique) || !IsOwner(owner) {
 		return "", 0
 	}
 	limit, _ = strconv.Atoi(digits)
 	return owner, max(limit, 0)
 }
 
-// IsData reports whether the value of a lock's key is no ID of a lock, as far as can be
-// told: of what lasts, negative is for ever. Such a value may be a user's data, which
-// belong in no error and no log.
-func IsData(value string, lasts time.Duration) bool {
-	return OwnerOf(value) == "" && (lasts < 0 || !IsOwner(value) || strings.ContainsAny(value, ` "{[<`))
+// IsData guesses whether the value of a lock's key is user data rather than an
+// ID. Such values must not appear in errors or logs. ttl is the key's remaining
+// TTL, negative if it never expires.
+func IsData(value string, ttl time.Duration) bool {
+	return OwnerOf(value) == "" &&
+		(ttl < 0 || !IsOwner(value) || strings.ContainsAny(value, ` "{[<`))
 }
 
-// isUnique reports whether text is what stands before the label in an ID of this
-// library.
-func isUnique(text string) bool {
+// isUniquePart reports whether text has the form SUBSCRIBER:NUMBER[FLAG].
+func isUniquePart(text string) bool {
 	const uuidLength = 36
 	if len(text) < uuidLength+2 || text[uuidLength] != ':' {
 		return false
@@ -177,13 +175,13 @@ func isUnique(text string) bool {
 			return false
 		}
 	}
-	number := strings.TrimRight(text[uuidLength+1:], retains+string(NoPublishFlag))
+	number := strings.TrimRight(text[uuidLength+1:], retainFlag+string(NoPublishFlag))
 	_, err := strconv.ParseUint(number, 10, 64)
 	return err == nil
 }
 
-// sameClient reports whether two IDs name one mailbox.
+// sameClient reports whether two IDs have the same subscriber.
 func sameClient(id, other string) bool {
-	mailbox, _, _ := strings.Cut(id, ":")
-	return strings.HasPrefix(other, mailbox+":")
+	subscriber, _, _ := strings.Cut(id, ":")
+	return strings.HasPrefix(other, subscriber+":")
 }

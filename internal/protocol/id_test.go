@@ -7,35 +7,40 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// An ID names its owner, whatever flag it has, and only an ID of this library does.
+// OwnerOf finds the owner whatever the ID's flag, and only in this library's IDs.
 func TestOwnerOf(t *testing.T) {
 	const unique = "5f0c5b6e-8c3c-4f3e-9d6b-0d9d0e6f3b1a:12"
 	for _, owner := range []string{
-		"api-7/4711", "a b  c", "100%", "%20", "r", "m", "a:b", "/", strings.Repeat("~", protocol.MaxOwner),
+		"api-7/4711", "a b  c", "100%", "%20", "r", "m", "a:b", "/",
+		strings.Repeat("~", protocol.MaxOwner),
 	} {
 		id := unique + protocol.Label(owner)
 		if strings.ContainsAny(id[len(unique):], " :") {
 			t.Errorf("the label of %q has a space or a colon", id)
 		}
-		for _, id := range []string{id, protocol.RetainingID(id), unique + "m" + protocol.Label(owner)} {
+		for _, id := range []string{
+			id, protocol.RetainingID(id), unique + "m" + protocol.Label(owner),
+		} {
 			if got := protocol.OwnerOf(id); got != owner {
 				t.Errorf("the owner of %q is %q, want %q", id, got, owner)
 			}
 		}
-		if retaining := protocol.RetainingID(id); !protocol.IsRetainingID(retaining) || protocol.IsRetainingID(id) {
-			t.Errorf("%q and %q: retains %v and %v", id, retaining, protocol.IsRetainingID(id), protocol.IsRetainingID(retaining))
+		retaining := protocol.RetainingID(id)
+		if !protocol.IsRetainingID(retaining) || protocol.IsRetainingID(id) {
+			t.Errorf("%q and %q: IsRetainingID = %v and %v",
+				id, retaining, protocol.IsRetainingID(id), protocol.IsRetainingID(retaining))
 		}
-		if former := protocol.HandedOffID(id, 77); protocol.OwnerOf(former) != "" || former == id {
-			t.Errorf("an ID that holds nothing is %q", former)
+		if got := protocol.HandedOffID(id, 77); protocol.OwnerOf(got) != "" || got == id {
+			t.Errorf("HandedOffID = %q, want a different ID without an owner", got)
 		}
 	}
-	if got := protocol.OwnerOf(unique + "/a:b%25"); got != "a:b%" { // as IDs were before
+	if got := protocol.OwnerOf(unique + "/a:b%25"); got != "a:b%" { // from older versions
 		t.Errorf("the owner with a colon is %q", got)
 	}
 	for _, id := range []string{
-		"", unique, "/a", "x/a", unique + "x/a", unique[:36] + "/a", unique[:37] + "/a", "5F" + unique[2:] + "/a",
-		strings.ReplaceAll(unique, "-", "0") + "/a", unique + "/" + strings.Repeat("a", 65), unique + "/a\n",
-		unique + "/caf\u00e9",
+		"", unique, "/a", "x/a", unique + "x/a", unique[:36] + "/a", unique[:37] + "/a",
+		"5F" + unique[2:] + "/a", strings.ReplaceAll(unique, "-", "0") + "/a",
+		unique + "/" + strings.Repeat("a", 65), unique + "/a\n", unique + "/caf\u00e9",
 	} {
 		if got := protocol.OwnerOf(id); got != "" {
 			t.Errorf("the owner of %q is %q, want none", id, got)
@@ -43,8 +48,8 @@ func TestOwnerOf(t *testing.T) {
 	}
 }
 
-// Staying returns the ID that linger.lua makes, which names the same owner.
-func TestStaying(t *testing.T) {
+// MinHoldID returns the same ID as minhold.lua, and keeps the owner.
+func TestMinHoldID(t *testing.T) {
 	label := protocol.Label("billing:eu")
 	got := protocol.MinHoldID(expand("a:1") + label)
 	if got != expand("a:01")+label || protocol.OwnerOf(got) != "billing:eu" {

@@ -13,22 +13,22 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A Status says who holds a lock and who waits for it.
+// A Status describes the holders and waiters of a lock.
 type Status struct {
 	Key         string
 	Held        bool
-	Mode        Mode     // if it is held
-	Holders     []Holder // one that writes, or those that share the lock, at most MaxInspected
-	MoreHolders int      // beside these
-	Waiting     []Waiter // in their order, at most MaxInspected
-	MoreWaiting int      // beside these; some may be dead
-	Fence       int64    // the last token; 0: none is known
+	Mode        Mode     // valid if Held
+	Holders     []Holder // one writer, or up to MaxInspected shared holders
+	MoreHolders int      // number of holders not listed
+	Waiting     []Waiter // in queue order, at most MaxInspected
+	MoreWaiting int      // number of waiters not listed; some may be dead
+	Fence       int64    // last fencing token, or 0 if unknown
 }
 
 // A Holder is an ID that holds a lock.
 type Holder struct {
 	ID        string
-	Remaining time.Duration // negative: its lease never ends
+	Remaining time.Duration // negative if the lease never expires
 }
 
 // A Waiter is an ID that waits for a lock.
@@ -38,20 +38,20 @@ type Waiter struct {
 	For  time.Duration
 }
 
-// MaxInspected is of how many holders, and of how many waiters, Inspect tells.
+// MaxInspected is the maximum number of holders, and of waiters, in a Status.
 const MaxInspected = 1000
 
-// Inspect asks who holds the lock and who waits for it. It changes nothing.
+// Inspect returns the status of the lock. It is read-only.
 func (l *Lock) Inspect(ctx context.Context) (Status, error) {
 	reply, err := l.run(ctx, repeatable, inspectScript, send.Options{}, MaxInspected)
 	if err != nil {
 		return Status{}, err
 	}
-	return l.status(reply)
+	return l.parseStatus(reply)
 }
 
-// InspectAll is Inspect for many locks of one client, whose requests go to the
-// servers together. Each lock has a status or an error.
+// InspectAll inspects several locks of one client in a batch. It returns a status
+// or an error for each lock.
 func InspectAll(
 	ctx context.Context, client redis.UniversalClient, locks []*Lock,
 ) ([]Status, []error) {
@@ -59,25 +59,26 @@ func InspectAll(
 	commands := make([]send.Command, len(locks))
 	for i, l := range locks {
 		commands[i] = send.Command{
-			Script: inspectScript.hash, Keys: l.keys[:], Args: []any{MaxInspected}, Retry: repeatable,
+			Script: inspectScript.hash, Keys: l.keys[:], Args: []any{MaxInspected},
+			Retry: repeatable,
 		}
 	}
 	for i, r := range send.Batch(ctx, client, commands) {
 		switch {
 		case r.Err == nil:
-			statuses[i], errs[i] = locks[i].status(r.Reply)
+			statuses[i], errs[i] = locks[i].parseStatus(r.Reply)
 		case send.IsUnanswered(r.Err):
 			errs[i] = r.Err
-		default: // by itself, it loads the script and explains the error
+		default: // Inspect loads a missing script and annotates other errors
 			statuses[i], errs[i] = locks[i].Inspect(ctx)
 		}
 	}
 	return statuses, errs
 }
 
-// ScanByScript runs one SCAN on the server of client, in a script without keys. A
-// hook that adds a prefix may rewrite the pattern and the reply of a plain SCAN, or
-// may not. It leaves this one alone.
+// ScanByScript runs one SCAN inside a script without keys. Hooks that prefix keys
+// may or may not rewrite the pattern and reply of a plain SCAN, but they leave
+// such a script alone.
 func ScanByScript(
 	ctx context.Context, client redis.UniversalClient, cursor uint64, match string, count int,
 ) (names []string, next uint64, err error) {
@@ -89,9 +90,9 @@ func ScanByScript(
 		return nil, 0, r.Err
 	}
 	list, _ := r.Reply.([]any)
-	parts := reader{values: list}
+	parts := replyReader{values: list}
 	next, err = strconv.ParseUint(parts.text(), 10, 64)
-	page := reader{values: parts.list()}
+	page := replyReader{values: parts.list()}
 	for len(page.values) > 0 {
 		names = append(names, page.text())
 	}
@@ -101,28 +102,28 @@ func ScanByScript(
 	return names, next, nil
 }
 
-// heldFor has the modes as inspect.lua names them.
-var heldFor = map[string]Mode{"read": Read, "write": Write, "permit": Permit}
+// modeNames maps the mode names in inspect.lua's reply to modes.
+var modeNames = map[string]Mode{"read": Read, "write": Write, "permit": Permit}
 
-// status reads the reply to Inspect.
-func (l *Lock) status(reply any) (Status, error) {
+// parseStatus parses the reply of inspect.lua.
+func (l *Lock) parseStatus(reply any) (Status, error) {
 	s := Status{Key: l.Key()}
 	list, _ := reply.([]any)
-	parts := reader{values: list}
+	parts := replyReader{values: list}
 	if mode := parts.text(); mode != "free" {
-		s.Mode, s.Held = heldFor[mode]
+		s.Mode, s.Held = modeNames[mode]
 		parts.bad = parts.bad || !s.Held
 	}
 	s.Fence, _ = strconv.ParseInt(parts.text(), 10, 64) // another program may have set it
-	holders := reader{values: parts.list()}
+	holders := replyReader{values: parts.list()}
 	for len(holders.values) > 0 {
 		s.Holders = append(s.Holders, Holder{holders.text(), milliseconds(holders.number())})
 	}
 	s.MoreHolders = int(parts.number())
-	pages := reader{values: parts.list()}
+	pages := replyReader{values: parts.list()}
 	s.MoreWaiting = int(parts.number())
 	for now := parts.number(); len(pages.values) > 0; {
-		s.Waiting = append(s.Waiting, pages.living(now)...)
+		s.Waiting = append(s.Waiting, pages.liveWaiters(now)...)
 	}
 	if beyond := len(s.Waiting) - MaxInspected; beyond > 0 {
 		s.Waiting, s.MoreWaiting = s.Waiting[:MaxInspected], s.MoreWaiting+beyond
@@ -133,27 +134,28 @@ func (l *Lock) status(reply any) (Status, error) {
 	return s, nil
 }
 
-// living reads a page of the queue, and returns its waiters that live at now (us).
-// waiters.lua has the form of a record, and says which waiters are dead.
-func (r *reader) living(now int64) (all []Waiter) {
-	queued, records, silent := reader{values: r.list()}, r.list(), r.list()
+// liveWaiters reads one page of the queue and returns the waiters that are alive
+// at now (us). waiters.lua defines the record format and when a waiter is dead.
+func (r *replyReader) liveWaiters(now int64) (all []Waiter) {
+	queued, records, unsubscribed := replyReader{values: r.list()}, r.list(), r.list()
 	for _, record := range records {
-		var asked, ttl, reserve, subscribed int64
+		var lastSeen, ttl, reserve, subscribed int64
 		var round, mode string
-		_, err := fmt.Sscan(fmt.Sprint(record), &asked, &ttl, &round, &reserve, &subscribed, &mode)
+		_, err := fmt.Sscan(fmt.Sprint(record),
+			&lastSeen, &ttl, &round, &reserve, &subscribed, &mode)
 		w := Waiter{ID: queued.text()}
-		place, _ := strconv.ParseFloat(queued.text(), 64) // a score, which anybody may have set
-		mailbox, _, _ := strings.Cut(w.ID, ":")
+		position, _ := strconv.ParseFloat(queued.text(), 64) // other programs can set any score
+		subscriber, _, _ := strings.Cut(w.ID, ":")
 		switch {
-		case err != nil, asked > now, now-asked > ttl*1000,
-			subscribed == 1 && slices.Contains(silent, any(Channel(mailbox))):
+		case err != nil, lastSeen > now, now-lastSeen > ttl*1000,
+			subscribed == 1 && slices.Contains(unsubscribed, any(Channel(subscriber))):
 			continue
 		case round != "0" && round[0] == '0':
 			w.Mode = Permit
 		case mode == modes[Read]:
 			w.Mode = Read
 		}
-		waited := max(0, float64(now)-place) * float64(time.Microsecond)
+		waited := max(0, float64(now)-position) * float64(time.Microsecond)
 		w.For = time.Duration(min(waited, float64(MaxTTL)))
 		all = append(all, w)
 	}
@@ -161,13 +163,13 @@ func (r *reader) living(now int64) (all []Waiter) {
 	return all
 }
 
-// A reader reads the parts of a reply, one after another.
-type reader struct {
+// A replyReader consumes the elements of an array reply in order.
+type replyReader struct {
 	values []any
-	bad    bool // a part was missing, or of another type
+	bad    bool // an element was missing or had the wrong type
 }
 
-func next[T any](r *reader) (value T) {
+func next[T any](r *replyReader) (value T) {
 	if len(r.values) == 0 {
 		r.bad = true
 		return value
@@ -177,6 +179,6 @@ func next[T any](r *reader) (value T) {
 	return value
 }
 
-func (r *reader) text() string  { return next[string](r) }
-func (r *reader) number() int64 { return next[int64](r) }
-func (r *reader) list() []any   { return next[[]any](r) }
+func (r *replyReader) text() string  { return next[string](r) }
+func (r *replyReader) number() int64 { return next[int64](r) }
+func (r *replyReader) list() []any   { return next[[]any](r) }

@@ -6,38 +6,37 @@ import (
 	"strings"
 )
 
-// The keys of one lock hash to one slot. The lock's own key is the user's. The
-// names of its 5 companions derive from it, for example that of the fence:
+// A lock uses the key that the user gave and five companion keys, all in one hash
+// slot. For example, the fence key is named like this:
 //
 //	invoice:42         warlock:{invoice:42}:fence
 //	invoice:{42}:lock  invoice:{42}:lock:warlock:fence
 //
 //  1. A key without a hash tag becomes the hash tag of its companions.
 //  2. A key with a hash tag becomes the prefix of its companions.
-//  3. The two forms never give the same name: the one ends in "}:fence", the
-//     other in ":warlock:fence".
-//  4. A key without a hash tag cannot be used if it contains '}', which would
-//     end the tag of its companions early.
+//  3. The two forms cannot collide: one ends in "}:fence", the other in
+//     ":warlock:fence".
+//  4. A key without a hash tag is unusable if it contains '}', which would end
+//     its companions' tag early.
 //
-// The hash tag of a key is the text between the first '{' and the next '}'. If
-// that text is empty, or there is none, the whole key is hashed.
+// A key's hash tag is the text between the first '{' and the next '}'. If that
+// text is empty or missing, the whole key is hashed.
 
 const (
-	tagged   = ":warlock"
-	prefixed = "warlock:{"
+	taggedSuffix   = ":warlock"
+	untaggedPrefix = "warlock:{"
 )
 
-// companions are the suffixes of the companions, in the order of KEYS in the
-// scripts.
+// companions lists the suffixes of the companion keys, in the order of lock.lua.
 var companions = [keyCount - 1]string{":fence", ":queue", ":waiters", ":readers", ":deadlines"}
 
-const keyCount = 6 // of a lock and its companions
+const keyCount = 6 // the lock's key and its companions
 
-// ErrBadKey says that a key or an id cannot be used for a lock.
+// ErrBadKey means that a key or an ID cannot be used for a lock.
 var ErrBadKey = errors.New("warlock: unusable key")
 
-// keys returns the names of the lock and its companions, in the order of KEYS
-// in the scripts. It returns an ErrBadKey if the key cannot be used.
+// keys returns the lock's key and its companions, in the order of lock.lua. The
+// error wraps ErrBadKey.
 func keys(key string) (names [keyCount]string, err error) {
 	if key == "" {
 		return names, fmt.Errorf("%w: the key is empty", ErrBadKey)
@@ -50,10 +49,10 @@ func keys(key string) (names [keyCount]string, err error) {
 		return names, fmt.Errorf("%w: %s is reserved for the state of a quorum "+
 			"server: choose another name", ErrBadKey, Quote(key))
 	}
-	base := prefixed + key + "}"
+	base := untaggedPrefix + key + "}"
 	switch {
 	case hasTag(key):
-		base = key + tagged
+		base = key + taggedSuffix
 	case strings.Contains(key, "}"):
 		return names, fmt.Errorf("%w: the braces in key %s do not form a hash tag: "+
 			"put something between { and }, or remove them", ErrBadKey, Quote(key))
@@ -63,25 +62,25 @@ func keys(key string) (names [keyCount]string, err error) {
 	return names, nil
 }
 
-// companionOf returns the suffix of the companion that key is named as, or "".
+// companionOf returns key's suffix if key looks like a companion key, or "".
 func companionOf(key string) string {
 	for _, c := range companions {
-		wrapped := strings.HasPrefix(key, prefixed) && strings.HasSuffix(key, "}"+c)
-		if wrapped || strings.HasSuffix(key, tagged+c) {
+		wrapped := strings.HasPrefix(key, untaggedPrefix) && strings.HasSuffix(key, "}"+c)
+		if wrapped || strings.HasSuffix(key, taggedSuffix+c) {
 			return c
 		}
 	}
 	return ""
 }
 
-// CompanionPatterns returns patterns of Redis for the names of the fences and the
-// queues of locks whose keys match pattern. A lock that is held has a fence, unless
-// another program holds it, and one that is waited for has a queue.
+// CompanionPatterns returns SCAN patterns for the fence and queue keys of the
+// locks that match pattern. A held lock has a fence, unless another program holds
+// it, and a lock with waiters has a queue.
 func CompanionPatterns(pattern string) []string {
-	return []string{prefixed + pattern + "}:[fq]*e", pattern + tagged + ":[fq]*e"}
+	return []string{untaggedPrefix + pattern + "}:[fq]*e", pattern + taggedSuffix + ":[fq]*e"}
 }
 
-// KeyOf returns the key of the lock whose fence or queue has that name, or "".
+// KeyOf returns the lock key for a fence or queue key, or "" for any other name.
 func KeyOf(name string) (key string) {
 	base, ok := strings.CutSuffix(name, companions[0])
 	if !ok {
@@ -90,17 +89,17 @@ func KeyOf(name string) (key string) {
 	if !ok {
 		return ""
 	}
-	if key, ok = strings.CutSuffix(base, tagged); ok && hasTag(key) {
+	if key, ok = strings.CutSuffix(base, taggedSuffix); ok && hasTag(key) {
 		return key
 	}
-	if key, ok = strings.CutPrefix(base, prefixed); ok && strings.HasSuffix(key, "}") {
+	if key, ok = strings.CutPrefix(base, untaggedPrefix); ok && strings.HasSuffix(key, "}") {
 		return key[:len(key)-1]
 	}
 	return ""
 }
 
-// companionNames sets names to those of the companions, which begin with base.
-// They share one string, since there may be many locks.
+// companionNames fills names with base plus each suffix. The names share one
+// allocation, since there may be many locks.
 func companionNames(base string, names []string) {
 	var all strings.Builder
 	all.Grow(len(companions) * (len(base) + len(":deadlines")))
@@ -118,7 +117,7 @@ func companionNames(base string, names []string) {
 // hasTag reports whether key has a hash tag.
 func hasTag(key string) bool { return tagOf(key) != key }
 
-// tagOf returns what a cluster hashes of key: its hash tag, or all of it.
+// tagOf returns the part of key that a cluster hashes: its hash tag, or all of it.
 func tagOf(key string) string {
 	_, rest, _ := strings.Cut(key, "{")
 	if end := strings.Index(rest, "}"); end > 0 {
@@ -127,7 +126,7 @@ func tagOf(key string) string {
 	return key
 }
 
-// Quote returns key as it stands in messages: quoted, and cut after 128 bytes.
+// Quote quotes key for a message, truncating it after 128 bytes.
 func Quote(key string) string {
 	const longest = 128
 	if len(key) <= longest {

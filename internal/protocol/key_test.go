@@ -27,7 +27,7 @@ func slot(key string) uint16 {
 	return crc % 16384
 }
 
-func TestSlot(t *testing.T) { // the values are those of CLUSTER KEYSLOT
+func TestSlot(t *testing.T) { // expected values are from CLUSTER KEYSLOT
 	for key, want := range map[string]uint16{
 		"123456789": 12739, "foo": 12182, "{foo}bar": 12182, "a{foo}{bar}": 12182,
 	} {
@@ -67,7 +67,7 @@ func TestPromiseOneSlot(t *testing.T) {
 }
 
 func TestUnusableKeys(t *testing.T) {
-	for key, says := range map[string]string{
+	for key, want := range map[string]string{
 		"":      "key is empty",
 		"a{}b":  "hash tag",
 		"{}{a}": "hash tag",
@@ -79,10 +79,10 @@ func TestUnusableKeys(t *testing.T) {
 	} {
 		_, err := keys(key)
 		if err == nil {
-			t.Errorf("key %q is taken", key)
+			t.Errorf("key %q was accepted", key)
 			continue
 		}
-		if text := err.Error(); !strings.HasPrefix(text, prefix) || !strings.Contains(text, says) ||
+		if text := err.Error(); !strings.HasPrefix(text, prefix) || !strings.Contains(text, want) ||
 			!strings.Contains(text, Quote(key)) && key != "" {
 			t.Errorf("key %q: %q", key, text)
 		}

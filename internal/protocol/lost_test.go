@@ -8,21 +8,22 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// go-redis sends a request again if its reply is lost. So does Release: then
-// "not held" counts as success.
+// Each operation is retried if its reply is lost. For a retried release, "not held"
+// counts as success.
 func TestLostReplies(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		l := newLock(t, line.Client(s))
+		link := new(redistest.Link)
+		l := newLock(t, link.Client(s))
 		warm(t, l)
 
-		line.BreakFirst(2, redistest.Disconnected)
+		link.BreakFirst(2, redistest.Disconnected)
 		first := acquire(t, l, "a")
-		line.BreakFirst(2, redistest.Disconnected)
-		if _, err := l.Renew(t.Context(), protocol.Renewal{ID: "a", Token: first, TTL: ttl}); err != nil {
+		link.BreakFirst(2, redistest.Disconnected)
+		_, err := l.Renew(t.Context(), protocol.Renewal{ID: "a", Token: first, TTL: ttl})
+		if err != nil {
 			t.Errorf("renew: %v", err)
 		}
-		line.BreakFirst(2, redistest.Disconnected)
+		link.BreakFirst(2, redistest.Disconnected)
 		if err := release(t, l, "a"); err != nil {
 			t.Errorf("release: %v", err)
 		}
@@ -30,7 +31,7 @@ func TestLostReplies(t *testing.T) {
 			t.Errorf("the lock holds %q", s.Get(key))
 		}
 
-		line.BreakFirst(100, redistest.Disconnected)
+		link.BreakFirst(100, redistest.Disconnected)
 		if err := l.NewRelease("a", 0).Try(t.Context()); err == nil ||
 			errors.Is(err, protocol.ErrNotHeld) {
 			t.Errorf("release without any reply: %v, want an error that is not ErrNotHeld", err)
@@ -38,22 +39,21 @@ func TestLostReplies(t *testing.T) {
 	})
 }
 
-// A release is sent again after another ID has acquired the lock. It leaves the
-// newer lease alone.
-func TestLostReplyOfReleaseAndASuccessor(t *testing.T) {
+// A release that is retried after another ID acquired the lock leaves that lease alone.
+func TestRetriedReleaseSparesSuccessor(t *testing.T) {
 	for _, lost := range []redistest.Fault{redistest.Disconnected, redistest.ProxyError} {
 		redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-			line := new(redistest.Link)
-			l, other := newLock(t, line.Client(s)), newLock(t, s.Client())
+			link := new(redistest.Link)
+			l, other := newLock(t, link.Client(s)), newLock(t, s.Client())
 			warm(t, l)
 			acquire(t, l, "a")
 			requests := 0
-			line.Break(func(n int) redistest.Fault {
+			link.Break(func(n int) redistest.Fault {
 				requests = n
 				switch n {
 				case 1:
 					return lost
-				case 2: // the first request was carried out
+				case 2: // the first request has run
 					acquire(t, other, "b")
 				}
 				return redistest.None

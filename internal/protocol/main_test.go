@@ -8,6 +8,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	logging.Disable() // go-redis's: clients are broken on purpose
+	logging.Disable() // tests break clients on purpose
 	os.Exit(m.Run())
 }

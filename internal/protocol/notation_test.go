@@ -13,7 +13,7 @@ import (
 // start is T, the time at which a synctest bubble begins.
 var start = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-const uuidTail = "0000000-0000-4000-8000-000000000000" // follows the letter of a mailbox
+const uuidTail = "0000000-0000-4000-8000-000000000000" // follows the subscriber's letter
 
 var (
 	word      = regexp.MustCompile(`"[^"]*"|\S+`)

@@ -11,11 +11,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// noting stands before a script. It notes each large number among the arguments of a command,
-// in a key named numbers. Redis 7.2.0 writes such a number as 2e+08, which PEXPIRE refuses.
-// The script has to pass a text.
-const noting = `
-local function noting(call)
+// numberRecorder is prepended to a script. It records each large number passed to
+// a command in the hash "numbers". Redis 7.2.0 formats such a number as 2e+08,
+// which PEXPIRE rejects, so scripts must pass a string.
+const numberRecorder = `
+local function recording(call)
   return function(...)
     for i = 1, select('#', ...) do
       local v = select(i, ...)
@@ -26,28 +26,28 @@ local function noting(call)
     return call(...)
   end
 end
-local redis = {call = noting(redis.call), pcall = noting(redis.pcall)}
+local redis = {call = recording(redis.call), pcall = recording(redis.pcall)}
 `
 
-// noteNumbers lets the test fail if a script of client gives a command a large number.
-func noteNumbers(t *testing.T, client redis.UniversalClient) {
-	changeScripts(client, func(source string) string { return noting + source })
+// forbidLargeNumbers fails the test if a script passes a large number to a command.
+func forbidLargeNumbers(t *testing.T, client redis.UniversalClient) {
+	changeScripts(client, func(source string) string { return numberRecorder + source })
 	t.Cleanup(func() {
 		for argument, value := range client.HGetAll(context.Background(), "numbers").Val() {
-			t.Errorf("a script passes the number %s as the argument %s: use int", value, argument)
+			t.Errorf("a script passes the number %s as argument %s: use int()", value, argument)
 		}
 	})
 }
 
-// changeScripts has client run each script as change returns it.
+// changeScripts makes client rewrite the source of each script with change.
 func changeScripts(client redis.UniversalClient, change func(source string) string) {
-	var changed sync.Map // the new hash of each script that was sent, by its own
+	var changed sync.Map // original hash to rewritten hash
 	edit := func(cmd redis.Cmder) {
 		switch args := cmd.Args(); cmd.Name() {
 		case "evalsha":
 			hash, ok := changed.Load(args[1])
 			if !ok {
-				hash = strings.Repeat("0", 40) // of no script, so that the source is sent
+				hash = strings.Repeat("0", 40) // an unknown hash forces the source to be sent
 			}
 			args[1] = hash
 		case "eval":

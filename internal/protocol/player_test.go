@@ -15,25 +15,25 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A player runs the commands of transcripts on a server in a bubble.
+// A player runs transcript commands against a server in a synctest bubble.
 type player struct {
-	t         *testing.T
-	s         *redistest.Server
-	ctx       context.Context           // of the calls
-	locks     map[string]*protocol.Lock // by the option "by"
-	all       *redis.PubSub             // subscribes to a pattern, which NUMSUB does not count
-	mailboxes *redis.PubSub             // for the command "subscribe"
-	called    bool                      // a script has run since the messages were read
-	prelude   string                    // Lua code that stands before each script
+	t        *testing.T
+	s        *redistest.Server
+	ctx      context.Context           // passed to calls
+	locks    map[string]*protocol.Lock // keyed by the "by" option
+	all      *redis.PubSub             // pattern subscription, which NUMSUB does not count
+	channels *redis.PubSub             // used by the "subscribe" command
+	called   bool                      // a script has run since the messages were read
+	prelude  string                    // Lua code prepended to each script
 }
 
 func newPlayer(t *testing.T, s *redistest.Server) *player {
 	p := &player{
 		t: t, s: s, ctx: t.Context(), locks: make(map[string]*protocol.Lock),
-		all:       s.Admin.PSubscribe(t.Context(), protocol.Channel("*")),
-		mailboxes: s.Admin.Subscribe(t.Context()),
+		all:      s.Admin.PSubscribe(t.Context(), protocol.Channel("*")),
+		channels: s.Admin.Subscribe(t.Context()),
 	}
-	t.Cleanup(func() { _, _ = p.all.Close(), p.mailboxes.Close() })
+	t.Cleanup(func() { _, _ = p.all.Close(), p.channels.Close() })
 	_, err := p.all.Receive(t.Context())
 	p.check(err)
 	return p
@@ -97,13 +97,13 @@ func (p *player) number(text string) int64 {
 }
 
 func (p *player) subscribe(verb, channel string) {
-	change := p.mailboxes.Subscribe
+	change := p.channels.Subscribe
 	if verb == "unsubscribe" {
-		change = p.mailboxes.Unsubscribe
+		change = p.channels.Unsubscribe
 	}
 	p.check(change(p.t.Context(), channel))
 	for acknowledged := false; !acknowledged; {
-		m, err := p.mailboxes.Receive(p.t.Context())
+		m, err := p.channels.Receive(p.t.Context())
 		p.check(err)
 		_, acknowledged = m.(*redis.Subscription)
 	}
@@ -119,12 +119,12 @@ func (p *player) published() (lines string) {
 		if m.Channel == end {
 			return lines
 		}
-		mailbox := strings.TrimPrefix(m.Channel, protocol.Channel(""))
-		lines += fmt.Sprintf("publish to %s %q\n", mailbox, m.Payload)
+		subscriber := strings.TrimPrefix(m.Channel, protocol.Channel(""))
+		lines += fmt.Sprintf("publish to %s %q\n", subscriber, m.Payload)
 	}
 }
 
-// raw sends a Redis command. It shows only a nil reply, and those of commands that read.
+// raw sends a Redis command. It only shows nil replies and those of a few reads.
 func (p *player) raw(words []string) string {
 	var args []any
 	for _, word := range words {

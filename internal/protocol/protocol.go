@@ -1,14 +1,15 @@
-// Package protocol speaks to one server about one lock: a typed operation for
-// each of the embedded scripts, the names of its keys, and the meaning of the
-// answers.
+// Package protocol implements the operations on one lock on one Redis server. It
+// embeds the Lua scripts, names the lock's keys, parses replies and classifies
+// errors. The header of each script in lua/ documents its keys, arguments and
+// reply; start with lock.lua and server/acquire.lua.
 //
-// Every operation has one of three outcomes: yes, no, and unknown. Unknown (any
-// error that is not [ErrNotHeld]) means that the request may have been carried
-// out or may yet be; it never extends what the caller believes to hold.
+// Every operation has one of three outcomes: success, refusal or unknown. Unknown
+// (any error other than [ErrNotHeld]) means that the request may have run or may
+// still run. The caller must never count it as extending a lease.
 //
-// Every script may be run twice, as go-redis does when a reply is lost. The
-// script of one lock touches one slot. The joint script serves many locks, and on
-// a cluster only locks of one slot.
+// Every script is safe to run twice, as happens when go-redis retries after a lost
+// reply. A lock's script touches one slot. The multi-key script serves several
+// locks, which on a cluster must share a slot.
 package protocol
 
 import (
@@ -23,39 +24,36 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// FenceLifetime is how long the last fencing token of a lock outlives the
-// lease, in the server's time: a step back of the server's clock by up to as
-// much does not bring tokens down. A lock that has not been held for its ttl
-// and this has left nothing in Redis.
+// FenceLifetime is how long a lock's last fencing token outlives the lease. Tokens
+// keep increasing even if the server clock is set back by up to this much. A lock
+// that is unused for its TTL plus FenceLifetime leaves nothing in Redis.
 const FenceLifetime = 2 * time.Minute
 
-const floorLifetime = int64(FenceLifetime / time.Millisecond) // as the scripts take it; FLOOR in lock.lua
+const fenceLifetimeMS = int64(FenceLifetime / time.Millisecond) // FENCE_LIFETIME in lock.lua
 
-// fenceTTL returns how long the fence of a lease of that ttl lives, as the scripts
-// take it.
+// fenceTTL returns the TTL of the fence key, in ms, for a lease with the given ttl.
 func fenceTTL(ttl time.Duration) int64 { return (ttl + FenceLifetime).Milliseconds() }
 
-// ErrNotHeld is the definite answer that the lock is not the ID's: free, or
-// another's.
+// ErrNotHeld means that the ID definitely does not hold the lock.
 var ErrNotHeld = errors.New("warlock: lock not held")
 
-// ErrNotDurable says that too few replicas have a grant or a renewal.
+// ErrNotDurable means that too few replicas acknowledged a grant or a renewal.
 var ErrNotDurable = errors.New("warlock: lock not durable")
 
-// Lock is one lock key on one server. It may be used concurrently.
+// A Lock is one lock key on one server. It is safe for concurrent use.
 type Lock struct {
 	sender   send.Sender
-	keys     [keyCount]any // the lock and its companions: strings, as commands take them
-	replicas Replicas      // that must have a grant or a renewal
-	votes    bool          // the server is one of a quorum: requests have the EpochKey too
+	keys     [keyCount]any // the key and its companions: strings, boxed once for all commands
+	replicas Replicas      // acknowledgments required for a grant or a renewal
+	isVoter  bool          // the server is part of a quorum, so requests also use EpochKey
 
-	// Whether the server has granted or refused a lock: see concern.
-	served atomic.Bool  // this one
-	rights *Permissions // what it has done for the client; nil: not known
+	// What the server has allowed so far; see scope.
+	served atomic.Bool  // it has granted or refused this lock
+	perms  *Permissions // shared by the client's locks; nil if not tracked
 }
 
-// New returns the lock named key on the server of client. It errs if the client
-// is nil or of a kind that cannot be used, or the key unusable.
+// New returns the lock named key on client's server. It returns an error if the
+// client is nil or unsupported, or if the key is unusable.
 func New(client redis.UniversalClient, key string) (*Lock, error) {
 	if err := Check(client); err != nil {
 		return nil, fmt.Errorf("warlock: the client for key %s %w", Quote(key), err)
@@ -63,27 +61,26 @@ func New(client redis.UniversalClient, key string) (*Lock, error) {
 	return NewWithSender(send.Direct(client), key)
 }
 
-// Check returns an error that says why client cannot be used, if it cannot.
+// Check returns an error if client is nil or unsupported.
 func Check(client redis.UniversalClient) error {
 	if v := reflect.ValueOf(client); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
 		return errors.New("is nil: pass a connected redis.UniversalClient")
 	}
-	var kind, elsewhere string
+	var kind, failover string
 	switch send.Underlying(client).(type) {
 	case *redis.Ring:
-		kind, elsewhere = "Ring", "moves a key to another shard"
-	case interface{ ActiveDatabaseID() int }: // experimental: a later go-redis may not have the type
-		kind, elsewhere = "MultiDBClient", "switches to another database"
+		kind, failover = "Ring", "moves a key to another shard"
+	case interface{ ActiveDatabaseID() int }: // experimental type that go-redis may remove
+		kind, failover = "MultiDBClient", "switches to another database"
 	default:
 		return nil
 	}
 	return fmt.Errorf("is a redis.%s, which %s when a server is unreachable, "+
 		"so a lock could have two holders: use a single-server client or a ClusterClient",
-		kind, elsewhere)
+		kind, failover)
 }
 
-// NewWithSender returns the lock named key, whose requests go by sender. It errs if the
-// key is unusable.
+// NewWithSender is like New, but sends requests through sender.
 func NewWithSender(sender send.Sender, key string) (*Lock, error) {
 	names, err := keys(key)
 	if err != nil {
@@ -94,59 +91,58 @@ func NewWithSender(sender send.Sender, key string) (*Lock, error) {
 	return l, nil
 }
 
-// SharePermissions has l share rights with the other locks of its client: what the server has done
-// for any of them. It is called before l is used.
-func (l *Lock) SharePermissions(rights *Permissions) { l.rights = rights }
+// SharePermissions makes l use its client's record of allowed commands. It must
+// be called before l is used.
+func (l *Lock) SharePermissions(perms *Permissions) { l.perms = perms }
 
-// serve notes that the server has granted or refused the lock.
-func (l *Lock) serve() {
-	l.rights.note(answers)
+// markServed records that the server has granted or refused the lock.
+func (l *Lock) markServed() {
+	l.perms.record(pathReply)
 	if !l.served.Load() {
 		l.served.Store(true)
 	}
 }
 
-// Key returns the name of the lock.
+// Key returns the lock's key.
 func (l *Lock) Key() string { return l.keys[0].(string) }
 
-// HonorsDeadline reports whether a request of the lock ends at the deadline of
-// its context by itself.
+// HonorsDeadline reports whether requests return by their context's deadline.
 func (l *Lock) HonorsDeadline() bool { return l.sender.HonorsDeadline() }
 
-// Unreachable returns why no connection to the server can be made, or nil. It takes a
-// moment at most.
+// Unreachable returns the reason why the server cannot be dialed, or nil. It
+// blocks only briefly.
 func (l *Lock) Unreachable() error { return send.Unreachable(l.sender.Client(), l.Key()) }
 
-// A Mode is what a lock is held for.
+// A Mode is the way in which a lock is held.
 type Mode int
 
 const (
-	Write  Mode = iota // alone
-	Read               // beside others that read
-	Permit             // a semaphore: beside others, up to a limit
+	Write  Mode = iota // exclusive
+	Read               // shared with other readers
+	Permit             // shared with other permits of a semaphore, up to a limit
 )
 
-var modes = [...]any{Write: "w", Read: "r", Permit: "p"} // as the scripts take them
+var modes = [...]any{Write: "w", Read: "r", Permit: "p"} // script arguments
 
-// PermitTokens is how many fencing tokens are reserved above that of each permit.
+// PermitTokens is the number of fencing tokens reserved above each permit's own.
 const PermitTokens = 16
 
-// MaxLimit is the highest limit of a semaphore. A higher one is none.
+// MaxLimit is the highest semaphore limit. Higher limits are clamped to it.
 const MaxLimit = 1_000_000
 
-// MaxTTL is the longest time for which a lease lives.
+// MaxTTL is the longest TTL of a lease.
 const MaxTTL = 365 * 24 * time.Hour
 
-// milliseconds returns how long a key has to live: MaxTTL at the most.
+// milliseconds converts a TTL from a reply to a Duration, capped at MaxTTL.
 func milliseconds(ms int64) time.Duration {
 	return time.Duration(min(ms, MaxTTL.Milliseconds())) * time.Millisecond
 }
 
-// yes reads a reply of 1, which means yes, or 0, which means ErrNotHeld.
-func yes(reply any, err error) error {
+// parseHeld converts a reply of 1 to nil and a reply of 0 to ErrNotHeld.
+func parseHeld(reply any, err error) error {
 	switch {
 	case err != nil && isWrongType(err):
-		return ErrNotHeld // another value has taken the place of the lease
+		return ErrNotHeld // the lease was overwritten with another type
 	case err != nil:
 		return err
 	case reply == int64(0):
@@ -157,14 +153,14 @@ func yes(reply any, err error) error {
 	return nil
 }
 
-// A surprise is an answer that no script gives. It may come from a proxy.
-type surprise string
+// A badReply is a reply that no script produces. It may come from a proxy.
+type badReply string
 
-func (s surprise) Error() string { return string(s) }
+func (s badReply) Error() string { return string(s) }
 
-// RedisError makes a surprise a redis.Error, since it is an answer.
-func (surprise) RedisError() {}
+// RedisError implements redis.Error, so the request counts as answered.
+func (badReply) RedisError() {}
 
 func unexpected(what string, reply any) error {
-	return surprise(fmt.Sprintf("unexpected reply to the script for %s: %v", what, reply))
+	return badReply(fmt.Sprintf("unexpected reply to the script for %s: %v", what, reply))
 }

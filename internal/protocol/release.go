@@ -12,23 +12,25 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A Release frees a lock that an ID holds, or takes the ID out of the queue. It
-// may make several requests, one at a time. It is not safe for concurrent use.
+// A Release frees a lock that an ID holds, or removes the ID from the queue. It
+// keeps state across retries, and is not safe for concurrent use.
 type Release struct {
-	ask        func(context.Context) error // makes one request; nil: release.lua is run on lock
-	lock       *Lock                       // nil: not known
-	unanswered bool                        // the server may have carried out a request that failed
+	attempt    func(context.Context) error // sends one request; if nil, release.lua is used
+	lock       *Lock                       // nil if created by NewReleaseFunc
+	mayHaveRun bool                        // an earlier failed request may have taken effect
 
 	// For release.lua.
 	args [2]any // the second may be nil
-	part *send.MultiKeyOp
+	op   *send.MultiKeyOp
 }
 
-// NewReleaseFunc returns the release whose requests ask makes. ask returns nil if the ID
-// held the lock, and ErrNotHeld if it did not.
-func NewReleaseFunc(ask func(context.Context) error) *Release { return &Release{ask: ask} }
+// NewReleaseFunc returns a Release that calls attempt for each request. attempt
+// returns nil if the ID held the lock, and ErrNotHeld if it did not.
+func NewReleaseFunc(attempt func(context.Context) error) *Release {
+	return &Release{attempt: attempt}
+}
 
-// Server returns the client of the server that r goes to, as far as that is known, or nil.
+// Server returns the client for the server that r is sent to, or nil if unknown.
 func (r *Release) Server() *redis.Client {
 	if r.lock == nil {
 		return nil
@@ -36,8 +38,8 @@ func (r *Release) Server() *redis.Client {
 	return send.ServerOf(r.lock.sender.Client(), r.lock.Key())
 }
 
-// NewRelease returns the release of id. used is the last token used of those
-// that were reserved with its own; 0: none were.
+// NewRelease returns a Release for id. used is the last reserved token that was
+// used, or 0 if none were reserved.
 func (l *Lock) NewRelease(id string, used int64) *Release {
 	r := &Release{lock: l, args: [2]any{id}}
 	if used != 0 || IsRetainingID(id) || strings.HasPrefix(id, "warlock:") { // see release.lua
@@ -46,63 +48,62 @@ func (l *Lock) NewRelease(id string, used int64) *Release {
 	return r
 }
 
-// NewUncontendedRelease returns the release of id, which probably writes alone: no
-// other ID waits for the lock. It goes together with the requests of other locks,
-// where it can.
+// NewUncontendedRelease returns a Release for a writer that probably has no
+// waiters. It may be batched with requests for other locks.
 func (l *Lock) NewUncontendedRelease(id string) *Release {
 	r := l.NewRelease(id, 0)
-	r.part = releasePart
+	r.op = releaseOp
 	return r
 }
 
-// NewMinHoldRelease returns the release of id after which the lock stays taken for
-// as long as left says when a request is sent.
+// NewMinHoldRelease returns a Release that keeps the lock taken for the rest of
+// its minimum hold. left returns that time, and is called for each attempt.
 func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *Release {
-	return &Release{lock: l, ask: func(ctx context.Context) error {
+	return &Release{lock: l, attempt: func(ctx context.Context) error {
 		left := left()
 		if left <= 0 {
 			return l.NewRelease(id, 0).request(ctx)
 		}
 		left += time.Millisecond - 1 // to round up
-		told := 2
-		if l.votes {
-			told = 1
+		wakeCount := 2
+		if l.isVoter {
+			wakeCount = 1
 		}
-		return yes(l.run(ctx, send.Once, lingerScript, send.Options{}, id, left.Milliseconds(), told))
+		return parseHeld(l.run(ctx, send.Once, minHoldScript, send.Options{},
+			id, left.Milliseconds(), wakeCount))
 	}}
 }
 
-// End says that an ID makes no more requests. A single server keeps nothing for it here.
+// End does nothing. Only a quorum lock has state to drop when an ID is finished.
 func (l *Lock) End(string) {}
 
-// request asks the server once to free the lock. It returns ErrNotHeld if the ID did not
-// hold it.
+// request sends one request. It returns ErrNotHeld if the ID did not hold the lock.
 func (r *Release) request(ctx context.Context) error {
-	if r.ask != nil {
-		return r.ask(ctx)
+	if r.attempt != nil {
+		return r.attempt(ctx)
 	}
-	args, way := r.args[:], send.Options{}
+	args, opts := r.args[:], send.Options{}
 	if args[1] == nil {
-		args, way.MultiKeyOp = args[:1], r.part
+		args, opts.MultiKeyOp = args[:1], r.op
 	}
-	return yes(r.lock.run(ctx, send.Once, releaseScript, way, args...))
+	return parseHeld(r.lock.run(ctx, send.Once, releaseScript, opts, args...))
 }
 
-// Try makes one request, which go-redis never repeats. If the ID holds the lock, the
-// server hands the lock to the first waiter, or frees it. Otherwise the ID leaves
-// the queue, and Try returns ErrNotHeld. After a request that was not answered Try
-// returns nil in that case: the server may have carried that request out.
+// Try makes one attempt, with go-redis retries disabled. If the ID holds the lock,
+// the server hands it off to the first waiter or frees it. Otherwise the ID leaves
+// the queue and Try returns ErrNotHeld, or nil if an earlier failed attempt may
+// have released the lock.
 func (r *Release) Try(ctx context.Context) error {
 	err := r.request(ctx)
-	if errors.Is(err, ErrNotHeld) && r.unanswered {
+	if errors.Is(err, ErrNotHeld) && r.mayHaveRun {
 		return nil
 	}
-	r.unanswered = r.unanswered || send.IsUnanswered(err) || r.deniedAfterWrite(err)
+	r.mayHaveRun = r.mayHaveRun || send.IsUnanswered(err) || r.deniedAfterWrite(err)
 	return err
 }
 
-// deniedAfterWrite reports whether err denies a command that a script can run after it has
-// ended the lease.
+// deniedAfterWrite reports whether err is an ACL denial that may have stopped the
+// script after it had already ended the lease.
 func (r *Release) deniedAfterWrite(err error) bool {
 	if !IsDeniedInScript(err) {
 		return false
@@ -111,23 +112,22 @@ func (r *Release) deniedAfterWrite(err error) bool {
 	case "GET":
 		return false
 	case "TIME": // only voter/release.lua reads the time after its write
-		return r.lock == nil || r.lock.votes
+		return r.lock == nil || r.lock.isVoter
 	}
 	return true
 }
 
-// Run tries until it is known whether the ID held the lock. Pauses between the
-// tries grow to an eighth of a second. Run gives up when ctx ends, and where no
-// waiting can help. It calls trouble with each error after which it tries
-// again.
-func (r *Release) Run(ctx context.Context, trouble func(error)) error {
-	for pauses := new(backoff.Backoff); ; {
+// Run retries until it is known whether the ID held the lock, ctx ends or the
+// error is permanent. The backoff grows to 128 ms. Run calls onRetry with each
+// error that it is about to retry.
+func (r *Release) Run(ctx context.Context, onRetry func(error)) error {
+	for delays := new(backoff.Backoff); ; {
 		err := r.Try(ctx)
 		if IsReleaseDone(err) || ctx.Err() != nil {
 			return err
 		}
-		trouble(err)
-		if !backoff.Sleep(ctx, pauses.NextJittered()) {
+		onRetry(err)
+		if !backoff.Sleep(ctx, delays.NextJittered()) {
 			return err
 		}
 	}

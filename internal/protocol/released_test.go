@@ -12,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// releasedParts has the files that make up the scripts of released commits.
+// releasedParts lists the files that make up the scripts of released commits.
 var releasedParts = map[string]string{
 	"0ff5970 acquire": "lock acquire share queue contend",
 	"0ff5970 release": "lock release share queue handon",
@@ -23,7 +23,7 @@ var releasedParts = map[string]string{
 
 var releasedSources sync.Map
 
-// releasedScript reads a script from the history. It skips the test if there is no history.
+// releasedScript reads a script from git, and skips the test if the commit is missing.
 func releasedScript(t *testing.T, commit, name string) string {
 	t.Helper()
 	script := commit + " " + name
@@ -31,7 +31,7 @@ func releasedScript(t *testing.T, commit, name string) string {
 		return source.(string)
 	}
 	if err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
-		t.Skipf("the history of this checkout has no commit %s (%v): fetch all of it", commit, err)
+		t.Skipf("commit %s is not in this checkout (%v): fetch the full history", commit, err)
 	}
 	args := []string{"show"}
 	for part := range strings.FieldsSeq(releasedParts[script]) {
@@ -45,7 +45,7 @@ func releasedScript(t *testing.T, commit, name string) string {
 	return string(source)
 }
 
-// old runs a script of a released commit, for a writer whose mailbox is open.
+// old runs a script of a released commit, as a writer with an active subscriber.
 func (c *call) old() string {
 	floor, lease := protocol.FenceLifetime.Milliseconds(), c.ttl().Milliseconds()
 	name, args := "acquire",
@@ -65,9 +65,9 @@ func (c *call) old() string {
 	return fmt.Sprint(reply)
 }
 
-// Released processes and today's hand the lock to each other and notify each other, whatever
-// characters the name of an owner has.
-func TestOwnersBesideReleasedScripts(t *testing.T) {
+// Released and current versions hand the lock off to each other and notify each
+// other, whatever characters the owner contains.
+func TestOwnersWithReleasedScripts(t *testing.T) {
 	owners := []string{strings.Repeat(":", protocol.MaxOwner)}
 	var chars []rune
 	for c := ' '; c <= '~'; c++ {
@@ -94,7 +94,7 @@ func TestOwnersBesideReleasedScripts(t *testing.T) {
 				p.do("subscribe b")
 				for _, owner := range owners {
 					if !protocol.IsOwner(owner) {
-						t.Fatalf("%q is no owner", owner)
+						t.Fatalf("%q is not a valid owner", owner)
 					}
 					takeTurns(p, commit, "a:1"+protocol.Label(owner), label(owner))
 				}
@@ -103,21 +103,21 @@ func TestOwnersBesideReleasedScripts(t *testing.T) {
 	}
 }
 
-// takeTurns passes the lock between today's ID and released processes whose IDs have label.
-func takeTurns(p *player, commit, today, label string) {
+// takeTurns passes the lock between a current ID and released IDs that end in label.
+func takeTurns(p *player, commit, current, label string) {
 	first, second, at := "b:1"+label, "b:2"+label, " commit="+commit
-	notice := func(id, rest string) string { return fmt.Sprintf("%s %q", id[:1], id+rest+" "+key) }
+	message := func(id, rest string) string { return fmt.Sprintf("%s %q", id[:1], id+rest+" "+key) }
 	p.do("FLUSHALL")
 	for _, step := range [][2]string{ // a command, and the end of its reply
 		{"old " + first + " acquire" + at, "T"},
-		{"acquire " + today + " listening", "place=T hands-off"},
+		{"acquire " + current + " subscribed", "position=T hands-off"},
 		{"old " + second + " acquire" + at, "remaining=60000ms"},
-		{"old " + first + " release" + at, notice(today, " 1 T+1")},
-		{"release " + today, notice(second, " 1 T+2")},
+		{"old " + first + " release" + at, message(current, " 1 T+1")},
+		{"release " + current, message(second, " 1 T+2")},
 		{"old " + second + " release" + at, "1"},
-		{"try " + today + " read", "granted T+3"},
-		{"old " + second + " acquire" + at, notice(today, " 0 0")},
-		{"release " + today, notice(second, " 1 T+4")},
+		{"try " + current + " read", "granted T+3"},
+		{"old " + second + " acquire" + at, message(current, " 0 0")},
+		{"release " + current, message(second, " 1 T+4")},
 		{"old " + second + " release" + at, "1"},
 	} {
 		if got := strings.Join(p.do(step[0]), "\n"); !strings.HasSuffix(got, step[1]) {

@@ -8,28 +8,26 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Renew makes the lease of id live for at least ttl from when the server runs
-// the script. The token is the highest of those reserved for the lease. Of the
-// lease of a reader, or of an ID that [Retains], waiting says that others queue
-// for the lock.
+// Renew extends a lease to at least r.TTL. waiting reports that the queue is not
+// empty. That is only checked for a shared lock, for an ID from [RetainingID], or
+// if r.ReportWaiters is set.
 func (l *Lock) Renew(ctx context.Context, r Renewal) (waiting bool, err error) {
-	copies := l.copies()
-	reply, err := l.run(ctx, repeatable, renewScript, send.Options{ReplicaWait: copies}, r.args()...)
-	if slotMoves(err) {
-		return false, l.renewAlone(ctx, r, copies)
+	wait := l.replicaWait()
+	reply, err := l.run(ctx, repeatable, renewScript, send.Options{ReplicaWait: wait}, r.args()...)
+	if isMigrating(err) {
+		return false, l.renewKeyByKey(ctx, r, wait)
 	}
-	return l.renewed(reply, err, copies)
+	return l.parseRenewal(reply, err, wait)
 }
 
-// A Renewal lets a lease live longer.
+// A Renewal is a request to extend a lease.
 type Renewal struct {
 	ID    string
-	Mode  Mode          // what ID has the lock for
-	Token int64         // the highest of those reserved for the lease. 0: the caller does not know it
-	TTL   time.Duration // from when the server runs the script
+	Mode  Mode          // mode in which ID holds the lock
+	Token int64         // highest token reserved for the lease, or 0 if unknown
+	TTL   time.Duration // counted from when the server runs the script
 
-	// ReportWaiters says that the caller wants to know whether others wait, also for the
-	// lease of a writer.
+	// ReportWaiters requests a check for waiters even if the lease is a writer's.
 	ReportWaiters bool
 }
 
@@ -42,61 +40,61 @@ func (r *Renewal) args() []any {
 	return args
 }
 
-// patienceShare is the share of its ttl for which a Renewal may wait for others,
-// so that they go together.
-const patienceShare = 100
+// An asynchronous renewal may wait up to TTL/batchDelayDivisor to be batched.
+const batchDelayDivisor = 100
 
-// RenewAsync is Renew for a caller that does not wait for the answer: it calls
-// done with it. It may return before that, or after. done must not block.
+// RenewAsync is like Renew but passes the result to done, which may be called
+// before or after RenewAsync returns. done must not block.
 func (l *Lock) RenewAsync(ctx context.Context, r Renewal, done func(waiting bool, err error)) {
-	part := renewPart
+	op := renewOp
 	if r.Mode != Write || r.ReportWaiters {
-		part = nil
+		op = nil
 	}
-	way := send.Options{MultiKeyOp: part, ReplicaWait: l.copies()}
-	l.runLater(ctx, renewScript, way, r.TTL/patienceShare,
+	opts := send.Options{MultiKeyOp: op, ReplicaWait: l.replicaWait()}
+	l.runAsync(ctx, renewScript, opts, r.TTL/batchDelayDivisor,
 		func(reply any, err error) {
-			if slotMoves(err) {
-				go send.Call(func() error { return l.renewAlone(ctx, r, way.ReplicaWait) },
+			if isMigrating(err) {
+				go send.Call(func() error { return l.renewKeyByKey(ctx, r, opts.ReplicaWait) },
 					func(err error) { done(false, err) })
 				return
 			}
-			done(l.renewed(reply, err, way.ReplicaWait))
+			done(l.parseRenewal(reply, err, opts.ReplicaWait))
 		},
 		r.args()...)
 }
 
-// renewed reads the reply to a renewal. A renewal that too few replicas have may be lost, so
-// its outcome is unknown.
-func (l *Lock) renewed(reply any, err error, copies *send.ReplicaWait) (waiting bool, _ error) {
+// parseRenewal parses the reply of renew.lua. A renewal that too few replicas
+// acknowledged may be lost, so its outcome is unknown.
+func (l *Lock) parseRenewal(reply any, err error, wait *send.ReplicaWait) (waiting bool, _ error) {
 	waiting = err == nil && reply == int64(2)
 	if !waiting {
-		if err := yes(reply, err); err != nil {
+		if err := parseHeld(reply, err); err != nil {
 			return false, err
 		}
 	}
-	l.rights.note(renews)
-	return waiting, durable(copies)
+	l.perms.record(pathRenew)
+	return waiting, checkDurable(wait)
 }
 
-// ReportInUse answers the requests that asked whether id has the lock in use: it has.
-// Later requests learn that from the server, for the ttl or until the ID's lease
-// ends. Busy returns ErrNotHeld if the ID does not hold the lock.
+// ReportInUse answers a recall by recording that id is using the lock. The server
+// then refuses TryLock calls without another recall, for ttl or until the lease
+// ends. ReportInUse returns ErrNotHeld if id does not hold the lock.
 func (l *Lock) ReportInUse(ctx context.Context, id string, ttl time.Duration) error {
-	keys := l.keys[:keyCount-1] // not the deadlines of waiters
-	return yes(l.runKeys(ctx, repeatable, busyScript, send.Options{}, keys, []any{id, ttl.Milliseconds()}))
+	keys := l.keys[:keyCount-1] // all but the deadlines
+	return parseHeld(l.runKeys(ctx, repeatable, inUseScript, send.Options{}, keys,
+		[]any{id, ttl.Milliseconds()}))
 }
 
-// Blocks reports whether id holds the lock, and a live waiter cannot hold it beside id.
+// Blocks reports whether id holds the lock and keeps a live waiter from getting it.
 func (l *Lock) Blocks(ctx context.Context, id string) (bool, error) {
-	err := yes(l.run(ctx, repeatable, blocksScript, send.Options{}, id))
+	err := parseHeld(l.run(ctx, repeatable, blocksScript, send.Options{}, id))
 	if errors.Is(err, ErrNotHeld) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// Extend is Renew for a caller that knows nothing of the lease but its ID.
+// Extend is Renew for a caller that only knows the lease's ID.
 func (l *Lock) Extend(ctx context.Context, id string, ttl time.Duration) error {
 	_, err := l.Renew(ctx, Renewal{ID: id, TTL: ttl})
 	return err

@@ -14,18 +14,19 @@ import (
 
 // A connection may lead to a master that was demoted. Its data may be stale, so it must not
 // refuse a lock or report it as lost.
-func TestReplicaDoesNotSayNo(t *testing.T) {
+func TestReplicaDoesNotRefuse(t *testing.T) {
 	t.Parallel()
 	master, replica := redistest.StartNamed(t), redistest.Start(t)
 	client := replica.Client(func(o *redis.Options) { o.MaxRetries = -1 })
 	locks := []*protocol.Lock{
-		waitedFor(t, client, "written", protocol.Write), waitedFor(t, client, "read", protocol.Read),
+		waitedFor(t, client, "written", protocol.Write),
+		waitedFor(t, client, "read", protocol.Read),
 	}
 	host, port, err := net.SplitHostPort(master.Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The master never accepts the replica, so that keeps its data.
+	// The master never accepts the replica, so the replica keeps its data.
 	replica.Do("CONFIG", "SET", "masterauth", "wrong")
 	master.Do("CONFIG", "SET", "requirepass", "secret")
 	replica.Do("REPLICAOF", host, port)

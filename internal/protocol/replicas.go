@@ -10,23 +10,23 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Replicas say how many replicas must have a grant or a renewal. The zero value
-// says none.
+// Replicas specifies how many replicas must acknowledge a grant or a renewal.
+// The zero value requires none.
 type Replicas struct {
-	want   int
-	within time.Duration // the server waits for them for that long
+	want    int
+	timeout time.Duration // for WAIT
 }
 
-// The server waits for replicas for a share of the ttl, and not so long that a
-// client takes the connection for a dead one.
+// The WAIT timeout is a fraction of the TTL, capped so that the client does not
+// mistake the connection for a dead one.
 const (
-	replicasShare = 6
-	replicasMost  = time.Second
+	waitTimeoutDivisor = 6
+	maxWaitTimeout     = time.Second
 )
 
-// NewReplicas returns Replicas for locks of that ttl. It errs if WAIT cannot be sent
-// to the server of a lock: a client of a type of the user's own may send it to any
-// server, and that would count the replicas of others.
+// NewReplicas returns Replicas for locks with the given ttl. If want > 0 it rejects
+// custom client types, which might send WAIT to a different server than the lock's
+// and so count the wrong replicas.
 func NewReplicas(
 	client redis.UniversalClient, want int, ttl time.Duration,
 ) (r Replicas, err error) {
@@ -43,28 +43,27 @@ func NewReplicas(
 		}
 		return r, err
 	}
-	within := min(ttl/replicasShare, replicasMost)
+	timeout := min(ttl/waitTimeoutDivisor, maxWaitTimeout)
 	if read > 0 {
-		within = min(within, read/2)
+		timeout = min(timeout, read/2)
 	}
-	return Replicas{want, max(within, time.Millisecond)}, nil // 0 would have no end
+	return Replicas{want, max(timeout, time.Millisecond)}, nil // 0 would wait forever
 }
 
-// RequireReplicas makes l a lock whose grants and renewals so many replicas must have. It
-// is called before l is used.
+// RequireReplicas sets l's replica requirement. It must be called before l is used.
 func (l *Lock) RequireReplicas(r Replicas) { l.replicas = r }
 
-// copies returns what the server is asked about the replicas of one request, or nil.
-func (l *Lock) copies() *send.ReplicaWait {
+// replicaWait returns the WAIT to send with one request, or nil if none is needed.
+func (l *Lock) replicaWait() *send.ReplicaWait {
 	if l.replicas.want == 0 {
 		return nil
 	}
-	return &send.ReplicaWait{Replicas: l.replicas.want, Timeout: l.replicas.within}
+	return &send.ReplicaWait{Replicas: l.replicas.want, Timeout: l.replicas.timeout}
 }
 
-// durable returns why a write that c is of is not durable, or nil if it is. A server
-// that becomes a replica while it waits answers UNBLOCKED: that passes.
-func durable(c *send.ReplicaWait) error {
+// checkDurable returns an error unless enough replicas acknowledged the write. A
+// server that is demoted during WAIT replies UNBLOCKED, which is transient.
+func checkDurable(c *send.ReplicaWait) error {
 	err := c.Check()
 	if err == nil {
 		return nil
@@ -73,8 +72,8 @@ func durable(c *send.ReplicaWait) error {
 	switch {
 	case errors.As(err, &few):
 		return fmt.Errorf("%w: %w", ErrNotDurable, err)
-	case send.IsServerError(err) && !mentions(err, passing...):
-		return &noWait{err}
+	case send.IsServerError(err) && !replyContains(err, transientTexts...):
+		return &waitError{err}
 	}
 	return err
 }

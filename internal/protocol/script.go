@@ -12,46 +12,47 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// files has the scripts and their parts. A line "--include name" stands for the
-// file of that name. A part has a line "Uses:", with what it takes from other files.
+// files holds the scripts and the files that they include. A line "--include name"
+// is replaced with that file. An included file lists the names that it needs under
+// "Uses:", apart from those in lock.lua and util.lua.
 //
-// The server sets each function of a script up anew for each call. So a script
-// serves its usual case first, and includes the parts for other cases after that.
+// The server recreates a script's functions on every call, so each script handles
+// its common case first and only then includes what the other cases need.
 //
 //go:embed lua
 var files embed.FS
 
 var (
-	acquireScript = newScript("server/acquire.lua")
-	releaseScript = newScript("server/release.lua")
-	jointScript   = newScript("server/joint.lua")
-	ballotScript  = newScript("voter/acquire.lua")
-	concedeScript = newScript("voter/release.lua")
-	memoryScript  = newScript("voter/memory.lua")
-	renewScript   = newScript("renew.lua")
-	aloneScript   = newScript("alone.lua")
-	lingerScript  = newScript("linger.lua")
-	busyScript    = newScript("busy.lua")
-	blocksScript  = newScript("blocks.lua")
-	probeScript   = newScript("probe.lua")
-	inspectScript = newScript("inspect.lua")
+	acquireScript    = newScript("server/acquire.lua")
+	releaseScript    = newScript("server/release.lua")
+	multiKeyScript   = newScript("server/multikey.lua")
+	ballotScript     = newScript("voter/acquire.lua")
+	voteReturnScript = newScript("voter/release.lua")
+	epochScript      = newScript("voter/epoch.lua")
+	renewScript      = newScript("renew.lua")
+	renewKeyScript   = newScript("renewkey.lua")
+	minHoldScript    = newScript("minhold.lua")
+	inUseScript      = newScript("inuse.lua")
+	blocksScript     = newScript("blocks.lua")
+	probeScript      = newScript("probe.lua")
+	inspectScript    = newScript("inspect.lua")
 
-	joint = &send.MultiKey{
-		Hash: jointScript.hash, Source: jointScript.source, Keys: 3, Args: 5, Tag: tagOf,
+	multiKey = &send.MultiKey{
+		Hash: multiKeyScript.hash, Source: multiKeyScript.source, Keys: 3, Args: 5, Tag: tagOf,
 	}
 
-	acquirePart = &send.MultiKeyOp{Script: joint, Name: "acquire"}
-	renewPart   = &send.MultiKeyOp{Script: joint, Name: "renew"}
-	releasePart = &send.MultiKeyOp{Script: joint, Name: "release"}
+	acquireOp = &send.MultiKeyOp{Script: multiKey, Name: "acquire"}
+	renewOp   = &send.MultiKeyOp{Script: multiKey, Name: "renew"}
+	releaseOp = &send.MultiKeyOp{Script: multiKey, Name: "release"}
 )
 
-// A script is known to a server by its hash, once it has run there. Hash,
-// source and keys are of type any, as commands take them: to convert them for
-// each command took 15 of 47 allocations of an uncontended Lock and Unlock.
+// A script is a Lua script and its SHA-1 hash. Like a Lock's keys, both are stored
+// as any: converting them for each command accounted for 15 of the 47 allocations
+// of an uncontended Lock and Unlock.
 type script struct{ hash, source any }
 
-// box fills words with the elements of an array or the fields of a struct. They all point
-// into values, so it costs one allocation where a conversion of each would cost one each.
+// box fills words with the elements of an array or the fields of a struct. They all
+// point into values, so this takes one allocation instead of one per element.
 func box(words []any, values any) {
 	v := reflect.ValueOf(values)
 	for i := range words {
@@ -68,7 +69,8 @@ func newScript(name string) script {
 	return script{redis.NewScript(source).Hash(), source}
 }
 
-// sourceOf returns a file with all that it includes, and without its lines of comment.
+// sourceOf returns a file with its includes expanded and its unindented comment
+// lines removed. Indented and trailing comments are sent to the server.
 func sourceOf(name string) string {
 	text, err := files.ReadFile("lua/" + name)
 	if err != nil {
@@ -76,8 +78,8 @@ func sourceOf(name string) string {
 	}
 	var source strings.Builder
 	for line := range strings.Lines(string(text)) {
-		if part, ok := strings.CutPrefix(line, "--include "); ok {
-			source.WriteString(sourceOf(strings.TrimSpace(part)))
+		if op, ok := strings.CutPrefix(line, "--include "); ok {
+			source.WriteString(sourceOf(strings.TrimSpace(op)))
 		} else if !strings.HasPrefix(line, "--") {
 			source.WriteString(line)
 		}
@@ -85,47 +87,46 @@ func sourceOf(name string) string {
 	return source.String()
 }
 
-// run runs a script by its hash, or by its source where the server does not
-// know it, and returns the reply.
+// run runs s with EVALSHA, and falls back to EVAL if the script is not cached.
 func (l *Lock) run(
-	ctx context.Context, retry send.Retry, s script, way send.Options, args ...any,
+	ctx context.Context, retry send.Retry, s script, opts send.Options, args ...any,
 ) (reply any, err error) {
-	return l.runKeys(ctx, retry, s, way, l.keys[:], args)
+	return l.runKeys(ctx, retry, s, opts, l.keys[:], args)
 }
 
-// runKeys is run with other keys than those of the lock.
+// runKeys is like run, but with explicit keys.
 func (l *Lock) runKeys(
-	ctx context.Context, retry send.Retry, s script, way send.Options, keys, args []any,
+	ctx context.Context, retry send.Retry, s script, opts send.Options, keys, args []any,
 ) (reply any, err error) {
-	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Options: way}
+	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Options: opts}
 	r := l.sender.Send(ctx, c)
-	if isUnknown(r.Err) {
+	if isNoScript(r.Err) {
 		c.Script, c.BySource, c.MultiKeyOp = s.source, true, nil
 		if r = l.sender.Send(ctx, c); r.Err == nil {
-			l.rights.note(evaluates)
+			l.perms.record(pathEval)
 		}
 	}
 	if r.Err != nil {
-		return nil, l.judged(l.atSentinel(ctx, l.withoutTLS(s.named(r.Err))))
+		return nil, l.classify(l.withSentinelAdvice(ctx, l.withTLSHint(s.nameDenial(r.Err))))
 	}
-	return l.rights.notePath(s, r.Reply), nil
+	return l.perms.recordReply(s, r.Reply), nil
 }
 
-// runLater is run for a caller that does not wait: it calls done with the
-// reply.
-func (l *Lock) runLater(
-	ctx context.Context, s script, way send.Options, patience time.Duration,
+// runAsync is like run, but passes the reply to done. The request may wait up to
+// maxDelay to be batched.
+func (l *Lock) runAsync(
+	ctx context.Context, s script, opts send.Options, maxDelay time.Duration,
 	done func(any, error), args ...any,
 ) {
-	c := send.Command{Script: s.hash, Keys: l.keys[:], Args: args, Retry: repeatable, Options: way}
+	c := send.Command{Script: s.hash, Keys: l.keys[:], Args: args, Retry: repeatable, Options: opts}
 	if send.FirstRun(l.sender.Client(), s.hash) {
 		c.Script, c.BySource = s.source, true
 	}
 	finish := func(r send.Result) {
-		done(l.rights.notePath(s, r.Reply), l.judged(s.named(r.Err)))
+		done(l.perms.recordReply(s, r.Reply), l.classify(s.nameDenial(r.Err)))
 	}
-	l.sender.SendAsync(ctx, c, patience, func(r send.Result) {
-		if !isUnknown(r.Err) {
+	l.sender.SendAsync(ctx, c, maxDelay, func(r send.Result) {
+		if !isNoScript(r.Err) {
 			finish(r)
 			return
 		}
@@ -135,22 +136,22 @@ func (l *Lock) runLater(
 	})
 }
 
-// isUnknown reports whether err says that the server does not know a script.
-func isUnknown(err error) bool { return err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") }
+// isNoScript reports whether err means that the server has not cached the script.
+func isNoScript(err error) bool { return err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") }
 
-// judged returns err, the error of a request, marked if the text does not say all: that a
-// client of one server cannot follow a MOVED, and that the server has served before what it
-// refuses.
-func (l *Lock) judged(err error) error {
+// classify wraps the errors whose Kind depends on more than their text: a MOVED
+// that a single-server client cannot follow, and a rejection of something that the
+// server allowed before.
+func (l *Lock) classify(err error) error {
 	if err == nil {
 		return nil
 	}
 	_, moved := redis.IsMovedError(err)
 	if _, single := send.Underlying(l.sender.Client()).(*redis.Client); moved && single {
-		return misdirected{err}
+		return movedError{err}
 	}
 	if l.allowedBefore(err) {
-		return barred{err, l.named(advice(err))}
+		return temporaryDenial{err, l.expandKeys(advice(err))}
 	}
 	return err
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// replacingPubSub stands before a script. It answers PUBLISH and PUBSUB with a given reply,
-// and sends no message.
+// replacingPubSub is prepended to a script. It answers PUBLISH and PUBSUB with a
+// fixed reply and publishes nothing.
 const replacingPubSub = `
 local function replacing(call, raises)
   return function(command, ...)
@@ -29,8 +29,8 @@ end
 local redis = {call = replacing(redis.call, true), pcall = replacing(redis.pcall, false)}
 `
 
-// Where PUBLISH is sharded, a waiter's channel is in another slot than the lock. Whether the
-// server then refuses the message or drops it, waiters poll and are served in order.
+// With sharded PUBLISH, a waiter's channel is in a different slot from the lock.
+// Whether the server rejects or drops the message, waiters poll and stay FIFO.
 func TestShardedPublish(t *testing.T) {
 	t.Parallel()
 	for name, reply := range map[string]string{

@@ -9,7 +9,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// numericTime stands before a script. It makes TIME return numbers instead of strings.
+// numericTime is prepended to a script. It makes TIME return numbers, not strings.
 const numericTime = `
 local server = redis
 local redis = {pcall = server.pcall, call = function(command, ...)
@@ -34,7 +34,7 @@ func TestTimeAsNumbers(t *testing.T) {
 				if got := numbers.s.Get(fence); got != fmt.Sprint(time.Now().UnixMicro()) {
 					t.Fatalf("the token is %q at %v", got, time.Now())
 				}
-				for _, command := range readTheTime {
+				for _, command := range timeCommands {
 					got := slices.Concat(numbers.do(command), numbers.do("keys"))
 					want := slices.Concat(text.do(command), text.do("keys"))
 					if !slices.Equal(got, want) {
@@ -46,13 +46,13 @@ func TestTimeAsNumbers(t *testing.T) {
 	}
 }
 
-// readTheTime are commands that run the scripts that call TIME.
-var readTheTime = []string{
+// timeCommands covers every script that calls TIME.
+var timeCommands = []string{
 	"FLUSHALL",
 	"try a:1 reserve=10", "acquire b:1", "blocks a:1", "inspect", "release a:1",
-	"linger b:1 for=1s", "FLUSHALL",
-	"try a:1 read", "renew a:1 read token=1 ttl=2m", "renew a:1 read token=1 ttl=3m by=moving",
+	"minhold b:1 for=1s", "FLUSHALL",
+	"try a:1 read", "renew a:1 read token=1 ttl=2m", "renew a:1 read token=1 ttl=3m by=migrating",
 	"FLUSHALL",
 	"try a:1", "acquire b:1 permit=2", "release a:1", "renew b:1 permit=2 token=1", "FLUSHALL",
-	"vote a:1 token=T", "vote b:1 token=T+1 round=1", "concede a:1 next=T+5",
+	"vote a:1 token=T", "vote b:1 token=T+1 round=1", "return-vote a:1 next=T+5",
 }

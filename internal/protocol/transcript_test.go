@@ -18,7 +18,7 @@ func TestReaders(t *testing.T)            { play(t, "readers") }
 func TestPermits(t *testing.T)            { play(t, "permits") }
 func TestRetention(t *testing.T)          { play(t, "retention") }
 func TestBlockedWaiters(t *testing.T)     { play(t, "blocks") }
-func TestLingering(t *testing.T)          { play(t, "lingering") }
+func TestMinHold(t *testing.T)            { play(t, "minhold") }
 func TestGarbage(t *testing.T)            { play(t, "garbage") }
 func TestServerFaults(t *testing.T)       { play(t, "faults") }
 func TestReleasedScripts(t *testing.T)    { play(t, "released") }

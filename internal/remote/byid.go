@@ -11,11 +11,11 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// patience is how long Release tries again while Redis is in trouble.
-const patience = time.Second
+// releaseTimeout bounds how long Release retries transient errors.
+const releaseTimeout = time.Second
 
-// Release frees the lock under key if id holds it, or if the lock stays taken
-// after the unlock of id.
+// Release frees the lock if id holds it, or if it is in the minimum hold that
+// followed id's release.
 func Release(ctx context.Context, client redis.UniversalClient, key, id string) error {
 	server, err := protocol.New(client, key)
 	if err != nil {
@@ -23,28 +23,30 @@ func Release(ctx context.Context, client redis.UniversalClient, key, id string) 
 	}
 	return lock.CallWithContext(ctx, server, "release", func() error {
 		err := release(ctx, server, id)
-		if stays := protocol.MinHoldID(id); stays != id && errors.Is(err, protocol.ErrNotHeld) {
-			err = release(ctx, server, stays)
+		if alias := protocol.MinHoldID(id); alias != id && errors.Is(err, protocol.ErrNotHeld) {
+			err = release(ctx, server, alias)
 		}
 		return err
 	})
 }
 
-// release tries to free the lock until Redis answers, or until its patience ends. It
-// then returns the error of the last try that ended by itself.
+// release retries until Redis replies or releaseTimeout passes. After a timeout it
+// returns the last transient error, if there was one.
 func release(ctx context.Context, server *protocol.Lock, id string) error {
-	limited, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	var trouble error
-	err := server.NewRelease(id, 0).Run(limited, func(err error) { trouble = err })
-	if trouble != nil && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return trouble
+	var lastErr error
+	err := server.NewRelease(id, 0).Run(limited, func(err error) { lastErr = err })
+	if lastErr != nil && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return lastErr
 	}
 	return err
 }
 
-// Extend makes the lease of id live for at least ttl from now.
-func Extend(ctx context.Context, client redis.UniversalClient, key, id string, ttl time.Duration) error {
+// Extend extends the lease of id to at least ttl from now.
+func Extend(
+	ctx context.Context, client redis.UniversalClient, key, id string, ttl time.Duration,
+) error {
 	server, err := protocol.New(client, key)
 	if err == nil {
 		err = lock.CheckTTL(key, ttl)
@@ -52,5 +54,7 @@ func Extend(ctx context.Context, client redis.UniversalClient, key, id string, t
 	if err != nil {
 		return err
 	}
-	return lock.CallWithContext(ctx, server, "extend", func() error { return server.Extend(ctx, id, ttl) })
+	return lock.CallWithContext(ctx, server, "extend", func() error {
+		return server.Extend(ctx, id, ttl)
+	})
 }

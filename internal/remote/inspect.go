@@ -1,5 +1,5 @@
-// Package remote asks Redis of locks, and ends or prolongs leases, by key and
-// ID. It needs nothing of the process that holds the lock.
+// Package remote inspects, lists, releases and extends locks by key and ID. It
+// talks only to Redis, so it works on locks that other processes hold.
 package remote
 
 import (
@@ -11,32 +11,32 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// What Inspect says.
+// The results of Inspect and List.
 type (
 	Status = protocol.Status
 	Holder = protocol.Holder
 	Waiter = protocol.Waiter
 )
 
-// OwnerOf returns the owner that id names, or "".
+// OwnerOf returns the owner in id, or "" if there is none.
 func OwnerOf(id string) string { return protocol.OwnerOf(id) }
 
-// LimitOf returns the limit of the semaphore of which id has asked for a permit, or 0.
+// LimitOf returns the semaphore limit in id, or 0 if there is none.
 func LimitOf(id string) int { return protocol.LimitOf(id) }
 
-// Inspect asks Redis who holds the lock and who waits for it.
+// Inspect returns the holders and waiters of a lock.
 func Inspect(ctx context.Context, client redis.UniversalClient, key string) (s Status, err error) {
 	server, err := protocol.New(client, key)
 	if err != nil {
 		return s, err
 	}
-	var answer Status // belongs to the request while that is under way
+	var result Status // not s: the request may still write it after ctx ends
 	err = lock.CallWithContext(ctx, server, "inspect", func() (err error) {
-		answer, err = server.Inspect(ctx)
+		result, err = server.Inspect(ctx)
 		return err
 	})
 	if err != nil {
 		return s, err
 	}
-	return answer, nil
+	return result, nil
 }

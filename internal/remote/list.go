@@ -13,11 +13,10 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// listPage is how many keys a server looks at for one SCAN. That takes it about
-// 0.1 ms.
-const listPage = 500
+// scanCount is the COUNT of each SCAN. It takes the server about 0.1 ms.
+const scanCount = 500
 
-// List yields the locks that are held or waited for, whose keys match pattern.
+// List yields the locks that match pattern and have a holder or a waiter.
 func List(
 	ctx context.Context, client redis.UniversalClient, pattern string,
 ) iter.Seq2[Status, error] {
@@ -26,9 +25,9 @@ func List(
 	}
 	return func(yield func(Status, error) bool) {
 		l := &lister{client: client, seen: make(map[string]bool), yield: yield}
-		if err := l.list(ctx, pattern); err != nil && !errors.Is(err, errLeft) {
+		if err := l.list(ctx, pattern); err != nil && !errors.Is(err, errStopped) {
 			send.Repanic(err)
-			yield(Status{}, explain(ctx, pattern, err))
+			yield(Status{}, wrapListError(ctx, pattern, err))
 		}
 	}
 }
@@ -56,44 +55,45 @@ func (l *lister) list(ctx context.Context, pattern string) error {
 	if err := l.scanAll(ctx, l.client, pattern); err != nil {
 		return err
 	}
-	return checkWhole(ctx, l.client)
+	return checkComplete(ctx, l.client)
 }
 
-// checkWhole returns an error if server is a node of a cluster whose other nodes may have
-// keys too.
-func checkWhole(ctx context.Context, server redis.UniversalClient) error {
-	info, err := server.ClusterInfo(ctx).Result() // an error outside a cluster
+// checkComplete returns an error if server is one of several cluster nodes, so
+// that scanning it alone may have missed locks.
+func checkComplete(ctx context.Context, server redis.UniversalClient) error {
+	info, err := server.ClusterInfo(ctx).Result() // fails outside a cluster
 	switch {
 	case err == nil && !strings.Contains(info, "cluster_size:1\r"):
 		return protocol.ErrPartialScan
-	case protocol.IsDenied(err) && isNode(ctx, server):
+	case protocol.IsDenied(err) && isClusterNode(ctx, server):
 		return err
 	}
 	return nil
 }
 
-// isNode reports whether server runs in cluster mode. It asks by HELLO, which no ACL denies.
-func isNode(ctx context.Context, server redis.UniversalClient) bool {
+// isClusterNode reports whether server runs in cluster mode. It uses HELLO, which
+// an ACL cannot deny.
+func isClusterNode(ctx context.Context, server redis.UniversalClient) bool {
 	hello := redis.NewMapStringInterfaceCmd(ctx, "hello")
 	return server.Process(ctx, hello) == nil && hello.Val()["mode"] == "cluster"
 }
 
-// explain returns the error with which a List ends, as users see it.
-func explain(ctx context.Context, pattern string, err error) error {
+// wrapListError returns the user-facing form of an error that ends a List.
+func wrapListError(ctx context.Context, pattern string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("warlock: list %s: %w", protocol.Quote(pattern), err)
 	}
 	return protocol.WrapListError(pattern, err)
 }
 
-// errLeft says that the loop over a List was left.
-var errLeft = errors.New("left")
+// errStopped means that the caller broke out of the loop over a List.
+var errStopped = errors.New("left")
 
-// A lister is one loop over a List.
+// A lister is the state of one iteration over a List.
 type lister struct {
 	client redis.UniversalClient
-	prefix string          // that hooks of the client put in front of keys
-	seen   map[string]bool // the keys of locks: a lock has several companions
+	prefix string          // what the client's hooks prepend to keys
+	seen   map[string]bool // lock keys found so far; a fence and a queue can both match
 	yield  func(Status, error) bool
 }
 
@@ -109,17 +109,17 @@ func (l *lister) scanAll(ctx context.Context, server redis.UniversalClient, patt
 
 var globEscaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
 
-// page runs one SCAN, and returns the names as the server has them.
+// page runs one SCAN and returns the keys as stored, including any prefix.
 func (l *lister) page(
 	ctx context.Context, server redis.UniversalClient, cursor uint64, match string,
 ) (names []string, next uint64, err error) {
 	if l.prefix == "" {
-		return server.Scan(ctx, cursor, match, listPage).Result()
+		return server.Scan(ctx, cursor, match, scanCount).Result()
 	}
-	return protocol.ScanByScript(ctx, server, cursor, match, listPage)
+	return protocol.ScanByScript(ctx, server, cursor, match, scanCount)
 }
 
-// scan yields the locks whose companions on server match names.
+// scan yields the locks that have a companion key on server matching names.
 func (l *lister) scan(ctx context.Context, server redis.UniversalClient, names string) error {
 	for cursor := uint64(0); ; {
 		found, next, err := l.page(ctx, server, cursor, names)
@@ -146,7 +146,7 @@ func (l *lister) scan(ctx context.Context, server redis.UniversalClient, names s
 	}
 }
 
-// inspect yields those of locks that are held or waited for.
+// inspect yields each of locks that has a holder or a waiter.
 func (l *lister) inspect(ctx context.Context, locks []*protocol.Lock) error {
 	statuses, errs := protocol.InspectAll(ctx, l.client, locks)
 	for i, s := range statuses {
@@ -162,7 +162,7 @@ func (l *lister) inspect(ctx context.Context, locks []*protocol.Lock) error {
 			continue
 		}
 		if !l.yield(s, err) {
-			return errLeft
+			return errStopped
 		}
 	}
 	return nil

@@ -1,16 +1,15 @@
--- blocks.lua: tell whether a holder blocks a live waiter. The script writes nothing.
+-- blocks.lua reports whether a holder blocks a live waiter. It is read-only.
 --
 -- KEYS     see lock.lua
--- ARGV[1]  the ID of the holder
--- reply    1: it does
---          0: it does not, or the ID does not hold the lock
+-- ARGV[1]  the holder's ID
+-- reply    1 if it does; 0 if it does not, or the ID does not hold the lock
 --
--- The script looks at the head of the queue, and at the waiters whose deadlines are the
--- latest, in case all at the head are dead.
+-- It checks the head of the queue and, in case those waiters are all dead, the
+-- waiters with the latest deadlines.
 
 --include lock.lua
 --include time.lua
---include values.lua
+--include util.lua
 --include waiters.lua
 --include share.lua
 
@@ -22,20 +21,20 @@ if holder ~= ID and not (shared and redis.call('ZSCORE', READERS, ID)) then
   return 0
 end
 
-local permits = shared == PERMITS and redis.call('ZCARD', READERS)
+local permits = shared == PERMIT_MARKER and redis.call('ZCARD', READERS)
 
 local function any_blocked(ids)
   for _, id in ipairs(ids or {}) do
     local waiter = live_waiter(id, now)
-    local fits = waiter and (waiter.reads and shared == SHARED or
+    local has_room = waiter and (waiter.reads and shared == READ_MARKER or
       waiter.limit and permits and permits < waiter.limit)
-    if waiter and not fits then
+    if waiter and not has_room then
       return true
     end
   end
 end
 
-if any_blocked(lenient('ZRANGE', QUEUE, 0, MOST_DROPPED - 1)) then
+if any_blocked(call_or_nil('ZRANGE', QUEUE, 0, MAX_DROPPED - 1)) then
   return 1
 end
-return any_blocked(lenient('ZRANGE', DEADLINES, -FEW, -1)) and 1 or 0
+return any_blocked(call_or_nil('ZRANGE', DEADLINES, -SMALL_BATCH, -1)) and 1 or 0

@@ -1,49 +1,53 @@
--- enqueue.lua: ID waits in the queue.
+-- enqueue.lua adds ID to the wait queue.
 --
--- Uses: COUNTED ID MODE NOW PLACE RESERVE ROUND TTL drop_dead subscribers
+-- Uses: CHECK_SUB ID MODE NOW POSITION RESERVE ROUND TTL drop_dead subscribers
 
--- What enqueue finds of ID.
-local place = 0        -- in the queue; 0: not queued
-local ahead            -- the waiter right before it; nil: none
-local reachable = true -- false: this server was asked, and has no subscriber of its mailbox
-local requeued = false -- it was in the queue already, and ZSCORE has read its place
+-- Results of enqueue:
+--   position   ID's position in the queue, or 0 if it is not queued
+--   ahead      the waiter directly in front of ID, or nil
+--   reachable  false if NUMSUB was checked and ID's channel has no subscriber
+--   requeued   true if ID was already queued, so that ZSCORE was run
+local position = 0
+local ahead
+local reachable = true
+local requeued = false
 
--- Queues ID, or renews its record. waiting is how many IDs wait already.
+-- Queues ID or refreshes its record, and makes each key outlive the entry.
+-- waiting is the length of the queue; a short queue is not worth pruning.
 local function enqueue(waiting)
-  if waiting >= FEW then -- fewer are no burden, dead or alive
-    drop_dead(FEW)
+  if waiting >= SMALL_BATCH then
+    drop_dead(SMALL_BATCH)
   end
-  local subscribed = COUNTED == '1' and subscribers(ID) or nil
+  local subscribed = CHECK_SUB == '1' and subscribers(ID) or nil
   reachable = subscribed ~= 0
   subscribed = subscribed and reachable and '1' or '0'
 
-  -- Each key lives for as long as ID may stand in it.
-  local life, now = tonumber(TTL), tonumber(NOW)
+  local ttl_ms, now = tonumber(TTL), tonumber(NOW)
   redis.call('HSET', WAITERS, ID,
     NOW .. ' ' .. TTL .. ' ' .. ROUND .. ' ' .. RESERVE .. ' ' .. subscribed .. ' ' .. MODE)
-  if redis.call('PTTL', WAITERS) < life then
-    redis.call('PEXPIRE', WAITERS, int(2 * life))
+  if redis.call('PTTL', WAITERS) < ttl_ms then
+    redis.call('PEXPIRE', WAITERS, int(2 * ttl_ms))
   end
-  redis.call('ZADD', DEADLINES, int(math.floor(now / 1000) + life), ID)
-  if redis.call('PTTL', DEADLINES) < life then
-    redis.call('PEXPIRE', DEADLINES, int(2 * life))
+  redis.call('ZADD', DEADLINES, int(math.floor(now / 1000) + ttl_ms), ID)
+  if redis.call('PTTL', DEADLINES) < ttl_ms then
+    redis.call('PEXPIRE', DEADLINES, int(2 * ttl_ms))
   end
 
-  local new, at = PLACE == '0', PLACE == '0' and NOW or PLACE
+  local new, at = POSITION == '0', POSITION == '0' and NOW or POSITION
   local added = redis.call('ZADD', QUEUE, 'NX', at, ID) == 1
-  if redis.call('PTTL', QUEUE) < life then
-    redis.call('PEXPIRE', QUEUE, int(2 * life))
+  if redis.call('PTTL', QUEUE) < ttl_ms then
+    redis.call('PEXPIRE', QUEUE, int(2 * ttl_ms))
   end
   if not added then
     requeued, new, at = true, false, redis.call('ZSCORE', QUEUE, ID)
   end
-  place = new and now or math.min(tonumber(at) or EXACT, EXACT)
+  position = new and now or math.min(tonumber(at) or MAX_EXACT, MAX_EXACT)
   local tail = redis.call('ZRANGE', QUEUE, '-2', '-1')
-  if new and tail[#tail] ~= ID then -- the clock was set back: ID goes behind the last
-    local last = tonumber(redis.call('ZSCORE', QUEUE, tail[#tail])) or EXACT
-    if last < EXACT then
-      place, tail = last + 1, {tail[#tail], ID}
-      redis.call('ZADD', QUEUE, int(place), ID)
+  if new and tail[#tail] ~= ID then -- the clock went back: keep ID last
+    local last = tonumber(redis.call('ZSCORE', QUEUE, tail[#tail])) or MAX_EXACT
+    if last < MAX_EXACT then
+      position, tail = last + 1, {tail[#tail], ID}
+      redis.call('ZADD', QUEUE, int(position), ID)
     end
   end
   ahead = tail[#tail - 1]

@@ -1,33 +1,31 @@
--- inspect.lua: tell who holds the lock and who waits for it. The script writes
--- nothing.
+-- inspect.lua lists the holders and waiters of a lock. It is read-only.
 --
 -- KEYS     see lock.lua
--- ARGV[1]  of how many holders, and of how many waiters, to tell
+-- ARGV[1]  the maximum number of holders, and of waiters, to list
 -- reply    an array of 7
---          1. free, read, write, or permit
---          2. the last fencing token, as text; empty: none is known
---          3. 2 values for each holder: its ID, and the ms until its lease ends,
---             or -1 if that never ends
---          4. how many holders there are beside these
---          5. 3 arrays for each page of the queue, in their order: the ID and the place
---             of each waiter; their records; their channels that have no subscriber
---          6. how many waiters there are beside these, the dead counted
---          7. the server's time (us)
+--          1. "free", "read", "write" or "permit"
+--          2. the last fencing token as a string, or "" if unknown
+--          3. the holders, latest expiry first. Two values each: the ID and its
+--             remaining TTL (ms), which is -1 if it never expires
+--          4. the number of holders not listed
+--          5. the queue in order, as three arrays per page: ID and position
+--             pairs, waiter records, and channels that have no subscriber
+--          6. the number of waiters not listed, including dead ones
+--          7. the server time (us)
 --
--- The client reads the records, and leaves out the dead: that would double the time of this
--- script. So the pages have as many waiters more as may be dead, up to twice ARGV[1] in all.
---
--- Of a lock that is shared, the holders with the most time left come first.
+-- The client parses the records and filters out dead waiters, because doing so
+-- here would double the run time. To compensate, the pages hold one extra entry
+-- for each waiter that may be dead, up to 2 * ARGV[1] entries in total.
 
 --include lock.lua
 --include time.lua
---include values.lua
+--include util.lua
 --include waiters.lua
 --include share.lua
 
 local LIMIT = tonumber(ARGV[1])
-local PAGE = 200 -- so many waiters are looked at together
-local LONGEST = 4096 -- of an ID (bytes), which anybody may have set
+local PAGE = 200 -- waiters per page
+local MAX_ID_LEN = 4096 -- bytes; other clients can set any value
 
 local now = tonumber(NOW)
 local now_ms = math.floor(now / 1000)
@@ -39,53 +37,54 @@ local function holders()
     if not holder then
       return 'free', {}, 0
     end
-    return 'write', {string.sub(holder, 1, LONGEST), redis.call('PTTL', LOCK)}, 0
+    return 'write', {string.sub(holder, 1, MAX_ID_LEN), redis.call('PTTL', LOCK)}, 0
   end
   local count = redis.call('ZCOUNT', READERS, '(' .. int(now_ms), '+inf')
   local all = redis.call('ZREVRANGEBYSCORE', READERS, '+inf', '(' .. int(now_ms),
     'WITHSCORES', 'LIMIT', 0, LIMIT)
   for i = 1, #all, 2 do
-    all[i] = string.sub(all[i], 1, LONGEST)
-    all[i + 1] = math.min(tonumber(all[i + 1]) - now_ms, YEAR)
+    all[i] = string.sub(all[i], 1, MAX_ID_LEN)
+    all[i + 1] = math.min(tonumber(all[i + 1]) - now_ms, MAX_TTL)
   end
-  return count > 0 and (shared == PERMITS and 'permit' or 'read') or 'free', all, count - #all / 2
+  return count > 0 and (shared == PERMIT_MARKER and 'permit' or 'read') or 'free',
+    all, count - #all / 2
 end
 
--- Returns those channels of ids that have no subscriber, and how many of ids use them. It
--- returns none if the client may not ask.
-local function unheard(ids)
+-- Returns the channels of ids that have no subscriber, and how many of ids use
+-- them. The list is empty if PUBSUB is denied.
+local function unsubscribed_channels(ids)
   local channels, users, index, sub = {}, {}, {}, string.sub
   for i = 1, #ids do
-    local mailbox = sub(ids[i], 1, 37) -- the UUID, and its colon
-    local n = index[mailbox]
+    local uuid = sub(ids[i], 1, 37) -- including the colon
+    local n = index[uuid]
     if not n then
       n = #channels + 1
-      index[mailbox], channels[n], users[n] = n, channel(ids[i]), 0
+      index[uuid], channels[n], users[n] = n, channel(ids[i]), 0
     end
     users[n] = users[n] + 1
   end
-  local counts, silent, sum = redis.pcall('PUBSUB', 'NUMSUB', unpack(channels)), {}, 0
+  local counts, empty, sum = redis.pcall('PUBSUB', 'NUMSUB', unpack(channels)), {}, 0
   for n = 1, #channels do
-    if counts[2 * n] == 0 then -- an error has no parts
-      silent[#silent + 1], sum = channels[n], sum + users[n]
+    if counts[2 * n] == 0 then -- nil after an error
+      empty[#empty + 1], sum = channels[n], sum + users[n]
     end
   end
-  return silent, sum
+  return empty, sum
 end
 
 local function waiters()
   local pages, seen = {}, 0
-  local count = lenient('ZCARD', QUEUE) or 0
-  local dead = count > LIMIT and lenient('ZCOUNT', DEADLINES, '-inf', int(now_ms)) or 0
+  local count = call_or_nil('ZCARD', QUEUE) or 0
+  local dead = count > LIMIT and call_or_nil('ZCOUNT', DEADLINES, '-inf', int(now_ms)) or 0
   while seen < math.min(count, LIMIT + dead, 2 * LIMIT) do
     local queued, ids = redis.call('ZRANGE', QUEUE, seen, seen + PAGE - 1, 'WITHSCORES'), {}
     for i = 1, #queued / 2 do
       ids[i] = queued[2 * i - 1]
     end
-    local silent, users = unheard(ids)
+    local empty, users = unsubscribed_channels(ids)
     table.insert(pages, queued)
-    table.insert(pages, lenient('HMGET', WAITERS, unpack(ids)) or {})
-    table.insert(pages, silent)
+    table.insert(pages, call_or_nil('HMGET', WAITERS, unpack(ids)) or {})
+    table.insert(pages, empty)
     seen, dead = seen + #ids, dead + users
   end
   return pages, count - seen
@@ -93,5 +92,5 @@ end
 
 local mode, held_by, more_holders = holders()
 local waiting, more_waiting = waiters()
-local fence = lenient('GET', FENCE)
+local fence = call_or_nil('GET', FENCE)
 return {mode, fence or '', held_by, more_holders, waiting, more_waiting, now}

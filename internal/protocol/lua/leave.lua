@@ -1,34 +1,35 @@
--- leave.lua: the end of a reader's share, and of a wait.
+-- leave.lua ends a share or a wait.
 --
--- A lock may be free earlier than its waiters know: its holder has unlocked it, and it stays
--- taken for a while, or some readers have left. The first 2 live waiters are told. So if one of
--- them dies, the other still comes in time. If one of them leaves, the next is told.
+-- A lock can expire sooner than its waiters expect, after minhold.lua or after
+-- some readers have left. The first two live waiters are then woken, so that one
+-- retries in time even if the other crashes. If one leaves, the next is woken.
 --
--- Uses: ID expire_with_readers live_waiter remove wake
+-- Uses: ID expire_with_shares live_waiter remove wake
 
--- Ends the share of ID, or takes ID out of the queue if it has none. Reports
--- whether ID had a share, and whether readers still hold the lock.
+-- Removes ID's share or, if it has none, removes ID from the queue. Reports
+-- whether ID had an unexpired share, and whether other shares remain.
 local function leave(now)
   local deadline = redis.call('ZSCORE', READERS, ID)
   if not deadline then
     remove(ID)
-    return false, expire_with_readers(now)
+    return false, expire_with_shares(now)
   end
   redis.call('ZREM', READERS, ID)
-  return tonumber(deadline) > math.floor(now / 1000), expire_with_readers(now)
+  return tonumber(deadline) > math.floor(now / 1000), expire_with_shares(now)
 end
 
-local ASKS_WITHIN = 4000 -- ms: a waiter asks that often, and in each third of its ttl
+-- A waiter retries after this many ms or a third of its TTL, whichever is less.
+local MAX_RETRY_DELAY = 4000
 
--- Wakes the first live waiters, `most` at most, if the lock expires before they ask by
--- themselves. It looks at the first `among` in the queue.
-local function hurry(now, among, most)
+-- Looks at up to count live waiters among the first depth in the queue, and
+-- wakes those whose next retry could come after the lock expires.
+local function wake_early(now, depth, count)
   local left = redis.call('PTTL', LOCK)
-  for _, id in ipairs(left >= 0 and lenient('ZRANGE', QUEUE, 0, among - 1) or {}) do
-    local waiter = most > 0 and live_waiter(id, now)
+  for _, id in ipairs(left >= 0 and call_or_nil('ZRANGE', QUEUE, 0, depth - 1) or {}) do
+    local waiter = count > 0 and live_waiter(id, now)
     if waiter then
-      most = most - 1
-      if left < math.min(waiter.ttl / 3, ASKS_WITHIN) then
+      count = count - 1
+      if left < math.min(waiter.ttl / 3, MAX_RETRY_DELAY) then
         wake(id)
       end
     end

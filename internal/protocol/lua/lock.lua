@@ -1,24 +1,22 @@
--- lock.lua: the keys of a lock. Each script of a lock starts with this file.
+-- lock.lua defines the keys of a lock. Scripts that take them include it first.
 --
--- KEYS[1]  lock       The holder's ID, as a plain string, SHARED while readers
---                     hold the lock, or PERMITS while it is a semaphore that is
---                     held. It expires with the lease, or with the last share.
--- KEYS[2]  fence      The last fencing token of this lock. It outlives the
---                     lock.
--- KEYS[3]  queue      Sorted set: the IDs of the waiters, by place.
--- KEYS[4]  waiters    Hash: the record of each waiter, by ID (see waiters.lua).
--- KEYS[5]  readers    Sorted set: the IDs of the readers, or of the permits of a
---                     semaphore, by the deadline of their shares (ms, server's
---                     time).
--- KEYS[6]  deadlines  Sorted set: the IDs of the waiters, by the time (ms,
---                     server's time) after which a waiter counts as dead.
+-- KEYS[1]  lock       String: the holder's ID, or a marker if the lock is shared
+--                     (READ_MARKER for readers, PERMIT_MARKER for a semaphore).
+--                     It expires with the lease, or with the last share.
+-- KEYS[2]  fence      String: the last fencing token. It outlives the lock by
+--                     FENCE_LIFETIME (ms).
+-- KEYS[3]  queue      Sorted set: waiter IDs, scored by position.
+-- KEYS[4]  waiters    Hash: waiter ID to waiter record (see waiters.lua).
+-- KEYS[5]  readers    Sorted set: the IDs that hold a share (a read lock or a
+--                     permit), scored by expiry (ms, server time).
+-- KEYS[6]  deadlines  Sorted set: waiter IDs, scored by the time after which the
+--                     waiter is considered dead (ms, server time).
 --
--- Other programs can write to these keys, therefore:
---  1. A script checks the bounds of each number that it reads from a key.
---  2. The value SHARED, or PERMITS, alone proves nothing. Readers hold the lock
---     only if the set of readers is not empty either.
---  3. The set of readers means nothing while the lock has another value.
+-- Other programs can write to these keys, so:
+--  1. Scripts check the range of every number that they read from a key.
+--  2. A marker only means that the lock is shared if the readers set is not empty.
+--  3. The readers set is ignored unless the lock's value is a marker.
 
 local LOCK, FENCE, QUEUE, WAITERS, READERS, DEADLINES = unpack(KEYS)
-local SHARED = 'warlock:readers'
-local FLOOR = 120000 -- ms: the floor lifetime, by which a fence outlives its lease
+local READ_MARKER = 'warlock:readers'
+local FENCE_LIFETIME = 120000

@@ -1,13 +1,12 @@
--- probe.lua: send a mailbox a message, from the server that would tell its
--- waiters of a grant.
+-- probe.lua tests that notifications reach a subscriber, by publishing from the
+-- server that would publish its grants.
 --
--- KEYS[1]  a lock that is waited for: it decides which node of a cluster runs
---          the script
--- ARGV[1]  the channel of the mailbox
--- reply    KEYS[1], which a hook of the client may have changed
+-- KEYS[1]  a lock that the client waits for; it selects the cluster node
+-- ARGV[1]  the subscriber's channel
+-- reply    KEYS[1], which a client hook may have rewritten
 --
--- The message is "probe n". n is the number of the mailbox's subscribers at
--- this server, or -1 if the client may not ask for it.
+-- The message is "probe n", where n is the channel's subscriber count on this
+-- server, or -1 if PUBSUB is denied.
 
 local reply = redis.pcall('PUBSUB', 'NUMSUB', ARGV[1])
 redis.call('PUBLISH', ARGV[1], 'probe ' .. (reply.err and -1 or reply[2]))

@@ -1,25 +1,30 @@
--- refuse.lua: refuse an ID.
+-- refuse.lua builds the reply to a refused acquisition.
 --
--- Uses: ahead place reachable requeued wake
+-- Uses: ahead position reachable requeued wake
 
--- Returns a refusal, as acquire.lua describes it. will_tell says whether the holders
--- hand the lock off and tell the next waiter; nil: one ID holds, which says so. more: ID
--- is to ask again at once, because the queue has waiters that this call did not look at.
--- left: ms until ID may have the lock; nil: until the lock expires.
-local function refuse(holder, will_tell, more, left)
-  if ahead then -- it gets the lock first, and tells ID
-    will_tell = not flagged(ahead, 'm')
-  elseif will_tell == nil then -- else the ID is of another program, or may not publish
-    will_tell = flagged(holder, '')
-    if not will_tell and flagged(holder, 'r') then
-      will_tell = true
-      if place > 0 then
+-- Returns a refusal in the format described in server/acquire.lua.
+--   hands_off  whether the holders will notify the next waiter. If nil, it is
+--              derived from the holder's ID: other programs and clients that
+--              cannot publish will not. If there is a waiter in front of ID,
+--              that waiter's ID decides instead.
+--   more       true if ID should retry at once, because this call ran out of
+--              budget before the end of the queue
+--   left       ms until ID may get the lock, or nil for the lock's TTL
+-- If ID is first in the queue, a holder that may retain the lock is woken.
+local function refuse(holder, hands_off, more, left)
+  if ahead then
+    hands_off = not has_flag(ahead, 'm')
+  elseif hands_off == nil then
+    hands_off = has_flag(holder, '')
+    if not hands_off and has_flag(holder, 'r') then
+      hands_off = true
+      if position > 0 then
         wake(holder)
       end
     end
   end
   local remaining = more and 0 or left or redis.call('PTTL', LOCK)
   holder = string.sub(holder, 1, 256)
-  local found = (reachable and 1 or 0) + (requeued and 2 or 0)
-  return {remaining, will_tell and 1 or 0, place, found, holder}
+  local flags = (reachable and 1 or 0) + (requeued and 2 or 0)
+  return {remaining, hands_off and 1 or 0, position, flags, holder}
 end

@@ -1,26 +1,23 @@
--- renew.lua: let a lease live longer, if the ID still holds the lock or a
--- share.
+-- renew.lua extends a lease if the ID still holds the lock or a share of it.
 --
 -- KEYS     see lock.lua
--- ARGV[1]  the ID of the lease
--- ARGV[2]  the ttl of the lease from now (ms)
--- ARGV[3]  the ttl of the fence from now (ms), see acquire.lua
--- ARGV[4]  the token of the lease. 0: the caller does not know it. Then the
---          lock may have no fence, as after a plain SET NX PX.
--- ARGV[5]  p: the ID has a permit. w or r: the caller asks whether others wait
+-- ARGV[1]  the lease ID
+-- ARGV[2]  the TTL of the lease (ms)
+-- ARGV[3]  the TTL of the fence (ms), see server/acquire.lua
+-- ARGV[4]  the lease's highest token, used to restore a missing fence. 0 if
+--          unknown, as for a lock taken by a plain SET NX PX, which has no fence
+-- ARGV[5]  optional: "p" for a permit; "w" or "r" to request reply 2
 -- reply    0: the ID does not hold the lock
 --          1: renewed
---          2: renewed, and others wait. The ID is a reader's or has a permit, is told of
---          others (see flagged), or asks
---          3, 4: as 1 and 2, but the script may have run no PEXPIRE (see rights.go)
+--          2: renewed, and the queue is not empty. Only reported for a shared
+--             lock, for an ID with the flag r, or if ARGV[5] is given
+--          3, 4: like 1 and 2, but PEXPIRE may not have run (see permissions.go)
 --
---  1. The script never creates the lock.
---  2. It says no only on a master.
---  3. It never shortens a lease. So a request that arrives after a later one
---     does no harm.
+-- The script never creates the lock, and only replies 0 on a master. It never
+-- shortens a lease, so requests that arrive out of order are harmless.
 
 --include lock.lua
---include values.lua
+--include util.lua
 --include share.lua
 
 local ID, TTL, FENCE_TTL, TOKEN = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
@@ -30,32 +27,32 @@ local shared = is_shared(holder)
 if shared then
   local time = redis.call('TIME')
   local now = time[1] * 1000000 + time[2]
-  drop_expired(now) -- a removal comes first, see there
+  drop_expired(now) -- remove first: see drop_expired
   if not redis.call('ZSCORE', READERS, ID) then
-    only_on_master()
+    require_master()
     return 0
   end
-  local failed = give_share(ID, TTL, now)
-  if failed then
-    return failed
+  local failure = add_share(ID, TTL, now)
+  if failure then
+    return failure
   end
 elseif holder == ID then
-  prolong(LOCK, TTL)
+  extend(LOCK, TTL)
   if ARGV[5] == 'p' then
     local time = redis.call('TIME')
-    admit_others(ID, TTL, time[1] * 1000000 + time[2]) -- if that fails, the ID holds the lock alone
+    convert_to_permit(ID, TTL, time[1] * 1000000 + time[2]) -- on failure, ID stays exclusive
   end
 else
-  only_on_master()
+  require_master()
   return 0
 end
 
-local prolonged
+local extended
 if TOKEN ~= '0' and redis.call('PTTL', FENCE) == -2 then
-  -- The fence was evicted or deleted. The holder's token is the last one.
+  -- The fence was evicted or deleted. Restore it from the holder's token.
   redis.call('SET', FENCE, TOKEN, 'PX', FENCE_TTL)
 else
-  prolonged = prolong(FENCE, FENCE_TTL)
+  extended = extend(FENCE, FENCE_TTL)
 end
-local waiting = (shared or ARGV[5] or flagged(ID, 'r')) and (lenient('ZCARD', QUEUE) or 0) > 0
-return (waiting and 2 or 1) + (prolonged and 0 or 2)
+local waiting = (shared or ARGV[5] or has_flag(ID, 'r')) and (call_or_nil('ZCARD', QUEUE) or 0) > 0
+return (waiting and 2 or 1) + (extended and 0 or 2)

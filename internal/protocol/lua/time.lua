@@ -1,11 +1,12 @@
--- time.lua: the server's time. A script has this file where it begins to need the
--- time: not before a release of which no waiter has to be told.
+-- time.lua reads the server time into NOW. Scripts include it as late as
+-- possible; an uncontended release does not need it.
+--
+-- NOW is in microseconds and is a string, because Lua formats numbers of this
+-- size slowly and tostring would add an exponent.
 
-local clock = redis.call('TIME') -- raises an error if it is denied
+local clock = redis.call('TIME')
 local seconds, micros = clock[1], clock[2] .. '' -- some servers return numbers
 if #micros < 6 then
   micros = string.sub('00000', #micros) .. micros
 end
--- In microseconds, as text. Lua formats a number of this size slowly, and tostring
--- gives it an exponent.
 local NOW = seconds .. micros

@@ -1,33 +1,29 @@
--- waiters.lua: the waiters, and what they are told.
+-- waiters.lua reads waiter records, removes waiters and notifies them.
 --
--- The record of a waiter is "asked ttl round reserve subscribed mode":
---   asked       when the waiter last asked (us, server's time)
---   ttl         the ttl of the lease that it asks for (ms)
---   round       the number of its last request
---   reserve     how many tokens it asks for above its own
---   subscribed  1: this server had a subscriber of its mailbox at that time
---   mode        r: it reads; w: it writes
--- A waiter for a permit has a 0 before its round, the mode w, and as reserve how many IDs may
--- hold a permit at once, + PERMIT_TOKENS. A version without semaphores takes it for a writer:
--- it grants it the lock alone, and so no permit too many.
+-- A waiter record is "last_seen ttl round reserve subscribed mode":
+--   last_seen   the time of the waiter's last request (us, server time)
+--   ttl         the requested TTL (ms)
+--   round       the round of its last request
+--   reserve     how many tokens to reserve above its own
+--   subscribed  1 if its channel had a subscriber on this server then, else 0
+--   mode        r for read, w for write
+-- A waiter for a permit has a leading 0 in round, the mode w, and its limit +
+-- PERMIT_TOKENS in reserve. A version without semaphores treats it as a writer
+-- and grants it the lock exclusively, which cannot exceed the limit.
 --
--- Places
---  1. A waiter's place is the server's time at its arrival (us), or the last
---     place + 1 if that is higher.
---  2. A waiter keeps its place if it asks again within its ttl. A waiter that
---     does not is dead.
---  3. A dead waiter that asks again all the same brings its old place along.
+-- A waiter's position is the server time of its arrival (us), or the last
+-- position + 1 if that is higher. A waiter that was dropped and retries sends
+-- its old position and gets it back.
 --
--- The dead
---  4. A dead waiter costs the others at most its ttl, if it is granted the
---     lock. By then, every waiter that died before is past its ttl too.
---  5. Each call that queues a waiter behind others drops a few dead ones,
---     wherever they stand, unless the queue is short. So the dead are never many
---     more than the living.
---  6. A waiter is also dead if this server had a subscriber of its mailbox and
---     has none now.
---  7. A waiter also counts as dead if its record is dated in the future, as
---     after the clock was set back.
+-- A waiter is dead if:
+--  1. it has not sent a request within its TTL;
+--  2. its channel had a subscriber on this server and now has none; or
+--  3. its record is dated in the future, as after the clock was set back.
+--
+-- A dead waiter that is granted the lock delays the others by at most its TTL,
+-- and by then all waiters that died earlier have timed out too. Unless the queue
+-- is short, each enqueue drops a few dead waiters from anywhere in it, so the
+-- dead never greatly outnumber the living.
 --
 -- Uses: NOW
 
@@ -36,63 +32,62 @@ local function channel(id)
   return 'warlock:mailbox:' .. string.sub(id, 1, colon - 1)
 end
 
--- Returns how many subscribers this server has for the mailbox of id. It
--- returns nil if the client may not ask for that.
+-- Returns the subscriber count of id's channel here, or nil if PUBSUB is denied.
 local function subscribers(id)
   local reply = redis.pcall('PUBSUB', 'NUMSUB', channel(id))
-  return reply[2] -- an error has none
+  return reply[2] -- nil after an error
 end
 
--- Returns the waiter id as a table, or nil if it is dead at now (us). The ID that
--- asks, ARGV[1], is alive whatever NUMSUB says.
+-- Returns the parsed record of waiter id, or nil if it is dead at now (us). The
+-- requesting ID, ARGV[1], is exempt from the NUMSUB check.
 local function live_waiter(id, now)
   local pattern = '^(%d+) (%d+) (0?)(%d+) (%d+) (%d) ([rw])$'
-  local record = lenient('HGET', WAITERS, id) or ''
-  local asked, ttl, permit, round, reserve, subscribed, mode = string.match(record, pattern)
-  asked = tonumber(asked)
-  local life = tonumber(ttl) or EXACT
-  local reserve_ok = reserve == '0' or (tonumber(reserve) or EXACT) <= YEAR * 1000
-  if not (asked and life <= YEAR and reserve_ok and now >= asked and now - asked <= life * 1000) then
+  local record = call_or_nil('HGET', WAITERS, id) or ''
+  local last_seen, ttl, permit, round, reserve, subscribed, mode = string.match(record, pattern)
+  last_seen = tonumber(last_seen)
+  local ttl_ms = tonumber(ttl) or MAX_EXACT
+  local reserve_ok = reserve == '0' or (tonumber(reserve) or MAX_EXACT) <= MAX_TTL * 1000
+  if not (last_seen and ttl_ms <= MAX_TTL and reserve_ok and
+    now >= last_seen and now - last_seen <= ttl_ms * 1000) then
     return nil
   end
   subscribed = subscribed == '1'
   if subscribed and id ~= ARGV[1] and subscribers(id) == 0 then
     return nil
   end
-  local limit -- how many IDs may hold a permit at once; nil: it asks for none
+  local limit -- nil unless it waits for a permit
   if permit == '0' then
     limit, reserve = reserve - PERMIT_TOKENS, PERMIT_TOKENS
   end
   return {
     id = id, ttl = ttl, round = round, reserve = reserve, subscribed = subscribed,
-    reads = mode == 'r', limit = limit, asked = asked,
+    reads = mode == 'r', limit = limit, last_seen = last_seen,
   }
 end
 
--- Takes waiters out of the queue.
+-- Removes the given IDs from the queue.
 local function remove(...)
-  lenient('ZREM', QUEUE, ...)
-  lenient('HDEL', WAITERS, ...)
-  lenient('ZREM', DEADLINES, ...)
+  call_or_nil('ZREM', QUEUE, ...)
+  call_or_nil('HDEL', WAITERS, ...)
+  call_or_nil('ZREM', DEADLINES, ...)
 end
 
--- Drops at most limit waiters that have not asked again in time. Returns the
--- last of them, or nil.
+-- Drops up to limit waiters that have timed out. Returns the last one, or nil.
 local function drop_dead(limit)
   local now_ms = string.sub(NOW, 1, -4)
-  local dead = lenient('ZRANGEBYSCORE', DEADLINES, '-inf', '(' .. now_ms, 'LIMIT', '0', limit)
+  local dead = call_or_nil('ZRANGEBYSCORE', DEADLINES, '-inf', '(' .. now_ms, 'LIMIT', '0', limit)
   if dead and #dead > 0 then
     remove(unpack(dead))
     return dead[#dead]
   end
 end
 
--- Tells id by its mailbox that it was granted the lock with token, for its
--- request of that round. All are text.
-local function tell(id, round, token)
+-- Notifies id that its request of that round was granted with token. All
+-- arguments are strings.
+local function notify(id, round, token)
   redis.pcall('PUBLISH', channel(id), id .. ' ' .. round .. ' ' .. token .. ' ' .. LOCK)
 end
 
--- Tells id to ask again: a message of round 0 and token 0. To a holder it says
--- that others wait.
-local function wake(id) tell(id, '0', '0') end
+-- Sends round 0 and token 0, which means "retry" to a waiter and "others are
+-- waiting" to a holder.
+local function wake(id) notify(id, '0', '0') end

@@ -1,57 +1,51 @@
--- server/acquire.lua: take the lock, or queue for it.
+-- server/acquire.lua acquires the lock on a single server, or queues for it.
 --
 -- KEYS     see lock.lua
--- ARGV[1]  the ID that asks
--- ARGV[2]  the ttl of the lease (ms)
--- ARGV[3]  the ttl of the fence (ms): that of the lease, and the floor lifetime
---          by which the fence outlives the lease
--- ARGV[4]  how many tokens to reserve above the one granted. Of a permit: how many IDs may
---          hold one at once, + PERMIT_TOKENS
--- ARGV[5]  the round: the number of this request among those of the ID. A grant
---          names it. 0: do not queue. That of a permit begins with a 0 if it queues
--- ARGV[6]  the ID's place in the queue, from an earlier reply; 0: none yet
--- ARGV[7]  1: the mailbox is open, and NUMSUB tells whether its subscription is
---          with this server
--- ARGV[8]  r: read, beside other readers; w: write, alone; p: hold a permit of a semaphore,
---          beside others
--- ARGV[9]  the channel of the mailbox, if the script is to check that the
---          client may publish; empty: do not check
---          Each argument costs time. So the last may be left out, as far as
---          ARGV[4], if they are 0, 1, 0, 0, w and empty.
--- reply    granted: the fencing token, as text. To a reader that has the lock alone: as a number
+-- ARGV[1]  the requesting ID
+-- ARGV[2]  the TTL of the lease (ms)
+-- ARGV[3]  the TTL of the fence (ms): ARGV[2] + FENCE_LIFETIME
+-- ARGV[4]  how many tokens to reserve above the granted one (default 0). For a
+--          permit, the semaphore limit + PERMIT_TOKENS
+-- ARGV[5]  the round: the ID's request counter, echoed in a grant notification
+--          (default 1). 0 means do not queue. A queuing permit has a leading 0
+-- ARGV[6]  the ID's queue position from an earlier reply, or 0 (default)
+-- ARGV[7]  1 if the client's subscriber is active and NUMSUB should check that
+--          it is subscribed on this server, or 0 (default)
+-- ARGV[8]  the mode: "w" for write (default), "r" for read, "p" for a permit
+-- ARGV[9]  optional: a channel on which to test the permission to publish
+-- Each argument costs server time, so trailing defaults may be omitted.
+--
+-- reply    granted: the fencing token, as a string. A number instead means that
+--            the lock was free and is now shared (see permissions.go)
+--          cannot publish: an array with the PUBLISH error; nothing else was done
 --          refused: an array of 5 or 6
---            1. ms until the holder's lease ends. 0: ask again at once; -1: the
---               lease never ends
---            2. 1: the holder, or the waiter right before the ID, will hand the
---               lock off and tell the next waiter
---               2: the ID does not queue, and may get the lock soon. No
---               goroutine may have the lock in use. The holder was asked
---            3. the place in the queue; 0: not queued
---            4. 0: this server was asked, and has no subscriber of the mailbox. Else 1.
---               2 is added if the script has run ZSCORE (see rights.go)
+--            1. ms until the holder's lease expires; 0 to retry at once, -1 if
+--               it never expires
+--            2. 1 if the holder, or the waiter in front of the ID, will hand the
+--               lock off with a notification. 2 if the ID did not queue and the
+--               lock, which may be idle, was recalled (see recall.lua). Else 0
+--            3. the position in the queue, or 0 if not queued
+--            4. 0 if NUMSUB found no subscriber, else 1; plus 2 if the script
+--               ran ZSCORE (see permissions.go)
 --            5. the ID of a holder
---            6. only if the ID asks for a permit and others have one: how many have
---          the client may not publish: an array of 1, the error of PUBLISH. The
---          script did nothing else.
+--            6. the number of permits held, only if the request is for a permit
+--               and the lock is held as a semaphore
 --
--- The ID gets the lock at once in 3 cases:
---  1. The lock is free, and nobody waits.
---  2. The ID holds the lock already: a reply or a message was lost.
---  3. The ID reads, readers hold the lock, and nobody waits. The same goes for a permit, if
---     fewer are held than ID allows.
+-- The lock is granted immediately if:
+--  1. it is free and has no waiters;
+--  2. the ID already holds it, because a reply or notification was lost; or
+--  3. it has no waiters and is shared in the requested mode, and for a permit,
+--     fewer permits are held than the request's limit.
 --
--- Tokens rise for these reasons:
---  1. The script writes the fence with the grant. So the next holder's token is
---     higher, however this lease ends.
---  2. The fence lives until the server's clock is past the fence's value by the
---     floor lifetime. So tokens rise even if the clock is set back by that
---     much.
+-- Tokens increase however a lease ends, because each grant writes the fence. The
+-- fence lives until the server clock is FENCE_LIFETIME past its value, so tokens
+-- also increase if the clock is set back by up to that much.
 
 --include lock.lua
 --include time.lua
 
-local ID, TTL, FENCE_TTL, RESERVE, ROUND, PLACE, COUNTED, MODE, CHANNEL = unpack(ARGV)
-local SHARE = MODE and (MODE == 'r' and SHARED or MODE == 'p' and 'warlock:permits')
+local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE, CHANNEL = unpack(ARGV)
+local MARKER = MODE and (MODE == 'r' and READ_MARKER or MODE == 'p' and 'warlock:permits')
 
 if CHANNEL then
   local published = redis.pcall('PUBLISH', CHANNEL, '')
@@ -60,12 +54,12 @@ if CHANNEL then
   end
 end
 
--- ZCARD raises an error if the queue is of another type. So it comes before the
--- first write.
+-- ZCARD fails if the queue has the wrong type, so it precedes the first write.
 local waiting = redis.call('ZCARD', QUEUE)
-local free = waiting == 0 and redis.call('SET', LOCK, SHARE or ID, 'NX', 'PX', TTL)
-local last -- the last token, if the fence is written already
-if free and not SHARE then -- as next_token does
+local free = waiting == 0 and redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
+local last -- the previous token, once the fence is overwritten
+-- Fast path for an uncontended writer: an inlined next_token.
+if free and not MARKER then
   local highest, ttl = NOW, FENCE_TTL
   if RESERVE and RESERVE ~= '0' then
     highest = string.format('%.0f', NOW + RESERVE)
@@ -77,28 +71,30 @@ if free and not SHARE then -- as next_token does
   end
 end
 
-local READS = SHARE == SHARED
-RESERVE, ROUND, PLACE, MODE = RESERVE or '0', ROUND or '1', PLACE or '0', READS and 'r' or 'w'
-local holder = not free and redis.call('GET', LOCK) -- false: nobody
-local waits = holder and holder ~= ID and holder ~= SHARED and holder ~= 'warlock:permits' and
-  ROUND ~= '0'
+local IS_READER = MARKER == READ_MARKER
+RESERVE, ROUND, POSITION, MODE =
+  RESERVE or '0', ROUND or '1', POSITION or '0', IS_READER and 'r' or 'w'
+local holder = not free and redis.call('GET', LOCK)
+local behind_writer = holder and holder ~= ID and holder ~= READ_MARKER and
+  holder ~= 'warlock:permits' and ROUND ~= '0'
 
---include values.lua
+--include util.lua
 --include waiters.lua
 --include enqueue.lua
 --include refuse.lua
 
-if waits then -- behind a writer. contend would do the same, but takes longer to set up
+-- Fast path for queuing behind a writer. contend is equivalent but slower to set up.
+if behind_writer then
   enqueue(waiting)
   return refuse(holder)
 end
 
-local QUEUES = ROUND ~= '0'
+local MAY_QUEUE = ROUND ~= '0'
 
 --include server/token.lua
 --include share.lua
 --include queue.lua
---include stop.lua
+--include recall.lua
 --include contend.lua
 
 return contend(holder, waiting, free, last)

@@ -1,21 +1,20 @@
--- server/release.lua: give the lock back. The script hands the lock off to the first
--- live waiter, or frees it. A reader gives its share back.
+-- server/release.lua releases a lock or a share on a single server. It hands the
+-- lock off to the first live waiter, or deletes it if there is none.
 --
 -- KEYS     see lock.lua
--- ARGV[1]  the ID of the lease, or of a waiter
--- ARGV[2]  the last token used of those reserved: the next may follow it.
---          0: none were reserved. Left out: the same, the ID does not retain the
---          lock, and is neither SHARED nor PERMITS
--- reply    1: released, by DEL
---          3: released without DEL, because others hold the lock now (see rights.go)
+-- ARGV[1]  the ID of a lease or of a waiter
+-- ARGV[2]  the last reserved token that was used, so that the rest can be
+--          reused, or 0 if none were reserved. A 0 may be omitted, which enables
+--          the fast paths, unless the ID has the flag r or equals a marker
+-- reply    1: released, and DEL was run
+--          3: released without DEL, as others now hold it (see permissions.go)
 --          0: the ID did not hold the lock
 --
---  1. An ID that does not hold the lock leaves the queue. So a wait ends by
---     this script too, even if the waiter was granted the lock at the same
---     instant.
---  2. The fence stays, and expires by itself.
---  3. The first write removes data: a server at its memory limit refuses a
---     script whose first write adds data.
+--  1. An ID that does not hold the lock is removed from the queue. So the script
+--     also cancels a wait, even if the waiter has just been granted the lock.
+--  2. The fence is left to expire.
+--  3. The first write is a removal, because a server at its memory limit rejects
+--     a script whose first write adds data.
 
 --include lock.lua
 
@@ -28,22 +27,21 @@ if holder == ID and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 then
 end
 
 --include time.lua
---include values.lua
+--include util.lua
 --include waiters.lua
 --include server/token.lua
 
--- A writer hands the lock off to a writer. hand_off would do the same, but takes
--- longer to set up.
+-- Fast path from writer to writer. hand_off is equivalent but slower to set up.
 local now = tonumber(NOW)
 if holder == ID and not LAST_USED then
-  local head = lenient('ZRANGE', QUEUE, '0', '0')
+  local head = call_or_nil('ZRANGE', QUEUE, '0', '0')
   local waiter = head and head[1] and live_waiter(head[1], now)
   if waiter and not waiter.reads and not waiter.limit then
     remove(waiter.id)
     redis.call('SET', LOCK, waiter.id, 'PX', waiter.ttl)
-    local token = next_token(int(waiter.ttl + FLOOR), waiter.reserve)
+    local token = next_token(int(waiter.ttl + FENCE_LIFETIME), waiter.reserve)
     if token then
-      tell(waiter.id, waiter.round, token)
+      notify(waiter.id, waiter.round, token)
     else -- no lease without a token
       redis.call('DEL', LOCK)
     end
@@ -55,8 +53,8 @@ end
 --include queue.lua
 --include leave.lua
 
-if LAST_USED and flagged(ID, 'r') and lenient('HGET', WAITERS, BUSY) == ID then
-  redis.call('HDEL', WAITERS, BUSY)
+if LAST_USED and has_flag(ID, 'r') and call_or_nil('HGET', WAITERS, IN_USE) == ID then
+  redis.call('HDEL', WAITERS, IN_USE)
 end
 
 if is_shared(holder) then
@@ -64,20 +62,20 @@ if is_shared(holder) then
   local had_share, shared = leave(now)
   hand_off({now = now, shared = shared and holder})
   if shared and (not had_share or redis.call('PTTL', LOCK) < ttl_before) then
-    hurry(now, FEW, 2)
+    wake_early(now, SMALL_BATCH, 2)
   end
   return had_share and (shared and 3 or 1) or 0
 end
 
 if holder ~= ID then
-  local first, second = unpack(lenient('ZRANGE', QUEUE, '0', '1') or {})
+  local first, second = unpack(call_or_nil('ZRANGE', QUEUE, '0', '1') or {})
   remove(ID)
   if not holder then
     hand_off({now = now})
-  elseif first == ID and second and not flagged(holder, '') then
-    wake(second) -- it relied on ID, and the holder may tell nobody
+  elseif first == ID and second and not has_flag(holder, '') then
+    wake(second) -- it relied on ID, and the holder may not notify
   elseif first == ID or second == ID then
-    hurry(now, FEW, 2)
+    wake_early(now, SMALL_BATCH, 2)
   end
   return 0
 end
@@ -87,9 +85,9 @@ if LAST_USED == '0' then
 end
 if not hand_off({now = now, last_used = LAST_USED}).held then
   redis.call('DEL', LOCK)
-  if LAST_USED then -- give back the tokens that were not used
+  if LAST_USED then -- return the unused tokens
     local ahead = math.max(0, math.ceil((LAST_USED - NOW) / 1000))
-    redis.call('SET', FENCE, LAST_USED, 'PX', int(FLOOR + ahead))
+    redis.call('SET', FENCE, LAST_USED, 'PX', int(FENCE_LIFETIME + ahead))
   end
   return 1
 end

@@ -1,16 +1,15 @@
--- server/token.lua: a single server makes each fencing token itself, by its clock.
+-- server/token.lua issues fencing tokens on a single server, from its clock.
 --
 -- Uses: NOW
 
--- Returns the next fencing token, and makes it the fence. The token is NOW, or the
--- last token + 1 if that is higher. It is text, as all arguments are.
---   fence_ttl  how long the fence lives on after the time that it stands for
---              (ms)
---   reserve    how many tokens to reserve above this one. The fence becomes the
---              highest of them.
---   last_used  the last token; nil: the fence is the last token
--- A server's error is the second result. It is not raised, because the caller
--- must first take back what it has granted.
+-- Returns the next fencing token, max(NOW, last token + 1), and updates the
+-- fence. The token and all arguments are strings.
+--   fence_ttl  how long the fence lives after the clock reaches its value (ms)
+--   reserve    how many tokens to reserve above this one; the fence is set to
+--              the highest
+--   last_used  the last token, or nil to take it from the fence
+-- An error is returned as the second result rather than raised, because the
+-- caller must first revoke its grant.
 local function next_token(fence_ttl, reserve, last_used)
   local highest, ttl = NOW, fence_ttl
   if reserve ~= '0' then
@@ -21,12 +20,12 @@ local function next_token(fence_ttl, reserve, last_used)
     return nil, {err = last.err .. ' (command SET)'}
   end
   last = last_used or last
-  if not last or #last == #NOW and last < NOW then -- as text, which is faster
+  if not last or #last == #NOW and last < NOW then -- comparing strings is faster
     return NOW
   end
   last = tonumber(last)
-  -- The library writes no token that high. The comparison is also false of NaN.
-  local in_bounds = last and last < EXACT - 1 - reserve
+  -- Ignore values too high to be our tokens. This also rejects NaN.
+  local in_bounds = last and last < MAX_EXACT - 1 - reserve
   if not in_bounds or last < tonumber(NOW) then
     return NOW
   end
@@ -36,5 +35,5 @@ local function next_token(fence_ttl, reserve, last_used)
   return int(last + 1)
 end
 
--- Reports whether next_token may be called for a waiter: it always may.
+-- Reports whether a token is available for a waiter. Only a voter can lack one.
 local function has_token() return true end

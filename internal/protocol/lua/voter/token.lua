@@ -1,40 +1,38 @@
--- voter/token.lua: a server of a quorum grants the lock only with the fencing
--- token that a client proposes.
+-- voter/token.lua checks and records the fencing token that a client proposes to
+-- a quorum server. The token must exceed the floor: the fence or, if there is
+-- none, the server time minus MAX_TOKEN_AGE.
 --
--- KEYS[7]  memory: what this server says of its own memory, see memory.lua
+-- Tokens increase because:
+--  1. Each grant raises the fence to its token, and any two majorities share a
+--     server.
+--  2. The fence lives until the server clock is past its value by the TTL plus
+--     FENCE_LIFETIME, which exceeds MAX_TOKEN_AGE. So the floor stays above an
+--     expired fence, whatever the clients' clocks say.
+--  3. A server that has lost its fence may not vote (see epoch.lua). The voting
+--     script checks that atomically.
 --
--- Tokens rise for these reasons:
---  1. A server grants a token only above its fence, and the grant makes it the fence.
---     Any two majorities have a server in common.
---  2. The fence lives until the server's clock is past the fence's value, and the ttl,
---     by the floor lifetime. A server without a fence takes no token that is behind its
---     clock by more than SLACK, which is less. So clocks of clients do not matter.
---  3. A server that has forgotten its fence may not vote: see memory.lua. The script
---     itself looks for that, in the same step.
---
--- Uses: MEMORY NOW RUN TOKEN
+-- Uses: EPOCH NOW RUN_ID TOKEN
 
-local SLACK = 60000000 -- us
+local MAX_TOKEN_AGE = 60000000 -- us
 
--- Reports whether this server has forgotten nothing since a client has read its MEMORY.
--- An empty memory says that it never forgets. RUN is the run ID, part of the memory;
--- empty: the server has none.
-local function remembers()
-  return MEMORY == '' or redis.call('GET', KEYS[7]) == MEMORY and
-    (RUN == '' or string.find(redis.call('INFO', 'server'), RUN, 1, true) ~= nil)
+-- Reports whether the server has kept its data since the client read EPOCH from
+-- KEYS[7]. An empty EPOCH (a persistent server) or RUN_ID is not checked.
+local function epoch_matches()
+  return EPOCH == '' or redis.call('GET', KEYS[7]) == EPOCH and
+    (RUN_ID == '' or string.find(redis.call('INFO', 'server'), RUN_ID, 1, true) ~= nil)
 end
 
 local now, proposed = tonumber(NOW), tonumber(TOKEN)
-local fence = tonumber(redis.call('GET', FENCE) or nil) -- 0: there is none
-if not fence or not (fence > 0 and fence < 2 ^ 53) then -- not a number of ours
+local fence = tonumber(redis.call('GET', FENCE) or nil)
+if not fence or not (fence > 0 and fence < 2 ^ 53) then -- missing or garbage
   fence = 0
 end
-local floor = fence > 0 and fence or now - SLACK -- tokens must be above it
+local floor = fence > 0 and fence or now - MAX_TOKEN_AGE
 
--- Returns TOKEN, and raises the fence to it, as that of server/token.lua does.
+-- Raises the fence and returns TOKEN. See next_token in server/token.lua.
 local function next_token(fence_ttl, reserve)
   local highest = proposed + reserve
-  if highest <= floor then -- of a refill
+  if highest <= floor then -- a repair
     return TOKEN
   elseif highest > now then
     fence_ttl = string.format('%.0f', fence_ttl + math.ceil((highest - now) / 1000))

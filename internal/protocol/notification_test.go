@@ -6,7 +6,7 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-func TestParseNotice(t *testing.T) {
+func TestParseNotification(t *testing.T) {
 	for _, bad := range []string{
 		"", "a", "a 1", "a b 1", "a 1 b", "a 1 2", "a 1 2 ", "free", "probe 1",
 	} {

@@ -11,48 +11,49 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// shortWays has the conditions under which acquire.lua and release.lua end early, each with a
+// fastPaths maps each fast-path condition in acquire.lua and release.lua to a
 // replacement that disables it.
-var shortWays = map[string]string{
-	"if free and not SHARE then":             "if false then",
-	"if waits then":                          "if false then",
+var fastPaths = map[string]string{
+	"if free and not MARKER then":            "if false then",
+	"if behind_writer then":                  "if false then",
 	"if holder == ID and not LAST_USED and ": "if false and ",
 	"if holder == ID and not LAST_USED then": "if false then",
 }
 
 // The fast paths of the scripts give the same replies, data and messages as the general ones.
-func TestShortWaysAreAsLongWays(t *testing.T) {
+func TestFastPathsMatchGeneralPaths(t *testing.T) {
 	redistest.SkipIfShort(t)
 	t.Parallel()
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		fast, general := newPlayer(t, s), newPlayer(t, redistest.StartInBubble(t))
 		client, disabled := general.s.Client(), make(map[string]bool)
 		changeScripts(client, func(source string) string {
-			for way, never := range shortWays {
-				disabled[way] = disabled[way] || strings.Contains(source, way)
-				source = strings.ReplaceAll(source, way, never)
+			for condition, never := range fastPaths {
+				disabled[condition] = disabled[condition] || strings.Contains(source, condition)
+				source = strings.ReplaceAll(source, condition, never)
 			}
 			return source
 		})
 		general.locks[""] = newLock(t, client)
 		for seed := range uint64(20) {
-			compareWays(t, rand.New(rand.NewPCG(seed, 0)), fast, general)
+			comparePaths(t, rand.New(rand.NewPCG(seed, 0)), fast, general)
 		}
-		for way := range shortWays {
-			if !disabled[way] {
-				t.Errorf("no script has %q", way)
+		for condition := range fastPaths {
+			if !disabled[condition] {
+				t.Errorf("no script contains %q", condition)
 			}
 		}
 	})
 }
 
-func compareWays(t *testing.T, r *rand.Rand, fast, general *player) {
-	var story []string
+func comparePaths(t *testing.T, r *rand.Rand, fast, general *player) {
+	var history []string
 	both := func(command string) {
-		story = append(story, command)
+		history = append(history, command)
 		got, want := fast.do(command), general.do(command)
 		if !slices.Equal(got, want) {
-			t.Fatalf("%s\nfast:\n%sgeneral:\n%s", strings.Join(story, "\n"), indented(got), indented(want))
+			t.Fatalf("%s\nfast:\n%sgeneral:\n%s",
+				strings.Join(history, "\n"), indented(got), indented(want))
 		}
 	}
 	for _, command := range []string{"FLUSHALL", "subscribe a", "subscribe b"} {
@@ -62,7 +63,7 @@ func compareWays(t *testing.T, r *rand.Rand, fast, general *player) {
 		if r.IntN(15) == 0 {
 			d := time.Duration(r.IntN(3000)) * time.Millisecond
 			time.Sleep(d)
-			story = append(story, fmt.Sprint("sleep ", d))
+			history = append(history, fmt.Sprint("sleep ", d))
 		}
 		both(randomCommand(r, fast.s.Get(key)))
 		both("keys")
@@ -76,7 +77,7 @@ func randomCommand(r *rand.Rand, holder string) string {
 	case n < 10:
 		return strings.Join([]string{
 			"acquire", id, pick("ttl=1s", "ttl=2s", "ttl=3s"), fmt.Sprint("round=", r.IntN(4)),
-			pick("", "", "reserve=4096"), pick("", "listening"),
+			pick("", "", "reserve=4096"), pick("", "subscribed"),
 			pick("", "", "", "", "read", fmt.Sprint("permit=", 1+r.IntN(3))),
 		}, " ")
 	case n < 15:

@@ -17,7 +17,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// lockStates are commands of transcripts that bring a lock into a state.
+// lockStates are transcript commands that set up a lock.
 var lockStates = []string{
 	"DEL lock",
 	"try a:1; release a:1",
@@ -36,7 +36,7 @@ var lockStates = []string{
 	"try a:2 read; acquire a:3",
 	"try a:4r",
 	"try a:4r; acquire a:3",
-	"try a:4r; busy a:4r",
+	"try a:4r; in-use a:4r",
 	"RPUSH lock data",
 	"RPUSH fence data",
 	"SET lock a:1 PX 1000; RPUSH queue data",
@@ -44,28 +44,29 @@ var lockStates = []string{
 
 var lockRequests = []string{
 	"try a:1", "acquire a:1", "try a:1 reserve=4096", "try a:1 read",
-	"renew a:1 later", "renew a:1 later token=77", "renew a:4r later token=77",
-	"release a:4r sole", "release a:1 sole", "release a:1 used=77",
+	"renew a:1 async", "renew a:1 async token=77", "renew a:4r async token=77",
+	"release a:4r uncontended", "release a:1 uncontended", "release a:1 used=77",
 }
 
-// A request in a batch has the same reply, and leaves the same data and messages, as it does
-// alone, whatever the state of its lock. Its neighbours in the batch are served.
-func TestJointRequestsAreAsRequestsAlone(t *testing.T) {
+// A batched request gives the same reply, data and notifications as an individual
+// one, whatever the state of its lock. Its neighbors in the batch still succeed.
+func TestBatchedMatchesIndividual(t *testing.T) {
 	t.Parallel()
-	// The Lua of miniredis detaches closures from their variables when pcall catches an error.
+	// In miniredis's Lua, closures lose their upvalues when pcall catches an error.
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		alone, joint, b := newPlayer(t, redistest.StartInBubble(t)), newPlayer(t, s), newBatcher(t, s)
-		joint.locks["batch"] = b.lock(key)
+		alone, batched, b :=
+			newPlayer(t, redistest.StartInBubble(t)), newPlayer(t, s), newBatcher(t, s)
+		batched.locks["batch"] = b.lock(key)
 		for _, state := range lockStates {
 			for _, request := range lockRequests {
 				for command := range strings.SplitSeq("FLUSHALL; "+state, "; ") {
 					alone.do(command)
-					joint.do(command)
+					batched.do(command)
 				}
-				got := b.between(joint, request)
+				got := b.between(batched, request)
 				want := alone.do(request)
 				const dump = "keys lock fence readers queue waiters deadlines"
-				got, want = append(got, joint.do(dump)...), append(want, alone.do(dump)...)
+				got, want = append(got, batched.do(dump)...), append(want, alone.do(dump)...)
 				if !slices.Equal(got, want) {
 					t.Errorf("%s; %s\nin a batch:\n%salone:\n%s",
 						state, request, indented(got), indented(want))
@@ -77,27 +78,27 @@ func TestJointRequestsAreAsRequestsAlone(t *testing.T) {
 
 // between runs a request of p in a batch, between two requests for other locks.
 func (b *batcher) between(p *player, request string) (reply []string) {
-	neighbour := takes
+	neighbor := acquireCall
 	if strings.HasPrefix(request, "renew") {
-		b.each(2, takes)
-		neighbour = renews
+		b.each(2, acquireCall)
+		neighbor = renewCall
 	}
-	sent := b.together(b.serve(0, neighbour), func(ctx context.Context) {
+	sent := b.together(b.serve(0, neighbor), func(ctx context.Context) {
 		p.ctx = ctx
 		reply = p.do(request + " by=batch")
 		p.ctx = b.t.Context()
-	}, b.serve(1, neighbour))
+	}, b.serve(1, neighbor))
 	if sent > 2 {
 		b.t.Errorf("%s: sent %d commands, want one for all and at most one more", request, sent)
 	}
 	return reply
 }
 
-// Simple requests for many locks are one command.
-func TestSimpleRequestsAreOneCommand(t *testing.T) {
+// Uncontended requests for many locks are sent as one command.
+func TestBatchIsOneCommand(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newBatcher(t, s)
-		for i, call := range []lockCall{takes, renews, frees} {
+		for i, call := range []lockCall{acquireCall, renewCall, releaseCall} {
 			if sent := b.each(10, call); sent != 1 {
 				t.Errorf("requests of kind %d took %d commands, want 1", i, sent)
 			}
@@ -114,11 +115,11 @@ type batcher struct {
 
 func newBatcher(t *testing.T, s *redistest.Server) *batcher {
 	client := s.Client()
-	noteNumbers(t, client)
+	forbidLargeNumbers(t, client)
 	return batcherOf(t, client)
 }
 
-// batcherOf returns a batcher whose scripts the server has loaded.
+// batcherOf returns a batcher and loads its scripts into the server.
 func batcherOf(tb testing.TB, client *redis.Client) *batcher {
 	b := &batcher{t: tb}
 	client.AddHook(redistest.Hook{
@@ -130,8 +131,8 @@ func batcherOf(tb testing.TB, client *redis.Client) *batcher {
 		},
 	})
 	b.pipeline = send.NewPipeline(client)
-	for _, n := range []int{1, 2} { // each lock's own scripts, and the joint one
-		for _, call := range []lockCall{takes, renews, frees} {
+	for _, n := range []int{1, 2} { // each lock's own scripts, then the multi-key script
+		for _, call := range []lockCall{acquireCall, renewCall, releaseCall} {
 			b.each(n, call)
 		}
 	}
@@ -146,7 +147,7 @@ func (b *batcher) lock(key string) *protocol.Lock {
 	return l
 }
 
-// serve returns a function that makes call for lock number n, which must succeed.
+// serve returns a function that runs call on lock number n and expects success.
 func (b *batcher) serve(n int, call lockCall) func(context.Context) {
 	l := b.lock(fmt.Sprint("batch:", n))
 	return func(ctx context.Context) {
@@ -156,7 +157,7 @@ func (b *batcher) serve(n int, call lockCall) func(context.Context) {
 	}
 }
 
-// each makes call for n locks together, and returns how many commands that took.
+// each runs call on n locks in one batch, and returns the number of commands sent.
 func (b *batcher) each(n int, call lockCall) int64 {
 	var fs []func(context.Context)
 	for i := range n {
@@ -165,14 +166,14 @@ func (b *batcher) each(n int, call lockCall) int64 {
 	return b.together(fs...)
 }
 
-// together calls fs concurrently, and returns how many commands their requests took.
+// together calls fs concurrently, and returns the number of commands sent.
 func (b *batcher) together(fs ...func(context.Context)) int64 {
 	before := b.sent.Load()
-	ctx, gathering := send.NewBatchGroup(b.t.Context(), len(fs))
+	ctx, group := send.NewBatchGroup(b.t.Context(), len(fs))
 	var all sync.WaitGroup
 	for _, f := range fs {
 		all.Go(func() {
-			defer gathering.Leave()
+			defer group.Leave()
 			f(ctx)
 		})
 		if _, inBubble := b.t.(*testing.T); inBubble { // a benchmark runs in real time
@@ -183,10 +184,10 @@ func (b *batcher) together(fs ...func(context.Context)) int64 {
 	return b.sent.Load() - before
 }
 
-// A lockCall makes a simple request, and returns "ok" if it succeeds.
+// A lockCall sends an uncontended request, and returns "ok" if it succeeds.
 type lockCall func(ctx context.Context, l *protocol.Lock) string
 
-func takes(ctx context.Context, l *protocol.Lock) string {
+func acquireCall(ctx context.Context, l *protocol.Lock) string {
 	g, err := l.Acquire(ctx, protocol.Request{ID: id(1, 1), TTL: ttl, Round: 1})
 	if err == nil && !g.Granted {
 		return refusal(g)
@@ -194,10 +195,10 @@ func takes(ctx context.Context, l *protocol.Lock) string {
 	return result(err)
 }
 
-func renews(ctx context.Context, l *protocol.Lock) string {
-	return renewLater(ctx, l, protocol.Renewal{ID: id(1, 1), Token: 1, TTL: ttl})
+func renewCall(ctx context.Context, l *protocol.Lock) string {
+	return renewAsync(ctx, l, protocol.Renewal{ID: id(1, 1), Token: 1, TTL: ttl})
 }
 
-func frees(ctx context.Context, l *protocol.Lock) string {
+func releaseCall(ctx context.Context, l *protocol.Lock) string {
 	return result(l.NewUncontendedRelease(id(1, 1)).Try(ctx))
 }

@@ -1,0 +1,41 @@
+-- voter/epoch.lua reads a quorum server's epoch record, and optionally replaces
+-- it by compare-and-swap.
+--
+-- The record proves that the server has lost no data since it was written. After
+-- FLUSHALL or a restart without data it is missing. After a restart from a copy
+-- of the data it names a different run ID.
+--
+-- KEYS[1]  the epoch record, "run from ttl": while its run ID is run, the server
+--          may vote from the time from (ms, server time) on, for leases with a
+--          TTL of up to ttl (ms)
+-- ARGV[1]  a channel on which to test the permission to publish
+-- ARGV[2]  the expected record, or "" for none
+-- ARGV[3]  the new record, or "" to only read
+-- ARGV[4]  the TTL of the record (ms), which every call refreshes
+-- reply    an array of 6
+--          1. the resulting record, or ""
+--          2. the run ID, or "" if unknown
+--          3. the uptime (s), or -1 if unknown
+--          4. the server time (ms)
+--          5. the PUBLISH error, or ""
+--          6. the INFO error, or ""
+
+local published = redis.pcall('PUBLISH', ARGV[1], '')
+local info = redis.pcall('INFO', 'server')
+local info_err = type(info) == 'table' and info.err or ''
+info = type(info) == 'string' and info or ''
+
+local epoch = redis.call('GET', KEYS[1]) or ''
+if ARGV[3] ~= '' and epoch == ARGV[2] then
+  redis.call('SET', KEYS[1], ARGV[3], 'PX', ARGV[4])
+  epoch = ARGV[3]
+elseif epoch ~= '' then
+  redis.call('PEXPIRE', KEYS[1], ARGV[4])
+end
+local time = redis.call('TIME')
+return {
+  epoch, string.match(info, 'run_id:(%x+)') or '',
+  tonumber(string.match(info, 'uptime_in_seconds:(%d+)') or -1),
+  time[1] * 1000 + math.floor(time[2] / 1000),
+  type(published) == 'table' and published.err or '', info_err,
+}

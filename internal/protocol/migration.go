@@ -1,0 +1,61 @@
+package protocol
+
+import (
+	"context"
+	"errors"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// While a cluster migrates a slot, it rejects a script with several keys if any
+// of them is missing, since it might be on the other node. Most of a lock's keys
+// are usually missing, so a stalled migration would lose every lease in the
+// slot. A single-key script always reaches the node responsible for its key, so
+// during a migration leases are renewed one key at a time.
+
+// Indexes into Lock.keys, in the order given in lock.lua.
+const (
+	lockKey    = 0
+	fenceKey   = 1
+	readersKey = 4
+)
+
+// sharedMarkers maps each shared mode to the value of the lock's key.
+var sharedMarkers = map[Mode]string{Read: "warlock:readers", Permit: "warlock:permits"}
+
+// isMigrating reports whether err means that the script's slot is migrating.
+func isMigrating(err error) bool {
+	_, ask := redis.IsAskError(err)
+	return ask || replyContains(err, "TRYAGAIN")
+}
+
+// renewKeyByKey renews a lease with one request per key. It does not check for
+// waiters.
+func (l *Lock) renewKeyByKey(ctx context.Context, r Renewal, wait *send.ReplicaWait) error {
+	extend := func(key int, args ...any) error {
+		return parseHeld(l.runKeys(ctx, repeatable, renewKeyScript,
+			send.Options{ReplicaWait: wait}, l.keys[key:key+1], args))
+	}
+	ttl := r.TTL.Milliseconds()
+	value := r.ID
+	if r.Mode != Write {
+		if err := extend(readersKey, ttl, r.ID, modes[Read]); err != nil {
+			return err
+		}
+		value = sharedMarkers[r.Mode]
+	}
+	err := extend(lockKey, ttl, value)
+	if errors.Is(err, ErrNotHeld) && r.Mode < Permit && r.Token == 0 {
+		r.Mode++ // Extend does not know the mode, so try the next one
+		return l.renewKeyByKey(ctx, r, wait)
+	}
+	if err == nil {
+		err = checkDurable(wait)
+	}
+	if err == nil {
+		_ = extend(fenceKey, fenceTTL(r.TTL), "") // best effort: it outlives the lease by minutes
+	}
+	return err
+}
