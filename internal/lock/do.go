@@ -8,49 +8,40 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
-// names are what the methods of a mode are called.
-var names = [...]struct{ locks, try, unlock, unlocks string }{
-	Write:  {"lock", "TryLock", "Unlock", "unlock"},
-	Read:   {"lock", "TryRLock", "RUnlock", "read-unlock"},
-	Permit: {"acquire", "TryAcquire", "Release", "release"},
-}
-
 // Do locks, runs fn, and unlocks.
 func (l *Lock) Do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
-	h, err := l.acquire(ctx, mode)
+	h, err := l.lockContext(ctx, mode)
 	if err != nil {
 		return err
 	}
-	return l.do(ctx, h, fn)
+	return h.run(ctx, fn)
 }
 
-// TryDo is Do with one try. It reports whether fn ran.
+// TryDo is Do with a single attempt. It reports whether fn ran.
 func (l *Lock) TryDo(ctx context.Context, mode Mode, fn func(context.Context) error) (bool, error) {
-	h, err := l.try(ctx, mode)
+	h, err := l.tryLock(ctx, mode)
 	if h == nil {
 		return false, err
 	}
-	return true, l.do(ctx, h, fn)
+	return true, h.run(ctx, fn)
 }
 
-// holdKey is the context key of the Hold under which a function runs.
 type holdKey struct{}
 
-// HoldFrom returns the Hold under which the function runs that Do, or TryDo, gave
-// ctx, or nil.
+// HoldFrom returns the Hold in a context that Do or TryDo has passed to fn, or nil.
 func HoldFrom(ctx context.Context) *Hold {
 	h, _ := ctx.Value(holdKey{}).(*Hold)
 	return h
 }
 
-// do runs fn under h, and then unlocks, also if fn panics.
-func (l *Lock) do(ctx context.Context, h *Hold, fn func(context.Context) error) error {
-	unlock := func(ctx context.Context) error { return h.unlock(ctx, l.answerTime()) }
+func (h *Hold) run(ctx context.Context, fn func(context.Context) error) error {
+	unlock := func(ctx context.Context) error { return h.unlock(ctx, h.grant.lock.cfg.replyTimeout()) }
 	return RunHolding(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
 }
 
-// RunHolding runs fn under a context that ends with the first of holds, and then
-// unlock, also if fn panics.
+// RunHolding runs fn with a context that is canceled when any of the holds ends.
+// Then it calls unlock, even if fn panics. It joins a lost lease to fn's error,
+// and logs other errors of unlock.
 func RunHolding(
 	ctx context.Context, holds []*Hold, fn, unlock func(context.Context) error,
 ) (err error) {
@@ -58,7 +49,7 @@ func RunHolding(
 	ctx, cancel := context.WithCancelCause(ctx)
 	bindings := make([]lease.Binding, len(holds))
 	for i, h := range holds {
-		h.shown.Store(true)
+		h.exposed.Store(true)
 		bindings[i] = h.bind(cancel)
 	}
 	defer func() {
@@ -67,27 +58,26 @@ func RunHolding(
 		}
 		lost := errors.Is(context.Cause(ctx), ErrLeaseLost)
 		cancel(nil)
-		switch unlocked := unlock(caller); {
-		case errors.Is(unlocked, ErrLeaseLost) && lost && err != nil && onlyCancelled(err):
-			err = fmt.Errorf("%w (the function was canceled: %v)", unlocked, err)
-		case errors.Is(unlocked, ErrLeaseLost), errors.Is(unlocked, ErrNotHeld):
-			err = errors.Join(err, unlocked)
-		case unlocked != nil:
-			holds[0].grant.lock.logReleaseError("Do", unlocked)
+		switch unlockErr := unlock(caller); {
+		case errors.Is(unlockErr, ErrLeaseLost) && lost && err != nil && onlyCanceled(err):
+			err = fmt.Errorf("%w (the function was canceled: %v)", unlockErr, err)
+		case errors.Is(unlockErr, ErrLeaseLost), errors.Is(unlockErr, ErrNotHeld):
+			err = errors.Join(err, unlockErr)
+		case unlockErr != nil:
+			holds[0].grant.lock.log.releaseFailed("Do", unlockErr)
 		}
 	}()
 	return fn(ctx)
 }
 
-// onlyCancelled reports whether err says nothing but that a context was
-// cancelled, in whatever words.
-func onlyCancelled(err error) bool {
+// onlyCanceled reports whether every leaf of err's tree is context.Canceled.
+func onlyCanceled(err error) bool {
 	switch e := err.(type) {
 	case interface{ Unwrap() error }:
-		return onlyCancelled(e.Unwrap())
+		return onlyCanceled(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, part := range e.Unwrap() {
-			if !onlyCancelled(part) {
+			if !onlyCanceled(part) {
 				return false
 			}
 		}

@@ -8,46 +8,45 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A gate is the local side of a Semaphore. It queues the goroutines, and requests one permit
-// from Redis for each of them, all at once, as far as the limit allows.
+// A gate is the local queue of a Semaphore. It requests one permit from Redis
+// for each waiting goroutine, concurrently, as far as the limit allows.
 //
 // Invariants:
 //
-//  1. A permit counts against the limit from its request until its release has ended, even
-//     if its lease is lost before that.
-//  2. There are never more requests than waiters. So each grant has a taker, and nothing is
-//     in flight when the last call has returned.
-//  3. A grant goes to the first waiter, whichever request it answers. So goroutines are served
-//     in call order, although requests overtake each other on their way to Redis.
-//  4. A try has a request of its own. If the limit allows none, it waits for the requests
+//  1. A permit counts against the limit from its request until its release has
+//     ended, even if its lease is lost before that.
+//  2. There are never more requests than waiters. So every grant has a taker,
+//     and nothing is in flight when the last call has returned.
+//  3. A grant goes to the first waiter, whichever request it answers. So
+//     goroutines are served in call order, even if requests overtake each other.
+//  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
 //
-// The mu of lock guards the gate. It is locked before the mu of a permit's Lock.
+// lock.mu guards the gate. It is locked before the mu of a permit's Lock.
 type gate struct {
 	lock  *Lock
 	limit int
 
-	waiters []*waiter // in call order
-	tries   []try     // that have no request yet, in call order
+	waiters []*waiter   // in call order
+	tries   []queuedTry // tries that have no request yet, in call order
 
-	permits  [permitStates]list.List // by state, the oldest first
-	watchers map[*permit]struct{}    // the held permits whose holders have called Wanted
+	permits  [permitStates]list.List // by state, oldest first
+	watchers map[*permit]struct{}    // held permits whose holders have called Wanted
+	grants   uint64                  // number of permits that Redis has granted
 
-	grants uint64 // how many permits Redis has granted
-
-	// What was last learned of the semaphore, and how often something was.
-	problem error   // of the last request; nil: Redis answered it
+	// For errors (see gate_errors.go).
+	lastErr error   // of the last request; nil if it was granted or refused
 	holder  refusal // the last known holder
-	news    uint64
+	updates uint64  // number of times that these two were set
 }
 
-// A try is a call that does not wait for holders.
-type try struct {
-	*waiter
-	due uint64 // when gate.grants has reached this, others have taken what was free at its call
+// A queuedTry is a try that waits for room under the limit.
+type queuedTry struct {
+	waiter *waiter
+	failAt uint64 // once gate.grants reaches this, earlier calls have taken all that was free
 }
 
-// count returns how many permits are in any of the states.
+// count returns the number of permits in any of the states.
 func (g *gate) count(states ...permitState) (n int) {
 	for _, s := range states {
 		n += g.permits[s].Len()
@@ -55,12 +54,13 @@ func (g *gate) count(states ...permitState) (n int) {
 	return n
 }
 
-// room returns how many more permits the limit allows. It is negative after SetLimit has
-// lowered the limit.
-func (g *gate) room() int { return g.limit - g.count(trying, asking, queued, held, kept, ending) }
+// room returns how many more permits the limit allows. It can be negative after SetLimit.
+func (g *gate) room() int {
+	return g.limit - g.count(trying, requesting, queued, held, pooled, ending)
+}
 
 // full reports whether goroutines of this process hold all the permits.
-func (g *gate) full() bool { return g.count(held, kept) >= g.limit }
+func (g *gate) full() bool { return g.count(held, pooled) >= g.limit }
 
 // oldest returns the oldest permit in the first of the states that has one, or nil.
 func (g *gate) oldest(states ...permitState) *permit {
@@ -72,33 +72,33 @@ func (g *gate) oldest(states ...permitState) *permit {
 	return nil
 }
 
-// enter queues w. The caller then sleeps until w is served.
-func (g *gate) enter(w *waiter) {
+// enqueue adds w to the queue. The caller then sleeps until w is served.
+func (g *gate) enqueue(w *waiter) {
 	g.lock.mu.Lock()
 	defer g.lock.mu.Unlock()
-	w.woken = make(chan struct{}, 2) // for Observers, and when it is served
-	if w.came == 0 {
-		w.came = g.news + 1
+	w.wake = make(chan struct{}, 2) // once to emit Waiting, and once when it is served
+	if w.firstRefusal == 0 {
+		w.firstRefusal = g.updates + 1
 	} else { // an earlier attempt has failed
 		w.blocked = true
 	}
 	if w.try {
-		unheld := g.count(trying, asking, queued, ending)
-		g.tries = append(g.tries, try{w, g.grants + uint64(unheld)})
+		unheld := g.count(trying, requesting, queued, ending)
+		g.tries = append(g.tries, queuedTry{w, g.grants + uint64(unheld)})
 	} else {
 		g.waiters = append(g.waiters, w)
 	}
 	g.advanceLocked()
 }
 
-// advanceLocked starts the requests that the limit allows, and notifies those who want to know
-// that a goroutine is blocked.
+// advanceLocked starts the requests that the limit allows. If goroutines remain
+// blocked, it notifies observers and the holders that have called Wanted.
 func (g *gate) advanceLocked() {
-	for g.room() > 0 && g.count(asking, queued) < len(g.waiters) {
-		g.requestLocked(g.waiters[g.count(asking, queued)], asking)
+	for g.room() > 0 && g.count(requesting, queued) < len(g.waiters) {
+		g.requestLocked(g.waiters[g.count(requesting, queued)], requesting)
 	}
 	if p := g.oldest(queued); p != nil {
-		p.lead()
+		p.becomeFirst()
 	}
 	g.advanceTriesLocked()
 	g.markBlockedLocked()
@@ -117,12 +117,12 @@ func (g *gate) advanceTriesLocked() {
 		switch {
 		case g.room() > 0:
 			g.requestLocked(t.waiter, trying)
-		case g.full() || t.due <= g.grants || first != nil && first.refused:
+		case g.full() || t.failAt <= g.grants || first != nil && first.refused:
 			g.explainLocked(t.waiter)
-			t.problem = nil
-			t.serve()
+			t.waiter.result.err = nil
+			t.waiter.serve()
 		case first != nil: // its last request failed, but Redis may be back
-			first.lock.locked(first.repeatLocked)
+			first.lock.locked(first.retryNowLocked)
 			return
 		default:
 			return
@@ -132,26 +132,26 @@ func (g *gate) advanceTriesLocked() {
 
 // markBlockedLocked marks the waiters that the requests in flight will not serve.
 func (g *gate) markBlockedLocked() {
-	rest := g.waiters[min(g.count(asking), len(g.waiters)):]
+	rest := g.waiters[min(g.count(requesting), len(g.waiters)):]
 	for len(rest) > 0 && !rest[0].blocked {
 		rest[0].blocked = true
-		g.lock.wakeLocked(rest[0])
+		g.lock.observers.markWaitingLocked(rest[0])
 		rest = rest[1:]
 	}
-	if n := len(rest); n > 0 { // all others were marked before
+	if n := len(rest); n > 0 { // all but the newest were marked earlier
 		rest[n-1].blocked = true
-		g.lock.wakeLocked(rest[n-1])
+		g.lock.observers.markWaitingLocked(rest[n-1])
 	}
 }
 
-// updateLocked handles what has happened to the Lock of p.
+// updateLocked is called after each event of p's Lock.
 func (g *gate) updateLocked(p *permit) {
 	switch p.state {
-	case trying, asking, queued:
+	case trying, requesting, queued:
 		g.collectLocked(p)
-	case kept:
-		if p.lost() { // the next Release takes it, so that valid leases stay with their holders
-			g.permits[kept].MoveToFront(p.element)
+	case pooled:
+		if p.lost() { // the next Release takes it, so valid leases stay with their holders
+			g.permits[pooled].MoveToFront(p.element)
 		}
 	case ending:
 		if _, done := p.lock.Retire(); done {
@@ -161,18 +161,18 @@ func (g *gate) updateLocked(p *permit) {
 	g.advanceLocked()
 }
 
-// collectLocked handles the outcome of the request of p, if it has one.
+// collectLocked handles the latest outcome of p's request, if there is a new one.
 func (g *gate) collectLocked(p *permit) {
-	result, answered := p.result()
-	if !answered {
+	r, final, isNew := p.outcome()
+	if !isNew {
 		return
 	}
-	if result.hold == nil {
-		g.noteLocked(result.problem, result.refusal)
-		g.failTriesLocked(result)
+	if r.hold == nil {
+		g.recordLocked(r.err, r.refusal)
+		g.failTriesLocked(r)
 	}
-	if !result.served {
-		g.queueLocked(p)
+	if !final {
+		g.keepWaitingLocked(p)
 		return
 	}
 	w := p.try
@@ -180,51 +180,48 @@ func (g *gate) collectLocked(p *permit) {
 		w = g.waiters[0]
 		g.waiters = dropFirst(g.waiters)
 	}
-	w.hold, w.problem, w.barred, w.gone = result.hold, result.problem, result.barred, result.gone
-	if w.refusal = result.refusal; w.visit != nil {
-		w.path = result.path
-	}
-	if w.hold != nil {
-		w.gone = nil // the release waits for it: a wait now would let later waiters in first
+	if w.result = r; r.hold != nil {
+		w.result.cleanedUp = nil // the release waits for it; waiting now would let later waiters in
 		g.grants++
 		g.moveLocked(p, held)
 		g.spreadPollsLocked(p)
-		g.noteLocked(nil, g.ownLocked(p))
+		g.recordLocked(nil, g.asRefusalLocked(p))
 	} else {
 		g.moveLocked(p, ending)
-		defer g.updateLocked(p) // its Lock may be at rest already
+		defer g.updateLocked(p) // its Lock may already be unused
 	}
 	w.serve()
 }
 
-// queueLocked handles a request that goes on after a refusal or an error.
-func (g *gate) queueLocked(p *permit) {
+// keepWaitingLocked handles a request that will be retried after a refusal or an error.
+func (g *gate) keepWaitingLocked(p *permit) {
 	if p.state != queued {
 		g.moveLocked(p, queued)
 	}
-	g.rankLocked(p)
-	if p.found < g.limit {
+	g.sortLocked(p)
+	if p.permitsHeld < g.limit {
 		return
 	}
-	for holder := range g.watchers { // they are among the reasons, unless the refusal is stale
+	for holder := range g.watchers { // each blocks p, unless the refusal is stale
 		if !holder.hint() {
 			delete(g.watchers, holder)
 		}
 	}
 }
 
-// failTriesLocked fails the tries that waited for a request which was refused or has failed.
-func (g *gate) failTriesLocked(result call) {
-	for _, w := range g.tries {
-		w.problem, w.refusal = result.problem, result.refusal
-		w.barred = protocol.IsPermanent(w.problem)
+// failTriesLocked fails the queued tries with the result of the request that they waited for.
+func (g *gate) failTriesLocked(r result) {
+	for _, t := range g.tries {
+		w := t.waiter
+		w.result.err, w.result.refusal = r.err, r.refusal
+		w.result.permanent = protocol.IsPermanent(r.err)
 		w.serve()
 	}
 	g.tries = nil
 }
 
-// leave takes w out of the gate, or reports that it was served in the meantime.
-func (g *gate) leave(w *waiter) (served bool) {
+// dequeue removes w from the queue, or reports that it was already served.
+func (g *gate) dequeue(w *waiter) (served bool) {
 	var surplus []*permit
 	g.lock.locked(func() {
 		if served = w.served; !served {
@@ -240,11 +237,11 @@ func (g *gate) leave(w *waiter) (served bool) {
 // removeLocked removes w, and returns the requests that are no longer needed.
 func (g *gate) removeLocked(w *waiter) (surplus []*permit) {
 	g.explainLocked(w)
-	if w.problem == nil && g.unknownLocked(w) {
-		w.problem = errNotYet
+	if w.result.err == nil && g.awaitsReplyLocked(w) {
+		w.result.err = errNoReply
 	}
 	if w.try {
-		g.tries = slices.DeleteFunc(g.tries, func(t try) bool { return t.waiter == w })
+		g.tries = slices.DeleteFunc(g.tries, func(t queuedTry) bool { return t.waiter == w })
 	} else if i := slices.Index(g.waiters, w); i >= 0 {
 		g.waiters = slices.Delete(g.waiters, i, i+1)
 	}
@@ -257,12 +254,12 @@ func (g *gate) removeLocked(w *waiter) (surplus []*permit) {
 	return g.trimLocked()
 }
 
-// trimLocked returns the requests beyond the number of waiters and beyond the limit, for the
-// caller to cancel. It picks the latest, which have the worst places in the queue.
+// trimLocked returns the requests that exceed the number of waiters or the limit,
+// for the caller to cancel. It picks the newest, which are last in the Redis queue.
 func (g *gate) trimLocked() (surplus []*permit) {
-	most := min(len(g.waiters), max(0, g.limit-g.count(trying, held, kept)))
-	for g.count(asking, queued) > most {
-		p := cmp.Or(g.permits[asking].Back(), g.permits[queued].Back()).Value.(*permit)
+	needed := min(len(g.waiters), max(0, g.limit-g.count(trying, held, pooled)))
+	for g.count(requesting, queued) > needed {
+		p := cmp.Or(g.permits[requesting].Back(), g.permits[queued].Back()).Value.(*permit)
 		g.moveLocked(p, ending)
 		surplus = append(surplus, p)
 	}
@@ -270,13 +267,13 @@ func (g *gate) trimLocked() (surplus []*permit) {
 	return surplus
 }
 
-// setLimit changes the limit, also for the requests that are in flight or queued.
+// setLimit changes the limit, including for requests that are in flight or queued.
 func (g *gate) setLimit(limit int) {
 	var requests, surplus []*permit
 	g.lock.locked(func() {
 		g.limit = limit
 		surplus = g.trimLocked()
-		for _, state := range []permitState{queued, asking} {
+		for _, state := range []permitState{queued, requesting} {
 			for e := g.permits[state].Front(); e != nil; e = e.Next() {
 				p := e.Value.(*permit)
 				p.lock.locked(func() { p.lock.limit = limit })
@@ -288,30 +285,30 @@ func (g *gate) setLimit(limit int) {
 		go p.cancel()
 	}
 	for _, p := range requests {
-		p.lock.happens(p.lock.applyLimitLocked)
+		p.lock.dispatch(p.onLimitChangedLocked)
 	}
 }
 
-// keep records that the caller of Acquire has h. Any goroutine may release it.
-func (g *gate) keep(h *Hold) {
+// putPooled makes h, which Acquire has obtained, available to any call of Release.
+func (g *gate) putPooled(h *Hold) {
 	g.lock.locked(func() {
 		p := h.grant.lock.permit
-		g.moveLocked(p, kept)
+		g.moveLocked(p, pooled)
 		g.updateLocked(p)
 	})
 }
 
-// take returns the hold that a call of Release ends, or nil: one whose lease was lost, or
-// else the oldest.
-func (g *gate) take() *Hold {
+// takePooled returns the hold for Release to end: one whose lease was lost, or
+// else the oldest. It returns nil if there is none.
+func (g *gate) takePooled() *Hold {
 	g.lock.mu.Lock()
 	defer g.lock.mu.Unlock()
-	p := g.oldest(kept)
+	p := g.oldest(pooled)
 	if p == nil {
 		return nil
 	}
 	g.moveLocked(p, held)
-	return p.request.hold
+	return p.request.result.hold
 }
 
 // dropFirst returns s without its first element, which it clears for the garbage collector.

@@ -6,49 +6,50 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A goroutine at a gate may fail without a request of its own. Its error must still be true:
-// "busy" only if it waited for a holder, and ErrUnavailable only if Redis failed or did not answer.
+// A goroutine at a gate may fail without a request of its own. Its error must
+// still be true: "busy" only if it waited for a holder, and ErrUnavailable only
+// if Redis failed or did not reply.
 
-// noteLocked records the error of a request, or else a holder.
-func (g *gate) noteLocked(problem error, r refusal) {
-	g.problem = send.WithoutRepanic(problem)
+// recordLocked records the outcome of a request: an error, or a holder.
+func (g *gate) recordLocked(err error, r refusal) {
+	g.lastErr = send.WithoutRepanic(err)
 	if r.holder != "" {
 		g.holder = r
 	}
-	g.news++
+	g.updates++
 }
 
-// ownLocked returns p, a permit of this process, as the reason for a refusal.
-func (g *gate) ownLocked(p *permit) refusal {
-	now, grant := g.lock.Clock.Now(), p.request.hold.grant
-	r := refusal{holder: grant.id, remaining: max(0, grant.lease.Deadline().Sub(now)), at: now}
+// asRefusalLocked describes the held permit p as the holder that others wait for.
+func (g *gate) asRefusalLocked(p *permit) refusal {
+	r := p.request.result.hold.grant.asRefusal()
 	if g.full() {
-		r.permits, r.limit = g.count(held, kept), g.limit
+		r.permits, r.limit = g.count(held, pooled), g.limit
 	}
 	return r
 }
 
-// explainLocked records in w why it has no permit.
+// explainLocked stores in w.result why w has no permit.
 func (g *gate) explainLocked(w *waiter) {
-	w.problem, w.refusal = nil, g.holder
+	r := &w.result
+	r.err, r.refusal = nil, g.holder
 	if g.full() {
-		w.refusal = g.ownLocked(g.oldest(held, kept))
+		r.refusal = g.asRefusalLocked(g.oldest(held, pooled))
 	} else if p := g.oldest(queued); p != nil {
-		w.refusal, w.problem = p.explain()
-	} else if g.news >= w.came {
-		w.problem = g.problem
+		r.refusal, r.err = p.explain()
+	} else if g.updates >= w.firstRefusal {
+		r.err = g.lastErr
 	}
 }
 
-// unknownLocked reports whether w gives up for lack of an answer from Redis. That is not so
-// if it has waited for a holder, and the next request has only just been sent.
-func (g *gate) unknownLocked(w *waiter) bool {
-	p := g.oldest(asking, trying, ending)
+// awaitsReplyLocked reports whether w, which gives up, was waiting for Redis to
+// reply. That is not so if it waited for a holder, and the next request is recent.
+func (g *gate) awaitsReplyLocked(w *waiter) bool {
+	p := g.oldest(requesting, trying, ending)
 	switch {
 	case w.try && !w.blocked:
 		return true
 	case g.full() || g.count(queued) > 0 || p == nil:
 		return false
 	}
-	return !w.blocked || g.news < w.came || time.Since(p.since) >= silentFor
+	return !w.blocked || g.updates < w.firstRefusal || time.Since(p.since) >= unresponsiveAfter
 }

@@ -1,52 +1,53 @@
 package lock
 
-// A waiter that no message wakes has to poll, several times a second. A gate may have
-// thousands of requests in the queue, and Redis grants them in order. So only the first of them
-// polls that often, and the others ask as rarely as a waiter that gets messages. Each grant
-// makes two of them ask at once, so many free permits are still found in few round trips.
-
-// A poller is what a permit knows of that. The mu of the permit's Lock guards it.
+// A poller limits how often a permit's request polls when notifications are
+// unavailable. A gate may have thousands of requests in the Redis queue, which
+// grants them in order. So only the first polls several times a second, and the
+// others just refresh their positions. Each grant makes two more retry at once,
+// so many free permits are still found in a few round trips.
+//
+// The mu of the permit's Lock guards the fields.
 type poller struct {
-	place   int64 // in the queue in Redis, as the gate has ranked it; also guarded by the gate
-	follows bool  // another request of the gate is ahead in the queue
-	needed  bool  // no message will announce its grant
-	slowed  bool  // its next request comes later than a poll would
+	position int64 // in the Redis queue, as of the last sortLocked; also guarded by the gate
+	behind   bool  // another request of the gate is ahead in the queue
+	needed   bool  // no notification will announce its grant
+	slowed   bool  // it should poll, but does not because it is behind
 }
 
-// polls records whether a request needs to poll, and reports whether it should.
-func (p *poller) polls(needed bool) bool {
-	p.needed, p.slowed = needed, needed && p.follows
-	return needed && !p.follows
+// shouldPoll records whether the request needs to poll, and reports whether it may.
+func (p *poller) shouldPoll(needed bool) bool {
+	p.needed, p.slowed = needed, needed && p.behind
+	return needed && !p.behind
 }
 
-// rankLocked keeps the queued requests in the order of their places.
-func (g *gate) rankLocked(p *permit) {
+// sortLocked moves p within the list of queued permits to match its position in Redis.
+func (g *gate) sortLocked(p *permit) {
 	l, list := &p.lock, &g.permits[queued]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.claim != nil && l.claim.place != p.poller.place {
-		p.poller.place = l.claim.place
+	if pending := l.state.pending; pending != nil && pending.position != p.poller.position {
+		p.poller.position = pending.position
 		list.MoveToBack(p.element)
 		for e := p.element.Prev(); e != nil; e = p.element.Prev() {
-			if e.Value.(*permit).poller.place <= p.poller.place {
+			if e.Value.(*permit).poller.position <= p.poller.position {
 				break
 			}
 			list.MoveBefore(p.element, e)
 		}
 	}
-	p.poller.follows = list.Front() != p.element
+	p.poller.behind = list.Front() != p.element
 }
 
-// lead makes p, the first request of the gate in the queue, poll if it needs to.
-func (p *permit) lead() {
+// becomeFirst lets p, which is now the gate's first request in the queue, poll.
+func (p *permit) becomeFirst() {
 	p.lock.locked(func() {
-		if p.poller.follows = false; p.poller.slowed {
-			p.repeatLocked()
+		if p.poller.behind = false; p.poller.slowed {
+			p.retryNowLocked()
 		}
 	})
 }
 
-// spreadPollsLocked makes two more requests ask at once, if granted had to poll.
+// spreadPollsLocked makes two slowed requests retry at once, if granted had to poll.
 func (g *gate) spreadPollsLocked(granted *permit) {
 	left := 0
 	granted.lock.locked(func() {
@@ -58,7 +59,7 @@ func (g *gate) spreadPollsLocked(granted *permit) {
 		p := e.Value.(*permit)
 		p.lock.locked(func() {
 			if p.poller.slowed {
-				p.repeatLocked()
+				p.retryNowLocked()
 				left--
 			}
 		})

@@ -7,120 +7,129 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
-// A tenure is what Redis has granted to an ID, until the release or loss of its
-// lease. The mu of the Lock guards what changes.
-type tenure struct {
-	identity
-	lock  *Lock
-	lease lease.Lease
-	hold  *Hold // of the goroutine that writes, of all that read, or of the next if none does
-	alone bool  // Redis granted the lock at once: probably nobody else wants it
+// A grant is the lock that Redis has given to one ID of this process, until its
+// lease is released or lost. Lock.mu guards the fields that change.
+type grant struct {
+	// The state machine uses only these five fields.
+	mode       Mode
+	holders    int  // goroutines that hold it now: one writer, or any number of readers
+	finished   bool // release it once it has no holders
+	wanted     bool // another process wants the lock
+	needsCheck bool // another process may want it, so new readers wait for a check
 
-	firstHold Hold // allocated with the grant, because most grants have no other
+	lock        *Lock
+	remote      remoteID
+	lease       lease.Lease
+	uncontended bool  // the first request was granted, so probably nobody else waits
+	hold        *Hold // the current hold, or the next one if there are no holders
+	firstHold   Hold  // allocated with the grant, because most grants have no other
 
-	first int64     // the token of the first hold
-	last  int64     // the highest of those that were reserved with it
-	turn  time.Time // when this process's turn began: at the grant, or when it heard of others
-	known time.Time // when the grant was known here, in real time
+	uses        int         // number of times that a goroutine has been given the lock
+	lastUse     time.Time   // when that last happened; set only with MinHold
+	holdStarts  []time.Time // when each current holder got the lock; set only for observers
+	forgetTimer *time.Timer // calls forgetID after a lease was lost while held
 
-	passed int64     // how often the lock was handed off in this turn
-	users  int       // how many goroutines have got the lock, and came to use it
-	lastIn time.Time // when the last one got it, with MinHold
+	// For hand-offs.
+	firstToken int64
+	lastToken  int64     // the highest reserved fencing token
+	received   time.Time // when the grant arrived, in real time
+	turnStart  time.Time // the same on the lock's Clock, or when the grant was recalled
+	handOffs   int64     // since turnStart
 
-	// Of readers.
-	quietAt   time.Time // when Redis last said that nobody waits; zero: it did not
-	listening bool      // the mailbox was open before that
-	looks     backoff.Backoff
+	// For readers.
+	noWaitersAt  time.Time // when Redis last reported an empty queue, or zero
+	subscribed   bool      // the subscriber was active before that, so a new waiter is signaled
+	checkBackoff backoff.Backoff
 
-	began []time.Time // when the goroutines got the lock, for Observers
-
-	overdue *time.Timer // calls disown; nil: no holder has lost the lease
-
-	watch watch
-
-	rest
+	watch     watchState
+	retention retentionState
 }
 
-// grantLocked has the process hold the lock, which Redis has granted to c. It
-// returns an error if the answer came too late.
-func (l *Lock) grantLocked(c *claim, token int64, alone bool, do []order) ([]order, error) {
-	now := l.Clock.Now()
-	g := &grant{mode: c.mode, tenure: tenure{
-		identity: c.identity, lock: l, alone: alone,
-		first: token, last: token + c.reserve, turn: now, known: time.Now(), looks: polls,
-	}}
+// newGrantLocked turns p into a grant, starts its lease, and serves the waiters
+// that can use it. It fails if the lease has already expired.
+func (l *Lock) newGrantLocked(
+	p *pendingAcquire, token int64, uncontended bool, do []action,
+) ([]action, error) {
+	cfg, now := l.cfg, l.cfg.Clock.Now()
+	g := &grant{
+		mode: p.mode, lock: l, remote: p.remote, uncontended: uncontended, checkBackoff: pollBackoff,
+		firstToken: token, lastToken: token + p.reserve, turnStart: now, received: time.Now(),
+	}
 	err := g.lease.Start(lease.Config{
-		Clock: l.Clock, TTL: l.ttl, RenewFor: l.RenewFor(), Timers: l.Timers, Jitter: l.RenewalJitter,
-		Renewer: (*renewer)(g),
-	}, c.sent)
+		Clock: cfg.Clock, TTL: cfg.ttl, RenewFor: cfg.RenewFor(), Timers: cfg.Timers,
+		Jitter: cfg.RenewalJitter, Renewer: renewer{g},
+	}, p.sent)
 	if err != nil {
 		return do, err
 	}
-	g.firstHold.grant, g.firstHold.fence = g, token
-	g.hold = &g.firstHold
-	if c.timer != nil {
-		c.timer.Stop()
+	g.firstHold.grant, g.firstHold.fence, g.hold = g, token, &g.firstHold
+	if p.timer != nil {
+		p.timer.Stop()
 	}
-	l.note(now, nil)
-	l.crowded = !alone
-	l.refusal = refusal{}
-	if alone {
-		g.quietAt, g.listening = now, c.listening
-	}
-	g.hears = c.retains && alone && c.listening
-	g.wanted = c.called && c.listening
-	g.watch.hinted = g.wanted
-	if listens := g.hears || g.mode == Read && g.listening; !listens && g.member != nil {
-		g.member.Suspend()
-	}
-	if old := l.grant; old != nil { // readers, whose leases have ended: Redis grants no other way
+	l.last.record(now, nil)
+	l.last.contended, l.last.refusal = !uncontended, refusal{}
+	g.inheritSubscription(p)
+	if old := l.state.grant; old != nil { // a read grant that Redis no longer has
 		old.lease.MarkTaken()
 	}
 	if do == nil {
-		do = c.space[:0]
+		do = p.space[:0]
 	}
-	return l.granted(g, do), nil
+	return l.state.onGranted(g, do), nil
 }
 
-// passLocked returns the hold of one more goroutine under g, which has the lock
-// from now on.
-func (l *Lock) passLocked(g *grant) *Hold {
-	l.stuck.gots++
-	l.reusedLocked(g)
-	g.users++
+// inheritSubscription takes over what p knows about other processes, and keeps
+// the subscriber active only if the new grant g relies on it.
+func (g *grant) inheritSubscription(p *pendingAcquire) {
+	if g.uncontended {
+		g.noWaitersAt, g.subscribed = g.turnStart, p.subscribed
+	}
+	g.retention.recallable = p.retains && g.subscribed
+	g.wanted = p.signaled && p.subscribed
+	g.watch.hinted = g.wanted
+	listens := g.retention.recallable || g.mode == Read && g.subscribed
+	if !listens && g.remote.registration != nil {
+		g.remote.registration.Suspend()
+	}
+}
+
+// addHolderLocked returns the hold for a goroutine that the state machine has admitted to g.
+func (l *Lock) addHolderLocked(g *grant) *Hold {
+	l.stuck.acquisitions++
+	l.retainer.onUseLocked(g)
+	g.uses++
 	if l.watcher != g.hold { // a closed channel concerns only earlier readers
 		g.hold.wanted = nil
 	}
-	if l.MinHold > 0 {
-		g.lastIn = l.Clock.Now()
+	if l.cfg.MinHold > 0 {
+		g.lastUse = l.cfg.Clock.Now()
 	}
-	if l.MaxHold > 0 { // counts from the last goroutine
-		g.lease.AddHolder(l.Clock.Now())
+	if l.cfg.MaxHold > 0 { // counts from the latest holder
+		g.lease.AddHolder(l.cfg.Clock.Now())
 	}
-	if l.NoRenewal { // each reader gets a whole ttl
-		g.unsure = true
+	if l.cfg.NoRenewal { // the check extends the lease, so each reader gets a full TTL
+		g.needsCheck = true
 	}
 	return g.hold
 }
 
-// updateLocked has the station take in what time has changed until now: whether
-// the lease has ended, and whether it is long ago that no other process wanted
-// the lock.
-func (l *Lock) updateLocked(now time.Time, do []order) []order {
-	g := l.grant
+// refreshLocked updates the grant for the passage of time: its lease may have
+// ended, or its last check for waiters may be too old to admit a reader.
+func (l *Lock) refreshLocked(now time.Time, do []action) []action {
+	g := l.state.grant
 	if g == nil {
 		return do
 	}
-	renewed := g.lease.CanAddHolder(now) // else it has ended, or ends soon
+	renewed := g.lease.CanAddHolder(now) // if not, the lease has ended or soon will
 	switch {
 	case !renewed && g.lease.Err() != nil:
-		return l.lose(g, do)
-	case !renewed && g.idle:
-		return l.giveBack(g, do)
+		return l.state.onLeaseLost(g, do)
+	case !renewed && g.retention.idle:
+		return l.state.onFinished(g, do)
 	}
 	if g.mode == Read {
-		recent := now.Sub(g.quietAt) < HandOffTime || g.listening && l.box.Active()
-		g.unsure = g.unsure || g.quietAt.IsZero() || !recent || !renewed
+		current := now.Sub(g.noWaitersAt) < HandOffTime || g.subscribed && l.cfg.subscriber.Active()
+		g.needsCheck = g.needsCheck || g.noWaitersAt.IsZero() || !current || !renewed
 	}
 	return do
 }

@@ -6,138 +6,131 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A process hands the lock from goroutine to goroutine, and lets readers in
-// beside others, without Redis. Other processes wait meanwhile, so that is
-// bounded:
+// A process hands the lock from one goroutine to the next, and admits further
+// readers, without a request to Redis. Other processes wait meanwhile, so its
+// turn is limited in two ways:
 //
-//   - In time: a process goes on for HandOffTime after it got the lock from
-//     Redis. A turn that goes through Redis costs a round trip or two, 0.1 to 1
-//     ms. That is at most a tenth of HandOffTime, so a longer time would gain
-//     little.
-//   - In number: to the tokens that were reserved. Each writer has a token of
-//     its own. A token is worth a microsecond (see token.lua) and a hand-off
-//     takes about one, so tokens do not run ahead of the server's clock.
+//   - To HandOffTime after the grant. Going through Redis costs one or two round
+//     trips, 0.1 to 1 ms. That is at most a tenth of HandOffTime, so a longer
+//     turn would gain little.
+//   - To the fencing tokens that it reserved, because each writer needs its own.
+//     A token stands for a microsecond (see token.lua), and a hand-off takes
+//     about as long, so tokens do not run ahead of the server's clock.
 //
-// A process that hears of others goes on for as long as it hears of none. Both
-// bounds count from when it does. Readers hear of others where the mailbox was
-// open before Redis said that nobody waits. Where they do not, a reader that
-// comes later than HandOffTime has Redis asked again.
+// If the process would be notified of other waiters, both limits count from the
+// first notification. For readers that is so if the subscriber was active before
+// Redis reported an empty queue. Otherwise a reader that arrives more than
+// HandOffTime after that report triggers a new check (see readers.go).
 //
-// A writer's lease is not handed off if its ID was asked for, or if it was
-// extended: its holder made it its own. Nor is a lease without renewal: each
-// holder gets a whole ttl.
+// A pinned hold is not handed off, because others may know its ID. Neither is a
+// lease without renewal, because each holder must get a full TTL.
 const (
 	HandOffTime = 10 * time.Millisecond
 	MaxHandOffs = 4096
 
-	// fewTokens are reserved for each writer, once goroutines have taken turns.
-	// They are worth less time than a release takes.
+	// fewTokens is the reserve of a lone writer on a Lock that has had hand-offs.
+	// That many microseconds pass during any release.
 	fewTokens = 16
 )
 
-// goesOnLocked reports whether this process goes on with g, whose last
-// goroutine unlocks now, and prepares the next hold.
-func (l *Lock) goesOnLocked(g *grant, now time.Time) bool {
+// keepGrantLocked decides whether to hand off or retain g, whose last holder is
+// unlocking. If so, it prepares the next hold and returns true.
+func (l *Lock) keepGrantLocked(g *grant, now time.Time) bool {
 	switch {
-	case g.spent:
+	case g.finished:
 		return false
-	case len(l.line) == 0:
-		return l.retainLocked(g, now)
-	case g.mode == Read || l.line[0].mode == Read || !l.mayHandOffLocked(g, now):
-		return false
-	}
-	if !g.succeed(now) {
+	case len(l.state.waiters) == 0:
+		return l.retainer.retainLocked(g, now)
+	case g.mode == Read || l.state.waiters[0].mode == Read || !g.mayHandOff(now) || !g.nextHold(now):
 		return false
 	}
-	if !g.undisturbed() {
-		g.passed++
+	if !g.knownUnwanted() {
+		g.handOffs++
 	}
 	return true
 }
 
-// mayHandOffLocked reports whether the turn of this process goes on at now.
-func (l *Lock) mayHandOffLocked(g *grant, now time.Time) bool {
-	if l.MinHold > 0 || l.NoRenewal { // count from an acquisition
+// mayHandOff reports whether this process's turn is still within its limits.
+func (g *grant) mayHandOff(now time.Time) bool {
+	if cfg := g.lock.cfg; cfg.MinHold > 0 || cfg.NoRenewal { // both count from a grant
 		return false
 	}
-	return g.undisturbed() || now.Sub(g.turn) < HandOffTime && g.passed < g.last-g.first
+	return g.knownUnwanted() ||
+		now.Sub(g.turnStart) < HandOffTime && g.handOffs < g.lastToken-g.firstToken
 }
 
-// undisturbed reports whether no other process wants the lock, and this one
-// would hear of it.
-func (g *grant) undisturbed() bool { return g.hears && !g.wanted }
+// knownUnwanted reports whether g would be recalled if another process wanted it, and was not.
+func (g *grant) knownUnwanted() bool { return g.retention.recallable && !g.wanted }
 
-// succeed prepares the hold that follows under g, from now on. If no user has
-// seen the last one, it stays: then nobody can tell the two apart. It returns
-// false if the lease is lost, the last hold its holder's own, or no token left.
-func (g *grant) succeed(now time.Time) bool {
+// nextHold ends the current hold of g and prepares the next. A hold that the
+// user never saw is reused, since nobody can tell the difference. nextHold
+// returns false if the lease is ending, the hold is pinned, or no token is left.
+func (g *grant) nextHold(now time.Time) bool {
 	h := g.hold
 	if !g.lease.CanAddHolder(now) {
 		return false
 	}
-	if !h.shown.Load() {
+	if !h.exposed.Load() {
 		return true
 	}
 	fence, ok := g.tokenAfter(h.fence)
-	if !ok || !h.fate.CompareAndSwap(undecided, handedOff) {
+	if !ok || !h.status.CompareAndSwap(transferable, handedOff) {
 		return false
 	}
-	if h.end != nil {
-		h.end()
+	if h.cancel != nil {
+		h.cancel()
 	}
 	g.lease.CancelBound()
 	g.hold = &Hold{grant: g, fence: fence}
 	return true
 }
 
-// tokenAfter returns the token of the hold that follows one with that token. ok
-// is false if there is none. Readers under one grant have one token: no writer
-// comes between them.
+// tokenAfter returns the fencing token for the next hold, if one is available.
+// All readers of a grant share one token, because no writer comes between them.
 //
-// A process that may have the lock for longer than HandOffTime uses at most one
-// token for each microsecond of real time, apart from the first few. So its
-// tokens do not run ahead of the server's clock, and a later holder has a
-// higher token even if the server loses the fence. (A grant and its release
-// take longer than the first few tokens are worth.)
+// A recallable grant can outlast HandOffTime, so beyond fewTokens it uses at
+// most one token per microsecond of real time. Its tokens thus never run ahead
+// of the server's clock, and the next process gets a higher token even if the
+// server loses the fence key.
 func (g *grant) tokenAfter(token int64) (next int64, ok bool) {
 	if g.mode == Read {
 		return token, true
 	}
-	if used := token - g.first; g.hears && used >= fewTokens {
-		if !spinUntil(g.known.Add(time.Duration(used-fewTokens) * time.Microsecond)) {
+	if used := token - g.firstToken; g.retention.recallable && used >= fewTokens {
+		if !spinUntil(g.received.Add(time.Duration(used-fewTokens) * time.Microsecond)) {
 			return 0, false
 		}
 	}
-	return token + 1, token < g.last
+	return token + 1, token < g.lastToken
 }
 
-// spinUntil waits for a moment until due, and reports whether it came. To sleep
-// would take longer.
-func spinUntil(due time.Time) bool {
-	const longest, mostLooks = 5 * time.Microsecond, 1000 // in a bubble no time passes
-	for range mostLooks {
-		left := time.Until(due)
+// spinUntil busy-waits until t, because sleeping would take much longer. It
+// returns false if t is more than a few microseconds away.
+func spinUntil(t time.Time) bool {
+	const maxSpin, maxIterations = 5 * time.Microsecond, 1000 // under synctest, no time passes
+	for range maxIterations {
+		left := time.Until(t)
 		if left <= 0 {
 			return true
 		}
-		if left > longest {
+		if left > maxSpin {
 			break
 		}
 	}
 	return false
 }
 
-// reserveLocked returns how many tokens a request reserves, for hand-offs and
-// for later uses of the lease.
-func (l *Lock) reserveLocked(c *claim) int64 {
+// tokensToReserveLocked returns how many extra fencing tokens p's request should
+// reserve, for hand-offs and for reuse after retention.
+func (l *Lock) tokensToReserveLocked(p *pendingAcquire) int64 {
 	switch {
-	case c.mode == Permit:
+	case p.mode == Permit:
 		return protocol.PermitTokens
-	case c.mode == Read || l.NoRenewal:
+	case p.mode == Read || l.cfg.NoRenewal:
 		return 0
-	case c.retains || len(l.line) > 1:
+	case p.retains || len(l.state.waiters) > 1:
 		return MaxHandOffs
-	case l.turns:
+	case l.hadHandOffs:
 		return fewTokens
 	}
 	return 0

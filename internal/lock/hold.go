@@ -9,87 +9,84 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Hold is the time from an acquisition of a lock until its release or loss.
-// Its methods may be called concurrently, and after its end.
+// A Hold is one writer's use of a grant, or the use that its readers share. It
+// is safe for concurrent use, even after it has ended.
 type Hold struct {
-	grant   *grant
-	fence   int64
-	shown   atomic.Bool  // a user may have the Hold
-	fate    atomic.Int32 // undecided, own or handedOff
-	mourned atomic.Bool  // Observers were told that the lease has ended
+	grant        *grant
+	fence        int64
+	exposed      atomic.Bool  // the user may have seen the Hold, so a hand-off needs a new one
+	status       atomic.Int32 // transferable, pinned or handedOff
+	lossReported atomic.Bool  // the Lost event was emitted
+	released     atomic.Bool  // Release was called
 
-	released atomic.Bool // Release was called
-
-	// The mu of the Lock guards the following.
-	ctx    context.Context // ends with the hold; nil until it is needed
-	end    context.CancelFunc
-	wanted chan struct{} // closed when it blocks a waiter; nil until it is needed
+	// Lock.mu guards the following, which are created on demand.
+	ctx    context.Context
+	cancel context.CancelFunc
+	wanted chan struct{}
 }
 
-// The fates of a hold. Each excludes the others.
+// A hold's status changes at most once.
 const (
-	undecided int32 = iota
-	own             // the holder asked for its ID or extended it: it is not handed off
-	handedOff       // the next holder in this process has the ID
+	transferable int32 = iota
+	pinned             // the holder has read the ID or extended the lease, so no hand-off
+	handedOff          // the next holder in this process uses the ID
 )
 
-// makeOwn makes the hold its holder's own. It reports whether it is that.
-func (h *Hold) makeOwn() bool {
-	return h.fate.CompareAndSwap(undecided, own) || h.fate.Load() == own
+// pin prevents a hand-off. It returns false if one has already happened.
+func (h *Hold) pin() bool {
+	return h.status.CompareAndSwap(transferable, pinned) || h.status.Load() == pinned
 }
 
-// ID returns the value under the lock's key. The ID of a hold that was handed
-// off before is not returned: another hold has it. In its place ID returns an
-// ID that holds nothing.
+// ID returns the value stored at the lock's key. After a hand-off that value
+// belongs to the next holder, so ID returns a substitute that holds nothing.
 func (h *Hold) ID() string {
-	if !h.makeOwn() {
-		return protocol.HandedOffID(h.grant.id, h.fence)
+	if !h.pin() {
+		return protocol.HandedOffID(h.grant.remote.id, h.fence)
 	}
-	return h.grant.id
+	return h.grant.remote.id
 }
 
 // Fence returns the fencing token.
 func (h *Hold) Fence() int64 { return h.fence }
 
-// Context ends with the hold.
+// Context returns a context that is canceled when the hold ends.
 func (h *Hold) Context() context.Context {
-	l, leased := h.grant.lock, h.grant.lease.Context() // which ends the lease if it has run out
+	l, leaseCtx := h.grant.lock, h.grant.lease.Context() // outside mu: it may end the lease
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.ctx == nil {
-		h.ctx, h.end = context.WithCancel(leased)
-		if h.fate.Load() == handedOff {
-			h.end()
+		h.ctx, h.cancel = context.WithCancel(leaseCtx)
+		if h.status.Load() == handedOff {
+			h.cancel()
 		}
 	}
 	return h.ctx
 }
 
-// bind has cancel called when h ends: when its lease ends, or when the next hold under that
-// lease begins (see succeed).
+// bind arranges for cancel to be called when h's lease ends or is handed off.
 func (h *Hold) bind(cancel context.CancelCauseFunc) lease.Binding {
 	l := h.grant.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if h.fate.Load() == handedOff {
-		go cancel(nil) // as the lease would call it
+	if h.status.Load() == handedOff {
+		go cancel(nil) // on its own goroutine, as the lease would call it
 		return nil
 	}
 	return h.grant.lease.Bind(cancel)
 }
 
-// Deadline returns until when the lease is valid if nothing renews it.
+// Deadline returns when the lease expires unless it is renewed.
 func (h *Hold) Deadline() time.Time { return h.grant.lease.Deadline() }
 
-// Extend makes the lease live for at least ttl from now.
+// Extend makes the lease last for at least ttl from now.
 func (h *Hold) Extend(ctx context.Context, ttl time.Duration) error {
 	server := h.grant.lock.server
 	if err := CheckTTL(server.Key(), ttl); err != nil {
 		return err
 	}
-	h.makeOwn() // the next holder must not inherit a longer lease than its own
+	h.pin() // the next holder must not inherit the longer lease
 	return CallWithContext(ctx, server, "extend", func() error {
-		if h.fate.Load() == handedOff {
+		if h.status.Load() == handedOff {
 			return ErrNotHeld
 		}
 		_, err := h.grant.lease.Extend(ctx, ttl)
@@ -97,19 +94,18 @@ func (h *Hold) Extend(ctx context.Context, ttl time.Duration) error {
 	})
 }
 
-// Held returns the hold of the goroutine that writes, or of the goroutines that
-// read, for a user. It returns nil if there is none.
+// Held returns the current hold in the given mode for the user, or nil if there is none.
 func (l *Lock) Held(mode Mode) (h *Hold) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch g := l.grant; {
+	switch g, lost := l.state.grant, l.state.lostReads; {
 	case g != nil && g.mode == mode && g.holders > 0:
 		h = g.hold
-	case mode == Read && len(l.lost) > 0:
-		h = l.lost[len(l.lost)-1].hold
+	case mode == Read && len(lost) > 0:
+		h = lost[len(lost)-1].hold
 	default:
 		return nil
 	}
-	h.shown.Store(true)
+	h.exposed.Store(true)
 	return h
 }

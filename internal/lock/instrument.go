@@ -14,11 +14,11 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// This file is how package warlocktest learns of the timers, requests and waiters of the locks
-// that use its servers. Without such a server it does nothing.
+// This file lets package warlocktest track the timers, requests and waiters of
+// the locks that use its servers. It does nothing in other programs.
 
 var (
-	instruments  sync.Map    // an *instrument, by its address and by its clock
+	instruments  sync.Map    // *instrument, keyed by both address and clock
 	instrumented atomic.Bool // Instrument was called
 )
 
@@ -31,7 +31,7 @@ type instrument struct {
 	change Change
 }
 
-// Instrument applies change to each lock that is made with a client of the server at addr, or
+// Instrument applies change to each lock that is created with a client of the server at addr, or
 // with clock, which may be nil. It does so until remove is called.
 func Instrument(addr string, clock *clockwork.FakeClock, change Change) (remove func()) {
 	instrumented.Store(true)
@@ -74,7 +74,7 @@ func (o *Options) Instrument(ttl time.Duration, clients ...redis.UniversalClient
 	}
 }
 
-// track reports the start of work that must be done before a fake clock moves on.
+// track marks the start of work that must finish before a fake clock advances.
 func (o *Options) track() (done func()) {
 	if o.Track == nil {
 		return func() {}
@@ -82,7 +82,7 @@ func (o *Options) track() (done func()) {
 	return o.Track()
 }
 
-// sender returns what carries the requests of client.
+// sender returns the Sender for the requests of client.
 func (o *Options) sender(client redis.UniversalClient) send.Sender {
 	if o.Track != nil {
 		return eager{o.NewSender(client)}

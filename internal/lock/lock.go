@@ -1,37 +1,27 @@
-// Package lock is one lock in one process: the goroutines that want it, the
-// request of the process to Redis, and what the process holds. It puts the
-// packages protocol, send, wait and lease together.
+// Package lock is the engine behind Mutex, RWMutex, Keyed, Semaphore and
+// Acquire. A Lock manages one key in one process.
 //
-// The process has the lock at most once, by a grant, and its goroutines hold it
-// in turn, or read together. The station (station.go) has the rules: who is
-// next, who asks Redis, and when the grant goes back. The other files carry out
-// what it says:
+// The process holds the key at most once. That is its grant. Goroutines wait in
+// a local FIFO queue, and use the grant one after another, or together if they
+// read. On behalf of the first of them, the process has at most one pending
+// acquisition, and so one position in the Redis queue.
 //
-//   - orders.go: an event reaches the station, and its orders are carried out.
-//   - call.go: the calls that lock.
-//   - await.go: a goroutine comes, waits, and leaves with the lock or an error.
-//   - claim.go: the process asks Redis for the lock.
-//   - grant.go: the process has the lock.
-//   - hold.go: what a goroutine knows of its time with the lock.
-//   - renew.go: the lease is renewed, and Redis says whether others wait.
-//   - unlock.go: the calls that unlock.
-//   - handoff.go: the next goroutine gets the lock, and a token.
-//   - free.go: the lock goes back to Redis.
-//   - orphan.go: an ID that was given up still has the lock in Redis.
-//   - retain.go: the process keeps the lock while no goroutine uses it.
-//   - wanted.go: a holder learns that it blocks a waiter.
+// Start with three functions:
 //
-// Two things are built from Locks that serve a single hold each:
+//   - [Lock.acquire] is the path of a call that locks.
+//   - [Lock.release] is the path of a call that unlocks.
+//   - [state.advance] has the rules for who is next and what is sent to Redis.
 //
-//   - acquire.go: a lock by key, for one call.
-//   - semaphore.go, gate*.go, permit.go: a semaphore, with a Lock for each permit.
+// Every event, such as a call, a reply, a notification or a timer, is passed to
+// the state machine under Lock.mu. It returns actions, which actions.go
+// performs. No mutex is held during a request to Redis.
 //
-// No mutex is held during a request to Redis.
+// Acquire (bykey.go) creates a Lock for each call, and a Semaphore (gate.go)
+// one for each permit.
 package lock
 
 import (
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,151 +32,136 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Mode is what a lock is held for.
+// A Mode is the kind of access that a holder has.
 type Mode = protocol.Mode
 
 // The modes.
 const (
 	Write  = protocol.Write
 	Read   = protocol.Read
-	Permit = protocol.Permit // of a Semaphore
+	Permit = protocol.Permit
 )
 
-// The conditions that callers tell apart.
+// The sentinel errors, which package warlock exports and documents.
 var (
 	ErrNotHeld     = protocol.ErrNotHeld
 	ErrUnavailable = protocol.ErrUnavailable
 	ErrNotDurable  = protocol.ErrNotDurable
 	ErrBadKey      = protocol.ErrBadKey
 	ErrLeaseLost   = lease.ErrLost
-
-	// ErrNotAcquired says that the tries are used up.
 	ErrNotAcquired = errors.New("warlock: lock not acquired")
 )
 
-var errUnlocked = [...]error{
-	Permit: fmt.Errorf("%w: release of a semaphore with no permit held; "+
-		"the usual cause is a Release after an Acquire or TryAcquire that failed", ErrNotHeld),
-	Write: fmt.Errorf("%w: unlock of an unlocked mutex; "+
-		"the usual cause is an Unlock after a LockContext or TryLock that failed", ErrNotHeld),
-	Read: fmt.Errorf("%w: read-unlock of a mutex that is not read-locked; "+
-		"the usual cause is an RUnlock after an RLockContext or TryRLock that failed", ErrNotHeld),
-}
-
-// A Lock is one lock in this process. Init makes it usable. It must not be
-// copied after that. Its methods may be called concurrently.
+// A Lock is one lock key in this process. It must be initialized by one of the
+// Init methods, and not copied after first use. It is safe for concurrent use.
 type Lock struct {
-	site
+	// These do not change after initialization.
+	cfg        *config
+	server     server
+	log        logger
+	observers  observers
+	afterEvent func()  // if not nil, called after each background event, so the owner can Retire
+	gate       *gate   // if not nil, goroutines wait here instead of in state
+	permit     *permit // the Semaphore permit that this Lock acquires, if any
 
-	// hasGrant says whether the station had a grant when mu was last held. It
-	// saves a goroutine that must ask Redis a look under mu.
+	// hasGrant mirrors state.grant != nil, so the fast path can give up without mu.
 	hasGrant atomic.Bool
 
-	mu sync.Mutex // guards the following, and the grant and the claim of the station
-	station
-	news
-	past     RetentionStats // of the lock, in order to retain it only where that pays
-	turns    bool           // a goroutine has waited for another one: they take turns
-	released chan struct{}  // closed when no release is under way any more; nil: nobody waits for that
-	recalled *grant         // others want it: Observers are to be told when mu is free
-	watcher  *Hold          // is notified when it blocks a waiter; nil: none has asked
-	limit    int            // of the requests for a permit; 0: it makes none
-
-	rests  func()  // called after each event of the background; nil: nobody retires the lock
-	gate   *gate   // where the goroutines of a Semaphore wait; nil: they wait in the station
-	permit *permit // of a Semaphore, for which this Lock was made; nil: it was not
+	mu          sync.Mutex // guards the following, and all waiters and grants in state
+	state       state
+	last        lastResult
+	retainer    retainer
+	stuck       stuckDetector
+	hadHandOffs bool          // a goroutine has waited for another, so reserve tokens
+	released    chan struct{} // if not nil, closed when no release is in flight any more
+	watcher     *Hold         // the hold to notify when it blocks a waiter (Wanted), or nil
+	limit       int           // the limit sent with requests for a permit, or 0
 }
 
-// Init makes l the lock named key. It panics if an argument cannot be used.
+// Init initializes l as the lock on key. It panics on an invalid argument.
 func (l *Lock) Init(client redis.UniversalClient, key string, ttl time.Duration, o Options) {
 	o.Instrument(ttl, client)
-	o.complete(key)
+	o.setDefaults(key)
 	if err := checkClient(client, o.Prefix); err != nil {
 		panic(err)
 	}
-	b, err := onServer(client, ttl, &o)
+	cfg, err := serverConfig(client, ttl, o, new(outageMonitor))
 	if err != nil {
 		panic(err)
 	}
-	l.init(b, key, ttl, o)
+	l.mustOpen(cfg, key, ttl)
 }
 
-// checkClient returns an error if client cannot keep the lock named key.
-func checkClient(client redis.UniversalClient, key string) error {
-	if err := protocol.Check(client); err != nil {
-		return fmt.Errorf("warlock: the client for key %s %w", protocol.Quote(key), err)
-	}
-	return nil
-}
-
-// InitQuorum is Init for a lock that the servers of clients keep by majority.
-func (l *Lock) InitQuorum(clients []redis.UniversalClient, key string, ttl time.Duration, o Options) {
+// InitQuorum is Init for a lock that is held on a majority of the servers.
+func (l *Lock) InitQuorum(
+	clients []redis.UniversalClient, key string, ttl time.Duration, o Options,
+) {
 	o.Instrument(ttl, clients...)
-	o.complete(key)
-	l.init(onQuorum(clients, ttl, &o), key, ttl, o)
+	o.setDefaults(key)
+	l.mustOpen(quorumConfig(clients, ttl, o), key, ttl)
 }
 
-// init makes l the lock named key, which b keeps.
-func (l *Lock) init(b backend, key string, ttl time.Duration, o Options) {
-	s, err := b.open(key)
+// InitFrom initializes l as the lock on key, with the configuration of other.
+// stats is what Retire returned for the previous Lock on key, if known. l calls
+// afterEvent whenever Retire may succeed. InitFrom fails if key is invalid.
+func (l *Lock) InitFrom(other *Lock, key string, stats RetentionStats, afterEvent func()) error {
+	l.retainer.stats, l.afterEvent = stats, afterEvent
+	return l.open(other.cfg, key)
+}
+
+func (l *Lock) mustOpen(cfg *config, key string, ttl time.Duration) {
+	err := l.open(cfg, key)
 	if err == nil {
-		err = CheckTTL(o.Prefix, ttl)
+		err = CheckTTL(cfg.Prefix, ttl)
 	}
 	if err != nil {
 		panic(err)
 	}
-	l.site = site{s, newTerms(b, ttl, o, new(silence))}
 }
 
-// InitFrom makes l the lock named key, on the terms of other. past is what the
-// last lock of that key has left, if it is known. l calls rests when it may be
-// time for Retire. InitFrom returns an error if key cannot be used.
-func (l *Lock) InitFrom(other *Lock, key string, past RetentionStats, rests func()) error {
-	server, err := other.open(key)
-	l.site, l.past, l.rests = site{server, other.terms}, past, rests
+func (l *Lock) open(cfg *config, key string) error {
+	server, err := cfg.newServer(key)
+	l.bind(cfg, key, server)
 	return err
 }
 
-// check panics if l is a zero value.
-func (l *Lock) check() {
+func (l *Lock) bind(cfg *config, key string, s server) {
+	l.cfg, l.server, l.log, l.observers = cfg, s, logger{cfg, key}, observers{cfg, key}
+}
+
+func (l *Lock) checkInitialized() {
 	if l.server == nil {
 		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 	}
 }
 
-// tidy says that the station may be at rest.
-func (l *Lock) tidy() {
-	if l.rests != nil {
-		l.rests()
-	}
-}
-
-// Retire reports whether the station is at rest, and returns what the next lock
-// of that key should know. Then l is not used any more.
-func (l *Lock) Retire() (past RetentionStats, retired bool) {
+// Retire reports whether l is unused: nothing is held, awaited or in flight.
+// If so, the caller must drop l, and may pass stats to the next Lock on the key.
+func (l *Lock) Retire() (stats RetentionStats, retired bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.atRest() {
-		return past, false
+	if !l.state.unused() {
+		return stats, false
 	}
-	l.unwatchLocked()
-	return l.past, true
+	l.stuck.stopLocked()
+	return l.retainer.stats, true
 }
 
-// Lost reports whether the lease under which a goroutine writes has ended.
+// Lost reports whether a goroutine holds l for writing and its lease has ended.
 func (l *Lock) Lost() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.written() && l.grant.lease.Err() != nil
+	return l.state.hasWriter() && l.state.grant.lease.Err() != nil
 }
 
-// Waiting returns how many goroutines wait in this process, apart from the one
-// for which it asks Redis.
+// Waiting returns the number of goroutines in the local queue, not counting one
+// on whose behalf the process is acquiring the lock in Redis.
 func (l *Lock) Waiting() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.claim != nil && len(l.line) > 0 {
-		return len(l.line) - 1
+	n := len(l.state.waiters)
+	if l.state.pending != nil && n > 0 {
+		return n - 1
 	}
-	return len(l.line)
+	return n
 }

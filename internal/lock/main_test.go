@@ -13,12 +13,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	logging.Disable() // go-redis's: clients are broken on purpose
+	logging.Disable() // go-redis would log the deliberate failures
 	slog.SetDefault(slog.New(slog.NewTextHandler(io.Discard, nil)))
 	os.Exit(m.Run())
 }
 
-// newLock returns the lock of "invoice:42" in a process of its own.
+// newLock returns a Lock on "invoice:42".
 func newLock(client redis.UniversalClient, ttl time.Duration, o Options) *Lock {
 	l := new(Lock)
 	if o.Clock == nil {

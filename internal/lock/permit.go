@@ -5,34 +5,35 @@ import (
 	"time"
 )
 
-// A permit is one acquisition of a Semaphore, from its request to its release. It has a Lock
-// of its own, the same as Acquire makes with a limit. The mu of the gate guards the fields.
+// A permit is one acquisition of a Semaphore, from its request to its release.
+// It has its own Lock, like a call of Acquire with a limit. The gate's mutex
+// guards the other fields.
 type permit struct {
 	gate    *gate
 	lock    Lock
-	request waiter  // stands in the line of lock, whose mu guards it until it is served
-	try     *waiter // gets the outcome; nil: the first waiter of the gate does
+	request waiter  // the only waiter of lock, whose mu guards it until it is served
+	try     *waiter // the try that gets the result; if nil, the gate's first waiter does
 
-	state   permitState
-	since   time.Time     // when the state began, in real time
-	element *list.Element // in the gate's list for the state
-	overdue *time.Timer   // abandons a cancelled request; nil: there is none
-	answers uint64        // how many outcomes of its requests the gate has handled
-	poller  poller
-	refused bool // Redis has answered the last request with no
-	found   int  // how many permits were held then
+	state        permitState
+	since        time.Time     // when the state began, in real time
+	element      *list.Element // in the gate's list for the state
+	abandonTimer *time.Timer   // set if a canceled request is still in flight
+	outcomes     uint64        // number of outcomes that the gate has handled
+	poller       poller
+	refused      bool // the last request was refused
+	permitsHeld  int  // according to that refusal
 }
 
 type permitState int
 
 const (
-	ended  permitState = iota // in no list
-	trying                    // the request of a try is in flight
-	asking                    // the first request for a waiter is in flight
-	queued                    // that was refused or has failed, and is repeated
-	held                      // by a goroutine that will release this very permit
-	kept                      // by a caller of Acquire, so any Release may take it
-	ending                    // its release, or the end of its request, is in flight
+	ended      permitState = iota // in no list
+	trying                        // the request of a try is in flight
+	requesting                    // the first request for a waiter is in flight
+	queued                        // that request was refused or failed, and is being retried
+	held                          // by a goroutine that will release this very permit
+	pooled                        // by a caller of Acquire, so any Release may take it
+	ending                        // its release or withdrawal is in flight
 
 	permitStates
 )
@@ -45,77 +46,71 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	p.since = time.Now()
 	if p.state, p.element = to, nil; to != ended {
 		p.element = g.permits[to].PushBack(p)
-	} else if p.overdue != nil {
-		p.overdue.Stop()
+	} else if p.abandonTimer != nil {
+		p.abandonTimer.Stop()
 	}
 }
 
-// requestLocked starts the request for a new permit. Hooks see the context of w.
+// requestLocked starts the request for a new permit. Client hooks see w's context.
 func (g *gate) requestLocked(w *waiter, state permitState) {
-	p := &permit{gate: g, request: waiter{mode: Permit, try: w.try, call: call{came: 1}}}
-	p.request.ctx = w.ctx
+	p := &permit{gate: g, request: waiter{mode: Permit, try: w.try, ctx: w.ctx, firstRefusal: 1}}
 	if w.try {
 		p.try = w
 	}
-	if w.visit != nil {
-		p.request.visit = new(visit)
-	}
 	l := &p.lock
-	l.site, l.limit, l.permit, l.rests = g.lock.site, g.limit, p, p.update
+	l.bind(g.lock.cfg, g.lock.server.Key(), g.lock.server)
+	l.limit, l.permit, l.afterEvent = g.limit, p, p.update
 	g.moveLocked(p, state)
-	var do []order
+	var do []action
 	l.locked(func() {
-		do = l.serveLocked(l.enter(&p.request, nil))
-		l.sleepLocked(&p.request)
+		do = l.applyLocked(l.state.onEnqueue(&p.request, nil))
+		l.prepareSleepLocked(&p.request)
 	})
-	l.carryOut(w.ctx, do)
+	l.start(w.ctx, do)
 }
 
-// update passes on to the gate what has happened to the Lock of p.
-func (p *permit) update() {
-	p.gate.lock.locked(func() { p.gate.updateLocked(p) })
-}
+func (p *permit) update() { p.gate.lock.locked(func() { p.gate.updateLocked(p) }) }
 
-// result returns the state of the request, and whether it has an outcome that is new.
-// If the request goes on, problem and refusal are those of its last attempt.
-func (p *permit) result() (c call, answered bool) {
+// outcome returns the result of p's request if that is final, and otherwise the
+// error or refusal of its last attempt. isNew is false if it has returned that before.
+func (p *permit) outcome() (r result, final, isNew bool) {
 	l := &p.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c = p.request.call; c.served {
-		return c, true
+	if r = p.request.result; p.request.served {
+		return r, true, true
 	}
-	c.problem, c.refusal = l.problem, l.refusal
-	answered, p.answers = l.answers > p.answers, l.answers
-	if p.refused, p.found = l.problem == nil, 0; p.refused {
-		p.found = l.refusal.permits
+	r.err, r.refusal = l.last.err, l.last.refusal
+	isNew, p.outcomes = l.last.outcomes > p.outcomes, l.last.outcomes
+	if p.refused, p.permitsHeld = r.err == nil, 0; p.refused {
+		p.permitsHeld = r.refusal.permits
 	}
-	return c, answered
+	return r, false, isNew
 }
 
-// explain returns why the request has not been granted, for a goroutine that gives up.
-func (p *permit) explain() (r refusal, problem error) {
-	w := waiter{mode: Permit, call: call{came: 1}}
-	p.lock.locked(func() { p.lock.tellLastLocked(&w) })
-	return w.refusal, w.problem
+// explain returns why p has not been granted, for a goroutine that gives up.
+func (p *permit) explain() (refusal, error) {
+	w := waiter{mode: Permit, firstRefusal: 1}
+	p.lock.locked(func() { p.lock.explainGiveUpLocked(&w) })
+	return w.result.refusal, w.result.err
 }
 
 // lost reports whether the lease of a held permit has ended.
 func (p *permit) lost() bool {
 	p.lock.mu.Lock()
 	defer p.lock.mu.Unlock()
-	return p.request.hold.grant.spent
+	return p.request.result.hold.grant.finished
 }
 
-// cancel ends the request of p, which is in the state ending. A request in flight counts
-// against the limit until it is answered, but not for longer than a grant could last.
+// cancel withdraws the request of p, whose state is ending. A request in flight
+// counts against the limit until its reply, but for at most replyTimeout.
 func (p *permit) cancel() {
 	g, l := p.gate, &p.lock
 	l.giveUp(&p.request)
 	g.lock.locked(func() {
 		if g.updateLocked(p); p.state == ending {
-			p.overdue = time.AfterFunc(l.answerTime(), func() {
-				l.happens(func(do []order) []order { return l.abandon(l.claim, do) })
+			p.abandonTimer = time.AfterFunc(l.cfg.replyTimeout(), func() {
+				l.dispatch(func(do []action) []action { return l.state.onAbandoned(l.state.pending, do) })
 			})
 		}
 	})
@@ -125,7 +120,7 @@ func (p *permit) cancel() {
 func (p *permit) watch() {
 	g := p.gate
 	g.lock.locked(func() {
-		if p.state != held && p.state != kept {
+		if p.state != held && p.state != pooled {
 			return
 		}
 		if g.watchers == nil {
@@ -133,50 +128,50 @@ func (p *permit) watch() {
 		}
 		g.watchers[p] = struct{}{}
 		g.advanceLocked()
-		if first := g.oldest(queued); first != nil && first.found >= g.limit {
+		if first := g.oldest(queued); first != nil && first.permitsHeld >= g.limit {
 			p.hint()
 		}
 	})
 }
 
-// hint makes the holder of p ask Redis whether it blocks a waiter. It reports false if the holder
-// was notified before.
+// hint makes p ask Redis whether it blocks a waiter. It returns false if its
+// holder has already been notified.
 func (p *permit) hint() (watching bool) {
 	l := &p.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p.request.hold.grant.watch.hinted = true
+	p.request.result.hold.grant.watch.hinted = true
 	l.updateWatcherLocked()
 	return l.watcher != nil
 }
 
-// repeatLocked sends the next request of p now, unless one is in flight. It needs the mu of
-// the permit's Lock.
-func (p *permit) repeatLocked() {
-	if l := &p.lock; l.claim != nil {
+// retryNowLocked sends p's next request, unless one is in flight. p.lock.mu must be held.
+func (p *permit) retryNowLocked() {
+	if l := &p.lock; l.state.pending != nil {
 		p.poller.slowed = false
-		l.carryOut(p.request.ctx, l.again(l.claim, nil))
+		l.start(p.request.ctx, l.state.onRetryDue(l.state.pending, nil))
 	}
 }
 
-// beginRelease records that the holder of p releases it.
+// beginRelease records that the holder of p is releasing it.
 func (p *permit) beginRelease() {
 	g := p.gate
 	g.lock.locked(func() {
 		if p.state == held {
-			g.noteLocked(nil, g.ownLocked(p))
+			g.recordLocked(nil, g.asRefusalLocked(p))
 			g.moveLocked(p, ending)
 			delete(g.watchers, p)
 		}
 	})
 }
 
-// applyLimitLocked repeats a request that Redis has recorded with another limit.
-func (l *Lock) applyLimitLocked(do []order) []order {
-	c := l.claim
-	if c == nil || c.id == "" || c.limit == l.limit {
+// onLimitChangedLocked repeats a request that Redis has recorded with another
+// limit. p.lock.mu must be held.
+func (p *permit) onLimitChangedLocked(do []action) []action {
+	pending := p.lock.state.pending
+	if pending == nil || pending.remote.id == "" || pending.limit == p.lock.limit {
 		return do
 	}
-	c.called = true // in case a request is in flight
-	return l.again(c, do)
+	pending.signaled = true // in case a request is in flight
+	return p.lock.state.onRetryDue(pending, do)
 }

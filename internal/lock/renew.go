@@ -2,165 +2,95 @@ package lock
 
 import (
 	"context"
-	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
-// look has Redis asked whether others want the lock that goroutines read under
-// g. That renews the lease, so the readers that come have a whole ttl. They wait for
-// the answer together, but not for long: the connection may have died.
-func (l *Lock) look(ctx context.Context, g *grant) {
-	l.listenFor(g)
-	ctx, cancel := context.WithTimeout(ctx, min(l.answerTime(), silentFor))
-	defer cancel()
-	var waiting atomic.Bool
-	_, err := send.Wait(ctx, func() error {
-		others, err := l.renewFor(ctx, g)
-		waiting.Store(others)
-		return err
-	})
-	if ctx.Err() != nil && err != nil {
-		err = errNotYet
+// A renewer implements [lease.Renewer] for a grant. The lease decides when to
+// renew. The renewer sends the request, and passes what it learns to the Lock.
+type renewer struct{ grant *grant }
+
+func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, err error) {
+	if waiting, err = r.grant.lock.server.Renew(ctx, r.request(ttl)); waiting {
+		r.onWaiters()
 	}
-	l.seen(g, waiting.Load(), err)
-}
-
-// listenFor subscribes to the messages for g, unless its last reader has unlocked.
-func (l *Lock) listenFor(g *grant) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.grant != g {
-		return
-	}
-	if g.member == nil {
-		g.member = l.box.Register(g.id, l)
-	}
-	g.member.Resume(l.server)
-	g.listening = l.box.Active()
-}
-
-// seen takes in what came of a look. That the lease of g has ended is an answer, and
-// no trouble with Redis.
-func (l *Lock) seen(g *grant, waiting bool, err error) {
-	l.happens(func(do []order) []order {
-		if errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrNotHeld) {
-			do, err = l.lose(g, do), nil
-		}
-		if l.note(l.Clock.Now(), err) {
-			return l.blinded(do)
-		}
-		if err == nil && !waiting {
-			g.quietAt = l.Clock.Now()
-		}
-		g.watch.hinted = g.watch.hinted || waiting
-		do = l.saw(g, err == nil, waiting, do)
-		if l.looked {
-			l.Clock.AfterFunc(g.looks.NextJittered(), func() { l.happens(l.lookAgain) })
-		}
-		l.wakeWaitersLocked()
-		return do
-	})
-}
-
-// renewFor renews the lease of g for a reader that comes. If renewals are
-// limited, it does so only if nobody else waits: readers that wait must not keep
-// the lease of a stuck one alive.
-func (l *Lock) renewFor(ctx context.Context, g *grant) (waiting bool, err error) {
-	if l.RenewFor() >= 0 {
-		waiting, err = g.lease.Extend(ctx, g.lease.Deadline().Sub(l.Clock.Now()))
-		if waiting || err != nil {
-			return waiting, err
-		}
-	}
-	return g.lease.Extend(ctx, l.ttl)
-}
-
-// A renewer is a grant as its lease renews it.
-type renewer grant
-
-func (r *renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, err error) {
-	waiting, err = r.lock.server.Renew(ctx, r.renewal(ttl))
-	r.lock.renewed((*grant)(r), waiting)
 	return waiting, err
 }
 
-// renewal returns the request that lets the lease live for ttl.
-func (r *renewer) renewal(ttl time.Duration) protocol.Renewal {
-	r.lock.mu.Lock()
-	defer r.lock.mu.Unlock()
-	return protocol.Renewal{
-		ID: r.id, Mode: r.mode, Token: r.last, TTL: ttl, ReportWaiters: r.watch.enabled,
-	}
-}
-
-func (r *renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
-	g := (*grant)(r)
-	if g.lapse() {
+func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
+	l := r.grant.lock
+	if l.retainer.releaseIfUnused(r.grant) {
 		return
 	}
-	l := r.lock
-	handled := l.track()
-	l.server.RenewAsync(ctx, r.renewal(ttl), func(waiting bool, err error) {
+	handled := l.cfg.track()
+	l.server.RenewAsync(ctx, r.request(ttl), func(waiting bool, err error) {
 		defer handled()
-		l.renewed(g, waiting)
+		if waiting {
+			r.onWaiters()
+		}
 		done(err)
 	})
 }
 
-func (r *renewer) OnRenewal(left time.Duration, err error) {
-	l := r.lock
-	l.logNotes()
-	if !l.observed() {
+func (r renewer) request(ttl time.Duration) protocol.Renewal {
+	g := r.grant
+	g.lock.mu.Lock()
+	defer g.lock.mu.Unlock()
+	return protocol.Renewal{
+		ID: g.remote.id, Mode: g.mode, Token: g.lastToken, TTL: ttl, ReportWaiters: g.watch.enabled,
+	}
+}
+
+// onWaiters handles a renewal that has found waiters in the Redis queue.
+func (r renewer) onWaiters() {
+	g, l := r.grant, r.grant.lock
+	l.dispatch(func(do []action) []action {
+		g.watch.hinted = true
+		return l.retainer.onWantedLocked(g, do)
+	})
+}
+
+func (r renewer) OnRenewal(left time.Duration, err error) {
+	g, l := r.grant, r.grant.lock
+	l.log.votingChanges(l.server)
+	if !l.observers.enabled() {
 		return
 	}
-	e := Event{Kind: Renewed, Mode: r.mode, Slack: left, TTL: l.ttl}
+	e := Event{Kind: Renewed, Mode: g.mode, Slack: left, TTL: l.cfg.ttl}
 	if err != nil {
-		e = Event{Kind: RenewalFailed, Mode: r.mode, Err: err}
+		e = Event{Kind: RenewalFailed, Mode: g.mode, Err: err}
 	}
-	l.announce(e)
+	l.observers.emitIsolated(e)
 }
 
-func (r *renewer) Log(message string, err error) (write func()) {
-	return r.lock.logLine(message, err)
+func (r renewer) Log(message string, err error) (write func()) {
+	return r.grant.lock.log.record(message, "", err)
 }
 
-func (r *renewer) OnLost(err error) (concerns bool) {
-	g, l := (*grant)(r), r.lock
-	var left leaving
-	l.happens(func(do []order) []order {
-		if concerns = g.holders > 0 && !l.expired(err); concerns {
-			g.overdue = time.AfterFunc(l.ttl, g.disown)
+func (r renewer) OnLost(err error) (affectsHolder bool) {
+	g, l := r.grant, r.grant.lock
+	var ended endedHold
+	l.dispatch(func(do []action) []action {
+		if affectsHolder = g.holders > 0 && !l.cfg.isNormalExpiry(err); affectsHolder {
+			g.forgetTimer = time.AfterFunc(l.cfg.ttl, g.forgetID)
 		}
-		left = leaving{hold: g.hold, mode: g.mode}
-		if len(g.began) > 0 {
-			left.began = g.began[0]
+		ended = endedHold{hold: g.hold, mode: g.mode}
+		if len(g.holdStarts) > 0 {
+			ended.start = g.holdStarts[0]
 		}
-		return l.lose(g, do)
+		return l.state.onLeaseLost(g, do)
 	})
-	if concerns && l.observed() {
-		l.loses(left, err)
+	if affectsHolder && l.observers.enabled() {
+		l.observers.lost(ended, err)
 	}
-	return concerns
+	return affectsHolder
 }
 
-// disown has the client forget the ID of a lease that was lost a ttl ago. Its holder
-// may never unlock: a program may let a lock expire, and drop its Mutex.
-func (g *grant) disown() {
-	var i identity
-	g.lock.locked(func() { i = identity{id: g.id, member: g.member} })
-	g.lock.end(i)
-}
-
-// renewed notes whether a renewal found that others wait.
-func (l *Lock) renewed(g *grant, waiting bool) {
-	if waiting {
-		l.happens(func(do []order) []order {
-			g.watch.hinted = true
-			return l.wantLocked(g, do)
-		})
-	}
+// forgetID drops the client's records of a grant whose lease has ended. Its
+// holder may never unlock: a program may let a lock expire, and drop the Mutex.
+func (g *grant) forgetID() {
+	var remote remoteID
+	g.lock.locked(func() { remote = remoteID{id: g.remote.id, registration: g.remote.registration} })
+	g.lock.releaser().forget(remote)
 }

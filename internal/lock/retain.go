@@ -7,221 +7,226 @@ import (
 
 	"github.com/jonboulle/clockwork"
 
-	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// With Retention, the grant of a lock may stay with the process while no
-// goroutine holds under it: it is idle. The next goroutine that locks takes it
-// without a request to Redis. Another process that asks for the lock has it
-// given back. File systems do the same with the locks of a cluster (GFS2's
-// glocks) and with delegations (NFSv4, RFC 8881, section 10.2).
+// A retainer implements Retention: the process keeps a grant that has no
+// holders, so the next local Lock needs no request. Such a grant is idle. When
+// another process requests the lock, Redis recalls it by a notification. Cluster
+// file systems do the same (GFS2 glocks; NFSv4 delegations, RFC 8881, 10.2).
 //
-// What holds:
+// Invariants:
 //
-//  1. A grant is idle only if its process hears of others: its ID says that it
-//     wants to be told (protocol.Retains), its mailbox was open before the lock
-//     was asked for, and nobody waited when Redis granted it. A mailbox that
-//     breaks tells all IDs, so it recalls all that is retained.
-//  2. A recall may come at any time: before the answer to the request, twice,
-//     or after the release. It is noted in the claim or the grant (called,
-//     wanted). A grant in use goes back at its unlock.
-//  3. An idle lease is not kept alive. When its renewal is due, it is renewed
-//     if it was used since the last one, and goes back otherwise (lapse). It
-//     also goes back after Retention, and after 2/3 of the ttl (expire).
-//  4. A recall may be lost. A renewal that finds others waiting counts as one.
-//     A waiter at the head of the queue recalls the lock each time that it
-//     asks.
+//  1. Only a recallable grant becomes idle: its ID asks for notifications, the
+//     subscriber was active before the request, and the Redis queue was empty. A
+//     subscriber that disconnects signals all IDs, which recalls all idle grants.
+//  2. A recall may arrive before the reply, twice, or after the release. It is
+//     recorded in pendingAcquire.signaled or grant.wanted. A recalled grant that
+//     is in use is released at its unlock.
+//  3. An idle grant is renewed only if it was used since the last renewal, and
+//     is released after maxIdle in any case.
+//  4. A recall may be lost. So a renewal that finds waiters counts as one, and
+//     the first waiter in Redis repeats the recall with each request.
 //
-// A request that does not queue asks the holder, who gives the lock back or
-// answers that it is in use (answer). For a moment, the asker asks Redis again
-// and again (insist).
+// A TryLock elsewhere does not queue. It recalls the lock and polls briefly
+// (retryWhileRecalled), until the holder releases it or reports it in use.
 //
-// To retain costs something if others want the lock: they wait for a message
-// more. So this process retains a lock only if it has used it before, not long
-// ago, and not for a while after it was recalled (Past).
-
-// A rest is what a grant needs for its idle times. The mu of the Lock guards it.
-type rest struct {
-	hears     bool            // this process hears of others that ask for the lock
-	asked     bool            // one asked whether the lock is in use
-	answering bool            // a request is under way that answers it
-	idle      bool            // no goroutine holds under the grant, which is retained
-	since     time.Time       // when it last became idle
-	tick      time.Time       // when a renewal was last due; zero: none was
-	timer     clockwork.Timer // calls expire; nil: not armed
-	uses      int             // how often an idle grant was used again
+// Retention costs other processes an extra message. So a lock is retained only
+// if it was used recently, and not for a while after a recall (RetentionStats).
+type retainer struct {
+	stats    RetentionStats
+	recalled *grant // its Recalled event is to be emitted when Lock.mu is unlocked
 }
 
-// retainsLocked reports whether the lock is to be asked for with an ID that
-// retains it.
-func (l *Lock) retainsLocked() bool {
-	return l.mayRetain() && l.past.pays(l.Clock.Now(), l.keep()) && l.box.Reachable()
+// A retentionState is the part of a grant that the retainer maintains.
+type retentionState struct {
+	recallable bool // see invariant 1
+	tried      bool // another process has tried to lock without queueing
+	reporting  bool // reportInUse is in flight
+	idle       bool
+	idleSince  time.Time       // when it last became idle
+	renewalDue time.Time       // when a renewal was last due, or zero
+	timer      clockwork.Timer // calls expire; nil if not running
+	reuses     int             // number of times that it was used after being idle
 }
 
-func (t *terms) mayRetain() bool { return t.Retention > 0 && !t.NoRenewal && t.MinHold == 0 }
+func (c *config) mayRetain() bool { return c.Retention > 0 && !c.NoRenewal && c.MinHold == 0 }
 
-// keep is for how long a grant may be idle.
-func (t *terms) keep() time.Duration { return min(t.Retention, 2*t.ttl/3) }
+// maxIdle returns how long a grant may stay idle.
+func (c *config) maxIdle() time.Duration { return min(c.Retention, 2*c.ttl/3) }
 
-// retainLocked reports whether g, whose last goroutine unlocks at now, stays
-// with the process, idle.
-func (l *Lock) retainLocked(g *grant, now time.Time) bool {
-	if l.Retention == 0 {
+// recallTimeout bounds a TryLock's wait for a retaining process, in real time.
+func (c *config) recallTimeout() time.Duration { return min(maxRecallTimeout, c.ttl/10) }
+
+const (
+	maxRecallTimeout = 50 * time.Millisecond
+	minRecallPoll    = 250 * time.Microsecond
+)
+
+// worthwhileLocked reports whether the next acquisition should use a retaining ID.
+func (r *retainer) worthwhileLocked(cfg *config) bool {
+	return cfg.mayRetain() && r.stats.worthwhile(cfg.Clock.Now(), cfg.maxIdle()) &&
+		cfg.subscriber.Reachable()
+}
+
+// retainLocked makes g idle if it may, and reports whether it did. g's last holder is unlocking.
+func (r *retainer) retainLocked(g *grant, now time.Time) bool {
+	cfg, s := g.lock.cfg, &g.retention
+	if cfg.Retention == 0 {
 		return false
 	}
-	quiet := g.mode == Write || g.listening && !g.unsure && l.box.Active()
-	if !g.undisturbed() || g.asked || !quiet || !g.succeed(now) {
+	current := g.mode == Write || g.subscribed && !g.needsCheck && cfg.subscriber.Active()
+	if !g.knownUnwanted() || s.tried || !current || !g.nextHold(now) {
 		return false
 	}
-	g.idle, g.since = true, now
-	l.idles.Add(1)
-	if g.timer == nil {
-		g.timer = l.Timers.AfterFunc(l.keep(), func() { l.expire(g) })
+	s.idle, s.idleSince = true, now
+	cfg.idleGrants.Add(1)
+	if s.timer == nil {
+		s.timer = cfg.Timers.AfterFunc(cfg.maxIdle(), func() { r.expire(g) })
 	}
 	return true
 }
 
-// reusedLocked notes that a goroutine holds under g, which may have been idle.
-func (l *Lock) reusedLocked(g *grant) {
-	if g.idle {
-		g.idle = false
-		g.uses++
-		l.idles.Add(-1)
+// onUseLocked records that g, which may have been idle, has a new holder.
+func (r *retainer) onUseLocked(g *grant) {
+	if s := &g.retention; s.idle {
+		s.idle = false
+		s.reuses++
+		g.lock.cfg.idleGrants.Add(-1)
 	}
 }
 
-// returnsLocked notes that g goes back to Redis.
-func (l *Lock) returnsLocked(g *grant) {
-	if l.Retention == 0 {
+// onReleaseLocked updates the statistics when g is about to be released.
+func (r *retainer) onReleaseLocked(g *grant) {
+	cfg, s := g.lock.cfg, &g.retention
+	if cfg.Retention == 0 {
 		return
 	}
-	now := l.Clock.Now()
-	if g.timer != nil {
-		g.timer.Stop()
+	now := cfg.Clock.Now()
+	if s.timer != nil {
+		s.timer.Stop()
 	}
 	switch {
-	case g.wanted || !g.alone:
-		l.past.recalled(now, g.uses)
-	case g.idle:
-		l.past.kept(now)
+	case g.wanted || !g.uncontended:
+		r.stats.onRecalled(now, s.reuses)
+	case s.idle:
+		r.stats.onExpired(now)
 	default:
-		l.past.used = now
+		r.stats.lastUsed = now
 	}
-	if g.idle {
-		l.idles.Add(-1)
+	if s.idle {
+		cfg.idleGrants.Add(-1)
 	}
 }
 
-// expire gives g back if it has been idle for as long as it may.
-func (l *Lock) expire(g *grant) {
-	l.happens(func(do []order) []order {
-		g.timer = nil
-		if l.grant != g || !g.idle {
+// expire releases g if it has been idle for maxIdle.
+func (r *retainer) expire(g *grant) {
+	l, s := g.lock, &g.retention
+	l.dispatch(func(do []action) []action {
+		s.timer = nil
+		if l.state.grant != g || !s.idle {
 			return do
 		}
-		if left := l.keep() - l.Clock.Since(g.since); left > 0 {
-			g.timer = l.Timers.AfterFunc(left, func() { l.expire(g) })
+		if left := l.cfg.maxIdle() - l.cfg.Clock.Since(s.idleSince); left > 0 {
+			s.timer = l.cfg.Timers.AfterFunc(left, func() { r.expire(g) })
 			return do
 		}
-		return l.giveBack(g, do)
+		return l.state.onFinished(g, do)
 	})
 }
 
-// lapse is called when a renewal is due. It gives an idle lease back that was
-// not used since the last time, and reports whether it does.
-func (g *grant) lapse() (lapsed bool) {
-	l := g.lock
-	if l.Retention == 0 {
+// releaseIfUnused is called when a renewal is due. It releases g instead if g
+// has been idle since the previous one, and reports whether it did.
+func (r *retainer) releaseIfUnused(g *grant) (unused bool) {
+	l, s := g.lock, &g.retention
+	if l.cfg.Retention == 0 {
 		return false
 	}
-	l.happens(func(do []order) []order {
-		lapsed = l.grant == g && g.idle && !g.since.After(g.tick)
-		g.tick = l.Clock.Now()
-		if lapsed {
-			return l.giveBack(g, do)
+	l.dispatch(func(do []action) []action {
+		unused = l.state.grant == g && s.idle && !s.idleSince.After(s.renewalDue)
+		s.renewalDue = l.cfg.Clock.Now()
+		if unused {
+			return l.state.onFinished(g, do)
 		}
 		return do
 	})
-	return lapsed
+	return unused
 }
 
-// recallLocked takes in what the mailbox tells the ID of g.
-func (l *Lock) recallLocked(g *grant, s notify.Signal, do []order) []order {
-	if s.Round != 0 { // of the grant itself
+// onRecallLocked handles a notification for the ID of the current grant.
+func (r *retainer) onRecallLocked(g *grant, signal notify.Signal, do []action) []action {
+	if signal.Round != 0 { // a duplicate of the grant itself
 		return do
 	}
-	if g.hears || g.listening { // else the mailbox may just have opened
-		g.watch.hinted = g.watch.hinted || s.Token == 0 // else a try asks
-		do = l.wantLocked(g, do)
+	s, fromTry := &g.retention, signal.Token != 0
+	if s.recallable || g.subscribed { // otherwise the subscriber may just have become active
+		g.watch.hinted = g.watch.hinted || !fromTry
+		do = r.onWantedLocked(g, do)
 	}
-	if s.Token != 0 {
-		g.asked = true
-		if g.holders > 0 && !g.answering {
-			g.answering = true
-			go l.answer(g)
+	if fromTry {
+		s.tried = true
+		if g.holders > 0 && !s.reporting {
+			s.reporting = true
+			go r.reportInUse(g)
 		}
 	}
 	return do
 }
 
-// wantLocked takes in that others want the lock. The turn of this process
-// counts from now, if it hears of others.
-func (l *Lock) wantLocked(g *grant, do []order) []order {
-	if g.hears && !g.wanted {
-		g.turn = l.Clock.Now()
-		if l.observed() {
-			l.recalled = g
+// onWantedLocked records that another process wants the lock. For a recallable
+// grant, the limits on hand-offs count from now.
+func (r *retainer) onWantedLocked(g *grant, do []action) []action {
+	if g.knownUnwanted() {
+		g.turnStart = g.lock.cfg.Clock.Now()
+		if g.lock.observers.enabled() {
+			r.recalled = g
 		}
 	}
-	return l.want(g, do)
+	return g.lock.state.onWanted(g, do)
 }
 
-// answer answers requests that do not queue: the lock is in use.
-func (l *Lock) answer(g *grant) {
-	ctx, cancel := context.WithTimeout(context.Background(), l.pursuit())
+// reportInUse records in Redis that g has holders, so that TryLock calls stop polling.
+func (r *retainer) reportInUse(g *grant) {
+	l := g.lock
+	ctx, cancel := context.WithTimeout(context.Background(), l.cfg.recallTimeout())
 	defer cancel()
-	_, err := send.Wait(ctx, func() error { return l.server.ReportInUse(ctx, g.id, l.ttl) })
+	_, err := send.Wait(ctx, func() error { return l.server.ReportInUse(ctx, g.remote.id, l.cfg.ttl) })
 	if send.IsPanic(err) {
-		l.log().Error("warlock: a client hook panicked in the background", "panic", err)
+		l.log.unlimited().Error("warlock: a client hook panicked in the background", "panic", err)
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	g.answering = false
+	l.locked(func() { g.retention.reporting = false })
 }
 
-// pursuit is for how long a request that does not queue waits for a holder's
-// answer, in real time.
-func (t *terms) pursuit() time.Duration { return min(maxPursuit, t.ttl/10) }
+// releaseIdleLocked is the event that has an idle grant released.
+func (l *Lock) releaseIdleLocked(do []action) []action {
+	if g := l.state.grant; g != nil && g.retention.idle {
+		return l.state.onFinished(g, do)
+	}
+	return do
+}
 
-const (
-	maxPursuit   = 50 * time.Millisecond
-	firstPursuit = 250 * time.Microsecond
-)
-
-// Yield gives the grant back that is idle, if one is, and waits for the releases
-// that are under way.
+// Yield releases the grant if it is idle, and waits for all releases in flight.
 func (l *Lock) Yield(ctx context.Context) error { return repanic(l.YieldNoPanic(ctx)) }
 
-// YieldNoPanic is Yield, but returns the panic of a hook as an error.
+// YieldNoPanic is Yield, but returns a hook's panic as an error.
 func (l *Lock) YieldNoPanic(ctx context.Context) error {
-	l.check()
-	var do []order
+	l.checkInitialized()
+	var do []action
 	l.locked(func() {
-		if g := l.grant; g != nil && g.idle {
-			do = l.serveLocked(l.giveBack(g, nil))
+		if do = l.releaseIdleLocked(nil); len(do) > 0 {
+			do = l.applyLocked(do)
 		}
 	})
-	for _, o := range do {
-		err := l.free(ctx, o.grant, l.answerTime())
-		if err != nil && !errors.Is(err, lease.ErrLost) { // else it was nobody's
+	for _, a := range do {
+		err := l.releaseGrant(ctx, a.grant, l.cfg.replyTimeout())
+		if err != nil && !errors.Is(err, ErrLeaseLost) { // losing an idle lease harms nobody
 			return err
 		}
 	}
 	var released chan struct{}
 	l.locked(func() {
-		if l.freeing > 0 && l.released == nil {
+		if l.state.releasing > 0 && l.released == nil {
 			l.released = make(chan struct{})
 		}
 		released = l.released
@@ -233,74 +238,61 @@ func (l *Lock) YieldNoPanic(ctx context.Context) error {
 	case <-released:
 		return nil
 	case <-ctx.Done():
-		return l.server.WrapContextError(ctx, "yield", errNotYet)
+		return l.server.WrapContextError(ctx, "yield", errNoReply)
 	}
 }
 
-// YieldAsync is Yield for a caller that does not wait.
-func (l *Lock) YieldAsync() {
-	l.happens(func(do []order) []order {
-		if g := l.grant; g != nil && g.idle {
-			return l.giveBack(g, do)
-		}
-		return do
-	})
-}
+// YieldAsync releases the grant in the background if it is idle.
+func (l *Lock) YieldAsync() { l.dispatch(l.releaseIdleLocked) }
 
-// IdleSince reports whether Yield would give a grant back or wait for a
-// release, and since when the grant is idle. That is zero if it goes back
-// already.
+// IdleSince reports whether Yield has anything to release or wait for, and
+// since when the grant is idle. The time is zero if its release has begun.
 func (l *Lock) IdleSince() (since time.Time, yields bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.grant != nil && l.grant.idle {
-		return l.grant.since, true
+	if g := l.state.grant; g != nil && g.retention.idle {
+		return g.retention.idleSince, true
 	}
-	return since, l.freeing > 0
+	return since, l.state.releasing > 0
 }
 
-// IdleCount returns how many leases are idle, of l and the locks like it.
-func (l *Lock) IdleCount() int { return int(l.idles.Load()) }
+// IdleCount returns the number of idle grants among the locks that share l's configuration.
+func (l *Lock) IdleCount() int { return int(l.cfg.idleGrants.Load()) }
 
-// A RetentionStats is what a process remembers of a lock between two grants, in order to
-// retain it only where that pays.
+// RetentionStats is the history of a key that decides whether retaining it pays off.
 type RetentionStats struct {
-	used   time.Time     // when this process last unlocked it; zero: not yet
-	cooled time.Time     // the lock is not retained until then
-	pause  time.Duration // the last cool-down
+	lastUsed    time.Time // when this process last released it, or zero
+	cooldownEnd time.Time // it is not retained before then
+	cooldown    time.Duration
 }
 
-// The pauses for which a lock is not retained after a recall double from
-// firstPause to lastPause.
 const (
-	firstPause = 10 * time.Millisecond
-	lastPause  = 10 * time.Second
+	// The cooldown after a recall doubles from minCooldown to maxCooldown.
+	minCooldown = 10 * time.Millisecond
+	maxCooldown = 10 * time.Second
+
+	// minReuses is how often a grant must be reused to make up for its recall,
+	// which costs another process about as much as one reuse saves.
+	minReuses = 4
 )
 
-// paid is how often a lease must be used again before its recall, to have been
-// worth it. A recall costs another process about as much as a use saves.
-const paid = 4
-
-// pays reports whether to retain the lock that is asked for at now: it was used
-// less than keep ago, when a lease would still be idle.
-func (p *RetentionStats) pays(now time.Time, keep time.Duration) bool {
-	return !p.used.IsZero() && now.Sub(p.used) < keep && !now.Before(p.cooled)
+// worthwhile reports whether the key is not cooling down, and was used so
+// recently that a retained grant would still be there.
+func (s *RetentionStats) worthwhile(now time.Time, maxIdle time.Duration) bool {
+	return !s.lastUsed.IsZero() && now.Sub(s.lastUsed) < maxIdle && !now.Before(s.cooldownEnd)
 }
 
-// recalled notes that others wanted the lock, whose lease had been idle and used
-// again so often.
-func (p *RetentionStats) recalled(now time.Time, uses int) {
-	p.used = now
+// onRecalled records the release of a grant that another process wanted.
+func (s *RetentionStats) onRecalled(now time.Time, reuses int) {
+	s.lastUsed = now
 	switch {
-	case uses >= paid:
-		p.pause /= 2
-		return
-	case now.Before(p.cooled):
-		return
+	case reuses >= minReuses:
+		s.cooldown /= 2
+	case !now.Before(s.cooldownEnd):
+		s.cooldown = min(max(2*s.cooldown, minCooldown), maxCooldown)
+		s.cooldownEnd = now.Add(s.cooldown)
 	}
-	p.pause = min(max(2*p.pause, firstPause), lastPause)
-	p.cooled = now.Add(p.pause)
 }
 
-// kept notes that the idle lease went back without a recall.
-func (p *RetentionStats) kept(now time.Time) { p.used, p.pause = now, p.pause/2 }
+// onExpired records the release of an idle grant that nobody recalled.
+func (s *RetentionStats) onExpired(now time.Time) { s.lastUsed, s.cooldown = now, s.cooldown/2 }

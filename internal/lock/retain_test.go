@@ -10,60 +10,61 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The past of a lock that was used a moment ago.
-var usedNow = RetentionStats{used: time.Unix(1_000_000, 0)}
+// usedNow is the history of a lock that was just used.
+var usedNow = RetentionStats{lastUsed: time.Unix(1_000_000, 0)}
 
 // A lock is retained from its second use in a row on.
-func TestPastOfALock(t *testing.T) {
-	const keep = time.Second
-	now := usedNow.used.Add(keep / 2)
+func TestWhenRetentionIsWorthwhile(t *testing.T) {
+	const maxIdle = time.Second
+	now := usedNow.lastUsed.Add(maxIdle / 2)
 	for name, c := range map[string]struct {
-		past RetentionStats
-		want bool
+		stats RetentionStats
+		want  bool
 	}{
 		"not used before":          {RetentionStats{}, false},
 		"used a moment ago":        {usedNow, true},
-		"used long ago":            {RetentionStats{used: now.Add(-keep)}, false},
-		"cools down":               {RetentionStats{used: usedNow.used, cooled: now.Add(1)}, false},
-		"has cooled down just now": {RetentionStats{used: usedNow.used, cooled: now}, true},
+		"used long ago":            {RetentionStats{lastUsed: now.Add(-maxIdle)}, false},
+		"cools down":               {RetentionStats{lastUsed: usedNow.lastUsed, cooldownEnd: now.Add(1)}, false},
+		"has cooled down just now": {RetentionStats{lastUsed: usedNow.lastUsed, cooldownEnd: now}, true},
 	} {
-		if got := c.past.pays(now, keep); got != c.want {
-			t.Errorf("%s: to retain it pays: %v, want %v", name, got, c.want)
+		if got := c.stats.worthwhile(now, maxIdle); got != c.want {
+			t.Errorf("%s: worthwhile = %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-// A lock that was recalled cools down. The pauses double, and recover.
+// A lock that was recalled cools down. The cooldown doubles, and shrinks again.
 func TestRecalledLockCoolsDown(t *testing.T) {
-	p, now := usedNow, usedNow.used
+	p, now := usedNow, usedNow.lastUsed
 	recall := func(uses int, want time.Duration) {
 		t.Helper()
-		now = now.Add(lastPause) // the last pause is over
-		p.recalled(now, uses)
-		if p.pays(now, lastPause) != (want == 0) || want > 0 && p.cooled != now.Add(want) {
-			t.Errorf("after a recall it cools down for %v, want %v", p.cooled.Sub(now), want)
+		now = now.Add(maxCooldown) // the last cooldown is over
+		p.onRecalled(now, uses)
+		if p.worthwhile(now, maxCooldown) != (want == 0) || want > 0 && p.cooldownEnd != now.Add(want) {
+			t.Errorf("after a recall it cools down for %v, want %v", p.cooldownEnd.Sub(now), want)
 		}
 	}
-	recall(0, firstPause)
-	recall(paid-1, 2*firstPause)
-	p.recalled(now.Add(firstPause), 0) // while it cools down: it was not retained
-	recall(1, 4*firstPause)
-	recall(paid, 0)
-	recall(0, 4*firstPause)
-	p.kept(now)
-	p.kept(now)
-	recall(0, 2*firstPause)
+	recall(0, minCooldown)
+	recall(minReuses-1, 2*minCooldown)
+	p.onRecalled(now.Add(minCooldown), 0) // while it cools down: it was not retained
+	recall(1, 4*minCooldown)
+	recall(minReuses, 0)
+	recall(0, 4*minCooldown)
+	p.onExpired(now)
+	p.onExpired(now)
+	recall(0, 2*minCooldown)
 	for range 20 {
-		p.recalled(now.Add(lastPause), 0)
-		now = now.Add(lastPause)
+		p.onRecalled(now.Add(maxCooldown), 0)
+		now = now.Add(maxCooldown)
 	}
-	recall(0, lastPause)
+	recall(0, maxCooldown)
 }
 
-// retained returns a lock that is idle.
+// retained returns a Lock with an idle grant. It is a copy of an unused Lock,
+// which must work because users may store *NewMutex(...) in a struct.
 func retained(t *testing.T, s *redistest.Server) *Lock {
-	l := newLock(s.Client(), time.Minute, Options{Retention: time.Hour})
-	for range 3 { // the second use opens the mailbox
+	l := new(*newLock(s.Client(), time.Minute, Options{Retention: time.Hour}))
+	for range 3 { // the second use starts the subscriber
 		l.Lock(Write)
 		l.Unlock(Write)
 		s.WaitIdle()
@@ -74,18 +75,18 @@ func retained(t *testing.T, s *redistest.Server) *Lock {
 	return l
 }
 
-// The tick of an idle lease, a recall, the end of the retention and a goroutine
-// that locks may all come at one instant. The lease goes back once, or is used.
+// A renewal, a recall, the end of the retention and a new Lock call may all hit
+// an idle grant at once. It must be released exactly once, or reused.
 func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		for range 100 {
 			l := retained(t, s)
-			g := l.grant
+			g := l.state.grant
 			var ends sync.WaitGroup
 			for _, f := range []func(){
-				func() { l.OnSignal(g.id, notify.Signal{}) },
-				func() { g.lapse() },
-				func() { l.expire(g) },
+				func() { l.OnSignal(g.remote.id, notify.Signal{}) },
+				func() { l.retainer.releaseIfUnused(g) },
+				func() { l.retainer.expire(g) },
 				func() { _ = l.Yield(t.Context()) },
 				func() { l.Lock(Write); l.Unlock(Write) },
 			} {
@@ -99,24 +100,22 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 			if id := s.Get("invoice:42"); id != "" {
 				t.Fatalf("%s still has the lock", id)
 			}
-			if n := l.idles.Load(); n != 0 {
+			if n := l.IdleCount(); n != 0 {
 				t.Fatalf("%d leases are idle", n)
 			}
 		}
 	})
 }
 
-// The holds under a retained lease have at most a token for each microsecond, apart
-// from the first few.
+// Beyond the first few, a retained grant uses at most one token per microsecond.
 func TestTokensDoNotRunAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &grant{mode: Write}
-		g.tenure = tenure{first: 1000, last: 1000 + MaxHandOffs, known: time.Now()}
-		g.hears = true
-		for token := g.first; token < g.last; token++ {
-			if token-g.first > fewTokens {
+		g := &grant{mode: Write, firstToken: 1000, lastToken: 1000 + MaxHandOffs, received: time.Now()}
+		g.retention.recallable = true
+		for token := g.firstToken; token < g.lastToken; token++ {
+			if token-g.firstToken > fewTokens {
 				if next, ok := g.tokenAfter(token); ok {
-					t.Fatalf("token %d after %v", next-g.first, time.Since(g.known))
+					t.Fatalf("token %d after %v", next-g.firstToken, time.Since(g.received))
 				}
 				time.Sleep(time.Microsecond)
 			}
@@ -125,7 +124,7 @@ func TestTokensDoNotRunAhead(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if next, ok := g.tokenAfter(g.last); ok {
+		if next, ok := g.tokenAfter(g.lastToken); ok {
 			t.Errorf("token %d is beyond the grant's last", next)
 		}
 	})

@@ -11,16 +11,13 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Semaphore is a Lock whose goroutines wait at a gate instead of in its station.
-//
-// Init makes it usable. It must not be copied after that. Its methods may be called
-// concurrently.
+// A Semaphore is a Lock whose goroutines wait at a gate instead of in its state
+// machine. It must be initialized by Init, and is safe for concurrent use.
 type Semaphore struct {
 	lock Lock
 }
 
-// Init makes s the semaphore named key, of which limit permits may be held at once. It panics if
-// an argument cannot be used.
+// Init initializes s as the semaphore on key. It panics on an invalid argument.
 func (s *Semaphore) Init(
 	client redis.UniversalClient, key string, limit int, ttl time.Duration, o Options,
 ) {
@@ -33,7 +30,7 @@ func (s *Semaphore) Init(
 	s.lock.gate = &gate{lock: &s.lock, limit: limit}
 }
 
-// checkSemaphore returns an error if there can be no semaphore with that limit and these options.
+// checkSemaphore returns an error if the limit or an option is invalid for a semaphore.
 func (o *Options) checkSemaphore(key string, limit int) error {
 	var option, reason string
 	switch {
@@ -55,36 +52,36 @@ func (o *Options) checkSemaphore(key string, limit int) error {
 
 // SetLimit changes the limit for the requests of this process. Held permits stay held.
 func (s *Semaphore) SetLimit(limit int) {
-	s.lock.check()
-	if err := s.lock.checkSemaphore(s.lock.server.Key(), limit); err != nil {
+	s.lock.checkInitialized()
+	if err := s.lock.cfg.checkSemaphore(s.lock.server.Key(), limit); err != nil {
 		panic(err.Error())
 	}
 	s.lock.gate.setLimit(limit)
 }
 
-// Acquire waits until ctx ends, or until the attempts are used up.
+// Acquire takes a permit. It waits like Lock.LockContext.
 func (s *Semaphore) Acquire(ctx context.Context) error {
-	h, err := s.lock.acquire(ctx, Permit)
+	h, err := s.lock.lockContext(ctx, Permit)
 	if h != nil {
-		s.lock.gate.keep(h)
+		s.lock.gate.putPooled(h)
 	}
 	return err
 }
 
-// TryAcquire makes one attempt, and logs an error.
+// TryAcquire makes one attempt. It logs an error instead of returning it.
 func (s *Semaphore) TryAcquire() bool {
 	acquired, err := s.TryAcquireContext(context.Background())
 	if err != nil {
-		s.lock.logTryError("TryAcquire", err)
+		s.lock.log.tryFailed("TryAcquire", err)
 	}
 	return acquired
 }
 
 // TryAcquireContext makes one attempt.
 func (s *Semaphore) TryAcquireContext(ctx context.Context) (bool, error) {
-	h, err := s.lock.try(ctx, Permit)
+	h, err := s.lock.tryLock(ctx, Permit)
 	if h != nil {
-		s.lock.gate.keep(h)
+		s.lock.gate.putPooled(h)
 	}
 	return h != nil, err
 }
@@ -99,27 +96,27 @@ func (s *Semaphore) TryDo(ctx context.Context, fn func(context.Context) error) (
 	return s.lock.TryDo(ctx, Permit, fn)
 }
 
-// Release panics if there is no permit to release, and logs any other error.
+// Release releases one permit. It panics if none is held, and logs any other error.
 func (s *Semaphore) Release() {
-	s.lock.check()
-	switch err := s.release(context.Background(), patience); {
+	s.lock.checkInitialized()
+	switch err := s.release(context.Background(), unlockTimeout); {
 	case errors.Is(err, ErrNotHeld):
 		panic(err)
 	case err != nil:
-		s.lock.logReleaseError("Release", err)
+		s.lock.log.releaseFailed("Release", err)
 	}
 }
 
-// ReleaseContext releases one permit.
+// ReleaseContext is like Release, but returns errors and waits up to the TTL.
 func (s *Semaphore) ReleaseContext(ctx context.Context) error {
-	s.lock.check()
-	return s.release(ctx, s.lock.answerTime())
+	s.lock.checkInitialized()
+	return s.release(ctx, s.lock.cfg.replyTimeout())
 }
 
-func (s *Semaphore) release(ctx context.Context, within time.Duration) error {
-	h := s.lock.gate.take()
+func (s *Semaphore) release(ctx context.Context, timeout time.Duration) error {
+	h := s.lock.gate.takePooled()
 	if h == nil {
-		return s.lock.server.WrapError(names[Permit].unlocks, errUnlocked[Permit])
+		return s.lock.server.WrapError(opNames[Permit].unlock, errUnlocked[Permit])
 	}
-	return h.unlock(ctx, within)
+	return h.unlock(ctx, timeout)
 }

@@ -7,71 +7,71 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A stuck notices that goroutines wait for longer than the ttl behind one
-// holder, which may be one of themselves. One timer looks after all goroutines
-// that wait for a lock. The mu of the Lock guards it.
-type stuck struct {
-	timer  *time.Timer // runs lookAround, in real time; nil: does not run
-	behind string      // the ID that had the lock when the timer was armed
-	gots   uint64      // how often a goroutine of this process has got the lock
-	before uint64      // gots when the timer was armed
-	since  time.Time   // when that was
-	warned string      // the ID of which the log has been told
+// A stuckDetector logs when goroutines have waited longer than the TTL for the
+// same holder, which may be a deadlock. One timer serves all waiters of a Lock.
+// Lock.mu guards the fields.
+type stuckDetector struct {
+	acquisitions uint64      // number of times that a goroutine got the lock
+	reported     string      // the last holder that was logged
+	timer        *time.Timer // calls onTimer, in real time; nil if not running
+
+	// As of the start of the timer.
+	holder string
+	before uint64 // acquisitions
+	since  time.Time
 }
 
-// watchLocked arms the timer unless it runs.
-func (l *Lock) watchLocked() {
-	if s := &l.stuck; s.timer == nil {
-		s.behind, s.before, s.since = l.lastKnownLocked().holder, s.gots, l.Clock.Now()
-		s.timer = time.AfterFunc(l.ttl, l.lookAround)
+func (d *stuckDetector) startLocked(l *Lock) {
+	if d.timer == nil {
+		d.holder, d.before, d.since = l.currentHolderLocked().holder, d.acquisitions, l.cfg.Clock.Now()
+		d.timer = time.AfterFunc(l.cfg.ttl, func() { d.onTimer(l) })
 	}
 }
 
-// unwatchLocked stops the timer, which would keep l in memory although no
-// goroutine uses it.
-func (l *Lock) unwatchLocked() {
-	if l.stuck.timer != nil {
-		l.stuck.timer.Stop()
-		l.stuck.timer = nil
+// stopLocked stops the timer, which would keep an unused Lock in memory.
+func (d *stuckDetector) stopLocked() {
+	if d.timer != nil {
+		d.timer.Stop()
+		d.timer = nil
 	}
 }
 
-// lookAround logs that goroutines wait behind one holder for longer than the
-// ttl. Behind those who hold permits, that is the usual case.
-func (l *Lock) lookAround() {
-	last, waited, long := l.checkStuck()
-	l.happens(l.abandonLate)
-	if !long {
+// onTimer logs a stuck wait. It is also the occasion to abandon a stale request.
+func (d *stuckDetector) onTimer(l *Lock) {
+	last, waited, stuck := d.check(l)
+	l.dispatch(l.abandonStale)
+	if !stuck {
 		return
 	}
-	behind := last.holder
-	if protocol.IsData(behind, last.remaining) {
-		behind = "data that is not a lock"
+	holder := last.holder
+	if protocol.IsData(holder, last.remaining) {
+		holder = "data that is not a lock"
 	}
 	const message = "warlock: waited longer than the TTL for the same holder; " +
 		"it may be stuck, have no expiry, or be this goroutine (locks are not reentrant)"
-	// Calls of Acquire, and permits, have a Lock each. The client's log joins their lines.
-	if first := l.logLine(message, errors.New("held by "+behind)); first != nil {
-		l.log().Warn(message, "holder", behind, "waited", waited)
+	// Each Acquire call and each permit has its own Lock, so these lines need the rate limit.
+	if first := l.log.record(message, "", errors.New("held by "+holder)); first != nil {
+		l.log.unlimited().Warn(message, "holder", holder, "waited", waited)
 	}
 }
 
-// checkStuck returns the holder and how long goroutines have waited for it, and
-// whether to log that. It arms the timer again if goroutines still wait.
-func (l *Lock) checkStuck() (last refusal, waited time.Duration, long bool) {
+// check returns the holder, how long goroutines have waited for it, and whether
+// to log that. It restarts the timer if goroutines still wait.
+func (d *stuckDetector) check(l *Lock) (last refusal, waited time.Duration, stuck bool) {
+	cfg := l.cfg
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s, last := &l.stuck, l.lastKnownLocked()
-	behind, waited := last.holder, l.Clock.Since(s.since)         // by the lock's clock, too
-	known := l.problem == nil && l.Clock.Since(last.at) < l.ttl/2 // a claim asks more often
-	same := behind != "" && behind == s.behind && s.gots == s.before
-	usual := l.limit > 0 && protocol.LimitOf(behind) > 0
-	long = !usual && len(l.line) > 0 && known && same && behind != s.warned && waited >= l.ttl
-	if long {
-		s.warned = behind
+	last, waited = l.currentHolderLocked(), cfg.Clock.Since(d.since)
+	waiting := len(l.state.waiters) > 0
+	fresh := l.last.err == nil && cfg.Clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
+	same := last.holder != "" && last.holder == d.holder && d.acquisitions == d.before
+	normal := l.limit > 0 && protocol.LimitOf(last.holder) > 0 // a wait for a permit may be long
+	stuck = waiting && fresh && same && !normal && last.holder != d.reported && waited >= cfg.ttl
+	if stuck {
+		d.reported = last.holder
 	}
-	if s.timer = nil; len(l.line) > 0 {
-		l.watchLocked()
+	if d.timer = nil; waiting {
+		d.startLocked(l)
 	}
-	return last, waited, long
+	return last, waited, stuck
 }

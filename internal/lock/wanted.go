@@ -7,19 +7,17 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// A holder that calls Wanted is notified when it blocks a waiter, and for no other reason.
+// A watchState is the part of a grant that implements Wanted.
 //
-// A waiter of the same Lock is seen in the station. Of other waiters there are only hints: a
-// renewal finds the queue not empty, or a message recalls the lock. A hint may be stale, or
-// concern a dead waiter, or one that this holder does not block. So it makes the holder ask
-// Redis (blocks.lua), and only the answer counts. If that request fails, the next renewal
-// brings another hint.
-
-// A watch is what a grant needs for Wanted. The mu of the Lock guards it.
-type watch struct {
-	enabled  bool // renewals ask whether the queue is empty
-	hinted   bool // a hint has come since Redis was last asked
-	checking bool // Redis is being asked
+// Waiters of the same Lock are visible in the local queue. For other waiters
+// there are only hints: a renewal finds the Redis queue not empty, or a recall
+// arrives. A hint may be stale, or concern a waiter that is dead or that this
+// holder does not block. So it only triggers a query (blocks.lua), whose reply
+// decides. If the query fails, the next renewal brings another hint.
+type watchState struct {
+	enabled  bool // renewals report whether the queue is empty
+	hinted   bool // a hint has arrived since the last query
+	querying bool
 }
 
 // Wanted returns a channel that is closed when h blocks a waiter.
@@ -32,7 +30,7 @@ func (h *Hold) Wanted() <-chan struct{} {
 	defer l.mu.Unlock()
 	if h.wanted == nil {
 		h.wanted = make(chan struct{})
-		if g.hold == h && l.grant == g && g.holders > 0 {
+		if g.hold == h && l.state.grant == g && g.holders > 0 {
 			l.watcher, g.watch.enabled = h, true
 			l.updateWatcherLocked()
 		}
@@ -40,8 +38,8 @@ func (h *Hold) Wanted() <-chan struct{} {
 	return h.wanted
 }
 
-// updateWatcherLocked notifies the watcher if it blocks a goroutine of this Lock, and asks
-// Redis if there is a hint of other waiters. It forgets a watcher whose hold has ended.
+// updateWatcherLocked notifies the watcher if it blocks a local waiter, and
+// queries Redis if there is a hint. It drops a watcher whose hold has ended.
 func (l *Lock) updateWatcherLocked() {
 	h := l.watcher
 	if h == nil {
@@ -50,13 +48,13 @@ func (l *Lock) updateWatcherLocked() {
 	g := h.grant
 	blocked := func(w *waiter) bool { return !w.try && g.excludes(w.mode) }
 	switch {
-	case g.hold != h || l.grant != g || g.holders == 0:
+	case g.hold != h || l.state.grant != g || g.holders == 0:
 		l.watcher = nil
-	case slices.ContainsFunc(l.line, blocked):
+	case slices.ContainsFunc(l.state.waiters, blocked):
 		l.notifyWatcherLocked()
-	case g.watch.hinted && !g.watch.checking:
-		g.watch.hinted, g.watch.checking = false, true
-		go l.checkBlocked(g, l.track())
+	case g.watch.hinted && !g.watch.querying:
+		g.watch.hinted, g.watch.querying = false, true
+		go g.queryBlocks(l.cfg.track())
 	}
 }
 
@@ -67,25 +65,26 @@ func (l *Lock) notifyWatcherLocked() {
 	}
 }
 
-// checkBlocked asks Redis whether g blocks a waiter, and notifies the watcher if so.
-func (l *Lock) checkBlocked(g *grant, done func()) {
+// queryBlocks asks Redis whether g blocks a waiter, and notifies the watcher if so.
+func (g *grant) queryBlocks(done func()) {
 	defer done()
-	ctx, cancel := context.WithTimeout(context.Background(), l.answerTime()/askShare)
+	l := g.lock
+	ctx, cancel := context.WithTimeout(context.Background(), l.cfg.replyTimeout()/refreshDivisor)
 	defer cancel()
-	var blocks bool // the request's until it has returned nil
+	var blocks bool // read it only if err is nil: otherwise the request may still write it
 	_, err := send.Wait(ctx, func() (err error) {
-		blocks, err = l.server.Blocks(ctx, g.id)
+		blocks, err = l.server.Blocks(ctx, g.remote.id)
 		return err
 	})
-	l.happens(func(do []order) []order {
-		g.watch.checking = false
-		if err == nil && blocks && l.grant == g {
-			g.watch.hinted = true // for the next holder under g
+	l.dispatch(func(do []action) []action {
+		g.watch.querying = false
+		if err == nil && blocks && l.state.grant == g {
+			g.watch.hinted = true // for the next holder of g
 			l.notifyWatcherLocked()
 		}
 		return do
 	})
 	if err != nil && g.lease.Err() == nil {
-		l.warn("warlock: Wanted could not check for waiters; retrying at the next renewal", err)
+		l.log.warn("warlock: Wanted could not check for waiters; retrying at the next renewal", err)
 	}
 }

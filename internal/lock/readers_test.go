@@ -7,18 +7,18 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The last reader unlocks when a later one is about to have Redis asked. The client does
-// not listen for the lease that has ended.
-func TestLookAfterTheLastReader(t *testing.T) {
+// The last reader unlocks just before a check for waiters starts. The client must
+// not subscribe for the lease that has ended.
+func TestCheckAfterTheLastReader(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		l := newLock(s.Client(), time.Hour, Options{})
-		l.TryLock(Read) // which needs no mailbox
-		g := l.grant
+		l.TryLock(Read) // does not subscribe
+		g := l.state.grant
 		l.Unlock(Read)
-		l.look(t.Context(), g)
+		g.checkForWaiters(t.Context())
 		time.Sleep(time.Minute)
 		if open := s.Admin.PubSubChannels(t.Context(), "*").Val(); len(open) > 0 {
-			t.Errorf("the client listens on %q for a lease that nobody has", open)
+			t.Errorf("the client is subscribed to %q for a released lease", open)
 		}
 	})
 }

@@ -1,0 +1,128 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// locked calls f with mu held. The user's Clock runs under mu and may panic, so
+// every critical section defers its unlock.
+func (l *Lock) locked(f func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f()
+}
+
+// dispatch handles a background event, such as a reply or a timer. It calls
+// event with mu held, and performs the actions that it returns.
+func (l *Lock) dispatch(event func(do []action) []action) {
+	var do []action
+	var recalled *grant
+	l.locked(func() {
+		do = l.applyLocked(event(nil))
+		recalled, l.retainer.recalled = l.retainer.recalled, nil
+	})
+	if recalled != nil {
+		l.observers.emitIsolated(Event{Kind: Recalled, Mode: recalled.mode})
+	}
+	l.start(context.Background(), do)
+	if l.afterEvent != nil {
+		l.afterEvent()
+	}
+}
+
+// applyLocked performs the actions that serve waiters. It returns those that
+// need Redis, for the caller to start after it has unlocked mu.
+func (l *Lock) applyLocked(do []action) (remote []action) {
+	remote = do[:0]
+	for _, a := range do {
+		switch a.kind {
+		case doHold:
+			if l.observers.enabled() {
+				a.waiter.result.path = a.grant.path()
+			}
+			a.waiter.result.hold = l.addHolderLocked(a.grant)
+		case doFail:
+			l.explainFailureLocked(a.waiter)
+		default:
+			l.recordLocked(a)
+			remote = append(remote, a)
+			continue
+		}
+		a.waiter.serve()
+	}
+	if has := l.state.grant != nil; has != l.hasGrant.Load() {
+		l.hasGrant.Store(has)
+	}
+	if len(l.state.waiters) == 0 {
+		l.stuck.stopLocked()
+	}
+	l.updateWatcherLocked()
+	return remote
+}
+
+// recordLocked records the effects of a that later calls must see even before a has started.
+func (l *Lock) recordLocked(a action) {
+	switch {
+	case a.kind == doWithdraw && a.pending.remote.state != cleanup.Clean:
+		l.releaser().addOrphanWaiter(a.pending.remote.id, l.last.err)
+	case a.kind == doRelease:
+		l.retainer.onReleaseLocked(a.grant)
+		if len(l.state.waiters) > 0 { // they have waited for this grant, and now wait for Redis
+			l.recordRefusalLocked(refusal{holder: a.grant.remote.id, at: l.cfg.Clock.Now()})
+			l.last.awaitedSince = cmp.Or(l.last.awaitedSince, time.Now())
+		}
+	}
+}
+
+// start performs each action on a goroutine of its own.
+func (l *Lock) start(ctx context.Context, do []action) {
+	for _, a := range do {
+		ctx, done := context.WithoutCancel(ctx), l.cfg.track()
+		go func() {
+			defer done()
+			send.GrowStack()
+			l.perform(ctx, a)
+		}()
+	}
+}
+
+func (l *Lock) perform(ctx context.Context, a action) {
+	switch a.kind {
+	case doRequest:
+		ctx, cancel := context.WithTimeout(ctx, l.cfg.replyTimeout())
+		defer cancel()
+		var r protocol.Request
+		l.locked(func() {
+			a.pending.cancel = cancel
+			r = l.nextRequestLocked(a.pending)
+		})
+		// Once sent, read the reply even past the deadline. An abandoned request
+		// could run after its release, and block the key until a second release.
+		l.request(send.WithoutDeadline(ctx), a.pending, r)
+	case doCheck:
+		a.grant.checkForWaiters(ctx)
+	case doWithdraw:
+		if a.pending.timer != nil {
+			a.pending.timer.Stop()
+		}
+		if a.pending.remote.state != cleanup.Clean {
+			l.releaser().releaseAsync(a.pending.remote)
+		} else {
+			l.releaser().forget(a.pending.remote)
+		}
+	case doRelease:
+		err := l.releaseGrant(ctx, a.grant, unlockTimeout)
+		if err != nil && !errors.Is(err, ErrLeaseLost) && !errors.Is(err, redis.ErrClosed) {
+			l.log.releaseFailed("background", err)
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// opNames has the names of each mode's operations in errors, and its methods in the log.
+var opNames = [...]struct{ lock, unlock, tryMethod, unlockMethod string }{
+	Write:  {"lock", "unlock", "TryLock", "Unlock"},
+	Read:   {"lock", "read-unlock", "TryRLock", "RUnlock"},
+	Permit: {"acquire", "release", "TryAcquire", "Release"},
+}
+
+var errUnlocked = [...]error{
+	Permit: fmt.Errorf("%w: release of a semaphore with no permit held; "+
+		"the usual cause is a Release after an Acquire or TryAcquire that failed", ErrNotHeld),
+	Write: fmt.Errorf("%w: unlock of an unlocked mutex; "+
+		"the usual cause is an Unlock after a LockContext or TryLock that failed", ErrNotHeld),
+	Read: fmt.Errorf("%w: read-unlock of a mutex that is not read-locked; "+
+		"the usual cause is an RUnlock after an RLockContext or TryRLock that failed", ErrNotHeld),
+}
+
+var (
+	errNoReply = errors.New("no reply from Redis yet")
+	errNotSent = send.NotSent(errNoReply) // the request was canceled before it was sent
+)
+
+// noReplyError returns errNoReply, with the reason if s is unreachable.
+func noReplyError(s server) error {
+	if why := s.Unreachable(); why != nil {
+		return fmt.Errorf("%w: %w", errNoReply, why)
+	}
+	return errNoReply
+}
+
+// A lastResult is what Redis last said about a lock. Errors of calls are built
+// from it, but only from the parts that a call has itself waited for.
+type lastResult struct {
+	err       error // of the last request; nil if it was granted or refused
+	refusal   refusal
+	refusals  uint64 // number of refusals so far
+	outcomes  uint64 // number of requests that have ended, in any way
+	contended bool   // the last request found a holder or other waiters
+
+	awaitedSince      time.Time // real time since which a reply is outstanding, or zero
+	unrecognizedSince time.Time // when a run of unrecognized error replies began, or zero
+}
+
+// A refusal describes the holder that a waiter had to wait for.
+type refusal struct {
+	holder    string        // ID of one holder, or "" if unknown
+	remaining time.Duration // time left of its lease; negative if it never expires
+	at        time.Time
+
+	permits, limit int // for a semaphore, the permits held and the limit, or 0 if unknown
+}
+
+// unrecognizedTimeout is how long an unrecognized error reply counts as transient.
+const unrecognizedTimeout = 3 * time.Second
+
+// record stores the outcome of a request, and reports whether err is permanent.
+func (r *lastResult) record(now time.Time, err error) (permanent bool) {
+	kind := protocol.KindOf(err)
+	if kind != protocol.KindUnrecognized {
+		r.unrecognizedSince = time.Time{}
+	} else if r.unrecognizedSince.IsZero() {
+		r.unrecognizedSince = now
+	}
+	r.err, r.awaitedSince = err, time.Time{}
+	r.outcomes++
+	return kind == protocol.KindPermanent || errors.Is(err, ErrNotDurable) ||
+		kind == protocol.KindUnrecognized && now.Sub(r.unrecognizedSince) >= unrecognizedTimeout
+}
+
+func (l *Lock) recordRefusalLocked(r refusal) {
+	if l.stuck.holder == "" { // its timer started before the first reply
+		l.stuck.holder = r.holder
+	}
+	l.last.refusal = r
+	l.last.refusals++
+}
+
+// currentHolderLocked returns the holder as far as this process knows.
+func (l *Lock) currentHolderLocked() refusal {
+	if g := l.state.grant; g != nil && g.holders > 0 {
+		return g.asRefusal()
+	}
+	return l.last.refusal
+}
+
+// asRefusal describes g as the holder that others have to wait for.
+func (g *grant) asRefusal() refusal {
+	now := g.lock.cfg.Clock.Now()
+	return refusal{holder: g.remote.id, remaining: max(0, g.lease.Deadline().Sub(now)), at: now}
+}
+
+// explainLocked stores in w.result why w does not have the lock: the holder, or
+// the error of the last request. It reports whether either is known.
+func (l *Lock) explainLocked(w *waiter) (known bool) {
+	w.result.err, w.result.refusal = nil, refusal{}
+	if l.state.grant.excludes(w.mode) {
+		w.result.refusal = l.currentHolderLocked()
+		return true
+	}
+	w.result.err = l.last.err
+	// An older refusal is still valid in the Redis queue, which reports a new holder.
+	if p := l.state.pending; p != nil && p.position > 0 || l.last.refusals >= w.firstRefusal {
+		w.result.refusal = l.last.refusal
+		return true
+	}
+	return w.result.err != nil
+}
+
+// explainFailureLocked is explainLocked for a waiter that the state machine has failed.
+func (l *Lock) explainFailureLocked(w *waiter) {
+	l.explainLocked(w)
+	if !w.try { // it fails only on a permanent error, so the holder does not matter
+		w.result.err = l.last.err
+	}
+	w.result.permanent = !w.try || protocol.IsPermanent(w.result.err)
+}
+
+// explainGiveUpLocked is explainLocked for a waiter that gives up, perhaps with
+// a request in flight. It blames Redis if nothing is known or a reply is overdue.
+func (l *Lock) explainGiveUpLocked(w *waiter) {
+	known, since := l.explainLocked(w), l.last.awaitedSince
+	overdue := !since.IsZero() && time.Since(since) >= unresponsiveAfter
+	if w.result.err == nil && (!known || overdue && !l.state.grant.excludes(w.mode)) {
+		w.result.err = errNoReply
+	}
+	w.result.err = send.WithoutRepanic(w.result.err)
+}
+
+// callError returns the error for a call that failed, or whose context is done.
+func (l *Lock) callError(w *waiter) error {
+	op, r := opNames[w.mode].lock, &w.result
+	if errors.Is(r.err, errNoReply) {
+		r.err = noReplyError(l.server)
+	}
+	if r.permanent || w.ctx.Err() == nil {
+		return l.server.WrapError(op, r.err)
+	}
+	cause, timedOut := context.Cause(w.ctx).(maxWaitError)
+	maxWait := time.Duration(cause)
+	switch {
+	case r.err != nil && timedOut:
+		return l.server.WrapError(op,
+			fmt.Errorf("%w (tried for %v): %w", ErrUnavailable, maxWait, r.err))
+	case r.err != nil:
+		return l.server.WrapContextError(w.ctx, op, r.err)
+	case timedOut:
+		err := fmt.Errorf("%w within %v", ErrNotAcquired, maxWait)
+		return l.withHolder(l.server.WrapError(op, err), r.refusal)
+	}
+	return l.withHolder(l.server.WrapContextError(w.ctx, op, nil), r.refusal)
+}
+
+// attemptsError returns the error for a call that has used all its attempts.
+func (l *Lock) attemptsError(w *waiter) error {
+	op, n := opNames[w.mode].lock, l.cfg.Attempts
+	if err := w.result.err; err != nil {
+		return l.server.WrapError(op, fmt.Errorf("%w (%d attempts): %w", ErrUnavailable, n, err))
+	}
+	err := l.server.WrapError(op, fmt.Errorf("%w in %d attempts", ErrNotAcquired, n))
+	return l.withHolder(err, w.result.refusal)
+}
+
+// A BusyErrorFunc returns an error that describes a holder: its ID, its owner,
+// and the time left of its lease, which is negative if it never expires.
+type BusyErrorFunc func(key, holder, owner string, remaining time.Duration) error
+
+// withHolder adds the holder to err, if it is known.
+func (l *Lock) withHolder(err error, r refusal) error {
+	if l.cfg.BusyError == nil || r.holder == "" {
+		return err
+	}
+	remaining := r.remaining
+	if remaining > 0 {
+		remaining = max(0, remaining-l.cfg.Clock.Since(r.at))
+	}
+	busy := l.cfg.BusyError(l.server.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
+	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
+}
+
+// occupancy returns a clause that says how full a semaphore was, or "".
+func (r refusal) occupancy() string {
+	switch {
+	case r.permits == 0:
+		return ""
+	case r.permits < r.limit:
+		return fmt.Sprintf("%d of %d permits are held, and others are queued; ", r.permits, r.limit)
+	case r.permits > r.limit:
+		return fmt.Sprintf("%d permits are held, and the limit is %d; ", r.permits, r.limit)
+	}
+	return fmt.Sprintf("%d of %d permits are held; ", r.permits, r.limit)
+}
+
+// CallWithContext runs the Redis request f, but returns early when ctx is done.
+// It wraps the error with op and the key.
+func CallWithContext(ctx context.Context, s server, op string, f func() error) error {
+	_, err := send.Wait(ctx, f)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
+		return s.WrapContextError(ctx, op, noReplyError(s))
+	}
+	return s.WrapError(op, repanic(err))
+}

@@ -1,0 +1,64 @@
+package lock
+
+import (
+	"errors"
+	"log/slog"
+
+	"github.com/warlock-go/warlock/internal/lograte"
+)
+
+// A logger logs the problems of one key that no caller gets as an error. Most
+// lines are rate limited, together with those of the client's other locks.
+type logger struct {
+	cfg *config
+	key string
+}
+
+func (l logger) unlimited() *slog.Logger { return l.cfg.CurrentLogger().With("key", l.key) }
+
+// record returns a function that writes the line, or nil if the rate limit defers it.
+func (l logger) record(message, op string, err error) (write func()) {
+	return l.cfg.logLimiter.Record(lograte.Kind{
+		Logger: l.cfg.CurrentLogger(), Clock: l.cfg.Clock, Message: message, Op: op,
+		PerKey: errors.Is(err, ErrLeaseLost),
+	}, l.key, err)
+}
+
+func (l logger) warnOp(message, op string, err error) {
+	if write := l.record(message, op, err); write != nil {
+		write()
+	}
+}
+
+func (l logger) warn(message string, err error) { l.warnOp(message, "", err) }
+
+func (l logger) requestFailed(err error) { l.warn("warlock: lock request failed; retrying", err) }
+
+func (l logger) tryFailed(op string, err error) { l.warnOp("warlock: lock attempt failed", op, err) }
+
+func (l logger) releaseFailed(op string, err error) { l.warnOp("warlock: release failed", op, err) }
+
+// LogReleaseError logs that op failed to release key, a lock that is configured like l.
+func (l *Lock) LogReleaseError(key, op string, err error) {
+	logger{l.cfg, key}.releaseFailed(op, err)
+}
+
+// votingChanges logs the quorum servers that have stopped or resumed voting.
+func (l logger) votingChanges(s server) {
+	for _, c := range s.TakeVotingChanges() {
+		if c.Err == nil {
+			l.unlimited().Info("warlock: quorum server is voting again", "server", c.Server)
+			continue
+		}
+		l.unlimited().Warn("warlock: quorum server is not voting; a majority still is",
+			"server", c.Server, "error", c.Err)
+	}
+}
+
+// subscriberError logs why notifications do not work, once per client.
+func (l logger) subscriberError() {
+	if err := l.cfg.subscriber.TakeErr(); err != nil {
+		l.unlimited().Warn("warlock: pub/sub notifications are unavailable; waiters are polling",
+			"error", err)
+	}
+}

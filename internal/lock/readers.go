@@ -1,0 +1,86 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// checkTimeout bounds a check for waiters, because the connection may be dead.
+const checkTimeout = time.Second
+
+// checkForWaiters asks Redis whether anybody waits for the read grant g. New
+// readers may join g only if nobody does, or they could starve a writer. The
+// check is a renewal, so these readers also get a full TTL.
+func (g *grant) checkForWaiters(ctx context.Context) {
+	g.subscribe()
+	ctx, cancel := context.WithTimeout(ctx, min(g.lock.cfg.replyTimeout(), checkTimeout))
+	defer cancel()
+	var waiting atomic.Bool
+	_, err := send.Wait(ctx, func() error {
+		found, err := g.renewForReader(ctx)
+		waiting.Store(found)
+		return err
+	})
+	if ctx.Err() != nil && err != nil {
+		err = errNoReply
+	}
+	g.onChecked(waiting.Load(), err)
+}
+
+// subscribe has g notified of later waiters, unless its last reader has unlocked.
+func (g *grant) subscribe() {
+	l := g.lock
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.state.grant != g {
+		return
+	}
+	if g.remote.registration == nil {
+		g.remote.registration = l.cfg.subscriber.Register(g.remote.id, l)
+	}
+	g.remote.registration.Resume(l.server)
+	g.subscribed = l.cfg.subscriber.Active()
+}
+
+// renewForReader renews g's lease for a new reader. If renewal is limited, it
+// does so only if nobody waits: queued readers must not keep a stuck one's lease alive.
+func (g *grant) renewForReader(ctx context.Context) (waiting bool, err error) {
+	cfg := g.lock.cfg
+	if cfg.RenewFor() >= 0 {
+		waiting, err = g.lease.Extend(ctx, g.lease.Deadline().Sub(cfg.Clock.Now()))
+		if waiting || err != nil {
+			return waiting, err
+		}
+	}
+	return g.lease.Extend(ctx, cfg.ttl)
+}
+
+// onChecked handles the outcome of checkForWaiters.
+func (g *grant) onChecked(waiting bool, err error) {
+	l, clock := g.lock, g.lock.cfg.Clock
+	l.dispatch(func(do []action) []action {
+		if errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrNotHeld) { // not a failure of Redis
+			do, err = l.state.onLeaseLost(g, do), nil
+		}
+		result := checkFoundWaiters
+		switch permanent := l.last.record(clock.Now(), err); {
+		case permanent:
+			return l.state.onCheckFailed(do)
+		case err != nil:
+			result = checkUnknown
+		case !waiting:
+			result, g.noWaitersAt = checkNoWaiters, clock.Now()
+		}
+		g.watch.hinted = g.watch.hinted || waiting
+		do = l.state.onChecked(g, result, do)
+		if l.state.checkDelayed {
+			clock.AfterFunc(g.checkBackoff.NextJittered(), func() { l.dispatch(l.state.onCheckDue) })
+		}
+		l.markAllWaitingLocked()
+		return do
+	})
+}

@@ -1,0 +1,229 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/lease"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// release ends the hold h or, if h is nil, one of the current holds in the given
+// mode. It waits for Redis for at most timeout, in real time. It returns a
+// hook's panic as an error.
+func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) (err error) {
+	if l.permit != nil {
+		l.permit.beginRelease()
+		if replaced := l.permit.request.result.cleanedUp; replaced != nil { // by SetLimit
+			defer awaitCleanup(replaced)
+		}
+	}
+
+	// End the hold locally. If the grant can be handed off to the next goroutine
+	// or retained, that happens here, and Redis is not involved.
+	var space [4]action
+	ended, do := l.endHold(h, mode, l.cfg.Clock.Now(), space[:0])
+	if ended.hold == nil {
+		l.start(ctx, do)
+		return l.server.WrapError(opNames[mode].unlock, errUnlocked[mode])
+	}
+
+	send.Call(func() error {
+		if ended.retained {
+			l.observers.emit(ctx, Event{Kind: Retained, Mode: ended.mode, Fence: ended.hold.fence})
+		}
+		// Otherwise the last holder releases the grant in Redis, which passes the
+		// lock to the first waiting process and notifies it.
+		err = ended.lost
+		for _, a := range do {
+			if a.kind != doRelease || a.grant != ended.hold.grant {
+				l.start(ctx, []action{a})
+			} else if releaseErr := l.releaseGrant(ctx, a.grant, timeout); err == nil {
+				err = releaseErr
+			}
+		}
+		return err
+	}, func(err error) { l.observers.released(ctx, ended, err) }) // even if a hook calls Goexit
+	return err
+}
+
+// unlockTimeout bounds how long an unlock without a context waits for Redis.
+const unlockTimeout = time.Second
+
+// Unlock unlocks l. It panics if l is not locked, and logs any other error.
+func (l *Lock) Unlock(mode Mode) {
+	l.checkInitialized()
+	switch err := repanic(l.release(context.Background(), nil, mode, unlockTimeout)); {
+	case errors.Is(err, ErrNotHeld):
+		panic(err)
+	case err != nil:
+		l.log.releaseFailed(opNames[mode].unlockMethod, err)
+	}
+}
+
+// UnlockContext is like Unlock, but returns errors and waits up to the TTL.
+func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
+	l.checkInitialized()
+	return repanic(l.release(ctx, nil, mode, l.cfg.replyTimeout()))
+}
+
+// UnlockNoPanic is UnlockContext for a writer, but returns a hook's panic as an error.
+func (l *Lock) UnlockNoPanic(ctx context.Context) error {
+	return l.release(ctx, nil, Write, l.cfg.replyTimeout())
+}
+
+// Rollback is UnlockNoPanic for a writer that never used the lock. It skips MinHold.
+func (l *Lock) Rollback(ctx context.Context) error {
+	l.locked(func() {
+		if l.state.hasWriter() {
+			l.state.grant.uses--
+		}
+	})
+	return l.UnlockNoPanic(ctx)
+}
+
+// unlock ends h, and no other hold.
+func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
+	return repanic(h.grant.lock.release(ctx, h, h.grant.mode, timeout))
+}
+
+// discardHold unlocks in the background for a waiter that was served but will
+// not use the lock. The channel is closed when that is done.
+func (w *waiter) discardHold() <-chan struct{} {
+	h, done := w.result.hold, make(chan struct{})
+	g, l := h.grant, h.grant.lock
+	l.locked(func() {
+		g.uses--
+		if l.observers.enabled() && !w.observed.acquired { // no Acquired event, so no Released
+			g.holdStarts = slices.Insert(g.holdStarts, 0, time.Time{})
+		}
+	})
+	go func() {
+		defer close(done)
+		err := l.release(context.Background(), h, g.mode, unlockTimeout)
+		if err != nil && !errors.Is(err, ErrLeaseLost) {
+			l.log.releaseFailed("background", err)
+		}
+		if l.afterEvent != nil {
+			l.afterEvent()
+		}
+	}()
+	return done
+}
+
+// An endedHold describes one goroutine's hold when it ends.
+type endedHold struct {
+	hold     *Hold
+	mode     Mode
+	start    time.Time // when it began, or zero if observers were not told
+	lost     error     // why a reader's lease had already ended, if it had
+	retained bool      // the grant is now idle
+}
+
+// endedLocked returns the endedHold for a holder of h. Readers cannot be told
+// apart, so it uses the earliest start time.
+func (h *Hold) endedLocked() endedHold {
+	g := h.grant
+	ended := endedHold{hold: h, mode: g.mode}
+	if len(g.holdStarts) > 0 {
+		ended.start, g.holdStarts = g.holdStarts[0], g.holdStarts[1:]
+	}
+	return ended
+}
+
+// endHold passes an unlock to the state machine, and returns the actions that
+// need Redis. ended.hold is nil if the lock was not held.
+func (l *Lock) endHold(
+	h *Hold, mode Mode, now time.Time, do []action,
+) (ended endedHold, remote []action) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.state.hasWriter() { // for a writer, keepGrantLocked checks the lease
+		do = l.refreshLocked(now, do)
+	}
+	g := l.grantToUnlockLocked(h, mode)
+	if g == nil {
+		return ended, l.applyLocked(do)
+	}
+	ended = g.hold.endedLocked()
+	if own := cmp.Or(h, g.hold).grant; own != l.state.grant {
+		ended.lost = l.server.WrapError(opNames[mode].unlock, own.lease.Err())
+	}
+	keep := ended.lost == nil && g.holders == 1 && l.keepGrantLocked(g, now)
+	do = l.applyLocked(l.state.onUnlock(g, !keep, do))
+	ended.retained = keep && g.holders == 0
+	return ended, do
+}
+
+// grantToUnlockLocked returns the grant that an unlock applies to, or nil.
+// RUnlock cannot tell readers apart, so it picks a lost grant first. That way a
+// valid lease is never released while one of its readers is still working.
+func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
+	switch g := l.state.grant; {
+	case h != nil && h.grant.hold == h && h.grant.holders > 0:
+		return h.grant
+	case h != nil && mode != Read: // already unlocked, and perhaps held by another goroutine
+		return nil
+	case mode == Read && len(l.state.lostReads) > 0:
+		return l.state.lostReads[0]
+	case g != nil && g.holders > 0 && g.mode == mode:
+		return g
+	}
+	return nil
+}
+
+// releaseGrant ends g's lease and releases the lock in Redis. It waits for at
+// most timeout, and not past the lease's deadline.
+func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration) (err error) {
+	defer func() { l.onReleased(g, err) }() // even if a hook calls Goexit
+	if g.retention.idle && l.observers.enabled() {
+		l.observers.emitIsolated(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.fence})
+	}
+	deadline := g.lease.Deadline()
+	err = g.lease.Release()
+	switch {
+	case errors.Is(err, lease.ErrTaken) && g.remote.state != cleanup.Unknown:
+		l.releaser().forget(g.remote) // nothing of it is left in Redis
+	case err != nil: // the lease is lost, but the key may outlive it
+		l.releaser().releaseAsync(g.remote)
+	default:
+		if l.cfg.Clock == RealClock { // a fake clock is unrelated to network latency
+			timeout = min(timeout, time.Until(deadline))
+		}
+		err = l.releaser().release(ctx, g, deadline, timeout)
+	}
+	if errors.Is(err, protocol.ErrNotHeld) {
+		err = lease.ErrTaken
+	}
+	if err == nil || send.IsPanic(err) {
+		return err
+	}
+	return l.server.WrapError(opNames[g.mode].unlock, err)
+}
+
+// onReleased handles the end of releaseGrant. Retries may go on in the background.
+func (l *Lock) onReleased(g *grant, err error) {
+	var released chan struct{}
+	l.dispatch(func(do []action) []action {
+		if g.forgetTimer != nil {
+			g.forgetTimer.Stop()
+		}
+		replied := err == nil || errors.Is(err, ErrLeaseLost)
+		if p := l.state.pending; replied && (p == nil || !p.inFlight) {
+			l.last.awaitedSince = time.Time{}
+		}
+		do = l.state.onReleased(do)
+		if l.state.releasing == 0 {
+			released, l.released = l.released, nil
+		}
+		return do
+	})
+	if released != nil {
+		close(released)
+	}
+}

@@ -1,0 +1,210 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A releaser removes a Lock's IDs from Redis, as holders or as waiters, and
+// keeps trying if that fails. Its methods do not need Lock.mu.
+//
+//  1. A release that fails or is denied goes to the client's ReleaseQueue, which
+//     retries it until the lease or the queue position must have expired.
+//  2. Until then the ID is an orphan (see orphan.go).
+//  3. If a request of the ID may still run, the ID is released once more later.
+type releaser struct{ lock *Lock }
+
+func (l *Lock) releaser() releaser { return releaser{l} }
+
+const (
+	// firstReleaseTimeout bounds a release's first request. After that, the
+	// caller waits for the ReleaseQueue.
+	firstReleaseTimeout = time.Second
+
+	// cancelGrace is how long an unlock still waits for Redis once its context is done.
+	cancelGrace = time.Second
+)
+
+var errReleaseTimeout = errors.New(
+	"timed out waiting for Redis: the lock will be free when its lease expires")
+
+// release releases g, whose lease would have expired at deadline. It waits for
+// at most timeout, and at most cancelGrace after ctx is done.
+func (r releaser) release(
+	ctx context.Context, g *grant, deadline time.Time, timeout time.Duration,
+) (err error) {
+	cfg, req := r.lock.cfg, g.newRelease()
+	retryFor := max(cfg.ttl, cfg.Clock.Until(deadline)) // the key expires later than the lease
+	send.Call(func() error {
+		return r.sendAndWait(ctx, g.remote.id, req, retryFor, timeout)
+	}, func(outcome error) {
+		remote := g.remote
+		if err = outcome; send.IsHookFailure(err) { // the release may not have been sent
+			remote.state = cleanup.Unknown
+		}
+		r.forget(remote)
+	})
+	if protocol.IsReleaseDone(err) {
+		return err
+	}
+	if send.IsUnanswered(err) {
+		err = errReleaseTimeout
+	}
+	if ctxErr := ctx.Err(); ctxErr != nil {
+		return fmt.Errorf("%w: %w", err, ctxErr)
+	}
+	return err
+}
+
+// newRelease returns the cheapest kind of release that is correct for g.
+//
+// With MinHold, an early release leaves the key to expire in Redis, so no process
+// has to stay alive for it. The key gets a different ID, so that a late renewal
+// or notification for g cannot affect it.
+func (g *grant) newRelease() *protocol.Release {
+	cfg, server, used := g.lock.cfg, g.lock.server, g.hold.fence
+	if used+fewTokens >= g.lastToken { // the clock passes the unused tokens during the release
+		used = 0
+	}
+	if cfg.MinHold > 0 && g.uses > 0 {
+		if end := g.lastUse.Add(cfg.MinHold); cfg.Clock.Until(end) > 0 {
+			left := func() time.Duration { return cfg.Clock.Until(end) }
+			return server.NewMinHoldRelease(g.remote.id, left)
+		}
+	}
+	if g.uncontended && g.mode == Write && used == 0 {
+		return server.NewUncontendedRelease(g.remote.id)
+	}
+	return server.NewRelease(g.remote.id, used)
+}
+
+// sendAndWait sends req. If that fails, it has req retried in the background for
+// retryFor, and waits for the outcome as long as release allows.
+func (r releaser) sendAndWait(
+	ctx context.Context, id string, req *protocol.Release, retryFor, timeout time.Duration,
+) error {
+	deadline := time.Now().Add(timeout)
+	graceOver, stop := afterCancelGrace(ctx)
+	defer stop()
+	late, err := r.sendOnce(ctx, req, min(timeout, firstReleaseTimeout))
+	switch {
+	case late == nil && protocol.IsPermanentDenial(err):
+		r.addOrphan(id, protocol.AsTransient(err))
+		r.retry(id, req, retryFor, func(error) {})
+		return err
+	case late == nil && protocol.IsReleaseDone(err):
+		if err != nil {
+			r.removeOrphan(id, err)
+		}
+		return err
+	case send.IsUnanswered(err): // the next caller must not mistake our timeout for its own
+		r.addOrphan(id, errNotReleased)
+	default:
+		r.addOrphan(id, err)
+	}
+	outcome := make(chan error, 1)
+	done := func(err error) { outcome <- err }
+	if late == nil {
+		r.retry(id, req, retryFor, done)
+	} else {
+		go r.retryAfter(late, id, req, retryFor, done)
+	}
+	limit, cancel := context.WithDeadline(context.Background(), deadline)
+	defer cancel()
+	select {
+	case err = <-outcome:
+	case <-limit.Done():
+	case <-graceOver:
+	}
+	return err
+}
+
+// afterCancelGrace returns a channel that is closed cancelGrace after ctx is
+// done, unless stop is called before ctx is done.
+func afterCancelGrace(ctx context.Context) (_ <-chan struct{}, stop func() bool) {
+	if ctx.Done() == nil {
+		return nil, func() bool { return false }
+	}
+	closed := make(chan struct{})
+	return closed, context.AfterFunc(ctx, func() {
+		time.AfterFunc(cancelGrace, func() { close(closed) })
+	})
+}
+
+// sendOnce sends req, even if ctx is done, and waits for at most timeout. If the
+// request is still in flight then, late delivers its outcome.
+func (r releaser) sendOnce(
+	ctx context.Context, req *protocol.Release, timeout time.Duration,
+) (late <-chan error, err error) {
+	limited := send.WithDetachedTimeout(ctx, timeout)
+	defer limited.Stop()
+	if r.lock.server.HonorsDeadline() {
+		return nil, req.Try(limited)
+	}
+	return send.Wait(limited, func() error { return req.Try(context.WithoutCancel(ctx)) })
+}
+
+// retryAfter waits for the request in flight, and calls retry if that fails.
+func (r releaser) retryAfter(
+	late <-chan error, id string, req *protocol.Release, retryFor time.Duration, done func(error),
+) {
+	if err := <-late; protocol.IsReleaseDone(err) && !protocol.IsPermanentDenial(err) {
+		r.removeOrphan(id, err)
+		done(err)
+	} else {
+		r.retry(id, req, retryFor, done)
+	}
+}
+
+// retry adds the release of the orphan id to the ReleaseQueue. It calls done
+// with the outcome, or with the first permanent denial, after which retries go on.
+func (r releaser) retry(id string, req *protocol.Release, retryFor time.Duration, done func(error)) {
+	l := r.lock
+	l.cfg.releases.AddAndFollow(req, 0, retryFor, func(err error) {
+		if protocol.IsPermanentDenial(err) {
+			r.markOrphanDenied(id, err)
+		} else {
+			r.removeOrphan(id, err)
+		}
+		done(err)
+	}, func() {
+		r.removeOrphan(id, nil) // released or expired
+		l.dispatch(l.state.onCheckDue)
+	})
+}
+
+// releaseAsync releases an ID that nobody uses any more, in the background.
+func (r releaser) releaseAsync(remote remoteID) {
+	l := r.lock
+	r.addOrphan(remote.id, nil)
+	r.retry(remote.id, l.server.NewRelease(remote.id, 0), l.cfg.ttl, func(err error) {
+		if err != nil && !errors.Is(err, protocol.ErrNotHeld) && !errors.Is(err, redis.ErrClosed) {
+			l.log.releaseFailed("cleanup", err)
+		}
+		r.forget(remote)
+		l.dispatch(l.state.onCheckDue) // this ID may be the waiter that local readers wait for
+	})
+}
+
+// forget drops the client's records of an ID that was released, or needs no release.
+func (r releaser) forget(remote remoteID) {
+	l := r.lock
+	if remote.registration != nil {
+		remote.registration.Unregister()
+	}
+	l.server.End(remote.id)
+	l.cfg.releases.RepeatIfUnknown(remote.state, l.cfg.ttl, func() *protocol.Release {
+		return l.server.NewRelease(remote.id, 0)
+	})
+	if remote.cleanedUp != nil {
+		close(remote.cleanedUp)
+	}
+}

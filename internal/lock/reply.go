@@ -1,0 +1,212 @@
+package lock
+
+import (
+	"errors"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/notify"
+	"github.com/warlock-go/warlock/internal/protocol"
+)
+
+// A waiter repeats its request even while it expects a notification. At a third
+// of the TTL, its queue position survives two failed requests. The maximum lets
+// it notice within 5 s that a key was deleted by hand.
+const (
+	refreshDivisor     = 3
+	maxRefreshInterval = 4 * time.Second
+)
+
+// pollBackoff paces a waiter that gets no notifications. It notices the end of
+// a short hold quickly, and sends few requests during a long one.
+var pollBackoff = backoff.New(4*time.Millisecond, 128*time.Millisecond)
+
+// onReply handles the outcome of p's request: granted, refused, or unknown
+// (err). orphanErr is set if an orphan of this client caused the refusal.
+func (l *Lock) onReply(p *pendingAcquire, reply protocol.Grant, orphanErr, err error) {
+	l.log.votingChanges(l.server)
+	willNotify := err == nil && !reply.Granted && p.subscribed &&
+		p.remote.registration.OnRefusal(reply, p.subscription)
+	permanent := false
+	l.dispatch(func(do []action) []action {
+		defer l.endInlineLocked(p)
+		now := l.cfg.Clock.Now()
+		p.remote.state.Merge(cleanup.StateAfter(reply, err))
+		l.releaseReplacedLocked(p)
+		if l.state.pending != p { // it was abandoned
+			return append(do, action{kind: doWithdraw, pending: p})
+		}
+		if err == nil {
+			p.channel = ""
+		}
+		if err == nil && reply.Granted {
+			if do, err = l.acceptLocked(p, reply, do); err == nil {
+				return do
+			}
+		}
+		if permanent = l.last.record(now, err); permanent {
+			return l.onPermanentErrorLocked(p, do)
+		}
+		if err != nil {
+			reply.Remaining = -1 // unknown
+			do = l.state.onTransientError(p, do)
+		} else {
+			do = l.onRefusedLocked(p, reply, orphanErr, now, do)
+		}
+		return l.keepWaitingLocked(p, reply.Remaining, willNotify && reply.HandsOff, do)
+	})
+	// After errNoReply, the caller has left or the outageMonitor logs.
+	if err != nil && !permanent && !errors.Is(err, errNoReply) && l.hasWaiters() {
+		l.log.requestFailed(err)
+	}
+	l.log.subscriberError()
+}
+
+func (l *Lock) hasWaiters() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.state.waiters) > 0
+}
+
+// releaseReplacedLocked releases p's earlier IDs. A failed call, or the release
+// of the permit, waits for that, so a process that exits then leaves nothing in Redis.
+func (l *Lock) releaseReplacedLocked(p *pendingAcquire) {
+	for _, old := range p.replaced {
+		if len(l.state.waiters) > 0 {
+			l.state.waiters[0].result.cleanedUp = old.cleanedUpLocked()
+		}
+		l.releaser().releaseAsync(old)
+	}
+	p.replaced = nil
+}
+
+// acceptLocked handles a reply that grants the lock. It fails if too few
+// replicas have the grant, or if the lease has already expired.
+func (l *Lock) acceptLocked(p *pendingAcquire, reply protocol.Grant, do []action) ([]action, error) {
+	if reply.NotDurable != nil {
+		return do, reply.NotDurable
+	}
+	uncontended := p.round <= 1 && p.position == 0 && p.remote.state != cleanup.Unknown
+	return l.newGrantLocked(p, reply.Token, uncontended, do)
+}
+
+// onRefusedLocked handles a refusal. One that an orphan caused counts as a
+// transient error, although p has its position in the queue.
+func (l *Lock) onRefusedLocked(
+	p *pendingAcquire, reply protocol.Grant, orphanErr error, now time.Time, do []action,
+) []action {
+	l.last.contended, p.position = true, reply.Position
+	if orphanErr != nil {
+		l.last.err, l.last.refusal = orphanErr, refusal{}
+		return l.state.onTransientError(p, do)
+	}
+	l.recordRefusalLocked(refusal{reply.Holder, reply.Remaining, now, reply.Permits, p.limit})
+	return l.state.onRefused(p, do)
+}
+
+func (l *Lock) onPermanentErrorLocked(p *pendingAcquire, do []action) []action {
+	if len(l.state.waiters) > 0 {
+		first := l.state.waiters[0]
+		if p.remote.state != cleanup.Clean { // the goroutine's next call must not run into this ID
+			first.result.cleanedUp = p.remote.cleanedUpLocked()
+		}
+		if errors.Is(l.last.err, ErrNotDurable) { // a try waits for one reply at most
+			do = l.state.failTries(func(w *waiter) bool { return w != first }, do)
+		}
+	}
+	return l.state.onPermanentError(p, do)
+}
+
+// keepWaitingLocked schedules p's next request, if p is still needed. remaining
+// is what is left of the holder's lease, or negative if unknown or unlimited.
+// willNotify says that Redis will notify p of its grant.
+func (l *Lock) keepWaitingLocked(
+	p *pendingAcquire, remaining time.Duration, willNotify bool, do []action,
+) []action {
+	if l.state.waitsInRedis(p) {
+		p.remote.registration.Resume(l.server) // the subscriber signals p when it becomes active
+		if delay := l.retryDelayLocked(p, remaining, willNotify); p.timer != nil {
+			p.timer.Reset(delay)
+		} else {
+			p.timer = l.cfg.Clock.AfterFunc(delay, func() {
+				l.dispatch(func(do []action) []action { return l.state.onRetryDue(p, do) })
+			})
+		}
+		do = l.processSignalsLocked(p, do)
+	}
+	l.markAllWaitingLocked()
+	return do
+}
+
+func (l *Lock) retryDelayLocked(
+	p *pendingAcquire, remaining time.Duration, willNotify bool,
+) time.Duration {
+	delay := min(l.cfg.ttl/refreshDivisor, maxRefreshInterval)
+	if l.cfg.Clock.Since(p.sent) >= delay { // the reply was so slow that the next request is due
+		delay = 0
+	}
+	polls := !willNotify || !l.cfg.subscriber.Active() || l.cfg.RetryInterval > 0
+	if l.permit != nil {
+		polls = l.permit.poller.shouldPoll(polls)
+	}
+	if polls {
+		delay = min(delay, p.backoff.NextJittered())
+	}
+	if remaining >= 0 { // the holder's lease may expire then; Redis counts whole milliseconds
+		delay = min(delay, remaining+time.Millisecond)
+	}
+	return delay
+}
+
+// markAllWaitingLocked makes all queued goroutines emit their Waiting event.
+func (l *Lock) markAllWaitingLocked() {
+	if !l.observers.enabled() {
+		return
+	}
+	if len(l.state.waiters) > 0 && l.state.pending != nil {
+		l.state.waiters[0].result.refusal = l.last.refusal
+	}
+	for _, w := range l.state.waiters {
+		l.observers.markWaitingLocked(w)
+	}
+}
+
+// OnSignal handles a notification for one of l's IDs. It does not block.
+func (l *Lock) OnSignal(id string, s notify.Signal) {
+	l.dispatch(func(do []action) []action {
+		if g := l.state.grant; g != nil && g.remote.id == id {
+			return l.retainer.onRecallLocked(g, s, do)
+		}
+		p := l.state.pending
+		if p == nil || p.remote.id != id {
+			return do
+		}
+		// With Replicas, only a reply can show that a grant is durable.
+		if s.Round != 0 && s.Round == p.round && l.cfg.Replicas == 0 {
+			p.grantedToken = s.Token
+		} else {
+			p.signaled = true
+		}
+		if p.inFlight {
+			return do
+		}
+		return l.processSignalsLocked(p, do)
+	})
+}
+
+// processSignalsLocked acts on the notifications that p has received since its
+// last request, which must not be in flight.
+func (l *Lock) processSignalsLocked(p *pendingAcquire, do []action) []action {
+	if p.grantedToken != 0 {
+		granted, err := l.newGrantLocked(p, p.grantedToken, false, do)
+		if err == nil {
+			return granted
+		}
+		p.signaled = true // the lease has already expired
+	}
+	if p.signaled {
+		return l.state.onRetryDue(p, do)
+	}
+	return do
+}

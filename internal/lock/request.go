@@ -1,0 +1,255 @@
+package lock
+
+import (
+	"context"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A pendingAcquire is the process's attempt to get a grant, from its first
+// request until it is granted or withdrawn. It belongs to no goroutine: if the
+// first waiter gives up, the next one inherits it. Lock.mu guards it.
+//
+// Invariants:
+//
+//  1. At most one request is in flight, and all use the same ID. So a retry
+//     after a lost reply finds that its ID already holds the lock.
+//  2. A lease counts from before its request was sent. A reply that arrives
+//     after the lease would have expired grants nothing.
+//  3. A grant notification counts only if it names the last request, and only
+//     after that request's reply. So no request of the ID is in flight when the
+//     lock is released.
+type pendingAcquire struct {
+	// The state machine uses only these three fields.
+	mode     Mode
+	inFlight bool
+	queued   bool // it is or may be in the Redis queue
+
+	remote   remoteID
+	channel  string // set until Redis has said whether the client may publish there
+	retains  bool   // the ID asks to be notified of other requests (see retainer)
+	limit    int    // the limit encoded in the ID, for a permit
+	position int64  // in the Redis queue, or 0
+
+	// replaced are earlier IDs, which encode an old limit. They keep the queue
+	// position until the new ID has its first reply.
+	replaced []remoteID
+
+	// The last request.
+	round        int64     // its sequence number, or 0 if requests do not queue
+	sent         time.Time // on the lock's Clock
+	sentReal     time.Time
+	reserve      int64   // number of extra fencing tokens that it asked for
+	subscribed   bool    // the subscriber was active when it was sent
+	subscription int64   // number of the subscription at that time
+	inline       *waiter // the waiter whose goroutine is sending it, if any
+	cancel       func()  // stops waiting for the reply; nil if inline
+	grantedToken int64   // token from a grant notification for it, or 0
+	signaled     bool    // another notification has arrived since it was sent
+
+	backoff backoff.Backoff
+	timer   clockwork.Timer // schedules the next request; nil until needed
+
+	space [1]action // saves an allocation for the action that follows the grant
+}
+
+// A remoteID is an acquisition's ID, and what must be cleaned up when it ends.
+type remoteID struct {
+	id           string
+	registration registration // nil until a request queues or retains
+	state        cleanup.RemoteState
+	cleanedUp    chan struct{} // if not nil, closed when nothing of the ID is left in Redis
+}
+
+func (r *remoteID) cleanedUpLocked() <-chan struct{} {
+	if r.cleanedUp == nil {
+		r.cleanedUp = make(chan struct{})
+	}
+	return r.cleanedUp
+}
+
+// detached returns r without the channel that a caller may be waiting on.
+func (r remoteID) detached() remoteID {
+	r.cleanedUp = nil
+	return r
+}
+
+// request sends r and passes the outcome to onReply. Before it accepts a
+// refusal, it retries briefly if the holder is only an orphan of this client
+// (retryPastOrphans) or an idle grant of another (retryWhileRecalled).
+func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Request) {
+	defer l.cfg.track()()
+	var reply protocol.Grant
+	var orphanErr error
+	send.Call(func() (err error) {
+		reply, orphanErr, err = l.retryPastOrphans(ctx, p, r)
+		return err
+	}, func(err error) {
+		if err == nil || !l.moveToBackground(ctx, p) {
+			l.onReply(p, reply, orphanErr, err)
+		}
+	})
+}
+
+// retryWhileRecalled sends r. If Redis has recalled the lock from a process
+// that may only be retaining it, it polls for up to recallTimeout.
+func (l *Lock) retryWhileRecalled(
+	ctx context.Context, p *pendingAcquire, r protocol.Request,
+) (protocol.Grant, error) {
+	delays := backoff.New(minRecallPoll, maxRecallTimeout)
+	for start := time.Now(); ; r = l.nextRequest(p) {
+		reply, err := l.roundTrip(ctx, p, r)
+		switch {
+		case ctx.Err() == nil || err == nil:
+		case send.IsNotSent(err):
+			err = errNotSent
+		default:
+			err = errNoReply
+		}
+		delay := delays.Next()
+		if err != nil || !reply.Recalled || time.Since(start)+delay > l.cfg.recallTimeout() {
+			return reply, err
+		}
+		<-time.After(delay)
+	}
+}
+
+// roundTrip runs the acquire script. If that finds that the client may not
+// publish, it runs the script again with an ID that says so.
+func (l *Lock) roundTrip(
+	ctx context.Context, p *pendingAcquire, r protocol.Request,
+) (protocol.Grant, error) {
+	if r.Round > 0 {
+		l.cfg.outage.begin(l.cfg)
+		defer l.cfg.outage.end()
+	}
+	reply, err := l.server.Acquire(ctx, r)
+	if err == nil && r.Channel != "" {
+		l.cfg.subscriber.PublishChecked(reply.CannotPublish)
+	}
+	if reply.CannotPublish != nil {
+		l.log.subscriberError()
+		l.locked(func() { l.newIDLocked(p) })
+		return l.server.Acquire(ctx, l.nextRequest(p))
+	}
+	return reply, err
+}
+
+func (l *Lock) nextRequest(p *pendingAcquire) protocol.Request {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.nextRequestLocked(p)
+}
+
+// nextRequestLocked builds the next request of p, and records it as sent.
+func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
+	if p.remote.id != "" && p.limit != l.limit { // a new ID takes over the queue position
+		p.replaced = append(p.replaced, p.remote.detached())
+		p.remote = remoteID{cleanedUp: p.remote.cleanedUp}
+	}
+	if p.remote.id == "" {
+		retains := l.retainer.worthwhileLocked(l.cfg)
+		if l.newIDLocked(p); retains {
+			p.retains, p.remote.id = true, protocol.RetainingID(p.remote.id)
+		}
+	}
+	if p.queued {
+		p.round++
+	}
+	if p.timer != nil { // a notification may have cut the delay short
+		p.timer.Stop()
+	}
+	l.subscribeLocked(p)
+	p.reserve = l.tokensToReserveLocked(p)
+	p.signaled, p.grantedToken = false, 0
+	subscription, check := l.cfg.subscriber.Subscription()
+	p.subscription = subscription
+	p.sent, p.sentReal = l.cfg.Clock.Now(), time.Now()
+	if l.last.awaitedSince.IsZero() {
+		l.last.awaitedSince = p.sentReal
+	}
+	return protocol.Request{
+		ID: p.remote.id, Mode: p.mode, TTL: l.cfg.ttl, Reserve: p.reserve, Limit: l.limit,
+		Round: p.round, Position: p.position, CheckSubscribed: p.subscribed && check,
+		Channel: p.channel, Contended: l.last.contended,
+	}
+}
+
+// subscribeLocked registers p for notifications before a request that may cause
+// one. It starts the subscriber only for retention: a free lock needs none.
+func (l *Lock) subscribeLocked(p *pendingAcquire) {
+	sub, r := l.cfg.subscriber, &p.remote
+	if r.registration == nil && (p.queued || p.retains) {
+		r.registration = sub.Register(r.id, l)
+	}
+	if r.registration != nil && (p.retains || sub.Active()) {
+		r.registration.Resume(l.server)
+	}
+	p.subscribed = r.registration != nil && sub.Active()
+	if l.cfg.mayRetain() { // not earlier, or the signal that it is active could pass for a recall
+		sub.KeepActive(l.server, l.cfg.maxIdle())
+	}
+}
+
+// newIDLocked gives p a new ID, and cleans up the previous one, if any.
+func (l *Lock) newIDLocked(p *pendingAcquire) {
+	if p.remote.state != cleanup.Clean {
+		l.releaser().releaseAsync(p.remote.detached())
+	} else if p.remote.registration != nil {
+		p.remote.registration.Unregister()
+	}
+	p.remote, p.retains = remoteID{cleanedUp: p.remote.cleanedUp}, false
+	label := l.cfg.label
+	if p.limit = l.limit; l.limit > 0 {
+		label = protocol.PermitLabel(label, l.limit)
+	}
+	p.remote.id, p.channel = l.cfg.subscriber.NewID(label)
+	if p.backoff = pollBackoff; l.cfg.RetryInterval > 0 {
+		p.backoff = backoff.New(l.cfg.RetryInterval, l.cfg.RetryInterval)
+	}
+}
+
+// abandonStale abandons a request that has had no reply for replyTimeout. If a
+// waiter is sending it inline, that waiter queues again when the request returns.
+func (l *Lock) abandonStale(do []action) []action {
+	p := l.state.pending
+	if p == nil || !p.inFlight || time.Since(p.sentReal) < l.cfg.replyTimeout() {
+		return do
+	}
+	if p.inline != nil {
+		do = l.state.onGiveUp(p.inline, do)
+	}
+	return l.state.onAbandoned(p, do)
+}
+
+// cancelUnneeded cancels the request in flight if no waiter is left. Otherwise
+// an unresponsive Redis would pin a goroutine for every key ever requested.
+func (l *Lock) cancelUnneeded() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if p := l.state.pending; p != nil && p.inFlight && len(l.state.waiters) == 0 && p.cancel != nil {
+		p.cancel()
+	}
+}
+
+// withdrawalLocked takes the actions that follow a waiter's giving up. It
+// returns a channel that is closed when the process has left the Redis queue,
+// or nil if other waiters remain or Redis is failing.
+func (l *Lock) withdrawalLocked(do []action) <-chan struct{} {
+	p := l.state.pending
+	for _, a := range do {
+		if a.kind == doWithdraw {
+			p = a.pending
+		}
+	}
+	if p == nil || len(l.state.waiters) > 0 || l.last.err != nil {
+		return nil
+	}
+	return p.remote.cleanedUpLocked()
+}

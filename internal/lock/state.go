@@ -1,0 +1,404 @@
+package lock
+
+import "slices"
+
+// A state is the state machine of a Lock. It decides which goroutine is next,
+// when to send a request, and when to release the grant.
+//
+// It is pure: it uses no Redis, no clock and no goroutine. Each event is a
+// method that records one fact, calls advance, and appends the resulting
+// actions to its argument do. TestStateAllInterleavings explores every order of
+// events. The zero value is an unused lock. It is not safe for concurrent use.
+type state struct {
+	waiters []*waiter       // the local queue, in call order
+	tries   int             // number of waiters with try set
+	grant   *grant          // nil if the process does not hold the lock
+	pending *pendingAcquire // nil if it is not acquiring the lock
+
+	lostReads    []*grant // read grants whose leases ended, but that still have holders
+	releasing    int      // number of releases in flight
+	checking     bool     // a check for waiting writers is in flight (see readers.go)
+	checkDelayed bool     // the last check found some or failed, so the next waits for a timer
+	lastFailed   bool     // the last request failed, so a try needs a new one
+}
+
+// An action is something that the state machine wants done.
+type action struct {
+	kind    actionKind
+	waiter  *waiter         // for doHold and doFail
+	grant   *grant          // for doHold, doRelease and doCheck
+	pending *pendingAcquire // for doRequest and doWithdraw
+}
+
+type actionKind int
+
+const (
+	doHold     actionKind = iota + 1 // make the waiter a holder of the grant
+	doFail                           // fail the waiter's call
+	doRequest                        // send the acquire script
+	doWithdraw                       // leave the Redis queue
+	doRelease                        // release the grant in Redis
+	doCheck                          // renew a read grant, to learn whether others wait
+)
+
+// advance applies the rules until none has anything left to do.
+func (s *state) advance(do []action) []action {
+	// 1. Waiters get the lock in order, for as long as the grant admits them.
+	for len(s.waiters) > 0 && s.grant.admits(s.waiters[0].mode) {
+		do = s.serveFirst(do)
+	}
+	// 2. A grant without holders is released if it is finished or in anybody's way.
+	if g := s.grant; g != nil && g.holders == 0 && (g.finished || g.wanted || len(s.waiters) > 0) {
+		s.grant = nil
+		do = s.release(g, do)
+	}
+	// 3. The process requests what the first waiter needs, and nothing else.
+	if p := s.pending; p != nil && !p.inFlight && !s.needs(p.mode) {
+		s.pending = nil
+		do = append(do, action{kind: doWithdraw, pending: p})
+	}
+	do = s.requestForFirst(do)
+	// 4. A try fails unless a reply in flight may still serve it. It never fails
+	// because of a reply that came before it did.
+	if failed := s.failTries(s.isBusy, do); len(failed) > len(do) {
+		return s.advance(failed)
+	}
+	return do
+}
+
+// admits reports whether one more goroutine may hold g in the given mode. g may be nil.
+func (g *grant) admits(mode Mode) bool {
+	switch {
+	case g == nil || g.mode != mode || g.finished:
+		return false
+	case mode != Read:
+		return g.holders == 0
+	}
+	return !g.wanted && !g.needsCheck
+}
+
+// excludes reports whether the current holders of g conflict with mode. g may be nil.
+func (g *grant) excludes(mode Mode) bool {
+	return g != nil && g.holders > 0 && (g.mode != Read || mode != Read)
+}
+
+func (s *state) serveFirst(do []action) []action {
+	do = append(do, action{kind: doHold, waiter: s.waiters[0], grant: s.grant})
+	s.grant.holders++
+	s.remove(0)
+	return do
+}
+
+// serveReaders serves the readers at the front, which have waited for the same reply.
+func (s *state) serveReaders(do []action) []action {
+	for len(s.waiters) > 0 && s.waiters[0].mode == Read {
+		do = s.serveFirst(do)
+	}
+	return do
+}
+
+// failTries fails the tries for which match returns true.
+func (s *state) failTries(match func(w *waiter) bool, do []action) []action {
+	if s.tries == 0 {
+		return do
+	}
+	s.waiters = slices.DeleteFunc(s.waiters, func(w *waiter) bool {
+		fails := w.try && match(w)
+		if fails {
+			s.tries--
+			do = append(do, action{kind: doFail, waiter: w})
+		}
+		return fails
+	})
+	return do
+}
+
+func anyWaiter(*waiter) bool { return true }
+
+// failFirst fails the first waiter, if it has the given mode.
+func (s *state) failFirst(mode Mode, do []action) []action {
+	if len(s.waiters) > 0 && s.waiters[0].mode == mode {
+		do = append(do, action{kind: doFail, waiter: s.waiters[0]})
+		s.remove(0)
+	}
+	return s.advance(do)
+}
+
+// isBusy reports whether it is certain that w cannot get the lock without waiting.
+func (s *state) isBusy(w *waiter) bool {
+	if s.grant.excludes(w.mode) {
+		return true
+	}
+	return s.releasing == 0 && !s.checking && (s.pending == nil || !s.pending.inFlight)
+}
+
+// needs reports whether the first waiter needs a new grant in the given mode. A
+// writer queues in Redis even while local readers still hold the lock.
+func (s *state) needs(mode Mode) bool {
+	if len(s.waiters) == 0 || s.waiters[0].mode != mode {
+		return false
+	}
+	return s.grant == nil || s.grant.mode == Read && mode == Write && s.shouldQueue()
+}
+
+// shouldQueue reports whether a request should join the Redis queue: whether
+// any of the leading waiters that have the same mode is not a try.
+func (s *state) shouldQueue() bool {
+	for _, w := range s.waiters {
+		if w.mode != s.waiters[0].mode {
+			return false
+		}
+		if !w.try {
+			return true
+		}
+	}
+	return false
+}
+
+// requestForFirst starts the request or the check that the first waiter needs, if any.
+func (s *state) requestForFirst(do []action) []action {
+	if len(s.waiters) == 0 || s.releasing > 0 {
+		return do
+	}
+	mode := s.waiters[0].mode
+	retryNow := s.lastFailed && s.tries > 0 // a try cannot wait for the next poll
+	if g := s.grant; g != nil && g.mode == Read && mode == Read {
+		if s.checking || s.checkDelayed && !retryNow {
+			return do
+		}
+		s.checking, g.needsCheck, g.wanted = true, true, false // only newer signals count
+		return append(do, action{kind: doCheck, grant: g})
+	}
+	if !s.needs(mode) {
+		return do
+	}
+	if s.pending == nil {
+		s.pending = &pendingAcquire{mode: mode}
+	}
+	if p := s.pending; !p.inFlight && (!p.queued || retryNow) {
+		p.inFlight, p.queued = true, p.queued || s.shouldQueue()
+		do = append(do, action{kind: doRequest, pending: p})
+	}
+	return do
+}
+
+// waitsInRedis reports whether p is in the Redis queue, between two requests. A
+// try's p never joined it, but may outlive the try while a release is in flight.
+func (s *state) waitsInRedis(p *pendingAcquire) bool {
+	return s.pending == p && !p.inFlight && p.queued
+}
+
+func (s *state) release(g *grant, do []action) []action {
+	s.releasing++
+	return append(do, action{kind: doRelease, grant: g})
+}
+
+// setAside makes room for a new grant when the lease of a read grant has ended.
+// The old grant is released when its last holder unlocks.
+func (s *state) setAside(do []action) []action {
+	g := s.grant
+	s.grant, s.checkDelayed = nil, false
+	if g.holders == 0 {
+		return s.release(g, do)
+	}
+	s.lostReads = append(s.lostReads, g)
+	return do
+}
+
+func (s *state) remove(i int) {
+	if s.waiters[i].try {
+		s.tries--
+	}
+	if i == 0 && len(s.waiters) > 1 { // no copying, and the last waiter still leaves capacity
+		s.waiters[0] = nil
+		s.waiters = s.waiters[1:]
+		return
+	}
+	s.waiters = slices.Delete(s.waiters, i, i+1)
+}
+
+// hasWriter reports whether a goroutine holds the lock exclusively.
+func (s *state) hasWriter() bool { return s.grant.excludes(Read) }
+
+// unused reports whether nothing is held, awaited or in flight.
+func (s *state) unused() bool {
+	return len(s.waiters) == 0 && s.grant == nil && s.pending == nil &&
+		len(s.lostReads) == 0 && s.releasing == 0 && !s.checking
+}
+
+// The events.
+
+// admit is the fast path of onEnqueue. It applies rule 1 to a goroutine that
+// has not queued, and reports whether that is now a holder.
+func (s *state) admit(mode Mode) bool {
+	if len(s.waiters) > 0 || !s.grant.admits(mode) {
+		return false
+	}
+	s.grant.holders++
+	return true
+}
+
+// onEnqueue handles a new call that locks.
+func (s *state) onEnqueue(w *waiter, do []action) []action {
+	s.waiters = append(s.waiters, w)
+	if w.try {
+		s.tries++
+	}
+	return s.advance(do)
+}
+
+// onGiveUp handles a waiter that has stopped waiting.
+func (s *state) onGiveUp(w *waiter, do []action) []action {
+	if i := slices.Index(s.waiters, w); i >= 0 {
+		s.remove(i)
+	}
+	return s.advance(do)
+}
+
+// onUnlock handles an unlock by a holder of g. If that was the last holder and
+// finished is set, g is released rather than handed off or retained.
+func (s *state) onUnlock(g *grant, finished bool, do []action) []action {
+	g.holders--
+	if i := slices.Index(s.lostReads, g); i >= 0 {
+		if g.holders == 0 {
+			s.lostReads = slices.Delete(s.lostReads, i, i+1)
+			do = s.release(g, do)
+		}
+		return s.advance(do)
+	}
+	if g.holders == 0 {
+		g.finished = g.finished || finished
+		s.checkDelayed = false
+	}
+	return s.advance(do)
+}
+
+// onGranted handles the success of the pending acquisition. If there is an
+// older grant, its lease must have ended.
+func (s *state) onGranted(g *grant, do []action) []action {
+	if s.grant != nil {
+		do = s.setAside(do)
+	}
+	s.grant, s.pending, s.checkDelayed, s.lastFailed = g, nil, false, false
+	g.finished = len(s.waiters) == 0 // all have given up
+	if g.mode == Read {
+		do = s.serveReaders(do)
+	}
+	return s.advance(do)
+}
+
+// onRefused handles a reply that the lock is busy. It fails the tries that
+// waited for this reply, and those behind a waiter that keeps waiting.
+func (s *state) onRefused(p *pendingAcquire, do []action) []action {
+	p.inFlight, s.lastFailed = false, false
+	do = s.failTries(func(w *waiter) bool { return w.mode == p.mode }, do)
+	if len(s.waiters) > 0 && !s.waiters[0].try {
+		do = s.failTries(anyWaiter, do)
+	}
+	return s.advance(do)
+}
+
+// onTransientError handles a failed request that can be retried. It fails all tries.
+func (s *state) onTransientError(p *pendingAcquire, do []action) []action {
+	p.inFlight, s.lastFailed = false, true
+	return s.advance(s.failTries(anyWaiter, do))
+}
+
+// onPermanentError fails the first waiter. The next one gets its own request.
+func (s *state) onPermanentError(p *pendingAcquire, do []action) []action {
+	s.pending = nil
+	return s.failFirst(p.mode, append(do, action{kind: doWithdraw, pending: p}))
+}
+
+// onRetryDue sends the next request of p, unless one is in flight.
+func (s *state) onRetryDue(p *pendingAcquire, do []action) []action {
+	if s.pending != p || p.inFlight {
+		return do
+	}
+	p.inFlight = true
+	return append(do, action{kind: doRequest, pending: p})
+}
+
+// onAbandoned stops waiting for p's reply. Remaining waiters get a new pendingAcquire.
+func (s *state) onAbandoned(p *pendingAcquire, do []action) []action {
+	if s.pending == p {
+		s.pending = nil
+	}
+	return s.advance(do)
+}
+
+// onWanted handles a signal that another process wants the lock.
+func (s *state) onWanted(g *grant, do []action) []action {
+	if s.grant != g {
+		return do
+	}
+	g.wanted = true
+	return s.advance(do)
+}
+
+// A checkResult is the outcome of a check for waiting writers.
+type checkResult int
+
+const (
+	checkUnknown checkResult = iota // a transient error
+	checkNoWaiters
+	checkFoundWaiters
+)
+
+// onChecked handles the outcome of a check. Queued readers join g only if nobody waits.
+func (s *state) onChecked(g *grant, result checkResult, do []action) []action {
+	s.checking, s.lastFailed = false, result == checkUnknown
+	if s.grant != g {
+		return s.advance(do)
+	}
+	if result == checkUnknown {
+		do = s.failTries(anyWaiter, do)
+	}
+	switch {
+	case result != checkNoWaiters:
+		g.wanted, s.checkDelayed = true, true
+	case g.wanted:
+		// A signal came during the check. It may only mean that the subscriber
+		// became active, so advance checks again.
+	default:
+		g.needsCheck = false
+		do = s.serveReaders(do)
+	}
+	return s.advance(do)
+}
+
+// onCheckFailed handles a permanent error from a check. It fails the first queued reader.
+func (s *state) onCheckFailed(do []action) []action {
+	s.checking = false
+	return s.failFirst(Read, do)
+}
+
+// onCheckDue allows the next check.
+func (s *state) onCheckDue(do []action) []action {
+	s.checkDelayed = false
+	return s.advance(do)
+}
+
+// onReleased handles the end of a release.
+func (s *state) onReleased(do []action) []action {
+	s.releasing--
+	return s.advance(do)
+}
+
+// onLeaseLost handles the end of g's lease. Waiters behind a writer still wait
+// for its unlock, as with a sync.Mutex. Waiters behind readers do not.
+func (s *state) onLeaseLost(g *grant, do []action) []action {
+	if s.grant != g || g.mode != Read {
+		return s.onFinished(g, do)
+	}
+	return s.advance(s.setAside(do))
+}
+
+// onFinished has g released as soon as it has no holders.
+func (s *state) onFinished(g *grant, do []action) []action {
+	if s.grant != g {
+		return do
+	}
+	g.finished = true
+	return s.advance(do)
+}

@@ -1,0 +1,716 @@
+package lock
+
+import (
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// TestStateAllInterleavings is a model check of two processes. It explores every
+// order in which goroutines lock, unlock and give up, requests and replies
+// overtake each other or are lost, and leases expire. Conflicting holders must
+// never coexist. When no step is left, every goroutine must have been served, and
+// nothing may be left in Redis. A failure prints the shortest trace to it.
+func TestStateAllInterleavings(t *testing.T) {
+	redistest.SkipIfShort(t)
+	// A goroutine is written as its process and w (Lock), r (RLock), W or R (their tries).
+	each := []world{{}, {lostSignals: 1}, {lostReplies: 1}, {giveUps: 1}, {expiries: 1}, {deletes: 1}, {timeouts: 1}, {earlyPolls: 1},
+		{giveUps: 1, lostSignals: 1}, {expiries: 1, giveUps: 1}}
+	for _, w := range each {
+		w.retains = true
+		each = append(each, w)
+	}
+	for _, load := range []string{"0w", "0W", "0R"} {
+		for _, w := range each {
+			w.verify(t, load)
+		}
+	}
+	if t.Failed() { // the larger models could now explode
+		return
+	}
+	for load, faults := range map[string][]world{
+		"0w 0w 1w": each, "0r 0w 1r": each, "0r 0r 1w": each,
+		"0W 0w 1w": each, "0R 0r 1w": each, "0r 0W 1r": each,
+		"0W 0W 1w": {{}, {lostReplies: 1}}, "0R 0W 1r": {{}, {lostReplies: 1}}, "0W 0R 0R": {{}, {lostReplies: 1}},
+		"0r 0W 0w":    {{expiries: 1, lostReplies: 1}},
+		"0w 0w 1w 1W": {{}, {lostReplies: 1}, {retains: true}}, "0r 0r 1w 1r": {{}}, "0r 0R 0w 1w": {{}},
+	} {
+		t.Run(load, func(t *testing.T) {
+			t.Parallel()
+			for _, w := range faults {
+				w.verify(t, load)
+			}
+		})
+	}
+}
+
+// A subscriber that becomes active signals each read grant, possibly during a
+// check. A try must fail only if Redis reports a waiter.
+func TestStateChecksAgain(t *testing.T) {
+	g := &grant{mode: Read, holders: 1, needsCheck: true}
+	s := state{grant: g}
+	wants := func(step string, do []action, want actionKind) {
+		t.Helper()
+		if len(do) != 1 || do[0].kind != want {
+			t.Fatalf("%s: got actions %v, want one, %v", step, do, want)
+		}
+	}
+	wants("a reader tries", s.onEnqueue(&waiter{mode: Read, try: true}, nil), doCheck)
+	if do := s.onWanted(g, nil); len(do) > 0 {
+		t.Fatalf("the subscriber becomes active: got actions %v", do)
+	}
+	wants("nobody waits", s.onChecked(g, checkNoWaiters, nil), doCheck)
+	wants("still nobody waits", s.onChecked(g, checkNoWaiters, nil), doHold)
+	g.needsCheck = true
+	wants("another tries", s.onEnqueue(&waiter{mode: Read, try: true}, nil), doCheck)
+	wants("a writer waits", s.onChecked(g, checkFoundWaiters, nil), doFail)
+}
+
+// verify adds the goroutines of load to w, and fails t if any trace ends in a violation.
+func (w world) verify(t *testing.T, load string) {
+	t.Helper()
+	w.addActors(load)
+	if trace := w.explore(); trace != nil {
+		t.Errorf("this trace ends in a violation (%s, retains=%v):\n  %s", load, w.retains, strings.Join(trace, "\n  "))
+	}
+}
+
+// A world is one state of the model: two state machines and a FIFO Redis.
+type world struct {
+	states   [2]state
+	actors   []actor
+	lock     []string // the IDs that hold the lock in Redis
+	writes   bool     // it is held for writing
+	queue    []queueEntry
+	messages []message // in flight; delivered in any order
+	ids      int
+	retains  bool
+
+	ticks     int    // timer rounds since a goroutine last made progress
+	requests  int    // acquire requests since then
+	deleted   bool   // the key was deleted in Redis, so two holders are possible
+	replyLost bool   // a reply was lost
+	violation string // a violated rule, if any
+
+	// How many more faults of each kind may happen.
+	lostSignals int
+	lostReplies int
+	giveUps     int
+	expiries    int
+	deletes     int
+	timeouts    int
+	earlyPolls  int
+}
+
+// An actor is a goroutine.
+type actor struct {
+	process    int
+	waiter     *waiter
+	stage      stage
+	sawOutcome bool   // a request of its process has ended since it began to wait
+	grantID    string // the ID of its grant
+}
+
+type stage int
+
+const (
+	notStarted stage = iota
+	waiting
+	holding
+	leaseLost // it holds, but its lease has ended
+	failed    // its try has failed
+	done
+)
+
+type queueEntry struct {
+	id    string
+	mode  Mode
+	round int64 // of the last request
+}
+
+// A message is a request, a reply or a notification.
+type message struct {
+	process int
+	id      string
+	round   int64      // for an acquire request, and the grant that follows from it
+	action  actionKind // for a request and its reply
+	mode    Mode
+	queues  bool
+	kind    kind
+	yes     bool // reply: the lock is granted, or others wait
+	lost    bool // reply: the ID does not hold the lock
+}
+
+type kind int
+
+const (
+	request kind = iota
+	reply
+	noReply
+	grantSignal
+	recallSignal
+)
+
+func (w *world) addActors(load string) {
+	for _, word := range strings.Fields(load) {
+		mode, try := Write, word[1] < 'a'
+		if strings.ToLower(word[1:]) == "r" {
+			mode = Read
+		}
+		w.actors = append(w.actors, actor{process: int(word[0] - '0'), waiter: &waiter{mode: mode, try: try}})
+	}
+}
+
+// explore returns the shortest trace to a violation, or nil.
+func (w *world) explore() []string {
+	type step struct {
+		before int
+		what   func() string
+	}
+	worlds, steps := []*world{w}, []step{{-1, nil}}
+	seen := map[uint64]bool{w.hash(): true}
+	traceTo := func(i int, end string) []string {
+		trace := []string{end}
+		for ; i > 0; i = steps[i].before {
+			trace = append(trace, steps[i].what())
+		}
+		slices.Reverse(trace)
+		return trace
+	}
+	for i := 0; i < len(worlds); i++ {
+		now := worlds[i]
+		worlds[i] = nil
+		moved := false
+		now.steps(func(what func() string, then *world) {
+			moved = true
+			if name := then.hash(); !seen[name] {
+				seen[name] = true
+				worlds, steps = append(worlds, then), append(steps, step{i, what})
+			}
+		})
+		if violation := now.check(!moved); violation != "" {
+			return traceTo(i, violation)
+		}
+	}
+	return nil
+}
+
+// check describes the violated rule, if any. ended says that no step is possible.
+func (w *world) check(ended bool) string {
+	readers, writers := 0, 0
+	for i, a := range w.actors {
+		switch {
+		case a.stage == holding && a.waiter.mode != Write:
+			readers++
+		case a.stage == holding:
+			writers++
+		}
+		switch {
+		case a.stage == failed && len(w.actors) == 1 && !w.replyLost:
+			return "a try failed although nobody else wants the lock"
+		case a.stage == waiting && a.waiter.try && !w.awaitsReply(a.process):
+			return fmt.Sprintf("goroutine %d waits, although it only tries", i)
+		case a.stage < failed && ended:
+			return fmt.Sprintf("goroutine %d is stuck", i)
+		}
+	}
+	if w.violation != "" {
+		return w.violation
+	}
+	if w.ticks > 4 {
+		return "time passes without progress"
+	}
+	if !w.deleted && (writers > 1 || writers == 1 && readers > 0) {
+		return "conflicting holders"
+	}
+	if !ended {
+		return ""
+	}
+	for _, s := range w.states {
+		if !s.unused() && (s.grant == nil || !w.retains) {
+			return "a state machine is still in use"
+		}
+	}
+	if len(w.queue) > 0 || len(w.lock) > 0 && !w.retains {
+		return "something is left in Redis"
+	}
+	return ""
+}
+
+// awaitsReply reports whether a request or reply of the process is in flight.
+func (w *world) awaitsReply(process int) bool {
+	return slices.ContainsFunc(w.messages, func(l message) bool { return l.process == process && l.kind < grantSignal })
+}
+
+// steps calls to with each world that may follow.
+func (w *world) steps(to func(what func() string, then *world)) {
+	moved := false
+	step := func(what func() string, f func(w *world)) {
+		moved = true
+		then := w.clone()
+		f(then)
+		to(what, then)
+	}
+	for i, a := range w.actors {
+		s := &w.states[a.process]
+		switch a.stage {
+		case notStarted:
+			step(lazyf("goroutine %d locks in process %d", i, a.process), func(w *world) {
+				w.actors[i].stage = waiting
+				w.do(a.process, w.states[a.process].onEnqueue(a.waiter, nil))
+			})
+		case waiting:
+			if w.giveUps > 0 && !a.waiter.try {
+				step(lazyf("goroutine %d gives up", i), func(w *world) {
+					w.giveUps--
+					w.actors[i].stage = done
+					w.do(a.process, w.states[a.process].onGiveUp(a.waiter, nil))
+				})
+			}
+		case holding, leaseLost:
+			for _, finished := range []bool{false, true} {
+				if !finished && !w.mayKeepGrant(s) {
+					continue
+				}
+				step(lazyf("goroutine %d unlocks, finished=%v", i, finished), func(w *world) {
+					w.actors[i].stage, w.ticks = done, 0
+					s := &w.states[a.process]
+					g := s.grant
+					if a.stage == leaseLost && a.waiter.mode == Read {
+						g = s.lostReads[0]
+					}
+					w.do(a.process, s.onUnlock(g, finished, nil))
+				})
+			}
+		}
+	}
+	for i, l := range w.messages {
+		w.deliver(i, l, step)
+	}
+	for p := range w.states {
+		if c := w.states[p].pending; c != nil && c.inFlight && w.timeouts > 0 {
+			step(lazyf("process %d abandons the request of %s", p, c.remote.id), func(w *world) {
+				w.timeouts--
+				w.replyLost = true
+				w.do(p, w.states[p].onAbandoned(w.states[p].pending, nil))
+			})
+		}
+	}
+	for p := range w.states {
+		if c := w.states[p].pending; c != nil && c.queued && w.earlyPolls > 0 {
+			step(lazyf("the retry timer of process %d fires", p), func(w *world) {
+				w.earlyPolls--
+				w.do(p, w.states[p].onRetryDue(w.states[p].pending, nil))
+			})
+		}
+	}
+	for p := range w.states {
+		for _, g := range w.states[p].grants() {
+			if !g.finished && w.expiries > 0 {
+				step(lazyf("the lease %s of process %d ends", g.remote.id, p), func(w *world) {
+					w.expiries--
+					w.lose(p, g.remote.id)
+					w.release(g.remote.id)
+				})
+			}
+			if w.deletes > 0 && slices.Contains(w.lock, g.remote.id) {
+				step(lazyf("the lock of %s is deleted in Redis", g.remote.id), func(w *world) {
+					w.deletes--
+					w.deleted = true
+					w.release(g.remote.id)
+				})
+			}
+		}
+	}
+	if moved {
+		return
+	}
+	if slices.ContainsFunc(w.states[:], waitsForTimer) {
+		step(lazyf("no step is possible, and time passes"), func(w *world) {
+			w.ticks++
+			for p := range w.states {
+				s := &w.states[p]
+				if s.pending != nil {
+					w.do(p, s.onRetryDue(s.pending, nil))
+				}
+				if s.checkDelayed {
+					w.do(p, s.onCheckDue(nil))
+				}
+			}
+		})
+	}
+}
+
+// grants returns the current grant, if any.
+func (s *state) grants() []*grant {
+	if s.grant == nil {
+		return nil
+	}
+	return []*grant{s.grant}
+}
+
+// waitsForTimer reports whether s waits for a timer.
+func waitsForTimer(s state) bool {
+	return s.pending != nil && s.pending.queued || s.checkDelayed && len(s.waiters) > 0
+}
+
+// mayKeepGrant reports whether a process may keep its grant after an unlock.
+func (w *world) mayKeepGrant(s *state) bool {
+	if len(s.waiters) > 0 {
+		return s.waiters[0].mode != Read
+	}
+	return w.retains
+}
+
+func (w *world) deliver(i int, l message, step func(func() string, func(*world))) {
+	if c := w.states[l.process].pending; l.kind == grantSignal && c != nil && c.remote.id == l.id && c.inFlight {
+		return // the reply comes first
+	}
+	take := func(w *world) { w.messages = slices.Delete(slices.Clone(w.messages), i, i+1) }
+	switch l.kind {
+	case request:
+		step(lazyf("Redis: %v %s", actionNames[l.action], l.id), func(w *world) {
+			take(w)
+			w.serve(l)
+		})
+		if w.lostReplies > 0 && l.action != doRelease && l.action != doWithdraw {
+			step(lazyf("Redis: %v %s, and the reply is lost", actionNames[l.action], l.id), func(w *world) {
+				take(w)
+				w.lostReplies--
+				w.replyLost = true
+				w.serve(l)
+				w.messages[len(w.messages)-1].kind = noReply
+			})
+		}
+	default:
+		step(lazyf("process %d receives %v for %s: %v", l.process, kindNames[l.kind], l.id, l.yes), func(w *world) {
+			take(w)
+			w.receive(l)
+		})
+		if w.lostSignals > 0 && (l.kind == grantSignal || l.kind == recallSignal) {
+			step(lazyf("a notification is lost: %v %s", kindNames[l.kind], l.id), func(w *world) {
+				take(w)
+				w.lostSignals--
+			})
+		}
+	}
+}
+
+var actionNames = [...]string{
+	doRequest: "acquire", doWithdraw: "withdraw", doRelease: "release", doCheck: "check",
+}
+var kindNames = [...]string{
+	reply: "the reply", noReply: "no reply", grantSignal: "the grant", recallSignal: "a recall",
+}
+
+// do performs the actions of a process.
+func (w *world) do(process int, actions []action) {
+	for _, o := range actions {
+		l := message{process: process, action: o.kind}
+		switch o.kind {
+		case doHold, doFail:
+			i := slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == o.waiter })
+			w.actors[i].stage = holding
+			if o.kind == doHold {
+				w.actors[i].grantID = o.grant.remote.id
+			}
+			if o.kind == doFail {
+				w.actors[i].stage = failed
+				if s := &w.states[process]; !w.actors[i].sawOutcome && !w.knows(s, o.waiter.mode) {
+					w.violation = "a try fails because of an older request"
+				}
+			} else if o.grant.mode == Read && o.grant.wanted {
+				w.violation = "a reader is admitted although others wait"
+			}
+			w.ticks, w.requests = 0, 0
+			continue
+		case doRequest:
+			if o.pending.remote.id == "" {
+				w.ids++
+				o.pending.remote.id = fmt.Sprint(w.ids)
+			}
+			o.pending.round++
+			w.requests++
+			inFlight := func(l message) bool {
+				return l.action == doRequest && l.id == o.pending.remote.id && l.kind < grantSignal
+			}
+			switch {
+			case w.states[process].releasing > 0 && o.pending.round == 1: // it is not queued yet
+				w.violation = "a process requests the lock while releasing it"
+			case slices.ContainsFunc(w.messages, inFlight):
+				w.violation = "two requests of an ID are in flight"
+			case w.requests > 12:
+				w.violation = "requests repeat without progress"
+			}
+			l.id, l.mode, l.queues, l.round = o.pending.remote.id, o.pending.mode, o.pending.queued, o.pending.round
+		case doWithdraw:
+			l.id = o.pending.remote.id
+		default:
+			l.id = o.grant.remote.id
+		}
+		w.messages = append(w.messages, l)
+	}
+}
+
+// knows reports whether a process knows that a try fails without asking Redis: a
+// goroutine has the lock, or waits for it, and the last request got a reply.
+func (w *world) knows(s *state, mode Mode) bool {
+	waits := func(w *waiter) bool { return !w.try }
+	return s.grant != nil && s.grant.holders > 0 && !s.lastFailed || s.grant.excludes(mode) ||
+		!s.lastFailed && slices.ContainsFunc(s.waiters, waits)
+}
+
+// receive delivers a reply or notification to its process.
+func (w *world) receive(l message) {
+	s := &w.states[l.process]
+	for i, a := range w.actors {
+		w.actors[i].sawOutcome = a.sawOutcome || a.stage == waiting && a.process == l.process && l.kind < grantSignal
+	}
+	mine := s.pending != nil && s.pending.remote.id == l.id
+	g := &grant{}
+	if s.grant != nil && s.grant.remote.id == l.id {
+		g = s.grant
+	}
+	var do []action
+	switch {
+	case l.kind == recallSignal:
+		do = s.onWanted(g, nil)
+	case l.kind == grantSignal && mine && l.round == s.pending.round, // and no later request is in flight
+		l.action == doRequest && l.kind == reply && l.yes && mine:
+		if s.grant != nil { // an older one, whose lease has ended
+			w.markLost(l.process, s.grant.remote.id)
+		}
+		do = s.onGranted(&grant{mode: s.pending.mode, remote: remoteID{id: l.id}}, nil)
+	case l.action == doRequest && mine && l.kind == noReply:
+		do = s.onTransientError(s.pending, nil)
+	case l.action == doRequest && mine && l.kind != grantSignal:
+		do = s.onRefused(s.pending, nil)
+	case l.action == doRequest: // it was abandoned
+		do = []action{{kind: doWithdraw, pending: &pendingAcquire{remote: remoteID{id: l.id}}}}
+	case l.action == doRelease:
+		do = s.onReleased(nil)
+	case l.action == doCheck && l.lost:
+		w.lose(l.process, g.remote.id)
+		do = s.onChecked(g, checkNoWaiters, nil)
+	case l.action == doCheck && l.kind == reply && l.yes:
+		do = s.onChecked(g, checkFoundWaiters, nil)
+	case l.action == doCheck && l.kind == reply:
+		do = s.onChecked(g, checkNoWaiters, nil)
+	case l.action == doCheck:
+		do = s.onChecked(g, checkUnknown, nil)
+	}
+	// After a reply, the Lock resumes the registration of an acquisition that waits
+	// in Redis. Only a request that queues creates one.
+	if l.action == doRequest && mine && s.pending != nil && s.waitsInRedis(s.pending) && !l.queues {
+		w.violation = "an acquisition waits in a queue that it never joined"
+	}
+	w.do(l.process, do)
+}
+
+// lose ends a lease in its process.
+func (w *world) lose(process int, id string) {
+	for _, g := range w.states[process].grants() {
+		if g.remote.id == id {
+			w.markLost(process, id)
+			w.do(process, w.states[process].onLeaseLost(g, nil))
+			return
+		}
+	}
+}
+
+func (w *world) markLost(process int, id string) {
+	for i, a := range w.actors {
+		if a.process == process && a.stage == holding && a.grantID == id {
+			w.actors[i].stage = leaseLost
+		}
+	}
+}
+
+// The model of Redis.
+
+// serve runs a request, and sends the reply.
+func (w *world) serve(l message) {
+	holds := slices.Contains(w.lock, l.id)
+	switch l.action {
+	case doRequest:
+		l.yes = holds || w.acquire(l)
+	case doCheck:
+		l.yes, l.lost = len(w.queue) > 0, !holds
+	case doRelease, doWithdraw:
+		w.release(l.id)
+		if l.action == doWithdraw {
+			return
+		}
+	}
+	l.kind = reply
+	w.messages = append(w.messages, l)
+}
+
+func (w *world) acquire(l message) bool {
+	if len(w.queue) == 0 && (len(w.lock) == 0 || l.mode != Write && !w.writes) {
+		w.lock, w.writes = append(slices.Clone(w.lock), l.id), l.mode == Write
+		return true
+	}
+	if l.queues {
+		w.queue = slices.Clone(w.queue)
+		i := slices.IndexFunc(w.queue, func(e queueEntry) bool { return e.id == l.id })
+		if i < 0 {
+			i, w.queue = len(w.queue), append(w.queue, queueEntry{})
+		}
+		w.queue[i] = queueEntry{l.id, l.mode, l.round}
+	}
+	if !l.queues || w.queue[0].id == l.id { // a try, or the first waiter, recalls the lock
+		for _, id := range w.lock {
+			if !w.writes || w.retains {
+				w.notify(queueEntry{id: id}, recallSignal)
+			}
+		}
+	}
+	return false
+}
+
+func (w *world) release(id string) {
+	w.lock = slices.DeleteFunc(slices.Clone(w.lock), func(held string) bool { return held == id })
+	w.queue = slices.DeleteFunc(slices.Clone(w.queue), func(e queueEntry) bool { return e.id == id })
+	for len(w.queue) > 0 {
+		first := w.queue[0]
+		if len(w.lock) > 0 && (w.writes || first.mode == Write) {
+			return
+		}
+		w.queue = w.queue[1:]
+		w.lock, w.writes = append(w.lock, first.id), first.mode == Write
+		w.notify(first, grantSignal)
+	}
+}
+
+func (w *world) notify(e queueEntry, what kind) {
+	id := e.id
+	for p, s := range w.states {
+		if s.pending != nil && s.pending.remote.id == id || s.grant != nil && s.grant.remote.id == id {
+			w.messages = append(w.messages, message{process: p, id: id, round: e.round, kind: what})
+			return
+		}
+	}
+}
+
+// cloneGrant copies the fields of g that the model uses. Its lease must not be copied.
+func cloneGrant(g *grant) *grant {
+	return &grant{
+		mode: g.mode, holders: g.holders, finished: g.finished, wanted: g.wanted,
+		needsCheck: g.needsCheck, remote: g.remote,
+	}
+}
+
+// clone returns a copy of w that shares no mutable state.
+func (w *world) clone() *world {
+	c := *w
+	c.actors, c.messages = slices.Clone(w.actors), slices.Clone(w.messages)
+	for i := range c.states {
+		s := &c.states[i]
+		s.waiters = slices.Clone(s.waiters)
+		if s.grant != nil {
+			s.grant = cloneGrant(s.grant)
+		}
+		s.lostReads = slices.Clone(s.lostReads)
+		for i, g := range s.lostReads {
+			s.lostReads[i] = cloneGrant(g)
+		}
+		if s.pending != nil {
+			k := *s.pending
+			s.pending = &k
+		}
+	}
+	return &c
+}
+
+// roundsAhead returns how many rounds the acquisition of id is ahead of round.
+func (w *world) roundsAhead(id string, round int64) int {
+	for _, s := range w.states {
+		if s.pending != nil && s.pending.remote.id == id {
+			return int(s.pending.round - round)
+		}
+	}
+	return 0
+}
+
+// hash is equal for worlds that differ only in their IDs and the order of messages.
+func (w *world) hash() uint64 {
+	var b []byte
+	names := []string{""}
+	put := func(n ...int) {
+		for _, n := range n {
+			b = append(b, byte(n))
+		}
+	}
+	flags := func(flags ...bool) {
+		n := 0
+		for i, f := range flags {
+			if f {
+				n |= 1 << i
+			}
+		}
+		put(n)
+	}
+	number := func(id string) int {
+		n := slices.Index(names, id)
+		if n < 0 {
+			n = len(names)
+			names = append(names, id)
+		}
+		return n
+	}
+	for i := range w.states {
+		s := &w.states[i]
+		flags(s.checking, s.checkDelayed, s.lastFailed, s.grant != nil, s.pending != nil)
+		put(s.releasing, len(s.lostReads), len(s.waiters))
+		for _, g := range s.lostReads {
+			put(number(g.remote.id), g.holders)
+		}
+		for _, l := range s.waiters {
+			put(slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == l }))
+		}
+		if g := s.grant; g != nil {
+			put(number(g.remote.id), int(g.mode), g.holders)
+			flags(g.finished, g.wanted, g.needsCheck)
+		}
+		if c := s.pending; c != nil {
+			put(number(c.remote.id), int(c.mode))
+			flags(c.inFlight, c.queued)
+		}
+	}
+	for _, a := range w.actors {
+		put(int(a.stage))
+		flags(a.sawOutcome && a.waiter.try && a.stage == waiting)
+	}
+	put(len(w.lock), len(w.queue))
+	flags(w.writes, w.deleted, w.replyLost, w.violation != "")
+	for _, id := range w.lock {
+		put(number(id))
+	}
+	for _, e := range w.queue {
+		put(number(e.id), int(e.mode), w.roundsAhead(e.id, e.round))
+	}
+	encoded := make([]string, len(w.messages))
+	for i, l := range w.messages {
+		n := number(l.id)
+		at := len(b)
+		put(l.process, n, int(l.action), int(l.mode), int(l.kind), w.roundsAhead(l.id, l.round))
+		flags(l.queues, l.yes, l.lost)
+		encoded[i] = string(b[at:])
+		b = b[:at]
+	}
+	slices.Sort(encoded)
+	put(w.lostSignals, w.lostReplies, w.giveUps, w.expiries, w.deletes, w.timeouts, w.earlyPolls, w.ticks, w.requests)
+	return maphash.Bytes(seed, append(b, strings.Join(encoded, "")...))
+}
+
+var seed = maphash.MakeSeed()
+
+// lazyf is a lazy fmt.Sprintf.
+func lazyf(format string, args ...any) func() string {
+	return func() string { return fmt.Sprintf(format, args...) }
+}
