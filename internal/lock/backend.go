@@ -68,7 +68,8 @@ func serverConfig(
 ) (*config, error) {
 	replicas, err := protocol.NewReplicas(client, o.Replicas, ttl)
 	if err != nil {
-		return nil, fmt.Errorf("warlock: WithReplicas for key %s: %w", protocol.Quote(o.Prefix), err)
+		return nil, fmt.Errorf("warlock: WithReplicas for key %s: %w",
+			protocol.Quote(o.Prefix), err)
 	}
 	c, sender, sub := newConfig(ttl, o, outage), o.sender(client), notify.For(client)
 	c.subscriber, c.releases, c.logLimiter = serverSubscriber{sub}, &sub.Releases, &sub.Log

@@ -124,8 +124,8 @@ var allShared send.PerClient[shared]
 
 func sharedBy(client redis.UniversalClient, o *Options) *shared {
 	var id any
-	if client, clock := send.Identity(client), send.Identity(o.Clock); client != nil && clock != nil {
-		id = [2]any{client, clock}
+	if a, b := send.Identity(client), send.Identity(o.Clock); a != nil && b != nil {
+		id = [2]any{a, b}
 	}
 	return allShared.ByIdentity(id, func() *shared {
 		return &shared{pipeline: send.NewPipeline(client), timers: lease.NewTimerQueue(o.Clock)}

@@ -150,8 +150,8 @@ func CheckTTL(key string, ttl time.Duration) error {
 		return fmt.Errorf("warlock: the ttl of key %s is %v: at least %v is needed",
 			protocol.Quote(key), ttl, minTTL)
 	case ttl > MaxTTL:
-		return fmt.Errorf("warlock: the ttl of key %s is %v: the maximum is %v (a year): "+
-			"held locks are renewed, so the ttl only bounds how long a crashed holder blocks others",
+		return fmt.Errorf("warlock: the ttl of key %s is %v: the maximum is %v (a year): held "+
+			"locks are renewed, so the ttl only bounds how long a crashed holder blocks others",
 			protocol.Quote(key), ttl, MaxTTL)
 	}
 	return nil

@@ -35,7 +35,8 @@ func HoldFrom(ctx context.Context) *Hold {
 }
 
 func (h *Hold) run(ctx context.Context, fn func(context.Context) error) error {
-	unlock := func(ctx context.Context) error { return h.unlock(ctx, h.grant.lock.cfg.replyTimeout()) }
+	cfg := h.grant.lock.cfg
+	unlock := func(ctx context.Context) error { return h.unlock(ctx, cfg.replyTimeout()) }
 	return RunHolding(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
 }
 

@@ -52,8 +52,9 @@ func (l *Lock) newGrantLocked(
 ) ([]action, error) {
 	cfg, now := l.cfg, l.cfg.Clock.Now()
 	g := &grant{
-		mode: p.mode, lock: l, remote: p.remote, uncontended: uncontended, checkBackoff: pollBackoff,
+		mode: p.mode, lock: l, remote: p.remote, uncontended: uncontended,
 		firstToken: token, lastToken: token + p.reserve, turnStart: now, received: time.Now(),
+		checkBackoff: pollBackoff,
 	}
 	err := g.lease.Start(lease.Config{
 		Clock: cfg.Clock, TTL: cfg.ttl, RenewFor: cfg.RenewFor(), Timers: cfg.Timers,

@@ -41,7 +41,9 @@ func (l *Lock) keepGrantLocked(g *grant, now time.Time) bool {
 		return false
 	case len(l.state.waiters) == 0:
 		return l.retainer.retainLocked(g, now)
-	case g.mode == Read || l.state.waiters[0].mode == Read || !g.mayHandOff(now) || !g.nextHold(now):
+	case g.mode == Read || l.state.waiters[0].mode == Read:
+		return false
+	case !g.mayHandOff(now) || !g.nextHold(now):
 		return false
 	}
 	if !g.knownUnwanted() {

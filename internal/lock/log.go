@@ -34,7 +34,9 @@ func (l logger) warn(message string, err error) { l.warnOp(message, "", err) }
 
 func (l logger) requestFailed(err error) { l.warn("warlock: lock request failed; retrying", err) }
 
-func (l logger) tryFailed(op string, err error) { l.warnOp("warlock: lock attempt failed", op, err) }
+func (l logger) tryFailed(op string, err error) {
+	l.warnOp("warlock: lock attempt failed", op, err)
+}
 
 func (l logger) releaseFailed(op string, err error) { l.warnOp("warlock: release failed", op, err) }
 

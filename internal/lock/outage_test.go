@@ -33,7 +33,8 @@ func TestOutageIsReportedAgain(t *testing.T) {
 		after(outageLogInterval-1, 1)
 		after(1, 2)
 		after(outageLogInterval, 3)
-		if got, want := time.Duration(r.elapsed.Load()), unresponsiveAfter+2*outageLogInterval; got != want {
+		got, want := time.Duration(r.elapsed.Load()), unresponsiveAfter+2*outageLogInterval
+		if got != want {
 			t.Errorf("reported an outage of %v, want %v", got, want)
 		}
 		w.end()

@@ -110,7 +110,9 @@ func (p *permit) cancel() {
 	g.lock.locked(func() {
 		if g.updateLocked(p); p.state == ending {
 			p.abandonTimer = time.AfterFunc(l.cfg.replyTimeout(), func() {
-				l.dispatch(func(do []action) []action { return l.state.onAbandoned(l.state.pending, do) })
+				l.dispatch(func(do []action) []action {
+					return l.state.onAbandoned(l.state.pending, do)
+				})
 			})
 		}
 	})

@@ -78,7 +78,8 @@ func (g *grant) onChecked(waiting bool, err error) {
 		g.watch.hinted = g.watch.hinted || waiting
 		do = l.state.onChecked(g, result, do)
 		if l.state.checkDelayed {
-			clock.AfterFunc(g.checkBackoff.NextJittered(), func() { l.dispatch(l.state.onCheckDue) })
+			delay := g.checkBackoff.NextJittered()
+			clock.AfterFunc(delay, func() { l.dispatch(l.state.onCheckDue) })
 		}
 		l.markAllWaitingLocked()
 		return do

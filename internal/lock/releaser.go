@@ -164,11 +164,11 @@ func (r releaser) retryAfter(
 	}
 }
 
-// retry adds the release of the orphan id to the ReleaseQueue. It calls done
-// with the outcome, or with the first permanent denial, after which retries go on.
-func (r releaser) retry(id string, req *protocol.Release, retryFor time.Duration, done func(error)) {
+// retry adds the release of the orphan id to the ReleaseQueue for d. It calls
+// done with the outcome, or with the first permanent denial, after which retries go on.
+func (r releaser) retry(id string, req *protocol.Release, d time.Duration, done func(error)) {
 	l := r.lock
-	l.cfg.releases.AddAndFollow(req, 0, retryFor, func(err error) {
+	l.cfg.releases.AddAndFollow(req, 0, d, func(err error) {
 		if protocol.IsPermanentDenial(err) {
 			r.markOrphanDenied(id, err)
 		} else {

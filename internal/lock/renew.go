@@ -91,6 +91,6 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 // holder may never unlock: a program may let a lock expire, and drop the Mutex.
 func (g *grant) forgetID() {
 	var remote remoteID
-	g.lock.locked(func() { remote = remoteID{id: g.remote.id, registration: g.remote.registration} })
+	g.lock.locked(func() { remote.id, remote.registration = g.remote.id, g.remote.registration })
 	g.lock.releaser().forget(remote)
 }

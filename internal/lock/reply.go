@@ -83,7 +83,9 @@ func (l *Lock) releaseReplacedLocked(p *pendingAcquire) {
 
 // acceptLocked handles a reply that grants the lock. It fails if too few
 // replicas have the grant, or if the lease has already expired.
-func (l *Lock) acceptLocked(p *pendingAcquire, reply protocol.Grant, do []action) ([]action, error) {
+func (l *Lock) acceptLocked(
+	p *pendingAcquire, reply protocol.Grant, do []action,
+) ([]action, error) {
 	if reply.NotDurable != nil {
 		return do, reply.NotDurable
 	}

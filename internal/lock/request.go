@@ -233,7 +233,8 @@ func (l *Lock) abandonStale(do []action) []action {
 func (l *Lock) cancelUnneeded() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if p := l.state.pending; p != nil && p.inFlight && len(l.state.waiters) == 0 && p.cancel != nil {
+	p := l.state.pending
+	if p != nil && p.inFlight && len(l.state.waiters) == 0 && p.cancel != nil {
 		p.cancel()
 	}
 }

@@ -191,7 +191,9 @@ func (r *retainer) reportInUse(g *grant) {
 	l := g.lock
 	ctx, cancel := context.WithTimeout(context.Background(), l.cfg.recallTimeout())
 	defer cancel()
-	_, err := send.Wait(ctx, func() error { return l.server.ReportInUse(ctx, g.remote.id, l.cfg.ttl) })
+	_, err := send.Wait(ctx, func() error {
+		return l.server.ReportInUse(ctx, g.remote.id, l.cfg.ttl)
+	})
 	if send.IsPanic(err) {
 		l.log.unlimited().Error("warlock: a client hook panicked in the background", "panic", err)
 	}

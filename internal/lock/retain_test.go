@@ -21,11 +21,11 @@ func TestWhenRetentionIsWorthwhile(t *testing.T) {
 		stats RetentionStats
 		want  bool
 	}{
-		"not used before":          {RetentionStats{}, false},
-		"used a moment ago":        {usedNow, true},
-		"used long ago":            {RetentionStats{lastUsed: now.Add(-maxIdle)}, false},
-		"cools down":               {RetentionStats{lastUsed: usedNow.lastUsed, cooldownEnd: now.Add(1)}, false},
-		"has cooled down just now": {RetentionStats{lastUsed: usedNow.lastUsed, cooldownEnd: now}, true},
+		"never used":    {RetentionStats{}, false},
+		"just used":     {usedNow, true},
+		"used long ago": {RetentionStats{lastUsed: now.Add(-maxIdle)}, false},
+		"cools down":    {RetentionStats{lastUsed: usedNow.lastUsed, cooldownEnd: now.Add(1)}, false},
+		"cooled down":   {RetentionStats{lastUsed: usedNow.lastUsed, cooldownEnd: now}, true},
 	} {
 		if got := c.stats.worthwhile(now, maxIdle); got != c.want {
 			t.Errorf("%s: worthwhile = %v, want %v", name, got, c.want)
@@ -40,7 +40,8 @@ func TestRecalledLockCoolsDown(t *testing.T) {
 		t.Helper()
 		now = now.Add(maxCooldown) // the last cooldown is over
 		p.onRecalled(now, uses)
-		if p.worthwhile(now, maxCooldown) != (want == 0) || want > 0 && p.cooldownEnd != now.Add(want) {
+		retains := p.worthwhile(now, maxCooldown)
+		if retains != (want == 0) || want > 0 && p.cooldownEnd != now.Add(want) {
 			t.Errorf("after a recall it cools down for %v, want %v", p.cooldownEnd.Sub(now), want)
 		}
 	}
@@ -110,8 +111,8 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 // Beyond the first few, a retained grant uses at most one token per microsecond.
 func TestTokensDoNotRunAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &grant{mode: Write, firstToken: 1000, lastToken: 1000 + MaxHandOffs, received: time.Now()}
-		g.retention.recallable = true
+		g := &grant{mode: Write, firstToken: 1000, lastToken: 1000 + MaxHandOffs}
+		g.received, g.retention.recallable = time.Now(), true
 		for token := g.firstToken; token < g.lastToken; token++ {
 			if token-g.firstToken > fewTokens {
 				if next, ok := g.tokenAfter(token); ok {

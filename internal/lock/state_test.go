@@ -18,8 +18,8 @@ import (
 func TestStateAllInterleavings(t *testing.T) {
 	redistest.SkipIfShort(t)
 	// A goroutine is written as its process and w (Lock), r (RLock), W or R (their tries).
-	each := []world{{}, {lostSignals: 1}, {lostReplies: 1}, {giveUps: 1}, {expiries: 1}, {deletes: 1}, {timeouts: 1}, {earlyPolls: 1},
-		{giveUps: 1, lostSignals: 1}, {expiries: 1, giveUps: 1}}
+	each := []world{{}, {lostSignals: 1}, {lostReplies: 1}, {giveUps: 1}, {expiries: 1}, {deletes: 1},
+		{timeouts: 1}, {earlyPolls: 1}, {giveUps: 1, lostSignals: 1}, {expiries: 1, giveUps: 1}}
 	for _, w := range each {
 		w.retains = true
 		each = append(each, w)
@@ -35,9 +35,11 @@ func TestStateAllInterleavings(t *testing.T) {
 	for load, faults := range map[string][]world{
 		"0w 0w 1w": each, "0r 0w 1r": each, "0r 0r 1w": each,
 		"0W 0w 1w": each, "0R 0r 1w": each, "0r 0W 1r": each,
-		"0W 0W 1w": {{}, {lostReplies: 1}}, "0R 0W 1r": {{}, {lostReplies: 1}}, "0W 0R 0R": {{}, {lostReplies: 1}},
+		"0W 0W 1w": {{}, {lostReplies: 1}}, "0R 0W 1r": {{}, {lostReplies: 1}},
+		"0W 0R 0R":    {{}, {lostReplies: 1}},
 		"0r 0W 0w":    {{expiries: 1, lostReplies: 1}},
-		"0w 0w 1w 1W": {{}, {lostReplies: 1}, {retains: true}}, "0r 0r 1w 1r": {{}}, "0r 0R 0w 1w": {{}},
+		"0w 0w 1w 1W": {{}, {lostReplies: 1}, {retains: true}},
+		"0r 0r 1w 1r": {{}}, "0r 0R 0w 1w": {{}},
 	} {
 		t.Run(load, func(t *testing.T) {
 			t.Parallel()
@@ -75,7 +77,8 @@ func (w world) verify(t *testing.T, load string) {
 	t.Helper()
 	w.addActors(load)
 	if trace := w.explore(); trace != nil {
-		t.Errorf("this trace ends in a violation (%s, retains=%v):\n  %s", load, w.retains, strings.Join(trace, "\n  "))
+		t.Errorf("this trace ends in a violation (%s, retains=%v):\n  %s",
+			load, w.retains, strings.Join(trace, "\n  "))
 	}
 }
 
@@ -161,7 +164,8 @@ func (w *world) addActors(load string) {
 		if strings.ToLower(word[1:]) == "r" {
 			mode = Read
 		}
-		w.actors = append(w.actors, actor{process: int(word[0] - '0'), waiter: &waiter{mode: mode, try: try}})
+		a := actor{process: int(word[0] - '0'), waiter: &waiter{mode: mode, try: try}}
+		w.actors = append(w.actors, a)
 	}
 }
 
@@ -243,7 +247,9 @@ func (w *world) check(ended bool) string {
 
 // awaitsReply reports whether a request or reply of the process is in flight.
 func (w *world) awaitsReply(process int) bool {
-	return slices.ContainsFunc(w.messages, func(l message) bool { return l.process == process && l.kind < grantSignal })
+	return slices.ContainsFunc(w.messages, func(l message) bool {
+		return l.process == process && l.kind < grantSignal
+	})
 }
 
 // steps calls to with each world that may follow.
@@ -367,7 +373,8 @@ func (w *world) mayKeepGrant(s *state) bool {
 }
 
 func (w *world) deliver(i int, l message, step func(func() string, func(*world))) {
-	if c := w.states[l.process].pending; l.kind == grantSignal && c != nil && c.remote.id == l.id && c.inFlight {
+	c := w.states[l.process].pending
+	if l.kind == grantSignal && c != nil && c.remote.id == l.id && c.inFlight {
 		return // the reply comes first
 	}
 	take := func(w *world) { w.messages = slices.Delete(slices.Clone(w.messages), i, i+1) }
@@ -378,7 +385,7 @@ func (w *world) deliver(i int, l message, step func(func() string, func(*world))
 			w.serve(l)
 		})
 		if w.lostReplies > 0 && l.action != doRelease && l.action != doWithdraw {
-			step(lazyf("Redis: %v %s, and the reply is lost", actionNames[l.action], l.id), func(w *world) {
+			step(lazyf("Redis: %v %s, reply lost", actionNames[l.action], l.id), func(w *world) {
 				take(w)
 				w.lostReplies--
 				w.replyLost = true
@@ -387,7 +394,8 @@ func (w *world) deliver(i int, l message, step func(func() string, func(*world))
 			})
 		}
 	default:
-		step(lazyf("process %d receives %v for %s: %v", l.process, kindNames[l.kind], l.id, l.yes), func(w *world) {
+		what := lazyf("process %d receives %v for %s: %v", l.process, kindNames[l.kind], l.id, l.yes)
+		step(what, func(w *world) {
 			take(w)
 			w.receive(l)
 		})
@@ -446,7 +454,8 @@ func (w *world) do(process int, actions []action) {
 			case w.requests > 12:
 				w.violation = "requests repeat without progress"
 			}
-			l.id, l.mode, l.queues, l.round = o.pending.remote.id, o.pending.mode, o.pending.queued, o.pending.round
+			p := o.pending
+			l.id, l.mode, l.queues, l.round = p.remote.id, p.mode, p.queued, p.round
 		case doWithdraw:
 			l.id = o.pending.remote.id
 		default:
@@ -468,7 +477,8 @@ func (w *world) knows(s *state, mode Mode) bool {
 func (w *world) receive(l message) {
 	s := &w.states[l.process]
 	for i, a := range w.actors {
-		w.actors[i].sawOutcome = a.sawOutcome || a.stage == waiting && a.process == l.process && l.kind < grantSignal
+		w.actors[i].sawOutcome = a.sawOutcome ||
+			a.stage == waiting && a.process == l.process && l.kind < grantSignal
 	}
 	mine := s.pending != nil && s.pending.remote.id == l.id
 	g := &grant{}
@@ -479,7 +489,7 @@ func (w *world) receive(l message) {
 	switch {
 	case l.kind == recallSignal:
 		do = s.onWanted(g, nil)
-	case l.kind == grantSignal && mine && l.round == s.pending.round, // and no later request is in flight
+	case l.kind == grantSignal && mine && l.round == s.pending.round, // for the last request
 		l.action == doRequest && l.kind == reply && l.yes && mine:
 		if s.grant != nil { // an older one, whose lease has ended
 			w.markLost(l.process, s.grant.remote.id)
@@ -575,7 +585,9 @@ func (w *world) acquire(l message) bool {
 
 func (w *world) release(id string) {
 	w.lock = slices.DeleteFunc(slices.Clone(w.lock), func(held string) bool { return held == id })
-	w.queue = slices.DeleteFunc(slices.Clone(w.queue), func(e queueEntry) bool { return e.id == id })
+	w.queue = slices.DeleteFunc(slices.Clone(w.queue), func(e queueEntry) bool {
+		return e.id == id
+	})
 	for len(w.queue) > 0 {
 		first := w.queue[0]
 		if len(w.lock) > 0 && (w.writes || first.mode == Write) {
@@ -590,7 +602,8 @@ func (w *world) release(id string) {
 func (w *world) notify(e queueEntry, what kind) {
 	id := e.id
 	for p, s := range w.states {
-		if s.pending != nil && s.pending.remote.id == id || s.grant != nil && s.grant.remote.id == id {
+		if s.pending != nil && s.pending.remote.id == id ||
+			s.grant != nil && s.grant.remote.id == id {
 			w.messages = append(w.messages, message{process: p, id: id, round: e.round, kind: what})
 			return
 		}
@@ -704,7 +717,8 @@ func (w *world) hash() uint64 {
 		b = b[:at]
 	}
 	slices.Sort(encoded)
-	put(w.lostSignals, w.lostReplies, w.giveUps, w.expiries, w.deletes, w.timeouts, w.earlyPolls, w.ticks, w.requests)
+	put(w.lostSignals, w.lostReplies, w.giveUps, w.expiries, w.deletes)
+	put(w.timeouts, w.earlyPolls, w.ticks, w.requests)
 	return maphash.Bytes(seed, append(b, strings.Join(encoded, "")...))
 }
 

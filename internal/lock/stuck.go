@@ -23,7 +23,8 @@ type stuckDetector struct {
 
 func (d *stuckDetector) startLocked(l *Lock) {
 	if d.timer == nil {
-		d.holder, d.before, d.since = l.currentHolderLocked().holder, d.acquisitions, l.cfg.Clock.Now()
+		d.holder, d.before = l.currentHolderLocked().holder, d.acquisitions
+		d.since = l.cfg.Clock.Now()
 		d.timer = time.AfterFunc(l.cfg.ttl, func() { d.onTimer(l) })
 	}
 }
