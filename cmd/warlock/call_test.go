@@ -13,18 +13,18 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A call is a command line that runs in this process, usually in a bubble.
+// A call is one invocation of warlock inside this process, usually in a synctest bubble.
 //
-// Its job is not started but imitated: "true" and "false" end at once, and "sleep" ends
-// when it receives from finish or the lease is lost.
+// Its job is faked: "true" and "false" exit at once, and "sleep" exits when it
+// receives from finish or the lease is lost.
 type call struct {
 	t              *testing.T
 	args           []string
 	stdout, stderr redistest.Log
 	cancel         func()
-	signals        chan os.Signal // of run
+	signals        chan os.Signal // set by run
 
-	job    *job.Command // nil until it starts
+	job    *job.Command // nil until the job starts
 	lease  job.Lease
 	finish chan job.Outcome
 
@@ -39,8 +39,8 @@ func sourceOf(s *redistest.Server, url string) connect.Source {
 	return connect.Source{Dial: s.Dial, Getenv: func(name string) string { return env[name] }}
 }
 
-// begin starts a call on s, and returns when it is blocked or has ended. The arguments are
-// the words of line, followed by more.
+// begin starts a call against s, and returns once it is blocked or has exited.
+// The arguments are the words of line, followed by more.
 func begin(t *testing.T, s *redistest.Server, line string, more ...string) *call {
 	c := beginAt(t, sourceOf(s, urlOf(s)), line, more...)
 	s.WaitIdle()
@@ -81,17 +81,17 @@ func (c *call) runJob(command job.Command, l job.Lease, _ chan os.Signal) (job.O
 	case outcome := <-c.finish:
 		return outcome, nil
 	case <-l.Lost:
-		return job.Outcome{Status: 143, Overtime: true, Told: true}, nil
+		return job.Outcome{Status: 143, LeaseEnded: true, TermRequested: true}, nil
 	}
 }
 
-// wait waits for the end of the call, and checks its exit status.
+// wait waits for the call to exit, and checks its status.
 func (c *call) wait(status int) *call {
 	c.t.Helper()
 	select {
 	case <-c.done:
 	case <-time.After(redistest.HangTimeout):
-		c.t.Fatalf("%q does not end; it wrote %q and %q", c.args, &c.stdout, &c.stderr)
+		c.t.Fatalf("%q did not exit; it wrote %q and %q", c.args, &c.stdout, &c.stderr)
 	}
 	if c.status != status {
 		c.t.Errorf("%q: status %d, want %d; it wrote %q", c.args, c.status, status, &c.stderr)

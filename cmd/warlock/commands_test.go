@@ -12,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The last parts of the output of show.
+// The last lines that show prints.
 const (
 	waiterNote = "\nA waiter is usually a process: all goroutines of one Mutex count as one.\n"
 	redisLine  = "\nRedis: redis://…/0\n"
@@ -62,8 +62,8 @@ func TestPermitsAreShown(t *testing.T) {
 	})
 }
 
-// Each goroutine for which a Semaphore has requested a permit is a waiter.
-func TestWaitersOfOneSemaphoreAreShown(t *testing.T) {
+// Each permit that a Semaphore has requested from Redis counts as a waiter.
+func TestSemaphoreWaitersAreShown(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := hold(t, s, "k", "web")
 		defer m.Unlock()
@@ -72,7 +72,7 @@ func TestWaitersOfOneSemaphoreAreShown(t *testing.T) {
 		var waiting sync.WaitGroup
 		defer waiting.Wait()
 		defer cancel()
-		for range 3 { // the third waits in its process
+		for range 3 { // the third waits locally
 			waiting.Go(func() { _ = permits.Acquire(ctx) })
 		}
 		wantLock(t, s, "k", 1, 2)
@@ -90,7 +90,7 @@ func TestShowForeignKeys(t *testing.T) {
 		s.Do("LPUSH", "list", "x")
 		begin(t, s, "show list").wait(exitUnavailable).reports(`…"list"…`)
 
-		// No terminal gets an escape sequence from Redis.
+		// Escape sequences stored in Redis must not reach the terminal.
 		const key, quoted = "k\x1b[2J\nx", `"k\x1b[2J\nx"`
 		hold(t, s, key, "o")
 		begin(t, s, "ls").wait(0).prints("KEY…\n" + quoted + "  write…\n")
@@ -99,7 +99,8 @@ func TestShowForeignKeys(t *testing.T) {
 
 		// JSON cannot represent all bytes, so they are repeated in hexadecimal.
 		s.Do("SET", "k\xff", "i\xfe")
-		begin(t, s, "show --json", "k\xff").wait(0).prints(`…"idhex":"69fe"…"keyhex":"6bff"…` + "\n")
+		begin(t, s, "show --json", "k\xff").wait(0).prints(
+			`…"idhex":"69fe"…"keyhex":"6bff"…` + "\n")
 	})
 }
 
@@ -110,8 +111,8 @@ func TestTheDatabaseIsNamed(t *testing.T) {
 		name := "redis://" + s.Addr + "/3"
 		at := func(line string) *call { return beginAt(t, sourceOf(s, name), line) }
 		at("show k").wait(0).prints("k: free\n\nRedis: " + name + "\n")
-		at("ls").wait(0).reports("no lock is held or waited for in " + name)
-		at("ls k*").wait(0).reports(`no lock that matches "k*" is held or waited for in ` + name)
+		at("ls").wait(0).reports("no locks in " + name)
+		at("ls k*").wait(0).reports(`no locks matching "k*" in ` + name)
 		at("ls --json").wait(0).prints("")
 		at("break k").wait(exitNo).reports(`lock "k": nobody holds it in ` + name)
 		s.Link.Down()
@@ -150,7 +151,7 @@ func TestRunningReaderIsNamedFirst(t *testing.T) {
 	})
 }
 
-// Only --json has the value, as the ID.
+// Only --json prints the value, as the ID.
 func TestDataIsNotShownAsAHolder(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("SET", "k", "confidential")
@@ -193,7 +194,7 @@ func TestWait(t *testing.T) {
 		begin(t, s, "wait k --wait 1s").wait(exitTimeout).after(time.Second).reports(
 			`lock not acquired within 1s (lock "k"): held by web, whose lease has 9 min 59 s left`)
 
-		// The pauses double from 20 ms to 500 ms, so it polls after 620 and 1120 ms.
+		// The poll interval doubles from 20 ms to 500 ms, so it polls at 620 and 1120 ms.
 		c := begin(t, s, "wait k")
 		time.Sleep(621 * time.Millisecond)
 		m.Unlock()
@@ -205,7 +206,7 @@ func TestRelease(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		id := hold(t, s, "k", "web").Lease().ID()
 		begin(t, s, "release k another").wait(exitNo).reports(
-			`lock "k" is not held by the ID another: web holds it, with the ID ` + id)
+			`lock "k" is not held by ID another: it is held by web with ID ` + id)
 		begin(t, s, "release k", id).wait(0).prints("")
 		begin(t, s, "release k", id).wait(exitNo).reports("…: nobody holds it in redis://…/0")
 	})
@@ -228,13 +229,13 @@ func TestBreak(t *testing.T) {
 
 		s.Do("SET", "k", "by hand", "PX", 5000)
 		begin(t, s, "break k --yes").wait(0).prints(`k: taken from "by hand"` + "\n")
-		s.Do("SET", "k", strings.Repeat("i", longestID+1))
+		s.Do("SET", "k", strings.Repeat("i", maxIDLen+1))
 		begin(t, s, "break k --yes").wait(exitNo).reports("…ID is too long…")
 	})
 }
 
-// A command that would find only some of the locks, or none, says what to change in the URL.
-func TestURLsOfOtherServers(t *testing.T) {
+// A command that would see only some of the locks, or none, says how to fix the URL.
+func TestURLForWrongServerKind(t *testing.T) {
 	t.Parallel()
 	node, other := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, node, other)
@@ -245,7 +246,7 @@ func TestURLsOfOtherServers(t *testing.T) {
 			source.Dial = redistest.DialWithoutTimeouts
 			return beginAt(t, source, line)
 		}
-		for _, line := range []string{ // the other node has the key foo
+		for _, line := range []string{ // foo is on the other node
 			"ls", "top --json", "serve --listen 127.0.0.1:0", "show foo", "wait foo",
 			"release foo id", "break foo --yes", "run --try foo -- true", "run foo -- true",
 		} {
@@ -253,23 +254,23 @@ func TestURLsOfOtherServers(t *testing.T) {
 			at(sentinel.Addr, line).wait(exitUnavailable).reports(sentinel.Addr + " is a Sentinel…")
 		}
 		at(node.Addr, "run bar -- true").wait(0).prints("")
-		at(node.Addr+"?cluster=true", "ls").wait(0).reports("no lock is held…")
+		at(node.Addr+"?cluster=true", "ls").wait(0).reports("no locks in …")
 	})
 }
 
-// While it waits, a command reports the diagnosis after the timeout that it causes.
-func TestWaitByTLSWithoutIt(t *testing.T) {
+// A waiting command reports the outage first, and then the diagnosis.
+func TestWaitDiagnosesTLSMismatch(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	source := sourceOf(s, "rediss://"+s.Addr)
 	source.Dial = redistest.DialWithoutTimeouts
 	c := beginAt(t, source, "run k -- true")
 	diagnosed := func() bool { return strings.Count(c.stderr.String(), "\n") > 1 }
-	redistest.Eventually(t, diagnosed, "it reports")
-	c.reports("…still waiting: …\nwarlock: " + s.Addr + " does not speak TLS…")
+	redistest.Eventually(t, diagnosed, "the diagnosis is printed")
+	c.reports("…still waiting: …\nwarlock: " + s.Addr + " does not use TLS…")
 }
 
-func TestWrongUse(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	const number = "use a whole number from 1 to 2147483647 (see warlock run --help)"
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for line, says := range map[string]string{
@@ -296,15 +297,15 @@ func TestWrongUse(t *testing.T) {
 			"run --ttl soon k -- true":            "soon",
 			"run --quiet --ttl 1ms k -- true":     "10ms",
 			"run --wait -1s k -- true":            "--wait -1s",
-			"run --try --wait 1s k -- true":       "--try does not wait",
+			"run --try --wait 1s k -- true":       "--try cannot be combined with --wait",
 			"run --owner \x01 k -- true":          "--owner",
 			"run --conflict-exit-code 256":        "256",
 			"run --max 5 --ttl 1ms k -- true":     "10ms",
 			"run --max 0":                         number,
 			"run --max five":                      number,
 			"run --max 2147483648":                number,
-			"run --max 5 --shared k -- true":      "leave out --shared",
-			"run --max 5 --min-hold 5s k -- true": "leave out --min-hold",
+			"run --max 5 --shared k -- true":      "--max cannot be combined with --shared",
+			"run --max 5 --min-hold 5s k -- true": "--max cannot be combined with --min-hold",
 		} {
 			begin(t, s, line).wait(exitUsage).reports("…" + says + "…")
 		}

@@ -13,20 +13,19 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// mostOffered is how many keys a shell is offered.
-const mostOffered = 100
+// maxCompletions limits the number of keys offered to the shell.
+const maxCompletions = 100
 
-// longestOffered bounds the search for keys. Tests with a real shell raise it.
-var longestOffered = time.Second
+// completionTimeout bounds the search for keys. Tests with a real shell raise it.
+var completionTimeout = time.Second
 
-// completeKeys returns a function that completes the keys of locks. It offers nothing
-// if Redis has none, or is away. Behind -- it leaves words to the shell, as they are
-// of another command.
+// completeKeys returns a function that completes lock keys. It offers nothing if Redis is
+// unreachable. Words after -- belong to another command and are left to the shell.
 func completeKeys(s *settings) cobra.CompletionFunc {
 	return func(
-		cmd *cobra.Command, args []string, begun string,
+		cmd *cobra.Command, args []string, prefix string,
 	) ([]cobra.Completion, cobra.ShellCompDirective) {
-		if isBehindDashes(cmd, args) {
+		if isAfterDashes(cmd, args) {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
 		client, err := s.client()
@@ -34,14 +33,14 @@ func completeKeys(s *settings) cobra.CompletionFunc {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		defer client.Close()
-		ctx, cancel := context.WithTimeout(cmd.Context(), longestOffered)
+		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 		defer cancel()
 		var keys []string
-		for status, err := range warlock.List(ctx, client, escapeGlob(begun)+"*") {
-			if err == nil && offered(status.Key, args) {
+		for status, err := range warlock.List(ctx, client, escapeGlob(prefix)+"*") {
+			if err == nil && shouldOffer(status.Key, args) {
 				keys = append(keys, status.Key)
 			}
-			if len(keys) == mostOffered {
+			if len(keys) == maxCompletions {
 				break
 			}
 		}
@@ -50,40 +49,40 @@ func completeKeys(s *settings) cobra.CompletionFunc {
 	}
 }
 
-// completeKey is completeKeys for a command that takes one key, as its first argument.
+// completeKey is like completeKeys, but completes only the first argument.
 func completeKey(s *settings) cobra.CompletionFunc {
 	keys := completeKeys(s)
 	return func(
-		cmd *cobra.Command, args []string, begun string,
+		cmd *cobra.Command, args []string, prefix string,
 	) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return keys(cmd, args, begun)
+		return keys(cmd, args, prefix)
 	}
 }
 
-// isBehindDashes reports whether a word behind -- is completed. While words are
-// completed, cobra tells of a -- of its own behind the last of args.
-func isBehindDashes(cmd *cobra.Command, args []string) bool {
+// isAfterDashes reports whether the word being completed follows --. During
+// completion cobra appends its own -- to args, which must not count.
+func isAfterDashes(cmd *cobra.Command, args []string) bool {
 	return cmd.ArgsLenAtDash() < len(args) || slices.Contains(os.Args, "--")
 }
 
-// offered reports whether a shell is offered key. It is not if args have it already, or
-// if a shell or a terminal may take it for something else.
-func offered(key string, args []string) bool {
+// shouldOffer rejects keys that are already in args, and keys that a shell or
+// terminal could misinterpret.
+func shouldOffer(key string, args []string) bool {
 	odd := func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }
 	return !slices.Contains(args, key) && !strings.ContainsFunc(key, odd) &&
 		!strings.HasPrefix(key, "-") && !strings.HasPrefix(key, "_activeHelp_")
 }
 
-// escapeGlob returns a pattern of Redis that matches text alone.
+// escapeGlob returns a Redis glob pattern that matches only text.
 func escapeGlob(text string) string {
 	return strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`, "]", `\]`).Replace(text)
 }
 
-// completeFlags lets flags that name a file complete files, and others nothing, unless
-// they have a function of their own.
+// completeFlags enables file name completion for flags that take a file, and
+// turns it off by default for the rest.
 func completeFlags(root *cobra.Command) {
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
 	files := cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)

@@ -11,14 +11,14 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The last line of a completion.
+// The directive on the last line of a completion.
 const (
 	noFiles = ":4\n" // cobra.ShellCompDirectiveNoFileComp
 	files   = ":0\n" // cobra.ShellCompDirectiveDefault
 )
 
-// offers checks the completion of the last word.
-func offers(t *testing.T, s *redistest.Server, words, last, want string) *call {
+// wantCompletion checks how the last word is completed.
+func wantCompletion(t *testing.T, s *redistest.Server, words, last, want string) *call {
 	t.Helper()
 	c := begin(t, s, "__complete "+words, last).wait(0)
 	c.wrote(want, "Completion ended with directive: …\n")
@@ -34,27 +34,27 @@ func TestKeysComplete(t *testing.T) {
 		} {
 			warlock.NewMutex(client, key, longTTL).Lock()
 		}
-		for begun, want := range map[string]string{
+		for prefix, want := range map[string]string{
 			"inv": "inventory\ninvoice:42\ninvoice:43\n", "invoice:4": "invoice:42\ninvoice:43\n",
 			"in*": "in*\n", "in[": "in[v]\n", `in\`: "in\\\n", "in?": "", "none": "",
 			"": "in x\nin*\nin[v]\nin\\\ninventory\ninvoice:42\ninvoice:43\nother\n",
 		} {
-			offers(t, s, "top", begun, want+noFiles)
+			wantCompletion(t, s, "top", prefix, want+noFiles)
 		}
-		for i := range mostOffered + 1 {
+		for i := range maxCompletions + 1 {
 			warlock.NewMutex(client, fmt.Sprint("many:", i), longTTL).Lock()
 		}
-		offers(t, s, "top", "many", strings.Repeat("many:…\n", mostOffered)+noFiles)
+		wantCompletion(t, s, "top", "many", strings.Repeat("many:…\n", maxCompletions)+noFiles)
 	})
 }
 
 func TestCompletionIsSilent(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		offers(t, s, "--redis=http://x top", "x", noFiles)
+		wantCompletion(t, s, "--redis=http://x top", "x", noFiles)
 		s.Pause()
-		offers(t, s, "top", "x", noFiles).after(time.Second)
+		wantCompletion(t, s, "top", "x", noFiles).after(time.Second)
 		s.Kill()
-		offers(t, s, "top", "x", noFiles)
+		wantCompletion(t, s, "top", "x", noFiles)
 	})
 }
 
@@ -65,13 +65,13 @@ func TestFlagsComplete(t *testing.T) {
 			"top --redis": noFiles, "top --every": noFiles, "top --user": noFiles,
 			"run --max": noFiles,
 		} {
-			offers(t, s, words, "", want)
+			wantCompletion(t, s, words, "", want)
 		}
 	})
 }
 
-// The words after -- belong to another command. Only os.Args tells where they begin.
-func TestNoKeysBehindDashes(t *testing.T) {
+// The words after -- belong to another command. Only os.Args shows where they begin.
+func TestNoKeysAfterDashes(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	hold(t, s, "invoice:42", "o")

@@ -10,12 +10,12 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// A runFunc is the body of a command.
+// A runFunc is a cobra RunE function.
 type runFunc = func(*cobra.Command, []string) error
 
-// diagnosed returns run with a better error if it fails because of Redis. The library's errors
-// advise programmers, and know nothing of URLs or password files.
-func (s *settings) diagnosed(run runFunc) runFunc {
+// withDiagnosis wraps run so that Redis errors name the setting to fix. The library's
+// errors are meant for programmers and know nothing of URLs or password files.
+func (s *settings) withDiagnosis(run runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		err := run(cmd, args)
 		var e *exit
@@ -28,7 +28,7 @@ func (s *settings) diagnosed(run runFunc) runFunc {
 	}
 }
 
-// diagnose returns an error that says which setting to change, or err if it finds none.
+// diagnose returns an error that names the setting to fix, or err if it finds none.
 func (s *settings) diagnose(ctx context.Context, err error) error {
 	if why := s.source.Diagnose(ctx); why != nil {
 		return why

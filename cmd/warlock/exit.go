@@ -7,23 +7,23 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// The exit statuses. Those above 1 are of sysexits.h, as far as it has one.
+// Exit statuses, from sysexits.h where it has a suitable one.
 const (
-	exitNo          = 1  // the answer is no, and nothing went wrong
+	exitNo          = 1  // a negative result, such as "not held", rather than a failure
 	exitUsage       = 64 // EX_USAGE
-	exitUnavailable = 69 // EX_UNAVAILABLE: Redis is away, or the lock cannot be had at all
+	exitUnavailable = 69 // EX_UNAVAILABLE: Redis is unreachable, or a permanent error
 	exitLost        = 70 // EX_SOFTWARE: the lease was lost
 	exitOutput      = 74 // EX_IOERR: the output cannot be written
-	exitTimeout     = 75 // EX_TEMPFAIL: somebody else had the lock until the wait ended
+	exitTimeout     = 75 // EX_TEMPFAIL: the lock was still busy when the wait ended
 	exitSignal      = 128
 )
 
-// An exit is an error with which the program ends.
+// An exit is an error that carries the program's exit status.
 type exit struct {
 	status int
-	err    error // nil: nothing is said
+	err    error // printed to standard error unless nil
 
-	interrupted bool // by the terminal: the program ends as by SIGINT
+	interrupted bool // the command died of Ctrl-C, so warlock must die of SIGINT too
 }
 
 func (e *exit) Error() string {
@@ -35,12 +35,12 @@ func (e *exit) Error() string {
 
 func (e *exit) Unwrap() error { return e.err }
 
-// failed returns the exit for an error of the library.
-func failed(err error) error {
+// exitFor maps a library error to an exit.
+func exitFor(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, warlock.ErrUnavailable): // may stand beside those below
+	case errors.Is(err, warlock.ErrUnavailable): // first: err may also match a case below
 		return &exit{status: exitUnavailable, err: err}
 	case errors.Is(err, warlock.ErrBadKey):
 		return &exit{status: exitUsage, err: err}

@@ -2,5 +2,5 @@
 
 package main
 
-// hidePasswords returns args. Nothing is overwritten here: give a password in a file.
+// hidePasswords returns args unchanged. On this system, use a password file.
 func hidePasswords(args []string) []string { return args }

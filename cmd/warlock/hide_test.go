@@ -19,7 +19,7 @@ func TestHidePasswords(t *testing.T) {
 		"invoice:42":                           "invoice:42",
 		"":                                     "",
 	} {
-		// Strings of the source cannot be written to; those of a process can.
+		// String literals are read-only, unlike real arguments, so clone this one.
 		args := []string{"warlock", strings.Clone(arg), "--", arg}
 		kept := hidePasswords(args)
 		if !slices.Equal(kept, []string{"warlock", arg, "--", arg}) {

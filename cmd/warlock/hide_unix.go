@@ -7,8 +7,8 @@ import (
 	"unsafe"
 )
 
-// hidePasswords returns a copy of args, and overwrites the URLs in args that have a
-// password with x. On Unix the strings of os.Args are the memory that ps shows.
+// hidePasswords returns a copy of args, and overwrites URL credentials in the
+// original with x. On Unix, the strings in os.Args are the memory that ps shows.
 func hidePasswords(args []string) []string {
 	kept := make([]string, len(args))
 	for i, arg := range args {
@@ -18,7 +18,7 @@ func hidePasswords(args []string) []string {
 		if arg == "--" { // what follows belongs to another command
 			break
 		}
-		begin, end := secretPart(arg)
+		begin, end := credentialRange(arg)
 		bytes := unsafe.Slice(unsafe.StringData(arg), len(arg))
 		for j := begin; j < end; j++ {
 			bytes[j] = 'x'
@@ -27,9 +27,9 @@ func hidePasswords(args []string) []string {
 	return kept
 }
 
-// secretPart returns where in arg a user and a password may be: in a URL up to its
-// last @, or in all of it if it has an option with a password.
-func secretPart(arg string) (begin, end int) {
+// credentialRange returns the part of arg that may hold credentials: from :// to
+// the last @, or to the end if the URL has a password option.
+func credentialRange(arg string) (begin, end int) {
 	scheme := strings.Index(arg, "://")
 	if scheme < 0 {
 		return 0, 0

@@ -10,9 +10,9 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A shell is an interactive bash. In it, $RUN runs a command under the lock k, and $GO is
-// a file with the line "go". A shell can lose a signal while it starts a program, so the
-// commands that are to receive one print that file themselves.
+// A shell is an interactive bash in which $RUN runs a command under the lock k,
+// and $GO is a file with the line "go". A shell can lose a signal while it starts
+// a program, so commands that will be signaled print that file first.
 type shell struct {
 	*terminal
 	s *redistest.Server
@@ -30,7 +30,6 @@ func startShell(t *testing.T, s *redistest.Server) shell {
 	return sh
 }
 
-// killSession kills the processes of a session.
 func killSession(session int) {
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
@@ -44,7 +43,7 @@ func killSession(session int) {
 	}
 }
 
-// foreground continues the stopped job, and waits until the shell has given up the terminal.
+// foreground resumes the stopped job, and waits until it has the terminal.
 func (sh shell) foreground() {
 	sh.t.Helper()
 	sh.types("fg\n")
@@ -63,8 +62,8 @@ func (sh shell) wantStatus(status int) {
 	sh.shows("status=" + strconv.Itoa(status) + "\r\n")
 }
 
-// readsALine checks that the job, which is cat, reads from the terminal, and ends it.
-func (sh shell) readsALine() {
+// wantCatReads checks that the job, cat, reads from the terminal, and then ends it.
+func (sh shell) wantCatReads() {
 	sh.t.Helper()
 	sh.types("hello\n")
 	sh.shows("hello\r\n")
@@ -73,12 +72,12 @@ func (sh shell) readsALine() {
 	wantLock(sh.t, sh.s, "k", 0, 0)
 }
 
-// scenes are what a user does in a terminal.
-var scenes = map[string]func(sh shell){
+// scenarios are interactive sessions, by name.
+var scenarios = map[string]func(sh shell){
 	"has the terminal": func(sh shell) {
 		sh.types("$RUN sh -c 'test -t 0 && test -t 1 && test -t 2 && stty size && exec cat'\n")
 		sh.shows("16 100")
-		sh.readsALine()
+		sh.wantCatReads()
 	},
 	"interrupt a loop": func(sh shell) {
 		sh.types("bash -c 'for i in 1 2 3; do $RUN cat $GO -; done; true'\n")
@@ -100,19 +99,19 @@ var scenes = map[string]func(sh shell){
 		sh.types(controlZ)
 		sh.shows("Stopped")
 		sh.foreground()
-		sh.readsALine()
+		sh.wantCatReads()
 	},
 	"read in the background": func(sh shell) {
 		sh.types("$RUN cat & wait $!; jobs\n")
 		sh.shows("Stopped")
 		sh.shows("$ ")
 		sh.foreground()
-		sh.readsALine()
+		sh.wantCatReads()
 	},
 	"read in a pipeline": func(sh shell) {
 		sh.types("$RUN cat $GO - | cat\n")
 		sh.shows("go\r\n")
-		sh.readsALine()
+		sh.wantCatReads()
 	},
 	"stop and interrupt a pipeline": func(sh shell) {
 		sh.types("$RUN tail -f $GO | cat\n")
@@ -133,7 +132,7 @@ var scenes = map[string]func(sh shell){
 }
 
 func TestTerminal(t *testing.T) {
-	for name, play := range scenes {
+	for name, play := range scenarios {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			play(startShell(t, redistest.Start(t)))
@@ -141,7 +140,7 @@ func TestTerminal(t *testing.T) {
 	}
 }
 
-// Without a shell, nobody could continue a stopped command, so it continues at once.
+// Without a shell, nothing could resume a stopped command, so warlock does at once.
 func TestStopWithoutAShell(t *testing.T) {
 	t.Parallel()
 	x := inTerminal(t, runScript(redistest.Start(t), "echo go; read line; echo got $line"))

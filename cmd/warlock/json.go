@@ -9,7 +9,7 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 )
 
-// A lockJSON is a warlock.Status as JSON. Times are in seconds.
+// A lockJSON is the JSON form of a warlock.Status. Durations are in seconds.
 type lockJSON struct {
 	Key         string       `json:"key"`
 	Mode        string       `json:"mode"`
@@ -18,20 +18,20 @@ type lockJSON struct {
 	Waiting     []waiterJSON `json:"waiting"`
 	MoreWaiting int          `json:"morewaiting"`
 	Fence       int64        `json:"fence"`
-	Limit       int          `json:"limit,omitempty"` // permits of a semaphore
+	Limit       int          `json:"limit,omitempty"` // a semaphore's number of permits
 
-	// KeyHex has the bytes of a key that is not UTF-8. Key shows them as JSON can.
+	// KeyHex is the key in hex, set if it is not valid UTF-8 and Key is therefore lossy.
 	KeyHex string `json:"keyhex,omitempty"`
 }
 
 type holderJSON struct {
 	ID        string  `json:"id"`
 	Owner     string  `json:"owner"`
-	Remaining float64 `json:"remaining"`       // -1: the lease never ends
-	IDHex     string  `json:"idhex,omitempty"` // as KeyHex
+	Remaining float64 `json:"remaining"`       // -1 if the key has no expiry
+	IDHex     string  `json:"idhex,omitempty"` // like KeyHex
 
-	Finished bool `json:"finished,omitempty"` // it has unlocked: Remaining is of its minimum hold
-	Data     bool `json:"data,omitempty"`     // ID is a value without an expiry, probably no lock
+	Finished bool `json:"finished,omitempty"` // unlocked; Remaining is the minimum hold left
+	Data     bool `json:"data,omitempty"`     // ID is a value with no expiry, probably not a lock
 }
 
 type waiterJSON struct {
@@ -41,17 +41,16 @@ type waiterJSON struct {
 	For   float64 `json:"for"`
 }
 
-// statusJSON returns s as JSON has it.
 func statusJSON(s warlock.Status) lockJSON {
 	l := lockJSON{
 		Key: s.Key, Mode: s.Mode.String(), Fence: s.Fence, Limit: s.Limit,
 		Holders: []holderJSON{}, MoreHolders: s.MoreHolders,
-		Waiting: []waiterJSON{}, MoreWaiting: s.MoreWaiting, KeyHex: hexOf(s.Key),
+		Waiting: []waiterJSON{}, MoreWaiting: s.MoreWaiting, KeyHex: hexIfNotUTF8(s.Key),
 	}
 	for _, h := range s.Holders {
 		state := holder.StateOf(h)
 		l.Holders = append(l.Holders, holderJSON{
-			ID: h.ID, Owner: h.Owner, Remaining: seconds(h.Remaining), IDHex: hexOf(h.ID),
+			ID: h.ID, Owner: h.Owner, Remaining: seconds(h.Remaining), IDHex: hexIfNotUTF8(h.ID),
 			Finished: state == holder.Finished, Data: state == holder.Data,
 		})
 	}
@@ -61,15 +60,15 @@ func statusJSON(s warlock.Status) lockJSON {
 	return l
 }
 
-// hexOf returns the bytes of text in hexadecimal digits if JSON would change them.
-func hexOf(text string) string {
+// hexIfNotUTF8 returns text in hex if JSON cannot represent it, and "" otherwise.
+func hexIfNotUTF8(text string) string {
 	if utf8.ValidString(text) {
 		return ""
 	}
 	return hex.EncodeToString([]byte(text))
 }
 
-// seconds returns what is left of a lease in seconds, and -1 if it never ends.
+// seconds converts a lease's remaining time to seconds, or -1 for no expiry.
 func seconds(d time.Duration) float64 {
 	if d < 0 {
 		return -1

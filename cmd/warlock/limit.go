@@ -7,10 +7,9 @@ import (
 	"strconv"
 )
 
-// A limit is the value of --max: how many permits a semaphore has. 0: the flag is not given.
+// A limit is the pflag.Value for --max: a number of permits, or 0 if the flag is unset.
 type limit int
 
-// Set implements pflag.Value.
 func (l *limit) Set(text string) error {
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n < 1 {
@@ -20,22 +19,19 @@ func (l *limit) Set(text string) error {
 	return nil
 }
 
-// String implements pflag.Value.
 func (l *limit) String() string { return strconv.Itoa(int(*l)) }
 
-// Type implements pflag.Value.
 func (l *limit) Type() string { return "N" }
 
-// checkMax returns an error about a flag that has no meaning for a semaphore.
+// checkMax rejects flags that make no sense for a semaphore.
 func (r *runner) checkMax() error {
 	switch {
 	case r.max == 0:
 		return nil
 	case r.shared:
-		return errors.New("--max N already lets N hold the semaphore at once: leave out --shared")
+		return errors.New("--max cannot be combined with --shared")
 	case r.minHold > 0:
-		return errors.New("--min-hold is for locks, and a permit is free when the command has ended: " +
-			"leave out --min-hold, or --max")
+		return errors.New("--max cannot be combined with --min-hold")
 	}
 	return nil
 }

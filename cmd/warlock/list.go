@@ -23,11 +23,18 @@ func newList(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "ls [PATTERN]",
 		SuggestFor: []string{"locks"},
-		Short:      "List the locks that are held or waited for",
-		Long: `List the locks that are held or waited for, in the order of their keys. The pattern
-is one of Redis, such as "invoice:*". A lock that was taken by SET NX is listed only
-while a lock of this library waits for it. In a terminal, long keys are cut.
-If there is no lock, ls names the Redis and its database on standard error.`,
+		Short:      "List locks that have holders or waiters",
+		Long: `List the locks that have holders or waiters, sorted by key. PATTERN is a Redis
+glob, such as "lock:invoice:*". A lock that another client took with SET NX is
+listed only while a warlock client waits for it.
+
+WAITING counts entries in the Redis queue, not goroutines: at most one for a
+Mutex, up to its limit for a Semaphore, and one for each Acquire or warlock run.
+A semaphore's mode reads "3/5 permits". If processes use different limits, it
+shows the highest among the holders and waiters.
+
+Long keys are shortened in a terminal, but not in a pipe. If there are no locks,
+ls names the server and database on standard error, except with --json.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.list(cmd, strings.Join(args, ""), asJSON)
@@ -38,7 +45,7 @@ If there is no lock, ls names the Redis and its database on standard error.`,
 }
 
 func jsonFlag(cmd *cobra.Command, asJSON *bool) {
-	cmd.Flags().BoolVar(asJSON, "json", false, "print a JSON object a line")
+	cmd.Flags().BoolVar(asJSON, "json", false, "print one JSON object per line")
 }
 
 func (s *settings) list(cmd *cobra.Command, pattern string, asJSON bool) error {
@@ -50,7 +57,7 @@ func (s *settings) list(cmd *cobra.Command, pattern string, asJSON bool) error {
 	var all []warlock.Status
 	var failure error
 	for status, err := range warlock.List(cmd.Context(), client, pattern) {
-		if err != nil { // of one lock, or the last
+		if err != nil { // for a single lock, or a final error that ends the listing
 			failure = err
 			continue
 		}
@@ -66,17 +73,17 @@ func (s *settings) list(cmd *cobra.Command, pattern string, asJSON bool) error {
 	} else if len(all) > 0 {
 		printTable(cmd, all)
 	} else if failure == nil {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", noLocks(pattern, s.source.Name()))
+		fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", noLocksMessage(pattern, s.source.Name()))
 	}
-	return failed(failure)
+	return exitFor(failure)
 }
 
-// noLocks says where ls found nothing, because a wrong database looks like an idle one.
-func noLocks(pattern, redis string) string {
+// noLocksMessage names the database, because the wrong one looks like an idle one.
+func noLocksMessage(pattern, redis string) string {
 	if pattern != "" {
-		return fmt.Sprintf("no lock that matches %q is held or waited for in %s", pattern, redis)
+		return fmt.Sprintf("no locks matching %q in %s", pattern, redis)
 	}
-	return "no lock is held or waited for in " + redis
+	return "no locks in " + redis
 }
 
 func printJSON(cmd *cobra.Command, s warlock.Status) error {
@@ -88,7 +95,7 @@ func printJSON(cmd *cobra.Command, s warlock.Status) error {
 	return nil
 }
 
-// listColumns are those of ls in a terminal. A pipe gets them whole.
+// listColumns are the columns of ls. They shrink to fit a terminal, but not in a pipe.
 var listColumns = []top.Column{
 	{Title: "KEY", Least: 12},
 	{Title: "MODE", Rank: 3},
@@ -109,20 +116,20 @@ func printTable(cmd *cobra.Command, all []warlock.Status) {
 			}
 		}
 		waiting := strconv.Itoa(len(s.Waiting) + s.MoreWaiting)
-		rows = append(rows, []string{plain(s.Key), top.Mode(s), name, lease, waiting})
+		rows = append(rows, []string{sanitize(s.Key), top.Mode(s), name, lease, waiting})
 	}
 	out := cmd.OutOrStdout()
-	for _, line := range top.Lines(listColumns, rows, widthOf(out)) {
+	for _, line := range top.Lines(listColumns, rows, terminalWidth(out)) {
 		fmt.Fprintln(out, line)
 	}
 }
 
-// widthOf returns how many cells a line of out has.
-func widthOf(out io.Writer) int {
+// terminalWidth returns the width of out in columns.
+func terminalWidth(out io.Writer) int {
 	if f, ok := out.(*os.File); ok {
 		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
 			return width
 		}
 	}
-	return math.MaxInt32 // it is no terminal, or does not say
+	return math.MaxInt32 // not a terminal, or its size is unknown
 }

@@ -1,5 +1,4 @@
-// Command warlock runs commands under locks of Redis, and shows who holds a lock and
-// who waits for it.
+// Command warlock runs commands under Redis locks, and inspects and releases locks.
 package main
 
 import (
@@ -23,7 +22,7 @@ func main() {
 	}
 	args := hidePasswords(os.Args)
 	job.ReapOrphans()
-	logging.Disable() // go-redis would write to standard error that connections break
+	logging.Disable() // go-redis would log connection failures to standard error
 	os.Exit(newSettings().execute(context.Background(), args[1:], os.Stdin, os.Stdout, os.Stderr))
 }
 
@@ -36,7 +35,7 @@ func (s *settings) execute(
 	root.SetIn(in)
 	checked := &checkedWriter{Writer: out}
 	root.SetOut(checked)
-	if isTerminal(out) { // which top draws on
+	if isTerminal(out) { // top needs the *os.File to draw on
 		root.SetOut(out)
 	}
 	root.SetErr(errs)
@@ -49,7 +48,7 @@ func (s *settings) execute(
 	}
 	var e *exit
 	if !errors.As(err, &e) {
-		e = &exit{status: exitUsage, err: misused(cmd, err)} // cobra's own errors are all of usage
+		e = &exit{status: exitUsage, err: usageError(cmd, err)} // any other error is cobra's
 	}
 	if e.err != nil {
 		fmt.Fprintln(errs, "warlock:", oneLine(e.err))
@@ -60,8 +59,8 @@ func (s *settings) execute(
 	return e.status
 }
 
-// misused returns cobra's error about a use of cmd, with the way to the right one.
-func misused(cmd *cobra.Command, err error) error {
+// usageError puts cobra's suggestions on one line and adds a pointer to --help.
+func usageError(cmd *cobra.Command, err error) error {
 	text, similar, found := strings.Cut(err.Error(), "\n\nDid you mean this?\n")
 	if found {
 		text += ": did you mean " + strings.Join(strings.Fields(similar), " or ") + "?"
@@ -69,7 +68,7 @@ func misused(cmd *cobra.Command, err error) error {
 	return fmt.Errorf("%s (see %s --help)", text, cmd.CommandPath())
 }
 
-// A checkedWriter keeps the first error of writing.
+// A checkedWriter remembers the first write error.
 type checkedWriter struct {
 	io.Writer
 	err error
@@ -83,8 +82,8 @@ func (w *checkedWriter) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// oneLine returns the text of err in one line, without the name of the program.
+// oneLine returns the text of err on one line, without the "warlock: " prefix.
 func oneLine(err error) string {
-	text := strings.Join(strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' }), " ")
-	return strings.TrimPrefix(text, "warlock: ")
+	lines := strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' })
+	return strings.TrimPrefix(strings.Join(lines, " "), "warlock: ")
 }

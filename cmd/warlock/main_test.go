@@ -19,33 +19,33 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// TestMain runs the tests, or is the program if it is called by that name.
+// TestMain runs the tests, or main if the binary is invoked as warlock or its guard.
 func TestMain(m *testing.M) {
 	if job.IsGuard() {
 		main()
 		syscall.Exit(0) // os.Exit would let the race detector sleep for a second
 	}
 	if filepath.Base(os.Args[0]) == "warlock" {
-		longestOffered = child.Limit
+		completionTimeout = child.Limit
 		main()
 	}
 	// Children inherit ignored signals, such as those of nohup, but not handled ones.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT)
 	time.Local = time.UTC
-	logging.Disable()                  // go-redis's: servers are killed on purpose
+	logging.Disable()                  // silence go-redis; servers are killed on purpose
 	_ = flag.Set("test.parallel", "6") // the tests mostly wait
 	os.Exit(m.Run())
 }
 
-// longTTL is a ttl that no test outlives.
+// longTTL is a TTL that no test outlives.
 const longTTL = 10 * time.Minute
 
-// urlOf returns a URL of s with which a client neither times out nor waits for its pool.
+// urlOf returns a URL for s with timeouts and a pool so large that they do not interfere.
 func urlOf(s *redistest.Server) string {
 	return "redis://" + s.Addr + "?dial_timeout=1m&read_timeout=1m&pool_size=1000"
 }
 
-// environment returns the whole environment of a process that uses s.
+// environment returns the complete environment for a process that uses s.
 func environment(s *redistest.Server) []string {
 	return []string{
 		"PATH=" + os.Getenv("PATH"), "WARLOCK_REDIS=" + urlOf(s),
@@ -70,7 +70,7 @@ func hold(t *testing.T, s *redistest.Server, key, owner string) *warlock.Mutex {
 	return m
 }
 
-// queue lets owner be the only waiter for key until the test ends.
+// queue makes owner the only waiter for key until the test ends.
 func queue(t *testing.T, s *redistest.Server, key, owner string) {
 	t.Helper()
 	m := warlock.NewMutex(s.Client(), key, longTTL, warlock.WithOwner(owner))
@@ -87,7 +87,7 @@ func inspect(t *testing.T, s *redistest.Server, key string) warlock.Status {
 	return status
 }
 
-// wantLock checks how many hold and wait for key. In real time it waits for that.
+// wantLock checks the number of holders and waiters. In real time, it polls for them.
 func wantLock(t *testing.T, s *redistest.Server, key string, holders, waiters int) {
 	t.Helper()
 	const format = "%q has %d holders and %d waiters"

@@ -13,7 +13,7 @@ import (
 func newMan() *cobra.Command {
 	return &cobra.Command{
 		Use:   "man",
-		Short: "Print the manual page of all commands",
+		Short: "Print the manual page",
 		Example: `  warlock man | man -l -
   warlock man > /usr/local/share/man/man1/warlock.1`,
 		Args:              cobra.NoArgs,
@@ -25,42 +25,45 @@ func newMan() *cobra.Command {
 	}
 }
 
-// Sections of the manual beside those that the commands fill. A line that begins with
-// two spaces is one of a list: its words before two more spaces are its term.
+// The sections of the manual that are not generated from commands. A line that
+// starts with two spaces is a list item: a term, two spaces, and a description.
 const (
 	manualExit = `
-  0  All went well. run: the command ended with 0.
-  1  The answer is no: the lock is not held, or not by that ID.
-  64  The command line is wrong, or a key or an address that it gives.
-  69  Redis is away or refuses, or the lock cannot be had at all.
-  70  The lease was lost. The command was stopped, if it was running.
-  74  The output cannot be written.
-  75  Another had the lock until the wait ended.
-  128 + n  Signal n ended warlock, or the command that it ran.
-Otherwise run ends with the exit status of the command that it ran.`
+  0  Success.
+  1  release, break: the lock is not held, or not by that ID, or you declined.
+  64  Invalid command line, key or Redis address.
+  69  Redis is unreachable or returned a permanent error.
+  70  The lock was lost. The command was terminated if it was still running.
+  74  The output could not be written.
+  75  The lock was still busy when the wait ended.
+  126, 127  The command could not be executed, or was not found.
+  128 + n  Signal n terminated warlock or the command.
+Otherwise, run exits with the status of the command.`
 
 	manualEnvironment = `
-  WARLOCK_REDIS, REDIS_URL  The URL of Redis. --redis goes before both.
-  WARLOCK_USER, WARLOCK_USER_FILE  The user of Redis, or a file with it.
-  WARLOCK_PASSWORD, WARLOCK_PASSWORD_FILE  The password, or a file with it.
-  WARLOCK_SENTINEL_USER, WARLOCK_SENTINEL_USER_FILE  The user of the Sentinels, or a file with it.
-  WARLOCK_SENTINEL_PASSWORD, WARLOCK_SENTINEL_PASSWORD_FILE  Their password, or a file with it.
-  WARLOCK_KEY, WARLOCK_ID, WARLOCK_FENCE  What a command that runs under locks gets.
-  WARLOCK_OUTER_ID  The IDs of enclosing runs, by which a nested run sees that it waits for one.
-  SSL_CERT_FILE, SSL_CERT_DIR  The certificates that are trusted for rediss:// (Unix).
-  NO_COLOR  If it is set, top shows no colours.
-The command line wins over the environment, and what is given beside a URL wins over that URL.
+  WARLOCK_REDIS, REDIS_URL  The Redis URL, in order of precedence. --redis overrides both.
+  WARLOCK_USER, WARLOCK_USER_FILE  The Redis user name, or a file that contains it.
+  WARLOCK_PASSWORD, WARLOCK_PASSWORD_FILE  The Redis password, or a file that contains it.
+  WARLOCK_SENTINEL_USER, WARLOCK_SENTINEL_USER_FILE  The user name for Sentinels.
+  WARLOCK_SENTINEL_PASSWORD, WARLOCK_SENTINEL_PASSWORD_FILE  The password for Sentinels.
+  WARLOCK_KEY, WARLOCK_ID, WARLOCK_FENCE  Set by run for its command.
+  WARLOCK_OUTER_ID  Set by a nested run: the lease IDs of the enclosing runs.
+  SSL_CERT_FILE, SSL_CERT_DIR  Trusted certificates for rediss:// (Unix).
+  NO_COLOR  If set, top does not use color.
 A URL is redis://USER:PASSWORD@HOST:PORT/DATABASE, rediss:// for TLS, or unix:///run/redis.sock.
-valkey://, valkeys:// and a bare HOST:PORT work too.
-Files with a user or password are read again for each new connection.
-Several hosts, with commas between them, are a Cluster; so is one with ?cluster=true.
-With ?master=NAME the hosts are Sentinels.`
+valkey://, valkeys:// and a bare HOST:PORT also work. Comma-separated hosts or ?cluster=true
+select a Cluster. With ?master=NAME, the hosts are Sentinels.
 
-	manualSeeAlso = `\fBflock\fR(1), \fBredis\-cli\fR(1), \fBcrontab\fR(5), \fBsystemd.service\fR(5)`
+The command line overrides the environment. Within each, a separate user name or password
+overrides the one in the URL. Credential files are reread for each new connection, but a pipe
+is read only once. A byte order mark and the final line ending are ignored; spaces are not.`
+
+	manualSeeAlso = `\fBflock\fR(1), \fBredis\-cli\fR(1), ` +
+		`\fBcrontab\fR(5), \fBsystemd.service\fR(5)`
 )
 
-// manual returns the manual page of root and its commands in the format of man(7). It
-// has no date: the same program prints the same page.
+// manual returns the man(7) page for root and its subcommands. It has no date, so
+// the output is reproducible.
 func manual(root *cobra.Command) string {
 	p := new(manualPage)
 	p.macro("TH", strings.ToUpper(root.Name()), "1", "", root.Name(), "User Commands")
@@ -87,25 +90,24 @@ func manual(root *cobra.Command) string {
 	return p.String()
 }
 
-// commands returns the commands of root, but for help and hidden ones.
+// commands returns root's subcommands, except help and hidden ones.
 func commands(root *cobra.Command) []*cobra.Command {
 	return slices.DeleteFunc(slices.Clone(root.Commands()), func(cmd *cobra.Command) bool {
 		return !cmd.IsAvailableCommand()
 	})
 }
 
-// A manualPage is being written.
+// A manualPage accumulates roff source.
 type manualPage struct{ strings.Builder }
 
-// raw writes a line that has its formatting.
+// raw writes a line that is already escaped and formatted.
 func (p *manualPage) raw(line string) {
 	if strings.HasPrefix(line, ".") || strings.HasPrefix(line, "'") {
-		line = `\&` + line // it is no macro
+		line = `\&` + line // keep roff from reading it as a macro
 	}
 	p.WriteString(line + "\n")
 }
 
-// macro writes a macro with its arguments.
 func (p *manualPage) macro(name string, args ...string) {
 	p.WriteString("." + name)
 	for _, arg := range args {
@@ -114,7 +116,7 @@ func (p *manualPage) macro(name string, args ...string) {
 	p.WriteString("\n")
 }
 
-// text writes paragraphs, with an empty line between two.
+// text writes paragraphs that are separated by blank lines.
 func (p *manualPage) text(text string) {
 	for _, line := range strings.Split(strings.TrimSpace(text), "\n") {
 		if line == "" {
@@ -125,7 +127,7 @@ func (p *manualPage) text(text string) {
 	}
 }
 
-// words writes plain text, in lines of at most 79 characters.
+// words escapes text and wraps it at 79 columns.
 func (p *manualPage) words(text string) {
 	const longest = 79
 	line := ""
@@ -139,7 +141,7 @@ func (p *manualPage) words(text string) {
 	p.raw(line)
 }
 
-// list writes a list of terms, and the paragraph that follows it.
+// list writes a list of terms, followed by the text that is not indented.
 func (p *manualPage) list(text string) {
 	var after []string
 	for _, line := range strings.Split(strings.Trim(text, "\n"), "\n") {
@@ -148,10 +150,10 @@ func (p *manualPage) list(text string) {
 			after = append(after, line)
 			continue
 		}
-		term, about, _ := strings.Cut(item, "  ")
+		term, description, _ := strings.Cut(item, "  ")
 		p.macro("TP")
 		p.raw(`\fB` + escapeRoff(term) + `\fR`)
-		p.words(about)
+		p.words(description)
 	}
 	if len(after) > 0 {
 		p.macro("PP")
@@ -159,7 +161,7 @@ func (p *manualPage) list(text string) {
 	}
 }
 
-// command writes about a command.
+// command writes the subsection for cmd.
 func (p *manualPage) command(cmd *cobra.Command) {
 	name, args, _ := strings.Cut(cmd.Use, " ")
 	var choices []string
@@ -167,15 +169,15 @@ func (p *manualPage) command(cmd *cobra.Command) {
 		choices = append(choices, sub.Name())
 	}
 	p.macro("SS", strings.TrimSpace(name+" "+args+strings.Join(choices, " | ")))
-	about := strings.TrimSpace(cmd.Long)
-	if about == "" {
-		about = cmd.Short + "."
+	description := strings.TrimSpace(cmd.Long)
+	if description == "" {
+		description = cmd.Short + "."
 	}
-	p.text(about)
+	p.text(description)
 	p.flags(cmd.LocalNonPersistentFlags())
 }
 
-// flags writes about flags, but for --help, which all commands have.
+// flags describes flags, except --help, which every command has.
 func (p *manualPage) flags(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden || f.Name == "help" {
@@ -198,7 +200,7 @@ func (p *manualPage) flags(flags *pflag.FlagSet) {
 	})
 }
 
-// examples writes the examples of commands as they are.
+// examples writes the examples of cmds verbatim.
 func (p *manualPage) examples(cmds []*cobra.Command) {
 	between := false
 	for _, cmd := range cmds {
@@ -219,7 +221,6 @@ func (p *manualPage) examples(cmds []*cobra.Command) {
 	}
 }
 
-// escapeRoff returns text for a line of man(7).
 func escapeRoff(text string) string {
 	return strings.NewReplacer(
 		`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, "^", `\(ha`, "~", `\(ti`, `"`, `\(dq`,

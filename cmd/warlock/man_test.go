@@ -12,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func page(t *testing.T) string {
+func manPage(t *testing.T) string {
 	t.Helper()
 	var out strings.Builder
 	if status := newSettings().execute(t.Context(), []string{"man"}, nil, &out, &out); status != 0 {
@@ -22,7 +22,7 @@ func page(t *testing.T) string {
 }
 
 func TestManualHasAllCommandsAndFlags(t *testing.T) {
-	text := page(t)
+	text := manPage(t)
 	root := newRoot(newSettings())
 	root.InitDefaultCompletionCmd("man")
 	flags := func(of *pflag.FlagSet) {
@@ -45,16 +45,16 @@ func TestManualHasAllCommandsAndFlags(t *testing.T) {
 		"EXIT STATUS", "ENVIRONMENT", "EXAMPLES", "SEE ALSO",
 	} {
 		if strings.Count(text, `.SH "`+section+`"`) != 1 {
-			t.Errorf("the manual has not one section %s", section)
+			t.Errorf("the manual does not have exactly one %s section", section)
 		}
 	}
-	if regexp.MustCompile(`20\d\d`).MatchString(text) || text != page(t) {
+	if regexp.MustCompile(`20\d\d`).MatchString(text) || text != manPage(t) {
 		t.Error("the manual has a date")
 	}
 }
 
-func TestManualIsReadable(t *testing.T) {
-	text := page(t)
+func TestManualPassesLint(t *testing.T) {
+	text := manPage(t)
 	for name, args := range map[string][]string{
 		"mandoc": {"-T", "lint", "-W", "warning"}, "groff": {"-man", "-ww", "-z", "-T", "utf8"},
 	} {
@@ -64,7 +64,7 @@ func TestManualIsReadable(t *testing.T) {
 			}
 			cmd := exec.CommandContext(t.Context(), name, args...)
 			cmd.Stdin = strings.NewReader(text)
-			out, _ := cmd.CombinedOutput() // its status is of the warnings
+			out, _ := cmd.CombinedOutput() // the status only reflects the warnings
 			for _, line := range strings.Split(strings.TrimSpace(string(out)), "\n") {
 				if line != "" && !strings.Contains(line, "missing date") {
 					t.Errorf("%s", line)
@@ -74,8 +74,8 @@ func TestManualIsReadable(t *testing.T) {
 	}
 }
 
-// What has a meaning to roff is shown as it is.
-func TestManualShowsOddText(t *testing.T) {
+// Characters that are special to roff are printed literally.
+func TestManualEscapesRoff(t *testing.T) {
 	redistest.Require(t, "mandoc")
 	const odd = "100 % of \\n and \\fBthat\\fP\n.SH NOT\n'br ~^`\"x\" -- it's"
 	root := &cobra.Command{Use: "odd", Short: "Is odd", Long: odd}
@@ -84,7 +84,8 @@ func TestManualShowsOddText(t *testing.T) {
 	out, err := cmd.Output()
 	plain := regexp.MustCompile(".\b").ReplaceAllString(string(out), "") // b\bb is bold
 	plain = strings.Join(strings.Fields(plain), " ")
-	if want := strings.Join(strings.Fields(odd), " "); err != nil || !strings.Contains(plain, want) {
+	want := strings.Join(strings.Fields(odd), " ")
+	if err != nil || !strings.Contains(plain, want) {
 		t.Errorf("%v; no %s in\n%s", err, want, plain)
 	}
 }

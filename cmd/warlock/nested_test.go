@@ -12,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// inside starts a call with the environment that the job of c has.
+// inside starts a call in the environment of c's job.
 func (c *call) inside(s *redistest.Server, line string) *call {
 	env := map[string]string{"WARLOCK_REDIS": urlOf(s)}
 	for _, pair := range c.job.Env {

@@ -17,32 +17,32 @@ import (
 )
 
 const (
-	// outageDelay is how long Redis must have failed before that is reported.
+	// outageDelay is how long Redis must keep failing before it is reported.
 	outageDelay = 2 * time.Second
 
-	// Outages are reported reportBurst times in a row at most, and then once per reportInterval.
+	// Reports are rate limited to a burst of reportBurst, then one per reportInterval.
 	reportBurst    = 5
 	reportInterval = time.Minute
 )
 
-var errNoResponse = errors.New("it does not respond")
+var errNoResponse = errors.New("no response")
 
-// An outageReporter tells the user of a waiting command when Redis fails and when it recovers.
-// It is a go-redis hook that watches the script that the wait runs anyway. So it adds no load,
-// and it sees failures that a PING would not, such as READONLY or OOM.
+// An outageReporter reports Redis failures and recoveries while a command waits.
+// It is a go-redis hook that watches the script that the wait runs anyway, so it
+// adds no load and sees failures that a PING would miss, such as READONLY or OOM.
 type outageReporter struct {
-	ctx      context.Context // ends the reports
+	ctx      context.Context // canceled to stop reporting
 	out      io.Writer
 	settings *settings
 
-	mu       sync.Mutex
-	worked   bool      // the script has succeeded before
-	script   string    // SHA-1 of the script that the wait repeats
-	since    time.Time // start of the first script after the last success; zero if none
-	err      error     // the last failure since then
-	reported string    // causeOf the reported outage; empty if there is none
-	timer    *time.Timer
-	repaid   time.Time // when a full burst of reports is allowed again
+	mu        sync.Mutex
+	succeeded bool      // the script has succeeded before
+	script    string    // SHA-1 of the script that the wait repeats
+	since     time.Time // start of the first call since the last success, or zero
+	err       error     // the last failure since then
+	reported  string    // causeOf the reported outage, or "" if none was reported
+	timer     *time.Timer
+	burstAt   time.Time // when a full burst of reports is allowed again
 }
 
 // reportOutages reports outages on standard error until stop is called. The wait must be the
@@ -63,7 +63,7 @@ func (r *outageReporter) DialHook(next redis.DialHook) redis.DialHook { return n
 
 func (r *outageReporter) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		if !r.isWait(cmd) {
+		if !r.isWaitScript(cmd) {
 			return next(ctx, cmd)
 		}
 		r.record(errNoResponse)
@@ -77,7 +77,7 @@ func (r *outageReporter) ProcessPipelineHook(
 	next redis.ProcessPipelineHook,
 ) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		i := slices.IndexFunc(cmds, r.isWait)
+		i := slices.IndexFunc(cmds, r.isWaitScript)
 		if i < 0 {
 			return next(ctx, cmds)
 		}
@@ -88,10 +88,11 @@ func (r *outageReporter) ProcessPipelineHook(
 	}
 }
 
-// isWait reports whether cmd runs the script of the wait, which is the first that the client runs
-// by its hash. Other commands prove nothing: those that set up a connection may fail on a healthy
-// server, a release succeeds on a full one, and a renewal may go to another node.
-func (r *outageReporter) isWait(cmd redis.Cmder) bool {
+// isWaitScript reports whether cmd runs the script that the wait repeats, which
+// is the first one that the client runs with EVALSHA. Other commands prove
+// nothing: connection setup may fail on a healthy server, a release succeeds on a
+// full one, and a renewal may go to another node.
+func (r *outageReporter) isWaitScript(cmd redis.Cmder) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch cmd.Name() {
@@ -110,14 +111,14 @@ func (r *outageReporter) record(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case r.ctx.Err() != nil, redis.HasErrorPrefix(err, "NOSCRIPT"): // it is sent again at once
+	case r.ctx.Err() != nil, redis.HasErrorPrefix(err, "NOSCRIPT"): // go-redis resends at once
 		return
 	case err == nil || errors.Is(err, redis.Nil):
 		if r.reported != "" {
 			fmt.Fprintf(r.out, "warlock: Redis is available again after %v\n",
 				time.Since(r.since).Round(time.Second))
 		}
-		r.worked = true
+		r.succeeded = true
 		r.resetLocked()
 		return
 	case r.since.IsZero():
@@ -126,7 +127,7 @@ func (r *outageReporter) record(err error) {
 		r.err = err
 	}
 	if r.timer == nil && causeOf(r.err) != r.reported {
-		since, allowed := r.since, r.repaid.Add(-(reportBurst-1)*reportInterval)
+		since, allowed := r.since, r.burstAt.Add(-(reportBurst-1)*reportInterval)
 		delay := max(time.Until(since.Add(outageDelay)), time.Until(allowed), time.Millisecond)
 		r.timer = time.AfterFunc(delay, func() { r.report(since) })
 	}
@@ -144,24 +145,24 @@ func (r *outageReporter) resetLocked() {
 // line of its own, because it takes seconds if Redis hangs.
 func (r *outageReporter) report(since time.Time) {
 	var err error // to diagnose
-	r.during(since, func() {
-		if !r.worked || causeOf(r.err) != noReply { // else the settings are not the cause
+	r.ifOngoing(since, func() {
+		if !r.succeeded || causeOf(r.err) != noReply { // otherwise the settings are not at fault
 			err = r.err
 		}
 		fmt.Fprintln(r.out, "warlock: Redis is unavailable; still waiting:", oneLine(r.err))
 		r.reported, r.timer = causeOf(r.err), nil
-		r.repaid = time.Now().Add(max(0, time.Until(r.repaid)) + reportInterval)
+		r.burstAt = time.Now().Add(max(0, time.Until(r.burstAt)) + reportInterval)
 	})
 	if err == nil {
 		return
 	}
 	if why := r.settings.diagnose(r.ctx, err); why != err {
-		r.during(since, func() { fmt.Fprintln(r.out, "warlock:", oneLine(why)) })
+		r.ifOngoing(since, func() { fmt.Fprintln(r.out, "warlock:", oneLine(why)) })
 	}
 }
 
-// during calls f with r.mu held, if the outage that began at since continues.
-func (r *outageReporter) during(since time.Time, f func()) {
+// ifOngoing calls f with r.mu held, unless the outage that began at since is over.
+func (r *outageReporter) ifOngoing(since time.Time, f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.since.Equal(since) {

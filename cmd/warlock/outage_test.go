@@ -19,8 +19,8 @@ func available(after string) string {
 	return "warlock: Redis is available again after " + after + "\n"
 }
 
-// eachWait runs test with each command that waits, while the lock is held. The command sends a
-// script at least once a second. At the end, it must get its turn.
+// eachWait runs test for each command that can wait, while the lock is held. The command
+// sends a script at least once a second, and must succeed once the lock is free.
 func eachWait(t *testing.T, test func(t *testing.T, s *redistest.Server, c *call)) {
 	for _, line := range []string{"run --ttl 3s k -- true", "wait k"} {
 		t.Run(line, func(t *testing.T) {
@@ -39,7 +39,7 @@ func eachWait(t *testing.T, test func(t *testing.T, s *redistest.Server, c *call
 	}
 }
 
-// disturb calls begin, and end after d. It returns when the command has noticed the end.
+// disturb calls begin, calls end after d, and gives the command time to notice.
 func disturb(begin, end func(), d time.Duration) {
 	begin()
 	time.Sleep(d)
@@ -58,7 +58,7 @@ func TestEachOutageIsReported(t *testing.T) {
 		c.wrote("", want)
 
 		disturb(s.Link.Freeze, s.Link.Thaw, 30*time.Second)
-		want += unavailable("it does not respond") + available("…s")
+		want += unavailable("no response") + available("…s")
 		c.wrote("", want)
 
 		disturb(fail("LOADING Redis is loading"), fail(""), 30*time.Second)
@@ -66,7 +66,8 @@ func TestEachOutageIsReported(t *testing.T) {
 	})
 }
 
-// Redis comes back without its scripts, which is no new cause, and then with another problem.
+// Redis recovers with a different error, and without its scripts. Only the error
+// is a new cause.
 func TestNewCauseIsReported(t *testing.T) {
 	eachWait(t, func(t *testing.T, s *redistest.Server, c *call) {
 		s.Link.SetError("LOADING Redis is loading")
@@ -84,13 +85,14 @@ func TestHangFromTheStartIsReported(t *testing.T) {
 		c := begin(t, s, "run k -- true")
 		time.Sleep(outageDelay)
 		s.WaitIdle()
-		c.wrote("", unavailable("it does not respond"))
+		c.wrote("", unavailable("no response"))
 		s.Link.Thaw()
-		c.wait(0).wrote("", unavailable("it does not respond")+available("2s"))
+		c.wait(0).wrote("", unavailable("no response")+available("2s"))
 	})
 }
 
-// A full server refuses acquisitions, but releases and renewals succeed. They are no recovery.
+// A full server refuses acquisitions. Releases and renewals succeed, but are not
+// a recovery.
 func TestPartialOutage(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("SET", "k", "web", "PX", 86_400_000)

@@ -15,8 +15,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// recipe returns a recipe of the page, in which Redis is at s, and the programs of
-// /usr/local/bin are in a folder of the test. The job among them is a script.
+// recipe returns the recipe from docs/cli.md in the given language, adapted to use s and,
+// instead of /usr/local/bin, dir. It installs script there under the name job.
 func recipe(t *testing.T, s *redistest.Server, language, job, script string) (text, dir string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/cli.md")
@@ -28,7 +28,7 @@ func recipe(t *testing.T, s *redistest.Server, language, job, script string) (te
 	text, _, _ = strings.Cut(text, "```")
 	const elsewhere = "redis://redis.internal:6379"
 	if !strings.Contains(text, "WARLOCK_REDIS="+elsewhere+"\n") {
-		t.Fatalf("the recipe does not say where Redis is:\n%s", text)
+		t.Fatalf("the recipe does not set WARLOCK_REDIS:\n%s", text)
 	}
 	dir = install(t)
 	// If this process wrote the script, a parallel fork could keep it open for writing.
@@ -39,7 +39,7 @@ func recipe(t *testing.T, s *redistest.Server, language, job, script string) (te
 		"/usr/local/bin", dir, " -- ", " --ttl 10m -- ").Replace(text), dir
 }
 
-// Cron gives a job the variables of the crontab, and few others.
+// Cron passes a job the crontab's variables and little else.
 func TestRecipeForCron(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -59,7 +59,7 @@ func TestRecipeForCron(t *testing.T) {
 		p.WantExit(0)
 	}
 	if inspect(t, s, "cron:report").Holders == nil {
-		t.Error("the lock is free at once, so a machine that comes late runs the job again")
+		t.Error("the lock was released at once, so a late machine would run the job again")
 	}
 }
 
@@ -71,15 +71,15 @@ func TestRecipeForCI(t *testing.T) {
 	cmd.Dir = dir
 	cmd.Env = []string{
 		"PATH=" + dir + ":/usr/bin:/bin", "CI_JOB_ID=9007199254740991",
-		"CI_JOB_URL=https://gitlab.example.com/" + strings.Repeat("group/", 10) + "-/jobs/9007199254740991",
+		"CI_JOB_URL=https://gitlab.example.com/" + strings.Repeat("group/", 10) +
+			"-/jobs/9007199254740991",
 	}
 	p := child.Start(t, cmd)
 	p.WantExit(0)
 	p.Await("/ci-9007199254740991\n")
 }
 
-// The unit is started, leads, and is stopped by TERM, as systemd does. It has not failed
-// then.
+// A leader that is stopped with TERM, as systemd does it, must not count as failed.
 func TestRecipeForSystemd(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -88,9 +88,9 @@ func TestRecipeForSystemd(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)=(.*)$`).FindAllStringSubmatch(text, -1) {
 		unit[m[1]] = append(unit[m[1]], strings.Fields(m[2])...)
 	}
-	for _, target := range unit["After"] { // which waits only for what is started
+	for _, target := range unit["After"] { // After orders a unit but does not start it
 		if !slices.Contains(unit["Wants"], target) {
-			t.Errorf("the unit does not want %s", target)
+			t.Errorf("Wants does not include %s", target)
 		}
 	}
 	host, _ := os.Hostname()

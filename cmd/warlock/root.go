@@ -16,55 +16,56 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
 
-// settings are the flags that all commands have.
+// settings holds the global flags.
 type settings struct {
 	source connect.Source
 	log    bool
 
-	// Tests in virtual time replace what needs the operating system.
+	// Tests that run in virtual time replace these operating system calls.
 	notify func(c chan os.Signal, signals []os.Signal)
 	runJob func(job.Command, job.Lease, chan os.Signal) (job.Outcome, error)
 }
 
 func newSettings() *settings { return &settings{notify: notify, runJob: job.Run} }
 
-// newRoot returns the command warlock with all of its commands.
+// newRoot returns the root command with all subcommands.
 func newRoot(s *settings) *cobra.Command {
 	root := &cobra.Command{
 		Use:     "warlock",
 		Version: version(),
-		Short:   "Run commands under locks of Redis, and see who holds a lock",
-		Long: `warlock runs a command while it holds a lock, so that one machine at a time runs it.
-It shows who holds a lock, who waits for it, and frees locks of the dead.`,
+		Short:   "Run commands under Redis locks, and inspect and release locks",
+		Long: `warlock runs a command while holding a lock in Redis, like flock(1) across
+machines. It also shows who holds and waits for locks, and releases stuck ones.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE: func(*cobra.Command, []string) error {
-			return &exit{status: exitUsage, err: errors.New("no command is given (see warlock --help)")}
+			err := errors.New("no command given (see warlock --help)")
+			return &exit{status: exitUsage, err: err}
 		},
 	}
 	flags := root.PersistentFlags()
 	flags.StringVar(&s.source.URL, "redis", "",
-		"`URL` of Redis: redis://, rediss://, unix:// or host:port "+
+		"Redis `URL`: redis://, rediss://, unix:// or host:port "+
 			"(default $WARLOCK_REDIS, $REDIS_URL, or redis://localhost:6379)")
-	flags.StringVar(&s.source.User, "user", "", "user `NAME` of Redis (default $WARLOCK_USER)")
+	flags.StringVar(&s.source.User, "user", "", "Redis user `NAME` (default $WARLOCK_USER)")
 	flags.StringVar(&s.source.UserFile, "user-file", "",
-		"`FILE` with the user of Redis (default $WARLOCK_USER_FILE)")
+		"read the user name from `FILE` (default $WARLOCK_USER_FILE)")
 	flags.StringVar(&s.source.PasswordFile, "password-file", "",
-		"`FILE` with the password of Redis (default $WARLOCK_PASSWORD_FILE; "+
-			"the password itself may be in $WARLOCK_PASSWORD)")
-	flags.BoolVar(&s.log, "log", false, "write what happens meanwhile to standard error")
+		"read the password from `FILE` (default $WARLOCK_PASSWORD_FILE; "+
+			"or set $WARLOCK_PASSWORD)")
+	flags.BoolVar(&s.log, "log", false, "log events to standard error")
 	root.AddCommand(
-		newRun(s), newList(s), newShow(s), newWait(s), newRelease(s), newBreak(s), newTop(s), newServe(s),
-		newMan(),
+		newRun(s), newList(s), newShow(s), newWait(s), newRelease(s), newBreak(s),
+		newTop(s), newServe(s), newMan(),
 	)
 	for _, cmd := range root.Commands() {
-		cmd.RunE = s.diagnosed(cmd.RunE)
+		cmd.RunE = s.withDiagnosis(cmd.RunE)
 	}
 	completeFlags(root)
 	return root
 }
 
-// version returns the version of the program, as Go has noted it.
+// version returns the module version from the build information.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -73,21 +74,22 @@ func version() string {
 	return info.Main.Version
 }
 
-// exactly has a command take these arguments, and no other.
-func exactly(names ...string) cobra.PositionalArgs {
+// exactArgs requires one argument for each of names, which appear in the error.
+func exactArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != len(names) {
 			got := fmt.Sprint(len(args), " arguments")
 			if len(args) == 1 {
 				got = "1 argument"
 			}
-			return fmt.Errorf("%s takes %s, but got %s", cmd.Name(), strings.Join(names, " and "), got)
+			want := strings.Join(names, " and ")
+			return fmt.Errorf("%s takes %s, but got %s", cmd.Name(), want, got)
 		}
 		return nil
 	}
 }
 
-// client returns a client of Redis. The caller closes it.
+// client returns a new Redis client, which the caller must close.
 func (s *settings) client() (redis.UniversalClient, error) {
 	c, err := s.source.Open()
 	if err != nil {
@@ -96,8 +98,8 @@ func (s *settings) client() (redis.UniversalClient, error) {
 	return c, nil
 }
 
-// clientOfAll is client for a command that shows all locks. It returns an error if the client
-// would see only a part of them.
+// clientOfAll is like client, for commands that list all locks. It fails if the
+// client would see only some of them, as on a single Cluster node.
 func (s *settings) clientOfAll(ctx context.Context) (redis.UniversalClient, error) {
 	c, err := s.client()
 	if err != nil {
@@ -110,7 +112,7 @@ func (s *settings) clientOfAll(ctx context.Context) (redis.UniversalClient, erro
 	return c, nil
 }
 
-// logger returns where the library logs to.
+// logger returns a logger that writes to standard error if --log is set.
 func (s *settings) logger(cmd *cobra.Command) *slog.Logger {
 	if !s.log {
 		return slog.New(slog.DiscardHandler)

@@ -16,19 +16,19 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
 
-// A runner is the command run.
+// A runner implements "warlock run".
 type runner struct {
 	*settings
-	ttl       time.Duration
-	wait      time.Duration
-	try       bool
-	shared    bool
-	max       limit
-	killAfter time.Duration
-	minHold   time.Duration
-	owner     string
-	taken     uint8 // the exit status if another has the lock until the wait ends
-	quiet     bool
+	ttl          time.Duration
+	wait         time.Duration
+	try          bool
+	shared       bool
+	max          limit
+	killAfter    time.Duration
+	minHold      time.Duration
+	owner        string
+	conflictCode uint8 // exit status if the lock is still busy when the wait ends
+	quiet        bool
 
 	commandOnly bool // forward signals to the command, not to its process group
 }
@@ -38,57 +38,66 @@ func newRun(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "run [flags] KEY [KEY...] -- COMMAND [ARG...]",
 		SuggestFor: []string{"exec", "lock"},
-		Short:      "Run a command while it holds locks",
+		Short:      "Run a command while holding one or more locks",
 		Long:       runLong,
 		Example: `  warlock run invoices -- ./send-invoices
-  warlock run --quiet --try --min-hold 50s nightly-report -- ./report   # one machine of many
+  warlock run --quiet --try --min-hold 50s nightly-report -- ./report
   warlock run --wait 10m deploy:api -- make deploy
-  warlock run --max 5 imports -- ./import-next   # 5 at a time on all machines`,
+  warlock run --max 5 imports -- ./import-next`,
 		RunE:              r.run,
 		ValidArgsFunction: completeKeys(s),
 	}
 	f := cmd.Flags()
 	f.DurationVar(&r.ttl, "ttl", 10*time.Second,
-		"how long the locks stay taken after this machine has died")
+		"how long the locks stay held if this machine crashes")
 	f.DurationVar(&r.wait, "wait", 0,
-		"wait so long for the locks at most (default: as long as it takes)")
-	f.BoolVar(&r.try, "try", false, "do not wait")
-	f.BoolVar(&r.shared, "shared", false, "hold the locks beside others that also hold them --shared")
-	f.Var(&r.max, "max", "let `N` commands run at once on all machines: each key is a semaphore of N permits")
-	f.Uint8Var(&r.taken, "conflict-exit-code", exitTimeout,
-		"the exit `status` if another has the lock until the wait ends")
+		"give up after this long; 0 is the same as --try (default: wait forever)")
+	f.BoolVar(&r.try, "try", false, "fail rather than wait if a lock is busy")
+	f.BoolVar(&r.shared, "shared", false, "take shared (read) locks")
+	f.Var(&r.max, "max", "treat each key as a semaphore with `N` permits")
+	f.Uint8Var(&r.conflictCode, "conflict-exit-code", exitTimeout,
+		"exit `status` if a lock is busy with --try or after --wait")
 	f.DurationVar(&r.killAfter, "kill-after", 10*time.Second,
-		"if a lock is lost: the time between TERM and KILL, if the lease still lives for so long")
+		"maximum time between TERM and KILL if a lock is lost")
 	f.DurationVar(&r.minHold, "min-hold", 0,
-		"keep the locks taken for at least this long, if the command was started")
+		"keep the locks until this long after acquiring them, even if the command fails")
 	f.StringVar(&r.owner, "owner", "",
-		"a `NAME` for people to see who holds the locks (default host/pid)")
+		"holder `NAME` shown to others, up to 64 printable ASCII characters (default host/pid)")
 	f.BoolVar(&r.commandOnly, "signal-command-only", false,
-		"forward signals to the command alone, not to its children")
-	f.BoolVarP(&r.quiet, "quiet", "q", false, "say nothing if a lock is taken")
-	f.Lookup("wait").DefValue, f.Lookup("min-hold").DefValue = "0", "0" // pflag does not print this
+		"forward signals to the command only, not to its children")
+	f.BoolVarP(&r.quiet, "quiet", "q", false, "do not report that a lock is busy")
+	f.Lookup("wait").DefValue, f.Lookup("min-hold").DefValue = "0", "0" // hides "(default 0s)"
 	return cmd
 }
 
-const runLong = `Run a command while it holds one or more locks. Others that want one of the locks
-wait, or do not run. The locks are taken in one order by all.
+const runLong = `Acquire each KEY, run COMMAND, and release the locks when it exits. Keys are
+acquired in sorted order, so runs cannot deadlock with each other. The exit
+status is the command's, or 128 + n if signal n killed it. A script without a
+#! line is run by /bin/sh.
 
-With --max N, each key is a semaphore: the command holds one of its N permits. A permit
-is to be had while fewer than N are held, so give all commands the same N.
+The command's environment contains WARLOCK_KEY, WARLOCK_ID (the lease ID) and
+WARLOCK_FENCE (the fencing token), each with one line per key.
 
-The command gets WARLOCK_KEY, WARLOCK_ID and WARLOCK_FENCE in its environment: the
-locks' keys, the leases' IDs and their fencing tokens, a line for each key.
+With --max N, a run waits until fewer than N permits are held, whatever limit
+other runs use, so use the same N everywhere. --max cannot be combined with
+--shared or --min-hold. --min-hold does not apply if the command never started
+(the locks are released at once) or warlock is killed (they expire).
 
-The exit status is that of the command, or 128 + n if signal n killed it. Signals
-are forwarded to the command's process group, or with --signal-command-only to the
-command alone.
+Signals are forwarded to the command's process group. With
+--signal-command-only, the group is still signaled by the terminal, when a lock
+is lost, and after the command has exited. If warlock was started with HUP or
+INT ignored, the command ignores them too.
 
-If Redis cannot be reached, the command gets TERM, and then KILL, before the leases run
-out: nobody else has the locks until then. If somebody takes a lock away, the command
-gets both when the next renewal finds that, within a third of the ttl.`
+If Redis becomes unreachable, the command gets TERM and then KILL before the
+leases expire. If a lock is broken or deleted, the next renewal notices within a
+third of the TTL, and the command gets TERM and then KILL.
+
+While waiting, run and wait report a Redis outage that lasts 2 seconds, and its
+end, on standard error. After five reports in a row, they report at most one
+outage per minute.`
 
 func (r *runner) run(cmd *cobra.Command, args []string) error {
-	keys, command, err := split(args, cmd.ArgsLenAtDash())
+	keys, command, err := splitArgs(args, cmd.ArgsLenAtDash())
 	if err == nil {
 		err = r.check(cmd)
 	}
@@ -97,14 +106,14 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	}
 	program, err := exec.LookPath(command[0])
 	if err != nil {
-		return notStarted(command[0], err)
+		return startError(command[0], err)
 	}
 	client, err := r.client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	set, err := r.locks(cmd, client, keys)
+	set, err := r.newLockSet(cmd, client, keys)
 	if err != nil {
 		return &exit{status: exitUsage, err: err}
 	}
@@ -116,7 +125,7 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	if err == nil {
 		outcome, err = r.runJob(r.command(cmd, set, program, command), set.lease(), signals)
 		if err != nil {
-			err = notStarted(command[0], err)
+			err = startError(command[0], err)
 		}
 	}
 	lost, unlockErr := r.release(set, signals, outcome)
@@ -126,25 +135,26 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	return result(set, outcome, lost)
+	return exitForOutcome(set, outcome, lost)
 }
 
-// command returns what runs while set is held.
-func (r *runner) command(cmd *cobra.Command, set *set, path string, args []string) job.Command {
+// command describes the process to run while set is held.
+func (r *runner) command(cmd *cobra.Command, set *lockSet, path string, args []string) job.Command {
 	return job.Command{
 		Path: path, Args: args, Env: append(os.Environ(), set.environment()...),
 		Files: [3]*os.File{os.Stdin, os.Stdout, os.Stderr}, Grace: r.killAfter,
 		SignalCommandOnly: r.commandOnly,
-		Keeps: func(rest string) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warlock: %s stays taken until the rest of the command "+
-				"has ended: %s\n", set.names(), rest)
+		OnLeftovers: func(names string) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warlock: holding %s until these processes exit: %s\n",
+				set.names(), names)
 		},
 	}
 }
 
-// result returns the exit for the outcome o of a command. lost is not nil if a lease was lost.
-func result(set *set, o job.Outcome, lost error) error {
-	if lost == nil && o.Overtime {
+// exitForOutcome maps a command's outcome to an exit. lost is non-nil if a lease
+// was lost.
+func exitForOutcome(set *lockSet, o job.Outcome, lost error) error {
+	if lost == nil && o.LeaseEnded {
 		lost = fmt.Errorf("%s: the lease was about to expire, because Redis did not renew it",
 			set.names())
 	}
@@ -155,7 +165,7 @@ func result(set *set, o job.Outcome, lost error) error {
 		return &exit{status: o.Status, interrupted: o.Interrupted}
 	case o.NotStarted:
 		lost = fmt.Errorf("%w; the command was not started", lost)
-	case o.Overtime:
+	case o.LeaseEnded:
 		lost = fmt.Errorf("%w; the command was stopped", lost)
 	default:
 		lost = fmt.Errorf("%w; the command had already ended, with status %d", lost, o.Status)
@@ -163,21 +173,21 @@ func result(set *set, o job.Outcome, lost error) error {
 	return &exit{status: exitLost, err: lost}
 }
 
-// split returns the keys and the command, whose first word is argument number dash.
-func split(args []string, dash int) (keys, command []string, err error) {
+// splitArgs splits args at dash, the position of --, which is negative if it is missing.
+func splitArgs(args []string, dash int) (keys, command []string, err error) {
 	const form = `use "warlock run KEY -- COMMAND"`
 	switch {
 	case dash < 0:
-		return nil, nil, fmt.Errorf("there is no -- before the command: %s", form)
+		return nil, nil, fmt.Errorf("no -- before the command: %s", form)
 	case dash == 0:
-		return nil, nil, fmt.Errorf("no key is given: %s", form)
+		return nil, nil, fmt.Errorf("no key given: %s", form)
 	case dash == len(args):
-		return nil, nil, fmt.Errorf("no command is given: %s", form)
+		return nil, nil, fmt.Errorf("no command given: %s", form)
 	}
 	return args[:dash], args[dash:], nil
 }
 
-// check returns an error about a flag that cannot be used.
+// check validates the flags, and turns --wait 0 into --try.
 func (r *runner) check(cmd *cobra.Command) error {
 	if err := checkOwner(r.owner); err != nil {
 		return err
@@ -186,19 +196,19 @@ func (r *runner) check(cmd *cobra.Command) error {
 		"wait": r.wait, "kill-after": r.killAfter, "min-hold": r.minHold,
 	} {
 		if d < 0 {
-			return fmt.Errorf("--%s %v: a negative time", name, d)
+			return fmt.Errorf("--%s %v: must not be negative", name, d)
 		}
 	}
 	if cmd.Flags().Changed("wait") {
 		if r.try {
-			return errors.New("--try does not wait: leave out --try or --wait")
+			return errors.New("--try cannot be combined with --wait")
 		}
 		r.try = r.wait == 0
 	}
 	return r.checkMax()
 }
 
-// checkOwner returns an error that names the flag if the library does not take owner.
+// checkOwner turns WithOwner's panic into an error that names the flag.
 func checkOwner(owner string) (err error) {
 	defer func() {
 		if recover() != nil {
@@ -209,12 +219,11 @@ func checkOwner(owner string) (err error) {
 	return nil
 }
 
-// options returns the options of the locks.
 func (r *runner) options(cmd *cobra.Command) []warlock.Option {
 	log := r.logger(cmd)
 	opts := []warlock.Option{warlock.WithLogger(log)}
 	if r.log {
-		opts = append(opts, warlock.WithObserver(recorder{log}))
+		opts = append(opts, warlock.WithObserver(eventLogger{log}))
 	}
 	if r.shared {
 		opts = append(opts, warlock.WithShared())
@@ -231,8 +240,9 @@ func (r *runner) options(cmd *cobra.Command) []warlock.Option {
 	return opts
 }
 
-// notStarted returns the exit for a command that cannot be started, as shells have it.
-func notStarted(name string, err error) error {
+// startError returns the exit for a command that cannot be started, using the
+// same statuses as a shell.
+func startError(name string, err error) error {
 	status := 126
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
 		status = 127
@@ -241,11 +251,11 @@ func notStarted(name string, err error) error {
 	if errors.As(err, &of) {
 		err = of.Err
 	}
-	return &exit{status: status, err: fmt.Errorf("%s: the command cannot be started: %w", name, err)}
+	return &exit{status: status, err: fmt.Errorf("%s: cannot start the command: %w", name, err)}
 }
 
-// notify has signals notified to c, but for those that this process was started to
-// ignore: the command is to ignore them as well. Go tells that of HUP and INT alone.
+// notify relays signals to c, except those that were ignored at startup, which
+// the command should ignore too. Go can detect that only for HUP and INT.
 func notify(c chan os.Signal, signals []os.Signal) {
 	for _, s := range signals {
 		if !signal.Ignored(s) {
@@ -254,10 +264,10 @@ func notify(c chan os.Signal, signals []os.Signal) {
 	}
 }
 
-// acquire locks the keys of set until it has all, fails, or gets a signal. It leaves the release
-// to the caller in each case, and returns the outcome to release with if it fails.
+// acquire locks every key in set, unless an error or a fatal signal comes first. The
+// caller must call release in any case; after a failure, with the returned outcome.
 func (r *runner) acquire(
-	cmd *cobra.Command, set *set, signals chan os.Signal,
+	cmd *cobra.Command, set *lockSet, signals chan os.Signal,
 ) (job.Outcome, error) {
 	defer r.reportOutages(cmd, set.client)()
 	ctx, cancel := context.WithCancel(cmd.Context())
@@ -267,35 +277,34 @@ func (r *runner) acquire(
 	for {
 		select {
 		case err := <-done:
-			return job.Outcome{NotStarted: true}, r.judged(failed(err))
+			return job.Outcome{NotStarted: true}, r.applyConflictFlags(exitFor(err))
 		case s := <-signals:
-			if job.Ends(s) {
+			if job.IsFatal(s) {
 				cancel()
 				<-done
-				return job.Outcome{NotStarted: true, Told: true},
+				return job.Outcome{NotStarted: true, TermRequested: true},
 					&exit{status: exitSignal + int(s.(syscall.Signal))}
 			}
 		}
 	}
 }
 
-// judged returns err with the status that the user wants for a lock that is taken, and without
-// its text if the user does not want to hear of that.
-func (r *runner) judged(err error) error {
+// applyConflictFlags applies --conflict-exit-code and --quiet to a "busy" error.
+func (r *runner) applyConflictFlags(err error) error {
 	var e *exit
 	if !errors.As(err, &e) || e.status != exitTimeout {
 		return err
 	}
-	taken := &exit{status: int(r.taken)}
+	busy := &exit{status: int(r.conflictCode)}
 	if !r.quiet {
-		taken.err = e.err
+		busy.err = e.err
 	}
-	return taken
+	return busy
 }
 
-// release unlocks set after the outcome o. After a signal that ends programs, it waits for Redis
-// for no more than a second.
-func (r *runner) release(set *set, signals chan os.Signal, o job.Outcome) (lost, err error) {
+// release unlocks set after the outcome o. Once a fatal signal has arrived, it
+// waits at most a second for Redis.
+func (r *runner) release(set *lockSet, signals chan os.Signal, o job.Outcome) (lost, err error) {
 	unlock := set.unlock
 	if o.NotStarted && r.minHold > 0 {
 		unlock = set.unlockNow
@@ -306,21 +315,21 @@ func (r *runner) release(set *set, signals chan os.Signal, o job.Outcome) (lost,
 		lost, err := unlock()
 		done <- answer{lost, err}
 	}()
-	var late <-chan time.Time
-	if o.Told {
-		late = time.After(time.Second)
+	var timeout <-chan time.Time
+	if o.TermRequested {
+		timeout = time.After(time.Second)
 	}
 	for {
 		select {
 		case a := <-done:
 			return a.lost, a.err
 		case s := <-signals:
-			if job.Ends(s) && late == nil {
-				late = time.After(time.Second)
+			if job.IsFatal(s) && timeout == nil {
+				timeout = time.After(time.Second)
 			}
-		case <-late:
-			return nil, fmt.Errorf("%s: Redis did not confirm that it is free: "+
-				"it stays taken for %v at most", names, r.ttl)
+		case <-timeout:
+			return nil, fmt.Errorf("%s: Redis did not confirm the release; "+
+				"it will expire within %v", names, r.ttl)
 		}
 	}
 }

@@ -24,10 +24,10 @@ func runScript(s *redistest.Server, script string) *exec.Cmd {
 	return command(s, "run", "--ttl", longTTL.String(), "k", "--", "sh", "-c", script)
 }
 
-// family is a script that prints its process ID and that of a child, which sleeps.
-const family = `sh -c 'echo $PPID $$; exec sleep 1000'`
+// parentAndChild is a script that prints its PID and that of a sleeping child.
+const parentAndChild = `sh -c 'echo $PPID $$; exec sleep 1000'`
 
-// pids returns the processes that family has printed, once the child sleeps.
+// pids returns the PIDs that parentAndChild printed, once the child is sleeping.
 func pids(t *testing.T, p *child.Process) (parent, sleeper int) {
 	t.Helper()
 	if _, err := fmt.Sscan(p.Line(), &parent, &sleeper); err != nil {
@@ -78,7 +78,8 @@ func TestSignalsReachGrandchildren(t *testing.T) {
 	} {
 		t.Run(unix.SignalName(signal), func(t *testing.T) {
 			t.Parallel()
-			p := child.Start(t, runScript(redistest.Start(t), "ulimit -c 0; "+family+"; true"))
+			p := child.Start(t,
+				runScript(redistest.Start(t), "ulimit -c 0; "+parentAndChild+"; true"))
 			_, sleeper := pids(t, p)
 			p.Signal(signal)
 			p.WantExit(128 + int(signal))
@@ -101,7 +102,7 @@ func TestProcessesTakeTurns(t *testing.T) {
 	first.WantExit(3)
 	next.WantExit(137)
 	if first.Stdout() != "k\n" || !strings.HasSuffix(first.Stderr(), "input\n") {
-		t.Error("the command does not have the standard streams of warlock")
+		t.Error("the command did not inherit warlock's standard streams")
 	}
 }
 
@@ -115,7 +116,7 @@ func TestSignalWhileWaiting(t *testing.T) {
 	p.WantExit(130)
 }
 
-func TestIgnoredSignalsAreTheCommandsToo(t *testing.T) {
+func TestCommandInheritsIgnoredSignals(t *testing.T) {
 	t.Parallel()
 	cmd := inShell(t, redistest.Start(t), "sh", "-c",
 		`trap "" HUP; exec warlock run --ttl 10m k -- sh -c 'kill -HUP $$; exit 3'`)
@@ -124,8 +125,10 @@ func TestIgnoredSignalsAreTheCommandsToo(t *testing.T) {
 
 func TestCommandCannotBeStarted(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for name, status := range map[string]int{"no-such-command": 127, "./no/file": 127, "/": 126} {
-			begin(t, s, "run k --", name).wait(status).reports(name + ": …cannot be started…")
+		for name, status := range map[string]int{
+			"no-such-command": 127, "./no/file": 127, "/": 126,
+		} {
+			begin(t, s, "run k --", name).wait(status).reports(name + ": cannot start…")
 		}
 	})
 }
@@ -163,7 +166,7 @@ func TestKindsOfProgram(t *testing.T) {
 	}
 }
 
-// A worker that gets TERM lets its child finish. The child would die of TERM.
+// On TERM, a worker lets its child finish. Forwarding TERM would kill the child.
 func TestSignalCommandOnly(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -227,7 +230,7 @@ func TestProcessOneReapsOrphans(t *testing.T) {
 	p.WantExit(3)
 }
 
-// The environment tells a run of all the runs above it.
+// A run knows all enclosing runs from its environment.
 func TestNestedProcesses(t *testing.T) {
 	t.Parallel()
 	const run = "warlock run --ttl 10m "
@@ -250,10 +253,10 @@ func TestNoOrphans(t *testing.T) {
 	for _, victims := range []string{"warlock", "warlock and its guard"} {
 		t.Run(victims, func(t *testing.T) {
 			t.Parallel()
-			script := "trap 'echo signaled' WINCH; " + family + " & wait; wait"
+			script := "trap 'echo signaled' WINCH; " + parentAndChild + " & wait; wait"
 			p := child.Start(t, runScript(redistest.Start(t), script))
 			parent, sleeper := pids(t, p)
-			p.Signal(unix.SIGWINCH) // is passed on only after the guard was told of the command
+			p.Signal(unix.SIGWINCH) // forwarded only after the guard knows the group
 			p.Await("signaled")
 			if victims == "warlock" {
 				p.Kill()
@@ -267,7 +270,7 @@ func TestNoOrphans(t *testing.T) {
 	}
 }
 
-// The verdict is the same if the short lease expires before the lock is taken away.
+// The result is the same if the short lease expires before the key is deleted.
 func TestLostLockEndsTheProcess(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -278,16 +281,16 @@ func TestLostLockEndsTheProcess(t *testing.T) {
 	p.Await("lease")
 }
 
-func TestDaemonLivesOn(t *testing.T) {
+func TestDaemonSurvives(t *testing.T) {
 	t.Parallel()
-	p := child.Start(t, runScript(redistest.Start(t), "setsid "+family+" & wait"))
+	p := child.Start(t, runScript(redistest.Start(t), "setsid "+parentAndChild+" & wait"))
 	_, daemon := pids(t, p)
 	guard := guardOf(t, p)
 	p.Signal(unix.SIGTERM)
 	p.WantExit(143)
 	waitGone(t, guard)
 	if nameOf(daemon) == "" {
-		t.Error("a process that had left the command's group has ended")
+		t.Error("a process that had left the command's group was killed")
 	}
 }
 
@@ -327,7 +330,7 @@ func TestOutputThatCannotBeWritten(t *testing.T) {
 	})
 }
 
-// The password of a URL is used, but no list of processes shows it.
+// A password in the URL works, but does not appear in the process list.
 func TestPasswordsAreNotInTheProcessList(t *testing.T) {
 	t.Parallel()
 	const word = "SECRET123"
@@ -337,7 +340,8 @@ func TestPasswordsAreNotInTheProcessList(t *testing.T) {
 	p.Send("locked")
 	p.Await("locked")
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.Cmd.Process.Pid))
-	if shown := string(line); strings.Contains(shown, word) || !strings.Contains(shown, "--redis") {
+	shown := string(line)
+	if strings.Contains(shown, word) || !strings.Contains(shown, "--redis") {
 		t.Errorf("the process list has %q, %v", shown, err)
 	}
 }

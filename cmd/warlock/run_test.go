@@ -14,8 +14,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Many runs wait for long, with their keys in any order. They run one after the other,
-// without a gap or a word.
+// Runs that name their keys in either order run one after another, with no gaps
+// and no output, however long they wait.
 func TestRunsTakeTurns(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		var calls []*call
@@ -26,7 +26,7 @@ func TestRunsTakeTurns(t *testing.T) {
 			time.Sleep(time.Second)
 			s.WaitIdle()
 			if slices.ContainsFunc(calls[i+1:], func(c *call) bool { return c.job != nil }) {
-				t.Fatalf("a later job runs beside job %d", i)
+				t.Fatalf("a later job overlaps job %d", i)
 			}
 			c.finish <- job.Outcome{}
 			c.wait(0).after(time.Duration(i+1) * time.Second).prints("")
@@ -34,7 +34,7 @@ func TestRunsTakeTurns(t *testing.T) {
 	})
 }
 
-func TestRunWhileTheLockIsTaken(t *testing.T) {
+func TestRunOnBusyLock(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		hold(t, s, "k", "web")
 		const busy = `lock not acquired…"k"…held by web…`
@@ -53,7 +53,7 @@ func TestRunWhileTheLockIsTaken(t *testing.T) {
 	})
 }
 
-func TestJobLearnsOfItsLocks(t *testing.T) {
+func TestJobEnvironmentAndLease(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, start := hold(t, s, "b", "web"), time.Now()
 		c := begin(t, s, "run --owner cron@db-1 --kill-after 3s b a b -- sleep 5")
@@ -72,13 +72,13 @@ func TestJobLearnsOfItsLocks(t *testing.T) {
 		if a.Holders[0].Owner != "cron@db-1" || c.job.Grace != 3*time.Second {
 			t.Errorf("owner %q, grace %v", a.Holders[0].Owner, c.job.Grace)
 		}
-		// The default ttl, less the library's margin for clock drift.
+		// The default TTL, minus the library's margin for clock drift.
 		const valid = 10*time.Second - 102*time.Millisecond
 		if got := c.lease.Deadline().Sub(start); got != valid || c.lease.TTL != 10*time.Second {
-			t.Errorf("the job may run for %v of a ttl of %v, want %v", got, c.lease.TTL, valid)
+			t.Errorf("the lease is valid for %v, TTL %v; want %v", got, c.lease.TTL, valid)
 		}
-		c.job.Keeps("sleep (7)")
-		c.reports(`lock "b", "a" stays taken until the rest of the command has ended: sleep (7)`)
+		c.job.OnLeftovers("sleep (7)")
+		c.reports(`holding lock "b", "a" until these processes exit: sleep (7)`)
 	})
 }
 
@@ -101,12 +101,13 @@ func TestMinHold(t *testing.T) {
 		c.finish <- job.Outcome{}
 		c.wait(0).after(200 * time.Millisecond)
 		if got := s.TTL("k"); got != 500*time.Millisecond {
-			t.Errorf("the lock stays taken for %v, want 500ms", got)
+			t.Errorf("the lock stays held for %v, want 500ms", got)
 		}
 	})
 }
 
-// A run that starts no command does not keep its locks: the other machines would skip the job.
+// A run that starts no command must release its locks, or other machines would
+// skip the job.
 func TestMinHoldWithoutACommand(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, s *redistest.Server, run string){
 		"busy": func(t *testing.T, s *redistest.Server, run string) {
@@ -131,7 +132,7 @@ func TestMinHoldWithoutACommand(t *testing.T) {
 		},
 		"not started": func(t *testing.T, s *redistest.Server, run string) {
 			c := begin(t, s, run+" a b -- sleep")
-			c.finish <- job.Outcome{NotStarted: true, Overtime: true}
+			c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}
 			c.wait(exitLost)
 		},
 	} {
@@ -191,7 +192,7 @@ func eachKind(t *testing.T, test func(t *testing.T, s *redistest.Server, run str
 	}
 }
 
-// wantRenewal checks that c has ended at its first renewal. Its ttl is 12 s.
+// wantRenewal checks that c, whose TTL is 12 s, exited at its first renewal.
 func (c *call) wantRenewal() {
 	c.t.Helper()
 	if c.took < 3*time.Second || c.took > 4*time.Second { // the library adds jitter
@@ -199,7 +200,7 @@ func (c *call) wantRenewal() {
 	}
 }
 
-func TestLockIsTakenAway(t *testing.T) {
+func TestLockIsBroken(t *testing.T) {
 	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
 		c := begin(t, s, run+" --ttl 12s k -- sleep")
 		begin(t, s, "break k --yes").wait(0)
@@ -253,11 +254,10 @@ func TestSignalEndsTheWait(t *testing.T) {
 // After a signal, run waits one second for Redis to confirm the release.
 func TestSignalEndsTheRelease(t *testing.T) {
 	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
-		const unconfirmed = `…"k": Redis did not confirm that it is free: ` +
-			`it stays taken for 30s at most`
+		const unconfirmed = `…"k": Redis did not confirm the release; it will expire within 30s`
 		before := begin(t, s, run+" --ttl 30s k -- sleep")
 		s.Pause()
-		before.finish <- job.Outcome{Status: 3, Told: true}
+		before.finish <- job.Outcome{Status: 3, TermRequested: true}
 		before.wait(3).after(time.Second).reports(unconfirmed)
 		s.Kill()
 		s.Restart()
@@ -271,7 +271,7 @@ func TestSignalEndsTheRelease(t *testing.T) {
 	})
 }
 
-// The same goes for the locks that a run has while it waits for another.
+// The same applies to the locks that a run holds while it waits for another.
 func TestSignalEndsTheWaitWhileRedisHangs(t *testing.T) {
 	for _, run := range []string{"run", "run --min-hold 50m"} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -279,7 +279,7 @@ func TestSignalEndsTheWaitWhileRedisHangs(t *testing.T) {
 			c := begin(t, s, run+" --ttl 30s a k -- true")
 			s.Pause()
 			c.signals <- syscall.SIGTERM
-			c.wait(143).reports("…Redis did not confirm that it is free…")
+			c.wait(143).reports("…Redis did not confirm the release…")
 			if c.took > 1500*time.Millisecond { // half a second to leave the queue
 				t.Errorf("%s took %v, want 1.5s at most", run, c.took)
 			}
@@ -287,7 +287,7 @@ func TestSignalEndsTheWaitWhileRedisHangs(t *testing.T) {
 	}
 }
 
-// Without a signal, it waits until the lease would have ended.
+// Without a signal, run waits for the confirmation until the lease would have expired.
 func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
 	eachKind(t, func(t *testing.T, s *redistest.Server, run string) {
 		c := begin(t, s, run+" --ttl 1s k -- sleep")
@@ -297,20 +297,20 @@ func TestUnconfirmedReleaseKeepsTheStatus(t *testing.T) {
 	})
 }
 
-func TestJobEndedForTheLease(t *testing.T) {
+func TestJobTerminatedByLeaseExpiry(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run k -- sleep")
-		c.finish <- job.Outcome{Overtime: true, Told: true}
+		c.finish <- job.Outcome{LeaseEnded: true, TermRequested: true}
 		c.wait(exitLost).reports(`lock "k": the lease was about to expire, ` +
 			`because Redis did not renew it; the command was stopped`)
 
 		c = begin(t, s, "run k -- sleep")
-		c.finish <- job.Outcome{NotStarted: true, Overtime: true}
+		c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}
 		c.wait(exitLost).reports(`lock "k": …; the command was not started`)
 	})
 }
 
-func TestRedisHangsForAMoment(t *testing.T) {
+func TestRedisHangsBriefly(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := begin(t, s, "run --ttl 3s k -- sleep")
 		s.Pause()
@@ -350,8 +350,8 @@ func TestRedisIsDown(t *testing.T) {
 	})
 }
 
-// A permanent error ends a run at once, although it would wait for the lock.
-func TestRunThatCannotHaveItsLock(t *testing.T) {
+// A permanent error ends a run at once, even without --try.
+func TestRunPermanentError(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("LPUSH", "list", "x")
 		begin(t, s, "run list -- true").wait(exitUnavailable).after(0).reports("…WRONGTYPE…")

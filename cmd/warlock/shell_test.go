@@ -12,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// install returns a new directory in which the program is called warlock.
+// install returns a new directory that contains the program as "warlock".
 func install(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -32,7 +32,7 @@ func inShell(t *testing.T, s *redistest.Server, name string, args ...string) *ex
 	return cmd
 }
 
-// Bash splits words at colons, and must quote what is special to it.
+// Bash splits words at colons, and special characters must be quoted.
 func TestBashCompletesKeys(t *testing.T) {
 	t.Parallel()
 	const library = "/usr/share/bash-completion/bash_completion"

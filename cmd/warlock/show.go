@@ -19,13 +19,20 @@ func newShow(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "show KEY",
 		SuggestFor: []string{"get", "info", "inspect", "status"},
-		Short:      "Show who holds a lock, and who waits for it",
-		Long: `Show who holds a lock, and who waits for it, in the order in which they will get it.
-The lock may also have been taken by SET NX, or be a semaphore, of which several hold
-permits. A holder marked "finished" has unlocked, and the lock stays taken for the rest
-of its --min-hold. The last line names the Redis and its database.`,
+		Short:      "Show the holders and waiters of a lock",
+		Long: `Show the holders of a lock or semaphore, and its waiters in queue order. This
+also works for a lock that another client took with SET NX. The last line names
+the server and database.
+
+A holder marked "(finished)" has unlocked, but the lock stays held, without
+renewal, until its minimum hold ends. A key with no expiry is probably data, and
+blocks the lock. Only --json prints its value, as "id".
+
+In JSON, those holders have "finished":true or "data":true. Durations are in
+seconds. A semaphore has the mode "permit" and a "limit". A key or ID that is
+not UTF-8 is repeated in hexadecimal as "keyhex" or "idhex".`,
 		ValidArgsFunction: completeKey(s),
-		Args:              exactly("a KEY"),
+		Args:              exactArgs("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := s.client()
 			if err != nil {
@@ -35,7 +42,7 @@ of its --min-hold. The last line names the Redis and its database.`,
 			status, err := warlock.Inspect(cmd.Context(), client, args[0])
 			switch {
 			case err != nil:
-				return failed(err)
+				return exitFor(err)
 			case asJSON:
 				return printJSON(cmd, status)
 			}
@@ -47,9 +54,9 @@ of its --min-hold. The last line names the Redis and its database.`,
 	return cmd
 }
 
-// printStatus prints a lock, and on the last line the name of its Redis.
+// printStatus prints a lock, followed by the name of the Redis server.
 func printStatus(out io.Writer, s warlock.Status, redis string) {
-	fmt.Fprintf(out, "%s: %s", plain(s.Key), modeText(s))
+	fmt.Fprintf(out, "%s: %s", sanitize(s.Key), modeText(s))
 	if s.Fence != 0 {
 		fmt.Fprintf(out, ", fencing token %d", s.Fence)
 	}
@@ -75,7 +82,7 @@ func printHolders(out io.Writer, s warlock.Status) {
 		if i == 0 {
 			fmt.Fprintln(w, "\nHOLDER\tLEASE\tID")
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\n", holderName(h), leaseText(h), plain(h.ID))
+		fmt.Fprintf(w, "%s\t%s\t%s\n", holderName(h), leaseText(h), sanitize(h.ID))
 	}
 	if s.MoreHolders > 0 {
 		fmt.Fprintf(w, "and %d more\n", s.MoreHolders)
@@ -91,7 +98,8 @@ func printWaiters(out io.Writer, s warlock.Status) {
 	fmt.Fprintln(w, "\nWAITER\tFOR\tMODE\tID")
 	for _, waiter := range s.Waiting {
 		fmt.Fprintf(w, "%s\t%s\t%v\t%s\n",
-			who(waiter.Owner, waiter.ID), span.Text(waiter.For), waiter.Mode, plain(waiter.ID))
+			ownerOrID(waiter.Owner, waiter.ID), span.Text(waiter.For),
+			waiter.Mode, sanitize(waiter.ID))
 	}
 	if s.MoreWaiting > 0 {
 		fmt.Fprintf(w, "and %d more\n", s.MoreWaiting)
@@ -99,7 +107,7 @@ func printWaiters(out io.Writer, s warlock.Status) {
 	fmt.Fprintln(w, "\n"+top.WaiterNote)
 }
 
-// modeText says how a lock is held.
+// modeText describes how a lock is held.
 func modeText(s warlock.Status) string {
 	switch holder.StateOfAll(s) {
 	case holder.Finished:

@@ -21,8 +21,8 @@ import (
 type terminal struct {
 	*child.Process
 	t      *testing.T
-	keys   *os.File // the side that types and reads the screen
-	tty    *os.File // the side of the process
+	keys   *os.File // master side: writes keystrokes and reads the screen
+	tty    *os.File // the process's side
 	before *term.State
 	screen redistest.Log
 	seen   int // bytes of screen that shows has consumed
@@ -61,7 +61,7 @@ func inTerminal(t *testing.T, cmd *exec.Cmd) *terminal {
 	return x
 }
 
-// shows waits until the terminal receives text, after what was waited for before.
+// shows waits for text to appear on the terminal after the previous match.
 func (x *terminal) shows(text string) {
 	x.t.Helper()
 	redistest.Eventually(x.t, func() bool { return x.consume(text) }, "the terminal shows %q", text)

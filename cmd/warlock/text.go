@@ -10,29 +10,29 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
 )
 
-// plain returns text from Redis for a terminal: as it is, or in quotes if it has
-// characters that are not printable, or a space.
-func plain(text string) string { return safe.Name(text, len(text), ` "\`) }
+// sanitize makes text from Redis safe for a terminal. It quotes text that
+// contains a space, a quote, a backslash or an unprintable character.
+func sanitize(text string) string { return safe.Name(text, len(text), ` "\`) }
 
-// who returns whom an ID names, or the ID.
-func who(owner, id string) string {
+// ownerOrID returns the owner if there is one, and otherwise the shortened ID.
+func ownerOrID(owner, id string) string {
 	if owner != "" {
-		return plain(owner)
+		return sanitize(owner)
 	}
 	const most = 48
 	if len(id) > most {
-		return plain(id[:most]) + "..."
+		return sanitize(id[:most]) + "..."
 	}
-	return plain(id)
+	return sanitize(id)
 }
 
 // holderName returns the name of a holder, for a table.
-func holderName(h warlock.Holder) string { return holder.Label(h, who(h.Owner, h.ID)) }
+func holderName(h warlock.Holder) string { return holder.Label(h, ownerOrID(h.Owner, h.ID)) }
 
-// holderText describes a holder, after the words "held by". Such messages end up in logs, so
-// like warlock.BusyError it leaves out a value that does not look like an ID.
+// holderText describes a holder, to follow the words "held by". Such messages end up in
+// logs, so like warlock.BusyError it omits a value that does not look like an ID.
 func holderText(h warlock.Holder) string {
-	name := who(h.Owner, h.ID)
+	name := ownerOrID(h.Owner, h.ID)
 	if h.Owner == "" && !plausibleID.MatchString(h.ID) {
 		name = "another client"
 	}
@@ -47,7 +47,7 @@ func holderText(h warlock.Holder) string {
 	return name + ", whose lease has " + leaseText(h) + " left"
 }
 
-// plausibleID matches a short word of ASCII that is neither JSON nor XML.
+// plausibleID matches a short ASCII word that is neither JSON nor XML.
 var plausibleID = regexp.MustCompile(`^[^[:^graph:]"{[<]{0,64}$`)
 
 // leaseText returns the remaining time of a holder, rounded down.

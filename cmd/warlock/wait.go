@@ -18,31 +18,32 @@ func newWait(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wait KEY",
 		Short: "Wait until a lock is free",
-		Long: `Wait until nobody holds a lock, or any permit of a semaphore, and nobody waits for it.
-The lock is not taken. It is looked at up to twice a second.`,
+		Long: `Wait until a lock or semaphore has no holders and no waiters, without acquiring
+it. Redis is polled, at intervals that grow to half a second.`,
 		ValidArgsFunction: completeKey(s),
-		Args:              exactly("a KEY"),
+		Args:              exactArgs("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if limit < 0 {
-				return &exit{status: exitUsage, err: fmt.Errorf("--wait %v: a negative time", limit)}
+				err := fmt.Errorf("--wait %v: must not be negative", limit)
+				return &exit{status: exitUsage, err: err}
 			}
-			return s.await(cmd, args[0], limit)
+			return s.waitUntilFree(cmd, args[0], limit)
 		},
 	}
-	cmd.Flags().DurationVar(&limit, "wait", 0, "wait so long at most (default: as long as it takes)")
-	cmd.Flags().Lookup("wait").DefValue = "0" // pflag does not print this
+	cmd.Flags().DurationVar(&limit, "wait", 0, "give up after this long (default: wait forever)")
+	cmd.Flags().Lookup("wait").DefValue = "0" // hides "(default 0s)"
 	return cmd
 }
 
-// await waits until the lock of key is free.
-func (s *settings) await(cmd *cobra.Command, key string, limit time.Duration) error {
+// waitUntilFree polls key until it is free. A limit of 0 means no timeout.
+func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Duration) error {
 	client, err := s.client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	log := s.logger(cmd)
-	ctx, cancel := within(cmd.Context(), limit)
+	ctx, cancel := withOptionalTimeout(cmd.Context(), limit)
 	defer cancel()
 	defer s.reportOutages(cmd, client)()
 	outer := s.outerIDs()
@@ -54,39 +55,41 @@ func (s *settings) await(cmd *cobra.Command, key string, limit time.Duration) er
 		case err == nil && status.Mode == warlock.ModeFree && len(status.Waiting) == 0:
 			return nil
 		case err == nil:
-			if outer.hold(status) {
+			if outer.holds(status) {
 				warnNested(cmd.ErrOrStderr(), key)
 				outer = nil
 			}
-			last, loggedIn = stillHeld(status, limit), true
+			last, loggedIn = stillHeldError(status, limit), true
 			log.Info("not free", "key", key, "mode", status.Mode, "waiting", len(status.Waiting))
 		case ctx.Err() != nil:
-			return failed(last)
+			return exitFor(last)
 		case errors.Is(err, warlock.ErrUnavailable), loggedIn && redis.IsAuthError(err):
-			last = err // a login that has worked may work again after a password rotation
-			log.Warn("Redis cannot be asked", "key", key, "error", err)
+			last = err // credentials that worked before may be in the middle of a rotation
+			log.Warn("cannot check the lock; retrying", "key", key, "error", err)
 		default:
-			return failed(err)
+			return exitFor(err)
 		}
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
-			return failed(last)
+			return exitFor(last)
 		}
 	}
 }
 
-// within returns a context that ends after limit, or with cancel if limit is 0.
-func within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+// withOptionalTimeout is like context.WithTimeout, but 0 means no timeout.
+func withOptionalTimeout(
+	ctx context.Context, limit time.Duration,
+) (context.Context, context.CancelFunc) {
 	if limit > 0 {
 		return context.WithTimeout(ctx, limit)
 	}
 	return context.WithCancel(ctx)
 }
 
-// stillHeld returns the error of a wait that ends while the lock is not free.
-func stillHeld(s warlock.Status, limit time.Duration) error {
-	text := "others wait for it"
+// stillHeldError returns the error for a wait that times out while the lock is busy.
+func stillHeldError(s warlock.Status, limit time.Duration) error {
+	text := "others are waiting for it"
 	if len(s.Holders) > 0 {
 		text = "held by " + holderText(s.Holders[0])
 	}

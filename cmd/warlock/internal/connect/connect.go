@@ -1,5 +1,5 @@
-// Package connect makes a Redis client from what a user gives on the command line
-// or in the environment. No error of it has a password in it.
+// Package connect builds a Redis client from flags and environment variables. Its
+// errors never contain a password.
 package connect
 
 import (
@@ -16,35 +16,34 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A Source is where Redis is, and as whom to log in. The command line wins over the
-// environment, and what is given beside a URL wins over that URL.
+// A Source specifies the Redis address and credentials. The command line overrides the
+// environment. Within each, a separate credential overrides the one in the URL.
 type Source struct {
-	URL          string // else WARLOCK_REDIS, or REDIS_URL
-	User         string // else of UserFile, URL, WARLOCK_USER, or WARLOCK_USER_FILE
-	UserFile     string // has the user
-	PasswordFile string // has the password; else URL, WARLOCK_PASSWORD, or WARLOCK_PASSWORD_FILE
+	URL          string // defaults to WARLOCK_REDIS, then REDIS_URL
+	User         string // defaults to UserFile, URL, WARLOCK_USER, WARLOCK_USER_FILE
+	UserFile     string // file that contains the user name
+	PasswordFile string // defaults to URL, WARLOCK_PASSWORD, WARLOCK_PASSWORD_FILE
 
-	Getenv func(string) string // nil: os.Getenv
-	Dial   DialFunc            // for connections without TLS; nil: the system's network
+	Getenv func(string) string // defaults to os.Getenv
+	Dial   DialFunc            // optional; used only for connections without TLS
 }
 
 // A DialFunc opens a connection, as [net.Dialer.DialContext] does.
 type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// defaultURL is where Redis is if nothing says otherwise.
 const defaultURL = "redis://localhost:6379"
 
-// Open returns a client. It does not connect yet. The client reads the files of the user and
-// the password for each new connection, so that they can be rotated.
+// Open returns a client without connecting. The client rereads the credential
+// files for each new connection, so that credentials can be rotated.
 func (s Source) Open() (redis.UniversalClient, error) {
-	a, redisLogin, sentinelLogin, err := s.read()
+	a, redisLogin, sentinelLogin, err := s.resolve()
 	if err != nil {
 		return nil, err
 	}
 	return a.client(redisLogin, sentinelLogin)
 }
 
-// Name returns the servers and the database, without credentials, for showing to the user.
+// Name returns the servers and database for display, without credentials.
 func (s Source) Name() string {
 	a, err := s.address()
 	if err != nil {
@@ -53,9 +52,9 @@ func (s Source) Name() string {
 	return a.String()
 }
 
-// address returns where Redis is.
+// address parses the URL that is in effect.
 func (s Source) address() (address, error) {
-	a, err := parse(first(s.URL, s.Env("WARLOCK_REDIS"), s.Env("REDIS_URL"), defaultURL))
+	a, err := parse(firstNonEmpty(s.URL, s.Env("WARLOCK_REDIS"), s.Env("REDIS_URL"), defaultURL))
 	a.dial = s.Dial
 	return a, err
 }
@@ -68,27 +67,28 @@ func (s Source) Env(name string) string {
 	return s.Getenv(name)
 }
 
-// read returns where Redis is, and the logins for it and for the Sentinels. It reads both
-// logins once, so that a missing file is reported before the first connection.
-func (s Source) read() (a address, ofRedis, ofSentinels loginFunc, err error) {
+// resolve returns the address and the credential providers for Redis and the Sentinels.
+// It calls both once, so that a missing file is reported before connecting.
+func (s Source) resolve() (a address, redisLogin, sentinelLogin loginFunc, err error) {
 	a, err = s.address()
-	ofRedis = func(context.Context) (user, password string, err error) { return s.login(a.login) }
-	ofSentinels = func(context.Context) (user, password string, err error) {
+	redisLogin = func(context.Context) (user, password string, err error) {
+		return s.login(a.login)
+	}
+	sentinelLogin = func(context.Context) (user, password string, err error) {
 		if a.master == "" {
 			return "", "", nil
 		}
 		return s.sentinelLogin()
 	}
-	for _, read := range []loginFunc{ofRedis, ofSentinels} {
+	for _, read := range []loginFunc{redisLogin, sentinelLogin} {
 		if err == nil {
 			_, _, err = read(context.Background())
 		}
 	}
-	return a, ofRedis, ofSentinels, err
+	return a, redisLogin, sentinelLogin, err
 }
 
-// first returns the first of values that is not empty, or "".
-func first(values ...string) string {
+func firstNonEmpty(values ...string) string {
 	for _, v := range values {
 		if v != "" {
 			return v
@@ -97,11 +97,11 @@ func first(values ...string) string {
 	return ""
 }
 
-// client returns a client for a. The logins replace those of the URL.
+// client returns a client for a that uses the given credentials instead of the URL's.
 func (a address) client(l, sentinel loginFunc) (c redis.UniversalClient, err error) {
 	defer func() { // go-redis panics if a number is out of range
 		if recover() != nil {
-			c, err = nil, errors.New("an option of the URL of Redis has a value that cannot be used")
+			c, err = nil, errors.New("invalid Redis URL: an option value is out of range")
 		}
 	}()
 	switch {
@@ -112,35 +112,37 @@ func (a address) client(l, sentinel loginFunc) (c redis.UniversalClient, err err
 	}
 	o, err := redis.ParseURL(a.base.String())
 	if err != nil {
-		return nil, refused(err)
+		return nil, optionError(err)
 	}
 	o.CredentialsProviderContext = l
 	o.ContextTimeoutEnabled = true
-	o.Dialer, o.DialerRetries = a.dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
+	o.Dialer = a.dialer(o.TLSConfig, o.DialTimeout)
+	o.DialerRetries = cmp.Or(o.DialerRetries, dialAttempts)
 	return redis.NewClient(o), nil
 }
 
 func (a address) clusterClient(l loginFunc) (redis.UniversalClient, error) {
 	if path := strings.Trim(a.base.Path, "/"); path != "" && path != "0" {
-		return nil, errors.New("a Cluster has database 0 alone: leave the number out of the URL")
+		return nil, errors.New("invalid Redis URL: a Cluster supports only database 0")
 	}
 	o, err := redis.ParseClusterURL(a.withHosts())
 	if err != nil {
-		return nil, refused(err)
+		return nil, optionError(err)
 	}
 	if o.TLSConfig != nil && len(a.hosts) > 1 {
-		o.TLSConfig.ServerName = "" // each host has a certificate of its own name
+		o.TLSConfig.ServerName = "" // verify each host against its own name
 	}
 	o.CredentialsProviderContext = l
 	o.ContextTimeoutEnabled = true
-	o.Dialer, o.DialerRetries = a.dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
+	o.Dialer = a.dialer(o.TLSConfig, o.DialTimeout)
+	o.DialerRetries = cmp.Or(o.DialerRetries, dialAttempts)
 	return redis.NewClusterClient(o), nil
 }
 
 func (a address) failoverClient(l, sentinel loginFunc) (redis.UniversalClient, error) {
 	o, err := redis.ParseFailoverURL(a.withHosts())
 	if err != nil {
-		return nil, refused(err)
+		return nil, optionError(err)
 	}
 	if o.TLSConfig != nil && len(a.hosts) > 1 {
 		o.TLSConfig.ServerName = "" // as for a Cluster
@@ -149,30 +151,31 @@ func (a address) failoverClient(l, sentinel loginFunc) (redis.UniversalClient, e
 	o.CredentialsProviderContext = l
 	o.OnConnect, o.ClientName = onFailoverConnect(sentinel, o.ClientName), ""
 	o.ContextTimeoutEnabled = true
-	o.Dialer, o.DialerRetries = a.dialer(o.TLSConfig, o.DialTimeout), cmp.Or(o.DialerRetries, dials)
+	o.Dialer = a.dialer(o.TLSConfig, o.DialTimeout)
+	o.DialerRetries = cmp.Or(o.DialerRetries, dialAttempts)
 	return redis.NewFailoverClient(o), nil
 }
 
-// A host that does not answer is dialled once, for patience. The 5 times of go-redis
-// would keep a user for 25 s.
+// Dial only once. With go-redis's default of 5 attempts, an unresponsive host
+// would keep the user waiting for 25 s.
 const (
-	dials    = 1
-	patience = 5 * time.Second
+	dialAttempts       = 1
+	defaultDialTimeout = 5 * time.Second
 )
 
-// dialer returns a dialer for TLS whose error says so, or a.dial without TLS: a server
-// without TLS waits for more, and the client for an answer.
-func (a address) dialer(config *tls.Config, within time.Duration) DialFunc {
+// dialer returns a.dial if config is nil, and otherwise a TLS dialer that explains its
+// timeouts: a plaintext server never replies to a TLS handshake, so the dial just hangs.
+func (a address) dialer(config *tls.Config, timeout time.Duration) DialFunc {
 	if config == nil {
 		return a.dial
 	}
-	o := &redis.Options{TLSConfig: config, DialTimeout: cmp.Or(within, patience)}
+	o := &redis.Options{TLSConfig: config, DialTimeout: cmp.Or(timeout, defaultDialTimeout)}
 	dial := redis.NewDialer(o)
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
 		if errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("%s has not answered by TLS (a rediss:// URL is for TLS, "+
-				"and a redis:// URL for a port without it): %w", address, err)
+			err = fmt.Errorf("TLS connection to %s timed out (use redis:// instead of "+
+				"rediss:// if the port does not use TLS): %w", address, err)
 		}
 		return conn, err
 	}

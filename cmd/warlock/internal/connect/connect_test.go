@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// write writes a file with text, and returns its name.
-func write(t *testing.T, text string) string {
+// writeFile writes text to a new file and returns its path.
+func writeFile(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
@@ -20,10 +20,10 @@ func write(t *testing.T, text string) string {
 	return name
 }
 
-func TestWhereTheURLIsFrom(t *testing.T) {
+func TestURLPrecedence(t *testing.T) {
 	env := environment{"WARLOCK_REDIS": "redis://w", "REDIS_URL": "redis://r"}
 	if got := open(t, Source{URL: "redis://flag", Getenv: env.get}).addrs[0]; got != "flag:6379" {
-		t.Errorf("a URL of the command line: %s", got)
+		t.Errorf("--redis: %s", got)
 	}
 	if got := open(t, Source{Getenv: env.get}).addrs[0]; got != "w:6379" {
 		t.Errorf("WARLOCK_REDIS and REDIS_URL: %s", got)
@@ -38,21 +38,22 @@ func TestWhereTheURLIsFrom(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	if got := client.(interface{ String() string }).String(); !strings.Contains(got, "process:6379") {
+	got := client.(interface{ String() string }).String()
+	if !strings.Contains(got, "process:6379") {
 		t.Errorf("without Getenv: %s", got)
 	}
 }
 
-// in returns e with a URL.
-func in(e environment, url string) environment {
+// withURL returns a copy of e with WARLOCK_REDIS set to url.
+func withURL(e environment, url string) environment {
 	with := environment{"WARLOCK_REDIS": url}
 	maps.Copy(with, e)
 	return with
 }
 
-func TestWhereUsersAndPasswordsAreFrom(t *testing.T) {
-	user, password := write(t, "file-user\n"), write(t, hard+"\r\n")
-	variables := environment{"WARLOCK_USER": "env-user", "WARLOCK_PASSWORD": hard}
+func TestCredentialPrecedence(t *testing.T) {
+	user, password := writeFile(t, "file-user\n"), writeFile(t, tricky+"\r\n")
+	variables := environment{"WARLOCK_USER": "env-user", "WARLOCK_PASSWORD": tricky}
 	files := environment{"WARLOCK_USER_FILE": user, "WARLOCK_PASSWORD_FILE": password}
 	both := environment{"WARLOCK_USER": "env-user", "WARLOCK_PASSWORD": "env",
 		"WARLOCK_USER_FILE": "/missing", "WARLOCK_PASSWORD_FILE": "/missing"}
@@ -62,25 +63,27 @@ func TestWhereUsersAndPasswordsAreFrom(t *testing.T) {
 		env            environment
 		user, password string
 	}{
-		"nothing":                      {Source{URL: plain}, nil, "", ""},
-		"variables":                    {Source{URL: plain}, variables, "env-user", hard},
-		"files of variables":           {Source{URL: plain}, files, "file-user", hard},
-		"variables before their files": {Source{URL: plain}, both, "env-user", "env"},
-		"flags": {Source{URL: full, User: "flag-user", UserFile: "/missing", PasswordFile: password},
-			both, "flag-user", hard},
-		"files of flags": {Source{URL: full, UserFile: user, PasswordFile: password},
-			both, "file-user", hard},
-		"a user beside a URL":          {Source{URL: full, User: "flag-user"}, nil, "flag-user", "url"},
-		"a URL of the command line":    {Source{URL: full}, both, "url-user", "url"},
-		"half a URL, and the variable": {Source{URL: half}, variables, "url-user", hard},
-		"a URL of the environment":     {Source{}, in(variables, full), "env-user", hard},
-		"such a URL, and files":        {Source{}, in(files, full), "file-user", hard},
-		"such a URL alone":             {Source{}, in(nil, full), "url-user", "url"},
+		"nothing":             {Source{URL: plain}, nil, "", ""},
+		"variables":           {Source{URL: plain}, variables, "env-user", tricky},
+		"_FILE variables":     {Source{URL: plain}, files, "file-user", tricky},
+		"variable over _FILE": {Source{URL: plain}, both, "env-user", "env"},
+		"flags": {
+			Source{URL: full, User: "flag-user", UserFile: "/missing", PasswordFile: password},
+			both, "flag-user", tricky},
+		"file flags": {Source{URL: full, UserFile: user, PasswordFile: password},
+			both, "file-user", tricky},
+		"--user over --redis":   {Source{URL: full, User: "flag-user"}, nil, "flag-user", "url"},
+		"--redis over env":      {Source{URL: full}, both, "url-user", "url"},
+		"--redis has only user": {Source{URL: half}, variables, "url-user", tricky},
+		"variable over env URL": {Source{}, withURL(variables, full), "env-user", tricky},
+		"_FILE over env URL":    {Source{}, withURL(files, full), "file-user", tricky},
+		"env URL":               {Source{}, withURL(nil, full), "url-user", "url"},
 	} {
 		c.source.Getenv = c.env.get
 		got := open(t, c.source)
 		if got.user != c.user || got.password != c.password {
-			t.Errorf("%s: %q and %q, want %q and %q", name, got.user, got.password, c.user, c.password)
+			t.Errorf("%s: %q and %q, want %q and %q",
+				name, got.user, got.password, c.user, c.password)
 		}
 	}
 }
@@ -88,35 +91,35 @@ func TestWhereUsersAndPasswordsAreFrom(t *testing.T) {
 func TestSentinelsHaveTheirOwnLogin(t *testing.T) {
 	env := environment{
 		"WARLOCK_SENTINEL_USER":          "guard",
-		"WARLOCK_SENTINEL_PASSWORD_FILE": write(t, hard),
+		"WARLOCK_SENTINEL_PASSWORD_FILE": writeFile(t, tricky),
 	}
 	user, password, err := Source{Getenv: env.get}.sentinelLogin()
-	if user != "guard" || password != hard || err != nil {
-		t.Errorf("%q, %q, %v; want guard, %q", user, password, err, hard)
+	if user != "guard" || password != tricky || err != nil {
+		t.Errorf("%q, %q, %v; want guard, %q", user, password, err, tricky)
 	}
 	env["WARLOCK_SENTINEL_PASSWORD_FILE"] = "/missing"
-	open(t, Source{URL: "redis://db", Getenv: env.get}) // which has no Sentinels
+	open(t, Source{URL: "redis://db", Getenv: env.get}) // no Sentinels, so no error
 	if _, err := (Source{URL: "redis://db?master=m", Getenv: env.get}).Open(); err == nil {
-		t.Error("the missing file of a password is no error")
+		t.Error("no error for a missing password file")
 	}
 }
 
-func TestFilesOfSecrets(t *testing.T) {
+func TestSecretFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"pw": "pw", "pw\n": "pw", "pw\r\n": "pw", " pw \n": " pw ",
-		hard + "\n": hard, "ä€𝄞\n": "ä€𝄞",
+		tricky + "\n": tricky, "ä€𝄞\n": "ä€𝄞",
 		"\uFEFFpw\r\n": "pw", "\xff\xfep\x00\xe4\x00\r\x00\n\x00": "pä", "\xfe\xff\x00p": "p",
 		"\xff\xfe\x01": "\xff\xfe\x01", // not UTF-16
 	} {
-		if got, err := secret(write(t, text)); got != want || err != nil {
+		if got, err := secret(writeFile(t, text)); got != want || err != nil {
 			t.Errorf("a file of %q: %q, %v", text, got, err)
 		}
 	}
 	for name, file := range map[string]string{
 		"no such file": filepath.Join(t.TempDir(), "missing"),
 		"a directory":  t.TempDir(),
-		"is empty":     write(t, "\n"),
-		"is too long":  write(t, strings.Repeat(secretWord, maxSecret)),
+		"is empty":     writeFile(t, "\n"),
+		"is too long":  writeFile(t, strings.Repeat(secretWord, maxSecret)),
 	} {
 		got, err := secret(file)
 		text := fmt.Sprint(err)
@@ -126,9 +129,9 @@ func TestFilesOfSecrets(t *testing.T) {
 	}
 }
 
-// A secret follows its file, and survives the moments in which the file is being replaced.
+// A secret follows changes to its file, and survives the file being replaced.
 func TestSecretIsReadAgain(t *testing.T) {
-	file := write(t, "old")
+	file := writeFile(t, "old")
 	for i, step := range []struct {
 		change func() error
 		want   string
@@ -156,13 +159,14 @@ func TestExplainLogin(t *testing.T) {
 		err  error
 		hint string
 	}{
-		{environment{"WARLOCK_PASSWORD_FILE": write(t, "pw \n")}, wrong, password},
-		{environment{"WARLOCK_PASSWORD_FILE": write(t, "pw \n")}, other, ""},
-		{environment{"WARLOCK_PASSWORD_FILE": write(t, "p w\n")}, wrong, ""},
+		{environment{"WARLOCK_PASSWORD_FILE": writeFile(t, "pw \n")}, wrong, password},
+		{environment{"WARLOCK_PASSWORD_FILE": writeFile(t, "pw \n")}, other, ""},
+		{environment{"WARLOCK_PASSWORD_FILE": writeFile(t, "p w\n")}, wrong, ""},
 		{environment{"WARLOCK_PASSWORD": "\tpw"}, wrong, password},
-		{environment{"WARLOCK_USER_FILE": write(t, " jane")}, wrong, user},
+		{environment{"WARLOCK_USER_FILE": writeFile(t, " jane")}, wrong, user},
 		{environment{"WARLOCK_SENTINEL_PASSWORD": "pw "}, wrong, ""},
-		{in(environment{"WARLOCK_SENTINEL_PASSWORD": "pw "}, "redis://a?master=m"), wrong, password},
+		{withURL(environment{"WARLOCK_SENTINEL_PASSWORD": "pw "}, "redis://a?master=m"),
+			wrong, password},
 	} {
 		got := Source{Getenv: c.env.get}.ExplainLogin(c.err)
 		if !errors.Is(got, c.err) || got.Error() != c.err.Error()+c.hint {

@@ -12,33 +12,35 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// How long Diagnose waits for an answer. A server without TLS answers nothing to TLS.
+// How long Diagnose waits for a reply. The TLS timeout is shorter because a
+// plaintext server never replies to a handshake.
 const (
-	longestDiagnosis = 5 * time.Second
-	longestByTLS     = 2 * time.Second
+	diagnoseTimeout    = 5 * time.Second
+	diagnoseTLSTimeout = 2 * time.Second
 )
 
-// Diagnose asks the first server of the URL what it is. It returns an error that says what to
-// change if the URL is one for another kind of server, or the password is missing or has a
-// stray space. It returns nil if the URL fits, and if the server does not say.
+// Diagnose probes the first server in the URL. It returns an error that says what
+// to change if the URL is meant for another kind of server, or if the password is
+// missing or has surrounding spaces. It returns nil if the URL is right or the
+// probe is inconclusive.
 func (s Source) Diagnose(ctx context.Context) error {
-	a, login, ofSentinels, err := s.read()
+	a, login, sentinelLogin, err := s.resolve()
 	if err != nil {
 		return err
 	}
 	if a.master != "" {
-		login = ofSentinels
+		login = sentinelLogin
 	}
-	client, err := a.firstServer().client(login, ofSentinels)
+	client, err := a.firstServer().client(login, sentinelLogin)
 	if err != nil {
-		return nil // the client of the whole URL has the same trouble, and says so
+		return nil // the real client will report the same error
 	}
 	defer client.Close()
-	limit := longestDiagnosis
+	limit := diagnoseTimeout
 	if a.base.Scheme == "rediss" {
-		limit = longestByTLS
+		limit = diagnoseTLSTimeout
 	}
-	defer context.AfterFunc(ctx, func() { client.Close() })() // go-redis obeys only deadlines
+	defer context.AfterFunc(ctx, func() { client.Close() })() // go-redis ignores cancellation
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	one := client.(*redis.Client)
@@ -48,7 +50,7 @@ func (s Source) Diagnose(ctx context.Context) error {
 		return a.diagnoseTLS(ctx, one.Options().Addr)
 	}
 	if err != nil && strings.Contains(err.Error(), "NOAUTH") {
-		return fmt.Errorf("%s wants a password: give it by %s", one.Options().Addr, a.passwordBy())
+		return fmt.Errorf("%s requires a password: set %s", one.Options().Addr, a.passwordSetting())
 	}
 	if hinted := s.ExplainLogin(err); hinted != err {
 		return hinted
@@ -57,7 +59,7 @@ func (s Source) Diagnose(ctx context.Context) error {
 	return a.diagnoseMode(limited, one, mode)
 }
 
-// firstServer returns the address of the first host of a alone, as of one server.
+// firstServer returns the first host in a as the address of a standalone server.
 func (a address) firstServer() address {
 	if a.base.Scheme == "unix" {
 		return a
@@ -72,56 +74,55 @@ func (a address) firstServer() address {
 	return one
 }
 
-// passwordBy says how to give the password that the first server wants.
-func (a address) passwordBy() string {
+// passwordSetting names the flag or variable that sets the first server's password.
+func (a address) passwordSetting() string {
 	if a.master != "" {
 		return "WARLOCK_SENTINEL_PASSWORD"
 	}
 	return "--password-file or WARLOCK_PASSWORD"
 }
 
-// diagnoseMode returns an error if a server of that mode is none for a.
+// diagnoseMode returns an error if mode, from the server's HELLO reply, does not match a.
 func (a address) diagnoseMode(ctx context.Context, server *redis.Client, mode string) error {
 	name := server.Options().Addr
 	switch {
 	case mode == "":
 		return nil
 	case mode == "sentinel" && a.master == "":
-		return fmt.Errorf("%s is a Sentinel, which has no locks: name the master that it watches, "+
+		return fmt.Errorf("%s is a Sentinel and stores no locks: add the name of its master, "+
 			"as in redis://%s?master=mymaster", name, name)
 	case mode == "sentinel":
 		find := server.Do(ctx, "sentinel", "get-master-addr-by-name", a.master)
 		if errors.Is(find.Err(), redis.Nil) {
-			return fmt.Errorf("the Sentinel %s watches no master %q: change ?master= in the URL of Redis",
+			return fmt.Errorf("the Sentinel %s monitors no master %q: check ?master= in the URL",
 				name, a.master)
 		}
 	case a.master != "":
-		return fmt.Errorf("%s is no Sentinel: leave ?master= out of the URL of Redis, "+
-			"or give the addresses of the Sentinels", name)
+		return fmt.Errorf("%s is not a Sentinel: remove ?master= from the URL, "+
+			"or use the Sentinels' addresses", name)
 	case mode == "standalone" && a.cluster:
-		return fmt.Errorf("%s is no Cluster: give its address alone, without ?cluster=true", name)
-	case mode == "cluster" && !a.cluster && isPart(ctx, server):
-		return fmt.Errorf("%s is one node of a Cluster, and has only a part of the locks: "+
-			"add ?cluster=true to the URL of Redis", name)
+		return fmt.Errorf("%s is not a Cluster: use a single address without ?cluster=true", name)
+	case mode == "cluster" && !a.cluster && isSharded(ctx, server):
+		return fmt.Errorf("%s is one node of a Cluster and stores only some of the locks: "+
+			"add ?cluster=true to the URL", name)
 	}
 	return nil
 }
 
-// isPart reports whether other masters of its Cluster serve keys beside server, or server
-// does not say.
-func isPart(ctx context.Context, server *redis.Client) bool {
+// isSharded reports whether server's Cluster has other masters that serve keys.
+// It returns true if it cannot find out.
+func isSharded(ctx context.Context, server *redis.Client) bool {
 	return !strings.Contains(server.ClusterInfo(ctx).Val(), "cluster_size:1\r")
 }
 
-// diagnoseTLS returns an error if the server at name speaks TLS and a does not, or the other
-// way round.
+// diagnoseTLS returns an error if the server at name and a disagree about using TLS.
 func (a address) diagnoseTLS(ctx context.Context, name string) error {
 	if a.base.Scheme == "unix" {
 		return nil
 	}
 	dial := a.dial
 	if dial == nil {
-		dial = (&net.Dialer{Timeout: longestDiagnosis}).DialContext
+		dial = (&net.Dialer{Timeout: diagnoseTimeout}).DialContext
 	}
 	conn, err := dial(ctx, "tcp", name)
 	if err != nil {
@@ -129,12 +130,12 @@ func (a address) diagnoseTLS(ctx context.Context, name string) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	_ = conn.SetDeadline(time.Now().Add(longestDiagnosis)) // where it cannot be set, there is none
+	_ = conn.SetDeadline(time.Now().Add(diagnoseTimeout)) // best effort
 	switch {
 	case a.base.Scheme == "rediss" && answersPing(conn):
-		return fmt.Errorf("%s does not speak TLS: begin the URL of Redis with redis://", name)
+		return fmt.Errorf("%s does not use TLS: use a redis:// URL", name)
 	case a.base.Scheme == "redis" && speaksTLS(conn, name):
-		return fmt.Errorf("%s speaks TLS: begin the URL of Redis with rediss://", name)
+		return fmt.Errorf("%s requires TLS: use a rediss:// URL", name)
 	}
 	return nil
 }
@@ -142,12 +143,12 @@ func (a address) diagnoseTLS(ctx context.Context, name string) error {
 // speaksTLS reports whether the server at name completes a TLS handshake on conn. Its
 // certificate does not matter, because nothing is sent.
 func speaksTLS(conn net.Conn, name string) bool {
-	host, _, _ := net.SplitHostPort(name) // it was dialled
+	host, _, _ := net.SplitHostPort(name) // valid, since the dial succeeded
 	config := &tls.Config{ServerName: host, InsecureSkipVerify: true}
 	return tls.Client(conn, config).Handshake() == nil
 }
 
-// answersPing reports whether a Redis answers on conn without TLS.
+// answersPing reports whether Redis replies to a plaintext PING on conn.
 func answersPing(conn net.Conn) bool {
 	if _, err := conn.Write([]byte("PING\r\n")); err != nil {
 		return false

@@ -8,6 +8,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	logging.Disable() // go-redis's: some connections are refused on purpose
+	logging.Disable() // silence go-redis; some connections are refused on purpose
 	os.Exit(m.Run())
 }

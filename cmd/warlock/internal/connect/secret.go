@@ -11,16 +11,17 @@ import (
 	"unicode/utf16"
 )
 
-// maxSecret is the largest file of a user or password, in bytes.
+// maxSecret is the maximum size of a credential file, in bytes.
 const maxSecret = 64 << 10
 
-// lastSecrets maps the name of a file to the secret that was last read from it.
+// lastSecrets maps a file name to the secret last read from that file.
 var lastSecrets sync.Map
 
-// secret returns the user or password in a file, or "" if file is "".
+// secret returns the user name or password in file, or "" if file is "".
 //
-// After one successful read it cannot fail. It returns the previous value if the file is a pipe,
-// which can be read only once, or is missing or empty, as it may be while it is replaced.
+// After one successful read it cannot fail. It returns the previous value if the
+// file is a pipe, which can be read only once, or is missing or empty, as it may
+// be while it is being replaced.
 func secret(file string) (string, error) {
 	if file == "" {
 		return "", nil
@@ -51,12 +52,12 @@ func readSecret(file string) (string, error) {
 		return "", err
 	}
 	if len(data) > maxSecret {
-		return "", fmt.Errorf("%s is too long for a user or password", file)
+		return "", fmt.Errorf("%s is too long for a user name or password", file)
 	}
 	if s := strings.TrimRight(decode(data), "\r\n"); s != "" {
 		return s, nil
 	}
-	return "", fmt.Errorf("%s is empty: put the user or password into it", file)
+	return "", fmt.Errorf("%s is empty: expected a user name or password", file)
 }
 
 // decode removes a byte order mark. If the mark says UTF-16, which is what Windows PowerShell

@@ -43,8 +43,8 @@ func newClient(t *testing.T, s Source, env environment) redis.UniversalClient {
 	return client
 }
 
-// who returns the user as whom a client of s is logged in.
-func who(t *testing.T, s Source, env environment) (string, error) {
+// whoAmI returns the user that a client for s is logged in as.
+func whoAmI(t *testing.T, s Source, env environment) (string, error) {
 	t.Helper()
 	return newClient(t, s, env).Do(t.Context(), "ACL", "WHOAMI").Text()
 }
@@ -52,32 +52,33 @@ func who(t *testing.T, s Source, env environment) (string, error) {
 // closedPort returns an address that refuses connections.
 func closedPort(t *testing.T) string { return fmt.Sprint("127.0.0.1:", redistest.FreePort(t)) }
 
-// mustBe fails the test unless Redis takes the client for user.
-func mustBe(t *testing.T, user string, s Source, env environment) {
+// wantUser checks that a client for s is logged in as user.
+func wantUser(t *testing.T, user string, s Source, env environment) {
 	t.Helper()
-	if got, err := who(t, s, env); got != user || err != nil {
+	if got, err := whoAmI(t, s, env); got != user || err != nil {
 		t.Errorf("%+v, %v: Redis sees %q, %v; want %q", s, env, got, err, user)
 	}
 }
 
 func TestPasswordsOnAServer(t *testing.T) {
 	t.Parallel()
-	server := redistest.Start(t, "--requirepass", hard,
-		"--user", "jane", "on", ">"+hard+secretWord, "~*", "&*", "+@all")
+	server := redistest.Start(t, "--requirepass", tricky,
+		"--user", "jane", "on", ">"+tricky+secretWord, "~*", "&*", "+@all")
 	url := "redis://" + server.Addr
-	file := write(t, hard+"\n")
-	mustBe(t, "default", Source{URL: "redis://:" + hardURL + "@" + server.Addr}, nil)
-	mustBe(t, "default", Source{URL: url, PasswordFile: file}, nil)
-	mustBe(t, "jane", Source{URL: "redis://jane:" + hardURL + secretWord + "@" + server.Addr}, nil)
-	mustBe(t, "jane", Source{URL: url},
-		environment{"WARLOCK_USER": "jane", "WARLOCK_PASSWORD": hard + secretWord})
+	file := writeFile(t, tricky+"\n")
+	wantUser(t, "default", Source{URL: "redis://:" + trickyURL + "@" + server.Addr}, nil)
+	wantUser(t, "default", Source{URL: url, PasswordFile: file}, nil)
+	wantUser(t, "jane",
+		Source{URL: "redis://jane:" + trickyURL + secretWord + "@" + server.Addr}, nil)
+	wantUser(t, "jane", Source{URL: url},
+		environment{"WARLOCK_USER": "jane", "WARLOCK_PASSWORD": tricky + secretWord})
 
-	_, err := who(t, Source{URL: "redis://jane:no" + secretWord + "@" + server.Addr}, nil)
+	_, err := whoAmI(t, Source{URL: "redis://jane:no" + secretWord + "@" + server.Addr}, nil)
 	text := fmt.Sprint(err)
 	if !strings.Contains(text, "WRONGPASS") || strings.Contains(text, secretWord) {
 		t.Errorf("with a wrong password: %v", err)
 	}
-	_, err = who(t, Source{URL: url}, nil)
+	_, err = whoAmI(t, Source{URL: url}, nil)
 	if !strings.Contains(fmt.Sprint(err), "NOAUTH") {
 		t.Errorf("without a password: %v", err)
 	}
@@ -91,10 +92,10 @@ func TestUnixSocket(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	socket := filepath.Join(dir, "a b.sock")
-	redistest.Start(t, "--requirepass", hard, "--unixsocket", socket)
+	redistest.Start(t, "--requirepass", tricky, "--unixsocket", socket)
 	path := strings.ReplaceAll(socket, " ", "%20")
-	mustBe(t, "default", Source{URL: "unix://:" + hardURL + "@" + path}, nil)
-	mustBe(t, "default", Source{URL: "unix://" + path}, environment{"WARLOCK_PASSWORD": hard})
+	wantUser(t, "default", Source{URL: "unix://:" + trickyURL + "@" + path}, nil)
+	wantUser(t, "default", Source{URL: "unix://" + path}, environment{"WARLOCK_PASSWORD": tricky})
 }
 
 func TestCluster(t *testing.T) {
@@ -102,14 +103,15 @@ func TestCluster(t *testing.T) {
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
 	for _, s := range []*redistest.Server{a, b} {
-		s.Do("ACL", "SETUSER", "jane", "on", ">"+hard, "~*", "&*", "+@all")
+		s.Do("ACL", "SETUSER", "jane", "on", ">"+tricky, "~*", "&*", "+@all")
 	}
 	for _, url := range []string{
 		"redis://" + a.Addr + "," + b.Addr,
 		"redis://" + b.Addr + "?cluster=true",
 		"redis://" + closedPort(t) + "," + b.Addr,
 	} {
-		client := newClient(t, Source{URL: url, User: "jane", PasswordFile: write(t, hard)}, nil)
+		client := newClient(t,
+			Source{URL: url, User: "jane", PasswordFile: writeFile(t, tricky)}, nil)
 		for _, key := range []string{"a", "b", "c", "d"} { // on both nodes
 			if err := client.Set(t.Context(), key, url, 0).Err(); err != nil {
 				t.Errorf("%s: %v", url, err)
@@ -122,22 +124,23 @@ func TestSentinel(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	sentinel := server.StartSentinel("invoices")
-	server.Do("ACL", "SETUSER", "jane", "on", ">"+hard, "~*", "&*", "+@all")
+	server.Do("ACL", "SETUSER", "jane", "on", ">"+tricky, "~*", "&*", "+@all")
 	sentinel.Admin = sentinel.Client()
-	sentinel.Do("ACL", "SETUSER", "guard", "on", ">"+hard+"2", "~*", "&*", "+@all")
+	sentinel.Do("ACL", "SETUSER", "guard", "on", ">"+tricky+"2", "~*", "&*", "+@all")
 	sentinel.Do("ACL", "SETUSER", "default", "resetpass") // others must log in
 	env := environment{
-		"WARLOCK_SENTINEL_USER": "guard", "WARLOCK_SENTINEL_PASSWORD_FILE": write(t, hard+"2\n"),
+		"WARLOCK_SENTINEL_USER":          "guard",
+		"WARLOCK_SENTINEL_PASSWORD_FILE": writeFile(t, tricky+"2\n"),
 	}
 	addr := sentinel.Addr + "?master=invoices"
-	mustBe(t, "jane", Source{URL: "redis://jane:" + hardURL + "@" + addr}, env)
+	wantUser(t, "jane", Source{URL: "redis://jane:" + trickyURL + "@" + addr}, env)
 	named := newClient(t, Source{URL: "redis://" + addr + "&client_name=cron"}, env)
 	if got, err := named.ClientGetName(t.Context()).Result(); got != "cron" {
 		t.Errorf("the client is named %q, %v; want cron", got, err)
 	}
-	mustBe(t, "jane", Source{URL: "redis://" + closedPort(t) + "," + addr, User: "jane"},
-		environment{"WARLOCK_PASSWORD": hard, "WARLOCK_SENTINEL_USER": "guard",
-			"WARLOCK_SENTINEL_PASSWORD": hard + "2"})
+	wantUser(t, "jane", Source{URL: "redis://" + closedPort(t) + "," + addr, User: "jane"},
+		environment{"WARLOCK_PASSWORD": tricky, "WARLOCK_SENTINEL_USER": "guard",
+			"WARLOCK_SENTINEL_PASSWORD": tricky + "2"})
 }
 
 // A client that has logged in before uses the new user and password for its next connections.
@@ -148,7 +151,7 @@ func TestRotation(t *testing.T) {
 	sentinel := server.StartSentinel("invoices")
 	sentinel.Admin = sentinel.Client()
 	sentinel.Do("ACL", "SETUSER", "default", "resetpass")
-	user, password := write(t, ""), write(t, "")
+	user, password := writeFile(t, ""), writeFile(t, "")
 	env := environment{
 		"WARLOCK_USER_FILE": user, "WARLOCK_SENTINEL_USER_FILE": user,
 		"WARLOCK_PASSWORD_FILE": password, "WARLOCK_SENTINEL_PASSWORD_FILE": password,
@@ -178,7 +181,7 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// certificate writes a certificate for 127.0.0.1 that signs itself, and its key.
+// certificate writes a self-signed certificate for 127.0.0.1, and its key.
 func certificate(t *testing.T) (cert, key string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -200,11 +203,11 @@ func certificate(t *testing.T) (cert, key string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return write(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))),
-		write(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: privateDER})))
+	return writeFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))),
+		writeFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: privateDER})))
 }
 
-// startTLS starts a server that speaks TLS at an address too, or skips the test.
+// startTLS starts a server with a TLS port, or skips the test if TLS is not built in.
 func startTLS(t *testing.T, cert, key string) (addr string) {
 	t.Helper()
 	if len(redistest.Start(t).Admin.ConfigGet(t.Context(), "tls-port").Val()) == 0 {
@@ -212,34 +215,36 @@ func startTLS(t *testing.T, cert, key string) (addr string) {
 	}
 	port := strconv.Itoa(redistest.FreePort(t))
 	redistest.Start(t, "--tls-port", port, "--tls-cert-file", cert, "--tls-key-file", key,
-		"--tls-ca-cert-file", cert, "--tls-auth-clients", "no", "--requirepass", hard)
+		"--tls-ca-cert-file", cert, "--tls-auth-clients", "no", "--requirepass", tricky)
 	return "127.0.0.1:" + port
 }
 
-// trusted is set in the process that TestTLS starts: the roots that a process trusts
-// are read once.
-const trusted = "WARLOCK_TEST_TLS_ADDR"
+// tlsAddrVariable is set in TestTLS's child process. The child is needed because
+// a process loads its trusted roots only once.
+const tlsAddrVariable = "WARLOCK_TEST_TLS_ADDR"
 
 func TestTLS(t *testing.T) {
-	if addr := os.Getenv(trusted); addr != "" {
-		mustBe(t, "default", Source{URL: "rediss://:" + hardURL + "@" + addr}, nil)
+	if addr := os.Getenv(tlsAddrVariable); addr != "" {
+		wantUser(t, "default", Source{URL: "rediss://:" + trickyURL + "@" + addr}, nil)
 		return
 	}
 	t.Parallel()
 	cert, key := certificate(t)
 	addr := startTLS(t, cert, key)
-	mustBe(t, "default", Source{URL: "rediss://:" + hardURL + "@" + addr + "?skip_verify=true"}, nil)
-	if _, err := who(t, Source{URL: "rediss://:" + hardURL + "@" + addr}, nil); err == nil {
-		t.Error("a certificate that nobody signed is trusted")
+	wantUser(t, "default",
+		Source{URL: "rediss://:" + trickyURL + "@" + addr + "?skip_verify=true"}, nil)
+	if _, err := whoAmI(t, Source{URL: "rediss://:" + trickyURL + "@" + addr}, nil); err == nil {
+		t.Error("a self-signed certificate was trusted")
 	}
-	again := child.Rerun(t, trusted+"="+addr, "SSL_CERT_FILE="+cert, "SSL_CERT_DIR=/nonexistent")
+	again := child.Rerun(t, tlsAddrVariable+"="+addr,
+		"SSL_CERT_FILE="+cert, "SSL_CERT_DIR=/nonexistent")
 	again.Await("PASS: TestTLS")
 	again.WantExit(0)
 }
 
-// A server without TLS does not answer a TLS handshake. The error names TLS, and the client
-// does not dial again.
-func TestTLSToAPortWithoutIt(t *testing.T) {
+// A plaintext server does not reply to a TLS handshake. The error must mention
+// TLS, and the client must not dial again.
+func TestTLSToPlaintextPort(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	connections := func() int {
@@ -249,8 +254,8 @@ func TestTLSToAPortWithoutIt(t *testing.T) {
 	before := connections()
 	for _, kind := range []string{"", "&cluster&max_redirects=-1"} {
 		url := "rediss://" + s.Addr + "?dial_timeout=50ms" + kind
-		_, err := who(t, Source{URL: url}, nil)
-		if err == nil || !strings.Contains(err.Error(), "has not answered by TLS") {
+		_, err := whoAmI(t, Source{URL: url}, nil)
+		if err == nil || !strings.Contains(err.Error(), "TLS connection to "+s.Addr+" timed out") {
 			t.Errorf("%s: %v, want an error that names TLS", url, err)
 		}
 		if dials := connections() - before; kind == "" && dials > 1 {
@@ -259,8 +264,7 @@ func TestTLSToAPortWithoutIt(t *testing.T) {
 	}
 }
 
-// Neither the description of a client nor its errors contain the password.
-func TestClientsDoNotSayTheirPassword(t *testing.T) {
+func TestClientDoesNotRevealPassword(t *testing.T) {
 	client := newClient(t, Source{URL: "redis://jane:" + secretWord + "@" + closedPort(t)}, nil)
 	if text := client.(*redis.Client).String(); strings.Contains(text, secretWord) {
 		t.Errorf("String: %s", text)

@@ -14,47 +14,46 @@ import (
 // A login is a user and a password. Either may be empty.
 type login struct{ user, password string }
 
-// An address is a URL that was read.
+// An address is a parsed Redis URL.
 type address struct {
-	base    url.URL // with the first host, without login
+	base    url.URL // the URL with only the first host and no credentials
 	login   login
 	hosts   []string
-	master  string // of Sentinels; empty: there are none
+	master  string // Sentinel master name, or "" without Sentinels
 	cluster bool
 	dial    DialFunc // see Source.Dial
 }
 
-// escapeAdvice is for URLs in which a password may have gone astray.
-const escapeAdvice = "write special characters of a password as %XX, " +
-	"or put it into a file (--password-file)"
+// escapeAdvice ends errors that an unescaped password may have caused.
+const escapeAdvice = "escape special characters in the password as %XX, or use --password-file"
 
-// ours are the options of a URL that go-redis does not get.
-var ours = []string{"master", "master_name", "cluster", "addr", "username", "password"}
+// ownOptions are the URL options that are handled here and not passed to go-redis.
+var ownOptions = []string{"master", "master_name", "cluster", "addr", "username", "password"}
 
-// parse reads a URL. It may have several hosts, with a comma between them.
+// parse parses a Redis URL, which may list several hosts separated by commas.
 func parse(text string) (a address, err error) {
 	text = normalize(text)
-	if err := check(text); err != nil {
+	if err := checkSyntax(text); err != nil {
 		return a, err
 	}
 	hosts, text := cutHosts(text)
 	u, err := url.Parse(text)
 	if err != nil {
-		return a, unreadable(err)
+		return a, parseError(err)
 	}
 	query := u.Query()
 	a.hosts = append([]string{u.Host}, append(hosts, query["addr"]...)...)
 	if err := checkHosts(a.hosts); err != nil {
 		return a, err
 	}
-	a.login.user = first(u.User.Username(), query.Get("username"))
+	a.login.user = firstNonEmpty(u.User.Username(), query.Get("username"))
 	password, _ := u.User.Password()
-	a.login.password = first(password, query.Get("password"))
-	a.master = first(query.Get("master"), query.Get("master_name"))
+	a.login.password = firstNonEmpty(password, query.Get("password"))
+	a.master = firstNonEmpty(query.Get("master"), query.Get("master_name"))
 	if a.cluster, err = isCluster(query, len(a.hosts) > 1 && a.master == ""); err != nil {
 		return a, err
 	}
-	for _, option := range ours {
+	for _, option := range ownOptions {
 		query.Del(option)
 	}
 	a.base = *u
@@ -62,8 +61,8 @@ func parse(text string) (a address, err error) {
 	return a, a.checkKind()
 }
 
-// bareHosts matches "host:port", a list of them, and an optional database. The port is
-// required, so that a misplaced password is not taken for a host and shown in errors.
+// bareHosts matches a list of host:port pairs and an optional database. The port is
+// required, so that a misplaced password is not mistaken for a host and shown in errors.
 var bareHosts = regexp.MustCompile(`^(([\w.-]*|\[[\w:.]+\]):\d+(, *)?)+(/\d*)?$`)
 
 // normalize rewrites other common spellings of an address as a URL that go-redis accepts.
@@ -81,7 +80,7 @@ func normalize(text string) string {
 
 // String returns the servers and the database as a URL, without credentials or options.
 func (a address) String() string {
-	db := first(a.base.Query().Get("db"), "0")
+	db := firstNonEmpty(a.base.Query().Get("db"), "0")
 	if a.base.Scheme == "unix" {
 		return "unix://" + a.base.EscapedPath() + "?db=" + url.QueryEscape(db)
 	}
@@ -95,14 +94,14 @@ func (a address) String() string {
 	if a.cluster {
 		return name + "?cluster=true"
 	}
-	name += "/" + url.PathEscape(first(a.base.Query().Get("db"), strings.Trim(a.base.Path, "/"), db))
+	name += "/" + url.PathEscape(
+		firstNonEmpty(a.base.Query().Get("db"), strings.Trim(a.base.Path, "/"), db))
 	if a.master != "" {
 		name += "?master=" + url.QueryEscape(a.master)
 	}
 	return name
 }
 
-// defaultPort returns the port of a host that has none.
 func (a address) defaultPort() string {
 	if a.master != "" {
 		return "26379"
@@ -110,78 +109,78 @@ func (a address) defaultPort() string {
 	return "6379"
 }
 
-// check returns an error if text is surely no URL of Redis. An @ behind the host means
-// that a character of the password has ended the host too early. The password would
-// then be in the path or the query, and get into errors.
-func check(text string) error {
+// checkSyntax rejects text that is clearly not a Redis URL. An @ after the host
+// means that an unescaped character in the password ended the host early. The
+// password would then be parsed as the path or query, and could leak into errors.
+func checkSyntax(text string) error {
 	scheme, rest, ok := strings.Cut(text, "://")
 	if !ok || !slices.Contains([]string{"redis", "rediss", "unix"}, scheme) {
-		return errors.New("the address of Redis is host:port, or a URL that " +
+		return errors.New("invalid Redis address: use host:port, or a URL that " +
 			"begins with redis://, rediss://, valkey://, valkeys:// or unix://")
 	}
 	if i := strings.IndexAny(rest, "/?#"); i >= 0 && strings.ContainsAny(rest[i:], "@#") {
-		return errors.New("the URL of Redis has an @ or # behind its host: " + escapeAdvice)
+		return errors.New("invalid Redis URL: @ or # after the host: " + escapeAdvice)
 	}
 	return nil
 }
 
-// checkHosts returns an error if one of the hosts is invalid. url.Parse has seen only the first.
+// checkHosts validates all hosts, since url.Parse has seen only the first.
 func checkHosts(hosts []string) error {
 	if strings.ContainsAny(strings.Join(hosts, ","), "=;") { // as in host:6380,password=secret
-		return errors.New("the URL of Redis has an option among its hosts: " +
-			"put options after a ?, and the password into a file (--password-file)")
+		return errors.New("invalid Redis URL: option in the host list: " +
+			"put options after a ?, and use --password-file for the password")
 	}
 	if len(hosts) == 1 {
 		return nil
 	}
 	for _, host := range hosts {
 		if host == "" {
-			return errors.New("the URL of Redis has an empty host: put one comma between two hosts")
+			return errors.New("invalid Redis URL: empty host: separate hosts with one comma")
 		}
 		if u, err := url.Parse("redis://" + host); err != nil {
-			return unreadable(err)
+			return parseError(err)
 		} else if u.Host != host {
-			return errors.New("the URL of Redis has a host that is none: " + escapeAdvice)
+			return errors.New("invalid Redis URL: malformed host: " + escapeAdvice)
 		}
 	}
 	return nil
 }
 
-// isCluster reads the parameter cluster, which is automatic if there is none.
-func isCluster(query url.Values, automatic bool) (bool, error) {
+// isCluster parses the cluster option. It returns fallback if the option is absent.
+func isCluster(query url.Values, fallback bool) (bool, error) {
 	switch value := query.Get("cluster"); {
 	case !query.Has("cluster"):
-		return automatic, nil
+		return fallback, nil
 	case value == "":
 		return true, nil
 	default:
 		is, err := strconv.ParseBool(value)
 		if err != nil {
-			return false, errors.New("the option cluster of the URL of Redis is true or false")
+			return false, errors.New("invalid Redis URL: option cluster must be true or false")
 		}
 		return is, nil
 	}
 }
 
-// checkKind returns an error if a is of several kinds of Redis, or of none.
+// checkKind checks that a describes exactly one of a socket, a standalone server,
+// a Cluster and a set of Sentinels.
 func (a address) checkKind() error {
 	many := a.cluster || a.master != "" || len(a.hosts) > 1
 	switch {
 	case many && a.base.Scheme == "unix":
-		return errors.New("a unix:// URL is of one server: " +
-			"give the addresses of a Cluster or of Sentinels by redis://")
+		return errors.New("invalid Redis URL: unix:// supports only one server: " +
+			"use redis:// for a Cluster or Sentinels")
 	case a.base.Scheme == "unix" && (a.base.Host != "" || strings.Trim(a.base.Path, "/") == ""):
-		return errors.New("a unix:// URL has the path of a socket: unix:///run/redis.sock")
+		return errors.New("invalid Redis URL: expected a socket path, as in unix:///run/redis.sock")
 	case a.cluster && a.master != "":
-		return errors.New("the URL of Redis names a master, as with Sentinels, " +
-			"and a Cluster: leave one out")
+		return errors.New("invalid Redis URL: master cannot be combined with cluster")
 	case many && !a.cluster && a.master == "":
-		return errors.New("the URL of Redis has several hosts, which only a Cluster and Sentinels have")
+		return errors.New("invalid Redis URL: multiple hosts require a Cluster or Sentinels")
 	}
 	return nil
 }
 
-// cutHosts takes all hosts but the first out of a URL.
+// cutHosts removes all hosts but the first from a URL, and returns them.
 func cutHosts(text string) (more []string, rest string) {
 	scheme, after, ok := strings.Cut(text, "://")
 	if !ok || scheme == "unix" {
@@ -202,8 +201,7 @@ func cutHosts(text string) (more []string, rest string) {
 	return all[1:], scheme + "://" + login + all[0] + path
 }
 
-// withHosts returns the URL in the form of go-redis, which has the second and later
-// hosts in its query.
+// withHosts returns the URL in go-redis's format, with extra hosts as addr options.
 func (a address) withHosts() string {
 	u, query, port := a.base, a.base.Query(), a.defaultPort()
 	u.Host = withPort(a.hosts[0], port)
@@ -214,7 +212,7 @@ func (a address) withHosts() string {
 	return u.String()
 }
 
-// withPort returns host with that port, unless it has one.
+// withPort adds port to host unless it already has one.
 func withPort(host, port string) string {
 	if _, _, err := net.SplitHostPort(host); err == nil {
 		return host
@@ -222,19 +220,19 @@ func withPort(host, port string) string {
 	return net.JoinHostPort(strings.Trim(host, "[]"), port)
 }
 
-// unreadable returns an error about a URL that url.Parse refused with err, without
-// the URL, in which a password may be.
-func unreadable(err error) error {
+// parseError rewrites an error from url.Parse, which quotes the URL and so may
+// contain a password.
+func parseError(err error) error {
 	var bad *url.Error
 	var escape url.EscapeError
 	why := ""
 	switch {
 	case errors.As(err, &escape):
-		why = "a % is not followed by two hexadecimal digits: "
+		why = "% must be followed by two hexadecimal digits: "
 	case errors.As(err, &bad) && strings.Contains(bad.Err.Error(), "port"):
-		why = "after the host comes a port, a number: "
+		why = "the port must be a number: "
 	}
-	return errors.New("the URL of Redis cannot be read: " + why + escapeAdvice)
+	return errors.New("invalid Redis URL: " + why + escapeAdvice)
 }
 
 var (
@@ -242,19 +240,19 @@ var (
 	badOption     = regexp.MustCompile(`^redis: invalid ([A-Za-z_]+) (number|duration|boolean)`)
 )
 
-// refused returns an error about a URL that go-redis refused with err. Of err it
-// tells no more than the names of options, since a value may be a secret.
-func refused(err error) error {
+// optionError rewrites an error from go-redis's URL parser. It keeps only option
+// names, since a value may be a secret.
+func optionError(err error) error {
 	text := err.Error()
 	if strings.Contains(text, "database number") || strings.Contains(text, "URL path") {
-		return errors.New("the path of a URL of Redis is the number of a database: " +
-			"redis://localhost:6379/0")
+		return errors.New("invalid Redis URL: the path must be a database number, " +
+			"as in redis://localhost:6379/0")
 	}
 	if m := unknownOption.FindStringSubmatch(text); m != nil {
-		return fmt.Errorf("the URL of Redis has options that are not known here: %s", m[1])
+		return fmt.Errorf("invalid Redis URL: unknown option: %s", m[1])
 	}
 	if m := badOption.FindStringSubmatch(text); m != nil {
-		return fmt.Errorf("the option %s of the URL of Redis is not a %s", m[1], m[2])
+		return fmt.Errorf("invalid Redis URL: option %s must be a %s", m[1], m[2])
 	}
-	return errors.New("the URL of Redis cannot be used: one of its hosts or options is wrong")
+	return errors.New("invalid Redis URL: bad host or option")
 }

@@ -9,14 +9,13 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// hard is a password of characters that mean something in a URL.
+// tricky is a password with characters that are special in a URL.
 const (
-	hard    = `p@ss/w:ord%#?`
-	hardURL = "p%40ss%2Fw%3Aord%25%23%3F"
+	tricky    = `p@ss/w:ord%#?`
+	trickyURL = "p%40ss%2Fw%3Aord%25%23%3F"
 )
 
-// options are what the clients of one server, of a Cluster and of Sentinels have in
-// common.
+// options are the settings common to standalone, Cluster and Sentinel clients.
 type options struct {
 	kind           string // client, cluster or sentinel
 	addrs          []string
@@ -25,7 +24,7 @@ type options struct {
 	tls            *tls.Config
 }
 
-// open opens a client for URL, and returns what it is set to.
+// open opens a client for s and returns its settings.
 func open(t *testing.T, s Source) options {
 	t.Helper()
 	if s.Getenv == nil {
@@ -54,12 +53,13 @@ func open(t *testing.T, s Source) options {
 	return options{}
 }
 
-// An environment is what Getenv has.
+// An environment is a fake for Source.Getenv.
 type environment map[string]string
 
 func (e environment) get(name string) string { return e[name] }
 
-// one and many are the options of a client that are given by hosts alone.
+// one and many return the options for a standalone and a Cluster client with only
+// hosts set.
 func one(addr string) options      { return options{kind: "client", addrs: []string{addr}} }
 func many(addrs ...string) options { return options{kind: "cluster", addrs: addrs} }
 
@@ -82,7 +82,8 @@ var goodURLs = []struct {
 	{"redis://:pw@db", options{"client", []string{"db:6379"}, "", "pw", 0, nil}, false},
 	{"redis://jane:pw@db/1", options{"client", []string{"db:6379"}, "jane", "pw", 1, nil}, false},
 	{"redis://jane@db", options{"client", []string{"db:6379"}, "jane", "", 0, nil}, false},
-	{"redis://:" + hardURL + "@db", options{"client", []string{"db:6379"}, "", hard, 0, nil}, false},
+	{"redis://:" + trickyURL + "@db",
+		options{"client", []string{"db:6379"}, "", tricky, 0, nil}, false},
 	{"redis://:a@b@db", options{"client", []string{"db:6379"}, "", "a@b", 0, nil}, false},
 	{"redis://:a,b@db", options{"client", []string{"db:6379"}, "", "a,b", 0, nil}, false},
 	{"rediss://db", one("db:6379"), true},
@@ -99,8 +100,8 @@ var goodURLs = []struct {
 	{"10.0.0.1:1, b:2", many("10.0.0.1:1", "b:2"), false},
 	{"unix:///run/redis.sock", one("/run/redis.sock"), false},
 	{"unix:///run/a%40b.sock", one("/run/a@b.sock"), false},
-	{"unix://jane:" + hardURL + "@/run/redis.sock?db=2",
-		options{"client", []string{"/run/redis.sock"}, "jane", hard, 2, nil}, false},
+	{"unix://jane:" + trickyURL + "@/run/redis.sock?db=2",
+		options{"client", []string{"/run/redis.sock"}, "jane", tricky, 2, nil}, false},
 	{"redis://a,b:7000", many("a:6379", "b:7000"), false},
 	{"redis://a:1, b:2", many("a:1", "b:2"), false},
 	{"redis://a,[::1],[::2]:3", many("a:6379", "[::1]:6379", "[::2]:3"), false},
@@ -109,20 +110,21 @@ var goodURLs = []struct {
 	{"redis://a?cluster", many("a:6379"), false},
 	{"redis://a/0?cluster=1", many("a:6379"), false},
 	{"rediss://a,b", many("a:6379", "b:6379"), true},
-	{"redis://jane:" + hardURL + "@a,b",
-		options{"cluster", []string{"a:6379", "b:6379"}, "jane", hard, 0, nil}, false},
+	{"redis://jane:" + trickyURL + "@a,b",
+		options{"cluster", []string{"a:6379", "b:6379"}, "jane", tricky, 0, nil}, false},
 	{"redis://a?master=m", options{kind: "sentinel"}, false},
 	{"redis://a,b:2/4?master=m", options{kind: "sentinel", db: 4}, false},
 	{"redis://a?master_name=m&username=jane&password=pw",
 		options{"sentinel", nil, "jane", "pw", 0, nil}, false},
-	{"rediss://jane:" + hardURL + "@a,b?master=m",
-		options{"sentinel", nil, "jane", hard, 0, nil}, true},
+	{"rediss://jane:" + trickyURL + "@a,b?master=m",
+		options{"sentinel", nil, "jane", tricky, 0, nil}, true},
 }
 
 func TestURLs(t *testing.T) {
 	for _, c := range goodURLs {
 		got := open(t, Source{URL: c.url})
-		where := got.kind == c.want.kind && slices.Equal(got.addrs, c.want.addrs) && got.db == c.want.db
+		where := got.kind == c.want.kind && slices.Equal(got.addrs, c.want.addrs) &&
+			got.db == c.want.db
 		who := got.user == c.want.user && got.password == c.want.password
 		if !where || !who || (got.tls != nil) != c.tls {
 			t.Errorf("%q: %+v, want %+v, TLS %v", c.url, got, c.want, c.tls)
@@ -149,12 +151,12 @@ func TestName(t *testing.T) {
 	}
 }
 
-// A certificate is checked against the name of the host that is dialled.
+// A certificate is verified against the name of the host being dialed.
 func TestServerNames(t *testing.T) {
 	for url, want := range map[string]string{
 		"rediss://a":               "a",
 		"rediss://a?cluster=true":  "a",
-		"rediss://a,b":             "", // that of each host
+		"rediss://a,b":             "", // each host's own name
 		"rediss://a,b?master=main": "",
 	} {
 		if got := open(t, Source{URL: url}).tls.ServerName; got != want {
@@ -163,14 +165,14 @@ func TestServerNames(t *testing.T) {
 	}
 }
 
-// secretWord stands in all passwords of the tests that look for it in errors.
+// secretWord is part of every password that must not appear in errors.
 const secretWord = "SECRET123"
 
 var badURLs = []struct{ url, want string }{
 	{"localhost:6379,password=SECRET123", "begins with redis://"},
 	{"localhost:6379?password=SECRET123", "begins with redis://"},
-	{"redis://localhost:6379,password=SECRET123,ssl=True", "an option among its hosts"},
-	{"redis://localhost;password=SECRET123", "an option among its hosts"},
+	{"redis://localhost:6379,password=SECRET123,ssl=True", "option in the host list"},
+	{"redis://localhost;password=SECRET123", "option in the host list"},
 	{"jane:SECRET123", "begins with redis://"},
 	{"http://localhost", "begins with redis://"},
 	{":SECRET123@localhost:6379", "begins with redis://"},
@@ -178,45 +180,45 @@ var badURLs = []struct{ url, want string }{
 	{"redis:user:SECRET123@localhost", "begins with redis://"},
 	{"redis:/user:SECRET123@localhost", "begins with redis://"},
 	{"SECRET123", "begins with redis://"},
-	{"redis://:SECRET123/x@db:6379/0", "an @ or # behind its host"},
-	{"redis://:1/SECRET123@db:6379/0", "an @ or # behind its host"},
-	{"redis://:1#SECRET123@db", "an @ or # behind its host"},
-	{"redis://:1#SECRET123", "an @ or # behind its host"},
-	{"redis://:1?SECRET123@db", "an @ or # behind its host"},
-	{"redis://:x@y/SECRET123@db", "an @ or # behind its host"},
-	{"unix://:1/SECRET123@/run/redis.sock", "an @ or # behind its host"},
+	{"redis://:SECRET123/x@db:6379/0", "@ or # after the host"},
+	{"redis://:1/SECRET123@db:6379/0", "@ or # after the host"},
+	{"redis://:1#SECRET123@db", "@ or # after the host"},
+	{"redis://:1#SECRET123", "@ or # after the host"},
+	{"redis://:1?SECRET123@db", "@ or # after the host"},
+	{"redis://:x@y/SECRET123@db", "@ or # after the host"},
+	{"unix://:1/SECRET123@/run/redis.sock", "@ or # after the host"},
 	{"redis://:SECRET123%zz@db", "two hexadecimal digits"},
 	{"redis://:SECRET123%@db", "two hexadecimal digits"},
-	{"redis://:SECRET123", "comes a port"},
-	{"redis://jane:SECRET123", "comes a port"},
-	{"redis://db,jane:SECRET123", "comes a port"},
-	{"redis://:SECRET123,x", "comes a port"},
+	{"redis://:SECRET123", "port must be a number"},
+	{"redis://jane:SECRET123", "port must be a number"},
+	{"redis://db,jane:SECRET123", "port must be a number"},
+	{"redis://:SECRET123,x", "port must be a number"},
 	{"redis://:SECRET123 x@db", "--password-file"},
 	{"redis://:SECRET123\x7f@db", "--password-file"},
 	{"redis://:SECRET123\\x@db:y", "--password-file"},
-	{"redis://:SECRET123@db/SECRET123", "number of a database"},
-	{"redis://:SECRET123@db/1/SECRET123", "number of a database"},
-	{"redis://:SECRET123@db?db=SECRET123", "number of a database"},
-	{"redis://:SECRET123@db?SECRET123", "hosts or options is wrong"},
-	{"redis://:SECRET123@db?colour=SECRET123", "not known here: colour"},
-	{"redis://:SECRET123@db?pool_size=SECRET123", "pool_size of the URL of Redis is not a number"},
-	{"redis://:SECRET123@db?pool_size=99999999999", "has a value that cannot be used"},
-	{"redis://:SECRET123@db?read_timeout=SECRET123", "of the URL of Redis is not a duration"},
-	{"redis://:SECRET123@db?pool_fifo=SECRET123", "pool_fifo of the URL of Redis is not a boolean"},
-	{"redis://:SECRET123@a,b?cluster=SECRET123", "cluster of the URL of Redis is true or false"},
-	{"redis://:SECRET123@a,b?cluster=false", "has several hosts"},
-	{"redis://:SECRET123@a,,b", "an empty host"},
-	{"redis://:SECRET123@a,", "an empty host"},
-	{"redis://:SECRET123@,b", "an empty host"},
+	{"redis://:SECRET123@db/SECRET123", "must be a database number"},
+	{"redis://:SECRET123@db/1/SECRET123", "must be a database number"},
+	{"redis://:SECRET123@db?db=SECRET123", "must be a database number"},
+	{"redis://:SECRET123@db?SECRET123", "bad host or option"},
+	{"redis://:SECRET123@db?color=SECRET123", "unknown option: color"},
+	{"redis://:SECRET123@db?pool_size=SECRET123", "pool_size must be a number"},
+	{"redis://:SECRET123@db?pool_size=99999999999", "value is out of range"},
+	{"redis://:SECRET123@db?read_timeout=SECRET123", "read_timeout must be a duration"},
+	{"redis://:SECRET123@db?pool_fifo=SECRET123", "pool_fifo must be a boolean"},
+	{"redis://:SECRET123@a,b?cluster=SECRET123", "cluster must be true or false"},
+	{"redis://:SECRET123@a,b?cluster=false", "multiple hosts require"},
+	{"redis://:SECRET123@a,,b", "empty host"},
+	{"redis://:SECRET123@a,", "empty host"},
+	{"redis://:SECRET123@,b", "empty host"},
 	{"redis://:SECRET123@a,b%zz", "two hexadecimal digits"},
-	{"redis://a?addr=jane:SECRET123%40b", "a host that is none"},
-	{"redis://:SECRET123@a?cluster=true&master=m", "leave one out"},
-	{"redis://:SECRET123@a/1?cluster=true", "database 0 alone"},
-	{"redis://:SECRET123@a?master=m&route_by_latency=true", "cannot be used"},
-	{"redis://:SECRET123@a?master=m&colour=1", "not known here: colour"},
-	{"unix://", "the path of a socket"},
-	{"unix:///", "the path of a socket"},
-	{"unix://run/redis.sock", "the path of a socket"},
+	{"redis://a?addr=jane:SECRET123%40b", "malformed host"},
+	{"redis://:SECRET123@a?cluster=true&master=m", "master cannot be combined with cluster"},
+	{"redis://:SECRET123@a/1?cluster=true", "only database 0"},
+	{"redis://:SECRET123@a?master=m&route_by_latency=true", "value is out of range"},
+	{"redis://:SECRET123@a?master=m&color=1", "unknown option: color"},
+	{"unix://", "expected a socket path"},
+	{"unix:///", "expected a socket path"},
+	{"unix://run/redis.sock", "expected a socket path"},
 	{"unix://:SECRET123@/run/redis.sock?cluster=true", "one server"},
 	{"unix://:SECRET123@/run/redis.sock?master=m", "one server"},
 }
@@ -226,7 +228,7 @@ func TestBadURLs(t *testing.T) {
 		client, err := Source{URL: c.url, Getenv: environment{}.get}.Open()
 		if err == nil {
 			_ = client.Close()
-			t.Errorf("%q can be used", c.url)
+			t.Errorf("%q was accepted", c.url)
 			continue
 		}
 		if !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
@@ -238,8 +240,7 @@ func TestBadURLs(t *testing.T) {
 	}
 }
 
-// FuzzErrors looks for a password in the errors about a URL. The text around the
-// password is what the fuzzer finds.
+// FuzzErrors checks that no URL error contains the password, whatever text surrounds it.
 func FuzzErrors(f *testing.F) {
 	for _, before := range []string{
 		"redis://:", "rediss://jane:", "unix://:", "redis:", "",

@@ -1,4 +1,4 @@
-// Package holder tells a running holder from what else can keep a lock taken.
+// Package holder classifies the holders of a lock for display.
 package holder
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// A State says what keeps a lock taken.
+// A State is the kind of holder that keeps a lock held.
 type State int
 
 // The states, in the order in which views list holders.
@@ -17,8 +17,8 @@ const (
 	// Running is a holder that has not unlocked, and may renew its lease.
 	Running State = iota
 
-	// Finished is a holder that unlocked before its minimum hold was over. Nothing renews
-	// the remaining time.
+	// Finished is a holder that unlocked before its minimum hold ended. Its
+	// remaining time is not renewed.
 	Finished
 
 	// Data is another program's value without an expiry. Its "ID" is that value, which may
@@ -26,9 +26,9 @@ const (
 	Data
 )
 
-// finishedID matches the ID that the library stores for the rest of a minimum hold: the
-// holder's own, UUID:NUMBER[FLAGS][/OWNER], with a 0 before the number. All versions share
-// this format, see linger.lua.
+// finishedID matches the ID that the library stores for the rest of a minimum
+// hold: the holder's ID, UUID:NUMBER[FLAGS][/OWNER], with a 0 before the number.
+// All versions share this format; see protocol.MinHoldID.
 var finishedID = regexp.MustCompile(
 	`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}:0[1-9][0-9]*[mr]*(/|$)`)
 
@@ -46,11 +46,11 @@ func StateOf(h warlock.Holder) State {
 // Compare orders holders by their states.
 func Compare(a, b warlock.Holder) int { return cmp.Compare(StateOf(a), StateOf(b)) }
 
-// First returns the holder to name where there is room for one only: a running one, if there
-// is any. The lock must have a holder.
+// First returns the holder to show when there is room for only one, preferring a
+// running holder. The lock must have a holder.
 func First(s warlock.Status) warlock.Holder { return slices.MinFunc(s.Holders, Compare) }
 
-// StateOfAll returns Finished or Data if that is the state of all holders of a lock.
+// StateOfAll returns Finished or Data if all holders of a lock are in that state.
 // Otherwise it returns Running, even for a free lock.
 func StateOfAll(s warlock.Status) State {
 	if len(s.Holders) == 0 || s.MoreHolders > 0 {
@@ -59,7 +59,7 @@ func StateOfAll(s warlock.Status) State {
 	return StateOf(First(s))
 }
 
-// Label returns what a table shows for h, whose name is given.
+// Label returns the table cell for h, given its display name.
 func Label(h warlock.Holder, name string) string {
 	switch StateOf(h) {
 	case Finished:

@@ -17,7 +17,7 @@ func wantState(t *testing.T, s *redistest.Server, key string, want State) warloc
 	return status
 }
 
-func TestStatesOfTheLibrary(t *testing.T) {
+func TestMutexStates(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		for _, owner := range []string{"", "web-1/7", "a:01/b c"} {
@@ -35,7 +35,7 @@ func TestStatesOfTheLibrary(t *testing.T) {
 	})
 }
 
-func TestStatesOfReaders(t *testing.T) {
+func TestReaderStates(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		reader := func(owner string) *warlock.RWMutex {
 			m := warlock.NewRWMutex(s.Client(), "k", time.Minute,
@@ -56,7 +56,7 @@ func TestStatesOfReaders(t *testing.T) {
 	})
 }
 
-func TestStatesOfOtherPrograms(t *testing.T) {
+func TestForeignValueStates(t *testing.T) {
 	const uuid = "018f3c2a-77aa-4bcd-8def-0123456789ab"
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, id := range []string{

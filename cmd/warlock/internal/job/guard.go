@@ -17,25 +17,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A guard is a process that outlives this one. It reads from a pipe what to watch:
+// A guard is a watchdog process that kills the command if this process dies or
+// stalls. It reads these messages from a pipe:
 //
-//	group N      kill that process group when the pipe ends, or at the deadline
-//	deadline N   the deadline, in ns of the system's monotonic clock
-//	done         there is nothing to watch any more
+//	group N      kill this process group at EOF or at the deadline
+//	deadline N   set the deadline, in nanoseconds on CLOCK_MONOTONIC
+//	done         exit without killing anything
 //
-// The pipe ends with this process, however that ends.
+// The guard sees EOF when this process dies, for whatever reason.
 type guard struct {
-	pipe *os.File
-	told time.Time // the deadline it was told last
+	pipe     *os.File
+	deadline time.Time // last deadline sent
 }
 
-// guardName is what the guard is called in place of its program's name.
+// guardName is the guard's argv[0] and process name.
 const guardName = "warlock-guard"
 
-// startGuard starts a guard, in a session of its own, so that no signal from the
-// terminal reaches it.
+// startGuard starts a guard in its own session, out of reach of terminal signals.
 func startGuard() (*guard, error) {
-	program, err := ownProgram()
+	program, err := executable()
 	if err != nil {
 		return nil, err
 	}
@@ -44,81 +44,84 @@ func startGuard() (*guard, error) {
 		return nil, err
 	}
 	defer read.Close()
-	cmd := &exec.Cmd{Path: program, Args: []string{guardName}, Stdin: read, Dir: "/", Env: []string{}}
+	cmd := &exec.Cmd{
+		Path: program, Args: []string{guardName}, Stdin: read, Dir: "/", Env: []string{},
+	}
 	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		write.Close()
 		return nil, err
 	}
-	go cmd.Wait() // leaves no zombie; ends with the guard
+	go cmd.Wait() // reaps the guard when it exits
 	return &guard{pipe: write}, nil
 }
 
-// watch has the guard watch a process group.
-func (g *guard) watch(group int) { _ = g.tell("group %d\n", group) }
+// watch sends the guard the process group to kill.
+func (g *guard) watch(group int) { _ = g.send("group %d\n", group) }
 
-// allow has the guard let the group live until deadline. It reports whether the guard
-// is there.
-func (g *guard) allow(deadline time.Time) bool {
-	if deadline.Equal(g.told) {
+// setDeadline sends the guard a new deadline, and reports whether the guard is alive.
+func (g *guard) setDeadline(deadline time.Time) bool {
+	if deadline.Equal(g.deadline) {
 		return true
 	}
-	err := g.tell("deadline %d\n", monotonic()+int64(time.Until(deadline)))
-	if errors.Is(err, unix.EAGAIN) { // it is stopped: it is told the next time
+	err := g.send("deadline %d\n", monotonic()+int64(time.Until(deadline)))
+	if errors.Is(err, unix.EAGAIN) { // the guard is stopped; the next call retries
 		return true
 	}
-	g.told = deadline
+	g.deadline = deadline
 	return err == nil
 }
 
-// tell writes a line to the guard. It returns EAGAIN instead of blocking if the pipe is full.
-// A write deadline would also drop the line whenever this process is descheduled for too long.
-func (g *guard) tell(format string, values ...any) error {
+// send writes a line to the guard. It returns EAGAIN instead of blocking if the
+// pipe is full. A write deadline would also drop the line whenever this process
+// is descheduled for too long.
+func (g *guard) send(format string, values ...any) error {
 	pipe, err := g.pipe.SyscallConn()
 	if err != nil {
 		return err
 	}
-	var written error
+	var writeErr error
 	err = pipe.Write(func(fd uintptr) (done bool) {
-		_, written = unix.Write(int(fd), fmt.Appendf(nil, format, values...))
+		_, writeErr = unix.Write(int(fd), fmt.Appendf(nil, format, values...))
 		return true
 	})
-	return cmp.Or(err, written)
+	return cmp.Or(err, writeErr)
 }
 
-// dismiss ends the guard.
+// dismiss makes the guard exit without killing anything.
 func (g *guard) dismiss() {
-	_ = g.tell("done\n")
+	_ = g.send("done\n")
 	g.pipe.Close()
 }
 
-// monotonic returns the system's monotonic clock, in ns. All processes have the same.
+// monotonic reads CLOCK_MONOTONIC, which all processes share, in nanoseconds.
 func monotonic() int64 {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &t); err != nil {
-		panic(err) // each system has this clock
+		panic(err) // every supported system has this clock
 	}
 	return t.Nano()
 }
 
-// IsGuard reports whether this process was started as a guard. It is to call Guard
-// then, and nothing else.
+// IsGuard reports whether this process was started as a guard. If so, it must
+// call Guard and do nothing else.
 func IsGuard() bool { return len(os.Args) == 1 && os.Args[0] == guardName }
 
-// Guard does the work of a guard until its parent dismisses it, or is gone.
+// Guard runs the guard until its parent dismisses it or dies.
 func Guard() {
-	// A system that ends all processes of a service, by a signal to each, ends the
-	// parent, which ends the guard.
+	// A service manager may signal every process in a service. The guard must
+	// survive that, and exits when its parent does.
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGTSTP)
 	nameProcess(guardName)
 	closeInherited()
 	in, parent := bufio.NewReader(os.Stdin), unix.Getppid()
-	var w watched
+	var w target
 	for {
-		// What the parent has said counts first: this process may have been stopped.
-		if in.Buffered() == 0 && !readable(w.due) {
+		// Read pending messages before enforcing the deadline: if this process was
+		// stopped, a later deadline may be waiting in the pipe.
+		if in.Buffered() == 0 && !waitReadable(w.due) {
 			w.kill()
-			w.killUnnamed(parent)
+			w.killUnreported(parent)
 			w.due = 0
 			continue
 		}
@@ -129,13 +132,13 @@ func Guard() {
 		case line == "done\n":
 			return
 		default:
-			w.read(line)
+			w.apply(line)
 		}
 	}
 }
 
-// closeInherited closes the files that the parent was given by others: a reader of a
-// pipe would wait for the guard.
+// closeInherited closes the descriptors that the parent inherited. Otherwise,
+// whoever reads from such a pipe would see no EOF until the guard exits.
 func closeInherited() {
 	files, _ := os.ReadDir("/proc/self/fd")
 	for _, f := range files {
@@ -144,15 +147,15 @@ func closeInherited() {
 			continue
 		}
 		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0)
-		if err == nil && flags&unix.FD_CLOEXEC == 0 { // those of this program have it
+		if err == nil && flags&unix.FD_CLOEXEC == 0 { // Go sets it on its own descriptors
 			_ = unix.Close(fd)
 		}
 	}
 }
 
-// readable waits until the parent has said something, or is gone. It returns false if
-// due comes first. That is in ns of the system's monotonic clock; 0: never.
-func readable(due int64) bool {
+// waitReadable waits for a message or EOF from the parent. It returns false if
+// the monotonic time due comes first. A due of 0 means no deadline.
+func waitReadable(due int64) bool {
 	for {
 		wait := -1
 		if due != 0 {
@@ -162,20 +165,20 @@ func readable(due int64) bool {
 		switch n, err := unix.Poll(fds, wait); {
 		case n > 0:
 			return true
-		case err == nil && wait == 0: // nothing was said, and it is time
+		case err == nil && wait == 0: // the deadline has passed
 			return false
 		}
 	}
 }
 
-// watched is what a guard watches.
-type watched struct {
-	group int   // 0: not known yet
-	due   int64 // when it is killed, in ns of the system's monotonic clock; 0: not known
+// A target is what a guard has to kill, and when.
+type target struct {
+	group int   // process group, or 0 if not yet known
+	due   int64 // deadline in monotonic nanoseconds, or 0 if none
 }
 
-// read takes in a line from the parent.
-func (w *watched) read(line string) {
+// apply handles a message from the parent.
+func (w *target) apply(line string) {
 	what, value, _ := strings.Cut(line, " ")
 	var n int64
 	if _, err := fmt.Sscan(value, &n); err != nil {
@@ -189,28 +192,27 @@ func (w *watched) read(line string) {
 	}
 }
 
-// kill kills the group.
-func (w *watched) kill() {
+func (w *target) kill() {
 	if w.group > 1 {
 		killGroup(w.group)
 	}
 }
 
-// killUnnamed kills the groups that children of the parent lead, if the parent was
-// stopped before it could name the group. A parent that is gone has left its children to
-// another process, whose children are none of the guard's business.
-func (w *watched) killUnnamed(parent int) {
+// killUnreported kills the groups led by the parent's children, in case the parent was
+// stopped before it could send the group. It does nothing if the parent has died, because
+// its children then belong to another process, along with unrelated ones.
+func (w *target) killUnreported(parent int) {
 	if w.group != 0 || parent <= 1 || unix.Getppid() != parent {
 		return
 	}
-	for _, group := range groupsOf(parent, unix.Getpid()) {
+	for _, group := range childGroups(parent, unix.Getpid()) {
 		killGroup(group)
 	}
 }
 
-// killGroup kills a group, and its descendants that have left it.
+// killGroup kills a process group and any descendants that have left it.
 func killGroup(group int) {
-	left := strays(group, nil)
+	escaped := findEscaped(group, nil)
 	_ = unix.Kill(-group, unix.SIGKILL)
-	signalAll(left, unix.SIGKILL)
+	signalAll(escaped, unix.SIGKILL)
 }

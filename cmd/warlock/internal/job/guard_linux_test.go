@@ -43,12 +43,12 @@ func startGroup(t *testing.T) (p *child.Process, group int) {
 	return child.Start(t, cmd), cmd.Process.Pid
 }
 
-// wantEndedBy waits for p to end, and checks the signal that has ended it.
-func wantEndedBy(t *testing.T, p *child.Process, want syscall.Signal) {
+// wantKilledBy waits for p to exit, and checks which signal killed it.
+func wantKilledBy(t *testing.T, p *child.Process, want syscall.Signal) {
 	t.Helper()
 	p.Wait()
 	if got := p.Cmd.ProcessState.Sys().(syscall.WaitStatus).Signal(); got != want {
-		t.Errorf("the process was ended by %q, want %q", got, want)
+		t.Errorf("the process was killed by %q, want %q", got, want)
 	}
 }
 
@@ -57,9 +57,9 @@ func TestGuardKills(t *testing.T) {
 		input string
 		eof   bool
 	}{
-		"when its parent is gone":         {"group GROUP\n", true},
-		"at the deadline":                 {"group GROUP\ndeadline 1\n", false},
-		"a group that it was not told of": {"deadline 1\n", false},
+		"when its parent is gone": {"group GROUP\n", true},
+		"at the deadline":         {"group GROUP\ndeadline 1\n", false},
+		"an unreported group":     {"deadline 1\n", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, group := startGroup(t)
@@ -68,14 +68,15 @@ func TestGuardKills(t *testing.T) {
 			if c.eof {
 				guard.CloseInput()
 			}
-			wantEndedBy(t, p, unix.SIGKILL)
+			wantKilledBy(t, p, unix.SIGKILL)
 		})
 	}
 }
 
 func TestGuardSpares(t *testing.T) {
-	// A guard that was stopped finds an expired deadline, and a later one behind it. The
-	// padding makes the expired one end the guard's buffer, so that the later one is unread.
+	// A guard that was stopped finds an expired deadline followed by a later one.
+	// The padding puts the expired one at the end of its buffer, so that the later
+	// one is still unread.
 	const buffer = 4096
 	stale := "group GROUP\ndeadline 1\n"
 	stale = strings.Repeat("\n", buffer-len(stale)-2) + stale // the group has 7 digits
@@ -94,7 +95,7 @@ func TestGuardSpares(t *testing.T) {
 			cmd.Stdin = r
 			child.Start(t, cmd).WantExit(0)
 			_ = p.Cmd.Process.Signal(unix.SIGTERM) // fails if the guard has killed it
-			wantEndedBy(t, p, unix.SIGTERM)
+			wantKilledBy(t, p, unix.SIGTERM)
 		})
 	}
 }
@@ -135,5 +136,5 @@ func TestDeadGuardIsReplaced(t *testing.T) {
 	j := &job{lease: newLease().Lease, guard: &guard{pipe: w}, group: group}
 	j.check(time.Now())
 	j.guard.pipe.Close() // as the death of this process would
-	wantEndedBy(t, p, unix.SIGKILL)
+	wantKilledBy(t, p, unix.SIGKILL)
 }

@@ -14,31 +14,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run runs c while l is valid. It passes signals on to the command until that ends:
-// the caller has had Signals notified to the channel.
+// Run runs c while l is valid, and forwards what it receives on signals to the
+// command. The caller must have registered the channel for Signals.
 func Run(c Command, l Lease, signals chan os.Signal) (Outcome, error) {
 	// On Linux the command is killed when the thread that started it ends.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
 	j := &job{
-		grace: c.Grace, keeps: c.Keeps, lease: l, signals: signals, terminal: openTerminal(),
-		kill: unix.Kill, commandOnly: c.SignalCommandOnly,
+		grace: c.Grace, onLeftovers: c.OnLeftovers, lease: l, signals: signals,
+		terminal: openTerminal(), kill: unix.Kill, commandOnly: c.SignalCommandOnly,
 	}
 	defer j.terminal.close()
 	guard, err := startGuard()
 	if err != nil {
-		return Outcome{NotStarted: true}, fmt.Errorf("the guard of the command cannot start: %w", err)
+		return Outcome{NotStarted: true}, fmt.Errorf("starting the guard process: %w", err)
 	}
 	j.guard = guard
 	defer func() { j.guard.dismiss() }()
-	// This process may be stopped right after the start.
-	j.allow(l.Deadline())
-	if l.over() { // it was lost while this process waited for another lock, or was stopped
-		return Outcome{NotStarted: true, Overtime: true}, nil
+	// Arm the guard first, since this process may be stopped right after the start.
+	j.armGuard(l.Deadline())
+	if l.ended() { // while this process waited for another lock or was stopped
+		return Outcome{NotStarted: true, LeaseEnded: true}, nil
 	}
-	if s, ok := pendingEnd(signals); ok {
-		return Outcome{Status: 128 + int(s), NotStarted: true, Told: true}, nil
+	if s, ok := pendingFatal(signals); ok {
+		return Outcome{Status: 128 + int(s), NotStarted: true, TermRequested: true}, nil
 	}
 	if err := j.start(c); err != nil {
 		return Outcome{NotStarted: true}, err
@@ -47,48 +47,49 @@ func Run(c Command, l Lease, signals chan os.Signal) (Outcome, error) {
 	return j.supervise()
 }
 
-// pendingEnd drains signals, and returns the first of them that ends programs.
-func pendingEnd(signals <-chan os.Signal) (s syscall.Signal, ok bool) {
+// pendingFatal returns the first fatal signal that is waiting in signals,
+// discarding those before it.
+func pendingFatal(signals <-chan os.Signal) (s syscall.Signal, ok bool) {
 	for len(signals) > 0 {
-		if s := <-signals; Ends(s) {
+		if s := <-signals; IsFatal(s) {
 			return s.(syscall.Signal), true
 		}
 	}
 	return 0, false
 }
 
-// A job is a command that runs. One goroutine uses it.
+// A job is a running command. Only one goroutine uses it.
 type job struct {
-	grace    time.Duration
-	keeps    func(rest string)
-	lease    Lease
-	signals  chan os.Signal
-	terminal *terminal
-	guard    *guard
-	kill     func(pid int, s syscall.Signal) error // unix.Kill, except in tests
+	grace       time.Duration
+	onLeftovers func(names string)
+	lease       Lease
+	signals     chan os.Signal
+	terminal    *terminal
+	guard       *guard
+	kill        func(pid int, s syscall.Signal) error // unix.Kill, except in tests
 
 	commandOnly bool // see Command.SignalCommandOnly
 
-	group  int // of processes; also the process that leads it
-	states <-chan unix.WaitStatus
-	dead   *unix.WaitStatus // how the leader ended; nil: it runs
-	rest   rest             // of the group, once the leader has ended
-	late   <-chan time.Time // when the user is told of the rest; nil: the leader runs
+	group     int // process group ID, which is also the command's PID
+	states    <-chan unix.WaitStatus
+	exited    *unix.WaitStatus // the command's final status, or nil while it runs
+	leftovers leftovers        // what remains of the group after the command exits
+	reportDue <-chan time.Time // fires when it is time to report the leftovers
 
-	told   bool      // the group was told to end: what is left of it is waited for
-	ending bool      // for the lease
-	killAt time.Time // when it is killed, if ending
-	killed bool      // it was sent SIGKILL
-	strays []int     // processes that have left the group, as of when it was told to end
+	termRequested bool      // termination was requested, so wait for the whole group
+	leaseEnded    bool      // the lease is lost or expiring, and SIGTERM was sent
+	killAt        time.Time // when to send SIGKILL, if leaseEnded
+	killed        bool      // SIGKILL was sent
+	escaped       []int     // descendants that have left the group, tracked once leaseEnded
 
-	inFront   bool // the command has the terminal, or is to have it when it goes on
-	halted    bool // it is stopped
-	suspended bool // it was stopped from the terminal, and this process with it
-	echo      bool // this process will get the SIGTSTP that it has sent to its own group
+	foreground bool // the command has the terminal, or gets it back on SIGCONT
+	stopped    bool // the command is stopped
+	suspended  bool // job control stopped the command, and this process followed
+	ownTSTP    bool // the SIGTSTP that suspend sent to this process is still due
 }
 
-// over reports whether l is lost, or has run out.
-func (l Lease) over() bool {
+// ended reports whether l is lost or has expired.
+func (l Lease) ended() bool {
 	select {
 	case <-l.Lost:
 		return true
@@ -97,7 +98,8 @@ func (l Lease) over() bool {
 	}
 }
 
-// supervise returns when the command has ended.
+// supervise handles signals and the lease until the command and its leftovers
+// have exited.
 func (j *job) supervise() (Outcome, error) {
 	wake := time.NewTimer(0)
 	defer wake.Stop()
@@ -107,129 +109,128 @@ func (j *job) supervise() (Outcome, error) {
 		case s, ok := <-j.states:
 			switch {
 			case !ok:
-				return Outcome{}, errors.New("the command has ended, and the system did not say how")
+				return Outcome{}, errors.New("the command exited with an unknown status")
 			case s.Stopped():
-				j.stopped(s.StopSignal())
+				j.onStop(s.StopSignal())
 			default:
-				j.dead, j.states, j.late = &s, nil, time.After(restPatience)
-				j.told = j.told || s.Signaled() && tells(s.Signal())
+				j.exited, j.states, j.reportDue = &s, nil, time.After(leftoverReportDelay)
+				j.termRequested = j.termRequested || s.Signaled() && requestsTermination(s.Signal())
 				wake.Reset(0)
 			}
 		case s := <-j.signals:
-			j.pass(s.(syscall.Signal))
+			j.forward(s.(syscall.Signal))
 		case <-lost:
 			lost = nil
-			j.end(time.Now())
+			j.terminate(time.Now())
 			wake.Reset(0)
-		case <-j.late:
-			if !j.ending && j.restRuns() {
-				j.keeps(j.rest.names)
+		case <-j.reportDue:
+			if !j.leaseEnded && j.hasLeftovers() {
+				j.onLeftovers(j.leftovers.names)
 			}
-		case <-j.rest.ended:
-			j.rest = rest{}
+		case <-j.leftovers.ended:
+			j.leftovers = leftovers{}
 			wake.Reset(0)
 		case <-wake.C:
 			next := j.check(time.Now())
-			if j.dead != nil && !j.restRuns() {
-				return j.ended(*j.dead), nil
+			if j.exited != nil && !j.hasLeftovers() {
+				return j.finish(*j.exited), nil
 			}
 			wake.Reset(time.Until(next))
 		}
 	}
 }
 
-// restPatience is for how long the rest of a group ends without a word to the user.
-const restPatience = time.Second
+// leftoverReportDelay is how long leftover processes may run before they are reported.
+const leftoverReportDelay = time.Second
 
-// A rest is the processes of a group that run.
-type rest struct {
-	names string          // for people
-	ended <-chan struct{} // closed when they have ended: others may run then; nil: none runs
+// leftovers are the processes that still run in a group after its leader has exited.
+type leftovers struct {
+	names string          // for display
+	ended <-chan struct{} // closed when it is time to check again; nil if none run
 }
 
-// tells reports whether s tells a program to end.
-func tells(s syscall.Signal) bool {
+// requestsTermination reports whether s asks a program to exit.
+func requestsTermination(s syscall.Signal) bool {
 	return s == unix.SIGTERM || s == unix.SIGINT || s == unix.SIGHUP || s == unix.SIGQUIT
 }
 
-// restRuns reports whether the lock is still needed though the command has ended: its
-// group was told to end, and a process of it works on.
-func (j *job) restRuns() bool {
-	if !j.told || j.killed {
+// hasLeftovers reports whether the lock is still needed after the command has exited,
+// because termination was requested and other processes of the job are still running.
+func (j *job) hasLeftovers() bool {
+	if !j.termRequested || j.killed {
 		return false
 	}
-	if j.ending {
-		j.strays = strays(j.group, j.strays)
+	if j.leaseEnded {
+		j.escaped = findEscaped(j.group, j.escaped)
 	}
-	if j.rest.ended == nil {
-		j.rest = restOf(j.group)
+	if j.leftovers.ended == nil {
+		j.leftovers = findLeftovers(j.group)
 	}
-	return len(j.strays) > 0 || j.rest.ended != nil
+	return len(j.escaped) > 0 || j.leftovers.ended != nil
 }
 
 // signal sends a signal to the command's process group.
 func (j *job) signal(s syscall.Signal) { _ = j.kill(-j.group, s) }
 
-// pass passes a signal on to the command.
-func (j *job) pass(s syscall.Signal) {
+// forward forwards a signal to the command.
+func (j *job) forward(s syscall.Signal) {
 	switch {
-	case s == unix.SIGTSTP && j.echo: // it came from suspend, and may come after SIGCONT
-		j.echo = false
+	case s == unix.SIGTSTP && j.ownTSTP: // sent by suspend; may arrive after SIGCONT
+		j.ownTSTP = false
 		return
 	case s == unix.SIGCONT && j.suspended:
 		j.suspended = false
-		if j.inFront && j.terminal.mine() {
-			j.terminal.give(j.group)
+		if j.foreground && j.terminal.inForeground() {
+			j.terminal.setForeground(j.group)
 		}
 	}
-	if j.commandOnly && j.dead == nil && Ends(s) && s != unix.SIGTSTP {
+	if j.commandOnly && j.exited == nil && IsFatal(s) && s != unix.SIGTSTP {
 		_ = j.kill(j.group, s)
 	} else {
 		j.signal(s)
 	}
-	j.told = j.told || tells(s)
-	if j.halted && Ends(s) {
-		j.signal(unix.SIGCONT) // or it does not get s
+	j.termRequested = j.termRequested || requestsTermination(s)
+	if j.stopped && IsFatal(s) {
+		j.signal(unix.SIGCONT) // a stopped process would not handle s
 	}
-	j.halted = j.halted && s != unix.SIGCONT && !Ends(s)
+	j.stopped = j.stopped && s != unix.SIGCONT && !IsFatal(s)
 }
 
-// stopped takes in that a signal has stopped the command. If it needs the terminal,
-// which is this process's, it gets that.
-func (j *job) stopped(by syscall.Signal) {
-	j.halted = true
-	switch by {
+// onStop handles the command being stopped by a signal. If it stopped because it needs
+// the terminal, and this process is in the foreground, it gets the terminal.
+func (j *job) onStop(sig syscall.Signal) {
+	j.stopped = true
+	switch sig {
 	case unix.SIGTTIN, unix.SIGTTOU:
-		if !j.terminal.mine() {
-			j.suspend(by)
+		if !j.terminal.inForeground() {
+			j.suspend(sig)
 			return
 		}
-		j.inFront = true
-		j.terminal.give(j.group)
-		j.pass(unix.SIGCONT)
+		j.foreground = true
+		j.terminal.setForeground(j.group)
+		j.forward(unix.SIGCONT)
 	case unix.SIGTSTP:
-		j.suspend(by)
+		j.suspend(sig)
 	}
 }
 
-// suspend stops the process group of this process, as the terminal has stopped the
-// command by a signal: so the shell sees that its job has stopped. The group goes on
-// with SIGCONT.
-func (j *job) suspend(by syscall.Signal) {
-	if orphaned() { // no shell could continue it, so the system ignores such stops
-		j.pass(unix.SIGCONT)
+// suspend stops this process after job control has stopped the command, so that
+// the shell sees its job as stopped. SIGCONT resumes both.
+func (j *job) suspend(sig syscall.Signal) {
+	if orphaned() { // no shell could resume this group, so the kernel ignores such stops
+		j.forward(unix.SIGCONT)
 		return
 	}
 	j.suspended = true
-	if j.terminal.take(j.group) && by == unix.SIGTSTP {
-		j.echo = true
-		_ = unix.Kill(0, unix.SIGTSTP) // this process only notes it
+	if j.terminal.reclaim(j.group) && sig == unix.SIGTSTP {
+		j.ownTSTP = true
+		_ = unix.Kill(0, unix.SIGTSTP) // stops the rest of a pipeline; this process catches it
 	}
 	_ = unix.Kill(unix.Getpid(), unix.SIGTTIN)
 }
 
-// orphaned reports whether the process group of this process has no parent in its
-// session that could continue it.
+// orphaned reports whether this process's group is orphaned: it has no parent in
+// its session that could resume it.
 func orphaned() bool {
 	own := unix.Getpgrp()
 	session, _ := unix.Getsid(0)
@@ -237,89 +238,94 @@ func orphaned() bool {
 		if group, err := unix.Getpgid(pid); err != nil || group == own {
 			continue
 		}
-		its, err := unix.Getsid(pid)
-		return err != nil || its != session
+		sid, err := unix.Getsid(pid)
+		return err != nil || sid != session
 	}
 	return true
 }
 
-// ended returns how the command ended, whose status is s.
-func (j *job) ended(s unix.WaitStatus) Outcome {
-	had := j.terminal.take(j.group)
+// finish takes back the terminal and converts the command's status s to an Outcome.
+func (j *job) finish(s unix.WaitStatus) Outcome {
+	hadTerminal := j.terminal.reclaim(j.group)
 	if !s.Signaled() {
-		return Outcome{Status: s.ExitStatus(), Overtime: j.ending, Told: j.told}
+		return Outcome{
+			Status: s.ExitStatus(), LeaseEnded: j.leaseEnded, TermRequested: j.termRequested,
+		}
 	}
-	if had {
+	if hadTerminal {
 		j.terminal.restore()
 	}
-	by := s.Signal()
-	if had && (by == unix.SIGINT || by == unix.SIGQUIT) {
-		_ = unix.Kill(0, by) // the terminal would have sent it to all of the shell's job
+	sig := s.Signal()
+	if hadTerminal && (sig == unix.SIGINT || sig == unix.SIGQUIT) {
+		_ = unix.Kill(0, sig) // the terminal would have signaled the shell's whole job
 	}
 	return Outcome{
-		Status: 128 + int(by), Overtime: j.ending, Interrupted: had && by == unix.SIGINT, Told: j.told,
+		Status: 128 + int(sig), LeaseEnded: j.leaseEnded, TermRequested: j.termRequested,
+		Interrupted: hadTerminal && sig == unix.SIGINT,
 	}
 }
 
-// Interrupt ends this process as SIGINT does. A shell whose loop runs it ends as well.
+// Interrupt kills this process with SIGINT, so that a shell loop around it ends too.
 func Interrupt() {
-	if isInit() { // it cannot be killed, and the runtime would exit with status 2
+	if isInit() { // PID 1 cannot be killed, and the runtime would exit with status 2
 		return
 	}
 	signal.Reset(unix.SIGINT)
 	_ = unix.Kill(unix.Getpid(), unix.SIGINT)
-	<-time.After(time.Second) // another thread gets it
+	<-time.After(time.Second) // another thread receives the signal
 }
 
-// check does what is due at now, and returns when there may be more to do.
+// check enforces the lease at time now, and returns when to check again.
 func (j *job) check(now time.Time) (next time.Time) {
 	deadline := j.lease.Deadline()
-	if !j.allow(deadline) { // the guard is gone
+	if !j.armGuard(deadline) { // the guard has died
 		if guard, err := startGuard(); err == nil {
 			j.guard.dismiss()
 			j.guard = guard
 			j.guard.watch(j.group)
-			j.allow(deadline)
+			j.armGuard(deadline)
 		}
 	}
-	if !j.ending && !now.Before(deadline.Add(-j.warning())) {
-		j.end(now)
+	if !j.leaseEnded && !now.Before(deadline.Add(-j.termMargin())) {
+		j.terminate(now)
 	}
 	next = now.Add(j.lease.TTL / 10) // a renewal may have moved the deadline
-	if j.dead != nil && j.ending {
-		next = earlier(next, now.Add(100*time.Millisecond)) // no event tells of new strays
+	if j.exited != nil && j.leaseEnded {
+		next = earlier(next, now.Add(100*time.Millisecond)) // poll for newly escaped processes
 	}
 	switch {
-	case !j.ending:
-		return earlier(next, deadline.Add(-j.warning()))
+	case !j.leaseEnded:
+		return earlier(next, deadline.Add(-j.termMargin()))
 	case now.Before(j.killAt):
 		return earlier(next, j.killAt)
 	}
-	j.toAll(unix.SIGKILL)
+	j.signalTree(unix.SIGKILL)
 	j.killed = true
 	return next
 }
 
-// allow has the guard let the command live until shortly before the deadline, and longer
-// than this process does. It reports whether the guard is there.
-func (j *job) allow(deadline time.Time) bool { return j.guard.allow(deadline.Add(-j.margin() / 2)) }
+// armGuard sets the guard's deadline halfway between this process's own SIGKILL
+// and the lease deadline. It reports whether the guard is alive.
+func (j *job) armGuard(deadline time.Time) bool {
+	return j.guard.setDeadline(deadline.Add(-j.killMargin() / 2))
+}
 
-// end tells the command to end, for the lease.
-func (j *job) end(now time.Time) {
-	if j.ending {
+// terminate sends SIGTERM and schedules SIGKILL, because the lease is lost or expiring.
+func (j *job) terminate(now time.Time) {
+	if j.leaseEnded {
 		return
 	}
-	j.ending, j.told = true, true
-	j.killAt = earlier(now.Add(j.grace), j.lease.Deadline().Add(-j.margin()))
-	j.toAll(unix.SIGTERM)
+	j.leaseEnded, j.termRequested = true, true
+	j.killAt = earlier(now.Add(j.grace), j.lease.Deadline().Add(-j.killMargin()))
+	j.signalTree(unix.SIGTERM)
 	j.signal(unix.SIGCONT) // it may be stopped
 }
 
-// toAll sends a signal to the group, and to the processes that have left it.
-func (j *job) toAll(s syscall.Signal) {
-	j.strays = strays(j.group, j.strays)
+// signalTree signals the group and the descendants that have left it.
+func (j *job) signalTree(s syscall.Signal) {
+	j.escaped = findEscaped(j.group, j.escaped)
 	j.signal(s)
-	signalAll(j.strays, s)
+	signalAll(j.escaped, s)
 }
 
 func signalAll(pids []int, s syscall.Signal) {
@@ -328,12 +334,15 @@ func signalAll(pids []int, s syscall.Signal) {
 	}
 }
 
-// warning is how long before the deadline the command is told to end. A renewal is due
-// when 2/3 of the ttl are left, so half of the ttl remains for Redis to answer one.
-func (j *job) warning() time.Duration { return max(j.margin(), min(j.grace, j.lease.TTL/6)) }
+// termMargin is how long before the deadline the command gets SIGTERM. A renewal is due
+// when 2/3 of the TTL is left, so Redis has at least half the TTL to reply.
+func (j *job) termMargin() time.Duration {
+	return max(j.killMargin(), min(j.grace, j.lease.TTL/6))
+}
 
-// margin is how long before the deadline the command is killed: a kill takes a moment.
-func (j *job) margin() time.Duration { return min(100*time.Millisecond, j.lease.TTL/50) }
+// killMargin is how long before the deadline the command gets SIGKILL, which is
+// not instant.
+func (j *job) killMargin() time.Duration { return min(100*time.Millisecond, j.lease.TTL/50) }
 
 func earlier(a, b time.Time) time.Time {
 	if a.Before(b) {

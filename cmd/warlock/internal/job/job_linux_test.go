@@ -33,12 +33,12 @@ func newLease() *testLease {
 
 // A script is a call of Run with a shell script.
 type script struct {
-	t       *testing.T
-	input   *os.File
-	output  *bufio.Reader
-	signals chan os.Signal
-	rest    chan string // receives the argument of Command.Keeps
-	outcome chan Outcome
+	t         *testing.T
+	input     *os.File
+	output    *bufio.Reader
+	signals   chan os.Signal
+	leftovers chan string // receives the argument of Command.OnLeftovers
+	outcome   chan Outcome
 }
 
 func startScript(t *testing.T, text string, grace time.Duration, l Lease) *script {
@@ -51,7 +51,8 @@ func startScript(t *testing.T, text string, grace time.Duration, l Lease) *scrip
 	}
 	c := Command{
 		Path: "/bin/sh", Args: []string{"sh", "-c", text}, Env: os.Environ(), Grace: grace,
-		Files: [3]*os.File{stdin, stdout, stdout}, Keeps: func(rest string) { s.rest <- rest },
+		Files:       [3]*os.File{stdin, stdout, stdout},
+		OnLeftovers: func(names string) { s.leftovers <- names },
 	}
 	go func() {
 		defer stdout.Close()
@@ -84,7 +85,7 @@ func (s *script) wait() (got Outcome, unread string) {
 	return <-s.outcome, string(rest)
 }
 
-// wantEnd waits for the script, which must end as wanted and print nothing more.
+// wantEnd waits for the script, and checks its outcome and that it printed nothing more.
 func (s *script) wantEnd(want Outcome) {
 	s.t.Helper()
 	if got, unread := s.wait(); got != want || unread != "" {
@@ -112,8 +113,8 @@ func TestLostLeaseEndsTheCommand(t *testing.T) {
 			s := startScript(t, c.script, c.grace, l.Lease)
 			s.line()
 			close(l.lost)
-			if got, _ := s.wait(); !got.Overtime || got.Status < 128 {
-				t.Errorf("outcome %+v, want overtime and a fatal signal", got)
+			if got, _ := s.wait(); !got.LeaseEnded || got.Status < 128 {
+				t.Errorf("outcome %+v, want LeaseEnded and a fatal signal", got)
 			}
 		})
 	}
@@ -124,7 +125,8 @@ func TestNoStartWithoutALease(t *testing.T) {
 	close(lost.lost)
 	expired.Deadline = func() time.Time { return time.Now().Add(-time.Second) }
 	for _, l := range []*testLease{lost, expired} {
-		startScript(t, "echo started", 0, l.Lease).wantEnd(Outcome{NotStarted: true, Overtime: true})
+		startScript(t, "echo started", 0, l.Lease).
+			wantEnd(Outcome{NotStarted: true, LeaseEnded: true})
 	}
 }
 
@@ -133,12 +135,13 @@ func TestNoStartAfterASignal(t *testing.T) {
 	signals <- unix.SIGWINCH
 	signals <- unix.SIGTERM
 	got, err := Run(Command{Path: "/no/such/file"}, newLease().Lease, signals)
-	if want := (Outcome{Status: 143, NotStarted: true, Told: true}); got != want || err != nil {
+	want := Outcome{Status: 143, NotStarted: true, TermRequested: true}
+	if got != want || err != nil {
 		t.Errorf("outcome %+v, %v; want %+v", got, err, want)
 	}
 }
 
-// The supervisor stalls as soon as it has told the guard the deadline.
+// The supervisor stalls right after it has sent the guard the deadline.
 func TestGuardEndsTheCommandOfAStalledSupervisor(t *testing.T) {
 	var expired, stalls atomic.Bool
 	past, resume := time.Now(), make(chan struct{})
@@ -162,21 +165,21 @@ func TestGuardEndsTheCommandOfAStalledSupervisor(t *testing.T) {
 	}()
 	receive(t, ended)
 	close(resume)
-	s.wantEnd(Outcome{Status: 137, Overtime: true, Told: true})
+	s.wantEnd(Outcome{Status: 137, LeaseEnded: true, TermRequested: true})
 }
 
 // TERM ends the command but not its child. Run waits for the child, without polling.
-func TestRunWaitsForTheRestOfTheGroup(t *testing.T) {
+func TestRunWaitsForLeftovers(t *testing.T) {
 	l := newLease()
 	s := startScript(t, stubborn+"; true", 0, l.Lease)
 	want := "sh (" + s.line() + ")"
 	s.signals <- unix.SIGTERM
-	if got := receive(t, s.rest); got != want {
+	if got := receive(t, s.leftovers); got != want {
 		t.Errorf("Run waits for %q, want %q", got, want)
 	}
 	s.input.Close()
-	s.wantEnd(Outcome{Status: 143, Told: true})
-	// Twice before the start, and once each after the start, the leader and the child.
+	s.wantEnd(Outcome{Status: 143, TermRequested: true})
+	// Twice before the start, then at the start, the command's exit and the child's exit.
 	if n := l.polls.Load(); n > 5 {
 		t.Errorf("Run woke up %d times, want at most 5", n)
 	}
@@ -192,18 +195,18 @@ func receive[T any](t *testing.T, c <-chan T) (v T) {
 	return v
 }
 
-// The time to kill may pass between a check and the decision to return.
-func TestRestIsAwaitedUntilItIsKilled(t *testing.T) {
+// killAt may pass between a check and the decision to return.
+func TestLeftoversAreAwaitedUntilKilled(t *testing.T) {
 	p, group := startGroup(t)
 	_, w := pipe(t)
 	j := &job{
 		lease: newLease().Lease, guard: &guard{pipe: w}, kill: unix.Kill, group: group,
-		told: true, ending: true, killAt: time.Now(),
+		termRequested: true, leaseEnded: true, killAt: time.Now(),
 	}
 	j.check(j.killAt.Add(-time.Nanosecond))
-	if !j.restRuns() {
+	if !j.hasLeftovers() {
 		t.Fatal("the lock would be released while a process of the command runs")
 	}
 	j.check(j.killAt)
-	wantEndedBy(t, p, unix.SIGKILL)
+	wantKilledBy(t, p, unix.SIGKILL)
 }

@@ -7,16 +7,15 @@ import (
 	"os"
 )
 
-// Signals are the signals that a command gets when this process does.
+// Signals are the signals that Run forwards to the command.
 var Signals = []os.Signal{os.Interrupt}
 
-// Ends reports true.
-func Ends(os.Signal) bool { return true }
+// IsFatal reports true.
+func IsFatal(os.Signal) bool { return true }
 
-// Run fails: this system has no process groups as Unix has.
+// Run fails, because it needs Unix process groups.
 func Run(Command, Lease, chan os.Signal) (Outcome, error) {
-	return Outcome{NotStarted: true}, errors.New(
-		"commands run under a lock on Unix alone: use the library in a program")
+	return Outcome{NotStarted: true}, errors.New("warlock run is supported only on Unix")
 }
 
 // Interrupt does nothing.

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// pipe returns both ends of a pipe that is closed with the test.
+// pipe returns a pipe that is closed when the test ends.
 func pipe(t *testing.T) (r, w *os.File) {
 	t.Helper()
 	r, w, err := os.Pipe()
@@ -34,7 +34,7 @@ func (s stall) String() string {
 func TestSlowWriterLosesNoLine(t *testing.T) {
 	r, w := pipe(t)
 	g := &guard{pipe: w}
-	if err := g.tell("group %v\n", stall("7")); err != nil {
+	if err := g.send("group %v\n", stall("7")); err != nil {
 		t.Error(err)
 	}
 	g.dismiss()
@@ -48,10 +48,10 @@ func TestFullPipeDoesNotBlock(t *testing.T) {
 	_, w := pipe(t)
 	g := &guard{pipe: w}
 	for deadline := time.Now(); ; deadline = deadline.Add(time.Second) {
-		if !g.allow(deadline) {
+		if !g.setDeadline(deadline) {
 			t.Fatal("the guard is reported dead")
 		}
-		if !g.told.Equal(deadline) { // so the next call sends it again
+		if !g.deadline.Equal(deadline) { // so the next call sends it again
 			return
 		}
 	}

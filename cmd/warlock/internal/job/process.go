@@ -13,25 +13,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// start starts the command in a process group of its own. If it is to use the
-// terminal, its group gets that.
+// start starts the command in its own process group, in the foreground if it is
+// interactive.
 func (j *job) start(c Command) error {
-	attr := attributes()
+	attr := procAttr()
 	attr.Setpgid = true
-	if j.terminal.wanted(c.Files) {
+	if j.terminal.isInteractive(c.Files) {
 		attr.Foreground, attr.Ctty = true, j.terminal.fd()
-		j.inFront = true
+		j.foreground = true
 	}
 	if j.terminal.file != nil {
 		signal.Notify(j.signals, unix.SIGTSTP)
 	}
 	reaping.RLock()
 	pid, err := spawn(c, attr)
-	signal.Ignore(unix.SIGTTOU) // to take the terminal back; the command has not inherited this
+	signal.Ignore(unix.SIGTTOU) // to take the terminal back; too late for the child to inherit
 	if err != nil {
 		reaping.RUnlock()
-		if j.inFront { // the child may have got the terminal before it failed
-			j.terminal.give(j.terminal.own)
+		if j.foreground { // the child may have taken the terminal before it failed
+			j.terminal.setForeground(j.terminal.own)
 		}
 		return err
 	}
@@ -39,7 +39,7 @@ func (j *job) start(c Command) error {
 	j.group, j.states = pid, states
 	go func() {
 		defer reaping.RUnlock()
-		follow(pid, states)
+		waitChild(pid, states)
 	}()
 	return nil
 }
@@ -72,9 +72,9 @@ func isText(path string) bool {
 	return !bytes.Contains(line, []byte{0}) && !bytes.HasPrefix(line, []byte("\x7fELF"))
 }
 
-// follow sends each stop of the child pid to states, then its end, and closes states. In
-// process 1 it also reaps all other children, in place of ReapOrphans.
-func follow(pid int, states chan<- unix.WaitStatus) {
+// waitChild sends each stop of the child pid to states, then its final status, and closes
+// states. In PID 1 it also reaps all other children, in place of ReapOrphans.
+func waitChild(pid int, states chan<- unix.WaitStatus) {
 	defer close(states)
 	awaited := pid
 	if isInit() {
@@ -83,7 +83,7 @@ func follow(pid int, states chan<- unix.WaitStatus) {
 	for {
 		var s unix.WaitStatus
 		switch changed, err := unix.Wait4(awaited, &s, unix.WUNTRACED, nil); {
-		case err != nil && err != unix.EINTR: // somebody else has reaped it
+		case err != nil && err != unix.EINTR: // already reaped
 			return
 		case changed == pid:
 			states <- s
@@ -94,19 +94,18 @@ func follow(pid int, states chan<- unix.WaitStatus) {
 	}
 }
 
-// anyChild is the process ID for which wait4(2) waits for all children.
+// anyChild makes wait4(2) wait for any child.
 const anyChild = -1
 
 // reaping is read-locked from the start of a command until it is reaped, so that ReapOrphans
 // cannot take its exit status.
 var reaping sync.RWMutex
 
-// isInit reports whether this is process 1, as the first process of a container is.
+// isInit reports whether this is PID 1, such as the first process in a container.
 func isInit() bool { return os.Getpid() == 1 }
 
-// ReapOrphans starts reaping this process's children, for as long as it lives, if it is
-// process 1. The system makes every orphan a child of process 1, and keeps it as a zombie
-// until it is reaped.
+// ReapOrphans reaps children in the background if this process is PID 1. The kernel
+// reparents every orphan to PID 1, where it stays a zombie until it is reaped.
 func ReapOrphans() {
 	if !isInit() {
 		return

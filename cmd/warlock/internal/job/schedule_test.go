@@ -17,12 +17,12 @@ import (
 // noGroup is above the highest process ID of every system.
 const noGroup = 1 << 30
 
-// A schedule is the life of a lease, and what the supervisor does about it. The command
-// ignores every signal but KILL. All times count from the start of the command.
+// A schedule is the timeline of a lease and the supervisor's expected response.
+// The command ignores every signal but KILL. All times are relative to its start.
 type schedule struct {
 	ttl, grace time.Duration
-	renewed    time.Duration // 0: never
-	lost       time.Duration // 0: never
+	renewed    time.Duration // or 0 for never
+	lost       time.Duration // or 0 for never
 
 	term, kill time.Duration // when the supervisor sends these signals
 	guard      time.Duration // when the guard would kill the command
@@ -64,11 +64,11 @@ func TestSignalCommandOnly(t *testing.T) {
 	for _, s := range []syscall.Signal{
 		unix.SIGTERM, unix.SIGUSR1, unix.SIGTSTP, unix.SIGCONT, unix.SIGWINCH,
 	} {
-		j.pass(s)
+		j.forward(s)
 	}
-	j.end(time.Now()) // the lease is lost
-	j.dead = new(unix.WaitStatus)
-	j.pass(unix.SIGINT)
+	j.terminate(time.Now()) // the lease is lost
+	j.exited = new(unix.WaitStatus)
+	j.forward(unix.SIGINT)
 	want := []string{
 		"SIGTERM command", "SIGUSR1 command", "SIGTSTP group", "SIGCONT group", "SIGWINCH group",
 		"SIGTERM group", "SIGCONT group", "SIGINT group",
@@ -96,8 +96,9 @@ func (c schedule) test(t *testing.T) {
 		return nil
 	}
 	got, err := j.supervise()
-	if want := (Outcome{Status: 137, Overtime: true, Told: true}); got != want || err != nil {
-		t.Errorf("outcome %+v, %v; want %+v", got, err, want)
+	outcome := Outcome{Status: 137, LeaseEnded: true, TermRequested: true}
+	if got != outcome || err != nil {
+		t.Errorf("outcome %+v, %v; want %+v", got, err, outcome)
 	}
 	want := []string{
 		"SIGTERM " + c.term.String(), "SIGCONT " + c.term.String(), "SIGKILL " + c.kill.String(),
@@ -105,7 +106,7 @@ func (c schedule) test(t *testing.T) {
 	if !slices.Equal(slices.Compact(sent), want) {
 		t.Errorf("sent %q, want %q", sent, want)
 	}
-	if got := j.guard.told.Sub(start); got != c.guard {
+	if got := j.guard.deadline.Sub(start); got != c.guard {
 		t.Errorf("the guard's deadline is %v, want %v", got, c.guard)
 	}
 }

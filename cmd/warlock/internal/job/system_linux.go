@@ -13,19 +13,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attributes returns how a command starts. It is killed when the thread ends that
-// starts it, which is with this process: the guard may have been killed as well.
-func attributes() *syscall.SysProcAttr {
+// procAttr makes the kernel kill the command when the thread that started it
+// exits, which covers the case that both this process and the guard are killed.
+func procAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
-// nameProcess sets the name that ps and pkill see, so that the guard can be told from warlock.
+// nameProcess sets the name that ps and pkill see, to distinguish the guard from warlock.
 // PR_SET_NAME would rename only the calling thread, which need not be the main one.
 func nameProcess(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
-// ownProgram returns the path of this process's program. It works, and is the same
-// program, also when the file was deleted or replaced since.
-func ownProgram() (string, error) {
+// executable returns a path to this program that stays valid even if the file has
+// been deleted or replaced.
+func executable() (string, error) {
 	const path = "/proc/self/exe"
 	if _, err := os.Stat(path); err != nil { // there is no /proc
 		return os.Executable()
@@ -33,24 +33,24 @@ func ownProgram() (string, error) {
 	return path, nil
 }
 
-// A process is a line of the system's table of processes.
+// A process is an entry in the process table.
 type process struct {
 	name               string
 	pid, parent, group int
-	runs               bool // and is no zombie
+	running            bool // false for a zombie
 }
 
-// processes returns the system's table of processes; nil: it cannot be read.
+// processes reads the process table from /proc. It returns nil if that fails.
 func processes() (all []process) {
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range stats {
 		stat, _ := os.ReadFile(path)
-		name := strings.LastIndex(string(stat), ")")    // it may have spaces
+		name := strings.LastIndex(string(stat), ")")    // the name may contain spaces
 		fields := strings.Fields(string(stat[name+1:])) // state, parent, group
 		if len(fields) < 3 {
 			continue
 		}
-		p := process{runs: fields[0] != "Z" && fields[0] != "X"}
+		p := process{running: fields[0] != "Z" && fields[0] != "X"}
 		_, p.name, _ = strings.Cut(string(stat[:name]), "(")
 		p.pid, _ = strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		p.parent, _ = strconv.Atoi(fields[1])
@@ -60,23 +60,25 @@ func processes() (all []process) {
 	return all
 }
 
-// restOf returns the processes of a group that run. A zombie does not: it may stay for
-// ever, if the first process of a container reaps none.
-func restOf(group int) rest {
+// findLeftovers returns the running processes in group. Zombies do not count,
+// since they stay forever if a container's PID 1 does not reap them.
+func findLeftovers(group int) leftovers {
 	if unix.Kill(-group, 0) == unix.ESRCH {
-		return rest{}
+		return leftovers{}
 	}
 	all := processes()
-	if all == nil { // no event tells of the end of such a "process"
-		all = []process{{name: "process group", pid: -group, group: group, runs: true}}
+	if all == nil { // without /proc, use a placeholder for which wait just sleeps
+		all = []process{{name: "process group", pid: -group, group: group, running: true}}
 	}
-	running := slices.DeleteFunc(all, func(p process) bool { return !p.runs || p.group != group })
+	running := slices.DeleteFunc(all, func(p process) bool {
+		return !p.running || p.group != group
+	})
 	if len(running) == 0 {
-		return rest{}
+		return leftovers{}
 	}
 	var names []string
 	for i, p := range running {
-		if i == mostNamed {
+		if i == maxNamed {
 			names = append(names, fmt.Sprintf("%d more", len(running)-i))
 			break
 		}
@@ -89,14 +91,14 @@ func restOf(group int) rest {
 			p.wait()
 		}
 	}()
-	return rest{strings.Join(names, ", "), ended}
+	return leftovers{strings.Join(names, ", "), ended}
 }
 
-// mostNamed is how many processes a rest names.
-const mostNamed = 5
+// maxNamed limits how many leftover processes are listed by name.
+const maxNamed = 5
 
-// wait returns when p has ended, which may be no child of this process. Where the system
-// tells no such event, it returns after a second.
+// wait blocks until p, which need not be a child, has exited. If pidfd_open
+// fails, it sleeps for a second instead.
 func (p process) wait() {
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	if err == unix.ESRCH {
@@ -115,41 +117,41 @@ func (p process) wait() {
 	}
 }
 
-// groupsOf returns the groups that children of a process lead, apart from one child.
-func groupsOf(parent, apart int) (groups []int) {
+// childGroups returns the process groups led by children of parent, other than except.
+func childGroups(parent, except int) (groups []int) {
 	for _, p := range processes() {
-		if p.parent == parent && p.pid == p.group && p.pid != apart {
+		if p.parent == parent && p.pid == p.group && p.pid != except {
 			groups = append(groups, p.pid)
 		}
 	}
 	return groups
 }
 
-// strays returns the descendants of a group's processes, and of those in known, that
-// have left the group, as those of timeout(1) do.
-func strays(group int, known []int) (left []int) {
+// findEscaped returns the running processes outside group that are in known, or descend
+// from a process in group or known. timeout(1), for example, starts its own group.
+func findEscaped(group int, known []int) (escaped []int) {
 	all, found := processes(), make(map[int]bool)
 	for _, pid := range known {
 		found[pid] = true
 	}
-	within := make(map[int]bool)
-	for before := -1; len(found)+len(within) > before; {
-		before = len(found) + len(within)
+	inGroup := make(map[int]bool)
+	for before := -1; len(found)+len(inGroup) > before; {
+		before = len(found) + len(inGroup)
 		for _, p := range all {
 			switch {
 			case p.group == group:
-				within[p.pid] = true
-			case within[p.parent] || found[p.parent]:
+				inGroup[p.pid] = true
+			case inGroup[p.parent] || found[p.parent]:
 				found[p.pid] = true
 			}
 		}
 	}
 	for _, p := range all {
-		if p.runs && found[p.pid] {
-			left = append(left, p.pid)
+		if p.running && found[p.pid] {
+			escaped = append(escaped, p.pid)
 		}
 	}
-	return left
+	return escaped
 }
 
 // parentOf returns the parent of a process, or 0.

@@ -9,31 +9,26 @@ import (
 	"time"
 )
 
-// attributes returns how a command starts.
-func attributes() *syscall.SysProcAttr { return new(syscall.SysProcAttr) }
+func procAttr() *syscall.SysProcAttr { return new(syscall.SysProcAttr) }
 
-// nameProcess does nothing: this system knows no such names.
+// nameProcess does nothing on this system.
 func nameProcess(string) {}
 
-// ownProgram returns the path of this process's program.
-func ownProgram() (string, error) { return os.Executable() }
+func executable() (string, error) { return os.Executable() }
 
-// restOf returns what runs of a group. No event tells of its end: it is looked at again
-// after a moment, which costs one system call.
-func restOf(group int) rest {
+// findLeftovers reports whether group still has processes. There is no exit
+// notification here, so it has the caller poll, at one system call each time.
+func findLeftovers(group int) leftovers {
 	if syscall.Kill(-group, 0) == syscall.ESRCH {
-		return rest{}
+		return leftovers{}
 	}
 	ended := make(chan struct{})
 	time.AfterFunc(50*time.Millisecond, func() { close(ended) })
-	return rest{fmt.Sprintf("process group %d", group), ended}
+	return leftovers{fmt.Sprintf("process group %d", group), ended}
 }
 
-// groupsOf returns nothing: they are not known.
-func groupsOf(int, int) []int { return nil }
+// These need the process table, which is read only on Linux.
 
-// strays returns nothing: they are not known.
-func strays(int, []int) []int { return nil }
-
-// parentOf returns 0: it is not known.
-func parentOf(int) int { return 0 }
+func childGroups(int, int) []int   { return nil }
+func findEscaped(int, []int) []int { return nil }
+func parentOf(int) int             { return 0 }

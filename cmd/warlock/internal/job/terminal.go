@@ -9,21 +9,21 @@ import (
 	"golang.org/x/term"
 )
 
-// Signals are the signals that a command gets when this process does. The terminal
-// sends some of them, to the group that has it.
+// Signals are the signals that Run forwards to the command. The terminal also
+// sends some of them directly to its foreground group.
 var Signals = []os.Signal{
 	unix.SIGTERM, unix.SIGINT, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2,
 	unix.SIGCONT, unix.SIGWINCH,
 }
 
-// Ends reports whether a signal ends a program that does not handle it.
-func Ends(s os.Signal) bool { return s != unix.SIGCONT && s != unix.SIGWINCH }
+// IsFatal reports whether s, one of Signals, kills a program that does not handle it.
+func IsFatal(s os.Signal) bool { return s != unix.SIGCONT && s != unix.SIGWINCH }
 
-// A terminal is the controlling terminal of this process. A shell gives it to one
-// process group at a time. Of other groups, a process that reads from it is stopped.
+// A terminal is this process's controlling terminal. It has one foreground process group
+// at a time. A process in any other group is stopped if it reads from it.
 type terminal struct {
-	file  *os.File // nil: there is none
-	own   int      // the process group of this process
+	file  *os.File // nil if there is no controlling terminal
+	own   int      // this process's group
 	modes *term.State
 }
 
@@ -46,40 +46,40 @@ func (t *terminal) close() {
 
 func (t *terminal) fd() int { return int(t.file.Fd()) }
 
-// mine reports whether the group of this process has the terminal.
-func (t *terminal) mine() bool { return t.isOf(t.own) }
+// inForeground reports whether this process is in the foreground group.
+func (t *terminal) inForeground() bool { return t.isForeground(t.own) }
 
-// isOf reports whether a process group has the terminal.
-func (t *terminal) isOf(group int) bool {
+// isForeground reports whether group is the foreground group.
+func (t *terminal) isForeground(group int) bool {
 	if t.file == nil {
 		return false
 	}
-	has, err := unix.IoctlGetInt(t.fd(), unix.TIOCGPGRP)
-	return err == nil && has == group
+	current, err := unix.IoctlGetInt(t.fd(), unix.TIOCGPGRP)
+	return err == nil && current == group
 }
 
-// wanted reports whether a command with these files is to have the terminal from its
-// start. In a pipeline, another program may read from it: the command gets it when it
-// needs it.
-func (t *terminal) wanted(files [3]*os.File) bool {
-	return t.mine() && term.IsTerminal(int(files[0].Fd())) && term.IsTerminal(int(files[1].Fd()))
+// isInteractive reports whether a command with these files should start in the
+// foreground. In a pipeline, another program may be reading from the terminal, so
+// the command gets it only when it needs it.
+func (t *terminal) isInteractive(files [3]*os.File) bool {
+	return t.inForeground() &&
+		term.IsTerminal(int(files[0].Fd())) && term.IsTerminal(int(files[1].Fd()))
 }
 
-// give gives the terminal to a process group.
-func (t *terminal) give(group int) {
+func (t *terminal) setForeground(group int) {
 	_ = unix.IoctlSetPointerInt(t.fd(), unix.TIOCSPGRP, group)
 }
 
-// take takes the terminal back from a group, and reports whether that had it.
-func (t *terminal) take(group int) bool {
-	if !t.isOf(group) {
+// reclaim takes the terminal back from group, and reports whether group had it.
+func (t *terminal) reclaim(group int) bool {
+	if !t.isForeground(group) {
 		return false
 	}
-	t.give(t.own)
+	t.setForeground(t.own)
 	return true
 }
 
-// restore puts the terminal into the modes in which the command got it.
+// restore resets the terminal modes to what they were before the command started.
 func (t *terminal) restore() {
 	if t.modes != nil {
 		_ = term.Restore(t.fd(), t.modes)

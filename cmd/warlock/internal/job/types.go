@@ -1,18 +1,15 @@
-// Package job runs a command for as long as a lease allows.
+// Package job runs a command for as long as a lease is valid.
 //
-// The command has a process group of its own, which signals are sent to. What holds
-// for the group:
+// The command runs in its own process group, with two guarantees:
 //
-//  1. It has ended by the deadline of the lease. When the lease is lost, or is about
-//     to run out, the group is told to end by SIGTERM, and killed before the
-//     deadline.
-//  2. It does not outlive this process. A guard, which is a process of its own, kills
-//     it when this process is gone, and also at the deadline: this process may be
-//     stopped.
+//  1. The group is gone by the lease deadline. When the lease is lost or about
+//     to expire, the group gets SIGTERM, and SIGKILL before the deadline.
+//  2. The group does not outlive this process. A separate guard process kills it
+//     if this process dies, or at the deadline if this process is stopped.
 //
-// A process that leaves the group, as a daemon does, is outside of all this. On Linux,
-// when the lease is lost, such processes end too if an ancestor of theirs is in the group
-// then.
+// Neither covers a process that leaves the group, such as a daemon. On Linux,
+// such a process is still terminated when the lease is lost, if it has an
+// ancestor in the group at that time.
 package job
 
 import (
@@ -20,39 +17,39 @@ import (
 	"time"
 )
 
-// A Command is what to run.
+// A Command describes the process to run.
 type Command struct {
-	Path  string   // of the program
-	Args  []string // its name and its arguments
+	Path  string   // path of the executable
+	Args  []string // arguments, starting with the command name
 	Env   []string
 	Files [3]*os.File   // standard input, output and error
-	Grace time.Duration // from SIGTERM to SIGKILL, if the lease's deadline leaves so much
+	Grace time.Duration // time from SIGTERM to SIGKILL, cut short by the lease deadline
 
-	// SignalCommandOnly forwards the signals that end programs to the command alone, while it
-	// runs. The whole group still gets job control signals, and is terminated if the lease ends.
+	// SignalCommandOnly forwards fatal signals to the command only, while it runs. The
+	// whole group still gets job control signals, and is terminated if the lease ends.
 	SignalCommandOnly bool
 
-	// Keeps is called if the command has ended by a signal, and Run waits for the rest of
-	// its process group.
-	Keeps func(rest string)
+	// OnLeftovers is called with the names of the remaining processes if Run is
+	// still waiting for them a second after the command exited.
+	OnLeftovers func(names string)
 }
 
-// A Lease is for how long the command may run.
+// A Lease limits how long the command may run.
 type Lease struct {
 	TTL      time.Duration
-	Deadline func() time.Time // until when it is valid if nothing renews it
-	Lost     <-chan struct{}  // closed when it is lost
+	Deadline func() time.Time // when the lease expires unless it is renewed
+	Lost     <-chan struct{}  // closed when the lease is lost
 }
 
 // An Outcome is how a command ended.
 type Outcome struct {
-	Status   int  // its exit status, or 128 + the signal that ended it
-	Overtime bool // it was told to end because the lease was lost, or about to run out
+	Status     int  // exit status, or 128 + the number of the signal that killed it
+	LeaseEnded bool // terminated or not started because the lease was lost or expiring
 
-	NotStarted  bool // it never ran
-	Interrupted bool // from the terminal
+	NotStarted  bool // the command never ran
+	Interrupted bool // killed by SIGINT while in the terminal's foreground
 
-	// Told says that a signal has told the command to end. It may have come when the command
-	// had just ended.
-	Told bool
+	// TermRequested is set if a signal asked the command to exit, even if the
+	// command had just exited by itself.
+	TermRequested bool
 }

@@ -1,5 +1,5 @@
-// Package safe writes texts from Redis for people. A stranger may have chosen such a
-// text: it must neither steer a terminal nor look like another text.
+// Package safe formats untrusted text from Redis for display, so that it can
+// neither control a terminal nor be mistaken for other text.
 package safe
 
 import (
@@ -8,10 +8,10 @@ import (
 	"unicode/utf8"
 )
 
-// Name returns a key, an owner or an ID, cut after most characters. It is quoted as
-// in Go if a reader could mistake it, or if it has one of the characters in special.
-func Name(name string, most int, special string) string {
-	name, rest := cut(name, most)
+// Name formats a key, owner or ID, truncated to limit characters. It uses Go
+// quoting if the name could be misread or contains a character in special.
+func Name(name string, limit int, special string) string {
+	name, rest := cut(name, limit)
 	odd := func(r rune) bool { return !strconv.IsPrint(r) || strings.ContainsRune(special, r) }
 	if name == "" || name[0] == '"' || strings.TrimSpace(name) != name ||
 		!utf8.ValidString(name) || strings.ContainsFunc(name, odd) {
@@ -20,11 +20,11 @@ func Name(name string, most int, special string) string {
 	return name + rest
 }
 
-// Error returns the text of err in one line, cut after most characters. Characters
-// that are not printable are escaped as in Go.
-func Error(err error, most int) string {
+// Error returns the text of err on one line, truncated to limit characters, with
+// Go escapes for unprintable characters.
+func Error(err error, limit int) string {
 	line := strings.Join(strings.Fields(err.Error()), " ")
-	line, rest := cut(strings.TrimPrefix(line, "warlock: "), most)
+	line, rest := cut(strings.TrimPrefix(line, "warlock: "), limit)
 	var b strings.Builder
 	for _, r := range line {
 		if strconv.IsPrint(r) {
@@ -36,10 +36,10 @@ func Error(err error, most int) string {
 	return b.String() + rest
 }
 
-// cut returns the first characters of text, and an ellipsis if there are more.
-func cut(text string, most int) (first, rest string) {
+// cut returns the first limit characters of text, and an ellipsis if there are more.
+func cut(text string, limit int) (first, rest string) {
 	for i := range text {
-		if most--; most < 0 {
+		if limit--; limit < 0 {
 			return text[:i], "…"
 		}
 	}

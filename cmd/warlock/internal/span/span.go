@@ -1,4 +1,4 @@
-// Package span writes durations for people.
+// Package span formats durations for display.
 package span
 
 import (
@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// Endless stands in place of the duration of a lease that has no end.
+// Endless is shown instead of a duration for a lease that never expires.
 const Endless = "no expiry"
 
-// Text returns d as people read it, such as "8.2 s" or "3 min 20 s". A negative d is
-// "0.0 s".
+// Text formats d like "8.2 s" or "3 min 20 s". A negative d is "0.0 s".
 func Text(d time.Duration) string {
 	d = max(d, 0)
 	if tenths := d.Round(time.Second / 10); tenths < time.Minute {

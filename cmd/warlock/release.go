@@ -21,13 +21,14 @@ func newRelease(s *settings) *cobra.Command {
 	return &cobra.Command{
 		Use:        "release KEY ID",
 		SuggestFor: []string{"free", "unlock"},
-		Short:      "Free a lock that an ID holds",
-		Long: `Free a lock that an ID holds. "warlock show" names the ID, and a command that runs
-under the lock has it in WARLOCK_ID. Of a semaphore, the permit of that ID alone is
-freed. The holder finds that its lease is lost at its next renewal. The exit status is 1
-if the ID does not hold the lock.`,
+		Short:      "Release a lock held by the given ID",
+		Long: `Release the lock KEY if ID holds it. For a semaphore, release only that ID's
+permit. The holder notices the loss at its next renewal.
+
+"warlock show" prints the ID, and "warlock run" passes it in WARLOCK_ID.
+The exit status is 1 if ID does not hold the lock.`,
 		ValidArgsFunction: completeKey(s),
-		Args:              exactly("a KEY", "an ID"),
+		Args:              exactArgs("a KEY", "an ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := s.client()
 			if err != nil {
@@ -36,47 +37,49 @@ if the ID does not hold the lock.`,
 			defer client.Close()
 			err = warlock.Release(cmd.Context(), client, args[0], args[1])
 			if errors.Is(err, warlock.ErrNotHeld) {
-				return s.notHeldBy(cmd.Context(), client, args[0], args[1])
+				return s.notHeldError(cmd.Context(), client, args[0], args[1])
 			}
-			return failed(err)
+			return exitFor(err)
 		},
 	}
 }
 
-// notHeldBy returns the exit after the release of a lock that id does not hold. It says who
-// does.
-func (s *settings) notHeldBy(
+// notHeldError reports that id does not hold the lock, and who does.
+func (s *settings) notHeldError(
 	ctx context.Context, client redis.UniversalClient, key, id string,
 ) error {
 	status, err := warlock.Inspect(ctx, client, key)
 	text := "nobody holds it in " + s.source.Name()
 	switch {
 	case err != nil:
-		text = "who does is not known: " + oneLine(err)
+		text = "cannot look up the holder: " + oneLine(err)
 	case holder.StateOfAll(status) == holder.Data:
 		text = "it is held by " + holderText(status.Holders[0])
 	case len(status.Holders) > 0:
 		h := holder.First(status)
-		text = fmt.Sprintf("%s holds it, with the ID %s", holderName(h), plain(h.ID))
+		text = fmt.Sprintf("it is held by %s with ID %s", holderName(h), sanitize(h.ID))
 		if more := len(status.Holders) - 1 + status.MoreHolders; more > 0 {
 			text += fmt.Sprintf(", and %d more", more)
 		}
 	}
-	return &exit{status: exitNo, err: fmt.Errorf("lock %s is not held by the ID %s: %s",
-		strconv.Quote(key), plain(id), text)}
+	return &exit{status: exitNo, err: fmt.Errorf("lock %s is not held by ID %s: %s",
+		strconv.Quote(key), sanitize(id), text)}
 }
 
 func newBreak(s *settings) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "break KEY",
-		Short: "Take a lock away from its holders",
-		Long: `Take a lock away from its holders, or all permits of a semaphore. The command shows
-them and asks first. A holder that lives finds out at its next renewal, and works
-without the lock until then. The exit status is 1 if nobody holds the lock, or if the
-answer is no. A key without an expiry is probably data and not a lock: break deletes it.`,
+		Short: "Force a lock to be released",
+		Long: `Show the holders of a lock or semaphore, ask for confirmation, and release it.
+Only the holders shown are affected. The exit status is 1 if the lock is not
+held or you decline.
+
+Use break when a holder has crashed and you cannot wait for the TTL. A live
+holder notices only at its next renewal, and runs alongside the next holder
+until then. A key with no expiry is probably data, not a lock; break deletes it.`,
 		ValidArgsFunction: completeKey(s),
-		Args:              exactly("a KEY"),
+		Args:              exactArgs("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := s.client()
 			if err != nil {
@@ -86,42 +89,42 @@ answer is no. A key without an expiry is probably data and not a lock: break del
 			return s.breakLock(cmd, client, args[0], yes)
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
-// breakLock frees the lock of key from the holders that it has shown. A holder that
-// comes later keeps it.
+// breakLock releases key from its current holders. A holder that acquires the
+// lock while the user is being asked keeps it.
 func (s *settings) breakLock(
 	cmd *cobra.Command, client redis.UniversalClient, key string, yes bool,
 ) error {
 	status, err := warlock.Inspect(cmd.Context(), client, key)
 	switch {
 	case err != nil:
-		return failed(err)
+		return exitFor(err)
 	case len(status.Holders) == 0:
 		return &exit{status: exitNo, err: fmt.Errorf("lock %s: nobody holds it in %s",
 			strconv.Quote(key), s.source.Name())}
 	}
 	if !yes {
-		if err := s.ask(cmd, status); err != nil {
+		if err := s.confirm(cmd, status); err != nil {
 			return err
 		}
 	}
 	if err := releaseAll(cmd, client, status); err != nil {
-		return failed(err)
+		return exitFor(err)
 	}
 	if status.MoreHolders > 0 {
-		return &exit{status: exitNo, err: fmt.Errorf("lock %s: %d more hold it: break it again",
+		return &exit{status: exitNo, err: fmt.Errorf("lock %s: %d holders remain: run break again",
 			strconv.Quote(key), status.MoreHolders)}
 	}
 	return nil
 }
 
-// longestID is how much of an ID warlock.Inspect tells (bytes).
-const longestID = 4096
+// maxIDLen is the length in bytes at which warlock.Inspect truncates an ID.
+const maxIDLen = 4096
 
-// releaseAll frees the lock from the holders in status.
+// releaseAll releases the lock from each holder in status.
 func releaseAll(
 	cmd *cobra.Command, client redis.UniversalClient, status warlock.Status,
 ) error {
@@ -129,15 +132,16 @@ func releaseAll(
 		err := warlock.Release(cmd.Context(), client, status.Key, h.ID)
 		switch {
 		case err == nil && holder.StateOf(h) == holder.Data:
-			fmt.Fprintf(cmd.OutOrStdout(), "%s: deleted, with its value\n", plain(status.Key))
+			fmt.Fprintf(cmd.OutOrStdout(), "%s: deleted, with its value\n", sanitize(status.Key))
 		case err == nil:
-			fmt.Fprintf(cmd.OutOrStdout(), "%s: taken from %s\n", plain(status.Key), holderName(h))
-		case errors.Is(err, warlock.ErrNotHeld) && len(h.ID) >= longestID:
-			return fmt.Errorf("lock %s: its holder's ID is too long: free it by DEL: %w",
+			fmt.Fprintf(cmd.OutOrStdout(), "%s: taken from %s\n",
+				sanitize(status.Key), holderName(h))
+		case errors.Is(err, warlock.ErrNotHeld) && len(h.ID) >= maxIDLen:
+			return fmt.Errorf("lock %s: the holder's ID is too long; delete the key with DEL: %w",
 				strconv.Quote(status.Key), err)
 		case errors.Is(err, warlock.ErrNotHeld):
 			fmt.Fprintf(cmd.OutOrStdout(), "%s: %s does not hold it any more\n",
-				plain(status.Key), holderName(h))
+				sanitize(status.Key), holderName(h))
 		default:
 			return err
 		}
@@ -145,7 +149,7 @@ func releaseAll(
 	return nil
 }
 
-// breakQuestion returns the question before a lock is broken, and what a yes does.
+// breakQuestion returns the confirmation prompt and the action that it confirms.
 func breakQuestion(s warlock.Status) (question, action string) {
 	switch holder.StateOfAll(s) {
 	case holder.Finished:
@@ -155,22 +159,22 @@ func breakQuestion(s warlock.Status) (question, action string) {
 		return fmt.Sprintf("Delete the key %q and its value? This cannot be undone.", s.Key),
 			"delete the key and its value"
 	}
-	return fmt.Sprintf("Take lock %q away from its holders?", s.Key), "break it"
+	return fmt.Sprintf("Force lock %q to be released?", s.Key), "break it"
 }
 
-// ask asks the user whether the lock is to be broken.
-func (s *settings) ask(cmd *cobra.Command, status warlock.Status) error {
+// confirm shows the lock and returns nil if the user agrees to break it.
+func (s *settings) confirm(cmd *cobra.Command, status warlock.Status) error {
 	question, action := breakQuestion(status)
 	in, ok := cmd.InOrStdin().(*os.File)
 	if !ok || !term.IsTerminal(int(in.Fd())) {
 		return &exit{status: exitUsage, err: fmt.Errorf("lock %s is held by %s: "+
-			"there is no terminal to ask on: give --yes to %s",
+			"no terminal for confirmation: use --yes to %s",
 			strconv.Quote(status.Key), holderText(holder.First(status)), action)}
 	}
 	printStatus(cmd.OutOrStdout(), status, s.source.Name())
 	fmt.Fprintf(cmd.ErrOrStderr(), "\n%s [y/N] ", question)
 	answers := make(chan string, 1)
-	go func() { // ends with an answer, or with the program
+	go func() { // may block until the program exits
 		line, _ := bufio.NewReader(in).ReadString('\n')
 		answers <- line
 	}()

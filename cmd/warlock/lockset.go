@@ -16,11 +16,11 @@ import (
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
 
-// A set is the locks that one command holds.
-type set struct {
+// A lockSet is the set of locks that one run acquires.
+type lockSet struct {
 	client redis.UniversalClient
-	keys   []string // as the user has named them
-	max    limit    // permits of each; 0: they are locks
+	keys   []string // in command-line order
+	max    limit    // permits per key, or 0 for plain locks
 	ttl    time.Duration
 	opts   []warlock.Option
 	held   map[string]*warlock.Lock
@@ -30,11 +30,11 @@ type set struct {
 	setLost context.CancelCauseFunc
 }
 
-// locks returns the locks of keys. The library's words about a bad argument become an
-// error.
-func (r *runner) locks(
+// newLockSet returns a lockSet for keys, with nothing held yet. It turns the
+// library's panics about invalid arguments into errors.
+func (r *runner) newLockSet(
 	cmd *cobra.Command, client redis.UniversalClient, keys []string,
-) (s *set, err error) {
+) (s *lockSet, err error) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
@@ -47,10 +47,10 @@ func (r *runner) locks(
 		}
 	}()
 	for _, key := range keys {
-		// Reject a bad key or ttl as a usage error, before any lock is taken.
+		// Reject a bad key or TTL as a usage error, before acquiring any lock.
 		warlock.NewMutex(client, key, r.ttl)
 	}
-	s = &set{
+	s = &lockSet{
 		client: client, keys: unique(keys), max: r.max, ttl: r.ttl, opts: r.options(cmd),
 		held: make(map[string]*warlock.Lock), outer: r.outerIDs(),
 	}
@@ -62,36 +62,37 @@ func (r *runner) locks(
 	return s, nil
 }
 
-// lock locks the keys of s until it has all or fails. It waits for that long at most; 0: as long
-// as it takes. All programs lock in the order of the keys' bytes, so none waits for another in a
-// circle.
-func (s *set) lock(ctx context.Context, wait time.Duration, try bool) (err error) {
+// lock acquires all keys, waiting at most wait in total, or forever if wait is 0.
+// Every run locks in sorted order, which prevents deadlock.
+func (s *lockSet) lock(ctx context.Context, wait time.Duration, try bool) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.lost, cancel)() // no other lock helps when one is lost
+	defer context.AfterFunc(s.lost, cancel)() // give up if a lock acquired earlier is lost
 	began, left := time.Now(), wait
 	for _, key := range slices.Sorted(slices.Values(s.keys)) {
 		var l *warlock.Lock
 		if try {
 			l, err = s.tryOne(ctx, key)
 		} else {
-			l, err = s.awaitOne(ctx, key, left)
+			l, err = s.acquireOne(ctx, key, left)
 		}
 		if err != nil && s.lost.Err() != nil {
 			return fmt.Errorf("%w; the command was not started", context.Cause(s.lost))
 		} else if err != nil {
 			return err
 		}
-		s.hold(key, l)
-		if wait > 0 { // all keys share it
+		s.add(key, l)
+		if wait > 0 { // the timeout covers all keys
 			left = max(wait-time.Since(began), time.Millisecond).Round(time.Millisecond)
 		}
 	}
 	return nil
 }
 
-// awaitOne waits for the lock of key, for that long at most; 0: as long as it takes.
-func (s *set) awaitOne(ctx context.Context, key string, wait time.Duration) (*warlock.Lock, error) {
+// acquireOne waits at most wait for key, or forever if wait is 0.
+func (s *lockSet) acquireOne(
+	ctx context.Context, key string, wait time.Duration,
+) (*warlock.Lock, error) {
 	opts := slices.Clone(s.opts)
 	if wait > 0 {
 		opts = append(opts, warlock.WithMaxWait(wait))
@@ -99,22 +100,22 @@ func (s *set) awaitOne(ctx context.Context, key string, wait time.Duration) (*wa
 	return warlock.Acquire(ctx, s.client, key, s.ttl, opts...)
 }
 
-// tryOne makes one attempt. It describes the holder of a lock as the other commands do.
-func (s *set) tryOne(ctx context.Context, key string) (*warlock.Lock, error) {
+// tryOne makes one attempt. Its error describes the holder as the other commands do.
+func (s *lockSet) tryOne(ctx context.Context, key string) (*warlock.Lock, error) {
 	l, err := warlock.TryAcquire(ctx, s.client, key, s.ttl, s.opts...)
 	var busy warlock.BusyError
 	if s.max == 0 && errors.As(err, &busy) && errors.Is(err, warlock.ErrNotAcquired) {
 		h := warlock.Holder{ID: busy.Holder, Owner: busy.Owner, Remaining: busy.Remaining}
 		err = fmt.Errorf("%w (lock %q): held by %s", warlock.ErrNotAcquired, key, holderText(h))
 	}
-	if errors.Is(err, warlock.ErrNotAcquired) && s.outer.holdKey(ctx, s.client, key) {
+	if errors.Is(err, warlock.ErrNotAcquired) && s.outer.holdsKey(ctx, s.client, key) {
 		err = fmt.Errorf("%w; %w", err, errNested)
 	}
 	return l, err
 }
 
-// hold notes that the lock of key is held.
-func (s *set) hold(key string, l *warlock.Lock) {
+// add records that key is held, and watches its lease.
+func (s *lockSet) add(key string, l *warlock.Lock) {
 	s.held[key] = l
 	context.AfterFunc(l.Context(), func() {
 		if cause := context.Cause(l.Context()); errors.Is(cause, warlock.ErrLeaseLost) {
@@ -123,8 +124,8 @@ func (s *set) hold(key string, l *warlock.Lock) {
 	})
 }
 
-// lease returns what the leases of s allow together.
-func (s *set) lease() job.Lease {
+// lease combines the leases in s into one that ends when the first of them does.
+func (s *lockSet) lease() job.Lease {
 	return job.Lease{
 		TTL:  s.ttl,
 		Lost: s.lost.Done(),
@@ -139,9 +140,9 @@ func (s *set) lease() job.Lease {
 	}
 }
 
-// unlock unlocks what is held. lost says that a lease was lost before, and err that
-// Redis did not confirm a release.
-func (s *set) unlock() (lost, err error) {
+// unlock releases all held locks. lost is non-nil if a lease had been lost, and
+// err if Redis did not confirm a release.
+func (s *lockSet) unlock() (lost, err error) {
 	for key, l := range s.held {
 		e := l.Release(context.Background())
 		if errors.Is(e, warlock.ErrLeaseLost) {
@@ -154,10 +155,10 @@ func (s *set) unlock() (lost, err error) {
 	return lost, err
 }
 
-// unlockNow is unlock without the minimum hold. A Lock always keeps that, so unlockNow releases
-// by ID and drops the Lock, whose renewals end with the process. If Redis fails, the key expires
-// after the ttl.
-func (s *set) unlockNow() (lost, err error) {
+// unlockNow is like unlock, but skips the minimum hold. Lock.Release always
+// honors it, so unlockNow releases by ID and drops the Lock, whose renewals end
+// with the process. If Redis fails, the key expires after the TTL.
+func (s *lockSet) unlockNow() (lost, err error) {
 	for key, l := range s.held {
 		if l.Context().Err() != nil {
 			continue // a lost Lock has no minimum hold
@@ -172,8 +173,8 @@ func (s *set) unlockNow() (lost, err error) {
 	return lost, err
 }
 
-// names returns what set holds, for people.
-func (s *set) names() string {
+// names describes the keys for use in a message.
+func (s *lockSet) names() string {
 	names := make([]string, len(s.keys))
 	for i, key := range s.keys {
 		names[i] = strconv.Quote(key)
@@ -185,8 +186,8 @@ func (s *set) names() string {
 	return what + strings.Join(names, ", ")
 }
 
-// environment returns what the command learns of its locks.
-func (s *set) environment() []string {
+// environment returns the variables that describe the locks to the command.
+func (s *lockSet) environment() []string {
 	ids, fences := make([]string, len(s.keys)), make([]string, len(s.keys))
 	for i, key := range s.keys {
 		l := s.held[key]
@@ -203,7 +204,7 @@ func (s *set) environment() []string {
 	return env
 }
 
-// unique returns values without repetitions, in their order.
+// unique returns values without duplicates, preserving their order.
 func unique(values []string) (all []string) {
 	for _, v := range values {
 		if !slices.Contains(all, v) {

@@ -7,11 +7,10 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// A recorder writes what happens to locks to a log.
-type recorder struct{ log *slog.Logger }
+// An eventLogger is the warlock.Observer behind --log.
+type eventLogger struct{ log *slog.Logger }
 
-// Observe writes e.
-func (r recorder) Observe(ctx context.Context, e warlock.Event) {
+func (r eventLogger) Observe(ctx context.Context, e warlock.Event) {
 	attrs := []any{"key", e.Key}
 	switch e.Kind {
 	case warlock.EventAcquired:
