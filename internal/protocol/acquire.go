@@ -25,8 +25,7 @@ type Request struct {
 	Position        int64 // queue position from the last refusal, or 0 if none
 	CheckSubscribed bool  // check that the client's active subscriber is on this server
 
-	// Channel, if set, makes the server first test that the client may publish
-	// to it.
+	// Channel, if set, makes the server first test publishing to it.
 	Channel string
 
 	// Contended means that the lock is probably held or has waiters. The request

@@ -91,7 +91,6 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 	return vote, err
 }
 
-// parseVote parses the reply to a ballot that proposed token.
 func parseVote(reply any, token int64) (Vote, error) {
 	if before, ok := reply.(int64); ok {
 		return Vote{Grant: Grant{Granted: true, Token: token}, PrevFence: before}, nil

@@ -67,7 +67,6 @@ func (c *call) option(name, otherwise string) string {
 func (c *call) int(name string) int64 { return c.number(c.option(name, "0")) }
 func (c *call) ttl() time.Duration    { return c.duration(c.option("ttl", "1m")) }
 
-// lock returns the lock for the client selected by the "by" option.
 func (c *call) lock() *protocol.Lock {
 	by := c.option("by", "")
 	if c.locks[by] != nil {
@@ -264,7 +263,6 @@ func (c *call) returnVote() string {
 	}))
 }
 
-// writeEpoch reads the server's epoch record and replaces it.
 func (c *call) writeEpoch() string {
 	l := c.lock()
 	before, err := l.ReadEpoch(c.ctx, c.id+uuidTail)

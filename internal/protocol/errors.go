@@ -244,12 +244,10 @@ func (l *Lock) WrapContextError(ctx context.Context, op string, lastErr error) e
 	return unavailableError{fmt.Errorf("%w (the last attempt failed: %w)", err, lastErr)}
 }
 
-// expandKeys replaces "KEYS" in advice with the lock's keys.
 func (l *Lock) expandKeys(advice string) string {
 	return strings.ReplaceAll(advice, "KEYS", l.quotedKeys())
 }
 
-// quotedKeys lists the lock's keys for an error message.
 func (l *Lock) quotedKeys() string {
 	var quoted []string
 	for _, key := range l.keys {
@@ -302,7 +300,6 @@ func allowAdvice(command string) string {
 	return "allow the user " + command
 }
 
-// rejectionOf returns the rejection that matches err, or the zero value.
 func rejectionOf(err error) (o rejection) {
 	for _, o := range rejections {
 		if replyContains(err, o.text) {

@@ -23,7 +23,6 @@ const (
 	ttl = time.Minute
 )
 
-// id returns the n-th ID of a subscriber.
 func id(subscriber, n int) string {
 	return fmt.Sprintf("%08x-0000-4000-8000-000000000000:%d", subscriber, n)
 }

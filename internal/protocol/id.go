@@ -18,8 +18,7 @@ import (
 //	LABEL       the owner, for display; for a permit it ends in %of and the limit
 //
 // The part before the label is unique. Scripts interpret the flags and treat the
-// label as opaque. Other programs, which use SET key id NX PX ttl, have IDs of
-// any form.
+// label as opaque. Other programs (SET key id NX PX ttl) may use any ID.
 
 const (
 	// NoPublishFlag marks the IDs of a client that cannot publish.
@@ -118,8 +117,7 @@ func Label(owner string) string {
 	return labelSeparator + escape.Replace(owner)
 }
 
-// limitSeparator precedes the limit in a permit's label. It cannot occur in an
-// escaped owner.
+// limitSeparator precedes a permit's limit. No escaped owner contains it.
 const limitSeparator = "%of"
 
 // PermitLabel appends a semaphore's limit to owner, a result of [Label].
@@ -130,8 +128,7 @@ func PermitLabel(owner string, limit int) string {
 	return owner + limitSeparator + strconv.Itoa(limit)
 }
 
-// OwnerOf returns the owner in id, or "" if there is none or id was not made by
-// this library.
+// OwnerOf returns the owner in id, or "" if it has none or is another program's.
 func OwnerOf(id string) string {
 	owner, _ := parseLabel(id)
 	return owner

@@ -102,10 +102,8 @@ func ScanByScript(
 	return names, next, nil
 }
 
-// modeNames maps the mode names in inspect.lua's reply to modes.
 var modeNames = map[string]Mode{"read": Read, "write": Write, "permit": Permit}
 
-// parseStatus parses the reply of inspect.lua.
 func (l *Lock) parseStatus(reply any) (Status, error) {
 	s := Status{Key: l.Key()}
 	list, _ := reply.([]any)

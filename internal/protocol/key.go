@@ -114,7 +114,6 @@ func companionNames(base string, names []string) {
 	}
 }
 
-// hasTag reports whether key has a hash tag.
 func hasTag(key string) bool { return tagOf(key) != key }
 
 // tagOf returns the part of key that a cluster hashes: its hash tag, or all of it.

@@ -8,8 +8,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Each operation is retried if its reply is lost. For a retried release, "not held"
-// counts as success.
+// Operations retry after a lost reply. A retried release treats "not held" as success.
 func TestLostReplies(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		link := new(redistest.Link)

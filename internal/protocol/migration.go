@@ -25,14 +25,12 @@ const (
 // sharedMarkers maps each shared mode to the value of the lock's key.
 var sharedMarkers = map[Mode]string{Read: "warlock:readers", Permit: "warlock:permits"}
 
-// isMigrating reports whether err means that the script's slot is migrating.
 func isMigrating(err error) bool {
 	_, ask := redis.IsAskError(err)
 	return ask || replyContains(err, "TRYAGAIN")
 }
 
-// renewKeyByKey renews a lease with one request per key. It does not check for
-// waiters.
+// renewKeyByKey sends one request per key. It does not check for waiters.
 func (l *Lock) renewKeyByKey(ctx context.Context, r Renewal, wait *send.ReplicaWait) error {
 	extend := func(key int, args ...any) error {
 		return parseHeld(l.runKeys(ctx, repeatable, renewKeyScript,

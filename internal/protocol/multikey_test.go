@@ -94,7 +94,6 @@ func (b *batcher) between(p *player, request string) (reply []string) {
 	return reply
 }
 
-// Uncontended requests for many locks are sent as one command.
 func TestBatchIsOneCommand(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newBatcher(t, s)
@@ -106,7 +105,6 @@ func TestBatchIsOneCommand(t *testing.T) {
 	})
 }
 
-// A batcher sends requests for several locks together.
 type batcher struct {
 	t        testing.TB
 	pipeline send.Sender

@@ -126,10 +126,8 @@ func (p *Permissions) record(paths pathSet) {
 	}
 }
 
-// empty reports whether nothing has been recorded.
 func (p *Permissions) empty() bool { return p == nil || p.seen.Load() == 0 }
 
-// wasAllowed reports whether the user is known to have been allowed command.
 func (p *Permissions) wasAllowed(command string) bool {
 	command, _, _ = strings.Cut(command, " ") // drop any subcommand
 	for w, commands := range pathCommands {

@@ -31,7 +31,6 @@ type Renewal struct {
 	ReportWaiters bool
 }
 
-// args returns the arguments of renew.lua.
 func (r *Renewal) args() []any {
 	args := []any{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL), r.Token}
 	if r.Mode == Permit || r.ReportWaiters {

@@ -94,7 +94,6 @@ func (l *Lock) run(
 	return l.runKeys(ctx, retry, s, opts, l.keys[:], args)
 }
 
-// runKeys is like run, but with explicit keys.
 func (l *Lock) runKeys(
 	ctx context.Context, retry send.Retry, s script, opts send.Options, keys, args []any,
 ) (reply any, err error) {
@@ -136,7 +135,6 @@ func (l *Lock) runAsync(
 	})
 }
 
-// isNoScript reports whether err means that the server has not cached the script.
 func isNoScript(err error) bool { return err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") }
 
 // classify wraps the errors whose Kind depends on more than their text: a MOVED

@@ -47,7 +47,6 @@ type section struct {
 	realRedis bool
 }
 
-// play runs the sections of a transcript.
 func play(t *testing.T, name string) {
 	t.Parallel()
 	file := "testdata/" + name + ".txt"

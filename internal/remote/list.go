@@ -32,7 +32,6 @@ func List(
 	}
 }
 
-// list yields the locks of all servers.
 func (l *lister) list(ctx context.Context, pattern string) error {
 	if err := protocol.Check(l.client); err != nil {
 		return err
@@ -78,7 +77,6 @@ func isClusterNode(ctx context.Context, server redis.UniversalClient) bool {
 	return server.Process(ctx, hello) == nil && hello.Val()["mode"] == "cluster"
 }
 
-// wrapListError returns the user-facing form of an error that ends a List.
 func wrapListError(ctx context.Context, pattern string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("warlock: list %s: %w", protocol.Quote(pattern), err)
@@ -97,7 +95,6 @@ type lister struct {
 	yield  func(Status, error) bool
 }
 
-// scanAll yields the locks on server whose keys match pattern.
 func (l *lister) scanAll(ctx context.Context, server redis.UniversalClient, pattern string) error {
 	for _, names := range protocol.CompanionPatterns(pattern) {
 		if err := l.scan(ctx, server, globEscaper.Replace(l.prefix)+names); err != nil {

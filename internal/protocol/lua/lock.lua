@@ -3,8 +3,7 @@
 -- KEYS[1]  lock       String: the holder's ID, or a marker if the lock is shared
 --                     (READ_MARKER for readers, PERMIT_MARKER for a semaphore).
 --                     It expires with the lease, or with the last share.
--- KEYS[2]  fence      String: the last fencing token. It outlives the lock by
---                     FENCE_LIFETIME (ms).
+-- KEYS[2]  fence      String: the last fencing token. It outlives the lock.
 -- KEYS[3]  queue      Sorted set: waiter IDs, scored by position.
 -- KEYS[4]  waiters    Hash: waiter ID to waiter record (see waiters.lua).
 -- KEYS[5]  readers    Sorted set: the IDs that hold a share (a read lock or a
@@ -19,4 +18,4 @@
 
 local LOCK, FENCE, QUEUE, WAITERS, READERS, DEADLINES = unpack(KEYS)
 local READ_MARKER = 'warlock:readers'
-local FENCE_LIFETIME = 120000
+local FENCE_LIFETIME = 120000 -- ms

@@ -75,8 +75,7 @@ local function convert_to_permit(id, ttl, now)
   return failure
 end
 
--- Undoes a grant that id has not been notified of. Reports whether other shares
--- remain.
+-- Undoes a grant before id is notified. Reports whether other shares remain.
 local function revoke(id, reads, now)
   if not reads then
     redis.call('DEL', LOCK)

@@ -1,8 +1,6 @@
--- time.lua reads the server time into NOW. Scripts include it as late as
--- possible; an uncontended release does not need it.
---
--- NOW is in microseconds and is a string, because Lua formats numbers of this
--- size slowly and tostring would add an exponent.
+-- time.lua reads the server time (us) into NOW. It is a string, because Lua
+-- formats numbers of this size slowly and tostring would add an exponent. Scripts
+-- include this file as late as possible; an uncontended release does not need it.
 
 local clock = redis.call('TIME')
 local seconds, micros = clock[1], clock[2] .. '' -- some servers return numbers

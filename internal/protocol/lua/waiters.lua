@@ -65,7 +65,6 @@ local function live_waiter(id, now)
   }
 end
 
--- Removes the given IDs from the queue.
 local function remove(...)
   call_or_nil('ZREM', QUEUE, ...)
   call_or_nil('HDEL', WAITERS, ...)
@@ -82,8 +81,7 @@ local function drop_dead(limit)
   end
 end
 
--- Notifies id that its request of that round was granted with token. All
--- arguments are strings.
+-- Notifies id of the grant for its request of that round. Arguments are strings.
 local function notify(id, round, token)
   redis.pcall('PUBLISH', channel(id), id .. ' ' .. round .. ' ' .. token .. ' ' .. LOCK)
 end
