@@ -19,7 +19,7 @@ import (
 	lua "github.com/yuin/gopher-lua/parse"
 )
 
-// Each mutant's lines exist, and it compiles. To build all mutants would take
+// Each mutant's lines exist, and it compiles. Building all mutants would take
 // many minutes.
 func TestMutantsCompile(t *testing.T) {
 	c := newCompiler(t)
@@ -30,21 +30,21 @@ func TestMutantsCompile(t *testing.T) {
 	}
 }
 
-// A compiler tells whether mutants compile. It checks only the packages that a
-// mutant changes. What they import, the go command has compiled already.
+// A compiler type-checks mutants. It checks only the packages that a
+// mutant changes, and uses export data for their imports.
 type compiler struct {
-	source   string             // the folder of the library
+	source   string             // the directory of the library
 	packages map[string]*listed // by import path: the library, and all that it imports
 	files    *token.FileSet
 	imports  types.Importer
 }
 
-// A listed is a package as go list describes it.
+// A listed is a package in the output of go list.
 type listed struct {
 	ImportPath string
 	Dir        string
 	GoFiles    []string
-	Export     string // the file that says what the package exports
+	Export     string // path of the export data
 }
 
 // newCompiler returns a compiler of mutants.

@@ -23,7 +23,7 @@ const (
 
 // A test is a top-level test of the root module, or a fixed seed of the simulation.
 type test struct {
-	dir  string // of its package, relative to the repository
+	dir  string // package directory, relative to the repository
 	name string
 }
 
@@ -32,8 +32,8 @@ func (t test) String() string { return t.dir + " " + t.name }
 // A repo is a checkout of the library.
 type repo struct {
 	root    string
-	tests   []test              // of the root module
-	seeds   []test              // of the simulation
+	tests   []test              // in the root module
+	seeds   []test              // in the simulation
 	about   map[test]string     // the file name and doc comment of each test; empty for a seed
 	imports map[string][]string // by dir: all packages that its tests link
 	killers map[string]test     // by the name of the mutant
