@@ -24,8 +24,8 @@ func (l *Lease) hold() *lock.Hold {
 // of a goroutine that locked later.
 func LeaseFrom(ctx context.Context) *Lease { return (*Lease)(lock.HoldFrom(ctx)) }
 
-// ID returns the lease ID, which is the value of the lock's key in Redis. Any
-// process can pass it to [Release] or [Extend].
+// ID returns the lease ID, which for an exclusive lock is the value of its key
+// in Redis. Any process can pass it to [Release] or [Extend].
 //
 // Call ID before unlocking. That makes Unlock release the lease in Redis rather
 // than pass it to another goroutine or retain it. If ID is first called after

@@ -121,8 +121,9 @@ func (m *Mutex) TryLockContext(ctx context.Context) (bool, error) {
 
 // Unlock unlocks m. It panics if m is not locked, which usually means that it
 // was called after a failed LockContext or TryLock. If the lease was lost or
-// Redis does not reply in time, Unlock logs the error and returns. It never
-// releases the lock of a later holder.
+// Redis does not reply within a second, Unlock logs the error and returns; an
+// unconfirmed release is retried in the background. Unlock never releases the
+// lock of a later holder.
 //
 // A locked Mutex is not associated with a particular goroutine: one goroutine
 // may lock it and another unlock it.

@@ -99,7 +99,8 @@ func WithRetry(attempts int, wait time.Duration) Option {
 // WithMaxWait sets a timeout for acquiring the lock. After waiting for d on the
 // lock's clock, LockContext, RLockContext, LockAll, Acquire and the Do methods
 // return [ErrNotAcquired]. Unlike a context deadline passed to Do, it does not
-// limit the work done under the lock. WithMaxWait panics if d is not positive.
+// limit the work done under the lock. Lock and RLock ignore it. WithMaxWait
+// panics if d is not positive.
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
 		panic(fmt.Sprintf("warlock: WithMaxWait(%v): not positive: "+
@@ -163,12 +164,12 @@ func WithMaxHold(d time.Duration) Option {
 
 // WithRetention lets the process keep a lock for up to d after it is unlocked,
 // so that the next Lock in this process needs no round trip. When another
-// process requests the lock, it is released within two messages, or as soon as
-// no goroutine is using it. If a message is lost, that takes up to a third of
+// process requests the lock, it is released within two messages once no
+// goroutine is using it. If a message is lost, that takes up to a third of
 // the TTL.
 //
 // A lock is retained starting with its second consecutive use. It is released
-// before d if it stays idle for between one and two thirds of the TTL, or if
+// before d if it stays idle for a third to two thirds of the TTL, or if
 // [Mutex.Yield] is called. A lock that other processes request often is not
 // retained for a while, and a Keyed retains at most 4096 IDs. A lock that is not
 // retained is free when Unlock returns, as it is without this option.
@@ -177,8 +178,9 @@ func WithMaxHold(d time.Duration) Option {
 //
 //   - If a failover or a deletion removes a retained lock, the process keeps
 //     using it until the next renewal. Fencing tokens still protect the storage.
-//   - Clients that lock with SET key id NX PX ttl, and warlock 0.1.0, cannot
-//     request a retained lock. They find it busy until it is released.
+//   - Clients that lock with SET key id NX PX ttl, and warlock at commit
+//     0ff5970, cannot request a retained lock. They find it busy until it is
+//     released.
 //   - A process that crashes with a retained lock blocks others for up to the
 //     TTL, as if it held the lock.
 //
@@ -206,8 +208,9 @@ func WithRetention(d time.Duration) Option {
 //
 // A failover can still lose the lock in these cases:
 //
-//   - A replica that has not received the lock is promoted. Set n to the number
-//     of replicas, or have Sentinel or the Cluster promote one that has it.
+//   - A replica that has not received the lock is promoted. Have Sentinel or
+//     the Cluster promote one that has it. Setting n to the number of replicas
+//     also prevents this, but then one failed replica stops all locking.
 //   - A replica restarts before writing the lock to disk, and is then promoted.
 //   - A partitioned old master keeps granting locks to processes that do not use
 //     WithReplicas. Use the option in all processes.

@@ -39,7 +39,7 @@ type Semaphore struct {
 }
 
 // NewSemaphore returns a Semaphore with n permits. See [NewMutex] for key and
-// ttl.
+// ttl. A Semaphore cannot use a quorum.
 //
 // NewSemaphore panics in the same cases as NewMutex, if n is less than 1, or if
 // [WithMinHold], [WithRetention] or [QuorumPersistent] is set.

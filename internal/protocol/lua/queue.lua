@@ -98,9 +98,9 @@ end
 --   turn     true if ID is next but there was no token for it
 --   failure  the error reply that prevented a grant
 --   more     true if the budget ran out before the queue did
-local function hand_off(from)
-  local now, last_used, outcome = from.now, from.last_used, {held = from.shared}
-  local waiter = next_waiter(now, from.shared)
+local function hand_off(opts)
+  local now, last_used, outcome = opts.now, opts.last_used, {held = opts.shared}
+  local waiter = next_waiter(now, opts.shared)
   while waiter do
     if has_token(waiter) then
       local token, failure = grant(waiter, now, last_used, outcome.held)
@@ -117,7 +117,7 @@ local function hand_off(from)
       tokenless[#tokenless + 1] = waiter
       if waiter.id == ID then
         outcome.turn = true
-      elseif #tokenless <= (from.wakes or 1) then
+      elseif #tokenless <= (opts.wakes or 1) then
         wake(waiter.id)
       end
     end

@@ -21,7 +21,8 @@ const (
 )
 
 // DocumentedACL returns the ACL rules in operations.md, followed by the rules
-// in the given table rows. root is the path of the repository.
+// in the given table rows. root is the path of the repository. It substitutes
+// Prefix for the page's prefix, as the page tells its readers to.
 func DocumentedACL(t testing.TB, root string, rows ...string) (rules []string) {
 	t.Helper()
 	page, err := os.ReadFile(root + "/docs/operations.md")
@@ -38,6 +39,9 @@ func DocumentedACL(t testing.TB, root string, rows ...string) (rules []string) {
 			t.Fatalf("no line of operations.md matches %s", pattern)
 		}
 		rules = append(rules, strings.Fields(strings.ReplaceAll(string(match[1]), `\|`, "|"))...)
+	}
+	for i := range rules {
+		rules[i] = strings.Replace(rules[i], "lock:*", Prefix+"*", 1)
 	}
 	return rules
 }
