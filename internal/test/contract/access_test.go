@@ -14,7 +14,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// setBilling applies ACL rules to the user of asBilling, who starts with all rights.
+// setBilling resets the user "billing" to full permissions, then applies rules.
 func setBilling(s *redistest.Server, rules ...any) {
 	all := []any{"ACL", "SETUSER", "billing", "reset", "on", ">secret", "~*", "allchannels", "+@all"}
 	s.Do(append(all, rules...)...)
@@ -22,13 +22,13 @@ func setBilling(s *redistest.Server, rules ...any) {
 
 func asBilling(o *redis.Options) { o.Username, o.Password = "billing", "secret" }
 
-// A client that the server has never accepted gets a permanent error, with advice.
+// A client that the server has never accepted gets a permanent error with advice.
 func TestDeniedAccessIsPermanent(t *testing.T) {
 	const login = "username and password"
 	for name, c := range map[string]struct {
 		user, password string
 		rules          []any
-		says           []string
+		wantText       []string
 	}{
 		"no password":    {"", "", nil, []string{"unauthenticated", login}},
 		"wrong password": {"", "wrong", nil, []string{"WRONGPASS", login}},
@@ -47,19 +47,19 @@ func TestDeniedAccessIsPermanent(t *testing.T) {
 				s.Do("CONFIG", "SET", "requirepass", "secret")
 				failsPermanently(t, s, func(o *redis.Options) {
 					o.Username, o.Password = c.user, c.password
-				}, c.says...)
+				}, c.wantText...)
 				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
 }
 
-// A user's password or rights change while processes wait and hold. The waiter logs that and
-// waits on. The release is retried until the server accepts the client again.
-func TestAccessIsChanged(t *testing.T) {
+// A user's password or permissions change during a hold and a wait. The waiter logs it
+// and keeps waiting; the release is retried until access is restored.
+func TestCredentialsChangeWhileInUse(t *testing.T) {
 	for name, c := range map[string]struct {
-		rules []any
-		says  string
+		rules    []any
+		wantText string
 	}{
 		"the password": {[]any{"resetpass", ">other"}, "WRONGPASS"},
 		"the user":     {[]any{"reset"}, "WRONGPASS"},
@@ -68,13 +68,13 @@ func TestAccessIsChanged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-				testAccessIsChanged(t, s, c.rules, c.says)
+				testCredentialsChange(t, s, c.rules, c.wantText)
 			})
 		})
 	}
 }
 
-func testAccessIsChanged(t *testing.T, s *redistest.Server, rules []any, says string) {
+func testCredentialsChange(t *testing.T, s *redistest.Server, rules []any, wantText string) {
 	setBilling(s)
 	log := new(redistest.Log)
 	newMutex := func(opts ...warlock.Option) *warlock.Mutex {
@@ -85,28 +85,28 @@ func testAccessIsChanged(t *testing.T, s *redistest.Server, rules []any, says st
 	locked := goCall(t.Context(), waiter.LockContext)
 	awaitSleepers(t, s, 1)
 
-	s.Link.Freeze() // no request comes between the two commands
+	s.Link.Freeze() // so that no request runs between the next two commands
 	setBilling(s, rules...)
 	s.Do("CLIENT", "KILL", "USER", "billing")
 	s.Link.Thaw()
-	time.Sleep(backoff.Min) // a request that meets the closed connection is repeated
+	time.Sleep(backoff.Min) // a request that hits the closed connection is retried
 	s.WaitIdle()
-	locktest.Contains(t, log.String(), "retrying", says, "accepted before")
+	locktest.Contains(t, log.String(), "retrying", wantText, "accepted before")
 	err := returnsAfter(deadlineIn(t, 0), t, unlockTimeout, holder.UnlockContext)
 	mustMatch(t, err, warlock.ErrUnavailable)
 	mustNotMatch(t, returnsAfter(t.Context(), t, 0, newMutex().LockContext), warlock.ErrUnavailable)
 
 	setBilling(s)
-	succeedsBy(t, 2*maxPoll, locked) // a pause of the release, and one of the waiter
+	succeedsBy(t, 2*maxPoll, locked) // one backoff for the release, one for the waiter
 	locktest.Unlock(t, waiter)
 }
 
-// The error of a batch names the key that is denied, and the other ids do not stay locked.
+// A batch's error names the denied key, and the other IDs are not left locked.
 func TestDeniedKeyInABatch(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		setBilling(s, "resetkeys", "~invoice:a*", "~warlock:{invoice:a*")
 		k := warlock.NewKeyed(s.Client(asBilling), locktest.Prefix, locktest.LongTTL)
-		for range 2 { // the second time, the server has the script
+		for range 2 { // the second round runs with the script cached
 			unlock, err := k.LockAll(t.Context(), "a1", "a2", "a3")
 			if err != nil {
 				t.Fatal(err)
@@ -121,14 +121,14 @@ func TestDeniedKeyInABatch(t *testing.T) {
 	})
 }
 
-// lockAllCall returns a call that locks ids, and keeps them.
+// lockAllCall returns a call that locks ids and never unlocks them.
 func lockAllCall(k *warlock.Keyed, ids ...string) func(context.Context) error {
 	return func(ctx context.Context) error { _, err := k.LockAll(ctx, ids...); return err }
 }
 
-// The script fails after its writes, because the user may not read the queue. What it has written
-// expires.
-func TestPromiseNothingIsLeftOfADeniedWait(t *testing.T) {
+// The script fails after its writes because the user may not read the queue.
+// Every key that it wrote must still expire.
+func TestPromiseDeniedWaitLeaksNoKeys(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		setBilling(s, "-zrange")
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
@@ -142,17 +142,17 @@ func TestPromiseNothingIsLeftOfADeniedWait(t *testing.T) {
 	})
 }
 
-// wantMute fails the test unless the ID of l says that its client may not publish.
-func wantMute(t *testing.T, l *warlock.Lease) {
+// wantNoPublishFlag checks that l's ID marks its client as unable to publish.
+func wantNoPublishFlag(t *testing.T, l *warlock.Lease) {
 	t.Helper()
 	if !strings.Contains(l.ID(), "m/") {
 		t.Errorf("the ID %s does not say that the client may not publish", l.ID())
 	}
 }
 
-// A request is granted, and its reply is lost. Then the client may no longer publish, so it
-// changes its ID. It has to release the first ID, which holds the lock.
-func TestIDThatIsReplacedIsReleased(t *testing.T) {
+// A request is granted but its reply is lost. The client then loses PUBLISH and
+// switches to a new ID, so it must release the first ID, which holds the lock.
+func TestReplacedIDIsReleased(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		setBilling(s)
 		cacheScripts(t, s)
@@ -165,13 +165,13 @@ func TestIDThatIsReplacedIsReleased(t *testing.T) {
 			return redistest.None
 		})
 		succeedsBy(t, minPoll, goCall(t.Context(), m.LockContext))
-		wantMute(t, m.Lease())
+		wantNoPublishFlag(t, m.Lease())
 		locktest.Unlock(t, m)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// If the first request of a client gets no reply, a later one finds out that it may not publish.
+// If a client's first request gets no reply, a later one checks for PUBLISH.
 func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
 	for name, timeout := range map[string]time.Duration{"lost": time.Hour, "not sent": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -184,11 +184,11 @@ func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
 				s.Link.Break(nil)
 
 				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-				wantMute(t, locktest.Lock(t, m))
+				wantNoPublishFlag(t, locktest.Lock(t, m))
 				next := goCall(t.Context(), locktest.NewMutex(s, locktest.LongTTL).LockContext)
 				locktest.WaitQueued(t, s, 1)
 				locktest.Unlock(t, m)
-				succeedsBy(t, minPoll+2*minPoll, next) // it polls, and has asked twice
+				succeedsBy(t, minPoll+2*minPoll, next) // its first two polling intervals
 			})
 		})
 	}

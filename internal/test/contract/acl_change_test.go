@@ -17,11 +17,11 @@ import (
 
 // These tests change the permissions of a user while its locks are in use.
 
-// aclOutage is how long a command stays denied: longer than the 3 s for which warlock
-// retries after an error that it does not know.
+// aclOutage is how long a command stays denied. It exceeds the 3 s for which
+// warlock retries an unrecognized error.
 const aclOutage = 4 * time.Second
 
-// allowedUser returns a new client of a user that may do everything, on an empty server.
+// allowedUser empties the server and returns a client with full permissions.
 func allowedUser(s *redistest.Server) *redis.Client {
 	s.Do("FLUSHALL")
 	locktest.SetUser(s, "on", ">"+locktest.Password, "~*", "&*", "+@all")
@@ -30,8 +30,8 @@ func allowedUser(s *redistest.Server) *redis.Client {
 
 func noWork(context.Context) error { return nil }
 
-// Commands that a client has run are denied. Its calls wait until they are allowed again.
-func TestCommandThatWasAllowedOnce(t *testing.T) {
+// Calls wait while a command that their client has run before is denied.
+func TestRevokedCommandIsRetried(t *testing.T) {
 	t.Parallel()
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		for _, rule := range []string{
@@ -62,7 +62,7 @@ func TestCommandThatWasAllowedOnce(t *testing.T) {
 
 const aclForeignHold = 10 * time.Millisecond
 
-// startACLUse locks and unlocks. "waits" finds the lock held by another program.
+// startACLUse locks and unlocks. With "waits", another program holds the lock first.
 func startACLUse(t *testing.T, s *redistest.Server, client *redis.Client, use string) <-chan error {
 	do := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).Do
 	switch use {
@@ -74,14 +74,14 @@ func startACLUse(t *testing.T, s *redistest.Server, client *redis.Client, use st
 	return locktest.Go(func() error { return do(t.Context(), noWork) })
 }
 
-// A user loses commands around an unlock. The release is retried until they are back. The call
-// waits for that if the client has run the command before, and otherwise returns the denial.
+// A denied release is retried until the command is allowed again. UnlockContext waits
+// for that if the client has run the command before, and otherwise returns the denial.
 func TestDeniedReleaseIsRetried(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		for _, c := range []struct {
-			rule    string
-			earlier int    // unlocks
-			names   string // in the error; "": the call waits
+			rule        string
+			earlier     int    // number of unlocks before the denial
+			wantCommand string // command named in the error, or "" if the call waits
 		}{
 			{"-del", 1, ""}, {"-@write", 1, ""}, {"-@keyspace", 1, ""},
 			{"-@sortedset", 1, "ZRANGE"}, {"-del", 0, "DEL"},
@@ -93,9 +93,9 @@ func TestDeniedReleaseIsRetried(t *testing.T) {
 			locktest.Lock(t, m)
 			locktest.SetUser(s, c.rule)
 			done := locktest.Go(func() error { return m.UnlockContext(t.Context()) })
-			if c.names != "" {
+			if c.wantCommand != "" {
 				err := locktest.Wait(t, done, "the unlock returns")
-				locktest.Contains(t, fmt.Sprint(err), "allow the user "+c.names)
+				locktest.Contains(t, fmt.Sprint(err), "allow the user "+c.wantCommand)
 			}
 			time.Sleep(aclOutage)
 			locktest.SetUser(s, "+@all")
@@ -103,7 +103,7 @@ func TestDeniedReleaseIsRetried(t *testing.T) {
 			if s.WaitIdle(); s.Get(locktest.Key) != "" {
 				t.Fatalf("%v: the lock is not released", c)
 			}
-			if c.names == "" {
+			if c.wantCommand == "" {
 				if err := locktest.Wait(t, done, "the unlock returns"); err != nil {
 					t.Fatalf("%v: %v", c, err)
 				}
@@ -115,9 +115,9 @@ func TestDeniedReleaseIsRetried(t *testing.T) {
 	})
 }
 
-// The first release of a client is denied. That is no permanent error for the calls behind it,
-// because the lock becomes free either way.
-func TestCallBehindADeniedRelease(t *testing.T) {
+// If a client's first release is denied, later calls see a transient error,
+// because the lock will either be released or expire.
+func TestCallAfterDeniedRelease(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		m := warlock.NewMutex(allowedUser(s), locktest.Key, locktest.LongTTL)
 		locktest.Lock(t, m)
@@ -138,7 +138,7 @@ func TestCallBehindADeniedRelease(t *testing.T) {
 	})
 }
 
-// The servers of a quorum deny a client DEL, whether or not they have run it for the client.
+// A quorum retries a denied release, whether or not the client has run DEL before.
 func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		servers := prepareACLQuorum(t, s)
@@ -160,7 +160,7 @@ func TestDeniedReleaseIsRetriedOnAQuorum(t *testing.T) {
 	})
 }
 
-// unlockWithoutDEL denies DEL on all servers for a second, and unlocks meanwhile.
+// unlockWithoutDEL unlocks m while all servers deny DEL for a second.
 func unlockWithoutDEL(t *testing.T, m *warlock.Mutex, servers []*redistest.Server) {
 	holding := func() (n int64) {
 		for _, s := range servers {
@@ -169,7 +169,7 @@ func unlockWithoutDEL(t *testing.T, m *warlock.Mutex, servers []*redistest.Serve
 		}
 		return n
 	}
-	granted := holding() // a majority: a server that answers last may be skipped
+	granted := holding() // at least a majority; the slowest server may be skipped
 	for _, s := range servers {
 		locktest.SetUser(s, "-del")
 	}
@@ -181,14 +181,14 @@ func unlockWithoutDEL(t *testing.T, m *warlock.Mutex, servers []*redistest.Serve
 	for _, s := range servers {
 		locktest.SetUser(s, "+del")
 	}
-	time.Sleep(2 * time.Second) // the pauses double, so none is twice as long as the denial
+	time.Sleep(2 * time.Second) // the backoff doubles, so it is under twice the outage
 	if n := holding(); n > 0 {
 		t.Errorf("%d servers still have the lock", n)
 	}
 	_ = locktest.Wait(t, done, "the unlock returns") // it may have failed
 }
 
-// A waiter loses a command that its earlier attempts have run. It warns, and keeps waiting.
+// A waiter that is denied a command it has already run warns and keeps waiting.
 func TestDeniedWaiterKeepsWaiting(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const retryEvery = 4 * time.Second
@@ -215,16 +215,16 @@ func TestDeniedWaiterKeepsWaiting(t *testing.T) {
 	})
 }
 
-// An option of the client that needs a denied command is named at once.
+// If a client option needs a denied command, the call fails at once and names it.
 func TestDeniedOptionsAreNamed(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		locktest.SetUser(s, "on", ">"+locktest.Password, "~*", "&*", "+@all")
 		locktest.SetUser(s, "-select", "-client", "-cluster")
 		lookup := "CLUSTER SHARDS"
-		if isRedis6(s) { // its denials name no subcommand
+		if isRedis6(s) { // Redis 6 omits the subcommand from a denial
 			lookup = "CLUSTER"
 		}
-		for says, client := range map[string]redis.UniversalClient{
+		for wantText, client := range map[string]redis.UniversalClient{
 			"allow the user SELECT, or leave DB unset": s.Client(asACLUser,
 				func(o *redis.Options) { o.Protocol, o.DB = 2, 1 }),
 			"allow the user CLIENT SETNAME, or": s.Client(asACLUser,
@@ -236,8 +236,8 @@ func TestDeniedOptionsAreNamed(t *testing.T) {
 		} {
 			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-			err := locktest.Wait(t, done, says)
-			if locktest.Contains(t, fmt.Sprint(err), says); errors.Is(err, warlock.ErrUnavailable) {
+			err := locktest.Wait(t, done, wantText)
+			if locktest.Contains(t, fmt.Sprint(err), wantText); errors.Is(err, warlock.ErrUnavailable) {
 				t.Errorf("%v is ErrUnavailable", err)
 			}
 		}

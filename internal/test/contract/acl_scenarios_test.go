@@ -14,27 +14,26 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// In each aclScenario the user's lock meets a rival that may use all commands. A scenario
-// ends at the user's first error.
+// An aclScenario runs the restricted user's lock against a rival with full
+// permissions. It ends at the user's first error.
 type aclScenario struct {
 	name string
 	run  func(*aclCase)
 }
 
-// An aclLock is a lock of any kind.
 type aclLock struct {
 	lock, unlock func(context.Context) error
 	try          func(context.Context) (bool, error) // nil for LockAll
 }
 
-// An aclSite has what all kinds of locks are made of. There are several clients only for a quorum.
-type aclSite struct {
+// aclParams holds constructor arguments. Several clients select a quorum.
+type aclParams struct {
 	clients []redis.UniversalClient
 	key     string
 	ttl     time.Duration
 }
 
-func (s aclSite) keyed(opts []warlock.Option) (k *warlock.Keyed, id string) {
+func (s aclParams) keyed(opts []warlock.Option) (k *warlock.Keyed, id string) {
 	id = strings.TrimPrefix(s.key, locktest.Prefix)
 	if len(s.clients) > 1 {
 		return warlock.NewQuorumKeyed(s.clients, locktest.Prefix, s.ttl, opts...), id
@@ -42,36 +41,36 @@ func (s aclSite) keyed(opts []warlock.Option) (k *warlock.Keyed, id string) {
 	return warlock.NewKeyed(s.clients[0], locktest.Prefix, s.ttl, opts...), id
 }
 
-type aclKind func(aclSite, ...warlock.Option) aclLock
+type aclKind func(aclParams, ...warlock.Option) aclLock
 
 func aclLockOf(f locktest.Locker) aclLock {
 	return aclLock{f.LockContext, f.UnlockContext, f.TryLockContext}
 }
 
-func aclMutex(s aclSite, opts ...warlock.Option) aclLock {
+func aclMutex(s aclParams, opts ...warlock.Option) aclLock {
 	if len(s.clients) > 1 {
 		return aclLockOf(locktest.WriteLocker(warlock.NewQuorumMutex(s.clients, s.key, s.ttl, opts...)))
 	}
 	return aclLockOf(locktest.WriteLocker(warlock.NewMutex(s.clients[0], s.key, s.ttl, opts...)))
 }
 
-func aclWriter(s aclSite, opts ...warlock.Option) aclLock {
+func aclWriter(s aclParams, opts ...warlock.Option) aclLock {
 	return aclLockOf(locktest.KeyedWriteLocker(s.keyed(opts)))
 }
 
-func aclReader(s aclSite, opts ...warlock.Option) aclLock {
+func aclReader(s aclParams, opts ...warlock.Option) aclLock {
 	return aclLockOf(locktest.KeyedReadLocker(s.keyed(opts)))
 }
 
 func aclSemaphore(limit int) aclKind {
-	return func(s aclSite, opts ...warlock.Option) aclLock {
+	return func(s aclParams, opts ...warlock.Option) aclLock {
 		sem := warlock.NewSemaphore(s.clients[0], s.key, limit, s.ttl, opts...)
 		return aclLock{sem.Acquire, sem.ReleaseContext, sem.TryAcquireContext}
 	}
 }
 
-// aclLockAll locks enough ids beside that of the key for their requests to be batched.
-func aclLockAll(s aclSite, opts ...warlock.Option) aclLock {
+// aclLockAll locks the key and enough other IDs for the requests to be batched.
+func aclLockAll(s aclParams, opts ...warlock.Option) aclLock {
 	k, id := s.keyed(opts)
 	ids := []string{id}
 	for n := range 7 {
@@ -86,14 +85,14 @@ func aclLockAll(s aclSite, opts ...warlock.Option) aclLock {
 }
 
 func aclWith(kind aclKind, more warlock.Option) aclKind {
-	return func(s aclSite, opts ...warlock.Option) aclLock { return kind(s, append(opts, more)...) }
+	return func(s aclParams, opts ...warlock.Option) aclLock { return kind(s, append(opts, more)...) }
 }
 
-// An aclPair is the kind of the user's lock and that of a rival which it excludes.
+// An aclPair is the user's lock kind and a rival kind that conflicts with it.
 type aclPair struct {
 	name        string
 	user, rival aclKind
-	only        []string // the scenarios that set it apart from other pairs; nil: all
+	only        []string // scenarios that distinguish this pair, or nil for all
 }
 
 var (
@@ -117,7 +116,7 @@ var aclPairs = []aclPair{
 	{"LockAll WithReplicas", aclWith(aclLockAll, aclReplicas), aclMutex, []string{"locks"}},
 }
 
-// aclAllPairs returns aclPairs, each with all scenarios.
+// aclAllPairs returns aclPairs with every scenario enabled.
 func aclAllPairs() (pairs []aclPair) {
 	for _, p := range aclPairs {
 		pairs = append(pairs, aclPair{p.name, p.user, p.rival, nil})
@@ -125,8 +124,8 @@ func aclAllPairs() (pairs []aclPair) {
 	return pairs
 }
 
-// aclScenariosOf returns the scenarios of pairs. Renewals come first: they let time pass, in
-// which the denied releases of other scenarios would be retried.
+// aclScenariosOf returns the scenarios for pairs. Renewals come first because they
+// advance time, during which other scenarios' denied releases would be retried.
 func aclScenariosOf(pairs ...aclPair) (all []aclScenario) {
 	for _, s := range []struct {
 		name string
@@ -157,21 +156,20 @@ var aclOthers = []aclScenario{
 	{"Lease.Extend", (*aclCase).extendsLease},
 }
 
-// aclShort is the ttl of the scenarios in which time passes. All others have a long one, so
-// that none passes because a key has expired.
-const aclShort = 90 * time.Millisecond
+// aclShortTTL is for scenarios that advance time. The others use a long TTL so
+// that they cannot succeed merely because a key expired.
+const aclShortTTL = 90 * time.Millisecond
 
-// newLock returns a lock of the user.
+// newLock returns a lock that runs as the restricted user.
 func (c *aclCase) newLock(kind aclKind, ttl time.Duration) aclLock {
-	return kind(aclSite{c.clients, c.key, ttl}, warlock.WithLogger(c.log.Logger()))
+	return kind(aclParams{c.clients, c.key, ttl}, warlock.WithLogger(c.log.Logger()))
 }
 
-// newRival returns an administrator's lock.
+// newRival returns a lock that runs with full permissions.
 func (c *aclCase) newRival(kind aclKind) aclLock {
-	return kind(aclSite{c.admins, c.key, locktest.LongTTL})
+	return kind(aclParams{c.admins, c.key, locktest.LongTTL})
 }
 
-// heldByRival returns a rival that holds the lock.
 func (c *aclCase) heldByRival(kind aclKind) aclLock {
 	rival := c.newRival(kind)
 	c.must(rival.lock(c.ctx))
@@ -179,15 +177,15 @@ func (c *aclCase) heldByRival(kind aclKind) aclLock {
 	return rival
 }
 
-// queue starts a wait for l, and returns once that blocks or has ended.
+// queue calls l.lock in a goroutine and waits until it blocks or returns.
 func (c *aclCase) queue(ctx context.Context, l aclLock) <-chan error {
 	done := locktest.Go(func() error { return l.lock(ctx) })
 	c.servers[0].WaitIdle()
 	return done
 }
 
-// checkStillWaits fails the test if a waiter was granted a lock that is held. It returns false
-// if the waiter has failed.
+// checkStillWaits fails the test if a waiter acquired a lock that is held. It
+// returns false if the waiter returned an error.
 func (c *aclCase) checkStillWaits(done <-chan error) bool {
 	if len(done) > 0 && !c.failed(<-done) {
 		c.fatalf("two holders")
@@ -198,7 +196,7 @@ func (c *aclCase) checkStillWaits(done <-chan error) bool {
 // awaitRival waits for a rival to get a lock that should be free.
 func (c *aclCase) awaitRival(rival <-chan error) {
 	if strings.Contains(c.name, "WithMinHold") {
-		time.Sleep(21 * time.Millisecond) // a key expires 1 ms after its time
+		time.Sleep(21 * time.Millisecond) // a key expires 1 ms after its TTL
 	}
 	c.await("the rival has the lock, or the log says why not", func() bool {
 		return len(rival) > 0 || c.log.Count("attempt failed")+c.log.Count("release failed") > 0
@@ -275,21 +273,21 @@ func (p aclPair) givesUp(c *aclCase) {
 	c.awaitCleanup(func(s warlock.Status) bool { return len(s.Waiting) == 0 })
 }
 
-// awaitCleanup waits until a call that did not get the lock has left nothing behind. Otherwise
-// rivals would find the lock busy although nobody holds it.
+// awaitCleanup waits until a failed call has left nothing in Redis. Leftovers
+// would make rivals find the lock busy although nobody holds it.
 func (c *aclCase) awaitCleanup(clean func(warlock.Status) bool) {
 	c.await("the call has left nothing in Redis, or the log says why", func() bool {
 		return c.log.Count("op=cleanup") > 0 || c.everywhere(clean)
 	})
 }
 
-// renews holds the lock for longer than its ttl. A lease that is lost must name the command.
+// renews holds the lock past its TTL. A lost lease must name the denied command.
 func (p aclPair) renews(c *aclCase) {
-	l := c.newLock(p.user, aclShort)
+	l := c.newLock(p.user, aclShortTTL)
 	if c.failed(l.lock(c.ctx)) {
 		return
 	}
-	time.Sleep(aclShort + aclShort/6)
+	time.Sleep(aclShortTTL + aclShortTTL/6)
 	c.servers[0].WaitIdle()
 	held := c.everywhere(func(s warlock.Status) bool { return len(s.Holders) > 0 })
 	lost := c.log.Count("lease lost while") > 0
@@ -301,7 +299,7 @@ func (p aclPair) renews(c *aclCase) {
 		c.failed(err)
 	case errors.Is(err, warlock.ErrLeaseLost):
 		c.checkNames(err.Error())
-	case l.try != nil: // the unlock of LockAll only logs
+	case l.try != nil: // LockAll's unlock returns no error; it only logs
 		c.fatalf("unlock after the lease ran out: %v", err)
 	}
 }
@@ -320,15 +318,15 @@ func (c *aclCase) joins(kind aclKind) {
 	c.failed(l.unlock(c.ctx))
 }
 
-// waitsAhead has a waiter retry while another stands behind it in the queue.
+// waitsAhead makes a waiter poll while another is queued behind it.
 func (c *aclCase) waitsAhead() {
 	c.heldByRival(aclMutex)
-	done := c.queue(c.ctx, c.newLock(aclMutex, aclShort))
+	done := c.queue(c.ctx, c.newLock(aclMutex, aclShortTTL))
 	if !c.checkStillWaits(done) {
 		return
 	}
 	c.queue(c.ctx, c.newRival(aclMutex))
-	time.Sleep(aclShort * 2 / 3) // it retries twice
+	time.Sleep(aclShortTTL * 2 / 3) // it polls twice
 	c.servers[0].WaitIdle()
 	c.checkStillWaits(done)
 }
@@ -340,30 +338,30 @@ func (c *aclCase) extendsLease() {
 	}
 }
 
-// readAndAwaited has a rival read, and another wait to write.
-func (c *aclCase) readAndAwaited() {
+// readerAndWaiter sets up one rival that reads and one that waits to write.
+func (c *aclCase) readerAndWaiter() {
 	c.heldByRival(aclReader)
 	c.queue(c.ctx, c.newRival(aclMutex))
 }
 
-func (c *aclCase) checkReadAndAwaited(s warlock.Status) {
+func (c *aclCase) checkReaderAndWaiter(s warlock.Status) {
 	if s.Mode != warlock.ModeRead || len(s.Holders) != 1 || len(s.Waiting) != 1 {
 		c.fatalf("got %+v, want one reader and one waiter", s)
 	}
 }
 
 func (c *aclCase) inspects() {
-	c.readAndAwaited()
+	c.readerAndWaiter()
 	if status, err := warlock.Inspect(c.ctx, c.clients[0], c.key); !c.failed(err) {
-		c.checkReadAndAwaited(status)
+		c.checkReaderAndWaiter(status)
 	}
 }
 
 func (c *aclCase) lists() {
-	c.readAndAwaited()
+	c.readerAndWaiter()
 	for status, err := range warlock.List(c.ctx, c.clients[0], c.key) {
 		if !c.failed(err) {
-			c.checkReadAndAwaited(status)
+			c.checkReaderAndWaiter(status)
 		}
 		return
 	}

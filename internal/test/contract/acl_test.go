@@ -22,19 +22,19 @@ const aclRoot = "../../.."
 // An aclSetup is a deployment of Redis and the scenarios that run on it.
 type aclSetup struct {
 	name    string
-	args    []string // of the first server
-	rows    []string // of the table in operations.md
+	args    []string // arguments for the first server
+	rows    []string // rows of the ACL table in operations.md that apply
 	prepare func(t *testing.T, first *redistest.Server) []*redistest.Server
 	connect func(t *testing.T, s *redistest.Server, user, password string) redis.UniversalClient
 
 	all  []aclScenario // run with the complete ACL
-	some []aclScenario // run without each command
+	some []aclScenario // run once for each removed command
 
-	remove []string // the commands to remove, one at a time; nil: all
-	needed []string // those whose denial must be reported; nil: all but aclOptional
+	remove []string // commands to remove one at a time, or nil for all
+	needed []string // denials that must be reported; defaults to all but aclOptional
 }
 
-// aclOptional lists what locks on one server silently do without.
+// aclOptional lists commands whose denial a single-server lock tolerates silently.
 var aclOptional = []string{"pubsub|numsub", "cluster|info"}
 
 var aclSetups = []aclSetup{{
@@ -47,7 +47,7 @@ var aclSetups = []aclSetup{{
 	prepare: prepareACLCluster, connect: connectACLCluster,
 	all:  slices.Concat(aclScenariosOf(aclPairs[:3]...), aclByKey),
 	some: slices.Concat(aclScenariosOf(aclPairs[0], aclPairs[2]), aclByKey),
-	remove: []string{ // the scripts are those of one server
+	remove: []string{ // the "server" setup covers the commands in scripts
 		"evalsha", "eval", "set", "subscribe", "client|setname", "scan",
 		"cluster|info", "cluster|shards", "cluster|slots", "command", "readonly", "ping",
 	},
@@ -59,7 +59,7 @@ var aclSetups = []aclSetup{{
 	needed: []string{"info"},
 }}
 
-// The ACL in operations.md allows all that locks do.
+// The ACL in operations.md allows every command that locks use.
 func TestDocumentedACLSuffices(t *testing.T) {
 	eachACLSetup(t, func(t *testing.T, setup aclSetup, servers []*redistest.Server) {
 		c := setup.newCase(t, servers, "")
@@ -68,8 +68,8 @@ func TestDocumentedACLSuffices(t *testing.T) {
 	})
 }
 
-// With any one command removed from the ACL in operations.md, each call either works or
-// reports that command. systemtest has the commands that matter only with several nodes.
+// With any one command removed from the ACL in operations.md, each call either
+// works or names that command. systemtest covers commands that need several nodes.
 func TestDeniedCommandsAreNamed(t *testing.T) {
 	eachACLSetup(t, func(t *testing.T, setup aclSetup, servers []*redistest.Server) {
 		for _, denied := range aclCommands(locktest.DocumentedACL(t, aclRoot, setup.rows...)) {
@@ -100,7 +100,7 @@ func eachACLSetup(t *testing.T, test func(*testing.T, aclSetup, []*redistest.Ser
 	}
 }
 
-// The error of a user without permissions lists the commands of the ACL in operations.md.
+// The error for a user without permissions lists the same commands as operations.md.
 func TestErrorListsTheDocumentedCommands(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		locktest.SetUser(s, "on", ">"+locktest.Password, "-@all")
@@ -140,7 +140,7 @@ func (s aclSetup) needs(command string) bool {
 	return slices.Contains(s.needed, command)
 }
 
-// newCase creates the documented user, without the command denied, and connects.
+// newCase creates the documented user, minus the denied command, and connects.
 func (s aclSetup) newCase(t *testing.T, servers []*redistest.Server, denied string) *aclCase {
 	rules := locktest.DocumentedACL(t, aclRoot, s.rows...)
 	rules = slices.DeleteFunc(rules, func(rule string) bool { return rule == "+"+denied })
@@ -167,7 +167,7 @@ func prepareACLCluster(_ *testing.T, s *redistest.Server) []*redistest.Server {
 
 func prepareACLQuorum(t *testing.T, s *redistest.Server) []*redistest.Server {
 	servers := []*redistest.Server{s, redistest.StartInBubble(t), redistest.StartInBubble(t)}
-	time.Sleep(2 * locktest.LongTTL) // a new server does not vote for a ttl
+	time.Sleep(2 * locktest.LongTTL) // a new server does not vote for one TTL
 	return servers
 }
 
@@ -190,21 +190,21 @@ func connectACLCluster(
 	})
 }
 
-// An aclCase runs scenarios as one user. They share clients, because warlock classifies a
-// denial by what a client was allowed earlier.
+// An aclCase runs scenarios as one user. The scenarios share clients, because
+// warlock classifies a denial by what the client was allowed to do earlier.
 type aclCase struct {
 	t            *testing.T
 	servers      []*redistest.Server
-	clients      []redis.UniversalClient // of the user, one for each server
-	admins       []redis.UniversalClient // may do everything
-	denied       string                  // the command, as ACLs write it; "": none
+	clients      []redis.UniversalClient // the restricted user, one client per server
+	admins       []redis.UniversalClient // clients with full permissions
+	denied       string                  // denied command in ACL syntax, or "" if none
 	everReported bool
 
-	// Each scenario has its own:
+	// Reset for each scenario:
 	name     string
 	ctx      context.Context
 	key      string
-	log      *redistest.Log // of the user's locks
+	log      *redistest.Log // output of the user's locks
 	reported bool           // an error or a log line has named the command
 }
 
@@ -223,7 +223,7 @@ func (c *aclCase) run(scenarios []aclScenario) {
 	}
 }
 
-// close ends the retries of denied releases.
+// close closes the clients, which stops the retries of denied releases.
 func (c *aclCase) close() {
 	for _, client := range slices.Concat(c.clients, c.admins) {
 		c.must(client.Close())
@@ -236,8 +236,7 @@ func (c *aclCase) fatalf(format string, args ...any) {
 	c.t.Fatalf("%s: %s", c.name, fmt.Sprintf(format, args...))
 }
 
-// checkNothingDenied fails the test if a server has denied anything but optional parts of
-// go-redis's handshake.
+// checkNothingDenied allows denials only of go-redis's optional handshake commands.
 func (c *aclCase) checkNothingDenied() {
 	for _, server := range c.servers {
 		entries, err := server.Admin.ACLLog(c.t.Context(), 100).Result()
@@ -251,7 +250,7 @@ func (c *aclCase) checkNothingDenied() {
 	}
 }
 
-// aclBlamed matches each place in which a message says that a command is denied.
+// aclBlamed matches the phrases with which a message names a denied command.
 var aclBlamed = regexp.MustCompile(
 	`run the '(\w+)|\(command ([A-Z]+)\)|allow the user ([A-Z]+)|([A-Z]+) in a script`)
 
@@ -269,24 +268,24 @@ func (c *aclCase) checkNames(text string) {
 		}
 	}
 	if strings.Contains(text, "accepted before") {
-		c.fatalf("takes the denial for a temporary one: %s", text)
+		c.fatalf("treats the denial as transient: %s", text)
 	}
 	c.reported, c.everReported = true, true
 }
 
-// failed reports whether a call of the user has failed. It fails the test unless the error
-// names the denied command and claims nothing else.
+// failed reports whether err, returned to the user, is non-nil. It fails the
+// test unless the error names the denied command and claims no other cause.
 func (c *aclCase) failed(err error) bool {
 	c.t.Helper()
 	if err == nil {
 		return false
 	}
-	for _, untrue := range []error{
+	for _, wrongCause := range []error{
 		warlock.ErrUnavailable, warlock.ErrNotAcquired, warlock.ErrNotHeld, warlock.ErrLeaseLost,
 		warlock.ErrNotDurable, context.DeadlineExceeded,
 	} {
-		if errors.Is(err, untrue) {
-			c.fatalf("the error is %q: %v", untrue, err)
+		if errors.Is(err, wrongCause) {
+			c.fatalf("the error is %q: %v", wrongCause, err)
 		}
 	}
 	if errors.As(err, new(*warlock.BusyError)) {
@@ -296,7 +295,7 @@ func (c *aclCase) failed(err error) bool {
 	return true
 }
 
-// must fails the test if a call of an administrator has failed.
+// must fails the test if a call with full permissions returned an error.
 func (c *aclCase) must(err error) {
 	c.t.Helper()
 	if err != nil {
@@ -304,8 +303,8 @@ func (c *aclCase) must(err error) {
 	}
 }
 
-// await fails the test unless cond holds at once. A denial may cost a waiter its notification,
-// and then the waiter retries within 4 s.
+// await fails the test unless cond holds at once, or within 4 s if a command is
+// denied: a waiter may then miss its notification and have to poll.
 func (c *aclCase) await(what string, cond func() bool) {
 	c.t.Helper()
 	var limit time.Duration

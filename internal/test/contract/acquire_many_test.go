@@ -17,8 +17,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// scale returns how many Locks a test of scale takes. miniredis is slow at scripts.
-func scale() int {
+// lockCount is the size of the scale tests. miniredis runs scripts slowly.
+func lockCount() int {
 	if testing.Short() || !onServer {
 		return 500
 	}
@@ -44,26 +44,26 @@ func acquireAll(t *testing.T, client *redis.Client, n int, opts ...warlock.Optio
 	return locks
 }
 
-// Held Locks need no goroutines, are renewed in batches, and share the lines of the log.
+// Held Locks need no goroutines, are renewed in batches and share a log rate limit.
 func TestManyLocksAreHeld(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n, log, line := scale(), new(redistest.Log), new(redistest.Link)
-		client, before := line.Client(s, failFast), runtime.NumGoroutine()
+		n, log, link := lockCount(), new(redistest.Log), new(redistest.Link)
+		client, before := link.Client(s, failFast), runtime.NumGoroutine()
 		locks := acquireAll(t, client, n, warlock.WithLogger(log.Logger()))
 		trips := locktest.CountTrips(client)
 		time.Sleep(acquireTTL/3 + batchDelay)
 		s.WaitIdle()
-		const spread = int(acquireTTL / 12 / batchDelay) // batches that the timer sends
+		const spread = int(acquireTTL / 12 / batchDelay) // number of timer-triggered batches
 		if got, most := int(trips.Load()), 2*(n/64+spread); got == 0 || got > most {
 			t.Errorf("%d renewals took %d round trips, want at most %d", n, got, most)
 		}
 		if more := runtime.NumGoroutine() - before; more > 100 { // miniredis has one per connection
 			t.Errorf("%d locks keep %d goroutines", n, more)
 		}
-		line.Down()
+		link.Down()
 		time.Sleep(acquireTTL / 2)
-		line.Up()
+		link.Up()
 		time.Sleep(acquireTTL / 2)
 		for _, l := range locks {
 			if err := context.Cause(l.Context()); err != nil {
@@ -76,17 +76,17 @@ func TestManyLocksAreHeld(t *testing.T) {
 	})
 }
 
-// Calls that wait for a server that hangs, or behind one holder, share the lines of the log too.
+// Many calls that wait for an unresponsive server or one holder log each warning once.
 func TestManyAcquiresWait(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		log, line := new(redistest.Log), new(redistest.Link)
-		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
+		log, link := new(redistest.Log), new(redistest.Link)
+		client := link.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
 		s.Do("SET", locktest.Key, strangerID)
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		logger := warlock.WithLogger(log.Logger())
-		line.Freeze()
+		link.Freeze()
 		for range 50 {
 			group.Go(func() {
 				_, err := warlock.Acquire(ctx, client, locktest.Key, acquireTTL, logger)
@@ -96,21 +96,20 @@ func TestManyAcquiresWait(t *testing.T) {
 			})
 		}
 		time.Sleep(acquireTTL / 2)
-		line.Thaw()
+		link.Thaw()
 		time.Sleep(acquireTTL)
 		if log.Count("is not responding") != 1 || log.Count("longer than the TTL") != 1 {
-			t.Errorf("want one line for the silence and one for the long wait:\n%s", log)
+			t.Errorf("want one line for the outage and one for the long wait:\n%s", log)
 		}
 		cancel()
 		group.Wait()
 	})
 }
 
-// Locks that are left to expire log nothing and leave nothing in the process, although the
-// client stays in use.
+// Expired Locks log nothing and are garbage collected while the client stays in use.
 func TestPromiseNothingIsLeftOfExpiredLocks(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n, log, client := scale(), new(redistest.Log), s.Client()
+		n, log, client := lockCount(), new(redistest.Log), s.Client()
 		var observers []weak.Pointer[locktest.Recorder] // each is reachable from one Lock
 		for _, key := range numberedIDs(n) {
 			events := new(locktest.Recorder)

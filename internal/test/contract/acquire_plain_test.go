@@ -11,7 +11,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// The rows of Acquire and TryAcquire in the matrix of plain use. The last release lacks them.
+// init adds plain-use matrix rows for calls that the last release lacks.
 func init() {
 	plainCalls = slices.Concat(plainCalls,
 		acquireCalls("Acquire()"),
@@ -23,8 +23,8 @@ type acquireFunc func(
 	context.Context, redis.UniversalClient, string, time.Duration, ...warlock.Option,
 ) (*warlock.Lock, error)
 
-// acquireCalls returns the rows of one mode. Its option stays out of plainCall.opts, which
-// also go to constructors.
+// acquireCalls returns the matrix rows for one mode. The mode option is kept
+// out of plainCall.opts, because those are also passed to constructors.
 func acquireCalls(name string, mode ...warlock.Option) []plainCall {
 	with := func(acquire acquireFunc) func(context.Context, plainLocks, func()) error {
 		return func(ctx context.Context, p plainLocks, use func()) error {

@@ -18,7 +18,7 @@ import (
 
 const acquireTTL = 3 * time.Second
 
-// eachMode runs test in a bubble with the options of each mode of Acquire.
+// eachMode runs test in a bubble for each mode of Acquire.
 func eachMode(t *testing.T, test func(*testing.T, *redistest.Server, ...warlock.Option)) {
 	for name, mode := range map[string][]warlock.Option{
 		"exclusive": nil, "shared": {warlock.WithShared()}, "limit": {warlock.WithLimit(1)},
@@ -38,7 +38,6 @@ func mustAcquire(t *testing.T, client redis.UniversalClient, opts ...warlock.Opt
 	return l
 }
 
-// wantRelease releases l, and fails the test unless that returns want.
 func wantRelease(t *testing.T, l *warlock.Lock, want error) {
 	t.Helper()
 	if err := l.Release(t.Context()); !errors.Is(err, want) {
@@ -46,7 +45,7 @@ func wantRelease(t *testing.T, l *warlock.Lock, want error) {
 	}
 }
 
-// The context bounds the wait and not the hold. Release works after the context has ended.
+// The context bounds the wait, not the hold. Release works with a canceled context.
 func TestAcquireHoldsUntilRelease(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -93,8 +92,8 @@ func TestReleaseTwice(t *testing.T) {
 	})
 }
 
-// A Lock whose lease was lost says so, and leaves the next holder alone.
-func TestAcquiredLockIsLost(t *testing.T) {
+// Release reports a lost lease and leaves the next holder's lock intact.
+func TestAcquireLosesLease(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
 		log, events := new(redistest.Log), new(locktest.Recorder)
 		l := mustAcquire(t, s.Client(),
@@ -112,15 +111,15 @@ func TestAcquiredLockIsLost(t *testing.T) {
 	})
 }
 
-// TryAcquire names the holder. Of a semaphore it also says how full that is.
+// TryAcquire's error names the holder and, for a semaphore, the permits in use.
 func TestTryAcquireIsBusy(t *testing.T) {
 	type options = []warlock.Option
 	limit := func(n int) options { return options{warlock.WithLimit(n)} }
 	shared := options{warlock.WithShared()}
 	const prefix = `warlock: lock not acquired (`
 	for want, c := range map[string]struct {
-		holders     int
-		held, tries options
+		holders       int
+		held, attempt options
 	}{
 		`lock "invoice:42"): held by web-3`:                               {1, nil, shared},
 		`acquire "invoice:42"): held by web-3`:                            {2, shared, limit(5)},
@@ -135,7 +134,7 @@ func TestTryAcquireIsBusy(t *testing.T) {
 			client := s.Client()
 			scripts := redistest.CountScripts(client)
 			l, err := warlock.TryAcquire(t.Context(), client, locktest.Key, acquireTTL,
-				append(c.tries, warlock.WithRetry(3, time.Second))...)
+				append(c.attempt, warlock.WithRetry(3, time.Second))...)
 			busy, ok := errors.AsType[*warlock.BusyError](err)
 			if l != nil || !errors.Is(err, warlock.ErrNotAcquired) || !ok || busy.Owner != "web-3" {
 				t.Errorf("TryAcquire: %v, %v", l, err)
@@ -147,7 +146,7 @@ func TestTryAcquireIsBusy(t *testing.T) {
 	}
 }
 
-// A permit is free, but a writer is ahead in the queue.
+// TryAcquire does not take a free permit ahead of a queued writer.
 func TestTryAcquireBehindAWaiter(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		mustAcquire(t, s.Client(), warlock.WithLimit(5))
@@ -158,7 +157,7 @@ func TestTryAcquireBehindAWaiter(t *testing.T) {
 	})
 }
 
-// Acquire shares a key with the types, and queues with them in order of arrival.
+// Acquire shares a key and its FIFO queue with Semaphore and RWMutex.
 func TestAcquireSharesKeys(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -190,7 +189,7 @@ func TestAcquireSharesKeys(t *testing.T) {
 	})
 }
 
-// Bad arguments are errors, and nothing is sent.
+// Bad arguments return errors and send nothing to Redis.
 func TestAcquireRejectsArguments(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -198,11 +197,11 @@ func TestAcquireRejectsArguments(t *testing.T) {
 		type options = []warlock.Option
 		ok, two := time.Second, warlock.WithLimit(2)
 		for _, c := range []struct {
-			client redis.UniversalClient
-			key    string
-			ttl    time.Duration
-			opts   options
-			says   string
+			client   redis.UniversalClient
+			key      string
+			ttl      time.Duration
+			opts     options
+			wantText string
 		}{
 			{client, "", 0, nil, "unusable key: the key is empty"},
 			{client, "job {}", ok, nil, "unusable key: the braces"},
@@ -217,29 +216,29 @@ func TestAcquireRejectsArguments(t *testing.T) {
 			{client, "k", ok, options{warlock.WithRetention(ok)}, "use a Mutex or a Keyed"},
 			{wrapped{client}, "k", ok, options{warlock.WithReplicas(1)}, "WithReplicas"},
 		} {
-			_, tried := warlock.TryAcquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
+			_, tryErr := warlock.TryAcquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
 			l, err := warlock.Acquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
-			locktest.Contains(t, fmt.Sprint(err), "warlock: ", c.says)
-			if l != nil || fmt.Sprint(tried) != fmt.Sprint(err) ||
+			locktest.Contains(t, fmt.Sprint(err), "warlock: ", c.wantText)
+			if l != nil || fmt.Sprint(tryErr) != fmt.Sprint(err) ||
 				errors.Is(err, warlock.ErrUnavailable) ||
 				errors.Is(err, warlock.ErrBadKey) != (c.key != "k") {
-				t.Errorf("%s: Acquire: %v, %v; TryAcquire: %v", c.says, l, err, tried)
+				t.Errorf("%s: Acquire: %v, %v; TryAcquire: %v", c.wantText, l, err, tryErr)
 			}
 		}
 		var none context.Context
 		if _, err := warlock.Acquire(none, client, "k", ok); err == nil || scripts.Load() != 0 {
 			t.Errorf("with a nil Context: %v; %d scripts were sent", err, scripts.Load())
 		}
-		said := locktest.PanicText(func() { (*warlock.Lock)(nil).ID() })
-		locktest.Contains(t, said, "check the error")
+		panicText := locktest.PanicText(func() { (*warlock.Lock)(nil).ID() })
+		locktest.Contains(t, panicText, "check the error")
 	})
 }
 
-func TestConstructorsRejectOptionsOfAcquire(t *testing.T) {
+func TestConstructorsRejectAcquireOptions(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		three := []redis.UniversalClient{c, s.Client(), s.Client()}
-		for right, opt := range map[string]warlock.Option{
+		for advice, opt := range map[string]warlock.Option{
 			"use NewSemaphore": warlock.WithLimit(2), "use NewRWMutex": warlock.WithShared(),
 		} {
 			for _, construct := range []func(){
@@ -250,7 +249,7 @@ func TestConstructorsRejectOptionsOfAcquire(t *testing.T) {
 				func() { warlock.NewQuorumMutex(three, "k", time.Second, opt) },
 				func() { warlock.NewQuorumKeyed(three, "k", time.Second, opt) },
 			} {
-				locktest.Contains(t, locktest.PanicText(construct), "only for Acquire", right)
+				locktest.Contains(t, locktest.PanicText(construct), "only for Acquire", advice)
 			}
 		}
 	})
@@ -285,8 +284,8 @@ func TestAcquireWithOptions(t *testing.T) {
 	})
 }
 
-// Without renewal, it is normal that a Lock expires, or that another process releases or
-// extends it by its ID.
+// Without renewal, a Lock may expire, or be released or extended by ID from
+// another process. None of these is logged or observed as a loss.
 func TestLockIsLeftToExpire(t *testing.T) {
 	byID := map[string]func(context.Context, *redis.Client, string) error{
 		"dropped": func(context.Context, *redis.Client, string) error { return nil },
@@ -323,25 +322,25 @@ func TestLockIsLeftToExpire(t *testing.T) {
 	})
 }
 
-// A client that Redis has accepted before waits while its password is rotated, even if no lock
-// of it has existed in between.
+// A client that Redis has accepted before waits out a password rotation, even
+// if all its earlier locks have been garbage collected.
 func TestAcquireWhileAPasswordIsRotated(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		client := line.Client(s)
+		link := new(redistest.Link)
+		client := link.Client(s)
 		wantRelease(t, mustAcquire(t, client), nil)
 		time.Sleep(time.Minute)
 		runtime.GC()
-		line.SetError("WRONGPASS invalid username-password pair or user is disabled.")
+		link.SetError("WRONGPASS invalid username-password pair or user is disabled.")
 		waiter := locktest.Begin(t, useAcquire(client).once)
 		time.Sleep(time.Second)
 		waiter.Blocked()
-		line.SetError("")
+		link.SetError("")
 		waiter.SucceedsAfter(0, acquireTTL/3)
 	})
 }
 
-// Only its expiry is normal. A Lock without renewal that finds its key deleted was lost.
+// A Lock without renewal still reports a loss if its key is deleted before it expires.
 func TestLockWithoutRenewalIsLost(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		events := new(locktest.Recorder)

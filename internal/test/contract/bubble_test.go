@@ -17,31 +17,32 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Users test their own code in bubbles of testing/synctest. A channel or a
-// timer belongs to the bubble that made it, and its use in another is a fatal
-// error. So the library must keep none of them in a package variable.
+// Users test their code in testing/synctest bubbles. Using a channel or timer
+// outside the bubble that created it is a fatal error, so the library must not
+// keep any in a package variable.
 
-// Two bubbles in turn may each have requests that go to Redis in batches, and
-// waiters that are woken through a mailbox.
-func TestBubblesInTurn(t *testing.T) {
+// Batching and notifications work in two consecutive bubbles.
+func TestConsecutiveBubbles(t *testing.T) {
 	for range 2 {
 		synctest.Test(t, func(t *testing.T) {
 			r := bubble.Start()
 			defer r.Close()
-			inside := 0 // guarded by the id "shared"
+			inside := 0 // guarded by the ID "shared"
 			var group sync.WaitGroup
 			for range 2 {
 				client := r.Client()
 				defer client.Close()
 				var batches atomic.Int64
-				client.AddHook(redistest.Hook{Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-					if redistest.IsScript(cmds[0]) { // and not a connection that begins
+				client.AddHook(redistest.Hook{Pipeline: func(ctx context.Context, cmds []redis.Cmder,
+					next redis.ProcessPipelineHook) error {
+					if redistest.IsScript(cmds[0]) { // not a connection handshake
 						batches.Add(1)
 					}
 					return next(ctx, cmds)
 				}})
 				k := warlock.NewKeyed(client, locktest.Prefix, time.Minute)
-				unlock, err := k.LockAll(t.Context(), fmt.Sprint("x", client), fmt.Sprint("y", client)) // in a batch, however few cores there are
+				// LockAll sends a batch regardless of the number of cores.
+				unlock, err := k.LockAll(t.Context(), fmt.Sprint("x", client), fmt.Sprint("y", client))
 				if err != nil {
 					t.Error(err)
 					return
@@ -49,7 +50,7 @@ func TestBubblesInTurn(t *testing.T) {
 				unlock()
 				defer func() {
 					if batches.Load() == 0 {
-						t.Error("no request went in a batch: the test shows nothing")
+						t.Error("no request was batched, so the test proves nothing")
 					}
 					locktest.AssertUnused(t, k)
 				}()
@@ -62,16 +63,16 @@ func TestBubblesInTurn(t *testing.T) {
 						}
 						k.Lock("shared")
 						if inside++; inside != 1 {
-							t.Error("two goroutines hold one id")
+							t.Error("two goroutines hold one ID")
 						}
-						time.Sleep(time.Millisecond) // of the bubble's time
+						time.Sleep(time.Millisecond) // virtual time
 						inside--
 						k.Unlock("shared")
 					})
 				}
 			}
 			group.Wait()
-			time.Sleep(2 * time.Second) // a mailbox stays open for a second after its last waiter
+			time.Sleep(2 * time.Second) // a subscriber stops a second after its last waiter
 		})
 	}
 }

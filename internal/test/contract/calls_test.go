@@ -17,10 +17,10 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// TryDo runs its function under the lock, or says that it did not.
+// TryDo runs its function under the lock, or reports that it did not run it.
 func TestTryDo(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f, other := newFace(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f, other := newLocker(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		failed := errors.New("the invoice is paid")
 		work := func(ctx context.Context) error {
 			if warlock.LeaseFrom(ctx) == nil || !holds(s, f) {
@@ -29,27 +29,28 @@ func TestTryDo(t *testing.T) {
 			return failed
 		}
 		if ran, err := f.TryDo(locktest.Context(t), work); !ran || err != failed {
-			t.Errorf("of a free lock: %v, %v, want true and the function's error as it is", ran, err)
+			t.Errorf("free lock: %v, %v, want true and the function's error", ran, err)
 		}
 		f.AssertUnused(t)
 		locktest.AssertOnlyFences(t, s)
 		locktest.Lock(t, other)
 		if ran, err := f.TryDo(locktest.Context(t),
 			func(context.Context) error { panic("it runs") }); ran || err != nil {
-			t.Errorf("of a taken lock: %v, %v, want false and no error", ran, err)
+			t.Errorf("busy lock: %v, %v, want false and no error", ran, err)
 		}
 		locktest.Unlock(t, other)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		if ran, err := f.TryDo(ended, nil); ran || !errors.Is(err, context.Canceled) {
-			t.Errorf("with an ended context: %v, %v", ran, err)
+			t.Errorf("with a canceled context: %v, %v", ran, err)
 		}
 		f.AssertUnused(t)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// The context carries the lease of its own goroutine, and of no other.
+// LeaseFrom returns the lease of the innermost Do, or nil outside one. The
+// methods of a nil Lease panic with a clear message.
 func TestLeaseFrom(t *testing.T) {
 	if l := warlock.LeaseFrom(t.Context()); l != nil {
 		t.Errorf("a context without a lease has %v", l)
@@ -82,17 +83,16 @@ func TestLeaseFrom(t *testing.T) {
 	})
 }
 
-// Calls that are cancelled while their requests wait to be sent are no trouble with
-// Redis. The log does not speak of them.
-func TestCancelledCallsAreNotLogged(t *testing.T) {
+// Canceling calls whose requests are still queued logs no Redis failure.
+func TestCanceledCallsAreNotLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, log := s.Client(), new(redistest.Log)
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, warlock.WithLogger(log.Logger()))
-		k.Lock("0") // the client's last command was answered
+		k.Lock("0") // so that the client's last command succeeded
 		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(100 * time.Millisecond) }))
 		ctx, cancel := context.WithCancel(t.Context())
 		var calls sync.WaitGroup
-		for id := range 20 { // more than go at once
+		for id := range 20 { // more than are sent at once
 			calls.Go(func() {
 				if k.LockContext(ctx, fmt.Sprint(id+1)) == nil {
 					k.Unlock(fmt.Sprint(id + 1))
@@ -104,14 +104,13 @@ func TestCancelledCallsAreNotLogged(t *testing.T) {
 		calls.Wait()
 		k.Unlock("0")
 		if text := log.String(); text != "" {
-			t.Errorf("the log says: %s", text)
+			t.Errorf("unexpected log output: %s", text)
 		}
 	})
 }
 
-// A context may end at the instant at which the next try is due. The error still says what
-// the last try found.
-func TestEndOfTheContextBetweenTries(t *testing.T) {
+// If the context ends just as a retry is due, the error still has the last result.
+func TestContextEndsBetweenAttempts(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const pause = 100 * time.Millisecond
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
@@ -121,7 +120,7 @@ func TestEndOfTheContextBetweenTries(t *testing.T) {
 				return errors.New("READONLY You can't write against a read only replica.")
 			},
 		})
-		for range 20 { // which of the two comes first is chance
+		for range 20 { // the order of the two events is random
 			for client, want := range map[*redis.Client]string{s.Client(): "held by", readOnly: "READONLY"} {
 				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetry(5, pause))
 				ctx, cancel := context.WithTimeout(t.Context(), pause)

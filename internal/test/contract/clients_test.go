@@ -19,19 +19,19 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests use clients with hooks that rewrite keys, and wrapped clients.
-// systemtest has the same for Sentinel and Cluster.
+// These tests use wrapped clients and hooks that rewrite keys. systemtest
+// covers the same for Sentinel and Cluster.
 
 const app = "app:"
 
 type wrapped struct{ redis.UniversalClient }
 
-// A hook that adds a prefix, or a wrapper, changes no answer in the matrix of plain use. The
-// hook takes each call through each state, and the wrapper two of them.
-func TestPlainUseOfOtherClients(t *testing.T) {
+// Neither a key prefix hook nor a wrapper changes a result in the plain-use
+// matrix. The hook is tested with every call, the wrapper with two.
+func TestPlainUseWithCustomClients(t *testing.T) {
 	redistest.SkipIfShort(t)
 	if os.Getenv("WARLOCK_REDIS_SERVER") != "" {
-		t.Skip("what clients do with keys is the same on each server")
+		t.Skip("key rewriting does not depend on the server")
 	}
 	text, err := os.ReadFile("testdata/plain.txt")
 	if err != nil {
@@ -87,22 +87,21 @@ func prefixedOnce(t *testing.T, s *redistest.Server) {
 	}
 }
 
-// An answer is an error that a server replied.
-type answer string
+type redisReplyError string
 
-func (a answer) Error() string { return string(a) }
-func (answer) RedisError()     {}
+func (a redisReplyError) Error() string { return string(a) }
+func (redisReplyError) RedisError()     {}
 
-// Whatever makes the library send a command again, the hook adds its prefix once.
-func TestCommandsThatAreSentAgainHaveOnePrefix(t *testing.T) {
+// A command that the library resends, for any reason, is prefixed only once.
+func TestResentCommandsArePrefixedOnce(t *testing.T) {
 	ids := make([]string, 20)
 	for i := range ids {
 		ids[i] = fmt.Sprint(i)
 	}
 	for _, failure := range []error{
-		answer("READONLY You can't write against a read only replica."),
-		answer("LOADING Redis is loading the dataset in memory"),
-		answer("NOSCRIPT No matching script."),
+		redisReplyError("READONLY You can't write against a read only replica."),
+		redisReplyError("LOADING Redis is loading the dataset in memory"),
+		redisReplyError("NOSCRIPT No matching script."),
 		os.ErrDeadlineExceeded,
 	} {
 		t.Run(strings.Fields(failure.Error())[0], func(t *testing.T) {
@@ -167,11 +166,11 @@ func failingBatch(fails *atomic.Bool, failure error) redistest.Hook {
 	}
 }
 
-// While the program has all connections of its client, leases are renewed and released.
-func TestExhaustedPoolOfOtherClients(t *testing.T) {
+// Leases are renewed and released while the application has exhausted the pool.
+func TestExhaustedPoolWithCustomClients(t *testing.T) {
 	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
 		if strings.HasSuffix(t.Name(), "without_pipelines") {
-			t.Skip("only pipelines have connections of their own")
+			t.Skip("only pipelines have a separate pool")
 		}
 		plain := s.Client(func(o *redis.Options) { o.PoolSize = 1 })
 		client := variant(plain, app)
@@ -181,8 +180,8 @@ func TestExhaustedPoolOfOtherClients(t *testing.T) {
 		if err := program.Ping(t.Context()).Err(); err != nil { // takes the connection
 			t.Fatal(err)
 		}
-		for _, face := range locktest.Lockers {
-			f := face(client, time.Second)
+		for _, newLocker := range locktest.Lockers {
+			f := newLocker(client, time.Second)
 			locktest.MustLock(t, f)
 			time.Sleep(3 * time.Second)
 			prefixedOnce(t, s)
@@ -191,8 +190,8 @@ func TestExhaustedPoolOfOtherClients(t *testing.T) {
 	})
 }
 
-// Renewals take an idle connection, if a new one takes longer than a lease lasts.
-func TestRenewalsOfOtherClientsNeedNoNewConnection(t *testing.T) {
+// Renewals reuse an idle connection when dialing takes longer than the TTL.
+func TestCustomClientsRenewWithoutDialing(t *testing.T) {
 	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
 		var dials atomic.Int64
 		client := variant(s.Client(func(o *redis.Options) {
@@ -205,7 +204,7 @@ func TestRenewalsOfOtherClientsNeedNoNewConnection(t *testing.T) {
 		}), app)
 		k, ids := warlock.NewKeyed(client, locktest.Prefix, time.Second), []string{"a", "b", "c"}
 		for _, id := range ids {
-			k.RLock(id) // each reader's renewal is a command of its own
+			k.RLock(id) // each read lease is renewed by a separate command
 		}
 		time.Sleep(10 * time.Second)
 		for _, id := range ids {
@@ -216,25 +215,25 @@ func TestRenewalsOfOtherClientsNeedNoNewConnection(t *testing.T) {
 	})
 }
 
-// List retries its first command on another connection, like any other.
+// List retries its first command, like any other, after a broken connection.
 func TestListAfterABrokenConnection(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		client := line.Client(s)
-		line.BreakFirst(1, redistest.Disconnected)
+		link := new(redistest.Link)
+		client := link.Client(s)
+		link.BreakFirst(1, redistest.Disconnected)
 		for _, err := range warlock.List(t.Context(), client, "*") {
 			t.Error(err)
 		}
 	})
 }
 
-// A message names a lock as the server has it. A grant to an ID that no longer
-// waits is released under that name, and not under one with a second prefix.
+// A notification carries the key as the server stores it. A grant to an ID that
+// no longer waits must be released under that key, without a second prefix.
 func TestOrphanedGrantWithAPrefix(t *testing.T) {
 	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
 		s.Do("SET", app+"other", "another", "PX", 60000)
 		waiter := warlock.NewMutex(variant(s.Client(), app), "other", locktest.LongTTL)
-		go func() { _ = waiter.LockContext(t.Context()) }() // keeps the mailbox open
+		go func() { _ = waiter.LockContext(t.Context()) }() // keeps the subscriber active
 		time.Sleep(time.Second)
 		channel := locktest.Channels(t, s)[0]
 		orphan := strings.TrimPrefix(channel, "warlock:mailbox:") + ":99"
@@ -260,7 +259,7 @@ func TestQuorumWithAPrefix(t *testing.T) {
 		}
 		first, second, ids := process(), process(), []string{"a", "b", "c", "d", "e", "f"}
 		unlock := lockAllOf(t, first, ids)
-		const hold = 1100 * time.Millisecond // longer than the ttl
+		const hold = 1100 * time.Millisecond // longer than the TTL
 		const nextPoll = 4 * time.Second / 3
 		began := time.Now()
 		time.AfterFunc(hold, unlock)
@@ -275,8 +274,8 @@ func TestQuorumWithAPrefix(t *testing.T) {
 	})
 }
 
-// List fails if it cannot know which keys are those of its client.
-func TestListWithKeysThatHaveASuffix(t *testing.T) {
+// List fails if a hook appends to keys, because it cannot tell which keys are its own.
+func TestListWithKeySuffixHook(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		client.AddHook(redistest.Before(func(script redis.Cmder) {

@@ -15,7 +15,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// libraryStack returns the stack of a goroutine that runs the library in a bubble, or "".
+// libraryStack returns the stack of a library goroutine in a bubble, or "" if none.
 func libraryStack() string {
 	library := regexp.MustCompile(`(?m)^github.com/warlock-go/warlock(\.|/internal/)`)
 	helpers := strings.NewReplacer("warlock/internal/test/", "", "warlock/internal/bubble", "")
@@ -28,8 +28,8 @@ func libraryStack() string {
 	return ""
 }
 
-// closeAndCheck closes a client that is subscribed. No goroutine of the library may outlast that
-// by more than the first pause of the subscriber.
+// closeAndCheck closes a subscribed client and checks that the library's
+// goroutines exit within the subscriber's first backoff.
 func closeAndCheck(t *testing.T, s *redistest.Server, client *redis.Client) {
 	t.Helper()
 	s.WaitIdle()
@@ -42,15 +42,15 @@ func closeAndCheck(t *testing.T, s *redistest.Server, client *redis.Client) {
 	time.Sleep(minPoll)
 	s.WaitIdle()
 	if stack := libraryStack(); stack != "" {
-		t.Errorf("a goroutine is left:\n%s", stack)
+		t.Errorf("leaked goroutine:\n%s", stack)
 	}
 }
 
 func TestClientClosedWhileWaiting(t *testing.T) {
-	test := func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker, waiters int) {
+	test := func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker, waiters int) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		client := s.Client()
-		f := newFace(client, locktest.LongTTL)
+		f := newLocker(client, locktest.LongTTL)
 		var waits []<-chan error
 		for range waiters {
 			waits = append(waits, goCall(t.Context(), f.LockContext))
@@ -64,16 +64,16 @@ func TestClientClosedWhileWaiting(t *testing.T) {
 		locktest.Contains(t, locktest.PanicText(f.Lock), "client is closed")
 	}
 	for name, waiters := range map[string]int{"one": 1, "several": 5} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-			test(t, s, newFace, waiters)
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			test(t, s, newLocker, waiters)
 		})
 	}
 }
 
 func TestClientClosedAfterUse(t *testing.T) {
-	forFaces(t, "contended", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	forFaces(t, "contended", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
-		f := newFace(client, locktest.LongTTL)
+		f := newLocker(client, locktest.LongTTL)
 		holder.Lock()
 		locked := goCall(t.Context(), f.LockContext)
 		awaitSleepers(t, s, 1)
@@ -82,9 +82,9 @@ func TestClientClosedAfterUse(t *testing.T) {
 		locktest.MustUnlock(t, f)
 		closeAndCheck(t, s, client)
 	})
-	forFaces(t, "retained", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	forFaces(t, "retained", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
-		f := newFace(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
+		f := newLocker(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		for range 5 {
 			f.Lock()
 			s.WaitIdle()
@@ -97,7 +97,7 @@ func TestClientClosedAfterUse(t *testing.T) {
 	})
 }
 
-// Each way to unlock fails at once with a closed client, and leaves nothing locked in the process.
+// With a closed client, every kind of unlock fails at once and frees the local state.
 func TestClientClosedWhileHeld(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log, client, began := new(redistest.Log), s.Client(), time.Now()

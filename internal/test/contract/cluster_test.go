@@ -19,12 +19,12 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests use a real cluster of one node, or a ClusterClient that is told its servers.
-// systemtest has the clusters whose nodes talk to each other.
+// These tests use a real single-node cluster, or a ClusterClient with a fixed
+// slot map. systemtest covers multi-node clusters.
 
 var clusterNodeArgs = []string{"--cluster-enabled", "yes"}
 
-// serveAllSlots makes a server with clusterNodeArgs a cluster of one node.
+// serveAllSlots turns a server started with clusterNodeArgs into a one-node cluster.
 func serveAllSlots(s *redistest.Server) {
 	s.AddSlots(0, 0)
 	time.Sleep(3 * time.Second) // a new master refuses writes for 2 s
@@ -46,14 +46,14 @@ func clusterClientOf(
 	return client
 }
 
-// splitClient returns a client of two masters, both of which are s. It reaches the one with the
-// lower half of the slots, and so the key "b", over lower. The other has the key "a".
+// splitClient returns a client with two masters, both backed by s. The lower half of
+// the slots, including key "b", goes through lower. Key "a" is in the upper half.
 func splitClient(t *testing.T, s *redistest.Server, lower *redistest.Link) *redis.ClusterClient {
 	return clusterClientOf(t, s, func(o *redis.ClusterOptions) {
 		o.ClusterSlots = func(context.Context) ([]redis.ClusterSlot, error) {
 			return []redis.ClusterSlot{
 				{Start: 0, End: 8191, Nodes: []redis.ClusterNode{{Addr: "frozen"}}},
-				{Start: 8192, End: 16383, Nodes: []redis.ClusterNode{{Addr: "sound"}}},
+				{Start: 8192, End: 16383, Nodes: []redis.ClusterNode{{Addr: "healthy"}}},
 			}, nil
 		}
 		o.NewClient = func(o *redis.Options) *redis.Client {
@@ -65,7 +65,7 @@ func splitClient(t *testing.T, s *redistest.Server, lower *redistest.Link) *redi
 	})
 }
 
-// halfFrozen returns a splitClient whose master of the key "b" does not answer.
+// halfFrozen returns a splitClient whose master for key "b" is not responding.
 func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
 	frozen := new(redistest.Link)
 	frozen.Break(func(int) redistest.Fault { return redistest.Dropped })
@@ -73,7 +73,7 @@ func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
 }
 
 // A waiter retries while its slot is not served.
-func TestClusterDownIsWaitedOut(t *testing.T) {
+func TestClusterDownIsRetried(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		m := warlock.NewMutex(s.Client(locktest.NoRetries), locktest.Key, locktest.LongTTL)
 		_, err := m.TryLockContext(t.Context())
@@ -88,7 +88,7 @@ func TestClusterDownIsWaitedOut(t *testing.T) {
 	}, clusterNodeArgs...)
 }
 
-// A cluster refuses a script that touches more than one slot.
+// Every script touches a single slot; a cluster would reject it otherwise.
 func TestPromiseOneSlotOnACluster(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		serveAllSlots(s)
@@ -109,7 +109,6 @@ func TestPromiseOneSlotOnACluster(t *testing.T) {
 	}, clusterNodeArgs...)
 }
 
-// taggedIDs returns n ids in the slot of tag.
 func taggedIDs(tag string, n int) (ids []string) {
 	for i := range n {
 		ids = append(ids, fmt.Sprintf("{%s}%d", tag, i))
@@ -117,8 +116,8 @@ func taggedIDs(tag string, n int) (ids []string) {
 	return ids
 }
 
-// callAtOnce calls f with each id concurrently, so that the requests are batched. All calls
-// must succeed, in no time.
+// callAtOnce calls f for all ids concurrently, so that the requests are
+// batched. Every call must succeed without virtual time passing.
 func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) error) {
 	t.Helper()
 	var results []<-chan error
@@ -132,8 +131,8 @@ func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) erro
 	}
 }
 
-// What cannot work on a cluster with a prefix fails at once, says why, and locks nothing.
-func TestRefusalsOnAClusterWithAPrefix(t *testing.T) {
+// With a prefix hook on a cluster, untagged keys and WithReplicas fail at once.
+func TestUnsupportedOnClusterWithPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		serveAllSlots(s)
 		replicas := warlock.WithReplicas(1)
@@ -142,13 +141,13 @@ func TestRefusalsOnAClusterWithAPrefix(t *testing.T) {
 			for kind, process := range locktest.Kinds {
 				untagged, _ := process(client, locktest.LongTTL).Lock("42")
 				durable, _ := process(client, locktest.LongTTL, replicas).Lock("{42}")
-				for says, f := range map[string]locktest.Locker{
+				for wantText, f := range map[string]locktest.Locker{
 					"hash tag": untagged, "WithReplicas": durable,
 				} {
 					done := locktest.Go(func() error { return f.LockContext(t.Context()) })
 					err := locktest.Wait(t, done, "LockContext returns")
-					if !strings.Contains(fmt.Sprint(err), says) || errors.Is(err, warlock.ErrUnavailable) {
-						t.Errorf("%s, %s: %v, want a permanent error with %q", name, kind, err, says)
+					if !strings.Contains(fmt.Sprint(err), wantText) || errors.Is(err, warlock.ErrUnavailable) {
+						t.Errorf("%s, %s: %v, want a permanent error with %q", name, kind, err, wantText)
 					}
 				}
 			}
@@ -162,7 +161,7 @@ func TestRefusalsOnAClusterWithAPrefix(t *testing.T) {
 	}, clusterNodeArgs...)
 }
 
-// WithReplicas works with a hook on a Client, and with one on the nodes of a ClusterClient.
+// WithReplicas works with a prefix hook on a Client or on a ClusterClient's nodes.
 func TestReplicasWithAPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		serveAllSlots(s)
@@ -184,27 +183,27 @@ func TestReplicasWithAPrefix(t *testing.T) {
 	}, clusterNodeArgs...)
 }
 
-// While one master is frozen, with renewals in flight, the locks of the other are taken,
-// renewed and released without delay.
-func TestFrozenMasterDelaysNoOther(t *testing.T) {
+// While one master is frozen with renewals in flight, locks on the other master
+// are acquired, renewed and released without delay.
+func TestFrozenMasterDoesNotDelayOtherLocks(t *testing.T) {
 	for _, name := range []string{"hook", "wrapped client with a hook"} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const ttl = 3 * time.Second
-				lower, sound, frozen := new(redistest.Link), taggedIDs("a", 60), taggedIDs("b", 60)
+				lower, healthy, frozen := new(redistest.Link), taggedIDs("a", 60), taggedIDs("b", 60)
 				k := warlock.NewKeyed(redistest.Variants[name](splitClient(t, s, lower), app), "k:", ttl)
-				callAtOnce(t, slices.Concat(frozen, sound[:20]), k.LockContext)
+				callAtOnce(t, slices.Concat(frozen, healthy[:20]), k.LockContext)
 				lower.Freeze()
 				time.Sleep(ttl / 2)
-				callAtOnce(t, sound[20:], k.LockContext)
+				callAtOnce(t, healthy[20:], k.LockContext)
 				time.Sleep(ttl / 3)
 				s.WaitIdle()
-				for _, id := range sound {
+				for _, id := range healthy {
 					if left := s.TTL(app + "k:" + id); left < ttl*2/3 {
 						t.Fatalf("%s has %v left: its renewal is late", id, left)
 					}
 				}
-				callAtOnce(t, sound, k.UnlockContext)
+				callAtOnce(t, healthy, k.UnlockContext)
 				lower.Thaw()
 				callAtOnce(t, frozen, k.UnlockContext)
 			})
@@ -212,9 +211,9 @@ func TestFrozenMasterDelaysNoOther(t *testing.T) {
 	}
 }
 
-// One master of a cluster does not answer, and many waits for its locks have ended. A wait for
-// a lock of another master leaves the queue at once all the same.
-func TestFrozenMasterHoldsUpNoOther(t *testing.T) {
+// Cleanup for many abandoned waits is stuck on a master that is not responding.
+// A wait abandoned on the other master still leaves the queue at once.
+func TestFrozenMasterDoesNotDelayOtherCleanup(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := halfFrozen(t, s)
 		waits := func(key string, within time.Duration) {
@@ -230,10 +229,10 @@ func TestFrozenMasterHoldsUpNoOther(t *testing.T) {
 			group.Go(func() { waits(fmt.Sprintf("{b}%d", i), 100*time.Millisecond) })
 		}
 		group.Wait()
-		time.Sleep(5 * time.Second) // the requests are given up, and the releases begin
+		time.Sleep(5 * time.Second) // the requests time out and the releases begin
 		waits("a", time.Second)
 		if n := s.Do("ZCARD", "warlock:{a}:queue"); n != int64(0) {
-			t.Errorf("%d wait in Redis, want none", n)
+			t.Errorf("%d waiters in the Redis queue, want none", n)
 		}
 	})
 }

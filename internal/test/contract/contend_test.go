@@ -17,8 +17,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Processes are served in order of arrival, at two scripts for each acquisition. One
-// that gives up leaves the queue at once.
+// Processes are served in FIFO order, at two scripts per acquisition. A
+// canceled waiter leaves the queue at once.
 func TestPromiseProcessesAreServedInOrder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 5
@@ -29,15 +29,15 @@ func TestPromiseProcessesAreServedInOrder(t *testing.T) {
 			client.AddHook(redistest.Counting(scripts))
 			mutexes = append(mutexes, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
 		}
-		for round := range 2 { // the first opens the subscriptions
+		for round := range 2 { // the first round sets up the subscriptions
 			locktest.Lock(t, holder)
 			scripts.Store(0)
-			impatient := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
+			canceled := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
 			var waiters []*locktest.Pending
 			for _, m := range mutexes {
 				waiters = append(waiters, locktest.Begin(t, m.LockContext))
 			}
-			impatient.Cancel()
+			canceled.Cancel()
 			locktest.WaitQueued(t, s, n)
 			locktest.Unlock(t, holder)
 			for i, m := range mutexes {
@@ -52,24 +52,24 @@ func TestPromiseProcessesAreServedInOrder(t *testing.T) {
 	})
 }
 
-// A caller is a client that does something before it subscribes.
-type caller struct {
+// A subscribeHook is a client that runs a function before each Subscribe.
+type subscribeHook struct {
 	redis.UniversalClient
 	before func()
 }
 
-func (c caller) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+func (c subscribeHook) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
 	c.before()
 	return c.UniversalClient.Subscribe(ctx, channels...)
 }
 
-// A release between the try and the subscription is not missed.
+// A release between the first attempt and the subscription is not missed.
 func TestReleaseBeforeTheSubscription(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		subscribes, released := make(chan struct{}), make(chan struct{})
-		m := warlock.NewMutex(&caller{s.Client(), sync.OnceFunc(func() {
+		m := warlock.NewMutex(&subscribeHook{s.Client(), sync.OnceFunc(func() {
 			close(subscribes)
 			<-released
 		})}, locktest.Key, locktest.LongTTL)
@@ -84,9 +84,9 @@ func TestReleaseBeforeTheSubscription(t *testing.T) {
 	})
 }
 
-// waitBehindStranger starts m.LockContext behind a holder that is in no process of the
-// test. It returns a count of the scripts that m sends from then on.
-func waitBehindStranger(
+// waitBehindStranger starts m.LockContext behind a holder that exists only as a
+// key in Redis. scripts counts the scripts that m sends from then on.
+func waitBehindForeignHolder(
 	t *testing.T, s *redistest.Server,
 ) (m *warlock.Mutex, waiter *locktest.Pending, scripts *atomic.Int64) {
 	client := s.Client()
@@ -99,10 +99,10 @@ func waitBehindStranger(
 // strangerID has the form of the library's lease IDs, so waiters expect to be notified.
 const strangerID = "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a:1"
 
-// A lease that a message grants counts from the waiter's last request.
-func TestPromiseTheHolderKnowsSinceWhenItWasGranted(t *testing.T) {
+// A lease granted by notification counts from the waiter's last request.
+func TestPromiseDeadlineCountsFromLastRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m, waiter, _ := waitBehindStranger(t, s)
+		m, waiter, _ := waitBehindForeignHolder(t, s)
 		want := time.Now().Add(locktest.LongTTL - lease.Margin(locktest.LongTTL))
 		time.Sleep(3 * time.Second) // it would poll after 4 s
 		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, strangerID); err != nil {
@@ -116,10 +116,10 @@ func TestPromiseTheHolderKnowsSinceWhenItWasGranted(t *testing.T) {
 	})
 }
 
-// A grant for any request but the last only makes the waiter retry.
-func TestStaleMessageGrantsNothing(t *testing.T) {
+// A grant notification for any request but the latest only makes the waiter retry.
+func TestStaleNotificationGrantsNothing(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m, waiter, scripts := waitBehindStranger(t, s)
+		m, waiter, scripts := waitBehindForeignHolder(t, s)
 		id := s.Do("ZRANGE", locktest.Queue, 0, -1).([]any)[0]
 		for _, round := range []int{1, 99} {
 			s.Do("PUBLISH", locktest.Channels(t, s)[0], fmt.Sprint(id, " ", round, " 12345 ", locktest.Key))
@@ -133,35 +133,34 @@ func TestStaleMessageGrantsNothing(t *testing.T) {
 		if !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Release: %v, want ErrNotHeld", err)
 		}
-		waiter.Succeeds() // even that release hands a free lock over
+		waiter.Succeeds() // even a failed release hands off a free lock
 		locktest.Unlock(t, m)
 	})
 }
 
-// A call that is canceled after its grant, but before it has noticed the grant, passes
-// the lock on to the next waiter.
-func TestWaitCancelledAtItsGrant(t *testing.T) {
+// A call canceled before it notices its grant passes the lock to the next waiter.
+func TestWaitCanceledAtGrant(t *testing.T) {
 	for name, c := range map[string]struct {
-		face  string
+		kind  string
 		local bool // the holder and the next waiter are in the same process
 	}{
-		"writer":       {face: "Mutex"},
-		"reader":       {face: "RWMutex reads"},
-		"Keyed":        {face: "Keyed writes"},
-		"same process": {face: "Mutex", local: true},
+		"writer":       {kind: "Mutex"},
+		"reader":       {kind: "RWMutex reads"},
+		"Keyed":        {kind: "Keyed writes"},
+		"same process": {kind: "Mutex", local: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				pause, line := new(pauseAtWait), new(redistest.Link)
-				f := locktest.Lockers[c.face](line.Client(s), locktest.LongTTL, warlock.WithObserver(pause))
+				pause, link := new(pauseAtWait), new(redistest.Link)
+				f := locktest.Lockers[c.kind](link.Client(s), locktest.LongTTL, warlock.WithObserver(pause))
 				holder, next := f, f
 				if !c.local {
 					holder = locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
 					next = locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
-					cancelBeforeMessage(t, line, holder, f, next)
+					cancelBeforeNotification(t, link, holder, f, next)
 				}
-				// A select decides which of the two the call notices. Within a process,
-				// only later rounds hand the lock over without Redis.
+				// A select picks the grant or the cancellation at random.
+				// Within a process, only later rounds hand off without Redis.
 				for canceled := 0; canceled < 2; {
 					if cancelAtGrant(t, pause, holder, f, next) {
 						canceled++
@@ -174,12 +173,12 @@ func TestWaitCancelledAtItsGrant(t *testing.T) {
 	}
 }
 
-// cancelBeforeMessage cancels a call of f whose grant has not reached it over line.
-func cancelBeforeMessage(t *testing.T, line *redistest.Link, holder, f, next locktest.Locker) {
+// cancelBeforeMessage cancels a call on f after link has dropped its grant.
+func cancelBeforeNotification(t *testing.T, link *redistest.Link, holder, f, next locktest.Locker) {
 	locktest.MustLock(t, holder)
 	first, behind := locktest.Begin(t, f.LockContext), locktest.Begin(t, next.LockContext)
-	line.DropMessages(true)
-	defer line.DropMessages(false)
+	link.DropMessages(true)
+	defer link.DropMessages(false)
 	holder.Unlock()
 	behind.Blocked()
 	first.Cancel()
@@ -187,7 +186,7 @@ func cancelBeforeMessage(t *testing.T, line *redistest.Link, holder, f, next loc
 	locktest.MustUnlock(t, next)
 }
 
-// pauseAtWait is an Observer that runs a function in the next call that has to wait.
+// pauseAtWait is an Observer that runs a function inside the next call that waits.
 type pauseAtWait struct{ atomic.Pointer[func()] }
 
 func (p *pauseAtWait) Observe(_ context.Context, e warlock.Event) {
@@ -199,8 +198,8 @@ func (p *pauseAtWait) Observe(_ context.Context, e warlock.Event) {
 	}
 }
 
-// cancelAtGrant grants the lock to a call of f and cancels the call while it is paused.
-// It reports whether the call failed.
+// cancelAtGrant pauses a call on f, grants it the lock and cancels it. It
+// reports whether the call failed.
 func cancelAtGrant(t *testing.T, pause *pauseAtWait, holder, f, next locktest.Locker) bool {
 	locktest.MustLock(t, holder)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -227,7 +226,7 @@ func cancelAtGrant(t *testing.T, pause *pauseAtWait, holder, f, next locktest.Lo
 // A TryLock that finds the lock free hands it to the first waiter.
 func TestTryLockDoesNotOvertake(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m, waiter, _ := waitBehindStranger(t, s)
+		m, waiter, _ := waitBehindForeignHolder(t, s)
 		s.Do("DEL", locktest.Key)
 		if locktest.NewMutex(s, locktest.LongTTL).TryLock() {
 			t.Error("TryLock overtook a waiter")
@@ -237,20 +236,21 @@ func TestTryLockDoesNotOvertake(t *testing.T) {
 	})
 }
 
-// A grant does not count while a request is in flight: that request could run again
-// after the release. If the caller gives up, the lock is released when the request ends.
+// A waiter ignores a grant while its request is in flight, because the request
+// could run after the release and take the lock again. If the caller gives up,
+// the lock is released once the request ends.
 func TestGrantWhileARequestIsInFlight(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, readTimeout = 9 * time.Second, time.Second
-		line, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
-		client := line.Client(s, locktest.NoRetries,
+		link, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+		client := link.Client(s, locktest.NoRetries,
 			func(o *redis.Options) { o.ReadTimeout = readTimeout })
 		locktest.Lock(t, holder)
 		ctx, cancel := context.WithCancel(t.Context())
 		m := warlock.NewMutex(client, locktest.Key, ttl)
 		done := locktest.Go(func() error { return m.LockContext(ctx) })
 		s.WaitIdle()
-		line.BreakFirst(1, redistest.Unanswered)
+		link.BreakFirst(1, redistest.Unanswered)
 		time.Sleep(ttl / 3) // it polls
 		s.WaitIdle()
 		locktest.Unlock(t, holder)

@@ -17,17 +17,14 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of the contract that all types of locks share. Each test runs
-// over each face.
-
-// eachFace runs a test for each face.
-func eachFace(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker)) {
+// eachFace runs test in a bubble for each of locktest.Lockers.
+func eachFace(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
 	t.Helper()
 	eachOfThese(t, locktest.Lockers, test)
 }
 
-// eachWriter is eachFace for the faces that write.
-func eachWriter(t *testing.T, test func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker)) {
+// eachWriter is like eachFace, but only for write locks.
+func eachWriter(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
 	t.Helper()
 	writers := make(map[string]locktest.NewLocker)
 	for name, kind := range locktest.Kinds {
@@ -37,17 +34,18 @@ func eachWriter(t *testing.T, test func(t *testing.T, s *redistest.Server, newFa
 }
 
 func eachOfThese(
-	t *testing.T, faces map[string]locktest.NewLocker, test func(*testing.T, *redistest.Server, locktest.NewLocker),
+	t *testing.T, lockers map[string]locktest.NewLocker,
+	test func(*testing.T, *redistest.Server, locktest.NewLocker),
 ) {
 	t.Helper()
-	for name, newFace := range faces {
+	for name, newLocker := range lockers {
 		t.Run(name, func(t *testing.T) {
-			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newLocker) })
 		})
 	}
 }
 
-// holds reports whether f holds its lease, as the server has it.
+// holds reports whether the server lists f's lease as a holder.
 func holds(s *redistest.Server, f locktest.Locker) bool {
 	id := f.Lease().ID()
 	if f.IsReader() {
@@ -64,16 +62,16 @@ func wantDeadline(t *testing.T, l *warlock.Lease, ttl time.Duration) {
 	}
 }
 
-// facesAndPermit is locktest.Faces and a Semaphore.
+// facesAndPermit returns locktest.Lockers plus a Semaphore permit.
 func facesAndPermit() map[string]locktest.NewLocker {
-	faces := maps.Clone(locktest.Lockers)
-	faces["Semaphore"] = locktest.PermitLocker
-	return faces
+	lockers := maps.Clone(locktest.Lockers)
+	lockers["Semaphore"] = locktest.PermitLocker
+	return lockers
 }
 
 func TestLockUnlock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f := newFace(s.Client(), time.Minute)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), time.Minute)
 		if f.Lease() != nil {
 			t.Error("a new lock has a lease")
 		}
@@ -104,8 +102,8 @@ func TestLockUnlock(t *testing.T) {
 	})
 }
 
-// Readers share a key. Any other two locks on it exclude each other, and exclude a
-// plain SET NX. Tokens rise from each lease to the next.
+// Readers share a key. Any other two locks on it exclude each other and a plain
+// SET NX. Fencing tokens increase from each lease to the next.
 func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
 	for name, newHolder := range facesAndPermit() {
 		t.Run(name, func(t *testing.T) {
@@ -136,7 +134,7 @@ func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
 	}
 }
 
-// wantTry checks the result of both ways to try f, and leaves f unlocked.
+// wantTry checks the results of TryLockContext and TryLock, and leaves f unlocked.
 func wantTry(t *testing.T, f locktest.Locker, want bool) {
 	t.Helper()
 	got, err := f.TryLockContext(t.Context())
@@ -167,10 +165,10 @@ func wantHigherToken(t *testing.T, l *warlock.Lease, last int64) int64 {
 }
 
 func TestRoundTrips(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
-		f := newFace(client, locktest.LongTTL)
+		f := newLocker(client, locktest.LongTTL)
 		locktest.MustLock(t, f) // loads the scripts
 		locktest.MustUnlock(t, f)
 		count.Store(0)
@@ -183,11 +181,11 @@ func TestRoundTrips(t *testing.T) {
 		f.Lock()
 		expect("Lock", 1)
 		if ok := f.TryLock(); ok != f.IsReader() {
-			t.Errorf("TryLock of what this process holds: %v", ok)
+			t.Errorf("TryLock of a lock this process holds: %v", ok)
 		} else if ok {
 			f.Unlock()
 		}
-		expect("TryLock of what this process holds", 0)
+		expect("TryLock of a lock this process holds", 0)
 		f.Unlock()
 		expect("Unlock", 1)
 		f.TryLock()
@@ -196,13 +194,12 @@ func TestRoundTrips(t *testing.T) {
 	})
 }
 
-// lockers makes both sides of one lock. They are the same for a Mutex.
-type lockers func(client redis.UniversalClient) (write, read sync.Locker)
+// A lockerPair creates the write and read sides of one lock. A Mutex is both.
+type lockerPair func(client redis.UniversalClient) (write, read sync.Locker)
 
-// A lock serves wherever a sync.Locker does. Each side of a lock that reads and
-// writes has goroutines that wait for the same condition.
+// Both the write side and the read side of a lock work with sync.Cond.
 func TestCond(t *testing.T) {
-	for name, lockers := range map[string]lockers{
+	for name, newPair := range map[string]lockerPair{
 		"Mutex": func(client redis.UniversalClient) (write, read sync.Locker) {
 			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 			return m, m
@@ -218,18 +215,18 @@ func TestCond(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-				testCond(t, lockers, s)
+				testCond(t, newPair, s)
 				locktest.AssertOnlyFences(t, s)
 			})
 		})
 	}
 }
 
-func testCond(t *testing.T, lockers lockers, s *redistest.Server) {
+func testCond(t *testing.T, newPair lockerPair, s *redistest.Server) {
 	t.Helper()
-	write, read := lockers(s.Client())
+	write, read := newPair(s.Client())
 	conds := []*sync.Cond{sync.NewCond(write), sync.NewCond(read)}
-	ready := false // written under write
+	ready := false // guarded by the lock
 	var done []<-chan error
 	for _, cond := range conds {
 		for range 3 {
@@ -258,12 +255,12 @@ func testCond(t *testing.T, lockers lockers, s *redistest.Server) {
 }
 
 func TestUnlockOfUnlocked(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f := newFace(s.Client(), locktest.LongTTL)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL)
 		for range 2 {
 			locktest.Contains(t, locktest.PanicText(f.Unlock), f.UnlockPanicText(), `"invoice:42"`)
 			if err := f.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
-				t.Errorf("UnlockContext of what is not locked: %v", err)
+				t.Errorf("UnlockContext of an unlocked lock: %v", err)
 			}
 			locktest.MustLock(t, f)
 			locktest.MustUnlock(t, f)
@@ -272,9 +269,8 @@ func TestUnlockOfUnlocked(t *testing.T) {
 	})
 }
 
-// One side of a lock that is held does not unlock the other side, nor another
-// id.
-func TestUnlockOfAnother(t *testing.T) {
+// Holding a lock does not permit an unlock in the other mode or of another ID.
+func TestUnlockWrongModeOrID(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for name, kind := range locktest.Kinds {
 			p := kind(s.Client(), locktest.LongTTL)
@@ -287,20 +283,20 @@ func TestUnlockOfAnother(t *testing.T) {
 				continue
 			}
 			if writes.Lease() == nil || reads.Lease() != nil {
-				t.Errorf("%s: a writer's lease is not its own", name)
+				t.Errorf("%s: want a write lease and no read lease", name)
 			}
 			locktest.Contains(t, locktest.PanicText(reads.Unlock), "not read-locked", `"invoice:42"`)
 			if err := reads.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
-				t.Errorf("%s: unlock of a reader that is none: %v", name, err)
+				t.Errorf("%s: read unlock without a reader: %v", name, err)
 			}
 			locktest.MustUnlock(t, writes)
 			locktest.MustLock(t, reads)
 			if reads.Lease() == nil || writes.Lease() != nil {
-				t.Errorf("%s: a reader's lease is not its own", name)
+				t.Errorf("%s: want a read lease and no write lease", name)
 			}
 			locktest.Contains(t, locktest.PanicText(writes.Unlock), "unlocked mutex", `"invoice:42"`)
 			locktest.MustUnlock(t, reads)
-			locktest.MustLock(t, writes) // it is whole
+			locktest.MustLock(t, writes) // still usable after the panics
 			locktest.MustUnlock(t, writes)
 			p.AssertUnused(t)
 		}
@@ -310,8 +306,8 @@ func TestUnlockOfAnother(t *testing.T) {
 
 func TestZeroValues(t *testing.T) {
 	for _, c := range []struct {
-		call func()
-		says string
+		call       func()
+		substrings string
 	}{
 		{new(warlock.Mutex).Lock, "NewMutex"},
 		{new(warlock.Mutex).Unlock, "NewMutex"},
@@ -321,13 +317,13 @@ func TestZeroValues(t *testing.T) {
 		{func() { new(warlock.Keyed).Unlock(locktest.ID) }, "NewKeyed"},
 		{func() { _, _ = new(warlock.Keyed).LockAll(t.Context(), locktest.ID, "43") }, "NewKeyed"},
 	} {
-		locktest.Contains(t, locktest.PanicText(c.call), "warlock: ", c.says)
+		locktest.Contains(t, locktest.PanicText(c.call), "warlock: ", c.substrings)
 	}
 }
 
-func TestUnlockWithEndedContext(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f := newFace(s.Client(), locktest.LongTTL)
+func TestUnlockWithCanceledContext(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL)
 		f.Lock()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -339,9 +335,9 @@ func TestUnlockWithEndedContext(t *testing.T) {
 	})
 }
 
-func TestUnlockAfterExpiryLeavesTheSuccessorAlone(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		late, next := newFace(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
+func TestUnlockAfterExpiryKeepsNextHolder(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		late, next := newLocker(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		before := locktest.MustLock(t, late)
 		s.Expire(locktest.Key)
 		after := locktest.Lock(t, next)
@@ -365,10 +361,10 @@ func TestUnlockAfterExpiryLeavesTheSuccessorAlone(t *testing.T) {
 	})
 }
 
-func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+func TestLostLeaseStaysCurrentUntilUnlock(t *testing.T) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		const ttl = 3 * time.Second
-		f := newFace(s.Client(), ttl)
+		f := newLocker(s.Client(), ttl)
 		l := locktest.MustLock(t, f)
 		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
 		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the first renewal ends the lease")
@@ -376,10 +372,10 @@ func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
 			t.Errorf("the cause is %v, want ErrLeaseLost", err)
 		}
 		if f.Lease() != l {
-			t.Error("a lost lease is not returned any more, though the lock was not unlocked")
+			t.Error("Lease stopped returning the lost lease before Unlock")
 		}
 		if f.TryLock() {
-			t.Error("TryLock of a lock that was not unlocked succeeded")
+			t.Error("TryLock succeeded before Unlock")
 		}
 		if err := l.Extend(t.Context(), time.Second); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Extend of a lost lease: %v", err)
@@ -388,16 +384,16 @@ func TestLostLeaseIsOldOnesUntilUnlock(t *testing.T) {
 			t.Errorf("Unlock of a lost lease: %v", err)
 		}
 		if got := s.Get(locktest.Key); got != "a thief" {
-			t.Errorf("the key holds %q, want what it was overwritten with", got)
+			t.Errorf("the key holds %q, want the other holder's value", got)
 		}
 	})
 }
 
 func TestExtendLease(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f := newFace(s.Client(), time.Minute)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), time.Minute)
 		l := locktest.MustLock(t, f)
-		for _, d := range []time.Duration{time.Hour, time.Minute} { // it never shortens the lease
+		for _, d := range []time.Duration{time.Hour, time.Minute} { // never shortens the lease
 			if err := l.Extend(t.Context(), d); err != nil {
 				t.Fatal(err)
 			}
@@ -408,7 +404,7 @@ func TestExtendLease(t *testing.T) {
 		}
 		err := l.Extend(t.Context(), time.Millisecond)
 		if err == nil {
-			t.Fatal("Extend takes a ttl of 1 ms")
+			t.Fatal("Extend accepted a TTL of 1 ms")
 		}
 		locktest.Contains(t, err.Error(), `"invoice:42"`, "1ms", "at least 10ms")
 		f.Unlock()
@@ -420,8 +416,8 @@ func TestExtendLease(t *testing.T) {
 }
 
 func TestLockContextEnds(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		holder, f := locktest.NewMutex(s, locktest.LongTTL), newFace(s.Client(), locktest.LongTTL)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		holder, f := locktest.NewMutex(s, locktest.LongTTL), newLocker(s.Client(), locktest.LongTTL)
 		locktest.Lock(t, holder)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		waiting := locktest.Go(func() error { return f.LockContext(ctx) })
@@ -457,11 +453,11 @@ func TestLockContextEnds(t *testing.T) {
 	})
 }
 
-func TestEndedContextSendsNothing(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+func TestCanceledContextSendsNothing(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
-		f := newFace(client, locktest.LongTTL)
+		f := newLocker(client, locktest.LongTTL)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := f.LockContext(ctx); !errors.Is(err, context.Canceled) {
@@ -477,8 +473,8 @@ func TestEndedContextSendsNothing(t *testing.T) {
 }
 
 func TestDo(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f := newFace(s.Client(), locktest.LongTTL)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL)
 		type ctxKey struct{}
 		ctx, cancel := context.WithCancel(context.WithValue(locktest.Context(t), ctxKey{}, "value"))
 		fail := errors.New("the invoice is paid")
@@ -490,18 +486,18 @@ func TestDo(t *testing.T) {
 				t.Error("the context does not carry the lease")
 			}
 			if ctx.Value(ctxKey{}) != "value" || ctx.Err() != nil {
-				t.Error("fn's context is not a living child of Do's")
+				t.Error("fn's context is done or not derived from Do's")
 			}
 			cancel()
 			locktest.Wait(t, ctx.Done(), "fn's context ends with Do's")
 			return fail
 		})
 		if err != fail {
-			t.Errorf("Do returned %v, want fn's error as it is", err)
+			t.Errorf("Do returned %v, want fn's error unchanged", err)
 		}
 		locktest.AssertOnlyFences(t, s)
 		if err := f.Do(ctx, nil); !errors.Is(err, context.Canceled) {
-			t.Errorf("Do with an ended context: %v", err)
+			t.Errorf("Do with a canceled context: %v", err)
 		}
 		if text := locktest.PanicText(func() {
 			_ = f.Do(locktest.Context(t), func(context.Context) error { panic("out of paper") })
@@ -514,9 +510,9 @@ func TestDo(t *testing.T) {
 }
 
 func TestDoAfterTheLeaseWasLost(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		const ttl = 3 * time.Second
-		f := newFace(s.Client(), ttl)
+		f := newLocker(s.Client(), ttl)
 		fail := errors.New("written halfway")
 		err := f.Do(locktest.Context(t), func(ctx context.Context) error {
 			s.Do("SET", locktest.Key, "a thief", "PX", 60000)
@@ -531,7 +527,8 @@ func TestDoAfterTheLeaseWasLost(t *testing.T) {
 		}
 		f.AssertUnused(t)
 		s.Do("DEL", locktest.Key)
-		err = f.Do(locktest.Context(t), func(context.Context) error { s.Do("DEL", locktest.Key); return nil })
+		err = f.Do(locktest.Context(t),
+			func(context.Context) error { s.Do("DEL", locktest.Key); return nil })
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Do returned %v, want ErrLeaseLost", err)
 		}
@@ -539,30 +536,30 @@ func TestDoAfterTheLeaseWasLost(t *testing.T) {
 	})
 }
 
-// wantPermanentError checks that each way to lock f fails at once, with these texts.
-func wantPermanentError(t *testing.T, f locktest.Locker, says ...string) {
+// wantPermanentError checks that every way to lock f fails at once with this message.
+func wantPermanentError(t *testing.T, f locktest.Locker, substrings ...string) {
 	t.Helper()
-	says = append(says, `"invoice:42"`)
+	substrings = append(substrings, `"invoice:42"`)
 	done := locktest.Go(func() error { return f.LockContext(t.Context()) })
 	err := locktest.Wait(t, done, "LockContext returns")
 	if err == nil {
 		t.Fatal("LockContext succeeded")
 	}
-	locktest.Contains(t, err.Error(), says...)
+	locktest.Contains(t, err.Error(), substrings...)
 	if ok, err := f.TryLockContext(locktest.Context(t)); ok || err == nil {
 		t.Errorf("TryLockContext: %v, %v", ok, err)
 	}
 	if f.TryLock() {
 		t.Error("TryLock succeeded")
 	}
-	locktest.Contains(t, locktest.PanicText(f.Lock), says...)
+	locktest.Contains(t, locktest.PanicText(f.Lock), substrings...)
 	f.AssertUnused(t)
 }
 
-func TestKeyOfAnotherType(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+func TestWrongKeyType(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		s.Do("RPUSH", locktest.Key, "an element")
-		wantPermanentError(t, newFace(s.Client(), locktest.LongTTL), "WRONGTYPE", "another key")
+		wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", "another key")
 		if n := s.Do("LLEN", locktest.Key); n != int64(1) {
 			t.Errorf("the list has %v elements", n)
 		}
@@ -572,11 +569,11 @@ func TestKeyOfAnotherType(t *testing.T) {
 	})
 }
 
-func TestFenceOfAnotherType(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+func TestWrongFenceKeyType(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		fence := "warlock:{" + locktest.Key + "}:fence"
 		s.Do("RPUSH", fence, "an element")
-		wantPermanentError(t, newFace(s.Client(), locktest.LongTTL), "WRONGTYPE", fence)
+		wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", fence)
 		if len(s.Keys()) != 1 {
 			t.Errorf("keys were left: %q", s.Keys())
 		}
@@ -584,9 +581,9 @@ func TestFenceOfAnotherType(t *testing.T) {
 }
 
 func TestClosedClient(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
-		f := newFace(client, locktest.LongTTL)
+		f := newLocker(client, locktest.LongTTL)
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}

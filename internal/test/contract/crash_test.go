@@ -12,8 +12,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// In these tests a process dies or stops: its Line goes down or freezes. systemtest
-// does the same to real processes.
+// These tests simulate a process that crashes or is stopped by taking its Link
+// down or freezing it. systemtest does the same to real processes.
 
 // crashTTL is the TTL of the process that fails.
 const crashTTL = 3 * time.Second
@@ -26,16 +26,15 @@ var crashes = map[string]crash{
 	"stopped": {(*redistest.Link).Freeze, (*redistest.Link).Thaw},
 }
 
-// succeedsAtExpiry checks that waiter gets the lock when a lease of crashTTL, which
-// begins now, expires. Redis counts in whole milliseconds.
+// succeedsAtExpiry checks that waiter gets the lock crashTTL from now, within 1 ms.
 func succeedsAtExpiry(t *testing.T, waiter *locktest.Pending) {
 	t.Helper()
 	waiter.SucceedsAfter(crashTTL, crashTTL+time.Millisecond)
 }
 
-// A lease lasts as long as its process. One TTL after the last renewal the next waiter
-// has the lock, with a higher token, and the old holder knows that it has lost it.
-func TestPromiseADeadHolderLosesTheLock(t *testing.T) {
+// A lease is renewed as long as its process runs. One TTL after the last renewal, the
+// next waiter has the lock with a higher token, and the old holder sees the loss.
+func TestPromiseCrashedHolderLosesLock(t *testing.T) {
 	for name, c := range crashes {
 		t.Run(name, func(t *testing.T) {
 			eachOfThese(t, facesAndPermit(), c.testHolder)
@@ -43,9 +42,9 @@ func TestPromiseADeadHolderLosesTheLock(t *testing.T) {
 	}
 }
 
-func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-	line, next := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
-	holder := newFace(line.Client(s), crashTTL)
+func (c crash) testHolder(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	link, next := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+	holder := newLocker(link.Client(s), crashTTL)
 	old := locktest.MustLock(t, holder)
 	waiter := locktest.Begin(t, next.LockContext)
 	time.Sleep(2 * crashTTL)
@@ -53,7 +52,7 @@ func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.Ne
 	if err := old.Extend(t.Context(), crashTTL); err != nil { // the last renewal
 		t.Fatal(err)
 	}
-	c.begin(line)
+	c.begin(link)
 	ended := make(chan time.Time, 1)
 	context.AfterFunc(old.Context(), func() { ended <- time.Now() })
 	deadline := time.Now().Add(crashTTL - lease.Margin(crashTTL))
@@ -63,7 +62,7 @@ func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.Ne
 	}
 	wantHigherToken(t, next.Lease(), old.Fence())
 
-	c.end(line)
+	c.end(link)
 	for _, err := range []error{
 		context.Cause(old.Context()), old.Extend(t.Context(), crashTTL),
 		holder.UnlockContext(t.Context()),
@@ -76,29 +75,29 @@ func (c crash) testHolder(t *testing.T, s *redistest.Server, newFace locktest.Ne
 	locktest.Unlock(t, next)
 }
 
-// All that wait behind a dead holder and may hold the lock together get it together.
+// Readers queued behind a crashed writer all get the lock when its lease expires.
 func TestWaitersShareAfterADeadWriter(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		warlock.NewMutex(line.Client(s), locktest.Key, crashTTL).Lock()
+		link := new(redistest.Link)
+		warlock.NewMutex(link.Client(s), locktest.Key, crashTTL).Lock()
 		first := locktest.Begin(t, locktest.NewRW(s, locktest.LongTTL).RLockContext)
 		second := locktest.Begin(t, locktest.NewRW(s, locktest.LongTTL).RLockContext)
-		line.Down()
+		link.Down()
 		succeedsAtExpiry(t, first)
 		second.Succeeds()
 	})
 }
 
-func TestAllLocksOfADeadHolderAreFree(t *testing.T) {
+func TestAllLocksExpireAfterCrash(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, k := new(redistest.Link), locktest.NewKeyed(s, locktest.LongTTL)
-		dead := warlock.NewKeyed(line.Client(s), locktest.Prefix, crashTTL)
+		link, k := new(redistest.Link), locktest.NewKeyed(s, locktest.LongTTL)
+		dead := warlock.NewKeyed(link.Client(s), locktest.Prefix, crashTTL)
 		var waiters []*locktest.Pending
 		for _, id := range numberedIDs(20) {
 			dead.Lock(id)
 			waiters = append(waiters, locktest.Begin(t, locktest.KeyedWriteLocker(k, id).LockContext))
 		}
-		line.Down()
+		link.Down()
 		succeedsAtExpiry(t, waiters[0])
 		for _, w := range waiters[1:] {
 			w.Succeeds()
@@ -106,14 +105,14 @@ func TestAllLocksOfADeadHolderAreFree(t *testing.T) {
 	})
 }
 
-// The permits of a dead process expire, and the others stay.
-func TestPromisePermitsOfTheDeadAreFree(t *testing.T) {
+// A crashed process's permits expire without affecting other permits.
+func TestPromisePermitsExpireAfterCrash(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, alive := new(redistest.Link), newSemaphore(s, 3)
-		take(t, warlock.NewSemaphore(line.Client(s), locktest.Key, 3, crashTTL), 2)
+		link, alive := new(redistest.Link), newSemaphore(s, 3)
+		take(t, warlock.NewSemaphore(link.Client(s), locktest.Key, 3, crashTTL), 2)
 		take(t, alive, 1)
 		first, second := locktest.Begin(t, alive.Acquire), locktest.Begin(t, alive.Acquire)
-		line.Down()
+		link.Down()
 		succeedsAtExpiry(t, first)
 		second.Succeeds()
 		giveBack(t, alive, 3)
@@ -121,13 +120,13 @@ func TestPromisePermitsOfTheDeadAreFree(t *testing.T) {
 	})
 }
 
-// A reader with a short TTL does not shorten another's lease, and when it dies the
-// other's does not prolong it.
-func TestPromiseReadersHaveDeadlinesOfTheirOwn(t *testing.T) {
+// A reader with a short TTL does not shorten another reader's lease, and after
+// it crashes, the longer lease does not keep it alive.
+func TestPromiseReaderDeadlinesAreIndependent(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, lasting := new(redistest.Link), locktest.NewRW(s, locktest.LongTTL)
+		link, lasting := new(redistest.Link), locktest.NewRW(s, locktest.LongTTL)
 		lasting.RLock()
-		warlock.NewRWMutex(line.Client(s), locktest.Key, crashTTL).RLock()
+		warlock.NewRWMutex(link.Client(s), locktest.Key, crashTTL).RLock()
 		writer := locktest.NewMutex(s, locktest.LongTTL)
 		waiter := locktest.Begin(t, writer.LockContext)
 		time.Sleep(2 * crashTTL) // ends with a renewal
@@ -135,7 +134,7 @@ func TestPromiseReadersHaveDeadlinesOfTheirOwn(t *testing.T) {
 		if got, want := s.TTL(locktest.Key), locktest.LongTTL-2*crashTTL; got != want {
 			t.Errorf("the key expires in %v, want %v", got, want)
 		}
-		line.Down()
+		link.Down()
 		locktest.RUnlock(t, lasting)
 		succeedsAtExpiry(t, waiter)
 		locktest.Unlock(t, writer)
@@ -143,33 +142,35 @@ func TestPromiseReadersHaveDeadlinesOfTheirOwn(t *testing.T) {
 	})
 }
 
-// The first renewal by another reader after the deadline removes a dead reader.
+// Once a crashed reader's lease has expired, another reader's next renewal removes it.
 func TestReaderDiesWhileOthersRenew(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, alive := new(redistest.Link), locktest.NewRW(s, crashTTL)
-		warlock.NewRWMutex(line.Client(s), locktest.Key, crashTTL).RLock()
-		line.Down()
+		link, alive := new(redistest.Link), locktest.NewRW(s, crashTTL)
+		warlock.NewRWMutex(link.Client(s), locktest.Key, crashTTL).RLock()
+		link.Down()
 		time.Sleep(time.Millisecond)
 		alive.RLock()
-		redistest.After(t, crashTTL, func() bool { return locktest.ReaderCount(s) == 1 }, "one reader is left")
+		redistest.After(t, crashTTL, func() bool { return locktest.ReaderCount(s) == 1 },
+			"one reader is left")
 		locktest.RUnlock(t, alive)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// Killed waiters cost nothing, because their subscriptions are gone. Stopped ones look
-// alive: the first is granted the lock, and the others have expired when that lease has.
-func TestPromiseTheDeadDoNotHoldUpTheQueue(t *testing.T) {
+// Killed waiters cause no delay, because their subscriptions are gone. Stopped
+// waiters look alive: the first is granted the lock, and the rest have expired
+// by the time that lease does.
+func TestPromiseDeadWaitersDoNotBlockQueue(t *testing.T) {
 	for name, c := range crashes {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+				link, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 				locktest.Lock(t, holder)
 				for range 20 {
-					locktest.Begin(t, warlock.NewMutex(line.Client(s), locktest.Key, crashTTL).LockContext)
+					locktest.Begin(t, warlock.NewMutex(link.Client(s), locktest.Key, crashTTL).LockContext)
 				}
 				waiter := locktest.Begin(t, locktest.NewMutex(s, crashTTL).LockContext)
-				c.begin(line)
+				c.begin(link)
 				time.Sleep(time.Millisecond)
 				locktest.Unlock(t, holder)
 				if name == "killed" {
@@ -185,14 +186,14 @@ func TestPromiseTheDeadDoNotHoldUpTheQueue(t *testing.T) {
 // A waiter that was stopped until its grant expired does not use that grant.
 func TestStoppedWaiterWaitsAgain(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, holder := new(redistest.Link), locktest.NewMutex(s, crashTTL)
-		m := warlock.NewMutex(line.Client(s), locktest.Key, crashTTL)
+		link, holder := new(redistest.Link), locktest.NewMutex(s, crashTTL)
+		m := warlock.NewMutex(link.Client(s), locktest.Key, crashTTL)
 		locktest.Lock(t, holder)
 		stopped := locktest.Begin(t, m.LockContext)
-		line.Freeze()
+		link.Freeze()
 		locktest.Unlock(t, holder)
 		succeedsAtExpiry(t, locktest.Begin(t, holder.LockContext))
-		line.Thaw()
+		link.Thaw()
 		stopped.Blocked()
 		fence := holder.Lease().Fence()
 		locktest.Unlock(t, holder)
@@ -201,18 +202,17 @@ func TestStoppedWaiterWaitsAgain(t *testing.T) {
 	})
 }
 
-// A reader behind a dead waiting writer joins the other readers at its first poll that
-// finds the writer dead.
+// A reader behind a crashed writer is admitted once a poll finds the writer dead.
 func TestReaderBehindADeadWaitingWriter(t *testing.T) {
 	const poll = crashTTL / 3
 	for name, want := range map[string]time.Duration{"killed": poll, "stopped": crashTTL + poll} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line := new(redistest.Link)
+				link := new(redistest.Link)
 				locktest.NewRW(s, locktest.LongTTL).RLock()
-				locktest.Begin(t, warlock.NewMutex(line.Client(s), locktest.Key, crashTTL).LockContext)
+				locktest.Begin(t, warlock.NewMutex(link.Client(s), locktest.Key, crashTTL).LockContext)
 				reader := locktest.Begin(t, locktest.NewRW(s, crashTTL).RLockContext)
-				crashes[name].begin(line)
+				crashes[name].begin(link)
 				reader.SucceedsAfter(want, want)
 			})
 		})

@@ -18,17 +18,10 @@ import (
 type blockingCall struct {
 	prepare func(*redis.Client) func(context.Context) error
 
-	// grace is how long it waits for Redis after its context has ended.
-	grace time.Duration
-
-	// inline says that it sends on the caller's goroutine, if its deadline is far away.
-	inline bool
-
-	// batched says that it does not wait for Redis after a cancellation.
-	batched bool
-
-	// holds says that the lock is held after the call has failed.
-	holds bool
+	grace   time.Duration // how long it waits for Redis after its context ends
+	inline  bool          // sends on the caller's goroutine if its deadline is far away
+	batched bool          // does not wait for Redis after a cancellation
+	holds   bool          // the lock is still held after the call fails
 }
 
 func mutexOf(c *redis.Client) *warlock.Mutex {
@@ -100,20 +93,21 @@ var blockingCalls = map[string]blockingCall{
 	}},
 }
 
-// onFrozenServer makes the call while the server is not responding. It must fail with the error of
-// its context after exactly want. When the server runs the requests at last, they leave nothing.
+// onFrozenServer makes the call while the server is not responding. The call
+// must fail with its context's error after exactly want, and its requests must
+// leave nothing behind when the server finally runs them.
 func (c blockingCall) onFrozenServer(
 	t *testing.T, option func(*redis.Options), newContext func(*testing.T) context.Context,
 	want time.Duration,
 ) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(option)
-		locktest.LockOnce(t, mutexOf(client)) // so the last request was answered
+		locktest.LockOnce(t, mutexOf(client)) // so that the last request succeeded
 		call := c.prepare(client)
 		s.Pause()
 		ctx := newContext(t)
 		err := returnsAfter(ctx, t, want, call)
-		<-ctx.Done() // the deadline of a connection may come first, at the same instant
+		<-ctx.Done() // the connection's deadline may fire first, at the same instant
 		mustMatch(t, err, ctx.Err(), warlock.ErrUnavailable)
 		locktest.Contains(t, err.Error(), `"invoice:4`)
 		s.Resume()
@@ -124,7 +118,7 @@ func (c blockingCall) onFrozenServer(
 	})
 }
 
-func TestDeadlinesWhateverTheClientsOptions(t *testing.T) {
+func TestDeadlinesWithAnyClientOptions(t *testing.T) {
 	const deadline, minute = 800 * time.Millisecond, time.Minute
 	newContext := func(t *testing.T) context.Context { return deadlineIn(t, deadline) }
 	for option, set := range map[string]func(*redis.Options){
@@ -150,7 +144,7 @@ func TestDeadlinesWhateverTheClientsOptions(t *testing.T) {
 	}
 }
 
-// A deadline counts however near it is. A cancellation may go unnoticed for inlineTimeout.
+// Even a near deadline is honored. A cancellation may go unnoticed for inlineTimeout.
 func TestCallsEndWithTheirContext(t *testing.T) {
 	const soon = 30 * time.Millisecond
 	noTimeout := func(o *redis.Options) { o.ReadTimeout = -1 }
@@ -183,11 +177,11 @@ func TestMaxWaitOnAFrozenServer(t *testing.T) {
 	})
 }
 
-// A try without a deadline gives up after the ttl, because a later grant would be worthless.
-func TestTryOnAFrozenServer(t *testing.T) {
+// TryLock without a deadline times out after the TTL, when any grant has expired.
+func TestTryLockOnAFrozenServer(t *testing.T) {
 	const ttl = 4 * time.Second
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f := newFace(s.Client(), ttl)
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), ttl)
 		for _, fails := range []func() bool{
 			func() bool { return !f.TryLock() },
 			func() bool {
@@ -198,7 +192,7 @@ func TestTryOnAFrozenServer(t *testing.T) {
 			f.Unlock()
 			s.Pause()
 			if began := time.Now(); !fails() || time.Since(began) != ttl+cleanupTimeout {
-				t.Errorf("the try did not fail as it should, or took %v", time.Since(began))
+				t.Errorf("the attempt did not fail as expected, or took %v", time.Since(began))
 			}
 			s.Resume()
 			time.Sleep(sweepDelay) // the request that timed out may run after the release
@@ -207,8 +201,8 @@ func TestTryOnAFrozenServer(t *testing.T) {
 	})
 }
 
-// So does a try that waits for the reply to another reader's request.
-func TestTryBesideAReaderOnAFrozenServer(t *testing.T) {
+// A TryRLock that waits for another reader's request also times out after the TTL.
+func TestSecondTryRLockOnAFrozenServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 4 * time.Second
 		rw := locktest.NewRW(s, ttl)
@@ -227,9 +221,9 @@ func TestTryBesideAReaderOnAFrozenServer(t *testing.T) {
 	})
 }
 
-// To keep a deadline, the library sends by a clone of the client. The clone must have the hooks
-// that were added since the last request.
-func TestHooksThatAreAddedLater(t *testing.T) {
+// To enforce a deadline, the library sends through a clone of the client. The
+// clone must include hooks that were added since the last request.
+func TestHooksAddedLater(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		m := mutexOf(client)
@@ -244,12 +238,12 @@ func TestHooksThatAreAddedLater(t *testing.T) {
 	})
 }
 
-// Lock and Unlock send on the caller's goroutine, also with a context that may end.
+// Lock and Unlock send on the caller's goroutine, even with a cancelable context.
 func TestLockAndUnlockStartNoGoroutine(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, enabled := range []bool{false, true} {
 			client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = enabled })
-			var stack string // from which the last script was sent
+			var stack string // stack that sent the last script
 			client.AddHook(redistest.Before(func(redis.Cmder) { stack = string(debug.Stack()) }))
 			m := mutexOf(client)
 			locktest.LockOnce(t, m)

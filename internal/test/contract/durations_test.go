@@ -12,24 +12,22 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The longest durations that a caller can give.
-
 const (
 	year    = 365 * 24 * time.Hour
 	longest = time.Duration(math.MaxInt64)
 )
 
 func TestLongestTTL(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
-		f := newFace(client, year)
+		f := newLocker(client, year)
 		l := locktest.MustLock(t, f)
 		if left, key := time.Until(l.Deadline()), s.TTL(locktest.Key); left != year-lease.Margin(year) ||
 			key != year {
 			t.Errorf("the lease ends in %v, and the key expires in %v", left, key)
 		}
 		for _, ttl := range []time.Duration{year + 1, longest} {
-			locktest.Contains(t, locktest.PanicText(func() { newFace(client, ttl) }),
+			locktest.Contains(t, locktest.PanicText(func() { newLocker(client, ttl) }),
 				"warlock: ", `"invoice:`, ttl.String(), "maximum is 8760h0m0s", "a year", "renewed")
 			for _, err := range []error{
 				l.Extend(t.Context(), ttl), warlock.Extend(t.Context(), client, locktest.Key, l.ID(), ttl),
@@ -45,7 +43,7 @@ func TestLongestTTL(t *testing.T) {
 	})
 }
 
-// The longest WithMaxHold is no limit.
+// WithMaxHold with the largest Duration means no limit.
 func TestLongestMaxHold(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 9 * time.Second

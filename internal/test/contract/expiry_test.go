@@ -14,12 +14,10 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of locks that expire, and that no holder unlocks in time.
-
 const expiringTTL = 2 * time.Second
 
-// eachBackend runs a test with the mutexes of one server, and with those of a
-// quorum. Their leases last for expiringTTL, and are not renewed.
+// eachBackend runs test with single-server mutexes and with quorum mutexes.
+// Their leases last for expiringTTL and are not renewed.
 func eachBackend(t *testing.T, test func(t *testing.T, newMutex func() *warlock.Mutex)) {
 	t.Run("server", func(t *testing.T) {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -42,11 +40,10 @@ func eachBackend(t *testing.T, test func(t *testing.T, newMutex func() *warlock.
 	})
 }
 
-// Promise: nothing is left. A client keeps nothing of a Mutex that its program
-// has locked and dropped.
-func TestPromiseNothingIsLeftOfALockThatExpires(t *testing.T) {
+// A Mutex that is locked and dropped is garbage collected after it expires.
+func TestPromiseExpiredMutexIsCollected(t *testing.T) {
 	eachBackend(t, func(t *testing.T, newMutex func() *warlock.Mutex) {
-		m, other := newMutex(), newMutex() // other keeps alive what the locks of a client share
+		m, other := newMutex(), newMutex() // other keeps the per-client state alive
 		m.Lock()
 		dropped := weak.Make(m)
 		time.Sleep(time.Minute)
@@ -58,7 +55,7 @@ func TestPromiseNothingIsLeftOfALockThatExpires(t *testing.T) {
 	})
 }
 
-// An unlock long after the expiry reports the loss, and leaves the successor alone.
+// An unlock long after the expiry reports the loss and does not affect the next holder.
 func TestUnlockLongAfterTheExpiry(t *testing.T) {
 	eachBackend(t, func(t *testing.T, newMutex func() *warlock.Mutex) {
 		m, successor := newMutex(), newMutex()
@@ -68,19 +65,19 @@ func TestUnlockLongAfterTheExpiry(t *testing.T) {
 		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("UnlockContext: %v, want ErrLeaseLost", err)
 		}
-		time.Sleep(expiringTTL / 2) // the release in the background is done
+		time.Sleep(expiringTTL / 2) // lets the background release finish
 		locktest.Unlock(t, successor)
 		locktest.LockOnce(t, m)
 	})
 }
 
-// No message tells of an expiry. So a waiter's pause ends with the holder's lease.
-func TestWaiterAsksWhenTheLeaseEnds(t *testing.T) {
+// An expiry sends no notification, so a waiter retries when the holder's lease ends.
+func TestWaiterRetriesAtExpiry(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.NewMutex(s, expiringTTL, warlock.WithoutRenewal()).Lock()
 		ends := time.Now().Add(expiringTTL)
 		locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
-		if late := time.Since(ends); late != time.Millisecond { // Redis expires a key just after its time
+		if late := time.Since(ends); late != time.Millisecond { // keys expire 1 ms late
 			t.Errorf("the waiter had the lock %v after the expiry", late)
 		}
 	})

@@ -15,30 +15,29 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The times of the library by which the tests of faults check a call.
+// The library's timeouts and delays, for tests that check how long a call takes.
 const (
-	unlockTimeout  = time.Second            // of Unlock, and of UnlockContext after its context
-	inlineTimeout  = 500 * time.Millisecond // until a caller that sends notices a cancellation
-	cleanupTimeout = 100 * time.Millisecond // for which a failed call waits for its withdrawal
-	// until an ID whose request may still run is released again
+	unlockTimeout  = time.Second            // for Unlock, or UnlockContext once ctx ends
+	inlineTimeout  = 500 * time.Millisecond // for a request on the caller's goroutine
+	cleanupTimeout = 100 * time.Millisecond // for a failed call to leave the queue
+	// delay before a release is repeated for a request that may run late
 	sweepDelay = cleanup.LateRequestWindow
-	minPoll    = 4 * time.Millisecond // the first pause of a waiter is at most this
-	maxPoll    = backoff.Max          // and no pause after a failed request is longer
+	minPoll    = 4 * time.Millisecond // a waiter's first backoff is at most this
+	maxPoll    = backoff.Max          // longest backoff after a failed request
 )
 
-// failFast makes a client repeat no command and no dial.
+// failFast disables go-redis's command and dial retries.
 func failFast(o *redis.Options) { o.MaxRetries, o.DialerRetries = -1, 1 }
 
-// retryAtOnce lets go-redis repeat a command without its random pause.
+// retryAtOnce disables go-redis's random backoff between retries.
 func retryAtOnce(o *redis.Options) { o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1 }
 
-// cacheScripts makes s cache the scripts that lock and unlock, so each takes one request.
+// cacheScripts loads the lock and unlock scripts, so each call takes one request.
 func cacheScripts(t *testing.T, s *redistest.Server) {
 	t.Helper()
 	locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
 }
 
-// goCall calls f in a goroutine.
 func goCall(ctx context.Context, f func(context.Context) error) <-chan error {
 	return locktest.Go(func() error { return f(ctx) })
 }
@@ -59,7 +58,6 @@ func succeedsBy(t *testing.T, limit time.Duration, done <-chan error) {
 	}
 }
 
-// deadlineIn returns a context whose deadline is d from now.
 func deadlineIn(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
@@ -73,7 +71,7 @@ func canceledIn(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// errOfTry adapts a TryLockContext. The error is nil if the lock is busy or acquired.
+// errOfTry wraps a TryLockContext to return only its error, which is nil if busy.
 func errOfTry(try func(context.Context) (bool, error)) func(context.Context) error {
 	return func(ctx context.Context) error { _, err := try(ctx); return err }
 }
@@ -101,24 +99,24 @@ func mustNotMatch(t *testing.T, err error, targets ...error) {
 	}
 }
 
-// keyIsGone returns the condition that nobody holds the lock.
 func keyIsGone(s *redistest.Server) func() bool {
 	return func() bool { return s.Get(locktest.Key) == "" }
 }
 
-// awaitSleepers checks that n waiters are queued, and wait for a notification.
+// awaitSleepers checks that n waiters are queued and subscribed.
 func awaitSleepers(t *testing.T, s *redistest.Server, n int) {
 	t.Helper()
-	redistest.Eventually(t, func() bool { return locktest.SubscribedWaiters(s) == n }, "%d waiters sleep", n)
+	redistest.Eventually(t, func() bool { return locktest.SubscribedWaiters(s) == n },
+		"%d waiters are subscribed", n)
 }
 
-// forFaces runs test in a bubble for each of locktest.Faces, one after another.
+// forFaces runs test in a bubble for each of locktest.Lockers, sequentially.
 func forFaces(
 	t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewLocker),
 ) {
-	for face, newFace := range locktest.Lockers {
-		t.Run(strings.TrimPrefix(name+"/"+face, "/"), func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newFace) })
+	for kind, newLocker := range locktest.Lockers {
+		t.Run(strings.TrimPrefix(name+"/"+kind, "/"), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newLocker) })
 		})
 	}
 }

@@ -12,24 +12,24 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A waiter that receives no message gets the lock by polling.
-func TestPromiseWakeUpsAreHints(t *testing.T) {
+// A waiter that receives no notification gets the lock by polling.
+func TestPromiseNotificationsAreHints(t *testing.T) {
 	const ttl = 3 * time.Second
 	for name, c := range map[string]struct {
-		subscribed       bool // messages get lost only after the subscription has worked
+		subscribed       bool // start dropping messages only after subscribing
 		earliest, latest time.Duration
 	}{
 		"no message ever arrives": {false, 0, backoff.Max},
 		"the grant is lost":       {true, ttl / 3, ttl / 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-				line, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
-				f := newFace(line.Client(s), ttl)
+			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				link, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+				f := newLocker(link.Client(s), ttl)
 				locktest.Lock(t, holder)
-				line.DropMessages(!c.subscribed)
+				link.DropMessages(!c.subscribed)
 				waiter := locktest.Begin(t, f.LockContext)
-				line.DropMessages(true)
+				link.DropMessages(true)
 				time.Sleep(ttl / 3)
 				s.WaitIdle()
 				locktest.Unlock(t, holder)
@@ -41,17 +41,17 @@ func TestPromiseWakeUpsAreHints(t *testing.T) {
 	}
 }
 
-// Readers that miss the message about a waiting writer learn of it from their next
-// renewal, and admit no more readers.
-func TestPromiseWakeUpsAreHintsForReaders(t *testing.T) {
+// Readers that miss the notification about a waiting writer learn of it from
+// their next renewal, and then admit no more readers.
+func TestPromiseNotificationsAreHintsForReaders(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 3 * time.Second
-		line, writer := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
-		client := line.Client(s)
+		link, writer := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+		client := link.Client(s)
 		listens(t, s, client)
 		rw := warlock.NewRWMutex(client, locktest.Key, ttl)
 		rw.RLock()
-		line.DropMessages(true)
+		link.DropMessages(true)
 		writing := locktest.Begin(t, writer.LockContext)
 		time.Sleep(ttl/3 - time.Nanosecond)
 		wantTry(t, locktest.ReadLocker(rw), true)
@@ -64,7 +64,7 @@ func TestPromiseWakeUpsAreHintsForReaders(t *testing.T) {
 	})
 }
 
-// A waiter whose subscription breaks subscribes again within 4 ms, and retries.
+// A waiter whose subscriber disconnects resubscribes within 4 ms and retries.
 func TestSubscriptionIsKilled(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder, m := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
@@ -83,7 +83,7 @@ func TestSubscriptionIsKilled(t *testing.T) {
 }
 
 // If the user may not use pub/sub, waiters poll, and the client logs one warning.
-func TestWakeUpsDenied(t *testing.T) {
+func TestPubSubDenied(t *testing.T) {
 	for name, rules := range map[string][]any{
 		"channels":  {"resetchannels"},
 		"SUBSCRIBE": {"allchannels", "-subscribe"},
@@ -115,8 +115,8 @@ func TestWakeUpsDenied(t *testing.T) {
 	}
 }
 
-// Another program notifies nobody when it frees the lock, so the first waiter polls
-// often. The second relies on the first, until the first gives up.
+// Other programs send no notification when they release, so the first waiter
+// polls frequently. The second starts to do so only when the first gives up.
 func TestWaitersPollBehindAnotherProgram(t *testing.T) {
 	for _, givesUp := range []bool{false, true} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

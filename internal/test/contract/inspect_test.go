@@ -18,15 +18,15 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Inspect tells who has a lock, in one request that changes nothing.
+// Inspect reports who holds a lock, in one request that changes nothing.
 func TestInspect(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		got := locktest.Inspect(t, client, locktest.Key)
 		if got.Mode != warlock.ModeFree || got.Key != locktest.Key || got.Holders != nil {
-			t.Errorf("a lock that never was: %+v", got)
+			t.Errorf("an unused key: %+v", got)
 		}
-		f := newFace(s.Client(), locktest.LongTTL, warlock.WithOwner("api 7%/4711"))
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithOwner("api 7%/4711"))
 		lease := locktest.MustLock(t, f)
 		before, scripts := s.Keys(), redistest.CountScripts(client)
 		got = locktest.Inspect(t, client, locktest.Key)
@@ -49,14 +49,15 @@ func TestInspect(t *testing.T) {
 			t.Errorf("the holder: %+v", h)
 		}
 		locktest.MustUnlock(t, f)
-		if got := locktest.Inspect(t, client, locktest.Key); got.Mode != warlock.ModeFree || got.Fence != lease.Fence() {
+		if got := locktest.Inspect(t, client, locktest.Key); got.Mode != warlock.ModeFree ||
+			got.Fence != lease.Fence() {
 			t.Errorf("a free lock: %+v", got)
 		}
 	})
 }
 
-// Inspect knows holders of other programs, and values that are none.
-func TestInspectOfOthers(t *testing.T) {
+// Inspect handles locks held by other programs and values that are not locks.
+func TestInspectForeignValues(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		s.Do("SET", locktest.Key, "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a/root", "PX", 5000)
@@ -66,8 +67,10 @@ func TestInspectOfOthers(t *testing.T) {
 			t.Errorf("a plain holder: %+v", got)
 		}
 		s.Do("SET", locktest.Key, strings.Repeat("x", 1<<20))
-		if got = locktest.Inspect(t, client, locktest.Key); got.Holders[0].Remaining >= 0 || len(got.Holders[0].ID) > 4096 {
-			t.Errorf("a long value for ever: %v, %d bytes", got.Holders[0].Remaining, len(got.Holders[0].ID))
+		if got = locktest.Inspect(t, client, locktest.Key); got.Holders[0].Remaining >= 0 ||
+			len(got.Holders[0].ID) > 4096 {
+			t.Errorf("a long value without a TTL: %v, %d bytes",
+				got.Holders[0].Remaining, len(got.Holders[0].ID))
 		}
 		s.Do("SET", locktest.Key, "warlock:readers")
 		if got = locktest.Inspect(t, client, locktest.Key); got.Mode != warlock.ModeWrite {
@@ -83,13 +86,13 @@ func TestInspectOfOthers(t *testing.T) {
 			t.Errorf("an empty key: %v", err)
 		}
 		if _, err := warlock.Inspect(t.Context(), nil, locktest.Key); err == nil {
-			t.Error("a nil client is inspected")
+			t.Error("Inspect accepted a nil client")
 		}
 	})
 }
 
-// Inspect lists the waiters in order, and leaves out the dead.
-func TestInspectTellsTheQueue(t *testing.T) {
+// Inspect lists the waiters in order and omits dead ones.
+func TestInspectListsWaiters(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for range 2 {
 			locktest.RLock(t, locktest.NewRW(s, locktest.LongTTL))
@@ -118,7 +121,7 @@ func TestInspectTellsTheQueue(t *testing.T) {
 	})
 }
 
-// The default owner is the host and the process, and GET shows it.
+// The default owner is the host name and process ID, and GET shows it.
 func TestDefaultOwner(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, locktest.LongTTL)
@@ -141,12 +144,12 @@ func TestDefaultOwner(t *testing.T) {
 	})
 }
 
-// Errors say who has the lock.
+// The error for a busy lock names the holder.
 func TestBusyError(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
 		lease := locktest.Lock(t, holder)
-		f := newFace(s.Client(), locktest.LongTTL, warlock.WithRetry(2, time.Millisecond))
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithRetry(2, time.Millisecond))
 		err := f.LockContext(locktest.Context(t))
 		var busy *warlock.BusyError
 		if !errors.Is(err, warlock.ErrNotAcquired) || !errors.As(err, &busy) {
@@ -154,9 +157,10 @@ func TestBusyError(t *testing.T) {
 		}
 		if busy.Key != locktest.Key || busy.Holder != lease.ID() || busy.Owner != "api-7/4711" ||
 			busy.Remaining != locktest.LongTTL-time.Millisecond {
-			t.Errorf("it says %+v", *busy)
+			t.Errorf("BusyError is %+v", *busy)
 		}
-		locktest.Contains(t, err.Error(), `"`+locktest.Key+`"`, "held by api-7/4711, whose lease has ", " left")
+		locktest.Contains(t, err.Error(), `"`+locktest.Key+`"`,
+			"held by api-7/4711, whose lease has ", " left")
 		if strings.Count(err.Error(), "warlock: ") != 1 {
 			t.Errorf("the error is %q", err)
 		}
@@ -164,11 +168,12 @@ func TestBusyError(t *testing.T) {
 	})
 }
 
-// A lock on a key of data is never free. Errors and the log say so, without the data.
-func TestKeyOfData(t *testing.T) {
+// If the key stores data, errors and the log say so without revealing the data.
+func TestKeyThatStoresData(t *testing.T) {
 	const ttl = time.Second
 	for value, lasts := range map[string]time.Duration{
-		`{"name":"Ann"}`: time.Hour, "Ann Smith": time.Hour, "Ann": 0, strings.Repeat("Ann", 1000): time.Hour,
+		`{"name":"Ann"}`: time.Hour, "Ann Smith": time.Hour, "Ann": 0,
+		strings.Repeat("Ann", 1000): time.Hour,
 	} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			var log redistest.Log
@@ -184,15 +189,15 @@ func TestKeyOfData(t *testing.T) {
 			for _, text := range []string{fmt.Sprint(err), log.String()} {
 				locktest.Contains(t, text, locktest.Key, "not a lock")
 				if strings.Contains(text, "Ann") {
-					t.Errorf("this has the data: %s", text)
+					t.Errorf("the text reveals the data: %s", text)
 				}
 			}
 		})
 	}
 }
 
-// manyLocks takes 1200 locks, and frees every other one. A third has a hash tag. It
-// also lets somebody wait for the lock of a plain holder, until ctx ends.
+// manyLocks locks 1200 IDs, a third of them with a hash tag, and unlocks every other
+// one. It also starts a waiter behind a plain SET lock, which waits until ctx ends.
 func manyLocks(t *testing.T, ctx context.Context, s *redistest.Server) (waits <-chan error) {
 	t.Helper()
 	k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL)
@@ -211,7 +216,9 @@ func manyLocks(t *testing.T, ctx context.Context, s *redistest.Server) (waits <-
 	s.Do("SET", "cache:1", "x", "PX", 60000)
 	const plain = "plain:1"
 	s.Do("SET", plain, "x", "PX", 60000)
-	waits = locktest.Go(func() error { return warlock.NewMutex(s.Client(), plain, locktest.LongTTL).LockContext(ctx) })
+	waits = locktest.Go(func() error {
+		return warlock.NewMutex(s.Client(), plain, locktest.LongTTL).LockContext(ctx)
+	})
 	redistest.Eventually(t, func() bool {
 		return s.Do("ZCARD", "warlock:{"+plain+"}:queue").(int64) > 0
 	}, "somebody waits for a plain holder")
@@ -239,33 +246,36 @@ func TestList(t *testing.T) {
 			}
 		}
 		for range warlock.List(t.Context(), client, "") {
-			break // a loop can be left
+			break // the iterator must stop cleanly
 		}
 		cancel()
 		locktest.Wait(t, waits, "it gives up")
 	})
 }
 
-// A closed client, and a server that is down, are told apart.
+// A server that is down is ErrUnavailable; a closed client is not.
 func TestInspectWithoutRedis(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		closed, down := s.Client(), s.Client(locktest.ShortTimeouts)
 		_ = closed.Close()
-		if _, err := warlock.Inspect(t.Context(), closed, locktest.Key); !errors.Is(err, redis.ErrClosed) ||
+		if _, err := warlock.Inspect(t.Context(), closed,
+			locktest.Key); !errors.Is(err, redis.ErrClosed) ||
 			errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("with a closed client: %v", err)
 		}
 		s.Kill()
-		if _, err := warlock.Inspect(t.Context(), down, locktest.Key); !errors.Is(err, warlock.ErrUnavailable) {
-			t.Errorf("of a server that is down: %v", err)
+		if _, err := warlock.Inspect(t.Context(), down,
+			locktest.Key); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("with a server that is down: %v", err)
 		}
-		if _, err := firstOf(warlock.List(t.Context(), down, "")); !errors.Is(err, warlock.ErrUnavailable) {
-			t.Errorf("the locks of a server that is down: %v", err)
+		if _, err := firstOf(warlock.List(t.Context(), down, "")); !errors.Is(err,
+			warlock.ErrUnavailable) {
+			t.Errorf("List with a server that is down: %v", err)
 		}
 	})
 }
 
-// List says what is wrong, and with which lock.
+// List reports why it failed, and for which key.
 func TestListFails(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -273,7 +283,7 @@ func TestListFails(t *testing.T) {
 		cancel()
 		_, err := firstOf(warlock.List(ctx, client, ""))
 		if !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrUnavailable) {
-			t.Errorf("with an ended context: %v", err)
+			t.Errorf("with a canceled context: %v", err)
 		}
 		s.Do("RPUSH", "list", "x")
 		s.Do("SET", "warlock:{list}:fence", 1, "PX", 60000)
@@ -282,20 +292,19 @@ func TestListFails(t *testing.T) {
 			t.Errorf("a key of another type: %+v, %v", status, err)
 		}
 		if _, err := firstOf(warlock.List(t.Context(), nil, "")); err == nil {
-			t.Error("a nil client has locks")
+			t.Error("List accepted a nil client")
 		}
 	})
 }
 
-// A refusal is an answer of a server.
-type refusal string
+type denialReply string
 
-func (r refusal) Error() string { return string(r) }
-func (refusal) RedisError()     {}
+func (r denialReply) Error() string { return string(r) }
+func (denialReply) RedisError()     {}
 
-// List says what a user can do about a refusal.
-func TestListIsRefused(t *testing.T) {
-	for refusal, advice := range map[refusal]string{
+// When the server denies List, the error says how to fix it.
+func TestListIsDenied(t *testing.T) {
+	for reply, advice := range map[denialReply]string{
 		"NOAUTH Authentication required.":                      "username and password",
 		"NOPERM User billing has no permissions to run 'scan'": "needs SCAN",
 	} {
@@ -303,19 +312,18 @@ func TestListIsRefused(t *testing.T) {
 			client := s.Client()
 			client.AddHook(redistest.Hook{
 				Process: func(context.Context, redis.Cmder, redis.ProcessHook) error {
-					return refusal
+					return reply
 				},
 			})
 			_, err := firstOf(warlock.List(t.Context(), client, "invoice:*"))
 			if err == nil || errors.Is(err, warlock.ErrUnavailable) {
 				t.Fatalf("List: %v", err)
 			}
-			locktest.Contains(t, err.Error(), `"invoice:*"`, string(refusal), advice)
+			locktest.Contains(t, err.Error(), `"invoice:*"`, string(reply), advice)
 		})
 	}
 }
 
-// firstOf returns what a List yields first.
 func firstOf(list iter.Seq2[warlock.Status, error]) (warlock.Status, error) {
 	for status, err := range list {
 		return status, err
@@ -323,8 +331,8 @@ func firstOf(list iter.Seq2[warlock.Status, error]) (warlock.Status, error) {
 	return warlock.Status{}, nil
 }
 
-// Whatever characters an owner has, Inspect reports it and its waiter is notified.
-func TestOwnersAreData(t *testing.T) {
+// Special characters in an owner break neither Inspect nor notifications.
+func TestOwnerWithSpecialCharacters(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, owner := range []string{
 			"a:b", "r", "m", "x/r", "m/r", "% :", "^%d+$", "warlock:readers", "a b c 1 2", "'\"\\",

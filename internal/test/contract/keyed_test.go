@@ -16,7 +16,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Len counts the ids that are held or waited for.
+// Len counts the IDs that are held or waited for.
 func TestKeyedLen(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		k, other := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
@@ -77,20 +77,20 @@ func TestKeyedLockers(t *testing.T) {
 func TestKeyedWithBadIDs(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k, ctx := locktest.NewKeyed(s, locktest.LongTTL), t.Context()
-		for id, says := range map[string]string{
+		for id, wantText := range map[string]string{
 			"":                            "empty id",
 			"}":                           "hash tag",
 			"4}2":                         "hash tag",
 			strings.Repeat("x", 64<<10+1): "longer than 64 KiB",
 		} {
 			named := id[:min(len(id), 100)]
-			_, tried := k.TryLockContext(ctx, id)
-			_, readTried := k.TryRLockContext(ctx, id)
+			_, tryErr := k.TryLockContext(ctx, id)
+			_, readTryErr := k.TryRLockContext(ctx, id)
 			_, all := k.LockAll(ctx, "41", id)
 			for name, err := range map[string]error{
-				"LockContext": k.LockContext(ctx, id), "TryLockContext": tried,
+				"LockContext": k.LockContext(ctx, id), "TryLockContext": tryErr,
 				"UnlockContext": k.UnlockContext(ctx, id),
-				"RLockContext":  k.RLockContext(ctx, id), "TryRLockContext": readTried,
+				"RLockContext":  k.RLockContext(ctx, id), "TryRLockContext": readTryErr,
 				"RUnlockContext": k.RUnlockContext(ctx, id),
 				"LockAll":        all,
 				"Do":             k.Do(ctx, id, func(context.Context) error { t.Error("fn ran"); return nil }),
@@ -98,9 +98,9 @@ func TestKeyedWithBadIDs(t *testing.T) {
 				if err == nil {
 					t.Fatalf("%s of id %q succeeded", name, named)
 				}
-				locktest.Contains(t, err.Error(), says, named, "warlock: ")
+				locktest.Contains(t, err.Error(), wantText, named, "warlock: ")
 				if len(err.Error()) > 500 {
-					t.Errorf("%s says it in %d bytes", name, len(err.Error()))
+					t.Errorf("%s: the error is %d bytes long", name, len(err.Error()))
 				}
 			}
 			for name, f := range map[string]func(){
@@ -109,14 +109,14 @@ func TestKeyedWithBadIDs(t *testing.T) {
 				"RLock":  func() { k.RLock(id) }, "TryRLock": func() { k.TryRLock(id) },
 				"RUnlock": func() { k.RUnlock(id) },
 			} {
-				if text := locktest.PanicText(f); !strings.Contains(text, says) {
+				if text := locktest.PanicText(f); !strings.Contains(text, wantText) {
 					t.Errorf("%s of id %q panics with %q", name, named, text)
 				}
 			}
 		}
 		locktest.AssertUnused(t, k)
 		if keys := s.Keys(); len(keys) > 0 {
-			t.Errorf("bad ids left %q", keys)
+			t.Errorf("bad IDs left %q", keys)
 		}
 		for _, id := range []string{"4{2}", "a b", "\x00", "über", strings.Repeat("x", 64<<10)} {
 			if err := k.LockContext(ctx, id); err != nil {
@@ -128,14 +128,14 @@ func TestKeyedWithBadIDs(t *testing.T) {
 	})
 }
 
-// A log whose handler blocks holds up nobody's lease.
-func TestLogThatBlocks(t *testing.T) {
+// A blocking log handler does not delay the end of any lease.
+func TestBlockingLogHandler(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		logging, goOn := make(chan struct{}, 10), make(chan struct{})
-		defer close(goOn)
+		logging, resume := make(chan struct{}, 10), make(chan struct{})
+		defer close(resume)
 		logger := slog.New(slog.NewTextHandler(writerFunc(func(p []byte) (int, error) {
 			logging <- struct{}{}
-			<-goOn
+			<-resume
 			return len(p), nil
 		}), nil))
 		const ttl = 50 * time.Millisecond
@@ -143,9 +143,9 @@ func TestLogThatBlocks(t *testing.T) {
 		k.Lock("a")
 		k.Lock("b")
 		a, b := k.Lease("a").Context(), k.Lease("b").Context()
-		locktest.WaitExactly(t, ttl-lease.Margin(ttl), logging, "the loss of one is logged")
-		locktest.Wait(t, a.Done(), "the one lease ends")
-		locktest.Wait(t, b.Done(), "the other ends")
+		locktest.WaitExactly(t, ttl-lease.Margin(ttl), logging, "the first loss is logged")
+		locktest.Wait(t, a.Done(), "lease a ends")
+		locktest.Wait(t, b.Done(), "lease b ends")
 	})
 }
 
@@ -153,7 +153,7 @@ type writerFunc func(p []byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-func TestLockAllOfAClosedClient(t *testing.T) {
+func TestLockAllWithClosedClient(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)

@@ -15,9 +15,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of replies and goroutines that are late.
-
-// slowFirstReply returns a Mutex whose first grant arrives when its lease has just run out.
+// slowFirstReply returns a Mutex whose first grant arrives just as its lease ends.
 func slowFirstReply(s *redistest.Server, ttl time.Duration) *warlock.Mutex {
 	var first sync.Once
 	client := s.Client()
@@ -27,7 +25,7 @@ func slowFirstReply(s *redistest.Server, ttl time.Duration) *warlock.Mutex {
 	return warlock.NewMutex(client, locktest.Key, ttl)
 }
 
-func TestReplyAfterTheLease(t *testing.T) {
+func TestGrantArrivesAfterDeadline(t *testing.T) {
 	const ttl = time.Second
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		mustMatch(t, errOfTry(slowFirstReply(s, ttl).TryLockContext)(t.Context()), warlock.ErrLeaseLost)
@@ -43,8 +41,8 @@ func TestReplyAfterTheLease(t *testing.T) {
 	})
 }
 
-// A process may exit right after a failed LockContext. So the call waits for the reply that is in
-// flight, and then for its withdrawal.
+// A process may exit right after LockContext fails, so the call waits for the
+// reply in flight and then for its own cleanup.
 func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
 	const trip = 10 * time.Millisecond
 	for name, c := range map[string]struct {
@@ -55,9 +53,9 @@ func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
 		"refusal in flight": {true, trip * 3 / 4, 2 * trip},
 		"queued":            {true, time.Second, time.Second + trip},
 	} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			client := s.Client()
-			f := newFace(client, locktest.LongTTL)
+			f := newLocker(client, locktest.LongTTL)
 			f.Lock() // connects
 			f.Unlock()
 			want := ""
@@ -74,9 +72,9 @@ func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
 	}
 }
 
-// The release of an abandoned acquisition could overtake it on another connection. So it is sent
-// only after the reply, also by a client that stops reading at the deadline of a context.
-func TestAbandonedAcquisitionIsAnsweredBeforeItsRelease(t *testing.T) {
+// The release of an abandoned acquisition could overtake it on another connection,
+// so it is sent only after the reply, even with ContextTimeoutEnabled.
+func TestCleanupWaitsForReply(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) {
 			o.ContextTimeoutEnabled, o.ReadTimeout = true, time.Hour
@@ -96,8 +94,8 @@ func TestAbandonedAcquisitionIsAnsweredBeforeItsRelease(t *testing.T) {
 	})
 }
 
-// A stopper is an Observer that stops a goroutine when it begins to wait, until the channel in
-// its context is closed.
+// A stopper is an Observer that blocks a goroutine when it begins to wait,
+// until the channel in its context is closed.
 type stopper struct{}
 
 func (stopper) Observe(ctx context.Context, e warlock.Event) {
@@ -106,9 +104,9 @@ func (stopper) Observe(ctx context.Context, e warlock.Event) {
 	}
 }
 
-// A lease is handed to a goroutine that does not run until the lease is lost. Its Lock must not
-// return that lease.
-func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
+// A lease is handed to a goroutine that does not run until the lease is lost.
+// Its Lock call must not return that lease.
+func TestPromiseLostHandOffIsNotReturned(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = time.Second
 		m, resume := locktest.NewMutex(s, ttl, warlock.WithObserver(stopper{})), make(chan struct{})
@@ -135,9 +133,8 @@ func TestPromiseAHandOffThatIsLostIsNoLock(t *testing.T) {
 	})
 }
 
-// A read lease that was extended lasts to its end, although a later reader of its process gets a
-// shorter one.
-func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
+// A later reader's shorter lease does not cut short an extended read lease.
+func TestPromiseExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = time.Second
 		rw, writer := locktest.NewRW(s, ttl, warlock.WithoutRenewal()),
@@ -159,7 +156,6 @@ func TestPromiseAnExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
 	})
 }
 
-// A subscribeCounter counts the subscriptions of a client.
 type subscribeCounter struct {
 	redis.UniversalClient
 	calls atomic.Int64
@@ -170,9 +166,10 @@ func (c *subscribeCounter) Subscribe(ctx context.Context, channels ...string) *r
 	return c.UniversalClient.Subscribe(ctx, channels...)
 }
 
-// A refusal says that the client is not subscribed, but arrives when it has subscribed again. The
-// new subscription must not be taken for one with the wrong server, however often that happens.
-func TestStaleRefusalsLeaveASubscriptionAlone(t *testing.T) {
+// A refusal reports that the client is not subscribed, but arrives after it has
+// resubscribed. However often that happens, the client must not conclude that
+// it subscribed on the wrong server.
+func TestStaleRefusalsDoNotResubscribe(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const waiters, breaks, ttl = 5, 10, 200 * time.Millisecond
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
@@ -194,7 +191,7 @@ func TestStaleRefusalsLeaveASubscriptionAlone(t *testing.T) {
 		awaitSleepers(t, s, waiters)
 		for range breaks {
 			armed.Store(true)
-			time.Sleep(ttl/3 + 3*minPoll) // until the next request is answered
+			time.Sleep(ttl/3 + 3*minPoll) // until the next request gets its reply
 			awaitSleepers(t, s, waiters)
 		}
 		if n := client.calls.Load(); n != 1+breaks {

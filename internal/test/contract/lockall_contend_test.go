@@ -17,7 +17,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// leaseLimits returns the options under which a lease lives for ever, for one ttl, and for two.
+// leaseLimits returns options under which a lease lasts forever, one TTL, or two.
 func leaseLimits(ttl time.Duration) map[string][]warlock.Option {
 	return map[string][]warlock.Option{
 		"renewed":        nil,
@@ -26,7 +26,7 @@ func leaseLimits(ttl time.Duration) map[string][]warlock.Option {
 	}
 }
 
-// keepContended lets n processes hold id in turn until the test ends, so that one always waits.
+// keepContended has n processes take turns on id, so that one is always waiting.
 func keepContended(t *testing.T, s *redistest.Server, id string, n int, hold time.Duration) {
 	var others sync.WaitGroup
 	for range n {
@@ -42,8 +42,7 @@ func keepContended(t *testing.T, s *redistest.Server, id string, n int, hold tim
 	t.Cleanup(others.Wait)
 }
 
-// LockAll succeeds although the wait for one ID is longer than a lease lives, and the other
-// IDs are contended too.
+// LockAll succeeds on contended IDs even if the wait for one outlasts a lease.
 func TestPromiseLockAllUnderContention(t *testing.T) {
 	const ttl, long, short = 3 * time.Second, 1500 * time.Millisecond, 110 * time.Millisecond
 	ids := []string{"a", "m", "z"}
@@ -75,8 +74,8 @@ func TestPromiseLockAllUnderContention(t *testing.T) {
 	}
 }
 
-// Calls of LockAll, with IDs in any order and with any limits on their leases, exclude each
-// other and do not deadlock.
+// LockAll calls exclude each other and do not deadlock, whatever the order of
+// their IDs and the limits on their leases.
 func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
 	const ttl = time.Second
 	for _, limits := range [][]string{
@@ -109,7 +108,7 @@ func TestPromiseLockAllDoesNotDeadlock(t *testing.T) {
 	}
 }
 
-// holdAll holds the chosen IDs for d, and counts itself among their holders.
+// holdAll holds the chosen IDs for d and checks that they have no other holder.
 func holdAll(
 	t *testing.T, k *warlock.Keyed, holders []atomic.Int64, chosen []int, d time.Duration,
 ) {

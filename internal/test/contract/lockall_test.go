@@ -30,7 +30,7 @@ func TestLockAll(t *testing.T) {
 			}
 		}
 		if k.Len() != 3 {
-			t.Errorf("%d ids are in use, want 3: twice the same counts once", k.Len())
+			t.Errorf("%d IDs are in use, want 3: duplicates count once", k.Len())
 		}
 		unlock()
 		locktest.AssertUnused(t, k)
@@ -43,14 +43,14 @@ func TestLockAll(t *testing.T) {
 		}
 
 		if unlock, err = k.LockAll(t.Context()); err != nil {
-			t.Fatalf("LockAll of nothing: %v", err)
+			t.Fatalf("LockAll without IDs: %v", err)
 		}
 		unlock()
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// LockAll of free IDs, and its unlock, each take one round trip for 1024 IDs.
+// Locking and unlocking free IDs each take one round trip per 1024 IDs.
 func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -79,8 +79,8 @@ func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 	})
 }
 
-// startLockAll calls LockAll in a goroutine, and returns when that waits. The result
-// unlocks, after it has checked that LockAll has returned and all ids are held.
+// startLockAll calls LockAll in a goroutine and returns once it blocks. finish
+// checks that LockAll has returned and holds all ids, then unlocks them.
 func startLockAll(
 	t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string,
 ) (finish func()) {
@@ -102,7 +102,7 @@ func startLockAll(
 	}
 }
 
-// wantHeld fails the test unless k holds each of ids, as both k and the server see it.
+// wantHeld checks that k holds all ids, both locally and on the server.
 func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string) {
 	t.Helper()
 	s.WaitIdle()
@@ -113,7 +113,6 @@ func wantHeld(t *testing.T, s *redistest.Server, k *warlock.Keyed, ids ...string
 	}
 }
 
-// wantFree fails the test if the server has the key of one of ids.
 func wantFree(t *testing.T, s *redistest.Server, ids ...string) {
 	t.Helper()
 	s.WaitIdle()
@@ -124,7 +123,7 @@ func wantFree(t *testing.T, s *redistest.Server, ids ...string) {
 	}
 }
 
-// While LockAll waits for an ID, it holds the IDs before that one, and no others.
+// While LockAll waits for an ID, it holds only the IDs that sort before it.
 func TestLockAllWaitsInOrder(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder, k := locktest.NewKeyed(s, locktest.LongTTL), locktest.NewKeyed(s, locktest.LongTTL)
@@ -141,11 +140,11 @@ func TestLockAllWaitsInOrder(t *testing.T) {
 func TestLockAllThatFails(t *testing.T) {
 	held := []any{"SET", "invoice:b", "other", "PX", 600_000}
 	for name, c := range map[string]struct {
-		command []any
-		timeout time.Duration
-		opts    []warlock.Option
-		want    error
-		says    string
+		command  []any
+		timeout  time.Duration
+		opts     []warlock.Option
+		want     error
+		wantText string
 	}{
 		"context ends":      {held, time.Second, nil, context.DeadlineExceeded, `"invoice:b"`},
 		"context has ended": {held, 0, nil, context.DeadlineExceeded, "deadline exceeded"},
@@ -163,7 +162,7 @@ func TestLockAllThatFails(t *testing.T) {
 				defer cancel()
 				_, err := k.LockAll(ctx, "a", "b", "c")
 				wantOnly(t, err, c.want)
-				locktest.Contains(t, fmt.Sprint(err), c.says)
+				locktest.Contains(t, fmt.Sprint(err), c.wantText)
 				locktest.AssertUnused(t, k)
 				s.Do("DEL", "invoice:b")
 				locktest.AssertOnlyFences(t, s)
@@ -194,9 +193,10 @@ func TestPromiseLockAllHoldsAll(t *testing.T) {
 	}
 }
 
-// A LockAll whose leases are limited holds other IDs for a third of a lease's life while it
-// waits, or for a twelfth of the ttl if it waits out of order. It keeps its place in the queue.
-func TestLockAllLetsGoOfWhatIsLimited(t *testing.T) {
+// With limited leases, a waiting LockAll releases its other IDs after a third
+// of the lease's lifetime, or after a twelfth of the TTL if it waits out of
+// order. It keeps its position in the queue.
+func TestWaitingLockAllReleasesLimitedLeases(t *testing.T) {
 	const ttl = 12 * time.Second
 	for name, c := range map[string]struct {
 		limit warlock.Option
@@ -251,8 +251,8 @@ func TestLockAllAfterALeaseWasLost(t *testing.T) {
 	})
 }
 
-// With a server that hangs, LockAll returns 300 ms after its context has ended: it waits
-// 100 ms to leave the queue, and 200 ms for its releases. They complete in the background.
+// If the server hangs, LockAll returns 300 ms after its context ends: it waits 100 ms
+// to leave the queue and 200 ms for its releases, which finish in the background.
 func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 	for name, limit := range leaseLimits(locktest.LongTTL) {
 		for _, timeouts := range []bool{false, true} {
@@ -270,9 +270,9 @@ func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// The server hangs after it has answered the first attempt for all IDs. That adds the
-// 500 ms for which the caller's goroutine makes the next request itself.
-func TestLockAllEndsWithItsContextWhileItTries(t *testing.T) {
+// The server hangs after replying to the first attempt for all IDs. That adds
+// inlineTimeout, because the next request is sent on the caller's goroutine.
+func TestLockAllCanceledDuringAttempt(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.Break(func(int) redistest.Fault {
 			if s.Get("invoice:0") != "" {
@@ -312,7 +312,7 @@ func cancelLockAll(
 	locktest.AssertOnlyFences(t, s)
 }
 
-// DoAll runs its function under all locks, and returns its error as it is.
+// DoAll runs its function under all locks and returns its error unchanged.
 func TestDoAll(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k, failed := locktest.NewKeyed(s, locktest.LongTTL), errors.New("the invoice is paid")
@@ -358,8 +358,8 @@ func TestDoAllLosesLeases(t *testing.T) {
 	})
 }
 
-// A client that has sent nothing but batches needs no second goroutine for each id.
-func TestGoroutinesOfLockAll(t *testing.T) {
+// LockAll needs one goroutine per ID, even if the client has sent only batches.
+func TestLockAllGoroutineCount(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
@@ -375,9 +375,9 @@ func TestGoroutinesOfLockAll(t *testing.T) {
 		client.AddHook(redistest.Hook{Pipeline: func(
 			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
 		) error {
-			<-time.After(time.Microsecond) // goroutines that are done have ended
+			<-time.After(time.Microsecond) // lets finished goroutines exit
 			if n := runtime.NumGoroutine() - before; n > len(ids)*3/2 {
-				t.Errorf("%d goroutines for %d ids", n, len(ids))
+				t.Errorf("%d goroutines for %d IDs", n, len(ids))
 			}
 			return next(ctx, cmds)
 		}})

@@ -16,10 +16,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of one process with many locks.
-
-// batchDelay is how long a renewal of a Keyed, a Semaphore or a quorum waits for others
-// to share its round trip.
+// batchDelay is how long a Keyed, Semaphore or quorum delays a renewal to batch it.
 const batchDelay = 10 * time.Millisecond
 
 func numberedIDs(n int) (ids []string) {
@@ -38,9 +35,9 @@ func lockEach(k *warlock.Keyed, ids []string) (leases []*warlock.Lease) {
 	return leases
 }
 
-// Leases that began together are renewed at different times in the last twelfth of the
-// TTL before a third of it. They need no goroutines in between.
-func TestRenewalsOfAKeyedAreSpread(t *testing.T) {
+// Renewals of leases acquired together are spread between a quarter and a third
+// of the TTL. No goroutines are kept between renewals.
+func TestKeyedRenewalsAreSpread(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n, ttl = 100, 12 * time.Second
 		k, before := locktest.NewKeyed(s, ttl), runtime.NumGoroutine()
@@ -68,13 +65,13 @@ func TestRenewalsOfAKeyedAreSpread(t *testing.T) {
 	})
 }
 
-// Renewals that get lost together are retried in time, before the client's read timeout.
-func TestManyRenewalsThatAreLost(t *testing.T) {
+// A dropped batch of renewals is retried in time, before the client's read timeout.
+func TestDroppedRenewalsAreRetried(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 3 * time.Second
 		client := s.Client(func(o *redis.Options) { o.ReadTimeout = 2 * ttl })
 		leases := lockEach(warlock.NewKeyed(client, locktest.Prefix, ttl), numberedIDs(50))
-		s.Link.BreakFirst(4, redistest.Dropped) // as many as may be in flight before others queue
+		s.Link.BreakFirst(4, redistest.Dropped) // the number in flight before others queue
 		time.Sleep(ttl)
 		for i, l := range leases {
 			if err := context.Cause(l.Context()); err != nil {
@@ -84,8 +81,7 @@ func TestManyRenewalsThatAreLost(t *testing.T) {
 	})
 }
 
-// However many keys a process waits for, it has one subscription and no connections
-// beyond its pools.
+// Waiting for many keys takes one subscription and no connections beyond the pools.
 func TestManyWaits(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
@@ -121,13 +117,12 @@ func TestManyWaits(t *testing.T) {
 	})
 }
 
-// Calls on many ids that give up while the server hangs leave a bounded number of
-// goroutines.
-func TestManyGiveUpInAnOutage(t *testing.T) {
+// Timeouts on many IDs while the server hangs leave a bounded number of goroutines.
+func TestManyTimeoutsInAnOutage(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const callers, calls, ttl = 300, 20, 100 * time.Millisecond
-		const inFlight = 32 * 64 // about the most requests that a Keyed has in flight to a server
+		const inFlight = 32 * 64 // roughly a Keyed's limit of requests in flight per server
 		k := warlock.NewKeyed(s.Client(func(o *redis.Options) { o.PoolSize = 10 }), locktest.Prefix, ttl)
 		k.Lock("0")
 		k.Unlock("0")
@@ -151,9 +146,9 @@ func TestManyGiveUpInAnOutage(t *testing.T) {
 	})
 }
 
-// An id that was used once leaves nothing in the process. A miniredis would keep its
-// keys on the same heap.
-func TestPromiseNothingIsLeftOfUsedIDs(t *testing.T) {
+// An ID that was used once leaves nothing in memory. This needs a real server,
+// because miniredis would keep its keys on the same heap.
+func TestPromiseUsedIDsLeakNoMemory(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const n = 1000
 		k, ids := locktest.NewKeyed(s, locktest.LongTTL), numberedIDs(n+10)
@@ -170,7 +165,7 @@ func TestPromiseNothingIsLeftOfUsedIDs(t *testing.T) {
 		}
 		before := heapAfter(ids[n:])
 		if after := heapAfter(ids[:n]); after > before+n*64 { // a key alone takes that much
-			t.Errorf("the heap grew by %d bytes over %d ids", after-before, n)
+			t.Errorf("the heap grew by %d bytes over %d IDs", after-before, n)
 		}
 		runtime.KeepAlive(ids)
 		locktest.AssertUnused(t, k)

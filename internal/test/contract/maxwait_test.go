@@ -54,8 +54,8 @@ func wantOnly(t *testing.T, err, want error) {
 	}
 }
 
-// A wait ends with WithMaxWait or its context, whichever is first. It names the holder,
-// and leaves nothing behind.
+// A wait ends at WithMaxWait or the context's deadline, whichever comes first.
+// The error names the holder, and the call leaves nothing behind.
 func TestMaxWait(t *testing.T) {
 	eachBoundedCall(t, func(
 		t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
@@ -81,7 +81,7 @@ func TestMaxWait(t *testing.T) {
 	})
 }
 
-// The caller has cancelled nothing, so the error is not a context's.
+// In an outage, WithMaxWait gives ErrUnavailable, not a context error.
 func TestMaxWaitWithoutRedis(t *testing.T) {
 	const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
 	for name, fail := range map[string]func(*redistest.Link){
@@ -105,18 +105,19 @@ func TestMaxWaitFollowsTheClock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 		clock := clockwork.NewFakeClock()
-		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithClock(clock), warlock.WithMaxWait(maxWait))
+		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithClock(clock),
+			warlock.WithMaxWait(maxWait))
 		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		time.Sleep(2 * maxWait)
 		if len(done) > 0 {
-			t.Fatal("the wait has ended while the clock stood still")
+			t.Fatal("the wait ended before the clock advanced")
 		}
 		clock.Advance(maxWait)
 		wantOnly(t, locktest.Wait(t, done, "the call gives up"), warlock.ErrNotAcquired)
 	})
 }
 
-func TestMaxWaitLeavesTheWorkAlone(t *testing.T) {
+func TestMaxWaitDoesNotLimitTheHold(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
 		work := func(ctx context.Context) error { time.Sleep(2 * maxWait); return ctx.Err() }

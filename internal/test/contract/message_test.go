@@ -15,16 +15,16 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of messages that come early or late, and of answers that are held up.
-
-// listens lets client hear messages until the test ends: it waits for another lock.
+// listens keeps client subscribed until the test ends, by waiting for another lock.
 func listens(t *testing.T, s *redistest.Server, client *redis.Client) {
 	t.Helper()
 	const key = "invoice:7"
 	holder := warlock.NewMutex(s.Client(), key, locktest.LongTTL)
 	locktest.Lock(t, holder)
 	ctx, cancel := context.WithCancel(t.Context())
-	done := locktest.Go(func() error { return warlock.NewMutex(client, key, locktest.LongTTL).LockContext(ctx) })
+	done := locktest.Go(func() error {
+		return warlock.NewMutex(client, key, locktest.LongTTL).LockContext(ctx)
+	})
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
@@ -35,11 +35,11 @@ func listens(t *testing.T, s *redistest.Server, client *redis.Client) {
 	s.WaitIdle()
 }
 
-// A stop holds up one script of a client for the lock, or the answer to it.
+// A stop delays one of a client's scripts on locktest.Key, or its reply.
 type stop struct {
-	armed         atomic.Bool   // the next script is the one
-	before        atomic.Bool   // it stops on its way to the server, as at a proxy, and not on the way back
-	reached, goOn chan struct{} // closed when it has stopped, and to let it go on
+	armed         atomic.Bool   // delay the next script
+	before        atomic.Bool   // delay the request, as a proxy might, not the reply
+	reached, goOn chan struct{} // closed by the hook on arrival, and by the test to resume
 }
 
 func newStop(client *redis.Client) *stop {
@@ -62,7 +62,7 @@ func newStop(client *redis.Client) *stop {
 	return c
 }
 
-// atOnce fails the test unless done yields nil although no time passes.
+// atOnce fails the test unless done yields nil without virtual time passing.
 func atOnce(t *testing.T, s *redistest.Server, done <-chan error, what string) {
 	t.Helper()
 	s.WaitIdle()
@@ -72,21 +72,21 @@ func atOnce(t *testing.T, s *redistest.Server, done <-chan error, what string) {
 			t.Errorf("%s: %v", what, err)
 		}
 	default:
-		t.Errorf("not at once: %s", what)
+		t.Errorf("did not happen at once: %s", what)
 		_ = locktest.Wait(t, done, what)
 	}
 }
 
-// A waiter has the lock because it asked again. The message of a grant comes late, to the
-// holder, during its unlock, or after that. It frees nothing.
-func TestLateMessageOfAGrant(t *testing.T) {
-	for name, newFace := range locktest.Lockers {
+// A waiter got the lock by polling, and the grant notification arrives late: while
+// it holds the lock, during its unlock, or afterwards. It must release nothing.
+func TestLateGrantNotification(t *testing.T) {
+	for name, newLocker := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				const least = 20 * time.Second
+				const hold = 20 * time.Second
 				client := s.Client()
 				listens(t, s, client)
-				stop, f := newStop(client), newFace(client, locktest.LongTTL, warlock.WithMinHold(least))
+				stop, f := newStop(client), newLocker(client, locktest.LongTTL, warlock.WithMinHold(hold))
 				stop.before.Store(true)
 				id := lockByPolling(t, s, f)
 				tell(s, id, 1, 12345)
@@ -99,22 +99,22 @@ func TestLateMessageOfAGrant(t *testing.T) {
 				}
 				stop.armed.Store(true)
 				unlocked := locktest.Go(func() error { return f.UnlockContext(t.Context()) })
-				locktest.Wait(t, stop.reached, "the unlock is under way")
+				locktest.Wait(t, stop.reached, "the unlock is in flight")
 				tell(s, id, 1, 12345)
 				s.WaitIdle()
 				close(stop.goOn)
 				atOnce(t, s, unlocked, "the unlock returns")
 				tell(s, id, 1, 12345)
 				s.WaitIdle()
-				if left := s.TTL(locktest.Key); left != least {
-					t.Errorf("the key expires in %v, want the minimum hold of %v", left, least)
+				if left := s.TTL(locktest.Key); left != hold {
+					t.Errorf("the key expires in %v, want the minimum hold of %v", left, hold)
 				}
 			})
 		})
 	}
 }
 
-// lockByPolling locks f behind a plain holder, which sends no message, and returns the ID.
+// lockByPolling locks f behind a plain SET lock, which sends no notification.
 func lockByPolling(t *testing.T, s *redistest.Server, f locktest.Locker) (id string) {
 	t.Helper()
 	s.Do("SET", locktest.Key, "other", "PX", 1)
@@ -125,12 +125,12 @@ func lockByPolling(t *testing.T, s *redistest.Server, f locktest.Locker) (id str
 	return f.Lease().ID()
 }
 
-// The ends that an acquisition can come to. Each leaves the lock free.
-var ends = map[string]func(t *testing.T, s *redistest.Server, client *redis.Client){
+// endings lists the ways in which an acquisition can end. Each leaves the lock free.
+var endings = map[string]func(t *testing.T, s *redistest.Server, client *redis.Client){
 	"unlocked": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
 		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
 	},
-	"given up": func(t *testing.T, s *redistest.Server, client *redis.Client) {
+	"canceled": func(t *testing.T, s *redistest.Server, client *redis.Client) {
 		s.Do("SET", locktest.Key, "other", "PX", locktest.LongTTL.Milliseconds())
 		ctx, cancel := context.WithCancel(t.Context())
 		done := locktest.Go(func() error {
@@ -160,14 +160,15 @@ var ends = map[string]func(t *testing.T, s *redistest.Server, client *redis.Clie
 			t.Errorf("LockContext: %v", err)
 		}
 	},
-	"of another type": func(t *testing.T, s *redistest.Server, client *redis.Client) {
+	"wrong key type": func(t *testing.T, s *redistest.Server, client *redis.Client) {
 		s.Do("HSET", locktest.Queue, "a", "b")
-		if err := warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(t.Context()); err == nil {
+		if err := warlock.NewMutex(client, locktest.Key,
+			locktest.LongTTL).LockContext(t.Context()); err == nil {
 			t.Error("LockContext succeeded")
 		}
 		s.Do("DEL", locktest.Queue)
 	},
-	"retained and given back": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
+	"retained and yielded": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		for range 3 {
 			locktest.LockOnce(t, m)
@@ -178,34 +179,34 @@ var ends = map[string]func(t *testing.T, s *redistest.Server, client *redis.Clie
 	},
 }
 
-// Nothing is kept of an ID that has ended. So its process gives back what a late request
-// takes for it.
-func TestNothingIsKeptOfAnID(t *testing.T) {
-	for name, end := range ends {
+// A process forgets an ID once its acquisition has ended, so it releases any
+// lock that a late request acquires for that ID.
+func TestFinishedIDsAreForgotten(t *testing.T) {
+	for name, end := range endings {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
 				listens(t, s, client)
 				ids := make(map[string]bool)
-				note := func(cmd redis.Cmder) {
+				record := func(cmd redis.Cmder) {
 					if args := cmd.Args(); redistest.IsScript(cmd) && args[3] == locktest.Key {
 						ids[fmt.Sprint(args[9])] = true
 					}
 				}
 				client.AddHook(redistest.Hook{
 					Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-						note(cmd)
+						record(cmd)
 						return next(ctx, cmd)
 					},
 					Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
 						for _, cmd := range cmds {
-							note(cmd)
+							record(cmd)
 						}
 						return next(ctx, cmds)
 					},
 				})
 				end(t, s, client)
-				time.Sleep(2 * time.Second) // what was in doubt has been released once more
+				time.Sleep(2 * time.Second) // releases with an unknown outcome have been repeated
 				if id := s.Get(locktest.Key); id != "" || len(ids) == 0 {
 					t.Fatalf("%q has the lock, and the IDs were %v", id, ids)
 				}
@@ -214,7 +215,7 @@ func TestNothingIsKeptOfAnID(t *testing.T) {
 					tell(s, id, 1, 12345)
 					s.WaitIdle()
 					if s.Get(locktest.Key) != "" {
-						t.Errorf("the process still stands for %s", id)
+						t.Errorf("the process did not release the grant to %s", id)
 					}
 				}
 			})
@@ -222,15 +223,16 @@ func TestNothingIsKeptOfAnID(t *testing.T) {
 	}
 }
 
-// A waiter that has become the holder hears no messages, so the connection for them closes.
-func TestHolderDoesNotListen(t *testing.T) {
+// Once the only waiter holds the lock, the client's subscriber stops.
+func TestHolderUnsubscribes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, m := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
+		holder, m := locktest.NewMutex(s, locktest.LongTTL),
+			locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		s.WaitIdle()
 		if n := locktest.Subscribers(t, s); n != 1 {
-			t.Errorf("%d clients listen while one waits", n)
+			t.Errorf("%d subscribers, want 1", n)
 		}
 		locktest.Unlock(t, holder)
 		atOnce(t, s, done, "the waiter has the lock")
@@ -240,14 +242,14 @@ func TestHolderDoesNotListen(t *testing.T) {
 	})
 }
 
-// Another process asks for the lock before this one has the answer to its own request. This
-// one does not go on with the lock after its unlock.
-func TestOthersAskBeforeTheAnswer(t *testing.T) {
-	for name, newFace := range locktest.Lockers {
+// Another process queues before this one has the reply to its own request. This
+// process must not retain the lock after its unlock.
+func TestRecallBeforeGrantReply(t *testing.T) {
+	for name, newLocker := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				f := newFace(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
+				f := newLocker(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 				stop := newStop(client)
 				r := &locktest.Retainer{Locker: f, T: t, S: s, Scripts: redistest.CountScripts(client)}
 				r.Retain()
@@ -257,7 +259,7 @@ func TestOthersAskBeforeTheAnswer(t *testing.T) {
 				time.Sleep(time.Second)
 				stop.armed.Store(true)
 				done := locktest.Go(func() error { return f.LockContext(t.Context()) })
-				locktest.Wait(t, stop.reached, "the lock is granted, and this process does not know")
+				locktest.Wait(t, stop.reached, "the reply with the grant is delayed")
 				other := locktest.NewMutex(s, locktest.LongTTL)
 				waits := locktest.Go(func() error { return other.LockContext(t.Context()) })
 				s.WaitIdle()
@@ -271,29 +273,30 @@ func TestOthersAskBeforeTheAnswer(t *testing.T) {
 	}
 }
 
-// A writer of another process queues before a reader has the answer to its request. No later
-// reader of the process gets in ahead of the writer.
-func TestAWriterQueuesBeforeTheAnswerToAReader(t *testing.T) {
-	for name, c := range map[string]struct{ lost, hears bool }{
-		"the answer is late":                     {hears: true},
-		"the answer is lost":                     {lost: true, hears: true},
-		"the answer is lost, and nobody listens": {lost: true},
+// A writer in another process queues before a reader has the reply to its
+// request. No later reader in the reader's process may overtake the writer.
+func TestWriterQueuesBeforeReaderReply(t *testing.T) {
+	for name, c := range map[string]struct{ lost, subscribed bool }{
+		"the reply is late":                       {subscribed: true},
+		"the reply is lost":                       {lost: true, subscribed: true},
+		"the reply is lost, without a subscriber": {lost: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line := new(redistest.Link)
-				client := line.Client(s)
-				if c.hears {
+				link := new(redistest.Link)
+				client := link.Client(s)
+				if c.subscribed {
 					listens(t, s, client)
 				}
-				stop, rw, writer := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
-				locktest.LockOnce(t, writer) // the server knows the scripts
+				stop, rw, writer := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL),
+					locktest.NewMutex(s, locktest.LongTTL)
+				locktest.LockOnce(t, writer) // loads the scripts
 				if c.lost {
-					line.BreakFirst(1, redistest.Disconnected)
+					link.BreakFirst(1, redistest.Disconnected)
 				}
 				stop.armed.Store(true)
 				read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
-				locktest.Wait(t, stop.reached, "the reader has the lock, and does not know")
+				locktest.Wait(t, stop.reached, "the reply to the reader is delayed")
 				written := locktest.Go(func() error { return writer.LockContext(t.Context()) })
 				s.WaitIdle()
 				close(stop.goOn)
@@ -302,7 +305,7 @@ func TestAWriterQueuesBeforeTheAnswerToAReader(t *testing.T) {
 					t.Fatal(err)
 				}
 				if rw.TryRLock() {
-					t.Error("a later reader got in ahead of the writer")
+					t.Error("a later reader overtook the writer")
 					rw.RUnlock()
 				}
 				locktest.RUnlock(t, rw)
@@ -313,29 +316,29 @@ func TestAWriterQueuesBeforeTheAnswerToAReader(t *testing.T) {
 	}
 }
 
-// Readers come while others of their process read, so Redis is asked whether a writer waits.
-// The others unlock before the answer. The new readers have the lock nevertheless, and
-// nothing is left.
-func TestReadersUnlockWhileRedisIsAskedForMore(t *testing.T) {
-	for name, before := range map[string]bool{"before the request": true, "before the answer": false} {
+// The only reader unlocks while a new reader's check for writers is in flight. The new
+// reader still gets the lock, and nothing is left behind.
+func TestReaderUnlocksDuringWriterCheck(t *testing.T) {
+	for name, before := range map[string]bool{"before the request": true, "before the reply": false} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
 				stop, rw := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 				stop.before.Store(before)
 				locktest.RLock(t, rw)
-				time.Sleep(time.Second) // what Redis said of writers is not good any more
+				time.Sleep(time.Second) // the last check for writers is now stale
 				stop.armed.Store(true)
 				read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
-				locktest.Wait(t, stop.reached, "Redis is asked")
+				locktest.Wait(t, stop.reached, "the check for writers is sent")
 				locktest.RUnlock(t, rw)
 				s.WaitIdle()
 				close(stop.goOn)
 				if err := locktest.Wait(t, read, "the new reader has the lock"); err != nil {
 					t.Fatal(err)
 				}
-				if err := rw.RLease().Extend(t.Context(), locktest.LongTTL); err != nil || locktest.ReaderCount(s) != 1 {
-					t.Errorf("%d leases read in Redis, and that of the new reader: %v", locktest.ReaderCount(s), err)
+				if err := rw.RLease().Extend(t.Context(), locktest.LongTTL); err != nil ||
+					locktest.ReaderCount(s) != 1 {
+					t.Errorf("%d readers in Redis, want 1; Extend: %v", locktest.ReaderCount(s), err)
 				}
 				locktest.RUnlock(t, rw)
 				locktest.AssertOnlyFences(t, s)
@@ -344,20 +347,20 @@ func TestReadersUnlockWhileRedisIsAskedForMore(t *testing.T) {
 	}
 }
 
-// Redis does not answer whether a writer waits. One does. No reader gets in ahead of it.
-func TestReadersWithoutAnAnswerLetAWriterIn(t *testing.T) {
+// If the check for waiting writers fails, no reader overtakes a waiting writer.
+func TestFailedWriterCheckAdmitsNoReader(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		rw := warlock.NewRWMutex(line.Client(s, locktest.NoRetries), locktest.Key, locktest.LongTTL)
+		link := new(redistest.Link)
+		rw := warlock.NewRWMutex(link.Client(s, locktest.NoRetries), locktest.Key, locktest.LongTTL)
 		locktest.RLock(t, rw)
-		time.Sleep(time.Second) // what Redis said of writers is not good any more
+		time.Sleep(time.Second) // the last check for writers is now stale
 		writer := locktest.NewMutex(s, locktest.LongTTL)
 		written := locktest.Go(func() error { return writer.LockContext(t.Context()) })
 		s.WaitIdle()
-		line.BreakFirst(1, redistest.Disconnected)
+		link.BreakFirst(1, redistest.Disconnected)
 		for n := range 3 {
 			if rw.TryRLock() {
-				t.Errorf("try %d got in ahead of the writer", n)
+				t.Errorf("attempt %d overtook the writer", n)
 				rw.RUnlock()
 			}
 		}
@@ -367,11 +370,11 @@ func TestReadersWithoutAnAnswerLetAWriterIn(t *testing.T) {
 	})
 }
 
-// A wait is given up while its request is held up on the way. The request is carried out much
-// later, and the lock is free at once.
-func TestLateRequestOfAWaitThatWasGivenUp(t *testing.T) {
+// A wait is canceled while its request is delayed in transit. When the request
+// runs much later, the lock that it acquires is released at once.
+func TestLateRequestAfterCancel(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client(func(o *redis.Options) { // so that LockContext waits beside the request
+		client := s.Client(func(o *redis.Options) { // forces the request onto another goroutine
 			o.OnConnect = func(context.Context, *redis.Conn) error { return nil }
 		})
 		stop, m := newStop(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
@@ -380,7 +383,7 @@ func TestLateRequestOfAWaitThatWasGivenUp(t *testing.T) {
 		stop.armed.Store(true)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := locktest.Go(func() error { return m.LockContext(ctx) })
-		locktest.Wait(t, stop.reached, "the request is on its way")
+		locktest.Wait(t, stop.reached, "the request is in flight")
 		cancel()
 		const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
 		err := locktest.WaitExactly(t, cleanup, done, "LockContext returns")
@@ -396,10 +399,10 @@ func TestLateRequestOfAWaitThatWasGivenUp(t *testing.T) {
 	})
 }
 
-// A client begins to listen when a request has been refused, and the waiter does not know yet.
-// The waiter has the lock as soon as it is free, also if the message of that came too early.
-func TestClientListensBeforeARefusalIsKnown(t *testing.T) {
-	for name, early := range map[string]bool{"freed before that": true, "freed after that": false} {
+// The subscriber becomes active while a refusal is in flight. The waiter gets the
+// lock as soon as it is free, even if the release came before the subscription.
+func TestSubscribeWhileRefusalIsInFlight(t *testing.T) {
+	for name, early := range map[string]bool{"released before": true, "released after": false} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)

@@ -15,14 +15,14 @@ import (
 
 const minHold = 3 * time.Second
 
-// An early unlock returns at once, and leaves the key to expire after the minimum hold,
-// even if the process ends. The first waiter has the lock a millisecond later.
+// An early unlock returns at once and leaves the key to expire after the minimum
+// hold, even if the process exits. The first waiter gets the lock 1 ms later.
 func TestMinHold(t *testing.T) {
 	for _, ttl := range []time.Duration{minHold / 2, locktest.LongTTL} {
 		t.Run(fmt.Sprint("ttl ", ttl), func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				client, began := s.Client(), time.Now()
-				f := newFace(client, ttl, warlock.WithMinHold(minHold))
+				f := newLocker(client, ttl, warlock.WithMinHold(minHold))
 				locktest.MustLock(t, f)
 				next := locktest.NewMutex(s, locktest.LongTTL)
 				done := locktest.Go(func() error { return next.LockContext(t.Context()) })
@@ -47,16 +47,16 @@ func TestMinHold(t *testing.T) {
 	}
 }
 
-// The first waiter gives up or dies during the minimum hold. The second has the lock
-// when that is over, and not when it would poll.
+// The first waiter gives up or crashes during the minimum hold. The second gets
+// the lock as soon as the hold ends, without waiting for its next poll.
 func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
 	for name, end := range map[string]func(client *redis.Client, cancel func()){
 		"gives up": func(_ *redis.Client, cancel func()) { cancel() },
-		"dies":     func(client *redis.Client, _ func()) { _ = client.Close() }, // its place stays
+		"dies":     func(client *redis.Client, _ func()) { _ = client.Close() }, // stays queued
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-				f := newFace(s.Client(), locktest.LongTTL, warlock.WithMinHold(minHold))
+			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				f := newLocker(s.Client(), locktest.LongTTL, warlock.WithMinHold(minHold))
 				locktest.MustLock(t, f)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
@@ -81,8 +81,8 @@ func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
 	}
 }
 
-// Of five machines that start a short job within one period, one runs it. Retention does
-// not prolong the period.
+// When five machines start a short job within one period, only one runs it.
+// Retention does not prolong the period.
 func TestMinHoldRunsAJobOncePerPeriod(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var machines []*warlock.Mutex
@@ -108,7 +108,7 @@ func TestMinHoldRunsAJobOncePerPeriod(t *testing.T) {
 }
 
 // The minimum hold does not apply to the IDs of a LockAll that fails.
-func TestMinHoldOfAnUnusedLock(t *testing.T) {
+func TestMinHoldSkipsFailedLockAll(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithMinHold(minHold))
 		other := locktest.NewMutex(s, locktest.LongTTL)

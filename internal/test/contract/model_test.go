@@ -12,16 +12,16 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A random sequence of operations over three clients, held against a plain
-// model of a reader/writer lock in memory: after each, the same callers hold
-// and the same wait, in the same order.
+// TestModel runs random operations on three clients and on an in-memory model
+// of a reader/writer lock. After each step, the holders and queue lengths must
+// match, and waiters must be admitted in the model's order.
 
 const (
 	toRead  = "read"
 	toWrite = "write"
 )
 
-// A call is one call to lock of one client.
+// A call is one client's Lock or RLock call.
 type call struct {
 	client int
 	mode   string
@@ -31,9 +31,9 @@ type call struct {
 
 func (c *call) String() string { return fmt.Sprintf("client %d to %s", c.client, c.mode) }
 
-// A model is the lock as it should be.
+// A model is the expected state of the lock.
 type model struct {
-	holders []*call // any number that read, or one that writes
+	holders []*call // any number of readers, or one writer
 	queue   []*call
 }
 
@@ -41,7 +41,7 @@ func (m *model) admits(mode string) bool {
 	return len(m.holders) == 0 || mode == toRead && m.holders[0].mode == toRead
 }
 
-// enter lets c in, or puts it into the queue, and reports which.
+// enter admits or queues c, and reports whether it was admitted.
 func (m *model) enter(c *call) bool {
 	if len(m.queue) > 0 || !m.admits(c.mode) {
 		m.queue = append(m.queue, c)
@@ -51,21 +51,21 @@ func (m *model) enter(c *call) bool {
 	return true
 }
 
-// leave takes c out, and returns those who are let in then.
-func (m *model) leave(c *call) (let []*call) {
+// leave removes c and returns the waiters that are admitted as a result.
+func (m *model) leave(c *call) (admitted []*call) {
 	is := func(other *call) bool { return other == c }
 	m.holders = slices.DeleteFunc(m.holders, is)
 	m.queue = slices.DeleteFunc(m.queue, is)
 	for len(m.queue) > 0 && m.admits(m.queue[0].mode) {
-		let = append(let, m.queue[0])
+		admitted = append(admitted, m.queue[0])
 		m.holders = append(m.holders, m.queue[0])
 		m.queue = m.queue[1:]
 	}
-	return let
+	return admitted
 }
 
-// A run holds three clients against a model.
-type run struct {
+// A modelRun compares three clients with a model.
+type modelRun struct {
 	t       *testing.T
 	s       *redistest.Server
 	clients [3]*warlock.RWMutex
@@ -76,7 +76,7 @@ func TestModel(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-				r := &run{t: t, s: s}
+				r := &modelRun{t: t, s: s}
 				for i := range r.clients {
 					r.clients[i] = locktest.NewRW(s, locktest.LongTTL)
 				}
@@ -93,12 +93,12 @@ func TestModel(t *testing.T) {
 	}
 }
 
-func (r *run) step(random *rand.Rand) {
+func (r *modelRun) step(random *rand.Rand) {
 	r.t.Helper()
 	client := random.IntN(len(r.clients))
 	mode := []string{toRead, toRead, toWrite}[random.IntN(3)]
 	switch n := random.IntN(10); {
-	case n < 4 && r.knows(client, mode):
+	case n < 4 && r.predictable(client, mode):
 		r.lock(client, mode)
 	case n < 6:
 		r.try(client, mode)
@@ -111,19 +111,19 @@ func (r *run) step(random *rand.Rand) {
 	r.check()
 }
 
-// knows reports whether the model knows what becomes of a call: not of one that
-// queues in its process and not in Redis, nor of one that may share a lease
-// though others wait.
-func (r *run) knows(client int, mode string) bool {
+// predictable reports whether the model can predict a call's outcome. It cannot if the
+// call would queue locally, or might share a lease while others wait.
+func (r *modelRun) predictable(client int, mode string) bool {
 	is := func(c *call) bool { return c.client == client }
 	if slices.ContainsFunc(r.model.queue, is) {
 		return false
 	}
-	return !slices.ContainsFunc(r.model.holders, is) || mode == toRead && r.model.admits(toRead) && len(r.model.queue) == 0
+	return !slices.ContainsFunc(r.model.holders, is) ||
+		mode == toRead && r.model.admits(toRead) && len(r.model.queue) == 0
 }
 
-// lock lets a call lock, and waits until it holds or queues.
-func (r *run) lock(client int, mode string) {
+// lock starts a call and waits until it holds the lock or is queued.
+func (r *modelRun) lock(client int, mode string) {
 	r.t.Helper()
 	ctx, cancel := context.WithCancel(r.t.Context())
 	rw := r.clients[client]
@@ -134,24 +134,24 @@ func (r *run) lock(client int, mode string) {
 		c.done = locktest.Go(func() error { return rw.LockContext(ctx) })
 	}
 	if r.model.enter(c) {
-		r.granted(c)
+		r.awaitGranted(c)
 		return
 	}
-	redistest.Eventually(r.t, func() bool { return r.queued() == int64(len(r.model.queue)) }, "%v waits", c)
+	redistest.Eventually(r.t, func() bool { return r.queued() == int64(len(r.model.queue)) },
+		"%v waits", c)
 }
 
-func (r *run) queued() int64 { return r.s.Do("ZCARD", locktest.Queue).(int64) }
+func (r *modelRun) queued() int64 { return r.s.Do("ZCARD", locktest.Queue).(int64) }
 
-// granted waits until c holds.
-func (r *run) granted(c *call) {
+func (r *modelRun) awaitGranted(c *call) {
 	r.t.Helper()
 	if err := locktest.Wait(r.t, c.done, c.String()); err != nil {
 		r.t.Fatalf("%v: %v", c, err)
 	}
 }
 
-// try lets a call try, and expects what the model says.
-func (r *run) try(client int, mode string) {
+// try checks the result of TryLock or TryRLock against the model.
+func (r *modelRun) try(client int, mode string) {
 	r.t.Helper()
 	rw := r.clients[client]
 	want := len(r.model.queue) == 0 && r.model.admits(mode)
@@ -160,7 +160,7 @@ func (r *run) try(client int, mode string) {
 		try, unlock = rw.TryRLock, rw.RUnlock
 	}
 	got := try()
-	if got != want && !(got && r.unheard(client, mode)) {
+	if got != want && !(got && r.mayOvertake(client, mode)) {
 		r.t.Fatalf("client %d tries to %s: %v, want %v", client, mode, got, want)
 	}
 	if got {
@@ -168,29 +168,27 @@ func (r *run) try(client int, mode string) {
 	}
 }
 
-// unheard reports whether a reader may be let in though a writer waits: beside
-// another of its client, that may not have heard of it yet.
-func (r *run) unheard(client int, mode string) bool {
+// mayOvertake reports whether a reader may be admitted although a writer waits,
+// because its client already reads and may not have been notified yet.
+func (r *modelRun) mayOvertake(client int, mode string) bool {
 	return mode == toRead && slices.ContainsFunc(r.model.holders, func(c *call) bool {
 		return c.client == client && c.mode == toRead
 	})
 }
 
-// giveUp ends the wait of c.
-func (r *run) giveUp(c *call) {
+func (r *modelRun) giveUp(c *call) {
 	r.t.Helper()
-	let := r.model.leave(c)
+	admitted := r.model.leave(c)
 	c.cancel()
 	if err := locktest.Wait(r.t, c.done, c.String()+" gives up"); err == nil {
-		r.t.Fatalf("%v was let in before its turn", c)
+		r.t.Fatalf("%v was admitted before its turn", c)
 	}
-	r.let(let)
+	r.awaitAdmitted(admitted)
 }
 
-// unlock lets c unlock.
-func (r *run) unlock(c *call) {
+func (r *modelRun) unlock(c *call) {
 	r.t.Helper()
-	let := r.model.leave(c)
+	admitted := r.model.leave(c)
 	err := error(nil)
 	if c.mode == toRead {
 		err = r.clients[c.client].RUnlockContext(locktest.Context(r.t))
@@ -200,26 +198,30 @@ func (r *run) unlock(c *call) {
 	if err != nil {
 		r.t.Fatalf("%v unlocks: %v", c, err)
 	}
-	r.let(let)
+	r.awaitAdmitted(admitted)
 }
 
-func (r *run) let(let []*call) {
+func (r *modelRun) awaitAdmitted(admitted []*call) {
 	r.t.Helper()
-	for _, c := range let {
-		r.granted(c)
+	for _, c := range admitted {
+		r.awaitGranted(c)
 	}
-	redistest.Eventually(r.t, func() bool { return r.queued() == int64(len(r.model.queue)) }, "%v wait", r.model.queue)
+	redistest.Eventually(r.t, func() bool { return r.queued() == int64(len(r.model.queue)) },
+		"%v wait", r.model.queue)
 }
 
-// check compares who holds.
-func (r *run) check() {
+// check compares the holders with the model.
+func (r *modelRun) check() {
 	r.t.Helper()
 	for i, rw := range r.clients {
 		holds := func(mode string) bool {
-			return slices.ContainsFunc(r.model.holders, func(c *call) bool { return c.client == i && c.mode == mode })
+			return slices.ContainsFunc(r.model.holders, func(c *call) bool {
+				return c.client == i && c.mode == mode
+			})
 		}
 		if (rw.Lease() != nil) != holds(toWrite) || (rw.RLease() != nil) != holds(toRead) {
-			r.t.Fatalf("client %d holds to write: %v, to read: %v; the model has %v", i, rw.Lease() != nil, rw.RLease() != nil, r.model.holders)
+			r.t.Fatalf("client %d: writing %v, reading %v; the model has %v",
+				i, rw.Lease() != nil, rw.RLease() != nil, r.model.holders)
 		}
 	}
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// failsPermanently checks that each kind of lock fails at once, with an error that has the key and
-// says. Lock panics with it.
+// failsPermanently checks that each kind of lock fails at once with an error
+// that contains the key and each string in want, and that Lock panics with it.
 func failsPermanently(
-	t *testing.T, s *redistest.Server, option func(*redis.Options), says ...string,
+	t *testing.T, s *redistest.Server, option func(*redis.Options), want ...string,
 ) {
 	t.Helper()
-	says = append(says, "warlock: ", `"invoice:42"`)
-	for _, newFace := range locktest.Lockers {
-		f := func() locktest.Locker { return newFace(s.Client(failFast, option), locktest.LongTTL) }
+	want = append(want, "warlock: ", `"invoice:42"`)
+	for _, newLocker := range locktest.Lockers {
+		f := func() locktest.Locker { return newLocker(s.Client(failFast, option), locktest.LongTTL) }
 		for _, call := range []contextCall{f().LockContext, errOfTry(f().TryLockContext)} {
 			err := returnsAfter(t.Context(), t, 0, call)
 			mustNotMatch(t, err, warlock.ErrUnavailable)
-			locktest.Contains(t, err.Error(), says...)
+			locktest.Contains(t, err.Error(), want...)
 		}
-		locktest.Contains(t, locktest.PanicText(f().Lock), says...)
+		locktest.Contains(t, locktest.PanicText(f().Lock), want...)
 	}
 }
 
@@ -47,7 +47,7 @@ func TestProxyThatRefusesScripts(t *testing.T) {
 	})
 }
 
-// An unknown error reply is logged at once and retried. After 3 s it counts as permanent.
+// An unrecognized error reply is logged at once and retried. After 3 s it is permanent.
 func TestUnknownErrorReply(t *testing.T) {
 	const text, limit = "ERR no such word", 3 * time.Second
 	for _, lasts := range []time.Duration{limit - 1, time.Hour} {
@@ -75,8 +75,8 @@ func TestUnknownErrorReply(t *testing.T) {
 	}
 }
 
-// A permanent error ends a writer's wait although goroutines of its process read.
-func TestFinalErrorBesideReaders(t *testing.T) {
+// A permanent error ends a writer's wait even while its process has readers.
+func TestPermanentErrorWithLocalReaders(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, locktest.LongTTL)
 		rw.RLock()
@@ -86,7 +86,7 @@ func TestFinalErrorBesideReaders(t *testing.T) {
 }
 
 // When a connection or a hook fails a whole pipeline, each call in it reports that error.
-func TestErrorOfAPipeline(t *testing.T) {
+func TestPipelineError(t *testing.T) {
 	errRefused := errors.New("refused by a hook")
 	refuse := redistest.Hook{
 		Process: func(context.Context, redis.Cmder, redis.ProcessHook) error { return errRefused },
@@ -94,7 +94,7 @@ func TestErrorOfAPipeline(t *testing.T) {
 			return errRefused
 		},
 	}
-	for says, begin := range map[string]func(*redistest.Server, *redis.Client){
+	for want, begin := range map[string]func(*redistest.Server, *redis.Client){
 		"WRONGPASS": func(s *redistest.Server, _ *redis.Client) {
 			s.Link.SetError("WRONGPASS invalid username-password pair")
 		},
@@ -107,14 +107,14 @@ func TestErrorOfAPipeline(t *testing.T) {
 				warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithReplicas(1)).LockContext,
 				lockAllCall(warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL), "a", "b", "c"),
 			} {
-				locktest.Contains(t, fmt.Sprint(call(deadlineIn(t, time.Second))), says)
+				locktest.Contains(t, fmt.Sprint(call(deadlineIn(t, time.Second))), want)
 			}
 		})
 	}
 }
 
-// An unusable key or id is ErrBadKey, whether a call returns it or panics with it.
-func TestBadKeysAreOneCondition(t *testing.T) {
+// An unusable key or ID is ErrBadKey, whether a call returns it or panics with it.
+func TestBadKeysAreErrBadKey(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		panicked := func(f func()) (err error) {
@@ -148,27 +148,32 @@ func TestBadKeysAreOneCondition(t *testing.T) {
 	})
 }
 
-// A client that switches to another server during an outage would grant a lock twice.
-func TestClientThatGoesElsewhereIsRefused(t *testing.T) {
+// Clients that switch servers in an outage are rejected: they could grant a lock twice.
+func TestServerSwitchingClientsAreRejected(t *testing.T) {
 	ring := redis.NewRing(new(redis.RingOptions))
 	defer ring.Close()
-	for client, says := range map[redis.UniversalClient][]string{
+	for client, want := range map[redis.UniversalClient][]string{
 		ring:                               {"redis.Ring", "another shard"},
 		new(redis.MultiDBClient):           {"redis.MultiDBClient", "another database"},
 		wrapped{ring}:                      {"redis.Ring", "another shard"},
 		&wrapped{new(redis.MultiDBClient)}: {"redis.MultiDBClient", "another database"},
 	} {
-		says = append(says, "invoice:", "ClusterClient")
-		for name, said := range map[string]string{
-			"NewMutex": locktest.PanicText(func() { warlock.NewMutex(client, locktest.Key, locktest.LongTTL) }),
+		want = append(want, "invoice:", "ClusterClient")
+		for name, message := range map[string]string{
+			"NewMutex": locktest.PanicText(func() {
+				warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+			}),
 			"NewRWMutex": locktest.PanicText(func() {
 				warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 			}),
-			"NewKeyed": locktest.PanicText(func() { warlock.NewKeyed(client, "invoice:", locktest.LongTTL) }),
-			"Release":  fmt.Sprint(warlock.Release(t.Context(), client, locktest.Key, "id")),
-			"Extend":   fmt.Sprint(warlock.Extend(t.Context(), client, locktest.Key, "id", locktest.LongTTL)),
+			"NewKeyed": locktest.PanicText(func() {
+				warlock.NewKeyed(client, "invoice:", locktest.LongTTL)
+			}),
+			"Release": fmt.Sprint(warlock.Release(t.Context(), client, locktest.Key, "id")),
+			"Extend": fmt.Sprint(warlock.Extend(t.Context(), client, locktest.Key, "id",
+				locktest.LongTTL)),
 		} {
-			t.Run(says[0]+" "+name, func(t *testing.T) { locktest.Contains(t, said, says...) })
+			t.Run(want[0]+" "+name, func(t *testing.T) { locktest.Contains(t, message, want...) })
 		}
 	}
 }

@@ -16,16 +16,17 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of a reader that comes while others of its process read. Redis is asked
-// first whether a writer waits.
+// These tests cover a reader that arrives while its process already holds a
+// read lease. It must first check Redis for waiting writers.
 
-// RDo tells of the loss of its lease, also if RUnlock of another reader was told of it first.
-func TestRDoAfterAnotherWasToldOfTheLoss(t *testing.T) {
+// RDo reports a lost lease even if another reader's RUnlock reported it first.
+func TestRDoReportsLossSeenByAnotherReader(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, locktest.LongTTL)
 		err := rw.RDo(t.Context(), func(ctx context.Context) error {
 			s.Do("DEL", locktest.Key, locktest.Readers)
-			if err := warlock.LeaseFrom(ctx).Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
+			err := warlock.LeaseFrom(ctx).Extend(t.Context(), locktest.LongTTL)
+			if !errors.Is(err, warlock.ErrLeaseLost) {
 				t.Errorf("Extend: %v", err)
 			}
 			locktest.RLock(t, rw)
@@ -41,9 +42,9 @@ func TestRDoAfterAnotherWasToldOfTheLoss(t *testing.T) {
 	})
 }
 
-// A goroutine reads, and does not unlock. Its lease is limited. A writer of another process
-// gets the lock when that lease has ended, also if a later reader waits behind the writer.
-func TestLaterReadersLetAStuckReaderGo(t *testing.T) {
+// A reader with a limited lease never unlocks. A writer in another process gets the
+// lock when that lease ends, even if a later reader waits behind the writer.
+func TestLaterReadersDoNotProlongStuckReader(t *testing.T) {
 	const ttl = 10 * time.Second
 	for name, c := range map[string]struct {
 		option warlock.Option
@@ -56,7 +57,7 @@ func TestLaterReadersLetAStuckReaderGo(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				rw, writer := locktest.NewRW(s, ttl, c.option), locktest.NewMutex(s, ttl)
 				locktest.RLock(t, rw)
-				time.Sleep(time.Second) // a later reader has to ask Redis
+				time.Sleep(time.Second) // so the next reader must check for writers
 				writing, reading := locktest.Begin(t, writer.LockContext), locktest.Begin(t, rw.RLockContext)
 				writing.SucceedsAfter(ttl-time.Second, c.within-time.Second+time.Millisecond)
 				writer.Unlock()
@@ -66,12 +67,12 @@ func TestLaterReadersLetAStuckReaderGo(t *testing.T) {
 	}
 }
 
-// An error that no waiting can mend comes out of RLockContext at once, and so does a panic of a hook.
-func TestFinalErrorsBesideAReader(t *testing.T) {
-	for name, breaks := range map[string]func(client *redis.Client, hook *locktest.BrokenHook){
+// A permanent error or a hook's panic ends RLockContext at once.
+func TestPermanentErrorForSecondReader(t *testing.T) {
+	for name, inject := range map[string]func(client *redis.Client, hook *locktest.BrokenHook){
 		"the client is closed": func(client *redis.Client, _ *locktest.BrokenHook) { _ = client.Close() },
 		"a hook panics": func(_ *redis.Client, hook *locktest.BrokenHook) {
-			always := func() { panic(locktest.ErrHookPanic) } // the mailbox may meet it first
+			always := func() { panic(locktest.ErrHookPanic) } // the subscriber may hit it first
 			hook.Before.Store(&always)
 		},
 	} {
@@ -79,9 +80,10 @@ func TestFinalErrorsBesideAReader(t *testing.T) {
 			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				client, hook := s.Client(), new(locktest.BrokenHook)
 				client.AddHook(hook.Hook())
-				rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithoutRenewal()) // each reader asks Redis
+				// Without renewal, every reader sends a request.
+				rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithoutRenewal())
 				rw.RLock()
-				breaks(client, hook)
+				inject(client, hook)
 				var err error
 				v := locktest.PanicValue(func() { err = rw.RLockContext(locktest.Context(t)) })
 				hook.Reset()
@@ -93,31 +95,32 @@ func TestFinalErrorsBesideAReader(t *testing.T) {
 	}
 }
 
-// The request of a reader that comes beside another is never answered: its connection
-// has died. When the other one has unlocked, another request gets the lock for the
-// reader, at once, and it holds the lock no longer than it wants.
-func TestReaderWhoseRequestIsNeverAnswered(t *testing.T) {
+// A second reader's request hangs on a dead connection. When the first reader
+// unlocks, a new request acquires the lock for the second at once, and the lock
+// is free as soon as that reader unlocks.
+func TestSecondReaderGetsNoReply(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client, asked, never := s.Client(), make(chan struct{}), make(chan struct{})
+		client, sent, never := s.Client(), make(chan struct{}), make(chan struct{})
 		var hung atomic.Bool
 		client.AddHook(redistest.Before(func(script redis.Cmder) {
 			if redistest.IsRenewal(script) && !hung.Swap(true) {
-				close(asked)
+				close(sent)
 				<-never
 			}
 		}))
 		defer close(never)
-		rw, other := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
+		rw, other := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL),
+			locktest.NewMutex(s, locktest.LongTTL)
 		rw.RLock()
-		time.Sleep(time.Second) // a later reader has to ask Redis
+		time.Sleep(time.Second) // so the next reader must check for writers
 		read := locktest.Go(func() error { rw.RLock(); return nil })
-		<-asked
+		<-sent
 		rw.RUnlock()
 		s.WaitIdle()
 		select {
 		case <-read:
 		default:
-			t.Fatal("the reader waits for the answer")
+			t.Fatal("the reader is still waiting for the reply")
 		}
 		rw.RUnlock()
 		if !other.TryLock() {
@@ -126,9 +129,8 @@ func TestReaderWhoseRequestIsNeverAnswered(t *testing.T) {
 	})
 }
 
-// Readers that wait for an answer which never comes ask again, and get in beside the
-// first.
-func TestReadersBesideADeadConnection(t *testing.T) {
+// Readers whose check for writers gets no reply retry it and join the first reader.
+func TestReadersRetryOnDeadConnection(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, never := s.Client(), make(chan struct{})
 		var hung atomic.Bool
@@ -140,7 +142,7 @@ func TestReadersBesideADeadConnection(t *testing.T) {
 		defer close(never)
 		rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 		rw.RLock()
-		time.Sleep(time.Second) // a later reader has to ask Redis
+		time.Sleep(time.Second) // so the next reader must check for writers
 		began := time.Now()
 		var readers sync.WaitGroup
 		for range 3 {
@@ -148,7 +150,7 @@ func TestReadersBesideADeadConnection(t *testing.T) {
 		}
 		readers.Wait()
 		if took := time.Since(began); took < time.Second || took > time.Second+backoff.Max {
-			t.Errorf("they waited for %v, want a second and one pause", took)
+			t.Errorf("they waited for %v, want a second and one backoff", took)
 		}
 		for range 4 {
 			rw.RUnlock()
@@ -160,27 +162,31 @@ type observe func(e warlock.Event)
 
 func (o observe) Observe(_ context.Context, e warlock.Event) { o(e) }
 
-// readsAlone returns an RWMutex under which one goroutine reads. Another one has given up at
-// the instant at which it was let in.
-func readsAlone(t *testing.T, s *redistest.Server, opts ...warlock.Option) *warlock.RWMutex {
+// rwAfterCanceledReader returns an RWMutex with one reader. A second reader was
+// canceled after it had been admitted, but before it noticed.
+func rwAfterCanceledReader(t *testing.T, s *redistest.Server,
+	opts ...warlock.Option) *warlock.RWMutex {
 	t.Helper()
-	for { // which comes first for that goroutine is chance
+	for { // a select picks the admission or the cancellation at random
 		var wait func()
-		rw := locktest.NewRW(s, locktest.LongTTL, append(opts, warlock.WithObserver(observe(func(e warlock.Event) {
-			if e.Kind == warlock.EventWaiting {
-				wait()
-			}
-		})))...)
+		rw := locktest.NewRW(s, locktest.LongTTL, append(opts,
+			warlock.WithObserver(observe(func(e warlock.Event) {
+				if e.Kind == warlock.EventWaiting {
+					wait()
+				}
+			})))...)
 		locktest.RLock(t, rw)
-		time.Sleep(time.Second) // a later reader has to ask Redis
-		writes, leave := context.WithCancel(t.Context())
-		written := locktest.Go(func() error { return locktest.NewMutex(s, locktest.LongTTL).LockContext(writes) })
+		time.Sleep(time.Second) // so the next reader must check for writers
+		writes, cancelWriter := context.WithCancel(t.Context())
+		written := locktest.Go(func() error {
+			return locktest.NewMutex(s, locktest.LongTTL).LockContext(writes)
+		})
 		s.WaitIdle()
 		ctx, cancel := context.WithCancel(t.Context())
 		wait = func() {
-			leave()
+			cancelWriter()
 			<-written
-			time.Sleep(time.Second) // the reader is let in, and does not know
+			time.Sleep(time.Second) // the reader is admitted but has not noticed
 			cancel()
 		}
 		if err := rw.RLockContext(ctx); err != nil {
@@ -193,11 +199,11 @@ func readsAlone(t *testing.T, s *redistest.Server, opts ...warlock.Option) *warl
 	}
 }
 
-// Observers are told of the release of a reader when it unlocks, and not when another gives up.
-func TestObserverOfAReaderThatGivesUp(t *testing.T) {
+// EventReleased is sent when a reader unlocks, not when another reader is canceled.
+func TestCanceledReaderSendsNoReleaseEvent(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		released := 0
-		rw := readsAlone(t, s, warlock.WithObserver(observe(func(e warlock.Event) {
+		rw := rwAfterCanceledReader(t, s, warlock.WithObserver(observe(func(e warlock.Event) {
 			switch e.Kind {
 			case warlock.EventAcquired:
 				released = 0
@@ -206,19 +212,19 @@ func TestObserverOfAReaderThatGivesUp(t *testing.T) {
 			}
 		})))
 		if released != 0 {
-			t.Error("a reader is told of as released, and reads")
+			t.Error("got EventReleased while the reader holds the lock")
 		}
 		locktest.RUnlock(t, rw)
 		if released != 1 {
-			t.Errorf("%d readers are told of as released, want 1", released)
+			t.Errorf("got %d release events, want 1", released)
 		}
 	})
 }
 
-// WithMinHold holds for a reader although another has given up.
-func TestMinHoldBesideAReaderThatGivesUp(t *testing.T) {
+// WithMinHold still applies to a reader after another reader was canceled.
+func TestMinHoldWithCanceledReader(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := readsAlone(t, s, warlock.WithMinHold(time.Minute))
+		rw := rwAfterCanceledReader(t, s, warlock.WithMinHold(time.Minute))
 		locktest.RUnlock(t, rw)
 		if locktest.NewMutex(s, locktest.LongTTL).TryLock() {
 			t.Error("the lock is free right after the unlock")

@@ -11,8 +11,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A lock that is released together with others goes to its waiter at once.
-func TestJointReleaseHandsOff(t *testing.T) {
+// A lock released by a multi-key script is handed to its waiter at once.
+func TestMultiKeyReleaseHandsOff(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := warlock.NewKeyed(s.Client(), "k:", time.Minute)
 		waiter, acquired := warlock.NewMutex(s.Client(), "k:a", time.Minute), make(chan time.Time, 1)
@@ -36,9 +36,9 @@ func TestJointReleaseHandsOff(t *testing.T) {
 	})
 }
 
-// A renewal that is sent together with others leaves the key of another holder alone. Renewals
-// are spread over a part of the ttl, so it takes many locks and a short ttl to batch them.
-func TestJointRenewalChecksTheHolder(t *testing.T) {
+// A multi-key renewal does not extend another holder's key. Renewals are spread
+// over part of the TTL, so it takes many locks and a short TTL to batch them.
+func TestMultiKeyRenewalChecksTheHolder(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := warlock.NewKeyed(s.Client(), "k:", 300*time.Millisecond)
 		var ids []string
@@ -49,7 +49,7 @@ func TestJointRenewalChecksTheHolder(t *testing.T) {
 			for _, id := range ids {
 				s.Do("SET", "k:"+id, "another", "PX", 200)
 			}
-			time.Sleep(150 * time.Millisecond) // the renewals are due after a third of the ttl
+			time.Sleep(150 * time.Millisecond) // renewals are due after a third of the TTL
 			for _, id := range ids {
 				if left := s.TTL("k:" + id); left != 50*time.Millisecond {
 					t.Errorf("the other holder's key k:%s expires in %v, want 50ms", id, left)

@@ -13,10 +13,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests set the wall clock of a real server.
+// These tests change the wall clock of a real server.
 
-// The lease expires on the server. The holder goes by its own clock, and finds out when it renews.
-func TestServersClockJumpsAhead(t *testing.T) {
+// After a forward jump the key expires on the server. The holder uses its own
+// clock, and finds out at its next renewal.
+func TestServerClockJumpsForward(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, locktest.LongTTL)
 		l := locktest.Lock(t, m)
@@ -31,9 +32,9 @@ func TestServersClockJumpsAhead(t *testing.T) {
 	})
 }
 
-// The server keeps the key for longer. The lease still ends at the holder's deadline, and the
-// unlock deletes the key.
-func TestServersClockStepsBack(t *testing.T) {
+// After a backward jump the key lives longer. The lease still ends at the
+// holder's deadline, and the unlock deletes the key.
+func TestServerClockJumpsBack(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = locktest.LongTTL
 		m := locktest.NewMutex(s, ttl, warlock.WithoutRenewal())
@@ -49,16 +50,15 @@ func TestServersClockStepsBack(t *testing.T) {
 	})
 }
 
-// Tokens rise although the clock steps back by almost the lifetime of the fence key, after a lease
-// or during one.
-func TestPromiseTokensRiseOverAStepBack(t *testing.T) {
+// Tokens increase even if the clock steps back by almost the fence key's lifetime.
+func TestPromiseTokensIncreaseWhenClockJumpsBack(t *testing.T) {
 	const back = -119 * time.Second
 	for name, end := range map[string]func(*redistest.Server, *warlock.Mutex){
 		"released": func(_ *redistest.Server, m *warlock.Mutex) { m.Unlock() },
 		"deleted":  func(s *redistest.Server, _ *warlock.Mutex) { s.Do("DEL", locktest.Key) },
 		"expired": func(s *redistest.Server, _ *warlock.Mutex) {
 			time.Sleep(2 * time.Second)
-			s.Get(locktest.Key) // else the step back would revive the key
+			s.Get(locktest.Key) // otherwise the step back would revive the key
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -79,9 +79,9 @@ func TestPromiseTokensRiseOverAStepBack(t *testing.T) {
 	}
 }
 
-// The clock jumps by more than the ttl of the waiters, and by less than two. The release drops
-// them all as dead, but wakes one. The others come back with their next periodic request.
-func TestWaitersOutliveAJumpOfTheClock(t *testing.T) {
+// The clock jumps by one to two waiter TTLs. The release drops all waiters as
+// dead but wakes one. The others rejoin at their next poll.
+func TestWaitersSurviveClockJump(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const waiters = 3
 		holder := locktest.NewMutex(s, locktest.LongTTL)
@@ -101,9 +101,9 @@ func TestWaitersOutliveAJumpOfTheClock(t *testing.T) {
 	})
 }
 
-// A server of a quorum restarts empty, and then its clock is set, as after a boot. It must not vote
-// before all leases that it may have forgotten have ended.
-func TestPromiseNoVoteAfterALeapOfTheClock(t *testing.T) {
+// A quorum server restarts empty and then its clock is set, as after a reboot.
+// It must not vote until every lease that it may have lost has ended.
+func TestPromiseNoVoteAfterClockJump(t *testing.T) {
 	for _, jump := range []time.Duration{time.Minute, -time.Minute} {
 		t.Run(jump.String(), func(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) { testNoVoteAfter(t, s, jump) })
@@ -122,7 +122,7 @@ func testNoVoteAfter(t *testing.T, s *redistest.Server, jump time.Duration) {
 	up, down := new(redistest.Link), new(redistest.Link)
 	down.Down()
 	witness := warlock.NewQuorumKeyed(clients(up), "witness:", ttl)
-	witness.Lock("1") // all three servers learn the longest ttl
+	witness.Lock("1") // all three servers record the longest TTL
 	held := locktest.Lock(t,
 		warlock.NewQuorumMutex(clients(down), locktest.Key, ttl, warlock.WithoutRenewal()))
 

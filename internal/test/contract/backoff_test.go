@@ -16,22 +16,23 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// loading is the answer of a server that has just started.
+// loading is the error reply of a server that has just started.
 type loading struct{}
 
 func (loading) Error() string { return "LOADING Redis is loading the dataset in memory" }
 func (loading) RedisError()   {}
 
-// A server refuses all requests for a while. A waiter goes on asking at growing intervals of up
-// to 128 ms, as behind a holder that tells nobody.
-func TestWaiterAsksAServerInTroubleSeldom(t *testing.T) {
+// While every request fails, a waiter retries with a backoff of up to 128 ms,
+// as it does behind a holder that sends no notifications.
+func TestWaiterBacksOffOnTransientErrors(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client, asked := s.Client(), new(atomic.Int64)
-		client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		client, requests := s.Client(), new(atomic.Int64)
+		client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder,
+			next redis.ProcessHook) error {
 			if !redistest.IsScript(cmd) || redistest.IsProbe(cmd) {
 				return next(ctx, cmd)
 			}
-			asked.Add(1)
+			requests.Add(1)
 			return loading{}
 		}})
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -40,32 +41,34 @@ func TestWaiterAsksAServerInTroubleSeldom(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(loading)) {
 			t.Errorf("LockContext: %v", err)
 		}
-		// After five shorter pauses, each lasts from 64 to 128 ms.
+		// After five shorter delays, each lasts 64 to 128 ms.
 		const least, most = int64(10 * time.Second / backoff.Max), int64(20*time.Second/backoff.Max) + 6
-		if n := asked.Load(); n < least || n > most {
+		if n := requests.Load(); n < least || n > most {
 			t.Errorf("%d requests in 10 s, want %d to %d", n, least, most)
 		}
 	})
 }
 
-// The clock moves past the next request while one is under way. The waiter asks
-// again at once: a fake clock may never move again.
-func TestWaiterAsksAtOnceAfterALateAnswer(t *testing.T) {
-	for name, answer := range map[string]error{"a grant that has run out": nil, "an error": loading{}} {
+// If the next attempt becomes due while a request is in flight, the waiter retries
+// at once. It must not set a timer, because a fake clock may never advance again.
+func TestWaiterRetriesAtOnceAfterLateReply(t *testing.T) {
+	for name, reply := range map[string]error{"an expired grant": nil, "an error": loading{}} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client, clock, late := redistest.NoMessages(s), clockwork.NewFakeClock(), new(atomic.Bool)
-				client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				client.AddHook(redistest.Hook{Process: func(ctx context.Context, cmd redis.Cmder,
+					next redis.ProcessHook) error {
 					if redistest.IsScript(cmd) && !late.Swap(true) {
 						clock.Advance(locktest.LongTTL)
-						if answer != nil {
-							return answer
+						if reply != nil {
+							return reply
 						}
 					}
 					return next(ctx, cmd)
 				}})
 				began := time.Now()
-				locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithClock(clock)))
+				locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL,
+					warlock.WithClock(clock)))
 				if took := time.Since(began); took > 0 {
 					t.Errorf("the waiter had the lock after %v", took)
 				}
@@ -74,34 +77,33 @@ func TestWaiterAsksAtOnceAfterALateAnswer(t *testing.T) {
 	}
 }
 
-// A ringingClock counts the timers that have rung.
-type ringingClock struct {
+type firedTimerCounter struct {
 	*clockwork.FakeClock
-	rung atomic.Int64
+	fired atomic.Int64
 }
 
-func (c *ringingClock) AfterFunc(d time.Duration, f func()) clockwork.Timer {
-	return c.FakeClock.AfterFunc(d, func() { c.rung.Add(1); f() })
+func (c *firedTimerCounter) AfterFunc(d time.Duration, f func()) clockwork.Timer {
+	return c.FakeClock.AfterFunc(d, func() { c.fired.Add(1); f() })
 }
 
-// The mailbox opens, and cuts the first pause short. The timer of that pause
-// does not ring: just after the answer, it would cost one more request.
+// When the subscriber becomes active, it wakes the waiter during its first backoff.
+// That timer must be stopped, or it would cause an extra request just after the reply.
 func TestWokenWaiterStopsItsTimer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
-		client, clock := s.Client(), &ringingClock{FakeClock: clockwork.NewFakeClock()}
-		asked := redistest.CountScripts(client)
+		client, clock := s.Client(), &firedTimerCounter{FakeClock: clockwork.NewFakeClock()}
+		requests := redistest.CountScripts(client)
 		client.AddHook(redistest.Before(func(script redis.Cmder) {
-			if asked.Load() == 2 && !redistest.IsProbe(script) {
-				clock.Advance(10 * time.Millisecond) // more than the first pause
+			if requests.Load() == 2 && !redistest.IsProbe(script) {
+				clock.Advance(10 * time.Millisecond) // longer than the first backoff
 			}
 		}))
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithClock(clock))
 		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		s.WaitIdle()
-		if n, rung := asked.Load(), clock.rung.Load(); n != 2 || rung != 0 {
-			t.Errorf("%d requests were made and %d timers rang, want 2 and 0", n, rung)
+		if n, fired := requests.Load(), clock.fired.Load(); n != 2 || fired != 0 {
+			t.Errorf("%d requests were made and %d timers fired, want 2 and 0", n, fired)
 		}
 		locktest.Unlock(t, holder)
 		if err := locktest.Wait(t, done, "the waiter has the lock"); err != nil {
