@@ -8,20 +8,19 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// An address leads clients to a server, as a DNS name or a virtual IP does. It
-// can move to another server. New connections then reach the new server. A
-// connection that exists stays with its server.
+// An address forwards clients to a server, like a DNS name or a virtual IP. When it
+// moves, new connections reach the new server and existing ones stay with the old.
 type address struct {
 	listener net.Listener
-	running  sync.WaitGroup // the goroutines of the address
+	running  sync.WaitGroup // the accept and forward goroutines
 
-	mu      sync.Mutex // guards the following
+	mu      sync.Mutex // guards the fields below
 	server  string     // where new connections go
 	conns   map[net.Conn]struct{}
 	stopped bool
 }
 
-// newAddress returns an address that leads to server.
+// newAddress returns an address that points to server.
 func newAddress(t *testbed, server *redistest.Server) *address {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	t.must(err)
@@ -31,17 +30,17 @@ func newAddress(t *testbed, server *redistest.Server) *address {
 	return a
 }
 
-// String returns the host and the port for clients.
+// String returns the host:port that clients dial.
 func (a *address) String() string { return a.listener.Addr().String() }
 
-// move lets the address lead to server.
+// move points the address to server.
 func (a *address) move(server *redistest.Server) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.server = server.Addr
 }
 
-// stop closes all connections, and waits until all goroutines have ended.
+// stop closes all connections and waits for the goroutines to exit.
 func (a *address) stop() {
 	_ = a.listener.Close() // fails if stop was called before
 	a.mu.Lock()
@@ -64,36 +63,34 @@ func (a *address) accept() {
 	}
 }
 
-// forward connects a client to the server, and returns when either of them has
-// closed the connection.
+// forward proxies a client to the server until either side closes.
 func (a *address) forward(client net.Conn) {
 	a.mu.Lock()
 	to := a.server
 	a.mu.Unlock()
 	server, err := net.Dial("tcp", to)
 	if err != nil {
-		_ = client.Close() // a listener cannot refuse
+		_ = client.Close() // the closest a listener can get to refusing
 		return
 	}
-	if !a.keep(client, server) {
+	if !a.track(client, server) {
 		return
 	}
-	defer a.drop(client, server)
-	a.running.Go(func() { pass(server, client) })
-	pass(client, server)
+	defer a.untrack(client, server)
+	a.running.Go(func() { pipe(server, client) })
+	pipe(client, server)
 }
 
-// pass copies from one connection to another until one is closed. Then it
-// closes both.
-func pass(to, from net.Conn) {
+// pipe copies between two connections until one is closed, then closes both.
+func pipe(to, from net.Conn) {
 	_, _ = io.Copy(to, from) // fails when one of them is closed
 	_ = to.Close()
 	_ = from.Close()
 }
 
-// keep notes connections, which stop then closes, and returns true. After stop
-// it closes the connections and returns false.
-func (a *address) keep(conns ...net.Conn) bool {
+// track registers connections for stop to close. If stop was already called, it
+// closes them and returns false.
+func (a *address) track(conns ...net.Conn) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range conns {
@@ -106,8 +103,8 @@ func (a *address) keep(conns ...net.Conn) bool {
 	return !a.stopped
 }
 
-// drop forgets connections that are closed.
-func (a *address) drop(conns ...net.Conn) {
+// untrack forgets closed connections.
+func (a *address) untrack(conns ...net.Conn) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range conns {

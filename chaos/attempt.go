@@ -10,19 +10,19 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/chaos/drive"
-	"github.com/warlock-go/warlock/chaos/judge"
 )
 
-// A lockSet is a client, or the clients of a quorum, and the locks for each key.
+// A lockSet is a client, or a quorum's clients, with a lock for each key.
 type lockSet struct {
 	clients []redis.UniversalClient
-	hooks   []*drive.Hook // of the clients
+	hooks   []*drive.Hook // one per client
 	keyed   *warlock.Keyed
-	locks   []any // by key: *warlock.Mutex, *warlock.RWMutex, *warlock.Semaphore, or the id for keyed
+	locks   []any // by key: a *Mutex, *RWMutex or *Semaphore, or an ID in keyed
 }
 
-// The kinds of locks.
+// Lock kinds.
 const (
 	mutex       = "Mutex"
 	rwMutex     = "RWMutex"
@@ -31,10 +31,10 @@ const (
 	semaphore   = "Semaphore"
 )
 
-// prefix begins all keys.
+// prefix is the prefix of all lock keys.
 const prefix = "chaos:"
 
-// kinds returns the kinds of locks of the first keys.
+// kinds returns the lock kinds for the first keys.
 func (l *load) kinds() []string {
 	switch {
 	case l.Permits > 0:
@@ -49,8 +49,8 @@ func (l *load) kinds() []string {
 	return []string{mutex, rwMutex, keyed}
 }
 
-// newLockSet returns a lockSet. Each of the first keys has one kind of lock in
-// all workers. The last key has different kinds in different workers.
+// newLockSet connects and creates the locks. Each of the first keys has the same
+// lock kind in all workers; the last key's kind varies by worker.
 func (w *worker) newLockSet() *lockSet {
 	s := new(lockSet)
 	s.connect(w)
@@ -83,7 +83,7 @@ func (w *worker) newLockSet() *lockSet {
 	return s
 }
 
-// newMutex returns a Mutex of the client, or of the quorum.
+// newMutex returns a single-server or quorum Mutex.
 func (s *lockSet) newMutex(
 	key string, ttl time.Duration, options ...warlock.Option,
 ) *warlock.Mutex {
@@ -93,7 +93,7 @@ func (s *lockSet) newMutex(
 	return warlock.NewMutex(s.clients[0], key, ttl, options...)
 }
 
-// newKeyed returns a Keyed of the client, or of the quorum.
+// newKeyed returns a single-server or quorum Keyed.
 func (s *lockSet) newKeyed(ttl time.Duration, options ...warlock.Option) *warlock.Keyed {
 	if len(s.clients) > 1 {
 		return warlock.NewQuorumKeyed(s.clients, prefix, ttl, options...)
@@ -101,14 +101,14 @@ func (s *lockSet) newKeyed(ttl time.Duration, options ...warlock.Option) *warloc
 	return warlock.NewKeyed(s.clients[0], prefix, ttl, options...)
 }
 
-// connect makes the clients of a worker: one, or one for each server of a quorum.
+// connect creates the worker's client, or one client per server of a quorum.
 func (s *lockSet) connect(w *worker) {
 	addrs := [][]string{w.Addrs}
 	if quorumSize(w.Backend) > 0 {
 		addrs = slices.Collect(slices.Chunk(w.Addrs, 1))
 	}
 	for server, addrs := range addrs {
-		hook := drive.NewHook(w.Process, w.Slot, w.Keys, now, func(q *judge.Request) {
+		hook := drive.NewHook(w.Process, w.Slot, w.Keys, now, func(q *checker.Request) {
 			w.send(message{Request: q})
 		})
 		hook.Server = server
@@ -116,20 +116,19 @@ func (s *lockSet) connect(w *worker) {
 	}
 }
 
-// wait waits until a majority of the servers has answered, so that the clients' own
-// goroutines have started. A minority may be down.
+// wait blocks until a majority of the servers reply to a ping, so that the
+// clients' own goroutines have started. A minority may be down.
 func (s *lockSet) wait(ctx context.Context) {
-	for answered := 0; answered <= len(s.clients)/2 && ctx.Err() == nil; {
-		answered = 0
+	for replied := 0; replied <= len(s.clients)/2 && ctx.Err() == nil; {
+		replied = 0
 		for _, c := range s.clients {
 			if c.Ping(ctx).Err() == nil {
-				answered++
+				replied++
 			}
 		}
 	}
 }
 
-// close closes the clients.
 func (s *lockSet) close() (err error) {
 	for _, c := range s.clients {
 		err = errors.Join(err, c.Close())
@@ -137,16 +136,16 @@ func (s *lockSet) close() (err error) {
 	return err
 }
 
-// An attempt is an op of a worker, in real time.
+// An attempt is a worker's op, run in real time.
 type attempt struct {
 	drive.Attempt
 	worker *worker
 	hooks  []*drive.Hook
 }
 
-// newAttempt returns the attempt of o at the lock of its key. It reads if read
-// is set and the lock has readers.
-func (s *lockSet) newAttempt(o *judge.Op, read bool, w *worker) *attempt {
+// newAttempt returns an attempt at the lock of o's key. It takes a read lock if
+// read is set and the lock supports it.
+func (s *lockSet) newAttempt(o *checker.Op, read bool, w *worker) *attempt {
 	a := &attempt{drive.Attempt{Op: o}, w, s.hooks}
 	a.Use(s.locks[o.Key], s.keyed, read)
 	o.Limit, o.LocalLimit = w.Load.Permits, w.Load.Permits
@@ -156,7 +155,7 @@ func (s *lockSet) newAttempt(o *judge.Op, read bool, w *worker) *attempt {
 	return a
 }
 
-// lock asks for the lock, and reports whether it was granted.
+// lock makes the locking call and reports whether it succeeded.
 func (a *attempt) lock(c choices) (bool, error) {
 	ctx := context.Background()
 	if !c.try && c.timeout > 0 {
@@ -167,10 +166,10 @@ func (a *attempt) lock(c choices) (bool, error) {
 	return a.Lock(ctx, c.try)
 }
 
-// noteGrant notes what was granted. It does not ask the lease of a writer for
-// its ID: then the process would no longer hand the lease on.
-func (a *attempt) noteGrant() {
-	if !a.NoteGrant(now(), a.Lease()) {
+// recordGrant records the grant. It avoids calling ID on a writer's lease,
+// because that would disable local hand-offs of the lease.
+func (a *attempt) recordGrant() {
+	if !a.RecordGrant(now(), a.Lease()) {
 		return
 	}
 	if a.Read || a.Limit > 0 {
@@ -181,7 +180,7 @@ func (a *attempt) noteGrant() {
 	a.checkLease()
 }
 
-// checkLease reports whether the lease is held, and notes it.
+// checkLease records and reports whether the lease is still held.
 func (a *attempt) checkLease() bool {
 	if a.Held == nil {
 		return false
@@ -189,25 +188,25 @@ func (a *attempt) checkLease() bool {
 	at, deadline := now(), instantOf(a.Held.Deadline())
 	read, ctx := now(), a.Held.Context()
 	if ctx.Err() == nil {
-		a.Checked = judge.LeaseCheck{At: at, Read: read, Deadline: deadline}
+		a.Checked = checker.LeaseCheck{At: at, Read: read, Deadline: deadline}
 		return true
 	}
-	a.NoteLoss(now())
+	a.RecordLoss(now())
 	return false
 }
 
-// checkEvery is the time between two checks of a lease.
-const checkEvery = 10 * time.Millisecond
+// checkInterval is the time between lease checks.
+const checkInterval = 10 * time.Millisecond
 
-// hold reads both counters, and holds for the chosen time. A writer then writes
-// the counters. It leaves the plain counter alone if its lease is lost. The holder of a
-// permit is not alone, so it only reads.
+// hold reads both counters and holds the lock for the chosen time. A writer then
+// increments them, but skips the plain counter if its lease was lost. A permit is
+// not exclusive, so its holder only reads.
 func (a *attempt) hold(c choices) {
 	var v Values
 	access := Access{Key: a.Key, Token: a.Token, Read: a.Read || a.Limit > 0}
 	stale := a.worker.store.Call("Store.Get", access, &v) != nil
-	for left := c.hold; left > 0 && a.checkLease(); left -= checkEvery {
-		time.Sleep(min(left, checkEvery))
+	for left := c.hold; left > 0 && a.checkLease(); left -= checkInterval {
+		time.Sleep(min(left, checkInterval))
 		a.worker.send(message{Op: a.Op})
 	}
 	if access.Read || stale {
@@ -218,20 +217,20 @@ func (a *attempt) hold(c choices) {
 		_ = a.worker.store.Call("Store.SetPlain", access, new(Values)) // never fails
 	}
 	access.Value = v.Fenced + 1
-	_ = a.worker.store.Call("Store.SetFenced", access, new(Values)) // fails if it comes too late
+	_ = a.worker.store.Call("Store.SetFenced", access, new(Values)) // fails if the token is stale
 }
 
-// unlock unlocks, and notes the outcome.
+// unlock unlocks and records the outcome.
 func (a *attempt) unlock(c choices) {
 	a.checkLease()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if c.cancelled {
+	if c.canceled {
 		cancel()
 	}
 	a.UnlockCalled = now()
 	a.worker.send(message{Op: a.Op})
-	err := a.Face.UnlockContext(ctx)
-	a.NoteUnlock(now(), err)
-	a.Released = a.Released && a.Limit == 0 // Do only logs that a release has failed
+	err := a.Locker.UnlockContext(ctx)
+	a.RecordUnlock(now(), err)
+	a.Released = a.Released && a.Limit == 0 // Do only logs a failed release
 }

@@ -10,22 +10,22 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The kinds of backends.
+// Backend kinds.
 const (
 	single     = "single"             // one server
-	appendOnly = "single, appendonly" // one server that keeps each write over a restart
+	appendOnly = "single, appendonly" // one server whose writes survive a restart
 	clocked    = "single, clock"      // one server whose clock can be set
 	pair       = "pair, one address"  // a master and its replica behind one address
 	sentinel   = "Sentinel"           // a master, two replicas, three Sentinels
 	cluster    = "Cluster"            // three masters with a replica each
 
-	quorum3 = "quorum of 3" // that many servers which know nothing of each other. A
-	quorum5 = "quorum of 5" // majority of them grants a lock. Their clocks can be set
+	quorum3 = "quorum of 3" // independent servers with settable clocks;
+	quorum5 = "quorum of 5" // a majority grants a lock
 )
 
 const masterName = "chaos"
 
-// A backend has the servers that keep the locks, and their Sentinels.
+// A backend is the servers that store the locks, and their Sentinels.
 type backend struct {
 	kind      string
 	servers   []*redistest.Server
@@ -57,15 +57,13 @@ func newBackend(t *testbed, kind string) *backend {
 	return b
 }
 
-// quorumSize returns how many servers a kind of backend has of which a majority grants
-// a lock; 0 if it is no quorum.
+// quorumSize returns the number of servers in a quorum backend, or 0 for other kinds.
 func quorumSize(kind string) int { return map[string]int{quorum3: 3, quorum5: 5}[kind] }
 
-// startPair starts a master and a replica, and an address that leads to the
-// master.
+// startPair starts a master, a replica, and an address that points to the master.
 func (b *backend) startPair(t *testbed) {
-	// Pings to the replica are rare: a ping moves the offset as a write does,
-	// and a pause of writes does not stop it.
+	// Make replication pings rare: they advance the offset like a write, even
+	// while writes are paused.
 	quiet := []string{
 		"--repl-ping-replica-period", "3600", "--repl-timeout", "7200",
 		"--repl-diskless-sync-delay", "0",
@@ -73,24 +71,24 @@ func (b *backend) startPair(t *testbed) {
 	master := redistest.Start(t, quiet...)
 	replica := redistest.Start(t, append(replicaOf(master), quiet...)...)
 	b.servers = []*redistest.Server{master, replica}
-	redistest.Eventually(t, b.replicated, "the replica is in step")
+	redistest.Eventually(t, b.replicated, "the replica is in sync")
 	b.address = newAddress(t, master)
 }
 
-// startSentinels starts a master, two replicas and three Sentinels. Two
-// Sentinels are a quorum.
+// startSentinels starts a master, two replicas and three Sentinels with a quorum of two.
 func (b *backend) startSentinels(t *testbed) {
 	master := redistest.Start(t)
 	b.servers = []*redistest.Server{master}
 	for range 2 {
 		b.servers = append(b.servers, redistest.Start(t, replicaOf(master)...))
 	}
-	redistest.Eventually(t, b.replicated, "the replicas are in step")
+	redistest.Eventually(t, b.replicated, "the replicas are in sync")
 	for range 3 {
 		s := master.StartSentinel(masterName)
 		s.Admin = s.Client()
 		for option, value := range map[string]any{
-			"quorum": 2, "down-after-milliseconds": 500, "failover-timeout": 3000, "parallel-syncs": 2,
+			"quorum": 2, "down-after-milliseconds": 500, "failover-timeout": 3000,
+			"parallel-syncs": 2,
 		} {
 			s.Do("SENTINEL", "SET", masterName, option, value)
 		}
@@ -130,8 +128,7 @@ func (b *backend) clusterHealthy() bool {
 	return b.replicated() && !slices.ContainsFunc(b.servers, broken)
 }
 
-// replicated reports whether each server is a master or in step with its
-// master, and the number of replicas is right.
+// replicated reports whether there are as many replicas as expected, all in sync.
 func (b *backend) replicated() bool {
 	replicas := 0
 	for _, s := range b.servers {
@@ -160,7 +157,7 @@ func (b *backend) masterCount() int {
 	return 1
 }
 
-// masters returns the servers that say that they are masters.
+// masters returns the servers whose role is master.
 func (b *backend) masters() []*redistest.Server {
 	return slices.DeleteFunc(slices.Clone(b.servers), func(s *redistest.Server) bool {
 		role, err := s.Admin.Do(context.Background(), "ROLE").Slice()
@@ -168,8 +165,8 @@ func (b *backend) masters() []*redistest.Server {
 	})
 }
 
-// sentinelsReady reports whether each Sentinel knows the other Sentinels, the
-// master and its replicas, and no failover is under way.
+// sentinelsReady reports whether every Sentinel knows its peers, the master and
+// the replicas, and no failover is in progress.
 func (b *backend) sentinelsReady() bool {
 	for _, s := range b.sentinels {
 		reply, err := s.Admin.Do(context.Background(), "SENTINEL", "MASTER", masterName).Result()
@@ -189,7 +186,7 @@ func (b *backend) master(t *testbed, key string) *redistest.Server {
 	var found *redistest.Server
 	redistest.Eventually(t, func() bool {
 		for _, s := range b.masters() {
-			if s.Admin.Exists(context.Background(), key).Err() == nil { // other masters answer MOVED
+			if s.Admin.Exists(context.Background(), key).Err() == nil { // other masters reply MOVED
 				found = s
 				return true
 			}
@@ -199,7 +196,7 @@ func (b *backend) master(t *testbed, key string) *redistest.Server {
 	return found
 }
 
-// addrs returns the addresses that a client is given.
+// addrs returns the addresses that clients are configured with.
 func (b *backend) addrs() (addrs []string) {
 	known := b.servers
 	switch b.kind {
@@ -234,7 +231,7 @@ func replicaOf(master *redistest.Server) []string {
 func hostPort(s *redistest.Server) []string {
 	host, port, err := net.SplitHostPort(s.Addr)
 	if err != nil {
-		panic(err) // never: JoinHostPort made the address
+		panic(err) // unreachable: JoinHostPort built the address
 	}
 	return []string{host, port}
 }

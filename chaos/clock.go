@@ -7,67 +7,66 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// now returns the time of CLOCK_MONOTONIC. All processes of a machine share
-// that clock, and it goes on while they are stopped. So the times that they
-// note can be put in order.
-func now() judge.Instant {
+// now reads CLOCK_MONOTONIC. All processes on a machine share that clock, and it
+// keeps running while they are paused, so their timestamps are comparable.
+func now() checker.Instant {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
 		panic(err) // Linux has had this clock since 2.6
 	}
-	return judge.Instant(ts.Nano())
+	return checker.Instant(ts.Nano())
 }
 
-// instantOf returns the instant of a time with a monotonic reading. The result
-// is never too late. It is too early by the time between two readings of the
-// clock.
-func instantOf(t time.Time) judge.Instant {
+// instantOf converts a time with a monotonic reading to an instant. The result is
+// never late, and is early by the time between two clock reads.
+func instantOf(t time.Time) checker.Instant {
 	at := now()
 	return at.Add(time.Until(t))
 }
 
-// ahead returns by how much the machine's wall clock, which servers use, is ahead of its
+// wallOffset returns how far the wall clock, which servers use, is ahead of the
 // monotonic clock.
-func ahead() time.Duration {
+func wallOffset() time.Duration {
 	for {
 		before := now()
 		wall := time.Now().UnixNano()
-		if now().Since(before) < time.Millisecond { // nothing came between
+		if now().Since(before) < time.Millisecond { // not preempted between the reads
 			return time.Duration(wall - int64(before))
 		}
 	}
 }
 
-// The machine's wall clock may be set during a run, as by NTP on a virtual machine. All
-// servers then lose leases early. A clock that is slewed changes by less than mostSlew
-// from one look to the next.
+// The wall clock may jump during a run, for example when NTP sets it in a virtual
+// machine, and all servers then expire leases early. A slewed clock changes by
+// less than maxSlew per poll.
 const (
-	lookEvery = 50 * time.Millisecond
-	mostSlew  = 10 * time.Millisecond
+	pollInterval = 50 * time.Millisecond
+	maxSlew      = 10 * time.Millisecond
 )
 
-// watchClock records as a fault each time that the machine's wall clock is set, until stop
-// is called. stop may be called again.
-func watchClock(r *judge.Recorder) (stop func()) {
+// watchClock records each wall clock jump as a fault until stop is called. stop
+// is idempotent.
+func watchClock(r *checker.Recorder) (stop func()) {
 	ended, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
-		last, at := ahead(), now()
+		last, at := wallOffset(), now()
 		for {
 			select {
 			case <-ended:
 				return
-			case <-time.After(lookEvery):
+			case <-time.After(pollInterval):
 			}
-			is, began := ahead(), at
+			is, began := wallOffset(), at
 			at = now()
-			if by := is - last; by.Abs() > mostSlew {
-				r.Fault(&judge.Fault{
-					Name: fmt.Sprintf("the machine's clock was set by %v", by), Start: began, End: at,
-					Key: judge.AllKeys, Effects: mayLose,
+			if by := is - last; by.Abs() > maxSlew {
+				r.Fault(&checker.Fault{
+					Name: fmt.Sprintf("the machine's clock jumped by %v", by), Start: began,
+					End: at,
+					Key: checker.AllKeys, Effects: mayLose,
 				})
 			}
 			last = is

@@ -6,62 +6,63 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// This file counts the leases that a failover loses. A lease counts if its holder had
-// it, and believed in it, from the kill of the master until the replicas were looked
-// at. It is lost if the successor did not have it then.
+// This file counts the leases lost in failovers. A lease counts if its holder
+// held and trusted it from the master's kill until the replicas were inspected.
+// It is lost if the new master did not have it then.
 
-// A succession is what the successor of a master had when that had been killed.
-type succession struct {
-	killed, looked judge.Instant
-	keys           map[int]bool    // the locks of the master
-	ids            map[string]bool // of the leases that the successor had
+// A failover records what the new master had after the old one was killed.
+type failover struct {
+	killed, inspected checker.Instant
+	keys              map[int]bool    // keys served by the old master
+	ids               map[string]bool // lease IDs that the new master had
 }
 
-// effectsOfFailover returns the effects of a failover. Where all replicas have a lock
-// before its holder, a failover loses none, and excuses nothing but delays.
-func (r *scenarioRun) effectsOfFailover() judge.Effects {
+// failoverEffects returns the effects of a failover. With WithReplicas, all
+// replicas have a lock before it is granted, so a failover may only cause delays.
+func (r *scenarioRun) failoverEffects() checker.Effects {
 	if r.load.Replicas > 0 {
-		return judge.DelaysMessages
+		return checker.DelaysMessages
 	}
 	return mayLose
 }
 
-// killMaster kills a master, and starts it again when it has a successor.
+// killMaster kills a master and restarts it once a replica has been promoted.
 func (r *scenarioRun) killMaster() {
-	r.succeed(func(old *redistest.Server, _ []*redistest.Server) judge.Instant {
+	r.replaceMaster(func(old *redistest.Server, _ []*redistest.Server) checker.Instant {
 		defer old.Kill()
 		return now()
 	})
 }
 
-// killMasterAhead does the same to a master that has lost its replicas a moment before.
-// These are stopped meanwhile, so that they do not come back.
+// killMasterAhead is like killMaster, but first disconnects the replicas and
+// pauses them so that they cannot catch up.
 func (r *scenarioRun) killMasterAhead() {
-	r.succeed(func(old *redistest.Server, replicas []*redistest.Server) (killed judge.Instant) {
+	r.replaceMaster(func(old *redistest.Server, replicas []*redistest.Server) (at checker.Instant) {
 		for _, s := range replicas {
 			s.Pause()
 			defer s.Resume()
 		}
 		old.Do("CLIENT", "KILL", "TYPE", "replica")
 		r.wait(r.randomTime(100*time.Millisecond, 300*time.Millisecond))
-		killed = now()
+		at = now()
 		old.Kill()
-		return killed
+		return at
 	})
 }
 
-// succeed kills a master by kill, which returns when it did, and waits for a successor.
-func (r *scenarioRun) succeed(
-	kill func(old *redistest.Server, replicas []*redistest.Server) judge.Instant,
+// replaceMaster kills a master by calling kill, which returns the time of the
+// kill, and waits for the failover.
+func (r *scenarioRun) replaceMaster(
+	kill func(old *redistest.Server, replicas []*redistest.Server) checker.Instant,
 ) {
-	r.during(r.effectsOfFailover(), nil, judge.AllKeys, func() {
+	r.during(r.failoverEffects(), nil, checker.AllKeys, func() {
 		key := r.keys[r.rng.IntN(len(r.keys))]
 		old := r.backend.master(r.testbed, key)
-		replicas, s := r.replicasOf(old), succession{keys: r.keysAt(old)}
+		replicas, s := r.replicasOf(old), failover{keys: r.keysAt(old)}
 		s.killed = kill(old, replicas)
 		ids := make(map[*redistest.Server]map[string]bool)
 		for _, replica := range replicas {
@@ -70,16 +71,16 @@ func (r *scenarioRun) succeed(
 			}, "the replica has read all that its master had sent")
 			ids[replica] = r.idsAt(replica)
 		}
-		s.looked = now()
-		if s.ids = ids[r.waitForSuccessor(old, key)]; s.ids != nil {
-			r.successions = append(r.successions, s)
+		s.inspected = now()
+		if s.ids = ids[r.waitForNewMaster(old, key)]; s.ids != nil {
+			r.failovers = append(r.failovers, s)
 		}
 		old.Restart()
 		r.waitHealthy()
 	})
 }
 
-// replicasOf returns the replicas of a master, of which there is one at least.
+// replicasOf waits until master has at least one replica, and returns them all.
 func (r *scenarioRun) replicasOf(master *redistest.Server) (replicas []*redistest.Server) {
 	port := hostPort(master)[1]
 	redistest.Eventually(r.testbed, func() bool {
@@ -95,10 +96,10 @@ func (r *scenarioRun) replicasOf(master *redistest.Server) (replicas []*redistes
 	return replicas
 }
 
-// keysAt returns the numbers of the keys that a master serves.
+// keysAt reports, by key index, which keys master serves.
 func (r *scenarioRun) keysAt(master *redistest.Server) map[int]bool {
 	keys := make(map[int]bool)
-	for i, key := range r.keys { // other masters answer MOVED
+	for i, key := range r.keys { // other masters reply MOVED
 		keys[i] = master.Admin.Exists(context.Background(), key).Err() == nil
 	}
 	return keys
@@ -109,9 +110,9 @@ func (r *scenarioRun) idsAt(replica *redistest.Server) map[string]bool {
 	ids, ctx := make(map[string]bool), context.Background()
 	for _, key := range r.keys {
 		pipe := replica.Admin.Pipeline() // on one connection
-		pipe.ReadOnly(ctx)               // a replica of a cluster then answers
+		pipe.ReadOnly(ctx)               // lets a cluster replica serve reads
 		writer, readers := pipe.Get(ctx, key), pipe.ZRange(ctx, "warlock:{"+key+"}:readers", 0, -1)
-		_, _ = pipe.Exec(ctx) // without a cluster, READONLY is an error; other keys are elsewhere
+		_, _ = pipe.Exec(ctx) // READONLY fails without a cluster; other shards' keys fail too
 		for _, id := range append(readers.Val(), writer.Val()) {
 			ids[id] = true
 		}
@@ -119,32 +120,33 @@ func (r *scenarioRun) idsAt(replica *redistest.Server) map[string]bool {
 	return ids
 }
 
-// notKept returns how many leases failovers lost, of how many.
-func (v *verdict) notKept() string {
-	if v.ToKeep == 0 {
+// failoverLosses formats how many of the held leases were lost in failovers.
+func (v *verdict) failoverLosses() string {
+	if v.HeldAtFailover == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%d of %d", v.NotKept, v.ToKeep)
+	return fmt.Sprintf("%d of %d", v.LostInFailover, v.HeldAtFailover)
 }
 
-// judgeSuccessions counts the leases that failovers had to keep, and those that they
-// lost. With WithReplicas none may be lost.
-func (v *verdict) judgeSuccessions(successions []succession, replicas int) {
-	f := &judge.Findings{Judge: "durable"}
+// checkFailovers counts the leases held during failovers and those that were
+// lost. With WithReplicas, any loss is a violation.
+func (v *verdict) checkFailovers(successions []failover, replicas int) {
+	f := &checker.Findings{Checker: "durable"}
 	for _, s := range successions {
 		for _, o := range v.history.Ops {
-			held := o.Granted != 0 && o.Granted < s.killed && o.Checked.Deadline > s.looked &&
-				(o.UnlockCalled == 0 || o.UnlockCalled > s.looked) && (o.Lost == 0 || o.Lost > s.looked)
+			held := o.Granted != 0 && o.Granted < s.killed && o.Checked.Deadline > s.inspected &&
+				(o.UnlockCalled == 0 || o.UnlockCalled > s.inspected) &&
+				(o.Lost == 0 || o.Lost > s.inspected)
 			if !held || !s.keys[o.Key] {
 				continue
 			}
-			v.ToKeep++
+			v.HeldAtFailover++
 			if s.ids[o.ID] {
 				continue
 			}
-			v.NotKept++
+			v.LostInFailover++
 			if replicas > 0 {
-				f.Add(o.Key, "%s was lost by a failover, though %d replicas had it", o, replicas)
+				f.Add(o.Key, "%s was lost in a failover although %d replicas had it", o, replicas)
 			}
 		}
 	}

@@ -1,5 +1,5 @@
-// Command chaos tries to break the promises of warlock, with real servers, real
-// processes and real faults. See the README.
+// Command chaos tests warlock's guarantees by injecting faults into real or
+// simulated processes and servers. See the README.
 package main
 
 import (
@@ -19,7 +19,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/chaos/sim"
 )
 
@@ -33,7 +33,7 @@ func main() {
 	exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// exit ends the process, with status 1 if there is an error.
+// exit exits the process, with status 1 if err is not nil.
 func exit(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "chaos:", err)
@@ -42,7 +42,7 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-// run runs the scenarios or the simulation that the arguments name.
+// run runs the scenarios or the simulation selected by args.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o, err := parse(args, stderr)
 	if errors.Is(err, flag.ErrHelp) {
@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	return runAll(ctx, chosen, p, stdout, stderr)
 }
 
-// options are the arguments of the command.
+// options holds the command-line flags.
 type options struct {
 	scenarios string
 	duration  time.Duration
@@ -82,24 +82,24 @@ type options struct {
 	acquire   bool
 }
 
-// parse returns the options in args. Its error says how to correct them.
+// parse parses and validates args.
 func parse(args []string, stderr io.Writer) (o options, err error) {
 	flags := flag.NewFlagSet("chaos", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.scenarios, "scenario", "all",
 		"`names` of scenarios, separated by semicolons; or all")
 	flags.DurationVar(&o.duration, "for", 20*time.Second,
-		"how long each scenario has load and faults")
+		"duration of load and faults per scenario")
 	flags.DurationVar(&o.within, "within", 0,
 		"run the scenarios in random order, and start none after this time")
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1<<32),
-		"of the random numbers, which choose the faults and their times")
+		"random seed that chooses the faults and their timing")
 	flags.StringVar(&o.keep, "keep", "violations",
-		"`folder` for the histories that show violations")
+		"`directory` in which to save histories with violations")
 	flags.BoolVar(&o.simulate, "sim", false,
-		"simulate processes, servers and faults, from -seed on; -for counts for all")
+		"simulate processes, servers and faults, starting at -seed; -for is the total time")
 	flags.BoolVar(&o.quorums, "quorum", false,
-		"with -sim: only runs whose servers are a quorum")
+		"with -sim: only runs with a quorum")
 	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
 	flags.BoolVar(&o.permits, "semaphore", false,
 		"with -sim: only runs with semaphores")
@@ -109,8 +109,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	return o, o.check(flags.Args())
 }
 
-// check returns an error if the options do not go together, or if rest, the arguments
-// behind them, has any.
+// check rejects incompatible options and any positional arguments in rest.
 func (o *options) check(rest []string) error {
 	switch {
 	case len(rest) > 0:
@@ -120,20 +119,20 @@ func (o *options) check(rest []string) error {
 	case o.within > 0 && o.simulate:
 		return errors.New("-within is for scenarios: -for limits -sim")
 	case o.simulate && o.scenarios != "all":
-		return errors.New("-scenario and -sim do not go together: a simulation has no scenarios")
+		return errors.New("-scenario and -sim are incompatible: a simulation has no scenarios")
 	case o.quorums && !o.simulate:
-		return errors.New("-quorum is for -sim: no scenario has a quorum")
+		return errors.New("-quorum is for -sim: otherwise choose a quorum scenario")
 	case o.permits && !o.simulate:
-		return errors.New("-semaphore is for -sim: the scenario permits has semaphores")
+		return errors.New("-semaphore is for -sim: otherwise use -scenario permits")
 	case o.acquire && (!o.simulate || o.quorums):
 		return errors.New("-acquire is for -sim, without -quorum")
 	case o.permits && o.quorums:
-		return errors.New("-semaphore and -quorum do not go together: no semaphore has a quorum")
+		return errors.New("-semaphore and -quorum are incompatible: a quorum has no semaphores")
 	}
 	return nil
 }
 
-// choose returns the scenarios that names names.
+// choose returns the scenarios in names, a semicolon-separated list or "all".
 func choose(names string) (chosen []*scenario, err error) {
 	var known []string
 	for i := range scenarios {
@@ -153,7 +152,8 @@ next:
 				continue next
 			}
 		}
-		return nil, fmt.Errorf("there is no scenario %q: there are %s", name, strings.Join(known, "; "))
+		return nil, fmt.Errorf("unknown scenario %q: choose from %s",
+			name, strings.Join(known, "; "))
 	}
 	return chosen, nil
 }
@@ -183,7 +183,8 @@ func runAll(ctx context.Context, chosen []*scenario, p *plan, stdout, stderr io.
 		}
 		if err != nil {
 			failures = errors.Join(failures, fmt.Errorf(
-				"%w\nto replay: go run . -scenario '%s' -seed %d -for %v", err, sc.name, p.seed, p.duration))
+				"%w\nto replay: go run . -scenario '%s' -seed %d -for %v",
+				err, sc.name, p.seed, p.duration))
 		}
 	}
 	printTable(stdout, verdicts)
@@ -194,10 +195,10 @@ func runAll(ctx context.Context, chosen []*scenario, p *plan, stdout, stderr io.
 type bar struct {
 	*progressbar.ProgressBar
 	name  string
-	began judge.Instant
+	began checker.Instant
 }
 
-// newBar returns a bar. It shows nothing if w is no terminal.
+// newBar returns a bar, which stays invisible unless w is a terminal.
 func newBar(name string, load time.Duration, w io.Writer) *bar {
 	if f, ok := w.(*os.File); !ok || !term.IsTerminal(int(f.Fd())) {
 		w = io.Discard
@@ -216,7 +217,7 @@ func (b *bar) show(what string, grants int) {
 
 func (b *bar) end() { _ = b.Finish() }
 
-// state returns the verdict in one word, and details after a colon.
+// state returns the verdict in one word, with any details after a colon.
 func (v *verdict) state() string {
 	switch {
 	case len(v.Violations) > 0:
@@ -227,23 +228,23 @@ func (v *verdict) state() string {
 	return "passed"
 }
 
-// report prints what the judges found.
+// report prints the verdict and its violations.
 func (v *verdict) report(w io.Writer) {
 	fmt.Fprintf(w, "%-14s %5d grants, %2d faults, %3.0f s: %s\n",
 		v.Scenario, v.Grants, v.Faults, v.Took.Seconds(), v.state())
-	const most = 3 // violations of each judge
+	const most = 3 // violations printed per checker
 	printed := make(map[string]int)
 	for _, x := range v.Violations {
-		if printed[x.Judge]++; printed[x.Judge] <= most {
+		if printed[x.Checker]++; printed[x.Checker] <= most {
 			where := ""
-			if x.Key != judge.AllKeys {
+			if x.Key != checker.AllKeys {
 				where = " key " + lockKeys[x.Key] + ":"
 			}
 			what, more, _ := strings.Cut(x.What, "\n")
 			if more != "" {
 				what += " ..."
 			}
-			fmt.Fprintf(w, "  %s:%s %s\n", x.Judge, where, what)
+			fmt.Fprintf(w, "  %s:%s %s\n", x.Checker, where, what)
 		}
 	}
 }
@@ -258,7 +259,7 @@ func printTable(w io.Writer, verdicts []*verdict) {
 	for _, v := range verdicts {
 		state, _, _ := strings.Cut(v.state(), ":")
 		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\t%d\t%d\t%d\t%s\t\n", v.Scenario, v.Grants, v.Faults,
-			v.Lost, v.notKept(), v.Excused, v.LostFenced, v.LostPlain, state)
+			v.Lost, v.failoverLosses(), v.Exempted, v.LostFenced, v.LostPlain, state)
 	}
 	_ = t.Flush() // fails only if w does
 }

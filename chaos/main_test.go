@@ -6,18 +6,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// An error of wrong arguments says what to do.
+// Errors about bad arguments say how to fix them.
 func TestArguments(t *testing.T) {
 	for args, want := range map[string]string{
-		"-scenario nonesuch":      `there is no scenario "nonesuch": there are calm; crash;`,
+		"-scenario nonesuch":      `unknown scenario "nonesuch": choose from calm; crash;`,
 		"-for 10ms":               "at least a second is needed",
 		"calm":                    `unexpected argument "calm": all settings are flags`,
 		"-within 1m -sim":         "-within is for scenarios",
 		"-semaphore":              "-semaphore is for -sim",
-		"-sim -semaphore -quorum": "-semaphore and -quorum do not go together",
+		"-sim -semaphore -quorum": "-semaphore and -quorum are incompatible",
 		"-acquire":                "-acquire is for -sim",
 		"-seed x":                 "invalid value",
 	} {
@@ -28,21 +28,21 @@ func TestArguments(t *testing.T) {
 	}
 }
 
-// A run with too few grants or faults, or without a kind of lock, is invalid.
+// A run is invalid if it has too few grants or faults, or never grants some lock kind.
 func TestInvalid(t *testing.T) {
 	r := &scenarioRun{scenario: &scenarios[1], plan: &plan{duration: 40 * time.Second}}
-	kinds := map[string]int{mutex: 20, rwMutex: 20, keyed + judge.Reading: 20}
+	kinds := map[string]int{mutex: 20, rwMutex: 20, keyed + checker.ReadSuffix: 20}
 	for _, c := range []struct {
 		grants, faults int
 		kinds          map[string]int
 		want           string
 	}{
 		{200, 2, kinds, ""},
-		{199, 2, kinds, "199 grants, 200 is the least"},
-		{200, 1, kinds, "1 faults, 2 is the least"},
+		{199, 2, kinds, "199 grants, want at least 200"},
+		{200, 1, kinds, "1 faults, want at least 2"},
 		{200, 2, map[string]int{mutex: 60}, "no grant of a RWMutex"},
 	} {
-		v := &verdict{Report: &judge.Report{Grants: c.grants, Kinds: c.kinds}, Faults: c.faults}
+		v := &verdict{Report: &checker.Report{Grants: c.grants, Kinds: c.kinds}, Faults: c.faults}
 		if got := r.invalid(v); got != c.want {
 			t.Errorf("%d grants, %d faults: %q, want %q", c.grants, c.faults, got, c.want)
 		}

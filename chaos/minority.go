@@ -6,258 +6,254 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// This file makes the faults of a quorum. Each of them hits a minority of the servers,
-// if it does not say otherwise. So it excuses nothing but late hand-offs: no overlap,
-// no token, no lease that is lost or taken away.
+// This file injects quorum faults. Unless noted otherwise, each hits a minority of
+// the servers, so it exempts late hand-offs but no overlap, bad token or lost lease.
 
-// minorityHit are the effects of a fault that hits a minority of the servers.
-const minorityHit = judge.HitsMinority | judge.LosesWaiters
+// minorityHit is the effects of a fault that hits a minority of the servers.
+const minorityHit = checker.HitsMinority | checker.LosesWaiters
 
-// A trouble is what may befall a server of a quorum.
-type trouble struct {
+// A serverFault is a fault of one server in a quorum.
+type serverFault struct {
 	name string
-	// begin lets it befall a server. The function that it returns mends that; nil: there
-	// is nothing to mend.
-	begin func(r *scenarioRun, server int) (mend func())
-	// forgets says that the server loses its data. It may not vote for a ttl then.
-	forgets bool
+	// begin injects the fault. It returns a function that undoes it, or nil.
+	begin func(r *scenarioRun, server int) (undo func())
+	// losesData is set if the server loses its data, and so cannot vote for a TTL.
+	losesData bool
 }
 
 var (
-	downThenEmpty = trouble{"down", (*scenarioRun).letDown, true}
-	restartsEmpty = trouble{"restart, empty", (*scenarioRun).letRestart, true}
-	flushed       = trouble{"FLUSHALL", (*scenarioRun).letFlush, true}
-	frozen        = trouble{"SIGSTOP of a server", (*scenarioRun).letFreeze, false}
-	leapingClock  = trouble{"clock moved", (*scenarioRun).letClockLeap, false}
+	downThenEmpty = serverFault{"down", (*scenarioRun).killServer, true}
+	restartsEmpty = serverFault{"restart, empty", (*scenarioRun).restartServer, true}
+	flushed       = serverFault{"FLUSHALL", (*scenarioRun).flushServer, true}
+	frozen        = serverFault{"SIGSTOP of a server", (*scenarioRun).freezeServer, false}
+	clockJump     = serverFault{"clock moved", (*scenarioRun).jumpClock, false}
 
-	slowLines   = trouble{"latency", (*scenarioRun).letLinesDelay, false}
-	linesCut    = trouble{"cut", (*scenarioRun).letLinesBreak, false}
-	linesSilent = trouble{"half-open", (*scenarioRun).letLinesFallSilent, false}
-	repliesLost = trouble{"replies dropped", (*scenarioRun).letRepliesGetLost, false}
+	slowLinks     = serverFault{"latency", (*scenarioRun).delayLinksTo, false}
+	linksCut      = serverFault{"cut", (*scenarioRun).cutLinksTo, false}
+	linksHalfOpen = serverFault{"half-open", (*scenarioRun).blackholeLinksTo, false}
+	repliesLost   = serverFault{"replies dropped", (*scenarioRun).dropRepliesFrom, false}
 
-	pubSubKilled = trouble{"CLIENT KILL pubsub", (*scenarioRun).letPubSubBreak, false}
-	normalKilled = trouble{"CLIENT KILL normal", (*scenarioRun).letNormalBreak, false}
-	refusing     = trouble{"NOREPLICAS", (*scenarioRun).letRefuse, false}
-	full         = trouble{"maxmemory", (*scenarioRun).letFill, false}
+	pubSubKilled = serverFault{"CLIENT KILL pubsub", (*scenarioRun).killPubSubOn, false}
+	normalKilled = serverFault{"CLIENT KILL normal", (*scenarioRun).killNormalOn, false}
+	refusing     = serverFault{"NOREPLICAS", (*scenarioRun).rejectWritesOn, false}
+	full         = serverFault{"maxmemory", (*scenarioRun).fillMemoryOn, false}
 )
 
-// honestTroubles are those in which a server forgets nothing, or shows by a restart that
-// it has.
-var honestTroubles = []trouble{
-	downThenEmpty, restartsEmpty, restartsEmpty, frozen, slowLines, linesCut, linesSilent,
+// detectableFaults are those in which a server keeps its data, or reveals the
+// loss by restarting.
+var detectableFaults = []serverFault{
+	downThenEmpty, restartsEmpty, restartsEmpty, frozen, slowLinks, linksCut, linksHalfOpen,
 	repliesLost, pubSubKilled, normalKilled, refusing, full,
 }
 
-// troubles are all of them.
-var troubles = append(slices.Clip(honestTroubles), flushed, leapingClock)
+var serverFaults = append(slices.Clip(detectableFaults), flushed, clockJump)
 
-// ofMinority returns the fault that one of the troubles befalls each server of a
-// minority of one server in three, or two in five. The servers are in trouble at the same
-// time, and may be in different trouble.
-func ofMinority(name string, troubles ...trouble) fault {
+// ofMinority returns a fault that hits one server in three, or two in five, at
+// the same time. Each gets a random one of choices.
+func ofMinority(name string, choices ...serverFault) fault {
 	return fault{name, func(r *scenarioRun) {
-		r.befall(troubles, len(r.backend.servers)/2, minorityHit, quarantine)
+		r.hitServers(choices, len(r.backend.servers)/2, minorityHit, quarantine)
 	}}
 }
 
-// ofMajority returns the fault that one of the troubles befalls each server of a majority
-// of the servers, or of all. Nothing goes on meanwhile, and leases may be lost. But there
-// are never two holders, and tokens rise. The troubles must not be such that servers
-// forget without a restart: a majority that does so is taken for new servers.
-func ofMajority(name string, troubles ...trouble) fault {
+// ofMajority is like ofMinority, but hits a majority or all of the servers.
+// Progress stops and leases may be lost, but there are never two holders and
+// tokens still increase. choices must not lose data without a restart, because a
+// majority that does so is mistaken for new servers.
+func ofMajority(name string, choices ...serverFault) fault {
 	return fault{name, func(r *scenarioRun) {
 		least := len(r.backend.servers)/2 + 1
 		count := least + r.rng.IntN(len(r.backend.servers)-least+1)
-		r.befall(troubles, count, judge.DelaysMessages|judge.ForgetsVotes, firstQuarantine)
+		r.hitServers(choices, count, checker.DelaysMessages|checker.LosesVotes, firstQuarantine)
 	}}
 }
 
-// befall lets one of the troubles befall each of so many servers. That lasts until all
-// servers vote again: for as long as quarantine if they have forgotten. The fault's name
-// says which servers are in which trouble.
-func (r *scenarioRun) befall(
-	troubles []trouble, count int, effects judge.Effects, quarantine time.Duration,
+// hitServers injects a random one of choices into each of count servers. The
+// fault lasts until all of them vote again, which includes quarantine if any lost
+// its data. Its name lists what happened to which server.
+func (r *scenarioRun) hitServers(
+	choices []serverFault, count int, effects checker.Effects, quarantine time.Duration,
 ) {
 	victims := r.rng.Perm(len(r.backend.servers))[:count]
-	chosen, names, forgets := make([]trouble, count), []string(nil), false
+	chosen, names, losesData := make([]serverFault, count), []string(nil), false
 	for i, server := range victims {
-		t := troubles[r.rng.IntN(len(troubles))]
+		t := choices[r.rng.IntN(len(choices))]
 		chosen[i], names = t, append(names, fmt.Sprintf("%s, server %d", t.name, server))
-		forgets = forgets || t.forgets
+		losesData = losesData || t.losesData
 	}
 	r.fault = strings.Join(names, "; ")
-	r.during(effects, nil, judge.AllKeys, func() {
-		var mends []func()
+	r.during(effects, nil, checker.AllKeys, func() {
+		var undos []func()
 		for i, server := range victims {
-			if mend := chosen[i].begin(r, server); mend != nil {
-				mends = append(mends, mend)
+			if undo := chosen[i].begin(r, server); undo != nil {
+				undos = append(undos, undo)
 			}
 			r.wait(r.randomTime(0, 200*time.Millisecond))
 		}
-		if len(mends) > 0 {
+		if len(undos) > 0 {
 			r.wait(r.randomTime(200*time.Millisecond, 4*time.Second))
 		}
-		r.rng.Shuffle(len(mends), func(i, j int) { mends[i], mends[j] = mends[j], mends[i] })
-		for _, mend := range mends {
-			mend()
+		r.rng.Shuffle(len(undos), func(i, j int) { undos[i], undos[j] = undos[j], undos[i] })
+		for _, undo := range undos {
+			undo()
 			r.wait(r.randomTime(0, 100*time.Millisecond))
 		}
-		if forgets {
+		if losesData {
 			r.wait(quarantine)
 		}
 	})
 }
 
-// quarantine is how long a server that has forgotten its votes may not vote: a ttl from
-// when a process finds that out. A process asks all the time.
+// quarantine is how long a server that lost its data cannot vote: a TTL from when
+// a process detects the loss, which under constant load is almost at once.
 const quarantine = ttl + 300*time.Millisecond
 
-// firstQuarantine is how long new servers may not vote. They count from their start, in
-// whole seconds.
+// firstQuarantine is how long new servers cannot vote. It counts from their
+// start, in whole seconds.
 const firstQuarantine = quarantine + time.Second
 
-func (r *scenarioRun) letDown(server int) func() {
+func (r *scenarioRun) killServer(server int) func() {
 	s := r.backend.servers[server]
 	s.Kill()
 	return s.Restart
 }
 
-func (r *scenarioRun) letRestart(server int) func() {
-	r.letDown(server)()
+func (r *scenarioRun) restartServer(server int) func() {
+	r.killServer(server)()
 	return nil
 }
 
-func (r *scenarioRun) letFlush(server int) func() {
+func (r *scenarioRun) flushServer(server int) func() {
 	r.backend.servers[server].Do("FLUSHALL")
 	return nil
 }
 
-func (r *scenarioRun) letFreeze(server int) func() {
+func (r *scenarioRun) freezeServer(server int) func() {
 	s := r.backend.servers[server]
 	s.Pause()
 	return s.Resume
 }
 
-// letClockLeap sets a server's clock as moveClock does, and then right.
-func (r *scenarioRun) letClockLeap(server int) func() {
+// jumpClock offsets a server's clock like moveClock, until it is undone.
+func (r *scenarioRun) jumpClock(server int) func() {
 	s := r.backend.servers[server]
 	s.SetClock(r.randomOffset())
 	return func() { s.SetClock(0) }
 }
 
-// linesOf returns the lines of some workers to a server.
-func (r *scenarioRun) linesOf(server int) lines {
-	return lines{r.randomSlots(1, workerCount), []int{server}}
+// linksTo returns the links from some random workers to server.
+func (r *scenarioRun) linksTo(server int) links {
+	return links{r.randomSlots(1, workerCount), []int{server}}
 }
 
-func (r *scenarioRun) letLinesDelay(server int) func() {
-	l, by := r.linesOf(server), r.randomTime(5*time.Millisecond, 500*time.Millisecond)
+func (r *scenarioRun) delayLinksTo(server int) func() {
+	l, by := r.linksTo(server), r.randomTime(5*time.Millisecond, 500*time.Millisecond)
 	r.network.slow(l, requests, by, by/2)
 	r.network.slow(l, replies, by, by/2)
 	return func() { r.network.restore(l) }
 }
 
-func (r *scenarioRun) letLinesBreak(server int) func() {
-	l := r.linesOf(server)
+func (r *scenarioRun) cutLinksTo(server int) func() {
+	l := r.linksTo(server)
 	r.network.cut(l)
-	return func() { r.network.mend(l) }
+	return func() { r.network.reconnect(l) }
 }
 
-func (r *scenarioRun) letLinesFallSilent(server int) func() {
-	l := r.linesOf(server)
-	r.network.silence(l, requests)
-	r.network.silence(l, replies)
+func (r *scenarioRun) blackholeLinksTo(server int) func() {
+	l := r.linksTo(server)
+	r.network.blackhole(l, requests)
+	r.network.blackhole(l, replies)
 	return func() { r.network.restore(l) }
 }
 
-func (r *scenarioRun) letRepliesGetLost(server int) func() {
-	l := r.linesOf(server)
-	r.network.silence(l, replies)
+func (r *scenarioRun) dropRepliesFrom(server int) func() {
+	l := r.linksTo(server)
+	r.network.blackhole(l, replies)
 	return func() { r.network.restore(l) }
 }
 
-func (r *scenarioRun) letPubSubBreak(server int) func() {
+func (r *scenarioRun) killPubSubOn(server int) func() {
 	r.backend.servers[server].Do("CLIENT", "KILL", "TYPE", "pubsub")
 	return nil
 }
 
-func (r *scenarioRun) letNormalBreak(server int) func() {
+func (r *scenarioRun) killNormalOn(server int) func() {
 	r.backend.servers[server].Do("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
 	return nil
 }
 
-func (r *scenarioRun) letRefuse(server int) func() {
+func (r *scenarioRun) rejectWritesOn(server int) func() {
 	s := r.backend.servers[server]
 	s.Do("CONFIG", "SET", "min-replicas-to-write", 1)
 	return func() { s.Do("CONFIG", "SET", "min-replicas-to-write", 0) }
 }
 
-func (r *scenarioRun) letFill(server int) func() {
+func (r *scenarioRun) fillMemoryOn(server int) func() {
 	s := r.backend.servers[server]
 	s.Do("CONFIG", "SET", "maxmemory", 1)
 	return func() { s.Do("CONFIG", "SET", "maxmemory", 0) }
 }
 
-// The faults that hit not one minority of the servers.
+// Faults that are not confined to one minority.
 var (
-	scattered       = fault{"cut, each worker elsewhere", (*scenarioRun).scatter}
-	restartInTurn   = fault{"restarts in turn", (*scenarioRun).restartInTurn}
+	scattered       = fault{"cut, differently per worker", (*scenarioRun).scatter}
+	rollingRestart  = fault{"rolling restart", (*scenarioRun).rollingRestart}
 	restartTogether = fault{"all restart", (*scenarioRun).restartTogether}
 )
 
-// scatter cuts each worker off a minority of the servers, each worker off other ones.
-// Messages and replies may get lost, but no worker has lost a majority.
+// scatter cuts each worker off from its own random minority of the servers.
+// Requests and replies may be lost, but every worker still reaches a majority.
 func (r *scenarioRun) scatter() {
-	r.during(minorityHit|judge.HitsMinorities, nil, judge.AllKeys, func() {
-		var mends []func()
+	r.during(minorityHit|checker.HitsMinorities, nil, checker.AllKeys, func() {
+		var undos []func()
 		for slot := range workerCount {
 			count := len(r.backend.servers)
-			l := lines{[]int{slot}, r.rng.Perm(count)[:count/2]}
+			l := links{[]int{slot}, r.rng.Perm(count)[:count/2]}
 			switch r.rng.IntN(3) {
 			case 0:
 				r.network.cut(l)
-				mends = append(mends, func() { r.network.mend(l) })
+				undos = append(undos, func() { r.network.reconnect(l) })
 				continue
 			case 1:
-				r.network.silence(l, requests)
+				r.network.blackhole(l, requests)
 			}
-			r.network.silence(l, replies)
-			mends = append(mends, func() { r.network.restore(l) })
+			r.network.blackhole(l, replies)
+			undos = append(undos, func() { r.network.restore(l) })
 		}
 		r.wait(r.randomTime(300*time.Millisecond, 3*time.Second))
-		for _, mend := range mends {
-			mend()
+		for _, undo := range undos {
+			undo()
 		}
 	})
 }
 
-// restartInTurn lets one server after another restart empty, each soon after the one
-// before it may vote again: by then, that has been told of the leases that the others
-// have granted without it.
-func (r *scenarioRun) restartInTurn() {
+// rollingRestart restarts the servers without their data, one at a time. Each
+// restarts soon after the previous one may vote again, by which time that one has
+// been repaired with the leases granted in its absence.
+func (r *scenarioRun) rollingRestart() {
 	order := r.rng.Perm(len(r.backend.servers))
 	for _, server := range slices.Concat(order, order[:1]) {
 		r.fault = fmt.Sprintf("%s, server %d", restartsEmpty.name, server)
-		r.during(minorityHit, nil, judge.AllKeys, func() {
-			mend := r.letDown(server)
+		r.during(minorityHit, nil, checker.AllKeys, func() {
+			undo := r.killServer(server)
 			r.wait(r.randomTime(0, 50*time.Millisecond))
-			mend()
+			undo()
 			r.wait(quarantine + ttl/2)
 		})
 	}
 }
 
-// restartTogether lets all servers restart empty within a third of a ttl, so that no
-// renewal can tell one server what another has forgotten. Nothing goes on until they may
-// vote again, and the leases are lost. But there are never two holders, and tokens rise.
+// restartTogether restarts all servers without their data within a third of a TTL, so
+// that no renewal can repair one from another. Progress stops until they may vote again
+// and the leases are lost, but there are never two holders and tokens still increase.
 func (r *scenarioRun) restartTogether() {
-	effects := judge.DelaysMessages | judge.ForgetsVotes
-	r.during(effects, nil, judge.AllKeys, func() {
+	effects := checker.DelaysMessages | checker.LosesVotes
+	r.during(effects, nil, checker.AllKeys, func() {
 		for _, server := range r.rng.Perm(len(r.backend.servers)) {
-			r.letRestart(server)
+			r.restartServer(server)
 			r.wait(r.randomTime(0, ttl/10))
 		}
 		r.wait(firstQuarantine)

@@ -13,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// A network has a proxy for each pair of a worker and a server.
+// A network has a proxy for each worker and server pair.
 type network struct {
 	testbed *testbed
 	proxies [][]*toxiproxy.Proxy // by slot and address
@@ -34,7 +34,7 @@ func newNetwork(t *testbed, slots int, addrs []string) *network {
 	return n
 }
 
-// proxiesOf returns the proxies of a slot, by the address that they lead to.
+// proxiesOf maps each server address to the address of slot's proxy for it.
 func (n *network) proxiesOf(slot int) map[string]string {
 	m := make(map[string]string)
 	for i, addr := range n.addrs {
@@ -43,18 +43,17 @@ func (n *network) proxiesOf(slot int) map[string]string {
 	return m
 }
 
-// lines are the lines of a network between the workers of the slots and the servers
-// with these numbers.
-type lines struct {
+// links selects the links between some workers and some servers.
+type links struct {
 	slots   []int
-	servers []int // nil: all
+	servers []int // nil means all
 }
 
-// ofSlots returns all lines of the slots.
-func ofSlots(slots []int) lines { return lines{slots: slots} }
+// ofSlots returns all links of the given slots.
+func ofSlots(slots []int) links { return links{slots: slots} }
 
-// eachProxy calls f for each proxy of the lines.
-func (n *network) eachProxy(l lines, f func(*toxiproxy.Proxy)) {
+// eachProxy calls f for the proxy of each link.
+func (n *network) eachProxy(l links, f func(*toxiproxy.Proxy)) {
 	for _, slot := range l.slots {
 		for server, p := range n.proxies[slot] {
 			if l.servers == nil || slices.Contains(l.servers, server) {
@@ -64,11 +63,11 @@ func (n *network) eachProxy(l lines, f func(*toxiproxy.Proxy)) {
 	}
 }
 
-// cut closes the connections of the lines, and refuses new ones until mend.
-func (n *network) cut(l lines) { n.eachProxy(l, func(p *toxiproxy.Proxy) { p.Stop() }) }
+// cut closes the links' connections and refuses new ones until reconnect.
+func (n *network) cut(l links) { n.eachProxy(l, func(p *toxiproxy.Proxy) { p.Stop() }) }
 
-// mend ends what cut began.
-func (n *network) mend(l lines) {
+// reconnect undoes cut.
+func (n *network) reconnect(l links) {
 	n.eachProxy(l, func(p *toxiproxy.Proxy) {
 		if !p.Enabled {
 			n.testbed.must(p.Start())
@@ -82,20 +81,20 @@ const (
 	replies  = "downstream"
 )
 
-// slow delays a direction.
-func (n *network) slow(l lines, direction string, by, jitter time.Duration) {
+// slow adds latency in one direction.
+func (n *network) slow(l links, direction string, by, jitter time.Duration) {
 	n.add(l, "latency", direction, &toxics.LatencyToxic{
 		Latency: by.Milliseconds(), Jitter: jitter.Milliseconds(),
 	})
 }
 
-// silence drops everything in a direction. The connections stay open.
-func (n *network) silence(l lines, direction string) {
+// blackhole drops all traffic in one direction, leaving connections open.
+func (n *network) blackhole(l links, direction string) {
 	n.add(l, "timeout", direction, new(toxics.TimeoutToxic))
 }
 
-// add adds a toxic to the proxies of the lines.
-func (n *network) add(l lines, kind, direction string, attributes any) {
+// add adds a toxic to the links' proxies.
+func (n *network) add(l links, kind, direction string, attributes any) {
 	text, err := json.Marshal(map[string]any{
 		"type": kind, "stream": direction, "attributes": attributes,
 	})
@@ -106,7 +105,7 @@ func (n *network) add(l lines, kind, direction string, attributes any) {
 	})
 }
 
-// restore ends slow and silence. It closes the connections that were silenced.
-func (n *network) restore(l lines) {
+// restore undoes slow and blackhole. It closes blackholed connections.
+func (n *network) restore(l links) {
 	n.eachProxy(l, func(p *toxiproxy.Proxy) { p.Toxics.ResetToxics(context.Background()) })
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -19,52 +19,51 @@ const (
 	ttl         = time.Second
 )
 
-// lockKeys are in four slots of a cluster. Three slots are far apart, and the
-// fourth is near one of them.
+// lockKeys hash to four cluster slots: three far apart, and one close to another.
 var lockKeys = []string{prefix + "a", prefix + "b", prefix + "c", prefix + "d"}
 
-// A plan says how to run a scenario.
+// A plan configures how scenarios are run.
 type plan struct {
 	seed      uint64
-	duration  time.Duration // of load and faults
-	lastStart judge.Instant // no scenario starts later; 0: no limit
-	program   string        // what the workers run
-	keep      string        // folder for the histories that show violations; empty: none is kept
+	duration  time.Duration   // how long load and faults last
+	lastStart checker.Instant // no scenario starts after this, unless it is 0
+	program   string          // executable that the workers run
+	keep      string          // directory for histories with violations, or empty
 	progress  func(what string, grants int)
 }
 
 var errInterrupted = errors.New("interrupted")
 
-// A scenarioRun is a scenario under way.
+// A scenarioRun is a running scenario.
 type scenarioRun struct {
 	*testbed
 	*scenario
 	*plan
-	ctx        context.Context // ends when the run is interrupted
+	ctx        context.Context // canceled on interrupt
 	rng        *rand.Rand
 	keys       []string
 	backend    *backend
 	network    *network
 	workers    *workers
-	recorder   *judge.Recorder
+	recorder   *checker.Recorder
 	store      *Store
-	fault      string // the name of the fault under way
-	faultsMade int
+	fault      string // name of the current fault
+	faultCount int
 
-	successions []succession
-	unwatch     func() // ends the watch of the machine's clock
+	failovers []failover
+	unwatch   func() // stops watchClock
 }
 
-// run runs a scenario, and judges it. An error says that the run failed, not
-// the lock.
+// run runs a scenario and checks its history. An error means that the harness
+// failed, not the lock.
 func (sc *scenario) run(ctx context.Context, p *plan) (v *verdict, err error) {
 	t := new(testbed)
 	defer t.Stop()
 	r := newScenarioRun(ctx, t, sc, p)
 	failed := redistest.Catch(func() {
 		r.setUp()
-		r.makeFaults()
-		if ctx.Err() == nil { // a terminal's interrupt ends the servers, too
+		r.injectFaults()
+		if ctx.Err() == nil { // Ctrl-C also kills the servers
 			v = r.finish()
 		}
 	})
@@ -74,7 +73,7 @@ func (sc *scenario) run(ctx context.Context, p *plan) (v *verdict, err error) {
 	case failed != nil:
 		return nil, fmt.Errorf("scenario %s: %w", sc.name, failed)
 	}
-	return v, r.preserve(v)
+	return v, r.save(v)
 }
 
 func newScenarioRun(ctx context.Context, t *testbed, sc *scenario, p *plan) *scenarioRun {
@@ -84,7 +83,7 @@ func newScenarioRun(ctx context.Context, t *testbed, sc *scenario, p *plan) *sce
 		testbed: t, scenario: sc, plan: p, ctx: ctx, keys: lockKeys,
 		rng:   rand.New(rand.NewPCG(p.seed, name.Sum64())),
 		store: newStore(len(lockKeys)),
-		recorder: judge.NewRecorder(&judge.History{
+		recorder: checker.NewRecorder(&checker.History{
 			TTL: ttl, Keys: lockKeys, Goroutines: goroutines,
 			Servers: quorumSize(sc.backend), Began: now(),
 		}),
@@ -99,9 +98,9 @@ func (r *scenarioRun) setUp() {
 	r.backend = newBackend(r.testbed, r.scenario.backend)
 	r.network = newNetwork(r.testbed, workerCount, r.backend.dialable())
 	for slot := range workerCount {
-		if r.lineDelay > 0 {
-			r.network.slow(ofSlots([]int{slot}), requests, r.lineDelay, 0)
-			r.network.slow(ofSlots([]int{slot}), replies, r.lineDelay, 0)
+		if r.linkDelay > 0 {
+			r.network.slow(ofSlots([]int{slot}), requests, r.linkDelay, 0)
+			r.network.slow(ofSlots([]int{slot}), replies, r.linkDelay, 0)
 		}
 	}
 	socket := filepath.Join(r.TempDir(), "store")
@@ -125,9 +124,9 @@ func (r *scenarioRun) setUp() {
 	}
 }
 
-// makeFaults lets the load run for the planned time. It makes a fault every one
-// to three seconds.
-func (r *scenarioRun) makeFaults() {
+// injectFaults runs the load for the planned time, with a fault every one to
+// three seconds.
+func (r *scenarioRun) injectFaults() {
 	end := now().Add(r.duration)
 	for {
 		pause := r.randomTime(time.Second, 3*time.Second)
@@ -138,8 +137,8 @@ func (r *scenarioRun) makeFaults() {
 		f := r.scenario.faults[r.rng.IntN(len(r.scenario.faults))]
 		r.fault = f.name
 		r.progress(f.name, r.recorder.Grants())
-		f.make(r)
-		r.faultsMade++
+		f.inject(r)
+		r.faultCount++
 		if r.ctx.Err() != nil {
 			return
 		}
@@ -147,11 +146,11 @@ func (r *scenarioRun) makeFaults() {
 	r.waitUntil(end)
 }
 
-// finish ends the load, looks at what is left, and judges.
+// finish stops the load, looks for leaks and checks the history.
 func (r *scenarioRun) finish() *verdict {
-	r.progress("coming to an end", r.recorder.Grants())
+	r.progress("finishing", r.recorder.Grants())
 	if r.backend.kind == clocked {
-		r.fault = "clock set right"
+		r.fault = "clock restored"
 		r.setClock(0)
 	}
 	if r.killAtEnd {
@@ -159,12 +158,12 @@ func (r *scenarioRun) finish() *verdict {
 	} else {
 		r.workers.finish(30 * time.Second)
 	}
-	left := r.subscriptionsLeft()
+	left := r.leakedSubscriptions()
 	r.workers.wait()
-	left = append(left, r.keysLeft()...)
+	left = append(left, r.leakedKeys()...)
 	r.unwatch()
-	r.progress("judging", r.recorder.Grants())
-	return r.judge(left)
+	r.progress("checking", r.recorder.Grants())
+	return r.check(left)
 }
 
 // wait waits for d, or until the run is interrupted.
@@ -175,8 +174,8 @@ func (r *scenarioRun) wait(d time.Duration) {
 	}
 }
 
-// waitUntil waits, and shows the progress.
-func (r *scenarioRun) waitUntil(end judge.Instant) {
+// waitUntil waits until end, updating the progress bar.
+func (r *scenarioRun) waitUntil(end checker.Instant) {
 	const step = 100 * time.Millisecond
 	for left := end.Since(now()); left > 0 && r.ctx.Err() == nil; left = end.Since(now()) {
 		r.wait(min(left, step))
@@ -184,23 +183,24 @@ func (r *scenarioRun) waitUntil(end judge.Instant) {
 	}
 }
 
-// randomTime returns a random time from least to most.
+// randomTime returns a random duration in [least, most).
 func (r *scenarioRun) randomTime(least, most time.Duration) time.Duration {
 	return least + time.Duration(r.rng.Int64N(int64(most-least)))
 }
 
-// randomSlots returns from least to most random slots.
+// randomSlots returns between least and most distinct random slots.
 func (r *scenarioRun) randomSlots(least, most int) []int {
 	return r.rng.Perm(workerCount)[:least+r.rng.IntN(most-least+1)]
 }
 
-// subscriptionsLeft finds subscriptions that exist although no worker waits.
-func (r *scenarioRun) subscriptionsLeft() []judge.Violation {
-	f := &judge.Findings{Judge: "left behind"}
+// leakedSubscriptions finds subscriptions that remain although no worker is waiting.
+func (r *scenarioRun) leakedSubscriptions() []checker.Violation {
+	f := &checker.Findings{Checker: "leaks"}
 	for _, server := range r.backend.servers {
 		var list string
 		poll(5*time.Second, func() bool {
-			all, err := server.Admin.Do(context.Background(), "CLIENT", "LIST", "TYPE", "pubsub").Text()
+			all, err := server.Admin.Do(context.Background(),
+				"CLIENT", "LIST", "TYPE", "pubsub").Text()
 			r.must(err)
 			list = ""
 			for l := range strings.Lines(all) {
@@ -211,18 +211,18 @@ func (r *scenarioRun) subscriptionsLeft() []judge.Violation {
 			return list == ""
 		})
 		if list != "" {
-			f.Add(judge.AllKeys, "subscriptions when no worker waits:\n%s", list)
+			f.Add(checker.AllKeys, "subscriptions remain without waiters:\n%s", list)
 		}
 	}
 	return f.Violations
 }
 
-// keysLeft finds keys that do not expire in time. After the load, only the
-// fence of a lock and the dead waiters of its queue may remain for a while.
-func (r *scenarioRun) keysLeft() []judge.Violation {
-	f := &judge.Findings{Judge: "left behind"}
-	// A fence lives for two minutes longer than a lease. It lives even longer
-	// if its tokens are ahead of a clock that was set back.
+// leakedKeys finds keys that do not expire in time. After the load, only a lock's
+// fence and the dead waiters in its queue may remain for a while.
+func (r *scenarioRun) leakedKeys() []checker.Violation {
+	f := &checker.Findings{Checker: "leaks"}
+	// A fence outlives its lease by two minutes, or longer if the clock was set
+	// back behind its tokens.
 	const most = ttl + 4*time.Minute
 	for _, server := range r.backend.masters() {
 		var left []string
@@ -230,9 +230,9 @@ func (r *scenarioRun) keysLeft() []judge.Violation {
 			left = nil
 			for _, key := range server.Keys() {
 				switch d := server.TTL(key); {
-				case d == gone || key == memoryKey && d > 0:
+				case d == gone || key == epochKey && d > 0:
 				case d == noExpiry || d > most:
-					f.Add(judge.AllKeys, "key %q lives for %v", key, d)
+					f.Add(checker.AllKeys, "key %q has a TTL of %v", key, d)
 				case !strings.HasSuffix(key, ":fence"):
 					left = append(left, key)
 				}
@@ -240,25 +240,24 @@ func (r *scenarioRun) keysLeft() []judge.Violation {
 			return len(left) == 0 || len(f.Violations) > 0
 		})
 		if len(left) > 0 {
-			f.Add(judge.AllKeys, "keys when all is quiet: %q", left)
+			f.Add(checker.AllKeys, "keys remain after the load: %q", left)
 		}
 	}
 	return f.Violations
 }
 
-// memoryKey is in which a server of a quorum says since when it has forgotten nothing. It
-// stays after the load.
-const memoryKey = "warlock:quorum:memory"
+// epochKey holds a quorum server's epoch record, which outlasts the load.
+const epochKey = "warlock:quorum:memory"
 
-// Answers of PTTL that are no time, as go-redis returns them.
+// Special PTTL replies, as go-redis returns them.
 const (
 	gone     = time.Duration(-2)
 	noExpiry = time.Duration(-1)
 )
 
-// poll waits until cond holds, but no longer than most.
-func poll(most time.Duration, cond func() bool) {
-	for limit := now().Add(most); !cond() && now() < limit; {
+// poll waits until cond is true or timeout elapses.
+func poll(timeout time.Duration, cond func() bool) {
+	for limit := now().Add(timeout); !cond() && now() < limit; {
 		time.Sleep(20 * time.Millisecond)
 	}
 }

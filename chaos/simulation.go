@@ -16,7 +16,8 @@ func runSimulation(ctx context.Context, o options, self string, stdout, stderr i
 		Program: self, From: o.seed, For: o.duration, Again: 50, Failures: 5, Shrinks: 1,
 		Quorums: o.quorums, Permits: o.permits, Acquire: o.acquire,
 		Progress: func(t *sim.Totals) {
-			bar.show(fmt.Sprintf("%d runs, %d ops, %d failed", t.Runs, t.Ops, len(t.Failed)), t.Grants)
+			bar.show(fmt.Sprintf("%d runs, %d ops, %d failed",
+				t.Runs, t.Ops, len(t.Failed)), t.Grants)
 		},
 	}
 	total, err := search.Run(ctx)

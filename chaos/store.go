@@ -8,26 +8,26 @@ import (
 	"sync"
 )
 
-// A Store is what the locks protect. It has two counters for each key. Fencing
-// tokens guard one of them. No fault reaches the Store.
+// A Store is the resource that the locks protect. It has two counters per key,
+// one of them guarded by fencing tokens. Faults do not affect it.
 //
-// The Store refuses a writer whose token is below the highest that it has seen,
-// both when the writer reads and when it writes. It refuses a reader whose
-// token is below the highest of a writer. So if two holders read the same
-// value, only the later one can write, however late the other's request comes.
+// It rejects a writer's reads and writes if the token is below the highest it has
+// seen, and a reader whose token is below the highest writer's. So if two holders
+// read the same value, only the later one can write, however late the other's
+// request arrives.
 type Store struct {
-	mu            sync.Mutex // guards the following
+	mu            sync.Mutex // guards the fields below
 	fenced, plain []counter
-	stale         int // how many requests were refused
+	stale         int // number of rejected requests
 }
 
 type counter struct {
 	value, writes  int
-	top, topWriter int64 // the highest tokens: of all holders, and of writers
+	top, topWriter int64 // highest token of any holder, and of any writer
 }
 
-// Access is one request to a Store. A holder reads both values. A writer then
-// writes each of them, one higher.
+// Access is one request to a Store. A holder reads both counters, and a writer
+// then writes each back incremented.
 type Access struct {
 	Key   int
 	Token int64
@@ -96,8 +96,8 @@ func (c *counter) write(value int) {
 	c.writes++
 }
 
-// lost returns how many updates were overwritten, of the guarded and of the
-// plain counters. It also returns how many requests were refused.
+// lost returns the number of lost updates to the fenced and plain counters, and
+// the number of rejected requests.
 func (s *Store) lost() (fenced, plain, stale int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,104 +22,104 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// This file is the program of a worker: a process that locks and unlocks until
-// it is told to stop, or is killed. The environment has its job. A line of its
-// standard input tells it to end its load, and the end of the input to exit. It
-// writes what it does to its standard output, as messages in JSON.
+// This file implements a worker: a process that locks and unlocks until it is
+// stopped or killed. It reads its job from the environment. A line on standard
+// input stops the load, and EOF makes it exit. It reports what it does as JSON
+// messages on standard output.
 //
-// A worker knows nothing of faults. It relies only on what the library
-// promises.
+// A worker knows nothing about faults. It relies only on the library's
+// guarantees.
 
 // jobVar is the environment variable that makes a process a worker.
 const jobVar = "WARLOCK_CHAOS_JOB"
 
-// A job is what a worker is to do.
+// A job is a worker's configuration.
 type job struct {
 	Process, Slot int
 	Seed          uint64
-	Backend       string            // the kind of the backend
-	Addrs         []string          // of the servers, or Sentinels
-	Proxies       map[string]string // by address: the worker's proxy for it
+	Backend       string            // backend kind
+	Addrs         []string          // server or Sentinel addresses
+	Proxies       map[string]string // this worker's proxy for each address
 	Store         string            // the store's socket
 	TTL           time.Duration
 	Keys          []string
 	Load          load
 }
 
-// A load says how a worker uses the locks.
+// A load describes how a worker uses the locks.
 type load struct {
-	Reads  float64       // the share of holds that read, if the lock has readers
+	Reads  float64       // fraction of holds that read, if the lock has readers
 	Hold   time.Duration // the longest hold
-	Even   bool          // all lengths of holds are equally likely; if not, most holds are short
+	Even   bool          // hold times are uniform instead of mostly short
 	Single bool          // each op has its own client and lock
-	Pause  time.Duration // the longest time from an op to the next; 0: 20 ms
-	// Retains says that locks are retained, and that each worker mostly uses one.
+	Pause  time.Duration // longest pause between ops, or 0 for 20 ms
+	// Retains enables retention, and makes each worker mostly use one key.
 	Retains bool
-	// Replicas is how many replicas must have a lock before its holder; 0: none.
+	// Replicas is the argument of WithReplicas, or 0 for none.
 	Replicas int
-	Permits  int // of each lock, which is a semaphore; 0: the usual locks
+	Permits  int // if not 0, every lock is a semaphore with this limit
 }
 
-// goroutines is how many goroutines of each worker lock.
+// goroutines is the number of locking goroutines per worker.
 const goroutines = 4
 
-// A message is what a worker reports. One field is set.
+// A message is one report from a worker. Exactly one field is set.
 type message struct {
-	Op      *judge.Op      `json:",omitempty"`
-	Request *judge.Request `json:",omitempty"`
-	Left    *leftovers     `json:",omitempty"` // the last message
+	Op      *checker.Op      `json:",omitempty"`
+	Request *checker.Request `json:",omitempty"`
+	Left    *leaks           `json:",omitempty"` // the last message
 }
 
-// leftovers are what a worker has left after the end of its load.
-type leftovers struct {
-	Goroutines string // their stacks; empty: none
-	IDs        int    // in use by the Keyed
+// leaks describes what a worker leaked after its load ended.
+type leaks struct {
+	Goroutines string // their stacks, or empty
+	IDs        int    // IDs still in use in the Keyed
 }
 
-// A worker is the state of a worker in its own process.
+// A worker is the state of a worker process.
 type worker struct {
 	*job
 	store   *rpc.Client
-	ops     atomic.Int64   // how many ops began
-	closing sync.WaitGroup // goroutines that close clients of single ops
+	ops     atomic.Int64   // number of ops started
+	closing sync.WaitGroup // goroutines that close single-use clients
 
-	mu  sync.Mutex // guards the following
+	mu  sync.Mutex // guards out
 	out *json.Encoder
 }
 
-// work does the job in text, and returns when in ends.
+// work runs the JSON-encoded job in text, and returns at EOF on in.
 func work(text string, in io.Reader, out io.Writer) error {
-	logging.Disable()           // go-redis would log that connections break
-	signal.Ignore(os.Interrupt) // a terminal interrupts the parent too, which ends this process
+	logging.Disable()           // go-redis would log broken connections
+	signal.Ignore(os.Interrupt) // the parent gets Ctrl-C too, and stops this process
 	w := &worker{job: new(job), out: json.NewEncoder(out)}
 	if err := json.Unmarshal([]byte(text), w.job); err != nil {
-		return fmt.Errorf("the job cannot be read: %w", err)
+		return fmt.Errorf("decoding the job: %w", err)
 	}
 	var err error
 	if w.store, err = rpc.Dial("unix", w.Store); err != nil {
-		return fmt.Errorf("no store: %w", err)
+		return fmt.Errorf("connecting to the store: %w", err)
 	}
 	defer w.store.Close()
 	ctx, ended := watchInput(in)
 	s := w.newLockSet()
 	s.wait(ctx)
-	before := append(clientsOwn, goleak.IgnoreCurrent())
+	before := append(clientGoroutines, goleak.IgnoreCurrent())
 	var group sync.WaitGroup
 	for g := range goroutines {
 		group.Go(func() { w.run(ctx, g, s) })
 	}
 	group.Wait()
 	w.closing.Wait()
-	w.send(message{Left: &leftovers{leaked(before), s.keyed.Len()}})
+	w.send(message{Left: &leaks{leaked(before), s.keyed.Len()}})
 	<-ended
 	return s.close()
 }
 
-// watchInput returns a context that ends with the first line of in, and a
-// channel that is closed at the end of in.
+// watchInput returns a context that is canceled at the first line of in, and a
+// channel that is closed at EOF.
 func watchInput(in io.Reader) (context.Context, <-chan struct{}) {
 	lines := bufio.NewScanner(in)
 	ctx, stop := context.WithCancel(context.Background())
@@ -134,10 +134,9 @@ func watchInput(in io.Reader) (context.Context, <-chan struct{}) {
 	return ctx, ended
 }
 
-// clientsOwn are goroutines of a client of a Cluster or behind Sentinel. The
-// client starts them when it learns of other servers, and keeps them until its
-// end.
-var clientsOwn = []goleak.Option{
+// clientGoroutines ignores the goroutines that a Cluster or Sentinel client
+// starts when it discovers servers, and keeps until it is closed.
+var clientGoroutines = []goleak.Option{
 	goleak.IgnoreTopFunction(
 		"github.com/redis/go-redis/v9/maintnotifications.(*CircuitBreakerManager).cleanupLoop"),
 	goleak.IgnoreAnyFunction("github.com/redis/go-redis/v9.(*sentinelFailover).listen"),
@@ -145,9 +144,8 @@ var clientsOwn = []goleak.Option{
 	goleak.IgnoreAnyFunction("github.com/redis/go-redis/v9.(*channel).initMsgChan.func1"),
 }
 
-// leaked waits until all goroutines except others have ended. It returns the
-// stacks of those that have not ended after 10 s. The library keeps the
-// connection for messages for 1 s.
+// leaked waits up to 10 s for all goroutines except others to exit, and returns
+// the stacks of those that remain. The library keeps its subscription for 1 s.
 func leaked(others []goleak.Option) string {
 	const most = 10 * time.Second
 	for began := time.Now(); ; {
@@ -161,7 +159,7 @@ func leaked(others []goleak.Option) string {
 	}
 }
 
-// send writes a message at once, so that it outlives the process.
+// send writes a message unbuffered, so that it survives a kill.
 func (w *worker) send(m message) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -170,7 +168,7 @@ func (w *worker) send(m message) {
 	}
 }
 
-// client returns a client. Each slot has its own settings, as services may have.
+// client returns a new client. Settings vary by slot, as they would between services.
 func (w *worker) client(addrs []string, hook redis.Hook) redis.UniversalClient {
 	o := redis.UniversalOptions{Addrs: addrs, Dialer: w.dial}
 	switch w.Slot {
@@ -201,7 +199,7 @@ func (w *worker) client(addrs []string, hook redis.Hook) redis.UniversalClient {
 	return client
 }
 
-// dial connects to the proxy of an address.
+// dial connects to addr through its proxy.
 func (w *worker) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if proxy, ok := w.Proxies[addr]; ok {
 		addr = proxy
@@ -209,13 +207,13 @@ func (w *worker) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
-// run carries out one op after another until ctx ends.
+// run runs ops one after another until ctx is done.
 func (w *worker) run(ctx context.Context, g int, s *lockSet) {
 	rng := rand.New(rand.NewPCG(w.Seed, uint64(w.Process*goroutines+g)))
 	const usual = 20 * time.Millisecond
 	pause := cmp.Or(w.Load.Pause, usual)
 	for ctx.Err() == nil {
-		w.runOp(&judge.Op{
+		w.runOp(&checker.Op{
 			Process: w.Process, Slot: w.Slot, Number: int(w.ops.Add(1)), Goroutine: g,
 			Key: w.chooseKey(rng),
 		}, rng, s)
@@ -226,7 +224,7 @@ func (w *worker) run(ctx context.Context, g int, s *lockSet) {
 	}
 }
 
-// chooseKey returns the key of an op.
+// chooseKey picks the key for an op.
 func (w *worker) chooseKey(rng *rand.Rand) int {
 	const own = 0.95
 	if key := rng.IntN(len(w.Keys)); !w.Load.Retains || rng.Float64() >= own {
@@ -235,19 +233,18 @@ func (w *worker) chooseKey(rng *rand.Rand) int {
 	return w.Slot % len(w.Keys)
 }
 
-// runOp carries out an op.
-func (w *worker) runOp(o *judge.Op, rng *rand.Rand, s *lockSet) {
+func (w *worker) runOp(o *checker.Op, rng *rand.Rand, s *lockSet) {
 	c := w.Load.choose(rng)
 	if w.Load.Single {
 		s = w.newLockSet()
-		defer w.closing.Go(func() { // later, as the library may still release in the background
+		defer w.closing.Go(func() { // delayed, because a background release may be pending
 			time.Sleep(2 * w.TTL)
 			_ = s.close()
 		})
 	}
 	a := s.newAttempt(o, rng.Float64() < w.Load.Reads, w)
 	defer func() {
-		if r := recover(); r != nil { // for example of an unlock that should not fail
+		if r := recover(); r != nil { // for example, from a failed unlock
 			o.Problem = fmt.Sprint("panic: ", r)
 			w.send(message{Op: o})
 			panic(r)
@@ -266,19 +263,19 @@ func (w *worker) runOp(o *judge.Op, rng *rand.Rand, s *lockSet) {
 		w.send(message{Op: o})
 		return
 	}
-	a.noteGrant()
+	a.recordGrant()
 	w.send(message{Op: o})
 	a.hold(c)
 	a.unlock(c)
 	w.send(message{Op: o})
 }
 
-// choices are what chance decides for one op.
+// choices holds the random decisions for one op.
 type choices struct {
-	try       bool
-	timeout   time.Duration // of LockContext; 0: none
-	hold      time.Duration
-	cancelled bool // the context of the unlock has ended
+	try      bool
+	timeout  time.Duration // timeout of LockContext, or 0 for none
+	hold     time.Duration
+	canceled bool // unlock with a canceled context
 }
 
 func (l *load) choose(rng *rand.Rand) choices {
@@ -290,10 +287,10 @@ func (l *load) choose(rng *rand.Rand) choices {
 		c.timeout = time.Duration(rng.Int64N(int64(300 * time.Millisecond)))
 	}
 	u := rng.Float64()
-	if !l.Even { // half are below 1/8, and a third is short enough for a local hand-off
+	if !l.Even { // half are below 1/8; a third are short enough for a local hand-off
 		u = u * u * u
 	}
 	c.hold = time.Duration(u * float64(l.Hold))
-	c.cancelled = rng.Float64() < 0.05
+	c.canceled = rng.Float64() < 0.05
 	return c
 }

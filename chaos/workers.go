@@ -12,32 +12,32 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// workers are the worker processes of a run, one in each slot.
+// workers manages the worker processes of a run, one per slot.
 type workers struct {
 	testbed  *testbed
-	program  string // what the processes run: this program
-	recorder *judge.Recorder
+	program  string // path of this executable
+	recorder *checker.Recorder
 	newJob   func(process, slot int) *job
 	running  []*workerProcess // by slot
 
-	mu       sync.Mutex // guards the following
-	problems []string   // what workers did that they should not do
+	mu       sync.Mutex // guards problems
+	problems []string   // unexpected worker behavior
 }
 
-// A workerProcess is a worker as its parent process sees it.
+// A workerProcess is the parent's handle on a worker.
 type workerProcess struct {
 	number int
 	cmd    *exec.Cmd
 	stdin  io.WriteCloser
 	stderr bytes.Buffer
 
-	killed bool          // by this program; guarded by workers.mu
+	killed bool          // killed on purpose; guarded by workers.mu
 	ended  chan struct{} // closed after the worker's last message
-	gone   chan struct{} // closed after the end of the process
-	left   *leftovers    // set before ended is closed
+	gone   chan struct{} // closed after the process exits
+	left   *leaks        // set before ended is closed
 }
 
 // start starts a worker in a slot.
@@ -59,7 +59,7 @@ func (ws *workers) start(slot int) {
 	go ws.record(p, out) // ends with the process
 }
 
-// record records a worker's messages until the end of its process.
+// record records a worker's messages until it exits.
 func (ws *workers) record(p *workerProcess, out io.Reader) {
 	defer close(p.gone)
 	messages := json.NewDecoder(out)
@@ -90,14 +90,14 @@ func (ws *workers) record(p *workerProcess, out io.Reader) {
 // kill ends the worker of a slot with SIGKILL.
 func (ws *workers) kill(slot int) {
 	p := ws.running[slot]
-	ws.noteKill(p)
+	ws.markKilled(p)
 	ws.recorder.End(p.number, now())
-	_ = p.cmd.Process.Kill() // fails if the process has ended, which record notes
+	_ = p.cmd.Process.Kill() // fails if it has already exited, which record handles
 	<-p.gone
 }
 
-// noteKill keeps record from reporting the end of p as a problem.
-func (ws *workers) noteKill(p *workerProcess) {
+// markKilled keeps record from reporting p's exit as a problem.
+func (ws *workers) markKilled(p *workerProcess) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	p.killed = true
@@ -108,8 +108,8 @@ func (ws *workers) signal(slot int, s syscall.Signal) {
 	_ = ws.running[slot].cmd.Process.Signal(s) // fails as in kill
 }
 
-// finish tells all workers to end their load, and waits for them. It kills
-// workers that take longer than limit, and notes them.
+// finish stops every worker's load and waits for it to end. Workers that take
+// longer than limit are killed and reported.
 func (ws *workers) finish(limit time.Duration) {
 	for _, p := range ws.running {
 		_, _ = io.WriteString(p.stdin, "stop\n") // fails if the process has ended
@@ -119,7 +119,7 @@ func (ws *workers) finish(limit time.Duration) {
 	for _, p := range ws.running {
 		select {
 		case <-p.ended:
-			ws.noteLeftovers(p)
+			ws.recordLeaks(p)
 		case <-p.gone:
 		case <-ctx.Done():
 			ws.killStuck(p)
@@ -127,9 +127,9 @@ func (ws *workers) finish(limit time.Duration) {
 	}
 }
 
-// killStuck kills a worker that does not end, and notes what its goroutines do.
+// killStuck kills a hung worker and reports its goroutine dump.
 func (ws *workers) killStuck(p *workerProcess) {
-	ws.noteKill(p)
+	ws.markKilled(p)
 	_ = p.cmd.Process.Signal(syscall.SIGQUIT)
 	select {
 	case <-p.gone:
@@ -139,15 +139,15 @@ func (ws *workers) killStuck(p *workerProcess) {
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	ws.addProblemLocked("worker %d does not come to an end:\n%s", p.number, p.stderr.Bytes())
+	ws.addProblemLocked("worker %d did not finish:\n%s", p.number, p.stderr.Bytes())
 }
 
-// noteLeftovers notes what a worker left behind.
-func (ws *workers) noteLeftovers(p *workerProcess) {
+// recordLeaks reports what a worker leaked.
+func (ws *workers) recordLeaks(p *workerProcess) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if p.left.Goroutines != "" {
-		ws.addProblemLocked("worker %d leaves goroutines:\n%s", p.number, p.left.Goroutines)
+		ws.addProblemLocked("worker %d leaked goroutines:\n%s", p.number, p.left.Goroutines)
 	}
 	if p.left.IDs > 0 {
 		ws.addProblemLocked("worker %d: its Keyed has %d IDs in use", p.number, p.left.IDs)
@@ -158,7 +158,7 @@ func (ws *workers) addProblemLocked(format string, args ...any) {
 	ws.problems = append(ws.problems, fmt.Sprintf(format, args...))
 }
 
-// wait lets the workers exit, and waits for the ends of their processes.
+// wait closes the workers' input and waits for them to exit.
 func (ws *workers) wait() {
 	for _, p := range ws.running {
 		_ = p.stdin.Close()
@@ -168,7 +168,6 @@ func (ws *workers) wait() {
 	}
 }
 
-// killAll kills all workers.
 func (ws *workers) killAll() {
 	for slot, p := range ws.running {
 		if p != nil {
@@ -177,13 +176,13 @@ func (ws *workers) killAll() {
 	}
 }
 
-// violations returns the problems, as a judge's violations.
-func (ws *workers) violations() []judge.Violation {
+// violations returns the recorded problems as violations.
+func (ws *workers) violations() []checker.Violation {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	f := &judge.Findings{Judge: "workers"}
+	f := &checker.Findings{Checker: "workers"}
 	for _, what := range ws.problems {
-		f.Add(judge.AllKeys, "%s", what)
+		f.Add(checker.AllKeys, "%s", what)
 	}
 	return f.Violations
 }

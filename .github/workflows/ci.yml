@@ -9,7 +9,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # systemtest/install needs the history
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # its owner is another user
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # owned by another user
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -16,7 +16,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # some tests read released versions from the history
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # its owner is another user
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # owned by another user
       - run: apt-get update -q && apt-get install -q -y --no-install-recommends redis-server
       - run: .ci/soak 60m
       - if: failure()

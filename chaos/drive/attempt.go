@@ -7,17 +7,17 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// An Attempt carries out an op, and notes in it what the library says. The caller
-// gives the times: they are real, or simulated.
+// An Attempt runs an op and records the library's results in it. The caller
+// supplies the timestamps, which may be real or simulated.
 type Attempt struct {
-	*judge.Op
-	Face locktest.Locker
-	Held Lease // nil until the lock is granted
+	*checker.Op
+	Locker locktest.Locker
+	Held   Lease // nil until the lock is granted
 }
 
 // A Lease is a *warlock.Lease or a *warlock.Lock.
@@ -29,62 +29,63 @@ type Lease interface {
 	Extend(ctx context.Context, ttl time.Duration) error
 }
 
-// Lease returns the lease of the lock that Use has set, or nil.
+// Lease returns the current lease of the lock chosen by Use, or nil.
 func (a *Attempt) Lease() Lease {
-	if l := a.Face.Lease(); l != nil {
+	if l := a.Locker.Lease(); l != nil {
 		return l
 	}
 	return nil
 }
 
-// Use sets the lock: a Mutex, an RWMutex, a Semaphore, or an id of keyed. The op
-// reads if read is set and the lock has readers.
+// Use chooses the lock: a Mutex, an RWMutex, a Semaphore, or a string ID in
+// keyed. The op takes a read lock if read is set and the lock supports it.
 func (a *Attempt) Use(lock any, keyed *warlock.Keyed, read bool) {
 	var reads locktest.Locker
 	switch l := lock.(type) {
 	case *warlock.Mutex:
-		a.Kind, a.Face = "Mutex", locktest.WriteLocker(l)
+		a.Kind, a.Locker = "Mutex", locktest.WriteLocker(l)
 	case *warlock.RWMutex:
-		a.Kind, a.Face, reads = "RWMutex", locktest.WriteLocker(l), locktest.ReadLocker(l)
+		a.Kind, a.Locker, reads = "RWMutex", locktest.WriteLocker(l), locktest.ReadLocker(l)
 	case *warlock.Semaphore:
-		a.Kind, a.Face = "Semaphore", permitFace(l)
+		a.Kind, a.Locker = "Semaphore", permitLocker(l)
 	case string:
-		a.Kind, a.Face, reads = "Keyed", locktest.KeyedWriteLocker(keyed, l), locktest.KeyedReadLocker(keyed, l)
+		a.Kind, a.Locker, reads = "Keyed",
+			locktest.KeyedWriteLocker(keyed, l), locktest.KeyedReadLocker(keyed, l)
 	}
 	if read && reads.Exists() {
-		a.Read, a.Face = true, reads
+		a.Read, a.Locker = true, reads
 	}
 }
 
-// Lock asks for the lock, and reports whether it was granted.
+// Lock locks, or tries to if try is set, and reports whether it succeeded.
 func (a *Attempt) Lock(ctx context.Context, try bool) (bool, error) {
 	if try {
-		return a.Face.TryLockContext(ctx)
+		return a.Locker.TryLockContext(ctx)
 	}
-	err := a.Face.LockContext(ctx)
+	err := a.Locker.LockContext(ctx)
 	return err == nil, err
 }
 
-// NoteProblem notes what should not have happened. The first problem counts.
-func (a *Attempt) NoteProblem(format string, args ...any) {
+// RecordProblem records unexpected behavior. Only the first problem is kept.
+func (a *Attempt) RecordProblem(format string, args ...any) {
 	if a.Problem == "" {
 		a.Problem = fmt.Sprintf(format, args...)
 	}
 }
 
-// NoteGrant notes the lease and its token, and reports whether there is a lease.
-func (a *Attempt) NoteGrant(at judge.Instant, held Lease) bool {
+// RecordGrant records the lease and its token, and reports whether there is a lease.
+func (a *Attempt) RecordGrant(at checker.Instant, held Lease) bool {
 	a.Granted, a.Held = at, held
 	if a.Held == nil {
-		a.NoteProblem("it holds no lease")
+		a.RecordProblem("it holds no lease")
 		return false
 	}
 	a.Token = a.Held.Fence()
 	return true
 }
 
-// NoteLoss notes that the lease has ended, and reports whether that is news.
-func (a *Attempt) NoteLoss(at judge.Instant) bool {
+// RecordLoss records that the lease was lost. It returns false if that was already known.
+func (a *Attempt) RecordLoss(at checker.Instant) bool {
 	if a.Lost != 0 {
 		return false
 	}
@@ -92,17 +93,17 @@ func (a *Attempt) NoteLoss(at judge.Instant) bool {
 	return true
 }
 
-// NoteUnlock notes that the unlock has returned err.
-func (a *Attempt) NoteUnlock(at judge.Instant, err error) {
+// RecordUnlock records the result of the unlocking call.
+func (a *Attempt) RecordUnlock(at checker.Instant, err error) {
 	a.Unlocked, a.Released = at, err == nil
 	if errors.Is(err, warlock.ErrNotHeld) {
-		a.NoteProblem("UnlockContext: %v", err)
+		a.RecordProblem("UnlockContext: %v", err)
 	}
-	if a.Read && !a.Single { // the error of a reader's unlock may tell of another reader's loss
+	if a.Read && !a.Single { // the error may be about another reader's lease
 		return
 	}
 	a.Taken = a.Taken || errors.Is(err, lease.ErrTaken)
-	if a.Held != nil { // after a local hand-off the ID has the token in it
-		a.ID = judge.InRedis(a.Held.ID())
+	if a.Held != nil { // a local hand-off adds the token to the ID
+		a.ID = checker.InRedis(a.Held.ID())
 	}
 }

@@ -1,5 +1,5 @@
-// Package drive is how a process of a run drives the locks of the library, and
-// notes what it asked Redis. The processes may be real or simulated.
+// Package drive lets a real or simulated process operate warlock's locks and
+// record its requests to Redis.
 package drive
 
 import (
@@ -12,30 +12,29 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// A Hook is a hook of a go-redis client. It reports each script that the
-// client sends, and the answer. So the judges can compare what the library
-// believes with what Redis told it.
+// A Hook is a go-redis hook that reports each lock script call and its outcome,
+// so that checkers can compare the library's behavior with what Redis replied.
 type Hook struct {
-	// Server is the number of the client's server among those of a quorum. The caller
-	// may set it before the client is used.
+	// Server is the index of the client's server in a quorum. Set it before using
+	// the client.
 	Server int
 
 	process, slot int
 	keys          map[string]int
-	now           func() judge.Instant
-	report        func(*judge.Request)
+	now           func() checker.Instant
+	report        func(*checker.Request)
 
-	mu     sync.Mutex     // guards the following
-	lastID map[int]string // by key: the ID of the last acquisition
+	mu     sync.Mutex     // guards lastID
+	lastID map[int]string // ID of the last acquisition, by key
 }
 
-// NewHook returns the hook of a client of a process. It notes requests for keys
-// by the time of now, and passes each to report when it is answered.
+// NewHook returns a hook for one of a process's clients. It timestamps requests
+// for keys with now, and passes each to report when it completes.
 func NewHook(
-	process, slot int, keys []string, now func() judge.Instant, report func(*judge.Request),
+	process, slot int, keys []string, now func() checker.Instant, report func(*checker.Request),
 ) *Hook {
 	h := &Hook{
 		process: process, slot: slot, keys: make(map[string]int), now: now, report: report,
@@ -47,28 +46,28 @@ func NewHook(
 	return h
 }
 
-// LastID returns the ID of the last acquisition of a key that was sent.
+// LastID returns the ID of the last acquisition sent for key.
 func (h *Hook) LastID(key int) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.lastID[key]
 }
 
-// LastIDOf returns the ID of the last acquisition of a key that was sent by any of the
-// clients of a process. The hook of a server that is slow may have an earlier one.
+// LastIDOf returns the newest LastID among a process's hooks. The hook of a slow
+// server may lag behind.
 func LastIDOf(hooks []*Hook, key int) (last string) {
 	for _, h := range hooks {
-		if id := h.LastID(key); last == "" || numberOf(id) > numberOf(last) {
+		if id := h.LastID(key); last == "" || sequenceOf(id) > sequenceOf(last) {
 			last = id
 		}
 	}
 	return last
 }
 
-// numberOf returns the number of an ID among those of its mailbox.
-func numberOf(id string) (n int) {
+// sequenceOf returns the sequence number that an ID's subscriber gave it.
+func sequenceOf(id string) (n int) {
 	_, rest, _ := strings.Cut(id, ":")
-	_, _ = fmt.Sscanf(rest, "%d", &n) // 0: it is no ID of the library
+	_, _ = fmt.Sscanf(rest, "%d", &n) // 0 if the library did not create the ID
 	return n
 }
 
@@ -78,7 +77,7 @@ func (h *Hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		requests := h.begin(cmd)
 		err := next(ctx, cmd)
-		// Not cmd.Err: after a redirection it is the first server's error.
+		// Do not use cmd.Err: after a redirect it holds the first server's error.
 		h.end(requests, cmd, err, false)
 		return err
 	}
@@ -88,22 +87,22 @@ func (h *Hook) ProcessPipelineHook(
 	next redis.ProcessPipelineHook,
 ) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		requests := make([][]*judge.Request, len(cmds))
+		requests := make([][]*checker.Request, len(cmds))
 		for i, cmd := range cmds {
 			requests[i] = h.begin(cmd)
 		}
 		err := next(ctx, cmds)
-		few := fewReplicas(cmds[len(cmds)-1])
+		unreplicated := underReplicated(cmds[len(cmds)-1])
 		for i, cmd := range cmds {
-			h.end(requests[i], cmd, cmd.Err(), few)
+			h.end(requests[i], cmd, cmd.Err(), unreplicated)
 		}
 		return err
 	}
 }
 
-// fewReplicas reports whether last, the last command of a pipeline, is a WAIT for more
-// replicas than have what was written.
-func fewReplicas(last redis.Cmder) bool {
+// underReplicated reports whether last, the final command of a pipeline, is a
+// WAIT that too few replicas acknowledged.
+func underReplicated(last redis.Cmder) bool {
 	wait, ok := last.(*redis.IntCmd)
 	if !ok || wait.Name() != "wait" {
 		return false
@@ -112,54 +111,56 @@ func fewReplicas(last redis.Cmder) bool {
 	return wait.Err() != nil || wait.Val() < int64(want)
 }
 
-// The words of a script's command: EVALSHA, the hash, the number of keys, the
-// keys, the arguments. The number of arguments tells the script. The argument
-// roundArg of an acquisition says whether it queues, and listensArg whether its
-// mailbox is open. Where they are left out, it queues, and the mailbox is closed.
+// A script command consists of EVALSHA, the hash, the key count, the keys and the
+// arguments. The number of arguments identifies the script. In an acquisition,
+// roundArg says whether it queues and subscribedArg whether its subscriber is
+// active; if they are omitted, it queues and the subscriber is inactive.
 //
-// The script that serves several locks has jointKeys keys and jointArgs arguments
-// for each: the name of the script for one lock, and its first arguments.
+// The multi-key script has multiKeys keys and multiArgs arguments per lock: the
+// name of the single-lock script, followed by its first arguments.
 //
-// The scripts of a quorum for a vote, and for giving a vote back, have quorumKeys keys.
-// Their first arguments are those of an acquisition.
+// The quorum scripts that request and return a vote have quorumKeys keys, and
+// start with the same arguments as an acquisition.
 const (
 	scriptKeys = 6
 	quorumKeys = 7
 	keyCount   = 2
 	firstKey   = 3
-	jointKeys  = 3
-	jointArgs  = 5
+	multiKeys  = 3
+	multiArgs  = 5
 
-	roundArg   = 4
-	placeArg   = 5
-	listensArg = 6
+	roundArg      = 4
+	positionArg   = 5
+	subscribedArg = 6
 
-	placeInRefusal = 2
+	positionInRefusal = 2
 )
 
-// scripts has the scripts of one server, by their number of arguments, and ballots
-// those of a quorum.
+// scripts identifies single-server scripts by argument count; ballots does the
+// same for quorum scripts.
 var (
-	scripts = map[int]judge.Script{
-		1: judge.Release, 2: judge.Release, 4: judge.Renew, 5: judge.Renew, // of a permit
-		3: judge.Acquire, 6: judge.Acquire, 7: judge.Acquire, 8: judge.Acquire, 9: judge.Acquire,
+	scripts = map[int]checker.Script{
+		1: checker.Release, 2: checker.Release, 4: checker.Renew,
+		5: checker.Renew, // a permit's renewal
+		3: checker.Acquire, 6: checker.Acquire, 7: checker.Acquire,
+		8: checker.Acquire, 9: checker.Acquire,
 	}
-	ballots = map[int]judge.Script{11: judge.Acquire, 13: judge.Release}
+	ballots = map[int]checker.Script{11: checker.Acquire, 13: checker.Release}
 )
 
-// begin returns the requests of cmd. A request is nil if no judge looks at it. There
-// are none if cmd runs none of the scripts.
-func (h *Hook) begin(cmd redis.Cmder) (requests []*judge.Request) {
+// begin returns the requests in cmd, or nil if it runs no lock script. An element
+// is nil if no checker needs that request.
+func (h *Hook) begin(cmd redis.Cmder) (requests []*checker.Request) {
 	words := cmd.Args()
 	if !strings.HasPrefix(cmd.Name(), "eval") || len(words) <= firstKey {
 		return nil
 	}
 	keys, _ := words[keyCount].(int)
-	if n := keys / jointKeys; n > 1 && len(words) == jointLength(n) {
+	if n := keys / multiKeys; n > 1 && len(words) == multiKeyLength(n) {
 		for i := range n {
-			args := words[firstKey+keys+i*jointArgs:][:jointArgs]
+			args := words[firstKey+keys+i*multiArgs:][:multiArgs]
 			name, _ := args[0].(string)
-			q := h.request(judge.Script(name), words[firstKey+i*jointKeys], args[1:])
+			q := h.request(checker.Script(name), words[firstKey+i*multiKeys], args[1:])
 			requests = append(requests, q)
 		}
 		return requests
@@ -168,59 +169,59 @@ func (h *Hook) begin(cmd redis.Cmder) (requests []*judge.Request) {
 		return nil
 	}
 	if q := h.single(words[firstKey], keys, words[firstKey+keys:]); q != nil {
-		return []*judge.Request{q}
+		return []*checker.Request{q}
 	}
 	return nil
 }
 
-// single returns the request of a script for one lock, or nil if no judge looks at it.
-func (h *Hook) single(name any, keys int, args []any) *judge.Request {
+// single returns the request of a single-lock script, or nil if no checker needs it.
+func (h *Hook) single(name any, keys int, args []any) *checker.Request {
 	script := scripts[len(args)]
-	if _, told := args[len(args)-1].(int); told && len(args) == 3 { // the lock stays taken for a while
-		script = judge.Release
+	if _, hasMinHold := args[len(args)-1].(int); hasMinHold && len(args) == 3 { // MinHold
+		script = checker.Release
 	}
 	if keys == quorumKeys {
 		script = ballots[len(args)]
 	}
-	round, listens := int64(1), 0
+	round, subscribed := int64(1), 0
 	if len(args) > roundArg {
-		if _, permit := args[roundArg].(string); !permit { // else it queues
+		if _, permit := args[roundArg].(string); !permit { // a permit always queues
 			round, _ = args[roundArg].(int64)
 		}
 	}
-	if len(args) > listensArg {
-		listens, _ = args[listensArg].(int)
+	if len(args) > subscribedArg {
+		subscribed, _ = args[subscribedArg].(int)
 	}
-	if keys == quorumKeys && script == judge.Release && round > 0 { // it was granted by too few, and waits on
+	if keys == quorumKeys && script == checker.Release && round > 0 { // a vote return
 		return nil
 	}
 	q := h.request(script, name, args)
-	if q != nil && q.Script == judge.Acquire {
-		q.Queues, q.Refills, q.Listens = round > 0, round < 0, listens == 1
-		if keys == scriptKeys && len(args) > placeArg {
-			q.Place, _ = args[placeArg].(int64)
+	if q != nil && q.Script == checker.Acquire {
+		q.Queues, q.Repair, q.Subscribed = round > 0, round < 0, subscribed == 1
+		if keys == scriptKeys && len(args) > positionArg {
+			q.Position, _ = args[positionArg].(int64)
 		}
 	}
 	return q
 }
 
-// request returns a request that is sent now, or nil if no judge looks at it.
-func (h *Hook) request(script judge.Script, name any, args []any) *judge.Request {
+// request returns a request sent now, or nil if no checker needs it.
+func (h *Hook) request(script checker.Script, name any, args []any) *checker.Request {
 	text, _ := name.(string)
 	key, ours := h.keys[text]
 	if !ours || script == "" {
 		return nil
 	}
 	id, _ := args[0].(string)
-	q := &judge.Request{
+	q := &checker.Request{
 		Process: h.process, Slot: h.slot, Server: h.Server, Key: key, ID: id, Script: script,
 		Sent: h.now(),
 	}
-	if script != judge.Release {
+	if script != checker.Release {
 		ms, _ := args[1].(int64)
-		q.TTL = max(1, time.Duration(ms)*time.Millisecond) // 0 would be the history's
+		q.TTL = max(1, time.Duration(ms)*time.Millisecond) // 0 would mean History.TTL
 	}
-	if script == judge.Acquire {
+	if script == checker.Acquire {
 		h.mu.Lock()
 		h.lastID[key] = id
 		h.mu.Unlock()
@@ -228,35 +229,35 @@ func (h *Hook) request(script judge.Script, name any, args []any) *judge.Request
 	return q
 }
 
-// end completes the requests of a command, and reports them. It leaves out the
-// requests that a script for several locks has not served: they are sent again. few
-// says that too few replicas have what the command wrote: a failover may lose it.
-func (h *Hook) end(requests []*judge.Request, cmd redis.Cmder, err error, few bool) {
-	var answer redis.Error
-	stray := err != nil && !errors.As(err, &answer)
-	joint := err == nil && len(cmd.Args()) == jointLength(len(requests))
+// end completes and reports a command's requests. It omits those that a multi-key
+// script skipped, because they are sent again. unreplicated means that too few
+// replicas acknowledged the write, so a failover may lose it.
+func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unreplicated bool) {
+	var serverErr redis.Error
+	noReply := err != nil && !errors.As(err, &serverErr)
+	multiKey := err == nil && len(cmd.Args()) == multiKeyLength(len(requests))
 	for i, q := range requests {
 		reply := valueOf(cmd)
-		if all, ok := reply.([]any); ok && joint {
+		if all, ok := reply.([]any); ok && multiKey {
 			if reply = all[i]; reply == int64(0) {
 				continue
 			}
 		}
 		if q != nil {
-			q.Replied, q.Answer, q.Stray = h.now(), answerOf(q.Script, reply, err), stray
-			if refusal, ok := reply.([]any); ok && len(refusal) > placeInRefusal {
-				q.GotPlace, _ = refusal[placeInRefusal].(int64)
+			q.Replied, q.Outcome, q.MayRunLate = h.now(), outcomeOf(q.Script, reply, err), noReply
+			if refusal, ok := reply.([]any); ok && len(refusal) > positionInRefusal {
+				q.GotPosition, _ = refusal[positionInRefusal].(int64)
 			}
-			if few && q.Answer == judge.Yes {
-				q.Answer = judge.Unknown
+			if unreplicated && q.Outcome == checker.Yes {
+				q.Outcome = checker.Unknown
 			}
 			h.report(q)
 		}
 	}
 }
 
-// jointLength returns how many words the script for so many locks has.
-func jointLength(locks int) int { return firstKey + locks*(jointKeys+jointArgs) }
+// multiKeyLength returns the length of a multi-key script command for that many locks.
+func multiKeyLength(locks int) int { return firstKey + locks*(multiKeys+multiArgs) }
 
 func valueOf(cmd redis.Cmder) any {
 	if reply, ok := cmd.(interface{ Val() any }); ok {
@@ -265,25 +266,25 @@ func valueOf(cmd redis.Cmder) any {
 	return nil
 }
 
-// answerOf returns what a reply says. A server of a quorum answers a vote that it grants
-// with the token before, which may be 0.
-func answerOf(s judge.Script, reply any, err error) judge.Answer {
+// outcomeOf interprets a reply. A quorum server grants a vote by returning the
+// previous token, which may be 0.
+func outcomeOf(s checker.Script, reply any, err error) checker.Outcome {
 	if err != nil {
-		return judge.Unknown
+		return checker.Unknown
 	}
 	switch v := reply.(type) {
 	case int64:
-		if v == 0 && s != judge.Acquire {
-			return judge.No
+		if v == 0 && s != checker.Acquire {
+			return checker.No
 		}
-		return judge.Yes
+		return checker.Yes
 	case string: // the token
-		return judge.Yes
+		return checker.Yes
 	case []any:
-		if len(v) == 1 { // the script has done nothing, and says why
-			return judge.Unknown
+		if len(v) == 1 { // the script did nothing and returned the reason
+			return checker.Unknown
 		}
-		return judge.No // a place in the queue, or the fence of a server of a quorum
+		return checker.No // a queue position, or a quorum server's fence
 	}
-	return judge.Unknown
+	return checker.Unknown
 }

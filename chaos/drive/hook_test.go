@@ -9,21 +9,21 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 var lockKeys = []string{"a"}
 
-// The Hook knows the scripts as the library sends them, to one server and to a quorum.
-func TestHookKnowsTheLibrary(t *testing.T) {
+// The Hook recognizes the scripts that the library sends to one server and to a quorum.
+func TestHookRecognizesScripts(t *testing.T) {
 	var clients []redis.UniversalClient
-	reported := make(chan *judge.Request, 1024)
+	reported := make(chan *checker.Request, 1024)
 	for range 3 {
 		client := redis.NewClient(&redis.Options{Addr: miniredis.RunT(t).Addr()})
 		t.Cleanup(func() { _ = client.Close() })
-		client.AddHook(NewHook(0, 0, lockKeys, func() judge.Instant { return 1 },
-			func(q *judge.Request) { reported <- q }))
+		client.AddHook(NewHook(0, 0, lockKeys, func() checker.Instant { return 1 },
+			func(q *checker.Request) { reported <- q }))
 		clients = append(clients, client)
 	}
 	s, id := warlock.NewSemaphore(clients[0], lockKeys[0], 2, time.Hour), ""
@@ -41,8 +41,8 @@ func TestHookKnowsTheLibrary(t *testing.T) {
 	}{
 		{"one server", warlock.NewMutex(clients[0], lockKeys[0], time.Hour)},
 		{"quorum", warlock.NewQuorumMutex(clients, lockKeys[0], time.Hour)},
-		// The last, as no key of a miniredis expires:
-		{"lingers", warlock.NewMutex(clients[0], lockKeys[0], time.Hour,
+		// Must be last, because miniredis keys do not expire by themselves.
+		{"min hold", warlock.NewMutex(clients[0], lockKeys[0], time.Hour,
 			warlock.WithMinHold(time.Hour))},
 	} {
 		m := test.Mutex
@@ -56,18 +56,18 @@ func TestHookKnowsTheLibrary(t *testing.T) {
 	}
 }
 
-// awaitReports waits until a request of each script was reported for an ID.
-func awaitReports(t *testing.T, name, id string, reported <-chan *judge.Request) {
+// awaitReports waits until each script has been reported for id.
+func awaitReports(t *testing.T, name, id string, reported <-chan *checker.Request) {
 	t.Helper()
-	seen := make(map[judge.Script]bool)
+	seen := make(map[checker.Script]bool)
 	for len(seen) < 3 {
 		select {
 		case q := <-reported:
-			if q.ID != id || q.Answer != judge.Yes {
+			if q.ID != id || q.Outcome != checker.Yes {
 				continue
 			}
-			if seen[q.Script] = true; q.Script == judge.Acquire && !q.Queues && !q.Refills {
-				t.Errorf("%s: reported %+v, which queues", name, q)
+			if seen[q.Script] = true; q.Script == checker.Acquire && !q.Queues && !q.Repair {
+				t.Errorf("%s: reported %+v, want a request that queues", name, q)
 			}
 		case <-time.After(redistest.HangTimeout):
 			t.Fatalf("%s: only %v were reported", name, seen)

@@ -8,37 +8,37 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// In some runs, about half of the processes take their locks by Acquire and TryAcquire: permits
-// if they would have semaphores, and otherwise exclusive and shared locks.
+// In some runs, about half of the processes use Acquire and TryAcquire. They take permits
+// if they would otherwise have semaphores, and exclusive or shared locks if not.
 
-// drawAcquire draws whether p has such processes. A quorum has no Acquire.
+// drawAcquire decides whether p uses Acquire, which a quorum does not support.
 func (p *Plan) drawAcquire() {
 	p.Acquire = !p.Quorum && rand.New(rand.NewPCG(p.Seed, 17)).IntN(acquireOneOf) == 0
 }
 
 const (
-	acquireOneOf = 4 // of how many seeds without a quorum one uses Acquire
-	dropsOneOf   = 4 // of how many Locks without renewal one is left to expire
+	acquireOneOf = 4 // one in this many seeds without a quorum uses Acquire
+	dropsOneOf   = 4 // one in this many unrenewed Locks is left to expire
 )
 
-// runAcquire carries out an op by Acquire or TryAcquire. r is a source of its chance.
+// runAcquire runs an op that uses Acquire or TryAcquire.
 func (p *process) runAcquire(c choices, r *rand.Rand, g int) {
-	if c.way == locksAll {
-		c.way = waits
+	if c.method == lockMulti {
+		c.method = lockBlocking
 	}
 	a := p.newAttempt(c, g)
 	ctx, ended, cancel := p.context(c, a)
 	defer cancel()
 	a.Called = p.now()
-	a.note()
-	a.tell("locks")
+	a.record()
+	a.logf("locks")
 	lock, err := a.callAcquire(ctx, c)
-	a.noteEnd(ended())
+	a.checkReturnTime(ended())
 	if err != nil {
 		a.refused(err, c)
 		return
 	}
-	a.Face.UnlockContext = lock.Release
+	a.Locker.UnlockContext = lock.Release
 	a.granted(lock)
 	a.hold(c)
 	if a.Expires && r.IntN(dropsOneOf) == 0 {
@@ -50,15 +50,15 @@ func (p *process) runAcquire(c choices, r *rand.Rand, g int) {
 		return
 	}
 	if err := lock.Release(ctx); !errors.Is(err, warlock.ErrNotHeld) {
-		a.NoteProblem("a second Release returned %v", err)
-		a.note()
+		a.RecordProblem("a second Release returned %v", err)
+		a.record()
 	}
 }
 
-// useAcquire makes a an op of Acquire. It reads if read is set and it takes no permit.
+// useAcquire makes a an Acquire op. It is shared if read is set and it takes no permit.
 func (a *attempt) useAcquire(read bool) {
 	p := a.process
-	a.Kind, a.Single, a.Expires = "Acquire", true, p.habit == withoutRenewal
+	a.Kind, a.Single, a.Expires = "Acquire", true, p.profile == withoutRenewal
 	if p.plan.hasSemaphores(p.number) {
 		a.Limit = p.plan.limitOf(p.number)
 	} else {
@@ -75,20 +75,20 @@ func (a *attempt) callAcquire(ctx context.Context, c choices) (*warlock.Lock, er
 	case a.Read:
 		options = append(options, warlock.WithShared())
 	}
-	if c.way == tries {
+	if c.method == tryLock {
 		acquire = warlock.TryAcquire
 	}
 	return acquire(ctx, p.clients[p.siteOf(a.Key)], p.keys[a.Key], p.plan.TTL, options...)
 }
 
-// drop leaves the Lock to expire, and notes when it has.
+// drop lets the Lock expire, and records when it has.
 func (a *attempt) drop() {
-	a.tell("drops its Lock")
+	a.logf("drops its Lock")
 	select {
 	case <-a.Held.Context().Done():
 		a.checkLease()
 		a.Dropped = true
-		a.note()
+		a.record()
 	case <-a.process.ctx.Done():
 	}
 }

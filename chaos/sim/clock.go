@@ -7,19 +7,18 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// A clock is the clock of one process. It differs from the bubble's by an
-// offset and runs at a rate of its own. While it is stopped, as the clock of a
-// process that is paused, it shows the time of the stop, and timers that are due
-// fire when it goes on.
+// A clock is one process's clock, with its own offset and rate relative to the
+// bubble's. While the process is paused, the clock is stopped: its time stands
+// still, and due timers fire when it resumes.
 type clock struct {
-	start  time.Time // by the bubble's clock
+	start  time.Time // in bubble time
 	offset time.Duration
-	rate   float64 // of this clock to the bubble's
+	rate   float64 // relative to the bubble's clock
 
-	mu      sync.Mutex // guards the following
-	armed   int        // how many timers were armed so far
-	stopped time.Time  // zero: it runs
-	due     []func()   // of timers, in the order in which they were due
+	mu      sync.Mutex // guards the fields below
+	armed   int        // number of timers armed so far
+	stopped time.Time  // when it was stopped, or zero while it runs
+	due     []func()   // timers that came due while stopped, in order
 }
 
 func (c *clock) Now() time.Time {
@@ -29,29 +28,27 @@ func (c *clock) Now() time.Time {
 	if !c.stopped.IsZero() {
 		now = c.stopped
 	}
-	return c.show(now)
+	return c.localTime(now)
 }
 
-// show returns what the clock shows at a time of the bubble.
-func (c *clock) show(t time.Time) time.Time {
+// localTime converts bubble time to this clock's time.
+func (c *clock) localTime(t time.Time) time.Time {
 	return c.start.Add(c.offset + time.Duration(float64(t.Sub(c.start))*c.rate))
 }
 
-// bubbleTime returns the time of the bubble at which the clock shows t. It is
-// never too late.
+// bubbleTime is the inverse of localTime. The result is never late.
 func (c *clock) bubbleTime(t time.Time) time.Time {
 	return c.start.Add(time.Duration(float64(t.Sub(c.start)-c.offset) / c.rate))
 }
 
-// stop stops the clock.
 func (c *clock) stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stopped = time.Now()
 }
 
-// goOn lets the clock go on, and fires the timers that were due meanwhile.
-func (c *clock) goOn() {
+// resume restarts the clock and fires the timers that came due meanwhile.
+func (c *clock) resume() {
 	c.mu.Lock()
 	due := c.due
 	c.stopped, c.due = time.Time{}, nil
@@ -61,7 +58,7 @@ func (c *clock) goOn() {
 	}
 }
 
-// fire calls f, or keeps it until the clock goes on.
+// fire calls f, or defers it until the clock resumes.
 func (c *clock) fire(f func()) {
 	c.mu.Lock()
 	stopped := !c.stopped.IsZero()
@@ -74,10 +71,9 @@ func (c *clock) fire(f func()) {
 	}
 }
 
-// real returns how long d of this clock is in the bubble's time, rounded up by
-// up to a microsecond. Timers that are armed together for the same time fire one
-// after another: of two timers of one instant, either may fire first.
-func (c *clock) real(d time.Duration) time.Duration {
+// bubbleDuration converts d to bubble time and adds up to a microsecond. This orders
+// timers armed for the same instant, which could otherwise fire in either order.
+func (c *clock) bubbleDuration(d time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.armed++
@@ -111,14 +107,14 @@ func (c *clock) AfterFunc(d time.Duration, f func()) clockwork.Timer {
 	return t
 }
 
-// A timer is a timer of a clock.
+// A timer implements clockwork.Timer for a clock.
 type timer struct {
 	clock *clock
-	c     chan time.Time // nil: of AfterFunc
+	c     chan time.Time // nil for AfterFunc
 	f     func()
 
-	mu    sync.Mutex // guards the following
-	armed int        // the number of the last arming
+	mu    sync.Mutex // guards the fields below
+	armed int        // generation, incremented by arm
 	live  bool       // it has neither fired nor been stopped
 	under *time.Timer
 }
@@ -131,7 +127,7 @@ func (t *timer) Reset(d time.Duration) bool {
 	return live
 }
 
-// Stop also empties the channel, as timers of package time do.
+// Stop also drains the channel, like time.Timer's.
 func (t *timer) Stop() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -155,12 +151,12 @@ func (t *timer) arm(d time.Duration) {
 	t.armed++
 	armed := t.armed
 	t.live = true
-	t.under = time.AfterFunc(t.clock.real(max(d, 0)), func() {
+	t.under = time.AfterFunc(t.clock.bubbleDuration(max(d, 0)), func() {
 		t.clock.fire(func() { t.fire(armed) })
 	})
 }
 
-// fire fires the timer, unless it was stopped or armed anew since.
+// fire fires the timer, unless it has since been stopped or re-armed.
 func (t *timer) fire(armed int) {
 	t.mu.Lock()
 	fires := t.live && t.armed == armed

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// drawDistances puts the servers of a quorum at unequal distances, in a third of
-// the runs. It has its own source of chance, so the other runs stay the same.
-// One server is near. A round trip to another takes up to a 25th of the ttl.
+// drawDistances gives a quorum's servers unequal latencies in a third of the
+// runs: one server is near, and a round trip to the others takes up to TTL/25. It
+// uses a separate random source, so that other runs are unaffected.
 func (p *Plan) drawDistances() {
 	r := rand.New(rand.NewPCG(p.Seed, 53))
 	if r.IntN(3) != 0 {
@@ -27,35 +27,35 @@ func (p *Plan) drawDistances() {
 		}
 	}
 	if r.IntN(3) == 0 {
-		p.planRushes()
+		p.planBursts()
 	}
 }
 
-// planRushes changes the load so that releases and new requests cross on their
-// way. Servers then see different first waiters, and hand the lock to different
-// processes. That needs a short queue, so about one op begins in each rush.
-// Processes in even slots are near all servers, so their requests overtake others.
-func (p *Plan) planRushes() {
-	p.Rush = p.TTL/15 + 20*p.farthest() // longer than a lease may be on a bare majority
+// planBursts changes the load so that releases and new requests cross in flight.
+// Servers then see different first waiters and hand the lock to different processes.
+// That needs a short queue, so about one op begins per burst. Processes in even slots
+// are near all servers, so their requests overtake others.
+func (p *Plan) planBursts() {
+	p.Burst = p.TTL/15 + 20*p.farthest() // longer than a lease may be on a bare majority
 	p.Regions, p.Keys, p.Goroutines = true, 1, 1
 	p.Processes, p.Ops = max(p.Processes, 4), 3*p.Ops
-	p.Hold, p.Pause = p.Rush/2, time.Duration(p.Processes)*p.Rush*3/2
+	p.Hold, p.Pause = p.Burst/2, time.Duration(p.Processes)*p.Burst*3/2
 	p.Beat, p.MinHold = 0, 0
 }
 
-// untilRush lengthens the random duration d so that it ends within the farthest
-// distance after a multiple of Rush. It returns d if the plan has no rushes.
-func (w *world) untilRush(d time.Duration) time.Duration {
-	rush := w.plan.Rush
-	if rush == 0 {
+// untilBurst lengthens the random duration d to end within the farthest distance
+// after a multiple of Burst. It returns d if the plan has no bursts.
+func (w *world) untilBurst(d time.Duration) time.Duration {
+	burst := w.plan.Burst
+	if burst == 0 {
 		return d
 	}
-	return d + rush - (time.Since(w.began)+d)%rush + d%w.plan.farthest()
+	return d + burst - (time.Since(w.began)+d)%burst + d%w.plan.farthest()
 }
 
 // distance returns the additional one-way delay between a slot and a site.
 func (p *Plan) distance(slot, site int) time.Duration {
-	if p.Distances == nil || p.Rush > 0 && slot%2 == 0 {
+	if p.Distances == nil || p.Burst > 0 && slot%2 == 0 {
 		return 0
 	}
 	if p.Regions {
@@ -77,23 +77,24 @@ func (p *Plan) distances() string {
 	switch {
 	case p.Distances == nil:
 		return ""
-	case p.Rush > 0:
-		return fmt.Sprintf(" at distances of %v, rotated for odd slots, with a rush every %v",
-			p.Distances, p.Rush)
+	case p.Burst > 0:
+		return fmt.Sprintf(" at distances of %v, rotated for odd slots, with a burst every %v",
+			p.Distances, p.Burst)
 	case p.Regions:
 		return fmt.Sprintf(" at distances of %v, rotated for each process", p.Distances)
 	}
 	return fmt.Sprintf(" at distances of %v", p.Distances)
 }
 
-// noteShortfalls records which servers of a quorum lack the lease that o holds.
-func (p *process) noteShortfalls(o *judge.Op) {
+// recordShortfalls records which quorum servers lack the lease that o holds.
+func (p *process) recordShortfalls(o *checker.Op) {
 	if !p.plan.Quorum || o.ID == "" || p.dead.Load() {
 		return
 	}
 	for _, s := range p.servers {
 		if id, _ := s.redis.Mini.Get(p.keys[o.Key]); id != o.ID {
-			p.recorder.Shortfall(judge.Shortfall{ID: o.ID, Key: o.Key, Server: s.number, At: p.now()})
+			p.recorder.Shortfall(checker.Shortfall{ID: o.ID, Key: o.Key, Server: s.number,
+				At: p.now()})
 		}
 	}
 }

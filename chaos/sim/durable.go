@@ -6,14 +6,14 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// In some runs with replicas, all processes lock with WithReplicas. Then a failover
-// loses no lock, and excuses nothing but delays.
+// In some runs with replicas, all processes use WithReplicas. A failover then
+// loses no lock, and exempts only delays.
 
-// drawDurable draws whether the locks need the replica. Such a replica lags for less
-// than a server waits for it. What MinHold adds after an unlock is not durable.
+// drawDurable decides whether locks use WithReplicas. If so, it caps the lag below
+// the WAIT timeout and disables MinHold, whose extension after unlock is not durable.
 func (p *Plan) drawDurable() {
 	r := rand.New(rand.NewPCG(p.Seed, 5))
 	p.Durable = r.IntN(2) == 0 && p.Replicas
@@ -22,8 +22,8 @@ func (p *Plan) drawDurable() {
 	}
 }
 
-// addFailover adds a failover, of which a durable run has one at least. (A clock that is
-// set back leaves nothing to judge a failover by.)
+// addFailover gives a durable run at least one failover, unless the run has a
+// clock jump, which would leave nothing to check the failover against.
 func (p *Plan) addFailover() {
 	jumps := func(f Fault) bool { return f.Kind == Jump }
 	if !p.Durable || slices.ContainsFunc(p.Faults, jumps) {
@@ -37,65 +37,65 @@ func (p *Plan) addFailover() {
 }
 
 // effectsOf returns the effects of a fault.
-func (p *Plan) effectsOf(f Fault) judge.Effects {
+func (p *Plan) effectsOf(f Fault) checker.Effects {
 	if p.Quorum {
 		return p.quorumEffects(f)
 	}
 	if f.Kind == Promote && p.Durable {
-		return judge.DelaysMessages
+		return checker.DelaysMessages
 	}
 	return kinds[f.Kind].effects
 }
 
-// A replicaWait is a WAIT that is under way.
+// A replicaWait is a WAIT command in progress.
 type replicaWait struct {
-	within time.Duration
-	have   chan int // receives how many replicas have what was written
+	timeout time.Duration
+	acks    chan int // receives the number of replicas that acknowledged
 }
 
-// await carries out a WAIT whose frame is being executed. It returns how many replicas
-// have what came before it on its link.
+// await executes a WAIT in the current frame. It returns the number of replicas
+// that have the link's earlier writes.
 func (s *server) await(args []string) int {
 	ms, _ := strconv.Atoi(args[len(args)-1])
 	w := replicaWait{time.Duration(ms) * time.Millisecond, make(chan int, 2)}
 	s.mu.Lock()
 	s.waits = append(s.waits, w)
 	s.mu.Unlock()
-	return <-w.have
+	return <-w.acks
 }
 
-// answerWaits has each WAIT of the frame that was executed answered: when the change
-// arrives at a replica, at that time, or else when the WAIT has waited for long enough.
-func (s *server) answerWaits(replicas []*server, arrives time.Time) {
+// scheduleWaitReplies schedules a reply to each WAIT in the frame just executed: at
+// arrives, when the change reaches the replicas, or else when the WAIT times out.
+func (s *server) scheduleWaitReplies(replicas []*server, arrives time.Time) {
 	s.mu.Lock()
 	waits := s.waits
 	s.waits = nil
 	s.mu.Unlock()
 	for _, w := range waits {
-		end := time.Now().Add(w.within)
+		end := time.Now().Add(w.timeout)
 		for _, r := range replicas {
 			if arrives.After(end) {
 				break
 			}
-			s.scheduler.at(arrives, func() { // after the change, which was planned before
+			s.scheduler.at(arrives, func() { // runs after the change, which was scheduled first
 				if s.replicates(r) {
-					w.answer(len(replicas))
+					w.reply(len(replicas))
 				}
 			})
 		}
-		s.scheduler.at(end, func() { w.answer(0) })
+		s.scheduler.at(end, func() { w.reply(0) })
 	}
 }
 
-// answer answers w, unless it was answered before.
-func (w replicaWait) answer(n int) {
+// reply completes w. Only the first reply is used.
+func (w replicaWait) reply(n int) {
 	select {
-	case w.have <- n:
+	case w.acks <- n:
 	default:
 	}
 }
 
-// awaitedLag returns the longest lag of a replica for which the locks wait.
+// awaitedLag returns the longest replica lag that locks have to wait for.
 func (p *Plan) awaitedLag() time.Duration {
 	if !p.Durable {
 		return 0

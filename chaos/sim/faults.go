@@ -3,21 +3,20 @@ package sim
 import (
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// planFaults lets the faults of the plan happen.
-func (w *world) planFaults() {
-	w.addFelt()
+// scheduleFaults schedules the plan's faults.
+func (w *world) scheduleFaults() {
+	w.addMajorityFaults()
 	for i, f := range w.plan.Faults {
-		w.planCopy(f)
-		w.scheduler.at(w.began.Add(f.At).Add(time.Duration(i)), func() { w.happens(f) })
+		w.scheduleSnapshot(f)
+		w.scheduler.at(w.began.Add(f.At).Add(time.Duration(i)), func() { w.inject(f) })
 	}
 }
 
-// happens lets a fault happen. A fault that comes when the load has ended does
-// not.
-func (w *world) happens(f Fault) {
+// inject injects a fault, unless the load has already ended.
+func (w *world) inject(f Fault) {
 	w.mu.Lock()
 	closing := w.closing
 	if !closing {
@@ -27,17 +26,17 @@ func (w *world) happens(f Fault) {
 	if closing {
 		return
 	}
-	w.tell(nil, "", "fault: %v", f)
+	w.logf(nil, "", "fault: %v", f)
 	if kinds[f.Kind].hits == oneProcess {
-		w.happensToProcess(f)
+		w.injectIntoProcess(f)
 	} else {
-		w.happensToSite(f)
+		w.injectIntoSite(f)
 	}
 }
 
-// record notes a fault that begins now and ends after d.
-func (w *world) record(f Fault, slots []int, key int, d time.Duration) *judge.Fault {
-	x := &judge.Fault{
+// record records a fault that starts now and lasts for d.
+func (w *world) record(f Fault, slots []int, key int, d time.Duration) *checker.Fault {
+	x := &checker.Fault{
 		Name: f.Kind.String(), Start: w.now(), End: w.now().Add(d), Slots: slots, Key: key,
 		Effects: w.plan.effectsOf(f),
 	}
@@ -45,14 +44,14 @@ func (w *world) record(f Fault, slots []int, key int, d time.Duration) *judge.Fa
 	return x
 }
 
-func (w *world) addFault(x *judge.Fault) {
+func (w *world) addFault(x *checker.Fault) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.faults = append(w.faults, x)
 }
 
-func (w *world) happensToProcess(f Fault) {
-	var slots []int // nil: all
+func (w *world) injectIntoProcess(f Fault) {
+	var slots []int // nil means all
 	for slot := range w.processes {
 		if f.Slot != AllSlots && (slot == f.Slot) != f.Others {
 			slots = append(slots, slot)
@@ -61,7 +60,7 @@ func (w *world) happensToProcess(f Fault) {
 	if f.Others && slots == nil { // there are no others
 		return
 	}
-	x := w.record(f, slots, judge.AllKeys, f.For)
+	x := w.record(f, slots, checker.AllKeys, f.For)
 	if f.AtSite {
 		x.End = x.End.Add(w.plan.aftermath(f))
 	}
@@ -78,84 +77,85 @@ func (w *world) happensToProcess(f Fault) {
 				p.cutLinks(w.hitServer(f))
 			}
 		}
-		x.End = max(x.End, w.now().Add(time.Second)) // go-redis pauses before it dials again
+		x.End = max(x.End, w.now().Add(time.Second)) // go-redis backs off before it redials
 	default:
-		w.addWeather(f, x)
+		w.addLinkFault(f, x)
 	}
 }
 
-// addWeather adds the weather of a fault.
-func (w *world) addWeather(f Fault, x *judge.Fault) {
+// addLinkFault degrades the links that f affects.
+func (w *world) addLinkFault(f Fault, x *checker.Fault) {
 	now := time.Now()
-	weather := &weather{
+	lf := &linkFault{
 		slot: f.Slot, site: allSites, from: now, to: now.Add(f.For), fault: x, world: w,
 	}
 	if f.AtSite {
-		weather.site = f.Site
+		lf.site = f.Site
 	}
 	switch f.Kind {
 	case Lossy:
-		weather.lossy = 0.15
+		lf.lossy = 0.15
 	case Slow:
-		weather.slow = w.plan.TTL
-	case Deaf:
-		weather.deaf = 0.7
-	case Part:
-		weather.parted = true
+		lf.slow = w.plan.TTL
+	case DropNotifications:
+		lf.dropsPushes = 0.7
+	case Partition:
+		lf.partitioned = true
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.weather = append(w.weather, weather)
+	w.linkFaults = append(w.linkFaults, lf)
 }
 
-func (w *world) happensToSite(f Fault) {
+func (w *world) injectIntoSite(f Fault) {
 	s := w.serverOf(f.Site)
-	faults := w.recordOfSite(f)
+	faults := w.recordSiteFault(f)
 	switch f.Kind {
-	case Restart, Forget, Revert:
+	case Restart, RestartEmpty, Revert:
 		w.restart(s, f)
 	case Freeze:
 		s.freeze(f.For)
 	case Flush:
 		s.flushScripts()
-	case Hide:
-		s.hides.Store(true)
+	case HideRunID:
+		s.hidesRunID.Store(true)
 	case ReadOnly:
-		w.moody(s, readOnly, f.For)
+		w.setModeFor(s, readOnly, f.For)
 	case Loading:
-		w.moody(s, loading, f.For)
-	case OutOfRoom:
-		w.moody(s, outOfRoom, f.For)
+		w.setModeFor(s, loading, f.For)
+	case OutOfMemory:
+		w.setModeFor(s, outOfMemory, f.For)
 	case Jump:
 		if w.plan.Quorum {
-			w.leap(s, f.By, func() { w.scheduler.after(f.For, func() { w.leap(s, 0, func() {}) }) })
+			w.jump(s, f.By, func() { w.scheduler.after(f.For, func() { w.jump(s, 0, func() {}) }) })
 			break
 		}
-		w.jumped(f, s, s.setClock(f.By))
+		w.recordJump(f, s, s.setClock(f.By))
 	case Promote, Move:
 		w.promote(f, faults)
 	}
 }
 
-// restart lets a server be down for a while. It may have lost data when it is up again.
+// restart takes a server down for a while. Depending on f, it comes back with its
+// data, without it, or with an old snapshot.
 func (w *world) restart(s *server, f Fault) {
 	s.down.Store(true)
 	s.endRun()
 	w.cutLinksTo(s)
 	switch f.Kind {
-	case Forget:
-		s.forget()
+	case RestartEmpty:
+		s.wipe()
 		s.emptyReplicas()
 	case Revert:
 		s.revert()
 	}
 	w.scheduler.after(f.For, func() {
-		s.starts(0)
+		s.startRun(0)
 		s.down.Store(false)
 	})
 }
 
-// hitServer returns the server to which a fault hits the links; nil: to all.
+// hitServer returns the server whose links f affects, or nil for all servers.
 func (w *world) hitServer(f Fault) *server {
 	if !f.AtSite {
 		return nil
@@ -163,30 +163,31 @@ func (w *world) hitServer(f Fault) *server {
 	return w.serverOf(f.Site)
 }
 
-// jumped notes that the clock of s was set back: the leases of the dead last longer by
-// as much, and by all that it was set back before.
-func (w *world) jumped(f Fault, s *server, back time.Duration) {
+// recordJump records that s's clock was set back, which prolongs dead holders'
+// leases by the total of all such jumps so far.
+func (w *world) recordJump(f Fault, s *server, back time.Duration) {
 	if back > 0 {
 		s.setBack += back
-		w.addFault(&judge.Fault{
-			Name: f.Kind.String(), Start: w.now(), End: w.now().Add(s.setBack), Key: judge.AllKeys,
-			Effects: judge.DelaysMessages,
+		w.addFault(&checker.Fault{
+			Name: f.Kind.String(), Start: w.now(), End: w.now().Add(s.setBack),
+			Key:     checker.AllKeys,
+			Effects: checker.DelaysMessages,
 		})
 	}
 }
 
-// recordOfSite notes a fault for each key of a site. The keys of a quorum are on all
-// sites.
-func (w *world) recordOfSite(f Fault) (faults []*judge.Fault) {
+// recordSiteFault records a fault for each key of a site. In a quorum, every site
+// has all keys.
+func (w *world) recordSiteFault(f Fault) (faults []*checker.Fault) {
 	if w.plan.effectsOf(f) == 0 {
 		return nil
 	}
 	if w.plan.Quorum {
-		return []*judge.Fault{w.record(f, nil, judge.AllKeys, f.For+w.plan.aftermath(f))}
+		return []*checker.Fault{w.record(f, nil, checker.AllKeys, f.For+w.plan.aftermath(f))}
 	}
 	d := f.For
-	if w.plan.effectsOf(f)&judge.DelaysMessages != 0 {
-		d += time.Second // go-redis pauses before it dials again
+	if w.plan.effectsOf(f)&checker.DelaysMessages != 0 {
+		d += time.Second // go-redis backs off before it redials
 	}
 	for key := range w.keys {
 		if w.siteOf(key) == f.Site {
@@ -200,12 +201,12 @@ func (w *world) recordOfSite(f Fault) (faults []*judge.Fault) {
 	return faults
 }
 
-// moody lets a master be in a mood for a while.
-func (w *world) moody(s *server, m mood, d time.Duration) {
-	s.setMood(m)
+// setModeFor puts a master into mode m for d.
+func (w *world) setModeFor(s *server, m mode, d time.Duration) {
+	s.setMode(m)
 	w.scheduler.after(d, func() {
-		if s.mood.Load() == m && w.isMaster(s) {
-			s.setMood(willing)
+		if s.mode.Load() == m && w.isMaster(s) {
+			s.setMode(healthy)
 		}
 	})
 }
@@ -219,14 +220,13 @@ func (w *world) isMaster(s *server) bool {
 	return false
 }
 
-// promote makes the replica of a site its master. In a failover, what it does
-// not have yet is lost, and the old master becomes a replica later: until then
-// there are two masters. If the address moves, that is planned: the replica has
-// all data first, and the old master is a replica at once.
-func (w *world) promote(f Fault, faults []*judge.Fault) {
+// promote makes a site's replica its master. In a failover, unreplicated writes are
+// lost, and there are two masters until the old one is demoted. An address move is
+// planned: the replica catches up first, and the old master is demoted at once.
+func (w *world) promote(f Fault, faults []*checker.Fault) {
 	old := w.serverOf(f.Site)
 	old.mu.Lock()
-	if len(old.replicas) == 0 { // it comes to be one only now
+	if len(old.replicas) == 0 { // the old master has not been demoted yet
 		old.mu.Unlock()
 		return
 	}
@@ -236,7 +236,7 @@ func (w *world) promote(f Fault, faults []*judge.Fault) {
 	if f.Kind == Move {
 		next.copyData(old)
 	}
-	next.setMood(willing)
+	next.setMode(healthy)
 	w.mu.Lock()
 	w.masters[f.Site] = next
 	w.mu.Unlock()
@@ -250,12 +250,13 @@ func (w *world) promote(f Fault, faults []*judge.Fault) {
 		}
 	}
 	if f.Kind == Move {
-		// The links to the old master stay. So messages may reach a waiter by a
-		// replica from now on, late.
+		// Links to the old master stay open, so from now on notifications may
+		// reach a waiter late, through a replica.
 		f.For = 0
-		w.addFault(&judge.Fault{
-			Name: f.Kind.String(), Start: w.now(), End: w.now().Add(time.Hour), Key: judge.AllKeys,
-			Effects: judge.LosesMessages,
+		w.addFault(&checker.Fault{
+			Name: f.Kind.String(), Start: w.now(), End: w.now().Add(time.Hour),
+			Key:     checker.AllKeys,
+			Effects: checker.LosesMessages,
 		})
 	}
 	w.scheduler.after(f.For, demote)

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/chaos/drive"
-	"github.com/warlock-go/warlock/chaos/judge"
 )
 
-// The kinds of locks.
+// Lock kinds.
 const (
 	mutex   = "Mutex"
 	rwMutex = "RWMutex"
@@ -22,25 +22,24 @@ const (
 	permit  = "Semaphore"
 )
 
-// run lets the goroutines of a process carry out so many ops each.
+// run starts a process's goroutines, each of which runs ops ops.
 func (w *world) run(p *process, ops int) {
 	for g := range w.plan.Goroutines {
 		p.load.Go(func() {
-			r := w.chance(uint64(p.number), uint64(g), 3)
-			faces := w.chance(uint64(p.number), uint64(g), 4)
+			r := w.newRand(uint64(p.number), uint64(g), 3)
+			apiRand := w.newRand(uint64(p.number), uint64(g), 4)
 			for range ops {
-				pause := w.untilRush(time.Duration(r.Int64N(int64(w.plan.Pause))) + 1)
+				pause := w.untilBurst(time.Duration(r.Int64N(int64(w.plan.Pause))) + 1)
 				if !p.sleep(pause) || !p.awaitBeat(g) {
 					return
 				}
-				p.runOp(r, faces, g)
+				p.runOp(r, apiRand, g)
 			}
 		})
 	}
 }
 
-// sleep sleeps by the clock of the process. It reports false if the process has
-// died.
+// sleep sleeps on the process's clock. It returns false if the process has died.
 func (p *process) sleep(d time.Duration) bool {
 	timer := p.clock.NewTimer(d)
 	defer timer.Stop()
@@ -52,9 +51,9 @@ func (p *process) sleep(d time.Duration) bool {
 	}
 }
 
-// awaitBeat lets goroutine g sleep until the plan's next beat, if it has any, by the
-// bubble's clock. Goroutines are some nanoseconds apart: timers of one instant
-// fire in any order. It reports false if the process has died.
+// awaitBeat makes goroutine g sleep, in bubble time, until the plan's next beat,
+// if any. Goroutines wake nanoseconds apart, because simultaneous timers fire in
+// any order. It returns false if the process has died.
 func (p *process) awaitBeat(g int) bool {
 	if p.plan.Beat == 0 {
 		return true
@@ -70,29 +69,29 @@ func (p *process) awaitBeat(g int) bool {
 	}
 }
 
-// A way is how an op locks.
-type way int
+// A method is the call with which an op locks.
+type method int
 
 const (
-	waits    way = iota // LockContext, for as long as it takes
-	limited             // LockContext, with a context that ends
-	tries               // TryLockContext
-	locksAll            // LockAll, or DoAll
+	lockBlocking    method = iota // LockContext without a timeout
+	lockWithTimeout               // LockContext with a timeout
+	tryLock                       // TryLockContext
+	lockMulti                     // LockAll, or DoAll
 )
 
-// choices are what chance decides for an op.
+// choices holds the random decisions for one op.
 type choices struct {
-	way       way
-	key       int
-	read      bool
-	timeout   time.Duration // of the context of a limited op
-	deadline  bool          // the context has a deadline, and does not only end
-	hold      time.Duration
-	extend    time.Duration // by how much the lease is extended; 0: it is not
-	extendAt  time.Duration // when: so long before the end of the hold
-	cancelled bool          // the context of the unlock has ended
-	release   bool          // the last holder of the key is released by its ID
-	do        bool          // DoAll in place of LockAll
+	method   method
+	key      int
+	read     bool
+	timeout  time.Duration // context timeout for lockWithTimeout
+	deadline bool          // the context has a deadline instead of being canceled
+	hold     time.Duration
+	extend   time.Duration // TTL to pass to Extend, or 0 for no call
+	extendAt time.Duration // how long before the end of the hold to extend
+	canceled bool          // unlock with a canceled context
+	release  bool          // first release the key's last holder by ID
+	do       bool          // use DoAll instead of LockAll
 }
 
 func (p *process) choose(r *rand.Rand) choices {
@@ -100,48 +99,48 @@ func (p *process) choose(r *rand.Rand) choices {
 	c := choices{key: key, read: r.Float64() < p.plan.Reads}
 	switch x := r.Float64(); {
 	case x < 0.1:
-		c.way = tries
+		c.method = tryLock
 	case x < 0.4:
-		c.way = limited
+		c.method = lockWithTimeout
 	case x < 0.5:
-		c.way = locksAll
+		c.method = lockMulti
 	}
 	c.timeout = time.Duration(r.Int64N(int64(p.plan.TTL/2))) + 1
 	c.deadline = r.IntN(2) == 0
 	u := r.Float64()
 	c.hold = time.Duration(u * u * float64(p.plan.Hold))
 	extends := p.plan.Extends
-	if p.habit == withoutRenewal { // the only way to hold for longer
+	if p.profile == withoutRenewal { // the only way to hold for longer
 		extends = max(extends, oftenExtends)
 	}
 	if r.Float64() < extends {
 		c.extend = p.plan.TTL + time.Duration(r.Int64N(int64(p.plan.TTL)))
 		c.extendAt = time.Duration(r.Float64() * float64(c.hold))
 	}
-	c.cancelled = r.IntN(20) == 0
+	c.canceled = r.IntN(20) == 0
 	c.release = r.Float64() < p.plan.Releases
 	return c
 }
 
-// oftenExtends is the share of holds that a process without renewal extends.
+// oftenExtends is the fraction of holds that a process without renewal extends.
 const oftenExtends = 0.5
 
-// runOp carries out an op. r and faces are two sources of its chance.
-func (p *process) runOp(r, faces *rand.Rand, g int) {
+// runOp runs one op. r and apiRand are independent random sources.
+func (p *process) runOp(r, apiRand *rand.Rand, g int) {
 	c := p.choose(r)
-	c.do = faces.IntN(2) == 0
+	c.do = apiRand.IntN(2) == 0
 	if c.release {
 		p.releaseByID(c.key)
 	}
 	if p.acquires {
-		p.runAcquire(c, faces, g)
+		p.runAcquire(c, apiRand, g)
 		return
 	}
 	if s, ok := p.locks[c.key].(*semaphore); ok {
-		p.runPermit(s, c, faces, g)
+		p.runPermit(s, c, apiRand, g)
 		return
 	}
-	if c.way == locksAll {
+	if c.method == lockMulti {
 		p.lockAll(c, r, g)
 		return
 	}
@@ -150,7 +149,7 @@ func (p *process) runOp(r, faces *rand.Rand, g int) {
 	defer cancel()
 	a.Called = p.now()
 	granted, err := a.lock(ctx, c)
-	a.noteEnd(ended())
+	a.checkReturnTime(ended())
 	if !granted {
 		a.refused(err, c)
 		return
@@ -159,22 +158,22 @@ func (p *process) runOp(r, faces *rand.Rand, g int) {
 	a.hold(c)
 	a.unlock(c)
 	if p.retains && r.IntN(yieldsOneOf) == 0 {
-		a.tell("yields: %v", a.Face.Yield(p.ctx))
+		a.logf("yields: %v", a.Locker.Yield(p.ctx))
 	}
 }
 
-// yieldsOneOf is after how many ops a process that retains locks yields once.
+// A process that retains locks yields after one in yieldsOneOf ops.
 const yieldsOneOf = 20
 
-// context returns the context of an op, and a function that returns when it
-// ended; zero: it did not.
+// context returns an op's context, a function that returns when it ended (or zero
+// if it has not), and a cancel function.
 func (p *process) context(c choices, a *attempt) (context.Context, func() time.Time, func()) {
 	ctx := context.WithValue(p.ctx, opNumber{}, a.Number)
-	if c.way != limited && c.way != locksAll {
+	if c.method != lockWithTimeout && c.method != lockMulti {
 		return ctx, func() time.Time { return time.Time{} }, func() {}
 	}
 	end := time.Now().Add(c.timeout)
-	if c.way == locksAll {
+	if c.method == lockMulti {
 		end = end.Add(2 * p.plan.TTL)
 	}
 	ended := func() time.Time {
@@ -192,35 +191,34 @@ func (p *process) context(c choices, a *attempt) (context.Context, func() time.T
 	return ctx, ended, func() { timer.Stop(); cancel() }
 }
 
-// An attempt is an op of a simulated process, which tells its story.
+// An attempt is a simulated process's op. It also logs its steps to the story.
 type attempt struct {
 	drive.Attempt
 	process    *process
-	firstLimit int // of a Semaphore: the index in its limits at the call
+	firstLimit int // index into the semaphore's limits at the time of the call
 }
 
-// newAttempt returns the attempt of an op.
 func (p *process) newAttempt(c choices, g int) *attempt {
 	a := &attempt{process: p}
-	a.Op = &judge.Op{
+	a.Op = &checker.Op{
 		Process: p.number, Slot: p.slot, Number: int(p.ops.Add(1)), Goroutine: g, Key: c.key,
-		Try: c.way == tries || p.habit == retries,
+		Try: c.method == tryLock || p.profile == retries,
 	}
 	if p.acquires {
 		a.useAcquire(c.read)
 	} else if s, ok := p.locks[c.key].(*semaphore); ok {
 		a.Kind = permit
-		s.noteCall(a)
+		s.recordCall(a)
 	} else {
 		a.Use(p.locks[c.key], p.keyed[p.siteOf(c.key)], c.read)
 	}
-	a.Limited = p.habit == withoutRenewal || p.habit == maxHold
-	a.Bounded = p.uses.MaxWait > 0 && c.way != tries
+	a.Limited = p.profile == withoutRenewal || p.profile == maxHold
+	a.Bounded = p.uses.MaxWait > 0 && c.method != tryLock
 	return a
 }
 
-// note notes how far the op has come. A dead process notes nothing.
-func (a *attempt) note() {
+// record records the op's progress, unless the process is dead.
+func (a *attempt) record() {
 	if a.process.dead.Load() {
 		return
 	}
@@ -228,7 +226,7 @@ func (a *attempt) note() {
 	a.process.recorder.Op(&o)
 }
 
-func (a *attempt) tell(format string, args ...any) {
+func (a *attempt) logf(format string, args ...any) {
 	if a.process.dead.Load() {
 		return
 	}
@@ -239,48 +237,48 @@ func (a *attempt) tell(format string, args ...any) {
 	case a.Limit > 0:
 		mode = "permit"
 	}
-	a.process.tell(a.process, a.process.keys[a.Key],
+	a.process.logf(a.process, a.process.keys[a.Key],
 		"op %d (%s, %s): %s", a.Number, a.Kind, mode, fmt.Sprintf(format, args...))
 }
 
 func (a *attempt) lock(ctx context.Context, c choices) (bool, error) {
-	a.note()
-	a.tell("locks")
-	return a.Lock(ctx, c.way == tries)
+	a.record()
+	a.logf("locks")
+	return a.Lock(ctx, c.method == tryLock)
 }
 
-// noteEnd notes a call that went on after the end of its context; zero: the
-// context has not ended.
-func (a *attempt) noteEnd(end time.Time) {
-	const patience = time.Second
-	if late := time.Since(end); !end.IsZero() && late > patience &&
+// checkReturnTime reports a call that kept running long after its context ended
+// at end. A zero end means that the context has not ended.
+func (a *attempt) checkReturnTime(end time.Time) {
+	const maxDelay = time.Second
+	if late := time.Since(end); !end.IsZero() && late > maxDelay &&
 		!a.process.pausedBetween(end, time.Now()) {
-		a.NoteProblem("the call returned %v after the end of its context", late)
+		a.RecordProblem("the call returned %v after the end of its context", late)
 	}
 }
 
-// refused notes that the call returned without the lock.
+// refused records that the call returned without the lock.
 func (a *attempt) refused(err error, c choices) {
 	a.Refused = a.process.now()
 	a.GaveUp = err != nil && !errors.Is(err, warlock.ErrNotAcquired)
 	ended := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 	outcome := errors.Is(err, warlock.ErrNotAcquired) || errors.Is(err, warlock.ErrUnavailable)
-	a.TimedUp = a.Bounded && outcome && !ended && a.process.habit != retries
+	a.TimedOut = a.Bounded && outcome && !ended && a.process.profile != retries
 	durable := a.process.plan.Durable && errors.Is(err, warlock.ErrNotDurable)
-	expected := c.way == tries || ended || a.TimedUp || durable
-	if !expected && a.process.habit != retries {
-		a.NoteProblem("the call failed: %v", err)
+	expected := c.method == tryLock || ended || a.TimedOut || durable
+	if !expected && a.process.profile != retries {
+		a.RecordProblem("the call failed: %v", err)
 	}
-	a.tell("has not got the lock: %v", err)
-	a.note()
+	a.logf("did not get the lock: %v", err)
+	a.record()
 }
 
-// granted notes what was granted. It does not ask the lease of a writer for its
-// ID: then the process would no longer hand the lease on.
+// granted records the grant. It avoids calling ID on a writer's lease, because
+// that would disable local hand-offs of the lease.
 func (a *attempt) granted(held drive.Lease) {
 	p := a.process
-	if !a.NoteGrant(p.now(), held) {
-		a.note()
+	if !a.RecordGrant(p.now(), held) {
+		a.record()
 		return
 	}
 	if a.Read || a.Limit > 0 || a.Single {
@@ -290,8 +288,8 @@ func (a *attempt) granted(held drive.Lease) {
 	}
 	p.setHolder(a.Key, a.ID)
 	a.checkLease()
-	a.tell("has the lock, token %d, ID %s", a.Token, a.ID)
-	a.note()
+	a.logf("has the lock, token %d, ID %s", a.Token, a.ID)
+	a.record()
 }
 
 func (w *world) setHolder(key int, id string) {
@@ -300,9 +298,9 @@ func (w *world) setHolder(key int, id string) {
 	w.holders[key] = id
 }
 
-// checkLease reports whether the lease is held, and notes it. A process that is
-// paused notes nothing: its clock stands still, so it would count as a belief at
-// a later time.
+// checkLease records and reports whether the lease is still held. A paused
+// process records no successful check: its clock is stopped, so it would appear
+// to trust the lease too late.
 func (a *attempt) checkLease() bool {
 	if a.Held == nil {
 		return false
@@ -312,13 +310,13 @@ func (a *attempt) checkLease() bool {
 	ctx := a.Held.Context()
 	if ctx.Err() == nil {
 		if !p.isPaused() {
-			a.Checked = judge.LeaseCheck{At: at, Read: at, Deadline: deadline}
-			p.noteShortfalls(a.Op)
+			a.Checked = checker.LeaseCheck{At: at, Read: at, Deadline: deadline}
+			p.recordShortfalls(a.Op)
 		}
 		return true
 	}
-	if a.NoteLoss(at) {
-		a.tell("has lost its lease: %v", context.Cause(ctx))
+	if a.RecordLoss(at) {
+		a.logf("has lost its lease: %v", context.Cause(ctx))
 	}
 	return false
 }
@@ -326,7 +324,7 @@ func (a *attempt) checkLease() bool {
 // hold holds the lock for the chosen time.
 func (a *attempt) hold(c choices) {
 	p := a.process
-	c.hold = p.untilRush(c.hold)
+	c.hold = p.untilBurst(c.hold)
 	every := max(p.plan.TTL/50, c.hold/20)
 	for left := c.hold; left > 0 && a.checkLease(); left -= every {
 		if c.extend > 0 && left <= c.extendAt {
@@ -336,19 +334,18 @@ func (a *attempt) hold(c choices) {
 		if !p.sleep(min(left, every)) {
 			return
 		}
-		a.note()
+		a.record()
 	}
 }
 
-// extend extends the lease.
 func (a *attempt) extend(by time.Duration) {
 	ctx, cancel := context.WithTimeout(a.process.ctx, a.process.plan.TTL)
 	defer cancel()
 	err := a.Held.Extend(ctx, by)
-	a.tell("extends its lease by %v: %v", by, err)
+	a.logf("extends its lease by %v: %v", by, err)
 }
 
-// unlock unlocks, and notes the outcome.
+// unlock unlocks and records the outcome.
 func (a *attempt) unlock(c choices) {
 	if a.process.dead.Load() {
 		return
@@ -357,24 +354,24 @@ func (a *attempt) unlock(c choices) {
 	number := context.WithValue(context.Background(), opNumber{}, a.Number)
 	ctx, cancel := context.WithCancel(number)
 	defer cancel()
-	if c.cancelled {
+	if c.canceled {
 		cancel()
 	}
 	a.UnlockCalled = a.process.now()
-	a.tell("unlocks")
-	a.note()
-	err := a.Face.UnlockContext(ctx)
+	a.logf("unlocks")
+	a.record()
+	err := a.Locker.UnlockContext(ctx)
 	a.unlocked(err)
 }
 
-// unlocked notes that an unlock has returned.
+// unlocked records the result of an unlock.
 func (a *attempt) unlocked(err error) {
-	a.NoteUnlock(a.process.now(), err)
-	a.tell("has unlocked: %v", err)
-	a.note()
+	a.RecordUnlock(a.process.now(), err)
+	a.logf("has unlocked: %v", err)
+	a.record()
 }
 
-// releaseByID releases the last holder of a key by its ID, whether or not it still holds.
+// releaseByID releases a key's last holder by ID, whether or not it still holds.
 func (p *process) releaseByID(key int) {
 	p.world.mu.Lock()
 	id := p.holders[key]
@@ -382,8 +379,8 @@ func (p *process) releaseByID(key int) {
 	if id == "" {
 		return
 	}
-	f := &judge.Fault{
-		Name: "release by ID", Start: p.now(), End: p.now(), Key: key, Effects: judge.MayLoseData,
+	f := &checker.Fault{
+		Name: "release by ID", Start: p.now(), End: p.now(), Key: key, Effects: checker.MayLoseData,
 	}
 	p.addFault(f)
 	ctx, cancel := context.WithTimeout(p.ctx, p.plan.TTL/2)
@@ -392,8 +389,8 @@ func (p *process) releaseByID(key int) {
 	p.world.mu.Lock()
 	f.End = p.now()
 	if err != nil && !errors.Is(err, warlock.ErrNotHeld) {
-		f.End = f.End.Add(longestStray + time.Second) // it may yet be carried out
+		f.End = f.End.Add(maxLateness + time.Second) // it may still run late
 	}
 	p.world.mu.Unlock()
-	p.tell(p, p.keys[key], "releases %s: %v", id, err)
+	p.logf(p, p.keys[key], "releases %s: %v", id, err)
 }

@@ -10,32 +10,32 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// A link is a connection from a process to a server. The scheduler carries what
-// is written to it, in frames. Chance, which depends only on the seed and on the
-// link's number, decides the fate of each frame.
+// A link is a connection from a process to a server. The scheduler delivers each
+// write as a frame. A random source that depends only on the seed and the link's
+// number decides each frame's fate.
 type link struct {
 	*world
 	process        *process
 	server         *server
 	site           int
 	name           string
-	client, remote *bubble.Conn // the ends
+	client, remote *bubble.Conn // the two ends
 
-	mu        sync.Mutex // guards the following
-	chance    *rand.Rand
-	last      [2]time.Time // by direction: when the last frame arrives
-	swallowed bool         // nothing arrives any more, and nobody learns of it
-	cut       bool         // both ends know that the link is broken
-	noReply   bool         // the next reply is lost, and the link breaks
-	greeted   [2]bool      // by direction: the frame of the greeting has passed
-	listens   bool         // the process hears messages by it
+	mu            sync.Mutex // guards the fields below
+	rng           *rand.Rand
+	last          [2]time.Time // arrival time of the last frame, by direction
+	blackholed    bool         // frames are silently dropped
+	cut           bool         // both ends know that the link is broken
+	noReply       bool         // the next reply is lost, and the link breaks
+	handshakeDone [2]bool      // the handshake frame has passed, by direction
+	subscribed    bool         // the process receives notifications on this link
 }
 
-// A direction is a way of a link.
+// A direction is one of a link's two directions.
 type direction int
 
 const (
@@ -45,32 +45,33 @@ const (
 
 func (d direction) String() string { return [...]string{"->", "<-"}[d] }
 
-// dial connects a process to the server of a site. It takes no time, and nor does
-// the greeting: a subscription of go-redis holds a mutex meanwhile, and a
-// goroutine that waits for a mutex keeps the bubble's time from passing.
+// dial connects a process to a site's server. Neither it nor the handshake takes
+// any time, because a go-redis subscription holds a mutex meanwhile, and time in
+// a bubble does not advance while a goroutine waits for a mutex.
 func (p *process) dial(site int) (net.Conn, error) {
 	number := p.dials.Add(1)
-	chance := p.chance(uint64(p.number), uint64(number), 1)
+	rng := p.newRand(uint64(p.number), uint64(number), 1)
 	s := p.serverOf(site)
-	w := p.weatherAt(p.slot, site)
-	if p.dead.Load() || s.down.Load() || w != nil && w.parted {
+	w := p.linkFaultAt(p.slot, site)
+	if p.dead.Load() || s.down.Load() || w != nil && w.partitioned {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}
 	l := &link{
-		world: p.world, process: p, server: s, site: site, chance: chance,
+		world: p.world, process: p, server: s, site: site, rng: rng,
 		name: fmt.Sprintf("%d.%d", p.number, number),
 	}
 	l.client, l.remote = bubble.NewConn(end{l, up}), bubble.NewConn(end{l, down})
 	p.addLink(l)
 	s.redis.Serve(l.remote)
-	l.tell(p, "", "dials %s: link %s", s.name, l.name)
-	return &lateConn{l.client, time.Duration(p.number)*time.Microsecond + time.Duration(number)}, nil
+	l.logf(p, "", "dials %s: link %s", s.name, l.name)
+	return &lateConn{
+		l.client, time.Duration(p.number)*time.Microsecond + time.Duration(number),
+	}, nil
 }
 
-// A lateConn is a connection whose deadlines are some nanoseconds late, each
-// connection's by others. Of two timers of one instant, either may fire first:
-// two requests that were sent together, or a request and its context, would time
-// out in any order.
+// A lateConn delays its deadlines by a tiny amount unique to the connection.
+// Simultaneous timers fire in any order, so two requests sent together, or a
+// request and its context, would otherwise time out nondeterministically.
 type lateConn struct {
 	*bubble.Conn
 	late time.Duration
@@ -85,14 +86,13 @@ func (c *lateConn) SetReadDeadline(t time.Time) error {
 
 func (c *lateConn) SetDeadline(t time.Time) error { return c.SetReadDeadline(t) }
 
-// An end is the carrier of one end of a link.
+// An end carries the frames written to one end of a link.
 type end struct {
 	*link
 	direction direction
 }
 
-// Closed breaks the link for the other end, when all that was written before
-// has arrived.
+// Closed closes the other end once all earlier frames have arrived.
 func (e end) Closed() {
 	if e.direction == down {
 		e.server.record(linkEnded, e.name, nil)
@@ -101,19 +101,19 @@ func (e end) Closed() {
 	at := later(e.last[e.direction], time.Now().Add(e.latencyLocked(nil)))
 	e.last[e.direction] = at
 	if e.direction == up {
-		e.setListensLocked(false)
+		e.setSubscribedLocked(false)
 	}
-	swallowed := e.swallowed
+	blackholed := e.blackholed
 	e.mu.Unlock()
-	if swallowed && e.direction == down {
+	if blackholed && e.direction == down {
 		return
 	}
 	e.scheduler.at(at, func() { e.endOther() })
 }
 
-// endOther ends the other end. A server that is frozen learns of it when it goes on.
+// endOther closes the other end. A frozen server finds out when it thaws.
 func (e end) endOther() {
-	if e.direction == down || !e.server.hold(e.endOther) {
+	if e.direction == down || !e.server.deferIfFrozen(e.endOther) {
 		e.otherEnd().End(io.EOF)
 	}
 }
@@ -133,39 +133,39 @@ func later(a, b time.Time) time.Time {
 	return a.Add(1)
 }
 
-// Carry decides the fate of a frame, and plans its arrival.
+// Carry decides a frame's fate and schedules its arrival.
 func (e end) Carry(p []byte) {
 	if e.direction == down {
 		p = asRedis7(p)
-		e.server.record(answered, e.name, p)
+		e.server.record(replied, e.name, p)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.swallowed || e.cut {
+	if e.blackholed || e.cut {
 		return
 	}
-	if !e.greeted[e.direction] {
-		e.greetLocked(p)
+	if !e.handshakeDone[e.direction] {
+		e.handshakeLocked(p)
 		return
 	}
-	if e.direction == up && e.process.hold(func() { e.Carry(p) }) {
-		return // a goroutine that a timer of the client woke in a pause
+	if e.direction == up && e.process.deferIfPaused(func() { e.Carry(p) }) {
+		return // a client timer woke a goroutine during the pause
 	}
-	w := e.weatherAt(e.process.slot, e.site)
+	w := e.linkFaultAt(e.process.slot, e.site)
 	f := e.fateLocked(w, p)
 	if f != fine {
-		e.countMishap(f)
-		e.tell(e.process, "", "link %s %v: %s", e.name, e.direction, f)
+		e.countFrameFault(f)
+		e.logf(e.process, "", "link %s %v: %s", e.name, e.direction, f)
 	}
 	switch f {
 	case lost: // and so is what follows, until the link breaks
-		e.swallowed = true
+		e.blackholed = true
 	case dropped:
 	case cutBefore:
 		e.cutBeforeLocked()
-	case stray:
-		e.sendLocked(w, time.Now().Add(time.Duration(e.chance.Int64N(int64(longestStray)))), p)
-		e.breakClientLocked(longestStray + time.Second)
+	case arrivesLate:
+		e.sendLocked(w, time.Now().Add(time.Duration(e.rng.Int64N(int64(maxLateness)))), p)
+		e.breakClientLocked(maxLateness + time.Second)
 	default:
 		e.noReply = e.noReply || f == replyLost
 		at := later(e.last[e.direction], time.Now().Add(e.latencyLocked(w)))
@@ -174,31 +174,30 @@ func (e end) Carry(p []byte) {
 	}
 }
 
-// greetLocked lets the frame of a greeting arrive at once.
-func (e end) greetLocked(p []byte) {
-	e.greeted[e.direction] = true
+// handshakeLocked delivers a handshake frame immediately.
+func (e end) handshakeLocked(p []byte) {
+	e.handshakeDone[e.direction] = true
 	if e.direction == up {
 		e.server.record(requested, e.name, p)
 	}
 	e.otherEnd().Deliver(p)
 }
 
-// sendLocked lets a frame arrive at a time.
-func (e end) sendLocked(w *weather, at time.Time, p []byte) {
+// sendLocked schedules a frame to arrive at the given time.
+func (e end) sendLocked(w *linkFault, at time.Time, p []byte) {
 	if w != nil {
 		w.lastsUntil(at)
 	}
 	e.scheduler.at(at, func() { e.arrive(e.direction, p) })
 }
 
-// asRedis7 returns an error that a script raised as Redis 7 tells it: with its
-// code in front. miniredis wraps the error. It does not wrap an error that a
-// script returned.
+// asRedis7 rewrites an error raised inside a script as Redis 7 reports it, with the
+// error code first. miniredis wraps such errors, but not those that a script returns.
 func asRedis7(p []byte) []byte {
 	if len(p) == 0 || p[0] != '-' {
 		return p
 	}
-	for _, m := range []mood{readOnly, outOfRoom} {
+	for _, m := range []mode{readOnly, outOfMemory} {
 		if bytes.Index(p, []byte(m)) > 1 {
 			return []byte("-" + string(m) + " script: 0123, on @user_script:1.\r\n")
 		}
@@ -206,83 +205,83 @@ func asRedis7(p []byte) []byte {
 	return p
 }
 
-// arrive lets a frame arrive. A process that is paused takes it in when it goes
-// on.
+// arrive delivers a frame. A paused receiver gets it when it resumes.
 func (l *link) arrive(d direction, p []byte) {
 	if d == up {
-		if !l.server.hold(func() { l.arrive(d, p) }) {
+		if !l.server.deferIfFrozen(func() { l.arrive(d, p) }) {
 			l.server.receive(l, p)
 		}
 		return
 	}
-	if l.process.hold(func() { l.arrive(d, p) }) {
+	if l.process.deferIfPaused(func() { l.arrive(d, p) }) {
 		return
 	}
 	if isPush(p) {
 		l.mu.Lock()
-		l.setListensLocked(!l.cut)
+		l.setSubscribedLocked(!l.cut)
 		l.mu.Unlock()
 	}
 	l.hash(l.name, p)
-	l.tellFrame(l, d, p)
+	l.logFrame(l, d, p)
 	l.client.Deliver(p)
 }
 
 // cutLocked breaks the link for both ends.
 func (l *link) cutLocked() {
-	l.noteBreakLocked()
+	l.recordDisconnectLocked()
 	l.cut = true
 	l.client.End(errReset)
 	l.remote.End(io.EOF)
 }
 
-// breakClientLocked breaks the link for the client. The server learns of it after
-// d, when it has read what is on the way.
+// breakClientLocked breaks the link for the client. The server finds out after d,
+// once it has read the frames in flight.
 func (l *link) breakClientLocked(d time.Duration) {
-	l.noteBreakLocked()
+	l.recordDisconnectLocked()
 	l.cut = true
 	l.client.End(errReset)
 	l.scheduler.after(d, func() { l.remote.End(io.EOF) })
 }
 
-// setListensLocked notes whether the process hears messages by the link.
-func (l *link) setListensLocked(listens bool) {
-	if l.listens == listens {
+// setSubscribedLocked records whether the process receives notifications on the link.
+func (l *link) setSubscribedLocked(subscribed bool) {
+	if l.subscribed == subscribed {
 		return
 	}
-	l.listens = listens
+	l.subscribed = subscribed
 	l.process.mu.Lock()
 	defer l.process.mu.Unlock()
-	if listens {
-		l.process.heard[l.site]++
+	if subscribed {
+		l.process.subscriptions[l.site]++
 	} else {
-		l.process.heard[l.site]--
+		l.process.subscriptions[l.site]--
 	}
 }
 
-// noteBreakLocked notes that the process hears no messages any more, if it heard
-// them by this link. Of a quorum, it must hear a majority of the servers.
-func (l *link) noteBreakLocked() {
-	if !l.listens || l.cut || l.process.dead.Load() {
+// recordDisconnectLocked records a disconnect if the link carried the process's
+// notifications. In a quorum, it does so only when the process loses its majority
+// of subscriptions.
+func (l *link) recordDisconnectLocked() {
+	if !l.subscribed || l.cut || l.process.dead.Load() {
 		return
 	}
-	l.setListensLocked(false)
-	if l.plan.Quorum && l.process.heardSites() != l.plan.minority() {
+	l.setSubscribedLocked(false)
+	if l.plan.Quorum && l.process.subscribedSites() != l.plan.minority() {
 		return
 	}
 	l.world.mu.Lock()
 	defer l.world.mu.Unlock()
 	for key := range l.keys {
 		if l.siteOf(key) == l.site {
-			l.world.breaks = append(l.world.breaks, judge.Break{
+			l.world.disconnects = append(l.world.disconnects, checker.Disconnect{
 				Process: l.process.number, Key: key, At: l.now(),
 			})
 		}
 	}
 }
 
-// cutBeforeLocked breaks the link before a frame arrives. If that is a reply, the
-// server carries out the rest of the frame that it has read.
+// cutBeforeLocked breaks the link before a frame arrives. If the frame is a
+// reply, the server still executes the rest of what it has read.
 func (e end) cutBeforeLocked() {
 	if e.direction == down {
 		e.breakClientLocked(1)
@@ -291,8 +290,8 @@ func (e end) cutBeforeLocked() {
 	}
 }
 
-// breaks breaks the link for both ends.
-func (l *link) breaks() {
+// disconnect breaks the link for both ends.
+func (l *link) disconnect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cutLocked()
@@ -300,31 +299,31 @@ func (l *link) breaks() {
 
 var errReset = &net.OpError{Op: "read", Err: syscall.ECONNRESET}
 
-// A fate is what becomes of a frame.
+// A fate is what happens to a frame.
 type fate int
 
 const (
-	fine      fate = iota
-	lost           // it is lost, and so are all later frames of the link
-	dropped        // a message of a subscription is lost
-	cutBefore      // the link breaks, and the frame is lost
-	replyLost      // it arrives; its reply is lost, and the link breaks
-	stray          // the link breaks, and the frame arrives nevertheless, later
-	fates
+	fine        fate = iota
+	lost             // it is lost, and so are all later frames of the link
+	dropped          // a pub/sub message is lost
+	cutBefore        // the link breaks, and the frame is lost
+	replyLost        // it arrives; its reply is lost, and the link breaks
+	arrivesLate      // the link breaks, but the frame still arrives later
+	numFates
 )
 
 func (f fate) String() string {
 	return [...]string{
-		"fine", "lost", "message lost", "cut", "reply lost", "stray",
+		"fine", "lost", "message lost", "cut", "reply lost", "late",
 	}[f]
 }
 
-// longestStray is how much later a stray arrives at most.
-const longestStray = 3 * time.Second
+// maxLateness bounds the delay of a frame whose fate is arrivesLate.
+const maxLateness = 3 * time.Second
 
 // fateLocked draws the fate of a frame.
-func (e end) fateLocked(w *weather, p []byte) fate {
-	x := e.chance.Float64()
+func (e end) fateLocked(w *linkFault, p []byte) fate {
+	x := e.rng.Float64()
 	if e.direction == down && e.noReply && !isPush(p) {
 		e.noReply = false
 		return cutBefore
@@ -332,32 +331,32 @@ func (e end) fateLocked(w *weather, p []byte) fate {
 	switch {
 	case w == nil:
 		return fine
-	case w.parted:
+	case w.partitioned:
 		return lost
 	case isPush(p):
-		if x < w.deaf {
+		if x < w.dropsPushes {
 			return dropped
 		}
 		return fine
 	case x >= w.lossy:
 		return fine
 	case e.direction == down:
-		return [...]fate{lost, cutBefore}[e.chance.IntN(2)]
+		return [...]fate{lost, cutBefore}[e.rng.IntN(2)]
 	}
-	return [...]fate{lost, cutBefore, replyLost, replyLost, stray, stray}[e.chance.IntN(6)]
+	return [...]fate{lost, cutBefore, replyLost, replyLost, arrivesLate, arrivesLate}[e.rng.IntN(6)]
 }
 
-// isPush reports whether a frame begins with a message of a subscription.
+// isPush reports whether a frame begins with a pub/sub message.
 func isPush(p []byte) bool {
 	const message = ">3\r\n$7\r\nmessage"
 	return len(p) > len(message) && string(p[:len(message)]) == message
 }
 
-// latencyLocked returns how long a frame is on its way.
-func (l *link) latencyLocked(w *weather) time.Duration {
-	d := 50*time.Microsecond + time.Duration(l.chance.Int64N(int64(200*time.Microsecond)))
-	if w != nil && w.slow > 0 && l.chance.IntN(2) == 0 {
-		d += time.Duration(l.chance.Int64N(int64(w.slow)))
+// latencyLocked draws a frame's transit time.
+func (l *link) latencyLocked(w *linkFault) time.Duration {
+	d := 50*time.Microsecond + time.Duration(l.rng.Int64N(int64(200*time.Microsecond)))
+	if w != nil && w.slow > 0 && l.rng.IntN(2) == 0 {
+		d += time.Duration(l.rng.Int64N(int64(w.slow)))
 	}
 	return d + l.plan.distance(l.process.slot, l.site)
 }

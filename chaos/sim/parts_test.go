@@ -6,11 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// A call that queues a waiter behind several, and drops none that is dead, is a
-// problem. A call that drops one is none, and nor is one that does not queue.
+// A call that joins a long queue without pruning a dead waiter is a problem. A
+// call that prunes one, or does not queue, is not.
 func TestWatchQueues(t *testing.T) {
 	for name, c := range map[string]struct {
 		queues, drops bool
@@ -26,18 +26,18 @@ func TestWatchQueues(t *testing.T) {
 				s := w.newServer(0)
 				defer s.redis.Close()
 				keys := []string{"lock", "fence", "queue", "waiters", "readers", "deadlines"}
-				call := []script{{keys, "of the waiter", 1}}
+				call := []script{{keys, "waiter", 1}}
 				for i := range fewWaiters {
 					_, _ = s.redis.Mini.ZAdd("queue", float64(i), strconv.Itoa(i))
 				}
-				_, _ = s.redis.Mini.ZAdd("deadlines", float64(s.now().UnixMilli()-1), "of the dead")
+				_, _ = s.redis.Mini.ZAdd("deadlines", float64(s.now().UnixMilli()-1), "dead")
 				s.watchQueues(call)
 				if c.queues {
 					record := strconv.FormatInt(s.now().UnixMicro(), 10) + " 1000 1 0 1 w"
-					s.redis.Mini.HSet("waiters", "of the waiter", record)
+					s.redis.Mini.HSet("waiters", "waiter", record)
 				}
 				if c.drops {
-					_, _ = s.redis.Mini.ZRem("deadlines", "of the dead")
+					_, _ = s.redis.Mini.ZRem("deadlines", "dead")
 				}
 				time.Sleep(time.Second)
 				s.watchQueues(call)
@@ -49,42 +49,44 @@ func TestWatchQueues(t *testing.T) {
 	}
 }
 
-// A failover excuses what was lost from a replica's longest lag before it. An
-// address that moves loses nothing.
-func TestFailoverExcusesFromItsLagBeforeOn(t *testing.T) {
+// A failover exempts data loss from the longest replica lag before it. An address
+// move loses nothing.
+func TestFailoverExemptionCoversLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(&Plan{TTL: time.Second, Sites: 1, Replicas: true, Lag: 300 * time.Millisecond})
+		w := newWorld(&Plan{TTL: time.Second, Sites: 1, Replicas: true,
+			Lag: 300 * time.Millisecond})
 		defer w.close()
 		began := w.now()
-		for _, f := range w.recordOfSite(Fault{Kind: Promote}) {
-			if f.Start != began.Add(-300*time.Millisecond) || f.Effects&judge.MayLoseData == 0 {
-				t.Errorf("a failover excuses from %v on, by %b", f.Start.Since(began), f.Effects)
+		for _, f := range w.recordSiteFault(Fault{Kind: Promote}) {
+			if f.Start != began.Add(-300*time.Millisecond) || f.Effects&checker.MayLoseData == 0 {
+				t.Errorf("a failover starts at %v with effects %b", f.Start.Since(began), f.Effects)
 			}
 		}
-		for _, f := range w.recordOfSite(Fault{Kind: Move}) {
-			if f.Start != began || f.Effects&judge.MayLoseData != 0 {
-				t.Errorf("a move excuses from %v on, by %b", f.Start.Since(began), f.Effects)
+		for _, f := range w.recordSiteFault(Fault{Kind: Move}) {
+			if f.Start != began || f.Effects&checker.MayLoseData != 0 {
+				t.Errorf("a move starts at %v with effects %b", f.Start.Since(began), f.Effects)
 			}
 		}
 	})
 }
 
-// A server's clock that is set back lets the dead hold for longer, and for longer yet
-// if it is set back again. The fault lasts as much longer.
-func TestClockThatIsSetBackExcusesForAsLong(t *testing.T) {
+// Setting a server's clock back prolongs dead holders' leases, cumulatively. The
+// recorded fault lasts that much longer.
+func TestClockSetBackExtendsExemption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(&Plan{TTL: time.Second, Sites: 1})
 		defer w.close()
 		for _, c := range []struct{ to, back time.Duration }{
-			{time.Minute, 0}, {20 * time.Second, 40 * time.Second}, {-time.Second, 61 * time.Second},
+			{time.Minute, 0}, {20 * time.Second, 40 * time.Second},
+			{-time.Second, 61 * time.Second},
 		} {
 			w.faults = nil
-			w.happensToSite(Fault{Kind: Jump, By: c.to})
+			w.injectIntoSite(Fault{Kind: Jump, By: c.to})
 			var longest time.Duration
 			for _, f := range w.faults {
 				longest = max(longest, f.End.Since(w.now().Add(time.Second)))
-				if f.Effects&judge.MayLoseData != 0 && f.End > w.now().Add(time.Second) {
-					t.Error("it may lose data for longer")
+				if f.Effects&checker.MayLoseData != 0 && f.End > w.now().Add(time.Second) {
+					t.Error("the data loss exemption lasts too long")
 				}
 			}
 			if want := max(0, c.back-time.Second); longest != want {
@@ -94,26 +96,25 @@ func TestClockThatIsSetBackExcusesForAsLong(t *testing.T) {
 	})
 }
 
-// Seeds whose calls no judge knows an order of do not fail a search, unless they
-// are many.
+// Undecided seeds fail a search only if there are many.
 func TestUndecidedSeeds(t *testing.T) {
-	undecided := judge.Violation{Judge: judge.Undecided}
-	total := &Totals{Faults: make(map[string]int), Mishaps: make(map[string]int)}
+	undecided := checker.Violation{Checker: checker.Undecided}
+	total := &Totals{Faults: make(map[string]int), FrameFaults: make(map[string]int)}
 	for seed := range uint64(100) {
 		total.add(&Result{Seed: seed})
 	}
 	for seed := range uint64(2) {
-		total.add(&Result{Seed: 100 + seed, Violations: []judge.Violation{undecided}})
+		total.add(&Result{Seed: 100 + seed, Violations: []checker.Violation{undecided}})
 	}
 	if err := total.Err(); err != nil {
 		t.Errorf("2 of 102 seeds are undecided: %v", err)
 	}
-	total.add(&Result{Seed: 200, Violations: []judge.Violation{undecided}})
+	total.add(&Result{Seed: 200, Violations: []checker.Violation{undecided}})
 	if err := total.Err(); err == nil {
 		t.Error("3 of 103 seeds are undecided, and the search has not failed")
 	}
-	found := []judge.Violation{undecided, {Judge: "overlap"}}
-	total = &Totals{Faults: make(map[string]int), Mishaps: make(map[string]int)}
+	found := []checker.Violation{undecided, {Checker: "overlap"}}
+	total = &Totals{Faults: make(map[string]int), FrameFaults: make(map[string]int)}
 	total.add(&Result{Violations: found})
 	if total.Err() == nil || len(total.Failed) != 1 || len(total.Undecided) != 0 {
 		t.Error("a seed with a violation does not fail the search")

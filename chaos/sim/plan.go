@@ -6,46 +6,46 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// A Plan is what a seed stands for: who does what, and what goes wrong. A plan
-// can be made smaller and run again.
+// A Plan is the workload and faults generated from a seed. It can be shrunk and
+// run again.
 type Plan struct {
 	Seed       uint64
 	TTL        time.Duration
-	Keys       int // that are used
-	FirstKey   int // of them
+	Keys       int // number of keys in use
+	FirstKey   int // index of the first key in use
 	Processes  int
-	Goroutines int           // of each process
-	Ops        int           // of each goroutine
+	Goroutines int           // per process
+	Ops        int           // per goroutine
 	Hold       time.Duration // the longest hold
-	Reads      float64       // the share of holds that read
-	Releases   float64       // the share of ops that first release the last holder by its ID
-	Pause      time.Duration // the longest time from an op to the next
-	Extends    float64       // the share of holds whose lease is extended
-	Retention  time.Duration // for which two of three processes retain locks; 0: none does
-	Beat       time.Duration // goroutines lock at multiples of it, all at once; 0: at any time
-	MinHold    time.Duration // with which every other process locks; 0: none does
-	MaxWait    time.Duration // with which the other processes lock; 0: none does
+	Reads      float64       // fraction of holds that read
+	Releases   float64       // fraction of ops that first release the last holder by ID
+	Pause      time.Duration // longest pause between ops
+	Extends    float64       // fraction of holds that extend their lease
+	Retention  time.Duration // WithRetention for two processes in three, or 0
+	Beat       time.Duration // if not 0, all goroutines lock at multiples of it
+	MinHold    time.Duration // WithMinHold for even-numbered processes, or 0
+	MaxWait    time.Duration // WithMaxWait for odd-numbered processes, or 0
 	Observed   bool          // all processes have an Observer
 	Sites      int           // independent servers; keys are spread over them
-	Quorum     bool          // the sites are the servers of one quorum, and have all keys
-	RunIDs     bool          // its servers tell their run IDs, as Redis does and miniredis does not
-	Persistent bool          // all processes have QuorumPersistent
+	Quorum     bool          // the sites form one quorum, and each has all keys
+	RunIDs     bool          // servers report run IDs, like Redis but unlike miniredis
+	Persistent bool          // all processes use QuorumPersistent
 	Replicas   bool          // each site has a replica
-	Durable    bool          // all processes have WithReplicas
-	Lag        time.Duration // the longest lag of a replica
-	Limits     []int         // of the semaphores of processes, by number, in turn; nil: there are none
-	Beside     bool          // every third process has its usual locks beside the semaphores
+	Durable    bool          // all processes use WithReplicas
+	Lag        time.Duration // longest replica lag
+	Limits     []int         // semaphore limits, assigned to processes in turn, or nil
+	MixedLocks bool          // every third process uses the usual locks, not semaphores
 	NewLimits  bool          // processes change the limits of their semaphores
 	Acquire    bool          // about half of the processes use Acquire and TryAcquire
 	Faults     []Fault
 
-	// Of a quorum whose servers are at unequal distances.
-	Distances []time.Duration // by site: the additional one-way delay of its links; nil: none
-	Regions   bool            // processes are in different regions: Distances rotates by the slot
-	Rush      time.Duration   // ops begin and unlock just after multiples of it; 0: at any time
+	// For a quorum whose servers have unequal latencies.
+	Distances []time.Duration // extra one-way delay by site, or nil
+	Regions   bool            // Distances is rotated by slot, as if in different regions
+	Burst     time.Duration   // if not 0, ops begin and unlock just after its multiples
 }
 
 func (p *Plan) String() string {
@@ -80,7 +80,7 @@ func (p *Plan) String() string {
 		s += fmt.Sprintf(" with replicas that lag by up to %v", p.Lag)
 	}
 	if p.Durable {
-		s += ", which each lock needs"
+		s += ", required by each lock"
 	}
 	s += p.semaphores()
 	if p.Acquire {
@@ -92,17 +92,17 @@ func (p *Plan) String() string {
 	return s
 }
 
-// A Fault is something that goes wrong.
+// A Fault is a planned fault.
 type Fault struct {
 	Kind Kind
-	At   time.Duration // from the beginning
+	At   time.Duration // time from the start of the run
 	For  time.Duration // how long it lasts
-	Slot int           // of the process that it hits; AllSlots: all
-	// Others says that the process in Slot is spared, and all others are hit.
+	Slot int           // slot of the affected process, or AllSlots
+	// Others inverts Slot: all processes except that one are affected.
 	Others bool
-	Site   int           // of the server that it hits
-	AtSite bool          // of links: it hits only those to the server of Site
-	By     time.Duration // how far a clock, or a copy, then is ahead of the right time, or behind it
+	Site   int           // site of the affected server
+	AtSite bool          // a link fault affects only the links to Site
+	By     time.Duration // clock offset for Jump; minus the snapshot's age for Revert
 }
 
 // AllSlots stands for all processes.
@@ -122,7 +122,7 @@ func (f Fault) String() string {
 	case kinds[f.Kind].hits == oneProcess && f.Slot == AllSlots:
 		return s + ", all processes"
 	case f.Others:
-		return s + fmt.Sprintf(", all processes but that in slot %d", f.Slot)
+		return s + fmt.Sprintf(", all processes except slot %d", f.Slot)
 	case kinds[f.Kind].hits == oneProcess:
 		return s + fmt.Sprintf(", process in slot %d", f.Slot)
 	}
@@ -133,26 +133,26 @@ func (f Fault) String() string {
 type Kind int
 
 const (
-	Crash     Kind = iota // the process dies, and a new one starts in its slot
-	Pause                 // the process does nothing for a while
-	Lossy                 // frames are lost, links break, frames arrive as strays
-	Slow                  // frames are late
-	Deaf                  // messages of subscriptions are lost
-	Cut                   // all links break
-	Restart               // the server restarts with its data
-	Forget                // the server restarts without its data
-	Flush                 // the server forgets its scripts
-	ReadOnly              // the server refuses to write, as a replica does
-	Loading               // the server loads its data
-	OutOfRoom             // the server has no memory left
-	Jump                  // the server's clock jumps
-	Promote               // the replica becomes the master, and the master its replica
-	Move                  // the same, while old links go on to the old master
-	Freeze                // the server does nothing for a while; links stay
-	Part                  // nothing arrives at the server, or from it, by the links
-	Revert                // the server restarts with an older copy of its data
-	Hide                  // scripts may not use INFO from now on
-	kindsOfFaults
+	Crash             Kind = iota // the process dies, and a new one starts in its slot
+	Pause                         // the process is paused
+	Lossy                         // frames are lost or arrive late, and links break
+	Slow                          // frames are late
+	DropNotifications             // pub/sub messages are lost
+	Cut                           // all links break
+	Restart                       // the server restarts with its data
+	RestartEmpty                  // the server restarts without its data
+	Flush                         // the server flushes its script cache
+	ReadOnly                      // the server rejects writes, like a replica
+	Loading                       // the server replies LOADING
+	OutOfMemory                   // the server is out of memory
+	Jump                          // the server's clock jumps
+	Promote                       // the replica and the master swap roles
+	Move                          // like Promote, but existing links stay on the old master
+	Freeze                        // the server is paused; links stay open
+	Partition                     // the links to the server drop all traffic
+	Revert                        // the server restarts from an old snapshot
+	HideRunID                     // scripts may not use INFO from now on
+	numKinds
 )
 
 // A target is what a kind of fault hits.
@@ -163,40 +163,40 @@ const (
 	oneSite
 )
 
-// kinds describes the kinds. Links are where a lock's belief, its wake-ups and
-// its repetitions meet, so they get most of the faults.
-var kinds = [kindsOfFaults]struct {
+// kinds describes each Kind. Links get most of the faults, because they affect
+// lease deadlines, notifications and retries all at once.
+var kinds = [numKinds]struct {
 	name    string
 	hits    target
 	weight  int
-	longest time.Duration // it lasts at most so long
-	effects judge.Effects
+	longest time.Duration // longest duration
+	effects checker.Effects
 }{
-	Crash:     {"crash", oneProcess, 4, 0, judge.StopsProcess | judge.KillsProcess},
-	Pause:     {"pause", oneProcess, 4, 3 * time.Second, judge.StopsProcess},
-	Lossy:     {"lossy", oneProcess, 6, 2 * time.Second, judge.DelaysMessages},
-	Slow:      {"slow", oneProcess, 3, 2 * time.Second, judge.DelaysMessages},
-	Deaf:      {"deaf", oneProcess, 3, 3 * time.Second, judge.LosesMessages},
-	Cut:       {"cut", oneProcess, 3, 0, judge.DelaysMessages},
-	Restart:   {"restart", oneSite, 1, 500 * time.Millisecond, judge.DelaysMessages},
-	Forget:    {"restart, empty", oneSite, 2, 500 * time.Millisecond, losesAll},
-	Flush:     {"SCRIPT FLUSH", oneSite, 2, 0, 0},
-	ReadOnly:  {"READONLY", oneSite, 2, time.Second, judge.RefusesWrites},
-	Loading:   {"LOADING", oneSite, 2, time.Second, judge.RefusesWrites},
-	OutOfRoom: {"OOM", oneSite, 2, time.Second, judge.RefusesWrites},
-	Jump:      {"clock jump", oneSite, 2, 0, mayLose},
-	Promote:   {"failover", oneSite, 3, time.Second, mayLose | judge.SplitsServers},
-	Move:      {"address moved", oneSite, 6, time.Second, judge.DelaysMessages},
-	// Only of a quorum:
-	Freeze: {"freeze", oneSite, 0, 2 * time.Second, judge.HitsMinority},
-	Part:   {"partition", oneProcess, 0, 2 * time.Second, judge.HitsMinority},
-	Revert: {"restart, old copy", oneSite, 0, 500 * time.Millisecond, judge.HitsMinority},
-	Hide:   {"no INFO in scripts", oneSite, 0, 0, judge.HitsMinority},
+	Crash:             {"crash", oneProcess, 4, 0, checker.StopsProcess | checker.KillsProcess},
+	Pause:             {"pause", oneProcess, 4, 3 * time.Second, checker.StopsProcess},
+	Lossy:             {"lossy", oneProcess, 6, 2 * time.Second, checker.DelaysMessages},
+	Slow:              {"slow", oneProcess, 3, 2 * time.Second, checker.DelaysMessages},
+	DropNotifications: {"pub/sub loss", oneProcess, 3, 3 * time.Second, checker.LosesMessages},
+	Cut:               {"cut", oneProcess, 3, 0, checker.DelaysMessages},
+	Restart:           {"restart", oneSite, 1, 500 * time.Millisecond, checker.DelaysMessages},
+	RestartEmpty:      {"restart, empty", oneSite, 2, 500 * time.Millisecond, losesAll},
+	Flush:             {"SCRIPT FLUSH", oneSite, 2, 0, 0},
+	ReadOnly:          {"READONLY", oneSite, 2, time.Second, checker.RefusesWrites},
+	Loading:           {"LOADING", oneSite, 2, time.Second, checker.RefusesWrites},
+	OutOfMemory:       {"OOM", oneSite, 2, time.Second, checker.RefusesWrites},
+	Jump:              {"clock jump", oneSite, 2, 0, mayLose},
+	Promote:           {"failover", oneSite, 3, time.Second, mayLose | checker.SplitsServers},
+	Move:              {"address moved", oneSite, 6, time.Second, checker.DelaysMessages},
+	// Quorum only.
+	Freeze:    {"freeze", oneSite, 0, 2 * time.Second, checker.HitsMinority},
+	Partition: {"partition", oneProcess, 0, 2 * time.Second, checker.HitsMinority},
+	Revert:    {"restart, old snapshot", oneSite, 0, 500 * time.Millisecond, checker.HitsMinority},
+	HideRunID: {"no INFO in scripts", oneSite, 0, 0, checker.HitsMinority},
 }
 
 const (
-	mayLose  = judge.DelaysMessages | judge.MayLoseData
-	losesAll = mayLose | judge.LosesData
+	mayLose  = checker.DelaysMessages | checker.MayLoseData
+	losesAll = mayLose | checker.LosesData
 )
 
 func (k Kind) String() string { return kinds[k].name }
@@ -219,15 +219,15 @@ func NewPlan(seed uint64) *Plan {
 		Replicas:   r.IntN(3) == 0,
 		Lag:        time.Millisecond << (2 * r.IntN(6)),
 	}
-	if r.IntN(8) == 0 { // a crowd, whose requests go in batches
-		p.Keys, p.Processes, p.Goroutines = crowdKeys, 2+r.IntN(2), 8
+	if r.IntN(8) == 0 { // enough load for requests to be batched
+		p.Keys, p.Processes, p.Goroutines = batchKeys, 2+r.IntN(2), 8
 	}
 	p.Hold = [...]time.Duration{p.TTL / 20, p.TTL / 5, p.TTL, 2 * p.TTL}[r.IntN(4)]
 	p.Pause = [...]time.Duration{p.TTL / 100, p.TTL / 20, p.TTL}[r.IntN(3)]
 	p.Retention, p.Beat = drawRetention(seed)
 	p.drawOptions()
 	p.drawDurable()
-	if p.Beat > 0 { // so that requests meet at one key, and idle times follow holds
+	if p.Beat > 0 { // so that requests contend for one key, which is idle between holds
 		p.Keys, p.Hold = 1, p.TTL/20
 	}
 	if r.IntN(8) > 0 { // the others run without faults
@@ -240,8 +240,8 @@ func NewPlan(seed uint64) *Plan {
 	return p
 }
 
-// drawRetention draws for how long locks are retained. In half of the runs none
-// is. Where locks are, processes may ask for them at one instant.
+// drawRetention draws the retention time, which is 0 in half of the runs. With
+// retention, it may also draw a beat that makes processes lock simultaneously.
 func drawRetention(seed uint64) (retention, beat time.Duration) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	const ms = time.Millisecond
@@ -252,7 +252,7 @@ func drawRetention(seed uint64) (retention, beat time.Duration) {
 	return retention, beat
 }
 
-// drawOptions draws the options of locks that half of the runs have.
+// drawOptions draws the lock options, each of which is set in half of the runs.
 func (p *Plan) drawOptions() {
 	r := rand.New(rand.NewPCG(p.Seed, 3))
 	const ms = time.Millisecond
@@ -261,15 +261,15 @@ func (p *Plan) drawOptions() {
 	p.Observed = r.IntN(2) == 0
 }
 
-// keysOfRun is the number of keys of a run, and crowdKeys that of a crowd: more
-// than the requests after which a Keyed sends its requests together.
+// keysOfRun is the usual number of keys. batchKeys is the number in a batching
+// run, which exceeds the concurrent requests at which a Keyed starts batching.
 const (
 	keysOfRun = 5
-	crowdKeys = 16
+	batchKeys = 16
 )
 
-// drawFaults draws some faults. Those of a run are of a few kinds, so that each
-// kind also meets the protocol undisturbed by others.
+// drawFaults draws a run's faults. It uses only a few kinds per run, so that each
+// kind is also tested in isolation.
 func drawFaults(r *rand.Rand, p *Plan) (faults []Fault) {
 	var chosen []Kind
 	for range 1 + r.IntN(3) {
@@ -280,7 +280,8 @@ func drawFaults(r *rand.Rand, p *Plan) (faults []Fault) {
 	}
 	span := p.span()
 	for range 1 + r.IntN(5) {
-		f := Fault{Kind: chosen[r.IntN(len(chosen))], Slot: r.IntN(p.Processes), Site: r.IntN(p.Sites)}
+		f := Fault{Kind: chosen[r.IntN(len(chosen))], Slot: r.IntN(p.Processes),
+			Site: r.IntN(p.Sites)}
 		f.At = time.Duration(r.Int64N(int64(span)))
 		k := kinds[f.Kind]
 		if k.longest > 0 {
@@ -290,20 +291,20 @@ func drawFaults(r *rand.Rand, p *Plan) (faults []Fault) {
 			f.Slot = AllSlots
 		}
 		if f.Kind == Jump {
-			// So it is set back by 2 minutes at most, for which a fence outlives a lease.
+			// It is set back by at most the 2 minutes that a fence outlives its lease.
 			f.By = time.Duration(r.Int64N(int64(2*time.Minute))) - time.Minute
 		}
-		f.Others = f.Kind == Pause && f.At%2 == 0 // half of them; drawn with the time
+		f.Others = f.Kind == Pause && f.At%2 == 0 // half of them, without another draw
 		faults = append(faults, f)
 	}
 	return faults
 }
 
-// excludes reports whether two kinds together are more than the library
-// promises to bear. If a clock is set back, and the last tokens are lost too, or
-// the clock is another server's, nothing is left that tokens could rise from.
+// excludes reports whether two kinds together exceed the library's guarantees. If
+// a clock is set back and the last tokens are lost too, or another server's clock
+// takes over, nothing is left to keep tokens increasing.
 func excludes(a, b Kind) bool {
-	loses := func(k Kind) bool { return k == Forget || k == Promote || k == Move }
+	loses := func(k Kind) bool { return k == RestartEmpty || k == Promote || k == Move }
 	return a == Jump && loses(b) || b == Jump && loses(a)
 }
 
@@ -315,7 +316,7 @@ func drawKind(r *rand.Rand, p *Plan) Kind {
 			total += k.weight
 		}
 		x := r.IntN(total)
-		for k := range kindsOfFaults {
+		for k := range numKinds {
 			if x -= kinds[k].weight; x < 0 {
 				if (k == Promote || k == Move) && !p.Replicas {
 					break
@@ -326,7 +327,7 @@ func drawKind(r *rand.Rand, p *Plan) Kind {
 	}
 }
 
-// span returns about how long the load takes.
+// span estimates how long the load takes.
 func (p *Plan) span() time.Duration {
 	return time.Duration(p.Ops) * (p.Pause/2 + p.Hold/4 + 20*time.Millisecond)
 }

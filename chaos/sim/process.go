@@ -15,24 +15,23 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/chaos/drive"
-	"github.com/warlock-go/warlock/chaos/judge"
 )
 
-// A process is a simulated process: clients, locks, a clock, and goroutines that
-// use the locks.
+// A process is a simulated process: its clients, locks, clock and goroutines.
 type process struct {
 	*world
 	number, slot int
 	clock        *clock
-	habit        habit
-	retains      bool            // locks, with the plan's Retention
-	acquires     bool            // it uses Acquire and TryAcquire, and not its locks
-	uses         judge.Options   // of its locks
+	profile      profile
+	retains      bool            // uses WithRetention
+	acquires     bool            // uses Acquire and TryAcquire instead of locks
+	uses         checker.Options // options of its locks
 	clients      []*redis.Client // by site
 	hooks        []*drive.Hook   // by site
 	keyed        []*warlock.Keyed
-	locks        []any // by key: *warlock.Mutex, *warlock.RWMutex, *semaphore, or the id for keyed
+	locks        []any // by key: a *Mutex, *RWMutex or *semaphore, or an ID in keyed
 	ops          atomic.Int64
 	dials        atomic.Int64
 	dead         atomic.Bool
@@ -40,35 +39,34 @@ type process struct {
 	end          context.CancelFunc
 	load         sync.WaitGroup
 
-	mu     sync.Mutex // guards the following
-	paused bool
-	held   []func() // frames that came in its pause
-	pauses []pauseSpan
-	links  []*link
-	heard  map[int]int // by site: how many links it hears messages by
+	mu            sync.Mutex // guards the fields below
+	paused        bool
+	deferred      []func() // frames deferred until the pause ends
+	pauses        []pauseSpan
+	links         []*link
+	subscriptions map[int]int // number of subscribed links, by site
 }
 
 type pauseSpan struct{ from, to time.Time }
 
-// A habit is how a process uses its locks: the options that it gives to all of
-// them.
-type habit int
+// A profile selects an option that a process gives to all its locks.
+type profile int
 
 const (
-	plain          habit = iota
-	retries              // WithRetry
-	withoutRenewal       // WithoutRenewal
-	maxHold              // WithMaxHold
+	plain          profile = iota
+	retries                // WithRetry
+	withoutRenewal         // WithoutRenewal
+	maxHold                // WithMaxHold
 )
 
-// options returns the options of the habit.
+// options returns the options for the process's locks.
 func (p *process) options() []warlock.Option {
 	silent := slog.New(slog.DiscardHandler)
 	o := []warlock.Option{
 		warlock.WithClock(p.clock), warlock.WithLogger(silent),
-		warlock.WithOwner(fmt.Sprint("process ", p.number)), // in each run the same
+		warlock.WithOwner(fmt.Sprint("process ", p.number)), // the same in every run
 	}
-	switch p.habit {
+	switch p.profile {
 	case retries:
 		o = append(o, warlock.WithRetry(3, p.plan.TTL/20))
 	case withoutRenewal:
@@ -110,10 +108,10 @@ func (p *process) chooseOptions() {
 	p.recorder.Options(p.number, p.uses)
 }
 
-// An observer is the Observer of a process, which records events for the judges.
+// An observer records a process's events for the checkers.
 type observer struct{ *process }
 
-// An opNumber is the context key for the number of the op that calls.
+// opNumber is the context key for the calling op's number.
 type opNumber struct{}
 
 func (o observer) Observe(ctx context.Context, e warlock.Event) {
@@ -125,35 +123,35 @@ func (o observer) Observe(ctx context.Context, e warlock.Event) {
 	if s, ok := o.locks[key].(*semaphore); ok {
 		s.observe(op, e)
 	}
-	o.recorder.Event(&judge.Event{
+	o.recorder.Event(&checker.Event{
 		Process: o.number, Key: key, Op: op,
-		Kind: judge.EventKind(e.Kind.String()), Read: e.Mode == warlock.ModeRead, Fence: e.Fence,
+		Kind: checker.EventKind(e.Kind.String()), Read: e.Mode == warlock.ModeRead, Fence: e.Fence,
 		At: o.now(),
 	})
-	o.tell(o.process, e.Key, "event: %v, token %d, of op %d", e.Kind, e.Fence, op)
+	o.logf(o.process, e.Key, "event: %v, token %d, of op %d", e.Kind, e.Fence, op)
 }
 
-// prefix begins all keys.
+// prefix is the prefix of all lock keys.
 const prefix = "sim:"
 
 // start starts a process in a slot.
 func (w *world) start(slot int) *process {
 	number := w.recorder.Start(slot, w.now())
-	chance := w.chance(uint64(number), 0)
-	p := &process{world: w, number: number, slot: slot, heard: make(map[int]int)}
+	rng := w.newRand(uint64(number), 0)
+	p := &process{world: w, number: number, slot: slot, subscriptions: make(map[int]int)}
 	p.ctx, p.end = context.WithCancel(context.Background())
 	p.clock = &clock{
 		start:  time.Now(),
-		offset: time.Duration(chance.Int64N(int64(2*time.Hour))) - time.Hour,
-		rate:   1 + (chance.Float64()-0.5)/125, // 0.4 % off at most
+		offset: time.Duration(rng.Int64N(int64(2*time.Hour))) - time.Hour,
+		rate:   1 + (rng.Float64()-0.5)/125, // drifts by at most 0.4%
 	}
-	habits := [...]habit{plain, plain, plain, retries, withoutRenewal, withoutRenewal, maxHold}
-	p.habit = habits[chance.IntN(len(habits))]
-	p.acquires = w.plan.Acquire && chance.IntN(2) == 0
+	profiles := [...]profile{plain, plain, plain, retries, withoutRenewal, withoutRenewal, maxHold}
+	p.profile = profiles[rng.IntN(len(profiles))]
+	p.acquires = w.plan.Acquire && rng.IntN(2) == 0
 	p.retains = w.plan.Retention > 0 && number%3 > 0 && !w.plan.hasSemaphores(number) && !p.acquires
 	p.chooseOptions()
 	for site := range w.plan.Sites {
-		hook := drive.NewHook(number, slot, w.keys, w.now, p.noteRequest)
+		hook := drive.NewHook(number, slot, w.keys, w.now, p.recordRequest)
 		if w.plan.Quorum {
 			hook.Server = site
 		}
@@ -173,7 +171,7 @@ func (w *world) start(slot int) *process {
 	return p
 }
 
-// makeLocks makes the locks of the process, each over the client of its site.
+// makeLocks creates the process's locks, each on the client for its site.
 func (p *process) makeLocks() {
 	ttl := p.plan.TTL
 	for _, client := range p.clients {
@@ -194,8 +192,8 @@ func (p *process) makeLocks() {
 	}
 }
 
-// clientOptions returns the options of the client for a site. Slots differ in
-// them, as services do.
+// clientOptions returns the client options for a site. They vary by slot, as they
+// would between services.
 func (p *process) clientOptions(site int) *redis.Options {
 	o := &redis.Options{
 		Addr: "127.0.0.1:" + strconv.Itoa(6379+site),
@@ -204,7 +202,7 @@ func (p *process) clientOptions(site int) *redis.Options {
 		},
 		DialerRetries: 1, // see dial
 		ReadTimeout:   500 * time.Millisecond, WriteTimeout: 500 * time.Millisecond,
-		// Nothing that go-redis draws by chance: its chance has another seed.
+		// No backoff jitter: go-redis does not use the run's seed.
 		MinRetryBackoff: 8 * time.Millisecond, MaxRetryBackoff: 8 * time.Millisecond,
 		DisableIdentity:          true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
@@ -229,38 +227,36 @@ func (p *process) hooksOf(key int) []*drive.Hook {
 	return p.hooks[site : site+1]
 }
 
-// noteRequest notes a request, unless the process is dead.
-func (p *process) noteRequest(q *judge.Request) {
+// recordRequest records a request. A dead process's requests have unknown outcomes.
+func (p *process) recordRequest(q *checker.Request) {
 	if p.dead.Load() {
-		q.Answer = judge.Unknown // the process does not learn it, and cannot act on it
+		q.Outcome = checker.Unknown // the process never sees the reply
 	}
 	p.recorder.Request(q)
-	p.tell(p, p.keys[q.Key], "%s of %s, sent at %.6f: %s", q.Script, q.ID,
-		time.Duration(q.Sent-judge.Instant(time.Hour)).Seconds(), q.Answer)
+	p.logf(p, p.keys[q.Key], "%s of %s, sent at %.6f: %s", q.Script, q.ID,
+		time.Duration(q.Sent-checker.Instant(time.Hour)).Seconds(), q.Outcome)
 }
 
-// addLink notes a link of the process.
 func (p *process) addLink(l *link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.links = append(p.links, l)
 }
 
-// cutLinks breaks the links to a server; nil: all.
+// cutLinks breaks the links to s, or all links if s is nil.
 func (p *process) cutLinks(s *server) {
 	p.mu.Lock()
 	links := slices.Clone(p.links)
 	p.mu.Unlock()
 	for _, l := range links {
 		if s == nil || l.server == s {
-			l.breaks()
+			l.disconnect()
 		}
 	}
 }
 
-// pause lets the process do nothing for d. Its clock stands still, and so do its
-// links. Timers that are not of its clock go on: what they do is not seen
-// outside.
+// pause stops the process's clock and links for d. Timers that do not use its
+// clock keep running, but their effects are not visible outside the process.
 func (p *process) pause(d time.Duration) {
 	p.mu.Lock()
 	if p.paused {
@@ -272,26 +268,27 @@ func (p *process) pause(d time.Duration) {
 	p.pauses = append(p.pauses, pauseSpan{now, now.Add(d)})
 	p.mu.Unlock()
 	p.clock.stop()
-	p.scheduler.after(d, p.goOn)
+	p.scheduler.after(d, p.resume)
 }
 
-func (p *process) goOn() {
-	p.clock.goOn()
+func (p *process) resume() {
+	p.clock.resume()
 	p.mu.Lock()
-	held := p.held
-	p.paused, p.held = false, nil
+	held := p.deferred
+	p.paused, p.deferred = false, nil
 	p.mu.Unlock()
 	for i, f := range held {
 		p.scheduler.after(time.Duration(i+1)*time.Microsecond, f)
 	}
 }
 
-// hold keeps f until the process goes on, and reports whether it is paused.
-func (p *process) hold(f func()) bool {
+// deferIfPaused defers f until resume if the process is paused, and reports
+// whether it is.
+func (p *process) deferIfPaused(f func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.paused {
-		p.held = append(p.held, f)
+		p.deferred = append(p.deferred, f)
 	}
 	return p.paused
 }
@@ -311,9 +308,8 @@ func (p *process) pausedBetween(a, b time.Time) bool {
 	})
 }
 
-// crash kills the process of a slot, and starts another. What is left of the
-// dead process reaches nobody: its links are broken, and it cannot dial. Its
-// goroutines end soon.
+// crash kills the process in slot and starts another. The dead process's goroutines
+// exit soon, and meanwhile reach nobody: its links are broken and it cannot dial.
 func (w *world) crash(slot int) {
 	w.processes[slot].kill()
 	w.run(w.start(slot), (w.plan.Ops+1)/2)
@@ -327,6 +323,6 @@ func (p *process) kill() {
 	p.cutLinks(nil)
 	p.end()
 	for _, c := range p.clients {
-		_ = c.Close() // it is closed once
+		_ = c.Close()
 	}
 }

@@ -6,22 +6,20 @@ import (
 	"time"
 )
 
-// A queueWatch looks at the queue of a lock between the scripts that a server
-// runs for it. The library promises that a call that queues a waiter drops some
-// of the dead ones, unless fewer than fewWaiters wait. So the dead are never many
-// more than the living.
+// A queueWatch is the state of a lock's queue before the last script ran. The library
+// guarantees that a call that queues a waiter prunes some dead ones, unless the queue
+// is shorter than fewWaiters, so dead waiters never greatly outnumber live ones.
 type queueWatch struct {
-	id      string // of the last script
-	at      int64  // when the server ran it, us by its clock
-	waiters int    // at that time, before the script
-	dead    int    // of them
+	id      string // the last script's ID
+	at      int64  // when it ran, in microseconds on the server's clock
+	waiters int    // number of waiters before it ran
+	dead    int    // how many of those were dead
 }
 
-// fewWaiters are no burden: a script that queues one more drops no dead ones.
+// fewWaiters is the queue length below which dead waiters are not pruned.
 const fewWaiters = 8
 
-// watchQueues looks at the queues of the locks of a frame, before the server
-// executes it.
+// watchQueues checks the queues of a frame's locks before the server executes it.
 func (s *server) watchQueues(scripts []script) {
 	for _, script := range scripts {
 		if script.requests > 1 || len(script.keys) < keysOfScript {
@@ -48,7 +46,7 @@ func (s *server) queued(script script, w queueWatch) bool {
 	return strings.HasPrefix(record, strconv.FormatInt(w.at, 10)+" ")
 }
 
-// waiters returns how many there are, dead or alive.
+// waiters returns the number of waiters, dead or alive.
 func (s *server) waiters(script script) int {
 	if !s.redis.Mini.Exists(script.keys[queueKey]) {
 		return 0
@@ -71,24 +69,24 @@ func (s *server) deadWaiters(script script, at int64) (n int) {
 	return n
 }
 
-// The keys of a lock, as each script has them. A script of a quorum has the memory of the
-// server as well. The script that asks for the memory has no other key.
+// Indexes of a lock's keys in every script. Quorum scripts also have the epoch
+// key, and the script that reads the epoch has only that key.
 const (
 	queueKey     = 2
 	waitersKey   = 3
 	deadlinesKey = 5
 	keysOfScript = 6
-	keysOfJoint  = 3 // of each lock, in the script that serves several
+	keysPerOp    = 3 // per lock in the multi-key script
 )
 
-// joins are the first arguments of the script that serves several locks.
-var joins = map[string]bool{"acquire": true, "renew": true, "release": true}
+// multiKeyOps lists the possible first arguments of the multi-key script.
+var multiKeyOps = map[string]bool{"acquire": true, "renew": true, "release": true}
 
-// A script is a script of a frame.
+// A script is one script call in a frame.
 type script struct {
 	keys     []string
-	id       string // its first argument: in most scripts the ID
-	requests int    // it serves: 1, or those of several locks
+	id       string // first argument, which is the ID in most scripts
+	requests int    // 1, or the number of ops in a multi-key script
 }
 
 // scriptsOf returns the scripts of a frame.
@@ -102,15 +100,15 @@ func scriptsOf(p []byte) (scripts []script) {
 		if i+4 >= len(words) {
 			return scripts
 		}
-		// The name, $, the script, $, the number of keys, and then $ and a key each.
+		// The words are: name, $, script, $, key count, then $ and each key.
 		n, _ := strconv.Atoi(words[i+4])
-		after := i + 6 + 2*n // of the first argument
+		after := i + 6 + 2*n // index of the first argument
 		if after >= len(words) {
 			return scripts
 		}
 		s := script{id: words[after], requests: 1}
-		if joins[s.id] { // the name of a script for one lock
-			s.requests = n / keysOfJoint
+		if multiKeyOps[s.id] { // the name of a single-lock script
+			s.requests = n / keysPerOp
 		}
 		for j := range n {
 			s.keys = append(s.keys, words[i+6+2*j])

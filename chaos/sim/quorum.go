@@ -11,21 +11,21 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// In some runs the servers are one quorum: each lock is on all of them. At any time the
-// faults of such a run hit a minority of the servers. They excuse no lease that is lost,
-// no overlap and no token, and no lock that is idle for long.
+// In some runs the servers form one quorum, and each lock is on all of them.
+// Faults usually hit only a minority at a time, and then exempt no lost lease,
+// overlap, bad token or long idle time.
 //
-// Servers that are down or frozen may be a majority: nothing is lost by that, and all
-// waits. Servers that forget may be one too: that excuses leases that are lost, and no
-// lock that has two holders. What a fault leaves behind lasts for longer than the fault,
-// for example a server that may not vote. So the faults of several servers may be felt by
-// a majority. That excuses delays, and nothing else: see felt.
+// A majority may be down or frozen, which blocks everything but loses nothing. A
+// majority may also lose its data, which exempts lost leases but never two
+// holders. A fault's aftermath, such as a quarantine, outlasts it, so separate
+// faults may together affect a majority. That exempts only delays; see
+// majoritySpans.
 
-// drawQuorum makes p the plan of a quorum, for a share of the seeds. It is drawn last, so
-// that other seeds have the same plans as without it.
+// drawQuorum turns p into a quorum plan for some seeds. It has its own random
+// source, so that other seeds' plans are unaffected.
 func (p *Plan) drawQuorum() {
 	r := rand.New(rand.NewPCG(p.Seed, 7))
 	if r.IntN(quorumsOneOf) != 0 {
@@ -34,7 +34,7 @@ func (p *Plan) drawQuorum() {
 	p.Quorum, p.Sites = true, [...]int{3, 3, 5}[r.IntN(3)]
 	p.RunIDs, p.Persistent = r.IntN(2) == 0, r.IntN(5) == 0
 	p.Reads, p.Releases, p.Replicas, p.Durable = 0, 0, false, false
-	if p.span() < 2*p.TTL { // too short for what faults leave behind
+	if p.span() < 2*p.TTL { // too short for the aftermath of faults
 		p.Ops *= 2
 	}
 	p.Faults = nil
@@ -42,30 +42,31 @@ func (p *Plan) drawQuorum() {
 		p.Faults = p.drawQuorumFaults(r)
 	}
 	if r := rand.New(rand.NewPCG(p.Seed, 8)); r.IntN(16) == 0 {
-		p.drawHidden(r)
+		p.drawHiddenRunID(r)
 	}
 	p.drawDistances()
 }
 
-// drawHidden draws a server whose scripts may not use INFO. It comes back with data that are a
-// moment old, while a process does not reach another server. That process may have got the lock
-// since, and the other server may vote for a second holder.
-func (p *Plan) drawHidden(r *rand.Rand) {
+// drawHiddenRunID draws a server whose scripts may not use INFO. It restarts from
+// a recent snapshot while a process is cut off from another server. That process
+// may have acquired the lock since the snapshot, and the other server may vote
+// for a second holder.
+func (p *Plan) drawHiddenRunID(r *rand.Rand) {
 	p.RunIDs, p.Persistent = true, false
 	sites := r.Perm(p.Sites)
-	p.Faults = []Fault{{Kind: Hide, Site: sites[0], For: time.Hour}}
-	for at := p.TTL; at < p.span(); at += 2*p.longestLease() + noticed {
+	p.Faults = []Fault{{Kind: HideRunID, Site: sites[0], For: time.Hour}}
+	for at := p.TTL; at < p.span(); at += 2*p.longestLease() + redialTime {
 		slot, old := r.IntN(p.Processes), time.Duration(r.Int64N(int64(p.TTL/2)))
 		for _, site := range sites[1 : 1+p.minority()] {
 			p.Faults = append(p.Faults, Fault{
-				Kind: Part, Slot: slot, Site: site, AtSite: true, At: at - p.TTL/2, For: p.TTL,
+				Kind: Partition, Slot: slot, Site: site, AtSite: true, At: at - p.TTL/2, For: p.TTL,
 			})
 		}
 		p.Faults = append(p.Faults, Fault{Kind: Revert, Site: sites[0], At: at, For: 1, By: -old})
 	}
 }
 
-// quorumsOneOf is of how many seeds one has a quorum.
+// One in quorumsOneOf seeds has a quorum.
 const quorumsOneOf = 5
 
 // drawQuorumFaults draws the faults of a run with a quorum.
@@ -73,23 +74,23 @@ func (p *Plan) drawQuorumFaults(r *rand.Rand) (faults []Fault) {
 	const shapes = 8
 	switch shape := r.IntN(shapes); {
 	case shape == shapes-1 && p.RunIDs && !p.Persistent:
-		return p.drawForgetful(r)
+		return p.drawMajorityLoss(r)
 	case shape < 3:
 		faults = p.drawMinority(r)
 	case shape < 6:
-		faults = p.drawTurns(r)
+		faults = p.drawRolling(r)
 	case shape < 7:
 		faults = p.drawMajority(r)
 	}
 	if r.IntN(2) == 0 {
 		for range 1 + r.IntN(3) {
-			faults = append(faults, p.drawLinkFault(r))
+			faults = append(faults, p.drawProcessFault(r))
 		}
 	}
 	return faults
 }
 
-// servers returns how many servers a quorum has; 0: there is none.
+// servers returns the size of the quorum, or 0 if there is none.
 func (p *Plan) servers() int {
 	if p.Quorum {
 		return p.Sites
@@ -97,31 +98,31 @@ func (p *Plan) servers() int {
 	return 0
 }
 
-// minority returns how many servers are the largest minority.
+// minority returns the size of the largest minority.
 func (p *Plan) minority() int { return (p.Sites - 1) / 2 }
 
-// drawMinority draws faults that all hit the same minority of the servers, at any times.
-// Only here do clocks leap: if a server's clock leaps, it is of no use for up to a minute.
-// A server that forgets when the leases on it end must not have its clock leap as well.
+// drawMinority draws faults that all hit the same minority, at any time. Clocks
+// jump only here, because a jump makes a server useless for up to a minute. A
+// server whose clock jumps must not also lose track of when its leases end.
 func (p *Plan) drawMinority(r *rand.Rand) (faults []Fault) {
 	sites := r.Perm(p.Sites)[:1+r.IntN(p.minority())]
-	leaps := make(map[int]bool) // by site
+	jumps := make(map[int]bool) // by site
 	for _, site := range sites {
-		leaps[site] = r.IntN(3) == 0
+		jumps[site] = r.IntN(3) == 0
 	}
 	for range 1 + r.IntN(6) {
 		site := sites[r.IntN(len(sites))]
 		f := p.drawSiteFault(r, site, func(k Kind) bool {
-			return k != Jump && !leaps[site] || leaps[site] && !k.forgets(p)
+			return k != Jump && !jumps[site] || jumps[site] && !k.quarantines(p)
 		})
 		faults = append(faults, f)
 	}
-	return withoutLeapsInLeaps(faults)
+	return withoutOverlappingJumps(faults)
 }
 
-// withoutLeapsInLeaps removes each leap of a clock that begins before an earlier one of
-// the same clock has ended.
-func withoutLeapsInLeaps(faults []Fault) (kept []Fault) {
+// withoutOverlappingJumps removes clock jumps that begin before an earlier jump
+// of the same clock has ended.
+func withoutOverlappingJumps(faults []Fault) (kept []Fault) {
 	slices.SortStableFunc(faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	ends := make(map[int]time.Duration) // by site
 	for _, f := range faults {
@@ -129,16 +130,16 @@ func withoutLeapsInLeaps(faults []Fault) (kept []Fault) {
 			if f.At < ends[f.Site] {
 				continue
 			}
-			ends[f.Site] = f.At + f.For + longestLeapDelay
+			ends[f.Site] = f.At + f.For + maxJumpDelay
 		}
 		kept = append(kept, f)
 	}
 	return kept
 }
 
-// drawTurns draws faults of changing servers. At any time they hit a minority, and a
-// server is well for a ttl before another has its turn, once clients have noticed.
-func (p *Plan) drawTurns(r *rand.Rand) (faults []Fault) {
+// drawRolling draws faults on varying servers, at most a minority at a time. Once
+// clients have reconnected, a server stays healthy for a TTL before another is hit.
+func (p *Plan) drawRolling(r *rand.Rand) (faults []Fault) {
 	for range 2 + r.IntN(8) {
 		f := p.drawSiteFault(r, r.IntN(p.Sites), func(k Kind) bool { return k != Jump })
 		if p.mostAtOnce(append(faults, f), p.spacing) <= p.minority() {
@@ -148,25 +149,24 @@ func (p *Plan) drawTurns(r *rand.Rand) (faults []Fault) {
 	return faults
 }
 
-// spacing returns for how long after a fault its server must be well before another has
-// its turn. A server that does not tell its run ID cannot tell that all servers have
-// forgotten from that they are new. So no majority of them may forget while a lease lives.
+// spacing returns how long after f its server must stay healthy before another is
+// hit. Without run IDs, a quorum that lost its data looks like a new one, so a
+// majority must not lose data within the life of a lease.
 func (p *Plan) spacing(f Fault) time.Duration {
-	if f.Kind.forgets(p) && !p.RunIDs {
-		return noticed + p.longestLease() + p.TTL/2
+	if f.Kind.quarantines(p) && !p.RunIDs {
+		return redialTime + p.longestLease() + p.TTL/2
 	}
-	return noticed + p.TTL
+	return redialTime + p.TTL
 }
 
-// noticed is when clients have a new connection to a server that is back: after some
-// failures, go-redis dials once a second.
-const noticed = time.Second
+// redialTime bounds how long clients take to reconnect to a restarted server:
+// after repeated failures, go-redis dials once a second.
+const redialTime = time.Second
 
-// longestLease returns how long a lease lives at most after its last renewal: a holder
-// may extend it by so much.
+// longestLease returns how long a lease may live after its last renewal or extension.
 func (p *Plan) longestLease() time.Duration { return max(2*p.TTL, p.TTL+p.MinHold) }
 
-// drawMajority draws servers that are down or frozen together: a majority, or all.
+// drawMajority draws a majority, or all, of the servers to be down or frozen together.
 func (p *Plan) drawMajority(r *rand.Rand) (faults []Fault) {
 	kind := [...]Kind{Restart, Freeze}[r.IntN(2)]
 	at := time.Duration(r.Int64N(int64(p.span())))
@@ -180,34 +180,35 @@ func (p *Plan) drawMajority(r *rand.Rand) (faults []Fault) {
 	return faults
 }
 
-// drawForgetful draws a majority of the servers that forget all at about one time, once or
-// twice. A lease may be lost by that, and no lock may have two holders. One server at least
-// keeps its memory: without any, a process that is new takes the quorum for new.
-func (p *Plan) drawForgetful(r *rand.Rand) (faults []Fault) {
+// drawMajorityLoss makes a majority lose its data almost simultaneously, once or twice.
+// Leases may be lost, but there must never be two holders. At least one server keeps its
+// epoch, because otherwise a new process would take the quorum for a new one.
+func (p *Plan) drawMajorityLoss(r *rand.Rand) (faults []Fault) {
 	at := time.Duration(0)
 	for range 1 + r.IntN(2) {
 		at += time.Duration(r.Int64N(int64(p.span())))
 		for _, site := range r.Perm(p.Sites)[:p.minority()+1] {
 			faults = append(faults, Fault{
-				Kind: Forget, Site: site, At: at + time.Duration(r.Int64N(int64(p.atOnce()))),
+				Kind: RestartEmpty, Site: site, At: at + time.Duration(r.Int64N(int64(p.atOnce()))),
 				For: time.Duration(r.Int64N(int64(p.atOnce()))),
 			})
 		}
-		at += p.longestLease() + 2*noticed // they vote again
+		at += p.longestLease() + 2*redialTime // until they vote again
 	}
 	return faults
 }
 
-// atOnce is within what time servers forget at about one time.
+// atOnce is the window within which data losses count as simultaneous.
 func (p *Plan) atOnce() time.Duration { return p.TTL / 100 }
 
-// quorumWeights are the weights of the kinds of faults of one server.
-var quorumWeights = [kindsOfFaults]int{
-	Lossy: 3, Slow: 3, Deaf: 1, Cut: 1, Restart: 2, Forget: 6, Flush: 1, ReadOnly: 1,
-	Loading: 1, OutOfRoom: 1, Jump: 4, Freeze: 4, Part: 4, Revert: 3,
+// quorumWeights weights the kinds of single-server fault in a quorum.
+var quorumWeights = [numKinds]int{
+	Lossy: 3, Slow: 3, DropNotifications: 1, Cut: 1, Restart: 2, RestartEmpty: 6, Flush: 1,
+	ReadOnly: 1,
+	Loading:  1, OutOfMemory: 1, Jump: 4, Freeze: 4, Partition: 4, Revert: 3,
 }
 
-// drawSiteFault draws a fault of a server, of a kind that fits.
+// drawSiteFault draws a fault for site, of a kind that fits accepts.
 func (p *Plan) drawSiteFault(r *rand.Rand, site int, fits func(Kind) bool) Fault {
 	total := 0
 	for _, w := range quorumWeights {
@@ -233,14 +234,14 @@ func (p *Plan) drawSiteFault(r *rand.Rand, site int, fits func(Kind) bool) Fault
 	}
 	switch f.Kind {
 	case Jump:
-		f.By = drawLeap(r)
+		f.By = drawJump(r)
 	case Revert:
 		f.By = -time.Duration(r.Int64N(int64(p.TTL)))
 	}
 	return f
 }
 
-// drawLength draws how long a fault of a server lasts. Some last for longer than leases.
+// drawLength draws the duration of a server fault. Some outlast a lease.
 func (p *Plan) drawLength(r *rand.Rand, k Kind) time.Duration {
 	longest := kinds[k].longest
 	switch {
@@ -254,16 +255,16 @@ func (p *Plan) drawLength(r *rand.Rand, k Kind) time.Duration {
 	return time.Duration(r.Int64N(int64(longest)))
 }
 
-// drawLeap draws how far a clock leaps: by less than a minute, or by about a lease. The
-// last token outlives a lease by two minutes.
-func drawLeap(r *rand.Rand) time.Duration {
+// drawJump draws a clock offset of up to a few TTLs or up to a minute, well
+// within the two minutes that the last token outlives a lease.
+func drawJump(r *rand.Rand) time.Duration {
 	longest := [...]time.Duration{3 * time.Second, time.Minute}[r.IntN(2)]
 	return time.Duration(r.Int64N(int64(2*longest))) - longest
 }
 
-// drawLinkFault draws a fault of a process.
-func (p *Plan) drawLinkFault(r *rand.Rand) Fault {
-	k := [...]Kind{Crash, Crash, Pause, Pause, Lossy, Slow, Deaf, Cut}[r.IntN(8)]
+// drawProcessFault draws a fault of a process or its links.
+func (p *Plan) drawProcessFault(r *rand.Rand) Fault {
+	k := [...]Kind{Crash, Crash, Pause, Pause, Lossy, Slow, DropNotifications, Cut}[r.IntN(8)]
 	f := Fault{Kind: k, Slot: r.IntN(p.Processes)}
 	f.At = time.Duration(r.Int64N(int64(p.span())))
 	if longest := kinds[k].longest; longest > 0 {
@@ -273,20 +274,20 @@ func (p *Plan) drawLinkFault(r *rand.Rand) Fault {
 	return f
 }
 
-// loses reports whether a server loses data that it has told a client of.
-func (k Kind) loses() bool { return k == Forget || k == Revert }
+// loses reports whether a fault of kind k loses acknowledged data.
+func (k Kind) loses() bool { return k == RestartEmpty || k == Revert }
 
-// forgets reports whether a server may not vote after a fault of the kind: it has lost
-// data, or cannot say that it has not.
-func (k Kind) forgets(p *Plan) bool {
+// quarantines reports whether a server cannot vote after a fault of kind k,
+// because it lost data or cannot prove that it did not.
+func (k Kind) quarantines(p *Plan) bool {
 	return k.loses() || k == Restart && p.RunIDs && !p.Persistent
 }
 
 // ofServer reports whether a fault hits a server, or the links to it.
 func (f Fault) ofServer() bool { return kinds[f.Kind].hits == oneSite || f.AtSite }
 
-// mostAtOnce returns how many servers faults hit at once, at most. A fault is felt for
-// some time after its end.
+// mostAtOnce returns the largest number of servers that faults affect at once.
+// Each fault counts until felt(f) after its end.
 func (p *Plan) mostAtOnce(faults []Fault, felt func(Fault) time.Duration) (most int) {
 	for _, f := range faults {
 		hit := make(map[int]bool)
@@ -300,49 +301,49 @@ func (p *Plan) mostAtOnce(faults []Fault, felt func(Fault) time.Duration) (most 
 	return most
 }
 
-// aftermath returns for how long after its end a fault of a server may be felt, and at
-// least as long as the server's votes may be missing by it.
+// aftermath returns how long a server fault's effects may outlast it. That covers
+// at least the time for which the server's votes may be missing.
 func (p *Plan) aftermath(f Fault) time.Duration {
 	switch {
-	case f.Kind == Flush || f.Kind == Deaf:
+	case f.Kind == Flush || f.Kind == DropNotifications:
 		return 0
-	case f.Kind == Jump: // what dead holders have on it stays for as long as it was off
+	case f.Kind == Jump: // dead holders' leases outlast it by the offset
 		return time.Hour
-	case f.Kind.forgets(p):
-		return p.longestLease() + noticed
-	case f.Kind == Lossy: // a stray may be granted the lock, which nobody then gives back
-		return longestStray + p.longestLease() + noticed
+	case f.Kind.quarantines(p):
+		return p.longestLease() + redialTime
+	case f.Kind == Lossy: // a late request may be granted a lock that nobody releases
+		return maxLateness + p.longestLease() + redialTime
 	}
-	return p.longestLease() + noticed
+	return p.longestLease() + redialTime
 }
 
-// A span is a time of a run.
+// A span is an interval of a run.
 type span struct {
-	from, to time.Duration
-	forgets  bool // a majority of the servers forgets its votes at about one time
+	from, to   time.Duration
+	losesVotes bool // a majority loses its data almost simultaneously
 }
 
-// felt returns when a majority of the servers may feel faults.
-func (p *Plan) felt() (spans []span) {
+// majoritySpans returns the intervals in which faults may affect a majority.
+func (p *Plan) majoritySpans() (spans []span) {
 	for _, f := range p.Faults {
 		if p.hitAt(f.At) <= p.minority() || !f.ofServer() {
 			continue
 		}
-		end, forget := f.At, make(map[int]bool)
-		for _, g := range p.Faults { // it may end earlier, which only excuses more
+		end, lost := f.At, make(map[int]bool)
+		for _, g := range p.Faults { // it may end earlier, which only exempts more
 			if g.ofServer() && g.At <= f.At && f.At <= g.At+g.For+p.aftermath(g) {
 				end = max(end, g.At+g.For+p.aftermath(g))
 				if g.Kind.loses() && f.At-g.At < p.atOnce() {
-					forget[g.Site] = true
+					lost[g.Site] = true
 				}
 			}
 		}
-		spans = append(spans, span{f.At, end, len(forget) > p.minority()})
+		spans = append(spans, span{f.At, end, len(lost) > p.minority()})
 	}
 	return spans
 }
 
-// hitAt returns how many servers feel a fault at a time.
+// hitAt returns the number of servers affected by faults at the given time.
 func (p *Plan) hitAt(at time.Duration) int {
 	hit := make(map[int]bool)
 	for _, g := range p.Faults {
@@ -353,26 +354,25 @@ func (p *Plan) hitAt(at time.Duration) int {
 	return len(hit)
 }
 
-// addFelt notes the times at which a majority of the servers may feel faults. All that
-// they do then is late.
-func (w *world) addFelt() {
+// addMajorityFaults records majoritySpans as faults that exempt delays.
+func (w *world) addMajorityFaults() {
 	if !w.plan.Quorum {
 		return
 	}
-	for _, s := range w.plan.felt() {
-		f := &judge.Fault{
-			Name: "felt by a majority", Start: w.instant(w.began.Add(s.from)),
-			End: w.instant(w.began.Add(s.to)), Key: judge.AllKeys, Effects: judge.DelaysMessages,
+	for _, s := range w.plan.majoritySpans() {
+		f := &checker.Fault{
+			Name: "majority affected", Start: w.instant(w.began.Add(s.from)),
+			End: w.instant(w.began.Add(s.to)), Key: checker.AllKeys,
+			Effects: checker.DelaysMessages,
 		}
-		if s.forgets {
-			f.Effects |= judge.ForgetsVotes
+		if s.losesVotes {
+			f.Effects |= checker.LosesVotes
 		}
 		w.addFault(f)
 	}
 }
 
-// makeQuorumLocks makes the locks of a process of a run with a quorum, all over all
-// clients.
+// makeQuorumLocks creates the process's quorum locks, each on all its clients.
 func (p *process) makeQuorumLocks() {
 	var clients []redis.UniversalClient
 	for _, c := range p.clients {
@@ -390,11 +390,12 @@ func (p *process) makeQuorumLocks() {
 	}
 }
 
-// heardSites returns of how many servers the process hears messages.
-func (p *process) heardSites() (n int) {
+// subscribedSites returns the number of servers from which the process receives
+// notifications.
+func (p *process) subscribedSites() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, links := range p.heard {
+	for _, links := range p.subscriptions {
 		if links > 0 {
 			n++
 		}
@@ -403,45 +404,46 @@ func (p *process) heardSites() (n int) {
 }
 
 // quorumEffects returns the effects of a fault in a run with a quorum.
-func (p *Plan) quorumEffects(f Fault) judge.Effects {
+func (p *Plan) quorumEffects(f Fault) checker.Effects {
 	switch {
 	case !f.ofServer():
 		return kinds[f.Kind].effects
-	case f.Kind == Jump || f.Kind.forgets(p):
-		return judge.HitsMinority | judge.LosesWaiters
+	case f.Kind == Jump || f.Kind.quarantines(p):
+		return checker.HitsMinority | checker.LosesWaiters
 	}
-	return judge.HitsMinority
+	return checker.HitsMinority
 }
 
-// A clock that leaps forward ends leases on its server at once, and nobody can see that.
-// A lease on no more than a majority of the servers is lost by it. So a clock leaps only
-// when each lock that its server has granted is also on a majority of the others, for at
-// least as long. Then a leap must not do any harm. Until then, the leap waits.
+// A forward clock jump expires a server's leases at once and undetectably, which
+// loses any lease held on a bare majority. So a jump is postponed until every
+// lock that the server granted is also on a majority of the other servers for at
+// least as long. Then it must be harmless.
 const (
-	longestLeapDelay = 3 * time.Second
-	leapEvery        = time.Millisecond
+	maxJumpDelay = 3 * time.Second
+	jumpRetry    = time.Millisecond
 )
 
-// leap lets the clock of a server leap when it may, and then calls then.
-func (w *world) leap(s *server, to time.Duration, then func()) {
-	w.leapBefore(time.Now().Add(longestLeapDelay), s, to, then)
+// jump sets a server's clock offset as soon as that is safe, and then calls then.
+// It gives up after maxJumpDelay.
+func (w *world) jump(s *server, to time.Duration, then func()) {
+	w.jumpBefore(time.Now().Add(maxJumpDelay), s, to, then)
 }
 
-func (w *world) leapBefore(end time.Time, s *server, to time.Duration, then func()) {
-	if to > s.ahead() && !w.mayLeap(s) {
+func (w *world) jumpBefore(end time.Time, s *server, to time.Duration, then func()) {
+	if to > s.ahead() && !w.mayJump(s) {
 		if time.Now().Before(end) {
-			w.scheduler.after(leapEvery, func() { w.leapBefore(end, s, to, then) })
+			w.scheduler.after(jumpRetry, func() { w.jumpBefore(end, s, to, then) })
 		}
 		return
 	}
-	w.tell(nil, "", "the clock of %s leaps, to %v off", s.name, to)
+	w.logf(nil, "", "the clock of %s jumps to offset %v", s.name, to)
 	s.setClock(to)
 	then()
 }
 
-// mayLeap reports whether all that a server has granted is also on a majority of the
-// others.
-func (w *world) mayLeap(s *server) bool {
+// mayJump reports whether every lock that s granted is also on a majority of the
+// servers, not counting s.
+func (w *world) mayJump(s *server) bool {
 	for _, key := range w.keys {
 		id, left := s.holder(key)
 		if id == "" {
@@ -452,7 +454,7 @@ func (w *world) mayLeap(s *server) bool {
 			if other == s {
 				continue
 			}
-			if also, ends := other.holder(key); also == id && ends >= left-leapSlack {
+			if also, ends := other.holder(key); also == id && ends >= left-jumpSlack {
 				n++
 			}
 		}
@@ -463,11 +465,11 @@ func (w *world) mayLeap(s *server) bool {
 	return true
 }
 
-// leapSlack is by how much the same lease may end earlier on another server: its request
-// may have come so much earlier there.
-const leapSlack = 2 * time.Millisecond
+// jumpSlack is how much earlier the same lease may expire on another server,
+// because its request arrived there earlier.
+const jumpSlack = 2 * time.Millisecond
 
-// holder returns the ID that has a key, and for how long; "": none has.
+// holder returns the ID that holds key and its remaining TTL, or "" if there is none.
 func (s *server) holder(key string) (id string, left time.Duration) {
 	s.setTime()
 	id, err := s.redis.Mini.Get(key)
@@ -477,18 +479,18 @@ func (s *server) holder(key string) (id string, left time.Duration) {
 	return id, s.redis.Mini.TTL(key)
 }
 
-// hold keeps f until the server goes on, and reports whether it is frozen.
-func (s *server) hold(f func()) bool {
+// deferIfFrozen defers f until thaw if the server is frozen, and reports whether it is.
+func (s *server) deferIfFrozen(f func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.frozen.IsZero() {
 		return false
 	}
-	s.held = append(s.held, f)
+	s.deferred = append(s.deferred, f)
 	return true
 }
 
-// freeze lets the server do nothing for d.
+// freeze pauses the server for d.
 func (s *server) freeze(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -496,32 +498,31 @@ func (s *server) freeze(d time.Duration) {
 	s.scheduler.at(s.frozen, s.thaw)
 }
 
-// thaw lets the server go on, unless it was frozen again. What came meanwhile happens
-// now, in its order.
+// thaw resumes the server, unless it was frozen again, and runs what it deferred
+// in order.
 func (s *server) thaw() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Now().Before(s.frozen) {
 		return
 	}
-	for i, f := range s.held {
+	for i, f := range s.deferred {
 		s.scheduler.after(time.Duration(i+1)*time.Microsecond, f)
 	}
-	s.frozen, s.held = time.Time{}, nil
+	s.frozen, s.deferred = time.Time{}, nil
 }
 
-// endRun ends a run of the server: nothing that has come is carried out any more.
+// endRun stops the server's current run and discards its deferred frames.
 func (s *server) endRun() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.frozen, s.held = time.Time{}, nil
+	s.frozen, s.deferred = time.Time{}, nil
 }
 
-// A copyOfData is what a server had at a time.
-type copyOfData []keyState
+// A snapshot is a server's data at one time.
+type snapshot []keyState
 
-// copy returns a copy of the data.
-func (s *server) copy() (c copyOfData) {
+func (s *server) snapshot() (c snapshot) {
 	s.setTime()
 	for _, key := range s.redis.Mini.Keys() {
 		c = append(c, stateOf(s.redis.Mini, key))
@@ -529,64 +530,63 @@ func (s *server) copy() (c copyOfData) {
 	return c
 }
 
-// planCopy has the copy made to which the server of a fault reverts.
-func (w *world) planCopy(f Fault) {
+// scheduleSnapshot schedules the snapshot that a Revert fault restores.
+func (w *world) scheduleSnapshot(f Fault) {
 	if f.Kind != Revert {
 		return
 	}
 	w.scheduler.at(w.began.Add(max(0, f.At+f.By)), func() {
 		s := w.serverOf(f.Site)
-		c := s.copy()
+		c := s.snapshot()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.copies = append(s.copies, c)
+		s.snapshots = append(s.snapshots, c)
 	})
 }
 
-// revert gives the server the data of its oldest copy that it has not gone back to.
+// revert restores the server's oldest unused snapshot.
 func (s *server) revert() {
-	s.forget()
+	s.wipe()
 	s.mu.Lock()
-	c := s.copies[0]
-	s.copies = s.copies[1:]
+	c := s.snapshots[0]
+	s.snapshots = s.snapshots[1:]
 	s.mu.Unlock()
-	s.take(change{keys: c})
+	s.applyChange(change{keys: c})
 }
 
-// memoryKey is the key in which a server of a quorum says what it remembers. It outlives
-// all locks.
-const memoryKey = "warlock:quorum:memory"
+// epochKey holds a quorum server's epoch record, which outlives all locks.
+const epochKey = "warlock:quorum:memory"
 
-// isMemory reports whether a key is such a memory, and expires.
-func (s *server) isMemory(key string) bool {
-	return key == memoryKey && s.redis.Mini.TTL(key) > 0
+// isEpochKey reports whether key is the epoch key and has an expiry.
+func (s *server) isEpochKey(key string) bool {
+	return key == epochKey && s.redis.Mini.TTL(key) > 0
 }
 
-// A run of a server is its life from a start to the next.
-type runOfServer struct {
+// A serverRun is a server's life from one start to the next.
+type serverRun struct {
 	id    string
 	began time.Time
 }
 
-// starts begins a run of the server. Before the first of a run of the world, servers were
-// up for upBefore.
-func (s *server) starts(up time.Duration) {
+// startRun gives the server a new run ID and the uptime up, if the plan has run IDs.
+func (s *server) startRun(up time.Duration) {
 	if !s.plan.RunIDs {
 		return
 	}
-	r := s.chance(uint64(s.number), uint64(time.Since(s.began)), 5)
+	r := s.newRand(uint64(s.number), uint64(time.Since(s.began)), 5)
 	id := make([]byte, 40)
 	for i := range id {
 		id[i] = "0123456789abcdef"[r.IntN(16)]
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.run = runOfServer{string(id), time.Now().Add(-up)}
+	s.run = serverRun{string(id), time.Now().Add(-up)}
 }
 
-const upBefore = time.Hour
+const initialUptime = time.Hour
 
-// info returns the section of INFO that tells the run of the server; "": it does not.
+// info returns the INFO section with the run ID, or "" if the server has none or
+// args ask for something else.
 func (s *server) info(args []string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// A Recording is what a server executed in a run, in this order, and what it
-// answered. It can be replayed against another server.
+// A Recording is what one server executed and replied in a run, in order. It can
+// be replayed against another server.
 type Recording struct {
 	Server string
 
-	mu      sync.Mutex // guards the following
+	mu      sync.Mutex // guards the fields below
 	Entries []Entry
 	ended   map[string]bool // the links that have ended
-	frames  int             // that were executed
+	frames  int             // number of frames executed
 }
 
-// An Entry is one thing that happened to a server.
+// An Entry is one event on a server.
 type Entry struct {
 	Kind EntryKind
 	At   time.Time // by the server's clock
-	Link string    // of requested, answered and linkEnded
-	Text []byte    // what went over the link; of moodSet: the mood; of observed: the data
+	Link string    // set for requested, replied and linkEnded
+	Text []byte    // the bytes sent; for modeSet the mode; for observed the data
 }
 
 // An EntryKind is a kind of entry.
@@ -33,16 +33,16 @@ type EntryKind int
 
 const (
 	requested  EntryKind = iota // a frame arrived, and was executed
-	answered                    // the server wrote to a link: replies, or messages
+	replied                     // the server wrote replies or messages to a link
 	linkEnded                   // the server learned that a link had ended
-	flushed                     // it forgot its scripts
-	emptied                     // it forgot its data
+	flushed                     // it flushed its scripts
+	emptied                     // it lost its data
 	clockMoves                  // its clock is about to jump
-	moodSet                     // it was told how to answer
-	observed                    // its data were looked at
+	modeSet                     // its mode changed
+	observed                    // its data was sampled
 )
 
-// RunRecorded is Run, with a recording of each server. The run is the same.
+// RunRecorded is like Run, but records each server. Recording does not change the run.
 func RunRecorded(plan *Plan) (*Outcome, []*Recording) {
 	var recordings []*Recording
 	o := run(plan, func(w *world) {
@@ -54,18 +54,17 @@ func RunRecorded(plan *Plan) (*Outcome, []*Recording) {
 	return o, recordings
 }
 
-// replayable reports whether one real server can repeat what each server of a
-// run does. It cannot begin to load its data when told to. No recording has the
-// changes that a server got from its master, or a replica to wait for. A real server has
-// a run ID of its own.
+// replayable reports whether a single real server can reproduce each server of
+// the run. A real server cannot be made to reply LOADING on demand and has its
+// own run ID, and recordings contain no replication.
 func (p *Plan) replayable() bool {
 	return !p.Durable && !p.Quorum && !slices.ContainsFunc(p.Faults, func(f Fault) bool {
 		return f.Kind == Loading || f.Kind == Promote || f.Kind >= Move
 	})
 }
 
-// record adds an entry to the recording of s, if there is one. What arrives on a
-// link that has ended is not executed, and not recorded.
+// record adds an entry to s's recording, if any. Frames on a link that has ended
+// are neither executed nor recorded.
 func (s *server) record(kind EntryKind, link string, p []byte) {
 	r := s.recording
 	if r == nil {
@@ -85,7 +84,7 @@ func (s *server) record(kind EntryKind, link string, p []byte) {
 	r.Entries = append(r.Entries, Entry{Kind: kind, At: s.now(), Link: link, Text: p})
 }
 
-// recordState adds the data of s to its recording, before every tenth frame.
+// recordState samples s's data into its recording before every tenth frame.
 func (s *server) recordState() {
 	if s.recording == nil {
 		return
@@ -105,14 +104,14 @@ func (s *server) recordState() {
 	s.record(observed, "", []byte(strings.Join(lines, "\n")))
 }
 
-// stateLine returns what a key has as text. Parts are in any order. ttl is what
-// PTTL returns, or 0 for a key that never expires.
+// stateLine formats a key's state. parts may be in any order. ttl is the PTTL, or
+// 0 if the key never expires.
 func stateLine(key string, ttl int64, parts []string) string {
 	slices.Sort(parts)
 	return fmt.Sprintf("%s, for %d ms: %q", key, ttl, parts)
 }
 
-// parts returns the text, or the fields or members with their values or scores.
+// parts returns the string value, the hash's entries or the sorted set's entries.
 func (k *keyState) parts() (parts []string) {
 	for f, v := range k.hash {
 		parts = append(parts, f+" = "+v)

@@ -18,14 +18,13 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// replays, given like seed, lets TestReplayOnRedis compare more runs, or fewer.
 var replays = flag.Int("replays", sample, "how many runs TestReplayOnRedis replays")
 
-// The seeds from firstReplay on need but few runs, sample, to have all faults.
+// The first sample replayable seeds from firstReplay cover every replayable fault.
 const firstReplay, sample = 570, 25
 
-// A real server answers what the servers of the simulation answered, and has the
-// same data, given the same commands at the same times.
+// Given the same commands at the same times, a real server sends the same replies
+// and holds the same data as the simulated servers.
 func TestReplayOnRedis(t *testing.T) {
 	r, seeds := newReplay(t), *replays
 	replayed, faults := 0, make(map[string]int)
@@ -47,7 +46,7 @@ func TestReplayOnRedis(t *testing.T) {
 	if seeds < sample {
 		return
 	}
-	for k := range kindsOfFaults {
+	for k := range numKinds {
 		possible := (&Plan{Faults: []Fault{{Kind: k}}}).replayable()
 		if possible && faults[k.String()] == 0 {
 			t.Errorf("no run had the fault %v", k)
@@ -55,8 +54,8 @@ func TestReplayOnRedis(t *testing.T) {
 	}
 }
 
-// A replay notices a reply or a message that differs or is missing, and data that differ.
-func TestReplayNotices(t *testing.T) {
+// A replay detects a changed or missing reply or message, and changed data.
+func TestReplayDetectsDifferences(t *testing.T) {
 	r := newReplay(t)
 	var recording *Recording
 	record(t, job{From: 4, Step: 1, Most: 1}, func(result *Result) {
@@ -66,13 +65,13 @@ func TestReplayNotices(t *testing.T) {
 		t.Fatal(err)
 	}
 	isToken := func(e Entry) bool {
-		return e.Kind == answered && bytes.HasPrefix(e.Text, []byte("$16\r\n17"))
+		return e.Kind == replied && bytes.HasPrefix(e.Text, []byte("$16\r\n17"))
 	}
-	isMessage := func(e Entry) bool { return e.Kind == answered && isPush(e.Text) }
+	isMessage := func(e Entry) bool { return e.Kind == replied && isPush(e.Text) }
 	hasData := func(e Entry) bool { return e.Kind == observed && len(e.Text) > 0 }
 	for _, test := range []struct {
 		name  string
-		finds func(Entry) bool // the entry that is altered
+		finds func(Entry) bool // selects the entry to alter
 		as    func(Entry) []Entry
 	}{
 		{"another token", isToken, otherDigit},
@@ -95,14 +94,14 @@ func TestReplayNotices(t *testing.T) {
 
 func none(Entry) []Entry { return nil }
 
-// otherDigit changes the last digit that an entry tells.
+// otherDigit changes the last digit in an entry.
 func otherDigit(e Entry) []Entry {
 	e.Text = slices.Clone(e.Text)
-	e.Text[bytes.LastIndexAny(e.Text, "0123456789")] ^= 1 // even and odd change places
+	e.Text[bytes.LastIndexAny(e.Text, "0123456789")] ^= 1 // swap even and odd
 	return []Entry{e}
 }
 
-// A recording alters nothing: the same run without one has the same digest.
+// Recording does not change a run's digest.
 func TestRecordingAltersNothing(t *testing.T) {
 	needSoak(t)
 	differ := 0
@@ -112,11 +111,11 @@ func TestRecordingAltersNothing(t *testing.T) {
 		}
 	})
 	if differ > 1 { // see TestSeedsRepeat
-		t.Errorf("%d runs of 5 were others when they were recorded", differ)
+		t.Errorf("%d runs of 5 changed when recorded", differ)
 	}
 }
 
-// record lets a worker do a job, and record each run.
+// record runs a job in a worker, with recording enabled.
 func record(t *testing.T, j job, take func(*Result)) {
 	t.Helper()
 	j.Record = true
@@ -129,8 +128,8 @@ func record(t *testing.T, j job, take func(*Result)) {
 type replay struct {
 	server   *redistest.Server
 	compared compared
-	links    map[string]*replayLink // of the recording, by name
-	keys     []string               // that the recording's commands have named
+	links    map[string]*replayLink // the recording's links, by name
+	keys     []string               // keys used by the recording so far
 }
 
 // compared counts what a replay has compared.
@@ -155,7 +154,7 @@ func (r *replay) play(recording *Recording) error {
 			l.conn.Close()
 		}
 	}()
-	if err := r.setMood(willing); err != nil {
+	if err := r.setMode(healthy); err != nil {
 		return err
 	}
 	r.server.Do("FLUSHALL")
@@ -175,7 +174,7 @@ func (r *replay) step(e Entry) error {
 	switch e.Kind {
 	case requested:
 		return r.request(e)
-	case answered:
+	case replied:
 		return r.compare(e)
 	case linkEnded:
 		return r.end(e.Link)
@@ -185,11 +184,11 @@ func (r *replay) step(e Entry) error {
 		r.server.Do("SCRIPT", "FLUSH")
 	case emptied:
 		r.server.Do("FLUSHALL")
-	case moodSet:
-		return r.setMood(mood(e.Text))
+	case modeSet:
+		return r.setMode(mode(e.Text))
 	case clockMoves:
-		// In miniredis no key that has run out comes back when the clock is set
-		// back. In Redis one does, unless somebody looked at it.
+		// When the clock is set back, expired keys reappear in Redis but not in
+		// miniredis, unless they have been accessed.
 		if len(r.keys) > 0 {
 			r.server.Do(slices.Concat([]any{"EXISTS"}, anys(r.keys))...)
 		}
@@ -197,19 +196,19 @@ func (r *replay) step(e Entry) error {
 	return nil
 }
 
-// setMood lets the server be in a mood: without memory, or the replica of a
-// server that nobody reaches.
-func (r *replay) setMood(m mood) error {
+// setMode puts the real server into mode m, by limiting its memory or by making
+// it a replica of an unreachable master.
+func (r *replay) setMode(m mode) error {
 	const nothing, everything = "0", "1"
 	limit, master := nothing, []any{"REPLICAOF", "NO", "ONE"}
 	switch m {
-	case outOfRoom:
+	case outOfMemory:
 		limit = everything
 	case readOnly:
 		master = []any{"REPLICAOF", "127.0.0.1", "1"}
-	case willing:
+	case healthy:
 	default:
-		return fmt.Errorf("no real server can be told to answer %q", m)
+		return fmt.Errorf("a real server cannot be made to reply %q", m)
 	}
 	r.server.Do(master...)
 	r.server.Do("CONFIG", "SET", "maxmemory", limit)
@@ -248,7 +247,7 @@ func (r *replay) observe(e Entry) error {
 	want := strings.Split(string(e.Text), "\n")
 	slices.Sort(want)
 	if got := strings.Join(lines, "\n"); got != strings.Join(want, "\n") {
-		return fmt.Errorf("the data differ; of miniredis:\n%s\nof Redis:\n%s", e.Text, got)
+		return fmt.Errorf("the data differs; miniredis:\n%s\nRedis:\n%s", e.Text, got)
 	}
 	return nil
 }
@@ -271,13 +270,13 @@ return all`
 
 // A replayLink is the connection that stands for a link of a recording.
 type replayLink struct {
-	name     string
-	conn     net.Conn
-	in       *bufio.Reader
-	id       string   // of the connection, at the server
-	sent     []byte   // the beginning of a command
-	waiting  []string // the names of commands whose replies are to come
-	answered []byte   // the beginning of a reply in the recording
+	name    string
+	conn    net.Conn
+	in      *bufio.Reader
+	id      string   // the connection's CLIENT ID
+	sent    []byte   // an incomplete command
+	waiting []string // names of the commands that await replies
+	replied []byte   // an incomplete reply from the recording
 }
 
 // request sends a frame.
@@ -309,7 +308,7 @@ func (r *replay) request(e Entry) error {
 	return nil
 }
 
-// link returns the connection of a link, and makes it if it is new.
+// link returns a link's connection, dialing it on first use.
 func (r *replay) link(name string) (*replayLink, error) {
 	if l := r.links[name]; l != nil {
 		return l, nil
@@ -321,7 +320,7 @@ func (r *replay) link(name string) (*replayLink, error) {
 	r.compared.links++
 	l := &replayLink{name: name, conn: conn, in: bufio.NewReader(conn)}
 	r.links[name] = l
-	reply, err := l.ask("CLIENT", "ID")
+	reply, err := l.send("CLIENT", "ID")
 	if err != nil {
 		return nil, err
 	}
@@ -329,8 +328,8 @@ func (r *replay) link(name string) (*replayLink, error) {
 	return l, l.conn.SetDeadline(time.Time{})
 }
 
-// ask sends a command that is not in the recording, and returns what comes next.
-func (l *replayLink) ask(words ...string) (string, error) {
+// send sends a command that is not in the recording, and returns the next reply.
+func (l *replayLink) send(words ...string) (string, error) {
 	if err := l.conn.SetDeadline(time.Now().Add(redistest.HangTimeout)); err != nil {
 		return "", err
 	}
@@ -352,14 +351,14 @@ func (r *replay) compare(e Entry) error {
 		return err
 	}
 	var wants []string
-	wants, l.answered = values(append(l.answered, e.Text...))
+	wants, l.replied = values(append(l.replied, e.Text...))
 	for _, want := range wants {
 		if err := l.conn.SetDeadline(time.Now().Add(redistest.HangTimeout)); err != nil {
 			return err
 		}
 		got, err := proto.Read(l.in)
 		if err != nil {
-			return fmt.Errorf("link %s: miniredis answers %q, Redis does not: %w", l.name, want, err)
+			return fmt.Errorf("link %s: miniredis replied %q, Redis did not: %w", l.name, want, err)
 		}
 		command := "a message"
 		if isPush([]byte(want)) {
@@ -368,45 +367,45 @@ func (r *replay) compare(e Entry) error {
 			command, l.waiting = l.waiting[0], l.waiting[1:]
 		}
 		if !same(command, want, got) {
-			return fmt.Errorf("link %s: to %s miniredis answers %q, Redis %q", l.name, command, want, got)
+			return fmt.Errorf("link %s: %s: miniredis replied %q, Redis %q",
+				l.name, command, want, got)
 		}
 	}
 	return nil
 }
 
-// same reports whether two replies to a command say the same. A greeting tells
-// the server's version and the number of the connection. An error that a script
-// raised ends with the place, which asRedis7 does not know.
+// same reports whether two replies to a command are equivalent. HELLO replies
+// contain the server's version and the connection ID, and script errors end with
+// a source location that asRedis7 does not know.
 func same(command, want, got string) bool {
 	switch {
 	case command == "hello":
 		return want[0] == got[0]
 	case want[0] == '-':
-		return place.ReplaceAllString(want, "") == place.ReplaceAllString(got, "")
+		return sourceLocation.ReplaceAllString(want, "") == sourceLocation.ReplaceAllString(got, "")
 	}
 	return want == got
 }
 
-var place = regexp.MustCompile(`[0-9a-f]+, on @user_script:\d+`)
+var sourceLocation = regexp.MustCompile(`[0-9a-f]+, on @user_script:\d+`)
 
-// end ends a link. Before that, it looks for an answer of the server that is not
-// in the recording. When the server confirms the kill, it has dropped the
-// subscriptions of the link.
+// end closes a link, after checking that the server sent no reply missing from the
+// recording. Once the server confirms the kill, it has dropped the link's subscriptions.
 func (r *replay) end(name string) error {
 	l := r.links[name]
 	if l == nil {
-		return nil // nothing arrived by it
+		return nil // the link was never used
 	}
 	defer l.conn.Close()
 	delete(r.links, name)
 	if len(l.sent) == 0 {
 		const mark = "the end"
-		got, err := l.ask("ECHO", mark)
+		got, err := l.send("ECHO", mark)
 		if err != nil {
 			return err
 		}
 		if !strings.Contains(got, mark) {
-			return fmt.Errorf("link %s: miniredis is silent, Redis answers %q", name, got)
+			return fmt.Errorf("link %s: miniredis did not reply, Redis replied %q", name, got)
 		}
 	}
 	if killed := r.server.Do("CLIENT", "KILL", "ID", l.id); killed != int64(1) {
@@ -415,7 +414,7 @@ func (r *replay) end(name string) error {
 	return nil
 }
 
-// values cuts text into RESP values. rest is the beginning of another.
+// values splits text into complete RESP values and an incomplete rest.
 func values(text []byte) (all []string, rest []byte) {
 	for len(text) > 0 {
 		v, err := proto.Read(bufio.NewReader(bytes.NewReader(text)))

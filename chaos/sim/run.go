@@ -13,29 +13,29 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/jitter"
 )
 
-// An Outcome is what came of a run.
+// An Outcome is the result of a run.
 type Outcome struct {
-	Plan     *Plan
-	Report   *judge.Report
-	Ops      int
-	Faults   map[string]int // that happened, by kind
-	Mishaps  map[string]int // frames, by their fate
-	Together int            // requests that were sent with others
-	Digest   uint64         // of all frames and when they arrived
-	Took     time.Duration  // of the bubble's time
-	Story    []string       // nil: none was asked for
+	Plan        *Plan
+	Report      *checker.Report
+	Ops         int
+	Faults      map[string]int // injected faults, by kind
+	FrameFaults map[string]int // faulty frames, by fate
+	Batched     int            // requests sent in batches
+	Digest      uint64         // hash of all frames and their arrival times
+	Took        time.Duration  // in bubble time
+	Story       []string       // log of the run, if requested
 }
 
-// Run runs a plan. It must be called in a bubble. Other runs in the bubble must
-// have ended. story asks for the story of the run.
+// Run runs a plan, and logs what happens if story is set. It must be called in a
+// synctest bubble in which no other run is in progress.
 //
-// go-redis keeps timers in a package variable. A timer belongs to the bubble
-// that made it, and its use in another bubble is a fatal error. So all runs of a
-// process are in one bubble, one after another.
+// go-redis pools timers in a package variable, and using a timer outside the
+// bubble that created it is fatal. So all runs of a process share one bubble, one
+// after another.
 func Run(plan *Plan, story bool) *Outcome {
 	return run(plan, func(w *world) {
 		if story {
@@ -44,10 +44,9 @@ func Run(plan *Plan, story bool) *Outcome {
 	})
 }
 
-// run runs a plan in a world that is prepared by prepare before anything
-// happens.
+// run runs a plan, calling prepare on the world before it starts.
 func run(plan *Plan, prepare func(*world)) *Outcome {
-	uuid.SetRand(&seeded{newWorldChance(plan)})
+	uuid.SetRand(&seeded{newUUIDRand(plan)})
 	defer uuid.SetRand(nil)
 	jitter.Seed(rand.New(rand.NewPCG(plan.Seed, 2)))
 	defer jitter.Seed(nil)
@@ -59,12 +58,12 @@ func run(plan *Plan, prepare func(*world)) *Outcome {
 	for slot := range plan.Processes {
 		w.run(w.start(slot), plan.Ops)
 	}
-	w.planFaults()
+	w.scheduleFaults()
 	left := w.finishOrKill()
-	left = append(left, w.leftInRedis()...)
+	left = append(left, w.leaksInRedis()...)
 	w.close()
 	close(stop)
-	left = append(left, leftGoroutines(before)...)
+	left = append(left, leakedGoroutines(before)...)
 	return w.outcome(left)
 }
 
@@ -77,10 +76,10 @@ func newWorld(plan *Plan) *world {
 		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))
 	}
 	w.holders = make([]string, len(w.keys))
-	w.recorder = judge.NewRecorder(&judge.History{
+	w.recorder = checker.NewRecorder(&checker.History{
 		TTL: plan.TTL, Keys: w.keys, Goroutines: plan.Goroutines, Began: w.now(),
 		ReplicaLag: plan.awaitedLag(),
-		LineDelay:  plan.farthest(),
+		LinkDelay:  plan.farthest(),
 		Servers:    plan.servers(),
 		Permits:    plan.limit(),
 	})
@@ -97,8 +96,8 @@ func newWorld(plan *Plan) *world {
 	return w
 }
 
-// finishOrKill waits for the end of the load. If the load does not end, it kills
-// the processes, and says so.
+// finishOrKill waits for the load to end. If it hangs, finishOrKill kills the
+// processes and returns the problem.
 func (w *world) finishOrKill() (stuck []string) {
 	done := make(chan struct{})
 	go func() {
@@ -113,7 +112,7 @@ func (w *world) finishOrKill() (stuck []string) {
 		return nil
 	case <-longest.C:
 	}
-	w.tell(nil, "", "the load does not end")
+	w.logf(nil, "", "the load does not end")
 	for _, p := range w.all {
 		p.kill()
 	}
@@ -121,8 +120,7 @@ func (w *world) finishOrKill() (stuck []string) {
 	return []string{"the load does not end"}
 }
 
-// finish waits for the end of the load of all processes, also of processes that
-// start meanwhile.
+// finish waits for every process's load to end, including processes started meanwhile.
 func (w *world) finish() {
 	for i := 0; ; i++ {
 		w.mu.Lock()
@@ -140,12 +138,12 @@ func (w *world) finish() {
 	}
 }
 
-// leftInRedis waits for longer than any key may live, and returns what is left
-// of the locks.
-func (w *world) leftInRedis() (left []string) {
-	// A mailbox stays open for a second, and a broken link for longestStray and a
-	// second.
-	time.Sleep(longestStray + 3*time.Second)
+// leaksInRedis waits longer than any key may live, and returns the subscriptions,
+// Keyed IDs and keys that remain.
+func (w *world) leaksInRedis() (left []string) {
+	// A subscriber stays active for a second, and the server may keep a broken
+	// link for maxLateness plus a second.
+	time.Sleep(maxLateness + 3*time.Second)
 	for _, s := range w.servers {
 		if n := len(s.redis.Mini.PubSubChannels("")); n > 0 {
 			left = append(left, fmt.Sprintf("%s has %d subscriptions", s.name, n))
@@ -153,7 +151,7 @@ func (w *world) leftInRedis() (left []string) {
 	}
 	longest := 5*time.Minute + 10*w.plan.TTL
 	for _, f := range w.plan.Faults {
-		longest += 2 * max(f.By, -f.By) // a clock that is set back lets keys live longer
+		longest += 2 * max(f.By, -f.By) // setting a clock back prolongs keys
 	}
 	time.Sleep(longest)
 	for _, p := range w.all {
@@ -162,13 +160,14 @@ func (w *world) leftInRedis() (left []string) {
 		}
 		for _, k := range p.keyed {
 			if n := k.Len(); n > 0 {
-				left = append(left, fmt.Sprintf("the Keyed of process %d has %d IDs in use", p.number, n))
+				left = append(left, fmt.Sprintf("the Keyed of process %d has %d IDs in use",
+					p.number, n))
 			}
 		}
 	}
 	for _, s := range w.servers {
 		s.setTime()
-		if keys := slices.DeleteFunc(s.redis.Mini.Keys(), s.isMemory); len(keys) > 0 {
+		if keys := slices.DeleteFunc(s.redis.Mini.Keys(), s.isEpochKey); len(keys) > 0 {
 			left = append(left, fmt.Sprintf("%s has the keys %q", s.name, keys))
 		}
 	}
@@ -179,7 +178,7 @@ func (w *world) leftInRedis() (left []string) {
 func (w *world) close() {
 	for _, p := range w.all {
 		for _, c := range p.clients {
-			_ = c.Close() // that of a dead process is closed already
+			_ = c.Close() // already closed if the process died
 		}
 		p.end()
 		p.cutLinks(nil)
@@ -189,9 +188,9 @@ func (w *world) close() {
 	}
 }
 
-// leftGoroutines waits until as many goroutines run as did before. It returns
-// the goroutines of the library that are left.
-func leftGoroutines(before int) []string {
+// leakedGoroutines waits for the goroutine count to drop to before. If it does
+// not, it returns the stacks of the library's goroutines.
+func leakedGoroutines(before int) []string {
 	for range 20 {
 		time.Sleep(time.Second)
 		synctest.Wait()
@@ -207,35 +206,35 @@ func leftGoroutines(before int) []string {
 			left = append(left, string(s))
 		}
 	}
-	return []string{fmt.Sprintf("goroutines are left:\n%s", strings.Join(left, "\n\n"))}
+	return []string{fmt.Sprintf("leaked goroutines:\n%s", strings.Join(left, "\n\n"))}
 }
 
-// outcome judges the run.
+// outcome checks the run's history and returns the result.
 func (w *world) outcome(left []string) *Outcome {
 	h := w.recorder.History()
-	h.Faults, h.Breaks = append(h.Faults, w.faults...), w.breaks
+	h.Faults, h.Disconnects = append(h.Faults, w.faults...), w.disconnects
 	o := &Outcome{
-		Plan: w.plan, Report: judge.Judge(h), Ops: len(h.Ops), Mishaps: make(map[string]int),
-		Together: w.together, Digest: w.digest.Sum64(), Took: time.Since(w.began), Faults: w.happened,
+		Plan: w.plan, Report: checker.All(h), Ops: len(h.Ops), FrameFaults: make(map[string]int),
+		Batched: w.batched, Digest: w.digest.Sum64(), Took: time.Since(w.began), Faults: w.happened,
 	}
-	for f, n := range w.mishaps {
+	for f, n := range w.frameFaults {
 		if n > 0 {
-			o.Mishaps[fate(f).String()] = n
+			o.FrameFaults[fate(f).String()] = n
 		}
 	}
 	o.Report.Violations = slices.Concat(o.Report.Violations,
-		violations("left behind", left), violations("queue", w.problems))
+		violations("leaks", left), violations("queue", w.problems))
 	if w.story != nil {
 		o.Story = *w.story
 	}
 	return o
 }
 
-// violations returns what the world itself found.
-func violations(name string, found []string) []judge.Violation {
-	f := &judge.Findings{Judge: name}
+// violations converts problems that the world found into violations.
+func violations(name string, found []string) []checker.Violation {
+	f := &checker.Findings{Checker: name}
 	for _, what := range found {
-		f.Add(judge.AllKeys, "%s", what)
+		f.Add(checker.AllKeys, "%s", what)
 	}
 	return f.Violations
 }

@@ -7,29 +7,28 @@ import (
 	"time"
 )
 
-// A scheduler carries out what a run has planned, one event after another, in
-// the order of their times. It runs on one goroutine of the bubble. The
-// bubble's time moves on only when all goroutines wait. So the consequences of
-// an event have ended before the next event, except of events of one instant:
-// then the scheduler waits for the others.
+// A scheduler runs events one at a time, in time order, on one goroutine of the
+// bubble. Bubble time advances only when all goroutines are blocked, so an
+// event's consequences finish before the next event. Between events of the same
+// instant, the scheduler waits for that explicitly.
 type scheduler struct {
-	wake chan struct{} // there is an earlier event
+	wake chan struct{} // signals a new earliest event
 
-	mu     sync.Mutex // guards the following
+	mu     sync.Mutex // guards the fields below
 	events events
-	count  int // of all events so far
+	count  int // number of events scheduled so far
 }
 
 // An event is something to do at a time.
 type event struct {
 	at     time.Time
-	number int // of two events at a time the lower is first
+	number int // breaks ties: the lower runs first
 	do     func()
 }
 
 func newScheduler() *scheduler { return &scheduler{wake: make(chan struct{}, 1)} }
 
-// at plans an event.
+// at schedules do to run at t.
 func (s *scheduler) at(t time.Time, do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,10 +42,10 @@ func (s *scheduler) at(t time.Time, do func()) {
 	}
 }
 
-// after plans an event d from now.
+// after schedules do to run after d.
 func (s *scheduler) after(d time.Duration, do func()) { s.at(time.Now().Add(d), do) }
 
-// run carries out events until stop is closed.
+// run runs events until stop is closed.
 func (s *scheduler) run(stop <-chan struct{}) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -69,11 +68,11 @@ func (s *scheduler) run(stop <-chan struct{}) {
 	}
 }
 
-// idle is how long the scheduler sleeps if nothing is planned.
+// idle is how long the scheduler sleeps when it has no events.
 const idle = time.Hour
 
-// take returns an event whose time has come, or nil. next is the time until the
-// event after that.
+// take removes and returns a due event, or nil. next is the time until the
+// following event.
 func (s *scheduler) take() (e *event, next time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

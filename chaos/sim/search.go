@@ -19,40 +19,39 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// A Search runs seeds in worker processes, as many at a time as there are
-// processors.
+// A Search runs seeds in worker processes, one per CPU.
 type Search struct {
-	Program  string        // the workers: a program that calls IfWorker
+	Program  string        // worker executable, which must call IfWorker
 	From     uint64        // the first seed
-	For      time.Duration // how long; 0: until Most
-	Most     int           // how many seeds; 0: no limit
-	Again    uint64        // each seed that this divides is run twice; 0: none is
-	Failures int           // it ends after so many seeds that fail; 0: no limit
-	Shrinks  int           // how many seeds that fail each worker makes smaller
+	For      time.Duration // time limit, or 0 for none
+	Most     int           // maximum number of seeds, or 0 for no limit
+	Again    uint64        // run seeds divisible by this twice; 0 disables
+	Failures int           // stop after this many failed seeds, or 0 for no limit
+	Shrinks  int           // how many failed seeds each worker shrinks
 	Quorums  bool          // only seeds whose plans have a quorum
 	Permits  bool          // only seeds whose plans have semaphores
 	Acquire  bool          // only seeds whose plans use Acquire
-	Progress func(*Totals) // is called after each seed; nil: nothing is
+	Progress func(*Totals) // called after each seed, if not nil
 }
 
-// Totals are what came of a search.
+// Totals is the result of a search.
 type Totals struct {
-	Runs, Ops, Grants int
-	Together          int      // requests that were sent with others
-	Again             int      // how many seeds were run twice
-	Differ            []uint64 // the seeds whose second run was another
-	Faults, Mishaps   map[string]int
-	Idle              time.Duration
-	IdleSeed          uint64
-	Failed            []*Result // seeds with violations
-	Undecided         []uint64  // seeds of whose calls no judge knows an order
-	Took              time.Duration
+	Runs, Ops, Grants   int
+	Batched             int      // requests sent in batches
+	Again               int      // how many seeds were run twice
+	Differ              []uint64 // seeds whose second run differed
+	Faults, FrameFaults map[string]int
+	Idle                time.Duration
+	IdleSeed            uint64
+	Failed              []*Result // seeds with violations
+	Undecided           []uint64  // seeds whose linearizability check was inconclusive
+	Took                time.Duration
 }
 
-// Run runs the search, until it ends or ctx does.
+// Run runs the search until it reaches a limit or ctx is done.
 func (s *Search) Run(ctx context.Context) (*Totals, error) {
 	began := time.Now()
 	ctx, stop := context.WithCancel(ctx)
@@ -62,7 +61,7 @@ func (s *Search) Run(ctx context.Context) (*Totals, error) {
 		ctx, cancel = context.WithTimeout(ctx, s.For)
 		defer cancel()
 	}
-	t := &Totals{Faults: make(map[string]int), Mishaps: make(map[string]int)}
+	t := &Totals{Faults: make(map[string]int), FrameFaults: make(map[string]int)}
 	var mu sync.Mutex // guards t
 	take := func(r *Result) {
 		mu.Lock()
@@ -113,12 +112,12 @@ func (s *Search) runWorker(ctx context.Context, j job, take func(*Result)) error
 	if err != nil {
 		return err
 	}
-	runtime.LockOSThread() // the worker ends with the thread that started it
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	// It ends after the seed that it is at.
+	// The worker exits after its current seed.
 	defer context.AfterFunc(ctx, func() { _ = in.Close() })()
 	var progress atomic.Int64
 	stopWatch := watch(&progress, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
@@ -133,10 +132,10 @@ func (s *Search) runWorker(ctx context.Context, j job, take func(*Result)) error
 	return nil
 }
 
-// watch calls hangs if progress has stood still for three times longestShrink.
-// It counts seconds in which this process runs: a machine that is suspended
-// lets nothing hang. It goes on until the caller calls stop.
-func watch(progress *atomic.Int64, hangs func()) (stop func()) {
+// watch calls onHang if progress does not change for three times shrinkTimeout,
+// until stop is called. It counts only seconds in which this process runs, so
+// that suspending the machine does not look like a hang.
+func watch(progress *atomic.Int64, onHang func()) (stop func()) {
 	ended := make(chan struct{})
 	go func() {
 		second := time.NewTicker(time.Second)
@@ -151,31 +150,30 @@ func watch(progress *atomic.Int64, hangs func()) (stop func()) {
 			if still++; now != last {
 				last, still = now, 0
 			}
-			if still == 3*int(longestShrink/time.Second) {
-				hangs()
+			if still == 3*int(shrinkTimeout/time.Second) {
+				onHang()
 			}
 		}
 	}()
 	return func() { close(ended) }
 }
 
-// head returns the beginning of what a worker that failed wrote.
+// head truncates a failed worker's output.
 func head(text []byte) []byte {
 	const most = 1 << 16
 	return text[:min(len(text), most)]
 }
 
-// add adds a result.
 func (t *Totals) add(r *Result) {
 	t.Runs++
 	t.Ops += r.Ops
 	t.Grants += r.Grants
-	t.Together += r.Together
+	t.Batched += r.Batched
 	for k, n := range r.Faults {
 		t.Faults[k] += n
 	}
-	for k, n := range r.Mishaps {
-		t.Mishaps[k] += n
+	for k, n := range r.FrameFaults {
+		t.FrameFaults[k] += n
 	}
 	if r.Again {
 		t.Again++
@@ -195,14 +193,15 @@ func (t *Totals) add(r *Result) {
 	}
 }
 
-func decided(v judge.Violation) bool { return v.Judge != judge.Undecided }
+func decided(v checker.Violation) bool { return v.Checker != checker.Undecided }
 
-// Err returns why the search has failed, or nil: seeds show violations, or more
-// than 1 + 1 % of the seeds are undecided.
+// Err returns an error if any seed has violations, or if more than one plus 1% of
+// the seeds are undecided.
 func (t *Totals) Err() error {
 	switch n := len(t.Undecided); {
 	case len(t.Failed) > 0:
-		return fmt.Errorf("%d seeds show violations; to replay one: go test ./sim -run Story -v -seed %d",
+		return fmt.Errorf(
+			"%d seeds show violations; to replay one: go test ./sim -run Story -v -seed %d",
 			len(t.Failed), t.Failed[0].Seed)
 	case n > 1+t.Runs/100:
 		return fmt.Errorf("%d of %d seeds are undecided: %v", n, t.Runs, t.Undecided)
@@ -210,42 +209,41 @@ func (t *Totals) Err() error {
 	return nil
 }
 
-// FaultCount returns how many faults there were, and how many frames met a
-// mishap.
-func (t *Totals) FaultCount() (faults, mishaps int) {
+// FaultCount returns the number of faults and of faulty frames.
+func (t *Totals) FaultCount() (faults, frameFaults int) {
 	for _, n := range t.Faults {
 		faults += n
 	}
-	for _, n := range t.Mishaps {
-		mishaps += n
+	for _, n := range t.FrameFaults {
+		frameFaults += n
 	}
-	return faults, mishaps
+	return faults, frameFaults
 }
 
-// Print prints the totals as a table, and the stories of what failed.
+// Print prints the totals as a table, followed by the stories of failed seeds.
 func (t *Totals) Print(w io.Writer) {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	faults, mishaps := t.FaultCount()
+	faults, frameFaults := t.FaultCount()
 	row := func(name, format string, args ...any) {
 		fmt.Fprintf(table, "%s\t%s\n", name, fmt.Sprintf(format, args...))
 	}
 	row("runs", "%d in %.1f s", t.Runs, t.Took.Seconds())
 	row("operations", "%d, %.0f a second", t.Ops, float64(t.Ops)/max(t.Took.Seconds(), 1e-9))
 	row("grants", "%d", t.Grants)
-	row("requests sent together", "%d", t.Together)
+	row("batched requests", "%d", t.Batched)
 	row("faults", "%d: %s", faults, counts(t.Faults))
-	row("frames lost or strayed", "%d: %s", mishaps, counts(t.Mishaps))
+	row("faulty frames", "%d: %s", frameFaults, counts(t.FrameFaults))
 	row("longest idle", "%v, in seed %d", t.Idle, t.IdleSeed)
 	row("run twice", "%d, of which %d differed %v", t.Again, len(t.Differ), t.Differ)
 	row("seeds with violations", "%d", len(t.Failed))
-	row("seeds that are undecided", "%d %v", len(t.Undecided), t.Undecided)
+	row("undecided seeds", "%d %v", len(t.Undecided), t.Undecided)
 	_ = table.Flush() // fails only if w does
 	for _, r := range t.Failed {
 		r.print(w)
 	}
 }
 
-// counts returns counts as text, by name.
+// counts formats m, sorted by name.
 func counts(m map[string]int) string {
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(m)) {
@@ -254,16 +252,15 @@ func counts(m map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// print prints the violations of a seed, and the story of the smallest plan that
-// shows them.
+// print prints a seed's violations and the story of the smallest plan that has them.
 func (r *Result) print(w io.Writer) {
 	for _, v := range r.Violations {
-		fmt.Fprintf(w, "seed %d: %s, key %d: %s\n", r.Seed, v.Judge, v.Key, v.What)
+		fmt.Fprintf(w, "seed %d: %s, key %d: %s\n", r.Seed, v.Checker, v.Key, v.What)
 	}
 	if r.Smallest == nil {
 		return
 	}
-	fmt.Fprintf(w, "the smallest plan that fails so: %v\n", r.Smallest)
+	fmt.Fprintf(w, "smallest failing plan: %v\n", r.Smallest)
 	for _, line := range r.Story {
 		fmt.Fprintln(w, line)
 	}

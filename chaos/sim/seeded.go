@@ -2,10 +2,10 @@ package sim
 
 import "math/rand/v2"
 
-// newWorldChance returns the source of the names of mailboxes.
-func newWorldChance(p *Plan) *rand.Rand { return rand.New(rand.NewPCG(p.Seed, 1)) }
+// newUUIDRand returns the random source for subscriber names.
+func newUUIDRand(p *Plan) *rand.Rand { return rand.New(rand.NewPCG(p.Seed, 1)) }
 
-// seeded reads chance as bytes.
+// seeded adapts a random source to io.Reader.
 type seeded struct{ *rand.Rand }
 
 func (s *seeded) Read(p []byte) (int, error) {

@@ -10,41 +10,41 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
-// In some runs the locks of most processes, or of all, are semaphores. The others have their
-// usual locks on the same keys.
+// In some runs, most or all processes use semaphores. The others use their usual
+// locks on the same keys.
 
-// drawSemaphores draws whether p has semaphores, and with which limits. Processes may differ in
-// them, as in a rollout.
+// drawSemaphores decides whether p has semaphores, and their limits. Limits may
+// differ between processes, as during a rollout.
 func (p *Plan) drawSemaphores() {
 	r := rand.New(rand.NewPCG(p.Seed, 9))
 	if p.Quorum || r.IntN(semaphoresOneOf) != 0 {
 		return
 	}
 	p.Limits = [...][]int{{1}, {2}, {3}, {5}, {5, 2, 3}, {5, 2, 3}}[r.IntN(6)]
-	p.Beside = r.IntN(3) == 0
+	p.MixedLocks = r.IntN(3) == 0
 	p.NewLimits = r.IntN(3) == 0
 	if p.NewLimits && r.IntN(2) == 0 {
-		// Holds and pauses are as short as a round trip, so that a process has tries, waiters,
-		// releases and changes of the limit in flight at once.
+		// Make holds and pauses as short as a round trip, so that a process has
+		// attempts, waiters, releases and limit changes in flight at once.
 		p.Keys, p.Goroutines, p.Beat = 1, 6, 0
 		p.Hold, p.Pause = p.TTL/2000, p.TTL/2000
 	}
 }
 
-// semaphoresOneOf is of how many seeds without a quorum one has semaphores.
+// One in semaphoresOneOf seeds without a quorum has semaphores.
 const semaphoresOneOf = 6
 
-// semaphores returns what String says of the semaphores.
+// semaphores describes the semaphores for Plan.String.
 func (p *Plan) semaphores() (s string) {
 	if len(p.Limits) > 0 {
 		s = fmt.Sprintf(", semaphores of %v permits", p.Limits)
 	}
-	if p.Beside {
-		s += ", beside other locks"
+	if p.MixedLocks {
+		s += ", mixed with other locks"
 	}
 	if p.NewLimits {
 		s += ", with limits that change"
@@ -52,7 +52,7 @@ func (p *Plan) semaphores() (s string) {
 	return s
 }
 
-// limit returns the limit of all semaphores; 0: they differ in it, or there are none.
+// limit returns the limit of all semaphores, or 0 if they differ or there are none.
 func (p *Plan) limit() int {
 	if len(p.Limits) != 1 || p.NewLimits {
 		return 0
@@ -62,27 +62,27 @@ func (p *Plan) limit() int {
 
 // hasSemaphores reports whether the locks of a process are semaphores.
 func (p *Plan) hasSemaphores(process int) bool {
-	return len(p.Limits) > 0 && !(p.Beside && process%3 == 2)
+	return len(p.Limits) > 0 && !(p.MixedLocks && process%3 == 2)
 }
 
-// limitOf returns the first limit of a process that has semaphores.
+// limitOf returns the initial limit of a process that has semaphores.
 func (p *Plan) limitOf(process int) int { return p.Limits[process%len(p.Limits)] }
 
-// A semaphore is a Semaphore of a process.
+// A semaphore wraps a process's Semaphore.
 //
-// The holder of a permit that Do took has its lease. A permit that Acquire took is loose: a
-// Release may end that of any goroutine. Only Observers are told which one.
+// A permit taken by Do has a lease. A permit taken by Acquire is anonymous:
+// Release may release any goroutine's permit, and only an Observer learns which.
 type semaphore struct {
 	*warlock.Semaphore
 	process *process
 
-	mu        sync.Mutex // guards the following, and the ops of loose permits
-	limits    []int      // all that it has had, in order
+	mu        sync.Mutex // guards the fields below, and anonymous permits' ops
+	limits    []int      // every limit so far, in order
 	calls     map[int]*attempt
-	held      map[int64]*attempt // the attempts that have a loose permit, by its token
+	held      map[int64]*attempt // holders of anonymous permits, by token
 	lost      map[int64]bool     // by token
-	released  map[int]int64      // by op: the token of the permit that its goroutine released
-	releasing int                // calls that release a loose permit and have not returned
+	released  map[int]int64      // token of the permit that each op released
+	releasing int                // releases of anonymous permits in flight
 }
 
 func (p *process) newSemaphore(key int) *semaphore {
@@ -96,7 +96,6 @@ func (p *process) newSemaphore(key int) *semaphore {
 	}
 }
 
-// setLimit changes the limit.
 func (s *semaphore) setLimit(limit int) {
 	s.mu.Lock()
 	s.limits = append(s.limits, limit)
@@ -104,20 +103,20 @@ func (s *semaphore) setLimit(limit int) {
 	s.SetLimit(limit)
 }
 
-// noteCall notes the limits at the call of a.
-func (s *semaphore) noteCall(a *attempt) {
+// recordCall records the limits in effect when a is called.
+func (s *semaphore) recordCall(a *attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a.firstLimit = len(s.limits) - 1
-	s.noteLimitsLocked(a)
+	s.recordLimitsLocked(a)
 }
 
-// noteLimitsLocked notes the highest limits so far: of all time, and since the call of a.
-func (s *semaphore) noteLimitsLocked(a *attempt) {
+// recordLimitsLocked records the highest limit ever, and the highest since a's call.
+func (s *semaphore) recordLimitsLocked(a *attempt) {
 	a.Limit, a.LocalLimit = slices.Max(s.limits), slices.Max(s.limits[a.firstLimit:])
 }
 
-// observe notes which permits calls take and release, and which are lost.
+// observe tracks which permits are acquired, released and lost.
 func (s *semaphore) observe(op int, e warlock.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,7 +124,7 @@ func (s *semaphore) observe(op int, e warlock.Event) {
 	case warlock.EventAcquired:
 		if a := s.calls[op]; a != nil {
 			a.Token, a.Granted = e.Fence, s.process.now()
-			s.noteLimitsLocked(a)
+			s.recordLimitsLocked(a)
 			s.held[e.Fence] = a
 		}
 	case warlock.EventLost:
@@ -135,69 +134,69 @@ func (s *semaphore) observe(op int, e warlock.Event) {
 	}
 }
 
-// runPermit carries out an op on a semaphore. r is a source of its chance.
+// runPermit runs an op on a semaphore.
 func (p *process) runPermit(s *semaphore, c choices, r *rand.Rand, g int) {
 	if p.plan.NewLimits && r.IntN(2) == 0 {
 		s.setLimit(1 + r.IntN(5))
 	}
-	if p.plan.NewLimits && r.IntN(3) > 0 { // else the process is nearly always in the queue
-		c.way = tries
+	if p.plan.NewLimits && r.IntN(3) > 0 { // otherwise the process is nearly always queued
+		c.method = tryLock
 	}
-	if c.way == locksAll {
-		c.way = waits
+	if c.method == lockMulti {
+		c.method = lockBlocking
 	}
 	a := p.newAttempt(c, g)
 	ctx, ended, cancel := p.context(c, a)
 	defer cancel()
 	a.Called = p.now()
-	a.note()
-	a.tell("asks for a permit")
-	if a.Loose = p.uses.Observed && !c.do; a.Loose {
+	a.record()
+	a.logf("requests a permit")
+	if a.Anonymous = p.uses.Observed && !c.do; a.Anonymous {
 		a.acquire(ctx, s, c, ended)
 	} else {
 		a.doPermit(ctx, s, c, ended)
 	}
 }
 
-// doPermit holds a permit by Do or TryDo.
+// doPermit holds a permit using Do or TryDo.
 func (a *attempt) doPermit(
 	ctx context.Context, s *semaphore, c choices, ended func() time.Time,
 ) {
 	ran, p := false, a.process
 	hold := func(ctx context.Context) error {
 		ran = true
-		a.noteEnd(ended())
+		a.checkReturnTime(ended())
 		s.mu.Lock()
-		s.noteLimitsLocked(a)
+		s.recordLimitsLocked(a)
 		s.mu.Unlock()
 		a.granted(warlock.LeaseFrom(ctx))
 		a.hold(c)
 		a.checkLease()
 		a.UnlockCalled = p.now()
-		a.tell("releases its permit")
-		a.note()
+		a.logf("releases its permit")
+		a.record()
 		return nil
 	}
 	var err error
-	if c.way == tries {
+	if c.method == tryLock {
 		_, err = s.TryDo(ctx, hold)
 	} else {
 		err = s.Do(ctx, hold)
 	}
 	if !ran {
-		a.noteEnd(ended())
+		a.checkReturnTime(ended())
 		a.refused(err, c)
 		return
 	}
 	if a.Lost != 0 && !errors.Is(err, warlock.ErrLeaseLost) {
-		a.NoteProblem("Do returned %v though the lease was lost", err)
+		a.RecordProblem("Do returned %v though the lease was lost", err)
 	}
 	a.Unlocked, a.Taken = p.now(), a.Taken || errors.Is(err, lease.ErrTaken)
-	a.tell("has released its permit: %v", err)
-	a.note()
+	a.logf("has released its permit: %v", err)
+	a.record()
 }
 
-// acquire holds a loose permit.
+// acquire holds an anonymous permit.
 func (a *attempt) acquire(ctx context.Context, s *semaphore, c choices, ended func() time.Time) {
 	s.mu.Lock()
 	number := a.Number
@@ -205,18 +204,18 @@ func (a *attempt) acquire(ctx context.Context, s *semaphore, c choices, ended fu
 	s.mu.Unlock()
 	var err error
 	acquired := false
-	if c.way == tries {
+	if c.method == tryLock {
 		acquired, err = s.TryAcquireContext(ctx)
 	} else {
 		err = s.Acquire(ctx)
 		acquired = err == nil
 	}
 	if !acquired {
-		a.noteEnd(ended())
+		a.checkReturnTime(ended())
 		a.refused(err, c)
 		return
 	}
-	a.tell("has a loose permit")
+	a.logf("has an anonymous permit")
 	every := max(a.process.plan.TTL/50, c.hold/20)
 	for left := c.hold; left > 0; left -= every {
 		s.check(a)
@@ -228,8 +227,9 @@ func (a *attempt) acquire(ctx context.Context, s *semaphore, c choices, ended fu
 	s.release(a, c)
 }
 
-// check notes whether a still has its loose permit. That is not known while another is being
-// released, nor right after a pause, when the process has yet to notice that leases have ended.
+// check records whether a still holds its anonymous permit. That is unknown while
+// another release is in flight, and right after a pause, before the process
+// notices expired leases.
 func (s *semaphore) check(a *attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -238,16 +238,16 @@ func (s *semaphore) check(a *attempt) {
 	case s.lost[a.Token]:
 		if a.Lost == 0 {
 			a.Lost = now
-			a.tell("has lost its loose permit, token %d", a.Token)
+			a.logf("has lost its anonymous permit, token %d", a.Token)
 		}
 	case s.releasing == 0 && !p.pausedBetween(time.Now().Add(-time.Millisecond), time.Now()):
-		a.Checked = judge.LeaseCheck{At: now, Read: now, Deadline: now}
+		a.Checked = checker.LeaseCheck{At: now, Read: now, Deadline: now}
 	}
-	a.note()
+	a.record()
 }
 
-// release releases a loose permit. If that is another's, a has that op from then on, and the
-// other one has the op of a.
+// release releases an anonymous permit. If it turns out to be another attempt's,
+// the two attempts swap ops.
 func (s *semaphore) release(a *attempt, c choices) {
 	p := s.process
 	if p.dead.Load() {
@@ -259,7 +259,7 @@ func (s *semaphore) release(a *attempt, c choices) {
 	s.mu.Unlock()
 	ctx, cancel := context.WithCancel(context.WithValue(context.Background(), opNumber{}, number))
 	defer cancel()
-	if c.cancelled {
+	if c.canceled {
 		cancel()
 	}
 	err := s.ReleaseContext(ctx)
@@ -269,8 +269,8 @@ func (s *semaphore) release(a *attempt, c choices) {
 	token := s.released[number]
 	b := s.held[token]
 	if b == nil {
-		a.NoteProblem("it released token %d, which no goroutine has: %v", token, err)
-		a.note()
+		a.RecordProblem("it released token %d, which no goroutine has: %v", token, err)
+		a.record()
 		return
 	}
 	delete(s.held, token)
@@ -284,5 +284,6 @@ func (s *semaphore) release(a *attempt, c choices) {
 
 // sameLimits reports whether p and q have the same semaphores.
 func (p *Plan) sameLimits(q *Plan) bool {
-	return slices.Equal(p.Limits, q.Limits) && p.Beside == q.Beside && p.NewLimits == q.NewLimits
+	return slices.Equal(p.Limits, q.Limits) && p.MixedLocks == q.MixedLocks &&
+		p.NewLimits == q.NewLimits
 }

@@ -17,48 +17,48 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// A server is a Redis server. It executes a frame when the frame arrives. It may
-// have replicas, which have its data a moment later.
+// A server is a simulated Redis server, which executes each frame on arrival. Its
+// replicas, if any, get its changes after a lag.
 type server struct {
 	*world
-	number int
-	name   string
-	redis  *bubble.Redis
-	down   atomic.Bool  // it takes no connections
-	mood   atomic.Value // of mood
-	wrote  atomic.Bool  // the script that is being executed has written
-	hides  atomic.Bool  // scripts may not use INFO
+	number     int
+	name       string
+	redis      *bubble.Redis
+	down       atomic.Bool  // it refuses connections
+	mode       atomic.Value // holds a mode
+	wrote      atomic.Bool  // the current script has written
+	hidesRunID atomic.Bool  // scripts may not use INFO
 
-	recording *Recording // nil: none is made
+	recording *Recording // nil unless recording
 
-	// Of the scheduler alone.
+	// Used only by the scheduler's goroutine.
 	queues  map[string]queueWatch // by lock
-	setBack time.Duration         // by how much the clock was set back in all
+	setBack time.Duration         // total amount by which the clock was set back
 
-	mu       sync.Mutex // guards the following
-	offset   time.Duration
-	run      runOfServer
-	frozen   time.Time // until then it does nothing; zero: it goes on
-	held     []func()  // what came while it was frozen
-	copies   []copyOfData
-	replicas []*server
-	waits    []replicaWait // of the frame that is being executed
-	sent     time.Time     // when the last change arrives at the replicas
-	messages [][2]string   // published by the frame that is being executed
+	mu        sync.Mutex // guards the fields below
+	offset    time.Duration
+	run       serverRun
+	frozen    time.Time // when the freeze ends, or zero if not frozen
+	deferred  []func()  // deferred while frozen
+	snapshots []snapshot
+	replicas  []*server
+	waits     []replicaWait // WAIT commands of the current frame
+	sent      time.Time     // when the last change arrives at the replicas
+	messages  [][2]string   // published by the current frame
 }
 
-// A mood is how a server answers.
-type mood string
+// A mode is the error with which a server rejects commands, or empty.
+type mode string
 
 const (
-	willing   mood = ""
-	loading   mood = "LOADING Redis is loading the dataset in memory"
-	outOfRoom mood = "OOM command not allowed when used memory > 'maxmemory'."
-	readOnly  mood = "READONLY You can't write against a read only replica."
+	healthy     mode = ""
+	loading     mode = "LOADING Redis is loading the dataset in memory"
+	outOfMemory mode = "OOM command not allowed when used memory > 'maxmemory'."
+	readOnly    mode = "READONLY You can't write against a read only replica."
 )
 
-// writes are the commands with which a script writes. growing are those of them
-// that a server without room refuses, until the script has written.
+// writes lists the write commands that scripts use. growing lists those that a
+// server out of memory rejects, unless the script has already written.
 var (
 	writes  = []string{"SET", "DEL", "UNLINK", "PEXPIRE", "HSET", "HDEL", "ZADD", "ZREM"}
 	growing = []string{"SET", "HSET", "ZADD"}
@@ -69,28 +69,28 @@ func (w *world) newServer(number int) *server {
 		world: w, number: number, name: "server " + strconv.Itoa(number), redis: bubble.Start(),
 		queues: make(map[string]queueWatch),
 	}
-	s.setMood(willing)
-	s.starts(upBefore)
+	s.setMode(healthy)
+	s.startRun(initialUptime)
 	s.redis.Mini.Server().SetPreHook(s.hook)
 	s.setTime()
 	return s
 }
 
-// setMood lets the server answer as m says from now on.
-func (s *server) setMood(m mood) {
-	s.mood.Store(m)
-	s.record(moodSet, "", []byte(m))
+func (s *server) setMode(m mode) {
+	s.mode.Store(m)
+	s.record(modeSet, "", []byte(m))
 }
 
-// hook refuses commands as the server's mood is, tells the time, keeps scripts,
-// and notes messages. A command of a script passes it, too.
+// hook intercepts every command, including those called by scripts. It rejects
+// commands according to the mode, implements TIME, INFO and WAIT, caches scripts
+// and collects published messages.
 func (s *server) hook(c *mini.Peer, cmd string, args ...string) bool {
-	m := s.mood.Load().(mood)
+	m := s.mode.Load().(mode)
 	script, write := strings.HasPrefix(cmd, "EVAL"), slices.Contains(writes, cmd)
 	switch {
 	case m == loading && script,
 		m == readOnly && write,
-		m == outOfRoom && !s.wrote.Load() && slices.Contains(growing, cmd):
+		m == outOfMemory && !s.wrote.Load() && slices.Contains(growing, cmd):
 		c.WriteError(string(m))
 		return true
 	}
@@ -102,7 +102,7 @@ func (s *server) hook(c *mini.Peer, cmd string, args ...string) bool {
 			strconv.FormatInt(now.Unix(), 10), strconv.Itoa(now.Nanosecond() / 1000),
 		})
 		return true
-	case cmd == "INFO" && s.hides.Load():
+	case cmd == "INFO" && s.hidesRunID.Load():
 		c.WriteError("ERR This Redis command is not allowed from script")
 		return true
 	case cmd == "INFO" && s.info(args) != "":
@@ -121,30 +121,29 @@ func (s *server) hook(c *mini.Peer, cmd string, args ...string) bool {
 	return false
 }
 
-// now returns what the server's clock shows.
+// now returns the time on the server's clock.
 func (s *server) now() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return serverEpoch.Add(time.Since(s.began) + s.offset)
 }
 
-// setTime sets the clock by which the server's keys expire.
+// setTime updates the clock by which the server's keys expire.
 //
-// Redis counts whole milliseconds, and a key lives until the clock is past its
-// end. miniredis counts nanoseconds, and a key is gone at its end. So this clock
-// moves once a millisecond, by a tick. A key outlives its end by 1 ns for each
-// millisecond of its life. PTTL rounds down, and tells what Redis tells. No key
-// of a lock lives for 10^6 ms.
+// Redis counts whole milliseconds and keeps a key until the clock is past its
+// expiry, while miniredis counts nanoseconds and deletes it at its expiry. So
+// this clock advances by one tick per millisecond, and a key gains 1 ns per
+// millisecond of its life. PTTL rounds down and thus matches Redis, because no
+// lock key lives for 10^6 ms.
 func (s *server) setTime() {
 	ticks := s.now().UnixMilli() - serverEpoch.UnixMilli()
 	s.redis.Mini.SetTime(serverEpoch.Add(time.Duration(ticks) * tick))
 }
 
-// tick stands for a millisecond, see setTime.
+// tick stands for a millisecond; see setTime.
 const tick = time.Millisecond - 1
 
-// serverEpoch is what the clock of a server shows at the beginning of a run. All
-// runs of a seed have the same times.
+// serverEpoch is a server's time at the start of a run, fixed so that runs repeat.
 var serverEpoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // receive executes a frame.
@@ -153,10 +152,10 @@ func (s *server) receive(l *link, p []byte) {
 		return
 	}
 	s.hash(l.name, p)
-	s.tellFrame(l, up, p)
+	s.logFrame(l, up, p)
 	s.setTime()
 	scripts := scriptsOf(p)
-	s.countTogether(scripts)
+	s.countBatched(scripts)
 	s.watchQueues(scripts)
 	s.recordState()
 	s.record(requested, l.name, p)
@@ -173,15 +172,15 @@ func (s *server) receive(l *link, p []byte) {
 	s.mu.Unlock()
 }
 
-// ahead returns how far the clock is ahead of the right time.
+// ahead returns the clock's offset from the true time.
 func (s *server) ahead() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.offset
 }
 
-// setClock lets the clock be off by offset, and returns how far it was set back.
-// Keys expire by it.
+// setClock sets the clock's offset, which affects key expiry. It returns how far
+// the clock went back, or 0.
 func (s *server) setClock(offset time.Duration) (back time.Duration) {
 	s.setTime()
 	s.record(clockMoves, "", nil)
@@ -191,7 +190,7 @@ func (s *server) setClock(offset time.Duration) (back time.Duration) {
 	s.mu.Unlock()
 	m := s.redis.Mini
 	back = time.Duration(before-s.now().UnixMilli()) * time.Millisecond
-	if back > 0 { // miniredis counts down what is left, and expiries are absolute
+	if back > 0 { // Redis expiries are absolute, but miniredis counts down
 		for _, key := range m.Keys() {
 			if ttl := m.TTL(key); ttl > 0 {
 				m.SetTTL(key, ttl+back)
@@ -202,21 +201,20 @@ func (s *server) setClock(offset time.Duration) (back time.Duration) {
 	return max(0, back)
 }
 
-// forget loses all data, and scripts.
-func (s *server) forget() {
+// wipe deletes all data and scripts.
+func (s *server) wipe() {
 	s.redis.Mini.FlushAll()
 	s.record(emptied, "", nil)
 	s.flushScripts()
 }
 
-// emptyReplicas lets the replicas forget all data. They learn of it when their
-// master is up again.
+// emptyReplicas wipes the replicas, as they would be on syncing with an empty master.
 func (s *server) emptyReplicas() {
 	s.mu.Lock()
 	replicas := slices.Clone(s.replicas)
 	s.mu.Unlock()
 	for _, r := range replicas {
-		r.forget()
+		r.wipe()
 	}
 }
 
@@ -231,7 +229,7 @@ func (s *server) apply(words ...string) {
 	s.redis.Mini.Server().Dispatch(mini.NewPeer(bufio.NewWriter(io.Discard)), words)
 }
 
-// A change is the state of some keys, and messages.
+// A change is a unit of replication: key states and published messages.
 type change struct {
 	keys     []keyState
 	messages [][2]string
@@ -243,7 +241,7 @@ type keyState struct {
 	text   string
 	hash   map[string]string
 	sorted map[string]float64
-	ttl    time.Duration // 0: none, or there is no such key
+	ttl    time.Duration // 0 if the key has no expiry or does not exist
 	at     time.Time
 }
 
@@ -255,8 +253,8 @@ func (s *server) replicate(keys []string) {
 	}
 	s.mu.Lock()
 	c.messages = s.messages
-	chance := s.chance(uint64(time.Since(s.began)), uint64(s.number), 2)
-	lag := time.Duration(chance.Int64N(int64(s.plan.Lag)))
+	rng := s.newRand(uint64(time.Since(s.began)), uint64(s.number), 2)
+	lag := time.Duration(rng.Int64N(int64(s.plan.Lag)))
 	at := later(s.sent, time.Now().Add(lag))
 	s.sent = at
 	replicas := slices.Clone(s.replicas)
@@ -264,11 +262,11 @@ func (s *server) replicate(keys []string) {
 	for _, r := range replicas {
 		s.scheduler.at(at, func() {
 			if s.replicates(r) {
-				r.take(c)
+				r.applyChange(c)
 			}
 		})
 	}
-	s.answerWaits(replicas, at)
+	s.scheduleWaitReplies(replicas, at)
 }
 
 // replicates reports whether r is still a replica of s.
@@ -280,14 +278,14 @@ func (s *server) replicates(r *server) bool {
 
 // follow makes s a replica of master, with a copy of its data.
 func (s *server) follow(master *server) {
-	s.setMood(readOnly)
+	s.setMode(readOnly)
 	s.copyData(master)
 	master.mu.Lock()
 	defer master.mu.Unlock()
 	master.replicas = append(master.replicas, s)
 }
 
-// copyData replaces the data of s by a copy of those of another server.
+// copyData replaces s's data with a copy of from's.
 func (s *server) copyData(from *server) {
 	s.setTime()
 	from.setTime()
@@ -296,18 +294,18 @@ func (s *server) copyData(from *server) {
 	for _, key := range from.redis.Mini.Keys() {
 		c.keys = append(c.keys, stateOf(from.redis.Mini, key))
 	}
-	s.take(c)
+	s.applyChange(c)
 }
 
-// leave ends the replication by s.
+// leave stops s from replicating master.
 func (s *server) leave(master *server) {
 	master.mu.Lock()
 	defer master.mu.Unlock()
 	master.replicas = slices.DeleteFunc(master.replicas, func(r *server) bool { return r == s })
 }
 
-// take applies a change.
-func (s *server) take(c change) {
+// applyChange applies c to the server.
+func (s *server) applyChange(c change) {
 	s.setTime()
 	for _, k := range c.keys {
 		k.apply(s.redis.Mini)
@@ -339,8 +337,7 @@ func stateOf(m *miniredis.Miniredis, key string) keyState {
 	return k
 }
 
-// apply gives the key its state. The ttl counts from when the state was looked
-// at.
+// apply writes the key to m. The TTL counts from when the state was captured.
 func (k *keyState) apply(m *miniredis.Miniredis) {
 	m.Del(k.key)
 	ttl := k.ttl - time.Since(k.at)
@@ -354,7 +351,7 @@ func (k *keyState) apply(m *miniredis.Miniredis) {
 		}
 	case k.sorted != nil:
 		for member, score := range k.sorted {
-			_, _ = m.ZAdd(k.key, score, member) // fails only on another type, and it is new
+			_, _ = m.ZAdd(k.key, score, member) // cannot fail: the key was just deleted
 		}
 	case k.text != "":
 		_ = m.Set(k.key, k.text) // as above

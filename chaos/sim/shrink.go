@@ -5,24 +5,25 @@ import (
 	"time"
 )
 
-// longestShrink is for how long, in real time, Shrink tries smaller plans. A
-// parent process waits for longer than that for a worker.
-const longestShrink = 20 * time.Second
+// shrinkTimeout bounds Shrink, in real time. The parent process waits longer than
+// this before it considers a worker hung.
+const shrinkTimeout = 20 * time.Second
 
-// Shrink looks for a smaller plan than that of o in which one of the same judges
-// finds something: with fewer faults, processes, goroutines and ops. It returns
-// the smallest that it finds, and its story.
+// Shrink searches for a smaller plan than o's, with fewer faults, processes,
+// goroutines or ops, that fails one of the same checkers. It returns the smallest
+// one found and its story.
 func Shrink(o *Outcome) (*Plan, []string) {
-	judges, end := judgesOf(o), realTime()+longestShrink
+	checkers, end := failedCheckers(o), realTime()+shrinkTimeout
 	smallest := shrink(o.Plan, func(p *Plan) bool {
-		return realTime() < end && slices.ContainsFunc(judgesOf(Run(p, false)), func(j string) bool {
-			return slices.Contains(judges, j)
-		})
+		return realTime() < end && slices.ContainsFunc(
+			failedCheckers(Run(p, false)),
+			func(j string) bool { return slices.Contains(checkers, j) },
+		)
 	})
 	return smallest, Run(smallest, true).Story
 }
 
-// shrink makes p smaller for as long as fails holds of the result.
+// shrink makes p smaller for as long as the result still fails.
 func shrink(p *Plan, fails func(*Plan) bool) *Plan {
 	s := &shrinker{best: p, fails: fails}
 	for s.shrinkOnce() {
@@ -41,7 +42,7 @@ func (s *shrinker) shrinkOnce() bool {
 	for i := range p.Faults {
 		q := *p
 		q.Faults = slices.Delete(slices.Clone(p.Faults), i, i+1)
-		if s.takes(&q) {
+		if s.try(&q) {
 			return true
 		}
 	}
@@ -56,22 +57,22 @@ func (s *shrinker) shrinkOnce() bool {
 		func(q *Plan) { q.MinHold = 0 },
 		func(q *Plan) { q.MaxWait = 0 },
 		func(q *Plan) { q.Observed = false },
-		func(q *Plan) { q.Distances, q.Regions, q.Rush = nil, false, 0 },
-		func(q *Plan) { q.Beside = false },
+		func(q *Plan) { q.Distances, q.Regions, q.Burst = nil, false, 0 },
+		func(q *Plan) { q.MixedLocks = false },
 		func(q *Plan) { q.NewLimits = false },
 		func(q *Plan) { q.Acquire = false },
 	} {
 		q := *p
 		change(&q)
-		if q.valid() && !q.same(p) && s.takes(&q) {
+		if q.valid() && !q.same(p) && s.try(&q) {
 			return true
 		}
 	}
 	return false
 }
 
-// takes takes q as the best plan if it fails, and reports whether it does.
-func (s *shrinker) takes(q *Plan) bool {
+// try adopts q as the best plan if it fails, and reports whether it did.
+func (s *shrinker) try(q *Plan) bool {
 	if !s.fails(q) {
 		return false
 	}
@@ -79,14 +80,14 @@ func (s *shrinker) takes(q *Plan) bool {
 	return true
 }
 
-// judgesOf returns the judges that found something.
-func judgesOf(o *Outcome) (judges []string) {
+// failedCheckers returns the checkers that found violations.
+func failedCheckers(o *Outcome) (checkers []string) {
 	for _, v := range o.Report.Violations {
 		if decided(v) {
-			judges = append(judges, v.Judge)
+			checkers = append(checkers, v.Checker)
 		}
 	}
-	return judges
+	return checkers
 }
 
 // valid reports whether a plan can be run.
@@ -101,7 +102,7 @@ func (p *Plan) valid() bool {
 	return p.Processes > 0 && p.Goroutines > 0 && p.Ops > 0
 }
 
-// same reports whether a change of p made no other plan.
+// same reports whether p and q agree in every field that shrinkOnce's changes touch.
 func (p *Plan) same(q *Plan) bool {
 	return p.Processes == q.Processes && p.Goroutines == q.Goroutines && p.Ops == q.Ops &&
 		p.Replicas == q.Replicas && p.Durable == q.Durable && p.Reads == q.Reads &&

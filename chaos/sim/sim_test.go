@@ -13,7 +13,7 @@ import (
 
 var seed = flag.Uint64("seed", 0, "the seed that TestStory runs")
 
-var soak = flag.Bool("soak", false, "also run the tests that depend on chance")
+var soak = flag.Bool("soak", false, "also run the nondeterministic tests")
 
 func TestMain(m *testing.M) {
 	IfWorker()
@@ -21,8 +21,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The library keeps its promises in the fixed seeds. Each seed is a subtest with a process of
-// its own, so that its run does not depend on the seeds before it.
+// The library keeps its guarantees for the fixed seeds. Each seed runs in its own
+// process, so that it does not depend on earlier seeds.
 func TestSeeds(t *testing.T) {
 	for _, seed := range fixed.Seeds() {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
@@ -50,13 +50,13 @@ func TestStory(t *testing.T) {
 		o := Run(NewPlan(*seed), true)
 		t.Log("\n" + strings.Join(o.Story, "\n"))
 		for _, v := range o.Report.Violations {
-			t.Errorf("%s, key %d: %s", v.Judge, v.Key, v.What)
+			t.Errorf("%s, key %d: %s", v.Checker, v.Key, v.What)
 		}
 	})
 }
 
-// Most seeds give the same run each time. Which ones do not is up to Go's
-// scheduler, so .ci/soak runs this test and .ci/run does not.
+// Most seeds give the same run every time. The exceptions depend on Go's
+// scheduler, so this test runs in .ci/soak but not in .ci/run.
 func TestSeedsRepeat(t *testing.T) {
 	needSoak(t)
 	total, err := (&Search{Program: os.Args[0], From: 1, Most: 80, Again: 20}).Run(t.Context())
@@ -64,12 +64,12 @@ func TestSeedsRepeat(t *testing.T) {
 		t.Fatal(err)
 	}
 	if total.Again == 0 || len(total.Differ) > 1+total.Again/10 {
-		t.Errorf("the seeds %v of %d were another run the second time", total.Differ, total.Again)
+		t.Errorf("seeds %v, of %d, differed on the second run", total.Differ, total.Again)
 	}
 }
 
 func needSoak(t *testing.T) {
 	if !*soak {
-		t.Skip("depends on chance: run it with -soak")
+		t.Skip("nondeterministic: run it with -soak")
 	}
 }

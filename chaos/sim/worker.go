@@ -17,48 +17,48 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 	"golang.org/x/sys/unix"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// A worker is a process that runs one seed after another, in one bubble: see
-// Run. Its environment has its job. For each seed it writes two lines of JSON to
-// its standard output: the seed before the run, and the result after it.
+// A worker is a process that runs seeds one after another in a single bubble; see
+// Run. It reads its job from the environment, and writes two JSON lines per seed
+// to standard output: the seed before the run, and the result after it.
 
 // jobVar is the environment variable that makes a process a worker.
 const jobVar = "WARLOCK_SIM_JOB"
 
-// A job is what a worker is to do.
+// A job is a worker's configuration.
 type job struct {
 	From, Step uint64 // the seeds are From, From+Step ...
-	Most       int    // it stops after so many seeds; 0: when its input ends
-	Again      uint64 // each seed that this divides is run twice; 0: none is
-	Shrinks    int    // how many plans that fail it makes smaller
-	Record     bool   // it records each run, and leaves out seeds that cannot be replayed
-	Quorums    bool   // it leaves out seeds whose plans have no quorum
-	Permits    bool   // it leaves out seeds whose plans have no semaphores
-	Acquire    bool   // it leaves out seeds whose plans do not use Acquire
+	Most       int    // number of seeds, or 0 to run until EOF on standard input
+	Again      uint64 // run seeds divisible by this twice; 0 disables
+	Shrinks    int    // how many failed plans to shrink
+	Record     bool   // record each run, and skip seeds that cannot be replayed
+	Quorums    bool   // only seeds with a quorum
+	Permits    bool   // only seeds with semaphores
+	Acquire    bool   // only seeds that use Acquire
 }
 
-// A Result is what came of a seed.
+// A Result is the result of one seed.
 type Result struct {
-	Seed       uint64
-	Ops        int
-	Grants     int
-	Faults     map[string]int
-	Mishaps    map[string]int
-	Together   int
-	Idle       time.Duration // the longest time that a lock was idle while an op waited
-	Again      bool          // it was run twice
-	Differs    bool          // the second run was another
-	Violations []judge.Violation
-	Smallest   *Plan    // that fails in the same way; nil: none was looked for
-	Story      []string // of Smallest
-	Took       time.Duration
-	Recordings []*Recording // by server; nil: none were asked for
+	Seed        uint64
+	Ops         int
+	Grants      int
+	Faults      map[string]int
+	FrameFaults map[string]int
+	Batched     int
+	Idle        time.Duration // longest time a lock was free while an op waited
+	Again       bool          // it was run twice
+	Differs     bool          // the second run differed
+	Violations  []checker.Violation
+	Smallest    *Plan    // smallest plan that fails the same way, if shrunk
+	Story       []string // the story of Smallest
+	Took        time.Duration
+	Recordings  []*Recording // by server, if requested
 }
 
-// IfWorker does the job of a worker and ends the process, if the environment
-// has one. A program that starts workers calls it first.
+// IfWorker runs the job in the environment, if there is one, and then exits. A
+// program that starts workers must call it first.
 func IfWorker() {
 	text := os.Getenv(jobVar)
 	if text == "" {
@@ -66,18 +66,18 @@ func IfWorker() {
 	}
 	var j job
 	if err := json.Unmarshal([]byte(text), &j); err != nil {
-		fmt.Fprintln(os.Stderr, "sim: the job cannot be read:", err)
+		fmt.Fprintln(os.Stderr, "sim: decoding the job:", err)
 		os.Exit(2)
 	}
 	prepare()
-	signal.Ignore(os.Interrupt) // a terminal interrupts the parent too, which ends this process
-	// Only a test can have a bubble.
+	signal.Ignore(os.Interrupt) // the parent gets Ctrl-C too, and stops this process
+	// Only a test can create a bubble.
 	os.Args = os.Args[:1]
 	all := func(_, _ string) (bool, error) { return true, nil }
 	testing.Main(all, []testing.InternalTest{{Name: "worker", F: func(t *testing.T) {
-		stopped := make(chan struct{}) // of no bubble
+		stopped := make(chan struct{}) // created outside the bubble
 		go func() {
-			_, _ = io.Copy(io.Discard, os.Stdin) // the end of the input is all that matters
+			_, _ = io.Copy(io.Discard, os.Stdin) // wait for EOF
 			close(stopped)
 		}()
 		out := json.NewEncoder(os.Stdout)
@@ -85,12 +85,12 @@ func IfWorker() {
 	}}}, nil, nil)
 }
 
-// prepare prepares the process for runs. With one processor the order in which
-// goroutines run depends on the scheduler of the run alone.
+// prepare configures the process for simulation. With one processor, goroutine
+// order depends only on the run's scheduler.
 func prepare() {
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(400)
-	logging.Disable() // go-redis would log that connections break
+	logging.Disable() // go-redis would log broken connections
 }
 
 // work runs the seeds, and writes their results.
@@ -103,7 +103,7 @@ func (j *job) work(out *json.Encoder, stopped <-chan struct{}) {
 		}
 		n++
 		if out.Encode(seed) != nil || out.Encode(j.runSeed(seed)) != nil {
-			return // nobody reads
+			return // the parent is gone
 		}
 		if isClosed(stopped) {
 			return
@@ -111,7 +111,7 @@ func (j *job) work(out *json.Encoder, stopped <-chan struct{}) {
 	}
 }
 
-// isClosed reports whether a channel of no bubble is closed.
+// isClosed reports whether c, a channel from outside the bubble, is closed.
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -137,7 +137,7 @@ func (j *job) runSeed(seed uint64) *Result {
 	return r
 }
 
-// run runs a plan as the job is to.
+// run runs a plan, recording it if the job says so.
 func (j *job) run(plan *Plan) (*Outcome, []*Recording) {
 	if j.Record {
 		return RunRecorded(plan)
@@ -145,15 +145,16 @@ func (j *job) run(plan *Plan) (*Outcome, []*Recording) {
 	return Run(plan, false), nil
 }
 
-// result returns what a parent process needs of an outcome.
+// result returns the part of an outcome that the parent process needs.
 func (o *Outcome) result() *Result {
 	return &Result{
-		Seed: o.Plan.Seed, Ops: o.Ops, Grants: o.Report.Grants, Faults: o.Faults, Mishaps: o.Mishaps,
-		Together: o.Together, Idle: o.Report.LongestIdle, Violations: o.Report.Violations,
+		Seed: o.Plan.Seed, Ops: o.Ops, Grants: o.Report.Grants, Faults: o.Faults,
+		FrameFaults: o.FrameFaults,
+		Batched:     o.Batched, Idle: o.Report.LongestIdle, Violations: o.Report.Violations,
 	}
 }
 
-// realTime returns the time of a clock that is not the bubble's.
+// realTime reads the monotonic clock, bypassing the bubble.
 func realTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
@@ -162,8 +163,8 @@ func realTime() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// readResults calls take with each result that a worker writes, until its output
-// ends. It returns the last seed that the worker began, to blame for a crash.
+// readResults calls take for each result that a worker writes, until EOF. It returns
+// the last seed that the worker started, which is the culprit if it crashed.
 func readResults(out io.Reader, take func(*Result)) (seed uint64) {
 	lines := bufio.NewReader(out)
 	for {

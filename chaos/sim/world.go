@@ -1,7 +1,6 @@
-// Package sim runs the real library and its real scripts in a simulated world,
-// in a bubble of testing/synctest, where time costs nothing. A run has some
-// processes, servers, and faults. All that happens by chance depends on a seed.
-// So a run that fails can be run again, and made smaller.
+// Package sim runs the real library and its scripts against simulated processes,
+// servers and faults, in the virtual time of a testing/synctest bubble. All
+// randomness derives from a seed, so a failing run can be replayed and shrunk.
 package sim
 
 import (
@@ -14,59 +13,59 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// A world is one run.
+// A world is the state of one run.
 type world struct {
 	plan      *Plan
 	began     time.Time
 	scheduler *scheduler
-	recorder  *judge.Recorder
+	recorder  *checker.Recorder
 	keys      []string
 	servers   []*server
-	processes []*process // by slot; the one that lives
+	processes []*process // the live process in each slot
 
-	mu       sync.Mutex // guards the following
-	all      []*process
-	masters  []*server // by site
-	weather  []*weather
-	story    *[]string // nil: none is told
-	digest   hash.Hash64
-	mishaps  [fates]int
-	together int      // requests that were sent with others
-	holders  []string // by key: the ID under which it was last granted
-	faults   []*judge.Fault
-	breaks   []judge.Break
-	happened map[string]int // by kind
-	problems []string       // with the queues of servers
-	closing  bool
+	mu          sync.Mutex // guards the fields below
+	all         []*process
+	masters     []*server // by site
+	linkFaults  []*linkFault
+	story       *[]string // log of the run, or nil if disabled
+	digest      hash.Hash64
+	frameFaults [numFates]int
+	batched     int      // requests sent in batches
+	holders     []string // ID of each key's last holder
+	faults      []*checker.Fault
+	disconnects []checker.Disconnect
+	happened    map[string]int // injected faults, by kind
+	problems    []string       // found by watchQueues
+	closing     bool
 }
 
-// chance returns a source of chance that depends on the seed and on parts.
-func (w *world) chance(parts ...uint64) *rand.Rand {
+// newRand returns a random source determined by the seed and parts.
+func (w *world) newRand(parts ...uint64) *rand.Rand {
 	h := fnv.New64a()
 	for _, p := range parts {
-		_ = binary.Write(h, binary.LittleEndian, p) // a hash takes everything
+		_ = binary.Write(h, binary.LittleEndian, p) // writing to a hash cannot fail
 	}
 	return rand.New(rand.NewPCG(w.plan.Seed, h.Sum64()))
 }
 
-// now returns the instant of the run. It is never 0.
-func (w *world) now() judge.Instant { return w.instant(time.Now()) }
+// now returns the current instant, which is never 0.
+func (w *world) now() checker.Instant { return w.instant(time.Now()) }
 
-func (w *world) instant(t time.Time) judge.Instant {
-	return judge.Instant(time.Hour + t.Sub(w.began))
+func (w *world) instant(t time.Time) checker.Instant {
+	return checker.Instant(time.Hour + t.Sub(w.began))
 }
 
-// serverOf returns the server that the address of a site leads to.
+// serverOf returns the server that a site's address points to.
 func (w *world) serverOf(site int) *server {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.masters[site]
 }
 
-// siteOf returns the site that has a key. Of a quorum, it is the first.
+// siteOf returns the site that stores key. In a quorum, it returns the first site.
 func (w *world) siteOf(key int) int {
 	if w.plan.Quorum {
 		return 0
@@ -74,7 +73,7 @@ func (w *world) siteOf(key int) int {
 	return key % w.plan.Sites
 }
 
-// hash adds a frame that arrives to the digest of the run.
+// hash adds an arriving frame to the run's digest.
 func (w *world) hash(link string, p []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -82,14 +81,14 @@ func (w *world) hash(link string, p []byte) {
 	_, _ = w.digest.Write(p)
 }
 
-func (w *world) countMishap(f fate) {
+func (w *world) countFrameFault(f fate) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mishaps[f]++
+	w.frameFaults[f]++
 }
 
-// countTogether counts the requests of a frame that has several.
-func (w *world) countTogether(scripts []script) {
+// countBatched counts a frame's requests if it has more than one.
+func (w *world) countBatched(scripts []script) {
 	requests := 0
 	for _, s := range scripts {
 		requests += s.requests
@@ -99,21 +98,20 @@ func (w *world) countTogether(scripts []script) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.together += requests
+	w.batched += requests
 }
 
-// problem notes that something is wrong with a queue.
+// problem records a problem with a queue.
 func (w *world) problem(format string, args ...any) {
 	what := fmt.Sprintf(format, args...)
-	w.tell(nil, "", "%s", what)
+	w.logf(nil, "", "%s", what)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.problems = append(w.problems, what)
 }
 
-// tell adds a line to the story: what happens to a process, or does a process,
-// with a key.
-func (w *world) tell(p *process, key, format string, args ...any) {
+// logf adds a line to the story, about process p and key. Both are optional.
+func (w *world) logf(p *process, key, format string, args ...any) {
 	if w.story == nil {
 		return
 	}
@@ -131,8 +129,8 @@ func (w *world) tell(p *process, key, format string, args ...any) {
 	*w.story = append(*w.story, line)
 }
 
-// tellFrame tells of a frame that arrives.
-func (w *world) tellFrame(l *link, d direction, p []byte) {
+// logFrame adds an arriving frame to the story.
+func (w *world) logFrame(l *link, d direction, p []byte) {
 	if w.story == nil {
 		return
 	}
@@ -140,33 +138,33 @@ func (w *world) tellFrame(l *link, d direction, p []byte) {
 	if len(text) > longestFrame {
 		text = text[:longestFrame] + "..."
 	}
-	w.tell(l.process, "", "%v %s, link %s: %q", d, l.server.name, l.name, text)
+	w.logf(l.process, "", "%v %s, link %s: %q", d, l.server.name, l.name, text)
 }
 
 const longestFrame = 400
 
-// A weather is a time in which the links of some processes are bad.
-type weather struct {
-	slot     int // of the process; AllSlots: all
-	site     int // that the links lead to; allSites: all
-	from, to time.Time
-	parted   bool    // no frame arrives
-	lossy    float64 // the share of frames that meet a mishap
-	deaf     float64 // the share of messages that are lost
-	slow     time.Duration
-	fault    *judge.Fault
-	world    *world
+// A linkFault is a period during which some processes' links are faulty.
+type linkFault struct {
+	slot        int // the affected process, or AllSlots
+	site        int // the site that the links lead to, or allSites
+	from, to    time.Time
+	partitioned bool    // no frame arrives
+	lossy       float64 // fraction of frames that suffer a fault
+	dropsPushes float64 // fraction of notifications that are lost
+	slow        time.Duration
+	fault       *checker.Fault
+	world       *world
 }
 
 // allSites stands for all sites.
 const allSites = -1
 
-// weatherAt returns the weather of a slot's links to a site, or nil if it is good.
-func (w *world) weatherAt(slot, site int) *weather {
+// linkFaultAt returns the current fault of the links from slot to site, or nil.
+func (w *world) linkFaultAt(slot, site int) *linkFault {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, x := range w.weather {
+	for _, x := range w.linkFaults {
 		hits := (x.slot == AllSlots || x.slot == slot) && (x.site == allSites || x.site == site)
 		if hits && !now.Before(x.from) && now.Before(x.to) {
 			return x
@@ -175,8 +173,8 @@ func (w *world) weatherAt(slot, site int) *weather {
 	return nil
 }
 
-// lastsUntil says that the weather is felt until t.
-func (x *weather) lastsUntil(t time.Time) {
+// lastsUntil extends the recorded fault to at least t.
+func (x *linkFault) lastsUntil(t time.Time) {
 	x.world.mu.Lock()
 	defer x.world.mu.Unlock()
 	x.fault.End = max(x.fault.End, x.world.instant(t))

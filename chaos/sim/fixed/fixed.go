@@ -1,17 +1,17 @@
-// Package fixed lists the seeds of the simulation that the gate runs.
+// Package fixed lists the simulation seeds that CI runs.
 package fixed
 
-// Seeds returns the seeds that the gate runs. Add a seed in which the soak finds a defect,
-// or that kills a mutant which no other test kills.
+// Seeds returns the seeds that CI runs. Add a seed if the soak test finds a bug
+// with it, or if it kills a mutant that no other test kills.
 func Seeds() []uint64 {
 	var seeds []uint64
 	for seed := range uint64(150) {
 		seeds = append(seeds, 1+seed)
 	}
 	return append(seeds,
-		1301, 1664, // a replica answered that the lock is busy
-		20265409,        // the unlock of a reader ended the lease of another
+		1301, 1664, // a replica replied that the lock was busy
+		20265409,        // one reader's unlock ended another's lease
 		422, 1208, 1245, // a hand-off by a minority was kept
-		1063, 1798, // a try polled for a permit
+		1063, 1798, // a non-blocking call polled for a permit
 	)
 }

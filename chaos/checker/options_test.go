@@ -1,25 +1,25 @@
-package judge
+package checker
 
 import (
 	"testing"
 	"time"
 )
 
-// The options of processes in the made-up histories below.
+// Process options in the histories below.
 const (
-	minHold = 500 * time.Millisecond // of process 0
-	maxWait = 300 * time.Millisecond // of process 1
+	minHold = 500 * time.Millisecond // for process 0
+	maxWait = 300 * time.Millisecond // for process 1
 )
 
-// keeps lets process 0 lock with MinHold. It holds once, from 1 to 50.
-func (b *builder) keeps() *Op {
+// withMinHold gives process 0 a MinHold, and one hold from 1 to 50.
+func (b *builder) withMinHold() *Op {
 	b.Processes[0].MinHold = minHold
 	return b.holds(0, 0, 1, 50, 10)
 }
 
-// waits lets process 1 lock with MaxWait. It calls at 0, and is refused at refused;
-// 0: never.
-func (b *builder) waits(refused int) *Op {
+// withMaxWait gives process 1 a MaxWait, and a call at 0 that is refused at
+// refused, or never if that is 0.
+func (b *builder) withMaxWait(refused int) *Op {
 	b.Processes[1].MaxWait = maxWait
 	o := &Op{Process: 1, Slot: 1, Kind: "Mutex", Number: 1, Called: at(0), Bounded: true}
 	if refused != 0 {
@@ -29,7 +29,7 @@ func (b *builder) waits(refused int) *Op {
 	return o
 }
 
-// observed lets process 0 have an Observer. It holds once, with token 10.
+// observed gives process 0 an Observer, and one hold with token 10.
 func (b *builder) observed() *Op {
 	b.Processes[0].Observed = true
 	o := b.holds(0, 0, 1, 50, 10)
@@ -37,8 +37,8 @@ func (b *builder) observed() *Op {
 	return o
 }
 
-// told adds events that o's calls caused.
-func (b *builder) told(o *Op, kinds ...EventKind) {
+// emits adds events caused by o's calls.
+func (b *builder) emits(o *Op, kinds ...EventKind) {
 	for _, kind := range kinds {
 		e := &Event{Process: o.Process, Key: o.Key, Op: o.Number, Kind: kind, Read: o.Read}
 		e.Fence = o.Token
@@ -49,188 +49,187 @@ func (b *builder) told(o *Op, kinds ...EventKind) {
 	}
 }
 
-// used are made-up histories in which locks have options, by their names.
-var used = map[string]madeUp{
+// optionCases are histories in which locks have options.
+var optionCases = map[string]testCase{
 	"a lock that is taken before MinHold has passed": {func(h *builder) {
-		h.keeps()
+		h.withMinHold()
 		h.holds(1, 400, 401, 410, 20)
 	}, []string{"min hold"}},
 	"a lock that is taken after MinHold": {func(h *builder) {
-		h.keeps()
+		h.withMinHold()
 		h.holds(1, 510, 511, 520, 20)
 	}, nil},
 	"a waiter that gets the lock after MinHold": {func(h *builder) {
-		h.keeps()
+		h.withMinHold()
 		h.holds(1, 20, 510, 520, 20)
 	}, nil},
-	"a waiter that asks for the lock long after MinHold": {func(h *builder) {
-		h.keeps()
-		h.asks(h.holds(1, 20, 1020, 1030, 20), Acquire, 600, No)
+	"a waiter that polls long after MinHold": {func(h *builder) {
+		h.withMinHold()
+		h.request(h.holds(1, 20, 1020, 1030, 20), Acquire, 600, No)
 	}, []string{"idle"}},
 	"a lock that is handed off before MinHold": {func(h *builder) {
-		a := h.keeps()
+		a := h.withMinHold()
 		b := h.holds(0, 20, 51, 60, 11)
-		h.handsOn(a, b)
-		h.asks(b, Release, 60, Yes)
+		h.handsOff(a, b)
+		h.request(b, Release, 60, Yes)
 	}, []string{"min hold"}},
-	"a lock that the server forgot before MinHold": {func(h *builder) {
-		h.keeps()
+	"a lock that the server lost before MinHold": {func(h *builder) {
+		h.withMinHold()
 		h.holds(1, 400, 401, 410, 20)
-		h.suffers(MayLoseData, everywhere, 0, 300, 301)
+		h.fault(MayLoseData, everywhere, 0, 300, 301)
 	}, nil},
-	"a lock that the server forgot before the last reader came": {func(h *builder) {
-		h.joins(h.holds(0, 45, 46, 300, 10), h.keeps())
+	"a lock that the server lost before the last reader came": {func(h *builder) {
+		h.joins(h.holds(0, 45, 46, 300, 10), h.withMinHold())
 		h.Requests[len(h.Requests)-1].Sent = at(300)
 		h.holds(1, 400, 401, 410, 20)
-		h.suffers(MayLoseData, everywhere, 0, 30, 31)
+		h.fault(MayLoseData, everywhere, 0, 30, 31)
 	}, nil},
-	"a lock that a process hands on after the server forgot it": {func(h *builder) {
+	"a lock that a process hands off after the server lost it": {func(h *builder) {
 		a := h.holds(1, 0, 1, 10, 9)
-		h.suffers(MayLoseData, everywhere, 0, 15, 16)
+		h.fault(MayLoseData, everywhere, 0, 15, 16)
 		h.Processes[0].MinHold = minHold
 		h.holds(0, 20, 21, 50, 10)
-		h.handsOn(a, h.holds(1, 60, 61, 70, 20))
+		h.handsOff(a, h.holds(1, 60, 61, 70, 20))
 	}, nil},
 	"a lock that was lost before MinHold": {func(h *builder) {
-		o := h.keeps()
+		o := h.withMinHold()
 		o.Lost, o.Limited, o.Released = at(45), true, false
 		h.holds(1, 400, 401, 410, 20)
 	}, nil},
-	"a lock whose release had no answer": {func(h *builder) {
-		o := h.keeps()
+	"a lock whose release had no reply": {func(h *builder) {
+		o := h.withMinHold()
 		o.Released = false
-		h.Requests[len(h.Requests)-1].Answer = Unknown
+		h.Requests[len(h.Requests)-1].Outcome = Unknown
 		h.holds(1, 400, 401, 410, 20)
 	}, nil},
-	"a lock of several that is taken before MinHold has passed": {func(h *builder) {
-		o := h.keeps()
-		o.Many, o.Released = true, false
+	"a multi-lock call's lock that is taken before MinHold has passed": {func(h *builder) {
+		o := h.withMinHold()
+		o.Multi, o.Released = true, false
 		h.holds(1, 400, 401, 410, 20)
 	}, []string{"min hold"}},
-	"a reader beside a reader that has unlocked before MinHold": {func(h *builder) {
-		h.keeps().Read = true
+	"a reader alongside a reader that has unlocked before MinHold": {func(h *builder) {
+		h.withMinHold().Read = true
 		h.holds(1, 60, 61, 70, 20).Read = true
 	}, nil},
 	"MinHold counts from the last reader": {func(h *builder) {
-		a := h.keeps()
+		a := h.withMinHold()
 		h.joins(h.holds(0, 45, 46, 300, 10), a)
 		h.Requests[len(h.Requests)-1].Sent = at(300)
 		h.holds(1, 515, 516, 520, 20)
 	}, []string{"min hold"}},
-	"a try that is refused before MinHold has passed": {func(h *builder) {
-		h.keeps()
-		h.tries(1, 60, 110)
+	"a TryLock that is refused before MinHold has passed": {func(h *builder) {
+		h.withMinHold()
+		h.tryLock(1, 60, 110)
 	}, nil},
-	"a try that is refused after MinHold": {func(h *builder) {
-		h.keeps()
-		h.tries(1, 600, 650)
-	}, []string{"tries"}},
+	"a TryLock that is refused after MinHold": {func(h *builder) {
+		h.withMinHold()
+		h.tryLock(1, 600, 650)
+	}, []string{"try lock"}},
 	"a waiter behind a reader that gave up at its grant": {func(h *builder) {
 		h.Processes[0].MinHold = minHold
-		o := h.tries(0, 0, 40)
+		o := h.tryLock(0, 0, 40)
 		o.Read, o.Try, o.GaveUp = true, false, true
 		h.holds(1, 20, 545, 560, 20)
 	}, nil},
 
-	"a call that ends with MaxWait": {func(h *builder) { h.waits(550) }, nil},
+	"a call that ends with MaxWait": {func(h *builder) { h.withMaxWait(550) }, nil},
 	"a call that ends long after MaxWait": {func(h *builder) {
-		h.waits(560)
+		h.withMaxWait(560)
 	}, []string{"max wait"}},
-	"a call for several that gives back what it holds after MaxWait": {func(h *builder) {
-		h.waits(1300).Many = true
+	"a multi-lock call that releases its locks after MaxWait": {func(h *builder) {
+		h.withMaxWait(1300).Multi = true
 	}, nil},
 	"a call that ends long after MaxWait, in a process that was stopped": {func(h *builder) {
-		h.waits(560)
-		h.suffers(StopsProcess, 1, AllKeys, 100, 400)
+		h.withMaxWait(560)
+		h.fault(StopsProcess, 1, AllKeys, 100, 400)
 	}, nil},
 	"a call that is granted the lock long after MaxWait": {func(h *builder) {
 		h.holds(0, 0, 1, 690, 10)
 		h.holds(1, 5, 700, 710, 20).Bounded = true
 		h.Processes[1].MaxWait = maxWait
 	}, []string{"max wait"}},
-	"a try long after MaxWait": {func(h *builder) { h.waits(560).Bounded = false }, nil},
+	"a TryLock long after MaxWait": {func(h *builder) { h.withMaxWait(560).Bounded = false }, nil},
 	"a call that gives up before MaxWait": {func(h *builder) {
-		h.waits(290).TimedUp = true
+		h.withMaxWait(290).TimedOut = true
 	}, []string{"max wait"}},
-	"a call whose context ends before MaxWait": {func(h *builder) { h.waits(290) }, nil},
+	"a call whose context ends before MaxWait": {func(h *builder) { h.withMaxWait(290) }, nil},
 	"a call that never returns": {func(h *builder) {
-		h.waits(0)
+		h.withMaxWait(0)
 	}, []string{"max wait"}},
-	"a call in a process that is killed": {func(h *builder) { h.dies(h.waits(0), 200) }, nil},
+	"a call in a process that is killed": {func(h *builder) { h.dies(h.withMaxWait(0), 200) }, nil},
 
 	"events of a hold": {func(h *builder) {
-		h.told(h.observed(), EventWaiting, EventAcquired, EventReleased)
+		h.emits(h.observed(), EventWaiting, EventAcquired, EventReleased)
 	}, nil},
 	"an unlock without an event": {func(h *builder) {
-		h.told(h.observed(), EventAcquired)
+		h.emits(h.observed(), EventAcquired)
 	}, []string{"events"}},
 	"an unlock without an event, in a process that is killed then": {func(h *builder) {
 		o := h.observed()
 		o.Unlocked, o.Released = 0, false
-		h.told(o, EventAcquired)
+		h.emits(o, EventAcquired)
 		h.dies(o, 51)
 	}, nil},
 	"an unlock with two events": {func(h *builder) {
-		h.told(h.observed(), EventAcquired, EventReleased, EventReleased)
+		h.emits(h.observed(), EventAcquired, EventReleased, EventReleased)
 	}, []string{"events"}},
 	"an unlock whose event comes before the acquisition": {func(h *builder) {
-		h.told(h.observed(), EventReleased, EventAcquired)
+		h.emits(h.observed(), EventReleased, EventAcquired)
 	}, []string{"events"}},
 	"an event with another token": {func(h *builder) {
 		o := h.observed()
-		h.told(o, EventAcquired, EventReleased)
+		h.emits(o, EventAcquired, EventReleased)
 		for _, e := range h.Events {
 			e.Fence++
 		}
 	}, []string{"events"}},
-	"a call with two events that it waits": {func(h *builder) {
-		h.told(h.observed(), EventWaiting, EventWaiting, EventAcquired, EventReleased)
+	"a call with two waiting events": {func(h *builder) {
+		h.emits(h.observed(), EventWaiting, EventWaiting, EventAcquired, EventReleased)
 	}, []string{"events"}},
 	"a loss with an event": {func(h *builder) {
 		o := h.observed()
 		o.Lost, o.Limited, o.Released = at(45), true, false
-		h.told(o, EventAcquired, EventLost, EventReleased)
+		h.emits(o, EventAcquired, EventLost, EventReleased)
 	}, nil},
 	"a loss without an event": {func(h *builder) {
 		o := h.observed()
 		o.Lost, o.Limited, o.Released = at(45), true, false
-		h.told(o, EventAcquired, EventReleased)
+		h.emits(o, EventAcquired, EventReleased)
 	}, []string{"events"}},
 	"a loss with two events": {func(h *builder) {
-		h.told(h.observed(), EventAcquired, EventLost, EventLost, EventReleased)
+		h.emits(h.observed(), EventAcquired, EventLost, EventLost, EventReleased)
 	}, []string{"events"}},
 	"a refusal with the event of an acquisition": {func(h *builder) {
 		h.Processes[0].Observed = true
-		o := h.tries(0, 0, 10)
+		o := h.tryLock(0, 0, 10)
 		o.Try, o.Number = false, 1
-		h.told(o, EventAcquired, EventReleased)
+		h.emits(o, EventAcquired, EventReleased)
 	}, []string{"events"}},
 	"a refusal with its event": {func(h *builder) {
 		h.Processes[0].Observed = true
-		o := h.tries(0, 0, 10)
+		o := h.tryLock(0, 0, 10)
 		o.Try, o.Number = false, 1
-		h.told(o, EventNotAcquired)
+		h.emits(o, EventNotAcquired)
 	}, nil},
-	"readers of whom one unlocks without an event": {func(h *builder) {
+	"one of two readers unlocks without an event": {func(h *builder) {
 		a := h.observed()
 		b := h.holds(0, 10, 11, 60, 10)
 		b.Number = 2
 		h.joins(b, a)
-		h.told(a, EventAcquired)
-		h.told(b, EventAcquired, EventReleased)
+		h.emits(a, EventAcquired)
+		h.emits(b, EventAcquired, EventReleased)
 	}, []string{"events"}},
-	"readers of whom one unlocks for another": {func(h *builder) {
+	"one of two readers unlocks for another": {func(h *builder) {
 		a := h.observed()
 		b := h.holds(0, 10, 11, 60, 10)
 		b.Number = 2
 		h.joins(b, a)
-		h.told(a, EventAcquired)
-		h.told(b, EventAcquired, EventReleased, EventReleased)
+		h.emits(a, EventAcquired)
+		h.emits(b, EventAcquired, EventReleased, EventReleased)
 	}, nil},
-	"a lease that is retained, and never goes back": {func(h *builder) {
-		h.told(h.observed(), EventAcquired, EventReleased, EventRetained)
+	"a lease that is retained, and never is released": {func(h *builder) {
+		h.emits(h.observed(), EventAcquired, EventReleased, EventRetained)
 	}, []string{"events"}},
 }
 
-// The judges of options find what they are for, and no other judge finds anything.
-func TestJudgesOfOptions(t *testing.T) { testJudges(t, used) }
+func TestOptionHistories(t *testing.T) { runCases(t, optionCases) }

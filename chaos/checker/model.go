@@ -1,4 +1,4 @@
-package judge
+package checker
 
 import (
 	"fmt"
@@ -11,36 +11,35 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The model of one key says which ops hold it, and the last tokens. A history
-// is right if its calls can be put in a possible order (linearizability:
-// Herlihy and Wing, 1990). In that order each call takes effect between its
-// begin and its return, and each call is possible when it takes effect.
+// The model of a key tracks its holders and its latest tokens. A history is correct
+// if it is linearizable (Herlihy and Wing, 1990): its calls can be ordered so that
+// each takes effect between its start and its return, and is legal at that point.
 //
-// A lease may end by itself, but only from a certain time on. So a state has a
-// time as well. Each call takes effect at the earliest time at which it can,
-// and no earlier than the call before it. An op is granted the lock only when
-// the holders have unlocked, or their leases may have ended.
+// A lease may expire, but only after a certain time, so a state also has a time. Each
+// call takes effect as early as it can, but no earlier than the previous call. An op
+// is granted the lock only once the holders have unlocked or their leases may have
+// expired.
 //
-// Some outcomes are unknown, and the model allows each of them. A hold whose
-// process was killed may end at any later time, or live until its lease runs
-// out. So may a hold whose unlock got no answer. One state covers both: its
-// holder has an earliest end. A call that locks without an answer may have been
-// granted the lock and given it back at any time. The model leaves it out, as
-// no later call becomes possible or impossible by it.
+// The model allows every possibility for an unknown outcome. If a process was killed
+// or an unlock got no reply, the hold may end at any later time or last until the
+// lease expires; giving each holder an earliest end covers both cases. A locking call
+// without a reply may have acquired and released the lock at any time. The model
+// omits it, because it cannot affect whether a later call is legal.
 //
-// Permits share a key as readers do, up to the highest limit that any op has for it. A permit has
-// no unlocking call, because its release may go on in the background: it has an earliest end.
+// Permits share a key like readers, up to the highest limit of any op on the key. A
+// permit's release may continue in the background, so it has an earliest end instead
+// of an unlocking call.
 
-// A holder is an op that holds in a state.
+// A holder is an op that holds the key in some state.
 type holder struct {
 	op   *Op
-	ends Instant // the lease may end by itself from then on
+	ends Instant // earliest time at which the hold may end without an unlock
 }
 
 // A state is the state of one key.
 type state struct {
 	now           Instant // no call takes effect earlier
-	token, writer int64   // the highest tokens: of all ops, and of writers
+	token, writer int64   // highest token of any op, and of any writer
 	holders       []holder
 }
 
@@ -48,13 +47,13 @@ type state struct {
 type call struct {
 	*Op
 	unlocks bool
-	called  Instant // of a locking call: it acquires the lock later than that
-	joined  bool    // of a locking call: it acquires nothing, see judgeTokens
-	late    bool    // others may hold: see History.late and History.splitOff
-	split   bool    // another server may have granted the same token: see History.splitOff
-	ends    Instant // of a locking call: its lease may end by itself from then on
-	limit   int     // of a permit: how many may be held at once
-	lossy   bool    // of an unlocking call: servers may have lost the lease unnoticed
+	called  Instant // lock: earliest time at which it takes effect
+	joined  bool    // lock: it acquires nothing; see checkTokens
+	late    bool    // others may hold too; see History.inheritedLost and splitBrain
+	split   bool    // another server may have granted the same token
+	ends    Instant // lock: earliest time at which the hold may end without an unlock
+	limit   int     // permit: how many may be held at once
+	lossy   bool    // unlock: servers may have lost the lease unnoticed
 }
 
 var seed = maphash.MakeSeed()
@@ -71,7 +70,7 @@ var model = porcupine.Model{
 	DescribeState:     func(s any) string { return s.(*state).String() },
 }
 
-// step reports whether a call is possible in s, and returns the state after it.
+// step reports whether c is legal in s, and returns the resulting state.
 func (s *state) step(c *call) (bool, any) {
 	if c.unlocks {
 		return s.unlock(c)
@@ -81,7 +80,7 @@ func (s *state) step(c *call) (bool, any) {
 
 func (s *state) lock(c *call) (bool, any) {
 	now, rises := max(s.now, c.called), c.Token > s.token
-	if c.sharing() > 0 { // another sharer's call with a higher token may not have returned yet
+	if c.mode() > 0 { // a sharer with a higher token may not have returned yet
 		rises = c.Token > s.writer || c.joined
 	}
 	stays := func(h holder) bool { return c.late || c.shares(h.op) }
@@ -106,7 +105,7 @@ func (s *state) lock(c *call) (bool, any) {
 		}
 	}
 	next.holders = append(next.holders, holder{c.Op, c.ends})
-	if c.sharing() == 0 && !c.split {
+	if c.mode() == 0 && !c.split {
 		next.writer = max(s.writer, c.Token)
 	}
 	return true, next
@@ -176,57 +175,61 @@ func (s *state) String() string {
 	for _, h := range s.holders {
 		names = append(names, h.op.String())
 	}
-	return "held by [" + strings.Join(names, "; ") + "], last token " + strconv.FormatInt(s.token, 10)
+	return "held by [" + strings.Join(names, "; ") + "], last token " +
+		strconv.FormatInt(s.token, 10)
 }
 
-// calls returns the calls of a key for porcupine. Each takes effect within some
-// time: a locking call before its return, an unlocking call after its begin.
+// calls returns key's calls as porcupine operations. A locking call takes effect at
+// most within before it returns, an unlocking call at most within after it begins.
 func (h *History) calls(key int, within time.Duration) (calls []porcupine.Operation) {
 	limit := h.highestLimit(key)
 	for _, o := range h.grantsOf(key) {
 		client := o.Slot*h.Goroutines + o.Goroutine
-		forgotten := h.forgottenAt(o)
+		lossAt := h.dataLossAt(o)
 		lock := &call{
 			Op: o, called: max(o.Called, o.Granted.Add(-within)),
-			joined: h.joined(o), split: h.splitOff(o), ends: min(h.expiry(o), forgotten),
+			joined: h.joined(o), split: h.splitBrain(o), ends: min(h.expiry(o), lossAt),
 		}
-		lock.late = lock.split || h.late(o)
-		// A reader whose lease was lost may unlock for another: RUnlock cannot tell them apart.
+		lock.late = lock.split || h.inheritedLost(o)
+		// A reader that lost its lease may unlock for another: RUnlock cannot
+		// tell them apart.
 		released := o.Released && o.Limit == 0 && !(o.Read && o.Lost != 0)
-		if o.UnlockCalled != 0 && !released { // Redis may have carried it out at any later time
+		if o.UnlockCalled != 0 && !released { // Redis may run the release at any later time
 			lock.ends = min(lock.ends, o.UnlockCalled)
 		}
 		if o.Limit > 0 {
-			lock.asPermit(limit, forgotten)
+			lock.asPermit(limit, lossAt)
 		}
 		calls = append(calls, porcupine.Operation{
 			ClientId: client, Input: lock, Call: int64(lock.called), Return: int64(o.Granted),
 		})
 		if released {
-			unlock := &call{Op: o, unlocks: true, lossy: forgotten != never}
+			unlock := &call{Op: o, unlocks: true, lossy: lossAt != never}
 			calls = append(calls, porcupine.Operation{
 				ClientId: client, Input: unlock,
-				Call: int64(o.UnlockCalled), Return: int64(min(o.Unlocked, o.UnlockCalled.Add(within))),
+				Call:   int64(o.UnlockCalled),
+				Return: int64(min(o.Unlocked, o.UnlockCalled.Add(within))),
 			})
 		}
 	}
 	return calls
 }
 
-// asPermit completes the locking call of a permit, which servers may have lost at forgotten.
-func (c *call) asPermit(limit int, forgotten Instant) {
+// asPermit fills in a permit's locking call. Servers may have lost the permit at lossAt.
+func (c *call) asPermit(limit int, lossAt Instant) {
 	c.limit = limit
-	if c.Loose { // its requests are unknown
-		c.ends = min(c.Checked.At, forgotten)
+	if c.Anonymous { // its requests are unknown
+		c.ends = min(c.Checked.At, lossAt)
 	}
-	// If the permit is still held when the call returns, no earlier time explains more than that
-	// one. Without this, the many orders of permits would exhaust the search.
+	// If the permit is still held when the call returns, taking effect earlier
+	// allows no additional history. Fixing the time keeps the many orderings of
+	// permits from exhausting the search.
 	if c.ends >= c.Granted {
 		c.called = c.Granted
 	}
 }
 
-// highestLimit returns the highest limit with which an op asked for a permit of key.
+// highestLimit returns the highest limit that any op used for a permit of key.
 func (h *History) highestLimit(key int) (limit int) {
 	for _, o := range h.Ops {
 		if o.Key == key {
@@ -236,45 +239,43 @@ func (h *History) highestLimit(key int) (limit int) {
 	return limit
 }
 
-// The time within which calls take effect, for one look for an order after
-// another. If there is an order in which they take effect soon, it is found in
-// far fewer steps. If there is none, calls may take effect at any time.
-var withins = []time.Duration{time.Millisecond, 30 * time.Millisecond, time.Second, anyTime}
+// searchWindows lists the windows for History.calls, tried in turn. A narrow window
+// finds a linearization, if it has one, in far fewer steps. The last is unrestricted.
+var searchWindows = []time.Duration{time.Millisecond, 30 * time.Millisecond, time.Second, anyTime}
 
 // anyTime is longer than a run.
 const anyTime = 1000 * time.Hour
 
-// manySteps is for how many steps porcupine looks for an order of one key's calls. A search
-// among calls that take effect soon gets a twentieth. A limit in seconds would not hold in a
-// bubble, where no time passes meanwhile.
-const manySteps = 2_000_000
+// maxSteps bounds porcupine's search for one key. Each narrow window gets a
+// twentieth of it. A timeout would not work in a synctest bubble, where time
+// stands still during the search.
+const maxSteps = 2_000_000
 
-// Undecided is the judge of a key for which porcupine found no answer in
-// manySteps.
+// Undecided is the checker name reported when porcupine exhausts maxSteps on a key.
 const Undecided = "undecided"
 
-// judgeModel finds keys whose calls have no possible order, in at most so many steps.
-func judgeModel(h *History, most int) []Violation {
-	f := &Findings{Judge: "model"}
-	undecided := &Findings{Judge: Undecided}
+// linearize finds keys whose calls are not linearizable, searching at most budget steps.
+func checkModel(h *History, budget int) []Violation {
+	f := &Findings{Checker: "model"}
+	undecided := &Findings{Checker: Undecided}
 	for key := range h.Keys {
-		switch h.checkModel(key, most) {
+		switch h.linearize(key, budget) {
 		case porcupine.Ok:
 		case porcupine.Unknown:
-			undecided.Add(key, "porcupine found no answer in %d steps", most)
+			undecided.Add(key, "porcupine reached no result in %d steps", budget)
 		default:
-			f.Add(key, "no order of the calls is possible: see the page")
+			f.Add(key, "the calls are not linearizable: see the visualization")
 		}
 	}
 	return slices.Concat(f.Violations, undecided.Violations)
 }
 
-// checkModel looks for a possible order of a key's calls.
-func (h *History) checkModel(key, most int) porcupine.CheckResult {
-	for _, within := range withins {
-		steps := most / 20
+// linearize searches for a linearization of key's calls.
+func (h *History) linearize(key, budget int) porcupine.CheckResult {
+	for _, within := range searchWindows {
+		steps := budget / 20
 		if within == anyTime {
-			steps = most
+			steps = budget
 		}
 		switch {
 		case porcupine.CheckOperations(limited(&steps), h.calls(key, within)):
@@ -286,7 +287,7 @@ func (h *History) checkModel(key, most int) porcupine.CheckResult {
 	return porcupine.Unknown
 }
 
-// limited returns the model for so many steps. No call is possible after them.
+// limited returns a model that rejects every call once *steps is used up.
 func limited(steps *int) porcupine.Model {
 	m := model
 	m.Step = func(s, in, out any) (bool, any) {
@@ -298,18 +299,17 @@ func limited(steps *int) porcupine.Model {
 	return m
 }
 
-// longestDrawing is for how long Draw looks for an order.
-const longestDrawing = time.Minute
+// drawTimeout bounds Draw's search for a linearization.
+const drawTimeout = time.Minute
 
-// Draw writes porcupine's page of a key to a file. It is for a history that
-// Judge has judged.
+// Draw writes porcupine's visualization of key to file. Call Safety or All first.
 func (h *History) Draw(key int, file string) error {
-	_, info := porcupine.CheckOperationsVerbose(model, h.calls(key, anyTime), longestDrawing)
+	_, info := porcupine.CheckOperationsVerbose(model, h.calls(key, anyTime), drawTimeout)
 	info.AddAnnotations(h.annotations())
 	return porcupine.VisualizePath(model, info, file)
 }
 
-// annotations returns the faults, for porcupine's page.
+// annotations returns the faults as annotations for the visualization.
 func (h *History) annotations() (as []porcupine.Annotation) {
 	for _, f := range h.Faults {
 		as = append(as, porcupine.Annotation{

@@ -1,22 +1,21 @@
-package judge
+package checker
 
 import "sync"
 
-// A Recorder fills a History. Several goroutines may use it at once.
+// A Recorder fills in a History. It is safe for concurrent use.
 type Recorder struct {
-	mu  sync.Mutex // guards the following
+	mu  sync.Mutex // guards the fields below
 	h   *History
-	ops map[[2]int]*Op // by process and number of the op
+	ops map[[2]int]*Op // by process and op number
 }
 
-// NewRecorder returns a Recorder that fills h. The caller has set the fields of
-// h that are not lists.
+// NewRecorder returns a Recorder for h. The caller sets h's configuration fields.
 func NewRecorder(h *History) *Recorder {
 	return &Recorder{h: h, ops: make(map[[2]int]*Op)}
 }
 
-// Op records how far an op has come. A later record of the op replaces an
-// earlier one, except its lease checks, which are kept.
+// Op records an op's progress. A later record of the same op replaces the earlier
+// one, but lease checks accumulate.
 func (r *Recorder) Op(o *Op) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -36,7 +35,7 @@ func (r *Recorder) Op(o *Op) {
 	}
 }
 
-// Request records a request with its answer.
+// Request records a request and its outcome.
 func (r *Recorder) Request(q *Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,7 +71,7 @@ func (r *Recorder) Options(number int, o Options) {
 	r.h.Processes[number].Options = o
 }
 
-// Event records what the Observer of a process is told.
+// Event records an event reported to a process's Observer.
 func (r *Recorder) Event(e *Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,7 +99,7 @@ func (r *Recorder) Grants() (n int) {
 	return n
 }
 
-// History returns the history. The Recorder is not used any more.
+// History returns the history. The Recorder must not be used afterward.
 func (r *Recorder) History() *History {
 	r.mu.Lock()
 	defer r.mu.Unlock()

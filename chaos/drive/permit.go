@@ -7,10 +7,10 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// permitFace returns the face of one permit of s, for one use. The face has
-// only LockContext, TryLockContext, UnlockContext and Lease. Do holds the
-// permit on a goroutine of its own: only Do tells a holder its lease.
-func permitFace(s *warlock.Semaphore) locktest.Locker {
+// permitLocker returns a single-use Locker for one permit of s. It provides only
+// LockContext, TryLockContext, UnlockContext and Lease. Only Do exposes a
+// permit's lease, so the permit is held by a Do call on a separate goroutine.
+func permitLocker(s *warlock.Semaphore) locktest.Locker {
 	var lease *warlock.Lease
 	held, release, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	hold := func(ctx context.Context) error {

@@ -1,9 +1,9 @@
-package judge
+package checker
 
 import "testing"
 
-// drops adds a Lock without renewal that process 0 asks for at 0, is handed at 300, and drops.
-// Its holder believes in it until 990, and Redis keeps it until 1300.
+// drops adds a Lock without renewal that process 0 requests at 0, is granted at 300,
+// and never releases. Its holder trusts it until 990, and Redis keeps it until 1300.
 func (b *builder) drops() *Op {
 	b.holds(2, -10, -9, 299, 5)
 	o := b.holds(0, 0, 300, 0, 10)
@@ -11,7 +11,7 @@ func (b *builder) drops() *Op {
 	return o
 }
 
-// waitsForDropped lets a waiter be granted the lock after a dropped Lock.
+// waitsForDropped adds a waiter that is granted the lock after a dropped Lock.
 func waitsForDropped(granted int) func(*builder) {
 	return func(h *builder) {
 		h.drops()
@@ -19,22 +19,22 @@ func waitsForDropped(granted int) func(*builder) {
 	}
 }
 
-// expiresWith lets an Observer receive these events of a dropped Lock.
+// expiresWith adds a dropped Lock whose Observer receives the given events.
 func expiresWith(kinds ...EventKind) func(*builder) {
 	return func(h *builder) {
 		h.Processes[0].Observed = true
-		h.told(h.drops(), kinds...)
+		h.emits(h.drops(), kinds...)
 	}
 }
 
-func TestJudgesOfAcquire(t *testing.T) {
-	testJudges(t, map[string]madeUp{
-		"a waiter that gets a dropped Lock at its expiry": {waitsForDropped(1301), nil},
-		"a waiter that gets a dropped Lock late":          {waitsForDropped(1600), []string{"idle"}},
-		"a try that is refused long after a dropped Lock has expired": {func(h *builder) {
+func TestAcquireHistories(t *testing.T) {
+	runCases(t, map[string]testCase{
+		"a waiter gets a dropped Lock at its expiry": {waitsForDropped(1301), nil},
+		"a waiter gets a dropped Lock late":          {waitsForDropped(1600), []string{"idle"}},
+		"a TryLock that is refused long after a dropped Lock has expired": {func(h *builder) {
 			h.drops()
-			h.tries(1, 1600, 1601)
-		}, []string{"tries"}},
+			h.tryLock(1, 1600, 1601)
+		}, []string{"try lock"}},
 		"an expiry that is reported as a release": {expiresWith(EventAcquired, EventReleased), nil},
 		"an expiry that is not reported":          {expiresWith(EventAcquired), []string{"events"}},
 		"an expiry that is reported as a loss": {
@@ -43,9 +43,9 @@ func TestJudgesOfAcquire(t *testing.T) {
 		"a deletion that is not reported as a loss": {func(h *builder) {
 			expiresWith(EventAcquired, EventReleased)(h)
 			h.Ops[1].Taken = true
-			h.suffers(MayLoseData, everywhere, 0, 900, 901)
+			h.fault(MayLoseData, everywhere, 0, 900, 901)
 		}, []string{"events"}},
-		"a call that passes another of its process": {func(h *builder) {
+		"a call that overtakes another of its process": {func(h *builder) {
 			h.holds(1, 0, 1, 100, 10)
 			h.holds(0, 5, 201, 210, 30).Single = true
 			h.holds(0, 50, 101, 200, 20).Single = true

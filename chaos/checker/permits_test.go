@@ -1,40 +1,39 @@
-package judge
+package checker
 
 import "testing"
 
-// permit adds a hold of a permit, as holds does.
+// permit is like holds, but for a permit.
 func (b *builder) permit(limit, process, called, granted, unlock int, token int64) *Op {
 	o := b.holds(process, called, granted, unlock, token)
 	o.Limit = limit
 	return o
 }
 
-// afterLoss lets a goroutine enter a Semaphore of 1 at 51. Another goroutine has lost its lease
-// before that, and releases at unlock.
+// afterLoss makes a goroutine enter a Semaphore of 1 at 51. Another goroutine
+// lost its lease before that, and releases at unlock.
 func afterLoss(unlock int) func(*builder) {
 	return func(h *builder) {
-		h.suffers(MayLoseData, everywhere, 0, 20, 21)
+		h.fault(MayLoseData, everywhere, 0, 20, 21)
 		lost := h.permit(1, 0, 0, 1, unlock, 10)
 		lost.LocalLimit, lost.Lost, lost.Taken = 1, at(30), true
 		h.permit(1, 0, 50, 51, 70, 20).LocalLimit = 1
 	}
 }
 
-// requeued lets a permit that asks at 60 and names place get in before a writer that queued at 50.
-// At 5, Redis gave place 7 to an earlier ID of a process.
-func requeued(process int, place int64) func(*builder) {
+// requeued adds a permit, requested at 60 with the given position, that overtakes
+// a writer queued at 50. At 5, Redis gave position 7 to an earlier ID of process.
+func requeued(process int, position int64) func(*builder) {
 	return func(h *builder) {
 		h.holds(0, 0, 1, 100, 10)
-		h.asks(&Op{Process: process, ID: "earlier"}, Acquire, 5, No).GotPlace = 7
+		h.request(&Op{Process: process, ID: "earlier"}, Acquire, 5, No).GotPosition = 7
 		h.holds(2, 50, 201, 210, 30)
 		first := len(h.Requests)
 		h.permit(2, 1, 60, 101, 200, 20)
-		h.Requests[first].Place = place
+		h.Requests[first].Position = position
 	}
 }
 
-// permitted are made-up histories with permits, by their names.
-var permitted = map[string]madeUp{
+var permitCases = map[string]testCase{
 	"as many permits as there are": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 10)
 		h.permit(2, 1, 5, 6, 70, 20)
@@ -45,24 +44,24 @@ var permitted = map[string]madeUp{
 		h.permit(2, 1, 5, 6, 70, 20)
 		h.permit(2, 2, 7, 51, 90, 30)
 	}, []string{"model", "overlap"}},
-	"one loose permit too many": {func(h *builder) {
+	"one anonymous permit too many": {func(h *builder) {
 		for i := range 3 {
 			o := h.permit(2, i, 5*i, 5*i+1, 60, int64(10*i+1))
-			o.ID, o.Loose = "", true
+			o.ID, o.Anonymous = "", true
 		}
 	}, []string{"model", "overlap"}},
-	"one permit too many, as the server forgot": {func(h *builder) {
+	"one permit too many, because the server lost its data": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 10)
 		h.permit(2, 1, 5, 6, 70, 20)
 		h.permit(2, 2, 7, 51, 90, 30)
-		h.suffers(MayLoseData, everywhere, 0, 40, 41)
+		h.fault(MayLoseData, everywhere, 0, 40, 41)
 	}, nil},
-	"one loose permit too many, long after the server forgot": {func(h *builder) {
+	"one anonymous permit too many, long after the server lost its data": {func(h *builder) {
 		for i := range 3 {
 			o := h.permit(2, i, 5000+5*i, 5001+5*i, 5060, int64(10*i+1))
-			o.ID, o.Loose = "", true
+			o.ID, o.Anonymous = "", true
 		}
-		h.suffers(MayLoseData, everywhere, 0, 40, 41)
+		h.fault(MayLoseData, everywhere, 0, 40, 41)
 	}, []string{"model", "overlap"}},
 	"a process with a higher limit": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 10)
@@ -79,16 +78,16 @@ var permitted = map[string]madeUp{
 		h.permit(3, 0, 1, 2, 60, 20)
 		h.permit(3, 1, 5, 6, 70, 30)
 	}, nil},
-	"a process with a lower limit that has asked twice": {func(h *builder) {
+	"a process with a lower limit that sent its request twice": {func(h *builder) {
 		h.permit(3, 0, 0, 1, 60, 10)
 		h.permit(3, 1, 5, 6, 70, 20)
-		h.asks(h.permit(2, 2, 7, 51, 90, 30), Acquire, 50, Yes)
+		h.request(h.permit(2, 2, 7, 51, 90, 30), Acquire, 50, Yes)
 	}, nil},
-	"a permit beside a writer": {func(h *builder) {
+	"a permit alongside a writer": {func(h *builder) {
 		h.permit(2, 0, 0, 1, 60, 10)
 		h.holds(1, 5, 51, 70, 20)
 	}, []string{"model", "overlap"}},
-	"a permit beside a reader": {func(h *builder) {
+	"a permit alongside a reader": {func(h *builder) {
 		h.holds(0, 0, 1, 60, 10).Read = true
 		h.permit(2, 1, 5, 51, 70, 20)
 	}, []string{"model", "overlap"}},
@@ -108,27 +107,27 @@ var permitted = map[string]madeUp{
 		h.permit(2, 1, 0, 1, 20, 10)
 		h.holds(0, 30, 31, 70, 9)
 	}, []string{"model", "tokens"}},
-	"a waiter behind a writer and a loose permit": {func(h *builder) {
+	"a waiter behind a writer and an anonymous permit": {func(h *builder) {
 		h.holds(0, 0, 1, 100, 10)
 		o := h.permit(2, 1, 5, 101, 200, 20)
-		o.ID, o.Loose = "", true
+		o.ID, o.Anonymous = "", true
 		h.holds(2, 50, 201, 210, 30)
 	}, nil},
-	"a process that passes a waiter for a permit": {func(h *builder) {
+	"a process that overtakes a waiter for a permit": {func(h *builder) {
 		h.permit(1, 0, 0, 1, 100, 10)
 		h.permit(1, 1, 5, 201, 210, 30)
 		h.permit(1, 2, 50, 101, 200, 20)
 	}, []string{"order"}},
-	"a process that is not told of its permit": {func(h *builder) {
+	"a process that is not notified of its permit": {func(h *builder) {
 		h.permit(1, 0, 0, 1, 100, 10)
 		h.permit(1, 1, 5, 201, 210, 30)
 		h.permit(1, 2, 50, 101, 200, 20)
-		h.suffers(LosesMessages, 1, AllKeys, 90, 110)
+		h.fault(LosesMessages, 1, AllKeys, 90, 110)
 	}, nil},
-	"a loose permit that lives on after its process has lost it": {func(h *builder) {
+	"an anonymous permit that lives on after its process has lost it": {func(h *builder) {
 		h.Permits = 1
 		o := h.permit(1, 0, 0, 1, 990, 10)
-		o.ID, o.Loose, o.Limited, o.Lost = "", true, true, at(400)
+		o.ID, o.Anonymous, o.Limited, o.Lost = "", true, true, at(400)
 		h.permit(1, 1, 5, 991, 995, 20)
 	}, nil},
 	"processes that get permits together, in any order": {func(h *builder) {
@@ -136,28 +135,28 @@ var permitted = map[string]madeUp{
 		h.permit(2, 1, 5, 102, 210, 30)
 		h.permit(2, 2, 50, 101, 200, 20)
 	}, nil},
-	"a goroutine that enters beside one that has lost its lease": {
+	"a goroutine that enters alongside one that has lost its lease": {
 		afterLoss(60), []string{"local limit"},
 	},
 	"a goroutine that enters after one that has lost its lease": {afterLoss(40), nil},
-	"a goroutine that passes another of its Semaphore during a fault": {func(h *builder) {
+	"a goroutine that overtakes another of its Semaphore during a fault": {func(h *builder) {
 		h.permit(1, 0, 5, 201, 210, 30)
 		h.permit(1, 0, 50, 101, 200, 20)
-		h.suffers(DelaysMessages, everywhere, AllKeys, 0, 300)
-	}, []string{"turns"}},
-	"a new ID with the place of an old one":      {requeued(1, 7), nil},
-	"a new ID without a place":                   {requeued(1, 0), []string{"order"}},
-	"a new ID with the place of another process": {requeued(3, 7), []string{"order"}},
-	"a try that gets no free permit": {func(h *builder) {
+		h.fault(DelaysMessages, everywhere, AllKeys, 0, 300)
+	}, []string{"local order"}},
+	"a new ID with the position of an old one":      {requeued(1, 7), nil},
+	"a new ID without a position":                   {requeued(1, 0), []string{"order"}},
+	"a new ID with the position of another process": {requeued(3, 7), []string{"order"}},
+	"a TryLock that gets no free permit": {func(h *builder) {
 		h.Permits = 2
 		h.permit(2, 0, 0, 1, 100, 10)
-		h.tries(1, 50, 51).Limit = 2
-	}, []string{"tries"}},
-	"a try while all permits are held": {func(h *builder) {
+		h.tryLock(1, 50, 51).Limit = 2
+	}, []string{"try lock"}},
+	"a TryLock while all permits are held": {func(h *builder) {
 		h.Permits = 2
 		h.permit(2, 0, 0, 1, 100, 10)
 		h.permit(2, 1, 0, 1, 100, 20)
-		h.tries(2, 50, 51).Limit = 2
+		h.tryLock(2, 50, 51).Limit = 2
 	}, nil},
 	"a waiter that gets no free permit": {func(h *builder) {
 		h.Permits = 2
@@ -177,5 +176,4 @@ var permitted = map[string]madeUp{
 	}, nil},
 }
 
-// The judges find what is wrong with permits, and no more.
-func TestJudgesOfPermits(t *testing.T) { testJudges(t, permitted) }
+func TestPermitHistories(t *testing.T) { runCases(t, permitCases) }

@@ -1,19 +1,19 @@
-package judge
+package checker
 
 import "slices"
 
-// An Event is what the Observer of a process was told.
+// An Event is an event reported to a process's Observer.
 type Event struct {
 	Process, Key int
-	Op           int // number of the op whose call it is; 0: unknown, or no op
+	Op           int // number of the op that caused it, or 0 if unknown or none
 	Kind         EventKind
 	Read         bool
 	Fence        int64
 	At           Instant
 }
 
-// An EventKind is the kind of an Event, in the library's words. Judges ask about
-// these.
+// An EventKind is the library's name for a kind of event. The constants list the
+// kinds that checkers use.
 type EventKind string
 
 const (
@@ -26,10 +26,10 @@ const (
 	EventReturned    EventKind = "returned"
 )
 
-// judgeEvents finds events that do not agree with each other, or with what the ops
-// saw. A killed process may have fewer events: it ended before the others.
-func judgeEvents(h *History) []Violation {
-	f := &Findings{Judge: "events"}
+// checkEvents finds events that contradict each other or what the ops saw. A
+// killed process may be missing its final events.
+func checkEvents(h *History) []Violation {
+	f := &Findings{Checker: "events"}
 	type lock struct{ process, key int }
 	type call struct{ process, op int }
 	type hold struct {
@@ -45,8 +45,8 @@ func judgeEvents(h *History) []Violation {
 	}
 	for process, p := range h.Processes {
 		for key := range h.Keys {
-			l := eventsOfLock{f, process, key, p.Ended == 0, byLock[lock{process, key}]}
-			l.judge()
+			l := lockEvents{f, process, key, p.Ended == 0, byLock[lock{process, key}]}
+			l.check()
 		}
 	}
 	for _, o := range h.Ops {
@@ -54,46 +54,46 @@ func judgeEvents(h *History) []Violation {
 		if !p.Observed {
 			continue
 		}
-		f.judgeEventsOf(o, byOp[call{o.Process, o.Number}])
-		told := count(byHold[hold{lock{o.Process, o.Key}, o.Token}], EventLost) > 0
+		f.checkOpEvents(o, byOp[call{o.Process, o.Number}])
+		reported := count(byHold[hold{lock{o.Process, o.Key}, o.Token}], EventLost) > 0
 		expires := o.Expires && !o.Taken // a deleted key is a loss even without renewal
 		switch {
-		case expires && told && (p.Ended == 0 || o.Lost != 0):
-			f.Add(o.Key, "%s has expired, and was reported as lost", o)
-		case !expires && o.Lost != 0 && (!o.Read || o.Single) && p.Ended == 0 && !told:
-			f.Add(o.Key, "%s was lost, which caused no event", o)
+		case expires && reported && (p.Ended == 0 || o.Lost != 0):
+			f.Add(o.Key, "%s expired as intended but was reported as lost", o)
+		case !expires && o.Lost != 0 && (!o.Read || o.Single) && p.Ended == 0 && !reported:
+			f.Add(o.Key, "%s was lost without an event", o)
 		}
 	}
 	return f.Violations
 }
 
-// eventsOfLock are the events of one lock in one process.
-type eventsOfLock struct {
+// lockEvents holds the events of one lock in one process.
+type lockEvents struct {
 	found        *Findings
 	process, key int
-	ended        bool // the process ended by itself, and so did all that it held
+	ended        bool // the process exited normally, so all its holds ended
 	events       []*Event
 }
 
-func (l *eventsOfLock) add(format string, args ...any) {
+func (l *lockEvents) add(format string, args ...any) {
 	args = append([]any{l.process}, args...)
-	l.found.Add(l.key, "process %d was told "+format, args...)
+	l.found.Add(l.key, "process %d observed "+format, args...)
 }
 
-func (l *eventsOfLock) judge() {
+func (l *lockEvents) check() {
 	for _, read := range []bool{false, true} {
-		l.judgeBalance(read)
-		l.judgeHolds(read)
+		l.checkBalance(read)
+		l.checkHolds(read)
 	}
 	retained, returned := count(l.events, EventRetained), count(l.events, EventReturned)
 	if l.ended && retained != returned {
-		l.add("of %d leases that it retained, and of %d that it used again or gave back",
+		l.add("%d leases retained, but %d reused or released",
 			retained, returned)
 	}
 }
 
-// judgeBalance finds acquisitions without a release, and the other way round.
-func (l *eventsOfLock) judgeBalance(read bool) {
+// checkBalance finds acquisitions without a release, and vice versa.
+func (l *lockEvents) checkBalance(read bool) {
 	held := 0
 	for _, e := range l.events {
 		switch {
@@ -102,19 +102,19 @@ func (l *eventsOfLock) judgeBalance(read bool) {
 			held++
 		case e.Kind == EventReleased:
 			if held--; held < 0 {
-				l.add("at %v of a release without an acquisition, token %d", e.At, e.Fence)
+				l.add("at %v a release without an acquisition, token %d", e.At, e.Fence)
 				return
 			}
 		}
 	}
 	if l.ended && held != 0 {
-		l.add("of %d acquisitions more than releases, read %v", held, read)
+		l.add("%d more acquisitions than releases, read %v", held, read)
 	}
 }
 
-// judgeHolds finds holds with a missing or a doubled event. A writer's hold has a
-// token of its own. Readers may hold under one token.
-func (l *eventsOfLock) judgeHolds(read bool) {
+// checkHolds finds holds with a missing or duplicate event. Each writer has its
+// own token; readers may share one.
+func (l *lockEvents) checkHolds(read bool) {
 	holds := make(map[int64][]*Event) // by token
 	var tokens []int64
 	for _, e := range l.events {
@@ -130,22 +130,21 @@ func (l *eventsOfLock) judgeHolds(read bool) {
 		acquired, released := count(events, EventAcquired), count(events, EventReleased)
 		lost := count(events, EventLost)
 		if lost > 1 {
-			l.add("%d times that the hold with token %d is lost", lost, token)
+			l.add("%d losses of the hold with token %d", lost, token)
 		}
 		partly := acquired != 1 || released > 1 || l.ended && released == 0
 		if !read && acquired+released+lost > 0 && partly {
-			l.add("%d times that token %d was acquired, %d times that it was released, "+
-				"and %d times that it was lost", acquired, token, released, lost)
+			l.add("%d acquisitions of token %d, %d releases and %d losses",
+				acquired, token, released, lost)
 		}
 	}
 }
 
-// judgeEventsOf finds events of o's calls that differ from what o saw. A reader's
-// unlock may count for another reader, so its release is not judged here, nor that of a loose
-// permit. Nor are the
-// events of a call that locks several: one id may have several of each kind.
-func (f *Findings) judgeEventsOf(o *Op, events []*Event) {
-	if o.Many {
+// checkOpEvents finds events that differ from what o saw. It skips the release of
+// a reader or anonymous permit, which may be attributed to another holder, and
+// multi-lock calls, where one ID may have several events of each kind.
+func (f *Findings) checkOpEvents(o *Op, events []*Event) {
+	if o.Multi {
 		return
 	}
 	acquired, refused := count(events, EventAcquired), count(events, EventNotAcquired)
@@ -155,20 +154,20 @@ func (f *Findings) judgeEventsOf(o *Op, events []*Event) {
 		f.Add(o.Key, "%s caused %d acquisitions, %d refusals and %d waits as events", o, acquired,
 			refused, count(events, EventWaiting))
 	}
-	if o.Read && !o.Single || o.Loose || !o.granted() {
+	if o.Read && !o.Single || o.Anonymous || !o.granted() {
 		return
 	}
 	other := func(e *Event) bool { return e.Fence != 0 && e.Fence != o.Token }
 	if i := slices.IndexFunc(events, other); i >= 0 {
 		f.Add(o.Key, "%s caused an event with token %d", o, events[i].Fence)
 	}
-	expired := o.Expires && !o.Released // then the event may come from the expiry, without an op
+	expired := o.Expires && !o.Released // an event caused by expiry has no op
 	if released := count(events, EventReleased); o.Unlocked != 0 && !expired && released != 1 {
-		f.Add(o.Key, "%s has unlocked, which caused %d events", o, released)
+		f.Add(o.Key, "%s caused %d release events", o, released)
 	}
 }
 
-// count returns how many events are of a kind.
+// count returns the number of events of the given kind.
 func count(events []*Event, kind EventKind) (n int) {
 	for _, e := range events {
 		if e.Kind == kind {

@@ -7,29 +7,29 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/chaos/judge"
+	"github.com/warlock-go/warlock/chaos/checker"
 )
 
-// A several is a call that locks several ids of a Keyed at once. Each id is an op.
-type several struct {
+// A multiLock is a call that locks several IDs of a Keyed at once, with an op per ID.
+type multiLock struct {
 	choices
 	process  *process
 	keyed    *warlock.Keyed
 	attempts []*attempt
 	ids      []string
-	ended    func() time.Time // when the context of the call ended; zero: it did not
+	ended    func() time.Time // when the call's context ended, or zero
 }
 
-// newSeveral returns a call for some ids.
-func (p *process) newSeveral(c choices, r *rand.Rand, g int) *several {
-	s := &several{choices: c, process: p, keyed: p.keyed[p.siteOf(c.key)]}
+// newMultiLock returns a call for a random subset of the IDs at one site.
+func (p *process) newMultiLock(c choices, r *rand.Rand, g int) *multiLock {
+	s := &multiLock{choices: c, process: p, keyed: p.keyed[p.siteOf(c.key)]}
 	c.read = false
 	for key := range p.keys {
 		id, ok := p.locks[key].(string)
 		if ok && p.siteOf(key) == p.siteOf(c.key) && r.IntN(3) > 0 {
 			c.key = key
 			a := p.newAttempt(c, g)
-			a.Kind, a.Try, a.Many = lockAll, false, true
+			a.Kind, a.Try, a.Multi = lockAll, false, true
 			if c.do {
 				a.Kind = doAll
 			}
@@ -39,9 +39,9 @@ func (p *process) newSeveral(c choices, r *rand.Rand, g int) *several {
 	return s
 }
 
-// lockAll locks several ids of a Keyed at once.
+// lockAll locks several IDs of a Keyed at once.
 func (p *process) lockAll(c choices, r *rand.Rand, g int) {
-	s := p.newSeveral(c, r, g)
+	s := p.newMultiLock(c, r, g)
 	if len(s.ids) == 0 {
 		return
 	}
@@ -50,8 +50,8 @@ func (p *process) lockAll(c choices, r *rand.Rand, g int) {
 	s.ended = ended
 	for _, a := range s.attempts {
 		a.Called = p.now()
-		a.tell("locks")
-		a.note()
+		a.logf("locks")
+		a.record()
 	}
 	if c.do {
 		s.do(ctx)
@@ -64,15 +64,15 @@ func (p *process) lockAll(c choices, r *rand.Rand, g int) {
 	}
 	s.hold(context.Background())
 	if !p.dead.Load() {
-		s.unlocks()
+		s.recordUnlockCall()
 		unlock()
 		s.unlocked()
 	}
 }
 
-// returned notes that the call got all locks, or returned without them.
-func (s *several) returned(err error) {
-	s.attempts[0].noteEnd(s.ended())
+// returned records that the call got all its locks, or failed with err.
+func (s *multiLock) returned(err error) {
+	s.attempts[0].checkReturnTime(s.ended())
 	for _, a := range s.attempts {
 		if err != nil {
 			a.refused(err, s.choices)
@@ -83,7 +83,7 @@ func (s *several) returned(err error) {
 }
 
 // hold holds the locks for the chosen time, or until ctx ends.
-func (s *several) hold(ctx context.Context) {
+func (s *multiLock) hold(ctx context.Context) {
 	every := s.process.plan.TTL / 20
 	for left := s.choices.hold; left > 0 && ctx.Err() == nil; left -= every {
 		if !s.process.sleep(min(left, every)) {
@@ -91,43 +91,43 @@ func (s *several) hold(ctx context.Context) {
 		}
 		for _, a := range s.attempts {
 			a.checkLease()
-			a.note()
+			a.record()
 		}
 	}
 }
 
-// unlocks notes that the unlock begins.
-func (s *several) unlocks() {
+// recordUnlockCall records the start of the unlock.
+func (s *multiLock) recordUnlockCall() {
 	for _, a := range s.attempts {
 		a.checkLease()
 		a.UnlockCalled = s.process.now()
-		a.tell("unlocks")
-		a.note()
+		a.logf("unlocks")
+		a.record()
 	}
 }
 
-// unlocked notes that the unlock has returned. The unlock returns no error of each
-// lock, so a release may have failed.
-func (s *several) unlocked() {
+// unlocked records that the unlock returned. It reports no per-lock errors, so a
+// release may have failed.
+func (s *multiLock) unlocked() {
 	for _, a := range s.attempts {
 		a.Unlocked = s.process.now()
 		if a.Held != nil {
-			a.ID = judge.InRedis(a.Held.ID())
+			a.ID = checker.InRedis(a.Held.ID())
 		}
-		a.tell("has unlocked")
-		a.note()
+		a.logf("has unlocked")
+		a.record()
 	}
 }
 
-// do holds the locks by DoAll.
-func (s *several) do(ctx context.Context) {
+// do holds the locks using DoAll.
+func (s *multiLock) do(ctx context.Context) {
 	ran := false
 	err := s.keyed.DoAll(ctx, s.ids, func(ctx context.Context) error {
 		ran = true
 		s.returned(nil)
 		s.hold(ctx)
 		s.checkContext(ctx)
-		s.unlocks()
+		s.recordUnlockCall()
 		return ctx.Err()
 	})
 	if !ran {
@@ -135,13 +135,13 @@ func (s *several) do(ctx context.Context) {
 		return
 	}
 	if s.anyLost() && !errors.Is(err, warlock.ErrLeaseLost) && !s.process.dead.Load() {
-		s.attempts[0].NoteProblem("DoAll returned %v though a lease was lost", err)
+		s.attempts[0].RecordProblem("DoAll returned %v though a lease was lost", err)
 	}
 	s.unlocked()
 }
 
 // anyLost reports whether a lease was lost before the unlock began.
-func (s *several) anyLost() bool {
+func (s *multiLock) anyLost() bool {
 	for _, a := range s.attempts {
 		if a.Lost != 0 {
 			return true
@@ -150,11 +150,11 @@ func (s *several) anyLost() bool {
 	return false
 }
 
-// checkContext notes a problem unless the context of DoAll's function ends with the
-// first lease that is lost, or with the context of the call, and not otherwise.
-func (s *several) checkContext(ctx context.Context) {
+// checkContext verifies that the context of DoAll's function ends if and only if
+// a lease is lost or the call's context ends.
+func (s *multiLock) checkContext(ctx context.Context) {
 	p, lost := s.process, s.anyLost()
-	if lost { // the context may end in another goroutine, at this instant
+	if lost { // another goroutine may cancel it at this same instant
 		soon := time.NewTimer(time.Millisecond)
 		defer soon.Stop()
 		select {
@@ -165,19 +165,20 @@ func (s *several) checkContext(ctx context.Context) {
 	switch a := s.attempts[0]; {
 	case p.dead.Load():
 	case lost && ctx.Err() == nil:
-		a.NoteProblem("the context of DoAll goes on though a lease was lost")
+		a.RecordProblem("the context of DoAll is still live although a lease was lost")
 	case ctx.Err() == nil || lost:
 	case errors.Is(context.Cause(ctx), warlock.ErrLeaseLost):
 		if !s.leaseEnded() {
-			a.NoteProblem("the context of DoAll says %v, and no lease was lost", context.Cause(ctx))
+			a.RecordProblem("the context of DoAll ended with %v, but no lease was lost",
+				context.Cause(ctx))
 		}
 	case s.ended().IsZero():
-		a.NoteProblem("the context of DoAll ended for no reason: %v", context.Cause(ctx))
+		a.RecordProblem("the context of DoAll ended for no reason: %v", context.Cause(ctx))
 	}
 }
 
 // leaseEnded reports whether the context of a lease has ended.
-func (s *several) leaseEnded() bool {
+func (s *multiLock) leaseEnded() bool {
 	for _, a := range s.attempts {
 		if a.Held != nil && a.Held.Context().Err() != nil {
 			return true

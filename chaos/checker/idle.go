@@ -1,0 +1,252 @@
+package checker
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A gap is an interval in which no op held a lock although one was waiting. If all ops of
+// the key take permits with the same limit, it is an interval in which a permit was free.
+type gap struct {
+	op   *Op // the op whose grant ended the gap
+	from Instant
+	last *Op // the previous holder, or nil
+	// leased is how far a dead or paused holder's lease extends into the gap.
+	leased time.Duration
+	// afterMinHold is set if the gap begins when MinHold elapses, not at an unlock.
+	afterMinHold bool
+}
+
+func (g gap) length() time.Duration { return g.op.Granted.Since(g.from) }
+
+func (h *History) gaps(key int) (gaps []gap) {
+	type hold struct {
+		op  *Op
+		end Instant
+	}
+	var last hold      // the hold that ended last
+	var holding []hold // earlier holds that have not ended
+	permits := h.onlyPermits(key)
+	var deadUntil Instant // latest expiry of a dead or paused holder's lease
+	for _, o := range h.grantsOf(key) {
+		holding = slices.DeleteFunc(holding, func(b hold) bool {
+			if b.end > o.Granted {
+				return false
+			}
+			if b.end > last.end {
+				last = b
+			}
+			if b.op.Dropped {
+				deadUntil = max(deadUntil, h.droppedUntil(b.op))
+			} else if b.end != b.op.UnlockCalled {
+				deadUntil = max(deadUntil, h.expiry(b.op))
+			}
+			return true
+		})
+		from := max(o.Called, last.end, h.freeInProcess(o))
+		free := len(holding) == 0 || len(holding) < permits
+		if free && !o.Try && !o.Multi && !h.heldInPart(key, from, o.Granted) {
+			minHoldOver := h.lastMinHoldEnd(key, o.Granted)
+			g := gap{op: o, from: max(from, minHoldOver), last: last.op,
+				afterMinHold: minHoldOver > from}
+			g.leased = max(0, deadUntil.Since(g.from))
+			gaps = append(gaps, g)
+		}
+		holding = append(holding, hold{o, h.holdEndOrStop(o)})
+	}
+	return gaps
+}
+
+// onlyPermits returns the limit of the semaphores on key, or 0 if their limits
+// differ or other lock kinds use the key too.
+func (h *History) onlyPermits(key int) (limit int) {
+	if slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Limit == 0 }) {
+		return 0
+	}
+	return h.Permits
+}
+
+// freeInProcess returns the earliest time at which o's process could grant it the
+// key. The process's other ops must unlock first, even if their leases were lost.
+func (h *History) freeInProcess(o *Op) (at Instant) {
+	for _, b := range h.Ops {
+		same := b != o && b.Process == o.Process && b.Key == o.Key
+		if same && !o.Single && b.Lost != 0 && b.UnlockCalled <= o.Granted {
+			at = max(at, b.UnlockCalled)
+		}
+	}
+	return at
+}
+
+// heldInPart reports whether a multi-lock call may have held key between a and b
+// while waiting for another key.
+func (h *History) heldInPart(key int, a, b Instant) bool {
+	return slices.ContainsFunc(h.Ops, func(o *Op) bool {
+		end := cmp.Or(o.Granted, o.Refused, never)
+		return o.Multi && o.Key == key && o.Called < b && end > a.Add(-h.TTL)
+	})
+}
+
+// crashSlack is the delay that a crash may cause on top of the TTL.
+const crashSlack = 200 * time.Millisecond
+
+// checkIdle finds locks that stayed free too long while an op was waiting.
+//
+// Without faults the limit is half a TTL, because a waiter that misses a
+// notification polls after a third of its TTL. If processes were paused or
+// killed, the first waiter may cost a TTL plus crashSlack; by then the other dead
+// waiters are known to be dead. A dead holder may cost one more TTL, and
+// processes that stop one after another may each cost a TTL.
+//
+// When MinHold elapses, the key expires without a notification. The first waiter
+// knows when to poll. If it has left, the next one polls after a third of its
+// TTL.
+//
+// Time during which servers reject writes does not count, because no release can
+// succeed. All later time does.
+//
+// If each process is cut off from a different minority, a holder may be unable to
+// unlock on a server that the next waiter needs. The lock expires there a TTL
+// later, and the waiter polls again.
+//
+// A quorum's first acquisition waits for all servers.
+//
+// While messages are delayed or servers may lose data, there is no limit. In a
+// quorum, the limit applies again once the last such fault and its aftermath are
+// over. Faults that hit only a minority do not suspend the limit.
+func checkIdle(h *History) []Violation {
+	f := &Findings{Checker: "idle"}
+	for key := range h.Keys {
+		for _, g := range h.gaps(key) {
+			begin, end := g.from-h.aftermath(), g.op.Granted
+			idle := end.Since(h.writableFrom(g.from, end))
+			limit := h.TTL / 2
+			if h.zeroLatency() && !g.afterMinHold && h.notifiedBetween(g.from, end) {
+				limit = maxHandOff
+			}
+			if h.exemptAnywhere(HitsMinorities, begin, end) {
+				limit = h.TTL + h.TTL/2
+			}
+			if h.bootstrapping(g.from) {
+				limit += bootstrapWait
+			}
+			if h.exemptAnywhere(StopsProcess, begin, end) {
+				limit = max(limit, h.TTL+crashSlack)
+				if g.leased > 0 {
+					limit += h.TTL
+				}
+				limit = max(limit, time.Duration(h.stops(begin, end))*h.TTL+crashSlack)
+			}
+			if g.leased > 0 { // an extended lease can outlast the TTL
+				limit = max(limit, g.leased+crashSlack)
+			}
+			exempted := h.exemptAnywhere(DelaysMessages|MayLoseData, begin, end) ||
+				h.exempt(g.op.Slot, StopsProcess, g.from, end)
+			if h.Servers > 0 { // count all time except faults and their aftermath
+				idle = min(idle, end.Since(h.blockedUntil(g.op.Slot, begin, end)))
+				exempted = false
+			}
+			if idle > limit && !exempted {
+				f.Add(key, "no op held the lock for %v, more than %v, before %s", idle, limit, g.op)
+			}
+		}
+	}
+	return f.Violations
+}
+
+// bootstrapWait is how long a quorum's first process waits for an unresponsive
+// server, which would otherwise start in quarantine.
+const bootstrapWait = time.Second
+
+// bootstrapping reports whether this is a quorum that has granted nothing before at.
+func (h *History) bootstrapping(at Instant) bool {
+	return h.Servers > 0 && !slices.ContainsFunc(h.Ops, func(o *Op) bool {
+		return o.granted() && o.Granted < at
+	})
+}
+
+// blockedUntil returns the time until which faults between a and b, or their aftermath,
+// may keep the process in slot from locking. It returns a if there are none.
+func (h *History) blockedUntil(slot int, a, b Instant) Instant {
+	until := a
+	for _, f := range h.Faults {
+		blocks := f.Effects&(DelaysMessages|MayLoseData) != 0 ||
+			f.Effects&StopsProcess != 0 && f.hits(slot)
+		if blocks && f.overlaps(a, b) {
+			until = max(until, f.End+h.aftermath())
+		}
+	}
+	return until
+}
+
+// stops counts the faults between a and b that paused or killed processes.
+func (h *History) stops(a, b Instant) (n int) {
+	for _, f := range h.Faults {
+		if f.Effects&StopsProcess != 0 && f.overlaps(a, b) {
+			n++
+		}
+	}
+	return n
+}
+
+// writableFrom returns when servers last stopped rejecting writes between a and
+// b, or a if they never rejected any.
+func (h *History) writableFrom(a, b Instant) Instant {
+	for _, f := range h.Faults {
+		if f.Effects&RefusesWrites != 0 && f.Start <= b {
+			a = max(a, min(f.End, b))
+		}
+	}
+	return a
+}
+
+// undetectedDeaths counts the waiters for key that died between a TTL before a
+// and b, before their subscribers became active. Redis cannot detect that they
+// are dead, so it may grant each of them the lock.
+func (h *History) undetectedDeaths(key int, a, b Instant) int {
+	subscribed := make(map[string]perServer) // by ID: when it queued with an active subscriber
+	for _, q := range h.Requests {
+		ended := h.Processes[q.Process].Ended
+		if q.Key == key && q.Queues && ended != 0 && ended > a.Add(-h.TTL) && ended <= b {
+			if subscribed[q.ID] == nil {
+				subscribed[q.ID] = h.newPerServer()
+			}
+			if q.Subscribed && q.Outcome == No {
+				subscribed[q.ID][q.Server] = q.Replied
+			}
+		}
+	}
+	n := 0
+	for _, servers := range subscribed {
+		if h.atMost(servers) == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// checkCrashes finds locks that were granted more than a TTL plus crashSlack
+// after their holder died. It applies only if an op was already waiting and no
+// other fault interfered.
+func checkCrashes(h *History) []Violation {
+	f := &Findings{Checker: "crash"}
+	for key := range h.Keys {
+		for _, g := range h.gaps(key) {
+			if g.last == nil || h.Processes[g.last.Process].Ended != g.from {
+				continue
+			}
+			if h.exemptAnywhere(delaysGrants|MayLoseData, g.from-h.aftermath(), g.op.Granted) ||
+				h.exempt(g.op.Slot, StopsProcess, g.from, g.op.Granted) {
+				continue
+			}
+			// An extended lease can outlast the TTL.
+			limit := max(h.TTL, h.expiry(g.last).Since(g.from)) + crashSlack
+			limit += time.Duration(h.undetectedDeaths(key, g.from, g.op.Granted)) * h.TTL
+			if g.length() > limit {
+				f.Add(key, "%v passed from the death of %s to %s", g.length(), g.last, g.op)
+			}
+		}
+	}
+	return f.Violations
+}

@@ -1,0 +1,166 @@
+package checker
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// In a quorum, an ID holds a lock while a majority of the servers say so.
+// Checkers evaluate each server separately and then count. A single server is a
+// majority of one.
+//
+// A fault that hits a minority does not exempt an overlap, a bad token, a lost
+// lease, or a lock that stays free for more than half a TTL. It does exempt the
+// millisecond bounds (see healthyBetween) and, if the server loses its waiters or
+// their deadlines, the order of waiters (see checkOrder).
+
+// majority returns the number of servers needed to grant a lock.
+func (h *History) majority() int { return h.Servers/2 + 1 }
+
+// perServer holds an instant for each server, or 0 where there is none.
+type perServer []Instant
+
+func (h *History) newPerServer() perServer { return make(perServer, max(1, h.Servers)) }
+
+// known returns the nonzero instants, sorted.
+func (p perServer) known() []Instant {
+	known := slices.DeleteFunc(slices.Clone(p), func(at Instant) bool { return at == 0 })
+	slices.Sort(known)
+	return known
+}
+
+// atLeast returns the latest instant that a majority of the servers reach, or 0.
+func (h *History) atLeast(p perServer) Instant {
+	known, n := p.known(), h.majority()
+	if len(known) < n {
+		return 0
+	}
+	return known[len(known)-n]
+}
+
+// atMost returns the earliest instant by which a majority of the servers are done, or 0.
+func (h *History) atMost(p perServer) Instant {
+	known, n := p.known(), h.majority()
+	if len(known) < n {
+		return 0
+	}
+	return known[n-1]
+}
+
+// byServer groups requests by server.
+func (h *History) byServer(requests []*Request) [][]*Request {
+	servers := make([][]*Request, max(1, h.Servers))
+	for _, q := range requests {
+		servers[q.Server] = append(servers[q.Server], q)
+	}
+	return servers
+}
+
+// mayBeGranted reports whether a server that refuses acquisition q may grant it later
+// by notification. Outside a quorum, that can happen even if q does not queue.
+func (h *History) mayBeGranted(q *Request) bool { return h.Servers == 0 || q.Queues }
+
+// keepsAlive reports whether q keeps a lease alive on its server.
+func (h *History) keepsAlive(q *Request) bool {
+	switch q.Script {
+	case Acquire:
+		return q.Outcome == Yes || q.Outcome == No && h.mayBeGranted(q)
+	case Renew:
+		return q.Outcome == Yes
+	}
+	return false
+}
+
+// findLeases sets h.lastAlive and h.aliveUntil. It ignores renewals sent after the
+// process knew that the lease was taken, which a server with stale data may accept.
+func (h *History) findLeases() {
+	taken := make(map[string]Instant) // by ID: when the process found out
+	for _, o := range h.Ops {
+		if o.Taken {
+			taken[o.ID] = min(cmp.Or(taken[o.ID], never), cmp.Or(o.Lost, o.Unlocked))
+		}
+	}
+	last, until := make(map[string]perServer), make(map[string]perServer)
+	for _, q := range h.Requests {
+		if !h.keepsAlive(q) || q.Sent > cmp.Or(taken[q.ID], never) {
+			continue
+		}
+		if last[q.ID] == nil {
+			last[q.ID], until[q.ID] = h.newPerServer(), h.newPerServer()
+		}
+		l, u := last[q.ID], until[q.ID]
+		l[q.Server] = max(l[q.Server], q.Sent)
+		u[q.Server] = max(u[q.Server], q.Sent.Add(h.ttlOf(q)))
+	}
+	h.lastAlive, h.aliveUntil = make(map[string]Instant), make(map[string]Instant)
+	for id := range last {
+		h.lastAlive[id], h.aliveUntil[id] = h.atLeast(last[id]), h.atLeast(until[id])
+	}
+}
+
+// A Shortfall records that a quorum server lacked a lease that a process held.
+type Shortfall struct {
+	ID          string // lease ID
+	Key, Server int
+	At          Instant
+}
+
+// A new lease may be missing on a minority of the servers, which voted for
+// another waiter or still have the previous lease. That waiter returns its vote
+// after 10 ms and 3 round trips. The holder then learns of it and repairs the
+// server, which may first have to reply to an earlier request.
+const (
+	bareSlack = 25 * time.Millisecond
+	bareTrips = 8
+)
+
+// checkBareMajority finds leases that stayed on a bare majority too long without a fault.
+// Such a lease is lost if one server fails. Only the simulation records shortfalls.
+func checkBareMajority(h *History) []Violation {
+	f := &Findings{Checker: "bare majority"}
+	limit, found := bareSlack+h.roundTrips(bareTrips), make(map[string]bool)
+	for _, s := range h.Shortfalls {
+		granted := h.firstGranted[s.ID]
+		if d := s.At.Since(granted); d > limit && !found[s.ID] && h.healthyBetween(granted, s.At) {
+			found[s.ID] = true
+			f.Add(s.Key, "server %d did not have the lease %s, %v after its grant",
+				s.Server, s.ID, d)
+		}
+	}
+	return f.Violations
+}
+
+// positionSlack is how long after one process queued another must call for their
+// order to be defined.
+//
+// A quorum orders waiters by the positions that clients propose: the time that a
+// majority of the servers had reached, as far as the client knows. The client
+// learns that time from replies up to a round trip old, so a position may be a
+// round trip too early, but never too late. It dates from the call, not the
+// request, because the client may first have to read the servers' epochs.
+const positionSlack = 3 * time.Millisecond
+
+// positionSlack returns the slack for this history, including its latency.
+func (h *History) positionSlack() time.Duration {
+	if h.Servers == 0 {
+		return 0
+	}
+	return positionSlack + h.roundTrips(1)
+}
+
+// positionedAt returns the earliest instant at which a may have gotten its
+// position: when it sent its request or, in a quorum, when it called.
+func (h *History) positionedAt(a *arrival) Instant {
+	if h.Servers == 0 {
+		return a.sent
+	}
+	return min(a.sent, a.op.Called)
+}
+
+// knowsTime reports whether o's process knows the quorum servers' time at the
+// given instant. Any delayed reply may have skewed its estimate, with no request
+// since then to correct it.
+func (h *History) knowsTime(o *Op, at Instant) bool {
+	return h.Servers == 0 || !h.exempt(o.Slot, anyFault, h.Processes[o.Process].Started, at)
+}

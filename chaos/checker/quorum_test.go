@@ -1,0 +1,247 @@
+package checker
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// votes turns the history into one of a quorum of three, by copying each request
+// to every server. An op that queued is granted the lock by a final request.
+// Server 2 does not reply to the ops in lack.
+func (b *builder) votes(lack ...*Op) {
+	b.Servers = 3
+	for _, o := range b.Ops {
+		requested := slices.DeleteFunc(slices.Clone(b.Requests), func(q *Request) bool {
+			return q.ID != o.ID || q.Script != Acquire
+		})
+		if o.granted() && !slices.ContainsFunc(requested,
+			func(q *Request) bool { return q.Outcome == Yes }) {
+			b.request(o, Acquire, int(o.Granted.Since(at(1)).Milliseconds()), Yes)
+		}
+	}
+	for _, q := range slices.Clone(b.Requests) {
+		for server := 1; server < b.Servers; server++ {
+			again := *q
+			again.Server = server
+			lacks := func(o *Op) bool { return o.ID == q.ID }
+			if server == 2 && slices.ContainsFunc(lack, lacks) {
+				again.Outcome, again.Queues = Unknown, false
+			}
+			b.Requests = append(b.Requests, &again)
+		}
+	}
+}
+
+// onServer adds a request of o to one server of a quorum.
+func (b *builder) onServer(server int, o *Op, s Script, sent int, a Outcome) {
+	b.request(o, s, sent, a).Server = server
+}
+
+// repairs adds a repair of o's lease on one server.
+func (b *builder) repairs(server int, o *Op, sent int, a Outcome) {
+	q := b.request(o, Acquire, sent, a)
+	q.Server, q.Repair = server, true
+}
+
+// losesABareLease makes one server refuse a lease at refused, and another fail at 100 ms.
+func losesABareLease(refused int) func(*builder) {
+	return func(h *builder) {
+		o := h.holds(0, 0, 1, 0, 10)
+		h.checksLease(o, 1, 900)
+		o.Lost = at(980)
+		h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 1200)
+		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+		h.votes(o)
+		h.repairs(2, o, refused, No)
+	}
+}
+
+// lacks records that, at when, server 2 lacks a lease granted at 1 ms.
+func (b *builder) lacks(when int) {
+	o := b.holds(0, 0, 1, 300, 10)
+	b.votes(o)
+	b.Shortfalls = append(b.Shortfalls, Shortfall{ID: o.ID, Server: 2, At: at(when)})
+}
+
+// A refused repair does not exempt a lease that expires or is taken away.
+func TestRefusedRepairsExemptNothing(t *testing.T) {
+	runCases(t, map[string]testCase{
+		"all servers granted the lease, and the faulty one refuses a repair": {func(h *builder) {
+			o := h.holds(0, 0, 1, 0, 10)
+			h.checksLease(o, 1, 900)
+			o.Lost = at(980)
+			h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 300, 1200)
+			h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+			h.votes()
+			h.repairs(0, o, 800, No)
+		}, []string{"lost"}},
+		"all servers renewed the lease for 20 TTLs after the fault": {func(h *builder) {
+			o := h.holds(0, 0, 1, 0, 10)
+			h.checksLease(o, 1, 900)
+			for ms := 300; ms <= 20000; ms += 300 {
+				h.request(o, Renew, ms, Yes)
+			}
+			o.Lost = at(20800)
+			h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 150)
+			h.votes()
+			h.repairs(2, o, 110, No)
+			h.repairs(2, o, 120, Yes)
+		}, []string{"lost"}},
+		"all servers had the lease, and the holder finds it taken": {func(h *builder) {
+			o := h.holds(0, 0, 1, 0, 10)
+			h.checksLease(o, 1, 400)
+			o.Lost, o.Taken = at(500), true
+			h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 150)
+			h.votes()
+			h.repairs(0, o, 400, No)
+		}, []string{"early end"}},
+	})
+}
+
+func TestBareMajority(t *testing.T) {
+	bare := []string{"bare majority"}
+	runCases(t, map[string]testCase{
+		"for a moment": {func(h *builder) { h.lacks(26) }, nil},
+		"for longer":   {func(h *builder) { h.lacks(27) }, bare},
+		"for 8 round trips more": {func(h *builder) {
+			h.LinkDelay = 10 * time.Millisecond
+			h.lacks(186)
+		}, nil},
+		"for longer than that": {func(h *builder) {
+			h.LinkDelay = 10 * time.Millisecond
+			h.lacks(187)
+		}, bare},
+		"while a server has a fault": {func(h *builder) {
+			h.fault(HitsMinority, everywhere, AllKeys, 0, 200)
+			h.lacks(100)
+		}, nil},
+		"before a server has a fault": {func(h *builder) {
+			h.fault(HitsMinority, everywhere, AllKeys, 101, 200)
+			h.lacks(100)
+		}, bare},
+	})
+}
+
+var quorumCases = map[string]testCase{
+	"one after another, by a majority": {func(h *builder) {
+		o := h.holds(0, 0, 1, 50, 10)
+		h.votes(o, h.holds(1, 5, 51, 60, 20))
+	}, nil},
+	"two holders, because a minority was faulty": {func(h *builder) {
+		h.holds(0, 0, 1, 60, 10)
+		h.holds(1, 5, 51, 70, 20)
+		h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 0, 100)
+		h.votes()
+	}, []string{"model", "overlap"}},
+	"a lock that one server granted": {func(h *builder) {
+		h.holds(0, 0, 1, 50, 10)
+		h.Servers = 3
+	}, []string{"deadline"}},
+	"a deadline that a majority renewed": {func(h *builder) {
+		o := h.holds(0, 0, 1, 50, 10)
+		o.Checks[1].Deadline = at(1001)
+		h.votes()
+		h.onServer(0, o, Renew, 20, Yes)
+		h.onServer(2, o, Renew, 30, Yes)
+	}, nil},
+	"a deadline that one server renewed": {func(h *builder) {
+		o := h.holds(0, 0, 1, 50, 10)
+		o.Checks[1].Deadline = at(1001)
+		h.votes()
+		h.onServer(0, o, Renew, 20, Yes)
+	}, []string{"deadline"}},
+	"a lease that expires, because one server alone renewed it": {func(h *builder) {
+		o := h.holds(0, 0, 1, 0, 10)
+		h.checksLease(o, 1, 900)
+		o.Lost = at(980)
+		h.fault(DelaysMessages, 0, AllKeys, 100, 1200)
+		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+		h.votes()
+		h.onServer(0, o, Renew, 500, Yes)
+	}, nil},
+	"a lease renewed by two servers while another process holds": {func(h *builder) {
+		o := h.holds(0, 0, 1, 0, 10)
+		h.checksLease(o, 1, 900)
+		o.Lost = at(980)
+		h.fault(DelaysMessages, 0, AllKeys, 100, 1200)
+		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+		h.votes()
+		h.onServer(0, o, Renew, 500, Yes)
+		h.onServer(1, o, Renew, 500, Yes)
+	}, []string{"model"}},
+	"a lease that expired, though a majority was healthy": {func(h *builder) {
+		o := h.holds(0, 0, 1, 0, 10)
+		h.checksLease(o, 1, 900)
+		o.Lost = at(980)
+		h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 100, 1200)
+		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+		h.votes()
+	}, []string{"lost"}},
+	"a new lease of a bare majority that expired":         {losesABareLease(110), []string{"lost"}},
+	"a lease that expired, refused only before the fault": {losesABareLease(10), []string{"lost"}},
+	"a lock that is idle, though a majority was healthy": {func(h *builder) {
+		h.holds(0, 0, 1, 50, 10)
+		h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 40, 60)
+		h.request(h.holds(1, 5, 600, 610, 20), Acquire, 300, No)
+		h.votes()
+	}, []string{"idle"}},
+	"a lock that is idle until a waiter polls": {func(h *builder) {
+		h.holds(0, 0, 1, 50, 10)
+		h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 40, 60)
+		h.request(h.holds(1, 5, 540, 550, 20), Acquire, 300, No)
+		h.votes()
+	}, nil},
+	"a lock idle until it expires on servers its holder could not reach": {func(h *builder) {
+		h.holds(0, 0, 1, 50, 10)
+		h.fault(HitsMinority|HitsMinorities, everywhere, AllKeys, 40, 60)
+		h.request(h.holds(1, 5, 1500, 1510, 20), Acquire, 700, No)
+		h.votes()
+	}, nil},
+	"a lease that is taken away, because a majority lost its data": {func(h *builder) {
+		o := h.holds(0, 0, 1, 0, 10)
+		h.checksLease(o, 1, 100)
+		o.Lost, o.Taken = at(110), true
+		h.fault(DelaysMessages|LosesVotes, everywhere, AllKeys, 50, 1200)
+		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+		h.votes()
+	}, nil},
+	"a lease that is taken away, because a minority lost its data": {func(h *builder) {
+		o := h.holds(0, 0, 1, 0, 10)
+		h.checksLease(o, 1, 100)
+		o.Lost, o.Taken = at(110), true
+		h.fault(HitsMinority|LosesWaiters, everywhere, AllKeys, 50, 1200)
+		h.request(h.holds(1, 5, 1001, 1010, 20), Acquire, 700, No)
+		h.votes()
+	}, []string{"early end"}},
+	"a grant before the expiry of a lease that a majority lost": {func(h *builder) {
+		h.checksLease(h.holds(0, 0, 1, 0, 10), 1, 900)
+		h.fault(DelaysMessages|LosesVotes, everywhere, AllKeys, 50, 1200)
+		h.request(h.holds(1, 5, 801, 810, 20), Acquire, 700, No)
+		h.votes()
+	}, []string{"model", "overlap"}},
+	"a waiter that is overtaken": {func(h *builder) {
+		h.holds(0, 0, 1, 200, 10)
+		h.holds(2, 100, 201, 210, 20)
+		h.votes(h.holds(1, 5, 211, 220, 30))
+	}, []string{"order"}},
+	"a waiter overtaken by one that called at about the same time": {func(h *builder) {
+		h.holds(0, 0, 1, 200, 10)
+		h.holds(2, 9, 201, 210, 20)
+		h.holds(1, 5, 211, 220, 30)
+		h.votes()
+	}, nil},
+	"a waiter in the queue of one server that is overtaken": {func(h *builder) {
+		h.holds(0, 0, 1, 200, 10)
+		h.holds(2, 100, 201, 210, 20)
+		o := h.holds(1, 5, 211, 220, 30)
+		h.votes()
+		for _, q := range h.Requests {
+			if q.ID == o.ID && q.Server > 0 && q.Sent == o.Called {
+				q.Outcome, q.Queues = Unknown, false
+			}
+		}
+	}, nil},
+}
+
+func TestQuorumHistories(t *testing.T) { runCases(t, quorumCases) }
