@@ -18,7 +18,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A deployment is some servers, and how a program connects to them.
+// A deployment is a set of servers and a way to connect to them.
 type deployment struct {
 	masters []*redistest.Server
 	connect func() redis.UniversalClient
@@ -36,8 +36,8 @@ func (d deployment) flush() {
 	}
 }
 
-// This test takes real time because an AutoPipeliner cannot run in a bubble. TestOnACluster and
-// TestBehindSentinel repeat it.
+// This test runs in real time because an AutoPipeliner cannot run in a synctest
+// bubble. TestOnACluster and TestBehindSentinel repeat it.
 func TestEveryCallWithAPrefix(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -45,8 +45,8 @@ func TestEveryCallWithAPrefix(t *testing.T) {
 	d.everyCallWithAPrefix(t, "app[1]:", "%s:%d")
 }
 
-// everyCallWithAPrefix uses each kind of client that puts prefix in front of keys. The
-// format makes a key of a name and a number. Leases have a fake clock and a long ttl.
+// everyCallWithAPrefix tests each kind of client that adds prefix to keys. format
+// builds a key from a name and a number. Leases use a fake clock and a long TTL.
 func (d deployment) everyCallWithAPrefix(t *testing.T, prefix, format string) {
 	for name, variant := range redistest.Variants {
 		t.Run(name, func(t *testing.T) {
@@ -58,7 +58,7 @@ func (d deployment) everyCallWithAPrefix(t *testing.T, prefix, format string) {
 			for _, s := range d.masters {
 				for _, key := range s.Keys() {
 					if !strings.HasPrefix(key, prefix) || strings.Count(key, prefix) != 1 {
-						t.Fatalf("a server has the key %q", key)
+						t.Fatalf("key %q does not have the prefix exactly once", key)
 					}
 				}
 			}
@@ -73,8 +73,8 @@ func keysOf(format, name string, n int) (keys []string) {
 	return keys
 }
 
-// atOnce calls f with each key concurrently, so that requests go in batches.
-func atOnce(t *testing.T, what string, keys []string, f func(key string) error) {
+// inBatches calls f for all keys concurrently, so that requests are batched.
+func inBatches(t *testing.T, what string, keys []string, f func(key string) error) {
 	t.Helper()
 	var all sync.WaitGroup
 	for _, key := range keys {
@@ -89,15 +89,15 @@ func atOnce(t *testing.T, what string, keys []string, f func(key string) error) 
 	}
 }
 
-// refused returns an error unless a try has found the lock busy.
+// refused returns an error unless an attempt found the lock busy.
 func refused(got bool, err error) error {
 	if got {
-		return errors.New("it has two holders")
+		return errors.New("the lock has two holders")
 	}
 	return err
 }
 
-// renewed advances clock to the next renewal, and waits until it has prolonged all leases.
+// renewed advances clock past the next renewal and waits until all leases are extended.
 func renewed[L interface {
 	Context() context.Context
 	Deadline() time.Time
@@ -115,7 +115,7 @@ func renewed[L interface {
 	}
 }
 
-// keyedWithAPrefix takes a Keyed through batches, renewals, List and hand-offs.
+// keyedWithAPrefix exercises a Keyed's batches, renewals, List and hand-offs.
 func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format string) {
 	ctx, clock, keys := locktest.Context(t), clockwork.NewFakeClock(), keysOf(format, "id", 24)
 	first := warlock.NewKeyed(one, "k:", locktest.LongTTL, warlock.WithClock(clock))
@@ -124,13 +124,15 @@ func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format str
 	if err != nil {
 		t.Fatal(err)
 	}
-	atOnce(t, "lock", keys[12:], func(id string) error { return first.LockContext(ctx, id) })
+	inBatches(t, "lock", keys[12:], func(id string) error { return first.LockContext(ctx, id) })
 	var leases []*warlock.Lease
 	for _, id := range keys {
 		leases = append(leases, first.Lease(id))
 	}
 	renewed(t, clock, leases...)
-	atOnce(t, "try", keys, func(id string) error { return refused(second.TryLockContext(ctx, id)) })
+	inBatches(t, "try", keys, func(id string) error {
+		return refused(second.TryLockContext(ctx, id))
+	})
 	want := slices.Sorted(slices.Values(keysOf(format, "k:id", 24)))
 	for _, pattern := range []string{"*", "k:id:*"} {
 		if got := listed(t, other, pattern); !slices.Equal(got, want) {
@@ -141,7 +143,7 @@ func keyedWithAPrefix(t *testing.T, one, other redis.UniversalClient, format str
 		return second.DoAll(ctx, keys, func(context.Context) error { return nil })
 	})
 	unlock()
-	atOnce(t, "unlock", keys[12:], func(id string) error { return first.UnlockContext(ctx, id) })
+	inBatches(t, "unlock", keys[12:], func(id string) error { return first.UnlockContext(ctx, id) })
 	if err := locktest.Wait(t, waited, "the other process has had the locks"); err != nil {
 		t.Fatal(err)
 	}
@@ -159,20 +161,20 @@ func listed(t *testing.T, client redis.UniversalClient, pattern string) (keys []
 	return keys
 }
 
-// acquireWithAPrefix takes Locks of each mode through batches, renewals and hand-offs.
+// acquireWithAPrefix exercises batches, renewals and hand-offs for each mode of Acquire.
 func acquireWithAPrefix(t *testing.T, one, other redis.UniversalClient, format string) {
 	for name, mode := range map[string][]warlock.Option{
 		"exclusive": nil, "shared": {warlock.WithShared()}, "limit": {warlock.WithLimit(2)},
 	} {
 		ctx, clock, keys := locktest.Context(t), clockwork.NewFakeClock(), keysOf(format, name, 12)
 		locks, opts := make([]*warlock.Lock, len(keys)), append(mode, warlock.WithClock(clock))
-		atOnce(t, "acquire", keys, func(key string) (err error) {
+		inBatches(t, "acquire", keys, func(key string) (err error) {
 			i := slices.Index(keys, key)
 			locks[i], err = warlock.Acquire(ctx, one, key, locktest.LongTTL, opts...)
 			return err
 		})
 		renewed(t, clock, locks...)
-		atOnce(t, "hand off", keys, func(key string) error {
+		inBatches(t, "hand off", keys, func(key string) error {
 			next := locktest.Go(func() error {
 				l, err := warlock.Acquire(ctx, other, key, locktest.LongTTL)
 				return errors.Join(err, l.Release(ctx))
@@ -182,20 +184,20 @@ func acquireWithAPrefix(t *testing.T, one, other redis.UniversalClient, format s
 	}
 }
 
-// othersWithAPrefix holds a lock of each other kind, and uses the calls that take an ID.
+// othersWithAPrefix exercises the other lock types and the calls that take a lease ID.
 func othersWithAPrefix(t *testing.T, one, other redis.UniversalClient, format string) {
 	ctx, clock, keys := locktest.Context(t), clockwork.NewFakeClock(), keysOf(format, "lock", 5)
 	fake := warlock.WithClock(clock)
-	kept := warlock.NewMutex(one, keys[0], locktest.LongTTL, warlock.WithMinHold(locktest.LongTTL))
+	minHold := warlock.NewMutex(one, keys[0], locktest.LongTTL, warlock.WithMinHold(locktest.LongTTL))
 	retained := warlock.NewMutex(one, keys[1], locktest.LongTTL, warlock.WithRetention(time.Minute))
 	m := warlock.NewMutex(one, keys[2], locktest.LongTTL, fake)
 	rw := warlock.NewRWMutex(one, keys[3], locktest.LongTTL, fake)
 	sem := warlock.NewSemaphore(one, keys[4], 1, locktest.LongTTL, fake)
-	locktest.LockOnce(t, kept)
+	locktest.LockOnce(t, minHold)
 	locktest.Lock(t, retained)
 	err := sem.Do(ctx, func(held context.Context) error {
 		renewed(t, clock, locktest.Lock(t, m), locktest.RLock(t, rw), warlock.LeaseFrom(held))
-		atOnce(t, "try", keys, func(key string) error {
+		inBatches(t, "try", keys, func(key string) error {
 			return refused(warlock.NewMutex(other, key, locktest.LongTTL).TryLockContext(ctx))
 		})
 		return nil

@@ -18,16 +18,16 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// In these subtests of TestOnACluster, a slot has begun to move to the other node.
+// In these subtests of TestOnACluster, a slot is being migrated to the other node.
 
-// movingKey is the start of keys that are all in one slot.
+// movingKey is a key prefix with a hash tag, so all its keys are in one slot.
 const movingKey = locktest.Prefix + "{moving}"
 
 func movingKeys(s *redistest.Server) []any {
 	return s.Do("CLUSTER", "GETKEYSINSLOT", s.Do("CLUSTER", "KEYSLOT", movingKey), 100).([]any)
 }
 
-// openSlot begins to move the slot, which must have keys. The move is abandoned when t ends.
+// openSlot starts migrating the slot, which must have keys. The migration is aborted when t ends.
 func (d deployment) openSlot(t *testing.T) (from, to *redistest.Server) {
 	from, to = d.masters[0], d.masters[1]
 	if len(movingKeys(from)) == 0 {
@@ -44,7 +44,7 @@ func (d deployment) stabilize() {
 	}
 }
 
-// documentedClient returns a client with the ACL of operations.md, less the rule without.
+// documentedClient returns a client with the ACL from operations.md, minus the given rule.
 func (d deployment) documentedClient(t *testing.T, without string) redis.UniversalClient {
 	rules := locktest.DocumentedACL(t, "..", locktest.ACLCluster)
 	rules = slices.DeleteFunc(rules, func(rule string) bool { return rule == without })
@@ -58,7 +58,7 @@ func (d deployment) documentedClient(t *testing.T, without string) redis.Univers
 	return client
 }
 
-// waitInMovingSlot locks while the old node has the fence, but not the other keys of the script.
+// waitInMovingSlot locks while the source node has the fence key but not the script's other keys.
 func (d deployment) waitInMovingSlot(t *testing.T) {
 	locktest.LockOnce(t, warlock.NewMutex(d.client(t), movingKey, locktest.LongTTL))
 	from, _ := d.openSlot(t)
@@ -78,7 +78,7 @@ func (d deployment) waitInMovingSlot(t *testing.T) {
 	locktest.Unlock(t, m)
 }
 
-// renewInMovingSlot renews and extends a lease of each kind, wherever its keys are.
+// renewInMovingSlot renews and extends a lease of each type after the given keys have moved.
 func (d deployment) renewInMovingSlot(t *testing.T, moved string) {
 	client, clock := d.documentedClient(t, ""), clockwork.NewFakeClock()
 	m := warlock.NewMutex(client, movingKey+"m", locktest.LongTTL, warlock.WithClock(clock))
@@ -119,7 +119,7 @@ func moveSomeKeys(t *testing.T, from, to *redistest.Server, which string) {
 	}
 }
 
-// renewWithoutASKING checks that the log and the loss of the lease name the command.
+// renewWithoutASKING checks that the log and the lost-lease error name the denied command.
 func (d deployment) renewWithoutASKING(t *testing.T) {
 	clock, log := clockwork.NewFakeClock(), new(redistest.Log)
 	m := warlock.NewMutex(d.documentedClient(t, "+asking"), movingKey, locktest.LongTTL,

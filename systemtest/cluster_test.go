@@ -15,7 +15,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// twoMasters returns a cluster that never takes a slow node for a failed one.
+// twoMasters returns a cluster that never mistakes a slow node for a failed one.
 func twoMasters(t *testing.T) deployment {
 	a := redistest.StartNode(t, "--cluster-node-timeout", "3600000")
 	b := redistest.StartNode(t, "--cluster-node-timeout", "3600000")
@@ -41,7 +41,7 @@ func TestOnACluster(t *testing.T) {
 		t.Run(name, test)
 	}
 	run("waiting", func(t *testing.T) {
-		// The keys are on either node, and a waiter may be subscribed at the other one.
+		// The keys are spread over both nodes, and a waiter may be subscribed on the other one.
 		for _, key := range []string{"a", "b", "c", "d"} {
 			d.waiting(t, key)
 		}
@@ -79,7 +79,7 @@ func TestBehindSentinel(t *testing.T) {
 	})
 }
 
-// waiting hands the lock between processes, and checks that only its fence is left.
+// waiting hands the lock between clients and checks that only its fence key remains.
 func (d deployment) waiting(t *testing.T, key string) {
 	d.passTwice(t, key)
 	readAndWrite(t, key, d.client(t), d.client(t), d.client(t))
@@ -110,7 +110,7 @@ func (d deployment) passTwice(t *testing.T, key string) {
 	locktest.Unlock(t, first)
 }
 
-// subscribed reports whether the waiter for key is queued, and subscribed at some master.
+// subscribed reports whether the waiter for key is queued and subscribed on some master.
 func (d deployment) subscribed(t *testing.T, key string) bool {
 	var queue, channels []string
 	for _, s := range d.masters {
@@ -120,8 +120,8 @@ func (d deployment) subscribed(t *testing.T, key string) bool {
 	if len(queue) == 0 {
 		return false
 	}
-	mailbox, _, _ := strings.Cut(queue[0], ":")
-	return slices.Contains(channels, "warlock:mailbox:"+mailbox)
+	subscriber, _, _ := strings.Cut(queue[0], ":")
+	return slices.Contains(channels, "warlock:mailbox:"+subscriber)
 }
 
 // readAndWrite hands the lock from readers to a writer, and back.
@@ -133,7 +133,7 @@ func readAndWrite(t *testing.T, key string, watch, one, other redis.UniversalCli
 		t.Helper()
 		redistest.Eventually(t, func() bool {
 			return watch.ZCard(t.Context(), "warlock:{"+key+"}:queue").Val() == 1
-		}, "one waits in Redis")
+		}, "one waiter is queued in Redis")
 	}
 	locktest.RLock(t, a)
 	if err := locktest.RLock(t, b).Extend(t.Context(), 2*locktest.LongTTL); err != nil {
@@ -168,27 +168,26 @@ func (d deployment) hammerKeyed(t *testing.T) {
 	}
 }
 
-// listOnOneNode checks that List does not pass off one node's locks as those of the cluster,
-// even if it may not ask whether the node has them all.
+// listOnOneNode checks that List does not present one node's locks as the whole
+// cluster's, even if the ACL denies the CLUSTER command.
 func (d deployment) listOnOneNode(t *testing.T) {
 	node := d.masters[0]
 	client := node.Client(func(o *redis.Options) {
 		o.Username, o.Password = locktest.User, locktest.Password
 	})
 	locktest.SetUser(node, locktest.DocumentedACL(t, "..", locktest.ACLList)...)
-	for _, c := range []struct{ rule, says string }{
+	for _, c := range []struct{ rule, text string }{
 		{"+cluster|info", "only some of the locks"}, {"-cluster", "CLUSTER"},
 	} {
 		locktest.SetUser(node, c.rule)
 		var last error
 		for _, last = range warlock.List(t.Context(), client, locktest.Key) {
 		}
-		locktest.Contains(t, fmt.Sprint(last), c.says)
+		locktest.Contains(t, fmt.Sprint(last), c.text)
 	}
 }
 
-// A client of a Cluster is closed while a master has failed. A wait for a lock of that master ends.
-func TestClientOfAFailingClusterIsClosed(t *testing.T) {
+func TestClusterClientClosedDuringMasterFailure(t *testing.T) {
 	t.Parallel() // it mostly waits
 	master, addrs, _ := replicatedCluster(t, 0)
 	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: addrs})

@@ -17,11 +17,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests order each failover themselves. A failure detector with a short timeout would
-// also depose a healthy master on a slow machine.
+// These tests trigger each failover manually. On a slow machine, a failure
+// detector with a short timeout would also demote a healthy master.
 
-// killUnderLoad kills master while goroutines take new locks, half of them through a Keyed.
-// It returns the lease IDs by key of all locks that were acquired.
+// killUnderLoad kills master while goroutines acquire new locks, half of them
+// through a Keyed. It returns the lease IDs of all acquired locks, by key.
 func killUnderLoad(
 	t *testing.T, master *redistest.Server, client redis.UniversalClient, opt warlock.Option,
 ) (leases *sync.Map) {
@@ -32,7 +32,7 @@ func killUnderLoad(
 	defer cancel()
 	leases = new(sync.Map)
 	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, opt)
-	var last, taken atomic.Int64
+	var last, acquired atomic.Int64
 	for g := range goroutines {
 		group.Go(func() {
 			for ctx.Err() == nil {
@@ -43,17 +43,16 @@ func killUnderLoad(
 				}
 				if f.LockContext(ctx) == nil {
 					leases.Store(locktest.Prefix+id, f.Lease().ID())
-					taken.Add(1)
+					acquired.Add(1)
 				}
 			}
 		})
 	}
-	redistest.Eventually(t, func() bool { return taken.Load() >= enough }, "locks are taken")
+	redistest.Eventually(t, func() bool { return acquired.Load() >= enough }, "locks are acquired")
 	master.Kill()
 	return leases
 }
 
-// wantLeases fails the test unless s has all leases.
 func wantLeases(t *testing.T, s *redistest.Server, leases *sync.Map) {
 	t.Helper()
 	for key, id := range leases.Range {
@@ -63,7 +62,7 @@ func wantLeases(t *testing.T, s *redistest.Server, leases *sync.Map) {
 	}
 }
 
-// Promise: durability. What all replicas have survives a failover by Sentinel.
+// Promise: durability. A lock that all replicas acknowledged survives a Sentinel failover.
 func TestPromiseAFailoverKeepsDurableLocks(t *testing.T) {
 	t.Parallel()
 	master, replicas := redistest.StartReplicated(t, 2)
@@ -80,7 +79,7 @@ func TestPromiseAFailoverKeepsDurableLocks(t *testing.T) {
 	leases := killUnderLoad(t, master, client, warlock.WithReplicas(2))
 	next := -1
 	redistest.Eventually(t, func() bool {
-		admin.Failover(t.Context(), "invoices") // refused until a replica qualifies, and once begun
+		admin.Failover(t.Context(), "invoices") // fails until a replica qualifies, and once started
 		next = slices.IndexFunc(replicas, func(s *redistest.Server) bool {
 			return s.Info("role") == "master"
 		})
@@ -89,7 +88,6 @@ func TestPromiseAFailoverKeepsDurableLocks(t *testing.T) {
 	wantLeases(t, replicas[next], leases)
 }
 
-// The same holds on a cluster.
 func TestPromiseAFailoverOfAClusterKeepsDurableLocks(t *testing.T) {
 	t.Parallel()
 	master, addrs, replicas := replicatedCluster(t, 1)
@@ -97,12 +95,12 @@ func TestPromiseAFailoverOfAClusterKeepsDurableLocks(t *testing.T) {
 	defer client.Close()
 	leases := killUnderLoad(t, master, client, warlock.WithReplicas(1))
 	replicas[0].Do("CLUSTER", "FAILOVER", "TAKEOVER")
-	redistest.Eventually(t, func() bool { return redistest.ClusterOK(replicas[0]) }, "it serves")
+	redistest.Eventually(t, func() bool { return redistest.ClusterOK(replicas[0]) }, "it takes over")
 	wantLeases(t, replicas[0], leases)
 }
 
-// replicatedCluster starts a cluster of three masters, of which one has nearly all slots and n
-// replicas. It returns that master, the addresses of all masters, and the replicas.
+// replicatedCluster starts three masters, one of which has n replicas and nearly all
+// slots. It returns that master, the addresses of all masters, and the replicas.
 func replicatedCluster(t *testing.T, n int) (
 	master *redistest.Server, addrs []string, replicas []*redistest.Server,
 ) {
@@ -135,8 +133,8 @@ func replicatedCluster(t *testing.T, n int) (
 	return master, slices.Clip(addrs), replicas // clients append to their Addrs
 }
 
-// A holder renews its lease on the new master of a cluster, and another client gets locks
-// there, even if the old master never redirects them.
+// After a cluster failover, a holder renews its lease on the new master and another
+// client acquires locks there, even if the old master never redirects them.
 func TestPromiseAHolderFollowsAFailoverOfACluster(t *testing.T) {
 	for name, fail := range map[string]func(*redistest.Server){
 		"killed": (*redistest.Server).Kill,
@@ -163,7 +161,7 @@ func testHolderFollows(t *testing.T, fail func(*redistest.Server)) {
 	durable := warlock.NewMutex(client(), "durable", locktest.LongTTL, warlock.WithReplicas(1))
 	keyed := warlock.NewKeyed(client(), "keyed:", locktest.LongTTL)
 	others := client()
-	warlock.NewMutex(others, "first", locktest.LongTTL).Lock() // the client knows the old master
+	warlock.NewMutex(others, "first", locktest.LongTTL).Lock() // caches the old master's address
 	plain.Lock()
 	durable.Lock()
 	keyed.Lock("1")

@@ -12,8 +12,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// untilDurable repeats call while it returns ErrNotDurable. The server waits for replicas for
-// a second at most, which a healthy replica may miss on a slow machine.
+// untilDurable retries call while it returns ErrNotDurable. The WAIT timeout is
+// at most a second, which a healthy replica may miss on a slow machine.
 func untilDurable(t *testing.T, call func(context.Context) error) {
 	t.Helper()
 	redistest.Eventually(t, func() bool {
@@ -25,18 +25,17 @@ func untilDurable(t *testing.T, call func(context.Context) error) {
 	}, "the replicas acknowledge the call")
 }
 
-// durableFace returns a face on master that needs one replica.
-func durableFace(master *redistest.Server, newFace locktest.NewLocker) locktest.Locker {
+func durableLocker(master *redistest.Server, newLocker locktest.NewLocker) locktest.Locker {
 	client := master.Client(func(o *redis.Options) { o.ReadTimeout = redistest.HangTimeout })
-	return newFace(client, locktest.LongTTL, warlock.WithReplicas(1))
+	return newLocker(client, locktest.LongTTL, warlock.WithReplicas(1))
 }
 
 // Promise: durability. A grant or a renewal is on the replica when the call returns.
 func TestPromiseAReplicaHasTheLock(t *testing.T) {
 	t.Parallel()
 	master, replicas := redistest.StartReplicated(t, 1)
-	for name, newFace := range locktest.Lockers {
-		f := durableFace(master, newFace)
+	for name, newLocker := range locktest.Lockers {
+		f := durableLocker(master, newLocker)
 		untilDurable(t, f.LockContext)
 		lease := f.Lease()
 		status := locktest.Inspect(t, replicas[0].Admin, locktest.Key)
@@ -46,19 +45,19 @@ func TestPromiseAReplicaHasTheLock(t *testing.T) {
 		}
 		untilDurable(t, func(ctx context.Context) error { return lease.Extend(ctx, 2*locktest.LongTTL) })
 		if ttl := replicas[0].TTL(locktest.Key); ttl <= locktest.LongTTL {
-			t.Errorf("%s: the replica lacks the renewal: its ttl is %v", name, ttl)
+			t.Errorf("%s: the replica lacks the renewal: its TTL is %v", name, ttl)
 		}
 		locktest.MustUnlock(t, f)
 	}
 }
 
-// Fault 76: with a stopped replica, a call returns ErrNotDurable and holds nothing.
+// With a stopped replica, a call returns ErrNotDurable and holds nothing.
 func TestReplicaIsStopped(t *testing.T) {
 	for _, name := range []string{"Mutex", "Keyed reads"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			master, replicas := redistest.StartReplicated(t, 1)
-			f := durableFace(master, locktest.Lockers[name])
+			f := durableLocker(master, locktest.Lockers[name])
 			replicas[0].Pause()
 			if err := f.LockContext(locktest.Context(t)); !errors.Is(err, warlock.ErrNotDurable) {
 				t.Errorf("LockContext: %v, want ErrNotDurable", err)
@@ -74,8 +73,7 @@ func TestReplicaIsStopped(t *testing.T) {
 	}
 }
 
-// On a cluster, WAIT goes to the master of the lock, and follows a slot that has moved. Only
-// one of the masters has a replica.
+// WAIT goes to the lock's master, even after its slot has moved. Only one master has a replica.
 func TestReplicasOnACluster(t *testing.T) {
 	for _, name := range []string{"Mutex", "Keyed writes"} {
 		t.Run(name, func(t *testing.T) {
@@ -104,15 +102,13 @@ func TestReplicasOnACluster(t *testing.T) {
 	}
 }
 
-// replicaNode starts a cluster node that synchronizes without delay, and fails over only
-// when it is told to.
+// replicaNode starts a cluster node that syncs without delay and never fails over by itself.
 func replicaNode(t *testing.T) *redistest.Server {
 	t.Helper()
 	return redistest.StartNode(t,
 		"--repl-diskless-sync-delay", "0", "--cluster-replica-no-failover", "yes")
 }
 
-// attach makes a cluster node a replica of master.
 func attach(t *testing.T, master, replica *redistest.Server) {
 	t.Helper()
 	redistest.Meet(t, master, replica)
@@ -120,6 +116,6 @@ func attach(t *testing.T, master, replica *redistest.Server) {
 	redistest.Eventually(t, func() bool {
 		return replica.Admin.ClusterReplicate(t.Context(), id).Err() == nil
 	}, "the node becomes a replica")
-	// Until then it would tell a client that the cluster has no masters.
+	// Until it knows all slots, it would report a cluster without masters to clients.
 	redistest.Eventually(t, func() bool { return redistest.ClusterOK(replica) }, "it knows all slots")
 }

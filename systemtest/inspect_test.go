@@ -10,19 +10,19 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Inspect and List know the locks of all nodes of a cluster.
 func TestListOnACluster(t *testing.T) {
 	t.Parallel() // a cluster takes two seconds to come up
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
-	client := patientClusterClient(t, a, b)
+	client := longTimeoutClient(t, a, b)
 	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 	const locks = 20
 	for i := range locks {
 		if err := k.LockContext(locktest.Context(t), fmt.Sprint(i)); err != nil {
 			t.Fatal(err)
 		}
-		if got := locktest.Inspect(t, client, locktest.Prefix+fmt.Sprint(i)); got.Mode != warlock.ModeWrite {
+		got := locktest.Inspect(t, client, locktest.Prefix+fmt.Sprint(i))
+		if got.Mode != warlock.ModeWrite {
 			t.Errorf("lock %d is %v", i, got.Mode)
 		}
 	}
@@ -37,11 +37,13 @@ func TestListOnACluster(t *testing.T) {
 		t.Errorf("%d locks were found, want %d, on both nodes", len(found), locks)
 	}
 	var last error
-	part := 0
+	yielded := 0
 	for _, last = range warlock.List(t.Context(), a.Client(), "") {
-		part++
+		yielded++
 	}
-	if want := "use a redis.ClusterClient"; part < 2 || last == nil || !strings.Contains(last.Error(), want) {
-		t.Errorf("the List of one node ends with %v after %d locks, want an error with %q", last, part-1, want)
+	want := "use a redis.ClusterClient"
+	if yielded < 2 || last == nil || !strings.Contains(last.Error(), want) {
+		t.Errorf("List on one node ended with %v after %d locks, want an error with %q",
+			last, yielded-1, want)
 	}
 }

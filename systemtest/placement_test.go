@@ -14,21 +14,18 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of subscriptions that are not with the server that the locks
-// are on.
+// In these tests a client is subscribed on a different server from the one with its locks.
 
-// replicated starts a master and one replica.
 func replicated(t *testing.T) (master, replica *redistest.Server) {
 	t.Helper()
 	master, replicas := redistest.StartReplicated(t, 1)
 	return master, replicas[0]
 }
 
-// A misplacedClient makes its first subscriptions on a replica.
 type misplacedClient struct {
 	redis.UniversalClient
 	replica *redis.Client
-	left    atomic.Int64 // how many more go there
+	left    atomic.Int64 // number of subscriptions still to go to the replica
 }
 
 func (c *misplacedClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
@@ -38,9 +35,9 @@ func (c *misplacedClient) Subscribe(ctx context.Context, channels ...string) *re
 	return c.UniversalClient.Subscribe(ctx, channels...)
 }
 
-// PUBLISH is replicated, so a waiter that has subscribed on a replica receives its grants
-// although the master counts no subscriber. They must not be revoked.
-func TestPromiseExclusionWhileSubscriptionsAreAstray(t *testing.T) {
+// PUBLISH is replicated, so a waiter subscribed on a replica receives its grants
+// although the master counts no subscriber. Those grants must not be revoked.
+func TestPromiseExclusionWithSubscriptionsOnReplica(t *testing.T) {
 	t.Parallel()
 	master, replica := replicated(t)
 	var processes []locktest.Process
@@ -53,8 +50,8 @@ func TestPromiseExclusionWhileSubscriptionsAreAstray(t *testing.T) {
 	locktest.AssertOnlyFences(t, master)
 }
 
-// A client whose subscription was left on a demoted master finds that it is not
-// heard where its locks are, and subscribes there. Until then it asks.
+// A client still subscribed on a demoted master notices that the new master
+// does not see its subscription, and resubscribes there. Until then it polls.
 func TestSubscriptionIsLeftOnADemotedMaster(t *testing.T) {
 	t.Parallel() // it mostly waits
 	old, next := replicated(t)
@@ -67,13 +64,15 @@ func TestSubscriptionIsLeftOnADemotedMaster(t *testing.T) {
 			}
 		})
 	}
-	holder, waiter := warlock.NewMutex(moving(), locktest.Key, locktest.LongTTL), warlock.NewMutex(moving(), locktest.Key, locktest.LongTTL)
+	holder := warlock.NewMutex(moving(), locktest.Key, locktest.LongTTL)
+	waiter := warlock.NewMutex(moving(), locktest.Key, locktest.LongTTL)
 	locktest.Lock(t, holder)
 	done := locktest.Go(func() error { return waiter.LockContext(locktest.Context(t)) })
-	redistest.Eventually(t, func() bool { return locktest.Subscribers(t, old) == 1 }, "the waiter listens")
+	redistest.Eventually(t, func() bool { return locktest.Subscribers(t, old) == 1 }, "it subscribes")
 	locktest.WaitQueued(t, old, 1)
 
-	redistest.Eventually(t, func() bool { return next.Do("ZCARD", locktest.Queue) == int64(1) }, "the replica has what the master has")
+	redistest.Eventually(t, func() bool { return next.Do("ZCARD", locktest.Queue) == int64(1) },
+		"the replica has caught up")
 	next.Do("REPLICAOF", "NO", "ONE")
 	host, port, err := net.SplitHostPort(next.Addr)
 	if err != nil {
@@ -83,7 +82,9 @@ func TestSubscriptionIsLeftOnADemotedMaster(t *testing.T) {
 	old.Do("REPLICAOF", host, port)
 	old.Do("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
 
-	redistest.Eventually(t, func() bool { return locktest.Subscribers(t, next) == 1 && locktest.Subscribers(t, old) == 0 }, "the waiter listens at the new master")
+	redistest.Eventually(t, func() bool {
+		return locktest.Subscribers(t, next) == 1 && locktest.Subscribers(t, old) == 0
+	}, "the waiter subscribes on the new master")
 	locktest.Unlock(t, holder)
 	if err := locktest.Wait(t, done, "the waiter has the lock"); err != nil {
 		t.Fatal(err)

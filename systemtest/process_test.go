@@ -19,14 +19,15 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests run the holders in real processes, and check only safety. The times are
-// checked in internal/test/contract.
+// These tests run holders in real processes and check only safety.
+// internal/test/contract checks the timing.
 
-// childAddr is the variable that passes the server's address to a child.
+// childAddr is the environment variable that passes the server's address to a child.
 const childAddr = "WARLOCK_TEST_SERVER"
 
 func childClient() *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: os.Getenv(childAddr), ReadTimeout: redistest.HangTimeout})
+	return redis.NewClient(&redis.Options{Addr: os.Getenv(childAddr),
+		ReadTimeout: redistest.HangTimeout})
 }
 
 var holderKinds = map[string]locktest.NewLocker{
@@ -35,10 +36,10 @@ var holderKinds = map[string]locktest.NewLocker{
 	"Semaphore": locktest.PermitLocker,
 }
 
-// holdUntilInput runs in a child. It locks and prints the token. When its input ends,
-// the lease must be lost.
-func holdUntilInput(t *testing.T, newFace locktest.NewLocker) {
-	f := newFace(childClient(), time.Second)
+// holdUntilInput runs in a child. It locks and prints the token. When standard
+// input is closed, the lease must have been lost.
+func holdUntilInput(t *testing.T, newLocker locktest.NewLocker) {
+	f := newLocker(childClient(), time.Second)
 	l := locktest.MustLock(t, f)
 	fmt.Println("token", l.Fence())
 	_, _ = fmt.Scanln()
@@ -51,7 +52,7 @@ func holdUntilInput(t *testing.T, newFace locktest.NewLocker) {
 	}
 }
 
-// printed returns the rest of the next line of p that begins with prefix.
+// printed returns the rest of p's next output line that begins with prefix.
 func printed(p *child.Process, prefix string) string {
 	for {
 		if rest, ok := strings.CutPrefix(p.Line(), prefix); ok {
@@ -60,15 +61,15 @@ func printed(p *child.Process, prefix string) string {
 	}
 }
 
-// eachHolder runs test with a child that has locked, for each kind of lock. takeOver
-// waits for the lock, and checks that its token is above the child's.
+// eachHolder runs test, for each lock type, with a child that holds the lock.
+// takeOver waits for the lock and checks that its token is higher than the child's.
 func eachHolder(
 	t *testing.T, test func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex),
 ) {
-	for name, newFace := range holderKinds {
+	for name, newLocker := range holderKinds {
 		t.Run(name, func(t *testing.T) {
 			if child.Role() != "" {
-				holdUntilInput(t, newFace)
+				holdUntilInput(t, newLocker)
 				return
 			}
 			t.Parallel()
@@ -96,9 +97,8 @@ func TestHolderIsKilled(t *testing.T) {
 	})
 }
 
-// A process that was stopped past its TTL finds its lease lost when it resumes, and
-// leaves the next holder alone.
-func TestPromiseTheHolderKnowsAfterItWasStopped(t *testing.T) {
+// A process paused past its TTL finds its lease lost on resuming, and leaves the next holder alone.
+func TestPromisePausedHolderSeesLeaseLost(t *testing.T) {
 	eachHolder(t, func(t *testing.T, p *child.Process, takeOver func() *warlock.Mutex) {
 		redistest.Stop(t, p.Cmd.Process)
 		m := takeOver()
@@ -109,11 +109,10 @@ func TestPromiseTheHolderKnowsAfterItWasStopped(t *testing.T) {
 	})
 }
 
-// Readers and writers of several processes exclude each other. The first lease IDs of
-// the processes differ.
+// Readers and writers in several processes exclude each other, and their first lease IDs differ.
 func TestPromiseExclusionOfReadersAndWritersInProcesses(t *testing.T) {
 	if child.Role() != "" {
-		visitFromChild(t, childClient())
+		contendInChild(t, childClient())
 		return
 	}
 	s := redistest.Start(t)
@@ -134,15 +133,15 @@ func TestPromiseExclusionOfReadersAndWritersInProcesses(t *testing.T) {
 	}
 }
 
-// visitFromChild runs in a child. Those who hold the lock count themselves in Redis.
-func visitFromChild(t *testing.T, client *redis.Client) {
+// contendInChild runs in a child. Holders count themselves in Redis to detect overlaps.
+func contendInChild(t *testing.T, client *redis.Client) {
 	defer client.Close()
 	rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 	fmt.Println("id", locktest.RLock(t, rw).ID())
 	locktest.RUnlock(t, rw)
 	_, _ = fmt.Scanln() // all children begin together
 	const writer = 1000
-	visit := func(weight int64) func(context.Context) error {
+	hold := func(weight int64) func(context.Context) error {
 		return func(ctx context.Context) error {
 			n, err := client.IncrBy(ctx, "inside", weight).Result()
 			if n > writer {
@@ -156,7 +155,7 @@ func visitFromChild(t *testing.T, client *redis.Client) {
 		group.Go(func() {
 			for range 20 {
 				ctx := t.Context()
-				if err := errors.Join(rw.RDo(ctx, visit(1)), rw.Do(ctx, visit(writer))); err != nil {
+				if err := errors.Join(rw.RDo(ctx, hold(1)), rw.Do(ctx, hold(writer))); err != nil {
 					t.Error(err)
 				}
 			}

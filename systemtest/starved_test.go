@@ -13,8 +13,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// In these tests the program blocks all connections of its client in BLPOP. A command
-// that waited for one would hang. internal/test/contract has the other kinds of client.
+// In these tests the application blocks all of its client's connections in BLPOP, so a
+// command that waited for one would hang. internal/test/contract covers other clients.
 
 const starvedPool = 3
 

@@ -1,4 +1,4 @@
-// Package released compares this version with the last release, as their users see it.
+// Package released compares this version's visible behavior with the last release.
 package released
 
 import (
@@ -15,16 +15,15 @@ const release = "783923d"
 
 // A decision is an intended difference from the last release.
 type decision struct {
-	cells    string // a pattern for the caller, the call and the state of the lock
-	was, now string // patterns for the two answers
+	cells    string // pattern for the caller, call and lock state
+	was, now string // patterns for the old and new outcomes
 	line     string // the line of CHANGELOG.md that announces it
 }
 
 // decisions starts out empty after each release.
 var decisions = []decision{}
 
-// TestPlainUseOfTheRelease compares the last release with the matrix of plain use of this
-// version.
+// TestPlainUseOfTheRelease compares the last release with the current plain-use matrix.
 func TestPlainUseOfTheRelease(t *testing.T) {
 	t.Parallel()
 	changelog := read(t, "../../CHANGELOG.md")
@@ -35,15 +34,15 @@ func TestPlainUseOfTheRelease(t *testing.T) {
 			return matches(d.cells, cell) && matches(d.was, was) && matches(d.now, now)
 		})
 		if i < 0 {
-			t.Errorf("%s: the last release answers %q, and this version %q. If that is meant, "+
-				"CHANGELOG.md names it, and a decision of this test does.", cell, was, now)
+			t.Errorf("%s: the last release gives %q, and this version %q. If that is intended, "+
+				"add it to CHANGELOG.md and to decisions in this test.", cell, was, now)
 			continue
 		}
 		used[i] = true
 	}
 	for i, d := range decisions {
 		if !used[i] {
-			t.Errorf("no difference needs this decision: %s", d.line)
+			t.Errorf("this decision matches no difference: %s", d.line)
 		}
 		if !strings.Contains(changelog, d.line+"\n") {
 			t.Errorf("CHANGELOG.md does not have this line: %s", d.line)
@@ -53,8 +52,8 @@ func TestPlainUseOfTheRelease(t *testing.T) {
 
 func matches(pattern, text string) bool { return regexp.MustCompile(pattern).MatchString(text) }
 
-// program runs today's matrix of plain use, with today's test helpers, on the library of
-// commit $0 in the folder $1. The helpers' panics.go needs a newer library.
+// program runs the current matrix and test helpers against the library at commit
+// $0, in directory $1. It omits the helper panics.go, which needs a newer library.
 const program = `
 set -e
 git -C ../.. archive "$0" | tar -x -C "$1"
@@ -72,8 +71,8 @@ var (
 	progress   = regexp.MustCompile(`(?m)^(=== |\s+--- PASS: ).*\n`)
 )
 
-// differences returns the cells in which the last release differs, with both answers. It
-// ends the test if the matrix did not run, or failed for another reason than a difference.
+// differences returns the cells in which the last release differs, with both outcomes.
+// It ends the test if the matrix did not run or failed for any other reason.
 func differences(t *testing.T) [][]string {
 	t.Helper()
 	needCommit(t, release)
@@ -107,6 +106,6 @@ func read(t *testing.T, file string) string {
 func needCommit(t *testing.T, commit string) {
 	t.Helper()
 	if err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
-		t.Skipf("the history of this checkout has no commit %s (%v): fetch all of it", commit, err)
+		t.Skipf("this checkout has no commit %s (%v): fetch the whole history", commit, err)
 	}
 }

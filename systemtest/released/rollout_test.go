@@ -10,7 +10,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// build builds the worker in the folder $1, with the library of commit $0 or of this checkout.
+// build builds the worker in directory $1, against the library at commit $0 or in this checkout.
 const build = `
 set -e
 if [ "$0" = today ]; then exec go build -trimpath -buildvcs=false -o "$1/run" ./testdata/worker; fi
@@ -23,15 +23,14 @@ cd "$1"
 GOWORK=off go build -trimpath -buildvcs=false -o run ./worker
 `
 
-// A command starts a worker.
 type command struct {
 	path    string
-	permits string // the API by which it takes permits; empty: it takes locks
+	permits string // the API used to acquire permits, or "" to acquire locks
 }
 
-// Processes of each release since 0.1.0, and of this version, read and write under one lock.
-// No two hold it at once, tokens rise, and each process gets its turns. Those that have
-// semaphores share one, and never exceed its limit.
+// Processes built from every release since 0.1.0 and from this version share one
+// read-write lock. Exclusion holds, tokens increase, and every process makes
+// progress. Versions with semaphores also share one and never exceed its limit.
 func TestPromiseARolloutSharesLocks(t *testing.T) {
 	t.Parallel()
 	const withoutQuorums = "0ff5970"
@@ -42,36 +41,36 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 		}
 		dir := t.TempDir()
 		if out, err := exec.Command("sh", "-c", build, version, dir).CombinedOutput(); err != nil {
-			t.Fatalf("the worker of %s: %v\n%s", version, err, out)
+			t.Fatalf("building the worker for %s: %v\n%s", version, err, out)
 		}
 		programs[version] = command{path: dir + "/run"}
 	}
-	// The ttl is longer than the test waits, so a lease that nobody releases fails it.
+	// The TTL exceeds the test's timeout, so a lease that is never released fails the test.
 	t.Run("server", func(t *testing.T) {
-		takeTurns(t, programs, redistest.Start(t), "10m", redistest.Start(t).Addr)
+		runWorkers(t, programs, redistest.Start(t), "10m", redistest.Start(t).Addr)
 	})
 	t.Run("permits", func(t *testing.T) {
-		takeTurns(t, map[string]command{
+		runWorkers(t, map[string]command{
 			release + " Semaphore": {programs[release].path, "Semaphore"},
 			"today Semaphore":      {programs["today"].path, "Semaphore"},
 			"today Acquire":        {programs["today"].path, "Acquire"},
 		}, redistest.Start(t), "10m", redistest.Start(t).Addr)
 	})
-	// Released versions may leave a vote behind until it expires. The workers' checks hold
-	// whenever a lease expires, so the ttl can be short.
+	// Released versions may leave a vote behind until it expires. The workers'
+	// checks tolerate expired leases, so the TTL can be short.
 	t.Run("quorum", func(t *testing.T) {
 		programs := maps.Clone(programs)
 		delete(programs, withoutQuorums)
 		ledger, last := redistest.Start(t), redistest.Start(t)
 		args := []string{"10s", redistest.Start(t).Addr, redistest.Start(t).Addr, last.Addr}
-		takeTurns(t, programs, ledger, args...)
+		runWorkers(t, programs, ledger, args...)
 		last.Kill()
-		takeTurns(t, programs, ledger, args...)
+		runWorkers(t, programs, ledger, args...)
 	})
 }
 
-// takeTurns runs two workers of each program, until each has had 20 turns while all are running.
-func takeTurns(
+// runWorkers runs two workers per program until each has locked 20 times while all are running.
+func runWorkers(
 	t *testing.T, programs map[string]command, ledger *redistest.Server, args ...string,
 ) {
 	workers := make(map[string]*child.Process)
@@ -82,20 +81,20 @@ func takeTurns(
 			workers[name] = child.Start(t, cmd)
 		}
 	}
-	turns := func(name string) int { n, _ := strconv.Atoi(ledger.Get(name)); return n }
+	acquisitions := func(name string) int { n, _ := strconv.Atoi(ledger.Get(name)); return n }
 	for _, more := range []int{1, 20} {
 		want := make(map[string]int)
 		for name := range workers {
-			want[name] = turns(name) + more
+			want[name] = acquisitions(name) + more
 		}
 		for name, w := range workers {
-			redistest.Eventually(t, func() bool { return w.Exited() || turns(name) >= want[name] },
-				"%s has its turns", name)
+			redistest.Eventually(t, func() bool { return w.Exited() || acquisitions(name) >= want[name] },
+				"%s makes progress", name)
 		}
 	}
 	for name, w := range workers {
 		if w.Exited() {
-			t.Errorf("%s has exited early", name)
+			t.Errorf("%s exited early", name)
 		}
 		w.CloseInput()
 	}

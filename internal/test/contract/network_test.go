@@ -13,10 +13,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests lose single requests and replies.
-
-// The retry finds that its ID holds the lock, whether go-redis or the library retries.
-func TestAcquisitionWhoseReplyIsLostIsHeld(t *testing.T) {
+// The retry, whether by go-redis or by the library, finds that its ID already holds the lock.
+func TestAcquireSurvivesLostReply(t *testing.T) {
 	for _, option := range []func(*redis.Options){retryAtOnce, failFast} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			cacheScripts(t, s)
@@ -32,13 +30,13 @@ func TestAcquisitionWhoseReplyIsLostIsHeld(t *testing.T) {
 	}
 }
 
-// An acquisition that ran, and was given up before its reply came, is released.
-func TestPromiseNothingIsLeftOfWhatWasGivenUp(t *testing.T) {
+// An acquisition that ran in Redis but was canceled before its reply arrived is released.
+func TestPromiseAbandonedAcquisitionIsReleased(t *testing.T) {
 	const readTimeout = 50 * time.Millisecond
 	option := func(o *redis.Options) { o.MaxRetries, o.ReadTimeout = -1, readTimeout }
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		cacheScripts(t, s)
-		f := newFace(s.Client(option), locktest.LongTTL)
+		f := newLocker(s.Client(option), locktest.LongTTL)
 		for _, call := range []contextCall{f.LockContext, errOfTry(f.TryLockContext)} {
 			s.Link.BreakFirst(1, redistest.Unanswered)
 			ctx, cancel := context.WithCancel(t.Context())
@@ -52,7 +50,7 @@ func TestPromiseNothingIsLeftOfWhatWasGivenUp(t *testing.T) {
 	})
 }
 
-func TestLimitedTriesThatFailLeaveNothing(t *testing.T) {
+func TestFailedRetriesLeaveNothing(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
 		m := warlock.NewMutex(s.Client(failFast), locktest.Key, locktest.LongTTL, warlock.WithRetry(2, 0))
@@ -64,8 +62,8 @@ func TestLimitedTriesThatFailLeaveNothing(t *testing.T) {
 	})
 }
 
-// A wait whose context ends during a request reports the error of the request before.
-func TestEndOfAWaitReportsTheLastError(t *testing.T) {
+// A wait whose context ends during a request reports the previous request's error.
+func TestCanceledWaitReportsLastError(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
 		client := s.Client(failFast)
@@ -86,15 +84,15 @@ func TestEndOfAWaitReportsTheLastError(t *testing.T) {
 	})
 }
 
-// The repeated release neither fails nor touches the lease of the next holder.
-func TestUnlockWhoseReplyIsLost(t *testing.T) {
+// The retried release succeeds and does not affect the next holder's lease.
+func TestUnlockSurvivesLostReply(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, next := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
-		m := warlock.NewMutex(line.Client(s, retryAtOnce), locktest.Key, locktest.LongTTL)
+		link, next := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+		m := warlock.NewMutex(link.Client(s, retryAtOnce), locktest.Key, locktest.LongTTL)
 		locktest.LockOnce(t, m)
 		m.Lock()
 		requests := 0
-		line.Break(func(n int) redistest.Fault {
+		link.Break(func(n int) redistest.Fault {
 			if requests = n; n == 1 {
 				return redistest.Disconnected
 			}
@@ -109,10 +107,11 @@ func TestUnlockWhoseReplyIsLost(t *testing.T) {
 	})
 }
 
-// A lease is renewed after a third of its ttl, and after a failure a sixth later.
+// A renewal is due after a third of the TTL. If it fails, it is retried a sixth of the TTL later.
 func TestFailedRenewalIsRetried(t *testing.T) {
 	for name, fault := range map[string]redistest.Fault{
-		"lost": redistest.Dropped, "unanswered": redistest.Unanswered, "cut": redistest.Disconnected,
+		"request lost": redistest.Dropped, "reply lost": redistest.Unanswered,
+		"disconnected": redistest.Disconnected,
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -130,9 +129,9 @@ func TestFailedRenewalIsRetried(t *testing.T) {
 	}
 }
 
-// A proxy has lost its server for longer than an unknown error reply is retried. Lock waits, and
-// what the server has run meanwhile is neither lost nor left behind.
-func TestProxyThatHasLostTheServer(t *testing.T) {
+// A proxy's backend is down for longer than an unrecognized error reply would be
+// retried. Lock keeps waiting, and requests that did run leave nothing behind.
+func TestProxyBackendIsDown(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := mutexOf(s.Client(failFast))
 		locktest.LockOnce(t, m)

@@ -17,12 +17,12 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Observers are told of a free lock, and of an unlock.
+// Every Observer is notified of an uncontended lock and unlock.
 func TestObserver(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		n, second := new(locktest.Recorder), new(locktest.Recorder)
-		f := newFace(s.Client(), locktest.LongTTL, warlock.WithName("invoices"),
-			warlock.WithObserver(n), warlock.WithObserver(second))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		rec, second := new(locktest.Recorder), new(locktest.Recorder)
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithName("invoices"),
+			warlock.WithObserver(rec), warlock.WithObserver(second))
 		ctx := context.WithValue(locktest.Context(t), locktest.RecorderKey{}, "the caller's")
 		if err := f.LockContext(ctx); err != nil {
 			t.Fatal(err)
@@ -31,15 +31,16 @@ func TestObserver(t *testing.T) {
 		if err := f.UnlockContext(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if !slices.Equal(n.Values, []any{"the caller's", "the caller's"}) {
-			t.Errorf("the contexts have %v", n.Values)
+		if !slices.Equal(rec.Values, []any{"the caller's", "the caller's"}) {
+			t.Errorf("context values are %v", rec.Values)
 		}
 		mode := warlock.ModeWrite
 		if f.IsReader() {
 			mode = warlock.ModeRead
 		}
-		for _, e := range n.Want(t, "acquired by free, released") {
-			if e.Name != "invoices" || e.Key != locktest.Key || e.Mode != mode || e.Fence != fence || e.Err != nil {
+		for _, e := range rec.Want(t, "acquired by free, released") {
+			if e.Name != "invoices" || e.Key != locktest.Key || e.Mode != mode || e.Fence != fence ||
+				e.Err != nil {
 				t.Errorf("an event is %+v", e)
 			}
 		}
@@ -47,36 +48,35 @@ func TestObserver(t *testing.T) {
 	})
 }
 
-// The name of a group is the prefix of a Keyed, unless WithName gives another.
-func TestNameOfAGroup(t *testing.T) {
+func TestEventNameDefaultsToPrefix(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n := new(locktest.Recorder)
-		o := warlock.WithObserver(n)
+		rec := new(locktest.Recorder)
+		o := warlock.WithObserver(rec)
 		k, named := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL, o),
 			warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL, o, warlock.WithName("invoices"))
 		k.TryLock("1")
 		named.TryLock("2")
 		locktest.NewMutex(s, locktest.LongTTL, o).TryLock()
 		for i, want := range []string{locktest.Prefix, "invoices", ""} {
-			if got := n.Events()[i].Name; got != want {
+			if got := rec.Events()[i].Name; got != want {
 				t.Errorf("name %d is %q, want %q", i, got, want)
 			}
 		}
 	})
 }
 
-// Events say who had a busy lock, whether and how long a call waited, and how long it held.
-func TestObserverOfATakenLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		n := new(locktest.Recorder)
-		f := newFace(s.Client(), locktest.LongTTL, warlock.WithObserver(n))
+// Events report the holder of a busy lock, the wait time and the hold time.
+func TestObserverWithBusyLock(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		rec := new(locktest.Recorder)
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithObserver(rec))
 		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7"))
 		fence := locktest.Lock(t, holder).Fence()
 		f.TryLock()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_ = f.LockContext(ctx)
-		_ = f.LockContext(ctx) // which has ended
+		_ = f.LockContext(ctx) // ctx is already done
 		time.AfterFunc(2*time.Second, holder.Unlock)
 		locktest.MustLock(t, f)
 		time.Sleep(3 * time.Second)
@@ -92,7 +92,7 @@ func TestObserverOfATakenLock(t *testing.T) {
 				Waited: true, Wait: 2 * time.Second},
 			{Kind: warlock.EventReleased, Held: 3 * time.Second},
 		}
-		got := n.Take()
+		got := rec.Take()
 		if !slices.EqualFunc(got, want, sameOutcome) || got[5].Fence <= fence {
 			t.Errorf("the events are\n%+v, want\n%+v", got, want)
 		}
@@ -105,18 +105,18 @@ func sameOutcome(got, want warlock.Event) bool {
 		errors.Is(got.Err, want.Err)
 }
 
-// A renewal reports how much was left of the lease, and a loss how long it was held.
-func TestObserverOfALease(t *testing.T) {
+// A renewal event reports the lease's remaining time, and a loss event the hold time.
+func TestObserverSeesRenewalAndLoss(t *testing.T) {
 	const ttl = 9 * time.Second
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		n := new(locktest.Recorder)
-		f := newFace(s.Client(), ttl, warlock.WithObserver(n))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		rec := new(locktest.Recorder)
+		f := newLocker(s.Client(), ttl, warlock.WithObserver(rec))
 		began, l := time.Now(), locktest.MustLock(t, f)
 		first := l.Deadline()
 		time.Sleep(ttl/3 + batchDelay)
 		s.WaitIdle()
-		events := n.Want(t, "acquired by free, renewed")
-		left := ttl - lease.Margin(ttl) - l.Deadline().Sub(first) // when the renewal was due
+		events := rec.Want(t, "acquired by free, renewed")
+		left := ttl - lease.Margin(ttl) - l.Deadline().Sub(first) // at the time the renewal was due
 		e := events[1]
 		if e.Slack != left && e.Slack != left-batchDelay || e.TTL != ttl || events[0].TTL != ttl {
 			t.Errorf("with %v left the events are %+v", left, events)
@@ -125,7 +125,7 @@ func TestObserverOfALease(t *testing.T) {
 		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the lease is lost")
 		s.WaitIdle()
 		f.Unlock()
-		for _, e := range n.Want(t, "lost, released") {
+		for _, e := range rec.Want(t, "lost, released") {
 			if !errors.Is(e.Err, warlock.ErrLeaseLost) || e.Held != time.Since(began) || e.TTL != 0 {
 				t.Errorf("after %v the event is %+v", time.Since(began), e)
 			}
@@ -134,32 +134,32 @@ func TestObserverOfALease(t *testing.T) {
 		s.Kill()
 		time.Sleep(ttl - lease.Margin(ttl))
 		s.WaitIdle()
-		got := slices.CompactFunc(n.Take(), func(a, b warlock.Event) bool { return a.Kind == b.Kind })
+		got := slices.CompactFunc(rec.Take(), func(a, b warlock.Event) bool { return a.Kind == b.Kind })
 		if got := locktest.KindsOf(got); got != "acquired by free, renewal failed, lost" {
 			t.Errorf("in an outage the events are %q", got)
 		}
 	})
 }
 
-// Inside a process, readers share the lock, and writers hand it off.
+// Within a process, readers share the lock and writers hand it off locally.
 func TestObserverInsideAProcess(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n := new(locktest.Recorder)
-		rw := locktest.NewRW(s, locktest.LongTTL, warlock.WithObserver(n))
+		rec := new(locktest.Recorder)
+		rw := locktest.NewRW(s, locktest.LongTTL, warlock.WithObserver(rec))
 		locktest.RLock(t, rw)
 		locktest.RLock(t, rw)
 		locktest.RUnlock(t, rw)
 		locktest.RUnlock(t, rw)
-		n.Want(t, "acquired by free, acquired by shared, released, released")
+		rec.Want(t, "acquired by free, acquired by shared, released, released")
 		rw.Lock()
 		go rw.Lock()
 		go rw.Lock()
 		s.WaitIdle()
-		n.Want(t, "acquired by free, waiting, waiting")
+		rec.Want(t, "acquired by free, waiting, waiting")
 		for _, path := range []string{"free", "local"} { // the first lease has no spare tokens
 			rw.Unlock()
 			s.WaitIdle()
-			events := n.Take() // of two goroutines, in any order
+			events := rec.Take() // from two goroutines, in either order
 			slices.SortFunc(events, func(a, b warlock.Event) int { return int(a.Kind) - int(b.Kind) })
 			if got, want := locktest.KindsOf(events), "acquired by "+path+", released"; got != want {
 				t.Errorf("the events are %q, want %q", got, want)
@@ -168,32 +168,31 @@ func TestObserverInsideAProcess(t *testing.T) {
 	})
 }
 
-// Events say when a lock is retained, used again, recalled and returned.
-func TestObserverOfARetainedLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		n := new(locktest.Recorder)
-		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL, warlock.WithObserver(n))
+func TestObserverWithRetainedLock(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		rec := new(locktest.Recorder)
+		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL, warlock.WithObserver(rec))
 		r.Retain()
-		n.Take()
+		rec.Take()
 		r.Use()
-		n.Want(t, "returned, acquired by retained, retained, released")
+		rec.Want(t, "returned, acquired by retained, retained, released")
 		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 		s.WaitIdle()
-		n.Want(t, "recalled, returned")
+		rec.Want(t, "recalled, returned")
 	})
 }
 
-// A call that a hook of the client ends, by a panic or with its goroutine, has an
-// error. A try that finds the lock taken has none.
-func TestObserverOfACallThatAHookEnds(t *testing.T) {
+// If a client hook ends a call with a panic or runtime.Goexit, the event
+// carries an error, unlike the event for a TryLock that finds the lock busy.
+func TestObserverWithFailingHook(t *testing.T) {
 	for name, breaks := range map[string]func(){
 		"panics": func() { panic(locktest.ErrHookPanic) }, "exits": runtime.Goexit,
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-				n, hook, client := new(locktest.Recorder), new(locktest.BrokenHook), s.Client()
+			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				rec, hook, client := new(locktest.Recorder), new(locktest.BrokenHook), s.Client()
 				client.AddHook(hook.Hook())
-				f := newFace(client, locktest.LongTTL, warlock.WithObserver(n))
+				f := newLocker(client, locktest.LongTTL, warlock.WithObserver(rec))
 				hook.Before.Store(&breaks)
 				ended := make(chan struct{})
 				go func() {
@@ -203,7 +202,7 @@ func TestObserverOfACallThatAHookEnds(t *testing.T) {
 				}()
 				locktest.Wait(t, ended, "the call ends")
 				hook.Reset()
-				for _, e := range n.Want(t, "not acquired") {
+				for _, e := range rec.Want(t, "not acquired") {
 					exited, panicked := errors.Is(e.Err, send.ErrExited), send.IsPanic(e.Err)
 					if exited != (name == "exits") || panicked != (name == "panics") || e.Mode == 0 {
 						t.Errorf("the event is %+v", e)
@@ -215,14 +214,15 @@ func TestObserverOfACallThatAHookEnds(t *testing.T) {
 	}
 }
 
-// An Observer that panics does no harm to the lock, or to other Observers.
+// A panicking Observer affects neither the lock nor other Observers.
 func TestObserverPanics(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		n := new(locktest.Recorder)
-		f := newFace(s.Client(), locktest.LongTTL, warlock.WithObserver(panics{}), warlock.WithObserver(n))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		rec := new(locktest.Recorder)
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithObserver(panics{}),
+			warlock.WithObserver(rec))
 		locktest.MustLock(t, f)
 		locktest.MustUnlock(t, f)
-		n.Want(t, "acquired by free, released")
+		rec.Want(t, "acquired by free, released")
 		f.AssertUnused(t)
 		locktest.AssertOnlyFences(t, s)
 	})
@@ -230,14 +230,13 @@ func TestObserverPanics(t *testing.T) {
 
 type panics struct{}
 
-func (panics) Observe(context.Context, warlock.Event) { panic("out of paper") }
+func (panics) Observe(context.Context, warlock.Event) { panic("observer failed") }
 
-// However calls end, each acquisition is followed by one release, and each wait by
-// one end.
+// However calls end, acquisitions pair up with releases, and each wait ends exactly once.
 func TestObserverCountsBalance(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		n := new(locktest.Recorder)
-		f := newFace(s.Client(), locktest.LongTTL, warlock.WithObserver(n))
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		rec := new(locktest.Recorder)
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithObserver(rec))
 		var all sync.WaitGroup
 		for i := range 8 {
 			all.Go(func() {
@@ -254,7 +253,7 @@ func TestObserverCountsBalance(t *testing.T) {
 		all.Wait()
 		s.WaitIdle()
 		held, waiting := 0, 0
-		for _, e := range n.Take() {
+		for _, e := range rec.Take() {
 			switch {
 			case e.Kind == warlock.EventWaiting:
 				waiting++
@@ -269,28 +268,27 @@ func TestObserverCountsBalance(t *testing.T) {
 			}
 		}
 		if held != 0 || waiting != 0 {
-			t.Errorf("the events say that %d hold and %d wait", held, waiting)
+			t.Errorf("unbalanced events: %d holders and %d waiters remain", held, waiting)
 		}
 	})
 }
 
-// Readers may lose their leases one after another, before the first of them unlocks.
-// Each is told of as released.
-func TestObserverOfReadersThatLoseTheirLeases(t *testing.T) {
+// Readers lose their leases one by one before any unlocks. Each still gets a release event.
+func TestObserverWithLostReadLeases(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n := new(locktest.Recorder)
-		rw := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.LongTTL, warlock.WithObserver(n))
+		rec := new(locktest.Recorder)
+		rw := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.LongTTL, warlock.WithObserver(rec))
 		const readers = 4
 		for range readers {
 			rw.RLock()
 			s.Do("DEL", locktest.Key, locktest.Readers)
-			time.Sleep(time.Second) // the next reader asks Redis
+			time.Sleep(time.Second) // so the next reader sends a request
 		}
 		for range readers {
 			_ = rw.RUnlockContext(t.Context())
 		}
 		acquired, released := 0, 0
-		for _, e := range n.Take() {
+		for _, e := range rec.Take() {
 			switch e.Kind {
 			case warlock.EventAcquired:
 				acquired++
@@ -304,7 +302,7 @@ func TestObserverOfReadersThatLoseTheirLeases(t *testing.T) {
 	})
 }
 
-// Each kind and each path has a name.
+// Every EventKind and Path has its own name.
 func TestEventNames(t *testing.T) {
 	seen := make(map[string]bool)
 	for k := warlock.EventWaiting; k <= warlock.EventRecalled; k++ {
@@ -322,13 +320,12 @@ func TestEventNames(t *testing.T) {
 	}
 }
 
-// Without an Observer, nothing is made for one.
-func TestNoObserverCostsNothing(t *testing.T) {
+func TestNoAllocationsWithoutObserver(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.RetainedMutex(t, s)
 		lock, unlock := m.Lock, m.Unlock
 		if n := testing.AllocsPerRun(100, func() { lock(); unlock() }); n != 0 {
-			t.Errorf("a lock that stays with its process makes %v allocations, want none", n)
+			t.Errorf("relocking a retained lock made %v allocations, want none", n)
 		}
 	})
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func TestHeldAsLongAsItTakes(t *testing.T) {
+func TestLeaseIsRenewedUntilUnlock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 9 * time.Second
 		m := locktest.NewMutex(s, ttl)
@@ -32,30 +32,29 @@ func TestHeldAsLongAsItTakes(t *testing.T) {
 		locktest.Unlock(t, m)
 		locktest.AssertOnlyFences(t, s)
 
-		time.Sleep(ttl + 2*time.Minute + time.Millisecond) // the lifetime of the fence
+		time.Sleep(ttl + 2*time.Minute + time.Millisecond) // the fence key's lifetime
 		if keys := s.Keys(); len(keys) != 0 {
-			t.Errorf("keys are left for ever: %q", keys)
+			t.Errorf("keys never expired: %q", keys)
 		}
 	})
 }
 
-// renewals lets the time of n renewals go by in a bubble. It fails the test
-// unless each of them comes at its time and renews l in full.
+// renewals advances virtual time through n renewals. It fails the test unless
+// each is on time and resets the key and l to the full TTL.
 func renewals(t *testing.T, s *redistest.Server, l *warlock.Lease, ttl time.Duration, n int) {
 	t.Helper()
 	for range n {
 		time.Sleep(ttl / 3)
-		synctest.Wait() // until the renewal is answered
+		synctest.Wait() // for the renewal's reply
 		deadline := time.Until(l.Deadline())
 		if left := s.TTL(locktest.Key); left != ttl || deadline != ttl-lease.Margin(ttl) {
-			t.Fatalf("the key lives for %v, and the deadline is in %v", left, deadline)
+			t.Fatalf("the key's TTL is %v, and the deadline is in %v", left, deadline)
 		}
 	}
 }
 
-// endsInTime waits for the end of l in a bubble, which is at its deadline and no
-// later.
-func endsInTime(t *testing.T, l *warlock.Lease) {
+// assertEndsAtDeadline checks that l is lost exactly at its deadline, in virtual time.
+func assertEndsAtDeadline(t *testing.T, l *warlock.Lease) {
 	t.Helper()
 	locktest.WaitBy(t, locktest.LongTTL, l.Context().Done(), "the lease ends")
 	if late := time.Since(l.Deadline()); late != 0 {
@@ -78,9 +77,9 @@ func TestWithoutRenewal(t *testing.T) {
 				l := locktest.Lock(t, m)
 				time.Sleep(8 * time.Second)
 				if err := l.Context().Err(); err != nil || s.TTL(locktest.Key) != time.Second {
-					t.Errorf("after 8 s of 9: %v; the key lives for %v", err, s.TTL(locktest.Key))
+					t.Errorf("after 8 s of 9: %v; the key's TTL is %v", err, s.TTL(locktest.Key))
 				}
-				endsInTime(t, l)
+				assertEndsAtDeadline(t, l)
 				if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 					t.Errorf("UnlockContext: %v", err)
 				}
@@ -95,24 +94,24 @@ func TestWithMaxHold(t *testing.T) {
 		const ttl = 9 * time.Second
 		l := locktest.Lock(t, locktest.NewMutex(s, ttl, warlock.WithMaxHold(10*time.Second)))
 		renewals(t, s, l, ttl, 3) // at 3, 6 and 9 s
-		endsInTime(t, l)
+		assertEndsAtDeadline(t, l)
 		if left := s.TTL(locktest.Key); left != lease.Margin(ttl) {
 			t.Errorf("the key outlives the lease by %v, want %v", left, lease.Margin(ttl))
 		}
 		time.Sleep(lease.Margin(ttl) + time.Millisecond)
 		if !locktest.NewMutex(s, ttl).TryLock() {
-			t.Error("the lock is not free a ttl after the last renewal")
+			t.Error("the lock is not free one TTL after the last renewal")
 		}
 	})
 }
 
-func TestLimitedTries(t *testing.T) {
+func TestRetryLimitsAttempts(t *testing.T) {
 	const pause = 70 * time.Millisecond
 	for name, c := range map[string]struct {
 		fault     string
 		want, not error
 	}{
-		"taken":   {"", warlock.ErrNotAcquired, warlock.ErrUnavailable},
+		"busy":    {"", warlock.ErrNotAcquired, warlock.ErrUnavailable},
 		"loading": {"LOADING Redis is loading", warlock.ErrUnavailable, warlock.ErrNotAcquired},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -120,30 +119,30 @@ func TestLimitedTries(t *testing.T) {
 				locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 				s.Link.SetError(c.fault)
 				client, start := s.Client(locktest.NoRetries), time.Now()
-				var at []time.Duration // of each try
-				note := func(redis.Cmder) { at = append(at, time.Since(start)) }
-				client.AddHook(redistest.Before(note))
+				var at []time.Duration // time of each attempt
+				record := func(redis.Cmder) { at = append(at, time.Since(start)) }
+				client.AddHook(redistest.Before(record))
 				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetry(4, pause))
 				err := m.LockContext(locktest.Context(t))
 				if !errors.Is(err, c.want) || errors.Is(err, c.not) {
 					t.Errorf("LockContext: %v, want %v alone", err, c.want)
 				}
 				locktest.Contains(t, err.Error(), `"invoice:42"`, "4 attempts", c.fault)
-				synctest.Wait() // there is no other try
+				synctest.Wait() // no further attempt may follow
 				if want := []time.Duration{0, pause, 2 * pause, 3 * pause}; !slices.Equal(at, want) {
-					t.Errorf("tries at %v, want %v", at, want)
+					t.Errorf("attempts at %v, want %v", at, want)
 				}
 				if m.Lease() != nil {
-					t.Error("there is a lease")
+					t.Error("Lease() is not nil")
 				}
 			})
 		})
 	}
 }
 
-// The last attempt, or the end of the context, ends a call without another pause. An
-// attempt counts although it needs no request.
-func TestEndOfLimitedTries(t *testing.T) {
+// A call returns without another pause after its last attempt or when its
+// context ends. An attempt counts even if it needs no request.
+func TestRetryEndsWithoutExtraPause(t *testing.T) {
 	const timeout = time.Minute
 	for name, c := range map[string]struct {
 		attempts    int
@@ -176,7 +175,7 @@ func TestEndOfLimitedTries(t *testing.T) {
 	}
 }
 
-func TestLimitedTriesFollowTheClock(t *testing.T) {
+func TestRetryUsesTheClock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 		clock := clockwork.NewFakeClock()
@@ -189,7 +188,7 @@ func TestLimitedTriesFollowTheClock(t *testing.T) {
 	})
 }
 
-// Lock ignores the limit on attempts, and a release wakes it however long its pauses are.
+// Lock ignores WithRetry's attempt limit, and a release wakes it however long the interval is.
 func TestLockIgnoresTheLimit(t *testing.T) {
 	for _, pause := range []time.Duration{
 		time.Second, longest/2 + 1, longest - time.Millisecond, longest,
@@ -208,14 +207,14 @@ func TestLockIgnoresTheLimit(t *testing.T) {
 	}
 }
 
-// However long its pauses are, a waiter retries when the holder's key has expired.
-func TestNoPauseBeyondTheHoldersLease(t *testing.T) {
+// However long the retry interval is, a waiter retries when the holder's key expires.
+func TestWaiterRetriesAtHolderExpiry(t *testing.T) {
 	for _, pause := range []time.Duration{time.Hour, longest} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-			s.Do("SET", locktest.Key, "a process that died", "PX", 50)
+			s.Do("SET", locktest.Key, "a crashed process", "PX", 50)
 			m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithRetry(0, pause))
 			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-			if err := locktest.WaitExactly(t, 51*time.Millisecond, done, "it has the lock"); err != nil {
+			if err := locktest.WaitExactly(t, 51*time.Millisecond, done, "the lock is held"); err != nil {
 				t.Error(err)
 			}
 		})
@@ -265,9 +264,7 @@ func TestBadOptionsPanic(t *testing.T) {
 	}
 }
 
-// A type of the package shows users its methods alone: no field, and no field of
-// what it is made of.
-func TestTypesShowNoFields(t *testing.T) {
+func TestNoExportedOrPromotedFields(t *testing.T) {
 	for _, typ := range []reflect.Type{
 		reflect.TypeFor[warlock.Mutex](), reflect.TypeFor[warlock.RWMutex](),
 		reflect.TypeFor[warlock.Keyed](), reflect.TypeFor[warlock.Lease](),

@@ -15,20 +15,19 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// In these tests nobody holds the lock, but the process's own requests are in the way. No call may
-// say that the lock is busy.
+// In these tests a call is blocked by its own process's leftover requests, not
+// by a holder. It must not report the lock as busy.
 
-// An anyLock is one side of any kind of lock, or a semaphore with one permit.
+// An anyLock is the read or write side of any lock type, or a one-permit semaphore.
 type anyLock struct {
 	lock, unlock func(context.Context) error
 	try          func(context.Context) (bool, error)
 	reads        bool
-	perCall      bool // calls wait for each other in Redis, as processes do
+	perCall      bool // concurrent calls queue in Redis, like separate processes
 }
 
 type newAnyLock func(client redis.UniversalClient, opts ...warlock.Option) anyLock
 
-// eachLock runs test in a bubble for each kind of lock.
 func eachLock(t *testing.T, test func(t *testing.T, s *redistest.Server, newLock newAnyLock)) {
 	const ttl = 30 * time.Second
 	kinds := map[string]newAnyLock{
@@ -60,9 +59,9 @@ func eachLock(t *testing.T, test func(t *testing.T, s *redistest.Server, newLock
 			},
 		}
 	}
-	for name, newFace := range locktest.Lockers {
+	for name, newLocker := range locktest.Lockers {
 		kinds[name] = func(client redis.UniversalClient, opts ...warlock.Option) anyLock {
-			f := newFace(client, ttl, opts...)
+			f := newLocker(client, ttl, opts...)
 			return anyLock{f.LockContext, f.UnlockContext, f.TryLockContext, f.IsReader(), false}
 		}
 	}
@@ -73,20 +72,19 @@ func eachLock(t *testing.T, test func(t *testing.T, s *redistest.Server, newLock
 	}
 }
 
-// callWithin calls f with a context that ends after d.
 func callWithin(d time.Duration, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	return f(ctx)
 }
 
-// tryErr returns the error of a try, which is nil if the lock is busy or acquired.
+// tryErr makes one attempt and returns its error, which is nil if the lock is busy or acquired.
 func (l anyLock) tryErr(ctx context.Context) error {
 	_, err := l.try(ctx)
 	return err
 }
 
-// wantNotBusy fails the test unless err is want, and does not say that the lock is busy.
+// wantNotBusy fails the test unless err matches want and does not report a busy lock.
 func wantNotBusy(t *testing.T, call string, err, want error) {
 	t.Helper()
 	busy := errors.As(err, new(*warlock.BusyError)) || errors.Is(err, warlock.ErrNotAcquired)
@@ -95,7 +93,7 @@ func wantNotBusy(t *testing.T, call string, err, want error) {
 	}
 }
 
-// onReleases returns a client of s that calls f before each release. An error of f is the answer.
+// onReleases returns a client that calls f before each release. An error from f replaces the reply.
 func onReleases(s *redistest.Server, f func() error) *redis.Client {
 	before := func(cmd redis.Cmder) error {
 		const words = 3 + 6 // EVALSHA, the hash, the number of keys, and the keys
@@ -124,21 +122,21 @@ func onReleases(s *redistest.Server, f func() error) *redis.Client {
 	return client
 }
 
-// Twelve goroutines share a lock whose replica is missing. Each call says so, whether it made a
-// request or only waited behind those of the others.
+// Twelve goroutines share a lock whose replica is down. Every call returns
+// ErrNotDurable, whether it sent a request or only waited behind other calls' requests.
 func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
-	tries := func(l anyLock) error { return callWithin(5*time.Second, l.tryErr) }
-	waits := func(l anyLock) error { return callWithin(2500*time.Millisecond, l.lock) }
+	tryLock := func(l anyLock) error { return callWithin(5*time.Second, l.tryErr) }
+	waitLock := func(l anyLock) error { return callWithin(2500*time.Millisecond, l.lock) }
 	type calls = []func(anyLock) error
 	for name, c := range map[string]struct {
 		calls calls
 		opts  []warlock.Option
 	}{
-		"tries":       {calls: calls{tries}},
-		"waits":       {calls: calls{waits}},
-		"both":        {calls: calls{tries, waits}},
-		"WithMaxWait": {calls{waits}, []warlock.Option{warlock.WithMaxWait(2 * time.Second)}},
-		"WithRetry":   {calls{waits}, []warlock.Option{warlock.WithRetry(2, time.Millisecond)}},
+		"TryLock":     {calls: calls{tryLock}},
+		"LockContext": {calls: calls{waitLock}},
+		"both":        {calls: calls{tryLock, waitLock}},
+		"WithMaxWait": {calls{waitLock}, []warlock.Option{warlock.WithMaxWait(2 * time.Second)}},
+		"WithRetry":   {calls{waitLock}, []warlock.Option{warlock.WithRetry(2, time.Millisecond)}},
 	} {
 		for _, takes := range []time.Duration{time.Millisecond, 3 * time.Second} {
 			t.Run(name+", a release takes "+takes.String(), func(t *testing.T) {
@@ -163,14 +161,13 @@ func TestCallsBehindGrantsThatAreNotDurable(t *testing.T) {
 	}
 }
 
-// A serverError is an error reply.
 type serverError string
 
 func (e serverError) Error() string { return string(e) }
 func (serverError) RedisError()     {}
 
-// An unlock has failed, so the lock is still taken in Redis. Later calls report that failure, also
-// through another lock of the client.
+// After a failed unlock the key is still set in Redis. Later calls report that
+// failure, even through another lock on the same client.
 func TestCallsBehindAReleaseThatFails(t *testing.T) {
 	for _, reply := range []serverError{"BUSY Redis is busy", "NOPERM no permissions to run 'del'"} {
 		t.Run(string(reply), func(t *testing.T) {
@@ -195,12 +192,12 @@ func TestCallsBehindAReleaseThatFails(t *testing.T) {
 	}
 }
 
-// A goroutine waits behind a holder of its process, whose release is then not answered.
+// A goroutine waits behind a local holder whose release gets no reply.
 func TestWaitBehindAReleaseThatHangs(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		l := newLock(onReleases(s, func() error { time.Sleep(10 * time.Second); return nil }))
 		if err := l.lock(t.Context()); err != nil || l.reads || l.perCall {
-			return // the next call would not wait in the process
+			return // the next call would not wait in the local queue
 		}
 		waited := locktest.Go(func() error { return callWithin(5*time.Second, l.lock) })
 		time.Sleep(time.Second) // too long for a local hand-off
@@ -209,9 +206,8 @@ func TestWaitBehindAReleaseThatHangs(t *testing.T) {
 	})
 }
 
-// Redis grants the lock to a waiter that has just given up. A try gets the lock as soon as that
-// grant is released.
-func TestTryBehindAWaitThatWasGivenUp(t *testing.T) {
+// Redis grants the lock to a waiter that just timed out. TryLock succeeds once that is released.
+func TestTryLockBehindAbandonedWait(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		var slow atomic.Bool
 		l := newLock(onReleases(s, func() error {
@@ -235,10 +231,10 @@ func TestTryBehindAWaitThatWasGivenUp(t *testing.T) {
 	})
 }
 
-// Another process holds the lock, and Redis is 40 ms away. Each call has a lock of its own on
-// one client, so the waits that others give up are always being withdrawn. That delays no try, and
-// every call reports a busy lock.
-func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
+// Another process holds the lock, and a round trip takes 40 ms. Each call uses
+// a new lock on one client, so abandoned waits are always being withdrawn. They
+// must not delay TryLock, and every call must report the lock as busy.
+func TestAbandonedWaitsDelayNoCalls(t *testing.T) {
 	const trip = 40 * time.Millisecond
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
@@ -267,7 +263,7 @@ func TestCallsBesideWaitsThatWereGivenUp(t *testing.T) {
 	})
 }
 
-// The same as TestCallsBehindGrantsThatAreNotDurable, with a lock for each call on one client.
+// Like TestCallsBehindGrantsThatAreNotDurable, but each call uses a new lock on one client.
 func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		s.Link.SetReplicas(0)
@@ -286,10 +282,9 @@ func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
 	})
 }
 
-// A try is refused because of a wait that was given up, and the WAIT behind its request outlasts
-// the time for which it would wait for that release. Redis has answered the release, so the error
-// must name the missing replica.
-func TestTryBehindAWaitThatWasGivenUpWithoutReplicas(t *testing.T) {
+// An abandoned wait blocks a TryLock, whose WAIT outlasts the time it allows for that wait's
+// release. Redis did reply to the release, so the error must name the missing replica.
+func TestTryLockBehindAbandonedWaitWithoutReplicas(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		s.Link.SetReplicas(1)
 		client := onReleases(s, func() error { time.Sleep(500 * time.Millisecond); return nil })

@@ -18,7 +18,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-func TestNameThatDoesNotResolveIsWaitedOut(t *testing.T) {
+func TestDNSFailureIsRetried(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		errDNS := &net.DNSError{Err: "no such host", Name: "redis.example", IsNotFound: true}
 		resolves := time.Now().Add(time.Second)
@@ -35,7 +35,8 @@ func TestNameThatDoesNotResolveIsWaitedOut(t *testing.T) {
 	})
 }
 
-// go-redis dials five times before it reports a refused connection. A shorter wait still names it.
+// go-redis dials five times before it reports a refused connection. A wait that
+// times out sooner still reports that cause.
 func TestRefusedConnectionIsNamed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const deadline, dials = 200 * time.Millisecond, 4 * 100 * time.Millisecond
@@ -49,8 +50,8 @@ func TestRefusedConnectionIsNamed(t *testing.T) {
 	})
 }
 
-// To learn why a server does not respond, all locks of a client share one dial.
-func TestSlowServerIsDialledSeldom(t *testing.T) {
+// All locks on a client share the dial that diagnoses an unresponsive server.
+func TestDiagnosticDialIsShared(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var dials atomic.Int64
 		client := s.Client(func(o *redis.Options) {
@@ -75,13 +76,13 @@ func TestSlowServerIsDialledSeldom(t *testing.T) {
 	})
 }
 
-// A hungUp is a connection that the server closes after the first request.
-type hungUp struct{ net.Conn }
+// A closedByServer is a connection that the server closes after the first request.
+type closedByServer struct{ net.Conn }
 
-func (hungUp) Write(p []byte) (int, error) { return len(p), nil }
-func (hungUp) Read([]byte) (int, error)    { return 0, io.EOF }
+func (closedByServer) Write(p []byte) (int, error) { return len(p), nil }
+func (closedByServer) Read([]byte) (int, error)    { return 0, io.EOF }
 
-// The error and the log suggest TLS if a client uses it and the server does not, or the reverse.
+// The error and the log suggest a TLS mismatch if only one side uses TLS.
 func TestErrorsNameTLS(t *testing.T) {
 	for name, option := range map[string]func(*redis.Options){
 		"the server ignores the handshake": func(o *redis.Options) {
@@ -94,7 +95,7 @@ func TestErrorsNameTLS(t *testing.T) {
 		"the server hangs up on plain text": func(o *redis.Options) {
 			o.Dialer = func(context.Context, string, string) (net.Conn, error) {
 				conn, _ := net.Pipe()
-				return hungUp{conn}, nil
+				return closedByServer{conn}, nil
 			}
 		},
 	} {
@@ -110,7 +111,7 @@ func TestErrorsNameTLS(t *testing.T) {
 	}
 }
 
-func TestServerThatForgetsScripts(t *testing.T) {
+func TestCallsSurviveScriptFlush(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		ctx, client := t.Context(), s.Client()
 		m := mutexOf(client)
@@ -118,7 +119,7 @@ func TestServerThatForgetsScripts(t *testing.T) {
 		extendByID := func(context.Context) error {
 			return warlock.Extend(ctx, client, locktest.Key, m.Lease().ID(), time.Hour)
 		}
-		for range 2 { // a client sends the source of some scripts the first time
+		for range 2 { // on first use, a client sends some scripts as source
 			for _, call := range []contextCall{m.LockContext, extend, extendByID, m.UnlockContext} {
 				s.Do("SCRIPT", "FLUSH")
 				succeedsBy(t, 0, goCall(ctx, call))
@@ -130,7 +131,7 @@ func TestServerThatForgetsScripts(t *testing.T) {
 	})
 }
 
-// A server at its memory limit still renews and releases.
+// A server at maxmemory still renews and releases locks.
 func TestFullServer(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, time.Second)
@@ -142,8 +143,8 @@ func TestFullServer(t *testing.T) {
 	})
 }
 
-// The holder learns at its next renewal that its key is gone. The renewal does not create the key
-// again, and tokens do not fall.
+// The holder notices a missing key at its next renewal. The renewal does not
+// re-create the key, and fencing tokens keep increasing.
 func TestKeyDisappears(t *testing.T) {
 	const ttl = 300 * time.Millisecond
 	for _, command := range [][]any{{"FLUSHALL"}, {"DEL", locktest.Key}, {"SET", locktest.Key, "x"}} {
@@ -159,7 +160,7 @@ func TestKeyDisappears(t *testing.T) {
 				}
 				s.Do("DEL", locktest.Key)
 				if next := locktest.Lock(t, locktest.NewMutex(s, ttl)); next.Fence() <= l.Fence() {
-					t.Errorf("the token fell from %d to %d", l.Fence(), next.Fence())
+					t.Errorf("the token went from %d to %d, want an increase", l.Fence(), next.Fence())
 				}
 				mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
 			})
@@ -167,11 +168,11 @@ func TestKeyDisappears(t *testing.T) {
 	}
 }
 
-// No message announces a deletion. However long the ttl is, a waiter asks again after 4 s.
-func TestKeyDeletedByHandIsFound(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+// A deletion sends no notification, so a waiter polls after 4 s, however long the TTL is.
+func TestWaiterNoticesDeletedKey(t *testing.T) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
-		locked := goCall(t.Context(), newFace(s.Client(), locktest.LongTTL).LockContext)
+		locked := goCall(t.Context(), newLocker(s.Client(), locktest.LongTTL).LockContext)
 		awaitSleepers(t, s, 1)
 		s.Do("DEL", locktest.Key)
 		mustMatch(t, locktest.WaitExactly(t, 4*time.Second, locked, "the waiter has the lock"), nil)

@@ -20,16 +20,15 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A hook of the client is the user's code, and the library calls it on its own goroutines too. The
-// panic of a hook must reach the caller or become an error; it must never end the process.
+// Client hooks are user code, and the library also calls them on its own goroutines. A
+// hook's panic must reach the caller or become an error. It must never crash the process.
 
-// hookEnds has the ways in which a hook can fail to return. t.FailNow calls runtime.Goexit.
-var hookEnds = map[string]func(){
+// hookFailures lists the ways a hook can fail to return. t.FailNow calls runtime.Goexit.
+var hookFailures = map[string]func(){
 	"panics": func() { panic(locktest.ErrHookPanic) },
 	"exits":  runtime.Goexit,
 }
 
-// A hookedCall is a call that sends a request.
 type hookedCall struct {
 	call          func(context.Context, locktest.Locker)
 	held, unlocks bool
@@ -58,7 +57,8 @@ var hookedCalls = map[string]hookedCall{
 	}},
 }
 
-// hookedClient returns a client that calls what is stored in at, at the given moment of a request.
+// hookedClient returns a client and a pointer to a function that the client
+// calls at the given moment of each request: "before", "after" or "OnConnect".
 func hookedClient(s *redistest.Server, moment string) (*redis.Client, *atomic.Pointer[func()]) {
 	hook := new(locktest.BrokenHook)
 	at := &hook.Before
@@ -80,7 +80,7 @@ func hookedClient(s *redistest.Server, moment string) (*redis.Client, *atomic.Po
 	}), at
 }
 
-// breakOnce makes the next call of the hook end with end.
+// breakOnce makes the hook call end on its next invocation only.
 func breakOnce(at *atomic.Pointer[func()], end func()) {
 	once := func() {
 		if at.Swap(nil) != nil {
@@ -90,7 +90,7 @@ func breakOnce(at *atomic.Pointer[func()], end func()) {
 	at.Store(&once)
 }
 
-// goRecover runs f in a goroutine that f may end, and yields what f panics with.
+// goRecover runs f in a new goroutine and sends its panic value, or nil, when that ends.
 func goRecover(f func()) <-chan any {
 	ended := make(chan any, 1)
 	go func() {
@@ -100,15 +100,15 @@ func goRecover(f func()) <-chan any {
 	return ended
 }
 
-// A panic reaches the caller with its value. After a panic or an exit, nothing of the call stays
-// in Redis, and the lock works.
+// A hook's panic value reaches the caller. After a panic or Goexit, the call
+// leaves nothing in Redis and the lock is still usable.
 func TestHookBreaksACall(t *testing.T) {
-	for how := range hookEnds {
+	for how := range hookFailures {
 		for _, moment := range []string{"before", "after", "OnConnect"} {
 			for name, c := range hookedCalls {
 				forFaces(t, how+"/"+moment+"/"+name,
-					func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-						c.test(t, s, newFace, how, moment)
+					func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+						c.test(t, s, newLocker, how, moment)
 					})
 			}
 		}
@@ -116,10 +116,10 @@ func TestHookBreaksACall(t *testing.T) {
 }
 
 func (c hookedCall) test(
-	t *testing.T, s *redistest.Server, newFace locktest.NewLocker, how, moment string,
+	t *testing.T, s *redistest.Server, newLocker locktest.NewLocker, how, moment string,
 ) {
 	client, at := hookedClient(s, moment)
-	f := newFace(client, locktest.LongTTL)
+	f := newLocker(client, locktest.LongTTL)
 	f.Lock()
 	f.Unlock()
 	if c.held {
@@ -128,10 +128,10 @@ func (c hookedCall) test(
 	if moment == "OnConnect" {
 		dropConnections(s)
 	}
-	breakOnce(at, hookEnds[how])
+	breakOnce(at, hookFailures[how])
 	ctx := locktest.Context(t)
 	ended := goRecover(func() { c.call(ctx, f) })
-	if how == "exits" { // if it was a goroutine of the library, the call retries
+	if how == "exits" { // if a library goroutine exited, the call retries
 		locktest.WaitBy(t, minPoll, ended, "the call ends")
 	} else if v := locktest.Wait(t, ended, "the call ends"); v != locktest.ErrHookPanic {
 		t.Errorf("the call panicked with %v, want the hook's value", v)
@@ -149,10 +149,10 @@ func (c hookedCall) test(
 	locktest.AssertOnlyFences(t, s)
 }
 
-// A batch is sent by a goroutine of the library. A broken hook fails each call in it, and its panic
-// reaches each caller.
+// A library goroutine sends each batch. A failing hook fails every call in the
+// batch, and its panic reaches every caller.
 func TestHookBreaksABatch(t *testing.T) {
-	for how := range hookEnds {
+	for how := range hookFailures {
 		for _, moment := range []string{"before", "after"} {
 			t.Run(how+"/"+moment, func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -168,9 +168,9 @@ func testHookBreaksABatch(t *testing.T, s *redistest.Server, how, moment string)
 	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 	k.Lock(locktest.ID)
 	k.Unlock(locktest.ID)
-	slow := func() { // the other requests gather behind the first ones
+	slow := func() { // the other requests are batched behind the first ones
 		time.Sleep(20 * time.Millisecond)
-		hookEnds[how]()
+		hookFailures[how]()
 	}
 	at.Store(&slow)
 	var calls []<-chan any
@@ -196,7 +196,7 @@ func testHookBreaksABatch(t *testing.T, s *redistest.Server, how, moment string)
 	}
 }
 
-// Whichever request of LockAll meets the panic, no id stays locked.
+// No ID stays locked, whichever of LockAll's requests panics.
 func TestHookBreaksLockAll(t *testing.T) {
 	for _, moment := range []string{"before", "after"} {
 		for n := range int64(6) {
@@ -220,7 +220,7 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 		}
 	}
 	lockAll()
-	other.Lock("3") // so LockAll releases the later ids, and waits
+	other.Lock("3") // LockAll will release the later IDs and wait
 	var requests atomic.Int64
 	nth := func() {
 		if requests.Add(1) == n+1 {
@@ -235,7 +235,7 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 	if requests.Load() <= n {
 		t.Fatalf("LockAll made only %d requests", requests.Load())
 	}
-	if v != locktest.ErrHookPanic && (v != nil || n < 2) { // a later request may have no caller
+	if v != locktest.ErrHookPanic && (v != nil || n < 2) { // a later request may run in the background
 		t.Errorf("LockAll panicked with %v, want the hook's value", v)
 	}
 	time.Sleep(sweepDelay)
@@ -245,14 +245,14 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 	locktest.AssertOnlyFences(t, s)
 }
 
-// The renewal has failed, as the Observer learns. The next one keeps the lease.
+// The Observer sees the renewal fail, and the retry keeps the lease.
 func TestHookBreaksARenewal(t *testing.T) {
 	const ttl = 9 * time.Second
-	for how, end := range hookEnds {
-		forFaces(t, how, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	for how, end := range hookFailures {
+		forFaces(t, how, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			client, at := hookedClient(s, "before")
 			events := new(locktest.Recorder)
-			f := newFace(client, ttl, warlock.WithObserver(events))
+			f := newLocker(client, ttl, warlock.WithObserver(events))
 			f.Lock()
 			events.Take()
 			breakOnce(at, end)
@@ -266,12 +266,12 @@ func TestHookBreaksARenewal(t *testing.T) {
 	}
 }
 
-// A lease runs out because a hook panics in each renewal. The unlock reports the loss and its
-// cause. It does not panic, because the renewals were not its requests.
+// A lease expires because a hook panics in every renewal. Unlock reports the loss
+// and its cause, but does not panic, because it did not send those requests.
 func TestUnlockAfterRenewalsPanicked(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, at := hookedClient(s, "before")
-		f, panics := newFace(client, time.Second), hookEnds["panics"]
+		f, panics := newLocker(client, time.Second), hookFailures["panics"]
 		f.Lock()
 		at.Store(&panics)
 		time.Sleep(time.Second)
@@ -282,7 +282,6 @@ func TestUnlockAfterRenewalsPanicked(t *testing.T) {
 	})
 }
 
-// panicInDials makes a hook of client panic in each dial during the next d.
 func panicInDials(client *redis.Client, d time.Duration) {
 	end := time.Now().Add(d)
 	client.AddHook(redistest.Hook{Dial: func(next redis.DialHook) redis.DialHook {
@@ -296,23 +295,23 @@ func panicInDials(client *redis.Client, d time.Duration) {
 }
 
 func TestHookBreaksADial(t *testing.T) {
-	// The pool of go-redis turns the panic into an error, which is transient.
-	forFaces(t, "pool", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	// The go-redis pool turns the panic into an error, which is transient.
+	forFaces(t, "pool", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client(failFast)
 		panicInDials(client, time.Second)
-		f := newFace(client, locktest.LongTTL)
+		f := newLocker(client, locktest.LongTTL)
 		mustMatch(t, errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
 		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), f.LockContext))
 		locktest.MustUnlock(t, f)
 		locktest.AssertOnlyFences(t, s)
 	})
-	// The subscriber dials on a goroutine of the library. Without it the waiter polls.
-	forFaces(t, "subscriber", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	// The subscriber dials on a library goroutine. While that fails, the waiter polls.
+	forFaces(t, "subscriber", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.LockOnce(t, mutexOf(client)) // connects
 		panicInDials(client, time.Hour)
 		holder.Lock()
-		f := newFace(client, locktest.LongTTL)
+		f := newLocker(client, locktest.LongTTL)
 		locked := goCall(t.Context(), f.LockContext)
 		time.Sleep(time.Second)
 		holder.Unlock()
@@ -322,8 +321,8 @@ func TestHookBreaksADial(t *testing.T) {
 	})
 }
 
-// A faulty is a Clock and a slog.Handler that panics once, at the nth use by a goroutine that runs
-// callFaulty. On a goroutine of the library a panic would end the process.
+// A faulty is a Clock and slog.Handler that panics once, on its nth use from within
+// callFaulty. It ignores other goroutines, where a panic would crash the process.
 type faulty struct {
 	clockwork.Clock
 	slog.Handler
@@ -350,36 +349,36 @@ func (f *faulty) AfterFunc(d time.Duration, fn func()) clockwork.Timer {
 	return f.Clock.AfterFunc(d, fn)
 }
 
-// callFaulty locks f when it is free and when it is held, and unlocks it after the lease was lost.
+// callFaulty locks f while free and while held, then unlocks it after losing the lease.
 func callFaulty(t *testing.T, s *redistest.Server, f locktest.Locker) {
 	f.Lock()
 	f.Unlock()
 	f.Lock()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if f.LockContext(ctx) == nil { // it reads
+	if f.LockContext(ctx) == nil { // f is a read lock
 		f.Unlock()
 	}
 	s.Do("FLUSHALL")
 	f.Unlock() // logs the loss
 }
 
-// The library calls the user's Clock with its mutexes held. Wherever the Clock or the log panics,
-// the caller gets that panic, and later calls still end with their contexts.
+// The library calls the user's Clock while holding its mutexes. Wherever the Clock or
+// logger panics, the caller gets the panic, and later calls still honor their contexts.
 func TestPanicLeavesNoMutexLocked(t *testing.T) {
-	for name, newFace := range locktest.Lockers {
+	for name, newLocker := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			for n, panicked := int64(1), true; panicked; n++ {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					user := &faulty{Clock: clockwork.NewRealClock(), Handler: slog.DiscardHandler}
 					user.n.Store(n)
-					f := newFace(s.Client(), 10*time.Second,
+					f := newLocker(s.Client(), 10*time.Second,
 						warlock.WithClock(user), warlock.WithLogger(slog.New(user)))
 					v := locktest.PanicValue(func() { callFaulty(t, s, f) })
 					if panicked = user.n.Load() <= 0; panicked != (v == errFaulty) {
 						t.Errorf("use %d: the call panicked with %v", n, v)
 					}
-					_ = f.UnlockContext(t.Context()) // it may be held still
+					_ = f.UnlockContext(t.Context()) // it may still be held
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					defer cancel()
 					if f.LockContext(ctx) == nil {

@@ -15,21 +15,20 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A grant to an ID for which nobody stands is released at once, and so handed
-// on.
-func TestGrantToNobodyIsHandedOn(t *testing.T) {
+// A grant to an ID that nobody is waiting on is released at once, so the next waiter gets it.
+func TestOrphanedGrantIsReleased(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder, first := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		done := locktest.Go(func() error { return first.LockContext(locktest.Context(t)) })
 		locktest.WaitQueued(t, s, 1)
-		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 1 }, "it listens")
+		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 1 }, "it subscribes")
 		id := s.Do("ZRANGE", locktest.Queue, 0, 0).([]any)[0].(string)
-		mailbox, _, _ := strings.Cut(id, ":")
-		ghost := mailbox + ":4711" // as a request of it would queue that comes late
-		s.Do("HSET", locktest.Waiters, ghost,
+		subscriber, _, _ := strings.Cut(id, ":")
+		orphan := subscriber + ":4711" // queued as if by a request that ran late
+		s.Do("HSET", locktest.Waiters, orphan,
 			strings.Replace(s.Do("HGET", locktest.Waiters, id).(string), " r", " w", 1))
-		s.Do("ZADD", locktest.Queue, 1, ghost)
+		s.Do("ZADD", locktest.Queue, 1, orphan)
 		locktest.Unlock(t, holder)
 		if err := locktest.Wait(t, done, "the waiter behind it has the lock"); err != nil {
 			t.Fatal(err)
@@ -39,8 +38,8 @@ func TestGrantToNobodyIsHandedOn(t *testing.T) {
 	})
 }
 
-// A process reads under a share that the server no longer has, and another of its readers
-// is granted the lock. It must keep that fresh lease, or a writer could hold beside it.
+// A process holds a read lease that Redis no longer has, and another of its readers
+// is granted the lock. The process must keep the new lease, or a writer could get in.
 func TestPromiseAFreshReadLeaseIsKept(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, s *redistest.Server, id string){
 		"released by its ID": func(t *testing.T, s *redistest.Server, id string) {
@@ -60,7 +59,7 @@ func TestPromiseAFreshReadLeaseIsKept(t *testing.T) {
 }
 
 func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string)) {
-	const longestPoll = 4 * time.Second
+	const pollLimit = 4 * time.Second
 	clock := clockwork.NewFakeClock() // so that the writer notices first
 	rw := locktest.NewRW(s, locktest.LongTTL, warlock.WithClock(clock))
 	old, writer := locktest.RLock(t, rw), locktest.NewMutex(s, locktest.LongTTL)
@@ -70,18 +69,18 @@ func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string))
 	read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
 	redistest.Eventually(t, func() bool { return locktest.LocalWaiters(rw) == 1 }, "the reader waits")
 	endShare(old.ID())
-	if err := locktest.WaitBy(t, longestPoll, written, "the writer has the lock"); err != nil {
+	if err := locktest.WaitBy(t, pollLimit, written, "the writer has the lock"); err != nil {
 		t.Fatal(err)
 	}
 	locktest.Unlock(t, writer)
 	s.WaitIdle()
-	clock.Advance(longestPoll)
+	clock.Advance(pollLimit)
 	atOnce(t, s, read, "the reader has the lock")
 	if ok, err := writer.TryLockContext(t.Context()); ok || err != nil {
-		t.Errorf("a writer beside the reader: %v, %v", ok, err)
+		t.Errorf("TryLockContext while read-locked: %v, %v", ok, err)
 	}
 	if rw.RLease() == old {
-		t.Error("the reader holds under the lease that has ended")
+		t.Error("the reader still uses the lost lease")
 	}
 	for range 2 {
 		if err := rw.RUnlockContext(t.Context()); err != nil && !errors.Is(err, warlock.ErrLeaseLost) {
@@ -91,16 +90,15 @@ func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string))
 	locktest.AssertOnlyFences(t, s)
 }
 
-// Promise: order. A writer that waits behind readers of its own process stops
-// later readers in others.
-func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {
+// Promise: FIFO. A writer waiting behind local readers blocks later readers in other processes.
+func TestPromiseWriterBehindLocalReadersBlocksOthers(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		ours, theirs := locktest.NewRW(s, locktest.LongTTL), locktest.NewRW(s, locktest.LongTTL)
 		locktest.RLock(t, ours)
 		written := locktest.Go(func() error { return ours.LockContext(locktest.Context(t)) })
 		locktest.WaitQueued(t, s, 1)
 		if theirs.TryRLock() {
-			t.Fatal("a reader of another process got past a writer that waits")
+			t.Fatal("a reader in another process overtook a waiting writer")
 		}
 		read := locktest.Go(func() error { return theirs.RLockContext(locktest.Context(t)) })
 		locktest.WaitQueued(t, s, 2)
@@ -109,7 +107,7 @@ func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(read) > 0 {
-			t.Error("the reader has it as well")
+			t.Error("the reader holds the lock together with the writer")
 		}
 		ours.Unlock()
 		if err := locktest.Wait(t, read, "the reader has the lock"); err != nil {
@@ -120,25 +118,25 @@ func TestPromiseAWriterBehindItsOwnReadersStopsOthers(t *testing.T) {
 	})
 }
 
-// Waiters poll if the holder, or the waiter before them, may not publish.
-func TestSomeMayNotPublish(t *testing.T) {
+// Waiters poll if the holder, or the waiter ahead of them, is not allowed to publish.
+func TestWaitersPollIfOthersCannotPublish(t *testing.T) {
 	for name, rules := range map[string][]any{
 		"no command": {"&*", "-publish"}, "no channel": {"resetchannels"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-				s.Do(append([]any{"ACL", "SETUSER", "mute", "on", ">secret", "~*", "+@all"}, rules...)...)
-				mute := func(o *redis.Options) { o.Username, o.Password = "mute", "secret" }
+				s.Do(append([]any{"ACL", "SETUSER", "nopublish", "on", ">secret", "~*", "+@all"}, rules...)...)
+				noPub := func(o *redis.Options) { o.Username, o.Password = "nopublish", "secret" }
 				log := new(redistest.Log)
 				var all []*warlock.RWMutex
-				for _, c := range []*redis.Client{s.Client(mute), s.Client(), s.Client(mute), s.Client()} {
+				for _, c := range []*redis.Client{s.Client(noPub), s.Client(), s.Client(noPub), s.Client()} {
 					all = append(all,
 						warlock.NewRWMutex(c, locktest.Key, locktest.LongTTL, warlock.WithLogger(log.Logger())))
 				}
-				pollInTurn(t, s, locktest.WriteLocker(all[0]), all[1:])
-				pollInTurn(t, s, locktest.ReadLocker(all[0]), all[1:])
+				assertPollingHandOffs(t, s, locktest.WriteLocker(all[0]), all[1:])
+				assertPollingHandOffs(t, s, locktest.ReadLocker(all[0]), all[1:])
 				if n := log.Count("waiters are polling"); n != 2 {
-					t.Errorf("%d warnings, want one for each client that may not publish:\n%s", n, log)
+					t.Errorf("%d warnings, want one for each client that cannot publish:\n%s", n, log)
 				}
 				locktest.AssertOnlyFences(t, s)
 			})
@@ -146,25 +144,25 @@ func TestSomeMayNotPublish(t *testing.T) {
 	}
 }
 
-// pollInTurn queues waiters behind holder. Each must have the lock within a poll of
-// the release before it.
-func pollInTurn(
+// assertPollingHandOffs queues waiters behind holder. Each must acquire the
+// lock within one poll interval of the previous release.
+func assertPollingHandOffs(
 	t *testing.T, s *redistest.Server, holder locktest.Locker, waiters []*warlock.RWMutex,
 ) {
-	const longestPoll = 128 * time.Millisecond
+	const pollLimit = 128 * time.Millisecond
 	locktest.MustLock(t, holder)
 	var done []<-chan error
 	for _, m := range waiters {
 		done = append(done, locktest.Go(func() error { return m.LockContext(t.Context()) }))
-		time.Sleep(longestPoll)
+		time.Sleep(pollLimit)
 		locktest.WaitQueued(t, s, len(done))
 	}
 	locktest.MustUnlock(t, holder)
 	for i, m := range waiters {
-		if err := locktest.WaitBy(t, longestPoll, done[i], "the next has the lock"); err != nil {
+		if err := locktest.WaitBy(t, pollLimit, done[i], "the next waiter locks"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(longestPoll)
+		time.Sleep(pollLimit)
 		m.Unlock()
 	}
 }

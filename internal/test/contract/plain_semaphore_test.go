@@ -7,7 +7,6 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// holdPermits begins the state in which another process holds both permits of the semaphore.
 func holdPermits(t *testing.T, c *plainCell) (end func()) {
 	other := c.process().semaphore()
 	for range plainPermits {
@@ -18,7 +17,6 @@ func holdPermits(t *testing.T, c *plainCell) (end func()) {
 	return func() { other.Release(); other.Release() }
 }
 
-// semaphoreCalls are the rows of the Semaphore in the matrix of plain use.
 var semaphoreCalls = []plainCall{
 	{name: "Acquire", wait: enough, call: acquire},
 	{name: "Acquire, short", wait: tooShort, call: acquire},
@@ -29,7 +27,9 @@ var semaphoreCalls = []plainCall{
 		}
 		return nil
 	}},
-	{name: "TryAcquireContext", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
+	{name: "TryAcquireContext", wait: enough, call: func(
+		ctx context.Context, p plainLocks, use func(),
+	) error {
 		s := p.semaphore()
 		acquired, err := s.TryAcquireContext(ctx)
 		if acquired {
@@ -38,10 +38,14 @@ var semaphoreCalls = []plainCall{
 		}
 		return err
 	}},
-	{name: "Semaphore.Do", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
+	{name: "Semaphore.Do", wait: enough, call: func(
+		ctx context.Context, p plainLocks, use func(),
+	) error {
 		return p.semaphore().Do(ctx, func(context.Context) error { use(); return nil })
 	}},
-	{name: "Semaphore.TryDo", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
+	{name: "Semaphore.TryDo", wait: enough, call: func(
+		ctx context.Context, p plainLocks, use func(),
+	) error {
 		_, err := p.semaphore().TryDo(ctx, func(context.Context) error { use(); return nil })
 		return err
 	}},

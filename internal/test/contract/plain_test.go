@@ -21,60 +21,60 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The matrix of plain use: what each call answers in each state of the lock, for
-// one caller and for several at once. TestPlainUse fills it in, and compares it
-// with testdata/plain.txt, which has a legend. A new call or option brings its
-// row, a new state its column.
+// The plain-use matrix records the outcome of every call in every lock state, for one caller
+// and for concurrent callers. TestPlainUse compares it with testdata/plain.txt, which has a
+// legend. Add a row for each new call or option, and a column for each new state.
 //
-// The tests of systemtest/released run the files plain*_test.go on the last release, so
-// these use nothing that it lacks. A file with another name adds the rows of a newer call.
+// systemtest/released runs plain*_test.go against the last release, so these files may
+// only use that release's API. Add the rows for newer calls in a file with another name.
 
-// A plainCall is a row: it locks, calls use while it has the lock, and unlocks.
+// A plainCall is a row of the matrix. It locks, calls use, and unlocks.
 type plainCall struct {
 	name string
 	call func(ctx context.Context, p plainLocks, use func()) error
-	wait time.Duration // until the context ends; 0: it does not
+	wait time.Duration // context timeout, or 0 for none
 	opts []warlock.Option
 }
 
-// plainLocks are the locks of one process, all with the key of the cell.
+// plainLocks holds one process's locks, all on the cell's key.
 type plainLocks struct {
 	writes, reads locktest.Locker
-	keyed         *warlock.Keyed // has the lock under id
+	keyed         *warlock.Keyed // its lock for id is the cell's key
 	id            string
-	semaphore     func() *warlock.Semaphore // made on first use: it refuses some rows' options
+	semaphore     func() *warlock.Semaphore // created lazily, as it rejects some rows' options
 
-	// For calls that take these as arguments.
+	// Arguments for package-level functions such as Acquire.
 	client redis.UniversalClient
 	key    string
 	opts   []warlock.Option
 }
 
-const plainPermits = 2 // of a semaphore
+const plainPermits = 2 // semaphore limit
 
 const (
-	endsAfter = 2 * time.Second  // the state of a cell ends, and the lock is free
-	tooShort  = time.Second      // a context that ends before that
-	enough    = 10 * time.Second // and one that does not
+	endsAfter = 2 * time.Second  // when a cell's state ends and the lock becomes free
+	tooShort  = time.Second      // a timeout that expires before then
+	enough    = 10 * time.Second // a timeout that does not
 )
 
-// plainCalls are all rows.
 var plainCalls = slices.Concat(lockCalls, semaphoreCalls)
 
-// lockCalls are the rows that are filled in for each type of lock.
+// lockCalls are the rows that run on every lock type.
 var lockCalls = slices.Concat(
-	plainCallsOf("", func(p plainLocks) locktest.Locker { return p.writes }),
-	plainCallsOf("R", func(p plainLocks) locktest.Locker { return p.reads }),
+	plainCallsFor("", func(p plainLocks) locktest.Locker { return p.writes }),
+	plainCallsFor("R", func(p plainLocks) locktest.Locker { return p.reads }),
 	[]plainCall{
 		{name: "LockAll", wait: enough, call: lockAll},
 		{name: "LockAll, short", wait: tooShort, call: lockAll},
 		{name: "DoAll", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
-			return p.keyed.DoAll(ctx, []string{p.id, p.id + " too"}, func(context.Context) error { use(); return nil })
+			return p.keyed.DoAll(ctx, []string{p.id, p.id + " too"},
+				func(context.Context) error { use(); return nil })
 		}},
 		{name: "WithMaxWait", opts: []warlock.Option{warlock.WithMaxWait(tooShort)}, call: lockContext},
 		{name: "WithRetry", opts: []warlock.Option{warlock.WithRetry(3, 3*tooShort/20)},
 			call: lockContext},
-		{name: "WithRetention", opts: []warlock.Option{warlock.WithRetention(time.Second)}, wait: enough, call: lockContext},
+		{name: "WithRetention", opts: []warlock.Option{warlock.WithRetention(time.Second)},
+			wait: enough, call: lockContext},
 	},
 )
 
@@ -96,8 +96,8 @@ func lockAll(ctx context.Context, p plainLocks, use func()) error {
 	return nil
 }
 
-// plainCallsOf returns the rows of the calls of one side of a lock.
-func plainCallsOf(r string, side func(plainLocks) locktest.Locker) []plainCall {
+// plainCallsFor returns the rows for the write side (r is "") or read side ("R") of a lock.
+func plainCallsFor(r string, side func(plainLocks) locktest.Locker) []plainCall {
 	lock := func(ctx context.Context, p plainLocks, use func()) error {
 		f := side(p)
 		if err := f.LockContext(ctx); err != nil {
@@ -126,7 +126,9 @@ func plainCallsOf(r string, side func(plainLocks) locktest.Locker) []plainCall {
 			}
 			return nil
 		}},
-		{name: "Try" + r + "LockContext", wait: enough, call: func(ctx context.Context, p plainLocks, use func()) error {
+		{name: "Try" + r + "LockContext", wait: enough, call: func(
+			ctx context.Context, p plainLocks, use func(),
+		) error {
 			f := side(p)
 			locked, err := f.TryLockContext(ctx)
 			if locked {
@@ -149,8 +151,7 @@ func plainCallsOf(r string, side func(plainLocks) locktest.Locker) []plainCall {
 	return calls
 }
 
-// A plainState is a column. begin brings the lock into the state, and returns what
-// ends it.
+// A plainState is a column. begin sets up the state and returns a function that ends it.
 type plainState struct {
 	name  string
 	begin func(t *testing.T, c *plainCell) (end func())
@@ -187,12 +188,12 @@ var plainStates = []plainState{
 			}
 		}()
 		queue := c.variant.prefix + "warlock:{" + c.key() + "}:queue"
-		redistest.Eventually(t, func() bool { return c.s.Do("ZCARD", queue) == int64(1) }, "it waits")
+		redistest.Eventually(t, func() bool { return c.s.Do("ZCARD", queue) == int64(1) }, "it is queued")
 		return other.writes.Unlock
 	}},
 	{"retained elsewhere", func(t *testing.T, c *plainCell) func() {
 		other := c.process(warlock.WithRetention(time.Minute))
-		for range 2 { // the first use opens the mailbox
+		for range 2 { // the first use starts the subscriber
 			locktest.MustLock(t, other.writes)
 			locktest.MustUnlock(t, other.writes)
 			c.s.WaitIdle()
@@ -203,7 +204,7 @@ var plainStates = []plainState{
 		return nothing
 	}},
 	{"holder dead", func(_ *testing.T, c *plainCell) func() {
-		c.s.Do("SET", c.stored(), "the ID of a process that died", "PX", endsAfter.Milliseconds())
+		c.s.Do("SET", c.stored(), "the ID of a crashed process", "PX", endsAfter.Milliseconds())
 		return nothing
 	}},
 	{"lease lost here", func(t *testing.T, c *plainCell) func() {
@@ -211,7 +212,7 @@ var plainStates = []plainState{
 		lease := locktest.MustLock(t, f)
 		c.s.Do("DEL", c.stored())
 		if err := lease.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
-			t.Errorf("Extend returns %v", err)
+			t.Errorf("Extend: %v, want ErrLeaseLost", err)
 		}
 		return f.Unlock
 	}},
@@ -219,35 +220,34 @@ var plainStates = []plainState{
 		c.s.Do("HSET", c.stored(), "total", 42)
 		return nothing
 	}},
-	{"server away", func(_ *testing.T, c *plainCell) func() { c.line.Down(); return c.line.Up }},
-	{"server frozen", func(_ *testing.T, c *plainCell) func() { c.line.Freeze(); return c.line.Thaw }},
+	{"server away", func(_ *testing.T, c *plainCell) func() { c.link.Down(); return c.link.Up }},
+	{"server frozen", func(_ *testing.T, c *plainCell) func() { c.link.Freeze(); return c.link.Thaw }},
 	{"permits held", holdPermits},
 }
 
-// A plainVariant is what a program makes of its client. It must change no answer.
-// The zero value leaves the client as it is.
+// A plainVariant wraps the client as an application might, which must not
+// change any outcome. The zero value leaves the client unwrapped.
 type plainVariant struct {
 	client func(*redis.Client) redis.UniversalClient
-	prefix string // that the client puts in front of keys
+	prefix string // key prefix that the client adds
 }
 
 // A plainCell is one call in one state.
 type plainCell struct {
 	s       *redistest.Server
-	kind    string // of the lock
+	kind    string // lock type
 	variant plainVariant
-	id      string         // of its own: all cells may have one server
-	line    redistest.Link // of the callers
+	id      string         // unique, because cells may share a server
+	link    redistest.Link // the callers' network link
 	log     redistest.Log
 	callers []plainLocks
 }
 
 func (c *plainCell) key() string { return locktest.Prefix + c.id }
 
-// stored returns the name that the key has on the server.
 func (c *plainCell) stored() string { return c.variant.prefix + c.key() }
 
-// process returns the locks of another process, which is not on the callers' line.
+// process returns the locks of another process, which does not use the callers' link.
 func (c *plainCell) process(opts ...warlock.Option) plainLocks {
 	return c.locks(c.s.Client(), append(opts, warlock.WithLogger(slog.New(slog.DiscardHandler)))...)
 }
@@ -266,8 +266,8 @@ func (c *plainCell) locks(plain *redis.Client, opts ...warlock.Option) plainLock
 	return p
 }
 
-// The tables: who calls.
-var plainCrowds = []struct {
+// plainCallers has one entry for each table of the matrix.
+var plainCallers = []struct {
 	name                  string
 	processes, goroutines int
 }{
@@ -276,27 +276,29 @@ var plainCrowds = []struct {
 	{"three processes at once", 3, 1},
 }
 
-// fill returns what the calls answer, as testdata/plain.txt explains it.
-func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, processes, goroutines int) string {
+// fill runs the cell and returns its outcomes in the notation of testdata/plain.txt.
+func (c *plainCell) fill(
+	t *testing.T, call plainCall, state plainState, processes, goroutines int,
+) string {
 	opts := append(slices.Clone(call.opts), warlock.WithLogger(c.log.Logger()))
 	for range processes {
-		c.callers = append(c.callers, c.locks(c.line.Client(c.s), opts...))
+		c.callers = append(c.callers, c.locks(c.link.Client(c.s), opts...))
 	}
 	end := state.begin(t, c)
 	began := time.Now()
 	ended := make(chan struct{})
 	ends := time.AfterFunc(endsAfter, func() { end(); close(ended) })
-	answers := make(chan string)
+	outcomes := make(chan string)
 	var calling sync.WaitGroup
 	calling.Add(processes * goroutines) // before the first caller waits for the others
 	for _, p := range c.callers {
 		for range goroutines {
-			go func() { answers <- answerOf(call, p, began, &calling) }()
+			go func() { outcomes <- outcomeOf(call, p, began, &calling) }()
 		}
 	}
 	count := map[string]int{}
 	for range processes * goroutines {
-		count[locktest.WaitBy(t, enough, answers, call.name+" returns")]++
+		count[locktest.WaitBy(t, enough, outcomes, call.name+" returns")]++
 	}
 	if ends.Stop() {
 		end()
@@ -304,13 +306,15 @@ func (c *plainCell) fill(t *testing.T, call plainCall, state plainState, process
 		<-ended
 	}
 	c.s.WaitIdle()
-	return inOneCell(count, c.log.String() != "")
+	return formatCell(count, c.log.String() != "")
 }
 
-// answerOf makes one call. While it has the lock, it waits for the others: a try of theirs
-// finds the lock taken. Calls that wait for the lock end later, so it waits for them for a moment
-// only.
-func answerOf(call plainCall, p plainLocks, began time.Time, calling *sync.WaitGroup) (answer string) {
+// outcomeOf makes one call. If it gets the lock, it holds it until the other
+// callers have an outcome, so that their attempts find it busy. Blocking calls
+// cannot finish before it unlocks, so it waits only briefly for those.
+func outcomeOf(
+	call plainCall, p plainLocks, began time.Time, calling *sync.WaitGroup,
+) (outcome string) {
 	left := sync.OnceFunc(calling.Done)
 	defer left()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -320,33 +324,33 @@ func answerOf(call plainCall, p plainLocks, began time.Time, calling *sync.WaitG
 	defer cancel()
 	defer func() {
 		if v := recover(); v != nil {
-			answer = "panic"
+			outcome = "panic"
 		}
 	}()
 	err := call.call(ctx, p, func() {
-		answer = "yes" + since(began)
+		outcome = "yes" + since(began)
 		left()
-		most := tooShort / 10
+		limit := tooShort / 10
 		if strings.Contains(call.name, "Try") {
-			most = enough
+			limit = enough
 		}
 		others := make(chan struct{})
 		go func() { calling.Wait(); close(others) }()
 		select {
 		case <-others:
-		case <-time.After(most):
+		case <-time.After(limit):
 		}
 	})
 	switch {
-	case err != nil && answer != "":
-		return answer + " and " + nameOf(err)
-	case answer != "":
-		return answer
+	case err != nil && outcome != "":
+		return outcome + " and " + nameOf(err)
+	case outcome != "":
+		return outcome
 	}
 	return nameOf(err) + since(began)
 }
 
-// since says when an answer came.
+// since returns the suffix that marks how long a call took.
 func since(began time.Time) string {
 	switch took := time.Since(began); {
 	case took < tooShort-tooShort/10:
@@ -359,10 +363,9 @@ func since(began time.Time) string {
 	return " +++"
 }
 
-// onServer is whether tests run on a real server.
 var onServer = os.Getenv("WARLOCK_REDIS_SERVER") != ""
 
-// nameOf returns what err is in the tables.
+// nameOf returns the name of err in the tables.
 func nameOf(err error) string {
 	switch {
 	case err == nil:
@@ -379,14 +382,13 @@ func nameOf(err error) string {
 	return "error"
 }
 
-// inOneCell joins the answers of several.
-func inOneCell(count map[string]int, logged bool) string {
+func formatCell(count map[string]int, logged bool) string {
 	var all []string
-	for answer, n := range count {
+	for outcome, n := range count {
 		if n > 1 {
-			answer = fmt.Sprint(n, " ", answer)
+			outcome = fmt.Sprint(n, " ", outcome)
 		}
-		all = append(all, answer)
+		all = append(all, outcome)
 	}
 	slices.Sort(all)
 	text := strings.Join(all, ", ")
@@ -396,9 +398,8 @@ func inOneCell(count map[string]int, logged bool) string {
 	return text
 }
 
-// TestPlainUse fills in the matrix, on miniredis for two types of locks or on a real
-// server for one, and compares it with testdata/plain.txt. With WARLOCK_PLAIN_USE=FILE
-// it writes the matrix there instead.
+// TestPlainUse computes the matrix, for two lock types on miniredis or one on a real server,
+// and compares it with testdata/plain.txt. WARLOCK_PLAIN_USE=FILE writes it to FILE instead.
 func TestPlainUse(t *testing.T) {
 	file := os.Getenv("WARLOCK_PLAIN_USE")
 	want, err := os.ReadFile("testdata/plain.txt")
@@ -413,18 +414,18 @@ func TestPlainUse(t *testing.T) {
 		return
 	}
 	compare(t, "Keyed", string(want), got)
-	if !onServer { // the types differ only inside the process
+	if !onServer { // the types differ only in process-local code
 		compare(t, "RWMutex", string(want), plainTables(t, "RWMutex", lockCalls))
 	}
 }
 
-// plainTables returns those rows of the matrix for one type of lock.
+// plainTables formats the matrix of the given calls for one lock type.
 func plainTables(t *testing.T, kind string, calls []plainCall) string {
-	cells := make([][]string, len(plainCrowds)*len(calls))
+	cells := make([][]string, len(plainCallers)*len(calls))
 	t.Run(kind, func(t *testing.T) {
 		for i := range cells {
 			cells[i] = make([]string, len(plainStates))
-			who, call := plainCrowds[i/len(calls)], calls[i%len(calls)]
+			who, call := plainCallers[i/len(calls)], calls[i%len(calls)]
 			for j, state := range plainStates {
 				t.Run(who.name+"/"+call.name+"/"+state.name, func(t *testing.T) {
 					t.Parallel()
@@ -440,7 +441,7 @@ func plainTables(t *testing.T, kind string, calls []plainCall) string {
 	lines := tabwriter.NewWriter(text, 0, 0, 1, ' ', tabwriter.Debug)
 	for i, row := range cells {
 		if i%len(calls) == 0 {
-			fmt.Fprint(lines, "\n", plainCrowds[i/len(calls)].name)
+			fmt.Fprint(lines, "\n", plainCallers[i/len(calls)].name)
 			for _, state := range plainStates {
 				fmt.Fprint(lines, "\t ", state.name)
 			}
@@ -448,25 +449,25 @@ func plainTables(t *testing.T, kind string, calls []plainCall) string {
 		}
 		fmt.Fprintln(lines, calls[i%len(calls)].name+"\t "+strings.Join(row, "\t "))
 	}
-	_ = lines.Flush() // to memory
+	_ = lines.Flush() // a strings.Builder cannot fail
 	return text.String()
 }
 
-// compare fails the test for each cell of got that want does not have.
+// compare fails the test for each cell of got that differs from want.
 func compare(t *testing.T, kind, want, got string) {
 	t.Helper()
 	known := map[string]string{}
-	for cell, answer := range plainCells(want) {
-		known[cell] = answer
+	for cell, outcome := range plainCells(want) {
+		known[cell] = outcome
 	}
-	for cell, answer := range plainCells(got) {
-		if want := known[cell]; answer != want {
-			t.Errorf("%s: %s: %q, not %q as in testdata/plain.txt", kind, cell, answer, want)
+	for cell, outcome := range plainCells(got) {
+		if want := known[cell]; outcome != want {
+			t.Errorf("%s: %s: %q, not %q as in testdata/plain.txt", kind, cell, outcome, want)
 		}
 	}
 }
 
-// plainCells yields the cells of tables, and what they hold.
+// plainCells yields the name and content of each cell in text.
 func plainCells(text string) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		var head []string
@@ -481,8 +482,8 @@ func plainCells(text string) iter.Seq2[string, string] {
 			case head == nil:
 				head = row
 			default:
-				for i, answer := range row[1:] {
-					if !yield(head[0]+", "+row[0]+", "+head[i+1], answer) {
+				for i, outcome := range row[1:] {
+					if !yield(head[0]+", "+row[0]+", "+head[i+1], outcome) {
 						return
 					}
 				}

@@ -14,15 +14,15 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// oneConnection gives a client a pool of one connection, and none for pipelines.
+// oneConnection limits a client to one pooled connection and disables the pipeline pool.
 func oneConnection(poolTimeout time.Duration) func(*redis.Options) {
 	return func(o *redis.Options) {
 		o.PoolSize, o.PipelinePoolSize, o.PoolTimeout = 1, -1, poolTimeout
 	}
 }
 
-// takeConnection takes a connection out of the pool of client.
-func takeConnection(t *testing.T, client *redis.Client) (giveBack func()) {
+// takeConnection checks a connection out of client's pool until release is called.
+func takeConnection(t *testing.T, client *redis.Client) (release func()) {
 	t.Helper()
 	conn := client.Conn()
 	if err := conn.Ping(t.Context()).Err(); err != nil {
@@ -31,8 +31,8 @@ func takeConnection(t *testing.T, client *redis.Client) (giveBack func()) {
 	return func() { _ = conn.Close() }
 }
 
-// Renewals queue for the only connection with the program's commands. If the program keeps it,
-// the lease ends at its deadline, and no call blocks for ever.
+// Renewals share the only connection with the application's commands. If the application
+// never returns it, the lease ends at its deadline and no call blocks forever.
 func TestSmallPool(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -41,11 +41,11 @@ func TestSmallPool(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, ttl)
 		l := locktest.Lock(t, m)
 		for range 20 {
-			giveBack := takeConnection(t, client)
+			release := takeConnection(t, client)
 			time.Sleep(ttl / 7)
-			giveBack()
+			release()
 		}
-		giveBack := takeConnection(t, client)
+		release := takeConnection(t, client)
 		s.WaitIdle()
 		mustMatch(t, l.Context().Err(), nil)
 		locktest.WaitExactly(t, time.Until(l.Deadline()), l.Context().Done(), "the lease ends")
@@ -56,13 +56,13 @@ func TestSmallPool(t *testing.T) {
 		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout,
 			mutexOf(client).LockContext)
 		mustMatch(t, err, context.DeadlineExceeded)
-		giveBack()
+		release()
 		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))
 	})
 }
 
-// Waiting takes no connection of the pool. So one is enough for processes whose readers and
-// writers contend for some ids, while a lease is renewed.
+// Waiting uses no pooled connection, so one connection per process is enough for
+// contending readers and writers on several IDs, plus the renewal of another lease.
 func TestOneConnectionIsEnough(t *testing.T) {
 	const ttl = 600 * time.Millisecond
 	option := func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 1, 1 }
@@ -97,34 +97,34 @@ func TestOneConnectionIsEnough(t *testing.T) {
 	}
 }
 
-// The first renewal is one round trip on an existing connection. On a busy processor each wait for
-// the network takes seconds.
-func TestFirstRenewalWaitsOnce(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+// The first renewal takes one round trip on an existing connection. This
+// matters on an overloaded CPU, where each network wait can take seconds.
+func TestFirstRenewalIsOneRoundTrip(t *testing.T) {
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		trips := locktest.CountTrips(client) // includes the handshake of a new connection
-		l := locktest.MustLock(t, newFace(client, locktest.LongTTL))
+		l := locktest.MustLock(t, newLocker(client, locktest.LongTTL))
 		first := l.Deadline()
 		trips.Store(0)
 		time.Sleep(locktest.LongTTL / 2)
 		if !l.Deadline().After(first) || trips.Load() != 1 {
-			t.Errorf("%d round trips have renewed the lease by %v", trips.Load(), l.Deadline().Sub(first))
+			t.Errorf("%d round trips extended the lease by %v", trips.Load(), l.Deadline().Sub(first))
 		}
 	})
 }
 
-// A renewal leaves the last idle connections to a program that uses half of them.
-func TestRenewalBesideABusyProgram(t *testing.T) {
+// If the application uses half the pool, a renewal leaves it the remaining idle connections.
+func TestRenewalSparesIdleConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) { o.PoolSize = 2 })
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 		k.Lock(locktest.ID)
 		defer takeConnection(t, client)()
-		takeConnection(t, client)() // is idle from now on
+		takeConnection(t, client)() // leaves one idle connection
 		before := client.PoolStats().PipelineStats.TotalConns
 		time.Sleep(locktest.LongTTL / 2)
 		if after := client.PoolStats().PipelineStats.TotalConns; before != 0 || after != 1 {
-			t.Errorf("the connections for pipelines went from %d to %d, want from 0 to 1", before, after)
+			t.Errorf("pipeline connections went from %d to %d, want from 0 to 1", before, after)
 		}
 		k.Unlock(locktest.ID)
 	})

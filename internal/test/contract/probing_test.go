@@ -13,18 +13,17 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// One master of a cluster does not answer, and calls wait for its locks. A waiter at another
-// master can be told of its grant all the same, and asks seldom.
-func TestFrozenMasterSilencesNoOther(t *testing.T) {
+// While one cluster master is frozen, a waiter on another stays notifiable and rarely polls.
+func TestFrozenMasterDoesNotForcePolling(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client, asked := halfFrozen(t, s), new(atomic.Int64)
+		client, requests := halfFrozen(t, s), new(atomic.Int64)
 		client.AddHook(redistest.Before(func(script redis.Cmder) {
 			if !redistest.IsProbe(script) && script.Args()[3] == "a" {
-				asked.Add(1)
+				requests.Add(1)
 			}
 		}))
 		if !warlock.NewMutex(s.Client(), "a", time.Minute).TryLock() {
-			t.Fatal("a is taken")
+			t.Fatal("could not lock a")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -37,8 +36,8 @@ func TestFrozenMasterSilencesNoOther(t *testing.T) {
 			})
 		}
 		group.Wait()
-		if n := asked.Load(); n > 60 {
-			t.Errorf("the waiter has asked %d times in a minute", n)
+		if n := requests.Load(); n > 60 {
+			t.Errorf("the waiter sent %d requests in a minute", n)
 		}
 	})
 }

@@ -16,26 +16,25 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of the goroutines of one process, which have one place in Redis's queue
-// and one grant together.
+// The goroutines of one process share one position in the Redis queue and one grant.
 
-// Promise: calls that give up while Redis is away leave no crowd of goroutines behind, and
-// no flood of requests for later.
-func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
-	const callers, calls, most = 200, 10, 50
+// Promise: calls that time out during an outage leave no pile of goroutines
+// behind and cause no flood of requests afterwards.
+func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
+	const callers, calls, limit = 200, 10, 50
 	for name, outage := range map[string]redistest.Fault{
-		"nobody answers":                redistest.Dropped,
-		"connections break":             redistest.Disconnected,
-		"nobody listens at its address": redistest.None,
+		"no replies":         redistest.Dropped,
+		"connections break":  redistest.Disconnected,
+		"connection refused": redistest.None,
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				line := new(redistest.Link)
-				client := line.Client(s)
+				link := new(redistest.Link)
+				client := link.Client(s)
 				if outage == redistest.None {
-					line.Down()
+					link.Down()
 				}
-				line.Break(func(int) redistest.Fault { return outage })
+				link.Break(func(int) redistest.Fault { return outage })
 				m := warlock.NewMutex(client, locktest.Key, 5*time.Minute)
 				before := runtime.NumGoroutine()
 				var group sync.WaitGroup
@@ -51,15 +50,15 @@ func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
 					})
 				}
 				group.Wait()
-				if n := runtime.NumGoroutine() - before; n > most {
-					t.Errorf("%d calls have left %d goroutines behind", callers*calls, n)
+				if n := runtime.NumGoroutine() - before; n > limit {
+					t.Errorf("%d calls left %d goroutines behind", callers*calls, n)
 				}
-				line.Up()
-				line.Break(nil)
+				link.Up()
+				link.Break(nil)
 				requests := redistest.CountScripts(client)
-				time.Sleep(time.Minute) // of the bubble
-				if n := requests.Load(); n > most {
-					t.Errorf("%d calls have caused %d requests after the outage", callers*calls, n)
+				time.Sleep(time.Minute) // virtual time
+				if n := requests.Load(); n > limit {
+					t.Errorf("%d calls caused %d requests after the outage", callers*calls, n)
 				}
 				locktest.Lock(t, m)
 				locktest.Unlock(t, m)
@@ -68,13 +67,14 @@ func TestPromiseAnOutageLeavesNoCrowd(t *testing.T) {
 	}
 }
 
-// Promise: calls that wait in vain while Redis answers all say who has the lock, however
-// short they wait, and however many there are.
-func TestPromiseTakenIsNotDown(t *testing.T) {
+// Promise: while Redis is up, every call that times out on a busy lock names
+// the holder, however short its timeout and however many calls there are.
+func TestPromiseBusyIsNotUnavailable(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		other := warlock.NewMutex(s.Client(), locktest.Key, time.Second, warlock.WithOwner("the other"))
 		locktest.Lock(t, other)
-		m := warlock.NewMutex(s.Client(), locktest.Key, time.Second, warlock.WithMaxWait(200*time.Millisecond))
+		m := warlock.NewMutex(s.Client(), locktest.Key, time.Second,
+			warlock.WithMaxWait(200*time.Millisecond))
 		var group sync.WaitGroup
 		for range 20 {
 			group.Go(func() {
@@ -93,38 +93,38 @@ func TestPromiseTakenIsNotDown(t *testing.T) {
 	})
 }
 
-// A goroutine that locks and unlocks a free lock makes the requests itself.
+// An uncontended lock and unlock send their requests on the caller's goroutine.
 func TestNoGoroutineForAFreeLock(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-		locktest.LockOnce(t, m) // the server knows the scripts
+		locktest.LockOnce(t, m) // loads the scripts
 		requests := 0
 		client.AddHook(redistest.Before(func(redis.Cmder) {
 			requests++
 			stack := make([]byte, 1<<16)
 			stack = stack[:runtime.Stack(stack, false)]
 			if !bytes.Contains(stack, []byte("TestNoGoroutineForAFreeLock")) {
-				t.Errorf("another goroutine makes a request:\n%s", stack)
+				t.Errorf("a request was sent by another goroutine:\n%s", stack)
 			}
 		}))
 		m.Lock()
 		locked := requests
 		m.Unlock()
 		if locked != 1 || requests != 2 {
-			t.Errorf("there were %d requests, and then %d, want 1 and 2", locked, requests)
+			t.Errorf("%d requests after Lock and %d after Unlock, want 1 and 2", locked, requests)
 		}
 	})
 }
 
-// Of two goroutines that take turns, the second gets the lock without a request.
-func TestTurnsOfTwoGoroutines(t *testing.T) {
+// When two goroutines alternate, the second gets the lock by a local hand-off, with no request.
+func TestAlternatingGoroutinesHandOffLocally(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-		locktest.LockOnce(t, m) // the server knows the scripts
+		locktest.LockOnce(t, m) // loads the scripts
 		requests := redistest.CountScripts(client)
-		for _, want := range []int64{4, 2, 2} { // the process learns that they take turns
+		for _, want := range []int64{4, 2, 2} { // the process learns to expect a hand-off
 			requests.Store(0)
 			first := locktest.Lock(t, m).Fence()
 			second := locktest.Begin(t, m.LockContext)
@@ -133,15 +133,14 @@ func TestTurnsOfTwoGoroutines(t *testing.T) {
 			wantHigherToken(t, m.Lease(), first)
 			locktest.Unlock(t, m)
 			if n := requests.Load(); n != want {
-				t.Errorf("two turns took %d requests, want %d", n, want)
+				t.Errorf("two acquisitions took %d requests, want %d", n, want)
 			}
 		}
 	})
 }
 
-// A goroutine that gives up leaves its place in the queue to the others of its process,
-// without a request.
-func TestPromiseAProcessKeepsItsPlace(t *testing.T) {
+// When a goroutine cancels its wait, its process keeps the queue position and sends no request.
+func TestPromiseProcessKeepsQueuePosition(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder, later := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		client := s.Client()
@@ -152,7 +151,7 @@ func TestPromiseAProcessKeepsItsPlace(t *testing.T) {
 		requests := redistest.CountScripts(client)
 		first.Cancel()
 		if n := requests.Load(); n != 0 {
-			t.Errorf("giving up took %d requests", n)
+			t.Errorf("canceling took %d requests", n)
 		}
 		locktest.Unlock(t, holder)
 		second.Succeeds()
@@ -163,11 +162,11 @@ func TestPromiseAProcessKeepsItsPlace(t *testing.T) {
 	})
 }
 
-// A renewal that reaches Redis after the release does not bring the key back.
+// A renewal that reaches Redis after the release does not re-create the key.
 func TestRenewalRacingUnlock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		const ttl = 3 * time.Second
-		f, sent, arrive := newFace(s.Client(), ttl), make(chan struct{}), make(chan struct{})
+		f, sent, arrive := newLocker(s.Client(), ttl), make(chan struct{}), make(chan struct{})
 		locktest.MustLock(t, f)
 		s.Link.Break(func(n int) redistest.Fault {
 			if n == 1 {
@@ -183,9 +182,9 @@ func TestRenewalRacingUnlock(t *testing.T) {
 	})
 }
 
-// Readers of a process lose their lease, and a writer of it gets the lock. The readers learn
-// of it then, and their unlocks count for the lost lease.
-func TestAWritersGrantTellsOfALostReadLease(t *testing.T) {
+// Readers lose their lease, and a writer in the same process gets the lock.
+// That grant reveals the loss, which the readers' unlocks then report.
+func TestWriterGrantRevealsLostReadLease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, locktest.LongTTL)
 		reads := []*warlock.Lease{locktest.RLock(t, rw), locktest.RLock(t, rw)}
@@ -196,7 +195,7 @@ func TestAWritersGrantTellsOfALostReadLease(t *testing.T) {
 		writer.Succeeds()
 		for _, l := range reads {
 			if !errors.Is(context.Cause(l.Context()), warlock.ErrLeaseLost) {
-				t.Errorf("the context of a reader says %v", context.Cause(l.Context()))
+				t.Errorf("a reader's context ended with %v", context.Cause(l.Context()))
 			}
 			if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 				t.Errorf("RUnlockContext: %v", err)
@@ -210,28 +209,29 @@ func TestAWritersGrantTellsOfALostReadLease(t *testing.T) {
 	})
 }
 
-// A lease was lost under a reader. An unlock counts for that one, and not for a later reader,
-// which goes on under a lease that stands.
-func TestUnlockCountsForTheLostReadLease(t *testing.T) {
-	for name, opts := range map[string][]warlock.Option{"renewed": nil, "not renewed": {warlock.WithoutRenewal()}} {
+// After a reader loses its lease, the next RUnlock applies to it, not to a later reader's lease.
+func TestRUnlockAppliesToLostLeaseFirst(t *testing.T) {
+	for name, opts := range map[string][]warlock.Option{
+		"renewed": nil, "not renewed": {warlock.WithoutRenewal()},
+	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				rw := locktest.NewRW(s, locktest.LongTTL, opts...)
 				lost := locktest.RLock(t, rw)
-				if err := lost.Extend(t.Context(), 2*locktest.LongTTL); err != nil { // so it would end last
+				if err := lost.Extend(t.Context(), 2*locktest.LongTTL); err != nil { // so it would expire last
 					t.Fatal(err)
 				}
 				if err := warlock.Release(t.Context(), s.Client(), locktest.Key, lost.ID()); err != nil {
 					t.Fatal(err)
 				}
-				locktest.WLock(t, rw) // by which the process learns of it
+				locktest.WLock(t, rw) // reveals the loss
 				rw.Unlock()
 				kept := locktest.RLock(t, rw)
 				if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 					t.Errorf("the first RUnlockContext: %v, want ErrLeaseLost", err)
 				}
 				if err := kept.Extend(t.Context(), locktest.LongTTL); err != nil {
-					t.Errorf("the later reader extends its lease: %v", err)
+					t.Errorf("Extend of the later reader's lease: %v", err)
 				}
 				locktest.RUnlock(t, rw)
 				locktest.AssertOnlyFences(t, s)
@@ -240,23 +240,24 @@ func TestUnlockCountsForTheLostReadLease(t *testing.T) {
 	}
 }
 
-// A try that begins while a request of its process is not answered says that Redis is
-// unavailable, also when the process has asked anew meanwhile.
-func TestTryBesideARequestWithoutAnAnswer(t *testing.T) {
+// An attempt that starts while another local request has no reply returns
+// ErrUnavailable, even if the process has retried that request meanwhile.
+func TestTryRLockDuringUnansweredRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		rw := warlock.NewRWMutex(line.Client(s, func(o *redis.Options) { o.ReadTimeout = -1 }), locktest.Key, time.Second)
+		link := new(redistest.Link)
+		rw := warlock.NewRWMutex(link.Client(s, func(o *redis.Options) { o.ReadTimeout = -1 }),
+			locktest.Key, time.Second)
 		locktest.RLock(t, rw) // connects
 		locktest.RUnlock(t, rw)
-		line.Break(func(int) redistest.Fault { return redistest.Dropped })
+		link.Break(func(int) redistest.Fault { return redistest.Dropped })
 		ctx, cancel := context.WithCancel(t.Context())
-		asks := locktest.Go(func() error { return rw.RLockContext(ctx) })
-		time.Sleep(50 * time.Millisecond) // of the bubble
+		pending := locktest.Go(func() error { return rw.RLockContext(ctx) })
+		time.Sleep(50 * time.Millisecond) // virtual time
 		if ok, err := rw.TryRLockContext(t.Context()); ok || !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("TryRLockContext: %t, %v", ok, err)
 		}
 		cancel()
-		if err := locktest.WaitBy(t, 100*time.Millisecond, asks, "the other gives up"); !errors.Is(
+		if err := locktest.WaitBy(t, 100*time.Millisecond, pending, "the wait ends"); !errors.Is(
 			err, context.Canceled,
 		) {
 			t.Errorf("RLockContext: %v", err)

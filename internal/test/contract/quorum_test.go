@@ -12,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-func TestQuorumRefusesServers(t *testing.T) {
+func TestQuorumRejectsBadClientLists(t *testing.T) {
 	one := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	two := redis.NewClient(&redis.Options{Addr: "127.0.0.1:2"})
 	three := redis.NewClient(&redis.Options{Addr: "127.0.0.1:3"})
@@ -23,7 +23,7 @@ func TestQuorumRefusesServers(t *testing.T) {
 	for _, c := range []struct {
 		clients []redis.UniversalClient
 		opts    []warlock.Option
-		says    string
+		text    string
 	}{
 		{nil, nil, "has 0 servers"},
 		{[]redis.UniversalClient{one}, nil, "has 1 server: use"},
@@ -32,21 +32,22 @@ func TestQuorumRefusesServers(t *testing.T) {
 		{[]redis.UniversalClient{one, two, nil}, nil, "client 3 that is nil"},
 		{[]redis.UniversalClient{one, two, one}, nil, "the same client twice, as numbers 1 and 3"},
 		{[]redis.UniversalClient{one, two, cluster}, nil, "a ClusterClient"},
-		{[]redis.UniversalClient{one, two, wrapped{one}}, nil, "the same client twice, as numbers 1 and 3"},
+		{[]redis.UniversalClient{one, two, wrapped{one}}, nil,
+			"the same client twice, as numbers 1 and 3"},
 		{[]redis.UniversalClient{one, two, wrapped{cluster}}, nil, "a ClusterClient"},
 		{
 			[]redis.UniversalClient{one, two, three},
 			[]warlock.Option{warlock.WithReplicas(1)}, "WithReplicas",
 		},
 	} {
-		t.Run(c.says, func(t *testing.T) {
-			for _, make := range []func(){
+		t.Run(c.text, func(t *testing.T) {
+			for _, construct := range []func(){
 				func() { warlock.NewQuorumMutex(c.clients, "k", time.Second, c.opts...) },
 				func() { warlock.NewQuorumKeyed(c.clients, "k:", time.Second, c.opts...) },
 			} {
-				message := fmt.Sprint(locktest.PanicText(make))
-				if !strings.Contains(message, c.says) || !strings.Contains(message, `"k`) {
-					t.Errorf("the panic says %q", message)
+				message := fmt.Sprint(locktest.PanicText(construct))
+				if !strings.Contains(message, c.text) || !strings.Contains(message, `"k`) {
+					t.Errorf("unexpected panic message %q", message)
 				}
 			}
 		})

@@ -19,17 +19,18 @@ func TestReleaseByID(t *testing.T) {
 		l := locktest.Lock(t, m)
 		err := warlock.Release(t.Context(), client, locktest.Key, "somebody else")
 		if !errors.Is(err, warlock.ErrNotHeld) {
-			t.Errorf("Release by a wrong ID: %v", err)
+			t.Errorf("Release with the wrong ID: %v", err)
 		}
 		locktest.Contains(t, err.Error(), `"invoice:42"`)
 		if s.Get(locktest.Key) != l.ID() {
-			t.Fatal("Release by a wrong ID released")
+			t.Fatal("Release with the wrong ID freed the lock")
 		}
 		if err := warlock.Release(t.Context(), client, locktest.Key, l.ID()); err != nil {
 			t.Errorf("Release: %v", err)
 		}
 		locktest.AssertOnlyFences(t, s)
-		if err := warlock.Release(t.Context(), client, locktest.Key, l.ID()); !errors.Is(err, warlock.ErrNotHeld) {
+		err = warlock.Release(t.Context(), client, locktest.Key, l.ID())
+		if !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Release of a free lock: %v", err)
 		}
 		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
@@ -45,17 +46,19 @@ func TestExtendByID(t *testing.T) {
 		l := locktest.Lock(t, m)
 		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); err != nil ||
 			s.TTL(locktest.Key) != time.Hour {
-			t.Errorf("Extend: %v, the key lives for %v", err, s.TTL(locktest.Key))
+			t.Errorf("Extend: %v, the key's TTL is %v", err, s.TTL(locktest.Key))
 		}
 		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Second); err != nil ||
 			s.TTL(locktest.Key) != time.Hour {
-			t.Errorf("Extend by less: %v, the key lives for %v", err, s.TTL(locktest.Key))
+			t.Errorf("Extend to a shorter TTL: %v, the key's TTL is %v", err, s.TTL(locktest.Key))
 		}
-		if err := warlock.Extend(t.Context(), client, locktest.Key, "somebody else", time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
-			t.Errorf("Extend by a wrong ID: %v", err)
+		err := warlock.Extend(t.Context(), client, locktest.Key, "somebody else", time.Hour)
+		if !errors.Is(err, warlock.ErrNotHeld) {
+			t.Errorf("Extend with the wrong ID: %v", err)
 		}
 		locktest.Unlock(t, m)
-		if err := warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour); !errors.Is(err, warlock.ErrNotHeld) {
+		err = warlock.Extend(t.Context(), client, locktest.Key, l.ID(), time.Hour)
+		if !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Extend of a free lock: %v", err)
 		}
 		locktest.AssertOnlyFences(t, s)
@@ -68,21 +71,26 @@ func TestByIDWithBadArguments(t *testing.T) {
 		ctx := t.Context()
 		for name, c := range map[string]struct {
 			err  error
-			says []string
+			text []string
 		}{
-			"release: nil client": {warlock.Release(ctx, nil, locktest.Key, "id"), []string{"client", `"invoice:42"`}},
-			"release: empty key":  {warlock.Release(ctx, client, "", "id"), []string{"key is empty"}},
-			"release: braces":     {warlock.Release(ctx, client, "a{}", "id"), []string{`"a{}"`, "hash tag"}},
-			"release: empty ID":   {warlock.Release(ctx, client, locktest.Key, ""), []string{`"invoice:42"`, "lock not held"}},
-			"extend: nil client":  {warlock.Extend(ctx, nil, locktest.Key, "id", locktest.LongTTL), []string{"client", `"invoice:42"`}},
-			"extend: empty key":   {warlock.Extend(ctx, client, "", "id", locktest.LongTTL), []string{"key is empty"}},
-			"extend: short ttl":   {warlock.Extend(ctx, client, locktest.Key, "id", time.Millisecond), []string{`"invoice:42"`, "1ms", "10ms"}},
+			"release: nil client": {warlock.Release(ctx, nil, locktest.Key, "id"),
+				[]string{"client", `"invoice:42"`}},
+			"release: empty key": {warlock.Release(ctx, client, "", "id"), []string{"key is empty"}},
+			"release: braces":    {warlock.Release(ctx, client, "a{}", "id"), []string{`"a{}"`, "hash tag"}},
+			"release: empty ID": {warlock.Release(ctx, client, locktest.Key, ""),
+				[]string{`"invoice:42"`, "lock not held"}},
+			"extend: nil client": {warlock.Extend(ctx, nil, locktest.Key, "id", locktest.LongTTL),
+				[]string{"client", `"invoice:42"`}},
+			"extend: empty key": {warlock.Extend(ctx, client, "", "id", locktest.LongTTL),
+				[]string{"key is empty"}},
+			"extend: short ttl": {warlock.Extend(ctx, client, locktest.Key, "id", time.Millisecond),
+				[]string{`"invoice:42"`, "1ms", "10ms"}},
 		} {
 			if c.err == nil {
 				t.Errorf("%s: no error", name)
 				continue
 			}
-			locktest.Contains(t, c.err.Error(), append(c.says, "warlock: ")...)
+			locktest.Contains(t, c.err.Error(), append(c.text, "warlock: ")...)
 		}
 	})
 }
@@ -100,10 +108,11 @@ func TestReleaseWithoutRedis(t *testing.T) {
 	})
 }
 
-func TestByIDOnAnotherType(t *testing.T) {
+func TestReleaseOnWrongKeyType(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("RPUSH", locktest.Key, "id")
-		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, "id"); !errors.Is(err, warlock.ErrNotHeld) {
+		err := warlock.Release(t.Context(), s.Client(), locktest.Key, "id")
+		if !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("Release: %v", err)
 		}
 		if s.Do("LLEN", locktest.Key) != int64(1) {
@@ -112,8 +121,8 @@ func TestByIDOnAnotherType(t *testing.T) {
 	})
 }
 
-// The ID of a holder frees a lock that stays taken after the holder's unlock.
-func TestReleaseOfALockThatStaysTaken(t *testing.T) {
+// Release with the holder's ID frees a lock that is in its minimum hold after Unlock.
+func TestReleaseEndsMinimumHold(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithMinHold(locktest.LongTTL))
 		id := locktest.Lock(t, m).ID()
@@ -130,7 +139,7 @@ func TestReleaseOfALockThatStaysTaken(t *testing.T) {
 	})
 }
 
-// An ID of another program frees no lock of a similar ID.
+// Release compares a foreign ID exactly: "job:1" does not match "job:01".
 func TestReleaseOfASimilarID(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Do("SET", locktest.Key, "job:01", "PX", 60_000)

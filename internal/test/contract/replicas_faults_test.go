@@ -17,20 +17,20 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// The longest first and second pauses between the requests of a call. A waiter uses up the
-// first while its subscription opens.
+// Upper bounds for a call's first and second retry delays. A waiter uses up the
+// first while its subscription starts.
 const replicaRetry, confirmRetry = 4 * time.Millisecond, 8 * time.Millisecond
 
-// Fault 76: a denied or unknown WAIT is a permanent error, so Lock panics.
+// A denied or unknown WAIT command is a permanent error, so Lock panics.
 func TestWaitIsRefused(t *testing.T) {
-	for says, c := range map[string]struct {
+	for text, c := range map[string]struct {
 		rule string
 		args []string
 	}{
 		"NOPERM":          {"-wait", nil},
 		"unknown command": {"+@all", []string{"--rename-command", "WAIT", ""}},
 	} {
-		t.Run(says, func(t *testing.T) {
+		t.Run(text, func(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				s.Do("ACL", "SETUSER", locktest.User, "on", ">"+locktest.Password,
 					"~*", "&*", "+@all", c.rule)
@@ -42,7 +42,7 @@ func TestWaitIsRefused(t *testing.T) {
 					if errors.Is(err, warlock.ErrUnavailable) {
 						t.Errorf("got %v, want a permanent error", err)
 					}
-					locktest.Contains(t, fmt.Sprint(err), "warlock: ", `"invoice:42"`, says, "WithReplicas")
+					locktest.Contains(t, fmt.Sprint(err), "warlock: ", `"invoice:42"`, text, "WithReplicas")
 					locktest.AssertOnlyFences(t, s)
 				}
 			}, c.args...)
@@ -72,9 +72,8 @@ func TestMasterIsDemotedWhileItWaits(t *testing.T) {
 	})
 }
 
-// A connection that breaks between a grant and the reply to its WAIT says nothing about
-// replicas. The call asks again.
-func TestConnectionBreaksBeforeTheAnswerToWait(t *testing.T) {
+// A connection that breaks during a WAIT proves nothing about replicas, so the call retries.
+func TestConnectionBreaksDuringWait(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetReplicas(0)
 		client := s.Client(locktest.NoRetries)
@@ -91,10 +90,10 @@ func TestConnectionBreaksBeforeTheAnswerToWait(t *testing.T) {
 	})
 }
 
-// A context that ends during a WAIT ends the call, which allows its withdrawal 100 ms. The
-// lock is free when the WAIT ends.
+// If the context ends during a WAIT, the call returns after allowing 100 ms for
+// cleanup. The lock is free once the WAIT ends.
 func TestContextEndsWhileReplicasAreWaitedFor(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+	eachReplicatedLocker(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
 		s.Link.SetReplicas(0)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := locktest.Go(func() error { return f.LockContext(ctx) })
@@ -109,8 +108,8 @@ func TestContextEndsWhileReplicasAreWaitedFor(t *testing.T) {
 	})
 }
 
-// handOffWithFault starts wait behind a holder and hands it the lock. The request by which
-// the waiter confirms its grant calls fault and then fails without being sent.
+// handOffWithFault runs wait behind a holder, then hands it the lock. The
+// request that confirms the grant calls fault and fails without being sent.
 func handOffWithFault(t *testing.T, s *redistest.Server, client *redis.Client, wait, fault func()) {
 	t.Helper()
 	s.Link.SetReplicas(1)
@@ -136,22 +135,22 @@ func handOffWithFault(t *testing.T, s *redistest.Server, client *redis.Client, w
 	redistest.Eventually(t, func() bool { return !armed.Load() }, "the waiter confirms its grant")
 }
 
-// A waiter that cannot confirm its grant tries again.
-func TestGrantCannotBeConfirmed(t *testing.T) {
+func TestFailedGrantConfirmationIsRetried(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client, n, done := s.Client(locktest.NoRetries), new(locktest.Recorder), make(chan error, 1)
-		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica, warlock.WithObserver(n))
+		client, rec, done := s.Client(locktest.NoRetries), new(locktest.Recorder), make(chan error, 1)
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica,
+			warlock.WithObserver(rec))
 		handOffWithFault(t, s, client, func() { done <- m.LockContext(t.Context()) }, func() {})
 		if err := locktest.WaitBy(t, confirmRetry, done, "LockContext returns"); err != nil {
 			t.Fatal(err)
 		}
 		m.Unlock()
-		n.Want(t, "waiting, acquired by queued, released")
+		rec.Want(t, "waiting, acquired by queued, released")
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// A hook that ends the goroutine of the confirmation leaves the lock free.
+// If a hook calls runtime.Goexit while a grant is being confirmed, the lock ends up free.
 func TestGoroutineEndsWhileAGrantIsConfirmed(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, ended := s.Client(locktest.NoRetries), make(chan struct{})
@@ -169,12 +168,11 @@ func TestGoroutineEndsWhileAGrantIsConfirmed(t *testing.T) {
 	})
 }
 
-// A closed client is an error at once.
-func TestReplicasAndAClosedClient(t *testing.T) {
+func TestReplicasWithClosedClientFailAtOnce(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		for name, newFace := range locktest.Lockers {
+		for name, newLocker := range locktest.Lockers {
 			client := s.Client()
-			f := newFace(client, locktest.LongTTL, oneReplica)
+			f := newLocker(client, locktest.LongTTL, oneReplica)
 			if err := client.Close(); err != nil {
 				t.Fatal(err)
 			}

@@ -15,26 +15,26 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// replicaWait is how long the server waits for replicas if the ttl is long.
+// replicaWait is the WAIT timeout for a lock with a long TTL.
 const replicaWait = time.Second
 
 var oneReplica = warlock.WithReplicas(1)
 
-// eachReplicatedFace runs test with each face, which needs a replica and has one.
-func eachReplicatedFace(t *testing.T, test func(*testing.T, *redistest.Server, locktest.Locker)) {
-	for name, newFace := range locktest.Lockers {
+// eachReplicatedLocker runs test for each locker, with one replica required and available.
+func eachReplicatedLocker(t *testing.T, test func(*testing.T, *redistest.Server, locktest.Locker)) {
+	for name, newLocker := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Link.SetReplicas(1)
 				loadLeaseScripts(t, s)
-				test(t, s, newFace(s.Client(), locktest.LongTTL, oneReplica))
+				test(t, s, newLocker(s.Client(), locktest.LongTTL, oneReplica))
 			})
 		})
 	}
 }
 
-// loadLeaseScripts has s cache the scripts that lock, renew and unlock. A request for an
-// unknown script is sent twice, and each time has its own WAIT.
+// loadLeaseScripts loads the acquire, renew and release scripts. A request for
+// an uncached script is sent twice, each time with its own WAIT.
 func loadLeaseScripts(t *testing.T, s *redistest.Server) {
 	t.Helper()
 	m := locktest.NewMutex(s, locktest.LongTTL)
@@ -55,7 +55,7 @@ func notDurableAfter(t *testing.T, d time.Duration, call func(context.Context) e
 	return err
 }
 
-// tryLockError returns a call of TryLockContext that must not get the lock.
+// tryLockError returns a function that calls TryLockContext and expects it not to acquire.
 func tryLockError(t *testing.T, f locktest.Locker) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ok, err := f.TryLockContext(ctx)
@@ -66,7 +66,7 @@ func tryLockError(t *testing.T, f locktest.Locker) func(context.Context) error {
 	}
 }
 
-// onWait calls f with each WAIT of client, after its reply.
+// onWait calls f after the reply to each WAIT that client sends.
 func onWait(client *redis.Client, f func(wait redis.Cmder)) {
 	client.AddHook(redistest.Hook{
 		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
@@ -81,14 +81,13 @@ func onWait(client *redis.Client, f func(wait redis.Cmder)) {
 	})
 }
 
-// countWaits counts the WAITs of client that have ended.
 func countWaits(client *redis.Client) *atomic.Int64 {
 	waits := new(atomic.Int64)
 	onWait(client, func(redis.Cmder) { waits.Add(1) })
 	return waits
 }
 
-// A client of a type of the user's own may send WAIT to another server than the lock's.
+// WithReplicas rejects a custom client type, which might send WAIT to the wrong server.
 func TestReplicasNeedAKnownClient(t *testing.T) {
 	client := wrapped{redistest.StartMini(t).Client()}
 	for _, f := range []func(){
@@ -100,9 +99,9 @@ func TestReplicasNeedAKnownClient(t *testing.T) {
 	}
 }
 
-// Fault 76: without the replica, a call fails when its WAIT ends, and holds nothing.
+// Without the replica, a call fails when its WAIT times out, and holds nothing.
 func TestReplicaIsMissing(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+	eachReplicatedLocker(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
 		s.Link.SetReplicas(0)
 		for _, call := range []func(context.Context) error{f.LockContext, tryLockError(t, f)} {
 			err := notDurableAfter(t, replicaWait, call)
@@ -119,9 +118,8 @@ func TestReplicaIsMissing(t *testing.T) {
 	})
 }
 
-// An acquisition returns as soon as the replica has it.
-func TestReplicaIsLate(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+func TestAcquireReturnsOnReplicaAcknowledgment(t *testing.T) {
+	eachReplicatedLocker(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
 		s.Link.SetReplicas(0)
 		call := locktest.Begin(t, f.LockContext)
 		time.Sleep(replicaWait - time.Millisecond)
@@ -134,28 +132,28 @@ func TestReplicaIsLate(t *testing.T) {
 
 // Lock retries until the replica is back. Observers see one call.
 func TestLockOutlastsAMissingReplica(t *testing.T) {
-	for name, newFace := range locktest.Lockers {
+	for name, newLocker := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Link.SetReplicas(0)
 				loadLeaseScripts(t, s)
-				n := new(locktest.Recorder)
-				f := newFace(s.Client(), locktest.LongTTL, oneReplica, warlock.WithObserver(n))
+				rec := new(locktest.Recorder)
+				f := newLocker(s.Client(), locktest.LongTTL, oneReplica, warlock.WithObserver(rec))
 				call := locktest.Begin(t, func(context.Context) error { f.Lock(); return nil })
 				time.Sleep(replicaWait * 5 / 2) // into the third WAIT
 				call.Blocked()
 				s.Link.SetReplicas(1)
 				call.Succeeds()
 				f.Unlock()
-				n.Want(t, "waiting, acquired by free, released")
+				rec.Want(t, "waiting, acquired by free, released")
 			})
 		})
 	}
 }
 
-// The server waits for a sixth of the ttl, a second or half of the ReadTimeout, whichever is
-// shortest. So missing replicas are not mistaken for a broken connection.
-func TestHowLongReplicasAreWaitedFor(t *testing.T) {
+// The WAIT timeout is the shortest of a sixth of the TTL, one second and half
+// the ReadTimeout, so missing replicas are not mistaken for a broken connection.
+func TestReplicaWaitTimeout(t *testing.T) {
 	for _, c := range []struct{ ttl, read, want time.Duration }{
 		{locktest.LongTTL, 100 * time.Millisecond, 50 * time.Millisecond},
 		{locktest.LongTTL, -1, time.Second},
@@ -179,8 +177,7 @@ func TestHowLongReplicasAreWaitedFor(t *testing.T) {
 	}
 }
 
-// An idle Redis ends a WAIT up to 100 ms late. A call waits for that reply, whatever the
-// client's ReadTimeout is.
+// An idle Redis ends a WAIT up to 100 ms late. A call awaits that reply whatever its ReadTimeout.
 func TestWaitEndsLate(t *testing.T) {
 	for _, name := range []string{"LockContext", "TryLockContext", "LockAll", "DoAll"} {
 		for _, ms := range []time.Duration{10, 100, 200, 3000} {
@@ -206,7 +203,7 @@ func testWaitEndsLate(t *testing.T, s *redistest.Server, name string, read time.
 	}{
 		"LockContext":    {1, locktest.KeyedWriteLocker(k, "1").LockContext},
 		"TryLockContext": {1, tryLockError(t, locktest.KeyedWriteLocker(k, "1"))},
-		"LockAll":        {2, lockAllCall(k, ids...)}, // it tries, then waits
+		"LockAll":        {2, lockAllCall(k, ids...)}, // one attempt, then a wait
 		"DoAll":          {2, func(ctx context.Context) error { return k.DoAll(ctx, ids, run) }},
 	}[name]
 	done := locktest.Go(func() error { return c.call(t.Context()) })
@@ -224,9 +221,8 @@ func testWaitEndsLate(t *testing.T, s *redistest.Server, name string, read time.
 	locktest.AssertOnlyFences(t, s)
 }
 
-// A renewal that no replica has does not extend the lease.
 func TestRenewalNeedsTheReplica(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+	eachReplicatedLocker(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
 		lease := locktest.MustLock(t, f)
 		ctx, first := lease.Context(), lease.Deadline()
 		time.Sleep(locktest.LongTTL / 2)
@@ -246,9 +242,8 @@ func TestRenewalNeedsTheReplica(t *testing.T) {
 	})
 }
 
-// An Extend that no replica has leaves the lease as it was.
 func TestExtendNeedsTheReplica(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+	eachReplicatedLocker(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
 		lease := locktest.MustLock(t, f)
 		deadline := lease.Deadline()
 		s.Link.SetReplicas(0)
@@ -262,9 +257,9 @@ func TestExtendNeedsTheReplica(t *testing.T) {
 	})
 }
 
-// A waiter that is handed the lock waits for the replica itself. The holder does not.
+// After a hand-off, the new holder waits for the replica and the old holder does not.
 func TestHandOffIsConfirmed(t *testing.T) {
-	eachReplicatedFace(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
+	eachReplicatedLocker(t, func(t *testing.T, s *redistest.Server, f locktest.Locker) {
 		holder := locktest.NewMutex(s, locktest.LongTTL)
 		holder.Lock()
 		done := locktest.Go(func() error { return f.LockContext(t.Context()) })
@@ -276,7 +271,7 @@ func TestHandOffIsConfirmed(t *testing.T) {
 	})
 }
 
-// An unlock does not wait for replicas, even while other requests of its Keyed do.
+// An unlock does not wait for replicas, even while other requests on the same Keyed do.
 func TestUnlockDoesNotWaitForReplicas(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 50
@@ -299,7 +294,6 @@ func TestUnlockDoesNotWaitForReplicas(t *testing.T) {
 	})
 }
 
-// One WAIT serves a whole batch.
 func TestOneWaitForABatch(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetReplicas(1)

@@ -20,21 +20,20 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// firstRecheck is how long TryLock pauses after it has recalled a lock.
+// firstRecheck is how long TryLock waits to retry after it recalls a lock.
 const firstRecheck = 250 * time.Microsecond
 
-// A lock that no goroutine uses is another process's at once: its holder is told,
-// and releases it by one request.
-func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
-	for way, take := range locktest.AcquireMethods {
-		t.Run(way, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-				r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
+// Another process gets an idle lock at once: the retainer is notified and releases in one request.
+func TestPromiseRecallReleasesRetainedLock(t *testing.T) {
+	for method, take := range locktest.AcquireMethods {
+		t.Run(method, func(t *testing.T) {
+			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 				r.Retain()
 				other := locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
 				n := r.CountRequests(func() {
 					taken := locktest.Go(func() error { return take(other) })
-					if err := locktest.WaitBy(t, firstRecheck, taken, "the other has it"); err != nil {
+					if err := locktest.WaitBy(t, firstRecheck, taken, "the other locks"); err != nil {
 						t.Fatal(err)
 					}
 				})
@@ -42,7 +41,7 @@ func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 					t.Errorf("the process that retained the lock made %d requests, want 1", n)
 				}
 				if r.TryLock() {
-					t.Error("two hold the lock")
+					t.Error("the lock has two holders")
 				}
 				locktest.MustUnlock(t, other)
 				r.AssertUnused(t)
@@ -52,44 +51,43 @@ func TestPromiseARetainedLockIsGivenBack(t *testing.T) {
 	}
 }
 
-// A process that can hear no recall any more gives its idle lock back at once.
-func TestBrokenMailboxGivesARetainedLockBack(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		var deaf atomic.Bool // a mailbox that opens again would recall the lock too
+func TestSubscriberDisconnectReleasesIdleLock(t *testing.T) {
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		var misroute atomic.Bool // a successful resubscription would also recall the lock
 		r := locktest.NewRetainer(t, s, func(
 			c redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
 		) locktest.Locker {
-			return newFace(turnsDeaf{c, &deaf}, ttl, opts...)
+			return newLocker(misroutingClient{c, &misroute}, ttl, opts...)
 		}, locktest.LongTTL)
 		r.Retain()
-		deaf.Store(true)
+		misroute.Store(true)
 		s.BreakSubscriptions()
-		r.AssertReleased("the mailbox is broken")
+		r.AssertReleased("the subscriber has disconnected")
 		r.AssertUnused(t)
 	})
 }
 
-// turnsDeaf is a client whose new subscriptions hear nothing once deaf is set.
-type turnsDeaf struct {
+// A misroutingClient subscribes to the wrong channel once misroute is set.
+type misroutingClient struct {
 	redis.UniversalClient
-	deaf *atomic.Bool
+	misroute *atomic.Bool
 }
 
-func (c turnsDeaf) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
-	if c.deaf.Load() {
+func (c misroutingClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+	if c.misroute.Load() {
 		channels = []string{"elsewhere"}
 	}
 	return c.UniversalClient.Subscribe(ctx, channels...)
 }
 
-// A recall is lost. The lock is returned at its next renewal, which finds the waiter.
-func TestPromiseARetainedLockIsGivenBackThoughNobodyIsTold(t *testing.T) {
+// If a recall is lost, the next renewal finds the waiter and releases the lock.
+func TestPromiseRetainedLockIsReleasedIfRecallIsLost(t *testing.T) {
 	const ttl = 9 * time.Second
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		r := locktest.NewRetainer(t, s, newFace, ttl)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, ttl)
 		r.Retain()
 		s.Link.DropMessages(true)
-		other := warlock.NewMutex(s.Admin, locktest.Key, locktest.LongTTL) // not on that line
+		other := warlock.NewMutex(s.Admin, locktest.Key, locktest.LongTTL) // bypasses s.Link
 		done := locktest.Go(func() error { return other.LockContext(t.Context()) })
 		locktest.WaitQueued(t, s, 1)
 		if err := locktest.WaitBy(t, ttl/3+batchDelay, done, "the other has the lock"); err != nil {
@@ -98,22 +96,22 @@ func TestPromiseARetainedLockIsGivenBackThoughNobodyIsTold(t *testing.T) {
 	})
 }
 
-// A process whose lease is idle dies or stops. The lock is free after the ttl.
+// If a process with an idle lease crashes or freezes, the lock expires after the TTL.
 func TestRetainerIsKilled(t *testing.T) {
 	const ttl = 3 * time.Second
 	for name, end := range map[string]func(*redistest.Link){
 		"killed": (*redistest.Link).Down, "stopped": (*redistest.Link).Freeze,
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-				r := locktest.NewRetainer(t, s, newFace, ttl)
+			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				r := locktest.NewRetainer(t, s, newLocker, ttl)
 				r.Retain()
 				fence := locktest.MustLock(t, r.Locker).Fence()
 				r.Unlock()
 				end(s.Link)
-				m := warlock.NewMutex(s.Admin, locktest.Key, locktest.LongTTL) // not on that line
+				m := warlock.NewMutex(s.Admin, locktest.Key, locktest.LongTTL) // bypasses s.Link
 				done := locktest.Go(func() error { return m.LockContext(t.Context()) })
-				if err := locktest.WaitExactly(t, ttl+time.Millisecond, done, "it has the lock"); err != nil {
+				if err := locktest.WaitExactly(t, ttl+time.Millisecond, done, "it is locked"); err != nil {
 					t.Fatal(err)
 				}
 				if got := m.Lease().Fence(); got <= fence {
@@ -124,10 +122,10 @@ func TestRetainerIsKilled(t *testing.T) {
 	}
 }
 
-// A relock makes no request. It has its own token and its own context.
+// Relocking a retained lock sends no request, but yields a new token and a new context.
 func TestPromiseTokensRiseOverRelocks(t *testing.T) {
-	eachWriter(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		id := r.Retain()
 		var last *warlock.Lease
 		for range 10 {
@@ -146,17 +144,18 @@ func TestPromiseTokensRiseOverRelocks(t *testing.T) {
 			last = l
 		}
 		if got := last.ID(); r.Holder() != id || got == id {
-			t.Errorf("an ended lease has the ID %q; the idle one had %q, and has %q", got, id, r.Holder())
+			t.Errorf("ended lease: ID %q; idle lease: ID %q, then %q", got, id, r.Holder())
 		}
-		if next := locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL)); next.Fence() <= last.Fence() {
+		next := locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
+		if next.Fence() <= last.Fence() {
 			t.Errorf("another process got token %d after %d", next.Fence(), last.Fence())
 		}
 	})
 }
 
-// Relocks use at most one token per microsecond, apart from a few that are worth less than
-// a round trip. So the next holder has a higher token even if the server loses the fence.
-func TestPromiseTokensRiseOverRelocksThatTheServerForgot(t *testing.T) {
+// Relocks use at most one token per microsecond, plus a burst worth less than a round
+// trip. So the next holder's token is higher even if the server loses the fence key.
+func TestPromiseTokensRiseOverRelocksAfterDataLoss(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		r := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL)
 		r.Retain()
@@ -173,11 +172,11 @@ func TestPromiseTokensRiseOverRelocksThatTheServerForgot(t *testing.T) {
 	})
 }
 
-// A request that does not queue learns that the lock is in use. After that, others
-// learn it from the server.
+// The first TryLock learns from the holder that the retained lock is in use.
+// Later calls learn it from the server, in one request.
 func TestTryLockOfARetainedLockInUse(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		r.Retain()
 		locktest.MustLock(t, r.Locker)
 		other := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL)
@@ -186,21 +185,22 @@ func TestTryLockOfARetainedLockInUse(t *testing.T) {
 				t.Fatalf("TryLock of a lock in use: %v, %v", ok, err)
 			}
 		}
-		if first, second := other.CountRequests(try), other.CountRequests(try); first != 2 || second != 1 {
+		first, second := other.CountRequests(try), other.CountRequests(try)
+		if first != 2 || second != 1 {
 			t.Errorf("two calls made %d and %d requests, want 2 and 1", first, second)
 		}
 		locktest.MustUnlock(t, r.Locker)
-		r.AssertReleased("it was asked for while it was in use")
+		r.AssertReleased("it was recalled while in use")
 		if !other.TryLock() {
-			t.Error("the lock is taken after its unlock")
+			t.Error("the lock is still busy after Unlock")
 		}
 		other.Unlock()
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// TryLock waits for a dead retainer, with pauses that double from 250 µs, for at most 50 ms
-// or a tenth of the ttl. It does not wait for a plain holder, whatever its ID ends with.
+// TryLock retries against a crashed retainer, with delays doubling from 250 µs, for at most 50
+// ms or a tenth of the TTL. It does not wait for an ordinary holder, whatever its ID ends with.
 func TestTryLockOfADeadRetainer(t *testing.T) {
 	const retainer = "b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77:5r"
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -229,16 +229,15 @@ func TestTryLockOfADeadRetainer(t *testing.T) {
 	})
 }
 
-// Nothing is retained whose holder made the lease its own, or whose leases are
-// limited. Nor is the first use of an id.
+// A lease is not retained if its holder read the ID or extended it, or if renewal is off.
 func TestWhatIsNotRetained(t *testing.T) {
 	for name, c := range map[string]struct {
 		opts []warlock.Option
 		use  func(t *testing.T, r *locktest.Retainer)
 	}{
-		"its ID was asked for": {use: func(t *testing.T, r *locktest.Retainer) {
+		"its ID was read": {use: func(t *testing.T, r *locktest.Retainer) {
 			if id := locktest.MustLock(t, r.Locker).ID(); id != r.Holder() {
-				t.Errorf("the ID is %q, and %q in Redis", id, r.Holder())
+				t.Errorf("the ID is %q, but Redis has %q", id, r.Holder())
 			}
 		}},
 		"it was extended": {use: func(t *testing.T, r *locktest.Retainer) {
@@ -251,15 +250,15 @@ func TestWhatIsNotRetained(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				for _, face := range []string{"Mutex", "RWMutex reads", "Keyed writes"} {
-					r := locktest.NewRetainer(t, s, locktest.Lockers[face], locktest.LongTTL, c.opts...)
+				for _, name := range []string{"Mutex", "RWMutex reads", "Keyed writes"} {
+					r := locktest.NewRetainer(t, s, locktest.Lockers[name], locktest.LongTTL, c.opts...)
 					if c.opts == nil {
 						r.Retain()
 					}
 					for range 3 {
 						c.use(t, r)
 						locktest.MustUnlock(t, r.Locker)
-						r.AssertReleased(face)
+						r.AssertReleased(name)
 					}
 				}
 			})
@@ -267,11 +266,10 @@ func TestWhatIsNotRetained(t *testing.T) {
 	}
 }
 
-// firstCoolDown is how long a process does not retain a lock after its first recall.
-const firstCoolDown = 10 * time.Millisecond
+// firstCooldown is how long retention is suspended after a lock's first recall.
+const firstCooldown = 10 * time.Millisecond
 
-// A process does not retain a lock right after others have asked for it.
-func TestARecalledLockCoolsDown(t *testing.T) {
+func TestRecallSuspendsRetention(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		r := locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL)
 		r.Retain()
@@ -280,21 +278,21 @@ func TestARecalledLockCoolsDown(t *testing.T) {
 		for _, retains := range []bool{false, true} {
 			locktest.MustLock(t, r.Locker)
 			if id := r.Holder(); protocol.IsRetainingID(id) != retains {
-				t.Errorf("the ID is %q; may it retain the lock: want %v", id, retains)
+				t.Errorf("IsRetainingID(%q) is not %v", id, retains)
 			}
 			locktest.MustUnlock(t, r.Locker)
-			time.Sleep(firstCoolDown)
+			time.Sleep(firstCooldown)
 		}
 	})
 }
 
-// An ID that is used once costs two requests, and is free when Unlock returns. So a program
-// that exits then leaves nothing behind.
+// An ID that is used once costs two requests and is free when Unlock returns,
+// so a program that exits then leaves nothing behind.
 func TestIDsUsedOnceAreNotRetained(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, warlock.WithRetention(time.Hour))
-		k.Lock("first") // loads the scripts, and opens the mailbox
+		k.Lock("first") // loads the scripts and starts the subscriber
 		k.Unlock("first")
 		s.WaitIdle()
 		scripts := redistest.CountScripts(client)
@@ -309,16 +307,16 @@ func TestIDsUsedOnceAreNotRetained(t *testing.T) {
 	})
 }
 
-// Yield gives back what is idle, and leaves alone what is held.
+// Yield releases an idle lock and leaves a held one alone.
 func TestYield(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		if n := r.CountRequests(func() {
 			if err := r.Yield(t.Context()); err != nil {
-				t.Error("nothing is retained:", err)
+				t.Error("Yield with nothing retained:", err)
 			}
 		}); n != 0 {
-			t.Errorf("it made %d requests", n)
+			t.Errorf("Yield made %d requests, want none", n)
 		}
 		r.Retain()
 		locktest.MustLock(t, r.Locker)
@@ -336,13 +334,13 @@ func TestYield(t *testing.T) {
 		r.Retain()
 		r.S.Do("DEL", locktest.Key, locktest.Readers)
 		if err := r.Yield(t.Context()); err != nil {
-			t.Errorf("the idle lease was lost, which concerns nobody: %v", err)
+			t.Errorf("Yield after the idle lease was lost: %v, want nil", err)
 		}
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// Leases are idle beside leases in use. Len counts the ids in use.
+// Yield on a Keyed releases only the idle IDs. Len counts the IDs in use.
 func TestYieldOfManyIDs(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := locktest.NewKeyed(s, locktest.LongTTL, warlock.WithRetention(time.Hour))
@@ -361,11 +359,11 @@ func TestYieldOfManyIDs(t *testing.T) {
 			t.Error(err)
 		}
 		if k.Len() != 1 {
-			t.Errorf("%d ids are in use, want 1", k.Len())
+			t.Errorf("%d IDs are in use, want 1", k.Len())
 		}
 		for i, id := range ids {
 			if held := s.Get(locktest.Prefix+id) != ""; held != (i == 7) {
-				t.Errorf("id %s is locked: %v", id, held)
+				t.Errorf("ID %s is locked: %v", id, held)
 			}
 		}
 		k.Unlock(ids[7])
@@ -376,31 +374,31 @@ func TestYieldOfManyIDs(t *testing.T) {
 	})
 }
 
-// A recall may come twice, and after the release.
 func TestRecallsAreHarmless(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		r := locktest.NewRetainer(t, s, newFace, locktest.LongTTL)
+	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		id := r.Retain()
 		for range 2 {
 			tell(s, id, 0, 0)
 			tell(s, id, 0, 1)
 			r.AssertReleased("it was recalled")
 		}
-		time.Sleep(firstCoolDown)
+		time.Sleep(firstCooldown)
 		if r.Retain() == id {
-			t.Error("an ID is used again")
+			t.Error("an ID was reused")
 		}
 	})
 }
 
-// tell publishes a message to an ID, as scripts do.
+// tell publishes a notification for id, as the scripts do.
 func tell(s *redistest.Server, id string, round, token int) {
-	mailbox := id[:len("b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77")]
-	s.Do("PUBLISH", "warlock:mailbox:"+mailbox, fmt.Sprintf("%s %d %d %s", id, round, token, locktest.Key))
+	subscriber := id[:len("b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77")]
+	s.Do("PUBLISH", "warlock:mailbox:"+subscriber,
+		fmt.Sprintf("%s %d %d %s", id, round, token, locktest.Key))
 }
 
-// A plain client cannot recall a lock. It finds it busy for the retention time, or for two
-// thirds of the ttl if the lease has no more renewals, and no longer.
+// A plain SET NX client cannot recall a lock. It is blocked only for the
+// retention time, or for two thirds of the TTL if the lease is no longer renewed.
 func TestRetentionEnds(t *testing.T) {
 	const ttl = 30 * time.Second
 	for idle, opts := range map[time.Duration][]warlock.Option{
@@ -408,11 +406,11 @@ func TestRetentionEnds(t *testing.T) {
 		2 * ttl / 3:     {warlock.WithMaxHold(time.Second)},
 	} {
 		t.Run(idle.String(), func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-				r := locktest.NewRetainer(t, s, newFace, ttl, opts...)
+			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				r := locktest.NewRetainer(t, s, newLocker, ttl, opts...)
 				r.Retain()
 				time.Sleep(time.Second / 2)
-				r.Use() // the time counts from the last use
+				r.Use() // retention counts from the last use
 				free := func() bool { return s.Get(locktest.Key) == "" }
 				redistest.After(t, idle, free, "the lock is returned")
 				r.AssertUnused(t)
@@ -421,28 +419,28 @@ func TestRetentionEnds(t *testing.T) {
 	}
 }
 
-// An idle lease is not kept alive: it goes back when its renewal is due for the
-// second time, and is renewed once at most. A lease that is used is kept.
+// An idle lease is renewed at most once, and released when its second renewal
+// is due. A lease in regular use stays retained.
 func TestIdleLeaseIsNotRenewed(t *testing.T) {
-	for name, newFace := range locktest.Lockers {
+	for name, newLocker := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const ttl = 9 * time.Second
-				r := locktest.NewRetainer(t, s, newFace, ttl)
+				r := locktest.NewRetainer(t, s, newLocker, ttl)
 				r.Use()
 				time.Sleep(time.Second)
-				for range 20 { // as long as it is used
+				for range 20 {
 					r.Use()
 					time.Sleep(time.Second)
 					if s.Get(locktest.Key) == "" {
-						t.Fatal("a lease that is used goes back")
+						t.Fatal("a lease in regular use was released")
 					}
 				}
 				if n := r.CountRequests(func() { time.Sleep(2*ttl/3 + time.Millisecond) }); n > 2 {
 					t.Errorf("%d requests, want a renewal and a release at most", n)
 				}
 				if s.Get(locktest.Key) != "" {
-					t.Error("an idle lease is kept for longer than two thirds of the ttl")
+					t.Error("an idle lease is kept for longer than two thirds of the TTL")
 				}
 				r.AssertUnused(t)
 			})
@@ -450,28 +448,28 @@ func TestIdleLeaseIsNotRenewed(t *testing.T) {
 	}
 }
 
-// A loss of the lease in Redis while it is idle is found when its renewal is due.
+// If Redis loses an idle lease, the process finds out at the next renewal.
 func TestIdleLeaseIsLost(t *testing.T) {
 	for how, lose := range map[string][]any{
 		"FLUSHALL": {"FLUSHALL"}, "DEL": {"DEL", locktest.Key, locktest.Readers},
 	} {
-		for name, newFace := range locktest.Lockers {
+		for name, newLocker := range locktest.Lockers {
 			t.Run(how+", "+name, func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					const ttl = 9 * time.Second
-					r := locktest.NewRetainer(t, s, newFace, ttl)
+					r := locktest.NewRetainer(t, s, newLocker, ttl)
 					r.Retain()
 					s.Do(lose...)
 					other := locktest.Lockers["Mutex"](s.Client(), ttl)
 					token := locktest.MustLock(t, other).Fence()
 					time.Sleep(time.Second)
 					if n := r.CountRequests(r.Lock); n != 0 {
-						t.Fatalf("the relock made %d requests, want none: the lock is lost unnoticed", n)
+						t.Fatalf("the relock made %d requests, want none: the loss is not known yet", n)
 					}
 					ctx := r.Lease().Context()
 					locktest.WaitBy(t, ttl/3+batchDelay-time.Second, ctx.Done(), "a renewal finds the loss")
 					if err := context.Cause(ctx); !errors.Is(err, warlock.ErrLeaseLost) {
-						t.Errorf("at its tick the context says %v, want ErrLeaseLost", err)
+						t.Errorf("after the renewal the context's cause is %v, want ErrLeaseLost", err)
 					}
 					r.Unlock()
 					locktest.MustUnlock(t, other)
@@ -484,9 +482,9 @@ func TestIdleLeaseIsLost(t *testing.T) {
 	}
 }
 
-// While no other process asks, goroutines of a process hand a retained lock on
-// without end. When another asks, it gets its turn.
-func TestLocalHandOffsHaveNoEnd(t *testing.T) {
+// Local hand-offs of a retained lock are unlimited until another process
+// requests it. That process then gets the lock after HandOffTime.
+func TestRetainedHandOffsAreUnlimited(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, clock := s.Client(), clockwork.NewFakeClock()
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL,
@@ -494,32 +492,33 @@ func TestLocalHandOffsHaveNoEnd(t *testing.T) {
 		scripts := redistest.CountScripts(client)
 		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: scripts}
 		id := r.Retain()
-		c := newCrew(t, m, 4)
+		c := newWaiterGroup(t, m, 4)
 		c.next()
-		c.goOn <- func() { clock.Advance(2 * lock.HandOffTime) }
+		c.proceed <- func() { clock.Advance(2 * lock.HandOffTime) }
 		c.next()
 		if s.Get(locktest.Key) != id {
-			t.Fatal("the lock went through Redis, and nobody else wants it")
+			t.Fatal("the lock went through Redis although no other process wants it")
 		}
 		other := locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
 		done := locktest.Go(func() error { return other.LockContext(locktest.Context(t)) })
-		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) }, "another waits")
-		scriptsOf := scripts.Load()
-		tell(s, id, 0, 1) // the answer says that the message before has arrived
-		answered := func() bool { return scripts.Load() > scriptsOf }
-		redistest.Eventually(t, answered, "the process has heard")
-		c.goOn <- func() { clock.Advance(lock.HandOffTime - 1) }
+		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) },
+			"another waits")
+		before := scripts.Load()
+		tell(s, id, 0, 1) // the response proves that the earlier notification has arrived
+		responded := func() bool { return scripts.Load() > before }
+		redistest.Eventually(t, responded, "the process is notified")
+		c.proceed <- func() { clock.Advance(lock.HandOffTime - 1) }
 		c.next()
 		if s.Get(locktest.Key) != id {
-			t.Error("the turn ends before its time")
+			t.Error("local hand-offs ended before HandOffTime")
 		}
-		c.goOn <- func() { clock.Advance(1) }
-		if err := locktest.Wait(t, done, "the other has its turn"); err != nil {
+		c.proceed <- func() { clock.Advance(1) }
+		if err := locktest.Wait(t, done, "the other process has the lock"); err != nil {
 			t.Fatal(err)
 		}
 		locktest.MustUnlock(t, other)
 		c.next()
-		c.rest(1)
+		c.finish(1)
 		if err := m.Yield(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -527,8 +526,8 @@ func TestLocalHandOffsHaveNoEnd(t *testing.T) {
 	})
 }
 
-// eachRWRetainer runs test with both sides of a lock that a process retains. The
-// test fails if anything is left after a Yield.
+// eachRWRetainer runs test with the write and read sides of a retaining lock,
+// and checks that nothing is left after Yield.
 func eachRWRetainer(t *testing.T, test func(t *testing.T, writes, reads *locktest.Retainer)) {
 	for _, k := range []string{"RWMutex", "Keyed"} {
 		t.Run(k, func(t *testing.T) {
@@ -537,7 +536,8 @@ func eachRWRetainer(t *testing.T, test func(t *testing.T, writes, reads *locktes
 				p := locktest.Kinds[k](client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 				writes, reads := p.Lock(locktest.ID)
 				scripts := redistest.CountScripts(client)
-				test(t, &locktest.Retainer{Locker: writes, T: t, S: s, Scripts: scripts}, &locktest.Retainer{Locker: reads, T: t, S: s, Scripts: scripts})
+				test(t, &locktest.Retainer{Locker: writes, T: t, S: s, Scripts: scripts},
+					&locktest.Retainer{Locker: reads, T: t, S: s, Scripts: scripts})
 				if err := writes.Yield(t.Context()); err != nil {
 					t.Error(err)
 				}
@@ -548,7 +548,7 @@ func eachRWRetainer(t *testing.T, test func(t *testing.T, writes, reads *locktes
 	}
 }
 
-// A process reads a lock that it retains for writing, and the other way round.
+// A process can read-lock a lock that it retains for writing, and vice versa.
 func TestRetainedForTheOtherMode(t *testing.T) {
 	eachRWRetainer(t, func(t *testing.T, writes, reads *locktest.Retainer) {
 		for _, pair := range [][2]*locktest.Retainer{{writes, reads}, {reads, writes}} {
@@ -558,18 +558,18 @@ func TestRetainedForTheOtherMode(t *testing.T) {
 				t.Fatal("TryLock fails although nobody holds the lock")
 			}
 			locktest.MustUnlock(t, other.Locker)
-			time.Sleep(longestCoolDown)
+			time.Sleep(maxCooldown)
 			now.Retain()
 			other.Use()
-			time.Sleep(longestCoolDown)
+			time.Sleep(maxCooldown)
 		}
 	})
 }
 
-const longestCoolDown = 10 * time.Second
+const maxCooldown = 10 * time.Second
 
-// Readers and writers of a process that retains the lock exclude each other, and lose no time.
-func TestModesOfARetainedLockAtOnce(t *testing.T) {
+// Local readers and writers of a retained lock exclude each other without extra delay.
+func TestRetainedLockWithReadersAndWriters(t *testing.T) {
 	const writer = 1000
 	eachRWRetainer(t, func(t *testing.T, writes, reads *locktest.Retainer) {
 		var inside atomic.Int64
@@ -593,12 +593,12 @@ func TestModesOfARetainedLockAtOnce(t *testing.T) {
 			}
 			done := locktest.Go(func() error { all.Wait(); return nil })
 			locktest.WaitBy(t, 4*5*time.Millisecond, done, "all have had the lock")
-			time.Sleep(longestCoolDown)
+			time.Sleep(maxCooldown)
 		}
 	})
 }
 
-// A wait is cancelled just when it is granted the lock. Yield finds the lease that nobody took.
+// A wait is canceled just as it is granted the lock. Yield releases the unclaimed lease.
 func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var waiting func()
@@ -608,7 +608,7 @@ func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
 					waiting()
 				}
 			})))
-		for range 20 { // the waiter's select finds both its grant and the cancellation
+		for range 20 { // the waiter's select sees both the grant and the cancellation
 			r.Retain()
 			r.Lock()
 			ctx, cancel := context.WithCancel(t.Context())
@@ -624,33 +624,35 @@ func TestWaitForARetainedLockEndsAtItsGrant(t *testing.T) {
 	})
 }
 
-// A holder that reads answers that the lock is in use. The lock is not retained
-// after that: others would go on to believe the answer.
-func TestLockIsNotRetainedAfterAnAnswer(t *testing.T) {
+// A reader that has reported its lock as in use does not retain it afterwards,
+// because other processes would go on trusting that report.
+func TestLockReportedInUseIsNotRetained(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		r := locktest.NewRetainer(t, s, locktest.Lockers["RWMutex reads"], locktest.LongTTL)
 		r.Retain()
 		r.Lock()
 		if locktest.NewMutex(s, locktest.LongTTL).TryLock() {
-			t.Fatal("two hold the lock")
+			t.Fatal("the lock has two holders")
 		}
-		r.Use() // asks Redis whether others wait
+		r.Use() // checks Redis for waiters
 		r.Unlock()
-		r.AssertReleased("another has asked for it")
+		r.AssertReleased("another process has recalled it")
 	})
 }
 
-// Two goroutines try to read a lock that another process retains. Both read.
-func TestTwoTriesOfARetainedLock(t *testing.T) {
+// Two concurrent TryRLock calls both succeed on a lock that another process retains.
+func TestConcurrentTryRLockOfRetainedLock(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.NewRetainer(t, s, locktest.Lockers["Mutex"], locktest.LongTTL).Retain()
 		other := warlock.NewRWMutex(s.Client(), locktest.Key, locktest.LongTTL)
 		var tries []<-chan error
 		for range 2 {
-			tries = append(tries, locktest.Go(func() error { return locktest.AcquireMethods["TryLockContext"](locktest.ReadLocker(other)) }))
+			tries = append(tries, locktest.Go(func() error {
+				return locktest.AcquireMethods["TryLockContext"](locktest.ReadLocker(other))
+			}))
 		}
 		for _, try := range tries {
-			if err := locktest.WaitBy(t, firstRecheck, try, "the try ends"); err != nil {
+			if err := locktest.WaitBy(t, firstRecheck, try, "the attempt returns"); err != nil {
 				t.Error(err)
 			}
 			other.RUnlock()
@@ -658,12 +660,12 @@ func TestTwoTriesOfARetainedLock(t *testing.T) {
 	})
 }
 
-// Yield waits for a release that is under way.
-func TestYieldDuringARelease(t *testing.T) {
+func TestYieldWaitsForReleaseInFlight(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour))
-		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s,
+			Scripts: redistest.CountScripts(client)}
 		id := r.Retain()
 		reached, open := make(chan struct{}), make(chan struct{})
 		client.AddHook(redistest.Before(func(redis.Cmder) {
@@ -671,11 +673,11 @@ func TestYieldDuringARelease(t *testing.T) {
 			<-open
 		}))
 		tell(s, id, 0, 0)
-		locktest.Wait(t, reached, "the release is under way")
+		locktest.Wait(t, reached, "the release is in flight")
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := m.Yield(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("Yield with a cancelled context: %v", err)
+			t.Errorf("Yield with a canceled context: %v", err)
 		}
 		done := locktest.Go(func() error { return m.Yield(t.Context()) })
 		close(open)
@@ -685,14 +687,14 @@ func TestYieldDuringARelease(t *testing.T) {
 	})
 }
 
-// A process may get the lock from its own release before that is answered. Yield
-// waits for both releases.
+// A process may be handed the lock by its own release before that release's
+// reply arrives. Yield waits for both releases.
 func TestYieldDuringTwoReleases(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		locktest.RLock(t, rw)
-		locktest.RUnlock(t, rw) // the server learns the script
+		locktest.RUnlock(t, rw) // loads the script
 		s.WaitIdle()
 		rw.RLock()
 		writes := locktest.Go(func() error { rw.Lock(); return nil })
@@ -700,17 +702,17 @@ func TestYieldDuringTwoReleases(t *testing.T) {
 		first, second := newStop(client), newStop(client)
 		first.armed.Store(true)
 		go rw.RUnlock()
-		locktest.Wait(t, first.reached, "the readers' release is carried out")
+		locktest.Wait(t, first.reached, "the readers' release has run")
 		locktest.Wait(t, writes, "the writer has the lock")
 		second.armed.Store(true)
 		go rw.Unlock()
-		locktest.Wait(t, second.reached, "the writer's release is carried out")
+		locktest.Wait(t, second.reached, "the writer's release has run")
 		yields := locktest.Go(func() error { return rw.Yield(t.Context()) })
 		s.WaitIdle()
 		close(first.goOn)
 		s.WaitIdle()
 		if len(yields) > 0 {
-			t.Error("Yield returns before the second release is answered")
+			t.Error("Yield returned before the second release's reply")
 		}
 		close(second.goOn)
 		if err := locktest.Wait(t, yields, "Yield returns"); err != nil {
@@ -719,9 +721,8 @@ func TestYieldDuringTwoReleases(t *testing.T) {
 	})
 }
 
-// A hook of the client panics in the release of a lease that was idle. The panic
-// reaches a caller, and the lock can be used afterwards.
-func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
+// A hook's panic during the release of an idle lease reaches a caller, and the lock stays usable.
+func TestHookPanicsInIdleRelease(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		var panics atomic.Bool
@@ -732,7 +733,8 @@ func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
 		}))
 		m := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour),
 			warlock.WithLogger(slog.New(slog.DiscardHandler)))
-		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s,
+			Scripts: redistest.CountScripts(client)}
 		for name, f := range map[string]func(){
 			"RLock":    m.RLock,
 			"TryRLock": func() { m.TryRLock() },
@@ -745,20 +747,21 @@ func TestHookPanicsWhenARetainedLockGoesBack(t *testing.T) {
 			}
 			panics.Store(false)
 			s.Do("DEL", locktest.Key)
-			time.Sleep(longestCoolDown)
+			time.Sleep(maxCooldown)
 		}
 		r.Use()
 	})
 }
 
-// A process that was granted a retained lock while others waited does not hear of
-// them. Its turn ends as if it retained nothing.
-func TestTurnOfARetainerBeforeOthers(t *testing.T) {
+// A process that is granted the lock while others are already queued is not notified
+// of them, so its local hand-offs must end as they would without retention.
+func TestRetainerYieldsToEarlierWaiters(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, clock := s.Client(), clockwork.NewFakeClock()
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL,
 			warlock.WithClock(clock), warlock.WithRetention(time.Hour))
-		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s, Scripts: redistest.CountScripts(client)}
+		r := &locktest.Retainer{Locker: locktest.WriteLocker(m), T: t, S: s,
+			Scripts: redistest.CountScripts(client)}
 		r.Retain()
 		if err := m.Yield(t.Context()); err != nil {
 			t.Fatal(err)
@@ -766,9 +769,11 @@ func TestTurnOfARetainerBeforeOthers(t *testing.T) {
 		before, after := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, before)
 		mine := locktest.Go(func() error { return m.LockContext(locktest.Context(t)) })
-		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) }, "it waits")
+		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) },
+			"it waits")
 		theirs := locktest.Go(func() error { return after.LockContext(locktest.Context(t)) })
-		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(2) }, "another waits")
+		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(2) },
+			"another waits")
 		locktest.Unlock(t, before)
 		if err := locktest.Wait(t, mine, "it has the lock"); err != nil {
 			t.Fatal(err)
@@ -777,11 +782,11 @@ func TestTurnOfARetainerBeforeOthers(t *testing.T) {
 		next := locktest.Go(func() error { return m.LockContext(locktest.Context(t)) })
 		redistest.Eventually(t, func() bool { return locktest.LocalWaiters(m) == 1 }, "a goroutine waits")
 		clock.Advance(time.Second)
-		answered := r.Scripts.Load()
-		tell(s, id, 0, 1) // another asks late
-		redistest.Eventually(t, func() bool { return r.Scripts.Load() > answered }, "it hears that")
+		scripts := r.Scripts.Load()
+		tell(s, id, 0, 1) // a late recall
+		redistest.Eventually(t, func() bool { return r.Scripts.Load() > scripts }, "it is notified")
 		locktest.Unlock(t, m)
-		if err := locktest.Wait(t, theirs, "the other has its turn"); err != nil {
+		if err := locktest.Wait(t, theirs, "the other process has the lock"); err != nil {
 			t.Fatal(err)
 		}
 		locktest.Unlock(t, after)
@@ -792,24 +797,23 @@ func TestTurnOfARetainerBeforeOthers(t *testing.T) {
 	})
 }
 
-// Nothing is left of a lease that is lost while it is idle, though nobody locks
-// again. It is nobody's loss, so the log does not tell of it.
+// A lease lost while idle is cleaned up without another Lock call, and without a log message.
 func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
-	for name, newFace := range locktest.Lockers {
+	for name, newLocker := range locktest.Lockers {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const ttl = 9 * time.Second
 				log := new(redistest.Log)
 				logger := warlock.WithLogger(slog.New(slog.NewTextHandler(log, nil)))
-				r := locktest.NewRetainer(t, s, newFace, ttl, logger)
+				r := locktest.NewRetainer(t, s, newLocker, ttl, logger)
 				r.Retain()
 				s.Do("DEL", locktest.Key, locktest.Readers)
-				time.Sleep(2 * ttl) // and a mailbox stays open for a second
+				time.Sleep(2 * ttl) // the subscriber stays active for another second
 				if n := locktest.Subscribers(t, s); n != 0 {
-					t.Errorf("%d mailboxes are open", n)
+					t.Errorf("%d subscribers are active", n)
 				}
 				if text := log.String(); text != "" {
-					t.Errorf("the log says %s", text)
+					t.Errorf("unexpected log output: %s", text)
 				}
 				r.AssertUnused(t)
 			})
@@ -817,7 +821,7 @@ func TestNothingIsLeftOfALostIdleLease(t *testing.T) {
 	}
 }
 
-// An idle lease whose renewals have ended is not handed out: little may be left of it.
+// An idle lease past WithMaxHold is not reused, because it may be about to expire.
 func TestRetainedLeaseBeyondMaxHold(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 10 * time.Second

@@ -17,8 +17,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// loadedRW returns an RWMutex whose scripts the server has loaded, so that each request
-// counts once.
+// loadedRW returns an RWMutex with its scripts loaded, so that each request is counted once.
 func loadedRW(t *testing.T, client *redis.Client, opts ...warlock.Option) *warlock.RWMutex {
 	t.Helper()
 	rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, opts...)
@@ -29,8 +28,8 @@ func loadedRW(t *testing.T, client *redis.Client, opts ...warlock.Option) *warlo
 	return rw
 }
 
-// The readers of a process share one lease. Without a subscription, a reader that comes
-// after HandOffTime first asks Redis whether a writer waits.
+// Readers in one process share a lease. Without a subscription, a reader that
+// arrives after HandOffTime first checks Redis for waiting writers.
 func TestReadersOfAProcessShareALease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -57,17 +56,17 @@ func TestReadersOfAProcessShareALease(t *testing.T) {
 		expect("the first reader after the subscription", 1, after(lock.HandOffTime))
 		expect("later readers", 0, after(lock.HandOffTime), after(6*time.Second), after(time.Minute))
 		if rw.RLease() != l || locktest.ReaderCount(s) != 1 {
-			t.Errorf("the lease has changed, or Redis has %d", locktest.ReaderCount(s))
+			t.Errorf("the lease changed, or Redis has %d readers, want 1", locktest.ReaderCount(s))
 		}
 		expect("the last RUnlock", 1, rw.RUnlock)
 		expect("RLock while subscribed", 1, rw.RLock)
-		expect("a reader beside that", 0, after(time.Minute))
+		expect("a second reader while subscribed", 0, after(time.Minute))
 		rw.RUnlock()
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// A waiting writer blocks later readers of a process that reads already.
+// A waiting writer blocks later readers, even in a process that already holds a read lock.
 func TestWaitingWriterStopsLaterReaders(t *testing.T) {
 	for name, subscribed := range map[string]bool{"subscribed": true, "not subscribed": false} {
 		t.Run(name, func(t *testing.T) {
@@ -83,7 +82,7 @@ func TestWaitingWriterStopsLaterReaders(t *testing.T) {
 				time.Sleep(lock.HandOffTime)
 				scripts := redistest.CountScripts(client)
 				if rw.TryRLock() || scripts.Load() > 1 {
-					t.Errorf("TryRLock passed the writer, or took %d scripts", scripts.Load())
+					t.Errorf("TryRLock overtook the writer, or took %d scripts", scripts.Load())
 				}
 				reading := locktest.Begin(t, rw.RLockContext)
 				rw.RUnlock()
@@ -101,17 +100,16 @@ func TestWaitingWriterStopsLaterReaders(t *testing.T) {
 	}
 }
 
-// The readers and writers of a process wait in one queue. Adjacent readers are admitted
-// together.
-func TestGoroutinesThatReadAndWriteAreServedInOrder(t *testing.T) {
+// Local readers and writers share one FIFO queue. Adjacent readers are admitted together.
+func TestLocalReadersAndWritersAreFIFO(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, locktest.LongTTL)
-		faces := map[rune]locktest.Locker{'r': locktest.ReadLocker(rw), 'w': locktest.WriteLocker(rw)}
+		lockers := map[rune]locktest.Locker{'r': locktest.ReadLocker(rw), 'w': locktest.WriteLocker(rw)}
 		groups := []string{"rr", "w", "r", "w", "w", "rr"}
 		rw.Lock()
 		var queue []*locktest.Pending
 		for _, mode := range strings.Join(groups, "") {
-			queue = append(queue, locktest.Begin(t, faces[mode].LockContext))
+			queue = append(queue, locktest.Begin(t, lockers[mode].LockContext))
 		}
 		rw.Unlock()
 		for _, group := range groups {
@@ -122,19 +120,19 @@ func TestGoroutinesThatReadAndWriteAreServedInOrder(t *testing.T) {
 			for _, later := range queue {
 				later.Blocked()
 			}
-			wantTry(t, faces['w'], false)
-			wantTry(t, faces['r'], len(queue) == 0)
+			wantTry(t, lockers['w'], false)
+			wantTry(t, lockers['r'], len(queue) == 0)
 			for _, mode := range group {
-				faces[mode].Unlock()
+				lockers[mode].Unlock()
 			}
 		}
 		locktest.AssertOnlyFences(t, s)
 	})
 }
 
-// A goroutine that holds RLock and calls LockContext waits for itself, and blocks later
-// readers. When it gives up, they join the first reader.
-func TestWriterThatGivesUpLetsReadersIn(t *testing.T) {
+// A goroutine that holds RLock and calls LockContext waits for itself and
+// blocks later readers. When it is canceled, they join the first reader.
+func TestCanceledWriterLetsReadersIn(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, locktest.LongTTL)
 		l := locktest.RLock(t, rw)
@@ -153,8 +151,8 @@ func TestWriterThatGivesUpLetsReadersIn(t *testing.T) {
 	})
 }
 
-// readBehindWriterThatGivesUp adds n readers to rw, which is read-locked. They wait behind
-// a writer of another process, and poll until it has given up.
+// readBehindWriterThatGivesUp adds n readers to the read-locked rw. They wait
+// behind another process's writer, and poll until it is canceled.
 func readBehindWriterThatGivesUp(t *testing.T, s *redistest.Server, rw *warlock.RWMutex, n int) {
 	t.Helper()
 	writing := locktest.Begin(t, locktest.NewMutex(s, locktest.LongTTL).LockContext)
@@ -171,9 +169,8 @@ func readBehindWriterThatGivesUp(t *testing.T, s *redistest.Server, rw *warlock.
 	}
 }
 
-// The later readers join the lease that their process has. It lasts a whole TTL for
-// them, even without renewal.
-func TestWriterElsewhereThatGivesUpLetsReadersIn(t *testing.T) {
+// Later readers join their process's lease and get a full TTL, even without renewal.
+func TestCanceledRemoteWriterLetsReadersIn(t *testing.T) {
 	for name, opts := range map[string][]warlock.Option{
 		"renewed": nil, "not renewed": {warlock.WithoutRenewal()},
 	} {
@@ -217,14 +214,13 @@ func TestRLocker(t *testing.T) {
 	})
 }
 
-// A lease that was lost under some readers does not stop others, who have one
-// of their own; each unlocks once.
+// After readers lose their lease, later readers get a new one. Each reader still unlocks once.
 func TestReadersWhoseLeaseWasLost(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, locktest.LongTTL)
 		lost := locktest.RLock(t, rw)
 		locktest.RLock(t, rw)
-		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
+		s.Do("SET", locktest.Key, "another holder", "PX", 60000)
 		if err := lost.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Fatalf("Extend: %v", err)
 		}
@@ -232,16 +228,16 @@ func TestReadersWhoseLeaseWasLost(t *testing.T) {
 			t.Errorf("the lease ended with %v", context.Cause(lost.Context()))
 		}
 		if rw.TryRLock() {
-			t.Error("TryRLock succeeded while another holds")
+			t.Error("TryRLock succeeded while another client holds the lock")
 		}
 		s.Do("DEL", locktest.Key)
 		l := locktest.RLock(t, rw)
 		if l == lost || l.Context().Err() != nil || l.Fence() <= lost.Fence() {
-			t.Error("the next reader has no lease of its own")
+			t.Error("the next reader did not get a new lease")
 		}
 		for n := range 3 {
 			if other := locktest.NewRW(s, locktest.LongTTL); other.TryLock() {
-				t.Errorf("a writer got in, with %d to leave", 3-n)
+				t.Errorf("a writer got the lock with %d readers left", 3-n)
 			}
 			if err := rw.RUnlockContext(t.Context()); (n < 2) != errors.Is(err, warlock.ErrLeaseLost) ||
 				n == 2 && err != nil {
@@ -253,7 +249,7 @@ func TestReadersWhoseLeaseWasLost(t *testing.T) {
 	})
 }
 
-// Without renewal, each reader has its whole ttl from when it came.
+// Without renewal, each reader gets a full TTL from its arrival.
 func TestReadersWithoutRenewal(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, time.Minute, warlock.WithoutRenewal())
@@ -279,15 +275,14 @@ func TestReadersWithoutRenewal(t *testing.T) {
 	})
 }
 
-// WithMaxHold counts from the arrival of the last reader, even if renewals had ended by
-// then.
+// WithMaxHold counts from the last reader's arrival, even if renewals had stopped by then.
 func TestReadersWithMaxHold(t *testing.T) {
 	const ttl, maxHold = 30 * time.Second, time.Minute // the last renewal is at 50 s
 	for _, arrival := range []time.Duration{maxHold - ttl/3, maxHold, 79 * time.Second} {
 		t.Run(arrival.String(), func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				listens(t, s, client) // so a reader need not ask Redis whether a writer waits
+				listens(t, s, client) // so readers need not check Redis for waiting writers
 				rw := warlock.NewRWMutex(client, locktest.Key, ttl, warlock.WithMaxHold(maxHold))
 				rw.RLock()
 				time.Sleep(arrival)
@@ -307,7 +302,8 @@ func TestReadersWithMaxHold(t *testing.T) {
 func TestRLockWithRetry(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetry(3, time.Second))
+		rw := warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL,
+			warlock.WithRetry(3, time.Second))
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		scripts := redistest.CountScripts(client)
 		done := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
@@ -319,7 +315,7 @@ func TestRLockWithRetry(t *testing.T) {
 }
 
 // TryRLock waits for the reply to another reader's request, and shares its result.
-func TestTryRLockWhileAnotherAsks(t *testing.T) {
+func TestTryRLockSharesRequestInFlight(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw, m := locktest.NewRW(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		s.Link.Freeze()
@@ -346,8 +342,7 @@ func TestTryRLockWhileAnotherAsks(t *testing.T) {
 	})
 }
 
-// While Redis is down a reader loses its lease, TryRLockContext fails, and RLockContext
-// waits.
+// During an outage a reader loses its lease, TryRLockContext fails, and RLockContext waits.
 func TestRLockOverAnOutage(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 3 * time.Second
@@ -370,23 +365,22 @@ func TestRLockOverAnOutage(t *testing.T) {
 	})
 }
 
-// Requests of readers whose replies are lost find themselves done, and what was
-// given up is released.
+// When replies are lost, readers' retries are idempotent and abandoned grants are released.
 func TestReadersWhoseRepliesAreLost(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
-		line := new(redistest.Link)
-		rw := warlock.NewRWMutex(line.Client(s, locktest.NoRetries), locktest.Key, locktest.LongTTL)
-		line.BreakFirst(1, redistest.Disconnected)
+		link := new(redistest.Link)
+		rw := warlock.NewRWMutex(link.Client(s, locktest.NoRetries), locktest.Key, locktest.LongTTL)
+		link.BreakFirst(1, redistest.Disconnected)
 		locktest.RLock(t, rw)
 		if n := locktest.ReaderCount(s); n != 1 {
-			t.Errorf("%d leases read, want 1", n)
+			t.Errorf("%d read leases, want 1", n)
 		}
-		line.BreakFirst(1, redistest.Disconnected)
+		link.BreakFirst(1, redistest.Disconnected)
 		locktest.RUnlock(t, rw)
 		locktest.AssertOnlyFences(t, s)
 
-		line.BreakFirst(1, redistest.Disconnected)
+		link.BreakFirst(1, redistest.Disconnected)
 		if ok, err := rw.TryRLockContext(t.Context()); ok || err == nil {
 			t.Errorf("TryRLockContext: %v, %v, want an error", ok, err)
 		}

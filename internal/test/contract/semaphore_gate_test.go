@@ -17,22 +17,20 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of many goroutines that share one Semaphore.
-
 const roundTrip = 10 * time.Millisecond
 
-// distantSemaphore returns a Semaphore whose scripts take a roundTrip each, or each pipeline.
+// distantSemaphore returns a Semaphore for which each script or pipeline takes roundTrip.
 func distantSemaphore(
 	t *testing.T, s *redistest.Server, n int, opts ...warlock.Option,
 ) (*warlock.Semaphore, *redistest.Link) {
-	line := new(redistest.Link)
-	client := line.Client(s, func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 32, 32 })
+	link := new(redistest.Link)
+	client := link.Client(s, func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 32, 32 })
 	wantRelease(t, mustAcquire(t, client), nil) // loads the scripts
-	line.Break(func(int) redistest.Fault { time.Sleep(roundTrip); return redistest.None })
-	return warlock.NewSemaphore(client, locktest.Key, n, locktest.LongTTL, opts...), line
+	link.Break(func(int) redistest.Fault { time.Sleep(roundTrip); return redistest.None })
+	return warlock.NewSemaphore(client, locktest.Key, n, locktest.LongTTL, opts...), link
 }
 
-// A burst of calls gets free permits within two round trips, however many calls there are.
+// A burst of calls of any size gets free permits within two round trips.
 func TestBurstOfAcquisitions(t *testing.T) {
 	for name, acquire := range map[string]func(*warlock.Semaphore, context.Context) error{
 		"Acquire": (*warlock.Semaphore).Acquire,
@@ -85,8 +83,7 @@ func TestNoPermitOutlivesTheLastCall(t *testing.T) {
 	})
 }
 
-// A goroutine counts against the limit of its process until it releases, even if its lease
-// is lost.
+// A permit counts against its process's limit until it is released, even if its lease is lost.
 func TestLostPermitsStillCount(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 3, acquireTTL)
@@ -110,8 +107,7 @@ func TestLostPermitsStillCount(t *testing.T) {
 	})
 }
 
-// Release takes a lost permit first, although older ones are held.
-func TestLostPermitIsReleasedFirst(t *testing.T) {
+func TestLostPermitIsReleasedBeforeOlderOnes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 3, acquireTTL)
 		for range 3 {
@@ -129,14 +125,14 @@ func TestLostPermitIsReleasedFirst(t *testing.T) {
 	})
 }
 
-// Goroutines are served in call order, even if their requests reach Redis in the opposite one.
-// A goroutine that gives up leaves the better places in the queue to the others.
+// Goroutines are served in call order, even if their requests reach Redis in
+// reverse. When one cancels, the others keep the best queue positions.
 func TestPromisePermitsInCallOrder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem, line := distantSemaphore(t, s, 3)
+		sem, link := distantSemaphore(t, s, 3)
 		other := newSemaphore(s, 3)
 		take(t, other, 3)
-		line.Break(func(n int) redistest.Fault {
+		link.Break(func(n int) redistest.Fault {
 			time.Sleep(time.Duration(max(0, 4-n)) * time.Millisecond)
 			return redistest.None
 		})
@@ -158,8 +154,8 @@ func TestPromisePermitsInCallOrder(t *testing.T) {
 	})
 }
 
-// Tries beyond the limit wait for the requests in flight, and then fail without one of their own.
-func TestTriesBeyondTheLimit(t *testing.T) {
+// Attempts beyond the limit wait for the requests in flight, then fail without sending one.
+func TestTryAcquireBeyondTheLimit(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, _ := distantSemaphore(t, s, 3)
 		var got atomic.Int64
@@ -175,25 +171,25 @@ func TestTriesBeyondTheLimit(t *testing.T) {
 			})
 		}
 		if group.Wait(); got.Load() != 3 || time.Since(began) != roundTrip {
-			t.Errorf("%d tries succeeded in %v, want 3 in %v",
+			t.Errorf("%d attempts succeeded in %v, want 3 in %v",
 				got.Load(), time.Since(began), roundTrip)
 		}
 		released := locktest.Begin(t, sem.ReleaseContext)
 		if !sem.TryAcquire() {
-			t.Error("a try did not wait for the release in flight")
+			t.Error("TryAcquire did not wait for the release in flight")
 		}
 		released.Succeeds()
 	})
 }
 
-// Tries that waited for a request which was given up do not say "busy": nobody holds a permit.
-func TestTriesBehindACancelledRequest(t *testing.T) {
+// Attempts that waited behind a canceled request do not report "busy", as no permit is held.
+func TestTryAcquireBehindCanceledRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem, line := distantSemaphore(t, s, 1)
-		line.Break(func(n int) redistest.Fault {
+		sem, link := distantSemaphore(t, s, 1)
+		link.Break(func(n int) redistest.Fault {
 			time.Sleep(roundTrip)
 			if n > 1 {
-				line.SetError("LOADING Redis is loading the dataset in memory")
+				link.SetError("LOADING Redis is loading the dataset in memory")
 			}
 			return redistest.None
 		})
@@ -211,17 +207,17 @@ func TestTriesBehindACancelledRequest(t *testing.T) {
 	})
 }
 
-// A try behind a waiter whose last request failed does not repeat that error if Redis is back.
-func TestTryAfterAnOutage(t *testing.T) {
+// Once Redis is back, TryAcquire does not repeat the stale error of a waiter ahead of it.
+func TestTryAcquireAfterOutage(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem, line := distantSemaphore(t, s, 1, warlock.WithRetry(0, time.Minute))
-		line.SetError("NOREPLICAS Not enough good replicas to write.")
+		sem, link := distantSemaphore(t, s, 1, warlock.WithRetry(0, time.Minute))
+		link.SetError("NOREPLICAS Not enough good replicas to write.")
 		waiter := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Second)
 		if _, err := sem.TryAcquireContext(t.Context()); !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("during the outage: %v, want ErrUnavailable", err)
 		}
-		line.SetError("")
+		link.SetError("")
 		if ok, err := sem.TryAcquireContext(t.Context()); ok || err != nil {
 			t.Errorf("after the outage: %v, %v, want false, nil", ok, err)
 		}
@@ -229,9 +225,9 @@ func TestTryAfterAnOutage(t *testing.T) {
 	})
 }
 
-// Where no message wakes them, the waiters of a Semaphore poll about as often as one does. They
-// still get many free permits at once.
-func TestWaitersAtAGatePollTogether(t *testing.T) {
+// Without notifications, a Semaphore's waiters together poll about as often as
+// a single waiter, but still acquire many free permits at once.
+func TestSemaphoreWaitersPollTogether(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 60
 		client := s.Client()
@@ -245,8 +241,8 @@ func TestWaitersAtAGatePollTogether(t *testing.T) {
 		time.Sleep(time.Second / 2)
 		scripts := redistest.CountScripts(client)
 		time.Sleep(time.Second)
-		if got, most := scripts.Load(), int64(2*time.Second/maxPoll+1); got > most {
-			t.Errorf("%d waiters sent %d scripts in a second, want at most %d", n, got, most)
+		if got, limit := scripts.Load(), int64(2*time.Second/maxPoll+1); got > limit {
+			t.Errorf("%d waiters sent %d scripts in a second, want at most %d", n, got, limit)
 		}
 		wantRelease(t, writer, nil)
 		time.Sleep(maxPoll)
@@ -256,11 +252,11 @@ func TestWaitersAtAGatePollTogether(t *testing.T) {
 	})
 }
 
-// A goroutine whose context ends says that the semaphore was busy if it waited for holders, and
-// that Redis is unavailable only if it waited for nothing but an answer.
-func TestErrorsAtTheGate(t *testing.T) {
+// When its context ends, Acquire reports a busy semaphore if it waited for
+// holders, and ErrUnavailable only if it waited solely for a reply.
+func TestSemaphoreTimeoutErrors(t *testing.T) {
 	for name, c := range map[string]struct {
-		held, released int // before and after the call begins
+		held, released int // permits held before the call, and released during it
 		freezes        bool
 		timeout        time.Duration
 		busy           bool
@@ -273,9 +269,9 @@ func TestErrorsAtTheGate(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				sem, line := distantSemaphore(t, s, 2)
+				sem, link := distantSemaphore(t, s, 2)
 				if take(t, sem, c.held); c.freezes {
-					line.Freeze()
+					link.Freeze()
 				}
 				failed := goCall(deadlineIn(t, c.timeout), sem.Acquire)
 				for range c.released {
@@ -288,13 +284,13 @@ func TestErrorsAtTheGate(t *testing.T) {
 					errors.As(err, new(*warlock.BusyError)) != c.busy {
 					t.Errorf("Acquire: %v, want busy: %v", err, c.busy)
 				}
-				line.Thaw()
+				link.Thaw()
 			})
 		})
 	}
 }
 
-// With WithRetry, a context that ends during a later attempt reports what the earlier ones found.
+// With WithRetry, a context that ends during a later attempt reports the earlier attempts' result.
 func TestRetriesEndDuringAnAttempt(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, _ := distantSemaphore(t, s, 2, warlock.WithRetry(100, 0))
@@ -306,13 +302,13 @@ func TestRetriesEndDuringAnAttempt(t *testing.T) {
 	})
 }
 
-// A request that was given up and is never answered stops counting against the limit after the ttl.
-func TestCancelledRequestThatHangs(t *testing.T) {
+// A canceled request that never gets a reply stops counting against the limit after the TTL.
+func TestCanceledRequestThatHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
+		link := new(redistest.Link)
+		client := link.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
 		sem := warlock.NewSemaphore(client, locktest.Key, 1, acquireTTL)
-		line.BreakFirst(1, redistest.Dropped)
+		link.BreakFirst(1, redistest.Dropped)
 		if err := callWithin(roundTrip, sem.Acquire); !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("Acquire: %v, want ErrUnavailable", err)
 		}
@@ -320,15 +316,15 @@ func TestCancelledRequestThatHangs(t *testing.T) {
 	})
 }
 
-// Observers are told of each call once, whichever request its permit came from.
-func TestEventsAtTheGate(t *testing.T) {
+// Observers see each call once, whichever request obtained its permit.
+func TestSemaphoreEventsPerCall(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		events, other := new(locktest.Recorder), newSemaphore(s, 2, warlock.WithOwner("web-3"))
 		sem := newSemaphore(s, 2, warlock.WithObserver(events))
 		take(t, other, 1)
 		take(t, sem, 1)
 		events.Want(t, "acquired by free")
-		inRedis, atGate := locktest.Begin(t, sem.Acquire), locktest.Begin(t, sem.Acquire)
+		inRedis, inProcess := locktest.Begin(t, sem.Acquire), locktest.Begin(t, sem.Acquire)
 		events.Want(t, "waiting, waiting")
 		time.Sleep(time.Second)
 		giveBack(t, other, 1)
@@ -336,22 +332,22 @@ func TestEventsAtTheGate(t *testing.T) {
 		if e := events.Want(t, "acquired by queued")[0]; e.Wait != time.Second || e.Owner == "" {
 			t.Errorf("the event is %+v", e)
 		}
-		atGate.Cancel()
+		inProcess.Cancel()
 		giveBack(t, sem, 2)
 		events.Want(t, "not acquired, released, released")
 	})
 }
 
-// A request that waits when the limit changes keeps its place, and says the new limit.
+// A queued request keeps its position when the limit changes, and carries the new limit.
 func TestSetLimitOfAQueuedRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.LongTTL)
+		link := new(redistest.Link)
+		sem := warlock.NewSemaphore(link.Client(s), locktest.Key, 2, locktest.LongTTL)
 		take(t, newSemaphore(s, 3), 3)
 		first := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Millisecond)
 		second := locktest.Begin(t, newSemaphore(s, 4).Acquire)
-		line.Break(func(n int) redistest.Fault { // a later request could overtake the first
+		link.Break(func(n int) redistest.Fault { // a later request could overtake the first
 			time.Sleep(map[int]time.Duration{1: roundTrip}[n])
 			return redistest.None
 		})
@@ -365,15 +361,15 @@ func TestSetLimitOfAQueuedRequest(t *testing.T) {
 	})
 }
 
-// Redis grants a permit to the ID that SetLimit replaces. That does not delay Acquire, and is
-// released before Release returns.
+// Redis grants a permit to the ID that SetLimit is replacing. That permit does
+// not delay Acquire, and is released before Release returns.
 func TestNoPermitOutlivesSetLimit(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem, line := distantSemaphore(t, s, 1)
+		sem, link := distantSemaphore(t, s, 1)
 		writer := mustAcquire(t, s.Client())
 		waiter := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Second / 2)
-		line.Break(func(n int) redistest.Fault { // the new request, and the slow withdrawal
+		link.Break(func(n int) redistest.Fault { // the new request, and the slow withdrawal
 			time.Sleep(map[int]time.Duration{1: roundTrip, 2: 5 * roundTrip}[n])
 			return redistest.None
 		})
@@ -388,8 +384,7 @@ func TestNoPermitOutlivesSetLimit(t *testing.T) {
 	})
 }
 
-// A lower limit withdraws the requests beyond it.
-func TestSetLimitWithdrawsRequests(t *testing.T) {
+func TestLowerLimitWithdrawsExcessRequests(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		other, sem := newSemaphore(s, 3), newSemaphore(s, 3)
 		take(t, other, 3)
@@ -412,7 +407,7 @@ func TestSetLimitWithdrawsRequests(t *testing.T) {
 	})
 }
 
-// A wait for a key that holds data is logged once. A wait behind permits is usual.
+// A long wait for a key that stores data is logged once. A long wait for permits is not logged.
 func TestLongWaitForAPermit(t *testing.T) {
 	for lines, block := range []func(*testing.T, *redistest.Server){
 		0: func(t *testing.T, s *redistest.Server) { take(t, newSemaphore(s, 3), 3) },

@@ -15,12 +15,12 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// newSemaphore returns a Semaphore with a client of its own, as another process would have.
+// newSemaphore returns a Semaphore with its own client, to simulate a separate process.
 func newSemaphore(s *redistest.Server, n int, opts ...warlock.Option) *warlock.Semaphore {
 	return warlock.NewSemaphore(s.Client(), locktest.Key, n, locktest.LongTTL, opts...)
 }
 
-// take takes n permits.
+// take acquires n permits.
 func take(t *testing.T, s *warlock.Semaphore, n int) {
 	t.Helper()
 	for range n {
@@ -30,7 +30,6 @@ func take(t *testing.T, s *warlock.Semaphore, n int) {
 	}
 }
 
-// giveBack releases n permits.
 func giveBack(t *testing.T, s *warlock.Semaphore, n int) {
 	t.Helper()
 	for range n {
@@ -40,8 +39,8 @@ func giveBack(t *testing.T, s *warlock.Semaphore, n int) {
 	}
 }
 
-// Processes may have different limits, as during a rollout. The highest is reached and
-// never exceeded, and each permit has its own token.
+// Processes may have different limits, as during a rollout. The highest limit
+// is reached but never exceeded, and each permit has a unique token.
 func TestPromisePermitsHaveALimit(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const goroutines, each = 4, 5
@@ -87,7 +86,7 @@ func doTimes(t *testing.T, sem *warlock.Semaphore, n int, work func(context.Cont
 	}
 }
 
-// A release grants the permit to the first waiter. No waiter sends a request for that.
+// A release grants the permit to the first waiter without any waiter sending a request.
 func TestReleaseOfAPermitWakesOne(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 5
@@ -109,7 +108,7 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 			last = sem
 		}
 		giveBack(t, last, 1)
-		if got := scripts.Load(); got != 3*n { // a request, another once subscribed, and the release
+		if got := scripts.Load(); got != 3*n { // one request, one after subscribing, and the release
 			t.Errorf("%d waiters sent %d scripts, want three each", n, got)
 		}
 		giveBack(t, holder, 1)
@@ -117,7 +116,7 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 	})
 }
 
-// SetLimit counts at once for goroutines that wait. What is held stays held.
+// SetLimit applies at once to waiting goroutines, and does not revoke held permits.
 func TestSetLimit(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		other, sem := newSemaphore(s, 2), newSemaphore(s, 2)
@@ -128,11 +127,11 @@ func TestSetLimit(t *testing.T) {
 		waiter.Succeeds()
 		sem.SetLimit(1)
 		if sem.TryAcquire() {
-			t.Error("a permit is had above the new limit")
+			t.Error("acquired a permit above the new limit")
 		}
 		giveBack(t, other, 2)
 		if sem.TryAcquire() || !other.TryAcquire() {
-			t.Error("each process goes by its own limit")
+			t.Error("each process must apply its own limit")
 		}
 		giveBack(t, other, 1)
 		giveBack(t, sem, 1)
@@ -142,7 +141,7 @@ func TestSetLimit(t *testing.T) {
 	})
 }
 
-// A limit that is lowered counts for goroutines of the process that wait already.
+// A lower limit also applies to goroutines that are already in the local queue.
 func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := newSemaphore(s, 3)
@@ -162,8 +161,7 @@ func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
 	})
 }
 
-// A permit that was deleted in Redis is lost alone. The next release is that of the lost permit,
-// and the others stay.
+// Deleting one permit in Redis affects no other. Do releases its own lost permit only.
 func TestLostPermit(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := newSemaphore(s, 3)
@@ -175,15 +173,15 @@ func TestLostPermit(t *testing.T) {
 				t.Error(err)
 			}
 			if err := l.Extend(ctx, locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
-				t.Errorf("an extension: %v", err)
+				t.Errorf("Extend: %v, want ErrLeaseLost", err)
 			}
 			<-ctx.Done()
 			return ctx.Err()
 		})
 		if !errors.Is(err, warlock.ErrLeaseLost) || errors.Is(err, context.Canceled) {
-			t.Errorf("Do returns %v, want ErrLeaseLost alone", err)
+			t.Errorf("Do: %v, want ErrLeaseLost alone", err)
 		}
-		giveBack(t, sem, 2) // those of Acquire, which Do did not touch
+		giveBack(t, sem, 2) // the permits from Acquire
 		if err := sem.ReleaseContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("a third release: %v", err)
 		}
@@ -191,9 +189,9 @@ func TestLostPermit(t *testing.T) {
 	})
 }
 
-// Redis loses its data. The holders find out at their next renewal, a waiter gets a
-// permit at its next poll, and the limit holds from then on.
-func TestSemaphoreOfAServerThatForgot(t *testing.T) {
+// Redis loses its data. The holders find out at their next renewal, a waiter
+// gets a permit at its next poll, and the limit is enforced from then on.
+func TestSemaphoreAfterDataLoss(t *testing.T) {
 	const ttl = 3 * time.Second
 	for name, forget := range map[string]func(*redistest.Server){
 		"FLUSHALL": func(s *redistest.Server) { s.Do("FLUSHALL") },
@@ -229,9 +227,8 @@ func TestSemaphoreOfAServerThatForgot(t *testing.T) {
 	}
 }
 
-// The server's clock steps back. The limit holds, and a waiter gets the next free permit
-// by its next poll.
-func TestSemaphoreOverAStepBack(t *testing.T) {
+// After the server's clock jumps back, the limit holds and a waiter is served by its next poll.
+func TestSemaphoreAfterBackwardClockJump(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		holder, sem := newSemaphore(s, 2), newSemaphore(s, 2)
 		take(t, holder, 2)
@@ -248,8 +245,7 @@ func TestSemaphoreOverAStepBack(t *testing.T) {
 	})
 }
 
-// The permits of a process are renewed together.
-func TestPermitsAreRenewedTogether(t *testing.T) {
+func TestPermitRenewalsAreBatched(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n, ttl = 100, time.Second
 		client := s.Client()
@@ -268,7 +264,6 @@ func TestPermitsAreRenewedTogether(t *testing.T) {
 	})
 }
 
-// What cannot be is said in a sentence.
 func TestSemaphoreMisuse(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -278,11 +273,19 @@ func TestSemaphoreMisuse(t *testing.T) {
 		for want, f := range map[string]func(){
 			`warlock: the semaphore "jobs" has 0 permits: at least 1 is needed`: func() { sem(0) },
 			`has -1 permits`: func() { sem(1).SetLimit(-1) },
-			`warlock: WithMinHold is not supported for the semaphore "jobs"`:      func() { sem(1, warlock.WithMinHold(time.Second)) },
-			`warlock: WithRetention is not supported for the semaphore "jobs"`:    func() { sem(1, warlock.WithRetention(time.Second)) },
-			`warlock: QuorumPersistent is not supported for the semaphore "jobs"`: func() { sem(1, warlock.QuorumPersistent()) },
-			"no permit held; the usual cause is":                                  func() { sem(1).Release() },
-			"the client for key \"jobs\" is nil":                                  func() { warlock.NewSemaphore(nil, "jobs", 1, time.Minute) },
+			`warlock: WithMinHold is not supported for the semaphore "jobs"`: func() {
+				sem(1, warlock.WithMinHold(time.Second))
+			},
+			`warlock: WithRetention is not supported for the semaphore "jobs"`: func() {
+				sem(1, warlock.WithRetention(time.Second))
+			},
+			`warlock: QuorumPersistent is not supported for the semaphore "jobs"`: func() {
+				sem(1, warlock.QuorumPersistent())
+			},
+			"no permit held; the usual cause is": func() { sem(1).Release() },
+			"the client for key \"jobs\" is nil": func() {
+				warlock.NewSemaphore(nil, "jobs", 1, time.Minute)
+			},
 		} {
 			locktest.Contains(t, locktest.PanicText(f), want)
 		}
@@ -293,50 +296,50 @@ func TestSemaphoreMisuse(t *testing.T) {
 			func(s *warlock.Semaphore) { _ = s.ReleaseContext(t.Context()) },
 			func(s *warlock.Semaphore) { s.SetLimit(1) },
 		} {
-			said := locktest.PanicText(func() { use(new(warlock.Semaphore)) })
-			locktest.Contains(t, said, "uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
+			text := locktest.PanicText(func() { use(new(warlock.Semaphore)) })
+			locktest.Contains(t, text, "uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 		}
 	})
 }
 
-// The error of a call that has no permit says who holds one.
+// The error from a failed Acquire names a permit holder.
 func TestSemaphoreIsBusy(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder := newSemaphore(s, 2, warlock.WithOwner("web-3"))
 		take(t, holder, 2)
 		for name, sem := range map[string]*warlock.Semaphore{
 			"another process": newSemaphore(s, 2, warlock.WithRetry(2, time.Millisecond)),
-			"the same":        holder,
+			"same process":    holder,
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			err := sem.Acquire(ctx)
 			busy := new(warlock.BusyError)
 			if !errors.As(err, &busy) || busy.Owner != "web-3" || busy.Holder == "" {
-				t.Errorf("%s: Acquire returns %v", name, err)
+				t.Errorf("%s: Acquire: %v", name, err)
 			}
 			locktest.Contains(t, fmt.Sprint(err), `acquire "`+locktest.Key+`"`,
 				"2 of 2 permits are held; a permit is held by web-3")
 		}
 		status, err := warlock.Inspect(t.Context(), s.Client(), locktest.Key)
-		if err != nil || status.Mode != warlock.ModePermit || len(status.Holders) != 2 || status.Limit != 2 ||
-			status.Holders[0].Owner != "web-3" {
-			t.Errorf("Inspect returns %+v, %v", status, err)
+		if err != nil || status.Mode != warlock.ModePermit || len(status.Holders) != 2 ||
+			status.Limit != 2 || status.Holders[0].Owner != "web-3" {
+			t.Errorf("Inspect: %+v, %v", status, err)
 		}
 		giveBack(t, holder, 2)
 	})
 }
 
-// The limit is lowered while a release and a try are in flight and a goroutine waits behind the
-// try. The try is refused, and the waiter cannot join the queue until the release is answered.
-func TestLimitIsLoweredDuringATryAndARelease(t *testing.T) {
+// The limit is lowered while a release and a TryAcquire are in flight, with a waiter behind
+// them. TryAcquire is refused, and the waiter cannot queue until the release's reply arrives.
+func TestLimitLoweredDuringTryAcquireAndRelease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, other := new(redistest.Link), newSemaphore(s, 3)
-		sem := warlock.NewSemaphore(line.Client(s), locktest.Key, 2, locktest.LongTTL)
+		link, other := new(redistest.Link), newSemaphore(s, 3)
+		sem := warlock.NewSemaphore(link.Client(s), locktest.Key, 2, locktest.LongTTL)
 		take(t, sem, 1)
 		take(t, other, 2)
 		delays := map[int]time.Duration{1: 200 * time.Millisecond, 2: 100 * time.Millisecond}
-		line.Break(func(n int) redistest.Fault { time.Sleep(delays[n]); return redistest.None })
+		link.Break(func(n int) redistest.Fault { time.Sleep(delays[n]); return redistest.None })
 		released := locktest.Go(func() error { return sem.ReleaseContext(t.Context()) })
 		s.WaitIdle()
 		tried := locktest.Go(func() error {

@@ -12,37 +12,37 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A renewed lease counts from when the renewal was sent, not from its reply.
+// A renewed lease's deadline counts from when the renewal was sent, not from its reply.
 func TestRenewalCountsFromItsRequest(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		m := warlock.NewMutex(line.Client(s), "key", time.Minute)
+		link := new(redistest.Link)
+		m := warlock.NewMutex(link.Client(s), "key", time.Minute)
 		m.Lock()
 		defer m.Unlock()
 		first := m.Lease().Deadline()
 		time.Sleep(time.Second)
-		line.SetDelay(100 * time.Millisecond)
+		link.SetDelay(100 * time.Millisecond)
 		if err := m.Lease().Extend(t.Context(), time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		if moved := m.Lease().Deadline().Sub(first); moved != time.Second {
 			t.Errorf("the deadline moved by %v, want 1s", moved)
 		}
-		line.SetDelay(0)
+		link.SetDelay(0)
 	})
 }
 
 // With WithReplicas, a renewal that no replica acknowledges does not move the deadline.
 func TestUnreplicatedRenewalDoesNotCount(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		line.SetReplicas(1)
-		m := warlock.NewMutex(line.Client(s), "key", 9*time.Second, warlock.WithReplicas(1))
+		link := new(redistest.Link)
+		link.SetReplicas(1)
+		m := warlock.NewMutex(link.Client(s), "key", 9*time.Second, warlock.WithReplicas(1))
 		m.Lock()
 		defer m.Unlock()
 		held := m.Lease()
 		deadline, ctx := held.Deadline(), held.Context()
-		line.SetReplicas(0)
+		link.SetReplicas(0)
 		time.Sleep(time.Until(deadline))
 		s.WaitIdle()
 		if ctx.Err() == nil {
@@ -51,14 +51,14 @@ func TestUnreplicatedRenewalDoesNotCount(t *testing.T) {
 	})
 }
 
-// A request for a lock may reach its new holder before the reply that grants it. The holder must
-// release the lock at its unlock, and not retain it.
+// A recall may reach the new holder before the reply that grants it the lock.
+// The holder must then release the lock on Unlock instead of retaining it.
 func TestRecallOvertakesTheGrant(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, afterReply := s.Client(), make(chan func(), 1)
 		client.AddHook(runAfterScript(afterReply))
-		m := retainedMutex(t, s, client, "key")
-		subscribed := retainedMutex(t, s, client, "other") // keeps the subscription open
+		m := idleMutex(t, s, client, "key")
+		subscribed := idleMutex(t, s, client, "other") // keeps the subscriber active
 		defer subscribed.Yield(context.Background())
 		if err := m.Yield(t.Context()); err != nil {
 			t.Fatal(err)
@@ -81,8 +81,8 @@ func TestRecallOvertakesTheGrant(t *testing.T) {
 	})
 }
 
-// runAfterScript returns a hook that calls a function from fs, if there is one, between the reply
-// to a script and its return.
+// runAfterScript returns a hook that calls a pending function from fs, if any,
+// after a script's reply arrives and before the caller sees it.
 func runAfterScript(fs <-chan func()) redistest.Hook {
 	return redistest.Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
@@ -95,8 +95,7 @@ func runAfterScript(fs <-chan func()) redistest.Hook {
 	}
 }
 
-// retainedMutex returns an unlocked Mutex that retains its lease.
-func retainedMutex(t *testing.T, s *redistest.Server, c *redis.Client, key string) *warlock.Mutex {
+func idleMutex(t *testing.T, s *redistest.Server, c *redis.Client, key string) *warlock.Mutex {
 	t.Helper()
 	m := warlock.NewMutex(c, key, time.Minute, warlock.WithRetention(time.Hour))
 	for range 3 {

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// eachFunction calls visit with each function of the library, apart from tests and their helpers.
-// name is the package and the function, such as "send.Guard".
+// eachFunction calls visit for every function in the library, excluding test
+// code. name is qualified by the package, as in "send.Guard".
 func eachFunction(t *testing.T, visit func(name string, f *ast.FuncDecl)) {
 	t.Helper()
 	found := 0
@@ -39,24 +39,23 @@ func eachFunction(t *testing.T, visit func(name string, f *ast.FuncDecl)) {
 	}
 }
 
-// A recover that covers the library's own code would hide its bugs, and go on with a broken state.
+// A recover around the library's own code would hide bugs and continue with corrupt state.
 func TestOnlyGuardsRecover(t *testing.T) {
 	guards := []string{
-		"send.Guard", // covers the user's code only
-		"send.Call",  // panics again
+		"send.Guard", // wraps user code only
+		"send.Call",  // re-panics
 	}
 	eachFunction(t, func(name string, f *ast.FuncDecl) {
 		for n := range ast.Preorder(f) {
 			id, ok := n.(*ast.Ident)
 			if ok && id.Name == "recover" && !slices.Contains(guards, name) {
-				t.Errorf("%s recovers: wrap the call of the user's code in send.Guard", name)
+				t.Errorf("%s recovers: wrap the call to user code in send.Guard", name)
 			}
 		}
 	})
 }
 
-// No panic may leave a mutex locked. So a critical section defers its unlock, unless it calls no
-// function.
+// A panic must not leave a mutex locked, so a critical section with calls must defer its unlock.
 func TestUnlocksAreDeferred(t *testing.T) {
 	eachFunction(t, func(name string, f *ast.FuncDecl) {
 		for n := range ast.Preorder(f) {
@@ -79,7 +78,7 @@ func TestUnlocksAreDeferred(t *testing.T) {
 	})
 }
 
-// unlockFor returns the call that undoes s, if s locks a mutex.
+// unlockFor returns the matching unlock call if s locks a mutex.
 func unlockFor(s ast.Stmt) (unlock string, locks bool) {
 	e, ok := s.(*ast.ExprStmt)
 	if !ok {

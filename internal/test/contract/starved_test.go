@@ -12,8 +12,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// In these tests the program uses all connections of its client. Locks are not delayed
-// by that. systemtest has the same for Cluster and Sentinel.
+// In these tests the application exhausts its client's pool, which must not
+// delay locks. systemtest has the Cluster and Sentinel versions.
 
 const starvedPool, starvedTTL = 3, 3 * time.Second
 
@@ -34,15 +34,15 @@ func TestLocksOfAStarvedClient(t *testing.T) {
 			redistest.AllowPoolWaits(t)
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client(option)
-				var faces []locktest.Locker
+				var lockers []locktest.Locker
 				for name, kind := range locktest.Kinds {
 					writes, _ := kind(client, starvedTTL).Lock(name)
 					_, reads := kind(client, starvedTTL).Lock("read " + name)
-					if faces = append(faces, writes); reads.Exists() {
-						faces = append(faces, reads)
+					if lockers = append(lockers, writes); reads.Exists() {
+						lockers = append(lockers, reads)
 					}
 				}
-				testStarved(t, faces, client)
+				testStarved(t, lockers, client)
 			})
 		})
 	}
@@ -53,11 +53,11 @@ func TestManyLocksOfAStarvedClient(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(smallPool)
 		embedding := struct{ *redis.Client }{client}
-		var faces []locktest.Locker
+		var lockers []locktest.Locker
 		for _, key := range numberedIDs(30) {
-			faces = append(faces, locktest.WriteLocker(warlock.NewMutex(embedding, key, starvedTTL)))
+			lockers = append(lockers, locktest.WriteLocker(warlock.NewMutex(embedding, key, starvedTTL)))
 		}
-		testStarved(t, faces, client)
+		testStarved(t, lockers, client)
 	})
 }
 
@@ -82,16 +82,16 @@ func TestQuorumLockOfStarvedClients(t *testing.T) {
 	})
 }
 
-// testStarved locks faces and takes all connections of clients. The leases must be
-// renewed, and no call may wait for a connection.
-func testStarved(t *testing.T, faces []locktest.Locker, clients ...*redis.Client) {
+// testStarved acquires lockers and then exhausts the clients' pools. The leases
+// must still be renewed, and no call may wait for a connection.
+func testStarved(t *testing.T, lockers []locktest.Locker, clients ...*redis.Client) {
 	together := func(limit time.Duration, call func(locktest.Locker) error) {
 		t.Helper()
-		results := make(chan error, len(faces))
-		for _, f := range faces {
+		results := make(chan error, len(lockers))
+		for _, f := range lockers {
 			go func() { results <- call(f) }()
 		}
-		for range faces {
+		for range lockers {
 			if err := locktest.WaitBy(t, limit, results, "the call returns"); err != nil {
 				t.Fatal(err)
 			}

@@ -18,13 +18,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests are of what errors and the log say about an outage, a busy lock and a lost lease.
-
-// However a wait ends, its error tells a busy lock from a Redis that is down.
-func TestTakenAndDownAreToldApart(t *testing.T) {
+// However a wait ends, its error shows whether the lock was busy or Redis was down.
+func TestErrorsDistinguishBusyFromDown(t *testing.T) {
 	wait := func(c *redis.Client) contextCall { return mutexOf(c).LockContext }
 	all := func(c *redis.Client) contextCall { return lockAllCall(keyedOf(c), locktest.ID, "43") }
-	tries := func(c *redis.Client) contextCall {
+	retry := func(c *redis.Client) contextCall {
 		return warlock.NewMutex(c, locktest.Key, time.Minute, warlock.WithRetry(2, 0)).LockContext
 	}
 	expired, busy := context.DeadlineExceeded, warlock.ErrNotAcquired
@@ -33,12 +31,12 @@ func TestTakenAndDownAreToldApart(t *testing.T) {
 		call func(*redis.Client) contextCall
 		want []error
 	}{
-		"a wait, taken":  {wait, []error{expired}},
-		"a wait, down":   {wait, []error{expired, down, refused}},
-		"LockAll, taken": {all, []error{expired}},
-		"LockAll, down":  {all, []error{expired, down, refused}},
-		"tries, taken":   {tries, []error{busy}},
-		"tries, down":    {tries, []error{down, refused}},
+		"a wait, busy":    {wait, []error{expired}},
+		"a wait, down":    {wait, []error{expired, down, refused}},
+		"LockAll, busy":   {all, []error{expired}},
+		"LockAll, down":   {all, []error{expired, down, refused}},
+		"WithRetry, busy": {retry, []error{busy}},
+		"WithRetry, down": {retry, []error{down, refused}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -57,13 +55,13 @@ func TestTakenAndDownAreToldApart(t *testing.T) {
 	}
 }
 
-// After the loss of its lease, Do reports that in place of the cancellation that the loss caused.
-// It keeps any other error of the work.
+// After losing its lease, Do reports the loss instead of the cancellation that
+// it caused. Any other error from the function is kept.
 func TestDoWhoseLeaseIsLost(t *testing.T) {
 	failed := errors.New("the disk is full")
 	for name, c := range map[string]struct {
 		work             contextCall
-		canceled, failed bool // what the error of Do matches
+		canceled, failed bool // which errors Do's error must match
 	}{
 		"ctx.Err": {work: context.Context.Err},
 		"wrapped": {work: func(ctx context.Context) error { return fmt.Errorf("query: %w", ctx.Err()) }},
@@ -86,14 +84,14 @@ func TestDoWhoseLeaseIsLost(t *testing.T) {
 					t.Errorf("Do: %v", err)
 				}
 				if !c.failed && name != "cause" && strings.Contains(err.Error(), "\n") {
-					t.Errorf("Do: %q is more than a line", err)
+					t.Errorf("Do: %q has more than one line", err)
 				}
 			})
 		})
 	}
 }
 
-// A cancellation by the caller is reported although the lease was lost too.
+// A cancellation by the caller is reported even if the lease was lost too.
 func TestCanceledDoWhoseLeaseIsLost(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -105,7 +103,7 @@ func TestCanceledDoWhoseLeaseIsLost(t *testing.T) {
 	})
 }
 
-// Unlock cannot return the loss of a lease, so it writes to the default log.
+// Unlock cannot return ErrLeaseLost, so it reports the loss to the default logger.
 func TestLostLeaseIsLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
@@ -115,15 +113,16 @@ func TestLostLeaseIsLogged(t *testing.T) {
 		m.Lock()
 		s.Expire(locktest.Key)
 		m.Unlock()
-		locktest.Contains(t, log.String(), "WARN", `release failed" op=Unlock`, "lease lost", locktest.Key)
+		locktest.Contains(t, log.String(), "WARN", `release failed" op=Unlock`,
+			"lease lost", locktest.Key)
 	})
 }
 
-// A Lock that waits behind one holder for a whole ttl logs that, once.
+// A Lock that waits a full TTL for the same holder logs that once.
 func TestLongWaitIsLogged(t *testing.T) {
 	const ttl = time.Second
 	for name, take := range map[string]func(*redistest.Server, *warlock.Mutex){
-		"itself": func(_ *redistest.Server, m *warlock.Mutex) { m.Lock() },
+		"the same Mutex": func(_ *redistest.Server, m *warlock.Mutex) { m.Lock() },
 		"another process": func(s *redistest.Server, _ *warlock.Mutex) {
 			locktest.NewMutex(s, locktest.LongTTL).Lock()
 		},
@@ -146,7 +145,7 @@ func TestLongWaitIsLogged(t *testing.T) {
 	}
 }
 
-// An outage is logged at once, and again every 10 s. The log does not blame the holder.
+// An outage is logged at once and then every 10 s. The log does not blame the holder.
 func TestOutageIsLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, every = 2 * time.Second, 10 * time.Second
@@ -169,7 +168,7 @@ func TestOutageIsLogged(t *testing.T) {
 	})
 }
 
-// A server that stops responding is logged after a second, long before go-redis reports an error.
+// An unresponsive server is logged after a second, long before go-redis reports an error.
 func TestFrozenServerIsLogged(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
@@ -178,7 +177,7 @@ func TestFrozenServerIsLogged(t *testing.T) {
 		s.Pause()
 		locked := goCall(t.Context(), m.LockContext)
 		redistest.After(t, time.Second, func() bool { return log.Count("is not responding") == 1 },
-			"the silence is logged")
+			"the unresponsive server is logged")
 		s.Resume()
 		succeedsBy(t, 0, locked)
 	})

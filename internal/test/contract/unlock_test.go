@@ -17,7 +17,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A stall blocks the callbacks that a user has given a client, whatever their contexts say.
+// A stall blocks a client's user-supplied callbacks, ignoring their contexts.
 type stall struct {
 	on   atomic.Bool
 	over <-chan struct{}
@@ -79,12 +79,12 @@ func unlocksAtDeadline(t *testing.T, f locktest.Locker) {
 	}
 }
 
-// ContextTimeoutEnabled does not bound the user's callbacks, so the library has to.
+// ContextTimeoutEnabled does not bound user callbacks, so the library must.
 func TestUnlockDoesNotWaitForCallbacks(t *testing.T) {
 	for name, set := range stalledCallbacks {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			g := &stall{over: t.Context().Done()}
-			f := newFace(s.Client(func(o *redis.Options) {
+			f := newLocker(s.Client(func(o *redis.Options) {
 				o.ContextTimeoutEnabled = true
 				set(o, g)
 			}), 300*time.Millisecond)
@@ -126,8 +126,8 @@ func TestUnlockDoesNotOutlastTheLease(t *testing.T) {
 	}
 }
 
-// An unlock waits for a frozen server until unlockTimeout after its context has ended, by the real
-// clock. The lock is released when the server resumes.
+// An unlock waits for a frozen server until unlockTimeout after its context ends, by
+// the real clock even with WithClock. The lock is released when the server resumes.
 func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 	const frozen, second = 2500 * time.Millisecond, time.Second
 	for name, c := range map[string]struct {
@@ -138,12 +138,12 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 		"in time":          {deadline: time.Minute, took: frozen},
 		"just in time":     {deadline: frozen - second/2, took: frozen},
 		"the context ends": {deadline: second, took: 2 * second, err: context.DeadlineExceeded},
-		"it has ended":     {took: second, err: context.DeadlineExceeded},
+		"context is done":  {took: second, err: context.DeadlineExceeded},
 		"on a fake clock": {took: second, err: warlock.ErrUnavailable,
 			opts: []warlock.Option{warlock.WithClock(clockwork.NewFakeClock())}},
 	} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-			f := newFace(s.Client(retryAtOnce), time.Minute, c.opts...)
+		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			f := newLocker(s.Client(retryAtOnce), time.Minute, c.opts...)
 			f.Lock()
 			s.Pause()
 			time.AfterFunc(frozen, s.Resume)
@@ -155,8 +155,8 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 }
 
 func TestUnlockWaitsForASecond(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newFace locktest.NewLocker) {
-		f := newFace(s.Client(), time.Minute)
+	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), time.Minute)
 		f.Lock()
 		s.Pause()
 		began := time.Now()
@@ -166,16 +166,16 @@ func TestUnlockWaitsForASecond(t *testing.T) {
 	})
 }
 
-// A waiter counts its lease from its last request, and the server from the grant. So a rejected
-// release has to be retried beyond the holder's deadline.
-func TestReleaseIsTriedForAsLongAsTheServerKeepsTheLease(t *testing.T) {
+// A waiter counts its lease from its last request, but the server counts from
+// the grant. So a rejected release must be retried past the holder's deadline.
+func TestReleaseIsRetriedUntilKeyExpires(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, early = 10 * time.Second, 100 * time.Millisecond
 		first := locktest.NewMutex(s, ttl)
 		second := warlock.NewMutex(s.Client(failFast), locktest.Key, ttl, warlock.WithoutRenewal())
 		first.Lock()
 		locked := goCall(t.Context(), second.LockContext)
-		time.Sleep(ttl / 4) // less than between two requests
+		time.Sleep(ttl / 4) // shorter than the poll interval
 		first.Unlock()
 		succeedsBy(t, 0, locked)
 		time.Sleep(time.Until(second.Lease().Deadline()) - early)
@@ -190,7 +190,7 @@ func TestReleaseIsTriedForAsLongAsTheServerKeepsTheLease(t *testing.T) {
 	})
 }
 
-// A release in the background is given up after a ttl, when the lease must have expired.
+// A background release is abandoned after one TTL, when the lease must have expired.
 func TestBackgroundReleaseIsBounded(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -203,11 +203,11 @@ func TestBackgroundReleaseIsBounded(t *testing.T) {
 		time.Sleep(ttl)
 		mustMatch(t, returnsAfter(t.Context(), t, 0, m.UnlockContext), warlock.ErrLeaseLost)
 		redistest.After(t, ttl, func() bool { return log.Count(`release failed" op=cleanup`) > 0 },
-			"the release is given up")
+			"the release is abandoned")
 	})
 }
 
-// The ttl of a lock on a fake clock does not limit how long Redis may take to reply.
+// With a fake clock, the lock's TTL does not limit how long Redis may take to reply.
 func TestCallsOnAFakeClockWaitForRedis(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl = 10 * time.Millisecond
@@ -217,7 +217,7 @@ func TestCallsOnAFakeClockWaitForRedis(t *testing.T) {
 		if ok, err := m.TryLockContext(t.Context()); !ok {
 			t.Fatalf("TryLockContext: %v", err)
 		}
-		s.Do("PERSIST", locktest.Key) // as if the server had the fake clock too
+		s.Do("PERSIST", locktest.Key) // as if the server used the fake clock too
 		locktest.Unlock(t, m)
 	})
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// Any goroutine may unlock. If that hands the lease to another goroutine while Do runs, the
-// context of that Do ends, and the next holder's context does not.
+// Any goroutine may unlock. If that hands the lease off while Do runs, Do's
+// context ends but the next holder's does not.
 func TestLocalHandOffEndsTheContextOfDo(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := warlock.NewMutex(s.Client(), "invoice:42", time.Minute)
 		started, finish := make(chan context.Context), make(chan struct{})
 		m.Lock()
-		for range 3 { // with several waiting, the next grant reserves tokens for hand-offs
+		for range 3 { // with several waiters, the next grant reserves tokens for hand-offs
 			go m.Do(t.Context(), func(ctx context.Context) error {
 				started <- ctx
 				<-finish
@@ -49,7 +49,7 @@ func TestLocalHandOffEndsTheContextOfDo(t *testing.T) {
 	})
 }
 
-// A blockingContext's Value blocks, once it is armed, until unblocked is closed.
+// A blockingContext, once armed, blocks in Value until unblocked is closed.
 type blockingContext struct {
 	context.Context
 	armed     atomic.Bool
@@ -63,8 +63,8 @@ func (c *blockingContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// Cancelling a context calls methods of its parent, which may wait for a mutex of the user's.
-// That must not hold up the call that finds a lease lost.
+// Canceling a context calls methods on its parent, which may block on a user's
+// mutex. That must not delay the call that discovers a lost lease.
 func TestLossDoesNotWaitForTheUsersContext(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := warlock.NewMutex(s.Client(), "invoice:42", time.Minute)
@@ -87,7 +87,7 @@ func TestLossDoesNotWaitForTheUsersContext(t *testing.T) {
 	})
 }
 
-// neverDone is a home-made context.WithoutCancel that still reports its parent's deadline.
+// neverDone is like context.WithoutCancel, but still reports its parent's deadline.
 type neverDone struct{ context.Context }
 
 func (neverDone) Done() <-chan struct{} { return nil }
@@ -95,20 +95,20 @@ func (neverDone) Err() error            { return nil }
 
 func TestUnlockWithAContextThatIgnoresItsDeadline(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		wrapped := struct{ redis.UniversalClient }{line.Client(s)}
+		link := new(redistest.Link)
+		wrapped := struct{ redis.UniversalClient }{link.Client(s)}
 		m := warlock.NewMutex(wrapped, "invoice:42", 2*time.Second)
 		m.Lock()
 		deadline := m.Lease().Deadline()
 		request, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		line.Freeze()
+		link.Freeze()
 		err := m.UnlockContext(neverDone{request})
 		if late := time.Since(deadline); late != 0 || !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("UnlockContext returned %v, %v after the lease's deadline; "+
 				"want ErrUnavailable at the deadline", err, late)
 		}
-		line.Thaw()
+		link.Thaw()
 		s.WaitIdle()
 	})
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A Mutex on which a wait was given up is not kept in memory for the ttl.
-func TestNothingIsKeptOfAMutex(t *testing.T) {
+// A Mutex whose wait timed out can be garbage collected before the TTL has passed.
+func TestAbandonedMutexIsCollected(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
@@ -26,72 +26,75 @@ func TestNothingIsKeptOfAMutex(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			if m.LockContext(ctx) == nil {
-				t.Error("two hold the lock")
+				t.Error("the lock has two holders")
 			}
 			return weak.Make(m)
 		}
 		m := waits()
-		time.Sleep(10 * time.Second) // the client does not listen any more
+		time.Sleep(10 * time.Second) // the subscriber stops
 		runtime.GC()
 		if m.Value() != nil {
-			t.Error("the Mutex is kept")
+			t.Error("the Mutex was not garbage collected")
 		}
 	})
 }
 
-// The request of a Lock gets no answer for minutes. Another goroutine of the process waits,
-// too, so the process asks again after the ttl. The lock goes to the goroutine that notices.
+// Lock's request gets no reply for minutes. A second local goroutine is waiting
+// too, so the process retries after the TTL, and that goroutine gets the lock.
 func TestLockWhoseRequestHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line := new(redistest.Link)
-		client := line.Client(s, func(o *redis.Options) { o.ReadTimeout = 2 * time.Minute })
+		link := new(redistest.Link)
+		client := link.Client(s, func(o *redis.Options) { o.ReadTimeout = 2 * time.Minute })
 		m := warlock.NewMutex(client, locktest.Key, 10*time.Second)
 		locktest.LockOnce(t, m)
-		line.BreakFirst(1, redistest.Dropped)
+		link.BreakFirst(1, redistest.Dropped)
 		first := locktest.Go(func() error { m.Lock(); return nil })
 		s.WaitIdle()
 		second := locktest.Go(func() error { return m.LockContext(t.Context()) })
-		locktest.WaitExactly(t, 10*time.Second, second, "the second has the lock after the ttl")
+		locktest.WaitExactly(t, 10*time.Second, second, "the second has the lock after the TTL")
 		locktest.Unlock(t, m)
-		const retryBackoff = 30 * time.Millisecond // of go-redis, at most
+		const retryBackoff = 30 * time.Millisecond // go-redis's maximum
 		locktest.WaitBy(t, 110*time.Second+retryBackoff, first, "the first has it after its timeout")
 		locktest.Unlock(t, m)
 	})
 }
 
-// Do has no answer to its unlock. The log does not say that a context was cancelled: no caller
-// has done that.
-func TestUnlockOfDoWithoutAnAnswer(t *testing.T) {
+// Do's unlock gets no reply. The log reports a timeout, not a cancellation that nobody made.
+func TestDoUnlockWithoutReply(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, log := new(redistest.Link), new(redistest.Log)
-		m := warlock.NewMutex(line.Client(s), locktest.Key, time.Minute, warlock.WithLogger(log.Logger()))
-		if err := m.Do(t.Context(), func(context.Context) error { line.BreakFirst(100, redistest.Dropped); return nil }); err != nil {
+		link, log := new(redistest.Link), new(redistest.Log)
+		m := warlock.NewMutex(link.Client(s), locktest.Key, time.Minute, warlock.WithLogger(log.Logger()))
+		if err := m.Do(t.Context(), func(context.Context) error {
+			link.BreakFirst(100, redistest.Dropped)
+			return nil
+		}); err != nil {
 			t.Error(err)
 		}
-		line.Break(nil)
+		link.Break(nil)
 		if log.Count("timed out waiting for Redis") != 1 || log.Count("context canceled") != 0 {
-			t.Errorf("the log says: %s", log)
+			t.Errorf("unexpected log output: %s", log)
 		}
 	})
 }
 
-// Another process had the lock an hour ago. Observers are not told that it has the lock when two
-// goroutines ask at once.
-func TestObserverOfAFormerHolder(t *testing.T) {
+// When two goroutines lock concurrently, their events do not name a holder from an hour ago.
+func TestEventsOmitFormerHolder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		n, client := new(locktest.Recorder), s.Client()
-		m, former := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithObserver(n)), locktest.NewMutex(s, locktest.LongTTL)
+		rec, client := new(locktest.Recorder), s.Client()
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithObserver(rec))
+		former := locktest.NewMutex(s, locktest.LongTTL)
 		stop := newStop(client)
 		former.Lock()
 		m.TryLock()
 		former.Unlock()
 		time.Sleep(time.Hour)
-		n.Take()
+		rec.Take()
 		stop.armed.Store(true)
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // too short for the goroutine to ask by itself
+		// This timeout is too short for a request on the caller's goroutine.
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		first := locktest.Go(func() error { return m.LockContext(ctx) })
-		locktest.Wait(t, stop.reached, "the first goroutine has the lock, and does not know")
+		locktest.Wait(t, stop.reached, "the first request has run in Redis")
 		second := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		s.WaitIdle()
 		close(stop.goOn)
@@ -99,15 +102,15 @@ func TestObserverOfAFormerHolder(t *testing.T) {
 		m.Unlock()
 		atOnce(t, s, second, "the second has the lock")
 		m.Unlock()
-		for _, e := range n.Take() {
+		for _, e := range rec.Take() {
 			if e.Owner != "" {
-				t.Errorf("%v: %q had the lock meanwhile", e.Kind, e.Owner)
+				t.Errorf("%v: Owner is %q, want none", e.Kind, e.Owner)
 			}
 		}
 	})
 }
 
-// A function under Do unlocks by mistake, and another goroutine locks. Do leaves that one alone.
+// Do's function unlocks by mistake and the Mutex is locked again. Do leaves the new hold alone.
 func TestUnlockInsideDo(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, locktest.LongTTL)
@@ -124,7 +127,7 @@ func TestUnlockInsideDo(t *testing.T) {
 	})
 }
 
-// An Observer ends its goroutine, as t.FailNow does. The lock goes back to Redis.
+// An Observer calls runtime.Goexit, as t.FailNow does. The lock is still released.
 func TestObserverThatExits(t *testing.T) {
 	for _, kind := range []warlock.EventKind{warlock.EventAcquired, warlock.EventRecalled} {
 		t.Run(kind.String(), func(t *testing.T) {
@@ -152,23 +155,23 @@ func TestObserverThatExits(t *testing.T) {
 	}
 }
 
-// An Observer ends its goroutine when it is told of a loss. The other leases of the Keyed are
-// renewed nevertheless.
+// An Observer calls runtime.Goexit on a loss event. The Keyed's other leases are still renewed.
 func TestObserverThatExitsAtALoss(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var lost atomic.Bool
-		k := warlock.NewKeyed(s.Client(), locktest.Prefix, 10*time.Second, warlock.WithObserver(observe(func(e warlock.Event) {
-			if e.Kind == warlock.EventLost {
-				lost.Store(true)
-				runtime.Goexit()
-			}
-		})))
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, 10*time.Second,
+			warlock.WithObserver(observe(func(e warlock.Event) {
+				if e.Kind == warlock.EventLost {
+					lost.Store(true)
+					runtime.Goexit()
+				}
+			})))
 		k.Lock("1")
 		k.Lock("2")
 		s.Do("DEL", locktest.Prefix+"1")
 		time.Sleep(time.Minute)
 		if !lost.Load() {
-			t.Error("Observers are not told of the loss")
+			t.Error("the Observer was not notified of the loss")
 		}
 		if err := k.UnlockContext(t.Context(), "2"); err != nil {
 			t.Error(err)

@@ -27,11 +27,10 @@ func isClosed(c <-chan struct{}) bool {
 const (
 	wantedTTL = 3 * time.Second
 
-	// byRenewal is the longest time until a holder has renewed its lease.
+	// byRenewal is the longest time until a holder's next renewal.
 	byRenewal = wantedTTL/3 + batchDelay
 )
 
-// A heldLease is a Lease or a Lock.
 type heldLease interface {
 	Wanted() <-chan struct{}
 	Extend(context.Context, time.Duration) error
@@ -57,16 +56,15 @@ func useAcquire(client *redis.Client, opts ...warlock.Option) use {
 	}
 }
 
-// once returns u for a caller that releases at once.
 func (u use) once(ctx context.Context) error { return u(ctx, func(heldLease) {}) }
 
-// A wantedLock is a holder, and the other calls on the same object.
+// A wantedLock describes a holder and the other calls on the same lock object.
 type wantedLock struct {
 	hold    use
-	blocked use         // nil: the holder blocks no call on the object
-	try     func() bool // fails; nil: there is none
-	shares  bool        // hold also succeeds beside the holder
-	retains bool        // it accepts WithRetention
+	blocked use         // a call that the holder blocks, or nil if none
+	try     func() bool // an attempt that fails while held, or nil if none
+	shares  bool        // a second hold can succeed concurrently
+	retains bool        // the lock supports WithRetention
 }
 
 type newWantedLock func(*redis.Client, ...warlock.Option) wantedLock
@@ -107,78 +105,78 @@ func wantedLocks() map[string]newWantedLock {
 	return locks
 }
 
-// A wantedScene is a holder, and a second process with the same kind of lock.
-type wantedScene struct {
+// A wantedFixture has a holder and a second process with the same kind of lock.
+type wantedFixture struct {
 	*testing.T
-	s            *redistest.Server
-	line         redistest.Link // of the holder
-	here, there  wantedLock
-	writer       use // of the second process
-	lease        heldLease
-	renews, told bool // the holder renews its lease; it receives messages
+	s                *redistest.Server
+	link             redistest.Link // the holder's network link
+	here, there      wantedLock
+	writer           use // an exclusive lock in another process
+	lease            heldLease
+	renews, notified bool // whether the holder renews, and receives notifications
 }
 
-func (c *wantedScene) must(err error) {
+func (c *wantedFixture) must(err error) {
 	c.Helper()
 	if err != nil {
 		c.Fatal(err)
 	}
 }
 
-// giveUp lets a call wait for a while, and cancels it.
-func (c *wantedScene) giveUp(u use) {
+// giveUp lets a call wait for a while, then cancels it.
+func (c *wantedFixture) giveUp(u use) {
 	waiter := locktest.Begin(c, u.once)
 	time.Sleep(byRenewal / 2)
 	waiter.Cancel()
 }
 
-// wantedNoise is what can happen to a holder while nobody waits. Each calls Wanted as early as
-// that is true.
-var wantedNoise = map[string]func(c *wantedScene){
-	"nothing": func(c *wantedScene) { c.lease.Wanted() },
-	"tries": func(c *wantedScene) {
+// wantedNonEvents lists things that must not close a holder's Wanted channel. A
+// case calls Wanted up front unless it involves a real, temporary waiter.
+var wantedNonEvents = map[string]func(c *wantedFixture){
+	"nothing": func(c *wantedFixture) { c.lease.Wanted() },
+	"nonblocking attempts": func(c *wantedFixture) {
 		c.lease.Wanted()
 		if c.here.try != nil && c.here.try() {
-			c.Error("a try in the process succeeded")
+			c.Error("a local attempt succeeded")
 		}
 		retries := useAcquire(c.s.Client(), warlock.WithRetry(2, time.Millisecond))
 		if err := retries.once(c.Context()); !errors.Is(err, warlock.ErrNotAcquired) {
-			c.Errorf("the tries of another process: %v", err)
+			c.Errorf("attempts by another process: %v", err)
 		}
 	},
-	"others share the lock": func(c *wantedScene) {
+	"others share the lock": func(c *wantedFixture) {
 		if c.lease.Wanted(); c.here.shares {
-			time.Sleep(byRenewal / 2) // so long that a reader has to ask Redis
+			time.Sleep(byRenewal / 2) // long enough that a reader must check Redis
 			c.must(errors.Join(c.here.hold.once(c.Context()), c.there.hold.once(c.Context())))
 		}
 	},
-	"an extension": func(c *wantedScene) {
+	"an extension": func(c *wantedFixture) {
 		c.lease.Wanted()
 		c.must(c.lease.Extend(c.Context(), wantedTTL))
 	},
-	"a short outage": func(c *wantedScene) {
+	"a short outage": func(c *wantedFixture) {
 		c.lease.Wanted()
-		c.line.Down()
+		c.link.Down()
 		c.s.WaitIdle()
-		c.line.Up()
+		c.link.Up()
 	},
-	"a goroutine gave up": func(c *wantedScene) {
+	"a goroutine gave up": func(c *wantedFixture) {
 		if c.here.blocked != nil {
 			c.giveUp(c.here.blocked)
 		}
 	},
-	"a process gave up": func(c *wantedScene) { c.giveUp(c.writer) },
-	"a waiter died": func(c *wantedScene) {
-		line := new(redistest.Link)
-		waiter := locktest.Begin(c, useAcquire(line.Client(c.s, locktest.NoRetries)).once)
-		line.Down()
+	"a process gave up": func(c *wantedFixture) { c.giveUp(c.writer) },
+	"a waiter died": func(c *wantedFixture) {
+		link := new(redistest.Link)
+		waiter := locktest.Begin(c, useAcquire(link.Client(c.s, locktest.NoRetries)).once)
+		link.Down()
 		time.Sleep(byRenewal / 2)
 		c.Cleanup(waiter.Cancel)
 	},
 }
 
-// Wanted is closed when the holder blocks a waiter, within the documented time, and for no other
-// reason. The table is: kind of lock, option, what happens to the holder, and who waits then.
+// Wanted is closed within the documented time when the holder blocks a waiter, and for no other
+// reason. The cases vary the lock type, the option, a preceding non-event, and the waiter.
 func TestWanted(t *testing.T) {
 	options := map[string]warlock.Option{
 		"":               warlock.WithName("no option"),
@@ -190,15 +188,15 @@ func TestWanted(t *testing.T) {
 		for option, opt := range options {
 			t.Run(name+" "+option, func(t *testing.T) {
 				redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-					c := &wantedScene{T: t, s: s}
+					c := &wantedFixture{T: t, s: s}
 					c.there, c.writer = newLock(s.Client()), useAcquire(s.Client())
-					c.renews, c.told = option != "WithoutRenewal", option == "WithRetention"
-					if c.told && !c.there.retains {
+					c.renews, c.notified = option != "WithoutRenewal", option == "WithRetention"
+					if c.notified && !c.there.retains {
 						return
 					}
-					for i, noise := range slices.Sorted(maps.Keys(wantedNoise)) {
-						c.here = newLock(c.line.Client(s), opt)
-						c.play(noise, i%2 == 0 && c.here.blocked != nil)
+					for i, nonEvent := range slices.Sorted(maps.Keys(wantedNonEvents)) {
+						c.here = newLock(c.link.Client(s), opt)
+						c.play(nonEvent, i%2 == 0 && c.here.blocked != nil)
 					}
 				})
 			})
@@ -206,9 +204,9 @@ func TestWanted(t *testing.T) {
 	}
 }
 
-// play holds the lock through the noise, and then lets a goroutine or another process wait.
-func (c *wantedScene) play(noise string, local bool) {
-	for c.told && c.s.Get(locktest.Key) != "" { // an earlier holder may retain the lock
+// play holds the lock through a non-event, then makes a goroutine or another process wait.
+func (c *wantedFixture) play(nonEvent string, local bool) {
+	for c.notified && c.s.Get(locktest.Key) != "" { // an earlier holder may retain the lock
 		time.Sleep(wantedTTL)
 	}
 	for range 2 { // the second use retains it
@@ -218,41 +216,40 @@ func (c *wantedScene) play(noise string, local bool) {
 	var waiter *locktest.Pending
 	c.must(c.here.hold(c.Context(), func(l heldLease) {
 		c.lease = l
-		wantedNoise[noise](c)
+		wantedNonEvents[nonEvent](c)
 		wanted := l.Wanted()
 		time.Sleep(byRenewal)
 		if c.s.WaitIdle(); isClosed(wanted) {
-			c.Errorf("%s: Wanted is closed, and nobody waits", noise)
+			c.Errorf("%s: Wanted is closed although nobody is waiting", nonEvent)
 		}
-		waiter = c.wait(noise, local)
+		waiter = c.wait(nonEvent, local)
 	}))
-	waiter.SucceedsAfter(0, wantedTTL) // a dead waiter may be first
+	waiter.SucceedsAfter(0, wantedTTL) // a crashed waiter may be ahead
 }
 
 // wait starts a call that the holder blocks, and checks when the holder is notified.
-func (c *wantedScene) wait(noise string, local bool) *locktest.Pending {
+func (c *wantedFixture) wait(nonEvent string, local bool) *locktest.Pending {
 	call := c.writer
 	if local {
 		call = c.here.blocked
 	}
 	waiter := locktest.Begin(c, call.once)
-	undisturbed := noise == "nothing" || noise == "tries"
+	undisturbed := nonEvent == "nothing" || nonEvent == "nonblocking attempts"
 	switch {
-	case local, c.told && undisturbed:
-		locktest.Wait(c, c.lease.Wanted(), noise+": the holder is notified at once")
+	case local, c.notified && undisturbed:
+		locktest.Wait(c, c.lease.Wanted(), nonEvent+": the holder is notified at once")
 	case c.renews:
-		locktest.WaitBy(c, byRenewal, c.lease.Wanted(), noise+": the holder is notified")
+		locktest.WaitBy(c, byRenewal, c.lease.Wanted(), nonEvent+": the holder is notified")
 	}
 	return waiter
 }
 
-// A waiter that arrived before Wanted was called counts too, and the next holder is not
-// notified of its own wait.
+// A waiter that arrived before Wanted was called counts too, but not against its own later hold.
 func TestWantedAfterTheWaiterArrived(t *testing.T) {
 	eachOfThese(t, facesAndPermit(), func(
-		t *testing.T, s *redistest.Server, newFace locktest.NewLocker,
+		t *testing.T, s *redistest.Server, newLocker locktest.NewLocker,
 	) {
-		f, other := newFace(s.Client(), wantedTTL), locktest.NewMutex(s, wantedTTL)
+		f, other := newLocker(s.Client(), wantedTTL), locktest.NewMutex(s, wantedTTL)
 		l := locktest.MustLock(t, f)
 		waiter := locktest.Begin(t, other.LockContext)
 		locktest.WaitBy(t, byRenewal, l.Wanted(), "the holder is notified")
@@ -266,7 +263,7 @@ func TestWantedAfterTheWaiterArrived(t *testing.T) {
 	})
 }
 
-// A goroutine that Redis refuses a permit is blocked by the holders of its own process too.
+// When Redis refuses a goroutine a permit, holders in the same process are notified too.
 func TestWantedOfASemaphoreThatOthersFill(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, other := newSemaphore(s, 2), newSemaphore(s, 2)
@@ -284,10 +281,10 @@ func TestWantedOfASemaphoreThatOthersFill(t *testing.T) {
 	})
 }
 
-// Goroutines that were refused earlier, and whose grants are on their way, are not blocked.
+// Goroutines that were refused earlier but whose grants are in flight do not count as blocked.
 func TestWantedAfterAWaitForFreePermits(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem, line := distantSemaphore(t, s, 100)
+		sem, link := distantSemaphore(t, s, 100)
 		writer := mustAcquire(t, s.Client())
 		var waiters []*locktest.Pending
 		for range 20 {
@@ -295,29 +292,30 @@ func TestWantedAfterAWaitForFreePermits(t *testing.T) {
 				return useDo(sem.Do)(ctx, func(l heldLease) {
 					wanted := l.Wanted()
 					if time.Sleep(time.Second); isClosed(wanted) {
-						t.Error("Wanted is closed, and 80 permits are free")
+						t.Error("Wanted is closed although 80 permits are free")
 					}
 				})
 			}))
 		}
 		time.Sleep(time.Second)
-		line.Break(nil)
-		wantRelease(t, writer, nil) // grants 16 permits; the other waiters ask again
+		link.Break(nil)
+		wantRelease(t, writer, nil) // grants 16 permits; the other waiters retry
 		for _, w := range waiters {
 			w.SucceedsAfter(0, time.Second)
 		}
 	})
 }
 
-// The request that SetLimit replaces is still in the queue when the first new permits arrive.
+// The request that SetLimit replaces does not close Wanted, although it is
+// still queued when the first new permits arrive.
 func TestWantedAfterTheLimitWasRaised(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		sem, line := distantSemaphore(t, s, 2)
+		sem, link := distantSemaphore(t, s, 2)
 		take(t, newSemaphore(s, 2), 1)
 		err := useDo(sem.Do)(t.Context(), func(l heldLease) {
 			waiter := locktest.Begin(t, sem.Acquire)
 			time.Sleep(time.Second / 2)
-			line.Break(func(n int) redistest.Fault { // a later request overtakes the first
+			link.Break(func(n int) redistest.Fault { // a later request overtakes the first
 				time.Sleep(map[int]time.Duration{1: roundTrip}[n])
 				return redistest.None
 			})
@@ -325,7 +323,7 @@ func TestWantedAfterTheLimitWasRaised(t *testing.T) {
 			s.WaitIdle()
 			wanted := l.Wanted()
 			if waiter.SucceedsAfter(roundTrip, roundTrip); isClosed(wanted) {
-				t.Error("Wanted is closed, and 97 permits are free")
+				t.Error("Wanted is closed although 97 permits are free")
 			}
 		})
 		if err != nil {
@@ -334,7 +332,7 @@ func TestWantedAfterTheLimitWasRaised(t *testing.T) {
 	})
 }
 
-// A reader that joins after a writer has given up does not find the channel of the others closed.
+// A reader that joins after a writer was canceled gets a new, open Wanted channel.
 func TestWantedOfALaterReader(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		rw := locktest.NewRW(s, wantedTTL)
@@ -347,16 +345,16 @@ func TestWantedOfALaterReader(t *testing.T) {
 	})
 }
 
-// If the check for waiters fails, that is logged, and the next renewal repeats it.
+// A failed check for waiters is logged, and repeated at the next renewal.
 func TestWantedAfterAFailedCheck(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		line, log := new(redistest.Link), new(redistest.Log)
-		client := line.Client(s, locktest.NoRetries)
+		link, log := new(redistest.Link), new(redistest.Log)
+		client := link.Client(s, locktest.NoRetries)
 		m := warlock.NewMutex(client, locktest.Key, wantedTTL, warlock.WithLogger(log.Logger()))
 		wanted := locktest.Lock(t, m).Wanted()
 		time.Sleep(wantedTTL / 2) // the first renewal loads its script
 		waiter := locktest.Begin(t, locktest.NewMutex(s, wantedTTL).LockContext)
-		line.Break(func(n int) redistest.Fault {
+		link.Break(func(n int) redistest.Fault {
 			return map[int]redistest.Fault{2: redistest.Dropped}[n]
 		})
 		locktest.WaitExactly(t, wantedTTL/2, wanted, "the holder is notified")
@@ -367,7 +365,7 @@ func TestWantedAfterAFailedCheck(t *testing.T) {
 	})
 }
 
-// Without renewals, a holder does not learn that another process waits.
+// Without renewals, a holder does not learn that another process is waiting.
 func TestWantedWithoutRenewal(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, crashTTL, warlock.WithoutRenewal())

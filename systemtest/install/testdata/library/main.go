@@ -1,4 +1,4 @@
-// Command library takes a lock on the Redis at its first argument.
+// Command library acquires a lock on the Redis server named by its first argument.
 package main
 
 import (
@@ -16,5 +16,5 @@ func main() {
 	mu := warlock.NewMutex(client, "invoice:42", time.Hour)
 	mu.Lock()
 	defer mu.Unlock()
-	fmt.Println("taken by another:", !warlock.NewMutex(client, "invoice:42", time.Hour).TryLock())
+	fmt.Println("held by another:", !warlock.NewMutex(client, "invoice:42", time.Hour).TryLock())
 }

@@ -1,5 +1,5 @@
-// Command otel takes a lock on the Redis at its first argument, and prints the
-// names of the metrics that tell of it.
+// Command otel acquires a lock on the Redis server named by its first argument,
+// and prints the names of the recorded metrics.
 package main
 
 import (
@@ -19,7 +19,8 @@ import (
 
 func main() {
 	reader := metric.NewManualReader()
-	observer, err := warlockotel.New(warlockotel.WithMeterProvider(metric.NewMeterProvider(metric.WithReader(reader))))
+	observer, err := warlockotel.New(
+		warlockotel.WithMeterProvider(metric.NewMeterProvider(metric.WithReader(reader))))
 	if err != nil {
 		log.Fatal(err)
 	}

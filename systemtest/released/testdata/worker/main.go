@@ -1,10 +1,11 @@
-// The worker locks one key repeatedly, until its standard input ends. It builds with each
-// release of the library.
+// The worker locks one key repeatedly until its standard input is closed. It
+// builds against every release of the library.
 //
 //	worker NAME LEDGER TTL SERVER...
 //
-// Several servers are a quorum. In the Redis at LEDGER, the worker counts its turns and
-// looks for other holders. With WORKER_PERMITS=Semaphore or Acquire, it takes permits instead.
+// Several servers form a quorum. The worker uses the Redis server at LEDGER to
+// count its acquisitions and detect overlaps. With WORKER_PERMITS=Semaphore or
+// Acquire, it acquires permits instead.
 package main
 
 import (
@@ -21,9 +22,9 @@ import (
 	"github.com/warlock-go/warlock"
 )
 
-// enter records a holder until the deadline of its lease. It fails if a writer overlaps with
-// another holder, or if the token is not above that of the last writer. A worker that is past
-// its deadline holds nothing, and is ignored.
+// enter records a holder until its lease deadline. It fails if a writer
+// overlaps another holder, or if the token is not higher than the last
+// writer's. A worker that is past its deadline holds nothing and is ignored.
 const enter = `
 local name, writes, token, deadline = ARGV[1], ARGV[2] == '1', ARGV[3], ARGV[4]
 local time = redis.call('TIME')
@@ -31,10 +32,10 @@ local now = time[1] .. string.format('%06d', time[2])
 if tonumber(now) >= tonumber(deadline) then return 0 end
 if redis.call('ZCOUNT', 'writers', now, '+inf') > 0 or
   writes and redis.call('ZCOUNT', 'readers', now, '+inf') > 0 then
-  return redis.error_reply('two hold the lock')
+  return redis.error_reply('the lock has two holders')
 end
 if tonumber(token) <= tonumber(redis.call('GET', 'token') or 0) then
-  return redis.error_reply('the token has not risen')
+  return redis.error_reply('the token did not increase')
 end
 if writes then redis.call('SET', 'token', token) end
 redis.call('ZADD', writes and 'writers' or 'readers', deadline, name)
@@ -73,7 +74,7 @@ func main() {
 		return
 	}
 	for n := 0; running.Err() == nil; n++ {
-		if err := turn(k, ledger, name, n%3 != 0); err != nil {
+		if err := lockOnce(k, ledger, name, n%3 != 0); err != nil {
 			log.Fatal(name, ": ", err)
 		}
 	}
@@ -85,7 +86,7 @@ func connect(addr string) *redis.Client {
 	})
 }
 
-func turn(k *warlock.Keyed, ledger *redis.Client, name string, writes bool) error {
+func lockOnce(k *warlock.Keyed, ledger *redis.Client, name string, writes bool) error {
 	lock, lease, unlock, holders := k.Lock, k.Lease, k.UnlockContext, "writers"
 	if !writes {
 		lock, lease, unlock, holders = k.RLock, k.RLease, k.RUnlockContext, "readers"

@@ -15,7 +15,7 @@ const (
 	limit     = 3
 )
 
-// A doFunc runs fn under a permit.
+// A doFunc runs fn while holding a permit.
 type doFunc func(ctx context.Context, fn func(context.Context) error) error
 
 var permitAPIs = map[string]func(worker) doFunc{
@@ -28,7 +28,7 @@ func init() {
 	takePermits = func(running context.Context, api string, w worker) {
 		do := permitAPIs[api](w)
 		var group sync.WaitGroup
-		for range limit + 1 { // so one of a Semaphore's goroutines waits in the process
+		for range limit + 1 { // so that one goroutine waits in a Semaphore's local queue
 			group.Go(func() {
 				for running.Err() == nil {
 					if err := do(context.Background(), w.usePermit); err != nil {
@@ -41,12 +41,12 @@ func init() {
 	}
 }
 
-// usePermit counts a turn, and fails if there are more holders than the limit. It assumes
-// that no lease expires during the test.
+// usePermit counts an acquisition and fails if holders exceed the limit. It
+// assumes that no lease expires during the test.
 func (w worker) usePermit(ctx context.Context) error {
 	holders, err := w.ledger.Incr(ctx, "holders").Result()
 	if holders > limit {
-		err = fmt.Errorf("%d hold a permit, of %d", holders, limit)
+		err = fmt.Errorf("%d permits are held, but the limit is %d", holders, limit)
 	}
 	return cmp.Or(err, w.ledger.Incr(ctx, w.name).Err(), w.ledger.Decr(ctx, "holders").Err())
 }

@@ -15,23 +15,23 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A request whose reply was lost may still run, even after the release of its ID. It would then
-// take the lock for nobody.
+// A request that got no reply may still run, even after its ID was released. It
+// would then acquire a lock that nobody releases.
 
-// A strayRig is a client whose first request runs, and fails.
-type strayRig struct {
+// A lostReplyRig has a client whose first request runs in Redis but returns an error.
+type lostReplyRig struct {
 	t      *testing.T
 	s      *redistest.Server
-	line   *redistest.Link
+	link   *redistest.Link
 	client *redis.Client
 }
 
-func (r strayRig) mutex(opts ...warlock.Option) *warlock.Mutex {
+func (r lostReplyRig) mutex(opts ...warlock.Option) *warlock.Mutex {
 	return warlock.NewMutex(r.client, locktest.Key, locktest.LongTTL, opts...)
 }
 
 // whileHeld checks that try fails while another process holds the lock.
-func (r strayRig) whileHeld(try func() bool) {
+func (r lostReplyRig) whileHeld(try func() bool) {
 	holder := locktest.NewMutex(r.s, locktest.LongTTL)
 	holder.Lock()
 	if try() {
@@ -40,84 +40,84 @@ func (r strayRig) whileHeld(try func() bool) {
 	holder.Unlock()
 }
 
-// strayEnds has the ways in which the ID of that request can end.
-var strayEnds = map[string]func(r strayRig){
-	"unlocked": func(r strayRig) { locktest.LockOnce(r.t, r.mutex()) },
-	"handed off": func(r strayRig) {
+// lostReplyEndings lists the ways in which that request's ID can end.
+var lostReplyEndings = map[string]func(r lostReplyRig){
+	"unlocked": func(r lostReplyRig) { locktest.LockOnce(r.t, r.mutex()) },
+	"handed off": func(r lostReplyRig) {
 		m := r.mutex()
-		r.line.Freeze()
+		r.link.Freeze()
 		var locked [2]<-chan error
 		for i := range locked {
 			locked[i] = goCall(r.t.Context(), m.LockContext)
 			r.s.WaitIdle()
 		}
-		r.line.Thaw()
+		r.link.Thaw()
 		for _, done := range locked {
 			succeedsBy(r.t, minPoll, done)
 			locktest.Unlock(r.t, m)
 		}
 	},
-	"lost": func(r strayRig) {
+	"lost": func(r lostReplyRig) {
 		m := r.mutex()
 		l := locktest.Lock(r.t, m)
 		r.s.Expire(locktest.Key)
 		mustMatch(r.t, l.Extend(r.t.Context(), locktest.LongTTL), warlock.ErrLeaseLost)
 		mustMatch(r.t, m.UnlockContext(r.t.Context()), warlock.ErrLeaseLost)
 	},
-	"tried": func(r strayRig) {
-		if m := r.mutex(); m.TryLock() { // if go-redis repeats the request
+	"TryLock": func(r lostReplyRig) {
+		if m := r.mutex(); m.TryLock() { // if go-redis retries the request
 			m.Unlock()
 		}
 	},
-	"canceled": func(r strayRig) {
-		r.line.Freeze()
+	"canceled": func(r lostReplyRig) {
+		r.link.Freeze()
 		ctx, cancel := context.WithCancel(r.t.Context())
 		done := goCall(ctx, r.mutex().LockContext)
 		r.s.WaitIdle()
 		cancel()
 		r.s.WaitIdle()
-		r.line.Thaw()
+		r.link.Thaw()
 		mustMatch(r.t, locktest.WaitBy(r.t, backoff.Min, done, "the wait ends"), context.Canceled)
 	},
-	"refused": func(r strayRig) { r.whileHeld(r.mutex().TryLock) },
-	"refused to a reader": func(r strayRig) {
+	"refused": func(r lostReplyRig) { r.whileHeld(r.mutex().TryLock) },
+	"refused to a reader": func(r lostReplyRig) {
 		r.whileHeld(warlock.NewRWMutex(r.client, locktest.Key, locktest.LongTTL).TryRLock)
 	},
-	"refused to a Keyed": func(r strayRig) {
+	"refused to a Keyed": func(r lostReplyRig) {
 		r.whileHeld(locktest.Kinds["Keyed"].WriteLocker(r.client, locktest.LongTTL).TryLock)
 	},
-	"refused in the last attempt": func(r strayRig) {
+	"refused in the last attempt": func(r lostReplyRig) {
 		m := r.mutex(warlock.WithRetry(1, 0))
 		r.whileHeld(func() bool { return m.LockContext(r.t.Context()) == nil })
 	},
 }
 
-// However such an ID ends, it is released once more after sweepDelay.
+// However such an ID ends, its release is repeated once the request can no longer run.
 func TestPromiseIdempotenceOfLateRequests(t *testing.T) {
 	for how, c := range map[string]struct {
 		fault  redistest.Fault
 		option func(*redis.Options)
 	}{
-		"cut":              {redistest.Disconnected, failFast},
-		"cut and repeated": {redistest.Disconnected, retryAtOnce},
-		"error of a proxy": {redistest.ProxyError, retryAtOnce},
+		"disconnected":             {redistest.Disconnected, failFast},
+		"disconnected and retried": {redistest.Disconnected, retryAtOnce},
+		"proxy error":              {redistest.ProxyError, retryAtOnce},
 	} {
-		for name, end := range strayEnds {
+		for name, end := range lostReplyEndings {
 			t.Run(how+"/"+name, func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					cacheScripts(t, s)
-					line := new(redistest.Link)
-					client := line.Client(s, c.option)
-					var first atomic.Value // ID
+					link := new(redistest.Link)
+					client := link.Client(s, c.option)
+					var first atomic.Value // the first request's ID
 					client.AddHook(redistest.Before(func(script redis.Cmder) {
 						if first.Load() == nil {
 							first.Store(script.Args()[9])
 						}
 					}))
-					line.BreakFirst(1, c.fault)
-					end(strayRig{t, s, line, client})
+					link.BreakFirst(1, c.fault)
+					end(lostReplyRig{t, s, link, client})
 					redistest.Eventually(t, keyIsGone(s), "the lock is released")
-					s.Do("SET", locktest.Key, first.Load(), "PX", 60_000) // as the request would now
+					s.Do("SET", locktest.Key, first.Load(), "PX", 60_000) // simulates the late request
 					redistest.After(t, sweepDelay, keyIsGone(s), "the ID is released again")
 				})
 			})
@@ -125,8 +125,8 @@ func TestPromiseIdempotenceOfLateRequests(t *testing.T) {
 	}
 }
 
-// holdUpFirst returns a client whose first script reaches the server only after delay.
-func holdUpFirst(s *redistest.Server, delay time.Duration) *redis.Client {
+// delayFirstScript returns a client whose first script reaches the server only after delay.
+func delayFirstScript(s *redistest.Server, delay time.Duration) *redis.Client {
 	var scripts atomic.Int64
 	client := s.Client()
 	client.AddHook(redistest.Hook{
@@ -141,16 +141,16 @@ func holdUpFirst(s *redistest.Server, delay time.Duration) *redis.Client {
 	return client
 }
 
-// The first of two attempts gets no reply, and runs long after the call has returned. Its grant is
-// released as soon as the reply arrives.
-func TestLateRequestOfAnEarlierTry(t *testing.T) {
+// The first of two attempts times out, and runs long after the call has
+// returned. Its grant is released as soon as the reply arrives.
+func TestLateRequestOfEarlierAttempt(t *testing.T) {
 	const ttl, delay = time.Second, 10 * time.Second
 	for name, want := range map[string]error{"refused": warlock.ErrNotAcquired, "granted": nil} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				cacheScripts(t, s)
 				arrives := time.After(delay)
-				m := warlock.NewMutex(holdUpFirst(s, delay), locktest.Key, ttl,
+				m := warlock.NewMutex(delayFirstScript(s, delay), locktest.Key, ttl,
 					warlock.WithRetry(2, time.Millisecond))
 				holder := m
 				if want != nil {
@@ -170,10 +170,10 @@ func TestLateRequestOfAnEarlierTry(t *testing.T) {
 	}
 }
 
-// A documented limit: a lost request runs after its ID was granted the lock, was released with
-// Release, and another holder has come and gone. The ID holds the lock again, with its old token,
-// and its holder notices nothing.
-func TestALostRequestBringsALeaseBack(t *testing.T) {
+// A documented limitation: a delayed request runs after its ID was granted the lock
+// and freed with Release, and after another holder has locked and unlocked. The ID
+// then holds the lock again with its old token, and its holder notices nothing.
+func TestLateRequestRestoresReleasedLease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
 		var lost []any
@@ -190,7 +190,7 @@ func TestALostRequestBringsALeaseBack(t *testing.T) {
 
 		s.Do(lost...)
 		if got := s.Get(locktest.Key); got != l.ID() {
-			t.Fatalf("%q holds the lock, want %q: then the docs need not name this limit", got, l.ID())
+			t.Fatalf("%q holds the lock, want %q: is the documented limitation gone?", got, l.ID())
 		}
 		locktest.Unlock(t, m)
 		locktest.AssertOnlyFences(t, s)

@@ -11,7 +11,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A plain client of a cluster's node gets a permanent error that says what to change.
+// A non-cluster client connected to a cluster node gets a permanent error that explains the fix.
 func TestPlainClientOfACluster(t *testing.T) {
 	t.Parallel()
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
@@ -22,14 +22,14 @@ func TestPlainClientOfACluster(t *testing.T) {
 	}
 	inDB, dbAdvice := a.Client(func(o *redis.Options) { o.DB = 1 }), "leave DB unset"
 	if redis.HasErrorPrefix(inDB.Ping(t.Context()).Err(), "DB index") {
-		dbAdvice = "a DB that exists on the server" // a cluster of Valkey 9 may have several
+		dbAdvice = "a DB that exists on the server" // a Valkey 9 cluster may have several
 	}
 	for advice, client := range map[string]*redis.Client{
 		"ClusterClient": other.Client(),
 		dbAdvice:        inDB,
 	} {
-		for name, newFace := range locktest.Lockers {
-			f := newFace(client, locktest.LongTTL)
+		for name, newLocker := range locktest.Lockers {
+			f := newLocker(client, locktest.LongTTL)
 			_, tryErr := f.TryLockContext(locktest.Context(t))
 			for _, err := range []error{tryErr, f.LockContext(locktest.Context(t))} {
 				if err == nil || errors.Is(err, warlock.ErrUnavailable) {

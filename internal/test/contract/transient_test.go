@@ -18,34 +18,33 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A transientFault is a condition of a server or a client that passes.
+// A transientFault is a temporary failure of the server or the client.
 type transientFault struct {
 	begin  func(r *faultRig) (end func())
-	option func(*redis.Options) // of the client; may be nil
-	says   string               // in the error of a request
-	real   bool                 // the server words the error, so it takes a real one
+	option func(*redis.Options) // client option, or nil
+	text   string               // expected in the request's error
+	real   bool                 // needs a real server to produce the error
 }
 
-// A faultRig has a client that meets a transientFault. Other clients meet only those of the server.
+// A faultRig has a client that suffers a transientFault. Other clients see only server faults.
 type faultRig struct {
 	transientFault
 	t      *testing.T
 	s      *redistest.Server
-	line   *redistest.Link
+	link   *redistest.Link
 	client *redis.Client
 }
 
-// errorReply is the fault in which the server answers each command with text.
 func errorReply(text string) transientFault {
-	return transientFault{says: text, begin: func(r *faultRig) func() {
-		r.line.SetError(text)
-		return func() { r.line.SetError("") }
+	return transientFault{text: text, begin: func(r *faultRig) func() {
+		r.link.SetError(text)
+		return func() { r.link.SetError("") }
 	}}
 }
 
-// setting is the fault that a server has while one of its settings is 1.
-func setting(says, name string) transientFault {
-	return transientFault{says: says, real: true, begin: func(r *faultRig) func() {
+// configFault returns the fault caused by setting the named server option to 1.
+func configFault(text, name string) transientFault {
+	return transientFault{text: text, real: true, begin: func(r *faultRig) func() {
 		r.s.Do("CONFIG", "SET", name, 1)
 		return func() { r.s.Do("CONFIG", "SET", name, 0) }
 	}}
@@ -62,7 +61,7 @@ func (b *breaker) Allow() error {
 	return nil
 }
 
-// transientFaults fail acquisitions and releases.
+// transientFaults lists faults that fail both acquisitions and releases.
 var transientFaults = map[string]transientFault{
 	"LOADING":     errorReply("LOADING Redis is loading the dataset in memory"),
 	"TRYAGAIN":    errorReply("TRYAGAIN Multiple keys request during rehashing of slot"),
@@ -70,12 +69,12 @@ var transientFaults = map[string]transientFault{
 	"CLUSTERDOWN": errorReply("CLUSTERDOWN The cluster is down"),
 	"BUSY":        errorReply("BUSY Redis is busy running a script"),
 	"maxclients":  errorReply("ERR max number of clients reached"),
-	"NOREPLICAS":  {says: "NOREPLICAS", real: true, begin: demandAReplica},
-	"READONLY":    {says: "READONLY", real: true, begin: becomeReplica},
-	"MISCONF":     {says: "MISCONF", real: true, begin: failToSave},
+	"NOREPLICAS":  {text: "NOREPLICAS", real: true, begin: requireReplica},
+	"READONLY":    {text: "READONLY", real: true, begin: becomeReplica},
+	"MISCONF":     {text: "MISCONF", real: true, begin: failToSave},
 	"connection refused": {begin: func(r *faultRig) func() {
-		r.line.Down()
-		return r.line.Up
+		r.link.Down()
+		return r.link.Up
 	}},
 	"open Limiter": {
 		option: func(o *redis.Options) { o.Limiter = new(breaker) },
@@ -91,15 +90,14 @@ var transientFaults = map[string]transientFault{
 	},
 }
 
-// demandAReplica makes the server reject writes for lack of a replica.
-func demandAReplica(r *faultRig) (end func()) {
+func requireReplica(r *faultRig) (end func()) {
 	if strings.HasPrefix(r.s.Info("redis_version"), "6.") {
 		r.t.Skip("the scripts of Redis 6 ignore min-replicas-to-write")
 	}
-	return setting("", "min-replicas-to-write").begin(r)
+	return configFault("", "min-replicas-to-write").begin(r)
 }
 
-// becomeReplica makes the server the replica of a master that never responds.
+// becomeReplica makes the server a replica of a master that never responds.
 func becomeReplica(r *faultRig) (end func()) {
 	master, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -118,20 +116,19 @@ func failToSave(r *faultRig) (end func()) {
 	}
 	r.s.Do("CONFIG", "SET", "save", "3600 1")
 	r.s.Do("BGSAVE")
-	for r.s.Info("rdb_bgsave_in_progress") != "0" { // in real time, while the bubble's stands still
+	for r.s.Info("rdb_bgsave_in_progress") != "0" { // spins, because virtual time is stopped
 	}
 	return func() { r.s.Do("CONFIG", "SET", "stop-writes-on-bgsave-error", "no") }
 }
 
-// eachTransientFault runs test in a bubble for each of faults.
 func eachTransientFault(
 	t *testing.T, faults map[string]transientFault, test func(*testing.T, *faultRig),
 ) {
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
 			run := func(t *testing.T, s *redistest.Server) {
-				r := &faultRig{transientFault: fault, t: t, s: s, line: new(redistest.Link)}
-				r.client = r.line.Client(s, failFast, func(o *redis.Options) {
+				r := &faultRig{transientFault: fault, t: t, s: s, link: new(redistest.Link)}
+				r.client = r.link.Client(s, failFast, func(o *redis.Options) {
 					if fault.option != nil {
 						fault.option(o)
 					}
@@ -144,7 +141,7 @@ func eachTransientFault(
 				redistest.AllowPoolWaits(t)
 			}
 			if fault.real {
-				redistest.OnRedis(t, run, "--hz", "500") // it notices a failed save soon
+				redistest.OnRedis(t, run, "--hz", "500") // notices a failed save quickly
 			} else {
 				redistest.InBubble(t, run)
 			}
@@ -152,15 +149,15 @@ func eachTransientFault(
 	}
 }
 
-// A try fails. LockContext retries, for longer than it would after an unknown error reply.
-func TestTransientFaultIsWaitedOut(t *testing.T) {
+// TryLock fails. LockContext keeps retrying, for longer than after an unrecognized error reply.
+func TestTransientFaultIsRetried(t *testing.T) {
 	faults := maps.Clone(transientFaults)
-	faults["OOM"] = setting("OOM", "maxmemory") // releases work: see TestFullServer
+	faults["OOM"] = configFault("OOM", "maxmemory") // releases still work: see TestFullServer
 	eachTransientFault(t, faults, func(t *testing.T, r *faultRig) {
 		m, end := mutexOf(r.client), r.begin(r)
 		err := errOfTry(m.TryLockContext)(t.Context())
 		mustMatch(t, err, warlock.ErrUnavailable)
-		locktest.Contains(t, err.Error(), r.says, `"invoice:42"`)
+		locktest.Contains(t, err.Error(), r.text, `"invoice:42"`)
 		if m.TryLock() {
 			t.Fatal("TryLock succeeded")
 		}
@@ -172,7 +169,7 @@ func TestTransientFaultIsWaitedOut(t *testing.T) {
 	})
 }
 
-// A release is retried, and the next waiter has the lock as soon as it succeeds.
+// The release is retried, and the next waiter gets the lock as soon as it succeeds.
 func TestUnlockDuringATransientFault(t *testing.T) {
 	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
 		holder, next := mutexOf(r.client), mutexOf(r.s.Client())
@@ -189,8 +186,8 @@ func TestUnlockDuringATransientFault(t *testing.T) {
 	})
 }
 
-// If the fault outlasts its context, UnlockContext reports it. The Mutex is unlocked all the same,
-// and the retries go on.
+// If the fault outlasts the context, UnlockContext reports it. The Mutex is
+// still unlocked, and the retries continue in the background.
 func TestUnlockDuringALongFault(t *testing.T) {
 	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
 		m := mutexOf(r.client)
@@ -199,7 +196,7 @@ func TestUnlockDuringALongFault(t *testing.T) {
 		err := returnsAfter(deadlineIn(t, time.Second), t, time.Second+unlockTimeout, m.UnlockContext)
 		mustMatch(t, err, warlock.ErrUnavailable)
 		mustNotMatch(t, err, warlock.ErrLeaseLost, warlock.ErrNotHeld)
-		locktest.Contains(t, err.Error(), r.says, `"invoice:42"`)
+		locktest.Contains(t, err.Error(), r.text, `"invoice:42"`)
 		if m.Lease() != nil {
 			t.Error("the Mutex still has a lease")
 		}
@@ -210,7 +207,7 @@ func TestUnlockDuringALongFault(t *testing.T) {
 	})
 }
 
-// A wait that is canceled during the fault leaves the queue afterwards, and delays nobody.
+// A wait canceled during the fault leaves the queue afterwards and delays nobody.
 func TestWithdrawalDuringATransientFault(t *testing.T) {
 	eachTransientFault(t, transientFaults, func(t *testing.T, r *faultRig) {
 		holder, next := mutexOf(r.s.Client()), mutexOf(r.s.Client())
