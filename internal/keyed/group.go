@@ -361,7 +361,8 @@ func (t *Table) rollback(ctx context.Context, ids []string) (denied error) {
 	return nil
 }
 
-// unlockOrLog rolls back id and logs any failure, because the caller may be gone.
+// unlockOrLog rolls back id and logs any failure except a lost lease, because
+// the caller may be gone.
 func (t *Table) unlockOrLog(ctx context.Context, id string) error {
 	err := t.unlock(id, func(l *lock.Lock) error { return l.Rollback(ctx) })
 	if err != nil && !errors.Is(err, lock.ErrLeaseLost) {

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// maxIdle limits a Table's idle leases, which take about 1.2 KB each in this
+// maxIdle limits a Table's idle grants, which take about 1.2 KB each in this
 // process. Beyond it, one that has been idle for a long time is released.
 const maxIdle = 4096
 
-// limitIdle releases one idle lease if there are too many.
+// limitIdle releases one idle grant if there are too many.
 func (t *Table) limitIdle() {
 	if t.template.IdleCount() <= maxIdle {
 		return
@@ -22,7 +22,7 @@ func (t *Table) limitIdle() {
 	}
 }
 
-// oldestIdle approximates LRU: it samples a few idle leases and returns the
+// oldestIdle approximates LRU: it samples a few idle grants and returns the
 // entry of the oldest, or nil.
 func (t *Table) oldestIdle() (oldest *entry) {
 	const sample = 8
@@ -43,7 +43,7 @@ func (t *Table) oldestIdle() (oldest *entry) {
 	return oldest
 }
 
-// Yield releases all idle leases. It waits for those releases and any already
+// Yield releases all idle grants. It waits for those releases and any already
 // in flight, and returns their errors.
 func (t *Table) Yield(ctx context.Context) error {
 	t.check()

@@ -1,6 +1,7 @@
-// Package keyed manages many locks by ID, on top of package lock. A Table
-// (table.go) has one lock for each ID in use. group.go locks several IDs at once,
-// idle.go limits idle leases, and statscache.go remembers IDs no longer in use.
+// Package keyed manages many locks by ID, on top of package lock. Here an ID is
+// a key without its prefix, not the ID of an acquisition. A Table (table.go) has
+// one lock for each ID in use. group.go locks several IDs at once, idle.go limits
+// idle grants, and statscache.go remembers IDs no longer in use.
 package keyed
 
 import (
@@ -172,7 +173,7 @@ func (t *Table) Waiting(id string) int {
 	return 0
 }
 
-// Len returns the number of IDs in use, not counting idle leases.
+// Len returns the number of IDs in use, not counting idle grants.
 func (t *Table) Len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -106,8 +106,8 @@ type Renewer interface {
 	Log(message string, err error) (write func())
 }
 
-// A Lease is a grant from the server, valid until it is released or lost. It is
-// safe for concurrent use.
+// A Lease is the right to hold a lock until a deadline, which renewals extend.
+// It is safe for concurrent use.
 type Lease struct {
 	config Config
 	start  time.Time
@@ -182,9 +182,9 @@ func (l *Lease) Deadline() time.Time {
 	return l.deadline
 }
 
-// Extend makes the lease last at least ttl from now. waiting comes from the
-// Renewer. err is an ErrLost if the lease is lost, or protocol.ErrNotHeld if it
-// was released. Any other error leaves the lease unchanged.
+// Extend makes the lease last at least ttl from now. waiting reports whether
+// others are queued for the lock. err is an ErrLost if the lease is lost, or
+// protocol.ErrNotHeld if it was released. Any other error changes nothing.
 func (l *Lease) Extend(ctx context.Context, ttl time.Duration) (waiting bool, err error) {
 	sent := l.config.Clock.Now()
 	if err := l.errAt(sent); err != nil {

@@ -11,7 +11,8 @@ import (
 )
 
 // acquire gets the lock for w, and reports whether it did. If not, w.result
-// says why. When ctx is done, it gives up and leaves nothing in Redis.
+// says why. When ctx is done, it gives up, and waits briefly for the process
+// to leave the Redis queue if no other goroutine needs the position.
 func (l *Lock) acquire(ctx context.Context, w *waiter) bool {
 	for ; ; w.reset() {
 		// Join the local queue. If the process has a grant that w can use, the
@@ -20,7 +21,7 @@ func (l *Lock) acquire(ctx context.Context, w *waiter) bool {
 
 		// If w is first and the process has no grant, send the acquire script.
 		// Redis grants the lock, which serves w, or adds the process to its
-		// queue. If w's goroutine cannot send it, enqueue has started another.
+		// queue. If pending is nil, a background goroutine does that when needed.
 		if pending != nil {
 			l.requestInline(ctx, pending, request)
 		}
@@ -61,7 +62,7 @@ type waiter struct {
 	wake         chan struct{} // wakes the goroutine; nil unless it has to sleep
 	served       bool          // result is final
 	result       result
-	firstRefusal uint64 // sequence number of the first refusal after the call began; 0 before that
+	firstRefusal uint64 // number of the first refusal that concerns this call; set when it queues
 	blocked      bool   // at a gate, it has had to wait for more than its first request
 	observed     observedCall
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/warlock-go/warlock/internal/quorum"
 )
 
-// Only this file knows whether a lock lives on one server or on a quorum. All
-// implementations of these interfaces are safe for concurrent use.
+// These interfaces hide whether a lock lives on one server or on a quorum. All
+// implementations are safe for concurrent use.
 
 // A server performs the operations on one key. [protocol.Lock] documents them.
 type server interface {
@@ -46,7 +46,7 @@ type subscriber interface {
 	Register(id string, to notify.Listener) registration
 }
 
-// A registration is one ID at a subscriber. See [notify.Waiter].
+// A registration is one ID at a subscriber. See [notify.Registration].
 type registration interface {
 	OnRefusal(refusal protocol.Grant, subscription int64) (willNotify bool)
 	Resume(lock server)

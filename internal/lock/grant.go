@@ -79,8 +79,8 @@ func (l *Lock) newGrantLocked(
 	return l.state.onGranted(g, do), nil
 }
 
-// inheritSubscription takes over what p knows about other processes, and keeps
-// the subscriber active only if the new grant g relies on it.
+// inheritSubscription records in the new grant g whether others want the lock, and
+// whether g would be notified of them. If g needs no signals, it suspends its registration.
 func (g *grant) inheritSubscription(p *pendingAcquire) {
 	if g.uncontended {
 		g.noWaitersAt, g.subscribed = g.turnStart, p.subscribed

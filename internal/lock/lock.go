@@ -1,14 +1,16 @@
 // Package lock is the engine behind Mutex, RWMutex, Keyed, Semaphore and
 // Acquire. A Lock manages one key in one process.
 //
-// The process holds the key at most once. That is its grant. Goroutines wait in
-// a local FIFO queue, and use the grant one after another, or together if they
-// read. On behalf of the first of them, the process has at most one pending
-// acquisition, and so one position in the Redis queue.
+// A Lock holds its key at most once. That is its grant. Goroutines wait in a
+// local FIFO queue, and use the grant one after another, or together if they
+// read. On behalf of the first of them, the Lock has at most one pending
+// acquisition, and so one position in the Redis queue. Comments say "the
+// process" for one Lock: two Locks on a key compete through Redis either way.
 //
 // Start with three functions:
 //
-//   - [Lock.acquire] is the path of a call that locks.
+//   - [Lock.acquire] is the path of a call that locks. Lock and its variants
+//     reach it through Lock.call, which tries a fast path first.
 //   - [Lock.release] is the path of a call that unlocks.
 //   - [state.advance] has the rules for who is next and what is sent to Redis.
 //

@@ -72,7 +72,8 @@ func (g *gate) requestLocked(w *waiter, state permitState) {
 func (p *permit) update() { p.gate.lock.locked(func() { p.gate.updateLocked(p) }) }
 
 // outcome returns the result of p's request if that is final, and otherwise the
-// error or refusal of its last attempt. isNew is false if it has returned that before.
+// error or refusal of its last attempt. isNew is false if it has returned that
+// attempt before. It also updates p.refused and p.permitsHeld.
 func (p *permit) outcome() (r result, final, isNew bool) {
 	l := &p.lock
 	l.mu.Lock()

@@ -19,8 +19,8 @@ import (
 func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) (err error) {
 	if l.permit != nil {
 		l.permit.beginRelease()
-		if replaced := l.permit.request.result.cleanedUp; replaced != nil { // by SetLimit
-			defer awaitCleanup(replaced)
+		if replaced := l.permit.request.result.cleanedUp; replaced != nil {
+			defer awaitCleanup(replaced) // an earlier ID, which SetLimit has replaced
 		}
 	}
 
@@ -37,8 +37,8 @@ func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Dur
 		if ended.retained {
 			l.observers.emit(ctx, Event{Kind: Retained, Mode: ended.mode, Fence: ended.hold.fence})
 		}
-		// Otherwise the last holder releases the grant in Redis, which passes the
-		// lock to the first waiting process and notifies it.
+		// If the grant was not kept, its last holder releases it in Redis, which
+		// passes the lock to the first waiting process and notifies it.
 		err = ended.lost
 		for _, a := range do {
 			if a.kind != doRelease || a.grant != ended.hold.grant {
@@ -125,8 +125,8 @@ type endedHold struct {
 	retained bool      // the grant is now idle
 }
 
-// endedLocked returns the endedHold for a holder of h. Readers cannot be told
-// apart, so it uses the earliest start time.
+// endedLocked describes the hold that is ending, and removes its start time
+// from the grant. Readers cannot be told apart, so it takes the earliest.
 func (h *Hold) endedLocked() endedHold {
 	g := h.grant
 	ended := endedHold{hold: h, mode: g.mode}

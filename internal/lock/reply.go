@@ -22,7 +22,7 @@ const (
 // a short hold quickly, and sends few requests during a long one.
 var pollBackoff = backoff.New(4*time.Millisecond, 128*time.Millisecond)
 
-// onReply handles the outcome of p's request: granted, refused, or unknown
+// onReply handles the outcome of p's request: granted, refused, or failed
 // (err). orphanErr is set if an orphan of this client caused the refusal.
 func (l *Lock) onReply(p *pendingAcquire, reply protocol.Grant, orphanErr, err error) {
 	l.log.votingChanges(l.server)
@@ -174,7 +174,7 @@ func (l *Lock) markAllWaitingLocked() {
 	}
 }
 
-// OnSignal handles a notification for one of l's IDs. It does not block.
+// OnSignal handles a signal from the subscriber for one of l's IDs. It does not block.
 func (l *Lock) OnSignal(id string, s notify.Signal) {
 	l.dispatch(func(do []action) []action {
 		if g := l.state.grant; g != nil && g.remote.id == id {
@@ -197,7 +197,7 @@ func (l *Lock) OnSignal(id string, s notify.Signal) {
 	})
 }
 
-// processSignalsLocked acts on the notifications that p has received since its
+// processSignalsLocked acts on the signals that p has received since its
 // last request, which must not be in flight.
 func (l *Lock) processSignalsLocked(p *pendingAcquire, do []action) []action {
 	if p.grantedToken != 0 {

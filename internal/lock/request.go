@@ -51,7 +51,7 @@ type pendingAcquire struct {
 	inline       *waiter // the waiter whose goroutine is sending it, if any
 	cancel       func()  // stops waiting for the reply; nil if inline
 	grantedToken int64   // token from a grant notification for it, or 0
-	signaled     bool    // another notification has arrived since it was sent
+	signaled     bool    // another signal has arrived since it was sent
 
 	backoff backoff.Backoff
 	timer   clockwork.Timer // schedules the next request; nil until needed
@@ -162,7 +162,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	if p.queued {
 		p.round++
 	}
-	if p.timer != nil { // a notification may have cut the delay short
+	if p.timer != nil { // a signal may have cut the delay short
 		p.timer.Stop()
 	}
 	l.subscribeLocked(p)
@@ -239,9 +239,9 @@ func (l *Lock) cancelUnneeded() {
 	}
 }
 
-// withdrawalLocked takes the actions that follow a waiter's giving up. It
-// returns a channel that is closed when the process has left the Redis queue,
-// or nil if other waiters remain or Redis is failing.
+// withdrawalLocked returns a channel that is closed when the process has left
+// the Redis queue, or nil if other waiters remain or Redis is failing. do is the
+// actions that a waiter's giving up has produced.
 func (l *Lock) withdrawalLocked(do []action) <-chan struct{} {
 	p := l.state.pending
 	for _, a := range do {

@@ -22,8 +22,8 @@ import (
 //     subscriber was active before the request, and the Redis queue was empty. A
 //     subscriber that disconnects signals all IDs, which recalls all idle grants.
 //  2. A recall may arrive before the reply, twice, or after the release. It is
-//     recorded in pendingAcquire.signaled or grant.wanted. A recalled grant that
-//     is in use is released at its unlock.
+//     recorded in pendingAcquire.signaled or grant.wanted. A recalled grant is
+//     released when no local writer waits, or when its turn ends (handoff.go).
 //  3. An idle grant is renewed only if it was used since the last renewal, and
 //     is released after maxIdle in any case.
 //  4. A recall may be lost. So a renewal that finds waiters counts as one, and
@@ -222,7 +222,7 @@ func (l *Lock) YieldNoPanic(ctx context.Context) error {
 	})
 	for _, a := range do {
 		err := l.releaseGrant(ctx, a.grant, l.cfg.replyTimeout())
-		if err != nil && !errors.Is(err, ErrLeaseLost) { // losing an idle lease harms nobody
+		if err != nil && !errors.Is(err, ErrLeaseLost) { // losing an idle grant harms nobody
 			return err
 		}
 	}

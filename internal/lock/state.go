@@ -6,7 +6,7 @@ import "slices"
 // when to send a request, and when to release the grant.
 //
 // It is pure: it uses no Redis, no clock and no goroutine. Each event is a
-// method that records one fact, calls advance, and appends the resulting
+// method that records one fact, usually calls advance, and appends the resulting
 // actions to its argument do. TestStateAllInterleavings explores every order of
 // events. The zero value is an unused lock. It is not safe for concurrent use.
 type state struct {
@@ -17,7 +17,7 @@ type state struct {
 
 	lostReads    []*grant // read grants whose leases ended, but that still have holders
 	releasing    int      // number of releases in flight
-	checking     bool     // a check for waiting writers is in flight (see readers.go)
+	checking     bool     // a check for other waiters is in flight (see readers.go)
 	checkDelayed bool     // the last check found some or failed, so the next waits for a timer
 	lastFailed   bool     // the last request failed, so a try needs a new one
 }
@@ -59,7 +59,7 @@ func (s *state) advance(do []action) []action {
 	}
 	do = s.requestForFirst(do)
 	// 4. A try fails unless a reply in flight may still serve it. It never fails
-	// because of a reply that came before it did.
+	// because of a reply that arrived before the try began.
 	if failed := s.failTries(s.isBusy, do); len(failed) > len(do) {
 		return s.advance(failed)
 	}
@@ -336,7 +336,7 @@ func (s *state) onWanted(g *grant, do []action) []action {
 	return s.advance(do)
 }
 
-// A checkResult is the outcome of a check for waiting writers.
+// A checkResult is the outcome of a check for other waiters.
 type checkResult int
 
 const (

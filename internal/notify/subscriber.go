@@ -39,7 +39,8 @@ var defaults = timeouts{
 
 // A Subscriber notifies the waiters of one client of their grants. It has a single
 // subscription, however many locks and waiters there are. It starts with the first
-// wait, stops soon after the last, and resubscribes after a disconnect.
+// wait, stops soon after the last, and resubscribes after a disconnect. It also
+// carries the other state that the client's locks share, such as its ReleaseQueue.
 //
 // It tests the subscription with a probe: a message to itself, which a script
 // publishes on the server of a waiter's lock, just like a grant. The subscriber

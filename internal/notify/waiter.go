@@ -6,7 +6,7 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Waiter is one ID that waits for one lock. It stays registered as the holder.
+// A Waiter delivers the signals for one ID, while it waits and while it holds.
 type Waiter struct {
 	subscriber *Subscriber
 	id         string
@@ -41,7 +41,7 @@ type ListenerFunc func(Signal)
 func (f ListenerFunc) OnSignal(_ string, s Signal) { f(s) }
 
 // Register delivers the signals for id to a Listener until Unregister is
-// called. The Waiter is suspended at first.
+// called. It is suspended at first.
 func (b *Subscriber) Register(id string, to Listener) *Waiter {
 	w := &Waiter{subscriber: b, id: id, listener: to}
 	b.mu.Lock()

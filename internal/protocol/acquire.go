@@ -75,7 +75,7 @@ func (r *Request) args() []any {
 	return args[:6]
 }
 
-// A Grant is the reply to a Request: either a grant or a refusal.
+// An AcquireReply is the reply to a Request: either a grant or a refusal.
 type Grant struct {
 	Granted bool
 	Token   int64 // fencing token, if granted

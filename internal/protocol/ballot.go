@@ -67,7 +67,7 @@ type VotingChange struct {
 	Err    error // why it stopped, or nil if it has resumed
 }
 
-// Refused reports whether the vote is a refusal. Only then are the Grant's
+// Refused reports whether the vote is a refusal. Only then are the AcquireReply's
 // Position and Subscribed meaningful.
 func (v Vote) Refused() bool { return !v.Granted && !v.TokenTooLow && !v.EpochChanged }
 

@@ -39,7 +39,7 @@ func (r *Release) Server() *redis.Client {
 }
 
 // NewRelease returns a Release for id. used is the last reserved token that was
-// used, or 0 if none were reserved.
+// used, or 0 to give no tokens back.
 func (l *Lock) NewRelease(id string, used int64) *Release {
 	r := &Release{lock: l, args: [2]any{id}}
 	if used != 0 || IsRetainingID(id) || strings.HasPrefix(id, "warlock:") { // see release.lua

@@ -114,7 +114,8 @@ func (h *health) isStalledLocked(now time.Time) bool {
 	return !slices.ContainsFunc(h.inFlight[:maxOverdue], inTime)
 }
 
-// begin records the start of a request. The caller passes its result to end.
+// begin records the start of a request, which is overdue after due. The caller
+// must call end with the request's error.
 func (h *health) begin(due time.Time) (end func(error)) {
 	r := &pendingRequest{time.Now(), due}
 	h.mu.Lock()

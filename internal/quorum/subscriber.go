@@ -68,7 +68,7 @@ func (sub *Subscriber) KeepActive(d time.Duration) {
 }
 
 // Register delivers the signals for id to a Listener until Unregister is called.
-// The methods of the result mirror [notify.Waiter]; it is suspended at first.
+// The methods of the result mirror [notify.Registration]; it is suspended at first.
 func (sub *Subscriber) Register(id string, to notify.Listener) *ID {
 	sub.quorum.mu.Lock()
 	defer sub.quorum.mu.Unlock()

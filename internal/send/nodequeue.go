@@ -70,8 +70,9 @@ func (q *nodeQueue) enqueue(ctx context.Context, c Command) *request {
 	return r
 }
 
-// worthSendingLocked reports whether n commands should be sent now. n may be a
-// little below inFlight, so that the first softLimit commands are each sent alone.
+// worthSendingLocked reports whether to send n commands now: fewer than softLimit
+// round trips are in flight, and n fills a batch or is nearly as many as are in
+// flight. The slack lets each of the first softLimit commands go alone.
 func (q *nodeQueue) worthSendingLocked(n int) bool {
 	return q.roundTrips < softLimit && (q.inFlight-n < softLimit-1 || n >= maxBatch)
 }

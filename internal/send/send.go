@@ -1,7 +1,7 @@
 // Package send runs scripts through the user's client, individually or in
-// batches, and bounds the wait by a context. It is the only package that deals
-// with go-redis ignoring contexts: by default, go-redis checks the context
-// before sending and then reads until its own timeout.
+// batches, and bounds the wait by a context. By default, go-redis checks the
+// context before sending and then reads until its own timeout, so callers use
+// [Wait] unless the Sender honors deadlines.
 //
 // # Invariants
 //

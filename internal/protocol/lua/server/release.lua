@@ -4,7 +4,7 @@
 -- KEYS     see lock.lua
 -- ARGV[1]  the ID of a lease or of a waiter
 -- ARGV[2]  the last reserved token that was used, so that the rest can be
---          reused, or 0 if none were reserved. A 0 may be omitted, which enables
+--          reused, or 0 to give none back. A 0 may be omitted, which enables
 --          the fast paths, unless the ID has the flag r or equals a marker
 -- reply    1: released, and DEL was run
 --          3: released without DEL, as others now hold it (see permissions.go)
