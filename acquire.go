@@ -110,7 +110,7 @@ func (l *Lock) Wanted() <-chan struct{} { return l.lease().Wanted() }
 
 func (l *Lock) lease() *Lease {
 	if l == nil || l.hold == nil {
-		panic("warlock: nil *Lock: check the error of Acquire or TryAcquire")
+		panic("warlock: nil or zero Lock: check the error of Acquire or TryAcquire")
 	}
 	return (*Lease)(l.hold)
 }

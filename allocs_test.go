@@ -12,7 +12,7 @@ import (
 // The limits include the allocations of go-redis, and hold with and without inlining. The test
 // needs a real server, because miniredis would allocate in this process.
 func TestUncontendedAllocations(t *testing.T) {
-	client := redistest.StartNamed(t).Client()
+	client := redistest.StartIfConfigured(t).Client()
 	m := warlock.NewMutex(client, "lock:invoice:42", time.Hour)
 	lock, unlock := m.Lock, m.Unlock
 	if n := allocations(func() { lock(); unlock() }); n > 55 {

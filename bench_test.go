@@ -16,7 +16,7 @@ func BenchmarkObserver(b *testing.B) {
 		"none": nil, "one": {warlock.WithObserver(nopObserver{})},
 	} {
 		b.Run(name, func(b *testing.B) {
-			m := locktest.RetainedMutex(b, redistest.StartNamed(b), opts...)
+			m := locktest.RetainedMutex(b, redistest.StartIfConfigured(b), opts...)
 			lock, unlock := m.Lock, m.Unlock
 			b.ReportAllocs()
 			for b.Loop() {

@@ -292,7 +292,7 @@ func ExampleLease_Fence() {
 	// Output:
 	// the next holder writes: true
 	// the paused holder writes: false
-	// warlock: lease lost: the key was deleted or taken by another holder (unlock "lock:invoice:42")
+	// warlock: lease lost: the lock was deleted, released or taken by someone else (unlock "lock:invoice:42")
 }
 
 func ExampleWithRetry() {
@@ -338,7 +338,7 @@ func ExampleRelease() {
 	fmt.Println(mu.UnlockContext(context.Background()))
 	// Output:
 	// <nil>
-	// warlock: lease lost: the key was deleted or taken by another holder (unlock "lock:invoice:42")
+	// warlock: lease lost: the lock was deleted, released or taken by someone else (unlock "lock:invoice:42")
 }
 
 func ExampleRWMutex() {

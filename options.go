@@ -124,7 +124,7 @@ func WithMaxWait(d time.Duration) Option {
 func WithMinHold(d time.Duration) Option {
 	if d <= 0 || d > lock.MaxTTL {
 		panic(fmt.Sprintf("warlock: WithMinHold(%v): must be positive and at most a year: "+
-			"it is the time that the lock stays held after an early unlock", d))
+			"it is the time that the lock stays held after it is acquired", d))
 	}
 	return func(o *options) { o.MinHold = d }
 }

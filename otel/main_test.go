@@ -199,5 +199,5 @@ func lockAsync(ctx context.Context, l locker) <-chan error {
 // lockResult waits for the result of lockAsync.
 func lockResult(t *testing.T, done <-chan error) error {
 	t.Helper()
-	return locktest.WaitBy(t, 0, done, "LockContext returns")
+	return locktest.WaitWithin(t, 0, done, "LockContext returns")
 }

@@ -251,7 +251,7 @@ func TestLateRenewalReply(t *testing.T) {
 		m := warlock.NewMutex(client, key, ttl, warlock.WithObserver(r))
 		lock(t, m)
 		ends := time.Now().Add(ttl)
-		client.AddHook(redistest.Before(func(redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
 			time.Sleep(time.Until(ends.Add(-ttl / 10))) // after 4 attempts
 		}))
 		late := func() int64 { return r.values()["renewal.late{mode=write}"] }
@@ -362,7 +362,7 @@ func TestWaitThatPanics(t *testing.T) {
 		r := newRecorder(t)
 		lock(t, warlock.NewMutex(s.Client(), key, long))
 		client, broken := s.Client(), new(atomic.Bool)
-		client.AddHook(redistest.Before(func(redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
 			if broken.Load() {
 				panic("the hook is broken")
 			}

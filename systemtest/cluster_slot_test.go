@@ -33,7 +33,7 @@ func (d deployment) openSlot(t *testing.T) (from, to *redistest.Server) {
 	if len(movingKeys(from)) == 0 {
 		from, to = to, from
 	}
-	redistest.OpenSlot(t, from, to, movingKey)
+	redistest.BeginMigration(t, from, to, movingKey)
 	t.Cleanup(d.stabilize)
 	return from, to
 }

@@ -86,7 +86,7 @@ type Op struct {
 	Checks  []LeaseCheck `json:"-"` // all such checks, filled in by the Recorder
 
 	Lost  Instant // when the holder learned that the lease was lost, or 0
-	Taken bool    // it was lost because the key was deleted or taken by another holder
+	Taken bool    // it was lost because the lock was deleted, released or taken by someone else
 
 	Dropped      bool    // the lease has ended and will not be unlocked
 	UnlockCalled Instant // when the unlocking call began, or 0

@@ -49,7 +49,7 @@ func jsonFlag(cmd *cobra.Command, asJSON *bool) {
 }
 
 func (s *settings) list(cmd *cobra.Command, pattern string, asJSON bool) error {
-	client, err := s.clientOfAll(cmd.Context())
+	client, err := s.listingClient(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -97,11 +97,11 @@ func printJSON(cmd *cobra.Command, s warlock.Status) error {
 
 // listColumns are the columns of ls. They shrink to fit a terminal, but not in a pipe.
 var listColumns = []top.Column{
-	{Title: "KEY", Least: 12},
-	{Title: "MODE", Rank: 3},
-	{Title: "HOLDER", Least: 10, Rank: 2},
-	{Title: "LEASE", Rank: 4},
-	{Title: "WAITING", Rank: 1},
+	{Title: "KEY", MinWidth: 12},
+	{Title: "MODE", DropOrder: 3},
+	{Title: "HOLDER", MinWidth: 10, DropOrder: 2},
+	{Title: "LEASE", DropOrder: 4},
+	{Title: "WAITING", DropOrder: 1},
 }
 
 func printTable(cmd *cobra.Command, all []warlock.Status) {

@@ -98,9 +98,9 @@ func (s *settings) client() (redis.UniversalClient, error) {
 	return c, nil
 }
 
-// clientOfAll is like client, for commands that list all locks. It fails if the
+// listingClient is like client, for commands that list all locks. It fails if the
 // client would see only some of them, as on a single Cluster node.
-func (s *settings) clientOfAll(ctx context.Context) (redis.UniversalClient, error) {
+func (s *settings) listingClient(ctx context.Context) (redis.UniversalClient, error) {
 	c, err := s.client()
 	if err != nil {
 		return nil, err

@@ -62,7 +62,7 @@ func (c *serveCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return &exit{status: exitUsage, err: err}
 	}
-	client, err := c.clientOfAll(cmd.Context())
+	client, err := c.listingClient(cmd.Context())
 	if err != nil {
 		return err
 	}

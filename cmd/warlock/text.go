@@ -55,7 +55,7 @@ func leaseText(h warlock.Holder) string {
 	text := span.Text(h.Remaining.Truncate(time.Second / 10))
 	switch {
 	case h.Remaining < 0:
-		return span.Endless
+		return span.NoExpiry
 	case holder.StateOf(h) == holder.Finished:
 		return "ends in " + text
 	}

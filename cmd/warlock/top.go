@@ -60,7 +60,7 @@ func (c *topCommand) run(cmd *cobra.Command, args []string) error {
 		err := errors.New(`top needs a terminal: use "warlock ls", or --json`)
 		return &exit{status: exitUsage, err: err}
 	}
-	client, err := c.clientOfAll(cmd.Context())
+	client, err := c.listingClient(cmd.Context())
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func TestNoUpdateIsLost(t *testing.T) {
 // TestURL uses a non-default database and a user with a password. The default
 // user may only run KEYS.
 func TestURL(t *testing.T) {
-	s := redistest.StartNamed(t)
+	s := redistest.StartIfConfigured(t)
 	s.Do("ACL", "SETUSER", "counter", "on", ">s3cret", "~*", "&*", "+@all")
 	s.Do("ACL", "SETUSER", "default", "-@all", "+keys")
 	url := "redis://counter:s3cret@" + s.Addr + "/3"

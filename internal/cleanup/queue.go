@@ -226,7 +226,7 @@ func (q *ReleaseQueue) startAttemptsLocked(sq *serverQueue, now time.Time) {
 			return
 		case now.Before(p.expires):
 			sq.inFlight++
-			go send.Call(p.attempt, func(err error) { q.onResult(sq, p, err) })
+			go send.Finally(p.attempt, func(err error) { q.onResult(sq, p, err) })
 		default:
 			q.expireLocked(sq, p)
 		}

@@ -215,16 +215,16 @@ func BenchmarkAddInAnOutage(b *testing.B) {
 // An ID is released a second time only if one of its requests may still run.
 func TestRemoteState(t *testing.T) {
 	for name, c := range map[string]struct {
-		reply protocol.Grant
+		reply protocol.AcquireReply
 		err   error
 		want  RemoteState
 	}{
 		"a refusal": {want: Clean},
 		"not sent":  {err: redis.ErrPoolTimeout, want: Clean},
-		"a grant":   {reply: protocol.Grant{Granted: true}, want: Present},
-		"queued":    {reply: protocol.Grant{Position: 1}, want: Present},
+		"a grant":   {reply: protocol.AcquireReply{Granted: true}, want: Present},
+		"queued":    {reply: protocol.AcquireReply{Position: 1}, want: Present},
 		"no reply":  {err: io.EOF, want: Unknown},
-		"retried":   {reply: protocol.Grant{Granted: true, MayRunLate: true}, want: Unknown},
+		"retried":   {reply: protocol.AcquireReply{Granted: true, MayRunLate: true}, want: Unknown},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			q, x, state := new(ReleaseQueue), new(fakeServer), StateAfter(c.reply, c.err)

@@ -32,7 +32,7 @@ const LateRequestWindow = time.Second
 func (s *RemoteState) Merge(other RemoteState) { *s = max(*s, other) }
 
 // StateAfter returns the state that a request with this result has left.
-func StateAfter(grant protocol.Grant, err error) RemoteState {
+func StateAfter(grant protocol.AcquireReply, err error) RemoteState {
 	switch {
 	case grant.MayRunLate || send.IsUnanswered(err) && !send.IsNotSent(err):
 		return Unknown

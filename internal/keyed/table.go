@@ -70,7 +70,7 @@ func (t *Table) InitQuorum(
 // init sets up everything except the template.
 func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 	if prefix == "" {
-		panic(fmt.Errorf(`%w: the prefix is empty: name what is to be locked, such as "invoice:"`,
+		panic(fmt.Errorf(`%w: the prefix is empty: use one such as "lock:invoice:"`,
 			lock.ErrBadKey))
 	}
 	if o.Name == "" {

@@ -36,7 +36,7 @@ var (
 	ErrLost = errors.New("warlock: lease lost")
 
 	// ErrTaken is the ErrLost for a lock found free or held by another ID.
-	ErrTaken = fmt.Errorf("%w: the key was deleted or taken by another holder", ErrLost)
+	ErrTaken = fmt.Errorf("%w: the lock was deleted, released or taken by someone else", ErrLost)
 
 	// ErrRenewalFailed is the ErrLost for a lease that expired after its last
 	// renewal failed. It is wrapped together with that renewal's error.

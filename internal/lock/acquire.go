@@ -73,7 +73,7 @@ type result struct {
 	path Path // how it got the hold; set only for observers
 
 	err       error           // error of the last request, or nil if the lock is busy
-	permanent bool            // retrying will not fix err
+	permanent bool            // err ends the wait; of the callers, only Lock retries ErrNotDurable
 	refusal   refusal         // who held the lock, if known
 	cleanedUp <-chan struct{} // if not nil, closed when the call has left nothing in Redis
 }
@@ -111,10 +111,10 @@ func (l *Lock) acquireFast(ctx context.Context, mode Mode) *Hold {
 	case mode == Write: // only now, so a writer that must wait does not read the clock
 		now = l.cfg.Clock.Now()
 	}
-	if do := l.refreshLocked(now, nil); len(do) > 0 {
+	if do := l.checkGrantAgeLocked(now, nil); len(do) > 0 {
 		l.start(ctx, l.applyLocked(do))
 	}
-	if l.state.admit(mode) {
+	if l.state.tryAddHolder(mode) {
 		return l.addHolderLocked(l.state.grant)
 	}
 	return nil
@@ -134,7 +134,7 @@ func (l *Lock) enqueue(ctx context.Context, w *waiter) (p *pendingAcquire, r pro
 			w.firstRefusal = l.last.refusals + 1
 		}
 		if !l.state.hasWriter() { // a writer's unlock checks the lease
-			do = l.refreshLocked(l.cfg.Clock.Now(), do)
+			do = l.checkGrantAgeLocked(l.cfg.Clock.Now(), do)
 		}
 		do = l.applyLocked(l.state.onEnqueue(w, do))
 		if len(do) == 1 && do[0].kind == doRequest && l.state.waiters[0] == w && l.mayInline(ctx) {
@@ -166,7 +166,7 @@ func (l *Lock) mayInline(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	maxWait := l.cfg.MaxWait
 	endsSoon := ok && time.Until(deadline) < inlineTimeout || maxWait > 0 && maxWait < inlineTimeout
-	return !endsSoon && l.server.HonorsDeadline()
+	return !endsSoon && l.backend.HonorsDeadline()
 }
 
 func (l *Lock) requestInline(ctx context.Context, p *pendingAcquire, r protocol.Request) {
@@ -262,7 +262,7 @@ func (l *Lock) dequeue(w *waiter) (served bool) {
 		if served = w.served; !served {
 			l.explainGiveUpLocked(w)
 			do = l.applyLocked(l.abandonStale(l.state.onGiveUp(w, nil)))
-			cleanedUp = l.withdrawalLocked(do)
+			cleanedUp = l.cleanupChanLocked(do)
 		}
 	})
 	if served {

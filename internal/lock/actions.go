@@ -40,7 +40,7 @@ func (l *Lock) dispatch(event func(do []action) []action) {
 }
 
 // applyLocked performs the actions that serve waiters. It returns those that
-// need Redis, for the caller to start after it has unlocked mu.
+// need Redis, for the caller to start or perform.
 func (l *Lock) applyLocked(do []action) (remote []action) {
 	remote = do[:0]
 	for _, a := range do {
@@ -53,7 +53,7 @@ func (l *Lock) applyLocked(do []action) (remote []action) {
 		case doFail:
 			l.explainFailureLocked(a.waiter)
 		default:
-			l.recordLocked(a)
+			l.prepareActionLocked(a)
 			remote = append(remote, a)
 			continue
 		}
@@ -69,8 +69,8 @@ func (l *Lock) applyLocked(do []action) (remote []action) {
 	return remote
 }
 
-// recordLocked records the effects of a that later calls must see even before a has started.
-func (l *Lock) recordLocked(a action) {
+// prepareActionLocked records what later calls must see of a, even before it has started.
+func (l *Lock) prepareActionLocked(a action) {
 	switch {
 	case a.kind == doWithdraw && a.pending.remote.state != cleanup.Clean:
 		l.releaser().addOrphanWaiter(a.pending.remote.id, l.last.err)

@@ -15,12 +15,12 @@ import (
 // These interfaces hide whether a lock lives on one server or on a quorum. All
 // implementations are safe for concurrent use.
 
-// A server performs the operations on one key. [protocol.Lock] documents them.
-type server interface {
+// A backend performs the operations on one key. [protocol.Lock] documents them.
+type backend interface {
 	Key() string
 	HonorsDeadline() bool
 	Unreachable() error
-	Acquire(ctx context.Context, r protocol.Request) (protocol.Grant, error)
+	Acquire(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error)
 	Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error)
 	RenewAsync(ctx context.Context, r protocol.Renewal, done func(waiting bool, err error))
 	ReportInUse(ctx context.Context, id string, ttl time.Duration) error
@@ -42,14 +42,14 @@ type subscriber interface {
 	Reachable() bool
 	Subscription() (number int64, check bool)
 	TakeErr() error
-	KeepActive(lock server, d time.Duration)
+	KeepActive(lock backend, d time.Duration)
 	Register(id string, to notify.Listener) registration
 }
 
 // A registration is one ID at a subscriber. See [notify.Registration].
 type registration interface {
-	OnRefusal(refusal protocol.Grant, subscription int64) (willNotify bool)
-	Resume(lock server)
+	OnRefusal(refusal protocol.AcquireReply, subscription int64) (willNotify bool)
+	Resume(lock backend)
 	Suspend()
 	Unregister()
 }
@@ -73,7 +73,7 @@ func serverConfig(
 	}
 	c, sender, sub := newConfig(ttl, o, outage), o.sender(client), notify.For(client)
 	c.subscriber, c.releases, c.logLimiter = serverSubscriber{sub}, &sub.Releases, &sub.Log
-	c.newServer = func(key string) (server, error) {
+	c.newBackend = func(key string) (backend, error) {
 		l, err := protocol.NewWithSender(sender, key)
 		if err != nil {
 			return nil, err
@@ -87,7 +87,7 @@ func serverConfig(
 
 type serverSubscriber struct{ *notify.Subscriber }
 
-func (s serverSubscriber) KeepActive(lock server, d time.Duration) {
+func (s serverSubscriber) KeepActive(lock backend, d time.Duration) {
 	s.Subscriber.KeepActive(lock.(*protocol.Lock), d)
 }
 
@@ -95,9 +95,9 @@ func (s serverSubscriber) Register(id string, to notify.Listener) registration {
 	return serverRegistration{s.Subscriber.Register(id, to)}
 }
 
-type serverRegistration struct{ *notify.Waiter }
+type serverRegistration struct{ *notify.Registration }
 
-func (r serverRegistration) Resume(lock server) { r.Waiter.Resume(lock.(*protocol.Lock)) }
+func (r serverRegistration) Resume(lock backend) { r.Registration.Resume(lock.(*protocol.Lock)) }
 
 // quorumConfig returns the config for locks on a quorum. It panics if the
 // clients do not form one.
@@ -113,7 +113,7 @@ func quorumConfig(clients []redis.UniversalClient, ttl time.Duration, o Options)
 	q.Prepare(max(ttl, o.MinHold)) // the longest expiry that a key may get
 	c, senders, sub := newConfig(ttl, o, new(outageMonitor)), q.Senders(o.sender), q.Subscriber()
 	c.subscriber, c.releases, c.logLimiter = quorumSubscriber{sub}, &sub.Releases, &sub.Log
-	c.newServer = func(key string) (server, error) {
+	c.newBackend = func(key string) (backend, error) {
 		l, err := q.Lock(senders, key)
 		if err != nil {
 			return nil, err
@@ -125,7 +125,7 @@ func quorumConfig(clients []redis.UniversalClient, ttl time.Duration, o Options)
 
 type quorumSubscriber struct{ *quorum.Subscriber }
 
-func (s quorumSubscriber) KeepActive(_ server, d time.Duration) { s.Subscriber.KeepActive(d) }
+func (s quorumSubscriber) KeepActive(_ backend, d time.Duration) { s.Subscriber.KeepActive(d) }
 
 func (s quorumSubscriber) Register(id string, to notify.Listener) registration {
 	return quorumRegistration{s.Subscriber.Register(id, to)}
@@ -133,4 +133,4 @@ func (s quorumSubscriber) Register(id string, to notify.Listener) registration {
 
 type quorumRegistration struct{ *quorum.ID }
 
-func (r quorumRegistration) Resume(server) { r.ID.Resume() }
+func (r quorumRegistration) Resume(backend) { r.ID.Resume() }

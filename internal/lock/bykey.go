@@ -38,7 +38,7 @@ func TryAcquire(
 	h, err := l.tryLock(ctx, o.mode())
 	if h == nil && err == nil {
 		l.locked(func() {
-			err = l.server.WrapError(opNames[o.mode()].lock, ErrNotAcquired)
+			err = l.backend.WrapError(opNames[o.mode()].lock, ErrNotAcquired)
 			err = l.withHolder(err, l.last.refusal)
 		})
 	}
@@ -50,7 +50,7 @@ func TryAcquire(
 func (h *Hold) Release(ctx context.Context) error {
 	l, mode := h.grant.lock, h.grant.mode
 	if h.released.Swap(true) {
-		return l.server.WrapError(opNames[mode].unlock, errReleased)
+		return l.backend.WrapError(opNames[mode].unlock, errReleased)
 	}
 	return h.unlock(ctx, l.cfg.replyTimeout())
 }
@@ -145,7 +145,7 @@ func (l *Lock) watchExpiry(h *Hold) {
 		}
 		g.forgetID()
 		var ended endedHold
-		l.locked(func() { ended = h.endedLocked() }) // so a later Release emits no event
+		l.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event
 		err := g.lease.Err()
 		if l.cfg.isNormalExpiry(err) {
 			err = nil

@@ -88,7 +88,7 @@ func (l *Lock) call(ctx context.Context, mode Mode, p policy) (h *Hold, err erro
 	}()
 	if l.observers.enabled() {
 		w.observed.start = l.cfg.Clock.Now()
-		send.Call(func() error {
+		send.Finally(func() error {
 			h, err = p(l, w)
 			return err
 		}, func(err error) { l.observers.callEnded(w, h, err) })

@@ -118,7 +118,7 @@ type config struct {
 	label     string // suffix of all IDs, which names the owner
 	mayExpire bool   // holders need not release, so expiry is not a loss
 
-	newServer  func(key string) (server, error) // fails if key is invalid
+	newBackend func(key string) (backend, error) // fails if key is invalid
 	subscriber subscriber
 	releases   *cleanup.ReleaseQueue
 	logLimiter *lograte.Limiter

@@ -31,9 +31,9 @@ var (
 	errNotSent = send.NotSent(errNoReply) // the request was canceled before it was sent
 )
 
-// noReplyError returns errNoReply, with the reason if s is unreachable.
-func noReplyError(s server) error {
-	if why := s.Unreachable(); why != nil {
+// noReplyError returns errNoReply, with the reason if b is unreachable.
+func noReplyError(b backend) error {
+	if why := b.Unreachable(); why != nil {
 		return fmt.Errorf("%w: %w", errNoReply, why)
 	}
 	return errNoReply
@@ -141,33 +141,36 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 func (l *Lock) callError(w *waiter) error {
 	op, r := opNames[w.mode].lock, &w.result
 	if errors.Is(r.err, errNoReply) {
-		r.err = noReplyError(l.server)
+		r.err = noReplyError(l.backend)
 	}
 	if r.permanent || w.ctx.Err() == nil {
-		return l.server.WrapError(op, r.err)
+		return l.backend.WrapError(op, r.err)
 	}
 	cause, timedOut := context.Cause(w.ctx).(maxWaitError)
 	maxWait := time.Duration(cause)
 	switch {
 	case r.err != nil && timedOut:
-		return l.server.WrapError(op,
+		return l.backend.WrapError(op,
 			fmt.Errorf("%w (tried for %v): %w", ErrUnavailable, maxWait, r.err))
 	case r.err != nil:
-		return l.server.WrapContextError(w.ctx, op, r.err)
+		return l.backend.WrapContextError(w.ctx, op, r.err)
 	case timedOut:
 		err := fmt.Errorf("%w within %v", ErrNotAcquired, maxWait)
-		return l.withHolder(l.server.WrapError(op, err), r.refusal)
+		return l.withHolder(l.backend.WrapError(op, err), r.refusal)
 	}
-	return l.withHolder(l.server.WrapContextError(w.ctx, op, nil), r.refusal)
+	return l.withHolder(l.backend.WrapContextError(w.ctx, op, nil), r.refusal)
 }
 
 // attemptsError returns the error for a call that has used all its attempts.
 func (l *Lock) attemptsError(w *waiter) error {
-	op, n := opNames[w.mode].lock, l.cfg.Attempts
-	if err := w.result.err; err != nil {
-		return l.server.WrapError(op, fmt.Errorf("%w (%d attempts): %w", ErrUnavailable, n, err))
+	op, n := opNames[w.mode].lock, "1 attempt"
+	if l.cfg.Attempts > 1 {
+		n = fmt.Sprint(l.cfg.Attempts, " attempts")
 	}
-	err := l.server.WrapError(op, fmt.Errorf("%w in %d attempts", ErrNotAcquired, n))
+	if err := w.result.err; err != nil {
+		return l.backend.WrapError(op, fmt.Errorf("%w (%s): %w", ErrUnavailable, n, err))
+	}
+	err := l.backend.WrapError(op, fmt.Errorf("%w in %s", ErrNotAcquired, n))
 	return l.withHolder(err, w.result.refusal)
 }
 
@@ -184,7 +187,7 @@ func (l *Lock) withHolder(err error, r refusal) error {
 	if remaining > 0 {
 		remaining = max(0, remaining-l.cfg.Clock.Since(r.at))
 	}
-	busy := l.cfg.BusyError(l.server.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
+	busy := l.cfg.BusyError(l.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
 	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
 }
 
@@ -203,13 +206,13 @@ func (r refusal) occupancy() string {
 
 // CallWithContext runs the Redis request f, but returns early when ctx is done.
 // It wraps the error with op and the key.
-func CallWithContext(ctx context.Context, s server, op string, f func() error) error {
+func CallWithContext(ctx context.Context, b backend, op string, f func() error) error {
 	_, err := send.Wait(ctx, f)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
-		return s.WrapContextError(ctx, op, noReplyError(s))
+		return b.WrapContextError(ctx, op, noReplyError(b))
 	}
-	return s.WrapError(op, repanic(err))
+	return b.WrapError(op, repanic(err))
 }

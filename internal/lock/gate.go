@@ -16,7 +16,7 @@ import (
 //  1. A permit counts against the limit from its request until its release has
 //     ended, even if its lease is lost before that.
 //  2. There are never more requests than waiters. So every grant has a taker,
-//     and nothing is in flight when the last call has returned.
+//     and every request is canceled when the last call has returned.
 //  3. A grant goes to the first waiter, whichever request it answers. So
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
@@ -168,7 +168,7 @@ func (g *gate) collectLocked(p *permit) {
 		return
 	}
 	if r.hold == nil {
-		g.recordLocked(r.err, r.refusal)
+		g.recordOutcomeLocked(r.err, r.refusal)
 		g.failTriesLocked(r)
 	}
 	if !final {
@@ -185,7 +185,7 @@ func (g *gate) collectLocked(p *permit) {
 		g.grants++
 		g.moveLocked(p, held)
 		g.spreadPollsLocked(p)
-		g.recordLocked(nil, g.asRefusalLocked(p))
+		g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
 	} else {
 		g.moveLocked(p, ending)
 		defer g.updateLocked(p) // its Lock may already be unused
@@ -308,7 +308,7 @@ func (g *gate) takePooled() *Hold {
 		return nil
 	}
 	g.moveLocked(p, held)
-	return p.request.result.hold
+	return p.waiter.result.hold
 }
 
 // dropFirst returns s without its first element, which it clears for the garbage collector.

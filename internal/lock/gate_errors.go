@@ -10,8 +10,8 @@ import (
 // still be true: "busy" only if it waited for a holder, and ErrUnavailable only
 // if Redis failed or did not reply.
 
-// recordLocked records the outcome of a request: an error, or a holder.
-func (g *gate) recordLocked(err error, r refusal) {
+// recordOutcomeLocked records the outcome of a request: an error, or a holder.
+func (g *gate) recordOutcomeLocked(err error, r refusal) {
 	g.lastErr = send.WithoutRepanic(err)
 	if r.holder != "" {
 		g.holder = r
@@ -21,7 +21,7 @@ func (g *gate) recordLocked(err error, r refusal) {
 
 // asRefusalLocked describes the held permit p as the holder that others wait for.
 func (g *gate) asRefusalLocked(p *permit) refusal {
-	r := p.request.result.hold.grant.asRefusal()
+	r := p.waiter.result.hold.grant.asRefusal()
 	if g.full() {
 		r.permits, r.limit = g.count(held, pooled), g.limit
 	}

@@ -63,13 +63,13 @@ func (l *Lock) newGrantLocked(
 	if err != nil {
 		return do, err
 	}
-	g.firstHold.grant, g.firstHold.fence, g.hold = g, token, &g.firstHold
+	g.firstHold.grant, g.firstHold.token, g.hold = g, token, &g.firstHold
 	if p.timer != nil {
 		p.timer.Stop()
 	}
 	l.last.record(now, nil)
 	l.last.contended, l.last.refusal = !uncontended, refusal{}
-	g.inheritSubscription(p)
+	g.initContention(p)
 	if old := l.state.grant; old != nil { // a read grant that Redis no longer has
 		old.lease.MarkTaken()
 	}
@@ -79,9 +79,9 @@ func (l *Lock) newGrantLocked(
 	return l.state.onGranted(g, do), nil
 }
 
-// inheritSubscription records in the new grant g whether others want the lock, and
+// initContention records in the new grant g whether others want the lock, and
 // whether g would be notified of them. If g needs no signals, it suspends its registration.
-func (g *grant) inheritSubscription(p *pendingAcquire) {
+func (g *grant) initContention(p *pendingAcquire) {
 	if g.uncontended {
 		g.noWaitersAt, g.subscribed = g.turnStart, p.subscribed
 	}
@@ -114,23 +114,23 @@ func (l *Lock) addHolderLocked(g *grant) *Hold {
 	return g.hold
 }
 
-// refreshLocked updates the grant for the passage of time: its lease may have
+// checkGrantAgeLocked updates the grant for the passage of time: its lease may have
 // ended, or its last check for waiters may be too old to admit a reader.
-func (l *Lock) refreshLocked(now time.Time, do []action) []action {
+func (l *Lock) checkGrantAgeLocked(now time.Time, do []action) []action {
 	g := l.state.grant
 	if g == nil {
 		return do
 	}
-	renewed := g.lease.CanAddHolder(now) // if not, the lease has ended or soon will
+	usable := g.lease.CanAddHolder(now) // if not, the lease has ended or soon will
 	switch {
-	case !renewed && g.lease.Err() != nil:
+	case !usable && g.lease.Err() != nil:
 		return l.state.onLeaseLost(g, do)
-	case !renewed && g.retention.idle:
+	case !usable && g.retention.idle:
 		return l.state.onFinished(g, do)
 	}
 	if g.mode == Read {
 		current := now.Sub(g.noWaitersAt) < HandOffTime || g.subscribed && l.cfg.subscriber.Active()
-		g.needsCheck = g.needsCheck || g.noWaitersAt.IsZero() || !current || !renewed
+		g.needsCheck = g.needsCheck || g.noWaitersAt.IsZero() || !current || !usable
 	}
 	return do
 }

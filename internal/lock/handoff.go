@@ -75,7 +75,7 @@ func (g *grant) nextHold(now time.Time) bool {
 	if !h.exposed.Load() {
 		return true
 	}
-	fence, ok := g.tokenAfter(h.fence)
+	token, ok := g.tokenAfter(h.token)
 	if !ok || !h.status.CompareAndSwap(transferable, handedOff) {
 		return false
 	}
@@ -83,7 +83,7 @@ func (g *grant) nextHold(now time.Time) bool {
 		h.cancel()
 	}
 	g.lease.CancelBound()
-	g.hold = &Hold{grant: g, fence: fence}
+	g.hold = &Hold{grant: g, token: token}
 	return true
 }
 

@@ -13,7 +13,7 @@ import (
 // is safe for concurrent use, even after it has ended.
 type Hold struct {
 	grant        *grant
-	fence        int64
+	token        int64
 	exposed      atomic.Bool  // the user may have seen the Hold, so a hand-off needs a new one
 	status       atomic.Int32 // transferable, pinned or handedOff
 	lossReported atomic.Bool  // the Lost event was emitted
@@ -41,13 +41,13 @@ func (h *Hold) pin() bool {
 // belongs to the next holder, so ID returns a substitute that holds nothing.
 func (h *Hold) ID() string {
 	if !h.pin() {
-		return protocol.HandedOffID(h.grant.remote.id, h.fence)
+		return protocol.HandedOffID(h.grant.remote.id, h.token)
 	}
 	return h.grant.remote.id
 }
 
 // Fence returns the fencing token.
-func (h *Hold) Fence() int64 { return h.fence }
+func (h *Hold) Fence() int64 { return h.token }
 
 // Context returns a context that is canceled when the hold ends.
 func (h *Hold) Context() context.Context {
@@ -80,12 +80,12 @@ func (h *Hold) Deadline() time.Time { return h.grant.lease.Deadline() }
 
 // Extend makes the lease last for at least ttl from now.
 func (h *Hold) Extend(ctx context.Context, ttl time.Duration) error {
-	server := h.grant.lock.server
-	if err := CheckTTL(server.Key(), ttl); err != nil {
+	b := h.grant.lock.backend
+	if err := CheckTTL(b.Key(), ttl); err != nil {
 		return err
 	}
 	h.pin() // the next holder must not inherit the longer lease
-	return CallWithContext(ctx, server, "extend", func() error {
+	return CallWithContext(ctx, b, "extend", func() error {
 		if h.status.Load() == handedOff {
 			return ErrNotHeld
 		}

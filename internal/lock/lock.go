@@ -59,7 +59,7 @@ var (
 type Lock struct {
 	// These do not change after initialization.
 	cfg        *config
-	server     server
+	backend    backend
 	log        logger
 	observers  observers
 	afterEvent func()  // if not nil, called after each background event, so the owner can Retire
@@ -122,17 +122,17 @@ func (l *Lock) mustOpen(cfg *config, key string, ttl time.Duration) {
 }
 
 func (l *Lock) open(cfg *config, key string) error {
-	server, err := cfg.newServer(key)
-	l.bind(cfg, key, server)
+	b, err := cfg.newBackend(key)
+	l.bind(cfg, key, b)
 	return err
 }
 
-func (l *Lock) bind(cfg *config, key string, s server) {
-	l.cfg, l.server, l.log, l.observers = cfg, s, logger{cfg, key}, observers{cfg, key}
+func (l *Lock) bind(cfg *config, key string, b backend) {
+	l.cfg, l.backend, l.log, l.observers = cfg, b, logger{cfg, key}, observers{cfg, key}
 }
 
 func (l *Lock) checkInitialized() {
-	if l.server == nil {
+	if l.backend == nil {
 		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 	}
 }

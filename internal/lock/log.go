@@ -46,13 +46,13 @@ func (l *Lock) LogReleaseError(key, op string, err error) {
 }
 
 // votingChanges logs the quorum servers that have stopped or resumed voting.
-func (l logger) votingChanges(s server) {
-	for _, c := range s.TakeVotingChanges() {
+func (l logger) votingChanges(b backend) {
+	for _, c := range b.TakeVotingChanges() {
 		if c.Err == nil {
 			l.unlimited().Info("warlock: quorum server is voting again", "server", c.Server)
 			continue
 		}
-		l.unlimited().Warn("warlock: quorum server is not voting; a majority still is",
+		l.unlimited().Warn("warlock: quorum server is not voting; the others form a majority",
 			"server", c.Server, "error", c.Err)
 	}
 }

@@ -115,14 +115,14 @@ func (o observers) callEnded(w *waiter, h *Hold, err error) {
 	e := Event{Kind: NotAcquired, Mode: w.mode, Waited: w.observed.waiting, Err: err}
 	e.Wait, e.Owner = o.cfg.Clock.Since(w.observed.start), protocol.OwnerOf(w.result.refusal.holder)
 	if h != nil {
-		e.Kind, e.Path, e.Fence, e.TTL = Acquired, w.result.path, h.fence, o.cfg.ttl
+		e.Kind, e.Path, e.Fence, e.TTL = Acquired, w.result.path, h.token, o.cfg.ttl
 		h.grant.lock.locked(func() {
 			h.exposed.Store(true) // the event reveals its token
 			h.grant.holdStarts = append(h.grant.holdStarts, o.cfg.Clock.Now())
 		})
 		w.observed.acquired = true
 		if e.Path == ByRetention {
-			o.emit(w.ctx, Event{Kind: Returned, Mode: w.mode, Fence: h.fence})
+			o.emit(w.ctx, Event{Kind: Returned, Mode: w.mode, Fence: h.token})
 		}
 	}
 	o.emit(w.ctx, e)
@@ -163,7 +163,7 @@ func (o observers) lost(ended endedHold, err error) {
 }
 
 func (o observers) endEvent(kind EventKind, ended endedHold, err error) Event {
-	e := Event{Kind: kind, Mode: ended.mode, Fence: ended.hold.fence, Err: err}
+	e := Event{Kind: kind, Mode: ended.mode, Fence: ended.hold.token, Err: err}
 	if !ended.start.IsZero() {
 		e.Held = o.cfg.Clock.Since(ended.start)
 	}

@@ -33,7 +33,7 @@ func (e orphanError) Error() string {
 }
 
 func (r releaser) orphans() (all *cleanup.Orphans, key string) {
-	return &r.lock.cfg.releases.Orphans, r.lock.server.Key()
+	return &r.lock.cfg.releases.Orphans, r.lock.backend.Key()
 }
 
 // addOrphan records id as an orphan. cause is the error of its release, or nil
@@ -84,7 +84,7 @@ func (r releaser) markOrphanDenied(id string, err error) {
 // are being released. If an orphan stays, orphanErr is the error to report instead.
 func (l *Lock) retryPastOrphans(
 	ctx context.Context, p *pendingAcquire, r protocol.Request,
-) (reply protocol.Grant, orphanErr, err error) {
+) (reply protocol.AcquireReply, orphanErr, err error) {
 	orphans, key := l.releaser().orphans()
 	deadline := time.Now().Add(min(orphanTimeout, l.cfg.replyTimeout()/4))
 	for ; ; r = l.nextRequest(p) {

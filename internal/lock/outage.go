@@ -31,8 +31,8 @@ type outageReporter interface{ reportOutage(time.Duration) }
 
 func (c *config) reportOutage(d time.Duration) {
 	err := fmt.Errorf("no reply for %v", d)
-	if server, invalid := c.newServer(c.Prefix); invalid == nil {
-		if why := server.Unreachable(); why != nil {
+	if b, invalid := c.newBackend(c.Prefix); invalid == nil {
+		if why := b.Unreachable(); why != nil {
 			err = fmt.Errorf("%w: %w", err, why)
 		}
 	}

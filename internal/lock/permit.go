@@ -7,12 +7,12 @@ import (
 
 // A permit is one acquisition of a Semaphore, from its request to its release.
 // It has its own Lock, like a call of Acquire with a limit. The gate's mutex
-// guards the other fields.
+// guards the fields, unless their comments say otherwise.
 type permit struct {
-	gate    *gate
-	lock    Lock
-	request waiter  // the only waiter of lock, whose mu guards it until it is served
-	try     *waiter // the try that gets the result; if nil, the gate's first waiter does
+	gate   *gate
+	lock   Lock
+	waiter waiter  // the only waiter of lock, whose mu guards it until it is served
+	try    *waiter // the try that gets the result; if nil, the gate's first waiter does
 
 	state        permitState
 	since        time.Time     // when the state began, in real time
@@ -53,18 +53,18 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 
 // requestLocked starts the request for a new permit. Client hooks see w's context.
 func (g *gate) requestLocked(w *waiter, state permitState) {
-	p := &permit{gate: g, request: waiter{mode: Permit, try: w.try, ctx: w.ctx, firstRefusal: 1}}
+	p := &permit{gate: g, waiter: waiter{mode: Permit, try: w.try, ctx: w.ctx, firstRefusal: 1}}
 	if w.try {
 		p.try = w
 	}
 	l := &p.lock
-	l.bind(g.lock.cfg, g.lock.server.Key(), g.lock.server)
+	l.bind(g.lock.cfg, g.lock.backend.Key(), g.lock.backend)
 	l.limit, l.permit, l.afterEvent = g.limit, p, p.update
 	g.moveLocked(p, state)
 	var do []action
 	l.locked(func() {
-		do = l.applyLocked(l.state.onEnqueue(&p.request, nil))
-		l.prepareSleepLocked(&p.request)
+		do = l.applyLocked(l.state.onEnqueue(&p.waiter, nil))
+		l.prepareSleepLocked(&p.waiter)
 	})
 	l.start(w.ctx, do)
 }
@@ -78,7 +78,7 @@ func (p *permit) outcome() (r result, final, isNew bool) {
 	l := &p.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r = p.request.result; p.request.served {
+	if r = p.waiter.result; p.waiter.served {
 		return r, true, true
 	}
 	r.err, r.refusal = l.last.err, l.last.refusal
@@ -100,14 +100,14 @@ func (p *permit) explain() (refusal, error) {
 func (p *permit) lost() bool {
 	p.lock.mu.Lock()
 	defer p.lock.mu.Unlock()
-	return p.request.result.hold.grant.finished
+	return p.waiter.result.hold.grant.finished
 }
 
 // cancel withdraws the request of p, whose state is ending. A request in flight
 // counts against the limit until its reply, but for at most replyTimeout.
 func (p *permit) cancel() {
 	g, l := p.gate, &p.lock
-	l.giveUp(&p.request)
+	l.giveUp(&p.waiter)
 	g.lock.locked(func() {
 		if g.updateLocked(p); p.state == ending {
 			p.abandonTimer = time.AfterFunc(l.cfg.replyTimeout(), func() {
@@ -143,7 +143,7 @@ func (p *permit) hint() (watching bool) {
 	l := &p.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p.request.result.hold.grant.watch.hinted = true
+	p.waiter.result.hold.grant.watch.hinted = true
 	l.updateWatcherLocked()
 	return l.watcher != nil
 }
@@ -152,7 +152,7 @@ func (p *permit) hint() (watching bool) {
 func (p *permit) retryNowLocked() {
 	if l := &p.lock; l.state.pending != nil {
 		p.poller.slowed = false
-		l.start(p.request.ctx, l.state.onRetryDue(l.state.pending, nil))
+		l.start(p.waiter.ctx, l.state.onRetryDue(l.state.pending, nil))
 	}
 }
 
@@ -161,7 +161,7 @@ func (p *permit) beginRelease() {
 	g := p.gate
 	g.lock.locked(func() {
 		if p.state == held {
-			g.recordLocked(nil, g.asRefusalLocked(p))
+			g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
 			g.moveLocked(p, ending)
 			delete(g.watchers, p)
 		}

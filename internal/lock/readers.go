@@ -42,7 +42,7 @@ func (g *grant) subscribe() {
 	if g.remote.registration == nil {
 		g.remote.registration = l.cfg.subscriber.Register(g.remote.id, l)
 	}
-	g.remote.registration.Resume(l.server)
+	g.remote.registration.Resume(l.backend)
 	g.subscribed = l.cfg.subscriber.Active()
 }
 

@@ -19,23 +19,25 @@ import (
 func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) (err error) {
 	if l.permit != nil {
 		l.permit.beginRelease()
-		if replaced := l.permit.request.result.cleanedUp; replaced != nil {
+		if replaced := l.permit.waiter.result.cleanedUp; replaced != nil {
 			defer awaitCleanup(replaced) // an earlier ID, which SetLimit has replaced
 		}
 	}
 
-	// End the hold locally. If the grant can be handed off to the next goroutine
-	// or retained, that happens here, and Redis is not involved.
+	// End the hold locally. A hand-off or retention happens here, without Redis.
 	var space [4]action
 	ended, do := l.endHold(h, mode, l.cfg.Clock.Now(), space[:0])
 	if ended.hold == nil {
 		l.start(ctx, do)
-		return l.server.WrapError(opNames[mode].unlock, errUnlocked[mode])
+		return l.backend.WrapError(opNames[mode].unlock, errUnlocked[mode])
+	}
+	if len(do) == 0 && !l.observers.enabled() {
+		return ended.lost
 	}
 
-	send.Call(func() error {
+	send.Finally(func() error {
 		if ended.retained {
-			l.observers.emit(ctx, Event{Kind: Retained, Mode: ended.mode, Fence: ended.hold.fence})
+			l.observers.emit(ctx, Event{Kind: Retained, Mode: ended.mode, Fence: ended.hold.token})
 		}
 		// If the grant was not kept, its last holder releases it in Redis, which
 		// passes the lock to the first waiting process and notifies it.
@@ -125,9 +127,9 @@ type endedHold struct {
 	retained bool      // the grant is now idle
 }
 
-// endedLocked describes the hold that is ending, and removes its start time
+// takeEndedLocked describes the hold that is ending, and removes its start time
 // from the grant. Readers cannot be told apart, so it takes the earliest.
-func (h *Hold) endedLocked() endedHold {
+func (h *Hold) takeEndedLocked() endedHold {
 	g := h.grant
 	ended := endedHold{hold: h, mode: g.mode}
 	if len(g.holdStarts) > 0 {
@@ -144,15 +146,15 @@ func (l *Lock) endHold(
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.state.hasWriter() { // for a writer, keepGrantLocked checks the lease
-		do = l.refreshLocked(now, do)
+		do = l.checkGrantAgeLocked(now, do)
 	}
 	g := l.grantToUnlockLocked(h, mode)
 	if g == nil {
 		return ended, l.applyLocked(do)
 	}
-	ended = g.hold.endedLocked()
+	ended = g.hold.takeEndedLocked()
 	if own := cmp.Or(h, g.hold).grant; own != l.state.grant {
-		ended.lost = l.server.WrapError(opNames[mode].unlock, own.lease.Err())
+		ended.lost = l.backend.WrapError(opNames[mode].unlock, own.lease.Err())
 	}
 	keep := ended.lost == nil && g.holders == 1 && l.keepGrantLocked(g, now)
 	do = l.applyLocked(l.state.onUnlock(g, !keep, do))
@@ -182,7 +184,7 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration) (err error) {
 	defer func() { l.onReleased(g, err) }() // even if a hook calls Goexit
 	if g.retention.idle && l.observers.enabled() {
-		l.observers.emitIsolated(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.fence})
+		l.observers.emitIsolated(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.token})
 	}
 	deadline := g.lease.Deadline()
 	err = g.lease.Release()
@@ -203,7 +205,7 @@ func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration
 	if err == nil || send.IsPanic(err) {
 		return err
 	}
-	return l.server.WrapError(opNames[g.mode].unlock, err)
+	return l.backend.WrapError(opNames[g.mode].unlock, err)
 }
 
 // onReleased handles the end of releaseGrant. Retries may go on in the background.

@@ -34,7 +34,7 @@ const (
 )
 
 var errReleaseTimeout = errors.New(
-	"timed out waiting for Redis: the lock will be free when its lease expires")
+	"timed out waiting for Redis: the lock will be free at the latest when its lease expires")
 
 // release releases g, whose lease would have expired at deadline. It waits for
 // at most timeout, and at most cancelGrace after ctx is done.
@@ -43,7 +43,7 @@ func (r releaser) release(
 ) (err error) {
 	cfg, req := r.lock.cfg, g.newRelease()
 	retryFor := max(cfg.ttl, cfg.Clock.Until(deadline)) // the key expires later than the lease
-	send.Call(func() error {
+	send.Finally(func() error {
 		return r.sendAndWait(ctx, g.remote.id, req, retryFor, timeout)
 	}, func(outcome error) {
 		remote := g.remote
@@ -70,20 +70,20 @@ func (r releaser) release(
 // has to stay alive for it. The key gets a different ID, so that a late renewal
 // or notification for g cannot affect it.
 func (g *grant) newRelease() *protocol.Release {
-	cfg, server, used := g.lock.cfg, g.lock.server, g.hold.fence
+	cfg, b, used := g.lock.cfg, g.lock.backend, g.hold.token
 	if used+fewTokens >= g.lastToken { // the clock passes the unused tokens during the release
 		used = 0
 	}
 	if cfg.MinHold > 0 && g.uses > 0 {
 		if end := g.lastUse.Add(cfg.MinHold); cfg.Clock.Until(end) > 0 {
 			left := func() time.Duration { return cfg.Clock.Until(end) }
-			return server.NewMinHoldRelease(g.remote.id, left)
+			return b.NewMinHoldRelease(g.remote.id, left)
 		}
 	}
 	if g.uncontended && g.mode == Write && used == 0 {
-		return server.NewUncontendedRelease(g.remote.id)
+		return b.NewUncontendedRelease(g.remote.id)
 	}
-	return server.NewRelease(g.remote.id, used)
+	return b.NewRelease(g.remote.id, used)
 }
 
 // sendAndWait sends req. If that fails, it has req retried in the background for
@@ -146,7 +146,7 @@ func (r releaser) sendOnce(
 ) (late <-chan error, err error) {
 	limited := send.WithDetachedTimeout(ctx, timeout)
 	defer limited.Stop()
-	if r.lock.server.HonorsDeadline() {
+	if r.lock.backend.HonorsDeadline() {
 		return nil, req.Try(limited)
 	}
 	return send.Wait(limited, func() error { return req.Try(context.WithoutCancel(ctx)) })
@@ -185,7 +185,7 @@ func (r releaser) retry(id string, req *protocol.Release, d time.Duration, done 
 func (r releaser) releaseAsync(remote remoteID) {
 	l := r.lock
 	r.addOrphan(remote.id, nil)
-	r.retry(remote.id, l.server.NewRelease(remote.id, 0), l.cfg.ttl, func(err error) {
+	r.retry(remote.id, l.backend.NewRelease(remote.id, 0), l.cfg.ttl, func(err error) {
 		if err != nil && !errors.Is(err, protocol.ErrNotHeld) && !errors.Is(err, redis.ErrClosed) {
 			l.log.releaseFailed("cleanup", err)
 		}
@@ -200,9 +200,9 @@ func (r releaser) forget(remote remoteID) {
 	if remote.registration != nil {
 		remote.registration.Unregister()
 	}
-	l.server.End(remote.id)
+	l.backend.End(remote.id)
 	l.cfg.releases.RepeatIfUnknown(remote.state, l.cfg.ttl, func() *protocol.Release {
-		return l.server.NewRelease(remote.id, 0)
+		return l.backend.NewRelease(remote.id, 0)
 	})
 	if remote.cleanedUp != nil {
 		close(remote.cleanedUp)

@@ -12,7 +12,7 @@ import (
 type renewer struct{ grant *grant }
 
 func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, err error) {
-	if waiting, err = r.grant.lock.server.Renew(ctx, r.request(ttl)); waiting {
+	if waiting, err = r.grant.lock.backend.Renew(ctx, r.request(ttl)); waiting {
 		r.onWaiters()
 	}
 	return waiting, err
@@ -24,7 +24,7 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 		return
 	}
 	handled := l.cfg.track()
-	l.server.RenewAsync(ctx, r.request(ttl), func(waiting bool, err error) {
+	l.backend.RenewAsync(ctx, r.request(ttl), func(waiting bool, err error) {
 		defer handled()
 		if waiting {
 			r.onWaiters()
@@ -53,7 +53,7 @@ func (r renewer) onWaiters() {
 
 func (r renewer) OnRenewal(left time.Duration, err error) {
 	g, l := r.grant, r.grant.lock
-	l.log.votingChanges(l.server)
+	l.log.votingChanges(l.backend)
 	if !l.observers.enabled() {
 		return
 	}

@@ -24,8 +24,8 @@ var pollBackoff = backoff.New(4*time.Millisecond, 128*time.Millisecond)
 
 // onReply handles the outcome of p's request: granted, refused, or failed
 // (err). orphanErr is set if an orphan of this client caused the refusal.
-func (l *Lock) onReply(p *pendingAcquire, reply protocol.Grant, orphanErr, err error) {
-	l.log.votingChanges(l.server)
+func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr, err error) {
+	l.log.votingChanges(l.backend)
 	willNotify := err == nil && !reply.Granted && p.subscribed &&
 		p.remote.registration.OnRefusal(reply, p.subscription)
 	permanent := false
@@ -84,7 +84,7 @@ func (l *Lock) releaseReplacedLocked(p *pendingAcquire) {
 // acceptLocked handles a reply that grants the lock. It fails if too few
 // replicas have the grant, or if the lease has already expired.
 func (l *Lock) acceptLocked(
-	p *pendingAcquire, reply protocol.Grant, do []action,
+	p *pendingAcquire, reply protocol.AcquireReply, do []action,
 ) ([]action, error) {
 	if reply.NotDurable != nil {
 		return do, reply.NotDurable
@@ -96,7 +96,7 @@ func (l *Lock) acceptLocked(
 // onRefusedLocked handles a refusal. One that an orphan caused counts as a
 // transient error, although p has its position in the queue.
 func (l *Lock) onRefusedLocked(
-	p *pendingAcquire, reply protocol.Grant, orphanErr error, now time.Time, do []action,
+	p *pendingAcquire, reply protocol.AcquireReply, orphanErr error, now time.Time, do []action,
 ) []action {
 	l.last.contended, p.position = true, reply.Position
 	if orphanErr != nil {
@@ -127,7 +127,7 @@ func (l *Lock) keepWaitingLocked(
 	p *pendingAcquire, remaining time.Duration, willNotify bool, do []action,
 ) []action {
 	if l.state.waitsInRedis(p) {
-		p.remote.registration.Resume(l.server) // the subscriber signals p when it becomes active
+		p.remote.registration.Resume(l.backend) // the subscriber signals p when it becomes active
 		if delay := l.retryDelayLocked(p, remaining, willNotify); p.timer != nil {
 			p.timer.Reset(delay)
 		} else {

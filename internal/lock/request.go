@@ -18,7 +18,7 @@ import (
 //
 // Invariants:
 //
-//  1. At most one request is in flight, and all use the same ID. So a retry
+//  1. At most one request is in flight, and retries use the same ID. So a retry
 //     after a lost reply finds that its ID already holds the lock.
 //  2. A lease counts from before its request was sent. A reply that arrives
 //     after the lease would have expired grants nothing.
@@ -85,9 +85,9 @@ func (r remoteID) detached() remoteID {
 // (retryPastOrphans) or an idle grant of another (retryWhileRecalled).
 func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Request) {
 	defer l.cfg.track()()
-	var reply protocol.Grant
+	var reply protocol.AcquireReply
 	var orphanErr error
-	send.Call(func() (err error) {
+	send.Finally(func() (err error) {
 		reply, orphanErr, err = l.retryPastOrphans(ctx, p, r)
 		return err
 	}, func(err error) {
@@ -101,7 +101,7 @@ func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Reques
 // that may only be retaining it, it polls for up to recallTimeout.
 func (l *Lock) retryWhileRecalled(
 	ctx context.Context, p *pendingAcquire, r protocol.Request,
-) (protocol.Grant, error) {
+) (protocol.AcquireReply, error) {
 	delays := backoff.New(minRecallPoll, maxRecallTimeout)
 	for start := time.Now(); ; r = l.nextRequest(p) {
 		reply, err := l.roundTrip(ctx, p, r)
@@ -124,19 +124,19 @@ func (l *Lock) retryWhileRecalled(
 // publish, it runs the script again with an ID that says so.
 func (l *Lock) roundTrip(
 	ctx context.Context, p *pendingAcquire, r protocol.Request,
-) (protocol.Grant, error) {
+) (protocol.AcquireReply, error) {
 	if r.Round > 0 {
 		l.cfg.outage.begin(l.cfg)
 		defer l.cfg.outage.end()
 	}
-	reply, err := l.server.Acquire(ctx, r)
+	reply, err := l.backend.Acquire(ctx, r)
 	if err == nil && r.Channel != "" {
 		l.cfg.subscriber.PublishChecked(reply.CannotPublish)
 	}
 	if reply.CannotPublish != nil {
 		l.log.subscriberError()
 		l.locked(func() { l.newIDLocked(p) })
-		return l.server.Acquire(ctx, l.nextRequest(p))
+		return l.backend.Acquire(ctx, l.nextRequest(p))
 	}
 	return reply, err
 }
@@ -189,11 +189,11 @@ func (l *Lock) subscribeLocked(p *pendingAcquire) {
 		r.registration = sub.Register(r.id, l)
 	}
 	if r.registration != nil && (p.retains || sub.Active()) {
-		r.registration.Resume(l.server)
+		r.registration.Resume(l.backend)
 	}
 	p.subscribed = r.registration != nil && sub.Active()
 	if l.cfg.mayRetain() { // not earlier, or the signal that it is active could pass for a recall
-		sub.KeepActive(l.server, l.cfg.maxIdle())
+		sub.KeepActive(l.backend, l.cfg.maxIdle())
 	}
 }
 
@@ -239,10 +239,10 @@ func (l *Lock) cancelUnneeded() {
 	}
 }
 
-// withdrawalLocked returns a channel that is closed when the process has left
+// cleanupChanLocked returns a channel that is closed when the process has left
 // the Redis queue, or nil if other waiters remain or Redis is failing. do is the
 // actions that a waiter's giving up has produced.
-func (l *Lock) withdrawalLocked(do []action) <-chan struct{} {
+func (l *Lock) cleanupChanLocked(do []action) <-chan struct{} {
 	p := l.state.pending
 	for _, a := range do {
 		if a.kind == doWithdraw {

@@ -192,7 +192,7 @@ func (r *retainer) reportInUse(g *grant) {
 	ctx, cancel := context.WithTimeout(context.Background(), l.cfg.recallTimeout())
 	defer cancel()
 	_, err := send.Wait(ctx, func() error {
-		return l.server.ReportInUse(ctx, g.remote.id, l.cfg.ttl)
+		return l.backend.ReportInUse(ctx, g.remote.id, l.cfg.ttl)
 	})
 	if send.IsPanic(err) {
 		l.log.unlimited().Error("warlock: a client hook panicked in the background", "panic", err)
@@ -240,7 +240,7 @@ func (l *Lock) YieldNoPanic(ctx context.Context) error {
 	case <-released:
 		return nil
 	case <-ctx.Done():
-		return l.server.WrapContextError(ctx, "yield", errNoReply)
+		return l.backend.WrapContextError(ctx, "yield", errNoReply)
 	}
 }
 

@@ -53,7 +53,7 @@ func (o *Options) checkSemaphore(key string, limit int) error {
 // SetLimit changes the limit for the requests of this process. Held permits stay held.
 func (s *Semaphore) SetLimit(limit int) {
 	s.lock.checkInitialized()
-	if err := s.lock.cfg.checkSemaphore(s.lock.server.Key(), limit); err != nil {
+	if err := s.lock.cfg.checkSemaphore(s.lock.backend.Key(), limit); err != nil {
 		panic(err.Error())
 	}
 	s.lock.gate.setLimit(limit)
@@ -116,7 +116,7 @@ func (s *Semaphore) ReleaseContext(ctx context.Context) error {
 func (s *Semaphore) release(ctx context.Context, timeout time.Duration) error {
 	h := s.lock.gate.takePooled()
 	if h == nil {
-		return s.lock.server.WrapError(opNames[Permit].unlock, errUnlocked[Permit])
+		return s.lock.backend.WrapError(opNames[Permit].unlock, errUnlocked[Permit])
 	}
 	return h.unlock(ctx, timeout)
 }

@@ -228,9 +228,9 @@ func (s *state) unused() bool {
 
 // The events.
 
-// admit is the fast path of onEnqueue. It applies rule 1 to a goroutine that
+// tryAddHolder is the fast path of onEnqueue. It applies rule 1 to a goroutine that
 // has not queued, and reports whether that is now a holder.
-func (s *state) admit(mode Mode) bool {
+func (s *state) tryAddHolder(mode Mode) bool {
 	if len(s.waiters) > 0 || !s.grant.admits(mode) {
 		return false
 	}

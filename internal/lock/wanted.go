@@ -73,7 +73,7 @@ func (g *grant) queryBlocks(done func()) {
 	defer cancel()
 	var blocks bool // read it only if err is nil: otherwise the request may still write it
 	_, err := send.Wait(ctx, func() (err error) {
-		blocks, err = l.server.Blocks(ctx, g.remote.id)
+		blocks, err = l.backend.Blocks(ctx, g.remote.id)
 		return err
 	})
 	l.dispatch(func(do []action) []action {

@@ -15,7 +15,7 @@ import (
 // probes returns a count of the scripts that client sends: here, its probes.
 func probes(client *redis.Client) *atomic.Int64 {
 	count := new(atomic.Int64)
-	client.AddHook(redistest.Before(func(redis.Cmder) { count.Add(1) }))
+	client.AddHook(redistest.BeforeScript(func(redis.Cmder) { count.Add(1) }))
 	return count
 }
 

@@ -63,7 +63,7 @@ func (b *Subscriber) serve(ctx context.Context, s *session) {
 
 // onDisconnect handles the end of a subscription, and reports whether to resubscribe.
 func (b *Subscriber) onDisconnect(s *session, err error, delays *backoff.Backoff) bool {
-	var waiters []*Waiter
+	var waiters []*Registration
 	defer func() { signalAll(waiters) }() // after mu is unlocked
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -241,7 +241,7 @@ func (b *Subscriber) receive(s *session, message string) error {
 // onProbe makes the subscriber active, or returns errMisplaced if the subscription must
 // be closed. subscribers is the channel's subscriber count on the publishing server.
 func (b *Subscriber) onProbe(s *session, subscribers int64) error {
-	var waiters []*Waiter
+	var waiters []*Registration
 	defer func() { signalAll(waiters) }() // after mu is unlocked
 	b.mu.Lock()
 	defer b.mu.Unlock()

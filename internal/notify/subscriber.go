@@ -90,15 +90,15 @@ type Subscriber struct {
 	keepUntil atomic.Int64 // end of keepAlive in Unix nanoseconds; written with mu held
 
 	mu         sync.Mutex // guards the following
-	waiters    map[string]*Waiter
-	registered uint64      // total number of registrations
-	waiting    int         // number of waiters that are not suspended
-	keepAlive  *Waiter     // placeholder waiter for KeepActive, or nil
-	keepTimer  *time.Timer // ends keepAlive; running while that is set
-	session    *session    // nil while stopped
-	idleTimer  *time.Timer // stops the session; started when the last wait ends
-	err        error       // why waiters must poll, or nil
-	errTaken   bool        // TakeErr has returned an error
+	waiters    map[string]*Registration
+	registered uint64        // total number of registrations
+	waiting    int           // number of waiters that are not suspended
+	keepAlive  *Registration // placeholder waiter for KeepActive, or nil
+	keepTimer  *time.Timer   // ends keepAlive; running while that is set
+	session    *session      // nil while stopped
+	idleTimer  *time.Timer   // stops the session; started when the last wait ends
+	err        error         // why waiters must poll, or nil
+	errTaken   bool          // TakeErr has returned an error
 }
 
 var (
@@ -107,7 +107,7 @@ var (
 )
 
 // For returns the Subscriber of client.
-func For(client redis.UniversalClient) *Subscriber { return byClient.Of(client, newSubscriber) }
+func For(client redis.UniversalClient) *Subscriber { return byClient.Get(client, newSubscriber) }
 
 func newSubscriber(client redis.UniversalClient) *Subscriber {
 	return NewSubscriber(client, uuid.NewString(),
@@ -127,9 +127,9 @@ func NewSubscriber(
 		cluster:  cluster,
 		release:  release,
 		timeouts: defaults,
-		waiters:  make(map[string]*Waiter),
+		waiters:  make(map[string]*Registration),
 
-		Permissions: permissions.Of(client),
+		Permissions: permissions.Get(client),
 	}
 }
 
@@ -221,15 +221,15 @@ func (b *Subscriber) releaseOrphan(n protocol.Notification) {
 }
 
 // signalAll sends the zero Signal: waiters retry, and holders assume that others wait.
-func signalAll(waiters []*Waiter) {
+func signalAll(waiters []*Registration) {
 	for _, w := range waiters {
 		w.listener.OnSignal(w.id, Signal{})
 	}
 }
 
 // inOrderLocked returns the waiters in order of registration.
-func (b *Subscriber) inOrderLocked() []*Waiter {
-	return slices.SortedFunc(maps.Values(b.waiters), func(v, w *Waiter) int {
+func (b *Subscriber) inOrderLocked() []*Registration {
+	return slices.SortedFunc(maps.Values(b.waiters), func(v, w *Registration) int {
 		return cmp.Compare(v.seq, w.seq)
 	})
 }
@@ -245,7 +245,7 @@ func (b *Subscriber) KeepActive(lock Prober, d time.Duration) {
 	b.keepUntil.Store(max(b.keepUntil.Load(), now+int64(d)))
 	if b.keepAlive == nil {
 		b.registered++
-		b.keepAlive = &Waiter{
+		b.keepAlive = &Registration{
 			subscriber: b, id: b.name, listener: ListenerFunc(func(Signal) {}), seq: b.registered,
 		}
 		b.waiters[b.name] = b.keepAlive

@@ -21,7 +21,7 @@ import (
 
 // A recorder is a waiter that records its signals.
 type recorder struct {
-	*Waiter
+	*Registration
 	signals chan Signal
 }
 
@@ -362,19 +362,19 @@ func TestServerHasNoSubscriber(t *testing.T) {
 		b := newSubscriber(s.Client())
 		w, _ := join(t, b)
 		subscription, checks := b.Subscription()
-		if !checks || !w.OnRefusal(protocol.Grant{Subscribed: true}, subscription) {
+		if !checks || !w.OnRefusal(protocol.AcquireReply{Subscribed: true}, subscription) {
 			t.Error("the server has a subscriber, and the waiter will not be notified")
 		}
-		if w.OnRefusal(protocol.Grant{Subscribed: false}, subscription) || b.Active() {
+		if w.OnRefusal(protocol.AcquireReply{Subscribed: false}, subscription) || b.Active() {
 			t.Error("the subscription is kept although the server does not see it")
 		}
 		w.expect(t, retry)
 		redistest.Within(t, minRetryDelay, b.Active, "the subscriber becomes active again")
-		if w.OnRefusal(protocol.Grant{Subscribed: false}, subscription); !b.Active() {
+		if w.OnRefusal(protocol.AcquireReply{Subscribed: false}, subscription); !b.Active() {
 			t.Error("the subscriber gave up a subscription for a refusal that concerns an earlier one")
 		}
 		subscription, _ = b.Subscription()
-		willNotify := w.OnRefusal(protocol.Grant{Subscribed: false}, subscription)
+		willNotify := w.OnRefusal(protocol.AcquireReply{Subscribed: false}, subscription)
 		if _, checks := b.Subscription(); !willNotify || checks || !b.Active() {
 			t.Error("the subscriber gave up a second subscription")
 		}

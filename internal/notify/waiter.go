@@ -6,8 +6,8 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Waiter delivers the signals for one ID, while it waits and while it holds.
-type Waiter struct {
+// A Registration delivers the signals for one ID, while it waits and while it holds.
+type Registration struct {
 	subscriber *Subscriber
 	id         string
 	listener   Listener
@@ -42,8 +42,8 @@ func (f ListenerFunc) OnSignal(_ string, s Signal) { f(s) }
 
 // Register delivers the signals for id to a Listener until Unregister is
 // called. It is suspended at first.
-func (b *Subscriber) Register(id string, to Listener) *Waiter {
-	w := &Waiter{subscriber: b, id: id, listener: to}
+func (b *Subscriber) Register(id string, to Listener) *Registration {
+	w := &Registration{subscriber: b, id: id, listener: to}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.registered++
@@ -53,14 +53,14 @@ func (b *Subscriber) Register(id string, to Listener) *Waiter {
 }
 
 // Resume starts or resumes the wait for lock, and starts the subscriber if necessary.
-func (w *Waiter) Resume(lock Prober) {
+func (w *Registration) Resume(lock Prober) {
 	b := w.subscriber
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w.waitLocked(lock)
 }
 
-func (w *Waiter) waitLocked(lock Prober) {
+func (w *Registration) waitLocked(lock Prober) {
 	b := w.subscriber
 	if b.waiters[w.id] != w { // no longer registered
 		return
@@ -78,7 +78,7 @@ func (w *Waiter) waitLocked(lock Prober) {
 }
 
 // Suspend ends the wait. The ID stays registered, because it holds the lock.
-func (w *Waiter) Suspend() {
+func (w *Registration) Suspend() {
 	b := w.subscriber
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -89,14 +89,14 @@ func (w *Waiter) Suspend() {
 }
 
 // Unregister ends the wait and the registration.
-func (w *Waiter) Unregister() {
+func (w *Registration) Unregister() {
 	b := w.subscriber
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w.unregisterLocked()
 }
 
-func (w *Waiter) unregisterLocked() {
+func (w *Registration) unregisterLocked() {
 	b := w.subscriber
 	if b.waiters[w.id] != w { // no longer registered
 		return
@@ -111,7 +111,9 @@ func (w *Waiter) unregisterLocked() {
 // If the server saw no subscriber on the channel, the subscription is misplaced
 // and may be replaced. subscription is the number that was current when the
 // request was sent, because a refusal says nothing about a later subscription.
-func (w *Waiter) OnRefusal(refusal protocol.Grant, subscription int64) (willNotify bool) {
+func (w *Registration) OnRefusal(
+	refusal protocol.AcquireReply, subscription int64,
+) (willNotify bool) {
 	b := w.subscriber
 	if refusal.Subscribed {
 		return true

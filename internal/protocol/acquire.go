@@ -76,7 +76,7 @@ func (r *Request) args() []any {
 }
 
 // An AcquireReply is the reply to a Request: either a grant or a refusal.
-type Grant struct {
+type AcquireReply struct {
 	Granted bool
 	Token   int64 // fencing token, if granted
 
@@ -111,7 +111,7 @@ type Grant struct {
 //
 // Acquire retries connection failures itself, as often as go-redis would,
 // because go-redis does not report whether it retried.
-func (l *Lock) Acquire(ctx context.Context, r Request) (Grant, error) {
+func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	var delays backoff.Backoff
 	for retries, mayRunLate := send.MaxRetries(l.sender.Client()), false; ; retries-- {
 		wait := l.replicaWait()
@@ -155,30 +155,30 @@ func shouldRetry(err error) bool {
 }
 
 // parseGrant parses the reply of acquire.lua.
-func parseGrant(reply any, err error) (Grant, error) {
+func parseGrant(reply any, err error) (AcquireReply, error) {
 	if err != nil {
-		return Grant{}, err
+		return AcquireReply{}, err
 	}
 	switch reply := reply.(type) {
 	case int64: // from the multi-key script, or for a shared lock
-		return Grant{Granted: true, Token: reply}, nil
+		return AcquireReply{Granted: true, Token: reply}, nil
 	case string:
 		if token, err := strconv.ParseInt(reply, 10, 64); err == nil {
-			return Grant{Granted: true, Token: token}, nil
+			return AcquireReply{Granted: true, Token: token}, nil
 		}
 	case []any:
 		if len(reply) == 1 {
-			return Grant{CannotPublish: fmt.Errorf("PUBLISH in a script: %v", reply[0])}, nil
+			return AcquireReply{CannotPublish: fmt.Errorf("PUBLISH in a script: %v", reply[0])}, nil
 		}
 		if g, ok := parseRefusal(reply); ok {
 			return g, nil
 		}
 	}
-	return Grant{}, unexpected("acquire", reply)
+	return AcquireReply{}, unexpected("acquire", reply)
 }
 
 // parseRefusal parses a refusal: five elements and an optional permit count.
-func parseRefusal(reply []any) (g Grant, ok bool) {
+func parseRefusal(reply []any) (g AcquireReply, ok bool) {
 	const parts = 5
 	var permits int64
 	if len(reply) == parts+1 {
@@ -195,7 +195,7 @@ func parseRefusal(reply []any) (g Grant, ok bool) {
 		}
 	}
 	holder, ok := reply[parts-1].(string)
-	return Grant{
+	return AcquireReply{
 		Remaining: milliseconds(numbers[0]), HandsOff: numbers[1] == 1, Recalled: numbers[1] == 2,
 		Position: numbers[2], Subscribed: numbers[3] == 1, Holder: holder, Permits: int(permits),
 	}, ok

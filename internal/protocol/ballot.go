@@ -51,7 +51,7 @@ const RepairRound = -1
 
 // A Vote is the reply to a Ballot: granted, refused, TokenTooLow or EpochChanged.
 type Vote struct {
-	Grant                  // if granted, Token is the Ballot's
+	AcquireReply           // if granted, Token is the Ballot's
 	PrevFence    int64     // if granted, the fence before the grant, or 0 if none
 	TokenTooLow  bool      // the proposed token does not exceed LastToken
 	LastToken    int64     // if TokenTooLow, the value to exceed
@@ -86,14 +86,14 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 	l.markServed()
 	vote, err := parseVote(reply, b.Token)
 	if err == nil {
-		l.perms.record(acquirePaths(&b.Request, nil, &vote.Grant))
+		l.perms.record(acquirePaths(&b.Request, nil, &vote.AcquireReply))
 	}
 	return vote, err
 }
 
 func parseVote(reply any, token int64) (Vote, error) {
 	if before, ok := reply.(int64); ok {
-		return Vote{Grant: Grant{Granted: true, Token: token}, PrevFence: before}, nil
+		return Vote{AcquireReply: AcquireReply{Granted: true, Token: token}, PrevFence: before}, nil
 	}
 	parts, _ := reply.([]any)
 	switch len(parts) {
@@ -113,7 +113,7 @@ func parseVote(reply any, token int64) (Vote, error) {
 		now, ok := parts[5].(int64)
 		grant, is := parseRefusal(parts[:5])
 		if ok && is {
-			return Vote{Grant: grant, Now: time.UnixMicro(now)}, nil
+			return Vote{AcquireReply: grant, Now: time.UnixMicro(now)}, nil
 		}
 	}
 	return Vote{}, unexpected("a ballot", reply)

@@ -151,7 +151,7 @@ func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 func TestPromiseTheDeadAreFew(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		l, live, longest := newLock(t, s.Client()), id(1, 1), int64(0)
-		enqueue := func(id string) protocol.Grant {
+		enqueue := func(id string) protocol.AcquireReply {
 			g, err := l.Acquire(t.Context(),
 				protocol.Request{ID: id, TTL: time.Second / 2, Round: 1})
 			if err != nil || g.Granted {

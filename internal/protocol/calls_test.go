@@ -140,7 +140,7 @@ func (c *call) acquire(round string) string {
 	return refusal(g)
 }
 
-func refusal(g protocol.Grant) string {
+func refusal(g protocol.AcquireReply) string {
 	return "refused holder=" + g.Holder + " remaining=" + short(g.Remaining) +
 		when(g.Position != 0, fmt.Sprint(" position=", g.Position)) +
 		when(g.HandsOff, " hands-off") + when(g.Recalled, " recalled") +
@@ -247,7 +247,7 @@ func (c *call) vote() string {
 	case err != nil:
 		return result(err)
 	case v.Refused():
-		return refusal(v.Grant)
+		return refusal(v.AcquireReply)
 	case v.TokenTooLow:
 		return fmt.Sprint("too low floor=", v.LastToken, when(v.Held, " held"))
 	case v.EpochChanged:

@@ -15,14 +15,14 @@ func TestLostReplies(t *testing.T) {
 		l := newLock(t, link.Client(s))
 		warm(t, l)
 
-		link.BreakFirst(2, redistest.Disconnected)
+		link.FailNext(2, redistest.Disconnected)
 		first := acquire(t, l, "a")
-		link.BreakFirst(2, redistest.Disconnected)
+		link.FailNext(2, redistest.Disconnected)
 		_, err := l.Renew(t.Context(), protocol.Renewal{ID: "a", Token: first, TTL: ttl})
 		if err != nil {
 			t.Errorf("renew: %v", err)
 		}
-		link.BreakFirst(2, redistest.Disconnected)
+		link.FailNext(2, redistest.Disconnected)
 		if err := release(t, l, "a"); err != nil {
 			t.Errorf("release: %v", err)
 		}
@@ -30,7 +30,7 @@ func TestLostReplies(t *testing.T) {
 			t.Errorf("the lock holds %q", s.Get(key))
 		}
 
-		link.BreakFirst(100, redistest.Disconnected)
+		link.FailNext(100, redistest.Disconnected)
 		if err := l.NewRelease("a", 0).Try(t.Context()); err == nil ||
 			errors.Is(err, protocol.ErrNotHeld) {
 			t.Errorf("release without any reply: %v, want an error that is not ErrNotHeld", err)
@@ -47,7 +47,7 @@ func TestRetriedReleaseSparesSuccessor(t *testing.T) {
 			warm(t, l)
 			acquire(t, l, "a")
 			requests := 0
-			link.Break(func(n int) redistest.Fault {
+			link.InjectFaults(func(n int) redistest.Fault {
 				requests = n
 				switch n {
 				case 1:
@@ -55,7 +55,7 @@ func TestRetriedReleaseSparesSuccessor(t *testing.T) {
 				case 2: // the first request has run
 					acquire(t, other, "b")
 				}
-				return redistest.None
+				return redistest.NoFault
 			})
 			if err := release(t, l, "a"); err != nil || requests != 2 {
 				t.Errorf("release: %v after %d requests", err, requests)

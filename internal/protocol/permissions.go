@@ -66,7 +66,7 @@ var pathCommands = map[pathSet]string{
 }
 
 // acquirePaths returns the paths that an acquisition ran, judging by its reply.
-func acquirePaths(r *Request, reply any, g *Grant) pathSet {
+func acquirePaths(r *Request, reply any, g *AcquireReply) pathSet {
 	_, number := reply.(int64) // see acquire.lua
 	_, text := reply.(string)
 	switch {

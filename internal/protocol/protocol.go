@@ -69,7 +69,7 @@ func Check(client redis.UniversalClient) error {
 	var kind, failover string
 	switch send.Underlying(client).(type) {
 	case *redis.Ring:
-		kind, failover = "Ring", "moves a key to another shard"
+		kind, failover = "Ring", "routes a key to another shard"
 	case interface{ ActiveDatabaseID() int }: // experimental type that go-redis may remove
 		kind, failover = "MultiDBClient", "switches to another database"
 	default:

@@ -53,7 +53,7 @@ func (l *Lock) RenewAsync(ctx context.Context, r Renewal, done func(waiting bool
 	l.runAsync(ctx, renewScript, opts, r.TTL/batchDelayDivisor,
 		func(reply any, err error) {
 			if isMigrating(err) {
-				go send.Call(func() error { return l.renewKeyByKey(ctx, r, opts.ReplicaWait) },
+				go send.Finally(func() error { return l.renewKeyByKey(ctx, r, opts.ReplicaWait) },
 					func(err error) { done(false, err) })
 				return
 			}

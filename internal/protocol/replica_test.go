@@ -16,7 +16,7 @@ import (
 // refuse a lock or report it as lost.
 func TestReplicaDoesNotRefuse(t *testing.T) {
 	t.Parallel()
-	master, replica := redistest.StartNamed(t), redistest.Start(t)
+	master, replica := redistest.StartIfConfigured(t), redistest.Start(t)
 	client := replica.Client(func(o *redis.Options) { o.MaxRetries = -1 })
 	locks := []*protocol.Lock{
 		waitedFor(t, client, "written", protocol.Write),

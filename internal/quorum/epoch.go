@@ -138,7 +138,7 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	if s.epochCovers(ttl) { // another goroutine has synced it
 		return nil
 	}
-	targets, timeout := []*server{s}, replyTimeout(ttl)
+	targets, timeout := []*server{s}, slowServerTimeout(ttl)
 	if !q.synced.Load() {
 		targets, timeout = q.servers, maxReplyTimeout
 	}
@@ -168,7 +168,7 @@ func (q *Quorum) writeEpochs(
 	for _, s := range targets {
 		if replies[s.index].err == nil {
 			write := func() error { return q.writeEpoch(ctx, s, replies, isNew, ttl) }
-			all.Go(func() { send.Call(write, func(err error) { errs[s.index] = err }) })
+			all.Go(func() { send.Finally(write, func(err error) { errs[s.index] = err }) })
 		}
 	}
 	all.Wait()
@@ -233,7 +233,7 @@ func (q *Quorum) readOne(
 ) {
 	var info protocol.ServerInfo
 	ctx = context.WithoutCancel(ctx) // leave it to the client's timeouts, which count against s
-	send.Call(func() error {
+	send.Finally(func() error {
 		return s.do(ctx, timeout, func(ctx context.Context) (err error) {
 			info, err = q.readEpoch(ctx, s)
 			return err

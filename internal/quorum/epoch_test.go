@@ -54,7 +54,7 @@ func TestEpochAfterDataLoss(t *testing.T) {
 // short the TTL.
 func TestLateReplyDuringBootstrap(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
-		clients[2].(*redis.Client).AddHook(redistest.Before(func(redis.Cmder) {
+		clients[2].(*redis.Client).AddHook(redistest.BeforeScript(func(redis.Cmder) {
 			<-time.After(50 * time.Millisecond) // far longer than the two others take
 		}))
 		q := newQuorum(clients, false)
@@ -82,7 +82,7 @@ func TestFarServersVote(t *testing.T) {
 			return took
 		}
 		syncAll() // the servers have epochs now
-		clients[2].(*redis.Client).AddHook(redistest.Before(func(redis.Cmder) {
+		clients[2].(*redis.Client).AddHook(redistest.BeforeScript(func(redis.Cmder) {
 			<-time.After(100 * time.Millisecond)
 		}))
 		if took := syncAll(); took >= 100*time.Millisecond {

@@ -38,11 +38,11 @@ type listener struct {
 
 // A notifyState is what one server has reported to an ID since its last request.
 type notifyState struct {
-	waiter     *notify.Waiter // registration with the server's subscriber, or nil
-	refused    bool           // the server refused the request
-	willNotify bool           // the server is expected to notify the ID
-	woken      bool           // the server has sent a notification
-	handedOff  int64          // token of its hand-off, 0 if none, or withdrawn
+	waiter     *notify.Registration // registration with the server's subscriber, or nil
+	refused    bool                 // the server refused the request
+	willNotify bool                 // the server is expected to notify the ID
+	woken      bool                 // the server has sent a notification
+	handedOff  int64                // token of its hand-off, 0 if none, or withdrawn
 }
 
 // withdrawn is the value of handedOff for a server whose vote is being returned.
@@ -110,7 +110,7 @@ func (p *peer) returnLaterLocked(fence int64) {
 		return
 	}
 	p.voteReturn = &protocol.VoteReturn{Request: x.ballot.Request, Only: fence}
-	timeout := min(splitTimeout+latency(x.quorum.servers), replyTimeout(x.ballot.TTL))
+	timeout := min(splitTimeout+latency(x.quorum.servers), slowServerTimeout(x.ballot.TTL))
 	p.due, p.backoff = time.Now().Add(timeout), backoff.Backoff{}
 }
 

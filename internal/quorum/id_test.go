@@ -29,7 +29,7 @@ func TestAttemptWaitsForThePreviousRelease(t *testing.T) {
 		if grant, err := l.Acquire(t.Context(), first); err != nil || !grant.Granted {
 			t.Fatalf("Acquire returned %+v, %v", grant, err)
 		}
-		clients[2].(*redis.Client).AddHook(redistest.Before(func(cmd redis.Cmder) {
+		clients[2].(*redis.Client).AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
 			if redistest.IsVoteReturn(cmd) {
 				<-time.After(50 * time.Millisecond)
 			}
@@ -109,7 +109,7 @@ func TestBallotsPerRequestAreBounded(t *testing.T) {
 		var ballots, fence atomic.Int64
 		fence.Store(time.Now().Add(time.Hour).UnixMicro())
 		for i, client := range clients {
-			client.(*redis.Client).AddHook(redistest.Before(func(cmd redis.Cmder) {
+			client.(*redis.Client).AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
 				if redistest.IsBallot(cmd) && cmd.Name() == "evalsha" {
 					_ = servers[i].Set("warlock:{k}:fence", fmt.Sprint(fence.Add(1_000_000)))
 					ballots.Add(1)

@@ -17,7 +17,7 @@ import (
 
 // A server does not answer the ballot of a refused attempt, so it is sent a release. That
 // release runs after a later attempt was granted the lock, and must leave it alone.
-func TestPromiseALateConcessionTakesNoLaterGrant(t *testing.T) {
+func TestPromiseALateVoteReturnTakesNoLaterGrant(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		const id = 10 // the index of the ID in a command
 		var lost atomic.Value

@@ -123,7 +123,7 @@ func TestQuorumWanted(t *testing.T) {
 		case <-time.After(ttl / 2):
 		}
 		locktest.Begin(t, other.LockContext)
-		locktest.WaitBy(t, ttl/3, wanted, "the holder is notified")
+		locktest.WaitWithin(t, ttl/3, wanted, "the holder is notified")
 	})
 }
 

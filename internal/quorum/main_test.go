@@ -109,7 +109,7 @@ type process struct {
 
 func (s servers) process(change ...func(*redis.Options)) *process {
 	p := new(process)
-	count := redistest.Before(func(cmd redis.Cmder) {
+	count := redistest.BeforeScript(func(cmd redis.Cmder) {
 		if cmd.Name() == "evalsha" && !redistest.IsProbe(cmd) { // an EVAL repeats an EVALSHA
 			p.requests.Add(1)
 		}

@@ -102,7 +102,7 @@ func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 		s[0].Link.Up()
 		s[1].Link.Up()
 		const longest = 2 * 128 * ms // the backoff of the failed server plus the waiter's
-		if err := locktest.WaitBy(t, longest, locked, "Lock"); err != nil {
+		if err := locktest.WaitWithin(t, longest, locked, "Lock"); err != nil {
 			t.Fatal(err)
 		}
 		locktest.Unlock(t, m)
@@ -185,7 +185,7 @@ func TestQuorumLogsAServerThatDoesNotVote(t *testing.T) {
 		s[1].Link.SetError("NOAUTH Authentication required.")
 		for second, want := range []int{0, 1, 1, 1} {
 			warmUp(t, m)
-			if n := log.Count("is not voting; a majority still is"); n != want {
+			if n := log.Count("is not voting; the others form a majority"); n != want {
 				t.Fatalf("after %d s, the log has %d warnings, want %d:\n%v", second, n, want, log)
 			}
 		}
@@ -221,7 +221,7 @@ func TestQuorumOfServersThatNotifyNobody(t *testing.T) {
 			for _, link := range waiting.links {
 				link.Thaw()
 			}
-			if err := locktest.WaitBy(t, c.delay, locked, "Lock"); err != nil {
+			if err := locktest.WaitWithin(t, c.delay, locked, "Lock"); err != nil {
 				t.Fatal(err)
 			}
 			locktest.Unlock(t, waiter)
@@ -243,7 +243,7 @@ func TestQuorumWithAFaultyHook(t *testing.T) {
 			p := s.process()
 			var faulty atomic.Bool
 			for _, client := range p.clients {
-				client.AddHook(redistest.Before(func(redis.Cmder) {
+				client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
 					if faulty.Load() {
 						fault()
 					}

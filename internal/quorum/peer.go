@@ -120,7 +120,7 @@ func (p *peer) backOffLocked() { p.due = time.Now().Add(p.backoff.Next()) }
 func (p *peer) voter() *protocol.Lock { return p.id.lock.voters[p.server.index] }
 
 // updateRemoteLocked records what a request may have left on the server.
-func (p *peer) updateRemoteLocked(r protocol.Request, grant protocol.Grant, err error) {
+func (p *peer) updateRemoteLocked(r protocol.Request, grant protocol.AcquireReply, err error) {
 	if isLocal(err) {
 		err = nil
 	} else if r.Round != 0 { // a script may fail after it has queued the ID
@@ -140,11 +140,11 @@ func (p *peer) voteLocked(b *ballot) {
 	p.sendLocked(func() (err error) {
 		vote, err = p.sendBallot(request, noReadsUntil)
 		if err == nil && vote.Refused() && waiter != nil {
-			willNotify = waiter.OnRefusal(vote.Grant, subscription)
+			willNotify = waiter.OnRefusal(vote.AcquireReply, subscription)
 		}
 		return err
 	}, func(err error) {
-		p.updateRemoteLocked(b.Request, vote.Grant, err)
+		p.updateRemoteLocked(b.Request, vote.AcquireReply, err)
 		switch {
 		case vote.Granted:
 			p.grantedToken, p.voteReturn = b.Token, b.voteReturn(vote)
@@ -177,7 +177,8 @@ func (p *peer) returnVoteLocked() {
 	ret, revocable := p.voteReturn, p.revocable
 	p.grantedToken, p.handedOff, p.revocable = 0, withdrawn, max(revocable, ret.Only)
 	p.sendLocked(func() error {
-		return p.server.do(context.Background(), replyTimeout(ret.TTL), func(ctx context.Context) error {
+		timeout := slowServerTimeout(ret.TTL)
+		return p.server.do(context.Background(), timeout, func(ctx context.Context) error {
 			return p.voter().ReturnVote(ctx, *ret)
 		})
 	}, func(err error) {
@@ -213,7 +214,7 @@ func (p *peer) repairLocked() {
 		vote, err = p.sendBallot(b, noReadsUntil)
 		return err
 	}, func(err error) {
-		p.updateRemoteLocked(b.Request, vote.Grant, err)
+		p.updateRemoteLocked(b.Request, vote.AcquireReply, err)
 		p.missed = p.missed || !vote.Granted
 		p.backOffLocked()
 	})
@@ -230,7 +231,7 @@ func (p *peer) sendBallot(
 		return vote, errReturnPending
 	}
 	for attempt, mayRunLate := 1, false; ; attempt++ {
-		vote = protocol.Vote{Grant: protocol.Grant{MayRunLate: mayRunLate}}
+		vote = protocol.Vote{AcquireReply: protocol.AcquireReply{MayRunLate: mayRunLate}}
 		if attempt > maxAttempts {
 			return vote, errEpochUnstable
 		}
@@ -238,7 +239,7 @@ func (p *peer) sendBallot(
 			return vote, err
 		}
 		sent := time.Now()
-		err = p.server.do(context.Background(), replyTimeout(b.TTL),
+		err = p.server.do(context.Background(), slowServerTimeout(b.TTL),
 			func(ctx context.Context) (err error) {
 				vote, err = p.voter().Vote(ctx, b) // bounded by the client's timeouts
 				return err
@@ -249,7 +250,7 @@ func (p *peer) sendBallot(
 		switch vote.MayRunLate = mayRunLate; {
 		case vote.EpochChanged:
 			p.server.invalidateEpoch()
-		case disconnected && attempt == 1 && time.Since(sent) <= replyTimeout(b.TTL)/2:
+		case disconnected && attempt == 1 && time.Since(sent) <= slowServerTimeout(b.TTL)/2:
 			mayRunLate = true
 			<-time.After(backoff.Min) // the server is skipped for that long
 		default:

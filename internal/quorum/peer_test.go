@@ -109,7 +109,7 @@ func (s *fixture) expect(d time.Duration, requests, holder string) {
 	}
 }
 
-func (s *fixture) acquire(id string, round int64, granted bool) protocol.Grant {
+func (s *fixture) acquire(id string, round int64, granted bool) protocol.AcquireReply {
 	s.t.Helper()
 	g, err := s.Acquire(s.t.Context(), protocol.Request{ID: id, TTL: time.Minute, Round: round})
 	if err != nil || g.Granted != granted {
@@ -314,7 +314,7 @@ func TestRepairDetectsDataLoss(t *testing.T) {
 
 // Repairs never outlast the lease: none is sent after it has expired, and a
 // late one expires together with it.
-func TestPromiseRefillsEnd(t *testing.T) {
+func TestPromiseRepairsEnd(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
 		s.occupy(2)
 		s.acquire("a", 0, true)

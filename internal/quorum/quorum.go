@@ -98,11 +98,11 @@ func Check(clients []redis.UniversalClient) error {
 	seen := make(map[any]int)
 	for i, client := range clients {
 		if err := protocol.Check(client); err != nil {
-			return fmt.Errorf("has a client %d that %w", i+1, err)
+			return fmt.Errorf("has a client (number %d) that %w", i+1, err)
 		}
 		client = send.Underlying(client)
 		if _, ok := client.(*redis.ClusterClient); ok {
-			return fmt.Errorf("has a client %d that is a ClusterClient: a cluster can lose writes "+
+			return fmt.Errorf("has a client (number %d) that is a ClusterClient: a cluster can lose writes "+
 				"when it fails over, so it cannot vote: use a single-server client", i+1)
 		}
 		name := send.Identity(client)
@@ -255,9 +255,9 @@ func (q *Quorum) duplicateErr() error {
 		"use a different server for each client: a server has one vote")
 }
 
-// replyTimeout returns how long, in real time, a request waits for servers that do
+// slowServerTimeout returns how long, in real time, a request waits for servers that do
 // not reply. It is ttl/6, from 2 ms to 1 s, so that the lease is still useful.
-func replyTimeout(ttl time.Duration) time.Duration {
+func slowServerTimeout(ttl time.Duration) time.Duration {
 	return max(min(ttl/replyTimeoutDivisor, maxReplyTimeout), minReplyTimeout)
 }
 

@@ -51,7 +51,7 @@ func (l *Lock) newRelease(id string, r *release) *protocol.Release {
 		defer l.quorum.mu.Unlock()
 		x.leaveLocked(ctx, r)
 		t := x.release.tally
-		if err := x.awaitLocked(ctx, replyTimeout(x.ttl), t.settled); err != nil {
+		if err := x.awaitLocked(ctx, slowServerTimeout(x.ttl), t.settled); err != nil {
 			t.failPending(err)
 		}
 		if t.majorityReplied() && len(t.refused) < l.quorum.majority { // free on a majority
@@ -81,7 +81,7 @@ func (x *ID) leaveLocked(ctx context.Context, r *release) {
 	for _, p := range x.peers {
 		if p.inFlight || p.remote != cleanup.Clean {
 			p.server.releasing[x.lock.Key()] = p
-			p.afterLocked(replyTimeout(x.ttl), p.onReleaseTimeoutLocked)
+			p.afterLocked(slowServerTimeout(x.ttl), p.onReleaseTimeoutLocked)
 		}
 	}
 	x.setGoalLocked(goalLeave)
@@ -172,7 +172,7 @@ func (p *peer) onReleaseLocked(err error) {
 // sendRelease sends one request that removes the ID from the server.
 func (p *peer) sendRelease(ctx context.Context, ret protocol.VoteReturn) error {
 	x := p.id
-	return p.server.do(ctx, replyTimeout(x.ttl), func(ctx context.Context) error {
+	return p.server.do(ctx, slowServerTimeout(x.ttl), func(ctx context.Context) error {
 		if left := x.release.minHoldLeft; left != nil && left() > 0 {
 			return p.voter().NewMinHoldRelease(x.name, left).Try(ctx)
 		}

@@ -26,7 +26,8 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 	})
 	var othersWait atomic.Bool // some server reported a waiter
 	replied := make(chan struct{}, len(l.quorum.servers))
-	err = l.quorum.broadcast(ctx, replyTimeout(r.TTL), func(ctx context.Context, s *server) error {
+	timeout := slowServerTimeout(r.TTL)
+	err = l.quorum.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
 		defer func() { replied <- struct{}{} }()
 		waiting, err := l.renewOn(ctx, s, r)
 		if waiting {
@@ -53,12 +54,12 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 // gracePeriod returns how long a renewal waits for all servers although a
 // majority has renewed. After a "not held" reply that majority may depend on a
 // repair, and the slowest server may be the one that shows that the lease was
-// lost. The wait is at most replyTimeout and a quarter of the lease's time left.
+// lost. The wait is at most slowServerTimeout and a quarter of the lease's time left.
 func (x *ID) gracePeriod(ttl time.Duration) time.Duration {
 	if !slices.ContainsFunc(x.peers, (*peer).foundLacking) {
 		return 0
 	}
-	return min(replyTimeout(ttl), time.Until(x.expires)/4)
+	return min(slowServerTimeout(ttl), time.Until(x.expires)/4)
 }
 
 // awaitAll receives cap(replied) values, unless ctx ends or the timeout passes first.
@@ -97,7 +98,7 @@ func (l *Lock) renewOn(
 	if err := l.quorum.ensureEpoch(ctx, s, r.TTL); err != nil {
 		return false, err
 	}
-	err = s.do(ctx, replyTimeout(r.TTL), func(ctx context.Context) error {
+	err = s.do(ctx, slowServerTimeout(r.TTL), func(ctx context.Context) error {
 		replied := make(chan error, 1)
 		l.voters[s.index].RenewAsync(ctx, r, func(w bool, err error) { // batched
 			waiting = w
@@ -113,8 +114,8 @@ func (l *Lock) renewOn(
 
 // ReportInUse is like [protocol.Lock.ReportInUse] on all servers.
 func (l *Lock) ReportInUse(ctx context.Context, id string, ttl time.Duration) error {
-	return l.quorum.broadcast(ctx, replyTimeout(ttl), func(ctx context.Context, s *server) error {
-		return s.do(ctx, replyTimeout(ttl), func(ctx context.Context) error {
+	return l.quorum.broadcast(ctx, slowServerTimeout(ttl), func(ctx context.Context, s *server) error {
+		return s.do(ctx, slowServerTimeout(ttl), func(ctx context.Context) error {
 			return l.voters[s.index].ReportInUse(ctx, id, ttl)
 		})
 	}).outcome("recorded it")

@@ -123,7 +123,7 @@ func (h *holder) notify() {
 	}
 }
 
-func TestPromiseRefillsRebuildNoMajority(t *testing.T) {
+func TestPromiseRepairsRebuildNoMajority(t *testing.T) {
 	for name, test := range map[string]func(h *holder){
 		"all servers fail": func(h *holder) {
 			h.del(0, 1, 2)
@@ -161,7 +161,7 @@ func TestPromiseRefillsRebuildNoMajority(t *testing.T) {
 
 // A pending repair creates the key after all servers have lost it. That server
 // then renews the lease, which must not justify another repair.
-func TestPromiseARefillJustifiesNoOther(t *testing.T) {
+func TestPromiseARepairJustifiesNoOther(t *testing.T) {
 	asHolder(t, []int{2}, func(h *holder) {
 		h.del(0, 1, 2)
 		h.notify()

@@ -168,7 +168,7 @@ func TestSplitVotesWithAFrozenServer(t *testing.T) {
 			// Two ballots, each after a pause of up to 4 ms, and with a timeout of 10 ms and
 			// four round trips.
 			const most = 2 * (4 + 10 + 4) * ms
-			if err := locktest.WaitBy(t, most, done, "a waiter has had the lock"); err != nil {
+			if err := locktest.WaitWithin(t, most, done, "a waiter has had the lock"); err != nil {
 				t.Error(err)
 			}
 		}
@@ -256,7 +256,7 @@ func TestHandOffWaitsForADistantServer(t *testing.T) {
 
 // One server renews the lease, one does not have it, and one is frozen. The
 // holder restores the lease on the second, and the next renewal succeeds.
-func TestPromiseAFailedRenewalRefills(t *testing.T) {
+func TestPromiseAFailedRenewalRepairs(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.contender(t)
 		lease := lock(t, p.Mutex)

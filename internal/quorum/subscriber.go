@@ -81,7 +81,7 @@ func (sub *Subscriber) Register(id string, to notify.Listener) *ID {
 }
 
 // OnRefusal reports whether the waiter will be notified when to retry.
-func (x *ID) OnRefusal(refusal protocol.Grant, _ int64) bool { return refusal.Subscribed }
+func (x *ID) OnRefusal(refusal protocol.AcquireReply, _ int64) bool { return refusal.Subscribed }
 
 // Resume starts or resumes the wait.
 func (x *ID) Resume() {

@@ -21,7 +21,7 @@ type reply struct {
 type tally struct {
 	quorum  *Quorum
 	granted []*server
-	refused []protocol.Grant
+	refused []protocol.AcquireReply
 	tooLow  int // servers that have the lock free but need a higher token
 	failed  []failure
 	pending []*server // servers that have not replied
@@ -55,7 +55,7 @@ func (t *tally) add(r reply) {
 		t.tooLow++
 		t.floor = max(t.floor, r.vote.LastToken)
 	default:
-		t.refused = append(t.refused, r.vote.Grant)
+		t.refused = append(t.refused, r.vote.AcquireReply)
 	}
 }
 
@@ -91,7 +91,7 @@ func (t *tally) decide() bool {
 
 // confirm counts the reply to a request about a lease: nil, ErrNotHeld or a failure.
 func (t *tally) confirm(s *server, err error) {
-	t.add(reply{s, protocol.Vote{Grant: protocol.Grant{Granted: true}}, err})
+	t.add(reply{s, protocol.Vote{AcquireReply: protocol.AcquireReply{Granted: true}}, err})
 }
 
 // settled reports whether the outcome of a request about a lease is known.
@@ -117,11 +117,11 @@ func (t *tally) majorityReplied() bool {
 
 // refusal returns the result of a lost ballot: a refusal if a majority has
 // replied, and otherwise an error.
-func (t *tally) refusal(r protocol.Request) (protocol.Grant, error) {
+func (t *tally) refusal(r protocol.Request) (protocol.AcquireReply, error) {
 	if !t.majorityReplied() {
-		return protocol.Grant{}, t.noMajorityError("granted it", "refused it")
+		return protocol.AcquireReply{}, t.noMajorityError("granted it", "refused it")
 	}
-	g := protocol.Grant{Position: r.Position}
+	g := protocol.AcquireReply{Position: r.Position}
 	var handsOff, recalled int
 	for _, v := range t.refused {
 		if v.HandsOff {

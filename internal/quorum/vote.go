@@ -23,16 +23,16 @@ const (
 
 // splitTimeout is the base of the split timeout: how long a waiter keeps the votes
 // of a minority while it waits for other servers, before it returns them. The
-// [latency] of those servers is added, and the sum is capped at [replyTimeout]. So
+// [latency] of those servers is added, and the sum is capped at [slowServerTimeout]. So
 // a distant server gets its vote, and a frozen one costs little.
 const splitTimeout = 10 * time.Millisecond
 
 // Acquire requests the lock from all servers. It succeeds only with a majority.
 // If r.Round is positive, a refused ID joins the queue. The caller must call
 // End for every ID.
-func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Grant, error) {
+func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error) {
 	if err := l.awaitClock(ctx, r.TTL); err != nil {
-		return protocol.Grant{}, err
+		return protocol.AcquireReply{}, err
 	}
 	if r.Round > 0 && r.Position == 0 {
 		r.Position = l.quorum.clock.now()
@@ -45,9 +45,9 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Grant,
 		t := x.runBallotLocked(ctx, r, floor)
 		switch {
 		case t.won:
-			return protocol.Grant{Granted: true, Token: x.token}, nil
+			return protocol.AcquireReply{Granted: true, Token: x.token}, nil
 		case x.goal == goalHold: // won by a hand-off, which the subscriber delivers
-			return protocol.Grant{Position: r.Position, Remaining: -1}, nil
+			return protocol.AcquireReply{Position: r.Position, Remaining: -1}, nil
 		case t.floor > 0 && ballots < maxBallots && ctx.Err() == nil: // token too low
 			floor = t.floor
 		case t.split && r.Round == 0 && ballots < maxAttempts && ctx.Err() == nil:
@@ -125,7 +125,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 		x.holdLocked(token)
 	case x.goal == goalVote: // otherwise the lock was handed off to the ID
 		x.setGoalLocked(goalWait) // the peers keep retrying if the wait below times out
-		_ = x.awaitLocked(context.Background(), replyTimeout(r.TTL), func() bool {
+		_ = x.awaitLocked(context.Background(), slowServerTimeout(r.TTL), func() bool {
 			return !slices.ContainsFunc(t.granted, func(s *server) bool {
 				return x.peers[s.index].inFlight
 			})
@@ -140,7 +140,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
 	decided := func() bool { return b.tally.decide() || x.goal != goalVote }
-	err := x.awaitLocked(ctx, replyTimeout(b.TTL), func() bool {
+	err := x.awaitLocked(ctx, slowServerTimeout(b.TTL), func() bool {
 		return decided() || b.tally.split || b.tally.majorityReplied()
 	})
 	if err != nil {
@@ -151,7 +151,7 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 		timeout = stallTimeout
 	}
 	timeout += time.Since(began) + latency(b.tally.pending)
-	return x.awaitLocked(ctx, min(replyTimeout(b.TTL), timeout), decided)
+	return x.awaitLocked(ctx, min(slowServerTimeout(b.TTL), timeout), decided)
 }
 
 // count handles a server's reply.

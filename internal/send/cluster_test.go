@@ -16,7 +16,7 @@ import (
 
 // These tests share one real cluster, which takes two seconds to come up.
 func TestCluster(t *testing.T) {
-	redistest.SkipUnlessNamed(t)
+	redistest.SkipWithoutServer(t)
 	a, b := redistest.StartNode(t), redistest.StartNode(t)
 	redistest.Cluster(t, a, b)
 	for _, test := range []struct {

@@ -16,7 +16,7 @@ func Direct(client redis.UniversalClient) Sender { return directOf(client) }
 
 // directOf returns the direct that all users of client share.
 func directOf(client redis.UniversalClient) *direct {
-	return directs.Of(client, newDirect)
+	return directs.Get(client, newDirect)
 }
 
 func newDirect(client redis.UniversalClient) *direct {

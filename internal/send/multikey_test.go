@@ -99,7 +99,7 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 			},
 		})
 		ctx, batch := send.NewBatchGroup(t.Context(), 2)
-		refused := make(chan protocol.Grant, 1)
+		refused := make(chan protocol.AcquireReply, 1)
 		l := pipelined(t, p, "taken")
 		go func() {
 			defer batch.Leave()
@@ -149,7 +149,7 @@ func TestRenewalBehindStuckBatchesIsSent(t *testing.T) {
 		for _, group := range groups {
 			group.Wait()
 		}
-		if err := locktest.WaitBy(t, send.MaxDelay, answered, "the renewal"); err != nil {
+		if err := locktest.WaitWithin(t, send.MaxDelay, answered, "the renewal"); err != nil {
 			t.Error(err)
 		}
 	})

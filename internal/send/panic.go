@@ -19,12 +19,12 @@ type Panic struct {
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v\n\n%s", p.Value, p.Stack) }
 
-// Call runs request and then calls done with its error on the same goroutine.
+// Finally runs request and then calls done with its error on the same goroutine.
 // If a client hook exits the goroutine, the error is ErrExited.
 //
 // Guard turns panics in hooks into errors, so a panic in request is a bug in
 // this library. It propagates, and done is not called.
-func Call(request func() error, done func(error)) {
+func Finally(request func() error, done func(error)) {
 	err := ErrExited // unless request returns
 	defer func() {
 		if v := recover(); v != nil { // the only way to tell a panic from runtime.Goexit

@@ -117,7 +117,7 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 	}
 }
 
-// Call invokes its callback once, whether the request returns or exits.
+// Finally invokes its callback once, whether the request returns or exits.
 func TestCallEndsInOneCallback(t *testing.T) {
 	for name, c := range map[string]struct {
 		request func() error
@@ -131,7 +131,7 @@ func TestCallEndsInOneCallback(t *testing.T) {
 	} {
 		var results []error
 		var call sync.WaitGroup
-		call.Go(func() { send.Call(c.request, func(err error) { results = append(results, err) }) })
+		call.Go(func() { send.Finally(c.request, func(err error) { results = append(results, err) }) })
 		if call.Wait(); len(results) != 1 || !c.matches(results[0]) {
 			t.Errorf("a request that %s ends with %v", name, results)
 		}
@@ -142,7 +142,7 @@ func TestCallEndsInOneCallback(t *testing.T) {
 func TestOwnPanicPropagates(t *testing.T) {
 	bug := func() error { panic(io.ErrNoProgress) }
 	for name, call := range map[string]func(){
-		"Call": func() { send.Call(bug, func(err error) { t.Errorf("done got %v", err) }) },
+		"Call": func() { send.Finally(bug, func(err error) { t.Errorf("done got %v", err) }) },
 		"Wait": func() { _, _ = send.Wait(context.Background(), bug) },
 	} {
 		if v := locktest.PanicValue(call); v != io.ErrNoProgress {

@@ -36,9 +36,9 @@ func Identity(client any) any {
 	return nil
 }
 
-// Of returns the T for client, calling make if there is none. The T must keep
+// Get returns the T for client, calling make if there is none. The T must keep
 // client alive. A client without an Identity gets a new T each time.
-func (p *PerClient[T]) Of(client redis.UniversalClient, make func(redis.UniversalClient) *T) *T {
+func (p *PerClient[T]) Get(client redis.UniversalClient, make func(redis.UniversalClient) *T) *T {
 	return p.ByIdentity(Identity(client), func() *T { return make(client) })
 }
 
@@ -77,8 +77,8 @@ type ClientState[T any] struct {
 	values sync.Map // weak pointer to the client -> *T
 }
 
-// Of returns the T for client. A non-pointer client gets a new T each time.
-func (s *ClientState[T]) Of(client redis.UniversalClient) *T {
+// Get returns the T for client. A non-pointer client gets a new T each time.
+func (s *ClientState[T]) Get(client redis.UniversalClient) *T {
 	v := reflect.ValueOf(Underlying(client))
 	if v.Kind() != reflect.Pointer {
 		return new(T)

@@ -14,8 +14,8 @@ func TestPerClientForgets(t *testing.T) {
 	make := func(client redis.UniversalClient) *thing { return &thing{client} }
 	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	defer client.Close()
-	first := things.Of(client, make)
-	if things.Of(client, make) != first {
+	first := things.Get(client, make)
+	if things.Get(client, make) != first {
 		t.Error("got two values for one client")
 	}
 	runtime.KeepAlive(first)
@@ -28,7 +28,7 @@ func TestPerClientForgets(t *testing.T) {
 	for !forgotten() { // bounded by the test timeout
 		runtime.Gosched()
 	}
-	if things.Of(client, make) == nil {
+	if things.Get(client, make) == nil {
 		t.Error("the value was not recreated")
 	}
 }

@@ -361,16 +361,16 @@ func TestLostRepliesOfABatch(t *testing.T) {
 				grant(t, l)
 			},
 		} {
-			link.BreakFirst(2, redistest.Disconnected)
+			link.FailNext(2, redistest.Disconnected)
 			each(op)
-			link.Break(nil)
+			link.InjectFaults(nil)
 			for _, l := range locks {
 				if got := s.Get(l.Key()); got != holder {
 					t.Errorf("after %s %s holds %q", name, l.Key(), got)
 				}
 			}
 		}
-		link.BreakFirst(10, redistest.Disconnected) // more than go-redis retries
+		link.FailNext(10, redistest.Disconnected) // more than go-redis retries
 		failed := make(chan error, 1)
 		locks[0].RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: 2 * anHour},
 			func(_ bool, err error) { failed <- err })
@@ -386,7 +386,7 @@ func TestRetriedRequestMayRunLate(t *testing.T) {
 		link := new(redistest.Link)
 		p, g := gated(t, link.Client(s))
 		alone := occupy(t, p, g)
-		link.BreakFirst(1, redistest.Disconnected) // the first batch
+		link.FailNext(1, redistest.Disconnected) // the first batch
 		var group sync.WaitGroup
 		var late atomic.Int64
 		for i := range 10 {

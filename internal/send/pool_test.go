@@ -25,7 +25,7 @@ func TestExhaustedPoolUsesPipelines(t *testing.T) {
 					t.Fatal(err)
 				}
 				var alone, piped int
-				hook := redistest.Before(func(redis.Cmder) { alone++ })
+				hook := redistest.BeforeScript(func(redis.Cmder) { alone++ })
 				hook.Pipeline = func(
 					ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
 				) error {

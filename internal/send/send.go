@@ -11,7 +11,7 @@
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. A caller that uses [Wait] returns when its context ends.
 //  4. Each goroutine that this package starts exits when its command finishes.
-//  5. [Call] invokes its callback exactly once, whatever a hook does.
+//  5. [Finally] invokes its callback exactly once, whatever a hook does.
 package send
 
 import (
@@ -47,10 +47,10 @@ func MaxRetries(client redis.UniversalClient) int {
 	return defaultRetries
 }
 
-// callSend is like [Call] for a function that returns a Result.
+// callSend is like [Finally] for a function that returns a Result.
 func callSend(send func() Result, done func(Result)) {
 	var reply any
-	Call(func() error {
+	Finally(func() error {
 		r := send()
 		reply = r.Reply
 		return r.Err

@@ -1,10 +1,10 @@
 package send
 
-// Go runs [Call] on a new goroutine.
+// Go runs [Finally] on a new goroutine.
 func Go(request func() error, done func(error)) {
 	go func() {
 		GrowStack()
-		Call(request, done)
+		Finally(request, done)
 	}()
 }
 

@@ -80,7 +80,7 @@ func (d *dialCache) start(o *redis.Options) *dial {
 	if o.TLSConfig != nil {
 		x.err = errNoTLS
 	}
-	go Call(func() error {
+	go Finally(func() error {
 		return Guard(func() error {
 			conn, err := o.Dialer(ctx, o.Network, o.Addr)
 			if err == nil {

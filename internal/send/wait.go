@@ -8,7 +8,7 @@ import (
 // Wait runs op, which sends commands, and returns its error. If ctx ends first,
 // Wait returns ctx's error; op keeps running and its error is sent on late.
 //
-// If ctx can never end, op runs inline. A panic in op propagates, as in Call.
+// If ctx can never end, op runs inline. A panic in op propagates, as in Finally.
 func Wait(ctx context.Context, op func() error) (late <-chan error, err error) {
 	if ctx.Done() == nil {
 		return nil, op()

@@ -83,7 +83,7 @@ func testCredentialsChange(t *testing.T, s *redistest.Server, rules []any, wantT
 	holder, waiter := newMutex(), newMutex(warlock.WithLogger(log.Logger()))
 	holder.Lock()
 	locked := goCall(t.Context(), waiter.LockContext)
-	awaitSleepers(t, s, 1)
+	waitSubscribed(t, s, 1)
 
 	s.Link.Freeze() // so that no request runs between the next two commands
 	setBilling(s, rules...)
@@ -157,12 +157,12 @@ func TestReplacedIDIsReleased(t *testing.T) {
 		setBilling(s)
 		cacheScripts(t, s)
 		m := warlock.NewMutex(s.Client(failFast, asBilling), locktest.Key, locktest.LongTTL)
-		s.Link.Break(func(n int) redistest.Fault {
+		s.Link.InjectFaults(func(n int) redistest.Fault {
 			if n == 1 {
 				return redistest.Disconnected
 			}
 			s.Do("ACL", "SETUSER", "billing", "-publish")
-			return redistest.None
+			return redistest.NoFault
 		})
 		succeedsBy(t, minPoll, goCall(t.Context(), m.LockContext))
 		wantNoPublishFlag(t, m.Lease())
@@ -178,10 +178,10 @@ func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				setBilling(s, "resetchannels")
 				client := s.Client(failFast, asBilling)
-				s.Link.BreakFirst(1, redistest.Dropped)
+				s.Link.FailNext(1, redistest.Dropped)
 				first := warlock.NewMutex(client, "other", locktest.LongTTL, warlock.WithRetry(1, 0))
 				mustNotMatch(t, first.LockContext(deadlineIn(t, timeout)))
-				s.Link.Break(nil)
+				s.Link.InjectFaults(nil)
 
 				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 				wantNoPublishFlag(t, locktest.Lock(t, m))

@@ -51,7 +51,7 @@ func TestRevokedCommandIsRetried(t *testing.T) {
 				}
 				locktest.SetUser(s, "+@all")
 				what := use + " without " + rule
-				if err := locktest.WaitBy(t, backoff.Max, done, what); err != nil {
+				if err := locktest.WaitWithin(t, backoff.Max, done, what); err != nil {
 					t.Errorf("%s: %v", what, err)
 				}
 				_ = client.Close()
@@ -132,7 +132,7 @@ func TestCallAfterDeniedRelease(t *testing.T) {
 		locktest.Contains(t, err.Error(), "allow the user DEL")
 		locktest.SetUser(s, "+del")
 		done := locktest.Go(func() error { return m.Do(t.Context(), noWork) })
-		if err := locktest.WaitBy(t, backoff.Max, done, "the next call has the lock"); err != nil {
+		if err := locktest.WaitWithin(t, backoff.Max, done, "the next call has the lock"); err != nil {
 			t.Error(err)
 		}
 	})

@@ -82,7 +82,7 @@ func TestManyAcquiresWait(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log, link := new(redistest.Log), new(redistest.Link)
 		client := link.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
-		s.Do("SET", locktest.Key, strangerID)
+		s.Do("SET", locktest.Key, foreignID)
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		logger := warlock.WithLogger(log.Logger())

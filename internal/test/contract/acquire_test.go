@@ -100,7 +100,7 @@ func TestAcquireLosesLease(t *testing.T) {
 			append(mode, warlock.WithLogger(log.Logger()), warlock.WithObserver(events))...)
 		s.Do("DEL", locktest.Key)
 		next := mustAcquire(t, s.Client())
-		locktest.WaitBy(t, acquireTTL/3+batchDelay, l.Context().Done(), "the loss is noticed")
+		locktest.WaitWithin(t, acquireTTL/3+batchDelay, l.Context().Done(), "the loss is noticed")
 		s.WaitIdle()
 		wantRelease(t, l, warlock.ErrLeaseLost)
 		wantRelease(t, l, warlock.ErrNotHeld)
@@ -162,7 +162,7 @@ func TestAcquireSharesKeys(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		sem, rw := newSemaphore(s, 2), locktest.NewRW(s, locktest.LongTTL)
-		take(t, sem, 1)
+		acquirePermits(t, sem, 1)
 		two, shared := warlock.WithLimit(2), warlock.WithShared()
 		permit := mustAcquire(t, client, two)
 		var third, reader *warlock.Lock
@@ -176,7 +176,7 @@ func TestAcquireSharesKeys(t *testing.T) {
 			return err
 		})
 		waitsForPermit.Blocked()
-		giveBack(t, sem, 1)
+		releasePermits(t, sem, 1)
 		waitsForPermit.Succeeds()
 		wantRelease(t, permit, nil)
 		waitsToRead.Blocked()
@@ -279,7 +279,7 @@ func TestAcquireWithOptions(t *testing.T) {
 		if stuck.Context().Err() != nil {
 			t.Error("the lease has ended before WithMaxHold")
 		}
-		locktest.WaitBy(t, acquireTTL, stuck.Context().Done(), "the lease ends")
+		locktest.WaitWithin(t, acquireTTL, stuck.Context().Done(), "the lease ends")
 		wantRelease(t, stuck, warlock.ErrLeaseLost)
 	})
 }

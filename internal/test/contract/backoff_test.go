@@ -94,7 +94,7 @@ func TestWokenWaiterStopsItsTimer(t *testing.T) {
 		locktest.Lock(t, holder)
 		client, clock := s.Client(), &firedTimerCounter{FakeClock: clockwork.NewFakeClock()}
 		requests := redistest.CountScripts(client)
-		client.AddHook(redistest.Before(func(script redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 			if requests.Load() == 2 && !redistest.IsProbe(script) {
 				clock.Advance(10 * time.Millisecond) // longer than the first backoff
 			}

@@ -89,7 +89,7 @@ func TestCanceledCallsAreNotLogged(t *testing.T) {
 		client, log := s.Client(), new(redistest.Log)
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, warlock.WithLogger(log.Logger()))
 		k.Lock("0") // so that the client's last command succeeded
-		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(100 * time.Millisecond) }))
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(100 * time.Millisecond) }))
 		ctx, cancel := context.WithCancel(t.Context())
 		var calls sync.WaitGroup
 		for id := range 20 { // more than are sent at once

@@ -220,7 +220,7 @@ func TestListAfterABrokenConnection(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		link := new(redistest.Link)
 		client := link.Client(s)
-		link.BreakFirst(1, redistest.Disconnected)
+		link.FailNext(1, redistest.Disconnected)
 		for _, err := range warlock.List(t.Context(), client, "*") {
 			t.Error(err)
 		}
@@ -278,7 +278,7 @@ func TestQuorumWithAPrefix(t *testing.T) {
 func TestListWithKeySuffixHook(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		client.AddHook(redistest.Before(func(script redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 			script.Args()[3] = fmt.Sprint(script.Args()[3], ":eu")
 		}))
 		var last error

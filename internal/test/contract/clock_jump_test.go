@@ -91,7 +91,7 @@ func TestWaitersSurviveClockJump(t *testing.T) {
 			m := locktest.NewMutex(s, 40*time.Second)
 			go func() { served <- m.Do(t.Context(), func(context.Context) error { return nil }) }()
 		}
-		awaitSleepers(t, s, waiters)
+		waitSubscribed(t, s, waiters)
 		s.SetClock(time.Minute)
 		holder.Unlock()
 		for _, limit := range [waiters]time.Duration{0, 4 * time.Second, 0} {

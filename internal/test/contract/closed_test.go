@@ -64,25 +64,25 @@ func TestClientClosedWhileWaiting(t *testing.T) {
 		locktest.Contains(t, locktest.PanicText(f.Lock), "client is closed")
 	}
 	for name, waiters := range map[string]int{"one": 1, "several": 5} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			test(t, s, newLocker, waiters)
 		})
 	}
 }
 
 func TestClientClosedAfterUse(t *testing.T) {
-	forFaces(t, "contended", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "contended", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
 		f := newLocker(client, locktest.LongTTL)
 		holder.Lock()
 		locked := goCall(t.Context(), f.LockContext)
-		awaitSleepers(t, s, 1)
+		waitSubscribed(t, s, 1)
 		holder.Unlock()
 		succeedsBy(t, 0, locked)
 		locktest.MustUnlock(t, f)
 		closeAndCheck(t, s, client)
 	})
-	forFaces(t, "retained", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "retained", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		f := newLocker(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		for range 5 {

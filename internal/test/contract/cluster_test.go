@@ -68,7 +68,7 @@ func splitClient(t *testing.T, s *redistest.Server, lower *redistest.Link) *redi
 // halfFrozen returns a splitClient whose master for key "b" is not responding.
 func halfFrozen(t *testing.T, s *redistest.Server) *redis.ClusterClient {
 	frozen := new(redistest.Link)
-	frozen.Break(func(int) redistest.Fault { return redistest.Dropped })
+	frozen.InjectFaults(func(int) redistest.Fault { return redistest.Dropped })
 	return splitClient(t, s, frozen)
 }
 
@@ -81,7 +81,7 @@ func TestClusterDownIsRetried(t *testing.T) {
 		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		time.Sleep(time.Second)
 		serveAllSlots(s)
-		if err := locktest.WaitBy(t, backoff.Max, done, "LockContext returns"); err != nil {
+		if err := locktest.WaitWithin(t, backoff.Max, done, "LockContext returns"); err != nil {
 			t.Fatal(err)
 		}
 		locktest.Unlock(t, m)

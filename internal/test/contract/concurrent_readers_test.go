@@ -102,7 +102,7 @@ func TestSecondReaderGetsNoReply(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, sent, never := s.Client(), make(chan struct{}), make(chan struct{})
 		var hung atomic.Bool
-		client.AddHook(redistest.Before(func(script redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 			if redistest.IsRenewal(script) && !hung.Swap(true) {
 				close(sent)
 				<-never
@@ -134,7 +134,7 @@ func TestReadersRetryOnDeadConnection(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, never := s.Client(), make(chan struct{})
 		var hung atomic.Bool
-		client.AddHook(redistest.Before(func(script redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 			if redistest.IsRenewal(script) && !hung.Swap(true) {
 				<-never
 			}

@@ -91,13 +91,13 @@ func waitBehindForeignHolder(
 ) (m *warlock.Mutex, waiter *locktest.Pending, scripts *atomic.Int64) {
 	client := s.Client()
 	m = warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-	s.Do("SET", locktest.Key, strangerID, "PX", locktest.LongTTL.Milliseconds())
+	s.Do("SET", locktest.Key, foreignID, "PX", locktest.LongTTL.Milliseconds())
 	waiter = locktest.Begin(t, m.LockContext)
 	return m, waiter, redistest.CountScripts(client)
 }
 
-// strangerID has the form of the library's lease IDs, so waiters expect to be notified.
-const strangerID = "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a:1"
+// foreignID has the form of the library's lease IDs, so waiters expect to be notified.
+const foreignID = "8f14e45f-ceea-4671-a4b3-0d5f6d0c1b2a:1"
 
 // A lease granted by notification counts from the waiter's last request.
 func TestPromiseDeadlineCountsFromLastRequest(t *testing.T) {
@@ -105,7 +105,7 @@ func TestPromiseDeadlineCountsFromLastRequest(t *testing.T) {
 		m, waiter, _ := waitBehindForeignHolder(t, s)
 		want := time.Now().Add(locktest.LongTTL - lease.Margin(locktest.LongTTL))
 		time.Sleep(3 * time.Second) // it would poll after 4 s
-		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, strangerID); err != nil {
+		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, foreignID); err != nil {
 			t.Fatal(err)
 		}
 		waiter.Succeeds()
@@ -250,13 +250,14 @@ func TestGrantWhileARequestIsInFlight(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, ttl)
 		done := locktest.Go(func() error { return m.LockContext(ctx) })
 		s.WaitIdle()
-		link.BreakFirst(1, redistest.Unanswered)
+		link.FailNext(1, redistest.Unanswered)
 		time.Sleep(ttl / 3) // it polls
 		s.WaitIdle()
 		locktest.Unlock(t, holder)
 		s.WaitIdle()
 		cancel()
-		err := locktest.WaitBy(t, 100*time.Millisecond, done, "LockContext stops waiting for its cleanup")
+		err := locktest.WaitWithin(t, 100*time.Millisecond, done,
+			"LockContext stops waiting for its cleanup")
 		if !errors.Is(err, context.Canceled) {
 			t.Fatalf("LockContext: %v", err)
 		}

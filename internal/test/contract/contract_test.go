@@ -17,23 +17,23 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// eachFace runs test in a bubble for each of locktest.Lockers.
-func eachFace(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
+// eachLocker runs test in a bubble for each of locktest.Lockers.
+func eachLocker(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
 	t.Helper()
-	eachOfThese(t, locktest.Lockers, test)
+	eachLockerIn(t, locktest.Lockers, test)
 }
 
-// eachWriter is like eachFace, but only for write locks.
+// eachWriter is like eachLocker, but only for write locks.
 func eachWriter(t *testing.T, test func(*testing.T, *redistest.Server, locktest.NewLocker)) {
 	t.Helper()
 	writers := make(map[string]locktest.NewLocker)
 	for name, kind := range locktest.Kinds {
 		writers[name] = kind.WriteLocker
 	}
-	eachOfThese(t, writers, test)
+	eachLockerIn(t, writers, test)
 }
 
-func eachOfThese(
+func eachLockerIn(
 	t *testing.T, lockers map[string]locktest.NewLocker,
 	test func(*testing.T, *redistest.Server, locktest.NewLocker),
 ) {
@@ -62,15 +62,15 @@ func wantDeadline(t *testing.T, l *warlock.Lease, ttl time.Duration) {
 	}
 }
 
-// facesAndPermit returns locktest.Lockers plus a Semaphore permit.
-func facesAndPermit() map[string]locktest.NewLocker {
+// lockersAndPermit returns locktest.Lockers plus a Semaphore permit.
+func lockersAndPermit() map[string]locktest.NewLocker {
 	lockers := maps.Clone(locktest.Lockers)
 	lockers["Semaphore"] = locktest.PermitLocker
 	return lockers
 }
 
 func TestLockUnlock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), time.Minute)
 		if f.Lease() != nil {
 			t.Error("a new lock has a lease")
@@ -105,12 +105,12 @@ func TestLockUnlock(t *testing.T) {
 // Readers share a key. Any other two locks on it exclude each other and a plain
 // SET NX. Fencing tokens increase from each lease to the next.
 func TestPromiseReadersShareAndWritersExclude(t *testing.T) {
-	for name, newHolder := range facesAndPermit() {
+	for name, newHolder := range lockersAndPermit() {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				holder, client := newHolder(s.Client(), locktest.LongTTL), s.Client()
 				var last int64
-				for otherName, newOther := range facesAndPermit() {
+				for otherName, newOther := range lockersAndPermit() {
 					other := newOther(client, locktest.LongTTL)
 					last = wantHigherToken(t, locktest.MustLock(t, holder), last)
 					shares := strings.HasSuffix(name, "reads") && strings.HasSuffix(otherName, "reads")
@@ -165,7 +165,7 @@ func wantHigherToken(t *testing.T, l *warlock.Lease, last int64) int64 {
 }
 
 func TestRoundTrips(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
 		f := newLocker(client, locktest.LongTTL)
@@ -255,7 +255,7 @@ func testCond(t *testing.T, newPair lockerPair, s *redistest.Server) {
 }
 
 func TestUnlockOfUnlocked(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
 		for range 2 {
 			locktest.Contains(t, locktest.PanicText(f.Unlock), f.UnlockPanicText(), `"invoice:42"`)
@@ -322,7 +322,7 @@ func TestZeroValues(t *testing.T) {
 }
 
 func TestUnlockWithCanceledContext(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
 		f.Lock()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -336,7 +336,7 @@ func TestUnlockWithCanceledContext(t *testing.T) {
 }
 
 func TestUnlockAfterExpiryKeepsNextHolder(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		late, next := newLocker(s.Client(), locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
 		before := locktest.MustLock(t, late)
 		s.Expire(locktest.Key)
@@ -367,7 +367,7 @@ func TestLostLeaseStaysCurrentUntilUnlock(t *testing.T) {
 		f := newLocker(s.Client(), ttl)
 		l := locktest.MustLock(t, f)
 		s.Do("SET", locktest.Key, "a thief", "PX", 60000)
-		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the first renewal ends the lease")
+		locktest.WaitWithin(t, ttl/3+batchDelay, l.Context().Done(), "the first renewal ends the lease")
 		if err := context.Cause(l.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("the cause is %v, want ErrLeaseLost", err)
 		}
@@ -390,7 +390,7 @@ func TestLostLeaseStaysCurrentUntilUnlock(t *testing.T) {
 }
 
 func TestExtendLease(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), time.Minute)
 		l := locktest.MustLock(t, f)
 		for _, d := range []time.Duration{time.Hour, time.Minute} { // never shortens the lease
@@ -416,7 +416,7 @@ func TestExtendLease(t *testing.T) {
 }
 
 func TestLockContextEnds(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		holder, f := locktest.NewMutex(s, locktest.LongTTL), newLocker(s.Client(), locktest.LongTTL)
 		locktest.Lock(t, holder)
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -454,7 +454,7 @@ func TestLockContextEnds(t *testing.T) {
 }
 
 func TestCanceledContextSendsNothing(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		count := redistest.CountScripts(client)
 		f := newLocker(client, locktest.LongTTL)
@@ -473,7 +473,7 @@ func TestCanceledContextSendsNothing(t *testing.T) {
 }
 
 func TestDo(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
 		type ctxKey struct{}
 		ctx, cancel := context.WithCancel(context.WithValue(locktest.Context(t), ctxKey{}, "value"))
@@ -516,7 +516,7 @@ func TestDoAfterTheLeaseWasLost(t *testing.T) {
 		fail := errors.New("written halfway")
 		err := f.Do(locktest.Context(t), func(ctx context.Context) error {
 			s.Do("SET", locktest.Key, "a thief", "PX", 60000)
-			locktest.WaitBy(t, ttl/3+batchDelay, ctx.Done(), "the first renewal ends fn's context")
+			locktest.WaitWithin(t, ttl/3+batchDelay, ctx.Done(), "the first renewal ends fn's context")
 			if cause := context.Cause(ctx); !errors.Is(cause, warlock.ErrLeaseLost) {
 				t.Errorf("the cause is %v", cause)
 			}
@@ -557,7 +557,7 @@ func wantPermanentError(t *testing.T, f locktest.Locker, substrings ...string) {
 }
 
 func TestWrongKeyType(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		s.Do("RPUSH", locktest.Key, "an element")
 		wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", "another key")
 		if n := s.Do("LLEN", locktest.Key); n != int64(1) {
@@ -570,7 +570,7 @@ func TestWrongKeyType(t *testing.T) {
 }
 
 func TestWrongFenceKeyType(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		fence := "warlock:{" + locktest.Key + "}:fence"
 		s.Do("RPUSH", fence, "an element")
 		wantPermanentError(t, newLocker(s.Client(), locktest.LongTTL), "WRONGTYPE", fence)
@@ -581,7 +581,7 @@ func TestWrongFenceKeyType(t *testing.T) {
 }
 
 func TestClosedClient(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		f := newLocker(client, locktest.LongTTL)
 		if err := client.Close(); err != nil {

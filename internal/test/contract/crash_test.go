@@ -37,7 +37,7 @@ func succeedsAtExpiry(t *testing.T, waiter *locktest.Pending) {
 func TestPromiseCrashedHolderLosesLock(t *testing.T) {
 	for name, c := range crashes {
 		t.Run(name, func(t *testing.T) {
-			eachOfThese(t, facesAndPermit(), c.testHolder)
+			eachLockerIn(t, lockersAndPermit(), c.testHolder)
 		})
 	}
 }
@@ -109,13 +109,13 @@ func TestAllLocksExpireAfterCrash(t *testing.T) {
 func TestPromisePermitsExpireAfterCrash(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		link, alive := new(redistest.Link), newSemaphore(s, 3)
-		take(t, warlock.NewSemaphore(link.Client(s), locktest.Key, 3, crashTTL), 2)
-		take(t, alive, 1)
+		acquirePermits(t, warlock.NewSemaphore(link.Client(s), locktest.Key, 3, crashTTL), 2)
+		acquirePermits(t, alive, 1)
 		first, second := locktest.Begin(t, alive.Acquire), locktest.Begin(t, alive.Acquire)
 		link.Down()
 		succeedsAtExpiry(t, first)
 		second.Succeeds()
-		giveBack(t, alive, 3)
+		releasePermits(t, alive, 3)
 		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -43,7 +43,7 @@ var blockingCalls = map[string]blockingCall{
 	"TryLockContext": {grace: cleanupTimeout, inline: true, prepare: func(
 		c *redis.Client,
 	) contextCall {
-		return errOfTry(mutexOf(c).TryLockContext)
+		return tryLockErr(mutexOf(c).TryLockContext)
 	}},
 	"RLockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
 		return rwOf(c).RLockContext
@@ -112,7 +112,7 @@ func (c blockingCall) onFrozenServer(
 		locktest.Contains(t, err.Error(), `"invoice:4`)
 		s.Resume()
 		if !c.holds {
-			time.Sleep(sweepDelay)
+			time.Sleep(repeatReleaseDelay)
 			locktest.AssertOnlyFences(t, s)
 		}
 	})
@@ -180,12 +180,12 @@ func TestMaxWaitOnAFrozenServer(t *testing.T) {
 // TryLock without a deadline times out after the TTL, when any grant has expired.
 func TestTryLockOnAFrozenServer(t *testing.T) {
 	const ttl = 4 * time.Second
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), ttl)
 		for _, fails := range []func() bool{
 			func() bool { return !f.TryLock() },
 			func() bool {
-				return errors.Is(errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+				return errors.Is(tryLockErr(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
 			},
 		} {
 			succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
@@ -195,7 +195,7 @@ func TestTryLockOnAFrozenServer(t *testing.T) {
 				t.Errorf("the attempt did not fail as expected, or took %v", time.Since(began))
 			}
 			s.Resume()
-			time.Sleep(sweepDelay) // the request that timed out may run after the release
+			time.Sleep(repeatReleaseDelay) // the request that timed out may run after the release
 			locktest.AssertOnlyFences(t, s)
 		}
 	})
@@ -211,7 +211,7 @@ func TestSecondTryRLockOnAFrozenServer(t *testing.T) {
 		s.Pause()
 		first := goCall(t.Context(), rw.RLockContext)
 		s.WaitIdle()
-		err := returnsAfter(context.Background(), t, ttl, errOfTry(rw.TryRLockContext))
+		err := returnsAfter(context.Background(), t, ttl, tryLockErr(rw.TryRLockContext))
 		mustMatch(t, err, warlock.ErrUnavailable)
 		s.Resume()
 		s.WaitIdle()
@@ -244,7 +244,7 @@ func TestLockAndUnlockStartNoGoroutine(t *testing.T) {
 		for _, enabled := range []bool{false, true} {
 			client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = enabled })
 			var stack string // stack that sent the last script
-			client.AddHook(redistest.Before(func(redis.Cmder) { stack = string(debug.Stack()) }))
+			client.AddHook(redistest.BeforeScript(func(redis.Cmder) { stack = string(debug.Stack()) }))
 			m := mutexOf(client)
 			locktest.LockOnce(t, m)
 			for _, ctx := range []context.Context{context.Background(), t.Context(), locktest.Context(t)} {

@@ -18,7 +18,7 @@ const (
 )
 
 func TestLongestTTL(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		f := newLocker(client, year)
 		l := locktest.MustLock(t, f)

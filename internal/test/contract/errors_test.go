@@ -24,7 +24,7 @@ func failsPermanently(
 	want = append(want, "warlock: ", `"invoice:42"`)
 	for _, newLocker := range locktest.Lockers {
 		f := func() locktest.Locker { return newLocker(s.Client(failFast, option), locktest.LongTTL) }
-		for _, call := range []contextCall{f().LockContext, errOfTry(f().TryLockContext)} {
+		for _, call := range []contextCall{f().LockContext, tryLockErr(f().TryLockContext)} {
 			err := returnsAfter(t.Context(), t, 0, call)
 			mustNotMatch(t, err, warlock.ErrUnavailable)
 			locktest.Contains(t, err.Error(), want...)
@@ -69,7 +69,7 @@ func TestUnknownErrorReply(t *testing.T) {
 				succeedsBy(t, maxPoll, done)
 				return
 			}
-			err := locktest.WaitBy(t, maxPoll, done, "LockContext fails")
+			err := locktest.WaitWithin(t, maxPoll, done, "LockContext fails")
 			locktest.Contains(t, fmt.Sprint(err), text)
 		})
 	}

@@ -21,9 +21,9 @@ const (
 	inlineTimeout  = 500 * time.Millisecond // for a request on the caller's goroutine
 	cleanupTimeout = 100 * time.Millisecond // for a failed call to leave the queue
 	// delay before a release is repeated for a request that may run late
-	sweepDelay = cleanup.LateRequestWindow
-	minPoll    = 4 * time.Millisecond // a waiter's first backoff is at most this
-	maxPoll    = backoff.Max          // longest backoff after a failed request
+	repeatReleaseDelay = cleanup.LateRequestWindow
+	minPoll            = 4 * time.Millisecond // a waiter's first backoff is at most this
+	maxPoll            = backoff.Max          // longest backoff after a failed request
 )
 
 // failFast disables go-redis's command and dial retries.
@@ -53,7 +53,7 @@ func returnsAfter(
 // succeedsBy fails the test unless done yields nil within limit.
 func succeedsBy(t *testing.T, limit time.Duration, done <-chan error) {
 	t.Helper()
-	if err := locktest.WaitBy(t, limit, done, "the call returns"); err != nil {
+	if err := locktest.WaitWithin(t, limit, done, "the call returns"); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -71,8 +71,8 @@ func canceledIn(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// errOfTry wraps a TryLockContext to return only its error, which is nil if busy.
-func errOfTry(try func(context.Context) (bool, error)) func(context.Context) error {
+// tryLockErr wraps a TryLockContext to return only its error, which is nil if busy.
+func tryLockErr(try func(context.Context) (bool, error)) func(context.Context) error {
 	return func(ctx context.Context) error { _, err := try(ctx); return err }
 }
 
@@ -103,15 +103,15 @@ func keyIsGone(s *redistest.Server) func() bool {
 	return func() bool { return s.Get(locktest.Key) == "" }
 }
 
-// awaitSleepers checks that n waiters are queued and subscribed.
-func awaitSleepers(t *testing.T, s *redistest.Server, n int) {
+// waitSubscribed checks that n waiters are queued and subscribed.
+func waitSubscribed(t *testing.T, s *redistest.Server, n int) {
 	t.Helper()
 	redistest.Eventually(t, func() bool { return locktest.SubscribedWaiters(s) == n },
 		"%d waiters are subscribed", n)
 }
 
-// forFaces runs test in a bubble for each of locktest.Lockers, sequentially.
-func forFaces(
+// serialLockers runs test in a bubble for each of locktest.Lockers, sequentially.
+func serialLockers(
 	t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewLocker),
 ) {
 	for kind, newLocker := range locktest.Lockers {

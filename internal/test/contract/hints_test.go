@@ -23,7 +23,7 @@ func TestPromiseNotificationsAreHints(t *testing.T) {
 		"the grant is lost":       {true, ttl / 3, ttl / 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				link, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 				f := newLocker(link.Client(s), ttl)
 				locktest.Lock(t, holder)
@@ -48,7 +48,7 @@ func TestPromiseNotificationsAreHintsForReaders(t *testing.T) {
 		const ttl = 3 * time.Second
 		link, writer := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
 		client := link.Client(s)
-		listens(t, s, client)
+		keepSubscribed(t, s, client)
 		rw := warlock.NewRWMutex(client, locktest.Key, ttl)
 		rw.RLock()
 		link.DropMessages(true)

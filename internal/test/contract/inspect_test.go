@@ -20,7 +20,7 @@ import (
 
 // Inspect reports who holds a lock, in one request that changes nothing.
 func TestInspect(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		got := locktest.Inspect(t, client, locktest.Key)
 		if got.Mode != warlock.ModeFree || got.Key != locktest.Key || got.Holders != nil {
@@ -146,7 +146,7 @@ func TestDefaultOwner(t *testing.T) {
 
 // The error for a busy lock names the holder.
 func TestBusyError(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7/4711"))
 		lease := locktest.Lock(t, holder)
 		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithRetry(2, time.Millisecond))
@@ -347,7 +347,7 @@ func TestOwnerWithSpecialCharacters(t *testing.T) {
 				t.Errorf("%q: Inspect says %+v", owner, got)
 			}
 			locktest.Unlock(t, holder)
-			atOnce(t, s, done, owner+" has the lock")
+			succeedsAtOnce(t, s, done, owner+" has the lock")
 			locktest.Unlock(t, m)
 			locktest.AssertOnlyFences(t, s)
 		}

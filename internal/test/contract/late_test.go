@@ -19,7 +19,7 @@ import (
 func slowFirstReply(s *redistest.Server, ttl time.Duration) *warlock.Mutex {
 	var first sync.Once
 	client := s.Client()
-	client.AddHook(redistest.Before(func(redis.Cmder) {
+	client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
 		first.Do(func() { time.Sleep(ttl - lease.Margin(ttl)) })
 	}))
 	return warlock.NewMutex(client, locktest.Key, ttl)
@@ -28,7 +28,7 @@ func slowFirstReply(s *redistest.Server, ttl time.Duration) *warlock.Mutex {
 func TestGrantArrivesAfterDeadline(t *testing.T) {
 	const ttl = time.Second
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		mustMatch(t, errOfTry(slowFirstReply(s, ttl).TryLockContext)(t.Context()), warlock.ErrLeaseLost)
+		mustMatch(t, tryLockErr(slowFirstReply(s, ttl).TryLockContext)(t.Context()), warlock.ErrLeaseLost)
 		locktest.AssertOnlyFences(t, s)
 	})
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -53,7 +53,7 @@ func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
 		"refusal in flight": {true, trip * 3 / 4, 2 * trip},
 		"queued":            {true, time.Second, time.Second + trip},
 	} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			client := s.Client()
 			f := newLocker(client, locktest.LongTTL)
 			f.Lock() // connects
@@ -83,7 +83,7 @@ func TestCleanupWaitsForReply(t *testing.T) {
 		locktest.LockOnce(t, m)
 		scripts := redistest.CountScripts(client)
 		s.Pause()
-		mustMatch(t, errOfTry(m.TryLockContext)(deadlineIn(t, 50*time.Millisecond)),
+		mustMatch(t, tryLockErr(m.TryLockContext)(deadlineIn(t, 50*time.Millisecond)),
 			context.DeadlineExceeded)
 		time.Sleep(time.Minute)
 		if n := scripts.Load(); n != 1 {
@@ -143,7 +143,7 @@ func TestPromiseExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
 		mustMatch(t, old.Extend(t.Context(), time.Minute), nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		written := goCall(ctx, writer.LockContext)
-		awaitSleepers(t, s, 1)
+		waitSubscribed(t, s, 1)
 		read := goCall(t.Context(), rw.RLockContext)
 		redistest.Eventually(t, func() bool { return locktest.LocalWaiters(rw) == 1 }, "the reader waits")
 		cancel()
@@ -188,11 +188,11 @@ func TestStaleRefusalsDoNotResubscribe(t *testing.T) {
 		for range waiters {
 			goCall(t.Context(), warlock.NewMutex(client, locktest.Key, ttl).LockContext)
 		}
-		awaitSleepers(t, s, waiters)
+		waitSubscribed(t, s, waiters)
 		for range breaks {
 			armed.Store(true)
 			time.Sleep(ttl/3 + 3*minPoll) // until the next request gets its reply
-			awaitSleepers(t, s, waiters)
+			waitSubscribed(t, s, waiters)
 		}
 		if n := client.calls.Load(); n != 1+breaks {
 			t.Errorf("%d subscriptions, want %d", n, 1+breaks)

@@ -184,7 +184,7 @@ func TestPromiseLockAllHoldsAll(t *testing.T) {
 				finish := startLockAll(t, s, k, "a", "b")
 				first := k.Lease("a").Context()
 				s.Do("DEL", "invoice:a")
-				locktest.WaitBy(t, ttl/3+batchDelay, first.Done(), "the lease ends")
+				locktest.WaitWithin(t, ttl/3+batchDelay, first.Done(), "the lease ends")
 				s.WaitIdle()
 				holder.Unlock("b")
 				finish()
@@ -274,15 +274,15 @@ func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 // inlineTimeout, because the next request is sent on the caller's goroutine.
 func TestLockAllCanceledDuringAttempt(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.Break(func(int) redistest.Fault {
+		s.Link.InjectFaults(func(int) redistest.Fault {
 			if s.Get("invoice:0") != "" {
 				s.Pause()
 			}
-			return redistest.None
+			return redistest.NoFault
 		})
 		cancelLockAll(t, s, locktest.NewKeyed(s, locktest.LongTTL), 800*time.Millisecond, func() {
 			s.WaitIdle()
-			s.Link.Break(nil)
+			s.Link.InjectFaults(nil)
 		})
 	})
 }
@@ -341,7 +341,7 @@ func TestDoAllLosesLeases(t *testing.T) {
 		k := locktest.NewKeyed(s, ttl)
 		err := k.DoAll(t.Context(), []string{"1", "2", "3"}, func(ctx context.Context) error {
 			s.Do("DEL", "invoice:2")
-			locktest.WaitBy(t, ttl/3+batchDelay, ctx.Done(), "the context ends at the next renewal")
+			locktest.WaitWithin(t, ttl/3+batchDelay, ctx.Done(), "the context ends at the next renewal")
 			if cause := context.Cause(ctx); !errors.Is(cause, warlock.ErrLeaseLost) {
 				t.Errorf("the cause is %v", cause)
 			}

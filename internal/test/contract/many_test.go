@@ -71,7 +71,7 @@ func TestDroppedRenewalsAreRetried(t *testing.T) {
 		const ttl = 3 * time.Second
 		client := s.Client(func(o *redis.Options) { o.ReadTimeout = 2 * ttl })
 		leases := lockEach(warlock.NewKeyed(client, locktest.Prefix, ttl), numberedIDs(50))
-		s.Link.BreakFirst(4, redistest.Dropped) // the number in flight before others queue
+		s.Link.FailNext(4, redistest.Dropped) // the number in flight before others queue
 		time.Sleep(ttl)
 		for i, l := range leases {
 			if err := context.Cause(l.Context()); err != nil {
@@ -94,7 +94,7 @@ func TestManyWaits(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		for _, key := range numberedIDs(n) {
-			s.Do("SET", key, strangerID)
+			s.Do("SET", key, foreignID)
 			group.Go(func() {
 				err := warlock.NewMutex(client, key, locktest.LongTTL).LockContext(ctx)
 				if !errors.Is(err, context.Canceled) {

@@ -15,8 +15,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// listens keeps client subscribed until the test ends, by waiting for another lock.
-func listens(t *testing.T, s *redistest.Server, client *redis.Client) {
+// keepSubscribed keeps client subscribed until the test ends, by waiting for another lock.
+func keepSubscribed(t *testing.T, s *redistest.Server, client *redis.Client) {
 	t.Helper()
 	const key = "invoice:7"
 	holder := warlock.NewMutex(s.Client(), key, locktest.LongTTL)
@@ -35,22 +35,22 @@ func listens(t *testing.T, s *redistest.Server, client *redis.Client) {
 	s.WaitIdle()
 }
 
-// A stop delays one of a client's scripts on locktest.Key, or its reply.
-type stop struct {
-	armed         atomic.Bool   // delay the next script
-	before        atomic.Bool   // delay the request, as a proxy might, not the reply
-	reached, goOn chan struct{} // closed by the hook on arrival, and by the test to resume
+// A scriptPause delays one of a client's scripts on locktest.Key, or its reply.
+type scriptPause struct {
+	armed           atomic.Bool   // delay the next script
+	before          atomic.Bool   // delay the request, as a proxy might, not the reply
+	reached, resume chan struct{} // closed by the hook on arrival, and by the test to resume
 }
 
-func newStop(client *redis.Client) *stop {
-	c := &stop{reached: make(chan struct{}), goOn: make(chan struct{})}
+func newScriptPause(client *redis.Client) *scriptPause {
+	c := &scriptPause{reached: make(chan struct{}), resume: make(chan struct{})}
 	client.AddHook(redistest.Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 			ours := redistest.IsScript(cmd) && !redistest.IsProbe(cmd) && cmd.Args()[3] == locktest.Key
 			if !ours || !c.armed.CompareAndSwap(true, false) {
 				return next(ctx, cmd)
 			}
-			halt := func() { close(c.reached); <-c.goOn }
+			halt := func() { close(c.reached); <-c.resume }
 			if c.before.Load() {
 				halt()
 				return next(context.WithoutCancel(ctx), cmd)
@@ -62,8 +62,8 @@ func newStop(client *redis.Client) *stop {
 	return c
 }
 
-// atOnce fails the test unless done yields nil without virtual time passing.
-func atOnce(t *testing.T, s *redistest.Server, done <-chan error, what string) {
+// succeedsAtOnce fails the test unless done yields nil without virtual time passing.
+func succeedsAtOnce(t *testing.T, s *redistest.Server, done <-chan error, what string) {
 	t.Helper()
 	s.WaitIdle()
 	select {
@@ -85,11 +85,12 @@ func TestLateGrantNotification(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				const hold = 20 * time.Second
 				client := s.Client()
-				listens(t, s, client)
-				stop, f := newStop(client), newLocker(client, locktest.LongTTL, warlock.WithMinHold(hold))
+				keepSubscribed(t, s, client)
+				stop := newScriptPause(client)
+				f := newLocker(client, locktest.LongTTL, warlock.WithMinHold(hold))
 				stop.before.Store(true)
 				id := lockByPolling(t, s, f)
-				tell(s, id, 1, 12345)
+				publishGrant(s, id, 1, 12345)
 				s.WaitIdle()
 				if !holds(s, f) {
 					t.Error("the holder has lost the lock")
@@ -100,11 +101,11 @@ func TestLateGrantNotification(t *testing.T) {
 				stop.armed.Store(true)
 				unlocked := locktest.Go(func() error { return f.UnlockContext(t.Context()) })
 				locktest.Wait(t, stop.reached, "the unlock is in flight")
-				tell(s, id, 1, 12345)
+				publishGrant(s, id, 1, 12345)
 				s.WaitIdle()
-				close(stop.goOn)
-				atOnce(t, s, unlocked, "the unlock returns")
-				tell(s, id, 1, 12345)
+				close(stop.resume)
+				succeedsAtOnce(t, s, unlocked, "the unlock returns")
+				publishGrant(s, id, 1, 12345)
 				s.WaitIdle()
 				if left := s.TTL(locktest.Key); left != hold {
 					t.Errorf("the key expires in %v, want the minimum hold of %v", left, hold)
@@ -186,7 +187,7 @@ func TestFinishedIDsAreForgotten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				listens(t, s, client)
+				keepSubscribed(t, s, client)
 				ids := make(map[string]bool)
 				record := func(cmd redis.Cmder) {
 					if args := cmd.Args(); redistest.IsScript(cmd) && args[3] == locktest.Key {
@@ -212,7 +213,7 @@ func TestFinishedIDsAreForgotten(t *testing.T) {
 				}
 				for id := range ids {
 					s.Do("SET", locktest.Key, id, "PX", locktest.LongTTL.Milliseconds())
-					tell(s, id, 1, 12345)
+					publishGrant(s, id, 1, 12345)
 					s.WaitIdle()
 					if s.Get(locktest.Key) != "" {
 						t.Errorf("the process did not release the grant to %s", id)
@@ -235,7 +236,7 @@ func TestHolderUnsubscribes(t *testing.T) {
 			t.Errorf("%d subscribers, want 1", n)
 		}
 		locktest.Unlock(t, holder)
-		atOnce(t, s, done, "the waiter has the lock")
+		succeedsAtOnce(t, s, done, "the waiter has the lock")
 		closed := func() bool { return locktest.Subscribers(t, s) == 0 }
 		redistest.After(t, time.Second, closed, "the subscription ends")
 		locktest.Unlock(t, m)
@@ -250,7 +251,7 @@ func TestRecallBeforeGrantReply(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
 				f := newLocker(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
-				stop := newStop(client)
+				stop := newScriptPause(client)
 				r := &locktest.Retainer{Locker: f, T: t, S: s, Scripts: redistest.CountScripts(client)}
 				r.Retain()
 				if err := f.Yield(t.Context()); err != nil {
@@ -263,10 +264,10 @@ func TestRecallBeforeGrantReply(t *testing.T) {
 				other := locktest.NewMutex(s, locktest.LongTTL)
 				waits := locktest.Go(func() error { return other.LockContext(t.Context()) })
 				s.WaitIdle()
-				close(stop.goOn)
-				atOnce(t, s, done, "this process has the lock")
+				close(stop.resume)
+				succeedsAtOnce(t, s, done, "this process has the lock")
 				locktest.MustUnlock(t, f)
-				atOnce(t, s, waits, "the other has the lock after the unlock")
+				succeedsAtOnce(t, s, waits, "the other has the lock after the unlock")
 				locktest.Unlock(t, other)
 			})
 		})
@@ -286,22 +287,23 @@ func TestWriterQueuesBeforeReaderReply(t *testing.T) {
 				link := new(redistest.Link)
 				client := link.Client(s)
 				if c.subscribed {
-					listens(t, s, client)
+					keepSubscribed(t, s, client)
 				}
-				stop, rw, writer := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL),
+				stop, rw, writer := newScriptPause(client),
+					warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL),
 					locktest.NewMutex(s, locktest.LongTTL)
 				locktest.LockOnce(t, writer) // loads the scripts
 				if c.lost {
-					link.BreakFirst(1, redistest.Disconnected)
+					link.FailNext(1, redistest.Disconnected)
 				}
 				stop.armed.Store(true)
 				read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
 				locktest.Wait(t, stop.reached, "the reply to the reader is delayed")
 				written := locktest.Go(func() error { return writer.LockContext(t.Context()) })
 				s.WaitIdle()
-				close(stop.goOn)
+				close(stop.resume)
 				const firstPoll = 4 * time.Millisecond
-				if err := locktest.WaitBy(t, firstPoll, read, "the reader has the lock"); err != nil {
+				if err := locktest.WaitWithin(t, firstPoll, read, "the reader has the lock"); err != nil {
 					t.Fatal(err)
 				}
 				if rw.TryRLock() {
@@ -309,7 +311,7 @@ func TestWriterQueuesBeforeReaderReply(t *testing.T) {
 					rw.RUnlock()
 				}
 				locktest.RUnlock(t, rw)
-				atOnce(t, s, written, "the writer has the lock")
+				succeedsAtOnce(t, s, written, "the writer has the lock")
 				locktest.Unlock(t, writer)
 			})
 		})
@@ -323,7 +325,7 @@ func TestReaderUnlocksDuringWriterCheck(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				stop, rw := newStop(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
+				stop, rw := newScriptPause(client), warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL)
 				stop.before.Store(before)
 				locktest.RLock(t, rw)
 				time.Sleep(time.Second) // the last check for writers is now stale
@@ -332,7 +334,7 @@ func TestReaderUnlocksDuringWriterCheck(t *testing.T) {
 				locktest.Wait(t, stop.reached, "the check for writers is sent")
 				locktest.RUnlock(t, rw)
 				s.WaitIdle()
-				close(stop.goOn)
+				close(stop.resume)
 				if err := locktest.Wait(t, read, "the new reader has the lock"); err != nil {
 					t.Fatal(err)
 				}
@@ -357,7 +359,7 @@ func TestFailedWriterCheckAdmitsNoReader(t *testing.T) {
 		writer := locktest.NewMutex(s, locktest.LongTTL)
 		written := locktest.Go(func() error { return writer.LockContext(t.Context()) })
 		s.WaitIdle()
-		link.BreakFirst(1, redistest.Disconnected)
+		link.FailNext(1, redistest.Disconnected)
 		for n := range 3 {
 			if rw.TryRLock() {
 				t.Errorf("attempt %d overtook the writer", n)
@@ -365,7 +367,7 @@ func TestFailedWriterCheckAdmitsNoReader(t *testing.T) {
 			}
 		}
 		locktest.RUnlock(t, rw)
-		atOnce(t, s, written, "the writer has the lock")
+		succeedsAtOnce(t, s, written, "the writer has the lock")
 		locktest.Unlock(t, writer)
 	})
 }
@@ -377,7 +379,7 @@ func TestLateRequestAfterCancel(t *testing.T) {
 		client := s.Client(func(o *redis.Options) { // forces the request onto another goroutine
 			o.OnConnect = func(context.Context, *redis.Conn) error { return nil }
 		})
-		stop, m := newStop(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		stop, m := newScriptPause(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		stop.before.Store(true)
 		locktest.LockOnce(t, m)
 		stop.armed.Store(true)
@@ -391,7 +393,7 @@ func TestLateRequestAfterCancel(t *testing.T) {
 			t.Errorf("LockContext: %v", err)
 		}
 		time.Sleep(time.Minute)
-		close(stop.goOn)
+		close(stop.resume)
 		s.WaitIdle()
 		if id := s.Get(locktest.Key); id != "" {
 			t.Errorf("%s has the lock, for which nobody waits", id)
@@ -406,7 +408,7 @@ func TestSubscribeWhileRefusalIsInFlight(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
-				stop, m := newStop(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+				stop, m := newScriptPause(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 				locktest.Lock(t, holder)
 				stop.armed.Store(true)
 				done := locktest.Go(func() error { return m.LockContext(t.Context()) })
@@ -414,13 +416,13 @@ func TestSubscribeWhileRefusalIsInFlight(t *testing.T) {
 				if early {
 					locktest.Unlock(t, holder)
 				}
-				listens(t, s, client)
-				close(stop.goOn)
+				keepSubscribed(t, s, client)
+				close(stop.resume)
 				if !early {
 					s.WaitIdle()
 					locktest.Unlock(t, holder)
 				}
-				atOnce(t, s, done, "the waiter has the lock")
+				succeedsAtOnce(t, s, done, "the waiter has the lock")
 				locktest.Unlock(t, m)
 			})
 		})

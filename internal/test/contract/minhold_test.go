@@ -20,7 +20,7 @@ const minHold = 3 * time.Second
 func TestMinHold(t *testing.T) {
 	for _, ttl := range []time.Duration{minHold / 2, locktest.LongTTL} {
 		t.Run(fmt.Sprint("ttl ", ttl), func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				client, began := s.Client(), time.Now()
 				f := newLocker(client, ttl, warlock.WithMinHold(minHold))
 				locktest.MustLock(t, f)
@@ -55,7 +55,7 @@ func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
 		"dies":     func(client *redis.Client, _ func()) { _ = client.Close() }, // stays queued
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				f := newLocker(s.Client(), locktest.LongTTL, warlock.WithMinHold(minHold))
 				locktest.MustLock(t, f)
 				ctx, cancel := context.WithCancel(t.Context())

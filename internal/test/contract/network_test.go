@@ -19,7 +19,7 @@ func TestAcquireSurvivesLostReply(t *testing.T) {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			cacheScripts(t, s)
 			m := warlock.NewMutex(s.Client(option), locktest.Key, locktest.LongTTL)
-			s.Link.BreakFirst(1, redistest.Disconnected)
+			s.Link.FailNext(1, redistest.Disconnected)
 			succeedsBy(t, minPoll, goCall(t.Context(), m.LockContext))
 			if got, want := s.Get(locktest.Key), m.Lease().ID(); got != want {
 				t.Errorf("the key holds %q, want %q", got, want)
@@ -34,11 +34,11 @@ func TestAcquireSurvivesLostReply(t *testing.T) {
 func TestPromiseAbandonedAcquisitionIsReleased(t *testing.T) {
 	const readTimeout = 50 * time.Millisecond
 	option := func(o *redis.Options) { o.MaxRetries, o.ReadTimeout = -1, readTimeout }
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		cacheScripts(t, s)
 		f := newLocker(s.Client(option), locktest.LongTTL)
-		for _, call := range []contextCall{f.LockContext, errOfTry(f.TryLockContext)} {
-			s.Link.BreakFirst(1, redistest.Unanswered)
+		for _, call := range []contextCall{f.LockContext, tryLockErr(f.TryLockContext)} {
+			s.Link.FailNext(1, redistest.Unanswered)
 			ctx, cancel := context.WithCancel(t.Context())
 			done := goCall(ctx, call)
 			redistest.Eventually(t, func() bool { return s.Get(locktest.Key) != "" }, "the request runs")
@@ -54,9 +54,9 @@ func TestFailedRetriesLeaveNothing(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
 		m := warlock.NewMutex(s.Client(failFast), locktest.Key, locktest.LongTTL, warlock.WithRetry(2, 0))
-		s.Link.Break(func(int) redistest.Fault { return redistest.Disconnected })
+		s.Link.InjectFaults(func(int) redistest.Fault { return redistest.Disconnected })
 		mustMatch(t, returnsAfter(t.Context(), t, 0, m.LockContext), warlock.ErrUnavailable)
-		s.Link.Break(nil)
+		s.Link.InjectFaults(nil)
 		redistest.Within(t, maxPoll, keyIsGone(s), "the IDs are released")
 		locktest.AssertOnlyFences(t, s)
 	})
@@ -68,7 +68,7 @@ func TestCanceledWaitReportsLastError(t *testing.T) {
 		cacheScripts(t, s)
 		client := s.Client(failFast)
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
-		s.Link.Break(func(n int) redistest.Fault {
+		s.Link.InjectFaults(func(n int) redistest.Fault {
 			if n == 1 {
 				return redistest.Disconnected
 			}
@@ -77,7 +77,7 @@ func TestCanceledWaitReportsLastError(t *testing.T) {
 		err := returnsAfter(canceledIn(t, maxPoll), t, maxPoll, m.LockContext)
 		mustMatch(t, err, context.Canceled, io.EOF)
 		locktest.Contains(t, err.Error(), "the last attempt failed")
-		s.Link.Break(nil)
+		s.Link.InjectFaults(nil)
 		redistest.Within(t, client.Options().ReadTimeout, keyIsGone(s),
 			"the ID is released when its request has failed")
 		locktest.AssertOnlyFences(t, s)
@@ -92,12 +92,12 @@ func TestUnlockSurvivesLostReply(t *testing.T) {
 		locktest.LockOnce(t, m)
 		m.Lock()
 		requests := 0
-		link.Break(func(n int) redistest.Fault {
+		link.InjectFaults(func(n int) redistest.Fault {
 			if requests = n; n == 1 {
 				return redistest.Disconnected
 			}
 			next.TryLock()
-			return redistest.None
+			return redistest.NoFault
 		})
 		succeedsBy(t, 0, goCall(t.Context(), m.UnlockContext))
 		if l := next.Lease(); requests != 2 || l == nil || s.Get(locktest.Key) != l.ID() {
@@ -118,7 +118,7 @@ func TestFailedRenewalIsRetried(t *testing.T) {
 				const ttl = 9 * time.Second
 				m := warlock.NewMutex(s.Client(failFast), locktest.Key, ttl)
 				l := locktest.Lock(t, m)
-				s.Link.BreakFirst(1, fault)
+				s.Link.FailNext(1, fault)
 				first := l.Deadline()
 				redistest.After(t, ttl/3+ttl/6, func() bool { return l.Deadline().After(first) },
 					"the lease is renewed")
@@ -135,13 +135,14 @@ func TestProxyBackendIsDown(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := mutexOf(s.Client(failFast))
 		locktest.LockOnce(t, m)
-		s.Link.Break(func(int) redistest.Fault { return redistest.ProxyError })
-		mustMatch(t, returnsAfter(t.Context(), t, 0, errOfTry(m.TryLockContext)), warlock.ErrUnavailable)
+		s.Link.InjectFaults(func(int) redistest.Fault { return redistest.ProxyError })
+		mustMatch(t, returnsAfter(t.Context(), t, 0, tryLockErr(m.TryLockContext)),
+			warlock.ErrUnavailable)
 		locked := goCall(t.Context(), m.LockContext)
 		time.Sleep(4 * time.Second)
-		s.Link.Break(nil)
+		s.Link.InjectFaults(nil)
 		succeedsBy(t, maxPoll, locked)
-		s.Link.BreakFirst(1, redistest.ProxyError)
+		s.Link.FailNext(1, redistest.ProxyError)
 		locktest.Unlock(t, m)
 		locktest.AssertOnlyFences(t, s)
 	})

@@ -19,7 +19,7 @@ import (
 
 // Every Observer is notified of an uncontended lock and unlock.
 func TestObserver(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		rec, second := new(locktest.Recorder), new(locktest.Recorder)
 		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithName("invoices"),
 			warlock.WithObserver(rec), warlock.WithObserver(second))
@@ -67,7 +67,7 @@ func TestEventNameDefaultsToPrefix(t *testing.T) {
 
 // Events report the holder of a busy lock, the wait time and the hold time.
 func TestObserverWithBusyLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		rec := new(locktest.Recorder)
 		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithObserver(rec))
 		holder := locktest.NewMutex(s, locktest.LongTTL, warlock.WithOwner("api-7"))
@@ -108,7 +108,7 @@ func sameOutcome(got, want warlock.Event) bool {
 // A renewal event reports the lease's remaining time, and a loss event the hold time.
 func TestObserverSeesRenewalAndLoss(t *testing.T) {
 	const ttl = 9 * time.Second
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		rec := new(locktest.Recorder)
 		f := newLocker(s.Client(), ttl, warlock.WithObserver(rec))
 		began, l := time.Now(), locktest.MustLock(t, f)
@@ -122,7 +122,7 @@ func TestObserverSeesRenewalAndLoss(t *testing.T) {
 			t.Errorf("with %v left the events are %+v", left, events)
 		}
 		s.Do("DEL", locktest.Key)
-		locktest.WaitBy(t, ttl/3+batchDelay, l.Context().Done(), "the lease is lost")
+		locktest.WaitWithin(t, ttl/3+batchDelay, l.Context().Done(), "the lease is lost")
 		s.WaitIdle()
 		f.Unlock()
 		for _, e := range rec.Want(t, "lost, released") {
@@ -135,7 +135,7 @@ func TestObserverSeesRenewalAndLoss(t *testing.T) {
 		time.Sleep(ttl - lease.Margin(ttl))
 		s.WaitIdle()
 		got := slices.CompactFunc(rec.Take(), func(a, b warlock.Event) bool { return a.Kind == b.Kind })
-		if got := locktest.KindsOf(got); got != "acquired by free, renewal failed, lost" {
+		if got := locktest.FormatEvents(got); got != "acquired by free, renewal failed, lost" {
 			t.Errorf("in an outage the events are %q", got)
 		}
 	})
@@ -161,7 +161,7 @@ func TestObserverInsideAProcess(t *testing.T) {
 			s.WaitIdle()
 			events := rec.Take() // from two goroutines, in either order
 			slices.SortFunc(events, func(a, b warlock.Event) int { return int(a.Kind) - int(b.Kind) })
-			if got, want := locktest.KindsOf(events), "acquired by "+path+", released"; got != want {
+			if got, want := locktest.FormatEvents(events), "acquired by "+path+", released"; got != want {
 				t.Errorf("the events are %q, want %q", got, want)
 			}
 		}
@@ -169,7 +169,7 @@ func TestObserverInsideAProcess(t *testing.T) {
 }
 
 func TestObserverWithRetainedLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		rec := new(locktest.Recorder)
 		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL, warlock.WithObserver(rec))
 		r.Retain()
@@ -189,7 +189,7 @@ func TestObserverWithFailingHook(t *testing.T) {
 		"panics": func() { panic(locktest.ErrHookPanic) }, "exits": runtime.Goexit,
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				rec, hook, client := new(locktest.Recorder), new(locktest.BrokenHook), s.Client()
 				client.AddHook(hook.Hook())
 				f := newLocker(client, locktest.LongTTL, warlock.WithObserver(rec))
@@ -216,7 +216,7 @@ func TestObserverWithFailingHook(t *testing.T) {
 
 // A panicking Observer affects neither the lock nor other Observers.
 func TestObserverPanics(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		rec := new(locktest.Recorder)
 		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithObserver(panics{}),
 			warlock.WithObserver(rec))
@@ -234,7 +234,7 @@ func (panics) Observe(context.Context, warlock.Event) { panic("observer failed")
 
 // However calls end, acquisitions pair up with releases, and each wait ends exactly once.
 func TestObserverCountsBalance(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		rec := new(locktest.Recorder)
 		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithObserver(rec))
 		var all sync.WaitGroup

@@ -56,7 +56,7 @@ func renewals(t *testing.T, s *redistest.Server, l *warlock.Lease, ttl time.Dura
 // assertEndsAtDeadline checks that l is lost exactly at its deadline, in virtual time.
 func assertEndsAtDeadline(t *testing.T, l *warlock.Lease) {
 	t.Helper()
-	locktest.WaitBy(t, locktest.LongTTL, l.Context().Done(), "the lease ends")
+	locktest.WaitWithin(t, locktest.LongTTL, l.Context().Done(), "the lease ends")
 	if late := time.Since(l.Deadline()); late != 0 {
 		t.Errorf("the lease ended %v after its deadline", late)
 	}
@@ -121,7 +121,7 @@ func TestRetryLimitsAttempts(t *testing.T) {
 				client, start := s.Client(locktest.NoRetries), time.Now()
 				var at []time.Duration // time of each attempt
 				record := func(redis.Cmder) { at = append(at, time.Since(start)) }
-				client.AddHook(redistest.Before(record))
+				client.AddHook(redistest.BeforeScript(record))
 				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetry(4, pause))
 				err := m.LockContext(locktest.Context(t))
 				if !errors.Is(err, c.want) || errors.Is(err, c.not) {
@@ -243,7 +243,7 @@ func TestLogger(t *testing.T) {
 		locktest.Contains(t, log.String(), "retrying")
 		s.Link.SetError("")
 		const firstPoll = 4 * time.Millisecond
-		if err := locktest.WaitBy(t, firstPoll, done, "LockContext returns"); err != nil {
+		if err := locktest.WaitWithin(t, firstPoll, done, "LockContext returns"); err != nil {
 			t.Error(err)
 		}
 	})

@@ -239,7 +239,7 @@ func TestAbandonedWaitsDelayNoCalls(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
 		client := s.Client()
-		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(trip) }))
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(trip) }))
 		_ = callWithin(time.Second, newLock(client).lock) // loads the scripts
 		var group sync.WaitGroup
 		for i := range 3 {

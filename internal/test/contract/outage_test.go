@@ -30,7 +30,7 @@ func TestDNSFailureIsRetried(t *testing.T) {
 				return s.Dial(ctx, network, addr)
 			}
 		}))
-		mustMatch(t, errOfTry(m.TryLockContext)(t.Context()), errDNS, warlock.ErrUnavailable)
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), errDNS, warlock.ErrUnavailable)
 		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), m.LockContext))
 	})
 }
@@ -42,7 +42,7 @@ func TestRefusedConnectionIsNamed(t *testing.T) {
 		const deadline, dials = 200 * time.Millisecond, 4 * 100 * time.Millisecond
 		s.Link.Down()
 		m := locktest.NewMutex(s, time.Second)
-		err := returnsAfter(t.Context(), t, dials, errOfTry(m.TryLockContext))
+		err := returnsAfter(t.Context(), t, dials, tryLockErr(m.TryLockContext))
 		mustMatch(t, err, syscall.ECONNREFUSED, warlock.ErrUnavailable)
 		m = locktest.NewMutex(s, time.Second)
 		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout, m.LockContext)
@@ -60,7 +60,7 @@ func TestDiagnosticDialIsShared(t *testing.T) {
 				return s.Dial(ctx, network, addr)
 			}
 		})
-		client.AddHook(redistest.Before(func(redis.Cmder) { <-t.Context().Done() }))
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { <-t.Context().Done() }))
 		ctx := deadlineIn(t, 3*time.Second)
 		var waits []<-chan error
 		for i := range 100 {
@@ -170,10 +170,10 @@ func TestKeyDisappears(t *testing.T) {
 
 // A deletion sends no notification, so a waiter polls after 4 s, however long the TTL is.
 func TestWaiterNoticesDeletedKey(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		locked := goCall(t.Context(), newLocker(s.Client(), locktest.LongTTL).LockContext)
-		awaitSleepers(t, s, 1)
+		waitSubscribed(t, s, 1)
 		s.Do("DEL", locktest.Key)
 		mustMatch(t, locktest.WaitExactly(t, 4*time.Second, locked, "the waiter has the lock"), nil)
 	})

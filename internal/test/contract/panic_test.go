@@ -106,7 +106,7 @@ func TestHookBreaksACall(t *testing.T) {
 	for how := range hookFailures {
 		for _, moment := range []string{"before", "after", "OnConnect"} {
 			for name, c := range hookedCalls {
-				forFaces(t, how+"/"+moment+"/"+name,
+				serialLockers(t, how+"/"+moment+"/"+name,
 					func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 						c.test(t, s, newLocker, how, moment)
 					})
@@ -132,7 +132,7 @@ func (c hookedCall) test(
 	ctx := locktest.Context(t)
 	ended := goRecover(func() { c.call(ctx, f) })
 	if how == "exits" { // if a library goroutine exited, the call retries
-		locktest.WaitBy(t, minPoll, ended, "the call ends")
+		locktest.WaitWithin(t, minPoll, ended, "the call ends")
 	} else if v := locktest.Wait(t, ended, "the call ends"); v != locktest.ErrHookPanic {
 		t.Errorf("the call panicked with %v, want the hook's value", v)
 	}
@@ -140,7 +140,7 @@ func (c hookedCall) test(
 		locktest.MustUnlock(t, f)
 	}
 	if c.unlocks && moment != "after" { // the release was not sent
-		time.Sleep(sweepDelay)
+		time.Sleep(repeatReleaseDelay)
 	}
 	locktest.AssertOnlyFences(t, s)
 	f.AssertUnused(t)
@@ -187,7 +187,7 @@ func testHookBreaksABatch(t *testing.T, s *redistest.Server, how, moment string)
 		}
 	}
 	at.Store(nil)
-	time.Sleep(sweepDelay + maxPoll)
+	time.Sleep(repeatReleaseDelay + maxPoll)
 	locktest.AssertUnused(t, k)
 	locktest.AssertOnlyFences(t, s)
 	for i := range 100 {
@@ -231,14 +231,14 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 	ended := goRecover(lockAll)
 	s.WaitIdle()
 	other.Unlock("3")
-	v := locktest.WaitBy(t, sweepDelay, ended, "LockAll ends")
+	v := locktest.WaitWithin(t, repeatReleaseDelay, ended, "LockAll ends")
 	if requests.Load() <= n {
 		t.Fatalf("LockAll made only %d requests", requests.Load())
 	}
 	if v != locktest.ErrHookPanic && (v != nil || n < 2) { // a later request may run in the background
 		t.Errorf("LockAll panicked with %v, want the hook's value", v)
 	}
-	time.Sleep(sweepDelay)
+	time.Sleep(repeatReleaseDelay)
 	locktest.AssertUnused(t, k)
 	locktest.AssertOnlyFences(t, s)
 	lockAll()
@@ -249,7 +249,7 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 func TestHookBreaksARenewal(t *testing.T) {
 	const ttl = 9 * time.Second
 	for how, end := range hookFailures {
-		forFaces(t, how, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		serialLockers(t, how, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			client, at := hookedClient(s, "before")
 			events := new(locktest.Recorder)
 			f := newLocker(client, ttl, warlock.WithObserver(events))
@@ -269,7 +269,7 @@ func TestHookBreaksARenewal(t *testing.T) {
 // A lease expires because a hook panics in every renewal. Unlock reports the loss
 // and its cause, but does not panic, because it did not send those requests.
 func TestUnlockAfterRenewalsPanicked(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, at := hookedClient(s, "before")
 		f, panics := newLocker(client, time.Second), hookFailures["panics"]
 		f.Lock()
@@ -296,17 +296,17 @@ func panicInDials(client *redis.Client, d time.Duration) {
 
 func TestHookBreaksADial(t *testing.T) {
 	// The go-redis pool turns the panic into an error, which is transient.
-	forFaces(t, "pool", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "pool", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client(failFast)
 		panicInDials(client, time.Second)
 		f := newLocker(client, locktest.LongTTL)
-		mustMatch(t, errOfTry(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		mustMatch(t, tryLockErr(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
 		succeedsBy(t, time.Second+maxPoll, goCall(t.Context(), f.LockContext))
 		locktest.MustUnlock(t, f)
 		locktest.AssertOnlyFences(t, s)
 	})
 	// The subscriber dials on a library goroutine. While that fails, the waiter polls.
-	forFaces(t, "subscriber", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "subscriber", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.LockOnce(t, mutexOf(client)) // connects
 		panicInDials(client, time.Hour)

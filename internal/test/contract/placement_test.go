@@ -69,13 +69,13 @@ func freshReadLease(t *testing.T, s *redistest.Server, endShare func(id string))
 	read := locktest.Go(func() error { return rw.RLockContext(t.Context()) })
 	redistest.Eventually(t, func() bool { return locktest.LocalWaiters(rw) == 1 }, "the reader waits")
 	endShare(old.ID())
-	if err := locktest.WaitBy(t, pollLimit, written, "the writer has the lock"); err != nil {
+	if err := locktest.WaitWithin(t, pollLimit, written, "the writer has the lock"); err != nil {
 		t.Fatal(err)
 	}
 	locktest.Unlock(t, writer)
 	s.WaitIdle()
 	clock.Advance(pollLimit)
-	atOnce(t, s, read, "the reader has the lock")
+	succeedsAtOnce(t, s, read, "the reader has the lock")
 	if ok, err := writer.TryLockContext(t.Context()); ok || err != nil {
 		t.Errorf("TryLockContext while read-locked: %v, %v", ok, err)
 	}
@@ -159,7 +159,7 @@ func assertPollingHandOffs(
 	}
 	locktest.MustUnlock(t, holder)
 	for i, m := range waiters {
-		if err := locktest.WaitBy(t, pollLimit, done[i], "the next waiter locks"); err != nil {
+		if err := locktest.WaitWithin(t, pollLimit, done[i], "the next waiter locks"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(pollLimit)

@@ -298,7 +298,7 @@ func (c *plainCell) fill(
 	}
 	count := map[string]int{}
 	for range processes * goroutines {
-		count[locktest.WaitBy(t, enough, outcomes, call.name+" returns")]++
+		count[locktest.WaitWithin(t, enough, outcomes, call.name+" returns")]++
 	}
 	if ends.Stop() {
 		end()

@@ -50,7 +50,7 @@ func TestSmallPool(t *testing.T) {
 		mustMatch(t, l.Context().Err(), nil)
 		locktest.WaitExactly(t, time.Until(l.Deadline()), l.Context().Done(), "the lease ends")
 		mustMatch(t, returnsAfter(t.Context(), t, 0, m.UnlockContext), warlock.ErrLeaseLost)
-		err := returnsAfter(t.Context(), t, ttl, errOfTry(m.TryLockContext))
+		err := returnsAfter(t.Context(), t, ttl, tryLockErr(m.TryLockContext))
 		mustMatch(t, err, warlock.ErrUnavailable)
 		const deadline = 200 * time.Millisecond
 		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout,
@@ -100,7 +100,7 @@ func TestOneConnectionIsEnough(t *testing.T) {
 // The first renewal takes one round trip on an existing connection. This
 // matters on an overloaded CPU, where each network wait can take seconds.
 func TestFirstRenewalIsOneRoundTrip(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		trips := locktest.CountTrips(client) // includes the handshake of a new connection
 		l := locktest.MustLock(t, newLocker(client, locktest.LongTTL))

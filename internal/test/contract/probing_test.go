@@ -17,7 +17,7 @@ import (
 func TestFrozenMasterDoesNotForcePolling(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, requests := halfFrozen(t, s), new(atomic.Int64)
-		client.AddHook(redistest.Before(func(script redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 			if !redistest.IsProbe(script) && script.Args()[3] == "a" {
 				requests.Add(1)
 			}

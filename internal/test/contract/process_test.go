@@ -25,16 +25,16 @@ func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
 	for name, outage := range map[string]redistest.Fault{
 		"no replies":         redistest.Dropped,
 		"connections break":  redistest.Disconnected,
-		"connection refused": redistest.None,
+		"connection refused": redistest.NoFault,
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				link := new(redistest.Link)
 				client := link.Client(s)
-				if outage == redistest.None {
+				if outage == redistest.NoFault {
 					link.Down()
 				}
-				link.Break(func(int) redistest.Fault { return outage })
+				link.InjectFaults(func(int) redistest.Fault { return outage })
 				m := warlock.NewMutex(client, locktest.Key, 5*time.Minute)
 				before := runtime.NumGoroutine()
 				var group sync.WaitGroup
@@ -54,7 +54,7 @@ func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
 					t.Errorf("%d calls left %d goroutines behind", callers*calls, n)
 				}
 				link.Up()
-				link.Break(nil)
+				link.InjectFaults(nil)
 				requests := redistest.CountScripts(client)
 				time.Sleep(time.Minute) // virtual time
 				if n := requests.Load(); n > limit {
@@ -100,7 +100,7 @@ func TestNoGoroutineForAFreeLock(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		locktest.LockOnce(t, m) // loads the scripts
 		requests := 0
-		client.AddHook(redistest.Before(func(redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
 			requests++
 			stack := make([]byte, 1<<16)
 			stack = stack[:runtime.Stack(stack, false)]
@@ -164,18 +164,18 @@ func TestPromiseProcessKeepsQueuePosition(t *testing.T) {
 
 // A renewal that reaches Redis after the release does not re-create the key.
 func TestRenewalRacingUnlock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		const ttl = 3 * time.Second
 		f, sent, arrive := newLocker(s.Client(), ttl), make(chan struct{}), make(chan struct{})
 		locktest.MustLock(t, f)
-		s.Link.Break(func(n int) redistest.Fault {
+		s.Link.InjectFaults(func(n int) redistest.Fault {
 			if n == 1 {
 				close(sent)
 				<-arrive
 			}
-			return redistest.None
+			return redistest.NoFault
 		})
-		locktest.WaitBy(t, ttl/3+batchDelay, sent, "the renewal is sent")
+		locktest.WaitWithin(t, ttl/3+batchDelay, sent, "the renewal is sent")
 		locktest.MustUnlock(t, f)
 		close(arrive)
 		locktest.AssertOnlyFences(t, s)
@@ -249,7 +249,7 @@ func TestTryRLockDuringUnansweredRequest(t *testing.T) {
 			locktest.Key, time.Second)
 		locktest.RLock(t, rw) // connects
 		locktest.RUnlock(t, rw)
-		link.Break(func(int) redistest.Fault { return redistest.Dropped })
+		link.InjectFaults(func(int) redistest.Fault { return redistest.Dropped })
 		ctx, cancel := context.WithCancel(t.Context())
 		pending := locktest.Go(func() error { return rw.RLockContext(ctx) })
 		time.Sleep(50 * time.Millisecond) // virtual time
@@ -257,7 +257,7 @@ func TestTryRLockDuringUnansweredRequest(t *testing.T) {
 			t.Errorf("TryRLockContext: %t, %v", ok, err)
 		}
 		cancel()
-		if err := locktest.WaitBy(t, 100*time.Millisecond, pending, "the wait ends"); !errors.Is(
+		if err := locktest.WaitWithin(t, 100*time.Millisecond, pending, "the wait ends"); !errors.Is(
 			err, context.Canceled,
 		) {
 			t.Errorf("RLockContext: %v", err)

@@ -29,7 +29,7 @@ func TestQuorumRejectsBadClientLists(t *testing.T) {
 		{[]redis.UniversalClient{one}, nil, "has 1 server: use"},
 		{[]redis.UniversalClient{one, two}, nil, "an odd number"},
 		{[]redis.UniversalClient{one, two, three, nil}, nil, "has 4 servers"},
-		{[]redis.UniversalClient{one, two, nil}, nil, "client 3 that is nil"},
+		{[]redis.UniversalClient{one, two, nil}, nil, "client (number 3) that is nil"},
 		{[]redis.UniversalClient{one, two, one}, nil, "the same client twice, as numbers 1 and 3"},
 		{[]redis.UniversalClient{one, two, cluster}, nil, "a ClusterClient"},
 		{[]redis.UniversalClient{one, two, wrapped{one}}, nil,

@@ -141,7 +141,7 @@ func TestFailedGrantConfirmationIsRetried(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica,
 			warlock.WithObserver(rec))
 		handOffWithFault(t, s, client, func() { done <- m.LockContext(t.Context()) }, func() {})
-		if err := locktest.WaitBy(t, confirmRetry, done, "LockContext returns"); err != nil {
+		if err := locktest.WaitWithin(t, confirmRetry, done, "LockContext returns"); err != nil {
 			t.Fatal(err)
 		}
 		m.Unlock()
@@ -159,7 +159,7 @@ func TestGoroutineEndsWhileAGrantIsConfirmed(t *testing.T) {
 			defer close(ended)
 			_ = m.Do(context.Background(), func(context.Context) error { return nil })
 		}, runtime.Goexit)
-		locktest.WaitBy(t, confirmRetry, ended, "the call ends")
+		locktest.WaitWithin(t, confirmRetry, ended, "the call ends")
 		locktest.AssertOnlyFences(t, s)
 		if ok, err := m.TryLockContext(t.Context()); !ok {
 			t.Fatalf("TryLockContext: %v", err)

@@ -27,13 +27,13 @@ const firstRecheck = 250 * time.Microsecond
 func TestPromiseRecallReleasesRetainedLock(t *testing.T) {
 	for method, take := range locktest.AcquireMethods {
 		t.Run(method, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 				r.Retain()
 				other := locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
 				n := r.CountRequests(func() {
 					taken := locktest.Go(func() error { return take(other) })
-					if err := locktest.WaitBy(t, firstRecheck, taken, "the other locks"); err != nil {
+					if err := locktest.WaitWithin(t, firstRecheck, taken, "the other locks"); err != nil {
 						t.Fatal(err)
 					}
 				})
@@ -52,7 +52,7 @@ func TestPromiseRecallReleasesRetainedLock(t *testing.T) {
 }
 
 func TestSubscriberDisconnectReleasesIdleLock(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		var misroute atomic.Bool // a successful resubscription would also recall the lock
 		r := locktest.NewRetainer(t, s, func(
 			c redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
@@ -83,14 +83,14 @@ func (c misroutingClient) Subscribe(ctx context.Context, channels ...string) *re
 // If a recall is lost, the next renewal finds the waiter and releases the lock.
 func TestPromiseRetainedLockIsReleasedIfRecallIsLost(t *testing.T) {
 	const ttl = 9 * time.Second
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		r := locktest.NewRetainer(t, s, newLocker, ttl)
 		r.Retain()
 		s.Link.DropMessages(true)
 		other := warlock.NewMutex(s.Admin, locktest.Key, locktest.LongTTL) // bypasses s.Link
 		done := locktest.Go(func() error { return other.LockContext(t.Context()) })
 		locktest.WaitQueued(t, s, 1)
-		if err := locktest.WaitBy(t, ttl/3+batchDelay, done, "the other has the lock"); err != nil {
+		if err := locktest.WaitWithin(t, ttl/3+batchDelay, done, "the other has the lock"); err != nil {
 			t.Error(err)
 		}
 	})
@@ -103,7 +103,7 @@ func TestRetainerIsKilled(t *testing.T) {
 		"killed": (*redistest.Link).Down, "stopped": (*redistest.Link).Freeze,
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				r := locktest.NewRetainer(t, s, newLocker, ttl)
 				r.Retain()
 				fence := locktest.MustLock(t, r.Locker).Fence()
@@ -175,7 +175,7 @@ func TestPromiseTokensRiseOverRelocksAfterDataLoss(t *testing.T) {
 // The first TryLock learns from the holder that the retained lock is in use.
 // Later calls learn it from the server, in one request.
 func TestTryLockOfARetainedLockInUse(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		r.Retain()
 		locktest.MustLock(t, r.Locker)
@@ -309,7 +309,7 @@ func TestIDsUsedOnceAreNotRetained(t *testing.T) {
 
 // Yield releases an idle lock and leaves a held one alone.
 func TestYield(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		if n := r.CountRequests(func() {
 			if err := r.Yield(t.Context()); err != nil {
@@ -375,12 +375,12 @@ func TestYieldOfManyIDs(t *testing.T) {
 }
 
 func TestRecallsAreHarmless(t *testing.T) {
-	eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		r := locktest.NewRetainer(t, s, newLocker, locktest.LongTTL)
 		id := r.Retain()
 		for range 2 {
-			tell(s, id, 0, 0)
-			tell(s, id, 0, 1)
+			publishGrant(s, id, 0, 0)
+			publishGrant(s, id, 0, 1)
 			r.AssertReleased("it was recalled")
 		}
 		time.Sleep(firstCooldown)
@@ -390,8 +390,8 @@ func TestRecallsAreHarmless(t *testing.T) {
 	})
 }
 
-// tell publishes a notification for id, as the scripts do.
-func tell(s *redistest.Server, id string, round, token int) {
+// publishGrant publishes a notification for id, as the scripts do.
+func publishGrant(s *redistest.Server, id string, round, token int) {
 	subscriber := id[:len("b4b7ff0a-9c5b-4e55-8a3f-0d6f3a1c9e77")]
 	s.Do("PUBLISH", "warlock:mailbox:"+subscriber,
 		fmt.Sprintf("%s %d %d %s", id, round, token, locktest.Key))
@@ -406,7 +406,7 @@ func TestRetentionEnds(t *testing.T) {
 		2 * ttl / 3:     {warlock.WithMaxHold(time.Second)},
 	} {
 		t.Run(idle.String(), func(t *testing.T) {
-			eachFace(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 				r := locktest.NewRetainer(t, s, newLocker, ttl, opts...)
 				r.Retain()
 				time.Sleep(time.Second / 2)
@@ -467,7 +467,7 @@ func TestIdleLeaseIsLost(t *testing.T) {
 						t.Fatalf("the relock made %d requests, want none: the loss is not known yet", n)
 					}
 					ctx := r.Lease().Context()
-					locktest.WaitBy(t, ttl/3+batchDelay-time.Second, ctx.Done(), "a renewal finds the loss")
+					locktest.WaitWithin(t, ttl/3+batchDelay-time.Second, ctx.Done(), "a renewal finds the loss")
 					if err := context.Cause(ctx); !errors.Is(err, warlock.ErrLeaseLost) {
 						t.Errorf("after the renewal the context's cause is %v, want ErrLeaseLost", err)
 					}
@@ -504,7 +504,7 @@ func TestRetainedHandOffsAreUnlimited(t *testing.T) {
 		redistest.Eventually(t, func() bool { return s.Do("ZCARD", locktest.Queue) == int64(1) },
 			"another waits")
 		before := scripts.Load()
-		tell(s, id, 0, 1) // the response proves that the earlier notification has arrived
+		publishGrant(s, id, 0, 1) // the response proves that the earlier notification has arrived
 		responded := func() bool { return scripts.Load() > before }
 		redistest.Eventually(t, responded, "the process is notified")
 		c.proceed <- func() { clock.Advance(lock.HandOffTime - 1) }
@@ -592,7 +592,7 @@ func TestRetainedLockWithReadersAndWriters(t *testing.T) {
 				all.Go(func() { use(writes, writer) })
 			}
 			done := locktest.Go(func() error { all.Wait(); return nil })
-			locktest.WaitBy(t, 4*5*time.Millisecond, done, "all have had the lock")
+			locktest.WaitWithin(t, 4*5*time.Millisecond, done, "all have had the lock")
 			time.Sleep(maxCooldown)
 		}
 	})
@@ -652,7 +652,7 @@ func TestConcurrentTryRLockOfRetainedLock(t *testing.T) {
 			}))
 		}
 		for _, try := range tries {
-			if err := locktest.WaitBy(t, firstRecheck, try, "the attempt returns"); err != nil {
+			if err := locktest.WaitWithin(t, firstRecheck, try, "the attempt returns"); err != nil {
 				t.Error(err)
 			}
 			other.RUnlock()
@@ -668,11 +668,11 @@ func TestYieldWaitsForReleaseInFlight(t *testing.T) {
 			Scripts: redistest.CountScripts(client)}
 		id := r.Retain()
 		reached, open := make(chan struct{}), make(chan struct{})
-		client.AddHook(redistest.Before(func(redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
 			close(reached)
 			<-open
 		}))
-		tell(s, id, 0, 0)
+		publishGrant(s, id, 0, 0)
 		locktest.Wait(t, reached, "the release is in flight")
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -699,7 +699,7 @@ func TestYieldDuringTwoReleases(t *testing.T) {
 		rw.RLock()
 		writes := locktest.Go(func() error { rw.Lock(); return nil })
 		s.WaitIdle()
-		first, second := newStop(client), newStop(client)
+		first, second := newScriptPause(client), newScriptPause(client)
 		first.armed.Store(true)
 		go rw.RUnlock()
 		locktest.Wait(t, first.reached, "the readers' release has run")
@@ -709,12 +709,12 @@ func TestYieldDuringTwoReleases(t *testing.T) {
 		locktest.Wait(t, second.reached, "the writer's release has run")
 		yields := locktest.Go(func() error { return rw.Yield(t.Context()) })
 		s.WaitIdle()
-		close(first.goOn)
+		close(first.resume)
 		s.WaitIdle()
 		if len(yields) > 0 {
 			t.Error("Yield returned before the second release's reply")
 		}
-		close(second.goOn)
+		close(second.resume)
 		if err := locktest.Wait(t, yields, "Yield returns"); err != nil {
 			t.Error(err)
 		}
@@ -726,7 +726,7 @@ func TestHookPanicsInIdleRelease(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		var panics atomic.Bool
-		client.AddHook(redistest.Before(func(redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
 			if panics.Load() {
 				panic("a hook")
 			}
@@ -783,7 +783,7 @@ func TestRetainerYieldsToEarlierWaiters(t *testing.T) {
 		redistest.Eventually(t, func() bool { return locktest.LocalWaiters(m) == 1 }, "a goroutine waits")
 		clock.Advance(time.Second)
 		scripts := r.Scripts.Load()
-		tell(s, id, 0, 1) // a late recall
+		publishGrant(s, id, 0, 1) // a late recall
 		redistest.Eventually(t, func() bool { return r.Scripts.Load() > scripts }, "it is notified")
 		locktest.Unlock(t, m)
 		if err := locktest.Wait(t, theirs, "the other process has the lock"); err != nil {

@@ -73,7 +73,7 @@ func TestWaitingWriterStopsLaterReaders(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client, writer := s.Client(), locktest.NewRW(s, locktest.LongTTL)
 				if subscribed {
-					listens(t, s, client)
+					keepSubscribed(t, s, client)
 				}
 				rw := loadedRW(t, client)
 				rw.RLock()
@@ -282,7 +282,7 @@ func TestReadersWithMaxHold(t *testing.T) {
 		t.Run(arrival.String(), func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				client := s.Client()
-				listens(t, s, client) // so readers need not check Redis for waiting writers
+				keepSubscribed(t, s, client) // so readers need not check Redis for waiting writers
 				rw := warlock.NewRWMutex(client, locktest.Key, ttl, warlock.WithMaxHold(maxHold))
 				rw.RLock()
 				time.Sleep(arrival)
@@ -371,16 +371,16 @@ func TestReadersWhoseRepliesAreLost(t *testing.T) {
 		locktest.LockOnce(t, locktest.NewMutex(s, locktest.LongTTL))
 		link := new(redistest.Link)
 		rw := warlock.NewRWMutex(link.Client(s, locktest.NoRetries), locktest.Key, locktest.LongTTL)
-		link.BreakFirst(1, redistest.Disconnected)
+		link.FailNext(1, redistest.Disconnected)
 		locktest.RLock(t, rw)
 		if n := locktest.ReaderCount(s); n != 1 {
 			t.Errorf("%d read leases, want 1", n)
 		}
-		link.BreakFirst(1, redistest.Disconnected)
+		link.FailNext(1, redistest.Disconnected)
 		locktest.RUnlock(t, rw)
 		locktest.AssertOnlyFences(t, s)
 
-		link.BreakFirst(1, redistest.Disconnected)
+		link.FailNext(1, redistest.Disconnected)
 		if ok, err := rw.TryRLockContext(t.Context()); ok || err == nil {
 			t.Errorf("TryRLockContext: %v, %v, want an error", ok, err)
 		}

@@ -26,7 +26,7 @@ func distantSemaphore(
 	link := new(redistest.Link)
 	client := link.Client(s, func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = 32, 32 })
 	wantRelease(t, mustAcquire(t, client), nil) // loads the scripts
-	link.Break(func(int) redistest.Fault { time.Sleep(roundTrip); return redistest.None })
+	link.InjectFaults(func(int) redistest.Fault { time.Sleep(roundTrip); return redistest.NoFault })
 	return warlock.NewSemaphore(client, locktest.Key, n, locktest.LongTTL, opts...), link
 }
 
@@ -87,7 +87,7 @@ func TestNoPermitOutlivesTheLastCall(t *testing.T) {
 func TestLostPermitsStillCount(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 3, acquireTTL)
-		take(t, sem, 3)
+		acquirePermits(t, sem, 3)
 		s.Do("DEL", locktest.Key)
 		waiter := locktest.Begin(t, sem.Acquire)
 		time.Sleep(2 * acquireTTL)
@@ -102,7 +102,7 @@ func TestLostPermitsStillCount(t *testing.T) {
 				waiter.Succeeds()
 			}
 		}
-		giveBack(t, sem, 1)
+		releasePermits(t, sem, 1)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -111,7 +111,7 @@ func TestLostPermitIsReleasedBeforeOlderOnes(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 3, acquireTTL)
 		for range 3 {
-			take(t, sem, 1)
+			acquirePermits(t, sem, 1)
 			time.Sleep(time.Millisecond)
 		}
 		newest := locktest.Inspect(t, s.Client(), locktest.Key).Holders[0].ID
@@ -121,7 +121,7 @@ func TestLostPermitIsReleasedBeforeOlderOnes(t *testing.T) {
 		if err := sem.ReleaseContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("the first release: %v, want ErrLeaseLost", err)
 		}
-		giveBack(t, sem, 2)
+		releasePermits(t, sem, 2)
 	})
 }
 
@@ -131,10 +131,10 @@ func TestPromisePermitsInCallOrder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, link := distantSemaphore(t, s, 3)
 		other := newSemaphore(s, 3)
-		take(t, other, 3)
-		link.Break(func(n int) redistest.Fault {
+		acquirePermits(t, other, 3)
+		link.InjectFaults(func(n int) redistest.Fault {
 			time.Sleep(time.Duration(max(0, 4-n)) * time.Millisecond)
-			return redistest.None
+			return redistest.NoFault
 		})
 		var waiters []*locktest.Pending
 		for range 5 {
@@ -148,7 +148,7 @@ func TestPromisePermitsInCallOrder(t *testing.T) {
 		locktest.WaitQueued(t, s, 3)
 		for _, next := range []*locktest.Pending{waiters[1], waiters[2], last} {
 			next.Blocked()
-			giveBack(t, other, 1)
+			releasePermits(t, other, 1)
 			next.Succeeds()
 		}
 	})
@@ -186,12 +186,12 @@ func TestTryAcquireBeyondTheLimit(t *testing.T) {
 func TestTryAcquireBehindCanceledRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, link := distantSemaphore(t, s, 1)
-		link.Break(func(n int) redistest.Fault {
+		link.InjectFaults(func(n int) redistest.Fault {
 			time.Sleep(roundTrip)
 			if n > 1 {
 				link.SetError("LOADING Redis is loading the dataset in memory")
 			}
-			return redistest.None
+			return redistest.NoFault
 		})
 		goCall(deadlineIn(t, roundTrip/2), sem.Acquire)
 		s.WaitIdle()
@@ -270,7 +270,7 @@ func TestSemaphoreTimeoutErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				sem, link := distantSemaphore(t, s, 2)
-				if take(t, sem, c.held); c.freezes {
+				if acquirePermits(t, sem, c.held); c.freezes {
 					link.Freeze()
 				}
 				failed := goCall(deadlineIn(t, c.timeout), sem.Acquire)
@@ -294,7 +294,7 @@ func TestSemaphoreTimeoutErrors(t *testing.T) {
 func TestRetriesEndDuringAnAttempt(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, _ := distantSemaphore(t, s, 2, warlock.WithRetry(100, 0))
-		take(t, newSemaphore(s, 2), 2)
+		acquirePermits(t, newSemaphore(s, 2), 2)
 		err := callWithin(5*roundTrip/2, sem.Acquire)
 		if errors.Is(err, warlock.ErrUnavailable) || !errors.As(err, new(*warlock.BusyError)) {
 			t.Errorf("Acquire: %v, want a BusyError", err)
@@ -308,7 +308,7 @@ func TestCanceledRequestThatHangs(t *testing.T) {
 		link := new(redistest.Link)
 		client := link.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
 		sem := warlock.NewSemaphore(client, locktest.Key, 1, acquireTTL)
-		link.BreakFirst(1, redistest.Dropped)
+		link.FailNext(1, redistest.Dropped)
 		if err := callWithin(roundTrip, sem.Acquire); !errors.Is(err, warlock.ErrUnavailable) {
 			t.Errorf("Acquire: %v, want ErrUnavailable", err)
 		}
@@ -321,19 +321,19 @@ func TestSemaphoreEventsPerCall(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		events, other := new(locktest.Recorder), newSemaphore(s, 2, warlock.WithOwner("web-3"))
 		sem := newSemaphore(s, 2, warlock.WithObserver(events))
-		take(t, other, 1)
-		take(t, sem, 1)
+		acquirePermits(t, other, 1)
+		acquirePermits(t, sem, 1)
 		events.Want(t, "acquired by free")
 		inRedis, inProcess := locktest.Begin(t, sem.Acquire), locktest.Begin(t, sem.Acquire)
 		events.Want(t, "waiting, waiting")
 		time.Sleep(time.Second)
-		giveBack(t, other, 1)
+		releasePermits(t, other, 1)
 		inRedis.Succeeds()
 		if e := events.Want(t, "acquired by queued")[0]; e.Wait != time.Second || e.Owner == "" {
 			t.Errorf("the event is %+v", e)
 		}
 		inProcess.Cancel()
-		giveBack(t, sem, 2)
+		releasePermits(t, sem, 2)
 		events.Want(t, "not acquired, released, released")
 	})
 }
@@ -343,13 +343,13 @@ func TestSetLimitOfAQueuedRequest(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		link := new(redistest.Link)
 		sem := warlock.NewSemaphore(link.Client(s), locktest.Key, 2, locktest.LongTTL)
-		take(t, newSemaphore(s, 3), 3)
+		acquirePermits(t, newSemaphore(s, 3), 3)
 		first := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Millisecond)
 		second := locktest.Begin(t, newSemaphore(s, 4).Acquire)
-		link.Break(func(n int) redistest.Fault { // a later request could overtake the first
+		link.InjectFaults(func(n int) redistest.Fault { // a later request could overtake the first
 			time.Sleep(map[int]time.Duration{1: roundTrip}[n])
-			return redistest.None
+			return redistest.NoFault
 		})
 		sem.SetLimit(5)
 		first.SucceedsAfter(roundTrip, roundTrip)
@@ -369,9 +369,9 @@ func TestNoPermitOutlivesSetLimit(t *testing.T) {
 		writer := mustAcquire(t, s.Client())
 		waiter := locktest.Begin(t, sem.Acquire)
 		time.Sleep(time.Second / 2)
-		link.Break(func(n int) redistest.Fault { // the new request, and the slow withdrawal
+		link.InjectFaults(func(n int) redistest.Fault { // the new request, and the slow withdrawal
 			time.Sleep(map[int]time.Duration{1: roundTrip, 2: 5 * roundTrip}[n])
-			return redistest.None
+			return redistest.NoFault
 		})
 		sem.SetLimit(2)
 		s.WaitIdle()
@@ -387,7 +387,7 @@ func TestNoPermitOutlivesSetLimit(t *testing.T) {
 func TestLowerLimitWithdrawsExcessRequests(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		other, sem := newSemaphore(s, 3), newSemaphore(s, 3)
-		take(t, other, 3)
+		acquirePermits(t, other, 3)
 		var waiters []*locktest.Pending
 		for range 3 {
 			waiters = append(waiters, locktest.Begin(t, sem.Acquire))
@@ -395,13 +395,13 @@ func TestLowerLimitWithdrawsExcessRequests(t *testing.T) {
 		locktest.WaitQueued(t, s, 3)
 		sem.SetLimit(1)
 		locktest.WaitQueued(t, s, 1)
-		giveBack(t, other, 3)
+		releasePermits(t, other, 3)
 		for i, w := range waiters {
 			w.Succeeds()
 			if slices.ContainsFunc(waiters[i+1:], (*locktest.Pending).Returned) {
 				t.Error("two goroutines hold the only permit")
 			}
-			giveBack(t, sem, 1)
+			releasePermits(t, sem, 1)
 		}
 		locktest.AssertOnlyFences(t, s)
 	})
@@ -410,7 +410,7 @@ func TestLowerLimitWithdrawsExcessRequests(t *testing.T) {
 // A long wait for a key that stores data is logged once. A long wait for permits is not logged.
 func TestLongWaitForAPermit(t *testing.T) {
 	for lines, block := range []func(*testing.T, *redistest.Server){
-		0: func(t *testing.T, s *redistest.Server) { take(t, newSemaphore(s, 3), 3) },
+		0: func(t *testing.T, s *redistest.Server) { acquirePermits(t, newSemaphore(s, 3), 3) },
 		1: func(_ *testing.T, s *redistest.Server) { s.Do("SET", locktest.Key, `{"total": 42}`) },
 	} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -20,8 +20,8 @@ func newSemaphore(s *redistest.Server, n int, opts ...warlock.Option) *warlock.S
 	return warlock.NewSemaphore(s.Client(), locktest.Key, n, locktest.LongTTL, opts...)
 }
 
-// take acquires n permits.
-func take(t *testing.T, s *warlock.Semaphore, n int) {
+// acquirePermits acquires n permits.
+func acquirePermits(t *testing.T, s *warlock.Semaphore, n int) {
 	t.Helper()
 	for range n {
 		if err := s.Acquire(locktest.Context(t)); err != nil {
@@ -30,7 +30,7 @@ func take(t *testing.T, s *warlock.Semaphore, n int) {
 	}
 }
 
-func giveBack(t *testing.T, s *warlock.Semaphore, n int) {
+func releasePermits(t *testing.T, s *warlock.Semaphore, n int) {
 	t.Helper()
 	for range n {
 		if err := s.ReleaseContext(locktest.Context(t)); err != nil {
@@ -91,7 +91,7 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		const n = 5
 		holder, scripts := newSemaphore(s, 2), new(atomic.Int64)
-		take(t, holder, 2)
+		acquirePermits(t, holder, 2)
 		var sems []*warlock.Semaphore
 		var waiters []*locktest.Pending
 		for range n {
@@ -103,15 +103,15 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 		last := holder
 		for i, sem := range sems {
 			waiters[i].Blocked()
-			giveBack(t, last, 1)
+			releasePermits(t, last, 1)
 			waiters[i].Succeeds()
 			last = sem
 		}
-		giveBack(t, last, 1)
+		releasePermits(t, last, 1)
 		if got := scripts.Load(); got != 3*n { // one request, one after subscribing, and the release
 			t.Errorf("%d waiters sent %d scripts, want three each", n, got)
 		}
-		giveBack(t, holder, 1)
+		releasePermits(t, holder, 1)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -120,7 +120,7 @@ func TestReleaseOfAPermitWakesOne(t *testing.T) {
 func TestSetLimit(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		other, sem := newSemaphore(s, 2), newSemaphore(s, 2)
-		take(t, other, 2)
+		acquirePermits(t, other, 2)
 		waiter := locktest.Begin(t, sem.Acquire)
 		locktest.WaitQueued(t, s, 1)
 		sem.SetLimit(3)
@@ -129,14 +129,14 @@ func TestSetLimit(t *testing.T) {
 		if sem.TryAcquire() {
 			t.Error("acquired a permit above the new limit")
 		}
-		giveBack(t, other, 2)
+		releasePermits(t, other, 2)
 		if sem.TryAcquire() || !other.TryAcquire() {
 			t.Error("each process must apply its own limit")
 		}
-		giveBack(t, other, 1)
-		giveBack(t, sem, 1)
-		take(t, sem, 1)
-		giveBack(t, sem, 1)
+		releasePermits(t, other, 1)
+		releasePermits(t, sem, 1)
+		acquirePermits(t, sem, 1)
+		releasePermits(t, sem, 1)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -145,18 +145,18 @@ func TestSetLimit(t *testing.T) {
 func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := newSemaphore(s, 3)
-		take(t, sem, 3)
+		acquirePermits(t, sem, 3)
 		waiter := locktest.Begin(t, sem.Acquire)
 		sem.SetLimit(1)
 		for left := 2; left > 0; left-- {
-			giveBack(t, sem, 1)
+			releasePermits(t, sem, 1)
 			if n := s.Do("ZCARD", locktest.Readers); n != int64(left) {
 				t.Errorf("%d permits are held, want %d", n, left)
 			}
 		}
-		giveBack(t, sem, 1)
+		releasePermits(t, sem, 1)
 		waiter.Succeeds()
-		giveBack(t, sem, 1)
+		releasePermits(t, sem, 1)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -165,10 +165,10 @@ func TestSetLimitBehindPermitsOfTheProcess(t *testing.T) {
 func TestLostPermit(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem := newSemaphore(s, 3)
-		take(t, sem, 1)
+		acquirePermits(t, sem, 1)
 		err := sem.Do(locktest.Context(t), func(ctx context.Context) error {
 			l := warlock.LeaseFrom(ctx)
-			take(t, sem, 1)
+			acquirePermits(t, sem, 1)
 			if err := warlock.Release(ctx, s.Client(), locktest.Key, l.ID()); err != nil {
 				t.Error(err)
 			}
@@ -181,7 +181,7 @@ func TestLostPermit(t *testing.T) {
 		if !errors.Is(err, warlock.ErrLeaseLost) || errors.Is(err, context.Canceled) {
 			t.Errorf("Do: %v, want ErrLeaseLost alone", err)
 		}
-		giveBack(t, sem, 2) // the permits from Acquire
+		releasePermits(t, sem, 2) // the permits from Acquire
 		if err := sem.ReleaseContext(t.Context()); !errors.Is(err, warlock.ErrNotHeld) {
 			t.Errorf("a third release: %v", err)
 		}
@@ -219,8 +219,8 @@ func TestSemaphoreAfterDataLoss(t *testing.T) {
 				if !sem.TryAcquire() || other.TryAcquire() {
 					t.Error("want exactly one free permit")
 				}
-				giveBack(t, sem, 1)
-				giveBack(t, other, 1)
+				releasePermits(t, sem, 1)
+				releasePermits(t, other, 1)
 				locktest.AssertOnlyFences(t, s)
 			})
 		})
@@ -231,16 +231,16 @@ func TestSemaphoreAfterDataLoss(t *testing.T) {
 func TestSemaphoreAfterBackwardClockJump(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		holder, sem := newSemaphore(s, 2), newSemaphore(s, 2)
-		take(t, holder, 2)
+		acquirePermits(t, holder, 2)
 		waiter := locktest.Begin(t, sem.Acquire)
 		s.SetClock(-2 * time.Minute)
 		if sem.TryAcquire() || newSemaphore(s, 2).TryAcquire() {
 			t.Error("got a third permit")
 		}
-		giveBack(t, holder, 1)
+		releasePermits(t, holder, 1)
 		waiter.SucceedsAfter(0, 4*time.Second)
-		giveBack(t, holder, 1)
-		giveBack(t, sem, 1)
+		releasePermits(t, holder, 1)
+		releasePermits(t, sem, 1)
 		locktest.AssertOnlyFences(t, s)
 	})
 }
@@ -250,7 +250,7 @@ func TestPermitRenewalsAreBatched(t *testing.T) {
 		const n, ttl = 100, time.Second
 		client := s.Client()
 		sem := warlock.NewSemaphore(client, locktest.Key, n, ttl)
-		take(t, sem, n)
+		acquirePermits(t, sem, n)
 		trips := locktest.CountTrips(client)
 		time.Sleep(ttl + ttl/6) // three or four renewals of each
 		s.WaitIdle()
@@ -260,7 +260,7 @@ func TestPermitRenewalsAreBatched(t *testing.T) {
 		if got := trips.Load(); got == 0 || got > n {
 			t.Errorf("renewing %d permits three times took %d round trips", n, got)
 		}
-		giveBack(t, sem, n)
+		releasePermits(t, sem, n)
 	})
 }
 
@@ -306,7 +306,7 @@ func TestSemaphoreMisuse(t *testing.T) {
 func TestSemaphoreIsBusy(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder := newSemaphore(s, 2, warlock.WithOwner("web-3"))
-		take(t, holder, 2)
+		acquirePermits(t, holder, 2)
 		for name, sem := range map[string]*warlock.Semaphore{
 			"another process": newSemaphore(s, 2, warlock.WithRetry(2, time.Millisecond)),
 			"same process":    holder,
@@ -326,7 +326,7 @@ func TestSemaphoreIsBusy(t *testing.T) {
 			status.Limit != 2 || status.Holders[0].Owner != "web-3" {
 			t.Errorf("Inspect: %+v, %v", status, err)
 		}
-		giveBack(t, holder, 2)
+		releasePermits(t, holder, 2)
 	})
 }
 
@@ -336,10 +336,10 @@ func TestLimitLoweredDuringTryAcquireAndRelease(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		link, other := new(redistest.Link), newSemaphore(s, 3)
 		sem := warlock.NewSemaphore(link.Client(s), locktest.Key, 2, locktest.LongTTL)
-		take(t, sem, 1)
-		take(t, other, 2)
+		acquirePermits(t, sem, 1)
+		acquirePermits(t, other, 2)
 		delays := map[int]time.Duration{1: 200 * time.Millisecond, 2: 100 * time.Millisecond}
-		link.Break(func(n int) redistest.Fault { time.Sleep(delays[n]); return redistest.None })
+		link.InjectFaults(func(n int) redistest.Fault { time.Sleep(delays[n]); return redistest.NoFault })
 		released := locktest.Go(func() error { return sem.ReleaseContext(t.Context()) })
 		s.WaitIdle()
 		tried := locktest.Go(func() error {
@@ -355,11 +355,11 @@ func TestLimitLoweredDuringTryAcquireAndRelease(t *testing.T) {
 		if err := errors.Join(<-tried, <-released); err != nil {
 			t.Error(err)
 		}
-		giveBack(t, other, 2)
+		releasePermits(t, other, 2)
 		if err := locktest.Wait(t, acquired, "the waiter gets a permit"); err != nil {
 			t.Fatal(err)
 		}
-		giveBack(t, sem, 1)
+		releasePermits(t, sem, 1)
 		locktest.AssertOnlyFences(t, s)
 	})
 }

@@ -42,8 +42,8 @@ func eachFunction(t *testing.T, visit func(name string, f *ast.FuncDecl)) {
 // A recover around the library's own code would hide bugs and continue with corrupt state.
 func TestOnlyGuardsRecover(t *testing.T) {
 	guards := []string{
-		"send.Guard", // wraps user code only
-		"send.Call",  // re-panics
+		"send.Guard",   // wraps user code only
+		"send.Finally", // re-panics
 	}
 	eachFunction(t, func(name string, f *ast.FuncDecl) {
 		for n := range ast.Preorder(f) {

@@ -77,7 +77,7 @@ var lostReplyEndings = map[string]func(r lostReplyRig){
 		cancel()
 		r.s.WaitIdle()
 		r.link.Thaw()
-		mustMatch(r.t, locktest.WaitBy(r.t, backoff.Min, done, "the wait ends"), context.Canceled)
+		mustMatch(r.t, locktest.WaitWithin(r.t, backoff.Min, done, "the wait ends"), context.Canceled)
 	},
 	"refused": func(r lostReplyRig) { r.whileHeld(r.mutex().TryLock) },
 	"refused to a reader": func(r lostReplyRig) {
@@ -109,16 +109,16 @@ func TestPromiseIdempotenceOfLateRequests(t *testing.T) {
 					link := new(redistest.Link)
 					client := link.Client(s, c.option)
 					var first atomic.Value // the first request's ID
-					client.AddHook(redistest.Before(func(script redis.Cmder) {
+					client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 						if first.Load() == nil {
 							first.Store(script.Args()[9])
 						}
 					}))
-					link.BreakFirst(1, c.fault)
+					link.FailNext(1, c.fault)
 					end(lostReplyRig{t, s, link, client})
 					redistest.Eventually(t, keyIsGone(s), "the lock is released")
 					s.Do("SET", locktest.Key, first.Load(), "PX", 60_000) // simulates the late request
-					redistest.After(t, sweepDelay, keyIsGone(s), "the ID is released again")
+					redistest.After(t, repeatReleaseDelay, keyIsGone(s), "the ID is released again")
 				})
 			})
 		}
@@ -178,7 +178,7 @@ func TestLateRequestRestoresReleasedLease(t *testing.T) {
 		cacheScripts(t, s)
 		var lost []any
 		client := s.Client()
-		client.AddHook(redistest.Before(func(script redis.Cmder) {
+		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 			if lost == nil {
 				lost = slices.Clone(script.Args())
 			}

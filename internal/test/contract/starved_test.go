@@ -92,7 +92,7 @@ func testStarved(t *testing.T, lockers []locktest.Locker, clients ...*redis.Clie
 			go func() { results <- call(f) }()
 		}
 		for range lockers {
-			if err := locktest.WaitBy(t, limit, results, "the call returns"); err != nil {
+			if err := locktest.WaitWithin(t, limit, results, "the call returns"); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -155,7 +155,7 @@ func TestTransientFaultIsRetried(t *testing.T) {
 	faults["OOM"] = configFault("OOM", "maxmemory") // releases still work: see TestFullServer
 	eachTransientFault(t, faults, func(t *testing.T, r *faultRig) {
 		m, end := mutexOf(r.client), r.begin(r)
-		err := errOfTry(m.TryLockContext)(t.Context())
+		err := tryLockErr(m.TryLockContext)(t.Context())
 		mustMatch(t, err, warlock.ErrUnavailable)
 		locktest.Contains(t, err.Error(), r.text, `"invoice:42"`)
 		if m.TryLock() {
@@ -175,7 +175,7 @@ func TestUnlockDuringATransientFault(t *testing.T) {
 		holder, next := mutexOf(r.client), mutexOf(r.s.Client())
 		holder.Lock()
 		locked := goCall(t.Context(), next.LockContext)
-		awaitSleepers(t, r.s, 1)
+		waitSubscribed(t, r.s, 1)
 		end := r.begin(r)
 		unlocked := goCall(t.Context(), holder.UnlockContext)
 		time.Sleep(2 * time.Second)
@@ -214,12 +214,12 @@ func TestWithdrawalDuringATransientFault(t *testing.T) {
 		holder.Lock()
 		ctx, cancel := context.WithCancel(t.Context())
 		canceled := goCall(ctx, mutexOf(r.client).LockContext)
-		awaitSleepers(t, r.s, 1)
+		waitSubscribed(t, r.s, 1)
 		locked := goCall(t.Context(), next.LockContext)
-		awaitSleepers(t, r.s, 2)
+		waitSubscribed(t, r.s, 2)
 		end := r.begin(r)
 		cancel()
-		mustMatch(t, locktest.WaitBy(t, cleanupTimeout, canceled, "the wait ends"), context.Canceled)
+		mustMatch(t, locktest.WaitWithin(t, cleanupTimeout, canceled, "the wait ends"), context.Canceled)
 		time.Sleep(time.Second)
 		end()
 		time.Sleep(maxPoll)

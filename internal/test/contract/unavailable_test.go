@@ -153,7 +153,7 @@ func TestOutageIsLogged(t *testing.T) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		m := warlock.NewMutex(s.Client(failFast), locktest.Key, ttl, warlock.WithLogger(log.Logger()))
 		goCall(t.Context(), m.LockContext)
-		awaitSleepers(t, s, 1)
+		waitSubscribed(t, s, 1)
 		s.Link.Down()
 		for n := 1; n <= 3; n++ {
 			logged := func() bool { return log.Count("retrying") == n }

@@ -73,7 +73,7 @@ func unlocksAtDeadline(t *testing.T, f locktest.Locker) {
 	t.Helper()
 	err := returnsAfter(context.Background(), t, time.Until(f.Lease().Deadline()), f.UnlockContext)
 	mustNotMatch(t, err, warlock.ErrLeaseLost, warlock.ErrNotHeld)
-	locktest.Contains(t, err.Error(), `"invoice:42"`, "free when its lease expires")
+	locktest.Contains(t, err.Error(), `"invoice:42"`, "at the latest when its lease expires")
 	if f.Lease() != nil {
 		t.Error("there is still a lease")
 	}
@@ -82,7 +82,7 @@ func unlocksAtDeadline(t *testing.T, f locktest.Locker) {
 // ContextTimeoutEnabled does not bound user callbacks, so the library must.
 func TestUnlockDoesNotWaitForCallbacks(t *testing.T) {
 	for name, set := range stalledCallbacks {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			g := &stall{over: t.Context().Done()}
 			f := newLocker(s.Client(func(o *redis.Options) {
 				o.ContextTimeoutEnabled = true
@@ -142,7 +142,7 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 		"on a fake clock": {took: second, err: warlock.ErrUnavailable,
 			opts: []warlock.Option{warlock.WithClock(clockwork.NewFakeClock())}},
 	} {
-		forFaces(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			f := newLocker(s.Client(retryAtOnce), time.Minute, c.opts...)
 			f.Lock()
 			s.Pause()
@@ -155,7 +155,7 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 }
 
 func TestUnlockWaitsForASecond(t *testing.T) {
-	forFaces(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), time.Minute)
 		f.Lock()
 		s.Pause()
@@ -213,7 +213,7 @@ func TestCallsOnAFakeClockWaitForRedis(t *testing.T) {
 		const ttl = 10 * time.Millisecond
 		client := s.Client()
 		m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithClock(clockwork.NewFakeClock()))
-		client.AddHook(redistest.Before(func(redis.Cmder) { time.Sleep(10 * ttl) }))
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(10 * ttl) }))
 		if ok, err := m.TryLockContext(t.Context()); !ok {
 			t.Fatalf("TryLockContext: %v", err)
 		}

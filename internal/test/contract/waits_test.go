@@ -47,14 +47,14 @@ func TestLockWhoseRequestHangs(t *testing.T) {
 		client := link.Client(s, func(o *redis.Options) { o.ReadTimeout = 2 * time.Minute })
 		m := warlock.NewMutex(client, locktest.Key, 10*time.Second)
 		locktest.LockOnce(t, m)
-		link.BreakFirst(1, redistest.Dropped)
+		link.FailNext(1, redistest.Dropped)
 		first := locktest.Go(func() error { m.Lock(); return nil })
 		s.WaitIdle()
 		second := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		locktest.WaitExactly(t, 10*time.Second, second, "the second has the lock after the TTL")
 		locktest.Unlock(t, m)
 		const retryBackoff = 30 * time.Millisecond // go-redis's maximum
-		locktest.WaitBy(t, 110*time.Second+retryBackoff, first, "the first has it after its timeout")
+		locktest.WaitWithin(t, 110*time.Second+retryBackoff, first, "the first has it after its timeout")
 		locktest.Unlock(t, m)
 	})
 }
@@ -65,12 +65,12 @@ func TestDoUnlockWithoutReply(t *testing.T) {
 		link, log := new(redistest.Link), new(redistest.Log)
 		m := warlock.NewMutex(link.Client(s), locktest.Key, time.Minute, warlock.WithLogger(log.Logger()))
 		if err := m.Do(t.Context(), func(context.Context) error {
-			link.BreakFirst(100, redistest.Dropped)
+			link.FailNext(100, redistest.Dropped)
 			return nil
 		}); err != nil {
 			t.Error(err)
 		}
-		link.Break(nil)
+		link.InjectFaults(nil)
 		if log.Count("timed out waiting for Redis") != 1 || log.Count("context canceled") != 0 {
 			t.Errorf("unexpected log output: %s", log)
 		}
@@ -83,7 +83,7 @@ func TestEventsOmitFormerHolder(t *testing.T) {
 		rec, client := new(locktest.Recorder), s.Client()
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithObserver(rec))
 		former := locktest.NewMutex(s, locktest.LongTTL)
-		stop := newStop(client)
+		stop := newScriptPause(client)
 		former.Lock()
 		m.TryLock()
 		former.Unlock()
@@ -97,10 +97,10 @@ func TestEventsOmitFormerHolder(t *testing.T) {
 		locktest.Wait(t, stop.reached, "the first request has run in Redis")
 		second := locktest.Go(func() error { return m.LockContext(t.Context()) })
 		s.WaitIdle()
-		close(stop.goOn)
-		atOnce(t, s, first, "the first has the lock")
+		close(stop.resume)
+		succeedsAtOnce(t, s, first, "the first has the lock")
 		m.Unlock()
-		atOnce(t, s, second, "the second has the lock")
+		succeedsAtOnce(t, s, second, "the second has the lock")
 		m.Unlock()
 		for _, e := range rec.Take() {
 			if e.Owner != "" {
@@ -149,7 +149,7 @@ func TestObserverThatExits(t *testing.T) {
 				<-ended
 				other := locktest.NewMutex(s, locktest.LongTTL)
 				done := locktest.Go(func() error { return other.LockContext(t.Context()) })
-				atOnce(t, s, done, "another process has the lock")
+				succeedsAtOnce(t, s, done, "another process has the lock")
 			})
 		})
 	}

@@ -239,20 +239,20 @@ func (c *wantedFixture) wait(nonEvent string, local bool) *locktest.Pending {
 	case local, c.notified && undisturbed:
 		locktest.Wait(c, c.lease.Wanted(), nonEvent+": the holder is notified at once")
 	case c.renews:
-		locktest.WaitBy(c, byRenewal, c.lease.Wanted(), nonEvent+": the holder is notified")
+		locktest.WaitWithin(c, byRenewal, c.lease.Wanted(), nonEvent+": the holder is notified")
 	}
 	return waiter
 }
 
 // A waiter that arrived before Wanted was called counts too, but not against its own later hold.
 func TestWantedAfterTheWaiterArrived(t *testing.T) {
-	eachOfThese(t, facesAndPermit(), func(
+	eachLockerIn(t, lockersAndPermit(), func(
 		t *testing.T, s *redistest.Server, newLocker locktest.NewLocker,
 	) {
 		f, other := newLocker(s.Client(), wantedTTL), locktest.NewMutex(s, wantedTTL)
 		l := locktest.MustLock(t, f)
 		waiter := locktest.Begin(t, other.LockContext)
-		locktest.WaitBy(t, byRenewal, l.Wanted(), "the holder is notified")
+		locktest.WaitWithin(t, byRenewal, l.Wanted(), "the holder is notified")
 		locktest.MustUnlock(t, f)
 		waiter.Succeeds()
 		wanted := other.Lease().Wanted()
@@ -267,7 +267,7 @@ func TestWantedAfterTheWaiterArrived(t *testing.T) {
 func TestWantedOfASemaphoreThatOthersFill(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, other := newSemaphore(s, 2), newSemaphore(s, 2)
-		take(t, other, 1)
+		acquirePermits(t, other, 1)
 		var waiter *locktest.Pending
 		err := useDo(sem.Do)(t.Context(), func(l heldLease) {
 			wanted := l.Wanted()
@@ -298,7 +298,7 @@ func TestWantedAfterAWaitForFreePermits(t *testing.T) {
 			}))
 		}
 		time.Sleep(time.Second)
-		link.Break(nil)
+		link.InjectFaults(nil)
 		wantRelease(t, writer, nil) // grants 16 permits; the other waiters retry
 		for _, w := range waiters {
 			w.SucceedsAfter(0, time.Second)
@@ -311,13 +311,13 @@ func TestWantedAfterAWaitForFreePermits(t *testing.T) {
 func TestWantedAfterTheLimitWasRaised(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		sem, link := distantSemaphore(t, s, 2)
-		take(t, newSemaphore(s, 2), 1)
+		acquirePermits(t, newSemaphore(s, 2), 1)
 		err := useDo(sem.Do)(t.Context(), func(l heldLease) {
 			waiter := locktest.Begin(t, sem.Acquire)
 			time.Sleep(time.Second / 2)
-			link.Break(func(n int) redistest.Fault { // a later request overtakes the first
+			link.InjectFaults(func(n int) redistest.Fault { // a later request overtakes the first
 				time.Sleep(map[int]time.Duration{1: roundTrip}[n])
-				return redistest.None
+				return redistest.NoFault
 			})
 			sem.SetLimit(100)
 			s.WaitIdle()
@@ -354,7 +354,7 @@ func TestWantedAfterAFailedCheck(t *testing.T) {
 		wanted := locktest.Lock(t, m).Wanted()
 		time.Sleep(wantedTTL / 2) // the first renewal loads its script
 		waiter := locktest.Begin(t, locktest.NewMutex(s, wantedTTL).LockContext)
-		link.Break(func(n int) redistest.Fault {
+		link.InjectFaults(func(n int) redistest.Fault {
 			return map[int]redistest.Fault{2: redistest.Dropped}[n]
 		})
 		locktest.WaitExactly(t, wantedTTL/2, wanted, "the holder is notified")

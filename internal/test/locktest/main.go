@@ -124,13 +124,13 @@ func LockOnce(t *testing.T, m *warlock.Mutex) {
 func Wait[T any](t testing.TB, c <-chan T, what string) T {
 	t.Helper()
 	if redistest.InVirtualTime() {
-		return WaitBy(t, 0, c, what)
+		return WaitWithin(t, 0, c, what)
 	}
-	return WaitBy(t, redistest.HangTimeout, c, what)
+	return WaitWithin(t, redistest.HangTimeout, c, what)
 }
 
-// WaitBy receives from c, and fails the test if that takes longer than limit.
-func WaitBy[T any](t testing.TB, limit time.Duration, c <-chan T, what string) (v T) {
+// WaitWithin receives from c, and fails the test if that takes longer than limit.
+func WaitWithin[T any](t testing.TB, limit time.Duration, c <-chan T, what string) (v T) {
 	t.Helper()
 	begin := time.Now()
 	select {
@@ -148,7 +148,7 @@ func WaitBy[T any](t testing.TB, limit time.Duration, c <-chan T, what string) (
 func WaitExactly[T any](t testing.TB, d time.Duration, c <-chan T, what string) T {
 	t.Helper()
 	begin := time.Now()
-	v := WaitBy(t, d, c, what)
+	v := WaitWithin(t, d, c, what)
 	if took := time.Since(begin); took != d {
 		t.Fatalf("after %v, want after %v: %s", took, d, what)
 	}
@@ -198,9 +198,9 @@ func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 
 // LocalWaiters returns the length of the local queue of m, a *Mutex or
 // *RWMutex. The public API does not expose it.
-func LocalWaiters(m any) int { return Inner[lock.Lock](m, "lock").Waiting() }
+func LocalWaiters(m any) int { return Field[lock.Lock](m, "lock").Waiting() }
 
-// Inner returns a pointer to the named field of *ptr, which must have type T.
-func Inner[T any](ptr any, name string) *T {
+// Field returns a pointer to the named field of *ptr, which must have type T.
+func Field[T any](ptr any, name string) *T {
 	return (*T)(reflect.ValueOf(ptr).Elem().FieldByName(name).Addr().UnsafePointer())
 }

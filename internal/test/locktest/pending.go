@@ -49,7 +49,7 @@ func (p *Pending) Succeeds() {
 func (p *Pending) SucceedsAfter(earliest, latest time.Duration) {
 	p.t.Helper()
 	begin := time.Now()
-	if err := WaitBy(p.t, latest, p.done, "the call returns"); err != nil {
+	if err := WaitWithin(p.t, latest, p.done, "the call returns"); err != nil {
 		p.t.Fatalf("the call failed: %v", err)
 	}
 	if took := time.Since(begin); took < earliest {
@@ -62,7 +62,7 @@ func (p *Pending) SucceedsAfter(earliest, latest time.Duration) {
 func (p *Pending) Cancel() {
 	p.t.Helper()
 	p.cancel()
-	if err := WaitBy(p.t, 0, p.done, "the call returns"); !errors.Is(err, context.Canceled) {
+	if err := WaitWithin(p.t, 0, p.done, "the call returns"); !errors.Is(err, context.Canceled) {
 		p.t.Fatalf("the call returned %v, want context.Canceled", err)
 	}
 	synctest.Wait()

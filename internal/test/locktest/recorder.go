@@ -36,8 +36,8 @@ func (r *Recorder) Take() []warlock.Event {
 	return taken
 }
 
-// KindsOf formats the kinds of events, with the path of each acquisition.
-func KindsOf(events []warlock.Event) string {
+// FormatEvents formats the kinds of events, with the path of each acquisition.
+func FormatEvents(events []warlock.Event) string {
 	var all []string
 	for _, e := range events {
 		text := e.Kind.String()
@@ -49,11 +49,11 @@ func KindsOf(events []warlock.Event) string {
 	return strings.Join(all, ", ")
 }
 
-// Want calls Take, and fails the test unless KindsOf the events equals want.
+// Want calls Take, and fails the test unless FormatEvents the events equals want.
 func (r *Recorder) Want(t *testing.T, want string) []warlock.Event {
 	t.Helper()
 	events := r.Take()
-	if got := KindsOf(events); got != want {
+	if got := FormatEvents(events); got != want {
 		t.Errorf("the events are %q, want %q", got, want)
 	}
 	return events

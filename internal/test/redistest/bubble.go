@@ -57,7 +57,7 @@ func ParallelInBubble(t *testing.T, test func(t *testing.T, s *Server)) {
 // It skips the test unless WARLOCK_REDIS_SERVER is set.
 func OnRedis(t *testing.T, test func(t *testing.T, s *Server), args ...string) {
 	t.Helper()
-	SkipUnlessNamed(t)
+	SkipWithoutServer(t)
 	Bubble(t, func(t *testing.T) { test(t, StartInBubble(t, args...)) })
 }
 

@@ -52,7 +52,7 @@ func MoveSlot(tb TB, from, to *Server, key string, during func()) {
 	Eventually(tb, func() bool {
 		return from.epoch("current") == to.epoch("current") && from.epoch("my") != to.epoch("my")
 	}, "the nodes agree on their epochs")
-	OpenSlot(tb, from, to, key)
+	BeginMigration(tb, from, to, key)
 	const maxKeys = 10000
 	if keys := from.Do("CLUSTER", "GETKEYSINSLOT", slot, maxKeys).([]any); len(keys) > 0 {
 		MoveKeys(tb, from, to, keys...)
@@ -63,15 +63,15 @@ func MoveSlot(tb TB, from, to *Server, key string, during func()) {
 	}
 }
 
-// OpenSlot starts migrating key's slot, without moving any keys.
-func OpenSlot(tb TB, from, to *Server, key string) {
+// BeginMigration starts migrating key's slot, without moving any keys.
+func BeginMigration(tb TB, from, to *Server, key string) {
 	tb.Helper()
 	slot := from.Do("CLUSTER", "KEYSLOT", key)
 	to.Do("CLUSTER", "SETSLOT", slot, "IMPORTING", from.nodeID())
 	from.Do("CLUSTER", "SETSLOT", slot, "MIGRATING", to.nodeID())
 }
 
-// MoveKeys migrates keys after OpenSlot.
+// MoveKeys migrates keys after BeginMigration.
 func MoveKeys(tb TB, from, to *Server, keys ...any) {
 	tb.Helper()
 	host, port := hostPort(tb, to)

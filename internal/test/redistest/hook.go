@@ -17,8 +17,8 @@ type Hook struct {
 	Pipeline func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error
 }
 
-// Before returns a Hook that calls f before each script that is not pipelined.
-func Before(f func(script redis.Cmder)) Hook {
+// BeforeScript returns a Hook that calls f before each script that is not pipelined.
+func BeforeScript(f func(script redis.Cmder)) Hook {
 	return Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		if IsScript(cmd) {
 			f(cmd)
@@ -98,7 +98,7 @@ func CountScripts(client redis.UniversalClient) *atomic.Int64 {
 
 // Counting returns a Hook that counts scripts, except pipelined ones and probes.
 func Counting(count *atomic.Int64) Hook {
-	return Before(func(script redis.Cmder) {
+	return BeforeScript(func(script redis.Cmder) {
 		if !IsProbe(script) {
 			count.Add(1)
 		}

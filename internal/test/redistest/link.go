@@ -127,26 +127,26 @@ func (l *Link) SetReplicas(n int) {
 type Fault int
 
 const (
-	None         Fault = iota
+	NoFault      Fault = iota
 	Dropped            // never arrives, and the connection stops responding
 	Unanswered         // runs, and the connection stops responding
 	Disconnected       // runs, and the connection closes before the reply
 	ProxyError         // runs, and a proxy replies that it lost the server
 )
 
-// Break calls fault to choose the Fault of each later request that runs a script,
-// numbered from 1. A pipeline is one request. Break(nil) stops injecting faults.
-func (l *Link) Break(fault func(n int) Fault) {
+// InjectFaults calls fault to choose the Fault of each later request that runs a script,
+// numbered from 1. A pipeline is one request. A nil fault stops the injection.
+func (l *Link) InjectFaults(fault func(n int) Fault) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.fault, l.scripts = fault, 0
 }
 
-// BreakFirst applies f to the next n requests that run a script.
-func (l *Link) BreakFirst(n int, f Fault) {
-	l.Break(func(i int) Fault {
+// FailNext applies f to the next n requests that run a script.
+func (l *Link) FailNext(n int, f Fault) {
+	l.InjectFaults(func(i int) Fault {
 		if i > n {
-			return None
+			return NoFault
 		}
 		return f
 	})
@@ -159,7 +159,7 @@ func (l *Link) nextFault() Fault {
 	fault, n := l.fault, l.scripts
 	l.mu.Unlock()
 	if fault == nil {
-		return None
+		return NoFault
 	}
 	return fault(n) // may block
 }

@@ -61,7 +61,7 @@ func (c *linkConn) Carry(p []byte) {
 	c.mu.Unlock()
 	if slices.ContainsFunc(commands,
 		func(c command) bool { return strings.HasPrefix(c.name, "eval") }) {
-		if f := c.link.nextFault(); f != None {
+		if f := c.link.nextFault(); f != NoFault {
 			c.setFault(f)
 		}
 	}
@@ -145,7 +145,7 @@ func (c *linkConn) takeFault() Fault {
 	defer c.mu.Unlock()
 	f := c.fault
 	if f == ProxyError {
-		c.fault = None
+		c.fault = NoFault
 	}
 	return f
 }

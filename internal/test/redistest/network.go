@@ -19,11 +19,11 @@ func Reliable(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
 // go-redis retries once, without backoff.
 func Lossy(s *Server, change ...func(*redis.Options)) redis.UniversalClient {
 	link := new(Link)
-	link.Break(func(n int) Fault {
+	link.InjectFaults(func(n int) Fault {
 		if rand.New(rand.NewPCG(1, uint64(n))).IntN(10) == 0 {
 			return Disconnected
 		}
-		return None
+		return NoFault
 	})
 	once := func(o *redis.Options) {
 		o.MinRetryBackoff, o.MaxRetryBackoff, o.MaxRetries = -1, -1, 1

@@ -62,18 +62,18 @@ type Server struct {
 	exited   chan struct{} // closed when proc has exited
 }
 
-// StartNamed is like Start, but skips a test unless WARLOCK_REDIS_SERVER is set,
+// StartIfConfigured is like Start, but skips a test unless WARLOCK_REDIS_SERVER is set,
 // because the root module's tests must not need a server. Benchmarks always run.
-func StartNamed(tb TB, args ...string) *Server {
+func StartIfConfigured(tb TB, args ...string) *Server {
 	tb.Helper()
 	if t, isTest := tb.(*testing.T); isTest {
-		SkipUnlessNamed(t)
+		SkipWithoutServer(t)
 	}
 	return Start(tb, args...)
 }
 
-// SkipUnlessNamed skips the test unless WARLOCK_REDIS_SERVER is set.
-func SkipUnlessNamed(t *testing.T) {
+// SkipWithoutServer skips the test unless WARLOCK_REDIS_SERVER is set.
+func SkipWithoutServer(t *testing.T) {
 	t.Helper()
 	if !useRealServer() {
 		t.Skipf("%s=redis-server runs this test, on a real server", serverVariable)

@@ -235,7 +235,7 @@ func errorText(err error) string {
 // lease formats the time left on a lease.
 func lease(d time.Duration) string {
 	if d < 0 {
-		return span.Endless
+		return span.NoExpiry
 	}
 	return span.Text(d)
 }

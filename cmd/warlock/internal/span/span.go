@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Endless is shown instead of a duration for a lease that never expires.
-const Endless = "no expiry"
+// NoExpiry is shown instead of a duration for a lease that never expires.
+const NoExpiry = "no expiry"
 
 // Text formats d like "8.2 s" or "3 min 20 s". A negative d is "0.0 s".
 func Text(d time.Duration) string {

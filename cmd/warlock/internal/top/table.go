@@ -11,8 +11,8 @@ import (
 type Column struct {
 	Title, Short string // Short, if set, replaces Title when space is tight
 	Right        bool   // right-aligned
-	Least        int    // minimum width, or 0 to never shrink
-	Rank         int    // higher ranks are dropped first; 0 is never dropped
+	MinWidth     int    // minimum width, or 0 to never shrink
+	DropOrder    int    // higher ranks are dropped first; 0 is never dropped
 }
 
 // gutter is the width of the selection mark; gap is the space between columns.
@@ -91,7 +91,7 @@ func (t *table) shrink(width int) {
 	for over := t.excess(width); over > 0; over-- {
 		widest := -1
 		for i, c := range t.columns {
-			canShrink := c.Least > 0 && t.widths[i] > c.Least
+			canShrink := c.MinWidth > 0 && t.widths[i] > c.MinWidth
 			if canShrink && (widest < 0 || t.widths[i] > t.widths[widest]) {
 				widest = i
 			}
@@ -107,11 +107,11 @@ func (t *table) shrink(width int) {
 func (t *table) dropColumn() bool {
 	out := 0
 	for i, c := range t.columns {
-		if c.Rank > t.columns[out].Rank {
+		if c.DropOrder > t.columns[out].DropOrder {
 			out = i
 		}
 	}
-	if t.columns[out].Rank == 0 {
+	if t.columns[out].DropOrder == 0 {
 		return false
 	}
 	t.columns, t.titles = slices.Delete(t.columns, out, out+1), slices.Delete(t.titles, out, out+1)

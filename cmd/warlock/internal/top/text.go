@@ -131,7 +131,7 @@ func holders(s warlock.Status) string {
 func lease(h warlock.Holder) string {
 	switch {
 	case h.Remaining < 0:
-		return span.Endless
+		return span.NoExpiry
 	case holder.StateOf(h) == holder.Finished:
 		return "(" + shortDuration(h.Remaining) + ")" // words would not fit in 80 columns
 	}

@@ -197,13 +197,13 @@ func (m model) shownFilter() string {
 }
 
 var columns = []Column{
-	{Title: "KEY", Least: 12},
-	{Title: "MODE", Rank: 4},
-	{Title: "HOLDER", Least: 12, Rank: 2},
-	{Title: "HELD", Right: true, Rank: 5},
-	{Title: "LEASE", Right: true, Rank: 6},
-	{Title: "WAITING", Right: true, Rank: 1},
-	{Title: "LONGEST WAIT", Short: "LONGEST", Right: true, Rank: 3},
+	{Title: "KEY", MinWidth: 12},
+	{Title: "MODE", DropOrder: 4},
+	{Title: "HOLDER", MinWidth: 12, DropOrder: 2},
+	{Title: "HELD", Right: true, DropOrder: 5},
+	{Title: "LEASE", Right: true, DropOrder: 6},
+	{Title: "WAITING", Right: true, DropOrder: 1},
+	{Title: "LONGEST WAIT", Short: "LONGEST", Right: true, DropOrder: 3},
 }
 
 func (m model) table() (table, [][]string) {
@@ -349,16 +349,16 @@ func summary(s warlock.Status, held time.Duration) string {
 // The columns of the tables on lockPage.
 var (
 	holderColumns = []Column{
-		{Title: "HOLDER", Least: 10},
-		{Title: "LEASE", Right: true, Rank: 1},
-		{Title: "ID", Least: 8, Rank: 2},
+		{Title: "HOLDER", MinWidth: 10},
+		{Title: "LEASE", Right: true, DropOrder: 1},
+		{Title: "ID", MinWidth: 8, DropOrder: 2},
 	}
 	queueColumns = []Column{
-		{Title: "#", Right: true, Rank: 3},
-		{Title: "WAITER", Least: 10},
-		{Title: "MODE", Rank: 2},
-		{Title: "WAIT", Right: true, Rank: 1},
-		{Title: "ID", Least: 8, Rank: 4},
+		{Title: "#", Right: true, DropOrder: 3},
+		{Title: "WAITER", MinWidth: 10},
+		{Title: "MODE", DropOrder: 2},
+		{Title: "WAIT", Right: true, DropOrder: 1},
+		{Title: "ID", MinWidth: 8, DropOrder: 4},
 	}
 )
 
