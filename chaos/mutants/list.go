@@ -188,7 +188,7 @@ var mutants = []mutant{
 	{"a hand-off by a minority is kept", []edit{{"internal/quorum/handoff.go",
 		"if p.voteReturn != nil && p.voteReturn.Only >= fence {", "if true {"}}},
 	{"repairs stop after a failed renewal", []edit{{"internal/quorum/repair.go",
-		"return p.foundLacking() && p.history.lacked <= x.checks.witnessed && !x.lost()",
+		"return p.foundLacking() && p.history.lacked <= x.terms.witnessed && !x.lost()",
 		"return false"}}},
 	{"a ballot does not allow for a distant server", []edit{{"internal/quorum/vote.go",
 		"time.Since(began) + latency(b.tally.pending)", "time.Since(began)"}}},

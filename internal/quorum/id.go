@@ -23,7 +23,7 @@ type ID struct {
 	token        int64            // goalHold: the token that a majority granted
 	lease        protocol.Renewal // goalHold: the lease that a majority has
 	expires      time.Time        // goalHold: the earliest time at which it can expire
-	checks       checks           // goalHold: see repair.go
+	terms        terms            // goalHold: see repair.go
 	release      *release         // goalLeave: how to release
 
 	waitCond func() bool   // condition that a caller is waiting for, or nil
@@ -77,10 +77,10 @@ func (x *ID) holdLocked(token int64) {
 	b := x.ballot
 	x.token = token
 	x.resetWakeLocked()
-	x.checks.latest++
-	x.checks.confirmed = x.checks.latest
+	x.terms.latest++
+	x.terms.confirmed = x.terms.latest
 	for _, p := range x.peers {
-		p.history = checkHistory{}
+		p.history = termHistory{}
 		p.resetBackoffLocked()
 	}
 	x.expires = time.Time{}

@@ -23,7 +23,7 @@ type peer struct {
 	voteReturn   *protocol.VoteReturn // returns its last vote; nil if there is none to return
 	grantedToken int64                // token of its last grant
 	missed       bool                 // it did not apply the last renewal or repair
-	history      checkHistory         // decides whether it may be repaired
+	history      termHistory          // decides whether it may be repaired
 	noReadsUntil time.Time            // a reader's unanswered vote return may run until then
 
 	// revocable is the highest fence named by a vote return that is in flight
@@ -208,7 +208,7 @@ func (p *peer) repairLocked() {
 		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.RepairRound,
 	}}
 	p.grantedToken, p.missed = p.id.token, false // a missed renewal may set it again
-	p.history.repaired = p.id.checks.latest
+	p.history.repaired = p.id.terms.latest
 	var vote protocol.Vote
 	p.sendLocked(func() (err error) {
 		vote, err = p.sendBallot(b, noReadsUntil)

@@ -17,12 +17,12 @@ import (
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	sent := time.Now()
 	l.quorum.Prepare(r.TTL)
-	var check int64
+	var term int64
 	var grace time.Duration
 	l.whileHeld(r.ID, func(x *ID) {
 		x.ttl = max(x.ttl, r.TTL)
-		x.checks.latest++
-		check, grace = x.checks.latest, x.gracePeriod(r.TTL)
+		x.terms.latest++
+		term, grace = x.terms.latest, x.gracePeriod(r.TTL)
 	})
 	var othersWait atomic.Bool // some server reported a waiter
 	replied := make(chan struct{}, len(l.quorum.servers))
@@ -33,7 +33,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 		if waiting {
 			othersWait.Store(true)
 		}
-		l.whileHeld(r.ID, func(x *ID) { x.peers[s.index].onRenewalLocked(check, err) })
+		l.whileHeld(r.ID, func(x *ID) { x.peers[s.index].onRenewalLocked(term, err) })
 		return err
 	}).outcome("renewed it")
 	if err == nil && grace > 0 {
@@ -44,7 +44,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 			err, x.goal = protocol.ErrNotHeld, goalWait // it has no lock to hand off
 			x.leaveLocked(ctx, new(release))
 		} else if err == nil {
-			x.confirmLocked(check)
+			x.confirmLocked(term)
 			x.setLeaseLocked(r, sent)
 		}
 	})

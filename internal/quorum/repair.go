@@ -11,32 +11,32 @@ import (
 // that the server had lost it. If a majority had lost it, another ID may have held the
 // lock meanwhile. Repairs alone must therefore never rebuild a majority.
 //
-// The grant and the renewals of a lease are numbered, and each is called a check. A
-// check is confirmed if a majority granted or renewed the lease in it.
+// The grant and each renewal of a lease begin a new, numbered term. A term is
+// confirmed if a majority granted or renewed the lease in it.
 //
-//  1. While the latest check is confirmed, the minority that took no part is repaired.
+//  1. While the latest term is confirmed, the minority that took no part is repaired.
 //  2. Otherwise, from the start of a renewal until one succeeds or the lease expires,
 //     a server is only repaired if it replied "not held" (failing is not enough) and a
-//     witness renewed in that check or a later one. That lets a later renewal succeed.
+//     witness renewed in that term or a later one. That lets a later renewal succeed.
 //     A witness is a server that has not been repaired since it last took part in a
-//     confirmed check.
+//     confirmed term.
 //  3. The lease is lost once a majority has replied "not held" since the last
-//     confirmed check, even if some of them have been repaired.
+//     confirmed term, even if some of them have been repaired.
 //
 // The rules decide when a repair is sent. They cannot stop one that is in flight.
 
-// checks holds the check numbers of an ID. Quorum.mu guards it.
-type checks struct {
-	latest    int64 // last check started
-	confirmed int64 // last check that a majority confirmed
-	witnessed int64 // last check in which a witness renewed the lease
+// terms holds the term numbers of an ID. Quorum.mu guards it.
+type terms struct {
+	latest    int64 // last term started
+	confirmed int64 // last term that a majority confirmed
+	witnessed int64 // last term in which a witness renewed the lease
 }
 
-// A checkHistory holds one server's check numbers, or 0 for none. Quorum.mu guards it.
-type checkHistory struct {
-	renewed  int64 // last check in which it renewed the lease
-	lacked   int64 // last check in which it replied "not held"
-	repaired int64 // checks.latest at its last repair, or 0 if it is a witness
+// A termHistory holds one server's term numbers, or 0 for none. Quorum.mu guards it.
+type termHistory struct {
+	renewed  int64 // last term in which it renewed the lease
+	lacked   int64 // last term in which it replied "not held"
+	repaired int64 // terms.latest at its last repair, or 0 if it is a witness
 }
 
 // mayRepair reports whether rule 1 or 2 allows a repair of the server.
@@ -45,29 +45,29 @@ func (p *peer) mayRepair() bool {
 	switch {
 	case !time.Now().Before(x.expires):
 		return false
-	case x.checks.confirmed == x.checks.latest:
-		return p.history.renewed < x.checks.confirmed
+	case x.terms.confirmed == x.terms.latest:
+		return p.history.renewed < x.terms.confirmed
 	}
-	return p.foundLacking() && p.history.lacked <= x.checks.witnessed && !x.lost()
+	return p.foundLacking() && p.history.lacked <= x.terms.witnessed && !x.lost()
 }
 
-// foundLacking reports a "not held" reply since the last confirmed check.
-func (p *peer) foundLacking() bool { return p.history.lacked > p.id.checks.confirmed }
+// foundLacking reports a "not held" reply since the last confirmed term.
+func (p *peer) foundLacking() bool { return p.history.lacked > p.id.terms.confirmed }
 
 // lost reports whether the lease is lost by rule 3.
 func (x *ID) lost() bool { return x.majorityOf((*peer).foundLacking) }
 
-// onRenewalLocked handles the server's reply to the renewal that is check n.
+// onRenewalLocked handles the server's reply to the renewal of term n.
 func (p *peer) onRenewalLocked(n int64, err error) {
 	x := p.id
 	switch {
-	case n < x.checks.confirmed: // outdated
+	case n < x.terms.confirmed: // outdated
 	case err == nil:
 		p.history.renewed = max(p.history.renewed, n)
 		p.missed = p.missed && p.history.lacked > n
 		p.promoteLocked()
 		if p.history.repaired == 0 {
-			x.checks.witnessed = max(x.checks.witnessed, n)
+			x.terms.witnessed = max(x.terms.witnessed, n)
 		}
 	case errors.Is(err, protocol.ErrNotHeld):
 		p.history.lacked, p.missed = max(p.history.lacked, n), true
@@ -79,18 +79,18 @@ func (p *peer) onRenewalLocked(n int64, err error) {
 	x.setGoalLocked(goalHold) // the reply may allow the repair of another server
 }
 
-// confirmLocked records that a majority has confirmed check n.
+// confirmLocked records that a majority has confirmed term n.
 func (x *ID) confirmLocked(n int64) {
-	x.checks.confirmed = max(x.checks.confirmed, n)
+	x.terms.confirmed = max(x.terms.confirmed, n)
 	for _, p := range x.peers {
 		p.promoteLocked()
 	}
 }
 
 // promoteLocked makes the server a witness again if it renewed in the last
-// confirmed check, and that check began after its repair.
+// confirmed term, and that term began after its repair.
 func (p *peer) promoteLocked() {
-	if n := p.id.checks.confirmed; p.history.renewed == n && p.history.repaired < n {
+	if n := p.id.terms.confirmed; p.history.renewed == n && p.history.repaired < n {
 		p.history.repaired = 0
 	}
 }

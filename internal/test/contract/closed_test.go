@@ -64,14 +64,14 @@ func TestClientClosedWhileWaiting(t *testing.T) {
 		locktest.Contains(t, locktest.PanicText(f.Lock), "client is closed")
 	}
 	for name, waiters := range map[string]int{"one": 1, "several": 5} {
-		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			test(t, s, newLocker, waiters)
 		})
 	}
 }
 
 func TestClientClosedAfterUse(t *testing.T) {
-	serialLockers(t, "contended", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "contended", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
 		f := newLocker(client, locktest.LongTTL)
 		holder.Lock()
@@ -82,7 +82,7 @@ func TestClientClosedAfterUse(t *testing.T) {
 		locktest.MustUnlock(t, f)
 		closeAndCheck(t, s, client)
 	})
-	serialLockers(t, "retained", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "retained", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		f := newLocker(client, locktest.LongTTL, warlock.WithRetention(time.Hour))
 		for range 5 {

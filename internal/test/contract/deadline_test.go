@@ -180,7 +180,7 @@ func TestMaxWaitOnAFrozenServer(t *testing.T) {
 // TryLock without a deadline times out after the TTL, when any grant has expired.
 func TestTryLockOnAFrozenServer(t *testing.T) {
 	const ttl = 4 * time.Second
-	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), ttl)
 		for _, fails := range []func() bool{
 			func() bool { return !f.TryLock() },

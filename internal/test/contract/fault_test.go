@@ -110,8 +110,8 @@ func waitSubscribed(t *testing.T, s *redistest.Server, n int) {
 		"%d waiters are subscribed", n)
 }
 
-// serialLockers runs test in a bubble for each of locktest.Lockers, sequentially.
-func serialLockers(
+// forLockers runs test in a bubble for each of locktest.Lockers, sequentially.
+func forLockers(
 	t *testing.T, name string, test func(*testing.T, *redistest.Server, locktest.NewLocker),
 ) {
 	for kind, newLocker := range locktest.Lockers {

@@ -53,7 +53,7 @@ func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
 		"refusal in flight": {true, trip * 3 / 4, 2 * trip},
 		"queued":            {true, time.Second, time.Second + trip},
 	} {
-		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			client := s.Client()
 			f := newLocker(client, locktest.LongTTL)
 			f.Lock() // connects

@@ -34,7 +34,7 @@ func TestAcquireSurvivesLostReply(t *testing.T) {
 func TestPromiseAbandonedAcquisitionIsReleased(t *testing.T) {
 	const readTimeout = 50 * time.Millisecond
 	option := func(o *redis.Options) { o.MaxRetries, o.ReadTimeout = -1, readTimeout }
-	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		cacheScripts(t, s)
 		f := newLocker(s.Client(option), locktest.LongTTL)
 		for _, call := range []contextCall{f.LockContext, tryLockErr(f.TryLockContext)} {

@@ -170,7 +170,7 @@ func TestKeyDisappears(t *testing.T) {
 
 // A deletion sends no notification, so a waiter polls after 4 s, however long the TTL is.
 func TestWaiterNoticesDeletedKey(t *testing.T) {
-	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		locked := goCall(t.Context(), newLocker(s.Client(), locktest.LongTTL).LockContext)
 		waitSubscribed(t, s, 1)

@@ -106,7 +106,7 @@ func TestHookBreaksACall(t *testing.T) {
 	for how := range hookFailures {
 		for _, moment := range []string{"before", "after", "OnConnect"} {
 			for name, c := range hookedCalls {
-				serialLockers(t, how+"/"+moment+"/"+name,
+				forLockers(t, how+"/"+moment+"/"+name,
 					func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 						c.test(t, s, newLocker, how, moment)
 					})
@@ -249,7 +249,7 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 func TestHookBreaksARenewal(t *testing.T) {
 	const ttl = 9 * time.Second
 	for how, end := range hookFailures {
-		serialLockers(t, how, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		forLockers(t, how, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			client, at := hookedClient(s, "before")
 			events := new(locktest.Recorder)
 			f := newLocker(client, ttl, warlock.WithObserver(events))
@@ -269,7 +269,7 @@ func TestHookBreaksARenewal(t *testing.T) {
 // A lease expires because a hook panics in every renewal. Unlock reports the loss
 // and its cause, but does not panic, because it did not send those requests.
 func TestUnlockAfterRenewalsPanicked(t *testing.T) {
-	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, at := hookedClient(s, "before")
 		f, panics := newLocker(client, time.Second), hookFailures["panics"]
 		f.Lock()
@@ -296,7 +296,7 @@ func panicInDials(client *redis.Client, d time.Duration) {
 
 func TestHookBreaksADial(t *testing.T) {
 	// The go-redis pool turns the panic into an error, which is transient.
-	serialLockers(t, "pool", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "pool", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client(failFast)
 		panicInDials(client, time.Second)
 		f := newLocker(client, locktest.LongTTL)
@@ -306,7 +306,7 @@ func TestHookBreaksADial(t *testing.T) {
 		locktest.AssertOnlyFences(t, s)
 	})
 	// The subscriber dials on a library goroutine. While that fails, the waiter polls.
-	serialLockers(t, "subscriber", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "subscriber", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client, holder := s.Client(), locktest.NewMutex(s, locktest.LongTTL)
 		locktest.LockOnce(t, mutexOf(client)) // connects
 		panicInDials(client, time.Hour)

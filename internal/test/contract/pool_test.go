@@ -100,7 +100,7 @@ func TestOneConnectionIsEnough(t *testing.T) {
 // The first renewal takes one round trip on an existing connection. This
 // matters on an overloaded CPU, where each network wait can take seconds.
 func TestFirstRenewalIsOneRoundTrip(t *testing.T) {
-	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		client := s.Client()
 		trips := locktest.CountTrips(client) // includes the handshake of a new connection
 		l := locktest.MustLock(t, newLocker(client, locktest.LongTTL))

@@ -82,7 +82,7 @@ func unlocksAtDeadline(t *testing.T, f locktest.Locker) {
 // ContextTimeoutEnabled does not bound user callbacks, so the library must.
 func TestUnlockDoesNotWaitForCallbacks(t *testing.T) {
 	for name, set := range stalledCallbacks {
-		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			g := &stall{over: t.Context().Done()}
 			f := newLocker(s.Client(func(o *redis.Options) {
 				o.ContextTimeoutEnabled = true
@@ -142,7 +142,7 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 		"on a fake clock": {took: second, err: warlock.ErrUnavailable,
 			opts: []warlock.Option{warlock.WithClock(clockwork.NewFakeClock())}},
 	} {
-		serialLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 			f := newLocker(s.Client(retryAtOnce), time.Minute, c.opts...)
 			f.Lock()
 			s.Pause()
@@ -155,7 +155,7 @@ func TestUnlockWaitsForAFrozenServer(t *testing.T) {
 }
 
 func TestUnlockWaitsForASecond(t *testing.T) {
-	serialLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), time.Minute)
 		f.Lock()
 		s.Pause()
