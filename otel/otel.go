@@ -21,14 +21,15 @@
 //   - warlock.lock.held (warlock_lock_held): locks not yet unlocked, counting
 //     each reader
 //   - warlock.lock.waiting (warlock_lock_waiting): calls waiting for a lock
-//   - warlock.lock.retained (warlock_lock_retained): idle retained locks
+//   - warlock.lock.retained (warlock_lock_retained): idle locks kept by
+//     [warlock.WithRetention]
 //   - warlock.lock.lost (warlock_lock_lost_total): leases lost before the unlock
 //   - warlock.lock.renewal.failed (warlock_lock_renewal_failed_total):
 //     renewals that failed and were retried
 //   - warlock.lock.renewal.late (warlock_lock_renewal_late_total):
 //     renewals confirmed with less than a sixth of the TTL left
 //   - warlock.lock.recalls (warlock_lock_recalls_total): held or retained locks
-//     that another process recalled
+//     that another process asked for
 //
 // # Attributes
 //

@@ -30,7 +30,7 @@ func newMan() *cobra.Command {
 const (
 	manualExit = `
   0  Success.
-  1  release, break: the lock is not held, or not by that ID, or you declined.
+  1  release, break: the lock is free, another ID holds it, or you declined.
   64  Invalid command line, key or Redis address.
   69  Redis is unreachable or returned a permanent error.
   70  The lock was lost. The command was terminated if it was still running.
@@ -48,15 +48,17 @@ Otherwise, run exits with the status of the command.`
   WARLOCK_SENTINEL_PASSWORD, WARLOCK_SENTINEL_PASSWORD_FILE  The password for Sentinels.
   WARLOCK_KEY, WARLOCK_ID, WARLOCK_FENCE  Set by run for its command.
   WARLOCK_OUTER_ID  Set by a nested run: the lease IDs of the enclosing runs.
+  WARLOCK_TOKEN  The access token for serve.
   SSL_CERT_FILE, SSL_CERT_DIR  Trusted certificates for rediss:// (Unix).
   NO_COLOR  If set, top does not use color.
 A URL is redis://USER:PASSWORD@HOST:PORT/DATABASE, rediss:// for TLS, or unix:///run/redis.sock.
 valkey://, valkeys:// and a bare HOST:PORT also work. Comma-separated hosts or ?cluster=true
 select a Cluster. With ?master=NAME, the hosts are Sentinels.
 
-The command line overrides the environment. Within each, a separate user name or password
-overrides the one in the URL. Credential files are reread for each new connection, but a pipe
-is read only once. A byte order mark and the final line ending are ignored; spaces are not.`
+The command line overrides the environment. A separate user name or password overrides the one
+in the URL if both come from flags, or both from the environment. Credential files are reread
+for each new connection, but a pipe is read only once. A byte order mark and the final line
+ending are ignored; spaces are not.`
 
 	manualSeeAlso = `\fBflock\fR(1), \fBredis\-cli\fR(1), ` +
 		`\fBcrontab\fR(5), \fBsystemd.service\fR(5)`

@@ -71,9 +71,9 @@ func newRun(s *settings) *cobra.Command {
 }
 
 const runLong = `Acquire each KEY, run COMMAND, and release the locks when it exits. Keys are
-acquired in sorted order, so runs cannot deadlock with each other. The exit
-status is the command's, or 128 + n if signal n killed it. A script without a
-#! line is run by /bin/sh.
+acquired in sorted order, so runs cannot deadlock unless they are nested. The
+exit status is the command's, or 128 + n if signal n killed it. A script without
+a #! line is run by /bin/sh.
 
 The command's environment contains WARLOCK_KEY, WARLOCK_ID (the lease ID) and
 WARLOCK_FENCE (the fencing token), each with one line per key.
@@ -84,9 +84,9 @@ other runs use, so use the same N everywhere. --max cannot be combined with
 (the locks are released at once) or warlock is killed (they expire).
 
 Signals are forwarded to the command's process group. With
---signal-command-only, the group is still signaled by the terminal, when a lock
-is lost, and after the command has exited. If warlock was started with HUP or
-INT ignored, the command ignores them too.
+--signal-command-only, the whole group still gets signals in three cases: from
+the terminal, when a lock is lost, and after the command has exited. If warlock
+was started with HUP or INT ignored, the command ignores them too.
 
 If Redis becomes unreachable, the command gets TERM and then KILL before the
 leases expire. If a lock is broken or deleted, the next renewal notices within a
@@ -166,7 +166,7 @@ func exitForOutcome(set *lockSet, o job.Outcome, lost error) error {
 	case o.NotStarted:
 		lost = fmt.Errorf("%w; the command was not started", lost)
 	case o.LeaseEnded:
-		lost = fmt.Errorf("%w; the command was stopped", lost)
+		lost = fmt.Errorf("%w; the command was terminated", lost)
 	default:
 		lost = fmt.Errorf("%w; the command had already ended, with status %d", lost, o.Status)
 	}

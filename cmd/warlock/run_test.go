@@ -206,7 +206,7 @@ func TestLockIsBroken(t *testing.T) {
 		begin(t, s, "break k --yes").wait(0)
 		next := hold(t, s, "k", "web")
 		c.wait(exitLost).wantRenewal()
-		c.reports(`…lease lost…"k"…; the command was stopped`)
+		c.reports(`…lease lost…"k"…; the command was terminated`)
 		if s.Get("k") != next.Lease().ID() {
 			t.Error("the next holder lost its lock")
 		}
@@ -302,7 +302,7 @@ func TestJobTerminatedByLeaseExpiry(t *testing.T) {
 		c := begin(t, s, "run k -- sleep")
 		c.finish <- job.Outcome{LeaseEnded: true, TermRequested: true}
 		c.wait(exitLost).reports(`lock "k": the lease was about to expire, ` +
-			`because Redis did not renew it; the command was stopped`)
+			`because Redis did not renew it; the command was terminated`)
 
 		c = begin(t, s, "run k -- sleep")
 		c.finish <- job.Outcome{NotStarted: true, LeaseEnded: true}

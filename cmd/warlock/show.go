@@ -26,11 +26,12 @@ the server and database.
 
 A holder marked "(finished)" has unlocked, but the lock stays held, without
 renewal, until its minimum hold ends. A key with no expiry is probably data, and
-blocks the lock. Only --json prints its value, as "id".
+blocks the lock. Only --json prints the key's value, as "id".
 
-In JSON, those holders have "finished":true or "data":true. Durations are in
-seconds. A semaphore has the mode "permit" and a "limit". A key or ID that is
-not UTF-8 is repeated in hexadecimal as "keyhex" or "idhex".`,
+In JSON, a finished holder has "finished":true, and a key with no expiry has
+"data":true. Durations are in seconds. A semaphore has the mode "permit" and a
+"limit". A key or ID that is not UTF-8 is repeated in hexadecimal as "keyhex"
+or "idhex".`,
 		ValidArgsFunction: completeKey(s),
 		Args:              exactArgs("a KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -30,7 +30,8 @@ it. Redis is polled, at intervals that grow to half a second.`,
 			return s.waitUntilFree(cmd, args[0], limit)
 		},
 	}
-	cmd.Flags().DurationVar(&limit, "wait", 0, "give up after this long (default: wait forever)")
+	cmd.Flags().DurationVar(&limit, "wait", 0,
+		"give up after this long; unlike in run, 0 means no limit (default: wait forever)")
 	cmd.Flags().Lookup("wait").DefValue = "0" // hides "(default 0s)"
 	return cmd
 }

@@ -230,7 +230,7 @@ func parseError(err error) error {
 	case errors.As(err, &escape):
 		why = "% must be followed by two hexadecimal digits: "
 	case errors.As(err, &bad) && strings.Contains(bad.Err.Error(), "port"):
-		why = "the port must be a number: "
+		why = "the port must be a number; if there is a password, "
 	}
 	return errors.New("invalid Redis URL: " + why + escapeAdvice)
 }
