@@ -136,7 +136,7 @@ func TestRelay(t *testing.T) {
 func fake(wait func()) library {
 	lock := func(context.Context) error { wait(); return nil }
 	return library{connect: func(env) client {
-		return func(string) locker { return locker{lock, context.Cause} }
+		return func(string) locker { return locker{lock: lock, unlock: context.Cause} }
 	}}
 }
 

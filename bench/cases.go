@@ -54,6 +54,7 @@ var cases = []benchCase{
 		return rates(load{clients: 8, goroutines: 1, work: work}, mutexes...)(e, p)
 	}},
 	{"keys", rates(load{clients: 1, goroutines: 256, keys: 256}, keyed...)},
+	{"new-keys", rates(load{clients: 1, goroutines: 256, keys: 256, newKeys: true}, keyed...)},
 	{"hand-off", compare(medianWait, handOff, append(slices.Clip(mutexes), redislockSlow)...)},
 	{"goroutines", rates(load{clients: 1, goroutines: 64}, mutexes...)},
 	{"relock", rates(alone, retaining, releasing)},

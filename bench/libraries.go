@@ -31,7 +31,10 @@ type client func(key string) locker
 
 // A locker's lock waits until it holds the lock or the context ends. Its unlock returns when the
 // library has finished releasing.
-type locker struct{ lock, unlock func(context.Context) error }
+type locker struct {
+	lock, unlock func(context.Context) error
+	setKey       func(string) // changes the key of later calls; nil if the key is fixed
+}
 
 // shared returns a client whose goroutines share one locker per key.
 func shared(newLocker client) client {
@@ -49,7 +52,7 @@ func warlockMutex(name string, opts ...warlock.Option) library {
 		c := e.newRedis(e.addrs[0])
 		return shared(func(key string) locker {
 			m := warlock.NewMutex(c, key, e.ttl, opts...)
-			return locker{m.LockContext, m.UnlockContext}
+			return locker{lock: m.LockContext, unlock: m.UnlockContext}
 		})
 	}}
 }
@@ -58,8 +61,9 @@ var warlockKeyed = library{name: "warlock", connect: func(e env) client {
 	k := warlock.NewKeyed(e.newRedis(e.addrs[0]), "k:", e.ttl)
 	return func(id string) locker {
 		return locker{
-			func(ctx context.Context) error { return k.LockContext(ctx, id) },
-			func(ctx context.Context) error { return k.UnlockContext(ctx, id) },
+			lock:   func(ctx context.Context) error { return k.LockContext(ctx, id) },
+			unlock: func(ctx context.Context) error { return k.UnlockContext(ctx, id) },
+			setKey: func(next string) { id = next },
 		}
 	}
 }}
@@ -72,7 +76,8 @@ var warlockAcquire = library{name: "warlock", connect: func(e env) client {
 			held, err = warlock.Acquire(ctx, c, key, e.ttl)
 			return err
 		}
-		return locker{lock, func(ctx context.Context) error { return held.Release(ctx) }}
+		unlock := func(ctx context.Context) error { return held.Release(ctx) }
+		return locker{lock: lock, unlock: unlock}
 	}
 }}
 
@@ -83,7 +88,7 @@ var warlockQuorum = library{name: "warlock", connect: func(e env) client {
 	}
 	return shared(func(key string) locker {
 		m := warlock.NewQuorumMutex(clients, key, e.ttl, e.quorumOpts...)
-		return locker{m.LockContext, m.UnlockContext}
+		return locker{lock: m.LockContext, unlock: m.UnlockContext}
 	})
 }}
 
@@ -92,7 +97,7 @@ func warlockSemaphore(permits int) library {
 		c := e.newRedis(e.addrs[0])
 		return shared(func(key string) locker {
 			s := warlock.NewSemaphore(c, key, permits, e.ttl)
-			return locker{s.Acquire, s.ReleaseContext}
+			return locker{lock: s.Acquire, unlock: s.ReleaseContext}
 		})
 	}}
 }
@@ -108,10 +113,14 @@ func redsyncOn(servers int, name string, poll time.Duration, opts ...redsync.Opt
 		opts := append(slices.Clip(opts), redsync.WithExpiry(e.ttl), redsync.WithTries(math.MaxInt))
 		return func(key string) locker {
 			m := sync.NewMutex(key, opts...) // has the state of one holder, so it is not shared
-			return locker{m.LockContext, func(ctx context.Context) error {
-				_, err := m.UnlockContext(ctx)
-				return err
-			}}
+			return locker{
+				lock: func(ctx context.Context) error { return m.LockContext(ctx) },
+				unlock: func(ctx context.Context) error {
+					_, err := m.UnlockContext(ctx)
+					return err
+				},
+				setKey: func(next string) { m = sync.NewMutex(next, opts...) },
+			}
 		}
 	}}
 }
@@ -126,7 +135,8 @@ func redislockEvery(name string, poll time.Duration) library {
 				held, err = c.Obtain(ctx, key, e.ttl, opts)
 				return err
 			}
-			return locker{lock, func(ctx context.Context) error { return held.Release(ctx) }}
+			unlock := func(ctx context.Context) error { return held.Release(ctx) }
+			return locker{lock, unlock, func(next string) { key = next }}
 		}
 	}}
 }
@@ -167,7 +177,8 @@ func rueidisLocker(l rueidislock.Locker, key string, limit time.Duration) locker
 			}
 		}
 	}
-	return locker{lock, func(context.Context) error { release(); return nil }}
+	unlock := func(context.Context) error { release(); return nil }
+	return locker{lock, unlock, func(next string) { key = next }}
 }
 
 var addMember = redis.NewScript(`
@@ -193,7 +204,7 @@ func sortedSet(permits int) library {
 				}
 			}
 			unlock := func(ctx context.Context) error { return c.ZRem(ctx, key, id).Err() }
-			return locker{lock, unlock}
+			return locker{lock: lock, unlock: unlock}
 		}
 	}}
 }
@@ -211,8 +222,8 @@ var rawCommands = library{name: "raw", connect: func(e env) client {
 	return func(key string) locker {
 		keys := []string{key}
 		return locker{
-			func(ctx context.Context) error { return c.SetArgs(ctx, key, id, args).Err() },
-			func(ctx context.Context) error { return deleteIfEqual.Run(ctx, c, keys, id).Err() },
+			lock:   func(ctx context.Context) error { return c.SetArgs(ctx, key, id, args).Err() },
+			unlock: func(ctx context.Context) error { return deleteIfEqual.Run(ctx, c, keys, id).Err() },
 		}
 	}
 }}

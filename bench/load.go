@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ type load struct {
 	clients    int
 	goroutines int    // per client
 	keys       int    // over which each client spreads its goroutines; 0 means 1
+	newKeys    bool   // each acquisition has a key that was never used; needs a key per goroutine
 	permits    int    // how many goroutines may hold a key at once; 0 means 1
 	work       func() // runs with the lock held; may be nil
 }
@@ -30,8 +32,8 @@ func (l load) prepare(e env, lib library) trial {
 		for _, c := range clients {
 			for i := range l.goroutines {
 				i %= len(sections)
-				w := &worker{locker: c(fmt.Sprint(prefix, i)), section: &sections[i]}
-				workers = append(workers, w)
+				key := fmt.Sprint(prefix, i)
+				workers = append(workers, &worker{key: key, locker: c(key), section: &sections[i]})
 			}
 		}
 		warmUp := e.window / 5 // lets queues and pipelines fill
@@ -51,6 +53,7 @@ func (l load) prepare(e env, lib library) trial {
 
 // A worker is one goroutine of a load.
 type worker struct {
+	key     string
 	locker  locker
 	section *section
 
@@ -66,7 +69,10 @@ type worker struct {
 // So a wait counts if it begins in the window, and it runs to completion. Because the others stop
 // competing, a wait that outlasts the window is a lower bound of the wait under constant load.
 func (w *worker) run(ctx context.Context, l load, begin time.Time, window time.Duration) error {
-	for w.last < window {
+	for n := 0; w.last < window; n++ {
+		if l.newKeys {
+			w.locker.setKey(w.key + ":" + strconv.Itoa(n))
+		}
 		called := time.Since(begin)
 		if err := w.locker.lock(ctx); err != nil {
 			return err
