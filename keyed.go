@@ -18,8 +18,8 @@ import (
 // for concurrent use and must not be copied after first use.
 //
 // An ID uses memory in the process only while it is held or awaited. In Redis,
-// its last fencing token takes about 150 bytes and stays for the TTL plus two
-// minutes after the lock was last acquired or renewed.
+// its last fencing token takes about 150 bytes and stays for up to the TTL plus
+// two minutes after the lock was last acquired or renewed.
 //
 // A Keyed batches concurrent requests into one pipeline per server, where one
 // script may serve many locks; a [redis.Hook] sees both. Renewals of locks that

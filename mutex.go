@@ -110,7 +110,8 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // TryLock takes one round trip, or none if this process knows that m is locked,
 // and times out after the TTL. If another process retains the lock (see
 // [WithRetention]), TryLock retries until that process responds, for at most
-// 50 ms or a tenth of the TTL, whichever is shorter.
+// 50 ms or a tenth of the TTL, whichever is shorter. The first call of a client
+// with hooks takes one more round trip.
 func (m *Mutex) TryLock() bool { return m.lock.TryLock(lock.Write) }
 
 // TryLockContext is like [Mutex.TryLock] but returns errors instead of logging

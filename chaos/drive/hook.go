@@ -5,7 +5,7 @@ package drive
 import (
 	"context"
 	"errors"
-	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/chaos/checker"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A Hook is a go-redis hook that reports each lock script call and its outcome,
@@ -53,22 +54,17 @@ func (h *Hook) LastID(key int) string {
 	return h.lastID[key]
 }
 
-// LastIDOf returns the newest LastID among a process's hooks. The hook of a slow
-// server may lag behind.
+// LastIDOf returns the LastID of most of a process's hooks. A lock is granted by a
+// majority of the servers, and the hook of a slow one may lag behind.
 func LastIDOf(hooks []*Hook, key int) (last string) {
+	count := make(map[string]int)
 	for _, h := range hooks {
-		if id := h.LastID(key); last == "" || sequenceOf(id) > sequenceOf(last) {
+		id := h.LastID(key)
+		if count[id]++; count[id] > count[last] {
 			last = id
 		}
 	}
 	return last
-}
-
-// sequenceOf returns the sequence number that an ID's subscriber gave it.
-func sequenceOf(id string) (n int) {
-	_, rest, _ := strings.Cut(id, ":")
-	_, _ = fmt.Sscanf(rest, "%d", &n) // 0 if the library did not create the ID
-	return n
 }
 
 func (h *Hook) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -111,13 +107,13 @@ func underReplicated(last redis.Cmder) bool {
 	return wait.Err() != nil || wait.Val() < int64(want)
 }
 
-// A script command consists of EVALSHA, the hash, the key count, the keys and the
-// arguments. The number of arguments identifies the script. In an acquisition,
+// A script command consists of EVALSHA, the hash, the key count, the keys, the
+// arguments and the expected keys. The number of arguments identifies the script. In an acquisition,
 // roundArg says whether it queues and subscribedArg whether its subscriber is
 // active; if they are omitted, it queues and the subscriber is inactive.
 //
-// The multi-key script has multiKeys keys and multiArgs arguments per lock: the
-// name of the single-lock script, followed by its first arguments.
+// A multi-key script has multiKeys keys per lock, and the first arguments of the
+// single-lock script.
 //
 // The quorum scripts that request and return a vote have quorumKeys keys, and
 // start with the same arguments as an acquisition.
@@ -127,7 +123,6 @@ const (
 	keyCount   = 2
 	firstKey   = 3
 	multiKeys  = 3
-	multiArgs  = 5
 
 	roundArg      = 4
 	positionArg   = 5
@@ -136,8 +131,8 @@ const (
 	positionInRefusal = 2
 )
 
-// scripts identifies single-server scripts by argument count; ballots does the
-// same for quorum scripts.
+// scripts identifies single-server scripts by argument count; the others do the
+// same for quorum scripts, and for multi-key scripts by the count per lock.
 var (
 	scripts = map[int]checker.Script{
 		1: checker.Release, 2: checker.Release, 4: checker.Renew,
@@ -146,6 +141,8 @@ var (
 		8: checker.Acquire, 9: checker.Acquire,
 	}
 	ballots = map[int]checker.Script{11: checker.Acquire, 13: checker.Release}
+
+	multiKeyScripts = map[int]checker.Script{1: checker.Release, 3: checker.Acquire, 4: checker.Renew}
 )
 
 // begin returns the requests in cmd, or nil if it runs no lock script. An element
@@ -156,12 +153,12 @@ func (h *Hook) begin(cmd redis.Cmder) (requests []*checker.Request) {
 		return nil
 	}
 	keys, _ := words[keyCount].(int)
-	if n := keys / multiKeys; n > 1 && len(words) == multiKeyLength(n) {
-		for i := range n {
-			args := words[firstKey+keys+i*multiArgs:][:multiArgs]
-			name, _ := args[0].(string)
-			q := h.request(checker.Script(name), words[firstKey+i*multiKeys], args[1:])
-			requests = append(requests, q)
+	words = words[:len(words)-1]
+	if n := redistest.MergedRequests(cmd); n > 0 {
+		all := words[firstKey+keys:]
+		for args := range slices.Chunk(all, len(all)/n) {
+			name := words[firstKey+len(requests)*multiKeys]
+			requests = append(requests, h.request(multiKeyScripts[len(args)], name, args))
 		}
 		return requests
 	}
@@ -235,7 +232,7 @@ func (h *Hook) request(script checker.Script, name any, args []any) *checker.Req
 func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unreplicated bool) {
 	var serverErr redis.Error
 	noReply := err != nil && !errors.As(err, &serverErr)
-	multiKey := err == nil && len(cmd.Args()) == multiKeyLength(len(requests))
+	multiKey := err == nil && redistest.MergedRequests(cmd) > 0
 	for i, q := range requests {
 		reply := valueOf(cmd)
 		if all, ok := reply.([]any); ok && multiKey {
@@ -255,9 +252,6 @@ func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unre
 		}
 	}
 }
-
-// multiKeyLength returns the length of a multi-key script command for that many locks.
-func multiKeyLength(locks int) int { return firstKey + locks*(multiKeys+multiArgs) }
 
 func valueOf(cmd redis.Cmder) any {
 	if reply, ok := cmd.(interface{ Val() any }); ok {

@@ -15,7 +15,8 @@ const (
 	luaContend   = "internal/protocol/lua/contend.lua"
 	luaEnqueue   = "internal/protocol/lua/enqueue.lua"
 	luaRelease   = "internal/protocol/lua/server/release.lua"
-	luaMultiKey  = "internal/protocol/lua/server/multikey.lua"
+	luaMultiKey  = "internal/protocol/lua/multikey/"
+	luaCheckKeys = "internal/protocol/lua/checkkeys.lua"
 	luaQueue     = "internal/protocol/lua/queue.lua"
 	luaShare     = "internal/protocol/lua/share.lua"
 	luaWaiters   = "internal/protocol/lua/waiters.lua"
@@ -53,7 +54,7 @@ var mutants = []mutant{
 		"return token + 1, token < g.lastToken", "return token, token < g.lastToken"}}},
 	{"a canceled wait does not release its grant", []edit{{"internal/lock/actions.go",
 		"if a.pending.remote.state != cleanup.Clean {\n", "if false {\n"}, {goSubscriber,
-		"case n.Round > 0:", "case false:"}}},
+		"case n.Round > 0 &&", "case false &&"}}},
 	{"the subscriber never stops", []edit{{goSubscriber,
 		"if b.waiting == 0 && b.session != nil {", "if false {"}, {goSession,
 		"if b.session == s && b.waiting == 0 {", "if false {"}}},
@@ -107,11 +108,28 @@ var mutants = []mutant{
 		"return !g.wanted && !g.needsCheck\n", "return true\n"}}},
 	{"a reader does not check for waiters", []edit{{goGrant,
 		"g.noWaitersAt.IsZero() || !current || !usable", "!current && false"}}},
-	{"the multi-key script does not hand off", []edit{{luaMultiKey,
-		"~= id or redis.call('ZCARD', QUEUE) > 0 then", "~= id then"}}},
-	{"the multi-key script renews another holder's lease", []edit{{luaMultiKey,
-		"if redis.call('GET', LOCK) ~= id or has_flag(id, 'r') and",
-		"if not redis.call('GET', LOCK) or has_flag(id, 'r') and"}}},
+	{"the multi-key script does not hand off", []edit{{luaMultiKey + "release.lua",
+		" and redis.call('ZCARD', QUEUE) == 0 then", " then"}}},
+	{"the multi-key script renews another holder's lease", []edit{{luaMultiKey + "renew.lua",
+		"redis.call('GET', LOCK) ~= id or", "not redis.call('GET', LOCK) or"}}},
+	{"the multi-key script grants a lock without a fence", []edit{{luaMultiKey + "acquire.lua",
+		"if not recent or ", "if "}}},
+	{"the multi-key script prolongs a fence", []edit{{luaMultiKey + "acquire.lua",
+		"NOW, 'KEEPTTL')", "NOW, 'PX', fence_ttl)"}}},
+	{"requests are merged although they are skipped", []edit{{"internal/send/multikey.go",
+		"-skipCost*len(more)", ""}}},
+	{"a script does not notice a later hook", []edit{{luaCheckKeys,
+		"length - EXPECTED_KEYS ~= 0", "false"}}},
+	{"a script checks only the length of its keys", []edit{{luaCheckKeys,
+		"table.concat(KEYS) ~= EXPECTED_KEYS", "length ~= #EXPECTED_KEYS"}}},
+	{"a release does not check its keys", []edit{{luaRelease, "--include checkkeys.lua\n", ""}}},
+	{"the prefix comes from the first caller's context", []edit{{"internal/send/prefix.go",
+		"ctx, c := WithoutValues(ctx), echo(key, retry)", "c := echo(key, retry)"}}},
+	{"restored processes use the same ID", []edit{{"internal/protocol/id.go",
+		"rand.Read(number[:])", "rand.Read(nil)"}}},
+	{"a process releases another's grant", []edit{{goSubscriber,
+		"slices.Contains(ended, maphash.String(hashSeed, n.ID))",
+		"(true || slices.Contains(ended, maphash.String(hashSeed, n.ID)))"}}},
 	{"a recall is ignored", []edit{{goRetain,
 		"if s.recallable || g.subscribed {", "if false {"}}},
 	{"a recall before the grant is forgotten", []edit{{goGrant,

@@ -79,9 +79,6 @@ const (
 	keysPerOp    = 3 // per lock in the multi-key script
 )
 
-// multiKeyOps lists the possible first arguments of the multi-key script.
-var multiKeyOps = map[string]bool{"acquire": true, "renew": true, "release": true}
-
 // A script is one script call in a frame.
 type script struct {
 	keys     []string
@@ -107,11 +104,11 @@ func scriptsOf(p []byte) (scripts []script) {
 			return scripts
 		}
 		s := script{id: words[after], requests: 1}
-		if multiKeyOps[s.id] { // the name of a single-lock script
-			s.requests = n / keysPerOp
-		}
 		for j := range n {
 			s.keys = append(s.keys, words[i+6+2*j])
+		}
+		if n >= keysOfScript && !strings.HasSuffix(s.keys[waitersKey], ":waiters") {
+			s.requests = n / keysPerOp // a multi-key script
 		}
 		scripts = append(scripts, s)
 	}

@@ -11,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/warlock-go/warlock/chaos/checker"
 	"github.com/warlock-go/warlock/internal/jitter"
 )
@@ -46,8 +44,7 @@ func Run(plan *Plan, story bool) *Outcome {
 
 // run runs a plan, calling prepare on the world before it starts.
 func run(plan *Plan, prepare func(*world)) *Outcome {
-	uuid.SetRand(&seeded{newUUIDRand(plan)})
-	defer uuid.SetRand(nil)
+	defer seedIDs(plan)()
 	jitter.Seed(rand.New(rand.NewPCG(plan.Seed, 2)))
 	defer jitter.Seed(nil)
 	before := runtime.NumGoroutine()

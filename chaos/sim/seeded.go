@@ -1,16 +1,35 @@
 package sim
 
-import "math/rand/v2"
+import (
+	cryptorand "crypto/rand"
+	"math/rand/v2"
+	"sync"
 
-// newUUIDRand returns the random source for subscriber names.
-func newUUIDRand(p *Plan) *rand.Rand { return rand.New(rand.NewPCG(p.Seed, 1)) }
+	"github.com/google/uuid"
+)
 
-// seeded adapts a random source to io.Reader.
-type seeded struct{ *rand.Rand }
+// seedIDs derives the random parts of IDs from the plan's seed, until undo is called.
+func seedIDs(p *Plan) (undo func()) {
+	system := cryptorand.Reader
+	cryptorand.Reader = &seeded{source: rand.NewPCG(p.Seed, 3)}
+	uuid.SetRand(&seeded{source: rand.NewPCG(p.Seed, 1)})
+	return func() {
+		cryptorand.Reader = system
+		uuid.SetRand(nil)
+	}
+}
+
+// seeded adapts a random source to io.Reader. It is safe for concurrent use.
+type seeded struct {
+	mu     sync.Mutex
+	source rand.Source
+}
 
 func (s *seeded) Read(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for i := range p {
-		p[i] = byte(s.Uint64())
+		p[i] = byte(s.source.Uint64())
 	}
 	return len(p), nil
 }

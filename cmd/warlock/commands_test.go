@@ -128,7 +128,7 @@ func TestFinishedJobIsShown(t *testing.T) {
 			"KEY…\nk    write  cron (finished)  ends in 49 min 58 s  0\n")
 		begin(t, s, "show k").wait(0).prints(
 			"k: held until its minimum hold ends (the job has finished), fencing token …\n\n" +
-				"HOLDER…\ncron (finished)  ends in 49 min 58 s  …:01…/cron\n" + redisLine)
+				"HOLDER…\ncron (finished)  ends in 49 min 58 s  …:0…/cron\n" + redisLine)
 		begin(t, s, "show k --json").wait(0).prints(`…"remaining":2998,"finished":true}…` + "\n")
 		const held = "held by cron, which has finished: its minimum hold ends in 49 min 58 s"
 		begin(t, s, "run --try k -- true").wait(exitTimeout).reports("…" + held)

@@ -68,7 +68,9 @@ func (r *outageReporter) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		}
 		r.record(errNoResponse)
 		err := next(ctx, cmd)
-		r.record(err)
+		if err != nil || r.waitHasBegun() { // a server that cannot grant still tells the prefix
+			r.record(err)
+		}
 		return err
 	}
 }
@@ -89,9 +91,10 @@ func (r *outageReporter) ProcessPipelineHook(
 }
 
 // isWaitScript reports whether cmd runs the script that the wait repeats, which
-// is the first one that the client runs with EVALSHA. Other commands prove
-// nothing: connection setup may fail on a healthy server, a release succeeds on a
-// full one, and a renewal may go to another node.
+// is the first one that the client runs with EVALSHA, or the EVAL that comes before
+// it to learn the key prefix. Other commands prove nothing: connection setup may fail
+// on a healthy server, a release succeeds on a full one, and a renewal may go to
+// another node.
 func (r *outageReporter) isWaitScript(cmd redis.Cmder) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,9 +104,16 @@ func (r *outageReporter) isWaitScript(cmd redis.Cmder) bool {
 		r.script = cmp.Or(r.script, hash)
 		return hash == r.script
 	case "eval":
-		return fmt.Sprintf("%x", sha1.Sum(fmt.Append(nil, cmd.Args()[1]))) == r.script
+		return r.script == "" || fmt.Sprintf("%x", sha1.Sum(fmt.Append(nil, cmd.Args()[1]))) == r.script
 	}
 	return false
+}
+
+// waitHasBegun reports whether the client has sent the script that the wait repeats.
+func (r *outageReporter) waitHasBegun() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.script != ""
 }
 
 // record records the outcome of a script. A script in flight counts as errNoResponse.

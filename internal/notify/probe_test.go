@@ -30,7 +30,7 @@ func TestProbeOfAForbiddenLock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = forbidden.Probe(t.Context(), b.name)
+		err = forbidden.Probe(t.Context(), b.name)
 		if err == nil || !strings.Contains(err.Error(), "NOPERM") {
 			t.Fatalf("a probe of the other lock: %v, want it denied", err)
 		}

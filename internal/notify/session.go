@@ -175,7 +175,7 @@ func (b *Subscriber) probe(ctx context.Context, s *session, sub *subscription) {
 	for _, prober := range b.probersOrStop(s, maxProbers) {
 		probeCtx, cancel := context.WithTimeout(ctx, b.timeouts.reply/maxProbers)
 		var result <-chan error
-		result, err = send.Wait(probeCtx, func() error { return b.probeVia(ctx, prober) })
+		result, err = send.Wait(probeCtx, func() error { return prober.Probe(ctx, b.name) })
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return
@@ -195,15 +195,6 @@ func (b *Subscriber) probe(ctx context.Context, s *session, sub *subscription) {
 	}
 	b.mu.Unlock()
 	sub.abort()
-}
-
-// probeVia sends one probe, and records the key prefix from its reply.
-func (b *Subscriber) probeVia(ctx context.Context, prober Prober) error {
-	prefix, err := prober.Probe(ctx, b.name)
-	if err == nil {
-		b.keyPrefix.Store(&prefix)
-	}
-	return err
 }
 
 // probersOrStop returns the probers of up to limit random waiters. If nobody is

@@ -4,6 +4,8 @@ package notify
 
 import (
 	"cmp"
+	"context"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"strings"
@@ -54,7 +56,9 @@ var defaults = timeouts{
 //     disconnects. A waiter that then retries misses no earlier grant.
 //  2. A waiter that registers with an active subscriber before it sends a request is
 //     notified of every grant after that request, unless the subscriber disconnects.
-//  3. A grant to an ID that is not registered is released.
+//  3. A grant to an ID that is no longer registered is released. A grant to one that
+//     never was is ignored: processes that are restored from one snapshot share the
+//     subscriber's name, and so receive each other's grants.
 //  4. An ID is registered from before its first queueing request is sent until its
 //     release is answered.
 //
@@ -62,8 +66,7 @@ var defaults = timeouts{
 type Subscriber struct {
 	client   redis.UniversalClient
 	name     string
-	sequence atomic.Uint64 // number of the last ID
-	cluster  bool          // all nodes forward messages, so no subscription is misplaced
+	cluster  bool // all nodes forward messages, so no subscription is misplaced
 	timeouts timeouts
 	release  func(lock *protocol.Lock, id string) *protocol.Release
 
@@ -85,12 +88,11 @@ type Subscriber struct {
 	cannotPublish atomic.Bool
 	checkedAt     atomic.Int64 // in Unix nanoseconds, or 0 if never
 
-	keyPrefix atomic.Pointer[string] // added by the client's hooks; nil until a probe succeeds
-
 	keepUntil atomic.Int64 // end of keepAlive in Unix nanoseconds; written with mu held
 
 	mu         sync.Mutex // guards the following
 	waiters    map[string]*Registration
+	ended      []uint64      // see maxEnded; only appended to, so deliver may search a copy
 	registered uint64        // total number of registrations
 	waiting    int           // number of waiters that are not suspended
 	keepAlive  *Registration // placeholder waiter for KeepActive, or nil
@@ -115,7 +117,7 @@ func newSubscriber(client redis.UniversalClient) *Subscriber {
 }
 
 // NewSubscriber returns a new Subscriber. name must be unique for client.
-// release builds the release for a grant to an ID that is not registered.
+// release builds the release for a grant to an ID that has ended.
 func NewSubscriber(
 	client redis.UniversalClient, name string,
 	release func(lock *protocol.Lock, id string) *protocol.Release,
@@ -129,7 +131,7 @@ func NewSubscriber(
 		timeouts: defaults,
 		waiters:  make(map[string]*Registration),
 
-		Permissions: permissions.Get(client),
+		Permissions: permissions.Get(send.Underlying(client)),
 	}
 }
 
@@ -145,7 +147,7 @@ func (b *Subscriber) NewID(label string) (id, channel string) {
 	if time.Now().UnixNano()-b.checkedAt.Load() >= int64(b.timeouts.publishCheck) {
 		channel = protocol.Channel(b.name)
 	}
-	return protocol.NewID(b.name, b.sequence.Add(1), b.cannotPublish.Load(), label), channel
+	return protocol.NewID(b.name, b.cannotPublish.Load(), label), channel
 }
 
 // PublishChecked records why the client may not publish, or nil if it may.
@@ -198,20 +200,19 @@ func (b *Subscriber) TakeErr() error {
 // deliver passes a notification to its waiter, or releases a grant that has none.
 func (b *Subscriber) deliver(n protocol.Notification) {
 	b.mu.Lock()
-	w := b.waiters[n.ID]
+	w, ended := b.waiters[n.ID], b.ended
 	b.mu.Unlock()
 	switch {
 	case w != nil:
 		w.listener.OnSignal(w.id, Signal{Round: n.Round, Token: n.Token})
-	case n.Round > 0:
+	case n.Round > 0 && slices.Contains(ended, maphash.String(hashSeed, n.ID)):
 		go b.releaseOrphan(n)
 	}
 }
 
 func (b *Subscriber) releaseOrphan(n protocol.Notification) {
-	if prefix := b.keyPrefix.Load(); prefix != nil { // the client's hooks will add it again
-		n.Key = strings.TrimPrefix(n.Key, *prefix)
-	}
+	prefix, _ := send.KeyPrefix(context.Background(), b.client, n.Key) // known since the request
+	n.Key = strings.TrimPrefix(n.Key, prefix)                          // hooks will add it again
 	lock, err := protocol.New(b.client, n.Key)
 	if err != nil { // another program published this message
 		return

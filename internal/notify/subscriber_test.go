@@ -316,7 +316,7 @@ type forwarding struct {
 	replica *redistest.Server
 }
 
-func (f forwarding) Probe(ctx context.Context, name string) (string, error) {
+func (f forwarding) Probe(ctx context.Context, name string) error {
 	f.replica.Admin.Publish(ctx, protocol.Channel(name), "probe 0")
 	return f.master.Probe(ctx, name)
 }

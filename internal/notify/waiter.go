@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"hash/maphash"
 
 	"github.com/warlock-go/warlock/internal/protocol"
 )
@@ -25,7 +26,7 @@ type Signal struct{ Round, Token int64 }
 
 // A Prober publishes a probe to a subscriber from the server that sends its grants.
 type Prober interface {
-	Probe(ctx context.Context, subscriber string) (keyPrefix string, err error)
+	Probe(ctx context.Context, subscriber string) error
 }
 
 // A Listener receives the signals for the IDs that it has registered.
@@ -88,12 +89,19 @@ func (w *Registration) Suspend() {
 	}
 }
 
+// A subscriber remembers the hashes of its latest maxEnded IDs, in case a late
+// request queues one again. A grant to an older ID is left to expire.
+const maxEnded = 1 << 16
+
+var hashSeed = maphash.MakeSeed()
+
 // Unregister ends the wait and the registration.
 func (w *Registration) Unregister() {
 	b := w.subscriber
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w.unregisterLocked()
+	b.ended = append(b.ended[max(0, len(b.ended)+1-maxEnded):], maphash.String(hashSeed, w.id))
 }
 
 func (w *Registration) unregisterLocked() {

@@ -33,14 +33,13 @@ type Request struct {
 	Contended bool
 }
 
-// multiKeyOp returns the op for batching r with requests for other locks, or
-// nil if r needs its own script. The multi-key script does not queue waiters or
-// grant shared locks.
-func (r *Request) multiKeyOp() *send.MultiKeyOp {
-	if r.Contended || r.Mode != Write || r.Position != 0 || r.Channel != "" {
+// multiKey returns the script that can serve r together with requests for other
+// locks, or nil. It does not queue waiters, share locks or reserve tokens.
+func (r *Request) multiKey() *send.MultiKey {
+	if r.Contended || r.Mode != Write || r.Position != 0 || r.Channel != "" || r.Reserve != 0 {
 		return nil
 	}
-	return acquireOp
+	return multiAcquire
 }
 
 // args returns the arguments of acquire.lua, omitting trailing defaults.
@@ -116,8 +115,8 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	for retries, mayRunLate := send.MaxRetries(l.sender.Client()), false; ; retries-- {
 		wait := l.replicaWait()
 		opts := send.Options{ReplicaWait: wait}
-		if wait == nil { // a skipped multi-key op would wait for replicas twice
-			opts.MultiKeyOp = r.multiKeyOp()
+		if wait == nil { // a skipped request would wait for replicas twice
+			opts.MultiKey = r.multiKey()
 		}
 		reply, err := l.run(ctx, send.Once, acquireScript, opts, r.args()...)
 		if retries > 0 && shouldRetry(err) && backoff.Sleep(ctx, delays.NextJittered()) {

@@ -54,6 +54,9 @@ return reply`
 func meteredClient(s *redistest.Server) *redis.Client {
 	client := s.Client()
 	changeScripts(client, func(source string) string {
+		if source == "return KEYS[1]" { // the client asks for its prefix
+			return source
+		}
 		return strings.Replace(metered, "SCRIPT", source, 1)
 	})
 	return client
@@ -80,7 +83,7 @@ func measure(t *testing.T, s *redistest.Server, f func()) (all []work) {
 var (
 	maxForOneLock = work{417, 1416}
 	maxForInspect = work{36, 14074}
-	maxForBatch   = work{193, 834}
+	maxForBatch   = work{321, 962}
 
 	maxForRenewals = work{321, 770} // a batch of aged leases: two more PEXPIREs each
 )
@@ -139,6 +142,7 @@ func TestPromiseBoundedWorkForManyLocks(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := batcherOf(t, meteredClient(s))
 		batches := func(call lockCall) []work { return measure(t, s, func() { b.each(200, call) }) }
+		setFences(s, 200, fenceTTL)
 		checkWork(t, "acquisitions", batches(acquireCall), maxForBatch)
 		time.Sleep(time.Second) // a renewal does less for a lease that has not aged
 		checkWork(t, "renewals", batches(renewCall), maxForRenewals)

@@ -152,6 +152,10 @@ const waitAdvice = "WithReplicas needs WAIT: allow it for the user " +
 	"on a master that supports it, " +
 	"or remove WithReplicas"
 
+const hookAdvice = "hooks may only add one fixed prefix, to every key of every script, " +
+	"from the first call on; WithReplicas skips ProcessHook and a ClusterClient's hooks: " +
+	"fix the hook, or put the prefix in the key and use a client without that hook"
+
 const scanAdvice = "listing locks needs SCAN: allow it for the user on a server that supports it"
 
 const (
@@ -274,8 +278,8 @@ func advice(err error) string {
 	if h := new(permanentError); errors.As(err, h) {
 		return h.advice
 	}
-	if r := new(send.UnsafeClientError); errors.As(err, r) {
-		return r.Advice
+	if send.IsWrongKeys(err) {
+		return hookAdvice
 	}
 	if o := rejectionOf(err); o.advice == aclAdvice {
 		return allowAdvice(deniedCommand(err))

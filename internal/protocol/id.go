@@ -1,6 +1,8 @@
 package protocol
 
 import (
+	"crypto/rand"
+	"encoding/binary"
 	"os"
 	"strconv"
 	"strings"
@@ -13,7 +15,7 @@ import (
 //	SUBSCRIBER:NUMBER[FLAG][/LABEL]
 //
 //	SUBSCRIBER  the UUID of the client's subscriber
-//	NUMBER      a counter per subscriber
+//	NUMBER      64 random bits, in decimal
 //	FLAG        m if the client cannot publish; r if the holder may retain the lock
 //	LABEL       the owner, for display; for a permit it ends in %of and the limit
 //
@@ -28,10 +30,15 @@ const (
 	labelSeparator = "/"
 )
 
-// NewID formats an ID. label is the result of [Label] or [PermitLabel].
-func NewID(subscriber string, number uint64, cannotPublish bool, label string) string {
-	text := append(make([]byte, 0, 96), subscriber...)
-	text = strconv.AppendUint(append(text, ':'), number, 10)
+// NewID returns a unique ID. label is the result of [Label] or [PermitLabel].
+//
+// The number is not a counter, because processes that are restored from one
+// snapshot share the subscriber's name and all other state.
+func NewID(subscriber string, cannotPublish bool, label string) string {
+	var number [8]byte
+	rand.Read(number[:])
+	text := append(make([]byte, 0, 128), subscriber...)
+	text = strconv.AppendUint(append(text, ':'), binary.BigEndian.Uint64(number[:]), 10)
 	if cannotPublish {
 		text = append(text, NoPublishFlag)
 	}

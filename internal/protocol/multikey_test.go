@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -22,6 +23,13 @@ var lockStates = []string{
 	"DEL lock",
 	"try a:1; release a:1",
 	"SET fence T+1h PX 7200000",
+	"SET fence T-1s PX 180000", // recent, so that the multi-key script may grant the lock
+	"SET fence T-1s PX 180000; SET lock a:2 PX 1000",
+	"SET fence T-1s PX 180000; SET lock a:1 PX 1000",
+	"try a:2; acquire a:3; DEL lock; SET fence T-1s PX 180000",
+	"SET fence none PX 180000",
+	"RPUSH fence data; PEXPIRE fence 180000",
+	"SET fence T-1s PX 180000; RPUSH queue data",
 	"SET fence none PX 60000",
 	"try a:2; acquire a:3; DEL lock",
 	"try a:1",
@@ -52,7 +60,6 @@ var lockRequests = []string{
 // one, whatever the state of its lock. Its neighbors in the batch still succeed.
 func TestBatchedMatchesIndividual(t *testing.T) {
 	t.Parallel()
-	// In miniredis's Lua, closures lose their upvalues when pcall catches an error.
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		alone, batched, b :=
 			newPlayer(t, redistest.StartInBubble(t)), newPlayer(t, s), newBatcher(t, s)
@@ -63,7 +70,12 @@ func TestBatchedMatchesIndividual(t *testing.T) {
 					alone.do(command)
 					batched.do(command)
 				}
-				got := b.between(batched, request)
+				setFences(s, 2, fenceTTL)
+				got, sent := b.between(batched, request)
+				if sent > 2 && !strings.Contains(state, "RPUSH") { // an error fails the whole script
+					t.Errorf("%s; %s: sent %d commands, want one for all and at most one more",
+						state, request, sent)
+				}
 				want := alone.do(request)
 				const dump = "keys lock fence readers queue waiters deadlines"
 				got, want = append(got, batched.do(dump)...), append(want, alone.do(dump)...)
@@ -77,26 +89,24 @@ func TestBatchedMatchesIndividual(t *testing.T) {
 }
 
 // between runs a request of p in a batch, between two requests for other locks.
-func (b *batcher) between(p *player, request string) (reply []string) {
+func (b *batcher) between(p *player, request string) (reply []string, sent int64) {
 	neighbor := acquireCall
 	if strings.HasPrefix(request, "renew") {
 		b.each(2, acquireCall)
 		neighbor = renewCall
 	}
-	sent := b.together(b.serve(0, neighbor), func(ctx context.Context) {
+	sent = b.together(b.serve(0, neighbor), func(ctx context.Context) {
 		p.ctx = ctx
 		reply = p.do(request + " by=batch")
 		p.ctx = b.t.Context()
 	}, b.serve(1, neighbor))
-	if sent > 2 {
-		b.t.Errorf("%s: sent %d commands, want one for all and at most one more", request, sent)
-	}
-	return reply
+	return reply, sent
 }
 
 func TestBatchIsOneCommand(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newBatcher(t, s)
+		setFences(s, 10, fenceTTL)
 		for i, call := range []lockCall{acquireCall, renewCall, releaseCall} {
 			if sent := b.each(10, call); sent != 1 {
 				t.Errorf("requests of kind %d took %d commands, want 1", i, sent)
@@ -105,10 +115,56 @@ func TestBatchIsOneCommand(t *testing.T) {
 	})
 }
 
+// Promise: batching never moves a lock to another server. The multi-key script only grants
+// a lock whose fence another script has set recently, and does not prolong that evidence.
+func TestPromiseBatchNeedsARecentFence(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		const recent, ms = 10 * time.Second, time.Millisecond
+		b := newBatcher(t, s)
+		s.Do("FLUSHALL")
+		if sent := b.each(2, acquireCall); sent != 1+2 {
+			t.Errorf("two new locks took %d commands, want both to be skipped", sent)
+		}
+		for _, step := range []struct {
+			pause, fenceTTL time.Duration
+			commands        int64
+		}{{recent - ms, fenceTTL - recent + ms, 1}, {ms, fenceTTL, 1 + 2}} {
+			b.each(2, releaseCall)
+			time.Sleep(step.pause)
+			sent, left := b.each(2, acquireCall), s.TTL("warlock:{batch:1}:fence")
+			if sent != step.commands || left != step.fenceTTL {
+				t.Errorf("%d commands, and the fence expires in %v; want %+v", sent, left, step)
+			}
+		}
+		// The fence of a longer lease counts neither at once, nor when it has as long to live.
+		for _, pause := range []time.Duration{ms, time.Hour} {
+			b.each(2, releaseCall)
+			setFences(s, 2, fenceTTL+time.Hour)
+			time.Sleep(pause)
+			if sent := b.each(2, acquireCall); sent != 1+2 {
+				t.Errorf("after %v, two locks took %d commands, want both to be skipped", pause, sent)
+			}
+		}
+	})
+}
+
+const fenceTTL = ttl + protocol.FenceLifetime
+
+// setFences makes the first n locks of a batcher look as if they had just been used.
+func setFences(s *redistest.Server, n int, ttl time.Duration) {
+	for i := range n {
+		s.Do("SET", fmt.Sprintf("warlock:{batch:%d}:fence", i),
+			time.Now().Add(-time.Second).UnixMicro(), "PX", ttl.Milliseconds())
+	}
+}
+
+// A batcher sends batches, and merges their requests whatever happened to earlier ones.
 type batcher struct {
-	t        testing.TB
-	pipeline send.Sender
-	sent     atomic.Int64 // scripts in pipelines
+	send.Sender // a new Pipeline for each batch
+
+	t      testing.TB
+	client *redis.Client
+	sent   atomic.Int64 // scripts in pipelines
 }
 
 func newBatcher(t *testing.T, s *redistest.Server) *batcher {
@@ -119,7 +175,7 @@ func newBatcher(t *testing.T, s *redistest.Server) *batcher {
 
 // batcherOf returns a batcher and loads its scripts into the server.
 func batcherOf(tb testing.TB, client *redis.Client) *batcher {
-	b := &batcher{t: tb}
+	b := &batcher{t: tb, client: client}
 	client.AddHook(redistest.Hook{
 		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
 			if redistest.IsScript(cmds[0]) {
@@ -128,17 +184,14 @@ func batcherOf(tb testing.TB, client *redis.Client) *batcher {
 			return next(ctx, cmds)
 		},
 	})
-	b.pipeline = send.NewPipeline(client)
-	for _, n := range []int{1, 2} { // each lock's own scripts, then the multi-key script
-		for _, call := range []lockCall{acquireCall, renewCall, releaseCall} {
-			b.each(n, call)
-		}
-	}
+	b.each(2, acquireCall)
+	b.each(2, renewCall)
+	b.each(2, releaseCall)
 	return b
 }
 
 func (b *batcher) lock(key string) *protocol.Lock {
-	l, err := protocol.NewWithSender(b.pipeline, key)
+	l, err := protocol.NewWithSender(b, key)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -166,7 +219,27 @@ func (b *batcher) each(n int, call lockCall) int64 {
 
 // together calls fs concurrently, and returns the number of commands sent.
 func (b *batcher) together(fs ...func(context.Context)) int64 {
+	pipeline := send.NewPipeline(b.client)
+	b.Sender = eager{pipeline}
+	for _, call := range []lockCall{acquireCall, renewCall, releaseCall} {
+		b.batch(b.serve(-1, call)) // earns the credit for one merged batch
+	}
+	b.Sender = pipeline
 	before := b.sent.Load()
+	b.batch(fs...)
+	return b.sent.Load() - before
+}
+
+// An eager sender does not let time pass before a renewal.
+type eager struct{ send.Sender }
+
+func (e eager) SendAsync(
+	ctx context.Context, c send.Command, _ time.Duration, done func(send.Result),
+) {
+	e.Sender.SendAsync(ctx, c, 0, done)
+}
+
+func (b *batcher) batch(fs ...func(context.Context)) {
 	ctx, group := send.NewBatchGroup(b.t.Context(), len(fs))
 	var all sync.WaitGroup
 	for _, f := range fs {
@@ -179,7 +252,6 @@ func (b *batcher) together(fs ...func(context.Context)) int64 {
 		}
 	}
 	all.Wait()
-	return b.sent.Load() - before
 }
 
 // A lockCall sends an uncontended request, and returns "ok" if it succeeds.

@@ -40,16 +40,11 @@ const probePrefix = "probe "
 
 // Probe publishes a test message to the subscriber from the server that would
 // publish l's notifications. An error means that notifications would fail too, or
-// that no server replied. prefix is what the client's hooks prepend to l's key,
-// and therefore to Notification.Key.
-func (l *Lock) Probe(ctx context.Context, subscriber string) (prefix string, err error) {
+// that no server replied.
+func (l *Lock) Probe(ctx context.Context, subscriber string) error {
 	args := []any{Channel(subscriber)}
-	reply, err := l.runKeys(ctx, repeatable, probeScript, send.Options{}, l.keys[:1], args)
-	key, _ := reply.(string)
-	if prefix, ok := strings.CutSuffix(key, l.Key()); ok {
-		return prefix, err
-	}
-	return "", err
+	_, err := l.runKeys(ctx, repeatable, probeScript, send.Options{}, l.keys[:1], args)
+	return err
 }
 
 // ParseProbe parses a message. ok is false if Probe did not send it. subscribers

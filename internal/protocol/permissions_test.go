@@ -11,7 +11,7 @@ func TestEachLineCallsOneCommand(t *testing.T) {
 	names, _ := fs.Glob(files, "lua/*.lua")
 	nested, _ := fs.Glob(files, "lua/*/*.lua")
 	for _, name := range append(names, nested...) {
-		if name == "lua/server/multikey.lua" { // it reports no errors
+		if strings.HasPrefix(name, "lua/multikey/") { // their errors are not reported
 			continue
 		}
 		text, err := files.ReadFile(name)

@@ -8,8 +8,9 @@
 // still run. The caller must never count it as extending a lease.
 //
 // Every script is safe to run twice, as happens when go-redis retries after a lost
-// reply. A lock's script touches one slot. The multi-key script serves several
-// locks, which on a cluster must share a slot.
+// reply. A lock's script touches one slot. A multi-key script serves several
+// locks, which on a cluster must share a slot, and acts only on those that have left
+// a key on its server.
 package protocol
 
 import (

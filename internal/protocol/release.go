@@ -20,8 +20,8 @@ type Release struct {
 	mayHaveRun bool                        // an earlier failed request may have taken effect
 
 	// For release.lua.
-	args [2]any // the second may be nil
-	op   *send.MultiKeyOp
+	args     [2]any // the second may be nil
+	multiKey *send.MultiKey
 }
 
 // NewReleaseFunc returns a Release that calls attempt for each request. attempt
@@ -52,7 +52,7 @@ func (l *Lock) NewRelease(id string, used int64) *Release {
 // waiters. It may be batched with requests for other locks.
 func (l *Lock) NewUncontendedRelease(id string) *Release {
 	r := l.NewRelease(id, 0)
-	r.op = releaseOp
+	r.multiKey = multiRelease
 	return r
 }
 
@@ -84,7 +84,7 @@ func (r *Release) request(ctx context.Context) error {
 	}
 	args, opts := r.args[:], send.Options{}
 	if args[1] == nil {
-		args, opts.MultiKeyOp = args[:1], r.op
+		args, opts.MultiKey = args[:1], r.multiKey
 	}
 	return parseHeld(r.lock.run(ctx, send.Once, releaseScript, opts, args...))
 }
@@ -95,6 +95,9 @@ func (r *Release) request(ctx context.Context) error {
 // have released the lock.
 func (r *Release) Try(ctx context.Context) error {
 	err := r.request(ctx)
+	if send.IsWrongKeys(err) { // the lock may have been granted under another context
+		err = r.request(send.WithoutValues(ctx))
+	}
 	if errors.Is(err, ErrNotHeld) && r.mayHaveRun {
 		return nil
 	}

@@ -45,11 +45,10 @@ const batchDelayDivisor = 100
 // RenewAsync is like Renew but passes the result to done, which may be called
 // before or after RenewAsync returns. done must not block.
 func (l *Lock) RenewAsync(ctx context.Context, r Renewal, done func(waiting bool, err error)) {
-	op := renewOp
-	if r.Mode != Write || r.ReportWaiters {
-		op = nil
+	opts := send.Options{ReplicaWait: l.replicaWait()}
+	if r.Mode == Write && !r.ReportWaiters {
+		opts.MultiKey = multiRenew
 	}
-	opts := send.Options{MultiKeyOp: op, ReplicaWait: l.replicaWait()}
 	l.runAsync(ctx, renewScript, opts, r.TTL/batchDelayDivisor,
 		func(reply any, err error) {
 			if isMigrating(err) {

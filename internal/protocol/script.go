@@ -25,7 +25,6 @@ var files embed.FS
 var (
 	acquireScript    = newScript("server/acquire.lua")
 	releaseScript    = newScript("server/release.lua")
-	multiKeyScript   = newScript("server/multikey.lua")
 	ballotScript     = newScript("voter/acquire.lua")
 	voteReturnScript = newScript("voter/release.lua")
 	epochScript      = newScript("voter/epoch.lua")
@@ -37,13 +36,9 @@ var (
 	probeScript      = newScript("probe.lua")
 	inspectScript    = newScript("inspect.lua")
 
-	multiKey = &send.MultiKey{
-		Hash: multiKeyScript.hash, Source: multiKeyScript.source, Keys: 3, Args: 5, Tag: tagOf,
-	}
-
-	acquireOp = &send.MultiKeyOp{Script: multiKey, Name: "acquire"}
-	renewOp   = &send.MultiKeyOp{Script: multiKey, Name: "renew"}
-	releaseOp = &send.MultiKeyOp{Script: multiKey, Name: "release"}
+	multiAcquire = newMultiKey("multikey/acquire.lua", 3)
+	multiRenew   = newMultiKey("multikey/renew.lua", 4)
+	multiRelease = newMultiKey("multikey/release.lua", 1)
 )
 
 // A script is a Lua script and its SHA-1 hash. Like a Lock's keys, both are stored
@@ -67,6 +62,12 @@ func box(words []any, values any) {
 func newScript(name string) script {
 	source := sourceOf(name)
 	return script{redis.NewScript(source).Hash(), source}
+}
+
+// newMultiKey returns a script that takes three keys and args arguments per lock.
+func newMultiKey(name string, args int) *send.MultiKey {
+	s := newScript(name)
+	return &send.MultiKey{Hash: s.hash, Source: s.source, Keys: 3, Args: args, Tag: tagOf}
 }
 
 // sourceOf returns a file with its includes expanded and its unindented comment
@@ -99,8 +100,8 @@ func (l *Lock) runKeys(
 ) (reply any, err error) {
 	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Options: opts}
 	r := l.sender.Send(ctx, c)
-	if isNoScript(r.Err) {
-		c.Script, c.BySource, c.MultiKeyOp = s.source, true, nil
+	if send.NeedsSource(r.Err) {
+		c.Script, c.BySource, c.MultiKey = s.source, true, nil
 		if r = l.sender.Send(ctx, c); r.Err == nil {
 			l.perms.record(pathEval)
 		}
@@ -125,17 +126,15 @@ func (l *Lock) runAsync(
 		done(l.perms.recordReply(s, r.Reply), l.classify(s.nameDenial(r.Err)))
 	}
 	l.sender.SendAsync(ctx, c, maxDelay, func(r send.Result) {
-		if !isNoScript(r.Err) {
+		if !send.NeedsSource(r.Err) {
 			finish(r)
 			return
 		}
 		c := c
-		c.Script, c.BySource, c.MultiKeyOp = s.source, true, nil
+		c.Script, c.BySource, c.MultiKey = s.source, true, nil
 		l.sender.SendAsync(ctx, c, 0, finish)
 	})
 }
-
-func isNoScript(err error) bool { return err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") }
 
 // classify wraps the errors whose Kind depends on more than their text: a MOVED
 // that a single-server client cannot follow, and a rejection of something that the

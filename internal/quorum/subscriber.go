@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/cleanup"
@@ -15,7 +14,6 @@ import (
 type Subscriber struct {
 	name     string
 	quorum   *Quorum
-	sequence atomic.Uint64        // number of the last ID
 	Releases cleanup.ReleaseQueue // releases that no majority has acknowledged
 	Log      lograte.Limiter      // shared by the quorum's locks
 }
@@ -27,7 +25,7 @@ func (sub *Subscriber) NewID(label string) (id, channel string) {
 	for _, s := range sub.quorum.servers {
 		cannotPublish = cannotPublish || s.subscriber.CannotPublish()
 	}
-	return protocol.NewID(sub.name, sub.sequence.Add(1), cannotPublish, label), ""
+	return protocol.NewID(sub.name, cannotPublish, label), ""
 }
 
 // PublishChecked does nothing; see NewID.

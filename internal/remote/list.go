@@ -25,7 +25,14 @@ func List(
 	}
 	return func(yield func(Status, error) bool) {
 		l := &lister{client: client, seen: make(map[string]bool), yield: yield}
-		if err := l.list(ctx, pattern); err != nil && !errors.Is(err, errStopped) {
+		err := l.list(ctx, pattern)
+		// A hook may rewrite SCAN but not scripts, so finding nothing proves nothing.
+		// A script is only the second choice, because a proxy may run it on one shard.
+		if err == nil && len(l.seen) == 0 && l.prefix == "" && send.HasHooks(client) {
+			l.byScript = true
+			err = l.list(ctx, pattern)
+		}
+		if err != nil && !errors.Is(err, errStopped) {
 			send.Repanic(err)
 			yield(Status{}, wrapListError(ctx, pattern, err))
 		}
@@ -62,7 +69,7 @@ func (l *lister) list(ctx context.Context, pattern string) error {
 func checkComplete(ctx context.Context, server redis.UniversalClient) error {
 	info, err := server.ClusterInfo(ctx).Result() // fails outside a cluster
 	switch {
-	case err == nil && !strings.Contains(info, "cluster_size:1\r"):
+	case info != "" && !strings.Contains(info, "cluster_size:1\r"):
 		return protocol.ErrPartialScan
 	case protocol.IsDenied(err) && isClusterNode(ctx, server):
 		return err
@@ -89,10 +96,11 @@ var errStopped = errors.New("left")
 
 // A lister is the state of one iteration over a List.
 type lister struct {
-	client redis.UniversalClient
-	prefix string          // what the client's hooks prepend to keys
-	seen   map[string]bool // lock keys found so far; a fence and a queue can both match
-	yield  func(Status, error) bool
+	client   redis.UniversalClient
+	prefix   string          // what the client's hooks prepend to keys
+	byScript bool            // scan by script even if there is no prefix
+	seen     map[string]bool // lock keys found so far; a fence and a queue can both match
+	yield    func(Status, error) bool
 }
 
 func (l *lister) scanAll(ctx context.Context, server redis.UniversalClient, pattern string) error {
@@ -110,7 +118,7 @@ var globEscaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`
 func (l *lister) page(
 	ctx context.Context, server redis.UniversalClient, cursor uint64, match string,
 ) (names []string, next uint64, err error) {
-	if l.prefix == "" {
+	if l.prefix == "" && !l.byScript {
 		return server.Scan(ctx, cursor, match, scanCount).Result()
 	}
 	return protocol.ScanByScript(ctx, server, cursor, match, scanCount)

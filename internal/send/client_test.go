@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"reflect"
 	"testing"
 	"time"
 
@@ -110,22 +111,41 @@ func timeToFail(t *testing.T, s *redistest.Server, client *redis.Client) time.Du
 	return time.Since(began)
 }
 
-// If a client's first command is pipelined, the package first passes a command
-// with a canceled context through the hooks. go-redis must not send it.
-func TestDryRunIsNotSent(t *testing.T) {
-	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		client.Ping(t.Context()) // give both pools a connection
-		_, _ = client.Pipelined(t.Context(), ping)
-		shown, before := redistest.CountScripts(client), s.Mini.CommandCount()
-		r := send.Batch(t.Context(), client, []send.Command{send.Echo("key")})
-		if r[0].Reply != "key" {
-			t.Errorf("the result is %+v", r[0])
+// HasHooks reads a private field of go-redis. If that moves, clients without hooks
+// spend a round trip on their prefix.
+func TestHasHooks(t *testing.T) {
+	failover := &redis.FailoverOptions{MasterName: "master"}
+	for name, client := range map[string]redis.UniversalClient{
+		"Client":        redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}),
+		"Sentinel":      redis.NewFailoverClient(failover),
+		"ClusterClient": redis.NewClusterClient(&redis.ClusterOptions{}),
+	} {
+		defer client.Close()
+		auto, err := client.AutoPipeline()
+		if err != nil {
+			t.Fatal(err)
 		}
-		if sent := s.Mini.CommandCount() - before; sent != 1 || shown.Load() != 1 {
-			t.Errorf("server got %d commands, hook saw %d; want 1 and 1", sent, shown.Load())
+		if send.HasHooks(client) || !send.HasHooks(byInterface{client}) || !send.HasHooks(auto) {
+			t.Errorf("%s: want no hooks, unless it is wrapped", name)
 		}
-	})
+		if client.AddHook(redistest.Hook{}); !send.HasHooks(client) {
+			t.Errorf("%s: the hook was not found", name)
+		}
+	}
 }
 
-func ping(pipe redis.Pipeliner) error { return pipe.Ping(context.Background()).Err() }
+// Hooks such as redismock's set a command's reply by reflection, through a pointer.
+func TestCommandsArePointers(t *testing.T) {
+	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
+	defer client.Close()
+	client.AddHook(redistest.Hook{
+		Process: func(_ context.Context, cmd redis.Cmder, _ redis.ProcessHook) error {
+			val := reflect.ValueOf(cmd).Elem().FieldByName("val")
+			reflect.NewAt(val.Type(), val.Addr().UnsafePointer()).Elem().Set(reflect.ValueOf("mocked"))
+			return nil
+		},
+	})
+	if r := send.Direct(client).Send(t.Context(), send.Echo("key")); r.Reply != "mocked" {
+		t.Errorf("the result is %+v", r)
+	}
+}

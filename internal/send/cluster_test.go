@@ -33,8 +33,8 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// scriptCounter counts pipelined scripts: MultiKey calls and single requests.
-type scriptCounter struct{ multiKey, alone atomic.Int64 }
+// scriptCounter counts MultiKey calls, and the requests in them.
+type scriptCounter struct{ multiKey, merged atomic.Int64 }
 
 func (p *scriptCounter) hook() redistest.Hook {
 	return redistest.Hook{
@@ -42,12 +42,9 @@ func (p *scriptCounter) hook() redistest.Hook {
 			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
 		) error {
 			for _, cmd := range cmds {
-				switch n := countRequests([]redis.Cmder{cmd}); {
-				case !redistest.IsScript(cmd): // connection handshake
-				case n > 1:
+				if n := redistest.MergedRequests(cmd); n > 0 {
 					p.multiKey.Add(1)
-				default:
-					p.alone.Add(1)
+					p.merged.Add(int64(n))
 				}
 			}
 			return next(ctx, cmds)
@@ -69,9 +66,11 @@ func testOneScriptPerTag(t *testing.T, a, b *redistest.Server) {
 	defer client.Close()
 	p := send.NewPipeline(client)
 	p.SetMaxDelay(never) // so that a batch group waits for all members
-	acquireBatch(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "z:1", "z:2")
-	if multiKey, alone := count.multiKey.Load(), count.alone.Load(); multiKey == 0 || alone < 2 {
-		t.Errorf("got %d multi-key and %d single scripts", multiKey, alone)
+	// The tags x and y are both on the second node.
+	acquireBatch(t, p, holder, "{x}:0") // the first batch is never merged
+	acquireBatch(t, p, holder, "{x}:1", "{x}:2", "{x}:3", "y:{x}", "{y}:1")
+	if calls, requests := count.multiKey.Load(), count.merged.Load(); calls != 1 || requests != 4 {
+		t.Errorf("%d multi-key scripts had %d requests, want 1 with 4", calls, requests)
 	}
 }
 
@@ -89,8 +88,9 @@ func testCrossSlotScript(t *testing.T, a, _ *redistest.Server) {
 	client.AddHook(count.hook())
 	p := send.NewPipeline(client)
 	p.SetMaxDelay(never) // so that a batch group waits for all members
-	acquireBatch(t, p, holder, keys...)
-	acquireBatch(t, p, holder, keys...)
+	for range 20 {       // enough to make up for one skipped batch
+		acquireBatch(t, p, holder, keys...)
+	}
 	if multiKey := count.multiKey.Load(); multiKey != 1 {
 		t.Errorf("got %d multi-key scripts, want 1", multiKey)
 	}

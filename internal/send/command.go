@@ -1,7 +1,11 @@
 package send
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"slices"
+	"strings"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -26,8 +30,8 @@ const (
 
 // Options control how a Command is sent. The zero value sends just the command.
 type Options struct {
-	// MultiKeyOp, if not nil, lets a Pipeline merge the command into a MultiKey.
-	MultiKeyOp *MultiKeyOp
+	// MultiKey, if not nil, lets a Pipeline merge the command with others.
+	MultiKey *MultiKey
 
 	// ReplicaWait, if not nil, sends WAIT after the command.
 	ReplicaWait *ReplicaWait
@@ -50,57 +54,75 @@ func (c *Command) key() (key string) {
 	return key
 }
 
-// build returns a new go-redis command that shares no slice with c.
-func (c *Command) build(ctx context.Context) scriptCmd {
-	var cmd *redis.Cmd
-	if c.BySource {
-		cmd = newCmd(ctx, "eval", c)
-	} else {
-		cmd = newCmd(ctx, "evalsha", c)
-	}
-	if c.Retry == Once {
-		return once{cmd}
-	}
-	return repeatable{cmd}
-}
+// checksKeys reports whether the script takes the expected keys as its last argument,
+// as all scripts for a lock do (see lock.lua). One with fewer keys grants nothing.
+func (c *Command) checksKeys() bool { return len(c.Keys) > 1 }
 
-func newCmd(ctx context.Context, name any, c *Command) *redis.Cmd {
-	args := make([]any, 0, FirstKey+len(c.Keys)+len(c.Args))
-	args = append(args, name, c.Script, len(c.Keys))
-	args = append(append(args, c.Keys...), c.Args...)
-	cmd := redis.NewCmd(ctx, args...)
-	if len(c.Keys) > 0 {
+// build returns a new go-redis command that shares no slice with c.
+func (c *Command) build(ctx context.Context, n naming) *scriptCmd {
+	cmd := &scriptCmd{retry: c.Retry}
+	args := slices.Grow(cmd.space[:0], FirstKey+len(c.Keys)+len(c.Args)+1)
+	if args = append(args, "evalsha", c.Script, len(c.Keys)); c.BySource {
+		args[0] = "eval"
+	}
+	if args = append(append(args, c.Keys...), c.Args...); c.checksKeys() {
+		args = append(args, c.expectedKeys(n))
+	}
+	if cmd.Cmd = redis.NewCmd(ctx, args...); len(c.Keys) > 0 {
 		cmd.SetFirstKeyPos(FirstKey)
 	}
 	return cmd
 }
 
+// expectedKeys returns the keys as the server must see them, joined together. Without
+// hooks it returns their total length, which is cheaper to send and to check.
+func (c *Command) expectedKeys(n naming) any {
+	length, joined := 0, make([]byte, 0, 512)
+	for _, key := range c.Keys {
+		if length += len(key.(string)); n.hooked {
+			joined = append(append(joined, n.prefix...), key.(string)...)
+		}
+	}
+	if !n.hooked {
+		return length
+	}
+	return string(joined)
+}
+
 // A scriptCmd is a Command in go-redis form. Only a wrapper type can disable
 // go-redis's retries. Repeatable commands are wrapped too, because otherwise a
 // hook that matches *redis.Cmd would rewrite the keys of only some commands.
-type scriptCmd interface {
-	redis.Cmder
-	Result() (any, error)
+type scriptCmd struct {
+	*redis.Cmd
+	retry Retry
+	space [13]any // saves an allocation for the arguments of a free lock
 }
 
-type repeatable struct{ *redis.Cmd }
+func (c *scriptCmd) NoRetry() bool { return c.retry == Once }
 
-func (c repeatable) Clone() redis.Cmder { return repeatable{c.Cmd.Clone().(*redis.Cmd)} }
+func (c *scriptCmd) Clone() redis.Cmder {
+	return &scriptCmd{Cmd: c.Cmd.Clone().(*redis.Cmd), retry: c.retry}
+}
 
-type once struct{ *redis.Cmd }
+// errHidden is the error of a command that has no reply, which no script of ours produces.
+var errHidden = errors.New("a client hook returned nil instead of the command's error")
 
-func (c once) NoRetry() bool      { return true }
-func (c once) Clone() redis.Cmder { return once{c.Cmd.Clone().(*redis.Cmd)} }
-
-// resultOf returns the outcome of cmd. A non-nil callErr, from the call that
-// sent cmd, takes precedence.
-func resultOf(cmd scriptCmd, callErr error) Result {
-	if callErr != nil {
-		return Result{Err: callErr}
-	}
+// resultOf returns the outcome of cmd. callErr is from the call that sent it. Unless
+// that is a panic, cmd's own result is preferred: callErr may belong to another
+// command of a pipeline, and includes the client's routing details.
+func resultOf(cmd *scriptCmd, callErr error) Result {
 	reply, err := cmd.Result()
-	if err != nil {
-		return Result{Err: err}
+	switch {
+	case IsPanic(callErr):
+		return Result{Err: callErr}
+	case err != nil || reply == nil:
+		return Result{Err: cmp.Or(err, callErr, errHidden)}
 	}
 	return Result{Reply: reply}
+}
+
+// NeedsSource reports whether err may mean that the server lacks the script. A hook
+// may have hidden the error, or kept only its text.
+func NeedsSource(err error) bool {
+	return err != nil && (err == errHidden || strings.Contains(err.Error(), "NOSCRIPT"))
 }

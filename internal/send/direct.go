@@ -20,7 +20,8 @@ func directOf(client redis.UniversalClient) *direct {
 }
 
 func newDirect(client redis.UniversalClient) *direct {
-	d := &direct{client: client, dials: dialCache{last: make(map[*redis.Client]*dial)}}
+	d := &direct{client: client, naming: namings.Get(client)}
+	d.dials.last = make(map[*redis.Client]*dial)
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
 		d.single = c
@@ -45,9 +46,8 @@ type direct struct {
 	scripts    sync.Map     // hashes of the scripts sent so far; see FirstRun
 	dials      dialCache
 
-	rewrite      atomic.Pointer[rewrite] // what hooks do to keys, or nil if unknown
-	pipelineErr  atomic.Pointer[error]   // cached checkPipelines result, or nil
-	nodesChecked atomic.Bool             // see checkNode
+	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
+	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
 }
 
 // Values of direct.replyState.
@@ -130,31 +130,39 @@ func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error
 
 // process sends c through the client's Process method.
 func (d *direct) process(ctx context.Context, c Command) Result {
-	client, cmd := d.clientFor(ctx), c.build(ctx)
-	err := Guard(func() error { return client.Process(ctx, cmd) })
-	if !IsPanic(err) && cmd.Err() != nil {
-		err = nil // prefer cmd's error, which omits the client's routing details
+	if !c.checksKeys() {
+		return d.processCmd(ctx, c.build(ctx, naming{}))
 	}
-	if len(c.Keys) > 0 && !IsPanic(err) {
-		d.recordRewrite(c.key(), cmd)
+	n, err := d.learnNaming(ctx, c.key(), c.Retry)
+	if err != nil {
+		return Result{Err: NotSent(err)}
 	}
-	return resultOf(cmd, err)
+	return d.processCmd(ctx, c.build(ctx, n))
+}
+
+func (d *direct) processCmd(ctx context.Context, cmd *scriptCmd) Result {
+	client := d.clientFor(ctx)
+	return resultOf(cmd, Guard(func() error { return client.Process(ctx, cmd) }))
 }
 
 // pipeline sends commands in one pipeline of via, followed by one WAIT for all
-// of waits. If pipelines would skip a hook that rewrites keys, it sends the
-// commands one by one, or fails them if they need a WAIT.
+// of waits. If pipelines would skip the hook that prefixes keys, it sends the
+// commands one by one, except that a WAIT needs the pipeline: then scripts refuse.
 func (d *direct) pipeline(
 	ctx context.Context, via redis.Cmdable, commands []Command, waits []*ReplicaWait,
 ) []Result {
-	err := d.checkPipelines(ctx, commands[0].key())
-	if err == nil {
-		return exec(ctx, via, commands, waits)
+	key, oneByOne := commands[0].key(), false
+	n, err := d.learnNaming(ctx, key, Once)
+	if err == nil && len(waits) == 0 {
+		oneByOne, err = d.pipelinesLackPrefix(ctx, key, n)
 	}
-	if len(waits) > 0 || IsUnanswered(err) && err != errPipelinesSkipHooks {
+	switch {
+	case IsUnanswered(err) || err != nil && len(waits) > 0:
 		return notSent(err, commands)
+	case oneByOne || err != nil: // the error may concern only the first command's key
+		return d.processEach(ctx, commands, nil)
 	}
-	return d.processEach(ctx, commands, nil)
+	return exec(ctx, via, n, commands, waits)
 }
 
 // processEach sends commands one by one through Process, and stops when one
@@ -181,32 +189,18 @@ func notSent(err error, commands []Command) []Result {
 	return slices.Repeat([]Result{{Err: NotSent(err)}}, len(commands))
 }
 
-// exec is like pipeline, but does not check the hooks.
+// exec is like pipeline, but takes the client's naming and always uses a pipeline.
 func exec(
-	ctx context.Context, via redis.Cmdable, commands []Command, waits []*ReplicaWait,
+	ctx context.Context, via redis.Cmdable, n naming, commands []Command, waits []*ReplicaWait,
 ) []Result {
 	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
 	for i := range commands {
-		cmds[i] = commands[i].build(ctx)
+		cmds[i] = commands[i].build(ctx, n)
 	}
 	wait := waitCmd(ctx, waits)
 	if wait != nil {
 		cmds, via = append(cmds, wait), withWaitTimeout(via, waits)
 	}
-	failed := execCmds(ctx, via, cmds)
-	results := make([]Result, len(commands))
-	for i := range results {
-		results[i] = resultOf(cmds[i].(scriptCmd), failed)
-	}
-	for _, c := range waits {
-		c.acked, c.err = wait.Result()
-	}
-	return results
-}
-
-// execCmds sends cmds in one pipeline of via. It returns only errors that the
-// commands do not carry themselves: a hook panicked or rejected the pipeline.
-func execCmds(ctx context.Context, via redis.Cmdable, cmds []redis.Cmder) error {
 	err := Guard(func() error {
 		pipe := via.Pipeline()
 		for _, cmd := range cmds {
@@ -215,11 +209,14 @@ func execCmds(ctx context.Context, via redis.Cmdable, cmds []redis.Cmder) error 
 		_, err := pipe.Exec(ctx)
 		return err
 	})
-	failed := func(cmd redis.Cmder) bool { return cmd.Err() != nil }
-	if err != nil && !IsPanic(err) && slices.ContainsFunc(cmds, failed) {
-		return nil
+	results := make([]Result, len(commands))
+	for i := range results {
+		results[i] = resultOf(cmds[i].(*scriptCmd), err)
 	}
-	return err
+	for _, c := range waits {
+		c.acked, c.err = wait.Result()
+	}
+	return results
 }
 
 // recordReply updates replyState after a command finished with err.

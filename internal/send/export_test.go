@@ -16,7 +16,7 @@ const (
 	GroupDelay = groupDelayFactor * maxBatchDelay
 )
 
-var Echo = echo
+func Echo(key string) Command { return echo(key, Once) }
 
 var Clone = clone
 
@@ -56,7 +56,7 @@ func (p *Pipeline) AddQueue(server *redis.Client, busy int) {
 
 // Queue returns the queue for a lock, creating it as a first command would.
 func (p *Pipeline) Queue(ctx context.Context) Queue {
-	q, _ := p.queueFor(ctx, echo("lock")) // fails only on a cluster
+	q, _ := p.queueFor(ctx, Echo("lock")) // fails only on a cluster
 	return Queue{q}
 }
 

@@ -5,12 +5,13 @@ import "github.com/redis/go-redis/v9"
 // A MultiKey is a script that does the work of several commands in one call. That
 // saves a third of the server's time, and makes 256 busy keys 30 to 40% faster.
 //
-// For each command, the script takes the command's first Keys keys, and Args
-// arguments: the name of its MultiKeyOp, then its own arguments, truncated or
-// padded with empty strings.
+// For each command, the script takes the command's first Keys keys and first Args
+// arguments. The reply has one integer per command: the command's reply, or 0 if
+// the script skipped it. A command has the same effect as if sent alone, or none.
+// If the script skips a command or fails, the command is sent again on its own.
 //
-// The reply has one integer per command: the command's reply, or 0 if the script
-// skipped it. A command either has the same effect as if sent alone, or none.
+// A proxy may route the script by its first key alone, so the script must skip any
+// command whose keys it cannot show to belong on its server.
 type MultiKey struct {
 	Hash, Source any
 	Keys, Args   int
@@ -19,10 +20,21 @@ type MultiKey struct {
 	Tag func(key string) string
 }
 
-// A MultiKeyOp names the operation of a MultiKey that can replace a command.
-type MultiKeyOp struct {
-	Script *MultiKey
-	Name   any
+// A skipped command takes a second round trip, and with new locks or behind a
+// sharding proxy most are skipped. So a nodeQueue only uses a MultiKey while that
+// has credit. Each command earns 1, and 1 more if the MultiKey serves it. A skipped
+// one costs skipCost, so in the long run at most one command in 8 is skipped, and
+// one in 16 if the MultiKey serves none.
+const (
+	skipCost  = 16
+	maxCredit = 1024 * skipCost // enough for a burst of new locks
+
+	rejectionCost = 1 << 30 // the server or a proxy rejects the keys of several locks
+)
+
+// earnLocked adds n to the credit of m, which is 0 at first.
+func (q *nodeQueue) earnLocked(m *MultiKey, n int) {
+	q.credits[m] = min(q.credits[m]+int64(n), maxCredit)
 }
 
 // A batchItem is one command on the wire: a single request, or a MultiKey call
@@ -36,9 +48,11 @@ type batchItem struct {
 // pack turns requests into batch items, merging them into MultiKey calls where
 // possible.
 func (q *nodeQueue) pack(requests []*request) (all []*batchItem) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	groups := make(map[mergeKey]*batchItem)
 	for _, r := range requests {
-		g := q.mergeKeyOf(r)
+		g := q.mergeKeyLocked(r)
 		item := groups[g]
 		if g == (mergeKey{}) || item == nil || len(item.requests) == maxMultiKey {
 			item = &batchItem{multiKey: g.multiKey}
@@ -48,10 +62,11 @@ func (q *nodeQueue) pack(requests []*request) (all []*batchItem) {
 		item.requests = append(item.requests, r)
 	}
 	for _, item := range all {
+		q.earnLocked(item.requests[0].MultiKey, len(item.requests))
 		if len(item.requests) == 1 {
 			item.multiKey = nil
 		} else {
-			item.bySource = q.direct.firstRun(item.multiKey.Hash)
+			item.bySource = FirstRun(q.direct.client, item.multiKey.Hash)
 		}
 	}
 	return all
@@ -63,14 +78,14 @@ type mergeKey struct {
 	tag      string
 }
 
-func (q *nodeQueue) mergeKeyOf(r *request) mergeKey {
-	if r.MultiKeyOp == nil || q.noMultiKey.Load() {
+func (q *nodeQueue) mergeKeyLocked(r *request) mergeKey {
+	if r.MultiKey == nil || q.credits[r.MultiKey] <= 0 {
 		return mergeKey{}
 	}
 	if q.direct.cluster != nil {
-		return mergeKey{r.MultiKeyOp.Script, r.MultiKeyOp.Script.Tag(q.direct.asSent(r.key()))}
+		return mergeKey{r.MultiKey, r.MultiKey.Tag(q.direct.asSent(r.key()))}
 	}
-	return mergeKey{multiKey: r.MultiKeyOp.Script}
+	return mergeKey{multiKey: r.MultiKey}
 }
 
 // command returns the command to send. Retries are left to the callers, not to
@@ -81,20 +96,17 @@ func (item *batchItem) command() Command {
 		c.Retry = Once
 		return c
 	}
-	j, n := item.multiKey, len(item.requests)
+	m, n := item.multiKey, len(item.requests)
 	c := Command{
-		Script: j.Hash, Retry: Once,
-		Keys: make([]any, 0, n*j.Keys), Args: make([]any, 0, n*j.Args),
+		Script: m.Hash, Retry: Once,
+		Keys: make([]any, 0, n*m.Keys), Args: make([]any, 0, n*m.Args),
 	}
 	if item.bySource {
-		c.Script, c.BySource = j.Source, true
+		c.Script, c.BySource = m.Source, true
 	}
-	for i, r := range item.requests {
-		c.Keys = append(c.Keys, r.Keys[:j.Keys]...)
-		c.Args = append(append(c.Args, r.MultiKeyOp.Name), r.Args[:min(len(r.Args), j.Args-1)]...)
-		for len(c.Args) < (i+1)*j.Args {
-			c.Args = append(c.Args, "")
-		}
+	for _, r := range item.requests {
+		c.Keys = append(c.Keys, r.Keys[:m.Keys]...)
+		c.Args = append(c.Args, r.Args[:m.Args]...)
 	}
 	return c
 }
@@ -102,16 +114,18 @@ func (item *batchItem) command() Command {
 // distribute stores each request's share of result. It returns the items still
 // to be sent, for requests that the MultiKey script did not handle.
 func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchItem) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	switch err := result.Err; {
+	case item.multiKey != nil && !item.bySource && NeedsSource(err):
+		return []*batchItem{{multiKey: item.multiKey, requests: item.requests, bySource: true}}
 	case item.multiKey == nil || IsUnanswered(err):
 		for _, r := range item.requests {
 			r.result = result
 		}
 		return nil
-	case err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") && !item.bySource:
-		return []*batchItem{{multiKey: item.multiKey, requests: item.requests, bySource: true}}
-	case rejectsMultiKey(err):
-		q.noMultiKey.Store(true)
+	case redis.HasErrorPrefix(err, "CROSSSLOT") || redis.HasErrorPrefix(err, "bad lua script"):
+		q.earnLocked(item.multiKey, -rejectionCost)
 	}
 	replies, _ := result.Reply.([]any)
 	for i, r := range item.requests {
@@ -123,12 +137,6 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 		}
 		more = append(more, &batchItem{requests: []*request{r}})
 	}
+	q.earnLocked(item.multiKey, len(item.requests)-len(more)-skipCost*len(more))
 	return more
-}
-
-// rejectsMultiKey reports whether err means that the server, or a proxy,
-// rejects scripts with the keys of several locks.
-func rejectsMultiKey(err error) bool {
-	return err != nil &&
-		(redis.HasErrorPrefix(err, "CROSSSLOT") || redis.HasErrorPrefix(err, "bad lua script"))
 }

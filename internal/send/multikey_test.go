@@ -85,7 +85,9 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		p := send.NewPipeline(client)
-		acquireBatch(t, p, holder, "warm:1", "warm:2")
+		acquireBatch(t, p, holder, "free", "taken") // sets the fences
+		s.Do("DEL", "free")
+		time.Sleep(time.Millisecond)
 		s.Do("SET", "taken", "another", "PX", 60000)
 		held := make(chan struct{})
 		client.AddHook(redistest.Hook{

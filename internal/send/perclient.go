@@ -79,7 +79,7 @@ type ClientState[T any] struct {
 
 // Get returns the T for client. A non-pointer client gets a new T each time.
 func (s *ClientState[T]) Get(client redis.UniversalClient) *T {
-	v := reflect.ValueOf(Underlying(client))
+	v := reflect.ValueOf(client)
 	if v.Kind() != reflect.Pointer {
 		return new(T)
 	}

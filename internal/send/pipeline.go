@@ -22,7 +22,7 @@ import (
 // A slow or dead connection does not block other commands: after maxDelay they
 // are sent on another connection, up to hardLimit concurrent round trips.
 //
-// Within a batch, commands with a MultiKeyOp are merged where possible.
+// Within a batch, commands with a MultiKey are merged where possible.
 // Commands in a BatchGroup, and those from SendAsync, wait for others even if
 // nothing is in flight. Each batch runs on its own goroutine, so a waiting
 // caller can return early and an async caller needs no goroutine.
@@ -96,9 +96,10 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 	if err := q.await(r); err != nil {
 		return Result{Err: err}
 	}
-	// Retry where go-redis would have retried an unbatched command.
+	// Retry where go-redis would have retried an unbatched command. Wrong keys may
+	// be the fault of another command, whose context the batch used.
 	err = r.result.Err
-	if wrongServer(err) ||
+	if wrongServer(err) || IsWrongKeys(err) ||
 		IsUnanswered(err) && !IsHookFailure(err) && c.Retry == Repeatable && ctx.Err() == nil {
 		return p.sendOne(ctx, c)
 	}
@@ -136,6 +137,7 @@ func (p *Pipeline) queueFor(ctx context.Context, c Command) (_ *nodeQueue, err e
 			}
 		}
 		q = &nodeQueue{direct: p.direct, server: server, sendOne: p.sendOne, maxDelay: p.maxDelay}
+		q.credits = make(map[*MultiKey]int64)
 		p.queues[r] = q
 	}
 	return q, nil

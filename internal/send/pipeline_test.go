@@ -106,17 +106,10 @@ func (g *gate) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Process
 	}
 }
 
-// countRequests returns the number of requests in batch. A MultiKey call has 3
-// keys per request.
+// countRequests returns the number of requests in batch.
 func countRequests(batch []redis.Cmder) (n int) {
-	const keys, keysEach, argsEach = 2, 3, 5
 	for _, cmd := range batch {
-		count, _ := cmd.Args()[keys].(int)
-		if words := len(cmd.Args()); words == send.FirstKey+count+argsEach*count/keysEach {
-			n += count / keysEach
-		} else {
-			n++
-		}
+		n += max(1, redistest.MergedRequests(cmd))
 	}
 	return n
 }
@@ -180,8 +173,14 @@ func TestRequestsAreBatched(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
 		p.SetMaxDelay(never)
-		alone := occupy(t, p, g)
+		acquireBatch(t, p, holder, "credit") // the first batch is never merged
+		g.batches, g.replies = nil, nil
 		const n = send.MaxBatch + 10
+		for i := range send.SoftLimit + n { // so that the multi-key script skips nothing
+			s.Do("SET", fmt.Sprintf("warlock:{lock:%d}:fence", i), time.Now().UnixMicro()-1,
+				"PX", (anHour + protocol.FenceLifetime).Milliseconds())
+		}
+		alone := occupy(t, p, g)
 		others := acquireAll(t, p, send.SoftLimit, send.SoftLimit+n)
 		redistest.Eventually(t, queued(p, n), "all others wait")
 		if sizes := g.sizes(); len(sizes) > 0 {

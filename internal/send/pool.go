@@ -50,7 +50,8 @@ func (d *direct) processWhileDialing(ctx context.Context, commands []Command) []
 	if len(commands) > 1 {
 		go func() {
 			defer close(connected)
-			exec(context.WithoutCancel(ctx), d.client, []Command{echo(commands[0].key())}, nil)
+			ping := echo(commands[0].key(), Once)
+			exec(context.WithoutCancel(ctx), d.client, naming{}, []Command{ping}, nil)
 		}()
 	}
 	return d.processEach(ctx, commands, connected)
@@ -59,10 +60,6 @@ func (d *direct) processWhileDialing(ctx context.Context, commands []Command) []
 // FirstRun reports whether this is the first time that client runs the script with
 // this hash. If so, sending the source is cheaper than risking a NOSCRIPT reply.
 func FirstRun(client redis.UniversalClient, hash any) bool {
-	return directOf(client).firstRun(hash)
-}
-
-func (d *direct) firstRun(hash any) bool {
-	_, ran := d.scripts.LoadOrStore(hash, true)
+	_, ran := directOf(client).scripts.LoadOrStore(hash, true)
 	return !ran
 }

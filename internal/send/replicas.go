@@ -86,23 +86,15 @@ func waitCmd(ctx context.Context, waits []*ReplicaWait) *redis.IntCmd {
 	return redis.NewIntCmd(ctx, "wait", want, timeout.Milliseconds())
 }
 
-// pipelineToNode sends commands and a WAIT to one node of a cluster.
-func (d *direct) pipelineToNode(
-	ctx context.Context, node *redis.Client, commands []Command, waits []*ReplicaWait,
-) []Result {
-	if err := d.checkNode(ctx, node, commands[0].key()); err != nil {
-		return notSent(err, commands)
-	}
-	return exec(ctx, node, commands, waits)
-}
-
 // sendToMaster sends c and a WAIT to the master for its key, following redirects.
+// A ClusterClient cannot send WAIT after a command, so this uses the node's client
+// and skips the ClusterClient's hooks. If those add a prefix, the script refuses.
 // (During a slot migration, neither node runs a script with several of its keys.)
 func (d *direct) sendToMaster(ctx context.Context, c Command) Result {
 	const maxRedirects = 3 // the ClusterClient default
 	node, err := d.masterOf(ctx, c.key())
 	for redirects := 0; err == nil; redirects++ {
-		r := d.pipelineToNode(ctx, node, []Command{c}, c.ReplicaWait.list())[0]
+		r := d.pipeline(ctx, node, []Command{c}, c.ReplicaWait.list())[0]
 		if redirects == maxRedirects || !wrongServer(r.Err) {
 			return r
 		}

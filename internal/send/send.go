@@ -7,11 +7,13 @@
 //
 //  1. Every command goes through the user's client, so that its hooks and
 //     overridden methods see it. The one exception is WAIT on a cluster: see
-//     [direct.checkNode].
+//     [direct.sendToMaster].
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. A caller that uses [Wait] returns when its context ends.
 //  4. Each goroutine that this package starts exits when its command finishes.
 //  5. [Finally] invokes its callback exactly once, whatever a hook does.
+//  6. A script for a lock only grants if its keys have the client's one prefix:
+//     see prefix.go.
 package send
 
 import (

@@ -112,11 +112,19 @@ func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
 func TestOnePipelineInTwoBubbles(t *testing.T) {
 	client := redis.NewClient(&redis.Options{})
 	defer client.Close()
-	slowly := func() error { time.Sleep(ms); return nil }
+	slowly := func(cmds ...redis.Cmder) error {
+		time.Sleep(ms)
+		for _, cmd := range cmds {
+			cmd.(interface{ SetVal(any) }).SetVal("lock")
+		}
+		return nil
+	}
 	client.AddHook(redistest.Hook{
-		Process: func(context.Context, redis.Cmder, redis.ProcessHook) error { return slowly() },
-		Pipeline: func(context.Context, []redis.Cmder, redis.ProcessPipelineHook) error {
-			return slowly()
+		Process: func(_ context.Context, cmd redis.Cmder, _ redis.ProcessHook) error {
+			return slowly(cmd)
+		},
+		Pipeline: func(_ context.Context, cmds []redis.Cmder, _ redis.ProcessPipelineHook) error {
+			return slowly(cmds...)
 		},
 	})
 	p := send.NewPipeline(client)

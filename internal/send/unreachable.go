@@ -19,6 +19,7 @@ const (
 )
 
 var (
+	errHangUp       = errors.New("connected") // see dialOnce
 	errNoConnection = errors.New("no connection in " + dialTimeout.String())
 	errNoTLS        = errors.New(
 		"no TLS connection in " + dialTimeout.String() + ": does the server support TLS?")
@@ -67,30 +68,24 @@ func (d *dialCache) recent(server *redis.Client) (*dial, <-chan struct{}) {
 		return x.done == nil && time.Since(x.ended) >= dialCacheTTL
 	})
 	if d.last[server] == nil {
-		d.last[server] = d.start(server.Options())
+		d.last[server] = d.start(server)
 	}
 	return d.last[server], d.last[server].done
 }
 
-// start dials in the background. A panic in the user's Dialer counts as no error.
-func (d *dialCache) start(o *redis.Options) *dial {
+// start dials in the background. A panic in the user's code counts as no error.
+func (d *dialCache) start(server *redis.Client) *dial {
 	deadline := time.Now().Add(dialTimeout) // a socket may notice it before ctx does
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	x := &dial{done: ctx.Done(), err: errNoConnection}
-	if o.TLSConfig != nil {
+	if server.Options().TLSConfig != nil {
 		x.err = errNoTLS
 	}
 	go Finally(func() error {
-		return Guard(func() error {
-			conn, err := o.Dialer(ctx, o.Network, o.Addr)
-			if err == nil {
-				_ = conn.Close()
-			}
-			return err
-		})
+		return Guard(func() error { return dialOnce(ctx, server) })
 	}, func(err error) {
 		defer cancel()
-		if IsHookFailure(err) {
+		if IsHookFailure(err) || errors.Is(err, errHangUp) {
 			err = nil
 		}
 		d.mu.Lock()
@@ -100,4 +95,18 @@ func (d *dialCache) start(o *redis.Options) *dial {
 		}
 	})
 	return x
+}
+
+// dialOnce dials server the way its client does, through any DialHook, and returns
+// errHangUp if that works. Only a PubSub dials just once. Failing to provide
+// credentials makes it hang up before it sends anything.
+func dialOnce(ctx context.Context, server *redis.Client) error {
+	sub := clone(server, func(o *redis.Options) {
+		o.Limiter, o.StreamingCredentialsProvider = nil, nil
+		o.CredentialsProviderContext = func(context.Context) (_, _ string, _ error) {
+			return "", "", errHangUp
+		}
+	}).Subscribe(ctx)
+	defer sub.Close()
+	return sub.Ping(ctx)
 }

@@ -35,7 +35,8 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 	t.Parallel()
 	const withoutQuorums = "0ff5970"
 	programs := make(map[string]command)
-	for _, version := range []string{withoutQuorums, "2f313a0", "4c8d611", release, "today"} {
+	versions := []string{withoutQuorums, "2f313a0", "4c8d611", "783923d", release, "today"}
+	for _, version := range versions {
 		if version != "today" {
 			needCommit(t, version)
 		}
@@ -52,6 +53,7 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 	t.Run("permits", func(t *testing.T) {
 		runWorkers(t, map[string]command{
 			release + " Semaphore": {programs[release].path, "Semaphore"},
+			"783923d Semaphore":    {programs["783923d"].path, "Semaphore"},
 			"today Semaphore":      {programs["today"].path, "Semaphore"},
 			"today Acquire":        {programs["today"].path, "Acquire"},
 		}, redistest.Start(t), "10m", redistest.Start(t).Addr)

@@ -18,6 +18,7 @@
 -- for each waiter that may be dead, up to 2 * ARGV[1] entries in total.
 
 --include lock.lua
+--include checkkeys.lua
 --include time.lua
 --include util.lua
 --include waiters.lua

@@ -11,10 +11,17 @@
 -- KEYS[6]  deadlines  Sorted set: waiter IDs, scored by the time after which the
 --                     waiter is considered dead (ms, server time).
 --
+-- The last argument is always EXPECTED_KEYS (see checkkeys.lua). It is removed here,
+-- so the scripts' headers do not list it.
+--
 -- Other programs can write to these keys, so:
 --  1. Scripts check the range of every number that they read from a key.
 --  2. A marker only means that the lock is shared if the readers set is not empty.
 --  3. The readers set is ignored unless the lock's value is a marker.
+
+local redis, KEYS, ARGV = redis, KEYS, ARGV -- locals are faster
+local EXPECTED_KEYS = ARGV[#ARGV]
+ARGV[#ARGV] = nil
 
 local LOCK, FENCE, QUEUE, WAITERS, READERS, DEADLINES = unpack(KEYS)
 local READ_MARKER = 'warlock:readers'

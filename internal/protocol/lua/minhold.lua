@@ -20,6 +20,7 @@ local ID, REMAINING, WAKE_COUNT = ARGV[1], ARGV[2], tonumber(ARGV[3])
 local MIN_HOLD_ID = string.gsub(ID, ':', ':0', 1)
 
 --include lock.lua
+--include checkkeys.lua
 --include time.lua
 --include util.lua
 --include waiters.lua

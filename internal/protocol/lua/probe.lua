@@ -3,11 +3,11 @@
 --
 -- KEYS[1]  a lock that the client waits for; it selects the cluster node
 -- ARGV[1]  the subscriber's channel
--- reply    KEYS[1], which a client hook may have rewritten
+-- reply    1
 --
 -- The message is "probe n", where n is the channel's subscriber count on this
 -- server, or -1 if PUBSUB is denied.
 
 local reply = redis.pcall('PUBSUB', 'NUMSUB', ARGV[1])
 redis.call('PUBLISH', ARGV[1], 'probe ' .. (reply.err and -1 or reply[2]))
-return KEYS[1]
+return 1

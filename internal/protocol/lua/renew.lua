@@ -17,6 +17,7 @@
 -- shortens a lease, so requests that arrive out of order are harmless.
 
 --include lock.lua
+--include checkkeys.lua
 --include util.lua
 --include share.lua
 

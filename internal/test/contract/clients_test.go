@@ -29,23 +29,31 @@ type wrapped struct{ redis.UniversalClient }
 // Neither a key prefix hook nor a wrapper changes a result in the plain-use
 // matrix. The hook is tested with every call, the wrapper with two.
 func TestPlainUseWithCustomClients(t *testing.T) {
+	want := plainMatrix(t)
+	// A client with hooks first asks for its prefix. That request does not use a pipeline, so
+	// it finds the outage sooner, in time for a warning.
+	want["three goroutines at once, LockAll, short, server away"] += " !"
+	hooked := func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }
+	wrapper := func(c *redis.Client) redis.UniversalClient { return wrapped{c} }
+	for _, call := range plainCalls {
+		checkRowOfClient(t, want, call, "Keyed", plainVariant{client: hooked, prefix: app})
+		if call.name == "LockContext" || call.name == "TryRLockContext" {
+			checkRowOfClient(t, want, call, "RWMutex", plainVariant{client: wrapper})
+		}
+	}
+}
+
+// plainMatrix returns the expected cells, for a test that does not depend on the server.
+func plainMatrix(t *testing.T) map[string]string {
 	redistest.SkipIfShort(t)
 	if os.Getenv("WARLOCK_REDIS_SERVER") != "" {
-		t.Skip("key rewriting does not depend on the server")
+		t.Skip("the results do not depend on the server")
 	}
 	text, err := os.ReadFile("testdata/plain.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := maps.Collect(plainCells(string(text)))
-	hooked := func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }
-	wrapper := func(c *redis.Client) redis.UniversalClient { return wrapped{c} }
-	for _, call := range plainCalls {
-		checkRowOfClient(t, want, call, "Keyed", plainVariant{hooked, app})
-		if call.name == "LockContext" || call.name == "TryRLockContext" {
-			checkRowOfClient(t, want, call, "RWMutex", plainVariant{client: wrapper})
-		}
-	}
+	return maps.Collect(plainCells(string(text)))
 }
 
 // checkRowOfClient makes a call on three goroutines at once, in each state of the lock.
@@ -58,7 +66,7 @@ func checkRowOfClient(
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				c := &plainCell{s: s, kind: kind, variant: variant, id: locktest.ID}
 				if got := c.fill(t, call, state, 1, 3); got != want[name] {
-					t.Errorf("got %q, want %q as in testdata/plain.txt", got, want[name])
+					t.Errorf("got %q, want %q as in testdata/plain.txt\n%s", got, want[name], &c.log)
 				}
 			})
 		})
@@ -155,7 +163,7 @@ func lockAllOf(t *testing.T, k *warlock.Keyed, ids []string) (unlock func()) {
 func failingBatch(fails *atomic.Bool, failure error) redistest.Hook {
 	return redistest.Hook{
 		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			if !redistest.IsScript(cmds[0]) || cmds[0].Args()[1] == "return KEYS[1]" || !fails.Swap(false) {
+			if !redistest.IsScript(cmds[0]) || redistest.IsEcho(cmds[0]) || !fails.Swap(false) {
 				return next(ctx, cmds)
 			}
 			for _, cmd := range cmds {
@@ -232,18 +240,33 @@ func TestListAfterABrokenConnection(t *testing.T) {
 func TestOrphanedGrantWithAPrefix(t *testing.T) {
 	inEachVariant(t, func(t *testing.T, s *redistest.Server, variant redistest.Variant) {
 		s.Do("SET", app+"other", "another", "PX", 60000)
-		waiter := warlock.NewMutex(variant(s.Client(), app), "other", locktest.LongTTL)
+		client := variant(s.Client(), app)
+		waiter := warlock.NewMutex(client, "other", locktest.LongTTL)
 		go func() { _ = waiter.LockContext(t.Context()) }() // keeps the subscriber active
 		time.Sleep(time.Second)
-		channel := locktest.Channels(t, s)[0]
-		orphan := strings.TrimPrefix(channel, "warlock:mailbox:") + ":99"
+		orphan := endedID(t, client)
 		s.Do("SET", app+locktest.Key, orphan, "PX", 60000)
-		s.Do("PUBLISH", channel, orphan+" 1 7 "+app+locktest.Key)
+		s.Do("PUBLISH", locktest.Channels(t, s)[0], orphan+" 1 7 "+app+locktest.Key)
 		time.Sleep(time.Millisecond)
 		if got := s.Get(app + locktest.Key); got != "" {
 			t.Errorf("the lock is still held by %q", got)
 		}
 	})
+}
+
+// learnPrefix makes a client learn its prefix now, not with its first lock.
+func learnPrefix(t *testing.T, client redis.UniversalClient) {
+	t.Helper()
+	if _, err := warlock.Inspect(t.Context(), client, locktest.Key); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// endedID returns an ID that client has used and released.
+func endedID(t *testing.T, client redis.UniversalClient) string {
+	m := warlock.NewMutex(client, "ended", locktest.LongTTL)
+	defer locktest.Unlock(t, m)
+	return locktest.Lock(t, m).ID()
 }
 
 // A quorum of clients with a prefix excludes, renews and hands off.
@@ -278,8 +301,8 @@ func TestQuorumWithAPrefix(t *testing.T) {
 func TestListWithKeySuffixHook(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
-		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-			script.Args()[3] = fmt.Sprint(script.Args()[3], ":eu")
+		client.AddHook(redistest.Rewriting(func(_ context.Context, _ int, key string) string {
+			return key + ":eu"
 		}))
 		var last error
 		for _, last = range warlock.List(t.Context(), client, "*") {

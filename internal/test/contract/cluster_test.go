@@ -135,6 +135,7 @@ func callAtOnce(t *testing.T, ids []string, f func(context.Context, string) erro
 func TestUnsupportedOnClusterWithPrefix(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		serveAllSlots(s)
+		s.Link.SetReplicas(1)
 		replicas := warlock.WithReplicas(1)
 		for _, name := range []string{"hook", "hook that restores the keys", "hook without pipelines"} {
 			client := redistest.Variants[name](clusterClientOf(t, s), app)

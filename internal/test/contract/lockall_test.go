@@ -50,23 +50,23 @@ func TestLockAll(t *testing.T) {
 	})
 }
 
-// Locking and unlocking free IDs each take one round trip per 1024 IDs.
+// Locking and unlocking free IDs each take one round trip per 1024 IDs, if they were used
+// recently. TestNewIDsRarelyTakeTwoRoundTrips covers the others.
 func TestLockAllOfFreeIDsIsOneRoundTrip(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
 		trips := locktest.CountTrips(client)
 		use := func(n int) (locked, unlocked int64) {
-			trips.Store(0)
-			unlock, err := k.LockAll(t.Context(), numberedIDs(n)...)
-			if err != nil || k.Len() != n {
-				t.Fatalf("%d of %d are locked: %v", k.Len(), n, err)
-			}
-			locked = trips.Swap(0)
-			unlock()
-			return locked, trips.Load()
+			time.Sleep(time.Millisecond) // for new fencing tokens
+			return tripsOfLockAll(t, k, trips, numberedIDs(n))
 		}
-		use(2) // connects, and loads the scripts
+		for _, id := range numberedIDs(1026) {
+			k.Lock(id)
+			k.Unlock(id)
+		}
+		use(2) // connects
+		use(2) // loads the multi-key scripts
 		for n, want := range map[int]int64{1024: 1, 1026: 2} {
 			if locked, unlocked := use(n); locked != want || unlocked != want {
 				t.Errorf("%d IDs: %d round trips to lock and %d to unlock, want %d", n, locked, unlocked, want)

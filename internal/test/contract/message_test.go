@@ -46,7 +46,7 @@ func newScriptPause(client *redis.Client) *scriptPause {
 	c := &scriptPause{reached: make(chan struct{}), resume: make(chan struct{})}
 	client.AddHook(redistest.Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			ours := redistest.IsScript(cmd) && !redistest.IsProbe(cmd) && cmd.Args()[3] == locktest.Key
+			ours := redistest.LockArgs(cmd) != nil && cmd.Args()[3] == locktest.Key
 			if !ours || !c.armed.CompareAndSwap(true, false) {
 				return next(ctx, cmd)
 			}
@@ -190,8 +190,8 @@ func TestFinishedIDsAreForgotten(t *testing.T) {
 				keepSubscribed(t, s, client)
 				ids := make(map[string]bool)
 				record := func(cmd redis.Cmder) {
-					if args := cmd.Args(); redistest.IsScript(cmd) && args[3] == locktest.Key {
-						ids[fmt.Sprint(args[9])] = true
+					if args := redistest.LockArgs(cmd); args != nil && cmd.Args()[3] == locktest.Key {
+						ids[fmt.Sprint(args[0])] = true
 					}
 				}
 				client.AddHook(redistest.Hook{
@@ -293,6 +293,7 @@ func TestWriterQueuesBeforeReaderReply(t *testing.T) {
 					warlock.NewRWMutex(client, locktest.Key, locktest.LongTTL),
 					locktest.NewMutex(s, locktest.LongTTL)
 				locktest.LockOnce(t, writer) // loads the scripts
+				learnPrefix(t, client)
 				if c.lost {
 					link.FailNext(1, redistest.Disconnected)
 				}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -16,6 +18,7 @@ func TestMultiKeyReleaseHandsOff(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := warlock.NewKeyed(s.Client(), "k:", time.Minute)
 		waiter, acquired := warlock.NewMutex(s.Client(), "k:a", time.Minute), make(chan time.Time, 1)
+		lockAllOf(t, k, []string{"a", "b"})() // the first batch is never merged
 		err := k.DoAll(t.Context(), []string{"a", "b"}, func(context.Context) error {
 			go func() {
 				waiter.Lock()
@@ -46,6 +49,7 @@ func TestMultiKeyRenewalChecksTheHolder(t *testing.T) {
 			ids = append(ids, strconv.Itoa(i))
 		}
 		err := k.DoAll(t.Context(), ids, func(context.Context) error {
+			time.Sleep(150 * time.Millisecond) // the first renewals are not merged
 			for _, id := range ids {
 				s.Do("SET", "k:"+id, "another", "PX", 200)
 			}
@@ -59,6 +63,40 @@ func TestMultiKeyRenewalChecksTheHolder(t *testing.T) {
 		})
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("DoAll: %v, want ErrLeaseLost", err)
+		}
+	})
+}
+
+// tripsOfLockAll locks and unlocks ids, and returns the round trips of each step.
+func tripsOfLockAll(
+	t *testing.T, k *warlock.Keyed, trips *atomic.Int64, ids []string,
+) (locked, unlocked int64) {
+	t.Helper()
+	trips.Store(0)
+	unlock := lockAllOf(t, k, ids)
+	if locked = trips.Swap(0); k.Len() != len(ids) {
+		t.Fatalf("%d of %d IDs are locked", k.Len(), len(ids))
+	}
+	unlock()
+	return locked, trips.Load()
+}
+
+// The multi-key script skips IDs that are new, so the client seldom tries it for them.
+func TestNewIDsRarelyTakeTwoRoundTrips(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
+		trips, ids := locktest.CountTrips(client), numberedIDs(3*(2+64))
+		var locking, unlocking int64
+		for call := range 2 + 64 {
+			locked, unlocked := tripsOfLockAll(t, k, trips, ids[3*call:][:3])
+			if call >= 2 { // connected, and the scripts are loaded
+				locking, unlocking = locking+locked, unlocking+unlocked
+			}
+		}
+		if locking != 64+64/16 || unlocking != 64 {
+			t.Errorf("64 calls took %d round trips to lock and %d to unlock, want 68 and 64",
+				locking, unlocking)
 		}
 	})
 }

@@ -117,8 +117,9 @@ func TestRetryLimitsAttempts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL))
-				s.Link.SetError(c.fault)
 				client, start := s.Client(locktest.NoRetries), time.Now()
+				learnPrefix(t, client)
+				s.Link.SetError(c.fault)
 				var at []time.Duration // time of each attempt
 				record := func(redis.Cmder) { at = append(at, time.Since(start)) }
 				client.AddHook(redistest.BeforeScript(record))

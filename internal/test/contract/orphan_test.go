@@ -96,8 +96,7 @@ func wantNotBusy(t *testing.T, call string, err, want error) {
 // onReleases returns a client that calls f before each release. An error from f replaces the reply.
 func onReleases(s *redistest.Server, f func() error) *redis.Client {
 	before := func(cmd redis.Cmder) error {
-		const words = 3 + 6 // EVALSHA, the hash, the number of keys, and the keys
-		if n := len(cmd.Args()) - words; redistest.IsScript(cmd) && (n == 1 || n == 2) {
+		if n := len(redistest.LockArgs(cmd)); n == 1 || n == 2 {
 			cmd.SetErr(f())
 		}
 		return cmd.Err()

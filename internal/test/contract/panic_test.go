@@ -220,6 +220,8 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 		}
 	}
 	lockAll()
+	lockAll() // the next batch is merged
+	time.Sleep(time.Millisecond)
 	other.Lock("3") // LockAll will release the later IDs and wait
 	var requests atomic.Int64
 	nth := func() {

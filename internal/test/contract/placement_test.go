@@ -18,14 +18,14 @@ import (
 // A grant to an ID that nobody is waiting on is released at once, so the next waiter gets it.
 func TestOrphanedGrantIsReleased(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, first := locktest.NewMutex(s, locktest.LongTTL), locktest.NewMutex(s, locktest.LongTTL)
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		first := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		done := locktest.Go(func() error { return first.LockContext(locktest.Context(t)) })
 		locktest.WaitQueued(t, s, 1)
 		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 1 }, "it subscribes")
 		id := s.Do("ZRANGE", locktest.Queue, 0, 0).([]any)[0].(string)
-		subscriber, _, _ := strings.Cut(id, ":")
-		orphan := subscriber + ":4711" // queued as if by a request that ran late
+		orphan := endedID(t, client) // queued as if by a request that ran late
 		s.Do("HSET", locktest.Waiters, orphan,
 			strings.Replace(s.Do("HGET", locktest.Waiters, id).(string), " r", " w", 1))
 		s.Do("ZADD", locktest.Queue, 1, orphan)

@@ -229,7 +229,8 @@ var plainStates = []plainState{
 // change any outcome. The zero value leaves the client unwrapped.
 type plainVariant struct {
 	client func(*redis.Client) redis.UniversalClient
-	prefix string // key prefix that the client adds
+	prefix string               // key prefix that the client adds
+	warm   func(*warlock.Keyed) // if not nil, is called with each new Keyed
 }
 
 // A plainCell is one call in one state.
@@ -259,6 +260,9 @@ func (c *plainCell) locks(plain *redis.Client, opts ...warlock.Option) plainLock
 	}
 	p := plainLocks{id: c.id, client: client, key: c.key(), opts: opts}
 	p.keyed = warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, opts...)
+	if c.variant.warm != nil {
+		c.variant.warm(p.keyed)
+	}
 	p.semaphore = sync.OnceValue(func() *warlock.Semaphore {
 		return warlock.NewSemaphore(client, c.key(), plainPermits, locktest.LongTTL, opts...)
 	})

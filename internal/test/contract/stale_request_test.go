@@ -108,10 +108,11 @@ func TestPromiseIdempotenceOfLateRequests(t *testing.T) {
 					cacheScripts(t, s)
 					link := new(redistest.Link)
 					client := link.Client(s, c.option)
+					learnPrefix(t, client)
 					var first atomic.Value // the first request's ID
 					client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-						if first.Load() == nil {
-							first.Store(script.Args()[9])
+						if args := redistest.LockArgs(script); args != nil && first.Load() == nil {
+							first.Store(args[0])
 						}
 					}))
 					link.FailNext(1, c.fault)
@@ -131,7 +132,7 @@ func delayFirstScript(s *redistest.Server, delay time.Duration) *redis.Client {
 	client := s.Client()
 	client.AddHook(redistest.Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			if redistest.IsScript(cmd) && scripts.Add(1) == 1 {
+			if redistest.LockArgs(cmd) != nil && scripts.Add(1) == 1 {
 				time.Sleep(delay)
 				ctx = context.WithoutCancel(ctx)
 			}
@@ -179,7 +180,7 @@ func TestLateRequestRestoresReleasedLease(t *testing.T) {
 		var lost []any
 		client := s.Client()
 		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
-			if lost == nil {
+			if lost == nil && !redistest.IsEcho(script) {
 				lost = slices.Clone(script.Args())
 			}
 		}))

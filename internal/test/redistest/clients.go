@@ -21,11 +21,11 @@ type client = redis.UniversalClient
 var Variants = map[string]Variant{
 	"hook": Prefixed,
 	"hook that restores the keys": func(c client, prefix string) client {
-		c.AddHook(restoring(prefix))
+		c.AddHook(Restoring(adding(prefix)))
 		return c
 	},
 	"hook that copies": func(c client, prefix string) client {
-		c.AddHook(copying(prefix))
+		c.AddHook(Copying(adding(prefix)))
 		return c
 	},
 	"hook behind a rate limiter": func(c client, prefix string) client {
@@ -33,11 +33,15 @@ var Variants = map[string]Variant{
 		return Prefixed(c, prefix)
 	},
 	"hook without pipelines": func(c client, prefix string) client {
-		c.AddHook(Hook{Process: prefixing(prefix).Process})
+		c.AddHook(Hook{Process: Rewriting(adding(prefix)).Process})
+		return c
+	},
+	"hook that copies, without pipelines": func(c client, prefix string) client {
+		c.AddHook(Hook{Process: Copying(adding(prefix)).Process})
 		return c
 	},
 	"two hooks, one without pipelines": func(c client, prefix string) client {
-		c.AddHook(Hook{Process: prefixing(prefix[1:]).Process})
+		c.AddHook(Hook{Process: Rewriting(adding(prefix[1:])).Process})
 		return Prefixed(c, prefix[:1])
 	},
 	"wrapped client with a hook": func(c client, prefix string) client {
@@ -60,38 +64,46 @@ type wrapper struct{ redis.UniversalClient }
 
 // Prefixed adds the usual prefix hook, which modifies commands in place.
 func Prefixed(client redis.UniversalClient, prefix string) redis.UniversalClient {
-	client.AddHook(prefixing(prefix))
+	client.AddHook(Rewriting(adding(prefix)))
 	return client
 }
 
-func addPrefix(prefix string, cmds ...redis.Cmder) {
+// A Rewrite returns the new name for a script's key number i, counted from 0.
+type Rewrite func(ctx context.Context, i int, key string) string
+
+func (f Rewrite) apply(ctx context.Context, cmds ...redis.Cmder) {
 	for _, cmd := range cmds {
 		if !IsScript(cmd) {
 			continue
 		}
 		args := cmd.Args()
 		for i := range args[2].(int) {
-			args[3+i] = fmt.Sprint(prefix, args[3+i])
+			args[3+i] = f(ctx, i, fmt.Sprint(args[3+i]))
 		}
 	}
 }
 
-func prefixing(prefix string) Hook {
+func adding(prefix string) Rewrite {
+	return func(_ context.Context, _ int, key string) string { return prefix + key }
+}
+
+// Rewriting returns a hook that rewrites the keys of scripts in place.
+func Rewriting(f Rewrite) Hook {
 	return Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			addPrefix(prefix, cmd)
+			f.apply(ctx, cmd)
 			return next(ctx, cmd)
 		},
 		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			addPrefix(prefix, cmds...)
+			f.apply(ctx, cmds...)
 			return next(ctx, cmds)
 		},
 	}
 }
 
-// restoring is like prefixing, but restores the arguments afterward.
-func restoring(prefix string) Hook {
-	inner := prefixing(prefix)
+// Restoring is like Rewriting, but restores the arguments afterward.
+func Restoring(f Rewrite) Hook {
+	inner := Rewriting(f)
 	return Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 			defer copy(cmd.Args(), slices.Clone(cmd.Args()))
@@ -106,8 +118,8 @@ func restoring(prefix string) Hook {
 	}
 }
 
-// copying is like prefixing, but modifies and sends clones of the commands.
-func copying(prefix string) Hook {
+// Copying is like Rewriting, but modifies and sends clones of the commands.
+func Copying(f Rewrite) Hook {
 	pipeline := func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
 		if !IsScript(cmds[0]) {
 			return next(ctx, cmds)
@@ -116,7 +128,7 @@ func copying(prefix string) Hook {
 		for _, cmd := range cmds {
 			clones = append(clones, cmd.Clone())
 		}
-		addPrefix(prefix, clones...)
+		f.apply(ctx, clones...)
 		err := next(ctx, clones)
 		for i, clone := range clones {
 			cmds[i].SetErr(clone.Err())
@@ -163,7 +175,7 @@ type overriding struct {
 }
 
 func (c *overriding) Process(ctx context.Context, cmd redis.Cmder) error {
-	addPrefix(c.prefix, cmd)
+	adding(c.prefix).apply(ctx, cmd)
 	return c.UniversalClient.Process(ctx, cmd)
 }
 
@@ -177,6 +189,6 @@ type overridingPipeline struct {
 }
 
 func (p overridingPipeline) Exec(ctx context.Context) ([]redis.Cmder, error) {
-	addPrefix(p.prefix, p.Cmds()...)
+	adding(p.prefix).apply(ctx, p.Cmds()...)
 	return p.Pipeliner.Exec(ctx)
 }

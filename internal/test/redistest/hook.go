@@ -64,29 +64,52 @@ func IsProbe(cmd redis.Cmder) bool {
 	return IsScript(cmd) && len(args) == 3+1+1 && strings.HasPrefix(channel, "warlock:mailbox:")
 }
 
-// The length of a script command before its arguments: EVALSHA, the hash, the
-// key count, and the keys of an ordinary or a quorum lock.
-const headerLen, quorumHeaderLen = 3 + 6, 3 + 7
+// IsEcho reports whether cmd is the script with which a client learns its key prefix.
+func IsEcho(cmd redis.Cmder) bool { return IsScript(cmd) && cmd.Args()[1] == "return KEYS[1]" }
+
+// The number of keys of an ordinary and of a quorum lock.
+const lockKeys, quorumKeys = 6, 7
+
+// LockArgs returns the arguments of a script for one lock, without the expected
+// keys. It returns nil for any other command.
+func LockArgs(cmd redis.Cmder) []any { return argsOf(cmd, lockKeys) }
+
+func argsOf(cmd redis.Cmder, keys int) []any {
+	args := cmd.Args()
+	if !IsScript(cmd) || args[2] != keys || MergedRequests(cmd) > 0 {
+		return nil
+	}
+	return args[3+keys : len(args)-1]
+}
+
+// MergedRequests returns the number of requests in a multi-key script, or 0 if cmd is
+// not one. Its fourth key is the second lock, not the first lock's waiters.
+func MergedRequests(cmd redis.Cmder) int {
+	if !IsScript(cmd) {
+		return 0
+	}
+	keys, _ := cmd.Args()[2].(int)
+	if keys < lockKeys || strings.HasSuffix(fmt.Sprint(cmd.Args()[3+3]), ":waiters") {
+		return 0
+	}
+	return keys / 3
+}
 
 // IsBallot reports whether cmd requests a quorum server's vote.
-func IsBallot(cmd redis.Cmder) bool {
-	return IsScript(cmd) && len(cmd.Args()) == quorumHeaderLen+11
-}
+func IsBallot(cmd redis.Cmder) bool { return len(argsOf(cmd, quorumKeys)) == 11 }
 
 // IsRepair reports whether cmd writes a held lease to a quorum server that lacks it.
 func IsRepair(cmd redis.Cmder) bool {
-	return IsBallot(cmd) && fmt.Sprint(cmd.Args()[quorumHeaderLen+4]) == "-1"
+	return IsBallot(cmd) && fmt.Sprint(argsOf(cmd, quorumKeys)[4]) == "-1"
 }
 
 // IsVoteReturn reports whether cmd returns a vote to a quorum server.
-func IsVoteReturn(cmd redis.Cmder) bool {
-	return IsScript(cmd) && len(cmd.Args()) == quorumHeaderLen+13
-}
+func IsVoteReturn(cmd redis.Cmder) bool { return len(argsOf(cmd, quorumKeys)) == 13 }
 
 // IsRenewal reports whether cmd renews a lease.
 func IsRenewal(cmd redis.Cmder) bool {
-	args := len(cmd.Args()) - headerLen // a permit's renewal has one more
-	return IsScript(cmd) && (args == 4 || args == 5)
+	args := len(LockArgs(cmd)) // a permit's renewal has one more
+	return args == 4 || args == 5
 }
 
 // CountScripts adds a Counting hook to client and returns its counter.
@@ -96,10 +119,10 @@ func CountScripts(client redis.UniversalClient) *atomic.Int64 {
 	return count
 }
 
-// Counting returns a Hook that counts scripts, except pipelined ones and probes.
+// Counting returns a Hook that counts scripts, except pipelined ones, probes and echoes.
 func Counting(count *atomic.Int64) Hook {
 	return BeforeScript(func(script redis.Cmder) {
-		if !IsProbe(script) {
+		if !IsProbe(script) && !IsEcho(script) {
 			count.Add(1)
 		}
 	})

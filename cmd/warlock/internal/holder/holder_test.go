@@ -24,13 +24,10 @@ func TestMutexStates(t *testing.T) {
 			key := "of " + owner
 			m := warlock.NewMutex(client, key, time.Minute,
 				warlock.WithOwner(owner), warlock.WithMinHold(time.Hour))
-			for range 11 { // the number in the ID gets a second digit, and a 0
-				m.Lock()
-				wantState(t, s, key, Running)
-				m.Unlock()
-				wantState(t, s, key, Finished)
-				s.Expire(key)
-			}
+			m.Lock()
+			wantState(t, s, key, Running)
+			m.Unlock()
+			wantState(t, s, key, Finished)
 		}
 	})
 }

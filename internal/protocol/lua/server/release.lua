@@ -20,12 +20,14 @@
 
 local ID, LAST_USED = ARGV[1], ARGV[2]
 
+-- Fast path without waiters. It grants nothing, so it need not check the keys.
 local holder = redis.call('GET', LOCK)
 if holder == ID and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 then
   redis.call('DEL', LOCK)
   return 1
 end
 
+--include checkkeys.lua
 --include time.lua
 --include util.lua
 --include waiters.lua

@@ -26,6 +26,7 @@
 --          epoch changed: an array of 1; nothing else was done
 
 --include lock.lua
+--include checkkeys.lua
 --include time.lua
 
 local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE,

@@ -20,6 +20,7 @@
 -- The first write is a removal, as in server/release.lua.
 
 --include lock.lua
+--include checkkeys.lua
 
 local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE,
   LAST_USED, ONLY_FENCE, TOKEN, EPOCH, RUN_ID = unpack(ARGV)

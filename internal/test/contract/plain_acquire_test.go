@@ -11,7 +11,7 @@ import (
 	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
-// init adds plain-use matrix rows for calls that the last release lacks.
+// init adds the plain-use matrix rows for Acquire and TryAcquire.
 func init() {
 	plainCalls = slices.Concat(plainCalls,
 		acquireCalls("Acquire()"),

@@ -1,0 +1,31 @@
+-- multikey/renew.lua renews the leases of several writers. It skips all other
+-- requests, which the client then sends individually, as it does if the script fails.
+--
+-- KEYS     3 per request: the lock, its fence and its queue (see lock.lua)
+-- ARGV     4 per request: the first four of renew.lua
+-- reply    one number per request: 1 or 3 as in renew.lua, or 0 if it was skipped
+--
+-- On the wrong server of a sharding proxy, it does not find the ID and skips it.
+
+--include lock.lua
+--include checkkeys.lua
+--include util.lua
+--include share.lua
+
+local function renew(id, ttl, fence_ttl, token)
+  local fence_left = redis.call('PTTL', FENCE)
+  if fence_left == -2 and token ~= '0' or redis.call('GET', LOCK) ~= id or
+    has_flag(id, 'r') and redis.call('ZCARD', QUEUE) > 0 then
+    return 0
+  elseif fence_left < tonumber(fence_ttl) then
+    redis.call('PEXPIRE', FENCE, fence_ttl)
+  end
+  return extend(LOCK, ttl) and 1 or 3
+end
+
+local replies = {}
+for i = 1, #KEYS / 3 do
+  LOCK, FENCE, QUEUE = unpack(KEYS, 3 * i - 2, 3 * i)
+  replies[i] = renew(unpack(ARGV, 4 * i - 3, 4 * i))
+end
+return replies

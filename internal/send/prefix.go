@@ -1,0 +1,140 @@
+package send
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync/atomic"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// go-redis has no key prefix option, so programs add a prefix with a hook. A hook
+// that treats some keys, commands or contexts differently would give one lock two
+// names, and so two holders. Two rules prevent that:
+//
+//  1. A client has one prefix: what its hooks add under a context without values.
+//  2. A script for a lock is told which keys to expect, and checks them on the
+//     server (see [Command.expectedKeys]).
+
+// A naming is what a client does to keys.
+type naming struct {
+	hooked bool
+	prefix string
+}
+
+// namings outlive a direct, which may be collected between two Acquire calls.
+var namings ClientState[atomic.Pointer[naming]]
+
+// wrongKeys starts the error of a script whose keys lack the client's prefix, and
+// the error for a hook that does more than add a prefix.
+const wrongKeys = "WRONGKEYS a client hook"
+
+// IsWrongKeys reports whether a command did nothing because of what hooks did to its keys.
+func IsWrongKeys(err error) bool { return err != nil && strings.Contains(err.Error(), wrongKeys) }
+
+// echo returns a command whose reply is key as the server sees it.
+func echo(key string, retry Retry) Command {
+	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: retry}
+}
+
+// learnNaming returns the client's naming. The first call that succeeds fixes it.
+func (d *direct) learnNaming(ctx context.Context, key string, retry Retry) (naming, error) {
+	n, err := d.findNaming(ctx, key, retry)
+	if err != nil || d.naming.Load() == nil && d.naming.CompareAndSwap(nil, new(n)) {
+		return n, err
+	}
+	return *d.naming.Load(), nil
+}
+
+// findNaming asks the server what becomes of key, unless the naming is known or the
+// client has no hooks. If that fails, n is what the hooks left in the command.
+func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n naming, err error) {
+	if known := d.naming.Load(); known != nil {
+		return *known, nil
+	}
+	if n.hooked = HasHooks(d.client); !n.hooked && d.cluster != nil {
+		var node *redis.Client
+		node, err = d.masterOf(ctx, key)
+		n.hooked = err == nil && HasHooks(node)
+	}
+	if !n.hooked {
+		return n, err
+	}
+	ctx, c := WithoutValues(ctx), echo(key, retry)
+	cmd := c.build(ctx, n)
+	r := d.processCmd(ctx, cmd)
+	sent := fmt.Sprint(cmp.Or(r.Reply, cmd.Args()[FirstKey]))
+	if prefix, ok := strings.CutSuffix(sent, key); ok {
+		return naming{hooked: true, prefix: prefix}, r.Err
+	}
+	return n, cmp.Or(r.Err, fmt.Errorf("%s rewrites %q to %q", wrongKeys, key, sent))
+}
+
+// KeyPrefix returns the prefix that client adds to the keys of scripts. key need not
+// be a lock's, so the answer is not kept. If the server does not serve key, it is a guess.
+func KeyPrefix(ctx context.Context, client redis.UniversalClient, key string) (string, error) {
+	n, err := directOf(client).findNaming(ctx, key, Repeatable)
+	if _, moved := redis.IsMovedError(err); moved || redis.HasErrorPrefix(err, "NOPERM") {
+		err = nil
+	}
+	return n.prefix, err
+}
+
+// WithoutValues returns a context that ends with ctx, but cannot change the prefix.
+func WithoutValues(ctx context.Context) context.Context { return withoutValues{ctx} }
+
+type withoutValues struct{ context.Context }
+
+func (withoutValues) Value(any) any { return nil }
+
+// asSent returns the name of key on the server, or key if that is not known yet.
+func (d *direct) asSent(key string) string {
+	if n := d.naming.Load(); n != nil {
+		return n.prefix + key
+	}
+	return key
+}
+
+// pipelinesLackPrefix reports whether a hook adds the prefix only in ProcessHook. Only
+// a client with a prefix has to ask the server, once.
+func (d *direct) pipelinesLackPrefix(ctx context.Context, key string, n naming) (bool, error) {
+	if known := d.unprefixedPipelines.Load(); known != nil || n.prefix == "" {
+		return known != nil && *known, nil
+	}
+	r := exec(WithoutValues(ctx), d.client, n, []Command{echo(key, Once)}, nil)[0]
+	if r.Err == nil {
+		d.unprefixedPipelines.Store(new(r.Reply != n.prefix+key))
+	}
+	return r.Reply != n.prefix+key, r.Err
+}
+
+// HasHooks reports whether anything may change client's commands on their way to
+// the server. go-redis does not export that, so it reads a private field. If the
+// field is missing, or client is a wrapper, it reports true, which is always safe.
+func HasHooks(client redis.UniversalClient) bool {
+	v := reflect.Indirect(reflect.ValueOf(client))
+	if v.Type().PkgPath() != autoPipeliner.PkgPath() { // not one of go-redis's types
+		return true
+	}
+	state := fieldOf(fieldOf(v, "hooksMixin"), "state")
+	if state.Kind() != reflect.Pointer {
+		return true
+	}
+	load := reflect.NewAt(state.Type().Elem(), state.UnsafePointer()).MethodByName("Load")
+	if !load.IsValid() {
+		return true
+	}
+	hooks := fieldOf(load.Call(nil)[0], "slice")
+	return hooks.Kind() != reflect.Slice || hooks.Len() > 0
+}
+
+// fieldOf returns the named field of the struct that v is or points to, or the zero Value.
+func fieldOf(v reflect.Value, name string) reflect.Value {
+	if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+		return reflect.Value{}
+	}
+	return v.FieldByName(name)
+}
