@@ -108,9 +108,9 @@ func underReplicated(last redis.Cmder) bool {
 }
 
 // A script command consists of EVALSHA, the hash, the key count, the keys, the
-// arguments and the expected keys. The number of arguments identifies the script. In an acquisition,
-// roundArg says whether it queues and subscribedArg whether its subscriber is
-// active; if they are omitted, it queues and the subscriber is inactive.
+// arguments and the expected keys. The number of arguments identifies the script. In
+// an acquisition, roundArg says whether it queues and subscribedArg whether its
+// subscriber is active; if they are omitted, it queues and the subscriber is inactive.
 //
 // A multi-key script has multiKeys keys per lock, and the first arguments of the
 // single-lock script.

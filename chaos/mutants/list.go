@@ -126,7 +126,7 @@ var mutants = []mutant{
 	{"the prefix comes from the first caller's context", []edit{{"internal/send/prefix.go",
 		"ctx, c := WithoutValues(ctx), echo(key, retry)", "c := echo(key, retry)"}}},
 	{"restored processes use the same ID", []edit{{"internal/protocol/id.go",
-		"rand.Read(number[:])", "rand.Read(nil)"}}},
+		"rand.Read(text)", "rand.Read(nil)"}}},
 	{"a process releases another's grant", []edit{{goSubscriber,
 		"slices.Contains(ended, maphash.String(hashSeed, n.ID))",
 		"(true || slices.Contains(ended, maphash.String(hashSeed, n.ID)))"}}},

@@ -211,10 +211,9 @@ func (b *Subscriber) deliver(n protocol.Notification) {
 }
 
 func (b *Subscriber) releaseOrphan(n protocol.Notification) {
-	prefix, _ := send.KeyPrefix(context.Background(), b.client, n.Key) // known since the request
-	n.Key = strings.TrimPrefix(n.Key, prefix)                          // hooks will add it again
-	lock, err := protocol.New(b.client, n.Key)
-	if err != nil { // another program published this message
+	prefix, _ := send.KeyPrefix(context.Background(), b.client, n.Key)     // known since the request
+	lock, err := protocol.New(b.client, strings.TrimPrefix(n.Key, prefix)) // hooks add it again
+	if err != nil {                                                        // another program published this message
 		return
 	}
 	lock.SharePermissions(b.Permissions)

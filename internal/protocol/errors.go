@@ -152,9 +152,8 @@ const waitAdvice = "WithReplicas needs WAIT: allow it for the user " +
 	"on a master that supports it, " +
 	"or remove WithReplicas"
 
-const hookAdvice = "hooks may only add one fixed prefix, to every key of every script, " +
-	"from the first call on; WithReplicas skips ProcessHook and a ClusterClient's hooks: " +
-	"fix the hook, or put the prefix in the key and use a client without that hook"
+const hookAdvice = "hooks may only add one fixed prefix, to every key, from the first lock on; " +
+	"WithReplicas skips ProcessHook and a ClusterClient's hooks: use a client without that hook"
 
 const scanAdvice = "listing locks needs SCAN: allow it for the user on a server that supports it"
 

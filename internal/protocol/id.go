@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unsafe"
 )
 
 // Requests, waiters and holders are identified by an ID of the form
@@ -35,14 +36,15 @@ const (
 // The number is not a counter, because processes that are restored from one
 // snapshot share the subscriber's name and all other state.
 func NewID(subscriber string, cannotPublish bool, label string) string {
-	var number [8]byte
-	rand.Read(number[:])
-	text := append(make([]byte, 0, 128), subscriber...)
-	text = strconv.AppendUint(append(text, ':'), binary.BigEndian.Uint64(number[:]), 10)
+	text := make([]byte, 8, len(subscriber)+len(":18446744073709551615m")+len(label))
+	rand.Read(text) // a separate buffer would be allocated under the race detector
+	number := binary.BigEndian.Uint64(text)
+	text = strconv.AppendUint(append(append(text[:0], subscriber...), ':'), number, 10)
 	if cannotPublish {
 		text = append(text, NoPublishFlag)
 	}
-	return string(append(text, label...))
+	text = append(text, label...)
+	return unsafe.String(&text[0], len(text))
 }
 
 // RetainingID adds the r flag to an unused id. Its holder may then retain the
