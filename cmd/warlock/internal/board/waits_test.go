@@ -90,7 +90,7 @@ func TestWaitsAreAsOfTheSnapshot(t *testing.T) {
 			}
 		}
 		const sec = time.Second
-		inspect(t.Context(), s.Admin, []string{"k"}) // loads the script
+		inspect(t.Context(), b.Client, []string{"k"}) // learns the prefix and loads the script
 
 		want(3*sec, 2*sec, 1*sec) // a slow first reply makes the waits look short
 		want(0, 5*sec, 4*sec)     // and a fast one corrects them
