@@ -16,7 +16,7 @@ import (
 // names, and so two holders. Two rules prevent that:
 //
 //  1. A client has one prefix: what its hooks add under a context without values.
-//  2. A script for a lock is told which keys to expect, and checks them on the
+//  2. A script for a lock receives the keys to expect, and checks them on the
 //     server (see [Command.expectedKeys]).
 
 // A naming is what a client does to keys.
