@@ -211,9 +211,10 @@ func (b *Subscriber) deliver(n protocol.Notification) {
 }
 
 func (b *Subscriber) releaseOrphan(n protocol.Notification) {
-	prefix, _ := send.KeyPrefix(context.Background(), b.client, n.Key)     // known since the request
-	lock, err := protocol.New(b.client, strings.TrimPrefix(n.Key, prefix)) // hooks add it again
-	if err != nil {                                                        // another program published this message
+	// Hooks will add the prefix again. It is known, because the ID has sent a request.
+	prefix, _ := send.KeyPrefix(context.Background(), b.client, n.Key)
+	lock, err := protocol.New(b.client, strings.TrimPrefix(n.Key, prefix))
+	if err != nil { // another program published this message
 		return
 	}
 	lock.SharePermissions(b.Permissions)
