@@ -62,8 +62,8 @@ func NewMutex(client redis.UniversalClient, key string, ttl time.Duration, opts 
 // A new lease may start on a bare majority. If nothing fails, the other servers
 // have it within 25 ms plus 8 round trips to the farthest one. The holder also
 // restores the lease on a server that has lost it, but only for the time that
-// remains, and restored keys alone never form a majority. The lease is lost once
-// a majority has replied "not held" since the last successful renewal.
+// remains. The lease is lost once a majority has replied "not held" since the
+// last successful renewal.
 //
 // A server that has just started or was flushed may have forgotten locks, so it
 // does not vote until the longest TTL or [WithMinHold] used on these servers has

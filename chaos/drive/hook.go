@@ -140,7 +140,7 @@ var (
 		3: checker.Acquire, 6: checker.Acquire, 7: checker.Acquire,
 		8: checker.Acquire, 9: checker.Acquire,
 	}
-	ballots = map[int]checker.Script{11: checker.Acquire, 13: checker.Release}
+	ballots = map[int]checker.Script{11: checker.Acquire, 12: checker.Release}
 
 	multiKeyScripts = map[int]checker.Script{1: checker.Release, 3: checker.Acquire, 4: checker.Renew}
 )
@@ -174,7 +174,7 @@ func (h *Hook) begin(cmd redis.Cmder) (requests []*checker.Request) {
 // single returns the request of a single-lock script, or nil if no checker needs it.
 func (h *Hook) single(name any, keys int, args []any) *checker.Request {
 	script := scripts[len(args)]
-	if _, hasMinHold := args[len(args)-1].(int); hasMinHold && len(args) == 3 { // MinHold
+	if len(args) == 3 && !isTTL(args[2]) { // it has a MinHold, or gives tokens back
 		script = checker.Release
 	}
 	if keys == quorumKeys {
@@ -200,6 +200,12 @@ func (h *Hook) single(name any, keys int, args []any) *checker.Request {
 		}
 	}
 	return q
+}
+
+// isTTL tells a TTL from a count, which is an int, and from a token.
+func isTTL(arg any) bool {
+	ms, ok := arg.(int64)
+	return ok && ms < 1e12
 }
 
 // request returns a request sent now, or nil if no checker needs it.
@@ -260,19 +266,22 @@ func valueOf(cmd redis.Cmder) any {
 	return nil
 }
 
-// outcomeOf interprets a reply. A quorum server grants a vote by returning the
-// previous token, which may be 0.
+// outcomeOf interprets a reply. A quorum server grants a vote by returning its
+// floor, and refuses a vote return by returning it as a string.
 func outcomeOf(s checker.Script, reply any, err error) checker.Outcome {
 	if err != nil {
 		return checker.Unknown
 	}
 	switch v := reply.(type) {
 	case int64:
-		if v == 0 && s != checker.Acquire {
+		if v == 0 {
 			return checker.No
 		}
 		return checker.Yes
 	case string: // the token
+		if s == checker.Release {
+			return checker.No
+		}
 		return checker.Yes
 	case []any:
 		if len(v) == 1 { // the script did nothing and returned the reason

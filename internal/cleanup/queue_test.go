@@ -112,10 +112,10 @@ func TestFrozenServer(t *testing.T) {
 			x := new(fakeServer)
 			at[client] = x
 			for range maxInFlight {
-				q.Add(l.NewRelease("a:1", 0), 0, 10*time.Second, func(error) {})
+				q.Add(l.NewRelease("a:1"), 0, 10*time.Second, func(error) {})
 			}
 			for range 10 * maxInFlight {
-				q.Add(l.NewRelease("a:1", 0), 0, time.Second, x.done)
+				q.Add(l.NewRelease("a:1"), 0, time.Second, x.done)
 			}
 		}
 		synctest.Wait()

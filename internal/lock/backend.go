@@ -25,7 +25,7 @@ type backend interface {
 	RenewAsync(ctx context.Context, r protocol.Renewal, done func(waiting bool, err error))
 	ReportInUse(ctx context.Context, id string, ttl time.Duration) error
 	Blocks(ctx context.Context, id string) (bool, error)
-	NewRelease(id string, used int64) *protocol.Release
+	NewRelease(id string) *protocol.Release
 	NewUncontendedRelease(id string) *protocol.Release
 	NewMinHoldRelease(id string, left func() time.Duration) *protocol.Release
 	End(id string)

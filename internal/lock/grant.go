@@ -30,11 +30,12 @@ type grant struct {
 	forgetTimer *time.Timer // calls forgetID after a lease was lost while held
 
 	// For hand-offs.
-	firstToken int64
-	lastToken  int64     // the highest reserved fencing token
-	received   time.Time // when the grant arrived, in real time
-	turnStart  time.Time // the same on the lock's Clock, or when the grant was recalled
-	handOffs   int64     // since turnStart
+	firstToken  int64
+	lastToken   int64     // the highest reserved fencing token
+	received    time.Time // when the grant arrived, in real time
+	turnStart   time.Time // the same on the lock's Clock, or when the grant was recalled
+	handOffs    int64     // since turnStart
+	maxHandOffs int64     // the tokens that it asked for; a quorum may have granted fewer
 
 	// For readers.
 	noWaitersAt  time.Time // when Redis last reported an empty queue, or zero
@@ -46,15 +47,19 @@ type grant struct {
 }
 
 // newGrantLocked turns p into a grant, starts its lease, and serves the waiters
-// that can use it. It fails if the lease has already expired.
+// that can use it. It fails if the lease has already expired. token and floor are those of
+// a [protocol.AcquireReply].
 func (l *Lock) newGrantLocked(
-	p *pendingAcquire, token int64, uncontended bool, do []action,
+	p *pendingAcquire, token, floor int64, uncontended bool, do []action,
 ) ([]action, error) {
-	cfg, now := l.cfg, l.cfg.Clock.Now()
+	cfg, now, last := l.cfg, l.cfg.Clock.Now(), token+p.reserve
+	if floor > 0 {
+		token, last = max(floor+1, token-p.reserve), token
+	}
 	g := &grant{
 		mode: p.mode, lock: l, remote: p.remote, uncontended: uncontended,
-		firstToken: token, lastToken: token + p.reserve, turnStart: now, received: time.Now(),
-		checkBackoff: pollBackoff,
+		firstToken: token, lastToken: last, turnStart: now, received: time.Now(),
+		maxHandOffs: p.reserve, checkBackoff: pollBackoff,
 	}
 	err := g.lease.Start(lease.Config{
 		Clock: cfg.Clock, TTL: cfg.ttl, RenewFor: cfg.RenewFor(), Timers: cfg.Timers,

@@ -58,7 +58,7 @@ func (g *grant) mayHandOff(now time.Time) bool {
 		return false
 	}
 	return g.knownUnwanted() ||
-		now.Sub(g.turnStart) < HandOffTime && g.handOffs < g.lastToken-g.firstToken
+		now.Sub(g.turnStart) < HandOffTime && g.handOffs < g.maxHandOffs
 }
 
 // knownUnwanted reports whether g would be recalled if another process wanted it, and was not.

@@ -70,20 +70,20 @@ func (r releaser) release(
 // has to stay alive for it. The key gets a different ID, so that a late renewal
 // or notification for g cannot affect it.
 func (g *grant) newRelease() *protocol.Release {
-	cfg, b, used := g.lock.cfg, g.lock.backend, g.hold.token
-	if used+fewTokens >= g.lastToken { // the clock passes the unused tokens during the release
-		used = 0
-	}
+	cfg, b := g.lock.cfg, g.lock.backend
 	if cfg.MinHold > 0 && g.uses > 0 {
 		if end := g.lastUse.Add(cfg.MinHold); cfg.Clock.Until(end) > 0 {
 			left := func() time.Duration { return cfg.Clock.Until(end) }
 			return b.NewMinHoldRelease(g.remote.id, left)
 		}
 	}
-	if g.uncontended && g.mode == Write && used == 0 {
+	if used := g.hold.token; used+fewTokens < g.lastToken { // the clock soon passes a few
+		return b.NewRelease(g.remote.id).GiveBack(used, g.lastToken)
+	}
+	if g.uncontended && g.mode == Write {
 		return b.NewUncontendedRelease(g.remote.id)
 	}
-	return b.NewRelease(g.remote.id, used)
+	return b.NewRelease(g.remote.id)
 }
 
 // sendAndWait sends req. If that fails, it has req retried in the background for
@@ -185,7 +185,7 @@ func (r releaser) retry(id string, req *protocol.Release, d time.Duration, done 
 func (r releaser) releaseAsync(remote remoteID) {
 	l := r.lock
 	r.addOrphan(remote.id, nil)
-	r.retry(remote.id, l.backend.NewRelease(remote.id, 0), l.cfg.ttl, func(err error) {
+	r.retry(remote.id, l.backend.NewRelease(remote.id), l.cfg.ttl, func(err error) {
 		if err != nil && !errors.Is(err, protocol.ErrNotHeld) && !errors.Is(err, redis.ErrClosed) {
 			l.log.releaseFailed("cleanup", err)
 		}
@@ -202,7 +202,7 @@ func (r releaser) forget(remote remoteID) {
 	}
 	l.backend.End(remote.id)
 	l.cfg.releases.RepeatIfUnknown(remote.state, l.cfg.ttl, func() *protocol.Release {
-		return l.backend.NewRelease(remote.id, 0)
+		return l.backend.NewRelease(remote.id)
 	})
 	if remote.cleanedUp != nil {
 		close(remote.cleanedUp)

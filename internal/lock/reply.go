@@ -90,7 +90,7 @@ func (l *Lock) acceptLocked(
 		return do, reply.NotDurable
 	}
 	uncontended := p.round <= 1 && p.position == 0 && p.remote.state != cleanup.Unknown
-	return l.newGrantLocked(p, reply.Token, uncontended, do)
+	return l.newGrantLocked(p, reply.Token, reply.Floor, uncontended, do)
 }
 
 // onRefusedLocked handles a refusal. One that an orphan caused counts as a
@@ -186,7 +186,7 @@ func (l *Lock) OnSignal(id string, s notify.Signal) {
 		}
 		// With Replicas, only a reply can show that a grant is durable.
 		if s.Round != 0 && s.Round == p.round && l.cfg.Replicas == 0 {
-			p.grantedToken = s.Token
+			p.granted = s
 		} else {
 			p.signaled = true
 		}
@@ -200,8 +200,8 @@ func (l *Lock) OnSignal(id string, s notify.Signal) {
 // processSignalsLocked acts on the signals that p has received since its
 // last request, which must not be in flight.
 func (l *Lock) processSignalsLocked(p *pendingAcquire, do []action) []action {
-	if p.grantedToken != 0 {
-		granted, err := l.newGrantLocked(p, p.grantedToken, false, do)
+	if p.granted.Token != 0 {
+		granted, err := l.newGrantLocked(p, p.granted.Token, p.granted.Floor, false, do)
 		if err == nil {
 			return granted
 		}

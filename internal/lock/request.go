@@ -8,6 +8,7 @@ import (
 
 	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -45,13 +46,13 @@ type pendingAcquire struct {
 	round        int64     // its sequence number, or 0 if requests do not queue
 	sent         time.Time // on the lock's Clock
 	sentReal     time.Time
-	reserve      int64   // number of extra fencing tokens that it asked for
-	subscribed   bool    // the subscriber was active when it was sent
-	subscription int64   // number of the subscription at that time
-	inline       *waiter // the waiter whose goroutine is sending it, if any
-	cancel       func()  // stops waiting for the reply; nil if inline
-	grantedToken int64   // token from a grant notification for it, or 0
-	signaled     bool    // another signal has arrived since it was sent
+	reserve      int64         // number of extra fencing tokens that it asked for
+	subscribed   bool          // the subscriber was active when it was sent
+	subscription int64         // number of the subscription at that time
+	inline       *waiter       // the waiter whose goroutine is sending it, if any
+	cancel       func()        // stops waiting for the reply; nil if inline
+	granted      notify.Signal // the grant notification for it, if any
+	signaled     bool          // another signal has arrived since it was sent
 
 	backoff backoff.Backoff
 	timer   clockwork.Timer // schedules the next request; nil until needed
@@ -167,7 +168,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	}
 	l.subscribeLocked(p)
 	p.reserve = l.tokensToReserveLocked(p)
-	p.signaled, p.grantedToken = false, 0
+	p.signaled, p.granted = false, notify.Signal{}
 	subscription, check := l.cfg.subscriber.Subscription()
 	p.subscription = subscription
 	p.sent, p.sentReal = l.cfg.Clock.Now(), time.Now()

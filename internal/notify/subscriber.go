@@ -113,7 +113,7 @@ func For(client redis.UniversalClient) *Subscriber { return byClient.Get(client,
 
 func newSubscriber(client redis.UniversalClient) *Subscriber {
 	return NewSubscriber(client, uuid.NewString(),
-		func(lock *protocol.Lock, id string) *protocol.Release { return lock.NewRelease(id, 0) })
+		func(lock *protocol.Lock, id string) *protocol.Release { return lock.NewRelease(id) })
 }
 
 // NewSubscriber returns a new Subscriber. name must be unique for client.
@@ -204,7 +204,7 @@ func (b *Subscriber) deliver(n protocol.Notification) {
 	b.mu.Unlock()
 	switch {
 	case w != nil:
-		w.listener.OnSignal(w.id, Signal{Round: n.Round, Token: n.Token})
+		w.listener.OnSignal(w.id, Signal{Round: n.Round, Token: n.Token, Floor: n.Floor})
 	case n.Round > 0 && slices.Contains(ended, maphash.String(hashSeed, n.ID)):
 		go b.releaseOrphan(n)
 	}

@@ -21,8 +21,9 @@ type Registration struct {
 
 // A Signal with a positive Round is a grant for the waiter's request of that round.
 // The zero Signal means that a waiter should retry, or, to a holder, that others
-// may be waiting. Round 0 with Token 1 asks a holder whether its lock is in use.
-type Signal struct{ Round, Token int64 }
+// may be waiting. Round 0 with Token 1 asks a holder whether its lock is in use. For Floor,
+// see [protocol.AcquireReply].
+type Signal struct{ Round, Token, Floor int64 }
 
 // A Prober publishes a probe to a subscriber from the server that sends its grants.
 type Prober interface {

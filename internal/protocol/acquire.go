@@ -79,6 +79,10 @@ type AcquireReply struct {
 	Granted bool
 	Token   int64 // fencing token, if granted
 
+	// Floor is set by a quorum, which ignores Request.Reserve: its grant has the tokens
+	// above Floor, up to Token. A single server reserves the tokens above Token.
+	Floor int64
+
 	// NotDurable is set if required replicas did not acknowledge the grant, and
 	// may wrap ErrNotDurable. The grant must not be used, but the ID holds the
 	// lock until it is released.

@@ -52,10 +52,8 @@ const RepairRound = -1
 // A Vote is the reply to a Ballot: granted, refused, TokenTooLow or EpochChanged.
 type Vote struct {
 	AcquireReply           // if granted, Token is the Ballot's
-	PrevFence    int64     // if granted, the fence before the grant, or 0 if none
-	TokenTooLow  bool      // the proposed token does not exceed LastToken
-	LastToken    int64     // if TokenTooLow, the value to exceed
-	Held         bool      // if TokenTooLow, the ID holds an earlier grant, up to LastToken
+	TokenTooLow  bool      // the proposed token does not exceed Floor
+	Held         bool      // if TokenTooLow, the ID holds an earlier grant
 	EpochChanged bool      // the server's epoch differs from the Ballot's
 	Now          time.Time // server time, or zero if not reported
 }
@@ -71,6 +69,9 @@ type VotingChange struct {
 // Position and Subscribed meaningful.
 func (v Vote) Refused() bool { return !v.Granted && !v.TokenTooLow && !v.EpochChanged }
 
+// voterReserve is the reserve in a voter's waiter records; see voter/token.lua.
+const voterReserve = "00"
+
 // Vote sends the ballot once, without retries.
 func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 	checkSubscribed := 0
@@ -78,7 +79,7 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 		checkSubscribed = 1
 	}
 	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript,
-		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), b.Reserve, b.Round, b.Position,
+		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), voterReserve, b.Round, b.Position,
 		checkSubscribed, modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID)
 	if err != nil {
 		return Vote{}, err
@@ -92,8 +93,8 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 }
 
 func parseVote(reply any, token int64) (Vote, error) {
-	if before, ok := reply.(int64); ok {
-		return Vote{AcquireReply: AcquireReply{Granted: true, Token: token}, PrevFence: before}, nil
+	if floor, ok := reply.(int64); ok {
+		return Vote{AcquireReply: AcquireReply{Granted: true, Token: token, Floor: floor}}, nil
 	}
 	parts, _ := reply.([]any)
 	switch len(parts) {
@@ -106,7 +107,8 @@ func parseVote(reply any, token int64) (Vote, error) {
 		if ok && err == nil {
 			held := parts[2] == int64(1)
 			return Vote{
-				TokenTooLow: true, LastToken: floor, Held: held, Now: time.UnixMicro(now),
+				AcquireReply: AcquireReply{Floor: floor},
+				TokenTooLow:  true, Held: held, Now: time.UnixMicro(now),
 			}, nil
 		}
 	case 6:
@@ -122,8 +124,7 @@ func parseVote(reply any, token int64) (Vote, error) {
 // A VoteReturn releases a lock on one quorum server.
 type VoteReturn struct {
 	Request       // if Round > 0 the ID keeps waiting at Position; otherwise it leaves
-	Fence   int64 // value to reset the fence to; 0 leaves it, NoFence deletes it
-	Only    int64 // release only the grant with this highest token; 0 for any grant
+	UpTo    int64 // the ID keeps its grant if the floor is above this token; 0 for never
 
 	// Next is the token for a hand-off to the first waiter, or 0 for no hand-off.
 	// The server only hands off if its epoch still equals Epoch.
@@ -131,20 +132,17 @@ type VoteReturn struct {
 	Epoch Epoch
 }
 
-// NoFence as VoteReturn.Fence undoes a grant that created the fence.
-const NoFence = -1
-
 // ReturnVote releases the lock on this server, and hands it off to the first
 // waiter or wakes that waiter. It does not retry. It returns ErrNotHeld if the
-// ID does not hold the lock.
-func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) error {
-	lifetime := fenceTTL(c.TTL)
-	if c.Round == 0 {
-		lifetime = fenceLifetimeMS
+// ID does not hold the lock, and the server's floor if the ID keeps its grant.
+func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err error) {
+	reply, err := l.runWithEpoch(ctx, voteReturnScript, c.ID, c.TTL.Milliseconds(), 0,
+		voterReserve, c.Round, c.Position, 0, modes[c.Mode], c.UpTo,
+		c.Next, c.Epoch.text(), c.Epoch.RunID)
+	if text, kept := reply.(string); kept {
+		return strconv.ParseInt(text, 10, 64)
 	}
-	return parseHeld(l.runWithEpoch(ctx, voteReturnScript, c.ID, c.TTL.Milliseconds(), lifetime,
-		c.Reserve, c.Round, c.Position, 0, modes[c.Mode], c.Fence, c.Only,
-		c.Next, c.Epoch.text(), c.Epoch.RunID))
+	return 0, parseHeld(reply, err)
 }
 
 // runWithEpoch runs a script that takes EpochKey as its seventh key, with

@@ -175,7 +175,11 @@ func (c *call) release() string {
 	if c.flag("uncontended") {
 		return result(c.lock().NewUncontendedRelease(c.id).Try(c.ctx))
 	}
-	return result(c.lock().NewRelease(c.id, c.int("used")).Try(c.ctx))
+	r := c.lock().NewRelease(c.id)
+	if used := c.int("used"); used != 0 {
+		r.GiveBack(used, c.int("highest"))
+	}
+	return result(r.Try(c.ctx))
 }
 
 func (c *call) minHold() string {
@@ -237,7 +241,7 @@ func (c *call) epoch() protocol.Epoch {
 	case "this":
 		run = c.s.Info("run_id")
 	}
-	return protocol.Epoch{RunID: run, From: 1, TTL: time.Minute}
+	return protocol.Epoch{RunID: run, From: c.number(c.option("from", "1")), TTL: time.Minute}
 }
 
 func (c *call) vote() string {
@@ -249,24 +253,30 @@ func (c *call) vote() string {
 	case v.Refused():
 		return refusal(v.AcquireReply)
 	case v.TokenTooLow:
-		return fmt.Sprint("too low floor=", v.LastToken, when(v.Held, " held"))
+		return fmt.Sprint("too low floor=", v.Floor, when(v.Held, " held"))
 	case v.EpochChanged:
 		return "epoch changed"
 	}
-	return fmt.Sprint("granted ", v.Token, " before=", v.PrevFence)
+	return fmt.Sprint("granted ", v.Token, " floor=", v.Floor)
 }
 
 func (c *call) returnVote() string {
-	return result(c.lock().ReturnVote(c.ctx, protocol.VoteReturn{
-		Request: c.request("0"), Epoch: c.epoch(),
-		Fence: c.int("fence"), Only: c.int("only"), Next: c.int("next"),
-	}))
+	floor, err := c.lock().ReturnVote(c.ctx, protocol.VoteReturn{
+		Request: c.request("0"), Epoch: c.epoch(), UpTo: c.int("up-to"), Next: c.int("next"),
+	})
+	if floor > 0 {
+		return fmt.Sprint("kept floor=", floor)
+	}
+	return result(err)
 }
 
 func (c *call) writeEpoch() string {
 	l := c.lock()
 	before, err := l.ReadEpoch(c.ctx, c.id+uuidTail)
 	c.check(err)
+	if c.flag("late") { // the server loses its data again before the write arrives
+		c.s.Do("FLUSHALL")
+	}
 	after, err := l.WriteEpoch(c.ctx, c.id+uuidTail, before, c.epoch())
 	c.check(err)
 	text := fmt.Sprintf("run=%s before=%v after=%v", before.RunID, before.Epoch, after.Epoch)

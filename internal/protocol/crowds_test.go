@@ -91,11 +91,12 @@ func acquisitions(name string, r protocol.Request) []operation {
 func releases(who string, id func(*crowdedLock) string) []operation {
 	return []operation{
 		{"release by " + who, func(c *crowdedLock) error {
-			return c.lock.NewRelease(id(c), 0).Try(c.Context())
+			return c.lock.NewRelease(id(c)).Try(c.Context())
 		}},
 		{"vote return by " + who, func(c *crowdedLock) error {
 			r := protocol.Request{ID: id(c), TTL: ttl}
-			return c.lock.ReturnVote(c.Context(), protocol.VoteReturn{Request: r})
+			_, err := c.lock.ReturnVote(c.Context(), protocol.VoteReturn{Request: r})
+			return err
 		}},
 	}
 }

@@ -13,7 +13,7 @@ import (
 // free must not report the lease as lost.
 func TestReleaseDeniedHalfway(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		release := newLock(t, s.Client()).NewRelease(id(0, 0), 0)
+		release := newLock(t, s.Client()).NewRelease(id(0, 0))
 		s.Link.SetError("ERR ACL failure in script: no permissions to run the 'zrange' command")
 		if err := release.Try(t.Context()); err == nil {
 			t.Fatal("the denied release succeeded")
@@ -30,7 +30,7 @@ func TestReleaseDeniedHalfway(t *testing.T) {
 func TestReleaseDeniedBeforeItsWrite(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		for _, command := range []string{"get", "time"} {
-			release := newLock(t, s.Client()).NewRelease(id(0, 0), 0)
+			release := newLock(t, s.Client()).NewRelease(id(0, 0))
 			s.Link.SetError(
 				"ERR ACL failure in script: no permissions to run the '" + command + "' command")
 			if err := release.Try(t.Context()); err == nil {

@@ -51,7 +51,7 @@ func acquire(t *testing.T, l *protocol.Lock, id string) int64 {
 func release(t *testing.T, l *protocol.Lock, id string) error {
 	ctx, cancel := context.WithTimeout(t.Context(), redistest.HangTimeout)
 	defer cancel()
-	return l.NewRelease(id, 0).Run(ctx, func(error) {})
+	return l.NewRelease(id).Run(ctx, func(error) {})
 }
 
 // warm loads the scripts, so that each operation is one request.

@@ -31,7 +31,7 @@ func TestLostReplies(t *testing.T) {
 		}
 
 		link.FailNext(100, redistest.Disconnected)
-		if err := l.NewRelease("a", 0).Try(t.Context()); err == nil ||
+		if err := l.NewRelease("a").Try(t.Context()); err == nil ||
 			errors.Is(err, protocol.ErrNotHeld) {
 			t.Errorf("release without any reply: %v, want an error that is not ErrNotHeld", err)
 		}

@@ -21,6 +21,7 @@ type Notification struct {
 	ID    string
 	Round int64  // last round that the server saw; the lease began after it
 	Token int64  // fencing token
+	Floor int64  // see AcquireReply.Floor; sent as "Token>Floor", or 0 if not sent
 	Key   string // the lock's key on the server, including any hook's prefix
 }
 
@@ -30,7 +31,9 @@ func ParseNotification(message string) (n Notification, ok bool) {
 	id, rest, _ := strings.Cut(message, " ")
 	round, rest, _ := strings.Cut(rest, " ")
 	token, key, _ := strings.Cut(rest, " ")
+	token, floor, _ := strings.Cut(token, ">")
 	n = Notification{ID: id, Key: key}
+	n.Floor, _ = strconv.ParseInt(floor, 10, 64)
 	n.Round, errs[0] = strconv.ParseInt(round, 10, 64)
 	n.Token, errs[1] = strconv.ParseInt(token, 10, 64)
 	return n, errs == [2]error{} && key != ""

@@ -20,4 +20,8 @@ func TestParseNotification(t *testing.T) {
 	if got, ok := protocol.ParseNotification(want.ID + " 2 3 the key"); !ok || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, ok, want)
 	}
+	want.Floor = 1
+	if got, ok := protocol.ParseNotification(want.ID + " 2 3>1 the key"); !ok || got != want {
+		t.Errorf("got %+v, %v, want %+v", got, ok, want)
+	}
 }

@@ -102,7 +102,7 @@ func (p *Permissions) recordReply(s script, reply any) any {
 			p.record(pathRelease)
 			return int64(1)
 		}
-	case renewScript.hash:
+	case renewScript.hash, voterRenewScript.hash:
 		if n, _ := reply.(int64); n == 1 || n == 2 {
 			p.record(pathExtend)
 		} else if n == 1+pathMark || n == 2+pathMark {

@@ -20,7 +20,7 @@ type Release struct {
 	mayHaveRun bool                        // an earlier failed request may have taken effect
 
 	// For release.lua.
-	args     [2]any // the second may be nil
+	args     [3]any // all but the first may be nil
 	multiKey *send.MultiKey
 }
 
@@ -38,20 +38,26 @@ func (r *Release) Server() *redis.Client {
 	return send.ServerOf(r.lock.sender.Client(), r.lock.Key())
 }
 
-// NewRelease returns a Release for id. used is the last reserved token that was
-// used, or 0 to give no tokens back.
-func (l *Lock) NewRelease(id string, used int64) *Release {
-	r := &Release{lock: l, args: [2]any{id}}
-	if used != 0 || IsRetainingID(id) || strings.HasPrefix(id, "warlock:") { // see release.lua
-		r.args[1] = used
+// NewRelease returns a Release for id.
+func (l *Lock) NewRelease(id string) *Release {
+	r := &Release{lock: l, args: [3]any{id}}
+	if IsRetainingID(id) || strings.HasPrefix(id, "warlock:") { // see release.lua
+		r.args[1] = int64(0)
 	}
+	return r
+}
+
+// GiveBack makes r return the reserved tokens above used, up to highest, and returns r.
+// It has no effect on a quorum, which reserves no tokens.
+func (r *Release) GiveBack(used, highest int64) *Release {
+	r.args[1], r.args[2] = used, highest
 	return r
 }
 
 // NewUncontendedRelease returns a Release for a writer that probably has no
 // waiters. It may be batched with requests for other locks.
 func (l *Lock) NewUncontendedRelease(id string) *Release {
-	r := l.NewRelease(id, 0)
+	r := l.NewRelease(id)
 	r.multiKey = multiRelease
 	return r
 }
@@ -62,7 +68,7 @@ func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *Release 
 	return &Release{lock: l, attempt: func(ctx context.Context) error {
 		left := left()
 		if left <= 0 {
-			return l.NewRelease(id, 0).request(ctx)
+			return l.NewRelease(id).request(ctx)
 		}
 		left += time.Millisecond - 1 // to round up
 		wakeCount := 2
@@ -85,6 +91,8 @@ func (r *Release) request(ctx context.Context) error {
 	args, opts := r.args[:], send.Options{}
 	if args[1] == nil {
 		args, opts.MultiKey = args[:1], r.multiKey
+	} else if args[2] == nil {
+		args = args[:2]
 	}
 	return parseHeld(r.lock.run(ctx, send.Once, releaseScript, opts, args...))
 }
@@ -108,16 +116,8 @@ func (r *Release) Try(ctx context.Context) error {
 // deniedAfterWrite reports whether err is an ACL denial that may have stopped the
 // script after it had already ended the lease.
 func (r *Release) deniedAfterWrite(err error) bool {
-	if !IsDeniedInScript(err) {
-		return false
-	}
-	switch deniedCommand(err) {
-	case "GET":
-		return false
-	case "TIME": // only voter/release.lua reads the time after its write
-		return r.lock == nil || r.lock.isVoter
-	}
-	return true
+	command := deniedCommand(err)
+	return IsDeniedInScript(err) && command != "GET" && command != "TIME"
 }
 
 // Run retries until it is known whether the ID held the lock, ctx ends or the

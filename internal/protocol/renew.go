@@ -13,11 +13,19 @@ import (
 // if r.ReportWaiters is set.
 func (l *Lock) Renew(ctx context.Context, r Renewal) (waiting bool, err error) {
 	wait := l.replicaWait()
-	reply, err := l.run(ctx, repeatable, renewScript, send.Options{ReplicaWait: wait}, r.args()...)
+	reply, err := l.run(ctx, repeatable, l.renewScript(), send.Options{ReplicaWait: wait},
+		r.args()...)
 	if isMigrating(err) {
 		return false, l.renewKeyByKey(ctx, r, wait)
 	}
 	return l.parseRenewal(reply, err, wait)
+}
+
+func (l *Lock) renewScript() script {
+	if l.isVoter {
+		return voterRenewScript
+	}
+	return renewScript
 }
 
 // A Renewal is a request to extend a lease.
@@ -46,10 +54,10 @@ const batchDelayDivisor = 100
 // before or after RenewAsync returns. done must not block.
 func (l *Lock) RenewAsync(ctx context.Context, r Renewal, done func(waiting bool, err error)) {
 	opts := send.Options{ReplicaWait: l.replicaWait()}
-	if r.Mode == Write && !r.ReportWaiters {
+	if r.Mode == Write && !r.ReportWaiters && !l.isVoter { // multikey/renew.lua raises no fence
 		opts.MultiKey = multiRenew
 	}
-	l.runAsync(ctx, renewScript, opts, r.TTL/batchDelayDivisor,
+	l.runAsync(ctx, l.renewScript(), opts, r.TTL/batchDelayDivisor,
 		func(reply any, err error) {
 			if isMigrating(err) {
 				go send.Finally(func() error { return l.renewKeyByKey(ctx, r, opts.ReplicaWait) },

@@ -35,7 +35,7 @@ func TestReplicaDoesNotRefuse(t *testing.T) {
 		for what, err := range map[string]error{
 			"try":     tried,
 			"renew":   l.Extend(t.Context(), id(1, 9), ttl),
-			"release": l.NewRelease(id(1, 9), 0).Try(t.Context()),
+			"release": l.NewRelease(id(1, 9)).Try(t.Context()),
 		} {
 			if err == nil || errors.Is(err, protocol.ErrNotHeld) || protocol.IsPermanent(err) {
 				t.Errorf("%s of %s: %v, want a transient error", what, l.Key(), err)

@@ -13,8 +13,9 @@ import (
 type clock struct {
 	start time.Time // origin of local time, which does not follow wall clock changes
 
-	mu      sync.Mutex // guards the following
-	offsets []offset   // indexed by server
+	mu      sync.Mutex    // guards the following
+	offsets []offset      // indexed by server
+	maxLead time.Duration // how far now may be ahead of the servers
 }
 
 func newClock(servers int, start time.Time) clock {
@@ -71,14 +72,26 @@ func (c *clock) sortedLocked(f func(offset) time.Duration) []time.Duration {
 	return known
 }
 
-func (o offset) ahead() time.Duration { return o.value }
+// aheadLocked returns the offset to assume: the likeliest, unless that may be too high by
+// more than maxLead, as after a late request.
+func (c *clock) aheadLocked(o offset) time.Duration {
+	return o.value - max(0, o.maxError-c.maxLead)
+}
+
+// setQuarantine bounds the lead by a quarter of the shortest possible quarantine. A token
+// from further ahead could outlast a quarantine, and be granted again.
+func (c *clock) setQuarantine(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.maxLead = d / 4
+}
 
 // now returns the servers' time in Unix microseconds.
 func (c *clock) now() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.local(time.Now())
-	if known := c.sortedLocked(offset.ahead); len(known) > 0 {
+	if known := c.sortedLocked(c.aheadLocked); len(known) > 0 {
 		now = now.Add(known[min(len(c.offsets)/2, len(known)-1)])
 	}
 	return now.UnixMicro()
@@ -105,5 +118,5 @@ func (c *clock) token(floor int64) int64 { return max(c.now(), floor+1) }
 func (c *clock) numKnown() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.sortedLocked(offset.ahead))
+	return len(c.sortedLocked(c.aheadLocked))
 }

@@ -77,8 +77,8 @@ func TestClockKeepsTheBestSample(t *testing.T) {
 		}
 		sample(2*time.Millisecond, time.Second)
 		best := ahead()
-		if wrong := (best - time.Second).Abs(); wrong > time.Millisecond {
-			t.Errorf("the offset is wrong by %v", wrong)
+		if behind := time.Second - best; behind != 2*time.Millisecond {
+			t.Errorf("the clock is behind by %v, want the time that the reply took", behind)
 		}
 		sample(500*time.Millisecond, time.Second)
 		if ahead() != best {
@@ -89,10 +89,26 @@ func TestClockKeepsTheBestSample(t *testing.T) {
 			t.Errorf("after a jump the clock is ahead by %v", got)
 		}
 		sample(2*time.Millisecond, time.Second)
-		if wrong := (ahead() - time.Second).Abs(); wrong > time.Millisecond {
-			t.Errorf("after a backward jump the offset is wrong by %v", wrong)
+		if ahead() != best {
+			t.Errorf("after a backward jump the clock is ahead by %v, want %v", ahead(), best)
 		}
 	})
+}
+
+// A request's delay puts the clock ahead by half as much, but not beyond a quarter of a
+// quarantine. Without any lead, a distant process's tokens would be stale on arrival.
+func TestPromiseTheClockHasABoundedLead(t *testing.T) {
+	for delay, want := range map[time.Duration]int64{20 * time.Millisecond: 1e4, time.Minute: 1e6} {
+		synctest.Test(t, func(t *testing.T) {
+			c, sent := newClock(1, time.Now()), time.Now()
+			c.setQuarantine(4 * time.Second)
+			time.Sleep(delay)
+			c.observe(0, time.Now(), sent)
+			if ahead := c.now() - time.Now().UnixMicro(); ahead != want {
+				t.Errorf("after a delay of %v the clock is %d µs ahead, want %d", delay, ahead, want)
+			}
+		})
+	}
 }
 
 // The clock ignores changes to the local wall clock.

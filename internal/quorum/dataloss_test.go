@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -154,4 +157,27 @@ func (s servers) subscriptions(name string) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// A server is flushed while the first epoch of a new quorum is on its way there. It may have
+// voted for another process meanwhile, so it starts in quarantine.
+func TestPromiseALateEpochEndsNoQuarantine(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const key, record = 3, 6 // indexes in the command
+		p := s.process()
+		var flush sync.Once
+		p.intercept(0, func(cmd redis.Cmder) bool {
+			if a := cmd.Args(); len(a) > record && a[key] == protocol.EpochKey && a[record] != "" {
+				flush.Do(func() { s[0].Do("FLUSHALL") })
+			}
+			return true
+		})
+		warmUp(t, p.guardedMutex())
+		warmUp(t, p.guardedMutex())
+		_, rest, _ := strings.Cut(s[0].Get(protocol.EpochKey), " ")
+		var from int64
+		if _, err := fmt.Sscan(rest, &from); err != nil || from <= time.Now().UnixMilli() {
+			t.Errorf("the server has the epoch %q, want one with a quarantine", rest)
+		}
+	})
 }

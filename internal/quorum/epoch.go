@@ -298,9 +298,9 @@ func (q *Quorum) writeEpoch(
 	ctx context.Context, s *server, replies []epochReply, isNew bool, ttl time.Duration,
 ) (err error) {
 	info := replies[s.index].info
-	for range 3 { // another client may write it concurrently
+	for attempt := range 3 { // another client may write it concurrently
 		epoch, ok := info.Epoch, hasCurrentEpoch(info)
-		if ok && epoch.TTL >= ttl {
+		if ok && epoch.TTL >= ttl || !ok && attempt > 0 { // a loss since the read outdates replies
 			break
 		}
 		if !ok {

@@ -1,7 +1,7 @@
 package quorum
 
 import (
-	"slices"
+	"cmp"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/backoff"
@@ -16,8 +16,8 @@ import (
 //     is above all earlier ones, because each server has compared it with its fence.
 //  2. Only hand-offs for the waiter's last request count, so the lease can be timed
 //     from before that request was sent.
-//  3. A lost ballot returns all votes, including earlier hand-offs. A server whose
-//     vote was returned counts toward no hand-off until the next request.
+//  3. A lost ballot returns all votes, including earlier hand-offs. Only a token
+//     above all that the waiter has returned wins the lock.
 //  4. Any other notification is a hint. The waiter retries once a majority has
 //     notified it. If fewer have, it retries after wakeDelay, unless the lock is
 //     still taken on a majority, so that it cannot win. Otherwise waiters would take
@@ -42,11 +42,8 @@ type notifyState struct {
 	refused    bool                 // the server refused the request
 	willNotify bool                 // the server is expected to notify the ID
 	woken      bool                 // the server has sent a notification
-	handedOff  int64                // token of its hand-off, 0 if none, or withdrawn
+	handOff    notify.Signal        // its hand-off, if any
 }
-
-// withdrawn is the value of handedOff for a server whose vote is being returned.
-const withdrawn = -1
 
 // OnSignal handles a signal from the server, and forwards it if the ID must act.
 func (p *peer) OnSignal(id string, s notify.Signal) {
@@ -64,11 +61,11 @@ func (p *peer) handleSignal(s notify.Signal) (_ notify.Signal, forward bool) {
 	switch {
 	case x.goal == goalLeave:
 		return s, false
-	case s.Round > 0 && p.countHandOffLocked(s):
+	case s.Round > 0 && p.countHandOffLocked(&s):
 		return s, true
 	case x.goal != goalHold:
 		if s.Round > 0 && x.ballot != nil {
-			p.returnLaterLocked(s.Token + x.ballot.Reserve)
+			p.returnLaterLocked(s.Token)
 			p.stepLocked()
 		}
 		return notify.Signal{}, p.wakeLocked()
@@ -84,32 +81,34 @@ func (p *peer) handleSignal(s notify.Signal) (_ notify.Signal, forward bool) {
 }
 
 // countHandOffLocked counts the server's hand-off, and reports whether it wins
-// the lock.
-func (p *peer) countHandOffLocked(s notify.Signal) bool {
+// the lock. If so, it raises s.Floor to the highest floor in the majority.
+func (p *peer) countHandOffLocked(s *notify.Signal) bool {
 	x := p.id
-	if x.ballot == nil || s.Round != x.ballot.Round || p.handedOff == withdrawn {
+	if x.ballot == nil || s.Round != x.ballot.Round || s.Token <= x.returned {
 		return false
 	}
-	p.handedOff, p.grantedToken = s.Token, s.Token
-	if x.goal == goalHold || !x.majorityOf(func(p *peer) bool { return p.handedOff == s.Token }) {
+	p.handOff, p.grantedToken = *s, s.Token
+	same := func(p *peer) bool { return p.handOff.Token == s.Token }
+	if x.goal == goalHold || !x.majorityOf(same) {
 		return false
 	}
-	fence := s.Token + x.ballot.Reserve
-	if slices.ContainsFunc(x.peers, func(p *peer) bool { return p.revocable >= fence }) {
-		return false // see invariant 2; the waiter is woken and proposes a higher token
+	for _, p := range x.peers {
+		if same(p) { // an older version's script reports no floor
+			s.Floor = max(s.Floor, cmp.Or(p.handOff.Floor, s.Token-1))
+		}
 	}
 	x.holdLocked(s.Token)
 	return true
 }
 
-// returnLaterLocked schedules the return of a hand-off that raised the server's fence
-// to fence. It is sent after the split timeout, unless the ID wins the lock first.
-func (p *peer) returnLaterLocked(fence int64) {
+// returnLaterLocked schedules the return of any grant up to token. It is sent after the
+// split timeout, unless the ID wins the lock first.
+func (p *peer) returnLaterLocked(token int64) {
 	x := p.id
-	if p.voteReturn != nil && p.voteReturn.Only >= fence { // this grant, or a later one, is covered
+	if p.voteReturn != nil && p.voteReturn.UpTo >= token {
 		return
 	}
-	p.voteReturn = &protocol.VoteReturn{Request: x.ballot.Request, Only: fence}
+	p.voteReturn = &protocol.VoteReturn{Request: x.ballot.Request, UpTo: token}
 	timeout := min(splitTimeout+latency(x.quorum.servers), slowServerTimeout(x.ballot.TTL))
 	p.due, p.backoff = time.Now().Add(timeout), backoff.Backoff{}
 }

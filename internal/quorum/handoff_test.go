@@ -37,10 +37,13 @@ func TestHandOffNeedsAMajority(t *testing.T) {
 		"one server twice": {[]event{{0, grant(2, 9)}, {0, grant(2, 9)}}, false},
 		"earlier request":  {[]event{{0, grant(1, 9)}, {2, grant(1, 9)}}, false},
 		"one returned before": {
-			[]event{{2, grant(returned, 0)}, {0, grant(2, 9)}, {2, grant(2, 9)}}, false,
+			[]event{{2, grant(returned, 9)}, {0, grant(2, 9)}, {2, grant(2, 9)}}, false,
+		},
+		"a lower one returned": {
+			[]event{{2, grant(returned, 8)}, {0, grant(2, 9)}, {2, grant(2, 9)}}, true,
 		},
 		"one returned after": {
-			[]event{{2, grant(2, 9)}, {2, grant(returned, 0)}, {0, grant(2, 9)}}, false,
+			[]event{{2, grant(2, 9)}, {2, grant(returned, 9)}, {0, grant(2, 9)}}, false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -50,7 +53,7 @@ func TestHandOffNeedsAMajority(t *testing.T) {
 					if p := x.peers[each.server]; each.signal.Round != returned {
 						p.OnSignal("a", each.signal)
 					} else {
-						ret := x.ballot.voteReturn(protocol.Vote{})
+						ret := &protocol.VoteReturn{Request: x.ballot.Request, UpTo: each.signal.Token}
 						p.update(func() { p.voteReturn, p.due = ret, time.Time{} })
 					}
 				}
@@ -72,7 +75,7 @@ func TestHandOffNeedsAMajority(t *testing.T) {
 func TestNoWakeAfterAHandOff(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
 		x, signals := s.newWaiter()
-		grant := notify.Signal{Round: 2, Token: 9}
+		grant := notify.Signal{Round: 2, Token: 9, Floor: 5}
 		for _, p := range x.peers {
 			p.OnSignal("a", grant)
 		}
@@ -83,11 +86,27 @@ func TestNoWakeAfterAHandOff(t *testing.T) {
 	})
 }
 
-// An unanswered vote return may still run. It would remove a lease with its
+// A hand-off has the tokens above every floor of its majority. A server that an older
+// version has released reports no floor, which leaves one token.
+func TestPromiseAHandOffHasTheHighestFloor(t *testing.T) {
+	for _, c := range [][3]int64{{5, 7, 7}, {7, 5, 7}, {0, 5, 8}} {
+		withFixture(t, func(t *testing.T, s *fixture) {
+			x, signals := s.newWaiter()
+			for i, floor := range c[:2] {
+				x.peers[i].OnSignal("a", notify.Signal{Round: 2, Token: 9, Floor: floor})
+			}
+			if got := <-signals; got.Floor != c[2] {
+				t.Errorf("the floors %d give %+v, want the floor %d", c[:2], got, c[2])
+			}
+		})
+	}
+}
+
+// A vote return may run again, even if it was answered. It would remove a lease with its
 // token, so later hand-offs of that token only wake the waiter.
 func TestPromiseAReturnedHandOffIsNoLease(t *testing.T) {
 	for name, fault := range map[string]func() error{
-		"in flight": delay(time.Second), "lost": disconnect,
+		"in flight": delay(time.Second), "lost": disconnect, "answered": func() error { return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, s *fixture) {
@@ -135,7 +154,7 @@ func TestHandOffThatOvertakesARefusalIsReturned(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
 		s.inject("ballot", delay(time.Millisecond))
 		x, _ := s.newWaiter()
-		x.peers[2].OnSignal("a", notify.Signal{Round: 2, Token: 9})
+		x.peers[2].OnSignal("a", notify.Signal{Round: 2, Token: 9, Floor: 5})
 		s.expect(splitTimeout, "ballot release", "other")
 	})
 }

@@ -20,10 +20,11 @@ type ID struct {
 	goal         goal
 	requestStart time.Time        // when the last Acquire call began
 	ballot       *ballot          // the last ballot, or nil
+	returned     int64            // highest token in any of its vote returns; see rule 2
 	token        int64            // goalHold: the token that a majority granted
 	lease        protocol.Renewal // goalHold: the lease that a majority has
 	expires      time.Time        // goalHold: the earliest time at which it can expire
-	terms        terms            // goalHold: see repair.go
+	renewal      renewalState     // goalHold: see repair.go
 	release      *release         // goalLeave: how to release
 
 	waitCond func() bool   // condition that a caller is waiting for, or nil
@@ -77,14 +78,12 @@ func (x *ID) holdLocked(token int64) {
 	b := x.ballot
 	x.token = token
 	x.resetWakeLocked()
-	x.terms.latest++
-	x.terms.confirmed = x.terms.latest
+	x.renewal.confirmed = true
 	for _, p := range x.peers {
-		p.history = termHistory{}
 		p.resetBackoffLocked()
 	}
 	x.expires = time.Time{}
-	r := protocol.Renewal{ID: x.name, Mode: b.Mode, Token: token + b.Reserve, TTL: b.TTL}
+	r := protocol.Renewal{ID: x.name, Mode: b.Mode, Token: token, TTL: b.TTL}
 	x.setLeaseLocked(r, x.requestStart)
 }
 

@@ -34,7 +34,7 @@ func TestAttemptWaitsForThePreviousRelease(t *testing.T) {
 				<-time.After(50 * time.Millisecond)
 			}
 		}))
-		if err := l.NewRelease(first.ID, 0).Try(t.Context()); err != nil {
+		if err := l.NewRelease(first.ID).Try(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if err := clients[0].Close(); err != nil {

@@ -275,3 +275,41 @@ func TestQuorumsOfValueClients(t *testing.T) {
 		}
 	})
 }
+
+// Goroutines take turns without a request, also after a hand-off between processes. However
+// short the turns are, the tokens increase and do not overtake the servers' clocks.
+func TestPromiseQuorumTokensDoNotLead(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const goroutines, rounds = 8, 50
+		processes := []*process{s.process(), s.process()}
+		mutexes := []*warlock.Mutex{processes[0].mutex(), processes[1].mutex()}
+		var last atomic.Int64
+		hold := func(ctx context.Context) error {
+			token := warlock.LeaseFrom(ctx).Fence()
+			if lead := token - time.Now().UnixMicro(); lead > 1 || token <= last.Swap(token) {
+				return fmt.Errorf("token %d is %d µs ahead, or has not increased", token, lead)
+			}
+			time.Sleep(20 * time.Microsecond)
+			return nil
+		}
+		for range rounds {
+			var all sync.WaitGroup
+			for i := range 2 * goroutines {
+				all.Go(func() {
+					if err := mutexes[i/goroutines].Do(t.Context(), hold); err != nil {
+						t.Error(err)
+					}
+				})
+				time.Sleep(time.Microsecond)
+			}
+			if all.Wait(); t.Failed() {
+				return
+			}
+		}
+		// Without local hand-offs, each hold would take a ballot and a release on each server.
+		requests := processes[0].requests.Load() + processes[1].requests.Load()
+		if holds := int64(2 * goroutines * rounds); requests > 3*holds {
+			t.Errorf("%d holds took %d requests", holds, requests)
+		}
+	})
+}

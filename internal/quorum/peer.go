@@ -21,15 +21,7 @@ type peer struct {
 	remote       cleanup.RemoteState  // what the ID's requests may have left there
 	lastBallot   *ballot              // the last ballot sent
 	voteReturn   *protocol.VoteReturn // returns its last vote; nil if there is none to return
-	grantedToken int64                // token of its last grant
-	missed       bool                 // it did not apply the last renewal or repair
-	history      termHistory          // decides whether it may be repaired
-	noReadsUntil time.Time            // a reader's unanswered vote return may run until then
-
-	// revocable is the highest fence named by a vote return that is in flight
-	// or unanswered. It may still run, so the ID may only hold the lock with a
-	// higher token.
-	revocable int64
+	grantedToken int64                // token of the grant or lease that it is known to have, or 0
 
 	// Scheduling of the next request.
 	inFlight      bool
@@ -41,6 +33,7 @@ type peer struct {
 	timer         *time.Timer // nil until first used
 
 	notifyState
+	repairState
 }
 
 // stepLocked sends the next request toward the ID's goal, if one is due. It is
@@ -62,7 +55,7 @@ func (p *peer) stepLocked() {
 }
 
 // lacksLease reports whether the server may lack the lease that the ID holds.
-func (p *peer) lacksLease() bool { return p.grantedToken != p.id.token || p.missed }
+func (p *peer) lacksLease() bool { return p.grantedToken != p.id.token }
 
 // sendLocked runs request in the background, then calls done with mu held.
 func (p *peer) sendLocked(request func() error, done func(error)) {
@@ -133,12 +126,12 @@ func (p *peer) updateRemoteLocked(r protocol.Request, grant protocol.AcquireRepl
 func (p *peer) voteLocked(b *ballot) {
 	p.lastBallot = b
 	subscription, check := p.server.subscriber.Subscription()
-	request, waiter, noReadsUntil, prevReturn := b.Ballot, p.waiter, p.noReadsUntil, p.voteReturn
+	request, waiter, prevReturn := b.Ballot, p.waiter, p.voteReturn
 	request.CheckSubscribed = waiter != nil && check
 	var vote protocol.Vote
 	var willNotify bool
 	p.sendLocked(func() (err error) {
-		vote, err = p.sendBallot(request, noReadsUntil)
+		vote, err = p.sendBallot(request)
 		if err == nil && vote.Refused() && waiter != nil {
 			willNotify = waiter.OnRefusal(vote.AcquireReply, subscription)
 		}
@@ -147,10 +140,10 @@ func (p *peer) voteLocked(b *ballot) {
 		p.updateRemoteLocked(b.Request, vote.AcquireReply, err)
 		switch {
 		case vote.Granted:
-			p.grantedToken, p.voteReturn = b.Token, b.voteReturn(vote)
+			p.grantedToken, p.voteReturn = b.Token, &protocol.VoteReturn{Request: b.Request, UpTo: b.Token}
 			p.due, p.backoff = time.Time{}, backoff.Backoff{}
 		case vote.Held:
-			p.returnLaterLocked(vote.LastToken)
+			p.returnLaterLocked(vote.Floor)
 		case err == nil && vote.Refused():
 			p.refused, p.willNotify = true, willNotify
 			if p.voteReturn == prevReturn { // otherwise a hand-off has overtaken the refusal
@@ -174,26 +167,28 @@ func (p *peer) retryIfLateLocked(b *ballot, vote protocol.Vote) {
 
 // returnVoteLocked returns a vote that did not win. A waiter keeps its position.
 func (p *peer) returnVoteLocked() {
-	ret, revocable := p.voteReturn, p.revocable
-	p.grantedToken, p.handedOff, p.revocable = 0, withdrawn, max(revocable, ret.Only)
+	x, ret := p.id, p.voteReturn
+	p.grantedToken, x.returned = 0, max(x.returned, ret.UpTo)
+	var floor int64
 	p.sendLocked(func() error {
 		timeout := slowServerTimeout(ret.TTL)
-		return p.server.do(context.Background(), timeout, func(ctx context.Context) error {
-			return p.voter().ReturnVote(ctx, *ret)
+		return p.server.do(context.Background(), timeout, func(ctx context.Context) (err error) {
+			floor, err = p.voter().ReturnVote(ctx, *ret)
+			return err
 		})
 	}, func(err error) {
-		if err == nil && p.lastBallot.Round == 0 && p.remote == cleanup.Present {
+		switch {
+		case floor > 0: // a later grant, to this ID or to another reader, has raised it
+			p.returnLaterLocked(x.quorum.clock.token(floor))
+		case err == nil && p.lastBallot.Round == 0 && p.remote == cleanup.Present:
 			p.remote = cleanup.Clean
+		case protocol.KindOf(err) != protocol.KindNone && !isLocal(err) && send.IsUnanswered(err):
+			p.remote = cleanup.Unknown
 		}
 		if !protocol.IsReleaseDone(err) {
 			p.backOffLocked()
 		} else if p.voteReturn == ret {
 			p.voteReturn = nil
-		}
-		if protocol.KindOf(err) != protocol.KindNone && !isLocal(err) && send.IsUnanswered(err) {
-			p.remote, p.noReadsUntil = cleanup.Unknown, time.Now().Add(cleanup.LateRequestWindow)
-		} else {
-			p.revocable = revocable
 		}
 	})
 }
@@ -202,34 +197,28 @@ func (p *peer) returnVoteLocked() {
 // lease has left. If another ID has the lock there, the server puts this one at the
 // head of its queue, and handleSignal repairs again as soon as the server notifies it.
 func (p *peer) repairLocked() {
-	r, noReadsUntil := p.id.lease, p.noReadsUntil
+	r := p.id.lease
 	left := max(ceilMillis(time.Until(p.id.expires)), time.Millisecond)
 	b := protocol.Ballot{Token: r.Token, Request: protocol.Request{
 		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.RepairRound,
 	}}
-	p.grantedToken, p.missed = p.id.token, false // a missed renewal may set it again
-	p.history.repaired = p.id.terms.latest
+	p.grantedToken, p.repaired = r.Token, true // a failed renewal may reset the token
 	var vote protocol.Vote
 	p.sendLocked(func() (err error) {
-		vote, err = p.sendBallot(b, noReadsUntil)
+		vote, err = p.sendBallot(b)
 		return err
 	}, func(err error) {
 		p.updateRemoteLocked(b.Request, vote.AcquireReply, err)
-		p.missed = p.missed || !vote.Granted
+		if !vote.Granted {
+			p.grantedToken = 0
+		}
 		p.backOffLocked()
 	})
 }
 
-const errReturnPending = localError("an unanswered request to return its vote may still run")
-
-// sendBallot sends b to the server, unless it is a reader's and noReadsUntil has not
-// passed. It retries if the epoch has changed, and once if the connection failed early.
-func (p *peer) sendBallot(
-	b protocol.Ballot, noReadsUntil time.Time,
-) (vote protocol.Vote, err error) {
-	if b.Mode == protocol.Read && time.Now().Before(noReadsUntil) {
-		return vote, errReturnPending
-	}
+// sendBallot sends b to the server. It retries if the epoch has changed, and once if
+// the connection failed early.
+func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 	for attempt, mayRunLate := 1, false; ; attempt++ {
 		vote = protocol.Vote{AcquireReply: protocol.AcquireReply{MayRunLate: mayRunLate}}
 		if attempt > maxAttempts {

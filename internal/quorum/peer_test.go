@@ -120,7 +120,7 @@ func (s *fixture) acquire(id string, round int64, granted bool) protocol.Acquire
 
 func (s *fixture) release(id string) {
 	s.t.Helper()
-	if err := s.NewRelease(id, 0).Try(s.t.Context()); err != nil {
+	if err := s.NewRelease(id).Try(s.t.Context()); err != nil {
 		s.t.Fatal(err)
 	}
 	s.End(id)
@@ -346,5 +346,25 @@ func TestLowTokenWithAFrozenServer(t *testing.T) {
 		if g := s.acquire("a", 1, true); g.Token <= fence || time.Since(began) > 2*splitTimeout {
 			t.Errorf("the waiter has token %d after %v", g.Token, time.Since(began))
 		}
+	})
+}
+
+// Another reader has raised the fence since a reader's vote, so the server keeps that vote.
+// The reader returns it again with a higher token, after the split timeout.
+func TestReaderReturnsItsVoteBehindAnotherReader(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		s.occupy(0, 1)
+		var once sync.Once
+		s.inject("release", func() (err error) {
+			once.Do(func() { _, err = s.servers[2].Incr("warlock:{k}:fence", 5) })
+			return err
+		})
+		r := protocol.Request{ID: "a", Mode: protocol.Read, TTL: time.Minute, Round: 1}
+		if g, err := s.Acquire(t.Context(), r); g.Granted || err != nil {
+			t.Fatalf("Acquire returned %+v, %v", g, err)
+		}
+		defer s.End("a")
+		s.expect(splitTimeout-1, "ballot release", "warlock:readers")
+		s.expect(1, "release", "")
 	})
 }

@@ -4,10 +4,9 @@
 // # Acquiring
 //
 // The client proposes a fencing token and asks all servers for their votes at once. A
-// server grants the lock if it is free there and the token is above its fence. Grants
-// of one token by a majority win the lock. Any two majorities share a server, so tokens
-// increase regardless of clocks. This is a Paxos ballot (Lamport, "The Part-Time
-// Parliament", 1998) whose number is the fencing token.
+// server grants the lock if it is free there and the token is above its floor, which
+// it then raises to the token. Grants of one token by a majority win the lock. This is a
+// Paxos ballot (Lamport, "The Part-Time Parliament", 1998) whose number is the token.
 //
 // The outcome is known when the median server has replied. The ID's goal is then that
 // all servers have its lease, or that none keeps a vote for it (id.go). One peer per
@@ -28,21 +27,32 @@
 // each have a majority: the known flaw of Redlock (Kleppmann, "How to do distributed
 // locking", 2016). So it is quarantined until the longest lease expires (epoch.go).
 //
-// # Invariants
+// # Safety
 //
-//  1. A ballot and a vote return of one ID never overlap on one server. A release may
-//     overlap a ballot, but then the ID has ended and starts no more ballots.
-//  2. An unanswered vote return may run late. It names the token of its grant, and from
-//     then on the ID only accepts higher tokens. A reader's vote return names no token,
-//     so that server is sent no ballot of the ID for a second. If the return runs even
-//     later, it removes a share that the ID has won since.
-//  3. An unanswered ballot may run late. The peer's remote state records that, and the
-//     server is sent a second release (package cleanup).
-//  4. A lease is timed from before its ballot was sent to the first server.
-//  5. Only grants of the same token count together. Of a hand-off, a waiter counts only
-//     the grants made after its last request (handoff.go).
-//  6. No mutex is held during a request. Quorum.mu is locked before a server's mutexes.
-//  7. Repairs alone never rebuild a lost majority (repair.go).
+// Any request may arrive at any later time, and twice. Timeouts only decide how soon a
+// lock is granted or freed. Safety follows from four rules:
+//
+//  1. A server's floor never decreases (voter/token.lua).
+//  2. No request that may still arrive can remove a key or share that has counted toward
+//     a lease. Only two requests ask for that. A release is sent once the ID has ended. A
+//     vote return has a token, and has no effect on a floor above that token. An ID only
+//     wins with a token above all that it has returned, and each grant or renewal that
+//     counts leaves the floor at least that high.
+//  3. A lease is timed from before the request that a majority granted or renewed was
+//     sent, and no request makes its key expire earlier.
+//  4. A server that has lost data votes only after every lease from before the loss has
+//     expired, and only for tokens from after that time (epoch.go). Unless clocks drift, no
+//     token is that far ahead of the servers' time (clock.go).
+//
+// By rules 2 and 3, a majority keeps a lease until its deadline, or by rule 4 does not
+// vote until then. A rival needs a majority too, and any two majorities share a server.
+// So there is one holder. That shared server also has a floor of at least the last
+// holder's token, by rules 1 and 4. A holder only uses tokens above all floors of its
+// majority, so tokens increase. The simulation in module chaos attacks these rules.
+//
+// # Concurrency
+//
+// No mutex is held during a request. Quorum.mu is locked before a server's mutexes.
 package quorum
 
 import (
@@ -183,6 +193,7 @@ func (q *Quorum) Prepare(ttl time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.ttl = max(q.ttl, ceilMillis(ttl))
+	q.clock.setQuarantine(q.ttl)
 }
 
 // ceilMillis rounds d up to milliseconds, the resolution of Redis.

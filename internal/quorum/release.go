@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -15,22 +14,18 @@ import (
 // A release describes how an ID leaves all servers.
 type release struct {
 	ctx         context.Context      // carries the caller's values to the clients' hooks
-	used        int64                // token to reset the fence to, or 0 to leave it
 	minHoldLeft func() time.Duration // remaining minimum hold, or nil if none
 	next        int64                // token for the hand-off, or 0 for no hand-off
 	tally       *tally
 }
 
-// NewRelease is like [protocol.Lock.NewRelease] for all servers. used is the
-// last reserved token that the process used, or 0 if it reserved none. Each
-// server hands the lock to its first waiter with the same token, except in a
-// background retry, which hands nothing off.
-func (l *Lock) NewRelease(id string, used int64) *protocol.Release {
-	return l.newRelease(id, &release{used: used})
-}
+// NewRelease is like [protocol.Lock.NewRelease] for all servers. Each server hands
+// the lock to its first waiter with the same token, except in a background retry,
+// which hands nothing off.
+func (l *Lock) NewRelease(id string) *protocol.Release { return l.newRelease(id, new(release)) }
 
-// NewUncontendedRelease is NewRelease for an ID that used no reserved tokens.
-func (l *Lock) NewUncontendedRelease(id string) *protocol.Release { return l.NewRelease(id, 0) }
+// NewUncontendedRelease is NewRelease.
+func (l *Lock) NewUncontendedRelease(id string) *protocol.Release { return l.NewRelease(id) }
 
 // NewMinHoldRelease returns a release that keeps the lock taken for the rest of
 // its minimum hold. left is called whenever a request is sent.
@@ -76,7 +71,7 @@ func (x *ID) leaveLocked(ctx context.Context, r *release) {
 	}
 	x.release, r.ctx, r.tally = r, context.WithoutCancel(ctx), newTally(x.quorum)
 	if x.goal == goalHold { // otherwise the lock is not known to become free
-		r.next = x.quorum.clock.token(cmp.Or(r.used, x.lease.Token))
+		r.next = x.quorum.clock.token(x.token)
 	}
 	for _, p := range x.peers {
 		if p.inFlight || p.remote != cleanup.Clean {
@@ -120,8 +115,7 @@ func (p *peer) releaseLocked() {
 		return
 	}
 	p.remote = cleanup.Clean
-	ret := protocol.VoteReturn{Fence: r.used, Next: r.next}
-	p.sendLocked(func() error { return p.sendRelease(r.ctx, ret) }, func(err error) {
+	p.sendLocked(func() error { return p.sendRelease(r.ctx, r.next) }, func(err error) {
 		p.onReleaseLocked(err)
 		if !protocol.IsReleaseDone(err) {
 			p.enqueueReleaseLocked()
@@ -156,9 +150,7 @@ func (p *peer) enqueueReleaseLocked() {
 }
 
 func (p *peer) backgroundRelease() *protocol.Release {
-	return protocol.NewReleaseFunc(func(ctx context.Context) error {
-		return p.sendRelease(ctx, protocol.VoteReturn{})
-	})
+	return protocol.NewReleaseFunc(func(ctx context.Context) error { return p.sendRelease(ctx, 0) })
 }
 
 // onReleaseLocked counts the reply to a release.
@@ -169,17 +161,21 @@ func (p *peer) onReleaseLocked(err error) {
 	p.id.release.tally.confirm(p.server, err)
 }
 
-// sendRelease sends one request that removes the ID from the server.
-func (p *peer) sendRelease(ctx context.Context, ret protocol.VoteReturn) error {
+// sendRelease sends one request that removes the ID from the server. next is the
+// token for the hand-off, or 0.
+func (p *peer) sendRelease(ctx context.Context, next int64) error {
 	x := p.id
 	return p.server.do(ctx, slowServerTimeout(x.ttl), func(ctx context.Context) error {
 		if left := x.release.minHoldLeft; left != nil && left() > 0 {
 			return p.voter().NewMinHoldRelease(x.name, left).Try(ctx)
 		}
 		epoch, votes := x.quorum.cachedEpoch(p.server)
-		if ret.ID, ret.TTL, ret.Epoch = x.name, x.ttl, epoch; !votes {
-			ret.Next = 0
+		if !votes {
+			next = 0
 		}
-		return p.voter().ReturnVote(ctx, ret)
+		_, err := p.voter().ReturnVote(ctx, protocol.VoteReturn{
+			Request: protocol.Request{ID: x.name}, Next: next, Epoch: epoch,
+		})
+		return err
 	})
 }

@@ -17,12 +17,12 @@ import (
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	sent := time.Now()
 	l.quorum.Prepare(r.TTL)
-	var term int64
+	var number int
 	var grace time.Duration
 	l.whileHeld(r.ID, func(x *ID) {
 		x.ttl = max(x.ttl, r.TTL)
-		x.terms.latest++
-		term, grace = x.terms.latest, x.gracePeriod(r.TTL)
+		number = x.beginRenewalLocked()
+		grace = x.gracePeriod(r.TTL)
 	})
 	var othersWait atomic.Bool // some server reported a waiter
 	replied := make(chan struct{}, len(l.quorum.servers))
@@ -33,7 +33,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 		if waiting {
 			othersWait.Store(true)
 		}
-		l.whileHeld(r.ID, func(x *ID) { x.peers[s.index].onRenewalLocked(term, err) })
+		l.whileHeld(r.ID, func(x *ID) { x.peers[s.index].onRenewalLocked(number, err) })
 		return err
 	}).outcome("renewed it")
 	if err == nil && grace > 0 {
@@ -44,7 +44,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 			err, x.goal = protocol.ErrNotHeld, goalWait // it has no lock to hand off
 			x.leaveLocked(ctx, new(release))
 		} else if err == nil {
-			x.confirmLocked(term)
+			x.renewal.confirmed = x.renewal.confirmed || number == x.renewal.number
 			x.setLeaseLocked(r, sent)
 		}
 	})
@@ -56,7 +56,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 // repair, and the slowest server may be the one that shows that the lease was
 // lost. The wait is at most slowServerTimeout and a quarter of the lease's time left.
 func (x *ID) gracePeriod(ttl time.Duration) time.Duration {
-	if !slices.ContainsFunc(x.peers, (*peer).foundLacking) {
+	if !slices.ContainsFunc(x.peers, func(p *peer) bool { return p.notHeld }) {
 		return 0
 	}
 	return min(slowServerTimeout(ttl), time.Until(x.expires)/4)

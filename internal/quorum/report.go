@@ -28,8 +28,7 @@ func (l *Lock) TakeVotingChanges() (changes []protocol.VotingChange) {
 
 // recordVote records that s voted, or why it did not although a majority did.
 func (q *Quorum) recordVote(s *server, err error) {
-	if send.IsHookFailure(err) || errors.Is(err, context.Canceled) ||
-		errors.Is(err, errReturnPending) {
+	if send.IsHookFailure(err) || errors.Is(err, context.Canceled) {
 		return // not the server's fault
 	}
 	if s.health.recordVote(time.Now(), err) {

@@ -46,7 +46,8 @@ func newServer(index int, client redis.UniversalClient, name string) *server {
 // releaseAt returns a release of id on one server, without a hand-off.
 func releaseAt(voter *protocol.Lock, id string) *protocol.Release {
 	return protocol.NewReleaseFunc(func(ctx context.Context) error {
-		return voter.ReturnVote(ctx, protocol.VoteReturn{Request: protocol.Request{ID: id}})
+		_, err := voter.ReturnVote(ctx, protocol.VoteReturn{Request: protocol.Request{ID: id}})
+		return err
 	})
 }
 

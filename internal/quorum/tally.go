@@ -26,6 +26,8 @@ type tally struct {
 	failed  []failure
 	pending []*server // servers that have not replied
 
+	grantFloor int64 // highest floor of the servers that granted the lock
+
 	// Set by decide.
 	won   bool
 	floor int64 // if positive, a majority would grant a token above it
@@ -50,10 +52,10 @@ func (t *tally) add(r reply) {
 	case r.err != nil && !errors.Is(r.err, protocol.ErrNotHeld):
 		t.failed = append(t.failed, failure{r.server, r.err})
 	case r.err == nil && r.vote.Granted:
-		t.granted = append(t.granted, r.server)
+		t.granted, t.grantFloor = append(t.granted, r.server), max(t.grantFloor, r.vote.Floor)
 	case r.err == nil && r.vote.TokenTooLow:
 		t.tooLow++
-		t.floor = max(t.floor, r.vote.LastToken)
+		t.floor = max(t.floor, r.vote.Floor)
 	default:
 		t.refused = append(t.refused, r.vote.AcquireReply)
 	}

@@ -59,7 +59,7 @@ func TestTally(t *testing.T) {
 			case 'g':
 				vote.Granted = true
 			case 'l':
-				vote.TokenTooLow, vote.LastToken = true, 7
+				vote.TokenTooLow, vote.Floor = true, 7
 			case 'f':
 				err = errors.New("down")
 			}

@@ -1,13 +1,13 @@
 package quorum
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/jitter"
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -45,7 +45,7 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 		t := x.runBallotLocked(ctx, r, floor)
 		switch {
 		case t.won:
-			return protocol.AcquireReply{Granted: true, Token: x.token}, nil
+			return protocol.AcquireReply{Granted: true, Token: x.token, Floor: t.grantFloor}, nil
 		case x.goal == goalHold: // won by a hand-off, which the subscriber delivers
 			return protocol.AcquireReply{Position: r.Position, Remaining: -1}, nil
 		case t.floor > 0 && ballots < maxBallots && ctx.Err() == nil: // token too low
@@ -94,7 +94,7 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 	x.ttl, x.requestStart = max(x.ttl, r.TTL), time.Now()
 	x.resetWakeLocked()
 	for _, p := range x.peers {
-		p.refused, p.handedOff = false, 0
+		p.refused, p.handOff = false, notify.Signal{}
 	}
 	return x
 }
@@ -110,13 +110,10 @@ type ballot struct {
 // runBallotLocked proposes a token above floor, and returns the tally once the outcome
 // is known. If the ballot is lost, it first waits until the counted votes are returned.
 func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int64) *tally {
-	if x.ballot != nil { // never reuse a token: it identifies the grant in a vote return
+	if x.ballot != nil { // the servers that granted the last token refuse it now
 		floor = max(floor, x.ballot.Token)
 	}
-	for _, p := range x.peers {
-		floor = max(floor, p.revocable)
-	}
-	t, token := newTally(x.quorum), x.quorum.clock.token(floor)
+	t, token := newTally(x.quorum), x.quorum.clock.token(max(floor, x.returned))
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
 	x.ballot.close(x.awaitVotesLocked(ctx))
@@ -124,8 +121,8 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	case t.won:
 		x.holdLocked(token)
 	case x.goal == goalVote: // otherwise the lock was handed off to the ID
-		x.setGoalLocked(goalWait) // the peers keep retrying if the wait below times out
-		_ = x.awaitLocked(context.Background(), slowServerTimeout(r.TTL), func() bool {
+		x.setGoalLocked(goalWait) // the peers keep retrying if the wait below ends early
+		_ = x.awaitLocked(ctx, slowServerTimeout(r.TTL), func() bool {
 			return !slices.ContainsFunc(t.granted, func(s *server) bool {
 				return x.peers[s.index].inFlight
 			})
@@ -185,14 +182,5 @@ func (b *ballot) close(err error) {
 	}
 	if err != nil {
 		b.tally.failPending(err)
-	}
-}
-
-// voteReturn returns the request that undoes vote. It also restores the
-// previous fence, because nobody has held the lock with this token.
-func (b *ballot) voteReturn(vote protocol.Vote) *protocol.VoteReturn {
-	return &protocol.VoteReturn{
-		Request: b.Request, Only: b.Token + b.Reserve,
-		Fence: cmp.Or(vote.PrevFence, protocol.NoFence),
 	}
 }

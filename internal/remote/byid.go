@@ -36,7 +36,7 @@ func release(ctx context.Context, server *protocol.Lock, id string) error {
 	limited, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 	var lastErr error
-	err := server.NewRelease(id, 0).Run(limited, func(err error) { lastErr = err })
+	err := server.NewRelease(id).Run(limited, func(err error) { lastErr = err })
 	if lastErr != nil && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return lastErr
 	}

@@ -142,7 +142,7 @@ func grant(t *testing.T, l *protocol.Lock) {
 }
 
 func release(l *protocol.Lock) error {
-	return l.NewRelease(holder, 0).Run(context.Background(), func(error) {})
+	return l.NewRelease(holder).Run(context.Background(), func(error) {})
 }
 
 // acquireAll concurrently acquires the locks numbered from to to-1.
@@ -293,7 +293,7 @@ func TestWaiterInABatchLeavesAtItsDeadline(t *testing.T) {
 		s.Do("SET", "released", holder, "PX", 60000)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		if err := l.NewRelease(holder, 0).Try(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		if err := l.NewRelease(holder).Try(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("release: %v", err)
 		}
 		close(g.opened)

@@ -71,7 +71,7 @@ func leaseRequests(t *testing.T, l *protocol.Lock) func() bool {
 				return <-async
 			},
 			func() error { return l.ReportInUse(t.Context(), holder, anHour) },
-			func() error { return l.NewRelease(holder, 0).Try(context.Background()) },
+			func() error { return l.NewRelease(holder).Try(context.Background()) },
 		} {
 			if err := op(); err != nil {
 				t.Errorf("request %d: %v", i, err)

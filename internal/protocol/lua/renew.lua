@@ -15,6 +15,8 @@
 --
 -- The script never creates the lock, and only replies 0 on a master. It never
 -- shortens a lease, so requests that arrive out of order are harmless.
+--
+-- Uses: RAISES_FENCE
 
 --include lock.lua
 --include checkkeys.lua
@@ -49,8 +51,8 @@ else
 end
 
 local extended
-if TOKEN ~= '0' and redis.call('PTTL', FENCE) == -2 then
-  -- The fence was evicted or deleted. Restore it from the holder's token.
+if TOKEN ~= '0' and (redis.call('PTTL', FENCE) == -2 or -- evicted or deleted
+  RAISES_FENCE and fence_value() < tonumber(TOKEN)) then
   redis.call('SET', FENCE, TOKEN, 'PX', FENCE_TTL)
 else
   extended = extend(FENCE, FENCE_TTL)

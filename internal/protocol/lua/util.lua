@@ -33,6 +33,9 @@ local function call_or_nil(...)
   return redis.call(...) -- re-raise
 end
 
+-- Returns the fence as a number, or 0 if it is missing or garbage.
+local function fence_value() return tonumber(call_or_nil('GET', FENCE) or 0) or 0 end
+
 -- Reports whether id was made by this library and has the given flag. The flag
 -- follows the ID's number (see id.go):
 --   r   the holder may retain an idle lock, and must be notified of requests

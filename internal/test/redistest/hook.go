@@ -104,7 +104,7 @@ func IsRepair(cmd redis.Cmder) bool {
 }
 
 // IsVoteReturn reports whether cmd returns a vote to a quorum server.
-func IsVoteReturn(cmd redis.Cmder) bool { return len(argsOf(cmd, quorumKeys)) == 13 }
+func IsVoteReturn(cmd redis.Cmder) bool { return len(argsOf(cmd, quorumKeys)) == 12 }
 
 // IsRenewal reports whether cmd renews a lease.
 func IsRenewal(cmd redis.Cmder) bool {

@@ -6,13 +6,15 @@
 -- ARGV[2]  the last reserved token that was used, so that the rest can be
 --          reused, or 0 to give none back. A 0 may be omitted, which enables
 --          the fast paths, unless the ID has the flag r or equals a marker
+-- ARGV[3]  the highest reserved token, if ARGV[2] is not 0
 -- reply    1: released, and DEL was run
 --          3: released without DEL, as others now hold it (see permissions.go)
 --          0: the ID did not hold the lock
 --
 --  1. An ID that does not hold the lock is removed from the queue. So the script
 --     also cancels a wait, even if the waiter has just been granted the lock.
---  2. The fence is left to expire.
+--  2. The fence is left to expire. It is only lowered from the value that the lease's
+--     own grant gave it: a late request may have won the lock again, after others had it.
 --  3. The first write is a removal, because a server at its memory limit rejects
 --     a script whose first write adds data.
 
@@ -82,7 +84,8 @@ if holder ~= ID then
   return 0
 end
 
-if LAST_USED == '0' then
+local fence = LAST_USED and fence_value()
+if LAST_USED == '0' or fence and fence > tonumber(LAST_USED) and fence ~= tonumber(ARGV[3]) then
   LAST_USED = nil
 end
 if not hand_off({now = now, last_used = LAST_USED}).held then

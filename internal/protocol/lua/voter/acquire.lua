@@ -7,7 +7,7 @@
 -- ARGV[1]  the requesting ID
 -- ARGV[2]  the TTL of the lease (ms)
 -- ARGV[3]  the TTL of the fence (ms), see server/acquire.lua
--- ARGV[4]  how many tokens to reserve above the proposed one
+-- ARGV[4]  the reserve for the waiter record: always 00, see token.lua
 -- ARGV[5]  the round, see server/acquire.lua. 0 means do not queue. -1 is a
 --          repair: the ID holds the lock on a majority but perhaps not here. If
 --          another ID holds it here, the ID goes to the head of the queue
@@ -18,11 +18,11 @@
 -- ARGV[9]  the proposed token
 -- ARGV[10] the epoch record that the client read, or "" for a persistent server
 -- ARGV[11] the run ID in that record, or "" if it has none
--- reply    granted: the previous fence, or 0 if there was none
+-- reply    granted: the floor before the grant (see token.lua)
 --          refused: an array of 6: the first 5 elements of a refusal in
 --            server/acquire.lua, then the server time (us)
---          token too low: an array of 3: the server time (us), the floor (see
---            token.lua), and 1 if the ID holds an earlier grant here, else 0
+--          token too low: an array of 3: the server time (us), the floor, and
+--            1 if the ID holds an earlier grant here, else 0
 --          epoch changed: an array of 1; nothing else was done
 
 --include lock.lua
@@ -47,11 +47,11 @@ local valid = IS_REPAIR or proposed > floor
 local waiting = IS_REPAIR and 0 or redis.call('ZCARD', QUEUE)
 local free = valid and waiting == 0 and redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
 if free and not IS_READER and not IS_REPAIR then
-  local _, failure = next_token(FENCE_TTL, RESERVE)
+  local _, failure = next_token(FENCE_TTL, '0')
   if failure then -- no lease without a token
     redis.call('DEL', LOCK)
   end
-  return failure or fence
+  return failure or floor
 end
 
 local function has_token(waiter) return valid and waiter.id == ID end
@@ -74,7 +74,7 @@ local reply = contend(not free and redis.call('GET', LOCK), waiting, free)
 if not reply then
   return {now, int(floor), redis.call('GET', LOCK) == ID and 1 or 0}
 elseif type(reply) ~= 'table' then
-  return fence
+  return floor
 elseif not reply.err then
   reply[6] = now
 end

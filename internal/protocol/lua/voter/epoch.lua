@@ -5,15 +5,18 @@
 -- FLUSHALL or a restart without data it is missing. After a restart from a copy
 -- of the data it names a different run ID.
 --
+-- A missing record is first replaced with a unique mark, which no version parses as a
+-- record. So a write that arrives after another loss does not find what it expects.
+--
 -- KEYS[1]  the epoch record, "run from ttl": while its run ID is run, the server
 --          may vote from the time from (ms, server time) on, for leases with a
 --          TTL of up to ttl (ms)
 -- ARGV[1]  a channel on which to test the permission to publish
--- ARGV[2]  the expected record, or "" for none
+-- ARGV[2]  the expected record or mark
 -- ARGV[3]  the new record, or "" to only read
 -- ARGV[4]  the TTL of the record (ms), which every call refreshes
 -- reply    an array of 6
---          1. the resulting record, or ""
+--          1. the resulting record or mark
 --          2. the run ID, or "" if unknown
 --          3. the uptime (s), or -1 if unknown
 --          4. the server time (ms)
@@ -25,14 +28,18 @@ local info = redis.pcall('INFO', 'server')
 local info_err = type(info) == 'table' and info.err or ''
 info = type(info) == 'string' and info or ''
 
-local epoch = redis.call('GET', KEYS[1]) or ''
-if ARGV[3] ~= '' and epoch == ARGV[2] then
+local time = redis.call('TIME')
+local epoch = redis.call('GET', KEYS[1])
+if not epoch then
+  epoch = 'missing@' .. time[1] .. '.' .. time[2]
+  local call = ARGV[3] == '' and redis.pcall or redis.call -- a persistent server only reads
+  call('SET', KEYS[1], epoch, 'PX', ARGV[4])
+elseif ARGV[3] ~= '' and epoch == ARGV[2] then
   redis.call('SET', KEYS[1], ARGV[3], 'PX', ARGV[4])
   epoch = ARGV[3]
-elseif epoch ~= '' then
+else
   redis.call('PEXPIRE', KEYS[1], ARGV[4])
 end
-local time = redis.call('TIME')
 return {
   epoch, string.match(info, 'run_id:(%x+)') or '',
   tonumber(string.match(info, 'uptime_in_seconds:(%d+)') or -1),

@@ -7,15 +7,14 @@
 -- KEYS[7]  the epoch record, see epoch.lua
 -- ARGV[1] to ARGV[8] as in voter/acquire.lua. With a round above 0 the ID, which
 --          won too few votes, keeps waiting at its position
--- ARGV[9]  the value to reset the fence to: the last reserved token that was used,
---          or the fence before an unused grant. 0 leaves it, -1 deletes it
--- ARGV[10] release only if the fence has this value, so that a later grant to the
---          same ID survives; 0 releases any grant
--- ARGV[11] the token for the hand-off, or 0 for no hand-off
--- ARGV[12] and ARGV[13] the epoch record and its run ID, as in voter/acquire.lua
+-- ARGV[9]  for a vote return, a token: the ID keeps its grant if the floor is above
+--          it. 0 for a release, which removes any grant
+-- ARGV[10] the token for the hand-off, or 0 for no hand-off
+-- ARGV[11] and ARGV[12] the epoch record and its run ID, as in voter/acquire.lua
 -- reply    1: released, and DEL was run
 --          3: released without DEL, as other readers remain (see permissions.go)
---          0: the ID did not hold the lock, or holds it by another grant
+--          0: the ID did not hold the lock
+--          the floor, as a string: the ID keeps its grant; nothing was done
 --
 -- The first write is a removal, as in server/release.lua.
 
@@ -23,33 +22,27 @@
 --include checkkeys.lua
 
 local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE,
-  LAST_USED, ONLY_FENCE, TOKEN, EPOCH, RUN_ID = unpack(ARGV)
+  UP_TO, TOKEN, EPOCH, RUN_ID = unpack(ARGV)
 
 local holder = redis.call('GET', LOCK)
 local was_held = holder == ID
-if was_held then
-  if ONLY_FENCE ~= '0' and redis.call('GET', FENCE) ~= ONLY_FENCE then
-    return 0
-  end
+local may_retain = string.find(ID, '^:%d+r', 37) -- see has_flag
+if was_held and UP_TO == '0' and not may_retain and redis.pcall('ZCARD', QUEUE) == 0 then
   redis.call('DEL', LOCK)
-  holder = false
-  local may_retain = string.find(ID, '^:%d+r', 37) -- see has_flag
-  if ROUND == '0' and LAST_USED == '0' and not may_retain and redis.pcall('ZCARD', QUEUE) == 0 then
-    return 1
-  end
+  return 1
 end
 
 --include time.lua
 --include util.lua
-
-if was_held and LAST_USED == '-1' then
-  redis.call('DEL', FENCE)
-elseif was_held and LAST_USED ~= '0' then -- return the unused tokens
-  local ahead = math.max(0, math.ceil((LAST_USED - NOW) / 1000))
-  redis.call('SET', FENCE, LAST_USED, 'PX', int(FENCE_TTL + ahead))
-end
-
 --include voter/token.lua
+
+if UP_TO ~= '0' and floor > tonumber(UP_TO) and
+  (was_held or holder == READ_MARKER and redis.call('ZSCORE', READERS, ID)) then
+  return int(floor)
+elseif was_held then
+  redis.call('DEL', LOCK)
+  holder = false
+end
 
 -- A waiter learns of these votes only by notification, so it must be subscribed.
 -- The single token serves one writer.
@@ -63,7 +56,7 @@ end
 --include queue.lua
 --include leave.lua
 
-if has_flag(ID, 'r') and call_or_nil('HGET', WAITERS, IN_USE) == ID then
+if may_retain and call_or_nil('HGET', WAITERS, IN_USE) == ID then
   redis.call('HDEL', WAITERS, IN_USE)
 end
 

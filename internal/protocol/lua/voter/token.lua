@@ -1,15 +1,14 @@
 -- voter/token.lua checks and records the fencing token that a client proposes to
--- a quorum server. The token must exceed the floor: the fence or, if there is
--- none, the server time minus MAX_TOKEN_AGE.
+-- a quorum server. The token must exceed the floor, which never decreases, because it
+-- is the highest of:
+--  1. the fence, which scripts only raise;
+--  2. the server time minus MAX_TOKEN_AGE. That covers an expired fence, which has
+--     lived until the clock was FENCE_LIFETIME past its value; and
+--  3. the end of the last quarantine (see epoch.lua). That covers a lost fence,
+--     because clients propose no tokens that far ahead of the servers' clocks.
 --
--- Tokens increase because:
---  1. Each grant raises the fence to its token, and any two majorities share a
---     server.
---  2. The fence lives until the server clock is past its value by the TTL plus
---     FENCE_LIFETIME, which exceeds MAX_TOKEN_AGE. So the floor stays above an
---     expired fence, whatever the clients' clocks say.
---  3. A server that has lost its fence may not vote (see epoch.lua). The voting
---     script checks that atomically.
+-- A grant owns the tokens above the floor, up to the proposed one. So it reserves
+-- nothing in advance, and has nothing to give back.
 --
 -- Uses: EPOCH NOW RUN_ID TOKEN
 
@@ -27,12 +26,18 @@ local fence = tonumber(redis.call('GET', FENCE) or nil)
 if not fence or not (fence > 0 and fence < 2 ^ 53) then -- missing or garbage
   fence = 0
 end
-local floor = fence > 0 and fence or now - MAX_TOKEN_AGE
+local floor = math.max(fence, now - MAX_TOKEN_AGE)
+local quarantine_end = (string.match(EPOCH, ' (%d+) ') or 0) * 1000
+if quarantine_end > floor and quarantine_end <= now then -- or else the clock was set back
+  floor = quarantine_end
+end
 
--- Raises the fence and returns TOKEN. See next_token in server/token.lua.
+-- Raises the fence and returns the token. See next_token in server/token.lua. Only a
+-- waiter of an older version reserves tokens. All others have the reserve 00, which an
+-- older script reads as none, and are notified of the floor too.
 local function next_token(fence_ttl, reserve)
   local highest = proposed + reserve
-  if highest <= floor then -- a repair
+  if highest <= fence then -- a repair
     return TOKEN
   elseif highest > now then
     fence_ttl = string.format('%.0f', fence_ttl + math.ceil((highest - now) / 1000))
@@ -42,5 +47,5 @@ local function next_token(fence_ttl, reserve)
   if reply.err then
     return nil, {err = reply.err .. ' (command SET)'}
   end
-  return TOKEN
+  return reserve == '00' and string.format('%s>%.0f', TOKEN, floor) or TOKEN
 end
