@@ -80,6 +80,7 @@ type options struct {
 	quorums   bool
 	permits   bool
 	acquire   bool
+	adversary bool
 }
 
 // parse parses and validates args.
@@ -100,6 +101,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"simulate processes, servers and faults, starting at -seed; -for is the total time")
 	flags.BoolVar(&o.quorums, "quorum", false,
 		"with -sim: only runs with a quorum")
+	flags.BoolVar(&o.adversary, "adversary", false,
+		"with -sim: short runs in which an adversary delays and repeats requests")
 	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
 	flags.BoolVar(&o.permits, "semaphore", false,
 		"with -sim: only runs with semaphores")
@@ -124,6 +127,8 @@ func (o *options) check(rest []string) error {
 		return errors.New("-quorum is for -sim: otherwise choose a quorum scenario")
 	case o.permits && !o.simulate:
 		return errors.New("-semaphore is for -sim: otherwise use -scenario permits")
+	case o.adversary && !o.simulate:
+		return errors.New("-adversary is for -sim")
 	case o.acquire && (!o.simulate || o.quorums):
 		return errors.New("-acquire is for -sim, without -quorum")
 	case o.permits && o.quorums:

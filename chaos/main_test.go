@@ -18,6 +18,7 @@ func TestArguments(t *testing.T) {
 		"-within 1m -sim":         "-within is for scenarios",
 		"-semaphore":              "-semaphore is for -sim",
 		"-sim -semaphore -quorum": "-semaphore and -quorum are incompatible",
+		"-adversary":              "-adversary is for -sim",
 		"-acquire":                "-acquire is for -sim",
 		"-seed x":                 "invalid value",
 	} {

@@ -10,6 +10,9 @@ import (
 
 // runSimulation searches seeds of the simulation for violations.
 func runSimulation(ctx context.Context, o options, self string, stdout, stderr io.Writer) error {
+	if o.adversary && o.seed < sim.FirstAdversary {
+		o.seed += sim.FirstAdversary
+	}
 	fmt.Fprintf(stdout, "simulation from seed %d, %v\n", o.seed, o.duration)
 	bar := newBar("simulation", o.duration, stderr)
 	search := &sim.Search{

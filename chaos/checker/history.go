@@ -160,18 +160,19 @@ const AllKeys = -1
 type Effects int
 
 const (
-	StopsProcess   Effects = 1 << iota // processes are paused
-	KillsProcess                       // processes crash; implies StopsProcess
-	DelaysMessages                     // requests, replies and notifications are late or lost
-	RefusesWrites                      // servers reject writes with an error
-	MayLoseData                        // servers may lose writes or expire leases early
-	LosesData                          // servers certainly lose them; implies MayLoseData
-	LosesMessages                      // notifications are lost, so waiters must poll
-	SplitsServers                      // two servers may grant the same lock; implies MayLoseData
-	HitsMinority                       // a minority of a quorum may suffer any of the above
-	LosesWaiters                       // that minority may lose its waiters; implies HitsMinority
-	HitsMinorities                     // the minority differs per process; implies HitsMinority
-	LosesVotes                         // a majority loses its data; implies DelaysMessages
+	StopsProcess    Effects = 1 << iota // processes are paused
+	KillsProcess                        // processes crash; implies StopsProcess
+	DelaysMessages                      // requests, replies and notifications are late or lost
+	RefusesWrites                       // servers reject writes with an error
+	MayLoseData                         // servers may lose writes or expire leases early
+	LosesData                           // servers certainly lose them; implies MayLoseData
+	LosesMessages                       // notifications are lost, so waiters must poll
+	SplitsServers                       // two servers may grant the same lock; implies MayLoseData
+	HitsMinority                        // a minority of a quorum may suffer any of the above
+	LosesWaiters                        // that minority may lose its waiters; implies HitsMinority
+	HitsMinorities                      // the minority differs per process; implies HitsMinority
+	LosesVotes                          // a majority loses its data; implies DelaysMessages
+	RepeatsRequests                     // a release may find that a copy of it has already run
 
 	delaysGrants = DelaysMessages | RefusesWrites
 	anyFault     = StopsProcess | delaysGrants | MayLoseData

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"time"
 
@@ -25,8 +24,7 @@ func (p *Plan) drawDurable() {
 // addFailover gives a durable run at least one failover, unless the run has a
 // clock jump, which would leave nothing to check the failover against.
 func (p *Plan) addFailover() {
-	jumps := func(f Fault) bool { return f.Kind == Jump }
-	if !p.Durable || slices.ContainsFunc(p.Faults, jumps) {
+	if !p.Durable || p.has(Jump) {
 		return
 	}
 	r := rand.New(rand.NewPCG(p.Seed, 6))

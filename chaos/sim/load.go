@@ -116,6 +116,9 @@ func (p *process) choose(r *rand.Rand) choices {
 	if r.Float64() < extends {
 		c.extend = p.plan.TTL + time.Duration(r.Int64N(int64(p.plan.TTL)))
 		c.extendAt = time.Duration(r.Float64() * float64(c.hold))
+		if p.plan.Attack != nil { // at once, while the requests for the lock are still in flight
+			c.extendAt = c.hold
+		}
 	}
 	c.canceled = r.IntN(20) == 0
 	c.release = r.Float64() < p.plan.Releases
@@ -273,20 +276,24 @@ func (a *attempt) refused(err error, c choices) {
 	a.record()
 }
 
-// granted records the grant. It avoids calling ID on a writer's lease, because
-// that would disable local hand-offs of the lease.
+// knowsID reports whether a may ask its lease for the ID. For a writer, that would
+// disable local hand-offs of the lease.
+func (a *attempt) knowsID() bool { return a.Read || a.Limit > 0 || a.Single }
+
+// granted records the grant.
 func (a *attempt) granted(held drive.Lease) {
 	p := a.process
 	if !a.RecordGrant(p.now(), held) {
 		a.record()
 		return
 	}
-	if a.Read || a.Limit > 0 || a.Single {
+	if a.knowsID() {
 		a.ID = a.Held.ID()
 	} else {
 		a.ID = drive.LastIDOf(p.hooksOf(a.Key), a.Key)
 	}
 	p.setHolder(a.Key, a.ID)
+	p.watchHold(a)
 	a.checkLease()
 	a.logf("has the lock, token %d, ID %s", a.Token, a.ID)
 	a.record()

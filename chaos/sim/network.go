@@ -139,13 +139,18 @@ func (e end) Carry(p []byte) {
 		p = asRedis7(p)
 		e.server.record(replied, e.name, p)
 	}
+	if e.direction == up && e.plan.Quorum {
+		e.invariants.watchSent(scriptsOf(p))
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.blackholed || e.cut {
+	switch {
+	case e.cut:
 		return
-	}
-	if !e.handshakeDone[e.direction] {
+	case !e.handshakeDone[e.direction]:
 		e.handshakeLocked(p)
+		return
+	case e.adversary != nil && e.adversary.interceptLocked(e, p), e.blackholed:
 		return
 	}
 	if e.direction == up && e.process.deferIfPaused(func() { e.Carry(p) }) {
@@ -309,12 +314,14 @@ const (
 	cutBefore        // the link breaks, and the frame is lost
 	replyLost        // it arrives; its reply is lost, and the link breaks
 	arrivesLate      // the link breaks, but the frame still arrives later
+	heldBack         // the adversary delays it
+	strayed          // the adversary delivers a copy of it
 	numFates
 )
 
 func (f fate) String() string {
 	return [...]string{
-		"fine", "lost", "message lost", "cut", "reply lost", "late",
+		"fine", "lost", "message lost", "cut", "reply lost", "late", "held back", "copy",
 	}[f]
 }
 

@@ -26,7 +26,7 @@ func TestWatchQueues(t *testing.T) {
 				s := w.newServer(0)
 				defer s.redis.Close()
 				keys := []string{"lock", "fence", "queue", "waiters", "readers", "deadlines"}
-				call := []script{{keys, "waiter", 1}}
+				call := []script{{keys: keys, id: "waiter", requests: 1}}
 				for i := range fewWaiters {
 					_, _ = s.redis.Mini.ZAdd("queue", float64(i), strconv.Itoa(i))
 				}

@@ -41,6 +41,7 @@ type Plan struct {
 	NewLimits  bool          // processes change the limits of their semaphores
 	Acquire    bool          // about half of the processes use Acquire and TryAcquire
 	Faults     []Fault
+	Attack     *Attack // nil unless an adversary controls the network
 
 	// For a quorum whose servers have unequal latencies.
 	Distances []time.Duration // extra one-way delay by site, or nil
@@ -85,6 +86,9 @@ func (p *Plan) String() string {
 	s += p.semaphores()
 	if p.Acquire {
 		s += ", with Acquire"
+	}
+	if p.Attack != nil {
+		s += fmt.Sprintf(", against an adversary %+v", *p.Attack)
 	}
 	for _, f := range p.Faults {
 		s += "; " + f.String()
@@ -203,6 +207,9 @@ func (k Kind) String() string { return kinds[k].name }
 
 // NewPlan returns the plan of a seed.
 func NewPlan(seed uint64) *Plan {
+	if seed >= FirstAdversary {
+		return newAttackPlan(seed)
+	}
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := &Plan{
 		Seed:       seed,
@@ -325,6 +332,11 @@ func drawKind(r *rand.Rand, p *Plan) Kind {
 			}
 		}
 	}
+}
+
+// has reports whether p has a fault of kind k.
+func (p *Plan) has(k Kind) bool {
+	return slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == k })
 }
 
 // span estimates how long the load takes.

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -59,12 +58,15 @@ const (
 	maxHold                // WithMaxHold
 )
 
+// owner returns the owner of the process's locks, which is the same in every run.
+func (p *process) owner() string { return "process " + strconv.Itoa(p.number) }
+
 // options returns the options for the process's locks.
 func (p *process) options() []warlock.Option {
 	silent := slog.New(slog.DiscardHandler)
 	o := []warlock.Option{
 		warlock.WithClock(p.clock), warlock.WithLogger(silent),
-		warlock.WithOwner(fmt.Sprint("process ", p.number)), // the same in every run
+		warlock.WithOwner(p.owner()),
 	}
 	switch p.profile {
 	case retries:
@@ -206,6 +208,9 @@ func (p *process) clientOptions(site int) *redis.Options {
 		MinRetryBackoff: 8 * time.Millisecond, MaxRetryBackoff: 8 * time.Millisecond,
 		DisableIdentity:          true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	}
+	if a := p.plan.Attack; a != nil {
+		o.ReadTimeout = a.Timeout
 	}
 	switch p.slot % 4 {
 	case 1:

@@ -78,39 +78,3 @@ const (
 	keysOfScript = 6
 	keysPerOp    = 3 // per lock in the multi-key script
 )
-
-// A script is one script call in a frame.
-type script struct {
-	keys     []string
-	id       string // first argument, which is the ID in most scripts
-	requests int    // 1, or the number of ops in a multi-key script
-}
-
-// scriptsOf returns the scripts of a frame.
-func scriptsOf(p []byte) (scripts []script) {
-	words := strings.Split(string(p), "\r\n")
-	for i := 0; i+1 < len(words); i++ {
-		name := strings.ToLower(words[i])
-		if name != "evalsha" && name != "eval" {
-			continue
-		}
-		if i+4 >= len(words) {
-			return scripts
-		}
-		// The words are: name, $, script, $, key count, then $ and each key.
-		n, _ := strconv.Atoi(words[i+4])
-		after := i + 6 + 2*n // index of the first argument
-		if after >= len(words) {
-			return scripts
-		}
-		s := script{id: words[after], requests: 1}
-		for j := range n {
-			s.keys = append(s.keys, words[i+6+2*j])
-		}
-		if n >= keysOfScript && !strings.HasSuffix(s.keys[waitersKey], ":waiters") {
-			s.requests = n / keysPerOp // a multi-key script
-		}
-		scripts = append(scripts, s)
-	}
-	return scripts
-}

@@ -530,6 +530,12 @@ func (s *server) snapshot() (c snapshot) {
 	return c
 }
 
+// restore replaces s's data with c.
+func (s *server) restore(c snapshot) {
+	s.redis.Mini.FlushAll()
+	s.applyChange(change{keys: c})
+}
+
 // scheduleSnapshot schedules the snapshot that a Revert fault restores.
 func (w *world) scheduleSnapshot(f Fault) {
 	if f.Kind != Revert {
@@ -551,7 +557,7 @@ func (s *server) revert() {
 	c := s.snapshots[0]
 	s.snapshots = s.snapshots[1:]
 	s.mu.Unlock()
-	s.applyChange(change{keys: c})
+	s.restore(c)
 }
 
 // epochKey holds a quorum server's epoch record, which outlives all locks.

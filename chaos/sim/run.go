@@ -50,6 +50,7 @@ func run(plan *Plan, prepare func(*world)) *Outcome {
 	before := runtime.NumGoroutine()
 	w := newWorld(plan)
 	prepare(w)
+	w.startAdversary()
 	stop := make(chan struct{})
 	go w.scheduler.run(stop)
 	for slot := range plan.Processes {
@@ -68,6 +69,7 @@ func newWorld(plan *Plan) *world {
 	w := &world{
 		plan: plan, began: time.Now(), scheduler: newScheduler(), digest: fnv.New64a(),
 		processes: make([]*process, plan.Processes), happened: make(map[string]int),
+		invariants: newInvariants(),
 	}
 	for i := range max(keysOfRun, plan.Keys) {
 		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))
@@ -141,6 +143,9 @@ func (w *world) leaksInRedis() (left []string) {
 	// A subscriber stays active for a second, and the server may keep a broken
 	// link for maxLateness plus a second.
 	time.Sleep(maxLateness + 3*time.Second)
+	if a := w.plan.Attack; a != nil {
+		time.Sleep(a.For + 2*a.Longest)
+	}
 	for _, s := range w.servers {
 		if n := len(s.redis.Mini.PubSubChannels("")); n > 0 {
 			left = append(left, fmt.Sprintf("%s has %d subscriptions", s.name, n))
@@ -173,6 +178,7 @@ func (w *world) leaksInRedis() (left []string) {
 
 // close closes the clients and servers.
 func (w *world) close() {
+	w.closed.Store(true)
 	for _, p := range w.all {
 		for _, c := range p.clients {
 			_ = c.Close() // already closed if the process died
@@ -219,7 +225,7 @@ func (w *world) outcome(left []string) *Outcome {
 			o.FrameFaults[fate(f).String()] = n
 		}
 	}
-	o.Report.Violations = slices.Concat(o.Report.Violations,
+	o.Report.Violations = slices.Concat(w.invariants.broken, o.Report.Violations,
 		violations("leaks", left), violations("queue", w.problems))
 	if w.story != nil {
 		o.Story = *w.story

@@ -28,6 +28,7 @@ type server struct {
 	mode       atomic.Value // holds a mode
 	wrote      atomic.Bool  // the current script has written
 	hidesRunID atomic.Bool  // scripts may not use INFO
+	mute       atomic.Bool  // it publishes nothing, because the adversary is trying a request
 
 	recording *Recording // nil unless recording
 
@@ -111,8 +112,11 @@ func (s *server) hook(c *mini.Peer, cmd string, args ...string) bool {
 	case cmd == "WAIT" && len(args) > 0:
 		c.WriteInt(s.await(args))
 		return true
-	case cmd == "EVAL" && len(args) > 0: // miniredis would forget a script that fails
+	case cmd == "EVAL" && len(args) > 0 && m != healthy: // miniredis would forget a script that fails
 		s.apply("SCRIPT", "LOAD", args[0])
+	case cmd == "PUBLISH" && s.mute.Load():
+		c.WriteInt(1)
+		return true
 	case cmd == "PUBLISH" && len(args) == 2:
 		s.mu.Lock()
 		s.messages = append(s.messages, [2]string{args[0], args[1]})
@@ -153,19 +157,37 @@ func (s *server) receive(l *link, p []byte) {
 	}
 	s.hash(l.name, p)
 	s.logFrame(l, up, p)
-	s.setTime()
 	scripts := scriptsOf(p)
 	s.countBatched(scripts)
+	s.execute(scripts, func() {
+		s.recordState()
+		s.record(requested, l.name, p)
+		l.remote.Deliver(p)
+	})
+}
+
+// execute calls deliver, which makes s run scripts, and then replicates and checks the result.
+func (s *server) execute(scripts []script, deliver func()) {
+	s.setTime()
 	s.watchQueues(scripts)
-	s.recordState()
-	s.record(requested, l.name, p)
-	l.remote.Deliver(p)
+	if s.adversary != nil {
+		s.adversary.onArrival(s, scripts)
+	}
+	deliver()
+	synctest.Wait()
 	s.mu.Lock()
 	replicated := len(s.replicas) > 0 || s.plan.Durable
 	s.mu.Unlock()
+	keys := keysOf(scripts)
 	if replicated {
-		synctest.Wait()
-		s.replicate(keysOf(scripts))
+		s.replicate(keys)
+	}
+	for key, name := range s.keys {
+		if slices.Contains(keys, name) || slices.Equal(keys, []string{epochKey}) {
+			s.logState(key)
+			s.watchRenewals(key, scripts)
+			s.inspect(key)
+		}
 	}
 	s.mu.Lock()
 	s.messages = nil
@@ -204,6 +226,7 @@ func (s *server) setClock(offset time.Duration) (back time.Duration) {
 // wipe deletes all data and scripts.
 func (s *server) wipe() {
 	s.redis.Mini.FlushAll()
+	s.forgetMemos()
 	s.record(emptied, "", nil)
 	s.flushScripts()
 }

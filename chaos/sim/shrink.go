@@ -20,7 +20,13 @@ func Shrink(o *Outcome) (*Plan, []string) {
 			func(j string) bool { return slices.Contains(checkers, j) },
 		)
 	})
-	return smallest, Run(smallest, true).Story
+	o = Run(smallest, true)
+	for range 10 { // some seeds take another course each time
+		if len(failedCheckers(o)) == 0 {
+			o = Run(smallest, true)
+		}
+	}
+	return smallest, o.Story
 }
 
 // shrink makes p smaller for as long as the result still fails.

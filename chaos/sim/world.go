@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/chaos/checker"
@@ -25,6 +26,10 @@ type world struct {
 	keys      []string
 	servers   []*server
 	processes []*process // the live process in each slot
+
+	invariants *invariants
+	adversary  *adversary  // nil unless the plan has an Attack
+	closed     atomic.Bool // the servers are closed
 
 	mu          sync.Mutex // guards the fields below
 	all         []*process
@@ -135,6 +140,9 @@ func (w *world) logFrame(l *link, d direction, p []byte) {
 		return
 	}
 	text := strings.ReplaceAll(string(p), "\r\n", " ")
+	if scripts := scriptsOf(p); len(scripts) > 0 {
+		text = fmt.Sprint(scripts)
+	}
 	if len(text) > longestFrame {
 		text = text[:longestFrame] + "..."
 	}

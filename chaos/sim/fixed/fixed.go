@@ -8,6 +8,9 @@ func Seeds() []uint64 {
 	for seed := range uint64(150) {
 		seeds = append(seeds, 1+seed)
 	}
+	for seed := range uint64(40) {
+		seeds = append(seeds, 10_000_000_001+seed) // against the adversary
+	}
 	return append(seeds,
 		1301, 1664, // a replica replied that the lock was busy
 		20265409,        // one reader's unlock ended another's lease
