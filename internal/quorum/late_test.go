@@ -160,7 +160,7 @@ func TestPromiseALateRepairLowersNoFence(t *testing.T) {
 		p, other := s.process(), s.process().mutex()
 		repairs, releases := p.copy(0, redistest.IsRepair), p.copy(0, redistest.IsVoteReturn)
 		takeTurn(t, p.mutex(), other, func(ctx context.Context) error {
-			time.Sleep(ms) // until all servers have the lease
+			time.Sleep(repairDelay + ms) // until all servers have the lease
 			s[0].Do("DEL", key)
 			defer time.Sleep(repairDelay + ms/10)
 			return warlock.LeaseFrom(ctx).Extend(ctx, ttl)
