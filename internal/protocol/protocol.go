@@ -28,9 +28,7 @@ import (
 // FenceLifetime is how long a lock's last fencing token outlives the lease. Tokens
 // keep increasing even if the server clock is set back by up to this much. A lock
 // that is unused for its TTL plus FenceLifetime leaves nothing in Redis.
-const FenceLifetime = 2 * time.Minute
-
-const fenceLifetimeMS = int64(FenceLifetime / time.Millisecond) // FENCE_LIFETIME in lock.lua
+const FenceLifetime = 2 * time.Minute // FENCE_LIFETIME in lock.lua
 
 // fenceTTL returns the TTL of the fence key, in ms, for a lease with the given ttl.
 func fenceTTL(ttl time.Duration) int64 { return (ttl + FenceLifetime).Milliseconds() }
