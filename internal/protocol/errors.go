@@ -252,6 +252,9 @@ func (l *Lock) expandKeys(advice string) string {
 }
 
 func (l *Lock) quotedKeys() string {
+	if l.keys[1] == nil { // see EpochLock
+		return Quote(EpochKey)
+	}
 	var quoted []string
 	for _, key := range l.keys {
 		quoted = append(quoted, Quote(key.(string)))

@@ -32,8 +32,11 @@ local time = redis.call('TIME')
 local epoch = redis.call('GET', KEYS[1])
 if not epoch then
   epoch = 'missing@' .. time[1] .. '.' .. time[2]
-  local call = ARGV[3] == '' and redis.pcall or redis.call -- a persistent server only reads
-  call('SET', KEYS[1], epoch, 'PX', ARGV[4])
+  if ARGV[3] == '' then -- a read may fail to set it: a persistent server needs no record
+    redis.pcall('SET', KEYS[1], epoch, 'PX', ARGV[4])
+  else
+    redis.call('SET', KEYS[1], epoch, 'PX', ARGV[4])
+  end
 elseif ARGV[3] ~= '' and epoch == ARGV[2] then
   redis.call('SET', KEYS[1], ARGV[3], 'PX', ARGV[4])
   epoch = ARGV[3]
