@@ -156,6 +156,11 @@ func (e end) Carry(p []byte) {
 	if e.direction == up && e.process.deferIfPaused(func() { e.Carry(p) }) {
 		return // a client timer woke a goroutine during the pause
 	}
+	e.carryLocked(p)
+}
+
+// carryLocked draws a frame's fate under the link's current fault, and acts on it.
+func (e end) carryLocked(p []byte) {
 	w := e.linkFaultAt(e.process.slot, e.site)
 	f := e.fateLocked(w, p)
 	if f != fine {

@@ -68,6 +68,11 @@ func (p *Plan) String() string {
 	if p.Observed {
 		s += ", observed"
 	}
+	return s + p.topology() + p.faults()
+}
+
+// topology describes the servers and the kinds of lock for String.
+func (p *Plan) topology() (s string) {
 	if p.Quorum {
 		s += " of one quorum" + p.distances()
 	}
@@ -87,6 +92,11 @@ func (p *Plan) String() string {
 	if p.Acquire {
 		s += ", with Acquire"
 	}
+	return s
+}
+
+// faults describes the adversary and the faults for String.
+func (p *Plan) faults() (s string) {
 	if p.Attack != nil {
 		s += fmt.Sprintf(", against an adversary %+v", *p.Attack)
 	}
