@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -80,37 +79,23 @@ func (r releaser) markOrphanDenied(id string, err error) {
 	}
 }
 
-// retryPastOrphans sends r, and retries while the refusals come from orphans that
-// are being released. If an orphan stays, orphanErr is the error to report instead.
-func (l *Lock) retryPastOrphans(
-	ctx context.Context, p *pendingAcquire, r protocol.Request,
-) (reply protocol.AcquireReply, orphanErr, err error) {
-	orphans, key := l.releaser().orphans()
-	deadline := time.Now().Add(min(orphanTimeout, l.cfg.replyTimeout()/4))
-	for ; ; r = l.nextRequest(p) {
-		before := orphans.Get(key) // one of these may be released before the reply arrives
-		if reply, err = l.retryWhileRecalled(ctx, p, r); err != nil || reply.Granted {
-			return reply, nil, err
-		}
-		o := blockingOrphan(slices.Concat(before, orphans.Get(key)), r.Mode, reply.Holder)
-		switch {
-		case o == nil && reply.HolderNotDurable: // it becomes an orphan when its WAIT ends
-			return reply, orphanError{ErrNotDurable}, nil
-		case o == nil:
-			return reply, nil, nil
-		}
-		releaseFailed := o.Cause != nil && !errors.Is(o.Cause, ErrNotDurable)
-		if releaseFailed || !o.Await(ctx, deadline) {
-			if o.Cause == nil && reply.HolderNotDurable { // the WAIT has used up the time
-				return reply, orphanError{ErrNotDurable}, nil
-			}
-			return reply, orphanError{cmp.Or(o.Cause, errNotReleased)}, nil
-		}
-		l.locked(func() {
-			p.remote.state.Merge(cleanup.StateAfter(reply, nil))
-			p.position = reply.Position
-		})
+// awaitOrphan waits for the release of o, unless that has failed, and reports whether
+// to send another request. start is when the first request was sent.
+func (l *Lock) awaitOrphan(ctx context.Context, o *cleanup.Orphan, start time.Time) bool {
+	releaseFailed := o.Cause != nil && !errors.Is(o.Cause, ErrNotDurable)
+	return !releaseFailed && o.Await(ctx, start.Add(min(orphanTimeout, l.cfg.replyTimeout()/4)))
+}
+
+// refusalError returns the error to report instead of a refusal, or nil if the lock is
+// really busy. o is the orphan that has caused the refusal, if any.
+func refusalError(o *cleanup.Orphan, reply protocol.AcquireReply) error {
+	switch {
+	case reply.HolderNotDurable && (o == nil || o.Cause == nil): // an orphan once its WAIT ends
+		return orphanError{ErrNotDurable}
+	case o == nil:
+		return nil
 	}
+	return orphanError{cmp.Or(o.Cause, errNotReleased)}
 }
 
 // blockingOrphan returns the orphan that has caused a refusal, or nil.

@@ -28,45 +28,34 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 	l.log.votingChanges(l.backend)
 	willNotify := err == nil && !reply.Granted && p.subscribed &&
 		p.remote.registration.OnRefusal(reply, p.subscription)
-	permanent := false
+	retrying := false
 	l.dispatch(func(do []action) []action {
 		defer l.endInlineLocked(p)
-		now := l.cfg.Clock.Now()
 		p.remote.state.Merge(cleanup.StateAfter(reply, err))
 		l.releaseReplacedLocked(p)
-		if l.state.pending != p { // it was abandoned
+		switch {
+		case l.state.pending != p: // it was abandoned
 			return append(do, action{kind: doWithdraw, pending: p})
-		}
-		if err == nil {
-			p.channel = ""
-		}
-		if err == nil && reply.Granted {
+		case err != nil:
+		case reply.Granted:
 			if do, err = l.acceptLocked(p, reply, do); err == nil {
 				return do
 			}
+		default:
+			do = l.onRefusedLocked(p, reply, orphanErr, do)
+			return l.keepWaitingLocked(p, reply.Remaining, willNotify && reply.HandsOff, do)
 		}
-		if permanent = l.last.record(now, err); permanent {
+		if l.last.record(l.cfg.Clock.Now(), err) {
 			return l.onPermanentErrorLocked(p, do)
 		}
-		if err != nil {
-			reply.Remaining = -1 // unknown
-			do = l.state.onTransientError(p, do)
-		} else {
-			do = l.onRefusedLocked(p, reply, orphanErr, now, do)
-		}
-		return l.keepWaitingLocked(p, reply.Remaining, willNotify && reply.HandsOff, do)
+		do = l.keepWaitingLocked(p, -1, false, l.state.onTransientError(p, do))
+		retrying = len(l.state.waiters) > 0
+		return do
 	})
-	// After errNoReply, the caller has left or the outageMonitor logs.
-	if err != nil && !permanent && !errors.Is(err, errNoReply) && l.hasWaiters() {
+	if retrying && !errors.Is(err, errNoReply) { // the outageMonitor logs that
 		l.log.requestFailed(err)
 	}
 	l.log.subscriberError()
-}
-
-func (l *Lock) hasWaiters() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.state.waiters) > 0
 }
 
 // releaseReplacedLocked releases p's earlier IDs. A failed call, or the release
@@ -86,7 +75,7 @@ func (l *Lock) releaseReplacedLocked(p *pendingAcquire) {
 func (l *Lock) acceptLocked(
 	p *pendingAcquire, reply protocol.AcquireReply, do []action,
 ) ([]action, error) {
-	if reply.NotDurable != nil {
+	if p.channel = ""; reply.NotDurable != nil {
 		return do, reply.NotDurable
 	}
 	uncontended := p.round <= 1 && p.position == 0 && p.remote.state != cleanup.Unknown
@@ -96,9 +85,11 @@ func (l *Lock) acceptLocked(
 // onRefusedLocked handles a refusal. One that an orphan caused counts as a
 // transient error, although p has its position in the queue.
 func (l *Lock) onRefusedLocked(
-	p *pendingAcquire, reply protocol.AcquireReply, orphanErr error, now time.Time, do []action,
+	p *pendingAcquire, reply protocol.AcquireReply, orphanErr error, do []action,
 ) []action {
-	l.last.contended, p.position = true, reply.Position
+	now := l.cfg.Clock.Now()
+	l.last.record(now, nil)
+	l.last.contended, p.position, p.channel = true, reply.Position, ""
 	if orphanErr != nil {
 		l.last.err, l.last.refusal = orphanErr, refusal{}
 		return l.state.onTransientError(p, do)

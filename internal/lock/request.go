@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -81,15 +82,17 @@ func (r remoteID) detached() remoteID {
 	return r
 }
 
-// request sends r and passes the outcome to onReply. Before it accepts a
-// refusal, it retries briefly if the holder is only an orphan of this client
-// (retryPastOrphans) or an idle grant of another (retryWhileRecalled).
+// request sends r, and passes the outcome to onReply.
 func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Request) {
 	defer l.cfg.track()()
+	if r.Round > 0 {
+		l.cfg.outage.begin(l.cfg)
+		defer l.cfg.outage.end()
+	}
 	var reply protocol.AcquireReply
 	var orphanErr error
 	send.Finally(func() (err error) {
-		reply, orphanErr, err = l.retryPastOrphans(ctx, p, r)
+		reply, orphanErr, err = l.exchange(ctx, p, r)
 		return err
 	}, func(err error) {
 		if err == nil || !l.moveToBackground(ctx, p) {
@@ -98,48 +101,50 @@ func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Reques
 	})
 }
 
-// retryWhileRecalled sends r. If Redis has recalled the lock from a process
-// that may only be retaining it, it polls for up to recallTimeout.
-func (l *Lock) retryWhileRecalled(
+// exchange sends r, and repeats it until the reply is one that a caller may be given.
+// orphanErr is the error to report instead of a refusal that an orphan has caused.
+func (l *Lock) exchange(
 	ctx context.Context, p *pendingAcquire, r protocol.Request,
-) (protocol.AcquireReply, error) {
-	delays := backoff.New(minRecallPoll, maxRecallTimeout)
-	for start := time.Now(); ; r = l.nextRequest(p) {
-		reply, err := l.roundTrip(ctx, p, r)
-		switch {
-		case ctx.Err() == nil || err == nil:
-		case send.IsNotSent(err):
-			err = errNotSent
+) (reply protocol.AcquireReply, orphanErr, err error) {
+	orphans, key := l.releaser().orphans()
+	start, delays := time.Now(), backoff.New(minRecallPoll, maxRecallTimeout)
+	for ; ; r = l.nextRequest(p) {
+		before := orphans.Get(key) // one of these may be released before the reply arrives
+		if reply, err = l.backend.Acquire(ctx, r); err == nil && r.Channel != "" {
+			l.cfg.subscriber.PublishChecked(reply.CannotPublish)
+		}
+		switch delay := delays.Next(); {
+		case err != nil:
+			return reply, nil, requestError(ctx, err)
+		case reply.Granted:
+			return reply, nil, nil
+		case reply.CannotPublish != nil: // the script did nothing, and wants an ID that says so
+			l.log.subscriberError()
+			l.locked(func() { l.newIDLocked(p) })
+		case reply.Recalled && time.Since(start)+delay <= l.cfg.recallTimeout():
+			<-time.After(delay) // the holder may only be retaining the lock
 		default:
-			err = errNoReply
+			o := blockingOrphan(slices.Concat(before, orphans.Get(key)), r.Mode, reply.Holder)
+			if o == nil || !l.awaitOrphan(ctx, o, start) {
+				return reply, refusalError(o, reply), nil
+			}
+			l.locked(func() {
+				p.remote.state.Merge(cleanup.StateAfter(reply, nil))
+				p.position = reply.Position
+			})
 		}
-		delay := delays.Next()
-		if err != nil || !reply.Recalled || time.Since(start)+delay > l.cfg.recallTimeout() {
-			return reply, err
-		}
-		<-time.After(delay)
 	}
 }
 
-// roundTrip runs the acquire script. If that finds that the client may not
-// publish, it runs the script again with an ID that says so.
-func (l *Lock) roundTrip(
-	ctx context.Context, p *pendingAcquire, r protocol.Request,
-) (protocol.AcquireReply, error) {
-	if r.Round > 0 {
-		l.cfg.outage.begin(l.cfg)
-		defer l.cfg.outage.end()
+// requestError returns the error to record for a request that has failed with err.
+func requestError(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() == nil:
+		return err
+	case send.IsNotSent(err):
+		return errNotSent
 	}
-	reply, err := l.backend.Acquire(ctx, r)
-	if err == nil && r.Channel != "" {
-		l.cfg.subscriber.PublishChecked(reply.CannotPublish)
-	}
-	if reply.CannotPublish != nil {
-		l.log.subscriberError()
-		l.locked(func() { l.newIDLocked(p) })
-		return l.backend.Acquire(ctx, l.nextRequest(p))
-	}
-	return reply, err
+	return errNoReply
 }
 
 func (l *Lock) nextRequest(p *pendingAcquire) protocol.Request {

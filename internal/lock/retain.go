@@ -30,7 +30,7 @@ import (
 //     the first waiter in Redis repeats the recall with each request.
 //
 // A TryLock elsewhere does not queue. It recalls the lock and polls briefly
-// (retryWhileRecalled), until the holder releases it or reports it in use.
+// (Lock.exchange), until the holder releases it or reports it in use.
 //
 // Retention costs other processes an extra message. So a lock is retained only
 // if it was used recently, and not for a while after a recall (RetentionStats).
