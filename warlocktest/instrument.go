@@ -21,7 +21,7 @@ func (r *Redis) connect(before func()) {
 	r.addr = fmt.Sprintf("127.%d.%d.%d:6379", byte(n>>16), byte(n>>8), byte(n))
 	r.network = newNetwork(r.server, before)
 	r.t.Cleanup(r.network.close)
-	r.t.Cleanup(lock.Instrument(r.addr, r.clock, r.instrument))
+	r.t.Cleanup(lock.AddInstrument(r.addr, r.clock, r.instrument))
 }
 
 // instrument makes a new lock report its events and, if it uses a fake clock, its

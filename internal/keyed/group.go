@@ -113,15 +113,15 @@ const errPrefix = "warlock: "
 type multiError []error
 
 // Error keeps only the first errPrefix.
-func (s multiError) Error() string {
-	texts := []string{s[0].Error()}
-	for _, err := range s[1:] {
+func (e multiError) Error() string {
+	texts := []string{e[0].Error()}
+	for _, err := range e[1:] {
 		texts = append(texts, strings.TrimPrefix(err.Error(), errPrefix))
 	}
 	return strings.Join(texts, "; ")
 }
 
-func (s multiError) Unwrap() []error { return s }
+func (e multiError) Unwrap() []error { return e }
 
 // joinErrors is like errors.Join, but the message is a single line.
 func joinErrors(errs []error) error {

@@ -17,15 +17,15 @@ type slot[P any] struct {
 func newStatsCache[P any]() *statsCache[P] { return &statsCache[P]{seed: maphash.MakeSeed()} }
 
 // get returns the value stored for id, or the zero value.
-func (p *statsCache[P]) get(id string) (stats P) {
-	hash := maphash.String(p.seed, id)
-	if s := &p.slots[hash%uint64(len(p.slots))]; s.hash == hash {
+func (c *statsCache[P]) get(id string) (stats P) {
+	hash := maphash.String(c.seed, id)
+	if s := &c.slots[hash%uint64(len(c.slots))]; s.hash == hash {
 		return s.stats
 	}
 	return stats
 }
 
-func (p *statsCache[P]) put(id string, stats P) {
-	hash := maphash.String(p.seed, id)
-	p.slots[hash%uint64(len(p.slots))] = slot[P]{hash, stats}
+func (c *statsCache[P]) put(id string, stats P) {
+	hash := maphash.String(c.seed, id)
+	c.slots[hash%uint64(len(c.slots))] = slot[P]{hash, stats}
 }

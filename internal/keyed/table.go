@@ -53,7 +53,7 @@ const (
 func (t *Table) Init(
 	client redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options,
 ) {
-	o.Instrument(ttl, client)
+	o.ApplyInstruments(ttl, client)
 	t.init(prefix, ttl, o)
 	t.template.Init(client, prefix+"0", ttl, t.opts)
 }
@@ -62,7 +62,7 @@ func (t *Table) Init(
 func (t *Table) InitQuorum(
 	clients []redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options,
 ) {
-	o.Instrument(ttl, clients...)
+	o.ApplyInstruments(ttl, clients...)
 	t.init(prefix, ttl, o)
 	t.template.InitQuorum(clients, prefix+"0", ttl, t.opts)
 }

@@ -67,7 +67,7 @@ func newSingleUse(
 	if err := checkClient(client, key); err != nil {
 		return nil, err
 	}
-	o.Instrument(ttl, client)
+	o.ApplyInstruments(ttl, client)
 	shared := sharedBy(client, &o)
 	o.Prefix, o.Timers, o.RenewalJitter = key, shared.timers, ttl/jitterDivisor
 	o.NewSender = func(redis.UniversalClient) send.Sender { return shared.pipeline }

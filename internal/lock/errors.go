@@ -79,8 +79,8 @@ func (r *lastResult) record(now time.Time, err error) (permanent bool) {
 }
 
 func (l *Lock) recordRefusalLocked(r refusal) {
-	if l.stuck.holder == "" { // its timer started before the first reply
-		l.stuck.holder = r.holder
+	if l.watchdog.holder == "" { // its timer started before the first reply
+		l.watchdog.holder = r.holder
 	}
 	l.last.refusal = r
 	l.last.refusals++

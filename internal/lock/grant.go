@@ -101,7 +101,7 @@ func (g *grant) initContention(p *pendingAcquire) {
 
 // addHolderLocked returns the hold for a goroutine that the state machine has admitted to g.
 func (l *Lock) addHolderLocked(g *grant) *Hold {
-	l.stuck.acquisitions++
+	l.watchdog.acquisitions++
 	l.retainer.onUseLocked(g)
 	g.uses++
 	if l.watcher != g.hold { // a closed channel concerns only earlier readers

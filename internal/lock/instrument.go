@@ -19,7 +19,7 @@ import (
 
 var (
 	instruments  sync.Map    // *instrument, keyed by both address and clock
-	instrumented atomic.Bool // Instrument was called
+	instrumented atomic.Bool // AddInstrument was called
 )
 
 // A Change returns the options that a new lock uses instead of o. It takes no pointer, which
@@ -31,9 +31,9 @@ type instrument struct {
 	change Change
 }
 
-// Instrument applies change to each lock that is created with a client of the server at addr, or
-// with clock, which may be nil. It does so until remove is called.
-func Instrument(addr string, clock *clockwork.FakeClock, change Change) (remove func()) {
+// AddInstrument registers change for each lock that is created with a client of the server at
+// addr, or with clock, which may be nil, until remove is called.
+func AddInstrument(addr string, clock *clockwork.FakeClock, change Change) (remove func()) {
 	instrumented.Store(true)
 	i := &instrument{addr, change}
 	instruments.Store(addr, i)
@@ -46,9 +46,9 @@ func Instrument(addr string, clock *clockwork.FakeClock, change Change) (remove 
 	}
 }
 
-// Instrument applies the changes that are registered for o.Clock and the servers of clients.
+// ApplyInstruments applies the changes that are registered for o.Clock and the servers of clients.
 // It must be called before the options are used; later calls do nothing.
-func (o *Options) Instrument(ttl time.Duration, clients ...redis.UniversalClient) {
+func (o *Options) ApplyInstruments(ttl time.Duration, clients ...redis.UniversalClient) {
 	if !instrumented.Load() || o.instrumented {
 		return
 	}

@@ -73,7 +73,7 @@ type Lock struct {
 	state       state
 	last        lastResult
 	retainer    retainer
-	stuck       stuckDetector
+	watchdog    watchdog
 	hadHandOffs bool          // a goroutine has waited for another, so reserve tokens
 	released    chan struct{} // if not nil, closed when no release is in flight any more
 	watcher     *Hold         // the hold to notify when it blocks a waiter (Wanted), or nil
@@ -82,7 +82,7 @@ type Lock struct {
 
 // Init initializes l as the lock on key. It panics on an invalid argument.
 func (l *Lock) Init(client redis.UniversalClient, key string, ttl time.Duration, o Options) {
-	o.Instrument(ttl, client)
+	o.ApplyInstruments(ttl, client)
 	o.setDefaults(key)
 	if err := checkClient(client, o.Prefix); err != nil {
 		panic(err)
@@ -98,7 +98,7 @@ func (l *Lock) Init(client redis.UniversalClient, key string, ttl time.Duration,
 func (l *Lock) InitQuorum(
 	clients []redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) {
-	o.Instrument(ttl, clients...)
+	o.ApplyInstruments(ttl, clients...)
 	o.setDefaults(key)
 	l.mustOpen(quorumConfig(clients, ttl, o), key, ttl)
 }
@@ -145,7 +145,7 @@ func (l *Lock) Retire() (stats RetentionStats, retired bool) {
 	if !l.state.unused() {
 		return stats, false
 	}
-	l.stuck.stopLocked()
+	l.watchdog.stopLocked()
 	return l.retainer.stats, true
 }
 

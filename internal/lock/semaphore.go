@@ -24,7 +24,7 @@ func (s *Semaphore) Init(
 	if err := o.checkSemaphore(key, limit); err != nil {
 		panic(err.Error())
 	}
-	o.Instrument(ttl, client)
+	o.ApplyInstruments(ttl, client)
 	o.EnableBatching(ttl)
 	s.lock.Init(client, key, ttl, o)
 	s.lock.gate = &gate{lock: &s.lock, limit: limit}

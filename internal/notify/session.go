@@ -19,9 +19,9 @@ import (
 // resubscriptions. Subscriber.mu guards all fields but cancel.
 type session struct {
 	cancel   context.CancelFunc
-	sub      *subscription // nil between two subscriptions
-	unprobed bool          // no probe has arrived on sub yet
-	failure  error         // why the subscriber closed sub, or nil
+	conn     *subscription // nil between two subscriptions
+	unprobed bool          // no probe has arrived on conn yet
+	failure  error         // why the subscriber closed conn, or nil
 
 	// A subscription is misplaced if it is on a different server than the locks.
 	misplaced   int       // consecutive misplaced subscriptions
@@ -52,100 +52,100 @@ const (
 )
 
 // serve keeps resubscribing until ctx ends or the client is closed.
-func (b *Subscriber) serve(ctx context.Context, s *session) {
+func (sub *Subscriber) serve(ctx context.Context, s *session) {
 	for delays := backoff.New(minRetryDelay, maxRetryDelay); ; {
-		err := b.listen(ctx, s)
-		if !b.onDisconnect(s, err, &delays) || !backoff.Sleep(ctx, delays.NextJittered()) {
+		err := sub.listen(ctx, s)
+		if !sub.onDisconnect(s, err, &delays) || !backoff.Sleep(ctx, delays.NextJittered()) {
 			return
 		}
 	}
 }
 
 // onDisconnect handles the end of a subscription, and reports whether to resubscribe.
-func (b *Subscriber) onDisconnect(s *session, err error, delays *backoff.Backoff) bool {
+func (sub *Subscriber) onDisconnect(s *session, err error, delays *backoff.Backoff) bool {
 	var waiters []*Registration
 	defer func() { signalAll(waiters) }() // after mu is unlocked
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.session != s {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.session != s {
 		return false
 	}
 	if s.failure != nil {
 		err, s.failure = s.failure, nil
 	}
-	s.sub = nil
-	b.direct.Store(false)
+	s.conn = nil
+	sub.direct.Store(false)
 	switch {
-	case b.active.Swap(false) || errors.Is(err, errMisplaced): // the next one may work
+	case sub.active.Swap(false) || errors.Is(err, errMisplaced): // the next one may work
 		*delays = backoff.New(minRetryDelay, maxRetryDelay)
 	default:
-		b.err = err
+		sub.err = err
 	}
 	if errors.Is(err, redis.ErrClosed) { // the client is closed for good
-		b.stopLocked()
+		sub.stopLocked()
 	}
-	waiters = b.inOrderLocked()
-	return b.session == s
+	waiters = sub.inOrderLocked()
+	return sub.session == s
 }
 
 // listen subscribes and handles messages until the connection fails or ctx ends.
-func (b *Subscriber) listen(ctx context.Context, s *session) error {
+func (sub *Subscriber) listen(ctx context.Context, s *session) error {
 	// Without a timeout, a Sentinel client may seek the master for nearly a minute.
-	connecting, cancel := context.WithTimeout(ctx, b.timeouts.connect)
-	sub := new(subscription)
+	connecting, cancel := context.WithTimeout(ctx, sub.timeouts.connect)
+	conn := new(subscription)
 	err := send.Guard(func() error {
-		sub.PubSub = b.client.Subscribe(connecting, protocol.Channel(b.name))
+		conn.PubSub = sub.client.Subscribe(connecting, protocol.Channel(sub.name))
 		return nil
 	})
 	connectErr := connecting.Err()
 	if cancel(); err != nil {
 		return err
 	}
-	defer sub.Close()
+	defer conn.Close()
 	if connectErr != nil {
 		return fmt.Errorf("no connection for the subscription within %v: %w",
-			b.timeouts.connect, connectErr)
+			sub.timeouts.connect, connectErr)
 	}
-	sub.ctx, sub.abort = context.WithCancel(ctx)
-	defer sub.abort()
-	b.onSubscribe(s, sub)
+	conn.ctx, conn.abort = context.WithCancel(ctx)
+	defer conn.abort()
+	sub.onSubscribe(s, conn)
 	// Wait for the acknowledgment. This connects first if Subscribe could not.
-	if _, err := b.next(sub, b.timeouts.reply); err != nil {
+	if _, err := sub.next(conn, sub.timeouts.reply); err != nil {
 		return err
 	}
-	stop := context.AfterFunc(sub.ctx, func() { sub.Close() }) // go-redis ignores the context
+	stop := context.AfterFunc(conn.ctx, func() { conn.Close() }) // go-redis ignores the context
 	defer stop()
-	return b.receiveAll(ctx, s, sub)
+	return sub.receiveAll(ctx, s, conn)
 }
 
-// receiveAll handles the messages of sub until it fails. It sends a probe at
+// receiveAll handles the messages of conn until it fails. It sends a probe at
 // the start, and whenever no message has arrived for timeouts.probeAfter.
-func (b *Subscriber) receiveAll(ctx context.Context, s *session, sub *subscription) error {
-	go b.probe(ctx, s, sub)
-	for limit, probed := b.timeouts.reply, true; ; {
-		message, err := b.next(sub, limit)
+func (sub *Subscriber) receiveAll(ctx context.Context, s *session, conn *subscription) error {
+	go sub.probe(ctx, s, conn)
+	for limit, probed := sub.timeouts.reply, true; ; {
+		message, err := sub.next(conn, limit)
 		if err != nil && (probed || !isTimeout(err)) {
 			return err
 		}
 		switch message := message.(type) {
 		case *redis.Message:
-			limit, probed = b.timeouts.probeAfter, false
-			if err := b.receive(s, message.Payload); err != nil {
+			limit, probed = sub.timeouts.probeAfter, false
+			if err := sub.receive(s, message.Payload); err != nil {
 				return err
 			}
 		case *redis.Subscription, nil: // nil after a timeout
-			go b.probe(ctx, s, sub)
-			limit, probed = b.timeouts.reply, true
+			go sub.probe(ctx, s, conn)
+			limit, probed = sub.timeouts.reply, true
 		}
 	}
 }
 
-// next waits up to limit for the next message of sub.
-func (b *Subscriber) next(sub *subscription, limit time.Duration) (message any, err error) {
-	ctx, cancel := context.WithTimeout(sub.ctx, limit+b.timeouts.connect) // it may connect first
+// next waits up to limit for the next message of conn.
+func (sub *Subscriber) next(conn *subscription, limit time.Duration) (message any, err error) {
+	ctx, cancel := context.WithTimeout(conn.ctx, limit+sub.timeouts.connect) // it may connect first
 	defer cancel()
 	err = send.Guard(func() (err error) {
-		message, err = sub.ReceiveTimeout(ctx, limit)
+		message, err = conn.ReceiveTimeout(ctx, limit)
 		return err
 	})
 	return message, err
@@ -156,26 +156,26 @@ func isTimeout(err error) bool {
 	return errors.As(err, &e) && e.Timeout()
 }
 
-func (b *Subscriber) onSubscribe(s *session, sub *subscription) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	s.sub = sub
+func (sub *Subscriber) onSubscribe(s *session, conn *subscription) {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	s.conn = conn
 	s.unprobed = true
-	b.subscription.Add(1)
+	sub.subscription.Add(1)
 }
 
 // probe sends a probe through the server of one waiter's lock. If that fails or
 // is slow, it tries other waiters' locks, because the failure may affect only one
-// lock or one cluster node. If all fail, it closes sub. If nobody is waiting, it
+// lock or one cluster node. If all fail, it closes conn. If nobody is waiting, it
 // ends the session. After ctx ends, it returns within the client's timeouts.
-func (b *Subscriber) probe(ctx context.Context, s *session, sub *subscription) {
+func (sub *Subscriber) probe(ctx context.Context, s *session, conn *subscription) {
 	const maxProbers = 8
 	var err error
 	var late []<-chan error
-	for _, prober := range b.probersOrStop(s, maxProbers) {
-		probeCtx, cancel := context.WithTimeout(ctx, b.timeouts.reply/maxProbers)
+	for _, prober := range sub.probersOrStop(s, maxProbers) {
+		probeCtx, cancel := context.WithTimeout(ctx, sub.timeouts.reply/maxProbers)
 		var result <-chan error
-		result, err = send.Wait(probeCtx, func() error { return prober.Probe(ctx, b.name) })
+		result, err = send.Wait(probeCtx, func() error { return prober.Probe(ctx, sub.name) })
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return
@@ -189,26 +189,26 @@ func (b *Subscriber) probe(ctx context.Context, s *session, sub *subscription) {
 			return
 		}
 	}
-	b.mu.Lock()
-	if b.session == s && s.sub == sub {
+	sub.mu.Lock()
+	if sub.session == s && s.conn == conn {
 		s.failure = err // report this instead of the closed connection
 	}
-	b.mu.Unlock()
-	sub.abort()
+	sub.mu.Unlock()
+	conn.abort()
 }
 
 // probersOrStop returns the probers of up to limit random waiters. If nobody is
 // waiting, the subscription cannot be tested, so it stops the subscriber until
 // the next wait.
-func (b *Subscriber) probersOrStop(s *session, limit int) (probers []Prober) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.session == s && b.waiting == 0 {
-		b.stopLocked()
+func (sub *Subscriber) probersOrStop(s *session, limit int) (probers []Prober) {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.session == s && sub.waiting == 0 {
+		sub.stopLocked()
 	}
-	for _, w := range b.inOrderLocked() {
-		if w.waiting && w.prober != nil {
-			probers = append(probers, w.prober)
+	for _, r := range sub.inOrderLocked() {
+		if r.waiting && r.prober != nil {
+			probers = append(probers, r.prober)
 		}
 	}
 	for i := range min(limit, len(probers)) { // shuffle as far as needed
@@ -219,55 +219,55 @@ func (b *Subscriber) probersOrStop(s *session, limit int) (probers []Prober) {
 }
 
 // receive handles a message. It returns an error if the subscription must be closed.
-func (b *Subscriber) receive(s *session, message string) error {
+func (sub *Subscriber) receive(s *session, message string) error {
 	if subscribers, ok := protocol.ParseProbe(message); ok {
-		return b.onProbe(s, subscribers)
+		return sub.onProbe(s, subscribers)
 	}
 	if n, ok := protocol.ParseNotification(message); ok {
-		b.deliver(n)
+		sub.deliver(n)
 	}
 	return nil
 }
 
 // onProbe makes the subscriber active, or returns errMisplaced if the subscription must
 // be closed. subscribers is the channel's subscriber count on the publishing server.
-func (b *Subscriber) onProbe(s *session, subscribers int64) error {
+func (sub *Subscriber) onProbe(s *session, subscribers int64) error {
 	var waiters []*Registration
 	defer func() { signalAll(waiters) }() // after mu is unlocked
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.session != s {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.session != s {
 		return nil
 	}
 	if s.unprobed && subscribers > 0 {
 		s.acceptMisplaced = false // this one is not misplaced
 	}
 	s.unprobed = false
-	b.err = nil
-	if !b.cluster && subscribers == 0 && !s.acceptMisplaced {
-		if b.countMisplacedLocked(s); !s.acceptMisplaced {
+	sub.err = nil
+	if !sub.cluster && subscribers == 0 && !s.acceptMisplaced {
+		if sub.countMisplacedLocked(s); !s.acceptMisplaced {
 			return errMisplaced
 		}
 	}
-	b.direct.Store(subscribers > 0 && !s.acceptMisplaced)
-	b.forwarded.Store(!b.direct.Load())
-	if !b.active.Swap(true) {
-		waiters = b.inOrderLocked()
+	sub.direct.Store(subscribers > 0 && !s.acceptMisplaced)
+	sub.forwarded.Store(!sub.direct.Load())
+	if !sub.active.Swap(true) {
+		waiters = sub.inOrderLocked()
 	}
 	return nil
 }
 
 // countMisplacedLocked counts a misplaced subscription. The second in a row is kept.
-func (b *Subscriber) countMisplacedLocked(s *session) {
+func (sub *Subscriber) countMisplacedLocked(s *session) {
 	now := time.Now()
-	if now.Sub(s.misplacedAt) > b.timeouts.misplaced {
+	if now.Sub(s.misplacedAt) > sub.timeouts.misplaced {
 		s.misplaced = 0
 	}
 	s.misplaced++
 	s.misplacedAt = now
 	if s.misplaced > 1 {
 		s.acceptMisplaced = true
-		b.direct.Store(false)
-		b.forwarded.Store(true)
+		sub.direct.Store(false)
+		sub.forwarded.Store(true)
 	}
 }

@@ -136,162 +136,163 @@ func NewSubscriber(
 }
 
 // Name returns the subscriber's name, which is the prefix of all its IDs.
-func (b *Subscriber) Name() string { return b.name }
+func (sub *Subscriber) Name() string { return sub.name }
 
 // NewID returns a unique ID, made of the subscriber's name, a number, a flag
 // for whether the client may publish, and label.
 //
 // channel is set if the ID's request should check that the client may publish
 // there. The caller passes the result to PublishChecked.
-func (b *Subscriber) NewID(label string) (id, channel string) {
-	if time.Now().UnixNano()-b.checkedAt.Load() >= int64(b.timeouts.publishCheck) {
-		channel = protocol.Channel(b.name)
+func (sub *Subscriber) NewID(label string) (id, channel string) {
+	if time.Now().UnixNano()-sub.checkedAt.Load() >= int64(sub.timeouts.publishCheck) {
+		channel = protocol.Channel(sub.name)
 	}
-	return protocol.NewID(b.name, b.cannotPublish.Load(), label), channel
+	return protocol.NewID(sub.name, sub.cannotPublish.Load(), label), channel
 }
 
 // PublishChecked records why the client may not publish, or nil if it may.
 // NewID uses the result until the next check.
-func (b *Subscriber) PublishChecked(err error) {
-	b.cannotPublish.Store(err != nil)
-	b.checkedAt.Store(time.Now().UnixNano())
+func (sub *Subscriber) PublishChecked(err error) {
+	sub.cannotPublish.Store(err != nil)
+	sub.checkedAt.Store(time.Now().UnixNano())
 	if err != nil {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.err = err
+		sub.mu.Lock()
+		defer sub.mu.Unlock()
+		sub.err = err
 	}
 }
 
 // Active reports whether waiters are notified of their grants.
-func (b *Subscriber) Active() bool { return b.active.Load() }
+func (sub *Subscriber) Active() bool { return sub.active.Load() }
 
 // CannotPublish reports whether the last check found that the client may not publish.
-func (b *Subscriber) CannotPublish() bool { return b.cannotPublish.Load() }
+func (sub *Subscriber) CannotPublish() bool { return sub.cannotPublish.Load() }
 
 // Reachable reports whether the locks' server is known to reach the subscriber.
-func (b *Subscriber) Reachable() bool {
-	return b.active.Load() && (b.cluster || b.direct.Load() || b.forwarded.Load())
+func (sub *Subscriber) Reachable() bool {
+	return sub.active.Load() && (sub.cluster || sub.direct.Load() || sub.forwarded.Load())
 }
 
 // Subscription returns the number of the current subscription, from 1. If check is
 // true, a request should ask its server whether the channel has a subscriber there.
-func (b *Subscriber) Subscription() (number int64, check bool) {
-	return b.subscription.Load(), !b.cluster && b.direct.Load() && b.active.Load()
+func (sub *Subscriber) Subscription() (number int64, check bool) {
+	return sub.subscription.Load(), !sub.cluster && sub.direct.Load() && sub.active.Load()
 }
 
 // Err returns why waiters are not notified of their grants, or nil.
-func (b *Subscriber) Err() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.err
+func (sub *Subscriber) Err() error {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	return sub.err
 }
 
 // TakeErr is like Err, but returns an error only once in the subscriber's lifetime.
-func (b *Subscriber) TakeErr() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.err == nil || b.errTaken {
+func (sub *Subscriber) TakeErr() error {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.err == nil || sub.errTaken {
 		return nil
 	}
-	b.errTaken = true
-	return b.err
+	sub.errTaken = true
+	return sub.err
 }
 
 // deliver passes a notification to its waiter, or releases a grant that has none.
-func (b *Subscriber) deliver(n protocol.Notification) {
-	b.mu.Lock()
-	w, ended := b.waiters[n.ID], b.ended
-	b.mu.Unlock()
+func (sub *Subscriber) deliver(n protocol.Notification) {
+	sub.mu.Lock()
+	r, ended := sub.waiters[n.ID], sub.ended
+	sub.mu.Unlock()
 	switch {
-	case w != nil:
-		w.listener.OnSignal(w.id, Signal{Round: n.Round, Token: n.Token, Floor: n.Floor})
+	case r != nil:
+		r.listener.OnSignal(r.id, Signal{Round: n.Round, Token: n.Token, Floor: n.Floor})
 	case n.Round > 0 && slices.Contains(ended, maphash.String(hashSeed, n.ID)):
-		go b.releaseOrphan(n)
+		go sub.releaseOrphan(n)
 	}
 }
 
-func (b *Subscriber) releaseOrphan(n protocol.Notification) {
+func (sub *Subscriber) releaseOrphan(n protocol.Notification) {
 	// Hooks will add the prefix again. It is known, because the ID has sent a request.
-	prefix, _ := send.KeyPrefix(context.Background(), b.client, n.Key)
-	lock, err := protocol.New(b.client, strings.TrimPrefix(n.Key, prefix))
+	prefix, _ := send.KeyPrefix(context.Background(), sub.client, n.Key)
+	lock, err := protocol.New(sub.client, strings.TrimPrefix(n.Key, prefix))
 	if err != nil { // another program published this message
 		return
 	}
-	lock.SharePermissions(b.Permissions)
-	b.Releases.Add(b.release(lock, n.ID), 0, b.timeouts.orphan, func(error) {})
+	lock.SharePermissions(sub.Permissions)
+	sub.Releases.Add(sub.release(lock, n.ID), 0, sub.timeouts.orphan, func(error) {})
 }
 
 // signalAll sends the zero Signal: waiters retry, and holders assume that others wait.
 func signalAll(waiters []*Registration) {
-	for _, w := range waiters {
-		w.listener.OnSignal(w.id, Signal{})
+	for _, r := range waiters {
+		r.listener.OnSignal(r.id, Signal{})
 	}
 }
 
 // inOrderLocked returns the waiters in order of registration.
-func (b *Subscriber) inOrderLocked() []*Registration {
-	return slices.SortedFunc(maps.Values(b.waiters), func(v, w *Registration) int {
-		return cmp.Compare(v.seq, w.seq)
+func (sub *Subscriber) inOrderLocked() []*Registration {
+	return slices.SortedFunc(maps.Values(sub.waiters), func(a, b *Registration) int {
+		return cmp.Compare(a.seq, b.seq)
 	})
 }
 
 // KeepActive starts the subscriber and keeps it active for about d. Probes use lock.
-func (b *Subscriber) KeepActive(lock Prober, d time.Duration) {
+func (sub *Subscriber) KeepActive(lock Prober, d time.Duration) {
 	now := time.Now().UnixNano()
-	if b.keepUntil.Load()-now > int64(d-d/4) { // fast path: there is enough time left
+	if sub.keepUntil.Load()-now > int64(d-d/4) { // fast path: there is enough time left
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.keepUntil.Store(max(b.keepUntil.Load(), now+int64(d)))
-	if b.keepAlive == nil {
-		b.registered++
-		b.keepAlive = &Registration{
-			subscriber: b, id: b.name, listener: ListenerFunc(func(Signal) {}), seq: b.registered,
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	sub.keepUntil.Store(max(sub.keepUntil.Load(), now+int64(d)))
+	if sub.keepAlive == nil {
+		sub.registered++
+		sub.keepAlive = &Registration{
+			subscriber: sub, id: sub.name, listener: ListenerFunc(func(Signal) {}),
+			seq: sub.registered,
 		}
-		b.waiters[b.name] = b.keepAlive
-		b.keepTimer = time.AfterFunc(d, b.endKeepAlive)
+		sub.waiters[sub.name] = sub.keepAlive
+		sub.keepTimer = time.AfterFunc(d, sub.endKeepAlive)
 	}
-	b.keepAlive.waitLocked(lock)
+	sub.keepAlive.waitLocked(lock)
 }
 
 // endKeepAlive undoes KeepActive, unless a later call has extended it.
-func (b *Subscriber) endKeepAlive() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if left := b.keepUntil.Load() - time.Now().UnixNano(); left > 0 && b.session != nil {
-		b.keepTimer.Reset(time.Duration(left))
+func (sub *Subscriber) endKeepAlive() {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if left := sub.keepUntil.Load() - time.Now().UnixNano(); left > 0 && sub.session != nil {
+		sub.keepTimer.Reset(time.Duration(left))
 		return
 	}
-	b.keepUntil.Store(0)
-	b.keepAlive.unregisterLocked()
-	b.keepAlive = nil
+	sub.keepUntil.Store(0)
+	sub.keepAlive.unregisterLocked()
+	sub.keepAlive = nil
 }
 
 // endWaitLocked records the end of a wait, and starts the idle timer after the last.
-func (b *Subscriber) endWaitLocked() {
-	b.waiting--
-	if b.waiting > 0 {
+func (sub *Subscriber) endWaitLocked() {
+	sub.waiting--
+	if sub.waiting > 0 {
 		return
 	}
-	if b.idleTimer == nil {
-		b.idleTimer = time.AfterFunc(b.timeouts.idle, b.stopIfIdle)
+	if sub.idleTimer == nil {
+		sub.idleTimer = time.AfterFunc(sub.timeouts.idle, sub.stopIfIdle)
 	} else {
-		b.idleTimer.Reset(b.timeouts.idle)
+		sub.idleTimer.Reset(sub.timeouts.idle)
 	}
 }
 
-func (b *Subscriber) stopIfIdle() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.waiting == 0 && b.session != nil {
-		b.stopLocked()
+func (sub *Subscriber) stopIfIdle() {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.waiting == 0 && sub.session != nil {
+		sub.stopLocked()
 	}
 }
 
-func (b *Subscriber) stopLocked() {
-	b.session.cancel()
-	b.session = nil
-	b.active.Store(false)
-	b.direct.Store(false)
+func (sub *Subscriber) stopLocked() {
+	sub.session.cancel()
+	sub.session = nil
+	sub.active.Store(false)
+	sub.direct.Store(false)
 }

@@ -44,49 +44,49 @@ func (f ListenerFunc) OnSignal(_ string, s Signal) { f(s) }
 
 // Register delivers the signals for id to a Listener until Unregister is
 // called. It is suspended at first.
-func (b *Subscriber) Register(id string, to Listener) *Registration {
-	w := &Registration{subscriber: b, id: id, listener: to}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.registered++
-	w.seq = b.registered
-	b.waiters[id] = w
-	return w
+func (sub *Subscriber) Register(id string, to Listener) *Registration {
+	r := &Registration{subscriber: sub, id: id, listener: to}
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	sub.registered++
+	r.seq = sub.registered
+	sub.waiters[id] = r
+	return r
 }
 
 // Resume starts or resumes the wait for lock, and starts the subscriber if necessary.
-func (w *Registration) Resume(lock Prober) {
-	b := w.subscriber
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	w.waitLocked(lock)
+func (r *Registration) Resume(lock Prober) {
+	sub := r.subscriber
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	r.waitLocked(lock)
 }
 
-func (w *Registration) waitLocked(lock Prober) {
-	b := w.subscriber
-	if b.waiters[w.id] != w { // no longer registered
+func (r *Registration) waitLocked(lock Prober) {
+	sub := r.subscriber
+	if sub.waiters[r.id] != r { // no longer registered
 		return
 	}
-	if !w.waiting {
-		w.waiting = true
-		b.waiting++
+	if !r.waiting {
+		r.waiting = true
+		sub.waiting++
 	}
-	if b.session == nil {
+	if sub.session == nil {
 		ctx, cancel := context.WithCancel(context.Background())
-		b.session = &session{cancel: cancel}
-		go b.serve(ctx, b.session)
+		sub.session = &session{cancel: cancel}
+		go sub.serve(ctx, sub.session)
 	}
-	w.prober = lock
+	r.prober = lock
 }
 
 // Suspend ends the wait. The ID stays registered, because it holds the lock.
-func (w *Registration) Suspend() {
-	b := w.subscriber
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.waiters[w.id] == w && w.waiting {
-		w.waiting = false
-		b.endWaitLocked()
+func (r *Registration) Suspend() {
+	sub := r.subscriber
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.waiters[r.id] == r && r.waiting {
+		r.waiting = false
+		sub.endWaitLocked()
 	}
 }
 
@@ -97,22 +97,22 @@ const maxEnded = 1 << 16
 var hashSeed = maphash.MakeSeed()
 
 // Unregister ends the wait and the registration.
-func (w *Registration) Unregister() {
-	b := w.subscriber
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	w.unregisterLocked()
-	b.ended = append(b.ended[max(0, len(b.ended)+1-maxEnded):], maphash.String(hashSeed, w.id))
+func (r *Registration) Unregister() {
+	sub := r.subscriber
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	r.unregisterLocked()
+	sub.ended = append(sub.ended[max(0, len(sub.ended)+1-maxEnded):], maphash.String(hashSeed, r.id))
 }
 
-func (w *Registration) unregisterLocked() {
-	b := w.subscriber
-	if b.waiters[w.id] != w { // no longer registered
+func (r *Registration) unregisterLocked() {
+	sub := r.subscriber
+	if sub.waiters[r.id] != r { // no longer registered
 		return
 	}
-	delete(b.waiters, w.id)
-	if w.waiting {
-		b.endWaitLocked()
+	delete(sub.waiters, r.id)
+	if r.waiting {
+		sub.endWaitLocked()
 	}
 }
 
@@ -120,33 +120,33 @@ func (w *Registration) unregisterLocked() {
 // If the server saw no subscriber on the channel, the subscription is misplaced
 // and may be replaced. subscription is the number that was current when the
 // request was sent, because a refusal says nothing about a later subscription.
-func (w *Registration) OnRefusal(
+func (r *Registration) OnRefusal(
 	refusal protocol.AcquireReply, subscription int64,
 ) (willNotify bool) {
-	b := w.subscriber
+	sub := r.subscriber
 	if refusal.Subscribed {
 		return true
 	}
-	if sub := b.markMisplaced(subscription); sub != nil {
-		sub.abort() // serve resubscribes
+	if conn := sub.markMisplaced(subscription); conn != nil {
+		conn.abort() // serve resubscribes
 	}
-	return b.forwarded.Load()
+	return sub.forwarded.Load()
 }
 
 // markMisplaced records that the numbered subscription is misplaced, if it is current
 // and was believed to be direct. It returns the subscription if that must be closed.
-func (b *Subscriber) markMisplaced(number int64) *subscription {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	s := b.session
-	if b.cluster || b.subscription.Load() != number || !b.direct.Load() || s == nil {
+func (sub *Subscriber) markMisplaced(number int64) *subscription {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	s := sub.session
+	if sub.cluster || sub.subscription.Load() != number || !sub.direct.Load() || s == nil {
 		return nil
 	}
-	b.countMisplacedLocked(s)
+	sub.countMisplacedLocked(s)
 	if s.acceptMisplaced {
 		return nil
 	}
-	b.active.Store(false)
+	sub.active.Store(false)
 	s.failure = errMisplaced
-	return s.sub
+	return s.conn
 }

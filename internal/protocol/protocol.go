@@ -155,7 +155,7 @@ func parseHeld(reply any, err error) error {
 // A badReply is a reply that no script produces. It may come from a proxy.
 type badReply string
 
-func (s badReply) Error() string { return string(s) }
+func (e badReply) Error() string { return string(e) }
 
 // RedisError implements redis.Error, so the request counts as answered.
 func (badReply) RedisError() {}

@@ -42,7 +42,7 @@ func (p *PerClient[T]) Get(client redis.UniversalClient, make func(redis.Univers
 	return p.ByIdentity(Identity(client), func() *T { return make(client) })
 }
 
-// ByIdentity is like Of, but takes an identity, which may cover several clients.
+// ByIdentity is like Get, but takes an identity, which may cover several clients.
 func (p *PerClient[T]) ByIdentity(name any, make func() *T) *T {
 	if name == nil {
 		return make()

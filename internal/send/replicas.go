@@ -23,14 +23,14 @@ type ReplicaWait struct {
 
 // Check returns nil if enough replicas acknowledged the write. Otherwise it
 // returns a *ReplicasError, or the error from WAIT.
-func (c *ReplicaWait) Check() error {
+func (w *ReplicaWait) Check() error {
 	switch {
-	case c == nil:
+	case w == nil:
 		return nil
-	case c.err != nil:
-		return c.err
-	case c.acked < int64(c.Replicas):
-		return &ReplicasError{Have: c.acked, ReplicaWait: *c}
+	case w.err != nil:
+		return w.err
+	case w.acked < int64(w.Replicas):
+		return &ReplicasError{Have: w.acked, ReplicaWait: *w}
 	}
 	return nil
 }
@@ -41,16 +41,16 @@ type ReplicasError struct {
 	ReplicaWait
 }
 
-func (f *ReplicasError) Error() string {
-	return fmt.Sprintf("%d of %d replicas acknowledged it within %v", f.Have, f.Replicas, f.Timeout)
+func (e *ReplicasError) Error() string {
+	return fmt.Sprintf("%d of %d replicas acknowledged it within %v", e.Have, e.Replicas, e.Timeout)
 }
 
-// list returns a slice containing c, or nil if c is nil.
-func (c *ReplicaWait) list() []*ReplicaWait {
-	if c == nil {
+// list returns a slice containing w, or nil if w is nil.
+func (w *ReplicaWait) list() []*ReplicaWait {
+	if w == nil {
 		return nil
 	}
-	return []*ReplicaWait{c}
+	return []*ReplicaWait{w}
 }
 
 // waitArgs returns the arguments of one WAIT that satisfies all of waits.

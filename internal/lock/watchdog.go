@@ -7,10 +7,10 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A stuckDetector logs when goroutines have waited longer than the TTL for the
-// same holder, which may be a deadlock. One timer serves all waiters of a Lock.
-// Lock.mu guards the fields.
-type stuckDetector struct {
+// A watchdog checks on a Lock once per TTL while goroutines wait. It logs if they
+// have waited that long for the same holder, which may be a deadlock, and it
+// abandons a request that hangs. Lock.mu guards the fields.
+type watchdog struct {
 	acquisitions uint64      // number of times that a goroutine got the lock
 	reported     string      // the last holder that was logged
 	timer        *time.Timer // calls onTimer, in real time; nil if not running
@@ -21,25 +21,24 @@ type stuckDetector struct {
 	since  time.Time
 }
 
-func (d *stuckDetector) startLocked(l *Lock) {
-	if d.timer == nil {
-		d.holder, d.before = l.currentHolderLocked().holder, d.acquisitions
-		d.since = l.cfg.Clock.Now()
-		d.timer = time.AfterFunc(l.cfg.ttl, func() { d.onTimer(l) })
+func (w *watchdog) startLocked(l *Lock) {
+	if w.timer == nil {
+		w.holder, w.before = l.currentHolderLocked().holder, w.acquisitions
+		w.since = l.cfg.Clock.Now()
+		w.timer = time.AfterFunc(l.cfg.ttl, func() { w.onTimer(l) })
 	}
 }
 
 // stopLocked stops the timer, which would keep an unused Lock in memory.
-func (d *stuckDetector) stopLocked() {
-	if d.timer != nil {
-		d.timer.Stop()
-		d.timer = nil
+func (w *watchdog) stopLocked() {
+	if w.timer != nil {
+		w.timer.Stop()
+		w.timer = nil
 	}
 }
 
-// onTimer logs a stuck wait. It is also the occasion to abandon a stale request.
-func (d *stuckDetector) onTimer(l *Lock) {
-	last, waited, stuck := d.check(l)
+func (w *watchdog) onTimer(l *Lock) {
+	last, waited, stuck := w.check(l)
 	l.dispatch(l.abandonStale)
 	if !stuck {
 		return
@@ -58,21 +57,21 @@ func (d *stuckDetector) onTimer(l *Lock) {
 
 // check returns the holder, how long goroutines have waited for it, and whether
 // to log that. It restarts the timer if goroutines still wait.
-func (d *stuckDetector) check(l *Lock) (last refusal, waited time.Duration, stuck bool) {
+func (w *watchdog) check(l *Lock) (last refusal, waited time.Duration, stuck bool) {
 	cfg := l.cfg
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	last, waited = l.currentHolderLocked(), cfg.Clock.Since(d.since)
+	last, waited = l.currentHolderLocked(), cfg.Clock.Since(w.since)
 	waiting := len(l.state.waiters) > 0
 	fresh := l.last.err == nil && cfg.Clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
-	same := last.holder != "" && last.holder == d.holder && d.acquisitions == d.before
+	same := last.holder != "" && last.holder == w.holder && w.acquisitions == w.before
 	normal := l.limit > 0 && protocol.LimitOf(last.holder) > 0 // a wait for a permit may be long
-	stuck = waiting && fresh && same && !normal && last.holder != d.reported && waited >= cfg.ttl
+	stuck = waiting && fresh && same && !normal && last.holder != w.reported && waited >= cfg.ttl
 	if stuck {
-		d.reported = last.holder
+		w.reported = last.holder
 	}
-	if d.timer = nil; waiting {
-		d.startLocked(l)
+	if w.timer = nil; waiting {
+		w.startLocked(l)
 	}
 	return last, waited, stuck
 }
