@@ -18,9 +18,10 @@ import (
 // A ReleaseQueue retries a client's pending releases in the background, each until the
 // server replies or the ID's lease has expired. It uses real time, as the server does.
 //
-// Only a few releases are in flight per server, and after a failure they all share one
-// backoff delay. So an outage costs little however many calls have given up, and a
-// server that is not responding delays no release on another.
+// Until a server has answered, and after a failure, only a few releases are in flight to it,
+// and they all share one backoff delay. So an outage costs little however many calls have
+// given up, and a server that is not responding delays no release on another. A server that
+// answers gets all releases at once, because any of them may be the one that blocks a lock.
 //
 // The zero value is empty. It is safe for concurrent use.
 type ReleaseQueue struct {
@@ -31,12 +32,14 @@ type ReleaseQueue struct {
 	delayed    releaseHeap // releases that are not due yet
 	due        map[*redis.Client]*serverQueue
 	lastExpiry time.Time   // when dropExpiredLocked last ran
+	lastAnswer time.Time   // when a release was last answered
 	callbacks  []func()    // done callbacks for advanceLocked to run
 	timer      *time.Timer // calls wake; nil until first used
 }
 
 // A serverQueue holds the releases that are due on one server.
 type serverQueue struct {
+	answers     bool             // the last attempt was answered
 	inFlight    int              // attempts in flight, one goroutine each
 	fresh       []pendingRelease // not attempted yet; LIFO, because older ones may always fail
 	failed      []pendingRelease // attempted before; FIFO, served when fresh is empty
@@ -57,7 +60,8 @@ type pendingRelease struct {
 
 const (
 	maxPending     = 1 << 16 // further releases are dropped, and their locks expire
-	maxInFlight    = 8       // per server
+	maxInFlight    = 8       // per server, unless it answers
+	maxBurst       = 4096    // if it does
 	attemptTimeout = 3 * time.Second
 	expiryInterval = backoff.Max
 )
@@ -93,6 +97,13 @@ func (q *ReleaseQueue) AddAndFollow(
 		heap.Push(&q.delayed, p)
 	}
 	q.advanceLocked()
+}
+
+// LastAnswer returns when a server last answered a release, or the zero time.
+func (q *ReleaseQueue) LastAnswer() time.Time {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.lastAnswer
 }
 
 // finishLocked ends a pending release. The next advanceLocked runs its callback.
@@ -217,9 +228,10 @@ func (q *ReleaseQueue) expireLocked(sq *serverQueue, p pendingRelease) {
 	q.finishLocked(p, err)
 }
 
-// startAttemptsLocked starts releases up to maxInFlight, except during a backoff delay.
+// startAttemptsLocked starts releases up to the limit, except during a backoff delay.
 func (q *ReleaseQueue) startAttemptsLocked(sq *serverQueue, now time.Time) {
-	for sq.inFlight < maxInFlight && !now.Before(sq.pausedUntil) {
+	for (sq.inFlight < maxInFlight || sq.answers && sq.inFlight < maxBurst) &&
+		!now.Before(sq.pausedUntil) {
 		p, ok := sq.pop()
 		switch {
 		case !ok:
@@ -260,8 +272,9 @@ func (q *ReleaseQueue) onResult(sq *serverQueue, p pendingRelease, err error) {
 	defer q.mu.Unlock()
 	now := time.Now()
 	sq.inFlight--
-	if answered {
+	if sq.answers = answered; answered {
 		sq.backoff, sq.pausedUntil, sq.lastErr = backoff.Backoff{}, time.Time{}, nil
+		q.lastAnswer = now
 	} else if sq.lastErr = err; !now.Before(sq.pausedUntil) { // unless already paused
 		sq.pausedUntil = now.Add(sq.backoff.NextJittered())
 	}

@@ -335,8 +335,8 @@ func (g *group) rollback(ctx context.Context) {
 
 // lost reports whether the lease on id has ended.
 func (t *Table) lost(id string) bool {
-	e := t.lookup(id)
-	return e != nil && e.Lost()
+	e := t.entries.Lookup(id)
+	return e != nil && e.Queue.Lost()
 }
 
 // rollback unlocks ids concurrently, so that one missing reply delays no others,

@@ -18,7 +18,7 @@ func (t *Table) limitIdle() {
 		return
 	}
 	if oldest := t.oldestIdle(); oldest != nil {
-		oldest.YieldAsync()
+		oldest.Queue.YieldAsync()
 	}
 }
 
@@ -27,11 +27,9 @@ func (t *Table) limitIdle() {
 func (t *Table) oldestIdle() (oldest *entry) {
 	const sample = 8
 	var oldestSince time.Time
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	n := 0
-	for _, e := range t.entries { // map order is random
-		if since, _ := e.IdleSince(); !since.IsZero() {
+	for e := range t.entries.All() {
+		if since, _ := e.Queue.IdleSince(); !since.IsZero() {
 			if n++; oldest == nil || since.Before(oldestSince) {
 				oldest, oldestSince = e, since
 			}
@@ -47,25 +45,17 @@ func (t *Table) oldestIdle() (oldest *entry) {
 // in flight, and returns their errors.
 func (t *Table) Yield(ctx context.Context) error {
 	t.check()
-	idle := t.idleEntries()
-	ids := slices.Sorted(maps.Keys(idle))
-	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
-		defer t.evict(id, idle[id])
-		return idle[id].YieldNoPanic(ctx)
-	})...)
-}
-
-// idleEntries returns the entries whose leases are idle or being released, by ID.
-func (t *Table) idleEntries() map[string]*entry {
-	idle := make(map[string]*entry)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for id, e := range t.entries {
-		if _, yields := e.IdleSince(); yields {
-			idle[id] = e
+	idle := make(map[string]*entry) // those whose leases are idle or being released
+	for _, e := range slices.Collect(t.entries.All()) {
+		if _, yields := e.Queue.IdleSince(); yields {
+			idle[e.Key] = e
 		} else {
-			t.evictLocked(id, e) // its release may have just finished
+			e.Evict() // its release may have just finished
 		}
 	}
-	return idle
+	ids := slices.Sorted(maps.Keys(idle))
+	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
+		defer idle[id].Evict()
+		return idle[id].Queue.YieldNoPanic(ctx)
+	})...)
 }

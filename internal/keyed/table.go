@@ -8,8 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -26,28 +24,16 @@ type Table struct {
 	ttl      time.Duration
 	template lock.Lock // source of the other locks' configuration; never locked
 
-	mu      sync.Mutex                       // guards the rest; not held across Redis calls
-	entries map[string]*entry                // by ID
-	peak    int                              // largest size of the current map
-	stats   *statsCache[lock.RetentionStats] // for IDs not in use; nil without retention
+	entries lock.Table[string, lock.Lock] // by ID
+
+	// stats is for IDs not in use, or nil without retention. The mutex of entries guards it.
+	stats *statsCache[lock.RetentionStats]
 }
 
-// An entry is one ID's lock. It exists while a call uses it or the lock has state.
-type entry struct {
-	lock.Lock
-	calls int // calls in progress; guarded by Table.mu
-}
+type entry = lock.Entry[string, lock.Lock]
 
 // maxID is the maximum length of an ID, in bytes.
 const maxID = 64 << 10
-
-// A Go map never shrinks: after 100,000 IDs it kept 35 bytes for each
-// (TestMemoryAfterAPeak). So when few entries are left after a peak, they are
-// copied to a new map. That is cheap, because at most 1 in 64 is copied.
-const (
-	minShrinkPeak = 1024 // do not shrink a map that never grew beyond this
-	shrinkRatio   = 64   // shrink when fewer than peak/shrinkRatio entries are left
-)
 
 // Init initializes t for keys that start with prefix. It panics on an invalid argument.
 func (t *Table) Init(
@@ -78,7 +64,7 @@ func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 	}
 	o.Prefix = prefix
 	o.EnableBatching(ttl)
-	t.opts, t.ttl, t.entries = o, ttl, make(map[string]*entry)
+	t.opts, t.ttl, t.entries.Retire = o, ttl, t.retire
 	if o.Retention > 0 {
 		t.stats = newStatsCache[lock.RetentionStats]()
 	}
@@ -159,40 +145,38 @@ func (t *Table) TryDo(
 
 // Held returns the current hold on id, or nil.
 func (t *Table) Held(id string, mode lock.Mode) *lock.Hold {
-	if e := t.lookup(id); e != nil {
-		return e.Held(mode)
+	if e := t.entries.Lookup(id); e != nil {
+		return e.Queue.Held(mode)
 	}
 	return nil
 }
 
 // Waiting returns the number of goroutines in id's local queue.
 func (t *Table) Waiting(id string) int {
-	if e := t.lookup(id); e != nil {
-		return e.Waiting()
+	if e := t.entries.Lookup(id); e != nil {
+		return e.Queue.Waiting()
 	}
 	return 0
 }
 
 // Len returns the number of IDs in use, not counting idle grants.
-func (t *Table) Len() int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.entries) - t.template.IdleCount()
-}
+func (t *Table) Len() int { return t.entries.Len() - t.template.IdleCount() }
 
 // with calls f on id's lock. If id is invalid, it returns an ErrBadKey instead.
 func (t *Table) with(id string, f func(*lock.Lock) error) error {
-	e, err := t.ref(id)
+	t.check()
+	e, err := t.entries.Ref(id, t.open)
 	if err != nil {
 		return err
 	}
-	defer t.unref(id, e)
-	return f(&e.Lock)
+	defer t.limitIdle()
+	defer e.Unref()
+	return f(&e.Queue)
 }
 
 // initLock validates key and initializes l as its lock.
 func (t *Table) initLock(
-	l *lock.Lock, key string, stats lock.RetentionStats, onUnused func(),
+	l *lock.Lock, key string, stats lock.RetentionStats, parent lock.Parent,
 ) error {
 	switch id := key[len(t.opts.Prefix):]; {
 	case id == "":
@@ -202,94 +186,34 @@ func (t *Table) initLock(
 		return fmt.Errorf("%w: the id %s is longer than 64 KiB: use a hash of it",
 			lock.ErrBadKey, protocol.Quote(id))
 	}
-	return l.InitFrom(&t.template, key, stats, onUnused)
+	return l.InitFrom(&t.template, key, stats, parent)
 }
 
 // check panics if t is uninitialized.
 func (t *Table) check() {
-	if t.entries == nil {
+	if t.entries.Retire == nil {
 		panic("warlock: uninitialized Keyed: use NewKeyed")
 	}
 }
 
-// ref returns id's entry, creating it if needed, and increments its call count.
-func (t *Table) ref(id string) (*entry, error) {
-	t.check()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	e := t.entries[id]
-	if e == nil {
-		var err error
-		if e, err = t.addLocked(id); err != nil {
-			return nil, err
-		}
-	}
-	e.calls++
-	t.peak = max(t.peak, len(t.entries))
-	return e, nil
-}
-
-func (t *Table) addLocked(id string) (*entry, error) {
-	key := t.opts.Prefix + id
-	id = key[len(t.opts.Prefix):] // share the key's bytes
+// open initializes the lock of a new entry.
+func (t *Table) open(e *entry) error {
+	key := t.opts.Prefix + e.Key
+	e.Key = key[len(t.opts.Prefix):] // share the key's bytes
 	var stats lock.RetentionStats
 	if t.stats != nil {
-		stats = t.stats.get(id)
+		stats = t.stats.get(e.Key)
 	}
-	e := new(entry)
-	if err := t.initLock(&e.Lock, key, stats, func() { t.evict(id, e) }); err != nil {
-		return nil, err
-	}
-	t.entries[id] = e
-	return e, nil
+	return t.initLock(&e.Queue, key, stats, e)
 }
 
-// unref undoes ref.
-func (t *Table) unref(id string, e *entry) {
-	defer t.limitIdle()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	e.calls--
-	t.evictLocked(id, e)
-}
-
-// evict removes id's entry if it is unused.
-func (t *Table) evict(id string, e *entry) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.evictLocked(id, e)
-}
-
-func (t *Table) evictLocked(id string, e *entry) {
-	if e.calls > 0 || t.entries[id] != e {
-		return
+// retire reports whether the lock of e is unused, and if so keeps its statistics.
+func (t *Table) retire(e *entry) bool {
+	stats, retired := e.Queue.Retire()
+	if retired && t.stats != nil {
+		t.stats.put(e.Key, stats)
 	}
-	stats, retired := e.Retire()
-	if !retired {
-		return
-	}
-	if t.stats != nil {
-		t.stats.put(id, stats)
-	}
-	delete(t.entries, id)
-	if t.peak > minShrinkPeak && len(t.entries) < t.peak/shrinkRatio {
-		t.shrinkLocked()
-	}
-}
-
-// shrinkLocked copies the entries to a map of the right size.
-func (t *Table) shrinkLocked() {
-	t.peak = len(t.entries)
-	entries := make(map[string]*entry, t.peak)
-	maps.Copy(entries, t.entries)
-	t.entries = entries
-}
-
-// lookup returns id's entry, or nil if id is not in use.
-func (t *Table) lookup(id string) *entry {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.entries[id]
+	return retired
 }
 
 // logReleaseError logs that op failed to release id.

@@ -40,7 +40,7 @@ func TestMemoryAfterAPeak(t *testing.T) {
 			defer client.Close()
 			table := newTable(client, time.Minute, 0)
 			use := func(i int) *entry {
-				e, err := table.ref(fmt.Sprint(i))
+				e, err := table.entries.Ref(fmt.Sprint(i), table.open)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -54,8 +54,8 @@ func TestMemoryAfterAPeak(t *testing.T) {
 			for i := range entries {
 				entries[i] = use(i)
 			}
-			for i, e := range entries {
-				table.unref(fmt.Sprint(i), e)
+			for _, e := range entries {
+				e.Unref()
 			}
 			entries = nil
 			if grown := heapUsed() - before; grown > peak {
@@ -66,11 +66,11 @@ func TestMemoryAfterAPeak(t *testing.T) {
 			}
 			for i := range stay {
 				id := fmt.Sprint(-1 - i)
-				e := table.lookup(id)
-				if e == nil || e.calls != 1 {
+				e := table.entries.Lookup(id)
+				if e == nil {
 					t.Fatalf("the id %s, which stayed in use, was forgotten", id)
 				}
-				table.unref(id, e)
+				e.Unref()
 			}
 			if table.Len() != 0 {
 				t.Errorf("%d ids are in use, want none", table.Len())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -14,36 +15,26 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Acquire creates a Lock for a single hold, and locks it like LockContext.
+// Calls of Acquire that ask Redis for the same thing share a queue: a Lock if they are
+// exclusive, and otherwise a gate, because each reader and each permit has its own ID.
+//
+// Unlike the holder of a Mutex, a caller of Acquire need not come back: another process
+// may release the lock by its ID, or it may be left to expire. So these queues never
+// wait for a holder, except for the moment in which it may hand the lock off (see
+// Lock.limitTurnLocked). Otherwise only Redis says who has to wait.
+
+// Acquire locks key like LockContext.
 func Acquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	l, err := newSingleUse(ctx, client, key, ttl, o)
-	if err != nil {
-		return nil, err
-	}
-	h, err := l.lockContext(ctx, o.mode())
-	l.watchExpiry(h)
-	return h, err
+	return byKey(ctx, client, key, ttl, o, caller.lockContext)
 }
 
 // TryAcquire is Acquire with one attempt. It returns ErrNotAcquired if the lock is busy.
 func TryAcquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	l, err := newSingleUse(ctx, client, key, ttl, o)
-	if err != nil {
-		return nil, err
-	}
-	h, err := l.tryLock(ctx, o.mode())
-	if h == nil && err == nil {
-		l.locked(func() {
-			err = l.backend.WrapError(opNames[o.mode()].lock, ErrNotAcquired)
-			err = l.withHolder(err, l.last.refusal)
-		})
-	}
-	l.watchExpiry(h)
-	return h, err
+	return byKey(ctx, client, key, ttl, o, caller.tryOrExplain)
 }
 
 // Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
@@ -57,44 +48,67 @@ func (h *Hold) Release(ctx context.Context) error {
 
 var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
 
-// newSingleUse returns a Lock for one call of Acquire or TryAcquire.
-func newSingleUse(
+// byKey calls lock on the queue that the arguments select.
+func byKey(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
-) (*Lock, error) {
+	lock func(caller, context.Context, Mode) (*Hold, error),
+) (*Hold, error) {
 	if ctx == nil {
 		return nil, errors.New("warlock: nil Context")
 	}
-	if err := checkClient(client, key); err != nil {
+	if err := cmp.Or(checkClient(client, key), o.checkAcquire(key)); err != nil {
 		return nil, err
 	}
 	o.ApplyInstruments(ttl, client)
 	shared := sharedBy(client, &o)
 	o.Prefix, o.Timers, o.RenewalJitter = key, shared.timers, ttl/jitterDivisor
-	o.NewSender = func(redis.UniversalClient) send.Sender { return shared.pipeline }
+	o.NewSender = shared.sender
 	cfg, err := serverConfig(client, ttl, o, &shared.outage)
 	if err != nil {
 		return nil, err
 	}
-	cfg.mayExpire = o.NoRenewal
-	l := new(Lock)
-	if err := cmp.Or(l.open(cfg, key), CheckTTL(key, ttl), o.checkAcquire(key)); err != nil {
+	cfg.byKey = true
+	e, err := shared.queues.Ref(o.demand(key, ttl), cfg.openQueue)
+	if err != nil {
 		return nil, err
 	}
-	if o.Limit != nil {
-		l.limit = *o.Limit
+	defer e.Unref()
+	h, err := lock(caller{cfg, e.Queue.backend, e.Queue.queue}, ctx, e.Key.mode)
+	if h != nil {
+		h.exposed.Store(true)
+		h.watchExpiry()
 	}
-	return l, nil
+	return h, err
 }
 
-// mode returns the Mode that the options select for Acquire.
-func (o *Options) mode() Mode {
-	switch {
-	case o.Limit != nil:
-		return Permit
-	case o.Shared:
-		return Read
+// A demand is all that a call of Acquire asks of Redis. It selects the queue.
+type demand struct {
+	key, owner                           string
+	mode                                 Mode
+	limit, replicas                      int
+	ttl, renewFor, minHold, pollInterval time.Duration
+}
+
+func (o *Options) demand(key string, ttl time.Duration) demand {
+	d := demand{key, o.Owner, Write, 0, o.Replicas, ttl, o.RenewFor(), o.MinHold, o.RetryInterval}
+	if o.Limit != nil {
+		d.mode, d.limit = Permit, *o.Limit
+	} else if o.Shared {
+		d.mode, d.limit = Read, math.MaxInt
 	}
-	return Write
+	return d
+}
+
+// openQueue creates the queue of e. It fails if the key or the TTL is invalid.
+func (c *config) openQueue(e *Entry[demand, caller]) error {
+	d := &e.Key
+	b, err := c.newBackend(d.key)
+	if e.Queue = (caller{cfg: c, backend: b}); d.mode == Write {
+		e.Queue.queue = new(Lock).bind(c, b, e)
+	} else {
+		e.Queue.queue = &gate{cfg: c, backend: b, parent: e, mode: d.mode, limit: d.limit}
+	}
+	return cmp.Or(err, CheckTTL(d.key, d.ttl))
 }
 
 // checkAcquire returns an error if an option is invalid for Acquire.
@@ -112,12 +126,13 @@ func (o *Options) checkAcquire(key string) error {
 	return nil
 }
 
-// shared lets the calls of Acquire with one client and one clock batch their
-// requests and timers, as the locks of a Keyed do. It lives as long as any of their Locks.
+// shared lets the calls of Acquire with one client and one clock share queues, batches and
+// timers, as the locks of a Keyed do. It lives as long as any of their Locks.
 type shared struct {
-	pipeline *send.Pipeline    // also keeps the client alive, so its identity stays unique
-	timers   *lease.TimerQueue // likewise for the clock
-	outage   outageMonitor
+	sender func(redis.UniversalClient) send.Sender // keeps the client, and so its identity, alive
+	timers *lease.TimerQueue                       // likewise for the clock
+	outage outageMonitor
+	queues Table[demand, caller] // each with the caller that opened it
 }
 
 var allShared send.PerClient[shared]
@@ -128,17 +143,20 @@ func sharedBy(client redis.UniversalClient, o *Options) *shared {
 		id = [2]any{a, b}
 	}
 	return allShared.ByIdentity(id, func() *shared {
-		return &shared{pipeline: send.NewPipeline(client), timers: lease.NewTimerQueue(o.Clock)}
+		s, pipeline := &shared{timers: lease.NewTimerQueue(o.Clock)}, send.NewPipeline(client)
+		s.sender = func(redis.UniversalClient) send.Sender { return pipeline }
+		s.queues.Retire = func(e *Entry[demand, caller]) bool { return e.Queue.queue.unused() }
+		return s
 	})
 }
 
 // watchExpiry cleans up after h if its holder may drop it instead of releasing it. It sends
 // nothing to Redis, because another process may have extended the lease by its ID.
-func (l *Lock) watchExpiry(h *Hold) {
-	if h == nil || !l.cfg.mayExpire {
+func (h *Hold) watchExpiry() {
+	g, l := h.grant, h.grant.lock
+	if !l.cfg.NoRenewal {
 		return
 	}
-	g := h.grant
 	context.AfterFunc(g.lease.Context(), func() {
 		if h.released.Load() {
 			return
@@ -150,11 +168,11 @@ func (l *Lock) watchExpiry(h *Hold) {
 		if l.cfg.isNormalExpiry(err) {
 			err = nil
 		}
-		l.observers.released(context.Background(), ended, err)
+		ended.observers.released(context.Background(), ended, err)
 	})
 }
 
 // isNormalExpiry reports whether a lease that ended with err was allowed to expire.
 func (c *config) isNormalExpiry(err error) bool {
-	return c.mayExpire && !errors.Is(err, lease.ErrTaken)
+	return c.byKey && c.NoRenewal && !errors.Is(err, lease.ErrTaken)
 }

@@ -8,57 +8,69 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// The methods that lock all go through Lock.call, and differ only in their policy.
+// The methods that lock all go through caller.call, and differ only in their policy.
 
 // Lock blocks until it has the lock. It panics on a permanent error.
 func (l *Lock) Lock(mode Mode) {
-	if _, err := l.call(context.Background(), mode, waitUntilDurable); err != nil {
+	if _, err := l.caller().call(context.Background(), mode, waitUntilDurable); err != nil {
 		panic(repanic(err))
 	}
 }
 
 // LockContext blocks until it has the lock, ctx is done, or MaxWait or Attempts is exceeded.
 func (l *Lock) LockContext(ctx context.Context, mode Mode) error {
-	_, err := l.lockContext(ctx, mode)
+	_, err := l.caller().lockContext(ctx, mode)
 	return err
 }
 
-func (l *Lock) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
-	l.checkInitialized()
-	ctx, stop := l.cfg.WithMaxWait(ctx)
+func (c caller) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
+	ctx, stop := c.cfg.WithMaxWait(ctx)
 	defer stop()
 	p := waitInQueue
-	if l.cfg.Attempts > 0 {
+	if c.cfg.Attempts > 0 {
 		p = tryRepeatedly
 	}
-	h, err := l.call(ctx, mode, p)
+	h, err := c.call(ctx, mode, p)
 	return h, repanic(err)
 }
 
 // TryLock makes one attempt. It logs an error instead of returning it.
 func (l *Lock) TryLock(mode Mode) bool {
-	h, err := l.tryLock(context.Background(), mode)
+	locked, err := l.TryLockContext(context.Background(), mode)
 	if err != nil {
-		l.log.tryFailed(opNames[mode].tryMethod, err)
+		l.log().tryFailed(opNames[mode].tryMethod, err)
 	}
-	return h != nil
+	return locked
 }
 
 // TryLockContext makes one attempt.
 func (l *Lock) TryLockContext(ctx context.Context, mode Mode) (bool, error) {
-	h, err := l.tryLock(ctx, mode)
+	h, err := l.caller().tryLock(ctx, mode)
 	return h != nil, err
 }
 
 // tryLock makes one attempt. It returns nil, nil if the lock is busy.
-func (l *Lock) tryLock(ctx context.Context, mode Mode) (*Hold, error) {
-	h, err := l.call(ctx, mode, tryOnce)
+func (c caller) tryLock(ctx context.Context, mode Mode) (*Hold, error) {
+	h, err := c.call(ctx, mode, tryOnce)
+	return h, repanic(err)
+}
+
+// tryOrExplain is tryLock, but returns ErrNotAcquired and the holder if the lock is busy.
+func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
+	var try *waiter
+	h, err := c.call(ctx, mode, func(c caller, w *waiter) (*Hold, error) {
+		try = w
+		return tryOnce(c, w)
+	})
+	if h == nil && err == nil {
+		err = c.withHolder(c.backend.WrapError(opNames[mode].lock, ErrNotAcquired), try.result.refusal)
+	}
 	return h, repanic(err)
 }
 
 // TryLockNoPanic is TryLockContext for writing, but returns a hook's panic as an error.
 func (l *Lock) TryLockNoPanic(ctx context.Context) (bool, error) {
-	h, err := l.call(ctx, Write, tryOnce)
+	h, err := l.caller().call(ctx, Write, tryOnce)
 	return h != nil, err
 }
 
@@ -73,107 +85,106 @@ func repanic(err error) error {
 
 // call tries the fast path, and otherwise runs p with a new waiter. It reports
 // the result to the observers.
-func (l *Lock) call(ctx context.Context, mode Mode, p policy) (h *Hold, err error) {
-	l.checkInitialized()
-	if !l.observers.enabled() {
-		if h := l.acquireFast(ctx, mode); h != nil {
+func (c caller) call(ctx context.Context, mode Mode, p policy) (h *Hold, err error) {
+	if !c.cfg.observed() {
+		if h := c.queue.acquireFast(ctx, mode); h != nil {
 			return h, nil
 		}
 	}
-	w, returned := &waiter{mode: mode, ctx: ctx}, false
+	w, returned := &waiter{mode: mode, ctx: ctx, cfg: c.cfg}, false
 	defer func() {
 		if !returned { // a panic or runtime.Goexit must not leave w queued or holding
-			l.giveUp(w)
+			c.giveUp(w)
 		}
 	}()
-	if l.observers.enabled() {
-		w.observed.start = l.cfg.Clock.Now()
+	if c.cfg.observed() {
+		w.observed.start = c.cfg.Clock.Now()
 		send.Finally(func() error {
-			h, err = p(l, w)
+			h, err = p(c, w)
 			return err
-		}, func(err error) { l.observers.callEnded(w, h, err) })
+		}, func(err error) { c.observers().callEnded(w, h, err) })
 	} else {
-		h, err = p(l, w)
+		h, err = p(c, w)
 	}
 	returned = true
 	return h, err
 }
 
-// A policy decides how often to call Lock.acquire, and which error to return.
-type policy func(l *Lock, w *waiter) (*Hold, error)
+// A policy decides how often to call caller.acquire, and which error to return.
+type policy func(c caller, w *waiter) (*Hold, error)
 
 // waitInQueue waits until w has the lock, its context is done, or an error is permanent.
-func waitInQueue(l *Lock, w *waiter) (*Hold, error) {
-	if w.ctx.Err() == nil && l.acquire(w.ctx, w) {
+func waitInQueue(c caller, w *waiter) (*Hold, error) {
+	if w.ctx.Err() == nil && c.acquire(w.ctx, w) {
 		return w.result.hold, nil
 	}
-	return nil, l.callError(w)
+	return nil, c.callError(w)
 }
 
 // waitUntilDurable is waitInQueue, but retries if too few replicas acknowledge a grant.
-func waitUntilDurable(l *Lock, w *waiter) (*Hold, error) {
+func waitUntilDurable(c caller, w *waiter) (*Hold, error) {
 	for delay := pollBackoff; ; w.reset() {
-		h, err := waitInQueue(l, w)
+		h, err := waitInQueue(c, w)
 		if !errors.Is(err, ErrNotDurable) {
 			return h, err
 		}
-		l.observers.waiting(w)
-		l.log.warn("warlock: too few replicas have the lock; retrying", err)
+		c.observers().waiting(w)
+		c.log().warn("warlock: too few replicas have the lock; retrying", err)
 		<-time.After(delay.NextJittered())
 	}
 }
 
 // tryOnce makes one attempt. It returns nil, nil if the lock is busy.
-func tryOnce(l *Lock, w *waiter) (*Hold, error) {
+func tryOnce(c caller, w *waiter) (*Hold, error) {
 	switch {
-	case l.attempt(w):
+	case c.attempt(w):
 		return w.result.hold, nil
 	case w.result.err == nil && w.ctx.Err() == nil:
 		return nil, nil
 	}
-	return nil, l.callError(w)
+	return nil, c.callError(w)
 }
 
 // tryRepeatedly makes up to Attempts attempts, RetryInterval apart.
-func tryRepeatedly(l *Lock, w *waiter) (*Hold, error) {
-	done := l.cfg.track() // except between attempts
+func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
+	done := c.cfg.track() // except between attempts
 	defer func() { done() }()
 	for n := 1; ; n++ {
 		switch {
-		case l.attempt(w):
+		case c.attempt(w):
 			return w.result.hold, nil
 		case w.result.permanent || w.ctx.Err() != nil:
-			return nil, l.callError(w)
-		case n == l.cfg.Attempts:
-			return nil, l.attemptsError(w)
+			return nil, c.callError(w)
+		case n == c.cfg.Attempts:
+			return nil, c.attemptsError(w)
 		}
-		l.observers.waiting(w)
+		c.observers().waiting(w)
 		if w.result.err != nil {
-			l.log.requestFailed(w.result.err)
+			c.log().requestFailed(w.result.err)
 		}
-		timer := l.cfg.Clock.NewTimer(l.cfg.RetryInterval)
+		timer := c.cfg.Clock.NewTimer(c.cfg.RetryInterval)
 		done()
 		select {
 		case <-timer.Chan():
 		case <-w.ctx.Done():
 		}
-		done = l.cfg.track()
+		done = c.cfg.track()
 		if timer.Stop(); w.ctx.Err() != nil {
-			return nil, l.callError(w)
+			return nil, c.callError(w)
 		}
 		w.reset()
 	}
 }
 
 // attempt is acquire without waiting for other holders.
-func (l *Lock) attempt(w *waiter) bool {
+func (c caller) attempt(w *waiter) bool {
 	if w.ctx.Err() != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, l.cfg.replyTimeout()) // a connection may hang
+	ctx, cancel := context.WithTimeout(w.ctx, c.cfg.replyTimeout()) // a connection may hang
 	defer cancel()
 	w.try = true
-	return l.acquire(ctx, w)
+	return c.acquire(ctx, w)
 }
 
 // A maxWaitError is the cause of a context that MaxWait has canceled.

@@ -102,6 +102,8 @@ func (o *Options) RenewFor() time.Duration {
 	}
 }
 
+func (o *Options) observed() bool { return len(o.Observers) > 0 }
+
 // CurrentLogger returns o.Logger, or else the current default logger.
 func (o *Options) CurrentLogger() *slog.Logger {
 	if o.Logger == nil {
@@ -114,9 +116,9 @@ func (o *Options) CurrentLogger() *slog.Logger {
 // share. Only idleGrants changes after initialization.
 type config struct {
 	Options
-	ttl       time.Duration
-	label     string // suffix of all IDs, which names the owner
-	mayExpire bool   // holders need not release, so expiry is not a loss
+	ttl   time.Duration
+	label string // suffix of all IDs, which names the owner
+	byKey bool   // it belongs to one call of Acquire (see bykey.go)
 
 	newBackend func(key string) (backend, error) // fails if key is invalid
 	subscriber subscriber

@@ -10,16 +10,24 @@ import (
 
 // Do locks, runs fn, and unlocks.
 func (l *Lock) Do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
-	h, err := l.lockContext(ctx, mode)
+	return l.caller().do(ctx, mode, fn)
+}
+
+// TryDo is Do with a single attempt. It reports whether fn ran.
+func (l *Lock) TryDo(ctx context.Context, mode Mode, fn func(context.Context) error) (bool, error) {
+	return l.caller().tryDo(ctx, mode, fn)
+}
+
+func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
+	h, err := c.lockContext(ctx, mode)
 	if err != nil {
 		return err
 	}
 	return h.run(ctx, fn)
 }
 
-// TryDo is Do with a single attempt. It reports whether fn ran.
-func (l *Lock) TryDo(ctx context.Context, mode Mode, fn func(context.Context) error) (bool, error) {
-	h, err := l.tryLock(ctx, mode)
+func (c caller) tryDo(ctx context.Context, mode Mode, fn func(context.Context) error) (bool, error) {
+	h, err := c.tryLock(ctx, mode)
 	if h == nil {
 		return false, err
 	}
@@ -65,7 +73,7 @@ func RunHolding(
 		case errors.Is(unlockErr, ErrLeaseLost), errors.Is(unlockErr, ErrNotHeld):
 			err = errors.Join(err, unlockErr)
 		case unlockErr != nil:
-			holds[0].grant.lock.log.releaseFailed("Do", unlockErr)
+			holds[0].grant.log().releaseFailed("Do", unlockErr)
 		}
 	}()
 	return fn(ctx)

@@ -48,8 +48,9 @@ type lastResult struct {
 	outcomes  uint64 // number of requests that have ended, in any way
 	contended bool   // the last request found a holder or other waiters
 
-	awaitedSince      time.Time // real time since which a reply is outstanding, or zero
-	unrecognizedSince time.Time // when a run of unrecognized error replies began, or zero
+	latency           time.Duration // of the last reply, in real time
+	awaitedSince      time.Time     // real time since which a reply is outstanding, or zero
+	unrecognizedSince time.Time     // when a run of unrecognized error replies began, or zero
 }
 
 // A refusal describes the holder that a waiter had to wait for.
@@ -138,40 +139,40 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 }
 
 // callError returns the error for a call that failed, or whose context is done.
-func (l *Lock) callError(w *waiter) error {
+func (c caller) callError(w *waiter) error {
 	op, r := opNames[w.mode].lock, &w.result
 	if errors.Is(r.err, errNoReply) {
-		r.err = noReplyError(l.backend)
+		r.err = noReplyError(c.backend)
 	}
 	if r.permanent || w.ctx.Err() == nil {
-		return l.backend.WrapError(op, r.err)
+		return c.backend.WrapError(op, r.err)
 	}
 	cause, timedOut := context.Cause(w.ctx).(maxWaitError)
 	maxWait := time.Duration(cause)
 	switch {
 	case r.err != nil && timedOut:
-		return l.backend.WrapError(op,
+		return c.backend.WrapError(op,
 			fmt.Errorf("%w (tried for %v): %w", ErrUnavailable, maxWait, r.err))
 	case r.err != nil:
-		return l.backend.WrapContextError(w.ctx, op, r.err)
+		return c.backend.WrapContextError(w.ctx, op, r.err)
 	case timedOut:
 		err := fmt.Errorf("%w within %v", ErrNotAcquired, maxWait)
-		return l.withHolder(l.backend.WrapError(op, err), r.refusal)
+		return c.withHolder(c.backend.WrapError(op, err), r.refusal)
 	}
-	return l.withHolder(l.backend.WrapContextError(w.ctx, op, nil), r.refusal)
+	return c.withHolder(c.backend.WrapContextError(w.ctx, op, nil), r.refusal)
 }
 
 // attemptsError returns the error for a call that has used all its attempts.
-func (l *Lock) attemptsError(w *waiter) error {
+func (c caller) attemptsError(w *waiter) error {
 	op, n := opNames[w.mode].lock, "1 attempt"
-	if l.cfg.Attempts > 1 {
-		n = fmt.Sprint(l.cfg.Attempts, " attempts")
+	if c.cfg.Attempts > 1 {
+		n = fmt.Sprint(c.cfg.Attempts, " attempts")
 	}
 	if err := w.result.err; err != nil {
-		return l.backend.WrapError(op, fmt.Errorf("%w (%s): %w", ErrUnavailable, n, err))
+		return c.backend.WrapError(op, fmt.Errorf("%w (%s): %w", ErrUnavailable, n, err))
 	}
-	err := l.backend.WrapError(op, fmt.Errorf("%w in %s", ErrNotAcquired, n))
-	return l.withHolder(err, w.result.refusal)
+	err := c.backend.WrapError(op, fmt.Errorf("%w in %s", ErrNotAcquired, n))
+	return c.withHolder(err, w.result.refusal)
 }
 
 // A BusyErrorFunc returns an error that describes a holder: its ID, its owner,
@@ -179,15 +180,15 @@ func (l *Lock) attemptsError(w *waiter) error {
 type BusyErrorFunc func(key, holder, owner string, remaining time.Duration) error
 
 // withHolder adds the holder to err, if it is known.
-func (l *Lock) withHolder(err error, r refusal) error {
-	if l.cfg.BusyError == nil || r.holder == "" {
+func (c caller) withHolder(err error, r refusal) error {
+	if c.cfg.BusyError == nil || r.holder == "" {
 		return err
 	}
 	remaining := r.remaining
 	if remaining > 0 {
-		remaining = max(0, remaining-l.cfg.Clock.Since(r.at))
+		remaining = max(0, remaining-c.cfg.Clock.Since(r.at))
 	}
-	busy := l.cfg.BusyError(l.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
+	busy := c.cfg.BusyError(c.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
 	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
 }
 

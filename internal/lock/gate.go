@@ -3,32 +3,39 @@ package lock
 import (
 	"cmp"
 	"container/list"
-	"slices"
+	"context"
+	"sync"
 
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A gate is the local queue of a Semaphore. It requests one permit from Redis
-// for each waiting goroutine, concurrently, as far as the limit allows.
+// A gate is the local queue of goroutines that each need a grant of their own, called a
+// permit here: those of a Semaphore, and those that call Acquire with a limit or for reading.
+// It requests one from Redis for each of them, concurrently, as far as the limit allows.
 //
 // Invariants:
 //
-//  1. A permit counts against the limit from its request until its release has
-//     ended, even if its lease is lost before that.
+//  1. A Semaphore's permit counts against the limit from its request until its release has
+//     ended, even if its lease is lost before that. Acquire's counts until it is granted.
 //  2. There are never more requests than waiters. So every grant has a taker,
 //     and every request is canceled when the last call has returned.
 //  3. A grant goes to the first waiter, whichever request it answers. So
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
-//
-// lock.mu guards the gate. It is locked before the mu of a permit's Lock.
+//  5. Readers have no limit, but wait behind one request. When that is granted, the others
+//     send theirs with its position, and so get past the writers that it has got past.
 type gate struct {
-	lock  *Lock
-	limit int
+	// These do not change.
+	cfg     *config
+	backend backend
+	parent  Parent
+	mode    Mode // Permit or Read
 
-	waiters []*waiter   // in call order
-	tries   []queuedTry // tries that have no request yet, in call order
+	mu      sync.Mutex // guards the following; locked before the mu of a permit's Lock
+	limit   int
+	waiters waiterList // in call order
+	tries   waiterList // tries that have no request yet, in call order
 
 	permits  [permitStates]list.List // by state, oldest first
 	watchers map[*permit]struct{}    // held permits whose holders have called Wanted
@@ -40,10 +47,17 @@ type gate struct {
 	updates uint64  // number of times that these two were set
 }
 
-// A queuedTry is a try that waits for room under the limit.
-type queuedTry struct {
-	waiter *waiter
-	failAt uint64 // once gate.grants reaches this, earlier calls have taken all that was free
+func (g *gate) locked(f func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	f()
+}
+
+func (g *gate) acquireFast(context.Context, Mode) *Hold { return nil }
+
+func (g *gate) unused() (unused bool) {
+	g.locked(func() { unused = g.waiters.len+g.tries.len == 0 && g.room() == g.limit })
+	return unused
 }
 
 // count returns the number of permits in any of the states.
@@ -72,39 +86,65 @@ func (g *gate) oldest(states ...permitState) *permit {
 	return nil
 }
 
-// enqueue adds w to the queue. The caller then sleeps until w is served.
-func (g *gate) enqueue(w *waiter) {
-	g.lock.mu.Lock()
-	defer g.lock.mu.Unlock()
-	w.wake = make(chan struct{}, 2) // once to emit Waiting, and once when it is served
-	if w.firstRefusal == 0 {
-		w.firstRefusal = g.updates + 1
-	} else { // an earlier attempt has failed
-		w.blocked = true
+func (g *gate) enqueue(ctx context.Context, w *waiter) (sent bool) {
+	if ctx.Done() == nil { // for inlineTimeout: others may come to wait for the same request
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
 	}
-	if w.try {
-		unheld := g.count(trying, requesting, queued, ending)
-		g.tries = append(g.tries, queuedTry{w, g.grants + uint64(unheld)})
-	} else {
-		g.waiters = append(g.waiters, w)
+	var p *permit
+	var pending *pendingAcquire
+	var r protocol.Request
+	g.locked(func() {
+		w.wake = make(chan bool, 2)
+		w.blocked = w.firstRefusal != 0 // an earlier attempt has failed
+		w.firstRefusal = cmp.Or(w.firstRefusal, g.updates+1)
+		alone := g.waiters.len+g.tries.len == 0 && g.room() > 0
+		if !w.try {
+			g.waiters.push(w)
+		} else if !alone {
+			w.failAt = g.grants + uint64(g.count(trying, requesting, queued, ending))
+			g.tries.push(w)
+		}
+		if alone {
+			p = g.newPermitLocked(w)
+			pending, r = p.lock.join(ctx, &p.waiter)
+		}
+		g.advanceLocked()
+	})
+	if pending != nil {
+		p.lock.requestInline(ctx, pending, r)
 	}
-	g.advanceLocked()
+	return pending != nil
+}
+
+// requestForWaitersLocked starts requests as far as the limit allows, until there are most.
+// position is where they join the Redis queue, or 0 for at the end.
+func (g *gate) requestForWaitersLocked(most int, position int64) {
+	for w := range g.waiters.from(g.count(requesting, queued)) {
+		if g.room() <= 0 || g.count(requesting, queued) >= most {
+			return
+		}
+		g.requestLocked(w, position)
+	}
 }
 
 // advanceLocked starts the requests that the limit allows. If goroutines remain
 // blocked, it notifies observers and the holders that have called Wanted.
 func (g *gate) advanceLocked() {
-	for g.room() > 0 && g.count(requesting, queued) < len(g.waiters) {
-		g.requestLocked(g.waiters[g.count(requesting, queued)], requesting)
+	if g.mode == Read {
+		g.requestForWaitersLocked(1, 0)
+	} else if g.room() > 0 {
+		g.requestForWaitersLocked(g.limit, 0)
 	}
 	if p := g.oldest(queued); p != nil {
 		p.becomeFirst()
 	}
 	g.advanceTriesLocked()
 	g.markBlockedLocked()
-	if len(g.waiters) > 0 && g.full() {
+	if g.waiters.len > 0 && g.full() {
 		for p := range g.watchers {
-			p.lock.locked(p.lock.notifyWatcherLocked)
+			p.lock.locked(p.grant().notifyWatcherLocked)
 		}
 		clear(g.watchers)
 	}
@@ -112,15 +152,17 @@ func (g *gate) advanceLocked() {
 
 // advanceTriesLocked starts the requests of tries, and fails the tries that cannot succeed.
 func (g *gate) advanceTriesLocked() {
-	for ; len(g.tries) > 0; g.tries = dropFirst(g.tries) {
-		t, first := g.tries[0], g.oldest(queued)
+	for g.tries.len > 0 {
+		w, first := g.tries.first, g.oldest(queued)
 		switch {
 		case g.room() > 0:
-			g.requestLocked(t.waiter, trying)
-		case g.full() || t.failAt <= g.grants || first != nil && first.refused:
-			g.explainLocked(t.waiter)
-			t.waiter.result.err = nil
-			t.waiter.serve()
+			g.tries.remove(w)
+			g.requestLocked(w, 0)
+		case g.full() || w.failAt <= g.grants || first != nil && first.refused:
+			g.tries.remove(w)
+			g.explainLocked(w)
+			w.result.err = nil
+			w.serve()
 		case first != nil: // its last request failed, but Redis may be back
 			first.lock.locked(first.retryNowLocked)
 			return
@@ -132,16 +174,18 @@ func (g *gate) advanceTriesLocked() {
 
 // markBlockedLocked marks the waiters that the requests in flight will not serve.
 func (g *gate) markBlockedLocked() {
-	rest := g.waiters[min(g.count(requesting), len(g.waiters)):]
-	for len(rest) > 0 && !rest[0].blocked {
-		rest[0].blocked = true
-		g.lock.observers.markWaitingLocked(rest[0])
-		rest = rest[1:]
+	for w := range g.waiters.from(g.count(requesting)) {
+		if w.blocked { // so are all behind it, except perhaps the newest
+			g.waiters.last.block()
+			return
+		}
+		w.block()
 	}
-	if n := len(rest); n > 0 { // all but the newest were marked earlier
-		rest[n-1].blocked = true
-		g.lock.observers.markWaitingLocked(rest[n-1])
-	}
+}
+
+func (w *waiter) block() {
+	w.blocked = true
+	w.markWaiting()
 }
 
 // updateLocked is called after each event of p's Lock.
@@ -154,7 +198,7 @@ func (g *gate) updateLocked(p *permit) {
 			g.permits[pooled].MoveToFront(p.element)
 		}
 	case ending:
-		if _, done := p.lock.Retire(); done {
+		if p.lock.unused() {
 			g.moveLocked(p, ended)
 		}
 	}
@@ -177,20 +221,33 @@ func (g *gate) collectLocked(p *permit) {
 	}
 	w := p.try
 	if w == nil {
-		w = g.waiters[0]
-		g.waiters = dropFirst(g.waiters)
+		w = g.waiters.first
+		g.waiters.remove(w)
 	}
 	if w.result = r; r.hold != nil {
-		w.result.cleanedUp = nil // the release waits for it; waiting now would let later waiters in
-		g.grants++
-		g.moveLocked(p, held)
-		g.spreadPollsLocked(p)
-		g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
+		g.onGrantedLocked(p, w)
 	} else {
 		g.moveLocked(p, ending)
 		defer g.updateLocked(p) // its Lock may already be unused
 	}
 	w.serve()
+}
+
+// onGrantedLocked handles the grant of p, which goes to w.
+func (g *gate) onGrantedLocked(p *permit, w *waiter) {
+	w.result.cleanedUp = nil // the release waits for it; waiting now would let later waiters in
+	p.grant().user.Store(w.cfg)
+	g.grants++
+	if g.cfg.byKey {
+		g.moveLocked(p, ended)
+	} else {
+		g.moveLocked(p, held)
+	}
+	g.spreadPollsLocked(p)
+	g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
+	if g.mode == Read && !w.try {
+		g.requestForWaitersLocked(g.limit, p.poller.position)
+	}
 }
 
 // keepWaitingLocked handles a request that will be retried after a refusal or an error.
@@ -211,19 +268,18 @@ func (g *gate) keepWaitingLocked(p *permit) {
 
 // failTriesLocked fails the queued tries with the result of the request that they waited for.
 func (g *gate) failTriesLocked(r result) {
-	for _, t := range g.tries {
-		w := t.waiter
+	for g.tries.len > 0 {
+		w := g.tries.first
+		g.tries.remove(w)
 		w.result.err, w.result.refusal = r.err, r.refusal
 		w.result.permanent = protocol.IsPermanent(r.err)
 		w.serve()
 	}
-	g.tries = nil
 }
 
-// dequeue removes w from the queue, or reports that it was already served.
 func (g *gate) dequeue(w *waiter) (served bool) {
 	var surplus []*permit
-	g.lock.locked(func() {
+	g.locked(func() {
 		if served = w.served; !served {
 			surplus = g.removeLocked(w)
 		}
@@ -240,16 +296,14 @@ func (g *gate) removeLocked(w *waiter) (surplus []*permit) {
 	if w.result.err == nil && g.awaitsReplyLocked(w) {
 		w.result.err = errNoReply
 	}
-	if w.try {
-		g.tries = slices.DeleteFunc(g.tries, func(t queuedTry) bool { return t.waiter == w })
-	} else if i := slices.Index(g.waiters, w); i >= 0 {
-		g.waiters = slices.Delete(g.waiters, i, i+1)
-	}
-	for e := g.permits[trying].Front(); e != nil; e = e.Next() {
-		if p := e.Value.(*permit); p.try == w {
-			g.moveLocked(p, ending)
-			return []*permit{p}
-		}
+	switch {
+	case w.permit != nil:
+		g.moveLocked(w.permit, ending)
+		return []*permit{w.permit}
+	case w.listed && w.try:
+		g.tries.remove(w)
+	case w.listed:
+		g.waiters.remove(w)
 	}
 	return g.trimLocked()
 }
@@ -257,7 +311,7 @@ func (g *gate) removeLocked(w *waiter) (surplus []*permit) {
 // trimLocked returns the requests that exceed the number of waiters or the limit,
 // for the caller to cancel. It picks the newest, which are last in the Redis queue.
 func (g *gate) trimLocked() (surplus []*permit) {
-	needed := min(len(g.waiters), max(0, g.limit-g.count(trying, held, pooled)))
+	needed := min(g.waiters.len, max(0, g.limit-g.count(trying, held, pooled)))
 	for g.count(requesting, queued) > needed {
 		p := cmp.Or(g.permits[requesting].Back(), g.permits[queued].Back()).Value.(*permit)
 		g.moveLocked(p, ending)
@@ -270,7 +324,7 @@ func (g *gate) trimLocked() (surplus []*permit) {
 // setLimit changes the limit, including for requests that are in flight or queued.
 func (g *gate) setLimit(limit int) {
 	var requests, surplus []*permit
-	g.lock.locked(func() {
+	g.locked(func() {
 		g.limit = limit
 		surplus = g.trimLocked()
 		for _, state := range []permitState{queued, requesting} {
@@ -291,8 +345,8 @@ func (g *gate) setLimit(limit int) {
 
 // putPooled makes h, which Acquire has obtained, available to any call of Release.
 func (g *gate) putPooled(h *Hold) {
-	g.lock.locked(func() {
-		p := h.grant.lock.permit
+	g.locked(func() {
+		p := h.grant.lock.parent.(*permit)
 		g.moveLocked(p, pooled)
 		g.updateLocked(p)
 	})
@@ -301,18 +355,12 @@ func (g *gate) putPooled(h *Hold) {
 // takePooled returns the hold for Release to end: one whose lease was lost, or
 // else the oldest. It returns nil if there is none.
 func (g *gate) takePooled() *Hold {
-	g.lock.mu.Lock()
-	defer g.lock.mu.Unlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	p := g.oldest(pooled)
 	if p == nil {
 		return nil
 	}
 	g.moveLocked(p, held)
 	return p.waiter.result.hold
-}
-
-// dropFirst returns s without its first element, which it clears for the garbage collector.
-func dropFirst[T any](s []T) []T {
-	clear(s[:1])
-	return s[1:]
 }

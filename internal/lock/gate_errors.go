@@ -21,7 +21,7 @@ func (g *gate) recordOutcomeLocked(err error, r refusal) {
 
 // asRefusalLocked describes the held permit p as the holder that others wait for.
 func (g *gate) asRefusalLocked(p *permit) refusal {
-	r := p.waiter.result.hold.grant.asRefusal()
+	r := p.grant().asRefusal()
 	if g.full() {
 		r.permits, r.limit = g.count(held, pooled), g.limit
 	}

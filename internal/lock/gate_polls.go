@@ -15,9 +15,9 @@ type poller struct {
 }
 
 // shouldPoll records whether the request needs to poll, and reports whether it may.
-func (p *poller) shouldPoll(needed bool) bool {
-	p.needed, p.slowed = needed, needed && p.behind
-	return needed && !p.behind
+func (p *permit) shouldPoll(needed bool) bool {
+	p.poller.needed, p.poller.slowed = needed, needed && p.poller.behind
+	return needed && !p.poller.behind
 }
 
 // sortLocked moves p within the list of queued permits to match its position in Redis.

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/backoff"
@@ -10,14 +11,16 @@ import (
 // A grant is the lock that Redis has given to one ID of this process, until its
 // lease is released or lost. Lock.mu guards the fields that change.
 type grant struct {
-	// The state machine uses only these five fields.
+	// The state machine uses only these six fields.
 	mode       Mode
 	holders    int  // goroutines that hold it now: one writer, or any number of readers
 	finished   bool // release it once it has no holders
 	wanted     bool // another process wants the lock
 	needsCheck bool // another process may want it, so new readers wait for a check
+	detached   bool // it is held, but the state machine has forgotten it
 
 	lock        *Lock
+	user        atomic.Pointer[config] // has the logger and the observers of the latest holder
 	remote      remoteID
 	lease       lease.Lease
 	uncontended bool  // the first request was granted, so probably nobody else waits
@@ -46,6 +49,9 @@ type grant struct {
 	retention retentionState
 }
 
+func (g *grant) log() logger          { return logger{g.user.Load(), g.lock.backend.Key()} }
+func (g *grant) observers() observers { return observers(g.log()) }
+
 // newGrantLocked turns p into a grant, starts its lease, and serves the waiters
 // that can use it. It fails if the lease has already expired. token and floor are those of
 // a [protocol.AcquireReply].
@@ -61,6 +67,7 @@ func (l *Lock) newGrantLocked(
 		firstToken: token, lastToken: last, turnStart: now, received: time.Now(),
 		maxHandOffs: p.reserve, checkBackoff: pollBackoff,
 	}
+	g.user.Store(l.asker.Load())
 	err := g.lease.Start(lease.Config{
 		Clock: cfg.Clock, TTL: cfg.ttl, RenewFor: cfg.RenewFor(), Timers: cfg.Timers,
 		Jitter: cfg.RenewalJitter, Renewer: renewer{g},
@@ -81,7 +88,7 @@ func (l *Lock) newGrantLocked(
 	if do == nil {
 		do = p.space[:0]
 	}
-	return l.state.onGranted(g, do), nil
+	return l.limitTurnLocked(g, l.state.onGranted(g, do)), nil
 }
 
 // initContention records in the new grant g whether others want the lock, and
@@ -99,12 +106,16 @@ func (g *grant) initContention(p *pendingAcquire) {
 	}
 }
 
-// addHolderLocked returns the hold for a goroutine that the state machine has admitted to g.
-func (l *Lock) addHolderLocked(g *grant) *Hold {
+// addHolderLocked returns the hold for a goroutine that the state machine has admitted
+// to g. user is the configuration of its call.
+func (l *Lock) addHolderLocked(g *grant, user *config) *Hold {
+	if g.user.Load() != user {
+		g.user.Store(user)
+	}
 	l.watchdog.acquisitions++
 	l.retainer.onUseLocked(g)
 	g.uses++
-	if l.watcher != g.hold { // a closed channel concerns only earlier readers
+	if g.watch.hold != g.hold { // a closed channel concerns only earlier readers
 		g.hold.wanted = nil
 	}
 	if l.cfg.MinHold > 0 {

@@ -37,11 +37,11 @@ const (
 // unlocking. If so, it prepares the next hold and returns true.
 func (l *Lock) keepGrantLocked(g *grant, now time.Time) bool {
 	switch {
-	case g.finished:
+	case g.finished || g.detached:
 		return false
-	case len(l.state.waiters) == 0:
+	case l.state.waiters.len == 0:
 		return l.retainer.retainLocked(g, now)
-	case g.mode == Read || l.state.waiters[0].mode == Read:
+	case g.mode == Read || l.state.waiters.first.mode == Read:
 		return false
 	case !g.mayHandOff(now) || !g.nextHold(now):
 		return false
@@ -50,6 +50,29 @@ func (l *Lock) keepGrantLocked(g *grant, now time.Time) bool {
 		g.handOffs++
 	}
 	return true
+}
+
+// limitTurnLocked detaches the new grant g of an exclusive Acquire as soon as it cannot be
+// handed off. The timer uses real time, because a fake clock may never advance.
+func (l *Lock) limitTurnLocked(g *grant, do []action) []action {
+	if !l.cfg.byKey || g.mode != Write {
+		return do
+	}
+	if !g.mayHandOff(g.turnStart) {
+		return g.detachLocked(do)
+	}
+	time.AfterFunc(HandOffTime, func() { l.dispatch(g.detachLocked) })
+	return do
+}
+
+// detachLocked is the event that makes the waiters of g's Lock wait for g in Redis.
+func (g *grant) detachLocked(do []action) []action {
+	l := g.lock
+	if l.state.grant != g {
+		return do
+	}
+	l.recordRefusalLocked(g.asRefusal())
+	return l.state.onDetach(do)
 }
 
 // mayHandOff reports whether this process's turn is still within its limits.
@@ -130,7 +153,7 @@ func (l *Lock) tokensToReserveLocked(p *pendingAcquire) int64 {
 		return protocol.PermitTokens
 	case p.mode == Read || l.cfg.NoRenewal:
 		return 0
-	case p.retains || len(l.state.waiters) > 1:
+	case p.retains || l.state.waiters.len > 1:
 		return MaxHandOffs
 	case l.hadHandOffs:
 		return fewTokens

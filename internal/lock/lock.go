@@ -9,8 +9,8 @@
 //
 // Start with three functions:
 //
-//   - [Lock.acquire] is the path of a call that locks. Lock and its variants
-//     reach it through Lock.call, which tries a fast path first.
+//   - [caller.acquire] is the path of a call that locks. Lock and its variants
+//     reach it through caller.call, which tries a fast path first.
 //   - [Lock.release] is the path of a call that unlocks.
 //   - [state.advance] has the rules for who is next and what is sent to Redis.
 //
@@ -18,11 +18,16 @@
 // the state machine under Lock.mu. It returns actions, which actions.go
 // performs. No mutex is held during a request to Redis.
 //
-// Acquire (bykey.go) creates a Lock for each call, and a Semaphore (gate.go)
-// one for each permit.
+// Goroutines that each need a grant of their own, as those of a Semaphore do, wait
+// at a gate (gate.go) instead, which has a Lock for each grant. Keyed and Acquire
+// (bykey.go) keep their queues in a [Table].
+//
+// The injected clock times what users can observe of a lease or a wait. Real time
+// bounds the waits for Redis, whose latency a fake clock knows nothing about.
 package lock
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -58,13 +63,13 @@ var (
 // Init methods, and not copied after first use. It is safe for concurrent use.
 type Lock struct {
 	// These do not change after initialization.
-	cfg        *config
-	backend    backend
-	log        logger
-	observers  observers
-	afterEvent func()  // if not nil, called after each background event, so the owner can Retire
-	gate       *gate   // if not nil, goroutines wait here instead of in state
-	permit     *permit // the Semaphore permit that this Lock acquires, if any
+	cfg     *config
+	backend backend
+	parent  Parent
+
+	// asker is the configuration of the call for which the last request was sent. Its
+	// logger gets the problems of the wait.
+	asker atomic.Pointer[config]
 
 	// hasGrant mirrors state.grant != nil, so the fast path can give up without mu.
 	hasGrant atomic.Bool
@@ -76,9 +81,29 @@ type Lock struct {
 	watchdog    watchdog
 	hadHandOffs bool          // a goroutine has waited for another, so reserve tokens
 	released    chan struct{} // if not nil, closed when no release is in flight any more
-	watcher     *Hold         // the hold to notify when it blocks a waiter (Wanted), or nil
 	limit       int           // the limit sent with requests for a permit, or 0
 }
+
+// A Parent is what a queue belongs to: an entry of a Table, or a permit of a gate.
+// Only shouldPoll is called with Lock.mu held.
+type Parent interface {
+	afterEvent()  // a background event was handled, so the queue may now be unused
+	afterWanted() // a holder has called Wanted
+
+	// beforeRelease returns a channel that the release must wait for, or nil.
+	beforeRelease() <-chan struct{}
+
+	// shouldPoll reports whether a request that needs to poll, or not, is to do so.
+	shouldPoll(needed bool) bool
+}
+
+// noParent is the Parent of a queue that stands alone.
+type noParent struct{}
+
+func (noParent) afterEvent()                    {}
+func (noParent) afterWanted()                   {}
+func (noParent) beforeRelease() <-chan struct{} { return nil }
+func (noParent) shouldPoll(needed bool) bool    { return needed }
 
 // Init initializes l as the lock on key. It panics on an invalid argument.
 func (l *Lock) Init(client redis.UniversalClient, key string, ttl time.Duration, o Options) {
@@ -103,37 +128,41 @@ func (l *Lock) InitQuorum(
 	l.mustOpen(quorumConfig(clients, ttl, o), key, ttl)
 }
 
-// InitFrom initializes l as the lock on key, with the configuration of other.
-// stats is what Retire returned for the previous Lock on key, if known. l calls
-// afterEvent whenever Retire may succeed. InitFrom fails if key is invalid.
-func (l *Lock) InitFrom(other *Lock, key string, stats RetentionStats, afterEvent func()) error {
-	l.retainer.stats, l.afterEvent = stats, afterEvent
-	return l.open(other.cfg, key)
-}
-
-func (l *Lock) mustOpen(cfg *config, key string, ttl time.Duration) {
-	err := l.open(cfg, key)
-	if err == nil {
-		err = CheckTTL(cfg.Prefix, ttl)
-	}
-	if err != nil {
-		panic(err)
-	}
-}
-
-func (l *Lock) open(cfg *config, key string) error {
-	b, err := cfg.newBackend(key)
-	l.bind(cfg, key, b)
+// InitFrom initializes l as the lock on key, with the configuration of other. stats
+// is what Retire returned for the previous Lock on key, if known. It fails if key is invalid.
+func (l *Lock) InitFrom(other *Lock, key string, stats RetentionStats, parent Parent) error {
+	b, err := other.cfg.newBackend(key)
+	l.bind(other.cfg, b, parent).retainer.stats = stats
 	return err
 }
 
-func (l *Lock) bind(cfg *config, key string, b backend) {
-	l.cfg, l.backend, l.log, l.observers = cfg, b, logger{cfg, key}, observers{cfg, key}
+func (l *Lock) mustOpen(cfg *config, key string, ttl time.Duration) {
+	b, err := cfg.newBackend(key)
+	if err := cmp.Or(err, CheckTTL(cfg.Prefix, ttl)); err != nil {
+		panic(err)
+	}
+	l.bind(cfg, b, noParent{})
 }
+
+func (l *Lock) bind(cfg *config, b backend, parent Parent) *Lock {
+	l.cfg, l.backend, l.parent = cfg, b, parent
+	l.asker.Store(cfg)
+	return l
+}
+
+// caller returns the caller for the methods of l.
+func (l *Lock) caller() caller {
+	l.checkInitialized()
+	return caller{l.cfg, l.backend, l}
+}
+
+func (l *Lock) log() logger { return logger{l.asker.Load(), l.backend.Key()} }
+
+const uninitialized = "warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore"
 
 func (l *Lock) checkInitialized() {
 	if l.backend == nil {
-		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
+		panic(uninitialized)
 	}
 }
 
@@ -142,11 +171,12 @@ func (l *Lock) checkInitialized() {
 func (l *Lock) Retire() (stats RetentionStats, retired bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.state.unused() {
-		return stats, false
-	}
-	l.watchdog.stopLocked()
-	return l.retainer.stats, true
+	return l.retainer.stats, l.state.unused()
+}
+
+func (l *Lock) unused() bool {
+	_, retired := l.Retire()
+	return retired
 }
 
 // Lost reports whether a goroutine holds l for writing and its lease has ended.
@@ -161,7 +191,7 @@ func (l *Lock) Lost() bool {
 func (l *Lock) Waiting() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n := len(l.state.waiters)
+	n := l.state.waiters.len
 	if l.state.pending != nil && n > 0 {
 		return n - 1
 	}

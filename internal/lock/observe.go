@@ -55,7 +55,7 @@ const (
 // An Observer receives events.
 type Observer = func(ctx context.Context, e Event)
 
-// observers emits the events of one key. Hot paths check enabled first, so that a
+// observers emits the events of one key. Hot paths check Options.observed first, so that a
 // lock without observers builds no event and reads no clock.
 type observers struct {
 	cfg *config
@@ -65,12 +65,10 @@ type observers struct {
 // An observedCall is the part of a waiter that its events need.
 type observedCall struct {
 	start    time.Time
-	mustWait bool // the goroutine was woken to emit Waiting; guarded by Lock.mu
+	mustWait bool // the goroutine was woken to emit Waiting; guarded like the waiter
 	waiting  bool // Waiting was emitted
 	acquired bool // Acquired was emitted
 }
-
-func (o observers) enabled() bool { return len(o.cfg.Observers) > 0 }
 
 // emit calls each Observer with e. It recovers and logs their panics.
 func (o observers) emit(ctx context.Context, e Event) {
@@ -93,18 +91,9 @@ func (o observers) emitIsolated(e Event) {
 	<-done
 }
 
-// markWaitingLocked wakes w's goroutine to emit Waiting, because the events of a
-// call run on the caller's goroutine.
-func (o observers) markWaitingLocked(w *waiter) {
-	if o.enabled() && !w.observed.mustWait && w.wake != nil {
-		w.observed.mustWait = true
-		w.wake <- struct{}{}
-	}
-}
-
 // waiting emits Waiting, once per call.
 func (o observers) waiting(w *waiter) {
-	if o.enabled() && !w.observed.waiting {
+	if o.cfg.observed() && !w.observed.waiting {
 		w.observed.waiting = true
 		o.emit(w.ctx, Event{Kind: Waiting, Mode: w.mode, Wait: o.cfg.Clock.Since(w.observed.start)})
 	}

@@ -14,12 +14,18 @@ import (
 )
 
 // An orphan is an abandoned ID whose release has not succeeded yet. It may hold
-// the lock in Redis, but no call may report that as a busy lock. A request that
+// the lock in Redis, but that must not make a free lock look busy. A request that
 // is refused because of an orphan waits briefly for its release, and is retried.
 // If the orphan stays, the call's error says why.
+//
+// Orphans that nothing is wrong with come from calls that gave up, as thousands do on
+// a busy key. A request that has joined the Redis queue just waits behind them. A try
+// that keeps finding new ones reports the lock as busy.
 
-// orphanTimeout bounds that wait, as does a quarter of the TTL.
-const orphanTimeout = time.Second
+const (
+	orphanTimeout  = time.Second // bounds a request's waits, as does a quarter of the TTL
+	maxOrphanWaits = 3
+)
 
 var errNotReleased = errors.New("no reply from Redis to a release")
 

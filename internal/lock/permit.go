@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A permit is one acquisition of a Semaphore, from its request to its release.
-// It has its own Lock, like a call of Acquire with a limit. The gate's mutex
+// A permit is one acquisition at a gate, from its request to its release.
+// It is the Parent of a Lock of its own. The gate's mutex
 // guards the fields, unless their comments say otherwise.
 type permit struct {
 	gate   *gate
@@ -51,25 +51,43 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	}
 }
 
-// requestLocked starts the request for a new permit. Client hooks see w's context.
-func (g *gate) requestLocked(w *waiter, state permitState) {
-	p := &permit{gate: g, waiter: waiter{mode: Permit, try: w.try, ctx: w.ctx, firstRefusal: 1}}
-	if w.try {
-		p.try = w
+// newPermitLocked returns a new permit for w, whose waiter the caller must add to its Lock.
+// Client hooks see w's context.
+func (g *gate) newPermitLocked(w *waiter) *permit {
+	p := &permit{gate: g}
+	p.waiter = waiter{mode: g.mode, try: w.try, ctx: w.ctx, cfg: w.cfg, firstRefusal: 1}
+	if p.lock.bind(g.cfg, g.backend, p); g.mode == Permit {
+		p.lock.limit = g.limit
 	}
+	if w.try {
+		p.try, w.permit = w, p
+		g.moveLocked(p, trying)
+	} else {
+		g.moveLocked(p, requesting)
+	}
+	return p
+}
+
+// requestLocked starts the request for a new permit, in the background.
+func (g *gate) requestLocked(w *waiter, position int64) {
+	p := g.newPermitLocked(w)
 	l := &p.lock
-	l.bind(g.lock.cfg, g.lock.backend.Key(), g.lock.backend)
-	l.limit, l.permit, l.afterEvent = g.limit, p, p.update
-	g.moveLocked(p, state)
 	var do []action
 	l.locked(func() {
 		do = l.applyLocked(l.state.onEnqueue(&p.waiter, nil))
+		l.state.pending.position = position
 		l.prepareSleepLocked(&p.waiter)
 	})
 	l.start(w.ctx, do)
 }
 
-func (p *permit) update() { p.gate.lock.locked(func() { p.gate.updateLocked(p) }) }
+// grant returns the grant of a permit that has one.
+func (p *permit) grant() *grant { return p.waiter.result.hold.grant }
+
+func (p *permit) afterEvent() {
+	p.gate.locked(func() { p.gate.updateLocked(p) })
+	p.gate.parent.afterEvent()
+}
 
 // outcome returns the result of p's request if that is final, and otherwise the
 // error or refusal of its last attempt. isNew is false if it has returned that
@@ -100,15 +118,15 @@ func (p *permit) explain() (refusal, error) {
 func (p *permit) lost() bool {
 	p.lock.mu.Lock()
 	defer p.lock.mu.Unlock()
-	return p.waiter.result.hold.grant.finished
+	return p.grant().finished
 }
 
 // cancel withdraws the request of p, whose state is ending. A request in flight
 // counts against the limit until its reply, but for at most replyTimeout.
 func (p *permit) cancel() {
 	g, l := p.gate, &p.lock
-	l.giveUp(&p.waiter)
-	g.lock.locked(func() {
+	l.caller().giveUp(&p.waiter)
+	g.locked(func() {
 		if g.updateLocked(p); p.state == ending {
 			p.abandonTimer = time.AfterFunc(l.cfg.replyTimeout(), func() {
 				l.dispatch(func(do []action) []action {
@@ -119,10 +137,10 @@ func (p *permit) cancel() {
 	})
 }
 
-// watch has the holder of p notified when a goroutine is blocked at the gate.
-func (p *permit) watch() {
+// afterWanted has the holder of p notified when a goroutine is blocked at the gate.
+func (p *permit) afterWanted() {
 	g := p.gate
-	g.lock.locked(func() {
+	g.locked(func() {
 		if p.state != held && p.state != pooled {
 			return
 		}
@@ -140,12 +158,10 @@ func (p *permit) watch() {
 // hint makes p ask Redis whether it blocks a waiter. It returns false if its
 // holder has already been notified.
 func (p *permit) hint() (watching bool) {
-	l := &p.lock
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	p.waiter.result.hold.grant.watch.hinted = true
-	l.updateWatcherLocked()
-	return l.watcher != nil
+	p.lock.mu.Lock()
+	defer p.lock.mu.Unlock()
+	p.grant().hintLocked()
+	return p.grant().watch.hold != nil
 }
 
 // retryNowLocked sends p's next request, unless one is in flight. p.lock.mu must be held.
@@ -156,16 +172,18 @@ func (p *permit) retryNowLocked() {
 	}
 }
 
-// beginRelease records that the holder of p is releasing it.
-func (p *permit) beginRelease() {
+// beforeRelease records that the holder of p is releasing it. The release waits for
+// that of an earlier ID, if SetLimit has replaced one.
+func (p *permit) beforeRelease() <-chan struct{} {
 	g := p.gate
-	g.lock.locked(func() {
+	g.locked(func() {
 		if p.state == held {
 			g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
 			g.moveLocked(p, ending)
 			delete(g.watchers, p)
 		}
 	})
+	return p.waiter.result.cleanedUp
 }
 
 // onLimitChangedLocked repeats a request that Redis has recorded with another

@@ -81,7 +81,7 @@ func (g *grant) onChecked(waiting bool, err error) {
 			delay := g.checkBackoff.NextJittered()
 			clock.AfterFunc(delay, func() { l.dispatch(l.state.onCheckDue) })
 		}
-		l.markAllWaitingLocked()
+		l.markFirstWaitingLocked()
 		return do
 	})
 }

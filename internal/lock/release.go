@@ -17,11 +17,8 @@ import (
 // mode. It waits for Redis for at most timeout, in real time. It returns a
 // hook's panic as an error.
 func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) (err error) {
-	if l.permit != nil {
-		l.permit.beginRelease()
-		if replaced := l.permit.waiter.result.cleanedUp; replaced != nil {
-			defer awaitCleanup(replaced) // an earlier ID, which SetLimit has replaced
-		}
+	if pending := l.parent.beforeRelease(); pending != nil {
+		defer l.awaitCleanup(pending)
 	}
 
 	// End the hold locally. A hand-off or retention happens here, without Redis.
@@ -31,13 +28,13 @@ func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Dur
 		l.start(ctx, do)
 		return l.backend.WrapError(opNames[mode].unlock, errUnlocked[mode])
 	}
-	if len(do) == 0 && !l.observers.enabled() {
+	if len(do) == 0 && !ended.observers.cfg.observed() {
 		return ended.lost
 	}
 
 	send.Finally(func() error {
 		if ended.retained {
-			l.observers.emit(ctx, Event{Kind: Retained, Mode: ended.mode, Fence: ended.hold.token})
+			ended.observers.emit(ctx, Event{Kind: Retained, Mode: mode, Fence: ended.hold.token})
 		}
 		// If the grant was not kept, its last holder releases it in Redis, which
 		// passes the lock to the first waiting process and notifies it.
@@ -50,7 +47,7 @@ func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Dur
 			}
 		}
 		return err
-	}, func(err error) { l.observers.released(ctx, ended, err) }) // even if a hook calls Goexit
+	}, func(err error) { ended.observers.released(ctx, ended, err) }) // even after Goexit
 	return err
 }
 
@@ -64,7 +61,7 @@ func (l *Lock) Unlock(mode Mode) {
 	case errors.Is(err, ErrNotHeld):
 		panic(err)
 	case err != nil:
-		l.log.releaseFailed(opNames[mode].unlockMethod, err)
+		l.log().releaseFailed(opNames[mode].unlockMethod, err)
 	}
 }
 
@@ -101,7 +98,7 @@ func (w *waiter) discardHold() <-chan struct{} {
 	g, l := h.grant, h.grant.lock
 	l.locked(func() {
 		g.uses--
-		if l.observers.enabled() && !w.observed.acquired { // no Acquired event, so no Released
+		if w.cfg.observed() && !w.observed.acquired { // no Acquired event, so no Released
 			g.holdStarts = slices.Insert(g.holdStarts, 0, time.Time{})
 		}
 	})
@@ -109,29 +106,28 @@ func (w *waiter) discardHold() <-chan struct{} {
 		defer close(done)
 		err := l.release(context.Background(), h, g.mode, unlockTimeout)
 		if err != nil && !errors.Is(err, ErrLeaseLost) {
-			l.log.releaseFailed("background", err)
+			logger{w.cfg, l.backend.Key()}.releaseFailed("background", err)
 		}
-		if l.afterEvent != nil {
-			l.afterEvent()
-		}
+		l.parent.afterEvent()
 	}()
 	return done
 }
 
 // An endedHold describes one goroutine's hold when it ends.
 type endedHold struct {
-	hold     *Hold
-	mode     Mode
-	start    time.Time // when it began, or zero if observers were not told
-	lost     error     // why a reader's lease had already ended, if it had
-	retained bool      // the grant is now idle
+	hold      *Hold
+	observers observers
+	mode      Mode
+	start     time.Time // when it began, or zero if observers were not told
+	lost      error     // why a reader's lease had already ended, if it had
+	retained  bool      // the grant is now idle
 }
 
 // takeEndedLocked describes the hold that is ending, and removes its start time
 // from the grant. Readers cannot be told apart, so it takes the earliest.
 func (h *Hold) takeEndedLocked() endedHold {
 	g := h.grant
-	ended := endedHold{hold: h, mode: g.mode}
+	ended := endedHold{hold: h, observers: g.observers(), mode: g.mode}
 	if len(g.holdStarts) > 0 {
 		ended.start, g.holdStarts = g.holdStarts[0], g.holdStarts[1:]
 	}
@@ -153,7 +149,7 @@ func (l *Lock) endHold(
 		return ended, l.applyLocked(do)
 	}
 	ended = g.hold.takeEndedLocked()
-	if own := cmp.Or(h, g.hold).grant; own != l.state.grant {
+	if own := cmp.Or(h, g.hold).grant; own != l.state.grant && !own.detached {
 		ended.lost = l.backend.WrapError(opNames[mode].unlock, own.lease.Err())
 	}
 	keep := ended.lost == nil && g.holders == 1 && l.keepGrantLocked(g, now)
@@ -183,8 +179,8 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 // most timeout, and not past the lease's deadline.
 func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration) (err error) {
 	defer func() { l.onReleased(g, err) }() // even if a hook calls Goexit
-	if g.retention.idle && l.observers.enabled() {
-		l.observers.emitIsolated(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.token})
+	if g.retention.idle && l.cfg.observed() {
+		g.observers().emitIsolated(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.token})
 	}
 	deadline := g.lease.Deadline()
 	err = g.lease.Release()

@@ -46,26 +46,26 @@ func (r renewer) request(ttl time.Duration) protocol.Renewal {
 func (r renewer) onWaiters() {
 	g, l := r.grant, r.grant.lock
 	l.dispatch(func(do []action) []action {
-		g.watch.hinted = true
+		g.hintLocked()
 		return l.retainer.onWantedLocked(g, do)
 	})
 }
 
 func (r renewer) OnRenewal(left time.Duration, err error) {
 	g, l := r.grant, r.grant.lock
-	l.log.votingChanges(l.backend)
-	if !l.observers.enabled() {
+	g.log().votingChanges(l.backend)
+	if !g.user.Load().observed() {
 		return
 	}
 	e := Event{Kind: Renewed, Mode: g.mode, Slack: left, TTL: l.cfg.ttl}
 	if err != nil {
 		e = Event{Kind: RenewalFailed, Mode: g.mode, Err: err}
 	}
-	l.observers.emitIsolated(e)
+	g.observers().emitIsolated(e)
 }
 
 func (r renewer) Log(message string, err error) (write func()) {
-	return r.grant.lock.log.record(message, "", err)
+	return r.grant.log().record(message, "", err)
 }
 
 func (r renewer) OnLost(err error) (affectsHolder bool) {
@@ -75,14 +75,14 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 		if affectsHolder = g.holders > 0 && !l.cfg.isNormalExpiry(err); affectsHolder {
 			g.forgetTimer = time.AfterFunc(l.cfg.ttl, g.forgetID)
 		}
-		ended = endedHold{hold: g.hold, mode: g.mode}
+		ended = endedHold{hold: g.hold, observers: g.observers(), mode: g.mode}
 		if len(g.holdStarts) > 0 {
 			ended.start = g.holdStarts[0]
 		}
 		return l.state.onLeaseLost(g, do)
 	})
-	if affectsHolder && l.observers.enabled() {
-		l.observers.lost(ended, err)
+	if affectsHolder && ended.observers.cfg.observed() {
+		ended.observers.lost(ended, err)
 	}
 	return affectsHolder
 }

@@ -25,7 +25,7 @@ var pollBackoff = backoff.New(4*time.Millisecond, 128*time.Millisecond)
 // onReply handles the outcome of p's request: granted, refused, or failed
 // (err). orphanErr is set if an orphan of this client caused the refusal.
 func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr, err error) {
-	l.log.votingChanges(l.backend)
+	l.log().votingChanges(l.backend)
 	willNotify := err == nil && !reply.Granted && p.subscribed &&
 		p.remote.registration.OnRefusal(reply, p.subscription)
 	retrying := false
@@ -33,6 +33,9 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 		defer l.endInlineLocked(p)
 		p.remote.state.Merge(cleanup.StateAfter(reply, err))
 		l.releaseReplacedLocked(p)
+		if err == nil {
+			l.last.latency = time.Since(p.sentReal)
+		}
 		switch {
 		case l.state.pending != p: // it was abandoned
 			return append(do, action{kind: doWithdraw, pending: p})
@@ -49,21 +52,21 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 			return l.onPermanentErrorLocked(p, do)
 		}
 		do = l.keepWaitingLocked(p, -1, false, l.state.onTransientError(p, do))
-		retrying = len(l.state.waiters) > 0
+		retrying = l.state.waiters.len > 0
 		return do
 	})
 	if retrying && !errors.Is(err, errNoReply) { // the outageMonitor logs that
-		l.log.requestFailed(err)
+		l.log().requestFailed(err)
 	}
-	l.log.subscriberError()
+	l.log().subscriberError()
 }
 
 // releaseReplacedLocked releases p's earlier IDs. A failed call, or the release
 // of the permit, waits for that, so a process that exits then leaves nothing in Redis.
 func (l *Lock) releaseReplacedLocked(p *pendingAcquire) {
 	for _, old := range p.replaced {
-		if len(l.state.waiters) > 0 {
-			l.state.waiters[0].result.cleanedUp = old.cleanedUpLocked()
+		if l.state.waiters.len > 0 {
+			l.state.waiters.first.result.cleanedUp = old.cleanedUpLocked()
 		}
 		l.releaser().releaseAsync(old)
 	}
@@ -99,8 +102,8 @@ func (l *Lock) onRefusedLocked(
 }
 
 func (l *Lock) onPermanentErrorLocked(p *pendingAcquire, do []action) []action {
-	if len(l.state.waiters) > 0 {
-		first := l.state.waiters[0]
+	if l.state.waiters.len > 0 {
+		first := l.state.waiters.first
 		if p.remote.state != cleanup.Clean { // the goroutine's next call must not run into this ID
 			first.result.cleanedUp = p.remote.cleanedUpLocked()
 		}
@@ -128,7 +131,7 @@ func (l *Lock) keepWaitingLocked(
 		}
 		do = l.processSignalsLocked(p, do)
 	}
-	l.markAllWaitingLocked()
+	l.markFirstWaitingLocked()
 	return do
 }
 
@@ -140,10 +143,7 @@ func (l *Lock) retryDelayLocked(
 		delay = 0
 	}
 	polls := !willNotify || !l.cfg.subscriber.Active() || l.cfg.RetryInterval > 0
-	if l.permit != nil {
-		polls = l.permit.poller.shouldPoll(polls)
-	}
-	if polls {
+	if l.parent.shouldPoll(polls) {
 		delay = min(delay, p.backoff.NextJittered())
 	}
 	if remaining >= 0 { // the holder's lease may expire then; Redis counts whole milliseconds
@@ -152,16 +152,14 @@ func (l *Lock) retryDelayLocked(
 	return delay
 }
 
-// markAllWaitingLocked makes all queued goroutines emit their Waiting event.
-func (l *Lock) markAllWaitingLocked() {
-	if !l.observers.enabled() {
-		return
-	}
-	if len(l.state.waiters) > 0 && l.state.pending != nil {
-		l.state.waiters[0].result.refusal = l.last.refusal
-	}
-	for _, w := range l.state.waiters {
-		l.observers.markWaitingLocked(w)
+// markFirstWaitingLocked makes the first waiter emit its Waiting event. The others
+// did so when they queued.
+func (l *Lock) markFirstWaitingLocked() {
+	if w := l.state.waiters.first; w != nil && w.cfg.observed() {
+		if l.state.pending != nil {
+			w.result.refusal = l.last.refusal
+		}
+		w.markWaiting()
 	}
 }
 

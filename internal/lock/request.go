@@ -86,7 +86,7 @@ func (r remoteID) detached() remoteID {
 func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Request) {
 	defer l.cfg.track()()
 	if r.Round > 0 {
-		l.cfg.outage.begin(l.cfg)
+		l.cfg.outage.begin(l.asker.Load())
 		defer l.cfg.outage.end()
 	}
 	var reply protocol.AcquireReply
@@ -103,12 +103,16 @@ func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Reques
 
 // exchange sends r, and repeats it until the reply is one that a caller may be given.
 // orphanErr is the error to report instead of a refusal that an orphan has caused.
+//
+// It sends at most 12 requests: the first, 1 with a new ID, 7 to a retaining process (the
+// delays that fit into maxRecallTimeout), and maxOrphanWaits. If a connection fails, the
+// backend repeats a request up to the client's MaxRetries.
 func (l *Lock) exchange(
 	ctx context.Context, p *pendingAcquire, r protocol.Request,
 ) (reply protocol.AcquireReply, orphanErr, err error) {
 	orphans, key := l.releaser().orphans()
 	start, delays := time.Now(), backoff.New(minRecallPoll, maxRecallTimeout)
-	for ; ; r = l.nextRequest(p) {
+	for waits := 0; ; r = l.nextRequest(p) {
 		before := orphans.Get(key) // one of these may be released before the reply arrives
 		if reply, err = l.backend.Acquire(ctx, r); err == nil && r.Channel != "" {
 			l.cfg.subscriber.PublishChecked(reply.CannotPublish)
@@ -119,13 +123,16 @@ func (l *Lock) exchange(
 		case reply.Granted:
 			return reply, nil, nil
 		case reply.CannotPublish != nil: // the script did nothing, and wants an ID that says so
-			l.log.subscriberError()
+			l.log().subscriberError()
 			l.locked(func() { l.newIDLocked(p) })
 		case reply.Recalled && time.Since(start)+delay <= l.cfg.recallTimeout():
 			<-time.After(delay) // the holder may only be retaining the lock
 		default:
 			o := blockingOrphan(slices.Concat(before, orphans.Get(key)), r.Mode, reply.Holder)
-			if o == nil || !l.awaitOrphan(ctx, o, start) {
+			if o != nil && o.Cause == nil && (r.Round > 0 || waits == maxOrphanWaits) {
+				return reply, nil, nil // an ordinary wait: see orphan.go
+			}
+			if waits++; o == nil || waits > maxOrphanWaits || !l.awaitOrphan(ctx, o, start) {
 				return reply, refusalError(o, reply), nil
 			}
 			l.locked(func() {
@@ -164,6 +171,9 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 		if l.newIDLocked(p); retains {
 			p.retains, p.remote.id = true, protocol.RetainingID(p.remote.id)
 		}
+	}
+	if w := l.state.waiters.first; w != nil {
+		l.asker.Store(w.cfg)
 	}
 	if p.queued {
 		p.round++
@@ -240,7 +250,7 @@ func (l *Lock) cancelUnneeded() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.state.pending
-	if p != nil && p.inFlight && len(l.state.waiters) == 0 && p.cancel != nil {
+	if p != nil && p.inFlight && l.state.waiters.len == 0 && p.cancel != nil {
 		p.cancel()
 	}
 }
@@ -255,7 +265,7 @@ func (l *Lock) cleanupChanLocked(do []action) <-chan struct{} {
 			p = a.pending
 		}
 	}
-	if p == nil || len(l.state.waiters) > 0 || l.last.err != nil {
+	if p == nil || l.state.waiters.len > 0 || l.last.err != nil {
 		return nil
 	}
 	return p.remote.cleanedUpLocked()

@@ -179,7 +179,7 @@ func (r *retainer) onRecallLocked(g *grant, signal notify.Signal, do []action) [
 func (r *retainer) onWantedLocked(g *grant, do []action) []action {
 	if g.knownUnwanted() {
 		g.turnStart = g.lock.cfg.Clock.Now()
-		if g.lock.observers.enabled() {
+		if g.lock.cfg.observed() {
 			r.recalled = g
 		}
 	}
@@ -195,7 +195,7 @@ func (r *retainer) reportInUse(g *grant) {
 		return l.backend.ReportInUse(ctx, g.remote.id, l.cfg.ttl)
 	})
 	if send.IsPanic(err) {
-		l.log.unlimited().Error("warlock: a client hook panicked in the background", "panic", err)
+		l.log().unlimited().Error("warlock: a client hook panicked in the background", "panic", err)
 	}
 	l.locked(func() { g.retention.reporting = false })
 }

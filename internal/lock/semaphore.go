@@ -11,10 +11,10 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// A Semaphore is a Lock whose goroutines wait at a gate instead of in its state
-// machine. It must be initialized by Init, and is safe for concurrent use.
+// A Semaphore is a gate whose permits are interchangeable. It must be initialized by
+// Init, and is safe for concurrent use.
 type Semaphore struct {
-	lock Lock
+	gate *gate
 }
 
 // Init initializes s as the semaphore on key. It panics on an invalid argument.
@@ -26,8 +26,16 @@ func (s *Semaphore) Init(
 	}
 	o.ApplyInstruments(ttl, client)
 	o.EnableBatching(ttl)
-	s.lock.Init(client, key, ttl, o)
-	s.lock.gate = &gate{lock: &s.lock, limit: limit}
+	var l Lock
+	l.Init(client, key, ttl, o)
+	s.gate = &gate{cfg: l.cfg, backend: l.backend, parent: noParent{}, mode: Permit, limit: limit}
+}
+
+func (s *Semaphore) caller() caller {
+	if s.gate == nil {
+		panic(uninitialized)
+	}
+	return caller{s.gate.cfg, s.gate.backend, s.gate}
 }
 
 // checkSemaphore returns an error if the limit or an option is invalid for a semaphore.
@@ -52,18 +60,18 @@ func (o *Options) checkSemaphore(key string, limit int) error {
 
 // SetLimit changes the limit for the requests of this process. Held permits stay held.
 func (s *Semaphore) SetLimit(limit int) {
-	s.lock.checkInitialized()
-	if err := s.lock.cfg.checkSemaphore(s.lock.backend.Key(), limit); err != nil {
+	c := s.caller()
+	if err := c.cfg.checkSemaphore(c.backend.Key(), limit); err != nil {
 		panic(err.Error())
 	}
-	s.lock.gate.setLimit(limit)
+	s.gate.setLimit(limit)
 }
 
 // Acquire takes a permit. It waits like Lock.LockContext.
 func (s *Semaphore) Acquire(ctx context.Context) error {
-	h, err := s.lock.lockContext(ctx, Permit)
+	h, err := s.caller().lockContext(ctx, Permit)
 	if h != nil {
-		s.lock.gate.putPooled(h)
+		s.gate.putPooled(h)
 	}
 	return err
 }
@@ -72,51 +80,50 @@ func (s *Semaphore) Acquire(ctx context.Context) error {
 func (s *Semaphore) TryAcquire() bool {
 	acquired, err := s.TryAcquireContext(context.Background())
 	if err != nil {
-		s.lock.log.tryFailed("TryAcquire", err)
+		s.caller().log().tryFailed("TryAcquire", err)
 	}
 	return acquired
 }
 
 // TryAcquireContext makes one attempt.
 func (s *Semaphore) TryAcquireContext(ctx context.Context) (bool, error) {
-	h, err := s.lock.tryLock(ctx, Permit)
+	h, err := s.caller().tryLock(ctx, Permit)
 	if h != nil {
-		s.lock.gate.putPooled(h)
+		s.gate.putPooled(h)
 	}
 	return h != nil, err
 }
 
 // Do acquires a permit, runs fn, and releases it.
 func (s *Semaphore) Do(ctx context.Context, fn func(context.Context) error) error {
-	return s.lock.Do(ctx, Permit, fn)
+	return s.caller().do(ctx, Permit, fn)
 }
 
 // TryDo is Do with one attempt. It reports whether fn ran.
 func (s *Semaphore) TryDo(ctx context.Context, fn func(context.Context) error) (bool, error) {
-	return s.lock.TryDo(ctx, Permit, fn)
+	return s.caller().tryDo(ctx, Permit, fn)
 }
 
 // Release releases one permit. It panics if none is held, and logs any other error.
 func (s *Semaphore) Release() {
-	s.lock.checkInitialized()
 	switch err := s.release(context.Background(), unlockTimeout); {
 	case errors.Is(err, ErrNotHeld):
 		panic(err)
 	case err != nil:
-		s.lock.log.releaseFailed("Release", err)
+		s.caller().log().releaseFailed("Release", err)
 	}
 }
 
 // ReleaseContext is like Release, but returns errors and waits up to the TTL.
 func (s *Semaphore) ReleaseContext(ctx context.Context) error {
-	s.lock.checkInitialized()
-	return s.release(ctx, s.lock.cfg.replyTimeout())
+	return s.release(ctx, s.caller().cfg.replyTimeout())
 }
 
 func (s *Semaphore) release(ctx context.Context, timeout time.Duration) error {
-	h := s.lock.gate.takePooled()
+	c := s.caller()
+	h := s.gate.takePooled()
 	if h == nil {
-		return s.lock.backend.WrapError(opNames[Permit].unlock, errUnlocked[Permit])
+		return c.backend.WrapError(opNames[Permit].unlock, errUnlocked[Permit])
 	}
 	return h.unlock(ctx, timeout)
 }

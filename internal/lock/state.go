@@ -10,7 +10,7 @@ import "slices"
 // actions to its argument do. TestStateAllInterleavings explores every order of
 // events. The zero value is an unused lock. It is not safe for concurrent use.
 type state struct {
-	waiters []*waiter       // the local queue, in call order
+	waiters waiterList      // the local queue, in call order
 	tries   int             // number of waiters with try set
 	grant   *grant          // nil if the process does not hold the lock
 	pending *pendingAcquire // nil if it is not acquiring the lock
@@ -44,11 +44,11 @@ const (
 // advance applies the rules until none has anything left to do.
 func (s *state) advance(do []action) []action {
 	// 1. Waiters get the lock in order, for as long as the grant admits them.
-	for len(s.waiters) > 0 && s.grant.admits(s.waiters[0].mode) {
+	for s.waiters.len > 0 && s.grant.admits(s.waiters.first.mode) {
 		do = s.serveFirst(do)
 	}
 	// 2. A grant without holders is released if it is finished or in anybody's way.
-	if g := s.grant; g != nil && g.holders == 0 && (g.finished || g.wanted || len(s.waiters) > 0) {
+	if g := s.grant; g != nil && g.holders == 0 && (g.finished || g.wanted || s.waiters.len > 0) {
 		s.grant = nil
 		do = s.release(g, do)
 	}
@@ -83,43 +83,46 @@ func (g *grant) excludes(mode Mode) bool {
 }
 
 func (s *state) serveFirst(do []action) []action {
-	do = append(do, action{kind: doHold, waiter: s.waiters[0], grant: s.grant})
+	do = append(do, action{kind: doHold, waiter: s.waiters.first, grant: s.grant})
 	s.grant.holders++
-	s.remove(0)
+	s.remove(s.waiters.first)
 	return do
 }
 
 // serveReaders serves the readers at the front, which have waited for the same reply.
 func (s *state) serveReaders(do []action) []action {
-	for len(s.waiters) > 0 && s.waiters[0].mode == Read {
+	for s.firstHas(Read) {
 		do = s.serveFirst(do)
 	}
 	return do
 }
 
-// failTries fails the tries for which match returns true.
+// failTries fails the tries for which match returns true. It looks from the back,
+// because a try does not stay long.
 func (s *state) failTries(match func(w *waiter) bool, do []action) []action {
-	if s.tries == 0 {
-		return do
-	}
-	s.waiters = slices.DeleteFunc(s.waiters, func(w *waiter) bool {
-		fails := w.try && match(w)
-		if fails {
-			s.tries--
-			do = append(do, action{kind: doFail, waiter: w})
+	for w, left := s.waiters.last, s.tries; left > 0; {
+		try := w
+		if w = w.prev; !try.try {
+			continue
 		}
-		return fails
-	})
+		if left--; match(try) {
+			s.remove(try)
+			do = append(do, action{kind: doFail, waiter: try})
+		}
+	}
 	return do
 }
+
+// firstHas reports whether there is a first waiter, and it has the given mode.
+func (s *state) firstHas(mode Mode) bool { return s.waiters.len > 0 && s.waiters.first.mode == mode }
 
 func anyWaiter(*waiter) bool { return true }
 
 // failFirst fails the first waiter, if it has the given mode.
 func (s *state) failFirst(mode Mode, do []action) []action {
-	if len(s.waiters) > 0 && s.waiters[0].mode == mode {
-		do = append(do, action{kind: doFail, waiter: s.waiters[0]})
-		s.remove(0)
+	if s.firstHas(mode) {
+		do = append(do, action{kind: doFail, waiter: s.waiters.first})
+		s.remove(s.waiters.first)
 	}
 	return s.advance(do)
 }
@@ -135,19 +138,14 @@ func (s *state) isBusy(w *waiter) bool {
 // needs reports whether the first waiter needs a new grant in the given mode. A
 // writer queues in Redis even while local readers still hold the lock.
 func (s *state) needs(mode Mode) bool {
-	if len(s.waiters) == 0 || s.waiters[0].mode != mode {
-		return false
-	}
-	return s.grant == nil || s.grant.mode == Read && mode == Write && s.shouldQueue()
+	return s.firstHas(mode) &&
+		(s.grant == nil || s.grant.mode == Read && mode == Write && s.shouldQueue())
 }
 
 // shouldQueue reports whether a request should join the Redis queue: whether
 // any of the leading waiters that have the same mode is not a try.
 func (s *state) shouldQueue() bool {
-	for _, w := range s.waiters {
-		if w.mode != s.waiters[0].mode {
-			return false
-		}
+	for w := s.waiters.first; w != nil && s.firstHas(w.mode); w = w.next {
 		if !w.try {
 			return true
 		}
@@ -157,10 +155,10 @@ func (s *state) shouldQueue() bool {
 
 // requestForFirst starts the request or the check that the first waiter needs, if any.
 func (s *state) requestForFirst(do []action) []action {
-	if len(s.waiters) == 0 || s.releasing > 0 {
+	if s.waiters.len == 0 || s.releasing > 0 {
 		return do
 	}
-	mode := s.waiters[0].mode
+	mode := s.waiters.first.mode
 	retryNow := s.lastFailed && s.tries > 0 // a try cannot wait for the next poll
 	if g := s.grant; g != nil && g.mode == Read && mode == Read {
 		if s.checking || s.checkDelayed && !retryNow {
@@ -205,24 +203,28 @@ func (s *state) setAside(do []action) []action {
 	return do
 }
 
-func (s *state) remove(i int) {
-	if s.waiters[i].try {
+func (s *state) remove(w *waiter) {
+	if w.try {
 		s.tries--
 	}
-	if i == 0 && len(s.waiters) > 1 { // no copying, and the last waiter still leaves capacity
-		s.waiters[0] = nil
-		s.waiters = s.waiters[1:]
-		return
-	}
-	s.waiters = slices.Delete(s.waiters, i, i+1)
+	s.waiters.remove(w)
 }
 
 // hasWriter reports whether a goroutine holds the lock exclusively.
 func (s *state) hasWriter() bool { return s.grant.excludes(Read) }
 
+// waitsFor reports whether the holders of g block a waiter that is not a try.
+func (s *state) waitsFor(g *grant) bool {
+	w := s.waiters.first
+	for w != nil && (w.try || !g.excludes(w.mode)) {
+		w = w.next
+	}
+	return w != nil
+}
+
 // unused reports whether nothing is held, awaited or in flight.
 func (s *state) unused() bool {
-	return len(s.waiters) == 0 && s.grant == nil && s.pending == nil &&
+	return s.waiters.len == 0 && s.grant == nil && s.pending == nil &&
 		len(s.lostReads) == 0 && s.releasing == 0 && !s.checking
 }
 
@@ -231,7 +233,7 @@ func (s *state) unused() bool {
 // tryAddHolder is the fast path of onEnqueue. It applies rule 1 to a goroutine that
 // has not queued, and reports whether that is now a holder.
 func (s *state) tryAddHolder(mode Mode) bool {
-	if len(s.waiters) > 0 || !s.grant.admits(mode) {
+	if s.waiters.len > 0 || !s.grant.admits(mode) {
 		return false
 	}
 	s.grant.holders++
@@ -240,7 +242,7 @@ func (s *state) tryAddHolder(mode Mode) bool {
 
 // onEnqueue handles a new call that locks.
 func (s *state) onEnqueue(w *waiter, do []action) []action {
-	s.waiters = append(s.waiters, w)
+	s.waiters.push(w)
 	if w.try {
 		s.tries++
 	}
@@ -249,8 +251,8 @@ func (s *state) onEnqueue(w *waiter, do []action) []action {
 
 // onGiveUp handles a waiter that has stopped waiting.
 func (s *state) onGiveUp(w *waiter, do []action) []action {
-	if i := slices.Index(s.waiters, w); i >= 0 {
-		s.remove(i)
+	if w.listed {
+		s.remove(w)
 	}
 	return s.advance(do)
 }
@@ -259,17 +261,22 @@ func (s *state) onGiveUp(w *waiter, do []action) []action {
 // finished is set, g is released rather than handed off or retained.
 func (s *state) onUnlock(g *grant, finished bool, do []action) []action {
 	g.holders--
-	if i := slices.Index(s.lostReads, g); i >= 0 {
-		if g.holders == 0 {
-			s.lostReads = slices.Delete(s.lostReads, i, i+1)
-			do = s.release(g, do)
-		}
-		return s.advance(do)
+	switch {
+	case g.holders > 0:
+	case g != s.grant: // it was lost or detached
+		s.lostReads = slices.DeleteFunc(s.lostReads, func(lost *grant) bool { return lost == g })
+		do = s.release(g, do)
+	default:
+		g.finished, s.checkDelayed = g.finished || finished, false
 	}
-	if g.holders == 0 {
-		g.finished = g.finished || finished
-		s.checkDelayed = false
-	}
+	return s.advance(do)
+}
+
+// onDetach forgets the grant, which has a holder, so that the waiters queue behind it
+// in Redis, as another process would. It is released when its holder unlocks.
+func (s *state) onDetach(do []action) []action {
+	s.grant.detached = true
+	s.grant = nil
 	return s.advance(do)
 }
 
@@ -280,7 +287,7 @@ func (s *state) onGranted(g *grant, do []action) []action {
 		do = s.setAside(do)
 	}
 	s.grant, s.pending, s.checkDelayed, s.lastFailed = g, nil, false, false
-	g.finished = len(s.waiters) == 0 // all have given up
+	g.finished = s.waiters.len == 0 // all have given up
 	if g.mode == Read {
 		do = s.serveReaders(do)
 	}
@@ -292,7 +299,7 @@ func (s *state) onGranted(g *grant, do []action) []action {
 func (s *state) onRefused(p *pendingAcquire, do []action) []action {
 	p.inFlight, s.lastFailed = false, false
 	do = s.failTries(func(w *waiter) bool { return w.mode == p.mode }, do)
-	if len(s.waiters) > 0 && !s.waiters[0].try {
+	if s.waiters.len > 0 && !s.waiters.first.try {
 		do = s.failTries(anyWaiter, do)
 	}
 	return s.advance(do)

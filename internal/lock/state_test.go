@@ -267,14 +267,14 @@ func (w *world) steps(to func(what func() string, then *world)) {
 		case notStarted:
 			step(lazyf("goroutine %d locks in process %d", i, a.process), func(w *world) {
 				w.actors[i].stage = waiting
-				w.do(a.process, w.states[a.process].onEnqueue(a.waiter, nil))
+				w.do(a.process, w.states[a.process].onEnqueue(w.renewWaiter(a.waiter), nil))
 			})
 		case waiting:
 			if w.giveUps > 0 && !a.waiter.try {
 				step(lazyf("goroutine %d gives up", i), func(w *world) {
 					w.giveUps--
 					w.actors[i].stage = done
-					w.do(a.process, w.states[a.process].onGiveUp(a.waiter, nil))
+					w.do(a.process, w.states[a.process].onGiveUp(w.actors[i].waiter, nil))
 				})
 			}
 		case holding, leaseLost:
@@ -361,13 +361,13 @@ func (s *state) grants() []*grant {
 
 // waitsForTimer reports whether s waits for a timer.
 func waitsForTimer(s state) bool {
-	return s.pending != nil && s.pending.queued || s.checkDelayed && len(s.waiters) > 0
+	return s.pending != nil && s.pending.queued || s.checkDelayed && s.waiters.len > 0
 }
 
 // mayKeepGrant reports whether a process may keep its grant after an unlock.
 func (w *world) mayKeepGrant(s *state) bool {
-	if len(s.waiters) > 0 {
-		return s.waiters[0].mode != Read
+	if s.waiters.len > 0 {
+		return s.waiters.first.mode != Read
 	}
 	return w.retains
 }
@@ -468,9 +468,8 @@ func (w *world) do(process int, actions []action) {
 // knows reports whether a process knows that a try fails without asking Redis: a
 // goroutine has the lock, or waits for it, and the last request got a reply.
 func (w *world) knows(s *state, mode Mode) bool {
-	waits := func(w *waiter) bool { return !w.try }
 	return s.grant != nil && s.grant.holders > 0 && !s.lastFailed || s.grant.excludes(mode) ||
-		!s.lastFailed && slices.ContainsFunc(s.waiters, waits)
+		!s.lastFailed && s.waiters.len > s.tries
 }
 
 // receive delivers a reply or notification to its process.
@@ -624,7 +623,10 @@ func (w *world) clone() *world {
 	c.actors, c.messages = slices.Clone(w.actors), slices.Clone(w.messages)
 	for i := range c.states {
 		s := &c.states[i]
-		s.waiters = slices.Clone(s.waiters)
+		s.waiters = waiterList{}
+		for old := range w.states[i].waiters.from(0) {
+			s.waiters.push(c.renewWaiter(old))
+		}
 		if s.grant != nil {
 			s.grant = cloneGrant(s.grant)
 		}
@@ -638,6 +640,13 @@ func (w *world) clone() *world {
 		}
 	}
 	return &c
+}
+
+// renewWaiter replaces an actor's waiter by an unlinked copy, and returns that.
+func (w *world) renewWaiter(old *waiter) *waiter {
+	a := &w.actors[slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == old })]
+	a.waiter = &waiter{mode: old.mode, try: old.try}
+	return a.waiter
 }
 
 // roundsAhead returns how many rounds the acquisition of id is ahead of round.
@@ -679,11 +688,11 @@ func (w *world) hash() uint64 {
 	for i := range w.states {
 		s := &w.states[i]
 		flags(s.checking, s.checkDelayed, s.lastFailed, s.grant != nil, s.pending != nil)
-		put(s.releasing, len(s.lostReads), len(s.waiters))
+		put(s.releasing, len(s.lostReads), s.waiters.len)
 		for _, g := range s.lostReads {
 			put(number(g.remote.id), g.holders)
 		}
-		for _, l := range s.waiters {
+		for l := range s.waiters.from(0) {
 			put(slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == l }))
 		}
 		if g := s.grant; g != nil {

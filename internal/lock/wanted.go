@@ -2,7 +2,6 @@ package lock
 
 import (
 	"context"
-	"slices"
 
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -15,54 +14,60 @@ import (
 // holder does not block. So it only triggers a query (blocks.lua), whose reply
 // decides. If the query fails, the next renewal brings another hint.
 type watchState struct {
-	enabled  bool // renewals report whether the queue is empty
-	hinted   bool // a hint has arrived since the last query
+	hold     *Hold // the hold to notify when it blocks a waiter, or nil
+	enabled  bool  // renewals report whether the queue is empty
+	hinted   bool  // a hint has arrived since the last query
 	querying bool
 }
 
 // Wanted returns a channel that is closed when h blocks a waiter.
 func (h *Hold) Wanted() <-chan struct{} {
 	g, l := h.grant, h.grant.lock
-	if l.permit != nil {
-		defer l.permit.watch()
-	}
+	defer l.parent.afterWanted()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.wanted == nil {
 		h.wanted = make(chan struct{})
-		if g.hold == h && l.state.grant == g && g.holders > 0 {
-			l.watcher, g.watch.enabled = h, true
-			l.updateWatcherLocked()
+		if h.isCurrentLocked() {
+			g.watch.hold, g.watch.enabled = h, true
+			g.updateWatcherLocked()
 		}
 	}
 	return h.wanted
 }
 
-// updateWatcherLocked notifies the watcher if it blocks a local waiter, and
-// queries Redis if there is a hint. It drops a watcher whose hold has ended.
-func (l *Lock) updateWatcherLocked() {
-	h := l.watcher
-	if h == nil {
-		return
-	}
+// isCurrentLocked reports whether h is held, and not just a read lease that was lost.
+func (h *Hold) isCurrentLocked() bool {
 	g := h.grant
-	blocked := func(w *waiter) bool { return !w.try && g.excludes(w.mode) }
+	return g.hold == h && g.holders > 0 && (g.detached || g.lock.state.grant == g)
+}
+
+// hintLocked records that g may block a waiter in Redis.
+func (g *grant) hintLocked() {
+	g.watch.hinted = true
+	g.updateWatcherLocked()
+}
+
+// updateWatcherLocked notifies g's watcher if it blocks a local waiter, and queries
+// Redis if there is a hint. It drops a watcher whose hold has ended. g may be nil.
+func (g *grant) updateWatcherLocked() {
 	switch {
-	case g.hold != h || l.state.grant != g || g.holders == 0:
-		l.watcher = nil
-	case slices.ContainsFunc(l.state.waiters, blocked):
-		l.notifyWatcherLocked()
+	case g == nil || g.watch.hold == nil:
+	case !g.watch.hold.isCurrentLocked():
+		g.watch.hold = nil
+	case g.lock.state.waitsFor(g):
+		g.notifyWatcherLocked()
 	case g.watch.hinted && !g.watch.querying:
 		g.watch.hinted, g.watch.querying = false, true
-		go g.queryBlocks(l.cfg.track())
+		go g.queryBlocks(g.lock.cfg.track())
 	}
 }
 
-func (l *Lock) notifyWatcherLocked() {
-	if l.watcher != nil {
-		close(l.watcher.wanted)
-		l.watcher = nil
+func (g *grant) notifyWatcherLocked() {
+	if h := g.watch.hold; h != nil && h.isCurrentLocked() {
+		close(h.wanted)
 	}
+	g.watch.hold = nil
 }
 
 // queryBlocks asks Redis whether g blocks a waiter, and notifies the watcher if so.
@@ -76,15 +81,15 @@ func (g *grant) queryBlocks(done func()) {
 		blocks, err = l.backend.Blocks(ctx, g.remote.id)
 		return err
 	})
-	l.dispatch(func(do []action) []action {
-		g.watch.querying = false
-		if err == nil && blocks && l.state.grant == g {
+	l.locked(func() {
+		if g.watch.querying = false; err == nil && blocks {
 			g.watch.hinted = true // for the next holder of g
-			l.notifyWatcherLocked()
+			g.notifyWatcherLocked()
 		}
-		return do
+		g.updateWatcherLocked()
 	})
 	if err != nil && g.lease.Err() == nil {
-		l.log.warn("warlock: Wanted could not check for waiters; retrying at the next renewal", err)
+		g.log().warn("warlock: Wanted could not check for waiters; retrying at the next renewal",
+			err)
 	}
 }

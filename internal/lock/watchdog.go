@@ -49,9 +49,9 @@ func (w *watchdog) onTimer(l *Lock) {
 	}
 	const message = "warlock: waited longer than the TTL for the same holder; " +
 		"it may be stuck, have no expiry, or be this goroutine (locks are not reentrant)"
-	// Each Acquire call and each permit has its own Lock, so these lines need the rate limit.
-	if first := l.log.record(message, "", errors.New("held by "+holder)); first != nil {
-		l.log.unlimited().Warn(message, "holder", holder, "waited", waited)
+	// A client may have thousands of Locks on one key, so these lines need the rate limit.
+	if first := l.log().record(message, "", errors.New("held by "+holder)); first != nil {
+		l.log().unlimited().Warn(message, "holder", holder, "waited", waited)
 	}
 }
 
@@ -62,7 +62,7 @@ func (w *watchdog) check(l *Lock) (last refusal, waited time.Duration, stuck boo
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	last, waited = l.currentHolderLocked(), cfg.Clock.Since(w.since)
-	waiting := len(l.state.waiters) > 0
+	waiting := l.state.waiters.len > 0
 	fresh := l.last.err == nil && cfg.Clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
 	same := last.holder != "" && last.holder == w.holder && w.acquisitions == w.before
 	normal := l.limit > 0 && protocol.LimitOf(last.holder) > 0 // a wait for a permit may be long

@@ -75,7 +75,7 @@ func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *Release 
 		if l.isVoter {
 			wakeCount = 1
 		}
-		return parseHeld(l.run(ctx, send.Once, minHoldScript, send.Options{},
+		return parseHeld(l.run(ctx, send.Once, minHoldScript, send.Options{Urgent: true},
 			id, left.Milliseconds(), wakeCount))
 	}}
 }
@@ -88,7 +88,7 @@ func (r *Release) request(ctx context.Context) error {
 	if r.attempt != nil {
 		return r.attempt(ctx)
 	}
-	args, opts := r.args[:], send.Options{}
+	args, opts := r.args[:], send.Options{Urgent: true}
 	if args[1] == nil {
 		args, opts.MultiKey = args[:1], r.multiKey
 	} else if args[2] == nil {

@@ -13,8 +13,8 @@ import (
 // if r.ReportWaiters is set.
 func (l *Lock) Renew(ctx context.Context, r Renewal) (waiting bool, err error) {
 	wait := l.replicaWait()
-	reply, err := l.run(ctx, repeatable, l.renewScript(), send.Options{ReplicaWait: wait},
-		r.args()...)
+	opts := send.Options{ReplicaWait: wait, Urgent: true}
+	reply, err := l.run(ctx, repeatable, l.renewScript(), opts, r.args()...)
 	if isMigrating(err) {
 		return false, l.renewKeyByKey(ctx, r, wait)
 	}

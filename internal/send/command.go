@@ -35,6 +35,9 @@ type Options struct {
 
 	// ReplicaWait, if not nil, sends WAIT after the command.
 	ReplicaWait *ReplicaWait
+
+	// Urgent lets the command of a holder overtake others that wait for a batch.
+	Urgent bool
 }
 
 // A Result is the outcome of a Command. Reply is nil if Err is set.

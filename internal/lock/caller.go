@@ -1,0 +1,94 @@
+package lock
+
+import "context"
+
+// A queue is where goroutines wait for a key: a *Lock or a *gate.
+type queue interface {
+	// acquireFast returns a hold if the process has a grant that one more goroutine
+	// can use right now, and nil otherwise. It saves allocating a waiter.
+	acquireFast(ctx context.Context, mode Mode) *Hold
+
+	// enqueue adds w to the queue. It reports whether it has also sent a request for w,
+	// on the caller's goroutine.
+	enqueue(ctx context.Context, w *waiter) (sent bool)
+
+	// dequeue removes w from the queue, or reports that it was already served.
+	dequeue(w *waiter) (served bool)
+
+	// unused reports whether nothing is held, awaited or in flight.
+	unused() bool
+}
+
+// A caller makes calls on a queue. The callers of one queue may differ in the options
+// that belong to a call: the logger, observers, name, MaxWait and Attempts.
+type caller struct {
+	cfg     *config
+	backend backend
+	queue   queue
+}
+
+func (c caller) log() logger          { return logger{c.cfg, c.backend.Key()} }
+func (c caller) observers() observers { return observers(c.log()) }
+
+// acquire gets the lock for w, and reports whether it did. If not, w.result
+// says why. When ctx is done, it gives up, and waits briefly for the process
+// to leave the Redis queue if no other goroutine needs the position.
+func (c caller) acquire(ctx context.Context, w *waiter) bool {
+	for ; ; w.reset() {
+		// Join the local queue. If the process has a grant that w can use, w is served
+		// right away. Otherwise the process asks Redis, which grants the lock or adds
+		// the process to its queue.
+		sent := c.queue.enqueue(ctx, w)
+
+		// Sleep until w is served: by a hand-off from a local holder (release),
+		// a notification from Redis (OnSignal), or a later reply (onReply).
+		if sent && ctx.Err() != nil || !c.sleep(ctx, w) {
+			c.giveUp(w)
+			return false
+		}
+		if w.wake == nil && !w.served {
+			continue // the reply took longer than the TTL, and abandonStale removed w
+		}
+
+		// A failed call first lets its ID be removed from Redis.
+		if w.result.cleanedUp != nil {
+			awaitClose(w.result.cleanedUp, cleanupTimeout)
+		}
+		if w.result.hold == nil {
+			return false
+		}
+
+		// The process may have been paused since the grant. Never return an expired lease.
+		if w.result.hold.grant.lease.Err() == nil {
+			return true
+		}
+		w.discardHold()
+	}
+}
+
+// sleep blocks until w is served, if it has to. It returns false if ctx is done first.
+func (c caller) sleep(ctx context.Context, w *waiter) bool {
+	for served, done := w.wake == nil, ctx.Done(); !served; {
+		if done == nil { // faster than a select
+			served = <-w.wake
+		} else {
+			select {
+			case served = <-w.wake:
+			case <-done:
+				return false
+			}
+		}
+		if !served {
+			c.observers().waiting(w)
+		}
+	}
+	return true
+}
+
+// giveUp removes w from the queue. If w got the lock meanwhile, it unlocks.
+func (c caller) giveUp(w *waiter) {
+	if served := c.queue.dequeue(w); served && w.result.hold != nil {
+		w.result.hold.grant.lock.awaitCleanup(w.discardHold())
+		w.result.hold = nil
+	}
+}

@@ -1,0 +1,112 @@
+package lock
+
+import (
+	"context"
+	"iter"
+)
+
+// A waiter is a goroutine's call to lock. The mutex of its queue guards it until it is served.
+type waiter struct {
+	// The state machine uses only these fields.
+	mode       Mode
+	try        bool // fail rather than wait for other holders, like TryLock
+	listed     bool // it is in a waiterList
+	prev, next *waiter
+
+	ctx          context.Context
+	cfg          *config   // has the call's logger and observers
+	wake         chan bool // true if it is served, false to emit Waiting; nil unless it has to sleep
+	served       bool      // result is final
+	result       result
+	firstRefusal uint64 // number of the first refusal that concerns this call; set when it queues
+	observed     observedCall
+
+	// At a gate.
+	blocked bool    // it has had to wait for more than its first request
+	failAt  uint64  // a try is busy once gate.grants reaches this: earlier calls took all there was
+	permit  *permit // a try's request, if it has one
+}
+
+// A result is the hold that a waiter got, or the reason why it got none.
+type result struct {
+	hold *Hold
+	path Path // how it got the hold
+
+	err       error           // error of the last request, or nil if the lock is busy
+	permanent bool            // err ends the wait; of the callers, only Lock retries ErrNotDurable
+	refusal   refusal         // who held the lock, if known
+	cleanedUp <-chan struct{} // if not nil, closed when the call has left nothing in Redis
+}
+
+// serve marks w.result as final, and wakes the goroutine.
+func (w *waiter) serve() {
+	w.served = true
+	if w.wake != nil {
+		w.wake <- true
+	}
+}
+
+// markWaiting wakes w's goroutine to emit Waiting, because the events of a call
+// run on the caller's goroutine.
+func (w *waiter) markWaiting() {
+	if w.cfg.observed() && !w.observed.mustWait && w.wake != nil {
+		w.observed.mustWait = true
+		w.wake <- false
+	}
+}
+
+// reset prepares w to queue again. It keeps the last error and refusal, which
+// the call reports if its context is done before the next reply.
+func (w *waiter) reset() {
+	w.wake, w.served, w.permit = nil, false, nil
+	w.result.hold, w.result.permanent, w.result.cleanedUp = nil, false, nil
+}
+
+// A waiterList is a FIFO list that any waiter can leave in constant time. The links
+// are in the waiters, so joining allocates nothing. The zero value is empty.
+type waiterList struct {
+	first, last *waiter
+	len         int
+}
+
+func (l *waiterList) push(w *waiter) {
+	if w.prev, w.listed = l.last, true; l.last == nil {
+		l.first = w
+	} else {
+		l.last.next = w
+	}
+	l.last = w
+	l.len++
+}
+
+// remove removes w, which must be in l.
+func (l *waiterList) remove(w *waiter) {
+	if w.prev == nil {
+		l.first = w.next
+	} else {
+		w.prev.next = w.next
+	}
+	if w.next == nil {
+		l.last = w.prev
+	} else {
+		w.next.prev = w.prev
+	}
+	w.prev, w.next, w.listed = nil, nil, false
+	l.len--
+}
+
+// from yields the waiters after the first skip. The loop must not remove any. It finds
+// the start from the nearer end, which is where callers need it.
+func (l *waiterList) from(skip int) iter.Seq[*waiter] {
+	return func(yield func(*waiter) bool) {
+		w, i := l.first, 0
+		if skip > l.len/2 {
+			for w, i = l.last, l.len-1; i > skip; i-- {
+				w = w.prev
+			}
+		}
+		for ; w != nil && (i < skip || yield(w)); i++ {
+			w = w.next
+		}
+	}
+}
