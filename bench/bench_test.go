@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/xml"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 func TestMain(m *testing.M) {
@@ -78,6 +80,16 @@ func TestTable(t *testing.T) {
 		"| x | warlock | 100/s | 1.00 (0.90–1.01) | 2 ms | 30 ms | 30 ms | 3 |",
 		"| x | a<b | 50/s | 2.00 (2.00–2.00) | 2 ms | 90 ms | 90 ms | |")
 	contains(t, scripted(t, medianWait, 100).format("x"), "| a<b | 0.05 µs | 0.50 (0.50–0.50) |")
+}
+
+func TestScoresOfZero(t *testing.T) {
+	c := contest{metric: perSecond}
+	for _, scores := range [][]float64{{0, 0, 5, 5, 5}, {0, 0, 5, 5, 5}, {0, 5, 0, 0, 0}} {
+		c.series = append(c.series, &series{scores: scores})
+	}
+	r := c.result()
+	contains(t, r.format("x"), "| 5/s | 1.00 (1.00–1.00) |", "| 0/s | ∞ (1.00–∞) |")
+	contains(t, r.unsettled, "false")
 }
 
 func TestPublish(t *testing.T) {
@@ -162,8 +174,64 @@ func TestLoad(t *testing.T) {
 	})
 }
 
+// fakeMutex returns a library with one lock, whose second grant takes stall to arrive.
+func fakeMutex(stall time.Duration) library {
+	held, n := make(chan bool, 1), 0
+	lock := func(ctx context.Context) error {
+		select {
+		case held <- true:
+			if n++; n == 2 {
+				time.Sleep(stall)
+			}
+			return nil
+		case <-ctx.Done():
+			return errors.New("gave up")
+		}
+	}
+	unlock := func(ctx context.Context) error { <-held; return ctx.Err() }
+	return library{connect: func(env) client {
+		return func(string) locker { return locker{lock: lock, unlock: unlock} }
+	}}
+}
+
+func TestTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := env{ctx: t.Context(), ttl: time.Minute, window: 500 * ms, patience: 200 * ms}
+		run := func(lib library) []any {
+			s, err := traffic{rate: 600}.prepare(e, lib)()
+			h := histogram{}
+			h.add(s.waits)
+			return []any{s.score, h, err}
+		}
+		contains(t, run(fakeMutex(0)), "[600 map[0s:300] <nil>]")
+		contains(t, run(fake(func() {})), "the lock failed")
+
+		// One request gets the lock long after its deadline, and can still unlock. The others
+		// time out.
+		contains(t, run(fakeMutex(time.Minute)), "[0 map[200ms:300] <nil>]")
+
+		// An error before the deadline is not a timeout.
+		early := request{locker: locker{lock: func(context.Context) error { return io.EOF }}}
+		contains(t, early.serve(e.ctx, e.patience, nil), "EOF")
+	})
+}
+
+func TestDetachedLockOutlivesItsWait(t *testing.T) {
+	e := env{tb: t, ttl: time.Minute, addrs: []string{redistest.Start(t).Addr}}
+	c := detached(rueidisLock).connect(e)
+	holder, waiter := c("key"), c("key")
+	ctx, cancel := context.WithCancel(t.Context())
+	contains(t, holder.lock(ctx), "<nil>")
+	cancel()
+	ctx, cancel = context.WithTimeout(t.Context(), 50*ms)
+	defer cancel()
+	contains(t, waiter.lock(ctx), "deadline exceeded")
+	contains(t, []error{holder.unlock(t.Context()), waiter.cycle(t.Context())}, "[<nil> <nil>]")
+}
+
 func TestEveryCaseRuns(t *testing.T) {
 	e := env{ctx: t.Context(), tb: t, delay: ms / 10, ttl: time.Minute, window: ms, ids: 300}
+	e.patience = 10 * ms
 	e.quorumOpts = []warlock.Option{warlock.QuorumPersistent()} // votes without waiting a TTL
 	e.startServers()
 	var out strings.Builder

@@ -28,6 +28,7 @@ var (
 	mutex     = warlockMutex("warlock")
 	retaining = warlockMutex("warlock", warlock.WithRetention(time.Minute))
 	releasing = warlockMutex("warlock, no retention")
+	keyedPeer = library{name: "warlock, Keyed", connect: warlockKeyed.connect}
 
 	redsyncSlow   = redsyncOn(1, "redsync", 150*ms) // its default is 50 to 250 ms
 	redsyncFast   = redsyncOn(1, "redsync, 1 ms", ms, redsync.WithRetryDelay(ms))
@@ -39,6 +40,8 @@ var (
 	keyed   = append([]library{warlockKeyed}, mutexes[1:]...)
 	quorums = []library{warlockQuorum, redsyncOn(3, "redsync", 150*ms),
 		redsyncOn(3, "redsync, fail fast", 150*ms, redsync.WithFailFast(true))}
+	overloaded = []library{warlockAcquire, keyedPeer, redsyncSlow,
+		redislockEvery("redislock, 50 ms", 50*ms), detached(rueidisLock)}
 
 	alone = load{clients: 1, goroutines: 1}
 )
@@ -64,6 +67,9 @@ var cases = []benchCase{
 		warlockSemaphore(5), sortedSet(5))},
 	{"burst", compare(medianWait, burst, warlockSemaphore(burstSize), sortedSet(burstSize))},
 	{"acquire", rates(alone, warlockAcquire, redsyncSlow, redislockFast, rueidisLock)},
+	{"crowd", rates(load{clients: 1, goroutines: 256}, warlockAcquire, keyedPeer)},
+	{"overload", overload(600, overloaded...)},
+	{"storm", overload(2000, overloaded...)},
 	{"quorum", rates(alone, quorums...)},
 	{"distant", func(e env, p plan) (result, error) {
 		distant := startRelay(e.tb, e.servers[2].Addr, e.delay+10*ms)

@@ -23,6 +23,7 @@ type env struct {
 	delay      time.Duration // added to each round trip
 	ttl        time.Duration
 	window     time.Duration // how long one round measures one library
+	patience   time.Duration // how long a request waits in the overload cases
 	ids        int           // how many IDs the memory case locks
 	quorumOpts []warlock.Option
 }

@@ -181,6 +181,30 @@ func rueidisLocker(l rueidislock.Locker, key string, limit time.Duration) locker
 	return locker{lock, unlock, func(next string) { key = next }}
 }
 
+// detached returns lib with locks that outlive the context of their wait. rueidislock would
+// shorten the lease to that context's deadline, and release the lock when the context ends.
+func detached(lib library) library {
+	return library{lib.name, lib.poll, func(e env) client {
+		c := lib.connect(e)
+		return func(key string) locker {
+			l := c(key)
+			lock := func(ctx context.Context) error {
+				holding, abort := context.WithCancel(context.WithoutCancel(ctx))
+				stop := context.AfterFunc(ctx, abort)
+				err := l.lock(holding)
+				if stop() {
+					return err
+				}
+				if err == nil { // too late: abort is already releasing the lock
+					_ = l.unlock(holding)
+				}
+				return ctx.Err()
+			}
+			return locker{lock: lock, unlock: l.unlock}
+		}
+	}}
+}
+
 var addMember = redis.NewScript(`
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	runBudget  = 9 * time.Minute  // for all cases together
+	runBudget  = 11 * time.Minute // for all cases together
 	caseBudget = 22 * time.Second // for a case to bring its control within the goal
 	caseLimit  = 75 * time.Second // for a case to bring its control within the tolerance
 )
@@ -83,7 +83,7 @@ func run(cfg config, out io.Writer) (err error) {
 		defer pprof.StopCPUProfile()
 	}
 	e := env{
-		ctx: ctx, delay: cfg.delay,
+		ctx: ctx, delay: cfg.delay, patience: 200 * time.Millisecond,
 		ttl: 10 * time.Second, window: 100 * time.Millisecond, ids: 1_000_000,
 	}
 	if cfg.short {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math"
 	"regexp"
 	"runtime"
 	"runtime/debug"
@@ -61,6 +62,9 @@ func quartiles(ratios []float64) string {
 
 // number formats x to three significant digits, without an exponent.
 func number(x float64) string {
+	if math.IsInf(x, 1) { // the speedup over a score of 0
+		return "∞"
+	}
 	rounded, _ := strconv.ParseFloat(fmt.Sprintf("%.3g", x), 64)
 	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }

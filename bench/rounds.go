@@ -51,9 +51,12 @@ type contest struct {
 func (c contest) ratios(s *series) []float64 {
 	var ratios []float64
 	for i, ours := range c.series[0].scores {
-		if c.metric == medianWait {
+		switch {
+		case ours == s.scores[i]: // both may be 0
+			ratios = append(ratios, 1)
+		case c.metric == medianWait:
 			ratios = append(ratios, s.scores[i]/ours)
-		} else {
+		default:
 			ratios = append(ratios, ours/s.scores[i])
 		}
 	}

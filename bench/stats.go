@@ -12,6 +12,9 @@ func quantile[T ~float64 | ~int64](values []T, q float64) T {
 	sorted := slices.Sorted(slices.Values(values))
 	rank := q * float64(len(sorted)-1)
 	low, high := sorted[int(rank)], sorted[int(math.Ceil(rank))]
+	if low == high { // both may be infinite
+		return low
+	}
 	return low + T(float64(high-low)*(rank-math.Floor(rank)))
 }
 
