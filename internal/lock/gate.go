@@ -138,7 +138,7 @@ func (g *gate) advanceLocked() {
 		g.requestForWaitersLocked(g.limit, 0)
 	}
 	if p := g.oldest(queued); p != nil {
-		p.becomeFirst()
+		p.becomeFirst(g.waiters.first)
 	}
 	g.advanceTriesLocked()
 	g.markBlockedLocked()

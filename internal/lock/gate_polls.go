@@ -38,9 +38,11 @@ func (g *gate) sortLocked(p *permit) {
 	p.poller.behind = list.Front() != p.element
 }
 
-// becomeFirst lets p, which is now the gate's first request in the queue, poll.
-func (p *permit) becomeFirst() {
+// becomeFirst lets p, which is now the gate's first request in the queue, poll. From
+// now on it asks on behalf of w, the first waiter.
+func (p *permit) becomeFirst(w *waiter) {
 	p.lock.locked(func() {
+		p.waiter.cfg = w.cfg
 		if p.poller.behind = false; p.poller.slowed {
 			p.retryNowLocked()
 		}

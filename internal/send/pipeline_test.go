@@ -232,6 +232,33 @@ func TestBatchesGrowWithTheLoad(t *testing.T) {
 	})
 }
 
+// However many requests wait for a lock, a holder's renewals and releases are in the next batch.
+func TestHoldersGoFirst(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		p, g := gated(t, s.Client())
+		p.SetMaxDelay(never)
+		held, renewal := pipelined(t, p, "held"), protocol.Renewal{ID: holder, TTL: anHour}
+		var answered atomic.Int64
+		g.stuck = make(chan struct{})
+		alone := occupy(t, p, g)
+		waiting := acquireAll(t, p, 100, 100+2*send.MaxBatch)
+		synctest.Wait()
+		held.RenewAsync(t.Context(), renewal, func(bool, error) { answered.Add(1) })
+		go func() { _, _ = held.Renew(t.Context(), renewal); answered.Add(1) }()
+		go func() { _ = release(held); answered.Add(1) }()
+		synctest.Wait()
+		g.opened <- struct{}{} // one round trip ends, which makes room for one batch
+		g.stuck <- struct{}{}
+		if synctest.Wait(); answered.Load() != 3 {
+			t.Errorf("%d of the holder's 3 requests were in the first batch", answered.Load())
+		}
+		close(g.opened)
+		close(g.stuck)
+		alone.Wait()
+		waiting.Wait()
+	})
+}
+
 // Requests stuck on dead connections do not block others.
 func TestNoRequestWaitsLong(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -23,7 +23,7 @@ type anyLock struct {
 	lock, unlock func(context.Context) error
 	try          func(context.Context) (bool, error)
 	reads        bool
-	perCall      bool // concurrent calls queue in Redis, like separate processes
+	byKey        bool // all such locks of a client share a local queue
 }
 
 type newAnyLock func(client redis.UniversalClient, opts ...warlock.Option) anyLock
@@ -45,7 +45,7 @@ func eachLock(t *testing.T, test func(t *testing.T, s *redistest.Server, newLock
 			return err
 		}
 		return anyLock{
-			perCall: true,
+			byKey: true,
 			lock: func(ctx context.Context) error {
 				return keep(warlock.Acquire(ctx, client, locktest.Key, ttl, opts...))
 			},
@@ -195,7 +195,7 @@ func TestCallsBehindAReleaseThatFails(t *testing.T) {
 func TestWaitBehindAReleaseThatHangs(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 		l := newLock(onReleases(s, func() error { time.Sleep(10 * time.Second); return nil }))
-		if err := l.lock(t.Context()); err != nil || l.reads || l.perCall {
+		if err := l.lock(t.Context()); err != nil || l.reads || l.byKey {
 			return // the next call would not wait in the local queue
 		}
 		waited := locktest.Go(func() error { return callWithin(5*time.Second, l.lock) })
@@ -254,8 +254,15 @@ func TestAbandonedWaitsDelayNoCalls(t *testing.T) {
 		}
 		for range 20 {
 			began := time.Now()
-			if ok, err := newLock(client).try(t.Context()); ok || err != nil || time.Since(began) != trip {
-				t.Errorf("try: %v, %v after %v, want false after %v", ok, err, time.Since(began), trip)
+			l := newLock(client)
+			ok, err := l.try(t.Context())
+			took := time.Since(began)
+			if l.byKey && took < trip { // it has used the reply to a waiter's request
+				time.Sleep(trip - took)
+				took = trip
+			}
+			if ok || err != nil || took != trip {
+				t.Errorf("try: %v, %v after %v, want false after %v", ok, err, took, trip)
 			}
 		}
 		group.Wait()

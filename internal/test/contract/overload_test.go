@@ -1,0 +1,217 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// In these tests a key gets more requests than it can serve, or its waiters give up together.
+
+// A wayToLock returns the call with which the process that has client uses the key.
+type wayToLock func(client *redis.Client) use
+
+func byAcquire(opts ...warlock.Option) wayToLock {
+	return func(c *redis.Client) use { return useAcquire(c, opts...) }
+}
+
+func byMutexPerRequest(c *redis.Client) use {
+	return func(ctx context.Context, fn func(heldLease)) error {
+		return useDo(warlock.NewMutex(c, locktest.Key, wantedTTL).Do)(ctx, fn)
+	}
+}
+
+var waysToLock = map[string]struct {
+	way     wayToLock
+	holders int // at once, or 0 for any number
+}{
+	"Mutex": {func(c *redis.Client) use {
+		return useDo(warlock.NewMutex(c, locktest.Key, wantedTTL).Do)
+	}, 1},
+	"Keyed": {func(c *redis.Client) use {
+		return useDo(locktest.KeyedWriteLocker(warlock.NewKeyed(c, locktest.Prefix, wantedTTL),
+			locktest.ID).Do)
+	}, 1},
+	"Semaphore": {func(c *redis.Client) use {
+		return useDo(warlock.NewSemaphore(c, locktest.Key, 2, wantedTTL).Do)
+	}, 2},
+	"Mutex per request":       {byMutexPerRequest, 1},
+	"Acquire":                 {byAcquire(), 1},
+	"Acquire without renewal": {byAcquire(warlock.WithoutRenewal()), 1},
+	"Acquire with a limit":    {byAcquire(warlock.WithLimit(2)), 2},
+	"Acquire shared":          {byAcquire(warlock.WithShared()), 0},
+}
+
+const (
+	overloadTrip = 2 * time.Millisecond
+	overloadWork = 10 * time.Millisecond
+	overloadWait = 100 * time.Millisecond
+	overloadTime = 700 * time.Millisecond
+)
+
+// At 3 and 10 times its capacity, a key serves at least 80 % of what it serves at its capacity.
+// Those that it does not serve hear that it is busy, and it is free when the last has returned.
+func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
+	for name, c := range waysToLock {
+		t.Run(name, func(t *testing.T) {
+			ways := [2]wayToLock{c.way, c.way}
+			if c.holders == 0 { // only writers can overload readers
+				ways[1] = byAcquire()
+			}
+			capacity := max(c.holders, 1) * int(overloadTime/overloadWork)
+			normal := overload(t, ways, c.holders, capacity)
+			for _, factor := range []int{3, 10} {
+				served := overload(t, ways, c.holders, factor*capacity)
+				t.Logf("served %v at capacity, and %v at %d times that", normal, served, factor)
+				// Each Mutex has its own place in Redis, which the FAQ warns of.
+				for i := 0; i < len(served) && name != "Mutex per request"; i++ {
+					if 10*served[i] < 8*normal[i] || normal[i] < capacity/4 {
+						t.Errorf("process %d served %d of %d at capacity, and %d at %d times that",
+							i, normal[i], capacity/2, served[i], factor)
+					}
+				}
+			}
+		})
+	}
+}
+
+// overload has two processes make that many calls in turn, at random times. It returns how many
+// each has served once the queues have had time to fill.
+func overload(t *testing.T, ways [2]wayToLock, holders, calls int) (served [2]int) {
+	t.Run(fmt.Sprint(calls, " calls"), func(t *testing.T) {
+		redistest.AllowPoolWaits(t)
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(overloadTrip / 2)
+			uses := [2]use{ways[0](s.Client()), ways[1](s.Client())}
+			var counts [2]atomic.Int64
+			var inside atomic.Int64
+			var group sync.WaitGroup
+			start, random := time.Now(), rand.New(rand.NewPCG(1, 2))
+			for i := range calls {
+				at := time.Duration(random.Int64N(int64(overloadTime)))
+				work := func(heldLease) {
+					defer inside.Add(-1)
+					if n := inside.Add(1); holders > 0 && n > int64(holders) {
+						t.Errorf("%d hold the lock", n)
+					}
+					if d := time.Since(start); d > overloadWait && d <= overloadTime {
+						counts[i%2].Add(1)
+					}
+					time.Sleep(overloadWork)
+				}
+				group.Go(func() { time.Sleep(at); uses[i%2].orBusy(t, work) })
+			}
+			group.Wait()
+			time.Sleep(2 * overloadTrip) // the release of a grant that came as the last call left
+			locktest.AssertOnlyFences(t, s)
+			served = [2]int{int(counts[0].Load()), int(counts[1].Load())}
+		})
+	})
+	return served
+}
+
+// orBusy waits for overloadWait. The only error that it allows is that of a busy lock.
+func (u use) orBusy(t *testing.T, work func(heldLease)) {
+	err := callWithin(overloadWait, func(ctx context.Context) error { return u(ctx, work) })
+	busy := errors.Is(err, context.DeadlineExceeded) && errors.As(err, new(*warlock.BusyError))
+	if err != nil && (!busy || errors.Is(err, warlock.ErrUnavailable)) {
+		t.Errorf("%v, want the error of a busy lock", err)
+	}
+}
+
+// cancelTogether makes n calls wait, cancels them, and calls then. It returns when they have.
+func cancelTogether(t *testing.T, n int, call func(context.Context, int) error, then func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var group sync.WaitGroup
+	for i := range n {
+		group.Go(func() {
+			err := call(ctx, i)
+			if !errors.Is(err, context.Canceled) || errors.Is(err, warlock.ErrUnavailable) {
+				t.Errorf("%v, want the error of a canceled wait", err)
+			}
+		})
+	}
+	time.Sleep(3 * time.Second)
+	cancel()
+	then()
+	group.Wait()
+}
+
+const farTrip = 40 * time.Millisecond
+
+// All waiters of a distant process give up just as the holder unlocks. The process exits as soon
+// as they have returned, which takes a few round trips, and leaves the lock free.
+func TestPromiseWaitersThatGaveUpBlockNobody(t *testing.T) {
+	for name, c := range waysToLock {
+		t.Run(name, func(t *testing.T) {
+			redistest.AllowPoolWaits(t)
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				holder, far := locktest.NewMutex(s, locktest.LongTTL), new(redistest.Link)
+				holder.Lock()
+				far.SetDelay(farTrip / 2)
+				use := c.way(far.Client(s))
+				var canceled time.Time
+				cancelTogether(t, min(lockCount(), 2000),
+					func(ctx context.Context, _ int) error { return use.once(ctx) },
+					func() { canceled = time.Now(); holder.Unlock() })
+				if far.Down(); time.Since(canceled) > 8*farTrip {
+					t.Errorf("the waiters returned after %v", time.Since(canceled))
+				}
+				locktest.AssertOnlyFences(t, s)
+			})
+		})
+	}
+}
+
+// The same holds if each waiter has a key of its own.
+func TestWaitersOnManyKeysGiveUp(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		ids, far := numberedIDs(300), new(redistest.Link)
+		unlock, err := locktest.NewKeyed(s, locktest.LongTTL).LockAll(t.Context(), ids...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		far.SetDelay(farTrip / 2)
+		client := far.Client(s)
+		cancelTogether(t, len(ids), func(ctx context.Context, i int) error {
+			_, err := warlock.Acquire(ctx, client, locktest.Prefix+ids[i], locktest.LongTTL)
+			return err
+		}, unlock)
+		far.Down()
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// One call is canceled before its request is sent. That is no news for a try behind it.
+func TestTryBehindACanceledRequest(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		client := s.Client()
+		l := newLock(client)
+		if err := errors.Join(l.lock(t.Context()), l.unlock(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(farTrip) }))
+		ctx, cancel := context.WithCancel(t.Context())
+		first := locktest.Begin(t, func(context.Context) error { return l.lock(ctx) })
+		second := locktest.Go(func() error { _, err := l.try(t.Context()); return err })
+		s.WaitIdle()
+		cancel()
+		if err := <-second; err != nil {
+			t.Errorf("try: %v", err)
+		}
+		time.Sleep(time.Second)
+		first.Cancel()
+	})
+}
