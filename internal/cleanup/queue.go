@@ -1,7 +1,6 @@
 package cleanup
 
 import (
-	"container/heap"
 	"context"
 	"errors"
 	"slices"
@@ -27,17 +26,16 @@ import (
 type ReleaseQueue struct {
 	Orphans Orphans // IDs with a pending release, if their locks record them
 
-	mu         sync.Mutex  // guards the following
-	size       int         // number of pending releases
-	delayed    releaseHeap // releases that are not due yet
-	due        map[*redis.Client]*serverQueue
-	lastExpiry time.Time   // when dropExpiredLocked last ran
-	lastAnswer time.Time   // when a release was last answered
-	callbacks  []func()    // done callbacks for advanceLocked to run
-	timer      *time.Timer // calls wake; nil until first used
+	mu         sync.Mutex                     // guards the following
+	size       int                            // number of pending releases
+	servers    map[*redis.Client]*serverQueue // nil stands for an unknown server
+	lastExpiry time.Time                      // when dropExpiredLocked last ran
+	lastAnswer time.Time                      // when a release was last answered
+	callbacks  []func()                       // done callbacks for advanceLocked to run
+	timer      *time.Timer                    // calls wake; nil until first used
 }
 
-// A serverQueue holds the releases that are due on one server.
+// A serverQueue holds the releases for one server.
 type serverQueue struct {
 	answers     bool             // the last attempt was answered
 	inFlight    int              // attempts in flight, one goroutine each
@@ -49,13 +47,11 @@ type serverQueue struct {
 }
 
 type pendingRelease struct {
-	release   *protocol.Release
-	server    *redis.Client // nil if unknown
-	notBefore time.Time
-	expires   time.Time // by then the ID has expired on the server
-	done      func(error)
-	retried   func() // see AddAndFollow
-	denied    bool   // done has been called with a denial
+	release *protocol.Release
+	expires time.Time // by then the ID has expired on the server
+	done    func(error)
+	retried func() // see AddAndFollow
+	denied  bool   // done has been called with a denial
 }
 
 const (
@@ -71,30 +67,32 @@ var (
 	errNotTried  = errors.New("the release timed out")
 )
 
-// Add attempts r after delay, and retries until it is answered or lifetime has
+// Add attempts r, and retries until it is answered or lifetime has
 // passed. It then calls done with the last error, on another goroutine. done
 // must not block. After a [protocol.IsPermanentDenial] error, done is called at
 // once and the retries continue.
-func (q *ReleaseQueue) Add(r *protocol.Release, delay, lifetime time.Duration, done func(error)) {
-	q.AddAndFollow(r, delay, lifetime, done, func() {})
+func (q *ReleaseQueue) Add(r *protocol.Release, lifetime time.Duration, done func(error)) {
+	q.AddAndFollow(r, lifetime, done, func() {})
 }
 
 // AddAndFollow is like Add. If done was called early with a denial, it also calls
 // retried once the retries have ended and done has returned. retried must not block.
 func (q *ReleaseQueue) AddAndFollow(
-	r *protocol.Release, delay, lifetime time.Duration, done func(error), retried func(),
+	r *protocol.Release, lifetime time.Duration, done func(error), retried func(),
 ) {
-	notBefore := time.Now().Add(delay)
-	p := pendingRelease{
-		release: r, server: r.Server(), notBefore: notBefore, expires: notBefore.Add(lifetime),
-		done: done, retried: retried,
-	}
+	p := pendingRelease{release: r, expires: time.Now().Add(lifetime), done: done, retried: retried}
+	server := r.Server()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.size++; q.size > maxPending {
 		q.finishLocked(p, errQueueFull)
+	} else if sq := q.servers[server]; sq != nil {
+		sq.fresh = append(sq.fresh, p)
 	} else {
-		heap.Push(&q.delayed, p)
+		if q.servers == nil {
+			q.servers = make(map[*redis.Client]*serverQueue)
+		}
+		q.servers[server] = &serverQueue{fresh: []pendingRelease{p}}
 	}
 	q.advanceLocked()
 }
@@ -130,27 +128,25 @@ func (q *ReleaseQueue) reportDenialLocked(p pendingRelease, err error) pendingRe
 // advanceLocked does all work that is due, and sets the timer for the rest.
 func (q *ReleaseQueue) advanceLocked() {
 	now := time.Now()
-	q.moveDueLocked(now)
 	if now.Sub(q.lastExpiry) >= expiryInterval {
 		q.lastExpiry = now
 		q.dropExpiredLocked(now)
 	}
-	var next time.Time // when more work is due
-	if len(q.delayed) > 0 {
-		next = q.delayed[0].notBefore
-	}
-	for server, sq := range q.due {
-		q.startAttemptsLocked(sq, now)
-		if len(sq.fresh)+len(sq.failed) > 0 {
-			next = earlier(next, q.lastExpiry.Add(expiryInterval))
-			if sq.inFlight == 0 {
-				next = earlier(next, sq.pausedUntil)
-			}
-		} else if sq.inFlight == 0 {
-			delete(q.due, server)
+	next := q.lastExpiry.Add(expiryInterval) // when more work is due
+	for server, sq := range q.servers {
+		switch q.startAttemptsLocked(sq, now); {
+		case sq.inFlight > 0:
+		case len(sq.fresh)+len(sq.failed) == 0:
+			delete(q.servers, server)
+		case sq.pausedUntil.Before(next):
+			next = sq.pausedUntil
 		}
 	}
-	q.setTimerLocked(next, now)
+	if q.timer == nil {
+		q.timer = time.AfterFunc(next.Sub(now), q.wake)
+	} else if len(q.servers) > 0 {
+		q.timer.Reset(next.Sub(now))
+	}
 	if callbacks := q.callbacks; len(callbacks) > 0 {
 		q.callbacks = nil
 		go func() { // a callback may need a mutex that the caller holds
@@ -161,53 +157,15 @@ func (q *ReleaseQueue) advanceLocked() {
 	}
 }
 
-// earlier returns the earlier of two times, of which the first may be zero.
-func earlier(t, u time.Time) time.Time {
-	if t.IsZero() || u.Before(t) {
-		return u
-	}
-	return t
-}
-
-// setTimerLocked schedules wake for next, or stops the timer if next is zero.
-func (q *ReleaseQueue) setTimerLocked(next, now time.Time) {
-	switch {
-	case next.IsZero():
-		if q.timer != nil {
-			q.timer.Stop()
-		}
-	case q.timer == nil:
-		q.timer = time.AfterFunc(next.Sub(now), q.wake)
-	default:
-		q.timer.Reset(next.Sub(now))
-	}
-}
-
 func (q *ReleaseQueue) wake() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.advanceLocked()
 }
 
-// moveDueLocked moves the releases that are due to their servers' queues.
-func (q *ReleaseQueue) moveDueLocked(now time.Time) {
-	for len(q.delayed) > 0 && !q.delayed[0].notBefore.After(now) {
-		p := heap.Pop(&q.delayed).(pendingRelease)
-		sq := q.due[p.server]
-		if sq == nil {
-			if q.due == nil {
-				q.due = make(map[*redis.Client]*serverQueue)
-			}
-			sq = new(serverQueue)
-			q.due[p.server] = sq
-		}
-		sq.fresh = append(sq.fresh, p)
-	}
-}
-
 // dropExpiredLocked ends the releases that expired while they waited for an attempt.
 func (q *ReleaseQueue) dropExpiredLocked(now time.Time) {
-	for _, sq := range q.due {
+	for _, sq := range q.servers {
 		expired := func(p pendingRelease) bool {
 			if now.Before(p.expires) {
 				return false
@@ -287,36 +245,12 @@ func (q *ReleaseQueue) onResult(sq *serverQueue, p pendingRelease, err error) {
 		sq.failed = append(sq.failed, p)
 	}
 	if errors.Is(err, redis.ErrClosed) { // all others would fail too
-		q.finishAllLocked(err)
+		for _, sq := range q.servers {
+			for _, p := range slices.Concat(sq.fresh, sq.failed) {
+				q.finishLocked(p, err)
+			}
+			sq.fresh, sq.failed = nil, nil
+		}
 	}
 	q.advanceLocked()
-}
-
-// finishAllLocked ends all releases that are not in flight.
-func (q *ReleaseQueue) finishAllLocked(err error) {
-	all := q.delayed
-	q.delayed = nil
-	for _, sq := range q.due {
-		all = append(append(all, sq.fresh...), sq.failed...)
-		sq.fresh, sq.failed = nil, nil
-	}
-	for _, p := range all {
-		q.finishLocked(p, err)
-	}
-}
-
-// A releaseHeap is a min-heap ordered by notBefore.
-type releaseHeap []pendingRelease
-
-func (h releaseHeap) Len() int           { return len(h) }
-func (h releaseHeap) Less(i, j int) bool { return h[i].notBefore.Before(h[j].notBefore) }
-func (h releaseHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *releaseHeap) Push(x any)        { *h = append(*h, x.(pendingRelease)) }
-
-func (h *releaseHeap) Pop() any {
-	last := len(*h) - 1
-	p := (*h)[last]
-	(*h)[last] = pendingRelease{}
-	*h = (*h)[:last]
-	return p
 }

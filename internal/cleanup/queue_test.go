@@ -48,7 +48,7 @@ func TestReleasesShareABackoff(t *testing.T) {
 		x.err.Store(&errRefused)
 		const n, outage = 1000, time.Minute
 		for range n {
-			q.Add(x.release(), 0, time.Hour, x.done)
+			q.Add(x.release(), time.Hour, x.done)
 		}
 		time.Sleep(outage)
 		attempts := x.attempts.Load()
@@ -65,15 +65,31 @@ func TestReleasesShareABackoff(t *testing.T) {
 	})
 }
 
+// Once a server has answered, it gets all other releases at once.
+func TestBurstOfReleases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n, trip = 2000, 40 * time.Millisecond
+		q, x := new(ReleaseQueue), new(fakeServer)
+		far := protocol.NewReleaseFunc(func(context.Context) error { time.Sleep(trip); return nil })
+		for range n {
+			q.Add(far, time.Hour, x.done)
+		}
+		time.Sleep(2 * trip)
+		if synctest.Wait(); x.finished.Load() != n {
+			t.Errorf("%d of %d releases have finished after two round trips", x.finished.Load(), n)
+		}
+	})
+}
+
 // A release that fails once is retried promptly. A reply ends the delay for all.
 func TestReplyResetsTheBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, x := new(ReleaseQueue), new(fakeServer)
 		reply := make(chan error)
 		slow := protocol.NewReleaseFunc(func(context.Context) error { return <-reply })
-		q.Add(slow, 0, time.Hour, x.done)
+		q.Add(slow, time.Hour, x.done)
 		x.err.Store(&errRefused)
-		q.Add(x.release(), 0, time.Hour, x.done)
+		q.Add(x.release(), time.Hour, x.done)
 		synctest.Wait()
 		x.err.Store(nil)
 		reply <- nil
@@ -82,7 +98,7 @@ func TestReplyResetsTheBackoff(t *testing.T) {
 			t.Error("a release waits although the server answers")
 		}
 		x.err.Store(&errRefused)
-		q.Add(x.release(), 0, time.Hour, x.done)
+		q.Add(x.release(), time.Hour, x.done)
 		synctest.Wait()
 		x.err.Store(nil)
 		time.Sleep(backoff.Min)
@@ -112,10 +128,10 @@ func TestFrozenServer(t *testing.T) {
 			x := new(fakeServer)
 			at[client] = x
 			for range maxInFlight {
-				q.Add(l.NewRelease("a:1"), 0, 10*time.Second, func(error) {})
+				q.Add(l.NewRelease("a:1"), 10*time.Second, func(error) {})
 			}
 			for range 10 * maxInFlight {
-				q.Add(l.NewRelease("a:1"), 0, time.Second, x.done)
+				q.Add(l.NewRelease("a:1"), time.Second, x.done)
 			}
 		}
 		synctest.Wait()
@@ -138,10 +154,10 @@ func TestReleasesThatAlwaysFail(t *testing.T) {
 		q, stuck, x := new(ReleaseQueue), new(fakeServer), new(fakeServer)
 		stuck.err.Store(&errRefused)
 		for range 1000 {
-			q.Add(stuck.release(), 0, time.Minute, stuck.done)
+			q.Add(stuck.release(), time.Minute, stuck.done)
 		}
 		time.Sleep(time.Second)
-		q.Add(x.release(), 0, time.Minute, x.done)
+		q.Add(x.release(), time.Minute, x.done)
 		time.Sleep(backoff.Max)
 		synctest.Wait()
 		if x.finished.Load() != 1 {
@@ -160,7 +176,7 @@ func TestQueueFull(t *testing.T) {
 	var mu sync.Mutex
 	ended := make(chan error)
 	mu.Lock()
-	q.Add(protocol.NewReleaseFunc(nil), 0, time.Hour, func(err error) {
+	q.Add(protocol.NewReleaseFunc(nil), time.Hour, func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		ended <- err
@@ -179,22 +195,23 @@ func TestClosedClient(t *testing.T) {
 		const n = 1000
 		var attempts atomic.Int32
 		var ended sync.WaitGroup
-		closed := protocol.NewReleaseFunc(
-			func(context.Context) error { attempts.Add(1); return redis.ErrClosed })
+		closed := protocol.NewReleaseFunc(func(context.Context) error {
+			attempts.Add(1)
+			time.Sleep(100 * time.Millisecond)
+			return redis.ErrClosed
+		})
 		for range n {
 			ended.Add(1)
-			q.Add(closed, time.Hour, 2*time.Hour, func(err error) {
+			q.Add(closed, time.Hour, func(err error) {
 				if err != redis.ErrClosed {
 					t.Errorf("a release ends with %v", err)
 				}
 				ended.Done()
 			})
 		}
-		ended.Add(1)
-		q.Add(closed, 0, time.Hour, func(error) { ended.Done() })
 		ended.Wait()
-		if got := attempts.Load(); got != 1 {
-			t.Errorf("%d requests were made, want 1", got)
+		if got := attempts.Load(); got != maxInFlight {
+			t.Errorf("%d requests were made, want %d", got, maxInFlight)
 		}
 	})
 }
@@ -205,10 +222,10 @@ func BenchmarkAddInAnOutage(b *testing.B) {
 	frozen := protocol.NewReleaseFunc(
 		func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 	for range maxPending / 2 {
-		q.Add(frozen, 0, time.Hour, func(error) {})
+		q.Add(frozen, time.Hour, func(error) {})
 	}
 	for b.Loop() {
-		q.Add(frozen, 0, time.Hour, func(error) {})
+		q.Add(frozen, time.Hour, func(error) {})
 	}
 }
 

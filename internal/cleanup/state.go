@@ -48,6 +48,7 @@ func (q *ReleaseQueue) RepeatIfUnknown(
 	state RemoteState, ttl time.Duration, release func() *protocol.Release,
 ) {
 	if state == Unknown {
-		q.Add(release(), min(LateRequestWindow, ttl/2), ttl, func(error) {})
+		r := release()
+		time.AfterFunc(min(LateRequestWindow, ttl/2), func() { q.Add(r, ttl, func(error) {}) })
 	}
 }

@@ -151,14 +151,6 @@ func (t *Table) Held(id string, mode lock.Mode) *lock.Hold {
 	return nil
 }
 
-// Waiting returns the number of goroutines in id's local queue.
-func (t *Table) Waiting(id string) int {
-	if e := t.entries.Lookup(id); e != nil {
-		return e.Queue.Waiting()
-	}
-	return 0
-}
-
 // Len returns the number of IDs in use, not counting idle grants.
 func (t *Table) Len() int { return t.entries.Len() - t.template.IdleCount() }
 

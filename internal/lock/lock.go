@@ -185,15 +185,3 @@ func (l *Lock) Lost() bool {
 	defer l.mu.Unlock()
 	return l.state.hasWriter() && l.state.grant.lease.Err() != nil
 }
-
-// Waiting returns the number of goroutines in the local queue, not counting one
-// on whose behalf the process is acquiring the lock in Redis.
-func (l *Lock) Waiting() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	n := l.state.waiters.len
-	if l.state.pending != nil && n > 0 {
-		return n - 1
-	}
-	return n
-}

@@ -218,7 +218,7 @@ func (sub *Subscriber) releaseOrphan(n protocol.Notification) {
 		return
 	}
 	lock.SharePermissions(sub.Permissions)
-	sub.Releases.Add(sub.release(lock, n.ID), 0, sub.timeouts.orphan, func(error) {})
+	sub.Releases.Add(sub.release(lock, n.ID), sub.timeouts.orphan, func(error) {})
 }
 
 // signalAll sends the zero Signal: waiters retry, and holders assume that others wait.

@@ -238,6 +238,7 @@ func TestHoldersGoFirst(t *testing.T) {
 		p, g := gated(t, s.Client())
 		p.SetMaxDelay(never)
 		held, renewal := pipelined(t, p, "held"), protocol.Renewal{ID: holder, TTL: anHour}
+		_, _ = pipelined(t, send.NewPipeline(s.Client()), "held").Renew(t.Context(), renewal) // loads it
 		var answered atomic.Int64
 		g.stuck = make(chan struct{})
 		alone := occupy(t, p, g)

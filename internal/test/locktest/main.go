@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -196,9 +197,19 @@ func AssertOnlyFences(t testing.TB, s *redistest.Server) {
 	}, "only expiring fences are left of %q", s.Keys())
 }
 
-// LocalWaiters returns the length of the local queue of m, a *Mutex or
-// *RWMutex. The public API does not expose it.
-func LocalWaiters(m any) int { return Field[lock.Lock](m, "lock").Waiting() }
+// LocalWaiters returns the number of goroutines in the local queue of m, a *Mutex or *RWMutex,
+// except for one on whose behalf it asks Redis. The library does not expose that.
+func LocalWaiters(m any) int {
+	l := Field[lock.Lock](m, "lock")
+	mu, state := Field[sync.Mutex](l, "mu"), reflect.ValueOf(l).Elem().FieldByName("state")
+	mu.Lock()
+	defer mu.Unlock()
+	n := int(state.FieldByName("waiters").FieldByName("len").Int())
+	if !state.FieldByName("pending").IsNil() {
+		return max(0, n-1)
+	}
+	return n
+}
 
 // Field returns a pointer to the named field of *ptr, which must have type T.
 func Field[T any](ptr any, name string) *T {
