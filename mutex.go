@@ -13,7 +13,8 @@ import (
 //
 // Create a Mutex with [NewMutex]; the zero value is not usable. A Mutex is safe
 // for concurrent use and must not be copied after first use. It is cheap to
-// create and needs no cleanup once it is unlocked.
+// create and needs no cleanup once it is unlocked. But each Mutex has its own place
+// in Redis, so for a busy key, share one or use [Acquire].
 //
 // A Mutex is fair. Processes get the lock in the order in which their requests
 // reached Redis, and the goroutines that share a Mutex get it in the order of

@@ -14,9 +14,9 @@ import (
 // fastPaths maps each fast-path condition in acquire.lua and release.lua to a
 // replacement that disables it.
 var fastPaths = map[string]string{
-	"if free and not MARKER then":            "if false then",
+	"local granted = free and":               "local granted = false and",
 	"if behind_writer then":                  "if false then",
-	"if holder == ID and not LAST_USED and ": "if false and ",
+	"if (holder == ID or marked) and ":       "if false and ",
 	"if holder == ID and not LAST_USED then": "if false then",
 }
 

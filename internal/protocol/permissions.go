@@ -29,7 +29,7 @@ const (
 	pathGrant                          // granted a lock
 	pathRefuse                         // refused a lock
 	pathQueue                          // refused a lock and queued the ID
-	pathReadTTL                        // refused a lock and reported its TTL
+	pathReadTTL                        // read a TTL, to report or to extend it
 	pathRequeue                        // refused a lock to an ID that was already queued
 	pathJoin                           // granted a share of a lock that was not free
 	pathFirstShare                     // granted the first share of a free lock
@@ -57,7 +57,7 @@ var pathCommands = map[pathSet]string{
 	pathRequeue:    "ZSCORE",
 	pathJoin:       "GET ZREM",
 	pathFirstShare: "UNLINK PEXPIRE",
-	pathShare:      "ZADD PTTL",
+	pathShare:      "ZADD",
 	pathRenew:      "GET PTTL",
 	pathExtend:     "PEXPIRE",
 	pathRelease:    "GET",
@@ -77,9 +77,9 @@ func acquirePaths(r *Request, reply any, g *AcquireReply) pathSet {
 	case g.Granted && number:
 		return pathReply | pathGrant | pathFirstShare | pathShare
 	case g.Granted && text:
-		return pathReply | pathGrant | pathShare | pathJoin
+		return pathReply | pathGrant | pathShare | pathJoin | pathReadTTL
 	case g.Granted:
-		return pathReply | pathGrant | pathShare
+		return pathReply | pathGrant | pathShare | pathReadTTL
 	case g.Position == 0 && r.Mode != Permit && g.Remaining != 0:
 		return pathReply | pathRefuse | pathReadTTL
 	case g.Position == 0:

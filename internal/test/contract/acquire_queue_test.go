@@ -104,6 +104,29 @@ func TestAcquiresShareAQueue(t *testing.T) {
 	})
 }
 
+// Without observers, which see each token, the holds of a Mutex may be one object. Locks are not.
+func TestEachLockIsItsOwn(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		holder.Lock()
+		locks := make(chan *warlock.Lock, 3)
+		for range cap(locks) {
+			go func() { locks <- mustAcquire(t, client, mode...) }()
+		}
+		time.Sleep(acquireTTL / 2)
+		holder.Unlock()
+		for l, left := <-locks, cap(locks)-1; left > 0; left-- {
+			wantRelease(t, l, nil)
+			next := <-locks
+			locktest.Contains(t, fmt.Sprint(l.Release(t.Context())), "already released")
+			if next.Fence() == l.Fence() || l.Context().Err() == nil || next.Context().Err() != nil {
+				t.Errorf("the Locks with the tokens %d and %d are confused", l.Fence(), next.Fence())
+			}
+			l = next
+		}
+	})
+}
+
 // Exclusive calls hand the lock off without a request, as the goroutines of a Mutex do.
 func TestAcquireHandsOff(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

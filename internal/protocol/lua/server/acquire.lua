@@ -59,16 +59,20 @@ end
 local waiting = redis.call('ZCARD', QUEUE)
 local free = waiting == 0 and redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
 local last -- the previous token, once the fence is overwritten
--- Fast path for an uncontended writer: an inlined next_token.
-if free and not MARKER then
-  local highest, ttl = NOW, FENCE_TTL
-  if RESERVE and RESERVE ~= '0' then
-    highest = string.format('%.0f', NOW + RESERVE)
-    ttl = string.format('%.0f', FENCE_TTL + math.ceil(RESERVE / 1000))
+-- Fast path for a free lock: an inlined admit and next_token. If a command fails,
+-- the general path repeats it and reports the error.
+local granted = free and (not MARKER or tonumber(redis.pcall('UNLINK', READERS)) and
+  redis.pcall('ZADD', READERS, string.format('%.0f', string.sub(NOW, 1, -4) + TTL), ID) == 1 and
+  redis.pcall('PEXPIRE', READERS, TTL) == 1)
+if granted then
+  local highest, ttl, reserve = NOW, FENCE_TTL, MODE == 'p' and 16 or RESERVE -- PERMIT_TOKENS
+  if reserve and reserve ~= '0' then
+    highest = string.format('%.0f', NOW + reserve)
+    ttl = string.format('%.0f', FENCE_TTL + math.ceil(reserve / 1000))
   end
   last = redis.pcall('SET', FENCE, highest, 'PX', ttl, 'GET')
   if not last or #last == #NOW and last < NOW then
-    return NOW
+    return MARKER and tonumber(NOW) or NOW
   end
 end
 

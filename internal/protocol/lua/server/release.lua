@@ -22,9 +22,12 @@
 
 local ID, LAST_USED = ARGV[1], ARGV[2]
 
--- Fast path without waiters. It grants nothing, so it need not check the keys.
+-- Fast path for the only holder, without waiters. It grants nothing, so it need not
+-- check the keys.
 local holder = redis.call('GET', LOCK)
-if holder == ID and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 then
+local marked = holder == READ_MARKER or holder == 'warlock:permits'
+if (holder == ID or marked) and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 and
+  (not marked or redis.pcall('ZCARD', READERS) == 1 and redis.pcall('ZREM', READERS, ID) == 1) then
   redis.call('DEL', LOCK)
   return 1
 end
