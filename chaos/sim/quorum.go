@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -525,7 +526,9 @@ type snapshot []keyState
 func (s *server) snapshot() (c snapshot) {
 	s.setTime()
 	for _, key := range s.redis.Mini.Keys() {
-		c = append(c, stateOf(s.redis.Mini, key))
+		k := stateOf(s.redis.Mini, key)
+		k.sorted = maps.Clone(k.sorted) // miniredis returns the map that it goes on changing
+		c = append(c, k)
 	}
 	return c
 }
