@@ -80,6 +80,7 @@ type options struct {
 	quorums   bool
 	permits   bool
 	acquire   bool
+	crowds    bool
 	adversary bool
 }
 
@@ -104,6 +105,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	flags.BoolVar(&o.adversary, "adversary", false,
 		"with -sim: short runs in which an adversary delays and repeats requests")
 	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
+	flags.BoolVar(&o.crowds, "crowd", false,
+		"with -sim: only runs with bursts of callers that have short deadlines")
 	flags.BoolVar(&o.permits, "semaphore", false,
 		"with -sim: only runs with semaphores")
 	if err := flags.Parse(args); err != nil {
@@ -131,6 +134,8 @@ func (o *options) check(rest []string) error {
 		return errors.New("-adversary is for -sim")
 	case o.acquire && (!o.simulate || o.quorums):
 		return errors.New("-acquire is for -sim, without -quorum")
+	case o.crowds && (!o.simulate || o.adversary):
+		return errors.New("-crowd is for -sim, without -adversary")
 	case o.permits && o.quorums:
 		return errors.New("-semaphore and -quorum are incompatible: a quorum has no semaphores")
 	}

@@ -20,6 +20,7 @@ func TestArguments(t *testing.T) {
 		"-sim -semaphore -quorum": "-semaphore and -quorum are incompatible",
 		"-adversary":              "-adversary is for -sim",
 		"-acquire":                "-acquire is for -sim",
+		"-sim -crowd -adversary":  "-crowd is for -sim, without -adversary",
 		"-seed x":                 "invalid value",
 	} {
 		err := run(t.Context(), strings.Fields(args), io.Discard, io.Discard)

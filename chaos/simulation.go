@@ -17,7 +17,7 @@ func runSimulation(ctx context.Context, o options, self string, stdout, stderr i
 	bar := newBar("simulation", o.duration, stderr)
 	search := &sim.Search{
 		Program: self, From: o.seed, For: o.duration, Again: 50, Failures: 5, Shrinks: 1,
-		Quorums: o.quorums, Permits: o.permits, Acquire: o.acquire,
+		Quorums: o.quorums, Permits: o.permits, Acquire: o.acquire, Crowds: o.crowds,
 		Progress: func(t *sim.Totals) {
 			bar.show(fmt.Sprintf("%d runs, %d ops, %d failed",
 				t.Runs, t.Ops, len(t.Failed)), t.Grants)

@@ -49,6 +49,66 @@ func TestAcquireHistories(t *testing.T) {
 			h.holds(1, 0, 1, 100, 10)
 			h.holds(0, 5, 201, 210, 30).Single = true
 			h.holds(0, 50, 101, 200, 20).Single = true
-		}, []string{"order"}},
+		}, []string{"local order", "order"}},
+	})
+}
+
+// acquires is like holds, but for a call of Acquire whose Lock shows its ID.
+func (b *builder) acquires(process, called, granted, unlock int, token int64) *Op {
+	o := b.holds(process, called, granted, unlock, token)
+	o.Single, o.OwnID = true, o.ID
+	return o
+}
+
+// handsOffAfter adds a call of Acquire that hands the lock off ms after its grant.
+func (b *builder) handsOffAfter(ms int) (first, next *Op) {
+	first, next = b.acquires(0, 0, 1, ms, 10), b.acquires(0, 1, 1+ms, 50, 11)
+	b.handsOff(first, next)
+	first.OwnID, next.OwnID = first.ID+".10", first.ID
+	return first, next
+}
+
+// readsBehindWriter adds a reader that waits from 5 to 101, a writer that queues behind
+// it, and a second reader that sends the first one's position at sent.
+func readsBehindWriter(sent int) func(*builder) {
+	return func(h *builder) {
+		h.holds(2, 0, 1, 100, 10)
+		h.acquires(0, 5, 101, 200, 20).Read = true
+		h.Requests[2].GotPosition = 7
+		h.holds(1, 50, 201, 210, 40)
+		h.acquires(0, sent, sent+1, 200, 30).Read = true
+		h.Requests[6].Position = 7
+	}
+}
+
+// blamesRedis adds a call that waits for patience, and returns ErrUnavailable.
+func blamesRedis(patience int) func(*builder) {
+	return func(h *builder) {
+		o := h.tryLock(1, 0, patience)
+		o.Try, o.GaveUp, o.Unavailable, o.Patience = false, true, true, at(patience).Since(at(0))
+	}
+}
+
+func TestSharedQueueHistories(t *testing.T) {
+	runCases(t, map[string]testCase{
+		"a hand-off":      {func(h *builder) { h.handsOffAfter(10) }, nil},
+		"a late hand-off": {func(h *builder) { h.handsOffAfter(11) }, []string{"turn"}},
+		"a hand-off of a lock without renewal": {func(h *builder) {
+			_, next := h.handsOffAfter(5)
+			next.Expires = true
+		}, []string{"turn"}},
+		"an ID that would free the next holder": {func(h *builder) {
+			first, next := h.handsOffAfter(5)
+			first.OwnID, next.OwnID = first.ID, ""
+		}, []string{"own ID"}},
+		"a reader that overtakes another of its process": {func(h *builder) {
+			h.holds(1, 0, 1, 100, 10)
+			h.acquires(0, 5, 102, 200, 30).Read = true
+			h.acquires(0, 50, 101, 200, 20).Read = true
+		}, []string{"local order"}},
+		"a reader that follows another past a writer": {readsBehindWriter(101), nil},
+		"a reader that uses an old position":          {readsBehindWriter(150), []string{"order"}},
+		"a call with no time for a reply":             {blamesRedis(1), nil},
+		"a call that blames a healthy Redis":          {blamesRedis(50), []string{"errors"}},
 	})
 }

@@ -34,6 +34,7 @@ type Report struct {
 	Grants   int
 	Kinds    map[string]int // grants by lock kind; see ReadSuffix
 	Relocks  int            // grants of a lease that the process may have retained
+	HandOffs int            // local hand-offs between calls of Acquire
 	Lost     int            // leases that were lost
 	Exempted int            // overlaps exempted because servers lost a lease
 	// LongestIdle is the longest time a lock stayed free while an op was waiting,
@@ -70,7 +71,7 @@ func All(h *History) *Report {
 	r.Violations = slices.Concat(r.Violations, checkEarlyEnd(h), checkLost(h), checkOrder(h),
 		checkLocalOrder(h), checkIdle(h), checkCrashes(h), checkHandOffs(h), checkTryLocks(h),
 		checkRecalls(h), checkDisconnects(h), checkMinHold(h), checkMaxWait(h), checkEvents(h),
-		checkJoins(h), checkBareMajority(h))
+		checkJoins(h), checkBareMajority(h), checkOwnIDs(h), checkTurns(h), checkErrors(h))
 	return r
 }
 
@@ -83,6 +84,9 @@ func (r *Report) count(h *History) {
 		}
 		if used[o.ID] && retains(o.ID) {
 			r.Relocks++
+		}
+		if used[o.ID] && o.Single {
+			r.HandOffs++
 		}
 		used[o.ID] = true
 		r.Grants++

@@ -62,7 +62,7 @@ type Op struct {
 	Kind      string // lock kind
 	Read      bool   // takes a read lock
 	Try       bool   // the call does not queue
-	Single    bool   // no other op uses this lock value
+	Single    bool   // the op has a lock value of its own, as with Acquire
 	Multi     bool   // the call locks several IDs, and may release some while waiting
 	Limited   bool   // renewal may stop before the hold ends
 	Expires   bool   // Acquire without renewal: expiry is not reported as a loss
@@ -79,6 +79,10 @@ type Op struct {
 	TimedOut bool    // it failed because MaxWait elapsed
 	ID       string  // lease ID; shared by readers and across local hand-offs
 	Token    int64   // the fencing token
+
+	OwnID       string        // what the ID method of an Acquire op's Lock returned, if called
+	Unavailable bool          // the call returned ErrUnavailable
+	Patience    time.Duration // how long the call was allowed to wait, or 0 for no limit
 
 	// Checked is the last check that found the lease held. The holder believed it
 	// held the lease at least until then.

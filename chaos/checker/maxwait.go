@@ -12,6 +12,23 @@ const (
 	multiWaitSlack = time.Second
 )
 
+// A call waits for its withdrawal for four round trips, within these bounds. Only the
+// shortest wait is part of the slack above.
+const (
+	shortestWithdrawal = 100 * time.Millisecond
+	longestWithdrawal  = 750 * time.Millisecond
+)
+
+// slowWithdrawal returns how much longer than usual o, which returned at end, may have
+// waited for its withdrawal.
+func (h *History) slowWithdrawal(o *Op, end Instant) time.Duration {
+	wait := min(max(h.roundTrips(4), shortestWithdrawal), longestWithdrawal)
+	if h.exempt(o.Slot, delaysGrants|HitsMinority, o.Called-h.aftermath(), end) {
+		wait = longestWithdrawal
+	}
+	return wait - shortestWithdrawal
+}
+
 // checkMaxWait finds calls that waited longer than MaxWait or timed out early.
 func checkMaxWait(h *History) []Violation {
 	f := &Findings{Checker: "max wait"}
@@ -25,6 +42,7 @@ func checkMaxWait(h *History) []Violation {
 			slack = multiWaitSlack
 		}
 		end := cmp.Or(max(o.Granted, o.Refused), p.Ended, never)
+		slack += h.slowWithdrawal(o, end)
 		took := end.Since(o.Called)
 		late := took > p.MaxWait+drift+slack && !h.exempt(o.Slot, StopsProcess, o.Called, end)
 		switch {

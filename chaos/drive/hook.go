@@ -29,7 +29,7 @@ type Hook struct {
 	report        func(*checker.Request)
 
 	mu     sync.Mutex     // guards lastID
-	lastID map[int]string // ID of the last acquisition, by key
+	lastID map[int]string // ID of the last exclusive acquisition, by key
 }
 
 // NewHook returns a hook for one of a process's clients. It timestamps requests
@@ -47,7 +47,7 @@ func NewHook(
 	return h
 }
 
-// LastID returns the ID of the last acquisition sent for key.
+// LastID returns the ID of the last exclusive acquisition sent for key.
 func (h *Hook) LastID(key int) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -127,6 +127,7 @@ const (
 	roundArg      = 4
 	positionArg   = 5
 	subscribedArg = 6
+	modeArg       = 7
 
 	positionInRefusal = 2
 )
@@ -224,7 +225,8 @@ func (h *Hook) request(script checker.Script, name any, args []any) *checker.Req
 		ms, _ := args[1].(int64)
 		q.TTL = max(1, time.Duration(ms)*time.Millisecond) // 0 would mean History.TTL
 	}
-	if script == checker.Acquire {
+	shares := len(args) > modeArg && (args[modeArg] == "r" || args[modeArg] == "p")
+	if script == checker.Acquire && !shares {
 		h.mu.Lock()
 		h.lastID[key] = id
 		h.mu.Unlock()

@@ -19,6 +19,7 @@ func (p *Plan) drawAcquire() {
 const (
 	acquireOneOf = 4 // one in this many seeds without a quorum uses Acquire
 	dropsOneOf   = 4 // one in this many unrenewed Locks is left to expire
+	pinsOneOf    = 4 // one in this many Locks that could be handed off has its ID read at once
 )
 
 // runAcquire runs an op that uses Acquire or TryAcquire.
@@ -40,6 +41,9 @@ func (p *process) runAcquire(c choices, r *rand.Rand, g int) {
 	}
 	a.Locker.UnlockContext = lock.Release
 	a.granted(lock)
+	if a.knowsID() {
+		a.OwnID = a.ID
+	}
 	a.hold(c)
 	if a.Expires && r.IntN(dropsOneOf) == 0 {
 		a.drop()
@@ -49,10 +53,20 @@ func (p *process) runAcquire(c choices, r *rand.Rand, g int) {
 	if p.dead.Load() {
 		return
 	}
+	a.checkReleased(ctx, lock)
+}
+
+// checkReleased checks what a Lock does after its release, and records its ID.
+func (a *attempt) checkReleased(ctx context.Context, lock *warlock.Lock) {
 	if err := lock.Release(ctx); !errors.Is(err, warlock.ErrNotHeld) {
 		a.RecordProblem("a second Release returned %v", err)
-		a.record()
 	}
+	id := lock.ID()
+	if a.OwnID != "" && id != a.OwnID {
+		a.RecordProblem("its ID changed from %s to %s", a.OwnID, id)
+	}
+	a.OwnID = id
+	a.record()
 }
 
 // useAcquire makes a an Acquire op. It is shared if read is set and it takes no permit.
@@ -64,6 +78,9 @@ func (a *attempt) useAcquire(read bool) {
 	} else {
 		a.Read = read
 	}
+	// If no hand-off is possible, the next waiter's request follows the grant at
+	// once, so the last ID that was sent is not the holder's.
+	a.pins = a.Expires || p.uses.MinHold > 0 || a.Number%pinsOneOf == 0
 }
 
 func (a *attempt) callAcquire(ctx context.Context, c choices) (*warlock.Lock, error) {

@@ -37,6 +37,7 @@ func (w *world) run(p *process, ops int) {
 			}
 		})
 	}
+	p.runCrowds()
 }
 
 // sleep sleeps on the process's clock. It returns false if the process has died.
@@ -135,6 +136,11 @@ func (p *process) runOp(r, apiRand *rand.Rand, g int) {
 	if c.release {
 		p.releaseByID(c.key)
 	}
+	p.runChoices(c, r, apiRand, g)
+}
+
+// runChoices runs the op that c describes.
+func (p *process) runChoices(c choices, r, apiRand *rand.Rand, g int) {
 	if p.acquires {
 		p.runAcquire(c, apiRand, g)
 		return
@@ -198,7 +204,8 @@ func (p *process) context(c choices, a *attempt) (context.Context, func() time.T
 type attempt struct {
 	drive.Attempt
 	process    *process
-	firstLimit int // index into the semaphore's limits at the time of the call
+	firstLimit int  // index into the semaphore's limits at the time of the call
+	pins       bool // it reads the ID of an exclusive Lock at once
 }
 
 func (p *process) newAttempt(c choices, g int) *attempt {
@@ -217,6 +224,12 @@ func (p *process) newAttempt(c choices, g int) *attempt {
 	}
 	a.Limited = p.profile == withoutRenewal || p.profile == maxHold
 	a.Bounded = p.uses.MaxWait > 0 && c.method != tryLock
+	if c.method == lockWithTimeout {
+		a.Patience = c.timeout
+	}
+	if a.Bounded && (a.Patience == 0 || a.Patience > p.uses.MaxWait) {
+		a.Patience = p.uses.MaxWait
+	}
 	return a
 }
 
@@ -264,8 +277,9 @@ func (a *attempt) checkReturnTime(end time.Time) {
 func (a *attempt) refused(err error, c choices) {
 	a.Refused = a.process.now()
 	a.GaveUp = err != nil && !errors.Is(err, warlock.ErrNotAcquired)
+	a.Unavailable = errors.Is(err, warlock.ErrUnavailable)
 	ended := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
-	outcome := errors.Is(err, warlock.ErrNotAcquired) || errors.Is(err, warlock.ErrUnavailable)
+	outcome := errors.Is(err, warlock.ErrNotAcquired) || a.Unavailable
 	a.TimedOut = a.Bounded && outcome && !ended && a.process.profile != retries
 	durable := a.process.plan.Durable && errors.Is(err, warlock.ErrNotDurable)
 	expected := c.method == tryLock || ended || a.TimedOut || durable
@@ -278,7 +292,7 @@ func (a *attempt) refused(err error, c choices) {
 
 // knowsID reports whether a may ask its lease for the ID. For a writer, that would
 // disable local hand-offs of the lease.
-func (a *attempt) knowsID() bool { return a.Read || a.Limit > 0 || a.Single }
+func (a *attempt) knowsID() bool { return a.Read || a.Limit > 0 || a.pins }
 
 // granted records the grant.
 func (a *attempt) granted(held drive.Lease) {

@@ -40,6 +40,7 @@ type Plan struct {
 	MixedLocks bool          // every third process uses the usual locks, not semaphores
 	NewLimits  bool          // processes change the limits of their semaphores
 	Acquire    bool          // about half of the processes use Acquire and TryAcquire
+	Crowds     []Crowd
 	Faults     []Fault
 	Attack     *Attack // nil unless an adversary controls the network
 
@@ -95,10 +96,13 @@ func (p *Plan) topology() (s string) {
 	return s
 }
 
-// faults describes the adversary and the faults for String.
+// faults describes the adversary, the crowds and the faults for String.
 func (p *Plan) faults() (s string) {
 	if p.Attack != nil {
 		s += fmt.Sprintf(", against an adversary %+v", *p.Attack)
+	}
+	for _, c := range p.Crowds {
+		s += "; " + c.String()
 	}
 	for _, f := range p.Faults {
 		s += "; " + f.String()
@@ -251,10 +255,16 @@ func NewPlan(seed uint64) *Plan {
 		p.Faults = drawFaults(r, p)
 		p.addFailover()
 	}
+	p.drawFeatures()
+	return p
+}
+
+// drawFeatures draws what only some runs have. Each draw depends on those before it.
+func (p *Plan) drawFeatures() {
 	p.drawQuorum()
 	p.drawSemaphores()
 	p.drawAcquire()
-	return p
+	p.drawCrowds()
 }
 
 // drawRetention draws the retention time, which is 0 in half of the runs. With

@@ -34,12 +34,14 @@ type Search struct {
 	Quorums  bool          // only seeds whose plans have a quorum
 	Permits  bool          // only seeds whose plans have semaphores
 	Acquire  bool          // only seeds whose plans use Acquire
+	Crowds   bool          // only seeds whose plans have crowds
 	Progress func(*Totals) // called after each seed, if not nil
 }
 
 // Totals is the result of a search.
 type Totals struct {
 	Runs, Ops, Grants   int
+	HandOffs            int      // local hand-offs between calls of Acquire
 	Batched             int      // requests sent in batches
 	Again               int      // how many seeds were run twice
 	Differ              []uint64 // seeds whose second run differed
@@ -80,7 +82,7 @@ func (s *Search) Run(ctx context.Context) (*Totals, error) {
 	var group sync.WaitGroup
 	for i := range workers {
 		j := job{From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks}
-		j.Quorums, j.Permits, j.Acquire = s.Quorums, s.Permits, s.Acquire
+		j.Quorums, j.Permits, j.Acquire, j.Crowds = s.Quorums, s.Permits, s.Acquire, s.Crowds
 		if s.Most > 0 {
 			if j.Most = (s.Most + int(workers-1-i)) / int(workers); j.Most == 0 {
 				continue
@@ -168,6 +170,7 @@ func (t *Totals) add(r *Result) {
 	t.Runs++
 	t.Ops += r.Ops
 	t.Grants += r.Grants
+	t.HandOffs += r.HandOffs
 	t.Batched += r.Batched
 	for k, n := range r.Faults {
 		t.Faults[k] += n
@@ -230,6 +233,7 @@ func (t *Totals) Print(w io.Writer) {
 	row("runs", "%d in %.1f s", t.Runs, t.Took.Seconds())
 	row("operations", "%d, %.0f a second", t.Ops, float64(t.Ops)/max(t.Took.Seconds(), 1e-9))
 	row("grants", "%d", t.Grants)
+	row("hand-offs by Acquire", "%d", t.HandOffs)
 	row("batched requests", "%d", t.Batched)
 	row("faults", "%d: %s", faults, counts(t.Faults))
 	row("faulty frames", "%d: %s", frameFaults, counts(t.FrameFaults))

@@ -9,7 +9,7 @@ import (
 // this before it considers a worker hung.
 const shrinkTimeout = 20 * time.Second
 
-// Shrink searches for a smaller plan than o's, with fewer faults, processes,
+// Shrink searches for a smaller plan than o's, with fewer faults, crowds, processes,
 // goroutines or ops, that fails one of the same checkers. It returns the smallest
 // one found and its story.
 func Shrink(o *Outcome) (*Plan, []string) {
@@ -52,6 +52,27 @@ func (s *shrinker) shrinkOnce() bool {
 			return true
 		}
 	}
+	return s.shrinkCrowds() || s.shrinkLoad()
+}
+
+// shrinkCrowds removes or halves one crowd of the best plan, and reports whether it could.
+func (s *shrinker) shrinkCrowds() bool {
+	p := s.best
+	for i, c := range p.Crowds {
+		without, halved := *p, *p
+		without.Crowds = slices.Delete(slices.Clone(p.Crowds), i, i+1)
+		halved.Crowds = slices.Clone(p.Crowds)
+		halved.Crowds[i].Callers /= 2
+		if s.try(&without) || c.Callers > 1 && s.try(&halved) {
+			return true
+		}
+	}
+	return false
+}
+
+// shrinkLoad simplifies the best plan's load or options, and reports whether it could.
+func (s *shrinker) shrinkLoad() bool {
+	p := s.best
 	for _, change := range []func(*Plan){
 		func(q *Plan) { q.Processes-- },
 		func(q *Plan) { q.Goroutines-- },
@@ -108,7 +129,7 @@ func (p *Plan) valid() bool {
 	return p.Processes > 0 && p.Goroutines > 0 && p.Ops > 0
 }
 
-// same reports whether p and q agree in every field that shrinkOnce's changes touch.
+// same reports whether p and q agree in every field that shrinkLoad's changes touch.
 func (p *Plan) same(q *Plan) bool {
 	return p.Processes == q.Processes && p.Goroutines == q.Goroutines && p.Ops == q.Ops &&
 		p.Replicas == q.Replicas && p.Durable == q.Durable && p.Reads == q.Reads &&

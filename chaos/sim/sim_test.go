@@ -40,6 +40,17 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
+// Reading a Lock's ID prevents its hand-off, so the simulation must not always do so.
+func TestAcquireHandsOff(t *testing.T) {
+	total, err := (&Search{Program: os.Args[0], From: 2990, Most: 1}).Run(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if total.HandOffs == 0 {
+		t.Error("no call of Acquire was handed the lock")
+	}
+}
+
 // TestStory runs the seed given by -seed, and prints what happened.
 func TestStory(t *testing.T) {
 	if *seed == 0 {

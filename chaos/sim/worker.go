@@ -37,6 +37,7 @@ type job struct {
 	Quorums    bool   // only seeds with a quorum
 	Permits    bool   // only seeds with semaphores
 	Acquire    bool   // only seeds that use Acquire
+	Crowds     bool   // only seeds with crowds
 }
 
 // A Result is the result of one seed.
@@ -44,6 +45,7 @@ type Result struct {
 	Seed        uint64
 	Ops         int
 	Grants      int
+	HandOffs    int // between calls of Acquire
 	Faults      map[string]int
 	FrameFaults map[string]int
 	Batched     int
@@ -98,7 +100,8 @@ func (j *job) work(out *json.Encoder, stopped <-chan struct{}) {
 	for n, seed := 0, j.From; j.Most == 0 || n < j.Most; seed += j.Step {
 		plan := NewPlan(seed)
 		if j.Record && !plan.replayable() || j.Quorums && !plan.Quorum ||
-			j.Permits && plan.Limits == nil || j.Acquire && !plan.Acquire {
+			j.Permits && plan.Limits == nil || j.Acquire && !plan.Acquire ||
+			j.Crowds && plan.Crowds == nil {
 			continue
 		}
 		n++
@@ -149,8 +152,8 @@ func (j *job) run(plan *Plan) (*Outcome, []*Recording) {
 func (o *Outcome) result() *Result {
 	return &Result{
 		Seed: o.Plan.Seed, Ops: o.Ops, Grants: o.Report.Grants, Faults: o.Faults,
-		FrameFaults: o.FrameFaults,
-		Batched:     o.Batched, Idle: o.Report.LongestIdle, Violations: o.Report.Violations,
+		FrameFaults: o.FrameFaults, HandOffs: o.Report.HandOffs,
+		Batched: o.Batched, Idle: o.Report.LongestIdle, Violations: o.Report.Violations,
 	}
 }
 

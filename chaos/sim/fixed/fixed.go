@@ -16,5 +16,11 @@ func Seeds() []uint64 {
 		20265409,        // one reader's unlock ended another's lease
 		422, 1208, 1245, // a hand-off by a minority was kept
 		1063, 1798, // a non-blocking call polled for a permit
+
+		// Crowds.
+		2858, 2990, 3235, 4535, // exclusive and shared Acquire, with hand-offs
+		2447, 2749, // Acquire with a limit
+		2652, 2996, 3032, // RWMutex and Keyed, Semaphore, Mutex
+		2616, // a quorum
 	)
 }
