@@ -87,6 +87,15 @@ func (l *Lock) recordRefusalLocked(r refusal) {
 	l.last.refusals++
 }
 
+// firstRefusalLocked returns the number of the first refusal that concerns a new call. The
+// last one still does while the process waits because of it.
+func (l *Lock) firstRefusalLocked() uint64 {
+	if p := l.state.pending; p != nil && p.position > 0 || l.state.checkDelayed {
+		return l.last.refusals
+	}
+	return l.last.refusals + 1
+}
+
 // currentHolderLocked returns the holder as far as this process knows.
 func (l *Lock) currentHolderLocked() refusal {
 	if g := l.state.grant; g != nil && g.holders > 0 {
@@ -110,8 +119,7 @@ func (l *Lock) explainLocked(w *waiter) (known bool) {
 		return true
 	}
 	w.result.err = l.last.err
-	// An older refusal is still valid in the Redis queue, which reports a new holder.
-	if p := l.state.pending; p != nil && p.position > 0 || l.last.refusals >= w.firstRefusal {
+	if l.last.refusals >= w.firstRefusal {
 		w.result.refusal = l.last.refusal
 		return true
 	}

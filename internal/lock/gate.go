@@ -86,36 +86,21 @@ func (g *gate) oldest(states ...permitState) *permit {
 	return nil
 }
 
-func (g *gate) enqueue(ctx context.Context, w *waiter) (sent bool) {
-	if ctx.Done() == nil { // for inlineTimeout: others may come to wait for the same request
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithCancel(ctx)
-		defer cancel()
+// enqueue never sends a request itself: w may be served by another one meanwhile.
+func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	w.wake = make(chan bool, 2)
+	w.blocked = w.firstRefusal != 0 // an earlier attempt has failed
+	w.firstRefusal = cmp.Or(w.firstRefusal, g.updates+1)
+	if w.try {
+		w.failAt = g.grants + uint64(g.count(trying, requesting, queued, ending))
+		g.tries.push(w)
+	} else {
+		g.waiters.push(w)
 	}
-	var p *permit
-	var pending *pendingAcquire
-	var r protocol.Request
-	g.locked(func() {
-		w.wake = make(chan bool, 2)
-		w.blocked = w.firstRefusal != 0 // an earlier attempt has failed
-		w.firstRefusal = cmp.Or(w.firstRefusal, g.updates+1)
-		alone := g.waiters.len+g.tries.len == 0 && g.room() > 0
-		if !w.try {
-			g.waiters.push(w)
-		} else if !alone {
-			w.failAt = g.grants + uint64(g.count(trying, requesting, queued, ending))
-			g.tries.push(w)
-		}
-		if alone {
-			p = g.newPermitLocked(w)
-			pending, r = p.lock.join(ctx, &p.waiter)
-		}
-		g.advanceLocked()
-	})
-	if pending != nil {
-		p.lock.requestInline(ctx, pending, r)
-	}
-	return pending != nil
+	g.advanceLocked()
+	return false
 }
 
 // requestForWaitersLocked starts requests as far as the limit allows, until there are most.

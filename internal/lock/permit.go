@@ -51,9 +51,9 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	}
 }
 
-// newPermitLocked returns a new permit for w, whose waiter the caller must add to its Lock.
-// Client hooks see w's context.
-func (g *gate) newPermitLocked(w *waiter) *permit {
+// requestLocked starts the request for a new permit, at the given position in the Redis
+// queue, or at its end if that is 0. Client hooks see w's context.
+func (g *gate) requestLocked(w *waiter, position int64) {
 	p := &permit{gate: g}
 	p.waiter = waiter{mode: g.mode, try: w.try, ctx: w.ctx, cfg: w.cfg, firstRefusal: 1}
 	if p.lock.bind(g.cfg, g.backend, p); g.mode == Permit {
@@ -65,12 +65,6 @@ func (g *gate) newPermitLocked(w *waiter) *permit {
 	} else {
 		g.moveLocked(p, requesting)
 	}
-	return p
-}
-
-// requestLocked starts the request for a new permit, in the background.
-func (g *gate) requestLocked(w *waiter, position int64) {
-	p := g.newPermitLocked(w)
 	l := &p.lock
 	var do []action
 	l.locked(func() {

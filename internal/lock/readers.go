@@ -72,7 +72,9 @@ func (g *grant) onChecked(waiting bool, err error) {
 			return l.state.onCheckFailed(do)
 		case err != nil:
 			result = checkUnknown
-		case !waiting:
+		case waiting: // the readers wait behind those that g blocks
+			l.recordRefusalLocked(g.asRefusal())
+		default:
 			result, g.noWaitersAt = checkNoWaiters, clock.Now()
 		}
 		g.watch.hinted = g.watch.hinted || waiting

@@ -21,6 +21,8 @@ func Seeds() []uint64 {
 		2858, 2990, 3235, 4535, // exclusive and shared Acquire, with hand-offs
 		2447, 2749, // Acquire with a limit
 		2652, 2996, 3032, // RWMutex and Keyed, Semaphore, Mutex
-		2616, // a quorum
+		2616,       // a quorum
+		2086, 2619, // a reader that waited behind others blamed Redis
+		2553, // a served waiter was stuck in a request of its own
 	)
 }
