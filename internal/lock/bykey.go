@@ -22,19 +22,22 @@ import (
 // may release the lock by its ID, or it may be left to expire. So these queues never
 // wait for a holder, except for the moment in which it may hand the lock off (see
 // Lock.limitTurnLocked). Otherwise only Redis says who has to wait.
+//
+// TryAcquire takes no place in Redis, and shares no queue. So its refusal is never the reply
+// to an earlier call's request, which may predate a release that the caller knows of.
 
 // Acquire locks key like LockContext.
 func Acquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	return byKey(ctx, client, key, ttl, o, caller.lockContext)
+	return byKey(ctx, client, key, ttl, o, false)
 }
 
 // TryAcquire is Acquire with one attempt. It returns ErrNotAcquired if the lock is busy.
 func TryAcquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	return byKey(ctx, client, key, ttl, o, caller.tryOrExplain)
+	return byKey(ctx, client, key, ttl, o, true)
 }
 
 // Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
@@ -48,10 +51,10 @@ func (h *Hold) Release(ctx context.Context) error {
 
 var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
 
-// byKey calls lock on the queue that the arguments select.
+// byKey locks key, or tries to, in the queue that the arguments select.
 func byKey(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
-	lock func(caller, context.Context, Mode) (*Hold, error),
+	try bool,
 ) (*Hold, error) {
 	if ctx == nil {
 		return nil, errors.New("warlock: nil Context")
@@ -68,7 +71,11 @@ func byKey(
 		return nil, err
 	}
 	cfg.byKey = true
-	e, err := shared.queues.Ref(o.demand(key, ttl), cfg.openQueue)
+	d, lock := o.demand(key, ttl), caller.lockContext
+	if try {
+		d.only, lock = cfg, caller.tryOrExplain
+	}
+	e, err := shared.queues.Ref(d, cfg.openQueue)
 	if err != nil {
 		return nil, err
 	}
@@ -87,10 +94,14 @@ type demand struct {
 	mode                                 Mode
 	limit, replicas                      int
 	ttl, renewFor, minHold, pollInterval time.Duration
+
+	only *config // if not nil, no other call has this demand
 }
 
 func (o *Options) demand(key string, ttl time.Duration) demand {
-	d := demand{key, o.Owner, Write, 0, o.Replicas, ttl, o.RenewFor(), o.MinHold, o.RetryInterval}
+	d := demand{
+		key, o.Owner, Write, 0, o.Replicas, ttl, o.RenewFor(), o.MinHold, o.RetryInterval, nil,
+	}
 	if o.Limit != nil {
 		d.mode, d.limit = Permit, *o.Limit
 	} else if o.Shared {

@@ -23,8 +23,8 @@ import (
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
-//  5. Readers have no limit, but wait behind one request. When that is granted, the others
-//     send theirs with its position, and so get past the writers that it has got past.
+//  5. Readers have no limit, but only one of their requests stays queued. When that is granted,
+//     the others send theirs with its position, and so pass the writers that it has passed.
 type gate struct {
 	// These do not change.
 	cfg     *config
@@ -103,11 +103,14 @@ func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
 	return false
 }
 
-// requestForWaitersLocked starts requests as far as the limit allows, until there are most.
-// position is where they join the Redis queue, or 0 for at the end.
-func (g *gate) requestForWaitersLocked(most int, position int64) {
+// requestForWaitersLocked starts as many requests as are allowed. position is where they
+// join the Redis queue, or 0 for at the end.
+func (g *gate) requestForWaitersLocked(position int64) {
+	if g.room() <= 0 || g.mode == Read && g.count(queued) > 0 {
+		return
+	}
 	for w := range g.waiters.from(g.count(requesting, queued)) {
-		if g.room() <= 0 || g.count(requesting, queued) >= most {
+		if g.room() <= 0 {
 			return
 		}
 		g.requestLocked(w, position)
@@ -117,11 +120,7 @@ func (g *gate) requestForWaitersLocked(most int, position int64) {
 // advanceLocked starts the requests that the limit allows. If goroutines remain
 // blocked, it notifies observers and the holders that have called Wanted.
 func (g *gate) advanceLocked() {
-	if g.mode == Read {
-		g.requestForWaitersLocked(1, 0)
-	} else if g.room() > 0 {
-		g.requestForWaitersLocked(g.limit, 0)
-	}
+	g.requestForWaitersLocked(0)
 	if p := g.oldest(queued); p != nil {
 		p.becomeFirst(g.waiters.first)
 	}
@@ -230,8 +229,8 @@ func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	}
 	g.spreadPollsLocked(p)
 	g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
-	if g.mode == Read && !w.try {
-		g.requestForWaitersLocked(g.limit, p.poller.position)
+	if g.mode == Read {
+		g.requestForWaitersLocked(p.poller.position)
 	}
 }
 
@@ -240,7 +239,11 @@ func (g *gate) keepWaitingLocked(p *permit) {
 	if p.state != queued {
 		g.moveLocked(p, queued)
 	}
-	g.sortLocked(p)
+	if g.sortLocked(p); g.mode == Read && g.count(queued) > 1 {
+		last := g.permits[queued].Back().Value.(*permit)
+		g.moveLocked(last, ending)
+		go last.cancel()
+	}
 	if p.permitsHeld < g.limit {
 		return
 	}

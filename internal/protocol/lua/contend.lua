@@ -66,7 +66,7 @@ end
 -- Completes a grant to ID: adds its share, if any, and issues its token. Returns
 -- the token or an error reply. A new grant is revoked if it gets no token.
 --
--- If UNLINK is denied, DEL may be too. The lock is then set to expire in 1 ms,
+-- If UNLINK is denied, DEL may be too. The lock is then set to have expired,
 -- and UNLINK is called again to raise the error.
 local function admit(now, holder, free, last)
   local token, failure
@@ -74,7 +74,7 @@ local function admit(now, holder, free, last)
     failure = convert_to_permit(ID, TTL, now)
   elseif MARKER then
     if free and type(redis.pcall('UNLINK', READERS)) == 'table' then
-      redis.call('SET', LOCK, ID, 'PX', '1')
+      redis.call('SET', LOCK, ID, 'PXAT', '1')
       redis.call('UNLINK', READERS)
     end
     failure = add_share(ID, TTL, now)

@@ -309,6 +309,65 @@ func TestReadersOfAcquireShareAPlace(t *testing.T) {
 	})
 }
 
+// Readers that come together send their requests together. If they are refused, one stays.
+func TestBurstOfReaders(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(farTrip) }))
+		burst := func() (readers []*acquirer) {
+			for range 2 {
+				readers = append(readers, beginAcquire(t, client, "", warlock.WithShared()))
+			}
+			time.Sleep(farTrip)
+			s.WaitIdle()
+			return readers
+		}
+		for _, r := range burst() {
+			r.Succeeds()
+			wantRelease(t, r.lock, nil)
+			r.events.Want(t, "acquired by free, released")
+		}
+		holder := locktest.NewMutex(s, locktest.LongTTL)
+		holder.Lock()
+		readers := burst()
+		time.Sleep(time.Second)
+		wantPlaces(t, s, 1)
+		holder.Unlock()
+		time.Sleep(farTrip)
+		for _, r := range readers {
+			r.Succeeds()
+			wantRelease(t, r.lock, nil)
+		}
+	})
+}
+
+// A refusal that was on its way when the lock was released is no answer to a later try.
+func TestTryAcquireSendsItsOwnRequest(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		holder, far := locktest.NewMutex(s, locktest.LongTTL), new(redistest.Link)
+		client := far.Client(s)
+		try := func(ctx context.Context) error {
+			l, err := warlock.TryAcquire(ctx, client, locktest.Key, acquireTTL, mode...)
+			if err == nil {
+				err = l.Release(ctx)
+			}
+			return err
+		}
+		wantRelease(t, mustAcquire(t, client, mode...), nil) // connects, and loads the scripts
+		holder.Lock()
+		far.SetDelay(farTrip / 2)
+		early := locktest.Go(func() error { return try(t.Context()) })
+		time.Sleep(farTrip * 3 / 4)
+		holder.Unlock()
+		if err := try(t.Context()); err != nil {
+			t.Errorf("the try after the release: %v", err)
+		}
+		mustMatch(t, <-early, warlock.ErrNotAcquired)
+	})
+}
+
 // A queue keeps nothing of its calls once they have ended, while the client stays in use.
 func TestPromiseQueuesOfAcquireAreDropped(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {

@@ -254,15 +254,8 @@ func TestAbandonedWaitsDelayNoCalls(t *testing.T) {
 		}
 		for range 20 {
 			began := time.Now()
-			l := newLock(client)
-			ok, err := l.try(t.Context())
-			took := time.Since(began)
-			if l.byKey && took < trip { // it has used the reply to a waiter's request
-				time.Sleep(trip - took)
-				took = trip
-			}
-			if ok || err != nil || took != trip {
-				t.Errorf("try: %v, %v after %v, want false after %v", ok, err, took, trip)
+			if ok, err := newLock(client).try(t.Context()); ok || err != nil || time.Since(began) != trip {
+				t.Errorf("try: %v, %v after %v, want false after %v", ok, err, time.Since(began), trip)
 			}
 		}
 		group.Wait()

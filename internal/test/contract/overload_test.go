@@ -215,3 +215,23 @@ func TestTryBehindACanceledRequest(t *testing.T) {
 		first.Cancel()
 	})
 }
+
+// A call that gives up waits for its request to be withdrawn, but not once another inherits it.
+func TestGivingUpEndsWhenTheRequestIsInherited(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		wantRelease(t, mustAcquire(t, client), nil) // loads the scripts
+		s.Do("SET", locktest.Key, "another program")
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(farTrip) }))
+		first := beginAcquire(t, client, "", warlock.WithMaxWait(farTrip/2))
+		time.Sleep(farTrip / 2)
+		first.Blocked()
+		second := beginAcquire(t, client, "")
+		if !first.Returned() {
+			t.Error("the first call still waits for a withdrawal")
+		}
+		s.Do("DEL", locktest.Key)
+		second.SucceedsAfter(farTrip/2, farTrip/2)
+		wantRelease(t, second.lock, nil)
+	})
+}
