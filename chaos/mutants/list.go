@@ -191,7 +191,7 @@ var mutants = []mutant{
 	{"a Lock of Acquire is reused for the next holder", []edit{{"internal/lock/bykey.go",
 		"		h.exposed.Store(true)\n", ""}}},
 	{"readers that waited together queue behind later writers", []edit{{goGate,
-		"(g.limit, p.poller.position)", "(g.limit, 0)"}}},
+		"(p.poller.position)", "(0)"}}},
 	{"withdrawals leave a few at a time", []edit{{"internal/cleanup/queue.go",
 		"sq.answers && sq.inFlight < maxBurst", "false"}}},
 	{"renewals wait for all other requests", []edit{{"internal/send/nodequeue.go",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -26,11 +27,14 @@ import (
 type ReleaseQueue struct {
 	Orphans Orphans // IDs with a pending release, if their locks record them
 
+	// These tell a call that waits for its release whether that is worthwhile.
+	Progress atomic.Int64 // counts the replies to releases, and to requests that need one
+	Latency  atomic.Int64 // of the client's last request for a lock, as a time.Duration
+
 	mu         sync.Mutex                     // guards the following
 	size       int                            // number of pending releases
 	servers    map[*redis.Client]*serverQueue // nil stands for an unknown server
 	lastExpiry time.Time                      // when dropExpiredLocked last ran
-	lastAnswer time.Time                      // when a release was last answered
 	callbacks  []func()                       // done callbacks for advanceLocked to run
 	timer      *time.Timer                    // calls wake; nil until first used
 }
@@ -95,13 +99,6 @@ func (q *ReleaseQueue) AddAndFollow(
 		q.servers[server] = &serverQueue{fresh: []pendingRelease{p}}
 	}
 	q.advanceLocked()
-}
-
-// LastAnswer returns when a server last answered a release, or the zero time.
-func (q *ReleaseQueue) LastAnswer() time.Time {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.lastAnswer
 }
 
 // finishLocked ends a pending release. The next advanceLocked runs its callback.
@@ -232,7 +229,7 @@ func (q *ReleaseQueue) onResult(sq *serverQueue, p pendingRelease, err error) {
 	sq.inFlight--
 	if sq.answers = answered; answered {
 		sq.backoff, sq.pausedUntil, sq.lastErr = backoff.Backoff{}, time.Time{}, nil
-		q.lastAnswer = now
+		q.Progress.Add(1)
 	} else if sq.lastErr = err; !now.Before(sq.pausedUntil) { // unless already paused
 		sq.pausedUntil = now.Add(sq.backoff.NextJittered())
 	}

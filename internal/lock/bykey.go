@@ -23,21 +23,22 @@ import (
 // wait for a holder, except for the moment in which it may hand the lock off (see
 // Lock.limitTurnLocked). Otherwise only Redis says who has to wait.
 //
-// TryAcquire takes no place in Redis, and shares no queue. So its refusal is never the reply
-// to an earlier call's request, which may predate a release that the caller knows of.
+// A call with limited attempts takes no place in Redis, and shares no queue. So its refusal
+// never answers an earlier call's request, which may predate a release that the caller knows of.
 
 // Acquire locks key like LockContext.
 func Acquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	return byKey(ctx, client, key, ttl, o, false)
+	return byKey(ctx, client, key, ttl, o, caller.lockContext)
 }
 
 // TryAcquire is Acquire with one attempt. It returns ErrNotAcquired if the lock is busy.
 func TryAcquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	return byKey(ctx, client, key, ttl, o, true)
+	o.Attempts = 1
+	return byKey(ctx, client, key, ttl, o, caller.tryOrExplain)
 }
 
 // Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
@@ -51,10 +52,10 @@ func (h *Hold) Release(ctx context.Context) error {
 
 var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
 
-// byKey locks key, or tries to, in the queue that the arguments select.
+// byKey calls lock on the queue that the arguments select.
 func byKey(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
-	try bool,
+	lock func(caller, context.Context, Mode) (*Hold, error),
 ) (*Hold, error) {
 	if ctx == nil {
 		return nil, errors.New("warlock: nil Context")
@@ -71,9 +72,9 @@ func byKey(
 		return nil, err
 	}
 	cfg.byKey = true
-	d, lock := o.demand(key, ttl), caller.lockContext
-	if try {
-		d.only, lock = cfg, caller.tryOrExplain
+	d := o.demand(key, ttl)
+	if o.Attempts > 0 {
+		d.only = cfg
 	}
 	e, err := shared.queues.Ref(d, cfg.openQueue)
 	if err != nil {

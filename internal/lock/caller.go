@@ -20,7 +20,7 @@ type queue interface {
 }
 
 // A caller makes calls on a queue. The callers of one queue may differ in the options
-// that belong to a call: the logger, observers, name, MaxWait and Attempts.
+// that belong to a call: the logger, observers, name and MaxWait.
 type caller struct {
 	cfg     *config
 	backend backend

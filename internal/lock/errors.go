@@ -48,9 +48,8 @@ type lastResult struct {
 	outcomes  uint64 // number of requests that have ended, in any way
 	contended bool   // the last request found a holder or other waiters
 
-	latency           time.Duration // of the last reply, in real time
-	awaitedSince      time.Time     // real time since which a reply is outstanding, or zero
-	unrecognizedSince time.Time     // when a run of unrecognized error replies began, or zero
+	awaitedSince      time.Time // real time since which a reply is outstanding, or zero
+	unrecognizedSince time.Time // when a run of unrecognized error replies began, or zero
 }
 
 // A refusal describes the holder that a waiter had to wait for.

@@ -34,7 +34,10 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 		p.remote.state.Merge(cleanup.StateAfter(reply, err))
 		l.releaseReplacedLocked(p)
 		if err == nil {
-			l.last.latency = time.Since(p.sentReal)
+			l.cfg.releases.Latency.Store(int64(time.Since(p.sentReal)))
+		}
+		if err == nil && l.state.waiters.len == 0 {
+			l.cfg.releases.Progress.Add(1)
 		}
 		switch {
 		case l.state.pending != p: // it was abandoned

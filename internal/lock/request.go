@@ -235,7 +235,8 @@ func (l *Lock) newIDLocked(p *pendingAcquire) {
 // waiter is sending it inline, that waiter queues again when the request returns.
 func (l *Lock) abandonStale(do []action) []action {
 	p := l.state.pending
-	if p == nil || !p.inFlight || time.Since(p.sentReal) < l.cfg.replyTimeout() {
+	if p == nil || !p.inFlight || p.sentReal.IsZero() || // its goroutine has yet to start
+		time.Since(p.sentReal) < l.cfg.replyTimeout() {
 		return do
 	}
 	if p.inline != nil {

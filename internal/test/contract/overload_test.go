@@ -235,3 +235,24 @@ func TestGivingUpEndsWhenTheRequestIsInherited(t *testing.T) {
 		wantRelease(t, second.lock, nil)
 	})
 }
+
+// A call gives up during its first request. Earlier calls have shown that Redis is far away,
+// so it waits for the reply, and then for the release.
+func TestGivingUpFarFromRedis(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		const trip = 4 * farTrip
+		far := new(redistest.Link)
+		client := far.Client(s)
+		wantRelease(t, mustAcquire(t, client, mode...), nil) // connects, and loads the scripts
+		far.SetDelay(trip / 2)
+		wantRelease(t, mustAcquire(t, client, mode...), nil)
+		err := callWithin(time.Millisecond, func(ctx context.Context) error {
+			_, err := warlock.Acquire(ctx, client, locktest.Key, acquireTTL, mode...)
+			return err
+		})
+		mustMatch(t, err, context.DeadlineExceeded)
+		far.Down()
+		time.Sleep(trip)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
