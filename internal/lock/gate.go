@@ -40,6 +40,7 @@ type gate struct {
 	permits  [permitStates]list.List // by state, oldest first
 	watchers map[*permit]struct{}    // held permits whose holders have called Wanted
 	grants   uint64                  // number of permits that Redis has granted
+	canceled chan struct{}           // if not nil, closed when all calls of permit.cancel have ended
 
 	// For errors (see gate_errors.go).
 	lastErr error   // of the last request; nil if it was granted or refused
@@ -240,9 +241,7 @@ func (g *gate) keepWaitingLocked(p *permit) {
 		g.moveLocked(p, queued)
 	}
 	if g.sortLocked(p); g.mode == Read && g.count(queued) > 1 {
-		last := g.permits[queued].Back().Value.(*permit)
-		g.moveLocked(last, ending)
-		go last.cancel()
+		g.cancelLocked(g.permits[queued].Back().Value.(*permit))
 	}
 	if p.permitsHeld < g.limit {
 		return
@@ -265,56 +264,69 @@ func (g *gate) failTriesLocked(r result) {
 	}
 }
 
+// dequeue waits for the requests that it cancels, and for all that were canceled earlier.
 func (g *gate) dequeue(w *waiter) (served bool) {
-	var surplus []*permit
+	var before, after chan struct{}
 	g.locked(func() {
 		if served = w.served; !served {
-			surplus = g.removeLocked(w)
+			before = g.canceled
+			g.removeLocked(w)
+			after = g.canceled
 		}
 	})
-	for _, p := range surplus {
-		p.cancel()
+	if after != before {
+		<-after
 	}
 	return served
 }
 
-// removeLocked removes w, and returns the requests that are no longer needed.
-func (g *gate) removeLocked(w *waiter) (surplus []*permit) {
+// removeLocked removes w, and cancels the requests that are no longer needed.
+func (g *gate) removeLocked(w *waiter) {
 	g.explainLocked(w)
 	if w.result.err == nil && g.awaitsReplyLocked(w) {
 		w.result.err = errNoReply
 	}
 	switch {
 	case w.permit != nil:
-		g.moveLocked(w.permit, ending)
-		return []*permit{w.permit}
+		g.cancelLocked(w.permit)
+		return
 	case w.listed && w.try:
 		g.tries.remove(w)
 	case w.listed:
 		g.waiters.remove(w)
 	}
-	return g.trimLocked()
+	g.trimLocked()
 }
 
-// trimLocked returns the requests that exceed the number of waiters or the limit,
-// for the caller to cancel. It picks the newest, which are last in the Redis queue.
-func (g *gate) trimLocked() (surplus []*permit) {
+// trimLocked cancels the requests that exceed the number of waiters or the limit.
+// It picks the newest, which are last in the Redis queue.
+func (g *gate) trimLocked() {
 	needed := min(g.waiters.len, max(0, g.limit-g.count(trying, held, pooled)))
 	for g.count(requesting, queued) > needed {
-		p := cmp.Or(g.permits[requesting].Back(), g.permits[queued].Back()).Value.(*permit)
-		g.moveLocked(p, ending)
-		surplus = append(surplus, p)
+		g.cancelLocked(cmp.Or(g.permits[requesting].Back(), g.permits[queued].Back()).Value.(*permit))
 	}
 	g.advanceLocked()
-	return surplus
+}
+
+// cancelLocked withdraws the request of p in the background.
+func (g *gate) cancelLocked(p *permit) {
+	g.moveLocked(p, ending)
+	earlier, done := g.canceled, make(chan struct{})
+	g.canceled = done
+	go func() {
+		defer close(done)
+		if p.cancel(); earlier != nil {
+			<-earlier
+		}
+	}()
 }
 
 // setLimit changes the limit, including for requests that are in flight or queued.
 func (g *gate) setLimit(limit int) {
-	var requests, surplus []*permit
+	var requests []*permit
 	g.locked(func() {
 		g.limit = limit
-		surplus = g.trimLocked()
+		g.trimLocked()
 		for _, state := range []permitState{queued, requesting} {
 			for e := g.permits[state].Front(); e != nil; e = e.Next() {
 				p := e.Value.(*permit)
@@ -323,9 +335,6 @@ func (g *gate) setLimit(limit int) {
 			}
 		}
 	})
-	for _, p := range surplus {
-		go p.cancel()
-	}
 	for _, p := range requests {
 		p.lock.dispatch(p.onLimitChangedLocked)
 	}

@@ -256,3 +256,31 @@ func TestGivingUpFarFromRedis(t *testing.T) {
 		locktest.AssertOnlyFences(t, s)
 	})
 }
+
+// All but one of the requests of a burst of readers are withdrawn when Redis refuses them. If
+// the readers give up just then, they wait for those withdrawals too.
+func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
+		s.Do("SET", locktest.Key, "another program")
+		var scripts atomic.Int32
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
+			if scripts.Add(1) <= 3 { // two requests, and the first withdrawal
+				time.Sleep(farTrip)
+			}
+		}))
+		read := func() *acquirer {
+			return beginAcquire(t, client, "", warlock.WithShared(), warlock.WithMaxWait(farTrip+1))
+		}
+		first, second := read(), read()
+		time.Sleep(farTrip + 1)
+		if first.Returned() && second.Returned() {
+			wantPlaces(t, s, 0)
+		}
+		time.Sleep(farTrip)
+		if wantPlaces(t, s, 0); !first.Returned() || !second.Returned() {
+			t.Error("a reader has not returned")
+		}
+	})
+}
