@@ -72,10 +72,7 @@ func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 
 // Lock locks id, waiting as long as necessary. It panics if id is invalid.
 func (t *Table) Lock(id string, mode lock.Mode) {
-	err := t.with(id, func(l *lock.Lock) error { l.Lock(mode); return nil })
-	if err != nil {
-		panic(err)
-	}
+	must(t.with(id, func(l *lock.Lock) error { l.Lock(mode); return nil }))
 }
 
 // LockContext locks id, waiting until ctx ends or the attempts are exhausted.
@@ -85,10 +82,7 @@ func (t *Table) LockContext(ctx context.Context, id string, mode lock.Mode) erro
 
 // TryLock makes one attempt. It panics if id is invalid, and logs other errors.
 func (t *Table) TryLock(id string, mode lock.Mode) (locked bool) {
-	err := t.with(id, func(l *lock.Lock) error { locked = l.TryLock(mode); return nil })
-	if err != nil {
-		panic(err)
-	}
+	must(t.with(id, func(l *lock.Lock) error { locked = l.TryLock(mode); return nil }))
 	return locked
 }
 
@@ -105,10 +99,7 @@ func (t *Table) TryLockContext(
 
 // Unlock panics if id is not locked, and logs any other error.
 func (t *Table) Unlock(id string, mode lock.Mode) {
-	err := t.unlock(id, func(l *lock.Lock) error { l.Unlock(mode); return nil })
-	if err != nil {
-		panic(err)
-	}
+	must(t.unlock(id, func(l *lock.Lock) error { l.Unlock(mode); return nil }))
 }
 
 // UnlockContext unlocks id and returns any error.
@@ -211,4 +202,10 @@ func (t *Table) retire(e *entry) bool {
 // logReleaseError logs that op failed to release id.
 func (t *Table) logReleaseError(id, op string, err error) {
 	t.template.LogReleaseError(t.opts.Prefix+id, op, err)
+}
+
+func must(err error) {
+	if err != nil {
+		panic(err)
+	}
 }

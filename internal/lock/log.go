@@ -40,6 +40,16 @@ func (l logger) tryFailed(op string, err error) {
 
 func (l logger) releaseFailed(op string, err error) { l.warnOp("warlock: release failed", op, err) }
 
+// unlocked handles the outcome of an unlock that cannot return it. Like package sync, it
+// panics if nothing was held.
+func (l logger) unlocked(op string, err error) {
+	if errors.Is(err, ErrNotHeld) {
+		panic(err)
+	} else if err != nil {
+		l.releaseFailed(op, err)
+	}
+}
+
 // LogReleaseError logs that op failed to release key, a lock that is configured like l.
 func (l *Lock) LogReleaseError(key, op string, err error) {
 	logger{l.cfg, key}.releaseFailed(op, err)

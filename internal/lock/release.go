@@ -57,12 +57,8 @@ const unlockTimeout = time.Second
 // Unlock unlocks l. It panics if l is not locked, and logs any other error.
 func (l *Lock) Unlock(mode Mode) {
 	l.checkInitialized()
-	switch err := repanic(l.release(context.Background(), nil, mode, unlockTimeout)); {
-	case errors.Is(err, ErrNotHeld):
-		panic(err)
-	case err != nil:
-		l.log().releaseFailed(opNames[mode].unlockMethod, err)
-	}
+	err := repanic(l.release(context.Background(), nil, mode, unlockTimeout))
+	l.log().unlocked(opNames[mode].unlockMethod, err)
 }
 
 // UnlockContext is like Unlock, but returns errors and waits up to the TTL.

@@ -2,7 +2,6 @@ package lock
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -106,12 +105,7 @@ func (s *Semaphore) TryDo(ctx context.Context, fn func(context.Context) error) (
 
 // Release releases one permit. It panics if none is held, and logs any other error.
 func (s *Semaphore) Release() {
-	switch err := s.release(context.Background(), unlockTimeout); {
-	case errors.Is(err, ErrNotHeld):
-		panic(err)
-	case err != nil:
-		s.caller().log().releaseFailed("Release", err)
-	}
+	s.caller().log().unlocked("Release", s.release(context.Background(), unlockTimeout))
 }
 
 // ReleaseContext is like Release, but returns errors and waits up to the TTL.

@@ -154,7 +154,7 @@ func shouldRetry(err error) bool {
 		return false
 	}
 	return KindOf(err) == KindTransient &&
-		(send.IsUnanswered(err) || replyContains(err, "READONLY"))
+		(send.IsUnanswered(err) || send.ReplyContains(err, "READONLY"))
 }
 
 // parseGrant parses the reply of acquire.lua.

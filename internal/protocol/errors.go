@@ -104,7 +104,7 @@ var ErrPartialScan error = movedError{errors.New("this server has only some of t
 // withSentinelAdvice adds advice to an "unknown command" error if the server
 // turns out to be a Sentinel.
 func (l *Lock) withSentinelAdvice(ctx context.Context, err error) error {
-	if !replyContains(err, "unknown command") {
+	if !send.ReplyContains(err, "unknown command") {
 		return err
 	}
 	var info string
@@ -178,7 +178,7 @@ func KindOf(err error) Kind {
 		return KindPermanent
 	case send.IsPanic(err):
 		return KindPermanent
-	case send.IsUnanswered(err) || replyContains(err, transientTexts...) ||
+	case send.IsUnanswered(err) || send.ReplyContains(err, transientTexts...) ||
 		errors.As(err, new(transientError)), errors.As(err, new(temporaryDenial)):
 		return KindTransient
 	default:
@@ -308,26 +308,11 @@ func allowAdvice(command string) string {
 
 func rejectionOf(err error) (o rejection) {
 	for _, o := range rejections {
-		if replyContains(err, o.text) {
+		if send.ReplyContains(err, o.text) {
 			return o
 		}
 	}
 	return o
 }
 
-// replyContains reports whether err is an error reply containing any of texts.
-func replyContains(err error, texts ...string) bool {
-	reply, ok := errors.AsType[redis.Error](err)
-	if !ok {
-		return false
-	}
-	answer := reply.Error()
-	for _, text := range texts {
-		if strings.Contains(answer, text) {
-			return true
-		}
-	}
-	return false
-}
-
-func isWrongType(err error) bool { return replyContains(err, wrongType) }
+func isWrongType(err error) bool { return send.ReplyContains(err, wrongType) }

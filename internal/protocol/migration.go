@@ -27,7 +27,7 @@ var sharedMarkers = map[Mode]string{Read: "warlock:readers", Permit: "warlock:pe
 
 func isMigrating(err error) bool {
 	_, ask := redis.IsAskError(err)
-	return ask || replyContains(err, "TRYAGAIN")
+	return ask || send.ReplyContains(err, "TRYAGAIN")
 }
 
 // renewKeyByKey sends one request per key. It does not check for waiters.

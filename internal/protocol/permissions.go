@@ -169,7 +169,7 @@ func hasWord(list, word string) bool {
 // IsDeniedInScript reports whether the server denied a command partway through a
 // script. The script's earlier writes are not rolled back.
 func IsDeniedInScript(err error) bool {
-	return replyContains(err, "The user executing the script", "ACL failure in script")
+	return send.ReplyContains(err, "The user executing the script", "ACL failure in script")
 }
 
 // IsPermanentDenial reports whether err is the permanent denial of a command. Calls
@@ -213,7 +213,7 @@ func (e namedDenial) Unwrap() error { return e.error }
 // nameDenial adds the command's name to an unnamedDenial by looking up the line
 // in the source of s. So no line of a script may use redis.call twice.
 func (s script) nameDenial(err error) error {
-	if !replyContains(err, unnamedDenial) || deniedCommand(err) != "" {
+	if !send.ReplyContains(err, unnamedDenial) || deniedCommand(err) != "" {
 		return err
 	}
 	at := scriptLine.FindStringSubmatch(err.Error())
@@ -238,7 +238,7 @@ func deniedCommand(err error) string {
 		return d.command
 	}
 	var reply redis.Error
-	if !errors.As(err, &reply) || !replyContains(reply, "permissions to run", unnamedDenial) {
+	if !errors.As(err, &reply) || !send.ReplyContains(reply, "permissions to run", unnamedDenial) {
 		return ""
 	}
 	name := deniedName.FindStringSubmatch(reply.Error())

@@ -72,7 +72,7 @@ func checkDurable(c *send.ReplicaWait) error {
 	switch {
 	case errors.As(err, &few):
 		return fmt.Errorf("%w: %w", ErrNotDurable, err)
-	case send.IsServerError(err) && !replyContains(err, transientTexts...):
+	case send.IsServerError(err) && !send.ReplyContains(err, transientTexts...):
 		return &waitError{err}
 	}
 	return err

@@ -3,6 +3,7 @@ package send
 import (
 	"errors"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
@@ -26,17 +27,16 @@ const twemproxyUnknown = "ERR unknown"
 // IsServerError reports whether err is an error reply from the server itself,
 // which means that the command is no longer in flight.
 func IsServerError(err error) bool {
-	var reply redis.Error
-	if !errors.As(err, &reply) {
-		return false
-	}
-	msg := reply.Error()
-	for _, text := range proxyErrors {
-		if strings.Contains(msg, text) {
-			return false
-		}
-	}
-	return msg != twemproxyUnknown
+	reply, ok := errors.AsType[redis.Error](err)
+	return ok && reply.Error() != twemproxyUnknown && !ReplyContains(err, proxyErrors...)
+}
+
+// ReplyContains reports whether err is an error reply containing any of texts.
+func ReplyContains(err error, texts ...string) bool {
+	reply, ok := errors.AsType[redis.Error](err)
+	return ok && slices.ContainsFunc(texts, func(text string) bool {
+		return strings.Contains(reply.Error(), text)
+	})
 }
 
 // IsUnanswered reports whether err means that a command got no reply, or only a
