@@ -16,7 +16,7 @@ const (
 // shortest wait is part of the slack above.
 const (
 	shortestWithdrawal = 100 * time.Millisecond
-	longestWithdrawal  = 750 * time.Millisecond
+	longestWithdrawal  = 500 * time.Millisecond
 )
 
 // slowWithdrawal returns how much longer than usual o, which returned at end, may have

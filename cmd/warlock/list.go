@@ -29,10 +29,10 @@ glob, such as "lock:invoice:*". A lock that another client took with SET NX is
 listed only while a warlock client waits for it.
 
 WAITING counts entries in the Redis queue. Each warlock run is one. In a Go
-program, the goroutines that wait for one Mutex or in Acquire count as one, or as
-at most the limit if they wait for permits. A semaphore's mode reads
-"3/5 permits". If processes use different limits, ls shows the highest among the
-holders and waiters.
+program, the goroutines that wait for one Mutex, or in Acquire with the same
+arguments, count as one, or as at most the limit if they wait for permits. A
+semaphore's mode reads "3/5 permits". If processes use different limits, ls shows
+the highest among the holders and waiters.
 
 Long keys are shortened in a terminal, but not in a pipe. If there are no locks,
 ls names the server and database on standard error, except with --json.`,

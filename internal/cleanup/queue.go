@@ -28,7 +28,7 @@ type ReleaseQueue struct {
 	Orphans Orphans // IDs with a pending release, if their locks record them
 
 	// These tell a call that waits for its release whether that is worthwhile.
-	Progress atomic.Int64 // counts the replies to releases, and to requests that need one
+	Progress atomic.Int64 // counts replies to releases, and to requests whose callers have given up
 	Latency  atomic.Int64 // of the client's last request for a lock, as a time.Duration
 
 	mu         sync.Mutex                     // guards the following

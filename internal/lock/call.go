@@ -77,9 +77,7 @@ func (l *Lock) TryLockNoPanic(ctx context.Context) (bool, error) {
 // repanic returns err, unless it wraps the panic of a client hook. Such a panic
 // travels as an error until the call has cleaned up, and resumes here.
 func repanic(err error) error {
-	if err != nil {
-		send.Repanic(err)
-	}
+	send.Repanic(err)
 	return err
 }
 

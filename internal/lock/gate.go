@@ -23,8 +23,8 @@ import (
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
-//  5. Readers have no limit, but only one of their requests stays queued. When that is granted,
-//     the others send theirs with its position, and so pass the writers that it has passed.
+//  5. Readers have no limit, but keep one position in the Redis queue. When a request there is
+//     granted, the others send theirs with that position, and so pass the same writers.
 type gate struct {
 	// These do not change.
 	cfg     *config
@@ -235,13 +235,16 @@ func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	}
 }
 
-// keepWaitingLocked handles a request that will be retried after a refusal or an error.
+// keepWaitingLocked handles a request that will be retried after a refusal or an error. If
+// readers now have two positions in the Redis queue, it withdraws a request from the later one.
 func (g *gate) keepWaitingLocked(p *permit) {
 	if p.state != queued {
 		g.moveLocked(p, queued)
 	}
-	if g.sortLocked(p); g.mode == Read && g.count(queued) > 1 {
-		g.cancelLocked(g.permits[queued].Back().Value.(*permit))
+	g.sortLocked(p)
+	last := g.permits[queued].Back().Value.(*permit)
+	if g.mode == Read && last.poller.position > g.oldest(queued).poller.position {
+		g.cancelLocked(last)
 	}
 	if p.permitsHeld < g.limit {
 		return
@@ -264,7 +267,7 @@ func (g *gate) failTriesLocked(r result) {
 	}
 }
 
-// dequeue waits for the requests that it cancels, and for all that were canceled earlier.
+// dequeue waits for the withdrawal of a request that it cancels, and then for all earlier ones.
 func (g *gate) dequeue(w *waiter) (served bool) {
 	var before, after chan struct{}
 	g.locked(func() {

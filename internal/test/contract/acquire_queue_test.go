@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 	"weak"
@@ -306,6 +307,37 @@ func TestReadersOfAcquireShareAPlace(t *testing.T) {
 		late.Blocked()
 		wantRelease(t, writer.lock, nil)
 		late.Succeeds()
+	})
+}
+
+// The first reader is done before the requests of the others arrive, so a writer gets in between.
+// They still come before the next writer, and together.
+func TestReadersOfAcquireKeepTheirPosition(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		var slow atomic.Bool
+		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+			if slow.Load() && !isRelease(cmd) {
+				time.Sleep(farTrip)
+			}
+		}))
+		read := func() *acquirer { return beginAcquire(t, client, "", warlock.WithShared()) }
+		holder.Lock()
+		first, others := read(), []*acquirer{read(), read()}
+		writer, next := beginAcquire(t, s.Client(), ""), beginAcquire(t, s.Client(), "")
+		slow.Store(true)
+		holder.Unlock()
+		first.Succeeds()
+		wantRelease(t, first.lock, nil)
+		writer.Succeeds()
+		time.Sleep(time.Second)
+		wantRelease(t, writer.lock, nil)
+		for _, r := range others {
+			r.Succeeds()
+			next.Blocked()
+			wantRelease(t, r.lock, nil)
+		}
+		next.Succeeds()
 	})
 }
 

@@ -96,7 +96,7 @@ func wantNotBusy(t *testing.T, call string, err, want error) {
 // onReleases returns a client that calls f before each release. An error from f replaces the reply.
 func onReleases(s *redistest.Server, f func() error) *redis.Client {
 	before := func(cmd redis.Cmder) error {
-		if n := len(redistest.LockArgs(cmd)); n == 1 || n == 2 {
+		if isRelease(cmd) {
 			cmd.SetErr(f())
 		}
 		return cmd.Err()
@@ -294,4 +294,9 @@ func TestTryLockBehindAbandonedWaitWithoutReplicas(t *testing.T) {
 		s.Link.SetReplicas(0)
 		wantNotBusy(t, "try", l.tryErr(t.Context()), warlock.ErrNotDurable)
 	})
+}
+
+func isRelease(cmd redis.Cmder) bool {
+	n := len(redistest.LockArgs(cmd))
+	return n == 1 || n == 2
 }

@@ -264,9 +264,9 @@ func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
 		client := s.Client()
 		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
 		s.Do("SET", locktest.Key, "another program")
-		var scripts atomic.Int32
-		client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
-			if scripts.Add(1) <= 3 { // two requests, and the first withdrawal
+		var requests, releases atomic.Int32
+		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+			if isRelease(cmd) && releases.Add(1) == 1 || !isRelease(cmd) && requests.Add(1) <= 2 {
 				time.Sleep(farTrip)
 			}
 		}))
