@@ -243,7 +243,7 @@ func (g *gate) keepWaitingLocked(p *permit) {
 	}
 	g.sortLocked(p)
 	last := g.permits[queued].Back().Value.(*permit)
-	if g.mode == Read && last.poller.position > g.oldest(queued).poller.position {
+	if g.mode == Read && g.count(queued) > 1 && !last.follows {
 		g.cancelLocked(last)
 	}
 	if p.permitsHeld < g.limit {

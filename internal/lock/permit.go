@@ -9,10 +9,11 @@ import (
 // It is the Parent of a Lock of its own. The gate's mutex
 // guards the fields, unless their comments say otherwise.
 type permit struct {
-	gate   *gate
-	lock   Lock
-	waiter waiter  // the only waiter of lock, whose mu guards it until it is served
-	try    *waiter // the try that gets the result; if nil, the gate's first waiter does
+	gate    *gate
+	lock    Lock
+	waiter  waiter  // the only waiter of lock, whose mu guards it until it is served
+	try     *waiter // the try that gets the result; if nil, the gate's first waiter does
+	follows bool    // it has the position of a reader that was granted
 
 	state        permitState
 	since        time.Time     // when the state began, in real time
@@ -54,7 +55,7 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 // requestLocked starts the request for a new permit, at the given position in the Redis
 // queue, or at its end if that is 0. Client hooks see w's context.
 func (g *gate) requestLocked(w *waiter, position int64) {
-	p := &permit{gate: g}
+	p := &permit{gate: g, follows: position != 0}
 	p.waiter = waiter{mode: g.mode, try: w.try, ctx: w.ctx, cfg: w.cfg, firstRefusal: 1}
 	if p.lock.bind(g.cfg, g.backend, p); g.mode == Permit {
 		p.lock.limit = g.limit
