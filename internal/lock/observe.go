@@ -41,7 +41,7 @@ const (
 )
 
 // A Path is the way in which a call got the lock.
-type Path int
+type Path int8
 
 // The paths.
 const (

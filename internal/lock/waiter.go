@@ -8,23 +8,24 @@ import (
 // A waiter is a goroutine's call to lock. The mutex of its queue guards it until it is served.
 type waiter struct {
 	// The state machine uses only these fields.
+	prev, next *waiter
 	mode       Mode
 	try        bool // fail rather than wait for other holders, like TryLock
 	listed     bool // it is in a waiterList
-	prev, next *waiter
+
+	served  bool // result is final
+	blocked bool // at a gate, it has had to wait for more than its first request
 
 	ctx          context.Context
 	cfg          *config   // has the call's logger and observers
 	wake         chan bool // true if it is served, false to emit Waiting; nil unless it has to sleep
-	served       bool      // result is final
 	result       result
 	firstRefusal uint64 // number of the first refusal that concerns this call; set when it queues
 	observed     observedCall
 
-	// At a gate.
-	blocked bool    // it has had to wait for more than its first request
-	failAt  uint64  // a try is busy once gate.grants reaches this: earlier calls took all there was
-	permit  *permit // a try's request, if it has one
+	// For a try at a gate.
+	failAt uint64  // it is busy once gate.grants reaches this: earlier calls took all there was
+	permit *permit // its request, if it has one
 }
 
 // A result is the hold that a waiter got, or the reason why it got none.
@@ -32,8 +33,8 @@ type result struct {
 	hold *Hold
 	path Path // how it got the hold
 
-	err       error           // error of the last request, or nil if the lock is busy
 	permanent bool            // err ends the wait; of the callers, only Lock retries ErrNotDurable
+	err       error           // error of the last request, or nil if the lock is busy
 	refusal   refusal         // who held the lock, if known
 	cleanedUp <-chan struct{} // if not nil, closed when the call has left nothing in Redis
 }
