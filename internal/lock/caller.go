@@ -68,17 +68,17 @@ func (c caller) acquire(ctx context.Context, w *waiter) bool {
 
 // sleep blocks until w is served, if it has to. It returns false if ctx is done first.
 func (c caller) sleep(ctx context.Context, w *waiter) bool {
-	for served, done := w.wake == nil, ctx.Done(); !served; {
+	for waiting, done := w.wake != nil, ctx.Done(); waiting; {
 		if done == nil { // faster than a select
-			served = <-w.wake
+			_, waiting = <-w.wake
 		} else {
 			select {
-			case served = <-w.wake:
+			case _, waiting = <-w.wake:
 			case <-done:
 				return false
 			}
 		}
-		if !served {
+		if waiting {
 			c.observers().waiting(w)
 		}
 	}

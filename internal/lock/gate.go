@@ -91,7 +91,7 @@ func (g *gate) oldest(states ...permitState) *permit {
 func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	w.wake = make(chan bool, 2)
+	w.wake = make(chan struct{}, 1)
 	w.blocked = w.firstRefusal != 0 // an earlier attempt has failed
 	w.firstRefusal = cmp.Or(w.firstRefusal, g.updates+1)
 	if w.try {

@@ -17,8 +17,8 @@ type waiter struct {
 	blocked bool // at a gate, it has had to wait for more than its first request
 
 	ctx          context.Context
-	cfg          *config   // has the call's logger and observers
-	wake         chan bool // true if it is served, false to emit Waiting; nil unless it has to sleep
+	cfg          *config       // has the call's logger and observers
+	wake         chan struct{} // closed when it is served; nil unless it has to sleep
 	result       result
 	firstRefusal uint64 // number of the first refusal that concerns this call; set when it queues
 	observed     observedCall
@@ -43,16 +43,16 @@ type result struct {
 func (w *waiter) serve() {
 	w.served = true
 	if w.wake != nil {
-		w.wake <- true
+		close(w.wake)
 	}
 }
 
 // markWaiting wakes w's goroutine to emit Waiting, because the events of a call
-// run on the caller's goroutine.
+// run on the caller's goroutine. w must not have been served.
 func (w *waiter) markWaiting() {
 	if w.cfg.observed() && !w.observed.mustWait && w.wake != nil {
 		w.observed.mustWait = true
-		w.wake <- false
+		w.wake <- struct{}{}
 	}
 }
 
