@@ -70,9 +70,9 @@ func TestBurstOfReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, trip = 2000, 40 * time.Millisecond
 		q, x := new(ReleaseQueue), new(fakeServer)
-		far := protocol.NewReleaseFunc(func(context.Context) error { time.Sleep(trip); return nil })
+		far := func(context.Context) error { time.Sleep(trip); return nil }
 		for range n {
-			q.Add(far, time.Hour, x.done)
+			q.Add(protocol.NewReleaseFunc(far), time.Hour, x.done)
 		}
 		time.Sleep(2 * trip)
 		if synctest.Wait(); x.finished.Load() != n {

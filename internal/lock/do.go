@@ -26,8 +26,8 @@ func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) erro
 	return h.run(ctx, fn)
 }
 
-func (c caller) tryDo(ctx context.Context, mode Mode, fn func(context.Context) error) (bool, error) {
-	h, err := c.tryLock(ctx, mode)
+func (c caller) tryDo(ctx context.Context, m Mode, fn func(context.Context) error) (bool, error) {
+	h, err := c.tryLock(ctx, m)
 	if h == nil {
 		return false, err
 	}

@@ -114,7 +114,7 @@ func (s *state) failTries(match func(w *waiter) bool, do []action) []action {
 }
 
 // firstHas reports whether there is a first waiter, and it has the given mode.
-func (s *state) firstHas(mode Mode) bool { return s.waiters.len > 0 && s.waiters.first.mode == mode }
+func (s *state) firstHas(m Mode) bool { return s.waiters.len > 0 && s.waiters.first.mode == m }
 
 func anyWaiter(*waiter) bool { return true }
 
