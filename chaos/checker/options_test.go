@@ -137,11 +137,11 @@ var optionCases = map[string]testCase{
 		h.withMaxWait(560)
 	}, []string{"max wait"}},
 	"a call that waits for its withdrawal on a slow network": {func(h *builder) {
-		h.withMaxWait(1200)
+		h.withMaxWait(950)
 		h.fault(DelaysMessages, 1, AllKeys, 0, 2000)
 	}, nil},
 	"a call that waits too long for its withdrawal on a slow network": {func(h *builder) {
-		h.withMaxWait(1210)
+		h.withMaxWait(960)
 		h.fault(DelaysMessages, 1, AllKeys, 0, 2000)
 	}, []string{"max wait"}},
 	"a multi-lock call that releases its locks after MaxWait": {func(h *builder) {

@@ -158,11 +158,9 @@ func (l *Lock) caller() caller {
 
 func (l *Lock) log() logger { return logger{l.asker.Load(), l.backend.Key()} }
 
-const uninitialized = "warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore"
-
 func (l *Lock) checkInitialized() {
 	if l.backend == nil {
-		panic(uninitialized)
+		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 	}
 }
 

@@ -32,7 +32,7 @@ func (s *Semaphore) Init(
 
 func (s *Semaphore) caller() caller {
 	if s.gate == nil {
-		panic(uninitialized)
+		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 	}
 	return caller{s.gate.cfg, s.gate.backend, s.gate}
 }
