@@ -195,14 +195,14 @@ func TestClosedClient(t *testing.T) {
 		const n = 1000
 		var attempts atomic.Int32
 		var ended sync.WaitGroup
-		closed := protocol.NewReleaseFunc(func(context.Context) error {
+		closed := func(context.Context) error {
 			attempts.Add(1)
 			time.Sleep(100 * time.Millisecond)
 			return redis.ErrClosed
-		})
+		}
 		for range n {
 			ended.Add(1)
-			q.Add(closed, time.Hour, func(err error) {
+			q.Add(protocol.NewReleaseFunc(closed), time.Hour, func(err error) {
 				if err != redis.ErrClosed {
 					t.Errorf("a release ends with %v", err)
 				}
