@@ -20,6 +20,7 @@ type backend interface {
 	Key() string
 	HonorsDeadline() bool
 	Unreachable() error
+	DropIdle()
 	Acquire(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error)
 	Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error)
 	RenewAsync(ctx context.Context, r protocol.Renewal, done func(waiting bool, err error))

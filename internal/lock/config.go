@@ -53,9 +53,10 @@ type Options struct {
 	Timers        lease.Timers                            // default: Clock
 	RenewalJitter time.Duration                           // how early a renewal may be sent
 
-	// Track, if not nil, is called when work starts. It is set by package warlocktest.
-	Track        func() (done func())
-	instrumented bool
+	// For package warlocktest.
+	Track         func() (done func()) // if not nil, called when work starts
+	ShortReleases bool                 // no release waits longer than Unlock does
+	instrumented  bool
 }
 
 // jitterDivisor is the ratio of the TTL to RenewalJitter. Leases that were

@@ -43,8 +43,7 @@ func HoldFrom(ctx context.Context) *Hold {
 }
 
 func (h *Hold) run(ctx context.Context, fn func(context.Context) error) error {
-	cfg := h.grant.lock.cfg
-	unlock := func(ctx context.Context) error { return h.unlock(ctx, cfg.replyTimeout()) }
+	unlock := func(ctx context.Context) error { return h.unlock(ctx, unlockTimeout) }
 	return RunHolding(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
 }
 

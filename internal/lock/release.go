@@ -51,9 +51,6 @@ func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Dur
 	return err
 }
 
-// unlockTimeout bounds how long an unlock without a context waits for Redis.
-const unlockTimeout = time.Second
-
 // Unlock unlocks l. It panics if l is not locked, and logs any other error.
 func (l *Lock) Unlock(mode Mode) {
 	l.checkInitialized()
@@ -61,25 +58,26 @@ func (l *Lock) Unlock(mode Mode) {
 	l.log().unlocked(opNames[mode].unlockMethod, err)
 }
 
-// UnlockContext is like Unlock, but returns errors and waits up to the TTL.
+// UnlockContext is like Unlock, but returns errors and waits for releaseTimeout.
 func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
 	l.checkInitialized()
-	return repanic(l.release(ctx, nil, mode, l.cfg.replyTimeout()))
+	return repanic(l.release(ctx, nil, mode, l.cfg.releaseTimeout(ctx)))
 }
 
-// UnlockNoPanic is UnlockContext for a writer, but returns a hook's panic as an error.
+// UnlockNoPanic is Unlock for a writer, but returns errors, including a hook's panic.
 func (l *Lock) UnlockNoPanic(ctx context.Context) error {
-	return l.release(ctx, nil, Write, l.cfg.replyTimeout())
+	return l.release(ctx, nil, Write, unlockTimeout)
 }
 
-// Rollback is UnlockNoPanic for a writer that never used the lock. It skips MinHold.
+// Rollback is UnlockContext for a writer that never used the lock. It skips MinHold, and
+// returns a hook's panic as an error.
 func (l *Lock) Rollback(ctx context.Context) error {
 	l.locked(func() {
 		if l.state.hasWriter() {
 			l.state.grant.uses--
 		}
 	})
-	return l.UnlockNoPanic(ctx)
+	return l.release(ctx, nil, Write, l.cfg.releaseTimeout(ctx))
 }
 
 // unlock ends h, and no other hold.

@@ -18,19 +18,33 @@ func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, er
 	return waiting, err
 }
 
+// pooledAttempts is how many attempts at a renewal trust the client's connection pool. One
+// failure is too common to discard the program's connections for.
+const pooledAttempts = 2
+
 func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	l := r.grant.lock
 	if l.retainer.releaseIfUnused(r.grant) {
 		return
 	}
 	handled := l.cfg.track()
-	l.backend.RenewAsync(ctx, r.request(ttl), func(waiting bool, err error) {
-		defer handled()
-		if waiting {
-			r.onWaiters()
-		}
-		done(err)
-	})
+	renew := func() {
+		l.backend.RenewAsync(ctx, r.request(ttl), func(waiting bool, err error) {
+			defer handled()
+			if waiting {
+				r.onWaiters()
+			}
+			done(err)
+		})
+	}
+	if r.grant.renewalAttempts.Add(1) <= pooledAttempts {
+		renew()
+		return
+	}
+	go func() {
+		l.backend.DropIdle()
+		renew()
+	}()
 }
 
 func (r renewer) request(ttl time.Duration) protocol.Renewal {
@@ -53,6 +67,9 @@ func (r renewer) onWaiters() {
 
 func (r renewer) OnRenewal(left time.Duration, err error) {
 	g, l := r.grant, r.grant.lock
+	if err == nil {
+		g.renewalAttempts.Store(0)
+	}
 	g.log().votingChanges(l.backend)
 	if !g.user.Load().observed() {
 		return

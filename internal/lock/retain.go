@@ -221,7 +221,7 @@ func (l *Lock) YieldNoPanic(ctx context.Context) error {
 		}
 	})
 	for _, a := range do {
-		err := l.releaseGrant(ctx, a.grant, l.cfg.replyTimeout())
+		err := l.releaseGrant(ctx, a.grant, l.cfg.releaseTimeout(ctx))
 		if err != nil && !errors.Is(err, ErrLeaseLost) { // losing an idle grant harms nobody
 			return err
 		}

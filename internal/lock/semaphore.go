@@ -108,9 +108,9 @@ func (s *Semaphore) Release() {
 	s.caller().log().unlocked("Release", s.release(context.Background(), unlockTimeout))
 }
 
-// ReleaseContext is like Release, but returns errors and waits up to the TTL.
+// ReleaseContext is like Release, but returns errors and waits for releaseTimeout.
 func (s *Semaphore) ReleaseContext(ctx context.Context) error {
-	return s.release(ctx, s.caller().cfg.replyTimeout())
+	return s.release(ctx, s.caller().cfg.releaseTimeout(ctx))
 }
 
 func (s *Semaphore) release(ctx context.Context, timeout time.Duration) error {

@@ -108,6 +108,9 @@ func (l *Lock) Key() string { return l.keys[0].(string) }
 // HonorsDeadline reports whether requests return by their context's deadline.
 func (l *Lock) HonorsDeadline() bool { return l.sender.HonorsDeadline() }
 
+// DropIdle closes the idle connections to the lock's server. See [send.DropIdle].
+func (l *Lock) DropIdle() { send.DropIdle(l.sender.Client(), l.Key(), func() {}) }
+
 // Unreachable returns the reason why the server cannot be dialed, or nil. It
 // blocks only briefly.
 func (l *Lock) Unreachable() error { return send.Unreachable(l.sender.Client(), l.Key()) }

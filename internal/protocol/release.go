@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -13,11 +14,11 @@ import (
 )
 
 // A Release frees a lock that an ID holds, or removes the ID from the queue. It
-// keeps state across retries, and is not safe for concurrent use.
+// keeps state across attempts, which may overlap.
 type Release struct {
 	attempt    func(context.Context) error // sends one request; if nil, release.lua is used
 	lock       *Lock                       // nil if created by NewReleaseFunc
-	mayHaveRun bool                        // an earlier failed request may have taken effect
+	mayHaveRun atomic.Int32                // attempts that are in flight, or may have taken effect
 
 	// For release.lua.
 	args     [3]any // all but the first may be nil
@@ -99,17 +100,20 @@ func (r *Release) request(ctx context.Context) error {
 
 // Try makes one attempt, with go-redis retries disabled. If the ID holds the lock,
 // the server hands it off to the first waiter or frees it. Otherwise the ID leaves
-// the queue and Try returns ErrNotHeld, or nil if an earlier failed attempt may
+// the queue and Try returns ErrNotHeld, or nil if another attempt may
 // have released the lock.
 func (r *Release) Try(ctx context.Context) error {
+	r.mayHaveRun.Add(1)
 	err := r.request(ctx)
 	if send.IsWrongKeys(err) { // the lock may have been granted under another context
 		err = r.request(send.WithoutValues(ctx))
 	}
-	if errors.Is(err, ErrNotHeld) && r.mayHaveRun {
+	if errors.Is(err, ErrNotHeld) && r.mayHaveRun.Load() > 1 {
 		return nil
 	}
-	r.mayHaveRun = r.mayHaveRun || send.IsUnanswered(err) || r.deniedAfterWrite(err)
+	if send.IsServerError(err) && !r.deniedAfterWrite(err) {
+		r.mayHaveRun.Add(-1)
+	}
 	return err
 }
 

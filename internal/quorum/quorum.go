@@ -233,6 +233,14 @@ func (l *Lock) Key() string { return l.voters[0].Key() }
 // HonorsDeadline returns true: the wait for a majority ends with the context.
 func (l *Lock) HonorsDeadline() bool { return true }
 
+// DropIdle is like [protocol.Lock.DropIdle] for all servers. One that is stalled gets
+// another chance, because only its old connections may be at fault.
+func (l *Lock) DropIdle() {
+	for _, s := range l.quorum.servers {
+		send.DropIdle(s.client, l.Key(), s.health.forgetInFlight)
+	}
+}
+
 // Unreachable returns an error that lists the servers that are not responding, or nil.
 func (l *Lock) Unreachable() error {
 	var failures []failure

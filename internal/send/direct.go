@@ -21,7 +21,6 @@ func directOf(client redis.UniversalClient) *direct {
 
 func newDirect(client redis.UniversalClient) *direct {
 	d := &direct{client: client, naming: namings.Get(client)}
-	d.dials.last = make(map[*redis.Client]*dial)
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
 		d.single = c
@@ -44,7 +43,8 @@ type direct struct {
 	fallback   *Pipeline    // used while the connection pool is exhausted
 	replyState atomic.Int32 // neverReplied, repliedEarlier or repliedLast
 	scripts    sync.Map     // hashes of the scripts sent so far; see FirstRun
-	dials      dialCache
+	dials      throttle     // see Unreachable
+	drops      throttle     // see DropIdle
 
 	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
 	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
@@ -122,7 +122,9 @@ func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error
 		finish(err)
 		d.recordReply(err)
 	}()
-	if err = d.withTopologyTimeout(ctx, send); d.isClosedCluster(err) {
+	if d.single != nil {
+		err = d.skipReplicas(ctx, send)
+	} else if err = d.withTopologyTimeout(ctx, send); d.isClosedCluster(err) {
 		err = redis.ErrClosed
 	}
 	return err

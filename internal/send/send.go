@@ -6,8 +6,8 @@
 // # Invariants
 //
 //  1. Every command goes through the user's client, so that its hooks and
-//     overridden methods see it. The one exception is WAIT on a cluster: see
-//     [direct.sendToMaster].
+//     overridden methods see it. The exceptions are WAIT on a cluster (see
+//     [direct.sendToMaster]) and the PINGs of [DropIdle], which are never sent.
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. A caller that uses [Wait] returns when its context ends.
 //  4. Each goroutine that this package starts exits when its command finishes.

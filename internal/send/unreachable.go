@@ -3,20 +3,13 @@ package send
 import (
 	"context"
 	"errors"
-	"maps"
-	"sync"
+	"net"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-const (
-	dialTimeout = 30 * time.Millisecond
-
-	// dialCacheTTL is how long a dial's result is reused. Thousands of locks
-	// may check at once, and the server may be slow because it is overloaded.
-	dialCacheTTL = time.Second
-)
+const dialTimeout = 30 * time.Millisecond
 
 var (
 	errHangUp       = errors.New("connected") // see dialOnce
@@ -34,67 +27,18 @@ func Unreachable(client redis.UniversalClient, key string) error {
 	if server == nil {
 		return nil
 	}
-	return d.dials.result(server)
-}
-
-// A dialCache holds Unreachable's latest dial to each server of a client.
-type dialCache struct {
-	mu   sync.Mutex // guards last and every dial in it
-	last map[*redis.Client]*dial
-}
-
-type dial struct {
-	done  <-chan struct{} // closed on completion or after dialTimeout; nil once finished
-	ended time.Time       // zero while in progress
-	err   error           // a timeout error while in progress
-}
-
-// result returns the error from a recent dial, dialing if there is none.
-func (d *dialCache) result(server *redis.Client) error {
-	x, done := d.recent(server)
-	if done != nil {
-		<-done
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return x.err
-}
-
-// recent returns a recent or new dial, and its done channel.
-func (d *dialCache) recent(server *redis.Client) (*dial, <-chan struct{}) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	maps.DeleteFunc(d.last, func(_ *redis.Client, x *dial) bool {
-		return x.done == nil && time.Since(x.ended) >= dialCacheTTL
+	err := d.dials.run(server, dialTimeout, func(ctx context.Context) error {
+		return dialOnce(ctx, server)
 	})
-	if d.last[server] == nil {
-		d.last[server] = d.start(server)
+	switch network, ok := errors.AsType[net.Error](err); {
+	case IsHookFailure(err) || errors.Is(err, errHangUp):
+		return nil
+	case !ok || !network.Timeout():
+		return err
+	case server.Options().TLSConfig != nil:
+		return errNoTLS
 	}
-	return d.last[server], d.last[server].done
-}
-
-// start dials in the background. A panic in the user's code counts as no error.
-func (d *dialCache) start(server *redis.Client) *dial {
-	deadline := time.Now().Add(dialTimeout) // a socket may notice it before ctx does
-	ctx, cancel := context.WithDeadline(context.Background(), deadline)
-	x := &dial{done: ctx.Done(), err: errNoConnection}
-	if server.Options().TLSConfig != nil {
-		x.err = errNoTLS
-	}
-	go Finally(func() error {
-		return Guard(func() error { return dialOnce(ctx, server) })
-	}, func(err error) {
-		defer cancel()
-		if IsHookFailure(err) || errors.Is(err, errHangUp) {
-			err = nil
-		}
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if x.done, x.ended = nil, time.Now(); x.ended.Before(deadline) {
-			x.err = err
-		}
-	})
-	return x
+	return errNoConnection
 }
 
 // dialOnce dials server the way its client does, through any DialHook, and returns

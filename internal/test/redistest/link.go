@@ -110,6 +110,25 @@ func (l *Link) BreakSubscriptions() {
 	}
 }
 
+// Silence makes the open connections drop whatever is sent on them, like a load
+// balancer that has forgotten them. New connections work.
+func (l *Link) Silence() {
+	for _, c := range l.connections() {
+		c.setFault(Dropped)
+	}
+}
+
+// Demote makes the open connections reject scripts with READONLY, as if the server's
+// name had moved to a new master. New connections work.
+func (l *Link) Demote() {
+	for _, c := range l.connections() {
+		c.demoted.Store(true)
+	}
+}
+
+// ReadOnly is the reply of a replica to a write.
+const ReadOnly = "READONLY You can't write against a read only replica."
+
 // DropMessages sets whether pub/sub messages are dropped.
 func (l *Link) DropMessages(drop bool) { l.update(func(s *linkState) { s.dropMessages = drop }) }
 

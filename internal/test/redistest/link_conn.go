@@ -25,8 +25,8 @@ type linkConn struct {
 	server       net.Conn
 	marker       marker // unique, because Links can be chained
 
-	requests, replies pipe
-	subscribed, ended atomic.Bool
+	requests, replies          pipe
+	subscribed, ended, demoted atomic.Bool
 
 	mu       sync.Mutex // guards the fields below
 	splitter splitter
@@ -82,6 +82,9 @@ func (c *linkConn) request(commands []command) (request []byte) {
 		switch {
 		case state.errorReply != "" && !strings.HasPrefix(cmd.name, markerPrefix):
 			c.stubs = append(c.stubs, stub{errorReply: state.errorReply})
+			request = append(request, c.marker.request()...)
+		case c.demoted.Load() && strings.HasPrefix(cmd.name, "eval"):
+			c.stubs = append(c.stubs, stub{errorReply: ReadOnly})
 			request = append(request, c.marker.request()...)
 		case state.fakeReplicas && cmd.name == "wait" && len(cmd.args) == 2:
 			replicas, _ := strconv.Atoi(string(cmd.args[0]))

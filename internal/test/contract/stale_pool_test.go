@@ -1,0 +1,276 @@
+package contract_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+const (
+	staleTTL  = 10 * time.Second
+	stalePool = 100 // idle connections in each of a client's two pools
+)
+
+// staleFaults make the open connections of a Link useless.
+var staleFaults = map[string]func(*redistest.Link){
+	"silent":  (*redistest.Link).Silence,
+	"demoted": (*redistest.Link).Demote,
+}
+
+// A staleLock is a lock that is held.
+type staleLock struct {
+	ctx     context.Context
+	release func(context.Context) error
+}
+
+// A staleKind takes n locks. Only a quorum uses more than the first client.
+type staleKind func(t *testing.T, clients []redis.UniversalClient, n int) []staleLock
+
+var silently = warlock.WithLogger(slog.New(slog.DiscardHandler))
+
+var staleKinds = map[string]staleKind{
+	"Mutex":        holdEach(locktest.Kinds["Mutex"], 0),
+	"RWMutex":      holdEach(locktest.Kinds["RWMutex"], 1),
+	"Keyed":        holdEach(locktest.Kinds["Keyed"], 0),
+	"Keyed reads":  holdEach(locktest.Kinds["Keyed"], 1),
+	"Acquire":      acquireEach(),
+	"WithLimit":    acquireEach(warlock.WithLimit(2)),
+	"WithReplicas": acquireEach(warlock.WithReplicas(1)),
+	"wrapper": func(t *testing.T, clients []redis.UniversalClient, n int) []staleLock {
+		return acquireEach()(t, []redis.UniversalClient{&wrapped{clients[0]}}, n)
+	},
+	"quorum Mutex": func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
+		for i := range n {
+			m := warlock.NewQuorumMutex(clients, fmt.Sprint(locktest.Prefix, i), staleTTL,
+				warlock.QuorumPersistent(), silently)
+			all = append(all, staleLock{locktest.Lock(t, m).Context(), m.UnlockContext})
+		}
+		return all
+	},
+	"quorum Keyed": func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
+		k := warlock.NewQuorumKeyed(clients, locktest.Prefix, staleTTL,
+			warlock.QuorumPersistent(), silently)
+		for i := range n {
+			f := locktest.KeyedWriteLocker(k, fmt.Sprint(i))
+			all = append(all, staleLock{locktest.MustLock(t, f).Context(), f.UnlockContext})
+		}
+		return all
+	},
+}
+
+// holdEach locks the write side (0) or the read side (1) of n IDs.
+func holdEach(kind locktest.Kind, side int) staleKind {
+	return func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
+		p := kind(clients[0], staleTTL, silently)
+		for i := range n {
+			writes, reads := p.Lock(fmt.Sprint(i))
+			f := []locktest.Locker{writes, reads}[side]
+			all = append(all, staleLock{locktest.MustLock(t, f).Context(), f.UnlockContext})
+		}
+		return all
+	}
+}
+
+func acquireEach(opts ...warlock.Option) staleKind {
+	return func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
+		for i := range n {
+			l, err := warlock.Acquire(t.Context(), clients[0], fmt.Sprint(locktest.Prefix, i),
+				staleTTL, append(opts, silently)...)
+			mustMatch(t, err, nil)
+			all = append(all, staleLock{l.Context(), l.Release})
+		}
+		return all
+	}
+}
+
+// fillPools leaves stalePool idle connections in both pools of client. Replies must take time.
+func fillPools(t *testing.T, client redis.UniversalClient) {
+	var group sync.WaitGroup
+	for range stalePool {
+		group.Go(func() { client.Ping(t.Context()) })
+		group.Go(func() {
+			pipe := client.Pipeline()
+			pipe.Ping(t.Context())
+			_, _ = pipe.Exec(t.Context()) // the pool is checked below
+		})
+	}
+	group.Wait()
+	if s := client.PoolStats(); s.IdleConns != stalePool || s.PipelineStats.IdleConns != stalePool {
+		t.Fatalf("the pools have %d and %d idle connections", s.IdleConns, s.PipelineStats.IdleConns)
+	}
+}
+
+// withStalePools runs test for every kind of lock and every fault, with n locks held. All
+// connections have just become stale, and Redis is 10 ms away.
+func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Server, []staleLock)) {
+	for name, kind := range staleKinds {
+		for faultName, fault := range staleFaults {
+			t.Run(fmt.Sprintf("%s, %d held, %s", name, n, faultName), func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					servers := []*redistest.Server{s}
+					for len(servers) < 3 && name[0] == 'q' {
+						servers = append(servers, redistest.StartInBubble(t))
+					}
+					var clients []redis.UniversalClient
+					for _, s := range servers {
+						s.Link.SetReplicas(1)
+						s.Link.SetDelay(5 * time.Millisecond)
+						clients = append(clients, s.Client(func(o *redis.Options) {
+							o.PipelinePoolSize = stalePool
+						}))
+					}
+					held := kind(t, clients, n)
+					for _, client := range clients {
+						fillPools(t, client)
+					}
+					for _, s := range servers {
+						fault(s.Link)
+					}
+					test(t, servers, held)
+				})
+			})
+		}
+	}
+}
+
+func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
+	for _, n := range []int{1, 20} {
+		withStalePools(t, n, func(t *testing.T, _ []*redistest.Server, held []staleLock) {
+			time.Sleep(2 * staleTTL)
+			for _, l := range held {
+				mustMatch(t, context.Cause(l.ctx), nil)
+				mustMatch(t, l.release(t.Context()), nil)
+			}
+		})
+	}
+}
+
+// A release waits a second for its first reply, and a few round trips for a new connection.
+// A quorum's servers count as failed for longer.
+func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
+	for _, n := range []int{1, 20} {
+		withStalePools(t, n, func(t *testing.T, servers []*redistest.Server, held []staleLock) {
+			var group sync.WaitGroup
+			start := time.Now()
+			for _, l := range held {
+				group.Go(func() {
+					if err := l.release(t.Context()); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			group.Wait()
+			if took := time.Since(start); took > 1500*time.Millisecond {
+				t.Errorf("the releases took %v", took)
+			}
+			time.Sleep(time.Second)
+			for _, s := range servers {
+				for i := range held {
+					if id := s.Get(fmt.Sprint(locktest.Prefix, i)); id != "" {
+						t.Fatalf("lock %d is still held by %s", i, id)
+					}
+				}
+			}
+		})
+	}
+}
+
+// The program keeps all its connections busy with reads, which a demoted master answers.
+func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		client := s.Client()
+		l := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 1)[0]
+		var group sync.WaitGroup
+		for i := range stalePool {
+			group.Go(func() {
+				for time.Sleep(time.Duration(i) * 10 * time.Millisecond); l.ctx.Err() == nil; {
+					client.Do(t.Context(), "wait", 1, 900)
+					time.Sleep(100 * time.Millisecond)
+				}
+			})
+		}
+		s.Link.SetReplicas(0) // so that WAIT is a slow read
+		time.Sleep(2 * time.Second)
+		s.Link.Demote()
+		time.Sleep(2 * staleTTL)
+		mustMatch(t, l.release(t.Context()), nil)
+		group.Wait()
+	})
+}
+
+// One slow reply is no reason to discard the program's connections.
+func TestLateRenewalKeepsIdleConnections(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client(func(o *redis.Options) { o.PipelinePoolSize = stalePool })
+		l := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 1)[0]
+		fillPools(t, client)
+		for range 3 {
+			s.Link.FailNext(1, redistest.Unanswered)
+			time.Sleep(staleTTL)
+		}
+		if idle := client.PoolStats().IdleConns; idle != stalePool-3 {
+			t.Errorf("%d of %d connections are left, want all but 3", idle, stalePool)
+		}
+		mustMatch(t, l.release(t.Context()), nil)
+	})
+}
+
+// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew.
+// A read-only server gets each of them twice, and one more for each connection that was idle.
+// go-redis may retry these MaxRetries times. Batched renewals need no goroutines of their own.
+func TestOutageIsNoFlood(t *testing.T) {
+	const locks, attempts = 10_000, 4
+	for name, c := range map[string]struct {
+		outage               func(*redistest.Link)
+		requests, goroutines int // at most, for each attempt
+	}{
+		"frozen":    {(*redistest.Link).Freeze, 1, 1},
+		"read-only": {func(l *redistest.Link) { l.SetError(redistest.ReadOnly) }, 2, 1},
+	} {
+		for _, kind := range []string{"Mutex", "Keyed"} {
+			t.Run(name+", "+kind, func(t *testing.T) {
+				redistest.AllowPoolWaits(t)
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					client := s.Client(func(o *redis.Options) { o.PoolSize = stalePool })
+					requests := countRenewals(client)
+					held := staleKinds[kind](t, []redis.UniversalClient{client}, locks)
+					c.outage(s.Link)
+					before, most := runtime.NumGoroutine(), 0
+					for range 4 * staleTTL / time.Second {
+						time.Sleep(time.Second / 2)
+						s.WaitIdle()
+						most = max(most, runtime.NumGoroutine()-before)
+					}
+					t.Log(requests.Load(), most)
+					mustMatch(t, context.Cause(held[locks-1].ctx), warlock.ErrLeaseLost)
+					if n, limit := requests.Load(), int64(c.requests*attempts*locks); n > limit {
+						t.Errorf("%d renewals were sent, want at most %d", n, limit)
+					}
+					s.Link.Down()
+				})
+			})
+		}
+	}
+}
+
+// countRenewals counts the renewals that client is asked to send, including merged ones.
+func countRenewals(client *redis.Client) *atomic.Int64 {
+	n := new(atomic.Int64)
+	client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+		n.Add(int64(max(1, redistest.MergedRequests(cmd))))
+	}))
+	return n
+}
