@@ -1,9 +1,12 @@
 package warlock
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/remote"
@@ -65,8 +68,8 @@ func (e BusyError) Error() string {
 		return "the key holds data, not a lock: use another key, or delete the value"
 	}
 	who := e.Owner
-	if who == "" {
-		who = strconv.Quote(e.Holder)
+	if who == "" || strings.ContainsFunc(who, unicode.IsControl) {
+		who = strconv.Quote(cmp.Or(who, e.Holder))
 	}
 	held := "held by " + who
 	if remote.LimitOf(e.Holder) > 0 {

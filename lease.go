@@ -13,15 +13,16 @@ type Lease lock.Hold
 
 func (l *Lease) hold() *lock.Hold {
 	if l == nil {
-		panic("warlock: nil *Lease: the lock is not held, or the context did not come from Do")
+		panic("warlock: nil *Lease: the lock is not held, or the context did not come from Do; " +
+			"under DoAll, call Keyed.Lease(id) instead of LeaseFrom")
 	}
 	return (*lock.Hold)(l)
 }
 
 // LeaseFrom returns the lease of the Do, TryDo or RDo call that ctx derives
 // from. It returns nil for any other context, including one from [Keyed.DoAll],
-// which holds several leases. Unlike [Keyed.Lease], it never returns the lease
-// of a goroutine that locked later.
+// which holds several leases: use [Keyed.Lease] there. Unlike that method,
+// LeaseFrom never returns the lease of a goroutine that locked later.
 func LeaseFrom(ctx context.Context) *Lease { return (*Lease)(lock.HoldFrom(ctx)) }
 
 // ID returns the lease ID, which for an exclusive lock is the value of its key

@@ -137,8 +137,9 @@ func (m *Mutex) Unlock() { m.lock.Unlock(lock.Write) }
 //
 // UnlockContext releases the lock even if ctx is already done. It waits for the
 // reply until the lease's deadline or one second after ctx is done, whichever
-// comes first, unless a client hook blocks. An unconfirmed release is retried in
-// the background until the lease expires.
+// comes first, unless a client hook blocks. If ctx has no deadline, it waits at
+// most 10 seconds. An unconfirmed release is retried in the background until the
+// lease expires.
 func (m *Mutex) UnlockContext(ctx context.Context) error {
 	return m.lock.UnlockContext(ctx, lock.Write)
 }
@@ -150,7 +151,8 @@ func (m *Mutex) UnlockContext(ctx context.Context) error {
 // If locking fails, Do returns the error from [Mutex.LockContext]. Otherwise it
 // returns fn's error, joined with [ErrLeaseLost] if the lease was lost before fn
 // returned. If fn only reported the cancellation that the loss caused, Do
-// returns ErrLeaseLost alone.
+// returns ErrLeaseLost alone. Like [Mutex.Unlock], Do waits at most a second for
+// Redis to confirm the release, and only logs a failure.
 func (m *Mutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return m.lock.Do(ctx, lock.Write, fn)
 }

@@ -142,15 +142,3 @@ func TestConstructorsPanicOnBadArguments(t *testing.T) {
 	got := locktest.PanicText(func() { warlock.NewMutex(client, key, ttl, nil) })
 	locktest.Contains(t, got, "warlock: ", "nil Option")
 }
-
-func TestOptionsPanicOnBadArguments(t *testing.T) {
-	for want, option := range map[string]func(){
-		"WithClock(nil)":    func() { warlock.WithClock(nil) },
-		"WithLogger(nil)":   func() { warlock.WithLogger(nil) },
-		"WithRetry(3, -1s)": func() { warlock.WithRetry(3, -time.Second) },
-		"WithRetention(0s)": func() { warlock.WithRetention(0) },
-		"WithMaxHold(0s)":   func() { warlock.WithMaxHold(0) },
-	} {
-		locktest.Contains(t, locktest.PanicText(option), "warlock: ", want)
-	}
-}

@@ -125,10 +125,10 @@ func (p Path) String() string {
 }
 
 // WithObserver sends the lock's events to o. It may be passed more than once.
-// Without an observer, events cost nothing. WithObserver panics if o is nil.
+// Without an observer, events cost nothing. o must not be nil.
 func WithObserver(o Observer) Option {
 	if o == nil {
-		panic("warlock: WithObserver(nil): omit the option")
+		return invalid("WithObserver(nil): omit the option")
 	}
 	return func(opts *options) {
 		opts.Observers = append(opts.Observers, func(ctx context.Context, e lock.Event) {

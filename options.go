@@ -1,7 +1,7 @@
 package warlock
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"log/slog"
 	"time"
@@ -11,53 +11,61 @@ import (
 	"github.com/warlock-go/warlock/internal/lock"
 )
 
-// An Option configures a lock. Pass options to a constructor or to [Acquire].
+// An Option configures a lock. Pass options to a constructor, or to [Do] or
+// [Acquire]. An option with an invalid value makes a constructor panic, and makes
+// Do and Acquire return an error.
 type Option func(*options)
 
 type options = lock.Options
 
+// invalid returns an Option that records an error.
+func invalid(format string, args ...any) Option {
+	err := fmt.Errorf("warlock: "+format, args...)
+	return func(o *options) { o.Err = cmp.Or(o.Err, err) }
+}
+
 // applyOptions applies opts to the default options.
-func applyOptions(opts []Option) (options, error) {
+func applyOptions(opts []Option) options {
 	o := lock.Defaults()
 	o.BusyError = newBusyError
 	for _, opt := range opts {
 		if opt == nil {
-			return o, errors.New("warlock: nil Option")
+			opt = invalid("nil Option")
 		}
 		opt(&o)
 	}
-	return o, nil
+	return o
 }
 
 // newOptions is applyOptions for constructors: it panics on an invalid option.
 func newOptions(opts []Option) options {
-	o, err := applyOptions(opts)
+	o := applyOptions(opts)
 	switch {
-	case err != nil:
-		panic(err.Error())
+	case o.Err != nil:
+		panic(o.Err.Error())
 	case o.Limit != nil:
-		panic("warlock: WithLimit is only for Acquire and TryAcquire: " +
+		panic("warlock: WithLimit is only for Acquire and TryAcquire, Do and TryDo: " +
 			"to construct a lock with several permits, use NewSemaphore")
 	case o.Shared:
-		panic("warlock: WithShared is only for Acquire and TryAcquire: " +
+		panic("warlock: WithShared is only for Acquire and TryAcquire, Do and TryDo: " +
 			"to construct a lock with readers, use NewRWMutex and call RLock")
 	}
 	return o
 }
 
-// WithLimit makes [Acquire] and [TryAcquire] take one of n permits. The key may
-// be shared with a [Semaphore] and with the command "warlock run --max". As with
-// a Semaphore, each caller applies its own limit: it gets a permit when fewer
-// than n are held.
+// WithLimit makes [Do], [TryDo], [Acquire] and [TryAcquire] take one of n permits.
+// The key may be shared with a [Semaphore] and with the command "warlock run
+// --max". As with a Semaphore, each caller applies its own limit: it gets a permit
+// when fewer than n are held.
 //
-// Acquire returns an error if n is less than 1, or if [WithShared] or
-// [WithMinHold] is also set. Constructors panic if given this option.
+// They return an error if n is less than 1, or if [WithShared] or [WithMinHold]
+// is also set. Constructors panic if given this option.
 func WithLimit(n int) Option {
 	return func(o *options) { o.Limit = &n }
 }
 
-// WithShared makes [Acquire] and [TryAcquire] take a read lock. The key may be
-// shared with an [RWMutex] and with the command "warlock run --shared".
+// WithShared makes [Do], [TryDo], [Acquire] and [TryAcquire] take a read lock. The
+// key may be shared with an [RWMutex] and with the command "warlock run --shared".
 // Constructors panic if given this option.
 func WithShared() Option {
 	return func(o *options) { o.Shared = true }
@@ -67,7 +75,7 @@ func WithShared() Option {
 // tests can use a fake one. Keys in Redis still expire by the server's clock.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
-		panic("warlock: WithClock(nil): omit the option for the real clock")
+		return invalid("WithClock(nil): omit the option for the real clock")
 	}
 	return func(o *options) { o.Clock = clock }
 }
@@ -87,11 +95,10 @@ func WithClock(clock clockwork.Clock) Option {
 // a third of the TTL, up to 4 s. If no notification can be expected, as when the
 // holder used a plain SET NX, the default is a backoff from 4 ms to 128 ms.
 //
-// WithRetry panics if wait is negative.
+// wait must not be negative.
 func WithRetry(attempts int, wait time.Duration) Option {
 	if wait < 0 {
-		panic(fmt.Sprintf("warlock: WithRetry(%d, %v): negative retry interval",
-			attempts, wait))
+		return invalid("WithRetry(%d, %v): negative retry interval", attempts, wait)
 	}
 	return func(o *options) { o.Attempts, o.RetryInterval = max(attempts, 0), wait }
 }
@@ -99,12 +106,12 @@ func WithRetry(attempts int, wait time.Duration) Option {
 // WithMaxWait sets a timeout for acquiring the lock. After waiting for d on the
 // lock's clock, LockContext, RLockContext, LockAll, Acquire and the Do methods
 // return [ErrNotAcquired]. Unlike a context deadline passed to Do, it does not
-// limit the work done under the lock. Lock and RLock ignore it. WithMaxWait
-// panics if d is not positive.
+// limit the work done under the lock. Lock and RLock ignore it. d must be
+// positive, so a deadline that has already passed is an error.
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
-		panic(fmt.Sprintf("warlock: WithMaxWait(%v): not positive: "+
-			"omit the option to wait until the context ends, or use TryLock", d))
+		return invalid("WithMaxWait(%v): not positive: "+
+			"omit the option to wait until the context ends, or use TryLock", d)
 	}
 	return func(o *options) { o.MaxWait = d }
 }
@@ -119,12 +126,12 @@ func WithMaxWait(d time.Duration) Option {
 // lost, for example because the process crashed before unlocking.
 //
 // With this option, every acquisition goes through Redis: the lock is neither
-// handed off between goroutines nor retained. WithMinHold panics if d is not
-// positive or is longer than a year.
+// handed off between goroutines nor retained. d must be positive and at most a
+// year.
 func WithMinHold(d time.Duration) Option {
 	if d <= 0 || d > lock.MaxTTL {
-		panic(fmt.Sprintf("warlock: WithMinHold(%v): must be positive and at most a year: "+
-			"it is the time that the lock stays held after it is acquired", d))
+		return invalid("WithMinHold(%v): must be positive and at most a year: "+
+			"it is the time that the lock stays held after it is acquired", d)
 	}
 	return func(o *options) { o.MinHold = d }
 }
@@ -132,19 +139,18 @@ func WithMinHold(d time.Duration) Option {
 // WithOwner sets the label that identifies this process as a holder or waiter.
 // The label is part of every lease ID, so it appears in the lock's Redis value
 // and in [BusyError]. The default is the host name and process ID, such as
-// web-3/4711; an empty label omits it. WithOwner panics if label is longer than
-// 64 bytes or is not printable ASCII.
+// web-3/4711; an empty label omits it. It may be any string of up to 255
+// bytes.
 func WithOwner(label string) Option {
-	if !lock.IsOwner(label) {
-		panic(fmt.Sprintf("warlock: WithOwner(%.80q): use at most 64 printable ASCII characters",
-			label))
+	if len(label) > lock.MaxOwner {
+		return invalid("WithOwner(%.80q): use at most %d bytes", label, lock.MaxOwner)
 	}
 	return func(o *options) { o.Owner = label }
 }
 
 // WithoutRenewal disables automatic renewal, so the lease expires after the TTL
-// unless [Lease.Extend] is called. A [Lock] may then be left to expire, but a
-// Mutex, RWMutex, Keyed or Semaphore must still be unlocked.
+// unless [Lease.Extend] is called. A [Lock] or a permit of a [Semaphore] may then
+// be left to expire, but a Mutex, RWMutex or Keyed must still be unlocked.
 //
 // A holder that had to wait counts the TTL from its last request, so its
 // [Lease.Deadline] can be up to a third of the TTL earlier than the key's expiry.
@@ -153,11 +159,11 @@ func WithoutRenewal() Option {
 }
 
 // WithMaxHold stops renewing a lease d after it was acquired, so that a stuck
-// holder loses the lock at most one TTL later. It panics if d is not positive.
+// holder loses the lock at most one TTL later. d must be positive.
 func WithMaxHold(d time.Duration) Option {
 	if d <= 0 {
-		panic(fmt.Sprintf("warlock: WithMaxHold(%v): not positive: "+
-			"omit the option for no limit, or use WithoutRenewal", d))
+		return invalid("WithMaxHold(%v): not positive: "+
+			"omit the option for no limit, or use WithoutRenewal", d)
 	}
 	return func(o *options) { o.MaxHold = d }
 }
@@ -185,12 +191,12 @@ func WithMaxHold(d time.Duration) Option {
 //     TTL, as if it held the lock.
 //
 // A lock is not retained with [WithoutRenewal] or [WithMinHold], beyond
-// [WithMaxHold], or after a call to [Lease.ID] or [Lease.Extend]. WithRetention
-// panics if d is not positive.
+// [WithMaxHold], or after a call to [Lease.ID] or [Lease.Extend]. d must be
+// positive.
 func WithRetention(d time.Duration) Option {
 	if d <= 0 {
-		panic(fmt.Sprintf("warlock: WithRetention(%v): not positive: "+
-			"omit the option to release the lock on unlock", d))
+		return invalid("WithRetention(%v): not positive: "+
+			"omit the option to release the lock on unlock", d)
 	}
 	return func(o *options) { o.Retention = d }
 }
@@ -227,11 +233,11 @@ func WithRetention(d time.Duration) Option {
 // WithReplicas requires a [redis.Client] or a [redis.ClusterClient]. Constructors
 // panic on a wrapper type, which might send WAIT to a different server. With a
 // ClusterClient whose hooks rewrite keys, every acquisition returns an error.
-// WithReplicas panics if n is not positive.
+// n must be positive.
 func WithReplicas(n int) Option {
 	if n <= 0 {
-		panic(fmt.Sprintf("warlock: WithReplicas(%d): not positive: "+
-			"omit the option if no replica has to acknowledge a lock", n))
+		return invalid("WithReplicas(%d): not positive: "+
+			"omit the option if no replica has to acknowledge a lock", n)
 	}
 	return func(o *options) { o.Replicas = n }
 }
@@ -249,7 +255,7 @@ func QuorumPersistent() Option { return func(o *options) { o.Persistent = true }
 // slog.New(slog.DiscardHandler).
 func WithLogger(logger *slog.Logger) Option {
 	if logger == nil {
-		panic("warlock: WithLogger(nil): omit the option for slog.Default(), " +
+		return invalid("WithLogger(nil): omit the option for slog.Default(), " +
 			"or pass slog.New(slog.DiscardHandler) to disable logging")
 	}
 	return func(o *options) { o.Logger = logger }

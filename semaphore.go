@@ -18,12 +18,13 @@ import (
 // Create a Semaphore with [NewSemaphore]; the zero value is not usable. A
 // Semaphore is safe for concurrent use and must not be copied after first use.
 // It excludes a Mutex with the same key. For a limit on each of many keys, such
-// as one per tenant, use [Acquire] with [WithLimit].
+// as one per tenant, use [Do] with [WithLimit].
 //
 // Each permit has its own lease. If a process crashes, its permits expire after
 // the TTL. A permit whose lease was lost still counts against its own Semaphore
-// until it is released. Fencing tokens are of no use here, because permits that
-// are held at the same time have different tokens, in no particular order.
+// until it is released, except with [WithoutRenewal]. Fencing tokens are of no use
+// here, because permits that are held at the same time have different tokens, in
+// no particular order.
 //
 // The limit is not stored in Redis: a process gets a permit when fewer than its
 // own limit are held. A crash therefore cannot corrupt the count, and a rollout

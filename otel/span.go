@@ -3,6 +3,7 @@ package warlockotel
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -42,7 +43,7 @@ func (o *observer) details(e warlock.Event) (all []attribute.KeyValue) {
 		all = append(all, pathKey.String(e.Path.String()), fenceKey.Int64(e.Fence))
 	}
 	if e.Owner != "" {
-		all = append(all, ownerKey.String(e.Owner))
+		all = append(all, ownerKey.String(strings.ToValidUTF8(e.Owner, "\uFFFD")))
 	}
 	if o.keys {
 		all = append(all, lockKey.String(e.Key))

@@ -50,7 +50,8 @@ const (
 //
 // In a bubble, Advance sleeps for d and then calls [synctest.Wait].
 //
-// Advance fails the test if d is negative.
+// Advance fails the test if d is negative, or if it would expire a held lock that was
+// created without [warlock.WithClock], whose holder could neither renew it nor notice.
 func (r *Redis) Advance(d time.Duration) {
 	r.t.Helper()
 	if d < 0 {
@@ -61,6 +62,15 @@ func (r *Redis) Advance(d time.Duration) {
 		synctest.Wait()
 		return
 	}
+	if key, found := r.unclocked.expiredAt(r.clock.Now().Add(d)); found {
+		r.t.Fatalf("warlocktest: Advance(%v) would expire the held lock %q, which uses the real "+
+			"clock: pass warlock.WithClock(r.Clock()), or use Bubble instead of Start", d, key)
+	}
+	r.advanceClock(d)
+}
+
+// advanceClock is Advance outside a bubble.
+func (r *Redis) advanceClock(d time.Duration) {
 	r.advanceMu.Lock()
 	defer r.advanceMu.Unlock()
 	r.timers.each(func(t *timer) { t.fired = 0 })

@@ -28,7 +28,14 @@ func (r *Redis) connect(before func()) {
 // timers and pending work.
 func (r *Redis) instrument(o lock.Options, ttl time.Duration) lock.Options {
 	o.Observers = append(slices.Clip(o.Observers), r.observe)
-	if r.clock == nil || o.Clock == lock.RealClock {
+	if r.clock == nil {
+		return o
+	}
+	o.ShortReleases = true // they wait in real time
+	if o.Clock == lock.RealClock {
+		if !o.NoRenewal {
+			o.Observers = append(o.Observers, r.unclocked.observer(r.clock, ttl))
+		}
 		return o
 	}
 	o.Clock = trackedClock{o.Clock, r, ttl}

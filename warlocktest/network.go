@@ -16,9 +16,9 @@ type errDown struct{}
 
 func (errDown) Error() string { return "warlocktest: Redis is down: call Up to end the outage" }
 
-// Is makes errDown match io.EOF, as if the server had closed the connection. It
-// does not wrap io.EOF, because go-redis unwraps some errors.
-func (errDown) Is(target error) bool { return target == io.EOF }
+// Is makes errDown look like a connection that broke during a reply. io.EOF would look
+// like a server that requires TLS. errDown wraps nothing, because go-redis unwraps some errors.
+func (errDown) Is(target error) bool { return target == io.ErrUnexpectedEOF }
 
 var errClosed = errors.New("warlocktest: Redis used after its test ended")
 

@@ -30,6 +30,7 @@ type Redis struct {
 	advanceMu sync.Mutex           // serializes Advance
 	timers    timers
 	handoffs  handoffs
+	unclocked unclocked
 	sawEvent  atomic.Bool // something other than a renewal has happened to a lock
 }
 
@@ -40,7 +41,8 @@ type Redis struct {
 //	mu := warlock.NewMutex(r.Client(), "lock:invoice:42", ttl, warlock.WithClock(r.Clock()))
 //
 // The clock starts at the current time. It drives only the locks and the server;
-// context deadlines and client timeouts use real time.
+// context deadlines and client timeouts use real time. If the code under test
+// cannot take a clock, use [Bubble].
 //
 // Each Redis starts empty and is independent of the others, so tests can run in
 // parallel. Stop all goroutines that hold or wait for locks before the test ends.
@@ -148,7 +150,8 @@ func (r *Redis) Expire(key string) {
 
 // Down simulates an outage until [Redis.Up] is called. Calls in flight fail
 // immediately, and so do new calls. The data is kept, and leases continue to
-// expire. A request that had already arrived may still run without a reply.
+// expire. A request that had already arrived may still run without a reply. With
+// [Start], an unlock gives up after at most one second of real time.
 //
 // Down does nothing if Redis is already down.
 func (r *Redis) Down() { r.network.set(down) }

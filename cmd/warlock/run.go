@@ -189,8 +189,9 @@ func splitArgs(args []string, dash int) (keys, command []string, err error) {
 
 // check validates the flags, and turns --wait 0 into --try.
 func (r *runner) check(cmd *cobra.Command) error {
-	if err := checkOwner(r.owner); err != nil {
-		return err
+	const maxOwner = 255 // see warlock.WithOwner
+	if len(r.owner) > maxOwner {
+		return fmt.Errorf("--owner %.80q: use at most %d bytes", r.owner, maxOwner)
 	}
 	for name, d := range map[string]time.Duration{
 		"wait": r.wait, "kill-after": r.killAfter, "min-hold": r.minHold,
@@ -206,17 +207,6 @@ func (r *runner) check(cmd *cobra.Command) error {
 		r.try = r.wait == 0
 	}
 	return r.checkMax()
-}
-
-// checkOwner turns WithOwner's panic into an error that names the flag.
-func checkOwner(owner string) (err error) {
-	defer func() {
-		if recover() != nil {
-			err = fmt.Errorf("--owner %.80q: use at most 64 printable ASCII characters", owner)
-		}
-	}()
-	warlock.WithOwner(owner)
-	return nil
 }
 
 func (r *runner) options(cmd *cobra.Command) []warlock.Option {

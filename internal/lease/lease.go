@@ -42,8 +42,10 @@ var (
 	// renewal failed. It is wrapped together with that renewal's error.
 	ErrRenewalFailed = fmt.Errorf("%w: the last renewal failed", errNotRenewed)
 
+	// ErrExpired is the ErrLost for a lease that is not renewed.
+	ErrExpired = fmt.Errorf("%w: it expired, and renewal is disabled", ErrLost)
+
 	errNotRenewed = fmt.Errorf("%w: it expired before a renewal succeeded", ErrLost)
-	errExpired    = fmt.Errorf("%w: it expired, and renewal is disabled", ErrLost)
 	errMaxHold    = fmt.Errorf("%w: the WithMaxHold limit was reached", ErrLost)
 )
 
@@ -280,7 +282,7 @@ func (l *Lease) checkLocked(now time.Time) {
 	}
 	switch {
 	case l.config.RenewFor == 0:
-		l.endLocked(errExpired)
+		l.endLocked(ErrExpired)
 	case l.renewalsEndedLocked(now):
 		l.endLocked(errMaxHold)
 	case l.renewErr != nil:

@@ -15,8 +15,8 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// Calls of Acquire that ask Redis for the same thing share a queue: a Lock if they are
-// exclusive, and otherwise a gate, because each reader and each permit has its own ID.
+// Calls of Acquire and Do that ask Redis for the same thing share a queue: a Lock if they
+// are exclusive, and otherwise a gate, because each reader and each permit has its own ID.
 //
 // Unlike the holder of a Mutex, a caller of Acquire need not come back: another process
 // may release the lock by its ID, or it may be left to expire. So these queues never
@@ -30,6 +30,7 @@ import (
 func Acquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
+	o.mayExpire = o.NoRenewal
 	return byKey(ctx, client, key, ttl, o, caller.lockContext)
 }
 
@@ -37,8 +38,41 @@ func Acquire(
 func TryAcquire(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
 ) (*Hold, error) {
-	o.Attempts = 1
+	o.mayExpire, o.Attempts = o.NoRenewal, 1
 	return byKey(ctx, client, key, ttl, o, caller.tryOrExplain)
+}
+
+var errNilFunc = errors.New("warlock: nil function")
+
+// Do is like [Lock.Do], in the queue of Acquire.
+func Do(
+	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	fn func(context.Context) error,
+) error {
+	if fn == nil {
+		return errNilFunc
+	}
+	h, err := byKey(ctx, client, key, ttl, o, caller.lockContext)
+	if err != nil {
+		return err
+	}
+	return h.run(ctx, fn)
+}
+
+// TryDo is Do with one attempt. It reports whether fn ran.
+func TryDo(
+	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	fn func(context.Context) error,
+) (bool, error) {
+	if fn == nil {
+		return false, errNilFunc
+	}
+	o.Attempts = 1
+	h, err := byKey(ctx, client, key, ttl, o, caller.tryLock)
+	if h == nil {
+		return false, err
+	}
+	return true, h.run(ctx, fn)
 }
 
 // Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
@@ -47,7 +81,12 @@ func (h *Hold) Release(ctx context.Context) error {
 	if h.released.Swap(true) {
 		return l.backend.WrapError(opNames[mode].unlock, errReleased)
 	}
-	return h.unlock(ctx, l.cfg.replyTimeout())
+	log := h.grant.log() // a hand-off changes it
+	err := h.unlock(ctx, l.cfg.releaseTimeout(ctx))
+	if err != nil && !errors.Is(err, ErrLeaseLost) {
+		log.releaseFailed("Release", err)
+	}
+	return err
 }
 
 var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
@@ -60,7 +99,7 @@ func byKey(
 	if ctx == nil {
 		return nil, errors.New("warlock: nil Context")
 	}
-	if err := cmp.Or(checkClient(client, key), o.checkAcquire(key)); err != nil {
+	if err := cmp.Or(o.Err, checkClient(client, key), o.checkAcquire(key)); err != nil {
 		return nil, err
 	}
 	o.ApplyInstruments(ttl, client)
@@ -84,7 +123,10 @@ func byKey(
 	h, err := lock(caller{cfg, e.Queue.backend, e.Queue.queue}, ctx, e.Key.mode)
 	if h != nil {
 		h.exposed.Store(true)
-		h.watchExpiry()
+		h.values.Store(&ctx)
+		if o.mayExpire {
+			context.AfterFunc(h.grant.lease.Context(), h.expire)
+		}
 	}
 	return h, err
 }
@@ -133,7 +175,7 @@ func (o *Options) checkAcquire(key string) error {
 		return o.checkSemaphore(key, *o.Limit)
 	case o.Retention > 0:
 		return fmt.Errorf("warlock: WithRetention for key %s: use a Mutex or a Keyed: "+
-			"no later call can reuse a lock that Acquire took", protocol.Quote(key))
+			"no later call can reuse a lock that Acquire or Do took", protocol.Quote(key))
 	}
 	return nil
 }
@@ -162,29 +204,25 @@ func sharedBy(client redis.UniversalClient, o *Options) *shared {
 	})
 }
 
-// watchExpiry cleans up after h if its holder may drop it instead of releasing it. It sends
+// expire cleans up after h, whose lease has ended, if its holder need not release it. It sends
 // nothing to Redis, because another process may have extended the lease by its ID.
-func (h *Hold) watchExpiry() {
-	g, l := h.grant, h.grant.lock
-	if !l.cfg.NoRenewal {
+func (h *Hold) expire() {
+	if h.released.Load() {
 		return
 	}
-	context.AfterFunc(g.lease.Context(), func() {
-		if h.released.Load() {
-			return
-		}
-		g.forgetID()
-		var ended endedHold
-		l.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event
-		err := g.lease.Err()
-		if l.cfg.isNormalExpiry(err) {
-			err = nil
-		}
-		ended.observers.released(context.Background(), ended, err)
-	})
+	g := h.grant
+	g.forgetID()
+	h.values.Store(nil)
+	var ended endedHold
+	g.lock.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event
+	err := g.lease.Err()
+	if ended.observers.cfg.isNormalExpiry(err) {
+		err = nil
+	}
+	ended.observers.released(context.Background(), ended, err)
 }
 
 // isNormalExpiry reports whether a lease that ended with err was allowed to expire.
 func (c *config) isNormalExpiry(err error) bool {
-	return c.byKey && c.NoRenewal && !errors.Is(err, lease.ErrTaken)
+	return c.mayExpire && !errors.Is(err, lease.ErrTaken)
 }

@@ -43,9 +43,12 @@ type Options struct {
 	Persistent    bool          // the quorum's servers keep every write across a restart
 	Retention     time.Duration // how long an idle grant may be kept
 
-	// For Acquire only.
-	Limit  *int // take one of this many permits
-	Shared bool // take a read lock
+	Err error // of the first invalid option
+
+	// For Acquire and Do only.
+	Limit     *int // take one of this many permits
+	Shared    bool // take a read lock
+	mayExpire bool // the holder need not release the lock
 
 	// For groups of locks that share a configuration (see InitFrom).
 	Prefix        string                                  // of the keys; default: the whole key
@@ -82,8 +85,8 @@ func (o *Options) setDefaults(key string) {
 // Defaults returns the default Options.
 func Defaults() Options { return Options{Clock: RealClock, Owner: protocol.DefaultOwner()} }
 
-// IsOwner reports whether owner is a valid Options.Owner.
-func IsOwner(owner string) bool { return protocol.IsOwner(owner) }
+// MaxOwner is the maximum length of Options.Owner, in bytes.
+const MaxOwner = protocol.MaxOwner
 
 // IsData reports whether a key's value looks like user data rather than a lock's ID.
 func IsData(value string, ttl time.Duration) bool { return protocol.IsData(value, ttl) }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -16,7 +17,8 @@ import (
 // Invariants:
 //
 //  1. A Semaphore's permit counts against the limit from its request until its release has
-//     ended, even if its lease is lost before that. Acquire's counts until it is granted.
+//     ended, even if its lease is lost before that, unless renewal is off. Acquire's counts
+//     until it is granted.
 //  2. There are never more requests than waiters. So every grant has a taker,
 //     and every request is canceled when the last call has returned.
 //  3. A grant goes to the first waiter, whichever request it answers. So
@@ -40,6 +42,7 @@ type gate struct {
 	permits  [permitStates]list.List // by state, oldest first
 	watchers map[*permit]struct{}    // held permits whose holders have called Wanted
 	grants   uint64                  // number of permits that Redis has granted
+	expired  int                     // pooled permits that have ended without a Release
 	canceled chan struct{}           // if not nil, closed when all calls of permit.cancel have ended
 
 	// For errors (see gate_errors.go).
@@ -178,9 +181,9 @@ func (g *gate) updateLocked(p *permit) {
 	switch p.state {
 	case trying, requesting, queued:
 		g.collectLocked(p)
-	case pooled:
-		if p.lost() { // the next Release takes it, so valid leases stay with their holders
-			g.permits[pooled].MoveToFront(p.element)
+	case held, pooled:
+		if p.lost() {
+			g.onLostLocked(p)
 		}
 	case ending:
 		if p.lock.unused() {
@@ -188,6 +191,21 @@ func (g *gate) updateLocked(p *permit) {
 		}
 	}
 	g.advanceLocked()
+}
+
+// onLostLocked handles a held permit whose lease has ended. If it is pooled, the next
+// Release stands for it, so that valid leases stay with their holders.
+func (g *gate) onLostLocked(p *permit) {
+	if !g.cfg.NoRenewal {
+		g.permits[p.state].MoveToFront(p.element)
+		return
+	}
+	if p.state == pooled { // it may never be released
+		g.expired++
+		go p.waiter.result.hold.expire()
+	}
+	g.moveLocked(p, ended)
+	delete(g.watchers, p)
 }
 
 // collectLocked handles the latest outcome of p's request, if there is a new one.
@@ -222,6 +240,7 @@ func (g *gate) collectLocked(p *permit) {
 func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	w.result.cleanedUp = nil // the release waits for it; waiting now would let later waiters in
 	p.grant().user.Store(w.cfg)
+	p.waiter.ctx = nil // the hold must not keep a request's values alive
 	g.grants++
 	if g.cfg.byKey {
 		g.moveLocked(p, ended)
@@ -353,14 +372,18 @@ func (g *gate) putPooled(h *Hold) {
 }
 
 // takePooled returns the hold for Release to end: one whose lease was lost, or
-// else the oldest. It returns nil if there is none.
-func (g *gate) takePooled() *Hold {
+// else the oldest. It returns an error if that one has expired, or there is none.
+func (g *gate) takePooled() (*Hold, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.expired > 0 {
+		g.expired--
+		return nil, lease.ErrExpired
+	}
 	p := g.oldest(pooled)
 	if p == nil {
-		return nil
+		return nil, errUnlocked[Permit]
 	}
 	g.moveLocked(p, held)
-	return p.waiter.result.hold
+	return p.waiter.result.hold, nil
 }

@@ -19,6 +19,8 @@ type Hold struct {
 	lossReported atomic.Bool  // the Lost event was emitted
 	released     atomic.Bool  // Release was called
 
+	values atomic.Pointer[context.Context] // given to Acquire; nil once the holder is done
+
 	// Lock.mu guards the following, which are created on demand.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -61,6 +63,22 @@ func (h *Hold) Context() context.Context {
 		}
 	}
 	return h.ctx
+}
+
+// ContextWithValues is Context with the values of the context that was given to Acquire.
+func (h *Hold) ContextWithValues() context.Context { return withValues{h.Context(), h} }
+
+type withValues struct {
+	context.Context
+	hold *Hold
+}
+
+func (c withValues) Value(key any) any {
+	v := c.Context.Value(key) // how package context finds the cause
+	if values := c.hold.values.Load(); v == nil && values != nil {
+		return (*values).Value(key)
+	}
+	return v
 }
 
 // bind arranges for cancel to be called when h's lease ends or is handed off.

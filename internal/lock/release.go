@@ -82,6 +82,7 @@ func (l *Lock) Rollback(ctx context.Context) error {
 
 // unlock ends h, and no other hold.
 func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
+	defer h.values.Store(nil)
 	return repanic(h.grant.lock.release(ctx, h, h.grant.mode, timeout))
 }
 

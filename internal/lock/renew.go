@@ -89,7 +89,7 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 	g, l := r.grant, r.grant.lock
 	var ended endedHold
 	l.dispatch(func(do []action) []action {
-		if affectsHolder = g.holders > 0 && !l.cfg.isNormalExpiry(err); affectsHolder {
+		if affectsHolder = g.holders > 0 && !g.user.Load().isNormalExpiry(err); affectsHolder {
 			g.forgetTimer = time.AfterFunc(l.cfg.ttl, g.forgetID)
 		}
 		ended = endedHold{hold: g.hold, observers: g.observers(), mode: g.mode}

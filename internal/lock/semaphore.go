@@ -115,9 +115,9 @@ func (s *Semaphore) ReleaseContext(ctx context.Context) error {
 
 func (s *Semaphore) release(ctx context.Context, timeout time.Duration) error {
 	c := s.caller()
-	h := s.gate.takePooled()
-	if h == nil {
-		return c.backend.WrapError(opNames[Permit].unlock, errUnlocked[Permit])
+	h, err := s.gate.takePooled()
+	if err != nil {
+		return c.backend.WrapError(opNames[Permit].unlock, err)
 	}
 	return h.unlock(ctx, timeout)
 }

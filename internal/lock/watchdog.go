@@ -8,8 +8,8 @@ import (
 )
 
 // A watchdog checks on a Lock once per TTL while goroutines wait. It logs if they
-// have waited that long for the same holder, which may be a deadlock, and it
-// abandons a request that hangs. Lock.mu guards the fields.
+// have waited that long for the same holder, and warns if that may be a deadlock.
+// It also abandons a request that hangs. Lock.mu guards the fields.
 type watchdog struct {
 	acquisitions uint64      // number of times that a goroutine got the lock
 	reported     string      // the last holder that was logged
@@ -43,12 +43,18 @@ func (w *watchdog) onTimer(l *Lock) {
 	if !stuck {
 		return
 	}
-	holder := last.holder
-	if protocol.IsData(holder, last.remaining) {
+	holder, data := last.holder, protocol.IsData(last.holder, last.remaining)
+	if data {
 		holder = "data that is not a lock"
 	}
 	const message = "warlock: waited longer than the TTL for the same holder; " +
 		"it may be stuck, have no expiry, or be this goroutine (locks are not reentrant)"
+	if own, _ := l.cfg.subscriber.NewID(""); !data && last.remaining >= 0 &&
+		!protocol.SameClient(own, holder) { // as a standby does for its leader
+		l.log().unlimited().Debug("warlock: still waiting for another process",
+			"holder", holder, "waited", waited)
+		return
+	}
 	// A client may have thousands of Locks on one key, so these lines need the rate limit.
 	if first := l.log().record(message, "", errors.New("held by "+holder)); first != nil {
 		l.log().unlimited().Warn(message, "holder", holder, "waited", waited)

@@ -130,7 +130,7 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 		grant, err := parseGrant(reply, err)
 		if grant.Granted {
 			grant.NotDurable = l.checkGrantDurable(wait)
-		} else if wait != nil && err == nil && sameClient(grant.Holder, r.ID) {
+		} else if wait != nil && err == nil && SameClient(grant.Holder, r.ID) {
 			grant.HolderNotDurable = errors.Is(checkDurable(wait), ErrNotDurable)
 		}
 		if err == nil && grant.CannotPublish == nil && !IsPermanent(grant.NotDurable) {

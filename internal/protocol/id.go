@@ -3,6 +3,8 @@ package protocol
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"fmt"
+	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -81,17 +83,17 @@ func IsRetainingID(id string) bool {
 	return strings.HasSuffix(unique, retainFlag)
 }
 
-// MaxOwner is the maximum length of an owner, in bytes.
-const MaxOwner = 64
+const (
+	// MaxOwner is the maximum length of an owner, in bytes.
+	MaxOwner = 255
 
-// IsOwner reports whether owner is at most MaxOwner printable ASCII characters.
-func IsOwner(owner string) bool {
-	for _, c := range []byte(owner) {
-		if c < ' ' || c > '~' {
-			return false
-		}
-	}
-	return len(owner) <= MaxOwner
+	// maxPlain is the longest owner that d9a6384 and earlier display, and the longest
+	// value of another program that is taken for an ID.
+	maxPlain = 64
+)
+
+func isPrintable(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 // DefaultOwner returns "hostname/pid".
@@ -107,23 +109,26 @@ var DefaultOwner = sync.OnceValue(func() string {
 		}
 		return r
 	}, host)
-	return host[:min(len(host), MaxOwner-len(pid))] + pid
+	return host[:min(len(host), maxPlain-len(pid))] + pid
 })
 
-// A label must not contain spaces, which separate the fields of a notification,
-// or colons, because the scripts of version 0.1.0 take everything before the last
-// colon as the subscriber.
-var (
-	escape   = strings.NewReplacer("%", "%25", " ", "%20", ":", "%3A")
-	unescape = strings.NewReplacer("%25", "%", "%20", " ", "%3A", ":")
-)
-
-// Label returns the ID suffix that names owner.
+// Label returns the ID suffix that names owner. It is printable ASCII, with other bytes
+// escaped as in a URL. So are spaces, which separate the fields of a notification, and
+// colons, because the scripts of version 0.1.0 take everything before the last colon as
+// the subscriber.
 func Label(owner string) string {
 	if owner == "" {
 		return ""
 	}
-	return labelSeparator + escape.Replace(owner)
+	label := append(make([]byte, 0, 1+maxPlain), labelSeparator...)
+	for _, c := range []byte(owner) {
+		if c <= ' ' || c > '~' || c == '%' || c == ':' {
+			label = fmt.Appendf(label, "%%%02X", c)
+		} else {
+			label = append(label, c)
+		}
+	}
+	return string(label)
 }
 
 // limitSeparator precedes a permit's limit. No escaped owner contains it.
@@ -152,8 +157,8 @@ func LimitOf(id string) int {
 func parseLabel(id string) (owner string, limit int) {
 	unique, rest, _ := strings.Cut(id, labelSeparator)
 	rest, digits, _ := strings.Cut(rest, limitSeparator)
-	owner = unescape.Replace(rest)
-	if !isUniquePart(unique) || !IsOwner(owner) {
+	owner, err := url.PathUnescape(rest)
+	if err != nil || !isUniquePart(unique) || !isPrintable(rest) || len(owner) > MaxOwner {
 		return "", 0
 	}
 	limit, _ = strconv.Atoi(digits)
@@ -164,8 +169,8 @@ func parseLabel(id string) (owner string, limit int) {
 // ID. Such values must not appear in errors or logs. ttl is the key's remaining
 // TTL, negative if it never expires.
 func IsData(value string, ttl time.Duration) bool {
-	return OwnerOf(value) == "" &&
-		(ttl < 0 || !IsOwner(value) || strings.ContainsAny(value, ` "{[<`))
+	plain := len(value) <= maxPlain && isPrintable(value) && !strings.ContainsAny(value, ` "{[<`)
+	return OwnerOf(value) == "" && (ttl < 0 || !plain)
 }
 
 // isUniquePart reports whether text has the form SUBSCRIBER:NUMBER[FLAG].
@@ -186,8 +191,8 @@ func isUniquePart(text string) bool {
 	return err == nil
 }
 
-// sameClient reports whether two IDs have the same subscriber.
-func sameClient(id, other string) bool {
+// SameClient reports whether two IDs have the same subscriber.
+func SameClient(id, other string) bool {
 	subscriber, _, _ := strings.Cut(id, ":")
 	return strings.HasPrefix(other, subscriber+":")
 }

@@ -40,7 +40,7 @@ func TestOwnerOf(t *testing.T) {
 	for _, id := range []string{
 		"", unique, "/a", "x/a", unique + "x/a", unique[:36] + "/a", unique[:37] + "/a",
 		"5F" + unique[2:] + "/a", strings.ReplaceAll(unique, "-", "0") + "/a",
-		unique + "/" + strings.Repeat("a", 65), unique + "/a\n", unique + "/caf\u00e9",
+		unique + "/" + strings.Repeat("a", 256), unique + "/a\n", unique + "/caf\u00e9",
 	} {
 		if got := protocol.OwnerOf(id); got != "" {
 			t.Errorf("the owner of %q is %q, want none", id, got)

@@ -16,7 +16,6 @@ package protocol
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -62,7 +61,7 @@ func New(client redis.UniversalClient, key string) (*Lock, error) {
 
 // Check returns an error if client is nil or unsupported.
 func Check(client redis.UniversalClient) error {
-	if v := reflect.ValueOf(client); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
+	if isNil(client) {
 		return errors.New("is nil: pass a connected redis.UniversalClient")
 	}
 	var kind, failover string
@@ -77,6 +76,17 @@ func Check(client redis.UniversalClient) error {
 	return fmt.Errorf("is a redis.%s, which %s when a server is unreachable, "+
 		"so a lock could have two holders: use a single-server client or a ClusterClient",
 		kind, failover)
+}
+
+// isNil reports whether client is nil, or wraps a client that is. A wrapper with a nil field
+// may override its methods, so the only way to tell is to call one that sends nothing.
+func isNil(client redis.UniversalClient) (panicked bool) {
+	if c, ok := client.(*redis.Client); ok {
+		return c == nil
+	}
+	defer func() { panicked = recover() != nil }()
+	client.Pipeline()
+	return false
 }
 
 // NewWithSender is like New, but sends requests through sender.

@@ -68,7 +68,7 @@ func (c *call) old() string {
 // Released and current versions hand the lock off to each other and notify each
 // other, whatever characters the owner contains.
 func TestOwnersWithReleasedScripts(t *testing.T) {
-	owners := []string{strings.Repeat(":", protocol.MaxOwner)}
+	owners := []string{strings.Repeat(":", protocol.MaxOwner), "José", "\x00\n\xff"}
 	var chars []rune
 	for c := ' '; c <= '~'; c++ {
 		chars = append(chars, c)
@@ -78,7 +78,7 @@ func TestOwnersWithReleasedScripts(t *testing.T) {
 			owners = append(owners, string([]rune{c, 'a', c, c, '1', c}))
 		}
 	}
-	for chunk := range slices.Chunk(chars, protocol.MaxOwner) {
+	for chunk := range slices.Chunk(chars, 64) {
 		owners = append(owners, string(chunk))
 	}
 	escape := strings.NewReplacer("%", "%25", " ", "%20")
@@ -93,10 +93,11 @@ func TestOwnersWithReleasedScripts(t *testing.T) {
 				p.do("subscribe a")
 				p.do("subscribe b")
 				for _, owner := range owners {
-					if !protocol.IsOwner(owner) {
-						t.Fatalf("%q is not a valid owner", owner)
+					old := owner[:min(len(owner), 64)] // as far as it was valid there
+					if strings.ContainsFunc(old, func(r rune) bool { return r < ' ' || r > '~' }) {
+						old = "web-3"
 					}
-					takeTurns(p, commit, "a:1"+protocol.Label(owner), label(owner))
+					takeTurns(p, commit, "a:1"+protocol.Label(owner), label(old))
 				}
 			})
 		})

@@ -29,8 +29,8 @@ func (d *direct) skipReplicas(ctx context.Context, send func(context.Context) er
 	return err
 }
 
-// dropTimeout bounds DropIdle. It normally needs no network, but a hook may block, and
-// go-redis dials if the program takes the last idle connection first.
+// dropTimeout bounds the wait in DropIdle. It normally needs no network, but a hook may
+// block, and go-redis dials if the program takes the last idle connection first.
 const dropTimeout = 250 * time.Millisecond
 
 // DropIdle closes client's idle connections to the server of key, and then calls dropped.
@@ -50,7 +50,7 @@ func DropIdle(client redis.UniversalClient, key string, dropped func()) {
 			o.ContextTimeoutEnabled, o.WriteTimeout, o.ReadTimeout = true, dropTimeout, dropTimeout
 			o.MaxRetries, o.Limiter = 0, nil // these failures say nothing about the server
 		})
-		ctx = expired{ctx}
+		ctx = expired{context.WithoutCancel(ctx)}
 		single, pipelined := idleConns(server)
 		for range max(single, pipelined) {
 			if single, pipelined = idleConns(server); single > 0 {

@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"reflect"
 	"slices"
@@ -250,19 +251,42 @@ func TestLogger(t *testing.T) {
 	})
 }
 
-func TestBadOptionsPanic(t *testing.T) {
-	for want, call := range map[string]func(){
-		"WithMaxWait(0s)":  func() { warlock.WithMaxWait(0) },
-		"WithMinHold(-1s)": func() { warlock.WithMinHold(-time.Second) },
-		"at most a year":   func() { warlock.WithMinHold(9000 * time.Hour) },
-		"WithReplicas(0)":  func() { warlock.WithReplicas(0) },
-		"WithReplicas(-1)": func() { warlock.WithReplicas(-1) },
-		"WithOwner":        func() { warlock.WithOwner("caf\u00e9") },
-		"at most 64":       func() { warlock.WithOwner(strings.Repeat("x", 65)) },
-		"printable":        func() { warlock.WithOwner("a\nb") },
-	} {
-		locktest.Contains(t, locktest.PanicText(call), want)
-	}
+// An invalid option does not panic by itself. Calls return its error, and constructors panic.
+func TestInvalidOptions(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, ttl := s.Client(), locktest.LongTTL
+		for want, option := range map[string]warlock.Option{
+			"nil Option":        nil,
+			"WithClock(nil)":    warlock.WithClock(nil),
+			"WithLogger(nil)":   warlock.WithLogger(nil),
+			"WithObserver(nil)": warlock.WithObserver(nil),
+			"WithRetry(3, -1s)": warlock.WithRetry(3, -time.Second),
+			"WithRetention(0s)": warlock.WithRetention(0),
+			"WithMaxHold(0s)":   warlock.WithMaxHold(0),
+			"WithMaxWait(0s)":   warlock.WithMaxWait(0),
+			"WithMaxWait(-1ms)": warlock.WithMaxWait(-time.Millisecond),
+			"WithMinHold(-1s)":  warlock.WithMinHold(-time.Second),
+			"at most a year":    warlock.WithMinHold(9000 * time.Hour),
+			"WithReplicas(0)":   warlock.WithReplicas(0),
+			"WithReplicas(-1)":  warlock.WithReplicas(-1),
+			"at most 255 bytes": warlock.WithOwner(strings.Repeat("é", 128)),
+		} {
+			for _, construct := range []func(){
+				func() { warlock.NewMutex(client, locktest.Key, ttl, option) },
+				func() { warlock.NewRWMutex(client, locktest.Key, ttl, option) },
+				func() { warlock.NewKeyed(client, locktest.Prefix, ttl, option) },
+				func() { warlock.NewSemaphore(client, locktest.Key, 1, ttl, option) },
+			} {
+				locktest.Contains(t, locktest.PanicText(construct), "warlock: ", want)
+			}
+			for _, err := range callsByKey(t.Context(), client, option, warlock.WithName("later")) {
+				locktest.Contains(t, fmt.Sprint(err), "warlock: ", want)
+			}
+		}
+		if keys := s.Keys(); len(keys) > 0 {
+			t.Errorf("the calls have written %q", keys)
+		}
+	})
 }
 
 func TestNoExportedOrPromotedFields(t *testing.T) {

@@ -157,7 +157,7 @@ func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
 }
 
 // A release waits a second for its first reply, and a few round trips for a new connection.
-// A quorum's servers count as failed for longer.
+// On a quorum, the second attempt may take a stale one too, and time out after 3 seconds.
 func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
 	for _, n := range []int{1, 20} {
 		withStalePools(t, n, func(t *testing.T, servers []*redistest.Server, held []staleLock) {
@@ -171,7 +171,11 @@ func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
 				})
 			}
 			group.Wait()
-			if took := time.Since(start); took > 1500*time.Millisecond {
+			limit := 1500 * time.Millisecond
+			if len(servers) > 1 {
+				limit += 3 * time.Second
+			}
+			if took := time.Since(start); took > limit {
 				t.Errorf("the releases took %v", took)
 			}
 			time.Sleep(time.Second)

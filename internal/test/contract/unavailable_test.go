@@ -118,23 +118,26 @@ func TestLostLeaseIsLogged(t *testing.T) {
 	})
 }
 
-// A Lock that waits a full TTL for the same holder logs that once.
+// A Lock that waits a full TTL for the same holder warns once, if the wait may never end.
 func TestLongWaitIsLogged(t *testing.T) {
 	const ttl = time.Second
-	for name, take := range map[string]func(*redistest.Server, *warlock.Mutex){
-		"the same Mutex": func(_ *redistest.Server, m *warlock.Mutex) { m.Lock() },
-		"another process": func(s *redistest.Server, _ *warlock.Mutex) {
-			locktest.NewMutex(s, locktest.LongTTL).Lock()
+	for name, take := range map[string]func(*redistest.Server, *redis.Client, *warlock.Mutex){
+		"the same Mutex": func(_ *redistest.Server, _ *redis.Client, m *warlock.Mutex) { m.Lock() },
+		"the same client": func(_ *redistest.Server, client *redis.Client, _ *warlock.Mutex) {
+			warlock.NewMutex(client, locktest.Key, locktest.LongTTL).Lock()
 		},
-		"a key that never expires": func(s *redistest.Server, _ *warlock.Mutex) {
-			s.Do("SET", locktest.Key, "a cron job")
+		"a key that never expires": func(s *redistest.Server, _ *redis.Client, _ *warlock.Mutex) {
+			s.Do("SET", locktest.Key, "cron")
+		},
+		"data that expires": func(s *redistest.Server, _ *redis.Client, _ *warlock.Mutex) {
+			s.Do("SET", locktest.Key, `{"total": 3}`, "EX", 3600)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				log := new(redistest.Log)
-				m := locktest.NewMutex(s, ttl, warlock.WithLogger(log.Logger()))
-				take(s, m)
+				log, client := new(redistest.Log), s.Client()
+				m := warlock.NewMutex(client, locktest.Key, ttl, warlock.WithLogger(log.Logger()))
+				take(s, client, m)
 				goCall(t.Context(), m.LockContext)
 				once := func() bool { return log.Count("longer than the TTL") == 1 }
 				redistest.After(t, ttl, once, "the wait is logged")
@@ -143,6 +146,21 @@ func TestLongWaitIsLogged(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A standby waits for its leader for as long as that lives, which is no reason to warn.
+func TestStandbyDoesNotWarn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		log := new(redistest.Log)
+		handler := slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})
+		locktest.NewMutex(s, time.Second).Lock()
+		standby := locktest.NewMutex(s, time.Second, warlock.WithLogger(slog.New(handler)))
+		goCall(t.Context(), standby.LockContext)
+		time.Sleep(time.Minute)
+		if log.Count("\n") != 1 || log.Count("level=DEBUG") != 1 {
+			t.Errorf("want one debug line, got:\n%s", log)
+		}
+	})
 }
 
 // An outage is logged at once and then every 10 s. The log does not blame the holder.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"strings"
 	"errors"
 
 	"github.com/warlock-go/warlock"
@@ -10,7 +11,8 @@ import (
 func init() {
 	permitAPIs["Acquire"] = func(w worker) doFunc {
 		return func(ctx context.Context, fn func(context.Context) error) error {
-			lock, err := warlock.Acquire(ctx, w.server, permitKey, w.ttl, warlock.WithLimit(limit))
+			lock, err := warlock.Acquire(ctx, w.server, permitKey, w.ttl, warlock.WithLimit(limit),
+				warlock.WithOwner(strings.Repeat("é:", 85))) // no release allows this owner
 			if err != nil {
 				return err
 			}
