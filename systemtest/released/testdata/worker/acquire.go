@@ -2,8 +2,8 @@ package main
 
 import (
 	"context"
-	"strings"
 	"errors"
+	"strings"
 
 	"github.com/warlock-go/warlock"
 )
