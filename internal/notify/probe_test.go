@@ -36,9 +36,9 @@ func TestProbeOfAForbiddenLock(t *testing.T) {
 		}
 		otherID, _ := b.NewID("")
 		other := listen(b, otherID, forbidden)
-		time.Sleep(40 * defaults.probeAfter) // each probe tries the locks in random order
+		time.Sleep(40 * probeAfter) // each probe tries the locks in random order
 		other.Unregister()
-		time.Sleep(2 * defaults.probeAfter)
+		time.Sleep(2 * probeAfter)
 		publishGrant(s, id, 3, 4)
 		w.expect(t, Signal{Round: 3, Token: 4})
 		w.Unregister()

@@ -91,7 +91,7 @@ func (sub *Subscriber) onDisconnect(s *session, err error, delays *backoff.Backo
 // listen subscribes and handles messages until the connection fails or ctx ends.
 func (sub *Subscriber) listen(ctx context.Context, s *session) error {
 	// Without a timeout, a Sentinel client may seek the master for nearly a minute.
-	connecting, cancel := context.WithTimeout(ctx, sub.timeouts.connect)
+	connecting, cancel := context.WithTimeout(ctx, connectTimeout)
 	conn := new(subscription)
 	err := send.Guard(func() error {
 		conn.PubSub = sub.client.Subscribe(connecting, protocol.Channel(sub.name))
@@ -104,13 +104,13 @@ func (sub *Subscriber) listen(ctx context.Context, s *session) error {
 	defer conn.Close()
 	if connectErr != nil {
 		return fmt.Errorf("no connection for the subscription within %v: %w",
-			sub.timeouts.connect, connectErr)
+			connectTimeout, connectErr)
 	}
 	conn.ctx, conn.abort = context.WithCancel(ctx)
 	defer conn.abort()
 	sub.onSubscribe(s, conn)
 	// Wait for the acknowledgment. This connects first if Subscribe could not.
-	if _, err := sub.next(conn, sub.timeouts.reply); err != nil {
+	if _, err := sub.next(conn, replyTimeout); err != nil {
 		return err
 	}
 	stop := context.AfterFunc(conn.ctx, func() { conn.Close() }) // go-redis ignores the context
@@ -119,30 +119,30 @@ func (sub *Subscriber) listen(ctx context.Context, s *session) error {
 }
 
 // receiveAll handles the messages of conn until it fails. It sends a probe at
-// the start, and whenever no message has arrived for timeouts.probeAfter.
+// the start, and whenever no message has arrived for probeAfter.
 func (sub *Subscriber) receiveAll(ctx context.Context, s *session, conn *subscription) error {
 	go sub.probe(ctx, s, conn)
-	for limit, probed := sub.timeouts.reply, true; ; {
+	for limit, probed := replyTimeout, true; ; {
 		message, err := sub.next(conn, limit)
 		if err != nil && (probed || !isTimeout(err)) {
 			return err
 		}
 		switch message := message.(type) {
 		case *redis.Message:
-			limit, probed = sub.timeouts.probeAfter, false
+			limit, probed = probeAfter, false
 			if err := sub.receive(s, message.Payload); err != nil {
 				return err
 			}
 		case *redis.Subscription, nil: // nil after a timeout
 			go sub.probe(ctx, s, conn)
-			limit, probed = sub.timeouts.reply, true
+			limit, probed = replyTimeout, true
 		}
 	}
 }
 
 // next waits up to limit for the next message of conn.
 func (sub *Subscriber) next(conn *subscription, limit time.Duration) (message any, err error) {
-	ctx, cancel := context.WithTimeout(conn.ctx, limit+sub.timeouts.connect) // it may connect first
+	ctx, cancel := context.WithTimeout(conn.ctx, limit+connectTimeout) // it may connect first
 	defer cancel()
 	err = send.Guard(func() (err error) {
 		message, err = conn.ReceiveTimeout(ctx, limit)
@@ -173,7 +173,7 @@ func (sub *Subscriber) probe(ctx context.Context, s *session, conn *subscription
 	var err error
 	var late []<-chan error
 	for _, prober := range sub.probersOrStop(s, maxProbers) {
-		probeCtx, cancel := context.WithTimeout(ctx, sub.timeouts.reply/maxProbers)
+		probeCtx, cancel := context.WithTimeout(ctx, replyTimeout/maxProbers)
 		var result <-chan error
 		result, err = send.Wait(probeCtx, func() error { return prober.Probe(ctx, sub.name) })
 		cancel()
@@ -260,7 +260,7 @@ func (sub *Subscriber) onProbe(s *session, subscribers int64) error {
 // countMisplacedLocked counts a misplaced subscription. The second in a row is kept.
 func (sub *Subscriber) countMisplacedLocked(s *session) {
 	now := time.Now()
-	if now.Sub(s.misplacedAt) > sub.timeouts.misplaced {
+	if now.Sub(s.misplacedAt) > misplacedTTL {
 		s.misplaced = 0
 	}
 	s.misplaced++

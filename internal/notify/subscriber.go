@@ -22,22 +22,16 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// timeouts use real time, whatever clock a lock has, because they concern a connection.
-type timeouts struct {
-	idle         time.Duration // how long the subscriber stays active after the last wait
-	connect      time.Duration // bounds connecting for a subscription
-	probeAfter   time.Duration // time without a message before a probe is sent
-	reply        time.Duration // bounds the wait for a probe or an acknowledgment
-	publishCheck time.Duration // how long a check of the permission to publish is trusted
-	misplaced    time.Duration // how long a misplaced subscription is remembered
-	orphan       time.Duration // how long the release of an orphaned grant is retried
-}
-
-var defaults = timeouts{
-	idle: time.Second, connect: 5 * time.Second, probeAfter: 10 * time.Second,
-	reply: 3 * time.Second, publishCheck: time.Minute, misplaced: time.Minute,
-	orphan: 10 * time.Second,
-}
+// These use real time, whatever clock a lock has, because they concern a connection.
+const (
+	idleTimeout     = time.Second      // how long the subscriber stays active after the last wait
+	connectTimeout  = 5 * time.Second  // bounds connecting for a subscription
+	probeAfter      = 10 * time.Second // time without a message before a probe is sent
+	replyTimeout    = 3 * time.Second  // bounds the wait for a probe or an acknowledgment
+	publishCheckTTL = time.Minute      // how long a check of the permission to publish is trusted
+	misplacedTTL    = time.Minute      // how long a misplaced subscription is remembered
+	orphanTimeout   = 10 * time.Second // how long the release of an orphaned grant is retried
+)
 
 // A Subscriber notifies the waiters of one client of their grants. It has a single
 // subscription, however many locks and waiters there are. It starts with the first
@@ -64,11 +58,10 @@ var defaults = timeouts{
 //
 // A Subscriber is safe for concurrent use.
 type Subscriber struct {
-	client   redis.UniversalClient
-	name     string
-	cluster  bool // all nodes forward messages, so no subscription is misplaced
-	timeouts timeouts
-	release  func(lock *protocol.Lock, id string) *protocol.Release
+	client  redis.UniversalClient
+	name    string
+	cluster bool // all nodes forward messages, so no subscription is misplaced
+	release func(lock *protocol.Lock, id string) *protocol.Release
 
 	Releases cleanup.ReleaseQueue // the client's pending releases
 	Log      lograte.Limiter      // shared by the client's locks
@@ -124,12 +117,11 @@ func NewSubscriber(
 ) *Subscriber {
 	_, cluster := send.Underlying(client).(*redis.ClusterClient)
 	return &Subscriber{
-		client:   client,
-		name:     name,
-		cluster:  cluster,
-		release:  release,
-		timeouts: defaults,
-		waiters:  make(map[string]*Registration),
+		client:  client,
+		name:    name,
+		cluster: cluster,
+		release: release,
+		waiters: make(map[string]*Registration),
 
 		Permissions: permissions.Get(send.Underlying(client)),
 	}
@@ -144,7 +136,7 @@ func (sub *Subscriber) Name() string { return sub.name }
 // channel is set if the ID's request should check that the client may publish
 // there. The caller passes the result to PublishChecked.
 func (sub *Subscriber) NewID(label string) (id, channel string) {
-	if time.Now().UnixNano()-sub.checkedAt.Load() >= int64(sub.timeouts.publishCheck) {
+	if time.Now().UnixNano()-sub.checkedAt.Load() >= int64(publishCheckTTL) {
 		channel = protocol.Channel(sub.name)
 	}
 	return protocol.NewID(sub.name, sub.cannotPublish.Load(), label), channel
@@ -218,7 +210,7 @@ func (sub *Subscriber) releaseOrphan(n protocol.Notification) {
 		return
 	}
 	lock.SharePermissions(sub.Permissions)
-	sub.Releases.Add(sub.release(lock, n.ID), sub.timeouts.orphan, func(error) {})
+	sub.Releases.Add(sub.release(lock, n.ID), orphanTimeout, func(error) {})
 }
 
 // signalAll sends the zero Signal: waiters retry, and holders assume that others wait.
@@ -276,9 +268,9 @@ func (sub *Subscriber) endWaitLocked() {
 		return
 	}
 	if sub.idleTimer == nil {
-		sub.idleTimer = time.AfterFunc(sub.timeouts.idle, sub.stopIfIdle)
+		sub.idleTimer = time.AfterFunc(idleTimeout, sub.stopIfIdle)
 	} else {
-		sub.idleTimer.Reset(sub.timeouts.idle)
+		sub.idleTimer.Reset(idleTimeout)
 	}
 }
 

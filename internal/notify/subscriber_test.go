@@ -133,7 +133,7 @@ func TestSubscriber(t *testing.T) {
 			publishGrant(s, id2, 5, 9)
 			second.expect(t, Signal{Round: 5, Token: 9})
 			second.Unregister()
-			redistest.After(t, defaults.idle, func() bool {
+			redistest.After(t, idleTimeout, func() bool {
 				return subscriptions(t, s) == 0 && !b.Active()
 			}, "the subscriber stops")
 		}
@@ -172,13 +172,13 @@ func TestIdleConnection(t *testing.T) {
 		b := newSubscriber(client)
 		w, _ := join(t, b)
 		count := probes(client)
-		time.Sleep(10 * defaults.probeAfter)
+		time.Sleep(10 * probeAfter)
 		w.expect(t)
 		if n, _ := b.Subscription(); n != 1 || count.Load() != 10 {
 			t.Errorf("%d subscriptions and %d probes, want 1 and 10", n, count.Load())
 		}
 		s.Link.DropMessages(true)
-		redistest.After(t, defaults.probeAfter+defaults.reply, func() bool { return !b.Active() },
+		redistest.After(t, probeAfter+replyTimeout, func() bool { return !b.Active() },
 			"the subscriber drops the connection")
 		s.Link.DropMessages(false)
 		redistest.Within(t, minRetryDelay, b.Active, "the subscriber is active again")
@@ -230,7 +230,7 @@ func TestSubscriptionThatDoesNotConnect(t *testing.T) {
 		b := newSubscriber(client)
 		id, _ := b.NewID("")
 		w := listen(b, id, prober(t, b))
-		redistest.After(t, defaults.connect, func() bool { return b.Err() != nil }, "it times out")
+		redistest.After(t, connectTimeout, func() bool { return b.Err() != nil }, "it times out")
 		redistest.Within(t, minRetryDelay, b.Active, "the subscriber becomes active")
 		w.Unregister()
 	})
@@ -248,7 +248,7 @@ func TestStopWhileConnecting(t *testing.T) {
 		w := listen(b, id, prober(t, b))
 		time.Sleep(2 * time.Second) // Subscribe fails, and Receive connects
 		w.Unregister()
-		redistest.After(t, defaults.idle, stopped(b), "the subscriber stops")
+		redistest.After(t, idleTimeout, stopped(b), "the subscriber stops")
 	})
 }
 
@@ -301,7 +301,7 @@ func TestClientThatMayNotPublish(t *testing.T) {
 		b.PublishChecked(errors.New("denied"))
 		w := listen(b, newID(true, false), prober(t, b))
 		expectDenied(t, s, b, w, "+publish")
-		time.Sleep(defaults.publishCheck)
+		time.Sleep(publishCheckTTL)
 		newID(true, true)
 		b.PublishChecked(nil)
 		newID(false, false)
@@ -343,7 +343,7 @@ func TestMisplacedSubscription(t *testing.T) {
 				w := listen(b, id, lock)
 				w.expect(t, retry)
 				redistest.Within(t, minRetryDelay, b.Active, "the subscriber becomes active")
-				time.Sleep(10 * defaults.probeAfter)
+				time.Sleep(10 * probeAfter)
 				if _, got := b.Subscription(); got != (misplaced == 1) || dials.Load() != 2 {
 					t.Errorf("requests check it: %v, after %d subscriptions", got, dials.Load())
 				}
