@@ -24,7 +24,6 @@ type session struct {
 	failure  error         // why the subscriber closed conn, or nil
 
 	// A subscription is misplaced if it is on a different server than the locks.
-	misplaced   int       // consecutive misplaced subscriptions
 	misplacedAt time.Time // when the last one was detected
 
 	// acceptMisplaced keeps a misplaced subscription, because messages do
@@ -259,15 +258,10 @@ func (sub *Subscriber) onProbe(s *session, subscribers int64) error {
 
 // countMisplacedLocked counts a misplaced subscription. The second in a row is kept.
 func (sub *Subscriber) countMisplacedLocked(s *session) {
-	now := time.Now()
-	if now.Sub(s.misplacedAt) > misplacedTTL {
-		s.misplaced = 0
-	}
-	s.misplaced++
-	s.misplacedAt = now
-	if s.misplaced > 1 {
+	if time.Since(s.misplacedAt) <= misplacedTTL {
 		s.acceptMisplaced = true
 		sub.direct.Store(false)
 		sub.forwarded.Store(true)
 	}
+	s.misplacedAt = time.Now()
 }
