@@ -40,7 +40,6 @@ type subscriber interface {
 	NewID(label string) (id, channel string)
 	PublishChecked(err error)
 	Active() bool
-	Reachable() bool
 	Subscription() (number int64, check bool)
 	TakeErr() error
 	KeepActive(lock backend, d time.Duration)

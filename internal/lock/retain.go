@@ -67,7 +67,7 @@ const (
 // worthwhileLocked reports whether the next acquisition should use a retaining ID.
 func (r *retainer) worthwhileLocked(cfg *config) bool {
 	return cfg.mayRetain() && r.stats.worthwhile(cfg.Clock.Now(), cfg.maxIdle()) &&
-		cfg.subscriber.Reachable()
+		cfg.subscriber.Active()
 }
 
 // retainLocked makes g idle if it may, and reports whether it did. g's last holder is unlocking.

@@ -160,11 +160,6 @@ func (sub *Subscriber) Active() bool { return sub.active.Load() }
 // CannotPublish reports whether the last check found that the client may not publish.
 func (sub *Subscriber) CannotPublish() bool { return sub.cannotPublish.Load() }
 
-// Reachable reports whether the locks' server is known to reach the subscriber.
-func (sub *Subscriber) Reachable() bool {
-	return sub.active.Load() && (sub.cluster || sub.direct.Load() || sub.forwarded.Load())
-}
-
 // Subscription returns the number of the current subscription, from 1. If check is
 // true, a request should ask its server whether the channel has a subscriber there.
 func (sub *Subscriber) Subscription() (number int64, check bool) {

@@ -36,11 +36,6 @@ func (sub *Subscriber) Active() bool {
 	return sub.quorum.majorityOf(func(s *server) bool { return s.subscriber.Active() })
 }
 
-// Reachable reports whether a majority of the servers can reach their subscriber.
-func (sub *Subscriber) Reachable() bool {
-	return sub.quorum.majorityOf(func(s *server) bool { return s.subscriber.Reachable() })
-}
-
 // Subscription returns zero values: each peer checks its own server's subscription.
 func (sub *Subscriber) Subscription() (number int64, check bool) { return 0, false }
 
