@@ -105,8 +105,7 @@ var (
 func For(client redis.UniversalClient) *Subscriber { return byClient.Get(client, newSubscriber) }
 
 func newSubscriber(client redis.UniversalClient) *Subscriber {
-	return NewSubscriber(client, uuid.NewString(),
-		func(lock *protocol.Lock, id string) *protocol.Release { return lock.NewRelease(id) })
+	return NewSubscriber(client, uuid.NewString(), (*protocol.Lock).NewRelease)
 }
 
 // NewSubscriber returns a new Subscriber. name must be unique for client.
@@ -254,19 +253,6 @@ func (sub *Subscriber) endKeepAlive() {
 	sub.keepUntil.Store(0)
 	sub.keepAlive.unregisterLocked()
 	sub.keepAlive = nil
-}
-
-// endWaitLocked records the end of a wait, and starts the idle timer after the last.
-func (sub *Subscriber) endWaitLocked() {
-	sub.waiting--
-	if sub.waiting > 0 {
-		return
-	}
-	if sub.idleTimer == nil {
-		sub.idleTimer = time.AfterFunc(idleTimeout, sub.stopIfIdle)
-	} else {
-		sub.idleTimer.Reset(idleTimeout)
-	}
 }
 
 func (sub *Subscriber) stopIfIdle() {

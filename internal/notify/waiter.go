@@ -3,6 +3,7 @@ package notify
 import (
 	"context"
 	"hash/maphash"
+	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
 )
@@ -81,12 +82,25 @@ func (r *Registration) waitLocked(lock Prober) {
 
 // Suspend ends the wait. The ID stays registered, because it holds the lock.
 func (r *Registration) Suspend() {
+	r.subscriber.mu.Lock()
+	defer r.subscriber.mu.Unlock()
+	r.suspendLocked()
+}
+
+// suspendLocked ends the wait, if any, and starts the idle timer after the last.
+func (r *Registration) suspendLocked() {
 	sub := r.subscriber
-	sub.mu.Lock()
-	defer sub.mu.Unlock()
-	if sub.waiters[r.id] == r && r.waiting {
-		r.waiting = false
-		sub.endWaitLocked()
+	if sub.waiters[r.id] != r || !r.waiting {
+		return
+	}
+	r.waiting = false
+	sub.waiting--
+	switch {
+	case sub.waiting > 0:
+	case sub.idleTimer == nil:
+		sub.idleTimer = time.AfterFunc(idleTimeout, sub.stopIfIdle)
+	default:
+		sub.idleTimer.Reset(idleTimeout)
 	}
 }
 
@@ -106,13 +120,9 @@ func (r *Registration) Unregister() {
 }
 
 func (r *Registration) unregisterLocked() {
-	sub := r.subscriber
-	if sub.waiters[r.id] != r { // no longer registered
-		return
-	}
-	delete(sub.waiters, r.id)
-	if r.waiting {
-		sub.endWaitLocked()
+	r.suspendLocked()
+	if waiters := r.subscriber.waiters; waiters[r.id] == r {
+		delete(waiters, r.id)
 	}
 }
 
