@@ -17,6 +17,7 @@ import (
 
 // A backend performs the operations on one key. [protocol.Lock] documents them.
 type backend interface {
+	notify.Prober
 	Key() string
 	HonorsDeadline() bool
 	Unreachable() error
@@ -42,16 +43,8 @@ type subscriber interface {
 	Active() bool
 	Subscription() (number int64, check bool)
 	TakeErr() error
-	KeepActive(lock backend, d time.Duration)
-	Register(id string, to notify.Listener) registration
-}
-
-// A registration is one ID at a subscriber. See [notify.Registration].
-type registration interface {
-	OnRefusal(refusal protocol.AcquireReply, subscription int64) (willNotify bool)
-	Resume(lock backend)
-	Suspend()
-	Unregister()
+	KeepActive(lock notify.Prober, d time.Duration)
+	Register(id string, to notify.Listener) notify.Registration
 }
 
 func checkClient(client redis.UniversalClient, key string) error {
@@ -72,7 +65,7 @@ func serverConfig(
 			protocol.Quote(o.Prefix), err)
 	}
 	c, sender, sub := newConfig(ttl, o, outage), o.sender(client), notify.For(client)
-	c.subscriber, c.releases, c.logLimiter = serverSubscriber{sub}, &sub.Releases, &sub.Log
+	c.subscriber, c.releases, c.logLimiter = sub, &sub.Releases, &sub.Log
 	c.newBackend = func(key string) (backend, error) {
 		l, err := protocol.NewWithSender(sender, key)
 		if err != nil {
@@ -84,20 +77,6 @@ func serverConfig(
 	}
 	return c, nil
 }
-
-type serverSubscriber struct{ *notify.Subscriber }
-
-func (s serverSubscriber) KeepActive(lock backend, d time.Duration) {
-	s.Subscriber.KeepActive(lock.(*protocol.Lock), d)
-}
-
-func (s serverSubscriber) Register(id string, to notify.Listener) registration {
-	return serverRegistration{s.Subscriber.Register(id, to)}
-}
-
-type serverRegistration struct{ *notify.Registration }
-
-func (r serverRegistration) Resume(lock backend) { r.Registration.Resume(lock.(*protocol.Lock)) }
 
 // quorumConfig returns the config for locks on a quorum. It panics if the
 // clients do not form one.
@@ -112,7 +91,7 @@ func quorumConfig(clients []redis.UniversalClient, ttl time.Duration, o Options)
 	q := quorum.For(clients, o.Persistent)
 	q.Prepare(max(ttl, o.MinHold)) // the longest expiry that a key may get
 	c, senders, sub := newConfig(ttl, o, new(outageMonitor)), q.Senders(o.sender), q.Subscriber()
-	c.subscriber, c.releases, c.logLimiter = quorumSubscriber{sub}, &sub.Releases, &sub.Log
+	c.subscriber, c.releases, c.logLimiter = sub, &sub.Releases, &sub.Log
 	c.newBackend = func(key string) (backend, error) {
 		l, err := q.Lock(senders, key)
 		if err != nil {
@@ -122,15 +101,3 @@ func quorumConfig(clients []redis.UniversalClient, ttl time.Duration, o Options)
 	}
 	return c
 }
-
-type quorumSubscriber struct{ *quorum.Subscriber }
-
-func (s quorumSubscriber) KeepActive(_ backend, d time.Duration) { s.Subscriber.KeepActive(d) }
-
-func (s quorumSubscriber) Register(id string, to notify.Listener) registration {
-	return quorumRegistration{s.Subscriber.Register(id, to)}
-}
-
-type quorumRegistration struct{ *quorum.ID }
-
-func (r quorumRegistration) Resume(backend) { r.ID.Resume() }

@@ -64,7 +64,7 @@ type pendingAcquire struct {
 // A remoteID is an acquisition's ID, and what must be cleaned up when it ends.
 type remoteID struct {
 	id           string
-	registration registration // nil until a request queues or retains
+	registration notify.Registration // nil until a request queues or retains
 	state        cleanup.RemoteState
 	cleanedUp    chan struct{} // if not nil, closed when nothing of the ID is left in Redis
 }

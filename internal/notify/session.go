@@ -62,7 +62,7 @@ func (sub *Subscriber) serve(ctx context.Context, s *session) {
 
 // onDisconnect handles the end of a subscription, and reports whether to resubscribe.
 func (sub *Subscriber) onDisconnect(s *session, err error, delays *backoff.Backoff) bool {
-	var waiters []*Registration
+	var waiters []*registration
 	defer func() { signalAll(waiters) }() // after mu is unlocked
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
@@ -231,7 +231,7 @@ func (sub *Subscriber) receive(s *session, message string) error {
 // onProbe makes the subscriber active, or returns errMisplaced if the subscription must
 // be closed. subscribers is the channel's subscriber count on the publishing server.
 func (sub *Subscriber) onProbe(s *session, subscribers int64) error {
-	var waiters []*Registration
+	var waiters []*registration
 	defer func() { signalAll(waiters) }() // after mu is unlocked
 	sub.mu.Lock()
 	defer sub.mu.Unlock()

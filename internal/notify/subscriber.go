@@ -84,11 +84,11 @@ type Subscriber struct {
 	keepUntil atomic.Int64 // end of keepAlive in Unix nanoseconds; written with mu held
 
 	mu         sync.Mutex // guards the following
-	waiters    map[string]*Registration
+	waiters    map[string]*registration
 	ended      []uint64      // see maxEnded; only appended to, so deliver may search a copy
 	registered uint64        // total number of registrations
 	waiting    int           // number of waiters that are not suspended
-	keepAlive  *Registration // placeholder waiter for KeepActive, or nil
+	keepAlive  *registration // placeholder waiter for KeepActive, or nil
 	keepTimer  *time.Timer   // ends keepAlive; running while that is set
 	session    *session      // nil while stopped
 	idleTimer  *time.Timer   // stops the session; started when the last wait ends
@@ -120,7 +120,7 @@ func NewSubscriber(
 		name:    name,
 		cluster: cluster,
 		release: release,
-		waiters: make(map[string]*Registration),
+		waiters: make(map[string]*registration),
 
 		Permissions: permissions.Get(send.Underlying(client)),
 	}
@@ -208,15 +208,15 @@ func (sub *Subscriber) releaseOrphan(n protocol.Notification) {
 }
 
 // signalAll sends the zero Signal: waiters retry, and holders assume that others wait.
-func signalAll(waiters []*Registration) {
+func signalAll(waiters []*registration) {
 	for _, r := range waiters {
 		r.listener.OnSignal(r.id, Signal{})
 	}
 }
 
 // inOrderLocked returns the waiters in order of registration.
-func (sub *Subscriber) inOrderLocked() []*Registration {
-	return slices.SortedFunc(maps.Values(sub.waiters), func(a, b *Registration) int {
+func (sub *Subscriber) inOrderLocked() []*registration {
+	return slices.SortedFunc(maps.Values(sub.waiters), func(a, b *registration) int {
 		return cmp.Compare(a.seq, b.seq)
 	})
 }
@@ -232,7 +232,7 @@ func (sub *Subscriber) KeepActive(lock Prober, d time.Duration) {
 	sub.keepUntil.Store(max(sub.keepUntil.Load(), now+int64(d)))
 	if sub.keepAlive == nil {
 		sub.registered++
-		sub.keepAlive = &Registration{
+		sub.keepAlive = &registration{
 			subscriber: sub, id: sub.name, listener: ListenerFunc(func(Signal) {}),
 			seq: sub.registered,
 		}

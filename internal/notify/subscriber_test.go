@@ -21,7 +21,7 @@ import (
 
 // A recorder is a waiter that records its signals.
 type recorder struct {
-	*Registration
+	Registration
 	signals chan Signal
 }
 

@@ -9,7 +9,16 @@ import (
 )
 
 // A Registration delivers the signals for one ID, while it waits and while it holds.
-type Registration struct {
+// Package quorum has a second implementation, which combines one for each server.
+type Registration interface {
+	OnRefusal(refusal protocol.AcquireReply, subscription int64) (willNotify bool)
+	Resume(lock Prober)
+	Suspend()
+	Unregister()
+}
+
+// A registration is the Registration of an ID with one Subscriber.
+type registration struct {
 	subscriber *Subscriber
 	id         string
 	listener   Listener
@@ -45,8 +54,8 @@ func (f ListenerFunc) OnSignal(_ string, s Signal) { f(s) }
 
 // Register delivers the signals for id to a Listener until Unregister is
 // called. It is suspended at first.
-func (sub *Subscriber) Register(id string, to Listener) *Registration {
-	r := &Registration{subscriber: sub, id: id, listener: to}
+func (sub *Subscriber) Register(id string, to Listener) Registration {
+	r := &registration{subscriber: sub, id: id, listener: to}
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	sub.registered++
@@ -56,14 +65,14 @@ func (sub *Subscriber) Register(id string, to Listener) *Registration {
 }
 
 // Resume starts or resumes the wait for lock, and starts the subscriber if necessary.
-func (r *Registration) Resume(lock Prober) {
+func (r *registration) Resume(lock Prober) {
 	sub := r.subscriber
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	r.waitLocked(lock)
 }
 
-func (r *Registration) waitLocked(lock Prober) {
+func (r *registration) waitLocked(lock Prober) {
 	sub := r.subscriber
 	if sub.waiters[r.id] != r { // no longer registered
 		return
@@ -81,14 +90,14 @@ func (r *Registration) waitLocked(lock Prober) {
 }
 
 // Suspend ends the wait. The ID stays registered, because it holds the lock.
-func (r *Registration) Suspend() {
+func (r *registration) Suspend() {
 	r.subscriber.mu.Lock()
 	defer r.subscriber.mu.Unlock()
 	r.suspendLocked()
 }
 
 // suspendLocked ends the wait, if any, and starts the idle timer after the last.
-func (r *Registration) suspendLocked() {
+func (r *registration) suspendLocked() {
 	sub := r.subscriber
 	if sub.waiters[r.id] != r || !r.waiting {
 		return
@@ -111,7 +120,7 @@ const maxEnded = 1 << 16
 var hashSeed = maphash.MakeSeed()
 
 // Unregister ends the wait and the registration.
-func (r *Registration) Unregister() {
+func (r *registration) Unregister() {
 	sub := r.subscriber
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
@@ -119,7 +128,7 @@ func (r *Registration) Unregister() {
 	sub.ended = append(sub.ended[max(0, len(sub.ended)+1-maxEnded):], maphash.String(hashSeed, r.id))
 }
 
-func (r *Registration) unregisterLocked() {
+func (r *registration) unregisterLocked() {
 	r.suspendLocked()
 	if waiters := r.subscriber.waiters; waiters[r.id] == r {
 		delete(waiters, r.id)
@@ -130,7 +139,7 @@ func (r *Registration) unregisterLocked() {
 // If the server saw no subscriber on the channel, the subscription is misplaced
 // and may be replaced. subscription is the number that was current when the
 // request was sent, because a refusal says nothing about a later subscription.
-func (r *Registration) OnRefusal(
+func (r *registration) OnRefusal(
 	refusal protocol.AcquireReply, subscription int64,
 ) (willNotify bool) {
 	sub := r.subscriber

@@ -38,11 +38,11 @@ type listener struct {
 
 // A notifyState is what one server has reported to an ID since its last request.
 type notifyState struct {
-	waiter     *notify.Registration // registration with the server's subscriber, or nil
-	refused    bool                 // the server refused the request
-	willNotify bool                 // the server is expected to notify the ID
-	woken      bool                 // the server has sent a notification
-	handOff    notify.Signal        // its hand-off, if any
+	waiter     notify.Registration // registration with the server's subscriber, or nil
+	refused    bool                // the server refused the request
+	willNotify bool                // the server is expected to notify the ID
+	woken      bool                // the server has sent a notification
+	handOff    notify.Signal       // its hand-off, if any
 }
 
 // OnSignal handles a signal from the server, and forwards it if the ID must act.

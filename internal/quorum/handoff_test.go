@@ -13,7 +13,8 @@ import (
 // newWaiter returns a waiter that all servers have refused in round 2, and its signals.
 func (s *fixture) newWaiter() (x *ID, signals chan notify.Signal) {
 	signals = make(chan notify.Signal, 9)
-	x = s.quorum.subscriber.Register("a", notify.ListenerFunc(func(s notify.Signal) { signals <- s }))
+	listener := notify.ListenerFunc(func(s notify.Signal) { signals <- s })
+	x = s.quorum.subscriber.Register("a", listener).(*ID)
 	s.occupy(0, 1, 2)
 	s.acquire("a", 2, false)
 	synctest.Wait()

@@ -241,6 +241,9 @@ func (l *Lock) DropIdle() {
 	}
 }
 
+// Probe does nothing: the subscriber of each server probes through its epoch record.
+func (l *Lock) Probe(context.Context, string) error { return nil }
+
 // Unreachable returns an error that lists the servers that are not responding, or nil.
 func (l *Lock) Unreachable() error {
 	var failures []failure

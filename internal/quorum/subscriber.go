@@ -54,15 +54,15 @@ func (sub *Subscriber) TakeErr() error {
 }
 
 // KeepActive starts the subscribers and keeps them active for about d.
-func (sub *Subscriber) KeepActive(d time.Duration) {
+func (sub *Subscriber) KeepActive(_ notify.Prober, d time.Duration) {
 	for _, s := range sub.quorum.servers {
 		s.subscriber.KeepActive(s.epochLock, d)
 	}
 }
 
 // Register delivers the signals for id to a Listener until Unregister is called.
-// The methods of the result mirror [notify.Registration]; it is suspended at first.
-func (sub *Subscriber) Register(id string, to notify.Listener) *ID {
+// The result is an *ID, which is suspended at first.
+func (sub *Subscriber) Register(id string, to notify.Listener) notify.Registration {
 	sub.quorum.mu.Lock()
 	defer sub.quorum.mu.Unlock()
 	x := sub.quorum.idLocked(id)
@@ -77,7 +77,7 @@ func (sub *Subscriber) Register(id string, to notify.Listener) *ID {
 func (x *ID) OnRefusal(refusal protocol.AcquireReply, _ int64) bool { return refusal.Subscribed }
 
 // Resume starts or resumes the wait.
-func (x *ID) Resume() {
+func (x *ID) Resume(notify.Prober) {
 	for _, p := range x.peers {
 		p.waiter.Resume(p.server.epochLock)
 	}
