@@ -9,33 +9,24 @@ import (
 	"time"
 )
 
-// current is the seeded source, or nil to use the runtime's.
-var current atomic.Pointer[source]
-
-type source struct {
-	mu   sync.Mutex // guards rand
-	rand *rand.Rand
-}
+var (
+	seeded atomic.Pointer[rand.Rand] // nil to use the runtime's source
+	mu     sync.Mutex                // held while seeded is used
+)
 
 // Of returns a random duration in [0, d). It returns 0 if d is 0, which a
 // coarse clock may report for a short interval.
 func Of(d time.Duration) time.Duration {
 	d = max(d, 1)
-	s := current.Load()
-	if s == nil {
+	r := seeded.Load()
+	if r == nil {
 		return rand.N(d)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return time.Duration(s.rand.Int64N(int64(d)))
+	mu.Lock()
+	defer mu.Unlock()
+	return time.Duration(r.Int64N(int64(d)))
 }
 
 // Seed makes all later results depend only on r and the order of the calls.
 // Seed(nil) restores the default.
-func Seed(r *rand.Rand) {
-	if r == nil {
-		current.Store(nil)
-		return
-	}
-	current.Store(&source{rand: r})
-}
+func Seed(r *rand.Rand) { seeded.Store(r) }
