@@ -182,24 +182,15 @@ func parseGrant(reply any, err error) (AcquireReply, error) {
 
 // parseRefusal parses a refusal: five elements and an optional permit count.
 func parseRefusal(reply []any) (g AcquireReply, ok bool) {
-	const parts = 5
-	var permits int64
-	if len(reply) == parts+1 {
-		if permits, ok = reply[parts].(int64); !ok {
-			return g, false
-		}
-	} else if len(reply) != parts {
-		return g, false
+	parts := replyReader{values: reply}
+	g.Remaining = milliseconds(parts.number())
+	next := parts.number() // how the holder will give the lock up
+	g.HandsOff, g.Recalled = next == 1, next == 2
+	g.Position = parts.number()
+	g.Subscribed = parts.number() == 1
+	g.Holder = parts.text()
+	if len(parts.values) > 0 {
+		g.Permits = int(parts.number())
 	}
-	var numbers [parts - 1]int64
-	for i := range numbers {
-		if numbers[i], ok = reply[i].(int64); !ok {
-			return g, false
-		}
-	}
-	holder, ok := reply[parts-1].(string)
-	return AcquireReply{
-		Remaining: milliseconds(numbers[0]), HandsOff: numbers[1] == 1, Recalled: numbers[1] == 2,
-		Position: numbers[2], Subscribed: numbers[3] == 1, Holder: holder, Permits: int(permits),
-	}, ok
+	return g, parts.complete()
 }

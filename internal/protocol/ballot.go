@@ -226,28 +226,20 @@ func (l *Lock) swapEpoch(ctx context.Context, subscriber, old, next string) (Ser
 		return ServerInfo{}, err
 	}
 	l.served.Store(true) // for the epoch key only: locks may need more permissions
-	parts, _ := reply.([]any)
-	if len(parts) != 6 {
+	list, _ := reply.([]any)
+	parts := replyReader{values: list}
+	record := parts.text()
+	info := ServerInfo{Epoch: parseEpoch(record), rawEpoch: record, RunID: parts.text()}
+	info.Uptime = time.Duration(parts.number()) * time.Second
+	info.Now = time.UnixMilli(parts.number())
+	if problem := parts.text(); problem != "" {
+		info.CannotPublish = fmt.Errorf("PUBLISH in a script: %s", problem)
+	}
+	info.RunIDHidden = runIDError(info.RunID, parts.text())
+	if !parts.complete() {
 		return ServerInfo{}, unexpected("the quorum epoch", reply)
 	}
-	texts := make(map[int]string)
-	for _, i := range []int{0, 1, 4, 5} {
-		texts[i], _ = parts[i].(string)
-	}
-	up, _ := parts[2].(int64)
-	now, ok := parts[3].(int64)
-	if !ok {
-		return ServerInfo{}, unexpected("the quorum epoch", reply)
-	}
-	r := ServerInfo{
-		Epoch: parseEpoch(texts[0]), RunID: texts[1], Uptime: time.Duration(up) * time.Second,
-		Now: time.UnixMilli(now), rawEpoch: texts[0],
-	}
-	if texts[4] != "" {
-		r.CannotPublish = fmt.Errorf("PUBLISH in a script: %s", texts[4])
-	}
-	r.RunIDHidden = runIDError(r.RunID, texts[5])
-	return r, nil
+	return info, nil
 }
 
 // miniredisInfoError is miniredis's reply to INFO server. It needs no run ID,

@@ -177,6 +177,9 @@ func next[T any](r *replyReader) (value T) {
 	return value
 }
 
+// complete reports whether exactly the reply's elements were read, with the right types.
+func (r *replyReader) complete() bool { return !r.bad && len(r.values) == 0 }
+
 func (r *replyReader) text() string  { return next[string](r) }
 func (r *replyReader) number() int64 { return next[int64](r) }
 func (r *replyReader) list() []any   { return next[[]any](r) }
