@@ -196,31 +196,15 @@ type ServerInfo struct {
 // ReadEpoch reads the server's epoch record. It also tests that the client may
 // publish to the named subscriber.
 func (l *Lock) ReadEpoch(ctx context.Context, subscriber string) (ServerInfo, error) {
-	return l.swapEpoch(ctx, subscriber, "", "")
+	return l.WriteEpoch(ctx, subscriber, ServerInfo{}, Epoch{})
 }
 
 // WriteEpoch replaces the epoch record with e, unless it has changed since prev
-// was read. It returns the resulting state in either case.
+// was read. It returns the resulting state in either case. The zero e writes nothing.
 func (l *Lock) WriteEpoch(
 	ctx context.Context, subscriber string, prev ServerInfo, e Epoch,
 ) (ServerInfo, error) {
-	return l.swapEpoch(ctx, subscriber, prev.rawEpoch, e.text())
-}
-
-// runEpochScript runs voter/epoch.lua. Like Acquire, it retries connection
-// failures but not dial errors.
-func (l *Lock) runEpochScript(ctx context.Context, args ...any) (reply any, err error) {
-	var delays backoff.Backoff
-	for retries := send.MaxRetries(l.sender.Client()); ; retries-- {
-		reply, err = l.runKeys(ctx, send.Once, epochScript, send.Options{}, []any{EpochKey}, args)
-		if retries <= 0 || !shouldRetry(err) || !backoff.Sleep(ctx, delays.NextJittered()) {
-			return reply, err
-		}
-	}
-}
-
-func (l *Lock) swapEpoch(ctx context.Context, subscriber, old, next string) (ServerInfo, error) {
-	reply, err := l.runEpochScript(ctx, Channel(subscriber), old, next,
+	reply, err := l.runEpochScript(ctx, Channel(subscriber), prev.rawEpoch, e.text(),
 		epochLifetime.Milliseconds())
 	if err != nil {
 		return ServerInfo{}, err
@@ -240,6 +224,18 @@ func (l *Lock) swapEpoch(ctx context.Context, subscriber, old, next string) (Ser
 		return ServerInfo{}, unexpected("the quorum epoch", reply)
 	}
 	return info, nil
+}
+
+// runEpochScript runs voter/epoch.lua. Like Acquire, it retries connection
+// failures but not dial errors.
+func (l *Lock) runEpochScript(ctx context.Context, args ...any) (reply any, err error) {
+	var delays backoff.Backoff
+	for retries := send.MaxRetries(l.sender.Client()); ; retries-- {
+		reply, err = l.runKeys(ctx, send.Once, epochScript, send.Options{}, []any{EpochKey}, args)
+		if retries <= 0 || !shouldRetry(err) || !backoff.Sleep(ctx, delays.NextJittered()) {
+			return reply, err
+		}
+	}
 }
 
 // miniredisInfoError is miniredis's reply to INFO server. It needs no run ID,
