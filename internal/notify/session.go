@@ -151,8 +151,8 @@ func (sub *Subscriber) next(conn *subscription, limit time.Duration) (message an
 }
 
 func isTimeout(err error) bool {
-	var e net.Error
-	return errors.As(err, &e) && e.Timeout()
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout()
 }
 
 func (sub *Subscriber) onSubscribe(s *session, conn *subscription) {

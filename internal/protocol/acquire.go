@@ -146,11 +146,7 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 // another connection: it got no reply, or reached a demoted master. Dial errors
 // are not retried, because go-redis has already tried for 0.4 s.
 func shouldRetry(err error) bool {
-	if err == nil {
-		return false
-	}
-	var network *net.OpError
-	if errors.As(err, &network) && network.Op == "dial" {
+	if network, ok := errors.AsType[*net.OpError](err); ok && network.Op == "dial" {
 		return false
 	}
 	return KindOf(err) == KindTransient &&

@@ -65,12 +65,9 @@ func (l *Lock) replicaWait() *send.ReplicaWait {
 // server that is demoted during WAIT replies UNBLOCKED, which is transient.
 func checkDurable(c *send.ReplicaWait) error {
 	err := c.Check()
-	if err == nil {
-		return nil
-	}
-	var few *send.ReplicasError
+	_, tooFew := errors.AsType[*send.ReplicasError](err)
 	switch {
-	case errors.As(err, &few):
+	case tooFew:
 		return fmt.Errorf("%w: %w", ErrNotDurable, err)
 	case send.IsServerError(err) && !send.ReplyContains(err, transientTexts...):
 		return &waitError{err}
