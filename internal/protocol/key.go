@@ -82,18 +82,15 @@ func CompanionPatterns(pattern string) []string {
 
 // KeyOf returns the lock key for a fence or queue key, or "" for any other name.
 func KeyOf(name string) (key string) {
-	base, ok := strings.CutSuffix(name, companions[0])
-	if !ok {
-		base, ok = strings.CutSuffix(name, companions[1])
-	}
-	if !ok {
+	suffix := companionOf(name)
+	if suffix != ":fence" && suffix != ":queue" {
 		return ""
 	}
-	if key, ok = strings.CutSuffix(base, taggedSuffix); ok && hasTag(key) {
-		return key
+	if key, ok := strings.CutSuffix(name, "}"+suffix); ok {
+		return strings.TrimPrefix(key, untaggedPrefix)
 	}
-	if key, ok = strings.CutPrefix(base, untaggedPrefix); ok && strings.HasSuffix(key, "}") {
-		return key[:len(key)-1]
+	if key = strings.TrimSuffix(name, taggedSuffix+suffix); hasTag(key) {
+		return key
 	}
 	return ""
 }
@@ -103,14 +100,11 @@ func KeyOf(name string) (key string) {
 func companionNames(base string, names []string) {
 	var all strings.Builder
 	all.Grow(len(companions) * (len(base) + len(":deadlines")))
-	for _, c := range companions {
+	for i, c := range companions {
+		start := all.Len()
 		all.WriteString(base)
 		all.WriteString(c)
-	}
-	rest := all.String()
-	for i, c := range companions {
-		n := len(base) + len(c)
-		names[i], rest = rest[:n], rest[n:]
+		names[i] = all.String()[start:]
 	}
 }
 
