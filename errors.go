@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"github.com/warlock-go/warlock/internal/lock"
-	"github.com/warlock-go/warlock/internal/remote"
+	"github.com/warlock-go/warlock/internal/protocol"
 )
 
 // Errors to test for with [errors.Is]. The errors that this package returns add
@@ -64,7 +64,7 @@ func newBusyError(key, holder, owner string, remaining time.Duration) error {
 // Error names the holder and the time left on its lease, or says that the key
 // holds data rather than a lock. It omits the key, which the wrapping error names.
 func (e BusyError) Error() string {
-	if e.Owner == "" && lock.IsData(e.Holder, e.Remaining) {
+	if e.Owner == "" && protocol.IsData(e.Holder, e.Remaining) {
 		return "the key holds data, not a lock: use another key, or delete the value"
 	}
 	who := e.Owner
@@ -72,7 +72,7 @@ func (e BusyError) Error() string {
 		who = strconv.Quote(cmp.Or(who, e.Holder))
 	}
 	held := "held by " + who
-	if remote.LimitOf(e.Holder) > 0 {
+	if protocol.LimitOf(e.Holder) > 0 {
 		held = "a permit is " + held
 	}
 	switch d := e.Remaining; {

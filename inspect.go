@@ -8,6 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/remote"
 )
 
@@ -111,7 +112,7 @@ func List(
 	}
 }
 
-func statusOf(s remote.Status) Status {
+func statusOf(s protocol.Status) Status {
 	status := Status{
 		Key: s.Key, MoreHolders: s.MoreHolders, MoreWaiting: s.MoreWaiting, Fence: s.Fence,
 	}
@@ -119,13 +120,13 @@ func statusOf(s remote.Status) Status {
 		status.Mode = modeOf(s.Mode)
 	}
 	for _, h := range s.Holders {
-		status.Limit = max(status.Limit, remote.LimitOf(h.ID))
-		status.Holders = append(status.Holders, Holder{h.ID, remote.OwnerOf(h.ID), h.Remaining})
+		status.Limit = max(status.Limit, protocol.LimitOf(h.ID))
+		status.Holders = append(status.Holders, Holder{h.ID, protocol.OwnerOf(h.ID), h.Remaining})
 	}
 	for _, w := range s.Waiting {
-		status.Limit = max(status.Limit, remote.LimitOf(w.ID))
+		status.Limit = max(status.Limit, protocol.LimitOf(w.ID))
 		status.Waiting = append(status.Waiting,
-			Waiter{w.ID, remote.OwnerOf(w.ID), modeOf(w.Mode), w.For})
+			Waiter{w.ID, protocol.OwnerOf(w.ID), modeOf(w.Mode), w.For})
 	}
 	return status
 }

@@ -88,9 +88,6 @@ func Defaults() Options { return Options{Clock: RealClock, Owner: protocol.Defau
 // MaxOwner is the maximum length of Options.Owner, in bytes.
 const MaxOwner = protocol.MaxOwner
 
-// IsData reports whether a key's value looks like user data rather than a lock's ID.
-func IsData(value string, ttl time.Duration) bool { return protocol.IsData(value, ttl) }
-
 // RealClock is the default Clock.
 var RealClock = clockwork.NewRealClock()
 

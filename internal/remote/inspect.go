@@ -11,26 +11,15 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// The results of Inspect and List.
-type (
-	Status = protocol.Status
-	Holder = protocol.Holder
-	Waiter = protocol.Waiter
-)
-
-// OwnerOf returns the owner in id, or "" if there is none.
-func OwnerOf(id string) string { return protocol.OwnerOf(id) }
-
-// LimitOf returns the semaphore limit in id, or 0 if there is none.
-func LimitOf(id string) int { return protocol.LimitOf(id) }
-
 // Inspect returns the holders and waiters of a lock.
-func Inspect(ctx context.Context, client redis.UniversalClient, key string) (s Status, err error) {
+func Inspect(
+	ctx context.Context, client redis.UniversalClient, key string,
+) (s protocol.Status, err error) {
 	server, err := protocol.New(client, key)
 	if err != nil {
 		return s, err
 	}
-	var result Status // not s: the request may still write it after ctx ends
+	var result protocol.Status // not s: the request may still write it after ctx ends
 	err = lock.CallWithContext(ctx, server, "inspect", func() (err error) {
 		result, err = server.Inspect(ctx)
 		return err

@@ -19,11 +19,11 @@ const scanCount = 500
 // List yields the locks that match pattern and have a holder or a waiter.
 func List(
 	ctx context.Context, client redis.UniversalClient, pattern string,
-) iter.Seq2[Status, error] {
+) iter.Seq2[protocol.Status, error] {
 	if pattern == "" {
 		pattern = "*"
 	}
-	return func(yield func(Status, error) bool) {
+	return func(yield func(protocol.Status, error) bool) {
 		l := &lister{client: client, seen: make(map[string]bool), yield: yield}
 		err := l.list(ctx, pattern)
 		// A hook may rewrite SCAN but not scripts, so finding nothing proves nothing.
@@ -34,7 +34,7 @@ func List(
 		}
 		if err != nil && !errors.Is(err, errStopped) {
 			send.Repanic(err)
-			yield(Status{}, wrapListError(ctx, pattern, err))
+			yield(protocol.Status{}, wrapListError(ctx, pattern, err))
 		}
 	}
 }
@@ -100,7 +100,7 @@ type lister struct {
 	prefix   string          // what the client's hooks prepend to keys
 	byScript bool            // scan by script even if there is no prefix
 	seen     map[string]bool // lock keys found so far; a fence and a queue can both match
-	yield    func(Status, error) bool
+	yield    func(protocol.Status, error) bool
 }
 
 func (l *lister) scanAll(ctx context.Context, server redis.UniversalClient, pattern string) error {
