@@ -25,16 +25,10 @@ const (
 
 // String returns "free", "read", "write" or "permit".
 func (m Mode) String() string {
-	switch m {
-	case ModeRead:
-		return "read"
-	case ModeWrite:
-		return "write"
-	case ModePermit:
-		return "permit"
-	default:
+	if m < ModeFree || m > ModePermit {
 		return "free"
 	}
+	return [...]string{"free", "read", "write", "permit"}[m]
 }
 
 // A Status is a snapshot of a lock's holders and waiters.
@@ -83,10 +77,7 @@ type Waiter struct {
 // SET key id NX PX ttl. It returns an error if the key is not a string.
 func Inspect(ctx context.Context, client redis.UniversalClient, key string) (Status, error) {
 	s, err := remote.Inspect(ctx, client, key)
-	if err != nil {
-		return Status{}, err
-	}
-	return statusOf(s), nil
+	return statusOf(s), err
 }
 
 // List yields the status of every held or awaited lock whose key matches a Redis

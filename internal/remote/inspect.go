@@ -11,7 +11,7 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// Inspect returns the holders and waiters of a lock.
+// Inspect returns the holders and waiters of a lock, or the zero Status and an error.
 func Inspect(
 	ctx context.Context, client redis.UniversalClient, key string,
 ) (s protocol.Status, err error) {
