@@ -112,7 +112,7 @@ func (l *Lock) exchange(
 ) (reply protocol.AcquireReply, orphanErr, err error) {
 	orphans, key := l.releaser().orphans()
 	start, delays := time.Now(), backoff.New(minRecallPoll, maxRecallTimeout)
-	for waits := 0; ; r = l.nextRequest(p) {
+	for waits := 0; ; {
 		before := orphans.Get(key) // one of these may be released before the reply arrives
 		if reply, err = l.backend.Acquire(ctx, r); err == nil && r.Channel != "" {
 			l.cfg.subscriber.PublishChecked(reply.CannotPublish)
@@ -140,6 +140,7 @@ func (l *Lock) exchange(
 				p.position = reply.Position
 			})
 		}
+		l.locked(func() { r = l.nextRequestLocked(p) })
 	}
 }
 
@@ -152,12 +153,6 @@ func requestError(ctx context.Context, err error) error {
 		return errNotSent
 	}
 	return errNoReply
-}
-
-func (l *Lock) nextRequest(p *pendingAcquire) protocol.Request {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.nextRequestLocked(p)
 }
 
 // nextRequestLocked builds the next request of p, and records it as sent.

@@ -84,13 +84,11 @@ func (l *Limiter) scheduleFlush(k Kind) {
 	if k.PerKey {
 		after = perKeyInterval
 	}
-	k.Clock.AfterFunc(after, func() { l.onTimer(k) })
-}
-
-func (l *Limiter) onTimer(k Kind) {
-	if write := l.flush(k); write != nil {
-		write()
-	}
+	k.Clock.AfterFunc(after, func() {
+		if write := l.flush(k); write != nil {
+			write()
+		}
+	})
 }
 
 // flush returns a function that logs the summary. If the summary is empty, it

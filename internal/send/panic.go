@@ -41,7 +41,11 @@ func Finally(request func() error, done func(error)) {
 func Guard(call func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			err = newPanic(v)
+			p := &Panic{Value: v, Stack: debug.Stack()}
+			if Recovered != nil {
+				Recovered(p)
+			}
+			err = p
 		}
 	}()
 	return call()
@@ -50,14 +54,6 @@ func Guard(call func() error) (err error) {
 // Recovered, if not nil, is called on the panicking goroutine for each panic
 // that Guard recovers. Only package redistest sets it, during initialization.
 var Recovered func(*Panic)
-
-func newPanic(v any) *Panic {
-	p := &Panic{Value: v, Stack: debug.Stack()}
-	if Recovered != nil {
-		Recovered(p)
-	}
-	return p
-}
 
 // IsPanic reports whether err is a Panic.
 func IsPanic(err error) bool { return err != nil && errors.As(err, new(*Panic)) }
