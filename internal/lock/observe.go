@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -83,12 +84,9 @@ func (o observers) emit(ctx context.Context, e Event) {
 // emitIsolated emits a background event on a goroutine of its own, and waits.
 // An Observer that calls runtime.Goexit, as t.FailNow does, then does no harm.
 func (o observers) emitIsolated(e Event) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		o.emit(context.Background(), e)
-	}()
-	<-done
+	var observing sync.WaitGroup
+	observing.Go(func() { o.emit(context.Background(), e) })
+	observing.Wait()
 }
 
 // waiting emits Waiting, once per call.
