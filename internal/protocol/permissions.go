@@ -70,8 +70,6 @@ func acquirePaths(r *Request, reply any, g *AcquireReply) pathSet {
 	_, number := reply.(int64) // see acquire.lua
 	_, text := reply.(string)
 	switch {
-	case g.CannotPublish != nil:
-		return 0
 	case g.Granted && r.Mode == Write:
 		return pathReply | pathGrant
 	case g.Granted && number:

@@ -29,8 +29,7 @@ func newQuorumError(q *Quorum, failures []failure, what string) error {
 		text, _, _ := strings.Cut(f.err.Error(), "\n") // drop the stack trace of a panic
 		texts = append(texts, fmt.Sprintf("%v: %s", f.server, text))
 		switch {
-		case isLocal(f.err):
-			continue
+		case isLocal(f.err): // no request was sent
 		case protocol.KindOf(f.err) == protocol.KindPermanent:
 			permanent = append(permanent, f.err)
 		case send.IsUnanswered(f.err):
