@@ -30,12 +30,6 @@ import (
 // wakeDelay is how long a waiter that one server has notified waits for the others.
 const wakeDelay = 2 * time.Millisecond
 
-// A listener holds the fields of an ID that deliver notifications.
-type listener struct {
-	target    notify.Listener // nil unless the ID is registered; called without mu
-	wakeTimer *time.Timer     // wakes the waiter after wakeDelay; nil if not running
-}
-
 // A notifyState is what one server has reported to an ID since its last request.
 type notifyState struct {
 	waiter     notify.Registration // registration with the server's subscriber, or nil

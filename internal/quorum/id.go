@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -30,7 +31,8 @@ type ID struct {
 	waitCond func() bool   // condition that a caller is waiting for, or nil
 	waitDone chan struct{} // closed when waitCond becomes true
 
-	listener
+	target    notify.Listener // nil unless the ID is registered; called without mu
+	wakeTimer *time.Timer     // wakes the waiter after wakeDelay; nil if not running
 }
 
 // A goal is the state that an ID wants every server to reach.
