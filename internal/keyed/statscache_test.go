@@ -7,8 +7,8 @@ import (
 
 // A full statsCache still has the latest ID, and nothing for an unknown one.
 func TestStatsCache(t *testing.T) {
-	p := newStatsCache[int]()
-	last := 10*len(p.slots) - 1
+	p := new(statsCache[int])
+	last := 10*len(p) - 1
 	for i := range last + 1 {
 		p.put(fmt.Sprint(i), i)
 	}

@@ -66,7 +66,7 @@ func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
 	o.EnableBatching(ttl)
 	t.opts, t.ttl, t.entries.Retire = o, ttl, t.retire
 	if o.Retention > 0 {
-		t.stats = newStatsCache[lock.RetentionStats]()
+		t.stats = new(statsCache[lock.RetentionStats])
 	}
 }
 
