@@ -18,13 +18,13 @@ type quorumError struct {
 // newQuorumError combines the failures of several servers. The result is permanent
 // only if the servers with permanent errors leave no majority. Otherwise it counts
 // as unanswered if any request was, because that request may still run.
-func newQuorumError(q *Quorum, failures []failure, what string) error {
+func newQuorumError(q *Quorum, failures []reply, what string) error {
 	if err := q.duplicateErr(); err != nil {
 		return err
 	}
 	var permanent, unanswered, transient []error
 	var texts []string
-	slices.SortFunc(failures, func(f, g failure) int { return f.server.index - g.server.index })
+	slices.SortFunc(failures, func(f, g reply) int { return f.server.index - g.server.index })
 	for _, f := range failures {
 		text, _, _ := strings.Cut(f.err.Error(), "\n") // drop the stack trace of a panic
 		texts = append(texts, fmt.Sprintf("%v: %s", f.server, text))

@@ -246,10 +246,10 @@ func (l *Lock) Probe(context.Context, string) error { return nil }
 
 // Unreachable returns an error that lists the servers that are not responding, or nil.
 func (l *Lock) Unreachable() error {
-	var failures []failure
+	var failures []reply
 	for _, s := range l.quorum.servers {
 		if err := s.health.err(time.Now()); err != nil {
-			failures = append(failures, failure{s, err})
+			failures = append(failures, reply{server: s, err: err})
 		}
 	}
 	if len(failures) == 0 {

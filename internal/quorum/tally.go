@@ -23,7 +23,7 @@ type tally struct {
 	granted []*server
 	refused []protocol.AcquireReply
 	tooLow  int // servers that have the lock free but need a higher token
-	failed  []failure
+	failed  []reply
 	pending []*server // servers that have not replied
 
 	grantFloor int64 // highest floor of the servers that granted the lock
@@ -34,23 +34,17 @@ type tally struct {
 	split bool  // some servers granted the lock and others refused it
 }
 
-// A failure is the reason why a server did not vote.
-type failure struct {
-	server *server
-	err    error
-}
-
 func newTally(q *Quorum) *tally { return &tally{quorum: q, pending: slices.Clone(q.servers)} }
 
 // add counts a reply. A server's second reply only counts if its first was a failure.
 func (t *tally) add(r reply) {
 	unresolved := len(t.pending) + len(t.failed)
 	t.pending = slices.DeleteFunc(t.pending, func(s *server) bool { return s == r.server })
-	t.failed = slices.DeleteFunc(t.failed, func(f failure) bool { return f.server == r.server })
+	t.failed = slices.DeleteFunc(t.failed, func(f reply) bool { return f.server == r.server })
 	switch {
 	case len(t.pending)+len(t.failed) == unresolved:
 	case r.err != nil && !errors.Is(r.err, protocol.ErrNotHeld):
-		t.failed = append(t.failed, failure{r.server, r.err})
+		t.failed = append(t.failed, r)
 	case r.err == nil && r.vote.Granted:
 		t.granted, t.grantFloor = append(t.granted, r.server), max(t.grantFloor, r.vote.Floor)
 	case r.err == nil && r.vote.TokenTooLow:
@@ -64,7 +58,7 @@ func (t *tally) add(r reply) {
 // failPending counts the servers that have not replied as failed, and decides.
 func (t *tally) failPending(err error) {
 	for _, s := range t.pending {
-		t.failed = append(t.failed, failure{s, t.quorum.noReplyError(s, err)})
+		t.failed = append(t.failed, reply{server: s, err: t.quorum.noReplyError(s, err)})
 	}
 	t.pending = nil
 	t.decide()

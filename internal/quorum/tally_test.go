@@ -112,9 +112,9 @@ func TestQuorumError(t *testing.T) {
 		{[]error{local, lost}, protocol.KindTransient, true},
 	} {
 		q := newVoters(t, 3)
-		var failures []failure
+		var failures []reply
 		for i, err := range c.errs {
-			failures = append(failures, failure{q.servers[i], err})
+			failures = append(failures, reply{server: q.servers[i], err: err})
 		}
 		err := newQuorumError(q, failures, "it failed")
 		if kind := protocol.KindOf(err); kind != c.kind {

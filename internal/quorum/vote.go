@@ -69,10 +69,10 @@ func (l *Lock) awaitClock(ctx context.Context, ttl time.Duration) error {
 	if l.quorum.clock.numKnown() >= l.quorum.majority {
 		return nil
 	}
-	var failures []failure
+	var failures []reply
 	for _, s := range l.quorum.servers {
 		if _, err := l.quorum.eligible(ctx, s, ttl); err != nil {
-			failures = append(failures, failure{s, err})
+			failures = append(failures, reply{server: s, err: err})
 		}
 	}
 	if l.quorum.clock.numKnown() > 0 {
