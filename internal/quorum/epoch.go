@@ -261,12 +261,14 @@ func (q *Quorum) readRemaining(ctx context.Context, replies []epochReply, timeou
 func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeout time.Duration) {
 	var pauses backoff.Backoff
 	for range bootstrapRetries {
-		without := q.withoutEpoch(replies)
-		if len(without) == 0 || noEpochs(replies) || !backoff.Sleep(ctx, pauses.Next()) {
+		mixed := slices.ContainsFunc(replies, epochReply.lacksEpoch) && !noEpochs(replies)
+		if !mixed || !backoff.Sleep(ctx, pauses.Next()) {
 			return
 		}
-		for _, s := range without {
-			replies[s.index] = q.readEpochs(ctx, []*server{s}, timeout)[s.index]
+		for i, s := range q.servers {
+			if replies[i].lacksEpoch() {
+				replies[i] = q.readEpochs(ctx, []*server{s}, timeout)[i]
+			}
 		}
 	}
 }
@@ -274,15 +276,8 @@ func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeou
 // bootstrapRetries take 63 ms, longer than writing the first epoch to all servers.
 const bootstrapRetries = 6
 
-// withoutEpoch returns the servers that replied and have no epoch.
-func (q *Quorum) withoutEpoch(replies []epochReply) (without []*server) {
-	for _, s := range q.servers {
-		if f := replies[s.index]; f.err == nil && f.info.Epoch == (protocol.Epoch{}) {
-			without = append(without, s)
-		}
-	}
-	return without
-}
+// lacksEpoch reports whether the server replied and has no epoch.
+func (f epochReply) lacksEpoch() bool { return f.err == nil && f.info.Epoch == (protocol.Epoch{}) }
 
 // noEpochs reports whether none of the servers that replied has an epoch.
 func noEpochs(replies []epochReply) bool {
