@@ -42,6 +42,14 @@ func (r *Request) multiKey() *send.MultiKey {
 	return multiAcquire
 }
 
+// checkFlag returns CheckSubscribed as a script argument.
+func (r *Request) checkFlag() int {
+	if r.CheckSubscribed {
+		return 1
+	}
+	return 0
+}
+
 // args returns the arguments of acquire.lua, omitting trailing defaults.
 func (r *Request) args() []any {
 	args := make([]any, 3)
@@ -52,11 +60,7 @@ func (r *Request) args() []any {
 	if *r == (Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended}) { // the usual case
 		return args
 	}
-	checkSubscribed := 0
-	if r.CheckSubscribed {
-		checkSubscribed = 1
-	}
-	args = append(args, r.Reserve, r.Round, r.Position, checkSubscribed, modes[r.Mode], r.Channel)
+	args = append(args, r.Reserve, r.Round, r.Position, r.checkFlag(), modes[r.Mode], r.Channel)
 	if r.Mode == Permit {
 		args[3] = PermitTokens + min(r.Limit, MaxLimit)
 		if r.Round > 0 {

@@ -30,9 +30,7 @@ func (l *Lock) TakeVotingChanges() []VotingChange { return nil }
 // EpochLock returns a Lock for a quorum server's epoch record. Only ReadEpoch,
 // WriteEpoch and Probe may be called on it.
 func EpochLock(sender send.Sender) *Lock {
-	l := &Lock{sender: sender}
-	l.keys[0] = EpochKey
-	return l
+	return &Lock{sender: sender, keys: [keyCount]any{EpochKey}}
 }
 
 // epochLifetime is the TTL of an epoch record, refreshed whenever it is read.
@@ -74,13 +72,9 @@ const voterReserve = "00"
 
 // Vote sends the ballot once, without retries.
 func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
-	checkSubscribed := 0
-	if b.CheckSubscribed {
-		checkSubscribed = 1
-	}
 	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript,
 		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), voterReserve, b.Round, b.Position,
-		checkSubscribed, modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID)
+		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID)
 	if err != nil {
 		return Vote{}, err
 	}
