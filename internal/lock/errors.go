@@ -31,12 +31,12 @@ var (
 	errNotSent = send.NotSent(errNoReply) // the request was canceled before it was sent
 )
 
-// noReplyError returns errNoReply, with the reason if b is unreachable.
-func noReplyError(b backend) error {
+// withReason adds to err, which says that b has not replied, why b is unreachable, if it is.
+func withReason(err error, b backend) error {
 	if why := b.Unreachable(); why != nil {
-		return fmt.Errorf("%w: %w", errNoReply, why)
+		return fmt.Errorf("%w: %w", err, why)
 	}
-	return errNoReply
+	return err
 }
 
 // A lastResult is what Redis last said about a lock. Errors of calls are built
@@ -149,7 +149,7 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 func (c caller) callError(w *waiter) error {
 	op, r := opNames[w.mode].lock, &w.result
 	if errors.Is(r.err, errNoReply) {
-		r.err = noReplyError(c.backend)
+		r.err = withReason(errNoReply, c.backend)
 	}
 	if r.permanent || w.ctx.Err() == nil {
 		return c.backend.WrapError(op, r.err)
@@ -220,7 +220,7 @@ func CallWithContext(ctx context.Context, b backend, op string, f func() error) 
 	case err == nil:
 		return nil
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
-		return b.WrapContextError(ctx, op, noReplyError(b))
+		return b.WrapContextError(ctx, op, withReason(errNoReply, b))
 	}
 	return b.WrapError(op, repanic(err))
 }

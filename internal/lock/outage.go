@@ -32,9 +32,7 @@ type outageReporter interface{ reportOutage(time.Duration) }
 func (c *config) reportOutage(d time.Duration) {
 	err := fmt.Errorf("no reply for %v", d)
 	if b, invalid := c.newBackend(c.Prefix); invalid == nil {
-		if why := b.Unreachable(); why != nil {
-			err = fmt.Errorf("%w: %w", err, why)
-		}
+		err = withReason(err, b)
 	}
 	logger{c, c.Prefix}.warn("warlock: Redis is not responding; still waiting", err)
 }
