@@ -58,10 +58,7 @@ type Observer = func(ctx context.Context, e Event)
 
 // observers emits the events of one key. Hot paths check Options.observed first, so that a
 // lock without observers builds no event and reads no clock.
-type observers struct {
-	cfg *config
-	key string
-}
+type observers logger
 
 // An observedCall is the part of a waiter that its events need.
 type observedCall struct {

@@ -74,10 +74,9 @@ func (sub *Subscriber) onDisconnect(s *session, err error, delays *backoff.Backo
 	}
 	s.conn = nil
 	sub.direct.Store(false)
-	switch {
-	case sub.active.Swap(false) || errors.Is(err, errMisplaced): // the next one may work
+	if sub.active.Swap(false) || errors.Is(err, errMisplaced) { // the next one may work
 		*delays = backoff.New(minRetryDelay, maxRetryDelay)
-	default:
+	} else {
 		sub.err = err
 	}
 	if errors.Is(err, redis.ErrClosed) { // the client is closed for good
