@@ -95,15 +95,12 @@ func parseVote(reply any, token int64) (Vote, error) {
 	case 1:
 		return Vote{EpochChanged: true}, nil
 	case 3:
-		now, ok := parts[0].(int64)
-		text, _ := parts[1].(string)
-		floor, err := strconv.ParseInt(text, 10, 64)
-		if ok && err == nil {
-			held := parts[2] == int64(1)
-			return Vote{
-				AcquireReply: AcquireReply{Floor: floor},
-				TokenTooLow:  true, Held: held, Now: time.UnixMicro(now),
-			}, nil
+		r := replyReader{values: parts}
+		vote := Vote{TokenTooLow: true, Now: time.UnixMicro(r.number())}
+		floor, err := strconv.ParseInt(r.text(), 10, 64)
+		vote.Floor, vote.Held = floor, parts[2] == int64(1)
+		if err == nil && !r.bad {
+			return vote, nil
 		}
 	case 6:
 		now, ok := parts[5].(int64)
