@@ -82,6 +82,7 @@ type options struct {
 	acquire   bool
 	crowds    bool
 	adversary bool
+	stale     bool
 }
 
 // parse parses and validates args.
@@ -104,6 +105,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"with -sim: only runs with a quorum")
 	flags.BoolVar(&o.adversary, "adversary", false,
 		"with -sim: short runs in which an adversary delays and repeats requests")
+	flags.BoolVar(&o.stale, "stale", false,
+		"with -sim: runs in which pooled connections go stale, and no lease may be lost")
 	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
 	flags.BoolVar(&o.crowds, "crowd", false,
 		"with -sim: only runs with bursts of callers that have short deadlines")
@@ -132,6 +135,8 @@ func (o *options) check(rest []string) error {
 		return errors.New("-semaphore is for -sim: otherwise use -scenario permits")
 	case o.adversary && !o.simulate:
 		return errors.New("-adversary is for -sim")
+	case o.stale && (!o.simulate || o.adversary || o.crowds):
+		return errors.New("-stale is for -sim, without -adversary or -crowd")
 	case o.acquire && (!o.simulate || o.quorums):
 		return errors.New("-acquire is for -sim, without -quorum")
 	case o.crowds && (!o.simulate || o.adversary):

@@ -21,6 +21,7 @@ func TestArguments(t *testing.T) {
 		"-adversary":              "-adversary is for -sim",
 		"-acquire":                "-acquire is for -sim",
 		"-sim -crowd -adversary":  "-crowd is for -sim, without -adversary",
+		"-sim -stale -crowd":      "-stale is for -sim, without -adversary or -crowd",
 		"-seed x":                 "invalid value",
 	} {
 		err := run(t.Context(), strings.Fields(args), io.Discard, io.Discard)

@@ -13,6 +13,9 @@ func runSimulation(ctx context.Context, o options, self string, stdout, stderr i
 	if o.adversary && o.seed < sim.FirstAdversary {
 		o.seed += sim.FirstAdversary
 	}
+	if o.stale && o.seed < sim.FirstStale {
+		o.seed += sim.FirstStale
+	}
 	fmt.Fprintf(stdout, "simulation from seed %d, %v\n", o.seed, o.duration)
 	bar := newBar("simulation", o.duration, stderr)
 	search := &sim.Search{

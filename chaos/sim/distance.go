@@ -91,9 +91,9 @@ func (p *process) recordShortfalls(o *checker.Op) {
 	if !p.plan.Quorum || o.ID == "" || p.dead.Load() {
 		return
 	}
-	for _, s := range p.servers {
+	for site, s := range p.serversOf(o.Key) {
 		if id, _ := s.redis.Mini.Get(p.keys[o.Key]); id != o.ID {
-			p.recorder.Shortfall(checker.Shortfall{ID: o.ID, Key: o.Key, Server: s.number,
+			p.recorder.Shortfall(checker.Shortfall{ID: o.ID, Key: o.Key, Server: site,
 				At: p.now()})
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"time"
 
+	mini "github.com/alicebob/miniredis/v2/server"
+
 	"github.com/warlock-go/warlock/chaos/checker"
 )
 
@@ -49,6 +51,16 @@ func (p *Plan) effectsOf(f Fault) checker.Effects {
 type replicaWait struct {
 	timeout time.Duration
 	acks    chan int // receives the number of replicas that acknowledged
+}
+
+// replyToWait answers a WAIT. A replica refuses it, except in plans without pools, so that
+// the fixed seeds keep their course.
+func (s *server) replyToWait(c *mini.Peer, args []string) {
+	if s.mode.Load() == readOnly && s.plan.Pool > 0 {
+		c.WriteError("ERR WAIT cannot be used with replica instances.")
+		return
+	}
+	c.WriteInt(s.await(args))
 }
 
 // await executes a WAIT in the current frame. It returns the number of replicas

@@ -72,14 +72,23 @@ func (w *world) injectIntoProcess(f Fault) {
 			w.processes[slot].pause(f.For)
 		}
 	case Cut:
-		for slot, p := range w.processes {
-			if f.Slot == AllSlots || f.Slot == slot {
-				p.cutLinks(w.hitServer(f))
-			}
-		}
+		w.eachProcess(f, func(p *process) { p.cutLinks(w.hitServer(f)) })
 		x.End = max(x.End, w.now().Add(time.Second)) // go-redis backs off before it redials
+	case Fill:
+		w.eachProcess(f, (*process).fillPools)
+	case Drop:
+		w.eachProcess(f, (*process).dropLinks)
 	default:
 		w.addLinkFault(f, x)
+	}
+}
+
+// eachProcess calls do for the process in f's slot, or for all.
+func (w *world) eachProcess(f Fault, do func(*process)) {
+	for slot, p := range w.processes {
+		if f.Slot == AllSlots || f.Slot == slot {
+			do(p)
+		}
 	}
 }
 

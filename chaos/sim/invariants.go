@@ -162,7 +162,9 @@ func (w *world) checkLocked(key int) {
 // serversOf returns the servers that may grant key.
 func (w *world) serversOf(key int) []*server {
 	if w.plan.Quorum {
-		return w.servers
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return slices.Clone(w.masters)
 	}
 	return []*server{w.serverOf(w.siteOf(key))}
 }

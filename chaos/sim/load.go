@@ -110,6 +110,9 @@ func (p *process) choose(r *rand.Rand) choices {
 	c.deadline = r.IntN(2) == 0
 	u := r.Float64()
 	c.hold = time.Duration(u * u * float64(p.plan.Hold))
+	if p.plan.Stale && r.IntN(4) > 0 { // so that it needs several renewals
+		c.hold += 3 * p.plan.TTL / 2
+	}
 	extends := p.plan.Extends
 	if p.profile == withoutRenewal { // the only way to hold for longer
 		extends = max(extends, oftenExtends)
@@ -388,6 +391,7 @@ func (a *attempt) unlock(c choices) {
 // unlocked records the result of an unlock.
 func (a *attempt) unlocked(err error) {
 	a.RecordUnlock(a.process.now(), err)
+	a.checkUnlockError(err)
 	a.logf("has unlocked: %v", err)
 	a.record()
 }

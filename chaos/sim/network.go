@@ -2,11 +2,14 @@ package sim
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
+	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -49,7 +52,7 @@ func (d direction) String() string { return [...]string{"->", "<-"}[d] }
 // any time, because a go-redis subscription holds a mutex meanwhile, and time in
 // a bubble does not advance while a goroutine waits for a mutex.
 func (p *process) dial(site int) (net.Conn, error) {
-	number := p.dials.Add(1)
+	number := p.nextLink(site)
 	rng := p.newRand(uint64(p.number), uint64(number), 1)
 	s := p.serverOf(site)
 	w := p.linkFaultAt(p.slot, site)
@@ -65,8 +68,17 @@ func (p *process) dial(site int) (net.Conn, error) {
 	s.redis.Serve(l.remote)
 	l.logf(p, "", "dials %s: link %s", s.name, l.name)
 	return &lateConn{
-		l.client, time.Duration(p.number)*time.Microsecond + time.Duration(number),
+		Conn: l.client, late: time.Duration(p.number)*time.Microsecond + time.Duration(number),
 	}, nil
+}
+
+// nextLink returns the number of a new link. After Drop, a quorum dials all its servers at
+// one instant, in any order, so plans with pools count the links of each site separately.
+func (p *process) nextLink(site int) int64 {
+	if p.plan.Pool == 0 {
+		return p.dials[0].Add(1)
+	}
+	return p.dials[site].Add(1)*int64(p.plan.Sites) + int64(site)
 }
 
 // A lateConn delays its deadlines by a tiny amount unique to the connection.
@@ -74,7 +86,8 @@ func (p *process) dial(site int) (net.Conn, error) {
 // request and its context, would otherwise time out nondeterministically.
 type lateConn struct {
 	*bubble.Conn
-	late time.Duration
+	late    time.Duration
+	expired atomic.Bool // the write deadline had passed when it was set
 }
 
 func (c *lateConn) SetReadDeadline(t time.Time) error {
@@ -84,7 +97,22 @@ func (c *lateConn) SetReadDeadline(t time.Time) error {
 	return c.Conn.SetReadDeadline(t)
 }
 
-func (c *lateConn) SetDeadline(t time.Time) error { return c.SetReadDeadline(t) }
+// SetWriteDeadline only notes whether t has passed, because writes never block.
+func (c *lateConn) SetWriteDeadline(t time.Time) error {
+	c.expired.Store(!t.IsZero() && time.Since(t) >= c.late)
+	return nil
+}
+
+func (c *lateConn) SetDeadline(t time.Time) error {
+	return errors.Join(c.SetWriteDeadline(t), c.SetReadDeadline(t))
+}
+
+func (c *lateConn) Write(p []byte) (int, error) {
+	if c.expired.Load() {
+		return 0, os.ErrDeadlineExceeded
+	}
+	return c.Conn.Write(p)
+}
 
 // An end carries the frames written to one end of a link.
 type end struct {

@@ -44,6 +44,12 @@ type Plan struct {
 	Faults     []Fault
 	Attack     *Attack // nil unless an adversary controls the network
 
+	// For stale connections.
+	Stale     bool // they are the only fault; see FirstStale
+	Pool      int  // size of each client's main and pipeline pools, or 0 for the defaults
+	FIFO      bool // the pools reuse their oldest idle connection
+	FirstSlot int  // slot 0 has the client options that this slot usually has
+
 	// For a quorum whose servers have unequal latencies.
 	Distances []time.Duration // extra one-way delay by site, or nil
 	Regions   bool            // Distances is rotated by slot, as if in different regions
@@ -92,6 +98,12 @@ func (p *Plan) topology() (s string) {
 	s += p.semaphores()
 	if p.Acquire {
 		s += ", with Acquire"
+	}
+	if p.Pool > 0 {
+		s += fmt.Sprintf(", pools of %d connections", p.Pool)
+	}
+	if p.FIFO {
+		s += ", used in FIFO order"
 	}
 	return s
 }
@@ -170,6 +182,8 @@ const (
 	Partition                     // the links to the server drop all traffic
 	Revert                        // the server restarts from an old snapshot
 	HideRunID                     // scripts may not use INFO from now on
+	Fill                          // the process fills its pools with idle links
+	Drop                          // its open links drop all traffic; new ones work
 	numKinds
 )
 
@@ -210,6 +224,9 @@ var kinds = [numKinds]struct {
 	Partition: {"partition", oneProcess, 0, 2 * time.Second, checker.HitsMinority},
 	Revert:    {"restart, old snapshot", oneSite, 0, 500 * time.Millisecond, checker.HitsMinority},
 	HideRunID: {"no INFO in scripts", oneSite, 0, 0, checker.HitsMinority},
+	// Only from addStaleFault.
+	Fill: {"pools filled", oneProcess, 0, 0, checker.DelaysMessages},
+	Drop: {"links dropped", oneProcess, 0, 0, checker.DelaysMessages},
 }
 
 const (
@@ -221,7 +238,9 @@ func (k Kind) String() string { return kinds[k].name }
 
 // NewPlan returns the plan of a seed.
 func NewPlan(seed uint64) *Plan {
-	if seed >= FirstAdversary {
+	if seed >= FirstStale {
+		return newStalePlan(seed)
+	} else if seed >= FirstAdversary {
 		return newAttackPlan(seed)
 	}
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -265,6 +284,7 @@ func (p *Plan) drawFeatures() {
 	p.drawSemaphores()
 	p.drawAcquire()
 	p.drawCrowds()
+	p.drawStalePools()
 }
 
 // drawRetention draws the retention time, which is 0 in half of the runs. With

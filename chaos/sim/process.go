@@ -32,7 +32,7 @@ type process struct {
 	keyed        []*warlock.Keyed
 	locks        []any // by key: a *Mutex, *RWMutex or *semaphore, or an ID in keyed
 	ops          atomic.Int64
-	dials        atomic.Int64
+	dials        []atomic.Int64 // by site; see nextLink
 	dead         atomic.Bool
 	ctx          context.Context // ends with the process
 	end          context.CancelFunc
@@ -141,14 +141,16 @@ func (w *world) start(slot int) *process {
 	number := w.recorder.Start(slot, w.now())
 	rng := w.newRand(uint64(number), 0)
 	p := &process{world: w, number: number, slot: slot, subscriptions: make(map[int]int)}
+	p.dials = make([]atomic.Int64, w.plan.Sites)
 	p.ctx, p.end = context.WithCancel(context.Background())
 	p.clock = &clock{
 		start:  time.Now(),
 		offset: time.Duration(rng.Int64N(int64(2*time.Hour))) - time.Hour,
 		rate:   1 + (rng.Float64()-0.5)/125, // drifts by at most 0.4%
 	}
-	profiles := [...]profile{plain, plain, plain, retries, withoutRenewal, withoutRenewal, maxHold}
-	p.profile = profiles[rng.IntN(len(profiles))]
+	if !w.plan.Stale { // there, no lease may end before its unlock
+		p.profile = pick(rng, plain, plain, plain, retries, withoutRenewal, withoutRenewal, maxHold)
+	}
 	p.acquires = w.plan.Acquire && rng.IntN(2) == 0
 	p.retains = w.plan.Retention > 0 && number%3 > 0 && !w.plan.hasSemaphores(number) && !p.acquires
 	p.chooseOptions()
@@ -212,7 +214,15 @@ func (p *process) clientOptions(site int) *redis.Options {
 	if a := p.plan.Attack; a != nil {
 		o.ReadTimeout = a.Timeout
 	}
-	switch p.slot % 4 {
+	if p.plan.Stale {
+		o.ReadTimeout, o.WriteTimeout = staleTimeout, staleTimeout
+	}
+	if n := p.plan.Pool; n > 0 {
+		o.PoolSize, o.PipelinePoolSize, o.PoolFIFO = n, n, p.plan.FIFO
+		// The default buffers would take most of the run's time.
+		o.ReadBufferSize, o.PipelineReadBufferSize, o.PipelineWriteBufferSize = 4096, 4096, 32<<10
+	}
+	switch (p.plan.FirstSlot + p.slot) % 4 {
 	case 1:
 		o.ContextTimeoutEnabled = true
 	case 2:

@@ -57,6 +57,9 @@ func run(plan *Plan, prepare func(*world)) *Outcome {
 		w.run(w.start(slot), plan.Ops)
 	}
 	w.scheduleFaults()
+	if plan.Stale {
+		w.scheduler.after(0, w.watchLeases)
+	}
 	left := w.finishOrKill()
 	left = append(left, w.leaksInRedis()...)
 	w.close()
@@ -69,7 +72,7 @@ func newWorld(plan *Plan) *world {
 	w := &world{
 		plan: plan, began: time.Now(), scheduler: newScheduler(), digest: fnv.New64a(),
 		processes: make([]*process, plan.Processes), happened: make(map[string]int),
-		invariants: newInvariants(),
+		invariants: newInvariants(), lastSeen: make(map[string]checker.Instant),
 	}
 	for i := range max(keysOfRun, plan.Keys) {
 		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))
@@ -104,7 +107,8 @@ func (w *world) finishOrKill() (stuck []string) {
 		w.finish()
 	}()
 	ops := w.plan.Processes * w.plan.Goroutines * w.plan.Ops
-	longest := time.NewTimer(3*w.plan.span() + 5*time.Minute + time.Duration(ops)*w.plan.MinHold)
+	longest := time.NewTimer(3*w.plan.span() + 5*time.Minute + time.Duration(ops)*w.plan.MinHold +
+		w.plan.drainTime())
 	defer longest.Stop()
 	select {
 	case <-done:
@@ -226,7 +230,7 @@ func (w *world) outcome(left []string) *Outcome {
 		}
 	}
 	o.Report.Violations = slices.Concat(w.invariants.broken, o.Report.Violations,
-		violations("leaks", left), violations("queue", w.problems))
+		violations("leaks", left), violations("queue", w.problems), w.checkStale(h))
 	if w.story != nil {
 		o.Story = *w.story
 	}

@@ -192,6 +192,7 @@ func (a *attempt) doPermit(
 		a.RecordProblem("Do returned %v though the lease was lost", err)
 	}
 	a.Unlocked, a.Taken = p.now(), a.Taken || errors.Is(err, lease.ErrTaken)
+	a.checkUnlockError(err)
 	a.logf("has released its permit: %v", err)
 	a.record()
 }

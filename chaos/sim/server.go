@@ -110,7 +110,7 @@ func (s *server) hook(c *mini.Peer, cmd string, args ...string) bool {
 		c.WriteBulk(s.info(args))
 		return true
 	case cmd == "WAIT" && len(args) > 0:
-		c.WriteInt(s.await(args))
+		s.replyToWait(c, args)
 		return true
 	case cmd == "EVAL" && len(args) > 0 && m != healthy: // miniredis would forget a script that fails
 		s.apply("SCRIPT", "LOAD", args[0])

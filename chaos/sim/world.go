@@ -45,6 +45,8 @@ type world struct {
 	happened    map[string]int // injected faults, by kind
 	problems    []string       // found by watchQueues
 	closing     bool
+
+	lastSeen map[string]checker.Instant // by ID: when a majority last had it; see watchLeases
 }
 
 // newRand returns a random source determined by the seed and parts.

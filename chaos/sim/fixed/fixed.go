@@ -11,6 +11,10 @@ func Seeds() []uint64 {
 	for seed := range uint64(40) {
 		seeds = append(seeds, 10_000_000_001+seed) // against the adversary
 	}
+	// Stale connections: a failover, dropped links, late releases, and quorums.
+	for _, seed := range []uint64{2, 13, 15, 3, 43, 6, 46, 54, 35, 38} {
+		seeds = append(seeds, 20_000_000_000+seed)
+	}
 	return append(seeds,
 		1301, 1664, // a replica replied that the lock was busy
 		20265409,        // one reader's unlock ended another's lease
