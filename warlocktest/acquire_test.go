@@ -101,7 +101,10 @@ func TestAdvanceLetsALockExpire(t *testing.T) {
 func TestLocksOnTwoClocks(t *testing.T) {
 	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		client := r.Client()
-		onRealClock := acquire(t, client, "other")
+		onRealClock, err := warlock.Acquire(t.Context(), client, "other", 3*ttl)
+		if err != nil {
+			t.Fatal(err)
+		}
 		defer onRealClock.Release(t.Context())
 		l := acquire(t, client, key, warlock.WithClock(r.Clock()))
 		r.Advance(2 * ttl)

@@ -1,13 +1,19 @@
 package warlocktest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/jonboulle/clockwork"
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // servers counts this process's servers, to give each a unique address.
@@ -21,7 +27,45 @@ func (r *Redis) connect(before func()) {
 	r.addr = fmt.Sprintf("127.%d.%d.%d:6379", byte(n>>16), byte(n>>8), byte(n))
 	r.network = newNetwork(r.server, before)
 	r.t.Cleanup(r.network.close)
-	r.t.Cleanup(lock.AddInstrument(r.addr, r.clock, r.instrument))
+	running.Store(r.addr, r)
+	if r.clock != nil {
+		running.Store(r.clock, r)
+	}
+	r.t.Cleanup(func() {
+		running.Delete(r.addr)
+		running.Delete(r.clock)
+	})
+}
+
+// running holds each *Redis by its address, and by its clock if it has one.
+var running sync.Map
+
+func init() { lock.Instrument = instrumentAll }
+
+// instrumentAll instruments a new lock for every Redis whose clock or clients it uses.
+func instrumentAll(
+	o lock.Options, ttl time.Duration, clients []redis.UniversalClient,
+) lock.Options {
+	var found []*Redis
+	find := func(key any) {
+		if r, ok := running.Load(key); ok {
+			found = append(found, r.(*Redis))
+		}
+	}
+	if clock, ok := o.Clock.(*clockwork.FakeClock); ok {
+		find(clock)
+	}
+	for _, client := range clients {
+		if c, _ := send.Underlying(client).(*redis.Client); c != nil {
+			find(c.Options().Addr)
+		}
+	}
+	// Each Redis wraps the clock in one with a mutex, so all locks must nest them in one order.
+	slices.SortFunc(found, func(a, b *Redis) int { return cmp.Compare(a.addr, b.addr) })
+	for _, r := range slices.Compact(found) {
+		o = r.instrument(o, ttl)
+	}
+	return o
 }
 
 // instrument makes a new lock report its events and, if it uses a fake clock, its
@@ -39,6 +83,7 @@ func (r *Redis) instrument(o lock.Options, ttl time.Duration) lock.Options {
 		return o
 	}
 	o.Clock = trackedClock{o.Clock, r, ttl}
+	o.WrapSender = func(s send.Sender) send.Sender { return eager{s} }
 	if other := o.Track; other != nil { // a quorum lock reports to every server
 		o.Track = func() func() {
 			otherDone, done := other(), r.work.begin()
@@ -48,6 +93,15 @@ func (r *Redis) instrument(o lock.Options, ttl time.Duration) lock.Options {
 		o.Track = r.work.begin
 	}
 	return o
+}
+
+// An eager sender does not delay a renewal to fill a batch, because that delay is in real time.
+type eager struct{ send.Sender }
+
+func (e eager) SendAsync(
+	ctx context.Context, c send.Command, _ time.Duration, done func(send.Result),
+) {
+	e.Sender.SendAsync(ctx, c, 0, done)
 }
 
 func (r *Redis) observe(_ context.Context, e lock.Event) {

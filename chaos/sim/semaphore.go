@@ -1,9 +1,11 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -114,6 +116,9 @@ func (s *semaphore) recordCall(a *attempt) {
 // recordLimitsLocked records the highest limit ever, and the highest since a's call.
 func (s *semaphore) recordLimitsLocked(a *attempt) {
 	a.Limit, a.LocalLimit = slices.Max(s.limits), slices.Max(s.limits[a.firstLimit:])
+	if s.process.profile == withoutRenewal { // an expired permit frees its place
+		a.LocalLimit = 0
+	}
 }
 
 // observe tracks which permits are acquired, released and lost.
@@ -268,6 +273,9 @@ func (s *semaphore) release(a *attempt, c choices) {
 	defer s.mu.Unlock()
 	s.releasing--
 	token := s.released[number]
+	if token == 0 && errors.Is(err, lease.ErrExpired) { // it ended before this call
+		token = s.expiredLocked()
+	}
 	b := s.held[token]
 	if b == nil {
 		a.RecordProblem("it released token %d, which no goroutine has: %v", token, err)
@@ -281,6 +289,16 @@ func (s *semaphore) release(a *attempt, c choices) {
 	}
 	a.UnlockCalled = called
 	a.unlocked(err)
+}
+
+// expiredLocked returns the token of an anonymous permit that has expired. If no loss has
+// been reported yet, that is the oldest.
+func (s *semaphore) expiredLocked() int64 {
+	tokens := slices.Sorted(maps.Keys(s.held))
+	if i := slices.IndexFunc(tokens, func(token int64) bool { return s.lost[token] }); i >= 0 {
+		return tokens[i]
+	}
+	return cmp.Or(tokens...)
 }
 
 // sameLimits reports whether p and q have the same semaphores.

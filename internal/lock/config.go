@@ -57,8 +57,9 @@ type Options struct {
 	RenewalJitter time.Duration                           // how early a renewal may be sent
 
 	// For package warlocktest.
-	Track         func() (done func()) // if not nil, called when work starts
-	ShortReleases bool                 // no release waits longer than Unlock does
+	Track         func() (done func())          // if not nil, called when work starts
+	WrapSender    func(send.Sender) send.Sender // if not nil, applied to NewSender's result
+	ShortReleases bool                          // no release waits longer than Unlock does
 	instrumented  bool
 }
 

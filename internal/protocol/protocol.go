@@ -80,13 +80,11 @@ func Check(client redis.UniversalClient) error {
 
 // isNil reports whether client is nil, or wraps a client that is. A wrapper with a nil field
 // may override its methods, so the only way to tell is to call one that sends nothing.
-func isNil(client redis.UniversalClient) (panicked bool) {
+func isNil(client redis.UniversalClient) bool {
 	if c, ok := client.(*redis.Client); ok {
 		return c == nil
 	}
-	defer func() { panicked = recover() != nil }()
-	client.Pipeline()
-	return false
+	return send.Guard(func() error { client.Pipeline(); return nil }) != nil
 }
 
 // NewWithSender is like New, but sends requests through sender.

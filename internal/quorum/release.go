@@ -131,10 +131,18 @@ func (p *peer) releaseLocked() {
 // onReleaseTimeoutLocked handles a server that has not replied in time. Its
 // connection may be dead, so the release is also sent on another one.
 func (p *peer) onReleaseTimeoutLocked() {
-	if p.inFlight {
-		p.enqueueReleaseLocked()
-		p.unblockFollowersLocked()
+	if !p.inFlight {
+		return
 	}
+	if r := p.id.release; r.next != 0 && !r.tally.majorityReplied() { // the lock is still held
+		go func() {
+			p.id.lock.DropIdle()
+			p.update(p.enqueueReleaseLocked)
+		}()
+	} else {
+		p.enqueueReleaseLocked()
+	}
+	p.unblockFollowersLocked()
 }
 
 // enqueueReleaseLocked retries the release until it is answered or the lease expires.

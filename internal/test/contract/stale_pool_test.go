@@ -157,7 +157,6 @@ func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
 }
 
 // A release waits a second for its first reply, and a few round trips for a new connection.
-// On a quorum, the second attempt may take a stale one too, and time out after 3 seconds.
 func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
 	for _, n := range []int{1, 20} {
 		withStalePools(t, n, func(t *testing.T, servers []*redistest.Server, held []staleLock) {
@@ -171,11 +170,7 @@ func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
 				})
 			}
 			group.Wait()
-			limit := 1500 * time.Millisecond
-			if len(servers) > 1 {
-				limit += 3 * time.Second
-			}
-			if took := time.Since(start); took > limit {
+			if took := time.Since(start); took > 1500*time.Millisecond {
 				t.Errorf("the releases took %v", took)
 			}
 			time.Sleep(time.Second)
@@ -238,11 +233,11 @@ func TestLateRenewalKeepsIdleConnections(t *testing.T) {
 func TestOutageIsNoFlood(t *testing.T) {
 	const locks, attempts = 10_000, 4
 	for name, c := range map[string]struct {
-		outage               func(*redistest.Link)
-		requests, goroutines int // at most, for each attempt
+		outage   func(*redistest.Link)
+		requests int // at most, for each attempt
 	}{
-		"frozen":    {(*redistest.Link).Freeze, 1, 1},
-		"read-only": {func(l *redistest.Link) { l.SetError(redistest.ReadOnly) }, 2, 1},
+		"frozen":    {(*redistest.Link).Freeze, 1},
+		"read-only": {func(l *redistest.Link) { l.SetError(redistest.ReadOnly) }, 2},
 	} {
 		for _, kind := range []string{"Mutex", "Keyed"} {
 			t.Run(name+", "+kind, func(t *testing.T) {
@@ -259,6 +254,9 @@ func TestOutageIsNoFlood(t *testing.T) {
 						most = max(most, runtime.NumGoroutine()-before)
 					}
 					t.Log(requests.Load(), most)
+					if limit := map[string]int{"Mutex": attempts * locks, "Keyed": 1000}[kind]; most > limit {
+						t.Errorf("the renewals took %d goroutines, want at most %d", most, limit)
+					}
 					mustMatch(t, context.Cause(held[locks-1].ctx), warlock.ErrLeaseLost)
 					if n, limit := requests.Load(), int64(c.requests*attempts*locks); n > limit {
 						t.Errorf("%d renewals were sent, want at most %d", n, limit)

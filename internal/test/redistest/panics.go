@@ -1,6 +1,7 @@
 package redistest
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"runtime"
@@ -11,10 +12,11 @@ import (
 
 // The library turns a panic in user code into an error, which a test could
 // mistake for a network fault. So in any program that imports this package, a
-// recovered panic exits the process unless a test injected it.
+// recovered panic exits the process unless a test injected it, or it is the
+// one by which the library recognizes a nil client.
 func init() {
 	send.Recovered = func(p *send.Panic) {
-		if !injected() {
+		if !injected() && !bytes.Contains(p.Stack, []byte("protocol.isNil(")) {
 			fmt.Fprintf(os.Stderr, "FAIL: the library recovered a panic that no test injected\n%v", p)
 			os.Exit(2) // not a panic, which a test could recover
 		}
