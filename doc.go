@@ -13,7 +13,7 @@
 //   - An [RWMutex] admits many readers or one writer.
 //   - A [Semaphore] admits up to n holders.
 //   - A [Keyed] has a lock for each ID, and can lock several IDs at once.
-//   - [Acquire] locks any key in one call and returns a [Lock] to release.
+//   - [Do] runs a function with any key locked, and [Acquire] returns a [Lock].
 //
 // Waiters are served in FIFO order. As in package sync, locks are not reentrant:
 // a goroutine that locks a lock it already holds deadlocks. There is no Close;

@@ -29,6 +29,26 @@ func Example() {
 	// Output: only this process is handling invoice 42
 }
 
+func ExampleDo() {
+	server, err := miniredis.Run() // or any Redis
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+
+	err = warlock.Do(context.Background(), client, "lock:invoice:42", 10*time.Second,
+		func(ctx context.Context) error { // ctx is also canceled if the lease is lost
+			fmt.Println("held:", server.Exists("lock:invoice:42"))
+			return nil
+		})
+	fmt.Println("error:", err)
+	// Output:
+	// held: true
+	// error: <nil>
+}
+
 func ExampleAcquire() {
 	server, err := miniredis.Run() // or any Redis
 	if err != nil {
@@ -45,7 +65,7 @@ func ExampleAcquire() {
 	}
 	defer lock.Release(ctx)
 
-	// Pass lock.Context() to the work: it is canceled if the lease is lost.
+	// lock.Context() is canceled if the lease is lost, but not when ctx is done.
 	fmt.Println("held:", lock.Context().Err() == nil)
 	// Output: held: true
 }

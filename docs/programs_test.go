@@ -33,9 +33,9 @@ func snippets() error {
 	var ctx context.Context
 	var client *redis.Client
 	var mu *warlock.Mutex
-	var transfer, importNext func(context.Context) error
+	var pay, transfer, importNext func(context.Context) error
 	var save func(ctx context.Context, fence int64) error
-	_ = []any{ctx, client, mu, transfer, importNext, save, errors.Is, log.Print, time.Second}
+	_ = []any{ctx, client, mu, pay, transfer, importNext, save, errors.Is, log.Print, time.Second}
 %s	return nil
 }
 `
