@@ -75,7 +75,8 @@ func (s *Semaphore) TryAcquireContext(ctx context.Context) (bool, error) {
 // Permits are interchangeable: Release releases a lost one first, and otherwise
 // the oldest, which need not be the caller's. [WithMaxHold] therefore cannot
 // single out a stuck goroutine. If you need that, use Do, or the function
-// [Acquire] with [WithLimit].
+// [Acquire] with [WithLimit]. With [WithoutRenewal], release either all permits or
+// none: each one that is left to expire takes the place of a later Release.
 func (s *Semaphore) Release() { s.semaphore.Release() }
 
 // ReleaseContext is like Release but returns errors. See [Mutex.UnlockContext].

@@ -75,7 +75,7 @@ func (r *Redis) instrument(o lock.Options, ttl time.Duration) lock.Options {
 	if r.clock == nil {
 		return o
 	}
-	o.ShortReleases = true // they wait in real time
+	o.ReleaseTimeout = time.Second // of real time
 	if o.Clock == lock.RealClock {
 		if !o.NoRenewal {
 			o.Observers = append(o.Observers, r.unclocked.observer(r.clock, ttl))

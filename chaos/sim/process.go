@@ -120,10 +120,12 @@ func (o observer) Observe(ctx context.Context, e warlock.Event) {
 	if o.dead.Load() {
 		return
 	}
-	op, _ := ctx.Value(opNumber{}).(int)
+	op, inCall := ctx.Value(opNumber{}).(int)
 	key := slices.Index(o.keys, e.Key)
-	if s, ok := o.locks[key].(*semaphore); ok {
+	if s, ok := o.locks[key].(*semaphore); ok && inCall {
 		s.observe(op, e)
+	} else if ok {
+		s.observe(-1, e)
 	}
 	o.recorder.Event(&checker.Event{
 		Process: o.number, Key: key, Op: op,

@@ -1,11 +1,9 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -84,6 +82,7 @@ type semaphore struct {
 	held      map[int64]*attempt // holders of anonymous permits, by token
 	lost      map[int64]bool     // by token
 	released  map[int]int64      // token of the permit that each op released
+	expired   []int64            // tokens of the permits that ended without a Release
 	releasing int                // releases of anonymous permits in flight
 }
 
@@ -121,7 +120,8 @@ func (s *semaphore) recordLimitsLocked(a *attempt) {
 	}
 }
 
-// observe tracks which permits are acquired, released and lost.
+// observe tracks which permits are acquired, released and lost. op is negative for a
+// background event.
 func (s *semaphore) observe(op int, e warlock.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +135,11 @@ func (s *semaphore) observe(op int, e warlock.Event) {
 	case warlock.EventLost:
 		s.lost[e.Fence] = true
 	case warlock.EventReleased:
-		s.released[op] = e.Fence
+		if op < 0 {
+			s.expired = append(s.expired, e.Fence)
+		} else {
+			s.released[op] = e.Fence
+		}
 	}
 }
 
@@ -274,7 +278,7 @@ func (s *semaphore) release(a *attempt, c choices) {
 	s.releasing--
 	token := s.released[number]
 	if token == 0 && errors.Is(err, lease.ErrExpired) { // it ended before this call
-		token = s.expiredLocked()
+		token = s.takeExpiredLocked()
 	}
 	b := s.held[token]
 	if b == nil {
@@ -291,14 +295,18 @@ func (s *semaphore) release(a *attempt, c choices) {
 	a.unlocked(err)
 }
 
-// expiredLocked returns the token of an anonymous permit that has expired. If no loss has
-// been reported yet, that is the oldest.
-func (s *semaphore) expiredLocked() int64 {
-	tokens := slices.Sorted(maps.Keys(s.held))
-	if i := slices.IndexFunc(tokens, func(token int64) bool { return s.lost[token] }); i >= 0 {
-		return tokens[i]
+// takeExpiredLocked returns the token of a permit that has expired without a Release. The
+// library reports that in the background, so it may have to wait for a moment.
+func (s *semaphore) takeExpiredLocked() (token int64) {
+	if len(s.expired) == 0 {
+		s.mu.Unlock()
+		time.Sleep(time.Microsecond)
+		s.mu.Lock()
 	}
-	return cmp.Or(tokens...)
+	if len(s.expired) > 0 {
+		token, s.expired = s.expired[0], s.expired[1:]
+	}
+	return token
 }
 
 // sameLimits reports whether p and q have the same semaphores.

@@ -77,11 +77,10 @@ func TryDo(
 
 // Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
 func (h *Hold) Release(ctx context.Context) error {
-	l, mode := h.grant.lock, h.grant.mode
+	l, log := h.grant.lock, h.grant.log() // a hand-off changes the logger
 	if h.released.Swap(true) {
-		return l.backend.WrapError(opNames[mode].unlock, errReleased)
+		return l.backend.WrapError(opNames[h.grant.mode].unlock, errReleased)
 	}
-	log := h.grant.log() // a hand-off changes it
 	err := h.unlock(ctx, l.cfg.releaseTimeout(ctx))
 	if err != nil && !errors.Is(err, ErrLeaseLost) {
 		log.releaseFailed("Release", err)

@@ -57,10 +57,10 @@ type Options struct {
 	RenewalJitter time.Duration                           // how early a renewal may be sent
 
 	// For package warlocktest.
-	Track         func() (done func())          // if not nil, called when work starts
-	WrapSender    func(send.Sender) send.Sender // if not nil, applied to NewSender's result
-	ShortReleases bool                          // no release waits longer than Unlock does
-	instrumented  bool
+	Track          func() (done func())          // if not nil, called when work starts
+	WrapSender     func(send.Sender) send.Sender // if not nil, applied to NewSender's result
+	ReleaseTimeout time.Duration                 // if not 0, how long UnlockContext waits
+	instrumented   bool
 }
 
 // jitterDivisor is the ratio of the TTL to RenewalJitter. Leases that were

@@ -66,7 +66,7 @@ func RunHolding(
 		}
 		lost := errors.Is(context.Cause(ctx), ErrLeaseLost)
 		cancel(nil)
-		switch unlockErr := unlock(caller); {
+		switch unlockErr := unlock(context.WithoutCancel(caller)); {
 		case errors.Is(unlockErr, ErrLeaseLost) && lost && err != nil && onlyCanceled(err):
 			err = fmt.Errorf("%w (the function was canceled: %v)", unlockErr, err)
 		case errors.Is(unlockErr, ErrLeaseLost), errors.Is(unlockErr, ErrNotHeld):

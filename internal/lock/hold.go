@@ -75,7 +75,7 @@ type withValues struct {
 
 func (c withValues) Value(key any) any {
 	v := c.Context.Value(key) // how package context finds the cause
-	if values := c.hold.values.Load(); v == nil && values != nil {
+	if values := c.hold.values.Load(); v == nil && values != nil && key != (holdKey{}) {
 		return (*values).Value(key)
 	}
 	return v

@@ -1,6 +1,7 @@
 package send
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
@@ -17,13 +18,18 @@ import (
 //  2. A holder that gets no answer discards the idle connections: see [DropIdle].
 
 // skipReplicas runs send, and repeats it while it fails with READONLY. Such a command has
-// done nothing, and go-redis has closed its connection. The last repetition is one that finds
-// no idle connection, so a server that stays read-only gets a command about twice.
+// done nothing, and go-redis has closed its connection. The repetitions end with one that has
+// had to dial, so a server that stays read-only gets a command about twice. MinIdleConns may
+// dial ahead of them, so the number of idle connections limits them too.
 func (d *direct) skipReplicas(ctx context.Context, send func(context.Context) error) error {
 	err := send(ctx)
-	for left := math.MaxInt; left > 0 && redis.IsReadOnlyError(err); {
-		single, pipelined := idleConns(d.single)
-		left = min(left-1, single+pipelined)
+	for left, dials := math.MaxInt, uint32(math.MaxUint32); left > 0 && redis.IsReadOnlyError(err); {
+		single, pipelined := pools(d.single)
+		if single.Misses+pipelined.Misses > dials {
+			break
+		}
+		dials = single.Misses + pipelined.Misses
+		left = min(left-1, int(single.IdleConns+pipelined.IdleConns))
 		err = send(ctx)
 	}
 	return err
@@ -51,12 +57,12 @@ func DropIdle(client redis.UniversalClient, key string, dropped func()) {
 			o.MaxRetries, o.Limiter = 0, nil // these failures say nothing about the server
 		})
 		ctx = expired{context.WithoutCancel(ctx)}
-		single, pipelined := idleConns(server)
-		for range max(single, pipelined) {
-			if single, pipelined = idleConns(server); single > 0 {
+		single, pipelined := pools(server)
+		for range max(single.IdleConns, pipelined.IdleConns) {
+			if single, pipelined = pools(server); single.IdleConns > 0 {
 				c.Ping(ctx)
 			}
-			if pipe := c.Pipeline(); pipelined > 0 {
+			if pipe := c.Pipeline(); pipelined.IdleConns > 0 {
 				pipe.Ping(ctx)
 				_, _ = pipe.Exec(ctx) // meant to fail
 			}
@@ -65,13 +71,10 @@ func DropIdle(client redis.UniversalClient, key string, dropped func()) {
 	})
 }
 
-// idleConns returns the number of idle connections in each of server's pools.
-func idleConns(server *redis.Client) (single, pipelined int) {
-	pool := server.PoolStats()
-	if pool.PipelineStats != nil {
-		pipelined = int(pool.PipelineStats.IdleConns)
-	}
-	return int(pool.IdleConns), pipelined
+// pools returns the state of server's pools for single commands and for pipelines.
+func pools(server *redis.Client) (single, pipelined *redis.PoolStats) {
+	single = server.PoolStats()
+	return single, cmp.Or((*redis.PoolStats)(single.PipelineStats), new(redis.PoolStats))
 }
 
 // An expired context reports a deadline in the past, but is not done. So the pool still

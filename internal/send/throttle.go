@@ -31,6 +31,10 @@ func (t *throttle) run(
 		}, func(err error) {
 			defer cancel()
 			finish(err)
+			// This context has no channel of its own, which a later synctest bubble could not use.
+			ended, end := context.WithCancelCause(context.Background())
+			end(context.Cause(ctx))
+			t.runs.Store(server, func() context.Context { return ended })
 			time.AfterFunc(throttleInterval, func() { t.runs.Delete(server) })
 		})
 		return ctx

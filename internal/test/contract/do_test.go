@@ -233,6 +233,21 @@ func TestEndedLockDropsTheCallersValues(t *testing.T) {
 	}
 }
 
+// The lease of an enclosing Do is not the Lock's, so its token must not pass for that.
+func TestLockContextHidesTheOuterLease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		err := warlock.Do(t.Context(), client, "outer", time.Second, func(ctx context.Context) error {
+			l, err := warlock.Acquire(ctx, client, "inner", time.Second)
+			if err != nil || warlock.LeaseFrom(l.Context()) != nil {
+				t.Errorf("the context has a lease (Acquire: %v)", err)
+			}
+			return l.Release(ctx)
+		})
+		mustMatch(t, err, nil)
+	})
+}
+
 func TestLeaseFromUnderDoAllNamesTheRemedy(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		k := locktest.NewKeyed(s, time.Second)

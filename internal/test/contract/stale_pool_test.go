@@ -209,8 +209,8 @@ func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	})
 }
 
-// One slow reply is no reason to discard the program's connections.
-func TestLateRenewalKeepsIdleConnections(t *testing.T) {
+// One lost reply is no reason to discard the program's connections.
+func TestOneFailureKeepsIdleConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
 		client := s.Client(func(o *redis.Options) { o.PipelinePoolSize = stalePool })
@@ -220,16 +220,41 @@ func TestLateRenewalKeepsIdleConnections(t *testing.T) {
 			s.Link.FailNext(1, redistest.Unanswered)
 			time.Sleep(staleTTL)
 		}
-		if idle := client.PoolStats().IdleConns; idle != stalePool-3 {
-			t.Errorf("%d of %d connections are left, want all but 3", idle, stalePool)
-		}
+		s.Link.FailNext(1, redistest.Disconnected)
 		mustMatch(t, l.release(t.Context()), nil)
+		time.Sleep(staleTTL)
+		if idle := client.PoolStats().IdleConns; idle != stalePool-4 {
+			t.Errorf("%d of %d connections are left, want all but 4", idle, stalePool)
+		}
 	})
 }
 
-// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew.
-// A read-only server gets each of them twice, and one more for each connection that was idle.
-// go-redis may retry these MaxRetries times. Batched renewals need no goroutines of their own.
+// Idle connections in a pool that a command does not use are no reason to repeat it.
+func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.PipelinePoolSize = stalePool })
+		scripts := redistest.CountScripts(client)
+		m := warlock.NewMutex(client, locktest.Key, staleTTL)
+		locktest.LockOnce(t, m)
+		fillPools(t, client)
+		for _, want := range []int64{stalePool + 1, 2} {
+			s.Link.Demote()
+			scripts.Store(0)
+			if want == 2 { // new connections are read-only too
+				s.Link.DemoteForGood()
+			}
+			if locked, _ := m.TryLockContext(t.Context()); scripts.Load() != want || locked != (want > 2) {
+				t.Errorf("TryLock = %v after %d requests, want %d", locked, scripts.Load(), want)
+			} else if locked {
+				m.Unlock()
+			}
+		}
+	})
+}
+
+// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew,
+// and a read-only server gets each about twice. Batched renewals need no goroutines of their own.
 func TestOutageIsNoFlood(t *testing.T) {
 	const locks, attempts = 10_000, 4
 	for name, c := range map[string]struct {
@@ -237,7 +262,7 @@ func TestOutageIsNoFlood(t *testing.T) {
 		requests int // at most, for each attempt
 	}{
 		"frozen":    {(*redistest.Link).Freeze, 1},
-		"read-only": {func(l *redistest.Link) { l.SetError(redistest.ReadOnly) }, 2},
+		"read-only": {(*redistest.Link).DemoteForGood, 2},
 	} {
 		for _, kind := range []string{"Mutex", "Keyed"} {
 			t.Run(name+", "+kind, func(t *testing.T) {
@@ -246,6 +271,7 @@ func TestOutageIsNoFlood(t *testing.T) {
 					client := s.Client(func(o *redis.Options) { o.PoolSize = stalePool })
 					requests := countRenewals(client)
 					held := staleKinds[kind](t, []redis.UniversalClient{client}, locks)
+					requests.Store(0)
 					c.outage(s.Link)
 					before, most := runtime.NumGoroutine(), 0
 					for range 4 * staleTTL / time.Second {

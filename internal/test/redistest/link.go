@@ -30,6 +30,7 @@ type linkState struct {
 	delay        time.Duration
 	down, frozen bool
 	dropMessages bool
+	readOnly     bool
 	errorReply   string
 	fakeReplicas bool
 	replicas     int
@@ -126,8 +127,11 @@ func (l *Link) Demote() {
 	}
 }
 
-// ReadOnly is the reply of a replica to a write.
-const ReadOnly = "READONLY You can't write against a read only replica."
+// DemoteForGood is like Demote, but affects new connections too.
+func (l *Link) DemoteForGood() { l.update(func(s *linkState) { s.readOnly = true }) }
+
+// readOnly is the reply of a replica to a write.
+const readOnly = "READONLY You can't write against a read only replica."
 
 // DropMessages sets whether pub/sub messages are dropped.
 func (l *Link) DropMessages(drop bool) { l.update(func(s *linkState) { s.dropMessages = drop }) }

@@ -83,8 +83,8 @@ func (c *linkConn) request(commands []command) (request []byte) {
 		case state.errorReply != "" && !strings.HasPrefix(cmd.name, markerPrefix):
 			c.stubs = append(c.stubs, stub{errorReply: state.errorReply})
 			request = append(request, c.marker.request()...)
-		case c.demoted.Load() && strings.HasPrefix(cmd.name, "eval"):
-			c.stubs = append(c.stubs, stub{errorReply: ReadOnly})
+		case (state.readOnly || c.demoted.Load()) && strings.HasPrefix(cmd.name, "eval"):
+			c.stubs = append(c.stubs, stub{errorReply: readOnly})
 			request = append(request, c.marker.request()...)
 		case state.fakeReplicas && cmd.name == "wait" && len(cmd.args) == 2:
 			replicas, _ := strconv.Atoi(string(cmd.args[0]))
