@@ -271,6 +271,7 @@ func TestWaitDiagnosesTLSMismatch(t *testing.T) {
 }
 
 func TestUsageErrors(t *testing.T) {
+	longOwner := "run --owner " + strings.Repeat("x", 256) + " k -- true"
 	const number = "use a whole number from 1 to 2147483647 (see warlock run --help)"
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for line, says := range map[string]string{
@@ -291,21 +292,21 @@ func TestUsageErrors(t *testing.T) {
 			"top --json --every 1ms":      "too short",
 			"top --json --redis http://h": "redis://",
 
-			"run k true":                      "no --",
-			"run -- true":                     "no key",
-			"run k --":                        "no command",
-			"run --ttl soon k -- true":        "soon",
-			"run --quiet --ttl 1ms k -- true": "10ms",
-			"run --wait -1s k -- true":        "--wait -1s",
-			"run --try --wait 1s k -- true":   "--try cannot be combined with --wait",
-			"run --owner " + strings.Repeat("x", 256) + " k -- true": "--owner",
-			"run --conflict-exit-code 256":                           "256",
-			"run --max 5 --ttl 1ms k -- true":                        "10ms",
-			"run --max 0":                                            number,
-			"run --max five":                                         number,
-			"run --max 2147483648":                                   number,
-			"run --max 5 --shared k -- true":                         "--max cannot be combined with --shared",
-			"run --max 5 --min-hold 5s k -- true":                    "--max cannot be combined with --min-hold",
+			"run k true":                          "no --",
+			"run -- true":                         "no key",
+			"run k --":                            "no command",
+			"run --ttl soon k -- true":            "soon",
+			"run --quiet --ttl 1ms k -- true":     "10ms",
+			"run --wait -1s k -- true":            "--wait -1s",
+			"run --try --wait 1s k -- true":       "--try cannot be combined with --wait",
+			longOwner:                             "--owner",
+			"run --conflict-exit-code 256":        "256",
+			"run --max 5 --ttl 1ms k -- true":     "10ms",
+			"run --max 0":                         number,
+			"run --max five":                      number,
+			"run --max 2147483648":                number,
+			"run --max 5 --shared k -- true":      "--max cannot be combined with --shared",
+			"run --max 5 --min-hold 5s k -- true": "--max cannot be combined with --min-hold",
 		} {
 			begin(t, s, line).wait(exitUsage).reports("…" + says + "…")
 		}

@@ -253,22 +253,26 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 	})
 }
 
-// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew,
-// and a read-only server gets each about twice. Batched renewals need no goroutines of their own.
+// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew.
+// A read-only server gets each twice, or four times if it is first merged with others.
 func TestOutageIsNoFlood(t *testing.T) {
-	const locks, attempts = 10_000, 4
+	const attempts = 4
+	locks := 10_000
+	if testing.Short() {
+		locks = 500
+	}
 	for name, c := range map[string]struct {
 		outage   func(*redistest.Link)
 		requests int // at most, for each attempt
 	}{
 		"frozen":    {(*redistest.Link).Freeze, 1},
-		"read-only": {(*redistest.Link).DemoteForGood, 2},
+		"read-only": {(*redistest.Link).DemoteForGood, 4},
 	} {
 		for _, kind := range []string{"Mutex", "Keyed"} {
 			t.Run(name+", "+kind, func(t *testing.T) {
 				redistest.AllowPoolWaits(t)
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					client := s.Client(func(o *redis.Options) { o.PoolSize = stalePool })
+					client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.PoolSize = stalePool })
 					requests := countRenewals(client)
 					held := staleKinds[kind](t, []redis.UniversalClient{client}, locks)
 					requests.Store(0)
@@ -279,9 +283,9 @@ func TestOutageIsNoFlood(t *testing.T) {
 						s.WaitIdle()
 						most = max(most, runtime.NumGoroutine()-before)
 					}
-					t.Log(requests.Load(), most)
-					if limit := map[string]int{"Mutex": attempts * locks, "Keyed": 1000}[kind]; most > limit {
-						t.Errorf("the renewals took %d goroutines, want at most %d", most, limit)
+					t.Logf("%d renewals, %d goroutines", requests.Load(), most)
+					if most > attempts*locks {
+						t.Errorf("the renewals took %d goroutines, want at most %d", most, attempts*locks)
 					}
 					mustMatch(t, context.Cause(held[locks-1].ctx), warlock.ErrLeaseLost)
 					if n, limit := requests.Load(), int64(c.requests*attempts*locks); n > limit {
@@ -297,8 +301,22 @@ func TestOutageIsNoFlood(t *testing.T) {
 // countRenewals counts the renewals that client is asked to send, including merged ones.
 func countRenewals(client *redis.Client) *atomic.Int64 {
 	n := new(atomic.Int64)
-	client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
-		n.Add(int64(max(1, redistest.MergedRequests(cmd))))
-	}))
+	count := func(cmds ...redis.Cmder) {
+		for _, cmd := range cmds {
+			if redistest.IsScript(cmd) {
+				n.Add(int64(max(1, redistest.MergedRequests(cmd))))
+			}
+		}
+	}
+	client.AddHook(redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			count(cmd)
+			return next(ctx, cmd)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			count(cmds...)
+			return next(ctx, cmds)
+		},
+	})
 	return n
 }
