@@ -277,7 +277,8 @@ func (s *semaphore) release(a *attempt, c choices) {
 	defer s.mu.Unlock()
 	s.releasing--
 	token := s.released[number]
-	delete(s.released, number)                          // after a swap, another attempt has this number
+	delete(s.released, number) // after a swap, another attempt has this number
+
 	if token == 0 && errors.Is(err, lease.ErrExpired) { // it ended before this call
 		token = s.takeExpiredLocked()
 	}
