@@ -168,8 +168,8 @@ func (d *direct) pipeline(
 }
 
 // processEach sends commands one by one through Process, and stops when one
-// gets no reply, or READONLY, after which the whole batch may be repeated. Once
-// ready is closed, it pipelines the rest.
+// gets no reply. It also stops if the first gets READONLY, because the whole batch
+// is then repeated. Once ready is closed, it pipelines the rest.
 func (d *direct) processEach(
 	ctx context.Context, commands []Command, ready <-chan struct{},
 ) (results []Result) {
@@ -180,7 +180,7 @@ func (d *direct) processEach(
 		default:
 		}
 		r := d.process(ctx, c)
-		if results = append(results, r); IsUnanswered(r.Err) || redis.IsReadOnlyError(r.Err) {
+		if results = append(results, r); IsUnanswered(r.Err) || redis.IsReadOnlyError(results[0].Err) {
 			return append(results, notSent(r.Err, commands[i+1:])...)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 //  2. A holder that gets no answer discards the idle connections: see [DropIdle].
 
 // skipReplicas runs send, and repeats it while it fails with READONLY. Such a command has
-// done nothing, and go-redis has closed its connection. The repetitions end with one that has
+// done nothing, and go-redis has closed its connection. The repetitions end once the client has
 // had to dial, so a server that stays read-only gets a command about twice. MinIdleConns may
 // dial ahead of them, so the number of idle connections limits them too.
 func (d *direct) skipReplicas(ctx context.Context, send func(context.Context) error) error {
