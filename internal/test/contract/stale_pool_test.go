@@ -131,6 +131,7 @@ func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Serv
 						}))
 					}
 					held := kind(t, clients, n)
+					time.Sleep(200 * time.Millisecond) // a quorum's last votes still use connections
 					for _, client := range clients {
 						fillPools(t, client)
 					}
