@@ -185,7 +185,7 @@ var mutants = []mutant{
 		"		g.permits[p.state].MoveToFront(p.element)\n",
 		"		g.permits[p.state].MoveToFront(p.element)\n		g.limit++\n"}}},
 	{"a second Release succeeds", []edit{{"internal/lock/bykey.go",
-		"return l.backend.WrapError(opNames[mode].unlock, errReleased)", "_ = mode\n		return nil"}}},
+		"return l.backend.WrapError(opNames[h.grant.mode].unlock, errReleased)", "return nil"}}},
 	{"Acquire waits for a holder that may never come back", []edit{{goHandOff,
 		"if !l.cfg.byKey || g.mode != Write {", "if true {"}}},
 	{"a Lock of Acquire is reused for the next holder", []edit{{"internal/lock/bykey.go",
