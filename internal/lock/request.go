@@ -130,7 +130,7 @@ func (l *Lock) exchange(
 		default:
 			o := blockingOrphan(slices.Concat(before, orphans.Get(key)), r.Mode, reply.Holder)
 			if o != nil && o.Cause == nil && (r.Round > 0 || waits == maxOrphanWaits) {
-				return reply, nil, nil // an ordinary wait: see orphan.go
+				o = nil // an ordinary wait: see orphan.go
 			}
 			if waits++; o == nil || waits > maxOrphanWaits || !l.awaitOrphan(ctx, o, start) {
 				return reply, refusalError(o, reply), nil

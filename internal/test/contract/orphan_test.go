@@ -296,6 +296,21 @@ func TestTryLockBehindAbandonedWaitWithoutReplicas(t *testing.T) {
 	})
 }
 
+// A call that queues behind an abandoned wait does not await its release. If replicas are
+// missing, it must say so all the same: nobody has used the lock.
+func TestWaitBehindAbandonedWaitWithoutReplicas(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		s.Link.SetReplicas(1)
+		client := onReleases(s, func() error { time.Sleep(2900 * time.Millisecond); return nil })
+		l, holder := newLock(client, warlock.WithReplicas(1)), locktest.NewMutex(s, locktest.LongTTL)
+		holder.Lock()
+		mustMatch(t, callWithin(time.Second, l.lock), context.DeadlineExceeded)
+		holder.Unlock() // hands the lock to the ID that is being released
+		s.Link.SetReplicas(0)
+		wantNotBusy(t, "lock", callWithin(1100*time.Millisecond, l.lock), warlock.ErrNotDurable)
+	})
+}
+
 func isRelease(cmd redis.Cmder) bool {
 	n := len(redistest.LockArgs(cmd))
 	return n == 1 || n == 2
