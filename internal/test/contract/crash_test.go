@@ -183,6 +183,21 @@ func TestPromiseDeadWaitersDoNotBlockQueue(t *testing.T) {
 	}
 }
 
+// A leader vanishes together with its first standby, which still looks alive when the
+// leader's lease expires. The second standby has to wait for both leases.
+func TestTakeoverWithinTwoTTLs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		link := new(redistest.Link)
+		locktest.Lock(t, warlock.NewMutex(link.Client(s), locktest.Key, crashTTL))
+		time.Sleep(100 * time.Millisecond)
+		locktest.Begin(t, warlock.NewMutex(link.Client(s), locktest.Key, crashTTL).LockContext)
+		second := locktest.Begin(t, locktest.NewMutex(s, crashTTL).LockContext)
+		link.Freeze()
+		const both = 2*crashTTL - 100*time.Millisecond
+		second.SucceedsAfter(both, both+2*time.Millisecond)
+	})
+}
+
 // A waiter that was stopped until its grant expired does not use that grant.
 func TestStoppedWaiterWaitsAgain(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

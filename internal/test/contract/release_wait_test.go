@@ -114,3 +114,23 @@ func TestReleaseWaitsTenSeconds(t *testing.T) {
 		})
 	}
 }
+
+func TestLockAllWaitsASecondForTheRelease(t *testing.T) {
+	inOutages(t, true, func(t *testing.T, c redis.UniversalClient, o warlock.Option, fail func()) {
+		unlock, err := warlock.NewKeyed(c, locktest.Prefix, time.Hour, o).LockAll(t.Context(), "a", "b")
+		mustMatch(t, err, nil)
+		fail()
+		start := time.Now()
+		if unlock(); time.Since(start) != time.Second {
+			t.Errorf("unlock took %v, want 1s", time.Since(start))
+		}
+	})
+}
+
+func TestYieldWaitsTenSeconds(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.RetainedMutex(t, s)
+		s.Link.SetError("LOADING Redis is loading the dataset in memory")
+		mustMatch(t, returnsAfter(t.Context(), t, 10*time.Second, m.Yield), warlock.ErrUnavailable)
+	})
+}
