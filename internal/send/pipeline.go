@@ -21,6 +21,7 @@ import (
 //
 // A slow or dead connection does not block other commands: after maxDelay they
 // are sent on another connection, up to hardLimit concurrent round trips.
+// Renewals and releases may exceed that: see nodeQueue.flush.
 //
 // Within a batch, commands with a MultiKey are merged where possible.
 // Commands in a BatchGroup, and those from SendAsync, wait for others even if
@@ -98,8 +99,7 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 	}
 	// Retry where go-redis would have retried an unbatched command. Wrong keys may
 	// be the fault of another command, whose context the batch used.
-	err = r.result.Err
-	if wrongServer(err) || IsWrongKeys(err) ||
+	if err := r.result.Err; wrongServer(err) || IsWrongKeys(err) ||
 		IsUnanswered(err) && !IsHookFailure(err) && c.Retry == Repeatable && ctx.Err() == nil {
 		return p.sendOne(ctx, c)
 	}

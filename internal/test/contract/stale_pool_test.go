@@ -186,6 +186,36 @@ func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
 	}
 }
 
+// Other calls hang on silent connections, and use up the round trips that batches may have
+// in flight. They must hold back neither a renewal nor a release.
+func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		client := s.Client(func(o *redis.Options) {
+			o.PipelinePoolSize, o.ReadTimeout = stalePool, 2*staleTTL
+		})
+		held := staleKinds["Acquire"](t, []redis.UniversalClient{client}, 2)
+		fillPools(t, client)
+		s.Link.Silence()
+		var group sync.WaitGroup
+		defer group.Wait()
+		for i := range 40 {
+			group.Go(func() { // only the request matters
+				_, _ = warlock.TryDo(t.Context(), client, fmt.Sprint("other:", i), time.Minute,
+					func(context.Context) error { return nil }, silently)
+			})
+			time.Sleep(15 * time.Millisecond) // so that each has its own batch
+		}
+		start := time.Now()
+		if err := held[0].release(t.Context()); err != nil || time.Since(start) > 1500*time.Millisecond {
+			t.Errorf("release: %v after %v", err, time.Since(start))
+		}
+		time.Sleep(2 * staleTTL)
+		mustMatch(t, context.Cause(held[1].ctx), nil)
+		mustMatch(t, held[1].release(t.Context()), nil)
+	})
+}
+
 // The program keeps all its connections busy with reads, which a demoted master answers.
 func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
