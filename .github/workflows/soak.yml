@@ -23,5 +23,5 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: violations
-          path: chaos/violations
+          path: dev/chaos/violations
           if-no-files-found: ignore

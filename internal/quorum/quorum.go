@@ -48,7 +48,7 @@
 // vote until then. A rival needs a majority too, and any two majorities share a server.
 // So there is one holder. That shared server also has a floor of at least the last
 // holder's token, by rules 1 and 4. A holder only uses tokens above all floors of its
-// majority, so tokens increase. The simulation in module chaos attacks these rules.
+// majority, so tokens increase. The simulation in dev/chaos attacks these rules.
 //
 // # Concurrency
 //

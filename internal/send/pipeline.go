@@ -48,7 +48,7 @@ type route struct {
 // Redis replies at once to all the commands that it read together. A few large
 // batches leave it idle while the client builds the next, and many small ones
 // cost both sides more system calls. These limits kept both sides busiest with
-// 256 goroutines on two cores (the "keys" case in bench).
+// 256 goroutines on two cores (the "keys" case in dev/bench).
 const (
 	softLimit     = 4                // round trips in flight at which commands start to wait
 	hardLimit     = 32               // the same, for commands that have waited for maxDelay

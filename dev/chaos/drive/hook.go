@@ -1,0 +1,295 @@
+// Package drive lets a real or simulated process operate warlock's locks and
+// record its requests to Redis.
+package drive
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/dev/chaos/checker"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A Hook is a go-redis hook that reports each lock script call and its outcome,
+// so that checkers can compare the library's behavior with what Redis replied.
+type Hook struct {
+	// Server is the index of the client's server in a quorum. Set it before using
+	// the client.
+	Server int
+
+	process, slot int
+	keys          map[string]int
+	now           func() checker.Instant
+	report        func(*checker.Request)
+
+	mu     sync.Mutex     // guards lastID
+	lastID map[int]string // ID of the last exclusive acquisition, by key
+}
+
+// NewHook returns a hook for one of a process's clients. It timestamps requests
+// for keys with now, and passes each to report when it completes.
+func NewHook(
+	process, slot int, keys []string, now func() checker.Instant, report func(*checker.Request),
+) *Hook {
+	h := &Hook{
+		process: process, slot: slot, keys: make(map[string]int), now: now, report: report,
+		lastID: make(map[int]string),
+	}
+	for i, key := range keys {
+		h.keys[key] = i
+	}
+	return h
+}
+
+// LastID returns the ID of the last exclusive acquisition sent for key.
+func (h *Hook) LastID(key int) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.lastID[key]
+}
+
+// LastIDOf returns the LastID of most of a process's hooks. A lock is granted by a
+// majority of the servers, and the hook of a slow one may lag behind.
+func LastIDOf(hooks []*Hook, key int) (last string) {
+	count := make(map[string]int)
+	for _, h := range hooks {
+		id := h.LastID(key)
+		if count[id]++; count[id] > count[last] {
+			last = id
+		}
+	}
+	return last
+}
+
+func (h *Hook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (h *Hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		requests := h.begin(cmd)
+		err := next(ctx, cmd)
+		// Do not use cmd.Err: after a redirect it holds the first server's error.
+		h.end(requests, cmd, err, false)
+		return err
+	}
+}
+
+func (h *Hook) ProcessPipelineHook(
+	next redis.ProcessPipelineHook,
+) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		requests := make([][]*checker.Request, len(cmds))
+		for i, cmd := range cmds {
+			requests[i] = h.begin(cmd)
+		}
+		err := next(ctx, cmds)
+		unreplicated := underReplicated(cmds[len(cmds)-1])
+		for i, cmd := range cmds {
+			h.end(requests[i], cmd, cmd.Err(), unreplicated)
+		}
+		return err
+	}
+}
+
+// underReplicated reports whether last, the final command of a pipeline, is a
+// WAIT that too few replicas acknowledged.
+func underReplicated(last redis.Cmder) bool {
+	wait, ok := last.(*redis.IntCmd)
+	if !ok || wait.Name() != "wait" {
+		return false
+	}
+	want, _ := wait.Args()[1].(int)
+	return wait.Err() != nil || wait.Val() < int64(want)
+}
+
+// A script command consists of EVALSHA, the hash, the key count, the keys, the
+// arguments and the expected keys. The number of arguments identifies the script. In
+// an acquisition, roundArg says whether it queues and subscribedArg whether its
+// subscriber is active; if they are omitted, it queues and the subscriber is inactive.
+//
+// A multi-key script has multiKeys keys per lock, and the first arguments of the
+// single-lock script.
+//
+// The quorum scripts that request and return a vote have quorumKeys keys, and
+// start with the same arguments as an acquisition.
+const (
+	scriptKeys = 6
+	quorumKeys = 7
+	keyCount   = 2
+	firstKey   = 3
+	multiKeys  = 3
+
+	roundArg      = 4
+	positionArg   = 5
+	subscribedArg = 6
+	modeArg       = 7
+
+	positionInRefusal = 2
+)
+
+// scripts identifies single-server scripts by argument count; the others do the
+// same for quorum scripts, and for multi-key scripts by the count per lock.
+var (
+	scripts = map[int]checker.Script{
+		1: checker.Release, 2: checker.Release, 4: checker.Renew,
+		5: checker.Renew, // a permit's renewal
+		3: checker.Acquire, 6: checker.Acquire, 7: checker.Acquire,
+		8: checker.Acquire, 9: checker.Acquire,
+	}
+	ballots = map[int]checker.Script{11: checker.Acquire, 12: checker.Release}
+
+	multiKeyScripts = map[int]checker.Script{1: checker.Release, 3: checker.Acquire, 4: checker.Renew}
+)
+
+// begin returns the requests in cmd, or nil if it runs no lock script. An element
+// is nil if no checker needs that request.
+func (h *Hook) begin(cmd redis.Cmder) (requests []*checker.Request) {
+	words := cmd.Args()
+	if !strings.HasPrefix(cmd.Name(), "eval") || len(words) <= firstKey {
+		return nil
+	}
+	keys, _ := words[keyCount].(int)
+	words = words[:len(words)-1]
+	if n := redistest.MergedRequests(cmd); n > 0 {
+		all := words[firstKey+keys:]
+		for args := range slices.Chunk(all, len(all)/n) {
+			name := words[firstKey+len(requests)*multiKeys]
+			requests = append(requests, h.request(multiKeyScripts[len(args)], name, args))
+		}
+		return requests
+	}
+	if keys != scriptKeys && keys != quorumKeys || len(words) <= firstKey+keys {
+		return nil
+	}
+	if q := h.single(words[firstKey], keys, words[firstKey+keys:]); q != nil {
+		return []*checker.Request{q}
+	}
+	return nil
+}
+
+// single returns the request of a single-lock script, or nil if no checker needs it.
+func (h *Hook) single(name any, keys int, args []any) *checker.Request {
+	script := scripts[len(args)]
+	if len(args) == 3 && !isTTL(args[2]) { // it has a MinHold, or gives tokens back
+		script = checker.Release
+	}
+	if keys == quorumKeys {
+		script = ballots[len(args)]
+	}
+	round, subscribed := int64(1), 0
+	if len(args) > roundArg {
+		if _, permit := args[roundArg].(string); !permit { // a permit always queues
+			round, _ = args[roundArg].(int64)
+		}
+	}
+	if len(args) > subscribedArg {
+		subscribed, _ = args[subscribedArg].(int)
+	}
+	if keys == quorumKeys && script == checker.Release && round > 0 { // a vote return
+		return nil
+	}
+	q := h.request(script, name, args)
+	if q != nil && q.Script == checker.Acquire {
+		q.Queues, q.Repair, q.Subscribed = round > 0, round < 0, subscribed == 1
+		if keys == scriptKeys && len(args) > positionArg {
+			q.Position, _ = args[positionArg].(int64)
+		}
+	}
+	return q
+}
+
+// isTTL tells a TTL from a count, which is an int, and from a token.
+func isTTL(arg any) bool {
+	ms, ok := arg.(int64)
+	return ok && ms < 1e12
+}
+
+// request returns a request sent now, or nil if no checker needs it.
+func (h *Hook) request(script checker.Script, name any, args []any) *checker.Request {
+	text, _ := name.(string)
+	key, ours := h.keys[text]
+	if !ours || script == "" {
+		return nil
+	}
+	id, _ := args[0].(string)
+	q := &checker.Request{
+		Process: h.process, Slot: h.slot, Server: h.Server, Key: key, ID: id, Script: script,
+		Sent: h.now(),
+	}
+	if script != checker.Release {
+		ms, _ := args[1].(int64)
+		q.TTL = max(1, time.Duration(ms)*time.Millisecond) // 0 would mean History.TTL
+	}
+	shares := len(args) > modeArg && (args[modeArg] == "r" || args[modeArg] == "p")
+	if script == checker.Acquire && !shares {
+		h.mu.Lock()
+		h.lastID[key] = id
+		h.mu.Unlock()
+	}
+	return q
+}
+
+// end completes and reports a command's requests. It omits those that a multi-key
+// script skipped, because they are sent again. unreplicated means that too few
+// replicas acknowledged the write, so a failover may lose it.
+func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unreplicated bool) {
+	var serverErr redis.Error
+	noReply := err != nil && !errors.As(err, &serverErr)
+	multiKey := err == nil && redistest.MergedRequests(cmd) > 0
+	for i, q := range requests {
+		reply := valueOf(cmd)
+		if all, ok := reply.([]any); ok && multiKey {
+			if reply = all[i]; reply == int64(0) {
+				continue
+			}
+		}
+		if q != nil {
+			q.Replied, q.Outcome, q.MayRunLate = h.now(), outcomeOf(q.Script, reply, err), noReply
+			if refusal, ok := reply.([]any); ok && len(refusal) > positionInRefusal {
+				q.GotPosition, _ = refusal[positionInRefusal].(int64)
+			}
+			if unreplicated && q.Outcome == checker.Yes {
+				q.Outcome = checker.Unknown
+			}
+			h.report(q)
+		}
+	}
+}
+
+func valueOf(cmd redis.Cmder) any {
+	if reply, ok := cmd.(interface{ Val() any }); ok {
+		return reply.Val()
+	}
+	return nil
+}
+
+// outcomeOf interprets a reply. A quorum server grants a vote by returning its
+// floor, and refuses a vote return by returning it as a string.
+func outcomeOf(s checker.Script, reply any, err error) checker.Outcome {
+	if err != nil {
+		return checker.Unknown
+	}
+	switch v := reply.(type) {
+	case int64:
+		if v == 0 {
+			return checker.No
+		}
+		return checker.Yes
+	case string: // the token
+		if s == checker.Release {
+			return checker.No
+		}
+		return checker.Yes
+	case []any:
+		if len(v) == 1 { // the script did nothing and returned the reason
+			return checker.Unknown
+		}
+		return checker.No // a queue position, or a quorum server's fence
+	}
+	return checker.Unknown
+}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/dev/chaos/checker"
+)
+
+// Errors about bad arguments say how to fix them.
+func TestArguments(t *testing.T) {
+	for args, want := range map[string]string{
+		"-scenario nonesuch":      `unknown scenario "nonesuch": choose from calm; crash;`,
+		"-for 10ms":               "at least a second is needed",
+		"calm":                    `unexpected argument "calm": all settings are flags`,
+		"-within 1m -sim":         "-within is for scenarios",
+		"-semaphore":              "-semaphore is for -sim",
+		"-sim -semaphore -quorum": "-semaphore and -quorum are incompatible",
+		"-adversary":              "-adversary is for -sim",
+		"-acquire":                "-acquire is for -sim",
+		"-sim -crowd -adversary":  "-crowd is for -sim, without -adversary",
+		"-sim -stale -crowd":      "-stale is for -sim, without -adversary or -crowd",
+		"-seed x":                 "invalid value",
+	} {
+		err := run(t.Context(), strings.Fields(args), io.Discard, io.Discard)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: error %v, want %q", args, err, want)
+		}
+	}
+}
+
+// A run is invalid if it has too few grants or faults, or never grants some lock kind.
+func TestInvalid(t *testing.T) {
+	r := &scenarioRun{scenario: &scenarios[1], plan: &plan{duration: 40 * time.Second}}
+	kinds := map[string]int{mutex: 20, rwMutex: 20, keyed + checker.ReadSuffix: 20}
+	for _, c := range []struct {
+		grants, faults int
+		kinds          map[string]int
+		want           string
+	}{
+		{200, 2, kinds, ""},
+		{199, 2, kinds, "199 grants, want at least 200"},
+		{200, 1, kinds, "1 faults, want at least 2"},
+		{200, 2, map[string]int{mutex: 60}, "no grant of a RWMutex"},
+	} {
+		v := &verdict{Report: &checker.Report{Grants: c.grants, Kinds: c.kinds}, Faults: c.faults}
+		if got := r.invalid(v); got != c.want {
+			t.Errorf("%d grants, %d faults: %q, want %q", c.grants, c.faults, got, c.want)
+		}
+	}
+}

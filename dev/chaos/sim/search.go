@@ -1,0 +1,271 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"text/tabwriter"
+	"time"
+
+	"github.com/warlock-go/warlock/dev/chaos/checker"
+)
+
+// A Search runs seeds in worker processes, one per CPU.
+type Search struct {
+	Program  string        // worker executable, which must call IfWorker
+	From     uint64        // the first seed
+	For      time.Duration // time limit, or 0 for none
+	Most     int           // maximum number of seeds, or 0 for no limit
+	Again    uint64        // run seeds divisible by this twice; 0 disables
+	Failures int           // stop after this many failed seeds, or 0 for no limit
+	Shrinks  int           // how many failed seeds each worker shrinks
+	Quorums  bool          // only seeds whose plans have a quorum
+	Permits  bool          // only seeds whose plans have semaphores
+	Acquire  bool          // only seeds whose plans use Acquire
+	Crowds   bool          // only seeds whose plans have crowds
+	Progress func(*Totals) // called after each seed, if not nil
+}
+
+// Totals is the result of a search.
+type Totals struct {
+	Runs, Ops, Grants   int
+	HandOffs            int      // local hand-offs between calls of Acquire
+	Batched             int      // requests sent in batches
+	Again               int      // how many seeds were run twice
+	Differ              []uint64 // seeds whose second run differed
+	Faults, FrameFaults map[string]int
+	Idle                time.Duration
+	IdleSeed            uint64
+	Failed              []*Result // seeds with violations
+	Undecided           []uint64  // seeds whose linearizability check was inconclusive
+	Took                time.Duration
+}
+
+// Run runs the search until it reaches a limit or ctx is done.
+func (s *Search) Run(ctx context.Context) (*Totals, error) {
+	began := time.Now()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if s.For > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, s.For)
+		defer cancel()
+	}
+	t := &Totals{Faults: make(map[string]int), FrameFaults: make(map[string]int)}
+	var mu sync.Mutex // guards t
+	take := func(r *Result) {
+		mu.Lock()
+		defer mu.Unlock()
+		t.add(r)
+		t.Took = time.Since(began)
+		if s.Progress != nil {
+			s.Progress(t)
+		}
+		if s.Failures > 0 && len(t.Failed) >= s.Failures || s.Most > 0 && t.Runs >= s.Most {
+			stop()
+		}
+	}
+	workers := uint64(runtime.NumCPU())
+	errs := make([]error, workers)
+	var group sync.WaitGroup
+	for i := range workers {
+		j := job{From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks}
+		j.Quorums, j.Permits, j.Acquire, j.Crowds = s.Quorums, s.Permits, s.Acquire, s.Crowds
+		if s.Most > 0 {
+			if j.Most = (s.Most + int(workers-1-i)) / int(workers); j.Most == 0 {
+				continue
+			}
+		}
+		group.Go(func() { errs[i] = s.runWorker(ctx, j, take) })
+	}
+	group.Wait()
+	t.Took = time.Since(began)
+	return t, errors.Join(errs...)
+}
+
+// runWorker runs a worker until its job or ctx ends.
+func (s *Search) runWorker(ctx context.Context, j job, take func(*Result)) error {
+	text, err := json.Marshal(j)
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(s.Program)
+	cmd.Env = append(os.Environ(), jobVar+"="+string(text))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
+	defer runtime.UnlockOSThread()
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	// The worker exits after its current seed.
+	defer context.AfterFunc(ctx, func() { _ = in.Close() })()
+	var progress atomic.Int64
+	stopWatch := watch(&progress, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
+	defer stopWatch()
+	seed := readResults(out, func(r *Result) {
+		progress.Add(1)
+		take(r)
+	})
+	if err := cmd.Wait(); err != nil {
+		return fmt.Errorf("a worker failed in seed %d: %w\n%s", seed, err, head(stderr.Bytes()))
+	}
+	return nil
+}
+
+// watch calls onHang if progress does not change for three times shrinkTimeout,
+// until stop is called. It counts only seconds in which this process runs, so
+// that suspending the machine does not look like a hang.
+func watch(progress *atomic.Int64, onHang func()) (stop func()) {
+	ended := make(chan struct{})
+	go func() {
+		second := time.NewTicker(time.Second)
+		defer second.Stop()
+		for last, still := int64(0), 0; ; {
+			select {
+			case <-second.C:
+			case <-ended:
+				return
+			}
+			now := progress.Load()
+			if still++; now != last {
+				last, still = now, 0
+			}
+			if still == 3*int(shrinkTimeout/time.Second) {
+				onHang()
+			}
+		}
+	}()
+	return func() { close(ended) }
+}
+
+// head truncates a failed worker's output.
+func head(text []byte) []byte {
+	const most = 1 << 16
+	return text[:min(len(text), most)]
+}
+
+func (t *Totals) add(r *Result) {
+	t.Runs++
+	t.Ops += r.Ops
+	t.Grants += r.Grants
+	t.HandOffs += r.HandOffs
+	t.Batched += r.Batched
+	for k, n := range r.Faults {
+		t.Faults[k] += n
+	}
+	for k, n := range r.FrameFaults {
+		t.FrameFaults[k] += n
+	}
+	if r.Again {
+		t.Again++
+	}
+	if r.Differs {
+		t.Differ = append(t.Differ, r.Seed)
+	}
+	if r.Idle > t.Idle {
+		t.Idle, t.IdleSeed = r.Idle, r.Seed
+	}
+	switch {
+	case len(r.Violations) == 0:
+	case slices.ContainsFunc(r.Violations, decided):
+		t.Failed = append(t.Failed, r)
+	default:
+		t.Undecided = append(t.Undecided, r.Seed)
+	}
+}
+
+func decided(v checker.Violation) bool { return v.Checker != checker.Undecided }
+
+// Err returns an error if any seed has violations, or if more than one plus 1% of
+// the seeds are undecided.
+func (t *Totals) Err() error {
+	switch n := len(t.Undecided); {
+	case len(t.Failed) > 0:
+		return fmt.Errorf(
+			"%d seeds show violations; to replay one: go test ./sim -run Story -v -seed %d",
+			len(t.Failed), t.Failed[0].Seed)
+	case n > 1+t.Runs/100:
+		return fmt.Errorf("%d of %d seeds are undecided: %v", n, t.Runs, t.Undecided)
+	}
+	return nil
+}
+
+// FaultCount returns the number of faults and of faulty frames.
+func (t *Totals) FaultCount() (faults, frameFaults int) {
+	for _, n := range t.Faults {
+		faults += n
+	}
+	for _, n := range t.FrameFaults {
+		frameFaults += n
+	}
+	return faults, frameFaults
+}
+
+// Print prints the totals as a table, followed by the stories of failed seeds.
+func (t *Totals) Print(w io.Writer) {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	faults, frameFaults := t.FaultCount()
+	row := func(name, format string, args ...any) {
+		fmt.Fprintf(table, "%s\t%s\n", name, fmt.Sprintf(format, args...))
+	}
+	row("runs", "%d in %.1f s", t.Runs, t.Took.Seconds())
+	row("operations", "%d, %.0f a second", t.Ops, float64(t.Ops)/max(t.Took.Seconds(), 1e-9))
+	row("grants", "%d", t.Grants)
+	row("hand-offs by Acquire", "%d", t.HandOffs)
+	row("batched requests", "%d", t.Batched)
+	row("faults", "%d: %s", faults, counts(t.Faults))
+	row("faulty frames", "%d: %s", frameFaults, counts(t.FrameFaults))
+	row("longest idle", "%v, in seed %d", t.Idle, t.IdleSeed)
+	row("run twice", "%d, of which %d differed %v", t.Again, len(t.Differ), t.Differ)
+	row("seeds with violations", "%d", len(t.Failed))
+	row("undecided seeds", "%d %v", len(t.Undecided), t.Undecided)
+	_ = table.Flush() // fails only if w does
+	for _, r := range t.Failed {
+		r.print(w)
+	}
+}
+
+// counts formats m, sorted by name.
+func counts(m map[string]int) string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		parts = append(parts, fmt.Sprintf("%s %d", name, m[name]))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// print prints a seed's violations and the story of the smallest plan that has them.
+func (r *Result) print(w io.Writer) {
+	for _, v := range r.Violations {
+		fmt.Fprintf(w, "seed %d: %s, key %d: %s\n", r.Seed, v.Checker, v.Key, v.What)
+	}
+	if r.Smallest == nil {
+		return
+	}
+	fmt.Fprintf(w, "smallest failing plan: %v\n", r.Smallest)
+	for _, line := range r.Story {
+		fmt.Fprintln(w, line)
+	}
+}

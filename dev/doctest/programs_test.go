@@ -1,0 +1,128 @@
+package doctest
+
+import (
+	"fmt"
+	"go/format"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// readmeTemplate wraps the README's snippets and declares the variables they use.
+const readmeTemplate = `package main
+
+import (
+	"context"
+	"errors"
+	"log"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+)
+
+func main() { _ = snippets() }
+
+func snippets() error {
+	var ctx context.Context
+	var client *redis.Client
+	var mu *warlock.Mutex
+	var pay, transfer, importNext func(context.Context) error
+	var save func(ctx context.Context, fence int64) error
+	_ = []any{ctx, client, mu, pay, transfer, importNext, save, errors.Is, log.Print, time.Second}
+%s	return nil
+}
+`
+
+func TestReadmeSnippetsCompile(t *testing.T) {
+	blocks, declared := "", regexp.MustCompile(`(?m)^(\w+) :=`)
+	snippets := goBlock.FindAllStringSubmatch(read(t, root+"README.md"), -1)
+	for _, f := range snippets {
+		blocks += "{\n" + f[1]
+		for _, name := range declared.FindAllStringSubmatch(f[1], -1) {
+			blocks += "_ = " + name[1] + "\n"
+		}
+		blocks += "}\n"
+		if formatted, err := format.Source([]byte(f[1])); err != nil || string(formatted) != f[1] {
+			t.Errorf("not formatted with gofmt (%v):\n%s", err, f[1])
+		}
+	}
+	if len(snippets) < 2 {
+		t.Fatalf("the README has only %d Go snippets", len(snippets))
+	}
+	file := filepath.Join(t.TempDir(), "main.go")
+	if err := os.WriteFile(file, fmt.Appendf(nil, readmeTemplate, blocks), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run(t, "go", "vet", file)
+}
+
+func TestGuidePrograms(t *testing.T) { runPrograms(t, docs+"guide.md") }
+
+// billing is the database address in programs that need PostgreSQL. They are run
+// by TestPostgreSQL.
+const billing = "host=localhost dbname=billing"
+
+// longTimeouts lengthens a program's TTLs and timeouts for the sake of slow machines.
+var longTimeouts = strings.NewReplacer(
+	"10*time.Second", "10*time.Minute", "50*time.Second", "50*time.Minute",
+	"2*time.Second", "2*time.Minute")
+
+// runPrograms runs each program on a page against fresh servers.
+func runPrograms(t *testing.T, page string) {
+	for _, p := range programs(t, page) {
+		if strings.Contains(p.source, billing) {
+			continue
+		}
+		t.Run(p.name, func(t *testing.T) {
+			p.source = longTimeouts.Replace(p.source)
+			for _, addr := range []string{"localhost:6380", "localhost:6381"} { // for a quorum
+				if strings.Contains(p.source, addr) {
+					p.source = strings.ReplaceAll(p.source, addr, redistest.Start(t).Addr)
+				}
+			}
+			p.expectOutput(t, redistest.Start(t).Addr)
+		})
+	}
+}
+
+// expectOutput runs p against the server at addr and checks its output.
+func (p program) expectOutput(t *testing.T, addr string) {
+	t.Helper()
+	printed := run(t, p.build(t, addr))
+	if strings.TrimSpace(printed) != strings.TrimSpace(p.output) {
+		t.Errorf("printed\n%s\nbut the page says\n%s", printed, p.output)
+	}
+}
+
+// The guide's timeout example also handles a busy lock and an outage.
+func TestTimeoutProgram(t *testing.T) {
+	s := redistest.Start(t)
+	var binary string
+	for _, p := range programs(t, docs+"guide.md") {
+		if strings.Contains(p.source, "ErrUnavailable") {
+			binary = p.build(t, s.Addr)
+		}
+	}
+	if binary == "" {
+		t.Fatal("no program in the guide checks for ErrUnavailable")
+	}
+
+	s.Do("SET", "lock:invoice:42", "somebody", "NX", "PX", time.Hour.Milliseconds())
+	expectPrefix(t, run(t, binary), "the lock is busy: ")
+	s.Kill()
+	expectPrefix(t, run(t, binary), "Redis is unavailable: ")
+}
+
+func expectPrefix(t *testing.T, printed, prefix string) {
+	t.Helper()
+	if !strings.HasPrefix(printed, prefix) {
+		t.Errorf("printed %q, want prefix %q", printed, prefix)
+	}
+}
