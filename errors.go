@@ -29,7 +29,9 @@ var (
 
 	// ErrNotDurable means that too few replicas acknowledged the lock in time
 	// (see [WithReplicas]), so it is not held. A retry may succeed: Lock retries,
-	// but LockContext returns the error without waiting for its context.
+	// but LockContext returns the error without waiting for its context. For a few
+	// seconds after a replica fails, a call that waits behind other goroutines may
+	// report the last known holder instead.
 	ErrNotDurable = lock.ErrNotDurable
 
 	// ErrBadKey means that a key, or an ID passed to a [Keyed], is invalid.

@@ -46,9 +46,9 @@ type Status struct {
 	Limit int
 
 	// Waiting lists up to 1000 waiters in the order in which they will be served.
-	// The goroutines of one Mutex count as one waiter. So do the calls of Acquire
-	// that share a queue, or as up to n with WithLimit(n). MoreWaiting counts the
-	// rest, some of which may be dead.
+	// The goroutines of one Mutex count as one waiter. So do the calls of Do and
+	// Acquire that share a queue, or as up to n with WithLimit(n). MoreWaiting
+	// counts the rest, some of which may be dead.
 	Waiting     []Waiter
 	MoreWaiting int
 

@@ -19,7 +19,8 @@ import (
 //
 // An ID uses memory in the process only while it is held or awaited. In Redis,
 // its last fencing token takes about 150 bytes and stays for up to the TTL plus
-// two minutes after the lock was last acquired or renewed.
+// two minutes after the lock was last acquired or renewed. With a 10 s TTL, 1000
+// new IDs per second take about 20 MB.
 //
 // A Keyed batches concurrent requests into one pipeline per server, where one
 // script may serve many locks; a [redis.Hook] sees both. Renewals of locks that

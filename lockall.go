@@ -4,7 +4,8 @@ import "context"
 
 // LockAll locks all of ids for writing, ignoring duplicates, and returns a
 // function that unlocks them. That function must be called exactly once; a
-// second call panics. It logs a lost lease as [Keyed.Unlock] does.
+// second call panics. It waits up to a second for every 1024 IDs, and logs
+// errors as [Keyed.Unlock] does.
 //
 // The IDs may be in any order: LockAll cannot deadlock with another LockAll,
 // whatever options their Keyeds have. While it waits for one ID, it may hold
@@ -13,7 +14,8 @@ import "context"
 // wait for longer than a lease lasts.
 //
 // If all IDs are free, locking or unlocking up to 1024 of them takes one round
-// trip, or one per server on a Cluster.
+// trip, or one per server on a Cluster. Locking may take a second one for IDs
+// that were not used in the last 10 seconds, or the last TTL if that is shorter.
 //
 // LockAll returns the same errors as [Keyed.LockContext]. After an error it holds
 // none of the IDs, and unlock is nil. It returns within a second after ctx is

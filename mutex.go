@@ -14,7 +14,7 @@ import (
 // Create a Mutex with [NewMutex]; the zero value is not usable. A Mutex is safe
 // for concurrent use and must not be copied after first use. It is cheap to
 // create and needs no cleanup once it is unlocked. But each Mutex has its own place
-// in Redis, so for a busy key, share one or use [Acquire].
+// in Redis, so for a busy key, share one, or use [Do] or [Acquire].
 //
 // A Mutex is fair. Processes get the lock in the order in which their requests
 // reached Redis, and the goroutines that share a Mutex get it in the order of
@@ -111,8 +111,8 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // TryLock takes one round trip, or none if this process knows that m is locked,
 // and times out after the TTL. If another process retains the lock (see
 // [WithRetention]), TryLock retries until that process responds, for at most
-// 50 ms or a tenth of the TTL, whichever is shorter. The first call of a client
-// with hooks takes one more round trip.
+// 50 ms or a tenth of the TTL, whichever is shorter. The first call of a wrapper
+// or a client with hooks takes one more round trip.
 func (m *Mutex) TryLock() bool { return m.lock.TryLock(lock.Write) }
 
 // TryLockContext is like [Mutex.TryLock] but returns errors instead of logging

@@ -104,10 +104,13 @@ func WithRetry(attempts int, wait time.Duration) Option {
 }
 
 // WithMaxWait sets a timeout for acquiring the lock. After waiting for d on the
-// lock's clock, LockContext, RLockContext, LockAll, Acquire and the Do methods
-// return [ErrNotAcquired]. Unlike a context deadline passed to Do, it does not
+// lock's clock, LockContext, RLockContext, LockAll, Acquire and every form of
+// Do return [ErrNotAcquired]. Unlike a context deadline passed to Do, it does not
 // limit the work done under the lock. Lock and RLock ignore it. d must be
 // positive, so a deadline that has already passed is an error.
+//
+// d includes the time to connect and the first round trip. If it is shorter than
+// those, the call returns [ErrUnavailable] even if the lock is free.
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
 		return invalid("WithMaxWait(%v): not positive: "+
@@ -172,7 +175,8 @@ func WithMaxHold(d time.Duration) Option {
 // so that the next Lock in this process needs no round trip. When another
 // process requests the lock, it is released within two messages once no
 // goroutine is using it. If a message is lost, that takes up to a third of
-// the TTL.
+// the TTL. Retention suits locks on entities whose requests mostly reach the
+// same process.
 //
 // A lock is retained starting with its second consecutive use. It is released
 // before d if it stays idle for a third to two thirds of the TTL, or if
@@ -184,11 +188,13 @@ func WithMaxHold(d time.Duration) Option {
 //
 //   - If a failover or a deletion removes a retained lock, the process keeps
 //     using it until the next renewal. Fencing tokens still protect the storage.
-//   - Clients that lock with SET key id NX PX ttl, and warlock at commit
-//     0ff5970, cannot request a retained lock. They find it busy until it is
+//   - Clients that lock with SET key id NX PX ttl, and the earliest versions of
+//     warlock, cannot request a retained lock. They find it busy until it is
 //     released.
 //   - A process that crashes with a retained lock blocks others for up to the
-//     TTL, as if it held the lock.
+//     TTL, as if it held the lock. Call Yield before a normal exit.
+//   - Another process waits for two messages instead of one. If two processes
+//     are always busy, the current holder wins more often.
 //
 // A lock is not retained with [WithoutRenewal] or [WithMinHold], beyond
 // [WithMaxHold], or after a call to [Lease.ID] or [Lease.Extend]. d must be

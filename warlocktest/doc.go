@@ -33,7 +33,9 @@
 //
 // To test contention, take the lock first with [Redis.Hold], [Redis.HoldShared] or
 // [Redis.HoldPermits]. If the code under test waits for it in a goroutine, call
-// [Redis.WaitForWaiters] before [Redis.Advance].
+// [Redis.WaitForWaiters] before [Redis.Advance], or time may pass before it waits,
+// and the test hangs. To make it time out, use [warlock.WithMaxWait] or Bubble:
+// under Start, Advance does not expire context deadlines.
 //
 // [warlock.WithReplicas] works: the server reports at once that the requested
 // number of replicas has acknowledged the write.
