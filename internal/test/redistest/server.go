@@ -157,8 +157,8 @@ func (s *Server) start() {
 	s.tb.Fatalf("%s failed to start with %q", serverPath(), s.args)
 }
 
-// StartSentinel starts a single Sentinel that monitors s under the name master.
-func (s *Server) StartSentinel(master string) *Server {
+// StartSentinel starts a single Sentinel that monitors s under the name master, with args.
+func (s *Server) StartSentinel(master string, args ...string) *Server {
 	s.tb.Helper()
 	host, port := hostPort(s.tb, s)
 	file := filepath.Join(s.tb.TempDir(), "sentinel.conf") // Sentinel also writes to it
@@ -169,7 +169,8 @@ func (s *Server) StartSentinel(master string) *Server {
 	own := strconv.Itoa(FreePort(s.tb))
 	sentinel := &Server{Addr: "127.0.0.1:" + own, tb: s.tb}
 	s.tb.Cleanup(sentinel.Kill)
-	if !sentinel.run([]string{file, "--sentinel", "--bind", "127.0.0.1", "--port", own}) {
+	args = append([]string{file, "--sentinel", "--bind", "127.0.0.1", "--port", own}, args...)
+	if !sentinel.run(args) {
 		s.tb.Fatal("Sentinel failed to start")
 	}
 	return sentinel
