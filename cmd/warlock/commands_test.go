@@ -113,6 +113,7 @@ func TestTheDatabaseIsNamed(t *testing.T) {
 		at("show k").wait(0).prints("k: free\n\nRedis: " + name + "\n")
 		at("ls").wait(0).reports("no locks in " + name)
 		at("ls k*").wait(0).reports(`no locks matching "k*" in ` + name)
+		at("ls k:").wait(0).reports(`no locks matching "k:" in …; to match a prefix, use "k:*"`)
 		at("ls --json").wait(0).prints("")
 		at("break k").wait(exitNo).reports(`lock "k": nobody holds it in ` + name)
 		s.Link.Down()
@@ -192,13 +193,21 @@ func TestWait(t *testing.T) {
 		begin(t, s, "wait k").wait(0).after(0).prints("")
 		m := hold(t, s, "k", "web")
 		begin(t, s, "wait k --wait 1s").wait(exitTimeout).after(time.Second).reports(
-			`lock not acquired within 1s (lock "k"): held by web, whose lease has 9 min 59 s left`)
+			`lock "k" is still busy after 1s: held by web, whose lease has 9 min 59 s left`)
 
 		// The poll interval doubles from 20 ms to 500 ms, so it polls at 620 and 1120 ms.
 		c := begin(t, s, "wait k")
 		time.Sleep(621 * time.Millisecond)
 		m.Unlock()
 		c.wait(0).after(1120 * time.Millisecond).prints("")
+	})
+}
+
+func TestUserWithoutPassword(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		begin(t, s, "wait k --user jane").wait(0).reports("the user name is ignored without…")
+		begin(t, s, "wait k --user default").wait(0).prints("")
+		wantCompletion(t, s, "--user jane show", "k", noFiles)
 	})
 }
 
@@ -285,11 +294,14 @@ func TestUsageErrors(t *testing.T) {
 			"show a b":          "show takes a KEY",
 			"show k --nonsense": "--nonsense (see warlock show --help)",
 			"wait k --wait -1s": "--wait -1s",
+			"wait k --wait -2":  "--wait -2s",
+			"ls --sni db":       "--sni requires TLS: use a rediss:// URL",
 
 			"ls --redis http://h":         "redis://",
 			"top":                         `top needs a terminal: use "warlock ls", or --json`,
 			"top a b":                     "accepts at most 1 arg",
 			"top --json --every 1ms":      "too short",
+			"top --json --every 0.01":     "--every 10ms is too short",
 			"top --json --redis http://h": "redis://",
 
 			"run k true":                          "no --",
@@ -297,6 +309,11 @@ func TestUsageErrors(t *testing.T) {
 			"run k --":                            "no command",
 			"run --ttl soon k -- true":            "soon",
 			"run --quiet --ttl 1ms k -- true":     "10ms",
+			"run --ttl 5x k -- true":              "such as 30s",
+			"run --ttl 0 k -- true":               "--ttl 0s: must be from 10ms to 365d",
+			"run --ttl 366d k -- true":            "--ttl 8784h0m0s: must be",
+			"run --min-hold 9000h k -- true":      "--min-hold 9000h0m0s: must be at most 365d",
+			"run --kill-after -1 k -- true":       "--kill-after -1s",
 			"run --wait -1s k -- true":            "--wait -1s",
 			"run --try --wait 1s k -- true":       "--try cannot be combined with --wait",
 			longOwner:                             "--owner",

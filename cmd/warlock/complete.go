@@ -86,7 +86,7 @@ func escapeGlob(text string) string {
 func completeFlags(root *cobra.Command) {
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
 	files := cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
-	for _, name := range []string{"user-file", "password-file"} {
+	for _, name := range []string{"user-file", "password-file", "cacert", "cert", "key"} {
 		if err := root.RegisterFlagCompletionFunc(name, files); err != nil {
 			panic(err) // root has no such flag
 		}

@@ -63,6 +63,7 @@ func TestFlagsComplete(t *testing.T) {
 		for words, want := range map[string]string{
 			"top --password-file": files, "--user-file": files, "serve --token-file": files,
 			"top --redis": noFiles, "top --every": noFiles, "top --user": noFiles,
+			"ls --cacert": files, "ls --cert": files, "ls --key": files, "ls --sni": noFiles,
 			"run --max": noFiles,
 		} {
 			wantCompletion(t, s, words, "", want)

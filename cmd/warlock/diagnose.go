@@ -3,15 +3,36 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 )
 
 // A runFunc is a cobra RunE function.
 type runFunc = func(*cobra.Command, []string) error
+
+// withChecks wraps run, a command that uses Redis. It warns of settings that have no effect,
+// and ends the command if a certificate is rejected for good, which the library would retry.
+func (s *settings) withChecks(run runFunc) runFunc {
+	return func(cmd *cobra.Command, args []string) error {
+		if warning := s.source.Warning(); warning != "" {
+			fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", warning)
+		}
+		ctx, cancel := context.WithCancelCause(cmd.Context())
+		defer cancel(nil)
+		cmd.SetContext(ctx)
+		s.source.OnRejected = cancel
+		err := run(cmd, args)
+		if cause := context.Cause(ctx); errors.As(cause, new(*connect.CertificateError)) {
+			return &exit{status: exitUnavailable, err: cause}
+		}
+		return err
+	}
+}
 
 // withDiagnosis wraps run so that Redis errors name the setting to fix. The library's
 // errors are meant for programmers and know nothing of URLs or password files.

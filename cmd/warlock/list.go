@@ -81,10 +81,14 @@ func (s *settings) list(cmd *cobra.Command, pattern string, asJSON bool) error {
 
 // noLocksMessage names the database, because the wrong one looks like an idle one.
 func noLocksMessage(pattern, redis string) string {
-	if pattern != "" {
-		return fmt.Sprintf("no locks matching %q in %s", pattern, redis)
+	if pattern == "" {
+		return "no locks in " + redis
 	}
-	return "no locks in " + redis
+	text := fmt.Sprintf("no locks matching %q in %s", pattern, redis)
+	if !strings.ContainsAny(pattern, `*?[\`) {
+		text += fmt.Sprintf("; to match a prefix, use %q", pattern+"*")
+	}
+	return text
 }
 
 func printJSON(cmd *cobra.Command, s warlock.Status) error {

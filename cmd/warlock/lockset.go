@@ -47,7 +47,7 @@ func (r *runner) newLockSet(
 		}
 	}()
 	for _, key := range keys {
-		// Reject a bad key or TTL as a usage error, before acquiring any lock.
+		// Reject a bad key as a usage error, before acquiring any lock.
 		warlock.NewMutex(client, key, r.ttl)
 	}
 	s = &lockSet{

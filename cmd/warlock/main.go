@@ -22,6 +22,7 @@ func main() {
 	}
 	args := hidePasswords(os.Args)
 	job.ReapOrphans()
+	exitAsInit(endSignals...)
 	logging.Disable() // go-redis would log connection failures to standard error
 	os.Exit(newSettings().execute(context.Background(), args[1:], os.Stdin, os.Stdout, os.Stderr))
 }
@@ -39,6 +40,9 @@ func (s *settings) execute(
 		root.SetOut(out)
 	}
 	root.SetErr(errs)
+	if cmd, _, _ := root.Find(args); cmd.Name() == "run" {
+		surviveBrokenPipes() // from the first message to the last
+	}
 	cmd, err := root.ExecuteContextC(ctx)
 	if checked.err != nil {
 		err = &exit{status: exitOutput, err: checked.err}

@@ -46,19 +46,27 @@ Otherwise, run exits with the status of the command.`
   WARLOCK_PASSWORD, WARLOCK_PASSWORD_FILE  The Redis password, or a file that contains it.
   WARLOCK_SENTINEL_USER, WARLOCK_SENTINEL_USER_FILE  The user name for Sentinels.
   WARLOCK_SENTINEL_PASSWORD, WARLOCK_SENTINEL_PASSWORD_FILE  The password for Sentinels.
+  WARLOCK_TLS_CACERT, WARLOCK_TLS_CERT, WARLOCK_TLS_KEY  Defaults for --cacert, --cert and --key.
+  WARLOCK_TLS_SNI  The default for --sni. All four are ignored unless the URL uses TLS.
   WARLOCK_KEY, WARLOCK_ID, WARLOCK_FENCE  Set by run for its command.
   WARLOCK_OUTER_ID  Set by a nested run: the lease IDs of the enclosing runs.
   WARLOCK_TOKEN  The access token for serve.
-  SSL_CERT_FILE, SSL_CERT_DIR  Trusted certificates for rediss:// (Unix).
+  SSL_CERT_FILE, SSL_CERT_DIR  Trusted certificates for rediss:// without --cacert (Unix).
   NO_COLOR  If set, top does not use color.
 A URL is redis://USER:PASSWORD@HOST:PORT/DATABASE, rediss:// for TLS, or unix:///run/redis.sock.
-valkey://, valkeys:// and a bare HOST:PORT also work. Comma-separated hosts or ?cluster=true
-select a Cluster. With ?master=NAME, the hosts are Sentinels.
+valkey://, valkeys:// and a bare HOST:PORT, IP address or localhost also work.
+Comma-separated hosts or ?cluster=true select a Cluster.
+With ?master=NAME, the hosts are Sentinels.
 
 The command line overrides the environment. A separate user name or password overrides the one
-in the URL if both come from flags, or both from the environment. Credential files are reread
-for each new connection, but a pipe is read only once. A byte order mark and the final line
-ending are ignored; spaces are not.`
+in the URL if both come from flags, or both from the environment. Credential and certificate files
+are reread for each new connection, but a pipe is read only once. While a file is missing or
+unusable, its last good contents apply. A byte order mark and the final line ending are ignored;
+spaces are not.
+
+Without --sni, a server's certificate must name its own host or, if the URL has only one, the
+URL's. A rejected certificate is a permanent error until Redis has accepted the process, and an
+outage afterwards.`
 
 	manualSeeAlso = `\fBflock\fR(1), \fBredis\-cli\fR(1), ` +
 		`\fBcrontab\fR(5), \fBsystemd.service\fR(5)`

@@ -8,9 +8,11 @@ import (
 	"os"
 	"runtime/debug"
 	"strings"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
@@ -43,7 +45,21 @@ machines. It also shows who holds and waits for locks, and releases stuck ones.`
 			return &exit{status: exitUsage, err: err}
 		},
 	}
-	flags := root.PersistentFlags()
+	s.addFlags(root.PersistentFlags())
+	root.AddCommand(
+		newRun(s), newList(s), newShow(s), newWait(s), newRelease(s), newBreak(s),
+		newTop(s), newServe(s),
+	)
+	for _, cmd := range root.Commands() {
+		cmd.RunE = s.withChecks(s.withDiagnosis(cmd.RunE))
+	}
+	root.AddCommand(newMan())
+	completeFlags(root)
+	return root
+}
+
+// addFlags defines the global flags.
+func (s *settings) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&s.source.URL, "redis", "",
 		"Redis `URL`: redis://, rediss://, unix:// or host:port "+
 			"(default $WARLOCK_REDIS, $REDIS_URL, or redis://localhost:6379)")
@@ -53,16 +69,16 @@ machines. It also shows who holds and waits for locks, and releases stuck ones.`
 	flags.StringVar(&s.source.PasswordFile, "password-file", "",
 		"read the password from `FILE` (default $WARLOCK_PASSWORD_FILE; "+
 			"or set $WARLOCK_PASSWORD)")
+	flags.StringVar(&s.source.CACert, "cacert", "",
+		"trust the CAs in this PEM `FILE` instead of the system's (default $WARLOCK_TLS_CACERT)")
+	flags.StringVar(&s.source.Cert, "cert", "",
+		"present the client certificate in this PEM `FILE` (default $WARLOCK_TLS_CERT)")
+	flags.StringVar(&s.source.Key, "key", "",
+		"read the private key of --cert from this PEM `FILE` "+
+			"(default $WARLOCK_TLS_KEY, or the same file)")
+	flags.StringVar(&s.source.SNI, "sni", "",
+		"server `NAME` to send and verify in TLS (default $WARLOCK_TLS_SNI, or the host)")
 	flags.BoolVar(&s.log, "log", false, "log events to standard error")
-	root.AddCommand(
-		newRun(s), newList(s), newShow(s), newWait(s), newRelease(s), newBreak(s),
-		newTop(s), newServe(s), newMan(),
-	)
-	for _, cmd := range root.Commands() {
-		cmd.RunE = s.withDiagnosis(cmd.RunE)
-	}
-	completeFlags(root)
-	return root
 }
 
 // version returns the module version from the build information.
@@ -109,8 +125,24 @@ func (s *settings) listingClient(ctx context.Context) (redis.UniversalClient, er
 		_ = c.Close() // it has not connected
 		return nil, &exit{status: exitUnavailable, err: err}
 	}
+	checked := make(chan struct{})
+	go func() { // ends when c is closed, at the latest
+		defer close(checked)
+		s.source.CheckCertificates(ctx, c)
+	}()
+	select {
+	case <-checked:
+	case <-time.After(certificateCheckWait):
+	}
+	if ctx.Err() != nil {
+		_ = c.Close() // it holds nothing
+		return nil, &exit{status: exitUnavailable, err: context.Cause(ctx)}
+	}
 	return c, nil
 }
+
+// certificateCheckWait bounds how long a server that does not reply delays a listing.
+const certificateCheckWait = 2 * time.Second
 
 // logger returns a logger that writes to standard error if --log is set.
 func (s *settings) logger(cmd *cobra.Command) *slog.Logger {

@@ -48,25 +48,24 @@ func newRun(s *settings) *cobra.Command {
 		ValidArgsFunction: completeKeys(s),
 	}
 	f := cmd.Flags()
-	f.DurationVar(&r.ttl, "ttl", 10*time.Second,
+	durationVar(f, &r.ttl, "ttl", 10*time.Second,
 		"how long the locks stay held if this machine crashes")
-	f.DurationVar(&r.wait, "wait", 0,
+	durationVar(f, &r.wait, "wait", 0,
 		"give up after this long; 0 is the same as --try (default: wait forever)")
 	f.BoolVar(&r.try, "try", false, "fail rather than wait if a lock is busy")
 	f.BoolVar(&r.shared, "shared", false, "take shared (read) locks")
 	f.Var(&r.max, "max", "treat each key as a semaphore with `N` permits")
 	f.Uint8Var(&r.conflictCode, "conflict-exit-code", exitTimeout,
 		"exit `status` if a lock is busy with --try or after --wait")
-	f.DurationVar(&r.killAfter, "kill-after", 10*time.Second,
+	durationVar(f, &r.killAfter, "kill-after", 10*time.Second,
 		"maximum time between TERM and KILL if a lock is lost")
-	f.DurationVar(&r.minHold, "min-hold", 0,
+	durationVar(f, &r.minHold, "min-hold", 0,
 		"keep the locks until this long after acquiring them, even if the command fails")
 	f.StringVar(&r.owner, "owner", "",
 		"holder `NAME` shown to others, up to 64 printable ASCII characters (default host/pid)")
 	f.BoolVar(&r.commandOnly, "signal-command-only", false,
 		"forward signals to the command only, not to its children")
 	f.BoolVarP(&r.quiet, "quiet", "q", false, "do not report that a lock is busy")
-	f.Lookup("wait").DefValue, f.Lookup("min-hold").DefValue = "0", "0" // hides "(default 0s)"
 	return cmd
 }
 
@@ -77,6 +76,8 @@ a #! line is run by /bin/sh.
 
 The command's environment contains WARLOCK_KEY, WARLOCK_ID (the lease ID) and
 WARLOCK_FENCE (the fencing token), each with one line per key.
+
+A duration is a number of seconds, or has units, as in 500ms, 5min, 1h30m or 2d.
 
 With --max N, a run waits until fewer than N permits are held, whatever limit
 other runs use, so use the same N everywhere. --max cannot be combined with
@@ -117,9 +118,7 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return &exit{status: exitUsage, err: err}
 	}
-
-	signals := make(chan os.Signal, 16)
-	r.notify(signals, job.Signals)
+	signals := r.catchSignals()
 	defer signal.Stop(signals)
 	outcome, err := r.acquire(cmd, set, signals)
 	if err == nil {
@@ -136,6 +135,14 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	return exitForOutcome(set, outcome, lost)
+}
+
+// catchSignals returns a channel for the signals that end the wait or go to the command.
+func (r *runner) catchSignals() chan os.Signal {
+	signals := make(chan os.Signal, 16)
+	r.notify(signals, job.Signals)
+	exitAsInit()
+	return signals
 }
 
 // command describes the process to run while set is held.
@@ -200,6 +207,13 @@ func (r *runner) check(cmd *cobra.Command) error {
 			return fmt.Errorf("--%s %v: must not be negative", name, d)
 		}
 	}
+	const minTTL, year = 10 * time.Millisecond, 365 * 24 * time.Hour // the library's limits
+	switch {
+	case r.ttl < minTTL || r.ttl > year:
+		return fmt.Errorf("--ttl %v: must be from %v to 365d", r.ttl, minTTL)
+	case r.minHold > year:
+		return fmt.Errorf("--min-hold %v: must be at most 365d", r.minHold)
+	}
 	if cmd.Flags().Changed("wait") {
 		if r.try {
 			return errors.New("--try cannot be combined with --wait")
@@ -242,16 +256,6 @@ func startError(name string, err error) error {
 		err = of.Err
 	}
 	return &exit{status: status, err: fmt.Errorf("%s: cannot start the command: %w", name, err)}
-}
-
-// notify relays signals to c, except those that were ignored at startup, which
-// the command should ignore too. Go can detect that only for HUP and INT.
-func notify(c chan os.Signal, signals []os.Signal) {
-	for _, s := range signals {
-		if !signal.Ignored(s) {
-			signal.Notify(c, s)
-		}
-	}
 }
 
 // acquire locks every key in set, unless an error or a fatal signal comes first. The

@@ -196,9 +196,9 @@ func childrenOf(pid int) (children []int) {
 	return children
 }
 
-// In a container, warlock is process 1, and adopts every orphan.
-func TestProcessOneReapsOrphans(t *testing.T) {
-	t.Parallel()
+// pidNamespace returns attributes that make a child process 1, or skips the test.
+func pidNamespace(t *testing.T) *syscall.SysProcAttr {
+	t.Helper()
 	namespace := &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID}
 	if os.Getuid() != 0 {
 		namespace.Cloneflags |= unix.CLONE_NEWUSER
@@ -206,6 +206,13 @@ func TestProcessOneReapsOrphans(t *testing.T) {
 	if err := (&exec.Cmd{Path: "/bin/true", SysProcAttr: namespace}).Run(); err != nil {
 		t.Skipf("this system does not allow a PID namespace: %v", err)
 	}
+	return namespace
+}
+
+// In a container, warlock is process 1, and adopts every orphan.
+func TestProcessOneReapsOrphans(t *testing.T) {
+	t.Parallel()
+	namespace := pidNamespace(t)
 	s := redistest.Start(t)
 	m := hold(t, s, "k", "web")
 	// The first orphan imitates one left by an exec probe. It exits while warlock waits.

@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/signal"
 	"strings"
 	"syscall"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/serve"
 )
 
@@ -77,10 +78,14 @@ func (c *serveCommand) run(cmd *cobra.Command, args []string) error {
 		Listen: net.JoinHostPort(host, port), Hosts: c.hosts,
 		Token: token, AllowBreak: c.allowBreak, Logger: c.logger(cmd),
 	})
-	fmt.Fprintf(cmd.OutOrStdout(), "Listening at http://%s/\n", listener.Addr())
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // let a second signal kill the process
+	exitAsInit(syscall.SIGHUP)
+	context.AfterFunc(ctx, func() { // let a second signal kill the process
+		exitAsInit(endSignals...)
+		stop()
+	})
+	fmt.Fprintf(cmd.OutOrStdout(), "Listening at http://%s/\n", listener.Addr())
 	if err := server.Run(ctx, listener); err != nil {
 		return &exit{status: exitUnavailable, err: err}
 	}
@@ -110,13 +115,7 @@ func (c *serveCommand) check() (host, token string, err error) {
 		return "", "", fmt.Errorf("--listen needs a host and a port, such as 127.0.0.1:7379, "+
 			"not %q", c.listen)
 	}
-	from := "WARLOCK_TOKEN"
-	if c.tokenFile != "" {
-		from = c.tokenFile
-		token, err = readToken(c.tokenFile)
-	} else {
-		token = os.Getenv(from)
-	}
+	token, from, err := c.token()
 	switch {
 	case err != nil:
 		return "", "", err
@@ -127,6 +126,8 @@ func (c *serveCommand) check() (host, token string, err error) {
 	case token == "" && !serve.Loopback(c.listen):
 		err = fmt.Errorf("other machines can reach %s: set an access token "+
 			"with --token-file or WARLOCK_TOKEN", c.listen)
+	case strings.ContainsFunc(strings.ReplaceAll(token, "\t", " "), unicode.IsControl):
+		err = fmt.Errorf("the token in %s must be one line of text", from)
 	case token != "" && len(token) < minTokenLen, len(token) > maxTokenLen:
 		err = fmt.Errorf("the token in %s has %d bytes but needs %d to %d: "+
 			"generate one with openssl rand -hex 16", from, len(token), minTokenLen, maxTokenLen)
@@ -134,13 +135,13 @@ func (c *serveCommand) check() (host, token string, err error) {
 	return host, token, err
 }
 
-// readToken returns the contents of file without surrounding white space.
-func readToken(file string) (string, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return "", err
+// token returns the access token, or "" if none is set, and where it comes from.
+func (c *serveCommand) token() (token, from string, err error) {
+	if c.tokenFile == "" {
+		return strings.TrimRight(os.Getenv("WARLOCK_TOKEN"), "\r\n"), "WARLOCK_TOKEN", nil
 	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxTokenLen+2)) // allow for CRLF
-	return strings.TrimSpace(string(text)), err
+	if token, err = connect.ReadSecret(c.tokenFile); err != nil {
+		return "", "", fmt.Errorf("--token-file: %w", err)
+	}
+	return strings.TrimSpace(token), c.tokenFile, nil // an HTTP header cannot keep the spaces
 }

@@ -34,6 +34,7 @@ func TestServeUsageErrors(t *testing.T) {
 		{"--token-file " + empty, "", exitUsage, "is empty"},
 		{"--token-file " + short, "a token that is long enough", exitUsage, "has 10 bytes"},
 		{"--token-file " + long, "", exitUsage, "but needs 16 to 4096"},
+		{"--token-file " + fileOf(t, "# token\n0123456789\n"), "", exitUsage, "must be one line"},
 		{"--token-file " + empty + ".none", "", exitUsage, ".none"},
 		{"--listen " + taken.Addr().String(), "", exitUnavailable, "is in use: stop the program"},
 		{"a b", "", exitUsage, "accepts at most 1 arg"},
@@ -53,6 +54,16 @@ func TestTokenAllowsAPublicAddress(t *testing.T) {
 	c := &serveCommand{listen: "0.0.0.0:7379", tokenFile: fileOf(t, token+"\n")}
 	if host, got, err := c.check(); host != "0.0.0.0" || got != token || err != nil {
 		t.Errorf("host %q, token %q, %v", host, got, err)
+	}
+}
+
+func TestTokenFileFromWindows(t *testing.T) {
+	wide := "\xff\xfe" + strings.Join(strings.Split(token+"\r\n", ""), "\x00") + "\x00"
+	for _, text := range []string{"\uFEFF" + token + " \r\n", wide} {
+		c := &serveCommand{listen: "127.0.0.1:7379", tokenFile: fileOf(t, text)}
+		if _, got, err := c.check(); got != token || err != nil {
+			t.Errorf("a file of %q: %q, %v", text, got, err)
+		}
 	}
 }
 

@@ -42,7 +42,7 @@ to quit. PATTERN is a Redis glob pattern for keys, such as "invoice:*".`,
 		ValidArgsFunction: completeKeys(s),
 		RunE:              c.run,
 	}
-	cmd.Flags().DurationVar(&c.every, "every", time.Second, "wait `DURATION` between refreshes")
+	durationVar(cmd.Flags(), &c.every, "every", time.Second, "wait `DURATION` between refreshes")
 	cmd.Flags().BoolVar(&c.json, "json", false, "print one line of JSON per refresh")
 	return cmd
 }
@@ -71,6 +71,7 @@ func (c *topCommand) run(cmd *cobra.Command, args []string) error {
 	}
 	ctx, stop := untilSignal(cmd.Context())
 	defer stop()
+	exitAsInit()
 	return top.Run(ctx, top.Options{
 		Client: client, Redis: c.source.Name(), Pattern: pattern, Every: c.every,
 		In: cmd.InOrStdin(), Out: cmd.OutOrStdout(), Env: os.Environ(),
@@ -94,7 +95,7 @@ func isTerminal(stream any) bool {
 func untilSignal(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	signal.Notify(signals, endSignals...)
 	go func() {
 		select {
 		case s := <-signals:

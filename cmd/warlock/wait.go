@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -30,9 +29,8 @@ it. Redis is polled, at intervals that grow to half a second.`,
 			return s.waitUntilFree(cmd, args[0], limit)
 		},
 	}
-	cmd.Flags().DurationVar(&limit, "wait", 0,
+	durationVar(cmd.Flags(), &limit, "wait", 0,
 		"give up after this long; unlike in run, 0 means no limit (default: wait forever)")
-	cmd.Flags().Lookup("wait").DefValue = "0" // hides "(default 0s)"
 	return cmd
 }
 
@@ -94,6 +92,12 @@ func stillHeldError(s warlock.Status, limit time.Duration) error {
 	if len(s.Holders) > 0 {
 		text = "held by " + holderText(s.Holders[0])
 	}
-	return fmt.Errorf("%w within %v (lock %s): %s",
-		warlock.ErrNotAcquired, limit, strconv.Quote(s.Key), text)
+	return busyError(fmt.Sprintf("lock %q is still busy after %v: %s", s.Key, limit, text))
 }
+
+// A busyError has the exit status of warlock.ErrNotAcquired, but not its text.
+type busyError string
+
+func (e busyError) Error() string { return string(e) }
+
+func (busyError) Unwrap() error { return warlock.ErrNotAcquired }

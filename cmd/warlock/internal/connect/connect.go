@@ -7,7 +7,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -24,6 +23,16 @@ type Source struct {
 	UserFile     string // file that contains the user name
 	PasswordFile string // defaults to URL, WARLOCK_PASSWORD, WARLOCK_PASSWORD_FILE
 
+	// For rediss:// only. Each defaults to a variable, such as WARLOCK_TLS_CACERT.
+	CACert string // PEM file of the CAs to trust instead of the system's
+	Cert   string // PEM file of the client's certificate
+	Key    string // PEM file of its key; defaults to Cert
+	SNI    string // name to send to all servers, and to verify them against
+
+	// OnRejected, if set, is called with a *CertificateError that retries will not cure.
+	// It must not block.
+	OnRejected func(error)
+
 	Getenv func(string) string // defaults to os.Getenv
 	Dial   DialFunc            // optional; used only for connections without TLS
 }
@@ -33,14 +42,22 @@ type DialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 
 const defaultURL = "redis://localhost:6379"
 
-// Open returns a client without connecting. The client rereads the credential
-// files for each new connection, so that credentials can be rotated.
+// Open returns a client without connecting. The client rereads the credential and
+// certificate files for each new connection, so that they can be rotated.
 func (s Source) Open() (redis.UniversalClient, error) {
 	a, redisLogin, sentinelLogin, err := s.resolve()
 	if err != nil {
 		return nil, err
 	}
-	return a.client(redisLogin, sentinelLogin)
+	if a.base.Scheme != "rediss" {
+		return a.client(redisLogin, sentinelLogin)
+	}
+	a.watch = newRejectionWatch(s.OnRejected)
+	client, err := a.client(redisLogin, sentinelLogin)
+	if err == nil {
+		a.watch.attach(client)
+	}
+	return client, err
 }
 
 // Name returns the servers and database for display, without credentials.
@@ -70,7 +87,9 @@ func (s Source) Env(name string) string {
 // resolve returns the address and the credential providers for Redis and the Sentinels.
 // It calls both once, so that a missing file is reported before connecting.
 func (s Source) resolve() (a address, redisLogin, sentinelLogin loginFunc, err error) {
-	a, err = s.address()
+	if a, err = s.address(); err == nil {
+		a.tls, err = s.tlsSettings(a.base.Scheme)
+	}
 	redisLogin = func(context.Context) (user, password string, err error) {
 		return s.login(a.login)
 	}
@@ -163,20 +182,14 @@ const (
 	defaultDialTimeout = 5 * time.Second
 )
 
-// dialer returns a.dial if config is nil, and otherwise a TLS dialer that explains its
-// timeouts: a plaintext server never replies to a TLS handshake, so the dial just hangs.
+// dialer returns a.dial if config is nil, and otherwise a TLS dialer.
 func (a address) dialer(config *tls.Config, timeout time.Duration) DialFunc {
 	if config == nil {
 		return a.dial
 	}
-	o := &redis.Options{TLSConfig: config, DialTimeout: cmp.Or(timeout, defaultDialTimeout)}
-	dial := redis.NewDialer(o)
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dial(ctx, network, address)
-		if errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("TLS connection to %s timed out (use redis:// instead of "+
-				"rediss:// if the port does not use TLS): %w", address, err)
-		}
-		return conn, err
+	dial := tlsDialer{a.tls, config, cmp.Or(timeout, defaultDialTimeout)}.dial
+	if a.watch != nil {
+		return a.watch.watching(dial)
 	}
+	return dial
 }

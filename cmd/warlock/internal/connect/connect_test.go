@@ -106,7 +106,7 @@ func TestSentinelsHaveTheirOwnLogin(t *testing.T) {
 
 func TestSecretFiles(t *testing.T) {
 	for text, want := range map[string]string{
-		"pw": "pw", "pw\n": "pw", "pw\r\n": "pw", " pw \n": " pw ",
+		"pw": "pw", "pw\n": "pw", "pw\r\n": "pw", " pw \n": " pw ", "pw\n \n": "pw",
 		tricky + "\n": tricky, "ä€𝄞\n": "ä€𝄞",
 		"\uFEFFpw\r\n": "pw", "\xff\xfep\x00\xe4\x00\r\x00\n\x00": "pä", "\xfe\xff\x00p": "p",
 		"\xff\xfe\x01": "\xff\xfe\x01", // not UTF-16

@@ -64,7 +64,7 @@ func (a address) firstServer() address {
 	if a.base.Scheme == "unix" {
 		return a
 	}
-	one := address{base: a.base, hosts: a.hosts[:1], dial: a.dial}
+	one := address{base: a.base, hosts: a.hosts[:1], dial: a.dial, tls: a.tls}
 	one.base.Host, one.base.Path = withPort(a.hosts[0], a.defaultPort()), ""
 	query := one.base.Query()
 	one.base.RawQuery = ""
@@ -140,12 +140,19 @@ func (a address) diagnoseTLS(ctx context.Context, name string) error {
 	return nil
 }
 
-// speaksTLS reports whether the server at name completes a TLS handshake on conn. Its
-// certificate does not matter, because nothing is sent.
+// speaksTLS reports whether the server at name presents a certificate on conn. The handshake
+// need not complete, since the server may demand a certificate in turn. Nothing is sent, so
+// nothing is verified.
 func speaksTLS(conn net.Conn, name string) bool {
 	host, _, _ := net.SplitHostPort(name) // valid, since the dial succeeded
+	presented := false
 	config := &tls.Config{ServerName: host, InsecureSkipVerify: true}
-	return tls.Client(conn, config).Handshake() == nil
+	config.VerifyConnection = func(tls.ConnectionState) error {
+		presented = true
+		return nil
+	}
+	_ = tls.Client(conn, config).Handshake()
+	return presented
 }
 
 // answersPing reports whether Redis replies to a plaintext PING on conn.

@@ -60,13 +60,15 @@ func wantDiagnosis(t *testing.T, url, want string) {
 
 func TestDiagnoseTLS(t *testing.T) {
 	t.Parallel()
-	cert, key := certificate(t)
-	addr := startTLS(t, cert, key)
+	ca := redistest.NewCA(t)
+	addr := startTLS(t, ca)
+	strict := redistest.StartTLS(t, ca, ca.Issue("127.0.0.1"), "--tls-protocols", "TLSv1.2")
 	for url, want := range map[string]string{
 		"redis://" + addr:  "requires TLS: use a rediss:// URL",
 		"rediss://" + addr: "", // the client's own error names the certificate
 		"rediss://:" + trickyURL + "@" + addr + "?skip_verify=true": "",
 
+		"redis://" + strict.TLSAddr:           "requires TLS: use a rediss:// URL",
 		"rediss://" + redistest.Start(t).Addr: "does not use TLS: use a redis:// URL",
 	} {
 		// The results do not depend on when the first attempt times out.

@@ -48,6 +48,28 @@ func (s Source) credential(flag, file, fromURL, variable string) (string, error)
 	return firstNonEmpty(value, fromURL), err
 }
 
+// Warning describes a user name that has no effect, or returns "". It omits the name, which
+// is really the password in redis://password@host.
+func (s Source) Warning() string {
+	_, redisLogin, sentinelLogin, err := s.resolve()
+	if err != nil {
+		return ""
+	}
+	ignored := func(read loginFunc) bool {
+		user, password, _ := read(context.Background())
+		return user != "" && user != "default" && password == ""
+	}
+	switch {
+	case ignored(redisLogin):
+		return "the user name is ignored without a password: " +
+			"set --password-file or WARLOCK_PASSWORD"
+	case ignored(sentinelLogin):
+		return "the Sentinel user name is ignored without a password: " +
+			"set WARLOCK_SENTINEL_PASSWORD"
+	}
+	return ""
+}
+
 // onFailoverConnect returns an OnConnect function that logs in to Sentinels, for
 // which go-redis supports only a fixed password. It also sets the client name,
 // which go-redis would try to set before this login.

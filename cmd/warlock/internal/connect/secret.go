@@ -11,62 +11,82 @@ import (
 	"unicode/utf16"
 )
 
-// maxSecret is the maximum size of a credential file, in bytes.
+// maxSecret is the maximum size of a file with a user name, password or token, in bytes.
 const maxSecret = 64 << 10
 
-// lastSecrets maps a file name to the secret last read from that file.
-var lastSecrets sync.Map
+var (
+	lastTexts  sync.Map // maps a file name to the text last read from that file
+	lastValues sync.Map // maps a key of lastGood to its last value
+)
 
-// secret returns the user name or password in file, or "" if file is "".
-//
-// After one successful read it cannot fail. It returns the previous value if the
-// file is a pipe, which can be read only once, or is missing or empty, as it may
-// be while it is being replaced.
+// secret returns the user name or password in file, or "" if file is "". After one
+// successful read it cannot fail.
 func secret(file string) (string, error) {
 	if file == "" {
 		return "", nil
 	}
-	last, known := lastSecrets.Load(file)
-	if info, err := os.Stat(file); known && err == nil && !info.Mode().IsRegular() {
-		return last.(string), nil
-	}
-	value, err := readSecret(file)
-	switch {
-	case err == nil:
-		lastSecrets.Store(file, value)
-	case known:
-		return last.(string), nil
+	return lastGood(file, func() (string, error) { return ReadSecret(file) })
+}
+
+// ReadSecret returns the text of a file, without a byte order mark or final line ending.
+// An empty file is an error.
+func ReadSecret(file string) (string, error) { return readText(file, maxSecret) }
+
+// lastGood returns the result of load. If load fails, as it may while a file is being
+// replaced, it returns the last value that was loaded for key, if there is one.
+func lastGood[T any](key any, load func() (T, error)) (T, error) {
+	value, err := load()
+	if err == nil {
+		lastValues.Store(key, value)
+	} else if last, ok := lastValues.Load(key); ok {
+		return last.(T), nil
 	}
 	return value, err
 }
 
-// readSecret returns the text of a file without its final line ending.
-func readSecret(file string) (string, error) {
+// readText is like ReadSecret for a file of at most limit bytes. It reads a pipe only once.
+func readText(file string, limit int) (string, error) {
+	last, known := lastTexts.Load(file)
+	if info, err := os.Stat(file); known && err == nil && !info.Mode().IsRegular() {
+		return last.(string), nil
+	}
 	f, err := os.Open(file)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
+	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	if err != nil {
 		return "", err
 	}
-	if len(data) > maxSecret {
-		return "", fmt.Errorf("%s is too long for a user name or password", file)
+	if len(data) > limit {
+		return "", fmt.Errorf("%s is too long: the limit is %d KiB", file, limit>>10)
 	}
-	if s := strings.TrimRight(decode(data), "\r\n"); s != "" {
-		return s, nil
+	text := trimBlankLines(decode(data))
+	if text == "" {
+		return "", fmt.Errorf("%s is empty", file)
 	}
-	return "", fmt.Errorf("%s is empty: expected a user name or password", file)
+	lastTexts.Store(file, text)
+	return text, nil
+}
+
+// trimBlankLines removes the final line ending and any blank lines after it. Spaces at the end
+// of the last line stay, since they may belong to a password.
+func trimBlankLines(text string) string {
+	end := len(strings.TrimRight(text, " \t\r\n"))
+	if i := strings.IndexAny(text[end:], "\r\n"); i >= 0 {
+		return text[:end+i]
+	}
+	return text
 }
 
 // decode removes a byte order mark. If the mark says UTF-16, which is what Windows PowerShell
 // writes, it converts the text to UTF-8.
 func decode(data []byte) string {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		units := make([]uint16, len(data)/2)
-		_, _ = binary.Decode(data, order, units) // data is long enough
-		if len(data)%2 == 0 && len(units) > 0 && units[0] == '\uFEFF' {
+		if len(data) >= 2 && len(data)%2 == 0 && order.Uint16(data) == '\uFEFF' {
+			units := make([]uint16, len(data)/2)
+			_, _ = binary.Decode(data, order, units) // data is long enough
 			return string(utf16.Decode(units[1:]))
 		}
 	}

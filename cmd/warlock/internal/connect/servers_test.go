@@ -1,22 +1,13 @@
 package connect
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -181,42 +172,11 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// certificate writes a self-signed certificate for 127.0.0.1, and its key.
-func certificate(t *testing.T) (cert, key string) {
+// startTLS starts a server with a password and a TLS port that needs no client certificate.
+func startTLS(t *testing.T, ca *redistest.Cert) (addr string) {
 	t.Helper()
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "warlock"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true,
-		KeyUsage:    x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	privateDER, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return writeFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))),
-		writeFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: privateDER})))
-}
-
-// startTLS starts a server with a TLS port, or skips the test if TLS is not built in.
-func startTLS(t *testing.T, cert, key string) (addr string) {
-	t.Helper()
-	if len(redistest.Start(t).Admin.ConfigGet(t.Context(), "tls-port").Val()) == 0 {
-		t.Skip("this redis-server is built without TLS")
-	}
-	port := strconv.Itoa(redistest.FreePort(t))
-	redistest.Start(t, "--tls-port", port, "--tls-cert-file", cert, "--tls-key-file", key,
-		"--tls-ca-cert-file", cert, "--tls-auth-clients", "no", "--requirepass", tricky)
-	return "127.0.0.1:" + port
+	return redistest.StartTLS(t, ca, ca.Issue("127.0.0.1"),
+		"--tls-auth-clients", "no", "--requirepass", tricky).TLSAddr
 }
 
 // tlsAddrVariable is set in TestTLS's child process. The child is needed because
@@ -229,15 +189,15 @@ func TestTLS(t *testing.T) {
 		return
 	}
 	t.Parallel()
-	cert, key := certificate(t)
-	addr := startTLS(t, cert, key)
+	ca := redistest.NewCA(t)
+	addr := startTLS(t, ca)
 	wantUser(t, "default",
 		Source{URL: "rediss://:" + trickyURL + "@" + addr + "?skip_verify=true"}, nil)
 	if _, err := whoAmI(t, Source{URL: "rediss://:" + trickyURL + "@" + addr}, nil); err == nil {
-		t.Error("a self-signed certificate was trusted")
+		t.Error("an unknown CA was trusted")
 	}
 	again := child.Rerun(t, tlsAddrVariable+"="+addr,
-		"SSL_CERT_FILE="+cert, "SSL_CERT_DIR=/nonexistent")
+		"SSL_CERT_FILE="+ca.File, "SSL_CERT_DIR=/nonexistent")
 	again.Await("PASS: TestTLS")
 	again.WantExit(0)
 }

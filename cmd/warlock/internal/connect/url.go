@@ -22,6 +22,8 @@ type address struct {
 	master  string // Sentinel master name, or "" without Sentinels
 	cluster bool
 	dial    DialFunc // see Source.Dial
+	tls     tlsSettings
+	watch   *rejectionWatch // optional
 }
 
 // escapeAdvice ends errors that an unescaped password may have caused.
@@ -65,10 +67,19 @@ func parse(text string) (a address, err error) {
 // required, so that a misplaced password is not mistaken for a host and shown in errors.
 var bareHosts = regexp.MustCompile(`^(([\w.-]*|\[[\w:.]+\]):\d+(, *)?)+(/\d*)?$`)
 
+// plainHost matches localhost, an IPv4 address, or an IPv6 address in brackets.
+const plainHost = `((?i:localhost)|\d{1,3}(\.\d{1,3}){3}|\[[\da-fA-F:.]+\])`
+
+// plainHosts is like bareHosts for hosts that need no port, since they are no passwords.
+var plainHosts = regexp.MustCompile(`^` + plainHost + `(, *` + plainHost + `)*(/\d*)?$`)
+
 // normalize rewrites other common spellings of an address as a URL that go-redis accepts.
 func normalize(text string) string {
 	text = strings.TrimSpace(text)
-	if bareHosts.MatchString(text) {
+	if net.ParseIP(text) != nil {
+		return "redis://" + withPort(text, "6379")
+	}
+	if bareHosts.MatchString(text) || plainHosts.MatchString(text) {
 		return "redis://" + text
 	}
 	scheme, rest, ok := strings.Cut(text, "://")
@@ -115,8 +126,8 @@ func (a address) defaultPort() string {
 func checkSyntax(text string) error {
 	scheme, rest, ok := strings.Cut(text, "://")
 	if !ok || !slices.Contains([]string{"redis", "rediss", "unix"}, scheme) {
-		return errors.New("invalid Redis address: use host:port, or a URL that " +
-			"begins with redis://, rediss://, valkey://, valkeys:// or unix://")
+		return errors.New("invalid Redis address: use host:port, as in redis.internal:6379, " +
+			"or a URL that begins with redis://, rediss://, valkey://, valkeys:// or unix://")
 	}
 	if i := strings.IndexAny(rest, "/?#"); i >= 0 && strings.ContainsAny(rest[i:], "@#") {
 		return errors.New("invalid Redis URL: @ or # after the host: " + escapeAdvice)
