@@ -62,7 +62,7 @@ func newRun(s *settings) *cobra.Command {
 	durationVar(f, &r.minHold, "min-hold", 0,
 		"keep the locks until this long after acquiring them, even if the command fails")
 	f.StringVar(&r.owner, "owner", "",
-		"holder `NAME` shown to others, up to 64 printable ASCII characters (default host/pid)")
+		"holder `NAME` shown to others, up to 255 bytes (default host/pid)")
 	f.BoolVar(&r.commandOnly, "signal-command-only", false,
 		"forward signals to the command only, not to its children")
 	f.BoolVarP(&r.quiet, "quiet", "q", false, "do not report that a lock is busy")

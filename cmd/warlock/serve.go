@@ -121,8 +121,6 @@ func (c *serveCommand) check() (host, token string, err error) {
 		return "", "", err
 	case strings.Contains(strings.Join(c.hosts, ""), "/"):
 		err = fmt.Errorf("--host needs a name, such as locks.example.com, not a URL: %q", c.hosts)
-	case token == "" && c.tokenFile != "":
-		err = fmt.Errorf("%s is empty: it must contain the token", from)
 	case token == "" && !serve.Loopback(c.listen):
 		err = fmt.Errorf("other machines can reach %s: set an access token "+
 			"with --token-file or WARLOCK_TOKEN", c.listen)
@@ -137,11 +135,16 @@ func (c *serveCommand) check() (host, token string, err error) {
 
 // token returns the access token, or "" if none is set, and where it comes from.
 func (c *serveCommand) token() (token, from string, err error) {
-	if c.tokenFile == "" {
-		return strings.TrimRight(os.Getenv("WARLOCK_TOKEN"), "\r\n"), "WARLOCK_TOKEN", nil
+	text, from := os.Getenv("WARLOCK_TOKEN"), "WARLOCK_TOKEN"
+	if c.tokenFile != "" {
+		from = c.tokenFile
+		if text, err = connect.ReadSecret(from); err != nil {
+			return "", "", fmt.Errorf("--token-file: %w", err)
+		}
 	}
-	if token, err = connect.ReadSecret(c.tokenFile); err != nil {
-		return "", "", fmt.Errorf("--token-file: %w", err)
+	token = strings.TrimSpace(text) // an HTTP header cannot keep the spaces
+	if token == "" && text != "" {
+		return "", "", fmt.Errorf("%s is empty", from)
 	}
-	return strings.TrimSpace(token), c.tokenFile, nil // an HTTP header cannot keep the spaces
+	return token, from, nil
 }

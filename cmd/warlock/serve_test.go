@@ -32,6 +32,7 @@ func TestServeUsageErrors(t *testing.T) {
 		{"--host https://locks.example.com", "", exitUsage, "--host needs a name"},
 		{"--listen :0", "short", exitUsage, "the token in WARLOCK_TOKEN has 5 bytes"},
 		{"--token-file " + empty, "", exitUsage, "is empty"},
+		{"--listen 127.0.0.1:0", "\n", exitUsage, "WARLOCK_TOKEN is empty"},
 		{"--token-file " + short, "a token that is long enough", exitUsage, "has 10 bytes"},
 		{"--token-file " + long, "", exitUsage, "but needs 16 to 4096"},
 		{"--token-file " + fileOf(t, "# token\n0123456789\n"), "", exitUsage, "must be one line"},

@@ -67,9 +67,9 @@ func TestCertificates(t *testing.T) {
 		{good, ca.IssueUntil("app", past), "", "", refused},
 		{good, good, "", "--cacert " + other.File, "…unknown authority…: set --cacert to…"},
 		{ca.IssueUntil(loopback, past), good, "", "", "…expired…--cacert…"},
-		{ca.Issue("db"), good, "", "", `…is for another host…: set --sni …such as "db"`},
+		{ca.Issue("db"), good, "", "", `…for another host…: set --sni …such as "db"`},
 		{ca.Issue("db"), good, "", "--sni db", ""},
-		{good, good, "", "--sni db", "…is for another host…--sni…"},
+		{good, good, "", "--sni db", "…has a certificate for another host…--sni…"},
 		{other.Issue("db"), good, "", "--sni db", "…unknown authority…"},
 		{other.Issue("db"), good, "&skip_verify=true", "", ""},
 	} {
@@ -126,7 +126,7 @@ func TestCertificateRotation(t *testing.T) {
 	}
 	awaitMessage(t, c, "not free")
 	s.Reconfigure(newCA, newCA.Issue(loopback))
-	awaitMessage(t, c, "cannot verify the certificate")
+	awaitMessage(t, c, "cannot be verified")
 	replace(oldCA.File, newCA.File)
 	awaitMessage(t, c, "refused the client certificate")
 	replace(oldCert.File, newCert.File)
@@ -154,6 +154,15 @@ func TestTLSWithSentinels(t *testing.T) {
 	for _, line := range []string{tlsRun, "serve --listen 127.0.0.1:0"} {
 		wantRejected(t, at(named), line, master.TLSAddr+" refused the client certificate…")
 	}
+
+	// An outage of the master is not the fault of a Sentinel that is not needed.
+	master.Reconfigure(ca, ca.Issue(loopback))
+	master.Kill()
+	c := beginAt(t, at(broken.TLSAddr+","+named), "wait --log k")
+	defer c.cancel()
+	awaitMessage(t, c, "retrying")
+	master.Restart()
+	c.wait(0)
 }
 
 func TestTLSWithCluster(t *testing.T) {
@@ -171,7 +180,7 @@ func TestTLSWithCluster(t *testing.T) {
 	nodes[1].Reconfigure(ca, ca.Issue("db"))
 	for _, addr := range []string{named, nodes[1].TLSAddr} {
 		for _, line := range []string{"run foo -- true", "top --json"} {
-			wantRejected(t, at(addr), line, "…"+nodes[1].TLSAddr+" is for another host…")
+			wantRejected(t, at(addr), line, "…"+nodes[1].TLSAddr+" has…another host…")
 		}
 	}
 	nodes[0].Reconfigure(ca, ca.Issue("db"))

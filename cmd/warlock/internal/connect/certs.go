@@ -109,8 +109,9 @@ var errNoBlock = errors.New("in PEM format")
 // readPEM returns the blocks in the file s whose type ends in kind. There is at least one.
 func (s setting) readPEM(kind string) (blocks []byte, err error) {
 	text, err := readText(s.value, maxPEM)
-	if errors.As(err, new(*fs.PathError)) && mayBeKey(s.value) {
-		return nil, fmt.Errorf("%s: cannot open the file: give its name, not its contents", s.name)
+	var open *fs.PathError
+	if errors.As(err, &open) && mayBeKey(s.value) {
+		return nil, fmt.Errorf("%s: %w (give its name, not its contents)", s.name, open.Err)
 	} else if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -14,36 +13,35 @@ import (
 
 // A CertificateError reports that the client or the server rejected the other's certificate.
 type CertificateError struct {
-	problem string
+	addr    string // the server's
+	problem string // follows addr in the message
 	cause   error
 	advice  string // names a flag
 }
 
 func (e *CertificateError) Error() string {
-	return fmt.Sprintf("%s (%v): %s", e.problem, e.cause, e.advice)
+	return fmt.Sprintf("%s %s (%v): %s", e.addr, e.problem, e.cause, e.advice)
 }
 
 // A rejectionWatch decides whether a CertificateError is permanent. It is if all of these hold:
 //
 //   - No connection to that server has succeeded, and Redis has replied to no request.
 //     Otherwise the settings were right, and certificates are probably being rotated.
-//   - A request has failed. Otherwise another Sentinel or node has stood in for the server.
+//   - It has made a request fail. Otherwise another Sentinel or node has stood in for the server.
 //
 // It is a go-redis hook.
 type rejectionWatch struct {
 	report func(error) // see Source.OnRejected
 	seeds  []string    // the URL's hosts, if it is a Cluster's
 
-	mu       sync.Mutex       // guards the fields below
-	replied  bool             // Redis has replied to a request
-	accepted map[string]bool  // for each address that was dialed, whether that ever succeeded
-	rejected map[string]error // the CertificateErrors of addresses that were never accepted
+	mu       sync.Mutex      // guards the fields below
+	replied  bool            // Redis has replied to a request
+	accepted map[string]bool // for each address that was dialed, whether that ever succeeded
+	seedErr  error           // the last CertificateError of a seed
 }
 
 func newRejectionWatch(report func(error)) *rejectionWatch {
-	return &rejectionWatch{
-		report: report, accepted: make(map[string]bool), rejected: make(map[string]error),
-	}
+	return &rejectionWatch{report: report, accepted: make(map[string]bool)}
 }
 
 // attach makes w watch the requests of client.
@@ -69,18 +67,16 @@ func (w *rejectionWatch) onDial(addr string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.accepted[addr] = w.accepted[addr] || err == nil
-	if w.accepted[addr] {
-		delete(w.rejected, addr)
-	} else if errors.As(err, new(*CertificateError)) {
-		w.rejected[addr] = err
+	if slices.Contains(w.seeds, addr) && errors.As(err, new(*CertificateError)) {
+		w.seedErr = err
 	}
 	// If all seeds fail, so does a request for every node, before it reaches any hook.
 	mayWork := func(seed string) bool {
 		accepted, dialed := w.accepted[seed]
 		return accepted || !dialed
 	}
-	if len(w.seeds) > 0 && !slices.ContainsFunc(w.seeds, mayWork) {
-		w.failLocked()
+	if !slices.ContainsFunc(w.seeds, mayWork) {
+		w.failLocked(w.seedErr)
 	}
 }
 
@@ -90,16 +86,16 @@ func (w *rejectionWatch) onResult(err error) error {
 	defer w.mu.Unlock()
 	if err == nil || errors.As(err, new(redis.Error)) {
 		w.replied = true
-	} else {
-		w.failLocked()
 	}
+	w.failLocked(err)
 	return err
 }
 
-// failLocked reports a permanent rejection, if there is one, after a request has failed.
-func (w *rejectionWatch) failLocked() {
-	if !w.replied && len(w.rejected) > 0 && w.report != nil {
-		w.report(w.rejected[slices.Min(slices.Collect(maps.Keys(w.rejected)))])
+// failLocked reports err, with which a request has failed, if it is a permanent rejection.
+func (w *rejectionWatch) failLocked(err error) {
+	var rejection *CertificateError
+	if errors.As(err, &rejection) && !w.accepted[rejection.addr] && !w.replied && w.report != nil {
+		w.report(rejection)
 	}
 }
 

@@ -109,11 +109,11 @@ func (d tlsDialer) verify(addr string, names []string, chain []*x509.Certificate
 		options.Intermediates.AddCert(cert)
 	}
 	if _, err := chain[0].Verify(options); err != nil {
-		advice := "set " + d.settings.caCert.name + " to the certificate of its CA"
+		advice := "set " + d.settings.caCert.name + " to a file that includes its CA"
 		if e := (x509.CertificateInvalidError{}); errors.As(err, &e) && e.Reason == x509.Expired {
 			advice = "check the clock, and renew it or the CA in " + d.settings.caCert.name
 		}
-		return &CertificateError{"cannot verify the certificate of " + addr, err, advice}
+		return &CertificateError{addr, "has a certificate that cannot be verified", err, advice}
 	}
 	err = chain[0].VerifyHostname(names[0])
 	if err == nil || chain[0].VerifyHostname(names[len(names)-1]) == nil {
@@ -125,18 +125,16 @@ func (d tlsDialer) verify(addr string, names []string, chain []*x509.Certificate
 	} else if len(chain[0].IPAddresses) == 0 {
 		advice = "reissue it with a subjectAltName, which the URL's host or --sni must match"
 	}
-	return &CertificateError{"the certificate of " + addr + " is for another host", err, advice}
+	return &CertificateError{addr, "has a certificate for another host", err, advice}
 }
 
 // clientRejected explains the alert with which the server at addr refused this client.
 func (d tlsDialer) clientRejected(addr string, alert error) error {
 	if d.settings.cert.value == "" {
-		return &CertificateError{
-			addr + " requires a client certificate", alert, "set --cert and --key",
-		}
+		return &CertificateError{addr, "requires a client certificate", alert, "set --cert and --key"}
 	}
 	return &CertificateError{
-		addr + " refused the client certificate", alert,
+		addr, "refused the client certificate", alert,
 		"set " + d.settings.cert.name + " to a current certificate from a CA that it trusts",
 	}
 }

@@ -151,10 +151,11 @@ func TestResetAfterHandshake(t *testing.T) {
 
 // With a second Sentinel or node, a rejection alone decides nothing.
 func TestWhenRejectionIsPermanent(t *testing.T) {
-	rejection, down := new(CertificateError), errors.New("connection refused")
+	rejection, down := &CertificateError{addr: "a"}, errors.New("connection refused")
 	for events, want := range map[string]bool{
-		"reject fail": true, "down fail reject fail": true, "accept-other reject fail": true,
-		"reject": false, "down fail": false, "accept reject fail": false,
+		"reject fail": true, "down outage reject fail": true, "accept-other reject fail": true,
+		"reject accept-other outage": false,
+		"reject":                     false, "down outage": false, "accept reject fail": false,
 		"reject accept fail": false, "accept-other reply reject fail": false,
 	} {
 		got := false
@@ -166,7 +167,8 @@ func TestWhenRejectionIsPermanent(t *testing.T) {
 				"reject":       func() { w.onDial("a", rejection) },
 				"down":         func() { w.onDial("a", down) },
 				"reply":        func() { _ = w.onResult(nil) },
-				"fail":         func() { _ = w.onResult(down) },
+				"fail":         func() { _ = w.onResult(fmt.Errorf("dial: %w", rejection)) },
+				"outage":       func() { _ = w.onResult(down) },
 			}[event]()
 		}
 		if got != want {
