@@ -53,7 +53,7 @@ return reply`
 
 func meteredClient(s *redistest.Server) *redis.Client {
 	client := s.Client()
-	changeScripts(client, func(source string) string {
+	redistest.ChangeScripts(client, func(source string) string {
 		if source == "return KEYS[1]" { // the client asks for its prefix
 			return source
 		}

@@ -85,7 +85,7 @@ func (c *call) lock() *protocol.Lock {
 		client.AddHook(redistest.Hook{Process: refuseSeveralKeys})
 	}
 	if c.prelude != "" {
-		changeScripts(client, func(source string) string { return c.prelude + source })
+		redistest.ChangeScripts(client, func(source string) string { return c.prelude + source })
 	}
 	forbidLargeNumbers(c.t, client)
 	l, err := open(send.Direct(client), key)

@@ -27,7 +27,7 @@ func TestFastPathsMatchGeneralPaths(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		fast, general := newPlayer(t, s), newPlayer(t, redistest.StartInBubble(t))
 		client, disabled := general.s.Client(), make(map[string]bool)
-		changeScripts(client, func(source string) string {
+		redistest.ChangeScripts(client, func(source string) string {
 			for condition, never := range fastPaths {
 				disabled[condition] = disabled[condition] || strings.Contains(source, condition)
 				source = strings.ReplaceAll(source, condition, never)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -151,7 +150,8 @@ func TestRenewalBehindStuckBatchesIsSent(t *testing.T) {
 		for _, group := range groups {
 			group.Wait()
 		}
-		if err := locktest.WaitWithin(t, send.MaxDelay, answered, "the renewal"); err != nil {
+		redistest.Within(t, send.MaxDelay, func() bool { return len(answered) > 0 }, "the renewal")
+		if err := <-answered; err != nil {
 			t.Error(err)
 		}
 	})
@@ -167,7 +167,8 @@ func TestRenewalWaitsForAShareOfItsTTL(t *testing.T) {
 		renewal := protocol.Renewal{ID: holder, TTL: time.Second}
 		pipelined(t, p, "held").RenewAsync(t.Context(), renewal,
 			func(_ bool, err error) { answered <- err })
-		if err := locktest.WaitExactly(t, time.Second/100, answered, "the renewal"); err != nil {
+		redistest.After(t, time.Second/100, func() bool { return len(answered) > 0 }, "the renewal")
+		if err := <-answered; err != nil {
 			t.Error(err)
 		}
 	})

@@ -16,7 +16,6 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/remote"
 	"github.com/warlock-go/warlock/internal/send"
-	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
 // panicking returns a ClusterClient whose ClusterSlots callback panics.
@@ -145,8 +144,13 @@ func TestOwnPanicPropagates(t *testing.T) {
 		"Call": func() { send.Finally(bug, func(err error) { t.Errorf("done got %v", err) }) },
 		"Wait": func() { _, _ = send.Wait(context.Background(), bug) },
 	} {
-		if v := locktest.PanicValue(call); v != io.ErrNoProgress {
-			t.Errorf("%s panicked with %v, want the value of the request", name, v)
-		}
+		t.Run(name, func(t *testing.T) {
+			defer func() {
+				if v := recover(); v != io.ErrNoProgress {
+					t.Errorf("panicked with %v, want the value of the request", v)
+				}
+			}()
+			call()
+		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -74,6 +75,8 @@ func (s *Server) preloadClock() {
 	}
 	s.tb.Cleanup(func() { _ = syscall.Munmap(s.clock) })
 	s.files = []*os.File{library, settings}
+	// jemalloc's thread sleeps until a time on the wall clock, so it spins if that is behind.
+	s.args = slices.Concat(s.args, []string{"--jemalloc-bg-thread", "no"})
 	s.env = []string{"LD_PRELOAD=/proc/self/fd/3", "REDISTEST_CLOCK=/proc/self/fd/4"}
 }
 

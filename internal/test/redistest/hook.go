@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
@@ -125,5 +126,36 @@ func Counting(count *atomic.Int64) Hook {
 		if !IsProbe(script) && !IsEcho(script) {
 			count.Add(1)
 		}
+	})
+}
+
+// ChangeScripts makes client rewrite the source of each script with change.
+func ChangeScripts(client redis.UniversalClient, change func(source string) string) {
+	var changed sync.Map // original hash to rewritten hash
+	edit := func(cmd redis.Cmder) {
+		switch args := cmd.Args(); cmd.Name() {
+		case "evalsha":
+			hash, ok := changed.Load(args[1])
+			if !ok {
+				hash = strings.Repeat("0", 40) // an unknown hash forces the source to be sent
+			}
+			args[1] = hash
+		case "eval":
+			source := args[1].(string)
+			args[1] = change(source)
+			changed.Store(redis.NewScript(source).Hash(), redis.NewScript(args[1].(string)).Hash())
+		}
+	}
+	client.AddHook(Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			edit(cmd)
+			return next(ctx, cmd)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			for _, cmd := range cmds {
+				edit(cmd)
+			}
+			return next(ctx, cmds)
+		},
 	})
 }

@@ -1,12 +1,12 @@
 package redistest
 
 import (
-	"bytes"
 	"context"
 	"maps"
 	"net"
-	"runtime/debug"
+	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -70,7 +70,15 @@ func (l *Link) Dialer(dial DialFunc) DialFunc {
 // a bubble. It holds a mutex while it does, so a slow handshake would deadlock
 // the bubble with a call to Close. The library discards that connection anyway.
 func resubscribing() bool {
-	return InVirtualTime() && bytes.Contains(debug.Stack(), []byte("(*PubSub).reconnect("))
+	var stack [64]uintptr
+	callers := runtime.CallersFrames(stack[:runtime.Callers(0, stack[:])])
+	for more := InVirtualTime(); more; {
+		var caller runtime.Frame
+		if caller, more = callers.Next(); strings.HasSuffix(caller.Function, "(*PubSub).reconnect") {
+			return true
+		}
+	}
+	return false
 }
 
 func refused(network string) error {

@@ -24,6 +24,10 @@ struct setting {
 
 static volatile struct setting none, *set = &none;
 
+// The C library reads a clock much faster than a system call does. But the
+// allocator reads it before the constructor has run.
+static int (*read_clock)(clockid_t, struct timespec *);
+
 __attribute__((constructor)) static void map_setting(void)
 {
 	const char *name = getenv("REDISTEST_CLOCK");
@@ -32,11 +36,12 @@ __attribute__((constructor)) static void map_setting(void)
 	if (p == MAP_FAILED)
 		abort();
 	set = p;
+	read_clock = dlsym(RTLD_NEXT, "clock_gettime");
 }
 
 int clock_gettime(clockid_t id, struct timespec *ts)
 {
-	int rc = syscall(SYS_clock_gettime, id, ts);
+	int rc = read_clock ? read_clock(id, ts) : syscall(SYS_clock_gettime, id, ts);
 	int64_t still = set->still;
 	if (rc != 0 || id != CLOCK_REALTIME)
 		return rc;

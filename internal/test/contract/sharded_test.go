@@ -1,4 +1,4 @@
-package protocol_test
+package contract_test
 
 import (
 	"fmt"
@@ -33,6 +33,7 @@ local redis = {call = replacing(redis.call, true), pcall = replacing(redis.pcall
 // Whether the server rejects or drops the message, waiters poll and stay FIFO.
 func TestShardedPublish(t *testing.T) {
 	t.Parallel()
+	const ttl = time.Minute
 	for name, reply := range map[string]string{
 		"refused": `{err = 'ERR Script attempted to access keys that do not hash to the same slot'}`,
 		"dropped": `command == 'PUBLISH' and 0 or {'channel', 0}`,
@@ -44,8 +45,8 @@ func TestShardedPublish(t *testing.T) {
 				calls := make([]*locktest.Pending, len(locks))
 				for i := range locks {
 					client := s.Client()
-					changeScripts(client, func(source string) string { return prelude + source })
-					locks[i] = warlock.NewMutex(client, key, ttl, warlock.WithLogger(log.Logger()))
+					redistest.ChangeScripts(client, func(s string) string { return prelude + s })
+					locks[i] = warlock.NewMutex(client, locktest.Key, ttl, warlock.WithLogger(log.Logger()))
 					calls[i] = locktest.Begin(t, locks[i].LockContext)
 				}
 				for i, mu := range locks {
