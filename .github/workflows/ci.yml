@@ -8,9 +8,16 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # systemtest/install needs the history
+          fetch-depth: 0 # some tests read released versions from the history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # owned by another user
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/cache@v4 # compiling the dependencies takes longer than the tests
+        with:
+          path: |
+            ~/.cache/go-build
+            ~/.cache/staticcheck
+            /go/pkg/mod
+          key: go-${{ hashFiles('**/go.sum', '.ci/*') }}
       - run: .ci/run

@@ -74,7 +74,7 @@ var longTimeouts = strings.NewReplacer(
 	"10*time.Second", "10*time.Minute", "50*time.Second", "50*time.Minute",
 	"2*time.Second", "2*time.Minute")
 
-// runPrograms runs each program on a page against fresh servers.
+// runPrograms runs each program on a page against a fresh server.
 func runPrograms(t *testing.T, page string) {
 	for _, p := range programs(t, page) {
 		if strings.Contains(p.source, billing) {
@@ -82,11 +82,6 @@ func runPrograms(t *testing.T, page string) {
 		}
 		t.Run(p.name, func(t *testing.T) {
 			p.source = longTimeouts.Replace(p.source)
-			for _, addr := range []string{"localhost:6380", "localhost:6381"} { // for a quorum
-				if strings.Contains(p.source, addr) {
-					p.source = strings.ReplaceAll(p.source, addr, redistest.Start(t).Addr)
-				}
-			}
 			p.expectOutput(t, redistest.Start(t).Addr)
 		})
 	}

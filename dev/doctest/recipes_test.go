@@ -63,7 +63,7 @@ func TestRecipeOwnerRejectsEarlierHolders(t *testing.T) {
 	mu := warlock.NewMutex(s.Client(), keys[0], time.Hour, warlock.WithRetention(time.Hour))
 	for range 3 { // starts the retention
 		mu.Lock()
-		mu.Unlock()
+		fatalIf(t, mu.UnlockContext(t.Context()))
 	}
 	mu.Lock()
 	id := mu.Lease().ID()

@@ -87,7 +87,7 @@ const (
 	// MaxOwner is the maximum length of an owner, in bytes.
 	MaxOwner = 255
 
-	// maxPlain is the longest owner that d9a6384 and earlier display, and the longest
+	// maxPlain is the longest owner that older releases display, and the longest
 	// value of another program that is taken for an ID.
 	maxPlain = 64
 )

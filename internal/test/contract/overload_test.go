@@ -63,6 +63,10 @@ const (
 // At 3 and 10 times its capacity, a key serves at least 80 % of what it serves at its capacity.
 // Those that it does not serve hear that it is busy, and it is free when the last has returned.
 func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
+	factors := []int{3, 10}
+	if testing.Short() {
+		factors = factors[:1]
+	}
 	for name, c := range waysToLock {
 		t.Run(name, func(t *testing.T) {
 			ways := [2]wayToLock{c.way, c.way}
@@ -71,7 +75,7 @@ func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
 			}
 			capacity := max(c.holders, 1) * int(overloadTime/overloadWork)
 			normal := overload(t, ways, c.holders, capacity)
-			for _, factor := range []int{3, 10} {
+			for _, factor := range factors {
 				served := overload(t, ways, c.holders, factor*capacity)
 				t.Logf("served %v at capacity, and %v at %d times that", normal, served, factor)
 				// Each Mutex has its own place in Redis, which the FAQ warns of.

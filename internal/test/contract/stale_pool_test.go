@@ -94,10 +94,18 @@ func acquireEach(opts ...warlock.Option) staleKind {
 	}
 }
 
-// fillPools leaves stalePool idle connections in both pools of client. Replies must take time.
-func fillPools(t *testing.T, client redis.UniversalClient) {
+// manyConnections makes room for stalePool connections. Their default buffers, of up to 256 kB
+// each, would take most of a test's time.
+func manyConnections(o *redis.Options) {
+	o.PipelinePoolSize = stalePool
+	o.ReadBufferSize, o.WriteBufferSize = 1024, 8192
+	o.PipelineReadBufferSize, o.PipelineWriteBufferSize = 1024, 8192
+}
+
+// fillPools leaves n idle connections in both pools of client. Replies must take time.
+func fillPools(t *testing.T, client redis.UniversalClient, n uint32) {
 	var group sync.WaitGroup
-	for range stalePool {
+	for range n {
 		group.Go(func() { client.Ping(t.Context()) })
 		group.Go(func() {
 			pipe := client.Pipeline()
@@ -106,7 +114,7 @@ func fillPools(t *testing.T, client redis.UniversalClient) {
 		})
 	}
 	group.Wait()
-	if s := client.PoolStats(); s.IdleConns != stalePool || s.PipelineStats.IdleConns != stalePool {
+	if s := client.PoolStats(); s.IdleConns != n || s.PipelineStats.IdleConns != n {
 		t.Fatalf("the pools have %d and %d idle connections", s.IdleConns, s.PipelineStats.IdleConns)
 	}
 }
@@ -114,6 +122,10 @@ func fillPools(t *testing.T, client redis.UniversalClient) {
 // withStalePools runs test for every kind of lock and every fault, with n locks held. All
 // connections have just become stale, and Redis is 10 ms away.
 func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Server, []staleLock)) {
+	idle := uint32(stalePool)
+	if testing.Short() {
+		idle = uint32(n) + 5
+	}
 	for name, kind := range staleKinds {
 		for faultName, fault := range staleFaults {
 			t.Run(fmt.Sprintf("%s, %d held, %s", name, n, faultName), func(t *testing.T) {
@@ -126,14 +138,12 @@ func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Serv
 					for _, s := range servers {
 						s.Link.SetReplicas(1)
 						s.Link.SetDelay(5 * time.Millisecond)
-						clients = append(clients, s.Client(func(o *redis.Options) {
-							o.PipelinePoolSize = stalePool
-						}))
+						clients = append(clients, s.Client(manyConnections))
 					}
 					held := kind(t, clients, n)
 					time.Sleep(200 * time.Millisecond) // a quorum's last votes still use connections
 					for _, client := range clients {
-						fillPools(t, client)
+						fillPools(t, client, idle)
 					}
 					for _, s := range servers {
 						fault(s.Link)
@@ -195,7 +205,7 @@ func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
 			o.PipelinePoolSize, o.ReadTimeout = stalePool, 2*staleTTL
 		})
 		held := staleKinds["Acquire"](t, []redis.UniversalClient{client}, 2)
-		fillPools(t, client)
+		fillPools(t, client, stalePool)
 		s.Link.Silence()
 		var group sync.WaitGroup
 		defer group.Wait()
@@ -244,9 +254,9 @@ func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 func TestOneFailureKeepsIdleConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
-		client := s.Client(func(o *redis.Options) { o.PipelinePoolSize = stalePool })
+		client := s.Client(manyConnections)
 		l := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 1)[0]
-		fillPools(t, client)
+		fillPools(t, client, stalePool)
 		for range 3 {
 			s.Link.FailNext(1, redistest.Unanswered)
 			time.Sleep(staleTTL)
@@ -264,11 +274,11 @@ func TestOneFailureKeepsIdleConnections(t *testing.T) {
 func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
-		client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.PipelinePoolSize = stalePool })
+		client := s.Client(locktest.NoRetries, manyConnections)
 		scripts := redistest.CountScripts(client)
 		m := warlock.NewMutex(client, locktest.Key, staleTTL)
 		locktest.LockOnce(t, m)
-		fillPools(t, client)
+		fillPools(t, client, stalePool)
 		for _, want := range []int64{stalePool + 1, 2} {
 			s.Link.Demote()
 			scripts.Store(0)
