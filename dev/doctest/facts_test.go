@@ -69,3 +69,41 @@ func moduleFile(t *testing.T, module, version, file string) []string {
 	}
 	return strings.Split(string(text), "\n")
 }
+
+// cells returns the cells of a table's row, without emphasis.
+func cells(row string) (all []string) {
+	for cell := range strings.SplitSeq(strings.Trim(row, "|\n"), "|") {
+		all = append(all, strings.Trim(cell, " *"))
+	}
+	return all
+}
+
+// Each figure in the README's speed tables is the benchmark's result for the case that its row
+// names.
+func TestSpeedTables(t *testing.T) {
+	results := make(map[[2]string]string) // by case and library
+	for row := range strings.Lines(read(t, root+"dev/bench/README.md")) {
+		if c := cells(row); len(c) > 2 {
+			results[[2]string{c[0], c[1]}] = strings.TrimSuffix(c[2], "/s")
+		}
+	}
+	section := find(t, read(t, root+"README.md"), `(?s)\n## Speed\n(.*?)\n## `)
+	tables := regexp.MustCompile(`(?m)(^\|.*\n)+`).FindAllString(section, -1)
+	if len(tables) == 0 {
+		t.Fatal("the README has no speed table")
+	}
+	for _, table := range tables {
+		rows := strings.Split(strings.TrimSpace(table), "\n")
+		libraries := cells(rows[0])
+		for _, row := range rows[2:] {
+			c := cells(row)
+			for i := 2; i < len(c); i++ {
+				want := results[[2]string{c[1], libraries[i]}]
+				if got := strings.ReplaceAll(c[i], ",", ""); got != want {
+					t.Errorf("case %s, %s: the README says %s, the benchmark %q",
+						c[1], libraries[i], got, want)
+				}
+			}
+		}
+	}
+}
