@@ -62,8 +62,16 @@ func box(words []any, values any) {
 
 func newScript(name string) script {
 	source := sourceOf(name)
-	return script{redis.NewScript(source).Hash(), source}
+	hash := redis.NewScript(source).Hash()
+	scriptFiles[hash] = name
+	return script{hash, source}
 }
+
+var scriptFiles = make(map[string]string) // by hash
+
+// ScriptFile returns the name in lua/ of the script with that hash, or "" if there is none.
+// Tests use it to recognize requests.
+func ScriptFile(hash string) string { return scriptFiles[hash] }
 
 // newMultiKey returns a script that takes three keys and args arguments per lock.
 func newMultiKey(name string, args int) *send.MultiKey {

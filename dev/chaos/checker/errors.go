@@ -4,13 +4,36 @@ package checker
 // whose time was too short for any reply.
 func checkErrors(h *History) []Violation {
 	f := &Findings{Checker: "errors"}
-	enough := maxHandOff + h.roundTrips(setupTrips)
 	for _, o := range h.Ops {
-		hurried := o.Patience > 0 && o.Patience < enough
-		if o.Unavailable && !hurried && h.healthyBetween(o.Called, o.Refused) {
+		if o.Unavailable && !h.hurried(o) && h.healthyBetween(o.Called, o.Refused) {
 			f.Add(o.Key, "%s (%s) returned ErrUnavailable after %v without a fault",
 				o, o.Kind, o.Refused.Since(o.Called))
 		}
 	}
 	return f.Violations
+}
+
+// coldQuorumTrips is the number of round trips before a new process has the votes of a new
+// quorum. It reads the epochs, writes them, learns its key prefix and sends the ballot, and
+// the servers know neither script.
+const coldQuorumTrips = 6
+
+// hurried reports whether o's time was too short for a reply.
+func (h *History) hurried(o *Op) bool {
+	enough := h.roundTrips(setupTrips)
+	if h.Servers > 0 && h.isCold(o) {
+		enough = h.roundTrips(coldQuorumTrips)
+	}
+	return o.Patience > 0 && o.Patience < maxHandOff+enough
+}
+
+// isCold reports whether o was called before a majority had answered a ballot of its process.
+func (h *History) isCold(o *Op) bool {
+	answered := h.newPerServer()
+	for _, q := range h.Requests {
+		if q.Process == o.Process && q.Outcome != Unknown && q.Replied <= o.Called {
+			answered[q.Server] = q.Replied
+		}
+	}
+	return h.atMost(answered) == 0
 }

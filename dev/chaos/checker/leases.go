@@ -213,7 +213,7 @@ func checkEarlyEnd(h *History) []Violation {
 			continue
 		}
 		reported := cmp.Or(o.Lost, o.Unlocked)
-		lossAt := h.dataLossAt(o) <= reported ||
+		lossAt := h.dataLossAt(o) <= reported || h.lostItsMajority(o) ||
 			h.exemptAnywhere(LosesVotes|RepeatsRequests, o.Called, reported)
 		if reported < h.expiry(o) && !lossAt {
 			f.Add(o.Key, "%s lost the lock %v before its lease could expire",

@@ -13,7 +13,8 @@ import (
 // A fault that hits a minority does not exempt an overlap, a bad token, a lost
 // lease, or a lock that stays free for more than half a TTL. It does exempt the
 // millisecond bounds (see healthyBetween) and, if the server loses its waiters or
-// their deadlines, the order of waiters (see checkOrder).
+// their deadlines, the order of waiters (see checkOrder). For the one lost lease
+// that it can cause, see lostItsMajority.
 
 // majority returns the number of servers needed to grant a lock.
 func (h *History) majority() int { return h.Servers/2 + 1 }
@@ -104,6 +105,31 @@ type Shortfall struct {
 	ID          string // lease ID
 	Key, Server int
 	At          Instant
+}
+
+// A LostMajority records that a server lost its data while it had a lease, or a vote for one,
+// that no majority of the other servers had.
+type LostMajority struct {
+	ID string
+	At Instant
+}
+
+// lostItsMajority reports whether a LostMajority explains why o was told that its lease was
+// gone: see "A quorum can fail" in docs/guarantees.md. It does not once o has relied on a later
+// renewal. It excuses the end of the lease, but no second holder before o was told.
+func (h *History) lostItsMajority(o *Op) bool {
+	return o.Taken && slices.ContainsFunc(h.LostMajorities, func(loss LostMajority) bool {
+		if loss.ID != o.ID || loss.At > cmp.Or(o.Lost, o.Unlocked) {
+			return false
+		}
+		var expires Instant // at the latest, without a later renewal
+		for _, q := range h.Requests {
+			if q.ID == o.ID && q.Sent <= loss.At {
+				expires = max(expires, q.Sent.Add(h.ttlOf(q)))
+			}
+		}
+		return o.Checked.Deadline <= expires
+	})
 }
 
 // A new lease may be missing on a minority of the servers, which voted for

@@ -245,3 +245,27 @@ var quorumCases = map[string]testCase{
 }
 
 func TestQuorumHistories(t *testing.T) { runCases(t, quorumCases) }
+
+// A lease on a bare majority may end when one of its servers loses its data.
+func TestLostMajority(t *testing.T) {
+	// The holder last sees its lease at 400 ms. The server loses the lease of id.
+	loses := func(id string, lossAt, rivalAt int) func(*builder) {
+		return func(h *builder) {
+			o := h.holds(0, 0, 1, 0, 10)
+			h.checksLease(o, 1, 400)
+			h.request(o, Renew, 300, Yes)
+			o.Lost, o.Taken, o.Checked.Deadline = at(500), true, at(1290)
+			h.holds(1, rivalAt, rivalAt+1, 700, 20)
+			h.votes(o)
+			h.LostMajorities = []LostMajority{{ID: id, At: at(lossAt)}}
+		}
+	}
+	unexplained := []string{"early end", "model"}
+	runCases(t, map[string]testCase{
+		"the holder is told first":   {loses("0:0", 350, 450), nil},
+		"a rival enters before that": {loses("0:0", 350, 380), []string{"model", "overlap"}},
+		"it was renewed since":       {loses("0:0", 200, 450), unexplained},
+		"the loss comes later":       {loses("0:0", 550, 450), unexplained},
+		"another lease is lost":      {loses("1:1", 350, 450), unexplained},
+	})
+}

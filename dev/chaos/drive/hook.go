@@ -13,7 +13,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/dev/chaos/checker"
-	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A Hook is a go-redis hook that reports each lock script call and its outcome,
@@ -108,21 +107,15 @@ func underReplicated(last redis.Cmder) bool {
 }
 
 // A script command consists of EVALSHA, the hash, the key count, the keys, the
-// arguments and the expected keys. The number of arguments identifies the script. In
-// an acquisition, roundArg says whether it queues and subscribedArg whether its
-// subscriber is active; if they are omitted, it queues and the subscriber is inactive.
+// arguments and the expected keys. In an acquisition, roundArg says whether it queues and
+// subscribedArg whether its subscriber is active; if they are omitted, it queues and the
+// subscriber is inactive.
 //
-// A multi-key script has multiKeys keys per lock, and the first arguments of the
-// single-lock script.
-//
-// The quorum scripts that request and return a vote have quorumKeys keys, and
-// start with the same arguments as an acquisition.
+// A multi-key script has the first arguments of the single-lock script. The quorum scripts
+// that request and return a vote start with the same arguments as an acquisition.
 const (
-	scriptKeys = 6
-	quorumKeys = 7
-	keyCount   = 2
-	firstKey   = 3
-	multiKeys  = 3
+	keyCount = 2
+	firstKey = 3
 
 	roundArg      = 4
 	positionArg   = 5
@@ -132,55 +125,35 @@ const (
 	positionInRefusal = 2
 )
 
-// scripts identifies single-server scripts by argument count; the others do the
-// same for quorum scripts, and for multi-key scripts by the count per lock.
-var (
-	scripts = map[int]checker.Script{
-		1: checker.Release, 2: checker.Release, 4: checker.Renew,
-		5: checker.Renew, // a permit's renewal
-		3: checker.Acquire, 6: checker.Acquire, 7: checker.Acquire,
-		8: checker.Acquire, 9: checker.Acquire,
+// scriptIn returns the script that cmd runs, or the zero Script for another command.
+func scriptIn(cmd redis.Cmder) Script {
+	if !strings.HasPrefix(cmd.Name(), "eval") {
+		return Script{}
 	}
-	ballots = map[int]checker.Script{11: checker.Acquire, 12: checker.Release}
-
-	multiKeyScripts = map[int]checker.Script{1: checker.Release, 3: checker.Acquire, 4: checker.Renew}
-)
+	return ScriptOf(cmd.Name(), cmd.Args()[1].(string))
+}
 
 // begin returns the requests in cmd, or nil if it runs no lock script. An element
 // is nil if no checker needs that request.
 func (h *Hook) begin(cmd redis.Cmder) (requests []*checker.Request) {
-	words := cmd.Args()
-	if !strings.HasPrefix(cmd.Name(), "eval") || len(words) <= firstKey {
+	script, words := scriptIn(cmd), cmd.Args()
+	if script.Does == "" {
 		return nil
 	}
-	keys, _ := words[keyCount].(int)
-	words = words[:len(words)-1]
-	if n := redistest.MergedRequests(cmd); n > 0 {
-		all := words[firstKey+keys:]
-		for args := range slices.Chunk(all, len(all)/n) {
-			name := words[firstKey+len(requests)*multiKeys]
-			requests = append(requests, h.request(multiKeyScripts[len(args)], name, args))
-		}
-		return requests
+	keys := words[keyCount].(int)
+	all := words[firstKey+keys : len(words)-1]
+	if !script.MultiKey {
+		return []*checker.Request{h.single(script, words[firstKey], all)}
 	}
-	if keys != scriptKeys && keys != quorumKeys || len(words) <= firstKey+keys {
-		return nil
+	for args := range slices.Chunk(all, len(all)/(keys/KeysPerLock)) {
+		name := words[firstKey+len(requests)*KeysPerLock]
+		requests = append(requests, h.request(script.Does, name, args))
 	}
-	if q := h.single(words[firstKey], keys, words[firstKey+keys:]); q != nil {
-		return []*checker.Request{q}
-	}
-	return nil
+	return requests
 }
 
 // single returns the request of a single-lock script, or nil if no checker needs it.
-func (h *Hook) single(name any, keys int, args []any) *checker.Request {
-	script := scripts[len(args)]
-	if len(args) == 3 && !isTTL(args[2]) { // it has a MinHold, or gives tokens back
-		script = checker.Release
-	}
-	if keys == quorumKeys {
-		script = ballots[len(args)]
-	}
+func (h *Hook) single(script Script, name any, args []any) *checker.Request {
 	round, subscribed := int64(1), 0
 	if len(args) > roundArg {
 		if _, permit := args[roundArg].(string); !permit { // a permit always queues
@@ -190,30 +163,24 @@ func (h *Hook) single(name any, keys int, args []any) *checker.Request {
 	if len(args) > subscribedArg {
 		subscribed, _ = args[subscribedArg].(int)
 	}
-	if keys == quorumKeys && script == checker.Release && round > 0 { // a vote return
+	if script.Votes && script.Does == checker.Release && round > 0 { // a vote return
 		return nil
 	}
-	q := h.request(script, name, args)
+	q := h.request(script.Does, name, args)
 	if q != nil && q.Script == checker.Acquire {
 		q.Queues, q.Repair, q.Subscribed = round > 0, round < 0, subscribed == 1
-		if keys == scriptKeys && len(args) > positionArg {
+		if !script.Votes && len(args) > positionArg {
 			q.Position, _ = args[positionArg].(int64)
 		}
 	}
 	return q
 }
 
-// isTTL tells a TTL from a count, which is an int, and from a token.
-func isTTL(arg any) bool {
-	ms, ok := arg.(int64)
-	return ok && ms < 1e12
-}
-
 // request returns a request sent now, or nil if no checker needs it.
 func (h *Hook) request(script checker.Script, name any, args []any) *checker.Request {
 	text, _ := name.(string)
 	key, ours := h.keys[text]
-	if !ours || script == "" {
+	if !ours {
 		return nil
 	}
 	id, _ := args[0].(string)
@@ -240,7 +207,7 @@ func (h *Hook) request(script checker.Script, name any, args []any) *checker.Req
 func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unreplicated bool) {
 	var serverErr redis.Error
 	noReply := err != nil && !errors.As(err, &serverErr)
-	multiKey := err == nil && redistest.MergedRequests(cmd) > 0
+	multiKey := err == nil && scriptIn(cmd).MultiKey
 	for i, q := range requests {
 		reply := valueOf(cmd)
 		if all, ok := reply.([]any); ok && multiKey {

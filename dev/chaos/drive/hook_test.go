@@ -2,6 +2,9 @@ package drive
 
 import (
 	"context"
+	"os"
+	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -72,5 +75,19 @@ func awaitReports(t *testing.T, name, id string, reported <-chan *checker.Reques
 		case <-time.After(redistest.HangTimeout):
 			t.Fatalf("%s: only %v were reported", name, seen)
 		}
+	}
+}
+
+func TestUnknownScriptEndsTheProcess(t *testing.T) {
+	const sourceVar = "WARLOCK_TEST_SCRIPT"
+	if source := os.Getenv(sourceVar); source != "" {
+		ScriptOf("eval", source)
+		return
+	}
+	cmd := exec.Command(os.Args[0], "-test.run", t.Name())
+	cmd.Env = append(cmd.Environ(), sourceVar+"=return 1")
+	out, err := cmd.CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "unknown script") {
+		t.Errorf("the process ended with %v, and printed:\n%s", err, out)
 	}
 }

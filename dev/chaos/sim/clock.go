@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -15,13 +17,27 @@ type clock struct {
 	offset time.Duration
 	rate   float64 // relative to the bubble's clock
 
+	stallAt atomic.Int64 // in Unix nanoseconds of bubble time; see stall
+
 	mu      sync.Mutex // guards the fields below
 	armed   int        // number of timers armed so far
 	stopped time.Time  // when it was stopped, or zero while it runs
 	due     []func()   // timers that came due while stopped, in order
 }
 
+// stall makes every goroutine that reads the clock at this instant let the others run first.
+// The library reads it just before it ends a lease.
+func (c *clock) stall() { c.stallAt.Store(time.Now().UnixNano()) }
+
+// stallYields is enough for a request to pass all goroutines on its way to the network.
+const stallYields = 10
+
 func (c *clock) Now() time.Time {
+	if c.stallAt.Load() == time.Now().UnixNano() {
+		for range stallYields {
+			runtime.Gosched()
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()

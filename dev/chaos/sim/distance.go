@@ -5,8 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
-
-	"github.com/warlock-go/warlock/dev/chaos/checker"
 )
 
 // drawDistances gives a quorum's servers unequal latencies in a third of the
@@ -84,17 +82,4 @@ func (p *Plan) distances() string {
 		return fmt.Sprintf(" at distances of %v, rotated for each process", p.Distances)
 	}
 	return fmt.Sprintf(" at distances of %v", p.Distances)
-}
-
-// recordShortfalls records which quorum servers lack the lease that o holds.
-func (p *process) recordShortfalls(o *checker.Op) {
-	if !p.plan.Quorum || o.ID == "" || p.dead.Load() {
-		return
-	}
-	for site, s := range p.serversOf(o.Key) {
-		if id, _ := s.redis.Mini.Get(p.keys[o.Key]); id != o.ID {
-			p.recorder.Shortfall(checker.Shortfall{ID: o.ID, Key: o.Key, Server: site,
-				At: p.now()})
-		}
-	}
 }

@@ -33,7 +33,9 @@ type invariants struct {
 	holds    map[int][]*attempt // by key, from the grant to the call that unlocks
 	tokens   map[int]int64      // by key: the highest token that a holder has had
 	voters   map[serverKey]*memo
-	released map[string]bool     // IDs whose release has been sent to a voter
+	released map[string]bool     // IDs whose release has been sent
+	users    map[string][]user   // by ID; see release.go
+	revoked  map[string]bool     // IDs that were passed to warlock.Release
 	broken   []checker.Violation // the first breach of each invariant
 }
 
@@ -59,6 +61,7 @@ func newInvariants() *invariants {
 	return &invariants{
 		holds: make(map[int][]*attempt), tokens: make(map[int]int64),
 		voters: make(map[serverKey]*memo), released: make(map[string]bool),
+		users: make(map[string][]user), revoked: make(map[string]bool),
 	}
 }
 
@@ -68,32 +71,29 @@ func (w *world) watchHold(a *attempt) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.holds[a.Key] = append(v.holds[a.Key], a)
+	v.users[a.ID] = append(v.users[a.ID], user{a, a.Held.Context()})
 	if reliable {
 		v.tokens[a.Key] = max(v.tokens[a.Key], a.Token)
 	}
 	w.scheduler.after(0, func() { w.inspect(a.Key) })
 }
 
-// watchSent notes the releases among scripts that a process sends.
-func (v *invariants) watchSent(scripts []script) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, s := range scripts {
-		if s.endsQuorumLease() {
-			v.released[s.id] = true
+// renewalsIn returns the renewals among scripts that the voter s would run now.
+func (s *server) renewalsIn(scripts []script) (renewals []script) {
+	for _, script := range scripts {
+		if s.plan.Quorum && script.renews() && s.hasScript(script) {
+			renewals = append(renewals, script)
 		}
 	}
+	return renewals
 }
 
-// watchRenewals notes the leases of key that scripts have just renewed on s.
-func (s *server) watchRenewals(key int, scripts []script) {
+// watchRenewals notes the leases of key that s has just renewed.
+func (s *server) watchRenewals(key int, renewals []script) {
 	v := s.invariants
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, script := range scripts {
-		if !s.plan.Quorum || !script.renews() {
-			continue
-		}
+	for _, script := range renewals {
 		if left, ok := s.leases(key)[script.id]; ok {
 			v.memoLocked(s, key).renewed[script.id] = time.Now().Add(left - time.Millisecond)
 		}

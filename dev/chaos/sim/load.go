@@ -408,6 +408,7 @@ func (p *process) releaseByID(key int) {
 		Name: "release by ID", Start: p.now(), End: p.now(), Key: key, Effects: checker.MayLoseData,
 	}
 	p.addFault(f)
+	p.invariants.revoke(id)
 	ctx, cancel := context.WithTimeout(p.ctx, p.plan.TTL/2)
 	defer cancel()
 	err := warlock.Release(ctx, p.clients[p.siteOf(key)], p.keys[key], id)

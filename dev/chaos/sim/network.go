@@ -163,8 +163,8 @@ func (e end) Carry(p []byte) {
 	if e.direction == down {
 		p = asRedis7(p)
 	}
-	if e.direction == up && e.plan.Quorum {
-		e.invariants.watchSent(scriptsOf(p))
+	if e.direction == up {
+		e.process.watchSent(scriptsOf(p))
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()

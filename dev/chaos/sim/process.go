@@ -249,6 +249,12 @@ func (p *process) recordRequest(q *checker.Request) {
 	if p.dead.Load() {
 		q.Outcome = checker.Unknown // the process never sees the reply
 	}
+	if q.Script == checker.Renew && q.Outcome == checker.No {
+		p.clock.stall() // a release that this reply starts overtakes the end of the lease, if it can
+	}
+	if q.MayRunLate {
+		p.unanswered.Add(1)
+	}
 	p.recorder.Request(q)
 	p.logf(p, p.keys[q.Key], "%s of %s, sent at %.6f: %s", q.Script, q.ID,
 		time.Duration(q.Sent-checker.Instant(time.Hour)).Seconds(), q.Outcome)

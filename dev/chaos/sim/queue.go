@@ -76,5 +76,4 @@ const (
 	waitersKey   = 3
 	deadlinesKey = 5
 	keysOfScript = 6
-	keysPerOp    = 3 // per lock in the multi-key script
 )

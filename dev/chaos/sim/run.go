@@ -66,6 +66,7 @@ func newWorld(plan *Plan) *world {
 		plan: plan, began: time.Now(), scheduler: newScheduler(), digest: fnv.New64a(),
 		processes: make([]*process, plan.Processes), happened: make(map[string]int),
 		invariants: newInvariants(), lastSeen: make(map[string]checker.Instant),
+		fullPools: make(map[int][]checker.Instant),
 	}
 	for i := range max(keysOfRun, plan.Keys) {
 		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))
@@ -134,12 +135,24 @@ func (w *world) finish() {
 	}
 }
 
+// awaitWithdrawals waits until the subscriptions must have ended. A withdrawal keeps its
+// subscriber while it gets no reply, but only for a TTL after the ID's last request has timed out.
+func (w *world) awaitWithdrawals() {
+	for end := time.Now().Add(w.plan.TTL + 2*staleTimeout); ; {
+		before := w.unanswered.Load()
+		// A subscriber stays active for a second, and the server may keep a broken
+		// link for maxLateness plus a second. That is also longer than any read timeout.
+		time.Sleep(maxLateness + 3*time.Second)
+		if w.unanswered.Load() == before || time.Now().After(end) {
+			return
+		}
+	}
+}
+
 // leaksInRedis waits longer than any key may live, and returns the subscriptions,
 // Keyed IDs and keys that remain.
 func (w *world) leaksInRedis() (left []string) {
-	// A subscriber stays active for a second, and the server may keep a broken
-	// link for maxLateness plus a second.
-	time.Sleep(maxLateness + 3*time.Second)
+	w.awaitWithdrawals()
 	if a := w.plan.Attack; a != nil {
 		time.Sleep(a.For + 2*a.Longest)
 	}
@@ -213,6 +226,7 @@ func leakedGoroutines(before int) []string {
 func (w *world) outcome(left []string) *Outcome {
 	h := w.recorder.History()
 	h.Faults, h.Disconnects = append(h.Faults, w.faults...), w.disconnects
+	h.LostMajorities = w.lostMajorities
 	o := &Outcome{
 		Plan: w.plan, Report: checker.All(h), Ops: len(h.Ops), FrameFaults: make(map[string]int),
 		Batched: w.batched, Digest: w.digest.Sum64(), Took: time.Since(w.began), Faults: w.happened,

@@ -3,12 +3,17 @@ package sim
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/warlock-go/warlock/dev/chaos/checker"
+	"github.com/warlock-go/warlock/dev/chaos/drive"
 )
 
 // A script is one script call in a frame.
 type script struct {
+	kind       drive.Script
 	command    []string // all its words
 	keys, args []string
 	id         string // first argument, which is the ID in most scripts
@@ -28,21 +33,23 @@ func (s script) roundSign() int {
 }
 
 // renews reports whether s renews one lease.
-func (s script) renews() bool {
-	return s.requests == 1 && len(s.keys) == keysOfScript && (len(s.args) == 4 || len(s.args) == 5)
-}
-
-// The arguments that tell the scripts of a quorum apart.
-const minHoldArgs, voterReleaseArgs, upToArg = 3, 12, 8
+func (s script) renews() bool { return s.kind.Does == checker.Renew && !s.kind.MultiKey }
 
 // returnsVote reports whether s is a vote return.
 func (s script) returnsVote() bool {
-	return len(s.args) == voterReleaseArgs && s.args[upToArg] != "0"
+	const upToArg = 8
+	return s.kind.Votes && s.kind.Does == checker.Release && s.args[upToArg] != "0"
 }
 
-// endsQuorumLease reports whether s is a voter's release, with a minimum hold or without.
-func (s script) endsQuorumLease() bool {
-	return len(s.args) == minHoldArgs || len(s.args) == voterReleaseArgs && !s.returnsVote()
+// releases returns the IDs whose leases s ends, with a minimum hold or without.
+func (s script) releases() (ids []string) {
+	if s.kind.Does != checker.Release || s.returnsVote() {
+		return nil
+	}
+	for args := range slices.Chunk(s.args, len(s.args)/s.requests) {
+		ids = append(ids, args[0])
+	}
+	return ids
 }
 
 // scriptsOf returns the complete script calls of a frame.
@@ -52,14 +59,16 @@ func scriptsOf(p []byte) (scripts []script) {
 		if name := strings.ToLower(lines[i]); name != "evalsha" && name != "eval" {
 			continue
 		}
-		words, _ := strconv.Atoi(strings.TrimPrefix(lines[i-2], "*"))
-		if i+2*words > len(lines) {
-			break
+		count, whole := strings.CutPrefix(lines[i-2], "*")
+		words, _ := strconv.Atoi(count)
+		if !whole || i+2*words > len(lines) { // the rest is in another frame
+			continue
 		}
 		s := script{requests: 1}
 		for j := range words {
 			s.command = append(s.command, lines[i+2*j])
 		}
+		s.kind = drive.ScriptOf(s.command[0], s.command[1])
 		n, _ := strconv.Atoi(s.command[2])
 		if s.keys, s.args = s.command[3:3+n], s.command[3+n:]; len(s.args) == 0 {
 			continue
@@ -67,8 +76,8 @@ func scriptsOf(p []byte) (scripts []script) {
 		if s.id = s.args[0]; n > 1 {
 			s.args = s.args[:len(s.args)-1] // the expected keys
 		}
-		if n >= keysOfScript && !strings.HasSuffix(s.keys[waitersKey], ":waiters") {
-			s.requests = n / keysPerOp // a multi-key script
+		if s.kind.MultiKey {
+			s.requests = n / drive.KeysPerLock
 		}
 		scripts = append(scripts, s)
 	}

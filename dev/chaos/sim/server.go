@@ -164,6 +164,7 @@ func (s *server) execute(scripts []script, deliver func()) {
 	if s.adversary != nil {
 		s.adversary.onArrival(s, scripts)
 	}
+	renewals := s.renewalsIn(scripts)
 	deliver()
 	synctest.Wait()
 	s.mu.Lock()
@@ -176,7 +177,7 @@ func (s *server) execute(scripts []script, deliver func()) {
 	for key, name := range s.keys {
 		if slices.Contains(keys, name) || slices.Equal(keys, []string{epochKey}) {
 			s.logState(key)
-			s.watchRenewals(key, scripts)
+			s.watchRenewals(key, renewals)
 			s.inspect(key)
 		}
 	}
@@ -215,6 +216,7 @@ func (s *server) setClock(offset time.Duration) (back time.Duration) {
 
 // wipe deletes all data and scripts.
 func (s *server) wipe() {
+	s.recordLostMajorities()
 	s.redis.Mini.FlushAll()
 	s.forgetMemos()
 	s.flushScripts()
@@ -233,6 +235,18 @@ func (s *server) emptyReplicas() {
 func (s *server) flushScripts() {
 	s.setTime()
 	s.apply("SCRIPT", "FLUSH")
+}
+
+// hasScript reports whether s would run the call, rather than reply NOSCRIPT.
+func (s *server) hasScript(call script) bool {
+	if strings.EqualFold(call.command[0], "eval") {
+		return true
+	}
+	var reply strings.Builder
+	peer := mini.NewPeer(bufio.NewWriter(&reply))
+	s.redis.Mini.Server().Dispatch(peer, []string{"SCRIPT", "EXISTS", call.command[1]})
+	peer.Flush()
+	return reply.String() != "*1\r\n:0\r\n"
 }
 
 // apply executes a command.

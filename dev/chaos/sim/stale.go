@@ -143,16 +143,13 @@ func (p *process) dropLinks() {
 	}
 }
 
-// watchLeases updates w.lastSeen, and keeps doing so until the load and its leases have ended.
+// watchLeases keeps updating w.lastSeen and w.fullPools until the load and its leases have ended.
 func (w *world) watchLeases() {
 	var held []string
 	for key := range w.keys {
-		servers, count := w.serversOf(key), make(map[string]int)
-		for _, s := range servers {
-			for id := range s.leases(key) {
-				if count[id]++; count[id] > len(servers)/2 {
-					held = append(held, id)
-				}
+		for id, n := range w.countLeases(key) {
+			if n > w.plan.minority() {
+				held = append(held, id)
 			}
 		}
 	}
@@ -161,9 +158,40 @@ func (w *world) watchLeases() {
 	for _, id := range held {
 		w.lastSeen[id] = w.now()
 	}
+	for _, p := range w.processes {
+		if p.lacksConnections() {
+			w.fullPools[p.number] = append(w.fullPools[p.number], w.now())
+		}
+	}
 	if !w.closing || held != nil {
 		w.scheduler.after(maxReleaseDelay/10, w.watchLeases)
 	}
+}
+
+// lacksConnections reports whether requests occupy a whole pool of p, for a majority of the servers.
+func (p *process) lacksConnections() bool {
+	full := 0
+	for _, c := range p.clients {
+		single, o := c.PoolStats(), c.Options()
+		batch := single.PipelineStats
+		if int(single.TotalConns-single.IdleConns) >= o.PoolSize ||
+			batch != nil && int(batch.TotalConns-batch.IdleConns) >= o.PipelinePoolSize {
+			full++
+		}
+	}
+	return full > p.plan.minority()
+}
+
+// couldRelease returns from when on o's release had a connection. Requests that hang can
+// occupy the whole pool until their read timeout: see Connections in docs/operations.md.
+func (w *world) couldRelease(o *checker.Op) checker.Instant {
+	from := o.UnlockCalled
+	for _, at := range w.fullPools[o.Process] {
+		if at.Since(from) <= maxReleaseDelay && at.Since(o.UnlockCalled) <= staleTimeout {
+			from = max(from, at)
+		}
+	}
+	return from
 }
 
 // checkUnlockError reports an unlock that failed although its context was live.
@@ -188,9 +216,9 @@ func (w *world) checkStale(h *checker.History) []checker.Violation {
 	for _, o := range h.Ops {
 		if o.Lost != 0 || o.Taken {
 			lost.Add(o.Key, "%s was lost although new connections work", o)
-		} else if d := w.lastSeen[o.ID].Since(o.UnlockCalled); d > maxReleaseDelay &&
+		} else if d := w.lastSeen[o.ID].Since(w.couldRelease(o)); d > maxReleaseDelay &&
 			o.UnlockCalled != 0 && o.UnlockCalled == last[o.ID] {
-			late.Add(o.Key, "%s was still in Redis %v after its unlock", o, d)
+			late.Add(o.Key, "%s was still in Redis %v after it could be released", o, d)
 		}
 	}
 	return append(lost.Violations, late.Violations...)

@@ -28,25 +28,28 @@ type world struct {
 	processes []*process // the live process in each slot
 
 	invariants *invariants
-	adversary  *adversary  // nil unless the plan has an Attack
-	closed     atomic.Bool // the servers are closed
+	adversary  *adversary   // nil unless the plan has an Attack
+	closed     atomic.Bool  // the servers are closed
+	unanswered atomic.Int64 // requests that have ended without a reply
 
-	mu          sync.Mutex // guards the fields below
-	all         []*process
-	masters     []*server // by site
-	linkFaults  []*linkFault
-	story       *[]string // log of the run, or nil if disabled
-	digest      hash.Hash64
-	frameFaults [numFates]int
-	batched     int      // requests sent in batches
-	holders     []string // ID of each key's last holder
-	faults      []*checker.Fault
-	disconnects []checker.Disconnect
-	happened    map[string]int // injected faults, by kind
-	problems    []string       // found by watchQueues
-	closing     bool
+	mu             sync.Mutex // guards the fields below
+	all            []*process
+	masters        []*server // by site
+	linkFaults     []*linkFault
+	story          *[]string // log of the run, or nil if disabled
+	digest         hash.Hash64
+	frameFaults    [numFates]int
+	batched        int      // requests sent in batches
+	holders        []string // ID of each key's last holder
+	faults         []*checker.Fault
+	disconnects    []checker.Disconnect
+	lostMajorities []checker.LostMajority
+	happened       map[string]int // injected faults, by kind
+	problems       []string       // found by watchQueues
+	closing        bool
 
-	lastSeen map[string]checker.Instant // by ID: when a majority last had it; see watchLeases
+	lastSeen  map[string]checker.Instant // by ID: when a majority last had it; see watchLeases
+	fullPools map[int][]checker.Instant  // by process: when it had no connection to spare
 }
 
 // newRand returns a random source determined by the seed and parts.
