@@ -152,7 +152,7 @@ func (t *Table) lockAll(ctx context.Context, ids []string) (ordered []string, er
 		}
 	}()
 	if err := g.lock(ctx, caller); err != nil {
-		return nil, err
+		return nil, g.busy.Explain(ctx, err)
 	}
 	all = true
 	return ids, nil
@@ -168,9 +168,10 @@ func (t *Table) unlockAll(ctx context.Context, ids []string) []error {
 // A group is the state of one LockAll call. It is used by a single goroutine.
 type group struct {
 	t     *Table
-	ids   []string  // sorted
-	held  []bool    // whether ids[i] is locked
-	since time.Time // when the oldest held ID was locked
+	ids   []string   // sorted
+	held  []bool     // whether ids[i] is locked
+	since time.Time  // when the oldest held ID was locked
+	busy  *lock.Busy // the last ID that was found busy, or nil
 
 	// denied is the error from a release that an ACL denied. That ID stays locked in
 	// Redis, so continuing would mean waiting for this call's own lease to expire.
@@ -192,6 +193,9 @@ func (g *group) lock(ctx, caller context.Context) error {
 			}
 			return tryErr
 		case next < len(g.ids):
+			if tryErr != nil { // Redis has failed since
+				g.busy = nil
+			}
 			if err := g.waitFor(ctx, next); err != nil {
 				return err
 			}
@@ -239,6 +243,7 @@ func (g *group) tryRest(ctx context.Context) (next int, tryErr error) {
 func (g *group) try(ctx context.Context, indices []int) (errs []error) {
 	sent := g.t.opts.Clock.Now()
 	locked := make([]bool, len(indices))
+	busy := make([]*lock.Busy, len(indices))
 	errs = make([]error, len(indices))
 	defer func() {
 		for n, i := range indices {
@@ -249,11 +254,12 @@ func (g *group) try(ctx context.Context, indices []int) (errs []error) {
 	}()
 	runBatched(ctx, len(indices), func(ctx context.Context, n int) {
 		errs[n] = g.t.with(g.ids[indices[n]], func(l *lock.Lock) (err error) {
-			locked[n], err = l.TryLockNoPanic(ctx)
+			locked[n], busy[n], err = l.TryLockNoPanic(ctx)
 			return err
 		})
 	})
 	send.Repanic(errors.Join(errs...))
+	g.busy = cmp.Or(cmp.Or(busy...), g.busy)
 	return errs
 }
 

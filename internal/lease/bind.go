@@ -11,14 +11,15 @@ type Binding = *list.Element
 
 // Bind arranges for cancel to be called with the Context's cause once the lease has
 // ended. It runs on its own goroutine, because it calls into the user's context.
+// If the lease has already ended, Bind does nothing and returns nil.
 func (l *Lease) Bind(cancel context.CancelCauseFunc) Binding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.bound.PushBack(cancel)
-	if l.checkLocked(l.config.Clock.Now()); l.ended != nil {
-		l.cancelBoundLocked(l.causeLocked())
+	l.checkLocked(l.config.Clock.Now())
+	if l.ended != nil {
+		return nil
 	}
-	return b
+	return l.bound.PushBack(cancel)
 }
 
 // Unbind undoes Bind. It does nothing if b is nil or already canceled.
@@ -39,6 +40,7 @@ func (l *Lease) CancelBound() {
 
 func (l *Lease) cancelBoundLocked(cause error) {
 	for l.bound.Len() > 0 {
-		go l.bound.Remove(l.bound.Front()).(context.CancelCauseFunc)(cause)
+		cancel := l.bound.Remove(l.bound.Front()).(context.CancelCauseFunc)
+		l.canceling.Go(func() { cancel(cause) })
 	}
 }

@@ -38,7 +38,24 @@ func TestBoundContextsAreCanceledOnce(t *testing.T) {
 		f.MarkTaken()
 		expect("the loss", 2, lease.ErrTaken)
 
-		f.Unbind(f.Bind(record))
-		expect("Bind to a lost lease", 1, lease.ErrTaken)
+		if f.Bind(record) != nil {
+			t.Error("a context was bound to a lost lease")
+		}
+	})
+}
+
+// OnTaken may release the lock, so it waits until the context of Do is canceled.
+func TestOnTakenFollowsBoundContexts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, proceed := start(t, 0), make(chan struct{})
+		f.Bind(func(error) { <-proceed })
+		f.MarkTaken()
+		synctest.Wait()
+		early := f.taken.Load()
+		close(proceed)
+		synctest.Wait()
+		if all := f.taken.Load(); early != 0 || all != 1 {
+			t.Errorf("OnTaken was called %d times, %d of them too early", all, early)
+		}
 	})
 }

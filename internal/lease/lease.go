@@ -103,6 +103,10 @@ type Renewer interface {
 	// reports whether the loss affects a holder and should be logged.
 	OnLost(err error) (shouldLog bool)
 
+	// OnTaken is called on its own goroutine once the lease has ended with ErrTaken,
+	// and its context and all bound contexts are done.
+	OnTaken()
+
 	// Log records a problem. It returns a function that writes the log line, or
 	// nil if the line is suppressed.
 	Log(message string, err error) (write func())
@@ -118,6 +122,7 @@ type Lease struct {
 	// without mu. It is in the past once the lease has ended.
 	validUntil   atomic.Int64
 	lossReported atomic.Bool
+	canceling    sync.WaitGroup // goroutines that cancel bound contexts
 
 	mu          sync.Mutex      // guards the fields below; not held while calling the Renewer
 	ended       error           // nil while held, then an ErrLost or protocol.ErrNotHeld (released)
@@ -379,6 +384,10 @@ func (l *Lease) applyResult(
 		return 0, l.ended
 	case errors.Is(result, protocol.ErrNotHeld):
 		l.endLocked(ErrTaken)
+		go func() {
+			l.canceling.Wait()
+			l.config.Renewer.OnTaken()
+		}()
 		return 0, ErrTaken
 	case result != nil:
 		l.renewErr = send.WithoutRepanic(result)

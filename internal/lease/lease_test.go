@@ -30,6 +30,7 @@ type fixture struct {
 	log   *redistest.Log
 
 	losses   atomic.Int64  // calls of OnLost
+	taken    atomic.Int64  // calls of OnTaken
 	handled  chan struct{} // receives a value after each renewal's result is handled
 	testDone chan struct{} // closed when the test ends
 }
@@ -84,6 +85,8 @@ func (s *renewer) OnLost(error) bool {
 	s.losses.Add(1)
 	return true
 }
+
+func (s *renewer) OnTaken() { s.taken.Add(1) }
 
 func (s *renewer) OnRenewal(time.Duration, error) {}
 

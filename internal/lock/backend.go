@@ -23,6 +23,7 @@ type backend interface {
 	Unreachable() error
 	DropIdle()
 	Acquire(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error)
+	RefusalSoFar(id string) (refusal protocol.AcquireReply, ok bool)
 	Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error)
 	RenewAsync(ctx context.Context, r protocol.Renewal, done func(waiting bool, err error))
 	ReportInUse(ctx context.Context, id string, ttl time.Duration) error
@@ -31,6 +32,7 @@ type backend interface {
 	NewUncontendedRelease(id string) *protocol.Release
 	NewMinHoldRelease(id string, left func() time.Duration) *protocol.Release
 	End(id string)
+	Disown(id string)
 	WrapError(op string, err error) error
 	WrapContextError(ctx context.Context, op string, lastErr error) error
 	TakeVotingChanges() []protocol.VotingChange

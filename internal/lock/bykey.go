@@ -210,7 +210,7 @@ func (h *Hold) expire() {
 		return
 	}
 	g := h.grant
-	g.forgetID()
+	g.disown()
 	h.values.Store(nil)
 	var ended endedHold
 	g.lock.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event

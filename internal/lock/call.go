@@ -57,21 +57,30 @@ func (c caller) tryLock(ctx context.Context, mode Mode) (*Hold, error) {
 
 // tryOrExplain is tryLock, but returns ErrNotAcquired and the holder if the lock is busy.
 func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
-	var try *waiter
-	h, err := c.call(ctx, mode, func(c caller, w *waiter) (*Hold, error) {
-		try = w
-		return tryOnce(c, w)
-	})
+	h, w, err := c.tryWithWaiter(ctx, mode)
 	if h == nil && err == nil {
-		err = c.withHolder(c.backend.WrapError(opNames[mode].lock, ErrNotAcquired), try.result.refusal)
+		err = c.withHolder(c.backend.WrapError(opNames[mode].lock, ErrNotAcquired), w.result.refusal)
 	}
 	return h, repanic(err)
 }
 
 // TryLockNoPanic is TryLockContext for writing, but returns a hook's panic as an error.
-func (l *Lock) TryLockNoPanic(ctx context.Context) (bool, error) {
-	h, err := l.caller().call(ctx, Write, tryOnce)
-	return h != nil, err
+// If it finds the lock busy, it returns a Busy, even if ctx has ended since.
+func (l *Lock) TryLockNoPanic(ctx context.Context) (locked bool, busy *Busy, err error) {
+	h, w, err := l.caller().tryWithWaiter(ctx, Write)
+	if h == nil && w.result.err == nil && !w.result.refusal.at.IsZero() {
+		busy = &Busy{l.caller(), w.result.refusal}
+	}
+	return h != nil, busy, err
+}
+
+// tryWithWaiter makes one attempt. If that fails, the waiter says why.
+func (c caller) tryWithWaiter(ctx context.Context, mode Mode) (h *Hold, try *waiter, err error) {
+	h, err = c.call(ctx, mode, func(c caller, w *waiter) (*Hold, error) {
+		try = w
+		return tryOnce(c, w)
+	})
+	return h, try, err
 }
 
 // repanic returns err, unless it wraps the panic of a client hook. Such a panic
@@ -148,9 +157,13 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	done := c.cfg.track() // except between attempts
 	defer func() { done() }()
 	for n := 1; ; n++ {
+		previous := w.result
 		switch {
 		case c.attempt(w):
 			return w.result.hold, nil
+		case n > 1 && w.ctx.Err() != nil && errors.Is(w.result.err, errCutShort):
+			w.result = previous
+			return nil, c.callError(w)
 		case w.result.permanent || w.ctx.Err() != nil:
 			return nil, c.callError(w)
 		case n == c.cfg.Attempts:

@@ -59,6 +59,9 @@ func RunHolding(
 	for i, h := range holds {
 		h.exposed.Store(true)
 		bindings[i] = h.bind(cancel)
+		if bindings[i] == nil {
+			cancel(context.Cause(h.Context()))
+		}
 	}
 	defer func() {
 		for i, h := range holds {

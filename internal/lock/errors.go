@@ -28,13 +28,24 @@ var errUnlocked = [...]error{
 
 var (
 	errNoReply = errors.New("no reply from Redis yet")
-	errNotSent = send.NotSent(errNoReply) // the request was canceled before it was sent
+
+	// errCutShort is the errNoReply of a wait that ended before the reply was overdue. That says
+	// nothing about Redis, so a call reports it only if it has not found the lock busy before.
+	errCutShort = fmt.Errorf("%w", errNoReply)
 )
+
+// noReplySince returns the error for giving up on a reply that has been awaited since then.
+func noReplySince(since time.Time) error {
+	if !since.IsZero() && time.Since(since) >= unresponsiveAfter {
+		return errNoReply
+	}
+	return errCutShort
+}
 
 // withReason adds to err, which says that b has not replied, why b is unreachable, if it is.
 func withReason(err error, b backend) error {
 	if why := b.Unreachable(); why != nil {
-		return fmt.Errorf("%w: %w", err, why)
+		return fmt.Errorf("%v: %w", err, why) // with a reason, it is no errCutShort
 	}
 	return err
 }
@@ -86,6 +97,29 @@ func (l *Lock) recordRefusalLocked(r refusal) {
 	l.last.refusals++
 }
 
+// recordInterimLocked records a refusal after which p's request goes on, for the calls
+// that give up meanwhile.
+func (l *Lock) recordInterimLocked(p *pendingAcquire, reply protocol.AcquireReply) {
+	if p.round <= 1 { // the error is an earlier ID's
+		l.last.err = nil
+	}
+	l.recordRefusalLocked(p.refusalOf(reply, l.cfg.Clock.Now()))
+}
+
+// collectRefusalLocked records the refusal that the backend has for p's unfinished request, if any.
+func (l *Lock) collectRefusalLocked(p *pendingAcquire) {
+	if reply, ok := l.backend.RefusalSoFar(p.remote.id); ok {
+		l.recordInterimLocked(p, reply)
+	}
+}
+
+func (p *pendingAcquire) refusalOf(reply protocol.AcquireReply, now time.Time) refusal {
+	return refusal{
+		holder: reply.Holder, remaining: reply.Remaining, at: now,
+		permits: reply.Permits, limit: p.limit,
+	}
+}
+
 // firstRefusalLocked returns the number of the first refusal that concerns a new call. The
 // last one still does while the process waits because of it.
 func (l *Lock) firstRefusalLocked() uint64 {
@@ -120,6 +154,9 @@ func (l *Lock) explainLocked(w *waiter) (known bool) {
 	w.result.err = l.last.err
 	if l.last.refusals >= w.firstRefusal {
 		w.result.refusal = l.last.refusal
+		if errors.Is(w.result.err, errCutShort) {
+			w.result.err = nil
+		}
 		return true
 	}
 	return w.result.err != nil
@@ -137,10 +174,15 @@ func (l *Lock) explainFailureLocked(w *waiter) {
 // explainGiveUpLocked is explainLocked for a waiter that gives up, perhaps with
 // a request in flight. It blames Redis if nothing is known or a reply is overdue.
 func (l *Lock) explainGiveUpLocked(w *waiter) {
-	known, since := l.explainLocked(w), l.last.awaitedSince
-	overdue := !since.IsZero() && time.Since(since) >= unresponsiveAfter
-	if w.result.err == nil && (!known || overdue && !l.state.grant.excludes(w.mode)) {
-		w.result.err = errNoReply
+	if p := l.state.pending; p != nil && p.inFlight {
+		l.collectRefusalLocked(p)
+	}
+	known := l.explainLocked(w)
+	silence := noReplySince(l.last.awaitedSince)
+	overdue := silence != errCutShort && !l.state.grant.excludes(w.mode)
+	failed := w.result.err != nil && !errors.Is(w.result.err, errCutShort)
+	if !known || overdue && !failed {
+		w.result.err = silence
 	}
 	w.result.err = send.WithoutRepanic(w.result.err)
 }
@@ -149,7 +191,7 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 func (c caller) callError(w *waiter) error {
 	op, r := opNames[w.mode].lock, &w.result
 	if errors.Is(r.err, errNoReply) {
-		r.err = withReason(errNoReply, c.backend)
+		r.err = withReason(r.err, c.backend)
 	}
 	if r.permanent || w.ctx.Err() == nil {
 		return c.backend.WrapError(op, r.err)
@@ -167,6 +209,21 @@ func (c caller) callError(w *waiter) error {
 		return c.withHolder(c.backend.WrapError(op, err), r.refusal)
 	}
 	return c.withHolder(c.backend.WrapContextError(w.ctx, op, nil), r.refusal)
+}
+
+// A Busy records that an attempt found a lock busy, for a call that goes on to other locks.
+type Busy struct {
+	caller  caller
+	refusal refusal
+}
+
+// Explain returns the error for a call that has failed with err. If ctx only ended before a
+// later reply was due, that is the error of a wait for b's lock. b may be nil.
+func (b *Busy) Explain(ctx context.Context, err error) error {
+	if b == nil || ctx.Err() == nil || !errors.Is(err, errCutShort) {
+		return err
+	}
+	return b.caller.callError(&waiter{mode: Write, ctx: ctx, result: result{refusal: b.refusal}})
 }
 
 // attemptsError returns the error for a call that has used all its attempts.

@@ -307,6 +307,9 @@ func (g *gate) removeLocked(w *waiter) {
 	g.explainLocked(w)
 	if w.result.err == nil && g.awaitsReplyLocked(w) {
 		w.result.err = errNoReply
+		if w.permit != nil { // its request may have been refused, and repeated
+			w.result.refusal, w.result.err = w.permit.explain()
+		}
 	}
 	switch {
 	case w.permit != nil:

@@ -32,7 +32,7 @@ type grant struct {
 	uses        int         // number of times that a goroutine has been given the lock
 	lastUse     time.Time   // when that last happened; set only with MinHold
 	holdStarts  []time.Time // when each current holder got the lock; set only for observers
-	forgetTimer *time.Timer // calls forgetID after a lease was lost while held
+	disownTimer *time.Timer // calls disown after a lease was lost while held
 
 	// For hand-offs.
 	firstToken  int64

@@ -82,12 +82,12 @@ func (c withValues) Value(key any) any {
 }
 
 // bind arranges for cancel to be called when h's lease ends or is handed off.
+// It returns nil if that has already happened.
 func (h *Hold) bind(cancel context.CancelCauseFunc) lease.Binding {
 	l := h.grant.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.status.Load() == handedOff {
-		go cancel(nil) // on its own goroutine, as the lease would call it
 		return nil
 	}
 	return h.grant.lease.Bind(cancel)

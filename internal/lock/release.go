@@ -203,8 +203,8 @@ func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration
 func (l *Lock) onReleased(g *grant, err error) {
 	var released chan struct{}
 	l.dispatch(func(do []action) []action {
-		if g.forgetTimer != nil {
-			g.forgetTimer.Stop()
+		if g.disownTimer != nil {
+			g.disownTimer.Stop()
 		}
 		replied := err == nil || errors.Is(err, ErrLeaseLost)
 		if p := l.state.pending; replied && (p == nil || !p.inFlight) {

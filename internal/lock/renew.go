@@ -90,7 +90,7 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 	var ended endedHold
 	l.dispatch(func(do []action) []action {
 		if affectsHolder = g.holders > 0 && !g.user.Load().isNormalExpiry(err); affectsHolder {
-			g.forgetTimer = time.AfterFunc(l.cfg.ttl, g.forgetID)
+			g.disownTimer = time.AfterFunc(l.cfg.ttl, g.disown)
 		}
 		ended = endedHold{hold: g.hold, observers: g.observers(), mode: g.mode}
 		if len(g.holdStarts) > 0 {
@@ -104,10 +104,17 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 	return affectsHolder
 }
 
-// forgetID drops the client's records of a grant whose lease has ended. Its
-// holder may never unlock: a program may let a lock expire, and drop the Mutex.
-func (g *grant) forgetID() {
+// OnTaken frees the servers of a quorum that still have the lease.
+func (r renewer) OnTaken() { r.grant.lock.backend.End(r.grant.remote.id) }
+
+// disown drops the client's records of a grant whose lease has ended. Its holder may never
+// unlock: a program may let a lock expire, and drop the Mutex. Nothing but an unlock releases
+// the ID afterwards, because another process may have extended the lease.
+func (g *grant) disown() {
 	var remote remoteID
-	g.lock.locked(func() { remote.id, remote.registration = g.remote.id, g.remote.registration })
-	g.lock.releaser().forget(remote)
+	g.lock.locked(func() { remote = g.remote })
+	if remote.registration != nil {
+		remote.registration.Disown()
+	}
+	g.lock.backend.Disown(remote.id)
 }

@@ -43,6 +43,7 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 		case l.state.pending != p: // it was abandoned
 			return append(do, action{kind: doWithdraw, pending: p})
 		case err != nil:
+			l.collectRefusalLocked(p)
 		case reply.Granted:
 			if do, err = l.acceptLocked(p, reply, do); err == nil {
 				return do
@@ -100,7 +101,7 @@ func (l *Lock) onRefusedLocked(
 		l.last.err, l.last.refusal = orphanErr, refusal{}
 		return l.state.onTransientError(p, do)
 	}
-	l.recordRefusalLocked(refusal{reply.Holder, reply.Remaining, now, reply.Permits, p.limit})
+	l.recordRefusalLocked(p.refusalOf(reply, now))
 	return l.state.onRefused(p, do)
 }
 

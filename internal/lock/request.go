@@ -119,13 +119,14 @@ func (l *Lock) exchange(
 		}
 		switch delay := delays.Next(); {
 		case err != nil:
-			return reply, nil, requestError(ctx, err)
+			return reply, nil, requestError(ctx, err, start)
 		case reply.Granted:
 			return reply, nil, nil
 		case reply.CannotPublish != nil: // the script did nothing, and wants an ID that says so
 			l.log().subscriberError()
 			l.locked(func() { l.newIDLocked(p) })
 		case reply.Recalled && time.Since(start)+delay <= l.cfg.recallTimeout():
+			l.locked(func() { l.recordInterimLocked(p, reply) })
 			<-time.After(delay) // the holder may only be retaining the lock
 		default:
 			o := blockingOrphan(slices.Concat(before, orphans.Get(key)), r.Mode, reply.Holder)
@@ -145,14 +146,18 @@ func (l *Lock) exchange(
 }
 
 // requestError returns the error to record for a request that has failed with err.
-func requestError(ctx context.Context, err error) error {
-	switch {
-	case ctx.Err() == nil:
+func requestError(ctx context.Context, err error, sent time.Time) error {
+	noReply := errNoReply
+	switch ctx.Err() {
+	case nil:
 		return err
-	case send.IsNotSent(err):
-		return errNotSent
+	case context.Canceled:
+		noReply = noReplySince(sent)
 	}
-	return errNoReply
+	if send.IsNotSent(err) {
+		return send.NotSent(noReply)
+	}
+	return noReply
 }
 
 // nextRequestLocked builds the next request of p, and records it as sent.

@@ -50,11 +50,11 @@ const (
 //     disconnects. A waiter that then retries misses no earlier grant.
 //  2. A waiter that registers with an active subscriber before it sends a request is
 //     notified of every grant after that request, unless the subscriber disconnects.
-//  3. A grant to an ID that is no longer registered is released. A grant to one that
-//     never was is ignored: processes that are restored from one snapshot share the
-//     subscriber's name, and so receive each other's grants.
+//  3. A grant to an ID that was unregistered is released. A grant to one that was disowned
+//     is ignored. So is a grant to an unknown ID: processes that are restored from one
+//     snapshot share the subscriber's name, and so receive each other's grants.
 //  4. An ID is registered from before its first queueing request is sent until its
-//     release is answered.
+//     release is answered, or it is left to expire.
 //
 // A Subscriber is safe for concurrent use.
 type Subscriber struct {

@@ -15,6 +15,7 @@ type Registration interface {
 	Resume(lock Prober)
 	Suspend()
 	Unregister()
+	Disown()
 }
 
 // A registration is the Registration of an ID with one Subscriber.
@@ -119,13 +120,21 @@ const maxEnded = 1 << 16
 
 var hashSeed = maphash.MakeSeed()
 
-// Unregister ends the wait and the registration.
+// Unregister ends the wait and the registration. A later grant to the ID is released.
 func (r *registration) Unregister() {
 	sub := r.subscriber
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	r.unregisterLocked()
 	sub.ended = append(sub.ended[max(0, len(sub.ended)+1-maxEnded):], maphash.String(hashSeed, r.id))
+}
+
+// Disown is Unregister for an ID that a user may still rely on. A later notification is
+// ignored, because it may be about the very grant that the user has.
+func (r *registration) Disown() {
+	r.subscriber.mu.Lock()
+	defer r.subscriber.mu.Unlock()
+	r.unregisterLocked()
 }
 
 func (r *registration) unregisterLocked() {

@@ -146,6 +146,10 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	}
 }
 
+// RefusalSoFar returns a refusal that id's last Acquire call has received but not returned,
+// because it is still running or has failed since. Only a quorum has such refusals.
+func (l *Lock) RefusalSoFar(id string) (refusal AcquireReply, ok bool) { return refusal, false }
+
 // shouldRetry reports whether a request that failed with err may succeed on
 // another connection: it got no reply, or reached a demoted master. Dial errors
 // are not retried, because go-redis has already tried for 0.4 s.

@@ -84,6 +84,9 @@ func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *Release 
 // End does nothing. Only a quorum lock has state to drop when an ID is finished.
 func (l *Lock) End(string) {}
 
+// Disown does nothing, like End.
+func (l *Lock) Disown(string) {}
+
 // request sends one request. It returns ErrNotHeld if the ID did not hold the lock.
 func (r *Release) request(ctx context.Context) error {
 	if r.attempt != nil {

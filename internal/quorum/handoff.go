@@ -53,7 +53,7 @@ func (p *peer) handleSignal(s notify.Signal) (_ notify.Signal, forward bool) {
 	x.quorum.mu.Lock()
 	defer x.quorum.mu.Unlock()
 	switch {
-	case x.goal == goalLeave:
+	case x.goal == goalLost || x.goal == goalLeave:
 		return s, false
 	case s.Round > 0 && p.countHandOffLocked(&s):
 		return s, true

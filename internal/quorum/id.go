@@ -21,6 +21,7 @@ type ID struct {
 	goal         goal
 	requestStart time.Time        // when the last Acquire call began
 	ballot       *ballot          // the last ballot, or nil
+	refused      *tally           // see Lock.RefusalSoFar; nil if there is no such refusal
 	returned     int64            // highest token in any of its vote returns; see rule 2
 	token        int64            // goalHold: the token that a majority granted
 	lease        protocol.Renewal // goalHold: the lease that a majority has
@@ -42,6 +43,7 @@ const (
 	goalVote  goal = iota // the server has voted on the last ballot
 	goalWait              // ballot lost: the vote is returned, but a waiter stays queued
 	goalHold              // a majority granted the lock: this server has the lease too
+	goalLost              // the lease is lost, but the holder may not know yet: nothing changes
 	goalLeave             // the server has nothing left of the ID; this goal is final
 )
 
@@ -58,7 +60,7 @@ func (q *Quorum) idLocked(name string) *ID {
 	return x
 }
 
-// withID calls f with q.mu held, unless the named ID has ended.
+// withID calls f with q.mu held, unless the named ID has ended or was disowned.
 func (q *Quorum) withID(name string, f func(*ID)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

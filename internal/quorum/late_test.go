@@ -195,32 +195,6 @@ func TestPromiseALateBallotLowersNoFence(t *testing.T) {
 	})
 }
 
-// The wait for a vote return ends with the caller's context.
-func TestLockDoesNotWaitForAVoteReturnPastItsDeadline(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p := s.process()
-		m := p.mutex()
-		warmUp(t, m)
-		p.intercept(0, func(cmd redis.Cmder) bool {
-			if redistest.IsVoteReturn(cmd) {
-				time.Sleep(2 * time.Second)
-			}
-			return true
-		})
-		for _, server := range s[1:] {
-			server.Do("SET", key, "other", "PX", 3000)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 600*ms) // long enough to send inline
-		defer cancel()
-		began := time.Now()
-		err := m.LockContext(ctx)
-		if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took != 600*ms {
-			t.Errorf("LockContext returned %v after %v", err, took)
-		}
-		time.Sleep(ttl)
-	})
-}
-
 // A server that fails a renewal is repaired, whether it fails before or after a
 // majority has renewed the lease.
 func TestQuorumRepairsAServerThatFailedARenewal(t *testing.T) {

@@ -34,10 +34,10 @@
 //
 //  1. A server's floor never decreases (voter/token.lua).
 //  2. No request that may still arrive can remove a key or share that has counted toward
-//     a lease. Only two requests ask for that. A release is sent once the ID has ended. A
-//     vote return has a token, and has no effect on a floor above that token. An ID only
-//     wins with a token above all that it has returned, and each grant or renewal that
-//     counts leaves the floor at least that high.
+//     a lease. Only two requests ask for that. A release is sent only when the caller asks,
+//     once no holder relies on the ID. A vote return has a token, and has no effect on a
+//     floor above that token. An ID only wins with a token above all that it has returned,
+//     and each grant or renewal that counts leaves the floor at least that high.
 //  3. A lease is timed from before the request that a majority granted or renewed was
 //     sent, and no request makes its key expire earlier.
 //  4. A server that has lost data votes only after every lease from before the loss has
@@ -89,7 +89,7 @@ type Quorum struct {
 
 	mu  sync.Mutex     // guards the following, and all IDs and peers
 	ttl time.Duration  // longest lease TTL in this process
-	ids map[string]*ID // IDs that have not ended
+	ids map[string]*ID // IDs that have neither ended nor been disowned
 }
 
 // quorums caches the Quorum of each list of clients while it is in use.
@@ -211,6 +211,8 @@ func (q *Quorum) longestTTL() time.Duration {
 type Lock struct {
 	quorum *Quorum
 	voters []*protocol.Lock // indexed by server
+
+	disowned map[string]*ID // see Disown; guarded by Quorum.mu
 }
 
 // Lock returns the lock on key, or an error if key is invalid.

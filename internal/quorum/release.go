@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,8 +37,9 @@ func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *protocol
 // newRelease returns a release whose first attempt makes the ID leave all
 // servers as r describes. Every attempt waits for a majority.
 func (l *Lock) newRelease(id string, r *release) *protocol.Release {
-	var x *ID
-	l.quorum.withID(id, func(found *ID) { x = found })
+	l.quorum.mu.Lock()
+	defer l.quorum.mu.Unlock()
+	x := l.findLocked(id)
 	return protocol.NewReleaseFunc(func(ctx context.Context) error {
 		if x == nil {
 			return protocol.ErrNotHeld
@@ -58,11 +60,29 @@ func (l *Lock) newRelease(id string, r *release) *protocol.Release {
 
 // End declares that id makes no more requests, and removes it from the servers.
 func (l *Lock) End(id string) {
-	l.quorum.withID(id, func(x *ID) {
+	l.quorum.mu.Lock()
+	defer l.quorum.mu.Unlock()
+	if x := l.findLocked(id); x != nil {
 		x.leaveLocked(context.Background(), new(release))
+		delete(l.quorum.ids, id)
+		delete(l.disowned, id)
+	}
+}
+
+// Disown leaves id to expire on the servers. From now on only l refers to it, so it can
+// still be released, and is otherwise garbage collected with l.
+func (l *Lock) Disown(id string) {
+	l.quorum.withID(id, func(x *ID) {
+		if l.disowned == nil {
+			l.disowned = make(map[string]*ID)
+		}
+		l.disowned[id] = x
 		delete(l.quorum.ids, id)
 	})
 }
+
+// findLocked returns the named ID, or nil if it has ended.
+func (l *Lock) findLocked(id string) *ID { return cmp.Or(l.quorum.ids[id], l.disowned[id]) }
 
 // leaveLocked starts to remove x from all servers, unless that has already begun.
 func (x *ID) leaveLocked(ctx context.Context, r *release) {

@@ -13,7 +13,8 @@ import (
 
 // Renew is like [protocol.Lock.Renew] on a majority of the servers. Servers that lack
 // the lease are repaired as far as repair.go allows. A repair never extends the lease;
-// only a majority of renewals does. If the lease is lost, the ID leaves all servers.
+// only a majority of renewals does. If the lease is lost, what is left of it keeps others
+// out until the caller has told the holder and calls End.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	sent := time.Now()
 	l.quorum.Prepare(r.TTL)
@@ -41,8 +42,8 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 	}
 	l.whileHeld(r.ID, func(x *ID) {
 		if x.lost() || errors.Is(err, protocol.ErrNotHeld) {
-			err, x.goal = protocol.ErrNotHeld, goalWait // it has no lock to hand off
-			x.leaveLocked(ctx, new(release))
+			x.setGoalLocked(goalLost)
+			err = protocol.ErrNotHeld
 		} else if err == nil {
 			x.renewal.confirmed = x.renewal.confirmed || number == x.renewal.number
 			x.setLeaseLocked(r, sent)

@@ -96,3 +96,10 @@ func (x *ID) Unregister() {
 		p.waiter.Unregister()
 	}
 }
+
+// Disown ends the registration of an ID that is left to expire.
+func (x *ID) Disown() {
+	for _, p := range x.peers {
+		p.waiter.Disown()
+	}
+}

@@ -52,15 +52,37 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 			floor = t.floor
 		case t.split && r.Round == 0 && ballots < maxAttempts && ctx.Err() == nil:
 			pause := minPause + jitter.Of(maxPauseTrips*time.Since(began))
-			_ = x.awaitLocked(ctx, pause, func() bool { return false })
+			l.quorum.sleepLocked(ctx, pause, nil)
+			if ctx.Err() != nil {
+				return x.refuseLocked()
+			}
 		default:
-			grant, err := t.refusal(r)
-			grant.Subscribed = x.majorityOf(func(p *peer) bool {
-				return p.willNotify && p.server.subscriber.Active()
-			})
-			return grant, err
+			return x.refuseLocked()
 		}
 	}
+}
+
+// refuseLocked returns the result of the last ballot, which was lost.
+func (x *ID) refuseLocked() (protocol.AcquireReply, error) {
+	refusal, err := x.ballot.tally.refusal(x.ballot.Request)
+	if err == nil {
+		x.refused = nil
+	}
+	refusal.Subscribed = x.majorityOf(func(p *peer) bool {
+		return p.willNotify && p.server.subscriber.Active()
+	})
+	return refusal, err
+}
+
+// RefusalSoFar is like [protocol.Lock.RefusalSoFar]. After a majority has replied, Acquire
+// may still wait for the other servers, return votes, pause, and start further ballots.
+func (l *Lock) RefusalSoFar(id string) (refusal protocol.AcquireReply, ok bool) {
+	l.quorum.withID(id, func(x *ID) {
+		if ok = x.refused != nil; ok {
+			refusal.Holder, refusal.Remaining = x.refused.holder()
+		}
+	})
+	return refusal, ok
 }
 
 // awaitClock waits until the time of the reachable servers is known, because
@@ -92,6 +114,7 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 		}
 	}
 	x.ttl, x.requestStart = max(x.ttl, r.TTL), time.Now()
+	x.refused = nil
 	x.resetWakeLocked()
 	for _, p := range x.peers {
 		p.refused, p.handOff = false, notify.Signal{}
@@ -108,7 +131,9 @@ type ballot struct {
 }
 
 // runBallotLocked proposes a token above floor, and returns the tally once the outcome
-// is known. If the ballot is lost, it first waits until the counted votes are returned.
+// is known. If the ballot is lost, it first waits until the counted votes are returned,
+// because the call is about to end or to need them again. A refused waiter does not wait:
+// one slow server would keep it from taking a hand-off, and from leaving the queue.
 func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int64) *tally {
 	if x.ballot != nil { // the servers that granted the last token refuse it now
 		floor = max(floor, x.ballot.Token)
@@ -120,7 +145,10 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	switch {
 	case t.won:
 		x.holdLocked(token)
-	case x.goal == goalVote: // otherwise the lock was handed off to the ID
+	case x.goal != goalVote: // the lock was handed off to the ID
+	case r.Round > 0 && t.floor == 0:
+		x.setGoalLocked(goalWait)
+	default:
 		x.setGoalLocked(goalWait) // the peers keep retrying if the wait below ends early
 		_ = x.awaitLocked(ctx, slowServerTimeout(r.TTL), func() bool {
 			return !slices.ContainsFunc(t.granted, func(s *server) bool {

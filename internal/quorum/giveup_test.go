@@ -1,0 +1,120 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// splitVotes returns a Mutex for which only server 0 votes. The servers in slow take 1 ms to answer
+// a ballot.
+func splitVotes(
+	t *testing.T, s servers, slow []int, opts ...warlock.Option,
+) (*process, *warlock.Mutex) {
+	p := s.process()
+	m := p.mutex(opts...)
+	warmUp(t, m)
+	for _, server := range s[1:] {
+		server.Do("SET", key, "other", "PX", 3000)
+	}
+	for _, server := range slow {
+		p.intercept(server, func(cmd redis.Cmder) bool {
+			if redistest.IsBallot(cmd) {
+				time.Sleep(ms)
+			}
+			return true
+		})
+	}
+	return p, m
+}
+
+// wantBusy fails the test unless err matches want, names the holder, and does not blame Redis.
+func wantBusy(t *testing.T, err, want error) {
+	t.Helper()
+	busy, ok := errors.AsType[*warlock.BusyError](err)
+	if !ok || busy.Holder != "other" || !errors.Is(err, want) ||
+		errors.Is(err, warlock.ErrUnavailable) {
+		t.Errorf("got %v, want %v and the holder", err, want)
+	}
+}
+
+// A vote return that hangs does not delay a call that gives up.
+func TestLockDoesNotWaitForAVoteReturnPastItsDeadline(t *testing.T) {
+	for name, c := range map[string]struct {
+		slow    []int
+		timeout time.Duration // 600 ms is long enough to send inline
+		opts    []warlock.Option
+	}{
+		"the vote comes first": {slow: []int{1, 2}, timeout: 600 * ms},
+		"the vote comes last":  {slow: []int{0}, timeout: 600 * ms},
+		"in the background":    {slow: []int{1, 2}, timeout: 400 * ms},
+		"a try": {
+			slow: []int{1, 2}, timeout: 600 * ms, opts: []warlock.Option{warlock.WithRetry(2, ttl)},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				p, m := splitVotes(t, s, c.slow, c.opts...)
+				p.intercept(0, func(cmd redis.Cmder) bool {
+					if redistest.IsVoteReturn(cmd) {
+						time.Sleep(2 * time.Second)
+					}
+					return true
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+				defer cancel()
+				began := time.Now()
+				wantBusy(t, m.LockContext(ctx), context.DeadlineExceeded)
+				if took := time.Since(began); took != c.timeout {
+					t.Errorf("LockContext returned after %v", took)
+				}
+				time.Sleep(ttl)
+			})
+		})
+	}
+}
+
+// After split votes a try pauses and starts another ballot. Whenever its time ends, the
+// lock was busy.
+func TestPromiseSplitVotesAreNoOutage(t *testing.T) {
+	const step = 50 * time.Microsecond // half of the shortest pause
+	inBubble(t, func(t *testing.T, s servers) {
+		_, m := splitVotes(t, s, []int{1, 2}, warlock.WithRetry(2, ttl))
+		for d := ms + step; d < 5*ms; d += 10 * step {
+			ctx, cancel := context.WithTimeout(t.Context(), d) // sent in the background
+			wantBusy(t, m.LockContext(ctx), context.DeadlineExceeded)
+			cancel()
+			time.Sleep(20 * ms)
+
+			ctx, cancel = context.WithCancel(t.Context()) // sent inline
+			time.AfterFunc(d, cancel)
+			wantBusy(t, m.LockContext(ctx), context.Canceled)
+			time.Sleep(20 * ms)
+		}
+	})
+}
+
+// A call that cancels its own request has learned nothing about the servers.
+func TestCancellationDuringASecondBallot(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, m := splitVotes(t, s, []int{1, 2})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		began := time.Now()
+		p.intercept(0, func(cmd redis.Cmder) bool {
+			if redistest.IsBallot(cmd) && time.Since(began) > 0 {
+				cancel()
+			}
+			return true
+		})
+		_, err := m.TryLockContext(ctx)
+		wantBusy(t, err, context.Canceled)
+		time.Sleep(ttl)
+	})
+}

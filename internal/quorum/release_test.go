@@ -1,0 +1,68 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock"
+)
+
+// An ID that is left to expire may have been extended by another process. Only an unlock frees it.
+func TestPromiseAnExpiredIDIsNotReleased(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		m := s.process().mutex(warlock.WithoutRenewal())
+		id := lock(t, m).ID()
+		for _, client := range s.process().clients {
+			if err := warlock.Extend(t.Context(), client, key, id, time.Hour); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(3 * ttl)
+		s.wantHolder(t, id)
+		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("UnlockContext: %v, want ErrLeaseLost", err)
+		}
+		s.wantHolder(t, "")
+	})
+}
+
+// A slowParent delays the cancellation of a child, which calls its Value method.
+type slowParent struct {
+	context.Context
+	delay atomic.Int64
+}
+
+func (c *slowParent) Value(key any) any {
+	time.Sleep(time.Duration(c.delay.Swap(0)))
+	return c.Context.Value(key)
+}
+
+// What is left of a lost lease is released without an unlock, but only after the holder's
+// context has been canceled.
+func TestPromiseTheHolderKnowsBeforeTheRelease(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const stall = 20 * ms
+		parent := &slowParent{Context: t.Context()}
+		err := s.process().mutex().Do(parent, func(ctx context.Context) error {
+			id := warlock.LeaseFrom(ctx).ID()
+			time.Sleep(time.Second)
+			s[0].Do("DEL", key)
+			s[1].Do("DEL", key)
+			parent.delay.Store(int64(stall))
+			<-ctx.Done()
+			time.Sleep(stall - 1)
+			if s.holder(2) != id {
+				t.Error("the lease was released while the context was being canceled")
+			}
+			time.Sleep(1)
+			s.wantHolder(t, "")
+			return nil
+		})
+		if !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Do: %v, want ErrLeaseLost", err)
+		}
+	})
+}
