@@ -47,6 +47,24 @@ func TestMinHold(t *testing.T) {
 	}
 }
 
+// Goroutines that wait for the same Mutex get no local hand-off. Each waits for the
+// minimum hold of the one before it.
+func TestMinHoldDelaysLocalWaiters(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithMinHold(minHold))
+		locktest.Lock(t, m)
+		var waiters []*locktest.Pending
+		for range 3 { // later grants reserve tokens for hand-offs
+			waiters = append(waiters, locktest.Begin(t, m.LockContext))
+		}
+		for _, next := range waiters {
+			locktest.Unlock(t, m)
+			next.SucceedsAfter(minHold+time.Millisecond, minHold+time.Millisecond)
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
 // The first waiter gives up or crashes during the minimum hold. The second gets
 // the lock as soon as the hold ends, without waiting for its next poll.
 func TestNextWaiterLearnsWhenALockIsFree(t *testing.T) {
