@@ -116,9 +116,10 @@ func TestEachLockIsItsOwn(t *testing.T) {
 		}
 		time.Sleep(acquireTTL / 2)
 		holder.Unlock()
-		for l, left := <-locks, cap(locks)-1; left > 0; left-- {
+		l := locktest.Wait(t, locks, "the first call has the lock")
+		for range cap(locks) - 1 {
 			wantRelease(t, l, nil)
-			next := <-locks
+			next := locktest.Wait(t, locks, "the next call has the lock")
 			locktest.Contains(t, fmt.Sprint(l.Release(t.Context())), "already released")
 			if next.Fence() == l.Fence() || l.Context().Err() == nil || next.Context().Err() != nil {
 				t.Errorf("the Locks with the tokens %d and %d are confused", l.Fence(), next.Fence())
