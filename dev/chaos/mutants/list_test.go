@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"go/ast"
@@ -39,30 +38,15 @@ type compiler struct {
 	imports  types.Importer
 }
 
-// A listed is a package in the output of go list.
-type listed struct {
-	ImportPath string
-	Dir        string
-	GoFiles    []string
-	Export     string // path of the export data
-}
-
 // newCompiler returns a compiler of mutants.
 func newCompiler(t *testing.T) *compiler {
 	t.Helper()
-	out, err := goCommand(t.Context(), "", "list", "-export", "-deps",
-		"-json=ImportPath,Dir,GoFiles,Export", library)
+	packages, err := listPackages(t.Context(), "", library)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &compiler{packages: make(map[string]*listed), files: token.NewFileSet()}
-	for list := json.NewDecoder(strings.NewReader(out)); ; {
-		p := new(listed)
-		if err := list.Decode(p); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			t.Fatal(err)
-		}
+	for _, p := range packages {
 		c.packages[p.ImportPath] = p
 	}
 	c.source = c.packages[library].Dir

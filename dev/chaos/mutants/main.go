@@ -1,5 +1,5 @@
 // Command mutants checks that the gate notices defects. It breaks the library one line at a
-// time, by go test -overlay, and runs the test that killers.txt names for that mutant.
+// time, in a copy of the file, and runs the test that killers.txt names for that mutant.
 //
 // Usage:
 //
@@ -15,8 +15,11 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -48,29 +51,44 @@ func run(ctx context.Context, parts []string) error {
 	if err != nil {
 		return err
 	}
-	original, err := newVariant(r, &mutant{})
-	if err != nil {
+	if r.temp, err = os.MkdirTemp("", "mutants"); err != nil {
 		return err
 	}
-	defer original.remove()
-	failed := 0
-	for _, m := range chosen {
-		began := time.Now()
-		err := check(ctx, original, m)
-		switch {
-		case ctx.Err() != nil:
-			return errors.New("interrupted")
-		case err != nil:
-			failed++
-			fmt.Printf("FAIL  %s: %v\n      To replay: go run ./mutants %q\n", m.name, err, m.name)
-		default:
-			fmt.Printf("ok    %s: %s (%.0f s)\n", m.name, r.killers[m.name], time.Since(began).Seconds())
-		}
-	}
-	if failed > 0 {
+	defer os.RemoveAll(r.temp)
+	failed := checkAll(ctx, r, chosen)
+	switch {
+	case ctx.Err() != nil:
+		return errors.New("interrupted")
+	case failed > 0:
 		return fmt.Errorf("%d of %d mutants were not killed", failed, len(chosen))
 	}
 	return nil
+}
+
+// checkAll checks the chosen mutants, and returns how many were not killed.
+func checkAll(ctx context.Context, r *repo, chosen []*mutant) int {
+	workers := runtime.GOMAXPROCS(0)
+	if *search {
+		workers = 1 // a search has a time limit, and writes r.killers
+	}
+	slots := make(chan struct{}, workers)
+	var wg sync.WaitGroup
+	var failed atomic.Int32
+	for _, m := range chosen {
+		slots <- struct{}{}
+		if ctx.Err() != nil {
+			break
+		}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			if err := check(ctx, r, m); err != nil && ctx.Err() == nil {
+				failed.Add(1)
+				fmt.Printf("FAIL  %s: %v\n      To replay: go run ./mutants %[1]q\n", m.name, err)
+			}
+		})
+	}
+	wg.Wait()
+	return int(failed.Load())
 }
 
 // choose returns the mutants that the arguments select.
@@ -87,14 +105,32 @@ func choose(r *repo, parts []string) (chosen []*mutant, err error) {
 	return chosen, nil
 }
 
-// check returns nil if the recorded killer of m kills it, or if -search finds another.
-func check(ctx context.Context, original *variant, m *mutant) error {
-	r := original.repo
+// check prints the killer of m, or returns why it has none.
+func check(ctx context.Context, r *repo, m *mutant) error {
+	began := time.Now()
 	mutated, err := newVariant(r, m)
 	if err != nil {
 		return err
 	}
 	defer mutated.remove()
+	if err := kill(ctx, m, mutated); err != nil {
+		return err
+	}
+	cost := fmt.Sprintf("%.0f s", time.Since(began).Seconds())
+	if mutated.rebuilt.Load() {
+		cost += ", full build"
+	}
+	fmt.Printf("ok    %s: %s (%s)\n", m.name, r.killers[m.name], cost)
+	return nil
+}
+
+// kill returns nil if the recorded killer of m kills it, or if -search finds another.
+func kill(ctx context.Context, m *mutant, mutated *variant) error {
+	r := mutated.repo
+	original, err := r.original(m)
+	if err != nil {
+		return err
+	}
 	recorded := r.killers[m.name]
 	if r.has(recorded) {
 		err = kills(ctx, recorded, original, mutated, 1)
@@ -118,7 +154,7 @@ func kills(ctx context.Context, t test, original, mutated *variant, times int) e
 			return fmt.Errorf("with the mutant, %w", err)
 		}
 	}
-	if err := original.expect(ctx, t, passed); err != nil {
+	if err := original.expectPass(ctx, t); err != nil {
 		return fmt.Errorf("without the mutant, %w", err)
 	}
 	return nil

@@ -37,6 +37,10 @@ type repo struct {
 	about   map[test]string     // the file name and doc comment of each test; empty for a seed
 	imports map[string][]string // by dir: all packages that its tests link
 	killers map[string]test     // by the name of the mutant
+
+	temp      string                  // has a directory for each variant
+	packages  memo[string, []*listed] // by dir; see linked
+	originals memo[string, *variant]  // by the edited packages; see original
 }
 
 // loadRepo lists the tests of the checkout that contains this module, and reads killers.txt.

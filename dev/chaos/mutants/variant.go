@@ -7,11 +7,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,32 +26,54 @@ var errBuild = errors.New("the build failed")
 // A variant is the library with the edits of one mutant. It builds test binaries on demand.
 type variant struct {
 	repo     *repo
-	temp     string            // has the edited files, the overlay and the binaries
-	binaries map[string]string // by the dir of the package
+	temp     string               // has the edited files, the overlay and the binaries
+	replace  map[string]string    // the paths of the edited files, by those of the originals
+	binaries memo[string, string] // by the dir of the package
+	passes   memo[test, struct{}] // see expectPass
+	rebuilt  atomic.Bool          // a binary needed a full build
 }
 
-// newVariant writes the edited files of m and an overlay. The caller must call remove.
+// newVariant writes the edited files of m and an overlay.
 func newVariant(r *repo, m *mutant) (*variant, error) {
 	files, err := m.apply(r.root)
 	if err != nil {
 		return nil, err
 	}
-	v := &variant{repo: r, binaries: make(map[string]string)}
-	if v.temp, err = os.MkdirTemp("", "warlock-mutant-"); err != nil {
+	v := &variant{repo: r, replace: make(map[string]string)}
+	if v.temp, err = os.MkdirTemp(r.temp, ""); err != nil {
 		return nil, err
 	}
-	replace := make(map[string]string)
 	for name, text := range files {
-		file := filepath.Join(v.temp, strconv.Itoa(len(replace)))
-		replace[filepath.Join(r.root, name)] = file
+		file := filepath.Join(v.temp, strconv.Itoa(len(v.replace)))
+		v.replace[filepath.Join(r.root, name)] = file
 		err = errors.Join(err, os.WriteFile(file, text, 0o666))
 	}
-	overlay, _ := json.Marshal(map[string]any{"Replace": replace}) // strings always marshal
+	overlay, _ := json.Marshal(map[string]any{"Replace": v.replace}) // strings always marshal
 	if err = errors.Join(err, os.WriteFile(v.overlay(), overlay, 0o666)); err != nil {
 		v.remove()
 		return nil, err
 	}
 	return v, nil
+}
+
+// original returns a variant that changes nothing, but compiles the same packages as m.
+// If relink itself breaks a test, the test thus fails on both, which is not a kill.
+func (r *repo) original(m *mutant) (*variant, error) {
+	var unchanged mutant
+	var dirs []string
+	for _, e := range m.edits {
+		e.new = e.old
+		unchanged.edits = append(unchanged.edits, e)
+		dirs = append(dirs, e.dir())
+	}
+	key := strings.Join(slices.Compact(dirs), " ")
+	return r.originals.get(key, func() (*variant, error) { return newVariant(r, &unchanged) })
+}
+
+// dir returns the directory of the package that e changes.
+func (e edit) dir() string {
+	dir, _, _ := strings.Cut(path.Dir(e.file), "/lua")
+	return dir
 }
 
 func (v *variant) overlay() string { return filepath.Join(v.temp, "overlay.json") }
@@ -68,23 +94,26 @@ func (m *mutant) apply(root string) (map[string][]byte, error) {
 		if n := bytes.Count(text, []byte(e.old)); n != 1 {
 			return nil, fmt.Errorf("%q occurs %d times in %s, want once", e.old, n, e.file)
 		}
-		files[e.file] = bytes.Replace(text, []byte(e.old), []byte(e.new), 1)
+		files[e.file] = e.apply(text)
 	}
 	return files, nil
 }
 
 // binary returns the test binary of the package in dir.
 func (v *variant) binary(ctx context.Context, dir string) (string, error) {
-	if v.binaries[dir] == "" {
-		file := filepath.Join(v.temp, fmt.Sprint(len(v.binaries), ".test"))
-		_, err := goCommand(ctx, filepath.Join(v.repo.root, dir),
-			"test", "-c", "-vet=off", "-overlay", v.overlay(), "-o", file)
+	return v.binaries.get(dir, func() (string, error) {
+		file := filepath.Join(v.temp, url.PathEscape(dir)+".test")
+		err := v.relink(ctx, dir, file)
+		if err != nil && strings.Contains(err.Error(), "fingerprint mismatch") {
+			v.rebuilt.Store(true)
+			args := []string{"test", "-c", "-vet=off", "-overlay", v.overlay(), "-o", file}
+			_, err = goCommand(ctx, filepath.Join(v.repo.root, dir), append(args, buildFlags...)...)
+		}
 		if err != nil {
 			return "", fmt.Errorf("%w: %w", errBuild, err)
 		}
-		v.binaries[dir] = file
-	}
-	return v.binaries[dir], nil
+		return file, nil
+	})
 }
 
 // An outcome is how a test ended.
@@ -109,6 +138,14 @@ func (v *variant) expect(ctx context.Context, t test, want outcome) error {
 	if err == nil && got != want {
 		err = fmt.Errorf("%s %s\n%.2000s", t, got, output)
 	}
+	return err
+}
+
+// expectPass returns an error unless t passes. Only the first call for t runs it.
+func (v *variant) expectPass(ctx context.Context, t test) error {
+	_, err := v.passes.get(t, func() (struct{}, error) {
+		return struct{}{}, v.expect(ctx, t, passed)
+	})
 	return err
 }
 
