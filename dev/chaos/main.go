@@ -98,7 +98,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1<<32),
 		"random seed that chooses the faults and their timing")
 	flags.StringVar(&o.keep, "keep", "violations",
-		"`directory` in which to save histories with violations")
+		"`directory` in which to save the histories and stories of failed runs")
 	flags.BoolVar(&o.simulate, "sim", false,
 		"simulate processes, servers and faults, starting at -seed; -for is the total time")
 	flags.BoolVar(&o.quorums, "quorum", false,
@@ -141,6 +141,10 @@ func (o *options) check(rest []string) error {
 		return errors.New("-acquire is for -sim, without -quorum")
 	case o.crowds && (!o.simulate || o.adversary):
 		return errors.New("-crowd is for -sim, without -adversary")
+	case o.crowds && o.seed >= sim.FirstAdversary:
+		return fmt.Errorf("-crowd needs a -seed below %d", uint64(sim.FirstAdversary))
+	case o.adversary && o.seed >= sim.FirstStale:
+		return fmt.Errorf("-adversary needs a -seed below %d", uint64(sim.FirstStale))
 	case o.permits && o.quorums:
 		return errors.New("-semaphore and -quorum are incompatible: a quorum has no semaphores")
 	}

@@ -2,24 +2,22 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 
 	"github.com/warlock-go/warlock/dev/chaos/sim"
 )
 
 // runSimulation searches seeds of the simulation for violations.
 func runSimulation(ctx context.Context, o options, self string, stdout, stderr io.Writer) error {
-	if o.adversary && o.seed < sim.FirstAdversary {
-		o.seed += sim.FirstAdversary
-	}
-	if o.stale && o.seed < sim.FirstStale {
-		o.seed += sim.FirstStale
-	}
+	o.seed = o.firstSeed()
 	fmt.Fprintf(stdout, "simulation from seed %d, %v\n", o.seed, o.duration)
 	bar := newBar("simulation", o.duration, stderr)
 	search := &sim.Search{
 		Program: self, From: o.seed, For: o.duration, Again: 50, Failures: 5, Shrinks: 1,
+		Stories: o.keep != "",
 		Quorums: o.quorums, Permits: o.permits, Acquire: o.acquire, Crowds: o.crowds,
 		Progress: func(t *sim.Totals) {
 			bar.show(fmt.Sprintf("%d runs, %d ops, %d failed",
@@ -28,9 +26,30 @@ func runSimulation(ctx context.Context, o options, self string, stdout, stderr i
 	}
 	total, err := search.Run(ctx)
 	bar.end()
-	total.Print(stdout)
-	if err != nil {
-		return err
+	return errors.Join(err, reportSearch(total, o.keep, stdout))
+}
+
+// firstSeed returns -seed, moved up into the range of the chosen kind of run if it is below it.
+func (o *options) firstSeed() uint64 {
+	switch {
+	case o.adversary && o.seed < sim.FirstAdversary:
+		return o.seed + sim.FirstAdversary
+	case o.stale && o.seed < sim.FirstStale:
+		return o.seed + sim.FirstStale
 	}
+	return o.seed
+}
+
+// reportSearch prints total, and saves its failed seeds in the directory keep, unless that is
+// empty. It returns an error if the search failed.
+func reportSearch(total *sim.Totals, keep string, w io.Writer) error {
+	total.Print(w)
+	if len(total.Failed) == 0 || keep == "" {
+		return total.Err()
+	}
+	if err := total.Save(keep); err != nil {
+		return errors.Join(total.Err(), fmt.Errorf("saving the stories: %w", err))
+	}
+	fmt.Fprintln(w, "their violations and stories are in", filepath.Join(keep, "seed-*.txt"))
 	return total.Err()
 }

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -31,6 +32,7 @@ type Search struct {
 	Again    uint64        // run seeds divisible by this twice; 0 disables
 	Failures int           // stop after this many failed seeds, or 0 for no limit
 	Shrinks  int           // how many failed seeds each worker shrinks
+	Stories  bool          // replay the other failed seeds for their stories
 	Quorums  bool          // only seeds whose plans have a quorum
 	Permits  bool          // only seeds whose plans have semaphores
 	Acquire  bool          // only seeds whose plans use Acquire
@@ -81,8 +83,10 @@ func (s *Search) Run(ctx context.Context) (*Totals, error) {
 	errs := make([]error, workers)
 	var group sync.WaitGroup
 	for i := range workers {
-		j := job{From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks}
-		j.Quorums, j.Permits, j.Acquire, j.Crowds = s.Quorums, s.Permits, s.Acquire, s.Crowds
+		j := job{
+			From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks, Stories: s.Stories,
+			Quorums: s.Quorums, Permits: s.Permits, Acquire: s.Acquire, Crowds: s.Crowds,
+		}
 		if s.Most > 0 {
 			if j.Most = (s.Most + int(workers-1-i)) / int(workers); j.Most == 0 {
 				continue
@@ -203,9 +207,8 @@ func decided(v checker.Violation) bool { return v.Checker != checker.Undecided }
 func (t *Totals) Err() error {
 	switch n := len(t.Undecided); {
 	case len(t.Failed) > 0:
-		return fmt.Errorf(
-			"%d seeds show violations; to replay one: go test ./sim -run Story -v -seed %d",
-			len(t.Failed), t.Failed[0].Seed)
+		return fmt.Errorf("%d seeds show violations; to replay one: %s",
+			len(t.Failed), replayCommand(t.Failed[0].Seed))
 	case n > 1+t.Runs/100:
 		return fmt.Errorf("%d of %d seeds are undecided: %v", n, t.Runs, t.Undecided)
 	}
@@ -223,7 +226,7 @@ func (t *Totals) FaultCount() (faults, frameFaults int) {
 	return faults, frameFaults
 }
 
-// Print prints the totals as a table, followed by the stories of failed seeds.
+// Print prints the totals as a table, followed by one line for each failed seed.
 func (t *Totals) Print(w io.Writer) {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	faults, frameFaults := t.FaultCount()
@@ -243,8 +246,21 @@ func (t *Totals) Print(w io.Writer) {
 	row("undecided seeds", "%d %v", len(t.Undecided), t.Undecided)
 	_ = table.Flush() // fails only if w does
 	for _, r := range t.Failed {
-		r.print(w)
+		fmt.Fprintln(w, r.summary())
 	}
+}
+
+// Save writes the violations and the story of each failed seed to dir/seed-N.txt.
+func (t *Totals) Save(dir string) error {
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	var errs []error
+	for _, r := range t.Failed {
+		name := filepath.Join(dir, fmt.Sprintf("seed-%d.txt", r.Seed))
+		errs = append(errs, os.WriteFile(name, []byte(r.details()), 0o666))
+	}
+	return errors.Join(errs...)
 }
 
 // counts formats m, sorted by name.
@@ -256,16 +272,42 @@ func counts(m map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// print prints a seed's violations and the story of the smallest plan that has them.
-func (r *Result) print(w io.Writer) {
+func replayCommand(seed uint64) string {
+	return fmt.Sprintf("go test ./sim -run Story -v -seed %d", seed)
+}
+
+// summary describes a failed seed in one line: the start of its first violation and, if it has
+// several, how many each checker found.
+func (r *Result) summary() string {
+	first := r.Violations[slices.IndexFunc(r.Violations, decided)]
+	what, _, _ := strings.Cut(first.What, "\n")
+	what = fmt.Sprintf("%.120s", what)
+	if what != first.What {
+		what += " ..."
+	}
+	line := fmt.Sprintf("seed %d: %s, key %d: %s", r.Seed, first.Checker, first.Key, what)
+	if len(r.Violations) == 1 {
+		return line
+	}
+	found := make(map[string]int)
 	for _, v := range r.Violations {
-		fmt.Fprintf(w, "seed %d: %s, key %d: %s\n", r.Seed, v.Checker, v.Key, v.What)
+		found[v.Checker]++
 	}
-	if r.Smallest == nil {
-		return
+	return fmt.Sprintf("%s (in all: %s)", line, counts(found))
+}
+
+// details returns all of a seed's violations, how to replay it, and its story if it has one.
+func (r *Result) details() string {
+	var text strings.Builder
+	for _, v := range r.Violations {
+		fmt.Fprintf(&text, "seed %d: %s, key %d: %s\n", r.Seed, v.Checker, v.Key, v.What)
 	}
-	fmt.Fprintf(w, "smallest failing plan: %v\n", r.Smallest)
+	fmt.Fprintln(&text, "to replay:", replayCommand(r.Seed))
+	if r.Smallest != nil {
+		fmt.Fprintf(&text, "smallest failing plan: %v\n", r.Smallest)
+	}
 	for _, line := range r.Story {
-		fmt.Fprintln(w, line)
+		fmt.Fprintln(&text, line)
 	}
+	return text.String()
 }

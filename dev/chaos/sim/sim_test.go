@@ -31,10 +31,13 @@ func TestSeeds(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if total.Runs != 1 || len(total.Failed) > 0 || len(total.Undecided) > 0 {
+			for _, r := range total.Failed {
+				t.Error(r.details())
+			}
+			if total.Runs != 1 || len(total.Undecided) > 0 {
 				var text strings.Builder
 				total.Print(&text)
-				t.Errorf("%s\nTo replay: go test ./sim -run Story -v -seed %d", &text, seed)
+				t.Errorf("%s\nto replay: %s", &text, replayCommand(seed))
 			}
 		})
 	}

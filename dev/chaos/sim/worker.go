@@ -33,6 +33,7 @@ type job struct {
 	Most       int    // number of seeds, or 0 to run until EOF on standard input
 	Again      uint64 // run seeds divisible by this twice; 0 disables
 	Shrinks    int    // how many failed plans to shrink
+	Stories    bool   // replay the other failed plans for their stories
 	Quorums    bool   // only seeds with a quorum
 	Permits    bool   // only seeds with semaphores
 	Acquire    bool   // only seeds that use Acquire
@@ -53,7 +54,7 @@ type Result struct {
 	Differs     bool          // the second run differed
 	Violations  []checker.Violation
 	Smallest    *Plan    // smallest plan that fails the same way, if shrunk
-	Story       []string // the story of Smallest
+	Story       []string // the story of Smallest, or else of the seed; see Search.Stories
 	Took        time.Duration
 }
 
@@ -128,12 +129,29 @@ func (j *job) runSeed(seed uint64) *Result {
 	if j.Again > 0 && seed%j.Again == 0 {
 		r.Again, r.Differs = true, Run(NewPlan(seed), false).Digest != o.Digest
 	}
-	if slices.ContainsFunc(r.Violations, decided) && j.Shrinks > 0 {
+	switch {
+	case !slices.ContainsFunc(r.Violations, decided):
+	case j.Shrinks > 0:
 		j.Shrinks--
 		r.Smallest, r.Story = Shrink(o)
+	case j.Stories:
+		r.Story = failingStory(func() *Outcome { return Run(NewPlan(seed), true) })
 	}
 	r.Took = realTime() - began
 	return r
+}
+
+// failingStory returns the story of the first replay that fails. Some seeds take another course
+// each time, and the story of a run that passed would mislead.
+func failingStory(replay func() *Outcome) []string {
+	const maxReplays = 10
+	end := realTime() + shrinkTimeout // or the parent would consider this process hung
+	for n := 0; n < maxReplays && realTime() < end; n++ {
+		if o := replay(); len(failedCheckers(o)) > 0 {
+			return o.Story
+		}
+	}
+	return []string{"no story: the seed passed when it was replayed"}
 }
 
 // result returns the part of an outcome that the parent process needs.
