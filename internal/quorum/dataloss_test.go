@@ -7,12 +7,15 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -22,36 +25,54 @@ import (
 
 // Fault 72: a server that has lost a lease does not vote for one TTL.
 func TestPromiseExclusionWhenAServerForgets(t *testing.T) {
-	for name, forget := range map[string]func(s servers){
-		"restart":  func(s servers) { s[0].Kill(); s[0].Restart() },
-		"FLUSHALL": func(s servers) { s[0].Do("FLUSHALL") },
-		"FLUSHALL on all servers": func(s servers) {
+	restart := func(s servers) { s[0].Kill(); s[0].Restart() }
+	for name, loss := range map[string]dataLoss{
+		"restart":                       {forget: restart},
+		"restart that breaks a request": {forget: restart, breaksRequest: true},
+		"FLUSHALL":                      {forget: func(s servers) { s[0].Do("FLUSHALL") }},
+		"FLUSHALL on all servers": {forget: func(s servers) {
 			for _, server := range s {
 				server.Do("FLUSHALL")
 			}
-		},
+		}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, s servers) {
-				p, other := s.process(failFast), s.process(failFast).guardedMutex()
-				warmUp(t, other)
-				p.links[2].Down()
-				lock(t, p.guardedMutex(warlock.WithoutRenewal()))
-				forget(s)
-				forgot := time.Now()
-				if other.TryLock() {
-					t.Fatal("two hold the lock")
-				}
-				time.Sleep(time.Until(forgot.Add(ttl - ms)))
-				s[1].Link.Down() // so that a majority needs server 0
-				_, err := other.TryLockContext(t.Context())
-				locktest.Contains(t, fmt.Sprint(err), "may have lost locks")
-				time.Sleep(ms + bootstrapDelay)
-				takes(t, 0, "Lock after the quarantine", other.LockContext)
-				locktest.Unlock(t, other)
-			})
-		})
+		t.Run(name, func(t *testing.T) { inBubble(t, loss.testQuarantine) })
 	}
+}
+
+// A dataLoss is one way in which server 0 loses its data.
+type dataLoss struct {
+	forget        func(s servers)
+	breaksRequest bool // the next request is sent before the client sees its connection close
+}
+
+func (l dataLoss) testQuarantine(t *testing.T, s servers) {
+	p, rival := s.process(failFast), s.process(failFast)
+	var broken atomic.Bool
+	rival.intercept(0, func(redis.Cmder) bool { return !broken.Swap(false) })
+	other := rival.guardedMutex()
+	warmUp(t, other)
+	p.links[2].Down()
+	lock(t, p.guardedMutex(warlock.WithoutRenewal()))
+	l.forget(s)
+	synctest.Wait() // until the clients can see which connections have closed
+	forgot := time.Now()
+	quarantineEnd := forgot.Add(bootstrapDelay + ttl)
+	if l.breaksRequest {
+		broken.Store(true)
+		quarantineEnd = quarantineEnd.Add(backoff.Min) // only the retry detects the loss
+	}
+	if other.TryLock() {
+		t.Fatal("two hold the lock")
+	}
+	time.Sleep(time.Until(forgot.Add(ttl - ms)))
+	s[1].Link.Down() // so that a majority needs server 0
+	synctest.Wait()
+	_, err := other.TryLockContext(t.Context())
+	locktest.Contains(t, fmt.Sprint(err), "may have lost locks")
+	time.Sleep(time.Until(quarantineEnd))
+	takes(t, 0, "Lock after the quarantine", other.LockContext)
+	locktest.Unlock(t, other)
 }
 
 // Servers that have just started may all have lost power together, so they do
