@@ -17,7 +17,6 @@ import (
 // A lockSet is a client, or a quorum's clients, with a lock for each key.
 type lockSet struct {
 	clients []redis.UniversalClient
-	hooks   []*drive.Hook // one per client
 	keyed   *warlock.Keyed
 	locks   []any // by key: a *Mutex, *RWMutex or *Semaphore, or an ID in keyed
 }
@@ -112,7 +111,7 @@ func (s *lockSet) connect(w *worker) {
 			w.send(message{Request: q})
 		})
 		hook.Server = server
-		s.hooks, s.clients = append(s.hooks, hook), append(s.clients, w.client(addrs, hook))
+		s.clients = append(s.clients, w.client(addrs, hook))
 	}
 }
 
@@ -140,13 +139,12 @@ func (s *lockSet) close() (err error) {
 type attempt struct {
 	drive.Attempt
 	worker *worker
-	hooks  []*drive.Hook
 }
 
 // newAttempt returns an attempt at the lock of o's key. It takes a read lock if
 // read is set and the lock supports it.
 func (s *lockSet) newAttempt(o *checker.Op, read bool, w *worker) *attempt {
-	a := &attempt{drive.Attempt{Op: o}, w, s.hooks}
+	a := &attempt{drive.Attempt{Op: o}, w}
 	a.Use(s.locks[o.Key], s.keyed, read)
 	o.Limit, o.LocalLimit = w.Load.Permits, w.Load.Permits
 	if w.Load.Single {
@@ -166,18 +164,11 @@ func (a *attempt) lock(c choices) (bool, error) {
 	return a.Lock(ctx, c.try)
 }
 
-// recordGrant records the grant. It avoids calling ID on a writer's lease,
-// because that would disable local hand-offs of the lease.
+// recordGrant records the grant.
 func (a *attempt) recordGrant() {
-	if !a.RecordGrant(now(), a.Lease()) {
-		return
+	if a.RecordGrant(now(), a.Lease()) {
+		a.checkLease()
 	}
-	if a.Read || a.Limit > 0 {
-		a.ID = a.Held.ID()
-	} else {
-		a.ID = drive.LastIDOf(a.hooks, a.Key)
-	}
-	a.checkLease()
 }
 
 // checkLease records and reports whether the lease is still held.

@@ -18,7 +18,8 @@ func splitVotes(
 	t *testing.T, s servers, slow []int, opts ...warlock.Option,
 ) (*process, *warlock.Mutex) {
 	p := s.process()
-	m := p.mutex(opts...)
+	noPolls := warlock.WithRetry(0, ttl) // their times are random
+	m := p.mutex(append([]warlock.Option{noPolls}, opts...)...)
 	warmUp(t, m)
 	for _, server := range s[1:] {
 		server.Do("SET", key, "other", "PX", 3000)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/warlock-go/warlock"
@@ -73,15 +74,25 @@ func (a *Attempt) RecordProblem(format string, args ...any) {
 	}
 }
 
-// RecordGrant records the lease and its token, and reports whether there is a lease.
+// RecordGrant records the lease, its ID and its token, and reports whether there is a lease.
 func (a *Attempt) RecordGrant(at checker.Instant, held Lease) bool {
 	a.Granted, a.Held = at, held
 	if a.Held == nil {
 		a.RecordProblem("it holds no lease")
 		return false
 	}
-	a.Token = a.Held.Fence()
+	a.ID = peekID(held)
+	a.Token = held.Fence()
 	return true
+}
+
+// peekID reads the ID from the library's fields. Calling ID would disable local hand-offs.
+func peekID(held Lease) string {
+	hold := reflect.ValueOf(held).Elem()
+	if _, ok := held.(*warlock.Lock); ok {
+		hold = hold.FieldByName("hold").Elem()
+	}
+	return hold.FieldByName("grant").Elem().FieldByName("remote").FieldByName("id").String()
 }
 
 // RecordLoss records that the lease was lost. It returns false if that was already known.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -26,9 +25,6 @@ type Hook struct {
 	keys          map[string]int
 	now           func() checker.Instant
 	report        func(*checker.Request)
-
-	mu     sync.Mutex     // guards lastID
-	lastID map[int]string // ID of the last exclusive acquisition, by key
 }
 
 // NewHook returns a hook for one of a process's clients. It timestamps requests
@@ -38,32 +34,11 @@ func NewHook(
 ) *Hook {
 	h := &Hook{
 		process: process, slot: slot, keys: make(map[string]int), now: now, report: report,
-		lastID: make(map[int]string),
 	}
 	for i, key := range keys {
 		h.keys[key] = i
 	}
 	return h
-}
-
-// LastID returns the ID of the last exclusive acquisition sent for key.
-func (h *Hook) LastID(key int) string {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.lastID[key]
-}
-
-// LastIDOf returns the LastID of most of a process's hooks. A lock is granted by a
-// majority of the servers, and the hook of a slow one may lag behind.
-func LastIDOf(hooks []*Hook, key int) (last string) {
-	count := make(map[string]int)
-	for _, h := range hooks {
-		id := h.LastID(key)
-		if count[id]++; count[id] > count[last] {
-			last = id
-		}
-	}
-	return last
 }
 
 func (h *Hook) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -120,7 +95,6 @@ const (
 	roundArg      = 4
 	positionArg   = 5
 	subscribedArg = 6
-	modeArg       = 7
 
 	positionInRefusal = 2
 )
@@ -191,12 +165,6 @@ func (h *Hook) request(script checker.Script, name any, args []any) *checker.Req
 	if script != checker.Release {
 		ms, _ := args[1].(int64)
 		q.TTL = max(1, time.Duration(ms)*time.Millisecond) // 0 would mean History.TTL
-	}
-	shares := len(args) > modeArg && (args[modeArg] == "r" || args[modeArg] == "p")
-	if script == checker.Acquire && !shares {
-		h.mu.Lock()
-		h.lastID[key] = id
-		h.mu.Unlock()
 	}
 	return q
 }

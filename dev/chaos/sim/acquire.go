@@ -41,8 +41,8 @@ func (p *process) runAcquire(c choices, r *rand.Rand, g int) {
 	}
 	a.Locker.UnlockContext = lock.Release
 	a.granted(lock)
-	if a.knowsID() {
-		a.OwnID = a.ID
+	if a.Read || a.Limit > 0 || a.Expires || a.Number%pinsOneOf == 0 {
+		a.OwnID = lock.ID()
 	}
 	a.hold(c)
 	if a.Expires && r.IntN(dropsOneOf) == 0 {
@@ -78,9 +78,6 @@ func (a *attempt) useAcquire(read bool) {
 	} else {
 		a.Read = read
 	}
-	// If no hand-off is possible, the next waiter's request follows the grant at
-	// once, so the last ID that was sent is not the holder's.
-	a.pins = a.Expires || p.uses.MinHold > 0 || a.Number%pinsOneOf == 0
 }
 
 func (a *attempt) callAcquire(ctx context.Context, c choices) (*warlock.Lock, error) {

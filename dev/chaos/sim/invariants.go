@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/dev/chaos/checker"
-	"github.com/warlock-go/warlock/internal/protocol"
 )
 
 // The invariants are checked on the servers' data, after every frame that runs a script
@@ -228,25 +227,15 @@ func (a *attempt) ended() bool {
 	return a.UnlockCalled != 0 || a.process.dead.Load() || a.Held.Context().Err() != nil
 }
 
-// protectedBy returns how many of servers keep others out until a's deadline. It accepts any
-// one ID of a writer's process, because asking for the ID would disable local hand-offs.
-func (a *attempt) protectedBy(servers []*server) int {
+// protectedBy returns how many of servers keep others out until a's deadline.
+func (a *attempt) protectedBy(servers []*server) (n int) {
 	left := time.Until(a.process.clock.bubbleTime(a.Held.Deadline()))
-	quarantined, most, count := 0, 0, make(map[string]int)
 	for _, s := range servers {
-		if left <= 0 || s.votesFrom() >= s.now().Add(left).UnixMicro() {
-			quarantined++
-			continue
-		}
-		for id, ends := range s.leases(a.Key) {
-			mine := id == a.ID || !a.knowsID() && protocol.OwnerOf(id) == a.process.owner()
-			if mine && ends >= left {
-				count[id]++
-				most = max(most, count[id])
-			}
+		if left <= 0 || s.votesFrom() >= s.now().Add(left).UnixMicro() || s.leases(a.Key)[a.ID] >= left {
+			n++
 		}
 	}
-	return quarantined + most
+	return n
 }
 
 // leases returns the time left of the writer's key, or of each share, by ID.

@@ -207,8 +207,7 @@ func (p *process) context(c choices, a *attempt) (context.Context, func() time.T
 type attempt struct {
 	drive.Attempt
 	process    *process
-	firstLimit int  // index into the semaphore's limits at the time of the call
-	pins       bool // it reads the ID of an exclusive Lock at once
+	firstLimit int // index into the semaphore's limits at the time of the call
 }
 
 func (p *process) newAttempt(c choices, g int) *attempt {
@@ -293,21 +292,12 @@ func (a *attempt) refused(err error, c choices) {
 	a.record()
 }
 
-// knowsID reports whether a may ask its lease for the ID. For a writer, that would
-// disable local hand-offs of the lease.
-func (a *attempt) knowsID() bool { return a.Read || a.Limit > 0 || a.pins }
-
 // granted records the grant.
 func (a *attempt) granted(held drive.Lease) {
 	p := a.process
 	if !a.RecordGrant(p.now(), held) {
 		a.record()
 		return
-	}
-	if a.knowsID() {
-		a.ID = a.Held.ID()
-	} else {
-		a.ID = drive.LastIDOf(p.hooksOf(a.Key), a.Key)
 	}
 	p.setHolder(a.Key, a.ID)
 	p.watchHold(a)

@@ -28,7 +28,6 @@ type process struct {
 	acquires     bool            // uses Acquire and TryAcquire instead of locks
 	uses         checker.Options // options of its locks
 	clients      []*redis.Client // by site
-	hooks        []*drive.Hook   // by site
 	keyed        []*warlock.Keyed
 	locks        []any // by key: a *Mutex, *RWMutex or *semaphore, or an ID in keyed
 	ops          atomic.Int64
@@ -163,7 +162,7 @@ func (w *world) start(slot int) *process {
 		}
 		client := redis.NewClient(p.clientOptions(site))
 		client.AddHook(hook)
-		p.clients, p.hooks = append(p.clients, client), append(p.hooks, hook)
+		p.clients = append(p.clients, client)
 	}
 	if w.plan.Quorum {
 		p.makeQuorumLocks()
@@ -233,15 +232,6 @@ func (p *process) clientOptions(site int) *redis.Options {
 		o.PoolSize, o.PoolTimeout = 2, 200*time.Millisecond
 	}
 	return o
-}
-
-// hooksOf returns the hooks of the clients for a key.
-func (p *process) hooksOf(key int) []*drive.Hook {
-	if p.plan.Quorum {
-		return p.hooks
-	}
-	site := p.siteOf(key)
-	return p.hooks[site : site+1]
 }
 
 // recordRequest records a request. A dead process's requests have unknown outcomes.

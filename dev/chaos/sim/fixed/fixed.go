@@ -28,5 +28,16 @@ func Seeds() []uint64 {
 		2616,       // a quorum
 		2086, 2619, // a reader that waited behind others blamed Redis
 		2553, // a served waiter was stuck in a request of its own
+
+		913002502,                // a late notification released an ID that was left to expire
+		10777001707, 10777003774, // a quorum released before it told the holder
+		913002610, 777001578, // a quorum with split votes was called unavailable
+
+		// Correct runs at the limits of the checkers.
+		10777002175,              // a server of a bare majority restarts empty
+		10777003859,              // a renewal gets NOSCRIPT
+		20055001306, 20055001394, // hanging requests occupy a pool
+		20055002058, // a withdrawal is retried after the load has ended
+		23158877041, // the next waiter's request is sent before the holder returns
 	)
 }
