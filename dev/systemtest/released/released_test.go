@@ -11,7 +11,7 @@ import (
 )
 
 // release is the commit of the last release.
-const release = "d9a6384"
+const release = "db33777"
 
 // A decision is an intended difference from the last release.
 type decision struct {

@@ -35,7 +35,7 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 	t.Parallel()
 	const withoutQuorums = "0ff5970"
 	programs := make(map[string]command)
-	versions := []string{withoutQuorums, "2f313a0", "4c8d611", "783923d", release, "today"}
+	versions := []string{withoutQuorums, "2f313a0", "4c8d611", "783923d", "d9a6384", release, "today"}
 	for _, version := range versions {
 		if version != "today" {
 			needCommit(t, version)
