@@ -184,6 +184,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 			return nil, c.callError(w)
 		}
 		w.reset()
+		w.firstRefusal = 0 // a refusal must not hide that later attempts have failed
 	}
 }
 
@@ -195,7 +196,11 @@ func (c caller) attempt(w *waiter) bool {
 	ctx, cancel := context.WithTimeout(w.ctx, c.cfg.replyTimeout()) // a connection may hang
 	defer cancel()
 	w.try = true
-	return c.acquire(ctx, w)
+	locked := c.acquire(ctx, w)
+	if w.ctx.Err() == nil && errors.Is(w.result.err, errCutShort) { // it has had all its time
+		w.result.err = errNoReply
+	}
+	return locked
 }
 
 // A maxWaitError is the cause of a context that MaxWait has canceled.

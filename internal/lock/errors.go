@@ -45,7 +45,7 @@ func noReplySince(since time.Time) error {
 // withReason adds to err, which says that b has not replied, why b is unreachable, if it is.
 func withReason(err error, b backend) error {
 	if why := b.Unreachable(); why != nil {
-		return fmt.Errorf("%v: %w", err, why) // with a reason, it is no errCutShort
+		return fmt.Errorf("%w: %w", err, why)
 	}
 	return err
 }

@@ -95,7 +95,7 @@ func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	w.wake = make(chan struct{}, 1)
-	w.blocked = w.firstRefusal != 0 // an earlier attempt has failed
+	w.blocked = w.firstRefusal != 0 // it has queued before
 	w.firstRefusal = cmp.Or(w.firstRefusal, g.updates+1)
 	if w.try {
 		w.failAt = g.grants + uint64(g.count(trying, requesting, queued, ending))
@@ -304,13 +304,7 @@ func (g *gate) dequeue(w *waiter) (served bool) {
 
 // removeLocked removes w, and cancels the requests that are no longer needed.
 func (g *gate) removeLocked(w *waiter) {
-	g.explainLocked(w)
-	if w.result.err == nil && g.awaitsReplyLocked(w) {
-		w.result.err = errNoReply
-		if w.permit != nil { // its request may have been refused, and repeated
-			w.result.refusal, w.result.err = w.permit.explain()
-		}
-	}
+	g.explainGiveUpLocked(w)
 	switch {
 	case w.permit != nil:
 		g.cancelLocked(w.permit)

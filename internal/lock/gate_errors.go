@@ -1,10 +1,6 @@
 package lock
 
-import (
-	"time"
-
-	"github.com/warlock-go/warlock/internal/send"
-)
+import "github.com/warlock-go/warlock/internal/send"
 
 // A goroutine at a gate may fail without a request of its own. Its error must
 // still be true: "busy" only if it waited for a holder, and ErrUnavailable only
@@ -41,15 +37,32 @@ func (g *gate) explainLocked(w *waiter) {
 	}
 }
 
-// awaitsReplyLocked reports whether w, which gives up, was waiting for Redis to
+// explainGiveUpLocked is explainLocked for a waiter that gives up, perhaps with a
+// request in flight.
+func (g *gate) explainGiveUpLocked(w *waiter) {
+	g.explainLocked(w)
+	switch r := &w.result; {
+	case r.err != nil:
+	case w.permit != nil: // its request may have been refused, and repeated
+		r.refusal, r.err = w.permit.explain()
+	default:
+		r.err = g.awaitedReplyLocked(w)
+	}
+}
+
+// awaitedReplyLocked returns an errNoReply if w, which gives up, was waiting for Redis to
 // reply. That is not so if it waited for a holder, and the next request is recent.
-func (g *gate) awaitsReplyLocked(w *waiter) bool {
+func (g *gate) awaitedReplyLocked(w *waiter) error {
 	p := g.oldest(requesting, trying, ending)
 	switch {
-	case w.try && !w.blocked:
-		return true
-	case g.full() || g.count(queued) > 0 || p == nil:
-		return false
+	case w.try && p == nil: // it waits for the retry of a request that failed
+		return errNoReply
+	case !w.try && (g.full() || g.count(queued) > 0 || p == nil):
+		return nil
 	}
-	return !w.blocked || g.updates < w.firstRefusal || time.Since(p.since) >= unresponsiveAfter
+	err := noReplySince(p.since)
+	if err == errCutShort && w.blocked && g.updates >= w.firstRefusal {
+		return nil
+	}
+	return err
 }

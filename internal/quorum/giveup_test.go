@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -117,5 +118,47 @@ func TestCancellationDuringASecondBallot(t *testing.T) {
 		_, err := m.TryLockContext(ctx)
 		wantBusy(t, err, context.Canceled)
 		time.Sleep(ttl)
+	})
+}
+
+// The first attempt is refused, the second fails, and the caller cancels the third.
+func TestPromiseAnOldRefusalHidesNoOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, m := splitVotes(t, s, nil, warlock.WithRetry(9, time.Second))
+		began := time.Now()
+		for server := range s {
+			p.intercept(server, func(cmd redis.Cmder) bool {
+				if time.Since(began) < time.Second || !redistest.IsBallot(cmd) {
+					return true
+				}
+				time.Sleep(100 * ms)
+				return false
+			})
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		time.AfterFunc(2250*ms, cancel) // a ballot that fails is sent twice
+		if err := m.LockContext(ctx); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("LockContext: %v, want ErrUnavailable", err)
+		}
+		time.Sleep(2 * ttl)
+	})
+}
+
+// A failed minority is no reason to blame Redis when the time of LockAll ends during a request.
+func TestLockAllIsBusyWithAServerDown(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process(failFast)
+		warmUp(t, p.mutex())
+		p.links[0].Down()
+		for server := 1; server < len(s); server++ {
+			s[server].Do("SET", key, "other", "PX", 3000)
+			p.links[server].SetDelay(5 * ms)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 15*ms) // the attempt takes 10 ms
+		defer cancel()
+		_, err := p.keyed().LockAll(ctx, locktest.ID)
+		wantBusy(t, err, context.DeadlineExceeded)
+		time.Sleep(2 * ttl)
 	})
 }

@@ -152,9 +152,6 @@ func (p *peer) voteLocked(b *ballot) {
 		}
 		p.retryIfLateLocked(b, vote)
 		b.count(reply{p.server, vote, err})
-		if !b.closed && b.tally.foundHolder() {
-			p.id.refused = b.tally
-		}
 	})
 }
 

@@ -111,9 +111,6 @@ func (t *tally) majorityReplied() bool {
 	return len(t.granted)+len(t.refused)+t.tooLow >= t.quorum.majority
 }
 
-// foundHolder reports whether a majority has replied, and some of them have refused.
-func (t *tally) foundHolder() bool { return t.majorityReplied() && len(t.refused) > 0 }
-
 // refusal returns the result of a lost ballot: a refusal if a majority has
 // replied, and otherwise an error.
 func (t *tally) refusal(r protocol.Request) (protocol.AcquireReply, error) {

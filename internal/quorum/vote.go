@@ -74,8 +74,8 @@ func (x *ID) refuseLocked() (protocol.AcquireReply, error) {
 	return refusal, err
 }
 
-// RefusalSoFar is like [protocol.Lock.RefusalSoFar]. After a majority has replied, Acquire
-// may still wait for the other servers, return votes, pause, and start further ballots.
+// RefusalSoFar is like [protocol.Lock.RefusalSoFar]. After a lost ballot, Acquire may still
+// return votes, pause, and start further ballots.
 func (l *Lock) RefusalSoFar(id string) (refusal protocol.AcquireReply, ok bool) {
 	l.quorum.withID(id, func(x *ID) {
 		if ok = x.refused != nil; ok {
@@ -142,6 +142,9 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
 	x.ballot.close(x.awaitVotesLocked(ctx))
+	if !t.won && t.majorityReplied() && len(t.refused) > 0 {
+		x.refused = t
+	}
 	switch {
 	case t.won:
 		x.holdLocked(token)

@@ -133,7 +133,7 @@ func kill(ctx context.Context, m *mutant, mutated *variant) error {
 	}
 	recorded := r.killers[m.name]
 	if r.has(recorded) {
-		err = kills(ctx, recorded, original, mutated, 1)
+		err = kills(ctx, recorded, original, mutated, 2) // one failure may be chance
 	} else {
 		err = fmt.Errorf("the gate has no test %q; -search looks for another", recorded)
 	}

@@ -19,8 +19,8 @@ type user struct {
 	ctx context.Context // kept from the grant, because asking for it may end the lease
 }
 
-// reliance returns why u's ID must not be released now, or "".
-func (u user) reliance() string {
+// relianceLocked returns why u's ID must not be released now, or "".
+func (v *invariants) relianceLocked(u user) string {
 	switch {
 	case u.op.UnlockCalled != 0:
 		return ""
@@ -28,10 +28,24 @@ func (u user) reliance() string {
 		return "its context is not done"
 	case errors.Is(context.Cause(u.ctx), lease.ErrTaken):
 		return ""
-	case u.op.Read && !u.op.Single: // any RUnlock stands for a reader whose lease has ended
+	case u.op.Read && !u.op.Single && v.unlockedForLocked(u.op):
 		return ""
 	}
 	return "it was left to expire"
+}
+
+// unlockedForLocked reports whether another reader of a's lock has unlocked since a last saw
+// its lease. RUnlock cannot tell readers apart, and stands for one whose lease has ended.
+func (v *invariants) unlockedForLocked(a *attempt) bool {
+	for _, users := range v.users {
+		for _, u := range users {
+			sameLock := u.op.Read && u.op.Process == a.Process && u.op.Key == a.Key
+			if sameLock && u.op.UnlockCalled >= max(a.Granted, a.Checked.At) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // watchSent notes and checks the releases among scripts, which p is sending.
@@ -52,7 +66,7 @@ func (p *process) watchSent(scripts []script) {
 func (p *process) checkReleaseLocked(id string) {
 	v := p.invariants
 	for _, u := range v.users[id] {
-		if why := u.reliance(); why != "" {
+		if why := v.relianceLocked(u); why != "" {
 			what := fmt.Sprintf("the ID of %s was released although %s", u.op.Op, why)
 			v.broken = append(v.broken, checker.Violation{Checker: "release", Key: u.op.Key, What: what})
 			p.logf(p, p.keys[u.op.Key], "BROKEN release: %s", what)

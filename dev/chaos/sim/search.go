@@ -128,10 +128,7 @@ func (s *Search) runWorker(ctx context.Context, j job, take func(*Result)) error
 	var progress atomic.Int64
 	stopWatch := watch(&progress, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
 	defer stopWatch()
-	seed := readResults(out, func(r *Result) {
-		progress.Add(1)
-		take(r)
-	})
+	seed := readResults(out, &progress, take)
 	if err := cmd.Wait(); err != nil {
 		return fmt.Errorf("a worker failed in seed %d: %w\n%s", seed, err, head(stderr.Bytes()))
 	}

@@ -32,6 +32,7 @@ type server struct {
 
 	// Used only by the scheduler's goroutine.
 	queues  map[string]queueWatch // by lock
+	frames  int                   // received so far
 	setBack time.Duration         // total amount by which the clock was set back
 
 	mu        sync.Mutex // guards the fields below
@@ -149,6 +150,10 @@ var serverEpoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 func (s *server) receive(l *link, p []byte) {
 	if s.down.Load() {
 		return
+	}
+	s.frames++
+	if s.frames%progressFrames == 0 {
+		onProgress()
 	}
 	s.hash(l.name, p)
 	s.logFrame(l, up, p)

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,10 +82,18 @@ func IfWorker() {
 			_, _ = io.Copy(io.Discard, os.Stdin) // wait for EOF
 			close(stopped)
 		}()
+		onProgress = func() { fmt.Println() }
 		out := json.NewEncoder(os.Stdout)
 		synctest.Test(t, func(*testing.T) { j.work(out, stopped) })
 	}}}, nil, nil)
 }
+
+// onProgress is called regularly while servers receive frames. A worker then writes an empty
+// line, so that its parent can tell a long run from one that hangs.
+var onProgress = func() {}
+
+// progressFrames is the number of frames for each call of onProgress.
+const progressFrames = 500
 
 // prepare configures the process for simulation. With one processor, goroutine
 // order depends only on the run's scheduler.
@@ -173,13 +182,15 @@ func realTime() time.Duration {
 }
 
 // readResults calls take for each result that a worker writes, until EOF. It returns
-// the last seed that the worker started, which is the culprit if it crashed.
-func readResults(out io.Reader, take func(*Result)) (seed uint64) {
+// the last seed that the worker started, which is the culprit if it crashed. It counts
+// all lines in progress.
+func readResults(out io.Reader, progress *atomic.Int64, take func(*Result)) (seed uint64) {
 	lines := bufio.NewReader(out)
 	for {
 		line, err := lines.ReadBytes('\n')
+		progress.Add(1)
 		r := new(Result)
-		// Lines that are neither a seed nor a result come from package testing.
+		// Lines that are neither a seed nor a result come from onProgress or package testing.
 		if json.Unmarshal(line, &seed) != nil && json.Unmarshal(line, r) == nil {
 			take(r)
 		}

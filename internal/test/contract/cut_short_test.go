@@ -42,6 +42,11 @@ var laterRequests = map[string]func(*redistest.Server, *redis.Client, warlock.Op
 		retry := warlock.WithRetry(3, silentFrom)
 		return warlock.NewMutex(c, locktest.Key, time.Minute, o, retry).LockContext
 	},
+	"Semaphore": func(s *redistest.Server, c *redis.Client, o warlock.Option) contextCall {
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		retry := warlock.WithRetry(3, silentFrom)
+		return warlock.NewSemaphore(c, locktest.Key, 1, time.Minute, o, retry).Acquire
+	},
 	"local holder": func(_ *redistest.Server, c *redis.Client, o warlock.Option) contextCall {
 		m := warlock.NewMutex(c, locktest.Key, time.Minute, o, warlock.WithRetry(3, silentFrom))
 		m.Lock()
@@ -97,6 +102,18 @@ func TestPromiseBusyUntilAReplyIsOverdue(t *testing.T) {
 			}
 		}
 	}
+}
+
+// With a short TTL, a whole attempt times out before its reply is overdue.
+func TestAttemptsThatTimeOutAreNotBusy(t *testing.T) {
+	const ttl = overdue / 4
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		k := warlock.NewKeyed(silencedClient(s), locktest.Prefix, ttl, warlock.WithRetry(9, 2*ttl))
+		ctx := deadlineIn(t, 4*ttl) // between the second attempt and the third
+		mustMatch(t, lockAllCall(k, locktest.ID)(ctx), warlock.ErrUnavailable)
+		time.Sleep(10 * overdue)
+	})
 }
 
 // endWith returns the arguments with which a wait for a busy lock fails with end after d.
