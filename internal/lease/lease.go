@@ -92,7 +92,8 @@ type Renewer interface {
 	Renew(ctx context.Context, ttl time.Duration) (waiting bool, err error)
 
 	// RenewAsync is like Renew, but passes the error to done, before or after
-	// it returns. It may end the lease instead of renewing it.
+	// it returns. It may end the lease instead of renewing it. After a timeout,
+	// it may call done again to report a late success.
 	RenewAsync(ctx context.Context, ttl time.Duration, done func(error))
 
 	// OnRenewal is called after a background renewal, with the time that was left

@@ -31,6 +31,7 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 	renew := func() {
 		l.backend.RenewAsync(ctx, r.request(ttl), func(waiting bool, err error) {
 			defer handled()
+			handled = func() {} // a quorum may report a late success after a timeout
 			if waiting {
 				r.onWaiters()
 			}

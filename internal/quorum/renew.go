@@ -3,7 +3,6 @@ package quorum
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,40 +15,108 @@ import (
 // only a majority of renewals does. If the lease is lost, what is left of it keeps others
 // out until the caller has told the holder and calls End.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
-	sent := time.Now()
+	return l.beginRenewal(r).run(ctx)
+}
+
+// RenewAsync calls Renew in the background and passes the result to done. If that is a
+// timeout, and a majority renews the lease after all before ctx ends, it calls done again.
+// The requests may only have waited for connections, and the lease has few attempts.
+func (l *Lock) RenewAsync(
+	ctx context.Context, r protocol.Renewal, done func(waiting bool, err error),
+) {
+	go func() {
+		n := l.beginRenewal(r)
+		waiting, err := n.run(ctx)
+		done(waiting, err)
+		if err != nil && !errors.Is(err, protocol.ErrNotHeld) && n.awaitLateMajority(ctx) {
+			done(n.othersWait.Load(), nil)
+		}
+	}()
+}
+
+// A renewal is one attempt to renew a lease on all servers.
+type renewal struct {
+	lock    *Lock
+	request protocol.Renewal
+	sent    time.Time
+	number  int           // see renewalState
+	grace   time.Duration // see gracePeriod
+
+	replied    chan struct{} // receives a value as each server's request ends
+	renewed    atomic.Int32  // servers that have renewed the lease
+	othersWait atomic.Bool   // some server reported a waiter
+}
+
+func (l *Lock) beginRenewal(r protocol.Renewal) *renewal {
+	n := &renewal{
+		lock: l, request: r, sent: time.Now(), replied: make(chan struct{}, len(l.quorum.servers)),
+	}
 	l.quorum.Prepare(r.TTL)
-	var number int
-	var grace time.Duration
 	l.whileHeld(r.ID, func(x *ID) {
 		x.ttl = max(x.ttl, r.TTL)
-		number = x.beginRenewalLocked()
-		grace = x.gracePeriod(r.TTL)
+		n.number = x.beginRenewalLocked()
+		n.grace = x.gracePeriod(r.TTL)
 	})
-	var othersWait atomic.Bool // some server reported a waiter
-	replied := make(chan struct{}, len(l.quorum.servers))
-	timeout := slowServerTimeout(r.TTL)
-	err = l.quorum.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
-		defer func() { replied <- struct{}{} }()
-		waiting, err := l.renewOn(ctx, s, r)
-		if waiting {
-			othersWait.Store(true)
-		}
-		l.whileHeld(r.ID, func(x *ID) { x.peers[s.index].onRenewalLocked(number, err) })
-		return err
-	}).outcome("renewed it")
-	if err == nil && grace > 0 {
-		awaitAll(ctx, replied, grace-time.Since(sent))
+	return n
+}
+
+// run sends the requests, and waits for the outcome or for slowServerTimeout.
+func (n *renewal) run(ctx context.Context) (waiting bool, err error) {
+	timeout := slowServerTimeout(n.request.TTL)
+	err = n.lock.quorum.broadcast(ctx, timeout, n.sendTo).outcome("renewed it")
+	if err == nil && n.grace > 0 {
+		awaitAll(ctx, n.replied, n.grace-time.Since(n.sent))
 	}
-	l.whileHeld(r.ID, func(x *ID) {
+	n.lock.whileHeld(n.request.ID, func(x *ID) {
 		if x.lost() || errors.Is(err, protocol.ErrNotHeld) {
 			x.setGoalLocked(goalLost)
 			err = protocol.ErrNotHeld
 		} else if err == nil {
-			x.renewal.confirmed = x.renewal.confirmed || number == x.renewal.number
-			x.setLeaseLocked(r, sent)
+			n.confirmLocked(x)
 		}
 	})
-	return othersWait.Load(), err
+	return n.othersWait.Load(), err
+}
+
+func (n *renewal) sendTo(ctx context.Context, s *server) error {
+	defer func() { n.replied <- struct{}{} }()
+	waiting, err := n.lock.renewOn(ctx, s, n.request)
+	if waiting {
+		n.othersWait.Store(true)
+	}
+	n.lock.whileHeld(n.request.ID, func(x *ID) { x.peers[s.index].onRenewalLocked(n.number, err) })
+	if err == nil {
+		n.renewed.Add(1)
+	}
+	return err
+}
+
+// confirmLocked records that a majority has renewed the lease of x.
+func (n *renewal) confirmLocked(x *ID) {
+	x.renewal.confirmed = x.renewal.confirmed || n.number == x.renewal.number
+	x.setLeaseLocked(n.request, n.sent)
+}
+
+// awaitLateMajority reports whether a majority renews the lease after run has failed. A
+// majority that may depend on a repair does not count: see gracePeriod.
+func (n *renewal) awaitLateMajority(ctx context.Context) (renewed bool) {
+	for left := cap(n.replied); int(n.renewed.Load()) < n.lock.quorum.majority; left-- {
+		if left == 0 {
+			return false
+		}
+		select {
+		case <-n.replied:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	n.lock.whileHeld(n.request.ID, func(x *ID) {
+		renewed = !x.inDoubt()
+		if renewed {
+			n.confirmLocked(x)
+		}
+	})
+	return renewed
 }
 
 // gracePeriod returns how long a renewal waits for all servers although a
@@ -57,7 +124,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 // repair, and the slowest server may be the one that shows that the lease was
 // lost. The wait is at most slowServerTimeout and a quarter of the lease's time left.
 func (x *ID) gracePeriod(ttl time.Duration) time.Duration {
-	if !slices.ContainsFunc(x.peers, func(p *peer) bool { return p.notHeld }) {
+	if !x.inDoubt() {
 		return 0
 	}
 	return min(slowServerTimeout(ttl), time.Until(x.expires)/4)
@@ -84,13 +151,6 @@ func (l *Lock) whileHeld(id string, f func(*ID)) {
 			f(x)
 		}
 	})
-}
-
-// RenewAsync calls Renew in the background and passes the result to done.
-func (l *Lock) RenewAsync(
-	ctx context.Context, r protocol.Renewal, done func(waiting bool, err error),
-) {
-	go func() { done(l.Renew(ctx, r)) }()
 }
 
 func (l *Lock) renewOn(

@@ -301,4 +301,8 @@ var mutants = []mutant{
 		"time.Since(since) >= unresponsiveAfter", "false"}}},
 	{"a refused waiter waits for its vote returns", []edit{{"internal/quorum/vote.go",
 		"case r.Round > 0 && t.floor == 0:", "case false:"}}},
+	{"a quorum ignores a late renewal", []edit{{"internal/quorum/renew.go",
+		"renewed = !x.inDoubt()", "renewed = x.inDoubt()"}}},
+	{"a minority's late renewal counts", []edit{{"internal/quorum/renew.go",
+		"n.renewed.Add(1)", "n.renewed.Add(2)"}}},
 }

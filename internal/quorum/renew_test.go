@@ -1,0 +1,45 @@
+package quorum_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// Every renewal times out, as it does behind a full pool, but runs before the lease's deadline.
+func TestLateRenewalNeedsAMajority(t *testing.T) {
+	for late := 1; late <= 2; late++ {
+		inBubble(t, func(t *testing.T, s servers) {
+			p := s.process()
+			m := p.mutex()
+			for server := range s {
+				p.intercept(server, func(cmd redis.Cmder) bool {
+					if !redistest.IsRenewal(cmd) {
+						return true
+					}
+					time.Sleep(1200 * ms)
+					return server < late
+				})
+			}
+			lease := lock(t, m)
+			want := lease.Deadline()
+			if late == 2 {
+				want = want.Add(ttl / 3) // from when the renewal was sent
+			}
+			time.Sleep(ttl/3 + 1300*ms)
+			if off := lease.Deadline().Sub(want); off != 0 {
+				t.Errorf("%d servers renewed the lease late, and its deadline is off by %v", late, off)
+			}
+			time.Sleep(2 * ttl)
+			if cause := context.Cause(lease.Context()); (cause == nil) != (late == 2) {
+				t.Errorf("%d servers renew the lease late, and it has ended with %v", late, cause)
+			}
+			m.Unlock()
+			time.Sleep(ttl)
+		})
+	}
+}
