@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -97,13 +98,11 @@ func (n *renewal) confirmLocked(x *ID) {
 	x.setLeaseLocked(n.request, n.sent)
 }
 
-// awaitLateMajority reports whether a majority renews the lease after run has failed. A
-// majority that may depend on a repair does not count: see gracePeriod.
+// awaitLateMajority reports whether a majority renews the lease after run has failed. If that
+// majority may depend on a repair, it waits for all servers: see gracePeriod.
 func (n *renewal) awaitLateMajority(ctx context.Context) (renewed bool) {
-	for left := cap(n.replied); int(n.renewed.Load()) < n.lock.quorum.majority; left-- {
-		if left == 0 {
-			return false
-		}
+	hasMajority := func() bool { return int(n.renewed.Load()) >= n.lock.quorum.majority }
+	for left := cap(n.replied); left > 0 && (n.grace > 0 || !hasMajority()); left-- {
 		select {
 		case <-n.replied:
 		case <-ctx.Done():
@@ -111,7 +110,7 @@ func (n *renewal) awaitLateMajority(ctx context.Context) (renewed bool) {
 		}
 	}
 	n.lock.whileHeld(n.request.ID, func(x *ID) {
-		renewed = !x.inDoubt()
+		renewed = hasMajority() && !x.lost()
 		if renewed {
 			n.confirmLocked(x)
 		}
@@ -124,7 +123,7 @@ func (n *renewal) awaitLateMajority(ctx context.Context) (renewed bool) {
 // repair, and the slowest server may be the one that shows that the lease was
 // lost. The wait is at most slowServerTimeout and a quarter of the lease's time left.
 func (x *ID) gracePeriod(ttl time.Duration) time.Duration {
-	if !x.inDoubt() {
+	if !slices.ContainsFunc(x.peers, func(p *peer) bool { return p.notHeld }) {
 		return 0
 	}
 	return min(slowServerTimeout(ttl), time.Until(x.expires)/4)

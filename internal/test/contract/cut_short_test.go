@@ -109,10 +109,26 @@ func TestAttemptsThatTimeOutAreNotBusy(t *testing.T) {
 	const ttl = overdue / 4
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
-		k := warlock.NewKeyed(silencedClient(s), locktest.Prefix, ttl, warlock.WithRetry(9, 2*ttl))
+		time.AfterFunc(silentFrom, s.Link.Freeze)
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, ttl, warlock.WithRetry(9, 2*ttl))
 		ctx := deadlineIn(t, 4*ttl) // between the second attempt and the third
 		mustMatch(t, lockAllCall(k, locktest.ID)(ctx), warlock.ErrUnavailable)
-		time.Sleep(10 * overdue)
+		s.Link.Thaw()
+	})
+}
+
+// The second call waits for the request of the first, which hangs, and gives up after it.
+func TestCanceledRequestStaysOverdue(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		retry := warlock.WithRetry(9, 2*silentFrom)
+		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 1, time.Minute, retry)
+		time.AfterFunc(silentFrom, s.Link.Freeze)
+		first := goCall(deadlineIn(t, 2*overdue), sem.Acquire)
+		time.Sleep(time.Millisecond)
+		mustMatch(t, sem.Acquire(deadlineIn(t, 2*overdue)), warlock.ErrUnavailable)
+		mustMatch(t, <-first, warlock.ErrUnavailable)
+		s.Link.Thaw()
 	})
 }
 
