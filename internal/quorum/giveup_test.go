@@ -149,6 +149,7 @@ func TestPromiseAnOldRefusalHidesNoOutage(t *testing.T) {
 func TestLockAllIsBusyWithAServerDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.process(failFast)
+		k := p.keyed() // first, so that the warm quorum is not garbage collected
 		warmUp(t, p.mutex())
 		p.links[0].Down()
 		for server := 1; server < len(s); server++ {
@@ -157,7 +158,7 @@ func TestLockAllIsBusyWithAServerDown(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 15*ms) // the attempt takes 10 ms
 		defer cancel()
-		_, err := p.keyed().LockAll(ctx, locktest.ID)
+		_, err := k.LockAll(ctx, locktest.ID)
 		wantBusy(t, err, context.DeadlineExceeded)
 		time.Sleep(2 * ttl)
 	})

@@ -53,11 +53,11 @@ func TestPromiseTheHolderKnowsBeforeTheRelease(t *testing.T) {
 			s[1].Do("DEL", key)
 			parent.delay.Store(int64(stall))
 			<-ctx.Done()
-			time.Sleep(stall - 1)
+			time.Sleep(stall - time.Nanosecond)
 			if s.holder(2) != id {
 				t.Error("the lease was released while the context was being canceled")
 			}
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			s.wantHolder(t, "")
 			return nil
 		})
