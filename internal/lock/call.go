@@ -180,7 +180,8 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 		case <-w.ctx.Done():
 		}
 		done = c.cfg.track()
-		if timer.Stop(); w.ctx.Err() != nil {
+		timer.Stop()
+		if w.ctx.Err() != nil {
 			return nil, c.callError(w)
 		}
 		w.reset()

@@ -40,8 +40,8 @@ type History struct {
 	Events      []*Event // chronological; only from processes with an Observer
 	Began       Instant
 
-	Shortfalls     []Shortfall // chronological; quorum runs only
-	LostMajorities []LostMajority
+	Shortfalls []Shortfall // chronological; quorum runs only
+	LostVotes  []LostVote
 
 	// Set by prepare, and keyed by lease ID.
 	lastAlive    map[string]Instant // send time of the last request that kept the lease alive

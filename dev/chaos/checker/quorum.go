@@ -107,28 +107,36 @@ type Shortfall struct {
 	At          Instant
 }
 
-// A LostMajority records that a server lost its data while it had a lease, or a vote for one,
-// that no majority of the other servers had.
-type LostMajority struct {
-	ID string
-	At Instant
+// A LostVote records that a server lost its data while it had a lease, or a vote for one.
+type LostVote struct {
+	ID     string
+	At     Instant
+	Others []int // the other servers that had it then
 }
 
-// lostItsMajority reports whether a LostMajority explains why o was told that its lease was
-// gone: see "A quorum can fail" in docs/guarantees.md. It does not once o has relied on a later
-// renewal. It excuses the end of the lease, but no second holder before o was told.
+// lostItsMajority reports whether o found its lease gone because it was on a bare majority,
+// of which one server lost its data: see "A quorum can fail" in docs/guarantees.md. That
+// excuses the end of the lease, but no second holder before o knew of it.
 func (h *History) lostItsMajority(o *Op) bool {
-	return o.Taken && slices.ContainsFunc(h.LostMajorities, func(loss LostMajority) bool {
-		if loss.ID != o.ID || loss.At > cmp.Or(o.Lost, o.Unlocked) {
+	return o.Taken && slices.ContainsFunc(h.LostVotes, func(loss LostVote) bool {
+		if loss.ID != o.ID || loss.At > cmp.Or(o.Lost, o.Unlocked) || h.renewedAfter(o, loss.At) {
 			return false
 		}
-		var expires Instant // at the latest, without a later renewal
-		for _, q := range h.Requests {
-			if q.ID == o.ID && q.Sent <= loss.At {
-				expires = max(expires, q.Sent.Add(h.ttlOf(q)))
+		left := slices.Clone(loss.Others)
+		for _, q := range h.Requests { // a repaired server counts from the next successful renewal
+			refused := q.ID == o.ID && q.Script == Renew && q.Outcome == No
+			if refused && q.Sent <= loss.At && !h.renewedAfter(o, q.Sent) {
+				left = slices.DeleteFunc(left, func(server int) bool { return server == q.Server })
 			}
 		}
-		return o.Checked.Deadline <= expires
+		return len(left) < h.majority()
+	})
+}
+
+// renewedAfter reports whether o's last deadline is from a request sent after the given instant.
+func (h *History) renewedAfter(o *Op, at Instant) bool {
+	return !slices.ContainsFunc(h.Requests, func(q *Request) bool {
+		return q.ID == o.ID && q.Sent <= at && q.Sent.Add(h.ttlOf(q)) >= o.Checked.Deadline
 	})
 }
 

@@ -257,15 +257,25 @@ func TestLostMajority(t *testing.T) {
 			o.Lost, o.Taken, o.Checked.Deadline = at(500), true, at(1290)
 			h.holds(1, rivalAt, rivalAt+1, 700, 20)
 			h.votes(o)
-			h.LostMajorities = []LostMajority{{ID: id, At: at(lossAt)}}
+			h.LostVotes = []LostVote{{ID: id, At: at(lossAt), Others: []int{0}}}
+		}
+	}
+	// Server 2 has the lease too, but has refused a renewal before.
+	repaired := func(refusedAt int) func(*builder) {
+		return func(h *builder) {
+			loses("0:0", 350, 450)(h)
+			h.LostVotes[0].Others = []int{0, 2}
+			h.onServer(2, h.Ops[0], Renew, refusedAt, No)
 		}
 	}
 	unexplained := []string{"early end", "model"}
 	runCases(t, map[string]testCase{
-		"the holder is told first":   {loses("0:0", 350, 450), nil},
+		"the holder knows first":     {loses("0:0", 350, 450), nil},
 		"a rival enters before that": {loses("0:0", 350, 380), []string{"model", "overlap"}},
 		"it was renewed since":       {loses("0:0", 200, 450), unexplained},
 		"the loss comes later":       {loses("0:0", 550, 450), unexplained},
+		"a repair is not confirmed":  {repaired(320), nil},
+		"a majority is left":         {repaired(100), unexplained},
 		"another lease is lost":      {loses("1:1", 350, 450), unexplained},
 	})
 }

@@ -1,6 +1,10 @@
 package sim
 
-import "github.com/warlock-go/warlock/dev/chaos/checker"
+import (
+	"slices"
+
+	"github.com/warlock-go/warlock/dev/chaos/checker"
+)
 
 // recordShortfalls records which quorum servers lack the lease that o holds.
 func (p *process) recordShortfalls(o *checker.Op) {
@@ -15,33 +19,33 @@ func (p *process) recordShortfalls(o *checker.Op) {
 	}
 }
 
-// recordLostMajorities records the leases that have no majority without the voter s, which is
-// about to lose its data.
-func (s *server) recordLostMajorities() {
+// recordLostVotes records the leases of the voter s, which is about to lose its data.
+func (s *server) recordLostVotes() {
 	if !s.plan.Quorum {
 		return
 	}
-	var lost []checker.LostMajority
+	var lost []checker.LostVote
 	for key := range s.keys {
-		count := s.countLeases(key)
-		for id := range s.leases(key) {
-			if count[id]-1 <= s.plan.minority() {
-				lost = append(lost, checker.LostMajority{ID: id, At: s.world.now()})
+		servers := s.serversOf(key)
+		for id, all := range s.leaseServers(key) {
+			if i := slices.Index(all, slices.Index(servers, s)); i >= 0 {
+				others := slices.Delete(all, i, i+1)
+				lost = append(lost, checker.LostVote{ID: id, At: s.world.now(), Others: others})
 			}
 		}
 	}
 	s.world.mu.Lock()
 	defer s.world.mu.Unlock()
-	s.lostMajorities = append(s.lostMajorities, lost...)
+	s.lostVotes = append(s.lostVotes, lost...)
 }
 
-// countLeases returns how many servers have each lease of key, by ID.
-func (w *world) countLeases(key int) map[string]int {
-	count := make(map[string]int)
-	for _, s := range w.serversOf(key) {
+// leaseServers returns, by ID, the indexes of the servers that have each lease of key.
+func (w *world) leaseServers(key int) map[string][]int {
+	servers := make(map[string][]int)
+	for i, s := range w.serversOf(key) {
 		for id := range s.leases(key) {
-			count[id]++
+			servers[id] = append(servers[id], i)
 		}
 	}
-	return count
+	return servers
 }

@@ -226,7 +226,7 @@ func leakedGoroutines(before int) []string {
 func (w *world) outcome(left []string) *Outcome {
 	h := w.recorder.History()
 	h.Faults, h.Disconnects = append(h.Faults, w.faults...), w.disconnects
-	h.LostMajorities = w.lostMajorities
+	h.LostVotes = w.lostVotes
 	o := &Outcome{
 		Plan: w.plan, Report: checker.All(h), Ops: len(h.Ops), FrameFaults: make(map[string]int),
 		Batched: w.batched, Digest: w.digest.Sum64(), Took: time.Since(w.began), Faults: w.happened,

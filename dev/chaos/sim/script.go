@@ -70,10 +70,12 @@ func scriptsOf(p []byte) (scripts []script) {
 		}
 		s.kind = drive.ScriptOf(s.command[0], s.command[1])
 		n, _ := strconv.Atoi(s.command[2])
-		if s.keys, s.args = s.command[3:3+n], s.command[3+n:]; len(s.args) == 0 {
+		s.keys, s.args = s.command[3:3+n], s.command[3+n:]
+		if len(s.args) == 0 {
 			continue
 		}
-		if s.id = s.args[0]; n > 1 {
+		s.id = s.args[0]
+		if n > 1 {
 			s.args = s.args[:len(s.args)-1] // the expected keys
 		}
 		if s.kind.MultiKey {

@@ -221,7 +221,7 @@ func (s *server) setClock(offset time.Duration) (back time.Duration) {
 
 // wipe deletes all data and scripts.
 func (s *server) wipe() {
-	s.recordLostMajorities()
+	s.recordLostVotes()
 	s.redis.Mini.FlushAll()
 	s.forgetMemos()
 	s.flushScripts()

@@ -147,8 +147,8 @@ func (p *process) dropLinks() {
 func (w *world) watchLeases() {
 	var held []string
 	for key := range w.keys {
-		for id, n := range w.countLeases(key) {
-			if n > w.plan.minority() {
+		for id, servers := range w.leaseServers(key) {
+			if len(servers) > w.plan.minority() {
 				held = append(held, id)
 			}
 		}
@@ -168,7 +168,7 @@ func (w *world) watchLeases() {
 	}
 }
 
-// lacksConnections reports whether requests occupy a whole pool of p, for a majority of the servers.
+// lacksConnections reports whether requests occupy a whole pool of p, for most servers.
 func (p *process) lacksConnections() bool {
 	full := 0
 	for _, c := range p.clients {

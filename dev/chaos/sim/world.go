@@ -32,21 +32,21 @@ type world struct {
 	closed     atomic.Bool  // the servers are closed
 	unanswered atomic.Int64 // requests that have ended without a reply
 
-	mu             sync.Mutex // guards the fields below
-	all            []*process
-	masters        []*server // by site
-	linkFaults     []*linkFault
-	story          *[]string // log of the run, or nil if disabled
-	digest         hash.Hash64
-	frameFaults    [numFates]int
-	batched        int      // requests sent in batches
-	holders        []string // ID of each key's last holder
-	faults         []*checker.Fault
-	disconnects    []checker.Disconnect
-	lostMajorities []checker.LostMajority
-	happened       map[string]int // injected faults, by kind
-	problems       []string       // found by watchQueues
-	closing        bool
+	mu          sync.Mutex // guards the fields below
+	all         []*process
+	masters     []*server // by site
+	linkFaults  []*linkFault
+	story       *[]string // log of the run, or nil if disabled
+	digest      hash.Hash64
+	frameFaults [numFates]int
+	batched     int      // requests sent in batches
+	holders     []string // ID of each key's last holder
+	faults      []*checker.Fault
+	disconnects []checker.Disconnect
+	lostVotes   []checker.LostVote
+	happened    map[string]int // injected faults, by kind
+	problems    []string       // found by watchQueues
+	closing     bool
 
 	lastSeen  map[string]checker.Instant // by ID: when a majority last had it; see watchLeases
 	fullPools map[int][]checker.Instant  // by process: when it had no connection to spare
