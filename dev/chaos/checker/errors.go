@@ -1,16 +1,27 @@
 package checker
 
+import "slices"
+
 // checkErrors finds calls that blamed a healthy Redis. That is true only of a call
 // whose time was too short for any reply.
 func checkErrors(h *History) []Violation {
 	f := &Findings{Checker: "errors"}
 	for _, o := range h.Ops {
-		if o.Unavailable && !h.hurried(o) && h.healthyBetween(o.Called, o.Refused) {
+		if o.Unavailable && !h.hurried(o) && h.healthyBetween(o.Called, o.Refused) && !h.wasReset(o) {
 			f.Add(o.Key, "%s (%s) returned ErrUnavailable after %v without a fault",
 				o, o.Kind, o.Refused.Since(o.Called))
 		}
 	}
 	return f.Violations
+}
+
+// wasReset reports whether a request for o's key failed on a broken connection during the call.
+// Such a connection may stay in the pool for any time after the fault.
+func (h *History) wasReset(o *Op) bool {
+	return slices.ContainsFunc(h.Requests, func(q *Request) bool {
+		return q.Reset && q.Process == o.Process && (q.Key == o.Key || o.Multi) &&
+			o.Called <= q.Replied && q.Replied <= o.Refused
+	})
 }
 
 // coldQuorumTrips is the number of round trips before a new process has the votes of a new

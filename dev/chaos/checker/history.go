@@ -123,6 +123,7 @@ type Request struct {
 	Sent, Replied Instant
 	Outcome       Outcome
 	MayRunLate    bool  // no reply arrived, so it may execute at any later time
+	Reset         bool  // its connection was reset
 	Queues        bool  // an acquisition that queues if refused
 	Position      int64 // queue position sent with an acquisition, or 0
 	GotPosition   int64 // queue position returned with a refusal, or 0

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -185,6 +186,7 @@ func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unre
 		}
 		if q != nil {
 			q.Replied, q.Outcome, q.MayRunLate = h.now(), outcomeOf(q.Script, reply, err), noReply
+			q.Reset = errors.Is(err, syscall.ECONNRESET)
 			if refusal, ok := reply.([]any); ok && len(refusal) > positionInRefusal {
 				q.GotPosition, _ = refusal[positionInRefusal].(int64)
 			}

@@ -83,20 +83,22 @@ func (s *Search) Run(ctx context.Context) (*Totals, error) {
 	errs := make([]error, workers)
 	var group sync.WaitGroup
 	for i := range workers {
-		j := job{
-			From: s.From + i, Step: workers, Again: s.Again, Shrinks: s.Shrinks, Stories: s.Stories,
-			Quorums: s.Quorums, Permits: s.Permits, Acquire: s.Acquire, Crowds: s.Crowds,
+		if s.Most == 0 || i < uint64(s.Most) {
+			group.Go(func() { errs[i] = s.runWorker(ctx, s.job(i, workers), take) })
 		}
-		if s.Most > 0 {
-			if j.Most = (s.Most + int(workers-1-i)) / int(workers); j.Most == 0 {
-				continue
-			}
-		}
-		group.Go(func() { errs[i] = s.runWorker(ctx, j, take) })
 	}
 	group.Wait()
 	t.Took = time.Since(began)
 	return t, errors.Join(errs...)
+}
+
+// job returns the share of worker i.
+func (s *Search) job(i, workers uint64) job {
+	return job{
+		From: s.From + i, Step: workers, Most: (s.Most + int(workers-1-i)) / int(workers),
+		Again: s.Again, Shrinks: s.Shrinks, Stories: s.Stories,
+		Quorums: s.Quorums, Permits: s.Permits, Acquire: s.Acquire, Crowds: s.Crowds,
+	}
 }
 
 // runWorker runs a worker until its job or ctx ends.

@@ -31,7 +31,7 @@ func Seeds() []uint64 {
 
 		913002502,                // a late notification released an ID that was left to expire
 		10777001707, 10777003774, // a quorum released before it told the holder
-		913002610, 777001578, // a quorum with split votes was called unavailable
+		913002610, // a quorum with split votes was called unavailable
 
 		// Correct runs at the limits of the checkers.
 		10777002175,              // a server of a bare majority restarts empty

@@ -1,0 +1,42 @@
+package checker
+
+import (
+	"testing"
+	"time"
+)
+
+// blames adds a call that is made at 100 ms, and returns ErrUnavailable at the end of its time.
+func (b *builder) blames(patience int) *Op {
+	o := &Op{
+		ID: "0:0", Try: true, Called: at(100), Refused: at(100 + patience), GaveUp: true,
+		Unavailable: true, Patience: time.Duration(patience) * time.Millisecond,
+	}
+	b.Ops = append(b.Ops, o)
+	return o
+}
+
+func TestExemptionsForErrUnavailable(t *testing.T) {
+	wrong := []string{"errors"}
+	reset := func(sent int) func(*builder) {
+		return func(h *builder) { h.request(h.blames(50), Acquire, sent, Unknown).Reset = true }
+	}
+	// A round trip takes 20 ms. So many servers have answered the process before.
+	quorum := func(answered, patience int) func(*builder) {
+		return func(h *builder) {
+			h.Servers = 3
+			h.LinkDelay = 10 * time.Millisecond
+			o := h.blames(patience)
+			for server := range answered {
+				h.onServer(server, o, Acquire, 0, No)
+			}
+		}
+	}
+	runCases(t, map[string]testCase{
+		"a reset during the call":         {reset(110), nil},
+		"a reset before it":               {reset(90), wrong},
+		"a cold quorum, in a hurry":       {quorum(1, 129), nil},
+		"a cold quorum, six round trips":  {quorum(1, 130), wrong},
+		"a warm quorum, in a hurry":       {quorum(2, 89), nil},
+		"a warm quorum, four round trips": {quorum(2, 90), wrong},
+	})
+}
