@@ -44,10 +44,7 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	if p.element != nil {
 		g.permits[p.state].Remove(p.element)
 	}
-	canceled := to == ending && (p.state == trying || p.state == requesting)
-	if !canceled { // otherwise it still waits for the same reply
-		p.since = time.Now()
-	}
+	p.since = time.Now()
 	if p.state, p.element = to, nil; to != ended {
 		p.element = g.permits[to].PushBack(p)
 	} else if p.abandonTimer != nil {

@@ -3,7 +3,6 @@ package quorum
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +19,7 @@ func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err
 }
 
 // RenewAsync calls Renew in the background and passes the result to done. If that is a
-// timeout, and a majority renews the lease after all before ctx ends, it calls done again.
+// timeout, and a majority renews the lease after all before ctx ends, it may call done again.
 // The requests may only have waited for connections, and the lease has few attempts.
 func (l *Lock) RenewAsync(
 	ctx context.Context, r protocol.Renewal, done func(waiting bool, err error),
@@ -98,11 +97,13 @@ func (n *renewal) confirmLocked(x *ID) {
 	x.setLeaseLocked(n.request, n.sent)
 }
 
-// awaitLateMajority reports whether a majority renews the lease after run has failed. If that
-// majority may depend on a repair, it waits for all servers: see gracePeriod.
+// awaitLateMajority reports whether a majority renews the lease after run has failed. A
+// majority that may depend on a repair does not count: see gracePeriod.
 func (n *renewal) awaitLateMajority(ctx context.Context) (renewed bool) {
-	hasMajority := func() bool { return int(n.renewed.Load()) >= n.lock.quorum.majority }
-	for left := cap(n.replied); left > 0 && (n.grace > 0 || !hasMajority()); left-- {
+	for left := cap(n.replied); int(n.renewed.Load()) < n.lock.quorum.majority; left-- {
+		if left == 0 {
+			return false
+		}
 		select {
 		case <-n.replied:
 		case <-ctx.Done():
@@ -110,7 +111,7 @@ func (n *renewal) awaitLateMajority(ctx context.Context) (renewed bool) {
 		}
 	}
 	n.lock.whileHeld(n.request.ID, func(x *ID) {
-		renewed = hasMajority() && !x.lost()
+		renewed = !x.inDoubt()
 		if renewed {
 			n.confirmLocked(x)
 		}
@@ -123,7 +124,7 @@ func (n *renewal) awaitLateMajority(ctx context.Context) (renewed bool) {
 // repair, and the slowest server may be the one that shows that the lease was
 // lost. The wait is at most slowServerTimeout and a quarter of the lease's time left.
 func (x *ID) gracePeriod(ttl time.Duration) time.Duration {
-	if !slices.ContainsFunc(x.peers, func(p *peer) bool { return p.notHeld }) {
+	if !x.inDoubt() {
 		return 0
 	}
 	return min(slowServerTimeout(ttl), time.Until(x.expires)/4)

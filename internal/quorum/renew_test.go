@@ -43,27 +43,3 @@ func TestLateRenewalNeedsAMajority(t *testing.T) {
 		})
 	}
 }
-
-// Late renewals also count once a server has replied "not held".
-func TestLateRenewalsWithAServerTaken(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		p := s.process()
-		for server := range 2 {
-			p.intercept(server, func(cmd redis.Cmder) bool {
-				if redistest.IsRenewal(cmd) {
-					time.Sleep(1200 * ms)
-				}
-				return true
-			})
-		}
-		m := p.mutex()
-		lease := lock(t, m)
-		s[2].Do("SET", key, "other")
-		time.Sleep(3 * ttl)
-		if cause := context.Cause(lease.Context()); cause != nil {
-			t.Errorf("the lease has ended with %v", cause)
-		}
-		m.Unlock()
-		time.Sleep(ttl)
-	})
-}

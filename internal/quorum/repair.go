@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -41,6 +42,11 @@ func (p *peer) mayRepair() bool {
 
 // lost reports whether the lease is lost by rule 3.
 func (x *ID) lost() bool { return x.majorityOf(func(p *peer) bool { return p.notHeld }) }
+
+// inDoubt reports whether any server counts toward rule 3.
+func (x *ID) inDoubt() bool {
+	return slices.ContainsFunc(x.peers, func(p *peer) bool { return p.notHeld })
+}
 
 // beginRenewalLocked starts a renewal, and returns its number.
 func (x *ID) beginRenewalLocked() int {

@@ -291,8 +291,6 @@ var mutants = []mutant{
 		"w.result.err = errNoReply", ""}}},
 	{"a canceled request blames Redis", []edit{{"internal/lock/request.go",
 		"noReply = noReplySince(sent)", "noReply = errNoReply"}}},
-	{"a request that hangs is new once it is canceled", []edit{{"internal/lock/permit.go",
-		"if !canceled {", "if canceled || p != nil {"}}},
 	{"a recall is no refusal", []edit{{"internal/lock/request.go",
 		"l.locked(func() { l.recordInterimLocked(p, reply) })", ""}}},
 	{"LockAll forgets that an ID was busy", []edit{{"internal/keyed/group.go",
@@ -304,7 +302,7 @@ var mutants = []mutant{
 	{"a refused waiter waits for its vote returns", []edit{{"internal/quorum/vote.go",
 		"case r.Round > 0 && t.floor == 0:", "case false:"}}},
 	{"a quorum ignores a late renewal", []edit{{"internal/quorum/renew.go",
-		"&& !x.lost()", "&& x.lost()"}}},
+		"renewed = !x.inDoubt()", "renewed = x.inDoubt()"}}},
 	{"a minority's late renewal counts", []edit{{"internal/quorum/renew.go",
 		"n.renewed.Add(1)", "n.renewed.Add(2)"}}},
 }

@@ -117,21 +117,6 @@ func TestAttemptsThatTimeOutAreNotBusy(t *testing.T) {
 	})
 }
 
-// The second call waits for the request of the first, which hangs, and gives up after it.
-func TestCanceledRequestStaysOverdue(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		locktest.NewMutex(s, locktest.LongTTL).Lock()
-		retry := warlock.WithRetry(9, 2*silentFrom)
-		sem := warlock.NewSemaphore(s.Client(), locktest.Key, 1, time.Minute, retry)
-		time.AfterFunc(silentFrom, s.Link.Freeze)
-		first := goCall(deadlineIn(t, 2*overdue), sem.Acquire)
-		time.Sleep(time.Millisecond)
-		mustMatch(t, sem.Acquire(deadlineIn(t, 2*overdue)), warlock.ErrUnavailable)
-		mustMatch(t, <-first, warlock.ErrUnavailable)
-		s.Link.Thaw()
-	})
-}
-
 // endWith returns the arguments with which a wait for a busy lock fails with end after d.
 func endWith(t *testing.T, end error, d time.Duration) (context.Context, warlock.Option) {
 	switch end {
