@@ -1,7 +1,5 @@
 package checker
 
-import "slices"
-
 // checkErrors finds calls that blamed a healthy Redis. That is true only of a call
 // whose time was too short for any reply.
 func checkErrors(h *History) []Violation {
@@ -15,13 +13,17 @@ func checkErrors(h *History) []Violation {
 	return f.Violations
 }
 
-// wasReset reports whether a request for o's key failed on a broken connection during the call.
-// Such a connection may stay in the pool for any time after the fault.
+// wasReset reports whether o is a try during which requests for its lock met broken connections
+// to a majority. Such a connection may stay in the pool for any time after the fault.
 func (h *History) wasReset(o *Op) bool {
-	return slices.ContainsFunc(h.Requests, func(q *Request) bool {
-		return q.Reset && q.Process == o.Process && (q.Key == o.Key || o.Multi) &&
-			o.Called <= q.Replied && q.Replied <= o.Refused
-	})
+	reset := h.newPerServer()
+	for _, q := range h.Requests {
+		forLock := q.Script == Acquire && q.Process == o.Process && q.Key == o.Key
+		if q.Reset && forLock && o.Called <= q.Replied && q.Replied <= o.Refused {
+			reset[q.Server] = q.Replied
+		}
+	}
+	return o.Try && h.atMost(reset) != 0
 }
 
 // coldQuorumTrips is the number of round trips before a new process has the votes of a new

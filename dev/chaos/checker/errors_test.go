@@ -32,8 +32,12 @@ func TestExemptionsForErrUnavailable(t *testing.T) {
 		}
 	}
 	runCases(t, map[string]testCase{
-		"a reset during the call":         {reset(110), nil},
-		"a reset before it":               {reset(90), wrong},
+		"a reset during the call": {reset(110), nil},
+		"a reset before it":       {reset(90), wrong},
+		"a reset of a minority": {func(h *builder) {
+			h.Servers = 3
+			reset(110)(h)
+		}, wrong},
 		"a cold quorum, in a hurry":       {quorum(1, 129), nil},
 		"a cold quorum, six round trips":  {quorum(1, 130), wrong},
 		"a warm quorum, in a hurry":       {quorum(2, 89), nil},
