@@ -43,3 +43,28 @@ func TestLateRenewalNeedsAMajority(t *testing.T) {
 		})
 	}
 }
+
+// Once a server has replied "not held", a majority may depend on a repair.
+func TestLateRenewalDoesNotCountAfterARefusal(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		m := p.mutex()
+		for server := range 2 {
+			p.intercept(server, func(cmd redis.Cmder) bool {
+				if redistest.IsRenewal(cmd) {
+					time.Sleep(1200 * ms)
+				}
+				return true
+			})
+		}
+		lease := lock(t, m)
+		want := lease.Deadline()
+		s[2].Do("SET", key, "other", "PX", ttl.Milliseconds())
+		time.Sleep(ttl/3 + 1300*ms)
+		if off := lease.Deadline().Sub(want); off != 0 {
+			t.Errorf("the deadline has moved by %v", off)
+		}
+		m.Unlock()
+		time.Sleep(ttl)
+	})
+}

@@ -305,4 +305,8 @@ var mutants = []mutant{
 		"renewed = !x.inDoubt()", "renewed = x.inDoubt()"}}},
 	{"a minority's late renewal counts", []edit{{"internal/quorum/renew.go",
 		"n.renewed.Add(1)", "n.renewed.Add(2)"}}},
+	{"a late renewal counts after a refusal", []edit{{"internal/quorum/renew.go",
+		"renewed = !x.inDoubt()", "renewed = true"}}},
+	{"Do ignores a lease that has already ended", []edit{{"internal/lock/do.go",
+		"cancel(context.Cause(h.Context()))", ""}}},
 }

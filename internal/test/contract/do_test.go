@@ -71,6 +71,23 @@ func TestDoByKeyPassesOnTheContext(t *testing.T) {
 	})
 }
 
+// The process stalls between the grant and the call of fn.
+func TestDoStartsAfterItsLeaseHasEnded(t *testing.T) {
+	inEachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		stall := warlock.WithObserver(observe(func(e warlock.Event) {
+			if e.Kind == warlock.EventAcquired {
+				time.Sleep(2 * time.Minute)
+			}
+		}))
+		err := warlock.Do(t.Context(), s.Client(), locktest.Key, time.Minute,
+			func(ctx context.Context) error {
+				mustMatch(t, context.Cause(ctx), warlock.ErrLeaseLost)
+				return nil
+			}, append(mode, stall, warlock.WithoutRenewal())...)
+		mustMatch(t, err, warlock.ErrLeaseLost)
+	})
+}
+
 func TestDoByKeyUnlocksAfterPanic(t *testing.T) {
 	inEachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
 		fail := func(context.Context) error { panic("bug") }
