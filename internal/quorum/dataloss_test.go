@@ -100,6 +100,30 @@ func TestPromiseNoVoteWithoutARunID(t *testing.T) {
 	}, "--rename-command", "INFO", "HIDDEN")
 }
 
+// Server 2 may no longer vote, but it alone knows the TTL of a lease that server 0 has forgotten.
+func TestServerWithoutARunIDReportsTheLongestTTL(t *testing.T) {
+	onRedis(t, func(t *testing.T, s servers) {
+		p, rival := s.process(failFast), s.process().guardedMutex()
+		warmUp(t, rival)
+		p.links[1].Down()
+		lock(t, warlock.NewQuorumMutex(p.clients, key, 2*ttl, warlock.WithoutRenewal()))
+		s[2].Do("ACL", "SETUSER", "default", "-info")
+		s[0].Do("FLUSHALL")
+		quarantineEnd := time.Now().Add(bootstrapDelay + 2*ttl)
+		if rival.TryLock() {
+			t.Fatal("two hold the lock")
+		}
+		time.Sleep(time.Until(quarantineEnd) - ms)
+		_, err := rival.TryLockContext(t.Context())
+		locktest.Contains(t, fmt.Sprint(err), "it will vote in 1ms")
+		time.Sleep(time.Until(quarantineEnd))
+		if ok, err := rival.TryLockContext(t.Context()); !ok {
+			t.Fatalf("TryLock after the quarantine: %v", err)
+		}
+		locktest.Unlock(t, rival)
+	})
+}
+
 // A renewal finds that a server has lost the lease. The server gets a new epoch,
 // so that its quarantine begins even without a ballot, and is then repaired.
 func TestQuorumRepairs(t *testing.T) {

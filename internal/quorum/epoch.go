@@ -395,14 +395,16 @@ func (q *Quorum) checkDuplicate(s *server, runID string) error {
 //
 // The quarantine must outlast every lease that s may have voted for. A majority
 // that included s recorded the TTL of each, so if q.majority other servers have
-// replied, at least one of them knows it.
+// replied, at least one of them knows it. A server that hides its run ID counts too:
+// it may not vote, but it has sent its record. Only voters can start a new quorum.
 func (q *Quorum) newEpoch(
 	s *server, replies []epochReply, isNew bool, ttl time.Duration,
 ) (protocol.Epoch, error) {
 	info, others := replies[s.index].info, 0
 	epoch := protocol.Epoch{RunID: info.RunID, TTL: max(ttl, info.Epoch.TTL)}
 	for i, f := range replies {
-		if f.err == nil && i != s.index {
+		counts := f.err == nil || f.info.RunIDHidden != nil && !isNew
+		if counts && i != s.index {
 			others++
 		}
 		epoch.TTL = max(epoch.TTL, f.info.Epoch.TTL)
