@@ -100,26 +100,27 @@ func TestPromiseNoVoteWithoutARunID(t *testing.T) {
 	}, "--rename-command", "INFO", "HIDDEN")
 }
 
-// Server 2 may no longer vote, but it alone knows the TTL of a lease that server 0 has forgotten.
-func TestServerWithoutARunIDReportsTheLongestTTL(t *testing.T) {
+// Server 2 may no longer vote, but its epoch shows that the quorum is not new.
+func TestPromiseAServerWithoutARunIDRemembersTheQuorum(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {
-		p, rival := s.process(failFast), s.process().guardedMutex()
-		warmUp(t, rival)
-		p.links[1].Down()
-		lock(t, warlock.NewQuorumMutex(p.clients, key, 2*ttl, warlock.WithoutRenewal()))
+		lock(t, s.process().guardedMutex(warlock.WithoutRenewal()))
 		s[2].Do("ACL", "SETUSER", "default", "-info")
 		s[0].Do("FLUSHALL")
-		quarantineEnd := time.Now().Add(bootstrapDelay + 2*ttl)
-		if rival.TryLock() {
+		s[1].Do("FLUSHALL")
+		rival := s.process().guardedMutex()
+		ok, err := rival.TryLockContext(t.Context())
+		if ok {
 			t.Fatal("two hold the lock")
 		}
-		time.Sleep(time.Until(quarantineEnd) - ms)
-		_, err := rival.TryLockContext(t.Context())
-		locktest.Contains(t, fmt.Sprint(err), "it will vote in 1ms")
-		time.Sleep(time.Until(quarantineEnd))
-		if ok, err := rival.TryLockContext(t.Context()); !ok {
-			t.Fatalf("TryLock after the quarantine: %v", err)
-		}
+		locktest.Contains(t, fmt.Sprint(err), "too few other servers")
+		locktest.Contains(t, fmt.Sprint(err), "INFO")
+
+		s[2].Do("ACL", "SETUSER", "default", "+info")
+		time.Sleep(ttl)
+		_, err = rival.TryLockContext(t.Context())
+		locktest.Contains(t, fmt.Sprint(err), "it will vote in")
+		time.Sleep(ttl)
+		takes(t, 0, "Lock after the quarantine", rival.LockContext)
 		locktest.Unlock(t, rival)
 	})
 }

@@ -279,10 +279,11 @@ const bootstrapRetries = 6
 // lacksEpoch reports whether the server replied and has no epoch.
 func (f epochReply) lacksEpoch() bool { return f.err == nil && f.info.Epoch == (protocol.Epoch{}) }
 
-// noEpochs reports whether none of the servers that replied has an epoch.
+// noEpochs reports whether none of the servers that replied has an epoch. That includes a
+// server that hides its run ID, whose reply comes with an error.
 func noEpochs(replies []epochReply) bool {
 	return !slices.ContainsFunc(replies, func(f epochReply) bool {
-		return f.err == nil && f.info.Epoch != (protocol.Epoch{})
+		return f.info.Epoch != (protocol.Epoch{})
 	})
 }
 
@@ -395,16 +396,15 @@ func (q *Quorum) checkDuplicate(s *server, runID string) error {
 //
 // The quarantine must outlast every lease that s may have voted for. A majority
 // that included s recorded the TTL of each, so if q.majority other servers have
-// replied, at least one of them knows it. A server that hides its run ID counts too:
-// it may not vote, but it has sent its record. Only voters can start a new quorum.
+// replied, at least one of them knows it, unless it has lost data too. A server that
+// hides its run ID does not count, because nobody keeps its record up to date.
 func (q *Quorum) newEpoch(
 	s *server, replies []epochReply, isNew bool, ttl time.Duration,
 ) (protocol.Epoch, error) {
 	info, others := replies[s.index].info, 0
 	epoch := protocol.Epoch{RunID: info.RunID, TTL: max(ttl, info.Epoch.TTL)}
 	for i, f := range replies {
-		counts := f.err == nil || f.info.RunIDHidden != nil && !isNew
-		if counts && i != s.index {
+		if f.err == nil && i != s.index {
 			others++
 		}
 		epoch.TTL = max(epoch.TTL, f.info.Epoch.TTL)

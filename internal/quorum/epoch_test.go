@@ -28,21 +28,23 @@ func TestEpochAfterDataLoss(t *testing.T) {
 	hidden.err = errors.New("INFO is denied")
 	hidden.info.RunIDHidden = hidden.err
 	q := newVoters(t, 3)
+	if noEpochs([]epochReply{lost, lost, hidden}) {
+		t.Error("the quorum is new, although a server without INFO has an epoch")
+	}
 	for name, c := range map[string]struct {
 		replies []epochReply
 		isNew   bool
 		want    time.Duration // end of the quarantine, relative to now
 		err     error
 	}{
-		"both others reply":   {[]epochReply{lost, short, long}, false, time.Minute, nil},
-		"own TTL is longest":  {[]epochReply{lost, short, short}, false, 10 * time.Second, nil},
-		"one down":            {[]epochReply{lost, short, down}, false, 0, errTooFew},
-		"one without INFO":    {[]epochReply{lost, short, hidden}, false, time.Minute, nil},
-		"new, only one votes": {[]epochReply{lost, down, hidden}, true, 0, errTooFew},
-		"new, up an hour":     {[]epochReply{lost, lost, lost}, true, 11*time.Second - time.Hour, nil},
-		"new, one down":       {[]epochReply{lost, lost, down}, true, 11*time.Second - time.Hour, nil},
-		"new, two down":       {[]epochReply{lost, down, down}, true, 0, errTooFew},
-		"all lost, not new":   {[]epochReply{lost, lost, lost}, false, 10 * time.Second, nil},
+		"both others reply":  {[]epochReply{lost, short, long}, false, time.Minute, nil},
+		"own TTL is longest": {[]epochReply{lost, short, short}, false, 10 * time.Second, nil},
+		"one down":           {[]epochReply{lost, short, down}, false, 0, errTooFew},
+		"one without INFO":   {[]epochReply{lost, short, hidden}, false, 0, errTooFew},
+		"new, up an hour":    {[]epochReply{lost, lost, lost}, true, 11*time.Second - time.Hour, nil},
+		"new, one down":      {[]epochReply{lost, lost, down}, true, 11*time.Second - time.Hour, nil},
+		"new, two down":      {[]epochReply{lost, down, down}, true, 0, errTooFew},
+		"all lost, not new":  {[]epochReply{lost, lost, lost}, false, 10 * time.Second, nil},
 	} {
 		m, err := q.newEpoch(q.servers[0], c.replies, c.isNew, 10*time.Second)
 		if !errors.Is(err, c.err) {

@@ -307,8 +307,8 @@ var mutants = []mutant{
 		"n.renewed.Add(1)", "n.renewed.Add(2)"}}},
 	{"a late renewal counts after a refusal", []edit{{"internal/quorum/renew.go",
 		"renewed = !x.inDoubt()", "renewed = true"}}},
-	{"a server without a run ID keeps another from voting", []edit{{"internal/quorum/epoch.go",
-		"f.info.RunIDHidden != nil && !isNew", "false"}}},
+	{"the epoch of a server without a run ID is ignored", []edit{{"internal/quorum/epoch.go",
+		"return f.info.Epoch !=", "return f.err == nil && f.info.Epoch !="}}},
 	{"Do ignores a lease that has already ended", []edit{{"internal/lock/do.go",
 		"cancel(context.Cause(h.Context()))", ""}}},
 }

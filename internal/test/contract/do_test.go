@@ -79,11 +79,13 @@ func TestDoStartsAfterItsLeaseHasEnded(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 			}
 		}))
+		var cause error
 		err := warlock.Do(t.Context(), s.Client(), locktest.Key, time.Minute,
 			func(ctx context.Context) error {
-				mustMatch(t, context.Cause(ctx), warlock.ErrLeaseLost)
+				cause = context.Cause(ctx)
 				return nil
 			}, append(mode, stall, warlock.WithoutRenewal())...)
+		mustMatch(t, cause, warlock.ErrLeaseLost)
 		mustMatch(t, err, warlock.ErrLeaseLost)
 	})
 }
