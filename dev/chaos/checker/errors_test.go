@@ -20,6 +20,14 @@ func TestExemptionsForErrUnavailable(t *testing.T) {
 	reset := func(sent int) func(*builder) {
 		return func(h *builder) { h.request(h.blames(50), Acquire, sent, Unknown).Reset = true }
 	}
+	resetBut := func(change func(*Op, *Request)) func(*builder) {
+		return func(h *builder) {
+			o := h.blames(50)
+			q := h.request(o, Acquire, 110, Unknown)
+			q.Reset = true
+			change(o, q)
+		}
+	}
 	// A round trip takes 20 ms. So many servers have answered the process before.
 	quorum := func(answered, patience int) func(*builder) {
 		return func(h *builder) {
@@ -32,8 +40,21 @@ func TestExemptionsForErrUnavailable(t *testing.T) {
 		}
 	}
 	runCases(t, map[string]testCase{
-		"a reset during the call": {reset(110), nil},
-		"a reset before it":       {reset(90), wrong},
+		"a reset during the call":    {reset(110), nil},
+		"a reset before it":          {reset(90), wrong},
+		"a reset after it":           {reset(160), wrong},
+		"a reset of a waiter":        {resetBut(func(o *Op, _ *Request) { o.Try = false }), wrong},
+		"a reset of another key":     {resetBut(func(_ *Op, q *Request) { q.Key++ }), wrong},
+		"a reset of another process": {resetBut(func(_ *Op, q *Request) { q.Process++ }), wrong},
+		"a reset of a majority": {func(h *builder) {
+			h.Servers = 3
+			o := h.blames(50)
+			for server := range 2 {
+				q := h.request(o, Acquire, 110, Unknown)
+				q.Server = server
+				q.Reset = true
+			}
+		}, nil},
 		"a reset of a minority": {func(h *builder) {
 			h.Servers = 3
 			reset(110)(h)

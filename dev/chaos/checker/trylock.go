@@ -12,7 +12,8 @@ const cleanupTime = 200 * time.Millisecond
 func checkTryLocks(h *History) []Violation {
 	f := &Findings{Checker: "try lock"}
 	for _, o := range h.Ops {
-		if !o.Try || o.GaveUp || o.Refused == 0 || !h.notifiedBetween(o.Called, o.Refused) {
+		refusedTry := o.Try && !o.Multi && !o.GaveUp && o.Refused != 0
+		if !refusedTry || !h.notifiedBetween(o.Called, o.Refused) {
 			continue
 		}
 		others := 0

@@ -119,6 +119,7 @@ func (w *world) addLinkFault(f Fault, x *checker.Fault) {
 func (w *world) injectIntoSite(f Fault) {
 	s := w.serverOf(f.Site)
 	faults := w.recordSiteFault(f)
+	w.forgetLostTokens()
 	switch f.Kind {
 	case Restart, RestartEmpty, Revert:
 		w.restart(s, f)
@@ -128,6 +129,7 @@ func (w *world) injectIntoSite(f Fault) {
 		s.flushScripts()
 	case HideRunID:
 		s.hidesRunID.Store(true)
+		w.scheduler.after(f.For, func() { s.hidesRunID.Store(false) })
 	case ReadOnly:
 		w.setModeFor(s, readOnly, f.For)
 	case Loading:

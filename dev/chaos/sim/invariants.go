@@ -118,6 +118,15 @@ func (s *server) forgetMemos() {
 	}
 }
 
+// forgetLostTokens exempts the earlier tokens of the keys that a fault may be losing now.
+// inspect does so too, but an idle key is not inspected.
+func (w *world) forgetLostTokens() {
+	v := w.invariants
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	maps.DeleteFunc(v.tokens, func(key int, _ int64) bool { return !w.keepsData(key) })
+}
+
 // keepsData reports whether the invariants apply to key now. They do not from a fault that
 // may lose the lock until every lease from before the fault has ended.
 func (w *world) keepsData(key int) bool {

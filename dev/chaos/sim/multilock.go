@@ -29,7 +29,9 @@ func (p *process) newMultiLock(c choices, r *rand.Rand, g int) *multiLock {
 		if ok && p.siteOf(key) == p.siteOf(c.key) && r.IntN(3) > 0 {
 			c.key = key
 			a := p.newAttempt(c, g)
-			a.Kind, a.Try, a.Multi = lockAll, false, true
+			a.Kind = lockAll
+			a.Multi = true
+			a.Try = p.profile == retries
 			if c.do {
 				a.Kind = doAll
 			}

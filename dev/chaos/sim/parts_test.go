@@ -96,6 +96,23 @@ func TestClockSetBackExtendsExemption(t *testing.T) {
 	})
 }
 
+// A server that restarts empty loses the fences of its idle keys too.
+func TestDataLossExemptsTheTokensOfIdleKeys(t *testing.T) {
+	for kind, want := range map[Kind]int{Restart: 1, RestartEmpty: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(&Plan{TTL: time.Second, Sites: 1})
+			defer w.close()
+			w.invariants.tokens[0] = time.Now().UnixMicro() // and the server has no fence
+			w.injectIntoSite(Fault{Kind: kind, For: time.Second})
+			time.Sleep(30 * time.Second)
+			w.inspect(0)
+			if got := w.invariants.broken; len(got) != want {
+				t.Errorf("%v: got the violations %v, want %d", kind, got, want)
+			}
+		})
+	}
+}
+
 // Undecided seeds fail a search only if there are many.
 func TestUndecidedSeeds(t *testing.T) {
 	undecided := checker.Violation{Checker: checker.Undecided}

@@ -181,7 +181,7 @@ const (
 	Freeze                        // the server is paused; links stay open
 	Partition                     // the links to the server drop all traffic
 	Revert                        // the server restarts from an old snapshot
-	HideRunID                     // scripts may not use INFO from now on
+	HideRunID                     // scripts may not use INFO
 	Fill                          // the process fills its pools with idle links
 	Drop                          // its open links drop all traffic; new ones work
 	numKinds

@@ -52,10 +52,13 @@ func (p *Plan) drawQuorum() {
 // a recent snapshot while a process is cut off from another server. That process
 // may have acquired the lock since the snapshot, and the other server may vote
 // for a second holder.
+//
+// INFO is allowed in the end, because a server that has missed the quorum's first use
+// may not vote until then.
 func (p *Plan) drawHiddenRunID(r *rand.Rand) {
 	p.RunIDs, p.Persistent = true, false
 	sites := r.Perm(p.Sites)
-	p.Faults = []Fault{{Kind: HideRunID, Site: sites[0], For: time.Hour}}
+	p.Faults = []Fault{{Kind: HideRunID, Site: sites[0], For: 2 * p.span()}}
 	for at := p.TTL; at < p.span(); at += 2*p.longestLease() + redialTime {
 		slot, old := r.IntN(p.Processes), time.Duration(r.Int64N(int64(p.TTL/2)))
 		for _, site := range sites[1 : 1+p.minority()] {
