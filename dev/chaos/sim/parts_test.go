@@ -102,7 +102,7 @@ func TestDataLossExemptsTheTokensOfIdleKeys(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(&Plan{TTL: time.Second, Sites: 1})
 			defer w.close()
-			w.invariants.tokens[0] = time.Now().UnixMicro() // and the server has no fence
+			w.invariants.tokens[0] = w.serverOf(0).now().UnixMicro() // and the server has no fence
 			w.injectIntoSite(Fault{Kind: kind, For: time.Second})
 			time.Sleep(30 * time.Second)
 			w.inspect(0)
