@@ -125,6 +125,19 @@ func TestPromiseAServerWithoutARunIDRemembersTheQuorum(t *testing.T) {
 	})
 }
 
+// The epochs of servers that may not vote are no reason to wait for another's.
+func TestAMajorityWithoutRunIDsFailsAtOnce(t *testing.T) {
+	onRedis(t, func(t *testing.T, s servers) {
+		warmUp(t, s.process().guardedMutex())
+		s[0].Do("FLUSHALL")
+		for _, server := range s[1:] {
+			server.Do("ACL", "SETUSER", "default", "-info")
+		}
+		err := locktest.WaitExactly(t, 0, start(t, s.process().guardedMutex().LockContext), "Lock")
+		locktest.Contains(t, fmt.Sprint(err), "allow the user INFO")
+	})
+}
+
 // A renewal finds that a server has lost the lease. The server gets a new epoch,
 // so that its quarantine begins even without a ballot, and is then repaired.
 func TestQuorumRepairs(t *testing.T) {

@@ -261,7 +261,8 @@ func (q *Quorum) readRemaining(ctx context.Context, replies []epochReply, timeou
 func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeout time.Duration) {
 	var pauses backoff.Backoff
 	for range bootstrapRetries {
-		mixed := slices.ContainsFunc(replies, epochReply.lacksEpoch) && !noEpochs(replies)
+		mixed := slices.ContainsFunc(replies, epochReply.lacksEpoch) &&
+			slices.ContainsFunc(replies, epochReply.hasEpoch)
 		if !mixed || !backoff.Sleep(ctx, pauses.Next()) {
 			return
 		}
@@ -276,7 +277,10 @@ func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeou
 // bootstrapRetries take 63 ms, longer than writing the first epoch to all servers.
 const bootstrapRetries = 6
 
-// lacksEpoch reports whether the server replied and has no epoch.
+// hasEpoch reports whether the server replied without an error and has an epoch.
+func (f epochReply) hasEpoch() bool { return f.err == nil && f.info.Epoch != (protocol.Epoch{}) }
+
+// lacksEpoch reports whether the server replied without an error and has no epoch.
 func (f epochReply) lacksEpoch() bool { return f.err == nil && f.info.Epoch == (protocol.Epoch{}) }
 
 // noEpochs reports whether none of the servers that replied has an epoch. That includes a
