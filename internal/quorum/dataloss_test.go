@@ -91,6 +91,21 @@ func TestNewServersVoteAfterATTL(t *testing.T) {
 	})
 }
 
+// The wait of a second starts over when the request moves to the background.
+func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		p.intercept(2, func(redis.Cmder) bool {
+			time.Sleep(3 * time.Second)
+			return true
+		})
+		m := p.guardedMutex()
+		takes(t, 1500*ms, "the first Lock", m.LockContext)
+		locktest.Unlock(t, m)
+		time.Sleep(time.Minute)
+	})
+}
+
 // Fault 90: without INFO, a restart with older data cannot be detected.
 func TestPromiseNoVoteWithoutARunID(t *testing.T) {
 	onRedis(t, func(t *testing.T, s servers) {

@@ -131,10 +131,14 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	}
 	select {
 	case sem <- struct{}{}:
-		defer func() { <-sem }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	if sem == q.firstSync && q.synced.Load() { // s may be frozen, and must not delay the others
+		<-sem
+		return q.syncEpoch(ctx, s, ttl)
+	}
+	defer func() { <-sem }()
 	if s.epochCovers(ttl) { // another goroutine has synced it
 		return nil
 	}

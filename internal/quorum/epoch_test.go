@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
@@ -70,6 +71,26 @@ func TestLateReplyDuringBootstrap(t *testing.T) {
 				t.Errorf("%v may not vote: %v", s, err)
 			}
 		}
+	})
+}
+
+// Three requests wait for the first sync. The one for a frozen server does not delay the next.
+func TestFrozenServerDelaysOnlyTheFirstSync(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		clients[1].(*redis.Client).AddHook(redistest.BeforeScript(func(redis.Cmder) {
+			<-time.After(3 * time.Second)
+		}))
+		q := newQuorum(clients, false)
+		began := time.Now()
+		for _, s := range q.servers[:2] {
+			go func() { _, _ = q.eligible(t.Context(), s, time.Minute) }()
+			synctest.Wait()
+		}
+		_, err := q.eligible(t.Context(), q.servers[2], time.Minute)
+		if took := time.Since(began); err != nil || took != maxReplyTimeout {
+			t.Errorf("got %v after %v, want nil after %v", err, took, maxReplyTimeout)
+		}
+		<-time.After(time.Minute)
 	})
 }
 

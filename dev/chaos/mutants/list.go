@@ -309,6 +309,8 @@ var mutants = []mutant{
 		"renewed = !x.inDoubt()", "renewed = true"}}},
 	{"the epoch of a server without a run ID is ignored", []edit{{"internal/quorum/epoch.go",
 		"return f.info.Epoch !=", "return f.err == nil && f.info.Epoch !="}}},
+	{"a frozen server's sync delays the others", []edit{{"internal/quorum/epoch.go",
+		"sem == q.firstSync && q.synced.Load()", "false"}}},
 	{"Do ignores a lease that has already ended", []edit{{"internal/lock/do.go",
 		"cancel(context.Cause(h.Context()))", ""}}},
 }
