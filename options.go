@@ -125,8 +125,9 @@ func WithMaxWait(d time.Duration) Option {
 //
 // Unlock does not wait for the minimum hold to end, and wakes no waiter. The
 // hold applies even if the job returned an error or panicked, and outlives the
-// process. The lock is free before d only if [Release] frees it or the lease is
-// lost, for example because the process crashed before unlocking.
+// process. The lock is free before d only if [Release] frees it or the lease ends
+// before the unlock reaches Redis, for example because the process crashed. On a
+// quorum, the unlock must reach a majority that has the lease.
 //
 // With this option, every acquisition goes through Redis: the lock is neither
 // handed off between goroutines nor retained. d must be positive and at most a

@@ -156,8 +156,9 @@ func checkIdle(h *History) []Violation {
 }
 
 // bootstrapWait is how long a quorum's first process waits for an unresponsive
-// server, which would otherwise start in quarantine.
-const bootstrapWait = time.Second
+// server, which would otherwise start in quarantine. The wait takes a second, and starts
+// over when the request moves to the background after 500 ms.
+const bootstrapWait = 1500 * time.Millisecond
 
 // bootstrapping reports whether this is a quorum that has granted nothing before at.
 func (h *History) bootstrapping(at Instant) bool {

@@ -99,13 +99,19 @@ func (h *History) wonBy(o *Op) Instant {
 	return cmp.Or(h.atMost(first), never)
 }
 
-// releasedInTime returns the IDs that successfully released key well before their
+// releasedInTime returns the IDs that released key on a majority well before their
 // leases expired, and under which no op lost the lock.
 func (h *History) releasedInTime(key int) map[string]bool {
 	released := make(map[string]bool)
+	replied := make(map[string]perServer)
 	for _, q := range h.Requests {
 		if q.Key == key && q.Script == Release && q.Outcome == Yes {
-			released[q.ID] = q.Sent < h.aliveUntil[q.ID].Add(-h.TTL/10)
+			if replied[q.ID] == nil {
+				replied[q.ID] = h.newPerServer()
+			}
+			replied[q.ID][q.Server] = q.Replied
+			inTime := q.Sent < h.aliveUntil[q.ID].Add(-h.TTL/10)
+			released[q.ID] = inTime && h.atMost(replied[q.ID]) != 0
 		}
 	}
 	for _, o := range h.Ops {

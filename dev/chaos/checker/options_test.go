@@ -241,3 +241,17 @@ var optionCases = map[string]testCase{
 }
 
 func TestOptionHistories(t *testing.T) { runCases(t, optionCases) }
+
+func TestMinHoldNeedsAMajority(t *testing.T) {
+	for reached, want := range map[int]bool{1: false, 2: true} {
+		h := &builder{History: &History{TTL: time.Second, Servers: 3}}
+		o := &Op{ID: "0:0", Released: true}
+		h.aliveUntil = map[string]Instant{o.ID: at(1000)}
+		for server := range reached {
+			h.onServer(server, o, Release, 50, Yes)
+		}
+		if got := h.releasedInTime(0)[o.ID]; got != want {
+			t.Errorf("the release reached %d of 3 servers, and counts: %v", reached, got)
+		}
+	}
+}
