@@ -105,13 +105,13 @@ func (h *History) releasedInTime(key int) map[string]bool {
 	released := make(map[string]bool)
 	replied := make(map[string]perServer)
 	for _, q := range h.Requests {
-		if q.Key == key && q.Script == Release && q.Outcome == Yes {
+		inTime := q.Sent < h.aliveUntil[q.ID].Add(-h.TTL/10)
+		if q.Key == key && q.Script == Release && q.Outcome == Yes && inTime {
 			if replied[q.ID] == nil {
 				replied[q.ID] = h.newPerServer()
 			}
 			replied[q.ID][q.Server] = q.Replied
-			inTime := q.Sent < h.aliveUntil[q.ID].Add(-h.TTL/10)
-			released[q.ID] = inTime && h.atMost(replied[q.ID]) != 0
+			released[q.ID] = h.atMost(replied[q.ID]) != 0
 		}
 	}
 	for _, o := range h.Ops {

@@ -137,11 +137,12 @@ func (h *History) retainedAt(b Disconnect, until Instant) (last *Op) {
 	return last
 }
 
-// releasedBetween reports whether a release of id, or a renewal that found the
-// lease gone, was sent from a to b.
+// releasedBetween reports whether a release of id was sent from a to b, or a renewal
+// that found the lease gone was in flight then.
 func (h *History) releasedBetween(id string, a, b Instant) bool {
 	return slices.ContainsFunc(h.Requests, func(q *Request) bool {
-		ends := q.Script == Release || q.Script == Renew && q.Outcome == No
-		return q.ID == id && ends && q.Sent >= a && q.Sent <= b
+		released := q.Script == Release && q.Sent >= a
+		gone := q.Script == Renew && q.Outcome == No && q.Replied >= a
+		return q.ID == id && (released || gone) && q.Sent <= b
 	})
 }
