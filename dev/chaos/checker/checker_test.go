@@ -452,15 +452,17 @@ var basicCases = map[string]testCase{
 	}, nil},
 	"a lease that a slow renewal found gone before the disconnect": {func(h *builder) {
 		first := h.holds(0, 0, 1, 50, 10)
+		h.retains(first, 0)
 		h.handsOff(first, h.holds(0, 150, 151, 160, 11))
-		h.retains(first, 700)
+		h.request(first, Release, 700, Yes)
 		h.request(first, Renew, 100, No).Replied = at(170)
 		h.Disconnects = []Disconnect{{Process: 0, At: at(300)}}
 	}, nil},
 	"a lease that is used again right after the subscription disconnected": {func(h *builder) {
 		first := h.holds(0, 0, 1, 50, 10)
+		h.retains(first, 0)
 		h.handsOff(first, h.holds(0, 150, 151, 160, 11))
-		h.retains(first, 700)
+		h.request(first, Release, 700, Yes)
 		h.Disconnects = []Disconnect{{Process: 0, At: at(100)}}
 	}, nil},
 	"a waiter that is notified on slow links":     {slowHandOff(3, 0, 34), nil},
