@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock"
 )
 
@@ -64,5 +66,31 @@ func TestPromiseTheHolderKnowsBeforeTheRelease(t *testing.T) {
 		if !errors.Is(err, warlock.ErrLeaseLost) {
 			t.Errorf("Do: %v, want ErrLeaseLost", err)
 		}
+	})
+}
+
+// The first request fails at once, and its retry hangs, as it does on a stale connection.
+func TestReleaseIsResentWhileItsRetryHangs(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process(failFast)
+		m := p.mutex()
+		warmUp(t, m)
+		id := lock(t, m).ID()
+		began := time.Now()
+		for server := range s {
+			p.intercept(server, func(redis.Cmder) bool {
+				since := time.Since(began)
+				if 0 < since && since < time.Second {
+					time.Sleep(5 * time.Second)
+				}
+				return since >= time.Second
+			})
+		}
+		go m.Unlock()
+		time.Sleep(time.Second - ms)
+		s.wantHolder(t, id)
+		time.Sleep(ms)
+		s.wantHolder(t, "")
+		time.Sleep(2 * ttl)
 	})
 }

@@ -311,6 +311,8 @@ var mutants = []mutant{
 		"return f.info.Epoch !=", "return f.err == nil && f.info.Epoch !="}}},
 	{"a frozen server's sync delays the others", []edit{{"internal/quorum/epoch.go",
 		"sem == q.firstSync && q.synced.Load()", "false"}}},
+	{"a quorum waits for a release's retry that hangs", []edit{{"internal/quorum/release.go",
+		"if !p.releaseQueued {", "if false {"}}},
 	{"Do ignores a lease that has already ended", []edit{{"internal/lock/do.go",
 		"cancel(context.Cause(h.Context()))", ""}}},
 }
