@@ -90,6 +90,16 @@ func TestReleaseIsResentWhileItsRetryHangs(t *testing.T) {
 		time.Sleep(time.Second - ms)
 		s.wantHolder(t, id)
 		time.Sleep(ms)
+		free := 0
+		for server := range s {
+			if s.holder(server) == "" {
+				free++
+			}
+		}
+		if free < 2 { // once a majority is free, the last server is left to its retry
+			t.Errorf("after a second, the lock is free on %d servers", free)
+		}
+		time.Sleep(ttl - 2*time.Second) // it has not expired yet
 		s.wantHolder(t, "")
 		time.Sleep(2 * ttl)
 	})
