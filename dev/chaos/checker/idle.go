@@ -156,9 +156,8 @@ func checkIdle(h *History) []Violation {
 }
 
 // bootstrapWait is how long a quorum's first process waits for an unresponsive
-// server, which would otherwise start in quarantine. The wait takes a second, and starts
-// over when the request moves to the background after 500 ms.
-const bootstrapWait = 1500 * time.Millisecond
+// server, which would otherwise start in quarantine.
+const bootstrapWait = time.Second
 
 // bootstrapping reports whether this is a quorum that has granted nothing before at.
 func (h *History) bootstrapping(at Instant) bool {
