@@ -2,6 +2,7 @@ package quorum_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -91,18 +92,58 @@ func TestNewServersVoteAfterATTL(t *testing.T) {
 	})
 }
 
-// The wait of a second starts over when the request moves to the background.
+// The wait of a second does not start over when the request moves to the background, or
+// when the call that began it gives up.
 func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
+	for frozen := range 3 {
+		for _, earlierCall := range []time.Duration{0, 300 * ms} {
+			inBubble(t, func(t *testing.T, s servers) {
+				p := s.process()
+				p.intercept(frozen, func(redis.Cmder) bool {
+					time.Sleep(3 * time.Second)
+					return true
+				})
+				m, began := p.guardedMutex(), time.Now()
+				ctx, cancel := context.WithTimeout(t.Context(), earlierCall)
+				defer cancel()
+				if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+					t.Fatalf("LockContext with %v: %v", earlierCall, err)
+				}
+				takes(t, time.Second-time.Since(began), "Lock", m.LockContext)
+				locktest.Unlock(t, m)
+				time.Sleep(time.Minute)
+			})
+		}
+	}
+}
+
+// The call that began the first sync has ended, and the clients have no timeout of their own.
+func TestEpochWriteThatIsNeverAnswered(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.process()
-		p.intercept(2, func(redis.Cmder) bool {
-			time.Sleep(3 * time.Second)
-			return true
-		})
+		for _, client := range p.clients {
+			var scripts atomic.Int64
+			client.AddHook(redistest.Hook{
+				Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+					if cmd.Name() == "evalsha" && scripts.Add(1) == 2 { // the first one reads
+						select {
+						case <-ctx.Done():
+						case <-t.Context().Done():
+						}
+					}
+					return next(ctx, cmd)
+				},
+			})
+		}
 		m := p.guardedMutex()
-		takes(t, 1500*ms, "the first Lock", m.LockContext)
+		ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
+		defer cancel()
+		if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("LockContext: %v", err)
+		}
+		time.Sleep(5 * time.Second)
+		takes(t, 0, "Lock", m.LockContext)
 		locktest.Unlock(t, m)
-		time.Sleep(time.Minute)
 	})
 }
 
