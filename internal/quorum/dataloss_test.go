@@ -117,6 +117,29 @@ func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 	}
 }
 
+func TestUnansweredSyncDoesNotDelayTheNextCall(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, began := s.process(), time.Now()
+		for i := range s {
+			p.intercept(i, func(redis.Cmder) bool {
+				if time.Since(began) == 0 {
+					time.Sleep(3 * time.Second)
+				}
+				return true
+			})
+		}
+		m := p.guardedMutex()
+		ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
+		defer cancel()
+		if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("LockContext: %v", err)
+		}
+		takes(t, 0, "Lock", m.LockContext)
+		locktest.Unlock(t, m)
+		time.Sleep(time.Minute)
+	})
+}
+
 // The call that began the first sync has ended, and the clients have no timeout of their own.
 func TestEpochWriteThatIsNeverAnswered(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
@@ -141,7 +164,7 @@ func TestEpochWriteThatIsNeverAnswered(t *testing.T) {
 		if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("LockContext: %v", err)
 		}
-		time.Sleep(5 * time.Second)
+		time.Sleep(time.Second)
 		takes(t, 0, "Lock", m.LockContext)
 		locktest.Unlock(t, m)
 	})

@@ -125,8 +125,8 @@ func (s *server) invalidateEpoch() {
 // One goroutine syncs a server at a time. The first sync covers all servers, so
 // that each is seen as it was before this process wrote to any.
 //
-// A sync that has begun continues if ctx ends. Otherwise the next one would start its
-// wait for a frozen server over.
+// Once a majority has replied, a sync continues even if ctx ends. Otherwise the next one
+// would start its wait for a frozen server over.
 func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) error {
 	sem := s.syncing
 	if !q.synced.Load() {
@@ -141,9 +141,11 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 		<-sem
 		return q.syncEpoch(ctx, s, ttl)
 	}
+	syncCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	result := make(chan error, 1)
 	go func() {
-		err := q.runSync(context.WithoutCancel(ctx), s, ttl)
+		defer cancel()
+		err := q.runSync(syncCtx, s, ttl)
 		<-sem
 		result <- err
 	}()
@@ -151,11 +153,14 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	case err := <-result:
 		return err
 	case <-ctx.Done():
+		if q.clock.numKnown() < q.majority {
+			cancel()
+		}
 		return ctx.Err()
 	}
 }
 
-// runSync does the work of syncEpoch, which holds the semaphore. ctx only carries values.
+// runSync does the work of syncEpoch, which holds the semaphore.
 func (q *Quorum) runSync(ctx context.Context, s *server, ttl time.Duration) error {
 	if s.epochCovers(ttl) { // another goroutine has synced it
 		return nil
@@ -178,18 +183,15 @@ func (q *Quorum) runSync(ctx context.Context, s *server, ttl time.Duration) erro
 	return replies[s.index].err
 }
 
-// epochWriteTimeout keeps a sync from holding its semaphore forever if the client relies on
-// contexts for its timeouts. It is the default ReadTimeout of go-redis.
-const epochWriteTimeout = 5 * time.Second
-
 // writeEpochs calls writeEpoch for the targets that replied, noting errors in replies.
+// The writes have a timeout, because a server may have frozen since, and other syncs wait.
 func (q *Quorum) writeEpochs(
 	ctx context.Context, targets []*server, replies []epochReply, ttl time.Duration,
 ) {
 	if q.persistent {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, epochWriteTimeout)
+	ctx, cancel := context.WithTimeout(ctx, maxReplyTimeout)
 	defer cancel()
 	isNew, errs := q.isNewQuorum(replies), make([]error, len(replies))
 	var all sync.WaitGroup
@@ -243,6 +245,8 @@ func (q *Quorum) readEpochs(
 			}
 		case <-end:
 			return replies
+		case <-ctx.Done():
+			return replies
 		}
 		if !shortened && good >= q.majority && !q.isNewQuorum(replies) {
 			shortened, end = true, time.After(minReplyTimeout+time.Since(began))
@@ -256,12 +260,12 @@ func (q *Quorum) isNewQuorum(replies []epochReply) bool {
 	return !q.persistent && !q.bootstrapped.Load() && noEpochs(replies)
 }
 
-// readOne reads the epoch of s and sends the result on out. Only the client's own timeouts
-// end the request, because they count against s.
+// readOne reads the epoch of s and sends the result on out.
 func (q *Quorum) readOne(
 	ctx context.Context, s *server, timeout time.Duration, out chan<- epochReply,
 ) {
 	var info protocol.ServerInfo
+	ctx = context.WithoutCancel(ctx) // leave it to the client's timeouts, which count against s
 	send.Finally(func() error {
 		return s.do(ctx, timeout, func(ctx context.Context) (err error) {
 			info, err = q.readEpoch(ctx, s)
@@ -292,10 +296,9 @@ func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeou
 	for range bootstrapRetries {
 		mixed := slices.ContainsFunc(replies, epochReply.lacksEpoch) &&
 			slices.ContainsFunc(replies, epochReply.hasEpoch)
-		if !mixed {
+		if !mixed || !backoff.Sleep(ctx, pauses.Next()) {
 			return
 		}
-		time.Sleep(pauses.Next())
 		for i, s := range q.servers {
 			if replies[i].lacksEpoch() {
 				replies[i] = q.readEpochs(ctx, []*server{s}, timeout)[i]
