@@ -88,6 +88,7 @@ type lateConn struct {
 	*bubble.Conn
 	late    time.Duration
 	expired atomic.Bool // the write deadline had passed when it was set
+	unsent  []byte      // the beginning of a command
 }
 
 func (c *lateConn) SetReadDeadline(t time.Time) error {
@@ -107,11 +108,20 @@ func (c *lateConn) SetDeadline(t time.Time) error {
 	return errors.Join(c.SetWriteDeadline(t), c.SetReadDeadline(t))
 }
 
+// Write sends only whole commands. The client splits a command that does not fit in its
+// buffer, and a script that spans frames would be neither replicated nor checked.
 func (c *lateConn) Write(p []byte) (int, error) {
 	if c.expired.Load() {
 		return 0, os.ErrDeadlineExceeded
 	}
-	return c.Conn.Write(p)
+	var frame []byte
+	frame, c.unsent = cutWholeCommands(append(c.unsent, p...))
+	if len(frame) > 0 {
+		if _, err := c.Conn.Write(frame); err != nil {
+			return 0, err
+		}
+	}
+	return len(p), nil
 }
 
 // An end carries the frames written to one end of a link.

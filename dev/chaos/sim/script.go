@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -52,22 +53,53 @@ func (s script) releases() (ids []string) {
 	return ids
 }
 
-// scriptsOf returns the complete script calls of a frame.
+// cutCommand returns the words of the first command in p, and what follows it.
+// If that command is incomplete, it returns nil and p.
+func cutCommand(p []byte) (words []string, rest []byte) {
+	count, rest := cutLength(p, "*")
+	if count <= 0 {
+		return nil, p
+	}
+	for range count {
+		n, text := cutLength(rest, "$")
+		if n < 0 || len(text) < n+len(crlf) {
+			return nil, p
+		}
+		words = append(words, string(text[:n]))
+		rest = text[n+len(crlf):]
+	}
+	return words, rest
+}
+
+const crlf = "\r\n"
+
+// cutLength reads a line such as "$5". It returns -1 if p does not begin with one.
+func cutLength(p []byte, prefix string) (n int, rest []byte) {
+	line, rest, whole := bytes.Cut(p, []byte(crlf))
+	digits, hasPrefix := bytes.CutPrefix(line, []byte(prefix))
+	n, err := strconv.Atoi(string(digits))
+	if !whole || !hasPrefix || err != nil {
+		return -1, p
+	}
+	return n, rest
+}
+
+// cutWholeCommands splits p after its last complete command.
+func cutWholeCommands(p []byte) (whole, rest []byte) {
+	words, rest := cutCommand(p)
+	for words != nil {
+		words, rest = cutCommand(rest)
+	}
+	return p[:len(p)-len(rest)], rest
+}
+
+// scriptsOf returns the script calls of a frame.
 func scriptsOf(p []byte) (scripts []script) {
-	lines := strings.Split(string(p), "\r\n") // *count, and then $length and the text of each word
-	for i := 2; i < len(lines); i++ {
-		if name := strings.ToLower(lines[i]); name != "evalsha" && name != "eval" {
+	for words, rest := cutCommand(p); words != nil; words, rest = cutCommand(rest) {
+		if name := strings.ToLower(words[0]); name != "evalsha" && name != "eval" {
 			continue
 		}
-		count, whole := strings.CutPrefix(lines[i-2], "*")
-		words, _ := strconv.Atoi(count)
-		if !whole || i+2*words > len(lines) { // the rest is in another frame
-			continue
-		}
-		s := script{requests: 1}
-		for j := range words {
-			s.command = append(s.command, lines[i+2*j])
-		}
+		s := script{command: words, requests: 1}
 		s.kind = drive.ScriptOf(s.command[0], s.command[1])
 		n, _ := strconv.Atoi(s.command[2])
 		s.keys, s.args = s.command[3:3+n], s.command[3+n:]

@@ -39,5 +39,6 @@ func Seeds() []uint64 {
 		20055001306, 20055001394, // hanging requests occupy a pool
 		20055002058, // a withdrawal is retried after the load has ended
 		23158877041, // the next waiter's request is sent before the holder returns
+		1500001831,  // a script does not fit in the client's buffer
 	)
 }
