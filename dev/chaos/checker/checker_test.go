@@ -655,6 +655,28 @@ var basicCases = map[string]testCase{
 		h.dies(o, 40)
 		h.request(h.holds(1, 20, 2020, 2030, 20), Acquire, 1800, No)
 	}, []string{"crash"}},
+	"a crash, and a paused waiter": {func(h *builder) {
+		h.dies(h.holds(0, 0, 1, 0, 10), 30)
+		o := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
+		h.request(o, Acquire, 400, No).Queues = true
+		h.fault(StopsProcess, 2, AllKeys, 500, 3000)
+		h.request(h.holds(1, 20, 1400, 1410, 20), Acquire, 1100, No)
+	}, nil},
+	"a crash, and a waiter that left before its pause": {func(h *builder) {
+		h.dies(h.holds(0, 0, 1, 0, 10), 30)
+		o := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
+		h.request(o, Acquire, 400, No).Queues = true
+		h.request(o, Release, 450, No)
+		h.fault(StopsProcess, 2, AllKeys, 500, 3000)
+		h.request(h.holds(1, 20, 1400, 1410, 20), Acquire, 1100, No)
+	}, []string{"crash"}},
+	"a crash, and a paused process that does not wait": {func(h *builder) {
+		h.dies(h.holds(0, 0, 1, 0, 10), 30)
+		o := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
+		h.request(o, Acquire, 400, No).Queues = true
+		h.fault(StopsProcess, 3, AllKeys, 500, 3000)
+		h.request(h.holds(1, 20, 1400, 1410, 20), Acquire, 1100, No)
+	}, []string{"crash"}},
 	"a call that had a problem": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10).Problem = "it holds no lease"
 	}, []string{"calls"}},

@@ -226,6 +226,30 @@ func (h *History) undetectedDeaths(key int, a, b Instant) int {
 	return n
 }
 
+// pausedWaiters counts the waiters for key that were paused between a and b while they had
+// a place in its queue. A place lasts for a TTL after the waiter's last request.
+func (h *History) pausedWaiters(key int, a, b Instant) int {
+	paused := make(map[string]bool) // by ID
+	for _, f := range h.Faults {
+		if f.Effects&(StopsProcess|KillsProcess) != StopsProcess || !f.overlaps(a, b) {
+			continue
+		}
+		last := make(map[string]*Request) // by ID: its last request before the pause
+		for _, q := range h.Requests {
+			later := last[q.ID] == nil || q.Sent >= last[q.ID].Sent
+			if q.Key == key && f.hits(q.Slot) && q.Sent <= f.Start && later {
+				last[q.ID] = q
+			}
+		}
+		for id, q := range last {
+			if q.Queues && q.Sent.Add(h.TTL) > max(a, f.Start) {
+				paused[id] = true
+			}
+		}
+	}
+	return len(paused)
+}
+
 // checkCrashes finds locks that were granted more than a TTL plus crashSlack
 // after their holder died. It applies only if an op was already waiting and no
 // other fault interfered.
@@ -243,6 +267,7 @@ func checkCrashes(h *History) []Violation {
 			// An extended lease can outlast the TTL.
 			limit := max(h.TTL, h.expiry(g.last).Since(g.from)) + crashSlack
 			limit += time.Duration(h.undetectedDeaths(key, g.from, g.op.Granted)) * h.TTL
+			limit += time.Duration(h.pausedWaiters(key, g.from, g.op.Granted)) * h.TTL
 			if g.length() > limit {
 				f.Add(key, "%v passed from the death of %s to %s", g.length(), g.last, g.op)
 			}
