@@ -164,7 +164,6 @@ func TestEpochWriteThatIsNeverAnswered(t *testing.T) {
 		if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("LockContext: %v", err)
 		}
-		time.Sleep(time.Second)
 		takes(t, 0, "Lock", m.LockContext)
 		locktest.Unlock(t, m)
 	})

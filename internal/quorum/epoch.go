@@ -2,13 +2,10 @@ package quorum
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -124,9 +121,6 @@ func (s *server) invalidateEpoch() {
 // syncEpoch reads the epoch of s, and writes one that covers ttl if necessary.
 // One goroutine syncs a server at a time. The first sync covers all servers, so
 // that each is seen as it was before this process wrote to any.
-//
-// Once a majority has replied, a sync continues even if ctx ends. Otherwise the next one
-// would start its wait for a frozen server over.
 func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) error {
 	sem := s.syncing
 	if !q.synced.Load() {
@@ -141,27 +135,7 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 		<-sem
 		return q.syncEpoch(ctx, s, ttl)
 	}
-	syncCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	result := make(chan error, 1)
-	go func() {
-		defer cancel()
-		err := q.runSync(syncCtx, s, ttl)
-		<-sem
-		result <- err
-	}()
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-		if q.clock.numKnown() < q.majority {
-			cancel()
-		}
-		return ctx.Err()
-	}
-}
-
-// runSync does the work of syncEpoch, which holds the semaphore.
-func (q *Quorum) runSync(ctx context.Context, s *server, ttl time.Duration) error {
+	defer func() { <-sem }()
 	if s.epochCovers(ttl) { // another goroutine has synced it
 		return nil
 	}
@@ -169,7 +143,10 @@ func (q *Quorum) runSync(ctx context.Context, s *server, ttl time.Duration) erro
 	if !q.synced.Load() {
 		targets, timeout = q.servers, maxReplyTimeout
 	}
-	replies := q.readEpochs(ctx, targets, timeout)
+	replies, err := q.readOrResume(ctx, targets, timeout)
+	if err != nil {
+		return err
+	}
 	if !q.persistent && !hasCurrentEpoch(replies[s.index].info) {
 		q.readRemaining(ctx, replies, timeout)
 		q.rereadMissing(ctx, replies, timeout)
@@ -183,154 +160,56 @@ func (q *Quorum) runSync(ctx context.Context, s *server, ttl time.Duration) erro
 	return replies[s.index].err
 }
 
-// writeEpochs calls writeEpoch for the targets that replied, noting errors in replies.
-// The writes have a timeout, because a server may have frozen since, and other syncs wait.
+// writeEpochs writes and caches the epochs of the targets that replied, noting errors in
+// replies. Once a majority has succeeded, the rest get a timeout: they may have frozen
+// since the read.
 func (q *Quorum) writeEpochs(
 	ctx context.Context, targets []*server, replies []epochReply, ttl time.Duration,
 ) {
 	if q.persistent {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, maxReplyTimeout)
-	defer cancel()
-	isNew, errs := q.isNewQuorum(replies), make([]error, len(replies))
-	var all sync.WaitGroup
+	isNew := q.isNewQuorum(replies)
+	read := slices.Clone(replies) // the writes use it while replies changes
+	written := make(chan epochReply, len(targets))
+	started := 0
 	for _, s := range targets {
-		if replies[s.index].err == nil {
-			write := func() error { return q.writeEpoch(ctx, s, replies, isNew, ttl) }
-			all.Go(func() { send.Finally(write, func(err error) { errs[s.index] = err }) })
+		if read[s.index].err != nil {
+			continue
 		}
-	}
-	all.Wait()
-	for i, err := range errs {
-		if errors.Is(err, context.DeadlineExceeded) { // not the deadline of the user's call
-			err = errReplyTimeout
-		}
-		if err != nil {
-			replies[i].err = err
-		}
-	}
-}
-
-// An epochReply is the result of reading one server's epoch.
-type epochReply struct {
-	server *server
-	info   protocol.ServerInfo
-	err    error
-}
-
-// readEpochs reads the epochs of some servers. The result is indexed by server.
-// Once a majority has replied, it only waits as long again, because the rest
-// may be frozen. For a new quorum it waits for all, because a server that
-// misses the bootstrap starts in quarantine.
-func (q *Quorum) readEpochs(
-	ctx context.Context, servers []*server, timeout time.Duration,
-) []epochReply {
-	replies := make([]epochReply, len(q.servers))
-	for i := range replies {
-		replies[i].err = errNotSent
-	}
-	out := make(chan epochReply, len(servers))
-	for _, s := range servers {
-		go q.readOne(ctx, s, timeout, out)
+		started++
 		replies[s.index].err = errReplyTimeout
+		var info protocol.ServerInfo
+		go send.Finally(func() (err error) {
+			info, err = q.writeEpoch(ctx, s, read, isNew, ttl)
+			return err
+		}, func(err error) { written <- epochReply{s, info, err} })
 	}
-	began, end, good, shortened := time.Now(), time.After(timeout), 0, false
-	for range servers {
+	var end <-chan time.Time
+	good := 0
+	for range started {
 		select {
-		case f := <-out:
-			replies[f.server.index] = f
+		case f := <-written:
 			if f.err == nil {
 				good++
+				f.err = q.cacheEpoch(f.server, f.info)
 			}
+			replies[f.server.index] = f
 		case <-end:
-			return replies
-		case <-ctx.Done():
-			return replies
-		}
-		if !shortened && good >= q.majority && !q.isNewQuorum(replies) {
-			shortened, end = true, time.After(minReplyTimeout+time.Since(began))
-		}
-	}
-	return replies
-}
-
-// isNewQuorum reports whether this process should write the servers' first epochs.
-func (q *Quorum) isNewQuorum(replies []epochReply) bool {
-	return !q.persistent && !q.bootstrapped.Load() && noEpochs(replies)
-}
-
-// readOne reads the epoch of s and sends the result on out.
-func (q *Quorum) readOne(
-	ctx context.Context, s *server, timeout time.Duration, out chan<- epochReply,
-) {
-	var info protocol.ServerInfo
-	ctx = context.WithoutCancel(ctx) // leave it to the client's timeouts, which count against s
-	send.Finally(func() error {
-		return s.do(ctx, timeout, func(ctx context.Context) (err error) {
-			info, err = q.readEpoch(ctx, s)
-			return err
-		})
-	}, func(err error) { out <- epochReply{s, info, err} })
-}
-
-// readRemaining reads the epochs of the servers that have not been tried yet.
-func (q *Quorum) readRemaining(ctx context.Context, replies []epochReply, timeout time.Duration) {
-	var rest []*server
-	for _, s := range q.servers {
-		if errors.Is(replies[s.index].err, errNotSent) && s.skipReason() == nil {
-			rest = append(rest, s)
-		}
-	}
-	for i, f := range q.readEpochs(ctx, rest, timeout) {
-		if !errors.Is(f.err, errNotSent) {
-			replies[i] = f
-		}
-	}
-}
-
-// rereadMissing briefly polls the servers that lack an epoch while others have
-// one, because another process may be bootstrapping the quorum right now.
-func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeout time.Duration) {
-	var pauses backoff.Backoff
-	for range bootstrapRetries {
-		mixed := slices.ContainsFunc(replies, epochReply.lacksEpoch) &&
-			slices.ContainsFunc(replies, epochReply.hasEpoch)
-		if !mixed || !backoff.Sleep(ctx, pauses.Next()) {
 			return
 		}
-		for i, s := range q.servers {
-			if replies[i].lacksEpoch() {
-				replies[i] = q.readEpochs(ctx, []*server{s}, timeout)[i]
-			}
+		if end == nil && good >= q.majority {
+			end = time.After(maxReplyTimeout)
 		}
 	}
 }
 
-// bootstrapRetries take 63 ms, longer than writing the first epoch to all servers.
-const bootstrapRetries = 6
-
-// hasEpoch reports whether the server replied without an error and has an epoch.
-func (f epochReply) hasEpoch() bool { return f.err == nil && f.info.Epoch != (protocol.Epoch{}) }
-
-// lacksEpoch reports whether the server replied without an error and has no epoch.
-func (f epochReply) lacksEpoch() bool { return f.err == nil && f.info.Epoch == (protocol.Epoch{}) }
-
-// noEpochs reports whether none of the servers that replied has an epoch. That includes a
-// server that hides its run ID, whose reply comes with an error.
-func noEpochs(replies []epochReply) bool {
-	return !slices.ContainsFunc(replies, func(f epochReply) bool {
-		return f.info.Epoch != (protocol.Epoch{})
-	})
-}
-
-const errNotSent = localError("no request was sent")
-
-// writeEpoch gives s a current epoch that covers ttl, unless it has one, and caches it.
+// writeEpoch gives s a current epoch that covers ttl, unless it has one. It returns the
+// last reply of s.
 func (q *Quorum) writeEpoch(
 	ctx context.Context, s *server, replies []epochReply, isNew bool, ttl time.Duration,
-) (err error) {
-	info := replies[s.index].info
+) (info protocol.ServerInfo, err error) {
+	info = replies[s.index].info
 	for attempt := range 3 { // another client may write it concurrently
 		epoch, ok := info.Epoch, hasCurrentEpoch(info)
 		if ok && epoch.TTL >= ttl || !ok && attempt > 0 { // a loss since the read outdates replies
@@ -338,14 +217,19 @@ func (q *Quorum) writeEpoch(
 		}
 		if !ok {
 			if epoch, err = q.newEpoch(s, replies, isNew, ttl); err != nil {
-				return err
+				return info, err
 			}
 		}
 		epoch.TTL = max(epoch.TTL, ttl)
 		if info, err = s.epochLock.WriteEpoch(ctx, s.subscriber.Name(), info, epoch); err != nil {
-			return err
+			return info, err
 		}
 	}
+	return info, nil
+}
+
+// cacheEpoch records the result of writeEpoch.
+func (q *Quorum) cacheEpoch(s *server, info protocol.ServerInfo) error {
 	q.bootstrapped.Store(true)
 	s.mu.Lock()
 	defer s.mu.Unlock()

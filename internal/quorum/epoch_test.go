@@ -1,8 +1,10 @@
 package quorum
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,6 +91,85 @@ func TestFrozenServerDelaysOnlyTheFirstSync(t *testing.T) {
 		_, err := q.eligible(t.Context(), q.servers[2], time.Minute)
 		if took := time.Since(began); err != nil || took != maxReplyTimeout {
 			t.Errorf("got %v after %v, want nil after %v", err, took, maxReplyTimeout)
+		}
+		<-time.After(time.Minute)
+	})
+}
+
+// delayScript delays the nth script that client sends. The first reads the epoch, and
+// the second writes it.
+func delayScript(client redis.UniversalClient, nth int64, d time.Duration) {
+	var scripts atomic.Int64
+	client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+		if cmd.Name() == "evalsha" && scripts.Add(1) == nth {
+			<-time.After(d)
+		}
+	}))
+}
+
+func TestOnlyAMinorityOfEpochWritesTimesOut(t *testing.T) {
+	const delay = 3 * time.Second
+	for _, tc := range []struct {
+		slow int
+		took time.Duration
+		err  error
+	}{
+		{slow: 1, took: maxReplyTimeout, err: errReplyTimeout},
+		{slow: 2, took: delay},
+	} {
+		inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+			for _, client := range clients[:tc.slow] {
+				delayScript(client, 2, delay)
+			}
+			q := newQuorum(clients, false)
+			began := time.Now()
+			_, err := q.eligible(t.Context(), q.servers[0], time.Minute)
+			if took := time.Since(began); err != tc.err || took != tc.took {
+				t.Errorf("%d slow: got %v after %v, want %v after %v", tc.slow, err, took, tc.err, tc.took)
+			}
+			<-time.After(time.Minute)
+		})
+	}
+}
+
+// Two servers were emptied. Only the third knows that, and its first reply is late.
+func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
+	const ms = time.Millisecond
+	for _, tc := range []struct{ reply, nextSync time.Duration }{
+		{reply: 900 * ms, nextSync: 800 * ms},
+		{reply: 900 * ms, nextSync: maxReplyTimeout},
+		{reply: 3000 * ms, nextSync: maxReplyTimeout + ms},
+	} {
+		inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+			if err := servers[2].Set(protocol.EpochKey, " 0 60000"); err != nil {
+				t.Fatal(err)
+			}
+			delayScript(clients[2], 1, tc.reply)
+			q := newQuorum(clients, false)
+			nextSync := time.After(tc.nextSync)
+			ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
+			defer cancel()
+			if _, err := q.eligible(ctx, q.servers[0], time.Minute); err != context.DeadlineExceeded {
+				t.Errorf("%v: the first sync: %v", tc, err)
+			}
+			<-nextSync
+			if _, err := q.eligible(t.Context(), q.servers[0], time.Minute); !isLocal(err) {
+				t.Errorf("%v: got %v, want a quarantine", tc, err)
+			}
+			<-time.After(time.Minute)
+		})
+	}
+}
+
+func TestFirstCallWaitsForADistantClock(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		clients[2].AddHook(redistest.BeforeScript(func(redis.Cmder) {
+			<-time.After(100 * time.Millisecond)
+		}))
+		l := &Lock{quorum: newQuorum(clients, true)}
+		err := l.awaitClock(t.Context(), time.Minute)
+		if known := l.quorum.clock.numKnown(); err != nil || known != 3 {
+			t.Errorf("got %v and %d clocks, want nil and 3", err, known)
 		}
 		<-time.After(time.Minute)
 	})

@@ -86,8 +86,8 @@ func (l *Lock) RefusalSoFar(id string) (refusal protocol.AcquireReply, ok bool) 
 }
 
 // awaitClock waits until the time of the reachable servers is known, because
-// tokens and positions are derived from it. It also waits for a distant server, without
-// which one wrong clock could be the median.
+// tokens and positions are derived from it. A call that has to wait also waits for a
+// distant server, without which one wrong clock could be the median.
 func (l *Lock) awaitClock(ctx context.Context, ttl time.Duration) error {
 	if l.quorum.clock.numKnown() >= l.quorum.majority {
 		return nil
