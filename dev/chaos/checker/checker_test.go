@@ -656,26 +656,39 @@ var basicCases = map[string]testCase{
 		h.request(h.holds(1, 20, 2020, 2030, 20), Acquire, 1800, No)
 	}, []string{"crash"}},
 	"a crash, and a paused waiter": {func(h *builder) {
-		h.dies(h.holds(0, 0, 1, 0, 10), 30)
-		o := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
-		h.request(o, Acquire, 400, No).Queues = true
-		h.fault(StopsProcess, 2, AllKeys, 500, 3000)
-		h.request(h.holds(1, 20, 1400, 1410, 20), Acquire, 1100, No)
+		h.crashWithPausedWaiter()
 	}, nil},
-	"a crash, and a waiter that left before its pause": {func(h *builder) {
-		h.dies(h.holds(0, 0, 1, 0, 10), 30)
-		o := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
-		h.request(o, Acquire, 400, No).Queues = true
-		h.request(o, Release, 450, No)
-		h.fault(StopsProcess, 2, AllKeys, 500, 3000)
-		h.request(h.holds(1, 20, 1400, 1410, 20), Acquire, 1100, No)
+	"a crash, and a pause that ends before the lease": {func(h *builder) {
+		_, _, pause := h.crashWithPausedWaiter()
+		pause.End = at(600)
+	}, []string{"crash"}},
+	"a crash, and a pause that ends soon after the lease": {func(h *builder) {
+		_, _, pause := h.crashWithPausedWaiter()
+		pause.End = at(1050)
 	}, []string{"crash"}},
 	"a crash, and a paused process that does not wait": {func(h *builder) {
-		h.dies(h.holds(0, 0, 1, 0, 10), 30)
-		o := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
-		h.request(o, Acquire, 400, No).Queues = true
-		h.fault(StopsProcess, 3, AllKeys, 500, 3000)
-		h.request(h.holds(1, 20, 1400, 1410, 20), Acquire, 1100, No)
+		_, _, pause := h.crashWithPausedWaiter()
+		pause.Slots = []int{3}
+	}, []string{"crash"}},
+	"a crash, and a paused waiter behind the next holder": {func(h *builder) {
+		first, _, _ := h.crashWithPausedWaiter()
+		first.Sent, first.Replied = at(300), at(301)
+	}, []string{"crash"}},
+	"a crash, and a paused waiter whose place has expired": {func(h *builder) {
+		first, last, _ := h.crashWithPausedWaiter()
+		first.Sent, last.Sent = at(0), at(0)
+	}, []string{"crash"}},
+	"a crash, and a paused waiter that has left": {func(h *builder) {
+		_, last, _ := h.crashWithPausedWaiter()
+		last.Queues = false
+	}, []string{"crash"}},
+	"a crash, and a paused waiter for another key": {func(h *builder) {
+		first, last, _ := h.crashWithPausedWaiter()
+		first.Key, last.Key = 1, 1
+	}, []string{"crash"}},
+	"a crash, and a pause in a dead waiter's slot": {func(h *builder) {
+		h.crashWithPausedWaiter()
+		h.Processes[2].Ended = at(450)
 	}, []string{"crash"}},
 	"a call that had a problem": {func(h *builder) {
 		h.holds(0, 0, 1, 50, 10).Problem = "it holds no lease"
@@ -724,4 +737,20 @@ func TestUndecided(t *testing.T) {
 	if found := checkModel(h.History, 1000); len(found) != 1 || found[0].Checker != Undecided {
 		t.Errorf("found %v, want undecided", found)
 	}
+}
+
+// crashWithPausedWaiter has a paused waiter delay the grant after a crash until its place
+// expires. It returns that waiter's requests, and its pause.
+func (h *builder) crashWithPausedWaiter() (first, last *Request, pause *Fault) {
+	h.dies(h.holds(0, 0, 1, 0, 10), 30)
+	waiter := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
+	first = h.request(waiter, Acquire, 10, No)
+	first.Queues = true
+	last = h.request(waiter, Acquire, 400, No)
+	last.Queues, last.Subscribed = true, true
+	h.fault(StopsProcess, 2, AllKeys, 500, 3000)
+	next := h.holds(1, 20, 1400, 1410, 20)
+	h.request(next, Acquire, 20, No)
+	h.request(next, Acquire, 1100, No)
+	return first, last, h.Faults[len(h.Faults)-1]
 }

@@ -226,28 +226,45 @@ func (h *History) undetectedDeaths(key int, a, b Instant) int {
 	return n
 }
 
-// pausedWaiters counts the waiters for key that were paused between a and b while they had
-// a place in its queue. A place lasts for a TTL after the waiter's last request.
-func (h *History) pausedWaiters(key int, a, b Instant) int {
-	paused := make(map[string]bool) // by ID
+// pausedAhead returns how long paused waiters may have kept o from a lock that became free
+// at free. Each delays it while it is paused, for at most a TTL.
+func (h *History) pausedAhead(o *Op, free Instant) (d time.Duration) {
 	for _, f := range h.Faults {
-		if f.Effects&(StopsProcess|KillsProcess) != StopsProcess || !f.overlaps(a, b) {
+		if f.Effects&(StopsProcess|KillsProcess) != StopsProcess || !f.overlaps(free, o.Granted) {
 			continue
 		}
-		last := make(map[string]*Request) // by ID: its last request before the pause
-		for _, q := range h.Requests {
-			later := last[q.ID] == nil || q.Sent >= last[q.ID].Sent
-			if q.Key == key && f.hits(q.Slot) && q.Sent <= f.Start && later {
-				last[q.ID] = q
-			}
-		}
-		for id, q := range last {
-			if q.Queues && q.Sent.Add(h.TTL) > max(a, f.Start) {
-				paused[id] = true
+		from := max(f.Start, free)
+		for _, q := range h.lastRequestsAhead(o, f.Start) {
+			alive := cmp.Or(h.Processes[q.Process].Ended, never) > from
+			hasPlace := q.Queues && q.Sent.Add(h.TTL) > from
+			if f.hits(q.Slot) && alive && hasPlace {
+				d += min(h.TTL, min(f.End, o.Granted).Since(from))
 			}
 		}
 	}
-	return len(paused)
+	return d
+}
+
+// lastRequestsAhead returns, for each ID that asked for the key of o before o had a reply,
+// its last request up to until.
+func (h *History) lastRequestsAhead(o *Op, until Instant) map[string]*Request {
+	queued := o.Granted
+	var requests []*Request
+	for _, q := range h.Requests {
+		if q.ID == o.ID {
+			queued = min(queued, q.Replied)
+		} else if q.Key == o.Key && q.Sent <= until {
+			requests = append(requests, q)
+		}
+	}
+	slices.SortFunc(requests, func(a, b *Request) int { return cmp.Compare(a.Sent, b.Sent) })
+	last := make(map[string]*Request)
+	for _, q := range requests {
+		if q.Sent <= queued || last[q.ID] != nil {
+			last[q.ID] = q
+		}
+	}
+	return last
 }
 
 // checkCrashes finds locks that were granted more than a TTL plus crashSlack
@@ -267,7 +284,7 @@ func checkCrashes(h *History) []Violation {
 			// An extended lease can outlast the TTL.
 			limit := max(h.TTL, h.expiry(g.last).Since(g.from)) + crashSlack
 			limit += time.Duration(h.undetectedDeaths(key, g.from, g.op.Granted)) * h.TTL
-			limit += time.Duration(h.pausedWaiters(key, g.from, g.op.Granted)) * h.TTL
+			limit += h.pausedAhead(g.op, h.expiry(g.last))
 			if g.length() > limit {
 				f.Add(key, "%v passed from the death of %s to %s", g.length(), g.last, g.op)
 			}
