@@ -109,7 +109,7 @@ func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 				if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 					t.Fatalf("LockContext with %v: %v", earlierCall, err)
 				}
-				takes(t, time.Second-time.Since(began), "Lock", m.LockContext)
+				takes(t, 1500*ms-time.Since(began), "Lock", m.LockContext)
 				locktest.Unlock(t, m)
 				time.Sleep(time.Minute)
 			})

@@ -27,7 +27,7 @@ import (
 // A client considers the quorum new if no server that replies has an epoch, and it has
 // never read one. A server's quarantine then counts from its start, because all of
 // them may have lost power together. This leaves one gap: a new process mistakes a
-// quorum for new if all servers that reply within a second were emptied or never used.
+// quorum for new if all servers that reply within 1.5 s were emptied or never used.
 //
 // A server whose scripts may not call INFO hides its run ID. It could restart with
 // older data unnoticed, so it does not vote unless the servers are persistent.
@@ -161,8 +161,8 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 }
 
 // writeEpochs writes and caches the epochs of the targets that replied, noting errors in
-// replies. Once a majority has succeeded, the rest get a timeout: they may have frozen
-// since the read.
+// replies. Once a majority has succeeded, it waits at most maxReplyTimeout for the rest,
+// which may have frozen since the read. It ignores later replies.
 func (q *Quorum) writeEpochs(
 	ctx context.Context, targets []*server, replies []epochReply, ttl time.Duration,
 ) {
@@ -191,8 +191,10 @@ func (q *Quorum) writeEpochs(
 		select {
 		case f := <-written:
 			if f.err == nil {
-				good++
 				f.err = q.cacheEpoch(f.server, f.info)
+			}
+			if f.err == nil {
+				good++
 			}
 			replies[f.server.index] = f
 		case <-end:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -89,8 +90,8 @@ func TestFrozenServerDelaysOnlyTheFirstSync(t *testing.T) {
 			synctest.Wait()
 		}
 		_, err := q.eligible(t.Context(), q.servers[2], time.Minute)
-		if took := time.Since(began); err != nil || took != maxReplyTimeout {
-			t.Errorf("got %v after %v, want nil after %v", err, took, maxReplyTimeout)
+		if took := time.Since(began); err != nil || took != bootstrapTimeout {
+			t.Errorf("got %v after %v, want nil after %v", err, took, bootstrapTimeout)
 		}
 		<-time.After(time.Minute)
 	})
@@ -136,9 +137,9 @@ func TestOnlyAMinorityOfEpochWritesTimesOut(t *testing.T) {
 func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tc := range []struct{ reply, nextSync time.Duration }{
-		{reply: 900 * ms, nextSync: 800 * ms},
-		{reply: 900 * ms, nextSync: maxReplyTimeout},
-		{reply: 3000 * ms, nextSync: maxReplyTimeout + ms},
+		{reply: 1499 * ms, nextSync: 800 * ms},
+		{reply: 500 * ms, nextSync: 800 * ms},
+		{reply: 3000 * ms, nextSync: bootstrapTimeout + ms},
 	} {
 		inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 			if err := servers[2].Set(protocol.EpochKey, " 0 60000"); err != nil {
@@ -153,12 +154,38 @@ func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
 				t.Errorf("%v: the first sync: %v", tc, err)
 			}
 			<-nextSync
-			if _, err := q.eligible(t.Context(), q.servers[0], time.Minute); !isLocal(err) {
+			_, err := q.eligible(t.Context(), q.servers[0], time.Minute)
+			if !strings.Contains(fmt.Sprint(err), "it will vote in") {
 				t.Errorf("%v: got %v, want a quarantine", tc, err)
 			}
 			<-time.After(time.Minute)
 		})
 	}
+}
+
+// If the read were resumed at its deadline, awaitRead could miss the reply.
+func TestReplyOutdatesAnUnfinishedRead(t *testing.T) {
+	r := epochRead{deadline: time.Now().Add(time.Hour), arrived: make(chan epochReply, 1)}
+	r.arrived <- epochReply{}
+	if !r.outdated() {
+		t.Error("the read may be resumed")
+	}
+}
+
+func TestReadOfAUsedQuorumIsNotResumed(t *testing.T) {
+	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		if err := servers[0].Set(protocol.EpochKey, " 0 60000"); err != nil {
+			t.Fatal(err)
+		}
+		delayScript(clients[2], 1, 3*time.Second)
+		q := newQuorum(clients, false)
+		ctx, cancel := context.WithTimeout(t.Context(), minReplyTimeout/2)
+		defer cancel()
+		if _, err := q.readOrResume(ctx, q.servers, maxReplyTimeout); err != nil {
+			t.Errorf("got %v, want the replies so far", err)
+		}
+		<-time.After(time.Minute)
+	})
 }
 
 func TestFirstCallWaitsForADistantClock(t *testing.T) {

@@ -80,11 +80,14 @@ func (q *Quorum) startRead(
 	return r
 }
 
+// bootstrapTimeout is how long a quorum that seems new waits for its remaining servers.
+// One of them may know that the others were emptied, so a shorter wait is less safe.
+// Besides, a server that misses the bootstrap starts in quarantine.
+const bootstrapTimeout = 1500 * time.Millisecond
+
 // awaitRead collects the replies to r. Once a majority has replied, it only waits as long
-// again, because the rest may be frozen. For a new quorum it waits for all, because a
-// server that misses the bootstrap starts in quarantine.
+// again, because the rest may be frozen. A new quorum waits for bootstrapTimeout instead.
 func (q *Quorum) awaitRead(ctx context.Context, r *epochRead) {
-	end := time.After(time.Until(r.deadline))
 	shortened := false
 	for r.pending > 0 {
 		select {
@@ -94,14 +97,19 @@ func (q *Quorum) awaitRead(ctx context.Context, r *epochRead) {
 			if f.err == nil {
 				r.good++
 			}
-		case <-end:
+		case <-time.After(time.Until(r.deadline)):
 			return
 		case <-ctx.Done():
 			return
 		}
-		if !shortened && r.good >= q.majority && !q.isNewQuorum(r.replies) {
+		if shortened || r.good < q.majority {
+			continue
+		}
+		if q.isNewQuorum(r.replies) {
+			r.deadline = r.began.Add(bootstrapTimeout)
+		} else {
+			r.deadline = time.Now().Add(minReplyTimeout + time.Since(r.began))
 			shortened = true
-			end = time.After(minReplyTimeout + time.Since(r.began))
 		}
 	}
 }

@@ -156,8 +156,8 @@ func checkIdle(h *History) []Violation {
 }
 
 // bootstrapWait is how long a quorum's first process waits for an unresponsive
-// server, which would otherwise start in quarantine.
-const bootstrapWait = time.Second
+// server, which would otherwise start in quarantine. docs/operations.md states it.
+const bootstrapWait = 1500 * time.Millisecond
 
 // bootstrapping reports whether this is a quorum that has granted nothing before at.
 func (h *History) bootstrapping(at Instant) bool {
