@@ -92,7 +92,7 @@ func TestNewServersVoteAfterATTL(t *testing.T) {
 	})
 }
 
-// The wait of a second does not start over when the request moves to the background, or
+// The wait of 1.5 s does not start over when the request moves to the background, or
 // when the call that began it gives up.
 func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 	for frozen := range 3 {

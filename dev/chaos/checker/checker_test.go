@@ -742,7 +742,7 @@ func TestUndecided(t *testing.T) {
 // crashWithPausedWaiter has a paused waiter delay the grant after a crash until its place
 // expires. It returns that waiter's requests, and its pause.
 func (h *builder) crashWithPausedWaiter() (first, last *Request, pause *Fault) {
-	h.dies(h.holds(0, 0, 1, 0, 10), 30)
+	h.dies(h.holds(0, 5, 6, 0, 10), 30)
 	waiter := &Op{Process: 2, Slot: 2, ID: "of the paused waiter"}
 	first = h.request(waiter, Acquire, 10, No)
 	first.Queues = true
