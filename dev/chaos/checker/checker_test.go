@@ -434,6 +434,14 @@ var basicCases = map[string]testCase{
 	"a process that retains a lock right after each recall": {func(h *builder) {
 		h.recalls(3, 5)
 	}, []string{"recalls"}},
+	"a process that retains a lock again while a rival's request is delayed": {func(h *builder) {
+		h.recalls(3, 5)
+		for _, q := range h.Requests {
+			if q.Outcome == No {
+				q.Replied = q.Replied.Add(50 * time.Millisecond)
+			}
+		}
+	}, nil},
 	"a process that returns insufficient votes": {func(h *builder) {
 		h.recalls(3, 5)
 		h.Ops = nil

@@ -80,7 +80,7 @@ func (h *History) usesOfLeases() map[string]int {
 }
 
 // recalled reports whether q releases an idle lease because another process has
-// just requested the lock.
+// just been refused the lock. A request that is still in flight may not have reached Redis.
 func (h *History) recalled(q *Request) bool {
 	idle := !slices.ContainsFunc(h.Ops, func(o *Op) bool {
 		return o.ID == q.ID && o.UnlockCalled != 0 && o.UnlockCalled <= q.Sent &&
@@ -88,7 +88,7 @@ func (h *History) recalled(q *Request) bool {
 	})
 	requested := func(a *Request) bool {
 		return a.Process != q.Process && a.Key == q.Key && a.Script == Acquire && a.Outcome == No &&
-			a.Sent <= q.Sent && a.Replied >= q.Sent.Add(-time.Millisecond)
+			a.Sent <= q.Sent && a.Replied.Since(q.Sent).Abs() <= time.Millisecond
 	}
 	return idle && q.Outcome == Yes && slices.ContainsFunc(h.Requests, requested)
 }
