@@ -27,7 +27,7 @@ import (
 // A client considers the quorum new if no server that replies has an epoch, and it has
 // never read one. A server's quarantine then counts from its start, because all of
 // them may have lost power together. This leaves one gap: a new process mistakes a
-// quorum for new if all servers that reply within 1.5 s were emptied or never used.
+// quorum for new if all servers that reply in time were emptied or never used.
 //
 // A server whose scripts may not call INFO hides its run ID. It could restart with
 // older data unnoticed, so it does not vote unless the servers are persistent.
