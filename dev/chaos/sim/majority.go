@@ -43,8 +43,10 @@ func (s *server) recordLostVotes() {
 func (w *world) leaseServers(key int) map[string][]int {
 	servers := make(map[string][]int)
 	for i, s := range w.serversOf(key) {
-		for id := range s.leases(key) {
-			servers[id] = append(servers[id], i)
+		for id, left := range s.leases(key) {
+			if left > 0 { // an expired share stays until the next script removes it
+				servers[id] = append(servers[id], i)
+			}
 		}
 	}
 	return servers

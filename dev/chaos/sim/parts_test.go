@@ -149,3 +149,25 @@ func TestUndecidedSeeds(t *testing.T) {
 		t.Error("a seed with a violation does not fail the search")
 	}
 }
+
+func TestExpiredShareIsNoLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(&Plan{TTL: time.Second, Sites: 1})
+		defer w.close()
+		s := w.servers[0]
+		s.setTime()
+		m := s.redis.Mini
+		if err := m.Set(w.keys[0], "warlock:readers"); err != nil {
+			t.Fatal(err)
+		}
+		m.SetTTL(w.keys[0], time.Second)
+		for id, left := range map[string]int64{"live": 1, "expired": -1} {
+			if _, err := m.ZAdd(w.keyOf(0, "readers"), float64(s.now().UnixMilli()+left), id); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := w.leaseServers(0); got["live"] == nil || got["expired"] != nil {
+			t.Errorf("got %v, want only the live share", got)
+		}
+	})
+}
