@@ -117,6 +117,29 @@ func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 	}
 }
 
+// Such a ballot could split the votes of the next call.
+func TestNoBallotForACallThatEndedDuringASync(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		p.intercept(0, func(cmd redis.Cmder) bool {
+			if redistest.IsBallot(cmd) {
+				t.Error("a ballot was sent")
+			}
+			return true
+		})
+		p.intercept(2, func(redis.Cmder) bool {
+			time.Sleep(3 * time.Second)
+			return true
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
+		defer cancel()
+		if err := p.guardedMutex().LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("LockContext: %v", err)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestUnansweredSyncDoesNotDelayTheNextCall(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p, began := s.process(), time.Now()

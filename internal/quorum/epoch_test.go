@@ -188,6 +188,26 @@ func TestReadOfAUsedQuorumIsNotResumed(t *testing.T) {
 	})
 }
 
+// One process cannot reach the third server, and another can.
+func TestBootstrapByAnotherProcessEndsTheWait(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		delayScript(clients[2], 1, 3*time.Second)
+		time.AfterFunc(5*bootstrapPoll/2, func() {
+			other := newQuorum(clients, false)
+			if _, err := other.eligible(t.Context(), other.servers[0], time.Minute); err != nil {
+				t.Errorf("the other process: %v", err)
+			}
+		})
+		q := newQuorum(clients, false)
+		began := time.Now()
+		_, err := q.eligible(t.Context(), q.servers[0], time.Minute)
+		if took := time.Since(began); err != nil || took != 3*bootstrapPoll {
+			t.Errorf("got %v after %v, want nil after %v", err, took, 3*bootstrapPoll)
+		}
+		<-time.After(time.Minute)
+	})
+}
+
 func TestFirstCallWaitsForADistantClock(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		clients[2].AddHook(redistest.BeforeScript(func(redis.Cmder) {

@@ -25,6 +25,9 @@ type epochRead struct {
 	pending         int          // replies not yet taken from arrived
 	good            int          // replies without an error
 	replies         []epochReply // indexed by server
+
+	poll   <-chan time.Time // nil unless a poll is scheduled or in flight; see bootstrapPoll
+	polled chan epochReply  // the reply to the one poll in flight
 }
 
 // readEpochs reads the epochs of some servers. The result is indexed by server.
@@ -69,6 +72,7 @@ func (q *Quorum) startRead(
 		arrived:  make(chan epochReply, len(servers)),
 		pending:  len(servers),
 		replies:  make([]epochReply, len(q.servers)),
+		polled:   make(chan epochReply, 1),
 	}
 	for i := range r.replies {
 		r.replies[i].err = errNotSent
@@ -85,6 +89,10 @@ func (q *Quorum) startRead(
 // Besides, a server that misses the bootstrap starts in quarantine.
 const bootstrapTimeout = 1500 * time.Millisecond
 
+// bootstrapPoll is how often one server is read again during that wait, because another
+// process may finish the bootstrap first.
+const bootstrapPoll = 100 * time.Millisecond
+
 // awaitRead collects the replies to r. Once a majority has replied, it only waits as long
 // again, because the rest may be frozen. A new quorum waits for bootstrapTimeout instead.
 func (q *Quorum) awaitRead(ctx context.Context, r *epochRead) {
@@ -97,6 +105,15 @@ func (q *Quorum) awaitRead(ctx context.Context, r *epochRead) {
 			if f.err == nil {
 				r.good++
 			}
+		case <-r.poll:
+			i := slices.IndexFunc(r.replies, epochReply.lacksEpoch)
+			go q.readOne(ctx, q.servers[i], maxReplyTimeout, r.polled)
+		case f := <-r.polled:
+			r.poll = nil
+			if f.hasEpoch() && !shortened { // the replies so far are outdated
+				q.bootstrapped.Store(true)
+				*r = *q.startRead(ctx, q.servers, maxReplyTimeout)
+			}
 		case <-time.After(time.Until(r.deadline)):
 			return
 		case <-ctx.Done():
@@ -107,6 +124,9 @@ func (q *Quorum) awaitRead(ctx context.Context, r *epochRead) {
 		}
 		if q.isNewQuorum(r.replies) {
 			r.deadline = r.began.Add(bootstrapTimeout)
+			if r.poll == nil {
+				r.poll = time.After(bootstrapPoll)
+			}
 		} else {
 			r.deadline = time.Now().Add(minReplyTimeout + time.Since(r.began))
 			shortened = true
