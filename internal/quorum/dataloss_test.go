@@ -92,51 +92,39 @@ func TestNewServersVoteAfterATTL(t *testing.T) {
 	})
 }
 
-// The wait of 1.5 s does not start over when the request moves to the background, or
-// when the call that began it gives up.
+// The wait of a second starts over when the request moves to the background, after 500 ms.
 func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 	for frozen := range 3 {
-		for _, earlierCall := range []time.Duration{0, 300 * ms} {
-			inBubble(t, func(t *testing.T, s servers) {
-				p := s.process()
-				p.intercept(frozen, func(redis.Cmder) bool {
-					time.Sleep(3 * time.Second)
-					return true
-				})
-				m, began := p.guardedMutex(), time.Now()
-				ctx, cancel := context.WithTimeout(t.Context(), earlierCall)
-				defer cancel()
-				if err := m.LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
-					t.Fatalf("LockContext with %v: %v", earlierCall, err)
-				}
-				takes(t, 1500*ms-time.Since(began), "Lock", m.LockContext)
-				locktest.Unlock(t, m)
-				time.Sleep(time.Minute)
+		inBubble(t, func(t *testing.T, s servers) {
+			p := s.process()
+			p.intercept(frozen, func(redis.Cmder) bool {
+				time.Sleep(3 * time.Second)
+				return true
 			})
-		}
+			m := p.guardedMutex()
+			takes(t, 1500*ms, "Lock", m.LockContext)
+			locktest.Unlock(t, m)
+			time.Sleep(time.Minute)
+		})
 	}
 }
 
-// Such a ballot could split the votes of the next call.
-func TestNoBallotForACallThatEndedDuringASync(t *testing.T) {
+// Only server 2 knows that the quorum is not new, and it replies at the last moment.
+func TestLateServerRevealsDataLoss(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		p := s.process()
-		p.intercept(0, func(cmd redis.Cmder) bool {
-			if redistest.IsBallot(cmd) {
-				t.Error("a ballot was sent")
-			}
+		lock(t, s.process().guardedMutex(warlock.WithoutRenewal()))
+		synctest.Wait()
+		s[0].Do("FLUSHALL")
+		s[1].Do("FLUSHALL")
+		rival, thaw := s.process(), time.Now().Add(1499*ms)
+		rival.intercept(2, func(redis.Cmder) bool {
+			time.Sleep(time.Until(thaw))
 			return true
 		})
-		p.intercept(2, func(redis.Cmder) bool {
-			time.Sleep(3 * time.Second)
-			return true
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		if err := p.guardedMutex().LockContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("LockContext: %v", err)
-		}
-		time.Sleep(time.Minute)
+		err := rival.guardedMutex().LockContext(ctx)
+		locktest.Contains(t, fmt.Sprint(err), "may have lost locks")
 	})
 }
 

@@ -27,7 +27,7 @@ import (
 // A client considers the quorum new if no server that replies has an epoch, and it has
 // never read one. A server's quarantine then counts from its start, because all of
 // them may have lost power together. This leaves one gap: a new process mistakes a
-// quorum for new if all servers that reply in time were emptied or never used.
+// quorum for new if all servers that reply within a second were emptied or never used.
 //
 // A server whose scripts may not call INFO hides its run ID. It could restart with
 // older data unnoticed, so it does not vote unless the servers are persistent.
@@ -143,10 +143,7 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	if !q.synced.Load() {
 		targets, timeout = q.servers, maxReplyTimeout
 	}
-	replies, err := q.readOrResume(ctx, targets, timeout)
-	if err != nil {
-		return err
-	}
+	replies := q.readEpochs(ctx, targets, timeout)
 	if !q.persistent && !hasCurrentEpoch(replies[s.index].info) {
 		q.readRemaining(ctx, replies, timeout)
 		q.rereadMissing(ctx, replies, timeout)
@@ -161,8 +158,7 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 }
 
 // writeEpochs writes and caches the epochs of the targets that replied, noting errors in
-// replies. Once a majority has succeeded, it waits at most maxReplyTimeout for the rest,
-// which may have frozen since the read. It ignores later replies.
+// replies.
 func (q *Quorum) writeEpochs(
 	ctx context.Context, targets []*server, replies []epochReply, ttl time.Duration,
 ) {
@@ -185,9 +181,16 @@ func (q *Quorum) writeEpochs(
 			return err
 		}, func(err error) { written <- epochReply{s, info, err} })
 	}
+	q.awaitWrites(written, started, replies)
+}
+
+// awaitWrites caches the results of n writes, and stores them in replies. Once a majority
+// has succeeded, it waits at most maxReplyTimeout for the rest, which may have frozen since
+// the read. It ignores later results.
+func (q *Quorum) awaitWrites(written <-chan epochReply, n int, replies []epochReply) {
 	var end <-chan time.Time
 	good := 0
-	for range started {
+	for range n {
 		select {
 		case f := <-written:
 			if f.err == nil {

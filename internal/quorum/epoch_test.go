@@ -90,8 +90,8 @@ func TestFrozenServerDelaysOnlyTheFirstSync(t *testing.T) {
 			synctest.Wait()
 		}
 		_, err := q.eligible(t.Context(), q.servers[2], time.Minute)
-		if took := time.Since(began); err != nil || took != bootstrapTimeout {
-			t.Errorf("got %v after %v, want nil after %v", err, took, bootstrapTimeout)
+		if took := time.Since(began); err != nil || took != maxReplyTimeout {
+			t.Errorf("got %v after %v, want nil after %v", err, took, maxReplyTimeout)
 		}
 		<-time.After(time.Minute)
 	})
@@ -133,13 +133,32 @@ func TestOnlyAMinorityOfEpochWritesTimesOut(t *testing.T) {
 	}
 }
 
+// The second server lost its data again, so a majority needs the third.
+func TestLostEpochWriteDoesNotCount(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		q := newQuorum(clients, false)
+		stored := protocol.ServerInfo{Epoch: protocol.Epoch{TTL: time.Minute}}
+		written := make(chan epochReply, 3)
+		written <- epochReply{server: q.servers[0], info: stored}
+		written <- epochReply{server: q.servers[1]}
+		time.AfterFunc(2*maxReplyTimeout, func() {
+			written <- epochReply{server: q.servers[2], info: stored}
+		})
+		replies := make([]epochReply, 3)
+		q.awaitWrites(written, 3, replies)
+		if replies[1].err != errEpochUnstable || !replies[2].hasEpoch() {
+			t.Errorf("got %v, want an error from the second server and an epoch from the third", replies)
+		}
+	})
+}
+
 // Two servers were emptied. Only the third knows that, and its first reply is late.
 func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tc := range []struct{ reply, nextSync time.Duration }{
-		{reply: 1499 * ms, nextSync: 800 * ms},
 		{reply: 500 * ms, nextSync: 800 * ms},
-		{reply: 3000 * ms, nextSync: bootstrapTimeout + ms},
+		{reply: 3000 * ms, nextSync: 300 * ms},
+		{reply: 3000 * ms, nextSync: maxReplyTimeout + ms},
 	} {
 		inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 			if err := servers[2].Set(protocol.EpochKey, " 0 60000"); err != nil {
@@ -163,51 +182,6 @@ func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
 	}
 }
 
-// If the read were resumed at its deadline, awaitRead could miss the reply.
-func TestReplyOutdatesAnUnfinishedRead(t *testing.T) {
-	r := epochRead{deadline: time.Now().Add(time.Hour), arrived: make(chan epochReply, 1)}
-	r.arrived <- epochReply{}
-	if !r.outdated() {
-		t.Error("the read may be resumed")
-	}
-}
-
-func TestReadOfAUsedQuorumIsNotResumed(t *testing.T) {
-	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
-		if err := servers[0].Set(protocol.EpochKey, " 0 60000"); err != nil {
-			t.Fatal(err)
-		}
-		delayScript(clients[2], 1, 3*time.Second)
-		q := newQuorum(clients, false)
-		ctx, cancel := context.WithTimeout(t.Context(), minReplyTimeout/2)
-		defer cancel()
-		if _, err := q.readOrResume(ctx, q.servers, maxReplyTimeout); err != nil {
-			t.Errorf("got %v, want the replies so far", err)
-		}
-		<-time.After(time.Minute)
-	})
-}
-
-// One process cannot reach the third server, and another can.
-func TestBootstrapByAnotherProcessEndsTheWait(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
-		delayScript(clients[2], 1, 3*time.Second)
-		time.AfterFunc(5*bootstrapPoll/2, func() {
-			other := newQuorum(clients, false)
-			if _, err := other.eligible(t.Context(), other.servers[0], time.Minute); err != nil {
-				t.Errorf("the other process: %v", err)
-			}
-		})
-		q := newQuorum(clients, false)
-		began := time.Now()
-		_, err := q.eligible(t.Context(), q.servers[0], time.Minute)
-		if took := time.Since(began); err != nil || took != 3*bootstrapPoll {
-			t.Errorf("got %v after %v, want nil after %v", err, took, 3*bootstrapPoll)
-		}
-		<-time.After(time.Minute)
-	})
-}
-
 func TestFirstCallWaitsForADistantClock(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		clients[2].AddHook(redistest.BeforeScript(func(redis.Cmder) {
@@ -217,6 +191,20 @@ func TestFirstCallWaitsForADistantClock(t *testing.T) {
 		err := l.awaitClock(t.Context(), time.Minute)
 		if known := l.quorum.clock.numKnown(); err != nil || known != 3 {
 			t.Errorf("got %v and %d clocks, want nil and 3", err, known)
+		}
+		<-time.After(time.Minute)
+	})
+}
+
+func TestFirstCallWaitsForEachFrozenServer(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		up, frozen := clients[0], clients[1]
+		frozen.AddHook(redistest.BeforeScript(func(redis.Cmder) { <-time.After(10 * time.Second) }))
+		l := &Lock{quorum: newQuorum([]redis.UniversalClient{up, up, up, frozen, frozen}, true)}
+		began, want := time.Now(), minReplyTimeout+2*maxReplyTimeout
+		err := l.awaitClock(t.Context(), time.Minute)
+		if took := time.Since(began); err != nil || took != want {
+			t.Errorf("got %v after %v, want nil after %v", err, took, want)
 		}
 		<-time.After(time.Minute)
 	})

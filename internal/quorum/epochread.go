@@ -18,120 +18,40 @@ type epochReply struct {
 	err    error
 }
 
-// An epochRead is a concurrent read of some servers' epochs.
-type epochRead struct {
-	began, deadline time.Time
-	arrived         chan epochReply
-	pending         int          // replies not yet taken from arrived
-	good            int          // replies without an error
-	replies         []epochReply // indexed by server
-
-	poll   <-chan time.Time // nil unless a poll is scheduled or in flight; see bootstrapPoll
-	polled chan epochReply  // the reply to the one poll in flight
-}
-
 // readEpochs reads the epochs of some servers. The result is indexed by server.
+// Once a majority has replied, it only waits as long again, because the rest
+// may be frozen. For a new quorum it waits for all, because one may know that the
+// others were emptied, and one that misses the bootstrap starts in quarantine.
 func (q *Quorum) readEpochs(
 	ctx context.Context, servers []*server, timeout time.Duration,
 ) []epochReply {
-	r := q.startRead(ctx, servers, timeout)
-	q.awaitRead(ctx, r)
-	return r.replies
-}
-
-// readOrResume is like readEpochs. But if ctx ends while a new quorum waits for a minority,
-// it leaves the read to the next sync, which would otherwise start that wait over.
-func (q *Quorum) readOrResume(
-	ctx context.Context, servers []*server, timeout time.Duration,
-) ([]epochReply, error) {
-	r := q.unfinishedRead.Swap(nil)
-	if r == nil || r.outdated() {
-		r = q.startRead(ctx, servers, timeout)
+	replies := make([]epochReply, len(q.servers))
+	for i := range replies {
+		replies[i].err = errNotSent
 	}
-	q.awaitRead(ctx, r)
-	if ctx.Err() != nil && r.pending > 0 && r.good >= q.majority && q.isNewQuorum(r.replies) {
-		q.unfinishedRead.Store(r)
-		return nil, ctx.Err()
-	}
-	return r.replies, nil
-}
-
-// outdated reports whether a server that r waits for has replied, or r's time is up.
-// Past silence is no evidence that a quorum is new.
-func (r *epochRead) outdated() bool {
-	return len(r.arrived) > 0 || time.Now().After(r.deadline)
-}
-
-func (q *Quorum) startRead(
-	ctx context.Context, servers []*server, timeout time.Duration,
-) *epochRead {
-	now := time.Now()
-	r := &epochRead{
-		began:    now,
-		deadline: now.Add(timeout),
-		arrived:  make(chan epochReply, len(servers)),
-		pending:  len(servers),
-		replies:  make([]epochReply, len(q.servers)),
-		polled:   make(chan epochReply, 1),
-	}
-	for i := range r.replies {
-		r.replies[i].err = errNotSent
-	}
+	out := make(chan epochReply, len(servers))
 	for _, s := range servers {
-		go q.readOne(ctx, s, timeout, r.arrived)
-		r.replies[s.index].err = errReplyTimeout
+		go q.readOne(ctx, s, timeout, out)
+		replies[s.index].err = errReplyTimeout
 	}
-	return r
-}
-
-// bootstrapTimeout is how long a quorum that seems new waits for its remaining servers.
-// One of them may know that the others were emptied, so a shorter wait is less safe.
-// Besides, a server that misses the bootstrap starts in quarantine.
-const bootstrapTimeout = 1500 * time.Millisecond
-
-// bootstrapPoll is how often one server is read again during that wait, because another
-// process may finish the bootstrap first.
-const bootstrapPoll = 100 * time.Millisecond
-
-// awaitRead collects the replies to r. Once a majority has replied, it only waits as long
-// again, because the rest may be frozen. A new quorum waits for bootstrapTimeout instead.
-func (q *Quorum) awaitRead(ctx context.Context, r *epochRead) {
-	shortened := false
-	for r.pending > 0 {
+	began, end, good, shortened := time.Now(), time.After(timeout), 0, false
+	for range servers {
 		select {
-		case f := <-r.arrived:
-			r.pending--
-			r.replies[f.server.index] = f
+		case f := <-out:
+			replies[f.server.index] = f
 			if f.err == nil {
-				r.good++
+				good++
 			}
-		case <-r.poll:
-			i := slices.IndexFunc(r.replies, epochReply.lacksEpoch)
-			go q.readOne(ctx, q.servers[i], maxReplyTimeout, r.polled)
-		case f := <-r.polled:
-			r.poll = nil
-			if f.hasEpoch() && !shortened { // the replies so far are outdated
-				q.bootstrapped.Store(true)
-				*r = *q.startRead(ctx, q.servers, maxReplyTimeout)
-			}
-		case <-time.After(time.Until(r.deadline)):
-			return
+		case <-end:
+			return replies
 		case <-ctx.Done():
-			return
+			return replies
 		}
-		if shortened || r.good < q.majority {
-			continue
-		}
-		if q.isNewQuorum(r.replies) {
-			r.deadline = r.began.Add(bootstrapTimeout)
-			if r.poll == nil {
-				r.poll = time.After(bootstrapPoll)
-			}
-		} else {
-			r.deadline = time.Now().Add(minReplyTimeout + time.Since(r.began))
-			shortened = true
+		if !shortened && good >= q.majority && !q.isNewQuorum(replies) {
+			shortened, end = true, time.After(minReplyTimeout+time.Since(began))
 		}
 	}
+	return replies
 }
 
 // isNewQuorum reports whether this process should write the servers' first epochs.

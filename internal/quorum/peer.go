@@ -216,12 +216,6 @@ func (p *peer) repairLocked() {
 	})
 }
 
-func (p *peer) isLeaving() bool {
-	p.id.quorum.mu.Lock()
-	defer p.id.quorum.mu.Unlock()
-	return p.id.goal == goalLeave
-}
-
 // sendBallot sends b to the server. It retries if the epoch has changed, and once if
 // the connection failed early.
 func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
@@ -230,12 +224,8 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 		if attempt > maxAttempts {
 			return vote, errEpochUnstable
 		}
-		needsSync := !p.server.epochCovers(b.TTL)
 		if b.Epoch, err = p.id.quorum.epochFor(p.server, b); err != nil {
 			return vote, err
-		}
-		if needsSync && p.isLeaving() { // b would only split the votes of later calls
-			return vote, errNotSent
 		}
 		sent := time.Now()
 		err = p.server.do(context.Background(), slowServerTimeout(b.TTL),

@@ -84,9 +84,6 @@ type Quorum struct {
 	synced       atomic.Bool // some server's epoch has been synced
 	bootstrapped atomic.Bool // some server has had an epoch
 
-	// unfinishedRead is only set between two holders of firstSync; see readOrResume.
-	unfinishedRead atomic.Pointer[epochRead]
-
 	// duplicate describes two servers found to be the same. It is never reset.
 	duplicate atomic.Pointer[string]
 
