@@ -109,7 +109,8 @@ func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 	}
 }
 
-// Only server 2 knows that the quorum is not new, and it replies at the last moment.
+// Only server 2 knows that the quorum is not new, and it replies just before the end
+// of the wait that TestNewQuorumWaitsForAFrozenServer measures.
 func TestLateServerRevealsDataLoss(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		lock(t, s.process().guardedMutex(warlock.WithoutRenewal()))

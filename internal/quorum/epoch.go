@@ -139,6 +139,11 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	if s.epochCovers(ttl) { // another goroutine has synced it
 		return nil
 	}
+	return q.readAndWriteEpochs(ctx, s, ttl)
+}
+
+// readAndWriteEpochs does the work of syncEpoch, which holds the semaphore.
+func (q *Quorum) readAndWriteEpochs(ctx context.Context, s *server, ttl time.Duration) error {
 	targets, timeout := []*server{s}, slowServerTimeout(ttl)
 	if !q.synced.Load() {
 		targets, timeout = q.servers, maxReplyTimeout
@@ -147,6 +152,10 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	if !q.persistent && !hasCurrentEpoch(replies[s.index].info) {
 		q.readRemaining(ctx, replies, timeout)
 		q.rereadMissing(ctx, replies, timeout)
+	}
+	seemsNew := q.isNewQuorum(replies) && slices.ContainsFunc(replies, epochReply.lacksEpoch)
+	if seemsNew && ctx.Err() != nil { // the read may have missed the only server with an epoch
+		return ctx.Err()
 	}
 	q.writeEpochs(ctx, targets, replies, ttl)
 	for _, s := range targets {

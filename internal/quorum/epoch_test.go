@@ -152,7 +152,12 @@ func TestLostEpochWriteDoesNotCount(t *testing.T) {
 	})
 }
 
+func ignoreCancellation(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+	return next(context.WithoutCancel(ctx), cmd)
+}
+
 // Two servers were emptied. Only the third knows that, and its first reply is late.
+// The clients would send a write even after the first call has ended.
 func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tc := range []struct{ reply, nextSync time.Duration }{
@@ -165,6 +170,9 @@ func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
 				t.Fatal(err)
 			}
 			delayScript(clients[2], 1, tc.reply)
+			for _, client := range clients {
+				client.AddHook(redistest.Hook{Process: ignoreCancellation})
+			}
 			q := newQuorum(clients, false)
 			nextSync := time.After(tc.nextSync)
 			ctx, cancel := context.WithTimeout(t.Context(), 300*ms)

@@ -313,6 +313,8 @@ var mutants = []mutant{
 		"sem == q.firstSync && q.synced.Load()", "false"}}},
 	{"a new quorum does not wait for its last server", []edit{{"internal/quorum/epochread.go",
 		" && !q.isNewQuorum(replies)", ""}}},
+	{"an interrupted read bootstraps a quorum", []edit{{"internal/quorum/epoch.go",
+		"seemsNew && ctx.Err() != nil", "seemsNew && false"}}},
 	{"an epoch write has no timeout", []edit{{"internal/quorum/epoch.go",
 		"end = time.After(maxReplyTimeout)", ""}}},
 	{"a quorum waits for a release's retry that hangs", []edit{{"internal/quorum/release.go",
