@@ -190,6 +190,22 @@ func TestUnfinishedReadDoesNotHideDataLoss(t *testing.T) {
 	}
 }
 
+// Without any reply, the quorum does not seem new, and the error describes the server.
+func TestUnansweredReadBlamesTheServer(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		for _, client := range clients {
+			delayScript(client, 1, 3*time.Second)
+		}
+		q := newQuorum(clients, false)
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if _, err := q.eligible(ctx, q.servers[0], time.Minute); err != errReplyTimeout {
+			t.Errorf("got %v, want %v", err, errReplyTimeout)
+		}
+		<-time.After(time.Minute)
+	})
+}
+
 func TestFirstCallWaitsForADistantClock(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		clients[2].AddHook(redistest.BeforeScript(func(redis.Cmder) {
