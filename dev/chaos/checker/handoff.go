@@ -48,8 +48,7 @@ func checkHandOffs(h *History) []Violation {
 // handOffs returns the duration of each hand-off of key, from the reply to a
 // writer's release until the next op, already queued, returned. It skips
 // hand-offs near a fault or delayed by MinHold, and keys with anonymous permits,
-// whose order of arrival is unknown because they have no ID. A new process's
-// first votes are not part of the duration; see warmFrom.
+// whose order of arrival is unknown because they have no ID.
 func (h *History) handOffs(key int) (took []time.Duration) {
 	if slices.ContainsFunc(h.Ops, func(o *Op) bool { return o.Key == key && o.Anonymous }) {
 		return nil
@@ -64,26 +63,10 @@ func (h *History) handOffs(key int) (took []time.Duration) {
 		handedOff := q.sent != 0 && q.sent >= b.refused && q.replied <= b.op.Granted &&
 			!h.heldInPart(key, q.sent, b.op.Granted) && h.lastMinHoldEnd(key, b.op.Granted) < q.sent
 		if handedOff && h.notifiedBetween(q.sent, b.op.Granted) {
-			took = append(took, b.op.Granted.Since(h.warmFrom(b.op.Process, q.replied)))
+			took = append(took, b.op.Granted.Since(q.replied))
 		}
 	}
 	return took
-}
-
-// warmFrom returns at, or the last time in the next coldQuorumTrips at which a quorum's server
-// first answered the process. A split ballot waits for that vote, as docs/operations.md states.
-func (h *History) warmFrom(process int, at Instant) Instant {
-	latest, answered := at.Add(h.roundTrips(coldQuorumTrips)), make(map[int]bool)
-	for _, q := range h.Requests { // in send order
-		if len(answered) == h.Servers {
-			break
-		}
-		if q.Process == process && q.Outcome != Unknown && q.Replied <= latest && !answered[q.Server] {
-			answered[q.Server] = true
-			at = max(at, q.Replied)
-		}
-	}
-	return at
 }
 
 // A release holds the times by which a lease's release was sent to, and confirmed

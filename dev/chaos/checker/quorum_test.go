@@ -279,29 +279,3 @@ func TestLostMajority(t *testing.T) {
 		"another lease is lost":      {loses("1:1", 350, 450), unexplained},
 	})
 }
-
-// coldHandOff adds a release that is confirmed at 101 ms, with round trips of 20 ms.
-// Server 2 answers the waiter only at the given times.
-func coldHandOff(granted int, answers ...int) func(*builder) {
-	return func(h *builder) {
-		h.LinkDelay = 10 * time.Millisecond
-		h.holds(0, 0, 1, 100, 1)
-		waiter := h.holds(1, 5, granted, 400, 2)
-		h.votes(waiter)
-		for _, replied := range answers {
-			h.onServer(2, waiter, Acquire, replied-1, No)
-		}
-	}
-}
-
-func TestHandOffToAColdProcess(t *testing.T) {
-	late := []string{"hand-off"}
-	runCases(t, map[string]testCase{
-		"in time after the first vote":  {coldHandOff(250, 160), nil},
-		"too long after the first vote": {coldHandOff(251, 160), late},
-		"the server has voted before":   {coldHandOff(250, 50, 160), late},
-		"a vote after six round trips":  {coldHandOff(250, 221), nil},
-		"a later vote":                  {coldHandOff(250, 222), late},
-		"no vote":                       {coldHandOff(250), late},
-	})
-}
