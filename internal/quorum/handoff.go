@@ -33,9 +33,10 @@ const wakeDelay = 2 * time.Millisecond
 // A notifyState is what one server has reported to an ID since its last request.
 type notifyState struct {
 	waiter     notify.Registration // registration with the server's subscriber, or nil
-	refused    bool                // the server refused the request
+	refused    *ballot             // the last ballot that the server refused, or nil
 	willNotify bool                // the server is expected to notify the ID
-	woken      bool                // the server has sent a notification
+	notified   bool                // the server has sent a notification
+	woken      bool                // it has done so since the waiter was last woken
 	handOff    notify.Signal       // its hand-off, if any
 }
 
@@ -110,7 +111,8 @@ func (p *peer) returnLaterLocked(token int64) {
 // wakeLocked records a hint, and reports whether a majority has now sent one.
 func (p *peer) wakeLocked() bool {
 	x := p.id
-	p.woken = true
+	p.notified, p.woken = true, true
+	x.wakeCallerLocked() // see retryCanWin
 	if x.majorityOf(func(p *peer) bool { return p.woken }) {
 		x.resetWakeLocked()
 		return true
@@ -136,7 +138,8 @@ func (x *ID) wakeSoonLocked() {
 func (x *ID) shouldWake() bool {
 	x.quorum.mu.Lock()
 	defer x.quorum.mu.Unlock()
-	wakes := x.wakeTimer != nil && x.majorityOf(func(p *peer) bool { return p.woken || !p.refused })
+	mayBeFree := func(p *peer) bool { return p.woken || p.refused == nil }
+	wakes := x.wakeTimer != nil && x.majorityOf(mayBeFree)
 	if x.wakeTimer = nil; wakes {
 		x.resetWakeLocked()
 	}

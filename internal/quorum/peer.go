@@ -145,7 +145,7 @@ func (p *peer) voteLocked(b *ballot) {
 		case vote.Held:
 			p.returnLaterLocked(vote.Floor)
 		case err == nil && vote.Refused():
-			p.refused, p.willNotify = true, willNotify
+			p.refused, p.willNotify = b, willNotify
 			if p.voteReturn == prevReturn { // otherwise a hand-off has overtaken the refusal
 				p.voteReturn = nil
 			}

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -118,7 +119,7 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 	x.refused = nil
 	x.resetWakeLocked()
 	for _, p := range x.peers {
-		p.refused, p.handOff = false, notify.Signal{}
+		p.refused, p.notified, p.handOff = nil, false, notify.Signal{}
 	}
 	return x
 }
@@ -166,11 +167,13 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 // awaitVotesLocked waits until the outcome of the ballot is known, or returns why it
 // gave up. Once a majority has replied or the votes are split, the outcome may depend
 // on a frozen server. It then only waits as long again, plus the split timeout.
+//
+// A waiter gives up sooner on a distant server that its next ballot would not need. It first
+// allows it the time that this retry would cost, because the vote may be about to arrive.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
-	decided := func() bool { return b.tally.decide() || x.goal != goalVote }
 	err := x.awaitLocked(ctx, slowServerTimeout(b.TTL), func() bool {
-		return decided() || b.tally.split || b.tally.majorityReplied()
+		return x.decided() || b.tally.split || b.tally.majorityReplied()
 	})
 	if err != nil {
 		return err
@@ -179,8 +182,35 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	if b.Round == 0 { // wait longer: a TryLock call has no queue position to fall back on
 		timeout = stallTimeout
 	}
-	timeout += time.Since(began) + latency(b.tally.pending)
-	return x.awaitLocked(ctx, min(slowServerTimeout(b.TTL), timeout), decided)
+	trip := time.Since(began)
+	longest := min(timeout+trip+latency(b.tally.pending), slowServerTimeout(b.TTL))
+	shortest := min(timeout+trip+tripsPerRetry*trip, longest)
+	_ = x.awaitLocked(ctx, shortest, x.decided)
+	_ = x.awaitLocked(ctx, longest-shortest, func() bool { return x.decided() || x.retryCanWin() })
+	if x.decided() {
+		return nil
+	}
+	return cmp.Or(ctx.Err(), errReplyTimeout)
+}
+
+// tripsPerRetry is how many round trips a waiter needs to return its votes and ask again.
+const tripsPerRetry = 2
+
+// decided reports whether the outcome of the ballot is known, or no longer matters.
+func (x *ID) decided() bool { return x.ballot.tally.decide() || x.goal != goalVote }
+
+// retryCanWin reports whether a waiter's next ballot could win on the servers that have
+// replied to this one. A refusal is outdated if the server has also sent a notification,
+// as when the ballot crosses a release. That notification wakes the waiter.
+func (x *ID) retryCanWin() bool {
+	t := x.ballot.tally
+	free := len(t.granted) + t.tooLow
+	for _, p := range x.peers {
+		if p.refused == x.ballot && p.notified {
+			free++
+		}
+	}
+	return x.ballot.Round > 0 && free >= x.quorum.majority
 }
 
 // count handles a server's reply.
