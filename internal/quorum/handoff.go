@@ -35,8 +35,7 @@ type notifyState struct {
 	waiter     notify.Registration // registration with the server's subscriber, or nil
 	refused    *ballot             // the last ballot that the server refused, or nil
 	willNotify bool                // the server is expected to notify the ID
-	notified   bool                // the server has sent a notification
-	woken      bool                // it has done so since the waiter was last woken
+	woken      bool                // the server has sent a notification
 	handOff    notify.Signal       // its hand-off, if any
 }
 
@@ -111,7 +110,7 @@ func (p *peer) returnLaterLocked(token int64) {
 // wakeLocked records a hint, and reports whether a majority has now sent one.
 func (p *peer) wakeLocked() bool {
 	x := p.id
-	p.notified, p.woken = true, true
+	p.woken, p.hintedIn = true, x.ballot
 	x.wakeCallerLocked() // see retryCanWin
 	if x.majorityOf(func(p *peer) bool { return p.woken }) {
 		x.resetWakeLocked()

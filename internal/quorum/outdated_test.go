@@ -2,6 +2,7 @@ package quorum_test
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,8 +11,10 @@ import (
 
 // Tests of ballots that the near servers could decide if they were asked again.
 
-// farTrip is the round-trip time of server 2.
-const farTrip = 400 * ms
+const (
+	farTrip = 100 * ms        // round-trip time of server 2
+	grace   = 10*ms + farTrip // how long its vote is awaited once a retry could win
+)
 
 // farContender returns a contender that knows that server 2 is far away.
 func (s servers) farContender(t *testing.T) *contender {
@@ -25,18 +28,19 @@ func (s servers) farContender(t *testing.T) *contender {
 
 // A release reaches server 0 before the waiter's ballot, and server 1 after it.
 func TestBallotCrossesARelease(t *testing.T) {
-	for name, c := range map[string]struct{ nearTrip, releaseDelay, want time.Duration }{
-		"within the split timeout":     {0, 5 * ms, 10 * ms},
-		"after the split timeout":      {0, 50 * ms, 52 * ms}, // with the delay of the wake-up
-		"after the distant vote":       {0, farTrip + ms, farTrip},
-		"near servers at a distance":   {20 * ms, 15 * ms, 10*ms + 6*20*ms},
-		"asking again would be slower": {farTrip / 4, 60 * ms, farTrip},
+	for name, c := range map[string]struct{ nearTrip, releaseDelay, voteDelay, want time.Duration }{
+		"a punctual distant vote":    {20 * ms, 15 * ms, 0, farTrip},
+		"a late distant vote":        {0, 5 * ms, farTrip, 5*ms + grace},
+		"near servers at a distance": {20 * ms, 15 * ms, farTrip, 25*ms + grace + 2*20*ms},
+		"a release after the vote":   {0, 3 * farTrip, farTrip, 2 * farTrip},
+		"a release near the timeout": {0, 3 * farTrip, 5 * farTrip, 3*farTrip + 10*ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				holder, waiter := s.contender(t), s.farContender(t)
 				setRTT(0, c.nearTrip, waiter)
 				setRTT(1, c.nearTrip, waiter)
+				waiter.ballotDelay.Store(int64(c.voteDelay))
 				lock(t, holder.Mutex)
 				time.Sleep(50 * ms) // the waiter's token is above the holder's
 				holder.intercept(1, func(redis.Cmder) bool {
@@ -51,31 +55,33 @@ func TestBallotCrossesARelease(t *testing.T) {
 	}
 }
 
-// Server 1 notified the waiter before its ballot, and then refuses it. The ballot needs the
-// distant server.
-func TestEarlierNotificationDoesNotEndABallot(t *testing.T) {
+// Server 1 has missed a release, but keeps sending hints. The lock needs the late vote.
+func TestFalseHintsEndOnlyOneBallot(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		holder, waiter := s.contender(t), s.farContender(t)
-		lock(t, holder.Mutex)
-		reader := waiter.reader() // a reader is notified, but never handed the lock
-		granted := start(t, reader.LockContext)
-		time.Sleep(farTrip + ms)
-		waiter.intercept(1, func(redis.Cmder) bool {
-			s.missRelease(1)
-			return true
-		})
-		holder.Unlock()
-		wantAfter(t, farTrip, "RLock", granted)
-		reader.Unlock()
+		p := s.farContender(t)
+		p.ballotDelay.Store(int64(farTrip / 2))
+		s.missRelease(1)
+		granted := p.wait(t)
+		began, id := time.Now().Add(-ms), s.holder(0)
+		name, _, _ := strings.Cut(id, ":")
+		for range 30 {
+			s[1].Do("PUBLISH", "warlock:mailbox:"+name, id+" 0 0 "+key)
+			time.Sleep(17 * ms)
+		}
+		const want = 2 * (farTrip + farTrip/2) // two ballots
+		if took := (<-granted).Sub(began); took != want {
+			t.Errorf("the lock is granted after %v, want %v", took, want)
+		}
 	})
 }
 
 // Server 1 has the lock free, but needs a higher token. Only a waiter asks again without the
-// distant vote: a TryLock call that gave up its votes could lose a free lock.
+// late vote: a TryLock call that gave up its votes could lose a free lock.
 func TestTokenTooLowForANearServer(t *testing.T) {
-	for try, want := range map[bool]time.Duration{false: 10 * ms, true: farTrip} {
+	for try, want := range map[bool]time.Duration{false: grace, true: 2 * farTrip} {
 		inBubble(t, func(t *testing.T, s servers) {
 			p := s.farContender(t)
+			p.ballotDelay.Store(int64(farTrip))
 			s[1].Do("SET", fence, strconv.FormatInt(time.Now().Add(time.Second).UnixMicro(), 10))
 			began := time.Now()
 			if !try {

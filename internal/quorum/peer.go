@@ -20,6 +20,7 @@ type peer struct {
 	// The state of the ID on the server.
 	remote       cleanup.RemoteState  // what the ID's requests may have left there
 	lastBallot   *ballot              // the last ballot sent
+	hintedIn     *ballot              // the ID's ballot when the server last sent a hint
 	voteReturn   *protocol.VoteReturn // returns its last vote; nil if there is none to return
 	grantedToken int64                // token of the grant or lease that it is known to have, or 0
 

@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -119,7 +118,7 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 	x.refused = nil
 	x.resetWakeLocked()
 	for _, p := range x.peers {
-		p.refused, p.notified, p.handOff = nil, false, notify.Signal{}
+		p.refused, p.handOff = nil, notify.Signal{}
 	}
 	return x
 }
@@ -167,9 +166,6 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 // awaitVotesLocked waits until the outcome of the ballot is known, or returns why it
 // gave up. Once a majority has replied or the votes are split, the outcome may depend
 // on a frozen server. It then only waits as long again, plus the split timeout.
-//
-// A waiter gives up sooner on a distant server that its next ballot would not need. It first
-// allows it the time that this retry would cost, because the vote may be about to arrive.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
 	err := x.awaitLocked(ctx, slowServerTimeout(b.TTL), func() bool {
@@ -182,35 +178,42 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	if b.Round == 0 { // wait longer: a TryLock call has no queue position to fall back on
 		timeout = stallTimeout
 	}
-	trip := time.Since(began)
-	longest := min(timeout+trip+latency(b.tally.pending), slowServerTimeout(b.TTL))
-	shortest := min(timeout+trip+tripsPerRetry*trip, longest)
-	_ = x.awaitLocked(ctx, shortest, x.decided)
-	_ = x.awaitLocked(ctx, longest-shortest, func() bool { return x.decided() || x.retryCanWin() })
-	if x.decided() {
-		return nil
-	}
-	return cmp.Or(ctx.Err(), errReplyTimeout)
+	timeout += time.Since(began) + latency(b.tally.pending)
+	return x.awaitLastVotesLocked(ctx, min(slowServerTimeout(b.TTL), timeout))
 }
 
-// tripsPerRetry is how many round trips a waiter needs to return its votes and ask again.
-const tripsPerRetry = 2
+// awaitLastVotesLocked waits up to timeout for the votes that decide the ballot. Once a
+// retry could win without them, it allows their servers only one more round trip. It does
+// that once per ID, so that false hints cannot end every ballot that needs a slow server.
+func (x *ID) awaitLastVotesLocked(ctx context.Context, timeout time.Duration) error {
+	deadline := time.Now().Add(timeout)
+	err := x.awaitLocked(ctx, timeout, func() bool {
+		return x.decided() || !x.cutShort && x.retryCanWin()
+	})
+	if err != nil || x.decided() {
+		return err
+	}
+	trip := latency(x.ballot.tally.pending) / tripsPerReply
+	err = x.awaitLocked(ctx, min(time.Until(deadline), splitTimeout+trip), x.decided)
+	x.cutShort = err != nil
+	return err
+}
 
 // decided reports whether the outcome of the ballot is known, or no longer matters.
 func (x *ID) decided() bool { return x.ballot.tally.decide() || x.goal != goalVote }
 
 // retryCanWin reports whether a waiter's next ballot could win on the servers that have
-// replied to this one. A refusal is outdated if the server has also sent a notification,
-// as when the ballot crosses a release. That notification wakes the waiter.
+// replied to this one. A server counts if it granted the lock, only needs a higher token,
+// or both refused and sent a hint, as when the ballot crosses a release.
 func (x *ID) retryCanWin() bool {
-	t := x.ballot.tally
-	free := len(t.granted) + t.tooLow
+	b := x.ballot
+	free := len(b.tally.granted) + b.tally.tooLow
 	for _, p := range x.peers {
-		if p.refused == x.ballot && p.notified {
+		if p.refused == b && p.hintedIn == b {
 			free++
 		}
 	}
-	return x.ballot.Round > 0 && free >= x.quorum.majority
+	return b.Round > 0 && free >= x.quorum.majority
 }
 
 // count handles a server's reply.
