@@ -207,10 +207,10 @@ func (sub *Subscriber) releaseOrphan(n protocol.Notification) {
 	sub.Releases.Add(sub.release(lock, n.ID), orphanTimeout, func(error) {})
 }
 
-// signalAll sends the zero Signal: waiters retry, and holders assume that others wait.
+// signalAll sends a local Signal: waiters retry, and holders assume that others wait.
 func signalAll(waiters []*registration) {
 	for _, r := range waiters {
-		r.listener.OnSignal(r.id, Signal{})
+		r.listener.OnSignal(r.id, Signal{Local: true})
 	}
 }
 

@@ -33,8 +33,8 @@ func listen(b *Subscriber, id string, lock Prober) *recorder {
 	return &recorder{w, signals}
 }
 
-// retry is the signal that asks a waiter to try again.
-var retry Signal
+// retry asks a waiter to try again, because the subscription has started or ended.
+var retry = Signal{Local: true}
 
 // received returns the signals since the last call, once all goroutines are blocked.
 func (w *recorder) received() (signals []Signal) {

@@ -31,10 +31,16 @@ type registration struct {
 }
 
 // A Signal with a positive Round is a grant for the waiter's request of that round.
-// The zero Signal means that a waiter should retry, or, to a holder, that others
+// Round 0 with Token 0 means that a waiter should retry, or, to a holder, that others
 // may be waiting. Round 0 with Token 1 asks a holder whether its lock is in use. For Floor,
 // see [protocol.AcquireReply].
-type Signal struct{ Round, Token, Floor int64 }
+type Signal struct {
+	Round, Token, Floor int64
+
+	// Local means that Redis did not send the signal: the subscription has started or
+	// ended, so notifications may have been missed.
+	Local bool
+}
 
 // A Prober publishes a probe to a subscriber from the server that sends its grants.
 type Prober interface {

@@ -62,6 +62,10 @@ func (p *peer) handleSignal(s notify.Signal) (_ notify.Signal, forward bool) {
 			p.returnLaterLocked(s.Token)
 			p.stepLocked()
 		}
+		if !s.Local {
+			p.hintedIn = x.ballot
+			x.wakeCallerLocked() // see retryCanWin
+		}
 		return notify.Signal{}, p.wakeLocked()
 	case s.Round > 0: // a late part of the hand-off that won the lock
 		return s, false
@@ -70,7 +74,7 @@ func (p *peer) handleSignal(s notify.Signal) (_ notify.Signal, forward bool) {
 		p.due = time.Time{}
 		p.stepLocked()
 	}
-	disconnected := s == notify.Signal{} && !p.server.subscriber.Active()
+	disconnected := s.Token == 0 && !p.server.subscriber.Active()
 	return s, !disconnected || !x.quorum.subscriber.Active() // unless the others can still notify
 }
 
@@ -110,8 +114,7 @@ func (p *peer) returnLaterLocked(token int64) {
 // wakeLocked records a hint, and reports whether a majority has now sent one.
 func (p *peer) wakeLocked() bool {
 	x := p.id
-	p.woken, p.hintedIn = true, x.ballot
-	x.wakeCallerLocked() // see retryCanWin
+	p.woken = true
 	if x.majorityOf(func(p *peer) bool { return p.woken }) {
 		x.resetWakeLocked()
 		return true

@@ -21,7 +21,7 @@ type ID struct {
 	goal         goal
 	requestStart time.Time        // when the last Acquire call began
 	ballot       *ballot          // the last ballot, or nil
-	cutShort     bool             // a ballot has ended early; see awaitLastVotesLocked
+	cutShort     bool             // the shorter wait in awaitLastVotesLocked has failed once
 	refused      *tally           // see Lock.RefusalSoFar; nil if there is no such refusal
 	returned     int64            // highest token in any of its vote returns; see rule 2
 	token        int64            // goalHold: the token that a majority granted

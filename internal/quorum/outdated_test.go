@@ -20,10 +20,26 @@ const (
 func (s servers) farContender(t *testing.T) *contender {
 	p := s.contender(t)
 	setRTT(2, farTrip, p)
+	p.learnDistances(t)
+	return p
+}
+
+// learnDistances lets p measure its round trips, which must not exceed farTrip.
+func (p *contender) learnDistances(t *testing.T) {
 	lock(t, p.Mutex)
 	p.Unlock()
 	time.Sleep(2*farTrip + ms) // nothing is in flight, and the subscribers are still active
-	return p
+}
+
+// releaseLate locks and unlocks. The release reaches server 1 only after delay.
+func (p *contender) releaseLate(t *testing.T, delay time.Duration) {
+	lock(t, p.Mutex)
+	time.Sleep(50 * ms) // the next ballot's token is above this one's
+	p.intercept(1, func(redis.Cmder) bool {
+		time.Sleep(delay)
+		return true
+	})
+	p.Unlock()
 }
 
 // A release reaches server 0 before the waiter's ballot, and server 1 after it.
@@ -41,18 +57,27 @@ func TestBallotCrossesARelease(t *testing.T) {
 				setRTT(0, c.nearTrip, waiter)
 				setRTT(1, c.nearTrip, waiter)
 				waiter.ballotDelay.Store(int64(c.voteDelay))
-				lock(t, holder.Mutex)
-				time.Sleep(50 * ms) // the waiter's token is above the holder's
-				holder.intercept(1, func(redis.Cmder) bool {
-					time.Sleep(c.releaseDelay)
-					return true
-				})
-				holder.Unlock()
+				holder.releaseLate(t, c.releaseDelay)
 				takes(t, c.want, "Lock", waiter.LockContext)
 				waiter.Unlock()
 			})
 		})
 	}
+}
+
+// Of five servers, two split their votes long before a majority has replied.
+func TestPunctualVotesOfFiveServersCount(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		s = s.grow(t, 5)
+		holder, waiter := s.contender(t), s.contender(t)
+		for i, trip := range []time.Duration{2 * ms, 2 * ms, 60 * ms, 70 * ms, 70 * ms} {
+			setRTT(i, trip, waiter)
+		}
+		waiter.learnDistances(t)
+		holder.releaseLate(t, 5*ms)
+		takes(t, 70*ms, "Lock", waiter.LockContext)
+		waiter.Unlock()
+	})
 }
 
 // Server 1 has missed a release, but keeps sending hints. The lock needs the late vote.
@@ -72,6 +97,19 @@ func TestFalseHintsEndOnlyOneBallot(t *testing.T) {
 		if took := (<-granted).Sub(began); took != want {
 			t.Errorf("the lock is granted after %v, want %v", took, want)
 		}
+	})
+}
+
+// Server 1 has missed a release. That the waiter's subscription breaks does not mean
+// that it is free.
+func TestLostSubscriptionDoesNotEndABallot(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.farContender(t)
+		p.ballotDelay.Store(int64(farTrip))
+		s.missRelease(1)
+		time.AfterFunc(ms, p.links[1].BreakSubscriptions)
+		takes(t, 2*farTrip, "Lock", p.LockContext)
+		p.Unlock()
 	})
 }
 

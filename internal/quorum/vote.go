@@ -165,7 +165,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 
 // awaitVotesLocked waits until the outcome of the ballot is known, or returns why it
 // gave up. Once a majority has replied or the votes are split, the outcome may depend
-// on a frozen server. It then only waits as long again, plus the split timeout.
+// on a frozen server. It then waits at most as long again, plus the split timeout.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
 	err := x.awaitLocked(ctx, slowServerTimeout(b.TTL), func() bool {
@@ -183,8 +183,8 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 }
 
 // awaitLastVotesLocked waits up to timeout for the votes that decide the ballot. Once a
-// retry could win without them, it allows their servers only one more round trip. It does
-// that once per ID, so that false hints cannot end every ballot that needs a slow server.
+// retry could win without them, it allows their servers only one more round trip. At most
+// one ballot per ID ends that way, so false hints cannot starve a waiter that needs a slow server.
 func (x *ID) awaitLastVotesLocked(ctx context.Context, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	err := x.awaitLocked(ctx, timeout, func() bool {

@@ -257,6 +257,8 @@ var mutants = []mutant{
 		"p.hintedIn == b", "p.hintedIn != nil"}}},
 	{"a ballot ends on an earlier refusal", []edit{{"internal/quorum/vote.go",
 		"p.refused == b", "p.refused != nil"}}},
+	{"a ballot ends on a lost subscription", []edit{{"internal/quorum/handoff.go",
+		"if !s.Local {", "if true {"}}},
 	{"a ballot ends on every false hint", []edit{{"internal/quorum/vote.go",
 		"x.cutShort = err != nil", ""}}},
 	{"a ballot of TryLock ends early", []edit{{"internal/quorum/vote.go",
