@@ -37,8 +37,8 @@ type registration struct {
 type Signal struct {
 	Round, Token, Floor int64
 
-	// Local means that Redis did not send the signal: the subscription has started or
-	// ended, so notifications may have been missed.
+	// A Subscriber sets Local on the signals that it creates when its subscription starts
+	// or ends, because notifications may have been missed.
 	Local bool
 }
 

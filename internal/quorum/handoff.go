@@ -62,7 +62,7 @@ func (p *peer) handleSignal(s notify.Signal) (_ notify.Signal, forward bool) {
 			p.returnLaterLocked(s.Token)
 			p.stepLocked()
 		}
-		if !s.Local {
+		if !s.Local { // a changed subscription says nothing about a release
 			p.hintedIn = x.ballot
 			x.wakeCallerLocked() // see retryCanWin
 		}

@@ -87,6 +87,25 @@ func TestNoWakeAfterAHandOff(t *testing.T) {
 	})
 }
 
+// A holder is told of a lost subscription only if no majority can notify it anymore.
+func TestHolderIgnoresOneLostSubscription(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		x, _ := s.newWaiter()
+		for _, p := range x.peers {
+			p.OnSignal("a", notify.Signal{Round: 2, Token: 9, Floor: 5})
+		}
+		defer x.Unregister()
+		for i, want := range []bool{true, false} {
+			p := x.peers[i]
+			p.waiter.Resume(p.server.epochLock)
+			synctest.Wait()
+			if _, got := x.peers[2].handleSignal(notify.Signal{Local: true}); got != want {
+				t.Errorf("with %d subscriptions, forwarded = %v, want %v", i+1, got, want)
+			}
+		}
+	})
+}
+
 // A hand-off has the tokens above every floor of its majority. A server that an older
 // version has released reports no floor, which leaves one token.
 func TestPromiseAHandOffHasTheHighestFloor(t *testing.T) {

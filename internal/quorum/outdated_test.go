@@ -101,7 +101,7 @@ func TestFalseHintsEndOnlyOneBallot(t *testing.T) {
 }
 
 // Server 1 has missed a release. That the waiter's subscription breaks does not mean
-// that it is free.
+// that the lock is free there.
 func TestLostSubscriptionDoesNotEndABallot(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.farContender(t)

@@ -259,6 +259,8 @@ var mutants = []mutant{
 		"p.refused == b", "p.refused != nil"}}},
 	{"a ballot ends on a lost subscription", []edit{{"internal/quorum/handoff.go",
 		"if !s.Local {", "if true {"}}},
+	{"one lost subscription recalls a quorum's lock", []edit{{"internal/quorum/handoff.go",
+		"disconnected := s.Token == 0", "disconnected := false"}}},
 	{"a ballot ends on every false hint", []edit{{"internal/quorum/vote.go",
 		"x.cutShort = err != nil", ""}}},
 	{"a ballot of TryLock ends early", []edit{{"internal/quorum/vote.go",
