@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -38,6 +39,8 @@ type pendingAcquire struct {
 	retains  bool   // the ID asks to be notified of other requests (see retainer)
 	limit    int    // the limit encoded in the ID, for a permit
 	position int64  // in the Redis queue, or 0
+
+	unwanted atomic.Bool // all waiters have given up; the backend reads it without Lock.mu
 
 	// replaced are earlier IDs, which encode an old limit. They keep the queue
 	// position until the new ID has its first reply.
@@ -193,7 +196,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	return protocol.Request{
 		ID: p.remote.id, Mode: p.mode, TTL: l.cfg.ttl, Reserve: p.reserve, Limit: l.limit,
 		Round: p.round, Position: p.position, CheckSubscribed: p.subscribed && check,
-		Channel: p.channel, Contended: l.last.contended,
+		Channel: p.channel, Contended: l.last.contended, Unwanted: &p.unwanted,
 	}
 }
 
@@ -243,6 +246,13 @@ func (l *Lock) abandonStale(do []action) []action {
 		do = l.state.onGiveUp(p.inline, do)
 	}
 	return l.state.onAbandoned(p, do)
+}
+
+// updateUnwantedLocked tells the pending request whether any waiter is left.
+func (l *Lock) updateUnwantedLocked() {
+	if p := l.state.pending; p != nil {
+		p.unwanted.Store(l.state.waiters.len == 0)
+	}
 }
 
 // cancelUnneeded cancels the request in flight if no waiter is left. Otherwise

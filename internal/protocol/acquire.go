@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/backoff"
@@ -31,6 +32,10 @@ type Request struct {
 	// Contended means that the lock is probably held or has waiters. The request
 	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
+
+	// Unwanted, if not nil, is true while no caller waits for the reply. A quorum then does
+	// not retry after split votes. It is not sent to Redis.
+	Unwanted *atomic.Bool
 }
 
 // multiKey returns the script that can serve r together with requests for other

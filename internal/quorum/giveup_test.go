@@ -3,6 +3,7 @@ package quorum_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -100,6 +101,46 @@ func TestPromiseSplitVotesAreNoOutage(t *testing.T) {
 			time.Sleep(20 * ms)
 		}
 	})
+}
+
+// A try whose votes are split only starts another ballot if a call still waits for it.
+func TestNoBallotAfterACallHasGivenUp(t *testing.T) {
+	for name, c := range map[string]struct {
+		timeout, want time.Duration // want is 0 if it includes a random pause
+		secondCall    bool
+		wantBallots   int64
+	}{
+		"during the ballot": {timeout: ms / 2, want: ms, wantBallots: 1},
+		"during the pause":  {timeout: ms + ms/20, wantBallots: 1},
+		"another call came": {timeout: ms / 2, secondCall: true, wantBallots: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				p, m := splitVotes(t, s, []int{1, 2})
+				var ballots atomic.Int64
+				p.intercept(0, func(cmd redis.Cmder) bool {
+					if redistest.IsBallot(cmd) {
+						ballots.Add(1)
+					}
+					return true
+				})
+				if c.secondCall {
+					time.AfterFunc(3*ms/4, func() { m.TryLock() })
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+				defer cancel()
+				began := time.Now()
+				locked, err := m.TryLockContext(ctx)
+				if took := time.Since(began); locked || c.want > 0 && took != c.want {
+					t.Errorf("TryLockContext returned %v, %v after %v", locked, err, took)
+				}
+				time.Sleep(ttl)
+				if got := ballots.Load(); got != c.wantBallots {
+					t.Errorf("got %d ballots, want %d", got, c.wantBallots)
+				}
+			})
+		})
+	}
 }
 
 // A call that cancels its own request has learned nothing about the servers.

@@ -50,16 +50,22 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 			return protocol.AcquireReply{Position: r.Position, Remaining: -1}, nil
 		case t.floor > 0 && ballots < maxBallots && ctx.Err() == nil: // token too low
 			floor = t.floor
-		case t.split && r.Round == 0 && ballots < maxAttempts && ctx.Err() == nil:
+		case t.split && r.Round == 0 && ballots < maxAttempts && isWanted(ctx, r):
 			pause := minPause + jitter.Of(maxPauseTrips*time.Since(began))
 			l.quorum.sleepLocked(ctx, pause, nil)
-			if ctx.Err() != nil {
+			if !isWanted(ctx, r) {
 				return x.refuseLocked()
 			}
 		default:
 			return x.refuseLocked()
 		}
 	}
+}
+
+// isWanted reports whether a caller still waits for the result of r. A request in the
+// background outlives a call that gives up, and that call waits for the request to end.
+func isWanted(ctx context.Context, r protocol.Request) bool {
+	return ctx.Err() == nil && (r.Unwanted == nil || !r.Unwanted.Load())
 }
 
 // refuseLocked returns the result of the last ballot, which was lost.
