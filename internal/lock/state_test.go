@@ -634,9 +634,10 @@ func (w *world) clone() *world {
 		for i, g := range s.lostReads {
 			s.lostReads[i] = cloneGrant(g)
 		}
-		if s.pending != nil {
-			k := *s.pending
-			s.pending = &k
+		if p := s.pending; p != nil {
+			s.pending = &pendingAcquire{
+				mode: p.mode, inFlight: p.inFlight, queued: p.queued, remote: p.remote, round: p.round,
+			}
 		}
 	}
 	return &c
