@@ -62,7 +62,8 @@ func (r *Request) args() []any {
 		ID            string
 		TTL, FenceTTL int64
 	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
-	if *r == (Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended}) { // the usual case
+	usual := Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended, Unwanted: r.Unwanted}
+	if *r == usual {
 		return args
 	}
 	args = append(args, r.Reserve, r.Round, r.Position, r.checkFlag(), modes[r.Mode], r.Channel)
