@@ -171,7 +171,8 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	}
 	if p.remote.id == "" {
 		retains := l.retainer.worthwhileLocked(l.cfg)
-		if l.newIDLocked(p); retains {
+		l.newIDLocked(p)
+		if retains {
 			p.retains, p.remote.id = true, protocol.RetainingID(p.remote.id)
 		}
 	}
@@ -225,11 +226,13 @@ func (l *Lock) newIDLocked(p *pendingAcquire) {
 	}
 	p.remote, p.retains = remoteID{cleanedUp: p.remote.cleanedUp}, false
 	label := l.cfg.label
-	if p.limit = l.limit; l.limit > 0 {
+	p.limit = l.limit
+	if l.limit > 0 {
 		label = protocol.PermitLabel(label, l.limit)
 	}
 	p.remote.id, p.channel = l.cfg.subscriber.NewID(label)
-	if p.backoff = pollBackoff; l.cfg.RetryInterval > 0 {
+	p.backoff = pollBackoff
+	if l.cfg.RetryInterval > 0 {
 		p.backoff = backoff.New(l.cfg.RetryInterval, l.cfg.RetryInterval)
 	}
 }

@@ -142,7 +142,8 @@ func (x *ID) shouldWake() bool {
 	defer x.quorum.mu.Unlock()
 	mayBeFree := func(p *peer) bool { return p.woken || p.refused == nil }
 	wakes := x.wakeTimer != nil && x.majorityOf(mayBeFree)
-	if x.wakeTimer = nil; wakes {
+	x.wakeTimer = nil
+	if wakes {
 		x.resetWakeLocked()
 	}
 	return wakes

@@ -87,7 +87,7 @@ func TestNoWakeAfterAHandOff(t *testing.T) {
 	})
 }
 
-// A holder is told of a lost subscription only if no majority can notify it anymore.
+// A holder is notified of a lost subscription only if no majority can notify it anymore.
 func TestHolderIgnoresOneLostSubscription(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
 		x, _ := s.newWaiter()

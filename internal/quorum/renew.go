@@ -13,7 +13,7 @@ import (
 // Renew is like [protocol.Lock.Renew] on a majority of the servers. Servers that lack
 // the lease are repaired as far as repair.go allows. A repair never extends the lease;
 // only a majority of renewals does. If the lease is lost, what is left of it keeps others
-// out until the caller has told the holder and calls End.
+// out until the caller has notified the holder and calls End.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	return l.beginRenewal(r).run(ctx)
 }

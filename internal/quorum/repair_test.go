@@ -90,7 +90,7 @@ func (h *holder) renew(network, outcome, keys string) {
 		got = "renewed"
 	} else if errors.Is(err, protocol.ErrNotHeld) {
 		got = "lost"
-		h.End("a") // as package lock does, once it has told the holder
+		h.End("a") // as package lock does, once it has notified the holder
 	}
 	if got != outcome {
 		h.t.Errorf("renewal over %q: %s (%v), want %s", network, got, err, outcome)

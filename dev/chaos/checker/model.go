@@ -197,7 +197,7 @@ func (h *History) calls(key int, within time.Duration) (calls []porcupine.Operat
 		if o.UnlockCalled != 0 && !released { // Redis may run the release at any later time
 			lock.ends = min(lock.ends, o.UnlockCalled)
 		}
-		if h.lostItsMajority(o) { // the process releases the rest once it has told the holder
+		if h.lostItsMajority(o) { // the process releases the rest once it has notified the holder
 			lock.ends = min(lock.ends, o.Checked.At)
 		}
 		if o.Limit > 0 {

@@ -30,7 +30,7 @@ func Seeds() []uint64 {
 		2553, // a served waiter was stuck in a request of its own
 
 		913002502,                // a late notification released an ID that was left to expire
-		10777001707, 10777003774, // a quorum released before it told the holder
+		10777001707, 10777003774, // a quorum released before it notified the holder
 		913002610, // a quorum with split votes was called unavailable
 
 		// Correct runs at the limits of the checkers.
