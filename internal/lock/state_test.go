@@ -634,13 +634,19 @@ func (w *world) clone() *world {
 		for i, g := range s.lostReads {
 			s.lostReads[i] = cloneGrant(g)
 		}
-		if p := s.pending; p != nil {
-			s.pending = &pendingAcquire{
-				mode: p.mode, inFlight: p.inFlight, queued: p.queued, remote: p.remote, round: p.round,
-			}
+		if s.pending != nil {
+			s.pending = clonePending(s.pending)
 		}
 	}
 	return &c
+}
+
+// clonePending copies the fields that the model uses. The whole struct must not be
+// copied, because it contains an atomic value.
+func clonePending(p *pendingAcquire) *pendingAcquire {
+	return &pendingAcquire{
+		mode: p.mode, inFlight: p.inFlight, queued: p.queued, remote: p.remote, round: p.round,
+	}
 }
 
 // renewWaiter replaces an actor's waiter by an unlinked copy, and returns that.

@@ -62,6 +62,7 @@ func (r *Request) args() []any {
 		ID            string
 		TTL, FenceTTL int64
 	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
+	// Contended and Unwanted are not sent to Redis, so they may have any value.
 	usual := Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended, Unwanted: r.Unwanted}
 	if *r == usual {
 		return args
