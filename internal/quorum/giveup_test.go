@@ -204,3 +204,21 @@ func TestLockAllIsBusyWithAServerDown(t *testing.T) {
 		time.Sleep(2 * ttl)
 	})
 }
+
+// Server 0 refuses, and the call gives up while its ballot still waits for server 2.
+// The quorum is unavailable only if server 1 has not replied either.
+func TestGiveUpDuringABallot(t *testing.T) {
+	for frozen, want := range map[int]error{1: warlock.ErrNotAcquired, 2: warlock.ErrUnavailable} {
+		inBubble(t, func(t *testing.T, s servers) {
+			p := s.contender(t)
+			s.missRelease(0)
+			for i := range frozen {
+				freeze(2-i, p)
+			}
+			err := p.mutex(warlock.WithMaxWait(5 * ms)).LockContext(t.Context())
+			if !errors.Is(err, want) {
+				t.Errorf("%d frozen: got %v, want %v", frozen, err, want)
+			}
+		})
+	}
+}

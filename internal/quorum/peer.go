@@ -23,6 +23,7 @@ type peer struct {
 	hintedIn     *ballot              // the ID's ballot when the server last sent a hint
 	voteReturn   *protocol.VoteReturn // returns its last vote; nil if there is none to return
 	grantedToken int64                // token of the grant or lease that it is known to have, or 0
+	epochChanged time.Time            // when it last rejected a ballot for an outdated epoch
 
 	// Scheduling of the next request.
 	inFlight      bool
@@ -240,6 +241,7 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 		switch vote.MayRunLate = mayRunLate; {
 		case vote.EpochChanged:
 			p.server.invalidateEpoch()
+			p.update(func() { p.epochChanged = time.Now() })
 		case disconnected && attempt == 1 && time.Since(sent) <= slowServerTimeout(b.TTL)/2:
 			mayRunLate = true
 			<-time.After(backoff.Min) // the server is skipped for that long

@@ -111,6 +111,9 @@ func (t *tally) majorityReplied() bool {
 	return len(t.granted)+len(t.refused)+t.tooLow >= t.quorum.majority
 }
 
+// foundBusy reports whether the replies so far show a busy lock on an available quorum.
+func (t *tally) foundBusy() bool { return !t.won && t.majorityReplied() && len(t.refused) > 0 }
+
 // refusal returns the result of a lost ballot: a refusal if a majority has
 // replied, and otherwise an error.
 func (t *tally) refusal(r protocol.Request) (protocol.AcquireReply, error) {

@@ -81,11 +81,15 @@ func (x *ID) refuseLocked() (protocol.AcquireReply, error) {
 }
 
 // RefusalSoFar is like [protocol.Lock.RefusalSoFar]. After a lost ballot, Acquire may still
-// return votes, pause, and start further ballots.
+// return votes, pause, and start further ballots. An open ballot counts as if it ended now.
 func (l *Lock) RefusalSoFar(id string) (refusal protocol.AcquireReply, ok bool) {
 	l.quorum.withID(id, func(x *ID) {
-		if ok = x.refused != nil; ok {
-			refusal.Holder, refusal.Remaining = x.refused.holder()
+		t := x.refused
+		if b := x.ballot; b != nil && !b.closed && b.tally.foundBusy() {
+			t = b.tally
+		}
+		if ok = t != nil; ok {
+			refusal.Holder, refusal.Remaining = t.holder()
 		}
 	})
 	return refusal, ok
@@ -149,7 +153,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
 	x.ballot.close(x.awaitVotesLocked(ctx))
-	if !t.won && t.majorityReplied() && len(t.refused) > 0 {
+	if t.foundBusy() {
 		x.refused = t
 	}
 	switch {
@@ -174,10 +178,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 // on a frozen server. It then waits at most as long again, plus the split timeout.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
-	err := x.awaitLocked(ctx, slowServerTimeout(b.TTL), func() bool {
-		return x.decided() || b.tally.split || b.tally.majorityReplied()
-	})
-	if err != nil {
+	if err := x.awaitFirstVotesLocked(ctx); err != nil {
 		return err
 	}
 	timeout := splitTimeout
@@ -186,6 +187,24 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	}
 	timeout += time.Since(began) + latency(b.tally.pending)
 	return x.awaitLastVotesLocked(ctx, min(slowServerTimeout(b.TTL), timeout))
+}
+
+// awaitFirstVotesLocked waits until a majority has replied, the votes are split, or the
+// outcome is known. A server that replies that its epoch has changed is not slow, but needs
+// more round trips to vote, so its timeout starts again. sendBallot limits how often.
+func (x *ID) awaitFirstVotesLocked(ctx context.Context) error {
+	t, timeout := x.ballot.tally, slowServerTimeout(x.ballot.TTL)
+	done := func() bool { return x.decided() || t.split || t.majorityReplied() }
+	for left := timeout; left > 0; {
+		if err := x.awaitLocked(ctx, left, done); err != errReplyTimeout {
+			return err
+		}
+		left = 0
+		for _, s := range t.pending {
+			left = max(left, timeout-time.Since(x.peers[s.index].epochChanged))
+		}
+	}
+	return errReplyTimeout
 }
 
 // awaitLastVotesLocked waits up to timeout for the votes that decide the ballot. Once a
