@@ -205,13 +205,14 @@ func TestLockAllIsBusyWithAServerDown(t *testing.T) {
 	})
 }
 
-// Server 0 refuses, and the call gives up while its ballot still waits for server 2.
+// Servers 0 and 2 have a holder. The call gives up while its ballot waits for server 2.
 // The quorum is unavailable only if server 1 has not replied either.
 func TestGiveUpDuringABallot(t *testing.T) {
 	for frozen, want := range map[int]error{1: warlock.ErrNotAcquired, 2: warlock.ErrUnavailable} {
 		inBubble(t, func(t *testing.T, s servers) {
 			p := s.contender(t)
-			s.missRelease(0)
+			s[0].Do("SET", key, "holder", "PX", "1000")
+			s[2].Do("SET", key, "holder", "PX", "1000")
 			for i := range frozen {
 				freeze(2-i, p)
 			}

@@ -23,7 +23,7 @@ type peer struct {
 	hintedIn     *ballot              // the ID's ballot when the server last sent a hint
 	voteReturn   *protocol.VoteReturn // returns its last vote; nil if there is none to return
 	grantedToken int64                // token of the grant or lease that it is known to have, or 0
-	epochChanged time.Time            // when it last rejected a ballot for an outdated epoch
+	epochReplyAt time.Time            // when it last reported a change of epoch, or the new epoch
 
 	// Scheduling of the next request.
 	inFlight      bool
@@ -222,12 +222,16 @@ func (p *peer) repairLocked() {
 // the connection failed early.
 func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 	for attempt, mayRunLate := 1, false; ; attempt++ {
+		epochChanged := vote.EpochChanged
 		vote = protocol.Vote{AcquireReply: protocol.AcquireReply{MayRunLate: mayRunLate}}
 		if attempt > maxAttempts {
 			return vote, errEpochUnstable
 		}
 		if b.Epoch, err = p.id.quorum.epochFor(p.server, b); err != nil {
 			return vote, err
+		}
+		if epochChanged {
+			p.recordEpochReply()
 		}
 		sent := time.Now()
 		err = p.server.do(context.Background(), slowServerTimeout(b.TTL),
@@ -241,7 +245,7 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 		switch vote.MayRunLate = mayRunLate; {
 		case vote.EpochChanged:
 			p.server.invalidateEpoch()
-			p.update(func() { p.epochChanged = time.Now() })
+			p.recordEpochReply()
 		case disconnected && attempt == 1 && time.Since(sent) <= slowServerTimeout(b.TTL)/2:
 			mayRunLate = true
 			<-time.After(backoff.Min) // the server is skipped for that long
@@ -250,3 +254,5 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 		}
 	}
 }
+
+func (p *peer) recordEpochReply() { p.update(func() { p.epochReplyAt = time.Now() }) }

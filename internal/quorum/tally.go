@@ -112,7 +112,9 @@ func (t *tally) majorityReplied() bool {
 }
 
 // foundBusy reports whether the replies so far show a busy lock on an available quorum.
-func (t *tally) foundBusy() bool { return !t.won && t.majorityReplied() && len(t.refused) > 0 }
+func (t *tally) foundBusy() bool {
+	return t.majorityReplied() && len(t.refused) > 0 && len(t.granted) < t.quorum.majority
+}
 
 // refusal returns the result of a lost ballot: a refusal if a majority has
 // replied, and otherwise an error.

@@ -13,7 +13,7 @@ import (
 const (
 	shortTTL      = 600 * ms
 	ballotTimeout = shortTTL / 6
-	epochTrip     = 40 * ms // two of these round trips fit in the timeout, and three do not
+	epochTrip     = 70 * ms // only one of these round trips fits in the timeout
 )
 
 // withOutdatedEpochs returns a distant process and its Mutex. Another process has since
@@ -35,7 +35,7 @@ func (s servers) withOutdatedEpochs(t *testing.T) (*process, *warlock.Mutex) {
 }
 
 func TestChangedEpochRestartsTheTimeout(t *testing.T) {
-	const nearTrip = epochTrip / 2 // of server 0; a failed call waits for its vote return
+	const nearTrip = 20 * ms // of server 0; a failed call waits for its vote return
 	unavailable := warlock.ErrUnavailable
 	for name, c := range map[string]struct {
 		freezeAfter time.Duration // of servers 1 and 2, or 0 for never
@@ -66,4 +66,38 @@ func TestChangedEpochRestartsTheTimeout(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Server 0 has missed a release, so the distant server 2 decides.
+func TestSplitTryWaitsForAChangedEpoch(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, m := s.withOutdatedEpochs(t)
+		p.links[0].SetDelay(10 * ms)
+		p.links[1].SetDelay(10 * ms)
+		s.missRelease(0)
+		began := time.Now()
+		ok := m.TryLock()
+		if took := time.Since(began); !ok || took != 3*epochTrip {
+			t.Fatalf("got %v after %v, want true after %v", ok, took, 3*epochTrip)
+		}
+		m.Unlock()
+	})
+}
+
+// The epochs change again before the repeated ballot arrives.
+func TestChangingEpochsEndABallot(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		_, m := s.withOutdatedEpochs(t)
+		longest := warlock.NewQuorumMutex(s.process().clients, "other", 3*shortTTL)
+		time.AfterFunc(2*epochTrip+ms, func() {
+			longest.Lock()
+			defer longest.Unlock()
+			time.Sleep(ms)
+		})
+		began := time.Now()
+		_, err := m.TryLockContext(t.Context())
+		if took := time.Since(began); !errors.Is(err, warlock.ErrUnavailable) || took != shortTTL/2 {
+			t.Errorf("got %v after %v, want ErrUnavailable after %v", err, took, shortTTL/2)
+		}
+	})
 }

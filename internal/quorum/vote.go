@@ -178,33 +178,47 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 // on a frozen server. It then waits at most as long again, plus the split timeout.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
-	if err := x.awaitFirstVotesLocked(ctx); err != nil {
+	slow := slowServerTimeout(b.TTL)
+	limit := began.Add(epochChangeTrips * slow)
+	err := x.awaitRepliesLocked(ctx, slow, limit, func() bool {
+		return x.decided() || b.tally.split || b.tally.majorityReplied()
+	})
+	if err != nil {
 		return err
 	}
-	timeout := splitTimeout
+	extra := time.Since(began) + latency(b.tally.pending)
 	if b.Round == 0 { // wait longer: a TryLock call has no queue position to fall back on
-		timeout = stallTimeout
+		return x.awaitRepliesLocked(ctx, min(slow, stallTimeout+extra), limit, x.decided)
 	}
-	timeout += time.Since(began) + latency(b.tally.pending)
-	return x.awaitLastVotesLocked(ctx, min(slowServerTimeout(b.TTL), timeout))
+	return x.awaitLastVotesLocked(ctx, min(slow, splitTimeout+extra))
 }
 
-// awaitFirstVotesLocked waits until a majority has replied, the votes are split, or the
-// outcome is known. A server that replies that its epoch has changed is not slow, but needs
-// more round trips to vote, so its timeout starts again. sendBallot limits how often.
-func (x *ID) awaitFirstVotesLocked(ctx context.Context) error {
-	t, timeout := x.ballot.tally, slowServerTimeout(x.ballot.TTL)
-	done := func() bool { return x.decided() || t.split || t.majorityReplied() }
+// epochChangeTrips is the number of round trips for the vote of a server whose epoch has
+// changed: the rejected ballot, the epoch read, and the ballot again.
+const epochChangeTrips = 3
+
+// awaitRepliesLocked is like awaitLocked, but allows for a pending server whose epoch has
+// changed. That server is not slow, so each of its replies restarts the timeout, until limit.
+func (x *ID) awaitRepliesLocked(
+	ctx context.Context, timeout time.Duration, limit time.Time, cond func() bool,
+) error {
 	for left := timeout; left > 0; {
-		if err := x.awaitLocked(ctx, left, done); err != errReplyTimeout {
+		if err := x.awaitLocked(ctx, left, cond); err != errReplyTimeout {
 			return err
 		}
-		left = 0
-		for _, s := range t.pending {
-			left = max(left, timeout-time.Since(x.peers[s.index].epochChanged))
-		}
+		left = min(time.Until(x.lastEpochReply().Add(timeout)), time.Until(limit))
 	}
 	return errReplyTimeout
+}
+
+// lastEpochReply returns the latest epochReplyAt of the servers that have not voted.
+func (x *ID) lastEpochReply() (last time.Time) {
+	for _, s := range x.ballot.tally.pending {
+		if at := x.peers[s.index].epochReplyAt; at.After(last) {
+			last = at
+		}
+	}
+	return last
 }
 
 // awaitLastVotesLocked waits up to timeout for the votes that decide the ballot. Once a
@@ -238,7 +252,7 @@ func (x *ID) retryCanWin() bool {
 			free++
 		}
 	}
-	return b.Round > 0 && free >= x.quorum.majority
+	return free >= x.quorum.majority
 }
 
 // count handles a server's reply.

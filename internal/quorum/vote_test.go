@@ -5,7 +5,6 @@ import "testing"
 // Of five servers, one has granted the ballot and one needs a higher token.
 func TestRetryCanWin(t *testing.T) {
 	earlier, b := &ballot{}, &ballot{tally: &tally{granted: []*server{{}}, tooLow: 1}}
-	b.Round = 2
 	for name, c := range map[string]struct {
 		refused, hintedIn *ballot // of a third server
 		want              bool
