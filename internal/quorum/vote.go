@@ -175,7 +175,8 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 
 // awaitVotesLocked waits until the outcome of the ballot is known, or returns why it
 // gave up. Once a majority has replied or the votes are split, the outcome may depend
-// on a frozen server. It then waits at most as long again, plus the split timeout.
+// on a frozen server. A waiter then waits at most as long again, plus the split timeout.
+// Timeouts restart only until limit, and one more may follow, so the lease is still useful.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
 	slow := slowServerTimeout(b.TTL)
@@ -193,12 +194,12 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	return x.awaitLastVotesLocked(ctx, min(slow, splitTimeout+extra))
 }
 
-// epochChangeTrips is the number of round trips for the vote of a server whose epoch has
-// changed: the rejected ballot, the epoch read, and the ballot again.
+// epochChangeTrips is the number of round trips for the vote of a server whose epoch another
+// process has changed: the rejected ballot, the epoch read, and the ballot again.
 const epochChangeTrips = 3
 
 // awaitRepliesLocked is like awaitLocked, but allows for a pending server whose epoch has
-// changed. That server is not slow, so each of its replies restarts the timeout, until limit.
+// changed. That server is not slow, so the timeout restarts at its epochReplyAt, until limit.
 func (x *ID) awaitRepliesLocked(
 	ctx context.Context, timeout time.Duration, limit time.Time, cond func() bool,
 ) error {
