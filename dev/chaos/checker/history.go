@@ -125,6 +125,7 @@ type Request struct {
 	MayRunLate    bool  // no reply arrived, so it may execute at any later time
 	Reset         bool  // its connection was reset
 	Queues        bool  // an acquisition that queues if refused
+	Round         int64 // the round of an acquisition on a quorum
 	Position      int64 // queue position sent with an acquisition, or 0
 	GotPosition   int64 // queue position returned with a refusal, or 0
 	Repair        bool  // an acquisition that copies a granted lease to a server lacking it

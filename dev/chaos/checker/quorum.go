@@ -82,6 +82,7 @@ func (h *History) findLeases() {
 			taken[o.ID] = min(cmp.Or(taken[o.ID], never), cmp.Or(o.Lost, o.Unlocked))
 		}
 	}
+	starts := h.roundStarts()
 	last, until := make(map[string]perServer), make(map[string]perServer)
 	for _, q := range h.Requests {
 		if !h.keepsAlive(q) || q.Sent > cmp.Or(taken[q.ID], never) {
@@ -90,14 +91,37 @@ func (h *History) findLeases() {
 		if last[q.ID] == nil {
 			last[q.ID], until[q.ID] = h.newPerServer(), h.newPerServer()
 		}
+		from := q.Sent
+		if q.Outcome == No && q.Round > 0 {
+			// The history does not show whether a hand-off followed. If the lease came from
+			// hand-offs, all its servers were asked in one round, but perhaps before this one.
+			from = starts[round{q.ID, q.Round}]
+		}
 		l, u := last[q.ID], until[q.ID]
-		l[q.Server] = max(l[q.Server], q.Sent)
-		u[q.Server] = max(u[q.Server], q.Sent.Add(h.ttlOf(q)))
+		l[q.Server] = max(l[q.Server], from)
+		u[q.Server] = max(u[q.Server], from.Add(h.ttlOf(q)))
 	}
 	h.lastAlive, h.aliveUntil = make(map[string]Instant), make(map[string]Instant)
 	for id := range last {
 		h.lastAlive[id], h.aliveUntil[id] = h.atLeast(last[id]), h.atLeast(until[id])
 	}
+}
+
+// A round identifies the requests that one attempt of a waiter sends to a quorum's servers.
+type round struct {
+	id     string
+	number int64
+}
+
+// roundStarts returns when the first request of each round was sent.
+func (h *History) roundStarts() map[round]Instant {
+	starts := make(map[round]Instant)
+	for _, q := range h.Requests {
+		if r := (round{q.ID, q.Round}); q.Round > 0 && starts[r] == 0 {
+			starts[r] = q.Sent
+		}
+	}
+	return starts
 }
 
 // A Shortfall records that a quorum server lacked a lease that a process held.

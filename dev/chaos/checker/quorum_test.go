@@ -38,6 +38,14 @@ func (b *builder) onServer(server int, o *Op, s Script, sent int, a Outcome) {
 	b.request(o, s, sent, a).Server = server
 }
 
+// asks adds a request of o to one server of a quorum, which queues it if it refuses.
+func (b *builder) asks(server int, o *Op, round int64, sent int, a Outcome) {
+	q := b.request(o, Acquire, sent, a)
+	q.Server = server
+	q.Round = round
+	q.Queues = true
+}
+
 // repairs adds a repair of o's lease on one server.
 func (b *builder) repairs(server int, o *Op, sent int, a Outcome) {
 	q := b.request(o, Acquire, sent, a)
@@ -245,6 +253,37 @@ var quorumCases = map[string]testCase{
 }
 
 func TestQuorumHistories(t *testing.T) { runCases(t, quorumCases) }
+
+// A refusal that is sent late does not postpone the earliest expiry of a lease.
+func TestLateRefusal(t *testing.T) {
+	// In round 2, server 0 is asked at 100 ms, and server 1 at 120 ms. Both give the same answer.
+	// Server 2 gets the request of round at 150 ms, and refuses it.
+	expires := func(answer Outcome, round int64, rivalAt int) func(*builder) {
+		return func(h *builder) {
+			o := h.holds(0, 0, 121, 0, 10)
+			h.checksLease(o, 121, 1000)
+			o.Lost = at(1090)
+			h.fault(DelaysMessages, everywhere, AllKeys, 0, 1200)
+			h.Requests = nil
+			h.holds(1, rivalAt-1, rivalAt, 1300, 20)
+			h.votes()
+			h.Requests = slices.DeleteFunc(h.Requests, func(q *Request) bool { return q.ID == o.ID })
+			h.asks(0, o, 1, 0, No)
+			h.asks(0, o, 2, 100, answer)
+			h.asks(1, o, 2, 120, answer)
+			h.asks(2, o, round, 150, No)
+		}
+	}
+	early := []string{"model"}
+	runCases(t, map[string]testCase{
+		"an earlier round":            {expires(Yes, 1, 1100), nil},
+		"an earlier round, too early": {expires(Yes, 1, 1098), early},
+		"the same round":              {expires(Yes, 2, 1100), nil},
+		"the same round, too early":   {expires(Yes, 2, 1098), early},
+		"hand-offs":                   {expires(No, 2, 1100), nil},
+		"hand-offs, too early":        {expires(No, 2, 1098), early},
+	})
+}
 
 // A lease on a bare majority may end when one of its servers loses its data.
 func TestLostMajority(t *testing.T) {

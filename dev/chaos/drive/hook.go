@@ -144,7 +144,9 @@ func (h *Hook) single(script Script, name any, args []any) *checker.Request {
 	q := h.request(script.Does, name, args)
 	if q != nil && q.Script == checker.Acquire {
 		q.Queues, q.Repair, q.Subscribed = round > 0, round < 0, subscribed == 1
-		if !script.Votes && len(args) > positionArg {
+		if script.Votes {
+			q.Round = round
+		} else if len(args) > positionArg {
 			q.Position, _ = args[positionArg].(int64)
 		}
 	}
