@@ -182,12 +182,31 @@ func (p *process) lacksConnections() bool {
 	return full > p.plan.minority()
 }
 
+// releaseDue returns when the release of o's ID was due, given that no later op has that ID.
+// It is due at o's unlock, unless that handed it off to a multi-lock call that was waiting for
+// other keys. Such a call records no ID if it gives the key back.
+func releaseDue(h *checker.History, o *checker.Op) checker.Instant {
+	due := o.UnlockCalled
+	for _, b := range h.Ops { // in call order
+		if b.Multi && b.Process == o.Process && b.Key == o.Key && b.Called <= due {
+			due = max(due, b.Granted, b.Refused)
+		}
+	}
+	for _, q := range h.Requests {
+		if q.ID == o.ID && q.Script == checker.Release && q.Sent >= o.UnlockCalled {
+			due = min(due, q.Sent)
+		}
+	}
+	return due
+}
+
 // couldRelease returns from when on o's release had a connection. Requests that hang can
 // occupy the whole pool until their read timeout: see Connections in docs/operations.md.
-func (w *world) couldRelease(o *checker.Op) checker.Instant {
-	from := o.UnlockCalled
+func (w *world) couldRelease(h *checker.History, o *checker.Op) checker.Instant {
+	due := releaseDue(h, o)
+	from := due
 	for _, at := range w.fullPools[o.Process] {
-		if at.Since(from) <= maxReleaseDelay && at.Since(o.UnlockCalled) <= staleTimeout {
+		if at.Since(from) <= maxReleaseDelay && at.Since(due) <= staleTimeout {
 			from = max(from, at)
 		}
 	}
@@ -214,11 +233,13 @@ func (w *world) checkStale(h *checker.History) []checker.Violation {
 		last[o.ID] = max(last[o.ID], o.UnlockCalled)
 	}
 	for _, o := range h.Ops {
-		if o.Lost != 0 || o.Taken {
+		switch {
+		case o.Lost != 0 || o.Taken:
 			lost.Add(o.Key, "%s was lost although new connections work", o)
-		} else if d := w.lastSeen[o.ID].Since(w.couldRelease(o)); d > maxReleaseDelay &&
-			o.UnlockCalled != 0 && o.UnlockCalled == last[o.ID] {
-			late.Add(o.Key, "%s was still in Redis %v after it could be released", o, d)
+		case o.UnlockCalled != 0 && o.UnlockCalled == last[o.ID]:
+			if d := w.lastSeen[o.ID].Since(w.couldRelease(h, o)); d > maxReleaseDelay {
+				late.Add(o.Key, "%s was still in Redis %v after it could be released", o, d)
+			}
 		}
 	}
 	return append(lost.Violations, late.Violations...)

@@ -40,5 +40,7 @@ func Seeds() []uint64 {
 		20055002058, // a withdrawal is retried after the load has ended
 		23158877041, // the next waiter's request is sent before the holder returns
 		1500001831,  // a script does not fit in the client's buffer
+		10049588333, // a quorum's server is sent an old ballot after the grant
+		22148950765, // DoAll is handed a lock, and gives it back 10 s later
 	)
 }
