@@ -1,0 +1,55 @@
+package quorum_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+)
+
+// Tests of a key that only a minority of the servers have.
+
+// Without the deciding server, a call cannot tell such a key from a holder's.
+func TestKeyOnAMinorityIsReportedAsTheHolder(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.contender(t)
+		s[0].Do("SET", key, "other", "PX", "1000")
+		freeze(2, p)
+		err := p.mutex(warlock.WithMaxWait(5 * ms)).LockContext(t.Context())
+		wantBusy(t, err, warlock.ErrNotAcquired)
+	})
+}
+
+// A process exits after a refused try, while the vote of a distant server is on its way back.
+// For one TTL, others can lock only with both other servers.
+func TestExitLeavesAVoteOnAMinority(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const trip = 100 * ms
+		exiting, next := s.contender(t), s.contender(t)
+		s[0].Do("SET", key, "other", "PX", "10")
+		s[1].Do("SET", key, "other", "PX", "10")
+		setRTT(2, trip, exiting)
+		takes(t, 0, "the try", refused(exiting.TryLockContext))
+		time.Sleep(trip / 2)
+		vote, expires := s.holder(2), time.Now().Add(ttl)
+		if vote == "" {
+			t.Fatal("server 2 has not voted")
+		}
+		for _, link := range exiting.links {
+			link.Down()
+		}
+
+		takes(t, 0, "Lock", next.LockContext)
+		locktest.Unlock(t, next.Mutex)
+		next.links[0].Down()
+		time.Sleep(time.Until(expires) - time.Second)
+		if locked := next.TryLock(); locked || s.holder(2) != vote {
+			t.Fatalf("TryLock returned %v, and server 2 has %q", locked, s.holder(2))
+		}
+		time.Sleep(time.Until(expires) + ms)
+		takes(t, 0, "Lock after the TTL", next.LockContext)
+		locktest.Unlock(t, next.Mutex)
+		time.Sleep(2 * ttl)
+	})
+}
