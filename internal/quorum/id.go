@@ -116,7 +116,8 @@ func (x *ID) awaitLocked(ctx context.Context, timeout time.Duration, cond func()
 	done := make(chan struct{})
 	x.waitCond, x.waitDone = cond, done
 	x.quorum.sleepLocked(ctx, timeout, done)
-	if x.waitCond = nil; cond() {
+	x.waitCond = nil
+	if cond() {
 		return nil
 	}
 	return cmp.Or(ctx.Err(), errReplyTimeout)
