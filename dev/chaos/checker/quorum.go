@@ -91,14 +91,14 @@ func (h *History) findLeases() {
 		if last[q.ID] == nil {
 			last[q.ID], until[q.ID] = h.newPerServer(), h.newPerServer()
 		}
+		// A hand-off may follow a refusal, but the history does not show it. So a refusal only
+		// counts from the start of its round, as a lease that came from hand-offs does.
 		from := q.Sent
 		if q.Outcome == No && q.Round > 0 {
-			// The history does not show whether a hand-off followed. If the lease came from
-			// hand-offs, all its servers were asked in one round, but perhaps before this one.
-			from = starts[round{q.ID, q.Round}]
+			from = starts[q.ID][q.Round-1]
 		}
 		l, u := last[q.ID], until[q.ID]
-		l[q.Server] = max(l[q.Server], from)
+		l[q.Server] = max(l[q.Server], q.Sent)
 		u[q.Server] = max(u[q.Server], from.Add(h.ttlOf(q)))
 	}
 	h.lastAlive, h.aliveUntil = make(map[string]Instant), make(map[string]Instant)
@@ -107,18 +107,13 @@ func (h *History) findLeases() {
 	}
 }
 
-// A round identifies the requests that one attempt of a waiter sends to a quorum's servers.
-type round struct {
-	id     string
-	number int64
-}
-
-// roundStarts returns when the first request of each round was sent.
-func (h *History) roundStarts() map[round]Instant {
-	starts := make(map[round]Instant)
+// roundStarts returns, by ID, the time by which each of its rounds on a quorum had started:
+// when the first request of that round or of a later one was sent.
+func (h *History) roundStarts() map[string][]Instant {
+	starts := make(map[string][]Instant)
 	for _, q := range h.Requests {
-		if r := (round{q.ID, q.Round}); q.Round > 0 && starts[r] == 0 {
-			starts[r] = q.Sent
+		for int64(len(starts[q.ID])) < q.Round {
+			starts[q.ID] = append(starts[q.ID], q.Sent)
 		}
 	}
 	return starts

@@ -257,31 +257,35 @@ func TestQuorumHistories(t *testing.T) { runCases(t, quorumCases) }
 // A refusal that is sent late does not postpone the earliest expiry of a lease.
 func TestLateRefusal(t *testing.T) {
 	// In round 2, server 0 is asked at 100 ms, and server 1 at 120 ms. Both give the same answer.
-	// Server 2 gets the request of round at 150 ms, and refuses it.
-	expires := func(answer Outcome, round int64, rivalAt int) func(*builder) {
+	// At 150 ms, server 2 is sent the request of the given round, and gives the late answer.
+	expires := func(answer, late Outcome, round int64, rivalAt int) func(*builder) {
 		return func(h *builder) {
 			o := h.holds(0, 0, 121, 0, 10)
 			h.checksLease(o, 121, 1000)
 			o.Lost = at(1090)
 			h.fault(DelaysMessages, everywhere, AllKeys, 0, 1200)
-			h.Requests = nil
 			h.holds(1, rivalAt-1, rivalAt, 1300, 20)
 			h.votes()
 			h.Requests = slices.DeleteFunc(h.Requests, func(q *Request) bool { return q.ID == o.ID })
-			h.asks(0, o, 1, 0, No)
 			h.asks(0, o, 2, 100, answer)
 			h.asks(1, o, 2, 120, answer)
-			h.asks(2, o, round, 150, No)
+			h.asks(2, o, round, 150, late)
 		}
+	}
+	afterRound1 := func(h *builder) {
+		expires(No, No, 2, 1098)(h)
+		h.asks(0, h.Ops[0], 1, 0, No)
 	}
 	early := []string{"model"}
 	runCases(t, map[string]testCase{
-		"an earlier round":            {expires(Yes, 1, 1100), nil},
-		"an earlier round, too early": {expires(Yes, 1, 1098), early},
-		"the same round":              {expires(Yes, 2, 1100), nil},
-		"the same round, too early":   {expires(Yes, 2, 1098), early},
-		"hand-offs":                   {expires(No, 2, 1100), nil},
-		"hand-offs, too early":        {expires(No, 2, 1098), early},
+		"an earlier round":            {expires(Yes, No, 1, 1100), nil},
+		"an earlier round, too early": {expires(Yes, No, 1, 1098), early},
+		"the same round":              {expires(Yes, No, 2, 1100), nil},
+		"the same round, too early":   {expires(Yes, No, 2, 1098), early},
+		"hand-offs":                   {expires(No, No, 2, 1100), nil},
+		"hand-offs, too early":        {afterRound1, early},
+		"a late grant":                {expires(Yes, Yes, 2, 1120), nil},
+		"a late grant, too early":     {expires(Yes, Yes, 2, 1118), early},
 	})
 }
 

@@ -183,21 +183,23 @@ func (p *process) lacksConnections() bool {
 }
 
 // releaseDue returns when the release of o's ID was due, given that no later op has that ID.
-// It is due at o's unlock, unless that handed it off to a multi-lock call that was waiting for
-// other keys. Such a call records no ID if it gives the key back.
+// It is due at o's unlock, unless that handed the lock off to a LockAll or DoAll that was waiting
+// for other keys. If such a call gives the lock back, it records no ID, and either releases it or
+// hands it off again.
 func releaseDue(h *checker.History, o *checker.Op) checker.Instant {
+	release := slices.IndexFunc(h.Requests, func(q *checker.Request) bool {
+		return q.ID == o.ID && q.Script == checker.Release && q.Sent >= o.UnlockCalled
+	})
 	due := o.UnlockCalled
+	if release < 0 {
+		return due
+	}
 	for _, b := range h.Ops { // in call order
 		if b.Multi && b.Process == o.Process && b.Key == o.Key && b.Called <= due {
 			due = max(due, b.Granted, b.Refused)
 		}
 	}
-	for _, q := range h.Requests {
-		if q.ID == o.ID && q.Script == checker.Release && q.Sent >= o.UnlockCalled {
-			due = min(due, q.Sent)
-		}
-	}
-	return due
+	return min(due, h.Requests[release].Sent)
 }
 
 // couldRelease returns from when on o's release had a connection. Requests that hang can
