@@ -52,7 +52,7 @@ type Vote struct {
 	AcquireReply           // if granted, Token is the Ballot's
 	TokenTooLow  bool      // the proposed token does not exceed Floor
 	Held         bool      // if TokenTooLow, the ID holds an earlier grant
-	EpochChanged bool      // the server's epoch differs from the Ballot's
+	EpochChanged bool      // the server's epoch has changed, other than by a longer TTL
 	Now          time.Time // server time, or zero if not reported
 }
 
@@ -118,7 +118,7 @@ type VoteReturn struct {
 	UpTo    int64 // the ID keeps its grant if the floor is above this token; 0 for never
 
 	// Next is the token for a hand-off to the first waiter, or 0 for no hand-off.
-	// The server only hands off if its epoch still equals Epoch.
+	// The server only hands off if it would still vote in Epoch.
 	Next  int64
 	Epoch Epoch
 }

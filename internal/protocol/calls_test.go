@@ -241,7 +241,8 @@ func (c *call) epoch() protocol.Epoch {
 	case "this":
 		run = c.s.Info("run_id")
 	}
-	return protocol.Epoch{RunID: run, From: c.number(c.option("from", "1")), TTL: time.Minute}
+	longest := c.duration(c.option("longest", "1m"))
+	return protocol.Epoch{RunID: run, From: c.number(c.option("from", "1")), TTL: longest}
 }
 
 func (c *call) vote() string {

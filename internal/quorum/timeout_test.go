@@ -2,10 +2,13 @@ package quorum_test
 
 import (
 	"errors"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
 )
 
 // Tests of how long a ballot waits for servers whose epoch has changed.
@@ -16,22 +19,43 @@ const (
 	epochTrip     = 70 * ms // only one of these round trips fits in the timeout
 )
 
-// withOutdatedEpochs returns a distant process and its Mutex. Another process has since
-// raised the TTL in the epoch records, so each server rejects the next ballot once.
-func (s servers) withOutdatedEpochs(t *testing.T) (*process, *warlock.Mutex) {
+// useOnce locks and unlocks m on all servers.
+func useOnce(t *testing.T, m *warlock.Mutex) {
+	lock(t, m)
+	time.Sleep(ms) // the last server votes
+	m.Unlock()
+	time.Sleep(10 * ms)
+}
+
+// distant returns a distant process that has read the epochs, and its Mutex.
+func (s servers) distant(t *testing.T) (*process, *warlock.Mutex) {
 	p := s.contender(t).process // an epoch read and a vote return may each need a connection
 	m := warlock.NewQuorumMutex(p.clients, key, shortTTL)
-	longer := warlock.NewQuorumMutex(s.process().clients, key, 2*shortTTL)
-	for _, m := range []*warlock.Mutex{m, longer} {
-		lock(t, m)
-		time.Sleep(ms) // the last server votes
-		m.Unlock()
-		time.Sleep(10 * ms)
-	}
+	useOnce(t, m)
 	for _, link := range p.links {
 		link.SetDelay(epochTrip / 2)
 	}
 	return p, m
+}
+
+// changeEpochs gives each server a new epoch whose quarantine is over, as some time after a
+// restart. So each rejects the next ballot once.
+func (s servers) changeEpochs() {
+	for _, server := range s {
+		record := strings.Split(server.Get(protocol.EpochKey), " ")
+		record[1] = strconv.FormatInt(time.Now().Add(-time.Second).UnixMilli(), 10)
+		server.Do("SET", protocol.EpochKey, strings.Join(record, " "), "KEEPTTL")
+	}
+}
+
+// Another process raises the TTL in the epoch records. No server has lost data.
+func TestLongerTTLCostsOthersNoRoundTrip(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		_, m := s.distant(t)
+		useOnce(t, warlock.NewQuorumMutex(s.process().clients, key, 2*shortTTL))
+		takes(t, epochTrip, "Lock", m.LockContext)
+		m.Unlock()
+	})
 }
 
 func TestChangedEpochRestartsTheTimeout(t *testing.T) {
@@ -48,7 +72,8 @@ func TestChangedEpochRestartsTheTimeout(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
-				p, m := s.withOutdatedEpochs(t)
+				p, m := s.distant(t)
+				s.changeEpochs()
 				p.links[0].SetDelay(nearTrip / 2)
 				if c.freezeAfter > 0 {
 					time.AfterFunc(c.freezeAfter, p.links[1].Freeze)
@@ -71,7 +96,8 @@ func TestChangedEpochRestartsTheTimeout(t *testing.T) {
 // Server 0 has missed a release, so the distant server 2 decides.
 func TestSplitTryWaitsForAChangedEpoch(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		p, m := s.withOutdatedEpochs(t)
+		p, m := s.distant(t)
+		s.changeEpochs()
 		p.links[0].SetDelay(10 * ms)
 		p.links[1].SetDelay(10 * ms)
 		s.missRelease(0)
@@ -87,13 +113,9 @@ func TestSplitTryWaitsForAChangedEpoch(t *testing.T) {
 // The epochs change again before the repeated ballot arrives.
 func TestChangingEpochsEndABallot(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
-		_, m := s.withOutdatedEpochs(t)
-		longest := warlock.NewQuorumMutex(s.process().clients, "other", 3*shortTTL)
-		time.AfterFunc(2*epochTrip+ms, func() {
-			longest.Lock()
-			defer longest.Unlock()
-			time.Sleep(ms)
-		})
+		_, m := s.distant(t)
+		s.changeEpochs()
+		time.AfterFunc(2*epochTrip+ms, s.changeEpochs)
 		began := time.Now()
 		_, err := m.TryLockContext(t.Context())
 		if took := time.Since(began); !errors.Is(err, warlock.ErrUnavailable) || took != shortTTL/2 {

@@ -176,7 +176,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 // awaitVotesLocked waits until the outcome of the ballot is known, or returns why it
 // gave up. Once a majority has replied or the votes are split, the outcome may depend
 // on a frozen server. A waiter then waits at most as long again, plus the split timeout.
-// Timeouts restart only until limit, and one more may follow, so the lease is still useful.
+// All this takes at most epochChangeTrips+1 times slowServerTimeout, which leaves part of the TTL.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	b, began := x.ballot, time.Now()
 	slow := slowServerTimeout(b.TTL)
@@ -194,8 +194,8 @@ func (x *ID) awaitVotesLocked(ctx context.Context) error {
 	return x.awaitLastVotesLocked(ctx, min(slow, splitTimeout+extra))
 }
 
-// epochChangeTrips is the number of round trips for the vote of a server whose epoch another
-// process has changed: the rejected ballot, the epoch read, and the ballot again.
+// epochChangeTrips is the number of round trips for the vote of a server that has a new epoch,
+// as after a restart: the rejected ballot, the epoch read, and the ballot again.
 const epochChangeTrips = 3
 
 // awaitRepliesLocked is like awaitLocked, but allows for a pending server whose epoch has

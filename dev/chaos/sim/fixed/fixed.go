@@ -31,16 +31,17 @@ func Seeds() []uint64 {
 
 		913002502,                // a late notification released an ID that was left to expire
 		10777001707, 10777003774, // a quorum released before it notified the holder
-		913002610, // a quorum with split votes was called unavailable
+		913002610,  // a quorum with split votes was called unavailable
+		4071473609, // longer TTLs kept a lease from a distant server
 
 		// Correct runs at the limits of the checkers.
 		10777002175,              // a server of a bare majority restarts empty
 		10777003859,              // a renewal gets NOSCRIPT
 		20055001306, 20055001394, // hanging requests occupy a pool
+		10049588333, 11890589662, // a quorum's server is sent an old ballot after the grant
 		20055002058, // a withdrawal is retried after the load has ended
 		23158877041, // the next waiter's request is sent before the holder returns
 		1500001831,  // a script does not fit in the client's buffer
-		10049588333, // a quorum's server is sent an old ballot after the grant
 		22148950765, // DoAll is handed a lock, and gives it back 10 s later
 	)
 }

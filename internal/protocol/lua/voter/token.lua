@@ -15,10 +15,21 @@
 local MAX_TOKEN_AGE = 60000000 -- us
 
 -- Reports whether the server has kept its data since the client read EPOCH from
--- KEYS[7]. An empty EPOCH (a persistent server) or RUN_ID is not checked.
+-- KEYS[7]. An empty EPOCH (a persistent server) or RUN_ID is not checked. The TTL in
+-- the record may have been raised since: that changes neither the run nor its quarantine.
 local function epoch_matches()
-  return EPOCH == '' or redis.call('GET', KEYS[7]) == EPOCH and
-    (RUN_ID == '' or string.find(redis.call('INFO', 'server'), RUN_ID, 1, true) ~= nil)
+  if EPOCH == '' then
+    return true
+  end
+  local record = redis.call('GET', KEYS[7])
+  if record ~= EPOCH then
+    local run_and_from, ttl = string.match(record or '', '^(.*) (%d+)$')
+    local read_run_and_from, read_ttl = string.match(EPOCH, '^(.*) (%d+)$')
+    if run_and_from ~= read_run_and_from or tonumber(ttl) < tonumber(read_ttl) then
+      return false
+    end
+  end
+  return RUN_ID == '' or string.find(redis.call('INFO', 'server'), RUN_ID, 1, true) ~= nil
 end
 
 local now, proposed = tonumber(NOW), tonumber(TOKEN)
