@@ -91,15 +91,15 @@ func (h *History) findLeases() {
 		if last[q.ID] == nil {
 			last[q.ID], until[q.ID] = h.newPerServer(), h.newPerServer()
 		}
-		// A hand-off may follow a refusal, but the history does not show it. So a refusal only
-		// counts from the start of its round, as a lease that came from hand-offs does.
-		from := q.Sent
+		// A hand-off may follow a refusal, but the history does not show it. So for the earliest
+		// expiry a refusal counts from the start of its round, as a lease from hand-offs does.
+		leaseStart := q.Sent
 		if q.Outcome == No && q.Round > 0 {
-			from = starts[q.ID][q.Round-1]
+			leaseStart = starts[q.ID][q.Round-1]
 		}
 		l, u := last[q.ID], until[q.ID]
 		l[q.Server] = max(l[q.Server], q.Sent)
-		u[q.Server] = max(u[q.Server], from.Add(h.ttlOf(q)))
+		u[q.Server] = max(u[q.Server], leaseStart.Add(h.ttlOf(q)))
 	}
 	h.lastAlive, h.aliveUntil = make(map[string]Instant), make(map[string]Instant)
 	for id := range last {
@@ -108,7 +108,7 @@ func (h *History) findLeases() {
 }
 
 // roundStarts returns, by ID, the time by which each of its rounds on a quorum had started:
-// when the first request of that round or of a later one was sent.
+// when the first request of that round or of a later one was sent. Round 1 is at index 0.
 func (h *History) roundStarts() map[string][]Instant {
 	starts := make(map[string][]Instant)
 	for _, q := range h.Requests {

@@ -276,6 +276,10 @@ func TestLateRefusal(t *testing.T) {
 		expires(No, No, 2, 1098)(h)
 		h.asks(0, h.Ops[0], 1, 0, No)
 	}
+	lossBeforeRefusal := func(h *builder) { // a majority was asked after it, so it excuses nothing
+		expires(No, No, 2, 1098)(h)
+		h.fault(MayLoseData, everywhere, AllKeys, 105, 110)
+	}
 	early := []string{"model"}
 	runCases(t, map[string]testCase{
 		"an earlier round":            {expires(Yes, No, 1, 1100), nil},
@@ -283,7 +287,8 @@ func TestLateRefusal(t *testing.T) {
 		"the same round":              {expires(Yes, No, 2, 1100), nil},
 		"the same round, too early":   {expires(Yes, No, 2, 1098), early},
 		"hand-offs":                   {expires(No, No, 2, 1100), nil},
-		"hand-offs, too early":        {afterRound1, early},
+		"round 1 is not the start":    {afterRound1, early},
+		"data loss before a refusal":  {lossBeforeRefusal, early},
 		"a late grant":                {expires(Yes, Yes, 2, 1120), nil},
 		"a late grant, too early":     {expires(Yes, Yes, 2, 1118), early},
 	})

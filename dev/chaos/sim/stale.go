@@ -185,13 +185,13 @@ func (p *process) lacksConnections() bool {
 // releaseDue returns when the release of o's ID was due, given that no later op has that ID.
 // It is due at o's unlock, unless that handed the lock off to a LockAll or DoAll that was waiting
 // for other keys. If such a call gives the lock back, it records no ID, and either releases it or
-// hands it off again.
+// hands it off again. A release that is never sent gets no such allowance.
 func releaseDue(h *checker.History, o *checker.Op) checker.Instant {
-	release := slices.IndexFunc(h.Requests, func(q *checker.Request) bool {
+	first := slices.IndexFunc(h.Requests, func(q *checker.Request) bool {
 		return q.ID == o.ID && q.Script == checker.Release && q.Sent >= o.UnlockCalled
 	})
 	due := o.UnlockCalled
-	if release < 0 {
+	if first < 0 {
 		return due
 	}
 	for _, b := range h.Ops { // in call order
@@ -199,7 +199,7 @@ func releaseDue(h *checker.History, o *checker.Op) checker.Instant {
 			due = max(due, b.Granted, b.Refused)
 		}
 	}
-	return min(due, h.Requests[release].Sent)
+	return min(due, h.Requests[first].Sent)
 }
 
 // couldRelease returns from when on o's release had a connection. Requests that hang can
