@@ -278,6 +278,9 @@ func (c *call) writeEpoch() string {
 	if c.flag("late") { // the server loses its data again before the write arrives
 		c.s.Do("FLUSHALL")
 	}
+	if c.flag("blind") { // the client has not seen the current record
+		before = protocol.ServerInfo{RunID: before.RunID}
+	}
 	after, err := l.WriteEpoch(c.ctx, c.id+uuidTail, before, c.epoch())
 	c.check(err)
 	text := fmt.Sprintf("run=%s before=%v after=%v", before.RunID, before.Epoch, after.Epoch)

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -329,4 +331,95 @@ func TestPromiseALateEpochEndsNoQuarantine(t *testing.T) {
 			t.Errorf("the server has the epoch %q, want one with a quarantine", rest)
 		}
 	})
+}
+
+// A holder on a bare majority extends its lease, while other processes keep raising the TTL in
+// the epoch records by a little. The quarantine after a later loss outlasts the extended lease.
+func TestPromiseQuarantineCoversAContendedExtend(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, rival := s.process(failFast), s.process(failFast)
+		m, other := p.guardedMutex(warlock.WithoutRenewal()), rival.guardedMutex()
+		warmUp(t, other)
+		p.links[2].Down()
+		lease := lock(t, m)
+		var extended atomic.Bool
+		for i, server := range s[:2] {
+			p.intercept(i, func(redis.Cmder) bool {
+				if !extended.Load() {
+					raiseEpochTTL(server)
+				}
+				return true
+			})
+		}
+		takes(t, 0, "Extend", func(ctx context.Context) error { return lease.Extend(ctx, 10*ttl) })
+		extended.Store(true)
+		synctest.Wait()
+		s[0].Do("FLUSHALL")
+		for range 9 {
+			if other.TryLock() {
+				t.Fatalf("two hold the lock, with %v left", time.Until(lease.Deadline()))
+			}
+			time.Sleep(ttl)
+		}
+		time.Sleep(2 * ttl)
+	})
+}
+
+// raiseEpochTTL adds a millisecond to the TTL in a server's epoch record.
+func raiseEpochTTL(server *redistest.Server) {
+	record := strings.Split(server.Get(protocol.EpochKey), " ")
+	longest, _ := strconv.Atoi(record[2])
+	record[2] = strconv.Itoa(longest + 1)
+	server.Do("SET", protocol.EpochKey, strings.Join(record, " "), "KEEPTTL")
+}
+
+// Server 0 loses its data, and a rival notices that, while the first request with a longer TTL
+// is still on its way to server 1. Server 2 is not reached.
+func TestPromiseQuarantineCoversANewTTL(t *testing.T) {
+	const longer, delay = 10 * ttl, 10 * ms
+	type leaseFunc = func() *warlock.Lease
+	for name, prepare := range map[string]func(*testing.T, *process) leaseFunc{
+		"Extend": func(t *testing.T, p *process) leaseFunc {
+			lease := lock(t, p.guardedMutex(warlock.WithoutRenewal()))
+			return func() *warlock.Lease {
+				_ = lease.Extend(t.Context(), longer) // the lease shows the outcome
+				return lease
+			}
+		},
+		"TryLock": func(t *testing.T, p *process) leaseFunc {
+			m := warlock.NewQuorumMutex(p.clients, key, longer, warlock.WithoutRenewal())
+			return func() *warlock.Lease {
+				m.TryLock()
+				return m.Lease()
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				p, rival := s.process(failFast), s.process(failFast)
+				m, other := p.guardedMutex(), warlock.NewQuorumMutex(rival.clients, "other", ttl)
+				warmUp(t, m)
+				warmUp(t, other)
+				p.links[2].Down()
+				request := prepare(t, p)
+				p.links[1].SetDelay(delay)
+				time.AfterFunc(ms, func() {
+					s[0].Do("FLUSHALL")
+					other.Lock()
+					defer other.Unlock()
+				})
+				lease := request()
+				time.Sleep(2 * ttl)
+				held := lease != nil && lease.Context().Err() == nil
+				if next := rival.guardedMutex(); next.TryLock() {
+					if held {
+						t.Errorf("two hold the lock, with %v left", time.Until(lease.Deadline()))
+					}
+					next.Unlock()
+				}
+				runtime.KeepAlive(m) // so that the process keeps what it knows of the servers
+				time.Sleep(2 * longer)
+			})
+		})
+	}
 }

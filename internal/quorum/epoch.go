@@ -18,7 +18,8 @@ import (
 //     failover to a replica, changes the run ID from the one in the record. Every vote
 //     checks both in the same script, so no vote can follow an undetected loss.
 //   - The client that detects the loss writes a new epoch, which puts the server in
-//     quarantine for the longest TTL in use.
+//     quarantine for the longest TTL in use. It learns that TTL from the other servers,
+//     so a majority records a TTL before any server is asked for such a lease.
 //   - No client counts the server's votes until then. All clients agree, because they
 //     read the epoch from the server.
 //   - The server's clock may jump ahead meanwhile, as after a boot. So the quarantine
@@ -81,6 +82,35 @@ func (q *Quorum) ensureEpoch(ctx context.Context, s *server, ttl time.Duration) 
 		return err
 	}
 	return q.syncEpoch(ctx, s, ttl)
+}
+
+// recordTTL makes sure that a majority's epochs have covered ttl. Otherwise one server could
+// grant such a lease and lose it, before any other knows how long its quarantine must be.
+func (q *Quorum) recordTTL(ctx context.Context, ttl time.Duration) error {
+	if q.isRecorded(ttl) {
+		return nil
+	}
+	timeout := slowServerTimeout(ttl)
+	if !q.synced.Load() { // the first sync takes more round trips
+		timeout = maxReplyTimeout
+	}
+	t := q.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
+		return q.ensureEpoch(ctx, s, ttl)
+	})
+	if len(t.granted) < q.majority {
+		return newQuorumError(q, t.failed,
+			fmt.Sprintf("%d of %d servers are available", len(t.granted), len(q.servers)))
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.recordedTTL = max(q.recordedTTL, ttl)
+	return nil
+}
+
+func (q *Quorum) isRecorded(ttl time.Duration) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.persistent || ttl <= q.recordedTTL
 }
 
 // quarantineLeftLocked returns how long s may not vote yet. Whatever the servers'
@@ -163,7 +193,11 @@ func (q *Quorum) readAndWriteEpochs(ctx context.Context, s *server, ttl time.Dur
 			q.synced.Store(true)
 		}
 	}
-	return replies[s.index].err
+	own := replies[s.index]
+	if own.err == nil && !q.persistent && own.info.Epoch.TTL < ttl { // every write lost a race
+		return errEpochUnstable
+	}
+	return own.err
 }
 
 // writeEpochs writes and caches the epochs of the targets that replied, noting errors in
@@ -218,8 +252,8 @@ func (q *Quorum) awaitWrites(written <-chan epochReply, n int, replies []epochRe
 	}
 }
 
-// writeEpoch gives s a current epoch that covers ttl, unless it has one. It returns the
-// last reply of s.
+// writeEpoch tries to give s a current epoch that covers ttl, unless it has one. It returns
+// the last reply of s.
 func (q *Quorum) writeEpoch(
 	ctx context.Context, s *server, replies []epochReply, isNew bool, ttl time.Duration,
 ) (info protocol.ServerInfo, err error) {
@@ -330,7 +364,7 @@ func (q *Quorum) checkDuplicate(s *server, runID string) error {
 // result of isNewQuorum, and ttl is the TTL of the lease being requested.
 //
 // The quarantine must outlast every lease that s may have voted for. A majority
-// that included s recorded the TTL of each, so if q.majority other servers have
+// recorded the TTL of each before that vote, so if q.majority other servers have
 // replied, at least one of them knows it, unless it has lost data too. A server that
 // hides its run ID does not count, because nobody keeps its record up to date.
 func (q *Quorum) newEpoch(

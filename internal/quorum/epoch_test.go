@@ -275,3 +275,23 @@ func TestQuarantineOfAClockThatWasSetBack(t *testing.T) {
 		}
 	})
 }
+
+// The server has a new epoch, with a short TTL, before each request.
+func TestNoVoteUnlessTheEpochCoversTheTTL(t *testing.T) {
+	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		for i, server := range servers {
+			var from atomic.Int64
+			clients[i].AddHook(redistest.BeforeScript(func(redis.Cmder) {
+				record := fmt.Sprintf(" %d 1000", from.Add(1))
+				if err := server.Set(protocol.EpochKey, record); err != nil {
+					t.Error(err)
+				}
+			}))
+		}
+		q := newQuorum(clients, false)
+		epoch, err := q.eligible(t.Context(), q.servers[0], time.Minute)
+		if err != errEpochUnstable {
+			t.Errorf("got %v, %v, want %v", epoch, err, errEpochUnstable)
+		}
+	})
+}

@@ -112,7 +112,10 @@ func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 // The first call of a process reports why each server is unreachable, although
 // go-redis is slow to give up and the other servers are still in quarantine.
 func TestQuorumReportsWhichServersAreDown(t *testing.T) {
-	for _, down := range []int{2, 3} {
+	for down, want := range map[int]string{
+		2: "0 of 5 servers granted it",
+		3: "0 of 5 servers are available", // too few to write the epochs
+	} {
 		redistest.OnRedis(t, func(t *testing.T, first *redistest.Server) {
 			s := servers{first}
 			for range 4 {
@@ -124,7 +127,7 @@ func TestQuorumReportsWhichServersAreDown(t *testing.T) {
 			m := s.process().guardedMutex()
 			for range 2 {
 				_, err := m.TryLockContext(t.Context())
-				locktest.Contains(t, fmt.Sprint(err), "0 of 5 servers granted it")
+				locktest.Contains(t, fmt.Sprint(err), want)
 				if n := strings.Count(fmt.Sprint(err), "connection refused"); n != down {
 					t.Errorf("%d of %d servers are reported as down: %v", n, down, err)
 				}

@@ -87,9 +87,10 @@ type Quorum struct {
 	// duplicate describes two servers found to be the same. It is never reset.
 	duplicate atomic.Pointer[string]
 
-	mu  sync.Mutex     // guards the following, and all IDs and peers
-	ttl time.Duration  // longest lease TTL in this process
-	ids map[string]*ID // IDs that have neither ended nor been disowned
+	mu          sync.Mutex     // guards the following, and all IDs and peers
+	ttl         time.Duration  // longest lease TTL in this process
+	recordedTTL time.Duration  // longest TTL for which recordTTL has succeeded
+	ids         map[string]*ID // IDs that have neither ended nor been disowned
 }
 
 // quorums caches the Quorum of each list of clients while it is in use.

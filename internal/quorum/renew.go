@@ -15,12 +15,17 @@ import (
 // only a majority of renewals does. If the lease is lost, what is left of it keeps others
 // out until the caller has notified the holder and calls End.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
+	l.quorum.Prepare(r.TTL)
+	if err := l.quorum.recordTTL(ctx, r.TTL); err != nil {
+		return false, err
+	}
 	return l.beginRenewal(r).run(ctx)
 }
 
-// RenewAsync calls Renew in the background and passes the result to done. If that is a
-// timeout, and a majority renews the lease after all before ctx ends, it may call done again.
-// The requests may only have waited for connections, and the lease has few attempts.
+// RenewAsync is like Renew, for the TTL with which the lock was acquired. It runs in the
+// background and passes the result to done. If that is a timeout, and a majority renews the
+// lease after all before ctx ends, it may call done again. The requests may only have waited
+// for connections, and the lease has few attempts.
 func (l *Lock) RenewAsync(
 	ctx context.Context, r protocol.Renewal, done func(waiting bool, err error),
 ) {
@@ -51,7 +56,6 @@ func (l *Lock) beginRenewal(r protocol.Renewal) *renewal {
 	n := &renewal{
 		lock: l, request: r, sent: time.Now(), replied: make(chan struct{}, len(l.quorum.servers)),
 	}
-	l.quorum.Prepare(r.TTL)
 	l.whileHeld(r.ID, func(x *ID) {
 		x.ttl = max(x.ttl, r.TTL)
 		n.number = x.beginRenewalLocked()

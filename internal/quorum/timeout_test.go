@@ -1,7 +1,9 @@
 package quorum_test
 
 import (
+	"context"
 	"errors"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -11,7 +13,7 @@ import (
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
-// Tests of how long a ballot waits for servers whose epoch has changed.
+// Tests of how long a ballot waits for servers whose epoch must be read or written.
 
 const (
 	shortTTL      = 600 * ms
@@ -121,5 +123,42 @@ func TestChangingEpochsEndABallot(t *testing.T) {
 		if took := time.Since(began); !errors.Is(err, warlock.ErrUnavailable) || took != shortTTL/2 {
 			t.Errorf("got %v after %v, want ErrUnavailable after %v", err, took, shortTTL/2)
 		}
+	})
+}
+
+// The first call on a new quorum ends before a distant server has replied. The next one has to
+// write the epochs, which takes longer than a ballot may.
+func TestTryAfterAnUnfinishedFirstSync(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		p.links[2].SetDelay(epochTrip / 2)
+		m := warlock.NewQuorumMutex(p.clients, key, shortTTL)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(ms, cancel)
+		if err := m.LockContext(ctx); !errors.Is(err, context.Canceled) {
+			t.Fatalf("the first call: %v", err)
+		}
+		if ok, err := m.TryLockContext(t.Context()); !ok {
+			t.Fatalf("the second call: %v", err)
+		}
+		m.Unlock()
+		time.Sleep(ttl)
+	})
+}
+
+// A longer TTL does not delay the report of a frozen majority.
+func TestNewTTLOnAFrozenMajority(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, m := s.distant(t)
+		p.links[1].Freeze()
+		p.links[2].Freeze()
+		began := time.Now()
+		_, err := warlock.NewQuorumMutex(p.clients, key, 2*shortTTL).TryLockContext(t.Context())
+		took := time.Since(began)
+		if !errors.Is(err, warlock.ErrUnavailable) || took != 2*ballotTimeout {
+			t.Errorf("got %v after %v, want ErrUnavailable after %v", err, took, 2*ballotTimeout)
+		}
+		runtime.KeepAlive(m) // so that the process keeps what it knows of the servers
+		time.Sleep(2 * ttl)
 	})
 }

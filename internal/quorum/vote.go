@@ -37,6 +37,9 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 	if r.Round > 0 && r.Position == 0 {
 		r.Position = l.quorum.clock.now()
 	}
+	if err := l.quorum.recordTTL(ctx, l.quorum.longestTTL()); err != nil {
+		return protocol.AcquireReply{}, err
+	}
 	l.quorum.mu.Lock()
 	defer l.quorum.mu.Unlock()
 	x := l.beginLocked(r)

@@ -32,6 +32,7 @@ func Seeds() []uint64 {
 		913002502,                // a late notification released an ID that was left to expire
 		10777001707, 10777003774, // a quorum released before it notified the holder
 		913002610,  // a quorum with split votes was called unavailable
+		2690065686, // so was a new quorum, after a canceled first call
 		4071473609, // longer TTLs kept a lease from a distant server
 
 		// Correct runs at the limits of the checkers.

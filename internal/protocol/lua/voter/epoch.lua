@@ -1,5 +1,6 @@
 -- voter/epoch.lua reads a quorum server's epoch record, and optionally replaces
--- it by compare-and-swap.
+-- it by compare-and-swap. A write that only raises the TTL succeeds whatever the client
+-- expected, so that clients that raise it at once do not starve each other.
 --
 -- The record proves that the server has lost no data since it was written. After
 -- FLUSHALL or a restart without data it is missing. After a restart from a copy
@@ -23,6 +24,8 @@
 --          5. the PUBLISH error, or ""
 --          6. the INFO error, or ""
 
+--include voter/covers.lua
+
 local published = redis.pcall('PUBLISH', ARGV[1], '')
 local info = redis.pcall('INFO', 'server')
 local info_err = type(info) == 'table' and info.err or ''
@@ -37,7 +40,7 @@ if not epoch then
   else
     redis.call('SET', KEYS[1], epoch, 'PX', ARGV[4])
   end
-elseif ARGV[3] ~= '' and epoch == ARGV[2] then
+elseif ARGV[3] ~= '' and (epoch == ARGV[2] or covers(ARGV[3], epoch)) then
   redis.call('SET', KEYS[1], ARGV[3], 'PX', ARGV[4])
   epoch = ARGV[3]
 else

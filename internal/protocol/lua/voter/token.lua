@@ -14,22 +14,14 @@
 
 local MAX_TOKEN_AGE = 60000000 -- us
 
+--include voter/covers.lua
+
 -- Reports whether the server has kept its data since the client read EPOCH from
 -- KEYS[7]. An empty EPOCH (a persistent server) or RUN_ID is not checked. The TTL in
--- the record may have been raised since: that changes neither the run nor its quarantine.
+-- the record may have been raised since.
 local function epoch_matches()
-  if EPOCH == '' then
-    return true
-  end
-  local record = redis.call('GET', KEYS[7])
-  if record ~= EPOCH then
-    local run_and_from, ttl = string.match(record or '', '^(.*) (%d+)$')
-    local read_run_and_from, read_ttl = string.match(EPOCH, '^(.*) (%d+)$')
-    if run_and_from ~= read_run_and_from or tonumber(ttl) < tonumber(read_ttl) then
-      return false
-    end
-  end
-  return RUN_ID == '' or string.find(redis.call('INFO', 'server'), RUN_ID, 1, true) ~= nil
+  return EPOCH == '' or covers(redis.call('GET', KEYS[7]) or '', EPOCH) and
+    (RUN_ID == '' or string.find(redis.call('INFO', 'server'), RUN_ID, 1, true) ~= nil)
 end
 
 local now, proposed = tonumber(NOW), tonumber(TOKEN)
