@@ -376,7 +376,8 @@ func raiseEpochTTL(server *redistest.Server) {
 // Server 0 loses its data, and a rival notices that, while the first request with a longer TTL
 // is still on its way to server 1. Server 2 is not reached.
 func TestPromiseQuarantineCoversANewTTL(t *testing.T) {
-	const longer, delay = 10 * ttl, 10 * ms
+	const longer = 10 * ttl
+	const delay = bootstrapDelay / 2 // the TTL reaches server 1 after the rival's last read
 	type leaseFunc = func() *warlock.Lease
 	for name, prepare := range map[string]func(*testing.T, *process) leaseFunc{
 		"Extend": func(t *testing.T, p *process) leaseFunc {
@@ -422,4 +423,62 @@ func TestPromiseQuarantineCoversANewTTL(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A starting process reads the epochs of servers 1 and 2. Before it reads that of server 0, a
+// holder extends its lease on servers 0 and 1, and server 0 loses its data.
+func TestPromiseQuarantineIsNotBasedOnEarlierReads(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, rival := s.process(failFast), s.process(failFast)
+		m := p.guardedMutex(warlock.WithoutRenewal())
+		warmUp(t, m)
+		p.links[2].Down()
+		lease := lock(t, m)
+		rival.links[0].Freeze()
+		other := warlock.NewQuorumMutex(rival.clients, "other", ttl)
+		locked := start(t, other.LockContext)
+		synctest.Wait()
+		takes(t, 0, "Extend", func(ctx context.Context) error { return lease.Extend(ctx, 10*ttl) })
+		s[0].Do("FLUSHALL")
+		rival.links[0].Thaw()
+		wantAfter(t, bootstrapDelay, "the first lock", locked)
+		locktest.Unlock(t, other)
+
+		time.Sleep(2 * ttl)
+		if rival.guardedMutex().TryLock() {
+			t.Errorf("two hold the lock, with %v left", time.Until(lease.Deadline()))
+		}
+		time.Sleep(10 * ttl)
+	})
+}
+
+// A minimum hold counts as a TTL: a majority records it before any server votes, and so does
+// each server before it votes.
+func TestEpochsCoverAMinimumHold(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		covers := func(server *redistest.Server) bool {
+			return strings.HasSuffix(server.Get(protocol.EpochKey), " 60000")
+		}
+		p := s.process(failFast)
+		warm := p.guardedMutex()
+		warmUp(t, warm)
+		p.links[1].SetDelay(10 * ms)
+		p.links[2].Down()
+		for i, server := range s {
+			p.intercept(i, func(cmd redis.Cmder) bool {
+				if redistest.IsBallot(cmd) && !(covers(s[0]) && covers(s[1]) && covers(server)) {
+					t.Errorf("server %d is asked to vote too early", i)
+				}
+				return true
+			})
+		}
+		m := p.guardedMutex(warlock.WithMinHold(time.Minute))
+		lease := lock(t, m)
+		p.links[2].Up()
+		time.Sleep(time.Second) // the holder repairs server 2
+		s.wantHolder(t, lease.ID())
+		locktest.Unlock(t, m)
+		runtime.KeepAlive(warm) // so that the process keeps what it knows of the servers
+		time.Sleep(time.Minute)
+	})
 }

@@ -63,18 +63,18 @@ func (q *Quorum) cachedEpoch(s *server) (epoch protocol.Epoch, votes bool) {
 
 // epochFor returns the epoch to send to s with b, or why b may not be sent.
 // Repairs are also sent during a quarantine, because their votes are not counted.
-func (q *Quorum) epochFor(s *server, b protocol.Ballot) (protocol.Epoch, error) {
+func (l *Lock) epochFor(s *server, b protocol.Ballot) (protocol.Epoch, error) {
+	q, ttl := l.quorum, max(b.TTL, l.minHold)
 	if b.Round != protocol.RepairRound {
-		return q.eligible(context.Background(), s, b.TTL)
+		return q.eligible(context.Background(), s, ttl)
 	}
-	err := q.ensureEpoch(context.Background(), s, b.TTL)
+	err := q.ensureEpoch(context.Background(), s, ttl)
 	epoch, _ := q.cachedEpoch(s)
 	return epoch, err
 }
 
 // ensureEpoch makes sure that the epoch of s is known and covers leases of ttl.
 func (q *Quorum) ensureEpoch(ctx context.Context, s *server, ttl time.Duration) error {
-	ttl = max(ceilMillis(ttl), q.longestTTL())
 	if s.epochCovers(ttl) {
 		return nil
 	}
@@ -82,35 +82,6 @@ func (q *Quorum) ensureEpoch(ctx context.Context, s *server, ttl time.Duration) 
 		return err
 	}
 	return q.syncEpoch(ctx, s, ttl)
-}
-
-// recordTTL makes sure that a majority's epochs have covered ttl. Otherwise one server could
-// grant such a lease and lose it, before any other knows how long its quarantine must be.
-func (q *Quorum) recordTTL(ctx context.Context, ttl time.Duration) error {
-	if q.isRecorded(ttl) {
-		return nil
-	}
-	timeout := slowServerTimeout(ttl)
-	if !q.synced.Load() { // the first sync takes more round trips
-		timeout = maxReplyTimeout
-	}
-	t := q.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
-		return q.ensureEpoch(ctx, s, ttl)
-	})
-	if len(t.granted) < q.majority {
-		return newQuorumError(q, t.failed,
-			fmt.Sprintf("%d of %d servers are available", len(t.granted), len(q.servers)))
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.recordedTTL = max(q.recordedTTL, ttl)
-	return nil
-}
-
-func (q *Quorum) isRecorded(ttl time.Duration) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.persistent || ttl <= q.recordedTTL
 }
 
 // quarantineLeftLocked returns how long s may not vote yet. Whatever the servers'
@@ -169,7 +140,8 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	if s.epochCovers(ttl) { // another goroutine has synced it
 		return nil
 	}
-	return q.readAndWriteEpochs(ctx, s, ttl)
+	// The longest TTL also serves the goroutines that are waiting for the semaphore.
+	return q.readAndWriteEpochs(ctx, s, max(ceilMillis(ttl), q.longestTTL()))
 }
 
 // readAndWriteEpochs does the work of syncEpoch, which holds the semaphore.
@@ -264,7 +236,11 @@ func (q *Quorum) writeEpoch(
 			break
 		}
 		if !ok {
-			if epoch, err = q.newEpoch(s, replies, isNew, ttl); err != nil {
+			epoch, err = q.newEpoch(s, replies, isNew, ttl)
+			if err == nil && !isNew {
+				epoch, err = q.newEpoch(s, q.rereadOthers(ctx, s, replies), false, epoch.TTL)
+			}
+			if err != nil {
 				return info, err
 			}
 		}
@@ -365,8 +341,8 @@ func (q *Quorum) checkDuplicate(s *server, runID string) error {
 //
 // The quarantine must outlast every lease that s may have voted for. A majority
 // recorded the TTL of each before that vote, so if q.majority other servers have
-// replied, at least one of them knows it, unless it has lost data too. A server that
-// hides its run ID does not count, because nobody keeps its record up to date.
+// been read after the loss, at least one of them knows it, unless it has lost data too. A
+// server that hides its run ID does not count, because nobody keeps its record up to date.
 func (q *Quorum) newEpoch(
 	s *server, replies []epochReply, isNew bool, ttl time.Duration,
 ) (protocol.Epoch, error) {

@@ -295,3 +295,21 @@ func TestNoVoteUnlessTheEpochCoversTheTTL(t *testing.T) {
 		}
 	})
 }
+
+// A TTL that no server has recorded yet lengthens no quarantine, so it allows no token to be
+// further ahead of the servers' clocks.
+func TestOnlyARecordedTTLBoundsTheLead(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		l := &Lock{quorum: newQuorum(clients, false)}
+		if err := l.recordTTL(t.Context(), 4*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		l.quorum.Prepare(time.Hour)
+		if err := l.recordTTL(t.Context(), time.Second); err != nil {
+			t.Fatal(err)
+		}
+		if got := l.quorum.clock.maxLead; got != time.Second {
+			t.Errorf("tokens may lead by %v, want 1s", got)
+		}
+	})
+}

@@ -106,6 +106,18 @@ func (q *Quorum) rereadMissing(ctx context.Context, replies []epochReply, timeou
 	}
 }
 
+// rereadOthers returns a copy of replies, with new ones from the servers other than s that
+// had replied. The old ones may be from before s lost its data, and lack the TTL of a lease
+// that it had by then.
+func (q *Quorum) rereadOthers(ctx context.Context, s *server, replies []epochReply) []epochReply {
+	others := slices.DeleteFunc(slices.Clone(q.servers), func(other *server) bool {
+		return other == s || replies[other.index].err != nil
+	})
+	fresh := q.readEpochs(ctx, others, maxReplyTimeout)
+	fresh[s.index] = replies[s.index]
+	return fresh
+}
+
 // bootstrapRetries take 63 ms, longer than writing the first epoch to all servers.
 const bootstrapRetries = 6
 

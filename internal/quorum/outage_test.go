@@ -114,7 +114,7 @@ func TestQuorumWaitsForServersThatAreDown(t *testing.T) {
 func TestQuorumReportsWhichServersAreDown(t *testing.T) {
 	for down, want := range map[int]string{
 		2: "0 of 5 servers granted it",
-		3: "0 of 5 servers are available", // too few to write the epochs
+		3: "0 of 5 servers are ready", // too few to write the epochs
 	} {
 		redistest.OnRedis(t, func(t *testing.T, first *redistest.Server) {
 			s := servers{first}

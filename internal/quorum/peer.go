@@ -227,7 +227,7 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 		if attempt > maxAttempts {
 			return vote, errEpochUnstable
 		}
-		if b.Epoch, err = p.id.quorum.epochFor(p.server, b); err != nil {
+		if b.Epoch, err = p.id.lock.epochFor(p.server, b); err != nil {
 			return vote, err
 		}
 		if epochChanged {

@@ -35,7 +35,7 @@ func withFixture(t *testing.T, test func(t *testing.T, s *fixture)) {
 	t.Helper()
 	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		q := newQuorum(clients, false)
-		l, err := q.Lock(q.Senders(send.Direct), "k")
+		l, err := q.Lock(q.Senders(send.Direct), "k", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -188,37 +188,18 @@ func (q *Quorum) Senders(newSender func(redis.UniversalClient) send.Sender) (s S
 	return s
 }
 
-// Prepare records that this process uses leases of up to ttl. A server's epoch
-// must cover that TTL before the server votes.
-func (q *Quorum) Prepare(ttl time.Duration) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.ttl = max(q.ttl, ceilMillis(ttl))
-	q.clock.setQuarantine(q.ttl)
-}
-
-// ceilMillis rounds d up to milliseconds, the resolution of Redis.
-func ceilMillis(d time.Duration) time.Duration {
-	return (d + time.Millisecond - 1).Truncate(time.Millisecond)
-}
-
-func (q *Quorum) longestTTL() time.Duration {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.ttl
-}
-
 // A Lock is one lock on a quorum. It is safe for concurrent use.
 type Lock struct {
-	quorum *Quorum
-	voters []*protocol.Lock // indexed by server
+	quorum  *Quorum
+	voters  []*protocol.Lock // indexed by server
+	minHold time.Duration    // a release may leave the key for this long
 
 	disowned map[string]*ID // see Disown; guarded by Quorum.mu
 }
 
 // Lock returns the lock on key, or an error if key is invalid.
-func (q *Quorum) Lock(senders Senders, key string) (*Lock, error) {
-	l := &Lock{quorum: q}
+func (q *Quorum) Lock(senders Senders, key string, minHold time.Duration) (*Lock, error) {
+	l := &Lock{quorum: q, minHold: minHold}
 	for i, sender := range senders {
 		voter, err := protocol.NewVoter(sender, key)
 		if err != nil {

@@ -36,7 +36,7 @@ func asHolder(t *testing.T, taken []int, test func(h *holder)) {
 			c.AddHook(h.hook(i))
 		}
 		q := newQuorum(clients, false)
-		l, err := q.Lock(q.Senders(send.Direct), "k")
+		l, err := q.Lock(q.Senders(send.Direct), "k", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

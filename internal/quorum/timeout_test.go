@@ -6,11 +6,16 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 )
 
 // Tests of how long a ballot waits for servers whose epoch must be read or written.
@@ -146,7 +151,7 @@ func TestTryAfterAnUnfinishedFirstSync(t *testing.T) {
 	})
 }
 
-// A longer TTL does not delay the report of a frozen majority.
+// The first call with a longer TTL reports a frozen majority after the timeout of a ballot.
 func TestNewTTLOnAFrozenMajority(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p, m := s.distant(t)
@@ -160,5 +165,52 @@ func TestNewTTLOnAFrozenMajority(t *testing.T) {
 		}
 		runtime.KeepAlive(m) // so that the process keeps what it knows of the servers
 		time.Sleep(2 * ttl)
+	})
+}
+
+// A lock does not wait until the servers have recorded the longer TTL of another.
+func TestNewTTLDelaysNoOtherLock(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, m := s.distant(t)
+		_ = warlock.NewQuorumMutex(p.clients, "other", ttl)
+		takes(t, epochTrip, "Lock", m.LockContext)
+		takes(t, epochTrip, "Extend", func(ctx context.Context) error {
+			return m.Lease().Extend(ctx, shortTTL)
+		})
+		m.Unlock()
+	})
+}
+
+// Holders that extend their leases to ever longer TTLs share the writes of the epochs.
+func TestGrowingExtendsShareASync(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, _ := s.distant(t)
+		k := warlock.NewQuorumKeyed(p.clients, locktest.Prefix, ttl)
+		ids := []string{"a", "b", "c", "d"}
+		unlock, err := k.LockAll(t.Context(), ids...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer unlock()
+		var writes atomic.Int64
+		p.intercept(0, func(cmd redis.Cmder) bool {
+			if args := cmd.Args(); len(args) > 6 && args[3] == protocol.EpochKey && args[6] != "" {
+				writes.Add(1)
+			}
+			return true
+		})
+		var extends sync.WaitGroup
+		for i, id := range ids {
+			time.Sleep(ms)
+			extends.Go(func() {
+				if err := k.Lease(id).Extend(t.Context(), time.Duration(i+2)*ttl); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		extends.Wait()
+		if got := writes.Load(); got != 2 {
+			t.Errorf("got %d writes, want one for the first call and one for the others", got)
+		}
 	})
 }

@@ -34,11 +34,11 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 	if err := l.awaitClock(ctx, r.TTL); err != nil {
 		return protocol.AcquireReply{}, err
 	}
+	if err := l.recordTTL(ctx, r.TTL); err != nil {
+		return protocol.AcquireReply{}, err
+	}
 	if r.Round > 0 && r.Position == 0 {
 		r.Position = l.quorum.clock.now()
-	}
-	if err := l.quorum.recordTTL(ctx, l.quorum.longestTTL()); err != nil {
-		return protocol.AcquireReply{}, err
 	}
 	l.quorum.mu.Lock()
 	defer l.quorum.mu.Unlock()
