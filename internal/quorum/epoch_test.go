@@ -313,3 +313,34 @@ func TestOnlyARecordedTTLBoundsTheLead(t *testing.T) {
 		}
 	})
 }
+
+// Only server 0 had the longer TTL, and it has lost it since.
+func TestCachedMinorityDoesNotRecordATTL(t *testing.T) {
+	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		const short, long = " 0 1000", " 0 60000"
+		set := func(server int, record string) {
+			if err := servers[server].Set(protocol.EpochKey, record); err != nil {
+				t.Fatal(err)
+			}
+		}
+		set(0, long)
+		set(1, short)
+		set(2, short)
+		l := &Lock{quorum: newQuorum(clients, false)}
+		if err := l.recordTTL(t.Context(), time.Second); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		set(0, short)
+		delayScript(clients[2], 1, time.Minute)
+		if err := l.recordTTL(t.Context(), time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		for i, server := range servers[:2] {
+			if got, _ := server.Get(protocol.EpochKey); got != long {
+				t.Errorf("server %d has %q, want %q", i, got, long)
+			}
+		}
+		<-time.After(time.Hour)
+	})
+}

@@ -54,12 +54,19 @@ func (q *Quorum) isRecorded(ttl time.Duration) bool {
 	return ttl <= q.recordedTTL
 }
 
-// ensureMajority runs ensureEpoch for all servers, and waits until a majority has succeeded.
+// ensureMajority makes sure that a majority's epochs cover ttl. It waits for at most timeout,
+// unless this is the first sync.
 func (q *Quorum) ensureMajority(ctx context.Context, ttl, timeout time.Duration) error {
+	if q.majorityOf(func(s *server) bool { return s.epochCovers(ttl) }) {
+		return nil
+	}
 	if !q.synced.Load() { // the first sync takes more round trips
 		timeout = maxReplyTimeout
 	}
 	t := q.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
+		if s.epochCovers(ttl) { // a TTL that only a minority had does not survive a data loss
+			s.invalidateEpoch()
+		}
 		return q.ensureEpoch(ctx, s, ttl)
 	})
 	if len(t.granted) < q.majority {

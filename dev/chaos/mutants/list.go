@@ -231,6 +231,8 @@ var mutants = []mutant{
 	{"a TTL that no epoch has allows a token more lead", []edit{{"internal/quorum/ttl.go",
 		"q.ttl = max(q.ttl, ceilMillis(ttl))",
 		"q.ttl = max(q.ttl, ceilMillis(ttl)); q.clock.setQuarantine(q.ttl)"}}},
+	{"a minority's cached epoch counts as recording a TTL", []edit{{"internal/quorum/ttl.go",
+		"if s.epochCovers(ttl) {", "if false {"}}},
 	{"a majority's epochs lack a minimum hold", []edit{{"internal/quorum/ttl.go",
 		"max(leaseTTL, l.minHold)", "leaseTTL"}}},
 	{"a voter's epoch lacks a minimum hold", []edit{{"internal/quorum/epoch.go",
