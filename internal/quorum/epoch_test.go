@@ -314,33 +314,32 @@ func TestOnlyARecordedTTLBoundsTheLead(t *testing.T) {
 	})
 }
 
-// Only server 0 had the longer TTL, and it has lost it since.
-func TestCachedMinorityDoesNotRecordATTL(t *testing.T) {
-	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
-		const short, long = " 0 1000", " 0 60000"
-		set := func(server int, record string) {
-			if err := servers[server].Set(protocol.EpochKey, record); err != nil {
-				t.Fatal(err)
+// Servers had the longer TTL when the client last read them, and have lost it since.
+func TestCachedEpochsDoNotRecordATTL(t *testing.T) {
+	const short, long = " 0 1000", " 0 60000"
+	for _, before := range [][]string{{long, short, short}, {long, long, long}} {
+		inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+			l := &Lock{quorum: newQuorum(clients, false)}
+			record := func(ttl time.Duration, epochs ...string) {
+				for i, epoch := range epochs {
+					if err := servers[i].Set(protocol.EpochKey, epoch); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if err := l.recordTTL(t.Context(), ttl); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
 			}
-		}
-		set(0, long)
-		set(1, short)
-		set(2, short)
-		l := &Lock{quorum: newQuorum(clients, false)}
-		if err := l.recordTTL(t.Context(), time.Second); err != nil {
-			t.Fatal(err)
-		}
-		synctest.Wait()
-		set(0, short)
-		delayScript(clients[2], 1, time.Minute)
-		if err := l.recordTTL(t.Context(), time.Minute); err != nil {
-			t.Fatal(err)
-		}
-		for i, server := range servers[:2] {
-			if got, _ := server.Get(protocol.EpochKey); got != long {
-				t.Errorf("server %d has %q, want %q", i, got, long)
+			record(time.Second, before...)
+			delayScript(clients[2], 1, time.Minute)
+			record(time.Minute, short, short, short)
+			for i, server := range servers[:2] {
+				if got, _ := server.Get(protocol.EpochKey); got != long {
+					t.Errorf("%q: server %d has %q, want %q", before, i, got, long)
+				}
 			}
-		}
-		<-time.After(time.Hour)
-	})
+			<-time.After(time.Hour)
+		})
+	}
 }

@@ -214,3 +214,15 @@ func TestGrowingExtendsShareASync(t *testing.T) {
 		}
 	})
 }
+
+// The first lock of a process reads each epoch once.
+func TestFirstLockReadsTheEpochsOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		useOnce(t, s.process().guardedMutex())
+		p := s.process()
+		useOnce(t, p.guardedMutex())
+		if got, want := p.requests.Load(), int64(3*len(s)); got != want {
+			t.Errorf("got %d requests, want %d: a read, a ballot and a release each", got, want)
+		}
+	})
+}

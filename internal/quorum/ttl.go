@@ -33,11 +33,14 @@ func (q *Quorum) longestTTL() time.Duration {
 // knows how long its quarantine must be.
 func (l *Lock) recordTTL(ctx context.Context, leaseTTL time.Duration) error {
 	q, ttl := l.quorum, max(leaseTTL, l.minHold)
-	if q.isRecorded(ttl) {
+	recorded := q.longestRecorded()
+	if ttl <= recorded {
 		return nil
 	}
-	if !q.persistent {
-		if err := q.ensureMajority(ctx, ttl, slowServerTimeout(leaseTTL)); err != nil {
+	// Before the first ballot, all cached epochs are from one attempt to sync them.
+	covered := recorded == 0 && q.majorityOf(func(s *server) bool { return s.epochCovers(ttl) })
+	if !q.persistent && !covered {
+		if err := q.syncMajority(ctx, ttl, slowServerTimeout(leaseTTL)); err != nil {
 			return err
 		}
 	}
@@ -48,23 +51,20 @@ func (l *Lock) recordTTL(ctx context.Context, leaseTTL time.Duration) error {
 	return nil
 }
 
-func (q *Quorum) isRecorded(ttl time.Duration) bool {
+func (q *Quorum) longestRecorded() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return ttl <= q.recordedTTL
+	return q.recordedTTL
 }
 
-// ensureMajority makes sure that a majority's epochs cover ttl. It waits for at most timeout,
-// unless this is the first sync.
-func (q *Quorum) ensureMajority(ctx context.Context, ttl, timeout time.Duration) error {
-	if q.majorityOf(func(s *server) bool { return s.epochCovers(ttl) }) {
-		return nil
-	}
+// syncMajority waits until a majority has replied with epochs that cover ttl. It waits for at
+// most timeout, unless this is the first sync.
+func (q *Quorum) syncMajority(ctx context.Context, ttl, timeout time.Duration) error {
 	if !q.synced.Load() { // the first sync takes more round trips
 		timeout = maxReplyTimeout
 	}
 	t := q.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
-		if s.epochCovers(ttl) { // a TTL that only a minority had does not survive a data loss
+		if s.epochCovers(ttl) { // but s may have lost that TTL since it was cached
 			s.invalidateEpoch()
 		}
 		return q.ensureEpoch(ctx, s, ttl)
