@@ -301,11 +301,11 @@ func TestNoVoteUnlessTheEpochCoversTheTTL(t *testing.T) {
 func TestOnlyARecordedTTLBoundsTheLead(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		l := &Lock{quorum: newQuorum(clients, false)}
-		if err := l.recordTTL(t.Context(), 4*time.Second); err != nil {
+		if err := l.recordTTL(t.Context(), 4*time.Second, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		l.quorum.Prepare(time.Hour)
-		if err := l.recordTTL(t.Context(), time.Second); err != nil {
+		if err := l.recordTTL(t.Context(), time.Second, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		if got := l.quorum.clock.maxLead; got != time.Second {
@@ -314,32 +314,32 @@ func TestOnlyARecordedTTLBoundsTheLead(t *testing.T) {
 	})
 }
 
-// Servers had the longer TTL when the client last read them, and have lost it since.
+// The servers had the longer TTL when the client last read them, and have lost it since.
 func TestCachedEpochsDoNotRecordATTL(t *testing.T) {
 	const short, long = " 0 1000", " 0 60000"
-	for _, before := range [][]string{{long, short, short}, {long, long, long}} {
-		inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
-			l := &Lock{quorum: newQuorum(clients, false)}
-			record := func(ttl time.Duration, epochs ...string) {
-				for i, epoch := range epochs {
-					if err := servers[i].Set(protocol.EpochKey, epoch); err != nil {
-						t.Fatal(err)
-					}
-				}
-				if err := l.recordTTL(t.Context(), ttl); err != nil {
+	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
+		setEpochs := func(epoch string) {
+			for _, server := range servers {
+				if err := server.Set(protocol.EpochKey, epoch); err != nil {
 					t.Fatal(err)
 				}
-				synctest.Wait()
 			}
-			record(time.Second, before...)
-			delayScript(clients[2], 1, time.Minute)
-			record(time.Minute, short, short, short)
-			for i, server := range servers[:2] {
-				if got, _ := server.Get(protocol.EpochKey); got != long {
-					t.Errorf("%q: server %d has %q, want %q", before, i, got, long)
-				}
+		}
+		l := &Lock{quorum: newQuorum(clients, false)}
+		setEpochs(long)
+		if err := l.awaitClock(t.Context(), time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(time.Millisecond)
+		setEpochs(short)
+		if err := l.recordTTL(t.Context(), time.Minute, time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		for i, server := range servers {
+			if got, _ := server.Get(protocol.EpochKey); got != long {
+				t.Errorf("server %d has %q, want %q", i, got, long)
 			}
-			<-time.After(time.Hour)
-		})
-	}
+		}
+	})
 }

@@ -16,7 +16,7 @@ import (
 // out until the caller has notified the holder and calls End.
 func (l *Lock) Renew(ctx context.Context, r protocol.Renewal) (waiting bool, err error) {
 	l.quorum.Prepare(r.TTL)
-	if err := l.recordTTL(ctx, r.TTL); err != nil {
+	if err := l.recordTTL(ctx, r.TTL, time.Now()); err != nil {
 		return false, err
 	}
 	return l.beginRenewal(r).run(ctx)

@@ -220,6 +220,9 @@ func TestFirstLockReadsTheEpochsOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		useOnce(t, s.process().guardedMutex())
 		p := s.process()
+		for _, link := range p.links {
+			link.SetDelay(ms / 10)
+		}
 		useOnce(t, p.guardedMutex())
 		if got, want := p.requests.Load(), int64(3*len(s)); got != want {
 			t.Errorf("got %d requests, want %d: a read, a ballot and a release each", got, want)

@@ -30,17 +30,14 @@ func (q *Quorum) longestTTL() time.Duration {
 
 // recordTTL makes sure that a majority's epochs have covered a lease of leaseTTL, and its
 // minimum hold. Otherwise one server could grant such a lease and lose it, before any other
-// knows how long its quarantine must be.
-func (l *Lock) recordTTL(ctx context.Context, leaseTTL time.Duration) error {
+// knows how long its quarantine must be. began is when the call for the lease began.
+func (l *Lock) recordTTL(ctx context.Context, leaseTTL time.Duration, began time.Time) error {
 	q, ttl := l.quorum, max(leaseTTL, l.minHold)
-	recorded := q.longestRecorded()
-	if ttl <= recorded {
+	if q.isRecorded(ttl) {
 		return nil
 	}
-	// Before the first ballot, all cached epochs are from one attempt to sync them.
-	covered := recorded == 0 && q.majorityOf(func(s *server) bool { return s.epochCovers(ttl) })
-	if !q.persistent && !covered {
-		if err := q.syncMajority(ctx, ttl, slowServerTimeout(leaseTTL)); err != nil {
+	if !q.persistent {
+		if err := q.syncMajority(ctx, ttl, began, slowServerTimeout(leaseTTL)); err != nil {
 			return err
 		}
 	}
@@ -51,20 +48,23 @@ func (l *Lock) recordTTL(ctx context.Context, leaseTTL time.Duration) error {
 	return nil
 }
 
-func (q *Quorum) longestRecorded() time.Duration {
+func (q *Quorum) isRecorded(ttl time.Duration) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.recordedTTL
+	return ttl <= q.recordedTTL
 }
 
-// syncMajority waits until a majority has replied with epochs that cover ttl. It waits for at
-// most timeout, unless this is the first sync.
-func (q *Quorum) syncMajority(ctx context.Context, ttl, timeout time.Duration) error {
+// syncMajority waits until a majority has replied, since the given time, with epochs that cover
+// ttl. An older reply does not count, because the server may have lost the TTL with its data.
+// It waits for at most timeout, unless this is the first sync.
+func (q *Quorum) syncMajority(
+	ctx context.Context, ttl time.Duration, since time.Time, timeout time.Duration,
+) error {
 	if !q.synced.Load() { // the first sync takes more round trips
 		timeout = maxReplyTimeout
 	}
 	t := q.broadcast(ctx, timeout, func(ctx context.Context, s *server) error {
-		if s.epochCovers(ttl) { // but s may have lost that TTL since it was cached
+		if s.epochCovers(ttl) && s.syncedBefore(since) {
 			s.invalidateEpoch()
 		}
 		return q.ensureEpoch(ctx, s, ttl)
@@ -74,4 +74,10 @@ func (q *Quorum) syncMajority(ctx context.Context, ttl, timeout time.Duration) e
 			fmt.Sprintf("%d of %d servers are ready", len(t.granted), len(q.servers)))
 	}
 	return nil
+}
+
+func (s *server) syncedBefore(t time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.syncedAt.Before(t)
 }

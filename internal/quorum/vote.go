@@ -31,10 +31,11 @@ const splitTimeout = 10 * time.Millisecond
 // If r.Round is positive, a refused ID joins the queue. The caller must call
 // End for every ID.
 func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error) {
+	called := time.Now()
 	if err := l.awaitClock(ctx, r.TTL); err != nil {
 		return protocol.AcquireReply{}, err
 	}
-	if err := l.recordTTL(ctx, r.TTL); err != nil {
+	if err := l.recordTTL(ctx, r.TTL, called); err != nil {
 		return protocol.AcquireReply{}, err
 	}
 	if r.Round > 0 && r.Position == 0 {
