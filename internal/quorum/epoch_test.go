@@ -330,7 +330,7 @@ func TestCachedEpochsDoNotRecordATTL(t *testing.T) {
 		if err := l.awaitClock(t.Context(), time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(time.Millisecond)
+		<-time.After(time.Millisecond) // so that the cached epochs are older than the call
 		setEpochs(short)
 		if err := l.recordTTL(t.Context(), time.Minute, time.Now()); err != nil {
 			t.Fatal(err)

@@ -221,7 +221,7 @@ func TestFirstLockReadsTheEpochsOnce(t *testing.T) {
 		useOnce(t, s.process().guardedMutex())
 		p := s.process()
 		for _, link := range p.links {
-			link.SetDelay(ms / 10)
+			link.SetDelay(ms / 10) // so that time passes during the call
 		}
 		useOnce(t, p.guardedMutex())
 		if got, want := p.requests.Load(), int64(3*len(s)); got != want {

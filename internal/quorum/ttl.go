@@ -54,8 +54,8 @@ func (q *Quorum) isRecorded(ttl time.Duration) bool {
 	return ttl <= q.recordedTTL
 }
 
-// syncMajority waits until a majority has replied, since the given time, with epochs that cover
-// ttl. An older reply does not count, because the server may have lost the TTL with its data.
+// syncMajority waits until a majority has epochs that cover ttl, and were cached since the given
+// time. An older one does not count, because the server may have lost the TTL with its data.
 // It waits for at most timeout, unless this is the first sync.
 func (q *Quorum) syncMajority(
 	ctx context.Context, ttl time.Duration, since time.Time, timeout time.Duration,
