@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/warlock-go/warlock/dev/chaos/sim/fixed"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 var seed = flag.Uint64("seed", 0, "the seed that TestStory runs")
@@ -60,6 +61,7 @@ func TestStory(t *testing.T) {
 		t.Skip("needs -seed")
 	}
 	prepare()
+	redistest.AllowPoolWaits(t) // with -count, each run has its own bubble
 	synctest.Test(t, func(t *testing.T) {
 		o := Run(NewPlan(*seed), true)
 		t.Log("\n" + strings.Join(o.Story, "\n"))
