@@ -89,7 +89,8 @@ func (p *Plan) addStaleFault(k Kind, at time.Duration, slot int) {
 		slot = AllSlots
 	}
 	p.Faults = append(p.Faults, Fault{Kind: Fill, At: at, For: untilEnd, Slot: slot})
-	if at += fillTime; k == Drop {
+	at += fillTime
+	if k == Drop {
 		p.Faults = append(p.Faults, Fault{Kind: Drop, At: at, For: untilEnd, Slot: slot})
 		return
 	}
