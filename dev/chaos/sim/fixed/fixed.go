@@ -1,6 +1,8 @@
 // Package fixed lists the simulation seeds that CI runs.
 package fixed
 
+import "slices"
+
 // Seeds returns the seeds that CI runs. Add a seed if the soak test finds a bug
 // with it, or if it kills a mutant that no other test kills.
 func Seeds() []uint64 {
@@ -15,34 +17,42 @@ func Seeds() []uint64 {
 	for _, seed := range []uint64{2, 13, 15, 3, 43, 6, 46, 54, 35, 38} {
 		seeds = append(seeds, 20_000_000_000+seed)
 	}
-	return append(seeds,
-		1301, 1664, // a replica replied that the lock was busy
-		20265409,        // one reader's unlock ended another's lease
-		422, 1208, 1245, // a hand-off by a minority was kept
-		1063, 1798, // a non-blocking call polled for a permit
+	return slices.Concat(seeds, bugs, crowds, checkerLimits)
+}
 
-		// Crowds.
-		2858, 2990, 3235, 4535, // exclusive and shared Acquire, with hand-offs
-		2447, 2749, // Acquire with a limit
-		2652, 2996, 3032, // RWMutex and Keyed, Semaphore, Mutex
-		2616,       // a quorum
-		2086, 2619, // a reader that waited behind others blamed Redis
-		2553, // a served waiter was stuck in a request of its own
+// bugs have each found a bug in the library.
+var bugs = []uint64{
+	1301, 1664, // a replica replied that the lock was busy
+	20265409,        // one reader's unlock ended another's lease
+	422, 1208, 1245, // a hand-off by a minority was kept
+	1063, 1798, // a non-blocking call polled for a permit
 
-		913002502,                // a late notification released an ID that was left to expire
-		10777001707, 10777003774, // a quorum released before it notified the holder
-		913002610,  // a quorum with split votes was called unavailable
-		2690065686, // so was a new quorum, after a canceled first call
-		4071473609, // longer TTLs kept a lease from a distant server
+	913002502,                // a late notification released an ID that was left to expire
+	10777001707, 10777003774, // a quorum released before it notified the holder
+	913002610,   // a quorum with split votes was called unavailable
+	2690065686,  // so was a new quorum, after a canceled first call
+	4071473609,  // longer TTLs kept a lease from a distant server
+	21704947095, // a lease's last attempt at a renewal waited for the wrong pool
+}
 
-		// Correct runs at the limits of the checkers.
-		10777002175,              // a server of a bare majority restarts empty
-		10777003859,              // a renewal gets NOSCRIPT
-		20055001306, 20055001394, // hanging requests occupy a pool
-		10049588333, 11890589662, // a quorum's server is sent an old ballot after the grant
-		20055002058, // a withdrawal is retried after the load has ended
-		23158877041, // the next waiter's request is sent before the holder returns
-		1500001831,  // a script does not fit in the client's buffer
-		22148950765, // DoAll is handed a lock, and gives it back 10 s later
-	)
+// crowds have many callers for a key.
+var crowds = []uint64{
+	2858, 2990, 3235, 4535, // exclusive and shared Acquire, with hand-offs
+	2447, 2749, // Acquire with a limit
+	2652, 2996, 3032, // RWMutex and Keyed, Semaphore, Mutex
+	2616,       // a quorum
+	2086, 2619, // a reader that waited behind others blamed Redis
+	2553, // a served waiter was stuck in a request of its own
+}
+
+// checkerLimits are correct runs at the limits of the checkers.
+var checkerLimits = []uint64{
+	10777002175,              // a server of a bare majority restarts empty
+	10777003859,              // a renewal gets NOSCRIPT
+	20055001306, 20055001394, // hanging requests occupy a pool
+	10049588333, 11890589662, // a quorum's server is sent an old ballot after the grant
+	20055002058, // a withdrawal is retried after the load has ended
+	23158877041, // the next waiter's request is sent before the holder returns
+	1500001831,  // a script does not fit in the client's buffer
+	22148950765, // DoAll is handed a lock, and gives it back 10 s later
 }
