@@ -18,14 +18,9 @@ func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, er
 	return waiting, err
 }
 
-const (
-	// pooledAttempts is how many attempts at a renewal trust the client's connection pool. One
-	// failure is too common to discard the program's connections for.
-	pooledAttempts = 2
-
-	// halfTTLAttempt is due half a TTL after the first attempt, and is usually the last.
-	halfTTLAttempt = 4
-)
+// pooledAttempts is how many attempts at a renewal trust the client's connection pool. One
+// failure is too common to discard the program's connections for.
+const pooledAttempts = 2
 
 func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	l := r.grant.lock
@@ -43,31 +38,14 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 			done(err)
 		})
 	}
-	attempt := r.grant.renewalAttempts.Add(1)
-	if attempt <= pooledAttempts {
+	if r.grant.renewalAttempts.Add(1) <= pooledAttempts {
 		renew()
 		return
 	}
 	go func() {
 		l.backend.DropIdle()
-		if attempt == halfTTLAttempt {
-			letFirstAttemptTimeOut(ctx, ttl)
-		}
 		renew()
 	}()
-}
-
-// letFirstAttemptTimeOut pauses briefly. If the client's ReadTimeout is half the TTL, a first
-// attempt that hangs is about to give up its place in the pool for pipelines. A request that
-// finds that pool full waits for the main pool instead, where later attempts may hang for
-// longer than the lease lasts. The pause is in real time, as the timeout is.
-func letFirstAttemptTimeOut(ctx context.Context, ttl time.Duration) {
-	// At least twice as long as the first attempt can have waited for a batch.
-	pause := min(ttl/50, 100*time.Millisecond)
-	select {
-	case <-time.After(pause):
-	case <-ctx.Done():
-	}
 }
 
 func (r renewer) request(ttl time.Duration) protocol.Renewal {

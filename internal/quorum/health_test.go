@@ -113,7 +113,7 @@ func TestNoReplyError(t *testing.T) {
 	synced.syncedAt = time.Now()
 	for s, want := range map[*server]string{
 		skipped: errBroken.Error(), synced: errReplyTimeout.Error(),
-		unknown: "its epoch record has not been read yet",
+		unknown: "its epoch record is still being read",
 	} {
 		if got := q.noReplyError(s, errReplyTimeout); got.Error() != want || isLocal(got) {
 			t.Errorf("%v: %v, want %q", s, got, want)
