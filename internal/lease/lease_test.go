@@ -212,6 +212,46 @@ func TestFailedRenewalIsRetriedInsideTheLease(t *testing.T) {
 	})
 }
 
+// An attempt that fails after the last retry was due is repeated at once, if that can still help.
+func TestAttemptThatOutlastsTheRetriesIsRepeated(t *testing.T) {
+	const lastRetry = 7500 * time.Millisecond
+	for name, c := range map[string]struct {
+		renewFor time.Duration
+		before   func(f *fixture, last call) // runs before the first attempt fails
+		repeated bool
+	}{
+		"still needed": {renewFor: -1, before: func(*fixture, call) {}, repeated: true},
+		"renewed":      {renewFor: -1, before: func(_ *fixture, last call) { last.reply <- nil }},
+		"released":     {renewFor: -1, before: func(f *fixture, _ call) { _ = f.Release() }},
+		"past RenewFor": {
+			renewFor: lastRetry + 1, before: func(f *fixture, _ call) { f.advanceTo(lastRetry + 1) },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := start(t, c.renewFor)
+				var hung []call
+				for at := ttl / 3; at <= lastRetry; at += ttl / 6 {
+					f.advanceTo(at)
+					hung = append(hung, f.renewal(at))
+				}
+				c.before(f, hung[3])
+				synctest.Wait()
+				hung[0].reply <- errNetwork
+				hung[2].reply <- errNetwork // too recent to be repeated
+				synctest.Wait()
+				if c.repeated {
+					f.renewal(lastRetry).reply <- nil
+					f.wantDeadline(lastRetry+ttl, ttl)
+				}
+				if n := len(f.calls); n > 0 {
+					t.Errorf("%d attempts too many", n)
+				}
+			})
+		})
+	}
+}
+
 // The cause of an expired lease includes the last renewal's error, if it failed.
 func TestFailedRenewalIsTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -226,12 +226,12 @@ func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
 	})
 }
 
-// The first two attempts at a renewal hang, and fill both pools. The last one needs the
-// connection of the first, which times out a little more than half a TTL after it was due.
-func TestLastRenewalAttemptFindsAConnection(t *testing.T) {
+// The first two attempts at a renewal hang, and fill both pools. The other two wait for the
+// connection of the second. Only that of the first becomes free in time, just after they began.
+func TestRenewalUsesTheConnectionOfAHungAttempt(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const lateness = 50 * time.Millisecond // as from batching, or a busy CPU
+		const lateness = 50 * time.Millisecond // stands for a first attempt that is sent late
 		s.Link.SetReplicas(1)
 		s.Link.SetDelay(5 * time.Millisecond)
 		client := s.Client(locktest.NoRetries, func(o *redis.Options) {
