@@ -51,11 +51,11 @@ var (
 
 // A lease is renewed after 1/3 of its TTL. Until a renewal succeeds, it is
 // retried every 1/6 of the TTL, which allows three retries. An attempt that
-// outlasts all three, and then fails, is repeated: see shouldRepeat.
+// fails after hanging for 1/2 of the TTL is also repeated: see shouldRepeat.
 const (
 	renewDivisor = 3
 	retryDivisor = 6
-	retries      = 3
+	hungDivisor  = 2
 )
 
 // Margin returns how much earlier than the server the holder ends a lease: 1%
@@ -365,18 +365,17 @@ func (l *Lease) renew(ctx context.Context, sent time.Time) {
 }
 
 // shouldRepeat reports whether to repeat an attempt that was sent at sent and failed at now.
-// One that hung until the last retry was due has only now given up its connection. The retries
-// may have found none, and be waiting behind requests that hang for longer than the lease lasts.
+// One that hung for half the TTL gives up its connection only after the last retry was due. The
+// retries may have found none, and be waiting behind requests that hang until the lease expires.
 func (l *Lease) shouldRepeat(sent, now time.Time) bool {
 	ttl := l.config.TTL
-	if now.Sub(sent) < ttl/retryDivisor*retries {
+	if now.Sub(sent) < ttl/hungDivisor {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.checkLocked(now)
 	renewedSince := !l.deadline.Before(sent.Add(ttl - Margin(ttl)))
-	return l.ended == nil && !renewedSince && !l.renewalsEndedLocked(now)
+	return l.validAt(now) && !renewedSince && !l.renewalsEndedLocked(now)
 }
 
 // schedule rearms the timer. It returns a context if a renewal is due now, or

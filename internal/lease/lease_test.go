@@ -212,8 +212,8 @@ func TestFailedRenewalIsRetriedInsideTheLease(t *testing.T) {
 	})
 }
 
-// An attempt that fails after the last retry was due is repeated at once, if that can still help.
-func TestAttemptThatOutlastsTheRetriesIsRepeated(t *testing.T) {
+// An attempt that fails after hanging for half the TTL is repeated at once, if that can still help.
+func TestHungAttemptIsRepeated(t *testing.T) {
 	const lastRetry = 7500 * time.Millisecond
 	for name, c := range map[string]struct {
 		renewFor time.Duration
@@ -238,7 +238,7 @@ func TestAttemptThatOutlastsTheRetriesIsRepeated(t *testing.T) {
 				c.before(f, hung[3])
 				synctest.Wait()
 				hung[0].reply <- errNetwork
-				hung[2].reply <- errNetwork // too recent to be repeated
+				hung[1].reply <- errNetwork // too recent to be repeated
 				synctest.Wait()
 				if c.repeated {
 					f.renewal(lastRetry).reply <- nil
@@ -250,6 +250,38 @@ func TestAttemptThatOutlastsTheRetriesIsRepeated(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A slowObserver is a renewer whose OnRenewal lasts until the lease's deadline.
+type slowObserver struct{ *renewer }
+
+func (s slowObserver) OnRenewal(time.Duration, error) {
+	s.clock.Advance(s.clock.Until(s.Deadline()))
+}
+
+// The deadline passes while a hung attempt's failure is handled, and the timer is late.
+func TestLossDuringAFailureIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, -1)
+		_ = f.Release() // to replace it with a lease that has another config
+		timers := clockwork.NewFakeClockAt(f.start)
+		config := f.config(f.clock, -1)
+		config.Timers = timers
+		config.Renewer = slowObserver{(*renewer)(f)}
+		f.Lease = new(lease.Lease)
+		if err := f.Start(config, f.start); err != nil {
+			t.Fatal(err)
+		}
+		f.clock.Advance(ttl / 3)
+		timers.Advance(ttl / 3)
+		f.renewal(ttl / 3).reply <- errNetwork
+		synctest.Wait()
+		timers.Advance(ttl)
+		synctest.Wait()
+		if n := f.losses.Load(); n != 1 || len(f.calls) > 0 {
+			t.Errorf("%d losses were reported and %d attempts added, want 1 and 0", n, len(f.calls))
+		}
+	})
 }
 
 // The cause of an expired lease includes the last renewal's error, if it failed.

@@ -325,7 +325,7 @@ var mutants = []mutant{
 	{"one failed renewal closes the idle connections", []edit{{"internal/lock/renew.go",
 		"const pooledAttempts = 2", "const pooledAttempts = 1"}}},
 	{"a renewal that hung is not repeated", []edit{{"internal/lease/lease.go",
-		"retries      = 3", "retries      = 4"}}},
+		"hungDivisor  = 2", "hungDivisor  = 1"}}},
 	{"a renewal that hung is repeated although a later one succeeded", []edit{{
 		"internal/lease/lease.go", "&& !renewedSince &&", "&& (renewedSince || true) &&"}}},
 	{"a renewal that hung is repeated after WithMaxHold", []edit{{"internal/lease/lease.go",
