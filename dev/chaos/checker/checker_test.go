@@ -449,6 +449,17 @@ var basicCases = map[string]testCase{
 	"a process that retains a lock twice right after a recall": {func(h *builder) {
 		h.recalls(2, 5)
 	}, nil},
+	"a process that releases a read lock for its own writer as a rival asks": {func(h *builder) {
+		h.recalls(3, 0)
+		h.Ops[0].Read = true
+	}, nil},
+	"a process whose next call in the same mode begins during a recall": {func(h *builder) {
+		h.recalls(3, 0)
+	}, []string{"recalls"}},
+	"a process whose writer calls after a read lock was recalled": {func(h *builder) {
+		h.recalls(3, 1)
+		h.Ops[0].Read = true
+	}, []string{"recalls"}},
 	"a process that cools down after a recall": {func(h *builder) { h.recalls(3, 10) }, nil},
 	"a lease that stays idle when the subscription disconnects": {func(h *builder) {
 		h.retains(h.holds(0, 0, 1, 50, 10), 700)

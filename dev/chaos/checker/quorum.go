@@ -175,13 +175,33 @@ func checkBareMajority(h *History) []Violation {
 	limit, found := bareSlack+h.roundTrips(bareTrips), make(map[string]bool)
 	for _, s := range h.Shortfalls {
 		granted := h.firstGranted[s.ID]
-		if d := s.At.Since(granted); d > limit && !found[s.ID] && h.healthyBetween(granted, s.At) {
+		late := s.At.Since(granted) > limit && s.At.Since(h.vacated(s)) > limit
+		if late && !found[s.ID] && h.healthyBetween(granted, s.At) {
 			found[s.ID] = true
 			f.Add(s.Key, "server %d did not have the lease %s, %v after its grant",
-				s.Server, s.ID, d)
+				s.Server, s.ID, s.At.Since(granted))
 		}
 	}
 	return f.Violations
+}
+
+// vacated returns when the server of s was sent the release of an earlier lease, or else when
+// the lease of s was granted. Only then can that server vote for another waiter. The release
+// must have begun before the grant, and may lag by the round trips that a new server needs.
+func (h *History) vacated(s Shortfall) Instant {
+	granted := h.firstGranted[s.ID]
+	at, latest := granted, granted.Add(h.roundTrips(coldQuorumTrips))
+	earlier := make(map[string]bool) // by ID
+	for _, q := range h.Requests {   // in send order
+		switch {
+		case q.Key != s.Key || q.Script != Release:
+		case q.Sent <= granted:
+			earlier[q.ID] = true
+		case earlier[q.ID] && q.Server == s.Server && q.Outcome == Yes:
+			at = min(q.Sent, latest)
+		}
+	}
+	return at
 }
 
 // positionSlack is how long after one process queued another must call for their

@@ -72,6 +72,18 @@ func (b *builder) lacks(when int) {
 	b.Shortfalls = append(b.Shortfalls, Shortfall{ID: o.ID, Server: 2, At: at(when)})
 }
 
+// lacksBehind is like lacks, with round trips of 20 ms. The release of another ID is sent to
+// server 0 at began, and to the given server at sent.
+func lacksBehind(began, server, sent, when int) func(*builder) {
+	return func(h *builder) {
+		h.LinkDelay = 10 * time.Millisecond
+		h.lacks(when)
+		earlier := &Op{ID: "earlier"}
+		h.onServer(0, earlier, Release, began, Yes)
+		h.onServer(server, earlier, Release, sent, Yes)
+	}
+}
+
 // A refused repair does not exempt a lease that expires or is taken away.
 func TestRefusedRepairsExemptNothing(t *testing.T) {
 	runCases(t, map[string]testCase{
@@ -120,6 +132,11 @@ func TestBareMajority(t *testing.T) {
 			h.LinkDelay = 10 * time.Millisecond
 			h.lacks(187)
 		}, bare},
+		"as long after an earlier lease's release":   {lacksBehind(0, 2, 50, 235), nil},
+		"for longer after that release":              {lacksBehind(0, 2, 50, 236), bare},
+		"after a release that lags too far":          {lacksBehind(0, 2, 200, 307), bare},
+		"after a release on another server":          {lacksBehind(0, 1, 50, 187), bare},
+		"after a release that began after the grant": {lacksBehind(2, 2, 50, 187), bare},
 		"while a server has a fault": {func(h *builder) {
 			h.fault(HitsMinority, everywhere, AllKeys, 0, 200)
 			h.lacks(100)

@@ -1,6 +1,7 @@
 package checker
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -90,7 +91,18 @@ func (h *History) recalled(q *Request) bool {
 		return a.Process != q.Process && a.Key == q.Key && a.Script == Acquire && a.Outcome == No &&
 			a.Sent <= q.Sent && a.Replied.Since(q.Sent).Abs() <= time.Millisecond
 	}
-	return idle && q.Outcome == Yes && slices.ContainsFunc(h.Requests, requested)
+	return idle && q.Outcome == Yes && !h.changesMode(q) &&
+		slices.ContainsFunc(h.Requests, requested)
+}
+
+// changesMode reports whether q releases a lease while a call of the same process wants the
+// lock in the other mode. That call would not wait for a recall.
+func (h *History) changesMode(q *Request) bool {
+	holder := slices.IndexFunc(h.Ops, func(o *Op) bool { return o.ID == q.ID })
+	return holder >= 0 && slices.ContainsFunc(h.Ops, func(o *Op) bool {
+		waits := o.Called <= q.Sent && q.Sent < cmp.Or(o.Granted, o.Refused, never)
+		return waits && o.Process == q.Process && o.Key == q.Key && o.Read != h.Ops[holder].Read
+	})
 }
 
 // disconnectGrace is how long a process may keep retained locks after its
