@@ -162,7 +162,8 @@ func (h *History) renewedAfter(o *Op, at Instant) bool {
 // A new lease may be missing on a minority of the servers, which voted for
 // another waiter or still have the previous lease. That waiter returns its vote
 // after 10 ms and 3 round trips. The holder then learns of it and repairs the
-// server, which may first have to reply to an earlier request.
+// server, which may first have to reply to an earlier request. All this counts
+// from when the server was vacated.
 const (
 	bareSlack = 25 * time.Millisecond
 	bareTrips = 8
@@ -185,16 +186,16 @@ func checkBareMajority(h *History) []Violation {
 	return f.Violations
 }
 
-// vacated returns when the server of s was sent the release of an earlier lease, or else when
-// the lease of s was granted. Only then can that server vote for another waiter. The release
-// must have begun before the grant, and may lag by the round trips that a new server needs.
+// vacated returns when the server of s was sent the release of an earlier lease, before which
+// it cannot vote for another waiter. The release must have begun before the grant of s's lease.
+// The result is no earlier than that grant, and at most coldQuorumTrips round trips later.
 func (h *History) vacated(s Shortfall) Instant {
 	granted := h.firstGranted[s.ID]
 	at, latest := granted, granted.Add(h.roundTrips(coldQuorumTrips))
 	earlier := make(map[string]bool) // by ID
 	for _, q := range h.Requests {   // in send order
 		switch {
-		case q.Key != s.Key || q.Script != Release:
+		case q.Key != s.Key || q.Script != Release || q.Sent > s.At:
 		case q.Sent <= granted:
 			earlier[q.ID] = true
 		case earlier[q.ID] && q.Server == s.Server && q.Outcome == Yes:

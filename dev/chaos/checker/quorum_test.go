@@ -137,6 +137,15 @@ func TestBareMajority(t *testing.T) {
 		"after a release that lags too far":          {lacksBehind(0, 2, 200, 307), bare},
 		"after a release on another server":          {lacksBehind(0, 1, 50, 187), bare},
 		"after a release that began after the grant": {lacksBehind(2, 2, 50, 187), bare},
+		"before a late release":                      {lacksBehind(0, 2, 900, 250), bare},
+		"after a release that was refused": {func(h *builder) {
+			lacksBehind(0, 2, 50, 187)(h)
+			h.Requests[len(h.Requests)-1].Outcome = No
+		}, bare},
+		"after a release of another key": {func(h *builder) {
+			lacksBehind(0, 2, 50, 187)(h)
+			h.Requests[len(h.Requests)-1].Key = 1
+		}, bare},
 		"while a server has a fault": {func(h *builder) {
 			h.fault(HitsMinority, everywhere, AllKeys, 0, 200)
 			h.lacks(100)

@@ -1,7 +1,6 @@
 package checker
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -95,13 +94,13 @@ func (h *History) recalled(q *Request) bool {
 		slices.ContainsFunc(h.Requests, requested)
 }
 
-// changesMode reports whether q releases a lease while a call of the same process wants the
-// lock in the other mode. That call would not wait for a recall.
+// changesMode reports whether q releases a lease just as its process calls for the lock in the
+// other mode. Such a call releases an idle lease itself, so q does not answer a recall.
 func (h *History) changesMode(q *Request) bool {
 	holder := slices.IndexFunc(h.Ops, func(o *Op) bool { return o.ID == q.ID })
 	return holder >= 0 && slices.ContainsFunc(h.Ops, func(o *Op) bool {
-		waits := o.Called <= q.Sent && q.Sent < cmp.Or(o.Granted, o.Refused, never)
-		return waits && o.Process == q.Process && o.Key == q.Key && o.Read != h.Ops[holder].Read
+		sameLock := o.Process == q.Process && o.Key == q.Key
+		return sameLock && o.Called == q.Sent && o.Read != h.Ops[holder].Read
 	})
 }
 

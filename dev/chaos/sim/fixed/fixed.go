@@ -55,6 +55,6 @@ var checkerLimits = []uint64{
 	23158877041, // the next waiter's request is sent before the holder returns
 	1500001831,  // a script does not fit in the client's buffer
 	22148950765, // DoAll is handed a lock, and gives it back 10 s later
-	2279619940,  // a writer releases its process's read lock just before a recall arrives
+	2279619940,  // a call in the other mode releases a retained lock just before a recall
 	2279620440,  // a new, distant server keeps the previous lease, and hands it off to a rival
 }
