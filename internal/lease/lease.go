@@ -50,12 +50,10 @@ var (
 )
 
 // A lease is renewed after 1/3 of its TTL. Until a renewal succeeds, it is
-// retried every 1/6 of the TTL, which allows three retries. An attempt that
-// fails after hanging for 1/2 of the TTL is also repeated: see shouldRepeat.
+// retried every 1/6 of the TTL, which allows three retries.
 const (
 	renewDivisor = 3
 	retryDivisor = 6
-	hungDivisor  = 2
 )
 
 // Margin returns how much earlier than the server the holder ends a lease: 1%
@@ -347,35 +345,13 @@ func (l *Lease) tick() {
 		l.report(err)
 		return
 	}
-	l.renew(ctx, sent)
-}
-
-// renew makes one attempt at a renewal. sent is the current time, or earlier.
-func (l *Lease) renew(ctx context.Context, sent time.Time) {
 	l.config.Renewer.RenewAsync(ctx, l.config.TTL, func(result error) {
 		left, err := l.applyResult(sent, l.config.TTL, result)
 		if !errors.Is(err, ErrLost) && !errors.Is(err, protocol.ErrNotHeld) {
 			l.config.Renewer.OnRenewal(left, err)
 		}
 		l.report(err)
-		if now := l.config.Clock.Now(); err != nil && l.shouldRepeat(sent, now) {
-			go l.renew(ctx, now) // RenewAsync may block, and this callback must not
-		}
 	})
-}
-
-// shouldRepeat reports whether to repeat an attempt that was sent at sent and failed at now.
-// One that hung for half the TTL gives up its connection only after the last retry was due. The
-// retries may have found none, and be waiting behind requests that hang until the lease expires.
-func (l *Lease) shouldRepeat(sent, now time.Time) bool {
-	ttl := l.config.TTL
-	if now.Sub(sent) < ttl/hungDivisor {
-		return false
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	renewedSince := !l.deadline.Before(sent.Add(ttl - Margin(ttl)))
-	return l.validAt(now) && !renewedSince && !l.renewalsEndedLocked(now)
 }
 
 // schedule rearms the timer. It returns a context if a renewal is due now, or

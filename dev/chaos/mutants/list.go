@@ -324,12 +324,6 @@ var mutants = []mutant{
 		"const pooledAttempts = 2", "const pooledAttempts = 4"}}},
 	{"one failed renewal closes the idle connections", []edit{{"internal/lock/renew.go",
 		"const pooledAttempts = 2", "const pooledAttempts = 1"}}},
-	{"a renewal that hung is not repeated", []edit{{"internal/lease/lease.go",
-		"hungDivisor  = 2", "hungDivisor  = 1"}}},
-	{"a renewal that hung is repeated although a later one succeeded", []edit{{
-		"internal/lease/lease.go", "&& !renewedSince &&", "&& (renewedSince || true) &&"}}},
-	{"a renewal that hung is repeated after WithMaxHold", []edit{{"internal/lease/lease.go",
-		"!renewedSince && !l.renewalsEndedLocked(now)", "!renewedSince"}}},
 	{"a release that times out keeps stale connections", []edit{{goReleaser,
 		"if timedOut {", "if timedOut && false {"}}},
 	{"a quorum's release keeps stale connections", []edit{{"internal/quorum/release.go",

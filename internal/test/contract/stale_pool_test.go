@@ -226,29 +226,6 @@ func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
 	})
 }
 
-// The first two attempts at a renewal hang, and fill both pools. The other two wait for the
-// connection of the second. Only that of the first becomes free in time, just after they began.
-func TestRenewalUsesTheConnectionOfAHungAttempt(t *testing.T) {
-	redistest.AllowPoolWaits(t)
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const lateness = 50 * time.Millisecond // stands for a first attempt that is sent late
-		s.Link.SetReplicas(1)
-		s.Link.SetDelay(5 * time.Millisecond)
-		client := s.Client(locktest.NoRetries, func(o *redis.Options) {
-			o.PoolSize, o.PipelinePoolSize = 1, 1
-			o.ReadTimeout = staleTTL/2 + lateness
-		})
-		// Its renewals are pipelines, and unlike those of Acquire they are never early.
-		m := warlock.NewMutex(client, locktest.Key, staleTTL, warlock.WithReplicas(1), silently)
-		held := locktest.Lock(t, m).Context()
-		fillPools(t, client, 1)
-		s.Link.Silence()
-		time.Sleep(2 * staleTTL)
-		mustMatch(t, context.Cause(held), nil)
-		mustMatch(t, m.UnlockContext(t.Context()), nil)
-	})
-}
-
 // The program keeps all its connections busy with reads, which a demoted master answers.
 func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -29,10 +29,9 @@ var bugs = []uint64{
 
 	913002502,                // a late notification released an ID that was left to expire
 	10777001707, 10777003774, // a quorum released before it notified the holder
-	913002610,   // a quorum with split votes was called unavailable
-	2690065686,  // so was a new quorum, after a canceled first call
-	4071473609,  // longer TTLs kept a lease from a distant server
-	21704947095, // a lease's last attempt at a renewal waited for the wrong pool
+	913002610,  // a quorum with split votes was called unavailable
+	2690065686, // so was a new quorum, after a canceled first call
+	4071473609, // longer TTLs kept a lease from a distant server
 }
 
 // crowds have many callers for a key.
