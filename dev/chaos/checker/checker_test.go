@@ -457,11 +457,11 @@ var basicCases = map[string]testCase{
 		h.recalls(3, 0)
 		h.Ops[2].Read = true
 	}, nil},
-	"a process whose writer was between attempts during a recall": {func(h *builder) {
+	"a process that releases a read lock at its writer's later attempt": {func(h *builder) {
 		h.recalls(3, 1)
 		h.Ops[0].Read = true
 		h.Ops[2].Called = at(12)
-	}, []string{"recalls"}},
+	}, nil},
 	"a process whose next call in the same mode begins during a recall": {func(h *builder) {
 		h.recalls(3, 0)
 	}, []string{"recalls"}},

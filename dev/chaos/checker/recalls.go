@@ -1,6 +1,7 @@
 package checker
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -94,13 +95,15 @@ func (h *History) recalled(q *Request) bool {
 		slices.ContainsFunc(h.Requests, requested)
 }
 
-// changesMode reports whether q releases a lease just as its process calls for the lock in the
-// other mode. Such a call releases an idle lease itself, so q does not answer a recall.
+// changesMode reports whether q releases a lease during a call of its process in the other mode.
+// Such a call releases an idle lease itself, with WithRetry at any of its attempts. So q need not
+// answer a recall.
 func (h *History) changesMode(q *Request) bool {
 	holder := slices.IndexFunc(h.Ops, func(o *Op) bool { return o.ID == q.ID })
 	return holder >= 0 && slices.ContainsFunc(h.Ops, func(o *Op) bool {
 		sameLock := o.Process == q.Process && o.Key == q.Key
-		return sameLock && o.Called == q.Sent && o.Read != h.Ops[holder].Read
+		during := o.Called <= q.Sent && q.Sent < cmp.Or(o.Granted, o.Refused, never)
+		return sameLock && during && o.Read != h.Ops[holder].Read
 	})
 }
 

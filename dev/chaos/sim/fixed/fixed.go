@@ -55,5 +55,6 @@ var checkerLimits = []uint64{
 	1500001831,  // a script does not fit in the client's buffer
 	22148950765, // DoAll is handed a lock, and gives it back 10 s later
 	2279619940,  // a call in the other mode releases a retained lock just before a recall
+	1525997953,  // so does a later attempt of such a call
 	2279620440,  // a new, distant server keeps the previous lease, and hands it off to a rival
 }
