@@ -226,6 +226,46 @@ func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
 	})
 }
 
+// Attempts at a renewal hang, and fill both pools. With the ReadTimeout that docs/operations.md
+// recommends for small pools, they make room for a later attempt in time.
+func TestLeaseOutlivesFullPools(t *testing.T) {
+	single := []warlock.Option{silently}
+	pipelined := []warlock.Option{silently, warlock.WithReplicas(1)}
+	for name, c := range map[string]struct {
+		locks int
+		opts  []warlock.Option
+	}{
+		"one lock":               {1, single},
+		"three locks":            {3, single},
+		"one lock, pipelined":    {1, pipelined},
+		"three locks, pipelined": {3, pipelined},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.AllowPoolWaits(t)
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetReplicas(1)
+				s.Link.SetDelay(5 * time.Millisecond)
+				client := s.Client(locktest.NoRetries, func(o *redis.Options) {
+					o.PoolSize, o.PipelinePoolSize = 1, 1
+					o.ReadTimeout = staleTTL / 4
+				})
+				var held []staleLock
+				for i := range c.locks {
+					m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL, c.opts...)
+					held = append(held, staleLock{locktest.Lock(t, m).Context(), m.UnlockContext})
+				}
+				fillPools(t, client, 1)
+				s.Link.Silence()
+				time.Sleep(2 * staleTTL)
+				for _, l := range held {
+					mustMatch(t, context.Cause(l.ctx), nil)
+					mustMatch(t, l.release(t.Context()), nil)
+				}
+			})
+		})
+	}
+}
+
 // The program keeps all its connections busy with reads, which a demoted master answers.
 func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
