@@ -67,9 +67,9 @@ func (p *process) fullPools() int {
 	return counts[len(counts)/2] // the median, which a majority reaches
 }
 
-// couldNotRenew reports whether o's lease had expired at the given time, after hanging requests
-// filled both pools in its last third. The attempts to renew in that time need a new connection,
-// and there was no room for one: see Connections in docs/operations.md.
+// couldNotRenew reports whether o's lease had expired by the given time, after hanging requests
+// filled both pools at some point in its last third. The attempts to renew in that time need a new
+// connection, and may have found no room for one: see Connections in docs/operations.md.
 func (w *world) couldNotRenew(o *checker.Op, at checker.Instant) bool {
 	if o.Taken || at < o.Checked.Deadline {
 		return false

@@ -227,8 +227,10 @@ func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
 }
 
 // Attempts at a renewal hang, and fill both pools. With the ReadTimeout that docs/operations.md
-// recommends for small pools, they make room for a later attempt in time.
+// recommends for small pools, they make room for a later attempt in time. With half the TTL
+// instead of a quarter, "one lock, pipelined" loses its lease.
 func TestLeaseOutlivesFullPools(t *testing.T) {
+	const lateness = 50 * time.Millisecond // stands for a first attempt that is sent late
 	single := []warlock.Option{silently}
 	pipelined := []warlock.Option{silently, warlock.WithReplicas(1)}
 	for name, c := range map[string]struct {
@@ -247,7 +249,7 @@ func TestLeaseOutlivesFullPools(t *testing.T) {
 				s.Link.SetDelay(5 * time.Millisecond)
 				client := s.Client(locktest.NoRetries, func(o *redis.Options) {
 					o.PoolSize, o.PipelinePoolSize = 1, 1
-					o.ReadTimeout = staleTTL / 4
+					o.ReadTimeout = staleTTL/4 + lateness
 				})
 				var held []staleLock
 				for i := range c.locks {
