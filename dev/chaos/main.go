@@ -106,7 +106,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	flags.BoolVar(&o.adversary, "adversary", false,
 		"with -sim: short runs in which an adversary delays and repeats requests")
 	flags.BoolVar(&o.stale, "stale", false,
-		"with -sim: runs in which pooled connections go stale, and leases must survive")
+		"with -sim: runs in which pooled connections go stale, and no lease may be lost")
 	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
 	flags.BoolVar(&o.crowds, "crowd", false,
 		"with -sim: only runs with bursts of callers that have short deadlines")

@@ -66,7 +66,7 @@ func newWorld(plan *Plan) *world {
 		plan: plan, began: time.Now(), scheduler: newScheduler(), digest: fnv.New64a(),
 		processes: make([]*process, plan.Processes), happened: make(map[string]int),
 		invariants: newInvariants(), lastSeen: make(map[string]checker.Instant),
-		shortages: make(map[int][]shortage),
+		fullPools: make(map[int][]checker.Instant),
 	}
 	for i := range max(keysOfRun, plan.Keys) {
 		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))

@@ -1,20 +1,28 @@
 package sim
 
 import (
+	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/warlock-go/warlock/dev/chaos/checker"
 )
 
 // From seed FirstStale on, the only faults are Move and Drop, each just after the pools were
-// filled. New connections always work, so leases must survive and releases must get through,
-// however many pooled connections are stale: see checkStale.
+// filled. New connections always work, so no lease may be lost and every release must get
+// through, however many pooled connections are stale.
 const FirstStale = 20_000_000_000
 
 const (
 	// staleTimeout is go-redis's default read timeout. Waiting for it twice loses a lease.
 	staleTimeout = 5 * time.Second
 	staleTTL     = 2 * staleTimeout
+
+	// maxReleaseDelay is how long a lease may outlast its unlock. It is too short for a read
+	// to time out, or for a lease that was renewed on time to expire.
+	maxReleaseDelay = 3 * time.Second
 
 	// fillTime is how long before a fault the pools are filled.
 	fillTime = 50 * time.Millisecond
@@ -134,4 +142,108 @@ func (p *process) dropLinks() {
 		l.blackholed = true
 		l.mu.Unlock()
 	}
+}
+
+// watchLeases keeps updating w.lastSeen and w.fullPools until the load and its leases have ended.
+func (w *world) watchLeases() {
+	var held []string
+	for key := range w.keys {
+		for id, servers := range w.leaseServers(key) {
+			if len(servers) > w.plan.minority() {
+				held = append(held, id)
+			}
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, id := range held {
+		w.lastSeen[id] = w.now()
+	}
+	for _, p := range w.processes {
+		if p.lacksConnections() {
+			w.fullPools[p.number] = append(w.fullPools[p.number], w.now())
+		}
+	}
+	if !w.closing || held != nil {
+		w.scheduler.after(maxReleaseDelay/10, w.watchLeases)
+	}
+}
+
+// lacksConnections reports whether requests occupy a whole pool of p, for most servers.
+func (p *process) lacksConnections() bool {
+	full := 0
+	for _, c := range p.clients {
+		single, o := c.PoolStats(), c.Options()
+		batch := single.PipelineStats
+		if int(single.TotalConns-single.IdleConns) >= o.PoolSize ||
+			batch != nil && int(batch.TotalConns-batch.IdleConns) >= o.PipelinePoolSize {
+			full++
+		}
+	}
+	return full > p.plan.minority()
+}
+
+// releaseDue returns when the release of o's ID was due, given that no later op has that ID.
+// It is due at o's unlock, unless that handed the lock off to a LockAll or DoAll that was waiting
+// for other keys. If such a call gives the lock back, it records no ID, and either releases it or
+// hands it off again. A release that is never sent gets no such allowance.
+func releaseDue(h *checker.History, o *checker.Op) checker.Instant {
+	first := slices.IndexFunc(h.Requests, func(q *checker.Request) bool {
+		return q.ID == o.ID && q.Script == checker.Release && q.Sent >= o.UnlockCalled
+	})
+	due := o.UnlockCalled
+	if first < 0 {
+		return due
+	}
+	for _, b := range h.Ops { // in call order
+		if b.Multi && b.Process == o.Process && b.Key == o.Key && b.Called <= due {
+			due = max(due, b.Granted, b.Refused)
+		}
+	}
+	return min(due, h.Requests[first].Sent)
+}
+
+// couldRelease returns from when on o's release had a connection. Requests that hang can
+// occupy the whole pool until their read timeout: see Connections in docs/operations.md.
+func (w *world) couldRelease(h *checker.History, o *checker.Op) checker.Instant {
+	due := releaseDue(h, o)
+	from := due
+	for _, at := range w.fullPools[o.Process] {
+		if at.Since(from) <= maxReleaseDelay && at.Since(due) <= staleTimeout {
+			from = max(from, at)
+		}
+	}
+	return from
+}
+
+// checkUnlockError reports an unlock that failed although its context was live.
+func (a *attempt) checkUnlockError(err error) {
+	if a.process.plan.Stale && err != nil && !errors.Is(err, context.Canceled) {
+		a.RecordProblem("the unlock failed although new connections work: %v", err)
+	}
+}
+
+// checkStale finds leases that were lost, or that Redis still had long after their last
+// unlock. No fault is an exemption.
+func (w *world) checkStale(h *checker.History) []checker.Violation {
+	if !w.plan.Stale {
+		return nil
+	}
+	lost := &checker.Findings{Checker: "stale lease"}
+	late := &checker.Findings{Checker: "stale release"}
+	last := make(map[string]checker.Instant) // by ID, which readers and hand-offs share
+	for _, o := range h.Ops {
+		last[o.ID] = max(last[o.ID], o.UnlockCalled)
+	}
+	for _, o := range h.Ops {
+		switch {
+		case o.Lost != 0 || o.Taken:
+			lost.Add(o.Key, "%s was lost although new connections work", o)
+		case o.UnlockCalled != 0 && o.UnlockCalled == last[o.ID]:
+			if d := w.lastSeen[o.ID].Since(w.couldRelease(h, o)); d > maxReleaseDelay {
+				late.Add(o.Key, "%s was still in Redis %v after it could be released", o, d)
+			}
+		}
+	}
+	return append(lost.Violations, late.Violations...)
 }

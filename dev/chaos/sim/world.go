@@ -49,7 +49,7 @@ type world struct {
 	closing     bool
 
 	lastSeen  map[string]checker.Instant // by ID: when a majority last had it; see watchLeases
-	shortages map[int][]shortage         // by process
+	fullPools map[int][]checker.Instant  // by process: when it had no connection to spare
 }
 
 // newRand returns a random source determined by the seed and parts.

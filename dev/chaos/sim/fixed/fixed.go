@@ -56,6 +56,5 @@ var checkerLimits = []uint64{
 	22148950765, // DoAll is handed a lock, and gives it back 10 s later
 	2279619940,  // a call in the other mode releases a retained lock just before a recall
 	1525997953,  // so does a later attempt of such a call
-	21704947095, // hanging renewals fill both pools, and a lease expires
 	2279620440,  // a new, distant server keeps the previous lease, and hands it off to a rival
 }
