@@ -22,6 +22,13 @@ func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, er
 // failure is too common to discard the program's connections for.
 const pooledAttempts = 2
 
+// The last attempt at a renewal is due when a sixth of the TTL is left. It may spend half of
+// that time in awaitConnection.
+const (
+	lastAttempt           = 4
+	connectionWaitDivisor = 12
+)
+
 func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	l := r.grant.lock
 	if l.retainer.releaseIfUnused(r.grant) {
@@ -38,14 +45,34 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 			done(err)
 		})
 	}
-	if r.grant.renewalAttempts.Add(1) <= pooledAttempts {
+	attempt := r.grant.renewalAttempts.Add(1)
+	if attempt <= pooledAttempts {
 		renew()
 		return
 	}
 	go func() {
 		l.backend.DropIdle()
+		if attempt == lastAttempt {
+			r.awaitConnection(ctx, ttl/connectionWaitDivisor)
+		}
 		renew()
 	}()
+}
+
+// awaitConnection waits while both of the client's pools are full, for at most limit.
+//
+// Earlier attempts that hang may fill them. The first is about to time out and make room in
+// one pool, but go-redis would queue the request for the main pool, which may stay full until
+// the lease has expired. The previous attempt is in that queue already. The wait is in real
+// time, as the client's timeouts are.
+func (r renewer) awaitConnection(ctx context.Context, limit time.Duration) {
+	const polls = 32
+	for range polls {
+		if ctx.Err() != nil || !r.grant.lock.backend.PoolsFull() {
+			return
+		}
+		time.Sleep(limit / polls)
+	}
 }
 
 func (r renewer) request(ttl time.Duration) protocol.Renewal {

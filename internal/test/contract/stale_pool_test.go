@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -226,46 +227,86 @@ func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
 	})
 }
 
-// Attempts at a renewal hang, and fill both pools. With the ReadTimeout that docs/operations.md
-// recommends for small pools, they make room for a later attempt in time. With half the TTL
-// instead of a quarter, "one lock, pipelined" loses its lease.
-func TestLeaseOutlivesFullPools(t *testing.T) {
+// withFullPools holds a lock on silent connections, of which each pool has only one. So the
+// first two attempts at a renewal fill both pools until readTimeout.
+func withFullPools(
+	t *testing.T, kind staleKind, servers int, readTimeout time.Duration,
+	test func(*testing.T, *redis.Client, staleLock),
+) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		all := []*redistest.Server{s}
+		for len(all) < servers {
+			all = append(all, redistest.StartInBubble(t))
+		}
+		var clients []redis.UniversalClient
+		for _, s := range all {
+			s.Link.SetReplicas(1)
+			s.Link.SetDelay(5 * time.Millisecond)
+			clients = append(clients, s.Client(locktest.NoRetries, func(o *redis.Options) {
+				o.PoolSize, o.PipelinePoolSize = 1, 1
+				o.ReadTimeout = readTimeout
+			}))
+		}
+		held := kind(t, clients, 1)[0]
+		time.Sleep(200 * time.Millisecond) // a quorum's last votes still use connections
+		for i, s := range all {
+			fillPools(t, clients[i], 1)
+			s.Link.Silence()
+		}
+		test(t, clients[0].(*redis.Client), held)
+	})
+}
+
+// holdWithReplicas locks a Mutex whose renewals are pipelines, and are never early.
+func holdWithReplicas(t *testing.T, clients []redis.UniversalClient, _ int) []staleLock {
+	m := warlock.NewMutex(clients[0], locktest.Key, staleTTL, warlock.WithReplicas(1), silently)
+	return []staleLock{{locktest.Lock(t, m).Context(), m.UnlockContext}}
+}
+
+// With a ReadTimeout of half the TTL, the first attempt makes room just after the last is due.
+func TestPromiseLeaseOutlivesFullPools(t *testing.T) {
 	const lateness = 50 * time.Millisecond // stands for a first attempt that is sent late
-	single := []warlock.Option{silently}
-	pipelined := []warlock.Option{silently, warlock.WithReplicas(1)}
 	for name, c := range map[string]struct {
-		locks int
-		opts  []warlock.Option
+		kind    staleKind
+		servers int
 	}{
-		"one lock":               {1, single},
-		"three locks":            {3, single},
-		"one lock, pipelined":    {1, pipelined},
-		"three locks, pipelined": {3, pipelined},
+		"Mutex":        {staleKinds["Mutex"], 1},
+		"WithReplicas": {holdWithReplicas, 1},
+		"Keyed":        {staleKinds["Keyed"], 1},
+		"quorum Keyed": {staleKinds["quorum Keyed"], 3},
 	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.AllowPoolWaits(t)
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				s.Link.SetReplicas(1)
-				s.Link.SetDelay(5 * time.Millisecond)
-				client := s.Client(locktest.NoRetries, func(o *redis.Options) {
-					o.PoolSize, o.PipelinePoolSize = 1, 1
-					o.ReadTimeout = staleTTL/4 + lateness
-				})
-				var held []staleLock
-				for i := range c.locks {
-					m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL, c.opts...)
-					held = append(held, staleLock{locktest.Lock(t, m).Context(), m.UnlockContext})
-				}
-				fillPools(t, client, 1)
-				s.Link.Silence()
-				time.Sleep(2 * staleTTL)
-				for _, l := range held {
-					mustMatch(t, context.Cause(l.ctx), nil)
-					mustMatch(t, l.release(t.Context()), nil)
-				}
+		for _, timeout := range []time.Duration{staleTTL / 4, staleTTL / 2} {
+			t.Run(fmt.Sprint(name, ", ", timeout), func(t *testing.T) {
+				withFullPools(t, c.kind, c.servers, timeout+lateness,
+					func(t *testing.T, _ *redis.Client, l staleLock) {
+						time.Sleep(2 * staleTTL)
+						mustMatch(t, context.Cause(l.ctx), nil)
+						mustMatch(t, l.release(t.Context()), nil)
+					})
 			})
-		})
+		}
 	}
+}
+
+// If the pools stay full, the last attempt is sent after a twelfth of the TTL. No other waits.
+func TestLastRenewalWaitsForRoomOnlyBriefly(t *testing.T) {
+	withFullPools(t, holdWithReplicas, 1, 2*staleTTL,
+		func(t *testing.T, client *redis.Client, l staleLock) {
+			const twelfth = staleTTL / 12
+			renewals := countRenewals(client)
+			// The lock was requested about 230 ms ago. Count between the twelfths of its TTL.
+			var counts []int64
+			for range 11 {
+				time.Sleep(twelfth)
+				counts = append(counts, renewals.Load())
+			}
+			if want := []int64{0, 0, 0, 1, 1, 2, 2, 3, 3, 3, 4}; !slices.Equal(counts, want) {
+				t.Errorf("renewals after each twelfth of the TTL: %v, want %v", counts, want)
+			}
+			time.Sleep(3 * staleTTL)
+			mustMatch(t, l.release(t.Context()), warlock.ErrLeaseLost)
+		})
 }
 
 // The program keeps all its connections busy with reads, which a demoted master answers.

@@ -32,6 +32,8 @@ var bugs = []uint64{
 	913002610,  // a quorum with split votes was called unavailable
 	2690065686, // so was a new quorum, after a canceled first call
 	4071473609, // longer TTLs kept a lease from a distant server
+
+	21704947095, // the last attempt at a renewal waited for the pool that stayed full
 }
 
 // crowds have many callers for a key.
