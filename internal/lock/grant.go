@@ -27,7 +27,7 @@ type grant struct {
 	hold        *Hold // the current hold, or the next one if there are no holders
 	firstHold   Hold  // allocated with the grant, because most grants have no other
 
-	renewalAttempts atomic.Int32 // since the last renewal that succeeded
+	renewalAttempts renewalAttempts
 
 	uses        int         // number of times that a goroutine has been given the lock
 	lastUse     time.Time   // when that last happened; set only with MinHold

@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -22,12 +23,30 @@ func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, er
 // failure is too common to discard the program's connections for.
 const pooledAttempts = 2
 
-// The last attempt at a renewal is due when a sixth of the TTL is left. It may spend half of
-// that time in awaitConnection.
+// The fourth attempt at a renewal is due half a TTL after the first, when a sixth of the TTL is
+// left. It may spend half of that time in awaitRoom.
 const (
-	lastAttempt           = 4
-	connectionWaitDivisor = 12
+	waitingAttempt  = 4
+	roomWaitDivisor = 12
 )
+
+// renewalAttempts describes the attempts since a lease was last renewed.
+type renewalAttempts struct {
+	count    atomic.Int32
+	failed   atomic.Bool                        // one of them has returned an error
+	stopWait atomic.Pointer[context.CancelFunc] // ends awaitRoom; nil if it has never run
+}
+
+// record notes the result of an attempt.
+func (a *renewalAttempts) record(err error) {
+	if err == nil {
+		a.count.Store(0)
+	}
+	a.failed.Store(err != nil)
+	if stop := a.stopWait.Load(); stop != nil {
+		(*stop)()
+	}
+}
 
 func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(error)) {
 	l := r.grant.lock
@@ -45,33 +64,34 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 			done(err)
 		})
 	}
-	attempt := r.grant.renewalAttempts.Add(1)
+	attempt := r.grant.renewalAttempts.count.Add(1)
 	if attempt <= pooledAttempts {
 		renew()
 		return
 	}
 	go func() {
 		l.backend.DropIdle()
-		if attempt == lastAttempt {
-			r.awaitConnection(ctx, ttl/connectionWaitDivisor)
+		if attempt == waitingAttempt {
+			r.awaitRoom(ctx, ttl/roomWaitDivisor)
 		}
 		renew()
 	}()
 }
 
-// awaitConnection waits while both of the client's pools are full, for at most limit.
+// awaitRoom waits for at most limit if all earlier attempts hang and both of the client's pools
+// are full. It returns as soon as one of those attempts does, which frees its connection.
 //
-// Earlier attempts that hang may fill them. The first is about to time out and make room in
-// one pool, but go-redis would queue the request for the main pool, which may stay full until
-// the lease has expired. The previous attempt is in that queue already. The wait is in real
-// time, as the client's timeouts are.
-func (r renewer) awaitConnection(ctx context.Context, limit time.Duration) {
-	const polls = 32
-	for range polls {
-		if ctx.Err() != nil || !r.grant.lock.backend.PoolsFull() {
-			return
-		}
-		time.Sleep(limit / polls)
+// Without the wait, go-redis would queue the request for the main pool, which may stay full
+// until the lease has expired. If an attempt has failed, the pools may just be busy, and a place
+// in that queue is worth more. The limit is in real time, as the client's timeouts are.
+func (r renewer) awaitRoom(ctx context.Context, limit time.Duration) {
+	ctx, stop := context.WithTimeout(ctx, limit)
+	defer stop()
+	attempts := &r.grant.renewalAttempts
+	attempts.stopWait.Store(&stop) // first, so that no result is missed
+	pending := attempts.count.Load() >= waitingAttempt && !attempts.failed.Load()
+	if pending && r.grant.lock.backend.PoolsFull() {
+		<-ctx.Done()
 	}
 }
 
@@ -95,9 +115,7 @@ func (r renewer) onWaiters() {
 
 func (r renewer) OnRenewal(left time.Duration, err error) {
 	g, l := r.grant, r.grant.lock
-	if err == nil {
-		g.renewalAttempts.Store(0)
-	}
+	g.renewalAttempts.record(err)
 	g.log().votingChanges(l.backend)
 	if !g.user.Load().observed() {
 		return

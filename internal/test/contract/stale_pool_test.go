@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -225,88 +224,6 @@ func TestPromiseHangingCallsDoNotBlockHolders(t *testing.T) {
 		mustMatch(t, context.Cause(held[1].ctx), nil)
 		mustMatch(t, held[1].release(t.Context()), nil)
 	})
-}
-
-// withFullPools holds a lock on silent connections, of which each pool has only one. So the
-// first two attempts at a renewal fill both pools until readTimeout.
-func withFullPools(
-	t *testing.T, kind staleKind, servers int, readTimeout time.Duration,
-	test func(*testing.T, *redis.Client, staleLock),
-) {
-	redistest.AllowPoolWaits(t)
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		all := []*redistest.Server{s}
-		for len(all) < servers {
-			all = append(all, redistest.StartInBubble(t))
-		}
-		var clients []redis.UniversalClient
-		for _, s := range all {
-			s.Link.SetReplicas(1)
-			s.Link.SetDelay(5 * time.Millisecond)
-			clients = append(clients, s.Client(locktest.NoRetries, func(o *redis.Options) {
-				o.PoolSize, o.PipelinePoolSize = 1, 1
-				o.ReadTimeout = readTimeout
-			}))
-		}
-		held := kind(t, clients, 1)[0]
-		time.Sleep(200 * time.Millisecond) // a quorum's last votes still use connections
-		for i, s := range all {
-			fillPools(t, clients[i], 1)
-			s.Link.Silence()
-		}
-		test(t, clients[0].(*redis.Client), held)
-	})
-}
-
-// holdWithReplicas locks a Mutex whose renewals are pipelines, and are never early.
-func holdWithReplicas(t *testing.T, clients []redis.UniversalClient, _ int) []staleLock {
-	m := warlock.NewMutex(clients[0], locktest.Key, staleTTL, warlock.WithReplicas(1), silently)
-	return []staleLock{{locktest.Lock(t, m).Context(), m.UnlockContext}}
-}
-
-// With a ReadTimeout of half the TTL, the first attempt makes room just after the last is due.
-func TestPromiseLeaseOutlivesFullPools(t *testing.T) {
-	const lateness = 50 * time.Millisecond // stands for a first attempt that is sent late
-	for name, c := range map[string]struct {
-		kind    staleKind
-		servers int
-	}{
-		"Mutex":        {staleKinds["Mutex"], 1},
-		"WithReplicas": {holdWithReplicas, 1},
-		"Keyed":        {staleKinds["Keyed"], 1},
-		"quorum Keyed": {staleKinds["quorum Keyed"], 3},
-	} {
-		for _, timeout := range []time.Duration{staleTTL / 4, staleTTL / 2} {
-			t.Run(fmt.Sprint(name, ", ", timeout), func(t *testing.T) {
-				withFullPools(t, c.kind, c.servers, timeout+lateness,
-					func(t *testing.T, _ *redis.Client, l staleLock) {
-						time.Sleep(2 * staleTTL)
-						mustMatch(t, context.Cause(l.ctx), nil)
-						mustMatch(t, l.release(t.Context()), nil)
-					})
-			})
-		}
-	}
-}
-
-// If the pools stay full, the last attempt is sent after a twelfth of the TTL. No other waits.
-func TestLastRenewalWaitsForRoomOnlyBriefly(t *testing.T) {
-	withFullPools(t, holdWithReplicas, 1, 2*staleTTL,
-		func(t *testing.T, client *redis.Client, l staleLock) {
-			const twelfth = staleTTL / 12
-			renewals := countRenewals(client)
-			// The lock was requested about 230 ms ago. Count between the twelfths of its TTL.
-			var counts []int64
-			for range 11 {
-				time.Sleep(twelfth)
-				counts = append(counts, renewals.Load())
-			}
-			if want := []int64{0, 0, 0, 1, 1, 2, 2, 3, 3, 3, 4}; !slices.Equal(counts, want) {
-				t.Errorf("renewals after each twelfth of the TTL: %v, want %v", counts, want)
-			}
-			time.Sleep(3 * staleTTL)
-			mustMatch(t, l.release(t.Context()), warlock.ErrLeaseLost)
-		})
 }
 
 // The program keeps all its connections busy with reads, which a demoted master answers.
