@@ -33,7 +33,8 @@ const (
 // renewalAttempts describes the attempts since a lease was last renewed.
 type renewalAttempts struct {
 	count    atomic.Int32
-	failed   atomic.Bool                        // one of them has returned an error
+	failed   atomic.Bool                        // the latest result, even of an older one, is an error
+	taken    atomic.Uint32                      // PoolUse.Taken when the third began
 	stopWait atomic.Pointer[context.CancelFunc] // ends awaitRoom; nil if it has never run
 }
 
@@ -71,26 +72,32 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 	}
 	go func() {
 		l.backend.DropIdle()
-		if attempt == waitingAttempt {
+		switch attempt {
+		case waitingAttempt - 1:
+			r.grant.renewalAttempts.taken.Store(l.backend.PoolUse().Taken)
+		case waitingAttempt:
 			r.awaitRoom(ctx, ttl/roomWaitDivisor)
 		}
 		renew()
 	}()
 }
 
-// awaitRoom waits for at most limit if all earlier attempts hang and both of the client's pools
-// are full. It returns as soon as one of those attempts does, which frees its connection.
+// awaitRoom waits for an earlier attempt to return, for at most limit, if none has and both of the
+// client's pools are stuck: they are full, and no request has got a connection since the third.
 //
-// Without the wait, go-redis would queue the request for the main pool, which may stay full
-// until the lease has expired. If an attempt has failed, the pools may just be busy, and a place
-// in that queue is worth more. The limit is in real time, as the client's timeouts are.
+// The first attempt is then likely to time out soon, and to make room in one pool. Without the
+// wait, go-redis would queue the request for the main pool, which may stay full until the lease
+// has expired. If the pools are only busy, a place in that queue is worth more.
+//
+// The limit is in real time, as the client's timeouts are.
 func (r renewer) awaitRoom(ctx context.Context, limit time.Duration) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
 	attempts := &r.grant.renewalAttempts
 	attempts.stopWait.Store(&stop) // first, so that no result is missed
 	pending := attempts.count.Load() >= waitingAttempt && !attempts.failed.Load()
-	if pending && r.grant.lock.backend.PoolsFull() {
+	pools := r.grant.lock.backend.PoolUse()
+	if pending && pools.Full && pools.Taken == attempts.taken.Load() {
 		<-ctx.Done()
 	}
 }
