@@ -33,8 +33,8 @@ const (
 // renewalAttempts describes the attempts since a lease was last renewed.
 type renewalAttempts struct {
 	count    atomic.Int32
-	failed   atomic.Bool                        // the latest result, even of an older one, is an error
-	taken    atomic.Uint32                      // PoolUse.Taken when the third began
+	hadRoom  atomic.Bool                        // a pool had room for the first
+	failed   atomic.Bool                        // the latest result was an error, perhaps a late one
 	stopWait atomic.Pointer[context.CancelFunc] // ends awaitRoom; nil if it has never run
 }
 
@@ -66,28 +66,29 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 		})
 	}
 	attempt := r.grant.renewalAttempts.count.Add(1)
+	if attempt == 1 {
+		r.grant.renewalAttempts.hadRoom.Store(!l.backend.PoolsFull())
+	}
 	if attempt <= pooledAttempts {
 		renew()
 		return
 	}
 	go func() {
 		l.backend.DropIdle()
-		switch attempt {
-		case waitingAttempt - 1:
-			r.grant.renewalAttempts.taken.Store(l.backend.PoolUse().Taken)
-		case waitingAttempt:
+		if attempt == waitingAttempt {
 			r.awaitRoom(ctx, ttl/roomWaitDivisor)
 		}
 		renew()
 	}()
 }
 
-// awaitRoom waits for an earlier attempt to return, for at most limit, if none has and both of the
-// client's pools are stuck: they are full, and no request has got a connection since the third.
+// awaitRoom waits for an earlier attempt to return, for at most limit, if the first hangs on a
+// connection and both of the client's pools are full.
 //
-// The first attempt is then likely to time out soon, and to make room in one pool. Without the
-// wait, go-redis would queue the request for the main pool, which may stay full until the lease
-// has expired. If the pools are only busy, a place in that queue is worth more.
+// With a ReadTimeout of half the TTL, the first attempt is about to make room in one pool. Without
+// the wait, go-redis would queue the request for the main pool, which may stay full until the
+// lease has expired. If the first attempt found no room, or one has failed, the pools may only be
+// busy, and a place in that queue is worth more.
 //
 // The limit is in real time, as the client's timeouts are.
 func (r renewer) awaitRoom(ctx context.Context, limit time.Duration) {
@@ -96,8 +97,7 @@ func (r renewer) awaitRoom(ctx context.Context, limit time.Duration) {
 	attempts := &r.grant.renewalAttempts
 	attempts.stopWait.Store(&stop) // first, so that no result is missed
 	pending := attempts.count.Load() >= waitingAttempt && !attempts.failed.Load()
-	pools := r.grant.lock.backend.PoolUse()
-	if pending && pools.Full && pools.Taken == attempts.taken.Load() {
+	if pending && attempts.hadRoom.Load() && r.grant.lock.backend.PoolsFull() {
 		<-ctx.Done()
 	}
 }

@@ -94,7 +94,7 @@ func TestFourthRenewalWaitsForRoom(t *testing.T) {
 	}
 }
 
-// The program's pipelines keep both pools full, but connections change hands. The fourth attempt
+// The program's pipelines keep both pools full, so the first attempt finds no room. The fourth
 // queues at once, although the others have not returned.
 func TestFourthRenewalKeepsItsPlaceInBusyPools(t *testing.T) {
 	redistest.AllowPoolWaits(t)
