@@ -82,8 +82,8 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 	}()
 }
 
-// awaitRoom waits for an earlier attempt to return, for at most limit, if the first hangs on a
-// connection and both of the client's pools are full.
+// awaitRoom waits for an earlier attempt to return, for at most limit, if a pool had room for the
+// first, none has returned, and both of the client's pools are now full.
 //
 // With a ReadTimeout of half the TTL, the first attempt is about to make room in one pool. Without
 // the wait, go-redis would queue the request for the main pool, which may stay full until the
