@@ -1,6 +1,7 @@
 package checker
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
@@ -46,7 +47,8 @@ func checkHandOffs(h *History) []Violation {
 }
 
 // handOffs returns the duration of each hand-off of key, from the reply to a
-// writer's release until the next op, already queued, returned. It skips
+// writer's release until the next op, already queued, returned. A waiter that gives
+// up and passes the lock on divides that time into two hand-offs. It skips
 // hand-offs near a fault or delayed by MinHold, and keys with anonymous permits,
 // whose order of arrival is unknown because they have no ID.
 func (h *History) handOffs(key int) (took []time.Duration) {
@@ -62,11 +64,34 @@ func (h *History) handOffs(key int) (took []time.Duration) {
 		q := released[as[i-1].op.ID]
 		handedOff := q.sent != 0 && q.sent >= b.refused && q.replied <= b.op.Granted &&
 			!h.heldInPart(key, q.sent, b.op.Granted) && h.lastMinHoldEnd(key, b.op.Granted) < q.sent
-		if handedOff && h.notifiedBetween(q.sent, b.op.Granted) {
-			took = append(took, b.op.Granted.Since(q.replied))
+		if !handedOff || !h.notifiedBetween(q.sent, b.op.Granted) {
+			continue
+		}
+		from := q.replied
+		for _, to := range append(h.passedOn(b, q.replied), b.op.Granted) {
+			took, from = append(took, to.Since(from)), to
 		}
 	}
 	return took
+}
+
+// passedOn returns the times, in order, at which waiters ahead of b that gave up released
+// the lock, between from and b's grant. Each such release begins another hand-off.
+func (h *History) passedOn(b *arrival, from Instant) []Instant {
+	ahead := make(map[string]bool)       // by ID
+	released := make(map[string]Instant) // by ID; the last, if several servers had the lock
+	for _, q := range h.Requests {       // in send order
+		_, used := h.firstGranted[q.ID]
+		switch {
+		case q.Key != b.op.Key || used:
+		case q.Script == Acquire && q.Queues && q.Sent <= b.refused:
+			ahead[q.ID] = true
+		case q.Script == Release && q.Outcome == Yes && ahead[q.ID] &&
+			from < q.Replied && q.Replied < b.op.Granted:
+			released[q.ID] = q.Replied
+		}
+	}
+	return slices.Sorted(maps.Values(released))
 }
 
 // A release holds the times by which a lease's release was sent to, and confirmed
