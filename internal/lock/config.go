@@ -118,9 +118,10 @@ func (o *Options) CurrentLogger() *slog.Logger {
 // share. Only idleGrants changes after initialization.
 type config struct {
 	Options
-	ttl   time.Duration
-	label string // suffix of all IDs, which names the owner
-	byKey bool   // it belongs to one call of Acquire (see bykey.go)
+	ttl      time.Duration
+	label    string // suffix of all IDs, which names the owner
+	byKey    bool   // it belongs to one call of Acquire (see bykey.go)
+	onQuorum bool   // newBackend returns locks on a quorum
 
 	newBackend func(key string) (backend, error) // fails if key is invalid
 	subscriber subscriber

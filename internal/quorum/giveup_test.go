@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -219,6 +220,58 @@ func TestGiveUpDuringABallot(t *testing.T) {
 			err := p.mutex(warlock.WithMaxWait(5 * ms)).LockContext(t.Context())
 			if !errors.Is(err, want) {
 				t.Errorf("%d frozen: got %v, want %v", frozen, err, want)
+			}
+		})
+	}
+}
+
+// distantProcess returns a process whose round trips take 20 ms.
+func (s servers) distantProcess() *process {
+	p := s.process()
+	for _, link := range p.links {
+		link.SetDelay(10 * ms)
+	}
+	return p
+}
+
+// cancelAfter returns a context without a deadline that is canceled after d.
+func cancelAfter(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(d, cancel)
+	return ctx
+}
+
+// Whenever the first call is canceled, the one behind it gets the lock from the same request.
+func TestPromiseACanceledCallDelaysNoOther(t *testing.T) {
+	for name, warm := range map[string]bool{"a new quorum": false, "a warm quorum": true} {
+		t.Run(name, func(t *testing.T) {
+			newMutex := func(t *testing.T, s servers) *warlock.Mutex {
+				m := s.distantProcess().guardedMutex()
+				if warm {
+					warmUp(t, m)
+				}
+				return m
+			}
+			var alone time.Duration
+			inBubble(t, func(t *testing.T, s servers) {
+				m, began := newMutex(t, s), time.Now()
+				locktest.Lock(t, m)
+				alone = time.Since(began)
+				locktest.Unlock(t, m)
+			})
+			for d := 5 * ms; d < alone; d += 10 * ms {
+				inBubble(t, func(t *testing.T, s servers) {
+					m := newMutex(t, s)
+					first := locktest.Go(func() error { return m.LockContext(cancelAfter(t, d)) })
+					synctest.Wait()
+					second := start(t, m.LockContext)
+					err := locktest.WaitExactly(t, d, first, "the first call")
+					if !errors.Is(err, context.Canceled) {
+						t.Fatalf("the first call returned %v", err)
+					}
+					wantAfter(t, alone-d, "the second call", second)
+					locktest.Unlock(t, m)
+				})
 			}
 		})
 	}
