@@ -85,23 +85,41 @@ func (r remoteID) detached() remoteID {
 	return r
 }
 
-// request sends r, and passes the outcome to onReply.
+// An outcome is the result of exchange.
+type outcome struct {
+	reply          protocol.AcquireReply
+	orphanErr, err error
+}
+
+// request sends r, and passes the outcome to onOutcome.
 func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Request) {
 	defer l.cfg.track()()
+	l.requestThen(ctx, p, r, func(o outcome) { l.onOutcome(ctx, p, o) })
+}
+
+// requestThen sends r, and calls done with the outcome, even if a hook exits the goroutine.
+func (l *Lock) requestThen(
+	ctx context.Context, p *pendingAcquire, r protocol.Request, done func(outcome),
+) {
 	if r.Round > 0 {
 		l.cfg.outage.begin(l.asker.Load())
 		defer l.cfg.outage.end()
 	}
-	var reply protocol.AcquireReply
-	var orphanErr error
+	var o outcome
 	send.Finally(func() (err error) {
-		reply, orphanErr, err = l.exchange(ctx, p, r)
+		o.reply, o.orphanErr, err = l.exchange(ctx, p, r)
 		return err
 	}, func(err error) {
-		if err == nil || !l.moveToBackground(ctx, p) {
-			l.onReply(p, reply, orphanErr, err)
-		}
+		o.err = err
+		done(o)
 	})
+}
+
+// onOutcome passes o to onReply, unless the request is repeated in the background.
+func (l *Lock) onOutcome(ctx context.Context, p *pendingAcquire, o outcome) {
+	if o.err == nil || !l.moveToBackground(ctx, p) {
+		l.onReply(p, o.reply, o.orphanErr, o.err)
+	}
 }
 
 // exchange sends r, and repeats it until the reply is one that a caller may be given.

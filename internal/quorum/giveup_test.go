@@ -3,6 +3,8 @@ package quorum_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -275,4 +277,53 @@ func TestPromiseACanceledCallDelaysNoOther(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A request is not left to a waiter that has been canceled too.
+func TestCallsCanceledTogetherReturnAtOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		m := s.distantProcess().mutex()
+		warmUp(t, m)
+		ctx, began := cancelAfter(t, 5*ms), time.Now()
+		var calls sync.WaitGroup
+		for range 8 {
+			calls.Go(func() {
+				err := m.LockContext(ctx)
+				if took := time.Since(began); !errors.Is(err, context.Canceled) || took != 5*ms {
+					t.Errorf("got %v after %v, want context.Canceled after 5ms", err, took)
+				}
+			})
+		}
+		calls.Wait()
+		time.Sleep(time.Second)
+		s.wantOnlyFences(t)
+	})
+}
+
+// The caller handles the reply to its request, so it can recover from a panic of its logger.
+func TestLoggerPanicsInTheCall(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process(failFast)
+		logger := slog.New(slog.NewTextHandler(new(panicsOnce), nil))
+		m := p.mutex(warlock.WithLogger(logger))
+		warmUp(t, m)
+		p.links[0].Down()
+		p.links[1].Down()
+		got := locktest.PanicText(func() { _ = m.LockContext(t.Context()) })
+		if got != "logger panic" {
+			t.Errorf("LockContext panics with %q, want the logger's panic", got)
+		}
+		p.links[0].Up()
+		p.links[1].Up()
+		time.Sleep(2 * ttl)
+		s.wantOnlyFences(t)
+	})
+}
+
+// A panicsOnce is a writer whose first Write panics.
+type panicsOnce struct{ once sync.Once }
+
+func (w *panicsOnce) Write(b []byte) (int, error) {
+	w.once.Do(func() { panic("logger panic") })
+	return len(b), nil
 }
