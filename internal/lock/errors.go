@@ -106,10 +106,10 @@ func (l *Lock) recordInterimLocked(p *pendingAcquire, reply protocol.AcquireRepl
 	l.recordRefusalLocked(p.refusalOf(reply, l.cfg.Clock.Now()))
 }
 
-// collectRefusalLocked records the refusal that the backend has for p's unfinished request, if any.
+// collectRefusalLocked records the refusal that p's unfinished request has received, if any.
 func (l *Lock) collectRefusalLocked(p *pendingAcquire) {
-	if reply, ok := l.backend.RefusalSoFar(p.remote.id); ok {
-		l.recordInterimLocked(p, reply)
+	if reply := p.progress.Refusal.Load(); reply != nil {
+		l.recordInterimLocked(p, *reply)
 	}
 }
 

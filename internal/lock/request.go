@@ -3,7 +3,6 @@ package lock
 import (
 	"context"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -40,7 +39,7 @@ type pendingAcquire struct {
 	limit    int    // the limit encoded in the ID, for a permit
 	position int64  // in the Redis queue, or 0
 
-	unwanted atomic.Bool // all waiters have given up; the backend reads it without Lock.mu
+	progress protocol.Progress // shared with the backend, which uses it without Lock.mu
 
 	// replaced are earlier IDs, which encode an old limit. They keep the queue
 	// position until the new ID has its first reply.
@@ -215,7 +214,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	return protocol.Request{
 		ID: p.remote.id, Mode: p.mode, TTL: l.cfg.ttl, Reserve: p.reserve, Limit: l.limit,
 		Round: p.round, Position: p.position, CheckSubscribed: p.subscribed && check,
-		Channel: p.channel, Contended: l.last.contended, Unwanted: &p.unwanted,
+		Channel: p.channel, Contended: l.last.contended, Progress: &p.progress,
 	}
 }
 
@@ -272,7 +271,7 @@ func (l *Lock) abandonStale(do []action) []action {
 // updateUnwantedLocked tells the pending request whether any waiter is left.
 func (l *Lock) updateUnwantedLocked() {
 	if p := l.state.pending; p != nil {
-		p.unwanted.Store(l.state.waiters.len == 0)
+		p.progress.Unwanted.Store(l.state.waiters.len == 0)
 	}
 }
 

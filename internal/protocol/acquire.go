@@ -33,9 +33,21 @@ type Request struct {
 	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
 
-	// Unwanted, if not nil, is true while no caller waits for the reply. A quorum then does
-	// not retry after split votes. It is not sent to Redis.
-	Unwanted *atomic.Bool
+	// Progress may be nil. It is not sent to Redis.
+	Progress *Progress
+}
+
+// A Progress is what a request and its callers tell each other while it is in flight. Only a
+// quorum uses it, whose requests take several steps. It needs no mutex, because thousands of
+// callers that give up would otherwise delay the requests.
+type Progress struct {
+	// Unwanted is true while no caller waits for the reply. The request is then not retried
+	// after split votes.
+	Unwanted atomic.Bool
+
+	// Refusal is a refusal that the request has received but not returned, because it is
+	// still running or has failed since. It is nil if there is none.
+	Refusal atomic.Pointer[AcquireReply]
 }
 
 // multiKey returns the script that can serve r together with requests for other
@@ -62,8 +74,8 @@ func (r *Request) args() []any {
 		ID            string
 		TTL, FenceTTL int64
 	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
-	// Contended and Unwanted are not sent to Redis, so they may have any value.
-	usual := Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended, Unwanted: r.Unwanted}
+	// Contended and Progress are not sent to Redis, so they may have any value.
+	usual := Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended, Progress: r.Progress}
 	if *r == usual {
 		return args
 	}
@@ -152,10 +164,6 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 		return grant, err
 	}
 }
-
-// RefusalSoFar returns a refusal that id's last Acquire call has received but not returned,
-// because it is still running or has failed since. Only a quorum has such refusals.
-func (l *Lock) RefusalSoFar(id string) (refusal AcquireReply, ok bool) { return refusal, false }
 
 // shouldRetry reports whether a request that failed with err may succeed on
 // another connection: it got no reply, or reached a demoted master. Dial errors

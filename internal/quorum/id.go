@@ -22,7 +22,6 @@ type ID struct {
 	requestStart time.Time        // when the last Acquire call began
 	ballot       *ballot          // the last ballot, or nil
 	cutShort     bool             // the shorter wait in awaitLastVotesLocked has failed once
-	refused      *tally           // a lost ballot for Lock.RefusalSoFar, or nil
 	returned     int64            // highest token in any of its vote returns; see rule 2
 	token        int64            // goalHold: the token that a majority granted
 	lease        protocol.Renewal // goalHold: the lease that a majority has

@@ -32,6 +32,7 @@ const splitTimeout = 10 * time.Millisecond
 // End for every ID.
 func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error) {
 	called := time.Now()
+	setRefusal(r, nil)
 	if err := l.awaitClock(ctx, r.TTL); err != nil {
 		return protocol.AcquireReply{}, err
 	}
@@ -69,34 +70,27 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 // isWanted reports whether a caller still waits for the result of r. A request in the
 // background outlives a call that gives up, and that call waits for the request to end.
 func isWanted(ctx context.Context, r protocol.Request) bool {
-	return ctx.Err() == nil && (r.Unwanted == nil || !r.Unwanted.Load())
+	return ctx.Err() == nil && (r.Progress == nil || !r.Progress.Unwanted.Load())
+}
+
+// setRefusal sets what a call that gives up on r reports. After a ballot has found the lock
+// busy, Acquire may still wait for votes, return them, pause, and start further ballots.
+func setRefusal(r protocol.Request, refusal *protocol.AcquireReply) {
+	if r.Progress != nil {
+		r.Progress.Refusal.Store(refusal)
+	}
 }
 
 // refuseLocked returns the result of the last ballot, which was lost.
 func (x *ID) refuseLocked() (protocol.AcquireReply, error) {
 	refusal, err := x.ballot.tally.refusal(x.ballot.Request)
 	if err == nil {
-		x.refused = nil
+		setRefusal(x.ballot.Request, nil)
 	}
 	refusal.Subscribed = x.majorityOf(func(p *peer) bool {
 		return p.willNotify && p.server.subscriber.Active()
 	})
 	return refusal, err
-}
-
-// RefusalSoFar is like [protocol.Lock.RefusalSoFar]. After a lost ballot, Acquire may still
-// return votes, pause, and start further ballots. An open ballot counts as if it ended now.
-func (l *Lock) RefusalSoFar(id string) (refusal protocol.AcquireReply, ok bool) {
-	l.quorum.withID(id, func(x *ID) {
-		t := x.refused
-		if b := x.ballot; b != nil && !b.closed && b.tally.foundBusy() {
-			t = b.tally
-		}
-		if ok = t != nil; ok {
-			refusal.Holder, refusal.Remaining = t.holder()
-		}
-	})
-	return refusal, ok
 }
 
 // awaitClock waits until the time of the reachable servers is known, because
@@ -129,7 +123,6 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 		}
 	}
 	x.ttl, x.requestStart = max(x.ttl, r.TTL), time.Now()
-	x.refused = nil
 	x.resetWakeLocked()
 	for _, p := range x.peers {
 		p.refused, p.handOff = nil, notify.Signal{}
@@ -157,9 +150,6 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
 	x.ballot.close(x.awaitVotesLocked(ctx))
-	if t.foundBusy() {
-		x.refused = t
-	}
 	switch {
 	case t.won:
 		x.holdLocked(token)
@@ -264,6 +254,10 @@ func (x *ID) retryCanWin() bool {
 func (b *ballot) count(r reply) {
 	if !b.closed {
 		b.tally.add(r)
+		if b.tally.foundBusy() {
+			holder, remaining := b.tally.holder()
+			setRefusal(b.Request, &protocol.AcquireReply{Holder: holder, Remaining: remaining})
+		}
 	}
 	if r.err == nil || b.closed && b.tally.majorityReplied() {
 		b.tally.quorum.recordVote(r.server, r.err)
