@@ -1,6 +1,11 @@
 package quorum
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+)
 
 // Of five servers, one has granted the ballot and one needs a higher token.
 func TestRetryCanWin(t *testing.T) {
@@ -21,4 +26,26 @@ func TestRetryCanWin(t *testing.T) {
 			t.Errorf("%s: retryCanWin() = %v, want %v", name, got, c.want)
 		}
 	}
+}
+
+// A call that gives up is not told of a refusal that Acquire has returned, or that an earlier
+// request has left.
+func TestAcquireClearsItsRefusal(t *testing.T) {
+	withFixture(t, func(t *testing.T, s *fixture) {
+		var progress protocol.Progress
+		progress.Refusal.Store(&protocol.AcquireReply{Holder: "earlier"})
+		for _, id := range []string{"holder", "rival"} {
+			r := protocol.Request{ID: id, TTL: time.Minute, Progress: &progress}
+			reply, err := s.Acquire(t.Context(), r)
+			if err != nil || reply.Granted != (id == "holder") {
+				t.Fatalf("%s: Acquire returned %+v, %v", id, reply, err)
+			}
+			if left := progress.Refusal.Load(); left != nil {
+				t.Errorf("%s: the refusal by %q is left", id, left.Holder)
+			}
+			time.Sleep(time.Second)
+		}
+		s.End("rival")
+		s.release("holder")
+	})
 }
