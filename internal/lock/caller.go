@@ -9,7 +9,7 @@ type queue interface {
 	acquireFast(ctx context.Context, mode Mode) *Hold
 
 	// enqueue adds w to the queue. It reports whether it has also sent a request for w,
-	// on the caller's goroutine.
+	// and waited for it.
 	enqueue(ctx context.Context, w *waiter) (sent bool)
 
 	// dequeue removes w from the queue, or reports that it was already served.

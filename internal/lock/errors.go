@@ -108,7 +108,7 @@ func (l *Lock) recordInterimLocked(p *pendingAcquire, reply protocol.AcquireRepl
 
 // collectRefusalLocked records the refusal that p's unfinished request has received, if any.
 func (l *Lock) collectRefusalLocked(p *pendingAcquire) {
-	if reply := p.progress.Refusal.Load(); reply != nil {
+	if reply := p.status.Refusal.Load(); reply != nil {
 		l.recordInterimLocked(p, *reply)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // A pendingAcquire is the process's attempt to get a grant, from its first
 // request until it is granted or withdrawn. It belongs to no goroutine: if the
-// first waiter gives up, the next one inherits it. Lock.mu guards it.
+// first waiter gives up, the next one inherits it. Lock.mu guards all but status.
 //
 // Invariants:
 //
@@ -39,7 +39,7 @@ type pendingAcquire struct {
 	limit    int    // the limit encoded in the ID, for a permit
 	position int64  // in the Redis queue, or 0
 
-	progress protocol.Progress // shared with the backend, which uses it without Lock.mu
+	status protocol.RequestStatus // shared with the backend, which uses it without Lock.mu
 
 	// replaced are earlier IDs, which encode an old limit. They keep the queue
 	// position until the new ID has its first reply.
@@ -52,7 +52,7 @@ type pendingAcquire struct {
 	reserve      int64         // number of extra fencing tokens that it asked for
 	subscribed   bool          // the subscriber was active when it was sent
 	subscription int64         // number of the subscription at that time
-	inline       *waiter       // the waiter whose goroutine is sending it, if any
+	inline       *waiter       // the waiter whose goroutine will handle the reply, if any
 	cancel       func()        // stops waiting for the reply; nil if inline
 	granted      notify.Signal // the grant notification for it, if any
 	signaled     bool          // another signal has arrived since it was sent
@@ -93,11 +93,11 @@ type outcome struct {
 // request sends r, and passes the outcome to onOutcome.
 func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Request) {
 	defer l.cfg.track()()
-	l.requestThen(ctx, p, r, func(o outcome) { l.onOutcome(ctx, p, o) })
+	l.sendRequest(ctx, p, r, func(o outcome) { l.onOutcome(ctx, p, o) })
 }
 
-// requestThen sends r, and calls done with the outcome, even if a hook exits the goroutine.
-func (l *Lock) requestThen(
+// sendRequest sends r, and calls done with the outcome, even if a hook exits the goroutine.
+func (l *Lock) sendRequest(
 	ctx context.Context, p *pendingAcquire, r protocol.Request, done func(outcome),
 ) {
 	if r.Round > 0 {
@@ -116,7 +116,7 @@ func (l *Lock) requestThen(
 
 // onOutcome passes o to onReply, unless the request is repeated in the background.
 func (l *Lock) onOutcome(ctx context.Context, p *pendingAcquire, o outcome) {
-	if o.err == nil || !l.moveToBackground(ctx, p) {
+	if o.err == nil || !l.moveToBackground(ctx, p, o.err) {
 		l.onReply(p, o.reply, o.orphanErr, o.err)
 	}
 }
@@ -214,7 +214,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	return protocol.Request{
 		ID: p.remote.id, Mode: p.mode, TTL: l.cfg.ttl, Reserve: p.reserve, Limit: l.limit,
 		Round: p.round, Position: p.position, CheckSubscribed: p.subscribed && check,
-		Channel: p.channel, Contended: l.last.contended, Progress: &p.progress,
+		Channel: p.channel, Contended: l.last.contended, Status: &p.status,
 	}
 }
 
@@ -271,7 +271,7 @@ func (l *Lock) abandonStale(do []action) []action {
 // updateUnwantedLocked tells the pending request whether any waiter is left.
 func (l *Lock) updateUnwantedLocked() {
 	if p := l.state.pending; p != nil {
-		p.progress.Unwanted.Store(l.state.waiters.len == 0)
+		p.status.Unwanted.Store(l.state.waiters.len == 0)
 	}
 }
 

@@ -96,16 +96,6 @@ func (l *waiterList) remove(w *waiter) {
 	l.len--
 }
 
-// anyStillWaits reports whether l has a waiter whose context is not done.
-func (l *waiterList) anyStillWaits() bool {
-	for w := range l.from(0) {
-		if w.ctx.Err() == nil {
-			return true
-		}
-	}
-	return false
-}
-
 // from yields the waiters after the first skip. The loop must not remove any. It finds
 // the start from the nearer end, which is where callers need it.
 func (l *waiterList) from(skip int) iter.Seq[*waiter] {

@@ -33,20 +33,20 @@ type Request struct {
 	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
 
-	// Progress may be nil. It is not sent to Redis.
-	Progress *Progress
+	// Status may be nil. It is not sent to Redis.
+	Status *RequestStatus
 }
 
-// A Progress is what a request and its callers tell each other while it is in flight. Only a
-// quorum uses it, whose requests take several steps. It needs no mutex, because thousands of
-// callers that give up would otherwise delay the requests.
-type Progress struct {
+// A RequestStatus is what a request and its callers tell each other while it is in flight. Only a
+// quorum, whose requests take several steps, uses it. It is atomic, because thousands of callers
+// that give up would delay the ballots if they had to take the quorum's mutex.
+type RequestStatus struct {
 	// Unwanted is true while no caller waits for the reply. The request is then not retried
 	// after split votes.
 	Unwanted atomic.Bool
 
 	// Refusal is a refusal that the request has received but not returned, because it is
-	// still running or has failed since. It is nil if there is none.
+	// still running, or has failed or won since. It is nil if there is none.
 	Refusal atomic.Pointer[AcquireReply]
 }
 
@@ -74,8 +74,8 @@ func (r *Request) args() []any {
 		ID            string
 		TTL, FenceTTL int64
 	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
-	// Contended and Progress are not sent to Redis, so they may have any value.
-	usual := Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended, Progress: r.Progress}
+	// Contended and Status are not sent to Redis, so they may have any value.
+	usual := Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended, Status: r.Status}
 	if *r == usual {
 		return args
 	}

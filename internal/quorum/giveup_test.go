@@ -279,25 +279,44 @@ func TestPromiseACanceledCallDelaysNoOther(t *testing.T) {
 	}
 }
 
-// A request is not left to a waiter that has been canceled too.
-func TestCallsCanceledTogetherReturnAtOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T, s servers) {
-		m := s.distantProcess().mutex()
-		warmUp(t, m)
-		ctx, began := cancelAfter(t, 5*ms), time.Now()
-		var calls sync.WaitGroup
-		for range 8 {
-			calls.Go(func() {
-				err := m.LockContext(ctx)
-				if took := time.Since(began); !errors.Is(err, context.Canceled) || took != 5*ms {
-					t.Errorf("got %v after %v, want context.Canceled after 5ms", err, took)
+// A process may exit as soon as its canceled calls have returned, so the last one waits for the
+// ballot and for the release.
+func TestCanceledCallsLeaveNoVotes(t *testing.T) {
+	lock := func(ctx context.Context, m *warlock.Mutex) error { return m.LockContext(ctx) }
+	try := func(ctx context.Context, m *warlock.Mutex) error {
+		_, err := m.TryLockContext(ctx)
+		return err
+	}
+	for name, c := range map[string]struct {
+		call  func(context.Context, *warlock.Mutex) error
+		calls int
+	}{
+		"one call":      {call: lock, calls: 1},
+		"several calls": {call: lock, calls: 8},
+		"one try":       {call: try, calls: 1},
+		"several tries": {call: try, calls: 8},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				m := s.distantProcess().mutex()
+				warmUp(t, m)
+				ctx, began := cancelAfter(t, 15*ms), time.Now()
+				var calls sync.WaitGroup
+				for range c.calls {
+					calls.Go(func() {
+						if err := c.call(ctx, m); !errors.Is(err, context.Canceled) {
+							t.Errorf("got %v, want context.Canceled", err)
+						}
+					})
 				}
+				calls.Wait()
+				if took := time.Since(began); took != 40*ms {
+					t.Errorf("the calls took %v, want two round trips", took)
+				}
+				s.wantOnlyFences(t)
 			})
-		}
-		calls.Wait()
-		time.Sleep(time.Second)
-		s.wantOnlyFences(t)
-	})
+		})
+	}
 }
 
 // The caller handles the reply to its request, so it can recover from a panic of its logger.

@@ -70,14 +70,14 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 // isWanted reports whether a caller still waits for the result of r. A request in the
 // background outlives a call that gives up, and that call waits for the request to end.
 func isWanted(ctx context.Context, r protocol.Request) bool {
-	return ctx.Err() == nil && (r.Progress == nil || !r.Progress.Unwanted.Load())
+	return ctx.Err() == nil && (r.Status == nil || !r.Status.Unwanted.Load())
 }
 
 // setRefusal sets what a call that gives up on r reports. After a ballot has found the lock
 // busy, Acquire may still wait for votes, return them, pause, and start further ballots.
 func setRefusal(r protocol.Request, refusal *protocol.AcquireReply) {
-	if r.Progress != nil {
-		r.Progress.Refusal.Store(refusal)
+	if r.Status != nil {
+		r.Status.Refusal.Store(refusal)
 	}
 }
 

@@ -32,15 +32,15 @@ func TestRetryCanWin(t *testing.T) {
 // request has left.
 func TestAcquireClearsItsRefusal(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
-		var progress protocol.Progress
-		progress.Refusal.Store(&protocol.AcquireReply{Holder: "earlier"})
+		var status protocol.RequestStatus
+		status.Refusal.Store(&protocol.AcquireReply{Holder: "earlier"})
 		for _, id := range []string{"holder", "rival"} {
-			r := protocol.Request{ID: id, TTL: time.Minute, Progress: &progress}
+			r := protocol.Request{ID: id, TTL: time.Minute, Status: &status}
 			reply, err := s.Acquire(t.Context(), r)
 			if err != nil || reply.Granted != (id == "holder") {
 				t.Fatalf("%s: Acquire returned %+v, %v", id, reply, err)
 			}
-			if left := progress.Refusal.Load(); left != nil {
+			if left := status.Refusal.Load(); left != nil {
 				t.Errorf("%s: the refusal by %q is left", id, left.Holder)
 			}
 			time.Sleep(time.Second)
