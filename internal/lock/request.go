@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -170,7 +171,10 @@ func requestError(ctx context.Context, err error, sent time.Time) error {
 	noReply := errNoReply
 	switch ctx.Err() {
 	case nil:
-		return err
+		if !errors.Is(err, protocol.ErrUnwanted) {
+			return err
+		}
+		noReply = errCutShort
 	case context.Canceled:
 		noReply = noReplySince(sent)
 	}

@@ -41,14 +41,17 @@ type Request struct {
 // quorum, whose requests take several steps, uses it. It is atomic, because thousands of callers
 // that give up would delay the ballots if they had to take the quorum's mutex.
 type RequestStatus struct {
-	// Unwanted is true while no caller waits for the reply. The request is then not retried
-	// after split votes.
+	// Unwanted is true while no caller waits for the reply. The request then fails with
+	// ErrUnwanted if its first ballot has yet to start, and is not retried after split votes.
 	Unwanted atomic.Bool
 
 	// Refusal is a refusal that the request has received but not returned, because it is
 	// still running, or has failed or won since. It is nil if there is none.
 	Refusal atomic.Pointer[AcquireReply]
 }
+
+// ErrUnwanted is the error of a request that was not sent, because nobody waited for it any more.
+var ErrUnwanted = send.NotSent(errors.New("no call waits for the reply"))
 
 // multiKey returns the script that can serve r together with requests for other
 // locks, or nil. It does not queue waiters, share locks or reserve tokens.

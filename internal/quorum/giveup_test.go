@@ -319,6 +319,25 @@ func TestCanceledCallsLeaveNoVotes(t *testing.T) {
 	}
 }
 
+// A process's first request takes 8 round trips, and begins with the servers' epochs. Whenever the
+// call is canceled, no server has a vote for it once it has returned.
+func TestACanceledFirstCallLeavesNoVotes(t *testing.T) {
+	for d := 5 * ms; d < 160*ms; d += 10 * ms {
+		t.Run(d.String(), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, s servers) {
+				m := s.distantProcess().guardedMutex()
+				if err := m.LockContext(cancelAfter(t, d)); !errors.Is(err, context.Canceled) {
+					t.Fatalf("got %v, want context.Canceled", err)
+				}
+				for range 20 {
+					s.wantHolder(t, "")
+					time.Sleep(10 * ms)
+				}
+			})
+		})
+	}
+}
+
 // The caller handles the reply to its request, so it can recover from a panic of its logger.
 func TestLoggerPanicsInTheCall(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {

@@ -39,6 +39,9 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 	if err := l.recordTTL(ctx, r.TTL, called); err != nil {
 		return protocol.AcquireReply{}, err
 	}
+	if !isWanted(ctx, r) { // the steps above may take several round trips
+		return protocol.AcquireReply{}, protocol.ErrUnwanted
+	}
 	if r.Round > 0 && r.Position == 0 {
 		r.Position = l.quorum.clock.now()
 	}
