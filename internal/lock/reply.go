@@ -34,14 +34,13 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 		p.remote.state.Merge(cleanup.StateAfter(reply, err))
 		l.releaseReplacedLocked(p)
 		if err == nil {
-			l.cfg.releases.Latency.Store(int64(time.Since(p.sentReal)))
-		}
-		if err == nil && l.state.waiters.len == 0 {
-			l.cfg.releases.Progress.Add(1)
+			l.recordSignOfLifeLocked(p)
 		}
 		switch {
 		case l.state.pending != p: // it was abandoned
 			return append(do, action{kind: doWithdraw, pending: p})
+		case errors.Is(err, errCutShort) && l.othersWaitLocked(p): // canceled, but not by them
+			return append(do, action{kind: doRequest, pending: p})
 		case err != nil:
 			l.collectRefusalLocked(p)
 		case reply.Granted:
@@ -63,6 +62,23 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 		l.log().requestFailed(err)
 	}
 	l.log().subscriberError()
+}
+
+// recordSignOfLifeLocked records that Redis has answered p's request, for awaitCleanup.
+func (l *Lock) recordSignOfLifeLocked(p *pendingAcquire) {
+	l.cfg.releases.Latency.Store(int64(time.Since(p.sentReal)))
+	if l.state.waiters.len == 0 {
+		l.cfg.releases.Progress.Add(1)
+	}
+}
+
+// othersWaitLocked reports whether a call waits for p's request, other than one that has sent
+// it inline.
+func (l *Lock) othersWaitLocked(p *pendingAcquire) bool {
+	if p.inline != nil {
+		return l.state.waiters.len > 1
+	}
+	return l.state.waiters.len > 0
 }
 
 // releaseReplacedLocked releases p's earlier IDs. A failed call, or the release

@@ -117,7 +117,7 @@ func (l *Lock) sendRequest(
 
 // onOutcome passes o to onReply, unless the request is repeated in the background.
 func (l *Lock) onOutcome(ctx context.Context, p *pendingAcquire, o outcome) {
-	if o.err == nil || !l.moveToBackground(ctx, p, o.err) {
+	if o.err == nil || !l.moveToBackground(ctx, p) {
 		l.onReply(p, o.reply, o.orphanErr, o.err)
 	}
 }
@@ -300,7 +300,8 @@ func (l *Lock) cleanupChanLocked(do []action) <-chan struct{} {
 			p = a.pending
 		}
 	}
-	if p == nil || l.state.waiters.len > 0 || l.last.err != nil {
+	failing := l.last.err != nil && !errors.Is(l.last.err, errCutShort)
+	if p == nil || l.state.waiters.len > 0 || failing {
 		return nil
 	}
 	return p.remote.cleanedUpLocked()

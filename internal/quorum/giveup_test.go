@@ -338,6 +338,20 @@ func TestACanceledFirstCallLeavesNoVotes(t *testing.T) {
 	}
 }
 
+// A request that was cut short is no sign that Redis is failing, so the next call waits too.
+func TestASecondCanceledCallLeavesNoVotes(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		m := s.distantProcess().guardedMutex()
+		for _, d := range []time.Duration{15 * ms, 55 * ms} {
+			if err := m.LockContext(cancelAfter(t, d)); !errors.Is(err, context.Canceled) {
+				t.Fatalf("got %v, want context.Canceled", err)
+			}
+			s.wantHolder(t, "")
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 // The caller handles the reply to its request, so it can recover from a panic of its logger.
 func TestLoggerPanicsInTheCall(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
