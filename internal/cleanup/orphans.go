@@ -61,6 +61,16 @@ func (s *Orphans) Remove(key, id string) {
 	}
 }
 
+// Removed reports whether o has been removed.
+func (o *Orphan) Removed() bool {
+	select {
+	case <-o.removed:
+		return true
+	default:
+		return false
+	}
+}
+
 // Await waits until o is removed or ctx ends. It returns false at the deadline.
 func (o *Orphan) Await(ctx context.Context, deadline time.Time) bool {
 	left := time.Until(deadline)

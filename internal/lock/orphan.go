@@ -89,7 +89,10 @@ func (r releaser) markOrphanDenied(id string, err error) {
 // to send another request. start is when the first request was sent.
 func (l *Lock) awaitOrphan(ctx context.Context, o *cleanup.Orphan, start time.Time) bool {
 	releaseFailed := o.Cause != nil && !errors.Is(o.Cause, ErrNotDurable)
-	return !releaseFailed && o.Await(ctx, start.Add(min(orphanTimeout, l.cfg.replyTimeout()/4)))
+	if releaseFailed {
+		return o.Removed() // its retry may have succeeded while the request was in flight
+	}
+	return o.Await(ctx, start.Add(min(orphanTimeout, l.cfg.replyTimeout()/4)))
 }
 
 // refusalError returns the error to report instead of a refusal, or nil if the lock is
@@ -105,11 +108,11 @@ func refusalError(o *cleanup.Orphan, reply protocol.AcquireReply) error {
 }
 
 // blockingOrphan returns the orphan that has caused a refusal, or nil.
-func blockingOrphan(orphans []cleanup.Orphan, mode Mode, holder string) *cleanup.Orphan {
+func blockingOrphan(orphans []cleanup.Orphan, reply protocol.AcquireReply) *cleanup.Orphan {
 	for i, o := range orphans {
 		// A refusal names only one holder of a semaphore, so any orphan with a permit may
 		// be in the way. One that stays for a whole TTL is not blamed on a guess.
-		if o.ID == holder || mode == Permit && o.Holds && !protocol.IsPermanent(o.Cause) {
+		if o.ID == reply.Holder || reply.Permits > 0 && o.Holds && !protocol.IsPermanent(o.Cause) {
 			return &orphans[i]
 		}
 	}

@@ -150,7 +150,7 @@ func (l *Lock) exchange(
 			l.locked(func() { l.recordInterimLocked(p, reply) })
 			<-time.After(delay) // the holder may only be retaining the lock
 		default:
-			o := blockingOrphan(slices.Concat(before, orphans.Get(key)), r.Mode, reply.Holder)
+			o := blockingOrphan(slices.Concat(before, orphans.Get(key)), reply)
 			if o != nil && o.Cause == nil && (r.Round > 0 || waits == maxOrphanWaits) {
 				o = nil // an ordinary wait: see orphan.go
 			}

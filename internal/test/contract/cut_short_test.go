@@ -117,6 +117,18 @@ func TestAttemptsThatTimeOutAreNotBusy(t *testing.T) {
 	})
 }
 
+// The first attempt is refused, the second times out, and the call's time ends during the third.
+func TestAnOldRefusalHidesNoTimeout(t *testing.T) {
+	const ttl = overdue / 4
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		time.AfterFunc(silentFrom, s.Link.Freeze)
+		m := warlock.NewMutex(s.Client(), locktest.Key, ttl, warlock.WithRetry(9, 2*ttl))
+		mustMatch(t, m.LockContext(deadlineIn(t, 11*ttl/2)), warlock.ErrUnavailable)
+		s.Link.Thaw()
+	})
+}
+
 // endWith returns the arguments with which a wait for a busy lock fails with end after d.
 func endWith(t *testing.T, end error, d time.Duration) (context.Context, warlock.Option) {
 	switch end {

@@ -3,9 +3,11 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"io"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -314,4 +316,59 @@ func TestWaitBehindAbandonedWaitWithoutReplicas(t *testing.T) {
 func isRelease(cmd redis.Cmder) bool {
 	n := len(redistest.LockArgs(cmd))
 	return n == 1 || n == 2
+}
+
+// A try's refusal names an ID of its own process, whose release had failed. If the release has
+// succeeded before the refusal arrives, the try asks again.
+func TestTryDoesNotBlameAReleaseThatHasSucceeded(t *testing.T) {
+	type tryKey struct{}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var broken atomic.Bool // all but the try's commands fail
+		client := s.Client()
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if ctx.Value(tryKey{}) == nil && broken.Load() {
+					return io.EOF
+				}
+				err := next(ctx, cmd)
+				if err == nil && redistest.IsScript(cmd) && broken.Swap(false) {
+					time.Sleep(100 * time.Millisecond) // longer than the release's next delay
+				}
+				return err
+			},
+		})
+		m := warlock.NewMutex(client, locktest.Key, time.Minute)
+		m.Lock()
+		broken.Store(true)
+		go m.Unlock()
+		synctest.Wait()
+
+		other := warlock.NewMutex(client, locktest.Key, time.Minute)
+		ok, err := other.TryLockContext(context.WithValue(t.Context(), tryKey{}, true))
+		if !ok {
+			t.Fatalf("TryLockContext returned false, %v", err)
+		}
+		other.Unlock()
+		time.Sleep(time.Minute)
+	})
+}
+
+// A permit whose release fails is not in the way once a writer has the lock.
+func TestTryDoesNotBlameAPermitThatIsGone(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := onReleases(s, func() error { return io.EOF })
+		sem := warlock.NewSemaphore(client, locktest.Key, 2, 30*time.Second)
+		if err := sem.Acquire(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		sem.Release()
+		s.Do("FLUSHALL")
+		writer := locktest.NewMutex(s, locktest.LongTTL)
+		writer.Lock()
+		if ok, err := sem.TryAcquireContext(t.Context()); ok || err != nil {
+			t.Errorf("TryAcquireContext returned %v, %v, want false, nil", ok, err)
+		}
+		writer.Unlock()
+		time.Sleep(time.Minute)
+	})
 }

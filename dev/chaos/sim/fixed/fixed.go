@@ -32,6 +32,7 @@ var bugs = []uint64{
 	913002610,  // a quorum with split votes was called unavailable
 	2690065686, // so was a new quorum, after a canceled first call
 	3905064427, // and so was one whose first caller was canceled while others waited
+	795081518,  // a try blamed a failed release that had succeeded since
 	4071473609, // longer TTLs kept a lease from a distant server
 
 	21704947095, // the last attempt at a renewal waited for the pool that stayed full
