@@ -56,12 +56,16 @@ func (s *Orphans) Remove(key, id string) {
 	close(list[i].removed)
 	if len(list) > 1 {
 		s.byKey[key] = slices.Concat(list[:i], list[i+1:])
-	} else if delete(s.byKey, key); len(s.byKey) == 0 {
+		return
+	}
+	delete(s.byKey, key)
+	if len(s.byKey) == 0 {
 		s.byKey = nil // a map never shrinks
 	}
 }
 
-// Removed reports whether o has been removed.
+// Removed reports whether this record has been removed or replaced. The release may still
+// have failed.
 func (o *Orphan) Removed() bool {
 	select {
 	case <-o.removed:

@@ -110,9 +110,10 @@ func refusalError(o *cleanup.Orphan, reply protocol.AcquireReply) error {
 // blockingOrphan returns the orphan that has caused a refusal, or nil.
 func blockingOrphan(orphans []cleanup.Orphan, reply protocol.AcquireReply) *cleanup.Orphan {
 	for i, o := range orphans {
-		// A refusal names only one holder of a semaphore, so any orphan with a permit may
-		// be in the way. One that stays for a whole TTL is not blamed on a guess.
-		if o.ID == reply.Holder || reply.Permits > 0 && o.Holds && !protocol.IsPermanent(o.Cause) {
+		// A request for a permit learns how many are held, but only one holder's ID. So any orphan
+		// with a permit may be in the way. One that stays for a whole TTL is not blamed on a guess.
+		mayHavePermit := reply.Permits > 0 && o.Holds
+		if o.ID == reply.Holder || mayHavePermit && !protocol.IsPermanent(o.Cause) {
 			return &orphans[i]
 		}
 	}

@@ -34,7 +34,7 @@ const (
 type renewalAttempts struct {
 	count    atomic.Int32
 	hadRoom  atomic.Bool                        // a pool had room for the first
-	failed   atomic.Bool                        // the latest result was an error, perhaps a late one
+	failed   atomic.Bool                        // the last result, even a late one, was an error
 	stopWait atomic.Pointer[context.CancelFunc] // ends awaitRoom; nil if it has never run
 }
 

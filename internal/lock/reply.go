@@ -98,7 +98,8 @@ func (l *Lock) releaseReplacedLocked(p *pendingAcquire) {
 func (l *Lock) acceptLocked(
 	p *pendingAcquire, reply protocol.AcquireReply, do []action,
 ) ([]action, error) {
-	if p.channel = ""; reply.NotDurable != nil {
+	p.channel = ""
+	if reply.NotDurable != nil {
 		return do, reply.NotDurable
 	}
 	uncontended := p.round <= 1 && p.position == 0 && p.remote.state != cleanup.Unknown

@@ -52,7 +52,8 @@ func TestPromiseLeaseOutlivesFullPools(t *testing.T) {
 	}
 }
 
-// The fourth attempt waits only if the first found room, none has returned, and both pools are full.
+// The fourth attempt waits only if the first found room, none has returned, and both pools
+// are full.
 func TestFourthRenewalWaitsForRoom(t *testing.T) {
 	const long = 2 * staleTTL
 	fail := func() error { return errors.New("the hook refuses") }

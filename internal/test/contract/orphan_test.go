@@ -324,14 +324,17 @@ func TestTryDoesNotBlameAReleaseThatHasSucceeded(t *testing.T) {
 	type tryKey struct{}
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var broken atomic.Bool // all but the try's commands fail
+		var replies atomic.Int64
 		client := s.Client()
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-				if ctx.Value(tryKey{}) == nil && broken.Load() {
+				isTry := ctx.Value(tryKey{}) != nil
+				if !isTry && broken.Load() {
 					return io.EOF
 				}
 				err := next(ctx, cmd)
-				if err == nil && redistest.IsScript(cmd) && broken.Swap(false) {
+				if isTry && err == nil && redistest.IsScript(cmd) && replies.Add(1) == 1 {
+					broken.Store(false)
 					time.Sleep(100 * time.Millisecond) // longer than the release's next delay
 				}
 				return err
@@ -345,8 +348,8 @@ func TestTryDoesNotBlameAReleaseThatHasSucceeded(t *testing.T) {
 
 		other := warlock.NewMutex(client, locktest.Key, time.Minute)
 		ok, err := other.TryLockContext(context.WithValue(t.Context(), tryKey{}, true))
-		if !ok {
-			t.Fatalf("TryLockContext returned false, %v", err)
+		if n := replies.Load(); !ok || n != 2 {
+			t.Fatalf("got %v, %v after %d replies, want true after 2", ok, err, n)
 		}
 		other.Unlock()
 		time.Sleep(time.Minute)
