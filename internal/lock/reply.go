@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -22,9 +23,11 @@ const (
 // a short hold quickly, and sends few requests during a long one.
 var pollBackoff = backoff.New(4*time.Millisecond, 128*time.Millisecond)
 
-// onReply handles the outcome of p's request: granted, refused, or failed
+// onReply handles the outcome of p's request, which had ctx: granted, refused, or failed
 // (err). orphanErr is set if an orphan of this client caused the refusal.
-func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr, err error) {
+func (l *Lock) onReply(
+	ctx context.Context, p *pendingAcquire, reply protocol.AcquireReply, orphanErr, err error,
+) {
 	l.log().votingChanges(l.backend)
 	willNotify := err == nil && !reply.Granted && p.subscribed &&
 		p.remote.registration.OnRefusal(reply, p.subscription)
@@ -33,14 +36,13 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 		defer l.endInlineLocked(p)
 		p.remote.state.Merge(cleanup.StateAfter(reply, err))
 		l.releaseReplacedLocked(p)
-		if err == nil {
-			l.recordSignOfLifeLocked(p)
-		}
+		l.recordSignOfLifeLocked(p, err)
 		switch {
 		case l.state.pending != p: // it was abandoned
 			return append(do, action{kind: doWithdraw, pending: p})
 		case errors.Is(err, errCutShort) && l.othersWaitLocked(p): // canceled, but not by them
-			return append(do, action{kind: doRequest, pending: p})
+			l.start(ctx, []action{{kind: doRequest, pending: p}}) // here, to keep ctx's values
+			return do
 		case err != nil:
 			l.collectRefusalLocked(p)
 		case reply.Granted:
@@ -64,8 +66,11 @@ func (l *Lock) onReply(p *pendingAcquire, reply protocol.AcquireReply, orphanErr
 	l.log().subscriberError()
 }
 
-// recordSignOfLifeLocked records that Redis has answered p's request, for awaitCleanup.
-func (l *Lock) recordSignOfLifeLocked(p *pendingAcquire) {
+// recordSignOfLifeLocked tells awaitCleanup of the reply to p's request, unless that has failed.
+func (l *Lock) recordSignOfLifeLocked(p *pendingAcquire, err error) {
+	if err != nil {
+		return
+	}
 	l.cfg.releases.Latency.Store(int64(time.Since(p.sentReal)))
 	if l.state.waiters.len == 0 {
 		l.cfg.releases.Progress.Add(1)

@@ -118,7 +118,7 @@ func (l *Lock) sendRequest(
 // onOutcome passes o to onReply, unless the request is repeated in the background.
 func (l *Lock) onOutcome(ctx context.Context, p *pendingAcquire, o outcome) {
 	if o.err == nil || !l.moveToBackground(ctx, p) {
-		l.onReply(p, o.reply, o.orphanErr, o.err)
+		l.onReply(ctx, p, o.reply, o.orphanErr, o.err)
 	}
 }
 

@@ -380,6 +380,8 @@ var mutants = []mutant{
 		"return o.Removed()", "return false"}}},
 	{"a try blames a permit that is gone", []edit{{"internal/lock/orphan.go",
 		"reply.Permits > 0 && o.Holds", "o.Holds"}}},
+	{"a repeated request loses its context values", []edit{{"internal/lock/reply.go",
+		"l.start(ctx,", "l.start(context.Background(),"}}},
 	{"an old refusal hides an outage", []edit{{"internal/lock/call.go",
 		"w.firstRefusal = 0", ""}}},
 	{"an attempt that times out was cut short", []edit{{"internal/lock/call.go",

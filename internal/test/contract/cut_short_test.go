@@ -3,7 +3,9 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -149,5 +151,35 @@ func TestTryEndsDuringARecall(t *testing.T) {
 		_, err := warlock.TryAcquire(ctx, s.Client(), locktest.Key, acquireTTL, mode...)
 		mustMatch(t, err, context.DeadlineExceeded)
 		wantBusy(t, err)
+	})
+}
+
+// A request is repeated if its call is canceled while another waits. Hooks see the same context
+// values again.
+func TestARepeatedRequestKeepsItsContextValues(t *testing.T) {
+	type traceKey struct{}
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var traced atomic.Int64
+		client := s.Client()
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if ctx.Value(traceKey{}) != nil && redistest.IsScript(cmd) && traced.Add(1) == 1 {
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				return next(ctx, cmd)
+			},
+		})
+		m := warlock.NewMutex(client, locktest.Key, time.Minute)
+		locktest.LockOnce(t, m) // so that the next call sends its own request
+		ctx := context.WithValue(canceledIn(t, time.Millisecond), traceKey{}, true)
+		first := locktest.Go(func() error { return m.LockContext(ctx) })
+		synctest.Wait()
+		m.Lock()
+		mustMatch(t, <-first, context.Canceled)
+		if got := traced.Load(); got != 2 {
+			t.Errorf("%d requests had the first call's values, want 2", got)
+		}
+		m.Unlock()
 	})
 }
