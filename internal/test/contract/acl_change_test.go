@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -134,6 +136,39 @@ func TestCallAfterDeniedRelease(t *testing.T) {
 		done := locktest.Go(func() error { return m.Do(t.Context(), noWork) })
 		if err := locktest.WaitWithin(t, backoff.Max, done, "the next call has the lock"); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// The release of the last share removes the share, and is then denied DEL. The lock's key stays,
+// although nobody holds the lock, so a try reports the denial.
+func TestTryAfterDeniedReleaseOfTheLastShare(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		for name, share := range map[string]warlock.Option{
+			"permit": warlock.WithLimit(2), "reader": warlock.WithShared(),
+		} {
+			client := allowedUser(s)
+			var tried atomic.Bool
+			client.AddHook(beforeReleases(func() error {
+				if !tried.Load() && s.Do("EXISTS", locktest.Readers) == int64(0) {
+					return io.EOF // a retry, which would race with the try
+				}
+				return nil
+			}))
+			l, err := warlock.Acquire(t.Context(), client, locktest.Key, locktest.LongTTL, share)
+			if err != nil {
+				t.Fatal(err)
+			}
+			locktest.SetUser(s, "-del")
+			if err := l.Release(t.Context()); err == nil {
+				t.Fatalf("%s: the denied release succeeded", name)
+			}
+			_, err = warlock.TryAcquire(t.Context(), client, locktest.Key, locktest.LongTTL, share)
+			if !errors.Is(err, warlock.ErrUnavailable) {
+				t.Errorf("%s: TryAcquire: %v, want ErrUnavailable", name, err)
+			}
+			tried.Store(true)
+			time.Sleep(backoff.Max) // until the next retry
 		}
 	})
 }
