@@ -109,12 +109,11 @@ func refusalError(o *cleanup.Orphan, reply protocol.AcquireReply) error {
 
 // blockingOrphan returns the orphan that has caused a refusal, or nil.
 func blockingOrphan(orphans []cleanup.Orphan, reply protocol.AcquireReply) *cleanup.Orphan {
-	// A request for a permit learns how many are held, but only one holder's ID. A release that
-	// fails after removing the last share leaves no ID at all. Any orphan with a share may then be
-	// in the way, but one that stays for a whole TTL is not blamed on a guess.
-	unnamed := reply.Permits > 0 || reply.NoShareLeft()
 	for i, o := range orphans {
-		if o.ID == reply.Holder || unnamed && o.Holds && !protocol.IsPermanent(o.Cause) {
+		// A request for a permit learns how many are held, but only one holder's ID. So any orphan
+		// with a permit may be in the way. One that stays for a whole TTL is not blamed on a guess.
+		mayHavePermit := reply.Permits > 0 && o.Holds
+		if o.ID == reply.Holder || mayHavePermit && !protocol.IsPermanent(o.Cause) {
 			return &orphans[i]
 		}
 	}

@@ -136,11 +136,6 @@ type AcquireReply struct {
 	MayRunLate bool
 }
 
-// NoShareLeft reports whether a refusal found the key of a shared lock, but none of its shares.
-func (r AcquireReply) NoShareLeft() bool {
-	return r.Holder == sharedMarkers[Read] || r.Holder == sharedMarkers[Permit]
-}
-
 // Acquire requests the lock. If the ID already holds it, it is granted again.
 //
 // Acquire retries connection failures itself, as often as go-redis would,

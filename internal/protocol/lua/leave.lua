@@ -14,8 +14,15 @@ local function leave(now)
     remove(ID)
     return false, expire_with_shares(now)
   end
+  local unexpired = tonumber(deadline) > math.floor(now / 1000)
+  if redis.call('ZCARD', READERS) == 1 then
+    -- The last share and the lock go in one command. A script that failed between
+    -- the two would leave a lock that no retry could release.
+    redis.call('DEL', LOCK, READERS)
+    return unexpired, false
+  end
   redis.call('ZREM', READERS, ID)
-  return tonumber(deadline) > math.floor(now / 1000), expire_with_shares(now)
+  return unexpired, expire_with_shares(now)
 end
 
 -- A waiter retries after this many ms or a third of its TTL, whichever is less.

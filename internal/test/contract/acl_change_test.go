@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 
@@ -140,37 +139,44 @@ func TestCallAfterDeniedRelease(t *testing.T) {
 	})
 }
 
-// The release of the last share removes the share, and is then denied DEL. The lock's key stays,
-// although nobody holds the lock, so a try reports the denial.
-func TestTryAfterDeniedReleaseOfTheLastShare(t *testing.T) {
+// A denied release of the last share keeps the share, so that its retry can free the lock.
+// Otherwise the key would stay without a holder until it expires.
+func TestDeniedReleaseOfTheLastShareIsRetried(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		for name, share := range map[string]warlock.Option{
-			"permit": warlock.WithLimit(2), "reader": warlock.WithShared(),
-		} {
-			client := allowedUser(s)
-			var tried atomic.Bool
-			client.AddHook(beforeReleases(func() error {
-				if !tried.Load() && s.Do("EXISTS", locktest.Readers) == int64(0) {
-					return io.EOF // a retry, which would race with the try
-				}
-				return nil
-			}))
-			l, err := warlock.Acquire(t.Context(), client, locktest.Key, locktest.LongTTL, share)
-			if err != nil {
-				t.Fatal(err)
+		for _, share := range []warlock.Option{warlock.WithLimit(1), warlock.WithShared()} {
+			for waiters := range 2 { // without a waiter, the script takes its fast path
+				releaseShareWithoutDEL(t, s, share, waiters)
 			}
-			locktest.SetUser(s, "-del")
-			if err := l.Release(t.Context()); err == nil {
-				t.Fatalf("%s: the denied release succeeded", name)
-			}
-			_, err = warlock.TryAcquire(t.Context(), client, locktest.Key, locktest.LongTTL, share)
-			if !errors.Is(err, warlock.ErrUnavailable) {
-				t.Errorf("%s: TryAcquire: %v, want ErrUnavailable", name, err)
-			}
-			tried.Store(true)
-			time.Sleep(backoff.Max) // until the next retry
 		}
 	})
+}
+
+func releaseShareWithoutDEL(t *testing.T, s *redistest.Server, share warlock.Option, waiters int) {
+	client := allowedUser(s)
+	l, err := warlock.Acquire(t.Context(), client, locktest.Key, locktest.LongTTL, share)
+	if err != nil {
+		t.Fatal(err)
+	}
+	writer := locktest.NewMutex(s, locktest.LongTTL)
+	write := sync.OnceValue(func() <-chan error {
+		return locktest.Go(func() error { return writer.Do(t.Context(), noWork) })
+	})
+	if waiters > 0 {
+		write()
+		locktest.WaitQueued(t, s, waiters)
+	}
+	locktest.SetUser(s, "-del")
+	if err := l.Release(t.Context()); err == nil {
+		t.Fatal("the denied release succeeded")
+	}
+	_, err = warlock.TryAcquire(t.Context(), client, locktest.Key, locktest.LongTTL)
+	if !errors.Is(err, warlock.ErrUnavailable) {
+		t.Errorf("with %d waiters, TryAcquire: %v, want ErrUnavailable", waiters, err)
+	}
+	locktest.SetUser(s, "+del")
+	if err := locktest.WaitWithin(t, backoff.Max, write(), "the writer has the lock"); err != nil {
+		t.Error(err)
+	}
 }
 
 // A quorum retries a denied release, whether or not the client has run DEL before.

@@ -97,20 +97,14 @@ func wantNotBusy(t *testing.T, call string, err, want error) {
 
 // onReleases returns a client that calls f before each release. An error from f replaces the reply.
 func onReleases(s *redistest.Server, f func() error) *redis.Client {
-	client := s.Client()
-	client.AddHook(beforeReleases(f))
-	return client
-}
-
-// beforeReleases returns the hook of onReleases.
-func beforeReleases(f func() error) redistest.Hook {
 	before := func(cmd redis.Cmder) error {
 		if isRelease(cmd) {
 			cmd.SetErr(f())
 		}
 		return cmd.Err()
 	}
-	return redistest.Hook{
+	client := s.Client()
+	client.AddHook(redistest.Hook{
 		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 			if err := before(cmd); err != nil {
 				return err
@@ -125,7 +119,8 @@ func beforeReleases(f func() error) redistest.Hook {
 			}
 			return next(ctx, cmds)
 		},
-	}
+	})
+	return client
 }
 
 // Twelve goroutines share a lock whose replica is down. Every call returns
