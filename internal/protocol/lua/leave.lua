@@ -4,7 +4,7 @@
 -- some readers have left. The first two live waiters are then woken, so that one
 -- retries in time even if the other crashes. If one leaves, the next is woken.
 --
--- Uses: ID expire_with_shares live_waiter remove wake
+-- Uses: ID delete_shared expire_with_shares live_waiter remove wake
 
 -- Removes ID's share or, if it has none, removes ID from the queue. Reports
 -- whether ID had an unexpired share, and whether other shares remain.
@@ -15,13 +15,11 @@ local function leave(now)
     return false, expire_with_shares(now)
   end
   local unexpired = tonumber(deadline) > math.floor(now / 1000)
-  if redis.call('ZCARD', READERS) == 1 then
-    -- The last share and the lock go in one command. A script that failed between
-    -- the two would leave a lock that no retry could release.
-    redis.call('DEL', LOCK, READERS)
+  redis.call('ZREM', READERS, ID)
+  if redis.call('ZCARD', READERS) == 0 then -- before any command that may be denied
+    delete_shared()
     return unexpired, false
   end
-  redis.call('ZREM', READERS, ID)
   return unexpired, expire_with_shares(now)
 end
 

@@ -36,6 +36,16 @@ local function drop_expired(now)
   return redis.call('ZREM', READERS, '', unpack(expired))
 end
 
+-- Deletes a shared lock whose last share is gone, and which no retry could release.
+-- If DEL is denied, the lock is set to have expired, and DEL is called again to
+-- raise the error.
+local function delete_shared()
+  if type(redis.pcall('DEL', LOCK)) == 'table' then
+    redis.call('SET', LOCK, READ_MARKER, 'PXAT', '1')
+    redis.call('DEL', LOCK)
+  end
+end
+
 -- Makes a shared lock expire with its last share, or deletes it if all shares
 -- have expired. Reports whether the lock is still held.
 local function expire_with_shares(now)
@@ -43,7 +53,7 @@ local function expire_with_shares(now)
   local last = redis.call('ZRANGE', READERS, -1, -1, 'WITHSCORES')[2]
   local left = last and math.min(last - math.floor(now / 1000), MAX_TTL)
   if not left or left <= 0 then
-    redis.call('DEL', LOCK)
+    delete_shared()
     redis.call('UNLINK', READERS) -- the set may be large
     return false
   end

@@ -139,21 +139,38 @@ func TestCallAfterDeniedRelease(t *testing.T) {
 	})
 }
 
-// A denied release of the last share keeps the share, so that its retry can free the lock.
-// Otherwise the key would stay without a holder until it expires.
-func TestDeniedReleaseOfTheLastShareIsRetried(t *testing.T) {
+// A release that has removed the last share frees the lock, even if it is then denied a command.
+// Otherwise the key would stay without a holder until it expires, as a retry finds no share.
+func TestDeniedReleaseOfTheLastShareFreesTheLock(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		for _, share := range []warlock.Option{warlock.WithLimit(1), warlock.WithShared()} {
-			for waiters := range 2 { // without a waiter, the script takes its fast path
-				releaseShareWithoutDEL(t, s, share, waiters)
+		for _, share := range []warlock.Option{warlock.WithLimit(2), warlock.WithShared()} {
+			for _, c := range []deniedRelease{
+				{denied: "-del"},
+				{denied: "-@keyspace"},
+				{denied: "-zrange", unused: true},
+				{denied: "-zscore", unused: true},
+				{denied: "-del", expiredShare: true},
+				{denied: "-del", waiter: true},
+				{denied: "-zrange", waiter: true},
+				{denied: "-zrangebyscore", waiter: true},
+			} {
+				c.check(t, s, share)
 			}
 		}
 	})
 }
 
-func releaseShareWithoutDEL(t *testing.T, s *redistest.Server, share warlock.Option, waiters int) {
-	client := allowedUser(s)
-	l, err := warlock.Acquire(t.Context(), client, locktest.Key, locktest.LongTTL, share)
+// A deniedRelease is a case of the test above. Without a waiter or an expired share, the script
+// takes its fast path.
+type deniedRelease struct {
+	denied       string
+	unused       bool // the release does not need the denied command
+	waiter       bool
+	expiredShare bool
+}
+
+func (c deniedRelease) check(t *testing.T, s *redistest.Server, share warlock.Option) {
+	l, err := warlock.Acquire(t.Context(), allowedUser(s), locktest.Key, locktest.LongTTL, share)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,22 +178,23 @@ func releaseShareWithoutDEL(t *testing.T, s *redistest.Server, share warlock.Opt
 	write := sync.OnceValue(func() <-chan error {
 		return locktest.Go(func() error { return writer.Do(t.Context(), noWork) })
 	})
-	if waiters > 0 {
+	if c.waiter {
 		write()
-		locktest.WaitQueued(t, s, waiters)
+		locktest.WaitQueued(t, s, 1)
 	}
-	locktest.SetUser(s, "-del")
-	if err := l.Release(t.Context()); err == nil {
-		t.Fatal("the denied release succeeded")
+	if c.expiredShare {
+		s.Do("ZADD", locktest.Readers, 1, "crashed")
 	}
-	_, err = warlock.TryAcquire(t.Context(), client, locktest.Key, locktest.LongTTL)
-	if !errors.Is(err, warlock.ErrUnavailable) {
-		t.Errorf("with %d waiters, TryAcquire: %v, want ErrUnavailable", waiters, err)
+	locktest.SetUser(s, c.denied)
+	err = l.Release(t.Context())
+	if c.unused && err != nil {
+		t.Errorf("%+v: Release: %v", c, err)
 	}
-	locktest.SetUser(s, "+del")
-	if err := locktest.WaitWithin(t, backoff.Max, write(), "the writer has the lock"); err != nil {
+	what := fmt.Sprintf("%+v: the writer has the lock", c)
+	if err := locktest.WaitWithin(t, 5*time.Second, write(), what); err != nil {
 		t.Error(err)
 	}
+	time.Sleep(backoff.Max) // until the release has been retried
 }
 
 // A quorum retries a denied release, whether or not the client has run DEL before.

@@ -26,16 +26,15 @@ local ID, LAST_USED = ARGV[1], ARGV[2]
 -- check the keys.
 local holder = redis.call('GET', LOCK)
 local marked = holder == READ_MARKER or holder == 'warlock:permits'
-if (holder == ID or marked) and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 then
+if (holder == ID or marked) and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 and
+  (not marked or redis.pcall('ZCARD', READERS) == 1 and redis.pcall('ZREM', READERS, ID) == 1) then
   if not marked then
     redis.call('DEL', LOCK)
-    return 1
+  elseif type(redis.pcall('DEL', LOCK)) == 'table' then -- an inlined delete_shared
+    redis.call('SET', LOCK, holder, 'PXAT', '1')
+    redis.call('DEL', LOCK)
   end
-  local shares = redis.pcall('ZRANGE', READERS, '0', '1')
-  if shares[1] == ID and not shares[2] then
-    redis.call('DEL', LOCK, READERS) -- in one command: see leave
-    return 1
-  end
+  return 1
 end
 
 --include checkkeys.lua
