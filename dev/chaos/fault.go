@@ -288,10 +288,10 @@ func (r *scenarioRun) restart() {
 	server.Restart()
 }
 
-// stopMaster pauses a master until a replica has been promoted. For a moment
-// there are two masters.
+// stopMaster pauses a master until a replica has been promoted. There are then two
+// masters, until the old one is demoted.
 func (r *scenarioRun) stopMaster() {
-	r.during(r.failoverEffects(), nil, checker.AllKeys, func() {
+	r.during(r.liveFailoverEffects(), nil, checker.AllKeys, func() {
 		key := r.keys[r.rng.IntN(len(r.keys))]
 		old := r.backend.master(r.testbed, key)
 		old.Pause()
@@ -328,7 +328,7 @@ func (r *scenarioRun) waitHealthy() {
 
 // manualFailover requests a failover, as for maintenance. The old master keeps running.
 func (r *scenarioRun) failOver() {
-	r.during(r.failoverEffects(), nil, checker.AllKeys, func() {
+	r.during(r.liveFailoverEffects(), nil, checker.AllKeys, func() {
 		key := r.keys[r.rng.IntN(len(r.keys))]
 		old := r.backend.master(r.testbed, key)
 		if r.backend.kind == sentinel {

@@ -183,6 +183,16 @@ var basicCases = map[string]testCase{
 		h.holds(1, 5, 51, 70, 10).Released = false
 		h.fault(MayLoseData|SplitsServers, everywhere, 0, 40, 300)
 	}, nil},
+	"a lower token, with two masters": {func(h *builder) {
+		h.holds(0, 41, 42, 60, 20)
+		h.holds(1, 45, 46, 70, 10)
+		h.fault(MayLoseData|SplitsServers, everywhere, 0, 40, 300)
+	}, nil},
+	"a lower token, with one master, which may have lost leases": {func(h *builder) {
+		h.holds(0, 41, 42, 60, 20)
+		h.holds(1, 45, 46, 70, 10)
+		h.fault(MayLoseData, everywhere, 0, 40, 300)
+	}, []string{"model", "tokens"}},
 	"a duplicate token, with one master, which may have lost leases": {func(h *builder) {
 		h.holds(0, 0, 1, 30, 10)
 		h.holds(1, 41, 51, 70, 10)
