@@ -181,6 +181,18 @@ func (b *backend) sentinelsReady() bool {
 	return true
 }
 
+// sentinelsLeft reports whether every Sentinel has replaced old as its master.
+func (b *backend) sentinelsLeft(old *redistest.Server) bool {
+	for _, s := range b.sentinels {
+		reply, err := s.Admin.Do(context.Background(), "SENTINEL", "MASTER", masterName).Result()
+		master, ok := reply.(map[any]any)
+		if err != nil || !ok || master["port"] == hostPort(old)[1] {
+			return false
+		}
+	}
+	return true
+}
+
 // master returns the master that serves a key.
 func (b *backend) master(t *testbed, key string) *redistest.Server {
 	var found *redistest.Server

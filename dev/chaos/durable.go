@@ -30,16 +30,6 @@ func (r *scenarioRun) failoverEffects() checker.Effects {
 	return mayLose
 }
 
-// liveFailoverEffects returns the effects of a failover whose old master keeps running.
-// Sentinel demotes it seconds later, and until then it grants locks to the clients that
-// still use it. With WithReplicas, such grants do not count.
-func (r *scenarioRun) liveFailoverEffects() checker.Effects {
-	if r.backend.kind == sentinel && r.load.Replicas == 0 {
-		return mayLose | checker.SplitsServers
-	}
-	return r.failoverEffects()
-}
-
 // killMaster kills a master and restarts it once a replica has been promoted.
 func (r *scenarioRun) killMaster() {
 	r.replaceMaster(func(old *redistest.Server, _ []*redistest.Server) checker.Instant {

@@ -288,16 +288,32 @@ func (r *scenarioRun) restart() {
 	server.Restart()
 }
 
-// stopMaster pauses a master until a replica has been promoted. There are then two
-// masters, until the old one is demoted.
+// stopMaster pauses a master until a replica has been promoted. For a moment
+// there are two masters.
 func (r *scenarioRun) stopMaster() {
-	r.during(r.liveFailoverEffects(), nil, checker.AllKeys, func() {
+	r.during(r.failoverEffects(), nil, checker.AllKeys, func() {
 		key := r.keys[r.rng.IntN(len(r.keys))]
 		old := r.backend.master(r.testbed, key)
 		old.Pause()
 		r.waitForNewMaster(old, key)
-		old.Resume()
+		r.withTwoMasters(old, old.Resume)
 		r.waitHealthy()
+	})
+}
+
+// withTwoMasters runs f, after which old runs beside a new master. With Sentinel, both grant
+// locks until the clients have switched, so that period is recorded as a fault of its own.
+// It exempts nothing with WithReplicas, as the scenarios then require every replica.
+func (r *scenarioRun) withTwoMasters(old *redistest.Server, f func()) {
+	if r.backend.kind != sentinel || r.load.Replicas > 0 {
+		f()
+		return
+	}
+	r.during(mayLose|checker.SplitsServers, nil, checker.AllKeys, func() {
+		f()
+		over := func() bool { return r.backend.sentinelsLeft(old) || r.backend.replicated() }
+		redistest.Eventually(r.testbed, over, "the Sentinels have announced the new master")
+		r.wait(time.Second) // until the clients have switched
 	})
 }
 
@@ -328,12 +344,14 @@ func (r *scenarioRun) waitHealthy() {
 
 // manualFailover requests a failover, as for maintenance. The old master keeps running.
 func (r *scenarioRun) failOver() {
-	r.during(r.liveFailoverEffects(), nil, checker.AllKeys, func() {
+	r.during(r.failoverEffects(), nil, checker.AllKeys, func() {
 		key := r.keys[r.rng.IntN(len(r.keys))]
 		old := r.backend.master(r.testbed, key)
 		if r.backend.kind == sentinel {
-			r.backend.sentinels[0].Do("SENTINEL", "FAILOVER", masterName)
-			r.waitForNewMaster(old, key)
+			r.withTwoMasters(old, func() {
+				r.backend.sentinels[0].Do("SENTINEL", "FAILOVER", masterName)
+				r.waitForNewMaster(old, key)
+			})
 		} else {
 			r.replicasOf(old)[0].Do("CLUSTER", "FAILOVER")
 			r.waitForNewMaster(old, key)
