@@ -226,7 +226,8 @@ func WithRetention(d time.Duration) Option {
 //     also prevents this, but then one failed replica stops all locking.
 //   - A replica restarts before writing the lock to disk, and is then promoted.
 //   - A partitioned old master keeps granting locks to processes that do not use
-//     WithReplicas. Use the option in all processes.
+//     WithReplicas, and to all while it still has n replicas. Use the option in
+//     all processes.
 //
 // A failover may also end a [WithMinHold] early, because the minimum hold is set
 // by the unlock.

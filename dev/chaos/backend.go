@@ -181,8 +181,8 @@ func (b *backend) sentinelsReady() bool {
 	return true
 }
 
-// sentinelsLeft reports whether every Sentinel has replaced old as its master.
-func (b *backend) sentinelsLeft(old *redistest.Server) bool {
+// sentinelsSwitchedFrom reports whether every Sentinel has replaced old as its master.
+func (b *backend) sentinelsSwitchedFrom(old *redistest.Server) bool {
 	for _, s := range b.sentinels {
 		reply, err := s.Admin.Do(context.Background(), "SENTINEL", "MASTER", masterName).Result()
 		master, ok := reply.(map[any]any)

@@ -311,9 +311,11 @@ func (r *scenarioRun) withTwoMasters(old *redistest.Server, f func()) {
 	}
 	r.during(mayLose|checker.SplitsServers, nil, checker.AllKeys, func() {
 		f()
-		over := func() bool { return r.backend.sentinelsLeft(old) || r.backend.replicated() }
+		over := func() bool { // an aborted failover ends with old as the only master
+			return r.backend.sentinelsSwitchedFrom(old) || r.backend.replicated()
+		}
 		redistest.Eventually(r.testbed, over, "the Sentinels have announced the new master")
-		r.wait(time.Second) // until the clients have switched
+		r.wait(time.Second) // an allowance for the clients to switch
 	})
 }
 
