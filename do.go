@@ -23,7 +23,11 @@ func Do(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration,
 	fn func(context.Context) error, opts ...Option,
 ) error {
-	return lock.Do(ctx, client, key, ttl, applyOptions(opts), fn)
+	o, err := applyOptions(opts)
+	if err != nil {
+		return err
+	}
+	return lock.Do(ctx, client, key, ttl, o, fn)
 }
 
 // TryDo is like [Do] but makes a single attempt, as [TryAcquire] does, and reports
@@ -32,5 +36,9 @@ func TryDo(
 	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration,
 	fn func(context.Context) error, opts ...Option,
 ) (ran bool, err error) {
-	return lock.TryDo(ctx, client, key, ttl, applyOptions(opts), fn)
+	o, err := applyOptions(opts)
+	if err != nil {
+		return false, err
+	}
+	return lock.TryDo(ctx, client, key, ttl, o, fn)
 }

@@ -54,7 +54,7 @@ func NewQuorumKeyed(
 	clients []redis.UniversalClient, prefix string, ttl time.Duration, opts ...Option,
 ) *Keyed {
 	k := new(Keyed)
-	k.table.InitQuorum(clients, prefix, ttl, newOptions(opts))
+	k.table.InitQuorum(servers(clients), prefix, ttl, newOptions(opts))
 	return k
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/lock"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A Mutex is a distributed mutual exclusion lock. It implements [sync.Locker].
@@ -79,8 +80,17 @@ func NewQuorumMutex(
 	clients []redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
 ) *Mutex {
 	m := new(Mutex)
-	m.lock.InitQuorum(clients, key, ttl, newOptions(opts))
+	m.lock.InitQuorum(servers(clients), key, ttl, newOptions(opts))
 	return m
+}
+
+// servers converts the clients of a quorum.
+func servers(clients []redis.UniversalClient) []send.Redis {
+	converted := make([]send.Redis, len(clients))
+	for i, client := range clients {
+		converted[i] = client
+	}
+	return converted
 }
 
 // Lock locks m. It blocks until it holds the lock, with no timeout, and keeps

@@ -131,7 +131,7 @@ func WithObserver(o Observer) Option {
 		return invalid("WithObserver(nil): omit the option")
 	}
 	return func(opts *options) {
-		opts.Observers = append(opts.Observers, func(ctx context.Context, e lock.Event) {
+		opts.Call.Observers = append(opts.Call.Observers, func(ctx context.Context, e lock.Event) {
 			o.Observe(ctx, Event{
 				Kind: EventKind(e.Kind), Name: e.Name, Key: e.Key, Mode: modeOf(e.Mode),
 				Path: Path(e.Path), Wait: e.Wait, Held: e.Held, Slack: e.Slack, TTL: e.TTL,
@@ -144,5 +144,5 @@ func WithObserver(o Observer) Option {
 // WithName sets the name under which events and metrics group the lock. The
 // default is the prefix for a [Keyed], and "" for other locks.
 func WithName(name string) Option {
-	return func(o *options) { o.Name = name }
+	return func(o *options) { o.Call.Name = name }
 }

@@ -16,33 +16,36 @@ import (
 // Do and Acquire return an error.
 type Option func(*options)
 
-type options = lock.Options
+type options struct {
+	lock.Options
+	err error // of the first invalid option
+}
 
 // invalid returns an Option that records an error.
 func invalid(format string, args ...any) Option {
 	err := fmt.Errorf("warlock: "+format, args...)
-	return func(o *options) { o.Err = cmp.Or(o.Err, err) }
+	return func(o *options) { o.err = cmp.Or(o.err, err) }
 }
 
 // applyOptions applies opts to the default options.
-func applyOptions(opts []Option) options {
-	o := lock.Defaults()
-	o.BusyError = newBusyError
+func applyOptions(opts []Option) (*lock.Options, error) {
+	o := options{Options: lock.Defaults()}
+	o.Call.BusyError = newBusyError
 	for _, opt := range opts {
 		if opt == nil {
 			opt = invalid("nil Option")
 		}
 		opt(&o)
 	}
-	return o
+	return &o.Options, o.err
 }
 
 // newOptions is applyOptions for constructors: it panics on an invalid option.
-func newOptions(opts []Option) options {
-	o := applyOptions(opts)
+func newOptions(opts []Option) *lock.Options {
+	o, err := applyOptions(opts)
 	switch {
-	case o.Err != nil:
-		panic(o.Err.Error())
+	case err != nil:
+		panic(err.Error())
 	case o.Limit != nil:
 		panic("warlock: WithLimit is only for Acquire and TryAcquire, Do and TryDo: " +
 			"to construct a lock with several permits, use NewSemaphore")
@@ -100,7 +103,10 @@ func WithRetry(attempts int, wait time.Duration) Option {
 	if wait < 0 {
 		return invalid("WithRetry(%d, %v): negative retry interval", attempts, wait)
 	}
-	return func(o *options) { o.Attempts, o.RetryInterval = max(attempts, 0), wait }
+	return func(o *options) {
+		o.Call.Attempts = max(attempts, 0)
+		o.Settings.RetryInterval = wait
+	}
 }
 
 // WithMaxWait sets a timeout for acquiring the lock. After waiting for d on the
@@ -116,7 +122,7 @@ func WithMaxWait(d time.Duration) Option {
 		return invalid("WithMaxWait(%v): not positive: "+
 			"omit the option to wait until the context ends, or use TryLock", d)
 	}
-	return func(o *options) { o.MaxWait = d }
+	return func(o *options) { o.Call.MaxWait = d }
 }
 
 // WithMinHold keeps the lock held in Redis until d after it was acquired, even
@@ -137,7 +143,7 @@ func WithMinHold(d time.Duration) Option {
 		return invalid("WithMinHold(%v): must be positive and at most a year: "+
 			"it is the time that the lock stays held after it is acquired", d)
 	}
-	return func(o *options) { o.MinHold = d }
+	return func(o *options) { o.Settings.MinHold = d }
 }
 
 // WithOwner sets the label that identifies this process as a holder or waiter.
@@ -149,7 +155,7 @@ func WithOwner(label string) Option {
 	if len(label) > lock.MaxOwner {
 		return invalid("WithOwner(%.80q): use at most %d bytes", label, lock.MaxOwner)
 	}
-	return func(o *options) { o.Owner = label }
+	return func(o *options) { o.Settings.Owner = label }
 }
 
 // WithoutRenewal disables automatic renewal, so the lease expires after the TTL
@@ -159,7 +165,7 @@ func WithOwner(label string) Option {
 // A holder that had to wait counts the TTL from its last request, so its
 // [Lease.Deadline] can be up to a third of the TTL earlier than the key's expiry.
 func WithoutRenewal() Option {
-	return func(o *options) { o.NoRenewal = true }
+	return func(o *options) { o.Settings.NoRenewal = true }
 }
 
 // WithMaxHold stops renewing a lease d after it was acquired, so that a stuck
@@ -169,7 +175,7 @@ func WithMaxHold(d time.Duration) Option {
 		return invalid("WithMaxHold(%v): not positive: "+
 			"omit the option for no limit, or use WithoutRenewal", d)
 	}
-	return func(o *options) { o.MaxHold = d }
+	return func(o *options) { o.Settings.MaxHold = d }
 }
 
 // WithRetention lets the process keep a lock for up to d after it is unlocked,
@@ -205,7 +211,7 @@ func WithRetention(d time.Duration) Option {
 		return invalid("WithRetention(%v): not positive: "+
 			"omit the option to release the lock on unlock", d)
 	}
-	return func(o *options) { o.Retention = d }
+	return func(o *options) { o.Settings.Retention = d }
 }
 
 // WithReplicas makes an acquisition succeed only after n replicas have
@@ -247,7 +253,7 @@ func WithReplicas(n int) Option {
 		return invalid("WithReplicas(%d): not positive: "+
 			"omit the option if no replica has to acknowledge a lock", n)
 	}
-	return func(o *options) { o.Replicas = n }
+	return func(o *options) { o.Settings.Replicas = n }
 }
 
 // QuorumPersistent declares that the servers of a quorum never lose data: each
@@ -255,7 +261,7 @@ func WithReplicas(n int) Option {
 // is ever flushed. A restarted server may then vote immediately. If a server
 // does lose data, two processes may hold the same lock. Set the option in all
 // processes or in none. It has no effect on a single-server lock.
-func QuorumPersistent() Option { return func(o *options) { o.Persistent = true } }
+func QuorumPersistent() Option { return func(o *options) { o.Settings.Persistent = true } }
 
 // WithLogger sets the lock's logger, which defaults to [slog.Default]. The lock
 // logs problems that it cannot return to a caller: lost leases, failed renewals
@@ -266,5 +272,5 @@ func WithLogger(logger *slog.Logger) Option {
 		return invalid("WithLogger(nil): omit the option for slog.Default(), " +
 			"or pass slog.New(slog.DiscardHandler) to disable logging")
 	}
-	return func(o *options) { o.Logger = logger }
+	return func(o *options) { o.Call.Logger = logger }
 }

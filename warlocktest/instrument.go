@@ -43,9 +43,7 @@ var running sync.Map
 func init() { lock.Instrument = instrumentAll }
 
 // instrumentAll instruments a new lock for every Redis whose clock or clients it uses.
-func instrumentAll(
-	o lock.Options, ttl time.Duration, clients []redis.UniversalClient,
-) lock.Options {
+func instrumentAll(o *lock.Options, ttl time.Duration, clients []send.Redis) lock.Hooks {
 	var found []*Redis
 	find := func(key any) {
 		if r, ok := running.Load(key); ok {
@@ -62,37 +60,42 @@ func instrumentAll(
 	}
 	// Each Redis wraps the clock in one with a mutex, so all locks must nest them in one order.
 	slices.SortFunc(found, func(a, b *Redis) int { return cmp.Compare(a.addr, b.addr) })
+	var hooks lock.Hooks
 	for _, r := range slices.Compact(found) {
-		o = r.instrument(o, ttl)
+		r.instrument(o, &hooks, ttl)
 	}
-	return o
+	return hooks
 }
 
 // instrument makes a new lock report its events and, if it uses a fake clock, its
 // timers and pending work.
-func (r *Redis) instrument(o lock.Options, ttl time.Duration) lock.Options {
-	o.Observers = append(slices.Clip(o.Observers), r.observe)
+func (r *Redis) instrument(o *lock.Options, hooks *lock.Hooks, ttl time.Duration) {
+	o.Call.Observers = append(slices.Clip(o.Call.Observers), r.observe)
 	if r.clock == nil {
-		return o
+		return
 	}
-	o.ReleaseTimeout = time.Second // of real time
+	hooks.ReleaseTimeout = time.Second // of real time
 	if o.Clock == lock.RealClock {
-		if !o.NoRenewal {
-			o.Observers = append(o.Observers, r.unclocked.observer(r.clock, ttl))
+		if !o.Settings.NoRenewal {
+			o.Call.Observers = append(o.Call.Observers, r.unclocked.observer(r.clock, ttl))
 		}
-		return o
+		return
 	}
 	o.Clock = trackedClock{o.Clock, r, ttl}
-	o.WrapSender = func(s send.Sender) send.Sender { return eager{s} }
-	if other := o.Track; other != nil { // a quorum lock reports to every server
-		o.Track = func() func() {
-			otherDone, done := other(), r.work.begin()
-			return func() { otherDone(); done() }
-		}
-	} else {
-		o.Track = r.work.begin
+	hooks.WrapSender = func(s send.Sender) send.Sender { return eager{s} }
+	other := hooks.Track
+	if other == nil {
+		hooks.Track = r.work.begin
+		return
 	}
-	return o
+	hooks.Track = func() func() { // a quorum lock reports to every server
+		otherDone := other()
+		done := r.work.begin()
+		return func() {
+			otherDone()
+			done()
+		}
+	}
 }
 
 // An eager sender does not delay a renewal to fill a batch, because that delay is in real time.

@@ -31,12 +31,12 @@ type ReleaseQueue struct {
 	Progress atomic.Int64 // counts replies to releases, and to requests whose callers have given up
 	Latency  atomic.Int64 // of the client's last request for a lock, as a time.Duration
 
-	mu         sync.Mutex                     // guards the following
-	size       int                            // number of pending releases
-	servers    map[*redis.Client]*serverQueue // nil stands for an unknown server
-	lastExpiry time.Time                      // when dropExpiredLocked last ran
-	callbacks  []func()                       // done callbacks for advanceLocked to run
-	timer      *time.Timer                    // calls wake; nil until first used
+	mu         sync.Mutex                   // guards the following
+	size       int                          // number of pending releases
+	servers    map[send.Server]*serverQueue // nil stands for an unknown server
+	lastExpiry time.Time                    // when dropExpiredLocked last ran
+	callbacks  []func()                     // done callbacks for advanceLocked to run
+	timer      *time.Timer                  // calls wake; nil until first used
 }
 
 // A serverQueue holds the releases for one server.
@@ -64,6 +64,8 @@ const (
 	maxBurst       = 4096    // if it does
 	attemptTimeout = 3 * time.Second
 	expiryInterval = backoff.Max
+
+	lateGrantLifetime = 10 * time.Second // see AddLateGrant
 )
 
 var (
@@ -77,6 +79,12 @@ var (
 // once and the retries continue.
 func (q *ReleaseQueue) Add(r *protocol.Release, lifetime time.Duration, done func(error)) {
 	q.AddAndFollow(r, lifetime, done, func() {})
+}
+
+// AddLateGrant is Add for the release of a grant to an ID that had already ended. Its TTL is
+// unknown, and nobody waits for it.
+func (q *ReleaseQueue) AddLateGrant(r *protocol.Release) {
+	q.Add(r, lateGrantLifetime, func(error) {})
 }
 
 // AddAndFollow is like Add. If done was called early with a denial, it also calls
@@ -94,7 +102,7 @@ func (q *ReleaseQueue) AddAndFollow(
 		sq.fresh = append(sq.fresh, p)
 	} else {
 		if q.servers == nil {
-			q.servers = make(map[*redis.Client]*serverQueue)
+			q.servers = make(map[send.Server]*serverQueue)
 		}
 		q.servers[server] = &serverQueue{fresh: []pendingRelease{p}}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -121,7 +122,7 @@ func TestFrozenServer(t *testing.T) {
 		frozen.AddHook(redistest.Hook{Process: hang})
 		q, at := new(ReleaseQueue), make(map[*redis.Client]*fakeServer)
 		for _, client := range []*redis.Client{frozen, s.Client()} {
-			l, err := protocol.New(client, "invoice:42")
+			l, err := protocol.New(send.NewClient(client, new(send.Naming), nil), "invoice:42")
 			if err != nil {
 				t.Fatal(err)
 			}

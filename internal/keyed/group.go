@@ -137,12 +137,12 @@ func (t *Table) lockAll(ctx context.Context, ids []string) (ordered []string, er
 	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
 	var unused lock.Lock
 	for _, id := range ids {
-		if err := t.initLock(&unused, t.opts.Prefix+id, lock.RetentionStats{}, nil); err != nil {
+		if err := t.initLock(&unused, t.prefix+id, lock.RetentionStats{}, nil); err != nil {
 			return nil, err
 		}
 	}
 	caller := ctx
-	ctx, stop := t.opts.WithMaxWait(ctx)
+	ctx, stop := t.template.WithMaxWait(ctx)
 	defer stop()
 	g := &group{t: t, ids: ids, held: make([]bool, len(ids))}
 	all := false
@@ -241,7 +241,7 @@ func (g *group) tryRest(ctx context.Context) (next int, tryErr error) {
 // try makes one attempt on each ID in indices and returns one error per ID. It
 // marks the IDs that it locks as held, even if it panics.
 func (g *group) try(ctx context.Context, indices []int) (errs []error) {
-	sent := g.t.opts.Clock.Now()
+	sent := g.t.template.Clock().Now()
 	locked := make([]bool, len(indices))
 	busy := make([]*lock.Busy, len(indices))
 	errs = make([]error, len(indices))
@@ -283,7 +283,7 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 		return g.lockNext(ctx, next)
 	}
 	others, released := g.heldIDs(), make(chan struct{})
-	timer := g.t.opts.Clock.AfterFunc(limit, func() {
+	timer := g.t.template.Clock().AfterFunc(limit, func() {
 		defer close(released)
 		g.denied = g.t.rollback(ctx, others)
 	})
@@ -293,7 +293,7 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 			locked := g.held[next]
 			clear(g.held)
 			if locked {
-				g.markHeld(next, g.t.opts.Clock.Now())
+				g.markHeld(next, g.t.template.Clock().Now())
 			}
 		}
 	}()
@@ -304,7 +304,7 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 func (g *group) lockNext(ctx context.Context, next int) error {
 	err := g.t.LockContext(ctx, g.ids[next], lock.Write)
 	if err == nil {
-		g.markHeld(next, g.t.opts.Clock.Now())
+		g.markHeld(next, g.t.template.Clock().Now())
 	}
 	return err
 }
@@ -312,12 +312,12 @@ func (g *group) lockNext(ctx context.Context, next int) error {
 // holdLimit returns how much longer the held IDs may be kept while waiting for
 // ids[next]. If limited is false, there is no limit.
 func (g *group) holdLimit(next int) (limit time.Duration, limited bool) {
-	t, renewals := g.t, g.t.opts.RenewFor()
+	t, renewals := g.t, g.t.template.RenewFor()
 	if renewals < 0 || !slices.Contains(g.held, true) {
 		return 0, false
 	}
 	life := max(t.ttl, renewals)
-	limit = life/inOrderDivisor - t.opts.Clock.Since(g.since)
+	limit = life/inOrderDivisor - t.template.Clock().Since(g.since)
 	if slices.Contains(g.held[next:], true) {
 		limit = min(limit, t.ttl/outOfOrderDivisor)
 	}
@@ -393,9 +393,9 @@ func each(ctx context.Context, ids []string, f func(ctx context.Context, id stri
 // Requests sent with f's context are batched. f runs on other goroutines, so it
 // must return a hook's panic as an error.
 func runBatched(ctx context.Context, n int, f func(ctx context.Context, i int)) {
-	ctx, batch := send.NewBatchGroup(ctx, n)
+	ctx, leave := send.NewBatchGroup(ctx, n)
 	call := func(i int) {
-		defer batch.Leave() // also runs if f exits the goroutine
+		defer leave() // also runs if f exits the goroutine
 		f(ctx, i)
 	}
 	var others sync.WaitGroup

@@ -10,19 +10,18 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A Table has a lock.Lock for each ID in use, and batches their requests.
 // Methods named after those of lock.Lock apply to one ID's lock. A Table must
 // be initialized, must not be copied afterward, and is safe for concurrent use.
 type Table struct {
-	opts     lock.Options
+	prefix   string
 	ttl      time.Duration
-	template lock.Lock // source of the other locks' configuration; never locked
+	template *lock.Template
 
 	entries lock.Table[string, lock.Lock] // by ID
 
@@ -36,36 +35,32 @@ type entry = lock.Entry[string, lock.Lock]
 const maxID = 64 << 10
 
 // Init initializes t for keys that start with prefix. It panics on an invalid argument.
-func (t *Table) Init(
-	client redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options,
-) {
-	o.ApplyInstruments(ttl, client)
+func (t *Table) Init(client send.Redis, prefix string, ttl time.Duration, o *lock.Options) {
 	t.init(prefix, ttl, o)
-	t.template.Init(client, prefix+"0", ttl, t.opts)
+	t.template = lock.NewTemplate(client, prefix, ttl, o)
 }
 
 // InitQuorum is like Init, for locks held on a majority of the clients' servers.
 func (t *Table) InitQuorum(
-	clients []redis.UniversalClient, prefix string, ttl time.Duration, o lock.Options,
+	clients []send.Redis, prefix string, ttl time.Duration, o *lock.Options,
 ) {
-	o.ApplyInstruments(ttl, clients...)
 	t.init(prefix, ttl, o)
-	t.template.InitQuorum(clients, prefix+"0", ttl, t.opts)
+	t.template = lock.NewQuorumTemplate(clients, prefix, ttl, o)
 }
 
-// init sets up everything except the template.
-func (t *Table) init(prefix string, ttl time.Duration, o lock.Options) {
+// init sets up everything except the template, and gives o its default name.
+func (t *Table) init(prefix string, ttl time.Duration, o *lock.Options) {
 	if prefix == "" {
 		panic(fmt.Errorf(`%w: the prefix is empty: use one such as "lock:invoice:"`,
 			lock.ErrBadKey))
 	}
-	if o.Name == "" {
-		o.Name = prefix
+	if o.Call.Name == "" {
+		o.Call.Name = prefix
 	}
-	o.Prefix = prefix
-	o.EnableBatching(ttl)
-	t.opts, t.ttl, t.entries.Retire = o, ttl, t.retire
-	if o.Retention > 0 {
+	t.prefix = prefix
+	t.ttl = ttl
+	t.entries.Retire = t.retire
+	if o.Settings.Retention > 0 {
 		t.stats = new(statsCache[lock.RetentionStats])
 	}
 }
@@ -161,15 +156,15 @@ func (t *Table) with(id string, f func(*lock.Lock) error) error {
 func (t *Table) initLock(
 	l *lock.Lock, key string, stats lock.RetentionStats, parent lock.Parent,
 ) error {
-	switch id := key[len(t.opts.Prefix):]; {
+	switch id := key[len(t.prefix):]; {
 	case id == "":
 		return fmt.Errorf("%w: empty id for the prefix %s",
-			lock.ErrBadKey, protocol.Quote(t.opts.Prefix))
+			lock.ErrBadKey, protocol.Quote(t.prefix))
 	case len(id) > maxID:
 		return fmt.Errorf("%w: the id %s is longer than 64 KiB: use a hash of it",
 			lock.ErrBadKey, protocol.Quote(id))
 	}
-	return l.InitFrom(&t.template, key, stats, parent)
+	return t.template.Init(l, key, stats, parent)
 }
 
 // check panics if t is uninitialized.
@@ -181,8 +176,8 @@ func (t *Table) check() {
 
 // open initializes the lock of a new entry.
 func (t *Table) open(e *entry) error {
-	key := t.opts.Prefix + e.Key
-	e.Key = key[len(t.opts.Prefix):] // share the key's bytes
+	key := t.prefix + e.Key
+	e.Key = key[len(t.prefix):] // share the key's bytes
 	var stats lock.RetentionStats
 	if t.stats != nil {
 		stats = t.stats.get(e.Key)
@@ -201,7 +196,7 @@ func (t *Table) retire(e *entry) bool {
 
 // logReleaseError logs that op failed to release id.
 func (t *Table) logReleaseError(id, op string, err error) {
-	t.template.LogReleaseError(t.opts.Prefix+id, op, err)
+	t.template.LogReleaseError(t.prefix+id, op, err)
 }
 
 func must(err error) {

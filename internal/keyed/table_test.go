@@ -26,7 +26,9 @@ func heapUsed() int64 {
 // newTable returns a table with the prefix "invoice:".
 func newTable(client redis.UniversalClient, ttl, retention time.Duration) *Table {
 	table := new(Table)
-	table.Init(client, "invoice:", ttl, lock.Options{Clock: lock.RealClock, Retention: retention})
+	table.Init(client, "invoice:", ttl, &lock.Options{
+		Clock: lock.RealClock, Settings: lock.Settings{Retention: retention},
+	})
 	return table
 }
 

@@ -8,11 +8,11 @@ import (
 	"math"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/jonboulle/clockwork"
 
-	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/weakmap"
 )
 
 // Calls of Acquire and Do that ask Redis for the same thing share a queue: a Lock if they
@@ -28,31 +28,32 @@ import (
 
 // Acquire locks key like LockContext.
 func Acquire(
-	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	ctx context.Context, r send.Redis, key string, ttl time.Duration, o *Options,
 ) (*Hold, error) {
-	o.mayExpire = o.NoRenewal
-	return byKey(ctx, client, key, ttl, o, caller.lockContext)
+	o.Call.mayExpire = o.Settings.NoRenewal
+	return byKey(ctx, r, key, ttl, o, caller.lockContext)
 }
 
 // TryAcquire is Acquire with one attempt. It returns ErrNotAcquired if the lock is busy.
 func TryAcquire(
-	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	ctx context.Context, r send.Redis, key string, ttl time.Duration, o *Options,
 ) (*Hold, error) {
-	o.mayExpire, o.Attempts = o.NoRenewal, 1
-	return byKey(ctx, client, key, ttl, o, caller.tryOrExplain)
+	o.Call.mayExpire = o.Settings.NoRenewal
+	o.Call.Attempts = 1
+	return byKey(ctx, r, key, ttl, o, caller.tryOrExplain)
 }
 
 var errNilFunc = errors.New("warlock: nil function")
 
 // Do is like [Lock.Do], in the queue of Acquire.
 func Do(
-	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	ctx context.Context, r send.Redis, key string, ttl time.Duration, o *Options,
 	fn func(context.Context) error,
 ) error {
 	if fn == nil {
 		return errNilFunc
 	}
-	h, err := byKey(ctx, client, key, ttl, o, caller.lockContext)
+	h, err := byKey(ctx, r, key, ttl, o, caller.lockContext)
 	if err != nil {
 		return err
 	}
@@ -61,14 +62,14 @@ func Do(
 
 // TryDo is Do with one attempt. It reports whether fn ran.
 func TryDo(
-	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	ctx context.Context, r send.Redis, key string, ttl time.Duration, o *Options,
 	fn func(context.Context) error,
 ) (bool, error) {
 	if fn == nil {
 		return false, errNilFunc
 	}
-	o.Attempts = 1
-	h, err := byKey(ctx, client, key, ttl, o, caller.tryLock)
+	o.Call.Attempts = 1
+	h, err := byKey(ctx, r, key, ttl, o, caller.tryLock)
 	if h == nil {
 		return false, err
 	}
@@ -92,76 +93,105 @@ var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
 
 // byKey calls lock on the queue that the arguments select.
 func byKey(
-	ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration, o Options,
+	ctx context.Context, r send.Redis, key string, ttl time.Duration, o *Options,
 	lock func(caller, context.Context, Mode) (*Hold, error),
 ) (*Hold, error) {
 	if ctx == nil {
 		return nil, errors.New("warlock: nil Context")
 	}
-	if err := cmp.Or(o.Err, checkClient(client, key), o.checkAcquire(key)); err != nil {
+	if err := cmp.Or(checkClient(r, key), o.checkAcquire(key)); err != nil {
 		return nil, err
 	}
-	o.ApplyInstruments(ttl, client)
-	shared := sharedBy(client, &o)
-	o.Prefix, o.Timers, o.RenewalJitter = key, shared.timers, ttl/jitterDivisor
-	o.NewSender = shared.sender
-	cfg, err := serverConfig(client, ttl, o, &shared.outage)
-	if err != nil {
-		return nil, err
-	}
-	cfg.byKey = true
-	d := o.demand(key, ttl)
-	if o.Attempts > 0 {
-		d.only = cfg
-	}
-	e, err := shared.queues.Ref(d, cfg.openQueue)
+	hooks := instrument(o, ttl, r)
+	g := clientOf(r).byKeyGroup(o.Clock, hooks)
+	e, err := g.queues.Ref(o.queueKey(key, ttl), func(e *Entry[queueKey, caller]) error {
+		return g.openQueue(e, &o.Call)
+	})
 	if err != nil {
 		return nil, err
 	}
 	defer e.Unref()
-	h, err := lock(caller{cfg, e.Queue.backend, e.Queue.queue}, ctx, e.Key.mode)
+	c := e.Queue
+	c.opts = &o.Call
+	h, err := lock(c, ctx, e.Key.mode)
 	if h != nil {
 		h.exposed.Store(true)
 		h.values.Store(&ctx)
-		if o.mayExpire {
+		if o.Call.mayExpire {
 			context.AfterFunc(h.grant.lease.Context(), h.expire)
 		}
 	}
 	return h, err
 }
 
-// A demand is all that a call of Acquire asks of Redis. It selects the queue.
-type demand struct {
-	key, owner                           string
-	mode                                 Mode
-	limit, replicas                      int
-	ttl, renewFor, minHold, pollInterval time.Duration
+// A queueKey selects the queue of a call. The queue is built from it alone, so no call can get
+// another's settings.
+type queueKey struct {
+	key      string
+	ttl      time.Duration
+	settings Settings
+	mode     Mode
+	limit    int
 
-	only *config // if not nil, no other call has this demand
+	only *CallOptions // if not nil, no other call shares the queue
 }
 
-func (o *Options) demand(key string, ttl time.Duration) demand {
-	d := demand{
-		key, o.Owner, Write, 0, o.Replicas, ttl, o.RenewFor(), o.MinHold, o.RetryInterval, nil,
+func (o *Options) queueKey(key string, ttl time.Duration) queueKey {
+	k := queueKey{key: key, ttl: ttl, settings: o.Settings, mode: Write}
+	switch {
+	case o.Limit != nil:
+		k.mode = Permit
+		k.limit = *o.Limit
+	case o.Shared:
+		k.mode = Read
+		k.limit = math.MaxInt
 	}
-	if o.Limit != nil {
-		d.mode, d.limit = Permit, *o.Limit
-	} else if o.Shared {
-		d.mode, d.limit = Read, math.MaxInt
+	if o.Call.Attempts > 0 {
+		k.only = &o.Call
 	}
-	return d
+	// Settings without an effect do not separate calls.
+	k.settings.Persistent = false
+	if k.settings.NoRenewal {
+		k.settings.MaxHold = 0
+	}
+	return k
 }
 
-// openQueue creates the queue of e. It fails if the key or the TTL is invalid.
-func (c *config) openQueue(e *Entry[demand, caller]) error {
-	d := &e.Key
-	b, err := c.newBackend(d.key)
-	if e.Queue = (caller{cfg: c, backend: b}); d.mode == Write {
-		e.Queue.queue = new(Lock).bind(c, b, e)
-	} else {
-		e.Queue.queue = &gate{cfg: c, backend: b, parent: e, mode: d.mode, limit: d.limit}
+// A byKeyGroup lets the calls of Acquire with one client and one clock share queues, batches and
+// timers, as the locks of a Keyed do. It lives as long as any of their Locks.
+type byKeyGroup struct {
+	group  group
+	queues Table[queueKey, caller] // each call adds its options to a copy of the caller
+}
+
+// byKeyGroup returns the group of c for clock. A new one gets hooks.
+func (c *client) byKeyGroup(clock clockwork.Clock, hooks Hooks) *byKeyGroup {
+	return c.byKey.Get(weakmap.Identity(clock), func() *byKeyGroup {
+		g := new(byKeyGroup)
+		g.group.init(clock, hooks, batched)
+		g.group.useClient(c)
+		g.group.byKey = true
+		g.queues.Retire = func(e *Entry[queueKey, caller]) bool { return e.Queue.queue.unused() }
+		return g
+	})
+}
+
+// openQueue creates the queue of e for its first call. It fails on an invalid argument.
+func (g *byKeyGroup) openQueue(e *Entry[queueKey, caller], first *CallOptions) error {
+	k := &e.Key
+	cfg, b, err := g.group.open(k.key, k.key, k.ttl, k.settings)
+	if err != nil {
+		return err
 	}
-	return cmp.Or(err, CheckTTL(d.key, d.ttl))
+	e.Queue = caller{cfg: cfg, backend: b}
+	if k.mode != Write {
+		e.Queue.queue = &gate{cfg: cfg, backend: b, parent: e, mode: k.mode, limit: k.limit}
+		return nil
+	}
+	l := new(Lock)
+	l.bind(cfg, first, b, e)
+	e.Queue.queue = l
+	return nil
 }
 
 // checkAcquire returns an error if an option is invalid for Acquire.
@@ -171,36 +201,12 @@ func (o *Options) checkAcquire(key string) error {
 		return fmt.Errorf("warlock: WithLimit and WithShared for key %s: use one of them: "+
 			"a lock has either permits or readers", protocol.Quote(key))
 	case o.Limit != nil:
-		return o.checkSemaphore(key, *o.Limit)
-	case o.Retention > 0:
+		return o.Settings.checkSemaphore(key, *o.Limit)
+	case o.Settings.Retention > 0:
 		return fmt.Errorf("warlock: WithRetention for key %s: use a Mutex or a Keyed: "+
 			"no later call can reuse a lock that Acquire or Do took", protocol.Quote(key))
 	}
 	return nil
-}
-
-// shared lets the calls of Acquire with one client and one clock share queues, batches and
-// timers, as the locks of a Keyed do. It lives as long as any of their Locks.
-type shared struct {
-	sender func(redis.UniversalClient) send.Sender // keeps the client, and so its identity, alive
-	timers *lease.TimerQueue                       // likewise for the clock
-	outage outageMonitor
-	queues Table[demand, caller] // each with the caller that opened it
-}
-
-var allShared send.PerClient[shared]
-
-func sharedBy(client redis.UniversalClient, o *Options) *shared {
-	var id any
-	if a, b := send.Identity(client), send.Identity(o.Clock); a != nil && b != nil {
-		id = [2]any{a, b}
-	}
-	return allShared.ByIdentity(id, func() *shared {
-		s, pipeline := &shared{timers: lease.NewTimerQueue(o.Clock)}, send.NewPipeline(client)
-		s.sender = func(redis.UniversalClient) send.Sender { return pipeline }
-		s.queues.Retire = func(e *Entry[demand, caller]) bool { return e.Queue.queue.unused() }
-		return s
-	})
 }
 
 // expire cleans up after h, whose lease has ended, if its holder need not release it. It sends
@@ -215,13 +221,8 @@ func (h *Hold) expire() {
 	var ended endedHold
 	g.lock.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event
 	err := g.lease.Err()
-	if ended.observers.cfg.isNormalExpiry(err) {
+	if ended.observers.opts.isNormalExpiry(err) {
 		err = nil
 	}
 	ended.observers.released(context.Background(), ended, err)
-}
-
-// isNormalExpiry reports whether a lease that ended with err was allowed to expire.
-func (c *config) isNormalExpiry(err error) bool {
-	return c.mayExpire && !errors.Is(err, lease.ErrTaken)
 }

@@ -24,10 +24,10 @@ func (l *Lock) LockContext(ctx context.Context, mode Mode) error {
 }
 
 func (c caller) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
-	ctx, stop := c.cfg.WithMaxWait(ctx)
+	ctx, stop := c.cfg.withMaxWait(ctx, c.opts.MaxWait)
 	defer stop()
 	p := waitInQueue
-	if c.cfg.Attempts > 0 {
+	if c.opts.Attempts > 0 {
 		p = tryRepeatedly
 	}
 	h, err := c.call(ctx, mode, p)
@@ -69,7 +69,7 @@ func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
 func (l *Lock) TryLockNoPanic(ctx context.Context) (locked bool, busy *Busy, err error) {
 	h, w, err := l.caller().tryWithWaiter(ctx, Write)
 	if h == nil && w.result.err == nil && !w.result.refusal.at.IsZero() {
-		busy = &Busy{l.caller(), w.result.refusal}
+		busy = &Busy{caller: l.caller(), refusal: w.result.refusal}
 	}
 	return h != nil, busy, err
 }
@@ -93,19 +93,19 @@ func repanic(err error) error {
 // call tries the fast path, and otherwise runs p with a new waiter. It reports
 // the result to the observers.
 func (c caller) call(ctx context.Context, mode Mode, p policy) (h *Hold, err error) {
-	if !c.cfg.observed() {
-		if h := c.queue.acquireFast(ctx, mode); h != nil {
+	if !c.opts.observed() {
+		if h := c.queue.acquireFast(ctx, mode, c.opts); h != nil {
 			return h, nil
 		}
 	}
-	w, returned := &waiter{mode: mode, ctx: ctx, cfg: c.cfg}, false
+	w, returned := &waiter{mode: mode, ctx: ctx, opts: c.opts}, false
 	defer func() {
 		if !returned { // a panic or runtime.Goexit must not leave w queued or holding
 			c.giveUp(w)
 		}
 	}()
-	if c.cfg.observed() {
-		w.observed.start = c.cfg.Clock.Now()
+	if c.opts.observed() {
+		w.observed.start = c.cfg.clock.Now()
 		send.Finally(func() error {
 			h, err = p(c, w)
 			return err
@@ -166,14 +166,14 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 			return nil, c.callError(w)
 		case w.result.permanent || w.ctx.Err() != nil:
 			return nil, c.callError(w)
-		case n == c.cfg.Attempts:
+		case n == c.opts.Attempts:
 			return nil, c.attemptsError(w)
 		}
 		c.observers().waiting(w)
 		if w.result.err != nil {
 			c.log().requestFailed(w.result.err)
 		}
-		timer := c.cfg.Clock.NewTimer(c.cfg.RetryInterval)
+		timer := c.cfg.clock.NewTimer(c.cfg.RetryInterval)
 		done()
 		select {
 		case <-timer.Chan():
@@ -209,19 +209,19 @@ type maxWaitError time.Duration
 
 func (e maxWaitError) Error() string { return "wait timed out after " + time.Duration(e).String() }
 
-// WithMaxWait returns a copy of ctx that is canceled after o.MaxWait on
-// o.Clock. The caller must call stop when it has finished waiting.
-func (o *Options) WithMaxWait(ctx context.Context) (limited context.Context, stop func()) {
-	if o.MaxWait == 0 {
+// withMaxWait returns a copy of ctx that is canceled after d on g's clock, or ctx if d is 0.
+// The caller must call stop when it has finished waiting.
+func (g *group) withMaxWait(ctx context.Context, d time.Duration) (limited context.Context, stop func()) {
+	if d == 0 {
 		return ctx, func() {}
 	}
 	limited, cancel := context.WithCancelCause(ctx)
 	var stopped chan struct{}
-	if o.Track != nil { // hold the fake clock back until the call has given up
+	if g.hooks.Track != nil { // hold the fake clock back until the call has given up
 		stopped = make(chan struct{})
 	}
-	timer := o.Clock.AfterFunc(o.MaxWait, func() {
-		if cancel(maxWaitError(o.MaxWait)); stopped != nil {
+	timer := g.clock.AfterFunc(d, func() {
+		if cancel(maxWaitError(d)); stopped != nil {
 			<-stopped
 		}
 	})

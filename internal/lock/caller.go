@@ -6,7 +6,7 @@ import "context"
 type queue interface {
 	// acquireFast returns a hold if the process has a grant that one more goroutine
 	// can use right now, and nil otherwise. It saves allocating a waiter.
-	acquireFast(ctx context.Context, mode Mode) *Hold
+	acquireFast(ctx context.Context, mode Mode, opts *CallOptions) *Hold
 
 	// enqueue adds w to the queue. It reports whether it has also sent a request for w,
 	// and waited for it.
@@ -19,15 +19,16 @@ type queue interface {
 	unused() bool
 }
 
-// A caller makes calls on a queue. The callers of one queue may differ in the options
-// that belong to a call: the logger, observers, name and MaxWait.
+// A caller makes calls on a queue. The callers of one queue differ only in opts.
 type caller struct {
 	cfg     *config
+	opts    *CallOptions
 	backend backend
 	queue   queue
 }
 
-func (c caller) log() logger          { return logger{c.cfg, c.backend.Key()} }
+func (c caller) log() logger { return logger{cfg: c.cfg, opts: c.opts, key: c.backend.Key()} }
+
 func (c caller) observers() observers { return observers(c.log()) }
 
 // acquire gets the lock for w, and reports whether it did. If not, w.result

@@ -103,7 +103,7 @@ func (l *Lock) recordInterimLocked(p *pendingAcquire, reply protocol.AcquireRepl
 	if p.round <= 1 { // the error is an earlier ID's
 		l.last.err = nil
 	}
-	l.recordRefusalLocked(p.refusalOf(reply, l.cfg.Clock.Now()))
+	l.recordRefusalLocked(p.refusalOf(reply, l.cfg.clock.Now()))
 }
 
 // collectRefusalLocked records the refusal that p's unfinished request has received, if any.
@@ -139,7 +139,7 @@ func (l *Lock) currentHolderLocked() refusal {
 
 // asRefusal describes g as the holder that others have to wait for.
 func (g *grant) asRefusal() refusal {
-	now := g.lock.cfg.Clock.Now()
+	now := g.lock.cfg.clock.Now()
 	return refusal{holder: g.remote.id, remaining: max(0, g.lease.Deadline().Sub(now)), at: now}
 }
 
@@ -229,8 +229,8 @@ func (b *Busy) Explain(ctx context.Context, err error) error {
 // attemptsError returns the error for a call that has used all its attempts.
 func (c caller) attemptsError(w *waiter) error {
 	op, n := opNames[w.mode].lock, "1 attempt"
-	if c.cfg.Attempts > 1 {
-		n = fmt.Sprint(c.cfg.Attempts, " attempts")
+	if c.opts.Attempts > 1 {
+		n = fmt.Sprint(c.opts.Attempts, " attempts")
 	}
 	if err := w.result.err; err != nil {
 		return c.backend.WrapError(op, fmt.Errorf("%w (%s): %w", ErrUnavailable, n, err))
@@ -245,14 +245,14 @@ type BusyErrorFunc func(key, holder, owner string, remaining time.Duration) erro
 
 // withHolder adds the holder to err, if it is known.
 func (c caller) withHolder(err error, r refusal) error {
-	if c.cfg.BusyError == nil || r.holder == "" {
+	if c.opts.BusyError == nil || r.holder == "" {
 		return err
 	}
 	remaining := r.remaining
 	if remaining > 0 {
-		remaining = max(0, remaining-c.cfg.Clock.Since(r.at))
+		remaining = max(0, remaining-c.cfg.clock.Since(r.at))
 	}
-	busy := c.cfg.BusyError(c.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
+	busy := c.opts.BusyError(c.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
 	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
 }
 

@@ -57,7 +57,7 @@ func (g *gate) locked(f func()) {
 	f()
 }
 
-func (g *gate) acquireFast(context.Context, Mode) *Hold { return nil }
+func (g *gate) acquireFast(context.Context, Mode, *CallOptions) *Hold { return nil }
 
 func (g *gate) unused() (unused bool) {
 	g.locked(func() { unused = g.waiters.len+g.tries.len == 0 && g.room() == g.limit })
@@ -239,7 +239,7 @@ func (g *gate) collectLocked(p *permit) {
 // onGrantedLocked handles the grant of p, which goes to w.
 func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	w.result.cleanedUp = nil // the release waits for it; waiting now would let later waiters in
-	p.grant().user.Store(w.cfg)
+	p.grant().user.Store(w.opts)
 	p.waiter.ctx = nil // the hold must not keep a request's values alive
 	g.grants++
 	if g.cfg.byKey {

@@ -42,7 +42,7 @@ func (g *gate) sortLocked(p *permit) {
 // now on it asks on behalf of w, the first waiter.
 func (p *permit) becomeFirst(w *waiter) {
 	p.lock.locked(func() {
-		p.waiter.cfg = w.cfg
+		p.waiter.opts = w.opts
 		if p.poller.behind = false; p.poller.slowed {
 			p.retryNowLocked()
 		}

@@ -20,7 +20,7 @@ type grant struct {
 	detached   bool // it is held, but the state machine has forgotten it
 
 	lock        *Lock
-	user        atomic.Pointer[config] // has the logger and the observers of the latest holder
+	user        atomic.Pointer[CallOptions] // of the latest holder
 	remote      remoteID
 	lease       lease.Lease
 	uncontended bool  // the first request was granted, so probably nobody else waits
@@ -51,7 +51,7 @@ type grant struct {
 	retention retentionState
 }
 
-func (g *grant) log() logger          { return logger{g.user.Load(), g.lock.backend.Key()} }
+func (g *grant) log() logger          { return g.lock.logFor(g.user.Load()) }
 func (g *grant) observers() observers { return observers(g.log()) }
 
 // newGrantLocked turns p into a grant, starts its lease, and serves the waiters
@@ -60,7 +60,7 @@ func (g *grant) observers() observers { return observers(g.log()) }
 func (l *Lock) newGrantLocked(
 	p *pendingAcquire, token, floor int64, uncontended bool, do []action,
 ) ([]action, error) {
-	cfg, now, last := l.cfg, l.cfg.Clock.Now(), token+p.reserve
+	cfg, now, last := l.cfg, l.cfg.clock.Now(), token+p.reserve
 	if floor > 0 {
 		token, last = max(floor+1, token-p.reserve), token
 	}
@@ -71,8 +71,8 @@ func (l *Lock) newGrantLocked(
 	}
 	g.user.Store(l.asker.Load())
 	err := g.lease.Start(lease.Config{
-		Clock: cfg.Clock, TTL: cfg.ttl, RenewFor: cfg.RenewFor(), Timers: cfg.Timers,
-		Jitter: cfg.RenewalJitter, Renewer: renewer{g},
+		Clock: cfg.clock, TTL: cfg.ttl, RenewFor: cfg.renewFor(), Timers: cfg.timers,
+		Jitter: cfg.renewalJitter(), Renewer: renewer{g},
 	}, p.sent)
 	if err != nil {
 		return do, err
@@ -109,8 +109,8 @@ func (g *grant) initContention(p *pendingAcquire) {
 }
 
 // addHolderLocked returns the hold for a goroutine that the state machine has admitted
-// to g. user is the configuration of its call.
-func (l *Lock) addHolderLocked(g *grant, user *config) *Hold {
+// to g. user has the options of its call.
+func (l *Lock) addHolderLocked(g *grant, user *CallOptions) *Hold {
 	if g.user.Load() != user {
 		g.user.Store(user)
 	}
@@ -121,10 +121,10 @@ func (l *Lock) addHolderLocked(g *grant, user *config) *Hold {
 		g.hold.wanted = nil
 	}
 	if l.cfg.MinHold > 0 {
-		g.lastUse = l.cfg.Clock.Now()
+		g.lastUse = l.cfg.clock.Now()
 	}
 	if l.cfg.MaxHold > 0 { // counts from the latest holder
-		g.lease.AddHolder(l.cfg.Clock.Now())
+		g.lease.AddHolder(l.cfg.clock.Now())
 	}
 	if l.cfg.NoRenewal { // the check extends the lease, so each reader gets a full TTL
 		g.needsCheck = true

@@ -4,39 +4,36 @@ import (
 	"slices"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/send"
 )
 
 // This file lets package warlocktest track the timers, requests and waiters of
 // the locks that use its servers. It does nothing in other programs.
 
-// Instrument, if not nil, returns the options that a new lock uses instead of o. It is set
-// during initialization. It takes no pointer, which would move all options to the heap.
-var Instrument func(o Options, ttl time.Duration, clients []redis.UniversalClient) Options
+// Hooks are how package warlocktest takes part in the work of a group of locks.
+type Hooks struct {
+	Track          func() (done func())          // if not nil, called when work starts
+	WrapSender     func(send.Sender) send.Sender // if not nil, applied to the group's Senders
+	ReleaseTimeout time.Duration                 // if not 0, how long UnlockContext waits
+}
 
-// ApplyInstruments applies Instrument. It must be called before the options are used;
-// later calls do nothing.
-func (o *Options) ApplyInstruments(ttl time.Duration, clients ...redis.UniversalClient) {
-	if Instrument != nil && !o.instrumented {
-		o.instrumented = true
-		*o = Instrument(*o, ttl, slices.Clone(clients)) // so that clients does not escape
+// Instrument, if not nil, is called for each constructor and each call of Acquire. It may modify
+// o. Calls of Acquire with the same client that end up with the same Clock must get the same
+// Hooks, because they share a group. Instrument is set during initialization.
+var Instrument func(o *Options, ttl time.Duration, clients []send.Redis) Hooks
+
+// instrument calls Instrument, if it is set.
+func instrument(o *Options, ttl time.Duration, clients ...send.Redis) Hooks {
+	if Instrument == nil {
+		return Hooks{}
 	}
+	return Instrument(o, ttl, slices.Clone(clients)) // so that clients does not escape
 }
 
 // track marks the start of work that must finish before a fake clock advances.
-func (o *Options) track() (done func()) {
-	if o.Track == nil {
+func (g *group) track() (done func()) {
+	if g.hooks.Track == nil {
 		return func() {}
 	}
-	return o.Track()
-}
-
-// sender returns the Sender for the requests of client.
-func (o *Options) sender(client redis.UniversalClient) send.Sender {
-	if o.WrapSender != nil {
-		return o.WrapSender(o.NewSender(client))
-	}
-	return o.NewSender(client)
+	return g.hooks.Track()
 }

@@ -22,21 +22,23 @@
 // at a gate (gate.go) instead, which has a Lock for each grant. Keyed and Acquire
 // (bykey.go) keep their queues in a [Table].
 //
+// What locks share has three levels: a config (the settings of a key or a Keyed), a group
+// (timers and batches), and a client (the subscriber and pending releases). Each call
+// adds its [CallOptions].
+//
 // The injected clock times what users can observe of a lease or a wait. Real time
 // bounds the waits for Redis, whose latency a fake clock knows nothing about.
 package lock
 
 import (
-	"cmp"
 	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A Mode is the kind of access that a holder has.
@@ -59,17 +61,18 @@ var (
 	ErrNotAcquired = errors.New("warlock: lock not acquired")
 )
 
-// A Lock is one lock key in this process. It must be initialized by one of the
-// Init methods, and not copied after first use. It is safe for concurrent use.
+// A Lock is one lock key in this process. It must be initialized by an Init
+// method or a Template, and not copied after first use. It is safe for concurrent use.
 type Lock struct {
 	// These do not change after initialization.
 	cfg     *config
+	opts    *CallOptions // for calls of its methods; the calls of Acquire bring their own
 	backend backend
 	parent  Parent
 
-	// asker is the configuration of the call for which the last request was sent. Its
+	// asker has the options of the call for which the last request was sent. Its
 	// logger gets the problems of the wait.
-	asker atomic.Pointer[config]
+	asker atomic.Pointer[CallOptions]
 
 	// hasGrant mirrors state.grant != nil, so the fast path can give up without mu.
 	hasGrant atomic.Bool
@@ -106,57 +109,38 @@ func (noParent) beforeRelease() <-chan struct{} { return nil }
 func (noParent) shouldPoll(needed bool) bool    { return needed }
 
 // Init initializes l as the lock on key. It panics on an invalid argument.
-func (l *Lock) Init(client redis.UniversalClient, key string, ttl time.Duration, o Options) {
-	o.ApplyInstruments(ttl, client)
-	o.setDefaults(key)
-	if err := checkClient(client, o.Prefix); err != nil {
-		panic(err)
-	}
-	cfg, err := serverConfig(client, ttl, o, new(outageMonitor))
-	if err != nil {
-		panic(err)
-	}
-	l.mustOpen(cfg, key, ttl)
+func (l *Lock) Init(r send.Redis, key string, ttl time.Duration, o *Options) {
+	cfg, b := serverGroup(r, key, ttl, o, unbatched).mustOpen(key, key, ttl, o.Settings)
+	l.bind(cfg, &o.Call, b, noParent{})
 }
 
 // InitQuorum is Init for a lock that is held on a majority of the servers.
-func (l *Lock) InitQuorum(
-	clients []redis.UniversalClient, key string, ttl time.Duration, o Options,
-) {
-	o.ApplyInstruments(ttl, clients...)
-	o.setDefaults(key)
-	l.mustOpen(quorumConfig(clients, ttl, o), key, ttl)
+func (l *Lock) InitQuorum(servers []send.Redis, key string, ttl time.Duration, o *Options) {
+	cfg, b := quorumGroup(servers, key, ttl, o, unbatched).mustOpen(key, key, ttl, o.Settings)
+	l.bind(cfg, &o.Call, b, noParent{})
 }
 
-// InitFrom initializes l as the lock on key, with the configuration of other. stats
-// is what Retire returned for the previous Lock on key, if known. It fails if key is invalid.
-func (l *Lock) InitFrom(other *Lock, key string, stats RetentionStats, parent Parent) error {
-	b, err := other.cfg.newBackend(key)
-	l.bind(other.cfg, b, parent).retainer.stats = stats
-	return err
-}
-
-func (l *Lock) mustOpen(cfg *config, key string, ttl time.Duration) {
-	b, err := cfg.newBackend(key)
-	if err := cmp.Or(err, CheckTTL(cfg.Prefix, ttl)); err != nil {
-		panic(err)
-	}
-	l.bind(cfg, b, noParent{})
-}
-
-func (l *Lock) bind(cfg *config, b backend, parent Parent) *Lock {
-	l.cfg, l.backend, l.parent = cfg, b, parent
-	l.asker.Store(cfg)
-	return l
+func (l *Lock) bind(cfg *config, opts *CallOptions, b backend, parent Parent) {
+	l.cfg = cfg
+	l.opts = opts
+	l.backend = b
+	l.parent = parent
+	l.asker.Store(opts)
 }
 
 // caller returns the caller for the methods of l.
 func (l *Lock) caller() caller {
 	l.checkInitialized()
-	return caller{l.cfg, l.backend, l}
+	return caller{cfg: l.cfg, opts: l.opts, backend: l.backend, queue: l}
 }
 
-func (l *Lock) log() logger { return logger{l.asker.Load(), l.backend.Key()} }
+// logFor returns the logger of a call on l.
+func (l *Lock) logFor(opts *CallOptions) logger {
+	return logger{cfg: l.cfg, opts: opts, key: l.backend.Key()}
+}
+
+// log returns the logger for the problems of the current wait.
+func (l *Lock) log() logger { return l.logFor(l.asker.Load()) }
 
 func (l *Lock) checkInitialized() {
 	if l.backend == nil {

@@ -10,16 +10,17 @@ import (
 // A logger logs the problems of one key that no caller gets as an error. Most
 // lines are rate limited, together with those of the client's other locks.
 type logger struct {
-	cfg *config
-	key string
+	cfg  *config
+	opts *CallOptions
+	key  string
 }
 
-func (l logger) unlimited() *slog.Logger { return l.cfg.CurrentLogger().With("key", l.key) }
+func (l logger) unlimited() *slog.Logger { return l.opts.currentLogger().With("key", l.key) }
 
 // record returns a function that writes the line, or nil if the rate limit defers it.
 func (l logger) record(message, op string, err error) (write func()) {
 	return l.cfg.logLimiter.Record(lograte.Kind{
-		Logger: l.cfg.CurrentLogger(), Clock: l.cfg.Clock, Message: message, Op: op,
+		Logger: l.opts.currentLogger(), Clock: l.cfg.clock, Message: message, Op: op,
 		PerKey: errors.Is(err, ErrLeaseLost),
 	}, l.key, err)
 }
@@ -48,11 +49,6 @@ func (l logger) unlocked(op string, err error) {
 	} else if err != nil {
 		l.releaseFailed(op, err)
 	}
-}
-
-// LogReleaseError logs that op failed to release key, a lock that is configured like l.
-func (l *Lock) LogReleaseError(key, op string, err error) {
-	logger{l.cfg, key}.releaseFailed(op, err)
 }
 
 // votingChanges logs the quorum servers that have stopped or resumed voting.

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 )
@@ -19,11 +18,8 @@ func TestMain(m *testing.M) {
 }
 
 // newLock returns a Lock on "invoice:42".
-func newLock(client redis.UniversalClient, ttl time.Duration, o Options) *Lock {
+func newLock(client redis.UniversalClient, ttl time.Duration, s Settings) *Lock {
 	l := new(Lock)
-	if o.Clock == nil {
-		o.Clock = clockwork.NewRealClock()
-	}
-	l.Init(client, "invoice:42", ttl, o)
+	l.Init(client, "invoice:42", ttl, &Options{Settings: s, Clock: RealClock})
 	return l
 }

@@ -56,7 +56,7 @@ const (
 // An Observer receives events.
 type Observer = func(ctx context.Context, e Event)
 
-// observers emits the events of one key. Hot paths check Options.observed first, so that a
+// observers emits the events of one key. Hot paths check CallOptions.observed first, so that a
 // lock without observers builds no event and reads no clock.
 type observers logger
 
@@ -70,8 +70,8 @@ type observedCall struct {
 
 // emit calls each Observer with e. It recovers and logs their panics.
 func (o observers) emit(ctx context.Context, e Event) {
-	e.Name, e.Key = o.cfg.Name, o.key
-	for _, observe := range o.cfg.Observers {
+	e.Name, e.Key = o.opts.Name, o.key
+	for _, observe := range o.opts.Observers {
 		if err := send.Guard(func() error { observe(ctx, e); return nil }); err != nil {
 			logger(o).unlimited().Error("warlock: an Observer panicked", "panic", err)
 		}
@@ -88,21 +88,21 @@ func (o observers) emitIsolated(e Event) {
 
 // waiting emits Waiting, once per call.
 func (o observers) waiting(w *waiter) {
-	if o.cfg.observed() && !w.observed.waiting {
+	if o.opts.observed() && !w.observed.waiting {
 		w.observed.waiting = true
-		o.emit(w.ctx, Event{Kind: Waiting, Mode: w.mode, Wait: o.cfg.Clock.Since(w.observed.start)})
+		o.emit(w.ctx, Event{Kind: Waiting, Mode: w.mode, Wait: o.cfg.clock.Since(w.observed.start)})
 	}
 }
 
 // callEnded emits Acquired, or NotAcquired if h is nil.
 func (o observers) callEnded(w *waiter, h *Hold, err error) {
 	e := Event{Kind: NotAcquired, Mode: w.mode, Waited: w.observed.waiting, Err: err}
-	e.Wait, e.Owner = o.cfg.Clock.Since(w.observed.start), protocol.OwnerOf(w.result.refusal.holder)
+	e.Wait, e.Owner = o.cfg.clock.Since(w.observed.start), protocol.OwnerOf(w.result.refusal.holder)
 	if h != nil {
 		e.Kind, e.Path, e.Fence, e.TTL = Acquired, w.result.path, h.token, o.cfg.ttl
 		h.grant.lock.locked(func() {
 			h.exposed.Store(true) // the event reveals its token
-			h.grant.holdStarts = append(h.grant.holdStarts, o.cfg.Clock.Now())
+			h.grant.holdStarts = append(h.grant.holdStarts, o.cfg.clock.Now())
 		})
 		w.observed.acquired = true
 		if e.Path == ByRetention {
@@ -133,7 +133,7 @@ func (o observers) released(ctx context.Context, ended endedHold, err error) {
 	if ended.start.IsZero() {
 		return
 	}
-	if errors.Is(err, ErrLeaseLost) && !o.cfg.isNormalExpiry(err) {
+	if errors.Is(err, ErrLeaseLost) && !o.opts.isNormalExpiry(err) {
 		o.lost(ended, err)
 	}
 	o.emit(ctx, o.endEvent(Released, ended, err))
@@ -149,7 +149,7 @@ func (o observers) lost(ended endedHold, err error) {
 func (o observers) endEvent(kind EventKind, ended endedHold, err error) Event {
 	e := Event{Kind: kind, Mode: ended.mode, Fence: ended.hold.token, Err: err}
 	if !ended.start.IsZero() {
-		e.Held = o.cfg.Clock.Since(ended.start)
+		e.Held = o.cfg.clock.Since(ended.start)
 	}
 	return e
 }

@@ -19,47 +19,50 @@ const (
 // client may dial for half a minute before it returns an error. One timer serves
 // all requests and is never stopped: a timer per request would make an
 // uncontended lock 5% slower on loopback. It is safe for concurrent use.
-type outageMonitor struct {
-	reporter atomic.Value // the outageReporter of the latest request
+type outageMonitor[R outageReporter] struct {
+	reporter atomic.Pointer[R] // of the latest request
 	inFlight atomic.Int32
 	returned atomic.Uint32 // number of requests that have returned
 	armed    atomic.Bool
 }
 
 // An outageReporter logs that no request has returned for the given time.
-type outageReporter interface{ reportOutage(time.Duration) }
+type outageReporter interface {
+	comparable
+	reportOutage(time.Duration)
+}
 
-func (c *config) reportOutage(d time.Duration) {
+func (l logger) reportOutage(d time.Duration) {
 	err := fmt.Errorf("no reply for %v", d)
-	if b, invalid := c.newBackend(c.Prefix); invalid == nil {
+	if b, invalid := l.cfg.newBackend(l.key); invalid == nil {
 		err = withReason(err, b)
 	}
-	logger{c, c.Prefix}.warn("warlock: Redis is not responding; still waiting", err)
+	l.warn("warlock: Redis is not responding; still waiting", err)
 }
 
 // begin records that a request is sent. The caller must call end when it returns.
-func (m *outageMonitor) begin(r outageReporter) {
-	if m.reporter.Load() != r {
-		m.reporter.Store(r)
+func (m *outageMonitor[R]) begin(r R) {
+	if last := m.reporter.Load(); last == nil || *last != r {
+		m.reporter.Store(new(r))
 	}
 	m.inFlight.Add(1)
 	m.start()
 }
 
-func (m *outageMonitor) end() {
+func (m *outageMonitor[R]) end() {
 	m.returned.Add(1)
 	m.inFlight.Add(-1)
 }
 
 // start arms the timer unless it is running.
-func (m *outageMonitor) start() {
+func (m *outageMonitor[R]) start() {
 	if !m.armed.Load() && m.armed.CompareAndSwap(false, true) {
 		m.arm(unresponsiveAfter, 0)
 	}
 }
 
 // arm schedules the next check after d. elapsed is the length of the outage so far.
-func (m *outageMonitor) arm(d, elapsed time.Duration) {
+func (m *outageMonitor[R]) arm(d, elapsed time.Duration) {
 	before := m.returned.Load()
 	time.AfterFunc(d, func() {
 		switch {
@@ -69,7 +72,7 @@ func (m *outageMonitor) arm(d, elapsed time.Duration) {
 				m.start()
 			}
 		case m.returned.Load() == before:
-			m.reporter.Load().(outageReporter).reportOutage(elapsed + d)
+			(*m.reporter.Load()).reportOutage(elapsed + d)
 			m.arm(outageLogInterval, elapsed+d)
 		default:
 			m.arm(unresponsiveAfter, 0)

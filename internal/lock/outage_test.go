@@ -17,7 +17,7 @@ func (r *outageRecorder) reportOutage(d time.Duration) {
 // An outage is reported after unresponsiveAfter, and then every outageLogInterval.
 func TestOutageIsReportedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var w outageMonitor
+		var w outageMonitor[*outageRecorder]
 		r := new(outageRecorder)
 		after := func(d time.Duration, want int64) {
 			t.Helper()

@@ -56,8 +56,8 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 // queue, or at its end if that is 0. Client hooks see w's context.
 func (g *gate) requestLocked(w *waiter, position int64) {
 	p := &permit{gate: g, follows: position != 0}
-	p.waiter = waiter{mode: g.mode, try: w.try, ctx: w.ctx, cfg: w.cfg, firstRefusal: 1}
-	if p.lock.bind(g.cfg, g.backend, p); g.mode == Permit {
+	p.waiter = waiter{mode: g.mode, try: w.try, ctx: w.ctx, opts: w.opts, firstRefusal: 1}
+	if p.lock.bind(g.cfg, w.opts, g.backend, p); g.mode == Permit {
 		p.lock.limit = g.limit
 	}
 	if w.try {

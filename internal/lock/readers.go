@@ -50,8 +50,8 @@ func (g *grant) subscribe() {
 // does so only if nobody waits: queued readers must not keep a stuck one's lease alive.
 func (g *grant) renewForReader(ctx context.Context) (waiting bool, err error) {
 	cfg := g.lock.cfg
-	if cfg.RenewFor() >= 0 {
-		waiting, err = g.lease.Extend(ctx, g.lease.Deadline().Sub(cfg.Clock.Now()))
+	if cfg.renewFor() >= 0 {
+		waiting, err = g.lease.Extend(ctx, g.lease.Deadline().Sub(cfg.clock.Now()))
 		if waiting || err != nil {
 			return waiting, err
 		}
@@ -61,7 +61,7 @@ func (g *grant) renewForReader(ctx context.Context) (waiting bool, err error) {
 
 // onChecked handles the outcome of checkForWaiters.
 func (g *grant) onChecked(waiting bool, err error) {
-	l, clock := g.lock, g.lock.cfg.Clock
+	l, clock := g.lock, g.lock.cfg.clock
 	l.dispatch(func(do []action) []action {
 		if errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrNotHeld) { // not a failure of Redis
 			do, err = l.state.onLeaseLost(g, do), nil

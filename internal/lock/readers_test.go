@@ -11,7 +11,7 @@ import (
 // not subscribe for the lease that has ended.
 func TestCheckAfterTheLastReader(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		l := newLock(s.Client(), time.Hour, Options{})
+		l := newLock(s.Client(), time.Hour, Settings{})
 		l.TryLock(Read) // does not subscribe
 		g := l.state.grant
 		l.Unlock(Read)

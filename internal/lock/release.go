@@ -23,12 +23,12 @@ func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Dur
 
 	// End the hold locally. A hand-off or retention happens here, without Redis.
 	var space [4]action
-	ended, do := l.endHold(h, mode, l.cfg.Clock.Now(), space[:0])
+	ended, do := l.endHold(h, mode, l.cfg.clock.Now(), space[:0])
 	if ended.hold == nil {
 		l.start(ctx, do)
 		return l.backend.WrapError(opNames[mode].unlock, errUnlocked[mode])
 	}
-	if len(do) == 0 && !ended.observers.cfg.observed() {
+	if len(do) == 0 && !ended.observers.opts.observed() {
 		return ended.lost
 	}
 
@@ -93,7 +93,7 @@ func (w *waiter) discardHold() <-chan struct{} {
 	g, l := h.grant, h.grant.lock
 	l.locked(func() {
 		g.uses--
-		if w.cfg.observed() && !w.observed.acquired { // no Acquired event, so no Released
+		if w.opts.observed() && !w.observed.acquired { // no Acquired event, so no Released
 			g.holdStarts = slices.Insert(g.holdStarts, 0, time.Time{})
 		}
 	})
@@ -101,7 +101,7 @@ func (w *waiter) discardHold() <-chan struct{} {
 		defer close(done)
 		err := l.release(context.Background(), h, g.mode, unlockTimeout)
 		if err != nil && !errors.Is(err, ErrLeaseLost) {
-			logger{w.cfg, l.backend.Key()}.releaseFailed("background", err)
+			l.logFor(w.opts).releaseFailed("background", err)
 		}
 		l.parent.afterEvent()
 	}()
@@ -174,7 +174,7 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 // most timeout, and not past the lease's deadline.
 func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration) (err error) {
 	defer func() { l.onReleased(g, err) }() // even if a hook calls Goexit
-	if g.retention.idle && l.cfg.observed() {
+	if g.retention.idle && g.user.Load().observed() {
 		g.observers().emitIsolated(Event{Kind: Returned, Mode: g.mode, Fence: g.hold.token})
 	}
 	deadline := g.lease.Deadline()
@@ -185,7 +185,7 @@ func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration
 	case err != nil: // the lease is lost, but the key may outlive it
 		l.releaser().releaseAsync(g.remote)
 	default:
-		if l.cfg.Clock == RealClock { // a fake clock is unrelated to network latency
+		if l.cfg.clock == RealClock { // a fake clock is unrelated to network latency
 			timeout = min(timeout, time.Until(deadline))
 		}
 		err = l.releaser().release(ctx, g, deadline, timeout)

@@ -151,7 +151,7 @@ func (r renewer) OnLost(err error) (affectsHolder bool) {
 		}
 		return l.state.onLeaseLost(g, do)
 	})
-	if affectsHolder && ended.observers.cfg.observed() {
+	if affectsHolder && ended.observers.opts.observed() {
 		ended.observers.lost(ended, err)
 	}
 	return affectsHolder

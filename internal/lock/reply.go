@@ -53,7 +53,7 @@ func (l *Lock) onReply(
 			do = l.onRefusedLocked(p, reply, orphanErr, do)
 			return l.keepWaitingLocked(p, reply.Remaining, willNotify && reply.HandsOff, do)
 		}
-		if l.last.record(l.cfg.Clock.Now(), err) {
+		if l.last.record(l.cfg.clock.Now(), err) {
 			return l.onPermanentErrorLocked(p, do)
 		}
 		do = l.keepWaitingLocked(p, -1, false, l.state.onTransientError(p, do))
@@ -116,7 +116,7 @@ func (l *Lock) acceptLocked(
 func (l *Lock) onRefusedLocked(
 	p *pendingAcquire, reply protocol.AcquireReply, orphanErr error, do []action,
 ) []action {
-	now := l.cfg.Clock.Now()
+	now := l.cfg.clock.Now()
 	l.last.record(now, nil)
 	l.last.contended, p.position, p.channel = true, reply.Position, ""
 	if orphanErr != nil {
@@ -151,7 +151,7 @@ func (l *Lock) keepWaitingLocked(
 		if delay := l.retryDelayLocked(p, remaining, willNotify); p.timer != nil {
 			p.timer.Reset(delay)
 		} else {
-			p.timer = l.cfg.Clock.AfterFunc(delay, func() {
+			p.timer = l.cfg.clock.AfterFunc(delay, func() {
 				l.dispatch(func(do []action) []action { return l.state.onRetryDue(p, do) })
 			})
 		}
@@ -165,7 +165,7 @@ func (l *Lock) retryDelayLocked(
 	p *pendingAcquire, remaining time.Duration, willNotify bool,
 ) time.Duration {
 	delay := min(l.cfg.ttl/refreshDivisor, maxRefreshInterval)
-	if l.cfg.Clock.Since(p.sent) >= delay { // the reply was so slow that the next request is due
+	if l.cfg.clock.Since(p.sent) >= delay { // the reply was so slow that the next request is due
 		delay = 0
 	}
 	polls := !willNotify || !l.cfg.subscriber.Active() || l.cfg.RetryInterval > 0
@@ -181,7 +181,7 @@ func (l *Lock) retryDelayLocked(
 // markFirstWaitingLocked makes the first waiter emit its Waiting event. The others
 // did so when they queued.
 func (l *Lock) markFirstWaitingLocked() {
-	if w := l.state.waiters.first; w != nil && w.cfg.observed() {
+	if w := l.state.waiters.first; w != nil && w.opts.observed() {
 		if l.state.pending != nil {
 			w.result.refusal = l.last.refusal
 		}

@@ -102,7 +102,7 @@ func (l *Lock) sendRequest(
 	ctx context.Context, p *pendingAcquire, r protocol.Request, done func(outcome),
 ) {
 	if r.Round > 0 {
-		l.cfg.outage.begin(l.asker.Load())
+		l.cfg.outage.begin(logger{cfg: l.cfg, opts: l.asker.Load(), key: l.cfg.prefix})
 		defer l.cfg.outage.end()
 	}
 	var o outcome
@@ -198,7 +198,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 		}
 	}
 	if w := l.state.waiters.first; w != nil {
-		l.asker.Store(w.cfg)
+		l.asker.Store(w.opts)
 	}
 	if p.queued {
 		p.round++
@@ -211,7 +211,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	p.signaled, p.granted = false, notify.Signal{}
 	subscription, check := l.cfg.subscriber.Subscription()
 	p.subscription = subscription
-	p.sent, p.sentReal = l.cfg.Clock.Now(), time.Now()
+	p.sent, p.sentReal = l.cfg.clock.Now(), time.Now()
 	if l.last.awaitedSince.IsZero() {
 		l.last.awaitedSince = p.sentReal
 	}

@@ -66,7 +66,7 @@ const (
 
 // worthwhileLocked reports whether the next acquisition should use a retaining ID.
 func (r *retainer) worthwhileLocked(cfg *config) bool {
-	return cfg.mayRetain() && r.stats.worthwhile(cfg.Clock.Now(), cfg.maxIdle()) &&
+	return cfg.mayRetain() && r.stats.worthwhile(cfg.clock.Now(), cfg.maxIdle()) &&
 		cfg.subscriber.Active()
 }
 
@@ -83,7 +83,7 @@ func (r *retainer) retainLocked(g *grant, now time.Time) bool {
 	s.idle, s.idleSince = true, now
 	cfg.idleGrants.Add(1)
 	if s.timer == nil {
-		s.timer = cfg.Timers.AfterFunc(cfg.maxIdle(), func() { r.expire(g) })
+		s.timer = cfg.timers.AfterFunc(cfg.maxIdle(), func() { r.expire(g) })
 	}
 	return true
 }
@@ -103,7 +103,7 @@ func (r *retainer) onReleaseLocked(g *grant) {
 	if cfg.Retention == 0 {
 		return
 	}
-	now := cfg.Clock.Now()
+	now := cfg.clock.Now()
 	if s.timer != nil {
 		s.timer.Stop()
 	}
@@ -128,8 +128,8 @@ func (r *retainer) expire(g *grant) {
 		if l.state.grant != g || !s.idle {
 			return do
 		}
-		if left := l.cfg.maxIdle() - l.cfg.Clock.Since(s.idleSince); left > 0 {
-			s.timer = l.cfg.Timers.AfterFunc(left, func() { r.expire(g) })
+		if left := l.cfg.maxIdle() - l.cfg.clock.Since(s.idleSince); left > 0 {
+			s.timer = l.cfg.timers.AfterFunc(left, func() { r.expire(g) })
 			return do
 		}
 		return l.state.onFinished(g, do)
@@ -145,7 +145,7 @@ func (r *retainer) releaseIfUnused(g *grant) (unused bool) {
 	}
 	l.dispatch(func(do []action) []action {
 		unused = l.state.grant == g && s.idle && !s.idleSince.After(s.renewalDue)
-		s.renewalDue = l.cfg.Clock.Now()
+		s.renewalDue = l.cfg.clock.Now()
 		if unused {
 			return l.state.onFinished(g, do)
 		}
@@ -178,8 +178,8 @@ func (r *retainer) onRecallLocked(g *grant, signal notify.Signal, do []action) [
 // grant, the limits on hand-offs count from now.
 func (r *retainer) onWantedLocked(g *grant, do []action) []action {
 	if g.knownUnwanted() {
-		g.turnStart = g.lock.cfg.Clock.Now()
-		if g.lock.cfg.observed() {
+		g.turnStart = g.lock.cfg.clock.Now()
+		if g.user.Load().observed() {
 			r.recalled = g
 		}
 	}
@@ -257,9 +257,6 @@ func (l *Lock) IdleSince() (since time.Time, yields bool) {
 	}
 	return since, l.state.releasing > 0
 }
-
-// IdleCount returns the number of idle grants among the locks that share l's configuration.
-func (l *Lock) IdleCount() int { return int(l.cfg.idleGrants.Load()) }
 
 // RetentionStats is the history of a key that decides whether retaining it pays off.
 type RetentionStats struct {

@@ -64,7 +64,7 @@ func TestRecalledLockCoolsDown(t *testing.T) {
 // retained returns a Lock with an idle grant. It is a copy of an unused Lock,
 // which must work because users may store *NewMutex(...) in a struct.
 func retained(t *testing.T, s *redistest.Server) *Lock {
-	l := new(*newLock(s.Client(), time.Minute, Options{Retention: time.Hour}))
+	l := new(*newLock(s.Client(), time.Minute, Settings{Retention: time.Hour}))
 	for range 3 { // the second use starts the subscriber
 		l.Lock(Write)
 		l.Unlock(Write)
@@ -101,7 +101,7 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 			if id := s.Get("invoice:42"); id != "" {
 				t.Fatalf("%s still has the lock", id)
 			}
-			if n := l.IdleCount(); n != 0 {
+			if n := int(l.cfg.idleGrants.Load()); n != 0 {
 				t.Fatalf("%d leases are idle", n)
 			}
 		}

@@ -5,50 +5,46 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A Semaphore is a gate whose permits are interchangeable. It must be initialized by
 // Init, and is safe for concurrent use.
 type Semaphore struct {
 	gate *gate
+	opts *CallOptions
 }
 
 // Init initializes s as the semaphore on key. It panics on an invalid argument.
-func (s *Semaphore) Init(
-	client redis.UniversalClient, key string, limit int, ttl time.Duration, o Options,
-) {
-	if err := o.checkSemaphore(key, limit); err != nil {
+func (s *Semaphore) Init(r send.Redis, key string, limit int, ttl time.Duration, o *Options) {
+	if err := o.Settings.checkSemaphore(key, limit); err != nil {
 		panic(err.Error())
 	}
-	o.ApplyInstruments(ttl, client)
-	o.EnableBatching(ttl)
-	var l Lock
-	l.Init(client, key, ttl, o)
-	s.gate = &gate{cfg: l.cfg, backend: l.backend, parent: noParent{}, mode: Permit, limit: limit}
+	cfg, b := serverGroup(r, key, ttl, o, batched).mustOpen(key, key, ttl, o.Settings)
+	s.gate = &gate{cfg: cfg, backend: b, parent: noParent{}, mode: Permit, limit: limit}
+	s.opts = &o.Call
 }
 
 func (s *Semaphore) caller() caller {
 	if s.gate == nil {
 		panic("warlock: uninitialized lock: use NewMutex, NewRWMutex or NewSemaphore")
 	}
-	return caller{s.gate.cfg, s.gate.backend, s.gate}
+	return caller{cfg: s.gate.cfg, opts: s.opts, backend: s.gate.backend, queue: s.gate}
 }
 
 // checkSemaphore returns an error if the limit or an option is invalid for a semaphore.
-func (o *Options) checkSemaphore(key string, limit int) error {
+func (s *Settings) checkSemaphore(key string, limit int) error {
 	var option, reason string
 	switch {
 	case limit < 1:
 		return fmt.Errorf("warlock: the semaphore %s has %d permits: at least 1 is needed",
 			protocol.Quote(key), limit)
-	case o.MinHold > 0:
+	case s.MinHold > 0:
 		option, reason = "WithMinHold", "a permit is free as soon as it is released"
-	case o.Retention > 0:
+	case s.Retention > 0:
 		option, reason = "WithRetention", "unused permits are not retained"
-	case o.Persistent:
+	case s.Persistent:
 		option, reason = "QuorumPersistent", "a semaphore uses a single server"
 	default:
 		return nil

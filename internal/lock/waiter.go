@@ -17,7 +17,7 @@ type waiter struct {
 	blocked bool // at a gate, it has had to wait for more than its first request
 
 	ctx          context.Context
-	cfg          *config       // has the call's logger and observers
+	opts         *CallOptions
 	wake         chan struct{} // closed when it is served; nil unless it has to sleep
 	result       result
 	firstRefusal uint64 // number of the first refusal that concerns this call; set when it queues
@@ -50,7 +50,7 @@ func (w *waiter) serve() {
 // markWaiting wakes w's goroutine to emit Waiting, because the events of a call
 // run on the caller's goroutine. w must not have been served.
 func (w *waiter) markWaiting() {
-	if w.cfg.observed() && !w.observed.mustWait && w.wake != nil {
+	if w.opts.observed() && !w.observed.mustWait && w.wake != nil {
 		w.observed.mustWait = true
 		w.wake <- struct{}{}
 	}

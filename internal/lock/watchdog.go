@@ -24,7 +24,7 @@ type watchdog struct {
 func (w *watchdog) startLocked(l *Lock) {
 	if w.timer == nil {
 		w.holder, w.before = l.currentHolderLocked().holder, w.acquisitions
-		w.since = l.cfg.Clock.Now()
+		w.since = l.cfg.clock.Now()
 		w.timer = time.AfterFunc(l.cfg.ttl, func() { w.onTimer(l) })
 	}
 }
@@ -67,9 +67,9 @@ func (w *watchdog) check(l *Lock) (last refusal, waited time.Duration, stuck boo
 	cfg := l.cfg
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	last, waited = l.currentHolderLocked(), cfg.Clock.Since(w.since)
+	last, waited = l.currentHolderLocked(), cfg.clock.Since(w.since)
 	waiting := l.state.waiters.len > 0
-	fresh := l.last.err == nil && cfg.Clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
+	fresh := l.last.err == nil && cfg.clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
 	same := last.holder != "" && last.holder == w.holder && w.acquisitions == w.before
 	normal := l.limit > 0 && protocol.LimitOf(last.holder) > 0 // a wait for a permit may be long
 	stuck = waiting && fresh && same && !normal && last.holder != w.reported && waited >= cfg.ttl

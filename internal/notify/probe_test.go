@@ -26,7 +26,7 @@ func TestProbeOfAForbiddenLock(t *testing.T) {
 		client := asUser(s, "~invoice:*", "~warlock:{invoice:*", "allchannels", "+@all")
 		b := newSubscriber(client)
 		w, id := join(t, b)
-		forbidden, err := protocol.New(client, "order:1")
+		forbidden, err := protocol.New(b.client, "order:1")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -37,7 +37,7 @@ type session struct {
 // long as a timeout. In a synctest bubble that stops time for good. So other
 // goroutines call abort, which first cancels the attempt to connect.
 type subscription struct {
-	*redis.PubSub
+	send.PubSub
 	ctx   context.Context
 	abort context.CancelFunc // cancels ctx; listen returns once connected and acknowledged
 }

@@ -13,11 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/uuid"
-	"github.com/redis/go-redis/v9"
-
-	"github.com/warlock-go/warlock/internal/cleanup"
-	"github.com/warlock-go/warlock/internal/lograte"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -30,13 +25,11 @@ const (
 	replyTimeout    = 3 * time.Second  // bounds the wait for a probe or an acknowledgment
 	publishCheckTTL = time.Minute      // how long a check of the permission to publish is trusted
 	misplacedTTL    = time.Minute      // how long a misplaced subscription is remembered
-	orphanTimeout   = 10 * time.Second // how long the release of an orphaned grant is retried
 )
 
 // A Subscriber notifies the waiters of one client of their grants. It has a single
 // subscription, however many locks and waiters there are. It starts with the first
-// wait, stops soon after the last, and resubscribes after a disconnect. It also
-// carries the other state that the client's locks share, such as its ReleaseQueue.
+// wait, stops soon after the last, and resubscribes after a disconnect.
 //
 // It tests the subscription with a probe: a message to itself, which a script
 // publishes on the server of a waiter's lock, just like a grant. The subscriber
@@ -58,18 +51,10 @@ const (
 //
 // A Subscriber is safe for concurrent use.
 type Subscriber struct {
-	client  redis.UniversalClient
+	client  send.Client
 	name    string
 	cluster bool // all nodes forward messages, so no subscription is misplaced
-	release func(lock *protocol.Lock, id string) *protocol.Release
-
-	Releases cleanup.ReleaseQueue // the client's pending releases
-	Log      lograte.Limiter      // shared by the client's locks
-
-	// Permissions is shared by the client's locks; see
-	// [protocol.Lock.SharePermissions]. It outlives the Subscriber, which may
-	// be garbage collected between two Acquire calls.
-	Permissions *protocol.Permissions
+	release ReleaseFunc
 
 	// Read without mu, written with mu held.
 	active       atomic.Bool
@@ -96,33 +81,17 @@ type Subscriber struct {
 	errTaken   bool          // TakeErr has returned an error
 }
 
-var (
-	byClient    send.PerClient[Subscriber]
-	permissions send.ClientState[protocol.Permissions]
-)
-
-// For returns the Subscriber of client.
-func For(client redis.UniversalClient) *Subscriber { return byClient.Get(client, newSubscriber) }
-
-func newSubscriber(client redis.UniversalClient) *Subscriber {
-	return NewSubscriber(client, uuid.NewString(), (*protocol.Lock).NewRelease)
-}
+// A ReleaseFunc releases a lock that was granted to an ID which had ended.
+type ReleaseFunc func(lock *protocol.Lock, id string)
 
 // NewSubscriber returns a new Subscriber. name must be unique for client.
-// release builds the release for a grant to an ID that has ended.
-func NewSubscriber(
-	client redis.UniversalClient, name string,
-	release func(lock *protocol.Lock, id string) *protocol.Release,
-) *Subscriber {
-	_, cluster := send.Underlying(client).(*redis.ClusterClient)
+func NewSubscriber(client send.Client, name string, release ReleaseFunc) *Subscriber {
 	return &Subscriber{
 		client:  client,
 		name:    name,
-		cluster: cluster,
+		cluster: client.Describe().Kind == send.Cluster,
 		release: release,
 		waiters: make(map[string]*registration),
-
-		Permissions: permissions.Get(send.Underlying(client)),
 	}
 }
 
@@ -198,13 +167,12 @@ func (sub *Subscriber) deliver(n protocol.Notification) {
 
 func (sub *Subscriber) releaseOrphan(n protocol.Notification) {
 	// Hooks will add the prefix again. It is known, because the ID has sent a request.
-	prefix, _ := send.KeyPrefix(context.Background(), sub.client, n.Key)
+	prefix, _ := sub.client.KeyPrefix(context.Background(), n.Key)
 	lock, err := protocol.New(sub.client, strings.TrimPrefix(n.Key, prefix))
 	if err != nil { // another program published this message
 		return
 	}
-	lock.SharePermissions(sub.Permissions)
-	sub.Releases.Add(sub.release(lock, n.ID), orphanTimeout, func(error) {})
+	sub.release(lock, n.ID)
 }
 
 // signalAll sends a local Signal: waiters retry, and holders assume that others wait.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -13,9 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -54,6 +56,19 @@ func (w *recorder) expect(t *testing.T, want ...Signal) {
 
 // key is the lock that the tests wait for.
 const key = "invoice:42"
+
+// direct returns a new send.Client for client.
+func direct(client redis.UniversalClient) send.Client {
+	return send.NewClient(client, new(send.Naming), nil)
+}
+
+// newSubscriber returns a Subscriber with a release queue of its own.
+func newSubscriber(client redis.UniversalClient) *Subscriber {
+	var releases cleanup.ReleaseQueue
+	return NewSubscriber(direct(client), uuid.NewString(), func(l *protocol.Lock, id string) {
+		releases.AddLateGrant(l.NewRelease(id))
+	})
+}
 
 // prober returns the lock, as the waiters of b probe it.
 func prober(t *testing.T, b *Subscriber) Prober {
@@ -331,14 +346,14 @@ func TestMisplacedSubscription(t *testing.T) {
 				b := newSubscriber(master.Client())
 				lock := forwarding{prober(t, b), replica}
 				var dials atomic.Int64
-				b.client = master.Client(func(o *redis.Options) {
+				b.client = direct(master.Client(func(o *redis.Options) {
 					o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 						if dials.Add(1) <= misplaced {
 							return replica.Dial(ctx, network, addr)
 						}
 						return master.Dial(ctx, network, addr)
 					}
-				})
+				}))
 				id, _ := b.NewID("")
 				w := listen(b, id, lock)
 				w.expect(t, retry)
@@ -417,77 +432,8 @@ func TestClientIsClosed(t *testing.T) {
 }
 
 // uncomparable is a client that cannot be the key of a map.
-type uncomparable struct {
-	redis.UniversalClient
-	_ []int
-}
-
-func TestOneSubscriberPerClient(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		b := For(client)
-		if For(client) != b || For(s.Client()) == b {
-			t.Error("two clients share a subscriber, or one client has two")
-		}
-		if c := (uncomparable{UniversalClient: client}); For(c) == nil || For(c) == b {
-			t.Error("a client that cannot be compared has no subscriber of its own")
-		}
-		runtime.KeepAlive(b)
-	})
-}
-
-// A refHook is a client hook that references the client's subscriber.
-type refHook struct {
-	redis.Hook
-	to *Subscriber
-}
-
-func (l refHook) DialHook(next redis.DialHook) redis.DialHook          { return next }
-func (l refHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
-func (l refHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
-
-// A client is garbage collected although one of its hooks references its subscriber.
-func TestClientWithAReferenceCycleIsCollected(t *testing.T) {
-	var collected atomic.Bool
-	func() {
-		client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
-		defer client.Close()
-		b := For(client)
-		client.AddHook(&refHook{to: b})
-		runtime.AddCleanup(b, func(c *atomic.Bool) { c.Store(true) }, &collected)
-	}()
-	redistest.Eventually(t, func() bool {
-		runtime.GC()
-		return collected.Load()
-	}, "the subscriber is collected")
-}
-
-// Clients at the same memory address have separate subscribers if their types differ.
-func TestClientsOfOneAddress(t *testing.T) {
-	type wrapper struct{ redis.Client }
-	w := &wrapper{*redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})}
-	defer w.Close()
-	inner, outer := For(&w.Client), For(w)
-	if inner == outer || For(w) != outer || For(&w.Client) != inner {
-		t.Error("two clients share a subscriber, or one client has two")
-	}
-}
-
-// A client that is not a pointer also has exactly one subscriber.
-func TestClientByValue(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		type value struct{ redis.UniversalClient }
-		client := value{s.Client()}
-		if b := For(client); For(client) != b || For(value{s.Client()}) == b {
-			t.Error("two clients share a subscriber, or one client has two")
-		}
-	})
-}
-
 func TestIDs(t *testing.T) {
-	b := newSubscriber(nil)
+	b := newSubscriber(new(redistest.Wrapper))
 	seen := make(map[string]bool)
 	for range 100 {
 		id, _ := b.NewID("")
@@ -501,7 +447,7 @@ func TestIDs(t *testing.T) {
 // Unregistering a waiter does not affect a later waiter with the same ID.
 func TestWaitersOfOneID(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		b := For(s.Client())
+		b := newSubscriber(s.Client())
 		first, id := join(t, b)
 		second := listen(b, id, prober(t, b))
 		first.Unregister()

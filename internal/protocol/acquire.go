@@ -142,7 +142,7 @@ type AcquireReply struct {
 // because go-redis does not report whether it retried.
 func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	var delays backoff.Backoff
-	for retries, mayRunLate := send.MaxRetries(l.sender.Client()), false; ; retries-- {
+	for retries, mayRunLate := l.sender.Client().Describe().MaxRetries, false; ; retries-- {
 		wait := l.replicaWait()
 		opts := send.Options{ReplicaWait: wait}
 		if wait == nil { // a skipped request would wait for replicas twice

@@ -15,9 +15,9 @@ import (
 // EpochKey is the key under which a quorum server stores its [Epoch].
 const EpochKey = "warlock:quorum:memory"
 
-// NewVoter is [NewWithSender] for one server of a quorum.
+// NewVoter is [New] for one server of a quorum.
 func NewVoter(sender send.Sender, key string) (*Lock, error) {
-	l, err := NewWithSender(sender, key)
+	l, err := New(sender, key)
 	if err == nil {
 		l.isVoter = true
 	}
@@ -187,20 +187,28 @@ type ServerInfo struct {
 // ReadEpoch reads the server's epoch record. It also tests that the client may
 // publish to the named subscriber.
 func (l *Lock) ReadEpoch(ctx context.Context, subscriber string) (ServerInfo, error) {
-	return l.WriteEpoch(ctx, subscriber, ServerInfo{}, Epoch{})
-}
-
-// WriteEpoch replaces the epoch record with e, unless it has changed since prev
-// was read. It returns the resulting state in either case. The zero e writes nothing.
-func (l *Lock) WriteEpoch(
-	ctx context.Context, subscriber string, prev ServerInfo, e Epoch,
-) (ServerInfo, error) {
-	reply, err := l.runEpochScript(ctx, Channel(subscriber), prev.rawEpoch, e.text(),
-		epochLifetime.Milliseconds())
+	const writeNothing = "" // see voter/epoch.lua
+	reply, err := l.runEpochScript(ctx, subscriber, "", writeNothing)
 	if err != nil {
 		return ServerInfo{}, err
 	}
-	l.served.Store(true) // for the epoch key only: locks may need more permissions
+	return parseServerInfo(reply)
+}
+
+// WriteEpoch replaces the epoch record with e, unless it has changed since prev
+// was read. It returns the resulting state in either case.
+func (l *Lock) WriteEpoch(
+	ctx context.Context, subscriber string, prev ServerInfo, e Epoch,
+) (ServerInfo, error) {
+	reply, err := l.runEpochScript(ctx, subscriber, prev.rawEpoch, e.text())
+	if err != nil {
+		return ServerInfo{}, err
+	}
+	return parseServerInfo(reply)
+}
+
+// parseServerInfo parses the reply of voter/epoch.lua.
+func parseServerInfo(reply any) (ServerInfo, error) {
 	list, _ := reply.([]any)
 	parts := replyReader{values: list}
 	record := parts.text()
@@ -219,10 +227,17 @@ func (l *Lock) WriteEpoch(
 
 // runEpochScript runs voter/epoch.lua. Like Acquire, it retries connection
 // failures but not dial errors.
-func (l *Lock) runEpochScript(ctx context.Context, args ...any) (reply any, err error) {
+func (l *Lock) runEpochScript(
+	ctx context.Context, subscriber, expected, replacement string,
+) (reply any, err error) {
+	args := []any{Channel(subscriber), expected, replacement, epochLifetime.Milliseconds()}
 	var delays backoff.Backoff
-	for retries := send.MaxRetries(l.sender.Client()); ; retries-- {
+	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
 		reply, err = l.runKeys(ctx, send.Once, epochScript, send.Options{}, []any{EpochKey}, args)
+		if err == nil {
+			l.served.Store(true) // for the epoch key only: locks may need more permissions
+			return reply, nil
+		}
 		if retries <= 0 || !shouldRetry(err) || !backoff.Sleep(ctx, delays.NextJittered()) {
 			return reply, err
 		}

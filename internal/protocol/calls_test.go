@@ -13,7 +13,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -77,7 +76,7 @@ func (c *call) lock() *protocol.Lock {
 			o.Username, o.Password = user, "secret"
 		}
 	})
-	open := protocol.NewWithSender
+	open := protocol.New
 	switch by {
 	case "voter":
 		open = protocol.NewVoter
@@ -88,7 +87,7 @@ func (c *call) lock() *protocol.Lock {
 		redistest.ChangeScripts(client, func(source string) string { return c.prelude + source })
 	}
 	forbidLargeNumbers(c.t, client)
-	l, err := open(send.Direct(client), key)
+	l, err := open(direct(client), key)
 	c.check(err)
 	c.locks[by] = l
 	return l

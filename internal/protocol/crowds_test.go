@@ -113,7 +113,7 @@ type crowdedLock struct {
 
 // build repositions the data in s with the crowd. Operations use client.
 func (k crowd) build(tb testing.TB, s *redistest.Server, client *redis.Client, n int) *crowdedLock {
-	lock, err := protocol.New(client, key)
+	lock, err := protocol.New(direct(client), key)
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -109,7 +109,7 @@ func (l *Lock) withSentinelAdvice(ctx context.Context, err error) error {
 	}
 	var info string
 	failed := send.Guard(func() (err error) {
-		info, err = l.sender.Client().Info(ctx, "server").Result()
+		info, err = l.sender.Client().Redis().Info(ctx, "server").Result()
 		return err
 	})
 	if failed == nil && strings.Contains(info, "mode:sentinel") {
@@ -122,8 +122,8 @@ func (l *Lock) withSentinelAdvice(ctx context.Context, err error) error {
 // withTLSHint adds a hint to err if the server closed the connection of a
 // plaintext client that it has never served.
 func (l *Lock) withTLSHint(err error) error {
-	client, one := send.Underlying(l.sender.Client()).(*redis.Client)
-	if !one || client.Options().TLSConfig != nil || !l.perms.empty() || !errors.Is(err, io.EOF) {
+	client := l.sender.Client().Describe()
+	if client.Kind != send.Single || client.TLS || !l.perms.empty() || !errors.Is(err, io.EOF) {
 		return err
 	}
 	return fmt.Errorf("%w: does the server require TLS?", err)

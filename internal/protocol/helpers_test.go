@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -30,7 +31,7 @@ func id(subscriber, n int) string {
 func newLock(t *testing.T, client redis.UniversalClient) *protocol.Lock {
 	t.Helper()
 	forbidLargeNumbers(t, client)
-	l, err := protocol.New(client, key)
+	l, err := protocol.New(direct(client), key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,4 +64,9 @@ func warm(t *testing.T, l *protocol.Lock) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// direct returns a new send.Client for client.
+func direct(client redis.UniversalClient) send.Client {
+	return send.NewClient(client, new(send.Naming), nil)
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -52,9 +50,7 @@ func (l *Lock) Inspect(ctx context.Context) (Status, error) {
 
 // InspectAll inspects several locks of one client in a batch. It returns a status
 // or an error for each lock.
-func InspectAll(
-	ctx context.Context, client redis.UniversalClient, locks []*Lock,
-) ([]Status, []error) {
+func InspectAll(ctx context.Context, client send.Client, locks []*Lock) ([]Status, []error) {
 	statuses, errs := make([]Status, len(locks)), make([]error, len(locks))
 	commands := make([]send.Command, len(locks))
 	for i, l := range locks {
@@ -63,7 +59,7 @@ func InspectAll(
 			Retry: repeatable,
 		}
 	}
-	for i, r := range send.Batch(ctx, client, commands) {
+	for i, r := range client.Batch(ctx, commands) {
 		switch {
 		case r.Err == nil:
 			statuses[i], errs[i] = locks[i].parseStatus(r.Reply)
@@ -80,9 +76,9 @@ func InspectAll(
 // may or may not rewrite the pattern and reply of a plain SCAN, but they leave
 // such a script alone.
 func ScanByScript(
-	ctx context.Context, client redis.UniversalClient, cursor uint64, match string, count int,
+	ctx context.Context, client send.Client, cursor uint64, match string, count int,
 ) (names []string, next uint64, err error) {
-	r := send.Direct(client).Send(ctx, send.Command{
+	r := client.Send(ctx, send.Command{
 		Script: "return redis.call('SCAN', ARGV[1], 'MATCH', ARGV[2], 'COUNT', ARGV[3])",
 		Args:   []any{cursor, match, count}, BySource: true, Retry: repeatable,
 	})

@@ -191,7 +191,7 @@ func batcherOf(tb testing.TB, client *redis.Client) *batcher {
 }
 
 func (b *batcher) lock(key string) *protocol.Lock {
-	l, err := protocol.NewWithSender(b, key)
+	l, err := protocol.New(b, key)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -219,7 +219,7 @@ func (b *batcher) each(n int, call lockCall) int64 {
 
 // together calls fs concurrently, and returns the number of commands sent.
 func (b *batcher) together(fs ...func(context.Context)) int64 {
-	pipeline := send.NewPipeline(b.client)
+	pipeline := direct(b.client).NewPipeline()
 	b.Sender = eager{pipeline}
 	for _, call := range []lockCall{acquireCall, renewCall, releaseCall} {
 		b.batch(b.serve(-1, call)) // earns the credit for one merged batch
@@ -240,11 +240,11 @@ func (e eager) SendAsync(
 }
 
 func (b *batcher) batch(fs ...func(context.Context)) {
-	ctx, group := send.NewBatchGroup(b.t.Context(), len(fs))
+	ctx, leave := send.NewBatchGroup(b.t.Context(), len(fs))
 	var all sync.WaitGroup
 	for _, f := range fs {
 		all.Go(func() {
-			defer group.Leave()
+			defer leave()
 			f(ctx)
 		})
 		if _, inBubble := b.t.(*testing.T); inBubble { // a benchmark runs in real time

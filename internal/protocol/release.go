@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -31,12 +29,12 @@ func NewReleaseFunc(attempt func(context.Context) error) *Release {
 	return &Release{attempt: attempt}
 }
 
-// Server returns the client for the server that r is sent to, or nil if unknown.
-func (r *Release) Server() *redis.Client {
+// Server returns the server that r is sent to, or nil if unknown.
+func (r *Release) Server() send.Server {
 	if r.lock == nil {
 		return nil
 	}
-	return send.ServerOf(r.lock.sender.Client(), r.lock.Key())
+	return r.lock.sender.Client().ServerOf(r.lock.Key())
 }
 
 // NewRelease returns a Release for id.

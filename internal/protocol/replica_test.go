@@ -46,7 +46,7 @@ func TestReplicaDoesNotRefuse(t *testing.T) {
 
 // waitedFor returns a lock that is held in mode, and for which a writer waits.
 func waitedFor(t *testing.T, client *redis.Client, key string, mode protocol.Mode) *protocol.Lock {
-	l, err := protocol.New(client, key)
+	l, err := protocol.New(direct(client), key)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -27,25 +25,18 @@ const (
 // NewReplicas returns Replicas for locks with the given ttl. If want > 0 it rejects
 // custom client types, which might send WAIT to a different server than the lock's
 // and so count the wrong replicas.
-func NewReplicas(
-	client redis.UniversalClient, want int, ttl time.Duration,
-) (r Replicas, err error) {
-	var read time.Duration
-	switch c := client.(type) {
-	case *redis.Client:
-		read = c.Options().ReadTimeout
-	case *redis.ClusterClient:
-		read = c.Options().ReadTimeout
-	default:
+func NewReplicas(client send.Client, want int, ttl time.Duration) (r Replicas, err error) {
+	c := client.Describe()
+	if c.Kind == send.Other || c.Wrapped {
 		if want > 0 {
 			err = fmt.Errorf("the client is a %T: pass a *redis.Client or a *redis.ClusterClient, "+
-				"which can send WAIT to the lock's server", client)
+				"which can send WAIT to the lock's server", client.Redis())
 		}
 		return r, err
 	}
 	timeout := min(ttl/waitTimeoutDivisor, maxWaitTimeout)
-	if read > 0 {
-		timeout = min(timeout, read/2)
+	if c.ReadTimeout > 0 {
+		timeout = min(timeout, c.ReadTimeout/2)
 	}
 	return Replicas{want, max(timeout, time.Millisecond)}, nil // 0 would wait forever
 }

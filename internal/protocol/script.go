@@ -128,7 +128,7 @@ func (l *Lock) runAsync(
 	done func(any, error), args ...any,
 ) {
 	c := send.Command{Script: s.hash, Keys: l.keys[:], Args: args, Retry: repeatable, Options: opts}
-	if send.FirstRun(l.sender.Client(), s.hash) {
+	if l.sender.Client().FirstRun(s.hash) {
 		c.Script, c.BySource = s.source, true
 	}
 	finish := func(r send.Result) {
@@ -153,7 +153,7 @@ func (l *Lock) classify(err error) error {
 		return nil
 	}
 	_, moved := redis.IsMovedError(err)
-	if _, single := send.Underlying(l.sender.Client()).(*redis.Client); moved && single {
+	if moved && l.sender.Client().Describe().Kind == send.Single {
 		return movedError{err}
 	}
 	if l.allowedBefore(err) {

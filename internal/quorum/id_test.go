@@ -12,7 +12,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/bubble"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -21,7 +20,7 @@ import (
 func TestAttemptWaitsForThePreviousRelease(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		q := newQuorum(clients, true)
-		l, err := q.Lock(q.Senders(send.Direct), "k", 0)
+		l, err := q.Lock(q.Senders(direct), "k", 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -40,7 +39,7 @@ func TestAttemptWaitsForThePreviousRelease(t *testing.T) {
 		if err := clients[0].Close(); err != nil {
 			t.Fatal(err)
 		}
-		if l, err = q.Lock(q.Senders(send.Direct), "k", 0); err != nil { // a new one, as in a Keyed
+		if l, err = q.Lock(q.Senders(direct), "k", 0); err != nil { // a new one, as in a Keyed
 			t.Fatal(err)
 		}
 		second := protocol.Request{ID: q.subscriber.name + ":2", TTL: time.Minute}
@@ -78,7 +77,7 @@ func inBubble(
 func TestPermanentErrorsLeaveNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		q := newQuorum(clients, true)
-		l, err := q.Lock(q.Senders(send.Direct), "k", 0)
+		l, err := q.Lock(q.Senders(direct), "k", 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -117,7 +116,7 @@ func TestBallotsPerRequestAreBounded(t *testing.T) {
 			}))
 		}
 		q := newQuorum(clients, true)
-		l, err := q.Lock(q.Senders(send.Direct), "k", 0)
+		l, err := q.Lock(q.Senders(direct), "k", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -35,7 +34,7 @@ func withFixture(t *testing.T, test func(t *testing.T, s *fixture)) {
 	t.Helper()
 	inBubble(t, func(t *testing.T, servers []*miniredis.Miniredis, clients []redis.UniversalClient) {
 		q := newQuorum(clients, false)
-		l, err := q.Lock(q.Senders(send.Direct), "k", 0)
+		l, err := q.Lock(q.Senders(direct), "k", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -142,9 +142,9 @@ func (p *peer) releaseLocked() {
 		} else if send.IsHookFailure(err) { // the release may not have been sent
 			remote = cleanup.Unknown
 		} else if protocol.IsPermanentDenial(err) { // reported, but the ACL may change
-			p.server.subscriber.Releases.Add(p.backgroundRelease(), p.id.ttl, func(error) {})
+			p.server.releases.Add(p.backgroundRelease(), p.id.ttl, func(error) {})
 		}
-		p.server.subscriber.Releases.RepeatIfUnknown(remote, p.id.ttl, p.backgroundRelease)
+		p.server.releases.RepeatIfUnknown(remote, p.id.ttl, p.backgroundRelease)
 	})
 }
 
@@ -192,7 +192,7 @@ func (p *peer) enqueueReleaseLocked() {
 		lifetime = max(lifetime, left())
 	}
 	p.releaseQueued = true
-	p.server.subscriber.Releases.Add(p.backgroundRelease(), lifetime, func(err error) {
+	p.server.releases.Add(p.backgroundRelease(), lifetime, func(err error) {
 		p.update(func() { p.onReleaseLocked(err) })
 	})
 }

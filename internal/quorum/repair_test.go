@@ -15,7 +15,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -36,7 +35,7 @@ func asHolder(t *testing.T, taken []int, test func(h *holder)) {
 			c.AddHook(h.hook(i))
 		}
 		q := newQuorum(clients, false)
-		l, err := q.Lock(q.Senders(send.Direct), "k", 0)
+		l, err := q.Lock(q.Senders(direct), "k", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

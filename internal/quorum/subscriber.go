@@ -3,8 +3,6 @@ package quorum
 import (
 	"time"
 
-	"github.com/warlock-go/warlock/internal/cleanup"
-	"github.com/warlock-go/warlock/internal/lograte"
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
@@ -12,10 +10,8 @@ import (
 // A Subscriber delivers the notifications of a quorum. It combines one
 // [notify.Subscriber] per server, all with the same name, and mirrors their methods.
 type Subscriber struct {
-	name     string
-	quorum   *Quorum
-	Releases cleanup.ReleaseQueue // releases that no majority has acknowledged
-	Log      lograte.Limiter      // shared by the quorum's locks
+	name   string
+	quorum *Quorum
 }
 
 // NewID returns a unique ID. channel is always empty, because the permission to

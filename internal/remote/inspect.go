@@ -5,17 +5,14 @@ package remote
 import (
 	"context"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // Inspect returns the holders and waiters of a lock, or the zero Status and an error.
-func Inspect(
-	ctx context.Context, client redis.UniversalClient, key string,
-) (s protocol.Status, err error) {
-	server, err := protocol.New(client, key)
+func Inspect(ctx context.Context, client send.Redis, key string) (s protocol.Status, err error) {
+	server, err := lock.Open(client, key)
 	if err != nil {
 		return s, err
 	}

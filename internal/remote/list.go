@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warlock-go/warlock/internal/lock"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/send"
 )
@@ -17,21 +18,12 @@ import (
 const scanCount = 500
 
 // List yields the locks that match pattern and have a holder or a waiter.
-func List(
-	ctx context.Context, client redis.UniversalClient, pattern string,
-) iter.Seq2[protocol.Status, error] {
+func List(ctx context.Context, client send.Redis, pattern string) iter.Seq2[protocol.Status, error] {
 	if pattern == "" {
 		pattern = "*"
 	}
 	return func(yield func(protocol.Status, error) bool) {
-		l := &lister{client: client, seen: make(map[string]bool), yield: yield}
-		err := l.list(ctx, pattern)
-		// A hook may rewrite SCAN but not scripts, so finding nothing proves nothing.
-		// A script is only the second choice, because a proxy may run it on one shard.
-		if err == nil && len(l.seen) == 0 && l.prefix == "" && send.HasHooks(client) {
-			l.byScript = true
-			err = l.list(ctx, pattern)
-		}
+		err := list(ctx, client, pattern, yield)
 		if err != nil && !errors.Is(err, errStopped) {
 			send.Repanic(err)
 			yield(protocol.Status{}, wrapListError(ctx, pattern, err))
@@ -39,15 +31,29 @@ func List(
 	}
 }
 
-func (l *lister) list(ctx context.Context, pattern string) error {
-	if err := protocol.Check(l.client); err != nil {
+func list(
+	ctx context.Context, client send.Redis, pattern string, yield func(protocol.Status, error) bool,
+) error {
+	if err := send.Check(client); err != nil {
 		return err
 	}
-	masters, err := send.Masters(ctx, l.client)
+	l := &lister{client: lock.ClientOf(client), seen: make(map[string]bool), yield: yield}
+	err := l.list(ctx, pattern)
+	// A hook may rewrite SCAN but not scripts, so finding nothing proves nothing.
+	// A script is only the second choice, because a proxy may run it on one shard.
+	if err == nil && len(l.seen) == 0 && l.prefix == "" && send.HasHooks(client) {
+		l.byScript = true
+		err = l.list(ctx, pattern)
+	}
+	return err
+}
+
+func (l *lister) list(ctx context.Context, pattern string) error {
+	masters, err := l.client.Masters(ctx)
 	if err != nil {
 		return err
 	}
-	if l.prefix, err = send.KeyPrefix(ctx, l.client, pattern); err != nil {
+	if l.prefix, err = l.client.KeyPrefix(ctx, pattern); err != nil {
 		return err
 	}
 	for _, master := range masters {
@@ -61,12 +67,12 @@ func (l *lister) list(ctx context.Context, pattern string) error {
 	if err := l.scanAll(ctx, l.client, pattern); err != nil {
 		return err
 	}
-	return checkComplete(ctx, l.client)
+	return checkComplete(ctx, l.client.Redis())
 }
 
 // checkComplete returns an error if server is one of several cluster nodes, so
 // that scanning it alone may have missed locks.
-func checkComplete(ctx context.Context, server redis.UniversalClient) error {
+func checkComplete(ctx context.Context, server send.Redis) error {
 	info, err := server.ClusterInfo(ctx).Result() // fails outside a cluster
 	switch {
 	case info != "" && !strings.Contains(info, "cluster_size:1\r"):
@@ -79,7 +85,7 @@ func checkComplete(ctx context.Context, server redis.UniversalClient) error {
 
 // isClusterNode reports whether server runs in cluster mode. It uses HELLO, which
 // an ACL cannot deny.
-func isClusterNode(ctx context.Context, server redis.UniversalClient) bool {
+func isClusterNode(ctx context.Context, server send.Redis) bool {
 	hello := redis.NewMapStringInterfaceCmd(ctx, "hello")
 	return server.Process(ctx, hello) == nil && hello.Val()["mode"] == "cluster"
 }
@@ -96,14 +102,14 @@ var errStopped = errors.New("left")
 
 // A lister is the state of one iteration over a List.
 type lister struct {
-	client   redis.UniversalClient
+	client   send.Client
 	prefix   string          // what the client's hooks prepend to keys
 	byScript bool            // scan by script even if there is no prefix
 	seen     map[string]bool // lock keys found so far; a fence and a queue can both match
 	yield    func(protocol.Status, error) bool
 }
 
-func (l *lister) scanAll(ctx context.Context, server redis.UniversalClient, pattern string) error {
+func (l *lister) scanAll(ctx context.Context, server send.Client, pattern string) error {
 	for _, names := range protocol.CompanionPatterns(pattern) {
 		if err := l.scan(ctx, server, globEscaper.Replace(l.prefix)+names); err != nil {
 			return err
@@ -116,16 +122,16 @@ var globEscaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`
 
 // page runs one SCAN and returns the keys as stored, including any prefix.
 func (l *lister) page(
-	ctx context.Context, server redis.UniversalClient, cursor uint64, match string,
+	ctx context.Context, server send.Client, cursor uint64, match string,
 ) (names []string, next uint64, err error) {
 	if l.prefix == "" && !l.byScript {
-		return server.Scan(ctx, cursor, match, scanCount).Result()
+		return server.Scan(ctx, cursor, match, scanCount)
 	}
 	return protocol.ScanByScript(ctx, server, cursor, match, scanCount)
 }
 
 // scan yields the locks that have a companion key on server matching names.
-func (l *lister) scan(ctx context.Context, server redis.UniversalClient, names string) error {
+func (l *lister) scan(ctx context.Context, server send.Client, names string) error {
 	for cursor := uint64(0); ; {
 		found, next, err := l.page(ctx, server, cursor, names)
 		if err != nil {

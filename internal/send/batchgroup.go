@@ -24,11 +24,13 @@ const groupDelayFactor = 5
 
 type batchGroupKey struct{}
 
-// NewBatchGroup returns a group with the given number of members, and the
-// context that they must send with.
-func NewBatchGroup(ctx context.Context, members int) (context.Context, *BatchGroup) {
+// NewBatchGroup starts a group with the given number of members. It returns the context that
+// they must send with, and a function that each calls when it will send no more commands.
+//
+//go:noinline
+func NewBatchGroup(ctx context.Context, members int) (_ context.Context, leave func()) {
 	g := &BatchGroup{members: members, requests: make(map[*nodeQueue][]*request)}
-	return context.WithValue(ctx, batchGroupKey{}, g), g
+	return context.WithValue(ctx, batchGroupKey{}, g), g.leave
 }
 
 // batchGroupOf returns the BatchGroup in ctx, or nil.
@@ -37,8 +39,7 @@ func batchGroupOf(ctx context.Context) *BatchGroup {
 	return g
 }
 
-// Leave records that a member will send no more commands.
-func (g *BatchGroup) Leave() {
+func (g *BatchGroup) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.members--

@@ -17,8 +17,8 @@ import (
 // These tests pin undocumented go-redis behavior that this package relies on.
 
 type (
-	byInterface struct{ redis.UniversalClient }
-	byPointer   struct{ *redis.Client }
+	byInterface = redistest.Wrapper
+	byPointer   = redistest.Embedding
 	unexported  interface{ redis.UniversalClient }
 	hidden      struct{ unexported }
 	nested      struct{ byInterface }
@@ -44,13 +44,13 @@ func TestUnderlying(t *testing.T) {
 	cyclic.UniversalClient = cyclic
 	for name, c := range map[string]struct{ outer, want redis.UniversalClient }{
 		"plain":                   {client, client},
-		"embedded interface":      {byInterface{cluster}, cluster},
-		"embedded pointer":        {&byPointer{client}, client},
+		"embedded interface":      {byInterface{UniversalClient: cluster}, cluster},
+		"embedded pointer":        {&byPointer{Client: client}, client},
 		"unexported field":        {hidden{client}, client},
-		"nested":                  {&nested{byInterface{hidden{cluster}}}, cluster},
-		"beside a named field":    {withReplica{new(redis.Client), &byPointer{client}}, client},
+		"nested":                  {&nested{byInterface{UniversalClient: hidden{cluster}}}, cluster},
+		"beside a named field":    {withReplica{new(redis.Client), &byPointer{Client: client}}, client},
 		"AutoPipeliner":           {auto(client), client},
-		"wrapped AutoPipeliner":   {byInterface{auto(cluster)}, cluster},
+		"wrapped AutoPipeliner":   {byInterface{UniversalClient: auto(cluster)}, cluster},
 		"nothing embedded":        {empty, empty},
 		"a type embedding itself": {cyclic, cyclic},
 	} {
@@ -125,7 +125,7 @@ func TestHasHooks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if send.HasHooks(client) || !send.HasHooks(byInterface{client}) || !send.HasHooks(auto) {
+		if send.HasHooks(client) || !send.HasHooks(byInterface{UniversalClient: client}) || !send.HasHooks(auto) {
 			t.Errorf("%s: want no hooks, unless it is wrapped", name)
 		}
 		if client.AddHook(redistest.Hook{}); !send.HasHooks(client) {

@@ -47,12 +47,15 @@ func cachedMaster(cluster *redis.ClusterClient, key string) *redis.Client {
 	return server
 }
 
-// ServerOf returns the client of the node that probably serves key, or nil if
-// unknown. It does not block. Commands must not be sent through the result.
-func ServerOf(client redis.UniversalClient, key string) *redis.Client {
-	return directOf(client).serverOf(key)
+// ServerOf returns the server that probably has key, or nil if unknown. It does not block.
+func (d *direct) ServerOf(key string) Server {
+	if server := d.serverOf(key); server != nil {
+		return server
+	}
+	return nil
 }
 
+// serverOf is ServerOf, but returns the server's client. Commands must not be sent through it.
 func (d *direct) serverOf(key string) *redis.Client {
 	if d.cluster != nil {
 		return cachedMaster(d.cluster, d.asSent(key))
@@ -71,13 +74,17 @@ func (d *direct) masterOf(ctx context.Context, key string) (server *redis.Client
 	return server, err
 }
 
-// Masters returns a client for each master, or nil if client is not known to be
+// Masters returns a new Client for each master, or nil if the client is not known to be
 // a ClusterClient.
-func Masters(ctx context.Context, client redis.UniversalClient) ([]*redis.Client, error) {
-	if d := directOf(client); d.cluster != nil {
-		return d.masters(ctx)
+func (d *direct) Masters(ctx context.Context) (clients []Client, err error) {
+	if d.cluster == nil {
+		return nil, nil
 	}
-	return nil, nil
+	masters, err := d.masters(ctx)
+	for _, master := range masters {
+		clients = append(clients, NewClient(master, new(Naming), nil))
+	}
+	return clients, err
 }
 
 // masters reloads the topology and returns the current masters.

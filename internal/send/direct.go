@@ -11,16 +11,12 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Direct returns a Sender that sends each command individually.
-func Direct(client redis.UniversalClient) Sender { return directOf(client) }
-
-// directOf returns the direct that all users of client share.
-func directOf(client redis.UniversalClient) *direct {
-	return directs.Get(client, newDirect)
-}
-
-func newDirect(client redis.UniversalClient) *direct {
-	d := &direct{client: client, naming: namings.Get(client)}
+// NewClient returns a Client for a Redis that has passed [Check]. All Clients of one Redis must
+// get the same naming. The Client keeps owner, which may be nil, from being garbage collected.
+//
+//go:noinline
+func NewClient(client Redis, naming *Naming, owner any) Client {
+	d := &direct{client: client.(redis.UniversalClient), naming: &naming.known, owner: owner}
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
 		d.single = c
@@ -31,10 +27,10 @@ func newDirect(client redis.UniversalClient) *direct {
 	return d
 }
 
-var directs PerClient[direct]
-
+// A direct implements Client.
 type direct struct {
 	client redis.UniversalClient // the user's client, which sends the commands
+	owner  any                   // see NewClient
 
 	// The Underlying client, by type. Both are nil if it is of another type.
 	single  *redis.Client
@@ -57,7 +53,7 @@ const (
 	repliedLast                 // the last command had a reply
 )
 
-func (d *direct) Client() redis.UniversalClient { return d.client }
+func (d *direct) Client() Client { return d }
 
 func (d *direct) Send(ctx context.Context, c Command) Result {
 	switch {
@@ -101,15 +97,14 @@ func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
 	return r
 }
 
-// Batch sends commands in one pipeline of client, and returns their results.
-func Batch(ctx context.Context, client redis.UniversalClient, commands []Command) []Result {
+// Batch sends commands in one pipeline, and returns their results.
+func (d *direct) Batch(ctx context.Context, commands []Command) []Result {
 	if len(commands) == 0 {
 		return nil
 	}
-	d := directOf(client)
 	var results []Result
 	_ = d.withTopologyTimeout(ctx, func(ctx context.Context) error {
-		results = d.pipeline(ctx, client, commands, nil)
+		results = d.pipeline(ctx, d.client, commands, nil)
 		return nil
 	})
 	return results

@@ -63,3 +63,9 @@ func (p *Pipeline) Queue(ctx context.Context) Queue {
 type Queue struct{ queue *nodeQueue }
 
 func (q Queue) Idle() bool { return q.queue.idle() }
+
+// Direct returns a new Client for client.
+func Direct(client Redis) Client { return NewClient(client, new(Naming), nil) }
+
+// NewPipeline returns a Pipeline for a new Client of client.
+func NewPipeline(client Redis) *Pipeline { return Direct(client).NewPipeline().(*Pipeline) }

@@ -66,7 +66,7 @@ func (q *nodeQueue) pack(requests []*request) (all []*batchItem) {
 		if len(item.requests) == 1 {
 			item.multiKey = nil
 		} else {
-			item.bySource = FirstRun(q.direct.client, item.multiKey.Hash)
+			item.bySource = q.direct.FirstRun(item.multiKey.Hash)
 		}
 	}
 	return all

@@ -17,12 +17,12 @@ import (
 // acquireBatch acquires keys in one batch group. Each must be granted.
 func acquireBatch(t *testing.T, p *send.Pipeline, id string, keys ...string) {
 	t.Helper()
-	ctx, batch := send.NewBatchGroup(t.Context(), len(keys))
+	ctx, leave := send.NewBatchGroup(t.Context(), len(keys))
 	var all sync.WaitGroup
 	for _, key := range keys {
 		l := pipelined(t, p, key)
 		all.Go(func() {
-			defer batch.Leave()
+			defer leave()
 			g, err := l.Acquire(ctx, protocol.Request{ID: id, TTL: anHour})
 			if err != nil || !g.Granted {
 				t.Errorf("acquire of %s: %+v, %v", key, g, err)
@@ -63,14 +63,14 @@ func TestBatchGroupDoesNotWaitLong(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p := send.NewPipeline(s.Client())
 		warm(t, p)
-		ctx, batch := send.NewBatchGroup(t.Context(), 2)
+		ctx, leave := send.NewBatchGroup(t.Context(), 2)
 		l, began := pipelined(t, p, "lock"), time.Now()
 		g, err := l.Acquire(ctx, request)
 		if err != nil || !g.Granted || time.Since(began) != send.GroupDelay {
 			t.Errorf("acquire: %+v, %v, after %v", g, err, time.Since(began))
 		}
-		batch.Leave()
-		batch.Leave()
+		leave()
+		leave()
 		grant(t, pipelined(t, p, "later"))
 		if g, err := l.Acquire(ctx, request); err != nil || !g.Granted {
 			t.Errorf("acquire after all have left: %+v, %v", g, err)
@@ -99,11 +99,11 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 				return next(ctx, cmds)
 			},
 		})
-		ctx, batch := send.NewBatchGroup(t.Context(), 2)
+		ctx, leave := send.NewBatchGroup(t.Context(), 2)
 		refused := make(chan protocol.AcquireReply, 1)
 		l := pipelined(t, p, "taken")
 		go func() {
-			defer batch.Leave()
+			defer leave()
 			g, err := l.Acquire(ctx, request)
 			if err != nil {
 				t.Error(err)
@@ -114,7 +114,7 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 		if err != nil || !g.Granted {
 			t.Errorf("acquire of a free lock: %+v, %v", g, err)
 		}
-		batch.Leave()
+		leave()
 		select {
 		case g := <-refused:
 			t.Errorf("the other request was not held up: %+v", g)

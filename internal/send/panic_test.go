@@ -35,7 +35,7 @@ func senders(client redis.UniversalClient) map[string]send.Sender {
 // A panic in ClusterSlots while a Sender looks up a node becomes the command's
 // error. Otherwise, on a library goroutine, it would crash the process.
 func TestPanicOfClusterSlots(t *testing.T) {
-	for name := range senders(nil) {
+	for name := range senders(panicking(t)) {
 		t.Run(name, func(t *testing.T) {
 			defer func() {
 				if v := recover(); v != nil {
@@ -61,8 +61,8 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 			return err
 		},
 		"inspect together": func(client redis.UniversalClient) error {
-			l, _ := protocol.New(client, "key")
-			_, errs := protocol.InspectAll(ctx, client, []*protocol.Lock{l})
+			l, _ := protocol.New(send.Direct(client), "key")
+			_, errs := protocol.InspectAll(ctx, send.Direct(client), []*protocol.Lock{l})
 			return errs[0]
 		},
 		"list": func(client redis.UniversalClient) (err error) {
@@ -71,8 +71,8 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 			return err
 		},
 		"subscriber": func(client redis.UniversalClient) error {
-			l, _ := protocol.New(client, "key")
-			b := notify.For(client)
+			l, _ := protocol.New(send.Direct(client), "key")
+			b := notify.NewSubscriber(send.Direct(client), "name", nil)
 			w := b.Register("id", notify.ListenerFunc(func(notify.Signal) {}))
 			w.Resume(l)
 			defer w.Unregister()
@@ -80,7 +80,7 @@ func TestCallsEndAfterAPanicOfClusterSlots(t *testing.T) {
 			return b.Err()
 		},
 	}
-	for name := range senders(nil) {
+	for name := range senders(panicking(t)) {
 		for suffix, w := range map[string]*send.ReplicaWait{"": nil, " with WAIT": {Replicas: 1}} {
 			calls[name+suffix] = func(client redis.UniversalClient) error {
 				c := send.Echo("key")

@@ -59,11 +59,8 @@ const (
 	maxBatchDelay = 10 * time.Millisecond
 )
 
-// NewPipeline returns a new Pipeline for client.
-func NewPipeline(client redis.UniversalClient) *Pipeline {
-	d := directOf(client)
-	return newPipeline(d, d.Send)
-}
+// NewPipeline returns a new [Pipeline] for the client.
+func (d *direct) NewPipeline() Sender { return newPipeline(d, d.Send) }
 
 func newPipeline(d *direct, sendOne sendFunc) *Pipeline {
 	return &Pipeline{
@@ -71,7 +68,7 @@ func newPipeline(d *direct, sendOne sendFunc) *Pipeline {
 	}
 }
 
-func (p *Pipeline) Client() redis.UniversalClient { return p.direct.client }
+func (p *Pipeline) Client() Client { return p.direct }
 
 // HonorsDeadline depends only on the client, because the wait for a batch
 // always ends at the deadline.

@@ -54,12 +54,12 @@ func warm(t *testing.T, p *send.Pipeline) {
 	if err := release(l); err != nil {
 		t.Fatal(err)
 	}
-	ctx, batch := send.NewBatchGroup(t.Context(), 2)
+	ctx, leave := send.NewBatchGroup(t.Context(), 2)
 	var both sync.WaitGroup
 	for i := range 2 {
 		l := pipelined(t, p, fmt.Sprint("warm:", i))
 		both.Go(func() {
-			defer batch.Leave()
+			defer leave()
 			if _, err := l.Acquire(ctx, request); err != nil {
 				t.Error(err)
 			}
@@ -123,7 +123,7 @@ func (g *gate) sizes() []int {
 
 func pipelined(t *testing.T, p *send.Pipeline, key string) *protocol.Lock {
 	t.Helper()
-	l, err := protocol.NewWithSender(p, key)
+	l, err := protocol.New(p, key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -446,7 +446,7 @@ func TestRenewAsync(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		for name, l := range map[string]*protocol.Lock{
 			"together": pipelined(t, send.NewPipeline(s.Client()), "lock"),
-			"alone":    must(protocol.New(s.Client(), "lock")),
+			"alone":    must(protocol.New(send.Direct(s.Client()), "lock")),
 		} {
 			async := func() error {
 				answer := make(chan error, 1)

@@ -25,8 +25,9 @@ type naming struct {
 	prefix string
 }
 
-// namings outlive a direct, which may be collected between two Acquire calls.
-var namings ClientState[atomic.Pointer[naming]]
+// A Naming remembers the naming of a Redis. It outlives a Client, which may be collected between
+// two Acquire calls. The zero value knows nothing.
+type Naming struct{ known atomic.Pointer[naming] }
 
 // wrongKeys starts the error of a script whose keys lack the client's prefix, and
 // the error for a hook that does more than add a prefix.
@@ -73,10 +74,10 @@ func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n nam
 	return n, cmp.Or(r.Err, fmt.Errorf("%s rewrites %q to %q", wrongKeys, key, sent))
 }
 
-// KeyPrefix returns the prefix that client adds to the keys of scripts. key need not
+// KeyPrefix returns the prefix that the client adds to the keys of scripts. key need not
 // be a lock's, so the answer is not kept. If the server does not serve key, it is a guess.
-func KeyPrefix(ctx context.Context, client redis.UniversalClient, key string) (string, error) {
-	n, err := directOf(client).findNaming(ctx, key, Repeatable)
+func (d *direct) KeyPrefix(ctx context.Context, key string) (string, error) {
+	n, err := d.findNaming(ctx, key, Repeatable)
 	if _, moved := redis.IsMovedError(err); moved || redis.HasErrorPrefix(err, "NOPERM") {
 		err = nil
 	}
@@ -114,7 +115,7 @@ func (d *direct) pipelinesLackPrefix(ctx context.Context, key string, n naming) 
 // HasHooks reports whether anything may change client's commands on their way to
 // the server. go-redis does not export that, so it reads a private field. If the
 // field is missing, or client is a wrapper, it reports true, which is always safe.
-func HasHooks(client redis.UniversalClient) bool {
+func HasHooks(client Redis) bool {
 	v := reflect.Indirect(reflect.ValueOf(client))
 	if v.Type().PkgPath() != autoPipeliner.PkgPath() { // not one of go-redis's types
 		return true

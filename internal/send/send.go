@@ -7,7 +7,7 @@
 //
 //  1. Every command goes through the user's client, so that its hooks and
 //     overridden methods see it. The exceptions are WAIT on a cluster (see
-//     [direct.sendToMaster]) and the PINGs of [DropIdle], which are never sent.
+//     [direct.sendToMaster]) and the PINGs of [direct.DropIdle], which are never sent.
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. A caller that uses [Wait] returns when its context ends.
 //  4. Each goroutine that this package starts exits when its command finishes.
@@ -19,8 +19,6 @@ package send
 import (
 	"context"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // A Sender sends commands through one client. It is safe for concurrent use.
@@ -37,16 +35,8 @@ type Sender interface {
 	// that the caller does not need Wait. It may change with each command.
 	HonorsDeadline() bool
 
-	Client() redis.UniversalClient
-}
-
-// MaxRetries returns how many times client retries a failed command.
-func MaxRetries(client redis.UniversalClient) int {
-	const defaultRetries = 3
-	if c, ok := Underlying(client).(*redis.Client); ok {
-		return c.Options().MaxRetries
-	}
-	return defaultRetries
+	// Client returns the client that the commands go through.
+	Client() Client
 }
 
 // callSend is like [Finally] for a function that returns a Result.

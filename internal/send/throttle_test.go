@@ -21,9 +21,10 @@ func TestUnreachableInTwoBubbles(t *testing.T) {
 		},
 	})
 	defer client.Close()
+	direct := send.Direct(client)
 	for range 2 {
 		synctest.Test(t, func(t *testing.T) {
-			if err := send.Unreachable(client, "k"); !errors.Is(err, syscall.ECONNREFUSED) {
+			if err := direct.Unreachable("k"); !errors.Is(err, syscall.ECONNREFUSED) {
 				t.Errorf("got %v", err)
 			}
 		})

@@ -12,7 +12,7 @@ import (
 // Use the result only for what redis.UniversalClient does not expose, such as a
 // key's node, the pool size, or whether the client is a Ring. Commands must not
 // be sent through it, because client may override Process or Pipeline.
-func Underlying(client redis.UniversalClient) redis.UniversalClient {
+func Underlying(client Redis) Redis {
 	switch client.(type) {
 	case *redis.Client, *redis.ClusterClient:
 		return client

@@ -20,9 +20,8 @@ var (
 
 // Unreachable returns the reason why the server for key cannot be reached, or
 // nil. go-redis reports that only after several dials; Unreachable dials once,
-// with a short timeout. All callers with the same client share that dial.
-func Unreachable(client redis.UniversalClient, key string) error {
-	d := directOf(client)
+// with a short timeout. Concurrent callers share that dial.
+func (d *direct) Unreachable(key string) error {
 	server := d.serverOf(key)
 	if server == nil {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// quorumPackage has ties in every test, because it sends each request to several servers at once.
-const quorumPackage = "./internal/quorum"
+// quorumPackages have ties in every test, because each request goes to several servers at once.
+var quorumPackages = []string{"./internal/quorum", "./internal/test/quorum"}
 
 // thawMethods deliver all the traffic of a redistest.Link or Server at once. They are matched by
 // name, not by type, which at worst selects a few more tests.
@@ -37,7 +37,8 @@ func selectTests(ctx context.Context, root string) ([]*test, error) {
 		pkg := "." + strings.TrimPrefix(dir, root)
 		for _, name := range slices.Sorted(maps.Keys(uses)) {
 			isTest := strings.HasPrefix(name, "Test") && name != "TestMain"
-			if isTest && (pkg == quorumPackage || uses.thaws(name, make(map[string]bool))) {
+			onQuorum := slices.Contains(quorumPackages, pkg)
+			if isTest && (onQuorum || uses.thaws(name, make(map[string]bool))) {
 				tests = append(tests, &test{name: name, pkg: pkg, dir: dir, server: os.Getenv(serverVar)})
 			}
 		}

@@ -214,7 +214,7 @@ func TestAcquireRejectsArguments(t *testing.T) {
 			{client, "k", ok, options{two, warlock.WithShared()}, "WithLimit and WithShared"},
 			{client, "k", ok, options{two, warlock.WithMinHold(ok)}, "WithMinHold"},
 			{client, "k", ok, options{warlock.WithRetention(ok)}, "use a Mutex or a Keyed"},
-			{wrapped{client}, "k", ok, options{warlock.WithReplicas(1)}, "WithReplicas"},
+			{wrap(client), "k", ok, options{warlock.WithReplicas(1)}, "WithReplicas"},
 		} {
 			_, tryErr := warlock.TryAcquire(t.Context(), c.client, c.key, c.ttl, c.opts...)
 			l, err := warlock.Acquire(t.Context(), c.client, c.key, c.ttl, c.opts...)

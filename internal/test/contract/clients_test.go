@@ -24,7 +24,10 @@ import (
 
 const app = "app:"
 
-type wrapped struct{ redis.UniversalClient }
+// wrap hides the type of client.
+func wrap(client redis.UniversalClient) redistest.Wrapper {
+	return redistest.Wrapper{UniversalClient: client}
+}
 
 // Neither a key prefix hook nor a wrapper changes a result in the plain-use
 // matrix. The hook is tested with every call, the wrapper with two.
@@ -34,7 +37,7 @@ func TestPlainUseWithCustomClients(t *testing.T) {
 	// it finds the outage sooner, in time for a warning.
 	want["three goroutines at once, LockAll, short, server away"] += " !"
 	hooked := func(c *redis.Client) redis.UniversalClient { return redistest.Prefixed(c, app) }
-	wrapper := func(c *redis.Client) redis.UniversalClient { return wrapped{c} }
+	wrapper := func(c *redis.Client) redis.UniversalClient { return wrap(c) }
 	for _, call := range plainCalls {
 		checkRowOfClient(t, want, call, "Keyed", plainVariant{client: hooked, prefix: app})
 		if call.name == "LockContext" || call.name == "TryRLockContext" {

@@ -52,27 +52,22 @@ func TestPromiseProcessesAreServedInOrder(t *testing.T) {
 	})
 }
 
-// A subscribeHook is a client that runs a function before each Subscribe.
-type subscribeHook struct {
-	redis.UniversalClient
-	before func()
-}
-
-func (c subscribeHook) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
-	c.before()
-	return c.UniversalClient.Subscribe(ctx, channels...)
-}
-
 // A release between the first attempt and the subscription is not missed.
 func TestReleaseBeforeTheSubscription(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder := locktest.NewMutex(s, locktest.LongTTL)
 		locktest.Lock(t, holder)
 		subscribes, released := make(chan struct{}), make(chan struct{})
-		m := warlock.NewMutex(&subscribeHook{s.Client(), sync.OnceFunc(func() {
+		pause := sync.OnceFunc(func() {
 			close(subscribes)
 			<-released
-		})}, locktest.Key, locktest.LongTTL)
+		})
+		client := &redistest.Subscribing{UniversalClient: s.Client()}
+		client.Before = func(channels []string) []string {
+			pause()
+			return channels
+		}
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		waiter := locktest.Begin(t, m.LockContext)
 		locktest.Wait(t, subscribes, "the waiter is about to subscribe")
 		locktest.WaitQueued(t, s, 1)

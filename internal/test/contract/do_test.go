@@ -155,11 +155,10 @@ func TestDoByKeySharesTheQueueOfAcquire(t *testing.T) {
 
 func TestCallsByKeyRejectNil(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		type embedsPointer struct{ *redis.Client }
 		type embedsCluster struct{ *redis.ClusterClient }
 		for _, client := range []redis.UniversalClient{
-			nil, (*redis.Client)(nil), wrapped{}, &wrapped{}, embedsPointer{}, &embedsCluster{},
-			wrapped{(*redis.Client)(nil)}, wrapped{wrapped{}},
+			nil, (*redis.Client)(nil), wrap(nil), new(wrap(nil)), redistest.Embedding{}, &embedsCluster{},
+			wrap((*redis.Client)(nil)), wrap(wrap(nil)),
 		} {
 			for _, err := range callsByKey(t.Context(), client) {
 				locktest.Contains(t, fmt.Sprint(err), "warlock: ", "nil")

@@ -153,10 +153,10 @@ func TestServerSwitchingClientsAreRejected(t *testing.T) {
 	ring := redis.NewRing(new(redis.RingOptions))
 	defer ring.Close()
 	for client, want := range map[redis.UniversalClient][]string{
-		ring:                               {"redis.Ring", "another shard"},
-		new(redis.MultiDBClient):           {"redis.MultiDBClient", "another database"},
-		wrapped{ring}:                      {"redis.Ring", "another shard"},
-		&wrapped{new(redis.MultiDBClient)}: {"redis.MultiDBClient", "another database"},
+		ring:                                {"redis.Ring", "another shard"},
+		new(redis.MultiDBClient):            {"redis.MultiDBClient", "another database"},
+		wrap(ring):                          {"redis.Ring", "another shard"},
+		new(wrap(new(redis.MultiDBClient))): {"redis.MultiDBClient", "another database"},
 	} {
 		want = append(want, "invoice:", "ClusterClient")
 		for name, message := range map[string]string{

@@ -156,16 +156,6 @@ func TestPromiseExtendedReadLeaseOutlivesLaterOnes(t *testing.T) {
 	})
 }
 
-type subscribeCounter struct {
-	redis.UniversalClient
-	calls atomic.Int64
-}
-
-func (c *subscribeCounter) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
-	c.calls.Add(1)
-	return c.UniversalClient.Subscribe(ctx, channels...)
-}
-
 // A refusal reports that the client is not subscribed, but arrives after it has
 // resubscribed. However often that happens, the client must not conclude that
 // it subscribed on the wrong server.
@@ -174,7 +164,12 @@ func TestStaleRefusalsDoNotResubscribe(t *testing.T) {
 		const waiters, breaks, ttl = 5, 10, 200 * time.Millisecond
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		var armed atomic.Bool
-		client := &subscribeCounter{UniversalClient: s.Client()}
+		var subscriptions atomic.Int64
+		client := &redistest.Subscribing{UniversalClient: s.Client()}
+		client.Before = func(channels []string) []string {
+			subscriptions.Add(1)
+			return channels
+		}
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 				if redistest.IsScript(cmd) && !redistest.IsProbe(cmd) && armed.Swap(false) {
@@ -194,7 +189,7 @@ func TestStaleRefusalsDoNotResubscribe(t *testing.T) {
 			time.Sleep(ttl/3 + 3*minPoll) // until the next request gets its reply
 			waitSubscribed(t, s, waiters)
 		}
-		if n := client.calls.Load(); n != 1+breaks {
+		if n := subscriptions.Load(); n != 1+breaks {
 			t.Errorf("%d subscriptions, want %d", n, 1+breaks)
 		}
 	})

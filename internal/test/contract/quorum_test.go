@@ -32,9 +32,9 @@ func TestQuorumRejectsBadClientLists(t *testing.T) {
 		{[]redis.UniversalClient{one, two, nil}, nil, "client (number 3) that is nil"},
 		{[]redis.UniversalClient{one, two, one}, nil, "the same client twice, as numbers 1 and 3"},
 		{[]redis.UniversalClient{one, two, cluster}, nil, "a ClusterClient"},
-		{[]redis.UniversalClient{one, two, wrapped{one}}, nil,
+		{[]redis.UniversalClient{one, two, wrap(one)}, nil,
 			"the same client twice, as numbers 1 and 3"},
-		{[]redis.UniversalClient{one, two, wrapped{cluster}}, nil, "a ClusterClient"},
+		{[]redis.UniversalClient{one, two, wrap(cluster)}, nil, "a ClusterClient"},
 		{
 			[]redis.UniversalClient{one, two, three},
 			[]warlock.Option{warlock.WithReplicas(1)}, "WithReplicas",

@@ -89,13 +89,13 @@ func countWaits(client *redis.Client) *atomic.Int64 {
 
 // WithReplicas rejects a custom client type, which might send WAIT to the wrong server.
 func TestReplicasNeedAKnownClient(t *testing.T) {
-	client := wrapped{redistest.StartMini(t).Client()}
+	client := wrap(redistest.StartMini(t).Client())
 	for _, f := range []func(){
 		func() { warlock.NewMutex(client, locktest.Key, locktest.LongTTL, oneReplica) },
 		func() { warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, oneReplica) },
 	} {
 		locktest.Contains(t, locktest.PanicText(f),
-			"warlock: WithReplicas", "wrapped", "*redis.ClusterClient")
+			"warlock: WithReplicas", "redistest.Wrapper", "*redis.ClusterClient")
 	}
 }
 

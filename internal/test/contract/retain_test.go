@@ -57,7 +57,7 @@ func TestSubscriberDisconnectReleasesIdleLock(t *testing.T) {
 		r := locktest.NewRetainer(t, s, func(
 			c redis.UniversalClient, ttl time.Duration, opts ...warlock.Option,
 		) locktest.Locker {
-			return newLocker(misroutingClient{c, &misroute}, ttl, opts...)
+			return newLocker(misrouting(c, &misroute), ttl, opts...)
 		}, locktest.LongTTL)
 		r.Retain()
 		misroute.Store(true)
@@ -67,17 +67,14 @@ func TestSubscriberDisconnectReleasesIdleLock(t *testing.T) {
 	})
 }
 
-// A misroutingClient subscribes to the wrong channel once misroute is set.
-type misroutingClient struct {
-	redis.UniversalClient
-	misroute *atomic.Bool
-}
-
-func (c misroutingClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
-	if c.misroute.Load() {
-		channels = []string{"elsewhere"}
-	}
-	return c.UniversalClient.Subscribe(ctx, channels...)
+// misrouting returns a client that subscribes to the wrong channel once misroute is set.
+func misrouting(client redis.UniversalClient, misroute *atomic.Bool) redis.UniversalClient {
+	return &redistest.Subscribing{UniversalClient: client, Before: func(channels []string) []string {
+		if misroute.Load() {
+			return []string{"elsewhere"}
+		}
+		return channels
+	}}
 }
 
 // If a recall is lost, the next renewal finds the waiter and releases the lock.

@@ -48,7 +48,7 @@ var staleKinds = map[string]staleKind{
 	"WithLimit":    acquireEach(warlock.WithLimit(2)),
 	"WithReplicas": acquireEach(warlock.WithReplicas(1)),
 	"wrapper": func(t *testing.T, clients []redis.UniversalClient, n int) []staleLock {
-		return acquireEach()(t, []redis.UniversalClient{&wrapped{clients[0]}}, n)
+		return acquireEach()(t, []redis.UniversalClient{new(wrap(clients[0]))}, n)
 	},
 	"quorum Mutex": func(t *testing.T, clients []redis.UniversalClient, n int) (all []staleLock) {
 		for i := range n {

@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -96,8 +94,7 @@ func (neverDone) Err() error            { return nil }
 func TestUnlockWithAContextThatIgnoresItsDeadline(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		link := new(redistest.Link)
-		wrapped := struct{ redis.UniversalClient }{link.Client(s)}
-		m := warlock.NewMutex(wrapped, "invoice:42", 2*time.Second)
+		m := warlock.NewMutex(wrap(link.Client(s)), "invoice:42", 2*time.Second)
 		m.Lock()
 		deadline := m.Lease().Deadline()
 		request, cancel := context.WithTimeout(t.Context(), time.Millisecond)

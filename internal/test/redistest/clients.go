@@ -45,7 +45,7 @@ var Variants = map[string]Variant{
 		return Prefixed(c, prefix[:1])
 	},
 	"wrapped client with a hook": func(c client, prefix string) client {
-		return wrapper{Prefixed(c, prefix)}
+		return Wrapper{Prefixed(c, prefix)}
 	},
 	"wrapper with its own methods": func(c client, prefix string) client {
 		return &overriding{c, prefix}
@@ -59,8 +59,24 @@ var Variants = map[string]Variant{
 	},
 }
 
-// A wrapper hides the client's concrete type.
-type wrapper struct{ redis.UniversalClient }
+// Each struct that embeds a client adds a thousand methods for the compiler, so tests share these.
+
+// A Wrapper hides the client's concrete type.
+type Wrapper struct{ redis.UniversalClient }
+
+// An Embedding is a Wrapper with all the methods of a redis.Client.
+type Embedding struct{ *redis.Client }
+
+// A Subscribing client subscribes to the channels that Before returns.
+type Subscribing struct {
+	redis.UniversalClient
+	Before func(channels []string) []string
+}
+
+// Subscribe calls Before, and then the embedded client's method.
+func (c Subscribing) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+	return c.UniversalClient.Subscribe(ctx, c.Before(channels)...)
+}
 
 // Prefixed adds the usual prefix hook, which modifies commands in place.
 func Prefixed(client redis.UniversalClient, prefix string) redis.UniversalClient {

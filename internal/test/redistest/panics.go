@@ -16,7 +16,7 @@ import (
 // one by which the library recognizes a nil client.
 func init() {
 	send.Recovered = func(p *send.Panic) {
-		if !injected() && !bytes.Contains(p.Stack, []byte("protocol.isNil(")) {
+		if !injected() && !bytes.Contains(p.Stack, []byte("send.isNil(")) {
 			fmt.Fprintf(os.Stderr, "FAIL: the library recovered a panic that no test injected\n%v", p)
 			os.Exit(2) // not a panic, which a test could recover
 		}

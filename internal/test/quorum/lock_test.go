@@ -257,12 +257,11 @@ func TestQuorumExtends(t *testing.T) {
 
 // Quorums of different clients are independent, even if the clients print the same.
 func TestQuorumsOfValueClients(t *testing.T) {
-	type valueClient struct{ *redis.Client }
 	inBubble(t, func(t *testing.T, s servers) {
 		var first, second process
 		for _, server := range s {
-			first.clients = append(first.clients, valueClient{server.Client()})
-			second.clients = append(second.clients, valueClient{server.Client()})
+			first.clients = append(first.clients, redistest.Embedding{Client: server.Client()})
+			second.clients = append(second.clients, redistest.Embedding{Client: server.Client()})
 		}
 		a, b := first.mutex(), second.mutex()
 		warmUp(t, a)

@@ -1,0 +1,106 @@
+package lock
+
+import (
+	"cmp"
+	"fmt"
+	"sync"
+
+	"github.com/google/uuid"
+
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/lograte"
+	"github.com/warlock-go/warlock/internal/notify"
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/quorum"
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/weakmap"
+)
+
+// The library has no Close, so it keeps the state of each go-redis client in two weak maps. Neither
+// keeps a client alive: its hooks may refer to a lock, and then nothing would be collected.
+var (
+	clients  weakmap.Values[client] // while a lock, a request or a timer uses the client
+	memories weakmap.Keys[memory]   // while the client exists
+)
+
+// A client is what all locks and calls on one go-redis client share. Each of its parts points
+// into it, so it lives as long as any of them is in use.
+type client struct {
+	direct      send.Client
+	permissions *protocol.Permissions
+	subscriber  func() *notify.Subscriber // created on first use; a quorum has its own
+	releases    cleanup.ReleaseQueue
+	logLimiter  lograte.Limiter
+
+	byKey   *weakmap.Values[byKeyGroup]    // by clock
+	quorums *weakmap.Values[quorum.Quorum] // those whose first server this is
+}
+
+// A memory is what the library has learned about a go-redis client from its servers. A client
+// may be collected between two calls of Acquire, and this must not be lost with it.
+type memory struct {
+	naming      send.Naming
+	permissions protocol.Permissions
+}
+
+// clientOf returns the client of r, which must have passed send.Check.
+func clientOf(r send.Redis) *client {
+	return clients.Get(weakmap.Identity(r), func() *client { return newClient(r) })
+}
+
+func newClient(r send.Redis) *client {
+	c := &client{
+		byKey:   new(weakmap.Values[byKeyGroup]),
+		quorums: new(weakmap.Values[quorum.Quorum]),
+	}
+	// A wrapper may add its own prefix to keys, but it logs in as the client that it wraps.
+	c.direct = send.NewClient(r, &memories.Get(r).naming, c)
+	c.permissions = &memories.Get(send.Underlying(r)).permissions
+	c.subscriber = sync.OnceValue(func() *notify.Subscriber {
+		return notify.NewSubscriber(c.direct, uuid.NewString(), c.releaseLateGrant)
+	})
+	return c
+}
+
+// releaseLateGrant is the [notify.ReleaseFunc] of c.
+func (c *client) releaseLateGrant(l *protocol.Lock, id string) {
+	l.SharePermissions(c.permissions)
+	c.releases.AddLateGrant(l.NewRelease(id))
+}
+
+// checkClient returns an error if r, which was given for key, is nil or unsupported.
+func checkClient(r send.Redis, key string) error {
+	if err := send.Check(r); err != nil {
+		return fmt.Errorf("warlock: the client for key %s %w", protocol.Quote(key), err)
+	}
+	return nil
+}
+
+// ClientOf returns the send.Client that the locks of r use. r must have passed send.Check.
+func ClientOf(r send.Redis) send.Client { return clientOf(r).direct }
+
+// Open returns the lock on key for requests that bypass the engine. It fails if r is nil or
+// unsupported, or if key is invalid.
+func Open(r send.Redis, key string) (*protocol.Lock, error) {
+	if err := checkClient(r, key); err != nil {
+		return nil, err
+	}
+	return protocol.New(ClientOf(r), key)
+}
+
+// quorumOf returns the Quorum of servers, in this order. They must have passed quorum.Check.
+func quorumOf(servers []send.Redis, s *Settings) *quorum.Quorum {
+	type list struct{ before, last any }
+	var first *client
+	var members []quorum.Member
+	identity := any(s.Persistent)
+	for _, r := range servers {
+		c := clientOf(r)
+		first = cmp.Or(first, c)
+		members = append(members, quorum.Member{Client: c.direct, Permissions: c.permissions})
+		identity = list{before: identity, last: weakmap.Identity(c)}
+	}
+	return first.quorums.Get(identity, func() *quorum.Quorum {
+		return quorum.New(members, s.Persistent)
+	})
+}

@@ -1,0 +1,65 @@
+package lock
+
+import (
+	"context"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A Template is the configuration of a Keyed, from which it initializes a Lock for each key.
+// It is safe for concurrent use.
+type Template struct {
+	cfg  *config
+	opts *CallOptions
+}
+
+// NewTemplate returns the Template for keys that start with prefix. Their requests are batched.
+// It panics on an invalid argument.
+func NewTemplate(r send.Redis, prefix string, ttl time.Duration, o *Options) *Template {
+	return newTemplate(serverGroup(r, prefix, ttl, o, batched), prefix, ttl, o)
+}
+
+// NewQuorumTemplate is NewTemplate for locks that are held on a majority of the servers.
+func NewQuorumTemplate(
+	servers []send.Redis, prefix string, ttl time.Duration, o *Options,
+) *Template {
+	return newTemplate(quorumGroup(servers, prefix, ttl, o, batched), prefix, ttl, o)
+}
+
+func newTemplate(g *group, prefix string, ttl time.Duration, o *Options) *Template {
+	const sampleID = "0"
+	cfg, _ := g.mustOpen(prefix, prefix+sampleID, ttl, o.Settings)
+	return &Template{cfg: cfg, opts: &o.Call}
+}
+
+// Init initializes l as the lock on key. stats is what Retire returned for the previous
+// Lock on key, if known. It fails if key is invalid.
+func (t *Template) Init(l *Lock, key string, stats RetentionStats, parent Parent) error {
+	b, err := t.cfg.newBackend(key)
+	l.bind(t.cfg, t.opts, b, parent)
+	l.retainer.stats = stats
+	return err
+}
+
+// Clock returns the clock of t's locks.
+func (t *Template) Clock() clockwork.Clock { return t.cfg.clock }
+
+// RenewFor returns the lease.Config.RenewFor of t's locks.
+func (t *Template) RenewFor() time.Duration { return t.cfg.renewFor() }
+
+// WithMaxWait returns a copy of ctx that is canceled after MaxWait. The caller must call
+// stop when it has finished waiting.
+func (t *Template) WithMaxWait(ctx context.Context) (limited context.Context, stop func()) {
+	return t.cfg.withMaxWait(ctx, t.opts.MaxWait)
+}
+
+// IdleCount returns the number of idle grants among t's locks.
+func (t *Template) IdleCount() int { return int(t.cfg.idleGrants.Load()) }
+
+// LogReleaseError logs that op failed to release key.
+func (t *Template) LogReleaseError(key, op string, err error) {
+	logger{cfg: t.cfg, opts: t.opts, key: key}.releaseFailed(op, err)
+}
