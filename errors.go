@@ -60,7 +60,7 @@ type BusyError struct {
 }
 
 func newBusyError(key, holder, owner string, remaining time.Duration) error {
-	return &BusyError{key, holder, owner, remaining}
+	return &BusyError{Key: key, Holder: holder, Owner: owner, Remaining: remaining}
 }
 
 // Error names the holder and the time left on its lease, or says that the key

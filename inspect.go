@@ -112,12 +112,13 @@ func statusOf(s protocol.Status) Status {
 	}
 	for _, h := range s.Holders {
 		status.Limit = max(status.Limit, protocol.LimitOf(h.ID))
-		status.Holders = append(status.Holders, Holder{h.ID, protocol.OwnerOf(h.ID), h.Remaining})
+		status.Holders = append(status.Holders,
+			Holder{ID: h.ID, Owner: protocol.OwnerOf(h.ID), Remaining: h.Remaining})
 	}
 	for _, w := range s.Waiting {
 		status.Limit = max(status.Limit, protocol.LimitOf(w.ID))
 		status.Waiting = append(status.Waiting,
-			Waiter{w.ID, protocol.OwnerOf(w.ID), modeOf(w.Mode), w.For})
+			Waiter{ID: w.ID, Owner: protocol.OwnerOf(w.ID), Mode: modeOf(w.Mode), For: w.For})
 	}
 	return status
 }

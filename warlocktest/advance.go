@@ -75,7 +75,8 @@ func (r *Redis) advanceClock(d time.Duration) {
 	r.advanceMu.Lock()
 	defer r.advanceMu.Unlock()
 	r.timers.each(func(t *timer) { t.fired = 0 })
-	for active, began := activeSteps, r.clock.Now(); ; active-- {
+	began := r.clock.Now()
+	for active := activeSteps; ; active-- {
 		r.waitIdle()
 		if active >= 0 || d == 0 || r.sawEvent.Load() {
 			time.Sleep(stepPause)

@@ -42,10 +42,12 @@ func TestHoldShared(t *testing.T) {
 			t.Fatal("a reader cannot join")
 		}
 		rw.RUnlock()
-		if first(); rw.TryLock() {
+		first()
+		if rw.TryLock() {
 			t.Fatal("a writer has the lock together with a reader")
 		}
-		if second(); !rw.TryLock() {
+		second()
+		if !rw.TryLock() {
 			t.Fatal("the lock is not free")
 		}
 		rw.Unlock()
@@ -77,7 +79,8 @@ func TestReleaseWhileDown(t *testing.T) {
 		r.Down()
 		for i, release := range releases {
 			began := time.Now()
-			if release(); time.Since(began) > time.Second {
+			release()
+			if time.Since(began) > time.Second {
 				t.Errorf("release %d took %v", i, time.Since(began))
 			}
 		}

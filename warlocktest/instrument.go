@@ -81,7 +81,7 @@ func (r *Redis) instrument(o *lock.Options, hooks *lock.Hooks, ttl time.Duration
 		}
 		return
 	}
-	o.Clock = trackedClock{o.Clock, r, ttl}
+	o.Clock = trackedClock{Clock: o.Clock, r: r, ttl: ttl}
 	hooks.WrapSender = func(s send.Sender) send.Sender { return eager{s} }
 	other := hooks.Track
 	if other == nil {

@@ -256,7 +256,8 @@ func TestDownAndUp(t *testing.T) {
 	withBoth(t, func(t *testing.T, r *warlocktest.Redis, _ ...warlock.Option) {
 		ctx, client := t.Context(), r.Client()
 		must := func(err error) {
-			if t.Helper(); err != nil {
+			t.Helper()
+			if err != nil {
 				t.Error(err)
 			}
 		}

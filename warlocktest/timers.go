@@ -72,7 +72,8 @@ func (t *timer) arm(d time.Duration, set func()) {
 	defer ts.mu.Unlock()
 	t.disarmLocked()
 	t.armedAt = t.clock.r.clock.Now()
-	t.due, t.ownDue = t.armedAt.Add(d), t.clock.Now().Add(d)
+	t.due = t.armedAt.Add(d)
+	t.ownDue = t.clock.Now().Add(d)
 	set()
 	if ts.armed == nil {
 		ts.armed = make(map[*timer]struct{})
@@ -85,7 +86,8 @@ func (t *timer) fire() {
 	ts := &t.clock.r.timers
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	if t.fired++; t.hasFiredLocked() { // otherwise it was armed again in the meantime
+	t.fired++
+	if t.hasFiredLocked() { // otherwise it was armed again in the meantime
 		t.disarmLocked()
 	}
 }

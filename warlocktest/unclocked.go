@@ -32,7 +32,8 @@ func (u *unclocked) observer(clock clockwork.Clock, ttl time.Duration) lock.Obse
 		defer u.mu.Unlock()
 		switch e.Kind {
 		case lock.Acquired:
-			u.holds = append(u.holds, unclockedHold{e.Key, e.Fence, clock.Now().Add(ttl)})
+			u.holds = append(u.holds,
+				unclockedHold{key: e.Key, fence: e.Fence, expires: clock.Now().Add(ttl)})
 		case lock.Renewed:
 			for i, h := range u.holds {
 				if h.key == e.Key {

@@ -55,7 +55,8 @@ func (w *waiters) add(key string, delta int) {
 	if w.counts == nil {
 		w.counts = make(map[string]int)
 	}
-	if w.counts[key] += delta; w.counts[key] == 0 {
+	w.counts[key] += delta
+	if w.counts[key] == 0 {
 		delete(w.counts, key)
 	}
 	if _, ok := w.ended[key]; ok && delta < 0 {

@@ -33,7 +33,8 @@ func checkTimeouts(t *testing.T, r *warlocktest.Redis, do do, n int, want error)
 		t.Fatalf("a call has returned early: %v", <-done)
 	}
 	r.Advance(1)
-	if synctest.Wait(); len(done) < n {
+	synctest.Wait()
+	if len(done) < n {
 		t.Errorf("%d of %d calls have returned", len(done), n)
 	}
 	for range n {
@@ -104,7 +105,8 @@ func TestAdvanceWaitsForACallThatGivesUp(t *testing.T) {
 		r.WaitForWaiters(key, 1)
 		r.Advance(maxWait)
 		release()
-		if synctest.Wait(); len(done) == 0 {
+		synctest.Wait()
+		if len(done) == 0 {
 			t.Error("the call has not returned")
 		}
 		if err := <-done; !errors.Is(err, warlock.ErrNotAcquired) {

@@ -63,7 +63,8 @@ func (w *work) pending() []*task {
 // wait waits for the pending tasks and reports whether there were any. Stalled
 // tasks are dropped, so that they delay only one call.
 func (w *work) wait() (waited bool) {
-	tasks, progress := w.pending(), time.Now()
+	tasks := w.pending()
+	progress := time.Now()
 	waited = len(tasks) > 0
 	for len(tasks) > 0 {
 		select {

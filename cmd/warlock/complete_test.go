@@ -78,7 +78,8 @@ func TestNoKeysAfterDashes(t *testing.T) {
 	hold(t, s, "invoice:42", "o")
 	for _, words := range [][]string{{"k", "--", ""}, {"k", "--", "true", ""}} {
 		p := child.Start(t, command(s, append([]string{"__complete", "run"}, words...)...))
-		if p.WantExit(0); p.Stdout() != files {
+		p.WantExit(0)
+		if p.Stdout() != files {
 			t.Errorf("%q: %q, want %q", words, p.Stdout(), files)
 		}
 	}

@@ -169,10 +169,12 @@ func rueidisLocker(l rueidislock.Locker, key string, limit time.Duration) locker
 				timer = time.AfterFunc(limit, abort)
 			}
 			timer.Reset(limit)
-			if _, release, err = l.WithContext(attempt, key); timer.Stop() {
+			_, release, err = l.WithContext(attempt, key)
+			if timer.Stop() {
 				return err
 			}
-			if abort(); err == nil {
+			abort()
+			if err == nil {
 				release()
 			}
 		}

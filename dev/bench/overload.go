@@ -68,7 +68,8 @@ func (t traffic) run(e env, clients ...client) (s sample, err error) {
 	})
 	served := 0.0
 	for _, r := range scored {
-		if s.waits = append(s.waits, r.wait); r.served {
+		s.waits = append(s.waits, r.wait)
+		if r.served {
 			served++
 		}
 	}

@@ -32,7 +32,8 @@ func TestFencingChecker(t *testing.T) {
 				_ = step(Access{Token: token, Value: 1}, new(Values)) // the store counts refusals
 			}
 		}
-		if v.checkStore(s, c.calm); !slices.Equal(v.checkers(), c.want) {
+		v.checkStore(s, c.calm)
+		if !slices.Equal(v.checkers(), c.want) {
 			t.Errorf("%+v: found %v", c, v.Violations)
 		}
 	}

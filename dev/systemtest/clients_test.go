@@ -84,7 +84,8 @@ func inBatches(t *testing.T, what string, keys []string, f func(key string) erro
 			}
 		})
 	}
-	if all.Wait(); t.Failed() {
+	all.Wait()
+	if t.Failed() {
 		t.FailNow()
 	}
 }

@@ -162,7 +162,8 @@ func (d deployment) hammerKeyed(t *testing.T) {
 	}
 	locktest.Hammer(t, processes, locktest.Load{IDs: 8, Readers: 2, Writers: 2, Iterations: 3})
 	for _, s := range d.masters {
-		if locktest.AssertOnlyFences(t, s); len(s.Keys()) == 0 {
+		locktest.AssertOnlyFences(t, s)
+		if len(s.Keys()) == 0 {
 			t.Error("a node had none of the locks")
 		}
 	}

@@ -65,7 +65,8 @@ func TestPromiseOneHolderBehindTwemproxy(t *testing.T) {
 		locktest.Kinds["Keyed"](connect(), locktest.LongTTL),
 	}, locktest.Load{IDs: 12, Readers: 1, Writers: 1, Iterations: 5})
 	for _, s := range servers {
-		if locktest.AssertOnlyFences(t, s); len(s.Keys()) == 0 {
+		locktest.AssertOnlyFences(t, s)
+		if len(s.Keys()) == 0 {
 			t.Error("a server was not used")
 		}
 	}

@@ -96,7 +96,8 @@ func (q *ReleaseQueue) AddAndFollow(
 	server := r.Server()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.size++; q.size > maxPending {
+	q.size++
+	if q.size > maxPending {
 		q.finishLocked(p, errQueueFull)
 	} else if sq := q.servers[server]; sq != nil {
 		sq.fresh = append(sq.fresh, p)
@@ -117,7 +118,9 @@ func (q *ReleaseQueue) finishLocked(p pendingRelease, err error) {
 
 // reportDenialLocked reports the first denial of p, and returns the release to retry.
 func (q *ReleaseQueue) reportDenialLocked(p pendingRelease, err error) pendingRelease {
-	done, retried, reported := p.done, p.retried, make(chan struct{})
+	done := p.done
+	retried := p.retried
+	reported := make(chan struct{})
 	q.callbacks = append(q.callbacks, func() {
 		defer close(reported)
 		done(err)
@@ -139,7 +142,8 @@ func (q *ReleaseQueue) advanceLocked() {
 	}
 	next := q.lastExpiry.Add(expiryInterval) // when more work is due
 	for server, sq := range q.servers {
-		switch q.startAttemptsLocked(sq, now); {
+		q.startAttemptsLocked(sq, now)
+		switch {
 		case sq.inFlight > 0:
 		case len(sq.fresh)+len(sq.failed) == 0:
 			delete(q.servers, server)
@@ -235,11 +239,17 @@ func (q *ReleaseQueue) onResult(sq *serverQueue, p pendingRelease, err error) {
 	defer q.mu.Unlock()
 	now := time.Now()
 	sq.inFlight--
-	if sq.answers = answered; answered {
-		sq.backoff, sq.pausedUntil, sq.lastErr = backoff.Backoff{}, time.Time{}, nil
+	sq.answers = answered
+	if answered {
+		sq.backoff = backoff.Backoff{}
+		sq.pausedUntil = time.Time{}
+		sq.lastErr = nil
 		q.Progress.Add(1)
-	} else if sq.lastErr = err; !now.Before(sq.pausedUntil) { // unless already paused
-		sq.pausedUntil = now.Add(sq.backoff.NextJittered())
+	} else {
+		sq.lastErr = err
+		if !now.Before(sq.pausedUntil) { // unless already paused
+			sq.pausedUntil = now.Add(sq.backoff.NextJittered())
+		}
 	}
 	if protocol.IsPermanentDenial(err) && !p.denied {
 		p = q.reportDenialLocked(p, err)

@@ -76,7 +76,8 @@ func TestBurstOfReleases(t *testing.T) {
 			q.Add(protocol.NewReleaseFunc(far), time.Hour, x.done)
 		}
 		time.Sleep(2 * trip)
-		if synctest.Wait(); x.finished.Load() != n {
+		synctest.Wait()
+		if x.finished.Load() != n {
 			t.Errorf("%d of %d releases have finished after two round trips", x.finished.Load(), n)
 		}
 	})

@@ -282,7 +282,8 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 		g.rollback(ctx)
 		return g.lockNext(ctx, next)
 	}
-	others, released := g.heldIDs(), make(chan struct{})
+	others := g.heldIDs()
+	released := make(chan struct{})
 	timer := g.t.template.Clock().AfterFunc(limit, func() {
 		defer close(released)
 		g.denied = g.t.rollback(ctx, others)
@@ -312,7 +313,8 @@ func (g *group) lockNext(ctx context.Context, next int) error {
 // holdLimit returns how much longer the held IDs may be kept while waiting for
 // ids[next]. If limited is false, there is no limit.
 func (g *group) holdLimit(next int) (limit time.Duration, limited bool) {
-	t, renewals := g.t, g.t.template.RenewFor()
+	t := g.t
+	renewals := t.template.RenewFor()
 	if renewals < 0 || !slices.Contains(g.held, true) {
 		return 0, false
 	}

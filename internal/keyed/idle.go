@@ -30,7 +30,8 @@ func (t *Table) oldestIdle() (oldest *entry) {
 	n := 0
 	for e := range t.entries.All() {
 		if since, _ := e.Queue.IdleSince(); !since.IsZero() {
-			if n++; oldest == nil || since.Before(oldestSince) {
+			n++
+			if oldest == nil || since.Before(oldestSince) {
 				oldest, oldestSince = e, since
 			}
 		}

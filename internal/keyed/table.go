@@ -67,7 +67,10 @@ func (t *Table) init(prefix string, ttl time.Duration, o *lock.Options) {
 
 // Lock locks id, waiting as long as necessary. It panics if id is invalid.
 func (t *Table) Lock(id string, mode lock.Mode) {
-	must(t.with(id, func(l *lock.Lock) error { l.Lock(mode); return nil }))
+	must(t.with(id, func(l *lock.Lock) error {
+		l.Lock(mode)
+		return nil
+	}))
 }
 
 // LockContext locks id, waiting until ctx ends or the attempts are exhausted.
@@ -77,7 +80,10 @@ func (t *Table) LockContext(ctx context.Context, id string, mode lock.Mode) erro
 
 // TryLock makes one attempt. It panics if id is invalid, and logs other errors.
 func (t *Table) TryLock(id string, mode lock.Mode) (locked bool) {
-	must(t.with(id, func(l *lock.Lock) error { locked = l.TryLock(mode); return nil }))
+	must(t.with(id, func(l *lock.Lock) error {
+		locked = l.TryLock(mode)
+		return nil
+	}))
 	return locked
 }
 
@@ -94,7 +100,10 @@ func (t *Table) TryLockContext(
 
 // Unlock panics if id is not locked, and logs any other error.
 func (t *Table) Unlock(id string, mode lock.Mode) {
-	must(t.unlock(id, func(l *lock.Lock) error { l.Unlock(mode); return nil }))
+	must(t.unlock(id, func(l *lock.Lock) error {
+		l.Unlock(mode)
+		return nil
+	}))
 }
 
 // UnlockContext unlocks id and returns any error.

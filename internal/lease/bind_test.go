@@ -16,7 +16,8 @@ func TestBoundContextsAreCanceledOnce(t *testing.T) {
 		record := func(cause error) { causes <- cause }
 		expect := func(after string, n int, want error) {
 			t.Helper()
-			if synctest.Wait(); len(causes) != n {
+			synctest.Wait()
+			if len(causes) != n {
 				t.Fatalf("after %s: %d contexts were canceled, want %d", after, len(causes), n)
 			}
 			for range n {

@@ -141,7 +141,8 @@ type Lease struct {
 // Start initializes a zero Lease for a grant whose request was sent at sent. If
 // the reply came too late, it returns an ErrLost, and l must not be used.
 func (l *Lease) Start(config Config, sent time.Time) error {
-	l.config, l.start = config, sent
+	l.config = config
+	l.start = sent
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := config.Clock.Now()
@@ -394,7 +395,8 @@ func (l *Lease) applyResult(
 		l.renewErr = send.WithoutRepanic(result)
 		return 0, result
 	}
-	left, l.renewErr = l.deadline.Sub(now), nil
+	left = l.deadline.Sub(now)
+	l.renewErr = nil
 	l.advanceLocked(sent, ttl)
 	l.armLocked(now)
 	return left, nil

@@ -50,7 +50,8 @@ func (t *queuedTimer) Reset(d time.Duration) bool {
 		q.armLocked(at) // first, so that a panic in the clock changes nothing
 	}
 	wasPending := t.index >= 0
-	if t.at = at; wasPending {
+	t.at = at
+	if wasPending {
 		heap.Fix(&q.pending, t.index)
 	} else {
 		heap.Push(&q.pending, t)

@@ -77,7 +77,8 @@ func TestTimerQueue(t *testing.T) {
 		clock.Advance(500 * time.Millisecond)
 		r.expect(t, "a")
 		armed(t, clock, 1)
-		if first.Reset(time.Hour); !first.Reset(time.Minute) {
+		first.Reset(time.Hour)
+		if !first.Reset(time.Minute) {
 			t.Error("Reset of a pending timer returned false")
 		}
 		clock.Advance(500 * time.Millisecond)

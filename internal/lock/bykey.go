@@ -78,7 +78,8 @@ func TryDo(
 
 // Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
 func (h *Hold) Release(ctx context.Context) error {
-	l, log := h.grant.lock, h.grant.log() // a hand-off changes the logger
+	l := h.grant.lock
+	log := h.grant.log() // a hand-off changes the logger
 	if h.released.Swap(true) {
 		return l.backend.WrapError(opNames[h.grant.mode].unlock, errReleased)
 	}

@@ -141,7 +141,8 @@ func (g *gate) advanceLocked() {
 // advanceTriesLocked starts the requests of tries, and fails the tries that cannot succeed.
 func (g *gate) advanceTriesLocked() {
 	for g.tries.len > 0 {
-		w, first := g.tries.first, g.oldest(queued)
+		w := g.tries.first
+		first := g.oldest(queued)
 		switch {
 		case g.room() > 0:
 			g.tries.remove(w)
@@ -227,7 +228,8 @@ func (g *gate) collectLocked(p *permit) {
 		w = g.waiters.first
 		g.waiters.remove(w)
 	}
-	if w.result = r; r.hold != nil {
+	w.result = r
+	if r.hold != nil {
 		g.onGrantedLocked(p, w)
 	} else {
 		g.moveLocked(p, ending)
@@ -280,7 +282,8 @@ func (g *gate) failTriesLocked(r result) {
 	for g.tries.len > 0 {
 		w := g.tries.first
 		g.tries.remove(w)
-		w.result.err, w.result.refusal = r.err, r.refusal
+		w.result.err = r.err
+		w.result.refusal = r.refusal
 		w.result.permanent = protocol.IsPermanent(r.err)
 		w.serve()
 	}
@@ -290,7 +293,8 @@ func (g *gate) failTriesLocked(r result) {
 func (g *gate) dequeue(w *waiter) (served bool) {
 	var before, after chan struct{}
 	g.locked(func() {
-		if served = w.served; !served {
+		served = w.served
+		if !served {
 			before = g.canceled
 			g.removeLocked(w)
 			after = g.canceled
@@ -330,11 +334,13 @@ func (g *gate) trimLocked() {
 // cancelLocked withdraws the request of p in the background.
 func (g *gate) cancelLocked(p *permit) {
 	g.moveLocked(p, ending)
-	earlier, done := g.canceled, make(chan struct{})
+	earlier := g.canceled
+	done := make(chan struct{})
 	g.canceled = done
 	go func() {
 		defer close(done)
-		if p.cancel(); earlier != nil {
+		p.cancel()
+		if earlier != nil {
 			<-earlier
 		}
 	}()

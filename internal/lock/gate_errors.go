@@ -27,7 +27,8 @@ func (g *gate) asRefusalLocked(p *permit) refusal {
 // explainLocked stores in w.result why w has no permit.
 func (g *gate) explainLocked(w *waiter) {
 	r := &w.result
-	r.err, r.refusal = nil, g.holder
+	r.err = nil
+	r.refusal = g.holder
 	if g.full() {
 		r.refusal = g.asRefusalLocked(g.oldest(held, pooled))
 	} else if p := g.oldest(queued); p != nil {

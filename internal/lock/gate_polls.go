@@ -16,13 +16,15 @@ type poller struct {
 
 // shouldPoll records whether the request needs to poll, and reports whether it may.
 func (p *permit) shouldPoll(needed bool) bool {
-	p.poller.needed, p.poller.slowed = needed, needed && p.poller.behind
+	p.poller.needed = needed
+	p.poller.slowed = needed && p.poller.behind
 	return needed && !p.poller.behind
 }
 
 // sortLocked moves p within the list of queued permits to match its position in Redis.
 func (g *gate) sortLocked(p *permit) {
-	l, list := &p.lock, &g.permits[queued]
+	l := &p.lock
+	list := &g.permits[queued]
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if pending := l.state.pending; pending != nil && pending.position != p.poller.position {
@@ -43,7 +45,8 @@ func (g *gate) sortLocked(p *permit) {
 func (p *permit) becomeFirst(w *waiter) {
 	p.lock.locked(func() {
 		p.waiter.opts = w.opts
-		if p.poller.behind = false; p.poller.slowed {
+		p.poller.behind = false
+		if p.poller.slowed {
 			p.retryNowLocked()
 		}
 	})

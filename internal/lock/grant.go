@@ -60,7 +60,9 @@ func (g *grant) observers() observers { return observers(g.log()) }
 func (l *Lock) newGrantLocked(
 	p *pendingAcquire, token, floor int64, uncontended bool, do []action,
 ) ([]action, error) {
-	cfg, now, last := l.cfg, l.cfg.clock.Now(), token+p.reserve
+	cfg := l.cfg
+	now := cfg.clock.Now()
+	last := token + p.reserve
 	if floor > 0 {
 		token, last = max(floor+1, token-p.reserve), token
 	}
@@ -77,12 +79,15 @@ func (l *Lock) newGrantLocked(
 	if err != nil {
 		return do, err
 	}
-	g.firstHold.grant, g.firstHold.token, g.hold = g, token, &g.firstHold
+	g.firstHold.grant = g
+	g.firstHold.token = token
+	g.hold = &g.firstHold
 	if p.timer != nil {
 		p.timer.Stop()
 	}
 	l.last.record(now, nil)
-	l.last.contended, l.last.refusal = !uncontended, refusal{}
+	l.last.contended = !uncontended
+	l.last.refusal = refusal{}
 	g.initContention(p)
 	if old := l.state.grant; old != nil { // a read grant that Redis no longer has
 		old.lease.MarkTaken()
@@ -97,7 +102,8 @@ func (l *Lock) newGrantLocked(
 // whether g would be notified of them. If g needs no signals, it suspends its registration.
 func (g *grant) initContention(p *pendingAcquire) {
 	if g.uncontended {
-		g.noWaitersAt, g.subscribed = g.turnStart, p.subscribed
+		g.noWaitersAt = g.turnStart
+		g.subscribed = p.subscribed
 	}
 	g.retention.recallable = p.retains && g.subscribed
 	g.wanted = p.signaled && p.subscribed

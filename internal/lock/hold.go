@@ -53,7 +53,8 @@ func (h *Hold) Fence() int64 { return h.token }
 
 // Context returns a context that is canceled when the hold ends.
 func (h *Hold) Context() context.Context {
-	l, leaseCtx := h.grant.lock, h.grant.lease.Context() // outside mu: it may end the lease
+	l := h.grant.lock
+	leaseCtx := h.grant.lease.Context() // outside mu: it may end the lease
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.ctx == nil {
@@ -116,7 +117,9 @@ func (h *Hold) Extend(ctx context.Context, ttl time.Duration) error {
 func (l *Lock) Held(mode Mode) (h *Hold) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch g, lost := l.state.grant, l.state.lostReads; {
+	g := l.state.grant
+	lost := l.state.lostReads
+	switch {
 	case g != nil && g.mode == mode && g.holders > 0:
 		h = g.hold
 	case mode == Read && len(lost) > 0:

@@ -70,9 +70,14 @@ type observedCall struct {
 
 // emit calls each Observer with e. It recovers and logs their panics.
 func (o observers) emit(ctx context.Context, e Event) {
-	e.Name, e.Key = o.opts.Name, o.key
+	e.Name = o.opts.Name
+	e.Key = o.key
 	for _, observe := range o.opts.Observers {
-		if err := send.Guard(func() error { observe(ctx, e); return nil }); err != nil {
+		err := send.Guard(func() error {
+			observe(ctx, e)
+			return nil
+		})
+		if err != nil {
 			logger(o).unlimited().Error("warlock: an Observer panicked", "panic", err)
 		}
 	}
@@ -97,9 +102,13 @@ func (o observers) waiting(w *waiter) {
 // callEnded emits Acquired, or NotAcquired if h is nil.
 func (o observers) callEnded(w *waiter, h *Hold, err error) {
 	e := Event{Kind: NotAcquired, Mode: w.mode, Waited: w.observed.waiting, Err: err}
-	e.Wait, e.Owner = o.cfg.clock.Since(w.observed.start), protocol.OwnerOf(w.result.refusal.holder)
+	e.Wait = o.cfg.clock.Since(w.observed.start)
+	e.Owner = protocol.OwnerOf(w.result.refusal.holder)
 	if h != nil {
-		e.Kind, e.Path, e.Fence, e.TTL = Acquired, w.result.path, h.token, o.cfg.ttl
+		e.Kind = Acquired
+		e.Path = w.result.path
+		e.Fence = h.token
+		e.TTL = o.cfg.ttl
 		h.grant.lock.locked(func() {
 			h.exposed.Store(true) // the event reveals its token
 			h.grant.holdStarts = append(h.grant.holdStarts, o.cfg.clock.Now())

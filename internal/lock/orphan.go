@@ -53,9 +53,11 @@ func (r releaser) addOrphan(id string, cause error) {
 func (r releaser) addOrphanWaiter(id string, lastErr error) {
 	o := cleanup.Orphan{ID: id}
 	if errors.Is(lastErr, ErrNotDurable) {
-		o.Cause, o.Holds = lastErr, true
+		o.Cause = lastErr
+		o.Holds = true
 		if e, ok := errors.AsType[orphanError](lastErr); ok { // that grant was another ID's
-			o.Cause, o.Holds = e.cause, false
+			o.Cause = e.cause
+			o.Holds = false
 		}
 	}
 	orphans, key := r.orphans()

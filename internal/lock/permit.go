@@ -45,7 +45,9 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 		g.permits[p.state].Remove(p.element)
 	}
 	p.since = time.Now()
-	if p.state, p.element = to, nil; to != ended {
+	p.state = to
+	p.element = nil
+	if to != ended {
 		p.element = g.permits[to].PushBack(p)
 	} else if p.abandonTimer != nil {
 		p.abandonTimer.Stop()
@@ -57,11 +59,13 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 func (g *gate) requestLocked(w *waiter, position int64) {
 	p := &permit{gate: g, follows: position != 0}
 	p.waiter = waiter{mode: g.mode, try: w.try, ctx: w.ctx, opts: w.opts, firstRefusal: 1}
-	if p.lock.bind(g.cfg, w.opts, g.backend, p); g.mode == Permit {
+	p.lock.bind(g.cfg, w.opts, g.backend, p)
+	if g.mode == Permit {
 		p.lock.limit = g.limit
 	}
 	if w.try {
-		p.try, w.permit = w, p
+		p.try = w
+		w.permit = p
 		g.moveLocked(p, trying)
 	} else {
 		g.moveLocked(p, requesting)
@@ -91,12 +95,17 @@ func (p *permit) outcome() (r result, final, isNew bool) {
 	l := &p.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r = p.waiter.result; p.waiter.served {
+	r = p.waiter.result
+	if p.waiter.served {
 		return r, true, true
 	}
-	r.err, r.refusal = l.last.err, l.last.refusal
-	isNew, p.outcomes = l.last.outcomes > p.outcomes, l.last.outcomes
-	if p.refused, p.permitsHeld = r.err == nil, 0; p.refused {
+	r.err = l.last.err
+	r.refusal = l.last.refusal
+	isNew = l.last.outcomes > p.outcomes
+	p.outcomes = l.last.outcomes
+	p.refused = r.err == nil
+	p.permitsHeld = 0
+	if p.refused {
 		p.permitsHeld = r.refusal.permits
 	}
 	return r, false, isNew
@@ -119,10 +128,12 @@ func (p *permit) lost() bool {
 // cancel withdraws the request of p, whose state is ending. A request in flight
 // counts against the limit until its reply, but for at most replyTimeout.
 func (p *permit) cancel() {
-	g, l := p.gate, &p.lock
+	g := p.gate
+	l := &p.lock
 	l.caller().giveUp(&p.waiter)
 	g.locked(func() {
-		if g.updateLocked(p); p.state == ending {
+		g.updateLocked(p)
+		if p.state == ending {
 			p.abandonTimer = time.AfterFunc(l.cfg.replyTimeout(), func() {
 				l.dispatch(func(do []action) []action {
 					return l.state.onAbandoned(l.state.pending, do)

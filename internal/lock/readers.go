@@ -61,10 +61,12 @@ func (g *grant) renewForReader(ctx context.Context) (waiting bool, err error) {
 
 // onChecked handles the outcome of checkForWaiters.
 func (g *grant) onChecked(waiting bool, err error) {
-	l, clock := g.lock, g.lock.cfg.clock
+	l := g.lock
+	clock := g.lock.cfg.clock
 	l.dispatch(func(do []action) []action {
 		if errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrNotHeld) { // not a failure of Redis
-			do, err = l.state.onLeaseLost(g, do), nil
+			do = l.state.onLeaseLost(g, do)
+			err = nil
 		}
 		result := checkFoundWaiters
 		switch permanent := l.last.record(clock.Now(), err); {
@@ -75,7 +77,8 @@ func (g *grant) onChecked(waiting bool, err error) {
 		case waiting: // the readers wait behind those that g blocks
 			l.recordRefusalLocked(g.asRefusal())
 		default:
-			result, g.noWaitersAt = checkNoWaiters, clock.Now()
+			result = checkNoWaiters
+			g.noWaitersAt = clock.Now()
 		}
 		g.watch.hinted = g.watch.hinted || waiting
 		do = l.state.onChecked(g, result, do)

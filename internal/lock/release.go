@@ -42,7 +42,10 @@ func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Dur
 		for _, a := range do {
 			if a.kind != doRelease || a.grant != ended.hold.grant {
 				l.start(ctx, []action{a})
-			} else if releaseErr := l.releaseGrant(ctx, a.grant, timeout); err == nil {
+				continue
+			}
+			releaseErr := l.releaseGrant(ctx, a.grant, timeout)
+			if err == nil {
 				err = releaseErr
 			}
 		}
@@ -89,8 +92,10 @@ func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
 // discardHold unlocks in the background for a waiter that was served but will
 // not use the lock. The channel is closed when that is done.
 func (w *waiter) discardHold() <-chan struct{} {
-	h, done := w.result.hold, make(chan struct{})
-	g, l := h.grant, h.grant.lock
+	h := w.result.hold
+	done := make(chan struct{})
+	g := h.grant
+	l := h.grant.lock
 	l.locked(func() {
 		g.uses--
 		if w.opts.observed() && !w.observed.acquired { // no Acquired event, so no Released

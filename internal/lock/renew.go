@@ -13,7 +13,8 @@ import (
 type renewer struct{ grant *grant }
 
 func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, err error) {
-	if waiting, err = r.grant.lock.backend.Renew(ctx, r.request(ttl)); waiting {
+	waiting, err = r.grant.lock.backend.Renew(ctx, r.request(ttl))
+	if waiting {
 		r.onWaiters()
 	}
 	return waiting, err
@@ -113,7 +114,8 @@ func (r renewer) request(ttl time.Duration) protocol.Renewal {
 
 // onWaiters handles a renewal that has found waiters in the Redis queue.
 func (r renewer) onWaiters() {
-	g, l := r.grant, r.grant.lock
+	g := r.grant
+	l := r.grant.lock
 	l.dispatch(func(do []action) []action {
 		g.hintLocked()
 		return l.retainer.onWantedLocked(g, do)
@@ -121,7 +123,8 @@ func (r renewer) onWaiters() {
 }
 
 func (r renewer) OnRenewal(left time.Duration, err error) {
-	g, l := r.grant, r.grant.lock
+	g := r.grant
+	l := r.grant.lock
 	g.renewalAttempts.record(err)
 	g.log().votingChanges(l.backend)
 	if !g.user.Load().observed() {
@@ -139,10 +142,12 @@ func (r renewer) Log(message string, err error) (write func()) {
 }
 
 func (r renewer) OnLost(err error) (affectsHolder bool) {
-	g, l := r.grant, r.grant.lock
+	g := r.grant
+	l := r.grant.lock
 	var ended endedHold
 	l.dispatch(func(do []action) []action {
-		if affectsHolder = g.holders > 0 && !g.user.Load().isNormalExpiry(err); affectsHolder {
+		affectsHolder = g.holders > 0 && !g.user.Load().isNormalExpiry(err)
+		if affectsHolder {
 			g.disownTimer = time.AfterFunc(l.cfg.ttl, g.disown)
 		}
 		ended = endedHold{hold: g.hold, observers: g.observers(), mode: g.mode}

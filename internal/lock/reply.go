@@ -118,9 +118,12 @@ func (l *Lock) onRefusedLocked(
 ) []action {
 	now := l.cfg.clock.Now()
 	l.last.record(now, nil)
-	l.last.contended, p.position, p.channel = true, reply.Position, ""
+	l.last.contended = true
+	p.position = reply.Position
+	p.channel = ""
 	if orphanErr != nil {
-		l.last.err, l.last.refusal = orphanErr, refusal{}
+		l.last.err = orphanErr
+		l.last.refusal = refusal{}
 		return l.state.onTransientError(p, do)
 	}
 	l.recordRefusalLocked(p.refusalOf(reply, now))
@@ -148,7 +151,8 @@ func (l *Lock) keepWaitingLocked(
 ) []action {
 	if l.state.waitsInRedis(p) {
 		p.remote.registration.Resume(l.backend) // the subscriber signals p when it becomes active
-		if delay := l.retryDelayLocked(p, remaining, willNotify); p.timer != nil {
+		delay := l.retryDelayLocked(p, remaining, willNotify)
+		if p.timer != nil {
 			p.timer.Reset(delay)
 		} else {
 			p.timer = l.cfg.clock.AfterFunc(delay, func() {

@@ -72,7 +72,8 @@ func (r *retainer) worthwhileLocked(cfg *config) bool {
 
 // retainLocked makes g idle if it may, and reports whether it did. g's last holder is unlocking.
 func (r *retainer) retainLocked(g *grant, now time.Time) bool {
-	cfg, s := g.lock.cfg, &g.retention
+	cfg := g.lock.cfg
+	s := &g.retention
 	if cfg.Retention == 0 {
 		return false
 	}
@@ -80,7 +81,8 @@ func (r *retainer) retainLocked(g *grant, now time.Time) bool {
 	if !g.knownUnwanted() || s.tried || !current || !g.nextHold(now) {
 		return false
 	}
-	s.idle, s.idleSince = true, now
+	s.idle = true
+	s.idleSince = now
 	cfg.idleGrants.Add(1)
 	if s.timer == nil {
 		s.timer = cfg.timers.AfterFunc(cfg.maxIdle(), func() { r.expire(g) })
@@ -99,7 +101,8 @@ func (r *retainer) onUseLocked(g *grant) {
 
 // onReleaseLocked updates the statistics when g is about to be released.
 func (r *retainer) onReleaseLocked(g *grant) {
-	cfg, s := g.lock.cfg, &g.retention
+	cfg := g.lock.cfg
+	s := &g.retention
 	if cfg.Retention == 0 {
 		return
 	}
@@ -122,7 +125,8 @@ func (r *retainer) onReleaseLocked(g *grant) {
 
 // expire releases g if it has been idle for maxIdle.
 func (r *retainer) expire(g *grant) {
-	l, s := g.lock, &g.retention
+	l := g.lock
+	s := &g.retention
 	l.dispatch(func(do []action) []action {
 		s.timer = nil
 		if l.state.grant != g || !s.idle {
@@ -139,7 +143,8 @@ func (r *retainer) expire(g *grant) {
 // releaseIfUnused is called when a renewal is due. It releases g instead if g
 // has been idle since the previous one, and reports whether it did.
 func (r *retainer) releaseIfUnused(g *grant) (unused bool) {
-	l, s := g.lock, &g.retention
+	l := g.lock
+	s := &g.retention
 	if l.cfg.Retention == 0 {
 		return false
 	}
@@ -159,7 +164,8 @@ func (r *retainer) onRecallLocked(g *grant, signal notify.Signal, do []action) [
 	if signal.Round != 0 { // a duplicate of the grant itself
 		return do
 	}
-	s, fromTry := &g.retention, signal.Token != 0
+	s := &g.retention
+	fromTry := signal.Token != 0
 	if s.recallable || g.subscribed { // otherwise the subscriber may just have become active
 		g.watch.hinted = g.watch.hinted || !fromTry
 		do = r.onWantedLocked(g, do)
@@ -216,7 +222,8 @@ func (l *Lock) YieldNoPanic(ctx context.Context) error {
 	l.checkInitialized()
 	var do []action
 	l.locked(func() {
-		if do = l.releaseIdleLocked(nil); len(do) > 0 {
+		do = l.releaseIdleLocked(nil)
+		if len(do) > 0 {
 			do = l.applyLocked(do)
 		}
 	})
@@ -257,41 +264,3 @@ func (l *Lock) IdleSince() (since time.Time, yields bool) {
 	}
 	return since, l.state.releasing > 0
 }
-
-// RetentionStats is the history of a key that decides whether retaining it pays off.
-type RetentionStats struct {
-	lastUsed    time.Time // when this process last released it, or zero
-	cooldownEnd time.Time // it is not retained before then
-	cooldown    time.Duration
-}
-
-const (
-	// The cooldown after a recall doubles from minCooldown to maxCooldown.
-	minCooldown = 10 * time.Millisecond
-	maxCooldown = 10 * time.Second
-
-	// minReuses is how often a grant must be reused to make up for its recall,
-	// which costs another process about as much as one reuse saves.
-	minReuses = 4
-)
-
-// worthwhile reports whether the key is not cooling down, and was used so
-// recently that a retained grant would still be there.
-func (s *RetentionStats) worthwhile(now time.Time, maxIdle time.Duration) bool {
-	return !s.lastUsed.IsZero() && now.Sub(s.lastUsed) < maxIdle && !now.Before(s.cooldownEnd)
-}
-
-// onRecalled records the release of a grant that another process wanted.
-func (s *RetentionStats) onRecalled(now time.Time, reuses int) {
-	s.lastUsed = now
-	switch {
-	case reuses >= minReuses:
-		s.cooldown /= 2
-	case !now.Before(s.cooldownEnd):
-		s.cooldown = min(max(2*s.cooldown, minCooldown), maxCooldown)
-		s.cooldownEnd = now.Add(s.cooldown)
-	}
-}
-
-// onExpired records the release of an idle grant that nobody recalled.
-func (s *RetentionStats) onExpired(now time.Time) { s.lastUsed, s.cooldown = now, s.cooldown/2 }

@@ -71,12 +71,14 @@ func (e *Entry[K, Q]) evict(calls int) {
 	t := e.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e.calls -= calls; e.calls > 0 || t.entries[e.Key] != e || !t.Retire(e) {
+	e.calls -= calls
+	if e.calls > 0 || t.entries[e.Key] != e || !t.Retire(e) {
 		return
 	}
 	delete(t.entries, e.Key)
 	if t.peak > minShrinkPeak && len(t.entries) < t.peak/shrinkRatio {
-		t.entries, t.peak = maps.Collect(maps.All(t.entries)), len(t.entries)
+		t.entries = maps.Collect(maps.All(t.entries))
+		t.peak = len(t.entries)
 	}
 }
 

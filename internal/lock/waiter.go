@@ -59,8 +59,12 @@ func (w *waiter) markWaiting() {
 // reset prepares w to queue again. It keeps the last error and refusal, which
 // the call reports if its context is done before the next reply.
 func (w *waiter) reset() {
-	w.wake, w.served, w.permit = nil, false, nil
-	w.result.hold, w.result.permanent, w.result.cleanedUp = nil, false, nil
+	w.wake = nil
+	w.served = false
+	w.permit = nil
+	w.result.hold = nil
+	w.result.permanent = false
+	w.result.cleanedUp = nil
 }
 
 // A waiterList is a FIFO list that any waiter can leave in constant time. The links
@@ -71,7 +75,9 @@ type waiterList struct {
 }
 
 func (l *waiterList) push(w *waiter) {
-	if w.prev, w.listed = l.last, true; l.last == nil {
+	w.prev = l.last
+	w.listed = true
+	if l.last == nil {
 		l.first = w
 	} else {
 		l.last.next = w
@@ -92,7 +98,9 @@ func (l *waiterList) remove(w *waiter) {
 	} else {
 		w.next.prev = w.prev
 	}
-	w.prev, w.next, w.listed = nil, nil, false
+	w.prev = nil
+	w.next = nil
+	w.listed = false
 	l.len--
 }
 

@@ -22,14 +22,16 @@ type watchState struct {
 
 // Wanted returns a channel that is closed when h blocks a waiter.
 func (h *Hold) Wanted() <-chan struct{} {
-	g, l := h.grant, h.grant.lock
+	g := h.grant
+	l := h.grant.lock
 	defer l.parent.afterWanted()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.wanted == nil {
 		h.wanted = make(chan struct{})
 		if h.isCurrentLocked() {
-			g.watch.hold, g.watch.enabled = h, true
+			g.watch.hold = h
+			g.watch.enabled = true
 			g.updateWatcherLocked()
 		}
 	}
@@ -58,7 +60,8 @@ func (g *grant) updateWatcherLocked() {
 	case g.lock.state.waitsFor(g):
 		g.notifyWatcherLocked()
 	case g.watch.hinted && !g.watch.querying:
-		g.watch.hinted, g.watch.querying = false, true
+		g.watch.hinted = false
+		g.watch.querying = true
 		go g.queryBlocks(g.lock.cfg.track())
 	}
 }
@@ -82,7 +85,8 @@ func (g *grant) queryBlocks(done func()) {
 		return err
 	})
 	l.locked(func() {
-		if g.watch.querying = false; err == nil && blocks {
+		g.watch.querying = false
+		if err == nil && blocks {
 			g.watch.hinted = true // for the next holder of g
 			g.notifyWatcherLocked()
 		}

@@ -23,7 +23,8 @@ type watchdog struct {
 
 func (w *watchdog) startLocked(l *Lock) {
 	if w.timer == nil {
-		w.holder, w.before = l.currentHolderLocked().holder, w.acquisitions
+		w.holder = l.currentHolderLocked().holder
+		w.before = w.acquisitions
 		w.since = l.cfg.clock.Now()
 		w.timer = time.AfterFunc(l.cfg.ttl, func() { w.onTimer(l) })
 	}
@@ -43,7 +44,8 @@ func (w *watchdog) onTimer(l *Lock) {
 	if !stuck {
 		return
 	}
-	holder, data := last.holder, protocol.IsData(last.holder, last.remaining)
+	holder := last.holder
+	data := protocol.IsData(last.holder, last.remaining)
 	if data {
 		holder = "data that is not a lock"
 	}
@@ -67,7 +69,8 @@ func (w *watchdog) check(l *Lock) (last refusal, waited time.Duration, stuck boo
 	cfg := l.cfg
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	last, waited = l.currentHolderLocked(), cfg.clock.Since(w.since)
+	last = l.currentHolderLocked()
+	waited = cfg.clock.Since(w.since)
 	waiting := l.state.waiters.len > 0
 	fresh := l.last.err == nil && cfg.clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
 	same := last.holder != "" && last.holder == w.holder && w.acquisitions == w.before
@@ -76,7 +79,8 @@ func (w *watchdog) check(l *Lock) (last refusal, waited time.Duration, stuck boo
 	if stuck {
 		w.reported = last.holder
 	}
-	if w.timer = nil; waiting {
+	w.timer = nil
+	if waiting {
 		w.startLocked(l)
 	}
 	return last, waited, stuck

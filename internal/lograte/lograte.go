@@ -71,7 +71,8 @@ func (l *Limiter) Record(k Kind, key string, err error) (write func()) {
 	case key == s.loggedKey && !k.PerKey:
 		return nil
 	}
-	s.lastKey, s.err = key, err
+	s.lastKey = key
+	s.err = err
 	s.keys[key] = struct{}{}
 	if k.PerKey && len(s.keys) == maxKeysPerLine {
 		return s.take(k)
@@ -96,7 +97,8 @@ func (l *Limiter) scheduleFlush(k Kind) {
 func (l *Limiter) flush(k Kind) (write func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if write = l.pending[k].take(k); write == nil {
+	write = l.pending[k].take(k)
+	if write == nil {
 		delete(l.pending, k)
 	} else {
 		l.scheduleFlush(k)
@@ -109,8 +111,11 @@ func (s *summary) take(k Kind) (write func()) {
 	if len(s.keys) == 0 {
 		return nil
 	}
-	last, err, keys := s.lastKey, s.err, s.keys
-	s.loggedKey, s.keys = "", make(map[string]struct{})
+	last := s.lastKey
+	err := s.err
+	keys := s.keys
+	s.loggedKey = ""
+	s.keys = make(map[string]struct{})
 	return func() {
 		args := []any{"key", last, "error", err, "locks", len(keys)}
 		if k.PerKey {

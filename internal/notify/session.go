@@ -96,7 +96,8 @@ func (sub *Subscriber) listen(ctx context.Context, s *session) error {
 		return nil
 	})
 	connectErr := connecting.Err()
-	if cancel(); err != nil {
+	cancel()
+	if err != nil {
 		return err
 	}
 	defer conn.Close()
@@ -243,7 +244,8 @@ func (sub *Subscriber) onProbe(s *session, subscribers int64) error {
 	s.unprobed = false
 	sub.err = nil
 	if !sub.cluster && subscribers == 0 && !s.acceptMisplaced {
-		if sub.countMisplacedLocked(s); !s.acceptMisplaced {
+		sub.countMisplacedLocked(s)
+		if !s.acceptMisplaced {
 			return errMisplaced
 		}
 	}

@@ -155,7 +155,8 @@ func (sub *Subscriber) TakeErr() error {
 // deliver passes a notification to its waiter, or releases a grant that has none.
 func (sub *Subscriber) deliver(n protocol.Notification) {
 	sub.mu.Lock()
-	r, ended := sub.waiters[n.ID], sub.ended
+	r := sub.waiters[n.ID]
+	ended := sub.ended
 	sub.mu.Unlock()
 	switch {
 	case r != nil:

@@ -128,7 +128,8 @@ func publishGrant(s *redistest.Server, id string, round, token int) {
 func TestSubscriber(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := newSubscriber(s.Client())
-		if b.NewID(""); b.Active() || subscriptions(t, s) != 0 {
+		b.NewID("")
+		if b.Active() || subscriptions(t, s) != 0 {
 			t.Error("the subscriber is active before anybody waits")
 		}
 		for range 2 { // the subscriber can restart
@@ -385,7 +386,8 @@ func TestServerHasNoSubscriber(t *testing.T) {
 		}
 		w.expect(t, retry)
 		redistest.Within(t, minRetryDelay, b.Active, "the subscriber becomes active again")
-		if w.OnRefusal(protocol.AcquireReply{Subscribed: false}, subscription); !b.Active() {
+		w.OnRefusal(protocol.AcquireReply{Subscribed: false}, subscription)
+		if !b.Active() {
 			t.Error("the subscriber gave up a subscription for a refusal that concerns an earlier one")
 		}
 		subscription, _ = b.Subscription()

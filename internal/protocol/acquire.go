@@ -142,7 +142,8 @@ type AcquireReply struct {
 // because go-redis does not report whether it retried.
 func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	var delays backoff.Backoff
-	for retries, mayRunLate := l.sender.Client().Describe().MaxRetries, false; ; retries-- {
+	mayRunLate := false
+	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
 		wait := l.replicaWait()
 		opts := send.Options{ReplicaWait: wait}
 		if wait == nil { // a skipped request would wait for replicas twice
@@ -207,7 +208,8 @@ func parseRefusal(reply []any) (g AcquireReply, ok bool) {
 	parts := replyReader{values: reply}
 	g.Remaining = milliseconds(parts.number())
 	next := parts.number() // how the holder will give the lock up
-	g.HandsOff, g.Recalled = next == 1, next == 2
+	g.HandsOff = next == 1
+	g.Recalled = next == 2
 	g.Position = parts.number()
 	g.Subscribed = parts.number() == 1
 	g.Holder = parts.text()

@@ -98,7 +98,8 @@ func parseVote(reply any, token int64) (Vote, error) {
 		r := replyReader{values: parts}
 		vote := Vote{TokenTooLow: true, Now: time.UnixMicro(r.number())}
 		floor, err := strconv.ParseInt(r.text(), 10, 64)
-		vote.Floor, vote.Held = floor, parts[2] == int64(1)
+		vote.Floor = floor
+		vote.Held = parts[2] == int64(1)
 		if err == nil && !r.bad {
 			return vote, nil
 		}
@@ -170,7 +171,7 @@ func parseEpoch(text string) (e Epoch) {
 	if err != nil || failed != nil || ms <= 0 {
 		return e
 	}
-	return Epoch{parts[0], since, milliseconds(ms)}
+	return Epoch{RunID: parts[0], From: since, TTL: milliseconds(ms)}
 }
 
 // ServerInfo is the state of a quorum server, as reported by voter/epoch.lua.

@@ -114,7 +114,8 @@ func (c *call) request(round string) protocol.Request {
 		Position: c.int("position"), Reserve: c.int("reserve"),
 		CheckSubscribed: c.flag("subscribed"),
 	}
-	if c.flag("write"); c.flag("read") {
+	c.flag("write")
+	if c.flag("read") {
 		r.Mode = protocol.Read
 	} else if r.Limit > 0 {
 		r.Mode = protocol.Permit

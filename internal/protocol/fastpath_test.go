@@ -14,7 +14,7 @@ import (
 // fastPaths maps each fast-path condition in acquire.lua and release.lua to a
 // replacement that disables it.
 var fastPaths = map[string]string{
-	"local granted = free and":               "local granted = false and",
+	"local granted = free":                   "local granted = false",
 	"if behind_writer then":                  "if false then",
 	"if (holder == ID or marked) and ":       "if false and ",
 	"if holder == ID and not LAST_USED then": "if false then",

@@ -51,7 +51,8 @@ func (l *Lock) Inspect(ctx context.Context) (Status, error) {
 // InspectAll inspects several locks of one client in a batch. It returns a status
 // or an error for each lock.
 func InspectAll(ctx context.Context, client send.Client, locks []*Lock) ([]Status, []error) {
-	statuses, errs := make([]Status, len(locks)), make([]error, len(locks))
+	statuses := make([]Status, len(locks))
+	errs := make([]error, len(locks))
 	commands := make([]send.Command, len(locks))
 	for i, l := range locks {
 		commands[i] = send.Command{
@@ -120,7 +121,8 @@ func (l *Lock) parseStatus(reply any) (Status, error) {
 		s.Waiting = append(s.Waiting, pages.liveWaiters(now)...)
 	}
 	if beyond := len(s.Waiting) - MaxInspected; beyond > 0 {
-		s.Waiting, s.MoreWaiting = s.Waiting[:MaxInspected], s.MoreWaiting+beyond
+		s.Waiting = s.Waiting[:MaxInspected]
+		s.MoreWaiting = s.MoreWaiting + beyond
 	}
 	if parts.bad || holders.bad || pages.bad {
 		return Status{}, unexpected("inspect", reply)
@@ -131,7 +133,9 @@ func (l *Lock) parseStatus(reply any) (Status, error) {
 // liveWaiters reads one page of the queue and returns the waiters that are alive
 // at now (us). waiters.lua defines the record format and when a waiter is dead.
 func (r *replyReader) liveWaiters(now int64) (all []Waiter) {
-	queued, records, unsubscribed := replyReader{values: r.list()}, r.list(), r.list()
+	queued := replyReader{values: r.list()}
+	records := r.list()
+	unsubscribed := r.list()
 	for _, record := range records {
 		var lastSeen, ttl, reserve, subscribed int64
 		var round, mode string
@@ -169,7 +173,8 @@ func next[T any](r *replyReader) (value T) {
 		return value
 	}
 	value, ok := r.values[0].(T)
-	r.values, r.bad = r.values[1:], r.bad || !ok
+	r.values = r.values[1:]
+	r.bad = r.bad || !ok
 	return value
 }
 

@@ -89,7 +89,8 @@ func KeyOf(name string) (key string) {
 	if key, ok := strings.CutSuffix(name, "}"+suffix); ok {
 		return strings.TrimPrefix(key, untaggedPrefix)
 	}
-	if key = strings.TrimSuffix(name, taggedSuffix+suffix); hasTag(key) {
+	key = strings.TrimSuffix(name, taggedSuffix+suffix)
+	if hasTag(key) {
 		return key
 	}
 	return ""

@@ -90,9 +90,11 @@ func (r *Release) request(ctx context.Context) error {
 	if r.attempt != nil {
 		return r.attempt(ctx)
 	}
-	args, opts := r.args[:], send.Options{Urgent: true}
+	args := r.args[:]
+	opts := send.Options{Urgent: true}
 	if args[1] == nil {
-		args, opts.MultiKey = args[:1], r.multiKey
+		args = args[:1]
+		opts.MultiKey = r.multiKey
 	} else if args[2] == nil {
 		args = args[:2]
 	}

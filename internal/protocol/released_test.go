@@ -50,7 +50,8 @@ func (c *call) old() string {
 	floor, lease := protocol.FenceLifetime.Milliseconds(), c.ttl().Milliseconds()
 	name, args := "acquire",
 		[]any{c.id, lease, lease + floor, 0, c.option("round", "1"), 0, 1, "w", ""}
-	if c.flag("acquire"); c.flag("release") {
+	c.flag("acquire")
+	if c.flag("release") {
 		name, args = "release", []any{c.id, floor, 0}
 	} else if c.flag("renew") {
 		name, args = "renew", []any{c.id, lease, floor, c.int("token")}

@@ -110,8 +110,11 @@ func (l *Lock) runKeys(
 	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Options: opts}
 	r := l.sender.Send(ctx, c)
 	if send.NeedsSource(r.Err) {
-		c.Script, c.BySource, c.MultiKey = s.source, true, nil
-		if r = l.sender.Send(ctx, c); r.Err == nil {
+		c.Script = s.source
+		c.BySource = true
+		c.MultiKey = nil
+		r = l.sender.Send(ctx, c)
+		if r.Err == nil {
 			l.perms.record(pathEval)
 		}
 	}
@@ -140,7 +143,9 @@ func (l *Lock) runAsync(
 			return
 		}
 		c := c
-		c.Script, c.BySource, c.MultiKey = s.source, true, nil
+		c.Script = s.source
+		c.BySource = true
+		c.MultiKey = nil
 		l.sender.SendAsync(ctx, c, 0, finish)
 	})
 }

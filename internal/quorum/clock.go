@@ -104,7 +104,9 @@ func (c *clock) reached(server int, now time.Time) (reached time.Time, ok bool) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	atLeast := func(o offset) time.Duration { return o.value - o.maxErrorAt(now) }
-	known, minority, own := c.sortedLocked(atLeast), (len(c.offsets)-1)/2, c.offsets[server]
+	known := c.sortedLocked(atLeast)
+	minority := (len(c.offsets) - 1) / 2
+	own := c.offsets[server]
 	if len(known) <= minority || own.at.IsZero() {
 		return reached, false
 	}

@@ -64,7 +64,8 @@ func (q *Quorum) cachedEpoch(s *server) (epoch protocol.Epoch, votes bool) {
 // epochFor returns the epoch to send to s with b, or why b may not be sent.
 // Repairs are also sent during a quarantine, because their votes are not counted.
 func (l *Lock) epochFor(s *server, b protocol.Ballot) (protocol.Epoch, error) {
-	q, ttl := l.quorum, max(b.TTL, l.minHold)
+	q := l.quorum
+	ttl := max(b.TTL, l.minHold)
 	if b.Round != protocol.RepairRound {
 		return q.eligible(context.Background(), s, ttl)
 	}
@@ -91,7 +92,8 @@ func (q *Quorum) quarantineLeftLocked(s *server) time.Duration {
 	if q.persistent || from == 0 {
 		return 0
 	}
-	now, left := time.Now(), time.Until(s.quarantineEnd)
+	now := time.Now()
+	left := time.Until(s.quarantineEnd)
 	if left <= 0 {
 		return 0
 	}
@@ -146,9 +148,11 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 
 // readAndWriteEpochs does the work of syncEpoch, which holds the semaphore.
 func (q *Quorum) readAndWriteEpochs(ctx context.Context, s *server, ttl time.Duration) error {
-	targets, timeout := []*server{s}, slowServerTimeout(ttl)
+	targets := []*server{s}
+	timeout := slowServerTimeout(ttl)
 	if !q.synced.Load() {
-		targets, timeout = q.servers, maxReplyTimeout
+		targets = q.servers
+		timeout = maxReplyTimeout
 	}
 	replies := q.readEpochs(ctx, targets, timeout)
 	if !q.persistent && !hasCurrentEpoch(replies[s.index].info) {
@@ -194,7 +198,7 @@ func (q *Quorum) writeEpochs(
 		go send.Finally(func() (err error) {
 			info, err = q.writeEpoch(ctx, s, read, isNew, ttl)
 			return err
-		}, func(err error) { written <- epochReply{s, info, err} })
+		}, func(err error) { written <- epochReply{server: s, info: info, err: err} })
 	}
 	q.awaitWrites(written, started, replies)
 }
@@ -231,7 +235,8 @@ func (q *Quorum) writeEpoch(
 ) (info protocol.ServerInfo, err error) {
 	info = replies[s.index].info
 	for attempt := range 3 { // another client may write it concurrently
-		epoch, ok := info.Epoch, hasCurrentEpoch(info)
+		epoch := info.Epoch
+		ok := hasCurrentEpoch(info)
 		if ok && epoch.TTL >= ttl || !ok && attempt > 0 { // a loss since the read outdates replies
 			break
 		}
@@ -257,11 +262,13 @@ func (q *Quorum) cacheEpoch(s *server, info protocol.ServerInfo) error {
 	q.bootstrapped.Store(true)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, before := time.Now(), s.info.Epoch
+	now := time.Now()
+	before := s.info.Epoch
 	if s.quarantineEnd.IsZero() || before.RunID != info.Epoch.RunID || before.From != info.Epoch.From {
 		s.quarantineEnd = now.Add(info.Epoch.TTL)
 	}
-	s.info, s.syncedAt = info, now
+	s.info = info
+	s.syncedAt = now
 	if !hasCurrentEpoch(info) {
 		s.syncedAt = time.Time{}
 		return errEpochUnstable
@@ -303,7 +310,8 @@ func (q *Quorum) setRunID(s *server, runID string) {
 	defer s.mu.Unlock()
 	s.info.RunID = runID
 	if q.persistent {
-		s.info, s.syncedAt = protocol.ServerInfo{RunID: runID}, time.Now()
+		s.info = protocol.ServerInfo{RunID: runID}
+		s.syncedAt = time.Now()
 	}
 }
 
@@ -346,7 +354,8 @@ func (q *Quorum) checkDuplicate(s *server, runID string) error {
 func (q *Quorum) newEpoch(
 	s *server, replies []epochReply, isNew bool, ttl time.Duration,
 ) (protocol.Epoch, error) {
-	info, others := replies[s.index].info, 0
+	info := replies[s.index].info
+	others := 0
 	epoch := protocol.Epoch{RunID: info.RunID, TTL: max(ttl, info.Epoch.TTL)}
 	for i, f := range replies {
 		if f.err == nil && i != s.index {

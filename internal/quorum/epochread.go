@@ -34,7 +34,10 @@ func (q *Quorum) readEpochs(
 		go q.readOne(ctx, s, timeout, out)
 		replies[s.index].err = errReplyTimeout
 	}
-	began, end, good, shortened := time.Now(), time.After(timeout), 0, false
+	began := time.Now()
+	end := time.After(timeout)
+	good := 0
+	shortened := false
 	for range servers {
 		select {
 		case f := <-out:
@@ -48,7 +51,8 @@ func (q *Quorum) readEpochs(
 			return replies
 		}
 		if !shortened && good >= q.majority && !q.isNewQuorum(replies) {
-			shortened, end = true, time.After(minReplyTimeout+time.Since(began))
+			shortened = true
+			end = time.After(minReplyTimeout + time.Since(began))
 		}
 	}
 	return replies
@@ -70,7 +74,7 @@ func (q *Quorum) readOne(
 			info, err = q.readEpoch(ctx, s)
 			return err
 		})
-	}, func(err error) { out <- epochReply{s, info, err} })
+	}, func(err error) { out <- epochReply{server: s, info: info, err: err} })
 }
 
 // readRemaining reads the epochs of the servers that have not been tried yet.

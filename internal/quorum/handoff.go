@@ -85,7 +85,8 @@ func (p *peer) countHandOffLocked(s *notify.Signal) bool {
 	if x.ballot == nil || s.Round != x.ballot.Round || s.Token <= x.returned {
 		return false
 	}
-	p.handOff, p.grantedToken = *s, s.Token
+	p.handOff = *s
+	p.grantedToken = s.Token
 	same := func(p *peer) bool { return p.handOff.Token == s.Token }
 	if x.goal == goalHold || !x.majorityOf(same) {
 		return false
@@ -108,7 +109,8 @@ func (p *peer) returnLaterLocked(token int64) {
 	}
 	p.voteReturn = &protocol.VoteReturn{Request: x.ballot.Request, UpTo: token}
 	timeout := min(splitTimeout+latency(x.quorum.servers), slowServerTimeout(x.ballot.TTL))
-	p.due, p.backoff = time.Now().Add(timeout), backoff.Backoff{}
+	p.due = time.Now().Add(timeout)
+	p.backoff = backoff.Backoff{}
 }
 
 // wakeLocked records a hint, and reports whether a majority has now sent one.

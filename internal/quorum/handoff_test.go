@@ -194,7 +194,8 @@ func TestPanicLeavesTheMutexUnlocked(t *testing.T) {
 				f()
 				t.Errorf("%s did not panic", name)
 			}()
-			if x.peers = peers; !s.quorum.mu.TryLock() {
+			x.peers = peers
+			if !s.quorum.mu.TryLock() {
 				t.Errorf("%s left the mutex locked", name)
 			}
 			s.quorum.mu.Unlock()

@@ -51,7 +51,8 @@ func (h *health) recordVote(now time.Time, err error) (report bool) {
 	switch {
 	case err == nil:
 		report = !h.lastReport.IsZero()
-		h.failingSince, h.lastReport = time.Time{}, time.Time{}
+		h.failingSince = time.Time{}
+		h.lastReport = time.Time{}
 		return report
 	case h.failingSince.IsZero():
 		h.failingSince = now
@@ -145,9 +146,13 @@ func (h *health) end(r *pendingRequest, err error) {
 		return
 	}
 	if !send.IsUnanswered(err) || errors.Is(err, protocol.ErrNotHeld) || protocol.IsPermanent(err) {
-		h.backoff, h.lastErr, h.skipUntil = backoff.Backoff{}, nil, time.Time{}
-		h.lastReply, h.rtt = time.Now(), time.Since(r.began)
+		h.backoff = backoff.Backoff{}
+		h.lastErr = nil
+		h.skipUntil = time.Time{}
+		h.lastReply = time.Now()
+		h.rtt = time.Since(r.began)
 		return
 	}
-	h.skipUntil, h.lastErr = time.Now().Add(h.backoff.Next()), err
+	h.skipUntil = time.Now().Add(h.backoff.Next())
+	h.lastErr = err
 }

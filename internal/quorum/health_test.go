@@ -20,10 +20,12 @@ func TestServerIsSkippedAfterAFailure(t *testing.T) {
 		skipped := func() bool { return h.skipReason(time.Now()) != nil }
 		for _, pause := range []time.Duration{1, 2, 4, 8, 16, 32, 64, 128, 128} {
 			h.begin(time.Now())(errBroken)
-			if time.Sleep(pause*time.Millisecond - 1); !skipped() {
+			time.Sleep(pause*time.Millisecond - 1)
+			if !skipped() {
 				t.Fatalf("not skipped for %d ms", pause)
 			}
-			if time.Sleep(time.Nanosecond); skipped() {
+			time.Sleep(time.Nanosecond)
+			if skipped() {
 				t.Fatalf("still skipped after %d ms", pause)
 			}
 		}
@@ -75,7 +77,8 @@ func TestHealthIgnoresLocalErrors(t *testing.T) {
 			}
 			end := stalled.begin(time.Now().Add(time.Hour))
 			time.Sleep(stallTimeout + time.Millisecond)
-			if end(err); stalled.skipReason(time.Now()) == nil {
+			end(err)
+			if stalled.skipReason(time.Now()) == nil {
 				t.Errorf("after %v a stalled server is not skipped", err)
 			}
 		}

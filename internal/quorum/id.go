@@ -113,7 +113,8 @@ func (x *ID) awaitLocked(ctx context.Context, timeout time.Duration, cond func()
 		return nil
 	}
 	done := make(chan struct{})
-	x.waitCond, x.waitDone = cond, done
+	x.waitCond = cond
+	x.waitDone = done
 	x.quorum.sleepLocked(ctx, timeout, done)
 	x.waitCond = nil
 	if cond() {

@@ -128,7 +128,9 @@ func (p *peer) updateRemoteLocked(r protocol.Request, grant protocol.AcquireRepl
 func (p *peer) voteLocked(b *ballot) {
 	p.lastBallot = b
 	subscription, check := p.server.subscriber.Subscription()
-	request, waiter, prevReturn := b.Ballot, p.waiter, p.voteReturn
+	request := b.Ballot
+	waiter := p.waiter
+	prevReturn := p.voteReturn
 	request.CheckSubscribed = waiter != nil && check
 	var vote protocol.Vote
 	var willNotify bool
@@ -142,18 +144,21 @@ func (p *peer) voteLocked(b *ballot) {
 		p.updateRemoteLocked(b.Request, vote.AcquireReply, err)
 		switch {
 		case vote.Granted:
-			p.grantedToken, p.voteReturn = b.Token, &protocol.VoteReturn{Request: b.Request, UpTo: b.Token}
-			p.due, p.backoff = time.Time{}, backoff.Backoff{}
+			p.grantedToken = b.Token
+			p.voteReturn = &protocol.VoteReturn{Request: b.Request, UpTo: b.Token}
+			p.due = time.Time{}
+			p.backoff = backoff.Backoff{}
 		case vote.Held:
 			p.returnLaterLocked(vote.Floor)
 		case err == nil && vote.Refused():
-			p.refused, p.willNotify = b, willNotify
+			p.refused = b
+			p.willNotify = willNotify
 			if p.voteReturn == prevReturn { // otherwise a hand-off has overtaken the refusal
 				p.voteReturn = nil
 			}
 		}
 		p.retryIfLateLocked(b, vote)
-		b.count(reply{p.server, vote, err})
+		b.count(reply{server: p.server, vote: vote, err: err})
 	})
 }
 
@@ -169,8 +174,10 @@ func (p *peer) retryIfLateLocked(b *ballot, vote protocol.Vote) {
 
 // returnVoteLocked returns a vote that did not win. A waiter keeps its position.
 func (p *peer) returnVoteLocked() {
-	x, ret := p.id, p.voteReturn
-	p.grantedToken, x.returned = 0, max(x.returned, ret.UpTo)
+	x := p.id
+	ret := p.voteReturn
+	p.grantedToken = 0
+	x.returned = max(x.returned, ret.UpTo)
 	var floor int64
 	p.sendLocked(func() error {
 		timeout := slowServerTimeout(ret.TTL)
@@ -204,7 +211,8 @@ func (p *peer) repairLocked() {
 	b := protocol.Ballot{Token: r.Token, Request: protocol.Request{
 		ID: r.ID, Mode: r.Mode, TTL: left, Round: protocol.RepairRound,
 	}}
-	p.grantedToken, p.repaired = r.Token, true // a failed renewal may reset the token
+	p.grantedToken = r.Token
+	p.repaired = true // a failed renewal may reset the token
 	var vote protocol.Vote
 	p.sendLocked(func() (err error) {
 		vote, err = p.sendBallot(b)
@@ -221,7 +229,8 @@ func (p *peer) repairLocked() {
 // sendBallot sends b to the server. It retries if the epoch has changed, and once if
 // the connection failed early.
 func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
-	for attempt, mayRunLate := 1, false; ; attempt++ {
+	mayRunLate := false
+	for attempt := 1; ; attempt++ {
 		epochChanged := vote.EpochChanged
 		vote = protocol.Vote{AcquireReply: protocol.AcquireReply{MayRunLate: mayRunLate}}
 		if attempt > maxAttempts {
@@ -242,7 +251,8 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 		p.id.quorum.clock.observe(p.server.index, vote.Now, sent)
 		disconnected := send.IsUnanswered(err) && !isLocal(err) && !send.IsNotSent(err) &&
 			!protocol.IsPermanent(err)
-		switch vote.MayRunLate = mayRunLate; {
+		vote.MayRunLate = mayRunLate
+		switch {
 		case vote.EpochChanged:
 			p.server.invalidateEpoch()
 			p.recordEpochReply()

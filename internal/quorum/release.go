@@ -89,7 +89,9 @@ func (x *ID) leaveLocked(ctx context.Context, r *release) {
 	if x.goal == goalLeave {
 		return
 	}
-	x.release, r.ctx, r.tally = r, context.WithoutCancel(ctx), newTally(x.quorum)
+	x.release = r
+	r.ctx = context.WithoutCancel(ctx)
+	r.tally = newTally(x.quorum)
 	if x.goal == goalHold { // otherwise the lock is not known to become free
 		r.next = x.quorum.clock.token(x.token)
 	}
@@ -107,7 +109,8 @@ func (x *ID) leaveLocked(ctx context.Context, r *release) {
 // refused by its own old lease.
 func (p *peer) followLocked() {
 	if before := p.server.releasing[p.id.lock.Key()]; before != nil {
-		p.blocked, before.followers = true, append(before.followers, p)
+		p.blocked = true
+		before.followers = append(before.followers, p)
 	}
 }
 
@@ -126,7 +129,8 @@ func (p *peer) unblockFollowersLocked() {
 // releaseLocked removes the ID from the server with one request. Retries go
 // through the release queue, because an outage may leave thousands of them.
 func (p *peer) releaseLocked() {
-	r, remote := p.id.release, p.remote
+	r := p.id.release
+	remote := p.remote
 	if remote == cleanup.Clean {
 		if slices.Contains(r.tally.pending, p.server) {
 			r.tally.confirm(p.server, protocol.ErrNotHeld)

@@ -215,7 +215,8 @@ func (q *Quorum) broadcast(
 		send.Go(func() error { return request(context.WithoutCancel(ctx), s) },
 			func(err error) { replies <- reply{server: s, err: err} })
 	}
-	t, expired := newTally(q), time.After(timeout)
+	t := newTally(q)
+	expired := time.After(timeout)
 	for !t.settled() {
 		select {
 		case r := <-replies:

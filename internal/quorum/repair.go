@@ -52,7 +52,8 @@ func (x *ID) inDoubt() bool {
 func (x *ID) beginRenewalLocked() int {
 	for _, p := range x.peers {
 		if x.renewal.confirmed {
-			p.notHeld, p.repaired = false, p.repaired && !p.renewed
+			p.notHeld = false
+			p.repaired = p.repaired && !p.renewed
 		}
 		p.renewed = false
 	}
@@ -62,14 +63,17 @@ func (x *ID) beginRenewalLocked() int {
 
 // onRenewalLocked handles the server's reply to the renewal with that number.
 func (p *peer) onRenewalLocked(number int, err error) {
-	x, notHeld := p.id, errors.Is(err, protocol.ErrNotHeld)
+	x := p.id
+	notHeld := errors.Is(err, protocol.ErrNotHeld)
 	switch {
 	case number != x.renewal.number:
 	case err == nil:
-		p.grantedToken, p.renewed = x.token, true
+		p.grantedToken = x.token
+		p.renewed = true
 		x.renewal.witnessed = x.renewal.witnessed || !p.repaired
 	case notHeld || !p.lacksLease(): // otherwise it is still unreachable, and the backoff grows
-		p.grantedToken, p.notHeld = 0, p.notHeld || notHeld
+		p.grantedToken = 0
+		p.notHeld = p.notHeld || notHeld
 		p.resetBackoffLocked()
 	}
 	x.setGoalLocked(goalHold) // the reply may allow the repair of another server

@@ -46,7 +46,8 @@ func (t *tally) add(r reply) {
 	case r.err != nil && !errors.Is(r.err, protocol.ErrNotHeld):
 		t.failed = append(t.failed, r)
 	case r.err == nil && r.vote.Granted:
-		t.granted, t.grantFloor = append(t.granted, r.server), max(t.grantFloor, r.vote.Floor)
+		t.granted = append(t.granted, r.server)
+		t.grantFloor = max(t.grantFloor, r.vote.Floor)
 	case r.err == nil && r.vote.TokenTooLow:
 		t.tooLow++
 		t.floor = max(t.floor, r.vote.Floor)
@@ -66,7 +67,9 @@ func (t *tally) failPending(err error) {
 
 // decide reports whether the outcome is known.
 func (t *tally) decide() bool {
-	majority, granted, pending := t.quorum.majority, len(t.granted), len(t.pending)
+	majority := t.quorum.majority
+	granted := len(t.granted)
+	pending := len(t.pending)
 	t.won = granted >= majority
 	t.split = granted > 0 && len(t.refused) > 0
 	if t.won {
@@ -87,7 +90,8 @@ func (t *tally) decide() bool {
 
 // confirm counts the reply to a request about a lease: nil, ErrNotHeld or a failure.
 func (t *tally) confirm(s *server, err error) {
-	t.add(reply{s, protocol.Vote{AcquireReply: protocol.AcquireReply{Granted: true}}, err})
+	granted := protocol.Vote{AcquireReply: protocol.AcquireReply{Granted: true}}
+	t.add(reply{server: s, vote: granted, err: err})
 }
 
 // settled reports whether the outcome of a request about a lease is known.

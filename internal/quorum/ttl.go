@@ -32,7 +32,8 @@ func (q *Quorum) longestTTL() time.Duration {
 // minimum hold. Otherwise one server could grant such a lease and lose it, before any other
 // knows how long its quarantine must be. began is when the call for the lease began.
 func (l *Lock) recordTTL(ctx context.Context, leaseTTL time.Duration, began time.Time) error {
-	q, ttl := l.quorum, max(leaseTTL, l.minHold)
+	q := l.quorum
+	ttl := max(leaseTTL, l.minHold)
 	if q.isRecorded(ttl) {
 		return nil
 	}

@@ -48,7 +48,8 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 	l.quorum.mu.Lock()
 	defer l.quorum.mu.Unlock()
 	x := l.beginLocked(r)
-	for ballots, floor := 1, int64(0); ; ballots++ {
+	var floor int64
+	for ballots := 1; ; ballots++ {
 		began := time.Now()
 		t := x.runBallotLocked(ctx, r, floor)
 		switch {
@@ -125,10 +126,12 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 			p.followLocked()
 		}
 	}
-	x.ttl, x.requestStart = max(x.ttl, r.TTL), time.Now()
+	x.ttl = max(x.ttl, r.TTL)
+	x.requestStart = time.Now()
 	x.resetWakeLocked()
 	for _, p := range x.peers {
-		p.refused, p.handOff = nil, notify.Signal{}
+		p.refused = nil
+		p.handOff = notify.Signal{}
 	}
 	return x
 }
@@ -149,7 +152,8 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	if x.ballot != nil { // the servers that granted the last token refuse it now
 		floor = max(floor, x.ballot.Token)
 	}
-	t, token := newTally(x.quorum), x.quorum.clock.token(max(floor, x.returned))
+	t := newTally(x.quorum)
+	token := x.quorum.clock.token(max(floor, x.returned))
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
 	x.ballot.close(x.awaitVotesLocked(ctx))
@@ -175,7 +179,8 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 // on a frozen server. A waiter then waits at most as long again, plus the split timeout.
 // All this takes at most epochChangeTrips+1 times slowServerTimeout, which leaves part of the TTL.
 func (x *ID) awaitVotesLocked(ctx context.Context) error {
-	b, began := x.ballot, time.Now()
+	b := x.ballot
+	began := time.Now()
 	slow := slowServerTimeout(b.TTL)
 	limit := began.Add(epochChangeTrips * slow)
 	err := x.awaitRepliesLocked(ctx, slow, limit, func() bool {

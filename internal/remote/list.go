@@ -151,7 +151,8 @@ func (l *lister) scan(ctx context.Context, server send.Client, names string) err
 		if err := l.inspect(ctx, locks); err != nil {
 			return err
 		}
-		if cursor = next; cursor == 0 {
+		cursor = next
+		if cursor == 0 {
 			return nil
 		}
 	}

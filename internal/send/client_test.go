@@ -128,7 +128,8 @@ func TestHasHooks(t *testing.T) {
 		if send.HasHooks(client) || !send.HasHooks(byInterface{UniversalClient: client}) || !send.HasHooks(auto) {
 			t.Errorf("%s: want no hooks, unless it is wrapped", name)
 		}
-		if client.AddHook(redistest.Hook{}); !send.HasHooks(client) {
+		client.AddHook(redistest.Hook{})
+		if !send.HasHooks(client) {
 			t.Errorf("%s: the hook was not found", name)
 		}
 	}

@@ -65,13 +65,16 @@ func (c *Command) checksKeys() bool { return len(c.Keys) > 1 }
 func (c *Command) build(ctx context.Context, n naming) *scriptCmd {
 	cmd := &scriptCmd{retry: c.Retry}
 	args := slices.Grow(cmd.space[:0], FirstKey+len(c.Keys)+len(c.Args)+1)
-	if args = append(args, "evalsha", c.Script, len(c.Keys)); c.BySource {
+	args = append(args, "evalsha", c.Script, len(c.Keys))
+	if c.BySource {
 		args[0] = "eval"
 	}
-	if args = append(append(args, c.Keys...), c.Args...); c.checksKeys() {
+	args = append(append(args, c.Keys...), c.Args...)
+	if c.checksKeys() {
 		args = append(args, c.expectedKeys(n))
 	}
-	if cmd.Cmd = redis.NewCmd(ctx, args...); len(c.Keys) > 0 {
+	cmd.Cmd = redis.NewCmd(ctx, args...)
+	if len(c.Keys) > 0 {
 		cmd.SetFirstKeyPos(FirstKey)
 	}
 	return cmd
@@ -80,9 +83,11 @@ func (c *Command) build(ctx context.Context, n naming) *scriptCmd {
 // expectedKeys returns the keys as the server must see them, joined together. Without
 // hooks it returns their total length, which is cheaper to send and to check.
 func (c *Command) expectedKeys(n naming) any {
-	length, joined := 0, make([]byte, 0, 512)
+	length := 0
+	joined := make([]byte, 0, 512)
 	for _, key := range c.Keys {
-		if length += len(key.(string)); n.hooked {
+		length += len(key.(string))
+		if n.hooked {
 			joined = append(append(joined, n.prefix...), key.(string)...)
 		}
 	}

@@ -112,14 +112,18 @@ func (d *direct) Batch(ctx context.Context, commands []Command) []Result {
 
 // roundTrip runs send and records whether the server replied.
 func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error) error {
-	err, finish := ErrExited, d.reloadIfUnanswered()
+	err := ErrExited
+	finish := d.reloadIfUnanswered()
 	defer func() { // also runs if a hook exits the goroutine
 		finish(err)
 		d.recordReply(err)
 	}()
 	if d.single != nil {
 		err = d.skipReplicas(ctx, send)
-	} else if err = d.withTopologyTimeout(ctx, send); d.isClosedCluster(err) {
+		return err
+	}
+	err = d.withTopologyTimeout(ctx, send)
+	if d.isClosedCluster(err) {
 		err = redis.ErrClosed
 	}
 	return err
@@ -148,7 +152,8 @@ func (d *direct) processCmd(ctx context.Context, cmd *scriptCmd) Result {
 func (d *direct) pipeline(
 	ctx context.Context, via redis.Cmdable, commands []Command, waits []*ReplicaWait,
 ) []Result {
-	key, oneByOne := commands[0].key(), false
+	key := commands[0].key()
+	oneByOne := false
 	n, err := d.learnNaming(ctx, key, Once)
 	if err == nil && len(waits) == 0 {
 		oneByOne, err = d.pipelinesLackPrefix(ctx, key, n)
@@ -175,7 +180,8 @@ func (d *direct) processEach(
 		default:
 		}
 		r := d.process(ctx, c)
-		if results = append(results, r); IsUnanswered(r.Err) || redis.IsReadOnlyError(results[0].Err) {
+		results = append(results, r)
+		if IsUnanswered(r.Err) || redis.IsReadOnlyError(results[0].Err) {
 			return append(results, notSent(r.Err, commands[i+1:])...)
 		}
 	}
@@ -197,7 +203,8 @@ func exec(
 	}
 	wait := waitCmd(ctx, waits)
 	if wait != nil {
-		cmds, via = append(cmds, wait), withWaitTimeout(via, waits)
+		cmds = append(cmds, wait)
+		via = withWaitTimeout(via, waits)
 	}
 	err := Guard(func() error {
 		pipe := via.Pipeline()

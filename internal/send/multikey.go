@@ -96,7 +96,8 @@ func (item *batchItem) command() Command {
 		c.Retry = Once
 		return c
 	}
-	m, n := item.multiKey, len(item.requests)
+	m := item.multiKey
+	n := len(item.requests)
 	c := Command{
 		Script: m.Hash, Retry: Once,
 		Keys: make([]any, 0, n*m.Keys), Args: make([]any, 0, n*m.Args),

@@ -52,7 +52,8 @@ func TestFullRenewalBatchIsSentAtOnce(t *testing.T) {
 			})
 		}
 		began := time.Now()
-		if answered.Wait(); time.Since(began) != 0 {
+		answered.Wait()
+		if time.Since(began) != 0 {
 			t.Errorf("the batch waited for %v", time.Since(began))
 		}
 	})

@@ -131,7 +131,8 @@ func TestCallEndsInOneCallback(t *testing.T) {
 		var results []error
 		var call sync.WaitGroup
 		call.Go(func() { send.Finally(c.request, func(err error) { results = append(results, err) }) })
-		if call.Wait(); len(results) != 1 || !c.matches(results[0]) {
+		call.Wait()
+		if len(results) != 1 || !c.matches(results[0]) {
 			t.Errorf("a request that %s ends with %v", name, results)
 		}
 	}

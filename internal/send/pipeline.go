@@ -87,7 +87,10 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 	if g := batchGroupOf(ctx); g != nil {
 		r = &request{Command: c, ctx: ctx, done: make(chan struct{})}
 		g.add(q, r)
-	} else if r = q.enqueue(ctx, c); r == nil {
+	} else {
+		r = q.enqueue(ctx, c)
+	}
+	if r == nil {
 		defer q.finish(1)
 		return p.sendOne(ctx, c)
 	}

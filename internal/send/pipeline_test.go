@@ -217,12 +217,14 @@ func TestBatchesGrowWithTheLoad(t *testing.T) {
 		close(g.opened)
 		alone.Wait()
 		second := acquireAll(t, p, 200, 217)
-		if synctest.Wait(); !slices.Equal(g.sizes(), []int{20}) || p.Waiting() != 17 {
+		synctest.Wait()
+		if !slices.Equal(g.sizes(), []int{20}) || p.Waiting() != 17 {
 			t.Errorf("batches of %d were sent and %d requests wait, want [20] and 17",
 				g.sizes(), p.Waiting())
 		}
 		last := acquireAll(t, p, 217, 218)
-		if synctest.Wait(); !slices.Equal(g.sizes(), []int{20, 18}) {
+		synctest.Wait()
+		if !slices.Equal(g.sizes(), []int{20, 18}) {
 			t.Errorf("batches of %d were sent, want [20 18]", g.sizes())
 		}
 		close(g.stuck)
@@ -250,7 +252,8 @@ func TestHoldersGoFirst(t *testing.T) {
 		synctest.Wait()
 		g.opened <- struct{}{} // one round trip ends, which makes room for one batch
 		g.stuck <- struct{}{}
-		if synctest.Wait(); answered.Load() != 3 {
+		synctest.Wait()
+		if answered.Load() != 3 {
 			t.Errorf("%d of the holder's 3 requests were in the first batch", answered.Load())
 		}
 		close(g.opened)

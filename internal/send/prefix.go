@@ -56,7 +56,8 @@ func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n nam
 	if known := d.naming.Load(); known != nil {
 		return *known, nil
 	}
-	if n.hooked = HasHooks(d.client); !n.hooked && d.cluster != nil {
+	n.hooked = HasHooks(d.client)
+	if !n.hooked && d.cluster != nil {
 		var node *redis.Client
 		node, err = d.masterOf(ctx, key)
 		n.hooked = err == nil && HasHooks(node)
@@ -64,7 +65,8 @@ func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n nam
 	if !n.hooked {
 		return n, err
 	}
-	ctx, c := WithoutValues(ctx), echo(key, retry)
+	ctx = WithoutValues(ctx)
+	c := echo(key, retry)
 	cmd := c.build(ctx, n)
 	r := d.processCmd(ctx, cmd)
 	sent := fmt.Sprint(cmp.Or(r.Reply, cmd.Args()[FirstKey]))
@@ -134,7 +136,8 @@ func HasHooks(client Redis) bool {
 
 // fieldOf returns the named field of the struct that v is or points to, or the zero Value.
 func fieldOf(v reflect.Value, name string) reflect.Value {
-	if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+	v = reflect.Indirect(v)
+	if v.Kind() != reflect.Struct {
 		return reflect.Value{}
 	}
 	return v.FieldByName(name)

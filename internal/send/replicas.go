@@ -56,7 +56,8 @@ func (w *ReplicaWait) list() []*ReplicaWait {
 // waitArgs returns the arguments of one WAIT that satisfies all of waits.
 func waitArgs(waits []*ReplicaWait) (want int, timeout time.Duration) {
 	for _, c := range waits {
-		want, timeout = max(want, c.Replicas), max(timeout, c.Timeout)
+		want = max(want, c.Replicas)
+		timeout = max(timeout, c.Timeout)
 	}
 	return want, timeout
 }

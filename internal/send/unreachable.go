@@ -45,7 +45,8 @@ func (d *direct) Unreachable(key string) error {
 // credentials makes it hang up before it sends anything.
 func dialOnce(ctx context.Context, server *redis.Client) error {
 	sub := clone(server, func(o *redis.Options) {
-		o.Limiter, o.StreamingCredentialsProvider = nil, nil
+		o.Limiter = nil
+		o.StreamingCredentialsProvider = nil
 		o.CredentialsProviderContext = func(context.Context) (_, _ string, _ error) {
 			return "", "", errHangUp
 		}

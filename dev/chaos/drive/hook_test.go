@@ -69,7 +69,8 @@ func awaitReports(t *testing.T, name, id string, reported <-chan *checker.Reques
 			if q.ID != id || q.Outcome != checker.Yes {
 				continue
 			}
-			if seen[q.Script] = true; q.Script == checker.Acquire && !q.Queues && !q.Repair {
+			seen[q.Script] = true
+			if q.Script == checker.Acquire && !q.Queues && !q.Repair {
 				t.Errorf("%s: reported %+v, want a request that queues", name, q)
 			}
 		case <-time.After(redistest.HangTimeout):

@@ -152,7 +152,8 @@ func watch(progress *atomic.Int64, onHang func()) (stop func()) {
 				return
 			}
 			now := progress.Load()
-			if still++; now != last {
+			still++
+			if now != last {
 				last, still = now, 0
 			}
 			if still == 3*int(shrinkTimeout/time.Second) {

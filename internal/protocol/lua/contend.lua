@@ -73,9 +73,12 @@ local function admit(now, holder, free, last)
   if LIMIT and holder == ID then
     failure = convert_to_permit(ID, TTL, now)
   elseif MARKER then
-    if free and type(redis.pcall('UNLINK', READERS)) == 'table' then
-      redis.call('SET', LOCK, ID, 'PXAT', '1')
-      redis.call('UNLINK', READERS)
+    if free then
+      local unlinked = redis.pcall('UNLINK', READERS)
+      if type(unlinked) == 'table' then
+        redis.call('SET', LOCK, ID, 'PXAT', '1')
+        redis.call('UNLINK', READERS)
+      end
     end
     failure = add_share(ID, TTL, now)
   end

@@ -40,7 +40,8 @@ end
 -- If DEL is denied, the lock is set to have expired, and DEL is called again to
 -- raise the error.
 local function delete_shared()
-  if type(redis.pcall('DEL', LOCK)) == 'table' then
+  local deleted = redis.pcall('DEL', LOCK)
+  if type(deleted) == 'table' then
     redis.call('SET', LOCK, READ_MARKER, 'PXAT', '1')
     redis.call('DEL', LOCK)
   end

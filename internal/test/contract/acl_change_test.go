@@ -101,7 +101,8 @@ func TestDeniedReleaseIsRetried(t *testing.T) {
 			time.Sleep(aclOutage)
 			locktest.SetUser(s, "+@all")
 			time.Sleep(backoff.Max)
-			if s.WaitIdle(); s.Get(locktest.Key) != "" {
+			s.WaitIdle()
+			if s.Get(locktest.Key) != "" {
 				t.Fatalf("%v: the lock is not released", c)
 			}
 			if c.wantCommand == "" {
@@ -296,7 +297,8 @@ func TestDeniedOptionsAreNamed(t *testing.T) {
 			m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 			done := locktest.Go(func() error { return m.LockContext(t.Context()) })
 			err := locktest.Wait(t, done, wantText)
-			if locktest.Contains(t, fmt.Sprint(err), wantText); errors.Is(err, warlock.ErrUnavailable) {
+			locktest.Contains(t, fmt.Sprint(err), wantText)
+			if errors.Is(err, warlock.ErrUnavailable) {
 				t.Errorf("%v is ErrUnavailable", err)
 			}
 		}

@@ -225,7 +225,8 @@ func (p aclPair) locksAndUnlocks(c *aclCase) {
 	}
 	c.servers[0].WaitIdle()
 	ok, err := rival.try(c.ctx)
-	if c.must(err); ok {
+	c.must(err)
+	if ok {
 		c.fatalf("two holders")
 	}
 	if !c.failed(l.unlock(c.ctx)) {

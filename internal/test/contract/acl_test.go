@@ -80,7 +80,8 @@ func TestDeniedCommandsAreNamed(t *testing.T) {
 				continue // go-redis hides the denial, and reports that CLUSTER SHARDS is unknown
 			}
 			c := setup.newCase(t, servers, denied)
-			if c.run(setup.some); setup.needs(denied) && !c.everReported {
+			c.run(setup.some)
+			if setup.needs(denied) && !c.everReported {
 				t.Errorf("no scenario reports %s: it is not needed, or not covered", denied)
 			}
 			c.close()
@@ -113,7 +114,8 @@ func TestErrorListsTheDocumentedCommands(t *testing.T) {
 		}
 		got := aclCommands(locktest.DocumentedACL(t, aclRoot))
 		slices.Sort(want)
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("operations.md allows\n%q, want\n%q\n(the error: %v)", got, want, err)
 		}
 	})

@@ -32,7 +32,8 @@ func acquireAll(t *testing.T, client *redis.Client, n int, opts ...warlock.Optio
 	for i, key := range numberedIDs(n) {
 		group.Go(func() {
 			l, err := warlock.Acquire(t.Context(), client, key, acquireTTL, opts...)
-			if locks[i] = l; err != nil {
+			locks[i] = l
+			if err != nil {
 				t.Error(err)
 			}
 		})

@@ -59,7 +59,8 @@ func queueUp(
 
 func wantPlaces(t *testing.T, s *redistest.Server, want int64) {
 	t.Helper()
-	if s.WaitIdle(); s.Do("ZCARD", locktest.Queue) != want {
+	s.WaitIdle()
+	if s.Do("ZCARD", locktest.Queue) != want {
 		t.Errorf("%v places in the Redis queue, want %d", s.Do("ZCARD", locktest.Queue), want)
 	}
 }
@@ -87,7 +88,8 @@ func TestAcquiresShareAQueue(t *testing.T) {
 			if i > 0 {
 				wantRelease(t, calls[i].lock, warlock.ErrNotHeld)
 			}
-			if s.WaitIdle(); c.lock.Context().Err() != nil || s.Get(locktest.Key) == "" {
+			s.WaitIdle()
+			if c.lock.Context().Err() != nil || s.Get(locktest.Key) == "" {
 				t.Errorf("call %d does not hold the lock", i+1)
 			}
 			tokens[c.lock.Fence()] = true
@@ -266,7 +268,8 @@ func TestLeaseIsReportedToItsHolder(t *testing.T) {
 		calls[2].events.Want(t, "renewed, lost")
 		locktest.Contains(t, calls[2].log.String(), "lease lost while")
 		for _, c := range calls[:2] {
-			if c.events.Want(t, ""); c.log.String() != "" {
+			c.events.Want(t, "")
+			if c.log.String() != "" {
 				t.Errorf("an earlier call has logged %q", c.log.String())
 			}
 		}

@@ -50,7 +50,8 @@ func TestAcquireHoldsUntilRelease(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
 		ctx, cancel := context.WithCancel(t.Context())
 		l, err := warlock.Acquire(ctx, s.Client(), locktest.Key, acquireTTL, mode...)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(3 * acquireTTL)
@@ -85,7 +86,8 @@ func TestReleaseTwice(t *testing.T) {
 		for _, l := range []*warlock.Lock{first, nil, {}} {
 			wantRelease(t, l, warlock.ErrNotHeld)
 		}
-		if s.WaitIdle(); scripts.Load() != 0 {
+		s.WaitIdle()
+		if scripts.Load() != 0 {
 			t.Errorf("%d scripts were sent, want none", scripts.Load())
 		}
 		wantRelease(t, next, nil)
@@ -315,7 +317,8 @@ func TestLockIsLeftToExpire(t *testing.T) {
 			}
 			wantRelease(t, l, warlock.ErrLeaseLost)
 			s.WaitIdle()
-			if events.Want(t, ""); log.String() != "" || s.Get(locktest.Key) != "" {
+			events.Want(t, "")
+			if log.String() != "" || s.Get(locktest.Key) != "" {
 				t.Errorf("%s: the key is %q, and the log is %q", name, s.Get(locktest.Key), log)
 			}
 		}

@@ -137,7 +137,8 @@ func TestResentCommandsArePrefixedOnce(t *testing.T) {
 					},
 				} {
 					fails.Store(true)
-					if step(); fails.Load() {
+					step()
+					if fails.Load() {
 						t.Fatal("no batch has failed")
 					}
 					prefixedOnce(t, s)

@@ -147,7 +147,8 @@ func TestDoByKeySharesTheQueueOfAcquire(t *testing.T) {
 			t.Errorf("TryDo on a busy lock = %v, %v", ran, err)
 		}
 		holder.Unlock()
-		if group.Wait(); fmt.Sprint(order) != "[0 1 2 3 4 5]" {
+		group.Wait()
+		if fmt.Sprint(order) != "[0 1 2 3 4 5]" {
 			t.Errorf("the calls were served in the order %v", order)
 		}
 	})
@@ -242,7 +243,8 @@ func TestEndedLockDropsTheCallersValues(t *testing.T) {
 				mustMatch(t, l.Release(t.Context()), nil)
 			}
 			time.Sleep(time.Minute)
-			if runtime.GC(); alive.Value() != nil {
+			runtime.GC()
+			if alive.Value() != nil {
 				t.Errorf("the request's values are alive (expired: %v)", expires)
 			}
 			runtime.KeepAlive(l)

@@ -131,7 +131,8 @@ func TestReleaseWithAnUnevenHook(t *testing.T) {
 		waiter := goCall(t.Context(), mutexOf(s.Client()).LockContext)
 		locktest.WaitQueued(t, s, 1)
 		assertNamesHooks(t, warlock.Release(t.Context(), client, locktest.Key, "an ID"))
-		if s.WaitIdle(); len(waiter) > 0 {
+		s.WaitIdle()
+		if len(waiter) > 0 {
 			t.Error("the lock has two holders")
 		}
 	})
@@ -404,7 +405,8 @@ func TestDiagnosticDialUsesTheHook(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.Link.Down()
 		err = mutexOf(client).LockContext(deadlineIn(t, 200*time.Millisecond))
-		if mustMatch(t, err, syscall.ECONNREFUSED); bypassed.Load() {
+		mustMatch(t, err, syscall.ECONNREFUSED)
+		if bypassed.Load() {
 			t.Error("a dial bypassed the hook")
 		}
 	})

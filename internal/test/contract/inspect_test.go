@@ -114,7 +114,8 @@ func TestInspectListsWaiters(t *testing.T) {
 			{Owner: "second", Mode: warlock.ModeRead, For: time.Second},
 		} {
 			w := got.Waiting[i]
-			if want.ID = w.ID; w != want || !strings.HasSuffix(w.ID, "/"+want.Owner) {
+			want.ID = w.ID
+			if w != want || !strings.HasSuffix(w.ID, "/"+want.Owner) {
 				t.Errorf("waiter %d is %+v, want %+v", i, w, want)
 			}
 		}
@@ -177,7 +178,8 @@ func TestKeyThatStoresData(t *testing.T) {
 	} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			var log redistest.Log
-			if s.Do("SET", locktest.Key, value); lasts > 0 {
+			s.Do("SET", locktest.Key, value)
+			if lasts > 0 {
 				s.Do("PEXPIRE", locktest.Key, lasts.Milliseconds())
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*ttl)

@@ -324,7 +324,8 @@ func TestDoAll(t *testing.T) {
 		k, failed := locktest.NewKeyed(s, locktest.LongTTL), errors.New("the invoice is paid")
 		for _, ids := range [][]string{{"2", "1", "2"}, nil} {
 			err := k.DoAll(t.Context(), ids, func(ctx context.Context) error {
-				if wantHeld(t, s, k, ids...); warlock.LeaseFrom(ctx) != nil {
+				wantHeld(t, s, k, ids...)
+				if warlock.LeaseFrom(ctx) != nil {
 					t.Error("the context carries one of the leases")
 				}
 				return failed

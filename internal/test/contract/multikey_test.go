@@ -74,7 +74,8 @@ func tripsOfLockAll(
 	t.Helper()
 	trips.Store(0)
 	unlock := lockAllOf(t, k, ids)
-	if locked = trips.Swap(0); k.Len() != len(ids) {
+	locked = trips.Swap(0)
+	if k.Len() != len(ids) {
 		t.Fatalf("%d of %d IDs are locked", k.Len(), len(ids))
 	}
 	unlock()

@@ -93,7 +93,8 @@ func TestUnlockSurvivesLostReply(t *testing.T) {
 		m.Lock()
 		requests := 0
 		link.InjectFaults(func(n int) redistest.Fault {
-			if requests = n; n == 1 {
+			requests = n
+			if n == 1 {
 				return redistest.Disconnected
 			}
 			next.TryLock()

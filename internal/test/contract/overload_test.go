@@ -169,7 +169,8 @@ func TestPromiseWaitersThatGaveUpBlockNobody(t *testing.T) {
 				cancelTogether(t, min(lockCount(), 2000),
 					func(ctx context.Context, _ int) error { return use.once(ctx) },
 					func() { canceled = time.Now(); holder.Unlock() })
-				if far.Down(); time.Since(canceled) > 8*farTrip {
+				far.Down()
+				if time.Since(canceled) > 8*farTrip {
 					t.Errorf("the waiters returned after %v", time.Since(canceled))
 				}
 				locktest.AssertOnlyFences(t, s)
@@ -283,7 +284,8 @@ func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
 			wantPlaces(t, s, 0)
 		}
 		time.Sleep(farTrip)
-		if wantPlaces(t, s, 0); !first.Returned() || !second.Returned() {
+		wantPlaces(t, s, 0)
+		if !first.Returned() || !second.Returned() {
 			t.Error("a reader has not returned")
 		}
 	})

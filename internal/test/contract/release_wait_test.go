@@ -105,7 +105,8 @@ func TestReleaseWaitsTenSeconds(t *testing.T) {
 				inOutages(t, name == "Lock",
 					func(t *testing.T, c redis.UniversalClient, o warlock.Option, fail func()) {
 						release, ctx := lock(t, c, o), t.Context()
-						if fail(); deadline > 0 {
+						fail()
+						if deadline > 0 {
 							ctx = deadlineIn(t, deadline)
 						}
 						mustMatch(t, returnsAfter(ctx, t, want, release), warlock.ErrUnavailable)
@@ -121,7 +122,8 @@ func TestLockAllWaitsASecondForTheRelease(t *testing.T) {
 		mustMatch(t, err, nil)
 		fail()
 		start := time.Now()
-		if unlock(); time.Since(start) != time.Second {
+		unlock()
+		if time.Since(start) != time.Second {
 			t.Errorf("unlock took %v, want 1s", time.Since(start))
 		}
 	})

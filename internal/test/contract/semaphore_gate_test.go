@@ -54,7 +54,8 @@ func TestBurstOfAcquisitions(t *testing.T) {
 						}
 					})
 				}
-				if group.Wait(); time.Since(began) != 2*roundTrip {
+				group.Wait()
+				if time.Since(began) != 2*roundTrip {
 					t.Errorf("the burst took %v, want %v", time.Since(began), 2*roundTrip)
 				}
 			})
@@ -91,7 +92,8 @@ func TestLostPermitsStillCount(t *testing.T) {
 		s.Do("DEL", locktest.Key)
 		waiter := locktest.Begin(t, sem.Acquire)
 		time.Sleep(2 * acquireTTL)
-		if waiter.Blocked(); sem.TryAcquire() {
+		waiter.Blocked()
+		if sem.TryAcquire() {
 			t.Error("got a fourth permit")
 		}
 		for i := range 3 {
@@ -170,7 +172,8 @@ func TestTryAcquireBeyondTheLimit(t *testing.T) {
 				}
 			})
 		}
-		if group.Wait(); got.Load() != 3 || time.Since(began) != roundTrip {
+		group.Wait()
+		if got.Load() != 3 || time.Since(began) != roundTrip {
 			t.Errorf("%d attempts succeeded in %v, want 3 in %v",
 				got.Load(), time.Since(began), roundTrip)
 		}
@@ -270,7 +273,8 @@ func TestSemaphoreTimeoutErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				sem, link := distantSemaphore(t, s, 2)
-				if acquirePermits(t, sem, c.held); c.freezes {
+				acquirePermits(t, sem, c.held)
+				if c.freezes {
 					link.Freeze()
 				}
 				failed := goCall(deadlineIn(t, c.timeout), sem.Acquire)
@@ -423,7 +427,8 @@ func TestLongWaitForAPermit(t *testing.T) {
 			}
 			for _, d := range []time.Duration{acquireTTL, time.Minute} {
 				time.Sleep(d)
-				if s.WaitIdle(); log.Count("\n") != lines || log.Count("not a lock") != lines {
+				s.WaitIdle()
+				if log.Count("\n") != lines || log.Count("not a lock") != lines {
 					t.Errorf("want %d lines:\n%s", lines, log)
 				}
 			}

@@ -38,7 +38,8 @@ func TestLocksOfAStarvedClient(t *testing.T) {
 				for name, kind := range locktest.Kinds {
 					writes, _ := kind(client, starvedTTL).Lock(name)
 					_, reads := kind(client, starvedTTL).Lock("read " + name)
-					if lockers = append(lockers, writes); reads.Exists() {
+					lockers = append(lockers, writes)
+					if reads.Exists() {
 						lockers = append(lockers, reads)
 					}
 				}

@@ -160,7 +160,8 @@ func TestUnlockWaitsForASecond(t *testing.T) {
 		f.Lock()
 		s.Pause()
 		began := time.Now()
-		if f.Unlock(); time.Since(began) != unlockTimeout {
+		f.Unlock()
+		if time.Since(began) != unlockTimeout {
 			t.Errorf("Unlock took %v", time.Since(began))
 		}
 	})

@@ -72,7 +72,8 @@ func TestLossDoesNotWaitForTheUsersContext(t *testing.T) {
 			s.Do("DEL", "invoice:42")
 			parent.armed.Store(true)
 			go func() { extended <- lease.Extend(t.Context(), time.Minute) }()
-			if synctest.Wait(); len(extended) == 0 {
+			synctest.Wait()
+			if len(extended) == 0 {
 				t.Error("Extend waits for the parent of Do's context")
 			}
 			close(parent.unblocked)

@@ -145,7 +145,8 @@ var wantedNonEvents = map[string]func(c *wantedFixture){
 		}
 	},
 	"others share the lock": func(c *wantedFixture) {
-		if c.lease.Wanted(); c.here.shares {
+		c.lease.Wanted()
+		if c.here.shares {
 			time.Sleep(byRenewal / 2) // long enough that a reader must check Redis
 			c.must(errors.Join(c.here.hold.once(c.Context()), c.there.hold.once(c.Context())))
 		}
@@ -219,7 +220,8 @@ func (c *wantedFixture) play(nonEvent string, local bool) {
 		wantedNonEvents[nonEvent](c)
 		wanted := l.Wanted()
 		time.Sleep(byRenewal)
-		if c.s.WaitIdle(); isClosed(wanted) {
+		c.s.WaitIdle()
+		if isClosed(wanted) {
 			c.Errorf("%s: Wanted is closed although nobody is waiting", nonEvent)
 		}
 		waiter = c.wait(nonEvent, local)
@@ -256,7 +258,8 @@ func TestWantedAfterTheWaiterArrived(t *testing.T) {
 		locktest.MustUnlock(t, f)
 		waiter.Succeeds()
 		wanted := other.Lease().Wanted()
-		if time.Sleep(2 * byRenewal); isClosed(wanted) {
+		time.Sleep(2 * byRenewal)
+		if isClosed(wanted) {
 			t.Error("the next holder was notified of its own wait")
 		}
 		locktest.Unlock(t, other)
@@ -291,7 +294,8 @@ func TestWantedAfterAWaitForFreePermits(t *testing.T) {
 			waiters = append(waiters, locktest.Begin(t, func(ctx context.Context) error {
 				return useDo(sem.Do)(ctx, func(l heldLease) {
 					wanted := l.Wanted()
-					if time.Sleep(time.Second); isClosed(wanted) {
+					time.Sleep(time.Second)
+					if isClosed(wanted) {
 						t.Error("Wanted is closed although 80 permits are free")
 					}
 				})
@@ -322,7 +326,8 @@ func TestWantedAfterTheLimitWasRaised(t *testing.T) {
 			sem.SetLimit(100)
 			s.WaitIdle()
 			wanted := l.Wanted()
-			if waiter.SucceedsAfter(roundTrip, roundTrip); isClosed(wanted) {
+			waiter.SucceedsAfter(roundTrip, roundTrip)
+			if isClosed(wanted) {
 				t.Error("Wanted is closed although 97 permits are free")
 			}
 		})
@@ -339,7 +344,8 @@ func TestWantedOfALaterReader(t *testing.T) {
 		wanted := locktest.RLock(t, rw).Wanted()
 		locktest.Begin(t, rw.LockContext).Cancel()
 		later := locktest.RLock(t, rw).Wanted()
-		if s.WaitIdle(); !isClosed(wanted) || isClosed(later) {
+		s.WaitIdle()
+		if !isClosed(wanted) || isClosed(later) {
 			t.Errorf("closed: %v and %v, want true and false", isClosed(wanted), isClosed(later))
 		}
 	})

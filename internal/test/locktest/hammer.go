@@ -167,7 +167,8 @@ func (sec *section) enter(f Locker) {
 		if fence <= sec.fence {
 			sec.t.Errorf("got token %d after a writer had %d", fence, sec.fence)
 		}
-		if sec.entries++; f.IsReader() {
+		sec.entries++
+		if f.IsReader() {
 			sec.readers++
 		} else {
 			sec.writers++

@@ -301,7 +301,8 @@ func TestPromiseQuorumTokensDoNotLead(t *testing.T) {
 				})
 				time.Sleep(time.Microsecond)
 			}
-			if all.Wait(); t.Failed() {
+			all.Wait()
+			if t.Failed() {
 				return
 			}
 		}

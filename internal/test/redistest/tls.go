@@ -130,7 +130,8 @@ func (s TLSServer) asPeer() *Server { return &Server{Addr: s.TLSAddr, Admin: s.A
 // tlsArgs returns a free address, and the arguments that make a server use TLS there.
 func tlsArgs(tb TB, ca, own *Cert) (addr string, args []string) {
 	tb.Helper()
-	if requireServer(tb); !hasTLS() {
+	requireServer(tb)
+	if !hasTLS() {
 		tb.Skipf("%s is built without TLS", serverPath())
 	}
 	port := strconv.Itoa(freePort(tb, busOffset))

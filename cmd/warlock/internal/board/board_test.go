@@ -78,7 +78,8 @@ func TestTheBusiestComeFirst(t *testing.T) {
 		}
 		wantKeys(t, poll(t, &Board{Client: s.Client(), Pattern: "o*"}), "one", "old")
 		got = poll(t, &Board{Client: s.Client(), MaxLocks: 2})
-		if wantKeys(t, got, "two", "waited"); got.More != 4 {
+		wantKeys(t, got, "two", "waited")
+		if got.More != 4 {
 			t.Errorf("%d more locks, want 4", got.More)
 		}
 	})
@@ -177,7 +178,8 @@ func TestOneUnreadableLock(t *testing.T) {
 		s.Do("LPUSH", "bad", "x")
 		hold(t, s, "new")
 		got := b.Poll(t.Context())
-		if wantKeys(t, got, "bad", "new"); got.Err == nil {
+		wantKeys(t, got, "bad", "new")
+		if got.Err == nil {
 			t.Error("no error")
 		}
 		s.Do("DEL", "bad")

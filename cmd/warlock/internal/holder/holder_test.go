@@ -47,7 +47,8 @@ func TestReaderStates(t *testing.T) {
 		}
 		b.RUnlock()
 		status := wantState(t, s, "k", Finished)
-		if status.MoreHolders = 1; StateOfAll(status) != Running {
+		status.MoreHolders = 1
+		if StateOfAll(status) != Running {
 			t.Error("a reader that Inspect left out counts as finished")
 		}
 	})

@@ -103,7 +103,8 @@ func TestStreamsReportAnOutage(t *testing.T) {
 			before := news[view](stream, 0)
 			on.Link.Down()
 			var during view // arrives after go-redis's random backoff
-			if stream.next(&during); during.Error == "" || !during.Old || during.At != before.At {
+			stream.next(&during)
+			if during.Error == "" || !during.Old || during.At != before.At {
 				t.Errorf("%q: during the outage: %+v", query, during)
 			}
 			on.Link.Up()
@@ -198,7 +199,8 @@ func TestServerStops(t *testing.T) {
 		s.watch("") // is not read, and so blocks a write
 		on.WaitIdle()
 		start := time.Now()
-		if s.stop(); time.Since(start) != shutdownTimeout {
+		s.stop()
+		if time.Since(start) != shutdownTimeout {
 			t.Errorf("stuck page: stopped after %v, want %v", time.Since(start), shutdownTimeout)
 		}
 	})

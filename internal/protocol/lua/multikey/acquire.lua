@@ -26,8 +26,11 @@ local function acquire(id, ttl, fence_ttl)
   local age = fence_ttl - redis.call('PTTL', FENCE)
   local last = age >= 0 and age < math.min(ttl, MAX_AGE) and tonumber(redis.call('GET', FENCE))
   local recent = last and last < now and last > now - MAX_AGE * 1000
-  if not recent or redis.call('ZCARD', QUEUE) > 0 or
-    not redis.call('SET', LOCK, id, 'NX', 'PX', ttl) then
+  if not recent or redis.call('ZCARD', QUEUE) > 0 then
+    return 0
+  end
+  local granted = redis.call('SET', LOCK, id, 'NX', 'PX', ttl)
+  if not granted then
     return 0
   end
   redis.call('SET', FENCE, NOW, 'KEEPTTL')

@@ -57,15 +57,29 @@ end
 
 -- ZCARD fails if the queue has the wrong type, so it precedes the first write.
 local waiting = redis.call('ZCARD', QUEUE)
-local free = waiting == 0 and redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
+local free = false
+if waiting == 0 then
+  free = redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
+end
 local last -- the previous token, once the fence is overwritten
+
 -- Fast path for a free lock: an inlined admit and next_token. If a command fails,
 -- the general path repeats it and reports the error.
-local granted = free and (not MARKER or tonumber(redis.pcall('UNLINK', READERS)) and
-  redis.pcall('ZADD', READERS, string.format('%.0f', string.sub(NOW, 1, -4) + TTL), ID) == 1 and
-  redis.pcall('PEXPIRE', READERS, TTL) == 1)
+local granted = free
+if granted and MARKER then
+  local added, expires
+  local unlinked = redis.pcall('UNLINK', READERS)
+  if tonumber(unlinked) then
+    added = redis.pcall('ZADD', READERS, string.format('%.0f', string.sub(NOW, 1, -4) + TTL), ID)
+  end
+  if added == 1 then
+    expires = redis.pcall('PEXPIRE', READERS, TTL)
+  end
+  granted = expires == 1
+end
 if granted then
-  local highest, ttl, reserve = NOW, FENCE_TTL, MODE == 'p' and 16 or RESERVE -- PERMIT_TOKENS
+  local highest, ttl = NOW, FENCE_TTL
+  local reserve = MODE == 'p' and 16 or RESERVE -- PERMIT_TOKENS
   if reserve and reserve ~= '0' then
     highest = string.format('%.0f', NOW + reserve)
     ttl = string.format('%.0f', FENCE_TTL + math.ceil(reserve / 1000))
@@ -77,8 +91,10 @@ if granted then
 end
 
 local IS_READER = MARKER == READ_MARKER
-RESERVE, ROUND, POSITION, MODE =
-  RESERVE or '0', ROUND or '1', POSITION or '0', IS_READER and 'r' or 'w'
+RESERVE = RESERVE or '0'
+ROUND = ROUND or '1'
+POSITION = POSITION or '0'
+MODE = IS_READER and 'r' or 'w'
 local holder = not free and redis.call('GET', LOCK)
 local behind_writer = holder and holder ~= ID and holder ~= READ_MARKER and
   holder ~= 'warlock:permits' and ROUND ~= '0'

@@ -26,15 +26,22 @@ local ID, LAST_USED = ARGV[1], ARGV[2]
 -- check the keys.
 local holder = redis.call('GET', LOCK)
 local marked = holder == READ_MARKER or holder == 'warlock:permits'
-if (holder == ID or marked) and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 and
-  (not marked or redis.pcall('ZCARD', READERS) == 1 and redis.pcall('ZREM', READERS, ID) == 1) then
+if (holder == ID or marked) and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 then
   if not marked then
     redis.call('DEL', LOCK)
-  elseif type(redis.pcall('DEL', LOCK)) == 'table' then -- an inlined delete_shared
-    redis.call('SET', LOCK, holder, 'PXAT', '1')
-    redis.call('DEL', LOCK)
+    return 1
   end
-  return 1
+  if redis.pcall('ZCARD', READERS) == 1 then
+    local removed = redis.pcall('ZREM', READERS, ID)
+    if removed == 1 then -- an inlined delete_shared
+      local deleted = redis.pcall('DEL', LOCK)
+      if type(deleted) == 'table' then
+        redis.call('SET', LOCK, holder, 'PXAT', '1')
+        redis.call('DEL', LOCK)
+      end
+      return 1
+    end
+  end
 end
 
 --include checkkeys.lua

@@ -45,7 +45,10 @@ end
 -- a hand-off may have used a higher one.
 local valid = IS_REPAIR or proposed > floor
 local waiting = IS_REPAIR and 0 or redis.call('ZCARD', QUEUE)
-local free = valid and waiting == 0 and redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
+local free = false
+if valid and waiting == 0 then
+  free = redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
+end
 if free and not IS_READER and not IS_REPAIR then
   local _, failure = next_token(FENCE_TTL, '0')
   if failure then -- no lease without a token

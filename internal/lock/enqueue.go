@@ -1,0 +1,149 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+)
+
+// This file has the methods that make a Lock a queue (see acquire.go).
+
+func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions) *Hold {
+	if !l.hasGrant.Load() || ctx.Err() != nil {
+		return nil
+	}
+	var now time.Time
+	if mode == Read { // outside mu, which many readers contend for
+		now = l.cfg.clock.Now()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.state.waiters.len > 0 || !l.state.grant.admits(mode):
+		return nil
+	case mode == Write: // only now, so a writer that must wait does not read the clock
+		now = l.cfg.clock.Now()
+	}
+	if do := l.checkGrantAgeLocked(now, nil); len(do) > 0 {
+		l.start(ctx, l.applyLocked(do))
+	}
+	if l.state.tryAddHolder(mode) {
+		return l.addHolderLocked(l.state.grant, opts)
+	}
+	return nil
+}
+
+func (l *Lock) enqueue(ctx context.Context, w *waiter) (sent bool) {
+	var p *pendingAcquire // if not nil, this goroutine sends its request r
+	var r protocol.Request
+	var space [4]action
+	do := space[:0]
+	l.locked(func() {
+		w.firstRefusal = cmp.Or(w.firstRefusal, l.firstRefusalLocked())
+		if !l.state.hasWriter() { // a writer's unlock checks the lease
+			do = l.checkGrantAgeLocked(l.cfg.clock.Now(), do)
+		}
+		l.inheritPendingLocked(w)
+		do = l.applyLocked(l.state.onEnqueue(w, do))
+		l.updateUnwantedLocked()
+		if len(do) == 1 && do[0].kind == doRequest && l.state.waiters.first == w &&
+			l.mayInline(ctx, w) {
+			p = do[0].pending
+			do = nil
+			p.inline = w
+			p.cancel = nil
+			r = l.nextRequestLocked(p)
+		} else if !w.served {
+			l.prepareSleepLocked(w)
+		}
+	})
+	l.start(w.ctx, do)
+	switch {
+	case p == nil:
+		return false
+	case l.cfg.onQuorum() && w.ctx.Done() != nil: // not ctx, to which every try adds a timeout
+		l.requestOnQuorum(ctx, p, r)
+	default:
+		l.requestInline(ctx, p, r)
+	}
+	return true
+}
+
+// inheritPendingLocked ends the wait of a call that gave up, if w takes over its acquisition.
+func (l *Lock) inheritPendingLocked(w *waiter) {
+	p := l.state.pending
+	if p != nil && p.remote.cleanedUp != nil && p.mode == w.mode && !w.try {
+		close(p.remote.cleanedUp)
+		p.remote.cleanedUp = nil
+	}
+}
+
+func (l *Lock) prepareSleepLocked(w *waiter) {
+	s := &l.state
+	w.wake = make(chan struct{}, 1)
+	l.hadHandOffs = l.hadHandOffs || s.grant != nil && s.grant.holders > 0
+	if s.pending == nil || !s.pending.inFlight || s.waiters.first != w {
+		w.markWaiting()
+	}
+	if !w.try {
+		l.watchdog.startLocked(l)
+	}
+}
+
+func (l *Lock) dequeue(w *waiter) (served bool) {
+	var do []action
+	var cleanedUp <-chan struct{}
+	l.locked(func() {
+		served = w.served
+		if !served {
+			l.explainGiveUpLocked(w)
+			do = l.applyLocked(l.abandonStale(l.state.onGiveUp(w, nil)))
+			l.updateUnwantedLocked()
+			cleanedUp = l.cleanupChanLocked(do)
+		}
+	})
+	if served {
+		return true
+	}
+	l.start(w.ctx, do)
+	if cleanedUp == nil || !l.awaitCleanup(cleanedUp) {
+		l.cancelUnneeded()
+	}
+	return false
+}
+
+// These bound awaitCleanup, in real time.
+const (
+	cleanupTimeout    = 100 * time.Millisecond      // without a sign of life from a nearby Redis
+	maxCleanupTimeout = time.Second - inlineTimeout // in all, so that a call ends within a second
+	cleanupRoundTrips = 4                           // to connect, and send a release
+)
+
+// awaitCleanup waits for a failed call's ID to be removed from Redis, so that a process that
+// exits right afterwards leaves nothing behind. The release may be one of thousands, so it
+// waits for as long as Redis answers any of them. It returns false on timeout.
+func (l *Lock) awaitCleanup(cleanedUp <-chan struct{}) bool {
+	q := l.cfg.releases
+	for left := maxCleanupTimeout; ; {
+		progress := q.Progress.Load()
+		latency := time.Duration(q.Latency.Load())
+		patience := min(left, max(cleanupTimeout, cleanupRoundTrips*latency))
+		done := awaitClose(cleanedUp, patience)
+		left -= patience
+		if done || left == 0 || q.Progress.Load() == progress {
+			return done
+		}
+	}
+}
+
+// awaitClose waits for c to be closed. It returns false on timeout.
+func awaitClose(c <-chan struct{}, timeout time.Duration) bool {
+	select {
+	case <-c:
+		return true
+	case <-time.After(timeout):
+		return false
+	}
+}

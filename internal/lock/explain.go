@@ -1,0 +1,148 @@
+package lock
+
+import (
+	"errors"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// A lastResult is what Redis last said about a lock. Errors of calls are built
+// from it, but only from the parts that a call has itself waited for.
+type lastResult struct {
+	err       error // of the last request; nil if it was granted or refused
+	refusal   refusal
+	refusals  uint64 // number of refusals so far
+	outcomes  uint64 // number of requests that have ended, in any way
+	contended bool   // the last request found a holder or other waiters
+
+	awaitedSince      time.Time // real time since which a reply is outstanding, or zero
+	unrecognizedSince time.Time // when a run of unrecognized error replies began, or zero
+}
+
+// A refusal describes the holder that a waiter had to wait for.
+type refusal struct {
+	holder    string        // ID of one holder, or "" if unknown
+	remaining time.Duration // time left of its lease; negative if it never expires
+	at        time.Time
+
+	permits, limit int // for a semaphore, the permits held and the limit, or 0 if unknown
+}
+
+// unrecognizedTimeout is how long an unrecognized error reply counts as transient.
+const unrecognizedTimeout = 3 * time.Second
+
+// record stores the outcome of a request, and reports whether err is permanent.
+func (r *lastResult) record(now time.Time, err error) (permanent bool) {
+	kind := protocol.KindOf(err)
+	if kind != protocol.KindUnrecognized {
+		r.unrecognizedSince = time.Time{}
+	} else if r.unrecognizedSince.IsZero() {
+		r.unrecognizedSince = now
+	}
+	r.err = err
+	r.awaitedSince = time.Time{}
+	r.outcomes++
+	return kind == protocol.KindPermanent || errors.Is(err, ErrNotDurable) ||
+		kind == protocol.KindUnrecognized && now.Sub(r.unrecognizedSince) >= unrecognizedTimeout
+}
+
+func (l *Lock) recordRefusalLocked(r refusal) {
+	if l.watchdog.holder == "" { // its timer started before the first reply
+		l.watchdog.holder = r.holder
+	}
+	l.last.refusal = r
+	l.last.refusals++
+}
+
+// recordInterimLocked records a refusal after which p's request goes on, for the calls
+// that give up meanwhile.
+func (l *Lock) recordInterimLocked(p *pendingAcquire, reply protocol.AcquireReply) {
+	if p.round <= 1 { // the error is an earlier ID's
+		l.last.err = nil
+	}
+	l.recordRefusalLocked(p.refusalOf(reply, l.cfg.clock.Now()))
+}
+
+// collectRefusalLocked records the refusal that p's unfinished request has received, if any.
+func (l *Lock) collectRefusalLocked(p *pendingAcquire) {
+	if reply := p.status.Refusal.Load(); reply != nil {
+		l.recordInterimLocked(p, *reply)
+	}
+}
+
+func (p *pendingAcquire) refusalOf(reply protocol.AcquireReply, now time.Time) refusal {
+	return refusal{
+		holder: reply.Holder, remaining: reply.Remaining, at: now,
+		permits: reply.Permits, limit: p.limit,
+	}
+}
+
+// firstRefusalLocked returns the number of the first refusal that concerns a new call. The
+// last one still does while the process waits because of it.
+func (l *Lock) firstRefusalLocked() uint64 {
+	if p := l.state.pending; p != nil && p.position > 0 || l.state.checkDelayed {
+		return l.last.refusals
+	}
+	return l.last.refusals + 1
+}
+
+// currentHolderLocked returns the holder as far as this process knows.
+func (l *Lock) currentHolderLocked() refusal {
+	if g := l.state.grant; g != nil && g.holders > 0 {
+		return g.asRefusal()
+	}
+	return l.last.refusal
+}
+
+// asRefusal describes g as the holder that others have to wait for.
+func (g *grant) asRefusal() refusal {
+	now := g.lock.cfg.clock.Now()
+	return refusal{holder: g.remote.id, remaining: max(0, g.lease.Deadline().Sub(now)), at: now}
+}
+
+// explainLocked stores in w.result why w does not have the lock: the holder, or
+// the error of the last request. It reports whether either is known.
+func (l *Lock) explainLocked(w *waiter) (known bool) {
+	w.result.err = nil
+	w.result.refusal = refusal{}
+	if l.state.grant.excludes(w.mode) {
+		w.result.refusal = l.currentHolderLocked()
+		return true
+	}
+	w.result.err = l.last.err
+	if l.last.refusals >= w.firstRefusal {
+		w.result.refusal = l.last.refusal
+		if errors.Is(w.result.err, errCutShort) {
+			w.result.err = nil
+		}
+		return true
+	}
+	return w.result.err != nil
+}
+
+// explainFailureLocked is explainLocked for a waiter that the state machine has failed.
+func (l *Lock) explainFailureLocked(w *waiter) {
+	l.explainLocked(w)
+	if !w.try { // it fails only on a permanent error, so the holder does not matter
+		w.result.err = l.last.err
+	}
+	w.result.permanent = !w.try || protocol.IsPermanent(w.result.err)
+}
+
+// explainGiveUpLocked is explainLocked for a waiter that gives up, perhaps with
+// a request in flight. It blames Redis if nothing is known or a reply is overdue.
+func (l *Lock) explainGiveUpLocked(w *waiter) {
+	if p := l.state.pending; p != nil && p.inFlight {
+		l.collectRefusalLocked(p)
+	}
+	known := l.explainLocked(w)
+	silence := noReplySince(l.last.awaitedSince)
+	overdue := silence != errCutShort && !l.state.grant.excludes(w.mode)
+	failed := w.result.err != nil && !errors.Is(w.result.err, errCutShort)
+	if !known || overdue && !failed {
+		w.result.err = silence
+	}
+	w.result.err = send.WithoutRepanic(w.result.err)
+}

@@ -1,0 +1,82 @@
+package lock
+
+import (
+	"time"
+
+	"github.com/jonboulle/clockwork"
+
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/cleanup"
+	"github.com/warlock-go/warlock/internal/notify"
+	"github.com/warlock-go/warlock/internal/protocol"
+)
+
+// A pendingAcquire is the process's attempt to get a grant, from its first
+// request until it is granted or withdrawn. It belongs to no goroutine: if the
+// first waiter gives up, the next one inherits it. Lock.mu guards all but status.
+//
+// Invariants:
+//
+//  1. At most one request is in flight, and retries use the same ID. So a retry
+//     after a lost reply finds that its ID already holds the lock.
+//  2. A lease counts from before its request was sent. A reply that arrives
+//     after the lease would have expired grants nothing.
+//  3. A grant notification counts only if it names the last request, and only
+//     after that request's reply. So no request of the ID is in flight when the
+//     lock is released.
+type pendingAcquire struct {
+	// The state machine uses only these three fields.
+	mode     Mode
+	inFlight bool
+	queued   bool // it is or may be in the Redis queue
+
+	remote   remoteID
+	channel  string // set until Redis has said whether the client may publish there
+	retains  bool   // the ID asks to be notified of other requests (see retainer)
+	limit    int    // the limit encoded in the ID, for a permit
+	position int64  // in the Redis queue, or 0
+
+	status protocol.RequestStatus // shared with the backend, which uses it without Lock.mu
+
+	// replaced are earlier IDs, which encode an old limit. They keep the queue
+	// position until the new ID has its first reply.
+	replaced []remoteID
+
+	// The last request.
+	round        int64     // its sequence number, or 0 if requests do not queue
+	sent         time.Time // on the lock's Clock
+	sentReal     time.Time
+	reserve      int64         // number of extra fencing tokens that it asked for
+	subscribed   bool          // the subscriber was active when it was sent
+	subscription int64         // number of the subscription at that time
+	inline       *waiter       // the waiter whose goroutine will handle the reply, if any
+	cancel       func()        // stops waiting for the reply; nil if inline
+	granted      notify.Signal // the grant notification for it, if any
+	signaled     bool          // another signal has arrived since it was sent
+
+	backoff backoff.Backoff
+	timer   clockwork.Timer // schedules the next request; nil until needed
+
+	space [1]action // saves an allocation for the action that follows the grant
+}
+
+// A remoteID is an acquisition's ID, and what must be cleaned up when it ends.
+type remoteID struct {
+	id           string
+	registration notify.Registration // nil until a request queues or retains
+	state        cleanup.RemoteState
+	cleanedUp    chan struct{} // if not nil, closed when nothing of the ID is left in Redis
+}
+
+func (r *remoteID) cleanedUpLocked() <-chan struct{} {
+	if r.cleanedUp == nil {
+		r.cleanedUp = make(chan struct{})
+	}
+	return r.cleanedUp
+}
+
+// detached returns r without the channel that a caller may be waiting on.
+func (r remoteID) detached() remoteID {
+	r.cleanedUp = nil
+	return r
+}

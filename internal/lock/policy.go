@@ -1,0 +1,94 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// A policy decides how often to call caller.acquire, and which error to return.
+type policy func(c caller, w *waiter) (*Hold, error)
+
+// waitInQueue waits until w has the lock, its context is done, or an error is permanent.
+func waitInQueue(c caller, w *waiter) (*Hold, error) {
+	if w.ctx.Err() == nil && c.acquire(w.ctx, w) {
+		return w.result.hold, nil
+	}
+	return nil, c.callError(w)
+}
+
+// waitUntilDurable is waitInQueue, but retries if too few replicas acknowledge a grant.
+func waitUntilDurable(c caller, w *waiter) (*Hold, error) {
+	for delay := pollBackoff; ; w.reset() {
+		h, err := waitInQueue(c, w)
+		if !errors.Is(err, ErrNotDurable) {
+			return h, err
+		}
+		c.observers().waiting(w)
+		c.log().warn("warlock: too few replicas have the lock; retrying", err)
+		<-time.After(delay.NextJittered())
+	}
+}
+
+// tryOnce makes one attempt. It returns nil, nil if the lock is busy.
+func tryOnce(c caller, w *waiter) (*Hold, error) {
+	switch {
+	case c.attempt(w):
+		return w.result.hold, nil
+	case w.result.err == nil && w.ctx.Err() == nil:
+		return nil, nil
+	}
+	return nil, c.callError(w)
+}
+
+// tryRepeatedly makes up to Attempts attempts, RetryInterval apart.
+func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
+	done := c.cfg.track() // except between attempts
+	defer func() { done() }()
+	for n := 1; ; n++ {
+		previous := w.result
+		switch {
+		case c.attempt(w):
+			return w.result.hold, nil
+		case n > 1 && w.ctx.Err() != nil && errors.Is(w.result.err, errCutShort):
+			w.result = previous
+			return nil, c.callError(w)
+		case w.result.permanent || w.ctx.Err() != nil:
+			return nil, c.callError(w)
+		case n == c.opts.Attempts:
+			return nil, c.attemptsError(w)
+		}
+		c.observers().waiting(w)
+		if w.result.err != nil {
+			c.log().requestFailed(w.result.err)
+		}
+		timer := c.cfg.clock.NewTimer(c.cfg.RetryInterval)
+		done()
+		select {
+		case <-timer.Chan():
+		case <-w.ctx.Done():
+		}
+		done = c.cfg.track()
+		timer.Stop()
+		if w.ctx.Err() != nil {
+			return nil, c.callError(w)
+		}
+		w.reset()
+		w.firstRefusal = 0 // a refusal must not hide that later attempts have failed
+	}
+}
+
+// attempt is acquire without waiting for other holders.
+func (c caller) attempt(w *waiter) bool {
+	if w.ctx.Err() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(w.ctx, c.cfg.replyTimeout()) // a connection may hang
+	defer cancel()
+	w.try = true
+	locked := c.acquire(ctx, w)
+	if w.ctx.Err() == nil && errors.Is(w.result.err, errCutShort) { // it has had all its time
+		w.result.err = errNoReply
+	}
+	return locked
+}
