@@ -22,7 +22,7 @@ var (
 func TestMain(m *testing.M) { locktest.Main(m) }
 
 func TestVetReportsCopies(t *testing.T) {
-	redistest.SkipIfShort(t)
+	redistest.SkipUnlessLong(t)
 	redistest.Require(t, "go")
 	out, err := exec.CommandContext(t.Context(), "go", "vet", "./testdata/copies").CombinedOutput()
 	if err == nil {

@@ -17,8 +17,6 @@ import (
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/alicebob/miniredis/v2/server"
-	"github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
 // Addr is the address of every server. It is an IP address because a DNS lookup
@@ -68,17 +66,6 @@ func (r *Redis) Dial(_ context.Context, network, _ string) (net.Conn, error) {
 	client.conn, server.conn = NewConn(server), NewConn(client)
 	r.Serve(server.conn)
 	return client.conn, nil
-}
-
-// Client returns a new client for the server. The caller must close it.
-func (r *Redis) Client(change ...func(*redis.Options)) *redis.Client {
-	o := &redis.Options{Addr: Addr, Dialer: r.Dial}
-	// go-redis retries this handshake under a mutex, which can stall a bubble's clock.
-	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
-	for _, c := range change {
-		c(o)
-	}
-	return redis.NewClient(o)
 }
 
 // A wire is a Carrier that delivers to conn immediately.

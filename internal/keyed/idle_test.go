@@ -10,7 +10,7 @@ import (
 
 // A Table retains about maxIdle IDs, however many are reused.
 func TestIdleLeasesOfATableAreLimited(t *testing.T) {
-	redistest.SkipIfShort(t)
+	redistest.SkipUnlessLong(t)
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), time.Minute, time.Hour)
 		ids := make([]string, maxIdle+1000)

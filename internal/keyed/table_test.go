@@ -34,7 +34,7 @@ func newTable(client redis.UniversalClient, ttl, retention time.Duration) *Table
 
 // An unused ID takes no memory, whatever the peak was and even if others stay in use.
 func TestMemoryAfterAPeak(t *testing.T) {
-	redistest.SkipIfShort(t)
+	redistest.SkipUnlessLong(t)
 	const peak = 100_000
 	for _, stay := range []int{0, 1, 100} {
 		t.Run(fmt.Sprint(stay, " stay"), func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestMemoryAfterAPeak(t *testing.T) {
 
 // An ID that had waiters takes no memory once it is unused, however long its TTL.
 func TestMemoryAfterWaits(t *testing.T) {
-	redistest.SkipIfShort(t)
+	redistest.SkipUnlessLong(t)
 	const n, enough = 1000, 400 // bytes per ID; a lock takes many times that
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), 24*time.Hour, 0)

@@ -31,7 +31,11 @@ func TestOneClientForEachRedis(t *testing.T) {
 	if value.permissions != c.permissions {
 		t.Error("a wrapper has permissions of its own")
 	}
-	uncomparable := redistest.Subscribing{UniversalClient: r}
+	// A value with a slice cannot be compared.
+	uncomparable := struct {
+		redis.UniversalClient
+		_ []int
+	}{UniversalClient: r}
 	if first := clientOf(uncomparable); first == c || clientOf(uncomparable) == first {
 		t.Error("a wrapper that cannot be compared shares a client")
 	}

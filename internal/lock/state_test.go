@@ -16,7 +16,6 @@ import (
 // never coexist. When no step is left, every goroutine must have been served, and
 // nothing may be left in Redis. A failure prints the shortest trace to it.
 func TestStateAllInterleavings(t *testing.T) {
-	redistest.SkipIfShort(t)
 	// A goroutine is written as its process and w (Lock), r (RLock), W or R (their tries).
 	each := []world{{}, {lostSignals: 1}, {lostReplies: 1}, {giveUps: 1}, {expiries: 1}, {deletes: 1},
 		{timeouts: 1}, {earlyPolls: 1}, {giveUps: 1, lostSignals: 1}, {expiries: 1, giveUps: 1}}
@@ -42,6 +41,7 @@ func TestStateAllInterleavings(t *testing.T) {
 		"0r 0r 1w 1r": {{}}, "0r 0R 0w 1w": {{}},
 	} {
 		t.Run(load, func(t *testing.T) {
+			redistest.SkipUnlessLong(t)
 			t.Parallel()
 			for _, w := range faults {
 				w.verify(t, load)

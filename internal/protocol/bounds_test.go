@@ -100,7 +100,7 @@ func checkWork(t *testing.T, what string, all []work, limit work) {
 // Promise: bounded work. A script call does the same work with 100 000 waiters or
 // readers, dead or alive, as with 1 000.
 func TestPromiseBoundedWork(t *testing.T) {
-	redistest.SkipIfShort(t)
+	redistest.SkipUnlessLong(t)
 	for _, k := range crowds {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()

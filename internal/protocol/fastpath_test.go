@@ -22,7 +22,7 @@ var fastPaths = map[string]string{
 
 // The fast paths of the scripts give the same replies, data and messages as the general ones.
 func TestFastPathsMatchGeneralPaths(t *testing.T) {
-	redistest.SkipIfShort(t)
+	redistest.SkipUnlessLong(t)
 	t.Parallel()
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		fast, general := newPlayer(t, s), newPlayer(t, redistest.StartInBubble(t))

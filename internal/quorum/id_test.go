@@ -61,7 +61,7 @@ func inBubble(
 		for range 3 {
 			r := bubble.Start()
 			t.Cleanup(r.Close)
-			servers, clients = append(servers, r.Mini), append(clients, r.Client())
+			servers, clients = append(servers, r.Mini), append(clients, redistest.BubbleClient(r))
 		}
 		t.Cleanup(func() {
 			for _, client := range clients {

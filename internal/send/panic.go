@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+
+	"github.com/warlock-go/warlock/internal/testhook"
 )
 
 // ErrExited means that a client hook exited the command's goroutine, as
@@ -42,18 +44,14 @@ func Guard(call func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			p := &Panic{Value: v, Stack: debug.Stack()}
-			if Recovered != nil {
-				Recovered(p)
+			if testhook.Recovered != nil {
+				testhook.Recovered(p.Value, p.Stack)
 			}
 			err = p
 		}
 	}()
 	return call()
 }
-
-// Recovered, if not nil, is called on the panicking goroutine for each panic
-// that Guard recovers. Only package redistest sets it, during initialization.
-var Recovered func(*Panic)
 
 // IsPanic reports whether err is a Panic.
 func IsPanic(err error) bool { return err != nil && errors.As(err, new(*Panic)) }

@@ -174,7 +174,7 @@ func (v *variant) runOn(
 		"-test.v", "-test.failfast", "-test.run", pattern, "-test.timeout", l.timeout.String())
 	var output strings.Builder
 	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(v.repo.root, t.dir), &output, &output
-	cmd.Env = append(cmd.Environ(), serverVariable+"="+server,
+	cmd.Env = append(cmd.Environ(), serverVariable+"="+server, "WARLOCK_LONG_TESTS=1",
 		"TMPDIR="+v.temp) // a test that is killed removes nothing
 	cmd.WaitDelay = time.Second
 	if err := cmd.Start(); err != nil {

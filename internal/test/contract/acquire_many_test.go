@@ -19,7 +19,7 @@ import (
 
 // lockCount is the size of the scale tests. miniredis runs scripts slowly.
 func lockCount() int {
-	if testing.Short() || !onServer {
+	if !redistest.Long() || !onServer {
 		return 500
 	}
 	return 10_000

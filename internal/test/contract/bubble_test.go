@@ -30,7 +30,7 @@ func TestConsecutiveBubbles(t *testing.T) {
 			inside := 0 // guarded by the ID "shared"
 			var group sync.WaitGroup
 			for range 2 {
-				client := r.Client()
+				client := redistest.BubbleClient(r)
 				defer client.Close()
 				var batches atomic.Int64
 				client.AddHook(redistest.Hook{Pipeline: func(ctx context.Context, cmds []redis.Cmder,

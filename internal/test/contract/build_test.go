@@ -13,7 +13,7 @@ import (
 
 // A package that sees redis.Client takes seconds to compile: see internal/send/client.go.
 func TestOnlyTheEdgeSeesTheClient(t *testing.T) {
-	redistest.SkipIfShort(t) // it may have to compile the library
+	redistest.SkipUnlessLong(t) // it may have to compile the library
 	redistest.Require(t, "go")
 	const (
 		library = "github.com/warlock-go/warlock"

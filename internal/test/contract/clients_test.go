@@ -48,7 +48,7 @@ func TestPlainUseWithCustomClients(t *testing.T) {
 
 // plainMatrix returns the expected cells, for a test that does not depend on the server.
 func plainMatrix(t *testing.T) map[string]string {
-	redistest.SkipIfShort(t)
+	redistest.SkipUnlessLong(t)
 	if os.Getenv("WARLOCK_REDIS_SERVER") != "" {
 		t.Skip("the results do not depend on the server")
 	}

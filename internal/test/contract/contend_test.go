@@ -62,11 +62,10 @@ func TestReleaseBeforeTheSubscription(t *testing.T) {
 			close(subscribes)
 			<-released
 		})
-		client := &redistest.Subscribing{UniversalClient: s.Client()}
-		client.Before = func(channels []string) []string {
+		client := redistest.Subscribing(s.Client(), func(channels []string) []string {
 			pause()
 			return channels
-		}
+		})
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		waiter := locktest.Begin(t, m.LockContext)
 		locktest.Wait(t, subscribes, "the waiter is about to subscribe")

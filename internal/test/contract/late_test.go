@@ -165,11 +165,10 @@ func TestStaleRefusalsDoNotResubscribe(t *testing.T) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		var armed atomic.Bool
 		var subscriptions atomic.Int64
-		client := &redistest.Subscribing{UniversalClient: s.Client()}
-		client.Before = func(channels []string) []string {
+		client := redistest.Subscribing(s.Client(), func(channels []string) []string {
 			subscriptions.Add(1)
 			return channels
-		}
+		})
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 				if redistest.IsScript(cmd) && !redistest.IsProbe(cmd) && armed.Swap(false) {

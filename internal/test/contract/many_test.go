@@ -87,7 +87,7 @@ func TestManyWaits(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const pool = 5
 		n := 10_000
-		if testing.Short() {
+		if !redistest.Long() {
 			n = 300
 		}
 		client := s.Client(func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = pool, pool })

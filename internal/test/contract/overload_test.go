@@ -64,7 +64,7 @@ const (
 // Those that it does not serve hear that it is busy, and it is free when the last has returned.
 func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
 	factors := []int{3, 10}
-	if testing.Short() {
+	if !redistest.Long() {
 		factors = factors[:1]
 	}
 	for name, c := range waysToLock {

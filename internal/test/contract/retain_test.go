@@ -69,12 +69,12 @@ func TestSubscriberDisconnectReleasesIdleLock(t *testing.T) {
 
 // misrouting returns a client that subscribes to the wrong channel once misroute is set.
 func misrouting(client redis.UniversalClient, misroute *atomic.Bool) redis.UniversalClient {
-	return &redistest.Subscribing{UniversalClient: client, Before: func(channels []string) []string {
+	return redistest.Subscribing(client, func(channels []string) []string {
 		if misroute.Load() {
 			return []string{"elsewhere"}
 		}
 		return channels
-	}}
+	})
 }
 
 // If a recall is lost, the next renewal finds the waiter and releases the lock.

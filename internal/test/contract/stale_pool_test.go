@@ -123,7 +123,7 @@ func fillPools(t *testing.T, client redis.UniversalClient, n uint32) {
 // connections have just become stale, and Redis is 10 ms away.
 func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Server, []staleLock)) {
 	idle := uint32(stalePool)
-	if testing.Short() {
+	if !redistest.Long() {
 		idle = uint32(n) + 5
 	}
 	for name, kind := range staleKinds {
@@ -299,7 +299,7 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 func TestOutageIsNoFlood(t *testing.T) {
 	const attempts = 4
 	locks := 10_000
-	if testing.Short() {
+	if !redistest.Long() {
 		locks = 500
 	}
 	for name, c := range map[string]struct {

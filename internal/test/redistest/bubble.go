@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/warlock-go/warlock/internal/bubble"
 )
@@ -74,6 +75,7 @@ func Bubble(t *testing.T, test func(t *testing.T)) {
 		requireServer(t)
 		requireClock(t)
 	}
+	collectLess()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // after the clients are closed
 		test(t)
@@ -84,6 +86,15 @@ func Bubble(t *testing.T, test func(t *testing.T)) {
 func StartInBubble(t *testing.T, args ...string) *Server {
 	t.Helper()
 	return startVirtual(t, &virtual{real: useRealServer(), args: args})
+}
+
+// BubbleClient returns a new client for r. The caller must close it.
+func BubbleClient(r *bubble.Redis) *redis.Client {
+	return redis.NewClient(&redis.Options{
+		Addr: bubble.Addr, Dialer: r.Dial,
+		// go-redis retries this handshake under a mutex, which can stall a bubble's clock.
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	})
 }
 
 // AllowPoolWaits lets t's single bubble exhaust a connection pool. Call it

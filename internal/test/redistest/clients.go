@@ -9,7 +9,7 @@ import (
 )
 
 // This file has the ways in which programs customize their clients: several
-// styles of hook that prefixes keys, and wrapper types.
+// styles of hook that prefixes keys, and wrappers (see wrapper.go).
 
 // A Variant returns a client that behaves like client but adds prefix to the
 // keys of scripts. It may add a hook to client.
@@ -45,10 +45,10 @@ var Variants = map[string]Variant{
 		return Prefixed(c, prefix[:1])
 	},
 	"wrapped client with a hook": func(c client, prefix string) client {
-		return Wrapper{Prefixed(c, prefix)}
+		return Wrapper{UniversalClient: Prefixed(c, prefix)}
 	},
 	"wrapper with its own methods": func(c client, prefix string) client {
-		return &overriding{c, prefix}
+		return &Wrapper{UniversalClient: c, Overrides: &Overrides{Prefix: prefix}}
 	},
 	"AutoPipeliner with a hook": func(c client, prefix string) client {
 		auto, err := Prefixed(c, prefix).AutoPipeline()
@@ -57,25 +57,6 @@ var Variants = map[string]Variant{
 		}
 		return auto
 	},
-}
-
-// Each struct that embeds a client adds a thousand methods for the compiler, so tests share these.
-
-// A Wrapper hides the client's concrete type.
-type Wrapper struct{ redis.UniversalClient }
-
-// An Embedding is a Wrapper with all the methods of a redis.Client.
-type Embedding struct{ *redis.Client }
-
-// A Subscribing client subscribes to the channels that Before returns.
-type Subscribing struct {
-	redis.UniversalClient
-	Before func(channels []string) []string
-}
-
-// Subscribe calls Before, and then the embedded client's method.
-func (c Subscribing) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
-	return c.UniversalClient.Subscribe(ctx, c.Before(channels)...)
 }
 
 // Prefixed adds the usual prefix hook, which modifies commands in place.
@@ -182,29 +163,4 @@ var checkingContext = Hook{
 		}
 		return next(ctx, cmds)
 	},
-}
-
-// An overriding client adds the prefix in its own Process and Pipeline methods.
-type overriding struct {
-	redis.UniversalClient
-	prefix string
-}
-
-func (c *overriding) Process(ctx context.Context, cmd redis.Cmder) error {
-	adding(c.prefix).apply(ctx, cmd)
-	return c.UniversalClient.Process(ctx, cmd)
-}
-
-func (c *overriding) Pipeline() redis.Pipeliner {
-	return overridingPipeline{c.UniversalClient.Pipeline(), c.prefix}
-}
-
-type overridingPipeline struct {
-	redis.Pipeliner
-	prefix string
-}
-
-func (p overridingPipeline) Exec(ctx context.Context) ([]redis.Cmder, error) {
-	adding(p.prefix).apply(ctx, p.Cmds()...)
-	return p.Pipeliner.Exec(ctx)
 }

@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/testhook"
 )
 
 // The library turns a panic in user code into an error, which a test could
@@ -15,9 +15,10 @@ import (
 // recovered panic exits the process unless a test injected it, or it is the
 // one by which the library recognizes a nil client.
 func init() {
-	send.Recovered = func(p *send.Panic) {
-		if !injected() && !bytes.Contains(p.Stack, []byte("send.isNil(")) {
-			fmt.Fprintf(os.Stderr, "FAIL: the library recovered a panic that no test injected\n%v", p)
+	testhook.Recovered = func(value any, stack []byte) {
+		if !injected() && !bytes.Contains(stack, []byte("send.isNil(")) {
+			fmt.Fprintf(os.Stderr,
+				"FAIL: the library recovered a panic that no test injected: %v\n\n%s", value, stack)
 			os.Exit(2) // not a panic, which a test could recover
 		}
 	}

@@ -2,22 +2,12 @@ package redistest
 
 import (
 	"fmt"
-	"testing"
 	"testing/synctest"
 	"time"
 )
 
 // HangTimeout is the only real-time limit. A test that waits this long has hung.
 const HangTimeout = 60 * time.Second
-
-// SkipIfShort skips the test under -short, so that CI runs it once rather than
-// once per server.
-func SkipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("slow test")
-	}
-}
 
 // Eventually fails the test unless cond becomes true. In real time it polls for
 // up to HangTimeout. In a bubble no time may pass: cond must be true once all

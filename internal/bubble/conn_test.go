@@ -9,49 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/warlock-go/warlock/internal/bubble"
 )
-
-// Key expiry, pub/sub and read timeouts all work in virtual time.
-func TestRedis(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := bubble.Start()
-		defer r.Close()
-		client := r.Client()
-		defer client.Close()
-		ctx := t.Context()
-		if err := client.Set(ctx, "key", "value", time.Minute).Err(); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Minute - time.Millisecond)
-		if got := client.Get(ctx, "key").Val(); got != "value" {
-			t.Errorf("before expiry, the key has %q", got)
-		}
-		time.Sleep(time.Millisecond)
-		if err := client.Get(ctx, "key").Err(); !errors.Is(err, redis.Nil) {
-			t.Errorf("after expiry: %v", err)
-		}
-
-		sub := client.Subscribe(ctx, "channel")
-		defer sub.Close()
-		if _, err := sub.Receive(ctx); err != nil {
-			t.Fatal(err)
-		}
-		began := time.Now()
-		if _, err := sub.ReceiveTimeout(ctx, time.Second); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("without a message: %v", err)
-		}
-		if took := time.Since(began); took != time.Second {
-			t.Errorf("the read ended after %v, want its timeout", took)
-		}
-		client.Publish(ctx, "channel", "hello")
-		if message, err := sub.ReceiveMessage(ctx); err != nil || message.Payload != "hello" {
-			t.Errorf("received %v, %v", message, err)
-		}
-	})
-}
 
 // A carrier records what is written.
 type carrier struct {

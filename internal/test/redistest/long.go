@@ -1,0 +1,31 @@
+package redistest
+
+import (
+	"os"
+	"runtime/debug"
+	"sync"
+	"testing"
+)
+
+const longVariable = "WARLOCK_LONG_TESTS"
+
+// Long reports whether to run the long tests, and the others at their full size. The gate does
+// that once. A plain "go test" is meant to be quick.
+func Long() bool { return os.Getenv(longVariable) == "1" }
+
+// SkipUnlessLong skips the test unless Long is true.
+func SkipUnlessLong(t *testing.T) {
+	t.Helper()
+	if !Long() {
+		t.Skip("a long test: set " + longVariable + "=1")
+	}
+}
+
+// collectLess makes the garbage collector of this process run less often, unless GOGC is set.
+// miniredis builds a Lua interpreter for each script, and collecting those took a third of
+// the time.
+var collectLess = sync.OnceFunc(func() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
+})
