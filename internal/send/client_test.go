@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,7 +19,8 @@ import (
 
 type (
 	byInterface = redistest.Wrapper
-	byPointer   = redistest.Embedding
+	byPointer   struct{ *redis.Client }
+	byCluster   struct{ *redis.ClusterClient }
 	unexported  interface{ redis.UniversalClient }
 	hidden      struct{ unexported }
 	nested      struct{ byInterface }
@@ -45,10 +47,10 @@ func TestUnderlying(t *testing.T) {
 	for name, c := range map[string]struct{ outer, want redis.UniversalClient }{
 		"plain":                   {client, client},
 		"embedded interface":      {byInterface{UniversalClient: cluster}, cluster},
-		"embedded pointer":        {&byPointer{Client: client}, client},
+		"embedded pointer":        {&byPointer{client}, client},
 		"unexported field":        {hidden{client}, client},
 		"nested":                  {&nested{byInterface{UniversalClient: hidden{cluster}}}, cluster},
-		"beside a named field":    {withReplica{new(redis.Client), &byPointer{Client: client}}, client},
+		"beside a named field":    {withReplica{new(redis.Client), &byPointer{client}}, client},
 		"AutoPipeliner":           {auto(client), client},
 		"wrapped AutoPipeliner":   {byInterface{UniversalClient: auto(cluster)}, cluster},
 		"nothing embedded":        {empty, empty},
@@ -56,6 +58,14 @@ func TestUnderlying(t *testing.T) {
 	} {
 		if got := send.Underlying(c.outer); got != c.want {
 			t.Errorf("%s: got a %T, want the %T", name, got, c.want)
+		}
+	}
+}
+
+func TestCheckFindsAnEmbeddedNil(t *testing.T) {
+	for _, client := range []send.Redis{byInterface{}, byPointer{}, &byCluster{}} {
+		if err := send.Check(client); err == nil || !strings.Contains(err.Error(), "is nil") {
+			t.Errorf("a %T: got %v, want it rejected as nil", client, err)
 		}
 	}
 }

@@ -156,9 +156,8 @@ func TestDoByKeySharesTheQueueOfAcquire(t *testing.T) {
 
 func TestCallsByKeyRejectNil(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		type embedsCluster struct{ *redis.ClusterClient }
 		for _, client := range []redis.UniversalClient{
-			nil, (*redis.Client)(nil), wrap(nil), new(wrap(nil)), redistest.Embedding{}, &embedsCluster{},
+			nil, (*redis.Client)(nil), wrap(nil), new(wrap(nil)),
 			wrap((*redis.Client)(nil)), wrap(wrap(nil)),
 		} {
 			for _, err := range callsByKey(t.Context(), client) {

@@ -53,10 +53,9 @@ func TestManyLocksOfAStarvedClient(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(smallPool)
-		embedding := redistest.Embedding{Client: client}
 		var lockers []locktest.Locker
 		for _, key := range numberedIDs(30) {
-			lockers = append(lockers, locktest.WriteLocker(warlock.NewMutex(embedding, key, starvedTTL)))
+			lockers = append(lockers, locktest.WriteLocker(warlock.NewMutex(wrap(client), key, starvedTTL)))
 		}
 		testStarved(t, lockers, client)
 	})

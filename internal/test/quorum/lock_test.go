@@ -260,8 +260,8 @@ func TestQuorumsOfValueClients(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		var first, second process
 		for _, server := range s {
-			first.clients = append(first.clients, redistest.Embedding{Client: server.Client()})
-			second.clients = append(second.clients, redistest.Embedding{Client: server.Client()})
+			first.clients = append(first.clients, redistest.Wrapper{UniversalClient: server.Client()})
+			second.clients = append(second.clients, redistest.Wrapper{UniversalClient: server.Client()})
 		}
 		a, b := first.mutex(), second.mutex()
 		warmUp(t, a)

@@ -2,14 +2,12 @@ package redistest
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// Each struct that embeds a client takes seconds to compile, so all tests share these two.
-
-// An Embedding is a wrapper with all the methods of a redis.Client.
-type Embedding struct{ *redis.Client }
+// Each struct that embeds a client takes seconds to compile, so all tests share one.
 
 // A Wrapper hides the client's concrete type. It is comparable.
 type Wrapper struct {
@@ -27,6 +25,9 @@ type Overrides struct {
 func Subscribing(client redis.UniversalClient, before func(channels []string) []string) *Wrapper {
 	return &Wrapper{UniversalClient: client, Overrides: &Overrides{Subscribe: before}}
 }
+
+// String is that of the client, as it would be if w embedded a *redis.Client.
+func (w Wrapper) String() string { return fmt.Sprint(w.UniversalClient) }
 
 func (w Wrapper) overrides() Overrides {
 	if w.Overrides == nil {
