@@ -21,7 +21,8 @@ import (
 func TestMain(m *testing.M) {
 	logging.Disable()                              // go-redis logging: connections break on purpose
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // leases are lost on purpose
-	debug.SetGCPercent(400)                        // miniredis builds a Lua interpreter for each script
+
+	debug.SetGCPercent(400) // miniredis builds a Lua interpreter for each script
 	code := m.Run()
 	if left := waitForGoroutines(); code == 0 && left != "" {
 		fmt.Println("FAIL: a test left a goroutine:\n" + left)

@@ -113,7 +113,7 @@ func byKey(
 	}
 	defer e.Unref()
 	c := e.Queue
-	c.opts = &o.Call
+	c.opts = &o.Call // the entry's caller has none
 	h, err := lock(c, ctx, e.Key.mode)
 	if h != nil {
 		h.exposed.Store(true)
@@ -158,29 +158,23 @@ func (o *Options) queueKey(key string, ttl time.Duration) queueKey {
 	return k
 }
 
-// A byKeyGroup lets the calls of Acquire with one client and one clock share queues, batches and
-// timers, as the locks of a Keyed do. It lives as long as any of their Locks.
-type byKeyGroup struct {
-	group  group
-	queues Table[queueKey, caller] // each call adds its options to a copy of the caller
-}
-
-// byKeyGroup returns the group of c for clock. A new one gets hooks.
-func (c *client) byKeyGroup(clock clockwork.Clock, hooks Hooks) *byKeyGroup {
-	return c.byKey.Get(weakmap.Identity(clock), func() *byKeyGroup {
-		g := new(byKeyGroup)
-		g.group.init(clock, hooks, batched)
-		g.group.useClient(c)
-		g.group.byKey = true
-		g.queues.Retire = func(e *Entry[queueKey, caller]) bool { return e.Queue.queue.unused() }
+// byKeyGroup returns the group in which the calls of Acquire with c and clock share queues, batches
+// and timers, as the locks of a Keyed do. It lives as long as any of their Locks. A new one
+// gets hooks.
+func (c *client) byKeyGroup(clock clockwork.Clock, hooks Hooks) *group {
+	return c.byKey.Get(weakmap.Identity(clock), func() *group {
+		g := newServerGroup(c, clock, hooks, batched)
+		g.queues = &Table[queueKey, caller]{
+			Retire: func(e *Entry[queueKey, caller]) bool { return e.Queue.queue.unused() },
+		}
 		return g
 	})
 }
 
 // openQueue creates the queue of e for its first call. It fails on an invalid argument.
-func (g *byKeyGroup) openQueue(e *Entry[queueKey, caller], first *CallOptions) error {
+func (g *group) openQueue(e *Entry[queueKey, caller], first *CallOptions) error {
 	k := &e.Key
-	cfg, b, err := g.group.open(k.key, k.key, k.ttl, k.settings)
+	cfg, b, err := g.open(k.key, k.key, k.ttl, k.settings)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func (l *Lock) LockContext(ctx context.Context, mode Mode) error {
 }
 
 func (c caller) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
-	ctx, stop := c.cfg.withMaxWait(ctx, c.opts.MaxWait)
+	ctx, stop := c.cfg.group.withMaxWait(ctx, c.opts.MaxWait)
 	defer stop()
 	p := waitInQueue
 	if c.opts.Attempts > 0 {

@@ -17,7 +17,8 @@ import (
 )
 
 // The library has no Close, so it keeps the state of each go-redis client in two weak maps. Neither
-// keeps a client alive: its hooks may refer to a lock, and then nothing would be collected.
+// refers to a client that is a pointer: its hooks may refer to a lock, and then nothing would be
+// collected.
 var (
 	clients  weakmap.Values[client] // while a lock, a request or a timer uses the client
 	memories weakmap.Keys[memory]   // while the client exists
@@ -32,7 +33,7 @@ type client struct {
 	releases    cleanup.ReleaseQueue
 	logLimiter  lograte.Limiter
 
-	byKey   *weakmap.Values[byKeyGroup]    // by clock
+	byKey   *weakmap.Values[group]         // by clock
 	quorums *weakmap.Values[quorum.Quorum] // those whose first server this is
 }
 
@@ -50,7 +51,7 @@ func clientOf(r send.Redis) *client {
 
 func newClient(r send.Redis) *client {
 	c := &client{
-		byKey:   new(weakmap.Values[byKeyGroup]),
+		byKey:   new(weakmap.Values[group]),
 		quorums: new(weakmap.Values[quorum.Quorum]),
 	}
 	// A wrapper may add its own prefix to keys, but it logs in as the client that it wraps.
@@ -76,8 +77,8 @@ func checkClient(r send.Redis, key string) error {
 	return nil
 }
 
-// ClientOf returns the send.Client that the locks of r use. r must have passed send.Check.
-func ClientOf(r send.Redis) send.Client { return clientOf(r).direct }
+// DirectOf returns the send.Client that the locks of r use. r must have passed send.Check.
+func DirectOf(r send.Redis) send.Client { return clientOf(r).direct }
 
 // Open returns the lock on key for requests that bypass the engine. It fails if r is nil or
 // unsupported, or if key is invalid.
@@ -85,11 +86,12 @@ func Open(r send.Redis, key string) (*protocol.Lock, error) {
 	if err := checkClient(r, key); err != nil {
 		return nil, err
 	}
-	return protocol.New(ClientOf(r), key)
+	return protocol.New(DirectOf(r), key)
 }
 
 // quorumOf returns the Quorum of servers, in this order. They must have passed quorum.Check.
 func quorumOf(servers []send.Redis, s *Settings) *quorum.Quorum {
+	// A slice cannot be the key of a map, but a linked list of comparable values can.
 	type list struct{ before, last any }
 	var first *client
 	var members []quorum.Member

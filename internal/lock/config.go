@@ -3,6 +3,8 @@ package lock
 import (
 	"time"
 
+	"github.com/jonboulle/clockwork"
+
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -10,16 +12,19 @@ import (
 // a Keyed have the same one. It does not change.
 type config struct {
 	Settings
-	*group
+	group *group
+	clock clockwork.Clock // the group's
 
-	prefix   string // the key, or what the keys of a Keyed start with
-	ttl      time.Duration
-	label    string // suffix of all IDs, which names the owner
-	replicas protocol.Replicas
+	prefix      string // the key, or what the keys of a Keyed start with
+	ttl         time.Duration
+	label       string            // suffix of all IDs, which names the owner
+	replicaWait protocol.Replicas // how to wait for Settings.Replicas
 }
 
 // newBackend returns the backend for key. It fails if key is invalid.
-func (c *config) newBackend(key string) (backend, error) { return c.store.newBackend(c, key) }
+func (c *config) newBackend(key string) (backend, error) {
+	return c.group.store.newBackend(c, key)
+}
 
 // replyTimeout bounds the wait for a reply, in real time. It is the TTL,
 // because a grant that arrives later has already expired. A fake clock's TTL is
@@ -37,7 +42,7 @@ const jitterDivisor = 12
 // renewalJitter returns how early a renewal may be sent. Leases that were granted
 // in one batch drift further apart with each renewal.
 func (c *config) renewalJitter() time.Duration {
-	if c.batching == unbatched {
+	if c.group.batching == unbatched {
 		return 0
 	}
 	return c.ttl / jitterDivisor

@@ -63,7 +63,7 @@ func (l *Lock) enqueue(ctx context.Context, w *waiter) (sent bool) {
 	switch {
 	case p == nil:
 		return false
-	case l.cfg.onQuorum() && w.ctx.Done() != nil: // not ctx, to which every try adds a timeout
+	case l.cfg.group.onQuorum() && w.ctx.Done() != nil: // not ctx: every try adds a timeout
 		l.requestOnQuorum(ctx, p, r)
 	default:
 		l.requestInline(ctx, p, r)
@@ -125,7 +125,7 @@ const (
 // exits right afterwards leaves nothing behind. The release may be one of thousands, so it
 // waits for as long as Redis answers any of them. It returns false on timeout.
 func (l *Lock) awaitCleanup(cleanedUp <-chan struct{}) bool {
-	q := l.cfg.releases
+	q := l.cfg.group.releases
 	for left := maxCleanupTimeout; ; {
 		progress := q.Progress.Load()
 		latency := time.Duration(q.Latency.Load())

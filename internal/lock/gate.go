@@ -244,7 +244,7 @@ func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	p.grant().user.Store(w.opts)
 	p.waiter.ctx = nil // the hold must not keep a request's values alive
 	g.grants++
-	if g.cfg.byKey {
+	if g.cfg.group.byKey() {
 		g.moveLocked(p, ended)
 	} else {
 		g.moveLocked(p, held)

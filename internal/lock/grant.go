@@ -73,7 +73,7 @@ func (l *Lock) newGrantLocked(
 	}
 	g.user.Store(l.asker.Load())
 	err := g.lease.Start(lease.Config{
-		Clock: cfg.clock, TTL: cfg.ttl, RenewFor: cfg.renewFor(), Timers: cfg.timers,
+		Clock: cfg.clock, TTL: cfg.ttl, RenewFor: cfg.renewFor(), Timers: cfg.group.timers,
 		Jitter: cfg.renewalJitter(), Renewer: renewer{g},
 	}, p.sent)
 	if err != nil {
@@ -153,7 +153,8 @@ func (l *Lock) checkGrantAgeLocked(now time.Time, do []action) []action {
 		return l.state.onFinished(g, do)
 	}
 	if g.mode == Read {
-		current := now.Sub(g.noWaitersAt) < HandOffTime || g.subscribed && l.cfg.subscriber.Active()
+		current := now.Sub(g.noWaitersAt) < HandOffTime ||
+			g.subscribed && l.cfg.group.subscriber.Active()
 		g.needsCheck = g.needsCheck || g.noWaitersAt.IsZero() || !current || !usable
 	}
 	return do

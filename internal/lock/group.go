@@ -24,8 +24,8 @@ type group struct {
 	timers   lease.Timers
 	batching batching
 	hooks    Hooks
-	byKey    bool // the locks are those of Acquire (see bykey.go)
 	store    store
+	queues   *Table[queueKey, caller] // for Acquire (see bykey.go), and otherwise nil
 
 	// These belong to the store's client or quorum.
 	subscriber subscriber
@@ -44,32 +44,37 @@ const (
 	batched   batching = true
 )
 
-// init initializes g. The caller must then call useClient or useQuorum.
-func (g *group) init(clock clockwork.Clock, hooks Hooks, b batching) {
-	g.clock = clock
-	g.hooks = hooks
-	g.batching = b
-	g.timers = clock
+// newGroup returns a group without a store.
+func newGroup(clock clockwork.Clock, hooks Hooks, b batching) *group {
+	g := &group{clock: clock, timers: clock, batching: b, hooks: hooks}
 	if b == batched {
 		g.timers = lease.NewTimerQueue(clock)
 	}
+	return g
 }
 
-// useClient puts the locks of g on the server or cluster of c.
-func (g *group) useClient(c *client) {
+// newServerGroup returns a group of locks on the server or cluster of c.
+func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *group {
+	g := newGroup(clock, hooks, b)
 	g.store = &serverStore{sender: g.newSender(c.direct), permissions: c.permissions}
 	g.subscriber = c.subscriber()
 	g.releases = &c.releases
 	g.logLimiter = &c.logLimiter
+	return g
 }
 
-// useQuorum puts the locks of g on q.
-func (g *group) useQuorum(q *quorum.Quorum) {
+// newQuorumGroup returns a group of locks on q.
+func newQuorumGroup(q *quorum.Quorum, clock clockwork.Clock, hooks Hooks, b batching) *group {
+	g := newGroup(clock, hooks, b)
 	g.store = &quorumStore{quorum: q, senders: q.Senders(g.newSender)}
 	g.subscriber = q.Subscriber()
 	g.releases = &q.Releases
 	g.logLimiter = &q.Log
+	return g
 }
+
+// byKey reports whether the locks of g are those of Acquire.
+func (g *group) byKey() bool { return g.queues != nil }
 
 func (g *group) onQuorum() bool {
 	_, ok := g.store.(*quorumStore)
@@ -88,43 +93,36 @@ func (g *group) newSender(client send.Client) send.Sender {
 	return s
 }
 
-// serverGroup returns the group for a constructor's locks on one server or cluster. It may
-// modify o. It panics if r is nil or unsupported.
-func serverGroup(r send.Redis, key string, ttl time.Duration, o *Options, b batching) *group {
+// mustServerGroup returns the group for a constructor's locks on one server or cluster. It
+// may modify o. It panics if r is nil or unsupported.
+func mustServerGroup(r send.Redis, key string, ttl time.Duration, o *Options, b batching) *group {
 	if err := checkClient(r, key); err != nil {
 		panic(err)
 	}
 	hooks := instrument(o, ttl, r)
-	g := new(group)
-	g.init(o.Clock, hooks, b)
-	g.useClient(clientOf(r))
-	return g
+	return newServerGroup(clientOf(r), o.Clock, hooks, b)
 }
 
-// quorumGroup is serverGroup for a quorum. It panics if the servers do not form one.
-func quorumGroup(
+// mustQuorumGroup is mustServerGroup for a quorum. It panics if the servers do not form one.
+func mustQuorumGroup(
 	servers []send.Redis, key string, ttl time.Duration, o *Options, b batching,
 ) *group {
 	if err := quorum.Check(servers); err != nil {
 		panic(fmt.Errorf("warlock: the quorum for key %s %w", protocol.Quote(key), err))
 	}
 	hooks := instrument(o, ttl, servers...)
-	g := new(group)
-	g.init(o.Clock, hooks, b)
-	g.useQuorum(quorumOf(servers, &o.Settings))
-	return g
+	return newQuorumGroup(quorumOf(servers, &o.Settings), o.Clock, hooks, b)
 }
 
 // open returns the config for locks whose keys start with prefix, and the backend for one
 // such key. It fails on an invalid argument.
 func (g *group) open(prefix, key string, ttl time.Duration, s Settings) (*config, backend, error) {
 	cfg := &config{
-		Settings: s, group: g, prefix: prefix,
+		Settings: s, group: g, clock: g.clock, prefix: prefix,
 		ttl: ttl.Truncate(time.Millisecond), label: protocol.Label(s.Owner),
 	}
 	if err := g.store.configure(cfg, ttl); err != nil {
-		return nil, nil, fmt.Errorf("warlock: WithReplicas for key %s: %w",
-			protocol.Quote(prefix), err)
+		return nil, nil, err
 	}
 	b, err := cfg.newBackend(key)
 	return cfg, b, cmp.Or(err, CheckTTL(prefix, ttl))

@@ -55,7 +55,7 @@ func (l *Lock) keepGrantLocked(g *grant, now time.Time) bool {
 // limitTurnLocked detaches the new grant g of an exclusive Acquire as soon as it cannot be
 // handed off. The timer uses real time, because a fake clock may never advance.
 func (l *Lock) limitTurnLocked(g *grant, do []action) []action {
-	if !l.cfg.byKey || g.mode != Write {
+	if !l.cfg.group.byKey() || g.mode != Write {
 		return do
 	}
 	if !g.mayHandOff(g.turnStart) {

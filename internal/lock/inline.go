@@ -46,7 +46,7 @@ func (l *Lock) requestInline(ctx context.Context, p *pendingAcquire, r protocol.
 // and a cancellation only leaves it in the background.
 func (l *Lock) requestOnQuorum(ctx context.Context, p *pendingAcquire, r protocol.Request) {
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), inlineTimeout)
-	untrack := l.cfg.track()
+	untrack := l.cfg.group.track()
 	finish := func(o outcome) {
 		defer untrack()
 		defer cancel()

@@ -110,13 +110,15 @@ func (noParent) shouldPoll(needed bool) bool    { return needed }
 
 // Init initializes l as the lock on key. It panics on an invalid argument.
 func (l *Lock) Init(r send.Redis, key string, ttl time.Duration, o *Options) {
-	cfg, b := serverGroup(r, key, ttl, o, unbatched).mustOpen(key, key, ttl, o.Settings)
+	g := mustServerGroup(r, key, ttl, o, unbatched)
+	cfg, b := g.mustOpen(key, key, ttl, o.Settings)
 	l.bind(cfg, &o.Call, b, noParent{})
 }
 
 // InitQuorum is Init for a lock that is held on a majority of the servers.
 func (l *Lock) InitQuorum(servers []send.Redis, key string, ttl time.Duration, o *Options) {
-	cfg, b := quorumGroup(servers, key, ttl, o, unbatched).mustOpen(key, key, ttl, o.Settings)
+	g := mustQuorumGroup(servers, key, ttl, o, unbatched)
+	cfg, b := g.mustOpen(key, key, ttl, o.Settings)
 	l.bind(cfg, &o.Call, b, noParent{})
 }
 

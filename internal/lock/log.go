@@ -19,7 +19,7 @@ func (l logger) unlimited() *slog.Logger { return l.opts.currentLogger().With("k
 
 // record returns a function that writes the line, or nil if the rate limit defers it.
 func (l logger) record(message, op string, err error) (write func()) {
-	return l.cfg.logLimiter.Record(lograte.Kind{
+	return l.cfg.group.logLimiter.Record(lograte.Kind{
 		Logger: l.opts.currentLogger(), Clock: l.cfg.clock, Message: message, Op: op,
 		PerKey: errors.Is(err, ErrLeaseLost),
 	}, l.key, err)
@@ -65,7 +65,7 @@ func (l logger) votingChanges(b backend) {
 
 // subscriberError logs why notifications do not work, once per client.
 func (l logger) subscriberError() {
-	if err := l.cfg.subscriber.TakeErr(); err != nil {
+	if err := l.cfg.group.subscriber.TakeErr(); err != nil {
 		l.unlimited().Warn("warlock: pub/sub notifications are unavailable; waiters are polling",
 			"error", err)
 	}

@@ -38,7 +38,7 @@ func (e orphanError) Error() string {
 }
 
 func (r releaser) orphans() (all *cleanup.Orphans, key string) {
-	return &r.lock.cfg.releases.Orphans, r.lock.backend.Key()
+	return &r.lock.cfg.group.releases.Orphans, r.lock.backend.Key()
 }
 
 // addOrphan records id as an orphan. cause is the error of its release, or nil

@@ -43,7 +43,7 @@ func tryOnce(c caller, w *waiter) (*Hold, error) {
 
 // tryRepeatedly makes up to Attempts attempts, RetryInterval apart.
 func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
-	done := c.cfg.track() // except between attempts
+	done := c.cfg.group.track() // except between attempts
 	defer func() { done() }()
 	for n := 1; ; n++ {
 		previous := w.result
@@ -68,7 +68,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 		case <-timer.Chan():
 		case <-w.ctx.Done():
 		}
-		done = c.cfg.track()
+		done = c.cfg.group.track()
 		timer.Stop()
 		if w.ctx.Err() != nil {
 			return nil, c.callError(w)

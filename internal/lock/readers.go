@@ -40,10 +40,10 @@ func (g *grant) subscribe() {
 		return
 	}
 	if g.remote.registration == nil {
-		g.remote.registration = l.cfg.subscriber.Register(g.remote.id, l)
+		g.remote.registration = l.cfg.group.subscriber.Register(g.remote.id, l)
 	}
 	g.remote.registration.Resume(l.backend)
-	g.subscribed = l.cfg.subscriber.Active()
+	g.subscribed = l.cfg.group.subscriber.Active()
 }
 
 // renewForReader renews g's lease for a new reader. If renewal is limited, it

@@ -71,9 +71,9 @@ func (l *Lock) recordSignOfLifeLocked(p *pendingAcquire, err error) {
 	if err != nil {
 		return
 	}
-	l.cfg.releases.Latency.Store(int64(time.Since(p.sentReal)))
+	l.cfg.group.releases.Latency.Store(int64(time.Since(p.sentReal)))
 	if l.state.waiters.len == 0 {
-		l.cfg.releases.Progress.Add(1)
+		l.cfg.group.releases.Progress.Add(1)
 	}
 }
 
@@ -172,7 +172,7 @@ func (l *Lock) retryDelayLocked(
 	if l.cfg.clock.Since(p.sent) >= delay { // the reply was so slow that the next request is due
 		delay = 0
 	}
-	polls := !willNotify || !l.cfg.subscriber.Active() || l.cfg.RetryInterval > 0
+	polls := !willNotify || !l.cfg.group.subscriber.Active() || l.cfg.RetryInterval > 0
 	if l.parent.shouldPoll(polls) {
 		delay = min(delay, p.backoff.NextJittered())
 	}

@@ -21,7 +21,7 @@ type outcome struct {
 
 // request sends r, and passes the outcome to onOutcome.
 func (l *Lock) request(ctx context.Context, p *pendingAcquire, r protocol.Request) {
-	defer l.cfg.track()()
+	defer l.cfg.group.track()()
 	l.sendRequest(ctx, p, r, func(o outcome) { l.onOutcome(ctx, p, o) })
 }
 
@@ -30,8 +30,8 @@ func (l *Lock) sendRequest(
 	ctx context.Context, p *pendingAcquire, r protocol.Request, done func(outcome),
 ) {
 	if r.Round > 0 {
-		l.cfg.outage.begin(logger{cfg: l.cfg, opts: l.asker.Load(), key: l.cfg.prefix})
-		defer l.cfg.outage.end()
+		l.cfg.group.outage.begin(logger{cfg: l.cfg, opts: l.asker.Load(), key: l.cfg.prefix})
+		defer l.cfg.group.outage.end()
 	}
 	var o outcome
 	send.Finally(func() (err error) {
@@ -65,7 +65,7 @@ func (l *Lock) exchange(
 	for waits := 0; ; {
 		before := orphans.Get(key) // one of these may be released before the reply arrives
 		if reply, err = l.backend.Acquire(ctx, r); err == nil && r.Channel != "" {
-			l.cfg.subscriber.PublishChecked(reply.CannotPublish)
+			l.cfg.group.subscriber.PublishChecked(reply.CannotPublish)
 		}
 		switch delay := delays.Next(); {
 		case err != nil:
@@ -141,7 +141,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	p.reserve = l.tokensToReserveLocked(p)
 	p.signaled = false
 	p.granted = notify.Signal{}
-	subscription, check := l.cfg.subscriber.Subscription()
+	subscription, check := l.cfg.group.subscriber.Subscription()
 	p.subscription = subscription
 	p.sent = l.cfg.clock.Now()
 	p.sentReal = time.Now()
@@ -158,7 +158,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 // subscribeLocked registers p for notifications before a request that may cause
 // one. It starts the subscriber only for retention: a free lock needs none.
 func (l *Lock) subscribeLocked(p *pendingAcquire) {
-	sub := l.cfg.subscriber
+	sub := l.cfg.group.subscriber
 	r := &p.remote
 	if r.registration == nil && (p.queued || p.retains) {
 		r.registration = sub.Register(r.id, l)
@@ -186,7 +186,7 @@ func (l *Lock) newIDLocked(p *pendingAcquire) {
 	if l.limit > 0 {
 		label = protocol.PermitLabel(label, l.limit)
 	}
-	p.remote.id, p.channel = l.cfg.subscriber.NewID(label)
+	p.remote.id, p.channel = l.cfg.group.subscriber.NewID(label)
 	p.backoff = pollBackoff
 	if l.cfg.RetryInterval > 0 {
 		p.backoff = backoff.New(l.cfg.RetryInterval, l.cfg.RetryInterval)

@@ -67,7 +67,7 @@ const (
 // worthwhileLocked reports whether the next acquisition should use a retaining ID.
 func (r *retainer) worthwhileLocked(cfg *config) bool {
 	return cfg.mayRetain() && r.stats.worthwhile(cfg.clock.Now(), cfg.maxIdle()) &&
-		cfg.subscriber.Active()
+		cfg.group.subscriber.Active()
 }
 
 // retainLocked makes g idle if it may, and reports whether it did. g's last holder is unlocking.
@@ -77,15 +77,15 @@ func (r *retainer) retainLocked(g *grant, now time.Time) bool {
 	if cfg.Retention == 0 {
 		return false
 	}
-	current := g.mode == Write || g.subscribed && !g.needsCheck && cfg.subscriber.Active()
+	current := g.mode == Write || g.subscribed && !g.needsCheck && cfg.group.subscriber.Active()
 	if !g.knownUnwanted() || s.tried || !current || !g.nextHold(now) {
 		return false
 	}
 	s.idle = true
 	s.idleSince = now
-	cfg.idleGrants.Add(1)
+	cfg.group.idleGrants.Add(1)
 	if s.timer == nil {
-		s.timer = cfg.timers.AfterFunc(cfg.maxIdle(), func() { r.expire(g) })
+		s.timer = cfg.group.timers.AfterFunc(cfg.maxIdle(), func() { r.expire(g) })
 	}
 	return true
 }
@@ -95,7 +95,7 @@ func (r *retainer) onUseLocked(g *grant) {
 	if s := &g.retention; s.idle {
 		s.idle = false
 		s.reuses++
-		g.lock.cfg.idleGrants.Add(-1)
+		g.lock.cfg.group.idleGrants.Add(-1)
 	}
 }
 
@@ -119,7 +119,7 @@ func (r *retainer) onReleaseLocked(g *grant) {
 		r.stats.lastUsed = now
 	}
 	if s.idle {
-		cfg.idleGrants.Add(-1)
+		cfg.group.idleGrants.Add(-1)
 	}
 }
 
@@ -133,7 +133,7 @@ func (r *retainer) expire(g *grant) {
 			return do
 		}
 		if left := l.cfg.maxIdle() - l.cfg.clock.Since(s.idleSince); left > 0 {
-			s.timer = l.cfg.timers.AfterFunc(left, func() { r.expire(g) })
+			s.timer = l.cfg.group.timers.AfterFunc(left, func() { r.expire(g) })
 			return do
 		}
 		return l.state.onFinished(g, do)

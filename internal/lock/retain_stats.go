@@ -40,5 +40,5 @@ func (s *RetentionStats) onRecalled(now time.Time, reuses int) {
 // onExpired records the release of an idle grant that nobody recalled.
 func (s *RetentionStats) onExpired(now time.Time) {
 	s.lastUsed = now
-	s.cooldown = s.cooldown / 2
+	s.cooldown /= 2
 }

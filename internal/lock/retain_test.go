@@ -101,7 +101,7 @@ func TestEndsOfAnIdleLeaseAtOnce(t *testing.T) {
 			if id := s.Get("invoice:42"); id != "" {
 				t.Fatalf("%s still has the lock", id)
 			}
-			if n := int(l.cfg.idleGrants.Load()); n != 0 {
+			if n := int(l.cfg.group.idleGrants.Load()); n != 0 {
 				t.Fatalf("%d leases are idle", n)
 			}
 		}

@@ -21,7 +21,8 @@ func (s *Semaphore) Init(r send.Redis, key string, limit int, ttl time.Duration,
 	if err := o.Settings.checkSemaphore(key, limit); err != nil {
 		panic(err.Error())
 	}
-	cfg, b := serverGroup(r, key, ttl, o, batched).mustOpen(key, key, ttl, o.Settings)
+	g := mustServerGroup(r, key, ttl, o, batched)
+	cfg, b := g.mustOpen(key, key, ttl, o.Settings)
 	s.gate = &gate{cfg: cfg, backend: b, parent: noParent{}, mode: Permit, limit: limit}
 	s.opts = &o.Call
 }

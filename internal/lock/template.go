@@ -19,14 +19,14 @@ type Template struct {
 // NewTemplate returns the Template for keys that start with prefix. Their requests are batched.
 // It panics on an invalid argument.
 func NewTemplate(r send.Redis, prefix string, ttl time.Duration, o *Options) *Template {
-	return newTemplate(serverGroup(r, prefix, ttl, o, batched), prefix, ttl, o)
+	return newTemplate(mustServerGroup(r, prefix, ttl, o, batched), prefix, ttl, o)
 }
 
 // NewQuorumTemplate is NewTemplate for locks that are held on a majority of the servers.
 func NewQuorumTemplate(
 	servers []send.Redis, prefix string, ttl time.Duration, o *Options,
 ) *Template {
-	return newTemplate(quorumGroup(servers, prefix, ttl, o, batched), prefix, ttl, o)
+	return newTemplate(mustQuorumGroup(servers, prefix, ttl, o, batched), prefix, ttl, o)
 }
 
 func newTemplate(g *group, prefix string, ttl time.Duration, o *Options) *Template {
@@ -53,11 +53,11 @@ func (t *Template) RenewFor() time.Duration { return t.cfg.renewFor() }
 // WithMaxWait returns a copy of ctx that is canceled after MaxWait. The caller must call
 // stop when it has finished waiting.
 func (t *Template) WithMaxWait(ctx context.Context) (limited context.Context, stop func()) {
-	return t.cfg.withMaxWait(ctx, t.opts.MaxWait)
+	return t.cfg.group.withMaxWait(ctx, t.opts.MaxWait)
 }
 
 // IdleCount returns the number of idle grants among t's locks.
-func (t *Template) IdleCount() int { return int(t.cfg.idleGrants.Load()) }
+func (t *Template) IdleCount() int { return int(t.cfg.group.idleGrants.Load()) }
 
 // LogReleaseError logs that op failed to release key.
 func (t *Template) LogReleaseError(key, op string, err error) {

@@ -51,7 +51,7 @@ func (w *watchdog) onTimer(l *Lock) {
 	}
 	const message = "warlock: waited longer than the TTL for the same holder; " +
 		"it may be stuck, have no expiry, or be this goroutine (locks are not reentrant)"
-	if own, _ := l.cfg.subscriber.NewID(""); !data && last.remaining >= 0 &&
+	if own, _ := l.cfg.group.subscriber.NewID(""); !data && last.remaining >= 0 &&
 		!protocol.SameClient(own, holder) { // as a standby does for its leader
 		l.log().unlimited().Debug("warlock: still waiting for another process",
 			"holder", holder, "waited", waited)

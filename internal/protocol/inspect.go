@@ -122,7 +122,7 @@ func (l *Lock) parseStatus(reply any) (Status, error) {
 	}
 	if beyond := len(s.Waiting) - MaxInspected; beyond > 0 {
 		s.Waiting = s.Waiting[:MaxInspected]
-		s.MoreWaiting = s.MoreWaiting + beyond
+		s.MoreWaiting += beyond
 	}
 	if parts.bad || holders.bad || pages.bad {
 		return Status{}, unexpected("inspect", reply)

@@ -18,7 +18,9 @@ import (
 const scanCount = 500
 
 // List yields the locks that match pattern and have a holder or a waiter.
-func List(ctx context.Context, client send.Redis, pattern string) iter.Seq2[protocol.Status, error] {
+func List(
+	ctx context.Context, client send.Redis, pattern string,
+) iter.Seq2[protocol.Status, error] {
 	if pattern == "" {
 		pattern = "*"
 	}
@@ -37,7 +39,7 @@ func list(
 	if err := send.Check(client); err != nil {
 		return err
 	}
-	l := &lister{client: lock.ClientOf(client), seen: make(map[string]bool), yield: yield}
+	l := &lister{client: lock.DirectOf(client), seen: make(map[string]bool), yield: yield}
 	err := l.list(ctx, pattern)
 	// A hook may rewrite SCAN but not scripts, so finding nothing proves nothing.
 	// A script is only the second choice, because a proxy may run it on one shard.

@@ -9,8 +9,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Only this package and package warlock see the client types of go-redis. The others use the
-// interfaces below, which keeps them quick to compile.
+// The packages between this one and package warlock do not see the client types of go-redis.
+// They use the interfaces below, which keeps them quick to compile.
 //
 // A redis.Client has fields of generic types, for which the compiler generates about 3,000
 // wrapper methods. It does so again in each package that uses a type leading to redis.Client,
@@ -128,17 +128,17 @@ const defaultRetries = 3
 
 // Describe returns the client's current configuration.
 func (d *direct) Describe() Description {
-	switch {
-	case d.single != nil:
-		o := d.single.Options()
+	switch c := Underlying(d.client).(type) {
+	case *redis.Client:
+		o := c.Options()
 		return Description{
-			Kind: Single, Wrapped: d.client != d.single, MaxRetries: o.MaxRetries,
+			Kind: Single, Wrapped: d.client != c, MaxRetries: o.MaxRetries,
 			ReadTimeout: o.ReadTimeout, Addr: o.Addr, TLS: o.TLSConfig != nil,
 		}
-	case d.cluster != nil:
+	case *redis.ClusterClient:
 		return Description{
-			Kind: Cluster, Wrapped: d.client != d.cluster, MaxRetries: defaultRetries,
-			ReadTimeout: d.cluster.Options().ReadTimeout,
+			Kind: Cluster, Wrapped: d.client != c, MaxRetries: defaultRetries,
+			ReadTimeout: c.Options().ReadTimeout,
 		}
 	}
 	return Description{Kind: Other, MaxRetries: defaultRetries}

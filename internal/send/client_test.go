@@ -30,6 +30,8 @@ type (
 	}
 )
 
+func wrap(client redis.UniversalClient) byInterface { return byInterface{UniversalClient: client} }
+
 func TestUnderlying(t *testing.T) {
 	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{})
@@ -46,13 +48,13 @@ func TestUnderlying(t *testing.T) {
 	cyclic.UniversalClient = cyclic
 	for name, c := range map[string]struct{ outer, want redis.UniversalClient }{
 		"plain":                   {client, client},
-		"embedded interface":      {byInterface{UniversalClient: cluster}, cluster},
+		"embedded interface":      {wrap(cluster), cluster},
 		"embedded pointer":        {&byPointer{client}, client},
 		"unexported field":        {hidden{client}, client},
-		"nested":                  {&nested{byInterface{UniversalClient: hidden{cluster}}}, cluster},
+		"nested":                  {&nested{wrap(hidden{cluster})}, cluster},
 		"beside a named field":    {withReplica{new(redis.Client), &byPointer{client}}, client},
 		"AutoPipeliner":           {auto(client), client},
-		"wrapped AutoPipeliner":   {byInterface{UniversalClient: auto(cluster)}, cluster},
+		"wrapped AutoPipeliner":   {wrap(auto(cluster)), cluster},
 		"nothing embedded":        {empty, empty},
 		"a type embedding itself": {cyclic, cyclic},
 	} {
@@ -135,7 +137,7 @@ func TestHasHooks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if send.HasHooks(client) || !send.HasHooks(byInterface{UniversalClient: client}) || !send.HasHooks(auto) {
+		if send.HasHooks(client) || !send.HasHooks(wrap(client)) || !send.HasHooks(auto) {
 			t.Errorf("%s: want no hooks, unless it is wrapped", name)
 		}
 		client.AddHook(redistest.Hook{})

@@ -1,5 +1,5 @@
-// Package weakmap has maps that keep nothing alive. The library has no Close, so what it knows
-// about a client must be collected with the client, or with its last lock.
+// Package weakmap has maps whose entries are garbage collected. The library has no Close, so what
+// it knows about a client must be collected with the client, or with its last lock.
 package weakmap
 
 import (
@@ -17,7 +17,7 @@ type address struct {
 }
 
 // Identity returns a comparable value that is unique to x while it exists, or nil if there is
-// none. If x is a pointer, the value does not keep it alive.
+// none. If x is a pointer, the value does not keep it alive. Otherwise the value is x.
 func Identity(x any) any {
 	switch v := reflect.ValueOf(x); {
 	case v.Kind() == reflect.Pointer:

@@ -74,8 +74,9 @@ func TestFailuresSayHowToReplay(t *testing.T) {
 	}
 	for _, want := range []string{
 		"wrong order", "panic: crashed", "2 tests failed, 1 more did not run",
-		"\tgo test ./internal/quorum -run '^TestFlaky$' -cpu 4 -count ",
-		"\tWARLOCK_REDIS_SERVER='redis-server' go test ./internal/quorum -run '^TestOnRedis$'",
+		"\tWARLOCK_LONG_TESTS=1 go test ./internal/quorum -run '^TestFlaky$' -cpu 4 -count ",
+		"\tWARLOCK_REDIS_SERVER='redis-server' WARLOCK_LONG_TESTS=1 " +
+			"go test ./internal/quorum -run '^TestOnRedis$'",
 	} {
 		if got := out.String() + err.Error(); !strings.Contains(got, want) {
 			t.Errorf("the report lacks %q:\n%s", want, got)

@@ -55,7 +55,8 @@ func TestManyLocksOfAStarvedClient(t *testing.T) {
 		client := s.Client(smallPool)
 		var lockers []locktest.Locker
 		for _, key := range numberedIDs(30) {
-			lockers = append(lockers, locktest.WriteLocker(warlock.NewMutex(wrap(client), key, starvedTTL)))
+			m := warlock.NewMutex(wrap(client), key, starvedTTL)
+			lockers = append(lockers, locktest.WriteLocker(m))
 		}
 		testStarved(t, lockers, client)
 	})

@@ -257,11 +257,12 @@ func TestQuorumExtends(t *testing.T) {
 
 // Quorums of different clients are independent, even if the clients print the same.
 func TestQuorumsOfValueClients(t *testing.T) {
+	wrap := func(c *redis.Client) redistest.Wrapper { return redistest.Wrapper{UniversalClient: c} }
 	inBubble(t, func(t *testing.T, s servers) {
 		var first, second process
 		for _, server := range s {
-			first.clients = append(first.clients, redistest.Wrapper{UniversalClient: server.Client()})
-			second.clients = append(second.clients, redistest.Wrapper{UniversalClient: server.Client()})
+			first.clients = append(first.clients, wrap(server.Client()))
+			second.clients = append(second.clients, wrap(server.Client()))
 		}
 		a, b := first.mutex(), second.mutex()
 		warmUp(t, a)

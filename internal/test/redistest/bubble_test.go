@@ -3,15 +3,14 @@ package redistest_test
 import (
 	"errors"
 	"os"
+	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock/internal/bubble"
 	"github.com/warlock-go/warlock/internal/test/redistest"
-
-	"testing"
-	"time"
 )
 
 // Every exact timing assertion against a real server depends on this.
