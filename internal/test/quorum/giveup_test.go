@@ -356,6 +356,13 @@ func TestASecondCanceledCallLeavesNoVotes(t *testing.T) {
 func TestLoggerPanicsInTheCall(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.process(failFast)
+		// A subscriber's signal causes a request in the background, which could log first.
+		for i, client := range p.clients {
+			p.clients[i] = redistest.Subscribing(client, func(channels []string) []string {
+				time.Sleep(ms)
+				return channels
+			})
+		}
 		logger := slog.New(slog.NewTextHandler(new(panicsOnce), nil))
 		m := p.mutex(warlock.WithLogger(logger))
 		warmUp(t, m)
