@@ -72,6 +72,20 @@ func TestCheckFindsAnEmbeddedNil(t *testing.T) {
 	}
 }
 
+// A program may replace the client that its wrapper embeds.
+func TestDescribeFollowsAWrapper(t *testing.T) {
+	first := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
+	second := redis.NewClient(&redis.Options{Addr: "127.0.0.1:2"})
+	defer first.Close()
+	defer second.Close()
+	wrapper := &byPointer{first}
+	client := send.Direct(wrapper)
+	wrapper.Client = second
+	if got := client.Describe(); got.Addr != "127.0.0.1:2" || !got.Wrapped {
+		t.Errorf("got %+v, want the second client, wrapped", got)
+	}
+}
+
 // Changing a clone's options takes effect and does not affect the user's
 // client. The clone shares the user's hooks and connections.
 func TestClone(t *testing.T) {

@@ -1,0 +1,35 @@
+package lock
+
+import (
+	"testing"
+	"time"
+)
+
+func TestWhichCallsShareAQueue(t *testing.T) {
+	for name, c := range map[string]struct {
+		a, b  Options
+		share bool
+	}{
+		"other options of the call": {
+			b: Options{Call: CallOptions{Name: "job", MaxWait: time.Second}}, share: true,
+		},
+		"Persistent, on one server": {b: Options{Settings: Settings{Persistent: true}}, share: true},
+		"MaxHold without renewal": {
+			a:     Options{Settings: Settings{NoRenewal: true}},
+			b:     Options{Settings: Settings{NoRenewal: true, MaxHold: time.Hour}},
+			share: true,
+		},
+		"MaxHold":          {b: Options{Settings: Settings{MaxHold: time.Hour}}},
+		"another owner":    {b: Options{Settings: Settings{Owner: "web-3"}}},
+		"a reader":         {b: Options{Shared: true}},
+		"different limits": {a: Options{Limit: new(1)}, b: Options{Limit: new(2)}},
+		"limited attempts": {
+			a: Options{Call: CallOptions{Attempts: 1}}, b: Options{Call: CallOptions{Attempts: 1}},
+		},
+	} {
+		got := c.a.queueKey("k", time.Second) == c.b.queueKey("k", time.Second)
+		if got != c.share {
+			t.Errorf("%s: the calls share a queue: got %v, want %v", name, got, c.share)
+		}
+	}
+}
