@@ -55,7 +55,8 @@ type BusyError struct {
 	Owner  string // owner label in that ID (see [WithOwner]), or "" if unknown
 
 	// Remaining is how long the holder's lease lasts unless it is renewed. It is
-	// negative if the key has no expiry.
+	// negative if the key has no expiry. It is zero if the holder is a goroutine that
+	// shares the caller's lock, and has lost its lease but has not unlocked.
 	Remaining time.Duration
 }
 
@@ -80,6 +81,8 @@ func (e BusyError) Error() string {
 	switch d := e.Remaining; {
 	case d < 0: // one of our locks, but its expiry was removed
 		return held + ", whose lease never expires"
+	case d < time.Millisecond: // the lease has ended, or was renewed since it was last seen
+		return held
 	case d < time.Second:
 		return fmt.Sprintf("%s, whose lease has %d ms left", held, d.Milliseconds())
 	case d < 2*time.Minute:

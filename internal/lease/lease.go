@@ -191,6 +191,13 @@ func (l *Lease) Deadline() time.Time {
 	return l.deadline
 }
 
+// Remaining returns the time from now to the deadline, or 0 if the lease has ended. It has no
+// side effects.
+func (l *Lease) Remaining(now time.Time) time.Duration {
+	elapsed := now.Sub(l.start)
+	return max(elapsed, time.Duration(l.validUntil.Load())) - elapsed
+}
+
 // Extend makes the lease last at least ttl from now. waiting reports whether
 // others are queued for the lock. err is an ErrLost if the lease is lost, or
 // protocol.ErrNotHeld if it was released. Any other error changes nothing.

@@ -21,7 +21,7 @@ func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions) *H
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case l.state.waiters.len > 0 || !l.state.grant.admits(mode):
+	case l.state.waiters.len > 0 || !l.state.admits(mode):
 		return nil
 	case mode == Write: // only now, so a writer that must wait does not read the clock
 		now = l.cfg.clock.Now()

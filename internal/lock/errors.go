@@ -118,8 +118,14 @@ func (c caller) withHolder(err error, r refusal) error {
 		remaining = max(0, remaining-c.cfg.clock.Since(r.at))
 	}
 	busy := c.opts.BusyError(c.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
+	if r.stuck {
+		return fmt.Errorf("%w: %s%w, %s", err, r.occupancy(), busy, stuckHolder)
+	}
 	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
 }
+
+// stuckHolder follows the name of a holder that blocks only its own process.
+const stuckHolder = "this process, in which a goroutine has lost its lease but has not unlocked"
 
 // occupancy returns a clause that says how full a semaphore was, or "".
 func (r refusal) occupancy() string {

@@ -26,6 +26,7 @@ type refusal struct {
 	holder    string        // ID of one holder, or "" if unknown
 	remaining time.Duration // time left of its lease; negative if it never expires
 	at        time.Time
+	stuck     bool // the holder is a goroutine of this queue, whose lease has ended
 
 	permits, limit int // for a semaphore, the permits held and the limit, or 0 if unknown
 }
@@ -90,6 +91,9 @@ func (l *Lock) firstRefusalLocked() uint64 {
 
 // currentHolderLocked returns the holder as far as this process knows.
 func (l *Lock) currentHolderLocked() refusal {
+	if g := l.state.blocker(Read); g != nil {
+		return g.asRefusal().withLocalHolder()
+	}
 	if g := l.state.grant; g != nil && g.holders > 0 {
 		return g.asRefusal()
 	}
@@ -99,7 +103,13 @@ func (l *Lock) currentHolderLocked() refusal {
 // asRefusal describes g as the holder that others have to wait for.
 func (g *grant) asRefusal() refusal {
 	now := g.lock.cfg.clock.Now()
-	return refusal{holder: g.remote.id, remaining: max(0, g.lease.Deadline().Sub(now)), at: now}
+	return refusal{holder: g.remote.id, remaining: g.lease.Remaining(now), at: now}
+}
+
+// withLocalHolder returns r for a holder that is in the waiter's own queue, and has yet to unlock.
+func (r refusal) withLocalHolder() refusal {
+	r.stuck = r.remaining == 0
+	return r
 }
 
 // explainLocked stores in w.result why w does not have the lock: the holder, or
@@ -107,8 +117,8 @@ func (g *grant) asRefusal() refusal {
 func (l *Lock) explainLocked(w *waiter) (known bool) {
 	w.result.err = nil
 	w.result.refusal = refusal{}
-	if l.state.grant.excludes(w.mode) {
-		w.result.refusal = l.currentHolderLocked()
+	if g := l.state.blocker(w.mode); g != nil {
+		w.result.refusal = g.asRefusal().withLocalHolder()
 		return true
 	}
 	w.result.err = l.last.err
@@ -139,7 +149,7 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 	}
 	known := l.explainLocked(w)
 	silence := noReplySince(l.last.awaitedSince)
-	overdue := silence != errCutShort && !l.state.grant.excludes(w.mode)
+	overdue := silence != errCutShort && l.state.blocker(w.mode) == nil
 	failed := w.result.err != nil && !errors.Is(w.result.err, errCutShort)
 	if !known || overdue && !failed {
 		w.result.err = silence

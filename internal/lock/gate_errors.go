@@ -30,7 +30,7 @@ func (g *gate) explainLocked(w *waiter) {
 	r.err = nil
 	r.refusal = g.holder
 	if g.full() {
-		r.refusal = g.asRefusalLocked(g.oldest(held, pooled))
+		r.refusal = g.asRefusalLocked(g.oldest(held, pooled)).withLocalHolder()
 	} else if p := g.oldest(queued); p != nil {
 		r.refusal, r.err = p.explain()
 	} else if g.updates >= w.firstRefusal {

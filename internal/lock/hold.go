@@ -39,6 +39,9 @@ func (h *Hold) pin() bool {
 	return h.status.CompareAndSwap(transferable, pinned) || h.status.Load() == pinned
 }
 
+// isCurrentLocked reports whether h has yet to be unlocked. Its lease may have ended.
+func (h *Hold) isCurrentLocked() bool { return h.grant.hold == h && h.grant.holders > 0 }
+
 // ID returns the value stored at the lock's key. After a hand-off that value
 // belongs to the next holder, so ID returns a substitute that holds nothing.
 func (h *Hold) ID() string {

@@ -163,7 +163,7 @@ func (l *Lock) endHold(
 // valid lease is never released while one of its readers is still working.
 func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 	switch g := l.state.grant; {
-	case h != nil && h.grant.hold == h && h.grant.holders > 0:
+	case h != nil && h.isCurrentLocked():
 		return h.grant
 	case h != nil && mode != Read: // already unlocked, and perhaps held by another goroutine
 		return nil

@@ -9,6 +9,10 @@ import "slices"
 // method that records one fact, usually calls advance, and appends the resulting
 // actions to its argument do. TestStateAllInterleavings explores every order of
 // events. The zero value is an unused lock. It is not safe for concurrent use.
+//
+// Goroutines exclude each other until they unlock, as with package sync, even if their lease has
+// ended. A writer's grant stays in place until then. A readers' grant moves to lostReads, so that
+// new readers can get a valid lease, and no writer is admitted while that list has entries.
 type state struct {
 	waiters waiterList      // the local queue, in call order
 	tries   int             // number of waiters with try set
@@ -44,7 +48,7 @@ const (
 // advance applies the rules until none has anything left to do.
 func (s *state) advance(do []action) []action {
 	// 1. Waiters get the lock in order, for as long as the grant admits them.
-	for s.waiters.len > 0 && s.grant.admits(s.waiters.first.mode) {
+	for s.waiters.len > 0 && s.admits(s.waiters.first.mode) {
 		do = s.serveFirst(do)
 	}
 	// 2. A grant without holders is released if it is finished or in anybody's way.
@@ -66,13 +70,14 @@ func (s *state) advance(do []action) []action {
 	return do
 }
 
-// admits reports whether one more goroutine may hold g in the given mode. g may be nil.
-func (g *grant) admits(mode Mode) bool {
+// admits reports whether one more goroutine may hold the grant in the given mode.
+func (s *state) admits(mode Mode) bool {
+	g := s.grant
 	switch {
 	case g == nil || g.mode != mode || g.finished:
 		return false
 	case mode != Read:
-		return g.holders == 0
+		return g.holders == 0 && len(s.lostReads) == 0
 	}
 	return !g.wanted && !g.needsCheck
 }
@@ -80,6 +85,18 @@ func (g *grant) admits(mode Mode) bool {
 // excludes reports whether the current holders of g conflict with mode. g may be nil.
 func (g *grant) excludes(mode Mode) bool {
 	return g != nil && g.holders > 0 && (g.mode != Read || mode != Read)
+}
+
+// blocker returns a grant whose holders must unlock before a waiter in the given mode can be
+// served, or nil. Lost readers block a writer, and so the readers behind it.
+func (s *state) blocker(mode Mode) *grant {
+	switch {
+	case len(s.lostReads) > 0 && (mode == Write || s.firstHas(Write)):
+		return s.lostReads[0]
+	case s.grant.excludes(mode):
+		return s.grant
+	}
+	return nil
 }
 
 func (s *state) serveFirst(do []action) []action {
@@ -102,10 +119,12 @@ func (s *state) serveReaders(do []action) []action {
 func (s *state) failTries(match func(w *waiter) bool, do []action) []action {
 	for w, left := s.waiters.last, s.tries; left > 0; {
 		try := w
-		if w = w.prev; !try.try {
+		w = w.prev
+		if !try.try {
 			continue
 		}
-		if left--; match(try) {
+		left--
+		if match(try) {
 			s.remove(try)
 			do = append(do, action{kind: doFail, waiter: try})
 		}
@@ -129,17 +148,20 @@ func (s *state) failFirst(mode Mode, do []action) []action {
 
 // isBusy reports whether it is certain that w cannot get the lock without waiting.
 func (s *state) isBusy(w *waiter) bool {
-	if s.grant.excludes(w.mode) {
+	if s.blocker(w.mode) != nil {
 		return true
 	}
 	return s.releasing == 0 && !s.checking && (s.pending == nil || !s.pending.inFlight)
 }
 
 // needs reports whether the first waiter needs a new grant in the given mode. A
-// writer queues in Redis even while local readers still hold the lock.
+// writer queues in Redis even while local readers still hold the lock. It does not if their lease
+// has ended: Redis would grant it a lock that it cannot use, and keep other processes out.
 func (s *state) needs(mode Mode) bool {
-	return s.firstHas(mode) &&
-		(s.grant == nil || s.grant.mode == Read && mode == Write && s.shouldQueue())
+	if !s.firstHas(mode) || mode == Write && len(s.lostReads) > 0 {
+		return false
+	}
+	return s.grant == nil || s.grant.mode == Read && mode == Write && s.shouldQueue()
 }
 
 // shouldQueue reports whether a request should join the Redis queue: whether
@@ -233,7 +255,7 @@ func (s *state) unused() bool {
 // tryAddHolder is the fast path of onEnqueue. It applies rule 1 to a goroutine that
 // has not queued, and reports whether that is now a holder.
 func (s *state) tryAddHolder(mode Mode) bool {
-	if s.waiters.len > 0 || !s.grant.admits(mode) {
+	if s.waiters.len > 0 || !s.admits(mode) {
 		return false
 	}
 	s.grant.holders++
@@ -392,8 +414,8 @@ func (s *state) onReleased(do []action) []action {
 	return s.advance(do)
 }
 
-// onLeaseLost handles the end of g's lease. Waiters behind a writer still wait
-// for its unlock, as with a sync.Mutex. Waiters behind readers do not.
+// onLeaseLost handles the end of g's lease. Its holders still block the waiters that conflict
+// with them.
 func (s *state) onLeaseLost(g *grant, do []action) []action {
 	if s.grant != g || g.mode != Read {
 		return s.onFinished(g, do)

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -13,8 +14,9 @@ import (
 // TestStateAllInterleavings is a model check of two processes. It explores every
 // order in which goroutines lock, unlock and give up, requests and replies
 // overtake each other or are lost, and leases expire. Conflicting holders must
-// never coexist. When no step is left, every goroutine must have been served, and
-// nothing may be left in Redis. A failure prints the shortest trace to it.
+// never coexist, and within a process not even after a lease was lost. When no step is
+// left, every goroutine must have been served, and nothing may be left in Redis. A failure
+// prints the shortest trace to it.
 func TestStateAllInterleavings(t *testing.T) {
 	// A goroutine is written as its process and w (Lock), r (RLock), W or R (their tries).
 	each := []world{{}, {lostSignals: 1}, {lostReplies: 1}, {giveUps: 1}, {expiries: 1}, {deletes: 1},
@@ -23,7 +25,7 @@ func TestStateAllInterleavings(t *testing.T) {
 		w.retains = true
 		each = append(each, w)
 	}
-	for _, load := range []string{"0w", "0W", "0R"} {
+	for _, load := range []string{"0w", "0W", "0R", "0r 0w", "0r 0W"} {
 		for _, w := range each {
 			w.verify(t, load)
 		}
@@ -37,6 +39,8 @@ func TestStateAllInterleavings(t *testing.T) {
 		"0W 0W 1w": {{}, {lostReplies: 1}}, "0R 0W 1r": {{}, {lostReplies: 1}},
 		"0W 0R 0R":    {{}, {lostReplies: 1}},
 		"0r 0W 0w":    {{expiries: 1, lostReplies: 1}},
+		"0r 0r 0w":    {{expiries: 1, deletes: 1}, {deletes: 1, giveUps: 1, retains: true}},
+		"0r 0R 0w":    {{expiries: 1}, {deletes: 1, lostReplies: 1}},
 		"0w 0w 1w 1W": {{}, {lostReplies: 1}, {retains: true}},
 		"0r 0r 1w 1r": {{}}, "0r 0R 0w 1w": {{}},
 	} {
@@ -222,8 +226,8 @@ func (w *world) check(ended bool) string {
 			return fmt.Sprintf("goroutine %d is stuck", i)
 		}
 	}
-	if w.violation != "" {
-		return w.violation
+	if violation := cmp.Or(w.violation, w.checkProcesses()); violation != "" {
+		return violation
 	}
 	if w.ticks > 4 {
 		return "time passes without progress"
@@ -244,6 +248,30 @@ func (w *world) check(ended bool) string {
 	}
 	return ""
 }
+
+// checkProcesses checks the rules that hold within a process, whatever happens to its leases.
+func (w *world) checkProcesses() string {
+	for i, a := range w.actors {
+		for _, b := range w.actors[:i] {
+			conflict := a.process == b.process && (a.waiter.mode == Write || b.waiter.mode == Write)
+			if conflict && a.isLocked() && b.isLocked() {
+				return "conflicting holders in one process"
+			}
+		}
+		s := &w.states[a.process]
+		if a.stage != leaseLost || a.waiter.mode != Read {
+			continue
+		}
+		queued := s.pending != nil && s.pending.mode == Write && !s.pending.inFlight
+		if queued || s.grant != nil && s.grant.mode == Write {
+			return "a writer that waits for a lost reader keeps other processes out"
+		}
+	}
+	return ""
+}
+
+// isLocked reports whether a has locked, and not yet unlocked.
+func (a actor) isLocked() bool { return a.stage == holding || a.stage == leaseLost }
 
 // awaitsReply reports whether a request or reply of the process is in flight.
 func (w *world) awaitsReply(process int) bool {
@@ -469,7 +497,8 @@ func (w *world) do(process int, actions []action) {
 // goroutine has the lock, or waits for it, and the last request got a reply.
 func (w *world) knows(s *state, mode Mode) bool {
 	return s.grant != nil && s.grant.holders > 0 && !s.lastFailed || s.grant.excludes(mode) ||
-		!s.lastFailed && s.waiters.len > s.tries
+		!s.lastFailed && s.waiters.len > s.tries ||
+		len(s.lostReads) > 0 && (mode == Write || s.firstHas(Write))
 }
 
 // receive delivers a reply or notification to its process.

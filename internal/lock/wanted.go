@@ -38,12 +38,6 @@ func (h *Hold) Wanted() <-chan struct{} {
 	return h.wanted
 }
 
-// isCurrentLocked reports whether h is held, and not just a read lease that was lost.
-func (h *Hold) isCurrentLocked() bool {
-	g := h.grant
-	return g.hold == h && g.holders > 0 && (g.detached || g.lock.state.grant == g)
-}
-
 // hintLocked records that g may block a waiter in Redis.
 func (g *grant) hintLocked() {
 	g.watch.hinted = true

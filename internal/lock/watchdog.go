@@ -72,7 +72,8 @@ func (w *watchdog) check(l *Lock) (last refusal, waited time.Duration, stuck boo
 	last = l.currentHolderLocked()
 	waited = cfg.clock.Since(w.since)
 	waiting := l.state.waiters.len > 0
-	fresh := l.last.err == nil && cfg.clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
+	recent := cfg.clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
+	fresh := last.stuck || l.last.err == nil && recent
 	same := last.holder != "" && last.holder == w.holder && w.acquisitions == w.before
 	normal := l.limit > 0 && protocol.LimitOf(last.holder) > 0 // a wait for a permit may be long
 	stuck = waiting && fresh && same && !normal && last.holder != w.reported && waited >= cfg.ttl

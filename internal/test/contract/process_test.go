@@ -182,33 +182,6 @@ func TestRenewalRacingUnlock(t *testing.T) {
 	})
 }
 
-// Readers lose their lease, and a writer in the same process gets the lock.
-// That grant reveals the loss, which the readers' unlocks then report.
-func TestWriterGrantRevealsLostReadLease(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, locktest.LongTTL)
-		reads := []*warlock.Lease{locktest.RLock(t, rw), locktest.RLock(t, rw)}
-		writer := locktest.Begin(t, rw.LockContext)
-		if err := warlock.Release(t.Context(), s.Client(), locktest.Key, reads[0].ID()); err != nil {
-			t.Fatal(err)
-		}
-		writer.Succeeds()
-		for _, l := range reads {
-			if !errors.Is(context.Cause(l.Context()), warlock.ErrLeaseLost) {
-				t.Errorf("a reader's context ended with %v", context.Cause(l.Context()))
-			}
-			if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
-				t.Errorf("RUnlockContext: %v", err)
-			}
-		}
-		if rw.Lease().Context().Err() != nil {
-			t.Error("the writer's lease has ended")
-		}
-		rw.Unlock()
-		locktest.AssertOnlyFences(t, s)
-	})
-}
-
 // After a reader loses its lease, the next RUnlock applies to it, not to a later reader's lease.
 func TestRUnlockAppliesToLostLeaseFirst(t *testing.T) {
 	for name, opts := range map[string][]warlock.Option{
@@ -224,8 +197,7 @@ func TestRUnlockAppliesToLostLeaseFirst(t *testing.T) {
 				if err := warlock.Release(t.Context(), s.Client(), locktest.Key, lost.ID()); err != nil {
 					t.Fatal(err)
 				}
-				locktest.WLock(t, rw) // reveals the loss
-				rw.Unlock()
+				locktest.Begin(t, rw.LockContext).Cancel() // its grant reveals the loss
 				kept := locktest.RLock(t, rw)
 				if err := rw.RUnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
 					t.Errorf("the first RUnlockContext: %v, want ErrLeaseLost", err)
