@@ -374,7 +374,7 @@ func (t *Table) rollback(ctx context.Context, ids []string) (denied error) {
 func (t *Table) unlockOrLog(ctx context.Context, id string) error {
 	err := t.unlock(id, func(l *lock.Lock) error { return l.Rollback(ctx) })
 	if err != nil && !errors.Is(err, lock.ErrLeaseLost) {
-		t.logReleaseError(id, "rollback", err)
+		t.template.LogRollbackError(t.prefix+id, err)
 	}
 	return err
 }

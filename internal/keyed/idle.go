@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/warlock-go/warlock/internal/lock"
 )
 
 // maxIdle limits a Table's idle grants, which take about 1.2 KB each in this
@@ -46,6 +48,7 @@ func (t *Table) oldestIdle() (oldest *entry) {
 // in flight, and returns their errors.
 func (t *Table) Yield(ctx context.Context) error {
 	t.check()
+	ctx = lock.OrBackground(ctx)
 	idle := make(map[string]*entry) // those whose leases are idle or being released
 	for _, e := range slices.Collect(t.entries.All()) {
 		if _, yields := e.Queue.IdleSince(); yields {

@@ -30,6 +30,9 @@ type queuedTimer struct {
 	index    int // index in the heap, or -1 if not pending
 }
 
+// RealClock is the clock that no test can observe.
+var RealClock = clockwork.NewRealClock()
+
 // NewTimerQueue returns an empty TimerQueue that uses clock.
 func NewTimerQueue(clock clockwork.Clock) *TimerQueue { return &TimerQueue{clock: clock} }
 
@@ -60,8 +63,7 @@ func (t *queuedTimer) Reset(d time.Duration) bool {
 }
 
 // Stop cancels the timer and reports whether it was pending. If it was not, its
-// callback may be about to run. The underlying timer stays armed, because
-// rearming it takes a system call, about 10% of the time of a short hold.
+// callback may be about to run.
 func (t *queuedTimer) Stop() bool {
 	q := t.queue
 	q.mu.Lock()
@@ -70,7 +72,17 @@ func (t *queuedTimer) Stop() bool {
 		return false
 	}
 	heap.Remove(&q.pending, t.index)
+	q.disarmIfEmptyLocked()
 	return true
+}
+
+// disarmIfEmptyLocked stops the underlying timer if nothing needs it. A real one stays armed,
+// because rearming it takes a system call, about 10% of the time of a short hold.
+func (q *TimerQueue) disarmIfEmptyLocked() {
+	if len(q.pending) == 0 && q.clock != RealClock {
+		q.timer.Stop()
+		q.armedAt = time.Time{}
+	}
 }
 
 // Chan returns nil, as for any timer created by AfterFunc.

@@ -43,8 +43,6 @@ func TryAcquire(
 	return byKey(ctx, r, key, ttl, o, caller.tryOrExplain)
 }
 
-var errNilFunc = errors.New("warlock: nil function")
-
 // Do is like [Lock.Do], in the queue of Acquire.
 func Do(
 	ctx context.Context, r send.Redis, key string, ttl time.Duration, o *Options,
@@ -83,6 +81,7 @@ func (h *Hold) Release(ctx context.Context) error {
 	if h.released.Swap(true) {
 		return l.backend.WrapError(opNames[h.grant.mode].unlock, errReleased)
 	}
+	ctx = OrBackground(ctx)
 	err := h.unlock(ctx, l.cfg.releaseTimeout(ctx))
 	if err != nil && !errors.Is(err, ErrLeaseLost) {
 		log.releaseFailed("Release", err)
@@ -98,7 +97,7 @@ func byKey(
 	lock func(caller, context.Context, Mode) (*Hold, error),
 ) (*Hold, error) {
 	if ctx == nil {
-		return nil, errors.New("warlock: nil Context")
+		return nil, errNilContext
 	}
 	if err := cmp.Or(checkClient(r, key), o.checkAcquire(key)); err != nil {
 		return nil, err

@@ -56,6 +56,7 @@ func newClient(r send.Redis) *client {
 	}
 	// A wrapper may add its own prefix to keys, but it logs in as the client that it wraps.
 	c.direct = send.NewClient(r, &memories.Get(r).naming, c)
+	c.logLimiter.Closed = c.direct.Closed
 	c.permissions = &memories.Get(send.Underlying(r)).permissions
 	c.subscriber = sync.OnceValue(func() *notify.Subscriber {
 		return notify.NewSubscriber(c.direct, uuid.NewString(), c.releaseLateGrant)

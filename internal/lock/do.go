@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,7 +35,12 @@ func (c caller) tryDo(ctx context.Context, m Mode, fn func(context.Context) erro
 	return true, h.run(ctx, fn)
 }
 
+// holdKey is the key of the innermost hold in a context. Its value is a *Hold or a hiddenHold.
 type holdKey struct{}
+
+// A hiddenHold is a hold that HoldFrom does not return. It also hides those of enclosing calls,
+// whose tokens belong to other keys.
+type hiddenHold struct{ hold *Hold }
 
 // HoldFrom returns the Hold in a context that Do or TryDo has passed to fn, or nil.
 func HoldFrom(ctx context.Context) *Hold {
@@ -42,15 +48,22 @@ func HoldFrom(ctx context.Context) *Hold {
 	return h
 }
 
+// run calls fn, and then unlocks. If fn has unlocked h and locked again, as sync.Cond.Wait
+// does, it ends the current hold instead of h.
 func (h *Hold) run(ctx context.Context, fn func(context.Context) error) error {
 	unlock := func(ctx context.Context) error { return h.unlock(ctx, unlockTimeout) }
-	return RunHolding(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
+	return runHolding(context.WithValue(ctx, holdKey{}, h), []*Hold{h}, fn, unlock)
 }
 
 // RunHolding runs fn with a context that is canceled when any of the holds ends.
 // Then it calls unlock, even if fn panics. It joins a lost lease to fn's error,
 // and logs other errors of unlock.
-func RunHolding(
+func RunHolding(ctx context.Context, holds []*Hold, fn, unlock func(context.Context) error) error {
+	hidden := hiddenHold{hold: cmp.Or(holds...)}
+	return runHolding(context.WithValue(ctx, holdKey{}, hidden), holds, fn, unlock)
+}
+
+func runHolding(
 	ctx context.Context, holds []*Hold, fn, unlock func(context.Context) error,
 ) (err error) {
 	caller := ctx
@@ -67,18 +80,35 @@ func RunHolding(
 		for i, h := range holds {
 			h.grant.lease.Unbind(bindings[i])
 		}
-		lost := errors.Is(context.Cause(ctx), ErrLeaseLost)
+		canceledByLoss := errors.Is(context.Cause(ctx), ErrLeaseLost)
 		cancel(nil)
-		switch unlockErr := unlock(context.WithoutCancel(caller)); {
-		case errors.Is(unlockErr, ErrLeaseLost) && lost && err != nil && onlyCanceled(err):
-			err = fmt.Errorf("%w (the function was canceled: %v)", unlockErr, err)
-		case errors.Is(unlockErr, ErrLeaseLost), errors.Is(unlockErr, ErrNotHeld):
-			err = errors.Join(err, unlockErr)
-		case unlockErr != nil:
-			holds[0].grant.log().releaseFailed("Do", unlockErr)
+		ended := unlockHolds(context.WithoutCancel(caller), holds, unlock)
+		switch {
+		case errors.Is(ended, ErrLeaseLost) && canceledByLoss && err != nil && onlyCanceled(err):
+			err = fmt.Errorf("%w (the function was canceled: %v)", ended, err)
+		case ended != nil:
+			err = errors.Join(err, ended)
 		}
 	}()
 	return fn(ctx)
+}
+
+// unlockHolds calls unlock. It returns an error if a lease was lost or a lock was not held, and
+// logs any other.
+func unlockHolds(ctx context.Context, holds []*Hold, unlock func(context.Context) error) error {
+	var lost error // unlock may end later holds, which know nothing of it
+	for _, h := range holds {
+		lost = cmp.Or(lost, h.loss())
+	}
+	switch err := unlock(ctx); {
+	case errors.Is(err, ErrLeaseLost):
+		return err
+	case errors.Is(err, ErrNotHeld):
+		return errors.Join(lost, err)
+	case err != nil:
+		holds[0].grant.log().releaseFailed("Do", err)
+	}
+	return lost
 }
 
 // onlyCanceled reports whether every leaf of err's tree is context.Canceled.

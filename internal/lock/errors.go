@@ -27,6 +27,11 @@ var errUnlocked = [...]error{
 }
 
 var (
+	errNilContext = errors.New("warlock: nil Context")
+	errNilFunc    = errors.New("warlock: nil function")
+)
+
+var (
 	errNoReply = errors.New("no reply from Redis yet")
 
 	// errCutShort is the errNoReply of a wait that ended before the reply was overdue. That says
@@ -143,6 +148,9 @@ func (r refusal) occupancy() string {
 // CallWithContext runs the Redis request f, but returns early when ctx is done.
 // It wraps the error with op and the key.
 func CallWithContext(ctx context.Context, b backend, op string, f func() error) error {
+	if ctx == nil {
+		return errNilContext
+	}
 	_, err := send.Wait(ctx, f)
 	switch {
 	case err == nil:

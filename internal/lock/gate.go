@@ -243,6 +243,7 @@ func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	w.result.cleanedUp = nil // the release waits for it; waiting now would let later waiters in
 	p.grant().user.Store(w.opts)
 	p.waiter.ctx = nil // the hold must not keep a request's values alive
+	p.waiter.enclosing = nil
 	g.grants++
 	if g.cfg.group.byKey() {
 		g.moveLocked(p, ended)

@@ -45,6 +45,7 @@ func (g *gate) sortLocked(p *permit) {
 func (p *permit) becomeFirst(w *waiter) {
 	p.lock.locked(func() {
 		p.waiter.opts = w.opts
+		p.waiter.enclosing = w.enclosing
 		p.poller.behind = false
 		if p.poller.slowed {
 			p.retryNowLocked()

@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jonboulle/clockwork"
+
 	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/lease"
 )
@@ -46,6 +48,7 @@ type grant struct {
 	noWaitersAt  time.Time // when Redis last reported an empty queue, or zero
 	subscribed   bool      // the subscriber was active before that, so a new waiter is signaled
 	checkBackoff backoff.Backoff
+	checkTimer   clockwork.Timer // allows the next check; nil until needed
 
 	watch     watchState
 	retention retentionState
@@ -73,7 +76,7 @@ func (l *Lock) newGrantLocked(
 	}
 	g.user.Store(l.asker.Load())
 	err := g.lease.Start(lease.Config{
-		Clock: cfg.clock, TTL: cfg.ttl, RenewFor: cfg.renewFor(), Timers: cfg.group.timers,
+		Clock: cfg.clock, TTL: cfg.ttl, RenewFor: cfg.renewFor(), Timers: l.leaseTimersLocked(),
 		Jitter: cfg.renewalJitter(), Renewer: renewer{g},
 	}, p.sent)
 	if err != nil {
@@ -82,9 +85,7 @@ func (l *Lock) newGrantLocked(
 	g.firstHold.grant = g
 	g.firstHold.token = token
 	g.hold = &g.firstHold
-	if p.timer != nil {
-		p.timer.Stop()
-	}
+	stopTimer(p.timer)
 	l.last.record(now, nil)
 	l.last.contended = !uncontended
 	l.last.refusal = refusal{}
@@ -96,6 +97,15 @@ func (l *Lock) newGrantLocked(
 		do = p.space[:0]
 	}
 	return l.limitTurnLocked(g, l.state.onGranted(g, do)), nil
+}
+
+// leaseTimersLocked returns the timers for a new grant. One that arrives after its waiters have
+// given up is released at once, and must not appear on the user's clock meanwhile.
+func (l *Lock) leaseTimersLocked() lease.Timers {
+	if l.state.waiters.len == 0 {
+		return RealClock
+	}
+	return l.cfg.group.timers
 }
 
 // initContention records in the new grant g whether others want the lock, and

@@ -25,7 +25,9 @@ type group struct {
 	batching batching
 	hooks    Hooks
 	store    store
-	queues   *Table[queueKey, caller] // for Acquire (see bykey.go), and otherwise nil
+
+	queues     *Table[queueKey, caller] // for Acquire (see bykey.go), and otherwise nil
+	oldestHold *oldestHold              // for a Keyed, and otherwise nil
 
 	// These belong to the store's client or quorum.
 	subscriber subscriber

@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,7 @@ type Hold struct {
 	status       atomic.Int32 // transferable, pinned or handedOff
 	lossReported atomic.Bool  // the Lost event was emitted
 	released     atomic.Bool  // Release was called
+	hasContext   atomic.Bool  // the holder has a context that ends with it (see nesting.go)
 
 	values atomic.Pointer[context.Context] // given to Acquire; nil once the holder is done
 
@@ -42,6 +44,16 @@ func (h *Hold) pin() bool {
 // isCurrentLocked reports whether h has yet to be unlocked. Its lease may have ended.
 func (h *Hold) isCurrentLocked() bool { return h.grant.hold == h && h.grant.holders > 0 }
 
+// loss returns the error of an unlock if the lease was lost before h was handed off or released.
+func (h *Hold) loss() error {
+	g := h.grant
+	err := g.lease.Err()
+	if !errors.Is(err, ErrLeaseLost) || h.status.Load() == handedOff {
+		return nil
+	}
+	return g.lock.backend.WrapError(opNames[g.mode].unlock, err)
+}
+
 // ID returns the value stored at the lock's key. After a hand-off that value
 // belongs to the next holder, so ID returns a substitute that holds nothing.
 func (h *Hold) ID() string {
@@ -61,7 +73,8 @@ func (h *Hold) Context() context.Context {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.ctx == nil {
-		h.ctx, h.cancel = context.WithCancel(leaseCtx)
+		h.hasContext.Store(true)
+		h.ctx, h.cancel = context.WithCancel(context.WithValue(leaseCtx, holdKey{}, hiddenHold{h}))
 		if h.status.Load() == handedOff {
 			h.cancel()
 		}
@@ -69,20 +82,26 @@ func (h *Hold) Context() context.Context {
 	return h.ctx
 }
 
-// ContextWithValues is Context with the values of the context that was given to Acquire.
-func (h *Hold) ContextWithValues() context.Context { return withValues{h.Context(), h} }
+// ContextWithValues is Context with the values of the context that was given to Acquire, unless
+// the holder is done. The result keeps them, although h does not.
+func (h *Hold) ContextWithValues() context.Context {
+	values := h.values.Load()
+	if values == nil {
+		return h.Context()
+	}
+	return withValues{Context: h.Context(), values: values}
+}
 
 type withValues struct {
 	context.Context
-	hold *Hold
+	values *context.Context
 }
 
 func (c withValues) Value(key any) any {
-	v := c.Context.Value(key) // how package context finds the cause
-	if values := c.hold.values.Load(); v == nil && values != nil && key != (holdKey{}) {
-		return (*values).Value(key)
+	if v := c.Context.Value(key); v != nil { // how package context finds the cause
+		return v
 	}
-	return v
+	return (*c.values).Value(key)
 }
 
 // bind arranges for cancel to be called when h's lease ends or is handed off.
@@ -94,6 +113,7 @@ func (h *Hold) bind(cancel context.CancelCauseFunc) lease.Binding {
 	if h.status.Load() == handedOff {
 		return nil
 	}
+	h.hasContext.Store(true)
 	return h.grant.lease.Bind(cancel)
 }
 

@@ -27,7 +27,9 @@
 // adds its [CallOptions].
 //
 // The injected clock times what users can observe of a lease or a wait. Real time
-// bounds the waits for Redis, whose latency a fake clock knows nothing about.
+// bounds the waits for Redis, whose latency a fake clock knows nothing about. A timer on the
+// injected clock is stopped before the last call that needs it returns, because users' tests
+// count those timers.
 package lock
 
 import (

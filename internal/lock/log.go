@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 
@@ -9,37 +10,76 @@ import (
 
 // A logger logs the problems of one key that no caller gets as an error. Most
 // lines are rate limited, together with those of the client's other locks.
+//
+// Once the client is closed, it logs only the failure of a call, before that call returns. The
+// log may be gone by then: a test's panics if it is used after the test has ended.
 type logger struct {
 	cfg  *config
 	opts *CallOptions
 	key  string
 }
 
-func (l logger) unlimited() *slog.Logger { return l.opts.currentLogger().With("key", l.key) }
+func (l logger) closed() bool { return l.cfg.group.logLimiter.Closed(l.key) }
+
+// unlimited logs a line without the rate limit.
+func (l logger) unlimited(level slog.Level, message string, args ...any) {
+	ctx := context.Background()
+	if log := l.opts.currentLogger(); log.Enabled(ctx, level) && !l.closed() {
+		log.With("key", l.key).Log(ctx, level, message, args...)
+	}
+}
 
 // record returns a function that writes the line, or nil if the rate limit defers it.
 func (l logger) record(message, op string, err error) (write func()) {
-	return l.cfg.group.logLimiter.Record(lograte.Kind{
-		Logger: l.opts.currentLogger(), Clock: l.cfg.clock, Message: message, Op: op,
+	kind := lograte.Kind{
+		Logger: l.opts.currentLogger(), Message: message, Op: op,
 		PerKey: errors.Is(err, ErrLeaseLost),
-	}, l.key, err)
+	}
+	if l.cfg.clock != RealClock {
+		return l.cfg.group.logLimiter.RecordAt(l.cfg.clock.Now(), kind, l.key, err)
+	}
+	return l.cfg.group.logLimiter.Record(kind, l.key, err)
 }
 
-func (l logger) warnOp(message, op string, err error) {
-	if write := l.record(message, op, err); write != nil {
+// recordBackground is record for a line that may be written after all calls have returned.
+func (l logger) recordBackground(message, op string, err error) (write func()) {
+	line := l.record(message, op, err)
+	if line == nil {
+		return nil
+	}
+	return func() {
+		if !l.closed() {
+			line()
+		}
+	}
+}
+
+func writeIfDue(write func()) {
+	if write != nil {
 		write()
 	}
 }
 
-func (l logger) warn(message string, err error) { l.warnOp(message, "", err) }
+func (l logger) warn(message string, err error) { writeIfDue(l.recordBackground(message, "", err)) }
 
 func (l logger) requestFailed(err error) { l.warn("warlock: lock request failed; retrying", err) }
 
+// tryFailed logs the error of the call op, which has yet to return.
 func (l logger) tryFailed(op string, err error) {
-	l.warnOp("warlock: lock attempt failed", op, err)
+	writeIfDue(l.record("warlock: lock attempt failed", op, err))
 }
 
-func (l logger) releaseFailed(op string, err error) { l.warnOp("warlock: release failed", op, err) }
+const releaseFailedMessage = "warlock: release failed"
+
+// releaseFailed logs the error of the call op, which has yet to return.
+func (l logger) releaseFailed(op string, err error) {
+	writeIfDue(l.record(releaseFailedMessage, op, err))
+}
+
+// cleanupFailed logs the error of a release that no call has to wait for.
+func (l logger) cleanupFailed(op string, err error) {
+	writeIfDue(l.recordBackground(releaseFailedMessage, op, err))
+}
 
 // unlocked handles the outcome of an unlock that cannot return it. Like package sync, it
 // panics if nothing was held.
@@ -55,10 +95,10 @@ func (l logger) unlocked(op string, err error) {
 func (l logger) votingChanges(b backend) {
 	for _, c := range b.TakeVotingChanges() {
 		if c.Err == nil {
-			l.unlimited().Info("warlock: quorum server is voting again", "server", c.Server)
+			l.unlimited(slog.LevelInfo, "warlock: quorum server is voting again", "server", c.Server)
 			continue
 		}
-		l.unlimited().Warn("warlock: quorum server is not voting; the others form a majority",
+		l.unlimited(slog.LevelWarn, "warlock: quorum server is not voting; the others form a majority",
 			"server", c.Server, "error", c.Err)
 	}
 }
@@ -66,7 +106,7 @@ func (l logger) votingChanges(b backend) {
 // subscriberError logs why notifications do not work, once per client.
 func (l logger) subscriberError() {
 	if err := l.cfg.group.subscriber.TakeErr(); err != nil {
-		l.unlimited().Warn("warlock: pub/sub notifications are unavailable; waiters are polling",
-			"error", err)
+		l.unlimited(slog.LevelWarn,
+			"warlock: pub/sub notifications are unavailable; waiters are polling", "error", err)
 	}
 }

@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -78,7 +79,7 @@ func (o observers) emit(ctx context.Context, e Event) {
 			return nil
 		})
 		if err != nil {
-			logger(o).unlimited().Error("warlock: an Observer panicked", "panic", err)
+			logger(o).unlimited(slog.LevelError, "warlock: an Observer panicked", "panic", err)
 		}
 	}
 }

@@ -23,7 +23,7 @@ const (
 const MaxOwner = protocol.MaxOwner
 
 // RealClock is the default Clock.
-var RealClock = clockwork.NewRealClock()
+var RealClock = lease.RealClock
 
 // Options are what the user has asked for. Most fields are set by the option of the same name
 // in package warlock, and the zero value turns them off. A lock keeps a pointer to its Options,

@@ -58,7 +58,9 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 // queue, or at its end if that is 0. Client hooks see w's context.
 func (g *gate) requestLocked(w *waiter, position int64) {
 	p := &permit{gate: g, follows: position != 0}
-	p.waiter = waiter{mode: g.mode, try: w.try, ctx: w.ctx, opts: w.opts, firstRefusal: 1}
+	p.waiter = waiter{
+		mode: g.mode, try: w.try, ctx: w.ctx, opts: w.opts, enclosing: w.enclosing, firstRefusal: 1,
+	}
 	p.lock.bind(g.cfg, w.opts, g.backend, p)
 	if g.mode == Permit {
 		p.lock.limit = g.limit

@@ -83,8 +83,9 @@ func (g *grant) onChecked(waiting bool, err error) {
 		g.watch.hinted = g.watch.hinted || waiting
 		do = l.state.onChecked(g, result, do)
 		if l.state.checkDelayed {
+			stopTimer(g.checkTimer)
 			delay := g.checkBackoff.NextJittered()
-			clock.AfterFunc(delay, func() { l.dispatch(l.state.onCheckDue) })
+			g.checkTimer = clock.AfterFunc(delay, func() { l.dispatch(l.state.onCheckDue) })
 		}
 		l.markFirstWaitingLocked()
 		return do

@@ -1,7 +1,6 @@
 package lock
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -13,7 +12,7 @@ import (
 	"github.com/warlock-go/warlock/internal/send"
 )
 
-// release ends the hold h or, if h is nil, one of the current holds in the given
+// release ends the hold h or, if h is nil or has ended, one of the current holds in the given
 // mode. It waits for Redis for at most timeout, in real time. It returns a
 // hook's panic as an error.
 func (l *Lock) release(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) (err error) {
@@ -64,7 +63,17 @@ func (l *Lock) Unlock(mode Mode) {
 // UnlockContext is like Unlock, but returns errors and waits for releaseTimeout.
 func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
 	l.checkInitialized()
+	ctx = OrBackground(ctx)
 	return repanic(l.release(ctx, nil, mode, l.cfg.releaseTimeout(ctx)))
+}
+
+// OrBackground returns ctx, or the background context if ctx is nil. A call that unlocks must not
+// fail on its context, because the lock would then be renewed for as long as the process lives.
+func OrBackground(ctx context.Context) context.Context {
+	if ctx == nil {
+		return context.Background()
+	}
+	return ctx
 }
 
 // UnlockNoPanic is Unlock for a writer, but returns errors, including a hook's panic.
@@ -83,7 +92,8 @@ func (l *Lock) Rollback(ctx context.Context) error {
 	return l.release(ctx, nil, Write, l.cfg.releaseTimeout(ctx))
 }
 
-// unlock ends h, and no other hold.
+// unlock ends h. If the holder has unlocked it by other means, it ends the current hold instead.
+// That cannot happen to a permit or to the hold of a call by key, which have no other means.
 func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
 	defer h.values.Store(nil)
 	return repanic(h.grant.lock.release(ctx, h, h.grant.mode, timeout))
@@ -106,7 +116,7 @@ func (w *waiter) discardHold() <-chan struct{} {
 		defer close(done)
 		err := l.release(context.Background(), h, g.mode, unlockTimeout)
 		if err != nil && !errors.Is(err, ErrLeaseLost) {
-			l.logFor(w.opts).releaseFailed("background", err)
+			l.logFor(w.opts).cleanupFailed("background", err)
 		}
 		l.parent.afterEvent()
 	}()
@@ -149,8 +159,8 @@ func (l *Lock) endHold(
 		return ended, l.applyLocked(do)
 	}
 	ended = g.hold.takeEndedLocked()
-	if own := cmp.Or(h, g.hold).grant; own != l.state.grant && !own.detached {
-		ended.lost = l.backend.WrapError(opNames[mode].unlock, own.lease.Err())
+	if g != l.state.grant && !g.detached {
+		ended.lost = l.backend.WrapError(opNames[mode].unlock, g.lease.Err())
 	}
 	keep := ended.lost == nil && g.holders == 1 && l.keepGrantLocked(g, now)
 	do = l.applyLocked(l.state.onUnlock(g, !keep, do))
@@ -165,8 +175,6 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 	switch g := l.state.grant; {
 	case h != nil && h.isCurrentLocked():
 		return h.grant
-	case h != nil && mode != Read: // already unlocked, and perhaps held by another goroutine
-		return nil
 	case mode == Read && len(l.state.lostReads) > 0:
 		return l.state.lostReads[0]
 	case g != nil && g.holders > 0 && g.mode == mode:

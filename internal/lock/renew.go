@@ -126,6 +126,7 @@ func (r renewer) OnRenewal(left time.Duration, err error) {
 	g := r.grant
 	l := r.grant.lock
 	g.renewalAttempts.record(err)
+	l.cfg.group.oldestHold.consider(g)
 	g.log().votingChanges(l.backend)
 	if !g.user.Load().observed() {
 		return
@@ -138,7 +139,7 @@ func (r renewer) OnRenewal(left time.Duration, err error) {
 }
 
 func (r renewer) Log(message string, err error) (write func()) {
-	return r.grant.log().record(message, "", err)
+	return r.grant.log().recordBackground(message, "", err)
 }
 
 func (r renewer) OnLost(err error) (affectsHolder bool) {

@@ -134,9 +134,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	if p.queued {
 		p.round++
 	}
-	if p.timer != nil { // a signal may have cut the delay short
-		p.timer.Stop()
-	}
+	stopTimer(p.timer) // a signal may have cut the delay short
 	l.subscribeLocked(p)
 	p.reserve = l.tokensToReserveLocked(p)
 	p.signaled = false

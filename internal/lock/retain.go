@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -107,9 +108,7 @@ func (r *retainer) onReleaseLocked(g *grant) {
 		return
 	}
 	now := cfg.clock.Now()
-	if s.timer != nil {
-		s.timer.Stop()
-	}
+	stopTimer(s.timer)
 	switch {
 	case g.wanted || !g.uncontended:
 		r.stats.onRecalled(now, s.reuses)
@@ -201,7 +200,8 @@ func (r *retainer) reportInUse(g *grant) {
 		return l.backend.ReportInUse(ctx, g.remote.id, l.cfg.ttl)
 	})
 	if send.IsPanic(err) {
-		l.log().unlimited().Error("warlock: a client hook panicked in the background", "panic", err)
+		l.log().unlimited(slog.LevelError, "warlock: a client hook panicked in the background",
+			"panic", err)
 	}
 	l.locked(func() { g.retention.reporting = false })
 }
@@ -215,7 +215,9 @@ func (l *Lock) releaseIdleLocked(do []action) []action {
 }
 
 // Yield releases the grant if it is idle, and waits for all releases in flight.
-func (l *Lock) Yield(ctx context.Context) error { return repanic(l.YieldNoPanic(ctx)) }
+func (l *Lock) Yield(ctx context.Context) error {
+	return repanic(l.YieldNoPanic(OrBackground(ctx)))
+}
 
 // YieldNoPanic is Yield, but returns a hook's panic as an error.
 func (l *Lock) YieldNoPanic(ctx context.Context) error {

@@ -107,6 +107,7 @@ func (s *Semaphore) Release() {
 
 // ReleaseContext is like Release, but returns errors and waits for releaseTimeout.
 func (s *Semaphore) ReleaseContext(ctx context.Context) error {
+	ctx = OrBackground(ctx)
 	return s.release(ctx, s.caller().cfg.releaseTimeout(ctx))
 }
 

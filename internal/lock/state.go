@@ -54,6 +54,7 @@ func (s *state) advance(do []action) []action {
 	// 2. A grant without holders is released if it is finished or in anybody's way.
 	if g := s.grant; g != nil && g.holders == 0 && (g.finished || g.wanted || s.waiters.len > 0) {
 		s.grant = nil
+		s.checkDelayed = false
 		do = s.release(g, do)
 	}
 	// 3. The process requests what the first waiter needs, and nothing else.

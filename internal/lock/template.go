@@ -31,6 +31,7 @@ func NewQuorumTemplate(
 
 func newTemplate(g *group, prefix string, ttl time.Duration, o *Options) *Template {
 	const sampleID = "0"
+	g.oldestHold = new(oldestHold)
 	cfg, _ := g.mustOpen(prefix, prefix+sampleID, ttl, o.Settings)
 	return &Template{cfg: cfg, opts: &o.Call}
 }
@@ -59,7 +60,12 @@ func (t *Template) WithMaxWait(ctx context.Context) (limited context.Context, st
 // IdleCount returns the number of idle grants among t's locks.
 func (t *Template) IdleCount() int { return int(t.cfg.group.idleGrants.Load()) }
 
-// LogReleaseError logs that op failed to release key.
+// LogReleaseError logs that the call op failed to release key.
 func (t *Template) LogReleaseError(key, op string, err error) {
 	logger{cfg: t.cfg, opts: t.opts, key: key}.releaseFailed(op, err)
+}
+
+// LogRollbackError logs that a rollback, which may outlast its call, failed to release key.
+func (t *Template) LogRollbackError(key string, err error) {
+	logger{cfg: t.cfg, opts: t.opts, key: key}.cleanupFailed("rollback", err)
 }

@@ -2,6 +2,7 @@ package lock
 
 import (
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -12,13 +13,26 @@ import (
 // It also abandons a request that hangs. Lock.mu guards the fields.
 type watchdog struct {
 	acquisitions uint64      // number of times that a goroutine got the lock
-	reported     string      // the last holder that was logged
+	reported     waitID      // the last wait that was logged
 	timer        *time.Timer // calls onTimer, in real time; nil if not running
 
 	// As of the start of the timer.
 	holder string
 	before uint64 // acquisitions
 	since  time.Time
+}
+
+// A longWait describes goroutines that have waited for one holder for a TTL.
+type longWait struct {
+	holder  refusal
+	waited  time.Duration
+	holding *Hold // another lock that one of them seems to hold, or nil
+}
+
+// A waitID is equal for the longWaits that are logged only once.
+type waitID struct {
+	holder string
+	nested bool
 }
 
 func (w *watchdog) startLocked(l *Lock) {
@@ -39,50 +53,68 @@ func (w *watchdog) stopLocked() {
 }
 
 func (w *watchdog) onTimer(l *Lock) {
-	last, waited, stuck := w.check(l)
+	wait, isNew := w.check(l)
 	l.dispatch(l.abandonStale)
-	if !stuck {
-		return
-	}
-	holder := last.holder
-	data := protocol.IsData(last.holder, last.remaining)
-	if data {
-		holder = "data that is not a lock"
-	}
-	const message = "warlock: waited longer than the TTL for the same holder; " +
-		"it may be stuck, have no expiry, or be this goroutine (locks are not reentrant)"
-	if own, _ := l.cfg.group.subscriber.NewID(""); !data && last.remaining >= 0 &&
-		!protocol.SameClient(own, holder) { // as a standby does for its leader
-		l.log().unlimited().Debug("warlock: still waiting for another process",
-			"holder", holder, "waited", waited)
-		return
-	}
-	// A client may have thousands of Locks on one key, so these lines need the rate limit.
-	if first := l.log().record(message, "", errors.New("held by "+holder)); first != nil {
-		l.log().unlimited().Warn(message, "holder", holder, "waited", waited)
+	if isNew {
+		l.log().longWait(wait)
 	}
 }
 
-// check returns the holder, how long goroutines have waited for it, and whether
-// to log that. It restarts the timer if goroutines still wait.
-func (w *watchdog) check(l *Lock) (last refusal, waited time.Duration, stuck bool) {
-	cfg := l.cfg
+// check describes the current wait, and reports whether to log it. It restarts the timer if
+// goroutines still wait.
+func (w *watchdog) check(l *Lock) (wait longWait, isNew bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	last = l.currentHolderLocked()
-	waited = cfg.clock.Since(w.since)
-	waiting := l.state.waiters.len > 0
+	w.timer = nil
+	if l.state.waiters.len == 0 {
+		return wait, false
+	}
+	defer w.startLocked(l)
+	cfg := l.cfg
+	last := l.currentHolderLocked()
+	waited := cfg.clock.Since(w.since)
 	recent := cfg.clock.Since(last.at) < cfg.ttl/2 // waiters refresh more often
 	fresh := last.stuck || l.last.err == nil && recent
 	same := last.holder != "" && last.holder == w.holder && w.acquisitions == w.before
 	normal := l.limit > 0 && protocol.LimitOf(last.holder) > 0 // a wait for a permit may be long
-	stuck = waiting && fresh && same && !normal && last.holder != w.reported && waited >= cfg.ttl
-	if stuck {
-		w.reported = last.holder
+	if !fresh || !same || normal || waited < cfg.ttl {
+		return wait, false
 	}
-	w.timer = nil
-	if waiting {
-		w.startLocked(l)
+	wait = longWait{holder: last, waited: waited, holding: l.otherHoldLocked()}
+	isNew = last.holder != w.reported.holder || wait.holding != nil && !w.reported.nested
+	if isNew {
+		w.reported = waitID{holder: last.holder, nested: wait.holding != nil}
 	}
-	return last, waited, stuck
+	return wait, isNew
+}
+
+// longWait warns about wait if it may never end.
+func (l logger) longWait(wait longWait) {
+	const (
+		stuck = "warlock: waited longer than the TTL for the same holder; " +
+			"it may be stuck, have no expiry, or be this goroutine (locks are not reentrant)"
+		nested = "warlock: waited longer than the TTL while holding another lock; " +
+			"this is a deadlock if the holder waits for that lock"
+	)
+	holder := wait.holder.holder
+	own, _ := l.cfg.group.subscriber.NewID("")
+	switch {
+	case protocol.IsData(holder, wait.holder.remaining):
+		l.warnOfWait(stuck, "data that is not a lock", wait.waited)
+	case wait.holder.remaining < 0 || protocol.SameClient(own, holder):
+		l.warnOfWait(stuck, holder, wait.waited)
+	case wait.holding != nil:
+		l.warnOfWait(nested, holder, wait.waited, "holding", wait.holding.grant.lock.backend.Key())
+	default: // as a standby does for its leader
+		l.unlimited(slog.LevelDebug, "warlock: still waiting for another process",
+			"holder", holder, "waited", wait.waited)
+	}
+}
+
+// warnOfWait applies the rate limit, because a client may have thousands of Locks on one key.
+func (l logger) warnOfWait(message, holder string, waited time.Duration, args ...any) {
+	if first := l.record(message, "", errors.New("held by "+holder)); first != nil {
+		args = append([]any{"holder", holder, "waited", waited}, args...)
+		l.unlimited(slog.LevelWarn, message, args...)
+	}
 }

@@ -9,14 +9,16 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/jonboulle/clockwork"
 )
 
 // A Limiter logs the first error of each Kind at once, and then periodic
-// summaries for as long as errors continue. The zero value is ready to use. It
-// is safe for concurrent use.
+// summaries for as long as errors continue. Its timers use real time. It is safe
+// for concurrent use.
 type Limiter struct {
+	// Closed reports whether the client of the lock on key is closed. A summary that
+	// is due then is dropped. It must be set before the first use.
+	Closed func(key string) bool
+
 	mu      sync.Mutex // guards the following; not held while a line is written
 	pending map[Kind]*summary
 }
@@ -24,10 +26,11 @@ type Limiter struct {
 // A Kind identifies the log lines that are summarized together.
 type Kind struct {
 	Logger  *slog.Logger
-	Clock   clockwork.Clock
 	Message string
 	Op      string // value of the "op" attribute, or empty to omit it
 	PerKey  bool   // summaries list every key instead of only counting them
+
+	period time.Time // see RecordAt; zero for Record
 }
 
 func (k Kind) warn(args ...any) {
@@ -68,7 +71,7 @@ func (l *Limiter) Record(k Kind, key string, err error) (write func()) {
 		l.pending[k] = &summary{loggedKey: key, keys: make(map[string]struct{})}
 		l.scheduleFlush(k)
 		return func() { k.warn("key", key, "error", err) }
-	case key == s.loggedKey && !k.PerKey:
+	case key == s.loggedKey && !k.PerKey, !k.period.IsZero():
 		return nil
 	}
 	s.lastKey = key
@@ -80,30 +83,43 @@ func (l *Limiter) Record(k Kind, key string, err error) (write func()) {
 	return nil
 }
 
+// RecordAt is Record for a lock whose clock may be fake, and reads now. It makes no summaries,
+// because a timer on that clock would disturb a test, and a real one would outlast it. Instead
+// it logs the first error in each interval of that clock, or with PerKey every error.
+func (l *Limiter) RecordAt(now time.Time, k Kind, key string, err error) (write func()) {
+	if k.PerKey {
+		return func() { k.warn("key", key, "error", err) }
+	}
+	k.period = now.Truncate(interval).Add(interval).UTC()
+	return l.Record(k, key, err)
+}
+
 func (l *Limiter) scheduleFlush(k Kind) {
 	after := interval
 	if k.PerKey {
 		after = perKeyInterval
 	}
-	k.Clock.AfterFunc(after, func() {
-		if write := l.flush(k); write != nil {
+	time.AfterFunc(after, func() {
+		key, write := l.flush(k)
+		if write != nil && !l.Closed(key) {
 			write()
 		}
 	})
 }
 
-// flush returns a function that logs the summary. If the summary is empty, it
-// returns nil and resets k, so that the next error is logged at once.
-func (l *Limiter) flush(k Kind) (write func()) {
+// flush returns the summary's last key, and a function that logs it. If the summary is empty,
+// write is nil, and flush resets k, so that the next error is logged at once.
+func (l *Limiter) flush(k Kind) (key string, write func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	write = l.pending[k].take(k)
+	s := l.pending[k]
+	write = s.take(k)
 	if write == nil {
 		delete(l.pending, k)
 	} else {
 		l.scheduleFlush(k)
 	}
-	return write
+	return s.lastKey, write
 }
 
 // take empties the summary. It returns a function that logs it, or nil if it was empty.

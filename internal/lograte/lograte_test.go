@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/jonboulle/clockwork"
-
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -19,10 +17,11 @@ var errRefused = errors.New("connection refused")
 func withLimiter(t *testing.T, test func(*testing.T, func(string, bool), *redistest.Log)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		log, limiter := new(redistest.Log), new(Limiter)
-		logger, clock := log.Logger(), clockwork.NewRealClock()
+		log := new(redistest.Log)
+		logger := log.Logger()
+		limiter := &Limiter{Closed: func(string) bool { return false }}
 		test(t, func(key string, perKey bool) {
-			k := Kind{Logger: logger, Clock: clock, Message: "retrying", PerKey: perKey}
+			k := Kind{Logger: logger, Message: "retrying", PerKey: perKey}
 			if write := limiter.Record(k, key, errRefused); write != nil {
 				write()
 			}

@@ -105,13 +105,8 @@ func (d *direct) masters(ctx context.Context) (all []*redis.Client, err error) {
 // isClosedCluster reports whether err hides that the client is closed. A
 // ClusterClient closed while a master was down reports that failure forever.
 func (d *direct) isClosedCluster(err error) bool {
-	if d.cluster == nil || !errors.Is(err, redis.ErrClusterTopologyUnhealthy) {
-		return false
-	}
-	sub := d.cluster.Subscribe(canceledCtx) // no channels, so it does not connect
-	defer sub.Close()
-	_, err = sub.ReceiveTimeout(canceledCtx, time.Second)
-	return errors.Is(err, redis.ErrClosed)
+	return d.cluster != nil && errors.Is(err, redis.ErrClusterTopologyUnhealthy) &&
+		errors.Is(d.dialCanceled(), redis.ErrClosed)
 }
 
 // topologyTimeout bounds calls on a ClusterClient. They all share one load of

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -123,5 +124,110 @@ func TestClientClosedWhileHeld(t *testing.T) {
 		locktest.Contains(t, log.String(),
 			`release failed" op=LockAll`, `release failed" op=Unlock`, `attempt failed" op=TryLock`,
 			"client is closed", "invoice:42")
+	})
+}
+
+// A test's logger panics if it is used after the test has ended. Here the test ends in an
+// outage, with summaries pending, releases being retried, and locks that it never unlocks.
+func TestPromiseNothingIsLoggedAfterClose(t *testing.T) {
+	const ttl = 30 * time.Second
+	for name, newKeyed := range closableKeyeds {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				log := new(redistest.Log)
+				k, servers, clients := newKeyed(t, s, ttl, warlock.WithLogger(log.Logger()))
+				lockEach(k, numberedIDs(6))
+				for _, s := range servers {
+					s.Link.Down()
+				}
+				for _, id := range numberedIDs(3) {
+					k.Unlock(id)
+					k.TryLock("other " + id)
+				}
+				for _, client := range clients {
+					mustMatch(t, client.Close(), nil)
+				}
+				before := log.String()
+				locktest.Contains(t, before, "release failed", "attempt failed")
+				time.Sleep(3 * ttl)
+				if after := log.String(); after != before {
+					t.Errorf("logged after Close:\n%s", after[len(before):])
+				}
+			})
+		})
+	}
+}
+
+// A closableKeyed returns a Keyed, and the servers and clients that it uses.
+type closableKeyed func(*testing.T, *redistest.Server, time.Duration, warlock.Option) (
+	*warlock.Keyed, []*redistest.Server, []redis.UniversalClient)
+
+func onOneClient(connect func(*testing.T, *redistest.Server) redis.UniversalClient) closableKeyed {
+	return func(t *testing.T, s *redistest.Server, ttl time.Duration, opt warlock.Option) (
+		*warlock.Keyed, []*redistest.Server, []redis.UniversalClient,
+	) {
+		client := connect(t, s)
+		k := warlock.NewKeyed(client, locktest.Prefix, ttl, opt)
+		return k, []*redistest.Server{s}, []redis.UniversalClient{client}
+	}
+}
+
+// A refusingLimiter is a circuit breaker that opens at the first error.
+type refusingLimiter struct{ open atomic.Bool }
+
+func (l *refusingLimiter) Allow() error {
+	if l.open.Load() {
+		return errors.New("the breaker is open")
+	}
+	return nil
+}
+
+func (l *refusingLimiter) ReportResult(err error) {
+	if _, isReply := errors.AsType[redis.Error](err); err != nil && !isReply {
+		l.open.Store(true)
+	}
+}
+
+var closableKeyeds = map[string]closableKeyed{
+	"client": onOneClient(func(_ *testing.T, s *redistest.Server) redis.UniversalClient {
+		return s.Client(failFast)
+	}),
+	"wrapper": onOneClient(func(_ *testing.T, s *redistest.Server) redis.UniversalClient {
+		return wrap(s.Client(failFast))
+	}),
+	"breaker": onOneClient(func(_ *testing.T, s *redistest.Server) redis.UniversalClient {
+		return s.Client(failFast, func(o *redis.Options) { o.Limiter = new(refusingLimiter) })
+	}),
+	"cluster": onOneClient(func(t *testing.T, s *redistest.Server) redis.UniversalClient {
+		return splitClient(t, s, s.Link)
+	}),
+	"quorum": func(t *testing.T, s *redistest.Server, ttl time.Duration, opt warlock.Option) (
+		k *warlock.Keyed, servers []*redistest.Server, clients []redis.UniversalClient,
+	) {
+		servers = []*redistest.Server{s, redistest.StartInBubble(t), redistest.StartInBubble(t)}
+		for _, s := range servers {
+			clients = append(clients, s.Client(failFast))
+		}
+		k = warlock.NewQuorumKeyed(clients, locktest.Prefix, ttl, opt, warlock.QuorumPersistent())
+		return k, servers, clients
+	},
+}
+
+// The test for a closed client sends no command, which a hook might count as a failure.
+func TestLoggingSendsNoCommand(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		log := new(redistest.Log)
+		client := s.Client(failFast)
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL,
+			warlock.WithLogger(log.Logger()))
+		s.Link.Down()
+		for _, id := range numberedIDs(3) {
+			k.TryLock(id)
+		}
+		trips := locktest.CountTrips(client)
+		time.Sleep(time.Minute)
+		if log.Count("locks=2") != 1 || trips.Load() != 0 {
+			t.Errorf("got %d requests, and the log:\n%s", trips.Load(), log)
+		}
 	})
 }

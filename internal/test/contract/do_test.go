@@ -226,7 +226,33 @@ func TestLockContextHasTheCallersValues(t *testing.T) {
 	})
 }
 
-// Neither a Lock that has ended nor its context keeps the values of the request alive.
+// Package context promises that Value keeps its answer.
+func TestLockContextKeepsItsValues(t *testing.T) {
+	for _, expires := range []bool{false, true} {
+		inEachMode(t, func(t *testing.T, s *redistest.Server, opts ...warlock.Option) {
+			if expires {
+				opts = append(opts, warlock.WithoutRenewal())
+			}
+			ctx := context.WithValue(t.Context(), traceKey{}, "trace")
+			l, err := warlock.Acquire(ctx, s.Client(), locktest.Key, time.Second, opts...)
+			mustMatch(t, err, nil)
+			work := l.Context()
+			audit := context.WithoutCancel(work)
+			if !expires {
+				mustMatch(t, l.Release(t.Context()), nil)
+			}
+			time.Sleep(time.Minute)
+			if work.Value(traceKey{}) != "trace" || audit.Value(traceKey{}) != "trace" {
+				t.Errorf("the values are gone (expired: %v)", expires)
+			}
+			if work.Err() == nil || context.Cause(audit) != nil {
+				t.Errorf("the contexts have the causes %v and %v", work.Err(), context.Cause(audit))
+			}
+		})
+	}
+}
+
+// A Lock that has ended does not keep the values of the request alive.
 func TestEndedLockDropsTheCallersValues(t *testing.T) {
 	for _, expires := range []bool{false, true} {
 		inEachMode(t, func(t *testing.T, s *redistest.Server, opts ...warlock.Option) {
@@ -237,7 +263,7 @@ func TestEndedLockDropsTheCallersValues(t *testing.T) {
 			alive, ctx := weak.Make(body), context.WithValue(t.Context(), traceKey{}, body)
 			l, err := warlock.Acquire(ctx, s.Client(), locktest.Key, time.Second, opts...)
 			mustMatch(t, err, nil)
-			work := l.Context()
+			mustMatch(t, l.Context().Err(), nil)
 			if !expires {
 				mustMatch(t, l.Release(t.Context()), nil)
 			}
@@ -247,7 +273,6 @@ func TestEndedLockDropsTheCallersValues(t *testing.T) {
 				t.Errorf("the request's values are alive (expired: %v)", expires)
 			}
 			runtime.KeepAlive(l)
-			runtime.KeepAlive(work)
 		})
 	}
 }
@@ -264,6 +289,23 @@ func TestLockContextHidesTheOuterLease(t *testing.T) {
 			return l.Release(ctx)
 		})
 		mustMatch(t, err, nil)
+	})
+}
+
+// Nor is it the lease of an ID of DoAll, however many there are.
+func TestDoAllHidesTheOuterLease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, time.Second)
+		for _, ids := range [][]string{nil, {"a"}, {"a", "b"}} {
+			mustMatch(t, k.Do(t.Context(), "outer", func(ctx context.Context) error {
+				return k.DoAll(ctx, ids, func(ctx context.Context) error {
+					if warlock.LeaseFrom(ctx) != nil {
+						t.Errorf("the context for %q has a lease", ids)
+					}
+					return nil
+				})
+			}), nil)
+		}
 	})
 }
 

@@ -29,7 +29,9 @@ var leaseLosses = map[string]leaseLoss{
 		time.Sleep(lossTTL + time.Second)
 		s.Link.Up()
 	}},
-	"no renewal": {opts: []warlock.Option{warlock.WithoutRenewal()}, cause: func(*redistest.Server) {}},
+	"no renewal": {
+		opts: []warlock.Option{warlock.WithoutRenewal()}, cause: func(*redistest.Server) {},
+	},
 	"max hold": {
 		opts: []warlock.Option{warlock.WithMaxHold(time.Second)}, cause: func(*redistest.Server) {},
 	},

@@ -2,7 +2,6 @@ package contract_test
 
 import (
 	"context"
-	"errors"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -107,23 +106,6 @@ func TestEventsOmitFormerHolder(t *testing.T) {
 				t.Errorf("%v: Owner is %q, want none", e.Kind, e.Owner)
 			}
 		}
-	})
-}
-
-// Do's function unlocks by mistake and the Mutex is locked again. Do leaves the new hold alone.
-func TestUnlockInsideDo(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.LongTTL)
-		var next *warlock.Lease
-		err := m.Do(t.Context(), func(context.Context) error {
-			m.Unlock()
-			next = locktest.Lock(t, m)
-			return nil
-		})
-		if !errors.Is(err, warlock.ErrNotHeld) || next.Context().Err() != nil {
-			t.Fatalf("Do: %v, and the lease of the next holder ended with %v", err, next.Context().Err())
-		}
-		locktest.Unlock(t, m)
 	})
 }
 

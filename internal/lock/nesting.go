@@ -1,0 +1,88 @@
+package lock
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// A long wait for another process is normal for a leader's standby, but may be a deadlock if the
+// waiter holds another lock. Go does not say which goroutine has locked what, so the watchdog
+// goes by two signs:
+//
+//  1. The waiter's context derives from that of a hold, as in a Do within a Do.
+//  2. The waiter's Keyed has held another ID throughout the wait, and that hold has no context.
+//     A leader has one, because it must stop when its lease ends. So a process that leads
+//     one shard and stands by for another does not count.
+
+// enclosingHold returns the innermost hold from whose context ctx derives, or nil.
+func enclosingHold(ctx context.Context) *Hold {
+	if hidden, ok := ctx.Value(holdKey{}).(hiddenHold); ok {
+		return hidden.hold
+	}
+	return HoldFrom(ctx)
+}
+
+// lasts reports whether h, which must be exposed or nil, is held under a valid lease.
+func (h *Hold) lasts() bool {
+	if h == nil || h.status.Load() == handedOff {
+		return false
+	}
+	g := h.grant
+	return g.lease.Remaining(g.lock.cfg.clock.Now()) > 0
+}
+
+// otherHoldLocked returns a hold that one of l's waiters seems to have, or nil.
+func (l *Lock) otherHoldLocked() *Hold {
+	for w := range l.state.waiters.from(0) {
+		if w.enclosing.lasts() {
+			return w.enclosing
+		}
+	}
+	oldest := l.cfg.group.oldestHold.get()
+	if oldest == nil || time.Since(oldest.since) < l.cfg.ttl {
+		return nil
+	}
+	return oldest.hold
+}
+
+// An oldestHold finds the oldest hold without a context among the locks of a Keyed. It looks
+// at each when it is renewed, so short holds cost nothing. It is safe for concurrent use, and
+// a nil oldestHold finds none.
+type oldestHold struct{ current atomic.Pointer[datedHold] }
+
+// A datedHold is a hold, and the earliest real time at which it is known to have been held.
+type datedHold struct {
+	hold  *Hold
+	since time.Time
+}
+
+func (o *oldestHold) get() *datedHold {
+	if o == nil {
+		return nil
+	}
+	d := o.current.Load()
+	if d == nil || !d.hold.lasts() || d.hold.hasContext.Load() {
+		return nil
+	}
+	return d
+}
+
+// consider makes the current hold of g the oldest, if it is.
+func (o *oldestHold) consider(g *grant) {
+	if o == nil {
+		return
+	}
+	oldest := o.get()
+	g.lock.locked(func() {
+		since := g.received
+		if g.uses > 1 {
+			since = time.Now()
+		}
+		older := oldest == nil || since.Before(oldest.since)
+		if older && g.holders > 0 && !g.hold.hasContext.Load() {
+			g.hold.exposed.Store(true) // so that the next holder does not reuse it
+			o.current.Store(&datedHold{hold: g.hold, since: since})
+		}
+	})
+}

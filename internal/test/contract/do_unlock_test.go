@@ -1,0 +1,183 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests check that a lock is free after the calls that must unlock it.
+
+// A syncLocker is a locktest.Locker as a sync.Locker.
+type syncLocker struct{ locker locktest.Locker }
+
+func (l syncLocker) Lock()   { l.locker.Lock() }
+func (l syncLocker) Unlock() { l.locker.Unlock() }
+
+// doMethods returns the methods of f that run a function.
+func doMethods(f locktest.Locker) []func(context.Context, func(context.Context) error) error {
+	methods := []func(context.Context, func(context.Context) error) error{f.Do}
+	if f.IsReader() {
+		return methods
+	}
+	return append(methods, func(ctx context.Context, fn func(context.Context) error) error {
+		ran, err := f.TryDo(ctx, fn)
+		if !ran {
+			return errors.Join(err, errors.New("fn did not run"))
+		}
+		return err
+	})
+}
+
+// Cond.Wait unlocks and locks again, so Do has to unlock another lease than the one it took.
+func TestPromiseDoUnlocksAfterCondWait(t *testing.T) {
+	for name, opts := range map[string][]warlock.Option{
+		"released": nil, "retained": {warlock.WithRetention(time.Second)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				f := newLocker(s.Client(), locktest.LongTTL, opts...)
+				for range 3 { // a lock is retained from its second use
+					for _, do := range doMethods(f) {
+						testCondWaitInDo(t, f, do)
+					}
+				}
+				mustMatch(t, f.Yield(t.Context()), nil)
+				f.AssertUnused(t)
+				locktest.AssertOnlyFences(t, s)
+			})
+		})
+	}
+}
+
+func testCondWaitInDo(
+	t *testing.T, f locktest.Locker, do func(context.Context, func(context.Context) error) error,
+) {
+	cond := sync.NewCond(syncLocker{f})
+	call := locktest.Begin(t, func(ctx context.Context) error {
+		return do(ctx, func(ctx context.Context) error {
+			cond.Wait()
+			<-ctx.Done()
+			if f.Lease() == warlock.LeaseFrom(ctx) || f.Lease().Context().Err() != nil {
+				t.Error("the lock has no new lease after Wait")
+			}
+			return nil
+		})
+	})
+	f.Lock()
+	cond.Signal()
+	f.Unlock()
+	call.Succeeds()
+	if f.Lease() != nil {
+		t.Error("the lock is held after Do has returned")
+	}
+}
+
+// Do reports the loss of either lease.
+func TestDoReportsALossAroundCondWait(t *testing.T) {
+	for _, lose := range []string{"before", "after"} {
+		t.Run(lose, func(t *testing.T) {
+			eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+				events := new(locktest.Recorder)
+				f := newLocker(s.Client(), lossTTL, warlock.WithObserver(events))
+				err := f.Do(t.Context(), func(context.Context) error {
+					if lose == "after" {
+						f.Unlock()
+						f.Lock()
+					}
+					s.Do("FLUSHDB")
+					<-f.Lease().Context().Done()
+					if lose == "before" {
+						f.Unlock()
+						f.Lock()
+					}
+					return nil
+				})
+				mustMatch(t, err, warlock.ErrLeaseLost)
+				f.AssertUnused(t)
+				locktest.AssertOnlyFences(t, s)
+				wantLosses(t, events, 1)
+			})
+		})
+	}
+}
+
+func wantLosses(t *testing.T, events *locktest.Recorder, want int) {
+	t.Helper()
+	got := 0
+	for _, e := range events.Take() {
+		if e.Kind == warlock.EventLost {
+			got++
+		}
+	}
+	if got != want {
+		t.Errorf("got %d EventLost, want %d", got, want)
+	}
+}
+
+func TestDoAfterFnHasUnlocked(t *testing.T) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL)
+		err := f.Do(t.Context(), func(context.Context) error {
+			f.Unlock()
+			return nil
+		})
+		mustMatch(t, err, warlock.ErrNotHeld)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+func TestDoCancelsTheContextWhenItReturns(t *testing.T) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL)
+		var inner context.Context
+		mustMatch(t, f.Do(t.Context(), func(ctx context.Context) error {
+			inner = ctx
+			return nil
+		}), nil)
+		mustMatch(t, inner.Err(), context.Canceled)
+	})
+}
+
+// An unlock works whatever its context is, because the lock would otherwise be renewed for ever.
+func TestUnlockWithNilContext(t *testing.T) {
+	var none context.Context
+	eachLockerIn(t, lockersAndPermit(), func(t *testing.T, s *redistest.Server, n locktest.NewLocker) {
+		f := n(s.Client(), locktest.LongTTL)
+		if ok, err := f.TryLockContext(t.Context()); !ok {
+			t.Fatalf("TryLockContext = false, %v", err)
+		}
+		mustMatch(t, f.UnlockContext(none), nil)
+		locktest.AssertOnlyFences(t, s)
+	})
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithRetention(time.Hour))
+		for s.Get(locktest.Key) == "" {
+			f.Lock()
+			s.WaitIdle()
+			f.Unlock()
+		}
+		mustMatch(t, f.Yield(none), nil)
+		locktest.AssertOnlyFences(t, s)
+	})
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		client := s.Client()
+		l := mustAcquire(t, client, mode...)
+		for _, err := range []error{
+			l.Extend(none, time.Hour),
+			warlock.Extend(none, client, locktest.Key, l.ID(), time.Hour),
+			warlock.Release(none, client, locktest.Key, l.ID()),
+		} {
+			locktest.Contains(t, fmt.Sprint(err), "nil Context")
+		}
+		mustMatch(t, l.Release(none), nil)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
