@@ -13,8 +13,12 @@ import (
 //
 //	err := warlock.Do(ctx, client, "lock:invoice:42", 10*time.Second, pay)
 //
-// The context passed to fn has the values and the deadline of ctx, and is canceled
-// when ctx is done or the lease is lost. Use [LeaseFrom] to get the lease from it.
+// The context passed to fn has the values and the deadline of ctx. It is canceled
+// when ctx is done, when the lease is lost, and when fn returns. Use [LeaseFrom] to
+// get the lease from it.
+//
+// Calls of Do exclude each other only while the lease lasts, also within a process.
+// To guard memory as well, share a [Mutex] or a [Keyed].
 //
 // Do waits for the lock as [Acquire] does, in the same queue and with the same
 // options, and does not panic on invalid arguments either. It returns errors as

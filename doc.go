@@ -35,8 +35,9 @@
 // A lease can be lost while the lock is held: the process is paused for longer
 // than the TTL, cannot reach Redis to renew, or finds that the key is gone
 // after a failover, an eviction or a deletion. [Lease.Context] is then canceled,
-// as is the context that Do passes to its function. The project's [guarantees]
-// list the limits in full.
+// as is the context that Do passes to its function. Other processes may then get
+// the lock, but goroutines that share the holder's Mutex, RWMutex or Keyed still
+// wait for it to unlock. The project's [guarantees] list the limits in full.
 //
 // # Fencing tokens
 //

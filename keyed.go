@@ -103,9 +103,9 @@ func (k *Keyed) RDo(ctx context.Context, id string, fn func(context.Context) err
 }
 
 // DoAll locks ids as [Keyed.LockAll] does, calls fn, and unlocks them. The
-// context passed to fn is canceled when ctx is done or any of the leases is
-// lost. fn gets each ID's lease, and so its fencing token, from [Keyed.Lease].
-// DoAll returns errors as [Mutex.Do] does.
+// context passed to fn is canceled when ctx is done, when any of the leases is
+// lost, and when fn returns. fn gets each ID's lease, and so its fencing token,
+// from [Keyed.Lease]. DoAll returns errors as [Mutex.Do] does.
 func (k *Keyed) DoAll(ctx context.Context, ids []string, fn func(context.Context) error) error {
 	return k.table.DoAll(ctx, ids, fn)
 }

@@ -23,6 +23,10 @@ import (
 // goroutines for up to 10 ms before the next process gets it. With
 // [WithRetention], the 10 ms start when another process requests the lock.
 //
+// Goroutines that share a Mutex exclude each other until they unlock, even if the
+// lease is lost, so a Mutex can also guard memory. It works with a [sync.Cond],
+// but a Cond wakes only the goroutines of its own process.
+//
 // In the terminology of the Go memory model, within a process the n'th call to
 // Unlock “synchronizes before” the m'th call to Lock for any n < m, as with
 // sync.Mutex. Across processes, writes to Redis or other storage that completed
@@ -145,18 +149,23 @@ func (m *Mutex) Unlock() { m.lock.Unlock(lock.Write) }
 // not locked, [ErrLeaseLost] if the lease was lost, or another error if Redis
 // did not confirm the release. In every case m can be locked again.
 //
-// UnlockContext releases the lock even if ctx is already done. It waits for the
-// reply until the lease's deadline or one second after ctx is done, whichever
-// comes first, unless a client hook blocks. If ctx has no deadline, it waits at
-// most 10 seconds. An unconfirmed release is retried in the background until the
-// lease expires.
+// UnlockContext releases the lock even if ctx is nil or already done. It waits
+// for the reply until the lease's deadline or one second after ctx is done,
+// whichever comes first, unless a client hook blocks. If ctx has no deadline, it
+// waits at most 10 seconds. An unconfirmed release is retried in the background
+// until the lease expires.
 func (m *Mutex) UnlockContext(ctx context.Context) error {
 	return m.lock.UnlockContext(ctx, lock.Write)
 }
 
 // Do locks m, calls fn, and unlocks m, even if fn panics. The context passed to
-// fn is canceled when ctx is done or the lease is lost. Use [LeaseFrom] to get
-// the lease from it.
+// fn is canceled when ctx is done, when the lease is lost, and when fn returns.
+// Use [LeaseFrom] to get the lease from it.
+//
+// As under Lock and a deferred Unlock, fn may unlock m and lock it again, which
+// is what [sync.Cond.Wait] does. That ends the first lease, and so cancels fn's
+// context. From then on, use ctx and [Mutex.Lease]. If m is not locked when fn
+// returns, Do's error includes [ErrNotHeld].
 //
 // If locking fails, Do returns the error from [Mutex.LockContext]. Otherwise it
 // returns fn's error, joined with [ErrLeaseLost] if the lease was lost before fn

@@ -75,7 +75,27 @@ func WithShared() Option {
 }
 
 // WithClock sets the clock for all of the lock's timers and deadlines, so that
-// tests can use a fake one. Keys in Redis still expire by the server's clock.
+// tests can use a fake one. Keys in Redis still expire by the server's clock, and
+// renewals are sent in the background. Package warlocktest keeps both in step.
+//
+// While nothing is held, retained or awaited, the clock has no timer of the lock's.
+// Otherwise it has these:
+//
+//   - One for a held Mutex or RWMutex, for the next renewal or the expiry. The
+//     locks of a Keyed share one, as do the permits of a Semaphore, and the calls
+//     of [Do] and [Acquire] on one client.
+//   - One for each lock that waits in Redis, for its next poll. A goroutine that
+//     waits for another on the same Mutex adds none.
+//   - One for each call that waits with [WithMaxWait], or between the attempts of
+//     [WithRetry].
+//   - Sometimes one more for [WithRetention], for [Keyed.LockAll], or for readers
+//     that have found another process's writer waiting.
+//
+// A fake clock's BlockUntil counts these timers too. To wait for a timer that your
+// code starts under a Mutex, call BlockUntil(2), or give the lock a clock of its own.
+//
+// On a clock other than [clockwork.NewRealClock], repeated warnings are dropped
+// rather than summarized, so that none is logged after a test has ended.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		return invalid("WithClock(nil): omit the option for the real clock")
@@ -170,6 +190,11 @@ func WithoutRenewal() Option {
 
 // WithMaxHold stops renewing a lease d after it was acquired, so that a stuck
 // holder loses the lock at most one TTL later. d must be positive.
+//
+// That frees the key for other processes. As in package sync, the goroutines that
+// share the holder's Mutex, RWMutex or Keyed wait until it unlocks, and their tries
+// fail. If the process itself must get past a stuck holder, lock with the function
+// [Do] or [Acquire], whose calls wait only for the lease.
 func WithMaxHold(d time.Duration) Option {
 	if d <= 0 {
 		return invalid("WithMaxHold(%v): not positive: "+
@@ -267,6 +292,9 @@ func QuorumPersistent() Option { return func(o *options) { o.Settings.Persistent
 // logs problems that it cannot return to a caller: lost leases, failed renewals
 // and releases, and the reason for a long wait. To disable logging, pass
 // slog.New(slog.DiscardHandler).
+//
+// Nothing is logged once the client is closed and all calls have returned. So a
+// test that logs to its own output should close the client before it ends.
 func WithLogger(logger *slog.Logger) Option {
 	if logger == nil {
 		return invalid("WithLogger(nil): omit the option for slog.Default(), " +

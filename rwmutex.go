@@ -32,6 +32,10 @@ import (
 // its own RWMutex is read-locked, it joins the queue only after that read lock
 // is released.
 //
+// A writer waits for the readers of its own RWMutex even if their lease is lost.
+// It then leaves the queue until they have unlocked, so other processes can get
+// the lock meanwhile.
+//
 // In the terminology of the Go memory model, within a process the n'th call to
 // Unlock “synchronizes before” the m'th call to Lock for any n < m. For any
 // call to RLock there is an n such that the n'th call to Unlock “synchronizes
@@ -90,7 +94,8 @@ func (rw *RWMutex) TryDo(ctx context.Context, fn func(context.Context) error) (b
 }
 
 // RDo calls fn with rw locked for reading, under the lease that all readers of
-// rw share. See [Mutex.Do].
+// rw share. See [Mutex.Do]. If fn unlocks rw and locks it again, its context is
+// canceled only if that lease has ended.
 func (rw *RWMutex) RDo(ctx context.Context, fn func(context.Context) error) error {
 	return rw.lock.Do(ctx, lock.Read, fn)
 }
