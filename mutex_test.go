@@ -1,144 +1,238 @@
 package warlock_test
 
 import (
-	"os/exec"
-	"strings"
+	"context"
+	"errors"
+	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/jonboulle/clockwork"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-var (
-	_ sync.Locker = (*warlock.Mutex)(nil)
-	_ sync.Locker = (*warlock.RWMutex)(nil)
+// Each test has its own Redis, and each client simulates a process. Time is virtual: requests
+// are instant, a sleep costs nothing, and synctest.Wait returns once all other goroutines are
+// blocked. Package internal/test/contract has the edge cases, for every kind of lock.
+
+const (
+	key = "lock:invoice:42"
+	ttl = 10 * time.Second
 )
 
-func TestMain(m *testing.M) { locktest.Main(m) }
-
-func TestVetReportsCopies(t *testing.T) {
-	redistest.SkipUnlessLong(t)
-	redistest.Require(t, "go")
-	out, err := exec.CommandContext(t.Context(), "go", "vet", "./testdata/copies").CombinedOutput()
-	if err == nil {
-		t.Fatal("go vet accepts a copy of a Mutex")
-	}
-	locktest.Contains(t, string(out), "passes lock by value",
-		"warlock.Mutex", "warlock.RWMutex", "warlock.Keyed")
-}
-
-// Each client simulates a process. The test runs in virtual time, where requests
-// are instantaneous; see redistest.InBubble.
 func TestMutex(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = 10 * time.Second
-		first := warlock.NewMutex(s.Client(), "lock:invoice:42", ttl)
-		second := warlock.NewMutex(s.Client(), "lock:invoice:42", ttl)
+		first := warlock.NewMutex(s.Client(), key, ttl)
+		second := warlock.NewMutex(s.Client(), key, ttl)
 
 		first.Lock()
 		fence := first.Lease().Fence()
 		if second.TryLock() {
 			t.Fatal("TryLock succeeded on a held lock")
 		}
-		waiter := locktest.Begin(t, second.LockContext)
+		locked := make(chan error, 1)
+		go func() { locked <- second.LockContext(t.Context()) }()
 		time.Sleep(3 * ttl) // the lease is renewed
-		waiter.Blocked()
+		synctest.Wait()
+		if len(locked) > 0 {
+			t.Fatalf("LockContext returned %v on a held lock", <-locked)
+		}
 
 		first.Unlock()
-		waiter.Succeeds()
+		start := time.Now()
+		if err := <-locked; err != nil || time.Since(start) > 0 {
+			t.Fatalf("LockContext returned %v after %v, want nil at once", err, time.Since(start))
+		}
 		if got := second.Lease().Fence(); got <= fence {
-			t.Errorf("got token %d after %d", got, fence)
+			t.Errorf("got fencing token %d after %d", got, fence)
 		}
 		second.Unlock()
-		locktest.AssertOnlyFences(t, s)
+		locktest.AssertOnlyFences(t, s) // no other key is left in Redis
+	})
+}
+
+func TestTryLock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		mu := warlock.NewMutex(s.Client(), key, ttl)
+		other := warlock.NewMutex(s.Client(), key, ttl)
+
+		if !mu.TryLock() {
+			t.Fatal("TryLock failed on a free lock")
+		}
+		if mu.TryLock() {
+			t.Fatal("TryLock succeeded on a lock that this process holds")
+		}
+		if other.TryLock() {
+			t.Fatal("TryLock succeeded on a lock that another process holds")
+		}
+		mu.Unlock()
+		if !other.TryLock() {
+			t.Fatal("TryLock failed after the other process unlocked")
+		}
+		other.Unlock()
 	})
 }
 
 func TestGoroutinesAreServedInOrder(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		m := locktest.NewMutex(s, locktest.LongTTL)
-		m.Lock()
-		var waiters []*locktest.Pending
-		for range 10 {
-			waiters = append(waiters, locktest.Begin(t, m.LockContext))
+		mu := warlock.NewMutex(s.Client(), key, ttl)
+		mu.Lock()
+		var served []int
+		for i := range 10 {
+			go func() {
+				if mu.LockContext(t.Context()) == nil {
+					served = append(served, i)
+				}
+			}()
+			synctest.Wait()
 		}
-		for _, next := range waiters {
-			next.Blocked()
-			m.Unlock()
-			next.Succeeds()
+
+		// Any goroutine may unlock, and each Unlock serves one waiter.
+		order := []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}
+		for n := range len(order) + 1 {
+			if !slices.Equal(served, order[:n]) {
+				t.Fatalf("served %v after %d unlocks, want %v", served, n, order[:n])
+			}
+			mu.Unlock()
+			synctest.Wait()
 		}
-		m.Unlock()
 	})
 }
 
-// Any string with a usable hash tag is a valid key, and different keys are different locks.
-func TestKeysOfAllKinds(t *testing.T) {
+func TestCancel(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		var held []*warlock.Mutex
-		for _, key := range []string{
-			"a", "{a}", "x{a}y", "{a}{b}", "a{b", "{{a}}", "a{", "}{a}",
-			"a\x00b", "a b\n", "größe 锁", "\xff\xfe",
-			strings.Repeat("k", 64<<10), strings.Repeat("k", 32<<10) + "{tag}",
-		} {
-			m := warlock.NewMutex(client, key, locktest.LongTTL)
-			if ok, err := m.TryLockContext(t.Context()); !ok {
-				t.Fatalf("TryLockContext(%.20q) = false, %v", key, err)
-			}
-			if got := s.Get(key); got != m.Lease().ID() {
-				t.Errorf("key %.20q holds %q, want the lease ID", key, got)
-			}
-			held = append(held, m)
+		holder := warlock.NewMutex(s.Client(), key, ttl)
+		waiter := warlock.NewMutex(s.Client(), key, ttl)
+		holder.Lock()
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+		start := time.Now()
+		if err := waiter.LockContext(ctx); !errors.Is(err, context.Canceled) {
+			t.Fatalf("LockContext returned %v, want context.Canceled", err)
 		}
-		for _, m := range held {
-			locktest.Unlock(t, m)
+		if waited := time.Since(start); waited != time.Second {
+			t.Errorf("LockContext returned after %v, want 1s", waited)
 		}
-		locktest.AssertOnlyFences(t, s)
+
+		holder.Unlock()
+		if !holder.TryLock() {
+			t.Fatal("the lock went to a waiter that had given up")
+		}
+		holder.Unlock()
 	})
 }
 
-func TestConstructorsPanicOnBadArguments(t *testing.T) {
-	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0"}) // never connects
-	defer client.Close()
-	const key, ttl = "lock:invoice:42", time.Minute
+func TestMisuse(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		mu := warlock.NewMutex(s.Client(), key, ttl)
+		locktest.Contains(t, locktest.PanicText(mu.Unlock), "unlocked mutex", key)
+
+		rw := warlock.NewRWMutex(s.Client(), key, ttl)
+		rw.RLock()
+		locktest.Contains(t, locktest.PanicText(rw.Unlock), "unlocked mutex", key)
+		rw.RUnlock()
+
+		rw.Lock()
+		locktest.Contains(t, locktest.PanicText(rw.RUnlock), "not read-locked", key)
+		rw.Unlock()
+	})
+}
+
+// A lock needs a client and a key, so its zero value panics with the constructor's name.
+func TestZeroValues(t *testing.T) {
 	for _, c := range []struct {
-		client redis.UniversalClient
-		key    string
-		ttl    time.Duration
-		want   []string
+		call func()
+		want string
 	}{
-		{nil, key, ttl, []string{"client", "nil", key}},
-		{(*redis.Client)(nil), key, ttl, []string{"client", "nil", key}},
-		{client, "", ttl, []string{"is empty"}},
-		{client, "a{}b", ttl, []string{"a{}b", "hash tag"}},
-		{client, "{}{a", ttl, []string{"{}{a", "hash tag"}},
-		{client, "a}b", ttl, []string{"a}b", "hash tag"}},
-		{client, key, 0, []string{key, "10ms"}},
-		{client, key, -time.Second, []string{key, "-1s", "10ms"}},
-		{client, key, 9999 * time.Microsecond, []string{key, "9.999ms", "10ms"}},
+		{new(warlock.Mutex).Lock, "NewMutex"},
+		{new(warlock.Mutex).Unlock, "NewMutex"},
+		{new(warlock.RWMutex).RLock, "NewRWMutex"},
+		{new(warlock.RWMutex).RUnlock, "NewRWMutex"},
+		{func() { new(warlock.Keyed).Lock("42") }, "NewKeyed"},
+		{func() { new(warlock.Keyed).Unlock("42") }, "NewKeyed"},
+		{func() { _, _ = new(warlock.Keyed).LockAll(t.Context(), "42", "43") }, "NewKeyed"},
 	} {
-		for _, construct := range []func(){
-			func() { warlock.NewMutex(c.client, c.key, c.ttl) },
-			func() { warlock.NewRWMutex(c.client, c.key, c.ttl) },
-			func() { warlock.NewKeyed(c.client, c.key, c.ttl) },
-			func() { warlock.NewSemaphore(c.client, c.key, 1, c.ttl) },
-		} {
-			locktest.Contains(t, locktest.PanicText(construct), append(c.want, "warlock: ")...)
+		locktest.Contains(t, locktest.PanicText(c.call), "warlock: ", c.want)
+	}
+}
+
+func TestLostLease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		first := warlock.NewMutex(s.Client(), key, ttl)
+		second := warlock.NewMutex(s.Client(), key, ttl)
+		first.Lock()
+		ctx := first.Lease().Context()
+
+		s.Do("DEL", key)
+		second.Lock()
+		time.Sleep(ttl / 2) // a renewal finds that the lock has another holder
+		if err := context.Cause(ctx); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("the lease ended with %v, want ErrLeaseLost", err)
 		}
-	}
-	for key, want := range map[string]string{
-		"warlock:{a}:fence":   "another lock's fence",
-		"{a}:warlock:fence":   "another lock's fence",
-		"warlock:{a}:readers": "another lock's readers",
-	} {
-		got := locktest.PanicText(func() { warlock.NewMutex(client, key, ttl) })
-		locktest.Contains(t, got, "warlock: ", key, want)
-	}
-	got := locktest.PanicText(func() { warlock.NewMutex(client, key, ttl, nil) })
-	locktest.Contains(t, got, "warlock: ", "nil Option")
+
+		if err := first.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("UnlockContext returned %v, want ErrLeaseLost", err)
+		}
+		if err := second.UnlockContext(t.Context()); err != nil {
+			t.Errorf("the late unlock affected the next holder: %v", err)
+		}
+	})
+}
+
+func TestCond(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		mu := warlock.NewMutex(s.Client(), key, ttl)
+		cond := sync.NewCond(mu)
+		paid := false
+		var group sync.WaitGroup
+		for range 3 {
+			group.Go(func() {
+				mu.Lock()
+				defer mu.Unlock()
+				for !paid {
+					cond.Wait()
+				}
+			})
+		}
+		synctest.Wait()
+		if s.Do("GET", key) != nil {
+			t.Error("the lock is held in Redis while all goroutines are in Wait")
+		}
+
+		mu.Lock()
+		paid = true
+		cond.Broadcast()
+		mu.Unlock()
+		group.Wait()
+	})
+}
+
+func TestFakeClock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		clock := clockwork.NewFakeClock()
+		mu := warlock.NewMutex(s.Client(), key, ttl, warlock.WithClock(clock))
+		mu.Lock()
+		defer mu.Unlock()
+		ctx := mu.Lease().Context()
+
+		for range 10 {
+			clock.Advance(ttl / 2)
+			synctest.Wait() // the renewal runs in the background
+		}
+		if err := context.Cause(ctx); err != nil {
+			t.Fatalf("the lease was not renewed: %v", err)
+		}
+
+		clock.Advance(ttl) // too late to renew, as after a pause of the process
+		synctest.Wait()
+		if err := context.Cause(ctx); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("the lease ended with %v, want ErrLeaseLost", err)
+		}
+	})
 }

@@ -304,23 +304,6 @@ func TestUnlockWrongModeOrID(t *testing.T) {
 	})
 }
 
-func TestZeroValues(t *testing.T) {
-	for _, c := range []struct {
-		call       func()
-		substrings string
-	}{
-		{new(warlock.Mutex).Lock, "NewMutex"},
-		{new(warlock.Mutex).Unlock, "NewMutex"},
-		{new(warlock.RWMutex).RLock, "NewRWMutex"},
-		{new(warlock.RWMutex).RUnlock, "NewRWMutex"},
-		{func() { new(warlock.Keyed).Lock(locktest.ID) }, "NewKeyed"},
-		{func() { new(warlock.Keyed).Unlock(locktest.ID) }, "NewKeyed"},
-		{func() { _, _ = new(warlock.Keyed).LockAll(t.Context(), locktest.ID, "43") }, "NewKeyed"},
-	} {
-		locktest.Contains(t, locktest.PanicText(c.call), "warlock: ", c.substrings)
-	}
-}
-
 func TestUnlockWithCanceledContext(t *testing.T) {
 	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
