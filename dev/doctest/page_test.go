@@ -1,7 +1,6 @@
 package doctest
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"go/format"
@@ -24,10 +23,11 @@ type program struct {
 var (
 	goBlock       = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 	outputComment = regexp.MustCompile(`(?ms)^// Output:[ \n](.*)\z`)
+	testFunction  = regexp.MustCompile(`(?m)^func Test`)
 )
 
 // programs returns the programs on a page. It fails the test if a Go code block
-// is not a complete program with an Output comment.
+// is neither a test file nor a complete program with an Output comment.
 func programs(t *testing.T, page string) []program {
 	t.Helper()
 	text, err := os.ReadFile(page)
@@ -36,6 +36,9 @@ func programs(t *testing.T, page string) []program {
 	}
 	var all []program
 	for i, block := range goBlock.FindAllSubmatch(text, -1) {
+		if testFunction.Match(block[1]) {
+			continue
+		}
 		name := fmt.Sprint(filepath.Base(page), " ", i+1)
 		p := program{name: name, source: string(block[1])}
 		output := outputComment.FindStringSubmatch(p.source)
@@ -52,6 +55,20 @@ func programs(t *testing.T, page string) []program {
 	return all
 }
 
+// testFiles returns the Go code blocks on a page that declare tests.
+func testFiles(t *testing.T, page string) (all []string) {
+	t.Helper()
+	for _, block := range goBlock.FindAllStringSubmatch(read(t, page), -1) {
+		if testFunction.MatchString(block[1]) {
+			all = append(all, block[1])
+		}
+	}
+	if len(all) == 0 {
+		t.Errorf("no test found on %s", page)
+	}
+	return all
+}
+
 // commandTimeout bounds one build or run of a program. It is long because the
 // first build compiles all dependencies.
 const commandTimeout = 4 * time.Minute
@@ -59,22 +76,29 @@ const commandTimeout = 4 * time.Minute
 // build compiles p for the server at addr and returns the executable's path.
 func (p program) build(t *testing.T, addr string) string {
 	t.Helper()
-	formatted, err := format.Source([]byte(p.source))
+	file := writeChecked(t, "main.go", strings.ReplaceAll(p.source, "localhost:6379", addr))
+	binary := filepath.Join(filepath.Dir(file), "program.exe")
+	run(t, "go", "build", "-ldflags=-w", "-o", binary, file)
+	return binary
+}
+
+// writeChecked writes source to a temporary file with the given name, checks it with gofmt and
+// go vet, and returns its path.
+func writeChecked(t *testing.T, name, source string) string {
+	t.Helper()
+	formatted, err := format.Source([]byte(source))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(formatted, []byte(p.source)) {
-		t.Errorf("not formatted with gofmt:\n%s", p.source)
+	if string(formatted) != source {
+		t.Errorf("not formatted with gofmt:\n%s", source)
 	}
-	dir := t.TempDir()
-	file, binary := filepath.Join(dir, "main.go"), filepath.Join(dir, "program.exe")
-	source := strings.ReplaceAll(p.source, "localhost:6379", addr)
-	if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
+	file := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(file, formatted, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	run(t, "go", "vet", file)
-	run(t, "go", "build", "-ldflags=-w", "-o", binary, file)
-	return binary
+	return file
 }
 
 // run returns a command's standard output, and fails the test if the command fails.
@@ -87,7 +111,7 @@ func run(t *testing.T, command string, args ...string) string {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", cmd, err, stderr.String())
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, stderr.String())
 	}
 	return string(out)
 }

@@ -65,6 +65,12 @@ func TestReadmeSnippetsCompile(t *testing.T) {
 
 func TestGuidePrograms(t *testing.T) { runPrograms(t, docs+"guide.md") }
 
+func TestGuideTests(t *testing.T) {
+	for _, source := range testFiles(t, docs+"guide.md") {
+		run(t, "go", "test", writeChecked(t, "guide_test.go", source))
+	}
+}
+
 // billing is the database address in programs that need PostgreSQL. They are run
 // by TestPostgreSQL.
 const billing = "host=localhost dbname=billing"

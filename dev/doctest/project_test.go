@@ -60,12 +60,14 @@ func tests(t *testing.T) (names []string) {
 	return names
 }
 
-// Every test that a page mentions exists.
+// Every test that a page mentions exists, unless the page itself declares it.
 func TestPagesNameTests(t *testing.T) {
 	exist := tests(t)
 	for _, page := range pages(t) {
-		for _, test := range testName.FindAllString(read(t, page), -1) {
-			if _, ok := slices.BinarySearch(exist, test); !ok {
+		text := read(t, page)
+		for _, test := range testName.FindAllString(text, -1) {
+			_, ok := slices.BinarySearch(exist, test)
+			if !ok && !strings.Contains(text, "\nfunc "+test+"(") {
 				t.Errorf("%s names %s, which does not exist", page, test)
 			}
 		}
