@@ -100,7 +100,7 @@ var mutants = []mutant{
 	{"a replica refuses a request", []edit{{luaShare,
 		"require_master() call_or_nil('ZREM', QUEUE, '') end", "require_master() end"}}},
 	{"two goroutines write at once", []edit{{goState,
-		"return g.holders == 0\n", "return true\n"}}},
+		"return g.holders == 0 && len(s.lostReads) == 0\n", "return len(s.lostReads) == 0\n"}}},
 	{"a wanted grant is not released", []edit{{goState,
 		"(g.finished || g.wanted || s.waiters.len > 0)", "(g.finished || s.waiters.len > 0)"}}},
 	{"an unneeded acquisition is not withdrawn", []edit{{goState,
