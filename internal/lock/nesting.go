@@ -17,10 +17,13 @@ import (
 
 // enclosingHold returns the innermost hold from whose context ctx derives, or nil.
 func enclosingHold(ctx context.Context) *Hold {
-	if hidden, ok := ctx.Value(holdKey{}).(hiddenHold); ok {
-		return hidden.hold
+	switch v := ctx.Value(holdKey{}).(type) {
+	case *Hold:
+		return v
+	case hiddenHold:
+		return v.hold
 	}
-	return HoldFrom(ctx)
+	return nil
 }
 
 // lasts reports whether h, which must be exposed or nil, is held under a valid lease.
