@@ -55,7 +55,7 @@ func Safety(h *History) *Report {
 	overlaps, exempted := checkOverlap(h)
 	r.Exempted = exempted
 	r.Violations = slices.Concat(checkModel(h, maxSteps), overlaps, checkDeadlines(h),
-		checkTokens(h), checkRevived(h), checkLocalLimit(h), checkCalls(h))
+		checkTokens(h), checkRevived(h), checkLocalOverlap(h), checkLocalLimit(h), checkCalls(h))
 	return r
 }
 

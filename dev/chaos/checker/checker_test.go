@@ -737,7 +737,7 @@ var basicCases = map[string]testCase{
 func TestCheckers(t *testing.T) { runCases(t, basicCases) }
 
 var safetyCheckers = []string{
-	"model", "overlap", "deadline", "tokens", "revived", "local limit", "calls",
+	"model", "overlap", "deadline", "tokens", "revived", "local overlap", "local limit", "calls",
 }
 
 func runCases(t *testing.T, histories map[string]testCase) {

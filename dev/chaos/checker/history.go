@@ -93,6 +93,7 @@ type Op struct {
 	Lost  Instant // when the holder learned that the lease was lost, or 0
 	Taken bool    // it was lost because the lock was deleted, released or taken by someone else
 
+	Lingered     bool    // the holder did not unlock at once when it learned of the loss
 	Dropped      bool    // the lease has ended and will not be unlocked
 	UnlockCalled Instant // when the unlocking call began, or 0
 	Unlocked     Instant // when it returned, or 0
@@ -108,6 +109,9 @@ type LeaseCheck struct {
 }
 
 func (o *Op) granted() bool { return o.Granted != 0 }
+
+// leftInRedis reports whether o did not unlock when its lease ended, which Redis may still have.
+func (o *Op) leftInRedis() bool { return o.Dropped || o.Lingered && !o.Taken }
 
 // shares reports whether o and b may hold at once: both are readers or both are permits.
 func (o *Op) shares(b *Op) bool { return o.Read && b.Read || o.Limit > 0 && b.Limit > 0 }
@@ -325,7 +329,13 @@ func (h *History) dataLossAt(o *Op) Instant {
 
 // holdEnd returns when o's hold ended as far as its process knew: at the unlock, the loss
 // of the lease or the end of the process. It returns never if none of these is recorded.
+//
+// A holder's deadline comes before the expiry in Redis. If it lingers, and unlocks between the
+// two, the hold ends at the unlock.
 func (h *History) holdEnd(o *Op) Instant {
+	if o.leftInRedis() && o.insideUntil() <= h.droppedUntil(o) {
+		return o.UnlockCalled
+	}
 	end := never
 	for _, at := range []Instant{o.UnlockCalled, o.Lost, h.Processes[o.Process].Ended} {
 		if at != 0 {

@@ -37,7 +37,7 @@ func (h *History) gaps(key int) (gaps []gap) {
 			if b.end > last.end {
 				last = b
 			}
-			if b.op.Dropped {
+			if b.op.leftInRedis() && b.end != b.op.UnlockCalled {
 				deadUntil = max(deadUntil, h.droppedUntil(b.op))
 			} else if b.end != b.op.UnlockCalled {
 				deadUntil = max(deadUntil, h.expiry(b.op))

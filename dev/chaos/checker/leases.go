@@ -67,7 +67,7 @@ func checkLocalLimit(h *History) []Violation {
 				continue
 			}
 			others := slices.DeleteFunc(inside[b.Process], func(a *Op) bool {
-				return cmp.Or(a.UnlockCalled, never) <= b.Granted
+				return a.insideUntil() <= b.Granted
 			})
 			if len(others) >= b.LocalLimit {
 				f.Add(key, "%s entered a Semaphore of %d alongside %d others",

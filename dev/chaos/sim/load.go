@@ -92,7 +92,7 @@ type choices struct {
 	extendAt time.Duration // how long before the end of the hold to extend
 	canceled bool          // unlock with a canceled context
 	release  bool          // first release the key's last holder by ID
-	do       bool          // use DoAll instead of LockAll
+	do       bool          // use DoAll instead of LockAll; if holders linger, also Do or RDo
 }
 
 func (p *process) choose(r *rand.Rand) choices {
@@ -160,6 +160,10 @@ func (p *process) runChoices(c choices, r, apiRand *rand.Rand, g int) {
 	ctx, ended, cancel := p.context(c, a)
 	defer cancel()
 	a.Called = p.now()
+	if p.plan.Linger > 0 && c.do && c.method != tryLock {
+		a.do(ctx, c, ended)
+		return
+	}
 	granted, err := a.lock(ctx, c)
 	a.checkReturnTime(ended())
 	if !granted {
@@ -168,6 +172,7 @@ func (p *process) runChoices(c choices, r, apiRand *rand.Rand, g int) {
 	}
 	a.granted(a.Lease())
 	a.hold(c)
+	a.linger()
 	a.unlock(c)
 	if p.retains && r.IntN(yieldsOneOf) == 0 {
 		a.logf("yields: %v", a.Locker.Yield(p.ctx))
@@ -364,18 +369,23 @@ func (a *attempt) unlock(c choices) {
 	if a.process.dead.Load() {
 		return
 	}
-	a.checkLease()
 	number := context.WithValue(context.Background(), opNumber{}, a.Number)
 	ctx, cancel := context.WithCancel(number)
 	defer cancel()
 	if c.canceled {
 		cancel()
 	}
+	a.recordUnlockCall()
+	err := a.Locker.UnlockContext(ctx)
+	a.unlocked(err)
+}
+
+// recordUnlockCall records the start of the unlock.
+func (a *attempt) recordUnlockCall() {
+	a.checkLease()
 	a.UnlockCalled = a.process.now()
 	a.logf("unlocks")
 	a.record()
-	err := a.Locker.UnlockContext(ctx)
-	a.unlocked(err)
 }
 
 // unlocked records the result of an unlock.

@@ -101,10 +101,7 @@ func (s *multiLock) hold(ctx context.Context) {
 // recordUnlockCall records the start of the unlock.
 func (s *multiLock) recordUnlockCall() {
 	for _, a := range s.attempts {
-		a.checkLease()
-		a.UnlockCalled = s.process.now()
-		a.logf("unlocks")
-		a.record()
+		a.recordUnlockCall()
 	}
 }
 

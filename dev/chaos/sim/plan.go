@@ -40,6 +40,7 @@ type Plan struct {
 	MixedLocks bool          // every third process uses the usual locks, not semaphores
 	NewLimits  bool          // processes change the limits of their semaphores
 	Acquire    bool          // about half of the processes use Acquire and TryAcquire
+	Linger     time.Duration // longest time for which a holder stays after losing its lease
 	Crowds     []Crowd
 	Faults     []Fault
 	Attack     *Attack // nil unless an adversary controls the network
@@ -71,6 +72,9 @@ func (p *Plan) String() string {
 	}
 	if p.MaxWait > 0 {
 		s += fmt.Sprintf(", waits of %v at most", p.MaxWait)
+	}
+	if p.Linger > 0 {
+		s += fmt.Sprintf(", holders linger for up to %v", p.Linger)
 	}
 	if p.Observed {
 		s += ", observed"
@@ -241,7 +245,9 @@ func NewPlan(seed uint64) *Plan {
 	if seed >= FirstStale {
 		return newStalePlan(seed)
 	} else if seed >= FirstAdversary {
-		return newAttackPlan(seed)
+		p := newAttackPlan(seed)
+		p.drawLinger()
+		return p
 	}
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := &Plan{
@@ -285,6 +291,7 @@ func (p *Plan) drawFeatures() {
 	p.drawAcquire()
 	p.drawCrowds()
 	p.drawStalePools()
+	p.drawLinger()
 }
 
 // drawRetention draws the retention time, which is 0 in half of the runs. With

@@ -101,8 +101,8 @@ func (w *world) finishOrKill() (stuck []string) {
 		w.finish()
 	}()
 	ops := w.plan.Processes * w.plan.Goroutines * w.plan.Ops
-	longest := time.NewTimer(3*w.plan.span() + 5*time.Minute + time.Duration(ops)*w.plan.MinHold +
-		w.plan.drainTime())
+	longerHolds := time.Duration(ops) * (w.plan.MinHold + w.plan.Linger)
+	longest := time.NewTimer(3*w.plan.span() + 5*time.Minute + longerHolds + w.plan.drainTime())
 	defer longest.Stop()
 	select {
 	case <-done:

@@ -83,6 +83,7 @@ func (s *shrinker) shrinkLoad() bool {
 		func(q *Plan) { q.Reads = 0 },
 		func(q *Plan) { q.MinHold = 0 },
 		func(q *Plan) { q.MaxWait = 0 },
+		func(q *Plan) { q.Linger = 0 },
 		func(q *Plan) { q.Observed = false },
 		func(q *Plan) { q.Distances, q.Regions, q.Burst = nil, false, 0 },
 		func(q *Plan) { q.MixedLocks = false },
@@ -135,5 +136,5 @@ func (p *Plan) same(q *Plan) bool {
 		p.Replicas == q.Replicas && p.Durable == q.Durable && p.Reads == q.Reads &&
 		p.MinHold == q.MinHold && slices.Equal(p.Distances, q.Distances) &&
 		p.MaxWait == q.MaxWait && p.Observed == q.Observed && p.Acquire == q.Acquire &&
-		p.sameLimits(q)
+		p.Linger == q.Linger && p.sameLimits(q)
 }

@@ -35,6 +35,9 @@ var bugs = []uint64{
 	795081518,  // a try blamed a failed release that had succeeded since
 	4071473609, // longer TTLs kept a lease from a distant server
 
+	9273, // a writer entered an RWMutex alongside a reader whose lease was deleted
+	6423, // DoAll did so alongside RDo, whose lease had expired
+
 	21704947095, // the last attempt at a renewal waited for the pool that stayed full
 }
 
