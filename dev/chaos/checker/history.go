@@ -337,12 +337,33 @@ func (h *History) holdEnd(o *Op) Instant {
 		return o.UnlockCalled
 	}
 	end := never
-	for _, at := range []Instant{o.UnlockCalled, o.Lost, h.Processes[o.Process].Ended} {
+	for _, at := range []Instant{h.unlockOf(o), o.Lost, h.Processes[o.Process].Ended} {
 		if at != 0 {
 			end = min(end, at)
 		}
 	}
 	return end
+}
+
+// unlockOf returns when the unlock that gave up o's lease began, or 0. RUnlock cannot tell readers
+// apart. If one lingers, another's RUnlock stands for it and fails, and the valid lease is kept
+// until the lingering reader unlocks.
+func (h *History) unlockOf(o *Op) Instant {
+	at := o.UnlockCalled
+	if at == 0 || !o.Read || o.Single || o.Released || o.Lost != 0 {
+		return at
+	}
+	for _, b := range h.Ops {
+		sameLock := b.Read && b.Process == o.Process && b.Key == o.Key
+		if !sameLock || !b.Lingered || b.ID == o.ID || b.Granted > o.UnlockCalled {
+			continue
+		}
+		if b.UnlockCalled == 0 {
+			return 0
+		}
+		at = max(at, b.UnlockCalled)
+	}
+	return at
 }
 
 // holdEndOrStop is like holdEnd, but a pause of the process also ends the hold,

@@ -37,11 +37,7 @@ func (h *History) gaps(key int) (gaps []gap) {
 			if b.end > last.end {
 				last = b
 			}
-			if b.op.leftInRedis() && b.end != b.op.UnlockCalled {
-				deadUntil = max(deadUntil, h.droppedUntil(b.op))
-			} else if b.end != b.op.UnlockCalled {
-				deadUntil = max(deadUntil, h.expiry(b.op))
-			}
+			deadUntil = max(deadUntil, h.leasedAfter(b.op, b.end))
 			return true
 		})
 		from := max(o.Called, last.end, h.freeInProcess(o))
@@ -56,6 +52,18 @@ func (h *History) gaps(key int) (gaps []gap) {
 		holding = append(holding, hold{o, h.holdEndOrStop(o)})
 	}
 	return gaps
+}
+
+// leasedAfter returns until when Redis keeps the lease of o, whose hold ended at end. It returns 0
+// if the hold ended with an unlock.
+func (h *History) leasedAfter(o *Op, end Instant) Instant {
+	switch {
+	case end == h.unlockOf(o):
+		return 0
+	case o.leftInRedis():
+		return h.droppedUntil(o)
+	}
+	return h.expiry(o)
 }
 
 // onlyPermits returns the limit of the semaphores on key, or 0 if their limits

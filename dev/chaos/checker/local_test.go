@@ -44,11 +44,26 @@ func waitsForLingerer(unlock, granted int) func(*builder) {
 	}
 }
 
+// waitsForStandIn adds a reader that lingers until 2500, and another whose RUnlock stands for it
+// at 2100. A writer in another process is granted the lock at granted.
+func waitsForStandIn(granted int) func(*builder) {
+	return func(h *builder) {
+		lingers := h.holds(0, 0, 1, 0, 10)
+		lingers.Read, lingers.Limited, lingers.Lingered = true, true, true
+		lingers.Lost, lingers.UnlockCalled, lingers.Unlocked = at(990), at(2500), at(2501)
+		standIn := h.holds(0, 2000, 2001, 2100, 20)
+		standIn.Read, standIn.Released = true, false
+		h.holds(1, 2050, granted, granted+1, 30)
+	}
+}
+
 func TestLingeringHolders(t *testing.T) {
 	runCases(t, map[string]testCase{
-		"a grant at the unlock":   {waitsForLingerer(1100, 1101), nil},
-		"a grant long after that": {waitsForLingerer(1100, 1150), []string{"idle"}},
-		"a grant at the expiry":   {waitsForLingerer(2000, 1301), nil},
-		"a grant long after it":   {waitsForLingerer(2000, 1600), []string{"idle"}},
+		"a grant at the unlock":               {waitsForLingerer(1100, 1101), nil},
+		"a grant long after the unlock":       {waitsForLingerer(1100, 1150), []string{"idle"}},
+		"a grant at the last RUnlock":         {waitsForStandIn(2501), nil},
+		"a grant long after the last RUnlock": {waitsForStandIn(2550), []string{"idle"}},
+		"a grant at the expiry":               {waitsForLingerer(2000, 1301), nil},
+		"a grant long after the expiry":       {waitsForLingerer(2000, 1600), []string{"idle"}},
 	})
 }

@@ -64,4 +64,5 @@ var checkerLimits = []uint64{
 	2279619940,  // a call in the other mode releases a retained lock just before a recall
 	1525997953,  // so does a later attempt of such a call
 	2279620440,  // a new, distant server keeps the previous lease, and hands it off to a rival
+	3100004319,  // an RUnlock stands for a lingering reader, which keeps the valid lease
 }
