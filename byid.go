@@ -20,8 +20,8 @@ import (
 // does not notice that others held the lock in between, but its fencing token is
 // lower than theirs.
 //
-// Goroutines that share the holder's Mutex, RWMutex or Keyed still wait for it to
-// unlock. See [WithMaxHold].
+// Goroutines that share the holder's Mutex, RWMutex, Keyed or Semaphore still wait
+// for it to unlock. See [WithMaxHold].
 func Release(ctx context.Context, client redis.UniversalClient, key, id string) error {
 	return remote.Release(ctx, client, key, id)
 }

@@ -79,7 +79,8 @@ func WithShared() Option {
 // renewals are sent in the background. Package warlocktest keeps both in step.
 //
 // While nothing is held, retained or awaited, the clock has no timer of the lock's.
-// Otherwise it has these:
+// A lock that was released by its ID counts as held until its lease ends here too.
+// The timers are:
 //
 //   - One for a held Mutex or RWMutex, for the next renewal or the expiry. The
 //     locks of a Keyed share one, as do the permits of a Semaphore, and the calls
@@ -94,8 +95,9 @@ func WithShared() Option {
 // A fake clock's BlockUntil counts these timers too. To wait for a timer that your
 // code starts under a Mutex, call BlockUntil(2), or give the lock a clock of its own.
 //
-// On a clock other than [clockwork.NewRealClock], repeated warnings are dropped
-// rather than summarized, so that none is logged after a test has ended.
+// With a fake clock, no warning is kept for a later summary, which could come after
+// the test has ended. Each lost lease is logged at once, and other repeated
+// warnings are dropped.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		return invalid("WithClock(nil): omit the option for the real clock")
@@ -193,8 +195,9 @@ func WithoutRenewal() Option {
 //
 // That frees the key for other processes. As in package sync, the goroutines that
 // share the holder's Mutex, RWMutex or Keyed wait until it unlocks, and their tries
-// fail. If the process itself must get past a stuck holder, lock with the function
-// [Do] or [Acquire], whose calls wait only for the lease.
+// fail. A Semaphore likewise counts the permit until it is released. If the process
+// itself must get past a stuck holder, lock with the function [Do] or [Acquire],
+// whose calls wait only for the lease.
 func WithMaxHold(d time.Duration) Option {
 	if d <= 0 {
 		return invalid("WithMaxHold(%v): not positive: "+

@@ -74,7 +74,7 @@ func (s *Semaphore) TryAcquireContext(ctx context.Context) (bool, error) {
 //
 // Permits are interchangeable: Release releases a lost one first, and otherwise
 // the oldest, which need not be the caller's. [WithMaxHold] therefore cannot
-// single out a stuck goroutine. If you need that, use Do, or the function
+// single out a stuck goroutine. If you need that, use the function [Do] or
 // [Acquire] with [WithLimit]. With [WithoutRenewal], release either all permits or
 // none: each one that is left to expire takes the place of a later Release.
 func (s *Semaphore) Release() { s.semaphore.Release() }
@@ -85,7 +85,7 @@ func (s *Semaphore) ReleaseContext(ctx context.Context) error {
 }
 
 // Do calls fn while holding a permit. [LeaseFrom] returns the permit's lease.
-// See [Mutex.Do].
+// See [Mutex.Do], except that fn cannot release this permit.
 func (s *Semaphore) Do(ctx context.Context, fn func(context.Context) error) error {
 	return s.semaphore.Do(ctx, fn)
 }

@@ -303,7 +303,7 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 
 // lockNext locks ids[next] without releasing any others.
 func (g *group) lockNext(ctx context.Context, next int) error {
-	err := g.t.LockContext(ctx, g.ids[next], lock.Write)
+	err := g.t.with(g.ids[next], func(l *lock.Lock) error { return l.LockInOrder(ctx) })
 	if err == nil {
 		g.markHeld(next, g.t.template.Clock().Now())
 	}

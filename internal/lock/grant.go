@@ -30,6 +30,7 @@ type grant struct {
 	firstHold   Hold  // allocated with the grant, because most grants have no other
 
 	renewalAttempts renewalAttempts
+	foundTaken      atomic.Bool // its release has found that Redis no longer had it
 
 	uses        int         // number of times that a goroutine has been given the lock
 	lastUse     time.Time   // when that last happened; set only with MinHold

@@ -48,6 +48,9 @@ func (h *Hold) isCurrentLocked() bool { return h.grant.hold == h && h.grant.hold
 func (h *Hold) loss() error {
 	g := h.grant
 	err := g.lease.Err()
+	if g.foundTaken.Load() {
+		err = lease.ErrTaken
+	}
 	if !errors.Is(err, ErrLeaseLost) || h.status.Load() == handedOff {
 		return nil
 	}

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
+
+	"github.com/jonboulle/clockwork"
 
 	"github.com/warlock-go/warlock/internal/lograte"
 )
@@ -35,10 +38,17 @@ func (l logger) record(message, op string, err error) (write func()) {
 		Logger: l.opts.currentLogger(), Message: message, Op: op,
 		PerKey: errors.Is(err, ErrLeaseLost),
 	}
-	if l.cfg.clock != RealClock {
+	if !tellsRealTime(l.cfg.clock) {
 		return l.cfg.group.logLimiter.RecordAt(l.cfg.clock.Now(), kind, l.key, err)
 	}
 	return l.cfg.group.logLimiter.Record(kind, l.key, err)
+}
+
+// tellsRealTime reports whether clock is the real one, or a program's wrapper of it.
+func tellsRealTime(clock clockwork.Clock) bool {
+	before := time.Now()
+	now := clock.Now()
+	return !now.Before(before) && !now.After(time.Now())
 }
 
 // recordBackground is record for a line that may be written after all calls have returned.

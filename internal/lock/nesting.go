@@ -13,7 +13,7 @@ import (
 //  1. The waiter's context derives from that of a hold, as in a Do within a Do.
 //  2. The waiter's Keyed has held another ID throughout the wait, and that hold has no context.
 //     A leader has one, because it must stop when its lease ends. So a process that leads
-//     one shard and stands by for another does not count.
+//     one shard and stands by for another does not count. Neither does a waiting LockAll.
 
 // enclosingHold returns the innermost hold from whose context ctx derives, or nil.
 func enclosingHold(ctx context.Context) *Hold {
@@ -37,13 +37,15 @@ func (h *Hold) lasts() bool {
 
 // otherHoldLocked returns a hold that one of l's waiters seems to have, or nil.
 func (l *Lock) otherHoldLocked() *Hold {
+	inOrder := true
 	for w := range l.state.waiters.from(0) {
 		if w.enclosing.lasts() {
 			return w.enclosing
 		}
+		inOrder = inOrder && w.inOrder
 	}
 	oldest := l.cfg.group.oldestHold.get()
-	if oldest == nil || time.Since(oldest.since) < l.cfg.ttl {
+	if inOrder || oldest == nil || time.Since(oldest.since) < l.cfg.ttl {
 		return nil
 	}
 	return oldest.hold

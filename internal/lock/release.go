@@ -205,6 +205,7 @@ func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration
 	}
 	if errors.Is(err, protocol.ErrNotHeld) {
 		err = lease.ErrTaken
+		g.foundTaken.Store(true)
 	}
 	if err == nil || send.IsPanic(err) {
 		return err

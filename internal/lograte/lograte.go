@@ -83,7 +83,7 @@ func (l *Limiter) Record(k Kind, key string, err error) (write func()) {
 	return nil
 }
 
-// RecordAt is Record for a lock whose clock may be fake, and reads now. It makes no summaries,
+// RecordAt is Record for a lock whose clock is fake, and reads now. It makes no summaries,
 // because a timer on that clock would disturb a test, and a real one would outlast it. Instead
 // it logs the first error in each interval of that clock, or with PerKey every error.
 func (l *Limiter) RecordAt(now time.Time, k Kind, key string, err error) (write func()) {

@@ -48,6 +48,7 @@ type Client interface {
 	Masters(ctx context.Context) ([]Client, error)
 	ServerOf(key string) Server
 	Unreachable(key string) error
+	HasConnection(key string) bool
 	Closed(key string) bool
 	PoolsFull(key string) bool
 	DropIdle(key string, dropped func())

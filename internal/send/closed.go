@@ -15,16 +15,23 @@ const closedTimeout = 100 * time.Millisecond
 // that fails on purpose could trip a circuit breaker. So Closed looks for a connection to the
 // server of key, and only if there is none it starts a dial that is already canceled.
 func (d *direct) Closed(key string) bool {
-	if server := d.serverOf(key); server != nil {
-		single, pipelined := pools(server)
-		if single.TotalConns+pipelined.TotalConns > 0 {
-			return false
-		}
+	if d.HasConnection(key) {
+		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), closedTimeout)
 	defer cancel()
 	_, err := Wait(ctx, func() error { return Guard(d.dialCanceled) })
 	return errors.Is(err, redis.ErrClosed)
+}
+
+// HasConnection reports whether a pool has a connection to the server of key. It does not block.
+func (d *direct) HasConnection(key string) bool {
+	server := d.serverOf(key)
+	if server == nil {
+		return false
+	}
+	single, pipelined := pools(server)
+	return single.TotalConns+pipelined.TotalConns > 0
 }
 
 // dialCanceled returns redis.ErrClosed if the client is closed, and otherwise some other error.

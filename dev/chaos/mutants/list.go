@@ -475,4 +475,8 @@ var mutants = []mutant{
 		"recordBackground(", "record("}}},
 	{"a fake clock gets summaries in real time", []edit{{"internal/lograte/lograte.go",
 		", !k.period.IsZero():", ":"}}},
+	{"Do misses a loss that an inner unlock finds", []edit{{"internal/lock/release.go",
+		"g.foundTaken.Store(true)", ""}}},
+	{"a waiting LockAll warns of a deadlock", []edit{{"internal/lock/policy.go",
+		"w.inOrder = true", ""}}},
 }

@@ -1,7 +1,9 @@
 package contract_test
 
 import (
+	"context"
 	"errors"
+	"net"
 	"regexp"
 	"runtime"
 	"strings"
@@ -230,4 +232,38 @@ func TestLoggingSendsNoCommand(t *testing.T) {
 			t.Errorf("got %d requests, and the log:\n%s", trips.Load(), log)
 		}
 	})
+}
+
+// While a majority has connections, a quorum's log line needs no dial to the other servers.
+func TestLoggingDoesNotDialAFailedMinority(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		log := new(redistest.Log)
+		k, _, clients := closableKeyeds["quorum"](t, s, time.Minute, warlock.WithLogger(log.Logger()))
+		canceled := new(canceledDials)
+		clients[0].AddHook(canceled)
+		s.Link.Down()
+		for range 3 {
+			k.Lock(locktest.ID)
+			time.Sleep(time.Second)
+			k.Unlock(locktest.ID)
+		}
+		if log.Count("is not voting") == 0 || canceled.count.Load() > 0 {
+			t.Errorf("got %d canceled dials, and the log:\n%s", canceled.count.Load(), log)
+		}
+	})
+}
+
+// canceledDials is a hook that counts the dials whose context is done.
+type canceledDials struct {
+	redistest.Hook
+	count atomic.Int32
+}
+
+func (h *canceledDials) DialHook(next redis.DialHook) redis.DialHook {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if ctx.Err() != nil {
+			h.count.Add(1)
+		}
+		return next(ctx, network, addr)
+	}
 }

@@ -214,3 +214,18 @@ func TestDeadlockBehindAStandbyIsLogged(t *testing.T) {
 		locktest.Contains(t, n.log.String(), deadlockWarning, "holding=invoice:outer")
 	})
 }
+
+// DoAll holds the smaller IDs while it waits, but in an order that causes no deadlock.
+func TestDoAllThatWaitsDoesNotWarn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewKeyed(s, nestedTTL).Lock("z")
+		n := newNester(s)
+		locktest.Begin(t, func(ctx context.Context) error {
+			return n.keyed.DoAll(ctx, []string{"a", "z"}, noWork)
+		})
+		time.Sleep(time.Minute)
+		if log := n.log.String(); log != "" || n.keyed.Lease("a") == nil {
+			t.Errorf("the first ID has the lease %v, and the log is:\n%s", n.keyed.Lease("a"), log)
+		}
+	})
+}

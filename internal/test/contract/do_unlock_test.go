@@ -80,6 +80,21 @@ func testCondWaitInDo(
 	}
 }
 
+// The unlock in fn can only log that the lock was gone, so Do reports it.
+func TestDoReportsALossThatAnInnerUnlockFinds(t *testing.T) {
+	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL)
+		err := f.Do(t.Context(), func(context.Context) error {
+			s.Do("FLUSHDB")
+			f.Unlock()
+			f.Lock()
+			return nil
+		})
+		mustMatch(t, err, warlock.ErrLeaseLost)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
 // Do reports the loss of either lease.
 func TestDoReportsALossAroundCondWait(t *testing.T) {
 	for _, lose := range []string{"before", "after"} {

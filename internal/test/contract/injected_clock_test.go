@@ -239,6 +239,7 @@ func TestFakeClockDefersNoLogLine(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
 		clock := clockwork.NewFakeClock()
+		time.Sleep(time.Millisecond) // as it does outside a bubble
 		k := warlock.NewKeyed(s.Client(failFast), locktest.Prefix, clockTTL,
 			warlock.WithClock(clock), warlock.WithLogger(log.Logger()))
 		lockEach(k, numberedIDs(3))
@@ -264,17 +265,24 @@ func TestFakeClockDefersNoLogLine(t *testing.T) {
 	})
 }
 
-// A program that injects the real clock still gets summaries.
+// A program that injects the real clock, or a wrapper of it, still gets summaries.
 func TestInjectedRealClockHasSummaries(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		log := new(redistest.Log)
-		k := warlock.NewKeyed(s.Client(failFast), locktest.Prefix, clockTTL,
-			warlock.WithClock(clockwork.NewRealClock()), warlock.WithLogger(log.Logger()))
-		s.Link.Down()
-		for _, id := range numberedIDs(5) {
-			k.TryLock(id)
-		}
-		time.Sleep(time.Minute)
-		locktest.Contains(t, log.String(), "locks=4")
-	})
+	for name, clock := range map[string]clockwork.Clock{
+		"plain":   clockwork.NewRealClock(),
+		"wrapped": funcClock{Clock: clockwork.NewRealClock(), now: time.Now},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				log := new(redistest.Log)
+				k := warlock.NewKeyed(s.Client(failFast), locktest.Prefix, clockTTL,
+					warlock.WithClock(clock), warlock.WithLogger(log.Logger()))
+				lockEach(k, numberedIDs(5))
+				s.Link.Down()
+				time.Sleep(time.Minute)
+				if log.Count("lease lost while") != 2 || log.Count("locks=4 keys=") != 1 {
+					t.Errorf("want a line and a summary for the lost leases, got:\n%s", log)
+				}
+			})
+		})
+	}
 }
