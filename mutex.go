@@ -164,9 +164,10 @@ func (m *Mutex) UnlockContext(ctx context.Context) error {
 //
 // As under Lock and a deferred Unlock, fn may unlock m and lock it again, which
 // is what [sync.Cond.Wait] does. That ends the first lease, and so cancels fn's
-// context. From then on, use ctx and [Mutex.Lease]. But fn must hold m when it
-// returns or panics. Otherwise Do unlocks whichever goroutine has locked m since,
-// or returns [ErrNotHeld] if none has.
+// context. From then on, use ctx and [Mutex.Lease]. Do reports the loss of the
+// first lease and of the last; that of any other is only logged. fn must hold m
+// when it returns or panics. Otherwise Do unlocks whichever goroutine has locked m
+// since, or returns [ErrNotHeld] if none has.
 //
 // If locking fails, Do returns the error from [Mutex.LockContext]. Otherwise it
 // returns fn's error, joined with [ErrLeaseLost] if the lease was lost before fn

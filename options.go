@@ -79,8 +79,8 @@ func WithShared() Option {
 // renewals are sent in the background. Package warlocktest keeps both in step.
 //
 // While nothing is held, retained or awaited, the clock has no timer of the lock's.
-// A lock that was released by its ID counts as held until its lease ends here too.
-// The timers are:
+// A lock that was released by its ID counts as held until its holder finds the
+// lease lost or expired. The timers are:
 //
 //   - One for a held Mutex or RWMutex, for the next renewal or the expiry. The
 //     locks of a Keyed share one, as do the permits of a Semaphore, and the calls
@@ -95,9 +95,9 @@ func WithShared() Option {
 // A fake clock's BlockUntil counts these timers too. To wait for a timer that your
 // code starts under a Mutex, call BlockUntil(2), or give the lock a clock of its own.
 //
-// With a fake clock, no warning is kept for a later summary, which could come after
-// the test has ended. Each lost lease is logged at once, and other repeated
-// warnings are dropped.
+// If the clock has an Advance method, no warning is kept for a later summary, which
+// could come after the test has ended. Each lost lease is logged at once, and other
+// repeated warnings are dropped.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		return invalid("WithClock(nil): omit the option for the real clock")

@@ -24,6 +24,27 @@ func TestOutageErrorNamesOnlyTheOutage(t *testing.T) {
 	})
 }
 
+// No line waits for a summary, which would come after the test has ended.
+func TestEachLostLeaseIsLoggedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		r := warlocktest.Start(t)
+		log := new(strings.Builder)
+		logger := slog.New(slog.NewTextHandler(log, nil))
+		k := warlock.NewKeyed(r.Client(), "lock:", ttl, warlock.WithoutRenewal(),
+			warlock.WithClock(r.Clock()), warlock.WithLogger(logger))
+		for _, id := range []string{"a", "b", "c"} {
+			k.Lock(id)
+			defer k.Unlock(id)
+		}
+		r.Advance(ttl)
+		synctest.Wait()
+		if n := strings.Count(log.String(), "lease lost while"); n != 3 {
+			t.Errorf("got %d lines for 3 lost leases:\n%s", n, log)
+		}
+	})
+}
+
 // Under Start, an unlock waits in real time. A bubble stands in for that here.
 func TestUnlockInAnOutageTakesASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

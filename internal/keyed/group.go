@@ -86,13 +86,7 @@ func (t *Table) DoAll(ctx context.Context, ids []string, fn func(context.Context
 	if err != nil {
 		return err
 	}
-	var holds []*lock.Hold
-	for _, id := range ids {
-		if h := t.Held(id, lock.Write); h != nil { // nil if someone unlocked it by mistake
-			holds = append(holds, h)
-		}
-	}
-	return lock.RunHolding(ctx, holds, fn, func(ctx context.Context) error {
+	return lock.RunHolding(ctx, t.holds(ids), fn, func(ctx context.Context) error {
 		var lost []error
 		for i, err := range t.unlockAll(ctx, ids) {
 			switch {
@@ -104,6 +98,16 @@ func (t *Table) DoAll(ctx context.Context, ids []string, fn func(context.Context
 		}
 		return joinErrors(lost)
 	})
+}
+
+// holds returns the holds on those of ids that are write-locked.
+func (t *Table) holds(ids []string) (holds []*lock.Hold) {
+	for _, id := range ids {
+		if h := t.Held(id, lock.Write); h != nil {
+			holds = append(holds, h)
+		}
+	}
+	return holds
 }
 
 // errPrefix starts every warlock error message.
@@ -303,7 +307,14 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 
 // lockNext locks ids[next] without releasing any others.
 func (g *group) lockNext(ctx context.Context, next int) error {
-	err := g.t.with(g.ids[next], func(l *lock.Lock) error { return l.LockInOrder(ctx) })
+	holds := g.t.holds(g.heldIDs())
+	for _, h := range holds {
+		h.SetInOrder(true)
+	}
+	err := g.t.LockContext(ctx, g.ids[next], lock.Write)
+	for _, h := range holds {
+		h.SetInOrder(false)
+	}
 	if err == nil {
 		g.markHeld(next, g.t.template.Clock().Now())
 	}

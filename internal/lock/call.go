@@ -21,20 +21,10 @@ func (l *Lock) LockContext(ctx context.Context, mode Mode) error {
 	return err
 }
 
-// LockInOrder is LockContext for a writer that holds other locks, but avoids deadlock.
-func (l *Lock) LockInOrder(ctx context.Context) error {
-	_, err := l.caller().lockWithLimits(ctx, Write, waitInOrder)
-	return err
-}
-
 func (c caller) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
-	return c.lockWithLimits(ctx, mode, waitInQueue)
-}
-
-// lockWithLimits runs p for at most MaxWait, or makes Attempts attempts instead.
-func (c caller) lockWithLimits(ctx context.Context, mode Mode, p policy) (*Hold, error) {
 	ctx, stop := c.cfg.group.withMaxWait(ctx, c.opts.MaxWait)
 	defer stop()
+	p := waitInQueue
 	if c.opts.Attempts > 0 {
 		p = tryRepeatedly
 	}

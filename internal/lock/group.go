@@ -83,6 +83,13 @@ func (g *group) onQuorum() bool {
 	return ok
 }
 
+// hasFakeClock reports whether a test advances g's clock. Another injected clock is probably a
+// program's wrapper of the real one.
+func (g *group) hasFakeClock() bool {
+	_, advances := g.clock.(interface{ Advance(time.Duration) })
+	return advances || g.hooks.Track != nil // package warlocktest wraps the clock
+}
+
 // newSender returns a Sender for the group's requests to client.
 func (g *group) newSender(client send.Client) send.Sender {
 	var s send.Sender = client

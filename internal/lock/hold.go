@@ -19,7 +19,10 @@ type Hold struct {
 	status       atomic.Int32 // transferable, pinned or handedOff
 	lossReported atomic.Bool  // the Lost event was emitted
 	released     atomic.Bool  // Release was called
-	hasContext   atomic.Bool  // the holder has a context that ends with it (see nesting.go)
+
+	// See nesting.go.
+	hasContext atomic.Bool // the holder has a context that ends with it
+	inOrder    atomic.Bool // the holder is a LockAll that is waiting
 
 	values atomic.Pointer[context.Context] // given to Acquire; nil once the holder is done
 

@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
-
-	"github.com/jonboulle/clockwork"
 
 	"github.com/warlock-go/warlock/internal/lograte"
 )
@@ -15,7 +12,7 @@ import (
 // lines are rate limited, together with those of the client's other locks.
 //
 // Once the client is closed, it logs only the failure of a call, before that call returns. The
-// log may be gone by then: a test's panics if it is used after the test has ended.
+// log may be gone by then: a test's log panics if it is used after the test has ended.
 type logger struct {
 	cfg  *config
 	opts *CallOptions
@@ -38,17 +35,10 @@ func (l logger) record(message, op string, err error) (write func()) {
 		Logger: l.opts.currentLogger(), Message: message, Op: op,
 		PerKey: errors.Is(err, ErrLeaseLost),
 	}
-	if !tellsRealTime(l.cfg.clock) {
+	if l.cfg.group.hasFakeClock() {
 		return l.cfg.group.logLimiter.RecordAt(l.cfg.clock.Now(), kind, l.key, err)
 	}
 	return l.cfg.group.logLimiter.Record(kind, l.key, err)
-}
-
-// tellsRealTime reports whether clock is the real one, or a program's wrapper of it.
-func tellsRealTime(clock clockwork.Clock) bool {
-	before := time.Now()
-	now := clock.Now()
-	return !now.Before(before) && !now.After(time.Now())
 }
 
 // recordBackground is record for a line that may be written after all calls have returned.

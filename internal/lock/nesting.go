@@ -13,7 +13,8 @@ import (
 //  1. The waiter's context derives from that of a hold, as in a Do within a Do.
 //  2. The waiter's Keyed has held another ID throughout the wait, and that hold has no context.
 //     A leader has one, because it must stop when its lease ends. So a process that leads
-//     one shard and stands by for another does not count. Neither does a waiting LockAll.
+//     one shard and stands by for another does not count. Neither do the IDs that a LockAll
+//     holds while it waits, because it keeps to an order.
 
 // enclosingHold returns the innermost hold from whose context ctx derives, or nil.
 func enclosingHold(ctx context.Context) *Hold {
@@ -35,25 +36,29 @@ func (h *Hold) lasts() bool {
 	return g.lease.Remaining(g.lock.cfg.clock.Now()) > 0
 }
 
+// SetInOrder records whether h belongs to a LockAll that is waiting.
+func (h *Hold) SetInOrder(inOrder bool) { h.inOrder.Store(inOrder) }
+
+// mayBeAnyones reports whether any waiter of its Keyed may have h: the second sign above.
+func (h *Hold) mayBeAnyones() bool { return !h.hasContext.Load() && !h.inOrder.Load() }
+
 // otherHoldLocked returns a hold that one of l's waiters seems to have, or nil.
 func (l *Lock) otherHoldLocked() *Hold {
-	inOrder := true
 	for w := range l.state.waiters.from(0) {
 		if w.enclosing.lasts() {
 			return w.enclosing
 		}
-		inOrder = inOrder && w.inOrder
 	}
 	oldest := l.cfg.group.oldestHold.get()
-	if inOrder || oldest == nil || time.Since(oldest.since) < l.cfg.ttl {
+	if oldest == nil || time.Since(oldest.since) < l.cfg.ttl {
 		return nil
 	}
 	return oldest.hold
 }
 
-// An oldestHold finds the oldest hold without a context among the locks of a Keyed. It looks
-// at each when it is renewed, so short holds cost nothing. It is safe for concurrent use, and
-// a nil oldestHold finds none.
+// An oldestHold finds the oldest hold of a Keyed that may be anyone's. It looks at each when it
+// is renewed, so short holds cost nothing. It is safe for concurrent use, and a nil oldestHold
+// finds none.
 type oldestHold struct{ current atomic.Pointer[datedHold] }
 
 // A datedHold is a hold, and the earliest real time at which it is known to have been held.
@@ -67,7 +72,7 @@ func (o *oldestHold) get() *datedHold {
 		return nil
 	}
 	d := o.current.Load()
-	if d == nil || !d.hold.lasts() || d.hold.hasContext.Load() {
+	if d == nil || !d.hold.lasts() || !d.hold.mayBeAnyones() {
 		return nil
 	}
 	return d
@@ -85,7 +90,7 @@ func (o *oldestHold) consider(g *grant) {
 			since = time.Now()
 		}
 		older := oldest == nil || since.Before(oldest.since)
-		if older && g.holders > 0 && !g.hold.hasContext.Load() {
+		if older && g.holders > 0 && g.hold.mayBeAnyones() {
 			g.hold.exposed.Store(true) // so that the next holder does not reuse it
 			o.current.Store(&datedHold{hold: g.hold, since: since})
 		}

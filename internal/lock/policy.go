@@ -18,12 +18,6 @@ func waitInQueue(c caller, w *waiter) (*Hold, error) {
 	return nil, c.callError(w)
 }
 
-// waitInOrder is waitInQueue for a call of LockAll.
-func waitInOrder(c caller, w *waiter) (*Hold, error) {
-	w.inOrder = true
-	return waitInQueue(c, w)
-}
-
 // waitUntilDurable is waitInQueue, but retries if too few replicas acknowledge a grant.
 func waitUntilDurable(c caller, w *waiter) (*Hold, error) {
 	for delay := pollBackoff; ; w.reset() {

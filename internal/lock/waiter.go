@@ -15,7 +15,6 @@ type waiter struct {
 
 	served  bool // result is final
 	blocked bool // at a gate, it has had to wait for more than its first request
-	inOrder bool // it is LockAll's, so the other IDs that it holds cause no deadlock
 
 	ctx          context.Context
 	opts         *CallOptions

@@ -64,6 +64,7 @@ type Op struct {
 	Read      bool   // takes a read lock
 	Try       bool   // the call does not queue
 	Single    bool   // the op has a lock value of its own, as with Acquire
+	Scoped    bool   // the call is Do or RDo, which unlocks the hold that it took
 	Multi     bool   // the call locks several IDs, and may release some while waiting
 	Limited   bool   // renewal may stop before the hold ends
 	Expires   bool   // Acquire without renewal: expiry is not reported as a loss
@@ -350,7 +351,7 @@ func (h *History) holdEnd(o *Op) Instant {
 // until the lingering reader unlocks.
 func (h *History) unlockOf(o *Op) Instant {
 	at := o.UnlockCalled
-	if at == 0 || !o.Read || o.Single || o.Released || o.Lost != 0 {
+	if at == 0 || !o.Read || o.Single || o.Scoped || o.Released || o.Lost != 0 {
 		return at
 	}
 	for _, b := range h.Ops {

@@ -477,6 +477,6 @@ var mutants = []mutant{
 		", !k.period.IsZero():", ":"}}},
 	{"Do misses a loss that an inner unlock finds", []edit{{"internal/lock/release.go",
 		"g.foundTaken.Store(true)", ""}}},
-	{"a waiting LockAll warns of a deadlock", []edit{{"internal/lock/policy.go",
-		"w.inOrder = true", ""}}},
+	{"a waiting LockAll warns of a deadlock", []edit{{"internal/keyed/group.go",
+		"h.SetInOrder(true)", "h.SetInOrder(false)"}}},
 }

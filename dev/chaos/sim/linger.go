@@ -48,8 +48,9 @@ func (a *attempt) linger() {
 	p.sleep(d)
 }
 
-// do holds the lock using Do or RDo. They only log a failed release, so it may have failed.
+// do holds the lock using Do or RDo.
 func (a *attempt) do(ctx context.Context, c choices, ended func() time.Time) {
+	a.Scoped = true
 	a.record()
 	a.logf("locks, with Do")
 	err := a.Locker.Do(ctx, func(ctx context.Context) error {
@@ -66,7 +67,9 @@ func (a *attempt) do(ctx context.Context, c choices, ended func() time.Time) {
 		return
 	}
 	a.RecordUnlock(a.process.now(), err)
-	a.Released = false
+	if p := a.process.plan; len(p.Faults) > 0 || p.Attack != nil {
+		a.Released = false // Do only logs a failed release
+	}
 	a.logf("has unlocked: %v", err)
 	a.record()
 }

@@ -57,6 +57,15 @@ func (n *nester) watchLease(ctx context.Context, id string, inner contextCall) e
 	})
 }
 
+func (n *nester) lockAll(ctx context.Context, id string, inner contextCall) error {
+	unlock, err := n.keyed.LockAll(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return inner(ctx)
+}
+
 func (n *nester) do(ctx context.Context, id string, inner contextCall) error {
 	return n.keyed.Do(ctx, id, inner)
 }
@@ -104,6 +113,7 @@ func untilDone(ctx context.Context) error {
 func TestDeadlockIsLogged(t *testing.T) {
 	for name, c := range map[string]struct{ outer, inner nesting }{
 		"Lock":          {(*nester).lock, (*nester).lock},
+		"LockAll":       {(*nester).lockAll, (*nester).lockAll},
 		"RLock":         {(*nester).read, (*nester).lock},
 		"Lease.Context": {(*nester).watchLease, (*nester).mutex},
 		"Keyed.Do":      {(*nester).do, (*nester).do},
@@ -223,6 +233,7 @@ func TestDoAllThatWaitsDoesNotWarn(t *testing.T) {
 		locktest.Begin(t, func(ctx context.Context) error {
 			return n.keyed.DoAll(ctx, []string{"a", "z"}, noWork)
 		})
+		locktest.Begin(t, func(ctx context.Context) error { return n.do(ctx, "z", noWork) })
 		time.Sleep(time.Minute)
 		if log := n.log.String(); log != "" || n.keyed.Lease("a") == nil {
 			t.Errorf("the first ID has the lease %v, and the log is:\n%s", n.keyed.Lease("a"), log)

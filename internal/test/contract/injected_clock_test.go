@@ -239,7 +239,6 @@ func TestFakeClockDefersNoLogLine(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
 		clock := clockwork.NewFakeClock()
-		time.Sleep(time.Millisecond) // as it does outside a bubble
 		k := warlock.NewKeyed(s.Client(failFast), locktest.Prefix, clockTTL,
 			warlock.WithClock(clock), warlock.WithLogger(log.Logger()))
 		lockEach(k, numberedIDs(3))
@@ -270,6 +269,10 @@ func TestInjectedRealClockHasSummaries(t *testing.T) {
 	for name, clock := range map[string]clockwork.Clock{
 		"plain":   clockwork.NewRealClock(),
 		"wrapped": funcClock{Clock: clockwork.NewRealClock(), now: time.Now},
+		"offset": funcClock{
+			Clock: clockwork.NewRealClock(),
+			now:   func() time.Time { return time.Now().Add(5 * time.Millisecond) },
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
