@@ -95,8 +95,9 @@ func WithShared() Option {
 // A fake clock's BlockUntil counts these timers too. To wait for a timer that your
 // code starts under a Mutex, call BlockUntil(2), or give the lock a clock of its own.
 //
-// If the clock has an Advance method, no warning is kept for a later summary, which
-// could come after the test has ended. Each lost lease is logged at once, and other
+// A clock counts as fake if it has clockwork's Advance method, or is more than a
+// second from the real time. No warning is then kept for a later summary, which could
+// come after the test has ended. Each lost lease is logged at once, and other
 // repeated warnings are dropped.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {

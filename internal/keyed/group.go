@@ -86,7 +86,13 @@ func (t *Table) DoAll(ctx context.Context, ids []string, fn func(context.Context
 	if err != nil {
 		return err
 	}
-	return lock.RunHolding(ctx, t.holds(ids), fn, func(ctx context.Context) error {
+	var holds []*lock.Hold
+	for _, id := range ids {
+		if h := t.Held(id, lock.Write); h != nil { // nil if someone unlocked it by mistake
+			holds = append(holds, h)
+		}
+	}
+	return lock.RunHolding(ctx, holds, fn, func(ctx context.Context) error {
 		var lost []error
 		for i, err := range t.unlockAll(ctx, ids) {
 			switch {
@@ -98,16 +104,6 @@ func (t *Table) DoAll(ctx context.Context, ids []string, fn func(context.Context
 		}
 		return joinErrors(lost)
 	})
-}
-
-// holds returns the holds on those of ids that are write-locked.
-func (t *Table) holds(ids []string) (holds []*lock.Hold) {
-	for _, id := range ids {
-		if h := t.Held(id, lock.Write); h != nil {
-			holds = append(holds, h)
-		}
-	}
-	return holds
 }
 
 // errPrefix starts every warlock error message.
@@ -149,6 +145,7 @@ func (t *Table) lockAll(ctx context.Context, ids []string) (ordered []string, er
 	ctx, stop := t.template.WithMaxWait(ctx)
 	defer stop()
 	g := &group{t: t, ids: ids, held: make([]bool, len(ids))}
+	defer g.endOrder()
 	all := false
 	defer func() {
 		if !all { // also runs if a client hook panics
@@ -176,6 +173,10 @@ type group struct {
 	held  []bool     // whether ids[i] is locked
 	since time.Time  // when the oldest held ID was locked
 	busy  *lock.Busy // the last ID that was found busy, or nil
+
+	// ordered has the last hold of each ID, from the first wait on. Until the call returns, these
+	// holds cannot be part of a deadlock, and so are no reason to warn of one.
+	ordered []*lock.Hold
 
 	// denied is the error from a release that an ACL denied. That ID stays locked in
 	// Redis, so continuing would mean waiting for this call's own lease to expire.
@@ -273,11 +274,40 @@ func (g *group) markHeld(i int, since time.Time) {
 		g.since = since
 	}
 	g.held[i] = true
+	if g.ordered != nil {
+		g.markOrdered(i)
+	}
+}
+
+// beginOrder fills g.ordered, unless an earlier wait has.
+func (g *group) beginOrder() {
+	if g.ordered != nil {
+		return
+	}
+	g.ordered = make([]*lock.Hold, len(g.ids))
+	for i, held := range g.held {
+		if held {
+			g.markOrdered(i)
+		}
+	}
+}
+
+func (g *group) markOrdered(i int) {
+	g.ordered[i] = g.t.Held(g.ids[i], lock.Write)
+	g.ordered[i].SetInOrder(true)
+}
+
+// endOrder lets the holds count like any others.
+func (g *group) endOrder() {
+	for _, h := range g.ordered {
+		h.SetInOrder(false)
+	}
 }
 
 // waitFor locks ids[next]. If that takes longer than holdLimit, it releases all
 // other IDs while it waits.
 func (g *group) waitFor(ctx context.Context, next int) error {
+	g.beginOrder()
 	limit, limited := g.holdLimit(next)
 	if !limited {
 		return g.lockNext(ctx, next)
@@ -307,14 +337,7 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 
 // lockNext locks ids[next] without releasing any others.
 func (g *group) lockNext(ctx context.Context, next int) error {
-	holds := g.t.holds(g.heldIDs())
-	for _, h := range holds {
-		h.SetInOrder(true)
-	}
 	err := g.t.LockContext(ctx, g.ids[next], lock.Write)
-	for _, h := range holds {
-		h.SetInOrder(false)
-	}
 	if err == nil {
 		g.markHeld(next, g.t.template.Clock().Now())
 	}

@@ -83,11 +83,12 @@ func (g *group) onQuorum() bool {
 	return ok
 }
 
-// hasFakeClock reports whether a test advances g's clock. Another injected clock is probably a
-// program's wrapper of the real one.
+// hasFakeClock reports whether g's clock seems to be a test's, rather than the real one or a
+// program's wrapper of that. A wrapper of a fake clock hides Advance, so its time must tell.
 func (g *group) hasFakeClock() bool {
 	_, advances := g.clock.(interface{ Advance(time.Duration) })
-	return advances || g.hooks.Track != nil // package warlocktest wraps the clock
+	tracked := g.hooks.Track != nil // by package warlocktest
+	return advances || tracked || g.clock != RealClock && time.Since(g.clock.Now()).Abs() > time.Second
 }
 
 // newSender returns a Sender for the group's requests to client.

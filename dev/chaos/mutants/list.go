@@ -54,8 +54,8 @@ var mutants = []mutant{
 	{"a local hand-off reuses the token", []edit{{goHandOff,
 		"return token + 1, token < g.lastToken", "return token, token < g.lastToken"}}},
 	{"a canceled wait does not release its grant", []edit{{"internal/lock/actions.go",
-		"!= cleanup.Clean {\n\t\t\tl.releaser().releaseAsync", "< 0 {\nl.releaser().releaseAsync"}, {goSubscriber,
-		"case n.Round > 0 &&", "case false &&"}}},
+		"!= cleanup.Clean {\n\t\t\tl.releaser().releaseAsync", "< 0 {\nl.releaser().releaseAsync"},
+		{goSubscriber, "case n.Round > 0 &&", "case false &&"}}},
 	{"the subscriber never stops", []edit{{goSubscriber,
 		"if sub.waiting == 0 && sub.session != nil {", "if false {"}, {goSession,
 		"if sub.session == s && sub.waiting == 0 {", "if false {"}}},
@@ -478,5 +478,5 @@ var mutants = []mutant{
 	{"Do misses a loss that an inner unlock finds", []edit{{"internal/lock/release.go",
 		"g.foundTaken.Store(true)", ""}}},
 	{"a waiting LockAll warns of a deadlock", []edit{{"internal/keyed/group.go",
-		"h.SetInOrder(true)", "h.SetInOrder(false)"}}},
+		"SetInOrder(true)", "SetInOrder(false)"}}},
 }

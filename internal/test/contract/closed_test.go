@@ -239,31 +239,28 @@ func TestLoggingDoesNotDialAFailedMinority(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
 		k, _, clients := closableKeyeds["quorum"](t, s, time.Minute, warlock.WithLogger(log.Logger()))
-		canceled := new(canceledDials)
-		clients[0].AddHook(canceled)
+		canceled := new(atomic.Int32)
+		clients[0].AddHook(countCanceledDials(canceled))
 		s.Link.Down()
 		for range 3 {
 			k.Lock(locktest.ID)
 			time.Sleep(time.Second)
 			k.Unlock(locktest.ID)
 		}
-		if log.Count("is not voting") == 0 || canceled.count.Load() > 0 {
-			t.Errorf("got %d canceled dials, and the log:\n%s", canceled.count.Load(), log)
+		if log.Count("is not voting") == 0 || canceled.Load() > 0 {
+			t.Errorf("got %d canceled dials, and the log:\n%s", canceled.Load(), log)
 		}
 	})
 }
 
-// canceledDials is a hook that counts the dials whose context is done.
-type canceledDials struct {
-	redistest.Hook
-	count atomic.Int32
-}
-
-func (h *canceledDials) DialHook(next redis.DialHook) redis.DialHook {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if ctx.Err() != nil {
-			h.count.Add(1)
+// countCanceledDials returns a hook that counts the dials whose context is done.
+func countCanceledDials(count *atomic.Int32) redistest.Hook {
+	return redistest.Hook{Dial: func(next redis.DialHook) redis.DialHook {
+		return func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if ctx.Err() != nil {
+				count.Add(1)
+			}
+			return next(ctx, network, addr)
 		}
-		return next(ctx, network, addr)
-	}
+	}}
 }

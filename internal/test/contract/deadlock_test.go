@@ -2,6 +2,8 @@ package contract_test
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -238,5 +240,63 @@ func TestDoAllThatWaitsDoesNotWarn(t *testing.T) {
 		if log := n.log.String(); log != "" || n.keyed.Lease("a") == nil {
 			t.Errorf("the first ID has the lease %v, and the log is:\n%s", n.keyed.Lease("a"), log)
 		}
+	})
+}
+
+// Nor do they count between two waits, while DoAll tries the remaining IDs.
+func TestDoAllBetweenWaitsDoesNotWarn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder := locktest.NewKeyed(s, nestedTTL)
+		lockEach(holder, []string{"b", "other"})
+		n := newNester(s)
+		const gap = nestedTTL * 2 / 3
+		from := time.Now().Add(nestedTTL * 3 / 2)
+		n.client.AddHook(holdBack(locktest.Prefix+"c", from, from.Add(gap)))
+		all := locktest.Begin(t, func(ctx context.Context) error {
+			return n.keyed.DoAll(ctx, []string{"a", "b", "c"}, noWork)
+		})
+		locktest.Begin(t, func(ctx context.Context) error { return n.do(ctx, "other", noWork) })
+		time.Sleep(time.Until(from))
+		holder.Unlock("b")
+		all.SucceedsAfter(gap, gap)
+		if log := n.log.String(); strings.Contains(log, deadlockWarning) {
+			t.Errorf("got the log:\n%s", log)
+		}
+	})
+}
+
+// holdBack returns a hook that delays the requests for key between from and to.
+func holdBack(key string, from, to time.Time) redistest.Hook {
+	delay := func(cmds ...redis.Cmder) {
+		for _, cmd := range cmds {
+			if slices.Contains(cmd.Args(), any(key)) && !time.Now().Before(from) {
+				time.Sleep(time.Until(to))
+			}
+		}
+	}
+	return redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			delay(cmd)
+			return next(ctx, cmd)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			delay(cmds...)
+			return next(ctx, cmds)
+		},
+	}
+}
+
+// Once LockAll has returned, its IDs count like any others, also if it had to wait.
+func TestWaitAfterLockAllIsLogged(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder := locktest.NewKeyed(s, nestedTTL)
+		lockEach(holder, []string{"b", "other"})
+		time.AfterFunc(time.Second, func() { holder.Unlock("b") })
+		n := newNester(s)
+		unlock, err := n.keyed.LockAll(t.Context(), "a", "b")
+		mustMatch(t, err, nil)
+		defer unlock()
+		mustMatch(t, n.lock(deadlineIn(t, 3*nestedTTL), "other", noWork), context.DeadlineExceeded)
+		locktest.Contains(t, n.log.String(), deadlockWarning)
 	})
 }

@@ -236,9 +236,24 @@ func TestClockThatIsNotComparable(t *testing.T) {
 // With a fake clock, no line waits for a timer. So none comes after a test has ended, even if that
 // does not close its client.
 func TestFakeClockDefersNoLogLine(t *testing.T) {
+	t.Run("plain", func(t *testing.T) {
+		testNoLineIsDeferred(t, func() (*clockwork.FakeClock, clockwork.Clock) {
+			fake := clockwork.NewFakeClock()
+			return fake, fake
+		})
+	})
+	t.Run("wrapped", func(t *testing.T) {
+		testNoLineIsDeferred(t, func() (*clockwork.FakeClock, clockwork.Clock) {
+			fake := clockwork.NewFakeClockAt(time.Now().Add(time.Hour))
+			return fake, funcClock{Clock: fake, now: fake.Now}
+		})
+	})
+}
+
+func testNoLineIsDeferred(t *testing.T, newClock func() (*clockwork.FakeClock, clockwork.Clock)) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
-		clock := clockwork.NewFakeClock()
+		fake, clock := newClock()
 		k := warlock.NewKeyed(s.Client(failFast), locktest.Prefix, clockTTL,
 			warlock.WithClock(clock), warlock.WithLogger(log.Logger()))
 		lockEach(k, numberedIDs(3))
@@ -250,7 +265,7 @@ func TestFakeClockDefersNoLogLine(t *testing.T) {
 			if n := log.Count("attempt failed"); n != round+1 {
 				t.Fatalf("got %d lines in %d intervals:\n%s", n, round+1, log)
 			}
-			clock.Advance(clockTTL)
+			fake.Advance(clockTTL)
 			s.WaitIdle()
 		}
 		if n := log.Count("lease lost while"); n != 3 {
