@@ -98,7 +98,7 @@ func WithShared() Option {
 // A clock counts as fake if it has clockwork's Advance method, or is more than a
 // second from the real time. No warning is then kept for a later summary, which could
 // come after the test has ended. Each lost lease is logged at once, and other
-// repeated warnings are dropped.
+// repeated warnings are dropped. To wrap a fake clock, start it with NewFakeClockAt.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		return invalid("WithClock(nil): omit the option for the real clock")

@@ -174,8 +174,8 @@ type group struct {
 	since time.Time  // when the oldest held ID was locked
 	busy  *lock.Busy // the last ID that was found busy, or nil
 
-	// ordered has the last hold of each ID, from the first wait on. Until the call returns, these
-	// holds cannot be part of a deadlock, and so are no reason to warn of one.
+	// ordered has the most recent hold of each ID, from the first wait on. The call keeps to an
+	// order, so until it returns, these holds are no reason to warn of a deadlock.
 	ordered []*lock.Hold
 
 	// denied is the error from a release that an ACL denied. That ID stays locked in

@@ -22,7 +22,7 @@ type Hold struct {
 
 	// See nesting.go.
 	hasContext atomic.Bool // the holder has a context that ends with it
-	inOrder    atomic.Bool // the holder is a LockAll that has yet to return
+	inOrder    atomic.Bool // see SetInOrder
 
 	values atomic.Pointer[context.Context] // given to Acquire; nil once the holder is done
 

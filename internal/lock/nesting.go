@@ -14,7 +14,7 @@ import (
 //  2. The waiter's Keyed has held another ID throughout the wait, and that hold has no context.
 //     A leader has one, because it must stop when its lease ends. So a process that leads
 //     one shard and stands by for another does not count. Neither do the IDs that a LockAll
-//     holds before it returns, because it keeps to an order.
+//     holds from its first wait until it returns, because it keeps to an order.
 
 // enclosingHold returns the innermost hold from whose context ctx derives, or nil.
 func enclosingHold(ctx context.Context) *Hold {
@@ -36,7 +36,8 @@ func (h *Hold) lasts() bool {
 	return g.lease.Remaining(g.lock.cfg.clock.Now()) > 0
 }
 
-// SetInOrder records whether h belongs to a LockAll that has yet to return. h may be nil.
+// SetInOrder records whether h belongs to a LockAll that has had to wait, and has yet to return.
+// h may be nil.
 func (h *Hold) SetInOrder(inOrder bool) {
 	if h != nil {
 		h.inOrder.Store(inOrder)
