@@ -39,6 +39,7 @@ func TestStateAllInterleavings(t *testing.T) {
 		"0W 0W 1w": {{}, {lostReplies: 1}}, "0R 0W 1r": {{}, {lostReplies: 1}},
 		"0W 0R 0R":    {{}, {lostReplies: 1}},
 		"0r 0W 0w":    {{expiries: 1, lostReplies: 1}},
+		"0r 0R 0r":    {{expiries: 1, lostReplies: 1}},
 		"0r 0r 0w":    {{expiries: 1, deletes: 1}, {deletes: 1, giveUps: 1, retains: true}},
 		"0r 0R 0w":    {{expiries: 1}, {deletes: 1, lostReplies: 1}},
 		"0w 0w 1w 1W": {{}, {lostReplies: 1}, {retains: true}},
