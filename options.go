@@ -95,10 +95,9 @@ func WithShared() Option {
 // A fake clock's BlockUntil counts these timers too. To wait for a timer that your
 // code starts under a Mutex, call BlockUntil(2), or give the lock a clock of its own.
 //
-// A clock counts as fake if it has clockwork's Advance method, or is more than a
-// second from the real time. No warning is then kept for a later summary, which could
-// come after the test has ended. Each lost lease is logged at once, and other
-// repeated warnings are dropped. To wrap a fake clock, start it with NewFakeClockAt.
+// With a fake clock, no warning is kept for a later summary, which could come after
+// the test has ended. Each lost lease is logged at once, and other repeated warnings
+// are dropped. A wrapper of the real clock still gets summaries.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		return invalid("WithClock(nil): omit the option for the real clock")

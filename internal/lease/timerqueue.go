@@ -30,7 +30,7 @@ type queuedTimer struct {
 	index    int // index in the heap, or -1 if not pending
 }
 
-// RealClock is the clock that no test can observe.
+// RealClock is the default clock. Unlike a fake one, it does not reveal its timers.
 var RealClock = clockwork.NewRealClock()
 
 // NewTimerQueue returns an empty TimerQueue that uses clock.

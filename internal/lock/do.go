@@ -96,7 +96,8 @@ func runHolding(
 // unlockHolds calls unlock. It returns an error if a lease was lost or a lock was not held, and
 // logs any other.
 func unlockHolds(ctx context.Context, holds []*Hold, unlock func(context.Context) error) error {
-	var lost error // unlock may end later holds, which know nothing of it
+	// If fn has unlocked and locked again, unlock sees only the new lease.
+	var lost error
 	for _, h := range holds {
 		lost = cmp.Or(lost, h.loss())
 	}

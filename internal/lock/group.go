@@ -25,6 +25,7 @@ type group struct {
 	batching batching
 	hooks    Hooks
 	store    store
+	created  *clockReading // nil if clock is RealClock
 
 	queues     *Table[queueKey, caller] // for Acquire (see bykey.go), and otherwise nil
 	oldestHold *oldestHold              // for a Keyed, and otherwise nil
@@ -49,6 +50,9 @@ const (
 // newGroup returns a group without a store.
 func newGroup(clock clockwork.Clock, hooks Hooks, b batching) *group {
 	g := &group{clock: clock, timers: clock, batching: b, hooks: hooks}
+	if clock != RealClock {
+		g.created = &clockReading{own: clock.Now(), real: time.Now()}
+	}
 	if b == batched {
 		g.timers = lease.NewTimerQueue(clock)
 	}
@@ -81,14 +85,6 @@ func (g *group) byKey() bool { return g.queues != nil }
 func (g *group) onQuorum() bool {
 	_, ok := g.store.(*quorumStore)
 	return ok
-}
-
-// hasFakeClock reports whether g's clock seems to be a test's, rather than the real one or a
-// program's wrapper of that. A wrapper of a fake clock hides Advance, so its time must tell.
-func (g *group) hasFakeClock() bool {
-	_, advances := g.clock.(interface{ Advance(time.Duration) })
-	tracked := g.hooks.Track != nil // by package warlocktest
-	return advances || tracked || g.clock != RealClock && time.Since(g.clock.Now()).Abs() > time.Second
 }
 
 // newSender returns a Sender for the group's requests to client.

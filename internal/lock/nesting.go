@@ -10,7 +10,7 @@ import (
 // waiter holds another lock. Go does not say which goroutine has locked what, so the watchdog
 // goes by two signs:
 //
-//  1. The waiter's context derives from that of a hold, as in a Do within a Do.
+//  1. The waiter's context derives from that of another hold, as when calls of Do are nested.
 //  2. The waiter's Keyed has held another ID throughout the wait, and that hold has no context.
 //     A leader has one, because it must stop when its lease ends. So a process that leads
 //     one shard and stands by for another does not count. Neither do the IDs that a LockAll
@@ -27,8 +27,8 @@ func enclosingHold(ctx context.Context) *Hold {
 	return nil
 }
 
-// lasts reports whether h, which must be exposed or nil, is held under a valid lease.
-func (h *Hold) lasts() bool {
+// isHeld reports whether h, which must be exposed or nil, is held under a valid lease.
+func (h *Hold) isHeld() bool {
 	if h == nil || h.status.Load() == handedOff {
 		return false
 	}
@@ -44,13 +44,14 @@ func (h *Hold) SetInOrder(inOrder bool) {
 	}
 }
 
-// mayBeAnyones reports whether any waiter of its Keyed may have h: the second sign above.
-func (h *Hold) mayBeAnyones() bool { return !h.hasContext.Load() && !h.inOrder.Load() }
+// isUnattributed reports whether nothing says which call has h, so that any waiter of its Keyed
+// might. That is the second sign above.
+func (h *Hold) isUnattributed() bool { return !h.hasContext.Load() && !h.inOrder.Load() }
 
 // otherHoldLocked returns a hold that one of l's waiters seems to have, or nil.
 func (l *Lock) otherHoldLocked() *Hold {
 	for w := range l.state.waiters.from(0) {
-		if w.enclosing.lasts() {
+		if w.enclosing.isHeld() {
 			return w.enclosing
 		}
 	}
@@ -61,9 +62,9 @@ func (l *Lock) otherHoldLocked() *Hold {
 	return oldest.hold
 }
 
-// An oldestHold finds the oldest hold of a Keyed that may be anyone's. It looks at each when it
-// is renewed, so short holds cost nothing. It is safe for concurrent use, and a nil oldestHold
-// finds none.
+// An oldestHold finds the oldest unattributed hold of a Keyed. It looks at each when it is
+// renewed, so short holds cost nothing. It is safe for concurrent use, and a nil oldestHold finds
+// none.
 type oldestHold struct{ current atomic.Pointer[datedHold] }
 
 // A datedHold is a hold, and the earliest real time at which it is known to have been held.
@@ -77,7 +78,7 @@ func (o *oldestHold) get() *datedHold {
 		return nil
 	}
 	d := o.current.Load()
-	if d == nil || !d.hold.lasts() || !d.hold.mayBeAnyones() {
+	if d == nil || !d.hold.isHeld() || !d.hold.isUnattributed() {
 		return nil
 	}
 	return d
@@ -95,7 +96,7 @@ func (o *oldestHold) consider(g *grant) {
 			since = time.Now()
 		}
 		older := oldest == nil || since.Before(oldest.since)
-		if older && g.holders > 0 && g.hold.mayBeAnyones() {
+		if older && g.holders > 0 && g.hold.isUnattributed() {
 			g.hold.exposed.Store(true) // so that the next holder does not reuse it
 			o.current.Store(&datedHold{hold: g.hold, since: since})
 		}

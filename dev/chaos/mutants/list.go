@@ -454,7 +454,7 @@ var mutants = []mutant{
 	{"Release panics on a nil context", []edit{{"internal/lock/bykey.go",
 		"ctx = OrBackground(ctx)", ""}}},
 	{"a wait within a Do is not logged", []edit{{"internal/lock/nesting.go",
-		"if w.enclosing.lasts() {", "if w.enclosing.lasts() && false {"}}},
+		"if w.enclosing.isHeld() {", "if w.enclosing.isHeld() && false {"}}},
 	{"a wait under another ID is not logged", []edit{{"internal/lock/renew.go",
 		"l.cfg.group.oldestHold.consider(g)", ""}}},
 	{"a standby that leads elsewhere warns", []edit{{"internal/lock/hold.go",
@@ -479,4 +479,6 @@ var mutants = []mutant{
 		"g.foundTaken.Store(true)", ""}}},
 	{"a waiting LockAll warns of a deadlock", []edit{{"internal/keyed/group.go",
 		"SetInOrder(true)", "SetInOrder(false)"}}},
+	{"a wrapped fake clock passes for the real one", []edit{{"internal/lock/fakeclock.go",
+		">= elapsed/driftDivisor", "< 0"}}},
 }

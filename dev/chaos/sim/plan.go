@@ -249,6 +249,11 @@ func NewPlan(seed uint64) *Plan {
 		p.drawLinger()
 		return p
 	}
+	return newOrdinaryPlan(seed)
+}
+
+// newOrdinaryPlan returns the plan of a seed that has random faults, but no adversary.
+func newOrdinaryPlan(seed uint64) *Plan {
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := &Plan{
 		Seed:       seed,

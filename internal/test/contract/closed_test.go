@@ -215,7 +215,8 @@ var closableKeyeds = map[string]closableKeyed{
 	},
 }
 
-// The test for a closed client sends no command, which a hook might count as a failure.
+// The test for a closed client sends no command, which a hook might count as a failure. It
+// starts one canceled dial for a line.
 func TestLoggingSendsNoCommand(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
@@ -227,9 +228,11 @@ func TestLoggingSendsNoCommand(t *testing.T) {
 			k.TryLock(id)
 		}
 		trips := locktest.CountTrips(client)
+		dials := new(atomic.Int32)
+		client.AddHook(countCanceledDials(dials))
 		time.Sleep(time.Minute)
-		if log.Count("locks=2") != 1 || trips.Load() != 0 {
-			t.Errorf("got %d requests, and the log:\n%s", trips.Load(), log)
+		if log.Count("locks=2") != 1 || trips.Load() != 0 || dials.Load() != 1 {
+			t.Errorf("got %d requests, %d dials, and the log:\n%s", trips.Load(), dials.Load(), log)
 		}
 	})
 }

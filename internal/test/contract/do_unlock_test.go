@@ -137,6 +137,33 @@ func wantLosses(t *testing.T, events *locktest.Recorder, want int) {
 	}
 }
 
+// Another reader keeps the shared lease, so fn's context outlasts its own RUnlock.
+func TestRDoKeepsItsContextWhileTheLeaseLasts(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, locktest.LongTTL)
+		rw.RLock()
+		mustMatch(t, rw.RDo(t.Context(), func(ctx context.Context) error {
+			rw.RUnlock()
+			rw.RLock()
+			s.WaitIdle()
+			return ctx.Err()
+		}), nil)
+		locktest.RUnlock(t, rw)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+func TestReleaseDoesNotTakeThePermitOfDo(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		sem := newSemaphore(s, 1)
+		mustMatch(t, sem.Do(t.Context(), func(ctx context.Context) error {
+			mustMatch(t, sem.ReleaseContext(ctx), warlock.ErrNotHeld)
+			return ctx.Err()
+		}), nil)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
 func TestDoAfterFnHasUnlocked(t *testing.T) {
 	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)

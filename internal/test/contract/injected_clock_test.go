@@ -194,6 +194,9 @@ func TestTimersOfLocksInUse(t *testing.T) {
 		adds("a wait in Redis", 1)
 		locktest.Begin(t, locktest.NewMutex(s, clockTTL, opt, warlock.WithMaxWait(time.Hour)).LockContext)
 		adds("a wait with WithMaxWait", 2)
+		retry := warlock.WithRetry(2, time.Hour)
+		locktest.Begin(t, locktest.NewMutex(s, clockTTL, opt, retry).LockContext)
+		adds("the first attempt of WithRetry", 1)
 		lockEach(locktest.NewKeyed(s, clockTTL, opt), []string{"a", "b"})
 		adds("two IDs of a Keyed", 1)
 		acquirePermits(t, warlock.NewSemaphore(s.Client(), "permits", 2, clockTTL, opt), 2)
@@ -244,7 +247,7 @@ func TestFakeClockDefersNoLogLine(t *testing.T) {
 	})
 	t.Run("wrapped", func(t *testing.T) {
 		testNoLineIsDeferred(t, func() (*clockwork.FakeClock, clockwork.Clock) {
-			fake := clockwork.NewFakeClockAt(time.Now().Add(time.Hour))
+			fake := clockwork.NewFakeClock()
 			return fake, funcClock{Clock: fake, now: fake.Now}
 		})
 	})
@@ -286,7 +289,7 @@ func TestInjectedRealClockHasSummaries(t *testing.T) {
 		"wrapped": funcClock{Clock: clockwork.NewRealClock(), now: time.Now},
 		"offset": funcClock{
 			Clock: clockwork.NewRealClock(),
-			now:   func() time.Time { return time.Now().Add(5 * time.Millisecond) },
+			now:   func() time.Time { return time.Now().Add(time.Hour) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
