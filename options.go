@@ -97,7 +97,8 @@ func WithShared() Option {
 //
 // With a fake clock, no warning is kept for a later summary, which could come after
 // the test has ended. Each lost lease is logged at once, and other repeated warnings
-// are dropped. A wrapper of the real clock still gets summaries.
+// are dropped. A clock of your own type counts as real while it keeps pace with
+// real time.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		return invalid("WithClock(nil): omit the option for the real clock")

@@ -10,8 +10,8 @@ type clockReading struct{ own, real time.Time }
 const driftDivisor = 10
 
 // hasFakeClock reports whether g's clock is a test's, rather than the real one or a program's
-// wrapper of that. A wrapper hides a fake clock's Advance method, but does not keep pace with
-// real time. Its offset says nothing: a fake clock starts at the current time by default.
+// wrapper of that. A fake clock's wrapper hides the Advance method, but does not keep pace with
+// real time. The offset says nothing: a fake clock starts at the current time by default.
 func (g *group) hasFakeClock() bool {
 	if g.created == nil {
 		return false

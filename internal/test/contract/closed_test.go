@@ -216,7 +216,7 @@ var closableKeyeds = map[string]closableKeyed{
 }
 
 // The test for a closed client sends no command, which a hook might count as a failure. It
-// starts one canceled dial for a line.
+// starts one canceled dial per log line.
 func TestLoggingSendsNoCommand(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		log := new(redistest.Log)
