@@ -267,11 +267,9 @@ func WithRetention(d time.Duration) Option {
 // A failover may also end a [WithMinHold] early, because the minimum hold is set
 // by the unlock.
 //
-// Each request occupies a pipeline connection until the slowest replica it needs
-// has replied. While replicas are missing, every request takes the full timeout,
-// even a TryLock on a busy lock. If more than PipelinePoolSize requests wait at
-// once, they use the client's main pool, and an unlock may have to wait for a
-// connection.
+// A client's requests share a few pipeline connections, on which they wait for the
+// replicas. While replicas are missing, every request takes the full timeout, even
+// a TryLock on a busy lock, and may first wait as long for a connection.
 //
 // WithReplicas requires a [redis.Client] or a [redis.ClusterClient]. Constructors
 // panic on a wrapper type, which might send WAIT to a different server. With a

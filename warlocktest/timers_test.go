@@ -214,8 +214,9 @@ func TestAdvanceWithARenewalThatHangs(t *testing.T) {
 		r.Advance(time.Hour)
 		waitLost(t, l)
 		took, n := time.Since(began), renewals.Load() // took is in the bubble's time
-		if n != 4 || took.Truncate(time.Second) != 4*time.Second {
-			t.Errorf("Advance waited %v for %d renewals, want 1s for each of 4", took, n)
+		// Each renewal is sent up to three times.
+		if n < 4 || n > 3*4 || took.Truncate(time.Second) != 4*time.Second {
+			t.Errorf("Advance waited %v for %d requests, want 1s for each of 4 renewals", took, n)
 		}
 	})
 }

@@ -59,10 +59,10 @@ type pendingRelease struct {
 }
 
 const (
-	maxPending     = 1 << 16 // further releases are dropped, and their locks expire
-	maxInFlight    = 8       // per server, unless it answers
-	maxBurst       = 4096    // if it does
-	attemptTimeout = 3 * time.Second
+	maxPending     = 1 << 16          // further releases are dropped, and their locks expire
+	maxInFlight    = 8                // per server, unless it answers
+	maxBurst       = 4096             // if it does
+	attemptTimeout = 10 * time.Second // for a client that has no timeouts
 	expiryInterval = backoff.Max
 
 	lateGrantLifetime = 10 * time.Second // see AddLateGrant

@@ -245,14 +245,30 @@ func TestRemoteState(t *testing.T) {
 		"no reply":  {err: io.EOF, want: Unknown},
 		"retried":   {reply: protocol.AcquireReply{Granted: true, MayRunLate: true}, want: Unknown},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			q, x, state := new(ReleaseQueue), new(fakeServer), StateAfter(c.reply, c.err)
-			state.Merge(Clean) // a later request never lowers the state
-			q.RepeatIfUnknown(state, time.Minute, x.release)
-			time.Sleep(time.Minute)
-			if repeated := x.attempts.Load() > 0; state != c.want || repeated != (c.want == Unknown) {
-				t.Errorf("%s leaves state %d, want %d; repeated: %v", name, state, c.want, repeated)
-			}
-		})
+		state := StateAfter(c.reply, c.err)
+		state.Merge(Clean) // a later request never lowers the state
+		if state != c.want {
+			t.Errorf("%s leaves state %d, want %d", name, state, c.want)
+		}
 	}
+}
+
+// A lateRequester has one abandoned request, which ends after the given time.
+type lateRequester time.Duration
+
+func (d lateRequester) AfterAbandoned(_ string, f func()) { time.AfterFunc(time.Duration(d), f) }
+
+func TestRepeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := new(ReleaseQueue)
+		x := new(fakeServer)
+		q.Repeat(lateRequester(2*LateRequestWindow), "id", time.Minute, x.release())
+		for want := range 3 {
+			synctest.Wait()
+			if got := int(x.attempts.Load()); got != want {
+				t.Errorf("%d releases after %d windows", got, want)
+			}
+			time.Sleep(LateRequestWindow)
+		}
+	})
 }

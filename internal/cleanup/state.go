@@ -42,13 +42,17 @@ func StateAfter(grant protocol.AcquireReply, err error) RemoteState {
 	return Clean
 }
 
-// RepeatIfUnknown schedules a second release, within LateRequestWindow, if a
-// request may run after the first. ttl is the TTL of the ID's lease.
-func (q *ReleaseQueue) RepeatIfUnknown(
-	state RemoteState, ttl time.Duration, release func() *protocol.Release,
+// A Requester sends the requests of a lock. [protocol.Lock] documents the method.
+type Requester interface {
+	AfterAbandoned(id string, f func())
+}
+
+// Repeat schedules further releases of id, whose state is Unknown: one within LateRequestWindow,
+// and one after each request that the client is still sending. ttl is the TTL of the ID's lease.
+func (q *ReleaseQueue) Repeat(
+	lock Requester, id string, ttl time.Duration, r *protocol.Release,
 ) {
-	if state == Unknown {
-		r := release()
-		time.AfterFunc(min(LateRequestWindow, ttl/2), func() { q.Add(r, ttl, func(error) {}) })
-	}
+	add := func() { q.Add(r, ttl, func(error) {}) }
+	time.AfterFunc(min(LateRequestWindow, ttl/2), add)
+	lock.AfterAbandoned(id, add)
 }

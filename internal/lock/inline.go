@@ -31,8 +31,11 @@ func (l *Lock) mayInline(ctx context.Context, w *waiter) bool {
 	return !endsSoon && l.backend.HonorsDeadline()
 }
 
+// requestInline sends r on this goroutine. Even a call that never ends gets a timeout if a single
+// server honors it, because the Sender then needs no goroutine to watch the request.
 func (l *Lock) requestInline(ctx context.Context, p *pendingAcquire, r protocol.Request) {
-	if ctx.Done() != nil {
+	if ctx.Done() != nil ||
+		l.cfg.Replicas == 0 && !l.cfg.group.onQuorum() && l.backend.HonorsDeadline() {
 		timeout := send.WithTimeout(ctx, inlineTimeout)
 		defer timeout.Stop()
 		ctx = timeout

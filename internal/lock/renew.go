@@ -20,10 +20,6 @@ func (r renewer) Renew(ctx context.Context, ttl time.Duration) (waiting bool, er
 	return waiting, err
 }
 
-// pooledAttempts is how many attempts at a renewal trust the client's connection pool. One
-// failure is too common to discard the program's connections for.
-const pooledAttempts = 2
-
 // The fourth attempt at a renewal is due half a TTL after the first, when a sixth of the TTL is
 // left. It may spend half of that time in awaitRoom.
 const (
@@ -70,15 +66,12 @@ func (r renewer) RenewAsync(ctx context.Context, ttl time.Duration, done func(er
 	if attempt == 1 {
 		r.grant.renewalAttempts.hadRoom.Store(!l.backend.PoolsFull())
 	}
-	if attempt <= pooledAttempts {
+	if attempt != waitingAttempt {
 		renew()
 		return
 	}
 	go func() {
-		l.backend.DropIdle()
-		if attempt == waitingAttempt {
-			r.awaitRoom(ctx, ttl/roomWaitDivisor)
-		}
+		r.awaitRoom(ctx, ttl/roomWaitDivisor)
 		renew()
 	}()
 }

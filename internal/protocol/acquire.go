@@ -150,6 +150,10 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 			opts.MultiKey = r.multiKey()
 		}
 		reply, err := l.run(ctx, send.Once, acquireScript, opts, r.args()...)
+		if first := firstReply(err); first != nil {
+			mayRunLate = true
+			reply, err = l.perms.recordReply(acquireScript, first), nil
+		}
 		if retries > 0 && shouldRetry(err) && backoff.Sleep(ctx, delays.NextJittered()) {
 			mayRunLate = mayRunLate || send.IsUnanswered(err)
 			continue
@@ -167,6 +171,12 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 		grant.MayRunLate = mayRunLate
 		return grant, err
 	}
+}
+
+// firstReply returns the reply to a request that was sent twice and so has failed with err, or nil.
+func firstReply(err error) any {
+	repeated, _ := errors.AsType[send.RepeatedError](err)
+	return repeated.Reply
 }
 
 // shouldRetry reports whether a request that failed with err may succeed on

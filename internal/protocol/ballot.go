@@ -75,11 +75,15 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript,
 		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), voterReserve, b.Round, b.Position,
 		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID)
-	if err != nil {
+	first := firstReply(err)
+	if first != nil {
+		reply = l.perms.recordReply(ballotScript, first)
+	} else if err != nil {
 		return Vote{}, err
 	}
 	l.markServed()
 	vote, err := parseVote(reply, b.Token)
+	vote.MayRunLate = first != nil
 	if err == nil {
 		l.perms.record(acquirePaths(&b.Request, nil, &vote.AcquireReply))
 	}
@@ -137,11 +141,14 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 	return 0, parseHeld(reply, err)
 }
 
+// MaxVoteWait is the longest that a quorum waits for a server's reply.
+const MaxVoteWait = time.Second
+
 // runWithEpoch runs a script that takes EpochKey as its seventh key, with
 // go-redis retries disabled.
 func (l *Lock) runWithEpoch(ctx context.Context, s script, args ...any) (any, error) {
 	keys := append(l.keys[:keyCount:keyCount], EpochKey)
-	return l.runKeys(ctx, send.Once, s, send.Options{}, keys, args)
+	return l.runKeys(ctx, send.Once, s, send.Options{Useful: MaxVoteWait}, keys, args)
 }
 
 // An Epoch is a period during which a quorum server has lost no data. It

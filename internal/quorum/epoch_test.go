@@ -101,6 +101,7 @@ func TestFrozenServerDelaysOnlyTheFirstSync(t *testing.T) {
 // the second writes it.
 func delayScript(client redis.UniversalClient, nth int64, d time.Duration) {
 	var scripts atomic.Int64
+	client.AddHook(redistest.NoPoolChecks)
 	client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
 		if cmd.Name() == "evalsha" && scripts.Add(1) == nth {
 			<-time.After(d)

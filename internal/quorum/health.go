@@ -125,22 +125,12 @@ func (h *health) begin(due time.Time) (end func(error)) {
 	return func(err error) { h.end(r, err) }
 }
 
-// forgetInFlight ignores the requests in flight from now on, including their results.
-func (h *health) forgetInFlight() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.inFlight = nil
-}
-
 // end records the result of a request. Cancellations and local errors say
 // nothing about the server, and are ignored.
 func (h *health) end(r *pendingRequest, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	i := slices.Index(h.inFlight, r)
-	if i < 0 { // see forgetInFlight
-		return
-	}
 	h.inFlight = slices.Delete(h.inFlight, i, i+1)
 	if isLocal(err) || errors.Is(err, context.Canceled) {
 		return

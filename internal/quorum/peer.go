@@ -251,6 +251,7 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 		p.id.quorum.clock.observe(p.server.index, vote.Now, sent)
 		disconnected := send.IsUnanswered(err) && !isLocal(err) && !send.IsNotSent(err) &&
 			!protocol.IsPermanent(err)
+		mayRunLate = mayRunLate || vote.MayRunLate
 		vote.MayRunLate = mayRunLate
 		switch {
 		case vote.EpochChanged:

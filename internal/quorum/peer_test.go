@@ -162,7 +162,7 @@ func TestRequestThatHangs(t *testing.T) {
 		s.acquire("b", 0, true)
 		s.expect(2*maxReplyTimeout, "ballot (release repair|repair release)", "b")
 		s.release("b")
-		s.expect(20*time.Second, "release( release)?", "")
+		s.expect(20*time.Second, "release release release", "") // twice for the ballot that timed out
 	})
 }
 

@@ -142,13 +142,15 @@ func (p *peer) releaseLocked() {
 	p.sendLocked(func() error { return p.sendRelease(r.ctx, r.next) }, func(err error) {
 		p.onReleaseLocked(err)
 		if !protocol.IsReleaseDone(err) {
-			p.retryReleaseLocked()
+			p.enqueueReleaseLocked()
 		} else if send.IsHookFailure(err) { // the release may not have been sent
 			remote = cleanup.Unknown
 		} else if protocol.IsPermanentDenial(err) { // reported, but the ACL may change
 			p.server.releases.Add(p.backgroundRelease(), p.id.ttl, func(error) {})
 		}
-		p.server.releases.RepeatIfUnknown(remote, p.id.ttl, p.backgroundRelease)
+		if remote == cleanup.Unknown {
+			p.server.releases.Repeat(p.voter(), p.id.name, p.id.ttl, p.backgroundRelease())
+		}
 	})
 }
 
@@ -158,35 +160,8 @@ func (p *peer) onReleaseTimeoutLocked() {
 	if !p.inFlight {
 		return
 	}
-	if p.id.release.stillHeld() {
-		go p.releaseOnNewConnection()
-	} else {
-		p.enqueueReleaseLocked()
-	}
-	p.unblockFollowersLocked()
-}
-
-// retryReleaseLocked handles the failure of the first request. The retry may hang on a dead
-// connection too, so it gets a timeout, unless onReleaseTimeoutLocked has already acted.
-func (p *peer) retryReleaseLocked() {
-	if !p.releaseQueued {
-		time.AfterFunc(maxReplyTimeout, func() { p.update(p.onRetryTimeoutLocked) })
-	}
 	p.enqueueReleaseLocked()
-}
-
-func (p *peer) onRetryTimeoutLocked() {
-	if x := p.id; x.release.stillHeld() && time.Now().Before(x.expires) {
-		go p.releaseOnNewConnection()
-	}
-}
-
-// stillHeld reports whether r ends a lease that a majority may still have.
-func (r *release) stillHeld() bool { return r.next != 0 && !r.tally.majorityReplied() }
-
-func (p *peer) releaseOnNewConnection() {
-	p.id.lock.DropIdle()
-	p.update(p.enqueueReleaseLocked)
+	p.unblockFollowersLocked()
 }
 
 // enqueueReleaseLocked retries the release until it is answered or the lease expires.

@@ -51,7 +51,7 @@ type Client interface {
 	HasConnection(key string) bool
 	Closed(key string) bool
 	PoolsFull(key string) bool
-	DropIdle(key string, dropped func())
+	AfterAbandoned(id string, f func())
 }
 
 // A Server identifies one of a client's servers. It is comparable.

@@ -137,30 +137,6 @@ func timeToFail(t *testing.T, s *redistest.Server, client *redis.Client) time.Du
 	return time.Since(began)
 }
 
-// HasHooks reads a private field of go-redis. If that moves, clients without hooks
-// spend a round trip on their prefix.
-func TestHasHooks(t *testing.T) {
-	failover := &redis.FailoverOptions{MasterName: "master"}
-	for name, client := range map[string]redis.UniversalClient{
-		"Client":        redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}),
-		"Sentinel":      redis.NewFailoverClient(failover),
-		"ClusterClient": redis.NewClusterClient(&redis.ClusterOptions{}),
-	} {
-		defer client.Close()
-		auto, err := client.AutoPipeline()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if send.HasHooks(client) || !send.HasHooks(wrap(client)) || !send.HasHooks(auto) {
-			t.Errorf("%s: want no hooks, unless it is wrapped", name)
-		}
-		client.AddHook(redistest.Hook{})
-		if !send.HasHooks(client) {
-			t.Errorf("%s: the hook was not found", name)
-		}
-	}
-}
-
 // Hooks such as redismock's set a command's reply by reflection, through a pointer.
 func TestCommandsArePointers(t *testing.T) {
 	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
@@ -174,5 +150,16 @@ func TestCommandsArePointers(t *testing.T) {
 	})
 	if r := send.Direct(client).Send(t.Context(), send.Echo("key")); r.Reply != "mocked" {
 		t.Errorf("the result is %+v", r)
+	}
+}
+
+// A go-redis whose clones share the original's options must not have the program's changed.
+func TestCloneThatSharesItsOptions(t *testing.T) {
+	client := redis.NewClient(&redis.Options{})
+	defer client.Close()
+	changed := false
+	got, err := send.ChangeClone(client, client, func(*redis.Options) { changed = true })
+	if got != client || err == nil || changed {
+		t.Errorf("got %p, %v, changed: %v; want the original, an error and no change", got, err, changed)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -18,6 +19,8 @@ type Command struct {
 	Keys, Args []any
 	Retry      Retry
 	Options
+
+	noRetry bool // go-redis must not resend it, even if it is Repeatable
 }
 
 // Retry is whether a Command may be resent without the caller's knowledge.
@@ -38,12 +41,21 @@ type Options struct {
 
 	// Urgent lets the command of a holder overtake others that wait for a batch.
 	Urgent bool
+
+	// Patience, if not 0, shortens the time after which a reply is overdue. See watch.go.
+	Patience time.Duration
+
+	// Useful, if not 0, is how long a reply is of use to a caller whose context has no deadline.
+	// The Sender may stop waiting then, if that saves it work.
+	Useful time.Duration
 }
 
 // A Result is the outcome of a Command. Reply is nil if Err is set.
 type Result struct {
 	Reply any
 	Err   error
+
+	wait *redis.IntCmd // the WAIT that followed the command, if any
 }
 
 // FirstKey is the index of the first key in the arguments of EVAL or EVALSHA.
@@ -63,7 +75,7 @@ func (c *Command) checksKeys() bool { return len(c.Keys) > 1 }
 
 // build returns a new go-redis command that shares no slice with c.
 func (c *Command) build(ctx context.Context, n naming) *scriptCmd {
-	cmd := &scriptCmd{retry: c.Retry}
+	cmd := &scriptCmd{noRetry: c.Retry == Once || c.noRetry}
 	args := slices.Grow(cmd.space[:0], FirstKey+len(c.Keys)+len(c.Args)+1)
 	args = append(args, "evalsha", c.Script, len(c.Keys))
 	if c.BySource {
@@ -102,14 +114,14 @@ func (c *Command) expectedKeys(n naming) any {
 // hook that matches *redis.Cmd would rewrite the keys of only some commands.
 type scriptCmd struct {
 	*redis.Cmd
-	retry Retry
-	space [13]any // saves an allocation for the arguments of a free lock
+	noRetry bool
+	space   [13]any // saves an allocation for the arguments of a free lock
 }
 
-func (c *scriptCmd) NoRetry() bool { return c.retry == Once }
+func (c *scriptCmd) NoRetry() bool { return c.noRetry }
 
 func (c *scriptCmd) Clone() redis.Cmder {
-	return &scriptCmd{Cmd: c.Cmd.Clone().(*redis.Cmd), retry: c.retry}
+	return &scriptCmd{Cmd: c.Cmd.Clone().(*redis.Cmd), noRetry: c.noRetry}
 }
 
 // errHidden is the error of a command that has no reply, which no script of ours produces.

@@ -2,16 +2,24 @@ package send
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
+// promptReply is how fast Redis must be for callers to rely on deadlines, which are short.
+const promptReply = 250 * time.Millisecond
+
 // HonorsDeadline is true for an unwrapped single-server client whose last
-// command got a reply. Other clients may have to locate a server first.
+// command got a prompt reply. Other clients may have to locate a server first.
 func (d *direct) HonorsDeadline() bool {
 	c, ok := d.client.(*redis.Client)
-	return ok && d.replyState.Load() == repliedLast && canHonorDeadline(c.Options())
+	return ok && d.replyState.Load() == repliedLast && d.lastLatency() < promptReply &&
+		canHonorDeadline(c.Options())
 }
+
+func (d *direct) lastLatency() time.Duration { return time.Duration(d.latency.Load()) }
 
 // canHonorDeadline reports whether a client with these options can be made to
 // honor context deadlines. User callbacks might ignore the context. A timeout
@@ -27,30 +35,78 @@ func hasCallbacks(o *redis.Options) bool {
 		o.CredentialsProviderContext != nil || o.StreamingCredentialsProvider != nil
 }
 
-// clientFor returns the client to use under ctx. By default go-redis reads
-// until its own timeout, so if ctx has a deadline, clientFor returns a clone
-// that honors it. A wrapped client cannot be cloned.
-//
-// A clone misses hooks added later, and go-redis does not report additions, so
-// each command gets a new clone. Reusing one would make an uncontended lock
-// only 2% faster. Until the client has connected once, cloning may block on a
-// connection that is being set up.
-func (d *direct) clientFor(ctx context.Context) redis.UniversalClient {
+// abandonedTimeout is how long a watched call may go on after its caller's deadline. It is
+// go-redis's default ReadTimeout.
+const abandonedTimeout = 5 * time.Second
+
+// outlasting returns the context for a call that goes on after the deadline of ctx. It still ends
+// with the user's context, but not with a Timeout, so that hooks see no error of our making.
+func outlasting(ctx context.Context, deadline time.Time) context.Context {
+	if t, ok := ctx.(*Timeout); ok {
+		ctx = t.Context
+	}
+	return readDeadline{Context: ctx, deadline: deadline.Add(abandonedTimeout)}
+}
+
+// deadlineOf returns when a watch under ctx ends, or the zero time if it does not. Callers expect
+// that only of a client that could be made to honor the deadline itself. Until the client has
+// connected once, cloning may block on a connection that is being set up.
+func (d *direct) deadlineOf(ctx context.Context) time.Time {
+	deadline, _ := ctx.Deadline()
 	c, ok := d.client.(*redis.Client)
-	_, hasDeadline := ctx.Deadline()
-	if !ok || !hasDeadline || d.replyState.Load() == neverReplied ||
-		c.Options().ContextTimeoutEnabled || !canHonorDeadline(c.Options()) {
+	if ok && (c.Options().ContextTimeoutEnabled ||
+		d.replyState.Load() != neverReplied && canHonorDeadline(c.Options())) {
+		return deadline
+	}
+	return time.Time{}
+}
+
+// A readDeadline has a deadline for the connection, which does not end the context.
+type readDeadline struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c readDeadline) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// clientFor returns the client to use for a watched call. By default go-redis reads until its own
+// timeout, so if the deadline of ctx is earlier, clientFor returns a clone that honors it.
+func (d *direct) clientFor(ctx context.Context) redis.UniversalClient {
+	deadline := d.deadlineOf(ctx)
+	if deadline.IsZero() {
 		return d.client
+	}
+	if timeout := d.single.Options().ReadTimeout; timeout > 0 && timeout <= time.Until(deadline) {
+		return d.client
+	}
+	cloned, _ := withDeadlines(d.single) // without a clone, its own timeout remains
+	return cloned
+}
+
+// withDeadlines returns c, or a clone, that honors the deadlines of contexts.
+//
+// A clone misses hooks added later, and go-redis does not report additions, so each command
+// gets a new clone. Reusing one would make an uncontended lock only 2% faster.
+func withDeadlines(c *redis.Client) (*redis.Client, error) {
+	if c.Options().ContextTimeoutEnabled {
+		return c, nil
 	}
 	return clone(c, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 }
 
-// clone returns a client that shares c's connections and current hooks but has
-// modified options. go-redis does not guarantee that changing Options takes
-// effect, or affects only the clone; TestClone checks both.
-func clone(c *redis.Client, change func(*redis.Options)) *redis.Client {
-	cloned := c.WithTimeout(c.Options().ReadTimeout)
+var errSharedOptions = errors.New("a clone of the client shares its options")
+
+// clone returns a client that shares c's connections and current hooks but has modified options.
+// If go-redis gives the clone no options of its own, clone returns c unchanged, and an error.
+func clone(c *redis.Client, change func(*redis.Options)) (*redis.Client, error) {
+	return changeClone(c, c.WithTimeout(c.Options().ReadTimeout), change)
+}
+
+func changeClone(c, cloned *redis.Client, change func(*redis.Options)) (*redis.Client, error) {
+	if cloned.Options() == c.Options() {
+		return c, errSharedOptions
+	}
 	cloned.Options().WriteTimeout = c.Options().WriteTimeout
 	change(cloned.Options())
-	return cloned
+	return cloned, nil
 }

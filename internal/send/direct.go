@@ -23,7 +23,7 @@ func NewClient(client Redis, naming *Naming, owner any) Client {
 	case *redis.ClusterClient:
 		d.cluster = c
 	}
-	d.fallback = newPipeline(d, d.sendPipelined)
+	d.shared = newPipeline(d, d.sendPipelined)
 	return d
 }
 
@@ -36,14 +36,19 @@ type direct struct {
 	single  *redis.Client
 	cluster *redis.ClusterClient
 
-	fallback   *Pipeline    // used while the connection pool is exhausted
+	shared     *Pipeline    // for commands with a WAIT, and for all while the pool is exhausted
 	replyState atomic.Int32 // neverReplied, repliedEarlier or repliedLast
+	latency    atomic.Int64 // of the last reply without a WAIT, as a time.Duration
 	scripts    sync.Map     // hashes of the scripts sent so far; see FirstRun
 	dials      throttle     // see Unreachable
-	drops      throttle     // see DropIdle
+	unwatched  unwatchedLimiter
+	checks     poolChecks
+	abandoned  abandonedCalls
+	readOnly   readOnlyLimiter // used only for a single server
 
-	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
-	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
+	naming              *atomic.Pointer[naming]       // see learnNaming; holds nil until it is known
+	namingRequest       atomic.Pointer[chan struct{}] // closed when it ends; nil if none
+	unprefixedPipelines atomic.Pointer[bool]          // see pipelinesLackPrefix; nil until it is known
 }
 
 // Values of direct.replyState.
@@ -56,19 +61,16 @@ const (
 func (d *direct) Client() Client { return d }
 
 func (d *direct) Send(ctx context.Context, c Command) Result {
-	switch {
-	case d.poolExhausted(c.key()):
-		return d.fallback.Send(ctx, c)
-	case c.ReplicaWait != nil:
-		return d.sendPipelined(ctx, c)
+	if c.ReplicaWait != nil || d.poolExhausted(c.key()) {
+		return d.shared.Send(ctx, c)
 	}
 	var r Result
-	r.Err = d.roundTrip(ctx, func(ctx context.Context) error {
+	r.Err = d.roundTrip(ctx, c.Script, func(ctx context.Context) error {
 		r = d.process(ctx, c)
 		return r.Err
 	})
 	if errors.Is(r.Err, redis.ErrPoolExhausted) { // the pool ran out after the check above
-		return d.fallback.Send(ctx, c)
+		return d.shared.Send(ctx, c)
 	}
 	return r
 }
@@ -76,21 +78,24 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 func (d *direct) SendAsync(
 	ctx context.Context, c Command, delay time.Duration, done func(Result),
 ) {
-	if d.poolExhausted(c.key()) {
-		d.fallback.SendAsync(ctx, c, delay, done)
-		return
+	switch {
+	case d.poolExhausted(c.key()):
+		d.shared.SendAsync(ctx, c, delay, done)
+	case c.ReplicaWait != nil:
+		d.shared.SendAsync(ctx, c, 0, done)
+	default:
+		callSend(func() Result { return d.Send(ctx, c) }, done)
 	}
-	callSend(func() Result { return d.Send(ctx, c) }, done)
 }
 
 // sendPipelined sends c in a pipeline of its own.
 func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
 	var r Result
-	r.Err = d.roundTrip(ctx, func(ctx context.Context) error {
+	r.Err = d.roundTrip(ctx, c.Script, func(ctx context.Context) error {
 		if c.ReplicaWait != nil && d.cluster != nil {
 			r = d.sendToMaster(ctx, c)
 		} else {
-			r = d.pipeline(ctx, d.clientFor(ctx), []Command{c}, c.ReplicaWait.list())[0]
+			r = d.pipeline(ctx, nil, []Command{c}, c.ReplicaWait.list())[0]
 		}
 		return r.Err
 	})
@@ -104,14 +109,16 @@ func (d *direct) Batch(ctx context.Context, commands []Command) []Result {
 	}
 	var results []Result
 	_ = d.withTopologyTimeout(ctx, func(ctx context.Context) error {
-		results = d.pipeline(ctx, d.client, commands, nil)
+		results = d.pipeline(ctx, nil, commands, nil)
 		return nil
 	})
 	return results
 }
 
-// roundTrip runs send and records whether the server replied.
-func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error) error {
+// roundTrip runs send, whose first command is script, and records whether the server replied.
+func (d *direct) roundTrip(
+	ctx context.Context, script any, send func(context.Context) error,
+) error {
 	err := ErrExited
 	finish := d.reloadIfUnanswered()
 	defer func() { // also runs if a hook exits the goroutine
@@ -119,7 +126,7 @@ func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error
 		d.recordReply(err)
 	}()
 	if d.single != nil {
-		err = d.skipReplicas(ctx, send)
+		err = d.readOnly.run(ctx, d.single, script, send)
 		return err
 	}
 	err = d.withTopologyTimeout(ctx, send)
@@ -131,26 +138,46 @@ func (d *direct) roundTrip(ctx context.Context, send func(context.Context) error
 
 // process sends c through the client's Process method.
 func (d *direct) process(ctx context.Context, c Command) Result {
-	if !c.checksKeys() {
-		return d.processCmd(ctx, c.build(ctx, naming{}))
+	var n naming
+	if c.checksKeys() {
+		var err error
+		if n, err = d.learnNaming(ctx, c.key(), c.Retry); err != nil {
+			return Result{Err: NotSent(err)}
+		}
 	}
-	n, err := d.learnNaming(ctx, c.key(), c.Retry)
-	if err != nil {
-		return Result{Err: NotSent(err)}
+	if r, sent := d.processUnwatched(ctx, &c, n); sent {
+		return r
 	}
-	return d.processCmd(ctx, c.build(ctx, n))
+	return d.processWatched(ctx, []Command{c}, n)
 }
 
-func (d *direct) processCmd(ctx context.Context, cmd *scriptCmd) Result {
-	client := d.clientFor(ctx)
+// processWatched is process for the only one of commands, once the naming is known.
+func (d *direct) processWatched(ctx context.Context, commands []Command, n naming) Result {
+	c := &commands[0]
+	first := func(ctx context.Context) []Result {
+		return []Result{process(ctx, d.clientFor(ctx), c.build(ctx, n))}
+	}
+	again := func(ctx context.Context) []Result {
+		if d.poolExhausted(c.key()) { // calls that hang may have filled it
+			return d.pipeline(ctx, nil, commands, nil)
+		}
+		return first(ctx)
+	}
+	return d.watch(ctx, commands, 0, first, again)[0]
+}
+
+// process calls client.Process.
+func process(ctx context.Context, client redis.UniversalClient, cmd *scriptCmd) Result {
 	return resultOf(cmd, Guard(func() error { return client.Process(ctx, cmd) }))
 }
 
-// pipeline sends commands in one pipeline of via, followed by one WAIT for all
-// of waits. If pipelines would skip the hook that prefixes keys, it sends the
+// pipeline sends commands in one pipeline, followed by one WAIT for all of waits. It uses
+// the client of the cluster's node, or the user's client if node is nil.
+//
+// If pipelines would skip the hook that prefixes keys, it sends the
 // commands one by one, except that a WAIT needs the pipeline: then scripts refuse.
 func (d *direct) pipeline(
-	ctx context.Context, via redis.Cmdable, commands []Command, waits []*ReplicaWait,
+	ctx context.Context, node *redis.Client, commands []Command, waits []*ReplicaWait,
 ) []Result {
 	key := commands[0].key()
 	oneByOne := false
@@ -160,11 +187,30 @@ func (d *direct) pipeline(
 	}
 	switch {
 	case IsUnanswered(err) || err != nil && len(waits) > 0:
-		return notSent(err, commands)
+		return failAll(commands, NotSent(err))
 	case oneByOne || err != nil: // the error may concern only the first command's key
 		return d.processEach(ctx, commands, nil)
 	}
-	return exec(ctx, via, n, commands, waits)
+	return d.execWatched(ctx, node, n, commands, waits)
+}
+
+// execWatched is like pipeline, but takes the client's naming and always uses a pipeline.
+func (d *direct) execWatched(
+	ctx context.Context, node *redis.Client, n naming, commands []Command, waits []*ReplicaWait,
+) []Result {
+	replicas, timeout := waitArgs(waits)
+	send := func(ctx context.Context) []Result {
+		var via redis.Cmdable = node
+		if node == nil {
+			via = d.clientFor(ctx)
+		}
+		return exec(ctx, via, n, commands, replicas, timeout)
+	}
+	results := d.watch(ctx, commands, timeout, send, send)
+	for _, w := range waits {
+		w.record(results)
+	}
+	return results
 }
 
 // processEach sends commands one by one through Process, and stops when one
@@ -176,35 +222,37 @@ func (d *direct) processEach(
 	for i, c := range commands {
 		select {
 		case <-ready:
-			return append(results, d.pipeline(ctx, d.client, commands[i:], nil)...)
+			return append(results, d.pipeline(ctx, nil, commands[i:], nil)...)
 		default:
 		}
 		r := d.process(ctx, c)
 		results = append(results, r)
 		if IsUnanswered(r.Err) || redis.IsReadOnlyError(results[0].Err) {
-			return append(results, notSent(r.Err, commands[i+1:])...)
+			return append(results, failAll(commands[i+1:], NotSent(r.Err))...)
 		}
 	}
 	return results
 }
 
-// notSent returns the results of commands that were not sent because of err.
-func notSent(err error, commands []Command) []Result {
-	return slices.Repeat([]Result{{Err: NotSent(err)}}, len(commands))
+// failAll returns the results of commands that have all failed with err.
+func failAll(commands []Command, err error) []Result {
+	return slices.Repeat([]Result{{Err: err}}, len(commands))
 }
 
-// exec is like pipeline, but takes the client's naming and always uses a pipeline.
+// exec sends commands in a pipeline of via, followed by a WAIT if replicas is not 0.
 func exec(
-	ctx context.Context, via redis.Cmdable, n naming, commands []Command, waits []*ReplicaWait,
+	ctx context.Context, via redis.Cmdable, n naming, commands []Command,
+	replicas int, timeout time.Duration,
 ) []Result {
 	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
 	for i := range commands {
 		cmds[i] = commands[i].build(ctx, n)
 	}
-	wait := waitCmd(ctx, waits)
-	if wait != nil {
+	var wait *redis.IntCmd
+	if replicas > 0 {
+		wait = redis.NewIntCmd(ctx, "wait", replicas, timeout.Milliseconds())
 		cmds = append(cmds, wait)
-		via = withWaitTimeout(via, waits)
+		via = withWaitTimeout(via, timeout)
 	}
 	err := Guard(func() error {
 		pipe := via.Pipeline()
@@ -217,9 +265,7 @@ func exec(
 	results := make([]Result, len(commands))
 	for i := range results {
 		results[i] = resultOf(cmds[i].(*scriptCmd), err)
-	}
-	for _, c := range waits {
-		c.acked, c.err = wait.Result()
+		results[i].wait = wait
 	}
 	return results
 }

@@ -43,6 +43,21 @@ func ReplyContains(err error, texts ...string) bool {
 // proxy error. The server may have run the command, or may still run it.
 func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 
+// A RepeatedError is the error of a command with Once that was sent again because its reply was
+// overdue. It counts as unanswered, because one of the copies may still run.
+type RepeatedError struct {
+	Reply any // to one of them, or nil
+}
+
+func (RepeatedError) Error() string {
+	return "no reply on a pooled connection, although a new one answers"
+}
+
+func isRepeated(err error) bool {
+	_, ok := errors.AsType[RepeatedError](err)
+	return ok
+}
+
 // IsNotSent reports whether err means that a command was never sent, for
 // example because no connection was available or its context ended first.
 func IsNotSent(err error) bool {

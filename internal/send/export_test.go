@@ -18,7 +18,12 @@ const (
 
 func Echo(key string) Command { return echo(key, Once) }
 
-var Clone = clone
+func Clone(c *redis.Client, change func(*redis.Options)) *redis.Client {
+	cloned, _ := clone(c, change)
+	return cloned
+}
+
+var ChangeClone = changeClone
 
 // SetMaxDelay resets p with a different maxDelay.
 func (p *Pipeline) SetMaxDelay(d time.Duration) {

@@ -93,13 +93,13 @@ func (q *nodeQueue) mergeKeyLocked(r *request) mergeKey {
 func (item *batchItem) command() Command {
 	if item.multiKey == nil {
 		c := item.requests[0].Command
-		c.Retry = Once
+		c.noRetry = true
 		return c
 	}
 	m := item.multiKey
 	n := len(item.requests)
 	c := Command{
-		Script: m.Hash, Retry: Once,
+		Script: m.Hash, Retry: item.requests[0].Retry, noRetry: true,
 		Keys: make([]any, 0, n*m.Keys), Args: make([]any, 0, n*m.Args),
 	}
 	if item.bySource {
@@ -108,6 +108,7 @@ func (item *batchItem) command() Command {
 	for _, r := range item.requests {
 		c.Keys = append(c.Keys, r.Keys[:m.Keys]...)
 		c.Args = append(c.Args, r.Args[:m.Args]...)
+		c.Patience = min(c.patience(), r.patience())
 	}
 	return c
 }
@@ -120,6 +121,9 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 	switch err := result.Err; {
 	case item.multiKey != nil && !item.bySource && NeedsSource(err):
 		return []*batchItem{{multiKey: item.multiKey, requests: item.requests, bySource: true}}
+	case item.multiKey != nil && isRepeated(err):
+		result.Err = RepeatedError{} // its reply is not that of any one request
+		fallthrough
 	case item.multiKey == nil || IsUnanswered(err):
 		for _, r := range item.requests {
 			r.result = result

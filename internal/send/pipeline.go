@@ -3,6 +3,8 @@ package send
 import (
 	"context"
 	"errors"
+	"math"
+	"math/bits"
 	"sync"
 	"time"
 
@@ -21,7 +23,8 @@ import (
 //
 // A slow or dead connection does not block other commands: after maxDelay they
 // are sent on another connection, up to hardLimit concurrent round trips.
-// Renewals and releases may exceed that: see nodeQueue.flush.
+// Renewals and releases may exceed that: see defaultLimits. Commands with a
+// WAIT have lower limits, which apply to the whole client: see waitLimits.
 //
 // Within a batch, commands with a MultiKey are merged where possible.
 // Commands in a BatchGroup, and those from SendAsync, wait for others even if
@@ -39,10 +42,18 @@ type Pipeline struct {
 type sendFunc func(context.Context, Command) Result
 
 // A route identifies a nodeQueue. Commands with a ReplicaWait have their own
-// queue, so that an unlock does not wait for replicas.
+// queues, so that no command waits for more replicas than its own, or much longer.
 type route struct {
-	server      *redis.Client // nil if the client's servers are unknown
-	replicaWait bool
+	server   *redis.Client // nil if the client's servers are unknown
+	replicas int
+	timeout  int // the number of bits in that of the WAIT
+}
+
+func routeOf(server *redis.Client, w *ReplicaWait) route {
+	if w == nil {
+		return route{server: server}
+	}
+	return route{server: server, replicas: w.Replicas, timeout: bits.Len64(uint64(w.Timeout))}
 }
 
 // Redis replies at once to all the commands that it read together. A few large
@@ -59,6 +70,26 @@ const (
 	maxBatchDelay = 10 * time.Millisecond
 )
 
+// queueLimits bounds what a nodeQueue has in flight.
+type queueLimits struct {
+	// The number of round trips in flight at which these must wait.
+	soft     int // new commands
+	hard     int // commands that have waited for maxDelay
+	renewals int // commands from SendAsync
+	urgent   int // commands that are Urgent, or in a BatchGroup
+
+	// The number of commands in a batch, below and at the soft limit.
+	batch, lateBatch int
+}
+
+// Other calls must not hold back a holder's requests, even if they hang. So renewals have a few
+// round trips in reserve, and urgent requests are limited only by their senders. At the soft limit
+// the server may be stuck, and each request in a batch pins a goroutine.
+var defaultLimits = queueLimits{
+	soft: softLimit, hard: hardLimit, renewals: hardLimit + 2*softLimit, urgent: math.MaxInt,
+	batch: maxBatch, lateBatch: maxMultiKey,
+}
+
 // NewPipeline returns a new [Pipeline] for the client.
 func (d *direct) NewPipeline() Sender { return newPipeline(d, d.Send) }
 
@@ -74,9 +105,10 @@ func (p *Pipeline) Client() Client { return p.direct }
 // always ends at the deadline.
 func (p *Pipeline) HonorsDeadline() bool { return p.direct.HonorsDeadline() }
 
-// Send waits for a batched command until ctx's deadline. If ctx ends while the
-// command is still queued, Send returns at once and the command is never sent.
+// Send waits for a batched command until ctx's deadline, even if ctx is canceled. If ctx ends
+// while the command is still queued, Send returns at once and the command is never sent.
 func (p *Pipeline) Send(ctx context.Context, c Command) Result {
+	p = p.pipelineFor(&c)
 	q, err := p.queueFor(ctx, c)
 	if IsPanic(err) {
 		return Result{Err: err}
@@ -110,12 +142,21 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 func (p *Pipeline) SendAsync(
 	ctx context.Context, c Command, delay time.Duration, done func(Result),
 ) {
+	p = p.pipelineFor(&c)
 	q, err := p.queueFor(ctx, c)
 	if err != nil {
 		go callSend(func() Result { return p.sendOne(ctx, c) }, done)
 		return
 	}
 	q.enqueueAsync(&request{Command: c, ctx: ctx, callback: done}, min(delay, p.maxDelay))
+}
+
+// pipelineFor returns p, or the client's shared Pipeline if c has a WAIT.
+func (p *Pipeline) pipelineFor(c *Command) *Pipeline {
+	if c.ReplicaWait != nil {
+		return p.direct.shared
+	}
+	return p
 }
 
 // queueFor returns the queue for c's server. It fails if a cluster names none.
@@ -128,7 +169,7 @@ func (p *Pipeline) queueFor(ctx context.Context, c Command) (_ *nodeQueue, err e
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r := route{server, c.ReplicaWait != nil}
+	r := routeOf(server, c.ReplicaWait)
 	q := p.queues[r]
 	if q == nil {
 		for old, q := range p.queues { // an idle queue's server may be gone
@@ -137,6 +178,10 @@ func (p *Pipeline) queueFor(ctx context.Context, c Command) (_ *nodeQueue, err e
 			}
 		}
 		q = &nodeQueue{direct: p.direct, server: server, sendOne: p.sendOne, maxDelay: p.maxDelay}
+		q.limits = defaultLimits
+		if c.ReplicaWait != nil && server != nil {
+			q.limits = waitLimits(server)
+		}
 		q.credits = make(map[*MultiKey]int64)
 		p.queues[r] = q
 	}

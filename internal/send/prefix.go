@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -38,16 +39,48 @@ func IsWrongKeys(err error) bool { return err != nil && strings.Contains(err.Err
 
 // echo returns a command whose reply is key as the server sees it.
 func echo(key string, retry Retry) Command {
-	return Command{Script: "return KEYS[1]", BySource: true, Keys: []any{key}, Retry: retry}
+	return Command{
+		Script: "return KEYS[1]", BySource: true, Keys: []any{key},
+		Retry: Repeatable, noRetry: retry == Once,
+	}
 }
 
 // learnNaming returns the client's naming. The first call that succeeds fixes it.
 func (d *direct) learnNaming(ctx context.Context, key string, retry Retry) (naming, error) {
+	if known := d.naming.Load(); known != nil {
+		return *known, nil
+	}
+	done, err := d.awaitNamingRequest(ctx)
+	if err != nil {
+		return naming{}, err
+	}
+	defer done()
 	n, err := d.findNaming(ctx, key, retry)
 	if err != nil || d.naming.Load() == nil && d.naming.CompareAndSwap(nil, new(n)) {
 		return n, err
 	}
 	return *d.naming.Load(), nil
+}
+
+// awaitNamingRequest waits for another call that is finding the naming, if there is one. It does
+// so once and briefly, because that call may fail or hang. The caller must call done.
+func (d *direct) awaitNamingRequest(ctx context.Context) (done func(), err error) {
+	own := make(chan struct{})
+	if d.namingRequest.CompareAndSwap(nil, &own) {
+		return func() {
+			d.namingRequest.Store(nil)
+			close(own)
+		}, nil
+	}
+	if other := d.namingRequest.Load(); other != nil {
+		select {
+		case <-*other:
+		case <-time.After(2 * defaultPatience):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return func() {}, nil
 }
 
 // findNaming asks the server what becomes of key, unless the naming is known or the
@@ -65,15 +98,64 @@ func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n nam
 	if !n.hooked {
 		return n, err
 	}
-	ctx = WithoutValues(ctx)
 	c := echo(key, retry)
-	cmd := c.build(ctx, n)
-	r := d.processCmd(ctx, cmd)
-	sent := fmt.Sprint(cmp.Or(r.Reply, cmd.Args()[FirstKey]))
+	ask := func(ctx context.Context) []Result { return []Result{d.askKey(ctx, c)} }
+	r := d.watch(WithoutValues(ctx), []Command{c}, 0, ask, ask)[0]
+	sent := fmt.Sprint(cmp.Or(r.Reply, any(key)))
 	if prefix, ok := strings.CutSuffix(sent, key); ok {
 		return naming{hooked: true, prefix: prefix}, r.Err
 	}
 	return n, cmp.Or(r.Err, fmt.Errorf("%s rewrites %q to %q", wrongKeys, key, sent))
+}
+
+// askKey sends the echo c through Process. If that fails, the result has a reply all the same:
+// the key that the hooks have left in the command.
+func (d *direct) askKey(ctx context.Context, c Command) Result {
+	if d.poolExhausted(c.key()) {
+		if key, ok := d.keyWithoutPool(ctx, c); ok {
+			return Result{Reply: key}
+		}
+	}
+	cmd := c.build(ctx, naming{})
+	r := process(ctx, d.clientFor(ctx), cmd)
+	r.Reply = cmp.Or(r.Reply, cmd.Args()[FirstKey])
+	return r
+}
+
+// poolWait is how long keyWithoutPool lets a command wait for a connection. A hook may reject a
+// command whose context has already ended.
+const poolWait = 10 * time.Millisecond
+
+// keyWithoutPool finds the reply to the echo c without a connection of the main pool. A pipeline
+// gets one elsewhere, but it may skip the hook that adds the prefix. So its reply counts only if
+// Process has passed the same key to go-redis.
+func (d *direct) keyWithoutPool(ctx context.Context, c Command) (key any, ok bool) {
+	brief, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(poolWait, cancel).Stop()
+	cmd := tracedCmd{scriptCmd: c.build(brief, naming{}), key: new(atomic.Value)}
+	r := resultOf(cmd.scriptCmd, Guard(func() error { return d.client.Process(brief, cmd) }))
+	if r.Err == nil {
+		return r.Reply, true
+	}
+	r = exec(ctx, d.client, naming{}, []Command{c}, 0, 0)[0]
+	return r.Reply, r.Err == nil && r.Reply == cmd.key.Load()
+}
+
+// A tracedCmd records the key with which it, or a clone, has failed inside go-redis. If a hook
+// sends another command instead, it records nothing.
+type tracedCmd struct {
+	*scriptCmd
+	key *atomic.Value // a string
+}
+
+func (c tracedCmd) NoRetry() bool {
+	c.key.Store(fmt.Sprint(c.Args()[FirstKey]))
+	return true
+}
+
+func (c tracedCmd) Clone() redis.Cmder {
+	return tracedCmd{scriptCmd: c.scriptCmd.Clone().(*scriptCmd), key: c.key}
 }
 
 // KeyPrefix returns the prefix that the client adds to the keys of scripts. key need not
@@ -107,7 +189,7 @@ func (d *direct) pipelinesLackPrefix(ctx context.Context, key string, n naming) 
 	if known := d.unprefixedPipelines.Load(); known != nil || n.prefix == "" {
 		return known != nil && *known, nil
 	}
-	r := exec(WithoutValues(ctx), d.client, n, []Command{echo(key, Once)}, nil)[0]
+	r := d.execWatched(WithoutValues(ctx), nil, n, []Command{echo(key, Once)}, nil)[0]
 	if r.Err == nil {
 		d.unprefixedPipelines.Store(new(r.Reply != n.prefix+key))
 	}

@@ -1,6 +1,7 @@
 package send
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -35,6 +36,15 @@ func (w *ReplicaWait) Check() error {
 	return nil
 }
 
+// record stores the outcome of the WAIT that followed the commands with these results.
+func (w *ReplicaWait) record(results []Result) {
+	if wait := results[0].wait; wait != nil {
+		w.acked, w.err = wait.Result()
+	} else {
+		w.err = results[0].Err
+	}
+}
+
 // A ReplicasError reports that too few replicas acknowledged a write.
 type ReplicasError struct {
 	Have int64
@@ -62,29 +72,33 @@ func waitArgs(waits []*ReplicaWait) (want int, timeout time.Duration) {
 	return want, timeout
 }
 
+// waitLimits returns the limits for the batches with a WAIT. While a replica is down, each blocks a
+// connection for its whole timeout. So calls get less than half of the pool that pipelines use, and
+// a lease's four attempts at a renewal get one connection each.
+func waitLimits(server *redis.Client) queueLimits {
+	o := server.Options()
+	size := cmp.Or(pipelinePoolSize(o), poolSize(o))
+	calls := min(max((size-1)/2, 1), softLimit)
+	return queueLimits{
+		soft: calls, hard: calls, renewals: calls + 4, urgent: calls + 4,
+		batch: maxGroupBatch, lateBatch: maxGroupBatch,
+	}
+}
+
 // serverTick is how late an idle Redis may time out a WAIT. With the default hz
 // setting, it checks timeouts 10 times a second.
 const serverTick = 100 * time.Millisecond
 
 // withWaitTimeout returns via, or a clone whose read timeout is twice as long as
 // the WAIT may take, so that missing replicas do not look like a dead connection.
-func withWaitTimeout(via redis.Cmdable, waits []*ReplicaWait) redis.Cmdable {
-	_, timeout := waitArgs(waits)
+func withWaitTimeout(via redis.Cmdable, timeout time.Duration) redis.Cmdable {
 	minTimeout := 2 * (timeout + serverTick)
 	c, ok := via.(*redis.Client)
 	if !ok || c.Options().ReadTimeout <= 0 || c.Options().ReadTimeout >= minTimeout {
 		return via
 	}
-	return clone(c, func(o *redis.Options) { o.ReadTimeout = minTimeout })
-}
-
-// waitCmd returns one WAIT command for all of waits, or nil if there are none.
-func waitCmd(ctx context.Context, waits []*ReplicaWait) *redis.IntCmd {
-	if len(waits) == 0 {
-		return nil
-	}
-	want, timeout := waitArgs(waits)
-	return redis.NewIntCmd(ctx, "wait", want, timeout.Milliseconds())
+	cloned, _ := clone(c, func(o *redis.Options) { o.ReadTimeout = minTimeout }) // or c itself
+	return cloned
 }
 
 // sendToMaster sends c and a WAIT to the master for its key, following redirects.

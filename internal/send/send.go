@@ -7,13 +7,18 @@
 //
 //  1. Every command goes through the user's client, so that its hooks and
 //     overridden methods see it. The exceptions are WAIT on a cluster (see
-//     [direct.sendToMaster]) and the PINGs of [direct.DropIdle], which are never sent.
+//     [direct.sendToMaster]) and the PINGs of a [poolCheck].
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. A caller that uses [Wait] returns when its context ends.
 //  4. Each goroutine that this package starts exits when its command finishes.
 //  5. [Finally] invokes its callback exactly once, whatever a hook does.
 //  6. A script for a lock only grants if its keys have the client's one prefix:
 //     see prefix.go.
+//  7. The program shares the client, so dials and blocked connections are bounded, and a
+//     connection is closed only if it fails: see stale.go, readonly.go and [waitLimits].
+//     unwatched.go has the one exception.
+//
+// assumptions.go lists what the package relies on that go-redis does not promise.
 package send
 
 import (
@@ -46,5 +51,5 @@ func callSend(send func() Result, done func(Result)) {
 		r := send()
 		reply = r.Reply
 		return r.Err
-	}, func(err error) { done(Result{reply, err}) })
+	}, func(err error) { done(Result{Reply: reply, Err: err}) })
 }

@@ -44,13 +44,17 @@ func (d *direct) Unreachable(key string) error {
 // errHangUp if that works. Only a PubSub dials just once. Failing to provide
 // credentials makes it hang up before it sends anything.
 func dialOnce(ctx context.Context, server *redis.Client) error {
-	sub := clone(server, func(o *redis.Options) {
+	c, err := clone(server, func(o *redis.Options) {
 		o.Limiter = nil
 		o.StreamingCredentialsProvider = nil
 		o.CredentialsProviderContext = func(context.Context) (_, _ string, _ error) {
 			return "", "", errHangUp
 		}
-	}).Subscribe(ctx)
+	})
+	if err != nil {
+		return errHangUp // nothing is known against the server
+	}
+	sub := c.Subscribe(ctx)
 	defer sub.Close()
 	return sub.Ping(ctx)
 }

@@ -99,12 +99,12 @@ func (p *Plan) addStaleFault(k Kind, at time.Duration, slot int) {
 	}
 }
 
-// drainTime bounds the time that a process loses to dropped links while it holds no lease.
-// Nothing discards them then, so each one of both pools may cost a timeout.
+// drainTime bounds the time that a process loses to dropped links. Requests that hang may fill
+// both of its pools until they time out.
 func (p *Plan) drainTime() (d time.Duration) {
 	for _, f := range p.Faults {
 		if f.Kind == Drop {
-			d += 2 * time.Duration(p.Pool) * staleTimeout
+			d += 2 * staleTimeout
 		}
 	}
 	return d

@@ -11,7 +11,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -149,8 +148,8 @@ func TestReadersRetryOnDeadConnection(t *testing.T) {
 			readers.Go(rw.RLock)
 		}
 		readers.Wait()
-		if took := time.Since(began); took < time.Second || took > time.Second+backoff.Max {
-			t.Errorf("they waited for %v, want a second and one backoff", took)
+		if took := time.Since(began); took != resentAfter {
+			t.Errorf("they waited for %v, want %v", took, resentAfter)
 		}
 		for range 4 {
 			rw.RUnlock()

@@ -18,10 +18,9 @@ import (
 type blockingCall struct {
 	prepare func(*redis.Client) func(context.Context) error
 
-	grace   time.Duration // how long it waits for Redis after its context ends
-	inline  bool          // sends on the caller's goroutine if its deadline is far away
-	batched bool          // does not wait for Redis after a cancellation
-	holds   bool          // the lock is still held after the call fails
+	grace  time.Duration // how long it waits for Redis after its context ends
+	inline bool          // sends on the caller's goroutine if its deadline is far away
+	holds  bool          // the lock is still held after the call fails
 }
 
 func mutexOf(c *redis.Client) *warlock.Mutex {
@@ -59,7 +58,7 @@ var blockingCalls = map[string]blockingCall{
 	) contextCall {
 		return locktest.KeyedWriteLocker(keyedOf(c), locktest.ID).LockContext
 	}},
-	"LockAll": {grace: cleanupTimeout, batched: true, prepare: func(c *redis.Client) contextCall {
+	"LockAll": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
 		return lockAllCall(keyedOf(c), locktest.ID, "43")
 	}},
 	"UnlockContext": {grace: unlockTimeout, prepare: func(c *redis.Client) contextCall {
@@ -157,8 +156,6 @@ func TestCallsEndWithTheirContext(t *testing.T) {
 			want := soon + c.grace
 			if c.inline {
 				want = inlineTimeout + c.grace
-			} else if c.batched {
-				want = soon
 			}
 			newContext := func(t *testing.T) context.Context { return canceledIn(t, soon) }
 			c.onFrozenServer(t, noTimeout, newContext, want)

@@ -3,7 +3,9 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,6 +22,9 @@ const (
 	unlockTimeout  = time.Second            // for Unlock, or UnlockContext once ctx ends
 	inlineTimeout  = 500 * time.Millisecond // for a request on the caller's goroutine
 	cleanupTimeout = 100 * time.Millisecond // for a failed call to leave the queue
+	// when a hung request is sent again, if Redis takes no time: it is overdue, and then checked
+	resentAfter = 530 * time.Millisecond
+	maxSends    = 3 // how often it is sent in all
 	// delay before a release is repeated for a request that may run late
 	repeatReleaseDelay = cleanup.LateRequestWindow
 	minPoll            = 4 * time.Millisecond // a waiter's first backoff is at most this
@@ -119,4 +124,17 @@ func forLockers(
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, newLocker) })
 		})
 	}
+}
+
+// refuseDials returns a hook that makes new connections fail for the next d.
+func refuseDials(d time.Duration) redistest.Hook {
+	until := time.Now().Add(d)
+	return redistest.Hook{Dial: func(next redis.DialHook) redis.DialHook {
+		return func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if time.Now().Before(until) {
+				return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+			}
+			return next(ctx, network, addr)
+		}
+	}}
 }

@@ -2,7 +2,6 @@ package contract_test
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,11 +16,9 @@ import (
 
 // slowFirstReply returns a Mutex whose first grant arrives just as its lease ends.
 func slowFirstReply(s *redistest.Server, ttl time.Duration) *warlock.Mutex {
-	var first sync.Once
+	arrives := time.Now().Add(ttl - lease.Margin(ttl))
 	client := s.Client()
-	client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
-		first.Do(func() { time.Sleep(ttl - lease.Margin(ttl)) })
-	}))
+	client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(time.Until(arrives)) }))
 	return warlock.NewMutex(client, locktest.Key, ttl)
 }
 

@@ -109,6 +109,7 @@ func TestUnlockSurvivesLostReply(t *testing.T) {
 }
 
 // A renewal is due after a third of the TTL. If it fails, it is retried a sixth of the TTL later.
+// If it hangs, it is sent again sooner.
 func TestFailedRenewalIsRetried(t *testing.T) {
 	for name, fault := range map[string]redistest.Fault{
 		"request lost": redistest.Dropped, "reply lost": redistest.Unanswered,
@@ -121,7 +122,11 @@ func TestFailedRenewalIsRetried(t *testing.T) {
 				l := locktest.Lock(t, m)
 				s.Link.FailNext(1, fault)
 				first := l.Deadline()
-				redistest.After(t, ttl/3+ttl/6, func() bool { return l.Deadline().After(first) },
+				retry := resentAfter
+				if fault == redistest.Disconnected {
+					retry = ttl / 6
+				}
+				redistest.After(t, ttl/3+retry, func() bool { return l.Deadline().After(first) },
 					"the lease is renewed")
 				time.Sleep(ttl)
 				locktest.Unlock(t, m)

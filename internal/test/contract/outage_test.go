@@ -70,8 +70,8 @@ func TestDiagnosticDialIsShared(t *testing.T) {
 		for _, done := range waits {
 			mustMatch(t, <-done, warlock.ErrUnavailable)
 		}
-		if n := dials.Load(); n != 2 {
-			t.Errorf("%d dials, want one for the log and one for the errors", n)
+		if n := dials.Load(); n != 5 {
+			t.Errorf("%d dials, want one for the log, one for the errors, and a pool check a second", n)
 		}
 	})
 }

@@ -311,6 +311,8 @@ func TestCanceledRequestThatHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		link := new(redistest.Link)
 		client := link.Client(s, func(o *redis.Options) { o.ReadTimeout = time.Hour })
+		client.AddHook(redistest.NoPoolChecks)
+		learnPrefix(t, client)
 		sem := warlock.NewSemaphore(client, locktest.Key, 1, acquireTTL)
 		link.FailNext(1, redistest.Dropped)
 		if err := callWithin(roundTrip, sem.Acquire); !errors.Is(err, warlock.ErrUnavailable) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -119,6 +120,49 @@ func fillPools(t *testing.T, client redis.UniversalClient, n uint32) {
 	}
 }
 
+// staleServers returns s, and two more servers if the kind of lock is a quorum's, with a client for
+// each. They are 10 ms away.
+func staleServers(
+	t *testing.T, s *redistest.Server, kind string, options ...func(*redis.Options),
+) (servers []*redistest.Server, clients []redis.UniversalClient) {
+	servers = []*redistest.Server{s}
+	for len(servers) < 3 && strings.HasPrefix(kind, "quorum") {
+		servers = append(servers, redistest.StartInBubble(t))
+	}
+	for _, s := range servers {
+		s.Link.SetReplicas(1)
+		s.Link.SetDelay(5 * time.Millisecond)
+		clients = append(clients, s.Client(options...))
+	}
+	return servers, clients
+}
+
+// takeConnections checks n connections out of client's main pool, until release is called.
+func takeConnections(t *testing.T, client *redis.Client, n int) (release func()) {
+	var releases []func()
+	for range n {
+		releases = append(releases, takeConnection(t, client))
+	}
+	return func() {
+		for _, release := range releases {
+			release()
+		}
+	}
+}
+
+// silenceAndAdd silences client's connections, and adds n to its main pool that work. Commands
+// get the silent ones first, unless healthyFirst is set.
+func silenceAndAdd(t *testing.T, s *redistest.Server, client *redis.Client, n int, healthyFirst bool) {
+	silent := takeConnections(t, client, int(client.PoolStats().IdleConns))
+	s.Link.Silence()
+	healthy := takeConnections(t, client, n)
+	if healthyFirst { // the pool is a stack
+		silent, healthy = healthy, silent
+	}
+	healthy()
+	silent()
+}
+
 // withStalePools runs test for every kind of lock and every fault, with n locks held. All
 // connections have just become stale, and Redis is 10 ms away.
 func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Server, []staleLock)) {
@@ -130,16 +174,7 @@ func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Serv
 		for faultName, fault := range staleFaults {
 			t.Run(fmt.Sprintf("%s, %d held, %s", name, n, faultName), func(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-					servers := []*redistest.Server{s}
-					for len(servers) < 3 && name[0] == 'q' {
-						servers = append(servers, redistest.StartInBubble(t))
-					}
-					var clients []redis.UniversalClient
-					for _, s := range servers {
-						s.Link.SetReplicas(1)
-						s.Link.SetDelay(5 * time.Millisecond)
-						clients = append(clients, s.Client(manyConnections))
-					}
+					servers, clients := staleServers(t, s, name, manyConnections)
 					held := kind(t, clients, n)
 					time.Sleep(200 * time.Millisecond) // a quorum's last votes still use connections
 					for _, client := range clients {
@@ -163,6 +198,71 @@ func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
 				mustMatch(t, context.Cause(l.ctx), nil)
 				mustMatch(t, l.release(t.Context()), nil)
 			}
+		})
+	}
+}
+
+// A load balancer has forgotten only the connections that were idle for long. Many leases are
+// renewed at once, so most of their requests get those.
+func TestLeasesOutliveConnectionsBehindHealthyOnes(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(manyConnections, locktest.NoRetries)
+		held := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 20)
+		s.Link.SetDelay(5 * time.Millisecond)
+		fillPools(t, client, stalePool)
+		silenceAndAdd(t, s, client, 1, true)
+		time.Sleep(2 * staleTTL)
+		for _, l := range held {
+			mustMatch(t, l.release(t.Context()), nil)
+		}
+	})
+}
+
+// MinIdleConns replaces each connection that is taken, and puts the new one first.
+func TestPromiseLeaseOutlivesMinIdleConns(t *testing.T) {
+	const minIdle = 40
+	for _, size := range []int{minIdle, 2 * minIdle} {
+		for _, fifo := range []bool{false, true} {
+			for name, fault := range staleFaults {
+				t.Run(fmt.Sprintf("%s, pool of %d, FIFO: %v", name, size, fifo), func(t *testing.T) {
+					redistest.AllowPoolWaits(t)
+					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+						client := s.Client(manyConnections, func(o *redis.Options) {
+							o.PoolSize = size
+							o.MinIdleConns = minIdle
+							o.PoolFIFO = fifo
+						})
+						held := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 30)
+						s.Link.SetDelay(5 * time.Millisecond)
+						takeConnections(t, client, size)()
+						fault(s.Link)
+						time.Sleep(2 * staleTTL)
+						for _, l := range held {
+							mustMatch(t, l.release(t.Context()), nil)
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+// A renewal is overdue sooner if the TTL is short. New connections hang too, until the lease has a
+// third of its time left.
+func TestShortLeaseOutlivesItsConnections(t *testing.T) {
+	for _, ttl := range []time.Duration{600 * time.Millisecond, 2 * time.Second} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(time.Millisecond)
+			client := s.Client(manyConnections)
+			fillPools(t, client, 10)
+			m := warlock.NewMutex(client, locktest.Key, ttl, silently)
+			locktest.Lock(t, m)
+			s.Link.Freeze()
+			time.Sleep(ttl * 2 / 3)
+			s.Link.Silence()
+			s.Link.Thaw()
+			time.Sleep(2 * ttl)
+			locktest.Unlock(t, m)
 		})
 	}
 }

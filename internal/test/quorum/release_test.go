@@ -77,29 +77,20 @@ func TestReleaseIsResentWhileItsRetryHangs(t *testing.T) {
 		warmUp(t, m)
 		id := lock(t, m).ID()
 		began := time.Now()
+		const overdue = 100 * ms // for a retry
 		for server := range s {
 			p.intercept(server, func(redis.Cmder) bool {
 				since := time.Since(began)
-				if 0 < since && since < time.Second {
+				if 0 < since && since < overdue {
 					time.Sleep(5 * time.Second)
 				}
-				return since >= time.Second
+				return since >= overdue
 			})
 		}
 		go m.Unlock()
-		time.Sleep(time.Second - ms)
+		time.Sleep(overdue)
 		s.wantHolder(t, id)
-		time.Sleep(ms)
-		free := 0
-		for server := range s {
-			if s.holder(server) == "" {
-				free++
-			}
-		}
-		if free < 2 { // once a majority is free, the last server is left to its retry
-			t.Errorf("after a second, the lock is free on %d servers", free)
-		}
-		time.Sleep(ttl - 2*time.Second) // it has not expired yet
+		time.Sleep(overdue)
 		s.wantHolder(t, "")
 		time.Sleep(2 * ttl)
 	})

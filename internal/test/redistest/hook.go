@@ -1,8 +1,11 @@
 package redistest
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"net"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,6 +30,17 @@ func BeforeScript(f func(script redis.Cmder)) Hook {
 		return next(ctx, cmd)
 	}}
 }
+
+// NoPoolChecks is a Hook that refuses the dials with which warlock checks for a stale pool. A
+// request that hangs is then not sent again, as when the server accepts no new connection.
+var NoPoolChecks = Hook{Dial: func(next redis.DialHook) redis.DialHook {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if bytes.Contains(debug.Stack(), []byte("send.pingNewConnection")) {
+			return nil, refused(network)
+		}
+		return next(ctx, network, addr)
+	}
+}}
 
 // DialHook implements redis.Hook.
 func (h Hook) DialHook(next redis.DialHook) redis.DialHook {

@@ -138,6 +138,9 @@ func (l *Link) Demote() {
 // DemoteForGood is like Demote, but affects new connections too.
 func (l *Link) DemoteForGood() { l.update(func(s *linkState) { s.readOnly = true }) }
 
+// Promote undoes DemoteForGood.
+func (l *Link) Promote() { l.update(func(s *linkState) { s.readOnly = false }) }
+
 // readOnly is the reply of a replica to a write.
 const readOnly = "READONLY You can't write against a read only replica."
 

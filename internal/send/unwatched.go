@@ -1,0 +1,59 @@
+package send
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// A watch costs a goroutine, which makes an uncontended lock about 5% slower. So while Redis answers
+// promptly, a command with a short time limit runs on its caller's goroutine, under a deadline on
+// the connection. If Redis then pauses, go-redis closes that connection, and hooks see an error.
+//
+// That is why only one command at a time may do this. A client without hooks may have a few, if
+// they start within a round trip of each other: the locks then keep that many connections busy.
+const maxUnwatched = softLimit
+
+// An unwatchedLimiter admits commands that are not watched. The zero value is ready to use.
+type unwatchedLimiter struct {
+	inFlight  atomic.Int32
+	lastStart atomic.Int64 // in Unix nanoseconds
+}
+
+// admit reports whether a command may start at now. If so, the caller must call end.
+func (l *unwatchedLimiter) admit(now time.Time, latency time.Duration, n naming) bool {
+	count := l.inFlight.Add(1)
+	busy := time.Duration(now.UnixNano()-l.lastStart.Load()) <= latency
+	if count == 1 || count <= maxUnwatched && busy && !n.hooked {
+		l.lastStart.Store(now.UnixNano())
+		return true
+	}
+	l.end()
+	return false
+}
+
+func (l *unwatchedLimiter) end() { l.inFlight.Add(-1) }
+
+// processUnwatched sends c on this goroutine, if it may.
+func (d *direct) processUnwatched(ctx context.Context, c *Command, n naming) (r Result, sent bool) {
+	start := time.Now()
+	if _, ok := ctx.(*Timeout); !ok {
+		if _, hasDeadline := ctx.Deadline(); hasDeadline || c.Useful == 0 {
+			return r, false
+		}
+		ctx = readDeadline{Context: ctx, deadline: start.Add(c.Useful)}
+	}
+	if !d.HonorsDeadline() || !d.unwatched.admit(start, d.lastLatency(), n) {
+		return r, false
+	}
+	defer d.unwatched.end()
+	client, err := withDeadlines(d.single)
+	if err != nil {
+		return r, false
+	}
+	r = process(ctx, client, c.build(ctx, n))
+	if !IsUnanswered(r.Err) {
+		d.latency.Store(int64(time.Since(start)))
+	}
+	return r, true
+}

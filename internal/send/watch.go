@@ -1,0 +1,203 @@
+package send
+
+import (
+	"cmp"
+	"context"
+	"runtime"
+	"time"
+)
+
+// go-redis cannot be interrupted while it reads a reply. A deadline would stop it, but it then
+// closes the connection and shows an error to the hooks, although Redis may only have paused.
+// So a call of the client runs on a goroutine of its own, and the caller watches it:
+//
+//   - At the context's deadline the caller returns, and leaves the call running.
+//   - Once the call is overdue, the caller reports it to the server's poolCheck. If that finds
+//     the pool stale, the caller sends a copy, and takes the first reply. It never gives up on the
+//     original, so a Redis that is merely slow still gets its answer through.
+//
+// The one exception is in unwatched.go.
+
+const (
+	// defaultPatience is how long a reply may take before it is overdue.
+	defaultPatience = 500 * time.Millisecond
+
+	// retryPatience replaces it if the client's last command had no reply.
+	retryPatience = 100 * time.Millisecond
+
+	// maxSends bounds the connections that one watched call can block.
+	maxSends = 3
+)
+
+// A sendCall makes one call of the client. It returns a result for each command.
+type sendCall func(context.Context) []Result
+
+// A watch is the wait for one call and its copies. It belongs to the caller's goroutine.
+type watch struct {
+	direct   *direct
+	commands []Command
+	deadline time.Time     // or zero
+	patience time.Duration // for the latest send
+
+	outcomes chan outcome // has room for all sends
+	sends    int
+	running  int
+	report   overdueCall // describes the latest send
+	check    *poolCheck  // which has the report, or nil
+}
+
+// An outcome is the end of one send.
+type outcome struct {
+	results []Result // nil if a hook has exited the goroutine
+	took    time.Duration
+}
+
+// watch sends commands with first, and any copies with again. The server may hold their replies
+// back for blocks.
+func (d *direct) watch(
+	ctx context.Context, commands []Command, blocks time.Duration, first, again sendCall,
+) []Result {
+	if d.single == nil && d.cluster == nil { // its connections are out of sight
+		return first(ctx)
+	}
+	w := &watch{direct: d, commands: commands, outcomes: make(chan outcome, maxSends)}
+	w.deadline = d.deadlineOf(ctx)
+	if !w.deadline.IsZero() {
+		ctx = outlasting(ctx, w.deadline)
+	}
+	w.patience = blocks + d.patienceFor(commands)
+	defer w.end()
+	w.start(ctx, first)
+	o := w.await(ctx, again)
+	if o.results == nil {
+		runtime.Goexit() // as if the hook had run on this goroutine
+	}
+	if blocks == 0 && !IsUnanswered(o.results[0].Err) {
+		d.latency.Store(int64(o.took))
+	}
+	if w.sends > 1 {
+		markRepeated(commands, o.results)
+	}
+	return o.results
+}
+
+func (c *Command) patience() time.Duration { return cmp.Or(c.Patience, defaultPatience) }
+
+// patienceFor returns how long it takes until a call with commands is overdue.
+func (d *direct) patienceFor(commands []Command) time.Duration {
+	patience := leastPatience(commands)
+	if d.replyState.Load() == repliedEarlier {
+		patience = min(patience, retryPatience)
+	}
+	return max(patience, 2*d.lastLatency())
+}
+
+func leastPatience(commands []Command) time.Duration {
+	patience := defaultPatience
+	for i := range commands {
+		patience = min(patience, commands[i].patience())
+	}
+	return patience
+}
+
+// markRepeated changes the results of commands that were sent more than once. A caller who must
+// know of that gets a RepeatedError.
+func markRepeated(commands []Command, results []Result) {
+	for i := range commands {
+		if commands[i].Retry == Once && !IsHookFailure(results[i].Err) {
+			results[i].Err = RepeatedError{Reply: results[i].Reply}
+			results[i].Reply = nil
+		}
+	}
+}
+
+// start runs send on a new goroutine.
+func (w *watch) start(ctx context.Context, send sendCall) {
+	sent := time.Now()
+	w.sends++
+	w.running++
+	w.report.sent = sent
+	go func() {
+		GrowStack()
+		var results []Result
+		defer func() { w.outcomes <- outcome{results: results, took: time.Since(sent)} }()
+		results = send(ctx)
+	}()
+}
+
+// await returns the first outcome that has a reply, or else the last one. It fails at the
+// deadline, or if a copy is due after ctx has ended.
+func (w *watch) await(ctx context.Context, again sendCall) outcome {
+	timer := time.NewTimer(w.untilDeadline(w.patience))
+	defer timer.Stop()
+	for {
+		select {
+		case o := <-w.outcomes:
+			w.running--
+			if w.running == 0 || o.results == nil || !isSilence(o.results[0].Err) {
+				return o
+			}
+		case <-timer.C:
+			if !w.deadline.IsZero() && !time.Now().Before(w.deadline) {
+				return outcome{results: failAll(w.commands, context.DeadlineExceeded)}
+			}
+			timer.Reset(w.untilDeadline(w.reportOverdue()))
+		case <-w.report.resend:
+			if ctx.Err() != nil {
+				return outcome{results: failAll(w.commands, RepeatedError{})}
+			}
+			w.withdrawReport()
+			w.patience *= 2
+			w.start(ctx, again)
+			timer.Reset(w.untilDeadline(w.patience))
+		}
+	}
+}
+
+// isSilence reports whether err leaves hope that another send gets a reply.
+func isSilence(err error) bool { return IsUnanswered(err) && !IsHookFailure(err) }
+
+// untilDeadline returns d, or the time until the deadline if that is less. It is positive:
+// see nodeQueue.flushWithinLocked.
+func (w *watch) untilDeadline(d time.Duration) time.Duration {
+	if !w.deadline.IsZero() {
+		d = min(d, time.Until(w.deadline))
+	}
+	return max(d, time.Nanosecond)
+}
+
+// reportOverdue has the pool checked. It returns when to ask again.
+func (w *watch) reportOverdue() time.Duration {
+	server := w.direct.serverOf(w.commands[0].key())
+	if server == nil || w.sends == maxSends {
+		return maxCheckInterval
+	}
+	if w.check == nil {
+		w.report.resend = make(chan struct{})
+		w.check = w.direct.checks.add(server, &w.report)
+	}
+	return w.check.runIfDue(leastPatience(w.commands))
+}
+
+func (w *watch) withdrawReport() {
+	if w.check != nil {
+		w.check.remove(&w.report)
+		w.check = nil
+		w.report.resend = nil
+	}
+}
+
+// end leaves the sends that are still running to the client's abandonedCalls.
+func (w *watch) end() {
+	w.withdrawReport()
+	if w.running == 0 {
+		return
+	}
+	call := w.direct.abandoned.add(w.commands)
+	go func() {
+		for range w.running {
+			<-w.outcomes
+		}
+		w.direct.abandoned.finish(call)
+	}()
+}

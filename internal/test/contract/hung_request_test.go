@@ -1,0 +1,186 @@
+package contract_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A staleCall returns a function that locks one key and unlocks it. Only a quorum uses more than
+// the first client.
+type staleCall func(clients []redis.UniversalClient) contextCall
+
+func doWith(kind string, side int, opts ...warlock.Option) staleCall {
+	return func(clients []redis.UniversalClient) contextCall {
+		p := locktest.Kinds[kind](clients[0], staleTTL, append(opts, silently)...)
+		writes, reads := p.Lock(locktest.ID)
+		f := []locktest.Locker{writes, reads}[side]
+		return func(ctx context.Context) error { return f.Do(ctx, noWork) }
+	}
+}
+
+func doByKey(opts ...warlock.Option) staleCall {
+	return func(clients []redis.UniversalClient) contextCall {
+		return func(ctx context.Context) error {
+			return warlock.Do(ctx, clients[0], locktest.Key, staleTTL, noWork, append(opts, silently)...)
+		}
+	}
+}
+
+var staleCalls = map[string]staleCall{
+	"Mutex":        doWith("Mutex", 0),
+	"RWMutex":      doWith("RWMutex", 1),
+	"Keyed":        doWith("Keyed", 0),
+	"Do":           doByKey(),
+	"WithShared":   doByKey(warlock.WithShared()),
+	"WithLimit":    doByKey(warlock.WithLimit(1)),
+	"WithReplicas": doByKey(warlock.WithReplicas(1)),
+	"wrapper": func(clients []redis.UniversalClient) contextCall {
+		return doByKey()([]redis.UniversalClient{new(wrap(clients[0]))})
+	},
+	"Lock": func(clients []redis.UniversalClient) contextCall {
+		m := warlock.NewMutex(clients[0], locktest.Key, staleTTL, silently)
+		return func(context.Context) error {
+			m.Lock()
+			return m.UnlockContext(context.Background())
+		}
+	},
+	"DoAll": func(clients []redis.UniversalClient) contextCall {
+		k := warlock.NewKeyed(clients[0], locktest.Prefix, staleTTL, silently)
+		return func(ctx context.Context) error { return k.DoAll(ctx, []string{"a", "b"}, noWork) }
+	},
+	"quorum": func(clients []redis.UniversalClient) contextCall {
+		m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL, warlock.QuorumPersistent(), silently)
+		return func(ctx context.Context) error { return m.Do(ctx, noWork) }
+	},
+}
+
+// withSilentPools runs test for every way to lock, once all pooled connections have gone silent.
+func withSilentPools(t *testing.T, test func(t *testing.T, lock contextCall)) {
+	for name, way := range staleCalls {
+		for _, used := range []bool{true, false} {
+			t.Run(fmt.Sprint(name, ", used before: ", used), func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					servers, clients := staleServers(t, s, name, manyConnections, locktest.NoRetries)
+					lock := way(clients)
+					if used {
+						mustMatch(t, lock(t.Context()), nil)
+						time.Sleep(time.Second)
+					}
+					for i, s := range servers {
+						fillPools(t, clients[i], 10)
+						s.Link.Silence()
+					}
+					test(t, lock)
+				})
+			})
+		}
+	}
+}
+
+// Calls with a short deadline keep arriving for a free key, and share a request that hangs.
+func TestPromiseCallsRecoverFromSilentConnections(t *testing.T) {
+	withSilentPools(t, func(t *testing.T, lock contextCall) {
+		var group sync.WaitGroup
+		for start := time.Now(); time.Since(start) < 3*time.Second; {
+			since := time.Since(start)
+			group.Go(func() {
+				err := callWithin(400*time.Millisecond, lock)
+				if err != nil && since >= 2*time.Second {
+					t.Errorf("after %v: %v", since, err)
+				}
+			})
+			time.Sleep(100 * time.Millisecond)
+		}
+		group.Wait()
+	})
+}
+
+// A lone call gets the lock too, although its client does not retry.
+func TestCallOutlivesItsConnection(t *testing.T) {
+	withSilentPools(t, func(t *testing.T, lock contextCall) {
+		locktest.Begin(t, lock).SucceedsAfter(500*time.Millisecond, 2*time.Second)
+	})
+}
+
+// A request has run, and only its reply is lost. Its copy finds the lock held by the same ID.
+func TestTryLockWhoseReplyHangs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		cacheScripts(t, s)
+		m := mutexOf(s.Client(locktest.NoRetries))
+		s.Link.FailNext(1, redistest.Unanswered)
+		mustMatch(t, returnsAfter(t.Context(), t, resentAfter, tryLockErr(m.TryLockContext)), nil)
+		locktest.Unlock(t, m)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// A Redis that takes 2 s for each reply grants locks. Once that is known, nothing is sent twice.
+func TestSlowRedisGrantsLocks(t *testing.T) {
+	const delay = 2 * time.Second
+	for name, slow := range map[string]func(*redistest.Server, *redis.Client){
+		"all replies": func(s *redistest.Server, _ *redis.Client) { s.Link.SetDelay(delay / 2) },
+		"only scripts": func(_ *redistest.Server, client *redis.Client) {
+			client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(delay) }))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client(locktest.NoRetries)
+				m := mutexOf(client)
+				locktest.LockOnce(t, m)
+				slow(s, client)
+				locktest.Lock(t, m)
+				time.Sleep(5 * delay)
+				scripts := redistest.CountScripts(client)
+				var dials atomic.Int64
+				client.AddHook(countDials(&dials))
+				other := warlock.NewMutex(client, "other", time.Minute)
+				mustMatch(t, returnsAfter(t.Context(), t, delay, other.LockContext), nil)
+				if scripts.Load() != 1 || dials.Load() != 1 { // for the log line about a late reply
+					t.Errorf("%d requests and %d dials, want 1 and 1", scripts.Load(), dials.Load())
+				}
+				locktest.Unlock(t, other)
+				locktest.Unlock(t, m)
+			})
+		})
+	}
+}
+
+// A canceled call's request is in a batch, which is slower than its release would be.
+func TestCanceledCallLeavesNoLock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const slow = 300 * time.Millisecond
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, staleTTL)
+		ids := []string{"a", "b"}
+		mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil)
+		var slowed atomic.Bool
+		client.AddHook(redistest.Hook{
+			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+				if !slowed.Swap(true) {
+					time.Sleep(slow)
+				}
+				return next(ctx, cmds)
+			},
+		})
+		err := returnsAfter(canceledIn(t, slow/10), t, slow, func(ctx context.Context) error {
+			return k.DoAll(ctx, ids, noWork)
+		})
+		mustMatch(t, err, context.Canceled)
+		for _, id := range ids {
+			if holder := s.Get(locktest.Prefix + id); holder != "" {
+				t.Errorf("%s is held by %s", id, holder)
+			}
+		}
+	})
+}
