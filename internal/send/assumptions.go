@@ -1,0 +1,28 @@
+package send
+
+// This package relies on the following behavior of go-redis, which its documentation does not
+// promise. Each item names the test that notices a change, and .ci/soak runs those tests against
+// the newest release. Do not add to this list: describe the limit in docs/clients.md instead.
+//
+//   - A client from WithTimeout has Options of its own, and changes to them take effect, although
+//     go-redis calls that undefined behavior. If they are shared, [clone] writes nothing. Stale
+//     connections then stay open, and all commands are watched. TestAssumeCloneHasOwnOptions.
+//   - Such a clone starts with a copy of the original's hooks, which [sweep] adds to.
+//     TestAssumeCloneHasOwnHooks.
+//   - A private field holds the hooks. Without it, [HasHooks] reports true.
+//     TestAssumeHooksAreReadable.
+//   - A private field of an AutoPipeliner holds its client. Without it, [Underlying] treats the
+//     AutoPipeliner as a wrapper that it cannot see into. TestAssumeAutoPipelinerHoldsItsClient.
+//   - A timeout and READONLY close a connection, and other error replies do not. [sweep] and
+//     [readOnlyLimiter] get rid of stale connections that way. TestAssumeErrorsCloseConnections.
+//   - PoolStats.Misses counts the commands that have had to dial: see [dials].
+//     TestAssumeMissesCountDials.
+//   - A PubSub dials a connection outside the pools, once, when it is first used: see
+//     [pingNewConnection] and [dialOnce]. TestAssumePubSubDialsOnce.
+//   - Under a canceled context, ClusterClient.MasterForKey answers from its slot map and does not
+//     block: see [cachedMaster]. TestAssumeMasterForKeyDoesNotBlock.
+//   - Only a MultiDBClient has the method ActiveDatabaseID: see [Check].
+//     TestAssumeMultiDBHasActiveDatabaseID.
+//   - When a command fails to get a connection, go-redis calls its NoRetry method. Otherwise
+//     [direct.keyWithoutPool] learns nothing, and a client with hooks needs a connection of the main
+//     pool for its first lock. TestAssumeNoRetryIsAskedOnFailure.
