@@ -87,22 +87,24 @@ func withSilentPools(t *testing.T, test func(t *testing.T, lock contextCall)) {
 	}
 }
 
-// Calls with a short deadline keep arriving for a free key, and share a request that hangs.
+// Calls with a short deadline keep arriving for a free key, and share a request that hangs. If
+// they do not overlap, that request is canceled.
 func TestPromiseCallsRecoverFromSilentConnections(t *testing.T) {
-	withSilentPools(t, func(t *testing.T, lock contextCall) {
-		var group sync.WaitGroup
-		for start := time.Now(); time.Since(start) < 3*time.Second; {
-			since := time.Since(start)
-			group.Go(func() {
-				err := callWithin(400*time.Millisecond, lock)
-				if err != nil && since >= 2*time.Second {
-					t.Errorf("after %v: %v", since, err)
-				}
-			})
-			time.Sleep(100 * time.Millisecond)
-		}
-		group.Wait()
-	})
+	const deadline = 300 * time.Millisecond
+	for _, interval := range []time.Duration{deadline / 3, deadline * 3 / 2} {
+		withSilentPools(t, func(t *testing.T, lock contextCall) {
+			var group sync.WaitGroup
+			for since := time.Duration(0); since < 3*time.Second; since += interval {
+				group.Go(func() {
+					if err := callWithin(deadline, lock); err != nil && since >= 2*time.Second {
+						t.Errorf("after %v, with a call every %v: %v", since, interval, err)
+					}
+				})
+				time.Sleep(interval)
+			}
+			group.Wait()
+		})
+	}
 }
 
 // A lone call gets the lock too, although its client does not retry.
