@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -200,11 +202,27 @@ func TestAdvanceWithAWaiterThatPolls(t *testing.T) {
 	})
 }
 
+// noDials is a hook that refuses new connections.
+type noDials struct{}
+
+func (noDials) DialHook(redis.DialHook) redis.DialHook {
+	return func(context.Context, string, string) (net.Conn, error) {
+		return nil, syscall.ECONNREFUSED
+	}
+}
+
+func (noDials) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+
+func (noDials) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
 // If a hook blocks the renewals, Advance continues and the lease expires.
 func TestAdvanceWithARenewalThatHangs(t *testing.T) {
 	withStart(t, func(t *testing.T, r *warlocktest.Redis) {
 		client := &hookedClient{r.Client(), func() {}}
 		l := lock(t, warlock.NewMutex(client, key, ttl, warlock.WithClock(r.Clock())))
+		client.AddHook(noDials{}) // or the renewals would be sent again
 		var renewals atomic.Int64
 		client.before = func() {
 			renewals.Add(1)
@@ -214,9 +232,8 @@ func TestAdvanceWithARenewalThatHangs(t *testing.T) {
 		r.Advance(time.Hour)
 		waitLost(t, l)
 		took, n := time.Since(began), renewals.Load() // took is in the bubble's time
-		// Each renewal is sent up to three times.
-		if n < 4 || n > 3*4 || took.Truncate(time.Second) != 4*time.Second {
-			t.Errorf("Advance waited %v for %d requests, want 1s for each of 4 renewals", took, n)
+		if n != 4 || took.Truncate(time.Second) != 4*time.Second {
+			t.Errorf("Advance waited %v for %d renewals, want 1s for each of 4", took, n)
 		}
 	})
 }

@@ -34,9 +34,14 @@ func (l *Lock) mayInline(ctx context.Context, w *waiter) bool {
 // requestInline sends r on this goroutine. Even a call that never ends gets a timeout if a single
 // server honors it, because the Sender then needs no goroutine to watch the request.
 func (l *Lock) requestInline(ctx context.Context, p *pendingAcquire, r protocol.Request) {
-	if ctx.Done() != nil ||
-		l.cfg.Replicas == 0 && !l.cfg.group.onQuorum() && l.backend.HonorsDeadline() {
-		timeout := send.WithTimeout(ctx, inlineTimeout)
+	var limit time.Duration
+	if ctx.Done() != nil {
+		limit = inlineTimeout
+	} else if l.cfg.Replicas == 0 && !l.cfg.group.onQuorum() && l.backend.HonorsDeadline() {
+		limit = unresponsiveAfter
+	}
+	if limit > 0 {
+		timeout := send.WithTimeout(ctx, limit)
 		defer timeout.Stop()
 		ctx = timeout
 	}

@@ -1,8 +1,10 @@
 package protocol
 
 import (
+	"cmp"
 	"context"
 	"embed"
+	"errors"
 	"reflect"
 	"strings"
 	"time"
@@ -109,13 +111,17 @@ func (l *Lock) runKeys(
 ) (reply any, err error) {
 	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Options: opts}
 	r := l.sender.Send(ctx, c)
-	if send.NeedsSource(r.Err) {
+	repeated, _ := errors.AsType[send.RepeatedError](r.Err)
+	if send.NeedsSource(cmp.Or(repeated.First.Err, r.Err)) {
 		c.Script = s.source
 		c.BySource = true
 		c.MultiKey = nil
 		r = l.sender.Send(ctx, c)
 		if r.Err == nil {
 			l.perms.record(pathEval)
+		}
+		if repeated.First.Err != nil {
+			r = r.Repeated()
 		}
 	}
 	if r.Err != nil {

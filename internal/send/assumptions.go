@@ -18,11 +18,11 @@ package send
 //   - PoolStats.Misses counts the commands that have had to dial: see [dials].
 //     TestAssumeMissesCountDials.
 //   - A PubSub dials a connection outside the pools, once, when it is first used: see
-//     [pingNewConnection] and [dialOnce]. TestAssumePubSubDialsOnce.
+//     [askNewConnection] and [dialOnce]. TestAssumePubSubDialsOnce.
 //   - Under a canceled context, ClusterClient.MasterForKey answers from its slot map and does not
 //     block: see [cachedMaster]. TestAssumeMasterForKeyDoesNotBlock.
 //   - Only a MultiDBClient has the method ActiveDatabaseID: see [Check].
 //     TestAssumeMultiDBHasActiveDatabaseID.
 //   - When a command fails to get a connection, go-redis calls its NoRetry method. Otherwise
-//     [direct.keyWithoutPool] learns nothing, and a client with hooks needs a connection of the main
-//     pool for its first lock. TestAssumeNoRetryIsAskedOnFailure.
+//     [direct.keyWithoutPool] learns nothing, and a client with hooks needs a connection of the
+//     main pool for its first lock. TestAssumeNoRetryIsAskedOnFailure.

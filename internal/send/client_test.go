@@ -160,6 +160,6 @@ func TestCloneThatSharesItsOptions(t *testing.T) {
 	changed := false
 	got, err := send.ChangeClone(client, client, func(*redis.Options) { changed = true })
 	if got != client || err == nil || changed {
-		t.Errorf("got %p, %v, changed: %v; want the original, an error and no change", got, err, changed)
+		t.Errorf("got %p, %v, changed: %v; want the original and an error", got, err, changed)
 	}
 }

@@ -20,7 +20,8 @@ type Command struct {
 	Retry      Retry
 	Options
 
-	noRetry bool // go-redis must not resend it, even if it is Repeatable
+	noRetry bool       // go-redis must not resend it, even if it is Repeatable
+	item    *batchItem // which it is sent for, or nil
 }
 
 // Retry is whether a Command may be resent without the caller's knowledge.
@@ -67,6 +68,12 @@ func (c *Command) key() (key string) {
 		key, _ = c.Keys[0].(string)
 	}
 	return key
+}
+
+// unwanted reports whether the context of a batched request in c has ended.
+func (c Command) unwanted() bool {
+	ended := func(r *request) bool { return r.ctx.Err() != nil }
+	return c.item != nil && slices.ContainsFunc(c.item.requests, ended)
 }
 
 // checksKeys reports whether the script takes the expected keys as its last argument,

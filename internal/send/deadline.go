@@ -97,9 +97,17 @@ func withDeadlines(c *redis.Client) (*redis.Client, error) {
 var errSharedOptions = errors.New("a clone of the client shares its options")
 
 // clone returns a client that shares c's connections and current hooks but has modified options.
-// If go-redis gives the clone no options of its own, clone returns c unchanged, and an error.
+// On an error, as when go-redis gives the clone no options of its own, it returns c unchanged.
 func clone(c *redis.Client, change func(*redis.Options)) (*redis.Client, error) {
-	return changeClone(c, c.WithTimeout(c.Options().ReadTimeout), change)
+	var cloned *redis.Client
+	err := Guard(func() error { // it calls the hooks' methods
+		cloned = c.WithTimeout(c.Options().ReadTimeout)
+		return nil
+	})
+	if err != nil {
+		return c, err
+	}
+	return changeClone(c, cloned, change)
 }
 
 func changeClone(c, cloned *redis.Client, change func(*redis.Options)) (*redis.Client, error) {

@@ -46,9 +46,10 @@ type direct struct {
 	abandoned  abandonedCalls
 	readOnly   readOnlyLimiter // used only for a single server
 
-	naming              *atomic.Pointer[naming]       // see learnNaming; holds nil until it is known
-	namingRequest       atomic.Pointer[chan struct{}] // closed when it ends; nil if none
-	unprefixedPipelines atomic.Pointer[bool]          // see pipelinesLackPrefix; nil until it is known
+	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
+	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
+
+	namingRequest atomic.Pointer[chan struct{}] // see awaitNamingRequest; nil if none is running
 }
 
 // Values of direct.replyState.
@@ -158,8 +159,11 @@ func (d *direct) processWatched(ctx context.Context, commands []Command, n namin
 		return []Result{process(ctx, d.clientFor(ctx), c.build(ctx, n))}
 	}
 	again := func(ctx context.Context) []Result {
-		if d.poolExhausted(c.key()) { // calls that hang may have filled it
-			return d.pipeline(ctx, nil, commands, nil)
+		if c.checksKeys() && d.poolExhausted(c.key()) { // calls that hang may have filled it
+			results := exec(ctx, d.clientFor(ctx), n, commands, 0, 0)
+			if !IsWrongKeys(results[0].Err) { // otherwise pipelines lack the prefix
+				return results
+			}
 		}
 		return first(ctx)
 	}

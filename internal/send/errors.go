@@ -46,11 +46,19 @@ func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 // A RepeatedError is the error of a command with Once that was sent again because its reply was
 // overdue. It counts as unanswered, because one of the copies may still run.
 type RepeatedError struct {
-	Reply any // to one of them, or nil
+	First Result // of the one that ended first, if that concerns only this command
 }
 
 func (RepeatedError) Error() string {
 	return "no reply on a pooled connection, although a new one answers"
+}
+
+// Repeated returns the result of a command with Once that had r, but may still run again.
+func (r Result) Repeated() Result {
+	if isRepeated(r.Err) || IsHookFailure(r.Err) {
+		return r
+	}
+	return Result{Err: RepeatedError{First: r}, wait: r.wait}
 }
 
 func isRepeated(err error) bool {

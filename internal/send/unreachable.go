@@ -54,6 +54,11 @@ func dialOnce(ctx context.Context, server *redis.Client) error {
 	if err != nil {
 		return errHangUp // nothing is known against the server
 	}
+	return connectOnce(ctx, c)
+}
+
+// connectOnce makes one attempt to set up a new connection of c, and then closes it.
+func connectOnce(ctx context.Context, c *redis.Client) error {
 	sub := c.Subscribe(ctx)
 	defer sub.Close()
 	return sub.Ping(ctx)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// A watch costs a goroutine, which makes an uncontended lock about 5% slower. So while Redis answers
-// promptly, a command with a short time limit runs on its caller's goroutine, under a deadline on
-// the connection. If Redis then pauses, go-redis closes that connection, and hooks see an error.
+// A watch costs a goroutine, which makes an uncontended lock about 5% slower. So while Redis
+// answers promptly, a command with a short time limit runs on its caller's goroutine, under a
+// deadline. If Redis then pauses, go-redis closes the connection, and hooks see an error.
 //
 // That is why only one command at a time may do this. A client without hooks may have a few, if
 // they start within a round trip of each other: the locks then keep that many connections busy.

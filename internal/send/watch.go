@@ -3,7 +3,10 @@ package send
 import (
 	"cmp"
 	"context"
+	"errors"
+	"os"
 	"runtime"
+	"slices"
 	"time"
 )
 
@@ -66,9 +69,9 @@ func (d *direct) watch(
 		ctx = outlasting(ctx, w.deadline)
 	}
 	w.patience = blocks + d.patienceFor(commands)
-	defer w.end()
 	w.start(ctx, first)
 	o := w.await(ctx, again)
+	w.end(o)
 	if o.results == nil {
 		runtime.Goexit() // as if the hook had run on this goroutine
 	}
@@ -89,7 +92,7 @@ func (d *direct) patienceFor(commands []Command) time.Duration {
 	if d.replyState.Load() == repliedEarlier {
 		patience = min(patience, retryPatience)
 	}
-	return max(patience, 2*d.lastLatency())
+	return patience
 }
 
 func leastPatience(commands []Command) time.Duration {
@@ -104,9 +107,8 @@ func leastPatience(commands []Command) time.Duration {
 // know of that gets a RepeatedError.
 func markRepeated(commands []Command, results []Result) {
 	for i := range commands {
-		if commands[i].Retry == Once && !IsHookFailure(results[i].Err) {
-			results[i].Err = RepeatedError{Reply: results[i].Reply}
-			results[i].Reply = nil
+		if commands[i].Retry == Once {
+			results[i] = results[i].Repeated()
 		}
 	}
 }
@@ -126,7 +128,8 @@ func (w *watch) start(ctx context.Context, send sendCall) {
 }
 
 // await returns the first outcome that has a reply, or else the last one. It fails at the
-// deadline, or if a copy is due after ctx has ended.
+// deadline, or if a copy is due that some caller no longer wants: that one may already have
+// released its ID for the last time.
 func (w *watch) await(ctx context.Context, again sendCall) outcome {
 	timer := time.NewTimer(w.untilDeadline(w.patience))
 	defer timer.Stop()
@@ -143,7 +146,7 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 			}
 			timer.Reset(w.untilDeadline(w.reportOverdue()))
 		case <-w.report.resend:
-			if ctx.Err() != nil {
+			if ctx.Err() != nil || slices.ContainsFunc(w.commands, Command.unwanted) {
 				return outcome{results: failAll(w.commands, RepeatedError{})}
 			}
 			w.withdrawReport()
@@ -168,15 +171,20 @@ func (w *watch) untilDeadline(d time.Duration) time.Duration {
 
 // reportOverdue has the pool checked. It returns when to ask again.
 func (w *watch) reportOverdue() time.Duration {
-	server := w.direct.serverOf(w.commands[0].key())
+	key := w.commands[0].key()
+	server := w.direct.serverOf(key)
 	if server == nil || w.sends == maxSends {
 		return maxCheckInterval
 	}
+	if w.direct.cluster != nil { // the node lacks the hooks that add a prefix
+		key = w.direct.asSent(key)
+	}
 	if w.check == nil {
+		w.report.key = key
 		w.report.resend = make(chan struct{})
 		w.check = w.direct.checks.add(server, &w.report)
 	}
-	return w.check.runIfDue(leastPatience(w.commands))
+	return w.check.runIfDue(&w.report, leastPatience(w.commands))
 }
 
 func (w *watch) withdrawReport() {
@@ -188,8 +196,16 @@ func (w *watch) withdrawReport() {
 }
 
 // end leaves the sends that are still running to the client's abandonedCalls.
-func (w *watch) end() {
-	w.withdrawReport()
+//
+// If the client's own timeout has ended the call, its report stays for a while. That timeout may be
+// too short for a check, and would otherwise use up a lease's attempts on one connection each.
+func (w *watch) end(last outcome) {
+	if last.results != nil && errors.Is(last.results[0].Err, os.ErrDeadlineExceeded) {
+		w.reportOverdue()
+		time.AfterFunc(maxCheckInterval, w.withdrawReport)
+	} else {
+		w.withdrawReport()
+	}
 	if w.running == 0 {
 		return
 	}

@@ -84,7 +84,7 @@ var bystanderFaults = map[string]bystanderFault{
 	},
 	"read-only": {
 		begin:   onLink((*redistest.Link).DemoteForGood),
-		allowed: experience{dials: 1500, hookErrors: 2}, // for 10 s; the leases end
+		allowed: experience{dials: 1200, hookErrors: 2}, // for 10 s; the leases end
 	},
 	"dead replica": {
 		begin: withReplicas(0), end: withReplicas(1), opts: []warlock.Option{warlock.WithReplicas(1)},
@@ -97,7 +97,7 @@ var bystanderFaults = map[string]bystanderFault{
 	},
 	"outage": { // the locks' own requests fail, each after several dials
 		begin: onLink((*redistest.Link).Down), end: onLink((*redistest.Link).Up),
-		allowed: experience{failed: getsPerSecond, waits: getsPerSecond, dials: 500, hookErrors: 2000},
+		allowed: experience{failed: getsPerSecond, waits: getsPerSecond, dials: 400, hookErrors: 1500},
 	},
 }
 
@@ -115,7 +115,10 @@ var bystanderClients = map[string]bystanderClient{
 		o.PoolSize = 4
 		o.PoolTimeout = 200 * time.Millisecond
 	}},
-	"full pool":       {option: func(o *redis.Options) { o.PoolSize = 20 }, prepare: (*bystander).fillPool},
+	"full pool": {
+		option:  func(o *redis.Options) { o.PoolSize = 20 },
+		prepare: (*bystander).fillPool,
+	},
 	"observing hook":  {prepare: (*bystander).observe},
 	"circuit breaker": {always: true, prepare: (*bystander).addBreaker},
 }
@@ -190,6 +193,7 @@ func (b *bystander) observe() {
 
 // addBreaker adds a circuit breaker that opens for good after 5 failures in a row.
 func (b *bystander) addBreaker() {
+	defer b.observe() // inside the breaker
 	var failures atomic.Int64
 	b.around(func(send func() error) error {
 		if failures.Load() >= 5 {

@@ -24,7 +24,6 @@ const (
 	cleanupTimeout = 100 * time.Millisecond // for a failed call to leave the queue
 	// when a hung request is sent again, if Redis takes no time: it is overdue, and then checked
 	resentAfter = 530 * time.Millisecond
-	maxSends    = 3 // how often it is sent in all
 	// delay before a release is repeated for a request that may run late
 	repeatReleaseDelay = cleanup.LateRequestWindow
 	minPoll            = 4 * time.Millisecond // a waiter's first backoff is at most this

@@ -107,6 +107,47 @@ func TestPauseUnderLoadClosesOneConnection(t *testing.T) {
 	})
 }
 
+// CLIENT PAUSE WRITE holds back scripts, but answers PING and the program's reads. That is no stale
+// pool, so each call blocks one connection.
+func TestPauseOfWritesCausesNoCopies(t *testing.T) {
+	const calls = 8
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		until := time.Now().Add(3 * time.Second)
+		s.Link.InjectFaults(func(int) redistest.Fault {
+			time.Sleep(time.Until(until))
+			return redistest.NoFault
+		})
+		var group sync.WaitGroup
+		for i := range calls {
+			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL, silently)
+			group.Go(func() { locktest.LockOnce(t, m) })
+		}
+		time.Sleep(time.Until(until) - 1)
+		pool := client.PoolStats()
+		if open := pool.TotalConns + pool.PipelineStats.TotalConns; open != calls {
+			t.Errorf("%d calls have %d connections", calls, open)
+		}
+		group.Wait()
+	})
+}
+
+// Lock is as patient as Unlock.
+func TestLockKeepsItsConnectionInAShortPause(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		s.Link.Freeze()
+		time.AfterFunc(time.Second-1, s.Link.Thaw)
+		m.Lock()
+		locktest.Unlock(t, m)
+		if dials := client.PoolStats().Misses; dials != 1 {
+			t.Errorf("the pool has dialed %d times, want once", dials)
+		}
+	})
+}
+
 // Only the connections that fail a PING are closed, and the program's hooks see no error for that.
 func TestOnlySilentConnectionsAreClosed(t *testing.T) {
 	const silent, healthy = 30, 10
@@ -184,7 +225,7 @@ func TestReadOnlyServerThatRecovers(t *testing.T) {
 			t.Errorf("%d requests were sent during the pause", n)
 		}
 		locktest.Inspect(t, client, locktest.Key)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		for range 2 {
 			mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
 			locktest.Unlock(t, m)

@@ -59,7 +59,8 @@ var staleCalls = map[string]staleCall{
 		return func(ctx context.Context) error { return k.DoAll(ctx, []string{"a", "b"}, noWork) }
 	},
 	"quorum": func(clients []redis.UniversalClient) contextCall {
-		m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL, warlock.QuorumPersistent(), silently)
+		m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL,
+			warlock.QuorumPersistent(), silently)
 		return func(ctx context.Context) error { return m.Do(ctx, noWork) }
 	},
 }
@@ -114,19 +115,46 @@ func TestCallOutlivesItsConnection(t *testing.T) {
 	})
 }
 
-// A request has run, and only its reply is lost. Its copy finds the lock held by the same ID.
+// Only a request's reply is lost. Its copy finds the lock held by the same ID, or finds that the
+// server lacks the script.
 func TestTryLockWhoseReplyHangs(t *testing.T) {
+	for _, cached := range []bool{true, false} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			if cached {
+				cacheScripts(t, s)
+			}
+			m := mutexOf(s.Client(locktest.NoRetries))
+			s.Link.FailNext(1, redistest.Unanswered)
+			mustMatch(t, returnsAfter(t.Context(), t, resentAfter, tryLockErr(m.TryLockContext)), nil)
+			locktest.Unlock(t, m)
+			locktest.AssertOnlyFences(t, s)
+		})
+	}
+}
+
+// A batch hangs, and its callers get their locks with other requests, and unlock. A copy of the
+// batch would lock the keys again.
+func TestBatchIsNotResentForCallersThatHaveLeft(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		cacheScripts(t, s)
-		m := mutexOf(s.Client(locktest.NoRetries))
-		s.Link.FailNext(1, redistest.Unanswered)
-		mustMatch(t, returnsAfter(t.Context(), t, resentAfter, tryLockErr(m.TryLockContext)), nil)
-		locktest.Unlock(t, m)
-		locktest.AssertOnlyFences(t, s)
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, time.Minute)
+		ids := []string{"a", "b"}
+		mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil)
+		takeConnections(t, client, len(ids))()
+		client.AddHook(refuseDials(2 * time.Second)) // delays the check
+		s.Link.FailNext(1, redistest.Dropped)
+		mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil)
+		for range 10 {
+			time.Sleep(time.Second / 2)
+			if holder := s.Get(locktest.Prefix + "a"); holder != "" {
+				t.Fatalf("the key is held by %s", holder)
+			}
+		}
 	})
 }
 
-// A Redis that takes 2 s for each reply grants locks. Once that is known, nothing is sent twice.
+// A Redis that takes 2 s for each reply grants locks. Once that is known, nothing is sent twice,
+// and no connection is closed.
 func TestSlowRedisGrantsLocks(t *testing.T) {
 	const delay = 2 * time.Second
 	for name, slow := range map[string]func(*redistest.Server, *redis.Client){
@@ -144,12 +172,12 @@ func TestSlowRedisGrantsLocks(t *testing.T) {
 				locktest.Lock(t, m)
 				time.Sleep(5 * delay)
 				scripts := redistest.CountScripts(client)
-				var dials atomic.Int64
-				client.AddHook(countDials(&dials))
+				var failures atomic.Int64
+				client.AddHook(countErrors(&failures))
 				other := warlock.NewMutex(client, "other", time.Minute)
 				mustMatch(t, returnsAfter(t.Context(), t, delay, other.LockContext), nil)
-				if scripts.Load() != 1 || dials.Load() != 1 { // for the log line about a late reply
-					t.Errorf("%d requests and %d dials, want 1 and 1", scripts.Load(), dials.Load())
+				if scripts.Load() != 1 || failures.Load() != 0 {
+					t.Errorf("%d requests and %d errors, want 1 and 0", scripts.Load(), failures.Load())
 				}
 				locktest.Unlock(t, other)
 				locktest.Unlock(t, m)
@@ -168,11 +196,11 @@ func TestCanceledCallLeavesNoLock(t *testing.T) {
 		mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil)
 		var slowed atomic.Bool
 		client.AddHook(redistest.Hook{
-			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			Pipeline: func(ctx context.Context, c []redis.Cmder, next redis.ProcessPipelineHook) error {
 				if !slowed.Swap(true) {
 					time.Sleep(slow)
 				}
-				return next(ctx, cmds)
+				return next(ctx, c)
 			},
 		})
 		err := returnsAfter(canceledIn(t, slow/10), t, slow, func(ctx context.Context) error {

@@ -152,7 +152,9 @@ func takeConnections(t *testing.T, client *redis.Client, n int) (release func())
 
 // silenceAndAdd silences client's connections, and adds n to its main pool that work. Commands
 // get the silent ones first, unless healthyFirst is set.
-func silenceAndAdd(t *testing.T, s *redistest.Server, client *redis.Client, n int, healthyFirst bool) {
+func silenceAndAdd(
+	t *testing.T, s *redistest.Server, client *redis.Client, n int, healthyFirst bool,
+) {
 	silent := takeConnections(t, client, int(client.PoolStats().IdleConns))
 	s.Link.Silence()
 	healthy := takeConnections(t, client, n)
@@ -263,6 +265,26 @@ func TestShortLeaseOutlivesItsConnections(t *testing.T) {
 			s.Link.Thaw()
 			time.Sleep(2 * ttl)
 			locktest.Unlock(t, m)
+		})
+	}
+}
+
+// Each attempt at a renewal times out before it is overdue, while other requests get replies.
+func TestLeaseOutlivesItsConnectionsWithAShortReadTimeout(t *testing.T) {
+	for _, timeout := range []time.Duration{50 * time.Millisecond, 500 * time.Millisecond} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(10 * time.Millisecond)
+			client := s.Client(manyConnections, func(o *redis.Options) { o.ReadTimeout = timeout })
+			held := staleKinds["Keyed"](t, []redis.UniversalClient{client}, 1)[0]
+			fillPools(t, client, 10)
+			defer takeConnections(t, client, 10)() // so only the pool for pipelines is stale
+			s.Link.Silence()
+			other := mutexOf(client)
+			for range 100 {
+				locktest.LockOnce(t, other)
+				time.Sleep(staleTTL / 50)
+			}
+			mustMatch(t, held.release(t.Context()), nil)
 		})
 	}
 }

@@ -38,18 +38,19 @@ func TestAbandonedMutexIsCollected(t *testing.T) {
 	})
 }
 
-// Lock's request and its copies get no reply for minutes. A second local goroutine is waiting
+// Lock's request gets no reply for minutes. A second local goroutine is waiting
 // too, so the process retries after the TTL, and that goroutine gets the lock.
 func TestLockWhoseRequestHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		link := new(redistest.Link)
 		client := link.Client(s, func(o *redis.Options) {
 			o.ReadTimeout = 2 * time.Minute
-			o.OnConnect = func(context.Context, *redis.Conn) error { return nil } // so no inlineTimeout
+			o.OnConnect = func(context.Context, *redis.Conn) error { return nil } // no deadline
 		})
 		m := warlock.NewMutex(client, locktest.Key, 10*time.Second)
 		locktest.LockOnce(t, m)
-		link.FailNext(maxSends, redistest.Dropped)
+		client.AddHook(redistest.NoPoolChecks)
+		link.FailNext(1, redistest.Dropped)
 		first := locktest.Go(func() error { m.Lock(); return nil })
 		s.WaitIdle()
 		second := locktest.Go(func() error { return m.LockContext(t.Context()) })

@@ -35,7 +35,7 @@ func BeforeScript(f func(script redis.Cmder)) Hook {
 // request that hangs is then not sent again, as when the server accepts no new connection.
 var NoPoolChecks = Hook{Dial: func(next redis.DialHook) redis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if bytes.Contains(debug.Stack(), []byte("send.pingNewConnection")) {
+		if bytes.Contains(debug.Stack(), []byte("send.askNewConnection")) {
 			return nil, refused(network)
 		}
 		return next(ctx, network, addr)
