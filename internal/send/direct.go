@@ -66,7 +66,7 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 		return d.shared.Send(ctx, c)
 	}
 	var r Result
-	r.Err = d.roundTrip(ctx, c.Script, func(ctx context.Context) error {
+	r.Err = d.roundTrip(ctx, c.Script, mainPool, func(ctx context.Context) error {
 		r = d.process(ctx, c)
 		return r.Err
 	})
@@ -92,7 +92,7 @@ func (d *direct) SendAsync(
 // sendPipelined sends c in a pipeline of its own.
 func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
 	var r Result
-	r.Err = d.roundTrip(ctx, c.Script, func(ctx context.Context) error {
+	r.Err = d.roundTrip(ctx, c.Script, pipelinePool, func(ctx context.Context) error {
 		if c.ReplicaWait != nil && d.cluster != nil {
 			r = d.sendToMaster(ctx, c)
 		} else {
@@ -118,7 +118,7 @@ func (d *direct) Batch(ctx context.Context, commands []Command) []Result {
 
 // roundTrip runs send, whose first command is script, and records whether the server replied.
 func (d *direct) roundTrip(
-	ctx context.Context, script any, send func(context.Context) error,
+	ctx context.Context, script any, pool poolKind, send func(context.Context) error,
 ) error {
 	err := ErrExited
 	finish := d.reloadIfUnanswered()
@@ -127,7 +127,7 @@ func (d *direct) roundTrip(
 		d.recordReply(err)
 	}()
 	if d.single != nil {
-		err = d.readOnly.run(ctx, d.single, script, send)
+		err = d.readOnly.run(ctx, d.single, script, pool, send)
 		return err
 	}
 	err = d.withTopologyTimeout(ctx, send)
@@ -160,7 +160,7 @@ func (d *direct) processWatched(ctx context.Context, commands []Command, n namin
 	}
 	again := func(ctx context.Context) []Result {
 		if c.checksKeys() && d.poolExhausted(c.key()) { // calls that hang may have filled it
-			results := exec(ctx, d.clientFor(ctx), n, commands, 0, 0)
+			results := d.execCounted(ctx, d.clientFor(ctx), n, commands)
 			if !IsWrongKeys(results[0].Err) { // otherwise pipelines lack the prefix
 				return results
 			}
@@ -208,6 +208,9 @@ func (d *direct) execWatched(
 		if node == nil {
 			via = d.clientFor(ctx)
 		}
+		if replicas == 0 {
+			return d.execCounted(ctx, via, n, commands)
+		}
 		return exec(ctx, via, n, commands, replicas, timeout)
 	}
 	results := d.watch(ctx, commands, timeout, send, send)
@@ -241,6 +244,21 @@ func (d *direct) processEach(
 // failAll returns the results of commands that have all failed with err.
 func failAll(commands []Command, err error) []Result {
 	return slices.Repeat([]Result{{Err: err}}, len(commands))
+}
+
+// execCounted is exec without a WAIT. It counts the pipeline in its server's pipelineRoom.
+func (d *direct) execCounted(
+	ctx context.Context, via redis.Cmdable, n naming, commands []Command,
+) []Result {
+	err := ErrExited
+	if server := d.serverOf(commands[0].key()); server != nil {
+		room := &d.checks.of(server).room
+		room.begin()
+		defer func() { room.end(err) }()
+	}
+	results := exec(ctx, via, n, commands, 0, 0)
+	err = results[0].Err
+	return results
 }
 
 // exec sends commands in a pipeline of via, followed by a WAIT if replicas is not 0.

@@ -8,10 +8,11 @@ import (
 )
 
 const (
-	SoftLimit = softLimit
-	HardLimit = hardLimit
-	MaxBatch  = maxBatch
-	MaxDelay  = maxBatchDelay
+	SoftLimit    = softLimit
+	MaxSilent    = maxSilentForCalls
+	MaxBatch     = maxBatch
+	MaxLateBatch = maxLateBatch
+	MaxDelay     = maxBatchDelay
 
 	GroupDelay = groupDelayFactor * maxBatchDelay
 )

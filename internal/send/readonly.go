@@ -42,7 +42,8 @@ type readOnlyScript struct {
 
 // run calls send, which sends script to server, as often as the rules allow.
 func (l *readOnlyLimiter) run(
-	ctx context.Context, server *redis.Client, script any, send func(context.Context) error,
+	ctx context.Context, server *redis.Client, script any, pool poolKind,
+	send func(context.Context) error,
 ) error {
 	afterPause, err := l.admit(script)
 	if err != nil {
@@ -50,7 +51,7 @@ func (l *readOnlyLimiter) run(
 	}
 	err = send(ctx)
 	if redis.IsReadOnlyError(err) && (!afterPause || l.mayRepeat(server)) {
-		err = l.repeat(ctx, server, send)
+		err = l.repeat(ctx, server, pool, send)
 	}
 	if afterPause || redis.IsReadOnlyError(err) {
 		l.record(script, err)
@@ -58,22 +59,17 @@ func (l *readOnlyLimiter) run(
 	return err
 }
 
-// repeat calls send until it gets past the replicas, or the client has had to dial.
+// repeat calls send until it gets past the replicas, or has had a new connection.
 func (l *readOnlyLimiter) repeat(
-	ctx context.Context, server *redis.Client, send func(context.Context) error,
+	ctx context.Context, server *redis.Client, pool poolKind, send func(context.Context) error,
 ) error {
-	for before := dials(server); ; {
+	for {
+		isNew := wouldDial(server, pool)
 		err := send(ctx)
-		if !redis.IsReadOnlyError(err) || dials(server) != before || !l.mayRepeat(server) {
+		if !redis.IsReadOnlyError(err) || isNew || !l.mayRepeat(server) {
 			return err
 		}
 	}
-}
-
-// dials counts the commands that have had to dial server.
-func dials(server *redis.Client) uint32 {
-	single, pipelined := pools(server)
-	return single.Misses + pipelined.Misses
 }
 
 // mayRepeat allows one repetition a second for each open connection. Otherwise MinIdleConns,

@@ -133,22 +133,30 @@ func (w *watch) start(ctx context.Context, send sendCall) {
 func (w *watch) await(ctx context.Context, again sendCall) outcome {
 	timer := time.NewTimer(w.untilDeadline(w.patience))
 	defer timer.Stop()
-	for {
+	for copyDue := false; ; {
 		select {
 		case o := <-w.outcomes:
 			w.running--
 			if w.running == 0 || o.results == nil || !isSilence(o.results[0].Err) {
 				return o
 			}
-		case <-timer.C:
-			if !w.deadline.IsZero() && !time.Now().Before(w.deadline) {
-				return outcome{results: failAll(w.commands, context.DeadlineExceeded)}
-			}
-			timer.Reset(w.untilDeadline(w.reportOverdue()))
+			continue
 		case <-w.report.resend:
-			if ctx.Err() != nil || slices.ContainsFunc(w.commands, Command.unwanted) {
-				return outcome{results: failAll(w.commands, RepeatedError{})}
-			}
+			w.report.resend = nil
+			copyDue = true
+		case <-timer.C:
+		}
+		switch {
+		case !w.deadline.IsZero() && !time.Now().Before(w.deadline):
+			return outcome{results: failAll(w.commands, context.DeadlineExceeded)}
+		case !copyDue:
+			timer.Reset(w.untilDeadline(w.reportOverdue()))
+		case ctx.Err() != nil || slices.ContainsFunc(w.commands, Command.unwanted):
+			return outcome{results: failAll(w.commands, RepeatedError{})}
+		case !w.check.room.claimCopy():
+			timer.Reset(w.untilDeadline(startInterval))
+		default:
+			copyDue = false
 			w.withdrawReport()
 			w.patience *= 2
 			w.start(ctx, again)
@@ -182,7 +190,8 @@ func (w *watch) reportOverdue() time.Duration {
 	if w.check == nil {
 		w.report.key = key
 		w.report.resend = make(chan struct{})
-		w.check = w.direct.checks.add(server, &w.report)
+		w.check = w.direct.checks.of(server)
+		w.check.add(&w.report)
 	}
 	return w.check.runIfDue(&w.report, leastPatience(w.commands))
 }
@@ -195,25 +204,39 @@ func (w *watch) withdrawReport() {
 	}
 }
 
-// end leaves the sends that are still running to the client's abandonedCalls.
+// end finishes the watch, whose caller returns with last.
 //
 // If the client's own timeout has ended the call, its report stays for a while. That timeout may be
 // too short for a check, and would otherwise use up a lease's attempts on one connection each.
 func (w *watch) end(last outcome) {
-	if last.results != nil && errors.Is(last.results[0].Err, os.ErrDeadlineExceeded) {
+	switch {
+	case w.running > 0:
+		go w.awaitAbandoned(w.direct.abandoned.add(w.commands))
+	case last.results != nil && errors.Is(last.results[0].Err, os.ErrDeadlineExceeded):
 		w.reportOverdue()
 		time.AfterFunc(maxCheckInterval, w.withdrawReport)
-	} else {
+	default:
 		w.withdrawReport()
 	}
-	if w.running == 0 {
-		return
+}
+
+// awaitAbandoned waits for the sends that the caller has left running. A first one can still become
+// overdue, because other pipelines may be waiting for its reply or a sweep.
+func (w *watch) awaitAbandoned(call *abandonedCall) {
+	defer w.direct.abandoned.finish(call)
+	defer w.withdrawReport()
+	timer := time.NewTimer(max(time.Nanosecond, w.patience-time.Since(w.report.sent)))
+	defer timer.Stop()
+	if w.sends > 1 {
+		w.withdrawReport()
+		timer.Stop()
 	}
-	call := w.direct.abandoned.add(w.commands)
-	go func() {
-		for range w.running {
-			<-w.outcomes
+	for w.running > 0 {
+		select {
+		case <-w.outcomes:
+			w.running--
+		case <-timer.C:
+			timer.Reset(w.reportOverdue())
 		}
-		w.direct.abandoned.finish(call)
-	}()
+	}
 }

@@ -92,8 +92,10 @@ var bystanderFaults = map[string]bystanderFault{
 	},
 	"refused dials": {begin: func(b *bystander) { b.client.AddHook(refuseDials(faultLength)) }},
 	"silent connections": {
-		begin:   onLink((*redistest.Link).Silence),
-		allowed: experience{failed: 10, dials: ownDials, hookErrors: bystanderIdle}, // one each
+		begin: onLink((*redistest.Link).Silence),
+		allowed: experience{ // each silent connection is replaced, and may fail one request
+			failed: 10, dials: ownDials + bystanderIdle, hookErrors: bystanderIdle,
+		},
 	},
 	"outage": { // the locks' own requests fail, each after several dials
 		begin: onLink((*redistest.Link).Down), end: onLink((*redistest.Link).Up),

@@ -289,6 +289,65 @@ func TestLeaseOutlivesItsConnectionsWithAShortReadTimeout(t *testing.T) {
 	}
 }
 
+// The program's commands and other locks would fill both pools before a request is overdue, and
+// keep them full for longer than the leases last.
+func TestPromiseLeaseOutlivesABusyClientsConnections(t *testing.T) {
+	const ttl = 3 * time.Second
+	for _, interval := range []time.Duration{20 * time.Millisecond, 4 * time.Millisecond} {
+		redistest.AllowPoolWaits(t)
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(5 * time.Millisecond)
+			client := s.Client(func(o *redis.Options) { o.PoolSize = 10 })
+			var group sync.WaitGroup
+			defer group.Wait()
+			for i := range 30 {
+				m := warlock.NewMutex(client, fmt.Sprint("held:", i), ttl, silently)
+				locktest.Lock(t, m)
+				defer locktest.Unlock(t, m)
+			}
+			fillPools(t, client, 10)
+			s.Link.Silence()
+			for range 10 {
+				group.Go(func() { client.Get(t.Context(), "cached") })
+			}
+			for i := range int(time.Second / interval) {
+				key := fmt.Sprint(locktest.Prefix, i)
+				group.Go(func() {
+					mustMatch(t, callWithin(2*time.Second, func(ctx context.Context) error {
+						return warlock.Do(ctx, client, key, ttl, noWork, silently)
+					}), nil)
+				})
+				time.Sleep(interval)
+			}
+			time.Sleep(2 * ttl)
+		})
+	}
+}
+
+// Connections to a demoted master keep coming back to the pool while the program dials new ones.
+// That is no sign that new connections are read-only.
+func TestCallsSkipDemotedConnectionsWhileTheProgramDials(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		client := s.Client(manyConnections, locktest.NoRetries)
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		fillPools(t, client, 10)
+		s.Link.Demote()
+		for i := range 10 { // each needs a connection of its own
+			time.AfterFunc(time.Duration(15+i)*time.Millisecond, func() {
+				for range 2 {
+					go client.Pipelined(t.Context(), func(p redis.Pipeliner) error {
+						return p.Ping(t.Context()).Err()
+					})
+				}
+			})
+		}
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
+		locktest.Unlock(t, m)
+	})
+}
+
 // A release waits a second for its first reply, and a few round trips for a new connection.
 func TestPromiseReleaseOutlivesItsConnections(t *testing.T) {
 	for _, n := range []int{1, 20} {
