@@ -8,11 +8,10 @@ import (
 )
 
 const (
-	SoftLimit    = softLimit
-	MaxSilent    = maxSilentForCalls
-	MaxBatch     = maxBatch
-	MaxLateBatch = maxLateBatch
-	MaxDelay     = maxBatchDelay
+	SoftLimit = softLimit
+	HardLimit = hardLimit
+	MaxBatch  = maxBatch
+	MaxDelay  = maxBatchDelay
 
 	GroupDelay = groupDelayFactor * maxBatchDelay
 )

@@ -128,14 +128,14 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 	})
 }
 
-// A renewal queued behind stuck batches is sent once they finish,
+// A renewal queued at the hard limit is sent once the stuck batches finish,
 // even if nothing else is sent.
 func TestRenewalBehindStuckBatchesIsSent(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		p, g := gated(t, s.Client())
+		p, g := gated(t, s.Client(roomyPipelinePool))
 		g.stuck = make(chan struct{})
 		groups := []*sync.WaitGroup{occupy(t, p, g)}
-		for i := send.SoftLimit; i < send.SoftLimit+send.MaxSilent; i++ { // one batch each
+		for i := send.SoftLimit; i < send.HardLimit; i++ { // one batch each
 			groups = append(groups, acquireAll(t, p, i, i+1))
 			batches := i - send.SoftLimit + 1
 			sent := func() bool { return len(g.sizes()) == batches }
@@ -145,7 +145,7 @@ func TestRenewalBehindStuckBatchesIsSent(t *testing.T) {
 		answered := make(chan error, 1)
 		pipelined(t, p, "held").RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
 			func(_ bool, err error) { answered <- err })
-		time.Sleep(2 * send.MaxDelay) // its timer fires
+		time.Sleep(2 * send.MaxDelay) // its timer fires at the hard limit
 		close(g.stuck)
 		close(g.opened)
 		for _, group := range groups {

@@ -22,8 +22,8 @@ import (
 // client prepares the other. This is a variant of Nagle's algorithm (RFC 896).
 //
 // A slow or dead connection does not block other commands: after maxDelay they
-// are sent on another connection, up to hardLimit concurrent round trips, and
-// unless the last few have had no reply (see room.go).
+// are sent on another connection, up to hardLimit concurrent round trips. (They
+// pause briefly before they fill the pool for pipelines: see room.go.)
 // Renewals and releases may exceed that: see defaultLimits. Commands with a
 // WAIT have lower limits, which apply to the whole client: see waitLimits.
 //
@@ -66,7 +66,6 @@ const (
 	hardLimit     = 32               // the same, for commands that have waited for maxDelay
 	maxMultiKey   = 64               // commands per MultiKey call
 	maxBatch      = 2 * maxMultiKey  // commands per batch
-	maxLateBatch  = 8 * maxMultiKey  // commands per batch beyond softLimit
 	maxGroupBatch = 16 * maxMultiKey // commands per batch from a BatchGroup
 
 	maxBatchDelay = 10 * time.Millisecond
@@ -80,20 +79,18 @@ type queueLimits struct {
 	renewals int // commands from SendAsync
 	urgent   int // commands that are Urgent, or in a BatchGroup
 
-	// The same, for the client's pipelines in a row that have had no reply: see room.go.
-	silent, silentForHolders int
-
 	// The number of commands in a batch, below and at the soft limit.
 	batch, lateBatch int
+
+	waits bool // the commands have a WAIT, so room.go does not apply
 }
 
 // Other calls must not hold back a holder's requests, even if they hang. So renewals have a few
-// round trips in reserve, and urgent requests are limited only by their senders. Beyond the soft
-// limit only a few batches start before the next reply, so they are large enough for a burst.
+// round trips in reserve, and urgent requests are limited only by their senders. At the soft limit
+// the server may be stuck, and each request in a batch pins a goroutine.
 var defaultLimits = queueLimits{
 	soft: softLimit, hard: hardLimit, renewals: hardLimit + 2*softLimit, urgent: math.MaxInt,
-	silent: maxSilentForCalls, silentForHolders: maxSilentForHolders,
-	batch: maxBatch, lateBatch: maxLateBatch,
+	batch: maxBatch, lateBatch: maxMultiKey,
 }
 
 // NewPipeline returns a new [Pipeline] for the client.
@@ -184,6 +181,7 @@ func (p *Pipeline) queueFor(ctx context.Context, c Command) (_ *nodeQueue, err e
 			}
 		}
 		q = &nodeQueue{direct: p.direct, server: server, sendOne: p.sendOne, maxDelay: p.maxDelay}
+		q.pipelinesAll = p == p.direct.shared
 		q.limits = defaultLimits
 		if c.ReplicaWait != nil && server != nil {
 			q.limits = waitLimits(server)

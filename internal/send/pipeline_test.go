@@ -274,9 +274,9 @@ func TestNoRequestWaitsLong(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		many := acquireAll(t, p, send.SoftLimit+1, send.SoftLimit+1+2*send.MaxLateBatch)
+		many := acquireAll(t, p, send.SoftLimit+1, send.SoftLimit+1+2*send.MaxBatch)
 		many.Wait()
-		if sizes := g.sizes(); slices.Max(sizes) > send.MaxLateBatch {
+		if sizes := g.sizes(); slices.Max(sizes) > send.MaxBatch {
 			t.Errorf("batches of %d", sizes)
 		}
 		close(g.opened)
@@ -284,27 +284,27 @@ func TestNoRequestWaitsLong(t *testing.T) {
 	})
 }
 
-// No more than MaxSilent batches in a row go without a reply. When one ends, the next starts.
+// No more than HardLimit round trips are in flight. When one ends, the next starts.
 func TestStuckBatchesAreBounded(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		p, g := gated(t, s.Client())
+		p, g := gated(t, s.Client(roomyPipelinePool))
 		g.stuck = make(chan struct{})
 		alone := occupy(t, p, g)
 		var stuck []*sync.WaitGroup
-		for i := range send.MaxSilent { // one batch each
+		for i := range send.HardLimit - send.SoftLimit { // one batch each
 			stuck = append(stuck, acquireAll(t, p, send.SoftLimit+i, send.SoftLimit+i+1))
 			redistest.After(t, send.MaxDelay, func() bool { return len(g.sizes()) == i+1 },
 				"the batch is sent although others are stuck")
 		}
-		last := acquireAll(t, p, send.SoftLimit+send.MaxSilent, send.SoftLimit+send.MaxSilent+1)
+		last := acquireAll(t, p, send.HardLimit, send.HardLimit+1)
 		redistest.Eventually(t, queued(p, 1), "one more waits")
 		time.Sleep(2 * send.MaxDelay)
-		if n := len(g.sizes()); n != send.MaxSilent || !queued(p, 1)() {
+		if n := len(g.sizes()); n != send.HardLimit-send.SoftLimit || !queued(p, 1)() {
 			t.Errorf("%d batches in flight besides %d single requests, want %d",
-				n, send.SoftLimit, send.MaxSilent)
+				n, send.SoftLimit, send.HardLimit-send.SoftLimit)
 		}
 		g.stuck <- struct{}{}
-		sent := func() bool { return len(g.sizes()) == send.MaxSilent+1 }
+		sent := func() bool { return len(g.sizes()) == send.HardLimit-send.SoftLimit+1 }
 		redistest.Within(t, send.MaxDelay, sent, "it is sent once another batch finishes")
 		close(g.stuck)
 		close(g.opened)

@@ -183,6 +183,15 @@ func (d *direct) asSent(key string) string {
 	return key
 }
 
+// keyOnServer returns the name of key for the client of its server. That of a cluster's node lacks
+// the hooks that add a prefix.
+func (d *direct) keyOnServer(key string) string {
+	if d.cluster != nil {
+		return d.asSent(key)
+	}
+	return key
+}
+
 // pipelinesLackPrefix reports whether a hook adds the prefix only in ProcessHook. Only
 // a client with a prefix has to ask the server, once.
 func (d *direct) pipelinesLackPrefix(ctx context.Context, key string, n naming) (bool, error) {

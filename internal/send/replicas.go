@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -82,8 +81,7 @@ func waitLimits(server *redis.Client) queueLimits {
 	calls := min(max((size-1)/2, 1), softLimit)
 	return queueLimits{
 		soft: calls, hard: calls, renewals: calls + 4, urgent: calls + 4,
-		silent: math.MaxInt, silentForHolders: math.MaxInt,
-		batch: maxGroupBatch, lateBatch: maxGroupBatch,
+		batch: maxGroupBatch, lateBatch: maxGroupBatch, waits: true,
 	}
 }
 

@@ -1,55 +1,70 @@
 package send
 
 import (
+	"math"
 	"sync"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // A call that hangs keeps its connection until the client's ReadTimeout. When connections go
 // silent, the program's commands soon fill the main pool that way. Locks then depend on the pool
 // for pipelines, and two rules keep that usable:
 //
-//  1. Once a few pipelines in a row have had no reply, the others wait for one, or for a sweep.
-//     That also bounds the connections that batches take from the program during a pause.
+//  1. If replies stop, batches do not take its last few connections until the pool has been checked.
 //  2. After a sweep, a pipeline waits for room if both pools are full. go-redis would queue it for
 //     the main pool, behind everything that hangs.
+//
+// Redis may only be slow, and the pools only busy, so neither rule holds anything back for long.
 
-// How many pipelines in a row may have no reply before these must wait. That leaves some of the
-// default 10 connections for the copies.
+// These are for rule 1.
 const (
-	maxSilentForCalls   = softLimit
-	maxSilentForHolders = softLimit + 2
+	reservedConns = 3
+	maxSilent     = 2 // pipelines that may start after any reply
+
+	// A check of a nearby server takes less than minHold and holdRoundTrips round trips. The rule
+	// does not apply to one that is farther away than maxHoldLatency.
+	minHold        = 100 * time.Millisecond
+	holdRoundTrips = 6
+	maxHoldLatency = 60 * time.Millisecond
 )
 
-// startInterval separates the pipelines under rule 2, so that each is counted before the next.
-const startInterval = time.Millisecond
+// Under rule 2, pipelines start startInterval apart, so that each is counted before the next. One
+// starts after maxStartInterval in any case.
+const (
+	startInterval    = time.Millisecond
+	maxStartInterval = 2 * minPingTimeout
+)
 
-// A pipelineRoom applies both rules to one server.
+// A pipelineRoom applies both rules to one server. It does not count pipelines with a WAIT, whose
+// delay says nothing about their connections.
 type pipelineRoom struct {
-	server *redis.Client
+	check *poolCheck // which contains it
 
-	mu        sync.Mutex // guards the fields below
-	silent    int        // pipelines in flight that began after the last reply or sweep
+	mu       sync.Mutex // guards the fields below
+	inFlight int
+	silent   int // pipelines that have begun since the last reply or sweep
+
+	// For rule 1. A reply or a sweep clears them.
+	heldSince time.Time
+	held      map[*nodeQueue]bool
+	reopened  chan struct{} // for reportHold; nil unless that is running
+
+	// For rule 2.
 	sweptAt   time.Time
-	lastStart time.Time // under rule 2
-
-	waiting map[*nodeQueue]bool // those that rule 1 has held back
+	lastStart time.Time
 }
 
-// begin counts a pipeline without a WAIT, whose delay would say nothing about its connection.
 func (r *pipelineRoom) begin() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.inFlight++
 	r.silent++
 }
 
-// end records the error of a pipeline for which begin was called.
 func (r *pipelineRoom) end(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.silent = max(0, r.silent-1)
+	r.inFlight--
 	if !IsUnanswered(err) {
 		r.reopenLocked()
 	}
@@ -59,46 +74,96 @@ func (r *pipelineRoom) onSweep() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.sweptAt = time.Now()
+	r.lastStart = r.sweptAt.Add(-startInterval)
 	r.reopenLocked()
 }
 
 func (r *pipelineRoom) reopenLocked() {
 	r.silent = 0
-	for q := range r.waiting {
+	r.heldSince = time.Time{}
+	for q := range r.held {
 		go q.resume()
 	}
-	r.waiting = nil
+	r.held = nil
+	if r.reopened != nil {
+		close(r.reopened)
+		r.reopened = nil
+	}
 }
 
-// claimBatches returns how many pipelines q may start now, if maxSilent may be without a reply.
-func (r *pipelineRoom) claimBatches(q *nodeQueue, maxSilent int) int {
+// batchesFor returns how many batches q may start now. key is one that the server has.
+func (r *pipelineRoom) batchesFor(q *nodeQueue, key string) int {
+	size := pipelinePoolSize(r.check.server.Options())
+	latency := q.direct.lastLatency()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.silent < maxSilent {
-		return r.claimLocked(maxSilent - r.silent)
+	free := max(size-reservedConns-r.inFlight, maxSilent-r.silent)
+	switch {
+	case size < 2*reservedConns || latency > maxHoldLatency:
+		return r.startsLocked(math.MaxInt)
+	case free > 0:
+		return r.startsLocked(free)
+	case r.heldSince.IsZero():
+		r.heldSince = time.Now()
+		r.held = make(map[*nodeQueue]bool)
+		r.reopened = make(chan struct{})
+		go r.reportHold(q.direct.keyOnServer(key), 2*latency+settleTime, r.reopened)
+	case time.Since(r.heldSince).Abs() >= minHold+holdRoundTrips*latency:
+		return r.startsLocked(math.MaxInt)
 	}
-	if r.waiting == nil {
-		r.waiting = make(map[*nodeQueue]bool)
-	}
-	r.waiting[q] = true
+	r.held[q] = true
 	return 0
 }
 
-// claimCopy reports whether the copy of a call may start now.
-func (r *pipelineRoom) claimCopy() bool {
+// reportHold has the pool checked if the pipelines in flight get no reply within patience. They
+// would report themselves only after the hold has ended.
+func (r *pipelineRoom) reportHold(key string, patience time.Duration, reopened chan struct{}) {
+	call := &overdueCall{sent: time.Now(), key: key, resend: make(chan struct{})}
+	if closedWithin(reopened, patience) {
+		return
+	}
+	r.check.add(call)
+	defer r.check.remove(call)
+	r.check.runIfDue(call, defaultPatience)
+	closedWithin(reopened, maxCheckInterval)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.claimLocked(1) > 0
+	if r.reopened == reopened { // a later synctest bubble could not close it
+		r.reopened = nil
+	}
 }
 
-// claimLocked returns how many of n pipelines rule 2 allows. It applies for as long as calls from
-// before the sweep may hang.
-func (r *pipelineRoom) claimLocked(n int) int {
-	switch {
-	case r.sweptAt.IsZero() || time.Since(r.sweptAt).Abs() > abandonedTimeout ||
-		!mainPoolExhausted(r.server):
+func closedWithin(c <-chan struct{}, d time.Duration) bool {
+	select {
+	case <-c:
+		return true
+	case <-time.After(d):
+		return false
+	}
+}
+
+// mayStart reports whether rule 2 lets one pipeline start now.
+func (r *pipelineRoom) mayStart() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.startsLocked(1) > 0
+}
+
+// startsLocked returns how many of n pipelines rule 2 lets start now. It applies while the sweep's
+// PINGs or our own pipelines fill the pool. If the program's do, a place in the queue is worth more.
+func (r *pipelineRoom) startsLocked(n int) int {
+	if r.sweptAt.IsZero() {
 		return n
-	case !hasRoom(r.server) || time.Since(r.lastStart).Abs() < startInterval:
+	}
+	server := r.check.server
+	age := time.Since(r.sweptAt).Abs()
+	ours := age < minPingTimeout ||
+		age < abandonedTimeout && 2*r.inFlight >= pipelinePoolSize(server.Options())
+	if !ours || !mainPoolExhausted(server) {
+		return n
+	}
+	since := time.Since(r.lastStart).Abs()
+	if since < startInterval || since < maxStartInterval && !hasRoom(server) {
 		return 0
 	}
 	r.lastStart = time.Now()
@@ -108,5 +173,5 @@ func (r *pipelineRoom) claimLocked(n int) int {
 func (r *pipelineRoom) unused() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.silent == 0
+	return r.inFlight == 0
 }

@@ -18,7 +18,8 @@ import (
 func askNewConnection(server *redis.Client, key string) (roundTrip time.Duration, err error) {
 	ask := func(ctx context.Context, conn *redis.Conn) error {
 		if prepare := server.Options().OnConnect; prepare != nil {
-			if err := prepare(ctx, conn); err != nil {
+			// go-redis closes the connection after an error, but not after a panic.
+			if err := Guard(func() error { return prepare(ctx, conn) }); err != nil {
 				return err
 			}
 		}
@@ -63,10 +64,15 @@ func cloneForCheck(
 // within timeout. The others are kept for a moment, so that no second PING gets them.
 func sweep(server *redis.Client, timeout time.Duration) {
 	c, err := cloneForCheck(server, timeout, server.Options().OnConnect)
+	if err == nil {
+		err = Guard(func() error { // it calls the other hooks' methods
+			c.AddHook(quietPings{})
+			return nil
+		})
+	}
 	if err != nil {
 		return
 	}
-	c.AddHook(quietPings{})
 	ctx := context.Background()
 	single, pipelined := pools(server)
 	for range single.IdleConns {

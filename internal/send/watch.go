@@ -153,7 +153,7 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 			timer.Reset(w.untilDeadline(w.reportOverdue()))
 		case ctx.Err() != nil || slices.ContainsFunc(w.commands, Command.unwanted):
 			return outcome{results: failAll(w.commands, RepeatedError{})}
-		case !w.check.room.claimCopy():
+		case !w.check.room.mayStart():
 			timer.Reset(w.untilDeadline(startInterval))
 		default:
 			copyDue = false
@@ -184,11 +184,8 @@ func (w *watch) reportOverdue() time.Duration {
 	if server == nil || w.sends == maxSends {
 		return maxCheckInterval
 	}
-	if w.direct.cluster != nil { // the node lacks the hooks that add a prefix
-		key = w.direct.asSent(key)
-	}
 	if w.check == nil {
-		w.report.key = key
+		w.report.key = w.direct.keyOnServer(key)
 		w.report.resend = make(chan struct{})
 		w.check = w.direct.checks.of(server)
 		w.check.add(&w.report)
@@ -211,6 +208,7 @@ func (w *watch) withdrawReport() {
 func (w *watch) end(last outcome) {
 	switch {
 	case w.running > 0:
+		w.withdrawReport()
 		go w.awaitAbandoned(w.direct.abandoned.add(w.commands))
 	case last.results != nil && errors.Is(last.results[0].Err, os.ErrDeadlineExceeded):
 		w.reportOverdue()
@@ -220,23 +218,10 @@ func (w *watch) end(last outcome) {
 	}
 }
 
-// awaitAbandoned waits for the sends that the caller has left running. A first one can still become
-// overdue, because other pipelines may be waiting for its reply or a sweep.
+// awaitAbandoned waits for the sends that the caller has left running.
 func (w *watch) awaitAbandoned(call *abandonedCall) {
-	defer w.direct.abandoned.finish(call)
-	defer w.withdrawReport()
-	timer := time.NewTimer(max(time.Nanosecond, w.patience-time.Since(w.report.sent)))
-	defer timer.Stop()
-	if w.sends > 1 {
-		w.withdrawReport()
-		timer.Stop()
+	for range w.running {
+		<-w.outcomes
 	}
-	for w.running > 0 {
-		select {
-		case <-w.outcomes:
-			w.running--
-		case <-timer.C:
-			timer.Reset(w.reportOverdue())
-		}
-	}
+	w.direct.abandoned.finish(call)
 }

@@ -29,52 +29,53 @@ func TestAsyncCommandIsResentWithoutItsBatch(t *testing.T) {
 	})
 }
 
-// starved returns the Pipelines of a client whose main pool is full. Commands that are sent with
-// direct go into pipelines of their own.
-func starved(t *testing.T, s *redistest.Server) (direct send.Client, p send.Sender) {
+// roomyPipelinePool keeps batches from pausing before they fill that pool.
+func roomyPipelinePool(o *redis.Options) { o.PipelinePoolSize = 100 }
+
+// hangPipelines starts as many pipelines as may go without a reply, on a client whose main pool is
+// full. It returns the client's Sender for single commands, which must use pipelines too.
+func hangPipelines(t *testing.T, s *redistest.Server, fault func()) send.Sender {
 	client := s.Client(func(o *redis.Options) { o.PoolSize = 1 })
-	direct = send.Direct(client)
-	if err := direct.Send(t.Context(), send.Echo("lock")).Err; err != nil {
-		t.Fatal(err)
-	}
+	direct := send.Direct(client)
 	conn := client.Conn()
 	conn.Ping(t.Context())
 	t.Cleanup(func() { _ = conn.Close() })
-	return direct, direct.NewPipeline()
+	fault()
+	for range hanging {
+		direct.NewPipeline().SendAsync(t.Context(), send.Echo("lock"), 0, func(send.Result) {})
+		s.WaitIdle()
+	}
+	return direct
 }
 
-// A queue that had to wait for the pipelines of another goes on with their first reply.
-func TestReplyResumesOtherQueues(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		direct, p := starved(t, s)
-		s.Link.Freeze()
-		for range send.MaxSilent {
-			go direct.Send(t.Context(), send.Echo("lock"))
-		}
-		s.WaitIdle()
-		time.AfterFunc(ms, s.Link.Thaw)
-		began := time.Now()
-		if err := p.Send(t.Context(), send.Echo("lock")).Err; err != nil || time.Since(began) != ms {
-			t.Errorf("got %v after %v, want a reply after %v", err, time.Since(began), ms)
-		}
-	})
-}
+const hanging = redis.DefaultPipelinePoolSize - 3
 
-// Pipelines hang, and their callers leave before they are overdue. Later ones wait for a check.
-func TestAbandonedPipelinesAreChecked(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		direct, p := starved(t, s)
-		s.Link.FailNext(send.MaxSilent, redistest.Dropped)
-		brief, cancel := context.WithTimeout(t.Context(), 100*ms)
-		defer cancel()
-		for range send.MaxSilent {
-			go direct.Send(brief, send.Echo("lock"))
-		}
-		s.WaitIdle()
-		began := time.Now()
-		err := p.Send(t.Context(), send.Echo("lock")).Err
-		if took := time.Since(began); err != nil || took != 530*ms {
-			t.Errorf("got %v after %v, want a reply after the check", err, took)
-		}
-	})
+// The last connections for pipelines are kept until a reply or a check, and only briefly.
+func TestPipelinesPauseBeforeTheyFillThePool(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault func(*redistest.Link)
+		took  time.Duration
+	}{
+		"a reply arrives": {took: ms, fault: func(l *redistest.Link) {
+			l.Freeze()
+			time.AfterFunc(ms, l.Thaw)
+		}},
+		"the connections are silent": {took: 40 * ms, fault: func(l *redistest.Link) {
+			l.FailNext(hanging, redistest.Dropped)
+		}},
+		"the check hangs too": {took: 100 * ms, fault: func(l *redistest.Link) {
+			l.FailNext(hanging+1, redistest.Dropped)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				direct := hangPipelines(t, s, func() { c.fault(s.Link) })
+				began := time.Now()
+				err := direct.Send(t.Context(), send.Echo("lock")).Err
+				if took := time.Since(began); err != nil || took != c.took {
+					t.Errorf("got %v after %v, want a reply after %v", err, took, c.took)
+				}
+			})
+		})
+	}
 }

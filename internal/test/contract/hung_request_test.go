@@ -214,3 +214,64 @@ func TestCanceledCallLeavesNoLock(t *testing.T) {
 		}
 	})
 }
+
+// Redis suddenly takes 400 ms. Calls do not wait for each other's replies.
+func TestCallsOnARedisThatTurnsSlow(t *testing.T) {
+	const roundTrip = 400 * time.Millisecond
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 100 })
+		locktest.LockOnce(t, mutexOf(client))
+		fillPools(t, client, 10)
+		takeConnections(t, client, 50)()
+		s.Link.SetDelay(roundTrip / 2)
+		var group sync.WaitGroup
+		for i := range 20 {
+			group.Go(func() {
+				l, err := warlock.Acquire(deadlineIn(t, roundTrip*3/2), client, fmt.Sprint(i), time.Minute)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				time.Sleep(2 * roundTrip)
+				mustMatch(t, l.Release(t.Context()), nil)
+			})
+			time.Sleep(15 * time.Millisecond)
+		}
+		group.Wait()
+	})
+}
+
+// The program's pipelines keep both pools busy, and some renewals hang. The others must still get
+// their turns, whether or not the pool is checked.
+func TestLeasesAmongTheProgramsPipelines(t *testing.T) {
+	const ttl = 3 * time.Second
+	for _, dropped := range []int{1, 7} {
+		redistest.AllowPoolWaits(t)
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(10 * time.Millisecond)
+			client := s.Client(func(o *redis.Options) { o.PoolSize = 10 })
+			ctx, stop := context.WithCancel(t.Context())
+			var group sync.WaitGroup
+			defer group.Wait()
+			defer stop()
+			for i := range 10 {
+				m := warlock.NewMutex(client, fmt.Sprint(i), ttl, silently)
+				locktest.Lock(t, m)
+				defer locktest.Unlock(t, m)
+			}
+			s.Link.FailNext(dropped, redistest.Dropped)
+			time.Sleep(ttl / 2)
+			for range 40 {
+				group.Go(func() {
+					for ctx.Err() == nil {
+						pipe := client.Pipeline()
+						pipe.Ping(ctx)
+						_, _ = pipe.Exec(ctx) // only its connection matters
+					}
+				})
+			}
+			time.Sleep(2 * ttl)
+		})
+	}
+}
