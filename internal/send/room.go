@@ -10,7 +10,7 @@ import (
 // silent, the program's commands soon fill the main pool that way. Locks then depend on the pool
 // for pipelines, and two rules keep that usable:
 //
-//  1. If replies stop, batches do not take its last few connections until the pool has been checked.
+//  1. If replies stop, queued commands leave its last few connections alone until it is checked.
 //  2. After a sweep, a pipeline waits for room if both pools are full. go-redis would queue it for
 //     the main pool, behind everything that hangs.
 //
@@ -158,7 +158,7 @@ func (r *pipelineRoom) startsLocked(n int) int {
 	server := r.check.server
 	age := time.Since(r.sweptAt).Abs()
 	ours := age < minPingTimeout ||
-		age < abandonedTimeout && 2*r.inFlight >= pipelinePoolSize(server.Options())
+		age < abandonedTimeout && r.inFlight >= pipelinePoolSize(server.Options())
 	if !ours || !mainPoolExhausted(server) {
 		return n
 	}

@@ -556,4 +556,6 @@ var mutants = []mutant{
 		"r.check.runIfDue(call, defaultPatience)", ""}}},
 	{"batches pause until a reply", []edit{{"internal/send/room.go",
 		">= minHold+", ">= time.Hour+"}}},
+	{"pipelines wait for room that the program takes", []edit{{"internal/send/room.go",
+		"&& r.inFlight >=", "&& 2*r.inFlight >="}}},
 }
