@@ -15,6 +15,8 @@ package send
 //     AutoPipeliner as a wrapper that it cannot see into. TestAssumeAutoPipelinerHoldsItsClient.
 //   - A timeout and READONLY close a connection, and other error replies do not. [sweep] and
 //     [readOnlyLimiter] get rid of stale connections that way. TestAssumeErrorsCloseConnections.
+//   - PoolStats.Misses counts the commands that have had to dial: see [dials].
+//     TestAssumeMissesCountDials.
 //   - A PubSub dials a connection outside the pools, once, when it is first used: see
 //     [askNewConnection] and [dialOnce]. TestAssumePubSubDialsOnce.
 //   - Under a canceled context, ClusterClient.MasterForKey answers from its slot map and does not

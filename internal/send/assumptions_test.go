@@ -427,6 +427,35 @@ func TestAssumeErrorsCloseConnections(t *testing.T) {
 	}
 }
 
+func TestAssumeMissesCountDials(t *testing.T) {
+	for name, pool := range bothPools {
+		subtestInBubble(t, name, func(t *testing.T, s *redistest.Server) {
+			client, tap := tappedClient(s)
+			check := func(after string, want uint32) {
+				t.Helper()
+				misses := pool.stats(t, client).Misses
+				total := client.PoolStats().Misses + pipelinePoolStats(t, client).Misses
+				dials := uint32(tap.dials.Load())
+				if misses != want || total != want || dials != want {
+					t.Fatalf("Misses no longer counts dials: after %s, got %d misses, "+
+						"%d in both pools, and %d dials, want %d each",
+						after, misses, total, dials, want)
+				}
+			}
+			check("no command", 0)
+			mustSucceed(t, pool.ping(t.Context(), client))
+			check("the first command", 1)
+			mustSucceed(t, pool.ping(t.Context(), client))
+			check("a command on an idle connection", 1)
+			s.Link.Silence()
+			_ = pool.ping(t.Context(), client) // times out
+			check("a command that lost its connection", 1)
+			mustSucceed(t, pool.ping(t.Context(), client))
+			check("a command that found no idle connection", 2)
+		})
+	}
+}
+
 func TestAssumePubSubDialsOnce(t *testing.T) {
 	subtestInBubble(t, "new connection", testPubSubDialsItsOwnConnection)
 	subtestInBubble(t, "no retry", testPubSubDoesNotRedial)

@@ -20,8 +20,8 @@ type Command struct {
 	Retry      Retry
 	Options
 
-	noRetry bool       // go-redis must not resend it, even if it is Repeatable
-	item    *batchItem // which it is sent for, or nil
+	noRetry  bool       // go-redis must not resend it, even if it is Repeatable
+	requests []*request // those of a batch that it is sent for
 }
 
 // Retry is whether a Command may be resent without the caller's knowledge.
@@ -73,7 +73,7 @@ func (c *Command) key() (key string) {
 // unwanted reports whether the context of a batched request in c has ended.
 func (c Command) unwanted() bool {
 	ended := func(r *request) bool { return r.ctx.Err() != nil }
-	return c.item != nil && slices.ContainsFunc(c.item.requests, ended)
+	return slices.ContainsFunc(c.requests, ended)
 }
 
 // checksKeys reports whether the script takes the expected keys as its last argument,

@@ -84,9 +84,6 @@ func (d *direct) clientFor(ctx context.Context) redis.UniversalClient {
 }
 
 // withDeadlines returns c, or a clone, that honors the deadlines of contexts.
-//
-// A clone misses hooks added later, and go-redis does not report additions, so each command
-// gets a new clone. Reusing one would make an uncontended lock only 2% faster.
 func withDeadlines(c *redis.Client) (*redis.Client, error) {
 	if c.Options().ContextTimeoutEnabled {
 		return c, nil

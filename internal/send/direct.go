@@ -20,6 +20,7 @@ func NewClient(client Redis, naming *Naming, owner any) Client {
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
 		d.single = c
+		d.hasHooks = hookReader(c)
 	case *redis.ClusterClient:
 		d.cluster = c
 	}
@@ -35,6 +36,10 @@ type direct struct {
 	// The Underlying client, by type. Both are nil if it is of another type.
 	single  *redis.Client
 	cluster *redis.ClusterClient
+
+	// For a single server: see unwatchedClient.
+	hasHooks func() bool
+	hookless atomic.Pointer[redis.Client]
 
 	shared     *Pipeline    // for commands with a WAIT, and for all while the pool is exhausted
 	replyState atomic.Int32 // neverReplied, repliedEarlier or repliedLast

@@ -94,13 +94,13 @@ func (item *batchItem) command() Command {
 	if item.multiKey == nil {
 		c := item.requests[0].Command
 		c.noRetry = true
-		c.item = item
+		c.requests = item.requests
 		return c
 	}
 	m := item.multiKey
 	n := len(item.requests)
 	c := Command{
-		Script: m.Hash, Retry: item.requests[0].Retry, noRetry: true, item: item,
+		Script: m.Hash, Retry: item.requests[0].Retry, noRetry: true, requests: item.requests,
 		Keys: make([]any, 0, n*m.Keys), Args: make([]any, 0, n*m.Args),
 	}
 	if item.bySource {

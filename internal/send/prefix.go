@@ -208,21 +208,27 @@ func (d *direct) pipelinesLackPrefix(ctx context.Context, key string, n naming) 
 // HasHooks reports whether anything may change client's commands on their way to
 // the server. go-redis does not export that, so it reads a private field. If the
 // field is missing, or client is a wrapper, it reports true, which is always safe.
-func HasHooks(client Redis) bool {
+func HasHooks(client Redis) bool { return hookReader(client)() }
+
+// hookReader returns a function that is like HasHooks for client, but cheaper.
+func hookReader(client Redis) (hasHooks func() bool) {
+	always := func() bool { return true }
 	v := reflect.Indirect(reflect.ValueOf(client))
 	if v.Type().PkgPath() != autoPipeliner.PkgPath() { // not one of go-redis's types
-		return true
+		return always
 	}
 	state := fieldOf(fieldOf(v, "hooksMixin"), "state")
 	if state.Kind() != reflect.Pointer {
-		return true
+		return always
 	}
 	load := reflect.NewAt(state.Type().Elem(), state.UnsafePointer()).MethodByName("Load")
 	if !load.IsValid() {
-		return true
+		return always
 	}
-	hooks := fieldOf(load.Call(nil)[0], "slice")
-	return hooks.Kind() != reflect.Slice || hooks.Len() > 0
+	return func() bool {
+		hooks := fieldOf(load.Call(nil)[0], "slice")
+		return hooks.Kind() != reflect.Slice || hooks.Len() > 0
+	}
 }
 
 // fieldOf returns the named field of the struct that v is or points to, or the zero Value.

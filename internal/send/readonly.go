@@ -64,12 +64,21 @@ func (l *readOnlyLimiter) repeat(
 	ctx context.Context, server *redis.Client, pool poolKind, send func(context.Context) error,
 ) error {
 	for {
-		isNew := wouldDial(server, pool)
+		// Neither sign suffices: send may use the other pool, and the program dials too.
+		noneIdle := wouldDial(server, pool)
+		before := dials(server)
 		err := send(ctx)
+		isNew := noneIdle && dials(server) != before
 		if !redis.IsReadOnlyError(err) || isNew || !l.mayRepeat(server) {
 			return err
 		}
 	}
+}
+
+// dials counts the commands that have had to dial server.
+func dials(server *redis.Client) uint32 {
+	single, pipelined := pools(server)
+	return single.Misses + pipelined.Misses
 }
 
 // mayRepeat allows one repetition a second for each open connection. Otherwise MinIdleConns,

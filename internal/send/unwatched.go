@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // A watch costs a goroutine, which makes an uncontended lock about 5% slower. So while Redis
@@ -21,10 +23,10 @@ type unwatchedLimiter struct {
 }
 
 // admit reports whether a command may start at now. If so, the caller must call end.
-func (l *unwatchedLimiter) admit(now time.Time, latency time.Duration, n naming) bool {
+func (l *unwatchedLimiter) admit(now time.Time, latency time.Duration, hooked bool) bool {
 	count := l.inFlight.Add(1)
 	busy := time.Duration(now.UnixNano()-l.lastStart.Load()) <= latency
-	if count == 1 || count <= maxUnwatched && busy && !n.hooked {
+	if count == 1 || count <= maxUnwatched && busy && !hooked {
 		l.lastStart.Store(now.UnixNano())
 		return true
 	}
@@ -43,12 +45,16 @@ func (d *direct) processUnwatched(ctx context.Context, c *Command, n naming) (r 
 		}
 		ctx = readDeadline{Context: ctx, deadline: start.Add(c.Useful)}
 	}
-	if !d.HonorsDeadline() || !d.unwatched.admit(start, d.lastLatency(), n) {
+	if !d.HonorsDeadline() {
+		return r, false
+	}
+	hooked := d.hasHooks()
+	if !d.unwatched.admit(start, d.lastLatency(), hooked) {
 		return r, false
 	}
 	defer d.unwatched.end()
-	client, err := withDeadlines(d.single)
-	if err != nil {
+	client := d.unwatchedClient(hooked)
+	if client == nil {
 		return r, false
 	}
 	r = process(ctx, client, c.build(ctx, n))
@@ -56,4 +62,20 @@ func (d *direct) processUnwatched(ctx context.Context, c *Command, n naming) (r 
 		d.latency.Store(int64(time.Since(start)))
 	}
 	return r, true
+}
+
+// unwatchedClient returns a client that honors deadlines, or nil. A clone misses the hooks that are
+// added later, so it is reused only for as long as there are none.
+func (d *direct) unwatchedClient(hooked bool) *redis.Client {
+	if kept := d.hookless.Load(); kept != nil && !hooked {
+		return kept
+	}
+	c, err := withDeadlines(d.single)
+	if err != nil {
+		return nil
+	}
+	if !hooked {
+		d.hookless.Store(c)
+	}
+	return c
 }

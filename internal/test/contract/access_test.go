@@ -178,6 +178,8 @@ func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				setBilling(s, "resetchannels")
 				client := s.Client(failFast, asBilling)
+				client.AddHook(redistest.NoPoolChecks)
+				learnPrefix(t, client)
 				s.Link.FailNext(1, redistest.Dropped)
 				first := warlock.NewMutex(client, "other", locktest.LongTTL, warlock.WithRetry(1, 0))
 				mustNotMatch(t, first.LockContext(deadlineIn(t, timeout)))
