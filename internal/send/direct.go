@@ -54,7 +54,7 @@ type direct struct {
 	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
 	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
 
-	namingRequest atomic.Pointer[chan struct{}] // see awaitNamingRequest; nil if none is running
+	namingRequest atomic.Pointer[namingRequest] // see awaitNamingRequest; nil if none is running
 }
 
 // Values of direct.replyState.

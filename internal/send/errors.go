@@ -69,9 +69,13 @@ func isRepeated(err error) bool {
 // IsNotSent reports whether err means that a command was never sent, for
 // example because no connection was available or its context ended first.
 func IsNotSent(err error) bool {
-	var network *net.OpError
 	return errors.Is(err, redis.ErrPoolTimeout) || errors.As(err, new(notSentError)) ||
-		errors.As(err, &network) && network.Op == "dial"
+		isDialError(err)
+}
+
+func isDialError(err error) bool {
+	network, ok := errors.AsType[*net.OpError](err)
+	return ok && network.Op == "dial"
 }
 
 // NotSent wraps err so that IsNotSent reports true for it.

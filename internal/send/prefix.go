@@ -45,42 +45,49 @@ func echo(key string, retry Retry) Command {
 	}
 }
 
+// A namingRequest is a call of findNaming that others wait for.
+type namingRequest struct {
+	done chan struct{}
+	err  error // set before done is closed
+}
+
 // learnNaming returns the client's naming. The first call that succeeds fixes it.
 func (d *direct) learnNaming(ctx context.Context, key string, retry Retry) (naming, error) {
 	if known := d.naming.Load(); known != nil {
 		return *known, nil
 	}
-	done, err := d.awaitNamingRequest(ctx)
-	if err != nil {
+	own := &namingRequest{done: make(chan struct{})}
+	if d.namingRequest.CompareAndSwap(nil, own) {
+		defer close(own.done)
+		defer d.namingRequest.Store(nil)
+	} else if err := d.awaitNamingRequest(ctx); err != nil {
 		return naming{}, err
 	}
-	defer done()
 	n, err := d.findNaming(ctx, key, retry)
+	own.err = err
 	if err != nil || d.naming.Load() == nil && d.naming.CompareAndSwap(nil, new(n)) {
 		return n, err
 	}
 	return *d.naming.Load(), nil
 }
 
-// awaitNamingRequest waits for another call that is finding the naming, if there is one. It does
-// so once and briefly, because that call may fail or hang. The caller must call done.
-func (d *direct) awaitNamingRequest(ctx context.Context) (done func(), err error) {
-	own := make(chan struct{})
-	if d.namingRequest.CompareAndSwap(nil, &own) {
-		return func() {
-			d.namingRequest.Store(nil)
-			close(own)
-		}, nil
+// awaitNamingRequest waits for the call that is finding the naming, but only briefly, because that
+// may hang. It returns that call's error only if the server could not be dialed.
+func (d *direct) awaitNamingRequest(ctx context.Context) error {
+	other := d.namingRequest.Load()
+	if other == nil {
+		return nil
 	}
-	if other := d.namingRequest.Load(); other != nil {
-		select {
-		case <-*other:
-		case <-time.After(2 * defaultPatience):
-		case <-ctx.Done():
-			return nil, ctx.Err()
+	select {
+	case <-other.done:
+		if d.cluster == nil && isDialError(other.err) {
+			return other.err
 		}
+	case <-time.After(2 * defaultPatience):
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return func() {}, nil
+	return nil
 }
 
 // findNaming asks the server what becomes of key, unless the naming is known or the

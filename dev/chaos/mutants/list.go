@@ -525,7 +525,7 @@ var mutants = []mutant{
 	{"a pipeline's prefix is trusted", []edit{{"internal/send/prefix.go",
 		" && r.Reply == cmd.key.Load()", ""}}},
 	{"each first lock asks for the prefix", []edit{{"internal/send/prefix.go",
-		"other != nil {", "other != nil && false {"}}},
+		"if other == nil {", "if other == nil || true {"}}},
 	{"first locks wait for a prefix request that hangs", []edit{{"internal/send/prefix.go",
 		"2 * defaultPatience", "time.Hour"}}},
 	{"a release overtakes its batched request", []edit{{"internal/send/nodequeue.go",

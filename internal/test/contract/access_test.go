@@ -177,9 +177,9 @@ func TestPublishIsCheckedUntilRedisReplies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 				setBilling(s, "resetchannels")
-				client := s.Client(failFast, asBilling)
-				client.AddHook(redistest.NoPoolChecks)
-				learnPrefix(t, client)
+				client := s.Client(failFast, asBilling, func(o *redis.Options) {
+					o.Dialer = redistest.NoPoolChecks.DialHook(o.Dialer)
+				})
 				s.Link.FailNext(1, redistest.Dropped)
 				first := warlock.NewMutex(client, "other", locktest.LongTTL, warlock.WithRetry(1, 0))
 				mustNotMatch(t, first.LockContext(deadlineIn(t, timeout)))
