@@ -511,7 +511,7 @@ var mutants = []mutant{
 	{"requests that start during a pause are not watched", []edit{{"internal/send/unwatched.go",
 		"&& busy &&", "&& (busy || true) &&"}}},
 	{"a hook sees several timeouts in a pause", []edit{{"internal/send/unwatched.go",
-		" && !hooked", ""}}},
+		"busy && !hooked", "busy"}}},
 	{"a clone writes to shared options", []edit{{"internal/send/deadline.go",
 		"cloned.Options() == c.Options()", "false"}}},
 	{"each WAIT may block a connection", []edit{{"internal/send/pipeline.go",
