@@ -71,7 +71,7 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 		return d.shared.Send(ctx, c)
 	}
 	var r Result
-	r.Err = d.roundTrip(ctx, c.Script, mainPool, func(ctx context.Context) error {
+	r.Err = d.roundTrip(ctx, &c, mainPool, func(ctx context.Context) error {
 		r = d.process(ctx, c)
 		return r.Err
 	})
@@ -97,7 +97,7 @@ func (d *direct) SendAsync(
 // sendPipelined sends c in a pipeline of its own.
 func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
 	var r Result
-	r.Err = d.roundTrip(ctx, c.Script, pipelinePool, func(ctx context.Context) error {
+	r.Err = d.roundTrip(ctx, &c, pipelinePool, func(ctx context.Context) error {
 		if c.ReplicaWait != nil && d.cluster != nil {
 			r = d.sendToMaster(ctx, c)
 		} else {
@@ -121,9 +121,9 @@ func (d *direct) Batch(ctx context.Context, commands []Command) []Result {
 	return results
 }
 
-// roundTrip runs send, whose first command is script, and records whether the server replied.
+// roundTrip runs send, which starts with the command first, and records whether the server replied.
 func (d *direct) roundTrip(
-	ctx context.Context, script any, pool poolKind, send func(context.Context) error,
+	ctx context.Context, first *Command, pool poolKind, send func(context.Context) error,
 ) error {
 	err := ErrExited
 	finish := d.reloadIfUnanswered()
@@ -132,7 +132,7 @@ func (d *direct) roundTrip(
 		d.recordReply(err)
 	}()
 	if d.single != nil {
-		err = d.readOnly.run(ctx, d.single, script, pool, send)
+		err = d.readOnly.run(ctx, d.single, first, pool, send)
 		return err
 	}
 	err = d.withTopologyTimeout(ctx, send)

@@ -18,7 +18,19 @@ import (
 //  2. If new connections are read-only too, each further command would cost a dial. So the script
 //     is then sent once in each readOnlyPause, and fails with the same error in between.
 
-const readOnlyPause = 100 * time.Millisecond
+const (
+	readOnlyPause = 100 * time.Millisecond
+
+	// urgentPause is for releases, whose retries have a backoff. The pause must not add to that.
+	urgentPause = 25 * time.Millisecond
+)
+
+func pauseOf(c *Command) time.Duration {
+	if c.Urgent {
+		return urgentPause
+	}
+	return readOnlyPause
+}
 
 // A readOnlyLimiter applies both rules to one server. The zero value is ready to use.
 type readOnlyLimiter struct {
@@ -40,12 +52,12 @@ type readOnlyScript struct {
 	until time.Time
 }
 
-// run calls send, which sends script to server, as often as the rules allow.
+// run calls send, which sends c to server, as often as the rules allow.
 func (l *readOnlyLimiter) run(
-	ctx context.Context, server *redis.Client, script any, pool poolKind,
+	ctx context.Context, server *redis.Client, c *Command, pool poolKind,
 	send func(context.Context) error,
 ) error {
-	afterPause, err := l.admit(script)
+	afterPause, err := l.admit(c.Script, pauseOf(c))
 	if err != nil {
 		return err
 	}
@@ -54,7 +66,7 @@ func (l *readOnlyLimiter) run(
 		err = l.repeat(ctx, server, pool, send)
 	}
 	if afterPause || redis.IsReadOnlyError(err) {
-		l.record(script, err)
+		l.record(c.Script, pauseOf(c), err)
 	}
 	return err
 }
@@ -97,7 +109,7 @@ func (l *readOnlyLimiter) mayRepeat(server *redis.Client) bool {
 
 // admit returns an error if script is paused. Otherwise it reports whether a pause has just ended,
 // and if so it starts the next, so that only this command finds out whether the server has changed.
-func (l *readOnlyLimiter) admit(script any) (afterPause bool, err error) {
+func (l *readOnlyLimiter) admit(script any, pause time.Duration) (afterPause bool, err error) {
 	if !l.anyPaused.Load() {
 		return false, nil
 	}
@@ -115,13 +127,13 @@ func (l *readOnlyLimiter) admit(script any) (afterPause bool, err error) {
 	case now.Before(s.until):
 		return false, s.err
 	}
-	s.until = now.Add(readOnlyPause)
+	s.until = now.Add(pause)
 	l.paused[script] = s
 	return true, nil
 }
 
 // record pauses script if it has failed with READONLY, and otherwise ends its pause.
-func (l *readOnlyLimiter) record(script any, err error) {
+func (l *readOnlyLimiter) record(script any, pause time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !redis.IsReadOnlyError(err) {
@@ -131,6 +143,6 @@ func (l *readOnlyLimiter) record(script any, err error) {
 	if l.paused == nil {
 		l.paused = make(map[any]readOnlyScript)
 	}
-	l.paused[script] = readOnlyScript{err: err, until: time.Now().Add(readOnlyPause)}
+	l.paused[script] = readOnlyScript{err: err, until: time.Now().Add(pause)}
 	l.anyPaused.Store(true)
 }

@@ -79,3 +79,30 @@ func TestPipelinesPauseBeforeTheyFillThePool(t *testing.T) {
 		})
 	}
 }
+
+// The sweep's PINGs fill the pool for pipelines, and the main pool stays full. A copy must not
+// queue for that.
+func TestCopyWaitsForRoomAfterASweep(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(ms)
+		client := s.Client(func(o *redis.Options) {
+			o.PoolSize = 1
+			o.PipelinePoolSize = 2
+		})
+		conn := client.Conn()
+		defer conn.Close()
+		conn.Ping(t.Context())
+		direct := send.Direct(client)
+		for range 2 { // opens both connections
+			go direct.Send(t.Context(), send.Echo("lock"))
+		}
+		time.Sleep(time.Second)
+		s.Link.Silence()
+		began := time.Now()
+		err := direct.Send(t.Context(), send.Echo("lock")).Err
+		if took := time.Since(began); err != nil || took > 750*ms {
+			t.Errorf("got %v after %v, want a reply once a PING has timed out", err, took)
+		}
+	})
+}

@@ -474,7 +474,7 @@ var mutants = []mutant{
 	{"a read-only server gets every request", []edit{{"internal/send/readonly.go",
 		"case now.Before(s.until):", "case false:"}}},
 	{"a read-only server pauses all scripts", []edit{{"internal/send/direct.go",
-		"d.single, script,", "d.single, nil,"}}},
+		"d.single, first,", "d.single, new(Command),"}}},
 	{"a success does not end the pause of a script", []edit{{"internal/send/readonly.go",
 		"delete(l.paused, script)", ""}}},
 	{"stale connections are kept", []edit{{"internal/send/sweep.go",
