@@ -13,7 +13,9 @@ func checkOverlap(h *History) (found []Violation, exempted int) {
 	first := func(o *Op) Instant { return o.Checks[0].At }
 	for key := range h.Keys {
 		ops := slices.DeleteFunc(h.grantsOf(key), func(o *Op) bool { return len(o.Checks) == 0 })
-		slices.SortStableFunc(ops, func(a, b *Op) int { return cmp.Compare(first(a), first(b)) })
+		slices.SortStableFunc(ops, func(a, b *Op) int { // a hold and its hand-off may take no time
+			return cmp.Or(cmp.Compare(first(a), first(b)), cmp.Compare(a.Token, b.Token))
+		})
 		var open []*Op // ops still holding when b begins
 		for _, b := range ops {
 			open = slices.DeleteFunc(open, func(a *Op) bool { return a.Checked.At <= first(b) })
