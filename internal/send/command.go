@@ -21,7 +21,7 @@ type Command struct {
 	Options
 
 	noRetry  bool       // go-redis must not resend it, even if it is Repeatable
-	requests []*request // those of a batch that it is sent for
+	requests []*request // the batched requests that this command carries, if any
 }
 
 // Retry is whether a Command may be resent without the caller's knowledge.

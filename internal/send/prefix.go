@@ -190,8 +190,8 @@ func (d *direct) asSent(key string) string {
 	return key
 }
 
-// keyOnServer returns the name of key for the client of its server. That of a cluster's node lacks
-// the hooks that add a prefix.
+// keyOnServer returns the key to pass to the client that serverOf returns. A cluster node's client
+// does not run the ClusterClient's hooks, so the key then includes the prefix.
 func (d *direct) keyOnServer(key string) string {
 	if d.cluster != nil {
 		return d.asSent(key)

@@ -150,7 +150,8 @@ func (r *pipelineRoom) mayStart() bool {
 }
 
 // startsLocked returns how many of n pipelines rule 2 lets start now. It applies while the sweep's
-// PINGs or our own pipelines fill the pool. If the program's do, a place in the queue is worth more.
+// PINGs or our own pipelines fill the pool. If the program's pipelines fill it, ours queue in
+// go-redis as usual.
 func (r *pipelineRoom) startsLocked(n int) int {
 	if r.sweptAt.IsZero() {
 		return n
