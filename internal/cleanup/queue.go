@@ -143,11 +143,10 @@ func (q *ReleaseQueue) advanceLocked() {
 	next := q.lastExpiry.Add(expiryInterval) // when more work is due
 	for server, sq := range q.servers {
 		q.startAttemptsLocked(sq, now)
-		switch {
-		case sq.inFlight > 0:
-		case len(sq.fresh)+len(sq.failed) == 0:
+		switch waiting := len(sq.fresh) + len(sq.failed); {
+		case waiting+sq.inFlight == 0:
 			delete(q.servers, server)
-		case sq.pausedUntil.Before(next):
+		case waiting > 0 && sq.pausedUntil.After(now) && sq.pausedUntil.Before(next):
 			next = sq.pausedUntil
 		}
 	}

@@ -111,6 +111,25 @@ func TestReplyResetsTheBackoff(t *testing.T) {
 	})
 }
 
+// A release that hangs does not delay the retry of another.
+func TestRetryBesideAReleaseThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, x := new(ReleaseQueue), new(fakeServer)
+		reply := make(chan error)
+		defer close(reply)
+		q.Add(protocol.NewReleaseFunc(func(context.Context) error { return <-reply }), time.Hour, x.done)
+		x.err.Store(&errRefused)
+		q.Add(x.release(), time.Hour, x.done)
+		synctest.Wait()
+		x.err.Store(nil)
+		time.Sleep(backoff.Min)
+		synctest.Wait()
+		if x.finished.Load() != 1 {
+			t.Errorf("the retry waits for longer than %v", backoff.Min)
+		}
+	})
+}
+
 // A frozen server delays no release on another. Its own releases end when they
 // expire, even if they were never attempted.
 func TestFrozenServer(t *testing.T) {
