@@ -132,13 +132,24 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 	if err := q.await(r); err != nil {
 		return Result{Err: err}
 	}
-	// Retry where go-redis would have retried an unbatched command. Wrong keys may
-	// be the fault of another command, whose context the batch used.
-	if err := r.result.Err; wrongServer(err) || IsWrongKeys(err) ||
-		IsUnanswered(err) && !IsHookFailure(err) && c.Retry == Repeatable && ctx.Err() == nil {
+	if p.worthSendingAlone(ctx, &c, r.result.Err) {
 		return p.sendOne(ctx, c)
 	}
 	return r.result
+}
+
+// worthSendingAlone reports whether c, which has failed with err in a batch, might have fared
+// better by itself, because go-redis would have retried it. Each such command needs a connection.
+func (p *Pipeline) worthSendingAlone(ctx context.Context, c *Command, err error) bool {
+	switch {
+	case IsWrongKeys(err): // perhaps the fault of another command, whose context the batch used
+		return true
+	case isNotReady(err) && p.direct.single != nil:
+		return c.Retry == Repeatable
+	case wrongServer(err):
+		return true
+	}
+	return IsUnanswered(err) && !IsHookFailure(err) && c.Retry == Repeatable && ctx.Err() == nil
 }
 
 // SendAsync does not retry an unanswered command. It only follows MOVED replies.
@@ -198,6 +209,10 @@ func wrongServer(err error) bool {
 	_, moved := redis.IsMovedError(err)
 	_, asked := redis.IsAskError(err)
 	return moved || asked || errors.Is(err, redis.ErrClosed) ||
-		redis.IsReadOnlyError(err) || redis.IsMasterDownError(err) ||
-		redis.IsClusterDownError(err) || redis.IsTryAgainError(err) || redis.IsLoadingError(err)
+		redis.IsReadOnlyError(err) || isNotReady(err)
+}
+
+func isNotReady(err error) bool {
+	return redis.IsLoadingError(err) || redis.IsMasterDownError(err) ||
+		redis.IsClusterDownError(err) || redis.IsTryAgainError(err)
 }

@@ -512,3 +512,33 @@ func TestIdleQueuesAreDropped(t *testing.T) {
 		}
 	})
 }
+
+// Sent one by one, the commands of a batch would each need a connection, only to fail again.
+func TestBatchIsNotSplitForAServerThatIsNotReady(t *testing.T) {
+	const commands = 20
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		p := send.NewPipeline(client)
+		var alone atomic.Int64
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { alone.Add(1) }))
+		warm(t, p)
+		alone.Store(0)
+		s.Link.SetError("LOADING Redis is loading the dataset in memory")
+		c := send.Echo("lock")
+		c.Retry = send.Once
+		ctx, leave := send.NewBatchGroup(t.Context(), commands)
+		var group sync.WaitGroup
+		for range commands {
+			group.Go(func() {
+				defer leave()
+				if err := p.Send(ctx, c).Err; !redis.IsLoadingError(err) {
+					t.Errorf("got %v, want LOADING", err)
+				}
+			})
+		}
+		group.Wait()
+		if n := alone.Load(); n != 0 {
+			t.Errorf("%d commands were sent again by themselves", n)
+		}
+	})
+}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/backoff"
 )
 
 // go-redis closes a connection on which a command gets READONLY, because the server's name may
@@ -16,21 +18,10 @@ import (
 //  1. Such a command has done nothing, and is sent again at once. That gets it past any number of
 //     pooled connections to a demoted master.
 //  2. If new connections are read-only too, each further command would cost a dial. So the script
-//     is then sent once in each readOnlyPause, and fails with the same error in between.
+//     is then sent once in each readOnlyPause. One command waits for that turn, and so notices if
+//     the server has recovered. Any others fail at once with the same error.
 
-const (
-	readOnlyPause = 100 * time.Millisecond
-
-	// urgentPause is for releases, whose retries have a backoff. The pause must not add to that.
-	urgentPause = 25 * time.Millisecond
-)
-
-func pauseOf(c *Command) time.Duration {
-	if c.Urgent {
-		return urgentPause
-	}
-	return readOnlyPause
-}
+const readOnlyPause = 100 * time.Millisecond
 
 // A readOnlyLimiter applies both rules to one server. The zero value is ready to use.
 type readOnlyLimiter struct {
@@ -49,7 +40,7 @@ type readOnlyLimiter struct {
 // A readOnlyScript is a script that a new connection has rejected.
 type readOnlyScript struct {
 	err   error
-	until time.Time
+	until time.Time // the next turn that no command has reserved
 }
 
 // run calls send, which sends c to server, as often as the rules allow.
@@ -57,16 +48,16 @@ func (l *readOnlyLimiter) run(
 	ctx context.Context, server *redis.Client, c *Command, pool poolKind,
 	send func(context.Context) error,
 ) error {
-	afterPause, err := l.admit(c.Script, pauseOf(c))
-	if err != nil {
-		return err
+	wait, paused := l.reserve(c.Script)
+	if wait > readOnlyPause || wait > 0 && !backoff.Sleep(ctx, wait) {
+		return paused
 	}
-	err = send(ctx)
-	if redis.IsReadOnlyError(err) && (!afterPause || l.mayRepeat(server)) {
+	err := send(ctx)
+	if redis.IsReadOnlyError(err) && (paused == nil || l.mayRepeat(server)) {
 		err = l.repeat(ctx, server, pool, send)
 	}
-	if afterPause || redis.IsReadOnlyError(err) {
-		l.record(c.Script, pauseOf(c), err)
+	if paused != nil || redis.IsReadOnlyError(err) {
+		l.record(c.Script, err)
 	}
 	return err
 }
@@ -107,33 +98,31 @@ func (l *readOnlyLimiter) mayRepeat(server *redis.Client) bool {
 	return l.repeats >= 0
 }
 
-// admit returns an error if script is paused. Otherwise it reports whether a pause has just ended,
-// and if so it starts the next, so that only this command finds out whether the server has changed.
-func (l *readOnlyLimiter) admit(script any, pause time.Duration) (afterPause bool, err error) {
+// reserve returns the time until script's next turn, and the error that has paused it, if any. It
+// takes that turn, unless it is more than readOnlyPause away.
+func (l *readOnlyLimiter) reserve(script any) (wait time.Duration, paused error) {
 	if !l.anyPaused.Load() {
-		return false, nil
+		return 0, nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	maps.DeleteFunc(l.paused, func(_ any, s readOnlyScript) bool {
-		return now.Sub(s.until).Abs() > readOnlyPause // too old to say anything about the server
+		ahead := s.until.Sub(now) // too old to say anything, or from another synctest bubble
+		return ahead < -readOnlyPause || ahead > 2*readOnlyPause
 	})
 	l.anyPaused.Store(len(l.paused) > 0)
-	s, paused := l.paused[script]
-	switch {
-	case !paused:
-		return false, nil
-	case now.Before(s.until):
-		return false, s.err
+	s, ok := l.paused[script]
+	wait = max(s.until.Sub(now), 0)
+	if ok && wait <= readOnlyPause {
+		s.until = now.Add(wait + readOnlyPause)
+		l.paused[script] = s
 	}
-	s.until = now.Add(pause)
-	l.paused[script] = s
-	return true, nil
+	return wait, s.err
 }
 
 // record pauses script if it has failed with READONLY, and otherwise ends its pause.
-func (l *readOnlyLimiter) record(script any, pause time.Duration, err error) {
+func (l *readOnlyLimiter) record(script any, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !redis.IsReadOnlyError(err) {
@@ -143,6 +132,7 @@ func (l *readOnlyLimiter) record(script any, pause time.Duration, err error) {
 	if l.paused == nil {
 		l.paused = make(map[any]readOnlyScript)
 	}
+	pause := max(time.Until(l.paused[script].until), readOnlyPause)
 	l.paused[script] = readOnlyScript{err: err, until: time.Now().Add(pause)}
 	l.anyPaused.Store(true)
 }

@@ -80,11 +80,11 @@ var bystanderFaults = map[string]bystanderFault{
 	},
 	"error replies": {
 		begin: withError("LOADING the dataset"), end: withError(""),
-		allowed: experience{failed: 10, waits: 10, dials: 2 * ownDials}, // handshakes fail too
+		allowed: experience{failed: 10, dials: 2 * ownDials}, // handshakes fail too
 	},
 	"read-only": {
-		begin:   onLink((*redistest.Link).DemoteForGood),
-		allowed: experience{dials: 1200, hookErrors: 2}, // for 10 s; the leases end
+		begin: onLink((*redistest.Link).DemoteForGood), end: onLink((*redistest.Link).Promote),
+		allowed: experience{dials: 300},
 	},
 	"dead replica": {
 		begin: withReplicas(0), end: withReplicas(1), opts: []warlock.Option{warlock.WithReplicas(1)},
@@ -168,36 +168,13 @@ func (b *bystander) fillPool() {
 	}
 }
 
-// around adds a hook that passes each command and pipeline to f.
-func (b *bystander) around(f func(send func() error) error) {
-	b.client.AddHook(redistest.Hook{
-		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			return f(func() error { return next(ctx, cmd) })
-		},
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			return f(func() error { return next(ctx, cmds) })
-		},
-	})
-}
-
-// isFailure reports whether err says that Redis did not reply.
-func isFailure(err error) bool { return err != nil && !errors.As(err, new(redis.Error)) }
-
-func (b *bystander) observe() {
-	b.around(func(send func() error) error {
-		err := send()
-		if isFailure(err) {
-			b.hookErrors.Add(1)
-		}
-		return err
-	})
-}
+func (b *bystander) observe() { b.client.AddHook(countErrors(&b.hookErrors)) }
 
 // addBreaker adds a circuit breaker that opens for good after 5 failures in a row.
 func (b *bystander) addBreaker() {
 	defer b.observe() // inside the breaker
 	var failures atomic.Int64
-	b.around(func(send func() error) error {
+	b.client.AddHook(around(func(send func() error) error {
 		if failures.Load() >= 5 {
 			return errors.New("the circuit breaker is open")
 		}
@@ -208,7 +185,7 @@ func (b *bystander) addBreaker() {
 			failures.Store(0)
 		}
 		return err
-	})
+	}))
 }
 
 // repeat starts f at each interval until ctx ends. It numbers the calls from 0.

@@ -2,6 +2,7 @@ package contract_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -30,22 +31,30 @@ func countDials(n *atomic.Int64) redistest.Hook {
 	}}
 }
 
+// around returns a hook that passes each command and pipeline to f.
+func around(f func(send func() error) error) redistest.Hook {
+	return redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			return f(func() error { return next(ctx, cmd) })
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			return f(func() error { return next(ctx, cmds) })
+		},
+	}
+}
+
+// isFailure reports whether err says that Redis did not reply.
+func isFailure(err error) bool { return err != nil && !errors.As(err, new(redis.Error)) }
+
 // countErrors returns a hook that counts the commands and pipelines that get no reply.
 func countErrors(n *atomic.Int64) redistest.Hook {
-	count := func(err error) error {
+	return around(func(send func() error) error {
+		err := send()
 		if isFailure(err) {
 			n.Add(1)
 		}
 		return err
-	}
-	return redistest.Hook{
-		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			return count(next(ctx, cmd))
-		},
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			return count(next(ctx, cmds))
-		},
-	}
+	})
 }
 
 // Releases and renewals are overdue during a pause, but nothing is wrong with the connections. A
@@ -207,29 +216,29 @@ func TestReadOnlyServerCausesNoReconnectStorm(t *testing.T) {
 	}
 }
 
-// While scripts that write are held back, those that only read still reach a replica. Locks work
-// again a tenth of a second after it has been promoted.
+// A read-only server gets a script ten times a second. One call waits for the next turn, and so
+// succeeds if the server has been promoted. Scripts that only read are not held back.
 func TestReadOnlyServerThatRecovers(t *testing.T) {
+	const pause = 100 * time.Millisecond
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
 		client := s.Client(locktest.NoRetries)
-		scripts := redistest.CountScripts(client)
 		m := mutexOf(client)
+		try := tryLockErr(m.TryLockContext)
 		s.Link.DemoteForGood()
-		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		mustMatch(t, returnsAfter(t.Context(), t, 0, try), warlock.ErrUnavailable)
+		mustMatch(t, returnsAfter(t.Context(), t, pause, try), warlock.ErrUnavailable)
 		s.Link.Promote()
-		scripts.Store(0)
-		time.Sleep(100*time.Millisecond - 1)
-		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
-		if n := scripts.Load(); n != 0 {
-			t.Errorf("%d requests were sent during the pause", n)
-		}
+		next := locktest.Begin(t, try)
+		time.Sleep(pause / 2)
+		other := warlock.NewMutex(client, "other", staleTTL)
+		err := returnsAfter(t.Context(), t, 0, tryLockErr(other.TryLockContext))
+		locktest.Contains(t, fmt.Sprint(err), "READONLY")
 		locktest.Inspect(t, client, locktest.Key)
-		time.Sleep(time.Nanosecond)
-		for range 2 {
-			mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
-			locktest.Unlock(t, m)
-		}
+		next.SucceedsAfter(pause/2, pause/2)
+		locktest.Unlock(t, m)
+		mustMatch(t, returnsAfter(t.Context(), t, 0, try), nil)
+		locktest.Unlock(t, m)
 	})
 }
 
