@@ -80,6 +80,43 @@ func TestPipelinesPauseBeforeTheyFillThePool(t *testing.T) {
 	}
 }
 
+// They do not pause if the pool is too small for a reserve, or if a check would take too long.
+func TestWhenPipelinesPause(t *testing.T) {
+	for name, c := range map[string]struct {
+		pool      int
+		roundTrip time.Duration
+		pauses    bool
+	}{
+		"at both limits": {pool: 6, roundTrip: 60 * ms, pauses: true},
+		"a smaller pool": {pool: 5, roundTrip: 60 * ms},
+		"farther away":   {pool: 6, roundTrip: 62 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetDelay(c.roundTrip / 2)
+				client := s.Client(func(o *redis.Options) { o.PipelinePoolSize = c.pool })
+				direct := send.Direct(client)
+				for range 2 { // the second needs no handshake, and so measures the round trip
+					mustSucceed(t, direct.Send(t.Context(), send.Echo("lock")).Err)
+				}
+				conn := client.Conn() // or the first command would use the idle connection
+				defer conn.Close()
+				conn.Ping(t.Context())
+				s.Link.Freeze()
+				defer s.Link.Thaw()
+				for range c.pool - 2 {
+					direct.NewPipeline().SendAsync(t.Context(), send.Echo("lock"), 0, func(send.Result) {})
+					s.WaitIdle()
+				}
+				sent := int(client.PoolStats().PipelineStats.TotalConns)
+				if paused := sent < c.pool-2; paused != c.pauses {
+					t.Errorf("%d of %d pipelines were sent", sent, c.pool-2)
+				}
+			})
+		})
+	}
+}
+
 // The sweep's PINGs fill the pool for pipelines, and the main pool stays full. A copy must not
 // queue for that.
 func TestCopyWaitsForRoomAfterASweep(t *testing.T) {

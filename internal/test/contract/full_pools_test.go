@@ -52,6 +52,25 @@ func TestPromiseLeaseOutlivesFullPools(t *testing.T) {
 	}
 }
 
+// The program keeps the main pool full, and a renewal hangs in the other. The lease is too short to
+// wait for a check of the pools, so the fourth attempt must take the room that the first makes.
+func TestPromiseShortLeaseOutlivesFullPools(t *testing.T) {
+	const ttl = time.Second
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := smallPools(s, 1, ttl/2+ttl/14)
+		m := warlock.NewMutex(client, locktest.Key, ttl, silently)
+		held := locktest.Lock(t, m).Context()
+		time.Sleep(ttl / 2) // a first renewal loads its script
+		fillPools(t, client, 1)
+		defer takeConnection(t, client)()
+		s.Link.Silence()
+		time.Sleep(2 * ttl)
+		mustMatch(t, context.Cause(held), nil)
+		mustMatch(t, m.UnlockContext(t.Context()), nil)
+	})
+}
+
 // The fourth attempt waits only if the first found room, none has returned, and both pools
 // are full.
 func TestFourthRenewalWaitsForRoom(t *testing.T) {

@@ -293,7 +293,7 @@ func TestLeaseOutlivesItsConnectionsWithAShortReadTimeout(t *testing.T) {
 // keep them full for longer than the leases last.
 func TestPromiseLeaseOutlivesABusyClientsConnections(t *testing.T) {
 	const ttl = 3 * time.Second
-	for _, interval := range []time.Duration{20 * time.Millisecond, 4 * time.Millisecond} {
+	for _, interval := range []time.Duration{15 * time.Millisecond, 4 * time.Millisecond} {
 		redistest.AllowPoolWaits(t)
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			s.Link.SetDelay(5 * time.Millisecond)
@@ -310,6 +310,7 @@ func TestPromiseLeaseOutlivesABusyClientsConnections(t *testing.T) {
 			for range 10 {
 				group.Go(func() { client.Get(t.Context(), "cached") })
 			}
+			s.WaitIdle()
 			for i := range int(time.Second / interval) {
 				key := fmt.Sprint(locktest.Prefix, i)
 				group.Go(func() {
