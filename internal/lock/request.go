@@ -128,8 +128,10 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 			p.remote.id = protocol.RetainingID(p.remote.id)
 		}
 	}
+	hurried := false
 	if w := l.state.waiters.first; w != nil {
 		l.asker.Store(w.opts)
+		hurried = p.inline == nil && w.endsSoon(w.ctx) // an inline waiter has time
 	}
 	if p.queued {
 		p.round++
@@ -149,7 +151,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	return protocol.Request{
 		ID: p.remote.id, Mode: p.mode, TTL: l.cfg.ttl, Reserve: p.reserve, Limit: l.limit,
 		Round: p.round, Position: p.position, CheckSubscribed: p.subscribed && check,
-		Channel: p.channel, Contended: l.last.contended, Status: &p.status,
+		Channel: p.channel, Contended: l.last.contended, Hurried: hurried, Status: &p.status,
 	}
 }
 

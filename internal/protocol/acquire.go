@@ -33,6 +33,9 @@ type Request struct {
 	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
 
+	// Hurried means that the caller is about to give up. See [send.Options].
+	Hurried bool
+
 	// Status may be nil. It is not sent to Redis.
 	Status *RequestStatus
 }
@@ -145,7 +148,7 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	mayRunLate := false
 	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
 		wait := l.replicaWait()
-		opts := send.Options{ReplicaWait: wait}
+		opts := send.Options{ReplicaWait: wait, Hurried: r.Hurried}
 		if wait == nil { // a skipped request would wait for replicas twice
 			opts.MultiKey = r.multiKey()
 		}

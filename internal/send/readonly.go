@@ -48,8 +48,12 @@ func (l *readOnlyLimiter) run(
 	ctx context.Context, server *redis.Client, c *Command, pool poolKind,
 	send func(context.Context) error,
 ) error {
-	wait, paused := l.reserve(c.Script)
-	if wait > readOnlyPause || wait > 0 && !backoff.Sleep(ctx, wait) {
+	maxWait := readOnlyPause
+	if c.Hurried {
+		maxWait = 0
+	}
+	wait, paused := l.reserve(c.Script, maxWait)
+	if wait > maxWait || wait > 0 && !backoff.Sleep(ctx, wait) {
 		return paused
 	}
 	err := send(ctx)
@@ -99,8 +103,10 @@ func (l *readOnlyLimiter) mayRepeat(server *redis.Client) bool {
 }
 
 // reserve returns the time until script's next turn, and the error that has paused it, if any. It
-// takes that turn, unless it is more than readOnlyPause away.
-func (l *readOnlyLimiter) reserve(script any) (wait time.Duration, paused error) {
+// takes that turn, unless it is more than maxWait away.
+func (l *readOnlyLimiter) reserve(
+	script any, maxWait time.Duration,
+) (wait time.Duration, paused error) {
 	if !l.anyPaused.Load() {
 		return 0, nil
 	}
@@ -114,7 +120,7 @@ func (l *readOnlyLimiter) reserve(script any) (wait time.Duration, paused error)
 	l.anyPaused.Store(len(l.paused) > 0)
 	s, ok := l.paused[script]
 	wait = max(s.until.Sub(now), 0)
-	if ok && wait <= readOnlyPause {
+	if ok && wait <= maxWait {
 		s.until = now.Add(wait + readOnlyPause)
 		l.paused[script] = s
 	}

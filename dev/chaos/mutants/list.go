@@ -472,9 +472,9 @@ var mutants = []mutant{
 	{"rejected commands are repeated without a budget", []edit{{"internal/send/readonly.go",
 		">= time.Second {", ">= time.Second/20 {"}}},
 	{"a read-only server gets every request", []edit{{"internal/send/readonly.go",
-		"wait > readOnlyPause || wait > 0 &&", "wait < 0 &&"}}},
+		"wait > maxWait || wait > 0 &&", "wait < 0 &&"}}},
 	{"no request waits for a read-only server", []edit{{"internal/send/readonly.go",
-		"wait > readOnlyPause || wait > 0 &&", "wait > 0 ||"}}},
+		"wait > maxWait || wait > 0 &&", "wait > 0 ||"}}},
 	{"all requests wait for one turn on a read-only server", []edit{{"internal/send/readonly.go",
 		"s.until = now.Add(wait + readOnlyPause)", ""}}},
 	{"a read-only server pauses all scripts", []edit{{"internal/send/direct.go",
@@ -572,4 +572,6 @@ var mutants = []mutant{
 		"return c.Retry == Repeatable\n", "return true\n"}}},
 	{"a release that hangs delays retries", []edit{{"internal/cleanup/queue.go",
 		"case waiting > 0 &&", "case sq.inFlight == 0 &&"}}},
+	{"a hurried call waits for a read-only server", []edit{{"internal/send/readonly.go",
+		"if c.Hurried {", "if false {"}}},
 }

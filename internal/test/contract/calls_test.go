@@ -116,7 +116,10 @@ func TestContextEndsBetweenAttempts(t *testing.T) {
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		readOnly := s.Client()
 		readOnly.AddHook(redistest.Hook{
-			Process: func(context.Context, redis.Cmder, redis.ProcessHook) error {
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if t.Context().Err() != nil { // the retries of releases end with the client
+					return next(ctx, cmd)
+				}
 				return errors.New("READONLY You can't write against a read only replica.")
 			},
 		})
