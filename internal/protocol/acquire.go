@@ -189,7 +189,7 @@ func shouldRetry(err error) bool {
 	if network, ok := errors.AsType[*net.OpError](err); ok && network.Op == "dial" {
 		return false
 	}
-	return KindOf(err) == KindTransient &&
+	return KindOf(err) == KindTransient && !send.IsStillReadOnly(err) &&
 		(send.IsUnanswered(err) || send.ReplyContains(err, "READONLY"))
 }
 

@@ -144,6 +144,8 @@ func (p *Pipeline) worthSendingAlone(ctx context.Context, c *Command, err error)
 	switch {
 	case IsWrongKeys(err): // perhaps the fault of another command, whose context the batch used
 		return true
+	case IsStillReadOnly(err):
+		return false
 	case isNotReady(err) && p.direct.single != nil:
 		return c.Retry == Repeatable
 	case wrongServer(err):

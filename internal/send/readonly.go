@@ -2,14 +2,11 @@ package send
 
 import (
 	"context"
-	"maps"
+	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/warlock-go/warlock/internal/backoff"
 )
 
 // go-redis closes a connection on which a command gets READONLY, because the server's name may
@@ -18,29 +15,26 @@ import (
 //  1. Such a command has done nothing, and is sent again at once. That gets it past any number of
 //     pooled connections to a demoted master.
 //  2. If new connections are read-only too, each further command would cost a dial. So the script
-//     is then sent once in each readOnlyPause. One command waits for that turn, and so notices if
-//     the server has recovered. Any others fail at once with the same error.
-
-const readOnlyPause = 100 * time.Millisecond
+//     is then paused: see pause.go.
 
 // A readOnlyLimiter applies both rules to one server. The zero value is ready to use.
 type readOnlyLimiter struct {
-	anyPaused atomic.Bool // mirrors len(paused) > 0
+	pauses scriptPauses
 
-	mu sync.Mutex // guards the fields below
-
-	// paused is by script, because a replica still runs those that only read, and because a crowd
-	// of waiters must not use up the turns of the renewals.
-	paused map[any]readOnlyScript
-
-	repeats   int       // how many more repetitions rule 1 may make
-	repeatsAt time.Time // when repeats was last refilled
+	mu        sync.Mutex // guards the fields below
+	repeats   int        // how many more repetitions rule 1 may make
+	repeatsAt time.Time  // when repeats was last refilled
 }
 
-// A readOnlyScript is a script that a new connection has rejected.
-type readOnlyScript struct {
-	err   error
-	until time.Time // the next turn that no command has reserved
+// A stillReadOnlyError is the READONLY of a script that had already been paused.
+type stillReadOnlyError struct{ error }
+
+func (e stillReadOnlyError) Unwrap() error { return e.error }
+
+// IsStillReadOnly reports whether err is a READONLY that a prompt retry would only get again.
+func IsStillReadOnly(err error) bool {
+	_, ok := errors.AsType[stillReadOnlyError](err)
+	return ok
 }
 
 // run calls send, which sends c to server, as often as the rules allow.
@@ -48,20 +42,22 @@ func (l *readOnlyLimiter) run(
 	ctx context.Context, server *redis.Client, c *Command, pool poolKind,
 	send func(context.Context) error,
 ) error {
-	maxWait := readOnlyPause
-	if c.Hurried {
-		maxWait = 0
+	trial, err := l.pauses.await(ctx, c)
+	if err != nil {
+		return err
 	}
-	wait, paused := l.reserve(c.Script, maxWait)
-	if wait > maxWait || wait > 0 && !backoff.Sleep(ctx, wait) {
-		return paused
-	}
-	err := send(ctx)
-	if redis.IsReadOnlyError(err) && (paused == nil || l.mayRepeat(server)) {
+	err = send(ctx)
+	if redis.IsReadOnlyError(err) && (trial == noTrial || l.mayRepeat(server)) {
 		err = l.repeat(ctx, server, pool, send)
 	}
-	if paused != nil || redis.IsReadOnlyError(err) {
-		l.record(c.Script, err)
+	switch {
+	case redis.IsReadOnlyError(err):
+		l.pauses.onRejected(c.Script, trial, err)
+		if trial != noTrial {
+			return stillReadOnlyError{err}
+		}
+	case trial != noTrial:
+		l.pauses.end(c.Script)
 	}
 	return err
 }
@@ -100,45 +96,4 @@ func (l *readOnlyLimiter) mayRepeat(server *redis.Client) bool {
 	}
 	l.repeats--
 	return l.repeats >= 0
-}
-
-// reserve returns the time until script's next turn, and the error that has paused it, if any. It
-// takes that turn, unless it is more than maxWait away.
-func (l *readOnlyLimiter) reserve(
-	script any, maxWait time.Duration,
-) (wait time.Duration, paused error) {
-	if !l.anyPaused.Load() {
-		return 0, nil
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	now := time.Now()
-	maps.DeleteFunc(l.paused, func(_ any, s readOnlyScript) bool {
-		ahead := s.until.Sub(now) // too old to say anything, or from another synctest bubble
-		return ahead < -readOnlyPause || ahead > 2*readOnlyPause
-	})
-	l.anyPaused.Store(len(l.paused) > 0)
-	s, ok := l.paused[script]
-	wait = max(s.until.Sub(now), 0)
-	if ok && wait <= maxWait {
-		s.until = now.Add(wait + readOnlyPause)
-		l.paused[script] = s
-	}
-	return wait, s.err
-}
-
-// record pauses script if it has failed with READONLY, and otherwise ends its pause.
-func (l *readOnlyLimiter) record(script any, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !redis.IsReadOnlyError(err) {
-		delete(l.paused, script)
-		return
-	}
-	if l.paused == nil {
-		l.paused = make(map[any]readOnlyScript)
-	}
-	pause := max(time.Until(l.paused[script].until), readOnlyPause)
-	l.paused[script] = readOnlyScript{err: err, until: time.Now().Add(pause)}
-	l.anyPaused.Store(true)
 }

@@ -184,64 +184,6 @@ func TestOnlySilentConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// However many calls a read-only server rejects, they cost a bounded number of connections.
-func TestReadOnlyServerCausesNoReconnectStorm(t *testing.T) {
-	const minIdle, seconds = 20, 3
-	for _, calls := range []int{10, 1000} { // each second
-		t.Run(fmt.Sprint(calls), func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				s.Link.SetDelay(time.Millisecond)
-				client := s.Client(manyConnections, func(o *redis.Options) { o.MinIdleConns = minIdle })
-				locktest.LockOnce(t, mutexOf(client))
-				var dials atomic.Int64
-				client.AddHook(countDials(&dials))
-				s.Link.DemoteForGood()
-				var group sync.WaitGroup
-				for i := range calls * seconds {
-					m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
-					group.Go(func() {
-						_, err := m.TryLockContext(t.Context())
-						mustMatch(t, err, warlock.ErrUnavailable)
-						locktest.Contains(t, err.Error(), "READONLY")
-					})
-					time.Sleep(time.Second / time.Duration(calls))
-				}
-				group.Wait()
-				// The pool once a second, ten further tries, and the calls before the first has failed.
-				if n, limit := dials.Load(), int64(seconds*(minIdle+20)+200*calls/1000); n > limit {
-					t.Errorf("%d dials, want at most %d", n, limit)
-				}
-			})
-		})
-	}
-}
-
-// A read-only server gets a script ten times a second. One call waits for the next turn, and so
-// succeeds if the server has been promoted. Scripts that only read are not held back.
-func TestReadOnlyServerThatRecovers(t *testing.T) {
-	const pause = 100 * time.Millisecond
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		cacheScripts(t, s)
-		client := s.Client(locktest.NoRetries)
-		m := mutexOf(client)
-		try := tryLockErr(m.TryLockContext)
-		s.Link.DemoteForGood()
-		mustMatch(t, returnsAfter(t.Context(), t, 0, try), warlock.ErrUnavailable)
-		mustMatch(t, returnsAfter(t.Context(), t, pause, try), warlock.ErrUnavailable)
-		s.Link.Promote()
-		next := locktest.Begin(t, try)
-		time.Sleep(pause / 2)
-		other := warlock.NewMutex(client, "other", staleTTL)
-		err := returnsAfter(t.Context(), t, 0, tryLockErr(other.TryLockContext))
-		locktest.Contains(t, fmt.Sprint(err), "READONLY")
-		locktest.Inspect(t, client, locktest.Key)
-		next.SucceedsAfter(pause/2, pause/2)
-		locktest.Unlock(t, m)
-		mustMatch(t, returnsAfter(t.Context(), t, 0, try), nil)
-		locktest.Unlock(t, m)
-	})
-}
-
 // While a replica is down, each WAIT blocks a connection. They all fit into the pool for pipelines.
 func TestDeadReplicaBlocksFewConnections(t *testing.T) {
 	opts := []warlock.Option{warlock.WithReplicas(1), silently}

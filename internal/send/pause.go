@@ -1,0 +1,141 @@
+package send
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Once a read-only server has rejected a script, one command in each trialInterval is sent as a
+// trial. The others wait for the next trial, and fail if that is rejected. So a command fails only
+// if the server was read-only after it began, unless it is Hurried.
+
+const (
+	trialInterval = 100 * time.Millisecond
+
+	// pauseMemory is how long a pause lasts without a trial. Rounds of renewals are far apart.
+	pauseMemory = time.Minute
+)
+
+// noTrial is the number of a command whose script was not paused. Trials count from 1.
+const noTrial = 0
+
+// scriptPauses holds the pauses for one server. The zero value is ready to use.
+type scriptPauses struct {
+	anyPaused atomic.Bool // mirrors len(byScript) > 0
+
+	mu     sync.Mutex // guards the fields below, and those of each pause
+	trials int64      // the number of the latest
+
+	// A replica still runs the scripts that only read, so each has a pause of its own.
+	byScript map[any]*pause
+}
+
+// A pause holds back the commands with one script.
+type pause struct {
+	nextTrial time.Time
+
+	err           error // of the latest rejection
+	rejectedAt    time.Time
+	rejectedTrial int64 // the highest number of a trial that was rejected
+
+	// changed is closed after a rejection, and when the pause ends. It is nil without sleepers,
+	// because a later synctest bubble could not use it.
+	changed  chan struct{}
+	sleepers int
+}
+
+// await waits until c may be sent, and returns its number as a trial.
+func (all *scriptPauses) await(ctx context.Context, c *Command) (trial int64, err error) {
+	if !all.anyPaused.Load() {
+		return noTrial, nil
+	}
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.forgetOldLocked()
+	earlier := all.trials
+	for p := all.byScript[c.Script]; p != nil; p = all.byScript[c.Script] {
+		wait := time.Until(p.nextTrial)
+		switch {
+		case p.rejectedTrial > earlier:
+			return noTrial, stillReadOnlyError{p.err}
+		case wait <= 0:
+			all.trials++
+			p.nextTrial = time.Now().Add(trialInterval)
+			return all.trials, nil
+		case c.Hurried && time.Since(p.rejectedAt) < 2*trialInterval:
+			return noTrial, stillReadOnlyError{p.err}
+		}
+		all.sleepLocked(ctx, p, wait)
+		if err := ctx.Err(); err != nil {
+			return noTrial, NotSent(err)
+		}
+	}
+	return noTrial, nil
+}
+
+func (all *scriptPauses) forgetOldLocked() {
+	maps.DeleteFunc(all.byScript, func(_ any, p *pause) bool {
+		wait := time.Until(p.nextTrial) // too long if it is from another synctest bubble
+		return wait < -pauseMemory || wait > trialInterval
+	})
+	all.anyPaused.Store(len(all.byScript) > 0)
+}
+
+// sleepLocked unlocks all.mu until p changes, ctx ends, or d has passed.
+func (all *scriptPauses) sleepLocked(ctx context.Context, p *pause, d time.Duration) {
+	if p.changed == nil {
+		p.changed = make(chan struct{})
+	}
+	changed := p.changed
+	p.sleepers++
+	all.mu.Unlock()
+	select {
+	case <-changed:
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	all.mu.Lock()
+	p.sleepers--
+	if p.sleepers == 0 {
+		p.changed = nil
+	}
+}
+
+func (p *pause) wakeLocked() {
+	if p.changed != nil {
+		close(p.changed)
+		p.changed = nil
+	}
+}
+
+// onRejected pauses script, whose command with the given number has failed with err.
+func (all *scriptPauses) onRejected(script any, trial int64, err error) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	p := all.byScript[script]
+	if p == nil {
+		if all.byScript == nil {
+			all.byScript = make(map[any]*pause)
+		}
+		p = &pause{nextTrial: time.Now().Add(trialInterval)}
+		all.byScript[script] = p
+		all.anyPaused.Store(true)
+	}
+	p.err = err
+	p.rejectedAt = time.Now()
+	p.rejectedTrial = max(p.rejectedTrial, trial)
+	p.wakeLocked()
+}
+
+// end ends the pause of script, if it has one.
+func (all *scriptPauses) end(script any) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if p := all.byScript[script]; p != nil {
+		p.wakeLocked()
+		delete(all.byScript, script)
+	}
+}

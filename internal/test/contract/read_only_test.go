@@ -1,0 +1,142 @@
+package contract_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// trialInterval is how often a server that is read-only gets each script.
+const trialInterval = 100 * time.Millisecond
+
+// However many calls a read-only server rejects, they cost a bounded number of connections.
+func TestReadOnlyServerCausesNoReconnectStorm(t *testing.T) {
+	const minIdle, seconds = 20, 3
+	for _, calls := range []int{10, 1000} { // each second
+		t.Run(fmt.Sprint(calls), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetDelay(time.Millisecond)
+				client := s.Client(manyConnections, func(o *redis.Options) { o.MinIdleConns = minIdle })
+				locktest.LockOnce(t, mutexOf(client))
+				var dials atomic.Int64
+				client.AddHook(countDials(&dials))
+				s.Link.DemoteForGood()
+				var group sync.WaitGroup
+				for i := range calls * seconds {
+					m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
+					group.Go(func() {
+						_, err := m.TryLockContext(t.Context())
+						mustMatch(t, err, warlock.ErrUnavailable)
+						locktest.Contains(t, err.Error(), "READONLY")
+					})
+					time.Sleep(time.Second / time.Duration(calls))
+				}
+				group.Wait()
+				// The pool once a second, ten further tries, and the calls before the first has failed.
+				if n, limit := dials.Load(), int64(seconds*(minIdle+20)+200*calls/1000); n > limit {
+					t.Errorf("%d dials, want at most %d", n, limit)
+				}
+			})
+		})
+	}
+}
+
+// Calls wait for the next trial, and share its outcome. Scripts that only read are not held back.
+func TestReadOnlyServerThatRecovers(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		scripts := redistest.CountScripts(client)
+		locktest.LockOnce(t, mutexOf(client))
+		tryAll := func(want error, after time.Duration) {
+			var group sync.WaitGroup
+			for i := range 10 {
+				m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
+				group.Go(func() {
+					began := time.Now()
+					locked, err := m.TryLockContext(t.Context())
+					mustMatch(t, err, want)
+					if took := time.Since(began); took != after {
+						t.Errorf("TryLockContext took %v, want %v", took, after)
+					}
+					if locked {
+						m.Unlock()
+					}
+				})
+			}
+			group.Wait()
+		}
+		s.Link.DemoteForGood()
+		try := tryLockErr(mutexOf(client).TryLockContext)
+		mustMatch(t, returnsAfter(t.Context(), t, trialInterval, try), warlock.ErrUnavailable)
+		scripts.Store(0)
+		tryAll(warlock.ErrUnavailable, trialInterval)
+		if n := scripts.Load(); n > 2 { // the trial may be repeated
+			t.Errorf("%d requests were sent", n)
+		}
+		s.Link.Promote()
+		locktest.Inspect(t, client, locktest.Key)
+		tryAll(nil, trialInterval)
+		tryAll(nil, 0)
+	})
+}
+
+// Callers that give up before the next trial neither delay it nor hide the server's error.
+func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
+	const patience = trialInterval / 3
+	for name, newContext := range map[string]func(*testing.T, time.Duration) context.Context{
+		"deadline": deadlineIn, "canceled": canceledIn,
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				cacheScripts(t, s)
+				client := s.Client()
+				s.Link.DemoteForGood()
+				promoted := time.Now().Add(time.Second)
+				time.AfterFunc(time.Second, s.Link.Promote)
+				for time.Since(promoted) <= trialInterval+patience {
+					err := mutexOf(client).Do(newContext(t, patience), noWork)
+					if err == nil {
+						return
+					} else if name == "deadline" {
+						locktest.Contains(t, err.Error(), "READONLY")
+					}
+				}
+				t.Error("calls fail although the server has recovered")
+			})
+		})
+	}
+}
+
+// Renewals that are due together share a trial, in every round after the first. None fails for an
+// error that is older than itself, so a short lease still has its attempts.
+func TestLeasesOnAReadOnlyServer(t *testing.T) {
+	const leases, ttl = 50, 6 * time.Second
+	const firstAttempt, attemptInterval = ttl / 3, ttl / 6
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.PoolSize = 2 * leases })
+		for i := range leases {
+			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), ttl, silently)
+			locktest.Lock(t, m)
+			defer locktest.Unlock(t, m)
+		}
+		time.Sleep(firstAttempt + trialInterval) // a first renewal loads the script
+		s.Link.DemoteForGood()
+		time.Sleep(firstAttempt + attemptInterval/2)
+		renewals := countRenewals(client)
+		time.Sleep(2 * attemptInterval)
+		if n := renewals.Load(); n > 8 { // two rounds, of two trials that may be repeated
+			t.Errorf("%d renewals were sent", n)
+		}
+		s.Link.Promote()
+		time.Sleep(ttl)
+	})
+}
