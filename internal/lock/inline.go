@@ -25,14 +25,14 @@ func (l *Lock) mayInline(ctx context.Context, w *waiter) bool {
 	if l.cfg.Replicas > 0 { // WAIT may take longer than inlineTimeout
 		return false
 	}
-	return !w.endsSoon(ctx) && l.backend.HonorsDeadline()
+	return !w.endsWithin(ctx, inlineTimeout) && l.backend.HonorsDeadline()
 }
 
-// endsSoon reports whether w, which waits under ctx, gives up within inlineTimeout.
-func (w *waiter) endsSoon(ctx context.Context) bool {
+// endsWithin reports whether w, which waits under ctx, gives up within d.
+func (w *waiter) endsWithin(ctx context.Context, d time.Duration) bool {
 	deadline, ok := ctx.Deadline()
 	maxWait := w.opts.MaxWait
-	return ok && time.Until(deadline) < inlineTimeout || maxWait > 0 && maxWait < inlineTimeout
+	return ok && time.Until(deadline) < d || maxWait > 0 && maxWait < d
 }
 
 // requestInline sends r on this goroutine. Even a call that never ends gets a timeout if a single

@@ -98,6 +98,9 @@ func (l *Lock) exchange(
 
 // requestError returns the error to record for a request that has failed with err.
 func requestError(ctx context.Context, err error, sent time.Time) error {
+	if send.IsStillReadOnly(err) {
+		return err
+	}
 	noReply := errNoReply
 	switch ctx.Err() {
 	case nil:
@@ -131,7 +134,7 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	hurried := false
 	if w := l.state.waiters.first; w != nil {
 		l.asker.Store(w.opts)
-		hurried = p.inline == nil && w.endsSoon(w.ctx) // an inline waiter has time
+		hurried = p.inline == nil && w.endsWithin(w.ctx, send.TrialWait) // inline, it has time
 	}
 	if p.queued {
 		p.round++

@@ -33,7 +33,7 @@ type Request struct {
 	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
 
-	// Hurried means that the caller is about to give up. See [send.Options].
+	// Hurried means that the caller gives up within [send.TrialWait].
 	Hurried bool
 
 	// Status may be nil. It is not sent to Redis.

@@ -145,10 +145,10 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 const MaxVoteWait = time.Second
 
 // runWithEpoch runs a script that takes EpochKey as its seventh key, with
-// go-redis retries disabled.
+// go-redis retries disabled. A ballot must not wait for a server that is read-only.
 func (l *Lock) runWithEpoch(ctx context.Context, s script, args ...any) (any, error) {
 	keys := append(l.keys[:keyCount:keyCount], EpochKey)
-	return l.runKeys(ctx, send.Once, s, send.Options{Useful: MaxVoteWait}, keys, args)
+	return l.runKeys(ctx, send.Once, s, send.Options{Useful: MaxVoteWait, Hurried: true}, keys, args)
 }
 
 // An Epoch is a period during which a quorum server has lost no data. It

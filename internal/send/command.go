@@ -43,8 +43,8 @@ type Options struct {
 	// Urgent lets the command of a holder overtake others that wait for a batch.
 	Urgent bool
 
-	// Hurried says that the caller is about to give up, and would rather have a read-only server's
-	// last error than wait for a trial. See pause.go.
+	// Hurried says that the caller would rather have a read-only server's last error than wait for
+	// the next trial. See pause.go.
 	Hurried bool
 
 	// Patience, if not 0, shortens the time after which a reply is overdue. See watch.go.

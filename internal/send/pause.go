@@ -10,10 +10,14 @@ import (
 
 // Once a read-only server has rejected a script, one command in each trialInterval is sent as a
 // trial. The others wait for the next trial, and fail if that is rejected. So a command fails only
-// if the server was read-only after it began, unless it is Hurried.
+// if the server was read-only after it began. A Hurried command does not wait: it fails if there
+// has just been a rejection, and is otherwise sent.
 
 const (
 	trialInterval = 100 * time.Millisecond
+
+	// TrialWait is how long it may take until a trial has an outcome, if the server is near.
+	TrialWait = 2 * trialInterval
 
 	// pauseMemory is how long a pause lasts without a trial. Rounds of renewals are far apart.
 	pauseMemory = time.Minute
@@ -24,7 +28,7 @@ const noTrial = 0
 
 // scriptPauses holds the pauses for one server. The zero value is ready to use.
 type scriptPauses struct {
-	anyPaused atomic.Bool // mirrors len(byScript) > 0
+	anyPaused atomic.Bool // false only if byScript is empty
 
 	mu     sync.Mutex // guards the fields below, and those of each pause
 	trials int64      // the number of the latest
@@ -47,6 +51,8 @@ type pause struct {
 	sleepers int
 }
 
+func (p *pause) justRejected() bool { return time.Since(p.rejectedAt) < TrialWait }
+
 // await waits until c may be sent, and returns its number as a trial.
 func (all *scriptPauses) await(ctx context.Context, c *Command) (trial int64, err error) {
 	if !all.anyPaused.Load() {
@@ -61,15 +67,17 @@ func (all *scriptPauses) await(ctx context.Context, c *Command) (trial int64, er
 		switch {
 		case p.rejectedTrial > earlier:
 			return noTrial, stillReadOnlyError{p.err}
-		case wait <= 0:
+		case wait <= 0 || c.Hurried && !p.justRejected():
 			all.trials++
 			p.nextTrial = time.Now().Add(trialInterval)
 			return all.trials, nil
-		case c.Hurried && time.Since(p.rejectedAt) < 2*trialInterval:
+		case c.Hurried:
 			return noTrial, stillReadOnlyError{p.err}
 		}
 		all.sleepLocked(ctx, p, wait)
-		if err := ctx.Err(); err != nil {
+		if err := ctx.Err(); err != nil && p.justRejected() {
+			return noTrial, stillReadOnlyError{p.err}
+		} else if err != nil {
 			return noTrial, NotSent(err)
 		}
 	}

@@ -542,3 +542,20 @@ func TestBatchIsNotSplitForAServerThatIsNotReady(t *testing.T) {
 		}
 	})
 }
+
+// A batch that was rejected as a trial is not followed by another trial for its command.
+func TestBatchOnAReadOnlyServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		p := send.NewPipeline(s.Client())
+		s.Link.DemoteForGood()
+		p.Send(t.Context(), send.Echo("lock")) // pauses the script
+		time.Sleep(time.Second)
+		ctx, leave := send.NewBatchGroup(t.Context(), 1)
+		defer leave()
+		began := time.Now()
+		err := p.Send(ctx, send.Echo("lock")).Err
+		if took := time.Since(began); !redis.IsReadOnlyError(err) || took != 0 {
+			t.Errorf("got %v after %v, want READONLY at once", err, took)
+		}
+	})
+}

@@ -97,8 +97,8 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				cacheScripts(t, s)
 				client := s.Client()
+				locktest.LockOnce(t, mutexOf(client))
 				s.Link.DemoteForGood()
 				promoted := time.Now().Add(time.Second)
 				time.AfterFunc(time.Second, s.Link.Promote)
@@ -106,14 +106,56 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 					err := mutexOf(client).Do(newContext(t, patience), noWork)
 					if err == nil {
 						return
-					} else if name == "deadline" {
-						locktest.Contains(t, err.Error(), "READONLY")
 					}
+					locktest.Contains(t, err.Error(), "READONLY")
 				}
 				t.Error("calls fail although the server has recovered")
 			})
 		})
 	}
+}
+
+// Nothing has noticed that the server has recovered. Calls with little time do not wait to find out.
+func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
+	const roundTrip = 30 * time.Millisecond
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		locktest.LockOnce(t, mutexOf(client))
+		s.Link.DemoteForGood()
+		mustMatch(t, tryLockErr(mutexOf(client).TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		s.Link.Promote()
+		takeConnections(t, client, 5)()
+		s.Link.SetDelay(roundTrip / 2)
+		time.Sleep(2 * trialInterval)
+		var group sync.WaitGroup
+		for i := range 5 {
+			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
+			group.Go(func() { mustMatch(t, m.Do(deadlineIn(t, roundTrip*3/2), noWork), nil) })
+		}
+		group.Wait()
+	})
+}
+
+// The other two servers disagree, so the refusal depends on the one that is read-only.
+func TestQuorumDoesNotWaitForAReadOnlyServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		servers, clients := staleServers(t, s, "quorum")
+		m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL,
+			warlock.QuorumPersistent(), silently)
+		locktest.LockOnce(t, m)
+		time.Sleep(time.Second)
+		for _, s := range servers {
+			s.Link.SetDelay(0)
+		}
+		servers[0].Link.DemoteForGood()
+		servers[1].Do("SET", locktest.Key, "another:1")
+		for range 10 {
+			began := time.Now()
+			if m.TryLock() || time.Since(began) > trialInterval/2 {
+				t.Fatalf("TryLock has succeeded or waited: it took %v", time.Since(began))
+			}
+		}
+	})
 }
 
 // Renewals that are due together share a trial, in every round after the first. None fails for an
