@@ -9,6 +9,7 @@ import (
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A waiter repeats its request even while it expects a notification. At a third
@@ -40,7 +41,7 @@ func (l *Lock) onReply(
 		switch {
 		case l.state.pending != p: // it was abandoned
 			return append(do, action{kind: doWithdraw, pending: p})
-		case errors.Is(err, errCutShort) && l.othersWaitLocked(p): // canceled, but not by them
+		case wasCutShort(ctx, err) && l.othersWaitLocked(p): // canceled, but not by them
 			l.start(ctx, []action{{kind: doRequest, pending: p}}) // here, to keep ctx's values
 			return do
 		case err != nil:
@@ -64,6 +65,11 @@ func (l *Lock) onReply(
 		l.log().requestFailed(err)
 	}
 	l.log().subscriberError()
+}
+
+// wasCutShort reports whether a request has failed with err only because ctx has ended.
+func wasCutShort(ctx context.Context, err error) bool {
+	return errors.Is(err, errCutShort) || send.IsStillReadOnly(err) && ctx.Err() != nil
 }
 
 // recordSignOfLifeLocked tells awaitCleanup of the reply to p's request, unless that has failed.

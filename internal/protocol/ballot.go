@@ -239,9 +239,10 @@ func (l *Lock) runEpochScript(
 	ctx context.Context, subscriber, expected, replacement string,
 ) (reply any, err error) {
 	args := []any{Channel(subscriber), expected, replacement, epochLifetime.Milliseconds()}
+	opts := send.Options{Hurried: true} // a ballot may be waiting
 	var delays backoff.Backoff
 	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
-		reply, err = l.runKeys(ctx, send.Once, epochScript, send.Options{}, []any{EpochKey}, args)
+		reply, err = l.runKeys(ctx, send.Once, epochScript, opts, []any{EpochKey}, args)
 		if err == nil {
 			l.served.Store(true) // for the epoch key only: locks may need more permissions
 			return reply, nil

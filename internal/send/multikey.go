@@ -125,7 +125,7 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 	case item.multiKey != nil && isRepeated(err):
 		result.Err = RepeatedError{} // its reply is not that of any one request
 		fallthrough
-	case item.multiKey == nil || IsUnanswered(err):
+	case item.multiKey == nil || IsUnanswered(err) || IsStillReadOnly(err):
 		for _, r := range item.requests {
 			r.result = result
 		}

@@ -10,8 +10,8 @@ import (
 
 // Once a read-only server has rejected a script, one command in each trialInterval is sent as a
 // trial. The others wait for the next trial, and fail if that is rejected. So a command fails only
-// if the server was read-only after it began. A Hurried command does not wait: it fails if there
-// has just been a rejection, and is otherwise sent.
+// if the server was read-only after it began. A Hurried command fails at once if there has just
+// been a rejection. Otherwise it may become an extra trial.
 
 const (
 	trialInterval = 100 * time.Millisecond
@@ -53,8 +53,11 @@ type pause struct {
 
 func (p *pause) justRejected() bool { return time.Since(p.rejectedAt) < TrialWait }
 
-// await waits until c may be sent, and returns its number as a trial.
-func (all *scriptPauses) await(ctx context.Context, c *Command) (trial int64, err error) {
+// await waits until c may be sent, and returns its number as a trial. allowExtra is asked before
+// a trial that is not due.
+func (all *scriptPauses) await(
+	ctx context.Context, c *Command, allowExtra func() bool,
+) (trial int64, err error) {
 	if !all.anyPaused.Load() {
 		return noTrial, nil
 	}
@@ -67,21 +70,27 @@ func (all *scriptPauses) await(ctx context.Context, c *Command) (trial int64, er
 		switch {
 		case p.rejectedTrial > earlier:
 			return noTrial, stillReadOnlyError{p.err}
-		case wait <= 0 || c.Hurried && !p.justRejected():
+		case wait <= 0 || c.Hurried && !p.justRejected() && allowExtra():
 			all.trials++
 			p.nextTrial = time.Now().Add(trialInterval)
 			return all.trials, nil
-		case c.Hurried:
+		case c.Hurried && p.justRejected():
 			return noTrial, stillReadOnlyError{p.err}
 		}
 		all.sleepLocked(ctx, p, wait)
-		if err := ctx.Err(); err != nil && p.justRejected() {
-			return noTrial, stillReadOnlyError{p.err}
-		} else if err != nil {
-			return noTrial, NotSent(err)
+		if ctx.Err() != nil {
+			return noTrial, p.explain(ctx.Err())
 		}
 	}
 	return noTrial, nil
+}
+
+// explain returns the error of a command whose wait has ended with ctxErr.
+func (p *pause) explain(ctxErr error) error {
+	if p.justRejected() {
+		return stillReadOnlyError{p.err}
+	}
+	return NotSent(ctxErr)
 }
 
 func (all *scriptPauses) forgetOldLocked() {

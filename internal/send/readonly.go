@@ -21,9 +21,9 @@ import (
 type readOnlyLimiter struct {
 	pauses scriptPauses
 
-	mu        sync.Mutex // guards the fields below
-	repeats   int        // how many more repetitions rule 1 may make
-	repeatsAt time.Time  // when repeats was last refilled
+	mu       sync.Mutex // guards the fields below; locked after pauses.mu
+	extras   int        // how many more commands allowExtra allows
+	extrasAt time.Time  // when extras was last refilled
 }
 
 // A stillReadOnlyError is the READONLY of a script that had already been paused.
@@ -42,12 +42,12 @@ func (l *readOnlyLimiter) run(
 	ctx context.Context, server *redis.Client, c *Command, pool poolKind,
 	send func(context.Context) error,
 ) error {
-	trial, err := l.pauses.await(ctx, c)
+	trial, err := l.pauses.await(ctx, c, func() bool { return l.allowExtra(server) })
 	if err != nil {
 		return err
 	}
 	err = send(ctx)
-	if redis.IsReadOnlyError(err) && (trial == noTrial || l.mayRepeat(server)) {
+	if redis.IsReadOnlyError(err) && (trial == noTrial || l.allowExtra(server)) {
 		err = l.repeat(ctx, server, pool, send)
 	}
 	switch {
@@ -72,7 +72,7 @@ func (l *readOnlyLimiter) repeat(
 		before := dials(server)
 		err := send(ctx)
 		isNew := noneIdle && dials(server) != before
-		if !redis.IsReadOnlyError(err) || isNew || !l.mayRepeat(server) {
+		if !redis.IsReadOnlyError(err) || isNew || !l.allowExtra(server) {
 			return err
 		}
 	}
@@ -84,16 +84,16 @@ func dials(server *redis.Client) uint32 {
 	return single.Misses + pipelined.Misses
 }
 
-// mayRepeat allows one repetition a second for each open connection. Otherwise MinIdleConns,
-// which dials ahead of the commands, would keep them going.
-func (l *readOnlyLimiter) mayRepeat(server *redis.Client) bool {
+// allowExtra allows one repetition or early trial a second for each open connection. Otherwise
+// MinIdleConns, which dials ahead of the commands, would keep them going.
+func (l *readOnlyLimiter) allowExtra(server *redis.Client) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if time.Since(l.repeatsAt).Abs() >= time.Second {
+	if time.Since(l.extrasAt).Abs() >= time.Second {
 		single, pipelined := pools(server)
-		l.repeats = int(single.TotalConns+pipelined.TotalConns) + 1
-		l.repeatsAt = time.Now()
+		l.extras = int(single.TotalConns+pipelined.TotalConns) + 1
+		l.extrasAt = time.Now()
 	}
-	l.repeats--
-	return l.repeats >= 0
+	l.extras--
+	return l.extras >= 0
 }

@@ -126,7 +126,7 @@ func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 		s.Link.Promote()
 		takeConnections(t, client, 5)()
 		s.Link.SetDelay(roundTrip / 2)
-		time.Sleep(2 * trialInterval)
+		time.Sleep(2 * time.Second)
 		var group sync.WaitGroup
 		for i := range 5 {
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
@@ -136,26 +136,76 @@ func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 	})
 }
 
-// The other two servers disagree, so the refusal depends on the one that is read-only.
-func TestQuorumDoesNotWaitForAReadOnlyServer(t *testing.T) {
+// Calls with little time arrive in bursts, each after the last rejection has become old.
+func TestHurriedCallsCauseNoReconnectStorm(t *testing.T) {
+	const bursts = 8
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		servers, clients := staleServers(t, s, "quorum")
-		m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL,
-			warlock.QuorumPersistent(), silently)
-		locktest.LockOnce(t, m)
-		time.Sleep(time.Second)
-		for _, s := range servers {
-			s.Link.SetDelay(0)
-		}
-		servers[0].Link.DemoteForGood()
-		servers[1].Do("SET", locktest.Key, "another:1")
-		for range 10 {
-			began := time.Now()
-			if m.TryLock() || time.Since(began) > trialInterval/2 {
-				t.Fatalf("TryLock has succeeded or waited: it took %v", time.Since(began))
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client()
+		locktest.LockOnce(t, mutexOf(client))
+		s.Link.DemoteForGood()
+		mustMatch(t, tryLockErr(mutexOf(client).TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		var dials atomic.Int64
+		client.AddHook(countDials(&dials))
+		for range bursts {
+			time.Sleep(3 * trialInterval)
+			var group sync.WaitGroup
+			for i := range 50 {
+				try := tryLockErr(warlock.NewMutex(client, fmt.Sprint(i), staleTTL).TryLockContext)
+				group.Go(func() {
+					mustMatch(t, try(deadlineIn(t, trialInterval)), warlock.ErrUnavailable)
+				})
 			}
+			group.Wait()
+		}
+		if n := dials.Load(); n > 3*bursts { // a trial, and at most two extra requests
+			t.Errorf("%d dials for %d bursts", n, bursts)
 		}
 	})
+}
+
+// A call that is canceled while it waits for a trial does not fail the call that shares its request.
+func TestCanceledCallOnARecoveredServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := mutexOf(s.Client())
+		try := tryLockErr(m.TryLockContext)
+		locktest.LockOnce(t, m)
+		s.Link.DemoteForGood()
+		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
+		s.Link.Promote()
+		first := goCall(canceledIn(t, trialInterval/2), m.LockContext)
+		time.Sleep(trialInterval / 4)
+		mustMatch(t, try(t.Context()), nil)
+		mustMatch(t, <-first, context.Canceled)
+		locktest.Unlock(t, m)
+	})
+}
+
+// The other two servers disagree, so the refusal depends on the one that is read-only. If it has
+// been so from the start, the quorum has yet to read its epoch.
+func TestQuorumDoesNotWaitForAReadOnlyServer(t *testing.T) {
+	for _, fromStart := range []bool{false, true} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			servers, clients := staleServers(t, s, "quorum")
+			for _, s := range servers {
+				s.Link.SetDelay(0)
+			}
+			if fromStart {
+				s.Link.DemoteForGood()
+			}
+			m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL, silently)
+			locktest.LockOnce(t, m)
+			time.Sleep(time.Second)
+			s.Link.DemoteForGood()
+			servers[1].Do("SET", locktest.Key, "another:1")
+			for range 10 {
+				began := time.Now()
+				if m.TryLock() || time.Since(began) > trialInterval/2 {
+					t.Fatalf("TryLock has succeeded or waited: it took %v", time.Since(began))
+				}
+			}
+		})
+	}
 }
 
 // Renewals that are due together share a trial, in every round after the first. None fails for an
