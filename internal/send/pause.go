@@ -61,64 +61,86 @@ func (all *scriptPauses) await(
 	if !all.anyPaused.Load() {
 		return noTrial, nil
 	}
+	earlier := all.arrive()
+	for {
+		trial, s, err := all.decide(c, earlier, allowExtra)
+		if s == nil {
+			return trial, err
+		}
+		select {
+		case <-s.changed:
+		case <-ctx.Done():
+		case <-time.After(s.untilTrial):
+		}
+		if err := all.endSleep(ctx, s.pause); err != nil {
+			return noTrial, err
+		}
+	}
+}
+
+// arrive forgets old pauses, and returns the number of the latest trial.
+func (all *scriptPauses) arrive() int64 {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	all.forgetOldLocked()
-	earlier := all.trials
-	for p := all.byScript[c.Script]; p != nil; p = all.byScript[c.Script] {
-		wait := time.Until(p.nextTrial)
-		switch {
-		case p.rejectedTrial > earlier:
-			return noTrial, stillReadOnlyError{p.err}
-		case wait <= 0 || c.Hurried && !p.justRejected() && allowExtra():
-			all.trials++
-			p.nextTrial = time.Now().Add(trialInterval)
-			return all.trials, nil
-		case c.Hurried && p.justRejected():
-			return noTrial, stillReadOnlyError{p.err}
-		}
-		all.sleepLocked(ctx, p, wait)
-		if ctx.Err() != nil {
-			return noTrial, p.explain(ctx.Err())
-		}
-	}
-	return noTrial, nil
-}
-
-// explain returns the error of a command whose wait has ended with ctxErr.
-func (p *pause) explain(ctxErr error) error {
-	if p.justRejected() {
-		return stillReadOnlyError{p.err}
-	}
-	return NotSent(ctxErr)
-}
-
-func (all *scriptPauses) forgetOldLocked() {
 	maps.DeleteFunc(all.byScript, func(_ any, p *pause) bool {
 		wait := time.Until(p.nextTrial) // too long if it is from another synctest bubble
 		return wait < -pauseMemory || wait > trialInterval
 	})
 	all.anyPaused.Store(len(all.byScript) > 0)
+	return all.trials
 }
 
-// sleepLocked unlocks all.mu until p changes, ctx ends, or d has passed.
-func (all *scriptPauses) sleepLocked(ctx context.Context, p *pause, d time.Duration) {
+// A sleep is a command's wait for a pause to change.
+type sleep struct {
+	pause      *pause
+	changed    <-chan struct{}
+	untilTrial time.Duration
+}
+
+// decide returns the results of await for c, which arrived after trial earlier. If it returns a
+// sleep instead, the caller must call endSleep and ask again.
+func (all *scriptPauses) decide(
+	c *Command, earlier int64, allowExtra func() bool,
+) (trial int64, _ *sleep, _ error) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	p := all.byScript[c.Script]
+	if p == nil {
+		return noTrial, nil, nil
+	}
+	wait := time.Until(p.nextTrial)
+	switch {
+	case p.rejectedTrial > earlier:
+		return noTrial, nil, stillReadOnlyError{p.err}
+	case wait <= 0 || c.Hurried && !p.justRejected() && allowExtra():
+		all.trials++
+		p.nextTrial = time.Now().Add(trialInterval)
+		return all.trials, nil, nil
+	case c.Hurried && p.justRejected():
+		return noTrial, nil, stillReadOnlyError{p.err}
+	}
 	if p.changed == nil {
 		p.changed = make(chan struct{})
 	}
-	changed := p.changed
 	p.sleepers++
-	all.mu.Unlock()
-	select {
-	case <-changed:
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
+	return noTrial, &sleep{pause: p, changed: p.changed, untilTrial: wait}, nil
+}
+
+// endSleep returns an error if ctx has ended.
+func (all *scriptPauses) endSleep(ctx context.Context, p *pause) error {
 	all.mu.Lock()
+	defer all.mu.Unlock()
 	p.sleepers--
 	if p.sleepers == 0 {
 		p.changed = nil
 	}
+	switch {
+	case ctx.Err() == nil:
+		return nil
+	case p.justRejected():
+		return stillReadOnlyError{p.err}
+	}
+	return NotSent(ctx.Err())
 }
 
 func (p *pause) wakeLocked() {

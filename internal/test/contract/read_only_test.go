@@ -164,7 +164,7 @@ func TestHurriedCallsCauseNoReconnectStorm(t *testing.T) {
 	})
 }
 
-// A call that is canceled while it waits for a trial does not fail the call that shares its request.
+// A call that is canceled while it waits for a trial does not fail one that shares its request.
 func TestCanceledCallOnARecoveredServer(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := mutexOf(s.Client())
