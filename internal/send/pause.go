@@ -11,7 +11,7 @@ import (
 // Once a read-only server has rejected a script, one command in each trialInterval is sent as a
 // trial. The others wait for the next trial, and fail if that is rejected. So a command fails only
 // if the server was read-only after it began. A Hurried command fails at once if there has just
-// been a rejection. Otherwise it may become an extra trial.
+// been a rejection. Otherwise it becomes an early trial if a budget allows, or else waits too.
 
 const (
 	trialInterval = 100 * time.Millisecond
@@ -53,17 +53,17 @@ type pause struct {
 
 func (p *pause) justRejected() bool { return time.Since(p.rejectedAt) < TrialWait }
 
-// await waits until c may be sent, and returns its number as a trial. allowExtra is asked before
+// await waits until c may be sent, and returns its number as a trial. allowEarly is asked before
 // a trial that is not due.
 func (all *scriptPauses) await(
-	ctx context.Context, c *Command, allowExtra func() bool,
+	ctx context.Context, c *Command, allowEarly func() bool,
 ) (trial int64, err error) {
 	if !all.anyPaused.Load() {
 		return noTrial, nil
 	}
 	earlier := all.arrive()
 	for {
-		trial, s, err := all.decide(c, earlier, allowExtra)
+		trial, s, err := all.decide(c, earlier, allowEarly)
 		if s == nil {
 			return trial, err
 		}
@@ -100,7 +100,7 @@ type sleep struct {
 // decide returns the results of await for c, which arrived after trial earlier. If it returns a
 // sleep instead, the caller must call endSleep and ask again.
 func (all *scriptPauses) decide(
-	c *Command, earlier int64, allowExtra func() bool,
+	c *Command, earlier int64, allowEarly func() bool,
 ) (trial int64, _ *sleep, _ error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -112,7 +112,7 @@ func (all *scriptPauses) decide(
 	switch {
 	case p.rejectedTrial > earlier:
 		return noTrial, nil, stillReadOnlyError{p.err}
-	case wait <= 0 || c.Hurried && !p.justRejected() && allowExtra():
+	case wait <= 0 || c.Hurried && !p.justRejected() && allowEarly():
 		all.trials++
 		p.nextTrial = time.Now().Add(trialInterval)
 		return all.trials, nil, nil

@@ -559,3 +559,41 @@ func TestBatchOnAReadOnlyServer(t *testing.T) {
 		}
 	})
 }
+
+// The commands of a merged batch share its rejection. They do not wait for trials of their own.
+func TestMergedBatchOnAReadOnlyServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		keys := 0
+		acquireTwo := func(p *send.Pipeline, readOnly bool) {
+			ctx, leave := send.NewBatchGroup(t.Context(), 2)
+			var both sync.WaitGroup
+			for range 2 {
+				keys++
+				l := pipelined(t, p, fmt.Sprint("lock:", keys))
+				both.Go(func() {
+					defer leave()
+					if _, err := l.Acquire(ctx, request); redis.IsReadOnlyError(err) != readOnly {
+						t.Errorf("got %v", err)
+					}
+				})
+			}
+			both.Wait()
+		}
+		first := send.NewPipeline(s.Client())
+		second := first.Client().NewPipeline().(*send.Pipeline)
+		loader := first.Client().NewPipeline().(*send.Pipeline)
+		acquireTwo(loader, false)
+		acquireTwo(loader, false) // loads the merged script
+		acquireTwo(first, false)  // earns the credit to merge
+		acquireTwo(second, false)
+		s.Link.DemoteForGood()
+		acquireTwo(first, true) // pauses both scripts
+		time.Sleep(time.Second)
+		_, _ = pipelined(t, first, "other").Acquire(t.Context(), request) // the single script's trial
+		began := time.Now()
+		acquireTwo(second, true)
+		if took := time.Since(began); took != 0 {
+			t.Errorf("the batch took %v", took)
+		}
+	})
+}

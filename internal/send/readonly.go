@@ -19,11 +19,9 @@ import (
 
 // A readOnlyLimiter applies both rules to one server. The zero value is ready to use.
 type readOnlyLimiter struct {
-	pauses scriptPauses
-
-	mu       sync.Mutex // guards the fields below; locked after pauses.mu
-	extras   int        // how many more commands allowExtra allows
-	extrasAt time.Time  // when extras was last refilled
+	pauses      scriptPauses
+	repeats     connectionBudget // for rule 1
+	earlyTrials connectionBudget // for rule 2
 }
 
 // A stillReadOnlyError is the READONLY of a script that had already been paused.
@@ -42,12 +40,15 @@ func (l *readOnlyLimiter) run(
 	ctx context.Context, server *redis.Client, c *Command, pool poolKind,
 	send func(context.Context) error,
 ) error {
-	trial, err := l.pauses.await(ctx, c, func() bool { return l.allowExtra(server) })
+	trial, err := l.pauses.await(ctx, c, func() bool { return l.earlyTrials.take(server) })
 	if err != nil {
 		return err
 	}
+	if trial != noTrial {
+		l.repeats.refill(server) // before the rejected connections are closed
+	}
 	err = send(ctx)
-	if redis.IsReadOnlyError(err) && (trial == noTrial || l.allowExtra(server)) {
+	if redis.IsReadOnlyError(err) && (trial == noTrial || l.repeats.take(server)) {
 		err = l.repeat(ctx, server, pool, send)
 	}
 	switch {
@@ -72,7 +73,7 @@ func (l *readOnlyLimiter) repeat(
 		before := dials(server)
 		err := send(ctx)
 		isNew := noneIdle && dials(server) != before
-		if !redis.IsReadOnlyError(err) || isNew || !l.allowExtra(server) {
+		if !redis.IsReadOnlyError(err) || isNew || !l.repeats.take(server) {
 			return err
 		}
 	}
@@ -84,16 +85,30 @@ func dials(server *redis.Client) uint32 {
 	return single.Misses + pipelined.Misses
 }
 
-// allowExtra allows one repetition or early trial a second for each open connection. Otherwise
-// MinIdleConns, which dials ahead of the commands, would keep them going.
-func (l *readOnlyLimiter) allowExtra(server *redis.Client) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if time.Since(l.extrasAt).Abs() >= time.Second {
+// A connectionBudget allows one command a second for each open connection, and one more. An empty
+// pool would be no limit, because MinIdleConns dials ahead of the commands.
+type connectionBudget struct {
+	mu       sync.Mutex // guards the fields below; locked after scriptPauses.mu
+	left     int
+	filledAt time.Time
+}
+
+// refill renews b if that is due.
+func (b *connectionBudget) refill(server *redis.Client) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if time.Since(b.filledAt).Abs() >= time.Second {
 		single, pipelined := pools(server)
-		l.extras = int(single.TotalConns+pipelined.TotalConns) + 1
-		l.extrasAt = time.Now()
+		b.left = int(single.TotalConns+pipelined.TotalConns) + 1
+		b.filledAt = time.Now()
 	}
-	l.extras--
-	return l.extras >= 0
+}
+
+// take reports whether one more command may be sent.
+func (b *connectionBudget) take(server *redis.Client) bool {
+	b.refill(server)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.left--
+	return b.left >= 0
 }

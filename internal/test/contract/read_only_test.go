@@ -126,11 +126,41 @@ func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 		s.Link.Promote()
 		takeConnections(t, client, 5)()
 		s.Link.SetDelay(roundTrip / 2)
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * trialInterval)
 		var group sync.WaitGroup
 		for i := range 5 {
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
 			group.Go(func() { mustMatch(t, m.Do(deadlineIn(t, roundTrip*3/2), noWork), nil) })
+		}
+		group.Wait()
+	})
+}
+
+// The program has filled its pool with connections to the read-only server, and then the name moves
+// to a master. Each call with little time gets past one of them.
+func TestHurriedCallsAfterAFailover(t *testing.T) {
+	const calls = 10
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		client.AddHook(around(func(send func() error) error {
+			defer time.Sleep(time.Millisecond) // all connections close before any call goes on
+			return send()
+		}))
+		locktest.LockOnce(t, mutexOf(client))
+		s.Link.DemoteForGood()
+		mustMatch(t, tryLockErr(mutexOf(client).TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		takeConnections(t, client, calls)()
+		s.Link.Promote()
+		s.Link.Demote() // the connections that are open
+		s.Link.SetDelay(time.Millisecond)
+		time.Sleep(2 * time.Second)
+		var group sync.WaitGroup
+		for i := range calls {
+			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), staleTTL)
+			group.Go(func() {
+				mustMatch(t, tryLockErr(m.TryLockContext)(deadlineIn(t, trialInterval)), nil)
+				locktest.Unlock(t, m)
+			})
 		}
 		group.Wait()
 	})
