@@ -215,6 +215,7 @@ func (b *bystander) lock(ctx context.Context, opts []warlock.Option) {
 	}
 	b.group.Go(func() { _ = mutex("held").Do(ctx, hold) }) // other tests check the locks' results
 	b.group.Go(func() { _ = keyed.Do(ctx, "held", hold) })
+	time.Sleep(bystanderInterval / 4) // or a renewal, a release and a GET would race for the pool
 	b.repeat(ctx, func(n int) {
 		ctx, cancel := context.WithTimeout(b.t.Context(), 2*faultLength)
 		defer cancel()
