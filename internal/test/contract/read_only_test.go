@@ -115,7 +115,7 @@ func TestImpatientCallsOnAReadOnlyServer(t *testing.T) {
 	}
 }
 
-// Nothing has noticed that the server has recovered. Calls with little time do not wait to find out.
+// No request has noticed the recovery yet. Calls with little time do not wait for a trial.
 func TestHurriedCallsAfterAQuietRecovery(t *testing.T) {
 	const roundTrip = 30 * time.Millisecond
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
