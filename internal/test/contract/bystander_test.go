@@ -29,6 +29,15 @@ const (
 	longWait          = 100 * time.Millisecond
 )
 
+// Requests that start at one instant would race for a connection. So each kind has its own time
+// within an interval, and GETs start at 0. A round trip takes 2 ms. Without a fault, only the
+// Keyed's renewals, which have jitter, can meet other requests.
+const (
+	lockPhase  = 2500 * time.Microsecond // their releases start at 14.5 ms
+	mutexPhase = 4 * time.Millisecond    // of the held Mutex, which is renewed at 10.7 and 17.3 ms
+	faultPhase = 7 * time.Millisecond
+)
+
 // An experience is what a bystander notices.
 type experience struct {
 	failed     int64 // GETs
@@ -73,7 +82,7 @@ const ownDials = redis.DefaultPipelinePoolSize + 10
 const getsPerSecond = int64(time.Second / bystanderInterval)
 
 var bystanderFaults = map[string]bystanderFault{
-	"none": {allowed: experience{dials: 1}},
+	"none": {},
 	"pause": {
 		begin: onLink((*redistest.Link).Freeze), end: onLink((*redistest.Link).Thaw),
 		allowed: experience{failed: 10, waits: getsPerSecond, dials: ownDials, hookErrors: 1},
@@ -107,7 +116,8 @@ var bystanderFaults = map[string]bystanderFault{
 type bystanderClient struct {
 	option  func(*redis.Options)
 	prepare func(*bystander)
-	always  bool // not only among the long tests
+	always  bool  // not only among the long tests
+	dials   int64 // what the locks may add under any fault, or none
 }
 
 var bystanderClients = map[string]bystanderClient{
@@ -118,8 +128,16 @@ var bystanderClients = map[string]bystanderClient{
 		o.PoolTimeout = 200 * time.Millisecond
 	}},
 	"full pool": {
+		option: func(o *redis.Options) { o.PoolSize = 20 },
+		prepare: func(b *bystander) {
+			b.sendPipeline()
+			b.fillPool()
+		},
+	},
+	"full pool, no pipeline yet": {
 		option:  func(o *redis.Options) { o.PoolSize = 20 },
 		prepare: (*bystander).fillPool,
+		dials:   3, // for the Keyed's first renewal, and for requests that overlap with it
 	},
 	"observing hook":  {prepare: (*bystander).observe},
 	"circuit breaker": {always: true, prepare: (*bystander).addBreaker},
@@ -168,6 +186,15 @@ func (b *bystander) fillPool() {
 	}
 }
 
+// sendPipeline opens the first connection of the pool for pipelines.
+func (b *bystander) sendPipeline() {
+	pipe := b.client.Pipeline()
+	pipe.Ping(b.t.Context())
+	if _, err := pipe.Exec(b.t.Context()); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
 func (b *bystander) observe() { b.client.AddHook(countErrors(&b.hookErrors)) }
 
 // addBreaker adds a circuit breaker that opens for good after 5 failures in a row.
@@ -198,6 +225,16 @@ func (b *bystander) repeat(ctx context.Context, f func(n int)) {
 	})
 }
 
+// holdUntilDone returns a function that returns at the given time after its context has ended.
+// Different times keep the releases apart.
+func holdUntilDone(after time.Duration) func(context.Context) error {
+	return func(ctx context.Context) error {
+		<-ctx.Done()
+		time.Sleep(after)
+		return nil
+	}
+}
+
 // lock holds two leases, and keeps taking other locks in various ways, until ctx ends.
 func (b *bystander) lock(ctx context.Context, opts []warlock.Option) {
 	opts = append([]warlock.Option{silently}, opts...)
@@ -205,17 +242,15 @@ func (b *bystander) lock(ctx context.Context, opts []warlock.Option) {
 		time.Sleep(bystanderInterval / 2)
 		return nil
 	}
-	hold := func(context.Context) error {
-		<-ctx.Done()
-		return nil
-	}
 	keyed := warlock.NewKeyed(b.client, locktest.Prefix, staleTTL/2, opts...)
 	mutex := func(key string) *warlock.Mutex {
 		return warlock.NewMutex(b.client, key, staleTTL/2, opts...)
 	}
-	b.group.Go(func() { _ = mutex("held").Do(ctx, hold) }) // other tests check the locks' results
-	b.group.Go(func() { _ = keyed.Do(ctx, "held", hold) })
-	time.Sleep(bystanderInterval / 4) // or a renewal, a release and a GET would race for the pool
+	time.Sleep(mutexPhase)
+	b.group.Go(func() { _ = mutex("held").Do(ctx, holdUntilDone(0)) }) // other tests check results
+	time.Sleep(bystanderInterval - mutexPhase + lockPhase)
+	b.group.Go(func() { _ = keyed.Do(ctx, "held", holdUntilDone(bystanderInterval)) })
+	time.Sleep(bystanderInterval)
 	b.repeat(ctx, func(n int) {
 		ctx, cancel := context.WithTimeout(b.t.Context(), 2*faultLength)
 		defer cancel()
@@ -251,11 +286,10 @@ func (b *bystander) run(fault bystanderFault, withLocks bool) experience {
 	defer stop()
 	late := time.Now().Add(warmUp + faultLength + time.Second + longWait)
 	b.repeat(ctx, func(int) { b.get(late) })
-	time.Sleep(bystanderInterval / 3)
 	if withLocks {
-		b.lock(ctx, fault.opts)
+		b.group.Go(func() { b.lock(ctx, fault.opts) })
 	}
-	time.Sleep(warmUp)
+	time.Sleep(warmUp + faultPhase)
 	dials := b.dials.Load()
 	for _, step := range []struct {
 		do    func(*bystander)
@@ -290,8 +324,10 @@ func TestPromiseTheProgramsClientIsNotHarmed(t *testing.T) {
 					})
 				}
 				t.Logf("alone: %+v; beside locks: %+v", alone, beside)
-				if beside.exceeds(alone, fault.allowed) {
-					t.Errorf("the locks may add only %+v", fault.allowed)
+				allowed := fault.allowed
+				allowed.dials = max(allowed.dials, client.dials)
+				if beside.exceeds(alone, allowed) {
+					t.Errorf("the locks may add only %+v", allowed)
 				}
 			})
 		}
