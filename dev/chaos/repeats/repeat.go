@@ -19,6 +19,7 @@ import (
 const (
 	serverVar    = "WARLOCK_REDIS_SERVER"
 	longTests    = "WARLOCK_LONG_TESTS=1"
+	freshJitter  = "WARLOCK_FRESH_JITTER=1"
 	batchTime    = 500 * time.Millisecond // long enough to pay for starting a process
 	batchTimeout = 5 * time.Minute        // a batch that takes longer has hung
 )
@@ -88,7 +89,7 @@ func (t *test) runBatch(ctx context.Context) (again bool) {
 		"-test.run=^"+t.name+"$", fmt.Sprint("-test.count=", count),
 		fmt.Sprint("-test.cpu=", t.cpus), fmt.Sprint("-test.timeout=", batchTimeout))
 	cmd.Dir = t.dir
-	cmd.Env = append(os.Environ(), serverVar+"="+t.server, longTests)
+	cmd.Env = append(os.Environ(), serverVar+"="+t.server, longTests, freshJitter)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // or Ctrl-C would look like a failure
 	began := time.Now()
 	out, err := cmd.CombinedOutput()
@@ -116,8 +117,8 @@ func (t *test) record(out string, err error) (again bool) {
 
 // replayCommand returns a command that is likely to make t fail again.
 func (t *test) replayCommand() string {
-	command := fmt.Sprintf("%s go test %s -run '^%s$' -cpu %d -count %d -failfast",
-		longTests, t.pkg, t.name, t.cpus, max(1000, 10*t.runs))
+	command := fmt.Sprintf("%s %s go test %s -run '^%s$' -cpu %d -count %d -failfast",
+		longTests, freshJitter, t.pkg, t.name, t.cpus, max(1000, 10*t.runs))
 	if t.server != "" {
 		return fmt.Sprintf("%s='%s' %s", serverVar, t.server, command)
 	}

@@ -74,8 +74,9 @@ func TestFailuresSayHowToReplay(t *testing.T) {
 	}
 	for _, want := range []string{
 		"wrong order", "panic: crashed", "2 tests failed, 1 more did not run",
-		"\tWARLOCK_LONG_TESTS=1 go test ./internal/quorum -run '^TestFlaky$' -cpu 4 -count ",
-		"\tWARLOCK_REDIS_SERVER='redis-server' WARLOCK_LONG_TESTS=1 " +
+		"\tWARLOCK_LONG_TESTS=1 WARLOCK_FRESH_JITTER=1 " +
+			"go test ./internal/quorum -run '^TestFlaky$' -cpu 4 -count ",
+		"\tWARLOCK_REDIS_SERVER='redis-server' WARLOCK_LONG_TESTS=1 WARLOCK_FRESH_JITTER=1 " +
 			"go test ./internal/quorum -run '^TestOnRedis$'",
 	} {
 		if got := out.String() + err.Error(); !strings.Contains(got, want) {

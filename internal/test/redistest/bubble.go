@@ -76,6 +76,7 @@ func Bubble(t *testing.T, test func(t *testing.T)) {
 		requireClock(t)
 	}
 	collectLess()
+	seedJitter(t)
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // after the clients are closed
 		test(t)
