@@ -30,8 +30,12 @@ const (
 
 // Under rule 2, pipelines start startInterval apart, so that each is counted before the next. One
 // starts after maxStartInterval in any case.
+//
+// go-redis stops counting a failed connection a moment before another can take its place. A request
+// that looks for room just then queues for the main pool, and depends on its next copy. To make
+// that rare, startInterval must not divide the 180 ms from onSweep to the PINGs' usual timeout.
 const (
-	startInterval    = time.Millisecond
+	startInterval    = 950 * time.Microsecond
 	maxStartInterval = 2 * minPingTimeout
 )
 
