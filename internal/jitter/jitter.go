@@ -1,5 +1,5 @@
-// Package jitter is the library's source of random delays. A simulation can
-// seed it to make a run reproducible.
+// Package jitter is the library's source of random delays. Tests and the
+// simulation seed it to make a run reproducible.
 package jitter
 
 import (

@@ -33,7 +33,7 @@ const (
 // within an interval, and GETs start at 0. A round trip takes 2 ms. Without a fault, only the
 // Keyed's renewals, which have jitter, can meet other requests.
 const (
-	lockPhase  = 2500 * time.Microsecond // their releases start at 14.5 ms
+	lockPhase  = 2500 * time.Microsecond // of the short locks, whose releases start at 14.5 ms
 	mutexPhase = 4 * time.Millisecond    // of the held Mutex, which is renewed at 10.7 and 17.3 ms
 	faultPhase = 7 * time.Millisecond
 )
@@ -117,7 +117,7 @@ type bystanderClient struct {
 	option  func(*redis.Options)
 	prepare func(*bystander)
 	always  bool  // not only among the long tests
-	dials   int64 // what the locks may add under any fault, or none
+	dials   int64 // the locks may always add this many, even without a fault
 }
 
 var bystanderClients = map[string]bystanderClient{
