@@ -116,8 +116,11 @@ var bystanderFaults = map[string]bystanderFault{
 type bystanderClient struct {
 	option  func(*redis.Options)
 	prepare func(*bystander)
-	always  bool  // not only among the long tests
-	dials   int64 // the locks may always add this many, even without a fault
+	always  bool // not only among the long tests
+
+	// renewalDials means that the Keyed's first renewal must open a connection for pipelines,
+	// whatever the fault. See TestRenewalSparesIdleConnections.
+	renewalDials bool
 }
 
 var bystanderClients = map[string]bystanderClient{
@@ -135,9 +138,9 @@ var bystanderClients = map[string]bystanderClient{
 		},
 	},
 	"full pool, no pipeline yet": {
-		option:  func(o *redis.Options) { o.PoolSize = 20 },
-		prepare: (*bystander).fillPool,
-		dials:   3, // for the Keyed's first renewal, and for requests that overlap with it
+		option:       func(o *redis.Options) { o.PoolSize = 20 },
+		prepare:      (*bystander).fillPool,
+		renewalDials: true,
 	},
 	"observing hook":  {prepare: (*bystander).observe},
 	"circuit breaker": {always: true, prepare: (*bystander).addBreaker},
@@ -316,6 +319,11 @@ func TestPromiseTheProgramsClientIsNotHarmed(t *testing.T) {
 				if !client.always {
 					redistest.SkipUnlessLong(t)
 				}
+				allowed := fault.allowed
+				if client.renewalDials && allowed.dials == 0 {
+					allowed.dials = 1
+					redistest.FixJitter(t) // a request that meets the renewal may dial too
+				}
 				var alone, beside experience
 				for _, e := range []*experience{&alone, &beside} {
 					redistest.AllowPoolWaits(t)
@@ -324,8 +332,6 @@ func TestPromiseTheProgramsClientIsNotHarmed(t *testing.T) {
 					})
 				}
 				t.Logf("alone: %+v; beside locks: %+v", alone, beside)
-				allowed := fault.allowed
-				allowed.dials = max(allowed.dials, client.dials)
 				if beside.exceeds(alone, allowed) {
 					t.Errorf("the locks may add only %+v", allowed)
 				}

@@ -113,6 +113,22 @@ func TestFirstRenewalIsOneRoundTrip(t *testing.T) {
 	})
 }
 
+// If the pool for pipelines cannot dial, renewals fall back to the last idle connection.
+func TestRenewalsNeedNoNewConnection(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 2 })
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
+		k.Lock(locktest.ID)
+		defer takeConnection(t, client)()
+		takeConnection(t, client)() // leaves one idle connection
+		client.AddHook(refuseDials(5 * locktest.LongTTL))
+		time.Sleep(3 * locktest.LongTTL)
+		if err := k.UnlockContext(t.Context(), locktest.ID); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // If the application uses half the pool, a renewal leaves it the remaining idle connections.
 func TestRenewalSparesIdleConnections(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
