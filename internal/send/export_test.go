@@ -14,6 +14,10 @@ const (
 	MaxDelay  = maxBatchDelay
 
 	GroupDelay = groupDelayFactor * maxBatchDelay
+
+	StartInterval  = startInterval
+	SweepTime      = sweepTime
+	MinPingTimeout = minPingTimeout
 )
 
 func Echo(key string) Command { return echo(key, Once) }

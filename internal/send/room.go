@@ -33,7 +33,8 @@ const (
 //
 // go-redis stops counting a failed connection a moment before another can take its place. A request
 // that looks for room just then queues for the main pool, and depends on its next copy. To make
-// that rare, startInterval must not divide the 180 ms from onSweep to the PINGs' usual timeout.
+// that rare, startInterval must not divide minPingTimeout - sweepTime, which is the usual time
+// from onSweep to the failure of the PINGs.
 const (
 	startInterval    = 950 * time.Microsecond
 	maxStartInterval = 2 * minPingTimeout

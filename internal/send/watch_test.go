@@ -143,3 +143,11 @@ func TestCopyWaitsForRoomAfterASweep(t *testing.T) {
 		}
 	})
 }
+
+// If a copy looked for room at the instant at which the PINGs fail, the scheduler would decide
+// whether it finds any. TestCopyWaitsForRoomAfterASweep would notice that only by chance.
+func TestCopyDoesNotLookForRoomAsPingsFail(t *testing.T) {
+	if wait := send.MinPingTimeout - send.SweepTime; wait%send.StartInterval == 0 {
+		t.Errorf("a copy looks every %v, and the PINGs fail after %v", send.StartInterval, wait)
+	}
+}

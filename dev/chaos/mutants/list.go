@@ -546,6 +546,8 @@ var mutants = []mutant{
 		"r.silent++", ""}}},
 	{"a copy queues for the main pool", []edit{{"internal/send/room.go",
 		"&& !hasRoom(server)", "&& false"}}},
+	{"a copy looks for room as the PINGs fail", []edit{{"internal/send/room.go",
+		"950 * time.Microsecond", "time.Millisecond"}}},
 	{"a reply does not resume other queues", []edit{{"internal/send/room.go",
 		"go q.resume()", "_ = q"}}},
 	{"batches that pause start no check", []edit{{"internal/send/room.go",
