@@ -32,9 +32,9 @@ const (
 // starts after maxStartInterval in any case.
 //
 // go-redis stops counting a failed connection a moment before another can take its place. A request
-// that looks for room just then queues for the main pool, and depends on its next copy. To make
-// that rare, startInterval must not divide minPingTimeout - sweepTime, which is the usual time
-// from onSweep to the failure of the PINGs.
+// that looks for room just then queues for the main pool, and depends on its next copy. On a real
+// clock that is rare. In virtual time the two would always coincide if startInterval divided
+// minPingTimeout - sweepTime, which is the usual time from onSweep to the failure of the PINGs.
 const (
 	startInterval    = 950 * time.Microsecond
 	maxStartInterval = 2 * minPingTimeout
