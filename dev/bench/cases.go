@@ -42,6 +42,8 @@ var (
 		redsyncOn(3, "redsync, fail fast", 150*ms, redsync.WithFailFast(true))}
 	overloaded = []library{warlockAcquire, keyedPeer, redsyncSlow,
 		redislockEvery("redislock, 50 ms", 50*ms), detached(rueidisLock)}
+	triers = []library{warlockAcquire, warlockTryDo, warlockMutex("warlock, Mutex"), keyedPeer,
+		redsyncSlow, redislockEvery("redislock", ms), rueidisLock}
 
 	alone = load{clients: 1, goroutines: 1}
 )
@@ -68,6 +70,10 @@ var cases = []benchCase{
 	{"burst", compare(medianWait, burst, warlockSemaphore(burstSize), sortedSet(burstSize))},
 	{"acquire", rates(alone, warlockAcquire, redsyncSlow, redislockFast, rueidisLock)},
 	{"crowd", rates(load{clients: 1, goroutines: 256}, warlockAcquire, keyedPeer)},
+	{"try", tryRates(tryLoad{goroutines: 1, keys: 1})},
+	{"try-crowd", tryRates(tryLoad{goroutines: 256, keys: 1})},
+	{"try-keys", tryRates(tryLoad{goroutines: 256, keys: 256})},
+	{"try-half", tryRates(tryLoad{goroutines: 256, keys: 256, halfFree: true})},
 	{"overload", overload(600, overloaded...)},
 	{"storm", overload(2000, overloaded...)},
 	{"quorum", rates(alone, quorums...)},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -12,51 +13,86 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// printInstructions prints how many CPU instructions the server executes per Lock/Unlock pair.
+// An operation makes the server do the same thing n times.
+type operation func(e env, n int) error
+
+var operations = []struct {
+	name string
+	run  operation
+}{
+	{"raw", cycles(rawCommands, 1)},
+	{"free", cycles(mutex, 1)},
+	{"hand-off", cycles(mutex, 8)},
+	{"free try", freeTries},
+	{"refusal", refusals},
+}
+
+const countedKey = "counted"
+
+// cycles returns the operation in which one of several clients locks and unlocks a key.
+func cycles(lib library, clients int) operation {
+	return func(e env, n int) error {
+		var lockers []locker
+		for range clients {
+			lockers = append(lockers, lib.connect(e)(countedKey))
+		}
+		return parallel(e, clients, func(_ context.Context, i int) error {
+			return callTimes(e, (n+i)/clients, lockers[i].cycle)
+		})
+	}
+}
+
+func freeTries(e env, n int) error { return callTimes(e, n, mutex.connect(e)(countedKey).tryFree) }
+
+func refusals(e env, n int) error {
+	holder := mutex.connect(e)(countedKey)
+	if err := holder.lock(e.ctx); err != nil {
+		return err
+	}
+	err := callTimes(e, n, mutex.connect(e)(countedKey).tryHeld)
+	return cmp.Or(err, holder.unlock(e.ctx))
+}
+
+// callTimes calls f n times. It sets no deadline, because n is up to the user.
+func callTimes(e env, n int, f func(context.Context) error) error {
+	for range n {
+		if err := f(e.ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// printInstructions prints how many CPU instructions the server executes for each operation.
 // Valgrind counts them, so the result does not depend on the machine's load.
-func printInstructions(e env, pairs int, out io.Writer) error {
+func printInstructions(e env, n int, out io.Writer) error {
 	if _, err := exec.LookPath("valgrind"); err != nil {
 		return fmt.Errorf("-instructions needs valgrind: %w", err)
 	}
-	for _, row := range []struct {
-		name    string
-		lib     library
-		clients int
-	}{{"raw", rawCommands, 1}, {"free", mutex, 1}, {"hand-off", mutex, 8}} {
+	for _, op := range operations {
 		// The difference of two runs excludes the cost of starting and connecting.
 		var totals [2]int
 		for i := range totals {
 			err := e.scoped(func(e env) (err error) {
-				totals[i], err = countInstructions(e, row.lib, row.clients, (i+1)*pairs)
+				totals[i], err = countInstructions(e, op.run, (i+1)*n)
 				return err
 			})
 			if err != nil {
 				return err
 			}
 		}
-		fmt.Fprintf(out, "%-10s%8d instructions\n", row.name, (totals[1]-totals[0])/pairs)
+		fmt.Fprintf(out, "%-10s%8d instructions\n", op.name, (totals[1]-totals[0])/n)
 	}
 	return nil
 }
 
-// countInstructions returns the instructions of a server's whole life, during which the clients
-// together lock and unlock one key pairs times.
-func countInstructions(e env, lib library, clients, pairs int) (total int, err error) {
+// countInstructions returns the instructions of a server's whole life, in which it runs op n times.
+func countInstructions(e env, op operation, n int) (total int, err error) {
 	file := filepath.Join(e.tb.TempDir(), "callgrind.out")
 	valgrind := []string{"valgrind", "--tool=callgrind", "--callgrind-out-file=" + file}
 	s := redistest.StartUnder(e.tb, valgrind, "--hz", "1") // minimizes background work
 	e.addrs = []string{s.Addr}
-	var lockers []locker
-	for range clients {
-		lockers = append(lockers, lib.connect(e)("counted"))
-	}
-	err = parallel(e, clients, func(_ context.Context, i int) (err error) {
-		for n := i; n < pairs && err == nil; n += clients {
-			err = lockers[i].cycle(e.ctx) // no deadline: the number of pairs is up to the user
-		}
-		return err
-	})
-	if err != nil {
+	if err := op(e, n); err != nil {
 		return 0, err
 	}
 	s.ShutDown() // valgrind writes nothing if it is killed

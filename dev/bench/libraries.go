@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -34,6 +35,10 @@ type client func(key string) locker
 type locker struct {
 	lock, unlock func(context.Context) error
 	setKey       func(string) // changes the key of later calls; nil if the key is fixed
+
+	// try makes one attempt, and returns false and nil if it is refused. It is nil in the libraries
+	// that no case tries.
+	try func(context.Context) (bool, error)
 }
 
 // shared returns a client whose goroutines share one locker per key.
@@ -52,7 +57,7 @@ func warlockMutex(name string, opts ...warlock.Option) library {
 		c := e.newRedis(e.addrs[0])
 		return shared(func(key string) locker {
 			m := warlock.NewMutex(c, key, e.ttl, opts...)
-			return locker{lock: m.LockContext, unlock: m.UnlockContext}
+			return locker{lock: m.LockContext, unlock: m.UnlockContext, try: m.TryLockContext}
 		})
 	}}
 }
@@ -64,6 +69,7 @@ var warlockKeyed = library{name: "warlock", connect: func(e env) client {
 			lock:   func(ctx context.Context) error { return k.LockContext(ctx, id) },
 			unlock: func(ctx context.Context) error { return k.UnlockContext(ctx, id) },
 			setKey: func(next string) { id = next },
+			try:    func(ctx context.Context) (bool, error) { return k.TryLockContext(ctx, id) },
 		}
 	}
 }}
@@ -77,7 +83,33 @@ var warlockAcquire = library{name: "warlock", connect: func(e env) client {
 			return err
 		}
 		unlock := func(ctx context.Context) error { return held.Release(ctx) }
-		return locker{lock: lock, unlock: unlock}
+		try := func(ctx context.Context) (_ bool, err error) {
+			held, err = warlock.TryAcquire(ctx, c, key, e.ttl)
+			return tried(err, warlock.ErrNotAcquired)
+		}
+		return locker{lock: lock, unlock: unlock, try: try}
+	}
+}}
+
+// warlockTryDo has a try that also unlocks, so the unlock after it does nothing.
+var warlockTryDo = library{name: "warlock, TryDo", connect: func(e env) client {
+	c := e.newRedis(e.addrs[0])
+	return func(key string) locker {
+		var held *warlock.Lock
+		lock := func(ctx context.Context) (err error) {
+			held, err = warlock.Acquire(ctx, c, key, e.ttl)
+			return err
+		}
+		unlock := func(ctx context.Context) error {
+			if held == nil {
+				return nil
+			}
+			return held.Release(ctx)
+		}
+		try := func(ctx context.Context) (bool, error) {
+			return warlock.TryDo(ctx, c, key, e.ttl, context.Cause)
+		}
+		return locker{lock: lock, unlock: unlock, try: try}
 	}
 }}
 
@@ -120,6 +152,13 @@ func redsyncOn(servers int, name string, poll time.Duration, opts ...redsync.Opt
 					return err
 				},
 				setKey: func(next string) { m = sync.NewMutex(next, opts...) },
+				try: func(ctx context.Context) (bool, error) {
+					err := m.TryLockContext(ctx)
+					if _, taken := errors.AsType[*redsync.ErrTaken](err); taken {
+						return false, nil
+					}
+					return err == nil, err
+				},
 			}
 		}
 	}}
@@ -136,7 +175,11 @@ func redislockEvery(name string, poll time.Duration) library {
 				return err
 			}
 			unlock := func(ctx context.Context) error { return held.Release(ctx) }
-			return locker{lock, unlock, func(next string) { key = next }}
+			try := func(ctx context.Context) (_ bool, err error) {
+				held, err = c.Obtain(ctx, key, e.ttl, nil)
+				return tried(err, redislock.ErrNotObtained)
+			}
+			return locker{lock: lock, unlock: unlock, try: try, setKey: func(next string) { key = next }}
 		}
 	}}
 }
@@ -180,7 +223,11 @@ func rueidisLocker(l rueidislock.Locker, key string, limit time.Duration) locker
 		}
 	}
 	unlock := func(context.Context) error { release(); return nil }
-	return locker{lock, unlock, func(next string) { key = next }}
+	try := func(ctx context.Context) (_ bool, err error) {
+		_, release, err = l.TryWithContext(ctx, key)
+		return tried(err, rueidislock.ErrNotLocked)
+	}
+	return locker{lock: lock, unlock: unlock, try: try, setKey: func(next string) { key = next }}
 }
 
 // detached returns lib with locks that outlive the context of their wait. rueidislock would

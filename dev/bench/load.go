@@ -77,19 +77,24 @@ func (w *worker) run(ctx context.Context, l load, begin time.Time, window time.D
 		if err := w.locker.lock(ctx); err != nil {
 			return err
 		}
-		now := time.Since(begin)
-		if called >= 0 && called < window {
-			w.waits = append(w.waits, now-called)
-		}
-		if now > 0 {
-			w.first, w.last, w.count = cmp.Or(w.first, now), now, w.count+1
-		}
+		w.record(called, time.Since(begin), window)
 		w.section.visit(l.permits, l.work)
 		if err := w.locker.unlock(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// record counts a call. Both times are relative to the start of the window.
+func (w *worker) record(called, returned, window time.Duration) {
+	if called >= 0 && called < window {
+		w.waits = append(w.waits, returned-called)
+	}
+	if returned > 0 {
+		w.first, w.last = cmp.Or(w.first, returned), returned
+		w.count++
+	}
 }
 
 // summarize computes the rate from the first acquisition in the window to the first one after

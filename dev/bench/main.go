@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	runBudget  = 11 * time.Minute // for all cases together
+	runBudget  = 13 * time.Minute // for all cases together
 	caseBudget = 22 * time.Second // for a case to bring its control within the goal
 	caseLimit  = 75 * time.Second // for a case to bring its control within the tolerance
 )
@@ -53,7 +53,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.write, "write", false, "update README.md and "+chartFile)
 	flags.StringVar(&cfg.cpuProfile, "cpuprofile", "", "write a CPU profile to `file`")
 	flags.IntVar(&cfg.instructions, "instructions", 0,
-		"only count the server's instructions, over `n` Lock/Unlock pairs (needs valgrind)")
+		"only count the server's instructions, over `n` operations (needs valgrind)")
 	_ = flags.Parse(args) // exits on error
 	switch {
 	case flags.NArg() > 0:
