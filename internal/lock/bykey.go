@@ -23,8 +23,8 @@ import (
 // wait for a holder, except for the moment in which it may hand the lock off (see
 // Lock.limitTurnLocked). Otherwise only Redis says who has to wait.
 //
-// A call with limited attempts takes no place in Redis, and shares no queue. So its refusal
-// never answers an earlier call's request, which may predate a release that the caller knows of.
+// A call with limited attempts takes no place in Redis, and has a queue of its own. So it never
+// waits for a local hand-off. Tries still share requests: see sharedtry.go.
 
 // Acquire locks key like LockContext.
 func Acquire(
@@ -104,16 +104,16 @@ func byKey(
 	}
 	hooks := instrument(o, ttl, r)
 	g := clientOf(r).byKeyGroup(o.Clock, hooks)
-	e, err := g.queues.Ref(o.queueKey(key, ttl), func(e *Entry[queueKey, caller]) error {
-		return g.openQueue(e, &o.Call)
-	})
+	k := o.queueKey(key, ttl)
+	c, e, err := g.queueFor(k, &o.Call)
 	if err != nil {
 		return nil, err
 	}
-	defer e.Unref()
-	c := e.Queue
-	c.opts = &o.Call // the entry's caller has none
-	h, err := lock(c, ctx, e.Key.mode)
+	if e != nil {
+		defer e.Unref()
+	}
+	c.opts = &o.Call // the queue's caller has none
+	h, err := lock(c, ctx, k.mode)
 	if h != nil {
 		h.exposed.Store(true)
 		h.values.Store(&ctx)
@@ -132,8 +132,6 @@ type queueKey struct {
 	settings Settings
 	mode     Mode
 	limit    int
-
-	only *CallOptions // if not nil, no other call shares the queue
 }
 
 func (o *Options) queueKey(key string, ttl time.Duration) queueKey {
@@ -145,9 +143,6 @@ func (o *Options) queueKey(key string, ttl time.Duration) queueKey {
 	case o.Shared:
 		k.mode = Read
 		k.limit = math.MaxInt
-	}
-	if o.Call.Attempts > 0 {
-		k.only = &o.Call
 	}
 	// Settings without an effect do not separate calls.
 	k.settings.Persistent = false
@@ -170,22 +165,38 @@ func (c *client) byKeyGroup(clock clockwork.Clock, hooks Hooks) *group {
 	})
 }
 
-// openQueue creates the queue of e for its first call. It fails on an invalid argument.
-func (g *group) openQueue(e *Entry[queueKey, caller], first *CallOptions) error {
-	k := &e.Key
+// queueFor returns the queue for a call. If others may share it, it also returns its entry, which
+// the caller must Unref.
+func (g *group) queueFor(k queueKey, call *CallOptions) (caller, *Entry[queueKey, caller], error) {
+	if call.Attempts > 0 {
+		c, err := g.newQueue(k, call, noParent{})
+		return c, nil, err
+	}
+	e, err := g.queues.Ref(k, func(e *Entry[queueKey, caller]) (err error) {
+		e.Queue, err = g.newQueue(k, call, e)
+		return err
+	})
+	if err != nil {
+		return caller{}, nil, err
+	}
+	return e.Queue, e, nil
+}
+
+// newQueue creates a queue for its first call. It fails on an invalid argument.
+func (g *group) newQueue(k queueKey, first *CallOptions, parent Parent) (caller, error) {
 	cfg, b, err := g.open(k.key, k.key, k.ttl, k.settings)
 	if err != nil {
-		return err
+		return caller{}, err
 	}
-	e.Queue = caller{cfg: cfg, backend: b}
+	c := caller{cfg: cfg, backend: b}
 	if k.mode != Write {
-		e.Queue.queue = &gate{cfg: cfg, backend: b, parent: e, mode: k.mode, limit: k.limit}
-		return nil
+		c.queue = &gate{cfg: cfg, backend: b, parent: parent, mode: k.mode, limit: k.limit}
+		return c, nil
 	}
 	l := new(Lock)
-	l.bind(cfg, first, b, e)
-	e.Queue.queue = l
-	return nil
+	l.bind(cfg, first, b, parent)
+	c.queue = l
+	return c, nil
 }
 
 // checkAcquire returns an error if an option is invalid for Acquire.

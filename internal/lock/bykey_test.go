@@ -5,6 +5,12 @@ import (
 	"time"
 )
 
+// noStore is a store for queues that send nothing.
+type noStore struct{}
+
+func (noStore) configure(*config, time.Duration) error      { return nil }
+func (noStore) newBackend(*config, string) (backend, error) { return nil, nil }
+
 func TestWhichCallsShareAQueue(t *testing.T) {
 	for name, c := range map[string]struct {
 		a, b  Options
@@ -27,7 +33,15 @@ func TestWhichCallsShareAQueue(t *testing.T) {
 			a: Options{Call: CallOptions{Attempts: 1}}, b: Options{Call: CallOptions{Attempts: 1}},
 		},
 	} {
-		got := c.a.queueKey("k", time.Second) == c.b.queueKey("k", time.Second)
+		g := &group{store: noStore{}, queues: new(Table[queueKey, caller])}
+		queueOf := func(o *Options) queue {
+			c, _, err := g.queueFor(o.queueKey("k", time.Second), &o.Call)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c.queue
+		}
+		got := queueOf(&c.a) == queueOf(&c.b)
 		if got != c.share {
 			t.Errorf("%s: the calls share a queue: got %v, want %v", name, got, c.share)
 		}

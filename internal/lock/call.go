@@ -49,15 +49,18 @@ func (l *Lock) TryLockContext(ctx context.Context, mode Mode) (bool, error) {
 
 // tryLock makes one attempt. It returns nil, nil if the lock is busy.
 func (c caller) tryLock(ctx context.Context, mode Mode) (*Hold, error) {
+	if !c.opts.observed() && c.queue.refuses(mode) && ctx.Err() == nil {
+		return nil, nil
+	}
 	h, err := c.call(ctx, mode, tryOnce)
 	return h, repanic(err)
 }
 
 // tryOrExplain is tryLock, but returns ErrNotAcquired and the holder if the lock is busy.
 func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
-	h, w, err := c.tryWithWaiter(ctx, mode)
+	h, w, err := c.tryWithWaiter(ctx, mode, tryOnce)
 	if h == nil && err == nil {
-		err = c.withHolder(c.backend.WrapError(opNames[mode].lock, ErrNotAcquired), w.result.refusal)
+		err = c.withHolder(refusedError{op: opNames[mode].lock, key: c.backend.Key()}, w.result.refusal)
 	}
 	return h, repanic(err)
 }
@@ -65,18 +68,20 @@ func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
 // TryLockNoPanic is TryLockContext for writing, but returns a hook's panic as an error.
 // If it finds the lock busy, it returns a Busy, even if ctx has ended since.
 func (l *Lock) TryLockNoPanic(ctx context.Context) (locked bool, busy *Busy, err error) {
-	h, w, err := l.caller().tryWithWaiter(ctx, Write)
+	h, w, err := l.caller().tryWithWaiter(ctx, Write, tryAlone)
 	if h == nil && w.result.err == nil && !w.result.refusal.at.IsZero() {
 		busy = &Busy{caller: l.caller(), refusal: w.result.refusal}
 	}
 	return h != nil, busy, err
 }
 
-// tryWithWaiter makes one attempt. If that fails, the waiter says why.
-func (c caller) tryWithWaiter(ctx context.Context, mode Mode) (h *Hold, try *waiter, err error) {
+// tryWithWaiter makes one attempt with p. If that fails, the waiter says why.
+func (c caller) tryWithWaiter(
+	ctx context.Context, mode Mode, p policy,
+) (h *Hold, try *waiter, err error) {
 	h, err = c.call(ctx, mode, func(c caller, w *waiter) (*Hold, error) {
 		try = w
-		return tryOnce(c, w)
+		return p(c, w)
 	})
 	return h, try, err
 }

@@ -32,6 +32,7 @@ type client struct {
 	subscriber  func() *notify.Subscriber // created on first use; a quorum has its own
 	releases    cleanup.ReleaseQueue
 	logLimiter  lograte.Limiter
+	tries       tryTable
 
 	byKey   *weakmap.Values[group]         // by clock
 	quorums *weakmap.Values[quorum.Quorum] // those whose first server this is

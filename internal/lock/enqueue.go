@@ -35,6 +35,12 @@ func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions) *H
 	return nil
 }
 
+func (l *Lock) refuses(mode Mode) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.state.refuses(mode)
+}
+
 func (l *Lock) enqueue(ctx context.Context, w *waiter) (sent bool) {
 	var p *pendingAcquire // if not nil, this goroutine sends its request r
 	var r protocol.Request
@@ -66,7 +72,7 @@ func (l *Lock) enqueue(ctx context.Context, w *waiter) (sent bool) {
 	case l.cfg.group.onQuorum() && w.ctx.Done() != nil: // not ctx: every try adds a timeout
 		l.requestOnQuorum(ctx, p, r)
 	default:
-		l.requestInline(ctx, p, r)
+		l.requestInline(w, p, r)
 	}
 	return true
 }

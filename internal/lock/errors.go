@@ -123,10 +123,32 @@ func (c caller) withHolder(err error, r refusal) error {
 		remaining = max(0, remaining-c.cfg.clock.Since(r.at))
 	}
 	busy := c.opts.BusyError(c.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
-	if r.stuck {
-		return fmt.Errorf("%w: %s%w, %s", err, r.occupancy(), busy, stuckHolder)
+	return &holderError{errs: [2]error{err, busy}, refusal: r}
+}
+
+// Most refusals are only passed to errors.Is, so these two errors format their text on demand.
+
+// A refusedError is ErrNotAcquired for one operation and key.
+type refusedError struct{ op, key string }
+
+func (e refusedError) Unwrap() error { return ErrNotAcquired }
+func (e refusedError) Error() string {
+	return fmt.Sprintf("%v (%s %s)", ErrNotAcquired, e.op, protocol.Quote(e.key))
+}
+
+// A holderError is the result of withHolder.
+type holderError struct {
+	errs    [2]error // the call's error, and the one that describes the holder
+	refusal refusal
+}
+
+func (e *holderError) Unwrap() []error { return e.errs[:] }
+func (e *holderError) Error() string {
+	text := fmt.Sprintf("%v: %s%v", e.errs[0], e.refusal.occupancy(), e.errs[1])
+	if e.refusal.stuck {
+		return text + ", " + stuckHolder
 	}
-	return fmt.Errorf("%w: %s%w", err, r.occupancy(), busy)
+	return text
 }
 
 // stuckHolder follows the name of a holder that blocks only its own process.

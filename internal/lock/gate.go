@@ -41,6 +41,7 @@ type gate struct {
 
 	permits  [permitStates]list.List // by state, oldest first
 	watchers map[*permit]struct{}    // held permits whose holders have called Wanted
+	sent     uint64                  // number of permits requested; see waiter.predates
 	grants   uint64                  // number of permits that Redis has granted
 	expired  int                     // pooled permits that have ended without a Release
 	canceled chan struct{}           // if not nil, closed when all calls of permit.cancel have ended
@@ -58,6 +59,11 @@ func (g *gate) locked(f func()) {
 }
 
 func (g *gate) acquireFast(context.Context, Mode, *CallOptions) *Hold { return nil }
+
+func (g *gate) refuses(Mode) (full bool) {
+	g.locked(func() { full = g.full() })
+	return full
+}
 
 func (g *gate) unused() (unused bool) {
 	g.locked(func() { unused = g.waiters.len+g.tries.len == 0 && g.room() == g.limit })
@@ -99,6 +105,7 @@ func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
 	w.firstRefusal = cmp.Or(w.firstRefusal, g.updates+1)
 	if w.try {
 		w.failAt = g.grants + uint64(g.count(trying, requesting, queued, ending))
+		w.sentBefore = g.sent
 		g.tries.push(w)
 	} else {
 		g.waiters.push(w)
@@ -217,7 +224,7 @@ func (g *gate) collectLocked(p *permit) {
 	}
 	if r.hold == nil {
 		g.recordOutcomeLocked(r.err, r.refusal)
-		g.failTriesLocked(r)
+		g.failTriesLocked(p, r)
 	}
 	if !final {
 		g.keepWaitingLocked(p)
@@ -278,10 +285,14 @@ func (g *gate) keepWaitingLocked(p *permit) {
 	}
 }
 
-// failTriesLocked fails the queued tries with the result of the request that they waited for.
-func (g *gate) failTriesLocked(r result) {
+// failTriesLocked fails the queued tries with r, the outcome of p's request. The refusal of another
+// try counts only for those that began before its request.
+func (g *gate) failTriesLocked(p *permit, r result) {
 	for g.tries.len > 0 {
 		w := g.tries.first
+		if r.err == nil && p.try != nil && !w.predates(p.number) {
+			return
+		}
 		g.tries.remove(w)
 		w.result.err = r.err
 		w.result.refusal = r.refusal

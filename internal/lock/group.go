@@ -34,6 +34,7 @@ type group struct {
 	subscriber subscriber
 	releases   *cleanup.ReleaseQueue
 	logLimiter *lograte.Limiter
+	tries      *tryTable // nil on a quorum
 
 	outage     outageMonitor[logger]
 	idleGrants atomic.Int64
@@ -66,6 +67,7 @@ func newServerGroup(c *client, clock clockwork.Clock, hooks Hooks, b batching) *
 	g.subscriber = c.subscriber()
 	g.releases = &c.releases
 	g.logLimiter = &c.logLimiter
+	g.tries = &c.tries
 	return g
 }
 

@@ -19,7 +19,7 @@ const inlineTimeout = 500 * time.Millisecond
 // starting a goroutine. Behind a network, that makes an uncontended lock about
 // 5% faster, and 256 busy keys 30% faster.
 func (l *Lock) mayInline(ctx context.Context, w *waiter) bool {
-	if ctx.Done() == nil {
+	if !w.mayGiveUp() {
 		return true
 	}
 	if l.cfg.Replicas > 0 { // WAIT may take longer than inlineTimeout
@@ -27,6 +27,9 @@ func (l *Lock) mayInline(ctx context.Context, w *waiter) bool {
 	}
 	return !w.endsWithin(ctx, inlineTimeout) && l.backend.HonorsDeadline()
 }
+
+// mayGiveUp reports whether w can end without a reply. A try always has a timeout.
+func (w *waiter) mayGiveUp() bool { return w.try || w.ctx.Done() != nil }
 
 // endsWithin reports whether w, which waits under ctx, gives up within d.
 func (w *waiter) endsWithin(ctx context.Context, d time.Duration) bool {
@@ -37,9 +40,10 @@ func (w *waiter) endsWithin(ctx context.Context, d time.Duration) bool {
 
 // requestInline sends r on this goroutine. Even a call that never ends gets a timeout if a single
 // server honors it, because the Sender then needs no goroutine to watch the request.
-func (l *Lock) requestInline(ctx context.Context, p *pendingAcquire, r protocol.Request) {
+func (l *Lock) requestInline(w *waiter, p *pendingAcquire, r protocol.Request) {
+	ctx := w.ctx
 	var limit time.Duration
-	if ctx.Done() != nil {
+	if w.mayGiveUp() {
 		limit = inlineTimeout
 	} else if l.cfg.Replicas == 0 && !l.cfg.group.onQuorum() && l.backend.HonorsDeadline() {
 		limit = unresponsiveAfter

@@ -25,10 +25,11 @@ import (
 //     after that request's reply. So no request of the ID is in flight when the
 //     lock is released.
 type pendingAcquire struct {
-	// The state machine uses only these three fields.
+	// The state machine uses only these four fields.
 	mode     Mode
 	inFlight bool
-	queued   bool // it is or may be in the Redis queue
+	queued   bool   // it is or may be in the Redis queue
+	number   uint64 // of the last request, among all those of the state
 
 	remote   remoteID
 	channel  string // set until Redis has said whether the client may publish there
@@ -67,6 +68,9 @@ type remoteID struct {
 	state        cleanup.RemoteState
 	cleanedUp    chan struct{} // if not nil, closed when nothing of the ID is left in Redis
 }
+
+// isLocal reports whether neither Redis nor the subscriber knows the ID, as after a refused try.
+func (r *remoteID) isLocal() bool { return r.state == cleanup.Clean && r.registration == nil }
 
 func (r *remoteID) cleanedUpLocked() <-chan struct{} {
 	if r.cleanedUp == nil {

@@ -14,6 +14,7 @@ type permit struct {
 	waiter  waiter  // the only waiter of lock, whose mu guards it until it is served
 	try     *waiter // the try that gets the result; if nil, the gate's first waiter does
 	follows bool    // it has the position of a reader that was granted
+	number  uint64  // among the permits that the gate has requested
 
 	state        permitState
 	since        time.Time     // when the state began, in real time
@@ -57,7 +58,8 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 // requestLocked starts the request for a new permit, at the given position in the Redis
 // queue, or at its end if that is 0. Client hooks see w's context.
 func (g *gate) requestLocked(w *waiter, position int64) {
-	p := &permit{gate: g, follows: position != 0}
+	g.sent++
+	p := &permit{gate: g, number: g.sent, follows: position != 0}
 	p.waiter = waiter{
 		mode: g.mode, try: w.try, ctx: w.ctx, opts: w.opts, enclosing: w.enclosing, firstRefusal: 1,
 	}

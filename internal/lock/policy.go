@@ -1,9 +1,10 @@
 package lock
 
 import (
-	"context"
 	"errors"
 	"time"
+
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A policy decides how often to call caller.acquire, and which error to return.
@@ -31,13 +32,19 @@ func waitUntilDurable(c caller, w *waiter) (*Hold, error) {
 	}
 }
 
-// tryOnce makes one attempt. It returns nil, nil if the lock is busy.
+// tryOnce makes one attempt, which other tries may share. It returns nil, nil if the lock is busy.
 func tryOnce(c caller, w *waiter) (*Hold, error) {
-	switch {
-	case c.attempt(w):
+	if c.sharedAttempt(w) || w.foundBusy() {
 		return w.result.hold, nil
-	case w.result.err == nil && w.ctx.Err() == nil:
-		return nil, nil
+	}
+	return nil, c.callError(w)
+}
+
+// tryAlone is like tryOnce, but never waits for the attempt of another queue. That would hold back
+// the other requests of a [send.BatchGroup].
+func tryAlone(c caller, w *waiter) (*Hold, error) {
+	if c.attempt(w, c.cfg.replyTimeout()) || w.foundBusy() {
+		return w.result.hold, nil
 	}
 	return nil, c.callError(w)
 }
@@ -49,7 +56,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	for n := 1; ; n++ {
 		previous := w.result
 		switch {
-		case c.attempt(w):
+		case c.attempt(w, c.cfg.replyTimeout()):
 			return w.result.hold, nil
 		case n > 1 && w.ctx.Err() != nil && errors.Is(w.result.err, errCutShort):
 			w.result = previous
@@ -79,13 +86,18 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	}
 }
 
-// attempt is acquire without waiting for other holders.
-func (c caller) attempt(w *waiter) bool {
+// attempt is acquire without waiting for other holders. It needs a timeout, because a connection
+// may hang.
+func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 	if w.ctx.Err() != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, c.cfg.replyTimeout()) // a connection may hang
-	defer cancel()
+	ctx := w.ctx
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > timeout {
+		limited := send.WithTimeout(ctx, timeout)
+		defer limited.Stop()
+		ctx = limited
+	}
 	w.try = true
 	locked := c.acquire(ctx, w)
 	if w.ctx.Err() == nil && errors.Is(w.result.err, errCutShort) { // it has had all its time

@@ -24,6 +24,9 @@ type state struct {
 	checking     bool     // a check for other waiters is in flight (see readers.go)
 	checkDelayed bool     // the last check found some or failed, so the next waits for a timer
 	lastFailed   bool     // the last request failed, so a try needs a new one
+
+	sent        uint64 // number of requests and checks so far; see waiter.predates
+	checkNumber uint64 // of the last check
 }
 
 // An action is something that the state machine wants done.
@@ -57,16 +60,24 @@ func (s *state) advance(do []action) []action {
 		s.checkDelayed = false
 		do = s.release(g, do)
 	}
-	// 3. The process requests what the first waiter needs, and nothing else.
-	if p := s.pending; p != nil && !p.inFlight && !s.needs(p.mode) {
+	// 3. The process requests what the first waiter needs, and nothing else. Tries inherit
+	// neither an answered request nor a place in the Redis queue.
+	if p := s.pending; p != nil && !p.inFlight && (!s.needs(p.mode) || s.onlyTries()) {
 		s.pending = nil
 		do = append(do, action{kind: doWithdraw, pending: p})
 	}
 	do = s.requestForFirst(do)
-	// 4. A try fails unless a reply in flight may still serve it. It never fails
-	// because of a reply that arrived before the try began.
-	if failed := s.failTries(s.isBusy, do); len(failed) > len(do) {
-		return s.advance(failed)
+	// 4. A try fails unless a reply in flight may still serve it. If none is in flight after
+	// rule 3, a holder or a waiter in this queue is in its way. Writers fail first, because
+	// that may let the readers behind them in.
+	for _, mode := range [...]Mode{Write, Read} {
+		if s.tries == 0 || !s.isBusy(mode) {
+			continue
+		}
+		hasMode := func(w *waiter) bool { return w.mode == mode }
+		if failed := s.failTries(hasMode, do); len(failed) > len(do) {
+			return s.advance(failed)
+		}
 	}
 	return do
 }
@@ -147,13 +158,21 @@ func (s *state) failFirst(mode Mode, do []action) []action {
 	return s.advance(do)
 }
 
-// isBusy reports whether it is certain that w cannot get the lock without waiting.
-func (s *state) isBusy(w *waiter) bool {
-	if s.blocker(w.mode) != nil {
+// isBusy reports whether it is certain that a queued try cannot get the lock without waiting.
+func (s *state) isBusy(mode Mode) bool {
+	if s.blocker(mode) != nil {
 		return true
 	}
 	return s.releasing == 0 && !s.checking && (s.pending == nil || !s.pending.inFlight)
 }
+
+// refuses reports whether a try would fail as soon as it was queued.
+func (s *state) refuses(mode Mode) bool {
+	return s.blocker(mode) != nil || !s.onlyTries() && !s.lastFailed && s.isBusy(mode)
+}
+
+// onlyTries reports whether no goroutine is prepared to wait for the lock.
+func (s *state) onlyTries() bool { return s.waiters.len == s.tries }
 
 // needs reports whether the first waiter needs a new grant in the given mode. A
 // writer queues in Redis even while local readers still hold the lock. It does not if their lease
@@ -182,12 +201,15 @@ func (s *state) requestForFirst(do []action) []action {
 		return do
 	}
 	mode := s.waiters.first.mode
-	retryNow := s.lastFailed && s.tries > 0 // a try cannot wait for the next poll
+	retryNow := s.lastFailed && s.tries > 0 || s.onlyTries() // a try cannot wait for the next poll
 	if g := s.grant; g != nil && g.mode == Read && mode == Read {
 		if s.checking || s.checkDelayed && !retryNow {
 			return do
 		}
 		s.checking, g.needsCheck, g.wanted = true, true, false // only newer signals count
+		s.checkDelayed = false
+		s.sent++
+		s.checkNumber = s.sent
 		return append(do, action{kind: doCheck, grant: g})
 	}
 	if !s.needs(mode) {
@@ -197,10 +219,17 @@ func (s *state) requestForFirst(do []action) []action {
 		s.pending = &pendingAcquire{mode: mode}
 	}
 	if p := s.pending; !p.inFlight && (!p.queued || retryNow) {
-		p.inFlight, p.queued = true, p.queued || s.shouldQueue()
-		do = append(do, action{kind: doRequest, pending: p})
+		p.queued = p.queued || s.shouldQueue()
+		do = s.request(p, do)
 	}
 	return do
+}
+
+func (s *state) request(p *pendingAcquire, do []action) []action {
+	s.sent++
+	p.number = s.sent
+	p.inFlight = true
+	return append(do, action{kind: doRequest, pending: p})
 }
 
 // waitsInRedis reports whether p is in the Redis queue, between two requests. A
@@ -265,6 +294,7 @@ func (s *state) tryAddHolder(mode Mode) bool {
 
 // onEnqueue handles a new call that locks.
 func (s *state) onEnqueue(w *waiter, do []action) []action {
+	w.sentBefore = s.sent
 	s.waiters.push(w)
 	if w.try {
 		s.tries++
@@ -317,11 +347,11 @@ func (s *state) onGranted(g *grant, do []action) []action {
 	return s.advance(do)
 }
 
-// onRefused handles a reply that the lock is busy. It fails the tries that
-// waited for this reply, and those behind a waiter that keeps waiting.
+// onRefused handles a reply that the lock is busy. It fails the tries that began before the
+// request, and those behind a waiter that keeps waiting. The others share the next request.
 func (s *state) onRefused(p *pendingAcquire, do []action) []action {
 	p.inFlight, s.lastFailed = false, false
-	do = s.failTries(func(w *waiter) bool { return w.mode == p.mode }, do)
+	do = s.failTries(func(w *waiter) bool { return w.mode == p.mode && w.predates(p.number) }, do)
 	if s.waiters.len > 0 && !s.waiters.first.try {
 		do = s.failTries(anyWaiter, do)
 	}
@@ -345,8 +375,7 @@ func (s *state) onRetryDue(p *pendingAcquire, do []action) []action {
 	if s.pending != p || p.inFlight {
 		return do
 	}
-	p.inFlight = true
-	return append(do, action{kind: doRequest, pending: p})
+	return s.request(p, do)
 }
 
 // onAbandoned stops waiting for p's reply. Remaining waiters get a new pendingAcquire.
@@ -381,8 +410,11 @@ func (s *state) onChecked(g *grant, result checkResult, do []action) []action {
 	if s.grant != g {
 		return s.advance(do)
 	}
-	if result == checkUnknown {
+	switch result {
+	case checkUnknown:
 		do = s.failTries(anyWaiter, do)
+	case checkFoundWaiters:
+		do = s.failTries(func(w *waiter) bool { return w.predates(s.checkNumber) }, do)
 	}
 	switch {
 	case result != checkNoWaiters:

@@ -25,7 +25,7 @@ func TestStateAllInterleavings(t *testing.T) {
 		w.retains = true
 		each = append(each, w)
 	}
-	for _, load := range []string{"0w", "0W", "0R", "0r 0w", "0r 0W"} {
+	for _, load := range []string{"0w", "0W", "0R", "0r 0w", "0r 0W", "0W 0W"} {
 		for _, w := range each {
 			w.verify(t, load)
 		}
@@ -36,7 +36,7 @@ func TestStateAllInterleavings(t *testing.T) {
 	for load, faults := range map[string][]world{
 		"0w 0w 1w": each, "0r 0w 1r": each, "0r 0r 1w": each,
 		"0W 0w 1w": each, "0R 0r 1w": each, "0r 0W 1r": each,
-		"0W 0W 1w": {{}, {lostReplies: 1}}, "0R 0W 1r": {{}, {lostReplies: 1}},
+		"0W 0W 1w": {{}, {lostReplies: 1}, {giveUps: 1}}, "0R 0W 1r": {{}, {lostReplies: 1}},
 		"0W 0R 0R":    {{}, {lostReplies: 1}},
 		"0r 0W 0w":    {{expiries: 1, lostReplies: 1}},
 		"0r 0R 0r":    {{expiries: 1, lostReplies: 1}},
@@ -119,7 +119,7 @@ type actor struct {
 	process    int
 	waiter     *waiter
 	stage      stage
-	sawOutcome bool   // a request of its process has ended since it began to wait
+	sawOutcome bool   // while it waited, a request of its process has failed, or has begun and ended
 	grantID    string // the ID of its grant
 }
 
@@ -149,8 +149,9 @@ type message struct {
 	mode    Mode
 	queues  bool
 	kind    kind
-	yes     bool // reply: the lock is granted, or others wait
-	lost    bool // reply: the ID does not hold the lock
+	yes     bool  // reply: the lock is granted, or others wait
+	lost    bool  // reply: the ID does not hold the lock
+	tries   uint8 // a bit for each actor that was trying when the request was sent
 }
 
 type kind int
@@ -296,7 +297,12 @@ func (w *world) steps(to func(what func() string, then *world)) {
 		case notStarted:
 			step(lazyf("goroutine %d locks in process %d", i, a.process), func(w *world) {
 				w.actors[i].stage = waiting
-				w.do(a.process, w.states[a.process].onEnqueue(w.renewWaiter(a.waiter), nil))
+				s := &w.states[a.process]
+				refused := a.waiter.try && s.refuses(a.waiter.mode)
+				w.do(a.process, s.onEnqueue(w.renewWaiter(a.waiter), nil))
+				if refused && w.actors[i].stage != failed {
+					w.violation = "the fast path refuses a try that might succeed"
+				}
 			})
 		case waiting:
 			if w.giveUps > 0 && !a.waiter.try {
@@ -448,6 +454,9 @@ var kindNames = [...]string{
 func (w *world) do(process int, actions []action) {
 	for _, o := range actions {
 		l := message{process: process, action: o.kind}
+		if o.kind == doRequest || o.kind == doCheck {
+			l.tries = w.trying(process)
+		}
 		switch o.kind {
 		case doHold, doFail:
 			i := slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == o.waiter })
@@ -494,11 +503,20 @@ func (w *world) do(process int, actions []action) {
 	}
 }
 
+// trying returns a bit for each actor of the process whose try has yet to end.
+func (w *world) trying(process int) (tries uint8) {
+	for i, a := range w.actors {
+		if a.process == process && a.stage == waiting && a.waiter.try {
+			tries |= 1 << i
+		}
+	}
+	return tries
+}
+
 // knows reports whether a process knows that a try fails without asking Redis: a
 // goroutine has the lock, or waits for it, and the last request got a reply.
 func (w *world) knows(s *state, mode Mode) bool {
-	return s.grant != nil && s.grant.holders > 0 && !s.lastFailed || s.grant.excludes(mode) ||
-		!s.lastFailed && s.waiters.len > s.tries ||
+	return s.grant.excludes(mode) || !s.lastFailed && s.waiters.len > s.tries ||
 		len(s.lostReads) > 0 && (mode == Write || s.firstHas(Write))
 }
 
@@ -506,8 +524,8 @@ func (w *world) knows(s *state, mode Mode) bool {
 func (w *world) receive(l message) {
 	s := &w.states[l.process]
 	for i, a := range w.actors {
-		w.actors[i].sawOutcome = a.sawOutcome ||
-			a.stage == waiting && a.process == l.process && l.kind < grantSignal
+		w.actors[i].sawOutcome = a.sawOutcome || l.tries&(1<<i) != 0 ||
+			a.stage == waiting && a.process == l.process && l.kind == noReply
 	}
 	mine := s.pending != nil && s.pending.remote.id == l.id
 	g := &grant{}
@@ -676,13 +694,14 @@ func (w *world) clone() *world {
 func clonePending(p *pendingAcquire) *pendingAcquire {
 	return &pendingAcquire{
 		mode: p.mode, inFlight: p.inFlight, queued: p.queued, remote: p.remote, round: p.round,
+		number: p.number,
 	}
 }
 
 // renewWaiter replaces an actor's waiter by an unlinked copy, and returns that.
 func (w *world) renewWaiter(old *waiter) *waiter {
 	a := &w.actors[slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == old })]
-	a.waiter = &waiter{mode: old.mode, try: old.try}
+	a.waiter = &waiter{mode: old.mode, try: old.try, sentBefore: old.sentBefore}
 	return a.waiter
 }
 
@@ -731,6 +750,8 @@ func (w *world) hash() uint64 {
 		}
 		for l := range s.waiters.from(0) {
 			put(slices.IndexFunc(w.actors, func(a actor) bool { return a.waiter == l }))
+			flags(l.try && s.pending != nil && l.predates(s.pending.number),
+				l.try && s.checking && l.predates(s.checkNumber))
 		}
 		if g := s.grant; g != nil {
 			put(number(g.remote.id), int(g.mode), g.holders)
@@ -759,6 +780,7 @@ func (w *world) hash() uint64 {
 		at := len(b)
 		put(l.process, n, int(l.action), int(l.mode), int(l.kind), w.roundsAhead(l.id, l.round))
 		flags(l.queues, l.yes, l.lost)
+		put(int(l.tries & w.trying(l.process)))
 		encoded[i] = string(b[at:])
 		b = b[:at]
 	}

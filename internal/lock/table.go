@@ -10,7 +10,7 @@ import (
 // first use, and is safe for concurrent use.
 type Table[K comparable, Q any] struct {
 	// Retire reports whether the queue of an entry is unused. If so, the entry is
-	// dropped. It is called with the Table's mutex held.
+	// dropped. It is called with the Table's mutex held. If it is nil, only calls keep an entry.
 	Retire func(*Entry[K, Q]) bool
 
 	mu      sync.Mutex // guards the rest; locked before the mutex of a queue
@@ -38,15 +38,17 @@ const (
 )
 
 // Ref returns the entry of key, which stays in t until the caller calls Unref. If there
-// is none, open initializes the queue of a new one, with the Table's mutex held.
+// is none, open initializes the queue of a new one, with the Table's mutex held. open may be nil.
 func (t *Table[K, Q]) Ref(key K, open func(*Entry[K, Q]) error) (*Entry[K, Q], error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.entries[key]
 	if e == nil {
 		e = &Entry[K, Q]{Key: key, table: t}
-		if err := open(e); err != nil {
-			return nil, err
+		if open != nil {
+			if err := open(e); err != nil {
+				return nil, err
+			}
 		}
 		if t.entries == nil {
 			t.entries = make(map[K]*Entry[K, Q])
@@ -72,7 +74,7 @@ func (e *Entry[K, Q]) evict(calls int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.calls -= calls
-	if e.calls > 0 || t.entries[e.Key] != e || !t.Retire(e) {
+	if e.calls > 0 || t.entries[e.Key] != e || t.Retire != nil && !t.Retire(e) {
 		return
 	}
 	delete(t.entries, e.Key)

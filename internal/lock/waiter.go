@@ -10,8 +10,9 @@ type waiter struct {
 	// The state machine uses only these fields.
 	prev, next *waiter
 	mode       Mode
-	try        bool // fail rather than wait for other holders, like TryLock
-	listed     bool // it is in a waiterList
+	try        bool   // fail rather than wait for other holders, like TryLock
+	listed     bool   // it is in a waiterList
+	sentBefore uint64 // how many requests its queue had started when it joined
 
 	served  bool // result is final
 	blocked bool // at a gate, it has had to wait for more than its first request
@@ -47,6 +48,13 @@ func (w *waiter) serve() {
 		close(w.wake)
 	}
 }
+
+// foundBusy reports whether an attempt has failed only because the lock was busy.
+func (w *waiter) foundBusy() bool { return w.result.err == nil && w.ctx.Err() == nil }
+
+// predates reports whether w was queued before the request with the given number began. If not, a
+// refusal of that request may be older than a release that w's caller knows of.
+func (w *waiter) predates(request uint64) bool { return w.sentBefore < request }
 
 // markWaiting wakes w's goroutine to emit Waiting, because the events of a call
 // run on the caller's goroutine. w must not have been served.

@@ -107,6 +107,7 @@ func TestPromiseSplitVotesAreNoOutage(t *testing.T) {
 }
 
 // A try whose votes are split only starts another ballot if a call still waits for it.
+// A try that comes during the request then gets one of its own.
 func TestNoBallotAfterACallHasGivenUp(t *testing.T) {
 	for name, c := range map[string]struct {
 		timeout, want time.Duration // want is 0 if it includes a random pause
@@ -115,7 +116,7 @@ func TestNoBallotAfterACallHasGivenUp(t *testing.T) {
 	}{
 		"during the ballot": {timeout: ms / 2, want: ms, wantBallots: 1},
 		"during the pause":  {timeout: ms + ms/20, wantBallots: 1},
-		"another call came": {timeout: ms / 2, secondCall: true, wantBallots: 3},
+		"another call came": {timeout: ms / 2, secondCall: true, wantBallots: 3 + 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {

@@ -1,0 +1,185 @@
+package contract_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// tryTrip is the round trip in the tests of tries.
+const tryTrip = 10 * time.Millisecond
+
+// A tryFunc is like TryDo.
+type tryFunc func(context.Context, func(context.Context) error) (bool, error)
+
+// A tryKind returns a tryFunc for locktest.Key. Only a quorum uses more than the first client.
+type tryKind func(clients []redis.UniversalClient) tryFunc
+
+func tryLocker(name string) tryKind {
+	return func(clients []redis.UniversalClient) tryFunc {
+		f := locktest.Lockers[name](clients[0], time.Minute)
+		return func(ctx context.Context, fn func(context.Context) error) (bool, error) {
+			locked, err := f.TryLockContext(ctx)
+			if !locked {
+				return false, err
+			}
+			defer f.Unlock()
+			return true, fn(ctx)
+		}
+	}
+}
+
+func tryByKey(opts ...warlock.Option) tryKind {
+	return func(clients []redis.UniversalClient) tryFunc {
+		return func(ctx context.Context, fn func(context.Context) error) (bool, error) {
+			return warlock.TryDo(ctx, clients[0], locktest.Key, time.Minute, fn, opts...)
+		}
+	}
+}
+
+var tryKinds = map[string]tryKind{
+	"Mutex":      tryLocker("Mutex"),
+	"Keyed":      tryLocker("Keyed writes"),
+	"TryRLock":   tryLocker("RWMutex reads"),
+	"TryDo":      tryByKey(),
+	"WithShared": tryByKey(warlock.WithShared()),
+	"WithLimit":  tryByKey(warlock.WithLimit(10)),
+	"a Mutex each": func(clients []redis.UniversalClient) tryFunc {
+		return func(ctx context.Context, fn func(context.Context) error) (bool, error) {
+			return warlock.NewMutex(clients[0], locktest.Key, time.Minute).TryDo(ctx, fn)
+		}
+	},
+	"Semaphore": func(clients []redis.UniversalClient) tryFunc {
+		return warlock.NewSemaphore(clients[0], locktest.Key, 1, time.Minute).TryDo
+	},
+	"quorum": func(clients []redis.UniversalClient) tryFunc {
+		persistent := warlock.QuorumPersistent()
+		return warlock.NewQuorumMutex(clients, locktest.Key, time.Minute, persistent).TryDo
+	},
+}
+
+// A tryBed is one kind of try on a key that another program holds. Its clients are connected, and
+// tryTrip away from their servers.
+type tryBed struct {
+	t       *testing.T
+	servers []*redistest.Server
+	client  *redis.Client // of the first server
+	try     tryFunc
+}
+
+func withTries(t *testing.T, kinds []string, test func(t *testing.T, b tryBed)) {
+	for _, kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				servers, clients := staleServers(t, s, kind, manyConnections)
+				b := tryBed{t: t, servers: servers, try: tryKinds[kind](clients)}
+				b.client = clients[0].(*redis.Client)
+				for i, s := range servers {
+					s.Link.SetDelay(tryTrip / 2)
+					takeConnections(t, clients[i].(*redis.Client), 4)()
+				}
+				mustMatch(t, <-b.start(t.Context()), nil)
+				time.Sleep(time.Second)
+				b.onAll("SET", locktest.Key, "other", "PX", time.Hour.Milliseconds())
+				mustMatch(t, <-b.start(t.Context()), errRefused)
+				time.Sleep(time.Second)
+				test(t, b)
+				time.Sleep(time.Second) // for the unlocks
+			})
+		})
+	}
+}
+
+func (b tryBed) onAll(command ...any) {
+	for _, s := range b.servers {
+		s.Do(command...)
+	}
+}
+
+var errRefused = errors.New("refused")
+
+// start begins a try. The channel receives nil as soon as that has the lock, errRefused, or an error.
+func (b tryBed) start(ctx context.Context) <-chan error {
+	result := make(chan error, 1)
+	go func() {
+		ran, err := b.try(ctx, func(context.Context) error {
+			result <- nil
+			time.Sleep(5 * tryTrip)
+			return nil
+		})
+		if !ran {
+			result <- cmp.Or(err, errRefused)
+		}
+	}()
+	b.servers[0].WaitIdle()
+	return result
+}
+
+// expect fails the test unless a try has the result want after exactly d.
+func (b tryBed) expect(try <-chan error, d time.Duration, want error) {
+	b.t.Helper()
+	mustMatch(b.t, locktest.WaitExactly(b.t, d, try, "the try returns"), want)
+}
+
+// Promise: a refusal is true. The lock is released while a refusal is on its way, and then another
+// try begins. With a short deadline, that one does not wait to share an attempt.
+func TestPromiseTryIsNotRefusedByAnOlderRequest(t *testing.T) {
+	for _, deadline := range []time.Duration{time.Hour, 2 * tryTrip} {
+		withTries(t, slices.Sorted(maps.Keys(tryKinds)), func(t *testing.T, b tryBed) {
+			first := b.start(t.Context())
+			time.Sleep(tryTrip * 3 / 4)
+			b.onAll("DEL", locktest.Key)
+			second := b.start(deadlineIn(t, deadline))
+			b.expect(first, tryTrip/4, errRefused)
+			mustMatch(t, locktest.WaitWithin(t, tryTrip, second, "the try returns"), nil)
+		})
+	}
+}
+
+// The older request is that of a wait which has ended.
+func TestPromiseTryIsNotRefusedForAWaiterThatHasLeft(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, m := locktest.NewMutex(s, time.Minute), locktest.NewMutex(s, time.Minute)
+		locktest.LockOnce(t, m)
+		id := locktest.Lock(t, holder).ID()
+		s.Link.SetDelay(tryTrip / 2)
+		wait := goCall(deadlineIn(t, tryTrip/4), m.LockContext)
+		time.Sleep(tryTrip * 3 / 4)
+		mustMatch(t, warlock.Release(t.Context(), s.Admin, locktest.Key, id), nil)
+		if !m.TryLock() {
+			t.Fatal("TryLock failed, although nobody holds or awaits the lock")
+		}
+		mustMatch(t, <-wait, context.DeadlineExceeded)
+		locktest.Unlock(t, m)
+		mustMatch(t, holder.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+	})
+}
+
+// A process that reads has found a writer waiting. That says nothing once the writer has left.
+func TestPromiseReaderIsNotRefusedByAnOlderCheck(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, time.Minute)
+		locktest.RLock(t, rw)
+		defer rw.RUnlock()
+		writer := locktest.Begin(t, locktest.NewRW(s, time.Minute).LockContext)
+		time.Sleep(time.Second)
+		if rw.TryRLock() {
+			t.Fatal("TryRLock passed a waiting writer")
+		}
+		writer.Cancel()
+		if !rw.TryRLock() {
+			t.Fatal("TryRLock failed, although the writer has left")
+		}
+		rw.RUnlock()
+	})
+}
