@@ -2,6 +2,7 @@ package warlock_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -29,6 +30,42 @@ func TestUncontendedAllocations(t *testing.T) {
 	}
 	if n := allocations(do); n > 100 {
 		t.Errorf("Keyed.Do with a deadline allocates %v times, want at most 100", n)
+	}
+}
+
+func TestRefusalAllocations(t *testing.T) {
+	limits := map[string]float64{"TryAcquire": 60, "Mutex": 40, "own Mutex": 0, "own Keyed": 0}
+	for name, try := range refusedTries(t) {
+		if n := allocations(try); n > limits[name] {
+			t.Errorf("%s: a refusal allocates %v times, want at most %v", name, n, limits[name])
+		}
+	}
+}
+
+// refusedTries returns functions that try a held lock, by name.
+func refusedTries(tb testing.TB) map[string]func() {
+	const key = "lock:invoice:42"
+	s := redistest.StartIfConfigured(tb)
+	client := s.Client()
+	m, own := warlock.NewMutex(client, key, time.Hour), warlock.NewMutex(s.Client(), key, time.Hour)
+	own.Lock()
+	tb.Cleanup(own.Unlock)
+	k := warlock.NewKeyed(client, "lock:account:", time.Hour)
+	k.Lock("alice")
+	tb.Cleanup(func() { k.Unlock("alice") })
+	check := func(refused bool) {
+		if !refused {
+			tb.Error("a try was not refused")
+		}
+	}
+	return map[string]func(){
+		"Mutex":     func() { check(!m.TryLock()) },
+		"own Mutex": func() { check(!own.TryLock()) },
+		"own Keyed": func() { check(!k.TryLock("alice")) },
+		"TryAcquire": func() {
+			_, err := warlock.TryAcquire(context.Background(), client, key, time.Hour)
+			check(errors.Is(err, warlock.ErrNotAcquired))
+		},
 	}
 }
 

@@ -30,3 +30,15 @@ func BenchmarkObserver(b *testing.B) {
 type nopObserver struct{}
 
 func (nopObserver) Observe(context.Context, warlock.Event) {}
+
+// BenchmarkRefusal measures tries of a lock that another client holds, or the same Mutex.
+func BenchmarkRefusal(b *testing.B) {
+	for name, try := range refusedTries(b) {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				try()
+			}
+		})
+	}
+}

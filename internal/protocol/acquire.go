@@ -29,7 +29,7 @@ type Request struct {
 	// Channel, if set, makes the server first test publishing to it.
 	Channel string
 
-	// Contended means that the lock is probably held or has waiters. The request
+	// Contended means that the lock is probably held or has waiters. A waiter's request
 	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
 
@@ -59,7 +59,12 @@ var ErrUnwanted = send.NotSent(errors.New("no call waits for the reply"))
 // multiKey returns the script that can serve r together with requests for other
 // locks, or nil. It does not queue waiters, share locks or reserve tokens.
 func (r *Request) multiKey() *send.MultiKey {
-	if r.Contended || r.Mode != Write || r.Position != 0 || r.Channel != "" || r.Reserve != 0 {
+	switch {
+	case r.Mode != Write || r.Position != 0 || r.Channel != "" || r.Reserve != 0:
+		return nil
+	case r.Round == 0:
+		return multiTry
+	case r.Contended:
 		return nil
 	}
 	return multiAcquire
@@ -75,7 +80,7 @@ func (r *Request) checkFlag() int {
 
 // args returns the arguments of acquire.lua, omitting trailing defaults.
 func (r *Request) args() []any {
-	args := make([]any, 3)
+	args := make([]any, 3, 9)
 	box(args, struct {
 		ID            string
 		TTL, FenceTTL int64
@@ -99,8 +104,10 @@ func (r *Request) args() []any {
 		return args[:8]
 	case r.CheckSubscribed:
 		return args[:7]
+	case r.Position != 0:
+		return args[:6]
 	}
-	return args[:6]
+	return args[:5]
 }
 
 // An AcquireReply is the reply to a Request: either a grant or a refusal.

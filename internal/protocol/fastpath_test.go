@@ -15,6 +15,7 @@ import (
 // replacement that disables it.
 var fastPaths = map[string]string{
 	"local granted = free":                   "local granted = false",
+	"local holder = ROUND == '0' and ":       "local holder = false and ",
 	"if behind_writer then":                  "if false then",
 	"if (holder == ID or marked) and ":       "if false and ",
 	"if holder == ID and not LAST_USED then": "if false then",

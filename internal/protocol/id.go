@@ -161,7 +161,9 @@ func parseLabel(id string) (owner string, limit int) {
 	if err != nil || !isUniquePart(unique) || !isPrintable(rest) || len(owner) > MaxOwner {
 		return "", 0
 	}
-	limit, _ = strconv.Atoi(digits)
+	if digits != "" { // the error would allocate
+		limit, _ = strconv.Atoi(digits)
+	}
 	return owner, max(limit, 0)
 }
 

@@ -48,11 +48,11 @@ const (
 // The exception is PEXPIRE for a waiter. A waiter may not need it until the queue's
 // keys have aged, and an ACL change at that moment must not end the wait.
 var pathCommands = map[pathSet]string{
-	pathReply:      "SELECT CLIENT READONLY CLUSTER EVALSHA TIME ZCARD",
+	pathReply:      "SELECT CLIENT READONLY CLUSTER EVALSHA",
 	pathEval:       "EVAL",
-	pathGrant:      "SET",
+	pathGrant:      "TIME ZCARD SET",
 	pathRefuse:     "GET",
-	pathQueue:      "HSET PTTL PEXPIRE ZADD ZRANGE",
+	pathQueue:      "TIME ZCARD HSET PTTL PEXPIRE ZADD ZRANGE",
 	pathReadTTL:    "PTTL",
 	pathRequeue:    "ZSCORE",
 	pathJoin:       "GET ZREM",

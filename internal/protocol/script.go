@@ -40,6 +40,7 @@ var (
 	inspectScript    = newScript("inspect.lua")
 
 	multiAcquire = newMultiKey("multikey/acquire.lua", 3)
+	multiTry     = newMultiKey("multikey/try.lua", 3)
 	multiRenew   = newMultiKey("multikey/renew.lua", 4)
 	multiRelease = newMultiKey("multikey/release.lua", 1)
 )
@@ -90,8 +91,8 @@ func sourceOf(name string) string {
 	}
 	var source strings.Builder
 	for line := range strings.Lines(string(text)) {
-		if op, ok := strings.CutPrefix(line, "--include "); ok {
-			source.WriteString(sourceOf(strings.TrimSpace(op)))
+		if op, ok := strings.CutPrefix(strings.TrimSpace(line), "--include "); ok {
+			source.WriteString(sourceOf(op))
 		} else if !strings.HasPrefix(line, "--") {
 			source.WriteString(line)
 		}

@@ -6,7 +6,7 @@ import "github.com/redis/go-redis/v9"
 // saves a third of the server's time, and makes 256 busy keys 30 to 40% faster.
 //
 // For each command, the script takes the command's first Keys keys and first Args
-// arguments. The reply has one integer per command: the command's reply, or 0 if
+// arguments. The reply has one element per command: the command's reply, or 0 if
 // the script skipped it. A command has the same effect as if sent alone, or none.
 // If the script skips a command or fails, the command is sent again on its own.
 //
@@ -135,14 +135,23 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 	}
 	replies, _ := result.Reply.([]any)
 	for i, r := range item.requests {
-		if len(replies) == len(item.requests) {
-			if reply, _ := replies[i].(int64); reply != 0 {
-				r.result = Result{Reply: replies[i]}
-				continue
-			}
+		if len(replies) == len(item.requests) && isServed(replies[i]) {
+			r.result = Result{Reply: replies[i]}
+			continue
 		}
 		more = append(more, &batchItem{requests: []*request{r}})
 	}
 	q.earnLocked(item.multiKey, len(item.requests)-len(more)-skipCost*len(more))
 	return more
+}
+
+// isServed reports whether an element of a MultiKey's reply is that of a command.
+func isServed(element any) bool {
+	switch element := element.(type) {
+	case int64:
+		return element != 0
+	case []any:
+		return true
+	}
+	return false
 }

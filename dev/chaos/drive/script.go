@@ -28,6 +28,7 @@ var scripts = map[string]Script{
 	"server/release.lua":   {Does: checker.Release},
 	"minhold.lua":          {Does: checker.Release},
 	"multikey/acquire.lua": {Does: checker.Acquire, MultiKey: true},
+	"multikey/try.lua":     {Does: checker.Acquire, MultiKey: true},
 	"multikey/renew.lua":   {Does: checker.Renew, MultiKey: true},
 	"multikey/release.lua": {Does: checker.Release, MultiKey: true},
 	"voter/acquire.lua":    {Does: checker.Acquire, Votes: true},

@@ -25,4 +25,7 @@ ARGV[#ARGV] = nil
 
 local LOCK, FENCE, QUEUE, WAITERS, READERS, DEADLINES = unpack(KEYS)
 local READ_MARKER = 'warlock:readers'
+local PERMIT_MARKER = 'warlock:permits'
+local PERMIT_TOKENS = '16' -- reserved above each permit's own
+local MAX_HOLDER = 1024 -- bytes of the holder's ID in a refusal
 local FENCE_LIFETIME = 120000 -- ms

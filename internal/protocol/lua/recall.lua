@@ -54,7 +54,7 @@ end
 -- Refuses ID and, where needed, recalls the lock from its writer or readers.
 local function refuse_and_recall(holder, shared, more)
   if ROUND == '0' and redis.call('ZCARD', QUEUE) == 0 and recall_idle(holder, shared) then
-    return {redis.call('PTTL', LOCK), RECALLED, 0, 1, string.sub(holder, 1, 1024)}
+    return {redis.call('PTTL', LOCK), RECALLED, 0, 1, string.sub(holder, 1, MAX_HOLDER)}
   end
   if not shared then
     return refuse(holder, nil, more)

@@ -24,7 +24,7 @@ local function refuse(holder, hands_off, more, left)
     end
   end
   local remaining = more and 0 or left or redis.call('PTTL', LOCK)
-  holder = string.sub(holder, 1, 1024)
+  holder = string.sub(holder, 1, MAX_HOLDER)
   local flags = (reachable and 1 or 0) + (requeued and 2 or 0)
-  return {remaining, hands_off and 1 or 0, position, flags, holder}
+  return {remaining, hands_off and position > 0 and 1 or 0, position, flags, holder}
 end

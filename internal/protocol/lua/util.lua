@@ -9,10 +9,6 @@ local MAX_TTL = 31536000000
 -- continues the work. SMALL_BATCH bounds incidental scans and cleanup.
 local MAX_NOTIFIED, MAX_DROPPED, MAX_GRANTED, SMALL_BATCH = 64, 64, 16, 8
 
--- The marker of a semaphore, and the tokens reserved above each permit's own.
-local PERMIT_MARKER = 'warlock:permits'
-local PERMIT_TOKENS = '16'
-
 -- Formats an integer. Large numbers must be passed to commands as strings, because
 -- Redis 7.2.0 and Valkey 7.2.5 format 200000000 as 2e+08. %d is faster, but is
 -- limited to 32 bits on some servers.

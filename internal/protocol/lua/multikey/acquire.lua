@@ -4,42 +4,15 @@
 -- KEYS     3 per request: the lock, its fence and its queue (see lock.lua)
 -- ARGV     3 per request: the first three of server/acquire.lua
 -- reply    one number per request: the fencing token, or 0 if it was skipped
---
--- Behind a sharding proxy, this server may be the wrong one for any lock but the
--- first. So a lock is only granted if it was recently held here by other means: its
--- own script has granted it, or a renewal has found it. The fence's expiry shows that,
--- and this script leaves it alone. Otherwise a fence on the wrong server, as after
--- resharding, would count for as long as the lock is in use. The last token must be
--- recent too, because the expiry of a longer lease's fence says nothing about its age.
 
 --include lock.lua
 --include checkkeys.lua
 --include time.lua
-
--- What counts as recent (ms). The TTL is a limit too, so that the fence still
--- outlives its token by FENCE_LIFETIME.
-local MAX_AGE = 10000
-
-local now = tonumber(NOW)
-
-local function acquire(id, ttl, fence_ttl)
-  local age = fence_ttl - redis.call('PTTL', FENCE)
-  local last = age >= 0 and age < math.min(ttl, MAX_AGE) and tonumber(redis.call('GET', FENCE))
-  local recent = last and last < now and last > now - MAX_AGE * 1000
-  if not recent or redis.call('ZCARD', QUEUE) > 0 then
-    return 0
-  end
-  local granted = redis.call('SET', LOCK, id, 'NX', 'PX', ttl)
-  if not granted then
-    return 0
-  end
-  redis.call('SET', FENCE, NOW, 'KEEPTTL')
-  return now
-end
+--include multikey/grant.lua
 
 local replies = {}
 for i = 1, #KEYS, 3 do
   LOCK, FENCE, QUEUE = KEYS[i], KEYS[i + 1], KEYS[i + 2]
-  replies[#replies + 1] = acquire(ARGV[i], ARGV[i + 1], ARGV[i + 2])
+  replies[#replies + 1] = grant(ARGV[i], ARGV[i + 1], ARGV[i + 2])
 end
 return replies

@@ -21,9 +21,9 @@
 --          refused: an array of 5 or 6
 --            1. ms until the holder's lease expires; 0 to retry at once, -1 if
 --               it never expires
---            2. 1 if the holder, or the waiter in front of the ID, will hand the
---               lock off with a notification. 2 if the ID did not queue and the
---               lock, which may be idle, was recalled (see recall.lua). Else 0
+--            2. 1 if the ID is queued, and the holder or the waiter in front will
+--               hand the lock off with a notification. 2 if the ID did not queue and
+--               the lock, which may be idle, was recalled (see recall.lua). Else 0
 --            3. the position in the queue, or 0 if not queued
 --            4. 0 if NUMSUB found no subscriber, else 1; plus 2 if the script
 --               ran ZSCORE (see permissions.go)
@@ -43,10 +43,9 @@
 
 --include lock.lua
 --include checkkeys.lua
---include time.lua
 
 local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE, CHANNEL = unpack(ARGV)
-local MARKER = MODE and (MODE == 'r' and READ_MARKER or MODE == 'p' and 'warlock:permits')
+local MARKER = MODE and (MODE == 'r' and READ_MARKER or MODE == 'p' and PERMIT_MARKER)
 
 if CHANNEL then
   local published = redis.pcall('PUBLISH', CHANNEL, '')
@@ -55,8 +54,22 @@ if CHANNEL then
   end
 end
 
+-- Fast paths for a try on a held lock. contend is equivalent but slower to set up.
+local holder = ROUND == '0' and redis.call('GET', LOCK)
+--include writer.lua
+if other_writer then
+  redis.call('ZREM', QUEUE, '') -- see require_master
+  return {redis.call('PTTL', LOCK), 0, 0, 1, holder}
+end
+
+--include time.lua
+
 -- ZCARD fails if the queue has the wrong type, so it precedes the first write.
 local waiting = redis.call('ZCARD', QUEUE)
+if holder == READ_MARKER or holder == PERMIT_MARKER then
+  --include server/shared.lua
+end
+
 local free = false
 if waiting == 0 then
   free = redis.call('SET', LOCK, MARKER or ID, 'NX', 'PX', TTL)
@@ -79,7 +92,7 @@ if granted and MARKER then
 end
 if granted then
   local highest, ttl = NOW, FENCE_TTL
-  local reserve = MODE == 'p' and 16 or RESERVE -- PERMIT_TOKENS
+  local reserve = MODE == 'p' and PERMIT_TOKENS or RESERVE
   if reserve and reserve ~= '0' then
     highest = string.format('%.0f', NOW + reserve)
     ttl = string.format('%.0f', FENCE_TTL + math.ceil(reserve / 1000))
@@ -95,9 +108,9 @@ RESERVE = RESERVE or '0'
 ROUND = ROUND or '1'
 POSITION = POSITION or '0'
 MODE = IS_READER and 'r' or 'w'
-local holder = not free and redis.call('GET', LOCK)
+holder = not free and (holder or redis.call('GET', LOCK))
 local behind_writer = holder and holder ~= ID and holder ~= READ_MARKER and
-  holder ~= 'warlock:permits' and ROUND ~= '0'
+  holder ~= PERMIT_MARKER and ROUND ~= '0'
 
 --include util.lua
 --include waiters.lua

@@ -25,7 +25,7 @@ local ID, LAST_USED = ARGV[1], ARGV[2]
 -- Fast path for the only holder, without waiters. It grants nothing, so it need not
 -- check the keys.
 local holder = redis.call('GET', LOCK)
-local marked = holder == READ_MARKER or holder == 'warlock:permits'
+local marked = holder == READ_MARKER or holder == PERMIT_MARKER
 if (holder == ID or marked) and not LAST_USED and redis.pcall('ZCARD', QUEUE) == 0 then
   if not marked then
     redis.call('DEL', LOCK)

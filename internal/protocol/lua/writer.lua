@@ -1,0 +1,8 @@
+-- writer.lua decides whether the lock's value alone refuses a try. That is so if
+-- it names another writer, unless that may be retaining the lock (see recall.lua).
+-- The pattern is a cheap form of has_flag: other scripts handle its false matches.
+--
+-- Uses: ID holder
+
+local other_writer = holder and holder ~= ID and #holder <= MAX_HOLDER and
+  holder ~= READ_MARKER and holder ~= PERMIT_MARKER and not string.find(holder, '^:%d+r', 37)
