@@ -65,8 +65,9 @@ func keys(key string) (names [keyCount]string, err error) {
 // companionOf returns key's suffix if key looks like a companion key, or "".
 func companionOf(key string) string {
 	for _, c := range companions {
-		wrapped := strings.HasPrefix(key, untaggedPrefix) && strings.HasSuffix(key, "}"+c)
-		if wrapped || strings.HasSuffix(key, taggedSuffix+c) {
+		base, ok := strings.CutSuffix(key, c)
+		wrapped := strings.HasPrefix(base, untaggedPrefix) && strings.HasSuffix(base, "}")
+		if ok && (wrapped || strings.HasSuffix(base, taggedSuffix)) {
 			return c
 		}
 	}
