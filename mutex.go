@@ -122,11 +122,15 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // does not queue, so it also fails while others are waiting. On an error it logs
 // the error and returns false. Call Unlock only if TryLock returned true.
 //
-// TryLock takes one round trip, or none if this process knows that m is locked,
-// and times out after the TTL. If another process retains the lock (see
-// [WithRetention]), TryLock retries until that process responds, for at most
-// 50 ms or a tenth of the TTL, whichever is shorter. The first call of a wrapper
-// or a client with hooks takes one more round trip.
+// TryLock finds the lock busy only if it was held or awaited at some moment during
+// the call. It takes one round trip, or none if this process knows that m is locked,
+// and times out after the TTL. A call that arrives during another's request may wait
+// for two round trips, because such calls share the next request.
+//
+// If another process retains the lock (see [WithRetention]), TryLock retries until
+// that process responds, for at most 50 ms or a tenth of the TTL, whichever is
+// shorter. The first call of a wrapper or a client with hooks takes one more round
+// trip.
 func (m *Mutex) TryLock() bool { return m.lock.TryLock(lock.Write) }
 
 // TryLockContext is like [Mutex.TryLock] but returns errors instead of logging

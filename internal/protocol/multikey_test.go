@@ -42,6 +42,8 @@ var lockStates = []string{
 	"try a:1; acquire a:3",
 	"try a:1 read",
 	"try a:2 read; acquire a:3",
+	"try a:2; acquire a:3",
+	"try a:2 permit=1",
 	"try a:4r",
 	"try a:4r; acquire a:3",
 	"try a:4r; in-use a:4r",
@@ -91,6 +93,9 @@ func TestBatchedMatchesIndividual(t *testing.T) {
 // between runs a request of p in a batch, between two requests for other locks.
 func (b *batcher) between(p *player, request string) (reply []string, sent int64) {
 	neighbor := acquireCall
+	if strings.HasPrefix(request, "try") {
+		neighbor = tryCall
+	}
 	if strings.HasPrefix(request, "renew") {
 		b.each(2, acquireCall)
 		neighbor = renewCall
@@ -185,6 +190,7 @@ func batcherOf(tb testing.TB, client *redis.Client) *batcher {
 		},
 	})
 	b.each(2, acquireCall)
+	b.each(2, tryCall)
 	b.each(2, renewCall)
 	b.each(2, releaseCall)
 	return b
@@ -221,7 +227,7 @@ func (b *batcher) each(n int, call lockCall) int64 {
 func (b *batcher) together(fs ...func(context.Context)) int64 {
 	pipeline := direct(b.client).NewPipeline()
 	b.Sender = eager{pipeline}
-	for _, call := range []lockCall{acquireCall, renewCall, releaseCall} {
+	for _, call := range []lockCall{acquireCall, tryCall, renewCall, releaseCall} {
 		b.batch(b.serve(-1, call)) // earns the credit for one merged batch
 	}
 	b.Sender = pipeline
@@ -258,7 +264,15 @@ func (b *batcher) batch(fs ...func(context.Context)) {
 type lockCall func(ctx context.Context, l *protocol.Lock) string
 
 func acquireCall(ctx context.Context, l *protocol.Lock) string {
-	g, err := l.Acquire(ctx, protocol.Request{ID: id(1, 1), TTL: ttl, Round: 1})
+	return requestCall(ctx, l, protocol.Request{ID: id(1, 1), TTL: ttl, Round: 1})
+}
+
+func tryCall(ctx context.Context, l *protocol.Lock) string {
+	return requestCall(ctx, l, protocol.Request{ID: id(1, 1), TTL: ttl})
+}
+
+func requestCall(ctx context.Context, l *protocol.Lock, r protocol.Request) string {
+	g, err := l.Acquire(ctx, r)
 	if err == nil && !g.Granted {
 		return refusal(g)
 	}

@@ -21,7 +21,9 @@ func TestReplicaDoesNotRefuse(t *testing.T) {
 	locks := []*protocol.Lock{
 		waitedFor(t, client, "written", protocol.Write),
 		waitedFor(t, client, "read", protocol.Read),
+		waitedFor(t, client, "read, no waiter", protocol.Read),
 	}
+	replica.Do("DEL", "warlock:{read, no waiter}:queue")
 	host, port, err := net.SplitHostPort(master.Addr)
 	if err != nil {
 		t.Fatal(err)

@@ -21,6 +21,8 @@ const (
 	luaShare     = "internal/protocol/lua/share.lua"
 	luaWaiters   = "internal/protocol/lua/waiters.lua"
 	luaVoter     = "internal/protocol/lua/voter/"
+	luaShared    = "internal/protocol/lua/server/shared.lua"
+	luaWriter    = "internal/protocol/lua/writer.lua"
 	luaRenew     = "internal/protocol/lua/renew.lua"
 	goLease      = "internal/lease/lease.go"
 	goSubscriber = "internal/notify/subscriber.go"
@@ -32,6 +34,7 @@ const (
 	goReleaser   = "internal/lock/releaser.go"
 	goState      = "internal/lock/state.go"
 	goGate       = "internal/lock/gate.go"
+	goSharedTry  = "internal/lock/sharedtry.go"
 	goObserve    = "internal/lock/observe.go"
 )
 
@@ -104,7 +107,7 @@ var mutants = []mutant{
 	{"a wanted grant is not released", []edit{{goState,
 		"(g.finished || g.wanted || s.waiters.len > 0)", "(g.finished || s.waiters.len > 0)"}}},
 	{"an unneeded acquisition is not withdrawn", []edit{{goState,
-		"!p.inFlight && !s.needs(p.mode) {", "false {"}}},
+		"(!s.needs(p.mode) || s.onlyTries()) {", "false {"}}},
 	{"local readers join although a writer waits", []edit{{goState,
 		"return !g.wanted && !g.needsCheck\n", "return true\n"}}},
 	{"a reader does not check for waiters", []edit{{goGrant,
@@ -113,9 +116,9 @@ var mutants = []mutant{
 		" and redis.call('ZCARD', QUEUE) == 0 then", " then"}}},
 	{"the multi-key script renews another holder's lease", []edit{{luaMultiKey + "renew.lua",
 		"redis.call('GET', LOCK) ~= id or", "not redis.call('GET', LOCK) or"}}},
-	{"the multi-key script grants a lock without a fence", []edit{{luaMultiKey + "acquire.lua",
+	{"the multi-key script grants a lock without a fence", []edit{{luaMultiKey + "grant.lua",
 		"if not recent or ", "if "}}},
-	{"the multi-key script prolongs a fence", []edit{{luaMultiKey + "acquire.lua",
+	{"the multi-key script prolongs a fence", []edit{{luaMultiKey + "grant.lua",
 		"NOW, 'KEEPTTL')", "NOW, 'PX', fence_ttl)"}}},
 	{"requests are merged although they are skipped", []edit{{"internal/send/multikey.go",
 		"-skipCost*len(more)", ""}}},
@@ -598,4 +601,50 @@ var mutants = []mutant{
 		" || IsStillReadOnly(err)", ""}}},
 	{"a trial's budget omits the connections it closes", []edit{{"internal/send/readonly.go",
 		"l.repeats.refill(server)", ""}}},
+	{"a try is refused by an older request", []edit{{goState,
+		" && w.predates(p.number) }", " }"}}},
+	{"a try inherits a waiter's refusal", []edit{{goState,
+		" || s.onlyTries()) {", ") {"}}},
+	{"a try is refused by an older check", []edit{{goState,
+		" || s.onlyTries() //", " //"}}},
+	{"a try is refused by a check in flight", []edit{{goState,
+		"return w.predates(s.checkNumber)", "return true"}}},
+	{"a reader's try fails with a writer's", []edit{{goState,
+		"[...]Mode{Write, Read}", "[...]Mode{Read, Write}"}}},
+	{"a local refusal hides an outage", []edit{{goState,
+		"!s.onlyTries() && !s.lastFailed &&", "!s.onlyTries() &&"}}},
+	{"a try at a gate is refused by an older request", []edit{{goGate,
+		"!w.predates(p.number)", "false"}}},
+	{"tries share the attempt in flight", []edit{{goSharedTry,
+		"s.current.end(new(answer.refusal))", "s.endAllLocked(new(answer.refusal))"}}},
+	{"tries share no refusal", []edit{{goSharedTry,
+		"s.current.end(new(answer.refusal))", "s.current.end(nil)"}}},
+	{"tries share no grant", []edit{{goSharedTry,
+		"new(answer.hold.grant.asRefusal())", "nil"}}},
+	{"a reader's try refuses other readers", []edit{{goSharedTry,
+		"w.mode != Write || ", ""}}},
+	{"a failed attempt refuses other tries", []edit{{goSharedTry,
+		"w.foundBusy() && ", ""}}},
+	{"tries wait for a hung attempt", []edit{{goSharedTry,
+		"AfterFunc(patience,", "AfterFunc(time.Hour,"}}},
+	{"a try with little time waits for another", []edit{{goSharedTry,
+		"min(maxPatience, timeout/2)", "maxPatience"}}},
+	{"a shared refusal keeps the leader's time", []edit{{goSharedTry,
+		"w.result.refusal.at = c.cfg.clock.Now()", ""}}},
+	{"a replica refuses a try", []edit{{luaAcquire,
+		"redis.call('ZREM', QUEUE, '')", ""}}},
+	{"a replica refuses a try of a shared lock", []edit{{luaShared,
+		"redis.call('ZREM', QUEUE, '')", ""}}},
+	{"a replica refuses a batch of tries", []edit{{luaMultiKey + "try.lua",
+		"redis.call('ZREM', KEYS[3], '')", ""}}},
+	{"a try does not recall a writer", []edit{{luaWriter,
+		"'^:%d+r'", "'^never'"}}},
+	{"a try does not recall readers", []edit{{luaShared,
+		"'^:%d+r'", "'^never'"}}},
+	{"a repeated try is refused by itself", []edit{{luaWriter,
+		"holder ~= ID and ", ""}}},
+	{"a repeated try is refused by its own permit", []edit{{luaShared,
+		"not redis.call('ZSCORE', READERS, ID)", "true"}}},
+	{"an expired permit refuses a try", []edit{{luaShared,
+		"if left > 0 and", "if first and"}}},
 }

@@ -222,7 +222,7 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 	lockAll()
 	lockAll() // the next batch is merged
 	time.Sleep(time.Millisecond)
-	other.Lock("3") // LockAll will release the later IDs and wait
+	other.RLock("3") // LockAll will try it again alone, release the later IDs, and wait
 	var requests atomic.Int64
 	nth := func() {
 		if requests.Add(1) == n+1 {
@@ -232,7 +232,7 @@ func testHookBreaksLockAll(t *testing.T, s *redistest.Server, moment string, n i
 	at.Store(&nth)
 	ended := goRecover(lockAll)
 	s.WaitIdle()
-	other.Unlock("3")
+	other.RUnlock("3")
 	v := locktest.WaitWithin(t, repeatReleaseDelay, ended, "LockAll ends")
 	if requests.Load() <= n {
 		t.Fatalf("LockAll made only %d requests", requests.Load())

@@ -168,7 +168,8 @@ func TestPromiseTryIsNotRefusedForAWaiterThatHasLeft(t *testing.T) {
 // A process that reads has found a writer waiting. That says nothing once the writer has left.
 func TestPromiseReaderIsNotRefusedByAnOlderCheck(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		rw := locktest.NewRW(s, time.Minute)
+		var link redistest.Link
+		rw := warlock.NewRWMutex(link.Client(s), locktest.Key, time.Minute)
 		locktest.RLock(t, rw)
 		defer rw.RUnlock()
 		writer := locktest.Begin(t, locktest.NewRW(s, time.Minute).LockContext)
@@ -176,9 +177,16 @@ func TestPromiseReaderIsNotRefusedByAnOlderCheck(t *testing.T) {
 		if rw.TryRLock() {
 			t.Fatal("TryRLock passed a waiting writer")
 		}
+		link.SetDelay(tryTrip / 2)
+		first := make(chan bool, 1)
+		go func() { first <- rw.TryRLock() }()
+		time.Sleep(tryTrip * 3 / 4)
 		writer.Cancel()
 		if !rw.TryRLock() {
 			t.Fatal("TryRLock failed, although the writer has left")
+		}
+		if <-first {
+			t.Error("TryRLock passed a waiting writer")
 		}
 		rw.RUnlock()
 	})

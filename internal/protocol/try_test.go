@@ -1,0 +1,77 @@
+package protocol_test
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+func TestRefusalRunsFewCommands(t *testing.T) {
+	t.Parallel()
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		p := newPlayer(t, s)
+		commands := func() int {
+			n, _ := strconv.Atoi(s.Info("total_commands_processed"))
+			return n
+		}
+		for _, c := range []struct {
+			state, try string
+			want       int // in the script
+		}{
+			{"try a:1", "try b:1", 3},
+			{"try a:1; acquire a:2", "try b:1 read", 3},
+			{"try a:1 read", "try b:1", 7},
+			{"try a:1 permit=1; acquire a:2 permit=1", "try b:1 permit=1", 7},
+		} {
+			for command := range strings.SplitSeq("FLUSHALL; "+c.state, "; ") {
+				p.do(command)
+			}
+			start := commands()
+			p.do("PING") // stands for EVALSHA, and shows what measuring costs
+			before := commands()
+			reply := p.do(c.try)[0]
+			got := commands() - before - (before - start)
+			if got != c.want || !strings.HasPrefix(reply, "refused") {
+				t.Errorf("%s; %s: %s after %d commands, want a refusal after %d",
+					c.state, c.try, reply, got, c.want)
+			}
+		}
+	})
+}
+
+// tryWith returns a lockCall that succeeds if the result of a try by another ID contains want.
+func tryWith(want string) lockCall {
+	return func(ctx context.Context, l *protocol.Lock) string {
+		got := requestCall(ctx, l, protocol.Request{ID: id(2, 1), TTL: ttl, Contended: true})
+		if strings.Contains(got, want) {
+			return "ok"
+		}
+		return "got " + got + ", want " + want
+	}
+}
+
+func TestBatchOfRefusalsIsOneCommand(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		b := newBatcher(t, s)
+		b.each(10, acquireCall)
+		if sent := b.each(10, tryWith("refused")); sent != 1 {
+			t.Errorf("the tries took %d commands, want 1", sent)
+		}
+	})
+}
+
+// A server that takes no writes may be cut off from a new master, like a replica.
+func TestBatchIsNotRefusedWithoutWrites(t *testing.T) {
+	t.Parallel()
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		b := newBatcher(t, s)
+		b.each(2, acquireCall)
+		s.Do("CONFIG", "SET", "min-replicas-to-write", 1)
+		defer s.Do("CONFIG", "SET", "min-replicas-to-write", 0)
+		b.batch(b.serve(0, tryWith("NOREPLICAS")), b.serve(1, tryWith("NOREPLICAS")))
+	})
+}
