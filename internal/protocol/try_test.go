@@ -30,11 +30,9 @@ func TestRefusalRunsFewCommands(t *testing.T) {
 			for command := range strings.SplitSeq("FLUSHALL; "+c.state, "; ") {
 				p.do(command)
 			}
-			start := commands()
-			p.do("PING") // stands for EVALSHA, and shows what measuring costs
 			before := commands()
-			reply := p.do(c.try)[0]
-			got := commands() - before - (before - start)
+			reply := p.run(split(c.try))
+			got := commands() - before - 2 // INFO, and the script itself
 			if got != c.want || !strings.HasPrefix(reply, "refused") {
 				t.Errorf("%s; %s: %s after %d commands, want a refusal after %d",
 					c.state, c.try, reply, got, c.want)
