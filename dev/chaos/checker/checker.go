@@ -46,8 +46,8 @@ type Report struct {
 // ReadSuffix is appended to a lock kind in Report.Kinds for grants to readers.
 const ReadSuffix = ", read"
 
-// Safety checks holders, tokens and errors. A slow machine cannot cause a false
-// positive. h must not be used concurrently.
+// Safety checks holders, tokens, refusals and errors. A slow machine cannot cause a
+// false positive. h must not be used concurrently.
 func Safety(h *History) *Report {
 	h.prepare()
 	r := &Report{Kinds: make(map[string]int)}
@@ -55,7 +55,8 @@ func Safety(h *History) *Report {
 	overlaps, exempted := checkOverlap(h)
 	r.Exempted = exempted
 	r.Violations = slices.Concat(checkModel(h, maxSteps), overlaps, checkDeadlines(h),
-		checkTokens(h), checkRevived(h), checkLocalOverlap(h), checkLocalLimit(h), checkCalls(h))
+		checkTokens(h), checkRevived(h), checkLocalOverlap(h), checkLocalLimit(h), checkCalls(h),
+		checkStaleRefusals(h))
 	return r
 }
 

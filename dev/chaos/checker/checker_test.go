@@ -738,6 +738,7 @@ func TestCheckers(t *testing.T) { runCases(t, basicCases) }
 
 var safetyCheckers = []string{
 	"model", "overlap", "deadline", "tokens", "revived", "local overlap", "local limit", "calls",
+	"stale refusal",
 }
 
 func runCases(t *testing.T, histories map[string]testCase) {

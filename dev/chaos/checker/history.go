@@ -43,6 +43,10 @@ type History struct {
 	Shortfalls []Shortfall // chronological; quorum runs only
 	LostVotes  []LostVote
 
+	// ServersWatched says that Occupancies is complete. Only then does the model check refusals.
+	ServersWatched bool
+	Occupancies    []*Occupancy
+
 	// Set by prepare, and keyed by lease ID.
 	lastAlive    map[string]Instant // send time of the last request that kept the lease alive
 	aliveUntil   map[string]Instant // earliest time at which the lease can expire

@@ -29,11 +29,14 @@ import (
 // Permits share a key like readers, up to the highest limit of any op on the key. A
 // permit's release may continue in the background, so it has an earliest end instead
 // of an unlocking call.
+//
+// A refused try is a call too; see refusals.go.
 
 // A holder is an op that holds the key in some state.
 type holder struct {
-	op   *Op
-	ends Instant // earliest time at which the hold may end without an unlock
+	op      *Op
+	ends    Instant // earliest time at which the hold may end without an unlock
+	refuses bool    // see call.refuses
 }
 
 // A state is the state of one key.
@@ -41,9 +44,10 @@ type state struct {
 	now           Instant // no call takes effect earlier
 	token, writer int64   // highest token of any op, and of any writer
 	holders       []holder
+	refusals      int // how many have taken effect
 }
 
-// A call is a locking or an unlocking call of an op.
+// A call is a locking or an unlocking call of an op, or a refused try.
 type call struct {
 	*Op
 	unlocks bool
@@ -54,6 +58,8 @@ type call struct {
 	ends    Instant // lock: earliest time at which the hold may end without an unlock
 	limit   int     // permit: how many may be held at once
 	lossy   bool    // unlock: servers may have lost the lease unnoticed
+	refuses bool    // lock: its hold makes refusals legal
+	rank    int     // refusal: how many take effect before it
 }
 
 var seed = maphash.MakeSeed()
@@ -72,10 +78,24 @@ var model = porcupine.Model{
 
 // step reports whether c is legal in s, and returns the resulting state.
 func (s *state) step(c *call) (bool, any) {
-	if c.unlocks {
+	switch {
+	case !c.granted():
+		return s.refuse(c)
+	case c.unlocks:
 		return s.unlock(c)
 	}
 	return s.lock(c)
+}
+
+func (s *state) refuse(c *call) (bool, any) {
+	held := slices.ContainsFunc(s.holders, func(h holder) bool { return h.refuses })
+	if !held || c.rank != s.refusals || s.now > c.Refused {
+		return false, nil
+	}
+	next := *s
+	next.now = max(s.now, c.Called)
+	next.refusals++
+	return true, &next
 }
 
 func (s *state) lock(c *call) (bool, any) {
@@ -95,7 +115,7 @@ func (s *state) lock(c *call) (bool, any) {
 	if now > c.Granted || !rises && !c.late {
 		return false, nil
 	}
-	next := &state{now: now, token: s.token, writer: s.writer}
+	next := &state{now: now, token: s.token, writer: s.writer, refusals: s.refusals}
 	if !c.split {
 		next.token = max(s.token, c.Token)
 	}
@@ -104,7 +124,7 @@ func (s *state) lock(c *call) (bool, any) {
 			next.holders = append(next.holders, h)
 		}
 	}
-	next.holders = append(next.holders, holder{c.Op, c.ends})
+	next.holders = append(next.holders, holder{op: c.Op, ends: c.ends, refuses: c.refuses})
 	if c.mode() == 0 && !c.split {
 		next.writer = max(s.writer, c.Token)
 	}
@@ -125,7 +145,9 @@ func (s *state) permitFree(limit int) Instant {
 }
 
 func (s *state) unlock(c *call) (bool, any) {
-	next := &state{now: max(s.now, c.UnlockCalled), token: s.token, writer: s.writer}
+	next := &state{
+		now: max(s.now, c.UnlockCalled), token: s.token, writer: s.writer, refusals: s.refusals,
+	}
 	if next.now > c.Unlocked {
 		return false, nil
 	}
@@ -139,7 +161,7 @@ func (s *state) unlock(c *call) (bool, any) {
 }
 
 func (s *state) equal(o *state) bool {
-	if s.now != o.now || s.token != o.token || s.writer != o.writer ||
+	if s.now != o.now || s.token != o.token || s.writer != o.writer || s.refusals != o.refusals ||
 		len(s.holders) != len(o.holders) {
 		return false
 	}
@@ -164,7 +186,10 @@ func (o *Op) String() string {
 }
 
 func (c *call) String() string {
-	if c.unlocks {
+	switch {
+	case !c.granted():
+		return "refused: " + c.Op.String()
+	case c.unlocks:
 		return "unlock: " + c.Op.String()
 	}
 	return "lock: " + c.Op.String()
@@ -181,39 +206,58 @@ func (s *state) String() string {
 
 // calls returns key's calls as porcupine operations. A locking call takes effect at
 // most within before it returns, an unlocking call at most within after it begins.
-func (h *History) calls(key int, within time.Duration) (calls []porcupine.Operation) {
+func (h *History) calls(key int, r refusals, within time.Duration) (calls []porcupine.Operation) {
 	limit := h.highestLimit(key)
 	for _, o := range h.grantsOf(key) {
-		client := o.Slot*h.Goroutines + o.Goroutine
-		lossAt := h.dataLossAt(o)
-		lock := &call{
-			Op: o, called: max(o.Called, o.Granted.Add(-within)),
-			joined: h.joined(o), split: h.splitBrain(o), ends: min(h.expiry(o), lossAt),
-		}
-		lock.late = lock.split || h.inheritedLost(o)
-		// A reader that lost its lease may unlock for another: RUnlock cannot
-		// tell them apart.
-		released := o.Released && o.Limit == 0 && !(o.Read && o.Lost != 0)
-		if o.UnlockCalled != 0 && !released { // Redis may run the release at any later time
-			lock.ends = min(lock.ends, o.UnlockCalled)
-		}
-		if h.lostItsMajority(o) { // the process releases the rest once it has notified the holder
-			lock.ends = min(lock.ends, o.Checked.At)
-		}
-		if o.Limit > 0 {
-			lock.asPermit(limit, lossAt)
-		}
+		calls = append(calls, h.callsOf(o, r, limit, within)...)
+	}
+	for rank, o := range r.searched {
 		calls = append(calls, porcupine.Operation{
-			ClientId: client, Input: lock, Call: int64(lock.called), Return: int64(o.Granted),
+			ClientId: h.clientOf(o), Input: &call{Op: o, rank: rank},
+			Call: int64(o.Called), Return: int64(o.Refused),
 		})
-		if released {
-			unlock := &call{Op: o, unlocks: true, lossy: lossAt != never}
-			calls = append(calls, porcupine.Operation{
-				ClientId: client, Input: unlock,
-				Call:   int64(o.UnlockCalled),
-				Return: int64(min(o.Unlocked, o.UnlockCalled.Add(within))),
-			})
-		}
+	}
+	return calls
+}
+
+func (h *History) clientOf(o *Op) int { return o.Slot*h.Goroutines + o.Goroutine }
+
+// callsOf returns the calls of the granted op o. limit is the highest limit on its key.
+func (h *History) callsOf(
+	o *Op, r refusals, limit int, within time.Duration,
+) (calls []porcupine.Operation) {
+	if r.writers[o] { // a refusal may need either end of the hold
+		within = anyTime
+	}
+	lossAt := h.dataLossAt(o)
+	lock := &call{
+		Op: o, called: max(o.Called, o.Granted.Add(-within)),
+		joined: h.joined(o), split: h.splitBrain(o), ends: min(h.expiry(o), lossAt),
+		refuses: r.writers[o],
+	}
+	lock.late = lock.split || h.inheritedLost(o)
+	// A reader that lost its lease may unlock for another: RUnlock cannot
+	// tell them apart.
+	released := o.Released && o.Limit == 0 && !(o.Read && o.Lost != 0)
+	if o.UnlockCalled != 0 && !released { // Redis may run the release at any later time
+		lock.ends = min(lock.ends, o.UnlockCalled)
+	}
+	if h.lostItsMajority(o) { // the process releases the rest once it has notified the holder
+		lock.ends = min(lock.ends, o.Checked.At)
+	}
+	if o.Limit > 0 {
+		lock.asPermit(limit, lossAt)
+	}
+	calls = append(calls, porcupine.Operation{
+		ClientId: h.clientOf(o), Input: lock, Call: int64(lock.called), Return: int64(o.Granted),
+	})
+	if released {
+		unlock := &call{Op: o, unlocks: true, lossy: lossAt != never}
+		calls = append(calls, porcupine.Operation{
+			ClientId: h.clientOf(o), Input: unlock,
+			Call:   int64(o.UnlockCalled),
+			Return: int64(min(o.Unlocked, o.UnlockCalled.Add(within))),
+		})
 	}
 	return calls
 }
@@ -257,12 +301,16 @@ const maxSteps = 2_000_000
 // Undecided is the checker name reported when porcupine exhausts maxSteps on a key.
 const Undecided = "undecided"
 
-// linearize finds keys whose calls are not linearizable, searching at most budget steps.
+// checkModel finds keys whose calls are not linearizable, searching at most budget steps.
 func checkModel(h *History, budget int) []Violation {
 	f := &Findings{Checker: "model"}
 	undecided := &Findings{Checker: Undecided}
 	for key := range h.Keys {
-		switch h.linearize(key, budget) {
+		r := h.refusalsOf(key)
+		for _, o := range r.groundless {
+			f.Add(key, "%s was refused the lock, which nobody held or awaited", o)
+		}
+		switch h.linearize(key, r, budget) {
 		case porcupine.Ok:
 		case porcupine.Unknown:
 			undecided.Add(key, "porcupine reached no result in %d steps", budget)
@@ -274,14 +322,14 @@ func checkModel(h *History, budget int) []Violation {
 }
 
 // linearize searches for a linearization of key's calls.
-func (h *History) linearize(key, budget int) porcupine.CheckResult {
+func (h *History) linearize(key int, r refusals, budget int) porcupine.CheckResult {
 	for _, within := range searchWindows {
 		steps := budget / 20
 		if within == anyTime {
 			steps = budget
 		}
 		switch {
-		case porcupine.CheckOperations(limited(&steps), h.calls(key, within)):
+		case porcupine.CheckOperations(limited(&steps), h.calls(key, r, within)):
 			return porcupine.Ok
 		case within == anyTime && steps > 0:
 			return porcupine.Illegal
@@ -307,7 +355,8 @@ const drawTimeout = time.Minute
 
 // Draw writes porcupine's visualization of key to file. Call Safety or All first.
 func (h *History) Draw(key int, file string) error {
-	_, info := porcupine.CheckOperationsVerbose(model, h.calls(key, anyTime), drawTimeout)
+	calls := h.calls(key, h.refusalsOf(key), anyTime)
+	_, info := porcupine.CheckOperationsVerbose(model, calls, drawTimeout)
 	info.AddAnnotations(h.annotations())
 	return porcupine.VisualizePath(model, info, file)
 }

@@ -6,14 +6,13 @@ import "time"
 // a grant in the background.
 const cleanupTime = 200 * time.Millisecond
 
-// checkTryLocks finds non-queuing calls that were refused although nobody held or
-// wanted the lock during the call. They must also get an idle retained lock, and
-// a permit if fewer calls held or wanted one than the limit.
+// checkTryLocks finds tries that were refused because of something that Redis should no longer
+// have had: an idle retained lock, or the lease, permit or place of a call that has ended. The
+// model accepts these refusals. They are avoidable only without faults.
 func checkTryLocks(h *History) []Violation {
 	f := &Findings{Checker: "try lock"}
 	for _, o := range h.Ops {
-		refusedTry := o.Try && !o.Multi && !o.GaveUp && o.Refused != 0
-		if !refusedTry || !h.notifiedBetween(o.Called, o.Refused) {
+		if !o.refusedAsBusy() || !h.notifiedBetween(o.Called, o.Refused) {
 			continue
 		}
 		others := 0
@@ -34,6 +33,8 @@ func checkTryLocks(h *History) []Violation {
 func (h *History) wantedUntil(o *Op) Instant {
 	ended := h.Processes[o.Process].Ended
 	switch {
+	case o.refusedAsBusy() && h.Servers == 0: // on a quorum, it may have votes
+		return 0
 	case o.Refused != 0:
 		return o.Refused.Add(cleanupTime)
 	case o.Unlocked != 0 && o.Released:
