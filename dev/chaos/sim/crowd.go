@@ -16,12 +16,19 @@ type Crowd struct {
 	Within   time.Duration // they all call within this time
 	Hold     time.Duration // the longest hold
 	Patience time.Duration // the longest wait
+	Tries    bool          // the callers only try; see drawTries
+	Delay    time.Duration // meanwhile, half of all frames are late by up to this
 }
 
 func (c Crowd) String() string {
 	where := "each process"
 	if c.Slot != AllSlots {
 		where = fmt.Sprint("slot ", c.Slot)
+	}
+	if c.Tries {
+		return fmt.Sprintf("at %v, %d tries in %s within %v on key %d, "+
+			"which hold up to %v, with frames up to %v late",
+			c.At, c.Callers, where, c.Within, c.Key, c.Hold, c.Delay)
 	}
 	return fmt.Sprintf("at %v, %d callers in %s within %v on key %d, "+
 		"which wait up to %v and hold up to %v",
@@ -91,6 +98,10 @@ func (p *process) chooseInCrowd(r *rand.Rand, crowd Crowd, n int) choices {
 	c := p.choose(r)
 	c.key, c.do, c.extend = crowd.Key%len(p.keys), r.IntN(2) == 0, 0
 	c.hold = time.Duration(r.Int64N(int64(crowd.Hold)))
+	if crowd.Tries {
+		c.method = tryLock
+		return c
+	}
 	c.timeout = 1 + time.Duration(r.Int64N(int64(crowd.Patience)))
 	switch {
 	case n == 0:

@@ -297,6 +297,7 @@ func (p *Plan) drawFeatures() {
 	p.drawCrowds()
 	p.drawStalePools()
 	p.drawLinger()
+	p.drawTries()
 }
 
 // drawRetention draws the retention time, which is 0 in half of the runs. With

@@ -44,6 +44,7 @@ func Run(plan *Plan, story bool) *Outcome {
 		w.story = new([]string)
 	}
 	w.startAdversary()
+	w.scheduleDelays()
 	stop := make(chan struct{})
 	go w.scheduler.run(stop)
 	for slot := range plan.Processes {
@@ -227,6 +228,10 @@ func (w *world) outcome(left []string) *Outcome {
 	h := w.recorder.History()
 	h.Faults, h.Disconnects = append(h.Faults, w.faults...), w.disconnects
 	h.LostVotes = w.lostVotes
+	h.ServersWatched = true
+	for _, s := range w.servers {
+		h.Occupancies = append(h.Occupancies, s.occupancies...)
+	}
 	o := &Outcome{
 		Plan: w.plan, Report: checker.All(h), Ops: len(h.Ops), FrameFaults: make(map[string]int),
 		Batched: w.batched, Digest: w.digest.Sum64(), Took: time.Since(w.began), Faults: w.happened,

@@ -14,6 +14,7 @@ import (
 	"github.com/alicebob/miniredis/v2"
 	mini "github.com/alicebob/miniredis/v2/server"
 
+	"github.com/warlock-go/warlock/dev/chaos/checker"
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
@@ -31,9 +32,11 @@ type server struct {
 	mute       atomic.Bool  // it publishes nothing, because the adversary is trying a request
 
 	// Used only by the scheduler's goroutine.
-	queues  map[string]queueWatch // by lock
-	frames  int                   // received so far
-	setBack time.Duration         // total amount by which the clock was set back
+	queues      map[string]queueWatch // by lock
+	frames      int                   // received so far
+	setBack     time.Duration         // total amount by which the clock was set back
+	occupancies []*checker.Occupancy
+	occupied    map[int]*checker.Occupancy // the current one, by key
 
 	mu        sync.Mutex // guards the fields below
 	offset    time.Duration
@@ -67,7 +70,7 @@ var (
 func (w *world) newServer(number int) *server {
 	s := &server{
 		world: w, number: number, name: "server " + strconv.Itoa(number), redis: bubble.Start(),
-		queues: make(map[string]queueWatch),
+		queues: make(map[string]queueWatch), occupied: make(map[int]*checker.Occupancy),
 	}
 	s.setMode(healthy)
 	s.startRun(initialUptime)
@@ -170,12 +173,14 @@ func (s *server) execute(scripts []script, deliver func()) {
 		s.adversary.onArrival(s, scripts)
 	}
 	renewals := s.renewalsIn(scripts)
+	keys := keysOf(scripts)
+	s.watchOccupants(keys) // a fault or replication may have changed them
 	deliver()
 	synctest.Wait()
+	s.watchOccupants(keys)
 	s.mu.Lock()
 	replicated := len(s.replicas) > 0 || s.plan.Durable
 	s.mu.Unlock()
-	keys := keysOf(scripts)
 	if replicated {
 		s.replicate(keys)
 	}

@@ -39,6 +39,8 @@ var bugs = []uint64{
 	6423, // DoAll did so alongside RDo, whose lease had expired
 
 	21704947095, // the last attempt at a renewal waited for the pool that stayed full
+
+	7169, 7176, // tries for a lock, and for a permit, shared the refusal of an earlier request
 }
 
 // crowds have many callers for a key.
