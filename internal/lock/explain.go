@@ -17,6 +17,8 @@ type lastResult struct {
 	outcomes  uint64 // number of requests that have ended, in any way
 	contended bool   // the last request found a holder or other waiters
 
+	sentAtRefusal uint64 // state.sent at the last refusal
+
 	awaitedSince      time.Time // real time since which a reply is outstanding, or zero
 	unrecognizedSince time.Time // when a run of unrecognized error replies began, or zero
 }
@@ -55,6 +57,7 @@ func (l *Lock) recordRefusalLocked(r refusal) {
 	}
 	l.last.refusal = r
 	l.last.refusals++
+	l.last.sentAtRefusal = l.state.sent
 }
 
 // recordInterimLocked records a refusal after which p's request goes on, for the calls
@@ -148,6 +151,10 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 		l.collectRefusalLocked(p)
 	}
 	known := l.explainLocked(w)
+	timedOut := w.try && w.foundBusy() // it would report a refusal, and not its context's error
+	if timedOut && !w.predates(l.last.sentAtRefusal) {
+		known = false
+	}
 	silence := noReplySince(l.last.awaitedSince)
 	overdue := silence != errCutShort && l.state.blocker(w.mode) == nil
 	failed := w.result.err != nil && !errors.Is(w.result.err, errCutShort)

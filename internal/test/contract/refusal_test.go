@@ -181,6 +181,9 @@ func TestPromiseReaderIsNotRefusedByAnOlderCheck(t *testing.T) {
 		first := make(chan bool, 1)
 		go func() { first <- rw.TryRLock() }()
 		time.Sleep(tryTrip * 3 / 4)
+		if len(first) > 0 {
+			t.Error("TryRLock returned without a new check")
+		}
 		writer.Cancel()
 		if !rw.TryRLock() {
 			t.Fatal("TryRLock failed, although the writer has left")
@@ -189,5 +192,41 @@ func TestPromiseReaderIsNotRefusedByAnOlderCheck(t *testing.T) {
 			t.Error("TryRLock passed a waiting writer")
 		}
 		rw.RUnlock()
+	})
+}
+
+// A try's own request gets no reply. It must not fall back on the refusal of an older one.
+func TestPromiseTryThatTimesOutIsNotBusy(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 30 * tryTrip
+		rw := locktest.NewRW(s, ttl, silently)
+		s.Do("SET", locktest.Key, "other")
+		try := tryLockErr(rw.TryRLockContext)
+		mustMatch(t, try(t.Context()), nil)
+		s.Link.SetDelay(tryTrip / 2)
+		first := goCall(t.Context(), try)
+		time.Sleep(tryTrip * 3 / 4)
+		s.Do("DEL", locktest.Key)
+		s.Link.FailNext(1, redistest.Dropped)
+		mustMatch(t, try(t.Context()), warlock.ErrUnavailable)
+		mustMatch(t, <-first, nil)
+	})
+}
+
+// A stream of tries could otherwise keep that place, and block other processes' readers.
+func TestTryDoesNotKeepThePlaceOfAWaiter(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		takeConnections(t, client, 2)()
+		s.Do("SET", locktest.Key, "other")
+		s.Link.SetDelay(tryTrip / 2)
+		wait := goCall(deadlineIn(t, tryTrip/4), m.LockContext)
+		time.Sleep(tryTrip * 3 / 4)
+		locktest.WaitQueued(t, s, 1)
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
+		locktest.WaitQueued(t, s, 0)
+		mustMatch(t, <-wait, context.DeadlineExceeded)
 	})
 }
