@@ -41,6 +41,7 @@ var bugs = []uint64{
 	21704947095, // the last attempt at a renewal waited for the pool that stayed full
 
 	7169, 7176, // tries for a lock, and for a permit, shared the refusal of an earlier request
+	3111135546, // a try timed out, and reported such a refusal
 }
 
 // crowds have many callers for a key.
