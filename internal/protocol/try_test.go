@@ -62,14 +62,14 @@ func TestBatchOfRefusalsIsOneCommand(t *testing.T) {
 	})
 }
 
-// A server that takes no writes may be cut off from a new master, like a replica.
-func TestBatchIsNotRefusedWithoutWrites(t *testing.T) {
+func TestReplicaDoesNotRefuseABatch(t *testing.T) {
 	t.Parallel()
+	port := redistest.FreePort(t)
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		b := newBatcher(t, s)
 		b.each(2, acquireCall)
-		s.Do("CONFIG", "SET", "min-replicas-to-write", 1)
-		defer s.Do("CONFIG", "SET", "min-replicas-to-write", 0)
-		b.batch(b.serve(0, tryWith("NOREPLICAS")), b.serve(1, tryWith("NOREPLICAS")))
+		s.Do("REPLICAOF", "127.0.0.1", port) // nothing listens there, so it keeps its data
+		defer s.Do("REPLICAOF", "NO", "ONE")
+		b.batch(b.serve(0, tryWith("READONLY")), b.serve(1, tryWith("READONLY")))
 	})
 }

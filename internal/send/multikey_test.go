@@ -88,7 +88,8 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 		acquireBatch(t, p, holder, "free", "taken") // sets the fences
 		s.Do("DEL", "free")
 		time.Sleep(time.Millisecond)
-		s.Do("SET", "taken", "another", "PX", 60000)
+		const readers = "warlock:readers" // a value that the script skips
+		s.Do("SET", "taken", readers, "PX", 60000)
 		held := make(chan struct{})
 		client.AddHook(redistest.Hook{
 			Pipeline: func(
@@ -116,13 +117,12 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 			t.Errorf("acquire of a free lock: %+v, %v", g, err)
 		}
 		leave()
-		select {
-		case g := <-refused:
-			t.Errorf("the other request was not held up: %+v", g)
-		default:
+		s.WaitIdle()
+		if len(refused) > 0 {
+			t.Error("the other request was not held up")
 		}
 		close(held)
-		if g := <-refused; g.Granted || g.Holder != "another" || g.Remaining > time.Minute {
+		if g := <-refused; g.Granted || g.Holder != readers || g.Remaining > time.Minute {
 			t.Errorf("acquire of a lock that is taken: %+v", g)
 		}
 	})

@@ -15,7 +15,7 @@ local replies = {}
 for i = 1, #KEYS, 3 do
   LOCK, FENCE, QUEUE = KEYS[i], KEYS[i + 1], KEYS[i + 2]
   local ID = ARGV[i]
-  local holder = redis.call('GET', LOCK)
+  local holder = redis.pcall('GET', LOCK)
   --include writer.lua
   local reply = 0
   if other_writer then

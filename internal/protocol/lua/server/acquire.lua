@@ -55,7 +55,7 @@ if CHANNEL then
 end
 
 -- Fast paths for a try on a held lock. contend is equivalent but slower to set up.
-local holder = ROUND == '0' and redis.call('GET', LOCK)
+local holder = ROUND == '0' and redis.pcall('GET', LOCK)
 --include writer.lua
 if other_writer then
   redis.call('ZREM', QUEUE, '') -- see require_master
