@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
@@ -228,5 +229,19 @@ func TestTryDoesNotKeepThePlaceOfAWaiter(t *testing.T) {
 		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
 		locktest.WaitQueued(t, s, 0)
 		mustMatch(t, <-wait, context.DeadlineExceeded)
+	})
+}
+
+// The grant comes after the try's timeout, but a fake clock keeps its lease valid.
+func TestPromiseTryThatIsGrantedTooLateIsNotBusy(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := warlock.NewMutex(client, locktest.Key, time.Second,
+			warlock.WithClock(clockwork.NewFakeClock()))
+		locktest.LockOnce(t, m)
+		var hook locktest.BrokenHook
+		client.AddHook(hook.Hook())
+		breakOnce(&hook.After, func() { time.Sleep(2 * time.Second) })
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
 	})
 }
