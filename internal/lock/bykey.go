@@ -116,7 +116,7 @@ func byKey(
 	h, err := lock(c, ctx, k.mode)
 	if h != nil {
 		h.exposed.Store(true)
-		h.values.Store(&ctx)
+		h.values.Store(new(ctx)) // a copy, so that a refusal need not allocate one
 		if o.Call.mayExpire {
 			context.AfterFunc(h.grant.lease.Context(), h.expire)
 		}
@@ -156,7 +156,7 @@ func (o *Options) queueKey(key string, ttl time.Duration) queueKey {
 // and timers, as the locks of a Keyed do. It lives as long as any of their Locks. A new one
 // gets hooks.
 func (c *client) byKeyGroup(clock clockwork.Clock, hooks Hooks) *group {
-	return c.byKey.Get(weakmap.Identity(clock), func() *group {
+	return c.byKey.Get(weakmap.IdentityOf(clock), func() *group {
 		g := newServerGroup(c, clock, hooks, batched)
 		g.queues = &Table[queueKey, caller]{
 			Retire: func(e *Entry[queueKey, caller]) bool { return e.Queue.queue.unused() },

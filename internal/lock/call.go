@@ -59,10 +59,11 @@ func (c caller) tryLock(ctx context.Context, mode Mode) (*Hold, error) {
 // tryOrExplain is tryLock, but returns ErrNotAcquired and the holder if the lock is busy.
 func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
 	h, w, err := c.tryWithWaiter(ctx, mode, tryOnce)
-	if h == nil && err == nil {
-		err = c.withHolder(refusedError{op: opNames[mode].lock, key: c.backend.Key()}, w.result.refusal)
+	if h != nil || err != nil {
+		return h, repanic(err)
 	}
-	return h, repanic(err)
+	refused := refusedError{op: opNames[mode].lock, key: c.backend.Key()}
+	return nil, c.withHolder(refused, w.result.refusal)
 }
 
 // TryLockNoPanic is TryLockContext for writing, but returns a hook's panic as an error.

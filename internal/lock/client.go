@@ -47,7 +47,7 @@ type memory struct {
 
 // clientOf returns the client of r, which must have passed send.Check.
 func clientOf(r send.Redis) *client {
-	return clients.Get(weakmap.Identity(r), func() *client { return newClient(r) })
+	return clients.Get(weakmap.IdentityOf(r), func() *client { return newClient(r) })
 }
 
 func newClient(r send.Redis) *client {
@@ -94,15 +94,15 @@ func Open(r send.Redis, key string) (*protocol.Lock, error) {
 // quorumOf returns the Quorum of servers, in this order. They must have passed quorum.Check.
 func quorumOf(servers []send.Redis, s *Settings) *quorum.Quorum {
 	// A slice cannot be the key of a map, but a linked list of comparable values can.
-	type list struct{ before, last any }
+	type list struct{ before, last weakmap.Identity }
 	var first *client
 	var members []quorum.Member
-	identity := any(s.Persistent)
+	identity := weakmap.IdentityOf(s.Persistent)
 	for _, r := range servers {
 		c := clientOf(r)
 		first = cmp.Or(first, c)
 		members = append(members, quorum.Member{Client: c.direct, Permissions: c.permissions})
-		identity = list{before: identity, last: weakmap.Identity(c)}
+		identity = weakmap.IdentityOf(list{before: identity, last: weakmap.IdentityOf(c)})
 	}
 	return first.quorums.Get(identity, func() *quorum.Quorum {
 		return quorum.New(members, s.Persistent)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -118,15 +119,13 @@ func (c caller) withHolder(err error, r refusal) error {
 	if c.opts.BusyError == nil || r.holder == "" {
 		return err
 	}
-	remaining := r.remaining
-	if remaining > 0 {
-		remaining = max(0, remaining-c.cfg.clock.Since(r.at))
+	if r.remaining > 0 {
+		r.remaining = max(0, r.remaining-c.cfg.clock.Since(r.at))
 	}
-	busy := c.opts.BusyError(c.backend.Key(), r.holder, protocol.OwnerOf(r.holder), remaining)
-	return &holderError{errs: [2]error{err, busy}, refusal: r}
+	return &holderError{err: err, key: c.backend.Key(), refusal: r, newBusy: c.opts.BusyError}
 }
 
-// Most refusals are only passed to errors.Is, so these two errors format their text on demand.
+// Most refusals are only passed to errors.Is, so these two errors do all other work on demand.
 
 // A refusedError is ErrNotAcquired for one operation and key.
 type refusedError struct{ op, key string }
@@ -138,13 +137,28 @@ func (e refusedError) Error() string {
 
 // A holderError is the result of withHolder.
 type holderError struct {
-	errs    [2]error // the call's error, and the one that describes the holder
+	err     error // the call's error
+	key     string
 	refusal refusal
+	newBusy BusyErrorFunc
+
+	once sync.Once
+	busy error // see holder
 }
 
-func (e *holderError) Unwrap() []error { return e.errs[:] }
+// holder returns the error that describes the holder.
+func (e *holderError) holder() error {
+	e.once.Do(func() {
+		r := e.refusal
+		e.busy = e.newBusy(e.key, r.holder, protocol.OwnerOf(r.holder), r.remaining)
+	})
+	return e.busy
+}
+
+func (e *holderError) Is(target error) bool { return errors.Is(e.err, target) }
+func (e *holderError) Unwrap() []error      { return []error{e.err, e.holder()} }
 func (e *holderError) Error() string {
-	text := fmt.Sprintf("%v: %s%v", e.errs[0], e.refusal.occupancy(), e.errs[1])
+	text := fmt.Sprintf("%v: %s%v", e.err, e.refusal.occupancy(), e.holder())
 	if e.refusal.stuck {
 		return text + ", " + stuckHolder
 	}

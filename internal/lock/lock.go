@@ -80,11 +80,11 @@ type Lock struct {
 	hasGrant atomic.Bool
 
 	mu          sync.Mutex // guards the following, and all waiters and grants in state
+	hadHandOffs bool       // a goroutine has waited for another, so reserve tokens
 	state       state
 	last        lastResult
 	retainer    retainer
 	watchdog    watchdog
-	hadHandOffs bool          // a goroutine has waited for another, so reserve tokens
 	released    chan struct{} // if not nil, closed when no release is in flight any more
 	limit       int           // the limit sent with requests for a permit, or 0
 }

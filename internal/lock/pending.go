@@ -58,7 +58,7 @@ type pendingAcquire struct {
 	backoff backoff.Backoff
 	timer   clockwork.Timer // schedules the next request; nil until needed
 
-	space [1]action // saves an allocation for the action that follows the grant
+	space [2]action // saves allocations for the actions that follow the last reply
 }
 
 // A remoteID is an acquisition's ID, and what must be cleaned up when it ends.

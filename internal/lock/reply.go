@@ -51,6 +51,9 @@ func (l *Lock) onReply(
 				return do
 			}
 		default:
+			if l.state.onlyTries() { // this is p's last reply
+				do = p.space[:0]
+			}
 			do = l.onRefusedLocked(p, reply, orphanErr, do)
 			return l.keepWaitingLocked(p, reply.Remaining, willNotify && reply.HandsOff, do)
 		}

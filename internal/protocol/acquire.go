@@ -200,7 +200,7 @@ func shouldRetry(err error) bool {
 		(send.IsUnanswered(err) || send.ReplyContains(err, "READONLY"))
 }
 
-// parseGrant parses the reply of acquire.lua.
+// parseGrant parses the reply of acquire.lua, or a request's part of a multi-key script's reply.
 func parseGrant(reply any, err error) (AcquireReply, error) {
 	if err != nil {
 		return AcquireReply{}, err
@@ -216,11 +216,30 @@ func parseGrant(reply any, err error) (AcquireReply, error) {
 		if len(reply) == 1 {
 			return AcquireReply{CannotPublish: fmt.Errorf("PUBLISH in a script: %v", reply[0])}, nil
 		}
-		if g, ok := parseRefusal(reply); ok {
+		parse := parseRefusal
+		if len(reply) == tryReplies {
+			parse = parseMergedTry
+		}
+		if g, ok := parse(reply); ok {
 			return g, nil
 		}
 	}
 	return AcquireReply{}, unexpected("acquire", reply)
+}
+
+// tryReplies is the number of elements for each request in the reply of multikey/try.lua.
+const tryReplies = 3
+
+// parseMergedTry parses one request's part of that reply.
+func parseMergedTry(reply []any) (g AcquireReply, ok bool) {
+	if token, _ := reply[0].(int64); token > 0 {
+		return AcquireReply{Granted: true, Token: token}, true
+	}
+	parts := replyReader{values: reply[1:]}
+	g.Remaining = milliseconds(parts.number())
+	g.Holder = parts.text()
+	g.Subscribed = true // it was not checked
+	return g, parts.complete()
 }
 
 // parseRefusal parses a refusal: five elements and an optional permit count.

@@ -39,10 +39,10 @@ var (
 	probeScript      = newScript("probe.lua")
 	inspectScript    = newScript("inspect.lua")
 
-	multiAcquire = newMultiKey("multikey/acquire.lua", 3)
-	multiTry     = newMultiKey("multikey/try.lua", 3)
-	multiRenew   = newMultiKey("multikey/renew.lua", 4)
-	multiRelease = newMultiKey("multikey/release.lua", 1)
+	multiAcquire = newMultiKey("multikey/acquire.lua", send.MultiKey{Args: 3, Replies: 1})
+	multiTry     = newMultiKey("multikey/try.lua", send.MultiKey{Args: 3, Replies: tryReplies})
+	multiRenew   = newMultiKey("multikey/renew.lua", send.MultiKey{Args: 4, Replies: 1})
+	multiRelease = newMultiKey("multikey/release.lua", send.MultiKey{Args: 1, Replies: 1})
 )
 
 // A script is a Lua script and its SHA-1 hash. Like a Lock's keys, both are stored
@@ -76,10 +76,13 @@ var scriptFiles = make(map[string]string) // by hash
 // Tests use it to recognize requests.
 func ScriptFile(hash string) string { return scriptFiles[hash] }
 
-// newMultiKey returns a script that takes three keys and args arguments per lock.
-func newMultiKey(name string, args int) *send.MultiKey {
+// newMultiKey completes m with the named script, which takes three keys per lock.
+func newMultiKey(name string, m send.MultiKey) *send.MultiKey {
 	s := newScript(name)
-	return &send.MultiKey{Hash: s.hash, Source: s.source, Keys: 3, Args: args, Tag: tagOf}
+	m.Hash, m.Source = s.hash, s.source
+	m.Keys = 3
+	m.Tag = tagOf
+	return &m
 }
 
 // sourceOf returns a file with its includes expanded and its unindented comment

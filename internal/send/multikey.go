@@ -1,20 +1,25 @@
 package send
 
-import "github.com/redis/go-redis/v9"
+import (
+	"slices"
+
+	"github.com/redis/go-redis/v9"
+)
 
 // A MultiKey is a script that does the work of several commands in one call. That
 // saves a third of the server's time, and makes 256 busy keys 30 to 40% faster.
 //
 // For each command, the script takes the command's first Keys keys and first Args
-// arguments. The reply has one element per command: the command's reply, or 0 if
-// the script skipped it. A command has the same effect as if sent alone, or none.
-// If the script skips a command or fails, the command is sent again on its own.
+// arguments, and adds Replies elements to its reply. The command gets that element,
+// or a slice if there are several. They are all 0 if the script skipped it. A command
+// has the same effect as if sent alone, or none. If the script skips a command or
+// fails, the command is sent again on its own.
 //
 // A proxy may route the script by its first key alone, so the script must skip any
 // command whose keys it cannot show to belong on its server.
 type MultiKey struct {
-	Hash, Source any
-	Keys, Args   int
+	Hash, Source        any
+	Keys, Args, Replies int
 
 	// Tag returns the part of key that determines its cluster slot.
 	Tag func(key string) string
@@ -133,10 +138,9 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 	case redis.HasErrorPrefix(err, "CROSSSLOT") || redis.HasErrorPrefix(err, "bad lua script"):
 		q.earnLocked(item.multiKey, -rejectionCost)
 	}
-	replies, _ := result.Reply.([]any)
 	for i, r := range item.requests {
-		if len(replies) == len(item.requests) && isServed(replies[i]) {
-			r.result = Result{Reply: replies[i]}
+		if reply := item.replyTo(i, result.Reply); reply != nil {
+			r.result = Result{Reply: reply}
 			continue
 		}
 		more = append(more, &batchItem{requests: []*request{r}})
@@ -145,12 +149,29 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 	return more
 }
 
-// isServed reports whether an element of a MultiKey's reply is that of a command.
-func isServed(element any) bool {
+// replyTo returns the part of a MultiKey's reply for request i, or nil if that was not served.
+func (item *batchItem) replyTo(i int, reply any) any {
+	all, _ := reply.([]any)
+	n := item.multiKey.Replies
+	if len(all) != n*len(item.requests) {
+		return nil
+	}
+	part := all[n*i : n*(i+1)]
+	switch {
+	case !slices.ContainsFunc(part, isSet):
+		return nil
+	case n == 1:
+		return part[0]
+	}
+	return part
+}
+
+// isSet reports whether an element of a MultiKey's reply is a string, or a number other than 0.
+func isSet(element any) bool {
 	switch element := element.(type) {
 	case int64:
 		return element != 0
-	case []any:
+	case string:
 		return true
 	}
 	return false

@@ -9,23 +9,24 @@ import (
 	"weak"
 )
 
-// An address identifies an object while it exists. The type distinguishes a struct from its
-// first field.
-type address struct {
-	kind    reflect.Type
+// An Identity is a comparable value that is unique to an object while that exists.
+type Identity struct {
 	pointer uintptr
+	value   any // for a pointer, its type, which distinguishes a struct from its first field
 }
 
-// Identity returns a comparable value that is unique to x while it exists, or nil if there is
-// none. If x is a pointer, the value does not keep it alive. Otherwise the value is x.
-func Identity(x any) any {
+// None is the Identity of a value that is not comparable.
+var None Identity
+
+// IdentityOf returns the Identity of x. If x is a pointer, that does not keep it alive.
+func IdentityOf(x any) Identity {
 	switch v := reflect.ValueOf(x); {
 	case v.Kind() == reflect.Pointer:
-		return address{v.Type(), v.Pointer()}
+		return Identity{pointer: v.Pointer(), value: v.Type()}
 	case v.Comparable():
-		return x
+		return Identity{value: x}
 	}
-	return nil
+	return None
 }
 
 // A Values maps each [Identity] to one T for as long as the T is in use. The zero value is
@@ -35,13 +36,13 @@ func Identity(x any) any {
 // value in a struct that leads to one of them.
 type Values[T any] struct {
 	mu     sync.Mutex
-	values map[any]weak.Pointer[T]
+	values map[Identity]weak.Pointer[T]
 }
 
 // Get returns the T for identity, calling create if there is none. The T must keep the
-// identified object alive. A nil identity gets a new T each time.
-func (m *Values[T]) Get(identity any, create func() *T) *T {
-	if identity == nil {
+// identified object alive. None gets a new T each time.
+func (m *Values[T]) Get(identity Identity, create func() *T) *T {
+	if identity == None {
 		return create()
 	}
 	m.mu.Lock()
@@ -50,7 +51,7 @@ func (m *Values[T]) Get(identity any, create func() *T) *T {
 		return t
 	}
 	if m.values == nil {
-		m.values = map[any]weak.Pointer[T]{}
+		m.values = map[Identity]weak.Pointer[T]{}
 	}
 	t := create()
 	m.values[identity] = weak.Make(t)
@@ -59,7 +60,7 @@ func (m *Values[T]) Get(identity any, create func() *T) *T {
 }
 
 // forget removes the entry for a collected T, unless a new T has replaced it.
-func (m *Values[T]) forget(identity any) {
+func (m *Values[T]) forget(identity Identity) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.values[identity].Value() == nil {

@@ -22,8 +22,8 @@ func TestValuesForgets(t *testing.T) {
 	var things Values[thing]
 	key := new(object)
 	create := func() *thing { return &thing{key} }
-	first := things.Get(Identity(key), create)
-	if things.Get(Identity(key), create) != first {
+	first := things.Get(IdentityOf(key), create)
+	if things.Get(IdentityOf(key), create) != first {
 		t.Error("got two values for one key")
 	}
 	runtime.KeepAlive(first)
@@ -32,7 +32,7 @@ func TestValuesForgets(t *testing.T) {
 		defer things.mu.Unlock()
 		return len(things.values) == 0
 	})
-	if things.Get(Identity(key), create) == nil {
+	if things.Get(IdentityOf(key), create) == nil {
 		t.Error("the value was not recreated")
 	}
 }
@@ -58,16 +58,16 @@ func TestIdentity(t *testing.T) {
 	type outer struct{ first object }
 	type value struct{ to *outer }
 	p := new(outer)
-	distinct := map[any]bool{}
+	distinct := map[Identity]bool{}
 	for _, x := range []any{p, &p.first, new(outer), value{p}, value{new(outer)}} {
-		first, second := Identity(x), Identity(x)
-		if first == nil || first != second || distinct[first] {
+		first, second := IdentityOf(x), IdentityOf(x)
+		if first == None || first != second || distinct[first] {
 			t.Errorf("a %T has no identity of its own", x)
 		}
 		distinct[first] = true
 		defer runtime.KeepAlive(x)
 	}
-	if id := Identity([]int{1}); id != nil {
+	if id := IdentityOf([]int{1}); id != None {
 		t.Errorf("a slice has the identity %v", id)
 	}
 }

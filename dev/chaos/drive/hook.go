@@ -182,7 +182,8 @@ func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unre
 	for i, q := range requests {
 		reply := valueOf(cmd)
 		if all, ok := reply.([]any); ok && multiKey {
-			if reply = all[i]; reply == int64(0) {
+			n := len(all) / len(requests)
+			if reply = asSingleReply(all[n*i : n*(i+1)]); reply == int64(0) {
 				continue
 			}
 		}
@@ -198,6 +199,15 @@ func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unre
 			h.report(q)
 		}
 	}
+}
+
+// asSingleReply converts one request's part of a multi-key script's reply to the form of the
+// single-lock script. Only a refusal of multikey/try.lua needs more than its first element.
+func asSingleReply(part []any) any {
+	if holder, refused := part[len(part)-1].(string); refused {
+		return []any{part[1], int64(0), int64(0), int64(1), holder}
+	}
+	return part[0]
 }
 
 func valueOf(cmd redis.Cmder) any {

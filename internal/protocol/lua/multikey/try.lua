@@ -3,8 +3,11 @@
 --
 -- KEYS     as in multikey/acquire.lua
 -- ARGV     as in multikey/acquire.lua
--- reply    one element per request: the fencing token, a refusal as in
---          server/acquire.lua, or 0 if it was skipped
+-- reply    3 elements per request, which are 0 where they do not apply. So all are
+--          0 if it was skipped. Nested arrays would cost the server a fifth more.
+--            1. granted: the fencing token
+--            2. refused: ms until the holder's lease expires; -1 if it never does
+--            3. refused: the holder's ID
 
 --include lock.lua
 --include checkkeys.lua
@@ -17,13 +20,12 @@ for i = 1, #KEYS, 3 do
   local ID = ARGV[i]
   local holder = redis.pcall('GET', LOCK)
   --include writer.lua
-  local reply = 0
   if other_writer then
-    reply = {redis.call('PTTL', LOCK), 0, 0, 1, holder}
-  elseif not holder then
-    reply = grant(ID, ARGV[i + 1], ARGV[i + 2])
+    replies[i], replies[i + 1], replies[i + 2] = 0, redis.call('PTTL', LOCK), holder
+  else
+    local token = holder and 0 or grant(ID, ARGV[i + 1], ARGV[i + 2])
+    replies[i], replies[i + 1], replies[i + 2] = token, 0, 0
   end
-  replies[#replies + 1] = reply
 end
 
 -- See require_master. As the first write, it would lift the memory limit for the grants.
