@@ -36,8 +36,14 @@ func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions) *H
 }
 
 func (l *Lock) refuses(mode Mode) bool {
+	if l.writerSeen.Load() {
+		return true
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.state.hasWriter() {
+		l.writerSeen.Store(true)
+	}
 	return l.state.refuses(mode)
 }
 
@@ -79,10 +85,8 @@ func (l *Lock) enqueue(ctx context.Context, w *waiter) (sent bool) {
 
 // inheritPendingLocked ends the wait of a call that gave up, if w takes over its acquisition.
 func (l *Lock) inheritPendingLocked(w *waiter) {
-	p := l.state.pending
-	if p != nil && p.remote.cleanedUp != nil && p.mode == w.mode && !w.try {
-		close(p.remote.cleanedUp)
-		p.remote.cleanedUp = nil
+	if p := l.state.pending; p != nil && p.mode == w.mode && !w.try {
+		p.remote.handOver()
 	}
 }
 
@@ -134,8 +138,7 @@ func (l *Lock) awaitCleanup(cleanedUp <-chan struct{}) bool {
 	q := l.cfg.group.releases
 	for left := maxCleanupTimeout; ; {
 		progress := q.Progress.Load()
-		latency := time.Duration(q.Latency.Load())
-		patience := min(left, max(cleanupTimeout, cleanupRoundTrips*latency))
+		patience := min(left, max(cleanupTimeout, cleanupRoundTrips*l.cfg.group.latency()))
 		done := awaitClose(cleanedUp, patience)
 		left -= patience
 		if done || left == 0 || q.Progress.Load() == progress {

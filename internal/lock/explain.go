@@ -16,6 +16,7 @@ type lastResult struct {
 	refusals  uint64 // number of refusals so far
 	outcomes  uint64 // number of requests that have ended, in any way
 	contended bool   // the last request found a holder or other waiters
+	passed    bool   // tries have passed an overdue request since the last reply
 
 	sentAtRefusal uint64 // state.sent at the last refusal
 
@@ -45,6 +46,7 @@ func (r *lastResult) record(now time.Time, err error) (permanent bool) {
 		r.unrecognizedSince = now
 	}
 	r.err = err
+	r.passed = r.passed && err != nil
 	r.awaitedSince = time.Time{}
 	r.outcomes++
 	return kind == protocol.KindPermanent || errors.Is(err, ErrNotDurable) ||
@@ -63,6 +65,9 @@ func (l *Lock) recordRefusalLocked(r refusal) {
 // recordInterimLocked records a refusal after which p's request goes on, for the calls
 // that give up meanwhile.
 func (l *Lock) recordInterimLocked(p *pendingAcquire, reply protocol.AcquireReply) {
+	if p.passed { // newer tries must not take this for the refusal of a newer request
+		return
+	}
 	if p.round <= 1 { // the error is an earlier ID's
 		l.last.err = nil
 	}
@@ -151,8 +156,8 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 		l.collectRefusalLocked(p)
 	}
 	known := l.explainLocked(w)
-	timedOut := w.try && w.foundBusy() // it would report a refusal, and not its context's error
-	if timedOut && !w.predates(l.last.sentAtRefusal) {
+	timedOut := w.try && w.foundBusy()                                // it would report a refusal, and not its context's error
+	if timedOut && (!w.predates(l.last.sentAtRefusal) || !w.listed) { // see overdue.go
 		known = false
 	}
 	silence := noReplySince(l.last.awaitedSince)

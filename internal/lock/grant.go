@@ -83,6 +83,9 @@ func (l *Lock) newGrantLocked(
 	if err != nil {
 		return do, err
 	}
+	if l.state.firstHas(g.mode) {
+		g.remote.handOver()
+	}
 	g.firstHold.grant = g
 	g.firstHold.token = token
 	g.hold = &g.firstHold

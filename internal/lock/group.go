@@ -89,6 +89,9 @@ func (g *group) onQuorum() bool {
 	return ok
 }
 
+// latency returns how long the last reply to a request took, or 0 if there has been none.
+func (g *group) latency() time.Duration { return time.Duration(g.releases.Latency.Load()) }
+
 // newSender returns a Sender for the group's requests to client.
 func (g *group) newSender(client send.Client) send.Sender {
 	var s send.Sender = client

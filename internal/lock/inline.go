@@ -95,16 +95,21 @@ func (l *Lock) endInlineLocked(p *pendingAcquire) {
 }
 
 // moveToBackground repeats a failed inline request on a new goroutine if ctx has timed out,
-// which says nothing about Redis. It reports whether it did.
+// which says nothing about Redis, and tries have not passed it. It reports whether it did.
 func (l *Lock) moveToBackground(ctx context.Context, p *pendingAcquire) (moved bool) {
 	deadline, ok := ctx.Deadline()
 	if !ok || time.Now().Before(deadline) {
 		return false
 	}
 	l.locked(func() {
-		p.remote.state.Merge(cleanup.Unknown)
-		l.endInlineLocked(p)
+		moved = !p.passed
+		if moved {
+			p.remote.state.Merge(cleanup.Unknown)
+			l.endInlineLocked(p)
+		}
 	})
-	l.start(ctx, []action{{kind: doRequest, pending: p}})
-	return true
+	if moved {
+		l.start(ctx, []action{{kind: doRequest, pending: p}})
+	}
+	return moved
 }

@@ -79,12 +79,16 @@ type Lock struct {
 	// hasGrant mirrors state.grant != nil, so the fast path can give up without mu.
 	hasGrant atomic.Bool
 
+	// writerSeen implies state.hasWriter. The first try that a writer refuses sets it, so that
+	// later ones need no mu, and a lock that nobody tries pays nothing.
+	writerSeen atomic.Bool
+
 	mu          sync.Mutex // guards the following, and all waiters and grants in state
-	hadHandOffs bool       // a goroutine has waited for another, so reserve tokens
 	state       state
 	last        lastResult
 	retainer    retainer
 	watchdog    watchdog
+	hadHandOffs bool          // a goroutine has waited for another, so reserve tokens
 	released    chan struct{} // if not nil, closed when no release is in flight any more
 	limit       int           // the limit sent with requests for a permit, or 0
 }

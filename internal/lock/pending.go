@@ -55,6 +55,11 @@ type pendingAcquire struct {
 	granted      notify.Signal // the grant notification for it, if any
 	signaled     bool          // another signal has arrived since it was sent
 
+	// For a request that tries wait behind (see overdue.go).
+	passed  bool
+	overdue *time.Timer   // lets them pass; nil if not running
+	resume  chan struct{} // the wake channel of the try that has left the queue, if it sleeps
+
 	backoff backoff.Backoff
 	timer   clockwork.Timer // schedules the next request; nil until needed
 
@@ -77,6 +82,14 @@ func (r *remoteID) cleanedUpLocked() <-chan struct{} {
 		r.cleanedUp = make(chan struct{})
 	}
 	return r.cleanedUp
+}
+
+// handOver ends the wait for r's cleanup, because another call now uses the ID.
+func (r *remoteID) handOver() {
+	if r.cleanedUp != nil {
+		close(r.cleanedUp)
+		r.cleanedUp = nil
+	}
 }
 
 // detached returns r without the channel that a caller may be waiting on.

@@ -43,7 +43,7 @@ func tryOnce(c caller, w *waiter) (*Hold, error) {
 // tryAlone is like tryOnce, but never waits for the attempt of another queue. That would hold back
 // the other requests of a [send.BatchGroup].
 func tryAlone(c caller, w *waiter) (*Hold, error) {
-	if c.attempt(w, c.cfg.replyTimeout()) || w.foundBusy() {
+	if c.attempt(w, c.attemptTimeout()) || w.foundBusy() {
 		return w.result.hold, nil
 	}
 	return nil, c.callError(w)
@@ -56,7 +56,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	for n := 1; ; n++ {
 		previous := w.result
 		switch {
-		case c.attempt(w, c.cfg.replyTimeout()):
+		case c.attempt(w, c.attemptTimeout()):
 			return w.result.hold, nil
 		case n > 1 && w.ctx.Err() != nil && errors.Is(w.result.err, errCutShort):
 			w.result = previous
@@ -84,6 +84,17 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 		w.reset()
 		w.firstRefusal = 0 // a refusal must not hide that later attempts have failed
 	}
+}
+
+// attemptTimeout returns replyTimeout, unless the attempt may have to wait for another's reply
+// before its own, and Redis is too far away for both to arrive in that time.
+func (c caller) attemptTimeout() time.Duration {
+	const roundTrips = 3 // one is in reserve
+	timeout := c.cfg.replyTimeout()
+	if needed := roundTrips * c.cfg.group.latency(); needed > timeout && !c.queue.unused() {
+		return min(needed, 2*timeout)
+	}
+	return timeout
 }
 
 // attempt is acquire without waiting for other holders. It needs a timeout, because a connection

@@ -35,6 +35,7 @@ func (l *Lock) onReply(
 	retrying := false
 	l.dispatch(func(do []action) []action {
 		defer l.endInlineLocked(p)
+		p.endOverdueLocked()
 		p.remote.state.Merge(cleanup.StateAfter(reply, err))
 		l.releaseReplacedLocked(p)
 		l.recordSignOfLifeLocked(p, err)

@@ -229,8 +229,8 @@ func (l *Lock) cancelUnneeded() {
 }
 
 // cleanupChanLocked returns a channel that is closed when the process has left
-// the Redis queue, or nil if other waiters remain or Redis is failing. do is the
-// actions that a waiter's giving up has produced.
+// the Redis queue, or nil if other waiters need the request or Redis is failing. do is
+// the actions that a waiter's giving up has produced.
 func (l *Lock) cleanupChanLocked(do []action) <-chan struct{} {
 	p := l.state.pending
 	for _, a := range do {
@@ -239,7 +239,7 @@ func (l *Lock) cleanupChanLocked(do []action) <-chan struct{} {
 		}
 	}
 	failing := l.last.err != nil && !errors.Is(l.last.err, errCutShort)
-	if p == nil || l.state.waiters.len > 0 || failing {
+	if p == nil || l.state.inherits(p) || failing {
 		return nil
 	}
 	return p.remote.cleanedUpLocked()

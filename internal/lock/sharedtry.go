@@ -52,15 +52,14 @@ type party struct {
 // sharedAttempt is like attempt, but may be refused without a request of its own.
 func (c caller) sharedAttempt(w *waiter) bool {
 	g := c.cfg.group
-	timeout := c.cfg.replyTimeout()
+	timeout := c.attemptTimeout()
 	if w.mode != Write || g.tries == nil || w.ctx.Err() != nil || c.queue.refuses(w.mode) {
 		return c.attempt(w, timeout)
 	}
 	e, _ := g.tries.Ref(tryKey{key: c.backend.Key(), ttl: c.cfg.ttl}, nil)
 	defer e.Unref()
 	s := &e.Queue
-	latency := time.Duration(g.releases.Latency.Load())
-	if p := s.join(w, max(minPatience, patienceRoundTrips*latency), timeout); p != nil {
+	if p := s.join(w, max(minPatience, patienceRoundTrips*g.latency()), timeout); p != nil {
 		start := time.Now()
 		if r := s.await(w, p); r != nil {
 			w.result.refusal = *r

@@ -184,6 +184,12 @@ func (s *state) needs(mode Mode) bool {
 	return s.grant == nil || s.grant.mode == Read && mode == Write && s.shouldQueue()
 }
 
+// inherits reports whether the waiters take over p from a waiter that has given up. If not, a place
+// that p has in the Redis queue will be withdrawn, and may refuse tries until then.
+func (s *state) inherits(p *pendingAcquire) bool {
+	return s.waiters.len > 0 && (!p.queued || s.firstHas(p.mode) && !s.onlyTries())
+}
+
 // shouldQueue reports whether a request should join the Redis queue: whether
 // any of the leading waiters that have the same mode is not a try.
 func (s *state) shouldQueue() bool {

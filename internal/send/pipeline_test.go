@@ -197,7 +197,7 @@ func TestRequestsAreBatched(t *testing.T) {
 		if !p.Queue(t.Context()).Idle() {
 			t.Error("the queue is not idle after all requests finished")
 		}
-		notToken := func(reply any) bool { _, ok := reply.(int64); return !ok }
+		notToken := func(reply any) bool { n, _ := reply.(int64); return n == 0 }
 		tokens := slices.DeleteFunc(g.replies, notToken)
 		if len(tokens) != n {
 			t.Errorf("a hook could read %d tokens granted in batches, of %d", len(tokens), n)

@@ -34,6 +34,7 @@ const (
 	goReleaser   = "internal/lock/releaser.go"
 	goState      = "internal/lock/state.go"
 	goGate       = "internal/lock/gate.go"
+	goOverdue    = "internal/lock/overdue.go"
 	goSharedTry  = "internal/lock/sharedtry.go"
 	goObserve    = "internal/lock/observe.go"
 )
@@ -649,4 +650,30 @@ var mutants = []mutant{
 		"not redis.call('ZSCORE', READERS, ID)", "true"}}},
 	{"an expired permit refuses a try", []edit{{luaShared,
 		"if left > 0 and", "if first and"}}},
+	{"tries wait for a hung request of their queue", []edit{{goOverdue,
+		"s.tries < 2 ||", "s.tries >= 0 ||"}}},
+	{"a try that is passed shares the next request", []edit{{goOverdue,
+		"l.state.onGiveUp(first, do))", "do)"}}},
+	{"a try that is passed is not woken", []edit{{goOverdue,
+		"close(p.resume)", ""}}},
+	{"tries pass one request after another", []edit{{goOverdue,
+		"!l.last.passed &&", ""}}},
+	{"tries pass a request only once", []edit{{"internal/lock/explain.go",
+		"r.passed && err != nil", "r.passed"}}},
+	{"a request that was passed is repeated", []edit{{"internal/lock/inline.go",
+		"moved = !p.passed", "moved = true"}}},
+	{"a try that is passed reports its own request as the holder", []edit{{"internal/lock/explain.go",
+		" || !w.listed)", ")"}}},
+	{"a try behind another has no time for two replies", []edit{{"internal/lock/policy.go",
+		"return min(needed, 2*timeout)", ""}}},
+	{"a writer returns before tries can pass its place", []edit{{goState,
+		" && (!p.queued || s.firstHas(p.mode) && !s.onlyTries())", ""}}},
+	{"tries pass a client's first request", []edit{{goOverdue,
+		"delay := unresponsiveAfter", "delay := minOverdue"}}},
+	{"tries pass the requests to a distant server", []edit{{goOverdue,
+		"max(minOverdue, patienceRoundTrips*latency)", "minOverdue"}}},
+	{"tries pass a wait for replicas", []edit{{goOverdue,
+		"l.cfg.Replicas == 0 && ", ""}}},
+	{"a try is refused by a writer that has unlocked", []edit{{"internal/lock/actions.go",
+		"l.writerSeen.Store(false)", ""}}},
 }

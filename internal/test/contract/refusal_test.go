@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -243,5 +244,83 @@ func TestPromiseTryThatIsGrantedTooLateIsNotBusy(t *testing.T) {
 		client.AddHook(hook.Hook())
 		breakOnce(&hook.After, func() { time.Sleep(2 * time.Second) })
 		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+	})
+}
+
+// The TTL is too short for two round trips. Redis answers, so the second try must not time out.
+func TestPromiseTryBehindAnotherIsNotUnavailable(t *testing.T) {
+	const ttl = tryTrip * 3 / 2
+	for name, newTry := range map[string]func(*redis.Client) func(context.Context) (bool, error){
+		"Mutex": func(c *redis.Client) func(context.Context) (bool, error) {
+			return warlock.NewMutex(c, locktest.Key, ttl).TryLockContext
+		},
+		"Semaphore": func(c *redis.Client) func(context.Context) (bool, error) {
+			return warlock.NewSemaphore(c, locktest.Key, 1, ttl).TryAcquireContext
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Do("SET", locktest.Key, "other")
+				try := tryLockErr(newTry(s.Client()))
+				mustMatch(t, try(t.Context()), nil)
+				s.Link.SetDelay(tryTrip / 2)
+				mustMatch(t, try(t.Context()), nil)
+				first := goCall(t.Context(), try)
+				s.WaitIdle()
+				mustMatch(t, returnsAfter(t.Context(), t, 2*tryTrip, try), nil)
+				mustMatch(t, <-first, nil)
+			})
+		})
+	}
+}
+
+// A writer gives up while its request is in flight, and a reader's try waits behind it. Once the
+// writer's call has returned, its place in Redis must not refuse a try.
+func TestPromiseReaderIsNotRefusedByItsOwnFormerWriter(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		rw := warlock.NewRWMutex(client, locktest.Key, time.Minute)
+		rw.Lock()
+		rw.Unlock()
+		takeConnections(t, client, 3)()
+		other := locktest.NewRW(s, time.Minute)
+		locktest.RLock(t, other)
+		defer other.RUnlock()
+		s.Link.SetDelay(tryTrip / 2)
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if hash, _ := cmd.Args()[1].(string); protocol.ScriptFile(hash) == "server/release.lua" {
+					time.Sleep(3 * tryTrip) // other requests overtake the withdrawal
+				}
+				return next(ctx, cmd)
+			},
+		})
+		writer := goCall(deadlineIn(t, tryTrip/2), rw.LockContext)
+		s.WaitIdle()
+		early := make(chan bool, 1)
+		go func() { early <- rw.TryRLock() }()
+		mustMatch(t, <-writer, context.DeadlineExceeded)
+		if !rw.TryRLock() {
+			t.Fatal("TryRLock failed, although no writer holds or awaits the lock")
+		}
+		rw.RUnlock()
+		if <-early {
+			rw.RUnlock()
+		}
+	})
+}
+
+func TestPromiseTryIsNotRefusedByAFormerHolder(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		rw := locktest.NewRW(s, time.Minute)
+		rw.Lock()
+		if rw.TryLock() || rw.TryRLock() {
+			t.Fatal("a try passed a writer")
+		}
+		rw.Unlock()
+		if !rw.TryRLock() {
+			t.Fatal("TryRLock failed, although the writer has unlocked")
+		}
+		rw.RUnlock()
 	})
 }

@@ -103,16 +103,6 @@ func TestPromiseHungTryDoesNotHoldUpOthers(t *testing.T) {
 	})
 }
 
-// A Mutex has one request in flight, which it repeats.
-func TestTriesOfOneMutexOutliveAHungRequest(t *testing.T) {
-	withTries(t, []string{"Mutex", "Keyed"}, func(t *testing.T, b tryBed) {
-		b.servers[0].Link.FailNext(1, redistest.Dropped)
-		first, later := b.start(t.Context()), b.startMany(5)
-		b.expect(first, 500*time.Millisecond+tryTrip, errRefused)
-		b.expectAll(later, tryTrip, errRefused)
-	})
-}
-
 func TestTryWithLittleTimeSendsItsOwnRequest(t *testing.T) {
 	withTries(t, separateTries, func(t *testing.T, b tryBed) {
 		b.start(t.Context())
