@@ -18,8 +18,6 @@ type lastResult struct {
 	contended bool   // the last request found a holder or other waiters
 	passed    bool   // tries have passed an overdue request since the last reply
 
-	sentAtRefusal uint64 // state.sent at the last refusal
-
 	awaitedSince      time.Time // real time since which a reply is outstanding, or zero
 	unrecognizedSince time.Time // when a run of unrecognized error replies began, or zero
 }
@@ -59,15 +57,12 @@ func (l *Lock) recordRefusalLocked(r refusal) {
 	}
 	l.last.refusal = r
 	l.last.refusals++
-	l.last.sentAtRefusal = l.state.sent
 }
 
 // recordInterimLocked records a refusal after which p's request goes on, for the calls
 // that give up meanwhile.
 func (l *Lock) recordInterimLocked(p *pendingAcquire, reply protocol.AcquireReply) {
-	if p.passed { // newer tries must not take this for the refusal of a newer request
-		return
-	}
+	p.lastInterim = p.number
 	if p.round <= 1 { // the error is an earlier ID's
 		l.last.err = nil
 	}
@@ -156,8 +151,8 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 		l.collectRefusalLocked(p)
 	}
 	known := l.explainLocked(w)
-	timedOut := w.try && w.foundBusy()                                // it would report a refusal, and not its context's error
-	if timedOut && (!w.predates(l.last.sentAtRefusal) || !w.listed) { // see overdue.go
+	timedOut := w.try && w.foundBusy() // it would report a refusal, and not its context's error
+	if timedOut && !l.hasInterimRefusalLocked(w) {
 		known = false
 	}
 	silence := noReplySince(l.last.awaitedSince)
@@ -167,4 +162,11 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 		w.result.err = silence
 	}
 	w.result.err = send.WithoutRepanic(w.result.err)
+}
+
+// hasInterimRefusalLocked reports whether Redis has refused a request for the try w, although that
+// request goes on. A final refusal would have failed w, so any other on record is not about it.
+func (l *Lock) hasInterimRefusalLocked(w *waiter) bool {
+	p := l.state.pending
+	return p != nil && p.mode == w.mode && w.predates(p.lastInterim)
 }

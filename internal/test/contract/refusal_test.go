@@ -324,3 +324,21 @@ func TestPromiseTryIsNotRefusedByAFormerHolder(t *testing.T) {
 		rw.RUnlock()
 	})
 }
+
+// The try waits for a check, and then for the release by the last reader, who did not exclude it.
+func TestPromiseTryBehindAHungReleaseIsNotBusy(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 30 * tryTrip
+		rw := locktest.NewRW(s, ttl, silently)
+		rw.RLock()
+		time.Sleep(2 * tryTrip) // new readers now need a check
+		s.Link.SetDelay(tryTrip / 2)
+		try := goCall(t.Context(), tryLockErr(rw.TryRLockContext))
+		time.Sleep(tryTrip * 3 / 4)
+		s.Link.FailNext(100, redistest.Dropped)
+		rw.RUnlock()
+		mustMatch(t, <-try, warlock.ErrUnavailable)
+		s.Link.InjectFaults(nil)
+		time.Sleep(time.Minute) // for the requests that hang
+	})
+}
