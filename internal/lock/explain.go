@@ -16,7 +16,6 @@ type lastResult struct {
 	refusals  uint64 // number of refusals so far
 	outcomes  uint64 // number of requests that have ended, in any way
 	contended bool   // the last request found a holder or other waiters
-	passed    bool   // tries have passed an overdue request since the last reply
 
 	awaitedSince      time.Time // real time since which a reply is outstanding, or zero
 	unrecognizedSince time.Time // when a run of unrecognized error replies began, or zero
@@ -44,7 +43,6 @@ func (r *lastResult) record(now time.Time, err error) (permanent bool) {
 		r.unrecognizedSince = now
 	}
 	r.err = err
-	r.passed = r.passed && err != nil
 	r.awaitedSince = time.Time{}
 	r.outcomes++
 	return kind == protocol.KindPermanent || errors.Is(err, ErrNotDurable) ||

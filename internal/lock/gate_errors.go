@@ -62,7 +62,7 @@ func (g *gate) awaitedReplyLocked(w *waiter) error {
 		return nil
 	}
 	err := noReplySince(p.since)
-	if err == errCutShort && w.blocked && g.updates >= w.firstRefusal {
+	if err == errCutShort && !w.try && w.blocked && g.updates >= w.firstRefusal {
 		return nil
 	}
 	return err

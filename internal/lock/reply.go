@@ -35,7 +35,6 @@ func (l *Lock) onReply(
 	retrying := false
 	l.dispatch(func(do []action) []action {
 		defer l.endInlineLocked(p)
-		p.endOverdueLocked()
 		p.remote.state.Merge(cleanup.StateAfter(reply, err))
 		l.releaseReplacedLocked(p)
 		l.recordSignOfLifeLocked(p, err)

@@ -20,7 +20,7 @@ type waiter struct {
 	ctx          context.Context
 	opts         *CallOptions
 	enclosing    *Hold         // from whose context ctx derives, or nil; not set for a try
-	wake         chan struct{} // closed when it is served, or must queue again; nil unless it sleeps
+	wake         chan struct{} // closed when it is served; nil unless it has to sleep
 	result       result
 	firstRefusal uint64 // number of the first refusal that concerns this call; set when it queues
 	observed     observedCall
