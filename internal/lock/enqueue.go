@@ -100,7 +100,6 @@ func (l *Lock) prepareSleepLocked(w *waiter) {
 	if !w.try {
 		l.watchdog.startLocked(l)
 	}
-	l.watchInlineLocked()
 }
 
 func (l *Lock) dequeue(w *waiter) (served bool) {

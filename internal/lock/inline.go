@@ -85,45 +85,13 @@ func (l *Lock) requestOnQuorum(ctx context.Context, p *pendingAcquire, r protoco
 	}
 }
 
-// stuckAfter is when an inline request counts as stuck, in real time.
-const stuckAfter = 2 * inlineTimeout
-
-// watchInlineLocked is called when a waiter sleeps. If a try is sending an inline request, a hook
-// that ignores its context could block that goroutine, and with it the whole queue. Any other
-// request that hangs is sent again with the same ID, which wastes no grant.
-func (l *Lock) watchInlineLocked() {
-	p := l.state.pending
-	if p == nil || p.inline == nil || !p.inline.try || p.stuckTimer != nil {
-		return
-	}
-	p.stuckTimer = time.AfterFunc(stuckAfter, func() {
-		l.dispatch(func(do []action) []action { return l.abandonStuckLocked(p, do) })
-	})
-}
-
-// abandonStuckLocked lets the queue go on without p, if that is still inline. Its try queues again
-// when it returns. p may have been granted, so its ID is an orphan until it has been released.
-func (l *Lock) abandonStuckLocked(p *pendingAcquire, do []action) []action {
-	if l.state.pending != p || p.inline == nil {
-		return do
-	}
-	p.remote.state.Merge(cleanup.Unknown)
-	l.releaser().addOrphan(p.remote.id, nil)
-	return l.state.onAbandoned(p, l.state.onGiveUp(p.inline, do))
-}
-
 // endInlineLocked records that no waiter is sending p's request any more. If
 // that waiter is still queued, it sleeps from now on.
 func (l *Lock) endInlineLocked(p *pendingAcquire) {
-	w := p.inline
+	if p.inline != nil && p.inline.listed {
+		l.prepareSleepLocked(p.inline)
+	}
 	p.inline = nil
-	if p.stuckTimer != nil {
-		p.stuckTimer.Stop()
-		p.stuckTimer = nil
-	}
-	if w != nil && w.listed {
-		l.prepareSleepLocked(w)
-	}
 }
 
 // moveToBackground repeats a failed inline request on a new goroutine if ctx has timed out,

@@ -53,7 +53,6 @@ type pendingAcquire struct {
 	subscribed   bool          // the subscriber was active when it was sent
 	subscription int64         // number of the subscription at that time
 	inline       *waiter       // the waiter whose goroutine will handle the reply, if any
-	stuckTimer   *time.Timer   // see watchInlineLocked; nil if not running
 	cancel       func()        // stops waiting for the reply; nil if inline
 	granted      notify.Signal // the grant notification for it, if any
 	signaled     bool          // another signal has arrived since it was sent

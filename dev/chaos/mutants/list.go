@@ -34,7 +34,6 @@ const (
 	goReleaser   = "internal/lock/releaser.go"
 	goState      = "internal/lock/state.go"
 	goGate       = "internal/lock/gate.go"
-	goInline     = "internal/lock/inline.go"
 	goSharedTry  = "internal/lock/sharedtry.go"
 	goObserve    = "internal/lock/observe.go"
 )
@@ -386,13 +385,13 @@ var mutants = []mutant{
 		"noReply = noReplySince(sent)", "noReply = errNoReply"}}},
 	{"a canceled call ends a ballot that others wait for", []edit{{"internal/lock/enqueue.go",
 		"l.cfg.group.onQuorum() && w.ctx.Done() != nil", "false"}}},
-	{"a canceled call returns before its votes are gone", []edit{{goInline,
+	{"a canceled call returns before its votes are gone", []edit{{"internal/lock/inline.go",
 		"go func() { finish(<-result) }()", "cancel(); finish(<-result)"}}},
 	{"a call inherits the error of a canceled request", []edit{{"internal/lock/reply.go",
 		"&& l.othersWaitLocked(p)", "&& false"}}},
 	{"a canceled request keeps the next call from waiting", []edit{{"internal/lock/request.go",
 		" && !errors.Is(l.last.err, errCutShort)", ""}}},
-	{"a quorum's reply is never handled by the caller", []edit{{goInline,
+	{"a quorum's reply is never handled by the caller", []edit{{"internal/lock/inline.go",
 		"func(o outcome) { result <- o }",
 		"func(o outcome) { finish(o); finish = func(outcome) {}; result <- o }"}}},
 	{"a recall is no refusal", []edit{{"internal/lock/request.go",
@@ -540,7 +539,7 @@ var mutants = []mutant{
 		"err := c.build(ctx, naming{}).Err();"}}},
 	{"a copy that lacks its script fails", []edit{{"internal/protocol/script.go",
 		"cmp.Or(repeated.First.Err, r.Err)", "cmp.Or(r.Err)"}}},
-	{"Lock is as impatient as LockContext", []edit{{goInline,
+	{"Lock is as impatient as LockContext", []edit{{"internal/lock/inline.go",
 		"limit = unresponsiveAfter", "limit = inlineTimeout"}}},
 	{"a renewal is lost with its batch", []edit{{"internal/send/nodequeue.go",
 		" || isRepeated(r.result.Err)", ""}}},
@@ -656,12 +655,8 @@ var mutants = []mutant{
 		" && (!p.queued || s.firstHas(p.mode) && !s.onlyTries())", ""}}},
 	{"a try is refused by a writer that has unlocked", []edit{{"internal/lock/actions.go",
 		"l.writerSeen.Store(false)", ""}}},
-	{"a blocked hook holds up all tries", []edit{{goInline,
-		"AfterFunc(stuckAfter,", "AfterFunc(time.Hour,"}}},
-	{"a try that is stuck in a hook refuses others", []edit{{goInline,
-		"l.releaser().addOrphan(p.remote.id, nil)", ""}}},
-	{"a try that is stuck in a hook is served", []edit{{goInline,
-		"l.state.onGiveUp(p.inline, do))", "do)"}}},
 	{"a try that times out forgets its refusal", []edit{{"internal/lock/explain.go",
 		"p.lastInterim = p.number", ""}}},
+	{"a wait that has ended waits for the try that took its grant", []edit{{goGrant,
+		"g.remote.handOver()", ""}}},
 }

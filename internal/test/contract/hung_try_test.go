@@ -1,28 +1,20 @@
 package contract_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/warlock-go/warlock"
+	"github.com/redis/go-redis/v9"
+
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-const (
-	resendDelay = 500 * time.Millisecond // until a request that hangs is sent again
-	stuckDelay  = time.Second            // until a queue goes on without a try in a blocked hook
-	hookDelay   = 10 * time.Second       // for which these tests block a hook
-)
+const resendDelay = 500 * time.Millisecond // until a request that hangs is sent again
 
 var queuedTries = []string{"Mutex", "Keyed"} // the calls share one queue
-
-// addHook adds a hook to b's client.
-func (b tryBed) addHook() *locktest.BrokenHook {
-	hook := new(locktest.BrokenHook)
-	b.client.AddHook(hook.Hook())
-	return hook
-}
 
 // A Mutex has one request in flight, which it repeats.
 func TestTriesOfOneMutexOutliveAHungRequest(t *testing.T) {
@@ -39,34 +31,29 @@ func TestTryKeepsALateGrant(t *testing.T) {
 	withTries(t, queuedTries, func(t *testing.T, b tryBed) {
 		const late = resendDelay - 2*tryTrip
 		b.onAll("DEL", locktest.Key)
-		breakOnce(&b.addHook().After, func() { time.Sleep(late) })
+		var hook locktest.BrokenHook
+		b.client.AddHook(hook.Hook())
+		breakOnce(&hook.After, func() { time.Sleep(late) })
 		first, second := b.start(t.Context()), b.start(t.Context())
 		b.expect(first, tryTrip+late, nil)
 		b.expect(second, 0, errRefused)
 	})
 }
 
-func TestPromiseBlockedHookDoesNotHoldUpLaterTries(t *testing.T) {
+func TestPromiseHookThatHangsDoesNotHoldUpLaterTries(t *testing.T) {
 	withTries(t, queuedTries, func(t *testing.T, b tryBed) {
-		b.onAll("DEL", locktest.Key)
-		breakOnce(&b.addHook().Before, func() { time.Sleep(hookDelay) })
-		first := b.start(t.Context())
-		b.expect(b.start(t.Context()), tryPatience+stuckDelay+tryTrip, nil)
-		time.Sleep(time.Second)
-		b.expect(b.start(t.Context()), tryTrip, nil)
-		mustMatch(t, locktest.WaitWithin(t, hookDelay, first, "the try returns"), nil)
-	})
-}
-
-// The hook keeps a grant from its try, so the lock is neither free nor held by anybody.
-func TestPromiseGrantToABlockedHookRefusesNoTry(t *testing.T) {
-	withTries(t, queuedTries, func(t *testing.T, b tryBed) {
-		b.onAll("DEL", locktest.Key)
-		breakOnce(&b.addHook().After, func() { time.Sleep(hookDelay) })
+		var hung atomic.Bool
+		b.client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if !hung.Swap(true) {
+					<-ctx.Done()
+				}
+				return next(ctx, cmd)
+			},
+		})
 		first, second := b.start(t.Context()), b.start(t.Context())
-		err := locktest.WaitWithin(t, hookDelay, second, "the try returns")
-		mustMatch(t, err, warlock.ErrUnavailable)
-		mustMatch(t, locktest.WaitWithin(t, hookDelay, first, "the try returns"), nil)
+		b.expect(first, resendDelay+tryTrip, errRefused)
+		b.expect(second, tryTrip, errRefused)
 	})
 }
 

@@ -289,7 +289,8 @@ func TestPromiseReaderIsNotRefusedByItsOwnFormerWriter(t *testing.T) {
 		s.Link.SetDelay(tryTrip / 2)
 		client.AddHook(redistest.Hook{
 			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-				if hash, _ := cmd.Args()[1].(string); protocol.ScriptFile(hash) == "server/release.lua" {
+				hash, _ := cmd.Args()[1].(string)
+				if protocol.ScriptFile(hash) == "server/release.lua" {
 					time.Sleep(3 * tryTrip) // other requests overtake the withdrawal
 				}
 				return next(ctx, cmd)
@@ -307,6 +308,23 @@ func TestPromiseReaderIsNotRefusedByItsOwnFormerWriter(t *testing.T) {
 		if <-early {
 			rw.RUnlock()
 		}
+	})
+}
+
+// The request of a wait that has ended is granted, and a try takes the lock. That leaves nothing for
+// the wait to clean up.
+func TestWaitEndsWhenATryTakesItsGrant(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, time.Minute)
+		locktest.LockOnce(t, m)
+		s.Link.SetDelay(tryTrip / 2)
+		wait := goCall(deadlineIn(t, tryTrip/2), m.LockContext)
+		s.WaitIdle()
+		if !m.TryLock() {
+			t.Fatal("TryLock failed on a free lock")
+		}
+		mustMatch(t, locktest.WaitExactly(t, 0, wait, "the wait returns"), context.DeadlineExceeded)
+		m.Unlock()
 	})
 }
 
