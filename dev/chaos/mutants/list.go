@@ -659,4 +659,6 @@ var mutants = []mutant{
 		"p.lastInterim = p.number", ""}}},
 	{"a wait that has ended waits for the try that took its grant", []edit{{goGrant,
 		"g.remote.handOver()", ""}}},
+	{"a release that is sent twice is retried", []edit{{"internal/protocol/release.go",
+		"r.lock != nil && firstReply(err) != nil", "false"}}},
 }

@@ -280,3 +280,31 @@ func TestLeasesAmongTheProgramsPipelines(t *testing.T) {
 		})
 	}
 }
+
+// A hook delays the scripts of locks, but not that of the check, so each is sent twice. One reply
+// must end the release, or it would be retried until the lease has expired.
+func TestReleaseThatIsSentTwiceEndsWithAReply(t *testing.T) {
+	for name, opts := range map[string][]warlock.Option{
+		"plain": nil, "WithMinHold": {warlock.WithMinHold(time.Minute)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				const slow = 1200 * time.Millisecond
+				client := s.Client()
+				m := warlock.NewMutex(client, locktest.Key, time.Hour, opts...)
+				locktest.Lock(t, m)
+				client.AddHook(redistest.Hook{
+					Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+						if redistest.IsScript(cmd) && cmd.Args()[2].(int) > 1 { // the number of keys
+							defer time.Sleep(slow)
+						}
+						return next(ctx, cmd)
+					},
+				})
+				unlocked := goCall(t.Context(), m.UnlockContext)
+				mustMatch(t, locktest.WaitWithin(t, time.Minute, unlocked, "the unlock returns"), nil)
+				time.Sleep(time.Minute) // for the copies
+			})
+		})
+	}
+}
