@@ -125,8 +125,8 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // TryLock finds the lock busy only if it was held or awaited at some moment during
 // the call. It takes one round trip, or none if this process knows that m is locked,
 // and times out after the TTL. A call that arrives during another's request may wait
-// for two round trips, even if the TTL is shorter, because such calls share the next
-// request.
+// for two round trips, because such calls share the next request. If the TTL is too
+// short for that, its timeout grows to at most twice the TTL.
 //
 // If another process retains the lock (see [WithRetention]), TryLock retries until
 // that process responds, for at most 50 ms or a tenth of the TTL, whichever is
