@@ -126,7 +126,7 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // the call. It takes one round trip, or none if this process knows that m is locked,
 // and times out after the TTL. A call that arrives during another's request may wait
 // for two round trips, because such calls share the next request. If the TTL is too
-// short for that, its timeout grows to at most twice the TTL.
+// short for that, the call's timeout grows to at most twice the TTL.
 //
 // If another process retains the lock (see [WithRetention]), TryLock retries until
 // that process responds, for at most 50 ms or a tenth of the TTL, whichever is

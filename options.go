@@ -139,7 +139,8 @@ func WithRetry(attempts int, wait time.Duration) Option {
 // positive, so a deadline that has already passed is an error.
 //
 // d includes the time to connect and the first round trip. If it is shorter than
-// those, the call returns [ErrUnavailable] even if the lock is free.
+// those, the call returns [ErrUnavailable] even if the lock is free. With [WithRetry],
+// allow for two round trips: an attempt may wait for another's, as in [Mutex.TryLock].
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
 		return invalid("WithMaxWait(%v): not positive: "+

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -149,8 +150,7 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 		l.collectRefusalLocked(p)
 	}
 	known := l.explainLocked(w)
-	timedOut := w.try && w.foundBusy() // it would report a refusal, and not its context's error
-	if timedOut && !l.hasInterimRefusalLocked(w) {
+	if l.needsRefusalLocked(w) && !l.hasInterimRefusalLocked(w) {
 		known = false
 	}
 	silence := noReplySince(l.last.awaitedSince)
@@ -160,6 +160,16 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 		w.result.err = silence
 	}
 	w.result.err = send.WithoutRepanic(w.result.err)
+}
+
+// needsRefusalLocked reports whether w is a try that gives up, and would report a busy lock. If
+// MaxWait has ended it, a waiter in its queue is reason enough for that.
+func (l *Lock) needsRefusalLocked(w *waiter) bool {
+	if !w.try || w.result.err != nil {
+		return false
+	}
+	_, maxWait := context.Cause(w.ctx).(maxWaitError)
+	return w.ctx.Err() == nil || maxWait && l.state.onlyTries()
 }
 
 // hasInterimRefusalLocked reports whether Redis has refused a request for the try w, although that

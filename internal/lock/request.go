@@ -92,7 +92,10 @@ func (l *Lock) exchange(
 				p.position = reply.Position
 			})
 		}
-		l.locked(func() { r = l.nextRequestLocked(p) })
+		l.locked(func() {
+			l.state.number(p)
+			r = l.nextRequestLocked(p)
+		})
 	}
 }
 

@@ -232,10 +232,15 @@ func (s *state) requestForFirst(do []action) []action {
 }
 
 func (s *state) request(p *pendingAcquire, do []action) []action {
-	s.sent++
-	p.number = s.sent
+	s.number(p)
 	p.inFlight = true
 	return append(do, action{kind: doRequest, pending: p})
+}
+
+// number records that a request of p begins, or is repeated. It can refuse all who are queued now.
+func (s *state) number(p *pendingAcquire) {
+	s.sent++
+	p.number = s.sent
 }
 
 // waitsInRedis reports whether p is in the Redis queue, between two requests. A

@@ -111,8 +111,8 @@ func (r *Release) Try(ctx context.Context) error {
 	if send.IsWrongKeys(err) { // the lock may have been granted under another context
 		err = r.request(send.WithoutValues(ctx))
 	}
-	// If the request was sent twice, either reply shows that the ID is gone from this server. An
-	// error from NewReleaseFunc may concern only one of several servers.
+	// If the request was sent twice, either reply shows that the ID is gone from this server. That
+	// does not hold for NewReleaseFunc, whose error may come from one of several servers.
 	if r.lock != nil && firstReply(err) != nil {
 		return nil
 	}

@@ -292,7 +292,7 @@ func TestReleaseThatIsSentTwiceEndsWithAReply(t *testing.T) {
 				const slow = 1200 * time.Millisecond
 				client := s.Client()
 				m := warlock.NewMutex(client, locktest.Key, time.Hour, opts...)
-				locktest.Lock(t, m)
+				id := locktest.Lock(t, m).ID()
 				client.AddHook(redistest.Hook{
 					Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 						if redistest.IsScript(cmd) && cmd.Args()[2].(int) > 1 { // the number of keys
@@ -303,6 +303,9 @@ func TestReleaseThatIsSentTwiceEndsWithAReply(t *testing.T) {
 				})
 				unlocked := goCall(t.Context(), m.UnlockContext)
 				mustMatch(t, locktest.WaitWithin(t, time.Minute, unlocked, "the unlock returns"), nil)
+				if s.Get(locktest.Key) == id {
+					t.Error("the ID still has the lock")
+				}
 				time.Sleep(time.Minute) // for the copies
 			})
 		})

@@ -360,3 +360,29 @@ func TestPromiseTryBehindAHungReleaseIsNotBusy(t *testing.T) {
 		time.Sleep(time.Minute) // for the requests that hang
 	})
 }
+
+// WithMaxWait ends an attempt before its own request is answered. The refusal of an older request
+// does not show that the lock was busy, but that of a repetition does, as when it is retained.
+func TestPromiseMaxWaitReportsNoOlderRefusal(t *testing.T) {
+	const retainer = "00000000-0000-0000-0000-000000000000:1r"
+	for holder, c := range map[string]struct {
+		maxWait time.Duration
+		want    error
+	}{
+		"other":  {tryTrip * 5 / 4, warlock.ErrUnavailable},
+		retainer: {3 * tryTrip, warlock.ErrNotAcquired},
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			m := locktest.NewMutex(s, time.Minute,
+				warlock.WithRetry(1, time.Second), warlock.WithMaxWait(c.maxWait))
+			m.Lock()
+			m.Unlock()
+			s.Do("SET", locktest.Key, holder)
+			s.Link.SetDelay(tryTrip / 2)
+			first := goCall(t.Context(), tryLockErr(m.TryLockContext))
+			time.Sleep(tryTrip / 4)
+			mustMatch(t, m.LockContext(t.Context()), c.want)
+			mustMatch(t, <-first, nil)
+		})
+	}
+}
