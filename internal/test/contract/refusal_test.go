@@ -280,7 +280,7 @@ func TestPromiseReaderIsNotRefusedByItsOwnFormerWriter(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
 		rw := warlock.NewRWMutex(client, locktest.Key, time.Minute)
-		rw.Lock()
+		locktest.WLock(t, rw)
 		rw.Unlock()
 		takeConnections(t, client, 3)()
 		other := locktest.NewRW(s, time.Minute)
@@ -375,8 +375,7 @@ func TestPromiseMaxWaitReportsNoOlderRefusal(t *testing.T) {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			m := locktest.NewMutex(s, time.Minute,
 				warlock.WithRetry(1, time.Second), warlock.WithMaxWait(c.maxWait))
-			m.Lock()
-			m.Unlock()
+			locktest.LockOnce(t, m)
 			s.Do("SET", locktest.Key, holder)
 			s.Link.SetDelay(tryTrip / 2)
 			first := goCall(t.Context(), tryLockErr(m.TryLockContext))
