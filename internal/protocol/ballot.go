@@ -138,6 +138,9 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 	if text, kept := reply.(string); kept {
 		return strconv.ParseInt(text, 10, 64)
 	}
+	if c.UpTo == 0 && firstReply(err) != nil { // as in Release.Try
+		return 0, nil
+	}
 	return 0, parseHeld(reply, err)
 }
 

@@ -661,6 +661,8 @@ var mutants = []mutant{
 		"g.remote.handOver()", ""}}},
 	{"a release that is sent twice is retried", []edit{{"internal/protocol/release.go",
 		"r.lock != nil && firstReply(err) != nil", "false"}}},
+	{"a quorum's release that is sent twice is retried", []edit{{"internal/protocol/ballot.go",
+		"c.UpTo == 0 && firstReply(err) != nil", "false"}}},
 	{"WithMaxWait reports an older refusal", []edit{{"internal/lock/explain.go",
 		"maxWait && l.state.onlyTries()", "maxWait && false"}}},
 	{"a repeated request refuses no later try", []edit{{"internal/lock/request.go",

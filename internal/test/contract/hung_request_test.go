@@ -289,18 +289,10 @@ func TestReleaseThatIsSentTwiceEndsWithAReply(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				const slow = 1200 * time.Millisecond
 				client := s.Client()
 				m := warlock.NewMutex(client, locktest.Key, time.Hour, opts...)
 				id := locktest.Lock(t, m).ID()
-				client.AddHook(redistest.Hook{
-					Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-						if redistest.IsScript(cmd) && cmd.Args()[2].(int) > 1 { // the number of keys
-							defer time.Sleep(slow)
-						}
-						return next(ctx, cmd)
-					},
-				})
+				client.AddHook(redistest.DelayLockReplies(1200 * time.Millisecond))
 				unlocked := goCall(t.Context(), m.UnlockContext)
 				mustMatch(t, locktest.WaitWithin(t, time.Minute, unlocked, "the unlock returns"), nil)
 				if s.Get(locktest.Key) == id {

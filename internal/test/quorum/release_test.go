@@ -10,6 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // An ID that is left to expire may have been extended by another process. Only an unlock frees it.
@@ -93,5 +94,29 @@ func TestReleaseIsResentWhileItsRetryHangs(t *testing.T) {
 		time.Sleep(overdue)
 		s.wantHolder(t, "")
 		time.Sleep(2 * ttl)
+	})
+}
+
+// A hook delays the scripts of locks, so each is sent twice. One reply must end the release, or it
+// would be retried until the lease has expired.
+func TestReleaseThatIsSentTwiceEndsWithAReply(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.process()
+		m := warlock.NewQuorumMutex(p.clients, key, time.Hour, warlock.QuorumPersistent())
+		warmUp(t, m)
+		lock(t, m)
+		for _, client := range p.clients {
+			client.AddHook(redistest.DelayLockReplies(1200 * ms))
+		}
+		if err := m.UnlockContext(t.Context()); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(10 * time.Second) // for the copies
+		s.wantHolder(t, "")
+		before := p.requests.Load()
+		time.Sleep(time.Minute)
+		if n := p.requests.Load() - before; n > 0 {
+			t.Errorf("%d scripts were sent after the release had been answered", n)
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -26,6 +27,17 @@ func BeforeScript(f func(script redis.Cmder)) Hook {
 	return Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		if IsScript(cmd) {
 			f(cmd)
+		}
+		return next(ctx, cmd)
+	}}
+}
+
+// DelayLockReplies returns a Hook that holds back the replies to the scripts of locks for d. The
+// check for a stale pool is still answered at once, so a request that is overdue is sent again.
+func DelayLockReplies(d time.Duration) Hook {
+	return Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+		if IsScript(cmd) && cmd.Args()[2].(int) > 1 { // the number of keys
+			defer time.Sleep(d)
 		}
 		return next(ctx, cmd)
 	}}
