@@ -57,11 +57,7 @@ func (l *Lock) onReply(
 			do = l.onRefusedLocked(p, reply, orphanErr, do)
 			return l.keepWaitingLocked(p, reply.Remaining, willNotify && reply.HandsOff, do)
 		}
-		if l.last.record(l.cfg.clock.Now(), err) {
-			return l.onPermanentErrorLocked(p, do)
-		}
-		do = l.keepWaitingLocked(p, -1, false, l.state.onTransientError(p, do))
-		retrying = l.state.waiters.len > 0
+		do, retrying = l.onErrorLocked(p, err, do)
 		return do
 	})
 	if retrying && !errors.Is(err, errNoReply) { // the outageMonitor logs that
@@ -137,6 +133,15 @@ func (l *Lock) onRefusedLocked(
 	}
 	l.recordRefusalLocked(p.refusalOf(reply, now))
 	return l.state.onRefused(p, do)
+}
+
+// onErrorLocked handles a request that has failed, and reports whether it will be retried.
+func (l *Lock) onErrorLocked(p *pendingAcquire, err error, do []action) ([]action, bool) {
+	if permanent := l.last.record(l.cfg.clock.Now(), err); permanent {
+		return l.onPermanentErrorLocked(p, do), false
+	}
+	do = l.keepWaitingLocked(p, -1, false, l.state.onTransientError(p, do))
+	return do, l.state.waiters.len > 0
 }
 
 func (l *Lock) onPermanentErrorLocked(p *pendingAcquire, do []action) []action {

@@ -92,11 +92,17 @@ func (l *Lock) exchange(
 				p.position = reply.Position
 			})
 		}
-		l.locked(func() {
-			l.state.number(p)
-			r = l.nextRequestLocked(p)
-		})
+		r = l.repeatedRequest(p)
 	}
+}
+
+// repeatedRequest builds a request that exchange sends without the state machine. It counts as a
+// new one, so it can refuse the tries that have arrived meanwhile.
+func (l *Lock) repeatedRequest(p *pendingAcquire) protocol.Request {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.state.number(p)
+	return l.nextRequestLocked(p)
 }
 
 // requestError returns the error to record for a request that has failed with err.

@@ -311,8 +311,8 @@ func TestPromiseReaderIsNotRefusedByItsOwnFormerWriter(t *testing.T) {
 	})
 }
 
-// The request of a wait that has ended is granted, and a try takes the lock. That leaves nothing for
-// the wait to clean up.
+// The request of a wait that has ended is granted, and a try takes the lock. That leaves nothing
+// for the wait to clean up.
 func TestWaitEndsWhenATryTakesItsGrant(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m := locktest.NewMutex(s, time.Minute)
@@ -361,8 +361,9 @@ func TestPromiseTryBehindAHungReleaseIsNotBusy(t *testing.T) {
 	})
 }
 
-// WithMaxWait ends an attempt before its own request is answered. The refusal of an older request
-// does not show that the lock was busy, but that of a repetition does, as when it is retained.
+// WithMaxWait ends an attempt that is queued behind another call's request. That request began
+// earlier, so its refusal does not show that the lock was busy during the attempt. But if the lock
+// is retained, the other call sends its request again, and that refusal counts.
 func TestPromiseMaxWaitReportsNoOlderRefusal(t *testing.T) {
 	const retainer = "00000000-0000-0000-0000-000000000000:1r"
 	for holder, c := range map[string]struct {

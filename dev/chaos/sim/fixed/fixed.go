@@ -42,6 +42,8 @@ var bugs = []uint64{
 
 	7169, 7176, // tries for a lock, and for a permit, shared the refusal of an earlier request
 	3111135546, // a try timed out, and reported such a refusal
+
+	2490634799, 2490634858, // so did an attempt that WithMaxWait ended
 }
 
 // crowds have many callers for a key.
