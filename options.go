@@ -140,7 +140,8 @@ func WithRetry(attempts int, wait time.Duration) Option {
 //
 // d includes the time to connect and the first round trip. If it is shorter than
 // those, the call returns [ErrUnavailable] even if the lock is free. With [WithRetry],
-// allow for two round trips: an attempt may wait for another's, as in [Mutex.TryLock].
+// and in [Keyed.LockAll] and [Keyed.DoAll], a call begins with an attempt. Allow it as
+// much time as [Mutex.TryLock] may need.
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
 		return invalid("WithMaxWait(%v): not positive: "+

@@ -162,8 +162,9 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 	w.result.err = send.WithoutRepanic(w.result.err)
 }
 
-// needsRefusalLocked reports whether w is a try that gives up, and would report a busy lock. If
-// MaxWait has ended it, a waiter in its queue is reason enough for that.
+// needsRefusalLocked reports whether w, which gives up, may report a busy lock only if Redis has
+// refused a request that was sent during w. That is so for a try that its own timeout has ended,
+// or that MaxWait has ended while no other goroutine waits for the lock.
 func (l *Lock) needsRefusalLocked(w *waiter) bool {
 	if !w.try || w.result.err != nil {
 		return false

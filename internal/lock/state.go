@@ -237,7 +237,8 @@ func (s *state) request(p *pendingAcquire, do []action) []action {
 	return append(do, action{kind: doRequest, pending: p})
 }
 
-// number records that a request of p begins, or is repeated. It can refuse all who are queued now.
+// number records that a request of p begins, or is repeated. Its refusal applies to every try that
+// is queued now.
 func (s *state) number(p *pendingAcquire) {
 	s.sent++
 	p.number = s.sent

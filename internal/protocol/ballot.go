@@ -138,7 +138,9 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 	if text, kept := reply.(string); kept {
 		return strconv.ParseInt(text, 10, 64)
 	}
-	if c.UpTo == 0 && firstReply(err) != nil { // as in Release.Try
+	// If a release was sent twice, either reply shows that the ID is gone. That does not hold for
+	// a vote return, which may leave the ID its grant.
+	if c.UpTo == 0 && firstReply(err) != nil {
 		return 0, nil
 	}
 	return 0, parseHeld(reply, err)
