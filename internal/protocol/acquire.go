@@ -183,12 +183,6 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	}
 }
 
-// firstReply returns the reply to a request that was sent twice and so has failed with err, or nil.
-func firstReply(err error) any {
-	repeated, _ := errors.AsType[send.RepeatedError](err)
-	return repeated.First.Reply
-}
-
 // shouldRetry reports whether a request that failed with err may succeed on
 // another connection: it got no reply, or reached a demoted master. Dial errors
 // are not retried, because go-redis has already tried for 0.4 s.

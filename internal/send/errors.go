@@ -43,28 +43,19 @@ func ReplyContains(err error, texts ...string) bool {
 // proxy error. The server may have run the command, or may still run it.
 func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 
-// A RepeatedError is the error of a command with Once that was sent again because its reply was
+// errRepeated is the error of a command with Once that was sent again because its reply was
 // overdue. It counts as unanswered, because one of the copies may still run.
-type RepeatedError struct {
-	First Result // of the one that ended first, if that concerns only this command
-}
-
-func (RepeatedError) Error() string {
-	return "no reply on a pooled connection, although a new one answers"
-}
+var errRepeated = errors.New("no reply on a pooled connection, although a new one answers")
 
 // Repeated returns the result of a command with Once that had r, but may still run again.
 func (r Result) Repeated() Result {
-	if isRepeated(r.Err) || IsHookFailure(r.Err) {
+	if r.First != nil || IsHookFailure(r.Err) {
 		return r
 	}
-	return Result{Err: RepeatedError{First: r}, wait: r.wait}
+	return Result{Err: errRepeated, First: &r, wait: r.wait}
 }
 
-func isRepeated(err error) bool {
-	_, ok := errors.AsType[RepeatedError](err)
-	return ok
-}
+func isRepeated(err error) bool { return errors.Is(err, errRepeated) }
 
 // IsNotSent reports whether err means that a command was never sent, for
 // example because no connection was available or its context ended first.

@@ -124,12 +124,15 @@ func (item *batchItem) command() Command {
 func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchItem) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if result.First != nil {
+		result = *result.First
+		for _, r := range item.requests {
+			r.repeated = true
+		}
+	}
 	switch err := result.Err; {
 	case item.multiKey != nil && !item.bySource && NeedsSource(err):
 		return []*batchItem{{multiKey: item.multiKey, requests: item.requests, bySource: true}}
-	case item.multiKey != nil && isRepeated(err):
-		result.Err = RepeatedError{} // its reply is not that of any one request
-		fallthrough
 	case item.multiKey == nil || IsUnanswered(err) || IsStillReadOnly(err):
 		for _, r := range item.requests {
 			r.result = result

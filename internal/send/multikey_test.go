@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,22 +15,31 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// acquireBatch acquires keys in one batch group. Each must be granted.
-func acquireBatch(t *testing.T, p *send.Pipeline, id string, keys ...string) {
-	t.Helper()
+// inOneBatch calls f for the lock of each key, in one batch group.
+func inOneBatch(
+	t *testing.T, p *send.Pipeline, keys []string, f func(context.Context, *protocol.Lock),
+) {
 	ctx, leave := send.NewBatchGroup(t.Context(), len(keys))
 	var all sync.WaitGroup
 	for _, key := range keys {
 		l := pipelined(t, p, key)
 		all.Go(func() {
 			defer leave()
-			g, err := l.Acquire(ctx, protocol.Request{ID: id, TTL: anHour})
-			if err != nil || !g.Granted {
-				t.Errorf("acquire of %s: %+v, %v", key, g, err)
-			}
+			f(ctx, l)
 		})
 	}
 	all.Wait()
+}
+
+// acquireBatch acquires keys in one batch group. Each must be granted.
+func acquireBatch(t *testing.T, p *send.Pipeline, id string, keys ...string) {
+	t.Helper()
+	inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {
+		g, err := l.Acquire(ctx, protocol.Request{ID: id, TTL: anHour})
+		if err != nil || !g.Granted {
+			t.Errorf("acquire of %s: %+v, %v", l.Key(), g, err)
+		}
+	})
 }
 
 // Renewals are sent without further delay once they fill a batch.
@@ -173,4 +183,71 @@ func TestRenewalWaitsForAShareOfItsTTL(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// slowReply is late enough for a request to be sent again.
+const slowReply = 1200 * time.Millisecond
+
+// The first reply to a merged script answers its requests, and one that it has skipped is sent
+// alone. Each caller learns that a copy may still run.
+func TestMergedTriesThatAreSentTwice(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		p := send.NewPipeline(client)
+		acquireBatch(t, p, "other", "free", "taken") // sets the fences
+		s.Do("DEL", "free")
+		time.Sleep(time.Millisecond)
+		client.AddHook(redistest.DelayLockReplies(slowReply))
+		wantAfter := map[string]time.Duration{"free": slowReply, "taken": slowReply, "new": 2 * slowReply}
+		began := time.Now()
+		inOneBatch(t, p, []string{"free", "taken", "new"}, func(ctx context.Context, l *protocol.Lock) {
+			g, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
+			if err != nil || g.Granted != (l.Key() != "taken") || !g.MayRunLate {
+				t.Errorf("try of %s: %+v, %v", l.Key(), g, err)
+			}
+			if took, want := time.Since(began), wantAfter[l.Key()]; took != want {
+				t.Errorf("try of %s took %v, want %v", l.Key(), took, want)
+			}
+		})
+		time.Sleep(time.Minute) // for the copies
+	})
+}
+
+// Either reply ends the releases. The copy finds the IDs gone, which does not mean that their
+// leases were lost.
+func TestMergedReleasesThatAreSentTwice(t *testing.T) {
+	for _, first := range []string{"original", "copy"} {
+		t.Run("the "+first+" is answered first", func(t *testing.T) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client()
+				p := send.NewPipeline(client)
+				release := func(ctx context.Context, l *protocol.Lock) {
+					if err := l.NewUncontendedRelease(holder).Try(ctx); err != nil {
+						t.Errorf("release of %s: %v", l.Key(), err)
+					}
+				}
+				keys := []string{"a", "b"}
+				acquireBatch(t, p, holder, keys...)
+				inOneBatch(t, p, keys, release) // earns the credit to merge
+				acquireBatch(t, p, holder, keys...)
+				var merged atomic.Int32
+				client.AddHook(redistest.Hook{Pipeline: func(
+					ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+				) error {
+					if redistest.MergedRequests(cmds[0]) > 0 && (merged.Add(1) == 1 || first == "original") {
+						defer time.Sleep(slowReply)
+					}
+					return next(ctx, cmds)
+				}})
+				inOneBatch(t, p, keys, release)
+				time.Sleep(time.Minute) // for the copies
+				if n := merged.Load(); n != 2 {
+					t.Errorf("the merged script was sent %d times, want 2", n)
+				}
+				if left := s.Get("a") + s.Get("b"); left != "" {
+					t.Errorf("still held by %s", left)
+				}
+			})
+		})
+	}
 }

@@ -104,7 +104,7 @@ func leastPatience(commands []Command) time.Duration {
 }
 
 // markRepeated changes the results of commands that were sent more than once. A caller who must
-// know of that gets a RepeatedError.
+// know of that gets errRepeated.
 func markRepeated(commands []Command, results []Result) {
 	for i := range commands {
 		if commands[i].Retry == Once {
@@ -152,7 +152,7 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 		case !copyDue:
 			timer.Reset(w.untilDeadline(w.reportOverdue()))
 		case ctx.Err() != nil || slices.ContainsFunc(w.commands, Command.unwanted):
-			return outcome{results: failAll(w.commands, RepeatedError{})}
+			return outcome{results: failAll(w.commands, errRepeated)}
 		case !w.check.room.mayStart():
 			timer.Reset(w.untilDeadline(startInterval))
 		default:

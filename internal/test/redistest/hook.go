@@ -35,12 +35,21 @@ func BeforeScript(f func(script redis.Cmder)) Hook {
 // DelayLockReplies returns a Hook that holds back the replies to the scripts of locks for d. The
 // check for a stale pool is still answered at once, so a request that is overdue is sent again.
 func DelayLockReplies(d time.Duration) Hook {
-	return Hook{Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+	delay := func(cmd redis.Cmder) {
 		if IsScript(cmd) && cmd.Args()[2].(int) > 1 { // the number of keys
-			defer time.Sleep(d)
+			time.Sleep(d)
 		}
-		return next(ctx, cmd)
-	}}
+	}
+	return Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			defer delay(cmd)
+			return next(ctx, cmd)
+		},
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			defer delay(cmds[0])
+			return next(ctx, cmds)
+		},
+	}
 }
 
 // NoPoolChecks is a Hook that refuses the dials with which warlock checks for a stale pool. A
