@@ -139,9 +139,9 @@ func WithRetry(attempts int, wait time.Duration) Option {
 // positive, so a deadline that has already passed is an error.
 //
 // d includes the time to connect and the first round trip. If it is shorter than
-// those, the call returns [ErrUnavailable] even if the lock is free. With [WithRetry],
-// and in [Keyed.LockAll] and [Keyed.DoAll], a call begins with an attempt. Allow it as
-// much time as [Mutex.TryLock] may need.
+// those, the call returns [ErrUnavailable] even if the lock is free. [Keyed.LockAll],
+// [Keyed.DoAll] and calls whose attempts [WithRetry] limits begin with a try. Allow them
+// as much time as [Mutex.TryLock] may need.
 func WithMaxWait(d time.Duration) Option {
 	if d <= 0 {
 		return invalid("WithMaxWait(%v): not positive: "+

@@ -164,7 +164,8 @@ func (l *Lock) explainGiveUpLocked(w *waiter) {
 
 // needsRefusalLocked reports whether w, which gives up, may report a busy lock only if Redis has
 // refused a request that was sent during w. That is so for a try that its own timeout has ended,
-// or that MaxWait has ended while no other goroutine waits for the lock.
+// or that MaxWait has ended. In the second case, a goroutine that waits for the lock is proof
+// enough that it is busy. A try whose caller's context has ended reports that instead.
 func (l *Lock) needsRefusalLocked(w *waiter) bool {
 	if !w.try || w.result.err != nil {
 		return false

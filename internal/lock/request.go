@@ -101,7 +101,7 @@ func (l *Lock) exchange(
 func (l *Lock) repeatedRequest(p *pendingAcquire) protocol.Request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.state.number(p)
+	l.state.countRequest(p)
 	return l.nextRequestLocked(p)
 }
 

@@ -232,14 +232,14 @@ func (s *state) requestForFirst(do []action) []action {
 }
 
 func (s *state) request(p *pendingAcquire, do []action) []action {
-	s.number(p)
+	s.countRequest(p)
 	p.inFlight = true
 	return append(do, action{kind: doRequest, pending: p})
 }
 
-// number records that a request of p begins, or is repeated. Its refusal applies to every try that
-// is queued now.
-func (s *state) number(p *pendingAcquire) {
+// countRequest records that a request of p begins, or is repeated. Its refusal applies to the tries
+// of p's mode that are queued now.
+func (s *state) countRequest(p *pendingAcquire) {
 	s.sent++
 	p.number = s.sent
 }

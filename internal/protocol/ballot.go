@@ -72,7 +72,7 @@ const voterReserve = "00"
 
 // Vote sends the ballot once, without retries.
 func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
-	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript,
+	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript, MaxVoteWait,
 		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), voterReserve, b.Round, b.Position,
 		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID)
 	first := firstReply(err)
@@ -131,16 +131,22 @@ type VoteReturn struct {
 // ReturnVote releases the lock on this server, and hands it off to the first
 // waiter or wakes that waiter. It does not retry. It returns ErrNotHeld if the
 // ID does not hold the lock, and the server's floor if the ID keeps its grant.
+//
+// If UpTo is 0 and the request was sent twice, either reply shows that the ID is
+// gone, so ReturnVote succeeds.
 func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err error) {
-	reply, err := l.runWithEpoch(ctx, voteReturnScript, c.ID, c.TTL.Milliseconds(), 0,
+	isRelease := c.UpTo == 0
+	useful := MaxVoteWait
+	if isRelease {
+		useful = 0 // an unlock may wait for much longer
+	}
+	reply, err := l.runWithEpoch(ctx, voteReturnScript, useful, c.ID, c.TTL.Milliseconds(), 0,
 		voterReserve, c.Round, c.Position, 0, modes[c.Mode], c.UpTo,
 		c.Next, c.Epoch.text(), c.Epoch.RunID)
 	if text, kept := reply.(string); kept {
 		return strconv.ParseInt(text, 10, 64)
 	}
-	// If a release was sent twice, either reply shows that the ID is gone. That does not hold for
-	// a vote return, which may leave the ID its grant.
-	if c.UpTo == 0 && firstReply(err) != nil {
+	if isRelease && firstReply(err) != nil {
 		return 0, nil
 	}
 	return 0, parseHeld(reply, err)
@@ -151,9 +157,11 @@ const MaxVoteWait = time.Second
 
 // runWithEpoch runs a script that takes EpochKey as its seventh key, with
 // go-redis retries disabled. A ballot must not wait for a server that is read-only.
-func (l *Lock) runWithEpoch(ctx context.Context, s script, args ...any) (any, error) {
+func (l *Lock) runWithEpoch(
+	ctx context.Context, s script, useful time.Duration, args ...any,
+) (any, error) {
 	keys := append(l.keys[:keyCount:keyCount], EpochKey)
-	return l.runKeys(ctx, send.Once, s, send.Options{Useful: MaxVoteWait, Hurried: true}, keys, args)
+	return l.runKeys(ctx, send.Once, s, send.Options{Useful: useful, Hurried: true}, keys, args)
 }
 
 // An Epoch is a period during which a quorum server has lost no data. It

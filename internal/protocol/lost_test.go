@@ -3,6 +3,7 @@ package protocol_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -65,4 +66,25 @@ func TestRetriedReleaseSparesSuccessor(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A vote return that is sent twice must not report success if the ID has kept its grant.
+func TestResentVoteReturnMayLeaveTheGrant(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		token := acquire(t, newLock(t, s.Client()), "a")
+		client.AddHook(redistest.DelayLockReplies(1200 * time.Millisecond))
+		voter, err := protocol.NewVoter(direct(redistest.Wrapper{UniversalClient: client}), key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		older := protocol.VoteReturn{Request: protocol.Request{ID: "a"}, UpTo: token - 1}
+		if floor, err := voter.ReturnVote(t.Context(), older); floor == 0 && err == nil {
+			t.Error("the vote counts as returned")
+		}
+		if s.Get(key) != "a" {
+			t.Errorf("the lock holds %q, want the ID", s.Get(key))
+		}
+		time.Sleep(time.Minute) // for the copies
+	})
 }

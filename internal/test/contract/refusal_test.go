@@ -386,3 +386,24 @@ func TestPromiseMaxWaitReportsNoOlderRefusal(t *testing.T) {
 		})
 	}
 }
+
+// A goroutine that waits in Redis shows that the lock is busy. So an attempt that WithMaxWait ends
+// during one of its polls needs no refusal of its own.
+func TestMaxWaitBehindAWaiterIsBusy(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, time.Minute,
+			warlock.WithRetry(1, time.Second), warlock.WithMaxWait(tryTrip/4))
+		s.Do("SET", locktest.Key, "other")
+		waiter := locktest.Go(func() error {
+			m.Lock() // ignores both options
+			return m.UnlockContext(t.Context())
+		})
+		locktest.WaitQueued(t, s, 1)
+		s.Link.SetDelay(tryTrip / 2)
+		for began := time.Now(); time.Since(began) < time.Second; time.Sleep(tryTrip / 4) {
+			mustMatch(t, m.LockContext(t.Context()), warlock.ErrNotAcquired)
+		}
+		s.Do("DEL", locktest.Key)
+		mustMatch(t, <-waiter, nil)
+	})
+}

@@ -10,6 +10,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/backoff"
+	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
@@ -118,5 +120,25 @@ func TestReleaseThatIsSentTwiceEndsWithAReply(t *testing.T) {
 		if n := p.requests.Load() - before; n > 0 {
 			t.Errorf("%d scripts were sent after the release had been answered", n)
 		}
+	})
+}
+
+// Unlike a vote, the reply to a release is of use however late it is.
+func TestSlowReleaseTakesOneRoundTrip(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const roundTrip = 1200 * ms
+		p := s.process()
+		m := warlock.NewQuorumMutex(p.clients, key, time.Minute, warlock.QuorumPersistent())
+		warmUp(t, m)
+		lock(t, m)
+		for _, link := range p.links {
+			link.SetDelay(roundTrip / 2)
+		}
+		const limit = roundTrip + backoff.Max // after a second, the unlock polls for the outcome
+		unlocked := start(t, m.UnlockContext)
+		if err := locktest.WaitWithin(t, limit, unlocked, "the unlock returns"); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Minute) // for the retries
 	})
 }
