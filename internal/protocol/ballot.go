@@ -138,7 +138,7 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 	isRelease := c.UpTo == 0
 	useful := MaxVoteWait
 	if isRelease {
-		useful = 0 // an unlock may wait for much longer
+		useful = 0 // no limit, because an unlock may wait for much longer
 	}
 	reply, err := l.runWithEpoch(ctx, voteReturnScript, useful, c.ID, c.TTL.Milliseconds(), 0,
 		voterReserve, c.Round, c.Position, 0, modes[c.Mode], c.UpTo,
@@ -157,6 +157,7 @@ const MaxVoteWait = time.Second
 
 // runWithEpoch runs a script that takes EpochKey as its seventh key, with
 // go-redis retries disabled. A ballot must not wait for a server that is read-only.
+// For useful, see [send.Options].
 func (l *Lock) runWithEpoch(
 	ctx context.Context, s script, useful time.Duration, args ...any,
 ) (any, error) {

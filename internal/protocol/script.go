@@ -141,8 +141,8 @@ type repeatedError struct {
 	reply any
 }
 
-// firstReply returns that reply, or nil. err must come directly from run: a wrapped error may
-// be another request's.
+// firstReply returns the reply in a repeatedError, and nil for any other error. It does not unwrap
+// err, because a wrapped error may be another request's.
 func firstReply(err error) any {
 	repeated, _ := err.(repeatedError)
 	return repeated.reply

@@ -60,8 +60,9 @@ type Result struct {
 	Reply any
 	Err   error
 
-	// First is set if the command has failed only because it was sent twice. It is the result of
-	// the copy that ended first. It must not be part of Err, which other commands may get too.
+	// First is set if the command has failed only because a copy of it may still run. It is the
+	// result that the command would otherwise have. It must not be part of Err, which other
+	// commands may get too.
 	First *Result
 
 	wait *redis.IntCmd // the WAIT that followed the command, if any

@@ -237,6 +237,10 @@ func (d *direct) processEach(
 			return append(results, d.pipeline(ctx, nil, commands[i:], nil)...)
 		default:
 		}
+		if i > 0 && slices.ContainsFunc(c.requests, (*request).isObsolete) {
+			results = append(results, Result{}) // any requests merged with it count as skipped
+			continue
+		}
 		r := d.process(ctx, c)
 		results = append(results, r)
 		if IsUnanswered(r.Err) || redis.IsReadOnlyError(results[0].Err) {

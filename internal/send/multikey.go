@@ -152,6 +152,13 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 	return more
 }
 
+// dropObsolete removes the obsolete requests from item, and reports whether none is left.
+func (item *batchItem) dropObsolete() (empty bool) {
+	// An earlier Command shares the slice.
+	item.requests = slices.DeleteFunc(slices.Clone(item.requests), (*request).isObsolete)
+	return len(item.requests) == 0
+}
+
 // replyTo returns the part of a MultiKey's reply for request i, or nil if that was not served.
 func (item *batchItem) replyTo(i int, reply any) any {
 	all, _ := reply.([]any)

@@ -2,7 +2,9 @@ package send_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -246,6 +248,56 @@ func TestMergedReleasesThatAreSentTwice(t *testing.T) {
 				}
 				if left := s.Get("a") + s.Get("b"); left != "" {
 					t.Errorf("still held by %s", left)
+				}
+			})
+		})
+	}
+}
+
+// A batch may take several round trips. A request whose caller has timed out meanwhile is not sent,
+// because that caller may already have released its ID for the last time.
+func TestBatchDropsObsoleteRequests(t *testing.T) {
+	const roundTrip = 200 * time.Millisecond
+	for name, c := range map[string]struct {
+		variant  string
+		merged   bool
+		flushed  bool
+		wantHeld int // by the first round trip
+	}{
+		"skipped by a merged script": {variant: "hook", merged: true},
+		"after NOSCRIPT":             {variant: "hook", merged: true, flushed: true},
+		"sent one by one":            {variant: "hook without pipelines", wantHeld: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+				const prefix = "app:"
+				p := send.NewPipeline(redistest.Variants[c.variant](s.Client(), prefix))
+				keys := []string{"a", "b", "c"}
+				acquireBatch(t, p, holder, "x", "y")
+				if c.flushed { // the merged script would grant these keys
+					keys = []string{"x", "y"}
+					s.Do("DEL", prefix+"x", prefix+"y")
+					time.Sleep(time.Millisecond)
+					acquireBatch(t, p, holder, keys...) // its first run sends the source
+					s.Do("DEL", prefix+"x", prefix+"y")
+					s.Do("SCRIPT", "FLUSH")
+				}
+				r := protocol.Request{ID: holder, TTL: anHour}
+				if !c.merged {
+					r.Reserve = 1
+				}
+				s.Link.SetDelay(roundTrip / 2)
+				inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {
+					ctx, cancel := context.WithTimeout(ctx, roundTrip*3/4)
+					defer cancel()
+					if _, err := l.Acquire(ctx, r); !errors.Is(err, context.DeadlineExceeded) {
+						t.Errorf("acquire of %s: %v, want a timeout", l.Key(), err)
+					}
+				})
+				time.Sleep(time.Minute)
+				held := slices.DeleteFunc(keys, func(key string) bool { return s.Get(prefix+key) == "" })
+				if len(held) != c.wantHeld {
+					t.Errorf("held keys: %q, want %d", held, c.wantHeld)
 				}
 			})
 		})

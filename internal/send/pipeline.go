@@ -130,6 +130,7 @@ func (p *Pipeline) Send(ctx context.Context, c Command) Result {
 		return p.sendOne(ctx, c)
 	}
 	if err := q.await(r); err != nil {
+		r.obsolete.Store(!c.Urgent)
 		return Result{Err: err}
 	}
 	if p.worthSendingAlone(ctx, &c, r.result.Err) {
