@@ -176,7 +176,7 @@ func checkBareMajority(h *History) []Violation {
 	limit, found := bareSlack+h.roundTrips(bareTrips), make(map[string]bool)
 	for _, s := range h.Shortfalls {
 		granted := h.firstGranted[s.ID]
-		late := s.At.Since(granted) > limit && s.At.Since(h.vacated(s)) > limit
+		late := s.At.Since(granted) > limit && s.At.Since(max(h.vacated(s), h.extended(s))) > limit
 		if late && !found[s.ID] && h.healthyBetween(granted, s.At) {
 			found[s.ID] = true
 			f.Add(s.Key, "server %d did not have the lease %s, %v after its grant",
@@ -184,6 +184,26 @@ func checkBareMajority(h *History) []Violation {
 		}
 	}
 	return f.Violations
+}
+
+// extended returns when the renewal was sent without which s's lease would have expired by then,
+// or 0. If a holder extends its lease at the last moment, the key may expire on a distant server
+// first, which then needs a repair as after a grant.
+func (h *History) extended(s Shortfall) Instant {
+	until := h.newPerServer()
+	for _, q := range h.Requests { // in send order
+		if q.ID != s.ID || q.Sent > s.At || !h.keepsAlive(q) {
+			continue
+		}
+		until[q.Server] = max(until[q.Server], q.Sent.Add(h.ttlOf(q)))
+		if h.atLeast(until) > s.At {
+			if q.Script == Renew {
+				return q.Sent
+			}
+			break
+		}
+	}
+	return 0
 }
 
 // vacated returns when the server of s was sent the release of an earlier lease, before which

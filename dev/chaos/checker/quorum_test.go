@@ -84,6 +84,19 @@ func lacksBehind(began, server, sent, when int) func(*builder) {
 	}
 }
 
+// lacksAfterRenewal is like lacks, with round trips of 20 ms. The other servers renew the lease,
+// which would have expired after a second.
+func lacksAfterRenewal(renewed, when int) func(*builder) {
+	return func(h *builder) {
+		h.LinkDelay = 10 * time.Millisecond
+		o := h.holds(0, 0, 1, 1200, 10)
+		h.votes(o)
+		h.onServer(0, o, Renew, renewed, Yes)
+		h.onServer(1, o, Renew, renewed, Yes)
+		h.Shortfalls = append(h.Shortfalls, Shortfall{ID: o.ID, Server: 2, At: at(when)})
+	}
+}
+
 // A refused repair does not exempt a lease that expires or is taken away.
 func TestRefusedRepairsExemptNothing(t *testing.T) {
 	runCases(t, map[string]testCase{
@@ -138,6 +151,9 @@ func TestBareMajority(t *testing.T) {
 		"after a release on another server":          {lacksBehind(0, 1, 50, 187), bare},
 		"after a release that began after the grant": {lacksBehind(2, 2, 50, 187), bare},
 		"before a late release":                      {lacksBehind(0, 2, 900, 250), bare},
+		"as long after a last-minute renewal":        {lacksAfterRenewal(900, 1085), nil},
+		"for longer after that renewal":              {lacksAfterRenewal(900, 1086), bare},
+		"after a renewal that is not needed yet":     {lacksAfterRenewal(900, 999), bare},
 		"after a release that was refused": {func(h *builder) {
 			lacksBehind(0, 2, 50, 187)(h)
 			h.Requests[len(h.Requests)-1].Outcome = No

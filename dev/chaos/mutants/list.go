@@ -385,7 +385,7 @@ var mutants = []mutant{
 		"noReply = noReplySince(sent)", "noReply = errNoReply"}}},
 	{"a canceled call ends a ballot that others wait for", []edit{{"internal/lock/enqueue.go",
 		"l.cfg.group.onQuorum() && w.ctx.Done() != nil", "false"}}},
-	{"a canceled call returns before its votes are gone", []edit{{"internal/lock/inline.go",
+	{"a canceled call ends the ballot that others wait for", []edit{{"internal/lock/inline.go",
 		"go func() { finish(<-result) }()", "cancel(); finish(<-result)"}}},
 	{"a call inherits the error of a canceled request", []edit{{"internal/lock/reply.go",
 		"&& l.othersWaitLocked(p)", "&& false"}}},

@@ -70,4 +70,5 @@ var checkerLimits = []uint64{
 	1525997953,  // so does a later attempt of such a call
 	2279620440,  // a new, distant server keeps the previous lease, and hands it off to a rival
 	3100004319,  // an RUnlock stands for a lingering reader, which keeps the valid lease
+	193764405,   // a late Extend reaches a distant server after the key has expired there
 }
