@@ -228,6 +228,9 @@ func (d *direct) execWatched(
 // processEach sends commands one by one through Process, and stops when one
 // gets no reply. It also stops if the first gets READONLY, because the whole batch
 // is then repeated. Once ready is closed, it pipelines the rest.
+//
+// If a request becomes obsolete meanwhile, its command is not sent, and has the zero
+// Result. The nodeQueue then builds the command again, without that request.
 func (d *direct) processEach(
 	ctx context.Context, commands []Command, ready <-chan struct{},
 ) (results []Result) {
@@ -237,8 +240,8 @@ func (d *direct) processEach(
 			return append(results, d.pipeline(ctx, nil, commands[i:], nil)...)
 		default:
 		}
-		if i > 0 && slices.ContainsFunc(c.requests, (*request).isObsolete) {
-			results = append(results, Result{}) // any requests merged with it count as skipped
+		if i > 0 && anyObsolete(c.requests) {
+			results = append(results, Result{})
 			continue
 		}
 		r := d.process(ctx, c)

@@ -133,6 +133,8 @@ func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchIte
 	switch err := result.Err; {
 	case item.multiKey != nil && !item.bySource && NeedsSource(err):
 		return []*batchItem{{multiKey: item.multiKey, requests: item.requests, bySource: true}}
+	case err == nil && result.Reply == nil && anyObsolete(item.requests): // see processEach
+		return []*batchItem{item}
 	case item.multiKey == nil || IsUnanswered(err) || IsStillReadOnly(err):
 		for _, r := range item.requests {
 			r.result = result

@@ -303,3 +303,36 @@ func TestBatchDropsObsoleteRequests(t *testing.T) {
 		})
 	}
 }
+
+// A batch is sent one by one, and a request becomes obsolete before the turn of its merged script.
+// The others stay merged.
+func TestObsoleteRequestDelaysNoOther(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		const roundTrip = 100 * time.Millisecond
+		p := send.NewPipeline(redistest.Variants["hook without pipelines"](s.Client(), "app:"))
+		keys := []string{"unmerged", "obsolete", "a", "b"}
+		acquireBatch(t, p, "other", keys...)
+		s.Link.SetDelay(roundTrip / 2)
+		began := time.Now()
+		inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {
+			r := protocol.Request{ID: holder, TTL: anHour}
+			if l.Key() == "unmerged" {
+				r.Reserve = 1
+			} else {
+				time.Sleep(time.Microsecond) // to come later in the batch
+			}
+			timeout := time.Second
+			if l.Key() == "obsolete" {
+				timeout = roundTrip / 2
+			}
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			if g, err := l.Acquire(ctx, r); l.Key() != "obsolete" && g.Holder != "other" {
+				t.Errorf("try of %s: %+v, %v, want a refusal", l.Key(), g, err)
+			}
+		})
+		if took := time.Since(began); took != time.Microsecond+2*roundTrip {
+			t.Errorf("the batch took %v, want two round trips", took)
+		}
+	})
+}
