@@ -229,8 +229,8 @@ func (d *direct) execWatched(
 // gets no reply. It also stops if the first gets READONLY, because the whole batch
 // is then repeated. Once ready is closed, it pipelines the rest.
 //
-// If a request becomes obsolete meanwhile, its command is not sent, and has the zero
-// Result. The nodeQueue then builds the command again, without that request.
+// After the first, a command with an obsolete request is not sent, and has the zero
+// Result. The nodeQueue sends its other requests, if any, in the next round.
 func (d *direct) processEach(
 	ctx context.Context, commands []Command, ready <-chan struct{},
 ) (results []Result) {

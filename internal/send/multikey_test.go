@@ -284,7 +284,7 @@ func TestBatchDropsObsoleteRequests(t *testing.T) {
 				}
 				r := protocol.Request{ID: holder, TTL: anHour}
 				if !c.merged {
-					r.Reserve = 1
+					r.Reserve = 1 // prevents merging
 				}
 				s.Link.SetDelay(roundTrip / 2)
 				inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {
@@ -317,7 +317,7 @@ func TestObsoleteRequestDelaysNoOther(t *testing.T) {
 		inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {
 			r := protocol.Request{ID: holder, TTL: anHour}
 			if l.Key() == "unmerged" {
-				r.Reserve = 1
+				r.Reserve = 1 // prevents merging
 			} else {
 				time.Sleep(time.Microsecond) // to come later in the batch
 			}
