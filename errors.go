@@ -46,9 +46,12 @@ var (
 )
 
 // A BusyError describes who held a lock when a call last failed to acquire it.
-// If the holder is known, [errors.As] finds a BusyError in [ErrNotAcquired]
+// If the call found a holder, [errors.As] finds a BusyError in [ErrNotAcquired]
 // errors and in the error of a wait whose context ended. The target may be a
 // *BusyError or a BusyError.
+//
+// A waiter does not see every change of holder. If the last holder that it saw used
+// the same client and has released the lock since, only Key is set.
 type BusyError struct {
 	Key    string
 	Holder string // lease ID of the holder, or of one of the readers or permits
@@ -67,6 +70,9 @@ func newBusyError(key, holder, owner string, remaining time.Duration) error {
 // Error names the holder and the time left on its lease, or says that the key
 // holds data rather than a lock. It omits the key, which the wrapping error names.
 func (e BusyError) Error() string {
+	if e == (BusyError{Key: e.Key}) {
+		return "the lock was busy, and its current holder is unknown"
+	}
 	if e.Owner == "" && protocol.IsData(e.Holder, e.Remaining) {
 		return "the key holds data, not a lock: use another key, or delete the value"
 	}

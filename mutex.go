@@ -21,7 +21,8 @@ import (
 // reached Redis, and the goroutines that share a Mutex get it in the order of
 // their calls. To save round trips, a process passes the lock among its own
 // goroutines for up to 10 ms before the next process gets it. With
-// [WithRetention], the 10 ms start when another process requests the lock.
+// [WithRetention], the 10 ms start when another process requests the lock. A
+// waiter may be passed over in the last few round trips before its deadline.
 //
 // Goroutines that share a Mutex exclude each other until they unlock, even if the
 // lease is lost, so a Mutex can also guard memory. It works with a [sync.Cond],

@@ -18,7 +18,8 @@ type Option func(*options)
 
 type options struct {
 	lock.Options
-	err error // of the first invalid option
+	err    error // of the first invalid option
+	noWait bool  // WithMaxWait has left no time
 }
 
 // invalid returns an Option that records an error.
@@ -27,8 +28,8 @@ func invalid(format string, args ...any) Option {
 	return func(o *options) { o.err = cmp.Or(o.err, err) }
 }
 
-// applyOptions applies opts to the default options.
-func applyOptions(opts []Option) (*lock.Options, error) {
+// parseOptions applies opts to the default options.
+func parseOptions(opts []Option) *options {
 	o := options{Options: lock.Defaults()}
 	o.Call.BusyError = newBusyError
 	for _, opt := range opts {
@@ -37,15 +38,28 @@ func applyOptions(opts []Option) (*lock.Options, error) {
 		}
 		opt(&o)
 	}
+	return &o
+}
+
+// applyOptions returns the options of a call by key.
+func applyOptions(opts []Option) (*lock.Options, error) {
+	o := parseOptions(opts)
+	if o.noWait {
+		o.Call.MaxWait = 0
+		o.Call.Attempts = 1
+	}
 	return &o.Options, o.err
 }
 
 // newOptions is applyOptions for constructors: it panics on an invalid option.
 func newOptions(opts []Option) *lock.Options {
-	o, err := applyOptions(opts)
+	o := parseOptions(opts)
 	switch {
-	case err != nil:
-		panic(err.Error())
+	case o.err != nil:
+		panic(o.err.Error())
+	case o.noWait:
+		panic(fmt.Sprintf("warlock: WithMaxWait(%v): not positive: "+
+			"omit the option to wait until the context ends, or use TryLock", o.Call.MaxWait))
 	case o.Limit != nil:
 		panic("warlock: WithLimit is only for Acquire and TryAcquire, Do and TryDo: " +
 			"to construct a lock with several permits, use NewSemaphore")
@@ -53,7 +67,7 @@ func newOptions(opts []Option) *lock.Options {
 		panic("warlock: WithShared is only for Acquire and TryAcquire, Do and TryDo: " +
 			"to construct a lock with readers, use NewRWMutex and call RLock")
 	}
-	return o
+	return &o.Options
 }
 
 // WithLimit makes [Do], [TryDo], [Acquire] and [TryAcquire] take one of n permits.
@@ -135,19 +149,23 @@ func WithRetry(attempts int, wait time.Duration) Option {
 // WithMaxWait sets a timeout for acquiring the lock. After waiting for d on the
 // lock's clock, LockContext, RLockContext, LockAll, Acquire and every form of
 // Do return [ErrNotAcquired]. Unlike a context deadline passed to Do, it does not
-// limit the work done under the lock. Lock and RLock ignore it. d must be
-// positive, so a deadline that has already passed is an error.
+// limit the work done under the lock. Lock and RLock ignore it.
+//
+// In a request with a deadline, choose a d that leaves time for the work: on an
+// overloaded key, the calls that get the lock have waited for nearly all of d.
+//
+// If d is not positive, the functions [Acquire] and [Do] make one attempt, so d may be
+// the time until a deadline that has passed. Constructors panic on such a d.
 //
 // d includes the time to connect and the first round trip. If it is shorter than
 // those, the call returns [ErrUnavailable] even if the lock is free. [Keyed.LockAll],
 // [Keyed.DoAll] and calls whose attempts [WithRetry] limits begin with a try. Allow them
 // as much time as [Mutex.TryLock] may need.
 func WithMaxWait(d time.Duration) Option {
-	if d <= 0 {
-		return invalid("WithMaxWait(%v): not positive: "+
-			"omit the option to wait until the context ends, or use TryLock", d)
+	return func(o *options) {
+		o.Call.MaxWait = d
+		o.noWait = d <= 0
 	}
-	return func(o *options) { o.Call.MaxWait = d }
 }
 
 // WithMinHold keeps the lock held in Redis until d after it was acquired, even

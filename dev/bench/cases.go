@@ -40,7 +40,7 @@ var (
 	keyed   = append([]library{warlockKeyed}, mutexes[1:]...)
 	quorums = []library{warlockQuorum, redsyncOn(3, "redsync", 150*ms),
 		redsyncOn(3, "redsync, fail fast", 150*ms, redsync.WithFailFast(true))}
-	overloaded = []library{warlockAcquire, keyedPeer, redsyncSlow,
+	overloaded = []library{warlockAcquire, keyedPeer, warlockMutexEach, redsyncSlow,
 		redislockEvery("redislock, 50 ms", 50*ms), detached(rueidisLock)}
 	triers = []library{warlockAcquire, warlockTryDo, warlockMutex("warlock, Mutex"), keyedPeer,
 		redsyncSlow, redislockEvery("redislock", ms), rueidisLock}

@@ -62,6 +62,15 @@ func warlockMutex(name string, opts ...warlock.Option) library {
 	}}
 }
 
+// warlockMutexEach gives each goroutine a Mutex of its own, so that they share no queue.
+var warlockMutexEach = library{name: "warlock, a Mutex each", connect: func(e env) client {
+	c := e.newRedis(e.addrs[0])
+	return func(key string) locker {
+		m := warlock.NewMutex(c, key, e.ttl)
+		return locker{lock: m.LockContext, unlock: m.UnlockContext}
+	}
+}}
+
 var warlockKeyed = library{name: "warlock", connect: func(e env) client {
 	k := warlock.NewKeyed(e.newRedis(e.addrs[0]), "k:", e.ttl)
 	return func(id string) locker {

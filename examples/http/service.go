@@ -71,7 +71,7 @@ func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
 // holder returns a display name for the lock's holder.
 func holder(busy *warlock.BusyError) string {
 	if busy.Owner == "" {
-		return "another program"
+		return "someone else"
 	}
 	return busy.Owner
 }

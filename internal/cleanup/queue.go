@@ -25,7 +25,8 @@ import (
 //
 // The zero value is empty. It is safe for concurrent use.
 type ReleaseQueue struct {
-	Orphans Orphans // IDs with a pending release, if their locks record them
+	Orphans  Orphans  // IDs with a pending release, if their locks record them
+	Released Released // IDs whose release has ended, likewise
 
 	// These tell a call that waits for its release whether that is worthwhile.
 	Progress atomic.Int64 // counts replies to releases, and to requests whose callers have given up
@@ -204,7 +205,7 @@ func (q *ReleaseQueue) startAttemptsLocked(sq *serverQueue, now time.Time) {
 			return
 		case now.Before(p.expires):
 			sq.inFlight++
-			go send.Finally(p.attempt, func(err error) { q.onResult(sq, p, err) })
+			send.Go(p.attempt, func(err error) { q.onResult(sq, p, err) })
 		default:
 			q.expireLocked(sq, p)
 		}

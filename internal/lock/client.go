@@ -91,6 +91,9 @@ func Open(r send.Redis, key string) (*protocol.Lock, error) {
 	return protocol.New(DirectOf(r), key)
 }
 
+// RecordRelease tells the locks of r that id was released by a request that bypassed the engine.
+func RecordRelease(r send.Redis, id string) { clientOf(r).releases.Released.Add(id) }
+
 // quorumOf returns the Quorum of servers, in this order. They must have passed quorum.Check.
 func quorumOf(servers []send.Redis, s *Settings) *quorum.Quorum {
 	// A slice cannot be the key of a map, but a linked list of comparable values can.

@@ -60,6 +60,7 @@ func (l *Lock) enqueue(ctx context.Context, w *waiter) (sent bool) {
 		l.inheritPendingLocked(w)
 		do = l.applyLocked(l.state.onEnqueue(w, do))
 		l.updateUnwantedLocked()
+		l.extendPlaceLocked()
 		if len(do) == 1 && do[0].kind == doRequest && l.state.waiters.first == w &&
 			l.mayInline(ctx, w) {
 			p = do[0].pending

@@ -66,6 +66,7 @@ func (c caller) callError(w *waiter) error {
 	if r.permanent || w.ctx.Err() == nil {
 		return c.backend.WrapError(op, r.err)
 	}
+	r.refusal.left = c.cfg.group.releases.Released.Has(r.refusal.holder)
 	cause, timedOut := context.Cause(w.ctx).(maxWaitError)
 	maxWait := time.Duration(cause)
 	switch {
@@ -114,10 +115,13 @@ func (c caller) attemptsError(w *waiter) error {
 // and the time left of its lease, which is negative if it never expires.
 type BusyErrorFunc func(key, holder, owner string, remaining time.Duration) error
 
-// withHolder adds the holder to err, if it is known.
+// withHolder adds the holder to err, if one was seen. It does not name one that has left.
 func (c caller) withHolder(err error, r refusal) error {
 	if c.opts.BusyError == nil || r.holder == "" {
 		return err
+	}
+	if r.left {
+		r = refusal{permits: r.permits, limit: r.limit}
 	}
 	if r.remaining > 0 {
 		r.remaining = max(0, r.remaining-c.cfg.clock.Since(r.at))

@@ -28,6 +28,7 @@ type refusal struct {
 	remaining time.Duration // time left of its lease; negative if it never expires
 	at        time.Time
 	stuck     bool // the holder is a goroutine of this queue, whose lease has ended
+	left      bool // the holder has released the lock since
 
 	permits, limit int // for a semaphore, the permits held and the limit, or 0 if unknown
 }
@@ -126,6 +127,9 @@ func (l *Lock) explainLocked(w *waiter) (known bool) {
 	w.result.err = l.last.err
 	if l.last.refusals >= w.firstRefusal {
 		w.result.refusal = l.last.refusal
+		if w.result.refusal.holder == "" { // a grant has cleared it, and w waits behind a writer
+			w.result.refusal = l.currentHolderLocked()
+		}
 		if errors.Is(w.result.err, errCutShort) {
 			w.result.err = nil
 		}

@@ -33,6 +33,9 @@ func (g *gate) explainLocked(w *waiter) {
 		r.refusal = g.asRefusalLocked(g.oldest(held, pooled)).withLocalHolder()
 	} else if p := g.oldest(queued); p != nil {
 		r.refusal, r.err = p.explain()
+		if r.refusal.permits == 0 && g.holder.at.After(r.refusal.at) { // its writer may have left
+			r.refusal = g.holder
+		}
 	} else if g.updates >= w.firstRefusal {
 		r.err = g.lastErr
 	}

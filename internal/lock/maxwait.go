@@ -10,6 +10,25 @@ type maxWaitError time.Duration
 
 func (e maxWaitError) Error() string { return "wait timed out after " + time.Duration(e).String() }
 
+// A maxWaitContext is a context that MaxWait cancels. Its Deadline method does not say so, because
+// go-redis would then close the connection of a request in flight.
+type maxWaitContext struct {
+	context.Context
+	deadline time.Time // the result of waitDeadline
+}
+
+// waitDeadline returns when a wait under ctx ends if the lock's clock keeps pace with real time,
+// or zero if that is unknown.
+func waitDeadline(ctx context.Context) time.Time {
+	if limited, ok := ctx.(*maxWaitContext); ok {
+		return limited.deadline
+	}
+	if deadline, ok := ctx.Deadline(); ok && ctx.Done() != nil {
+		return deadline
+	}
+	return time.Time{}
+}
+
 // withMaxWait returns a copy of ctx that is canceled after d on g's clock, or ctx if d is 0.
 // The caller must call stop when it has finished waiting.
 func (g *group) withMaxWait(
@@ -17,6 +36,10 @@ func (g *group) withMaxWait(
 ) (limited context.Context, stop func()) {
 	if d == 0 {
 		return ctx, func() {}
+	}
+	deadline := time.Now().Add(d)
+	if outer := waitDeadline(ctx); !outer.IsZero() && outer.Before(deadline) {
+		deadline = outer
 	}
 	limited, cancel := context.WithCancelCause(ctx)
 	var stopped chan struct{}
@@ -29,7 +52,7 @@ func (g *group) withMaxWait(
 			<-stopped
 		}
 	})
-	return limited, func() {
+	return &maxWaitContext{Context: limited, deadline: deadline}, func() {
 		timer.Stop()
 		cancel(nil)
 		if stopped != nil {

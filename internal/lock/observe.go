@@ -104,7 +104,9 @@ func (o observers) waiting(w *waiter) {
 func (o observers) callEnded(w *waiter, h *Hold, err error) {
 	e := Event{Kind: NotAcquired, Mode: w.mode, Waited: w.observed.waiting, Err: err}
 	e.Wait = o.cfg.clock.Since(w.observed.start)
-	e.Owner = protocol.OwnerOf(w.result.refusal.holder)
+	if r := &w.result.refusal; !r.left {
+		e.Owner = protocol.OwnerOf(r.holder)
+	}
 	if h != nil {
 		e.Kind = Acquired
 		e.Path = w.result.path

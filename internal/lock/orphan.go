@@ -41,6 +41,13 @@ func (r releaser) orphans() (all *cleanup.Orphans, key string) {
 	return &r.lock.cfg.group.releases.Orphans, r.lock.backend.Key()
 }
 
+// sendsInBulk reports whether a Lock that does not batch its requests is to batch those that join
+// or leave the Redis queue. Several orphans at once show that many Locks of the client overload the
+// key. Sent individually, their requests would take the CPU time and connections that holders need.
+func (l *Lock) sendsInBulk(orphans []cleanup.Orphan) bool {
+	return len(orphans) > 1 && l.cfg.group.batching == unbatched
+}
+
 // addOrphan records id as an orphan. cause is the error of its release, or nil
 // if that has not been tried yet.
 func (r releaser) addOrphan(id string, cause error) {

@@ -37,7 +37,8 @@ type pendingAcquire struct {
 	limit    int    // the limit encoded in the ID, for a permit
 	position int64  // in the Redis queue, or 0
 
-	lastInterim uint64 // number of the last request that went on after a refusal, or 0
+	firstSent   time.Time // of its first request, in real time
+	lastInterim uint64    // number of the last request that went on after a refusal, or 0
 
 	status protocol.RequestStatus // shared with the backend, which uses it without Lock.mu
 
@@ -49,6 +50,7 @@ type pendingAcquire struct {
 	round        int64     // its sequence number, or 0 if requests do not queue
 	sent         time.Time // on the lock's Clock
 	sentReal     time.Time
+	expiry       protocol.PlaceExpiry
 	reserve      int64         // number of extra fencing tokens that it asked for
 	subscribed   bool          // the subscriber was active when it was sent
 	subscription int64         // number of the subscription at that time
@@ -59,6 +61,7 @@ type pendingAcquire struct {
 
 	backoff backoff.Backoff
 	timer   clockwork.Timer // schedules the next request; nil until needed
+	retryAt time.Time       // when timer fires
 
 	space [2]action // saves allocations for the actions that follow the last reply
 }

@@ -13,6 +13,7 @@ type policy func(c caller, w *waiter) (*Hold, error)
 // waitInQueue waits until w has the lock, its context is done, or an error is permanent.
 func waitInQueue(c caller, w *waiter) (*Hold, error) {
 	w.enclosing = enclosingHold(w.ctx)
+	w.deadline = waitDeadline(w.ctx)
 	if w.ctx.Err() == nil && c.acquire(w.ctx, w) {
 		return w.result.hold, nil
 	}

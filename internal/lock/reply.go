@@ -165,18 +165,22 @@ func (l *Lock) keepWaitingLocked(
 ) []action {
 	if l.state.waitsInRedis(p) {
 		p.remote.registration.Resume(l.backend) // the subscriber signals p when it becomes active
-		delay := l.retryDelayLocked(p, remaining, willNotify)
-		if p.timer != nil {
-			p.timer.Reset(delay)
-		} else {
-			p.timer = l.cfg.clock.AfterFunc(delay, func() {
-				l.dispatch(func(do []action) []action { return l.state.onRetryDue(p, do) })
-			})
-		}
+		l.retryAfterLocked(p, l.retryDelayLocked(p, remaining, willNotify))
 		do = l.processSignalsLocked(p, do)
 	}
 	l.markFirstWaitingLocked()
 	return do
+}
+
+func (l *Lock) retryAfterLocked(p *pendingAcquire, delay time.Duration) {
+	p.retryAt = l.cfg.clock.Now().Add(delay)
+	if p.timer != nil {
+		p.timer.Reset(delay)
+		return
+	}
+	p.timer = l.cfg.clock.AfterFunc(delay, func() {
+		l.dispatch(func(do []action) []action { return l.state.onRetryDue(p, do) })
+	})
 }
 
 func (l *Lock) retryDelayLocked(
@@ -189,11 +193,15 @@ func (l *Lock) retryDelayLocked(
 	polls := !willNotify || !l.cfg.group.subscriber.Active() || l.cfg.RetryInterval > 0
 	if l.parent.shouldPoll(polls) {
 		delay = min(delay, p.backoff.NextJittered())
+		// On an overloaded key, the grant comes just before the place would be passed over.
+		if last := p.expiry.Leaving(); p.sentReal.Before(last) {
+			delay = min(delay, delayUntil(last))
+		}
 	}
 	if remaining >= 0 { // the holder's lease may expire then; Redis counts whole milliseconds
 		delay = min(delay, remaining+time.Millisecond)
 	}
-	return delay
+	return l.placeDelayLocked(p, delay)
 }
 
 // markFirstWaitingLocked makes the first waiter emit its Waiting event. The others

@@ -64,6 +64,7 @@ func (l *Lock) exchange(
 	delays := backoff.New(minRecallPoll, maxRecallTimeout)
 	for waits := 0; ; {
 		before := orphans.Get(key) // one of these may be released before the reply arrives
+		r.Bulk = r.Round > 0 && l.sendsInBulk(before)
 		if reply, err = l.backend.Acquire(ctx, r); err == nil && r.Channel != "" {
 			l.cfg.group.subscriber.PublishChecked(reply.CannotPublish)
 		}
@@ -128,18 +129,7 @@ func requestError(ctx context.Context, err error, sent time.Time) error {
 
 // nextRequestLocked builds the next request of p, and records it as sent.
 func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
-	if p.remote.id != "" && p.limit != l.limit { // a new ID takes over the queue position
-		p.replaced = append(p.replaced, p.remote.detached())
-		p.remote = remoteID{cleanedUp: p.remote.cleanedUp}
-	}
-	if p.remote.id == "" {
-		retains := l.retainer.worthwhileLocked(l.cfg)
-		l.newIDLocked(p)
-		if retains {
-			p.retains = true
-			p.remote.id = protocol.RetainingID(p.remote.id)
-		}
-	}
+	l.chooseIDLocked(p)
 	hurried := false
 	if w := l.state.waiters.first; w != nil {
 		l.asker.Store(w.opts)
@@ -160,10 +150,33 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	if l.last.awaitedSince.IsZero() {
 		l.last.awaitedSince = p.sentReal
 	}
+	if p.firstSent.IsZero() {
+		p.firstSent = p.sentReal
+	}
+	// Without a subscription, a second request soon follows a refusal. So a free lock need not pay.
+	if p.round > 1 || p.round == 1 && p.subscribed {
+		p.expiry = l.placeExpiryLocked(p)
+	}
 	return protocol.Request{
 		ID: p.remote.id, Mode: p.mode, TTL: l.cfg.ttl, Reserve: p.reserve, Limit: l.limit,
-		Round: p.round, Position: p.position, CheckSubscribed: p.subscribed && check,
+		Round: p.round, Position: p.position, Expiry: p.expiry, CheckSubscribed: p.subscribed && check,
 		Channel: p.channel, Contended: l.last.contended, Hurried: hurried, Status: &p.status,
+	}
+}
+
+// chooseIDLocked gives p an ID if it has none, or if its ID encodes an old limit.
+func (l *Lock) chooseIDLocked(p *pendingAcquire) {
+	if p.remote.id != "" && p.limit != l.limit { // a new ID takes over the queue position
+		p.replaced = append(p.replaced, p.remote.detached())
+		p.remote = remoteID{cleanedUp: p.remote.cleanedUp}
+	}
+	if p.remote.id == "" {
+		retains := l.retainer.worthwhileLocked(l.cfg)
+		l.newIDLocked(p)
+		if retains {
+			p.retains = true
+			p.remote.id = protocol.RetainingID(p.remote.id)
+		}
 	}
 }
 

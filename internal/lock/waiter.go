@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"iter"
+	"time"
 )
 
 // A waiter is a goroutine's call to lock. The mutex of its queue guards it until it is served.
@@ -18,6 +19,7 @@ type waiter struct {
 	blocked bool // at a gate, it has had to wait for more than its first request
 
 	ctx          context.Context
+	deadline     time.Time // when ctx ends, or zero if unknown; not set for a try
 	opts         *CallOptions
 	enclosing    *Hold         // from whose context ctx derives, or nil; not set for a try
 	wake         chan struct{} // closed when it is served; nil unless it has to sleep
@@ -81,6 +83,7 @@ func (w *waiter) reset() {
 type waiterList struct {
 	first, last *waiter
 	len         int
+	limit       waitLimit
 }
 
 func (l *waiterList) push(w *waiter) {
@@ -93,6 +96,7 @@ func (l *waiterList) push(w *waiter) {
 	}
 	l.last = w
 	l.len++
+	l.limit.add(w)
 }
 
 // remove removes w, which must be in l.
@@ -111,6 +115,7 @@ func (l *waiterList) remove(w *waiter) {
 	w.next = nil
 	w.listed = false
 	l.len--
+	l.limit.remove(w)
 }
 
 // from yields the waiters after the first skip. The loop must not remove any. It finds

@@ -25,6 +25,7 @@ type Request struct {
 	Round           int64 // request counter, starting at 1; 0 means do not queue
 	Position        int64 // queue position from the last refusal, or 0 if none
 	CheckSubscribed bool  // check that the client's active subscriber is on this server
+	Expiry          PlaceExpiry
 
 	// Channel, if set, makes the server first test publishing to it.
 	Channel string
@@ -32,6 +33,9 @@ type Request struct {
 	// Contended means that the lock is probably held or has waiters. A waiter's request
 	// then bypasses the multi-key script, which would waste a round trip.
 	Contended bool
+
+	// Bulk has the request batched with those of other waiters. A quorum ignores it.
+	Bulk bool
 
 	// Hurried means that the caller gives up within [send.TrialWait].
 	Hurried bool
@@ -64,7 +68,7 @@ func (r *Request) multiKey() *send.MultiKey {
 		return nil
 	case r.Round == 0:
 		return multiTry
-	case r.Contended:
+	case r.Contended || r.Bulk:
 		return nil
 	}
 	return multiAcquire
@@ -97,8 +101,9 @@ func (r *Request) args() []any {
 			args[4] = "0" + strconv.FormatInt(r.Round, 10)
 		}
 	}
+	args = r.Expiry.appendArgs(args, r.TTL)
 	switch {
-	case r.Channel != "":
+	case len(args) > 9 || r.Channel != "":
 		return args
 	case r.Mode != Write:
 		return args[:8]
@@ -155,7 +160,7 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	mayRunLate := false
 	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
 		wait := l.replicaWait()
-		opts := send.Options{ReplicaWait: wait, Hurried: r.Hurried}
+		opts := send.Options{ReplicaWait: wait, Hurried: r.Hurried, Bulk: r.Bulk}
 		if wait == nil { // a skipped request would wait for replicas twice
 			opts.MultiKey = r.multiKey()
 		}

@@ -72,9 +72,12 @@ const voterReserve = "00"
 
 // Vote sends the ballot once, without retries.
 func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
-	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript, MaxVoteWait,
+	args := []any{
 		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), voterReserve, b.Round, b.Position,
-		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID)
+		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID,
+	}
+	args = b.Expiry.appendArgs(args, b.TTL)
+	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript, MaxVoteWait, args...)
 	first := firstReply(err)
 	if first != nil {
 		reply = l.perms.recordReply(ballotScript, first)
@@ -140,9 +143,12 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 	if isRelease {
 		useful = 0 // no limit, because an unlock may wait for much longer
 	}
-	reply, err := l.runWithEpoch(ctx, voteReturnScript, useful, c.ID, c.TTL.Milliseconds(), 0,
-		voterReserve, c.Round, c.Position, 0, modes[c.Mode], c.UpTo,
-		c.Next, c.Epoch.text(), c.Epoch.RunID)
+	args := []any{
+		c.ID, c.TTL.Milliseconds(), 0, voterReserve, c.Round, c.Position,
+		0, modes[c.Mode], c.UpTo, c.Next, c.Epoch.text(), c.Epoch.RunID,
+	}
+	args = c.Expiry.appendArgs(args, c.TTL)
+	reply, err := l.runWithEpoch(ctx, voteReturnScript, useful, args...)
 	if text, kept := reply.(string); kept {
 		return strconv.ParseInt(text, 10, 64)
 	}

@@ -114,6 +114,10 @@ func (c *call) request(round string) protocol.Request {
 		Position: c.int("position"), Reserve: c.int("reserve"),
 		CheckSubscribed: c.flag("subscribed"),
 	}
+	if wait := c.duration(c.option("wait", "0s")); wait > 0 {
+		r.Expiry.End = time.Now().Add(wait)
+		r.Expiry.Margin = c.duration(c.option("margin", ""))
+	}
 	c.flag("write")
 	if c.flag("read") {
 		r.Mode = protocol.Read
@@ -247,6 +251,7 @@ func (c *call) epoch() protocol.Epoch {
 
 func (c *call) vote() string {
 	ballot := protocol.Ballot{Request: c.request("0"), Token: c.int("token"), Epoch: c.epoch()}
+	ballot.Expiry = ballot.Expiry.ForQuorum(ballot.Token)
 	v, err := c.lock().Vote(c.ctx, ballot)
 	switch {
 	case err != nil:
@@ -262,8 +267,10 @@ func (c *call) vote() string {
 }
 
 func (c *call) returnVote() string {
+	r := c.request("0")
+	r.Expiry = r.Expiry.ForQuorum(c.int("token"))
 	floor, err := c.lock().ReturnVote(c.ctx, protocol.VoteReturn{
-		Request: c.request("0"), Epoch: c.epoch(), UpTo: c.int("up-to"), Next: c.int("next"),
+		Request: r, Epoch: c.epoch(), UpTo: c.int("up-to"), Next: c.int("next"),
 	})
 	if floor > 0 {
 		return fmt.Sprint("kept floor=", floor)

@@ -19,6 +19,7 @@ type crowd struct {
 	mode       string        // mode in the waiter records, or "" if the entries are readers
 	age        time.Duration // time since the entries' last request; their TTL is an hour
 	subscribed int           // 1 if they were subscribed, and so now count as dead
+	leaving    bool          // their records are backdated by a TTL
 	survivor   bool          // there is also a live reader, "holder"
 }
 
@@ -26,6 +27,7 @@ var crowds = []crowd{
 	{name: "live waiters", mode: "w"},
 	{name: "expired waiters", mode: "w", age: 2 * time.Hour},
 	{name: "unsubscribed waiters", mode: "w", subscribed: 1},
+	{name: "leaving waiters", mode: "w", age: 10 * time.Minute, leaving: true},
 	{name: "waiting readers", mode: "r"},
 	{name: "unsubscribed waiting readers", mode: "r", subscribed: 1},
 	{name: "readers", survivor: true},
@@ -148,7 +150,11 @@ end`
 func (c *crowdedLock) fill(from, to int) {
 	lastSeen, record := c.now.Add(-c.age), ""
 	if c.mode != "" {
-		record = fmt.Sprint(lastSeen.UnixMicro(), " 3600000 1 0 ", c.subscribed, " ", c.mode)
+		dated := lastSeen
+		if c.leaving {
+			dated = dated.Add(-time.Hour)
+		}
+		record = fmt.Sprint(dated.UnixMicro(), " 3600000 1 0 ", c.subscribed, " ", c.mode)
 	}
 	const batch = 3000 // unpack takes fewer than 8000 values
 	for ; from < to; from += batch {

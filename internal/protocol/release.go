@@ -21,6 +21,7 @@ type Release struct {
 	// For release.lua.
 	args     [3]any // all but the first may be nil
 	multiKey *send.MultiKey
+	bulk     bool
 }
 
 // NewReleaseFunc returns a Release that calls attempt for each request. attempt
@@ -52,6 +53,9 @@ func (r *Release) GiveBack(used, highest int64) *Release {
 	r.args[1], r.args[2] = used, highest
 	return r
 }
+
+// SetBulk has r batched like a Request with Bulk.
+func (r *Release) SetBulk() { r.bulk = true }
 
 // NewUncontendedRelease returns a Release for a writer that probably has no
 // waiters. It may be batched with requests for other locks.
@@ -91,7 +95,7 @@ func (r *Release) request(ctx context.Context) error {
 		return r.attempt(ctx)
 	}
 	args := r.args[:]
-	opts := send.Options{Urgent: true}
+	opts := send.Options{Urgent: true, Bulk: r.bulk}
 	if args[1] == nil {
 		args = args[:1]
 		opts.MultiKey = r.multiKey

@@ -24,6 +24,7 @@ func TestServerFaults(t *testing.T)       { play(t, "faults") }
 func TestReleasedScripts(t *testing.T)    { play(t, "released") }
 func TestPromiseOrder(t *testing.T)       { play(t, "order") }
 func TestPromiseDeadWaiters(t *testing.T) { play(t, "dead") }
+func TestPromiseLeaving(t *testing.T)     { play(t, "leaving") }
 func TestPromiseIdempotence(t *testing.T) { play(t, "idempotence") }
 func TestPromiseTokensRise(t *testing.T)  { play(t, "tokens") }
 func TestPromiseBallots(t *testing.T)     { play(t, "ballots") }

@@ -154,6 +154,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	}
 	t := newTally(x.quorum)
 	token := x.quorum.clock.token(max(floor, x.returned))
+	r.Expiry = r.Expiry.ForQuorum(token)
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
 	x.ballot.close(x.awaitVotesLocked(ctx))

@@ -25,6 +25,9 @@ func Release(ctx context.Context, client send.Redis, key, id string) error {
 		if alias := protocol.MinHoldID(id); alias != id && errors.Is(err, protocol.ErrNotHeld) {
 			err = release(ctx, server, alias)
 		}
+		if err == nil {
+			lock.RecordRelease(client, id)
+		}
 		return err
 	})
 }

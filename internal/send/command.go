@@ -43,6 +43,9 @@ type Options struct {
 	// Urgent lets the command of a holder overtake others that wait for a batch.
 	Urgent bool
 
+	// Bulk asks even a Client to batch the command, because there are many like it.
+	Bulk bool
+
 	// Hurried says that the caller would rather have a read-only server's last error than wait for
 	// the next trial. See pause.go.
 	Hurried bool

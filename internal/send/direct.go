@@ -41,7 +41,7 @@ type direct struct {
 	hasHooks func() bool
 	hookless atomic.Pointer[redis.Client]
 
-	shared     *Pipeline    // for commands with a WAIT, and for all while the pool is exhausted
+	shared     *Pipeline    // for commands with a WAIT or Bulk, and all if the pool is exhausted
 	replyState atomic.Int32 // neverReplied, repliedEarlier or repliedLast
 	latency    atomic.Int64 // of the last reply without a WAIT, as a time.Duration
 	scripts    sync.Map     // hashes of the scripts sent so far; see FirstRun
@@ -67,7 +67,7 @@ const (
 func (d *direct) Client() Client { return d }
 
 func (d *direct) Send(ctx context.Context, c Command) Result {
-	if c.ReplicaWait != nil || d.poolExhausted(c.key()) {
+	if c.ReplicaWait != nil || c.Bulk && d.batchesWell(c.key()) || d.poolExhausted(c.key()) {
 		return d.shared.Send(ctx, c)
 	}
 	var r Result
@@ -79,6 +79,12 @@ func (d *direct) Send(ctx context.Context, c Command) Result {
 		return d.shared.Send(ctx, c)
 	}
 	return r
+}
+
+// batchesWell reports whether a batch with key would take one round trip to one server.
+func (d *direct) batchesWell(key string) bool {
+	oneByOne := d.unprefixedPipelines.Load()
+	return (oneByOne == nil || !*oneByOne) && d.serverOf(key) != nil
 }
 
 func (d *direct) SendAsync(

@@ -41,7 +41,7 @@ func (h *History) arrivals(key int) (as []*arrival) {
 // so on a majority of the servers, and as sent when the first request was sent.
 func (h *History) arrival(o *Op, requests []*Request) *arrival {
 	a := &arrival{op: o, sent: requests[0].Sent}
-	if !o.Read || h.followsReader(requests[0]) {
+	if !o.Read {
 		a.sent = h.firstSent(requests[0])
 	}
 	refused, refusedLive := h.newPerServer(), h.newPerServer()
@@ -66,8 +66,7 @@ func (h *History) arrival(o *Op, requests []*Request) *arrival {
 }
 
 // firstSent returns when the process first requested the position of q, the first
-// request of an ID. After SetLimit, a new ID takes over an earlier ID's position,
-// and the readers of Acquire share that of the request that they waited behind.
+// request of an ID. After SetLimit, a new ID takes over an earlier ID's position.
 func (h *History) firstSent(q *Request) Instant {
 	for _, b := range h.Requests { // in send order
 		if q.Position != 0 && b.GotPosition == q.Position && b.Process == q.Process &&
@@ -76,20 +75,6 @@ func (h *History) firstSent(q *Request) Instant {
 		}
 	}
 	return q.Sent
-}
-
-// followsReader reports whether q, a reader's first request, may have a position: one that
-// had waited there has just been granted the lock. Otherwise a stream of readers could pass
-// a position on for ever, and starve a writer.
-func (h *History) followsReader(q *Request) bool {
-	return q.Position != 0 && slices.ContainsFunc(h.Requests, func(b *Request) bool {
-		granted, ok := h.firstGranted[b.ID]
-		if b.GotPosition != q.Position || b.Process != q.Process || b.Key != q.Key || !ok {
-			return false
-		}
-		justNow := q.Sent.Since(granted) <= maxHandOff+h.roundTrips(setupTrips)
-		return granted <= q.Sent && (justNow || !h.healthyBetween(granted, q.Sent))
-	})
 }
 
 // arrivalAt is like arrival, but for a single server.
@@ -111,7 +96,7 @@ func (h *History) arrivalAt(o *Op, requests []*Request) *arrival {
 }
 
 // checkOrder finds FIFO violations: a request was granted the lock ahead of one that had
-// queued before it was sent.
+// queued before it was sent. leaving.go has the exception.
 //
 // Tokens give the order of grants, except among concurrent readers, because a reader that
 // repeats its request after the grant gets a new token. The same goes for permits, but
@@ -134,7 +119,7 @@ func checkOrder(h *History) []Violation {
 				}
 				overtook := b.refused != 0 && b.refused.Add(h.positionSlack()) < h.positionedAt(a) &&
 					b.live && h.knowsTime(a.op, a.sent)
-				if overtook &&
+				if overtook && !h.mayPassOver(a, b) &&
 					!h.exempt(b.op.Slot, breaksOrder, b.sent-h.aftermath(), b.op.Granted) {
 					f.Add(key, "%s had queued %v before %s, but was granted the lock later",
 						b.op, a.sent.Since(b.refused), a.op)
@@ -153,32 +138,27 @@ func (h *History) unordered(a, b *Op) bool {
 }
 
 // checkLocalOrder finds goroutines that were granted the lock ahead of an earlier
-// caller in the same process. Acquire has one queue for readers and another for writers.
-// A queue of permits, or of Acquire's readers, gives each grant to its first waiter, so
-// no fault exempts it.
+// caller in the same process. The readers of Acquire share no queue, so checkOrder covers them.
+// A queue of permits gives each grant to its first waiter, so no fault exempts it.
 func checkLocalOrder(h *History) []Violation {
 	f := &Findings{Checker: "local order"}
-	type queue struct {
-		process, key int
-		readers      bool
-	}
+	type queue struct{ process, key int }
 	byQueue := make(map[queue][]*Op) // in call order
 	for _, o := range h.Ops {
-		if o.granted() && !o.Try && !o.Multi {
-			q := queue{o.Process, o.Key, o.Single && o.Read}
+		if o.granted() && !o.Try && !o.Multi && !(o.Single && o.Read) {
+			q := queue{o.Process, o.Key}
 			byQueue[q] = append(byQueue[q], o)
 		}
 	}
-	for q, ops := range byQueue {
+	for _, ops := range byQueue {
 		for i, b := range ops {
 			for _, a := range ops[:i] {
 				lead := b.Called.Since(a.Called)
 				if lead == 0 || a.Granted < b.Called {
 					continue
 				}
-				overtook := b.Granted < a.Granted && (q.readers || !a.Read || !b.Read)
-				exempt := a.Limit == 0 && !q.readers &&
-					h.exempt(a.Slot, anyFault, a.Called-h.aftermath(), a.Granted)
+				overtook := b.Granted < a.Granted && (!a.Read || !b.Read)
+				exempt := a.Limit == 0 && h.exempt(a.Slot, anyFault, a.Called-h.aftermath(), a.Granted)
 				if overtook && !exempt {
 					f.Add(a.Key, "%s called %v before %s, but was granted the lock later",
 						a, lead, b)

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"os/exec"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/warlock-go/warlock/internal/test/child"
@@ -80,6 +81,9 @@ func runWorkers(
 		for _, name := range []string{version + " a", version + " b"} {
 			cmd := exec.Command(program.path, append([]string{name, ledger.Addr}, args...)...)
 			cmd.Env = append(cmd.Environ(), "WORKER_PERMITS="+program.permits)
+			if strings.HasPrefix(name, "today") && strings.HasSuffix(name, "b") {
+				cmd.Env = append(cmd.Env, "WORKER_DEADLINES=1") // the others' scripts must skip it
+			}
 			workers[name] = child.Start(t, cmd)
 		}
 	}

@@ -1,6 +1,7 @@
 -- enqueue.lua adds ID to the wait queue.
 --
--- Uses: CHECK_SUB ID MODE NOW POSITION RESERVE ROUND TTL drop_dead subscribers
+-- Uses: CHECK_SUB GONE_IN ID LEAVING_AT MODE NOW POSITION RESERVE ROUND TTL
+--   drop_dead subscribers
 
 -- Results of enqueue:
 --   position   ID's position in the queue, or 0 if it is not queued
@@ -23,18 +24,19 @@ local function enqueue(waiting)
   subscribed = subscribed and reachable and '1' or '0'
 
   local ttl_ms, now = tonumber(TTL), tonumber(NOW)
+  local last_seen = LEAVING_AT and int(math.min(now, LEAVING_AT - ttl_ms * 1000)) or NOW
   redis.call('HSET', WAITERS, ID,
-    NOW .. ' ' .. TTL .. ' ' .. ROUND .. ' ' .. RESERVE .. ' ' .. subscribed .. ' ' .. MODE)
+    last_seen .. ' ' .. TTL .. ' ' .. ROUND .. ' ' .. RESERVE .. ' ' .. subscribed .. ' ' .. MODE)
   if redis.call('PTTL', WAITERS) < ttl_ms then
     redis.call('PEXPIRE', WAITERS, int(2 * ttl_ms))
   end
-  redis.call('ZADD', DEADLINES, int(math.floor(now / 1000) + ttl_ms), ID)
+  redis.call('ZADD', DEADLINES, int(math.floor(now / 1000) + (GONE_IN or ttl_ms)), ID)
   if redis.call('PTTL', DEADLINES) < ttl_ms then
     redis.call('PEXPIRE', DEADLINES, int(2 * ttl_ms))
   end
 
   local new, at = POSITION == '0', POSITION == '0' and NOW or POSITION
-  local added = redis.call('ZADD', QUEUE, 'NX', at, ID) == 1
+  local added = redis.call('ZADD', QUEUE, new and 'NX' or 'LT', at, ID) == 1
   if redis.call('PTTL', QUEUE) < ttl_ms then
     redis.call('PEXPIRE', QUEUE, int(2 * ttl_ms))
   end

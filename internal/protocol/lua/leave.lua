@@ -30,11 +30,14 @@ local MAX_RETRY_DELAY = 4000
 -- wakes those whose next retry could come after the lock expires.
 local function wake_early(now, depth, count)
   local left = redis.call('PTTL', LOCK)
-  for _, id in ipairs(left >= 0 and call_or_nil('ZRANGE', QUEUE, 0, depth - 1) or {}) do
+  if left < 0 or left >= MAX_RETRY_DELAY then
+    return
+  end
+  for _, id in ipairs(call_or_nil('ZRANGE', QUEUE, 0, depth - 1) or {}) do
     local waiter = count > 0 and live_waiter(id, now)
     if waiter then
       count = count - 1
-      if left < math.min(waiter.ttl / 3, MAX_RETRY_DELAY) then
+      if left < waiter.ttl / 3 then
         wake(id)
       end
     end

@@ -9,15 +9,19 @@
 --     even readers while the lock is read-locked.
 --  4. A voter may have no token for the next waiter. That waiter stays queued
 --     and is woken, so that it retries and proposes a token itself.
+--  5. A waiter that is leaving when its turn comes (see waiters.lua) moves to the
+--     end of the queue, unless all waiters are leaving.
 --
--- Uses: ID add_share drop_dead has_token live_waiter next_token notify remove
---   revoke wake
+-- Uses: ID add_share drop_dead hand_off_time has_token live_waiter next_token
+--   notify remove revoke wake
 
 -- State of this script call: the work it may still do, the last dead waiter it
--- dropped, and the waiters at the head for which it had no token.
+-- dropped, the waiters at the head for which it had no token, and whether all the
+-- others are leaving.
 local budget = MAX_DROPPED
 local last_dropped
 local tokenless = {}
+local all_leaving = false
 
 -- Wakes one live waiter from among those with the latest deadlines.
 local function wake_one(now)
@@ -39,6 +43,32 @@ local function can_join(waiter, value)
     not (waiter.limit and redis.call('ZCARD', READERS) >= waiter.limit)
 end
 
+-- Moves the leaving waiters at the head to the end of the queue, while the budget
+-- lasts. Returns false if it has moved none. On an overloaded key this is the fate of
+-- most waiters, so it reads only their times, and moves dead ones along with them.
+local function pass_over()
+  local last, position = unpack(redis.call('ZRANGE', QUEUE, '-1', '-1', 'WITHSCORES'))
+  position = tonumber(position) or MAX_EXACT
+  local moves = {}
+  for i, id in ipairs(redis.call('ZRANGE', QUEUE, #tokenless, #tokenless + budget)) do
+    local last_seen, ttl = string.match(redis.call('HGET', WAITERS, id) or '', '^(%d+) (%d+)')
+    if not last_seen or hand_off_time - last_seen <= ttl * 1000 then
+      break
+    elseif id == last then
+      all_leaving = true
+      return false
+    end
+    moves[2 * i - 1], moves[2 * i] = int(position + i), id
+  end
+  if #moves == 0 then
+    return false
+  end
+  budget = budget - #moves / 2
+  redis.call('ZREM', QUEUE, '') -- remove first: see drop_expired
+  local moved = redis.pcall('ZADD', QUEUE, unpack(moves)) -- a denial must not prevent a release
+  return type(moved) ~= 'table'
+end
+
 -- Returns the first live waiter after the tokenless ones, and drops dead waiters
 -- on the way while the budget lasts. If shared is a marker, it returns nil at a
 -- waiter that cannot join the holders.
@@ -54,12 +84,13 @@ local function next_waiter(now, shared)
     if shared and waiter and not can_join(waiter, shared) then
       return nil
     end
-    if waiter then
+    if not waiter then
+      remove(id)
+      last_dropped = not last_dropped and drop_dead(MAX_DROPPED) or id
+    elseif not waiter.leaving or all_leaving or not pass_over() then
       budget = budget - MAX_DROPPED / MAX_GRANTED
       return waiter
     end
-    remove(id)
-    last_dropped = not last_dropped and drop_dead(MAX_DROPPED) or id
   end
 end
 

@@ -1,7 +1,8 @@
 -- waiters.lua reads waiter records, removes waiters and notifies them.
 --
 -- A waiter record is "last_seen ttl round reserve subscribed mode":
---   last_seen   the time of the waiter's last request (us, server time)
+--   last_seen   the time of the waiter's last request (us, server time), or
+--               earlier if it has a time limit
 --   ttl         the requested TTL (ms)
 --   round       the round of its last request
 --   reserve     how many tokens to reserve above its own
@@ -12,11 +13,15 @@
 -- and grants it the lock exclusively, which cannot exceed the limit.
 --
 -- A waiter's position is the server time of its arrival (us), or the last
--- position + 1 if that is higher. A waiter that was dropped and retries sends
--- its old position and gets it back.
+-- position + 1 if that is higher. A waiter that was dropped or passed over and
+-- retries sends its old position and gets it back.
+--
+-- A waiter with a time limit is *leaving* shortly before it, when a grant might
+-- come too late. Its record is backdated to time out then, but its entry in
+-- DEADLINES lasts until the limit. Older versions take a leaving waiter for dead.
 --
 -- A waiter is dead if:
---  1. it has not sent a request within its TTL;
+--  1. it has not sent a request within its TTL, or its time limit has passed;
 --  2. its channel had a subscriber on this server and now has none; or
 --  3. its record is dated in the future, as after the clock was set back.
 --
@@ -39,7 +44,8 @@ local function subscribers(id)
 end
 
 -- Returns the parsed record of waiter id, or nil if it is dead at now (us). The
--- requesting ID, ARGV[1], is exempt from the NUMSUB check.
+-- requesting ID, ARGV[1], is exempt from the NUMSUB check. For a leaving waiter,
+-- last_seen is a TTL before its limit.
 local function live_waiter(id, now)
   local pattern = '^(%d+) (%d+) (0?)(%d+) (%d+) (%d) ([rw])$'
   local record = call_or_nil('HGET', WAITERS, id) or ''
@@ -47,9 +53,15 @@ local function live_waiter(id, now)
   last_seen = tonumber(last_seen)
   local ttl_ms = tonumber(ttl) or MAX_EXACT
   local reserve_ok = reserve == '0' or (tonumber(reserve) or MAX_EXACT) <= MAX_TTL * 1000
-  if not (last_seen and ttl_ms <= MAX_TTL and reserve_ok and
-    now >= last_seen and now - last_seen <= ttl_ms * 1000) then
+  if not (last_seen and ttl_ms <= MAX_TTL and reserve_ok and now >= last_seen) then
     return nil
+  end
+  local leaving = now - last_seen > ttl_ms * 1000
+  if leaving then
+    last_seen = ((tonumber(redis.pcall('ZSCORE', DEADLINES, id)) or 0) - ttl_ms) * 1000
+    if now < last_seen or now - last_seen >= ttl_ms * 1000 then
+      return nil
+    end
   end
   subscribed = subscribed == '1'
   if subscribed and id ~= ARGV[1] and subscribers(id) == 0 then
@@ -61,14 +73,16 @@ local function live_waiter(id, now)
   end
   return {
     id = id, ttl = ttl, round = round, reserve = reserve, subscribed = subscribed,
-    reads = mode == 'r', limit = limit, last_seen = last_seen,
+    reads = mode == 'r', limit = limit, last_seen = last_seen, leaving = leaving,
   }
 end
 
+-- Removes waiters, and reports whether any was queued.
 local function remove(...)
-  call_or_nil('ZREM', QUEUE, ...)
+  local removed = call_or_nil('ZREM', QUEUE, ...)
   call_or_nil('HDEL', WAITERS, ...)
   call_or_nil('ZREM', DEADLINES, ...)
+  return removed ~= 0
 end
 
 -- Drops up to limit waiters that have timed out. Returns the last one, or nil.

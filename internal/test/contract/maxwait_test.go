@@ -130,3 +130,35 @@ func TestMaxWaitDoesNotLimitTheHold(t *testing.T) {
 		locktest.AssertOnlyFences(t, s)
 	})
 }
+
+// For calls by key, a wait that is not positive means one attempt.
+func TestMaxWaitWithoutTimeLeft(t *testing.T) {
+	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
+		client, holder, start := s.Client(), locktest.NewMutex(s, locktest.LongTTL), time.Now()
+		ended, cancel := context.WithDeadline(t.Context(), start)
+		defer cancel()
+		for _, d := range []time.Duration{0, -time.Second} {
+			opts := append([]warlock.Option{warlock.WithMaxWait(d), warlock.WithRetry(3, time.Hour)},
+				mode...)
+			want := func(ctx context.Context, want error) {
+				t.Helper()
+				mustMatch(t, useAcquire(client, opts...).once(ctx), want)
+				mustMatch(t, warlock.Do(ctx, client, locktest.Key, acquireTTL, context.Cause, opts...), want)
+				l, err := warlock.TryAcquire(ctx, client, locktest.Key, acquireTTL, opts...)
+				if err == nil {
+					err = l.Release(ctx)
+				}
+				mustMatch(t, err, want)
+			}
+			want(t.Context(), nil)
+			want(ended, context.DeadlineExceeded)
+			holder.Lock()
+			want(t.Context(), warlock.ErrNotAcquired)
+			holder.Unlock()
+		}
+		if time.Since(start) != 0 {
+			t.Errorf("the calls waited for %v", time.Since(start))
+		}
+		locktest.AssertOnlyFences(t, s)
+	})
+}

@@ -279,6 +279,9 @@ func TestInvalidOptions(t *testing.T) {
 			} {
 				locktest.Contains(t, locktest.PanicText(construct), "warlock: ", want)
 			}
+			if strings.HasPrefix(want, "WithMaxWait") { // see TestMaxWaitWithoutTimeLeft
+				continue
+			}
 			for _, err := range callsByKey(t.Context(), client, option, warlock.WithName("later")) {
 				locktest.Contains(t, fmt.Sprint(err), "warlock: ", want)
 			}

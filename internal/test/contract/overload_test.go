@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -32,6 +33,13 @@ func byMutexPerRequest(c *redis.Client) use {
 	}
 }
 
+func byOwnerPerRequest(c *redis.Client) use {
+	var requests atomic.Int64
+	return func(ctx context.Context, fn func(heldLease)) error {
+		return useAcquire(c, warlock.WithOwner(fmt.Sprint(requests.Add(1))))(ctx, fn)
+	}
+}
+
 var waysToLock = map[string]struct {
 	way     wayToLock
 	holders int // at once, or 0 for any number
@@ -47,6 +55,7 @@ var waysToLock = map[string]struct {
 		return useDo(warlock.NewSemaphore(c, locktest.Key, 2, wantedTTL).Do)
 	}, 2},
 	"Mutex per request":       {byMutexPerRequest, 1},
+	"an owner per request":    {byOwnerPerRequest, 1},
 	"Acquire":                 {byAcquire(), 1},
 	"Acquire without renewal": {byAcquire(warlock.WithoutRenewal()), 1},
 	"Acquire with a limit":    {byAcquire(warlock.WithLimit(2)), 2},
@@ -63,41 +72,62 @@ const (
 // At 3 and 10 times its capacity, a key serves at least 80 % of what it serves at its capacity.
 // Those that it does not serve hear that it is busy, and it is free when the last has returned.
 func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
+	for name, c := range waysToLock {
+		for _, clients := range []int{2, 200} {
+			t.Run(fmt.Sprint(name, ", ", clients, " clients"), func(t *testing.T) {
+				f := fleet{ways: [2]wayToLock{c.way, c.way}, clients: clients, holders: c.holders}
+				if c.holders == 0 { // only writers can overload readers
+					f.ways[1] = byAcquire()
+				}
+				f.takesTurns = clients == 2 && !strings.HasSuffix(name, "per request")
+				f.keepsServing(t)
+			})
+		}
+	}
+}
+
+// A fleet is processes that use one key. Each half of them locks in its own way.
+type fleet struct {
+	ways             [2]wayToLock
+	clients, holders int
+	takesTurns       bool // two queues; otherwise the times of the calls decide which half is served
+}
+
+func (f fleet) keepsServing(t *testing.T) {
 	factors := []int{3, 10}
 	if !redistest.Long() {
 		factors = factors[:1]
 	}
-	for name, c := range waysToLock {
-		t.Run(name, func(t *testing.T) {
-			ways := [2]wayToLock{c.way, c.way}
-			if c.holders == 0 { // only writers can overload readers
-				ways[1] = byAcquire()
+	capacity := max(f.holders, 1) * int(overloadTime/overloadWork)
+	normal := f.overload(t, capacity)
+	for _, factor := range factors {
+		served := f.overload(t, factor*capacity)
+		t.Logf("served %v at capacity, and %v at %d times that", normal, served, factor)
+		want := func(who string, normal, served, capacity int) {
+			if 10*served < 8*normal || normal < capacity/2 {
+				t.Errorf("%s served %d of %d at capacity, and %d at %d times that",
+					who, normal, capacity, served, factor)
 			}
-			capacity := max(c.holders, 1) * int(overloadTime/overloadWork)
-			normal := overload(t, ways, c.holders, capacity)
-			for _, factor := range factors {
-				served := overload(t, ways, c.holders, factor*capacity)
-				t.Logf("served %v at capacity, and %v at %d times that", normal, served, factor)
-				// Each Mutex has its own place in Redis, which the FAQ warns of.
-				for i := 0; i < len(served) && name != "Mutex per request"; i++ {
-					if 10*served[i] < 8*normal[i] || normal[i] < capacity/4 {
-						t.Errorf("process %d served %d of %d at capacity, and %d at %d times that",
-							i, normal[i], capacity/2, served[i], factor)
-					}
-				}
-			}
-		})
+		}
+		want("the key", normal[0]+normal[1], served[0]+served[1], capacity)
+		if f.takesTurns {
+			want("process 0", normal[0], served[0], capacity/2)
+			want("process 1", normal[1], served[1], capacity/2)
+		}
 	}
 }
 
-// overload has two processes make that many calls in turn, at random times. It returns how many
-// each has served once the queues have had time to fill.
-func overload(t *testing.T, ways [2]wayToLock, holders, calls int) (served [2]int) {
+// overload has the processes make that many calls in turn, at random times. It returns how many
+// each half has served once the queues have had time to fill.
+func (f fleet) overload(t *testing.T, calls int) (served [2]int) {
 	t.Run(fmt.Sprint(calls, " calls"), func(t *testing.T) {
 		redistest.AllowPoolWaits(t)
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			s.Link.SetDelay(overloadTrip / 2)
-			uses := [2]use{ways[0](s.Client()), ways[1](s.Client())}
+			var uses []use
+			for i := range f.clients {
+				uses = append(uses, f.ways[i%2](s.Client()))
+			}
 			var counts [2]atomic.Int64
 			var inside atomic.Int64
 			var group sync.WaitGroup
@@ -106,7 +136,7 @@ func overload(t *testing.T, ways [2]wayToLock, holders, calls int) (served [2]in
 				at := time.Duration(random.Int64N(int64(overloadTime)))
 				work := func(heldLease) {
 					defer inside.Add(-1)
-					if n := inside.Add(1); holders > 0 && n > int64(holders) {
+					if n := inside.Add(1); f.holders > 0 && n > int64(f.holders) {
 						t.Errorf("%d hold the lock", n)
 					}
 					if d := time.Since(start); d > overloadWait && d <= overloadTime {
@@ -114,7 +144,7 @@ func overload(t *testing.T, ways [2]wayToLock, holders, calls int) (served [2]in
 					}
 					time.Sleep(overloadWork)
 				}
-				group.Go(func() { time.Sleep(at); uses[i%2].orBusy(t, work) })
+				group.Go(func() { time.Sleep(at); uses[i%len(uses)].orBusy(t, work) })
 			}
 			group.Wait()
 			time.Sleep(2 * overloadTrip) // the release of a grant that came as the last call left
@@ -262,31 +292,26 @@ func TestGivingUpFarFromRedis(t *testing.T) {
 	})
 }
 
-// All but one of the requests of a burst of readers are withdrawn when Redis refuses them. If
-// the readers give up just then, they wait for those withdrawals too.
-func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
+// While several Mutexes of a client withdraw from one key, their waiters' requests are batched.
+func TestRequestsForAnOverloadedKeyAreBatched(t *testing.T) {
+	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
-		s.Do("SET", locktest.Key, "another program")
-		var requests, releases atomic.Int32
-		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
-			if isRelease(cmd) && releases.Add(1) == 1 || !isRelease(cmd) && requests.Add(1) <= 2 {
-				time.Sleep(farTrip)
+		const calls, interval = 600, farTrip / 20
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		s.Link.SetDelay(farTrip / 2)
+		client := s.Client(func(o *redis.Options) { o.PoolSize = calls })
+		trips := locktest.CountTrips(client)
+		var group sync.WaitGroup
+		defer group.Wait()
+		for i := range calls {
+			if i == calls-100 {
+				trips.Store(0)
 			}
-		}))
-		read := func() *acquirer {
-			return beginAcquire(t, client, "", warlock.WithShared(), warlock.WithMaxWait(farTrip+1))
+			group.Go(func() { _ = callWithin(5*farTrip, byMutexPerRequest(client).once) })
+			time.Sleep(interval)
 		}
-		first, second := read(), read()
-		time.Sleep(farTrip + 1)
-		if first.Returned() && second.Returned() {
-			wantPlaces(t, s, 0)
-		}
-		time.Sleep(farTrip)
-		wantPlaces(t, s, 0)
-		if !first.Returned() || !second.Returned() {
-			t.Error("a reader has not returned")
+		if trips.Load() >= 100 {
+			t.Errorf("%d round trips for 100 requests and their withdrawals", trips.Load())
 		}
 	})
 }

@@ -132,7 +132,10 @@ func MergedRequests(cmd redis.Cmder) int {
 }
 
 // IsBallot reports whether cmd requests a quorum server's vote.
-func IsBallot(cmd redis.Cmder) bool { return len(argsOf(cmd, quorumKeys)) == 11 }
+func IsBallot(cmd redis.Cmder) bool {
+	args := len(argsOf(cmd, quorumKeys)) // a waiter with a time limit has two more
+	return args == 11 || args == 13
+}
 
 // IsRepair reports whether cmd writes a held lease to a quorum server that lacks it.
 func IsRepair(cmd redis.Cmder) bool {
@@ -140,7 +143,10 @@ func IsRepair(cmd redis.Cmder) bool {
 }
 
 // IsVoteReturn reports whether cmd returns a vote to a quorum server.
-func IsVoteReturn(cmd redis.Cmder) bool { return len(argsOf(cmd, quorumKeys)) == 12 }
+func IsVoteReturn(cmd redis.Cmder) bool {
+	args := len(argsOf(cmd, quorumKeys))
+	return args == 12 || args == 14
+}
 
 // IsRenewal reports whether cmd renews a lease.
 func IsRenewal(cmd redis.Cmder) bool {

@@ -12,7 +12,9 @@
 -- ARGV[7]  1 if the client's subscriber is active and NUMSUB should check that
 --          it is subscribed on this server, or 0 (default)
 -- ARGV[8]  the mode: "w" for write (default), "r" for read, "p" for a permit
--- ARGV[9]  optional: a channel on which to test the permission to publish
+-- ARGV[9]  a channel on which to test the permission to publish, or "" (default)
+-- ARGV[10] optional: us until the waiter is leaving (see waiters.lua)
+-- ARGV[11] with ARGV[10]: ms until it has given up; at most ARGV[2]
 -- Each argument costs server time, so trailing defaults may be omitted.
 --
 -- reply    granted: the fencing token, as a string. A number instead means that
@@ -44,10 +46,11 @@
 --include lock.lua
 --include checkkeys.lua
 
-local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE, CHANNEL = unpack(ARGV)
+local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE,
+  CHANNEL, LEAVING_IN, GONE_IN = unpack(ARGV)
 local MARKER = MODE and (MODE == 'r' and READ_MARKER or MODE == 'p' and PERMIT_MARKER)
 
-if CHANNEL then
+if CHANNEL and CHANNEL ~= '' then
   local published = redis.pcall('PUBLISH', CHANNEL, '')
   if type(published) == 'table' then
     return {published.err}
@@ -104,6 +107,7 @@ if granted then
 end
 
 local IS_READER = MARKER == READ_MARKER
+local LEAVING_AT = LEAVING_IN and NOW + LEAVING_IN
 RESERVE = RESERVE or '0'
 ROUND = ROUND or '1'
 POSITION = POSITION or '0'

@@ -55,7 +55,7 @@ local now = tonumber(NOW)
 if holder == ID and not LAST_USED then
   local head = call_or_nil('ZRANGE', QUEUE, '0', '0')
   local waiter = head and head[1] and live_waiter(head[1], now)
-  if waiter and not waiter.reads and not waiter.limit then
+  if waiter and not waiter.reads and not waiter.limit and not waiter.leaving then
     remove(waiter.id)
     redis.call('SET', LOCK, waiter.id, 'PX', waiter.ttl)
     local token = next_token(int(waiter.ttl + FENCE_LIFETIME), waiter.reserve)
@@ -88,7 +88,11 @@ end
 
 if holder ~= ID then
   local first, second = unpack(call_or_nil('ZRANGE', QUEUE, '0', '1') or {})
-  remove(ID)
+  local was_queued = remove(ID)
+  if first and not was_queued then -- its place may have expired at the head
+    second = first
+    first = ID
+  end
   if not holder then
     hand_off({now = now})
   elseif first == ID and second and not has_flag(holder, '') then

@@ -37,3 +37,6 @@ end
 
 -- Reports whether a token is available for a waiter. Only a voter can lack one.
 local function has_token() return true end
+
+-- The time at which queue.lua decides who is leaving.
+local hand_off_time = NOW

@@ -18,6 +18,8 @@
 -- ARGV[9]  the proposed token
 -- ARGV[10] the epoch record that the client read, or "" for a persistent server
 -- ARGV[11] the run ID in that record, or "" if it has none
+-- ARGV[12] optional: when the waiter is leaving (see waiters.lua), as a token
+-- ARGV[13] with ARGV[12]: ms until it has given up; at most ARGV[2]
 -- reply    granted: the floor before the grant (see token.lua)
 --          refused: an array of 6: the first 5 elements of a refusal in
 --            server/acquire.lua, then the server time (us)
@@ -30,7 +32,7 @@
 --include time.lua
 
 local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE,
-  TOKEN, EPOCH, RUN_ID = unpack(ARGV)
+  TOKEN, EPOCH, RUN_ID, LEAVING_AT, GONE_IN = unpack(ARGV)
 local IS_READER, MAY_QUEUE, IS_REPAIR = MODE == 'r', ROUND ~= '0', ROUND == '-1'
 local MARKER = IS_READER and READ_MARKER
 

@@ -11,6 +11,7 @@
 --          it. 0 for a release, which removes any grant
 -- ARGV[10] the token for the hand-off, or 0 for no hand-off
 -- ARGV[11] and ARGV[12] the epoch record and its run ID, as in voter/acquire.lua
+-- ARGV[13] and ARGV[14] optional: the last two arguments of voter/acquire.lua
 -- reply    1: released, and DEL was run
 --          3: released without DEL, as other readers remain (see permissions.go)
 --          0: the ID did not hold the lock
@@ -22,7 +23,7 @@
 --include checkkeys.lua
 
 local ID, TTL, FENCE_TTL, RESERVE, ROUND, POSITION, CHECK_SUB, MODE,
-  UP_TO, TOKEN, EPOCH, RUN_ID = unpack(ARGV)
+  UP_TO, TOKEN, EPOCH, RUN_ID, LEAVING_AT, GONE_IN = unpack(ARGV)
 
 local holder = redis.call('GET', LOCK)
 local was_held = holder == ID

@@ -35,6 +35,10 @@ if quarantine_end > floor and quarantine_end <= now then -- or else the clock wa
   floor = quarantine_end
 end
 
+-- The time at which queue.lua decides who is leaving. A request reaches each server at
+-- another time, but its token is the same for all, so they pass over the same waiters.
+local hand_off_time = proposed > 0 and math.min(proposed, now) or now
+
 -- Raises the fence and returns the token. See next_token in server/token.lua. Only a
 -- waiter of an older version reserves tokens. All others have the reserve 00, which an
 -- older script reads as none, and are notified of the floor too.

@@ -86,13 +86,31 @@ func connect(addr string) *redis.Client {
 	})
 }
 
+// withDeadlines repeats a wait that times out, with twice the time. So on a machine of any speed,
+// some waiters give up just as their turn comes. It does that only if WORKER_DEADLINES is set.
+func withDeadlines(wait func(context.Context) error) error {
+	if os.Getenv("WORKER_DEADLINES") == "" {
+		return wait(context.Background())
+	}
+	for d := 4 * time.Millisecond; ; d *= 2 {
+		ctx, cancel := context.WithTimeout(context.Background(), d)
+		err := wait(ctx)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+	}
+}
+
 func lockOnce(k *warlock.Keyed, ledger *redis.Client, name string, writes bool) error {
-	lock, lease, unlock, holders := k.Lock, k.Lease, k.UnlockContext, "writers"
+	lock, lease, unlock, holders := k.LockContext, k.Lease, k.UnlockContext, "writers"
 	if !writes {
-		lock, lease, unlock, holders = k.RLock, k.RLease, k.RUnlockContext, "readers"
+		lock, lease, unlock, holders = k.RLockContext, k.RLease, k.RUnlockContext, "readers"
 	}
 	ctx := context.Background()
-	lock("1")
+	if err := withDeadlines(func(ctx context.Context) error { return lock(ctx, "1") }); err != nil {
+		return err
+	}
 	token, deadline := lease("1").Fence(), lease("1").Deadline()
 	err := cmp.Or(
 		ledger.Eval(ctx, enter, nil, name, writes, token, deadline.UnixMicro()).Err(),

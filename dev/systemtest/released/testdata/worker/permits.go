@@ -27,11 +27,12 @@ var permitAPIs = map[string]func(worker) doFunc{
 func init() {
 	takePermits = func(running context.Context, api string, w worker) {
 		do := permitAPIs[api](w)
+		use := func(ctx context.Context) error { return do(ctx, w.usePermit) }
 		var group sync.WaitGroup
 		for range limit + 1 { // so that one goroutine waits in a Semaphore's local queue
 			group.Go(func() {
 				for running.Err() == nil {
-					if err := do(context.Background(), w.usePermit); err != nil {
+					if err := withDeadlines(use); err != nil {
 						log.Fatal(w.name, ": ", err)
 					}
 				}
@@ -44,6 +45,7 @@ func init() {
 // usePermit counts an acquisition and fails if holders exceed the limit. It
 // assumes that no lease expires during the test.
 func (w worker) usePermit(ctx context.Context) error {
+	ctx = context.WithoutCancel(ctx) // its deadline is for the wait
 	holders, err := w.ledger.Incr(ctx, "holders").Result()
 	if holders > limit {
 		err = fmt.Errorf("%d permits are held, but the limit is %d", holders, limit)

@@ -1,0 +1,44 @@
+package checker
+
+import (
+	"testing"
+	"time"
+)
+
+// overtakenAt adds a waiter that calls at 100 with that patience, and a later one that
+// gets the lock just before it.
+func overtakenAt(granted int, patience time.Duration) func(*builder) {
+	return func(h *builder) {
+		h.holds(0, 0, 1, granted-1, 10)
+		h.holds(1, 100, granted+2, granted+3, 20).Patience = patience
+		h.holds(2, 105, granted, granted+1, 15)
+	}
+}
+
+// inheritsAt adds a call without a limit that inherits a place which would have ended at 500. The
+// place is passed over at 490.
+func inheritsAt(called int) func(*builder) {
+	return func(h *builder) {
+		h.holds(0, 0, 1, 489, 10)
+		h.holds(1, 100, 600, 601, 20).Called = at(called)
+		h.holds(2, 105, 490, 599, 15)
+		h.Ops = append(h.Ops, &Op{
+			Process: 1, Slot: 1, Number: len(h.Ops), Kind: "Mutex", GaveUp: true,
+			Called: at(100), Refused: at(500), Patience: 400 * time.Millisecond,
+		})
+	}
+}
+
+func TestLeavingHistories(t *testing.T) {
+	const ms = time.Millisecond
+	order := []string{"order"}
+	runCases(t, map[string]testCase{
+		"within the margin":           {overtakenAt(465, 400*ms), nil},
+		"before the margin":           {overtakenAt(464, 400*ms), order},
+		"in a short wait's margin":    {overtakenAt(130, 40*ms), nil},
+		"before a short wait's":       {overtakenAt(129, 40*ms), order},
+		"without a limit":             {overtakenAt(495, 0), order},
+		"an heir that comes too late": {inheritsAt(495), nil},
+		"an heir that comes in time":  {inheritsAt(400), order},
+	})
+}

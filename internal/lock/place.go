@@ -1,0 +1,136 @@
+package lock
+
+import (
+	"time"
+
+	"github.com/warlock-go/warlock/internal/protocol"
+)
+
+// On an overloaded key, the head of the Redis queue is always a place whose last waiter is just
+// giving up. A grant to it comes too late, and so does the next, and the key serves nobody. So each
+// request tells Redis when the last waiter gives up. The place expires then, and for a margin
+// before that, a hand-off passes it over in favor of the places behind it.
+//
+// That costs no request, unless a later waiter inherits the place. Then the next request is sent
+// early enough to extend it, or else restores its position.
+//
+// All times here are real. A wrong one affects only who is next: no lease depends on it.
+
+// The margin must cover one round trip, for the request and the notification. Some grants need a
+// second: with replicas, and for a quorum's readers. The rest allows for variation.
+const (
+	marginRoundTrips = 3
+	marginSlack      = 5 * time.Millisecond // for a busy scheduler
+	maxMargin        = 500 * time.Millisecond
+
+	// marginDivisor limits the margin to a fraction of the wait. So a wait of up to this
+	// many round trips is passed over only when a grant could no longer reach it.
+	marginDivisor = 4
+)
+
+// A waitLimit is a time by which all the waiters of a list give up. To take constant time, it
+// remembers the deadlines of those that have left until the list has none with a deadline. A limit
+// that is too late can waste one hand-off.
+type waitLimit struct {
+	limited, unlimited int // numbers of waiters with and without a deadline
+	latest             time.Time
+}
+
+func (l *waitLimit) add(w *waiter) {
+	switch {
+	case w.try: // it takes no place
+	case w.deadline.IsZero():
+		l.unlimited++
+	default:
+		if l.limited == 0 || w.deadline.After(l.latest) {
+			l.latest = w.deadline
+		}
+		l.limited++
+	}
+}
+
+func (l *waitLimit) remove(w *waiter) {
+	switch {
+	case w.try:
+	case w.deadline.IsZero():
+		l.unlimited--
+	default:
+		l.limited--
+	}
+}
+
+// time returns the limit, or zero if there is none.
+func (l *waitLimit) time() time.Time {
+	if l.unlimited > 0 || l.limited == 0 {
+		return time.Time{}
+	}
+	return l.latest
+}
+
+// placeExpiryLocked returns when the place of p should expire. A fake clock turns that off, because
+// the server's time may follow either that clock or the real one.
+func (l *Lock) placeExpiryLocked(p *pendingAcquire) protocol.PlaceExpiry {
+	end := l.parent.waitLimit(l.state.waiters.limit.time())
+	if !end.After(p.firstSent) || l.cfg.group.hasFakeClock() {
+		return protocol.PlaceExpiry{}
+	}
+	margin := marginRoundTrips*l.cfg.group.latency() + marginSlack
+	margin = min(margin, end.Sub(p.firstSent)/marginDivisor, maxMargin)
+	return protocol.PlaceExpiry{End: end, Margin: margin}
+}
+
+// placeDelayLocked returns delay, or less if p's next request must correct its place's expiry
+// before that. The request is then due one margin before the place is or should be passed over.
+func (l *Lock) placeDelayLocked(p *pendingAcquire, delay time.Duration) time.Duration {
+	wanted := l.placeExpiryLocked(p)
+	if wanted.End.Equal(p.expiry.End) {
+		return delay
+	}
+	for _, e := range [...]protocol.PlaceExpiry{p.expiry, wanted} {
+		if !e.End.IsZero() {
+			delay = min(delay, delayUntil(e.Leaving().Add(-e.Margin)))
+		}
+	}
+	return delay
+}
+
+// delayUntil is time.Until, but positive. In a synctest bubble under the race detector, Go 1.26
+// crashes if two goroutines concurrently set timers that are already due.
+func delayUntil(t time.Time) time.Duration { return max(time.Until(t), time.Nanosecond) }
+
+// extendPlaceLocked brings the next request forward if a new waiter outlasts the place.
+func (l *Lock) extendPlaceLocked() {
+	p := l.state.pending
+	if p == nil || p.expiry.End.IsZero() || !l.state.waitsInRedis(p) {
+		return
+	}
+	planned := l.cfg.clock.Until(p.retryAt)
+	if delay := l.placeDelayLocked(p, planned); delay < planned {
+		l.retryAfterLocked(p, delay)
+	}
+}
+
+// extendPlacesLocked passes the limit of g's waiters on to its places, each of which serves all of
+// them. A place is visited once for each of its requests, however many waiters join.
+func (g *gate) extendPlacesLocked() {
+	limit := g.waiters.limit.time()
+	if known := g.waitLimit.Load(); known != nil && known.Equal(limit) {
+		return
+	}
+	g.waitLimit.Store(new(limit))
+	for p := range g.toExtend {
+		p.lock.locked(p.lock.extendPlaceLocked)
+	}
+	g.toExtend = nil
+}
+
+// watchPlaceLocked has the place of p extended when necessary. Its request has just ended.
+func (g *gate) watchPlaceLocked(p *permit) {
+	if g.toExtend == nil {
+		g.toExtend = make(map[*permit]struct{})
+	}
+	g.toExtend[p] = struct{}{}
+	p.lock.locked(p.lock.extendPlaceLocked) // a waiter may have joined since the reply
+}
+
+func (p *permit) waitLimit(time.Time) time.Time { return *p.gate.waitLimit.Load() }
