@@ -76,7 +76,7 @@ func eachLimit(t *testing.T, test func(*testing.T, line)) {
 	t.Run("wrapped clock", func(t *testing.T) {
 		eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 			client := s.Client() // such a clock counts as real once any time has passed
-			client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(time.Nanosecond) }))
+			client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(time.Microsecond) }))
 			l := newLock(client, warlock.WithClock(wrapper{clockwork.NewRealClock()}))
 			test(t, lineUp(t, s, limitedTo(placeWait, l.lock)))
 		})
