@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -15,8 +16,7 @@ import (
 )
 
 // Calls of Acquire and Do that ask Redis for the same thing share a queue: a Lock if they
-// are exclusive, and a gate if they take permits. Readers share none: each needs its own ID,
-// and Redis grants adjacent readers together.
+// are exclusive, and otherwise a gate, because each reader and each permit has its own ID.
 //
 // Unlike the holder of a Mutex, a caller of Acquire need not come back: another process
 // may release the lock by its ID, or it may be left to expire. So these queues never
@@ -142,6 +142,7 @@ func (o *Options) queueKey(key string, ttl time.Duration) queueKey {
 		k.limit = *o.Limit
 	case o.Shared:
 		k.mode = Read
+		k.limit = math.MaxInt
 	}
 	// Settings without an effect do not separate calls.
 	k.settings.Persistent = false
@@ -167,7 +168,7 @@ func (c *client) byKeyGroup(clock clockwork.Clock, hooks Hooks) *group {
 // queueFor returns the queue for a call. If others may share it, it also returns its entry, which
 // the caller must Unref.
 func (g *group) queueFor(k queueKey, call *CallOptions) (caller, *Entry[queueKey, caller], error) {
-	if call.Attempts > 0 || k.mode == Read {
+	if call.Attempts > 0 {
 		c, err := g.newQueue(k, call, noParent{})
 		return c, nil, err
 	}
@@ -188,8 +189,8 @@ func (g *group) newQueue(k queueKey, first *CallOptions, parent Parent) (caller,
 		return caller{}, err
 	}
 	c := caller{cfg: cfg, backend: b}
-	if k.mode == Permit {
-		c.queue = &gate{cfg: cfg, backend: b, parent: parent, limit: k.limit}
+	if k.mode != Write {
+		c.queue = &gate{cfg: cfg, backend: b, parent: parent, mode: k.mode, limit: k.limit}
 		return c, nil
 	}
 	l := new(Lock)

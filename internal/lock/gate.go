@@ -6,14 +6,13 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
 // A gate is the local queue of goroutines that each need a grant of their own, called a
-// permit here: those of a Semaphore, and those that call Acquire with a limit.
+// permit here: those of a Semaphore, and those that call Acquire with a limit or for reading.
 // It requests one from Redis for each of them, concurrently, as far as the limit allows.
 //
 // Invariants:
@@ -27,14 +26,17 @@ import (
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
+//  5. Readers have no limit, but keep one position in the Redis queue. When a request there is
+//     granted, the others send theirs with that position, and so pass the same writers.
 type gate struct {
 	// These do not change.
 	cfg     *config
 	backend backend
 	parent  Parent
+	mode    Mode // Permit or Read
 
-	// waitLimit mirrors waiters.limit for the permits' Locks, which cannot take mu.
-	waitLimit atomic.Pointer[time.Time]
+	// lastWait mirrors waiters.limit for the permits' Locks, which cannot take mu.
+	lastWait atomic.Pointer[waitSpan]
 
 	mu      sync.Mutex // guards the following; locked before the mu of a permit's Lock
 	limit   int
@@ -43,7 +45,7 @@ type gate struct {
 
 	permits  [permitStates]list.List // by state, oldest first
 	watchers map[*permit]struct{}    // held permits whose holders have called Wanted
-	toExtend map[*permit]struct{}    // queued permits that have yet to see waitLimit change
+	toExtend map[*permit]struct{}    // queued permits that have yet to see lastWait change
 	sent     uint64                  // number of permits requested; see waiter.predates
 	grants   uint64                  // number of permits that Redis has granted
 	expired  int                     // pooled permits that have ended without a Release
@@ -117,16 +119,17 @@ func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
 	return false
 }
 
-// requestForWaitersLocked starts as many requests as are allowed.
-func (g *gate) requestForWaitersLocked() {
-	if g.room() <= 0 {
+// requestForWaitersLocked starts as many requests as are allowed. position is where they
+// join the Redis queue, or 0 for at the end.
+func (g *gate) requestForWaitersLocked(position int64) {
+	if g.room() <= 0 || g.mode == Read && g.count(queued) > 0 {
 		return
 	}
 	for w := range g.waiters.from(g.count(requesting, queued)) {
 		if g.room() <= 0 {
 			return
 		}
-		g.requestLocked(w)
+		g.requestLocked(w, position)
 	}
 }
 
@@ -134,7 +137,7 @@ func (g *gate) requestForWaitersLocked() {
 // blocked, it notifies observers and the holders that have called Wanted.
 func (g *gate) advanceLocked() {
 	g.extendPlacesLocked()
-	g.requestForWaitersLocked()
+	g.requestForWaitersLocked(0)
 	if p := g.oldest(queued); p != nil {
 		p.becomeFirst(g.waiters.first)
 	}
@@ -156,7 +159,7 @@ func (g *gate) advanceTriesLocked() {
 		switch {
 		case g.room() > 0:
 			g.tries.remove(w)
-			g.requestLocked(w)
+			g.requestLocked(w, 0)
 		case g.full() || w.failAt <= g.grants || first != nil && first.refused:
 			g.tries.remove(w)
 			g.explainLocked(w)
@@ -262,15 +265,23 @@ func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	}
 	g.spreadPollsLocked(p)
 	g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
+	if g.mode == Read {
+		g.requestForWaitersLocked(p.poller.position)
+	}
 }
 
-// keepWaitingLocked handles a request that will be retried after a refusal or an error.
+// keepWaitingLocked handles a request that will be retried after a refusal or an error. If
+// readers now have two positions in the Redis queue, it withdraws a request from the later one.
 func (g *gate) keepWaitingLocked(p *permit) {
 	if p.state != queued {
 		g.moveLocked(p, queued)
 	}
 	g.sortLocked(p)
 	g.watchPlaceLocked(p)
+	last := g.permits[queued].Back().Value.(*permit)
+	if g.mode == Read && g.count(queued) > 1 && !last.follows {
+		g.cancelLocked(last)
+	}
 	if p.permitsHeld < g.limit {
 		return
 	}

@@ -94,7 +94,7 @@ type Lock struct {
 }
 
 // A Parent is what a queue belongs to: an entry of a Table, or a permit of a gate.
-// Only shouldPoll and waitLimit are called with Lock.mu held.
+// Only shouldPoll and lastWait are called with Lock.mu held.
 type Parent interface {
 	afterEvent()  // a background event was handled, so the queue may now be unused
 	afterWanted() // a holder has called Wanted
@@ -105,19 +105,19 @@ type Parent interface {
 	// shouldPoll reports whether a request that needs to poll, or not, is to do so.
 	shouldPoll(needed bool) bool
 
-	// waitLimit returns when the last call that the queue's place serves gives up, or zero.
-	// own is that time for the queue's own waiters.
-	waitLimit(own time.Time) time.Time
+	// lastWait returns the wait that ends last among the calls that the queue's place serves.
+	// own is that wait among the queue's own waiters.
+	lastWait(own waitSpan) waitSpan
 }
 
 // noParent is the Parent of a queue that stands alone.
 type noParent struct{}
 
-func (noParent) afterEvent()                       {}
-func (noParent) afterWanted()                      {}
-func (noParent) beforeRelease() <-chan struct{}    { return nil }
-func (noParent) shouldPoll(needed bool) bool       { return needed }
-func (noParent) waitLimit(own time.Time) time.Time { return own }
+func (noParent) afterEvent()                    {}
+func (noParent) afterWanted()                   {}
+func (noParent) beforeRelease() <-chan struct{} { return nil }
+func (noParent) shouldPoll(needed bool) bool    { return needed }
+func (noParent) lastWait(own waitSpan) waitSpan { return own }
 
 // Init initializes l as the lock on key. It panics on an invalid argument.
 func (l *Lock) Init(r send.Redis, key string, ttl time.Duration, o *Options) {

@@ -71,6 +71,7 @@ type remoteID struct {
 	id           string
 	registration notify.Registration // nil until a request queues or retains
 	state        cleanup.RemoteState
+	minHeld      bool          // its release has left the lock held for the rest of MinHold
 	cleanedUp    chan struct{} // if not nil, closed when nothing of the ID is left in Redis
 }
 

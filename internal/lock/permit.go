@@ -9,11 +9,12 @@ import (
 // It is the Parent of a Lock of its own. The gate's mutex
 // guards the fields, unless their comments say otherwise.
 type permit struct {
-	gate   *gate
-	lock   Lock
-	waiter waiter  // the only waiter of lock, whose mu guards it until it is served
-	try    *waiter // the try that gets the result; if nil, the gate's first waiter does
-	number uint64  // among the permits that the gate has requested
+	gate    *gate
+	lock    Lock
+	waiter  waiter  // the only waiter of lock, whose mu guards it until it is served
+	try     *waiter // the try that gets the result; if nil, the gate's first waiter does
+	follows bool    // it has the position of a reader that was granted
+	number  uint64  // among the permits that the gate has requested
 
 	state        permitState
 	since        time.Time     // when the state began, in real time
@@ -55,15 +56,18 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	}
 }
 
-// requestLocked starts the request for a new permit. Client hooks see w's context.
-func (g *gate) requestLocked(w *waiter) {
+// requestLocked starts the request for a new permit, at the given position in the Redis
+// queue, or at its end if that is 0. Client hooks see w's context.
+func (g *gate) requestLocked(w *waiter, position int64) {
 	g.sent++
-	p := &permit{gate: g, number: g.sent}
+	p := &permit{gate: g, number: g.sent, follows: position != 0}
 	p.waiter = waiter{
-		mode: Permit, try: w.try, ctx: w.ctx, opts: w.opts, enclosing: w.enclosing, firstRefusal: 1,
+		mode: g.mode, try: w.try, ctx: w.ctx, opts: w.opts, enclosing: w.enclosing, firstRefusal: 1,
 	}
 	p.lock.bind(g.cfg, w.opts, g.backend, p)
-	p.lock.limit = g.limit
+	if g.mode == Permit {
+		p.lock.limit = g.limit
+	}
 	if w.try {
 		p.try = w
 		w.permit = p
@@ -75,6 +79,7 @@ func (g *gate) requestLocked(w *waiter) {
 	var do []action
 	l.locked(func() {
 		do = l.applyLocked(l.state.onEnqueue(&p.waiter, nil))
+		l.state.pending.position = position
 		l.prepareSleepLocked(&p.waiter)
 	})
 	l.start(w.ctx, do)

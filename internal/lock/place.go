@@ -28,22 +28,32 @@ const (
 	marginDivisor = 4
 )
 
+// A place that outlasts this many waits serves a stream of calls. It no longer expires, because its
+// turn is unlikely to come just as the stream ends, and extending it would take ever more requests.
+const maxWaitsPerPlace = 3
+
+// A waitSpan is the time for which a call may wait. The zero value means no limit.
+type waitSpan struct {
+	end    time.Time
+	length time.Duration
+}
+
 // A waitLimit is a time by which all the waiters of a list give up. To take constant time, it
 // remembers the deadlines of those that have left until the list has none with a deadline. A limit
 // that is too late can waste one hand-off.
 type waitLimit struct {
 	limited, unlimited int // numbers of waiters with and without a deadline
-	latest             time.Time
+	latest             waitSpan
 }
 
 func (l *waitLimit) add(w *waiter) {
 	switch {
 	case w.try: // it takes no place
-	case w.deadline.IsZero():
+	case w.span.end.IsZero():
 		l.unlimited++
 	default:
-		if l.limited == 0 || w.deadline.After(l.latest) {
-			l.latest = w.deadline
+		if l.limited == 0 || w.span.end.After(l.latest.end) {
+			l.latest = w.span
 		}
 		l.limited++
 	}
@@ -52,17 +62,17 @@ func (l *waitLimit) add(w *waiter) {
 func (l *waitLimit) remove(w *waiter) {
 	switch {
 	case w.try:
-	case w.deadline.IsZero():
+	case w.span.end.IsZero():
 		l.unlimited--
 	default:
 		l.limited--
 	}
 }
 
-// time returns the limit, or zero if there is none.
-func (l *waitLimit) time() time.Time {
+// last returns the wait that ends last.
+func (l *waitLimit) last() waitSpan {
 	if l.unlimited > 0 || l.limited == 0 {
-		return time.Time{}
+		return waitSpan{}
 	}
 	return l.latest
 }
@@ -70,13 +80,14 @@ func (l *waitLimit) time() time.Time {
 // placeExpiryLocked returns when the place of p should expire. A fake clock turns that off, because
 // the server's time may follow either that clock or the real one.
 func (l *Lock) placeExpiryLocked(p *pendingAcquire) protocol.PlaceExpiry {
-	end := l.parent.waitLimit(l.state.waiters.limit.time())
-	if !end.After(p.firstSent) || l.cfg.group.hasFakeClock() {
+	wait := l.parent.lastWait(l.state.waiters.limit.last())
+	if !wait.end.After(p.firstSent) || wait.end.Sub(p.firstSent)/maxWaitsPerPlace > wait.length ||
+		l.cfg.group.hasFakeClock() {
 		return protocol.PlaceExpiry{}
 	}
 	margin := marginRoundTrips*l.cfg.group.latency() + marginSlack
-	margin = min(margin, end.Sub(p.firstSent)/marginDivisor, maxMargin)
-	return protocol.PlaceExpiry{End: end, Margin: margin}
+	margin = min(margin, wait.length/marginDivisor, maxMargin)
+	return protocol.PlaceExpiry{End: wait.end, Margin: margin}
 }
 
 // placeDelayLocked returns delay, or less if p's next request must correct its place's expiry
@@ -113,11 +124,11 @@ func (l *Lock) extendPlaceLocked() {
 // extendPlacesLocked passes the limit of g's waiters on to its places, each of which serves all of
 // them. A place is visited once for each of its requests, however many waiters join.
 func (g *gate) extendPlacesLocked() {
-	limit := g.waiters.limit.time()
-	if known := g.waitLimit.Load(); known != nil && known.Equal(limit) {
+	limit := g.waiters.limit.last()
+	if known := g.lastWait.Load(); known != nil && known.end.Equal(limit.end) {
 		return
 	}
-	g.waitLimit.Store(new(limit))
+	g.lastWait.Store(new(limit))
 	for p := range g.toExtend {
 		p.lock.locked(p.lock.extendPlaceLocked)
 	}
@@ -133,4 +144,4 @@ func (g *gate) watchPlaceLocked(p *permit) {
 	p.lock.locked(p.lock.extendPlaceLocked) // a waiter may have joined since the reply
 }
 
-func (p *permit) waitLimit(time.Time) time.Time { return *p.gate.waitLimit.Load() }
+func (p *permit) lastWait(waitSpan) waitSpan { return *p.gate.lastWait.Load() }

@@ -13,7 +13,9 @@ type policy func(c caller, w *waiter) (*Hold, error)
 // waitInQueue waits until w has the lock, its context is done, or an error is permanent.
 func waitInQueue(c caller, w *waiter) (*Hold, error) {
 	w.enclosing = enclosingHold(w.ctx)
-	w.deadline = waitDeadline(w.ctx)
+	if end := waitDeadline(w.ctx); !end.IsZero() {
+		w.span = waitSpan{end: end, length: time.Until(end)}
+	}
 	if w.ctx.Err() == nil && c.acquire(w.ctx, w) {
 		return w.result.hold, nil
 	}

@@ -23,7 +23,7 @@ func (s *Semaphore) Init(r send.Redis, key string, limit int, ttl time.Duration,
 	}
 	g := mustServerGroup(r, key, ttl, o, batched)
 	cfg, b := g.mustOpen(key, key, ttl, o.Settings)
-	s.gate = &gate{cfg: cfg, backend: b, parent: noParent{}, limit: limit}
+	s.gate = &gate{cfg: cfg, backend: b, parent: noParent{}, mode: Permit, limit: limit}
 	s.opts = &o.Call
 }
 

@@ -3,7 +3,6 @@ package lock
 import (
 	"context"
 	"iter"
-	"time"
 )
 
 // A waiter is a goroutine's call to lock. The mutex of its queue guards it until it is served.
@@ -19,7 +18,7 @@ type waiter struct {
 	blocked bool // at a gate, it has had to wait for more than its first request
 
 	ctx          context.Context
-	deadline     time.Time // when ctx ends, or zero if unknown; not set for a try
+	span         waitSpan // until ctx ends; not set for a try
 	opts         *CallOptions
 	enclosing    *Hold         // from whose context ctx derives, or nil; not set for a try
 	wake         chan struct{} // closed when it is served; nil unless it has to sleep

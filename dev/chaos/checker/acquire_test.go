@@ -101,12 +101,12 @@ func TestSharedQueueHistories(t *testing.T) {
 			first, next := h.handsOffAfter(5)
 			first.OwnID, next.OwnID = first.ID, ""
 		}, []string{"own ID"}},
-		"readers that are granted together, in any order": {func(h *builder) {
+		"a reader that overtakes another of its process": {func(h *builder) {
 			h.holds(1, 0, 1, 100, 10)
 			h.acquires(0, 5, 102, 200, 30).Read = true
 			h.acquires(0, 50, 101, 200, 20).Read = true
-		}, nil},
-		"a reader that follows another past a writer": {readsBehindWriter(101), []string{"order"}},
+		}, []string{"local order"}},
+		"a reader that follows another past a writer": {readsBehindWriter(101), nil},
 		"a reader that uses an old position":          {readsBehindWriter(150), []string{"order"}},
 		"a call with no time for a reply":             {blamesRedis(1), nil},
 		"a call that blames a healthy Redis":          {blamesRedis(50), []string{"errors"}},

@@ -36,7 +36,7 @@ func (h *History) leavingAt(o *Op, b *arrival) Instant {
 	if o.Try || o.Patience == 0 || deadline < b.sent {
 		return never
 	}
-	margin := min(deadline.Since(min(o.Called, b.sent))/marginDivisor, maxMargin)
+	margin := min(o.Patience/marginDivisor, maxMargin)
 	if h.healthyBetween(0, deadline) { // otherwise the client's last request may have been slow
 		margin = min(margin, marginRequests*h.slowestRequest()+marginSlack)
 	}

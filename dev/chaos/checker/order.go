@@ -41,7 +41,7 @@ func (h *History) arrivals(key int) (as []*arrival) {
 // so on a majority of the servers, and as sent when the first request was sent.
 func (h *History) arrival(o *Op, requests []*Request) *arrival {
 	a := &arrival{op: o, sent: requests[0].Sent}
-	if !o.Read {
+	if !o.Read || h.followsReader(requests[0]) {
 		a.sent = h.firstSent(requests[0])
 	}
 	refused, refusedLive := h.newPerServer(), h.newPerServer()
@@ -66,7 +66,8 @@ func (h *History) arrival(o *Op, requests []*Request) *arrival {
 }
 
 // firstSent returns when the process first requested the position of q, the first
-// request of an ID. After SetLimit, a new ID takes over an earlier ID's position.
+// request of an ID. After SetLimit, a new ID takes over an earlier ID's position,
+// and the readers of Acquire share that of the request that they waited behind.
 func (h *History) firstSent(q *Request) Instant {
 	for _, b := range h.Requests { // in send order
 		if q.Position != 0 && b.GotPosition == q.Position && b.Process == q.Process &&
@@ -75,6 +76,20 @@ func (h *History) firstSent(q *Request) Instant {
 		}
 	}
 	return q.Sent
+}
+
+// followsReader reports whether q, a reader's first request, may have a position: one that
+// had waited there has just been granted the lock. Otherwise a stream of readers could pass
+// a position on for ever, and starve a writer.
+func (h *History) followsReader(q *Request) bool {
+	return q.Position != 0 && slices.ContainsFunc(h.Requests, func(b *Request) bool {
+		granted, ok := h.firstGranted[b.ID]
+		if b.GotPosition != q.Position || b.Process != q.Process || b.Key != q.Key || !ok {
+			return false
+		}
+		justNow := q.Sent.Since(granted) <= maxHandOff+h.roundTrips(setupTrips)
+		return granted <= q.Sent && (justNow || !h.healthyBetween(granted, q.Sent))
+	})
 }
 
 // arrivalAt is like arrival, but for a single server.
@@ -138,27 +153,32 @@ func (h *History) unordered(a, b *Op) bool {
 }
 
 // checkLocalOrder finds goroutines that were granted the lock ahead of an earlier
-// caller in the same process. The readers of Acquire share no queue, so checkOrder covers them.
-// A queue of permits gives each grant to its first waiter, so no fault exempts it.
+// caller in the same process. Acquire has one queue for readers and another for writers.
+// A queue of permits, or of Acquire's readers, gives each grant to its first waiter, so
+// no fault exempts it.
 func checkLocalOrder(h *History) []Violation {
 	f := &Findings{Checker: "local order"}
-	type queue struct{ process, key int }
+	type queue struct {
+		process, key int
+		readers      bool
+	}
 	byQueue := make(map[queue][]*Op) // in call order
 	for _, o := range h.Ops {
-		if o.granted() && !o.Try && !o.Multi && !(o.Single && o.Read) {
-			q := queue{o.Process, o.Key}
+		if o.granted() && !o.Try && !o.Multi {
+			q := queue{o.Process, o.Key, o.Single && o.Read}
 			byQueue[q] = append(byQueue[q], o)
 		}
 	}
-	for _, ops := range byQueue {
+	for q, ops := range byQueue {
 		for i, b := range ops {
 			for _, a := range ops[:i] {
 				lead := b.Called.Since(a.Called)
 				if lead == 0 || a.Granted < b.Called {
 					continue
 				}
-				overtook := b.Granted < a.Granted && (!a.Read || !b.Read)
-				exempt := a.Limit == 0 && h.exempt(a.Slot, anyFault, a.Called-h.aftermath(), a.Granted)
+				overtook := b.Granted < a.Granted && (q.readers || !a.Read || !b.Read)
+				exempt := a.Limit == 0 && !q.readers &&
+					h.exempt(a.Slot, anyFault, a.Called-h.aftermath(), a.Granted)
 				if overtook && !exempt {
 					f.Add(a.Key, "%s called %v before %s, but was granted the lock later",
 						a, lead, b)

@@ -10,18 +10,16 @@
 --  4. A voter may have no token for the next waiter. That waiter stays queued
 --     and is woken, so that it retries and proposes a token itself.
 --  5. A waiter that is leaving when its turn comes (see waiters.lua) moves to the
---     end of the queue, unless all waiters are leaving.
+--     end of the queue, unless even the waiter with the latest deadline is leaving.
 --
 -- Uses: ID add_share drop_dead hand_off_time has_token live_waiter next_token
 --   notify remove revoke wake
 
 -- State of this script call: the work it may still do, the last dead waiter it
--- dropped, the waiters at the head for which it had no token, and whether all the
--- others are leaving.
+-- dropped, and the waiters at the head for which it had no token.
 local budget = MAX_DROPPED
 local last_dropped
 local tokenless = {}
-local all_leaving = false
 
 -- Wakes one live waiter from among those with the latest deadlines.
 local function wake_one(now)
@@ -47,16 +45,18 @@ end
 -- lasts. Returns false if it has moved none. On an overloaded key this is the fate of
 -- most waiters, so it reads only their times, and moves dead ones along with them.
 local function pass_over()
-  local last, position = unpack(redis.call('ZRANGE', QUEUE, '-1', '-1', 'WITHSCORES'))
-  position = tonumber(position) or MAX_EXACT
+  local function timed_out(id)
+    local last_seen, ttl = string.match(redis.call('HGET', WAITERS, id) or '', '^(%d+) (%d+)')
+    return last_seen and hand_off_time - last_seen > ttl * 1000
+  end
+  if timed_out(redis.call('ZRANGE', DEADLINES, '-1', '-1')[1]) then
+    return false
+  end
+  local position = tonumber(redis.call('ZRANGE', QUEUE, '-1', '-1', 'WITHSCORES')[2]) or MAX_EXACT
   local moves = {}
   for i, id in ipairs(redis.call('ZRANGE', QUEUE, #tokenless, #tokenless + budget)) do
-    local last_seen, ttl = string.match(redis.call('HGET', WAITERS, id) or '', '^(%d+) (%d+)')
-    if not last_seen or hand_off_time - last_seen <= ttl * 1000 then
+    if not timed_out(id) then
       break
-    elseif id == last then
-      all_leaving = true
-      return false
     end
     moves[2 * i - 1], moves[2 * i] = int(position + i), id
   end
@@ -87,7 +87,7 @@ local function next_waiter(now, shared)
     if not waiter then
       remove(id)
       last_dropped = not last_dropped and drop_dead(MAX_DROPPED) or id
-    elseif not waiter.leaving or all_leaving or not pass_over() then
+    elseif not waiter.leaving or not pass_over() then
       budget = budget - MAX_DROPPED / MAX_GRANTED
       return waiter
     end

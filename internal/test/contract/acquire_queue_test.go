@@ -73,19 +73,14 @@ func wantHolds(t *testing.T, l *warlock.Lock) {
 	}
 }
 
-// Calls that differ in their logger, observer, name and maximum wait share one place, unless they
-// read. They are served in order, and each has its own token and its own events. A second Release
-// is harmless.
+// Calls that differ in their logger, observer, name and maximum wait share one place. They are
+// served in order, and each has its own token and its own events. A second Release is harmless.
 func TestAcquiresShareAQueue(t *testing.T) {
 	eachMode(t, func(t *testing.T, s *redistest.Server, mode ...warlock.Option) {
 		holder, calls := queueUp(t, s, 6, mode...)
 		calls[0].Cancel()
 		calls[0].events.Want(t, "waiting, not acquired")
-		if locktest.Inspect(t, s.Client(), locktest.Key).Waiting[0].Mode == warlock.ModeRead {
-			wantPlaces(t, s, 5)
-		} else {
-			wantPlaces(t, s, 1)
-		}
+		wantPlaces(t, s, 1)
 		holder.Unlock()
 		tokens := map[int64]bool{}
 		for i, c := range calls[1:] {
@@ -165,7 +160,7 @@ func TestPlacesOfAcquires(t *testing.T) {
 		}
 		wantPlaces(t, s, 3)
 		for i, opt := range []warlock.Option{
-			warlock.WithName(""), warlock.WithLimit(1), warlock.WithOwner("other"),
+			warlock.WithName(""), warlock.WithShared(), warlock.WithLimit(1), warlock.WithOwner("other"),
 			warlock.WithoutRenewal(), warlock.WithMaxHold(time.Hour), warlock.WithMinHold(time.Hour),
 			warlock.WithRetry(0, time.Second),
 		} {
@@ -295,8 +290,8 @@ func TestFailedRequestIsLoggedByAWaiter(t *testing.T) {
 }
 
 // Readers that have waited together get the lock together, although a writer has queued behind
-// them. A reader that comes later waits for that writer.
-func TestReadersOfAcquireAreServedTogether(t *testing.T) {
+// their place. A reader that comes later waits for that writer.
+func TestReadersOfAcquireShareAPlace(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
 		read := func() *acquirer { return beginAcquire(t, client, "", warlock.WithShared()) }
@@ -319,31 +314,38 @@ func TestReadersOfAcquireAreServedTogether(t *testing.T) {
 	})
 }
 
-// A writer passes none of the readers before it, however quickly they finish.
-func TestPromiseReadersOfAcquireKeepTheirOrder(t *testing.T) {
-	redistest.AllowPoolWaits(t)
+// The first reader is done before the requests of the others arrive, so a writer gets in between.
+// They still come before the next writer, and together.
+func TestReadersOfAcquireKeepTheirPosition(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const readers = 200
-		holder := locktest.NewMutex(s, locktest.LongTTL)
-		read := useAcquire(s.Client(), warlock.WithShared())
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		var slow atomic.Bool
+		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+			if slow.Load() && !isRelease(cmd) {
+				time.Sleep(farTrip)
+			}
+		}))
+		read := func() *acquirer { return beginAcquire(t, client, "", warlock.WithShared()) }
 		holder.Lock()
-		var served atomic.Int64
-		for range readers {
-			locktest.Begin(t, func(ctx context.Context) error {
-				return read(ctx, func(heldLease) { served.Add(1) })
-			})
-		}
-		writer := beginAcquire(t, s.Client(), "")
-		s.Link.SetDelay(time.Millisecond)
+		first, others := read(), []*acquirer{read(), read()}
+		writer, next := beginAcquire(t, s.Client(), ""), beginAcquire(t, s.Client(), "")
+		slow.Store(true)
 		holder.Unlock()
-		writer.SucceedsAfter(0, time.Second)
-		if served.Load() != readers {
-			t.Errorf("the writer has passed %d readers", readers-served.Load())
+		first.Succeeds()
+		wantRelease(t, first.lock, nil)
+		writer.Succeeds()
+		time.Sleep(time.Second)
+		wantRelease(t, writer.lock, nil)
+		for _, r := range others {
+			r.Succeeds()
+			next.Blocked()
+			wantRelease(t, r.lock, nil)
 		}
+		next.Succeeds()
 	})
 }
 
-// Readers that come together send their requests together.
+// Readers that come together send their requests together. If they are refused, one stays.
 func TestBurstOfReaders(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -367,8 +369,9 @@ func TestBurstOfReaders(t *testing.T) {
 		holder.Lock()
 		readers := burst()
 		time.Sleep(time.Second)
-		wantPlaces(t, s, 2)
+		wantPlaces(t, s, 1)
 		holder.Unlock()
+		time.Sleep(farTrip)
 		for _, r := range readers {
 			r.Succeeds()
 			wantRelease(t, r.lock, nil)

@@ -58,6 +58,18 @@ func TestBusyErrorNamesANewReader(t *testing.T) {
 	})
 }
 
+// A holder has not left while its minimum hold lasts.
+func TestBusyErrorNamesAMinimumHold(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		own := mustAcquire(t, client, warlock.WithMinHold(time.Hour), warlock.WithOwner("cron"))
+		wait := locktest.Go(func() error { return callWithin(farTrip, useAcquire(client).once) })
+		s.WaitIdle()
+		wantRelease(t, own, nil)
+		locktest.Contains(t, fmt.Sprint(<-wait), "held by cron")
+	})
+}
+
 // A permit that was granted shows that the writer that refused the other requests has left.
 func TestBusyErrorNamesNoWriterBesideAPermit(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

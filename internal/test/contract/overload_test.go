@@ -73,7 +73,11 @@ const (
 // Those that it does not serve hear that it is busy, and it is free when the last has returned.
 func TestPromiseOverloadDoesNotStopAKey(t *testing.T) {
 	for name, c := range waysToLock {
-		for _, clients := range []int{2, 200} {
+		sizes := []int{2}
+		if name == "Acquire" || name == "Semaphore" {
+			sizes = append(sizes, 300) // so many that each has one call at a time
+		}
+		for _, clients := range sizes {
 			t.Run(fmt.Sprint(name, ", ", clients, " clients"), func(t *testing.T) {
 				f := fleet{ways: [2]wayToLock{c.way, c.way}, clients: clients, holders: c.holders}
 				if c.holders == 0 { // only writers can overload readers
@@ -128,7 +132,7 @@ func (f fleet) overload(t *testing.T, calls int) (served [2]int) {
 			for i := range f.clients {
 				uses = append(uses, f.ways[i%2](s.Client()))
 			}
-			var counts [2]atomic.Int64
+			var counts, started [2]atomic.Int64
 			var inside atomic.Int64
 			var group sync.WaitGroup
 			start, random := time.Now(), rand.New(rand.NewPCG(1, 2))
@@ -144,7 +148,10 @@ func (f fleet) overload(t *testing.T, calls int) (served [2]int) {
 					}
 					time.Sleep(overloadWork)
 				}
-				group.Go(func() { time.Sleep(at); uses[i%len(uses)].orBusy(t, work) })
+				group.Go(func() {
+					time.Sleep(at)
+					uses[(2*int(started[i%2].Add(1))+i%2)%len(uses)].orBusy(t, work)
+				})
 			}
 			group.Wait()
 			time.Sleep(2 * overloadTrip) // the release of a grant that came as the last call left
@@ -289,6 +296,35 @@ func TestGivingUpFarFromRedis(t *testing.T) {
 		far.Down()
 		time.Sleep(trip)
 		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// All but one of the requests of a burst of readers are withdrawn when Redis refuses them. If
+// the readers give up just then, they wait for those withdrawals too.
+func TestReadersGiveUpWhileTheirRequestsAreWithdrawn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
+		s.Do("SET", locktest.Key, "another program")
+		var requests, releases atomic.Int32
+		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
+			if isRelease(cmd) && releases.Add(1) == 1 || !isRelease(cmd) && requests.Add(1) <= 2 {
+				time.Sleep(farTrip)
+			}
+		}))
+		read := func() *acquirer {
+			return beginAcquire(t, client, "", warlock.WithShared(), warlock.WithMaxWait(farTrip+1))
+		}
+		first, second := read(), read()
+		time.Sleep(farTrip + 1)
+		if first.Returned() && second.Returned() {
+			wantPlaces(t, s, 0)
+		}
+		time.Sleep(farTrip)
+		wantPlaces(t, s, 0)
+		if !first.Returned() || !second.Returned() {
+			t.Error("a reader has not returned")
+		}
 	})
 }
 

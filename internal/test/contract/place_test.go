@@ -208,6 +208,29 @@ func TestJoiningAPlaceSendsNothing(t *testing.T) {
 	})
 }
 
+// A stream of calls that each wait three round trips keeps its turn, and soon needs no requests.
+func TestAStreamOfShortWaitsKeepsItsPlace(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		client := subscribedClient(t, s, farTrip)
+		lock := limitedTo(3*farTrip, newLock(client).lock)
+		l := lineUp(t, s, lock)
+		stream := func() {
+			for range 30 {
+				locktest.Begin(t, lock)
+				time.Sleep(farTrip / 2)
+			}
+		}
+		stream()
+		scripts := redistest.CountScripts(client)
+		stream()
+		if scripts.Load() != 0 {
+			t.Errorf("%d requests, want none", scripts.Load())
+		}
+		l.holder.Unlock()
+		l.second.Cancel()
+	})
+}
+
 // A place expires even if its withdrawal cannot reach Redis.
 func TestAPlaceExpiresByItself(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
