@@ -15,6 +15,9 @@
 -- Uses: ID add_share drop_dead hand_off_time has_token live_waiter next_token
 --   notify remove revoke wake
 
+-- Dropping a batch of dead waiters is about as much work as this many, one by one.
+local BATCH_COST = 16
+
 -- State of this script call: the work it may still do, the last dead waiter it
 -- dropped, and the waiters at the head for which it had no token.
 local budget = MAX_DROPPED
@@ -86,7 +89,11 @@ local function next_waiter(now, shared)
     end
     if not waiter then
       remove(id)
-      last_dropped = not last_dropped and drop_dead(MAX_DROPPED) or id
+      local last_of_batch = not last_dropped and drop_dead(MAX_DROPPED)
+      if last_of_batch then
+        budget = budget - BATCH_COST
+      end
+      last_dropped = last_of_batch or id
     elseif not waiter.leaving or not pass_over() then
       budget = budget - MAX_DROPPED / MAX_GRANTED
       return waiter
