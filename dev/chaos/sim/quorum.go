@@ -2,7 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -529,9 +528,7 @@ type snapshot []keyState
 func (s *server) snapshot() (c snapshot) {
 	s.setTime()
 	for _, key := range s.redis.Mini.Keys() {
-		k := stateOf(s.redis.Mini, key)
-		k.sorted = maps.Clone(k.sorted) // miniredis returns the map that it goes on changing
-		c = append(c, k)
+		c = append(c, stateOf(s.redis.Mini, key))
 	}
 	return c
 }

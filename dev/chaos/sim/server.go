@@ -3,6 +3,7 @@ package sim
 import (
 	"bufio"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -350,7 +351,7 @@ func (s *server) applyChange(c change) {
 	}
 }
 
-// stateOf returns the state of a key.
+// stateOf returns a copy of the state of a key.
 func stateOf(m *miniredis.Miniredis, key string) keyState {
 	k := keyState{key: key, at: time.Now()}
 	if !m.Exists(key) {
@@ -367,7 +368,8 @@ func stateOf(m *miniredis.Miniredis, key string) keyState {
 			k.hash[f] = m.HGet(key, f)
 		}
 	case "zset":
-		k.sorted, _ = m.SortedSet(key)
+		live, _ := m.SortedSet(key) // the server's own map, which later scripts change
+		k.sorted = maps.Clone(live)
 	}
 	return k
 }

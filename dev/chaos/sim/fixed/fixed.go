@@ -71,4 +71,5 @@ var checkerLimits = []uint64{
 	2279620440,  // a new, distant server keeps the previous lease, and hands it off to a rival
 	3100004319,  // an RUnlock stands for a lingering reader, which keeps the valid lease
 	193764405,   // a late Extend reaches a distant server after the key has expired there
+	462210999,   // a reader unlocks while its share is on its way to the next master
 }
