@@ -48,8 +48,7 @@ type Status struct {
 	// Waiting lists up to 1000 waiters in the order in which they will be served.
 	// The goroutines of one Mutex count as one waiter. So do the calls of Do and
 	// Acquire that share a queue, or as up to n with WithLimit(n). MoreWaiting
-	// counts the rest, some of which may be dead. A waiter that is within a few
-	// round trips of its deadline may be missing.
+	// counts the rest, some of which may be dead.
 	Waiting     []Waiter
 	MoreWaiting int
 

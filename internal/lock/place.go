@@ -20,8 +20,8 @@ import (
 // second: with replicas, and for a quorum's readers. The rest allows for variation.
 const (
 	marginRoundTrips = 3
-	marginSlack      = 5 * time.Millisecond // for a busy scheduler
-	maxMargin        = 500 * time.Millisecond
+	marginSlack      = 5 * time.Millisecond   // for a busy scheduler
+	maxMargin        = 500 * time.Millisecond // inspect.lua relies on this
 
 	// marginDivisor limits the margin to a fraction of the wait. So a wait of up to this
 	// many round trips is passed over only when a grant could no longer reach it.

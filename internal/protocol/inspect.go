@@ -117,8 +117,10 @@ func (l *Lock) parseStatus(reply any) (Status, error) {
 	s.MoreHolders = int(parts.number())
 	pages := replyReader{values: parts.list()}
 	s.MoreWaiting = int(parts.number())
-	for now := parts.number(); len(pages.values) > 0; {
-		s.Waiting = append(s.Waiting, pages.liveWaiters(now)...)
+	now := parts.number()
+	unexpired := parts.set()
+	for len(pages.values) > 0 {
+		s.Waiting = append(s.Waiting, pages.liveWaiters(now, unexpired)...)
 	}
 	if beyond := len(s.Waiting) - MaxInspected; beyond > 0 {
 		s.Waiting = s.Waiting[:MaxInspected]
@@ -131,8 +133,9 @@ func (l *Lock) parseStatus(reply any) (Status, error) {
 }
 
 // liveWaiters reads one page of the queue and returns the waiters that are alive
-// at now (us). waiters.lua defines the record format and when a waiter is dead.
-func (r *replyReader) liveWaiters(now int64) (all []Waiter) {
+// at now (us). unexpired includes those that are leaving. waiters.lua defines the record
+// format and when a waiter is dead.
+func (r *replyReader) liveWaiters(now int64, unexpired map[string]bool) (all []Waiter) {
 	queued := replyReader{values: r.list()}
 	records := r.list()
 	unsubscribed := r.list()
@@ -145,7 +148,7 @@ func (r *replyReader) liveWaiters(now int64) (all []Waiter) {
 		position, _ := strconv.ParseFloat(queued.text(), 64) // other programs can set any score
 		subscriber, _, _ := strings.Cut(w.ID, ":")
 		switch {
-		case err != nil, lastSeen > now, now-lastSeen > ttl*1000,
+		case err != nil, lastSeen > now, now-lastSeen > ttl*1000 && !unexpired[w.ID],
 			subscribed == 1 && slices.Contains(unsubscribed, any(Channel(subscriber))):
 			continue
 		case round != "0" && round[0] == '0':
@@ -184,3 +187,14 @@ func (r *replyReader) complete() bool { return !r.bad && len(r.values) == 0 }
 func (r *replyReader) text() string  { return next[string](r) }
 func (r *replyReader) number() int64 { return next[int64](r) }
 func (r *replyReader) list() []any   { return next[[]any](r) }
+
+// set reads a list of strings.
+func (r *replyReader) set() map[string]bool {
+	members := replyReader{values: r.list()}
+	set := make(map[string]bool, len(members.values))
+	for len(members.values) > 0 {
+		set[members.text()] = true
+	}
+	r.bad = r.bad || members.bad
+	return set
+}

@@ -2,7 +2,7 @@
 --
 -- KEYS     see lock.lua
 -- ARGV[1]  the maximum number of holders, and of waiters, to list
--- reply    an array of 7
+-- reply    an array of 8
 --          1. "free", "read", "write" or "permit"
 --          2. the last fencing token as a string, or "" if unknown
 --          3. the holders, latest expiry first. Two values each: the ID and its
@@ -12,6 +12,8 @@
 --             pairs, waiter records, and channels that have no subscriber
 --          6. the number of waiters not listed, including dead ones
 --          7. the server time (us)
+--          8. up to ARGV[1] waiters whose deadlines are near. If the record of one
+--             has timed out, it is leaving rather than dead (see waiters.lua)
 --
 -- The client parses the records and filters out dead waiters, because doing so
 -- here would double the run time. To compensate, the pages hold one extra entry
@@ -25,7 +27,8 @@
 --include share.lua
 
 local LIMIT = tonumber(ARGV[1])
-local PAGE = 200 -- waiters per page
+local PAGE = 250 -- waiters per page
+local NEAR = 600 -- ms; no waiter is leaving for longer
 local MAX_ID_LEN = 4096 -- bytes; other clients can set any value
 
 local now = tonumber(NOW)
@@ -91,7 +94,13 @@ local function waiters()
   return pages, count - seen
 end
 
+local function near_deadline()
+  return call_or_nil('ZRANGEBYSCORE', DEADLINES, int(now_ms + 1), int(now_ms + NEAR),
+    'LIMIT', 0, LIMIT)
+end
+
 local mode, held_by, more_holders = holders()
 local waiting, more_waiting = waiters()
 local fence = call_or_nil('GET', FENCE)
-return {mode, fence or '', held_by, more_holders, waiting, more_waiting, now}
+local unexpired = #waiting > 0 and near_deadline() or {}
+return {mode, fence or '', held_by, more_holders, waiting, more_waiting, now, unexpired}
