@@ -9,12 +9,15 @@ import (
 // It is the Parent of a Lock of its own. The gate's mutex
 // guards the fields, unless their comments say otherwise.
 type permit struct {
-	gate    *gate
-	lock    Lock
-	waiter  waiter  // the only waiter of lock, whose mu guards it until it is served
-	try     *waiter // the try that gets the result; if nil, the gate's first waiter does
-	follows bool    // it has the position of a reader that was granted
-	number  uint64  // among the permits that the gate has requested
+	gate   *gate
+	lock   Lock
+	waiter waiter  // the only waiter of lock, whose mu guards it until it is served
+	try    *waiter // the try that gets the result; if nil, the gate's first waiter does
+	number uint64  // among the permits that the gate has requested
+
+	// See gate_readers.go.
+	leader    *permit // whose grant is withheld until this permit's first request has ended
+	followers int     // number of permits that have this one as their leader
 
 	state        permitState
 	since        time.Time     // when the state began, in real time
@@ -33,6 +36,7 @@ const (
 	trying                        // the request of a try is in flight
 	requesting                    // the first request for a waiter is in flight
 	queued                        // that request was refused or failed, and is being retried
+	withheld                      // granted, but given to no reader while it has followers
 	held                          // by a goroutine that will release this very permit
 	pooled                        // by a caller of Acquire, so any Release may take it
 	ending                        // its release or withdrawal is in flight
@@ -46,6 +50,10 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 		g.permits[p.state].Remove(p.element)
 	}
 	delete(g.toExtend, p)
+	if p.leader != nil {
+		p.leader.followers--
+		p.leader = nil
+	}
 	p.since = time.Now()
 	p.state = to
 	p.element = nil
@@ -56,11 +64,11 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	}
 }
 
-// requestLocked starts the request for a new permit, at the given position in the Redis
-// queue, or at its end if that is 0. Client hooks see w's context.
-func (g *gate) requestLocked(w *waiter, position int64) {
+// requestLocked starts the request for a new permit, at the position of leader in the Redis
+// queue, or at its end if that is nil. Client hooks see w's context.
+func (g *gate) requestLocked(w *waiter, leader *permit) {
 	g.sent++
-	p := &permit{gate: g, number: g.sent, follows: position != 0}
+	p := &permit{gate: g, number: g.sent}
 	p.waiter = waiter{
 		mode: g.mode, try: w.try, ctx: w.ctx, opts: w.opts, enclosing: w.enclosing, firstRefusal: 1,
 	}
@@ -74,6 +82,12 @@ func (g *gate) requestLocked(w *waiter, position int64) {
 		g.moveLocked(p, trying)
 	} else {
 		g.moveLocked(p, requesting)
+	}
+	var position int64
+	if leader != nil {
+		p.leader = leader
+		leader.followers++
+		position = leader.poller.position
 	}
 	l := &p.lock
 	var do []action

@@ -35,6 +35,8 @@ const (
 	goState      = "internal/lock/state.go"
 	goPlace      = "internal/lock/place.go"
 	goGate       = "internal/lock/gate.go"
+	goReaders    = "internal/lock/gate_readers.go"
+	goPermit     = "internal/lock/permit.go"
 	goSharedTry  = "internal/lock/sharedtry.go"
 	goObserve    = "internal/lock/observe.go"
 )
@@ -182,9 +184,9 @@ var mutants = []mutant{
 	{"the acquisition of a try polls", []edit{{goState,
 		"!p.inFlight && p.queued\n", "!p.inFlight\n"}}},
 	{"the gate ignores its limit", []edit{{goGate,
-		"return g.limit - g.count(trying, requesting, queued, held, pooled, ending)", "return 1"}}},
+		"g.limit - g.count(trying, requesting, queued, withheld, held, pooled, ending)", "1"}}},
 	{"a permit goes to the last waiter", []edit{{goGate,
-		"w = g.waiters.first\n", "w = g.waiters.last\n"}}},
+		"w := g.waiters.first\n", "w := g.waiters.last\n"}}},
 	{"a lost permit frees its slot at the gate", []edit{{goGate,
 		"		g.permits[p.state].MoveToFront(p.element)\n",
 		"		g.permits[p.state].MoveToFront(p.element)\n		g.limit++\n"}}},
@@ -746,8 +748,20 @@ var mutants = []mutant{
 		"w.result.refusal = l.currentHolderLocked()", ""}}},
 	{"a call without time left waits", []edit{{"options.go",
 		"o.Call.Attempts = 1", ""}}},
-	{"readers that waited together queue behind later writers", []edit{{goGate,
-		"(p.poller.position)", "(0)"}}},
+	{"readers that waited together queue behind later writers", []edit{{goPermit,
+		"position = leader.poller.position", ""}}},
+	{"the first reader's grant is not withheld", []edit{{goReaders,
+		"p.followers == 0", "true"}}},
+	{"a withheld grant waits for requests that were canceled", []edit{{goPermit,
+		"if p.leader != nil {", "if p.leader != nil && to != ending {"}}},
+	{"a withheld grant waits for requests that were refused", []edit{{goPermit,
+		"if p.leader != nil {", "if p.leader != nil && to != queued {"}}},
+	{"a withheld grant keeps no waiter", []edit{{goGate,
+		"g.waiters.len-g.count(withheld)", "g.waiters.len"}}},
+	{"the hold of a withheld grant starts early", []edit{{goReaders,
+		"p.lock.locked(p.grant().startHoldLimitsLocked)", ""}}},
+	{"Inspect omits a waiter that is leaving", []edit{{"internal/protocol/inspect.go",
+		" && !unexpired[w.ID]", ""}}},
 	{"a stream of calls extends its place for ever", []edit{{goPlace,
 		"maxWaitsPerPlace = 3", "maxWaitsPerPlace = 1000"}}},
 	{"an error does not name a minimum hold", []edit{{goReleaser,

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 	"weak"
@@ -285,96 +284,6 @@ func TestFailedRequestIsLoggedByAWaiter(t *testing.T) {
 		time.Sleep(acquireTTL / 2)
 		if calls[0].log.String() != "" || calls[1].log.Count("request failed") != 1 {
 			t.Errorf("the logs are %q and %q", calls[0].log.String(), calls[1].log.String())
-		}
-	})
-}
-
-// Readers that have waited together get the lock together, although a writer has queued behind
-// their place. A reader that comes later waits for that writer.
-func TestReadersOfAcquireShareAPlace(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
-		read := func() *acquirer { return beginAcquire(t, client, "", warlock.WithShared()) }
-		holder.Lock()
-		readers := []*acquirer{read(), read(), read()}
-		writer := beginAcquire(t, s.Client(), "")
-		holder.Unlock()
-		for _, r := range readers {
-			r.Succeeds()
-		}
-		late := read()
-		for _, r := range readers {
-			writer.Blocked()
-			wantRelease(t, r.lock, nil)
-		}
-		writer.Succeeds()
-		late.Blocked()
-		wantRelease(t, writer.lock, nil)
-		late.Succeeds()
-	})
-}
-
-// The first reader is done before the requests of the others arrive, so a writer gets in between.
-// They still come before the next writer, and together.
-func TestReadersOfAcquireKeepTheirPosition(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
-		var slow atomic.Bool
-		client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
-			if slow.Load() && !isRelease(cmd) {
-				time.Sleep(farTrip)
-			}
-		}))
-		read := func() *acquirer { return beginAcquire(t, client, "", warlock.WithShared()) }
-		holder.Lock()
-		first, others := read(), []*acquirer{read(), read()}
-		writer, next := beginAcquire(t, s.Client(), ""), beginAcquire(t, s.Client(), "")
-		slow.Store(true)
-		holder.Unlock()
-		first.Succeeds()
-		wantRelease(t, first.lock, nil)
-		writer.Succeeds()
-		time.Sleep(time.Second)
-		wantRelease(t, writer.lock, nil)
-		for _, r := range others {
-			r.Succeeds()
-			next.Blocked()
-			wantRelease(t, r.lock, nil)
-		}
-		next.Succeeds()
-	})
-}
-
-// Readers that come together send their requests together. If they are refused, one stays.
-func TestBurstOfReaders(t *testing.T) {
-	redistest.AllowPoolWaits(t)
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		wantRelease(t, mustAcquire(t, client, warlock.WithShared()), nil) // loads the scripts
-		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(farTrip) }))
-		burst := func() (readers []*acquirer) {
-			for range 2 {
-				readers = append(readers, beginAcquire(t, client, "", warlock.WithShared()))
-			}
-			time.Sleep(farTrip)
-			s.WaitIdle()
-			return readers
-		}
-		for _, r := range burst() {
-			r.Succeeds()
-			wantRelease(t, r.lock, nil)
-			r.events.Want(t, "acquired by free, released")
-		}
-		holder := locktest.NewMutex(s, locktest.LongTTL)
-		holder.Lock()
-		readers := burst()
-		time.Sleep(time.Second)
-		wantPlaces(t, s, 1)
-		holder.Unlock()
-		time.Sleep(farTrip)
-		for _, r := range readers {
-			r.Succeeds()
-			wantRelease(t, r.lock, nil)
 		}
 	})
 }
