@@ -84,7 +84,7 @@ func (r *Request) checkFlag() int {
 
 // args returns the arguments of acquire.lua, omitting trailing defaults.
 func (r *Request) args() []any {
-	args := make([]any, 3, 9)
+	args := make([]any, 3, 11)
 	box(args, struct {
 		ID            string
 		TTL, FenceTTL int64
