@@ -45,7 +45,7 @@ type Status struct {
 	// holder or waiter uses. It is 0 for other locks and for an unused semaphore.
 	Limit int
 
-	// Waiting lists up to 1000 waiters in the order in which they will be served.
+	// Waiting lists up to 1000 waiters in the order of the queue.
 	// The goroutines of one Mutex count as one waiter. So do the calls of Do and
 	// Acquire that share a queue, or as up to n with WithLimit(n). MoreWaiting
 	// counts the rest, some of which may be dead.

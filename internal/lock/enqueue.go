@@ -3,6 +3,7 @@ package lock
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -125,7 +126,7 @@ func (l *Lock) dequeue(w *waiter) (served bool) {
 	return false
 }
 
-// These bound awaitCleanup, in real time.
+// These bound awaitWithProgress, in real time.
 const (
 	cleanupTimeout    = 100 * time.Millisecond      // without a sign of life from a nearby Redis
 	maxCleanupTimeout = time.Second - inlineTimeout // in all, so that a call ends within a second
@@ -136,13 +137,20 @@ const (
 // exits right afterwards leaves nothing behind. The release may be one of thousands, so it
 // waits for as long as Redis answers any of them. It returns false on timeout.
 func (l *Lock) awaitCleanup(cleanedUp <-chan struct{}) bool {
-	q := l.cfg.group.releases
-	for left := maxCleanupTimeout; ; {
-		progress := q.Progress.Load()
+	return l.awaitWithProgress(cleanedUp, &l.cfg.group.releases.Progress, maxCleanupTimeout)
+}
+
+// awaitWithProgress waits for c to be closed, for at most limit, and only while progress
+// keeps changing. It returns false on timeout.
+func (l *Lock) awaitWithProgress(
+	c <-chan struct{}, progress *atomic.Int64, limit time.Duration,
+) bool {
+	for left := limit; ; {
+		before := progress.Load()
 		patience := min(left, max(cleanupTimeout, cleanupRoundTrips*l.cfg.group.latency()))
-		done := awaitClose(cleanedUp, patience)
+		done := awaitClose(c, patience)
 		left -= patience
-		if done || left == 0 || q.Progress.Load() == progress {
+		if done || left == 0 || progress.Load() == before {
 			return done
 		}
 	}

@@ -20,13 +20,13 @@ import (
 //  1. A Semaphore's permit counts against the limit from its request until its release has
 //     ended, even if its lease is lost before that, unless renewal is off. Acquire's counts
 //     until it is granted.
-//  2. There are never more requests and withheld grants than waiters. So every grant
-//     has a taker, and every request is canceled when the last call has returned.
+//  2. There are never more requests than waiters. So every grant has a taker,
+//     and every request is canceled when the last call has returned.
 //  3. A grant goes to the first waiter, whichever request it answers. So
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
-//  5. Readers have no limit, but keep one place in the Redis queue (see gate_readers.go).
+//  5. Readers have no limit, but keep one place in the Redis queue (see followers.go).
 type gate struct {
 	// These do not change.
 	cfg     *config
@@ -84,7 +84,7 @@ func (g *gate) count(states ...permitState) (n int) {
 
 // room returns how many more permits the limit allows. It can be negative after SetLimit.
 func (g *gate) room() int {
-	return g.limit - g.count(trying, requesting, queued, withheld, held, pooled, ending)
+	return g.limit - g.count(trying, requesting, queued, held, pooled, ending)
 }
 
 // full reports whether goroutines of this process hold all the permits.
@@ -96,6 +96,14 @@ func (g *gate) oldest(states ...permitState) *permit {
 		if e := g.permits[s].Front(); e != nil {
 			return e.Value.(*permit)
 		}
+	}
+	return nil
+}
+
+// newest returns the newest permit in the state, or nil.
+func (g *gate) newest(s permitState) *permit {
+	if e := g.permits[s].Back(); e != nil {
+		return e.Value.(*permit)
 	}
 	return nil
 }
@@ -118,17 +126,16 @@ func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
 	return false
 }
 
-// requestForWaitersLocked starts as many requests as are allowed. They follow leader, if it is
-// not nil.
-func (g *gate) requestForWaitersLocked(leader *permit) {
+// requestForWaitersLocked starts as many requests as are allowed. They join f, unless that is nil.
+func (g *gate) requestForWaitersLocked(f *followers) {
 	if g.room() <= 0 || g.mode == Read && g.count(queued) > 0 {
 		return
 	}
-	for w := range g.waiters.from(g.count(requesting, queued, withheld)) {
+	for w := range g.waiters.from(g.count(requesting, queued)) {
 		if g.room() <= 0 {
 			return
 		}
-		g.requestLocked(w, leader)
+		g.requestLocked(w, f)
 	}
 }
 
@@ -136,7 +143,6 @@ func (g *gate) requestForWaitersLocked(leader *permit) {
 // blocked, it notifies observers and the holders that have called Wanted.
 func (g *gate) advanceLocked() {
 	g.extendPlacesLocked()
-	g.serveWithheldLocked()
 	g.requestForWaitersLocked(nil)
 	if p := g.oldest(queued); p != nil {
 		p.becomeFirst(g.waiters.first)
@@ -176,7 +182,7 @@ func (g *gate) advanceTriesLocked() {
 
 // markBlockedLocked marks the waiters that the requests in flight will not serve.
 func (g *gate) markBlockedLocked() {
-	for w := range g.waiters.from(g.count(requesting, withheld)) {
+	for w := range g.waiters.from(g.count(requesting)) {
 		if w.blocked { // so are all behind it, except perhaps the newest
 			g.waiters.last.block()
 			return
@@ -232,56 +238,42 @@ func (g *gate) collectLocked(p *permit) {
 		g.recordOutcomeLocked(r.err, r.refusal)
 		g.failTriesLocked(p, r)
 	}
-	switch {
-	case !final:
+	if !final {
 		g.keepWaitingLocked(p)
-	case r.hold != nil:
-		g.onGrantedLocked(p)
-	default:
-		w := g.takeWaiterLocked(p)
-		w.result = r
-		g.moveLocked(p, ending)
-		w.serve()
-		g.updateLocked(p) // its Lock may already be unused
+		return
 	}
-}
-
-// takeWaiterLocked returns the waiter that gets the result of p, and removes it from its list.
-func (g *gate) takeWaiterLocked(p *permit) *waiter {
-	if p.try != nil {
-		return p.try
+	w := p.try
+	if w == nil {
+		w = g.waiters.first
+		g.waiters.remove(w)
 	}
-	w := g.waiters.first
-	g.waiters.remove(w)
-	return w
-}
-
-// onGrantedLocked handles the grant of p.
-func (g *gate) onGrantedLocked(p *permit) {
-	g.grants++
-	if g.mode == Read && p.state == queued {
-		g.leadReadersLocked(p)
+	w.result = r
+	if r.hold != nil {
+		g.onGrantedLocked(p, w)
 	} else {
-		g.serveLocked(p)
+		g.moveLocked(p, ending)
+		defer g.updateLocked(p) // its Lock may already be unused
 	}
-	g.spreadPollsLocked(p)
-	g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
+	w.serve()
 }
 
-// serveLocked gives the grant of p to a waiter.
-func (g *gate) serveLocked(p *permit) {
-	w := g.takeWaiterLocked(p)
-	w.result = p.waiter.result
+// onGrantedLocked handles the grant of p, which goes to w.
+func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	w.result.cleanedUp = nil // the release waits for it; waiting now would let later waiters in
 	p.grant().user.Store(w.opts)
 	p.waiter.ctx = nil // the hold must not keep a request's values alive
 	p.waiter.enclosing = nil
+	g.grants++
 	if g.cfg.group.byKey() {
 		g.moveLocked(p, ended)
 	} else {
 		g.moveLocked(p, held)
 	}
-	w.serve()
+	g.spreadPollsLocked(p)
+	g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
+	if g.mode == Read && p.poller.position != 0 {
+		g.sendFollowersLocked(p)
+	}
 }
 
 // keepWaitingLocked handles a request that will be retried after a refusal or an error. If
@@ -293,7 +285,7 @@ func (g *gate) keepWaitingLocked(p *permit) {
 	g.sortLocked(p)
 	g.watchPlaceLocked(p)
 	if g.mode == Read && g.count(queued) > 1 {
-		g.cancelLocked(g.permits[queued].Back().Value.(*permit))
+		g.cancelLocked(g.newest(queued))
 	}
 	if p.permitsHeld < g.limit {
 		return
@@ -354,11 +346,15 @@ func (g *gate) removeLocked(w *waiter) {
 }
 
 // trimLocked cancels the requests that exceed the number of waiters or the limit.
-// It picks the newest, which are last in the Redis queue.
+// It picks those that are last in the Redis queue: the newest, unless they are followers.
 func (g *gate) trimLocked() {
-	needed := min(g.waiters.len-g.count(withheld), max(0, g.limit-g.count(trying, held, pooled)))
+	needed := min(g.waiters.len, max(0, g.limit-g.count(trying, held, pooled)))
 	for g.count(requesting, queued) > needed {
-		g.cancelLocked(cmp.Or(g.permits[requesting].Back(), g.permits[queued].Back()).Value.(*permit))
+		last := g.newest(requesting)
+		if last == nil || last.follows != nil {
+			last = cmp.Or(g.newest(queued), last)
+		}
+		g.cancelLocked(last)
 	}
 	g.advanceLocked()
 }

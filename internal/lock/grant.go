@@ -50,6 +50,7 @@ type grant struct {
 	subscribed   bool      // the subscriber was active before that, so a new waiter is signaled
 	checkBackoff backoff.Backoff
 	checkTimer   clockwork.Timer // allows the next check; nil until needed
+	followers    *followers      // for which its release waits, or nil; set before a call returns with it
 
 	watch     watchState
 	retention retentionState
@@ -140,22 +141,16 @@ func (l *Lock) addHolderLocked(g *grant, user *CallOptions) *Hold {
 	if g.watch.hold != g.hold { // a closed channel concerns only earlier readers
 		g.hold.wanted = nil
 	}
-	g.startHoldLimitsLocked()
+	if l.cfg.MinHold > 0 {
+		g.lastUse = l.cfg.clock.Now()
+	}
+	if l.cfg.MaxHold > 0 { // counts from the latest holder
+		g.lease.AddHolder(l.cfg.clock.Now())
+	}
 	if l.cfg.NoRenewal { // the check extends the lease, so each reader gets a full TTL
 		g.needsCheck = true
 	}
 	return g.hold
-}
-
-// startHoldLimitsLocked makes MinHold and MaxHold count from now, for g's latest holder.
-func (g *grant) startHoldLimitsLocked() {
-	cfg := g.lock.cfg
-	if cfg.MinHold > 0 {
-		g.lastUse = cfg.clock.Now()
-	}
-	if cfg.MaxHold > 0 {
-		g.lease.AddHolder(cfg.clock.Now())
-	}
 }
 
 // checkGrantAgeLocked updates the grant for the passage of time: its lease may have

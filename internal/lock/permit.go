@@ -9,15 +9,12 @@ import (
 // It is the Parent of a Lock of its own. The gate's mutex
 // guards the fields, unless their comments say otherwise.
 type permit struct {
-	gate   *gate
-	lock   Lock
-	waiter waiter  // the only waiter of lock, whose mu guards it until it is served
-	try    *waiter // the try that gets the result; if nil, the gate's first waiter does
-	number uint64  // among the permits that the gate has requested
-
-	// See gate_readers.go.
-	leader    *permit // whose grant is withheld until this permit's first request has ended
-	followers int     // number of permits that have this one as their leader
+	gate    *gate
+	lock    Lock
+	waiter  waiter     // the only waiter of lock, whose mu guards it until it is served
+	try     *waiter    // the try that gets the result; if nil, the gate's first waiter does
+	follows *followers // to which it belongs until its first request has ended, or nil
+	number  uint64     // among the permits that the gate has requested
 
 	state        permitState
 	since        time.Time     // when the state began, in real time
@@ -36,7 +33,6 @@ const (
 	trying                        // the request of a try is in flight
 	requesting                    // the first request for a waiter is in flight
 	queued                        // that request was refused or failed, and is being retried
-	withheld                      // granted, but given to no reader while it has followers
 	held                          // by a goroutine that will release this very permit
 	pooled                        // by a caller of Acquire, so any Release may take it
 	ending                        // its release or withdrawal is in flight
@@ -50,9 +46,9 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 		g.permits[p.state].Remove(p.element)
 	}
 	delete(g.toExtend, p)
-	if p.leader != nil {
-		p.leader.followers--
-		p.leader = nil
+	if p.follows != nil {
+		p.follows.remove()
+		p.follows = nil
 	}
 	p.since = time.Now()
 	p.state = to
@@ -64,9 +60,9 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 	}
 }
 
-// requestLocked starts the request for a new permit, at the position of leader in the Redis
-// queue, or at its end if that is nil. Client hooks see w's context.
-func (g *gate) requestLocked(w *waiter, leader *permit) {
+// requestLocked starts the request for a new permit, at the position of f in the Redis
+// queue, or at its end if f is nil. Client hooks see w's context.
+func (g *gate) requestLocked(w *waiter, f *followers) {
 	g.sent++
 	p := &permit{gate: g, number: g.sent}
 	p.waiter = waiter{
@@ -84,10 +80,10 @@ func (g *gate) requestLocked(w *waiter, leader *permit) {
 		g.moveLocked(p, requesting)
 	}
 	var position int64
-	if leader != nil {
-		p.leader = leader
-		leader.followers++
-		position = leader.poller.position
+	if f != nil {
+		p.follows = f
+		f.left++
+		position = f.position
 	}
 	l := &p.lock
 	var do []action

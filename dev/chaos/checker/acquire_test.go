@@ -68,12 +68,12 @@ func (b *builder) handsOffAfter(ms int) (first, next *Op) {
 	return first, next
 }
 
-// readsBehindWriter adds a reader that waits from 5 to 102, a writer that queues behind
+// readsBehindWriter adds a reader that waits from 5 to 101, a writer that queues behind
 // it, and a second reader that sends the first one's position at sent.
 func readsBehindWriter(sent int) func(*builder) {
 	return func(h *builder) {
 		h.holds(2, 0, 1, 100, 10)
-		h.acquires(0, 5, 102, 200, 20).Read = true
+		h.acquires(0, 5, 101, 200, 20).Read = true
 		h.Requests[2].GotPosition = 7
 		h.holds(1, 50, 201, 210, 40)
 		h.acquires(0, sent, sent+1, 200, 30).Read = true
@@ -107,7 +107,6 @@ func TestSharedQueueHistories(t *testing.T) {
 			h.acquires(0, 50, 101, 200, 20).Read = true
 		}, []string{"local order"}},
 		"a reader that follows another past a writer": {readsBehindWriter(101), nil},
-		"a reader whose leader may have left":         {readsBehindWriter(102), []string{"order"}},
 		"a reader that uses an old position":          {readsBehindWriter(150), []string{"order"}},
 		"a call with no time for a reply":             {blamesRedis(1), nil},
 		"a call that blames a healthy Redis":          {blamesRedis(50), []string{"errors"}},

@@ -78,31 +78,18 @@ func (h *History) firstSent(q *Request) Instant {
 	return q.Sent
 }
 
-// followsReader reports whether q, a reader's first request, may have a position: an ID that
-// has waited there is still unused when q gets its reply. Otherwise a writer could pass the
-// readers that waited, or a stream of readers could pass a position on for ever.
+// followsReader reports whether q, a reader's first request, may have a position: one that
+// had waited there has just been granted the lock. Otherwise a stream of readers could pass
+// a position on for ever, and starve a writer.
 func (h *History) followsReader(q *Request) bool {
-	replied := max(q.Sent, q.Replied)
 	return q.Position != 0 && slices.ContainsFunc(h.Requests, func(b *Request) bool {
-		if b.GotPosition != q.Position || b.Process != q.Process || b.Key != q.Key || b.ID == q.ID {
+		granted, ok := h.firstGranted[b.ID]
+		if b.GotPosition != q.Position || b.Process != q.Process || b.Key != q.Key || !ok {
 			return false
 		}
-		used := h.firstUse(b.ID)
-		return replied <= used || !h.healthyBetween(used, replied)
+		justNow := q.Sent.Since(granted) <= maxHandOff+h.roundTrips(setupTrips)
+		return granted <= q.Sent && (justNow || !h.healthyBetween(granted, q.Sent))
 	})
-}
-
-// firstUse returns when a call first returned with id, or else when id was first released.
-func (h *History) firstUse(id string) Instant {
-	if granted, ok := h.firstGranted[id]; ok {
-		return granted
-	}
-	for _, q := range h.Requests { // in send order
-		if q.ID == id && q.Script == Release {
-			return q.Sent
-		}
-	}
-	return never
 }
 
 // arrivalAt is like arrival, but for a single server.

@@ -35,7 +35,7 @@ const (
 	goState      = "internal/lock/state.go"
 	goPlace      = "internal/lock/place.go"
 	goGate       = "internal/lock/gate.go"
-	goReaders    = "internal/lock/gate_readers.go"
+	goFollowers  = "internal/lock/followers.go"
 	goPermit     = "internal/lock/permit.go"
 	goSharedTry  = "internal/lock/sharedtry.go"
 	goObserve    = "internal/lock/observe.go"
@@ -184,9 +184,9 @@ var mutants = []mutant{
 	{"the acquisition of a try polls", []edit{{goState,
 		"!p.inFlight && p.queued\n", "!p.inFlight\n"}}},
 	{"the gate ignores its limit", []edit{{goGate,
-		"g.limit - g.count(trying, requesting, queued, withheld, held, pooled, ending)", "1"}}},
+		"return g.limit - g.count(trying, requesting, queued, held, pooled, ending)", "return 1"}}},
 	{"a permit goes to the last waiter", []edit{{goGate,
-		"w := g.waiters.first\n", "w := g.waiters.last\n"}}},
+		"w = g.waiters.first\n", "w = g.waiters.last\n"}}},
 	{"a lost permit frees its slot at the gate", []edit{{goGate,
 		"		g.permits[p.state].MoveToFront(p.element)\n",
 		"		g.permits[p.state].MoveToFront(p.element)\n		g.limit++\n"}}},
@@ -749,17 +749,25 @@ var mutants = []mutant{
 	{"a call without time left waits", []edit{{"options.go",
 		"o.Call.Attempts = 1", ""}}},
 	{"readers that waited together queue behind later writers", []edit{{goPermit,
-		"position = leader.poller.position", ""}}},
-	{"the first reader's grant is not withheld", []edit{{goReaders,
-		"p.followers == 0", "true"}}},
-	{"a withheld grant waits for requests that were canceled", []edit{{goPermit,
-		"if p.leader != nil {", "if p.leader != nil && to != ending {"}}},
-	{"a withheld grant waits for requests that were refused", []edit{{goPermit,
-		"if p.leader != nil {", "if p.leader != nil && to != queued {"}}},
-	{"a withheld grant keeps no waiter", []edit{{goGate,
-		"g.waiters.len-g.count(withheld)", "g.waiters.len"}}},
-	{"the hold of a withheld grant starts early", []edit{{goReaders,
-		"p.lock.locked(p.grant().startHoldLimitsLocked)", ""}}},
+		"position = f.position", ""}}},
+	{"a release does not wait for followers", []edit{{goFollowers,
+		"first.grant().followers = f", ""}}},
+	{"a release waits for followers that were canceled", []edit{{goPermit,
+		"if p.follows != nil {", "if p.follows != nil && to != ending {"}}},
+	{"a release waits for followers that were refused", []edit{{goPermit,
+		"if p.follows != nil {", "if p.follows != nil && to != queued {"}}},
+	{"a release waits for followers that do not exist", []edit{{goFollowers,
+		"f.left > 0", "true"}}},
+	{"a release ignores the progress of followers", []edit{{goFollowers,
+		"f.ended.Add(1)", ""}}},
+	{"a release waits for slow followers without a limit", []edit{{goFollowers,
+		"min(limit, maxCleanupTimeout)", "limit"}}},
+	{"a release waits for followers beyond its lease", []edit{{goFollowers,
+		"min(limit, maxCleanupTimeout)", "maxCleanupTimeout"}}},
+	{"a late reader that gives up cancels followers", []edit{{goGate,
+		" || last.follows != nil", ""}}},
+	{"refused followers keep a place each", []edit{{goGate,
+		"g.count(queued) > 1 {", "g.count(queued) > 2 {"}}},
 	{"Inspect omits a waiter that is leaving", []edit{{"internal/protocol/inspect.go",
 		" && !unexpired[w.ID]", ""}}},
 	{"a stream of calls extends its place for ever", []edit{{goPlace,

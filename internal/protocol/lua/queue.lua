@@ -15,7 +15,7 @@
 -- Uses: ID add_share drop_dead hand_off_time has_token live_waiter next_token
 --   notify remove revoke wake
 
--- Dropping a batch of dead waiters is about as much work as this many, one by one.
+-- Dropping a batch of dead waiters is about as much work as dropping this many singly.
 local BATCH_COST = 16
 
 -- State of this script call: the work it may still do, the last dead waiter it

@@ -2,8 +2,6 @@ package contract_test
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -71,107 +69,122 @@ func TestPromiseReadersOfAcquireKeepTheirOrder(t *testing.T) {
 	})
 }
 
-// readersGetTheLock has a reader wait for each of opts, and a writer behind them. It returns just
-// as their place is granted the lock. The readers' requests of that instant take farTrip.
+// A readerLine is readers that have waited in one place, and a writer behind them.
+type readerLine struct {
+	client  *redis.Client
+	readers []*acquirer
+	writer  *acquirer
+}
+
+// readersGetTheLock returns just as the first reader gets the lock. There is another for each
+// of the delays, whose request takes that long.
 func readersGetTheLock(
-	t *testing.T, s *redistest.Server, opts ...warlock.Option,
-) (readers []*acquirer, writer *acquirer) {
-	holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
-	granted := time.Now().Add(time.Microsecond) // the writer's position, which is a time, is later
-	client.AddHook(redistest.BeforeScript(func(cmd redis.Cmder) {
-		if time.Now().Equal(granted) && !isRelease(cmd) {
-			time.Sleep(farTrip)
+	t *testing.T, s *redistest.Server, ttl time.Duration, delays ...time.Duration,
+) readerLine {
+	holder, l := locktest.NewMutex(s, locktest.LongTTL), readerLine{client: s.Client()}
+	next := make(chan time.Duration, len(delays))
+	l.client.AddHook(redistest.NoPoolChecks)
+	l.client.AddHook(redistest.BeforeScript(func(redis.Cmder) {
+		select {
+		case d := <-next:
+			time.Sleep(d)
+		default:
 		}
 	}))
 	holder.Lock()
-	for _, opt := range opts {
-		readers = append(readers, beginAcquire(t, client, "", warlock.WithShared(), opt))
+	for range 1 + len(delays) {
+		r := new(acquirer)
+		r.Pending = locktest.Begin(t, func(ctx context.Context) (err error) {
+			r.lock, err = warlock.Acquire(ctx, l.client, locktest.Key, ttl, warlock.WithShared())
+			return err
+		})
+		l.readers = append(l.readers, r)
 	}
-	time.Sleep(time.Until(granted))
-	writer = beginAcquire(t, s.Client(), "")
+	time.Sleep(time.Microsecond) // positions are times
+	l.writer = beginAcquire(t, s.Client(), "")
+	for _, d := range delays {
+		next <- d
+	}
 	holder.Unlock()
-	s.WaitIdle()
-	return readers, writer
+	l.readers[0].Succeeds()
+	return l
 }
 
-var plainReader = warlock.WithName("")
+// beginRelease releases the lock of a, whose context must end at once.
+func (a *acquirer) beginRelease(t *testing.T) *locktest.Pending {
+	release := locktest.Begin(t, a.lock.Release)
+	if a.lock.Context().Err() == nil {
+		t.Error("the lock's context outlasts the call of Release")
+	}
+	return release
+}
 
-// A lone reader needs no further request. Several need one round trip, all at the same time.
-func TestReadersOfAcquireAreServedInOneRoundTrip(t *testing.T) {
-	for n, delay := range map[int]time.Duration{1: 0, 2: farTrip, 4: farTrip} {
-		t.Run(fmt.Sprint(n), func(t *testing.T) {
+// The first reader's release waits for the others' replies, but only while they keep coming, for at
+// most 500 ms, and for half of what is left of its lease.
+func TestReleaseOfTheFirstReader(t *testing.T) {
+	const ms = time.Millisecond
+	type delays = []time.Duration
+	for name, c := range map[string]struct {
+		ttl    time.Duration
+		delays delays
+		takes  time.Duration
+	}{
+		"alone":           {acquireTTL, nil, 0},
+		"one round trip":  {acquireTTL, delays{40 * ms, 40 * ms}, 40 * ms},
+		"steady replies":  {acquireTTL, delays{90 * ms, 180 * ms, 270 * ms}, 270 * ms},
+		"a request hangs": {acquireTTL, delays{time.Second}, 100 * ms},
+		"slow replies":    {acquireTTL, delays{90 * ms, 400 * ms, 900 * ms}, 500 * ms},
+		"a short lease":   {100 * ms, delays{80 * ms}, 48 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				opts := slices.Repeat([]warlock.Option{plainReader}, n)
-				readers, writer := readersGetTheLock(t, s, opts...)
-				readers[0].SucceedsAfter(delay, delay)
-				for _, r := range readers[1:] {
-					r.Succeeds()
-				}
-				for _, r := range readers {
-					writer.Blocked()
-					wantRelease(t, r.lock, nil)
-				}
-				writer.Succeeds()
+				l := readersGetTheLock(t, s, c.ttl, c.delays...)
+				l.readers[0].beginRelease(t).SucceedsAfter(c.takes, c.takes+ms)
+				time.Sleep(time.Second)
 			})
 		})
 	}
 }
 
-// If one of two readers gives up during that round trip, the other gets the first grant at once.
-func TestReaderGivesUpWhileAGrantIsWithheld(t *testing.T) {
-	const wait = farTrip / 2
-	for stays := range 2 {
-		t.Run(fmt.Sprint(stays), func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				opts := []warlock.Option{warlock.WithMaxWait(wait), warlock.WithMaxWait(wait)}
-				opts[stays] = plainReader
-				readers, writer := readersGetTheLock(t, s, opts...)
-				readers[stays].SucceedsAfter(wait-time.Microsecond, wait-time.Microsecond)
-				time.Sleep(farTrip)
-				readers[1-stays].events.Want(t, "waiting, not acquired")
-				writer.Blocked()
-				wantRelease(t, readers[stays].lock, nil)
-				writer.Succeeds()
-			})
-		})
-	}
+// It does not wait for a reader that has given up.
+func TestReleaseOfTheFirstReaderAfterACancellation(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		l := readersGetTheLock(t, s, acquireTTL, farTrip)
+		release := l.readers[0].beginRelease(t)
+		release.Blocked()
+		l.readers[1].Interrupt()
+		release.Succeeds()
+		l.writer.Succeeds()
+		time.Sleep(farTrip)
+	})
+}
+
+// A late reader that gives up takes its own place with it, not the request of an earlier one.
+func TestLateReaderGivesUp(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		l := readersGetTheLock(t, s, acquireTTL, farTrip)
+		beginAcquire(t, l.client, "", warlock.WithShared()).Cancel()
+		l.readers[1].SucceedsAfter(farTrip, farTrip)
+	})
 }
 
 // An earlier writer gets its position back, so the requests that follow the first grant are
-// refused. That grant goes to its reader. The others keep their position, in one place.
+// refused. Their readers keep that position, in one place, and so come before a later writer.
 func TestReadersOfAcquireKeepTheirPosition(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		readers, writer := readersGetTheLock(t, s, plainReader, plainReader, plainReader)
+		l := readersGetTheLock(t, s, acquireTTL, farTrip, farTrip)
 		s.Do("ZADD", locktest.Queue, 1, s.Do("ZRANGE", locktest.Queue, 0, 0).([]any)[0])
 		next := beginAcquire(t, s.Client(), "")
-		readers[0].SucceedsAfter(farTrip, farTrip)
-		wantPlaces(t, s, 3)
-		wantRelease(t, readers[0].lock, nil)
-		writer.Succeeds()
-		wantRelease(t, writer.lock, nil)
-		for _, r := range readers[1:] {
+		l.readers[0].beginRelease(t).SucceedsAfter(farTrip, farTrip)
+		l.writer.Succeeds()
+		wantPlaces(t, s, 2)
+		wantRelease(t, l.writer.lock, nil)
+		for _, r := range l.readers[1:] {
 			r.Succeeds()
 			next.Blocked()
 			wantRelease(t, r.lock, nil)
 		}
 		next.Succeeds()
-	})
-}
-
-// A minimum hold counts from when the reader gets the lock, not from the grant.
-func TestMinimumHoldOfAWithheldGrant(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		minHold := warlock.WithMinHold(time.Second)
-		readers, _ := readersGetTheLock(t, s, minHold, minHold)
-		time.Sleep(farTrip)
-		for _, r := range readers {
-			r.Succeeds()
-			wantRelease(t, r.lock, nil)
-		}
-		holders := locktest.Inspect(t, s.Client(), locktest.Key).Holders
-		if len(holders) != 2 || holders[0].Remaining != holders[1].Remaining {
-			t.Errorf("the holders are %v, want two with the same time left", holders)
-		}
 	})
 }
 

@@ -58,6 +58,9 @@ func (p *Pending) SucceedsAfter(earliest, latest time.Duration) {
 	synctest.Wait()
 }
 
+// Interrupt cancels the call, and does not wait for it to return.
+func (p *Pending) Interrupt() { p.cancel() }
+
 // Cancel cancels the call, which must return context.Canceled without time passing.
 func (p *Pending) Cancel() {
 	p.t.Helper()
