@@ -84,6 +84,10 @@ func WithLimit(n int) Option {
 // WithShared makes [Do], [TryDo], [Acquire] and [TryAcquire] take a read lock. The
 // key may be shared with an [RWMutex] and with the command "warlock run --shared".
 // Constructors panic if given this option.
+//
+// Calls that have waited in one queue get the lock together. If the first finishes
+// before Redis has answered the others, its release waits for that, usually for one
+// round trip and at most 500 ms.
 func WithShared() Option {
 	return func(o *options) { o.Shared = true }
 }

@@ -126,7 +126,7 @@ func (l *Lock) dequeue(w *waiter) (served bool) {
 	return false
 }
 
-// These bound awaitWithProgress, in real time.
+// These bound awaitCleanup, in real time.
 const (
 	cleanupTimeout    = 100 * time.Millisecond      // without a sign of life from a nearby Redis
 	maxCleanupTimeout = time.Second - inlineTimeout // in all, so that a call ends within a second
@@ -141,7 +141,7 @@ func (l *Lock) awaitCleanup(cleanedUp <-chan struct{}) bool {
 }
 
 // awaitWithProgress waits for c to be closed, for at most limit, and only while progress
-// keeps changing. It returns false on timeout.
+// changes as often as awaitCleanup expects. It returns false on timeout.
 func (l *Lock) awaitWithProgress(
 	c <-chan struct{}, progress *atomic.Int64, limit time.Duration,
 ) bool {

@@ -26,7 +26,7 @@ import (
 //     goroutines are served in call order, even if requests overtake each other.
 //  4. A try gets its own request. If the limit allows none, it waits for those
 //     ahead of it, because only their outcome can tell "busy" from "Redis is down".
-//  5. Readers have no limit, but keep one place in the Redis queue (see followers.go).
+//  5. Readers have no limit, but keep one place in the Redis queue (see followups.go).
 type gate struct {
 	// These do not change.
 	cfg     *config
@@ -126,8 +126,8 @@ func (g *gate) enqueue(_ context.Context, w *waiter) (sent bool) {
 	return false
 }
 
-// requestForWaitersLocked starts as many requests as are allowed. They join f, unless that is nil.
-func (g *gate) requestForWaitersLocked(f *followers) {
+// requestForWaitersLocked starts as many requests as are allowed. They belong to f, if not nil.
+func (g *gate) requestForWaitersLocked(f *followUps) {
 	if g.room() <= 0 || g.mode == Read && g.count(queued) > 0 {
 		return
 	}
@@ -272,20 +272,19 @@ func (g *gate) onGrantedLocked(p *permit, w *waiter) {
 	g.spreadPollsLocked(p)
 	g.recordOutcomeLocked(nil, g.asRefusalLocked(p))
 	if g.mode == Read && p.poller.position != 0 {
-		g.sendFollowersLocked(p)
+		g.sendFollowUpsLocked(p)
 	}
 }
 
-// keepWaitingLocked handles a request that will be retried after a refusal or an error. If
-// readers now have two places in the Redis queue, it withdraws the later one.
+// keepWaitingLocked handles a request that will be retried after a refusal or an error.
 func (g *gate) keepWaitingLocked(p *permit) {
 	if p.state != queued {
 		g.moveLocked(p, queued)
 	}
 	g.sortLocked(p)
 	g.watchPlaceLocked(p)
-	if g.mode == Read && g.count(queued) > 1 {
-		g.cancelLocked(g.newest(queued))
+	if g.mode == Read {
+		g.keepOnePlaceLocked()
 	}
 	if p.permitsHeld < g.limit {
 		return
@@ -346,12 +345,12 @@ func (g *gate) removeLocked(w *waiter) {
 }
 
 // trimLocked cancels the requests that exceed the number of waiters or the limit.
-// It picks those that are last in the Redis queue: the newest, unless they are followers.
+// It picks the newest, which are last in the Redis queue. But follow-ups are ahead of a place.
 func (g *gate) trimLocked() {
 	needed := min(g.waiters.len, max(0, g.limit-g.count(trying, held, pooled)))
 	for g.count(requesting, queued) > needed {
 		last := g.newest(requesting)
-		if last == nil || last.follows != nil {
+		if last == nil || last.followUps != nil {
 			last = cmp.Or(g.newest(queued), last)
 		}
 		g.cancelLocked(last)

@@ -50,7 +50,7 @@ type grant struct {
 	subscribed   bool      // the subscriber was active before that, so a new waiter is signaled
 	checkBackoff backoff.Backoff
 	checkTimer   clockwork.Timer // allows the next check; nil until needed
-	followers    *followers      // for which its release waits, or nil; set before a call returns with it
+	followUps    *followUps      // its release waits for these; set before a caller gets the grant
 
 	watch     watchState
 	retention retentionState

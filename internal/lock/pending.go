@@ -37,8 +37,7 @@ type pendingAcquire struct {
 	limit    int    // the limit encoded in the ID, for a permit
 	position int64  // in the Redis queue, or 0
 
-	firstSent   time.Time // of its first request, in real time
-	lastInterim uint64    // number of the last request that went on after a refusal, or 0
+	lastInterim uint64 // number of the last request that went on after a refusal, or 0
 
 	status protocol.RequestStatus // shared with the backend, which uses it without Lock.mu
 

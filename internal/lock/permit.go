@@ -9,12 +9,12 @@ import (
 // It is the Parent of a Lock of its own. The gate's mutex
 // guards the fields, unless their comments say otherwise.
 type permit struct {
-	gate    *gate
-	lock    Lock
-	waiter  waiter     // the only waiter of lock, whose mu guards it until it is served
-	try     *waiter    // the try that gets the result; if nil, the gate's first waiter does
-	follows *followers // to which it belongs until its first request has ended, or nil
-	number  uint64     // among the permits that the gate has requested
+	gate      *gate
+	lock      Lock
+	waiter    waiter     // the only waiter of lock, whose mu guards it until it is served
+	try       *waiter    // the try that gets the result; if nil, the gate's first waiter does
+	followUps *followUps // not nil while its first request is one of these
+	number    uint64     // among the permits that the gate has requested
 
 	state        permitState
 	since        time.Time     // when the state began, in real time
@@ -46,9 +46,9 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 		g.permits[p.state].Remove(p.element)
 	}
 	delete(g.toExtend, p)
-	if p.follows != nil {
-		p.follows.remove()
-		p.follows = nil
+	if p.followUps != nil {
+		p.followUps.endOneLocked()
+		p.followUps = nil
 	}
 	p.since = time.Now()
 	p.state = to
@@ -62,7 +62,7 @@ func (g *gate) moveLocked(p *permit, to permitState) {
 
 // requestLocked starts the request for a new permit, at the position of f in the Redis
 // queue, or at its end if f is nil. Client hooks see w's context.
-func (g *gate) requestLocked(w *waiter, f *followers) {
+func (g *gate) requestLocked(w *waiter, f *followUps) {
 	g.sent++
 	p := &permit{gate: g, number: g.sent}
 	p.waiter = waiter{
@@ -81,8 +81,8 @@ func (g *gate) requestLocked(w *waiter, f *followers) {
 	}
 	var position int64
 	if f != nil {
-		p.follows = f
-		f.left++
+		p.followUps = f
+		f.sent++
 		position = f.position
 	}
 	l := &p.lock

@@ -23,19 +23,29 @@ const (
 	marginSlack      = 5 * time.Millisecond   // for a busy scheduler
 	maxMargin        = 500 * time.Millisecond // inspect.lua relies on this
 
-	// marginDivisor limits the margin to a fraction of the wait. So a wait of up to this
-	// many round trips is passed over only when a grant could no longer reach it.
+	// marginDivisor limits the margin to a fraction of the wait.
 	marginDivisor = 4
 )
 
-// A place that outlasts this many waits serves a stream of calls. It no longer expires, because its
-// turn is unlikely to come just as the stream ends, and extending it would take ever more requests.
-const maxWaitsPerPlace = 3
+// A queue whose overlapping waits last longer than this many waits serves a stream of calls.
+const streamWaits = 2
 
 // A waitSpan is the time for which a call may wait. The zero value means no limit.
 type waitSpan struct {
 	end    time.Time
 	length time.Duration
+	since  time.Time // when it began or, in a waitLimit, the first of the overlapping waits did
+}
+
+// worthExpiring reports whether the place of a queue whose last wait is w should expire.
+//
+// That of a stream should not: its turn is unlikely to come just as the stream ends, and a grant
+// is late if it crosses a request that extends the place. Short waits need more such requests. So
+// a wait of less than two margins is a stream once another overlaps it, and one of less than a
+// margin is not worth expiring at all.
+func (w waitSpan) worthExpiring(margin time.Duration) bool {
+	waits := min(w.length/margin, streamWaits)
+	return waits > 0 && w.end.Sub(w.since)/waits <= w.length
 }
 
 // A waitLimit is a time by which all the waiters of a list give up. To take constant time, it
@@ -52,8 +62,10 @@ func (l *waitLimit) add(w *waiter) {
 	case w.span.end.IsZero():
 		l.unlimited++
 	default:
-		if l.limited == 0 || w.span.end.After(l.latest.end) {
+		if l.limited == 0 {
 			l.latest = w.span
+		} else if w.span.end.After(l.latest.end) {
+			l.latest.end, l.latest.length = w.span.end, w.span.length
 		}
 		l.limited++
 	}
@@ -77,15 +89,17 @@ func (l *waitLimit) last() waitSpan {
 	return l.latest
 }
 
-// placeExpiryLocked returns when the place of p should expire. A fake clock turns that off, because
+// lastWaitLocked returns the wait that ends last among the calls that l's place serves.
+func (l *Lock) lastWaitLocked() waitSpan { return l.parent.lastWait(l.state.waiters.limit.last()) }
+
+// placeExpiryLocked returns when l's place should expire. A fake clock turns that off, because
 // the server's time may follow either that clock or the real one.
-func (l *Lock) placeExpiryLocked(p *pendingAcquire) protocol.PlaceExpiry {
-	wait := l.parent.lastWait(l.state.waiters.limit.last())
-	if !wait.end.After(p.firstSent) || wait.end.Sub(p.firstSent)/maxWaitsPerPlace > wait.length ||
-		l.cfg.group.hasFakeClock() {
+func (l *Lock) placeExpiryLocked() protocol.PlaceExpiry {
+	wait := l.lastWaitLocked()
+	margin := marginRoundTrips*l.cfg.group.latency() + marginSlack
+	if !wait.worthExpiring(margin) || l.cfg.group.hasFakeClock() {
 		return protocol.PlaceExpiry{}
 	}
-	margin := marginRoundTrips*l.cfg.group.latency() + marginSlack
 	margin = min(margin, wait.length/marginDivisor, maxMargin)
 	return protocol.PlaceExpiry{End: wait.end, Margin: margin}
 }
@@ -93,10 +107,10 @@ func (l *Lock) placeExpiryLocked(p *pendingAcquire) protocol.PlaceExpiry {
 // placeDelayLocked returns delay, or less if p's next request must correct its place's expiry
 // before that. The request is then due one margin before the place is or should be passed over.
 func (l *Lock) placeDelayLocked(p *pendingAcquire, delay time.Duration) time.Duration {
-	wanted := l.placeExpiryLocked(p)
-	if wanted.End.Equal(p.expiry.End) {
+	if l.lastWaitLocked().end.Equal(p.expiry.End) { // a slow reply must not cause more requests
 		return delay
 	}
+	wanted := l.placeExpiryLocked()
 	for _, e := range [...]protocol.PlaceExpiry{p.expiry, wanted} {
 		if !e.End.IsZero() {
 			delay = min(delay, delayUntil(e.Leaving().Add(-e.Margin)))

@@ -201,7 +201,6 @@ func (l *Lock) releaseGrant(ctx context.Context, g *grant, timeout time.Duration
 		if l.cfg.clock == RealClock { // a fake clock is unrelated to network latency
 			timeout = min(timeout, time.Until(deadline))
 		}
-		timeout -= g.awaitFollowers(timeout / 2)
 		err = l.releaser().release(ctx, g, deadline, timeout)
 	}
 	if errors.Is(err, protocol.ErrNotHeld) {

@@ -150,12 +150,9 @@ func (l *Lock) nextRequestLocked(p *pendingAcquire) protocol.Request {
 	if l.last.awaitedSince.IsZero() {
 		l.last.awaitedSince = p.sentReal
 	}
-	if p.firstSent.IsZero() {
-		p.firstSent = p.sentReal
-	}
 	// Without a subscription, a second request soon follows a refusal. So a free lock need not pay.
 	if p.round > 1 || p.round == 1 && p.subscribed {
-		p.expiry = l.placeExpiryLocked(p)
+		p.expiry = l.placeExpiryLocked()
 	}
 	return protocol.Request{
 		ID: p.remote.id, Mode: p.mode, TTL: l.cfg.ttl, Reserve: p.reserve, Limit: l.limit,

@@ -146,6 +146,46 @@ func TestReleaseOfTheFirstReader(t *testing.T) {
 	}
 }
 
+// It leaves itself time for two round trips.
+func TestReleaseOfTheFirstReaderFarFromRedis(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const trip, ttl = farTrip, 5 * farTrip / 2
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), subscribedClient(t, s, trip)
+		holder.Lock()
+		var first *warlock.Lock
+		reader := locktest.Begin(t, func(ctx context.Context) (err error) {
+			first, err = warlock.Acquire(ctx, client, locktest.Key, ttl, warlock.WithShared())
+			return err
+		})
+		time.Sleep(trip)
+		locktest.Begin(t, func(ctx context.Context) error {
+			_, err := warlock.Acquire(ctx, client, locktest.Key, ttl, warlock.WithShared())
+			return err
+		})
+		holder.Unlock()
+		reader.SucceedsAfter(0, trip)
+		locktest.Begin(t, first.Release).SucceedsAfter(trip, trip)
+	})
+}
+
+// The wait is part of the second for which a release outlasts its context.
+func TestReleaseOfTheFirstReaderAfterItsContext(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		l := readersGetTheLock(t, s, locktest.LongTTL, 2*time.Second)
+		s.Link.Freeze()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		start := time.Now()
+		mustMatch(t, l.readers[0].lock.Release(ctx), context.Canceled)
+		if time.Since(start) != time.Second {
+			t.Errorf("Release returned after %v, want 1s", time.Since(start))
+		}
+		s.Link.Thaw()
+		l.readers[1].Interrupt()
+		time.Sleep(2 * time.Second)
+	})
+}
+
 // It does not wait for a reader that has given up.
 func TestReleaseOfTheFirstReaderAfterACancellation(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -165,6 +205,18 @@ func TestLateReaderGivesUp(t *testing.T) {
 		l := readersGetTheLock(t, s, acquireTTL, farTrip)
 		beginAcquire(t, l.client, "", warlock.WithShared()).Cancel()
 		l.readers[1].SucceedsAfter(farTrip, farTrip)
+	})
+}
+
+// A reader keeps its position if its request fails after that of a late reader, which has none.
+func TestReaderKeepsItsPositionAfterAnError(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		l := readersGetTheLock(t, s, acquireTTL, farTrip)
+		s.Link.SetError("LOADING Redis is loading the dataset in memory")
+		beginAcquire(t, l.client, "", warlock.WithShared())
+		time.Sleep(5 * farTrip)
+		s.Link.SetError("")
+		l.readers[1].SucceedsAfter(0, acquireTTL/3)
 	})
 }
 

@@ -3,6 +3,8 @@ package contract_test
 import (
 	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -208,27 +210,93 @@ func TestJoiningAPlaceSendsNothing(t *testing.T) {
 	})
 }
 
-// A stream of calls that each wait three round trips keeps its turn, and soon needs no requests.
-func TestAStreamOfShortWaitsKeepsItsPlace(t *testing.T) {
-	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
-		client := subscribedClient(t, s, farTrip)
-		lock := limitedTo(3*farTrip, newLock(client).lock)
-		l := lineUp(t, s, lock)
-		stream := func() {
-			for range 30 {
-				locktest.Begin(t, lock)
-				time.Sleep(farTrip / 2)
-			}
-		}
-		stream()
-		scripts := redistest.CountScripts(client)
-		stream()
-		if scripts.Load() != 0 {
-			t.Errorf("%d requests, want none", scripts.Load())
-		}
-		l.holder.Unlock()
-		l.second.Cancel()
+// A wait of three round trips is not passed over, even when the grant may come too late.
+func TestAShortWaitKeepsItsTurn(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := warlock.NewMutex(subscribedClient(t, s, farTrip), locktest.Key, time.Minute)
+		l := lineUp(t, s, limitedTo(3*farTrip, m.LockContext))
+		l.unlockAt(3*farTrip - time.Millisecond)
+		l.second.Blocked()
+		l.second.SucceedsAfter(farTrip/2, farTrip)
 	})
+}
+
+// A reply that is slow enough to make the wait a short one causes no further request.
+func TestASlowReplyLeavesThePlaceAlone(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		client := subscribedClient(t, s, farTrip)
+		client.AddHook(redistest.BeforeScript(func(redis.Cmder) { time.Sleep(2 * farTrip) }))
+		scripts := redistest.CountScripts(client)
+		m := warlock.NewMutex(client, locktest.Key, time.Minute)
+		locktest.Begin(t, limitedTo(8*farTrip, m.LockContext))
+		time.Sleep(8*farTrip - 1)
+		if scripts.Load() != 1 {
+			t.Errorf("%d requests, want 1", scripts.Load())
+		}
+		time.Sleep(time.Second)
+	})
+}
+
+// A stream of calls keeps its turn, and soon needs no requests: after two waits, or at once if they
+// are short.
+func TestAStreamOfWaitsKeepsItsPlace(t *testing.T) {
+	for trips, requests := range map[time.Duration]int64{3: 0, 6: 1, 10: 3} {
+		t.Run(fmt.Sprint(int(trips)), func(t *testing.T) {
+			eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+				client := subscribedClient(t, s, farTrip)
+				lock := limitedTo(trips*farTrip, newLock(client).lock)
+				l := lineUp(t, s, lock)
+				scripts := redistest.CountScripts(client)
+				for range 60 {
+					locktest.Begin(t, lock)
+					time.Sleep(farTrip / 2)
+				}
+				if scripts.Load() != requests {
+					t.Errorf("%d requests, want %d", scripts.Load(), requests)
+				}
+				l.holder.Unlock()
+				l.second.Cancel()
+			})
+		})
+	}
+}
+
+// Processes with a stream of calls each lose no time between their turns, however short the waits.
+func TestStreamsOfWaitsTakeTurnsWithoutDelay(t *testing.T) {
+	const processes, turns, work = 6, 30, farTrip / 2
+	const turn = work + farTrip
+	for _, trips := range []time.Duration{2, 4, 6, 10} {
+		t.Run(fmt.Sprint(int(trips)), func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetDelay(farTrip / 2)
+				var served atomic.Int64
+				var group sync.WaitGroup
+				start := time.Now()
+				serve := func(heldLease) {
+					if n := time.Since(start) / turn; n >= turns && n < 2*turns {
+						served.Add(1)
+					}
+					time.Sleep(work)
+				}
+				for range processes {
+					use := useAcquire(s.Client())
+					call := limitedTo(trips*farTrip, func(ctx context.Context) error {
+						return use(ctx, serve)
+					})
+					group.Go(func() {
+						for ; time.Since(start) < 2*turns*turn; time.Sleep(farTrip/2 + 1) {
+							group.Go(func() { _ = call(t.Context()) })
+						}
+					})
+				}
+				group.Wait()
+				if served.Load() != turns {
+					t.Errorf("%d calls were served, want %d", served.Load(), turns)
+				}
+			})
+		})
+	}
 }
 
 // A place expires even if its withdrawal cannot reach Redis.
