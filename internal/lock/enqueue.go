@@ -140,8 +140,9 @@ func (l *Lock) awaitCleanup(cleanedUp <-chan struct{}) bool {
 	return l.awaitWithProgress(cleanedUp, &l.cfg.group.releases.Progress, maxCleanupTimeout)
 }
 
-// awaitWithProgress waits for c to be closed, for at most limit, and only while progress
-// changes as often as awaitCleanup expects. It returns false on timeout.
+// awaitWithProgress waits for c to be closed, for at most limit. It gives up earlier if progress
+// stays unchanged for cleanupTimeout or cleanupRoundTrips, whichever is longer. It reports
+// whether c was closed.
 func (l *Lock) awaitWithProgress(
 	c <-chan struct{}, progress *atomic.Int64, limit time.Duration,
 ) bool {

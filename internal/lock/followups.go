@@ -38,8 +38,8 @@ func (f *followUps) endOneLocked() {
 	}
 }
 
-// keepOnePlaceLocked withdraws the later place, if the readers have two. A request that has
-// only failed so far has no position, and counts as later.
+// keepOnePlaceLocked withdraws the later place, if the readers have two. A request that Redis
+// has yet to answer has no position, and counts as later.
 func (g *gate) keepOnePlaceLocked() {
 	first, second := g.oldest(queued), g.newest(queued)
 	switch {
@@ -52,7 +52,7 @@ func (g *gate) keepOnePlaceLocked() {
 }
 
 // awaitFollowUps waits for the follow-ups of g, if any, before a release that must end within
-// timeout. It returns the time that is left: at least half, and enough for two round trips.
+// timeout. It uses at most half of that, never the last two round trips, and returns the rest.
 func (g *grant) awaitFollowUps(timeout time.Duration) time.Duration {
 	f := g.followUps
 	limit := min(timeout/2, timeout-2*g.lock.cfg.group.latency())

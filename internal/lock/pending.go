@@ -58,9 +58,10 @@ type pendingAcquire struct {
 	granted      notify.Signal // the grant notification for it, if any
 	signaled     bool          // another signal has arrived since it was sent
 
-	backoff backoff.Backoff
-	timer   clockwork.Timer // schedules the next request; nil until needed
-	retryAt time.Time       // when timer fires
+	backoff      backoff.Backoff
+	timer        clockwork.Timer // schedules the next request; nil until needed
+	retryAt      time.Time       // when that is due, unless the place needs it earlier
+	updatesPlace bool            // it does, so timer fires before retryAt
 
 	space [2]action // saves allocations for the actions that follow the last reply
 }

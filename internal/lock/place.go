@@ -12,7 +12,9 @@ import (
 // before that, a hand-off passes it over in favor of the places behind it.
 //
 // That costs no request, unless a later waiter inherits the place. Then the next request is sent
-// early enough to extend it, or else restores its position.
+// early enough to extend it, or else restores its position. A stream of calls would need such
+// requests again and again, and a grant that crosses one arrives late. So the place of a stream
+// has no expiry, until the calls stop and the last wait is about to end.
 //
 // All times here are real. A wrong one affects only who is next: no lease depends on it.
 
@@ -27,25 +29,14 @@ const (
 	marginDivisor = 4
 )
 
-// A queue whose overlapping waits last longer than this many waits serves a stream of calls.
-const streamWaits = 2
-
 // A waitSpan is the time for which a call may wait. The zero value means no limit.
 type waitSpan struct {
 	end    time.Time
 	length time.Duration
-	since  time.Time // when it began or, in a waitLimit, the first of the overlapping waits did
-}
 
-// worthExpiring reports whether the place of a queue whose last wait is w should expire.
-//
-// That of a stream should not: its turn is unlikely to come just as the stream ends, and a grant
-// is late if it crosses a request that extends the place. Short waits need more such requests. So
-// a wait of less than two margins is a stream once another overlaps it, and one of less than a
-// margin is not worth expiring at all.
-func (w waitSpan) worthExpiring(margin time.Duration) bool {
-	waits := min(w.length/margin, streamWaits)
-	return waits > 0 && w.end.Sub(w.since)/waits <= w.length
+	// firstEnd is end, except in a waitLimit. There it is the end of the first of
+	// the waits that have overlapped.
+	firstEnd time.Time
 }
 
 // A waitLimit is a time by which all the waiters of a list give up. To take constant time, it
@@ -92,31 +83,70 @@ func (l *waitLimit) last() waitSpan {
 // lastWaitLocked returns the wait that ends last among the calls that l's place serves.
 func (l *Lock) lastWaitLocked() waitSpan { return l.parent.lastWait(l.state.waiters.limit.last()) }
 
-// placeExpiryLocked returns when l's place should expire. A fake clock turns that off, because
-// the server's time may follow either that clock or the real one.
-func (l *Lock) placeExpiryLocked() protocol.PlaceExpiry {
+// lastExpiryLocked returns when l's place should expire if no more waiters join. A fake clock turns
+// that off, because the server's time may follow either that clock or the real one.
+func (l *Lock) lastExpiryLocked() (e protocol.PlaceExpiry, isStream bool) {
 	wait := l.lastWaitLocked()
-	margin := marginRoundTrips*l.cfg.group.latency() + marginSlack
-	if !wait.worthExpiring(margin) || l.cfg.group.hasFakeClock() {
-		return protocol.PlaceExpiry{}
+	if wait.length <= 0 || l.cfg.group.hasFakeClock() {
+		return protocol.PlaceExpiry{}, false
 	}
-	margin = min(margin, wait.length/marginDivisor, maxMargin)
-	return protocol.PlaceExpiry{End: wait.end, Margin: margin}
+	trip := l.cfg.group.latency()
+	margin := min(marginRoundTrips*trip+marginSlack, wait.length/marginDivisor, maxMargin)
+	isStream = wait.end.Sub(wait.firstEnd) > margin
+
+	// A margin of less than a round trip would do little good. A stream needs a longer wait,
+	// or its requests would delay more grants than they save.
+	if margin < trip || isStream && margin < 2*trip {
+		return protocol.PlaceExpiry{}, false
+	}
+	return protocol.PlaceExpiry{End: wait.end, Margin: margin}, isStream
 }
 
-// placeDelayLocked returns delay, or less if p's next request must correct its place's expiry
-// before that. The request is then due one margin before the place is or should be passed over.
-func (l *Lock) placeDelayLocked(p *pendingAcquire, delay time.Duration) time.Duration {
-	if l.lastWaitLocked().end.Equal(p.expiry.End) { // a slow reply must not cause more requests
-		return delay
+// placeExpiryLocked returns the expiry for a request that is sent now.
+func (l *Lock) placeExpiryLocked() protocol.PlaceExpiry {
+	e, isStream := l.lastExpiryLocked()
+	if isStream && time.Now().Before(lastUpdate(e)) {
+		return protocol.PlaceExpiry{}
 	}
-	wanted := l.placeExpiryLocked()
-	for _, e := range [...]protocol.PlaceExpiry{p.expiry, wanted} {
-		if !e.End.IsZero() {
-			delay = min(delay, delayUntil(e.Leaving().Add(-e.Margin)))
+	return e
+}
+
+// lastUpdate returns when a request must be sent to set or change e in time.
+func lastUpdate(e protocol.PlaceExpiry) time.Time { return e.Leaving().Add(-e.Margin) }
+
+// placeUpdateLocked returns when a request must correct the expiry of p's place, or zero for never.
+func (l *Lock) placeUpdateLocked(p *pendingAcquire) (due time.Time) {
+	if l.lastWaitLocked().end.Equal(p.expiry.End) { // a change in latency is not worth a request
+		return time.Time{}
+	}
+	last, _ := l.lastExpiryLocked()
+	for _, e := range [...]protocol.PlaceExpiry{p.expiry, last} {
+		if !e.End.IsZero() && (due.IsZero() || lastUpdate(e).Before(due)) {
+			due = lastUpdate(e)
 		}
 	}
+	return due
+}
+
+// placeDelayLocked returns delay, or less if p's place must be updated before that.
+func (l *Lock) placeDelayLocked(p *pendingAcquire, delay time.Duration) time.Duration {
+	if due := l.placeUpdateLocked(p); !due.IsZero() {
+		return min(delay, delayUntil(due))
+	}
 	return delay
+}
+
+// postponeUpdateLocked sets p's timer again, and reports true, if it has fired for an update of the
+// place that new waiters have made unnecessary for now.
+func (l *Lock) postponeUpdateLocked(p *pendingAcquire) bool {
+	if !p.updatesPlace || !l.state.waitsInRedis(p) {
+		return false
+	}
+	if due := l.placeUpdateLocked(p); !due.IsZero() && time.Until(due) <= 0 {
+		return false
+	}
+	l.retryAfterLocked(p, l.cfg.clock.Until(p.retryAt))
+	return true
 }
 
 // delayUntil is time.Until, but positive. In a synctest bubble under the race detector, Go 1.26
@@ -126,12 +156,11 @@ func delayUntil(t time.Time) time.Duration { return max(time.Until(t), time.Nano
 // extendPlaceLocked brings the next request forward if a new waiter outlasts the place.
 func (l *Lock) extendPlaceLocked() {
 	p := l.state.pending
-	if p == nil || p.expiry.End.IsZero() || !l.state.waitsInRedis(p) {
+	if p == nil || p.expiry.End.IsZero() || p.updatesPlace || !l.state.waitsInRedis(p) {
 		return
 	}
-	planned := l.cfg.clock.Until(p.retryAt)
-	if delay := l.placeDelayLocked(p, planned); delay < planned {
-		l.retryAfterLocked(p, delay)
+	if planned := l.cfg.clock.Until(p.retryAt); l.placeDelayLocked(p, planned) < planned {
+		l.retryAfterLocked(p, planned)
 	}
 }
 

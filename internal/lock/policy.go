@@ -14,8 +14,7 @@ type policy func(c caller, w *waiter) (*Hold, error)
 func waitInQueue(c caller, w *waiter) (*Hold, error) {
 	w.enclosing = enclosingHold(w.ctx)
 	if end := waitDeadline(w.ctx); !end.IsZero() {
-		now := time.Now()
-		w.span = waitSpan{end: end, length: end.Sub(now), since: now}
+		w.span = waitSpan{end: end, length: time.Until(end), firstEnd: end}
 	}
 	if w.ctx.Err() == nil && c.acquire(w.ctx, w) {
 		return w.result.hold, nil

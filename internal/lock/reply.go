@@ -172,14 +172,22 @@ func (l *Lock) keepWaitingLocked(
 	return do
 }
 
+// retryAfterLocked schedules p's next request after delay, or earlier if its place needs that.
 func (l *Lock) retryAfterLocked(p *pendingAcquire, delay time.Duration) {
 	p.retryAt = l.cfg.clock.Now().Add(delay)
+	next := l.placeDelayLocked(p, delay)
+	p.updatesPlace = next < delay
 	if p.timer != nil {
-		p.timer.Reset(delay)
+		p.timer.Reset(next)
 		return
 	}
-	p.timer = l.cfg.clock.AfterFunc(delay, func() {
-		l.dispatch(func(do []action) []action { return l.state.onRetryDue(p, do) })
+	p.timer = l.cfg.clock.AfterFunc(next, func() {
+		l.dispatch(func(do []action) []action {
+			if l.postponeUpdateLocked(p) {
+				return do
+			}
+			return l.state.onRetryDue(p, do)
+		})
 	})
 }
 
@@ -201,7 +209,7 @@ func (l *Lock) retryDelayLocked(
 	if remaining >= 0 { // the holder's lease may expire then; Redis counts whole milliseconds
 		delay = min(delay, remaining+time.Millisecond)
 	}
-	return l.placeDelayLocked(p, delay)
+	return delay
 }
 
 // markFirstWaitingLocked makes the first waiter emit its Waiting event. The others

@@ -238,10 +238,9 @@ func TestASlowReplyLeavesThePlaceAlone(t *testing.T) {
 	})
 }
 
-// A stream of calls keeps its turn, and soon needs no requests: after two waits, or at once if they
-// are short.
+// A stream of calls keeps its turn. It needs one request, to remove the expiry of its first wait.
 func TestAStreamOfWaitsKeepsItsPlace(t *testing.T) {
-	for trips, requests := range map[time.Duration]int64{3: 0, 6: 1, 10: 3} {
+	for trips, requests := range map[time.Duration]int64{3: 0, 6: 1, 10: 1} {
 		t.Run(fmt.Sprint(int(trips)), func(t *testing.T) {
 			eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
 				client := subscribedClient(t, s, farTrip)
@@ -257,6 +256,39 @@ func TestAStreamOfWaitsKeepsItsPlace(t *testing.T) {
 				}
 				l.holder.Unlock()
 				l.second.Cancel()
+			})
+		})
+	}
+}
+
+// When the calls stop, the place is passed over at the end of the last wait. That needs a wait of
+// eight round trips, or of four if the calls came together.
+func TestPromiseAPlaceExpiresAfterItsLastCall(t *testing.T) {
+	for name, c := range map[string]struct {
+		wait, gap time.Duration
+		expires   bool
+	}{
+		"a stream":                {10 * farTrip, 4 * farTrip, true},
+		"a stream of short waits": {7 * farTrip, 3 * farTrip, false},
+		"a burst of short waits":  {7 * farTrip, time.Millisecond, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+				lock := limitedTo(c.wait, newLock(subscribedClient(t, s, farTrip)).lock)
+				l := lineUp(t, s, lock)
+				var last *locktest.Pending
+				for range 6 {
+					time.Sleep(c.gap)
+					last = locktest.Begin(t, lock)
+				}
+				time.Sleep(c.wait - farTrip*3/4)
+				l.holder.Unlock()
+				if c.expires {
+					l.second.Succeeds()
+				} else {
+					last.SucceedsAfter(farTrip/2, farTrip/2)
+				}
+				time.Sleep(time.Second)
 			})
 		})
 	}
