@@ -157,7 +157,7 @@ func TestReleaseOfTheFirstReaderFarFromRedis(t *testing.T) {
 			first, err = warlock.Acquire(ctx, client, locktest.Key, ttl, warlock.WithShared())
 			return err
 		})
-		time.Sleep(trip)
+		time.Sleep(trip + time.Millisecond) // it has its place
 		locktest.Begin(t, func(ctx context.Context) error {
 			_, err := warlock.Acquire(ctx, client, locktest.Key, ttl, warlock.WithShared())
 			return err

@@ -283,6 +283,13 @@ func TestCallsBehindOtherLocksThatAreNotDurable(t *testing.T) {
 	})
 }
 
+// abandon cancels a wait after a second. With a deadline instead, its place would expire.
+func abandon(t *testing.T, wait func(context.Context) error) {
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(time.Second, cancel)
+	mustMatch(t, wait(ctx), context.Canceled)
+}
+
 // An abandoned wait blocks a TryLock, whose WAIT outlasts the time it allows for that wait's
 // release. Redis did reply to the release, so the error must name the missing replica.
 func TestTryLockBehindAbandonedWaitWithoutReplicas(t *testing.T) {
@@ -291,7 +298,7 @@ func TestTryLockBehindAbandonedWaitWithoutReplicas(t *testing.T) {
 		client := onReleases(s, func() error { time.Sleep(500 * time.Millisecond); return nil })
 		l, holder := newLock(client, warlock.WithReplicas(1)), locktest.NewMutex(s, locktest.LongTTL)
 		holder.Lock()
-		mustMatch(t, callWithin(time.Second, l.lock), context.DeadlineExceeded)
+		abandon(t, l.lock)
 		holder.Unlock() // hands the lock to the ID that is being released
 		s.Link.SetReplicas(0)
 		wantNotBusy(t, "try", l.tryErr(t.Context()), warlock.ErrNotDurable)
@@ -306,7 +313,7 @@ func TestWaitBehindAbandonedWaitWithoutReplicas(t *testing.T) {
 		client := onReleases(s, func() error { time.Sleep(2900 * time.Millisecond); return nil })
 		l, holder := newLock(client, warlock.WithReplicas(1)), locktest.NewMutex(s, locktest.LongTTL)
 		holder.Lock()
-		mustMatch(t, callWithin(time.Second, l.lock), context.DeadlineExceeded)
+		abandon(t, l.lock)
 		holder.Unlock() // hands the lock to the ID that is being released
 		s.Link.SetReplicas(0)
 		wantNotBusy(t, "lock", callWithin(1100*time.Millisecond, l.lock), warlock.ErrNotDurable)
