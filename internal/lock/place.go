@@ -91,12 +91,13 @@ func (l *Lock) lastExpiryLocked() (e protocol.PlaceExpiry, isStream bool) {
 		return protocol.PlaceExpiry{}, false
 	}
 	trip := l.cfg.group.latency()
-	margin := min(marginRoundTrips*trip+marginSlack, wait.length/marginDivisor, maxMargin)
+	spare := wait.length / marginDivisor
+	margin := min(marginRoundTrips*trip+marginSlack, spare, maxMargin)
 	isStream = wait.end.Sub(wait.firstEnd) > margin
 
-	// A margin of less than a round trip would do little good. A stream needs a longer wait,
+	// A wait that cannot spare a round trip would gain little. A stream must spare two,
 	// or its requests would delay more grants than they save.
-	if margin < trip || isStream && margin < 2*trip {
+	if spare < trip || isStream && spare < 2*trip {
 		return protocol.PlaceExpiry{}, false
 	}
 	return protocol.PlaceExpiry{End: wait.end, Margin: margin}, isStream
@@ -136,16 +137,16 @@ func (l *Lock) placeDelayLocked(p *pendingAcquire, delay time.Duration) time.Dur
 	return delay
 }
 
-// postponeUpdateLocked sets p's timer again, and reports true, if it has fired for an update of the
-// place that new waiters have made unnecessary for now.
+// postponeUpdateLocked sets p's timer again, and reports true, if it has fired for the end of a
+// stream, but more calls have joined since.
 func (l *Lock) postponeUpdateLocked(p *pendingAcquire) bool {
-	if !p.updatesPlace || !l.state.waitsInRedis(p) {
+	if !p.updatesPlace || !p.expiry.End.IsZero() || !l.state.waitsInRedis(p) {
 		return false
 	}
 	if due := l.placeUpdateLocked(p); !due.IsZero() && time.Until(due) <= 0 {
 		return false
 	}
-	l.retryAfterLocked(p, l.cfg.clock.Until(p.retryAt))
+	l.retryAfterLocked(p, p.retryAt.Sub(l.cfg.clock.Now()))
 	return true
 }
 
@@ -153,13 +154,14 @@ func (l *Lock) postponeUpdateLocked(p *pendingAcquire) bool {
 // crashes if two goroutines concurrently set timers that are already due.
 func delayUntil(t time.Time) time.Duration { return max(time.Until(t), time.Nanosecond) }
 
-// extendPlaceLocked brings the next request forward if a new waiter outlasts the place.
+// extendPlaceLocked brings the next request forward if a new waiter changes the place's expiry.
 func (l *Lock) extendPlaceLocked() {
 	p := l.state.pending
-	if p == nil || p.expiry.End.IsZero() || p.updatesPlace || !l.state.waitsInRedis(p) {
+	if p == nil || p.updatesPlace || !l.state.waitsInRedis(p) {
 		return
 	}
-	if planned := l.cfg.clock.Until(p.retryAt); l.placeDelayLocked(p, planned) < planned {
+	planned := p.retryAt.Sub(l.cfg.clock.Now())
+	if l.placeDelayLocked(p, planned) < planned {
 		l.retryAfterLocked(p, planned)
 	}
 }

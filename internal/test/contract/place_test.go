@@ -164,6 +164,20 @@ func TestPromiseAnInheritedPlaceIsExtended(t *testing.T) {
 	}
 }
 
+// The same holds if an earlier heir has come and gone.
+func TestAPlaceIsInheritedAfterAnHeirHasLeft(t *testing.T) {
+	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
+		lock := newLock(s.Client()).lock
+		l := lineUp(t, s, limitedTo(placeWait, lock))
+		locktest.Begin(t, lock).Cancel()
+		time.Sleep(placeWait - placeMargin/2)
+		heir := locktest.Begin(t, lock)
+		l.unlockAt(placeWait + placeWait/4)
+		heir.Succeeds()
+		l.second.Cancel()
+	})
+}
+
 // A waiter joins while a request with the old limit is in flight.
 func TestAPlaceIsInheritedDuringItsRequest(t *testing.T) {
 	eachLock(t, func(t *testing.T, s *redistest.Server, newLock newAnyLock) {
@@ -259,6 +273,21 @@ func TestAStreamOfWaitsKeepsItsPlace(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A stream that outlasts the TTL keeps its turn.
+func TestAStreamOfWaitsRefreshesItsPlace(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 6 * placeWait
+		lock := limitedTo(placeWait, warlock.NewMutex(s.Client(), locktest.Key, ttl).LockContext)
+		l := lineUp(t, s, lock)
+		for time.Since(l.start) < 2*ttl {
+			time.Sleep(placeWait / 3)
+			locktest.Begin(t, lock)
+		}
+		l.holder.Unlock()
+		l.second.Cancel()
+	})
 }
 
 // When the calls stop, the place is passed over at the end of the last wait. That needs a wait of
