@@ -269,7 +269,7 @@ func TestAStreamOfWaitsKeepsItsPlace(t *testing.T) {
 					t.Errorf("%d requests, want %d", scripts.Load(), requests)
 				}
 				l.holder.Unlock()
-				l.second.Cancel()
+				l.second.Blocked()
 			})
 		})
 	}
@@ -286,7 +286,7 @@ func TestAStreamOfWaitsRefreshesItsPlace(t *testing.T) {
 			locktest.Begin(t, lock)
 		}
 		l.holder.Unlock()
-		l.second.Cancel()
+		l.second.Blocked()
 	})
 }
 
