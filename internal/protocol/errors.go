@@ -152,7 +152,8 @@ const waitAdvice = "WithReplicas needs WAIT: allow it for the user " +
 	"on a master that supports it, " +
 	"or remove WithReplicas"
 
-const hookAdvice = "hooks may only add one fixed prefix, to every key, from the first lock on; " +
+const wrongKeysAdvice = "turn off any key rewriting in the proxy; " +
+	"hooks may only add one fixed prefix, to every key, from the first lock on; " +
 	"WithReplicas skips ProcessHook and a ClusterClient's hooks: use a client without that hook"
 
 const scanAdvice = "listing locks needs SCAN: allow it for the user on a server that supports it"
@@ -281,7 +282,7 @@ func advice(err error) string {
 		return h.advice
 	}
 	if send.IsWrongKeys(err) {
-		return hookAdvice
+		return wrongKeysAdvice
 	}
 	if o := rejectionOf(err); o.advice == aclAdvice {
 		return allowAdvice(deniedCommand(err))

@@ -31,10 +31,10 @@ type naming struct {
 type Naming struct{ known atomic.Pointer[naming] }
 
 // wrongKeys starts the error of a script whose keys lack the client's prefix, and
-// the error for a hook that does more than add a prefix.
-const wrongKeys = "WRONGKEYS a client hook"
+// the error for a hook or proxy that does more than add a prefix.
+const wrongKeys = "WRONGKEYS a client hook or a proxy"
 
-// IsWrongKeys reports whether a command did nothing because of what hooks did to its keys.
+// IsWrongKeys reports whether a command did nothing because its keys were rewritten.
 func IsWrongKeys(err error) bool { return err != nil && strings.Contains(err.Error(), wrongKeys) }
 
 // echo returns a command whose reply is key as the server sees it.

@@ -14,5 +14,5 @@ for i = 1, #KEYS do
 end
 if #EXPECTED_KEYS > 20 and table.concat(KEYS) ~= EXPECTED_KEYS or
   #EXPECTED_KEYS <= 20 and length - EXPECTED_KEYS ~= 0 then
-  return redis.error_reply('WRONGKEYS a client hook changed some keys')
+  return redis.error_reply('WRONGKEYS a client hook or a proxy changed some keys')
 end

@@ -121,6 +121,37 @@ func TestPromiseUnevenHooksLockNothing(t *testing.T) {
 	}
 }
 
+// A renamingConn appends to the key "job" on its way to the server, as a proxy could.
+type renamingConn struct{ net.Conn }
+
+func (c renamingConn) Write(p []byte) (int, error) {
+	renamed := strings.ReplaceAll(string(p), "$3\r\njob\r\n", "$6\r\njob:eu\r\n")
+	_, err := c.Conn.Write([]byte(renamed))
+	return len(p), err
+}
+
+// A client cannot tell who has rewritten its keys, so the error also names proxies.
+func TestProxyThatRewritesKeys(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		viaProxy := func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				conn, err := s.Dial(ctx, network, addr)
+				return renamingConn{conn}, err
+			}
+		}
+		hooked := s.Client(viaProxy)
+		hooked.AddHook(redistest.Hook{})
+		for _, client := range []*redis.Client{s.Client(viaProxy), hooked} {
+			err := warlock.NewMutex(client, "job", time.Minute).LockContext(t.Context())
+			assertNamesHooks(t, err)
+			locktest.Contains(t, fmt.Sprint(err), "hook or a proxy", "rewriting in the proxy")
+		}
+		if keys := s.Keys(); len(keys) > 0 {
+			t.Errorf("the server has %q", keys)
+		}
+	})
+}
+
 // A release hands the lock off, so it checks its keys too. Here it would find the lock
 // free under its other name, and grant it to the waiter.
 func TestReleaseWithAnUnevenHook(t *testing.T) {
