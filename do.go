@@ -17,8 +17,9 @@ import (
 // when ctx is done, when the lease is lost, and when fn returns. Use [LeaseFrom] to
 // get the lease from it.
 //
-// Calls of Do exclude each other only while the lease lasts, also within a process.
-// To guard memory as well, share a [Mutex] or a [Keyed].
+// If all calls have the same ttl and options, prefer [Mutex.Do] or [Keyed.Do]. Those
+// can also guard memory, whereas calls of this function exclude each other only
+// while the lease lasts, even within a process.
 //
 // Do waits for the lock as [Acquire] does, in the same queue and with the same
 // options, and does not panic on invalid arguments either. It returns errors as

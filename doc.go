@@ -2,18 +2,22 @@
 // in package sync, but exclude goroutines in every process that uses the same
 // Redis.
 //
-//	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
+//	mu := warlock.NewMutex(client, "lock:report", 10*time.Second)
 //
 //	mu.Lock()
 //	defer mu.Unlock()
 //
-// There are five ways to lock:
+// Use a [Mutex] for one resource, and a [Keyed] for a lock per entity. Create it
+// once and share it between goroutines, as you would a sync.Mutex. Besides Lock,
+// both have these methods:
 //
-//   - A [Mutex] admits one holder at a time.
-//   - An [RWMutex] admits many readers or one writer.
-//   - A [Semaphore] admits up to n holders.
-//   - A [Keyed] has a lock for each ID, and can lock several IDs at once.
-//   - [Do] runs a function with any key locked, and [Acquire] returns a [Lock].
+//   - [Mutex.TryLock] does not wait.
+//   - [Mutex.LockContext] limits the wait, and returns errors.
+//   - [Mutex.Do] runs a function, and cancels its context if the lock is lost.
+//
+// An [RWMutex] admits many readers or one writer, and a [Semaphore] up to n
+// holders. The functions [Do] and [Acquire] are for callers that choose the TTL or
+// the options with each call, or that let a lock expire.
 //
 // Waiters are served in FIFO order. As in package sync, locks are not reentrant:
 // a goroutine that locks a lock it already holds deadlocks. There is no Close;

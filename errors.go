@@ -16,8 +16,8 @@ import (
 // details such as the key, and wrap any context or go-redis error.
 var (
 	// ErrNotAcquired means that the lock was busy: in [TryAcquire], on every
-	// attempt of [WithRetry], or until [WithMaxWait] timed out. The error also
-	// wraps a [BusyError] that names the holder.
+	// attempt of [WithRetry], or until [WithMaxWait] timed out. If the call
+	// found a holder, the error also wraps a [BusyError].
 	ErrNotAcquired = lock.ErrNotAcquired
 
 	// ErrUnavailable means that the last request to Redis failed with a

@@ -21,12 +21,12 @@ func Example() {
 	defer server.Close()
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
-	mu := warlock.NewMutex(client, "lock:invoice:42", 10*time.Second)
+	mu := warlock.NewMutex(client, "lock:report", 10*time.Second)
 
 	mu.Lock()
-	fmt.Println("only this process is handling invoice 42")
+	fmt.Println("only this process is writing the report")
 	mu.Unlock()
-	// Output: only this process is handling invoice 42
+	// Output: only this process is writing the report
 }
 
 func ExampleDo() {

@@ -46,9 +46,9 @@ type Status struct {
 	Limit int
 
 	// Waiting lists up to 1000 waiters in the order of the queue.
-	// The goroutines of one Mutex count as one waiter. So do the calls of Do and
-	// Acquire that share a queue, or as up to n with WithLimit(n). MoreWaiting
-	// counts the rest, some of which may be dead.
+	// The goroutines of one Mutex count as one waiter, as do calls of Do and
+	// Acquire with the same arguments. With a limit of n, they count as up to n.
+	// MoreWaiting counts the rest, some of which may be dead.
 	Waiting     []Waiter
 	MoreWaiting int
 

@@ -14,15 +14,15 @@ import (
 //
 // Create a Mutex with [NewMutex]; the zero value is not usable. A Mutex is safe
 // for concurrent use and must not be copied after first use. It is cheap to
-// create and needs no cleanup once it is unlocked. But each Mutex has its own place
-// in Redis, so for a busy key, share one, or use [Do] or [Acquire].
+// create and needs no cleanup once it is unlocked. But a busy key is faster if
+// goroutines share one Mutex. For a lock per entity, share a [Keyed].
 //
 // A Mutex is fair. Processes get the lock in the order in which their requests
 // reached Redis, and the goroutines that share a Mutex get it in the order of
 // their calls. To save round trips, a process passes the lock among its own
 // goroutines for up to 10 ms before the next process gets it. With
 // [WithRetention], the 10 ms start when another process requests the lock. A
-// waiter may be passed over in the last few round trips before its deadline.
+// waiter that is about to time out may be passed over.
 //
 // Goroutines that share a Mutex exclude each other until they unlock, even if the
 // lease is lost, so a Mutex can also guard memory. It works with a [sync.Cond],
@@ -66,11 +66,9 @@ func NewMutex(client redis.UniversalClient, key string, ttl time.Duration, opts 
 // twelfth of the TTL or half a second. Under contention, TryLock may make up to
 // 6 requests, and waiters are served in FIFO order to within about a round trip.
 //
-// A new lease may start on a bare majority. If nothing fails, the other servers
-// have it within 25 ms plus 8 round trips to the farthest one. The holder also
-// restores the lease on a server that has lost it, but only for the time that
-// remains. The lease is lost once a majority has replied "not held" since the
-// last successful renewal.
+// A new lease may start on a bare majority, and reaches the other servers within a
+// few round trips. The holder also restores it on a server that has lost it. The
+// lease is lost if renewals find that a majority no longer has it.
 //
 // A server that has just started or was flushed may have forgotten locks, so it
 // does not vote until the longest TTL or [WithMinHold] used on these servers has
@@ -124,15 +122,12 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // the error and returns false. Call Unlock only if TryLock returned true.
 //
 // TryLock finds the lock busy only if it was held or awaited at some moment during
-// the call. It takes one round trip, or none if this process knows that m is locked,
-// and times out after the TTL. A call that arrives during another's request may wait
-// for two round trips, because such calls share the next request. If the TTL is too
-// short for that, the call's timeout grows to at most twice the TTL.
+// the call. It takes one round trip, or none if m is locked by this process.
+// Concurrent tries of one key share requests, and may take two. If Redis does not
+// reply, TryLock gives up after the TTL, or at most twice the TTL for such tries.
 //
-// If another process retains the lock (see [WithRetention]), TryLock retries until
-// that process responds, for at most 50 ms or a tenth of the TTL, whichever is
-// shorter. The first call of a wrapper or a client with hooks takes one more round
-// trip.
+// If another process retains the lock (see [WithRetention]), TryLock gives it up to
+// 50 ms to release it, or a tenth of the TTL if that is shorter.
 func (m *Mutex) TryLock() bool { return m.lock.TryLock(lock.Write) }
 
 // TryLockContext is like [Mutex.TryLock] but returns errors instead of logging
@@ -168,18 +163,17 @@ func (m *Mutex) UnlockContext(ctx context.Context) error {
 // fn is canceled when ctx is done, when the lease is lost, and when fn returns.
 // Use [LeaseFrom] to get the lease from it.
 //
-// As under Lock and a deferred Unlock, fn may unlock m and lock it again, which
-// is what [sync.Cond.Wait] does. That ends the first lease, and so cancels fn's
-// context. From then on, use ctx and [Mutex.Lease]. Do reports the loss of the
-// first lease and of the last; that of any other is only logged. fn must hold m
-// when it returns or panics. Otherwise Do unlocks whichever goroutine has locked m
-// since, or returns [ErrNotHeld] if none has.
-//
 // If locking fails, Do returns the error from [Mutex.LockContext]. Otherwise it
 // returns fn's error, joined with [ErrLeaseLost] if the lease was lost before fn
 // returned. If fn only reported the cancellation that the loss caused, Do
 // returns ErrLeaseLost alone. Like [Mutex.Unlock], Do waits at most a second for
 // Redis to confirm the release, and only logs a failure.
+//
+// fn may unlock m and lock it again, as [sync.Cond.Wait] does, but must hold m when
+// it returns or panics. Otherwise Do unlocks whichever goroutine has locked m since,
+// or returns [ErrNotHeld] if none has. Unlocking cancels fn's context, so use ctx
+// and [Mutex.Lease] from then on. Do reports the loss of the first lease and of the
+// last, and logs that of any other.
 func (m *Mutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return m.lock.Do(ctx, lock.Write, fn)
 }

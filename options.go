@@ -85,9 +85,9 @@ func WithLimit(n int) Option {
 // key may be shared with an [RWMutex] and with the command "warlock run --shared".
 // Constructors panic if given this option.
 //
-// Calls that have waited in one queue get the lock together. If the first finishes
-// before Redis has answered the others, its release waits for that, usually for one
-// round trip and at most 500 ms.
+// Readers that have waited together get the lock together. So that no writer gets
+// between them, the release of the first waits until the others have the lock. That
+// usually takes one round trip, and at most 500 ms.
 func WithShared() Option {
 	return func(o *options) { o.Shared = true }
 }
@@ -113,10 +113,9 @@ func WithShared() Option {
 // A fake clock's BlockUntil counts these timers too. To wait for a timer that your
 // code starts under a Mutex, call BlockUntil(2), or give the lock a clock of its own.
 //
-// With a fake clock, no warning is kept for a later summary, which could come after
-// the test has ended. Each lost lease is logged at once, and other repeated warnings
-// are dropped. A clock of your own type counts as real while it keeps pace with
-// real time.
+// With a fake clock, repeated warnings are dropped instead of being summarized
+// later, when the test may have ended. Every lost lease is still logged. A clock of
+// your own type counts as fake unless it keeps pace with real time.
 func WithClock(clock clockwork.Clock) Option {
 	if clock == nil {
 		return invalid("WithClock(nil): omit the option for the real clock")
@@ -162,9 +161,8 @@ func WithRetry(attempts int, wait time.Duration) Option {
 // the time until a deadline that has passed. Constructors panic on such a d.
 //
 // d includes the time to connect and the first round trip. If it is shorter than
-// those, the call returns [ErrUnavailable] even if the lock is free. [Keyed.LockAll],
-// [Keyed.DoAll] and calls whose attempts [WithRetry] limits begin with a try. Allow them
-// as much time as [Mutex.TryLock] may need.
+// those, the call returns [ErrUnavailable] even if the lock is free. Allow two
+// round trips for [Keyed.LockAll], [Keyed.DoAll] and the attempts of [WithRetry].
 func WithMaxWait(d time.Duration) Option {
 	return func(o *options) {
 		o.Call.MaxWait = d
@@ -233,8 +231,8 @@ func WithMaxHold(d time.Duration) Option {
 
 // WithRetention lets the process keep a lock for up to d after it is unlocked,
 // so that the next Lock in this process needs no round trip. When another
-// process requests the lock, it is released within two messages once no
-// goroutine is using it. If a message is lost, that takes up to a third of
+// process requests the lock, it is released as soon as no goroutine is using
+// it. If the notification of that request is lost, this takes up to a third of
 // the TTL. Retention suits locks on entities whose requests mostly reach the
 // same process.
 //
@@ -253,8 +251,8 @@ func WithMaxHold(d time.Duration) Option {
 //     released.
 //   - A process that crashes with a retained lock blocks others for up to the
 //     TTL, as if it held the lock. Call Yield before a normal exit.
-//   - Another process waits for two messages instead of one. If two processes
-//     are always busy, the current holder wins more often.
+//   - Another process needs an extra round trip or two to get the lock. If two
+//     processes are always busy, the current holder wins more often.
 //
 // A lock is not retained with [WithoutRenewal] or [WithMinHold], beyond
 // [WithMaxHold], or after a call to [Lease.ID] or [Lease.Extend]. d must be

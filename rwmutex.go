@@ -25,12 +25,10 @@ import (
 // lock can deadlock.
 //
 // The goroutines that read through one RWMutex share one lease, which is renewed
-// and expires independently of other readers' leases. For the first 10 ms,
-// further readers join it without a round trip, unless a writer is waiting. A
-// later reader may make one round trip, after which Redis notifies the RWMutex
-// of waiting writers. If a reader has to wait for another process's writer while
-// its own RWMutex is read-locked, it joins the queue only after that read lock
-// is released.
+// and expires independently of other readers' leases. Further readers usually
+// join it without a round trip, unless a writer is waiting. Those that have to
+// wait for another process's writer enter the queue in Redis only after the
+// current readers of their RWMutex have unlocked.
 //
 // A writer waits for the readers of its own RWMutex even if their lease is lost.
 // It then leaves the queue until they have unlocked, so other processes can get

@@ -18,8 +18,6 @@ const readmeTemplate = `package main
 
 import (
 	"context"
-	"errors"
-	"log"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -33,9 +31,8 @@ func snippets() error {
 	var ctx context.Context
 	var client *redis.Client
 	var mu *warlock.Mutex
-	var pay, transfer, importNext func(context.Context) error
-	var save func(ctx context.Context, fence int64) error
-	_ = []any{ctx, client, mu, pay, transfer, importNext, save, errors.Is, log.Print, time.Second}
+	var invoices *warlock.Keyed
+	var pay func(ctx context.Context, id string) error
 %s	return nil
 }
 `
@@ -115,7 +112,7 @@ func TestTimeoutProgram(t *testing.T) {
 		t.Fatal("no program in the guide checks for ErrUnavailable")
 	}
 
-	s.Do("SET", "lock:invoice:42", "somebody", "NX", "PX", time.Hour.Milliseconds())
+	s.Do("SET", "lock:report", "somebody", "NX", "PX", time.Hour.Milliseconds())
 	expectPrefix(t, run(t, binary), "the lock is busy: ")
 	s.Kill()
 	expectPrefix(t, run(t, binary), "Redis is unavailable: ")
