@@ -19,7 +19,7 @@ type runFunc = func(*cobra.Command, []string) error
 // and ends the command if a certificate is rejected for good, which the library would retry.
 func (s *settings) withChecks(run runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
-		if warning := s.source.Warning(); warning != "" {
+		for _, warning := range s.source.Warnings() {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warlock:", warning)
 		}
 		ctx, cancel := context.WithCancelCause(cmd.Context())

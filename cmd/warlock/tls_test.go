@@ -186,3 +186,13 @@ func TestTLSWithCluster(t *testing.T) {
 	nodes[0].Reconfigure(ca, ca.Issue("db"))
 	beginAt(t, at(named), "--sni db "+both).wait(0)
 }
+
+func TestSkipVerifyWarnsOfIgnoredCA(t *testing.T) {
+	t.Parallel()
+	ca := redistest.NewCA(t)
+	s := redistest.StartTLS(t, ca, redistest.NewCA(t).Issue("db"))
+	source := tlsSource(s.TLSAddr, "&skip_verify=true", ca, ca.Issue("app"))
+	beginAt(t, source, "ls --json").wait(0).reports("--cacert ($WARLOCK_TLS_CACERT) is ignored…")
+	beginAt(t, source, "ls --json --user jane --cacert", ca.File).wait(0).reports(
+		"--cacert is ignored…skip_verify…\nwarlock: the user name is ignored…")
+}

@@ -66,10 +66,9 @@ func (a address) firstServer() address {
 	}
 	one := address{base: a.base, hosts: a.hosts[:1], dial: a.dial, tls: a.tls}
 	one.base.Host, one.base.Path = withPort(a.hosts[0], a.defaultPort()), ""
-	query := one.base.Query()
 	one.base.RawQuery = ""
-	if query.Has("skip_verify") {
-		one.base.RawQuery = "skip_verify=" + query.Get("skip_verify")
+	if a.skipsVerify() {
+		one.base.RawQuery = "skip_verify=true"
 	}
 	return one
 }

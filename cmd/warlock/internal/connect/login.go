@@ -48,26 +48,30 @@ func (s Source) credential(flag, file, fromURL, variable string) (string, error)
 	return firstNonEmpty(value, fromURL), err
 }
 
-// Warning describes a user name that has no effect, or returns "". It omits the name, which
+// Warnings describes the settings that have no effect. It omits the user name, which
 // is really the password in redis://password@host.
-func (s Source) Warning() string {
-	_, redisLogin, sentinelLogin, err := s.resolve()
+func (s Source) Warnings() (warnings []string) {
+	a, redisLogin, sentinelLogin, err := s.resolve()
 	if err != nil {
-		return ""
+		return nil
+	}
+	if a.skipsVerify() && a.tls.caCert.value != "" {
+		warnings = append(warnings, a.tls.caCert.name+" is ignored, because skip_verify in "+
+			"the URL accepts any certificate: remove skip_verify to verify the server")
 	}
 	ignored := func(read loginFunc) bool {
 		user, password, _ := read(context.Background())
 		return user != "" && user != "default" && password == ""
 	}
-	switch {
-	case ignored(redisLogin):
-		return "the user name is ignored without a password: " +
-			"set --password-file or WARLOCK_PASSWORD"
-	case ignored(sentinelLogin):
-		return "the Sentinel user name is ignored without a password: " +
-			"set WARLOCK_SENTINEL_PASSWORD"
+	if ignored(redisLogin) {
+		warnings = append(warnings, "the user name is ignored without a password: "+
+			"set --password-file or WARLOCK_PASSWORD")
 	}
-	return ""
+	if ignored(sentinelLogin) {
+		warnings = append(warnings, "the Sentinel user name is ignored without a password: "+
+			"set WARLOCK_SENTINEL_PASSWORD")
+	}
+	return warnings
 }
 
 // onFailoverConnect returns an OnConnect function that logs in to Sentinels, for

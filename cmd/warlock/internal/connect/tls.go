@@ -123,7 +123,9 @@ func (d tlsDialer) verify(addr string, names []string, chain []*x509.Certificate
 	if len(chain[0].DNSNames) > 0 {
 		advice += fmt.Sprintf(", such as %q", chain[0].DNSNames[0])
 	} else if len(chain[0].IPAddresses) == 0 {
-		advice = "reissue it with a subjectAltName, which the URL's host or --sni must match"
+		advice = "reissue it with one, or add the URL option skip_verify=true, " +
+			"which accepts any certificate and so lets others impersonate the server"
+		return &CertificateError{addr, "has a certificate without a subjectAltName", err, advice}
 	}
 	return &CertificateError{addr, "has a certificate for another host", err, advice}
 }

@@ -2,6 +2,7 @@ package connect
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -174,5 +175,46 @@ func TestWhenRejectionIsPermanent(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: permanent is %v, want %v", events, got, want)
 		}
+	}
+}
+
+func TestCertificateWithoutSubjectAltName(t *testing.T) {
+	ca := redistest.NewCA(t) // its own certificate has only a common name
+	pair, err := tls.LoadX509KeyPair(ca.File, ca.KeyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := tlsDialer{settings: tlsSettings{caCert: setting{name: "--cacert", value: ca.File}}}
+	err = d.verify("db:6379", []string{"db"}, []*x509.Certificate{pair.Leaf})
+	for _, want := range []string{"subjectAltName", "skip_verify=true", "impersonate"} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}
+
+func TestSkipVerifyWarning(t *testing.T) {
+	ca := redistest.NewCA(t)
+	for _, base := range []string{"rediss://a?", "rediss://a,b?", "rediss://a?master=m&"} {
+		for options, want := range map[string]int{
+			"": 0, "skip_verify": 0, "skip_verify=false": 0, "skip_verify=1&skip_verify=0": 0,
+			"skip_verify=true": 1, "skip_verify=1": 1, "skip_verify=0&skip_verify=1": 1,
+		} {
+			s := Source{URL: base + options, SNI: "db", Getenv: environment{}.get}
+			if got := s.Warnings(); len(got) != 0 {
+				t.Errorf("%s without a CA: %q", s.URL, got)
+			}
+			s.CACert = ca.File
+			if got := s.Warnings(); len(got) != want {
+				t.Errorf("%s: %q, want %d warnings", s.URL, got, want)
+			}
+		}
+	}
+}
+
+func TestSkipVerifyNeedsTLS(t *testing.T) {
+	_, err := parse("redis://a?skip_verify=true")
+	if !strings.Contains(fmt.Sprint(err), "rediss://") {
+		t.Errorf("%v, want a pointer to rediss://", err)
 	}
 }

@@ -44,6 +44,9 @@ func parse(text string) (a address, err error) {
 		return a, parseError(err)
 	}
 	query := u.Query()
+	if query.Has("skip_verify") && u.Scheme != "rediss" {
+		return a, errors.New("invalid Redis URL: option skip_verify requires TLS: use rediss://")
+	}
 	a.hosts = append([]string{u.Host}, append(hosts, query["addr"]...)...)
 	if err := checkHosts(a.hosts); err != nil {
 		return a, err
@@ -111,6 +114,13 @@ func (a address) String() string {
 		name += "?master=" + url.QueryEscape(a.master)
 	}
 	return name
+}
+
+// skipsVerify reports whether the URL turns off the verification of servers' certificates.
+// It reads the option as go-redis does.
+func (a address) skipsVerify() bool {
+	values := a.base.Query()["skip_verify"]
+	return len(values) > 0 && slices.Contains([]string{"true", "1"}, values[len(values)-1])
 }
 
 func (a address) defaultPort() string {
