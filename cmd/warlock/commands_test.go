@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/charmbracelet/x/ansi"
+
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -44,6 +46,28 @@ func TestListAndShow(t *testing.T) {
 		begin(t, s, "show invoice:42 --json").wait(0).prints(invoice)
 		begin(t, s, "ls --json").wait(0).prints(invoice + `{"key":"report:2026",…}` + "\n")
 	})
+}
+
+func TestLongHolderIsShortenedOnlyInTheList(t *testing.T) {
+	for _, middle := range []string{strings.Repeat("x", 246), strings.Repeat("語", 82)} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			name := "web-" + middle + "/471"
+			hold(t, s, "own", name)
+			s.Do("SET", "foreign", name, "PX", 5000)
+			queue(t, s, "foreign", "job")
+			c := begin(t, s, "ls").wait(0)
+			c.prints("KEY…\nforeign  write  web-…/471  …\nown      write  web-…/471  …\n")
+			for line := range strings.Lines(c.stdout.String()) {
+				if width := ansi.StringWidth(line); width > 85 {
+					t.Errorf("%d columns: %s", width, line)
+				}
+			}
+			begin(t, s, "ls own --json").wait(0).prints(`…"owner":"` + name + `"…` + "\n")
+			begin(t, s, "show own").wait(0).prints("own…\n\nHOLDER…\n" + name + "…\n" + redisLine)
+			// An ID that is cut inside a character would be quoted.
+			begin(t, s, "break foreign --yes").wait(0).prints("foreign: taken from web-…\n")
+		})
+	}
 }
 
 func TestPermitsAreShown(t *testing.T) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -28,14 +29,12 @@ func newList(s *settings) *cobra.Command {
 glob, such as "lock:invoice:*". A lock that another client took with SET NX is
 listed only while a warlock client waits for it.
 
-WAITING counts entries in the Redis queue. Each warlock run is one. In a Go
-program, the goroutines that wait for one Mutex, or in Acquire with the same
-arguments, count as one, or as at most the limit if they wait for permits. A
-semaphore's mode reads "3/5 permits". If processes use different limits, ls shows
-the highest among the holders and waiters.
+WAITING is the length of the lock's queue in Redis. A waiter is usually a
+process: in a Go program, all goroutines that wait for one Mutex count as one.
+For a semaphore, MODE shows how many permits are held, as in "3/5 permits".
 
-Long keys are shortened in a terminal, but not in a pipe. If there are no locks,
-ls names the server and database on standard error, except with --json.`,
+Long holder names are shortened, and in a terminal so are long keys. To see them
+in full, use --json or "warlock show".`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.list(cmd, strings.Join(args, ""), asJSON)
@@ -104,7 +103,7 @@ func printJSON(cmd *cobra.Command, s warlock.Status) error {
 var listColumns = []top.Column{
 	{Title: "KEY", MinWidth: 12},
 	{Title: "MODE", DropOrder: 3},
-	{Title: "HOLDER", MinWidth: 10, DropOrder: 2},
+	{Title: "HOLDER", MinWidth: 10, MaxWidth: top.MaxHolderWidth, DropOrder: 2},
 	{Title: "LEASE", DropOrder: 4},
 	{Title: "WAITING", DropOrder: 1},
 }
@@ -115,7 +114,8 @@ func printTable(cmd *cobra.Command, all []warlock.Status) {
 		name, lease := "-", "-"
 		if len(s.Holders) > 0 {
 			h := holder.First(s)
-			name, lease = holderName(h), leaseText(h)
+			name = holder.Label(h, sanitize(cmp.Or(h.Owner, h.ID))) // the table shortens it
+			lease = leaseText(h)
 			if more := len(s.Holders) + s.MoreHolders - 1; more > 0 {
 				name += fmt.Sprintf(" and %d more", more)
 			}

@@ -12,7 +12,9 @@ import (
 
 // sanitize makes text from Redis safe for a terminal. It quotes text that
 // contains a space, a quote, a backslash or an unprintable character.
-func sanitize(text string) string { return safe.Name(text, len(text), ` "\`) }
+func sanitize(text string) string { return safe.Name(text, len(text), needQuotes) }
+
+const needQuotes = ` "\`
 
 // ownerOrID returns the owner if there is one, and otherwise the shortened ID.
 func ownerOrID(owner, id string) string {
@@ -20,13 +22,10 @@ func ownerOrID(owner, id string) string {
 		return sanitize(owner)
 	}
 	const most = 48
-	if len(id) > most {
-		return sanitize(id[:most]) + "..."
-	}
-	return sanitize(id)
+	return safe.Name(id, most, needQuotes)
 }
 
-// holderName returns the name of a holder, for a table.
+// holderName returns the name of a holder, with its state if it is not running.
 func holderName(h warlock.Holder) string { return holder.Label(h, ownerOrID(h.Owner, h.ID)) }
 
 // holderText describes a holder, to follow the words "held by". Such messages end up in

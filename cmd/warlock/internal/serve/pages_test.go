@@ -31,6 +31,7 @@ func TestPages(t *testing.T) {
 		{"break", testBreak},
 		{"appearance", testAppearance},
 		{"search", testSearch},
+		{"a long owner", testLongOwner},
 		{"sort", testSort},
 		{"untrusted text", testUntrustedText},
 		{"login", testLogin},
@@ -162,6 +163,30 @@ func testSearch(p *tab, on *redistest.Server) {
 		p.open(s.base + "/?q=" + url.QueryEscape(waiter))
 		p.shows("#locks tbody th", "report:1")
 	}
+}
+
+// The list gives a holder one line. The search and the lock's page have its whole name.
+func testLongOwner(p *tab, on *redistest.Server) {
+	s := p.serve(on, Options{})
+	owner := strings.Repeat("x", 250) + "/end"
+	hold(p.T, on, "a", owner)
+	hold(p.T, on, "b", strings.Repeat("語", 85))
+	queue(p.T, on, "b", strings.Repeat("y", 250)+"/last", 1)
+	p.open(s.base)
+	p.shows("#locks tbody th", "b|a")
+	for _, width := range []int64{phone, desktop} {
+		p.emulate(width, "light")
+		p.until("innerWidth", fmt.Sprint(width))
+		p.until(all("#locks td div", "e.offsetHeight < 30 && e.title === e.textContent"), "true")
+		p.until("document.documentElement.scrollWidth <= innerWidth", "true")
+	}
+	for query, key := range map[string]string{"x/end": "a", "y/last": "b"} {
+		p.open(s.base + "/?q=" + query)
+		p.shows("#locks tbody th", key)
+	}
+	p.open(s.base + "/lock?key=a")
+	p.shows("#holders tbody th", owner)
+	p.until(all("#holders tbody .id", `e.textContent.endsWith("/end")`), "true")
 }
 
 func testSort(p *tab, on *redistest.Server) {

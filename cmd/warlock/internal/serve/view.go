@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	maxTextLen  = 200     // characters shown of a key or ID
+	maxTextLen  = 200     // characters shown of a key
+	maxNameLen  = 1024    // characters shown of an owner or ID; only a foreign ID is longer
 	maxErrorLen = 600     // characters shown of an error
 	maxRefBytes = 4 << 10 // bytes in a key or ID that a page can send back
 	maxLocks    = 5000    // locks in the list
@@ -116,9 +117,9 @@ func names(s warlock.Status, left *int) string {
 		if *left--; *left < 0 {
 			return
 		}
-		b.WriteString(text(id) + " ")
+		b.WriteString(nameText(id) + " ")
 		if !strings.Contains(id, owner) { // an ID embeds its owner, but not always verbatim
-			b.WriteString(text(owner) + " ")
+			b.WriteString(nameText(owner) + " ")
 		}
 	}
 	for _, h := range s.Holders {
@@ -158,7 +159,7 @@ func newLockRow(l board.Lock, now time.Time) lockRow {
 func newHolderRow(h warlock.Holder, seen time.Duration) holderRow {
 	state := holder.StateOf(h)
 	row := holderRow{
-		Ref: ref(h.ID), ID: text(h.ID), Owner: holder.Label(h, owner(h.ID, h.Owner)),
+		Ref: ref(h.ID), ID: nameText(h.ID), Owner: holder.Label(h, owner(h.ID, h.Owner)),
 		Lease: lease(h.Remaining), State: stateNames[state],
 	}
 	switch state {
@@ -192,7 +193,7 @@ func newLockView(s warlock.Status, since map[string]time.Time, now time.Time) lo
 	view.MoreWaiting = s.MoreWaiting + more
 	for _, w := range waiting {
 		view.Waiting = append(view.Waiting, waiterRow{
-			ID: text(w.ID), Owner: owner(w.ID, w.Owner), Mode: w.Mode.String(),
+			ID: nameText(w.ID), Owner: owner(w.ID, w.Owner), Mode: w.Mode.String(),
 			For: span.Text(w.For),
 		})
 	}
@@ -217,12 +218,15 @@ func ref(s string) string {
 // characters or ones that change the text direction.
 func text(s string) string { return safe.Name(s, maxTextLen, "") }
 
+// nameText is like text for an owner or ID.
+func nameText(s string) string { return safe.Name(s, maxNameLen, "") }
+
 // owner returns the display name of a holder or waiter: its owner, or else its ID.
 func owner(id, owner string) string {
 	if owner == "" {
-		return "ID " + text(id)
+		return "ID " + nameText(id)
 	}
-	return text(owner)
+	return nameText(owner)
 }
 
 func errorText(err error) string {

@@ -381,3 +381,14 @@ func TestQuit(t *testing.T) {
 		t.Error("ctrl+z does not suspend")
 	}
 }
+
+func TestLongOwnerDoesNotWidenTheList(t *testing.T) {
+	owner := strings.Repeat("語", 40) + "middle" + strings.Repeat("語", 40)
+	l := writer("k", owner, time.Second)
+	l.MoreHolders = 2
+	m := model{width: 400, filter: "middle", snapshot: board.Snapshot{Locks: []board.Lock{l}}}
+	row := m.list(1)[0].text
+	if ansi.StringWidth(row) > 100 || !strings.Contains(row, "語 +2") {
+		t.Errorf("the row is %q", row)
+	}
+}

@@ -12,8 +12,12 @@ type Column struct {
 	Title, Short string // Short, if set, replaces Title when space is tight
 	Right        bool   // right-aligned
 	MinWidth     int    // minimum width, or 0 to never shrink
+	MaxWidth     int    // maximum width, or 0 for no limit
 	DropOrder    int    // higher ranks are dropped first; 0 is never dropped
 }
+
+// MaxHolderWidth keeps one long name from widening every row in a list of locks.
+const MaxHolderWidth = 48
 
 // gutter is the width of the selection mark; gap is the space between columns.
 const gutter, gap = 2, 2
@@ -65,13 +69,16 @@ func Lines(columns []Column, rows [][]string, width int) []string {
 	return lines
 }
 
-// measure gives each column the width of its widest cell or title.
+// measure gives each column the width of its widest cell or title, up to its maximum.
 func (t *table) measure(rows [][]string) {
 	t.widths = t.widths[:0]
 	for i, title := range t.titles {
 		w := ansi.StringWidth(title)
 		for _, row := range rows {
 			w = max(w, ansi.StringWidth(row[t.index[i]]))
+		}
+		if limit := t.columns[i].MaxWidth; limit > 0 {
+			w = min(w, limit)
 		}
 		t.widths = append(t.widths, w)
 	}

@@ -199,7 +199,7 @@ func (m model) shownFilter() string {
 var columns = []Column{
 	{Title: "KEY", MinWidth: 12},
 	{Title: "MODE", DropOrder: 4},
-	{Title: "HOLDER", MinWidth: 12, DropOrder: 2},
+	{Title: "HOLDER", MinWidth: 12, MaxWidth: MaxHolderWidth, DropOrder: 2},
 	{Title: "HELD", Right: true, DropOrder: 5},
 	{Title: "LEASE", Right: true, DropOrder: 6},
 	{Title: "WAITING", Right: true, DropOrder: 1},

@@ -129,9 +129,10 @@ export class Rows {
 	}
 }
 
-// withSuffix wraps text in an element with room for a suffix on the same line.
+// withSuffix wraps text in an element of one line, with room for a suffix.
 function withSuffix(text) {
 	const [line, cut, suffix] = ["div", "span", "small"].map((tag) => document.createElement(tag));
+	line.className = "suffixed";
 	cut.append(text);
 	line.append(cut, suffix);
 	return line;
@@ -140,8 +141,7 @@ function withSuffix(text) {
 // setSuffix sets a line's suffix, and a tooltip in case the text is truncated.
 function setSuffix(line, suffix) {
 	setText(line.lastChild, suffix);
-	line.classList.toggle("suffixed", suffix !== "");
-	line.title = suffix && line.textContent;
+	line.title = line.textContent;
 }
 
 // A ScrollAnchor records where the visible rows are, if the table's top is scrolled off.
