@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9/logging"
-	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
@@ -52,7 +51,7 @@ func (s *settings) execute(
 	}
 	var e *exit
 	if !errors.As(err, &e) {
-		e = &exit{status: exitUsage, err: usageError(cmd, err)} // any other error is cobra's
+		e = &exit{status: exitUsage, err: usageError(cmd, args, err)} // any other error is cobra's
 	}
 	if e.err != nil {
 		fmt.Fprintln(errs, "warlock:", oneLine(e.err))
@@ -61,15 +60,6 @@ func (s *settings) execute(
 		job.Interrupt()
 	}
 	return e.status
-}
-
-// usageError puts cobra's suggestions on one line and adds a pointer to --help.
-func usageError(cmd *cobra.Command, err error) error {
-	text, similar, found := strings.Cut(err.Error(), "\n\nDid you mean this?\n")
-	if found {
-		text += ": did you mean " + strings.Join(strings.Fields(similar), " or ") + "?"
-	}
-	return fmt.Errorf("%s (see %s --help)", text, cmd.CommandPath())
 }
 
 // A checkedWriter remembers the first write error.

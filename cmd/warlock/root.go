@@ -37,7 +37,11 @@ func newRoot(s *settings) *cobra.Command {
 		Version: version(),
 		Short:   "Run commands under Redis locks, and inspect and release locks",
 		Long: `warlock runs a command while holding a lock in Redis, like flock(1) across
-machines. It also shows who holds and waits for locks, and releases stuck ones.`,
+machines. It also shows who holds and waits for locks, and releases stuck ones.
+
+For TLS, use a rediss:// URL. Adding ?skip_verify=true to it accepts any server
+certificate, whatever --cacert and --sni say. Anyone who can intercept the
+connection can then impersonate Redis and read your password.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE: func(*cobra.Command, []string) error {
@@ -74,7 +78,7 @@ func (s *settings) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&s.source.Cert, "cert", "",
 		"present the client certificate in this PEM `FILE` (default $WARLOCK_TLS_CERT)")
 	flags.StringVar(&s.source.Key, "key", "",
-		"read the private key of --cert from this PEM `FILE` "+
+		"read the TLS private key of --cert from this PEM `FILE` "+
 			"(default $WARLOCK_TLS_KEY, or the same file)")
 	flags.StringVar(&s.source.SNI, "sni", "",
 		"server `NAME` to send and verify in TLS (default $WARLOCK_TLS_SNI, or the host)")
@@ -99,7 +103,11 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 				got = "1 argument"
 			}
 			want := strings.Join(names, " and ")
-			return fmt.Errorf("%s takes %s, but got %s", cmd.Name(), want, got)
+			err := fmt.Errorf("%s takes %s, but got %s", cmd.Name(), want, got)
+			if len(args) < len(names) {
+				return missingKeyError(cmd, err)
+			}
+			return err
 		}
 		return nil
 	}

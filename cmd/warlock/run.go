@@ -74,31 +74,31 @@ acquired in sorted order, so runs cannot deadlock unless they are nested. The
 exit status is the command's, or 128 + n if signal n killed it. A script without
 a #! line is run by /bin/sh.
 
-The command's environment contains WARLOCK_KEY, WARLOCK_ID (the lease ID) and
+The command's environment contains WARLOCK_KEY, WARLOCK_ID (the holder's ID) and
 WARLOCK_FENCE (the fencing token), each with one line per key.
 
 A duration is a number of seconds, or has units, as in 500ms, 5min, 1h30m or 2d.
 
-With --max N, a run waits until fewer than N permits are held, whatever limit
-other runs use, so use the same N everywhere. --max cannot be combined with
---shared or --min-hold. --min-hold does not apply if the command never started
-(the locks are released at once) or warlock is killed (they expire).
+With --max N, up to N commands run at once. Use the same N everywhere, because
+each run checks only its own limit. --max cannot be combined with --shared or
+--min-hold.
 
-Signals are forwarded to the command's process group. With
---signal-command-only, the whole group still gets signals in three cases: from
-the terminal, when a lock is lost, and after the command has exited. If warlock
-was started with HUP or INT ignored, the command ignores them too.
+With --min-hold, the locks stay held after a command that ends early. That does
+not apply if the command could not be started, or if warlock is killed.
+
+Signals are forwarded to the command's process group, or only to the command
+with --signal-command-only. Even then, the whole group gets signals from the
+terminal, when a lock is lost, and after the command has exited.
 
 If Redis becomes unreachable, the command gets TERM and then KILL before the
-leases expire. If a lock is broken or deleted, the next renewal notices within a
-third of the TTL, and the command gets TERM and then KILL.
+locks expire. If a lock is broken or deleted, warlock notices within a third of
+the TTL, and stops the command in the same way.
 
-While waiting, run and wait report a Redis outage that lasts 2 seconds, and its
-end, on standard error. After five reports in a row, they report at most one
-outage per minute.`
+If Redis is unreachable while warlock waits for a lock, it reports that on
+standard error and keeps waiting.`
 
 func (r *runner) run(cmd *cobra.Command, args []string) error {
-	keys, command, err := splitArgs(args, cmd.ArgsLenAtDash())
+	keys, command, err := splitArgs(cmd, args)
 	if err == nil {
 		err = r.check(cmd)
 	}
@@ -180,14 +180,15 @@ func exitForOutcome(set *lockSet, o job.Outcome, lost error) error {
 	return &exit{status: exitLost, err: lost}
 }
 
-// splitArgs splits args at dash, the position of --, which is negative if it is missing.
-func splitArgs(args []string, dash int) (keys, command []string, err error) {
+// splitArgs splits args at --.
+func splitArgs(cmd *cobra.Command, args []string) (keys, command []string, err error) {
 	const form = `use "warlock run KEY -- COMMAND"`
+	dash := cmd.ArgsLenAtDash()
 	switch {
 	case dash < 0:
-		return nil, nil, fmt.Errorf("no -- before the command: %s", form)
+		return nil, nil, missingKeyError(cmd, fmt.Errorf("no -- before the command: %s", form))
 	case dash == 0:
-		return nil, nil, fmt.Errorf("no key given: %s", form)
+		return nil, nil, missingKeyError(cmd, fmt.Errorf("no key given: %s", form))
 	case dash == len(args):
 		return nil, nil, fmt.Errorf("no command given: %s", form)
 	}
