@@ -47,7 +47,7 @@ Otherwise, run exits with the status of the command.`
   WARLOCK_SENTINEL_USER, WARLOCK_SENTINEL_USER_FILE  The user name for Sentinels.
   WARLOCK_SENTINEL_PASSWORD, WARLOCK_SENTINEL_PASSWORD_FILE  The password for Sentinels.
   WARLOCK_TLS_CACERT, WARLOCK_TLS_CERT, WARLOCK_TLS_KEY  Defaults for --cacert, --cert and --key.
-  WARLOCK_TLS_SNI  The default for --sni. All four are ignored unless the URL uses TLS.
+  WARLOCK_TLS_SNI  The default for --sni. The TLS variables apply only to a rediss:// URL.
   WARLOCK_KEY, WARLOCK_ID, WARLOCK_FENCE  Set by run for its command.
   WARLOCK_OUTER_ID  Set by a nested run: the lease IDs of the enclosing runs.
   WARLOCK_TOKEN  The access token for serve.
@@ -64,9 +64,12 @@ are reread for each new connection, but a pipe is read only once. While a file i
 unusable, its last good contents apply. A byte order mark and the final line ending are ignored;
 spaces are not.
 
-Without --sni, a server's certificate must name its own host or, if the URL has only one, the
-URL's. A rejected certificate is a permanent error until Redis has accepted the process, and an
-outage afterwards.`
+A server's certificate must have the server's host name in its subjectAltName. If the URL has only
+one host, that name is also accepted from every other server. With --sni, only the given name is
+accepted. With ?skip_verify=true, that name is still sent, but nothing is verified.
+
+If a certificate is rejected at startup, warlock exits with status 69. If that happens later,
+warlock retries.`
 
 	manualSeeAlso = `\fBflock\fR(1), \fBredis\-cli\fR(1), ` +
 		`\fBcrontab\fR(5), \fBsystemd.service\fR(5)`

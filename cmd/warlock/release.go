@@ -77,8 +77,8 @@ held or you decline.
 
 Use break when a holder has crashed and you cannot wait for the TTL. A live
 holder notices only at its next renewal, and runs alongside the next holder
-until then. A goroutine that is stuck under a Mutex, RWMutex, Keyed or Semaphore
-still blocks its own process, so restart it. Calls of warlock.Do recover.
+until then. If the holder is a stuck goroutine, it may keep blocking the other
+goroutines of its process until you restart that process.
 
 A string key with no expiry is probably data, not a lock; break deletes it.
 Keys of other types are left alone.`,

@@ -24,9 +24,9 @@ func newShow(s *settings) *cobra.Command {
 also works for a lock that another client took with SET NX. The last line names
 the server and database.
 
-A holder marked "(finished)" has unlocked, but the lock stays held, without
-renewal, until its minimum hold ends. A key with no expiry is probably data, and
-blocks the lock. Only --json prints the key's value, as "id".
+A holder marked "(finished)" is done, but asked to keep the lock for longer, as
+with "run --min-hold". A key with no expiry is probably another program's data,
+and nobody can lock it. Only --json prints such a key's value, as "id".
 
 In JSON, a finished holder has "finished":true, and a key with no expiry has
 "data":true. Durations are in seconds. A semaphore has the mode "permit" and a
