@@ -17,9 +17,10 @@ import (
 // when ctx is done, when the lease is lost, and when fn returns. Use [LeaseFrom] to
 // get the lease from it.
 //
-// If all calls have the same ttl and options, prefer [Mutex.Do] or [Keyed.Do]. Those
-// can also guard memory, whereas calls of this function exclude each other only
-// while the lease lasts, even within a process.
+// Prefer [Mutex.Do] or [Keyed.Do], unless the ttl or the options differ from call
+// to call, you need [WithLimit], or you must get past a stuck goroutine (see
+// [WithMaxHold]). Calls of this function exclude each other only while the lease
+// lasts, even within a process, so they cannot guard memory.
 //
 // Do waits for the lock as [Acquire] does, in the same queue and with the same
 // options, and does not panic on invalid arguments either. It returns errors as

@@ -85,9 +85,9 @@ func WithLimit(n int) Option {
 // key may be shared with an [RWMutex] and with the command "warlock run --shared".
 // Constructors panic if given this option.
 //
-// Readers that have waited together get the lock together. So that no writer gets
-// between them, the release of the first waits until the others have the lock. That
-// usually takes one round trip, and at most 500 ms.
+// Readers that have waited together get the lock together. To keep a writer from
+// getting between them, the first one's release waits for Redis to answer the others.
+// That usually takes one round trip, and at most 500 ms.
 func WithShared() Option {
 	return func(o *options) { o.Shared = true }
 }
