@@ -66,8 +66,8 @@ func NewMutex(client redis.UniversalClient, key string, ttl time.Duration, opts 
 // twelfth of the TTL or half a second. Under contention, TryLock may make up to
 // 6 requests, and waiters are served in FIFO order to within about a round trip.
 //
-// A new lease may start on a bare majority, and reaches the other servers within a
-// few round trips. The holder also restores it on a server that has lost it. The
+// A new lease may start on a bare majority, and normally reaches the other servers
+// soon afterwards. The holder also restores it on a server that has lost it. The
 // lease is lost if renewals find that a majority no longer has it.
 //
 // A server that has just started or was flushed may have forgotten locks, so it
@@ -122,12 +122,12 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // the error and returns false. Call Unlock only if TryLock returned true.
 //
 // TryLock finds the lock busy only if it was held or awaited at some moment during
-// the call. It takes one round trip, or none if m is locked by this process.
+// the call. It takes one round trip, or none if a goroutine holds m itself.
 // Concurrent tries of one key share requests, and may take two. If Redis does not
 // reply, TryLock gives up after the TTL, or at most twice the TTL for such tries.
 //
-// If another process retains the lock (see [WithRetention]), TryLock gives it up to
-// 50 ms to release it, or a tenth of the TTL if that is shorter.
+// If another process retains the lock (see [WithRetention]), TryLock waits up to
+// 50 ms for its release, or a tenth of the TTL if that is shorter.
 func (m *Mutex) TryLock() bool { return m.lock.TryLock(lock.Write) }
 
 // TryLockContext is like [Mutex.TryLock] but returns errors instead of logging
@@ -170,10 +170,13 @@ func (m *Mutex) UnlockContext(ctx context.Context) error {
 // Redis to confirm the release, and only logs a failure.
 //
 // fn may unlock m and lock it again, as [sync.Cond.Wait] does, but must hold m when
-// it returns or panics. Otherwise Do unlocks whichever goroutine has locked m since,
-// or returns [ErrNotHeld] if none has. Unlocking cancels fn's context, so use ctx
+// it returns or panics. Otherwise Do returns [ErrNotHeld], unless another goroutine
+// has since locked m without Do or TryDo. Do cannot tell that goroutine from fn, and
+// unlocks m as a deferred Unlock would.
+//
+// Unlocking cancels fn's context, and locking again starts a new lease, so use ctx
 // and [Mutex.Lease] from then on. Do reports the loss of the first lease and of the
-// last, and logs that of any other.
+// last, and logs any other.
 func (m *Mutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return m.lock.Do(ctx, lock.Write, fn)
 }

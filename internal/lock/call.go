@@ -98,11 +98,11 @@ func repanic(err error) error {
 // the result to the observers.
 func (c caller) call(ctx context.Context, mode Mode, p policy) (h *Hold, err error) {
 	if !c.opts.observed() {
-		if h := c.queue.acquireFast(ctx, mode, c.opts); h != nil {
+		if h := c.queue.acquireFast(ctx, mode, c.opts, c.scope); h != nil {
 			return h, nil
 		}
 	}
-	w := &waiter{mode: mode, ctx: ctx, opts: c.opts}
+	w := &waiter{mode: mode, ctx: ctx, opts: c.opts, scope: c.scope}
 	returned := false
 	defer func() {
 		if !returned { // a panic or runtime.Goexit must not leave w queued or holding

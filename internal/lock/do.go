@@ -9,6 +9,14 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
+// A scope says until when a call means to hold a lock.
+type scope uint8
+
+const (
+	untilUnlock scope = iota // until any goroutine unlocks
+	untilReturn              // until the function that was passed to Do or TryDo returns
+)
+
 // Do locks, runs fn, and unlocks.
 func (l *Lock) Do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
 	return l.caller().do(ctx, mode, fn)
@@ -20,6 +28,7 @@ func (l *Lock) TryDo(ctx context.Context, mode Mode, fn func(context.Context) er
 }
 
 func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
+	c.scope = untilReturn
 	h, err := c.lockContext(ctx, mode)
 	if err != nil {
 		return err
@@ -28,6 +37,7 @@ func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) erro
 }
 
 func (c caller) tryDo(ctx context.Context, m Mode, fn func(context.Context) error) (bool, error) {
+	c.scope = untilReturn
 	h, err := c.tryLock(ctx, m)
 	if h == nil {
 		return false, err

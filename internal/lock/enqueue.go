@@ -11,7 +11,7 @@ import (
 
 // This file has the methods that make a Lock a queue (see acquire.go).
 
-func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions) *Hold {
+func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions, scope scope) *Hold {
 	if !l.hasGrant.Load() || ctx.Err() != nil {
 		return nil
 	}
@@ -31,7 +31,7 @@ func (l *Lock) acquireFast(ctx context.Context, mode Mode, opts *CallOptions) *H
 		l.start(ctx, l.applyLocked(do))
 	}
 	if l.state.tryAddHolder(mode) {
-		return l.addHolderLocked(l.state.grant, opts)
+		return l.addHolderLocked(l.state.grant, opts, scope)
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func (g *gate) locked(f func()) {
 	f()
 }
 
-func (g *gate) acquireFast(context.Context, Mode, *CallOptions) *Hold { return nil }
+func (g *gate) acquireFast(context.Context, Mode, *CallOptions, scope) *Hold { return nil }
 
 func (g *gate) refuses(Mode) (full bool) {
 	g.locked(func() { full = g.full() })

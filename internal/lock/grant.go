@@ -25,6 +25,7 @@ type grant struct {
 	user        atomic.Pointer[CallOptions] // of the latest holder
 	remote      remoteID
 	lease       lease.Lease
+	scope       scope // of the latest holder
 	uncontended bool  // the first request was granted, so probably nobody else waits
 	hold        *Hold // the current hold, or the next one if there are no holders
 	firstHold   Hold  // allocated with the grant, because most grants have no other
@@ -131,7 +132,8 @@ func (g *grant) initContention(p *pendingAcquire) {
 
 // addHolderLocked returns the hold for a goroutine that the state machine has admitted
 // to g. user has the options of its call.
-func (l *Lock) addHolderLocked(g *grant, user *CallOptions) *Hold {
+func (l *Lock) addHolderLocked(g *grant, user *CallOptions, scope scope) *Hold {
+	g.scope = scope
 	if g.user.Load() != user {
 		g.user.Store(user)
 	}

@@ -16,6 +16,7 @@ type waiter struct {
 
 	served  bool // result is final
 	blocked bool // at a gate, it has had to wait for more than its first request
+	scope   scope
 
 	ctx          context.Context
 	span         waitSpan // until ctx ends; not set for a try

@@ -176,6 +176,35 @@ func TestDoAfterFnHasUnlocked(t *testing.T) {
 	})
 }
 
+// A function that unlocks early must not cost the next Do its lock, whether that has
+// asked Redis or has found it retained.
+func TestDoDoesNotUnlockAnotherDo(t *testing.T) {
+	eachWriter(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), locktest.LongTTL, warlock.WithRetention(time.Second))
+		for range 3 { // a lock is retained from its second use
+			for _, do := range doMethods(f) {
+				finish := make(chan struct{})
+				second := make(chan error, 1)
+				err := f.Do(t.Context(), func(context.Context) error {
+					f.Unlock()
+					go func() {
+						second <- do(t.Context(), func(ctx context.Context) error {
+							<-finish
+							return ctx.Err()
+						})
+					}()
+					s.WaitIdle()
+					return nil
+				})
+				close(finish)
+				mustMatch(t, err, warlock.ErrNotHeld)
+				mustMatch(t, <-second, nil)
+			}
+		}
+		mustMatch(t, f.Yield(t.Context()), nil)
+	})
+}
+
 func TestDoCancelsTheContextWhenItReturns(t *testing.T) {
 	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
