@@ -57,7 +57,8 @@ func (d *direct) learnNaming(ctx context.Context, key string, retry Retry) (nami
 		return *known, nil
 	}
 	own := &namingRequest{done: make(chan struct{})}
-	if d.namingRequest.CompareAndSwap(nil, own) {
+	// A cluster shares no request, so that a frozen node delays no other.
+	if d.cluster == nil && d.namingRequest.CompareAndSwap(nil, own) {
 		defer close(own.done)
 		defer d.namingRequest.Store(nil)
 	} else if err := d.awaitNamingRequest(ctx); err != nil {
@@ -80,7 +81,7 @@ func (d *direct) awaitNamingRequest(ctx context.Context) error {
 	}
 	select {
 	case <-other.done:
-		if d.cluster == nil && isDialError(other.err) {
+		if isDialError(other.err) {
 			return other.err
 		}
 	case <-time.After(2 * defaultPatience):

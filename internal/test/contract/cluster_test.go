@@ -237,3 +237,17 @@ func TestFrozenMasterDoesNotDelayOtherCleanup(t *testing.T) {
 		}
 	})
 }
+
+// A client with a hook first asks for its prefix. That request may go to the frozen master.
+func TestFrozenMasterDelaysNoOtherFirstLock(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := halfFrozen(t, s)
+		client.AddHook(redistest.Hook{})
+		go warlock.NewMutex(client, "b", locktest.LongTTL, silently).TryLock()
+		s.WaitIdle()
+		m := warlock.NewMutex(client, "a", locktest.LongTTL)
+		done := locktest.Go(func() error { return m.LockContext(t.Context()) })
+		mustMatch(t, locktest.Wait(t, done, "the healthy master grants its lock"), nil)
+		locktest.Unlock(t, m)
+	})
+}
