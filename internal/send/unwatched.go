@@ -67,7 +67,7 @@ func (d *direct) processUnwatched(ctx context.Context, c *Command, n naming) (r 
 // unwatchedClient returns a client that honors deadlines, or nil. A clone misses the hooks that are
 // added later, so it is reused only for as long as there are none.
 func (d *direct) unwatchedClient(hooked bool) *redis.Client {
-	if kept := d.hookless.Load(); kept != nil && !hooked {
+	if kept := d.hookless.Load(); kept != nil && !hooked && sameLogin(kept, d.single) {
 		return kept
 	}
 	c, err := withDeadlines(d.single)
@@ -78,4 +78,10 @@ func (d *direct) unwatchedClient(hooked bool) *redis.Client {
 		d.hookless.Store(c)
 	}
 	return c
+}
+
+// sameLogin reports whether a and b log in alike. A program may rotate its password in Options.
+func sameLogin(a, b *redis.Client) bool {
+	x, y := a.Options(), b.Options()
+	return x.Username == y.Username && x.Password == y.Password
 }

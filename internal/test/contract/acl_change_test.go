@@ -304,3 +304,23 @@ func TestDeniedOptionsAreNamed(t *testing.T) {
 		}
 	})
 }
+
+// go-redis calls its Options read-only, but its new connections use a password that is set there.
+func TestPasswordChangedInOptions(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		s.Do("acl", "setuser", "rotated", "reset", "on", ">old", "~*", "&*", "+@all")
+		client := s.Client(func(o *redis.Options) {
+			o.Username, o.Password = "rotated", "old"
+			o.ConnMaxIdleTime = time.Second
+		})
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		time.Sleep(time.Minute)
+		s.Do("acl", "setuser", "rotated", "resetpass", ">new")
+		client.Options().Password = "new"
+		if ok, err := m.TryLockContext(t.Context()); !ok {
+			t.Fatalf("TryLockContext: %v", err)
+		}
+		locktest.Unlock(t, m)
+	})
+}
