@@ -489,7 +489,7 @@ var mutants = []mutant{
 	{"each overdue request has its own check", []edit{{"internal/send/stale.go",
 		"since >= 0 && since < interval", "since < 0"}}},
 	{"a short lease waits a second for a check", []edit{{"internal/send/stale.go",
-		"min(max(2*patience, minCheckInterval), maxCheckInterval)", "maxCheckInterval"}}},
+		"max(patience, minCheckInterval)", "maxCheckInterval"}}},
 	{"a short lease's renewal is overdue too late", []edit{{"internal/protocol/renew.go",
 		"r.TTL / patienceDivisor", "r.TTL"}}},
 	{"an overdue request is not sent again", []edit{{"internal/send/watch.go",

@@ -543,3 +543,28 @@ func countRenewals(client *redis.Client) *atomic.Int64 {
 	})
 	return n
 }
+
+// The first check begins during the outage, and hangs. The next must not wait for the last attempt.
+func TestShortLeaseSurvivesACheckThatHangs(t *testing.T) {
+	const ttl = time.Second
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 2 })
+		s.Link.SetDelay(time.Millisecond)
+		var group sync.WaitGroup
+		for range redis.DefaultPipelinePoolSize {
+			pipe := client.Pipeline()
+			pipe.Ping(t.Context())
+			group.Go(func() { _, _ = pipe.Exec(t.Context()) }) // only opens a connection
+		}
+		group.Wait()
+		m := warlock.NewMutex(client, locktest.Key, ttl, silently)
+		locktest.Lock(t, m)
+		s.Link.Freeze()
+		time.Sleep(ttl * 6 / 10)
+		s.Link.Silence()
+		s.Link.Thaw()
+		time.Sleep(2 * ttl)
+		locktest.Unlock(t, m)
+	})
+}
