@@ -290,8 +290,9 @@ func WithRetention(d time.Duration) Option {
 // by the unlock.
 //
 // A client's requests share a few pipeline connections, on which they wait for the
-// replicas. While replicas are missing, every request takes the full timeout, even
-// a TryLock on a busy lock, and may first wait as long for a connection.
+// replicas. So if many calls run at once, allow each two round trips. While replicas
+// are missing, every request takes the full timeout, even a TryLock on a busy lock,
+// and may first wait as long for a connection.
 //
 // WithReplicas requires a [redis.Client] or a [redis.ClusterClient]. Constructors
 // panic on a wrapper type, which might send WAIT to a different server. With a
