@@ -77,7 +77,8 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID,
 	}
 	args = b.Expiry.appendArgs(args, b.TTL)
-	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript, MaxVoteWait, args...)
+	opts := send.Options{Useful: MaxVoteWait}
+	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript, opts, args...)
 	first := firstReply(err)
 	if first != nil {
 		reply = l.perms.recordReply(ballotScript, first)
@@ -139,16 +140,17 @@ type VoteReturn struct {
 // gone, so ReturnVote succeeds.
 func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err error) {
 	isRelease := c.UpTo == 0
-	useful := MaxVoteWait
+	opts := send.Options{Useful: MaxVoteWait}
 	if isRelease {
-		useful = 0 // no limit, because an unlock may wait for much longer
+		opts.Useful = 0 // no limit, because an unlock may wait for much longer
+		opts.Patience = c.TTL / patienceDivisor
 	}
 	args := []any{
 		c.ID, c.TTL.Milliseconds(), 0, voterReserve, c.Round, c.Position,
 		0, modes[c.Mode], c.UpTo, c.Next, c.Epoch.text(), c.Epoch.RunID,
 	}
 	args = c.Expiry.appendArgs(args, c.TTL)
-	reply, err := l.runWithEpoch(ctx, voteReturnScript, useful, args...)
+	reply, err := l.runWithEpoch(ctx, voteReturnScript, opts, args...)
 	if text, kept := reply.(string); kept {
 		return strconv.ParseInt(text, 10, 64)
 	}
@@ -163,12 +165,12 @@ const MaxVoteWait = time.Second
 
 // runWithEpoch runs a script that takes EpochKey as its seventh key, with
 // go-redis retries disabled. A ballot must not wait for a server that is read-only.
-// For useful, see [send.Options].
 func (l *Lock) runWithEpoch(
-	ctx context.Context, s script, useful time.Duration, args ...any,
+	ctx context.Context, s script, opts send.Options, args ...any,
 ) (any, error) {
 	keys := append(l.keys[:keyCount:keyCount], EpochKey)
-	return l.runKeys(ctx, send.Once, s, send.Options{Useful: useful, Hurried: true}, keys, args)
+	opts.Hurried = true
+	return l.runKeys(ctx, send.Once, s, opts, keys, args)
 }
 
 // An Epoch is a period during which a quorum server has lost no data. It

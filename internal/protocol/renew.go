@@ -39,7 +39,8 @@ type Renewal struct {
 	ReportWaiters bool
 }
 
-// patienceDivisor makes a renewal overdue when the lease's next attempt is due.
+// patienceDivisor makes a renewal overdue when the lease's next attempt is due, and a
+// quorum's release when the quorum retries it.
 const patienceDivisor = 6
 
 func (r *Renewal) patience() time.Duration { return r.TTL / patienceDivisor }

@@ -201,7 +201,7 @@ func (p *peer) sendRelease(ctx context.Context, next int64) error {
 			next = 0
 		}
 		_, err := p.voter().ReturnVote(ctx, protocol.VoteReturn{
-			Request: protocol.Request{ID: x.name}, Next: next, Epoch: epoch,
+			Request: protocol.Request{ID: x.name, TTL: x.ttl}, Next: next, Epoch: epoch,
 		})
 		return err
 	})

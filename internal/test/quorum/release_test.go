@@ -142,3 +142,36 @@ func TestSlowReleaseTakesOneRoundTrip(t *testing.T) {
 		time.Sleep(time.Minute) // for the retries
 	})
 }
+
+// A release with a short TTL has the pool checked early enough to be confirmed within its lease.
+func TestShortLeasesAreReleasedOnStaleConnections(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		const shortTTL = 480 * ms
+		p := s.process()
+		for _, link := range p.links {
+			link.SetDelay(ms)
+		}
+		var mutexes []*warlock.Mutex
+		for _, name := range []string{"a", "b", "c", "d", "e", "f"} {
+			mutexes = append(mutexes,
+				warlock.NewQuorumMutex(p.clients, name, shortTTL, warlock.QuorumPersistent()))
+		}
+		concurrently := func(call func(*warlock.Mutex, context.Context) error) {
+			var results []<-chan error
+			for _, m := range mutexes {
+				results = append(results, locktest.Go(func() error { return call(m, t.Context()) }))
+			}
+			for _, result := range results {
+				if err := <-result; err != nil {
+					t.Error(err)
+				}
+			}
+		}
+		concurrently((*warlock.Mutex).LockContext)
+		time.Sleep(100 * ms) // the servers will count as stalled, so they get no retries
+		for _, link := range p.links {
+			link.Silence()
+		}
+		concurrently((*warlock.Mutex).UnlockContext)
+	})
+}
