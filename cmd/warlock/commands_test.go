@@ -48,6 +48,14 @@ func TestListAndShow(t *testing.T) {
 	})
 }
 
+func TestListKeepsTheLongestPodName(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		name := strings.Repeat("x", 63) + "/4194303"
+		hold(t, s, "k", name)
+		begin(t, s, "ls").wait(0).prints("KEY…\nk…" + name + "…\n")
+	})
+}
+
 func TestLongHolderIsShortenedOnlyInTheList(t *testing.T) {
 	for _, middle := range []string{strings.Repeat("x", 246), strings.Repeat("語", 82)} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -58,7 +66,7 @@ func TestLongHolderIsShortenedOnlyInTheList(t *testing.T) {
 			c := begin(t, s, "ls").wait(0)
 			c.prints("KEY…\nforeign  write  web-…/471  …\nown      write  web-…/471  …\n")
 			for line := range strings.Lines(c.stdout.String()) {
-				if width := ansi.StringWidth(line); width > 85 {
+				if width := ansi.StringWidth(line); width > 109 {
 					t.Errorf("%d columns: %s", width, line)
 				}
 			}

@@ -16,8 +16,9 @@ type Column struct {
 	DropOrder    int    // higher ranks are dropped first; 0 is never dropped
 }
 
-// MaxHolderWidth keeps one long name from widening every row in a list of locks.
-const MaxHolderWidth = 48
+// MaxHolderWidth keeps one long name from widening every row in a list of locks. It has room
+// for the longest pod name and a process ID, which scripts may search for.
+const MaxHolderWidth = 72
 
 // gutter is the width of the selection mark; gap is the space between columns.
 const gutter, gap = 2, 2
