@@ -259,7 +259,7 @@ func (g *group) try(ctx context.Context, indices []int) (errs []error) {
 	}()
 	runBatched(ctx, len(indices), func(ctx context.Context, n int) {
 		errs[n] = g.t.with(g.ids[indices[n]], func(l *lock.Lock) (err error) {
-			locked[n], busy[n], err = l.TryLockNoPanic(ctx)
+			locked[n], busy[n], err = l.TryLockScoped(ctx)
 			return err
 		})
 	})
@@ -337,7 +337,7 @@ func (g *group) waitFor(ctx context.Context, next int) error {
 
 // lockNext locks ids[next] without releasing any others.
 func (g *group) lockNext(ctx context.Context, next int) error {
-	err := g.t.LockContext(ctx, g.ids[next], lock.Write)
+	err := g.t.with(g.ids[next], func(l *lock.Lock) error { return l.LockScoped(ctx) })
 	if err == nil {
 		g.markHeld(next, g.t.template.Clock().Now())
 	}

@@ -66,10 +66,20 @@ func (c caller) tryOrExplain(ctx context.Context, mode Mode) (*Hold, error) {
 	return nil, c.withHolder(refused, w.result.refusal)
 }
 
-// TryLockNoPanic is TryLockContext for writing, but returns a hook's panic as an error.
+// LockScoped is LockContext for one ID of a LockAll.
+func (l *Lock) LockScoped(ctx context.Context) error {
+	c := l.caller()
+	c.scope = scoped
+	_, err := c.lockContext(ctx, Write)
+	return err
+}
+
+// TryLockScoped is TryLockContext for one ID of a LockAll. It returns a hook's panic as an error.
 // If it finds the lock busy, it returns a Busy, even if ctx has ended since.
-func (l *Lock) TryLockNoPanic(ctx context.Context) (locked bool, busy *Busy, err error) {
-	h, w, err := l.caller().tryWithWaiter(ctx, Write, tryAlone)
+func (l *Lock) TryLockScoped(ctx context.Context) (locked bool, busy *Busy, err error) {
+	c := l.caller()
+	c.scope = scoped
+	h, w, err := c.tryWithWaiter(ctx, Write, tryAlone)
 	if h == nil && w.result.err == nil && !w.result.refusal.at.IsZero() {
 		busy = &Busy{caller: l.caller(), refusal: w.result.refusal}
 	}

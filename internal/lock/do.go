@@ -9,12 +9,12 @@ import (
 	"github.com/warlock-go/warlock/internal/lease"
 )
 
-// A scope says until when a call means to hold a lock.
+// A scope says who is meant to end a hold.
 type scope uint8
 
 const (
-	untilUnlock scope = iota // until any goroutine unlocks
-	untilReturn              // until the function that was passed to Do or TryDo returns
+	unscoped scope = iota // any goroutine, by Unlock
+	scoped                // the Do, TryDo, DoAll or LockAll that took it
 )
 
 // Do locks, runs fn, and unlocks.
@@ -28,7 +28,7 @@ func (l *Lock) TryDo(ctx context.Context, mode Mode, fn func(context.Context) er
 }
 
 func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) error) error {
-	c.scope = untilReturn
+	c.scope = scoped
 	h, err := c.lockContext(ctx, mode)
 	if err != nil {
 		return err
@@ -37,7 +37,7 @@ func (c caller) do(ctx context.Context, mode Mode, fn func(context.Context) erro
 }
 
 func (c caller) tryDo(ctx context.Context, m Mode, fn func(context.Context) error) (bool, error) {
-	c.scope = untilReturn
+	c.scope = scoped
 	h, err := c.tryLock(ctx, m)
 	if h == nil {
 		return false, err

@@ -93,7 +93,7 @@ func (l *Lock) Rollback(ctx context.Context) error {
 }
 
 // unlock ends h. If the holder has unlocked it by other means, it ends the current hold instead,
-// unless that belongs to another Do. A permit and the hold of a call by key have no other means.
+// unless that is scoped. A permit and the hold of a call by key have no other means.
 func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
 	defer h.values.Store(nil)
 	return repanic(h.grant.lock.release(ctx, h, h.grant.mode, timeout))
@@ -175,8 +175,8 @@ func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
 	switch g := l.state.grant; {
 	case h != nil && h.isCurrentLocked():
 		return h.grant
-	case h != nil && mode == Write && g != nil && g.scope == untilReturn:
-		return nil // another Do has the lock, so h's holder has not locked again
+	case h != nil && mode == Write && g != nil && g.scope == scoped:
+		return nil // another call has the lock, so h's holder has not locked again
 	case mode == Read && len(l.state.lostReads) > 0:
 		return l.state.lostReads[0]
 	case g != nil && g.holders > 0 && g.mode == mode:

@@ -205,6 +205,34 @@ func TestDoDoesNotUnlockAnotherDo(t *testing.T) {
 	})
 }
 
+// Nor must it cost a LockAll its lock, whether that has found the ID free or has waited for it.
+func TestDoDoesNotUnlockALockAll(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, locktest.LongTTL)
+		var unlockAll func()
+		lockAll := func(ctx context.Context) (err error) {
+			unlockAll, err = k.LockAll(ctx, locktest.ID)
+			return err
+		}
+		free := func(context.Context) error {
+			k.Unlock(locktest.ID)
+			return lockAll(t.Context())
+		}
+		awaited := func(context.Context) error {
+			done := goCall(t.Context(), lockAll)
+			s.WaitIdle()
+			k.Unlock(locktest.ID)
+			return <-done
+		}
+		for _, fn := range []func(context.Context) error{free, awaited} {
+			if err := k.Do(t.Context(), locktest.ID, fn); !errors.Is(err, warlock.ErrNotHeld) {
+				t.Fatalf("Do returned %v, want ErrNotHeld", err)
+			}
+			unlockAll() // panics if Do has unlocked the ID
+		}
+	})
+}
+
 func TestDoCancelsTheContextWhenItReturns(t *testing.T) {
 	eachLocker(t, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
 		f := newLocker(s.Client(), locktest.LongTTL)
