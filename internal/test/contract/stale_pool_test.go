@@ -568,3 +568,24 @@ func TestShortLeaseSurvivesACheckThatHangs(t *testing.T) {
 		locktest.Unlock(t, m)
 	})
 }
+
+// Frequent checks cannot save a lease that has expired, although its renewals still hang.
+func TestExpiredLeaseGetsOneCheckASecond(t *testing.T) {
+	const ttl, seconds = 600 * time.Millisecond, 3
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		var dials atomic.Int64
+		client.AddHook(countDials(&dials))
+		m := warlock.NewMutex(client, locktest.Key, ttl, silently)
+		locktest.Lock(t, m)
+		s.Link.Freeze()
+		time.Sleep(2 * ttl)
+		dials.Store(0)
+		time.Sleep(seconds * time.Second)
+		if n := dials.Load(); n > seconds {
+			t.Errorf("%d dials in %d seconds", n, seconds)
+		}
+		s.Link.Thaw()
+		mustMatch(t, m.UnlockContext(t.Context()), warlock.ErrLeaseLost)
+	})
+}
