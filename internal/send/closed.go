@@ -3,6 +3,7 @@ package send
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -22,6 +23,39 @@ func (d *direct) Closed(key string) bool {
 	defer cancel()
 	_, err := Wait(ctx, func() error { return Guard(d.dialCanceled) })
 	return errors.Is(err, redis.ErrClosed)
+}
+
+// errConnClosed replaces a redis.ErrClosed that does not concern the whole client.
+var errConnClosed = errors.New("the client closed the connection, as it does in a failover")
+
+// verifyClosed replaces each redis.ErrClosed in results if the client is open. go-redis also
+// returns that error for a connection that a failover closes while it is being set up, and for a
+// node that has left a cluster. Callers take it to be permanent, so Lock would panic.
+func (d *direct) verifyClosed(ctx context.Context, key string, results []Result) {
+	closed := func(r Result) bool { return errors.Is(r.Err, redis.ErrClosed) && !IsPanic(r.Err) }
+	if !slices.ContainsFunc(results, closed) || d.confirmsClosed(ctx, key) {
+		return
+	}
+	for i, r := range results {
+		if closed(r) {
+			results[i].Err = errConnClosed
+		}
+	}
+}
+
+// confirmsClosed reports whether the client returns redis.ErrClosed even under a canceled context,
+// which gets no connection. A dial alone would miss a wrapper that is closed while its client is
+// open. A command alone could be stopped by a hook.
+func (d *direct) confirmsClosed(ctx context.Context, key string) bool {
+	if errors.Is(Guard(d.dialCanceled), redis.ErrClosed) {
+		return true
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+	c := echo(key, Once)
+	cmd := c.build(ctx, naming{})
+	r := resultOf(cmd, Guard(func() error { return d.client.Process(ctx, cmd) }))
+	return errors.Is(r.Err, redis.ErrClosed)
 }
 
 // HasConnection reports whether a pool has a connection to the server of key. It does not block.

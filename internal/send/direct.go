@@ -167,7 +167,7 @@ func (d *direct) process(ctx context.Context, c Command) Result {
 func (d *direct) processWatched(ctx context.Context, commands []Command, n naming) Result {
 	c := &commands[0]
 	first := func(ctx context.Context) []Result {
-		return []Result{process(ctx, d.clientFor(ctx), c.build(ctx, n))}
+		return []Result{d.processVia(ctx, d.clientFor(ctx), c.key(), c.build(ctx, n))}
 	}
 	again := func(ctx context.Context) []Result {
 		if c.checksKeys() && d.poolExhausted(c.key()) { // calls that hang may have filled it
@@ -181,9 +181,13 @@ func (d *direct) processWatched(ctx context.Context, commands []Command, n namin
 	return d.watch(ctx, commands, 0, first, again)[0]
 }
 
-// process calls client.Process.
-func process(ctx context.Context, client redis.UniversalClient, cmd *scriptCmd) Result {
-	return resultOf(cmd, Guard(func() error { return client.Process(ctx, cmd) }))
+// processVia passes cmd, whose first key is key, to via.Process.
+func (d *direct) processVia(
+	ctx context.Context, via redis.UniversalClient, key string, cmd *scriptCmd,
+) Result {
+	results := []Result{resultOf(cmd, Guard(func() error { return via.Process(ctx, cmd) }))}
+	d.verifyClosed(ctx, key, results)
+	return results[0]
 }
 
 // pipeline sends commands in one pipeline, followed by one WAIT for all of waits. It uses
@@ -222,7 +226,7 @@ func (d *direct) execWatched(
 		if replicas == 0 {
 			return d.execCounted(ctx, via, n, commands)
 		}
-		return exec(ctx, via, n, commands, replicas, timeout)
+		return d.exec(ctx, via, n, commands, replicas, timeout)
 	}
 	results := d.watch(ctx, commands, timeout, send, send)
 	for _, w := range waits {
@@ -274,13 +278,13 @@ func (d *direct) execCounted(
 		room.begin()
 		defer func() { room.end(err) }()
 	}
-	results := exec(ctx, via, n, commands, 0, 0)
+	results := d.exec(ctx, via, n, commands, 0, 0)
 	err = results[0].Err
 	return results
 }
 
 // exec sends commands in a pipeline of via, followed by a WAIT if replicas is not 0.
-func exec(
+func (d *direct) exec(
 	ctx context.Context, via redis.Cmdable, n naming, commands []Command,
 	replicas int, timeout time.Duration,
 ) []Result {
@@ -307,6 +311,7 @@ func exec(
 		results[i] = resultOf(cmds[i].(*scriptCmd), err)
 		results[i].wait = wait
 	}
+	d.verifyClosed(ctx, commands[0].key(), results)
 	return results
 }
 

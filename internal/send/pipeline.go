@@ -211,7 +211,7 @@ func (p *Pipeline) queueFor(ctx context.Context, c Command) (_ *nodeQueue, err e
 func wrongServer(err error) bool {
 	_, moved := redis.IsMovedError(err)
 	_, asked := redis.IsAskError(err)
-	return moved || asked || errors.Is(err, redis.ErrClosed) ||
+	return moved || asked || errors.Is(err, redis.ErrClosed) || errors.Is(err, errConnClosed) ||
 		redis.IsReadOnlyError(err) || isNotReady(err)
 }
 

@@ -125,7 +125,7 @@ func (d *direct) askKey(ctx context.Context, c Command) Result {
 		}
 	}
 	cmd := c.build(ctx, naming{})
-	r := process(ctx, d.clientFor(ctx), cmd)
+	r := d.processVia(ctx, d.clientFor(ctx), c.key(), cmd)
 	r.Reply = cmp.Or(r.Reply, cmd.Args()[FirstKey])
 	return r
 }
@@ -146,7 +146,7 @@ func (d *direct) keyWithoutPool(ctx context.Context, c Command) (key any, ok boo
 	if r.Err == nil {
 		return r.Reply, true
 	}
-	r = exec(ctx, d.client, naming{}, []Command{c}, 0, 0)[0]
+	r = d.exec(ctx, d.client, naming{}, []Command{c}, 0, 0)[0]
 	return r.Reply, r.Err == nil && r.Reply == cmd.key.Load()
 }
 

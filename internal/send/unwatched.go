@@ -57,7 +57,7 @@ func (d *direct) processUnwatched(ctx context.Context, c *Command, n naming) (r 
 	if client == nil {
 		return r, false
 	}
-	r = process(ctx, client, c.build(ctx, n))
+	r = d.processVia(ctx, client, c.key(), c.build(ctx, n))
 	if !IsUnanswered(r.Err) {
 		d.latency.Store(int64(time.Since(start)))
 	}

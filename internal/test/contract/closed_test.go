@@ -267,3 +267,46 @@ func countCanceledDials(count *atomic.Int32) redistest.Hook {
 		}
 	}}
 }
+
+// When a Sentinel names a new master, go-redis closes its connections. A command whose connection
+// was still being set up then fails with ErrClosed, although the client is open.
+func TestErrClosedFromAnOpenClientIsTransient(t *testing.T) {
+	for name, option := range map[string]warlock.Option{
+		"alone": silently, "pipelined": warlock.WithReplicas(1),
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				var failing atomic.Bool
+				client := s.Client(func(o *redis.Options) {
+					o.OnConnect = func(context.Context, *redis.Conn) error {
+						if failing.Load() {
+							return redis.ErrClosed
+						}
+						return nil
+					}
+				})
+				failing.Store(true)
+				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, option)
+				_, err := m.TryLockContext(t.Context())
+				mustMatch(t, err, warlock.ErrUnavailable)
+				time.AfterFunc(time.Second, func() { failing.Store(false) })
+				mustMatch(t, mutexOf(client).Do(t.Context(), noWork), nil)
+			})
+		})
+	}
+}
+
+// A hook may hide that the client is closed, and an AutoPipeliner leaves its client open.
+func TestEveryClosedClientIsPermanent(t *testing.T) {
+	for name, variant := range redistest.Variants {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := variant(s.Client(), "app:")
+				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+				locktest.LockOnce(t, m)
+				mustMatch(t, client.Close(), nil)
+				mustMatch(t, m.LockContext(deadlineIn(t, time.Second)), redis.ErrClosed)
+			})
+		})
+	}
+}

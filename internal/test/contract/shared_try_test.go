@@ -136,7 +136,7 @@ func TestCanceledTryRefusesNoOther(t *testing.T) {
 // The attempt that two tries share goes wrong for the one that makes it. The other gets the lock.
 func TestSharedAttemptFailsOnlyItsLeader(t *testing.T) {
 	for name, fail := range map[string]func() error{
-		"error":  func() error { return redis.ErrClosed },
+		"error":  func() error { return serverError("WRONGTYPE the key holds a hash") },
 		"Goexit": func() error { runtime.Goexit(); return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
