@@ -66,12 +66,13 @@ func TestLongHolderIsShortenedOnlyInTheList(t *testing.T) {
 			c := begin(t, s, "ls").wait(0)
 			c.prints("KEY…\nforeign  write  web-…/471  …\nown      write  web-…/471  …\n")
 			for line := range strings.Lines(c.stdout.String()) {
-				if width := ansi.StringWidth(line); width > 109 {
+				if width := ansi.StringWidth(line); width > 120 {
 					t.Errorf("%d columns: %s", width, line)
 				}
 			}
 			begin(t, s, "ls own --json").wait(0).prints(`…"owner":"` + name + `"…` + "\n")
-			begin(t, s, "show own").wait(0).prints("own…\n\nHOLDER…\n" + name + "…\n" + redisLine)
+			begin(t, s, "show own").wait(0).
+				prints("own…\n\nHOLDER…\n" + name + "…\n" + redisLine)
 			// An ID that is cut inside a character would be quoted.
 			begin(t, s, "break foreign --yes").wait(0).prints("foreign: taken from web-…\n")
 		})

@@ -31,7 +31,8 @@ listed only while a warlock client waits for it.
 
 WAITING is the length of the lock's queue in Redis. A waiter is usually a
 process: in a Go program, all goroutines that wait for one Mutex count as one.
-For a semaphore, MODE shows how many permits are held, as in "3/5 permits".
+For a semaphore, MODE shows how many permits are held, as in "3/5 permits". If
+processes use different limits, it shows the highest.
 
 Long holder names are shortened, and in a terminal so are long keys. To see them
 in full, use --json or "warlock show".`,

@@ -20,7 +20,7 @@ func usageError(cmd *cobra.Command, args []string, err error) error {
 		text += ": did you mean " + strings.Join(strings.Fields(similar), " or ") + "?"
 	}
 	if unknownFlag(err) == "tls" { // redis-cli has it
-		text += ": for TLS, use --redis rediss://HOST:PORT"
+		text += ": to reach Redis over TLS, use --redis rediss://HOST:PORT"
 	}
 	return fmt.Errorf("%s (see %s --help)", text, cmd.CommandPath())
 }
@@ -38,9 +38,13 @@ func leadingFlagError(root *cobra.Command, args []string) error {
 		if len(name) == 1 {
 			flag = cmd.Flags().ShorthandLookup(name)
 		}
-		if flag != nil {
-			return fmt.Errorf("put --%s after the command's name", flag.Name)
+		if flag == nil {
+			continue
 		}
+		if flag.NoOptDefVal == "" { // it does take a value, so cobra's error is right
+			return nil
+		}
+		return fmt.Errorf("put --%s after the command's name", flag.Name)
 	}
 	return err
 }

@@ -388,7 +388,7 @@ func TestLongOwnerDoesNotWidenTheList(t *testing.T) {
 	l.MoreHolders = 2
 	m := model{width: 400, filter: "middle", snapshot: board.Snapshot{Locks: []board.Lock{l}}}
 	row := m.list(1)[0].text
-	if ansi.StringWidth(row) > 124 || !strings.Contains(row, "語 +2") {
+	if ansi.StringWidth(row) > 135 || !strings.Contains(row, "語 +2") {
 		t.Errorf("the row is %q", row)
 	}
 }

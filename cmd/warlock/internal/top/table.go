@@ -17,8 +17,8 @@ type Column struct {
 }
 
 // MaxHolderWidth keeps one long name from widening every row in a list of locks. It has room
-// for the longest pod name and a process ID, which scripts may search for.
-const MaxHolderWidth = 72
+// for the longest pod name and a process ID, which scripts may search for, and for "and 99 more".
+const MaxHolderWidth = 83
 
 // gutter is the width of the selection mark; gap is the space between columns.
 const gutter, gap = 2, 2
