@@ -154,9 +154,13 @@ func (d *direct) Subscribe(ctx context.Context, channel string) PubSub {
 	return d.client.Subscribe(ctx, channel)
 }
 
-// Scan calls the client's method of that name.
+// Scan calls the client's method of that name. For ErrClosed, see verifyClosed.
 func (d *direct) Scan(
 	ctx context.Context, cursor uint64, match string, count int64,
 ) (keys []string, next uint64, err error) {
-	return d.client.Scan(ctx, cursor, match, count).Result()
+	keys, next, err = d.client.Scan(ctx, cursor, match, count).Result()
+	if errors.Is(err, redis.ErrClosed) && !d.confirmsClosed(ctx, match) {
+		err = errConnClosed
+	}
+	return keys, next, err
 }

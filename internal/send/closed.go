@@ -47,7 +47,7 @@ func (d *direct) verifyClosed(ctx context.Context, key string, results []Result)
 // which gets no connection. A dial alone would miss a wrapper that is closed while its client is
 // open. A command alone could be stopped by a hook.
 func (d *direct) confirmsClosed(ctx context.Context, key string) bool {
-	if errors.Is(Guard(d.dialCanceled), redis.ErrClosed) {
+	if d.Closed(key) {
 		return true
 	}
 	ctx, cancel := context.WithCancel(ctx)

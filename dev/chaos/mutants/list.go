@@ -507,7 +507,7 @@ var mutants = []mutant{
 	{"a pipeline's closed connection is a closed client", []edit{{"internal/send/direct.go",
 		"d.verifyClosed(ctx, commands[0].key(), results)", ""}}},
 	{"a hook hides a closed client", []edit{{"internal/send/closed.go",
-		"errors.Is(Guard(d.dialCanceled), redis.ErrClosed)", "false"}}},
+		"d.Closed(key)", "false"}}},
 	{"a closed wrapper seems open", []edit{{"internal/send/closed.go",
 		"d.client.Process(ctx, cmd)", "ctx.Err()"}}},
 	{"a short lease's renewal is overdue too late", []edit{{"internal/protocol/renew.go",

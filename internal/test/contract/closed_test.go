@@ -289,11 +289,41 @@ func TestErrClosedFromAnOpenClientIsTransient(t *testing.T) {
 				m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, option)
 				_, err := m.TryLockContext(t.Context())
 				mustMatch(t, err, warlock.ErrUnavailable)
+				var listErr error
+				for _, listErr = range warlock.List(t.Context(), client, "") {
+				}
+				mustMatch(t, listErr, warlock.ErrUnavailable)
 				time.AfterFunc(time.Second, func() { failing.Store(false) })
 				mustMatch(t, mutexOf(client).Do(t.Context(), noWork), nil)
 			})
 		})
 	}
+}
+
+// A dialer may ignore its context, so the test for a closed client must not wait for it.
+func TestErrClosedDoesNotWaitForADial(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if ctx.Err() != nil {
+					time.Sleep(time.Minute)
+				}
+				return s.Dial(ctx, network, addr)
+			}
+		})
+		var failNext atomic.Bool
+		client.AddHook(around(func(send func() error) error {
+			if failNext.Swap(false) {
+				return redis.ErrClosed
+			}
+			return send()
+		}))
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		failNext.Store(true)
+		succeedsBy(t, time.Millisecond, goCall(t.Context(), m.LockContext)) // the first backoff
+		locktest.Unlock(t, m)
+	})
 }
 
 // A hook may hide that the client is closed, and an AutoPipeliner leaves its client open.
