@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -41,12 +42,22 @@ func leadingFlagError(root *cobra.Command, args []string) error {
 		if flag == nil {
 			continue
 		}
-		if flag.NoOptDefVal == "" { // it does take a value, so cobra's error is right
+		if !namesCommand(root, args) { // then cobra is right
 			return nil
 		}
 		return fmt.Errorf("put --%s after the command's name", flag.Name)
 	}
 	return err
+}
+
+// namesCommand reports whether an argument before -- is the name of a command.
+func namesCommand(root *cobra.Command, args []string) bool {
+	if dash := slices.Index(args, "--"); dash >= 0 {
+		args = args[:dash]
+	}
+	return slices.ContainsFunc(root.Commands(), func(cmd *cobra.Command) bool {
+		return slices.Contains(args, cmd.Name()) || slices.ContainsFunc(args, cmd.HasAlias)
+	})
 }
 
 // unknownFlag returns the name of the flag that err reports as unknown, or "".

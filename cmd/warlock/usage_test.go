@@ -20,7 +20,8 @@ func TestUnknownFlagIsNamed(t *testing.T) {
 			"--try run k -- true":      "put --try after the command's name…",
 			"-q run k -- true":         "put --quiet after the command's name…",
 			"ls --try":                 "unknown flag: --try (see warlock ls --help)",
-			"--ttl 5s rnu k -- true":   `unknown command "rnu"…`,
+			"--ttl 5s -q run k -- ls":  "put --ttl after the command's name…",
+			"--ttl 5s rnu k -- ls":     `unknown command "rnu"…`,
 			"--log nonsense --tls":     `unknown command "nonsense"…`,
 		} {
 			begin(t, s, line).wait(exitUsage).reports(says)
