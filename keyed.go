@@ -106,6 +106,8 @@ func (k *Keyed) RDo(ctx context.Context, id string, fn func(context.Context) err
 // context passed to fn is canceled when ctx is done, when any of the leases is
 // lost, and when fn returns. fn gets each ID's lease, and so its fencing token,
 // from [Keyed.Lease]. DoAll returns errors as [Mutex.Do] does.
+//
+// fn must hold all of ids when it returns, or DoAll may unlock their next holders.
 func (k *Keyed) DoAll(ctx context.Context, ids []string, fn func(context.Context) error) error {
 	return k.table.DoAll(ctx, ids, fn)
 }
