@@ -208,7 +208,8 @@ func TestLateReaderGivesUp(t *testing.T) {
 	})
 }
 
-// A reader keeps its position if its request fails after that of a late reader, which has none.
+// The requests of two readers fail. The queued reader keeps its position, although the request of
+// the new reader fails first.
 func TestReaderKeepsItsPositionAfterAnError(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		l := readersGetTheLock(t, s, acquireTTL, farTrip)

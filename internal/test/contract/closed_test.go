@@ -319,10 +319,14 @@ func TestErrClosedDoesNotWaitForADial(t *testing.T) {
 			return send()
 		}))
 		m := mutexOf(client)
-		locktest.LockOnce(t, m)
-		failNext.Store(true)
-		succeedsBy(t, time.Millisecond, goCall(t.Context(), m.LockContext)) // the first backoff
-		locktest.Unlock(t, m)
+		const dialLimit, firstBackoff = 100 * time.Millisecond, time.Millisecond
+		// The first call finds the pool empty, and dials. The second needs no dial.
+		for _, wait := range []time.Duration{dialLimit, 0} {
+			failNext.Store(true)
+			locktest.Begin(t, m.LockContext).SucceedsAfter(wait, wait+firstBackoff)
+			locktest.Unlock(t, m)
+		}
+		time.Sleep(time.Minute) // for the abandoned dial
 	})
 }
 

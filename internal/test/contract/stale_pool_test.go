@@ -569,6 +569,23 @@ func TestShortLeaseSurvivesACheckThatHangs(t *testing.T) {
 	})
 }
 
+// operations.md recommends a TTL of at least 30 round trips.
+func TestDistantLeaseOutlivesItsConnections(t *testing.T) {
+	for _, roundTrip := range []time.Duration{70 * time.Millisecond, 150 * time.Millisecond} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			ttl := 30 * roundTrip
+			s.Link.SetDelay(roundTrip / 2)
+			client := s.Client(manyConnections)
+			fillPools(t, client, 10)
+			m := warlock.NewMutex(client, locktest.Key, ttl, silently)
+			m.Lock()
+			s.Link.Silence()
+			time.Sleep(2 * ttl)
+			mustMatch(t, m.UnlockContext(t.Context()), nil)
+		})
+	}
+}
+
 // Frequent checks cannot save a lease that has expired, although its renewals still hang.
 func TestExpiredLeaseGetsOneCheckASecond(t *testing.T) {
 	const ttl, seconds = 600 * time.Millisecond, 3
