@@ -28,6 +28,7 @@ type Link struct {
 // linkState is the part of a Link's configuration that applies to all connections.
 type linkState struct {
 	delay        time.Duration
+	dialTrips    int
 	down, frozen bool
 	dropMessages bool
 	readOnly     bool
@@ -52,6 +53,9 @@ func (l *Link) Dialer(dial DialFunc) DialFunc {
 		if l.current().down || resubscribing() {
 			return nil, refused(network)
 		}
+		if err := l.awaitDial(ctx); err != nil {
+			return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+		}
 		server, err := dial(ctx, network, addr)
 		if err != nil {
 			return nil, err
@@ -63,6 +67,21 @@ func (l *Link) Dialer(dial DialFunc) DialFunc {
 		}
 		go c.receive()
 		return c, nil
+	}
+}
+
+// awaitDial waits for as long as a dial takes, or until ctx ends.
+func (l *Link) awaitDial(ctx context.Context) error {
+	state := l.current()
+	d := time.Duration(2*state.dialTrips) * state.delay
+	if d == 0 {
+		return nil
+	}
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
@@ -86,8 +105,13 @@ func refused(network string) error {
 }
 
 // SetDelay delays each request and each reply by d, so a round trip takes 2d.
-// Dialing takes no time, but go-redis's handshake takes round trips.
 func (l *Link) SetDelay(d time.Duration) { l.update(func(s *linkState) { s.delay = d }) }
+
+// SetDialRoundTrips makes a dial take n round trips instead of none. go-redis's handshake follows.
+func (l *Link) SetDialRoundTrips(n int) { l.update(func(s *linkState) { s.dialTrips = n }) }
+
+// TLSRoundTrips is how long a dial takes with TCP and TLS 1.2.
+const TLSRoundTrips = 3
 
 // Freeze holds all traffic in both directions until Thaw.
 //
@@ -124,6 +148,23 @@ func (l *Link) BreakSubscriptions() {
 func (l *Link) Silence() {
 	for _, c := range l.connections() {
 		c.setFault(Dropped)
+	}
+}
+
+// HangUp closes the open connections, like an idle timeout or CLIENT KILL. As under TLS, go-redis
+// notices that only when it uses one. New connections work.
+func (l *Link) HangUp() {
+	for _, c := range l.connections() {
+		c.opaque.Store(true)
+		c.cut()
+	}
+}
+
+// Reset makes the open connections fail a round trip after their next request, like a load balancer
+// that has forgotten them and says so. New connections work.
+func (l *Link) Reset() {
+	for _, c := range l.connections() {
+		c.resets.Store(true)
 	}
 }
 

@@ -27,6 +27,8 @@ type linkConn struct {
 
 	requests, replies          pipe
 	subscribed, ended, demoted atomic.Bool
+	opaque                     atomic.Bool // go-redis cannot see that it has ended
+	resets                     atomic.Bool // the next request that arrives ends it
 
 	mu       sync.Mutex // guards the fields below
 	splitter splitter
@@ -111,7 +113,7 @@ func (c *linkConn) Closed() {
 }
 
 func (c *linkConn) toServer(data []byte) {
-	if data == nil {
+	if data == nil || c.resets.Load() {
 		c.link.remove(c)
 		_ = c.server.Close() // may already be closed
 		return
@@ -120,12 +122,23 @@ func (c *linkConn) toServer(data []byte) {
 }
 
 func (c *linkConn) toClient(data []byte) {
-	if data == nil {
+	switch {
+	case data != nil:
+		c.Deliver(data)
+	case c.resets.Load():
+		c.End(&net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET})
+	default:
 		c.ended.Store(true)
 		c.End(io.EOF)
-		return
 	}
-	c.Deliver(data)
+}
+
+// Write succeeds after a HangUp, as the first write to such a socket does. The read then fails.
+func (c *linkConn) Write(p []byte) (int, error) {
+	if c.opaque.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
 }
 
 // cut closes both ends of the connection and drops the data in flight.
@@ -201,15 +214,15 @@ func isMessage(value []byte) bool {
 }
 
 // SyscallConn lets go-redis detect a closed idle connection, as it does on a socket.
-func (c *linkConn) SyscallConn() (syscall.RawConn, error) { return idleCheck{&c.ended}, nil }
+func (c *linkConn) SyscallConn() (syscall.RawConn, error) { return idleCheck{c}, nil }
 
-type idleCheck struct{ ended *atomic.Bool }
+type idleCheck struct{ conn *linkConn }
 
 func (idleCheck) Control(func(uintptr)) error    { return nil }
 func (idleCheck) Write(func(uintptr) bool) error { return nil }
 
 func (c idleCheck) Read(func(uintptr) bool) error {
-	if c.ended.Load() {
+	if c.conn.ended.Load() && !c.conn.opaque.Load() {
 		return io.EOF
 	}
 	return nil
