@@ -154,11 +154,16 @@ func (d *direct) Subscribe(ctx context.Context, channel string) PubSub {
 	return d.client.Subscribe(ctx, channel)
 }
 
-// Scan calls the client's method of that name. For ErrClosed, see verifyClosed.
+// Scan calls the client's method of that name, and again if the connection was closed. For
+// ErrClosed, see verifyClosed.
 func (d *direct) Scan(
 	ctx context.Context, cursor uint64, match string, count int64,
 ) (keys []string, next uint64, err error) {
 	keys, next, err = d.client.Scan(ctx, cursor, match, count).Result()
+	if isDisconnect(err) && d.single != nil && ctx.Err() == nil {
+		drain(d.single, mainPool)
+		keys, next, err = d.client.Scan(ctx, cursor, match, count).Result()
+	}
 	if errors.Is(err, redis.ErrClosed) && !d.confirmsClosed(ctx, match) {
 		err = errConnClosed
 	}

@@ -157,17 +157,25 @@ func (d *direct) process(ctx context.Context, c Command) Result {
 			return Result{Err: NotSent(err)}
 		}
 	}
-	if r, sent := d.processUnwatched(ctx, &c, n); sent {
+	r, sent := d.processUnwatched(ctx, &c, n)
+	if sent && !isDisconnect(r.Err) {
 		return r
 	}
-	return d.processWatched(ctx, []Command{c}, n)
+	return d.processWatched(ctx, []Command{c}, n, r.Err)
 }
 
-// processWatched is process for the only one of commands, once the naming is known.
-func (d *direct) processWatched(ctx context.Context, commands []Command, n naming) Result {
+// processWatched is process for the only one of commands, once the naming is known. If that has
+// already failed unwatched, the watch takes over from its error, failure.
+func (d *direct) processWatched(
+	ctx context.Context, commands []Command, n naming, failure error,
+) Result {
 	c := &commands[0]
-	first := func(ctx context.Context) []Result {
+	send := func(ctx context.Context) []Result {
 		return []Result{d.processVia(ctx, d.clientFor(ctx), c.key(), c.build(ctx, n))}
+	}
+	first := send
+	if failure != nil {
+		first = func(context.Context) []Result { return failAll(commands, failure) }
 	}
 	again := func(ctx context.Context) []Result {
 		if c.checksKeys() && d.poolExhausted(c.key()) { // calls that hang may have filled it
@@ -176,9 +184,9 @@ func (d *direct) processWatched(ctx context.Context, commands []Command, n namin
 				return results
 			}
 		}
-		return first(ctx)
+		return send(ctx)
 	}
-	return d.watch(ctx, commands, 0, first, again)[0]
+	return d.watch(ctx, commands, mainPool, 0, first, again)[0]
 }
 
 // processVia passes cmd, whose first key is key, to via.Process.
@@ -228,7 +236,7 @@ func (d *direct) execWatched(
 		}
 		return d.exec(ctx, via, n, commands, replicas, timeout)
 	}
-	results := d.watch(ctx, commands, timeout, send, send)
+	results := d.watch(ctx, commands, pipelinePool, timeout, send, send)
 	for _, w := range waits {
 		w.record(results)
 	}

@@ -44,7 +44,7 @@ func ReplyContains(err error, texts ...string) bool {
 func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 
 // errRepeated is the error of a command with Once that was sent again because its reply was
-// overdue. It counts as unanswered, because one of the copies may still run.
+// overdue or lost. It counts as unanswered, because one of the copies may still run.
 var errRepeated = errors.New("no reply on a pooled connection, although a new one answers")
 
 // Repeated returns the result of a command with Once that had r, but may still run again.
@@ -57,9 +57,17 @@ func (r Result) Repeated() Result {
 
 func isRepeated(err error) bool { return errors.Is(err, errRepeated) }
 
+// A resendError is why a command could not be sent again. The first copy may still run.
+type resendError struct{ error }
+
+func (e resendError) Unwrap() error { return e.error }
+
 // IsNotSent reports whether err means that a command was never sent, for
 // example because no connection was available or its context ended first.
 func IsNotSent(err error) bool {
+	if errors.As(err, new(resendError)) {
+		return false
+	}
 	return errors.Is(err, redis.ErrPoolTimeout) || errors.As(err, new(notSentError)) ||
 		isDialError(err)
 }

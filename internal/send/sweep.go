@@ -31,7 +31,7 @@ func askNewConnection(server *redis.Client, key string) (roundTrip time.Duration
 		roundTrip = time.Since(sent)
 		return errHangUp
 	}
-	c, err := cloneForCheck(server, checkTimeout, ask)
+	c, err := cloneForCheck(server, checkTimeout, func(o *redis.Options) { o.OnConnect = ask })
 	if err != nil {
 		return 0, err
 	}
@@ -49,76 +49,42 @@ var errNotAsked = errors.New("a new connection has skipped OnConnect")
 // cloneForCheck returns a clone of server whose commands get one attempt with the given timeout,
 // and do not count for the program's Limiter.
 func cloneForCheck(
-	server *redis.Client, timeout time.Duration, onConnect func(context.Context, *redis.Conn) error,
+	server *redis.Client, timeout time.Duration, change func(*redis.Options),
 ) (*redis.Client, error) {
 	return clone(server, func(o *redis.Options) {
 		o.ReadTimeout = timeout
 		o.WriteTimeout = timeout
 		o.MaxRetries = 0
 		o.Limiter = nil
-		o.OnConnect = onConnect
+		change(o)
 	})
 }
 
 // sweep starts a PING on each idle connection to server. go-redis closes those that do not answer
-// within timeout. The others are kept for a moment, so that no second PING gets them.
+// within timeout.
 func sweep(server *redis.Client, timeout time.Duration) {
-	c, err := cloneForCheck(server, timeout, server.Options().OnConnect)
-	if err == nil {
-		err = Guard(func() error { // it calls the other hooks' methods
-			c.AddHook(quietPings{})
-			return nil
-		})
-	}
+	c, err := cloneForPings(server, timeout, keepHealthy{})
 	if err != nil {
 		return
 	}
-	ctx := context.Background()
 	single, pipelined := pools(server)
 	for range single.IdleConns {
-		go Guard(func() error {
-			conn := c.Conn()
-			defer conn.Close()
-			defer time.Sleep(settleTime)
-			return conn.Ping(ctx).Err()
-		})
+		go ping(c, mainPool)
 	}
 	for range pipelined.IdleConns {
-		go Guard(func() error {
-			pipe := c.Pipeline()
-			pipe.Ping(ctx)
-			_, err := pipe.Exec(ctx)
-			return err
-		})
+		go ping(c, pipelinePool)
 	}
 }
 
-// quietPings is a hook that hides the failure of a PING from the program's hooks, which run
-// around it. A circuit breaker would otherwise open just when the pool works again.
-type quietPings struct{}
+// keepHealthy is a redis.Limiter that keeps a connection out of its pool for a moment after a reply,
+// so that no second PING gets it. Client.Conn would do that too, but it evicts the connection's
+// entries from the program's client-side cache.
+type keepHealthy struct{}
 
-func (quietPings) DialHook(next redis.DialHook) redis.DialHook { return next }
+func (keepHealthy) Allow() error { return nil }
 
-func (quietPings) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		return hideIfPing(cmd, next(ctx, cmd))
+func (keepHealthy) ReportResult(err error) {
+	if !IsUnanswered(err) {
+		time.Sleep(settleTime)
 	}
-}
-
-func (quietPings) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		if len(cmds) != 1 {
-			return next(ctx, cmds)
-		}
-		return hideIfPing(cmds[0], next(ctx, cmds))
-	}
-}
-
-// hideIfPing returns err, unless cmd is a PING. A connection's handshake needs its errors.
-func hideIfPing(cmd redis.Cmder, err error) error {
-	if cmd.Name() != "ping" {
-		return err
-	}
-	cmd.SetErr(nil)
-	return nil
 }

@@ -3,8 +3,6 @@ package send
 import (
 	"cmp"
 	"context"
-	"errors"
-	"os"
 	"runtime"
 	"slices"
 	"time"
@@ -18,6 +16,7 @@ import (
 //   - Once the call is overdue, the caller reports it to the server's poolCheck. If that finds
 //     the pool stale, the caller sends a copy, and takes the first reply. It never gives up on the
 //     original, so a Redis that is merely slow still gets its answer through.
+//   - If the call loses its connection, the caller sends a copy too: see lost.go.
 //
 // The one exception is in unwatched.go.
 
@@ -39,11 +38,14 @@ type sendCall func(context.Context) []Result
 type watch struct {
 	direct   *direct
 	commands []Command
+	pool     poolKind
 	deadline time.Time     // or zero
 	patience time.Duration // for the latest send
 
-	outcomes chan outcome // has room for all sends
+	outcomes chan outcome // has room for all sends that run at once
 	sends    int
+	resends  int           // how many of them replace a lost one
+	drained  chan struct{} // closed when the next of those is due; nil if there is none
 	running  int
 	report   overdueCall // describes the latest send
 	check    *poolCheck  // which has the report, or nil
@@ -55,15 +57,16 @@ type outcome struct {
 	took    time.Duration
 }
 
-// watch sends commands with first, and any copies with again. The server may hold their replies
-// back for blocks.
+// watch sends commands with first, and any copies with again. Both normally use pool. The server
+// may hold their replies back for blocks.
 func (d *direct) watch(
-	ctx context.Context, commands []Command, blocks time.Duration, first, again sendCall,
+	ctx context.Context, commands []Command, pool poolKind, blocks time.Duration,
+	first, again sendCall,
 ) []Result {
 	if d.single == nil && d.cluster == nil { // its connections are out of sight
 		return first(ctx)
 	}
-	w := &watch{direct: d, commands: commands, outcomes: make(chan outcome, maxSends)}
+	w := &watch{direct: d, commands: commands, pool: pool, outcomes: make(chan outcome, maxSends)}
 	w.deadline = d.deadlineOf(ctx)
 	if !w.deadline.IsZero() {
 		ctx = outlasting(ctx, w.deadline)
@@ -104,10 +107,14 @@ func leastPatience(commands []Command) time.Duration {
 }
 
 // markRepeated changes the results of commands that were sent more than once. A caller who must
-// know of that gets errRepeated.
+// know of that gets an error that counts as unanswered.
 func markRepeated(commands []Command, results []Result) {
 	for i := range commands {
-		if commands[i].Retry == Once {
+		switch err := results[i].Err; {
+		case commands[i].Retry == Repeatable:
+		case IsNotSent(err):
+			results[i].Err = resendError{err}
+		case !IsUnanswered(err):
 			results[i] = results[i].Repeated()
 		}
 	}
@@ -137,10 +144,13 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 		select {
 		case o := <-w.outcomes:
 			w.running--
-			if w.running == 0 || o.results == nil || !isSilence(o.results[0].Err) {
+			if o.results == nil || !isSilence(o.results[0].Err) || w.running == 0 && !w.prepareResend(o) {
 				return o
 			}
 			continue
+		case <-w.drained:
+			w.drained = nil
+			copyDue = true
 		case <-w.report.resend:
 			w.report.resend = nil
 			copyDue = true
@@ -153,16 +163,50 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 			timer.Reset(w.untilDeadline(w.reportOverdue()))
 		case ctx.Err() != nil || slices.ContainsFunc(w.commands, Command.unwanted):
 			return outcome{results: failAll(w.commands, errRepeated)}
-		case !w.check.room.mayStart():
+		case w.check != nil && !w.check.room.mayStart():
 			timer.Reset(w.untilDeadline(startInterval))
 		default:
 			copyDue = false
+			w.drained = nil
 			w.withdrawReport()
 			w.patience *= 2
 			w.start(ctx, again)
 			timer.Reset(w.untilDeadline(w.patience))
 		}
 	}
+}
+
+// checkIfLost returns the check of the call's server if the latest send was lost, or else nil.
+func (w *watch) checkIfLost(o outcome) *poolCheck {
+	if o.results == nil || o.results[0].Err == nil {
+		return nil
+	}
+	server := w.direct.serverOf(w.commands[0].key())
+	if server == nil {
+		return nil
+	}
+	check := w.direct.checks.of(server)
+	if !check.losses.isLost(server, w.report.sent, o.results[0].Err) {
+		return nil
+	}
+	return check
+}
+
+// prepareResend reports whether a copy follows the send that has ended with o. If so, it starts to
+// drain the pool. The call can become overdue meanwhile, because a PING may hang.
+func (w *watch) prepareResend(o outcome) bool {
+	check := w.checkIfLost(o)
+	if check == nil || !isDisconnect(o.results[0].Err) || !check.losses.mayResend(w.resends) {
+		return false
+	}
+	w.resends++
+	drained := make(chan struct{})
+	w.drained = drained
+	go func() {
+		defer close(drained)
+		drain(check.server, w.pool)
+	}()
+	return true
 }
 
 // isSilence reports whether err leaves hope that another send gets a reply.
@@ -181,7 +225,7 @@ func (w *watch) untilDeadline(d time.Duration) time.Duration {
 func (w *watch) reportOverdue() time.Duration {
 	key := w.commands[0].key()
 	server := w.direct.serverOf(key)
-	if server == nil || w.sends == maxSends {
+	if server == nil || w.sends-w.resends == maxSends {
 		return maxCheckInterval
 	}
 	if w.check == nil {
@@ -203,14 +247,14 @@ func (w *watch) withdrawReport() {
 
 // end finishes the watch, whose caller returns with last.
 //
-// If the client's own timeout has ended the call, its report stays for a while. That timeout may be
-// too short for a check, and would otherwise use up a lease's attempts on one connection each.
+// If the call is lost, its report stays for a while. The client's timeout may be too short for a
+// check, and would otherwise use up a lease's attempts on one connection each.
 func (w *watch) end(last outcome) {
 	switch {
 	case w.running > 0:
 		w.withdrawReport()
 		go w.awaitAbandoned(w.direct.abandoned.add(w.commands))
-	case last.results != nil && errors.Is(last.results[0].Err, os.ErrDeadlineExceeded):
+	case w.checkIfLost(last) != nil:
 		w.reportOverdue()
 		time.AfterFunc(maxCheckInterval, w.withdrawReport)
 	default:

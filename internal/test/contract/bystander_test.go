@@ -106,6 +106,12 @@ var bystanderFaults = map[string]bystanderFault{
 			failed: 10, dials: ownDials + bystanderIdle, hookErrors: bystanderIdle,
 		},
 	},
+	"closed connections": {
+		begin: onLink((*redistest.Link).HangUp), allowed: experience{dials: ownDials, hookErrors: 4},
+	},
+	"reset connections": {
+		begin: onLink((*redistest.Link).Reset), allowed: experience{dials: ownDials, hookErrors: 4},
+	},
 	"outage": { // the locks' own requests fail, each after several dials
 		begin: onLink((*redistest.Link).Down), end: onLink((*redistest.Link).Up),
 		allowed: experience{failed: getsPerSecond, waits: getsPerSecond, dials: 400, hookErrors: 1500},
@@ -142,6 +148,7 @@ var bystanderClients = map[string]bystanderClient{
 		prepare:      (*bystander).fillPool,
 		renewalDials: true,
 	},
+	"slow dials":      {prepare: func(b *bystander) { b.link.SetDialRoundTrips(redistest.TLSRoundTrips) }},
 	"observing hook":  {prepare: (*bystander).observe},
 	"circuit breaker": {always: true, prepare: (*bystander).addBreaker},
 }

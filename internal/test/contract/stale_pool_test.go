@@ -27,6 +27,8 @@ const (
 var staleFaults = map[string]func(*redistest.Link){
 	"silent":  (*redistest.Link).Silence,
 	"demoted": (*redistest.Link).Demote,
+	"closed":  (*redistest.Link).HangUp,
+	"reset":   (*redistest.Link).Reset,
 }
 
 // A staleLock is a lock that is held.
@@ -166,7 +168,7 @@ func silenceAndAdd(
 }
 
 // withStalePools runs test for every kind of lock and every fault, with n locks held. All
-// connections have just become stale, and Redis is 10 ms away.
+// connections have just become stale. Redis is 10 ms away, and dials are as slow as with TLS.
 func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Server, []staleLock)) {
 	idle := uint32(stalePool)
 	if !redistest.Long() {
@@ -183,6 +185,7 @@ func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Serv
 						fillPools(t, client, idle)
 					}
 					for _, s := range servers {
+						s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
 						fault(s.Link)
 					}
 					test(t, servers, held)
@@ -193,7 +196,7 @@ func withStalePools(t *testing.T, n int, test func(*testing.T, []*redistest.Serv
 }
 
 func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
-	for _, n := range []int{1, 20} {
+	for _, n := range []int{1, 2, 20} {
 		withStalePools(t, n, func(t *testing.T, _ []*redistest.Server, held []staleLock) {
 			time.Sleep(2 * staleTTL)
 			for _, l := range held {
@@ -237,6 +240,7 @@ func TestPromiseLeaseOutlivesMinIdleConns(t *testing.T) {
 						held := staleKinds["Mutex"](t, []redis.UniversalClient{client}, 30)
 						s.Link.SetDelay(5 * time.Millisecond)
 						takeConnections(t, client, size)()
+						s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
 						fault(s.Link)
 						time.Sleep(2 * staleTTL)
 						for _, l := range held {

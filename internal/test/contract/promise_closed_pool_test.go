@@ -1,0 +1,253 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests close pooled connections without the client's knowledge, as an idle timeout does
+// under TLS. That is routine, so a program must notice nothing.
+
+var closingFaults = map[string]func(*redistest.Link){
+	"closed": (*redistest.Link).HangUp,
+	"reset":  (*redistest.Link).Reset,
+}
+
+// idleClient returns a client with go-redis's defaults for one CPU, whose pools are full. Redis is
+// 10 ms away.
+func idleClient(t *testing.T, s *redistest.Server, change ...func(*redis.Options)) *redis.Client {
+	s.Link.SetReplicas(1)
+	s.Link.SetDelay(5 * time.Millisecond)
+	s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+	client := s.Client(append(change, func(o *redis.Options) { o.PoolSize = idlePool })...)
+	time.Sleep(time.Second) // for MinIdleConns
+	fillPools(t, client, idlePool)
+	return client
+}
+
+const idlePool = redis.DefaultPipelinePoolSize
+
+// An idleCall runs work under a lock.
+type idleCall func(context.Context, redis.UniversalClient, contextCall, warlock.Option) error
+
+var idleCalls = map[string]idleCall{
+	"Mutex": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+		return warlock.NewMutex(c, locktest.Key, staleTTL, o).Do(ctx, f)
+	},
+	"try": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+		m := warlock.NewMutex(c, locktest.Key, staleTTL, o)
+		if !m.TryLock() {
+			return errors.New("TryLock has failed")
+		}
+		return errors.Join(f(ctx), m.UnlockContext(ctx))
+	},
+	"Keyed": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+		return warlock.NewKeyed(c, locktest.Prefix, staleTTL, o).Do(ctx, "a", f)
+	},
+	"DoAll": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+		return warlock.NewKeyed(c, locktest.Prefix, staleTTL, o).DoAll(ctx, []string{"a", "b"}, f)
+	},
+	"limit": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+		return warlock.Do(ctx, c, locktest.Key, staleTTL, f, o, warlock.WithLimit(2))
+	},
+	"WAIT": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+		return warlock.Do(ctx, c, locktest.Key, staleTTL, f, o, warlock.WithReplicas(1))
+	},
+}
+
+// The connections are closed before the acquisition, before a renewal, and before the release.
+func TestPromiseIdleTimeoutGoesUnnoticed(t *testing.T) {
+	for clientName, c := range map[string]struct {
+		option func(*redis.Options)
+		hooked bool
+	}{
+		"default":      {option: func(*redis.Options) {}},
+		"hook":         {option: func(*redis.Options) {}, hooked: true},
+		"no retries":   {option: locktest.NoRetries},
+		"FIFO":         {option: func(o *redis.Options) { o.PoolFIFO = true }},
+		"MinIdleConns": {option: func(o *redis.Options) { o.MinIdleConns = idlePool / 2 }},
+	} {
+		for faultName, fault := range closingFaults {
+			for name, call := range idleCalls {
+				t.Run(clientName+"/"+faultName+"/"+name, func(t *testing.T) {
+					redistest.AllowPoolWaits(t)
+					redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+						client := idleClient(t, s, c.option)
+						if c.hooked {
+							client.AddHook(redistest.Hook{})
+						}
+						callThrough(t, client, call, func() {
+							fillPools(t, client, idlePool)
+							fault(s.Link)
+						})
+					})
+				})
+			}
+		}
+	}
+}
+
+// callThrough makes call twice, because a client's first request takes another path. It calls
+// fault before each step.
+func callThrough(t *testing.T, client *redis.Client, call idleCall, fault func()) {
+	var log redistest.Log
+	for range 2 {
+		fault()
+		mustMatch(t, call(t.Context(), client, func(context.Context) error {
+			time.Sleep(time.Second)
+			fault()
+			time.Sleep(staleTTL) // which ends between two renewals
+			fault()
+			return nil
+		}, warlock.WithLogger(log.Logger())), nil)
+		time.Sleep(staleTTL)
+	}
+	if log.String() != "" {
+		t.Errorf("logged:\n%s", &log)
+	}
+}
+
+func TestQuorumThroughAnIdleTimeout(t *testing.T) {
+	for name, fault := range closingFaults {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				servers, clients := staleServers(t, s, "quorum")
+				var log redistest.Log
+				m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL,
+					warlock.QuorumPersistent(), warlock.WithLogger(log.Logger()))
+				try := tryLockErr(m.TryLockContext)
+				for _, call := range []contextCall{try, m.UnlockContext, try, m.UnlockContext} {
+					for i, s := range servers {
+						fillPools(t, clients[i], idlePool)
+						s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+						fault(s.Link)
+					}
+					mustMatch(t, call(t.Context()), nil)
+					time.Sleep(2 * time.Second)
+				}
+				if log.String() != "" {
+					t.Errorf("logged:\n%s", &log)
+				}
+			})
+		})
+	}
+}
+
+func TestListAfterAnIdleTimeout(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := idleClient(t, s)
+		m := mutexOf(client)
+		locktest.Lock(t, m)
+		s.Link.HangUp()
+		found := 0
+		for _, err := range warlock.List(t.Context(), client, "") {
+			mustMatch(t, err, nil)
+			found++
+		}
+		if found != 1 {
+			t.Errorf("found %d locks, want 1", found)
+		}
+		locktest.Unlock(t, m)
+	})
+}
+
+// However many connections are closed, a try takes as long as the program's first command would on
+// a new client, and a circuit breaker sees one failure.
+func TestClosedConnectionsCostOneDial(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := idleClient(t, s)
+		start := time.Now()
+		s.Client().Ping(t.Context())
+		want := time.Since(start)
+		var failures, dials atomic.Int64
+		client.AddHook(countErrors(&failures))
+		client.AddHook(countDials(&dials))
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		s.Link.HangUp()
+		locktest.Begin(t, tryLockErr(m.TryLockContext)).SucceedsAfter(want, want)
+		locktest.Unlock(t, m)
+		time.Sleep(staleTTL)
+		if failures.Load() != 1 || dials.Load() != 1 {
+			t.Errorf("hooks saw %d errors and %d dials, want 1 of each", failures.Load(), dials.Load())
+		}
+	})
+}
+
+// The program keeps the main pool in use, so only the connections for pipelines time out.
+func TestClosedPoolLeavesTheOtherAlone(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := idleClient(t, s)
+		s.Link.HangUp()
+		held := staleKinds["Keyed"](t, []redis.UniversalClient{client}, 1)[0]
+		takeConnections(t, client, idlePool)()
+		before := client.PoolStats()
+		time.Sleep(2 * staleTTL)
+		if uses := client.PoolStats().Hits - before.Hits; uses > 0 {
+			t.Errorf("the main pool was used %d times", uses)
+		}
+		mustMatch(t, held.release(t.Context()), nil)
+	})
+}
+
+// A proxy accepts connections although its server is down, and closes each at the first script.
+func TestServerThatClosesEveryConnectionIsNoFlood(t *testing.T) {
+	const tries, extraPerSecond, seconds = 300, 3, 3
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(locktest.NoRetries)
+		scripts := redistest.CountScripts(client)
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		scripts.Store(0)
+		s.Link.InjectFaults(func(int) redistest.Fault { return redistest.Disconnected })
+		for range tries {
+			_, err := warlock.Inspect(t.Context(), client, locktest.Key)
+			mustMatch(t, err, warlock.ErrUnavailable)
+			time.Sleep(seconds * time.Second / tries)
+		}
+		if n, limit := scripts.Load(), int64(tries+(extraPerSecond+1)*seconds); n > limit { // 1 check
+			t.Errorf("%d scripts were sent, want at most %d", n, limit)
+		}
+	})
+}
+
+// Maintenance closes all connections again and again, also while requests are in flight.
+func TestBusyClientThroughClosedConnections(t *testing.T) {
+	for name, fault := range closingFaults {
+		t.Run(name, func(t *testing.T) {
+			redistest.AllowPoolWaits(t)
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				var log redistest.Log
+				k := warlock.NewKeyed(idleClient(t, s), locktest.Prefix, staleTTL,
+					warlock.WithLogger(log.Logger()))
+				var group sync.WaitGroup
+				for i := range 600 {
+					if i%150 == 0 {
+						fault(s.Link)
+					}
+					group.Go(func() {
+						if ran, err := k.TryDo(t.Context(), fmt.Sprint(i), noWork); !ran || err != nil {
+							t.Errorf("try %d: %v, %v", i, ran, err)
+						}
+					})
+					time.Sleep(2 * time.Millisecond)
+				}
+				group.Wait()
+				if log.String() != "" {
+					t.Errorf("logged:\n%s", &log)
+				}
+			})
+		})
+	}
+}
