@@ -44,3 +44,22 @@ func TestProbeOfAForbiddenLock(t *testing.T) {
 		w.Unregister()
 	})
 }
+
+// Each wait is over before a subscription's handshake could be.
+func TestShortWaitsShareOneSubscription(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(5 * time.Millisecond)
+		s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+		b := newSubscriber(s.Client())
+		for range 40 {
+			id, _ := b.NewID("")
+			w := listen(b, id, prober(t, b))
+			time.Sleep(5 * time.Millisecond)
+			w.Unregister()
+			time.Sleep(100 * time.Millisecond)
+		}
+		if n, _ := b.Subscription(); n != 1 || !b.Active() {
+			t.Errorf("%d subscriptions, active: %v; want one that is active", n, b.Active())
+		}
+	})
+}

@@ -22,6 +22,7 @@ type session struct {
 	conn     *subscription // nil between two subscriptions
 	unprobed bool          // no probe has arrived on conn yet
 	failure  error         // why the subscriber closed conn, or nil
+	latest   Prober        // of the latest wait
 
 	// A subscription is misplaced if it is on a different server than the locks.
 	misplacedAt time.Time // when the last one was detected
@@ -165,13 +166,13 @@ func (sub *Subscriber) onSubscribe(s *session, conn *subscription) {
 
 // probe sends a probe through the server of one waiter's lock. If that fails or
 // is slow, it tries other waiters' locks, because the failure may affect only one
-// lock or one cluster node. If all fail, it closes conn. If nobody is waiting, it
-// ends the session. After ctx ends, it returns within the client's timeouts.
+// lock or one cluster node. If all fail, it closes conn. After ctx ends, it returns
+// within the client's timeouts.
 func (sub *Subscriber) probe(ctx context.Context, s *session, conn *subscription) {
 	const maxProbers = 8
 	var err error
 	var late []<-chan error
-	for _, prober := range sub.probersOrStop(s, maxProbers) {
+	for _, prober := range sub.probers(s, maxProbers) {
 		probeCtx, cancel := context.WithTimeout(ctx, replyTimeout/maxProbers)
 		var result <-chan error
 		result, err = send.Wait(probeCtx, func() error { return prober.Probe(ctx, sub.name) })
@@ -196,14 +197,13 @@ func (sub *Subscriber) probe(ctx context.Context, s *session, conn *subscription
 	conn.abort()
 }
 
-// probersOrStop returns the probers of up to limit random waiters. If nobody is
-// waiting, the subscription cannot be tested, so it stops the subscriber until
-// the next wait.
-func (sub *Subscriber) probersOrStop(s *session, limit int) (probers []Prober) {
+// probers returns the probers of up to limit random waiters, or that of the latest wait if there
+// are none. Waits may be shorter than a handshake, and must not cost a subscription each.
+func (sub *Subscriber) probers(s *session, limit int) (probers []Prober) {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	if sub.session == s && sub.waiting == 0 {
-		sub.stopLocked()
+		return []Prober{s.latest}
 	}
 	for _, r := range sub.inOrderLocked() {
 		if r.waiting && r.prober != nil {

@@ -94,6 +94,7 @@ func (r *registration) waitLocked(lock Prober) {
 		go sub.serve(ctx, sub.session)
 	}
 	r.prober = lock
+	sub.session.latest = lock
 }
 
 // Suspend ends the wait. The ID stays registered, because it holds the lock.
