@@ -155,11 +155,19 @@ func TestCommandsArePointers(t *testing.T) {
 
 // A go-redis whose clones share the original's options must not have the program's changed.
 func TestCloneThatSharesItsOptions(t *testing.T) {
-	client := redis.NewClient(&redis.Options{})
-	defer client.Close()
-	changed := false
-	got, err := send.ChangeClone(client, client, func(*redis.Options) { changed = true })
-	if got != client || err == nil || changed {
-		t.Errorf("got %p, %v, changed: %v; want the original and an error", got, err, changed)
+	shared := new(redis.Options)
+	err := send.ChangeClone(shared, func() *redis.Options { return shared }, honorDeadlines)
+	if err == nil || shared.ContextTimeoutEnabled || shared.WriteTimeout != 0 {
+		t.Errorf("got %v and %+v, want an error and no change", err, shared)
 	}
 }
+
+// If Options returns a copy, the clone would ignore the deadlines that its callers rely on.
+func TestCloneThatCopiesItsOptions(t *testing.T) {
+	copied := func() *redis.Options { return new(redis.Options) }
+	if send.ChangeClone(copied(), copied, honorDeadlines) == nil {
+		t.Error("a change to a copy has succeeded")
+	}
+}
+
+func honorDeadlines(o *redis.Options) { o.ContextTimeoutEnabled = true }

@@ -91,7 +91,7 @@ func withDeadlines(c *redis.Client) (*redis.Client, error) {
 	return clone(c, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 }
 
-var errSharedOptions = errors.New("a clone of the client shares its options")
+var errFixedOptions = errors.New("a clone of the client cannot have other options")
 
 // clone returns a client that shares c's connections and current hooks but has modified options.
 // On an error, as when go-redis gives the clone no options of its own, it returns c unchanged.
@@ -101,17 +101,29 @@ func clone(c *redis.Client, change func(*redis.Options)) (*redis.Client, error) 
 		cloned = c.WithTimeout(c.Options().ReadTimeout)
 		return nil
 	})
+	if err == nil {
+		err = changeClone(c.Options(), cloned.Options, change)
+	}
 	if err != nil {
 		return c, err
 	}
-	return changeClone(c, cloned, change)
+	return cloned, nil
 }
 
-func changeClone(c, cloned *redis.Client, change func(*redis.Options)) (*redis.Client, error) {
-	if cloned.Options() == c.Options() {
-		return c, errSharedOptions
+// changeClone applies change to what a clone's Options method returns. It fails if that is the
+// original's options, or only a copy of the clone's.
+func changeClone(
+	original *redis.Options, options func() *redis.Options, change func(*redis.Options),
+) error {
+	o := options()
+	if o == original {
+		return errFixedOptions
 	}
-	cloned.Options().WriteTimeout = c.Options().WriteTimeout
-	change(cloned.Options())
-	return cloned, nil
+	o.WriteTimeout++ // a change that can be read back, whatever change does
+	if options().WriteTimeout != o.WriteTimeout {
+		return errFixedOptions
+	}
+	o.WriteTimeout = original.WriteTimeout
+	change(o)
+	return nil
 }
