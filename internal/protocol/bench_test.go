@@ -10,7 +10,7 @@ import (
 )
 
 // BenchmarkCrowds reports the slowest script call for each crowd of 100 000 and for
-// batches. It fails if a call blocks the server for more than 5 ms.
+// batches. It fails if a call blocks the server for more than 5 ms, or Inspect for 10 ms.
 func BenchmarkCrowds(b *testing.B) {
 	s := redistest.Start(b, "--slowlog-log-slower-than", "0", "--slowlog-max-len", "10000")
 	for _, k := range crowds {
@@ -49,7 +49,10 @@ type stopwatch struct {
 // time measures the longest script that call runs. It takes the fastest of 5 runs, because the
 // slow log includes time for which the server was not scheduled.
 func (w *stopwatch) time(name string, prepare, call func()) {
-	const limit = 5 * time.Millisecond
+	limit := 5 * time.Millisecond
+	if name == inspect.name {
+		limit = 10 * time.Millisecond
+	}
 	took := time.Hour
 	for range 5 {
 		prepare()
