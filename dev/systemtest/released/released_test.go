@@ -11,7 +11,7 @@ import (
 )
 
 // release is the commit of the last release.
-const release = "db33777"
+const release = "4e76bdd5"
 
 // A decision is an intended difference from the last release.
 type decision struct {

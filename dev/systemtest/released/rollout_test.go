@@ -36,7 +36,9 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 	t.Parallel()
 	const withoutQuorums = "0ff5970"
 	programs := make(map[string]command)
-	versions := []string{withoutQuorums, "2f313a0", "4c8d611", "783923d", "d9a6384", release, "today"}
+	versions := []string{
+		withoutQuorums, "2f313a0", "4c8d611", "783923d", "d9a6384", "db33777", release, "today",
+	}
 	for _, version := range versions {
 		if version != "today" {
 			needCommit(t, version)
