@@ -5,16 +5,19 @@ package send
 // the newest release. Do not add to this list: describe the limit in docs/clients.md instead.
 //
 //   - A client from WithTimeout has Options of its own, and changes to them take effect, although
-//     go-redis calls that undefined behavior. If they are shared, [clone] writes nothing. Stale
+//     go-redis calls that undefined behavior. If they are shared or copied, [clone] fails. Stale
 //     connections then stay open, and all commands are watched. TestAssumeCloneHasOwnOptions.
-//   - Such a clone starts with a copy of the original's hooks, which [sweep] adds to.
+//   - Such a clone starts with a copy of the original's hooks, which [cloneForPings] adds to.
 //     TestAssumeCloneHasOwnHooks.
 //   - A private field holds the hooks. Without it, [HasHooks] reports true.
 //     TestAssumeHooksAreReadable.
 //   - A private field of an AutoPipeliner holds its client. Without it, [Underlying] treats the
 //     AutoPipeliner as a wrapper that it cannot see into. TestAssumeAutoPipelinerHoldsItsClient.
-//   - A timeout and READONLY close a connection, and other error replies do not. [sweep] and
-//     [readOnlyLimiter] get rid of stale connections that way. TestAssumeErrorsCloseConnections.
+//   - A missing reply and READONLY close a connection, which PoolStats.StaleConns counts. Other
+//     error replies do not. [sweep], [drain] and [readOnlyLimiter] get rid of stale connections
+//     that way. TestAssumeErrorsCloseConnections.
+//   - A Limiter gets a result before the connection returns to its pool. Otherwise a sweep may
+//     miss connections: see [keepHealthy]. TestAssumeLimiterRunsBeforeRelease.
 //   - PoolStats.Misses counts the commands that have had to dial: see [dials].
 //     TestAssumeMissesCountDials.
 //   - A PubSub dials a connection outside the pools, once, when it is first used: see

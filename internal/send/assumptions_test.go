@@ -3,6 +3,7 @@ package send_test
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"reflect"
@@ -286,17 +287,9 @@ func testCloneSharesPools(t *testing.T, s *redistest.Server) {
 	}
 }
 
-// pingOnConn sends a PING through a Conn, and closes that.
-func pingOnConn(ctx context.Context, client *redis.Client) error {
-	conn := client.Conn()
-	defer conn.Close()
-	return conn.Ping(ctx).Err()
-}
-
 // waysToPing lists the ways in which a command can get a connection.
 var waysToPing = map[string]func(context.Context, *redis.Client) error{
 	"Process":  pingAlone,
-	"Conn":     pingOnConn,
 	"Pipeline": pingPipelined,
 }
 
@@ -393,6 +386,11 @@ var connectionFailures = map[string]struct {
 		is:     func(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) },
 		closes: 1,
 	},
+	"a closed connection": {
+		cause:  (*redistest.Link).HangUp,
+		is:     func(err error) bool { return errors.Is(err, io.EOF) },
+		closes: 1,
+	},
 	"READONLY": {
 		cause:  func(l *redistest.Link) { l.SetError("READONLY You can't write to a replica.") },
 		is:     redis.IsReadOnlyError,
@@ -422,8 +420,34 @@ func TestAssumeErrorsCloseConnections(t *testing.T) {
 				if want := 1 - failure.closes; int64(idle) != want {
 					t.Errorf("%s now leaves %d idle connections, want %d", name, idle, want)
 				}
+				stale := client.PoolStats().StaleConns + pipelinePoolStats(t, client).StaleConns
+				if int64(stale) != failure.closes {
+					t.Errorf("%s now counts %d StaleConns, want %d", name, stale, failure.closes)
+				}
 			})
 		}
+	}
+}
+
+// onResult is a redis.Limiter that allows everything.
+type onResult func()
+
+func (onResult) Allow() error         { return nil }
+func (f onResult) ReportResult(error) { f() }
+
+func TestAssumeLimiterRunsBeforeRelease(t *testing.T) {
+	for name, pool := range bothPools {
+		subtestInBubble(t, name, func(t *testing.T, s *redistest.Server) {
+			client := s.Client()
+			mustSucceed(t, pool.ping(t.Context(), client))
+			inUse := false
+			clone := client.WithTimeout(time.Second)
+			clone.Options().Limiter = onResult(func() { inUse = pool.stats(t, client).IdleConns == 0 })
+			mustSucceed(t, pool.ping(t.Context(), clone))
+			if !inUse {
+				t.Error("a Limiter no longer gets the result while the connection is in use")
+			}
+		})
 	}
 }
 

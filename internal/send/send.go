@@ -7,7 +7,7 @@
 //
 //  1. Every command goes through the user's client, so that its hooks and
 //     overridden methods see it. The exceptions are WAIT on a cluster (see
-//     [direct.sendToMaster]) and the PINGs of a [poolCheck].
+//     [direct.sendToMaster]) and the commands that test connections.
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. A caller that uses [Wait] returns when its context ends.
 //  4. Each goroutine that this package starts exits when its command finishes.
@@ -15,8 +15,8 @@
 //  6. A script for a lock only grants if its keys have the client's one prefix:
 //     see prefix.go.
 //  7. The program shares the client, so dials and blocked connections are bounded, and a
-//     connection is closed only if it fails: see stale.go, readonly.go and [waitLimits].
-//     unwatched.go has the one exception.
+//     connection is closed only if it fails: see stale.go, lost.go, readonly.go and
+//     [waitLimits]. unwatched.go has the one exception.
 //
 // assumptions.go lists what the package relies on that go-redis does not promise.
 package send

@@ -76,9 +76,9 @@ func sweep(server *redis.Client, timeout time.Duration) {
 	}
 }
 
-// keepHealthy is a redis.Limiter that keeps a connection out of its pool for a moment after a reply,
-// so that no second PING gets it. Client.Conn would do that too, but it evicts the connection's
-// entries from the program's client-side cache.
+// keepHealthy is a redis.Limiter that keeps a connection out of its pool for a moment after a
+// reply, so that no second PING gets it. Client.Conn would do that too, but it evicts the
+// connection's entries from the program's client-side cache.
 type keepHealthy struct{}
 
 func (keepHealthy) Allow() error { return nil }

@@ -69,7 +69,7 @@ func TestCanceledWaitReportsLastError(t *testing.T) {
 		client := s.Client(failFast)
 		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
 		s.Link.InjectFaults(func(n int) redistest.Fault {
-			if n == 1 {
+			if n <= lostSends {
 				return redistest.Disconnected
 			}
 			return redistest.Dropped
@@ -109,11 +109,11 @@ func TestUnlockSurvivesLostReply(t *testing.T) {
 }
 
 // A renewal is due after a third of the TTL. If it fails, it is retried a sixth of the TTL later.
-// If it hangs, it is sent again sooner.
+// If it hangs or loses its connection, it is sent again sooner.
 func TestFailedRenewalIsRetried(t *testing.T) {
 	for name, fault := range map[string]redistest.Fault{
 		"request lost": redistest.Dropped, "reply lost": redistest.Unanswered,
-		"disconnected": redistest.Disconnected,
+		"disconnected": redistest.Disconnected, "proxy error": redistest.ProxyError,
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -123,7 +123,10 @@ func TestFailedRenewalIsRetried(t *testing.T) {
 				s.Link.FailNext(1, fault)
 				first := l.Deadline()
 				retry := resentAfter
-				if fault == redistest.Disconnected {
+				switch fault {
+				case redistest.Disconnected:
+					retry = 0
+				case redistest.ProxyError:
 					retry = ttl / 6
 				}
 				redistest.After(t, ttl/3+retry, func() bool { return l.Deadline().After(first) },

@@ -31,37 +31,55 @@ func idleClient(t *testing.T, s *redistest.Server, change ...func(*redis.Options
 	s.Link.SetDelay(5 * time.Millisecond)
 	s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
 	client := s.Client(append(change, func(o *redis.Options) { o.PoolSize = idlePool })...)
-	time.Sleep(time.Second) // for MinIdleConns
-	fillPools(t, client, idlePool)
+	refillPools(t, client)
 	return client
 }
 
-const idlePool = redis.DefaultPipelinePoolSize
+const (
+	idlePool  = redis.DefaultPipelinePoolSize
+	lostSends = 4 // how often a request is sent if it keeps losing its connection
+)
+
+// refillPools is like fillPools for a client that may have closed connections, or MinIdleConns. It
+// leaves more connections in each pool than a request could use up by being repeated.
+func refillPools(t *testing.T, client redis.UniversalClient) {
+	ping := func(p redis.Pipeliner) error { return p.Ping(t.Context()).Err() }
+	for range 2 { // the first round may fail
+		for range idlePool {
+			go client.Ping(t.Context())
+			go client.Pipelined(t.Context(), ping)
+		}
+		time.Sleep(300 * time.Millisecond)
+	}
+	if s := client.PoolStats(); min(s.IdleConns, s.PipelineStats.IdleConns) <= lostSends {
+		t.Fatalf("the pools have %d and %d idle connections", s.IdleConns, s.PipelineStats.IdleConns)
+	}
+}
 
 // An idleCall runs work under a lock.
-type idleCall func(context.Context, redis.UniversalClient, contextCall, warlock.Option) error
+type idleCall func(context.Context, *redis.Client, contextCall, warlock.Option) error
 
 var idleCalls = map[string]idleCall{
-	"Mutex": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+	"Mutex": func(ctx context.Context, c *redis.Client, f contextCall, o warlock.Option) error {
 		return warlock.NewMutex(c, locktest.Key, staleTTL, o).Do(ctx, f)
 	},
-	"try": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+	"try": func(ctx context.Context, c *redis.Client, f contextCall, o warlock.Option) error {
 		m := warlock.NewMutex(c, locktest.Key, staleTTL, o)
 		if !m.TryLock() {
 			return errors.New("TryLock has failed")
 		}
 		return errors.Join(f(ctx), m.UnlockContext(ctx))
 	},
-	"Keyed": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+	"Keyed": func(ctx context.Context, c *redis.Client, f contextCall, o warlock.Option) error {
 		return warlock.NewKeyed(c, locktest.Prefix, staleTTL, o).Do(ctx, "a", f)
 	},
-	"DoAll": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+	"DoAll": func(ctx context.Context, c *redis.Client, f contextCall, o warlock.Option) error {
 		return warlock.NewKeyed(c, locktest.Prefix, staleTTL, o).DoAll(ctx, []string{"a", "b"}, f)
 	},
-	"limit": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+	"limit": func(ctx context.Context, c *redis.Client, f contextCall, o warlock.Option) error {
 		return warlock.Do(ctx, c, locktest.Key, staleTTL, f, o, warlock.WithLimit(2))
 	},
-	"WAIT": func(ctx context.Context, c redis.UniversalClient, f contextCall, o warlock.Option) error {
+	"WAIT": func(ctx context.Context, c *redis.Client, f contextCall, o warlock.Option) error {
 		return warlock.Do(ctx, c, locktest.Key, staleTTL, f, o, warlock.WithReplicas(1))
 	},
 }
@@ -88,7 +106,7 @@ func TestPromiseIdleTimeoutGoesUnnoticed(t *testing.T) {
 							client.AddHook(redistest.Hook{})
 						}
 						callThrough(t, client, call, func() {
-							fillPools(t, client, idlePool)
+							refillPools(t, client)
 							fault(s.Link)
 						})
 					})
@@ -105,9 +123,8 @@ func callThrough(t *testing.T, client *redis.Client, call idleCall, fault func()
 	for range 2 {
 		fault()
 		mustMatch(t, call(t.Context(), client, func(context.Context) error {
-			time.Sleep(time.Second)
 			fault()
-			time.Sleep(staleTTL) // which ends between two renewals
+			time.Sleep(staleTTL)
 			fault()
 			return nil
 		}, warlock.WithLogger(log.Logger())), nil)
@@ -129,7 +146,7 @@ func TestQuorumThroughAnIdleTimeout(t *testing.T) {
 				try := tryLockErr(m.TryLockContext)
 				for _, call := range []contextCall{try, m.UnlockContext, try, m.UnlockContext} {
 					for i, s := range servers {
-						fillPools(t, clients[i], idlePool)
+						refillPools(t, clients[i])
 						s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
 						fault(s.Link)
 					}
@@ -203,7 +220,8 @@ func TestClosedPoolLeavesTheOtherAlone(t *testing.T) {
 
 // A proxy accepts connections although its server is down, and closes each at the first script.
 func TestServerThatClosesEveryConnectionIsNoFlood(t *testing.T) {
-	const tries, extraPerSecond, seconds = 300, 3, 3
+	const calls, seconds = 300, 3
+	const limit = calls + seconds*lostSends // each second has one call's resends, and one check
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(locktest.NoRetries)
 		scripts := redistest.CountScripts(client)
@@ -211,12 +229,12 @@ func TestServerThatClosesEveryConnectionIsNoFlood(t *testing.T) {
 		locktest.LockOnce(t, m)
 		scripts.Store(0)
 		s.Link.InjectFaults(func(int) redistest.Fault { return redistest.Disconnected })
-		for range tries {
+		for range calls {
 			_, err := warlock.Inspect(t.Context(), client, locktest.Key)
 			mustMatch(t, err, warlock.ErrUnavailable)
-			time.Sleep(seconds * time.Second / tries)
+			time.Sleep(seconds * time.Second / calls)
 		}
-		if n, limit := scripts.Load(), int64(tries+(extraPerSecond+1)*seconds); n > limit { // 1 check
+		if n := scripts.Load(); n > limit {
 			t.Errorf("%d scripts were sent, want at most %d", n, limit)
 		}
 	})
@@ -250,4 +268,60 @@ func TestBusyClientThroughClosedConnections(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The request has taken the lock, and its copy finds no connection. The ID must still be released.
+func TestLostRequestThatCannotBeResent(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(locktest.NoRetries)
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		client.AddHook(refuseDials(time.Second))
+		s.Link.FailNext(1, redistest.Disconnected)
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		if s.Get(locktest.Key) == "" {
+			t.Fatal("the request has not run")
+		}
+		redistest.Within(t, 2*time.Second, keyIsGone(s), "the ID is released")
+	})
+}
+
+// A circuit breaker's refusal is no reply either, but says nothing about the connections.
+func TestRefusalByAHookIsNotResent(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := idleClient(t, s, locktest.NoRetries)
+		locktest.LockOnce(t, mutexOf(client))
+		var commands atomic.Int64
+		client.AddHook(around(func(func() error) error {
+			commands.Add(1)
+			return errors.New("the circuit breaker is open")
+		}))
+		_, err := warlock.Inspect(t.Context(), client, locktest.Key)
+		mustMatch(t, err, warlock.ErrUnavailable)
+		time.Sleep(staleTTL)
+		if n := commands.Load(); n != 1 {
+			t.Errorf("the hook saw %d commands, want 1", n)
+		}
+	})
+}
+
+// A renewal hangs in the pool for pipelines, so the healthy main pool is swept too.
+func TestSweepKeepsTheClientSideCache(t *testing.T) {
+	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) {
+			o.ClientSideCacheConfig = &redis.ClientSideCacheConfig{MaxEntries: 100}
+		})
+		s.Do("SET", "cached", "value")
+		s.Link.SetDelay(time.Millisecond)
+		s.Link.SetReplicas(1)
+		held := staleKinds["WithReplicas"](t, []redis.UniversalClient{client}, 1)[0]
+		s.Link.Silence()
+		mustMatch(t, client.Get(t.Context(), "cached").Err(), nil)
+		time.Sleep(staleTTL)
+		start := time.Now()
+		if err := client.Get(t.Context(), "cached").Err(); err != nil || time.Since(start) > 0 {
+			t.Errorf("GET: %v after %v, want the cached value", err, time.Since(start))
+		}
+		mustMatch(t, held.release(t.Context()), nil)
+	})
 }

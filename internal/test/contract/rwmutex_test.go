@@ -380,7 +380,7 @@ func TestReadersWhoseRepliesAreLost(t *testing.T) {
 		locktest.RUnlock(t, rw)
 		locktest.AssertOnlyFences(t, s)
 
-		link.FailNext(1, redistest.Disconnected)
+		link.FailNext(lostSends, redistest.Disconnected)
 		if ok, err := rw.TryRLockContext(t.Context()); ok || err == nil {
 			t.Errorf("TryRLockContext: %v, %v, want an error", ok, err)
 		}

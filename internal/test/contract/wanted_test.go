@@ -361,7 +361,7 @@ func TestWantedAfterAFailedCheck(t *testing.T) {
 		time.Sleep(wantedTTL / 2) // the first renewal loads its script
 		waiter := locktest.Begin(t, locktest.NewMutex(s, wantedTTL).LockContext)
 		link.InjectFaults(func(n int) redistest.Fault {
-			return map[int]redistest.Fault{2: redistest.Disconnected}[n]
+			return map[int]redistest.Fault{2: redistest.ProxyError}[n]
 		})
 		locktest.WaitExactly(t, wantedTTL/2, wanted, "the holder is notified")
 		logged := func() bool { return log.Count("could not check for waiters") == 1 }
