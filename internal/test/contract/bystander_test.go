@@ -81,6 +81,9 @@ const ownDials = redis.DefaultPipelinePoolSize + 10
 // getsPerSecond is how many GETs are affected if go-redis takes one more second to dial again.
 const getsPerSecond = int64(time.Second / bystanderInterval)
 
+// Closed connections may all be replaced, but fail too few requests to open a circuit breaker.
+var afterClosing = experience{dials: bystanderIdle, hookErrors: 4}
+
 var bystanderFaults = map[string]bystanderFault{
 	"none": {},
 	"pause": {
@@ -106,12 +109,8 @@ var bystanderFaults = map[string]bystanderFault{
 			failed: 10, dials: ownDials + bystanderIdle, hookErrors: bystanderIdle,
 		},
 	},
-	"closed connections": {
-		begin: onLink((*redistest.Link).HangUp), allowed: experience{dials: ownDials, hookErrors: 4},
-	},
-	"reset connections": {
-		begin: onLink((*redistest.Link).Reset), allowed: experience{dials: ownDials, hookErrors: 4},
-	},
+	"closed connections": {begin: onLink((*redistest.Link).HangUp), allowed: afterClosing},
+	"reset connections":  {begin: onLink((*redistest.Link).Reset), allowed: afterClosing},
 	"outage": { // the locks' own requests fail, each after several dials
 		begin: onLink((*redistest.Link).Down), end: onLink((*redistest.Link).Up),
 		allowed: experience{failed: getsPerSecond, waits: getsPerSecond, dials: 400, hookErrors: 1500},
