@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"time"
 
 	"github.com/warlock-go/warlock/dev/chaos/checker"
@@ -77,7 +78,11 @@ func (w *world) injectIntoProcess(f Fault) {
 	case Fill:
 		w.eachProcess(f, (*process).fillPools)
 	case Drop:
-		w.eachProcess(f, (*process).dropLinks)
+		w.eachLink(f, (*link).dropLocked)
+	case Close:
+		w.eachLink(f, (*link).closeLocked)
+	case Reset:
+		w.eachLink(f, (*link).forgetLocked)
 	default:
 		w.addLinkFault(f, x)
 	}
@@ -90,6 +95,20 @@ func (w *world) eachProcess(f Fault, do func(*process)) {
 			do(p)
 		}
 	}
+}
+
+// eachLink calls do for each link of the processes that f hits, with the link's mutex held.
+func (w *world) eachLink(f Fault, do func(*link)) {
+	w.eachProcess(f, func(p *process) {
+		p.mu.Lock()
+		links := slices.Clone(p.links)
+		p.mu.Unlock()
+		for _, l := range links {
+			l.mu.Lock()
+			do(l)
+			l.mu.Unlock()
+		}
+	})
 }
 
 // addLinkFault degrades the links that f affects.

@@ -293,6 +293,7 @@ func (a *attempt) refused(err error, c choices) {
 	if !expected && a.process.profile != retries {
 		a.RecordProblem("the call failed: %v", err)
 	}
+	a.checkCallError(err)
 	a.logf("did not get the lock: %v", err)
 	a.record()
 }
@@ -361,6 +362,9 @@ func (a *attempt) extend(by time.Duration) {
 	ctx, cancel := context.WithTimeout(a.process.ctx, a.process.plan.TTL)
 	defer cancel()
 	err := a.Held.Extend(ctx, by)
+	if p := a.process.plan; err != nil && p.onlyCloses() && p.mustKeep(a.Op) {
+		a.RecordProblem("Extend failed although new connections work: %v", err)
+	}
 	a.logf("extends its lease by %v: %v", by, err)
 }
 

@@ -2,12 +2,15 @@ package sim
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
 	"os"
+	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -33,6 +36,7 @@ type link struct {
 	last          [2]time.Time // arrival time of the last frame, by direction
 	blackholed    bool         // frames are silently dropped
 	cut           bool         // both ends know that the link is broken
+	refusing      bool         // requests are discarded, and answered by a reset
 	noReply       bool         // the next reply is lost, and the link breaks
 	handshakeDone [2]bool      // the handshake frame has passed, by direction
 	subscribed    bool         // the process receives notifications on this link
@@ -48,12 +52,19 @@ const (
 
 func (d direction) String() string { return [...]string{"->", "<-"}[d] }
 
-// dial connects a process to a site's server. Neither it nor the handshake takes
-// any time, because a go-redis subscription holds a mutex meanwhile, and time in
-// a bubble does not advance while a goroutine waits for a mutex.
-func (p *process) dial(site int) (net.Conn, error) {
+// dial connects a process to a site's server. The plan's DialTrips include go-redis's
+// handshake, whose frames take no time: see resubscribing.
+func (p *process) dial(ctx context.Context, site int) (net.Conn, error) {
 	number := p.nextLink(site)
 	rng := p.newRand(uint64(p.number), uint64(number), 1)
+	late := time.Duration(p.number)*time.Microsecond + time.Duration(number)
+	if d := p.plan.dialTime(); d > 0 && !resubscribing() {
+		select {
+		case <-time.After(d + late):
+		case <-ctx.Done():
+			return nil, &net.OpError{Op: "dial", Err: ctx.Err()}
+		}
+	}
 	s := p.serverOf(site)
 	w := p.linkFaultAt(p.slot, site)
 	if p.dead.Load() || s.down.Load() || w != nil && w.partitioned {
@@ -67,9 +78,21 @@ func (p *process) dial(site int) (net.Conn, error) {
 	p.addLink(l)
 	s.redis.Serve(l.remote)
 	l.logf(p, "", "dials %s: link %s", s.name, l.name)
-	return &lateConn{
-		Conn: l.client, late: time.Duration(p.number)*time.Microsecond + time.Duration(number),
-	}, nil
+	return &lateConn{Conn: l.client, late: late}, nil
+}
+
+// resubscribing reports whether the caller is go-redis reconnecting a subscription. That must take
+// no time: it holds a mutex that Close needs, and time in a bubble does not advance while a
+// goroutine waits for a mutex. The library discards that connection anyway.
+func resubscribing() bool {
+	var stack [64]uintptr
+	callers := runtime.CallersFrames(stack[:runtime.Callers(0, stack[:])])
+	for {
+		caller, more := callers.Next()
+		if found := strings.HasSuffix(caller.Function, "(*PubSub).reconnect"); found || !more {
+			return found
+		}
+	}
 }
 
 // nextLink returns the number of a new link. After Drop, a quorum dials all its servers at
@@ -117,7 +140,8 @@ func (c *lateConn) Write(p []byte) (int, error) {
 	var frame []byte
 	frame, c.unsent = cutWholeCommands(append(c.unsent, p...))
 	if len(frame) > 0 {
-		if _, err := c.Conn.Write(frame); err != nil {
+		// As with TCP, a write succeeds after the server has closed its end.
+		if _, err := c.Conn.Write(frame); err != nil && !errors.Is(err, io.ErrClosedPipe) {
 			return 0, err
 		}
 	}
@@ -249,7 +273,7 @@ func asRedis7(p []byte) []byte {
 // arrive delivers a frame. A paused receiver gets it when it resumes.
 func (l *link) arrive(d direction, p []byte) {
 	if d == up {
-		if !l.server.deferIfFrozen(func() { l.arrive(d, p) }) {
+		if !l.refuses() && !l.server.deferIfFrozen(func() { l.arrive(d, p) }) {
 			l.server.receive(l, p)
 		}
 		return

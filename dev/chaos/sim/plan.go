@@ -50,8 +50,9 @@ type Plan struct {
 	Pool      int  // size of each client's main and pipeline pools, or 0 for the defaults
 	FIFO      bool // the pools reuse their oldest idle connection
 	FirstSlot int  // slot 0 has the client options that this slot usually has
+	DialTrips int  // round trips that a dial takes
 
-	// For a quorum whose servers have unequal latencies.
+	// For distant servers.
 	Distances []time.Duration // extra one-way delay by site, or nil
 	Regions   bool            // Distances is rotated by slot, as if in different regions
 	Burst     time.Duration   // if not 0, ops begin and unlock just after its multiples
@@ -85,8 +86,9 @@ func (p *Plan) String() string {
 // topology describes the servers and the kinds of lock for String.
 func (p *Plan) topology() (s string) {
 	if p.Quorum {
-		s += " of one quorum" + p.distances()
+		s += " of one quorum"
 	}
+	s += p.distances()
 	if p.RunIDs {
 		s += ", with run IDs"
 	}
@@ -108,6 +110,9 @@ func (p *Plan) topology() (s string) {
 	}
 	if p.FIFO {
 		s += ", used in FIFO order"
+	}
+	if p.DialTrips > 0 {
+		s += fmt.Sprintf(", dials of %d round trips", p.DialTrips)
 	}
 	return s
 }
@@ -188,6 +193,8 @@ const (
 	HideRunID                     // scripts may not use INFO
 	Fill                          // the process fills its pools with idle links
 	Drop                          // its open links drop all traffic; new ones work
+	Close                         // its open links are closed: a write succeeds, a read gets EOF
+	Reset                         // its open links answer the next request with a reset
 	numKinds
 )
 
@@ -229,8 +236,10 @@ var kinds = [numKinds]struct {
 	Revert:    {"restart, old snapshot", oneSite, 0, 500 * time.Millisecond, checker.HitsMinority},
 	HideRunID: {"no INFO in scripts", oneSite, 0, 0, checker.HitsMinority},
 	// Only from addStaleFault.
-	Fill: {"pools filled", oneProcess, 0, 0, checker.DelaysMessages},
-	Drop: {"links dropped", oneProcess, 0, 0, checker.DelaysMessages},
+	Fill:  {"pools filled", oneProcess, 0, 0, checker.DelaysMessages},
+	Drop:  {"links dropped", oneProcess, 0, 0, checker.DelaysMessages},
+	Close: {"links closed", oneProcess, 0, 0, checker.DelaysMessages},
+	Reset: {"links reset", oneProcess, 0, 0, checker.DelaysMessages},
 }
 
 const (
@@ -298,6 +307,7 @@ func (p *Plan) drawFeatures() {
 	p.drawStalePools()
 	p.drawLinger()
 	p.drawTries()
+	p.drawClosedPools()
 }
 
 // drawRetention draws the retention time, which is 0 in half of the runs. With

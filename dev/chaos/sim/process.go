@@ -202,10 +202,10 @@ func (p *process) makeLocks() {
 func (p *process) clientOptions(site int) *redis.Options {
 	o := &redis.Options{
 		Addr: "127.0.0.1:" + strconv.Itoa(6379+site),
-		Dialer: func(context.Context, string, string) (net.Conn, error) {
-			return p.dial(site)
+		Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return p.dial(ctx, site)
 		},
-		DialerRetries: 1, // see dial
+		DialerRetries: 1, // see resubscribing
 		ReadTimeout:   500 * time.Millisecond, WriteTimeout: 500 * time.Millisecond,
 		// No backoff jitter: go-redis does not use the run's seed.
 		MinRetryBackoff: 8 * time.Millisecond, MaxRetryBackoff: 8 * time.Millisecond,

@@ -10,9 +10,9 @@ import (
 	"github.com/warlock-go/warlock/dev/chaos/checker"
 )
 
-// From seed FirstStale on, the only faults are Move and Drop, each just after the pools were
-// filled. New connections always work, so no lease may be lost and every release must get
-// through, however many pooled connections are stale.
+// From seed FirstStale on, the only faults are Move, Drop, Close and Reset, each just after the
+// pools were filled. New connections always work, so no lease may be lost and every release must
+// get through, however many pooled connections are stale.
 const FirstStale = 20_000_000_000
 
 const (
@@ -24,10 +24,10 @@ const (
 	// to time out, or for a lease that was renewed on time to expire.
 	maxReleaseDelay = 3 * time.Second
 
-	// fillTime is how long before a fault the pools are filled.
+	// fillTime is how long before a fault the pools are filled, apart from slow dials.
 	fillTime = 50 * time.Millisecond
 
-	// untilEnd is the length of Fill and Drop: a stale connection may stay unused for ever.
+	// untilEnd is the length of these faults: a stale connection may stay unused for ever.
 	untilEnd = time.Hour
 )
 
@@ -51,13 +51,19 @@ func newStalePlan(seed uint64) *Plan {
 		p.Reads, p.Acquire, p.Durable = pick(r, 0, 0.5), r.IntN(3) == 0, r.IntN(4) == 0
 		p.Limits, p.MixedLocks = pick(r, nil, nil, []int{2}), r.IntN(2) == 0
 	}
+	p.drawStaleFaults(r, Move, Drop)
+	p.drawClosedStale()
+	return p
+}
+
+// drawStaleFaults adds one or two faults of the given kinds.
+func (p *Plan) drawStaleFaults(r *rand.Rand, from ...Kind) {
 	at := p.Pause
 	for range 1 + r.IntN(2) {
-		at += time.Duration(r.Int64N(int64(ttl)))
-		p.addStaleFault(pick(r, Move, Drop), at, pick(r, AllSlots, r.IntN(p.Processes)))
-		at += ttl // every lease has been renewed since
+		at += time.Duration(r.Int64N(int64(p.TTL)))
+		p.addStaleFault(pick(r, from...), at, pick(r, AllSlots, r.IntN(p.Processes)))
+		at += p.TTL // every lease has been renewed since
 	}
-	return p
 }
 
 const (
@@ -82,16 +88,16 @@ func (p *Plan) drawStalePools() {
 	p.addStaleFault(kind, time.Duration(r.Int64N(int64(p.span()))), r.IntN(p.Processes))
 }
 
-// addStaleFault fills the pools at the given time. Then it drops the links of slot, or moves
+// addStaleFault fills the pools at the given time. Then it breaks the links of slot, or moves
 // the address of every site.
 func (p *Plan) addStaleFault(k Kind, at time.Duration, slot int) {
 	if k == Move {
 		slot = AllSlots
 	}
 	p.Faults = append(p.Faults, Fault{Kind: Fill, At: at, For: untilEnd, Slot: slot})
-	at += fillTime
-	if k == Drop {
-		p.Faults = append(p.Faults, Fault{Kind: Drop, At: at, For: untilEnd, Slot: slot})
+	at += fillTime + 2*p.dialTime()
+	if k != Move {
+		p.Faults = append(p.Faults, Fault{Kind: k, At: at, For: untilEnd, Slot: slot})
 		return
 	}
 	for site := range p.Sites {
@@ -132,17 +138,8 @@ func (p *process) fillPools() {
 	}
 }
 
-// dropLinks makes the process's open links lose every frame, and tells neither end.
-func (p *process) dropLinks() {
-	p.mu.Lock()
-	links := slices.Clone(p.links)
-	p.mu.Unlock()
-	for _, l := range links {
-		l.mu.Lock()
-		l.blackholed = true
-		l.mu.Unlock()
-	}
-}
+// dropLocked makes the link lose every frame, and tells neither end.
+func (l *link) dropLocked() { l.blackholed = true }
 
 // watchLeases keeps updating w.lastSeen and w.fullPools until the load and its leases have ended.
 func (w *world) watchLeases() {
@@ -216,9 +213,12 @@ func (w *world) couldRelease(h *checker.History, o *checker.Op) checker.Instant 
 	return from
 }
 
+// mustKeep reports whether nothing in the plan may end o's lease before its unlock.
+func (p *Plan) mustKeep(o *checker.Op) bool { return p.Stale || p.onlyCloses() && !o.Limited }
+
 // checkUnlockError reports an unlock that failed although its context was live.
 func (a *attempt) checkUnlockError(err error) {
-	if a.process.plan.Stale && err != nil && !errors.Is(err, context.Canceled) {
+	if a.process.plan.mustKeep(a.Op) && err != nil && !errors.Is(err, context.Canceled) {
 		a.RecordProblem("the unlock failed although new connections work: %v", err)
 	}
 }
@@ -226,9 +226,6 @@ func (a *attempt) checkUnlockError(err error) {
 // checkStale finds leases that were lost, or that Redis still had long after their last
 // unlock. No fault is an exemption.
 func (w *world) checkStale(h *checker.History) []checker.Violation {
-	if !w.plan.Stale {
-		return nil
-	}
 	lost := &checker.Findings{Checker: "stale lease"}
 	late := &checker.Findings{Checker: "stale release"}
 	last := make(map[string]checker.Instant) // by ID, which readers and hand-offs share
@@ -237,9 +234,10 @@ func (w *world) checkStale(h *checker.History) []checker.Violation {
 	}
 	for _, o := range h.Ops {
 		switch {
+		case !w.plan.mustKeep(o):
 		case o.Lost != 0 || o.Taken:
 			lost.Add(o.Key, "%s was lost although new connections work", o)
-		case o.UnlockCalled != 0 && o.UnlockCalled == last[o.ID]:
+		case w.plan.Stale && o.UnlockCalled != 0 && o.UnlockCalled == last[o.ID]:
 			if d := w.lastSeen[o.ID].Since(w.couldRelease(h, o)); d > maxReleaseDelay {
 				late.Add(o.Key, "%s was still in Redis %v after it could be released", o, d)
 			}
