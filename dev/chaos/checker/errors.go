@@ -37,7 +37,7 @@ func (h *History) hurried(o *Op) bool {
 	if h.Servers > 0 && h.isCold(o) {
 		enough = h.roundTrips(coldQuorumTrips)
 	}
-	return o.Patience > 0 && o.Patience < maxHandOff+enough
+	return o.Patience > 0 && o.Patience < maxHandOff+h.DialTime+enough
 }
 
 // isCold reports whether o was called before a majority had answered a ballot of its process.

@@ -27,6 +27,8 @@ type History struct {
 	Goroutines int // locking goroutines per process
 	// LinkDelay is the fault-free one-way latency from a process to its farthest server.
 	LinkDelay time.Duration
+	// DialTime is how long a new connection takes without a fault.
+	DialTime time.Duration
 	// ReplicaLag is the longest fault-free wait for replica acknowledgments.
 	ReplicaLag time.Duration
 	// Servers is the number of servers in the quorum, or 0 without a quorum.

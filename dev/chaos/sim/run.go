@@ -77,6 +77,7 @@ func newWorld(plan *Plan) *world {
 		TTL: plan.TTL, Keys: w.keys, Goroutines: plan.Goroutines, Began: w.now(),
 		ReplicaLag: plan.awaitedLag(),
 		LinkDelay:  plan.farthest(),
+		DialTime:   plan.dialTime(),
 		Servers:    plan.servers(),
 		Permits:    plan.limit(),
 	})
