@@ -122,19 +122,23 @@ func (l *link) hangUpLocked(err error) {
 // the lock busy or run out of time, but not blame Redis, unless it was too short for a reply.
 func (a *attempt) checkCallError(err error) {
 	p := a.process.plan
-	if err == nil || !p.onlyCloses() || a.process.hurried(a.Patience) {
+	if err == nil || !p.onlyCloses() {
 		return
 	}
 	ended := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
-	if a.Unavailable || !ended && !errors.Is(err, warlock.ErrNotAcquired) {
+	expected := ended || errors.Is(err, warlock.ErrNotAcquired)
+	if a.Unavailable {
+		expected = p.hurried(a.Patience)
+	}
+	if !expected {
 		a.RecordProblem("the call failed although new connections work: %v", err)
 	}
 }
 
-// hurried reports whether a call's time limit is too short to find one link dead, dial, and send
+// hurried reports whether a call's time limit is too short for go-redis's own retries, a dial, and
 // the requests of a process's first lock.
-func (p *process) hurried(limit time.Duration) bool {
-	const trips = 8
-	trip := 2*roundTrip + 2*p.plan.farthest() + p.plan.awaitedLag()
-	return limit > 0 && limit < p.plan.dialTime()+trips*trip
+func (p *Plan) hurried(limit time.Duration) bool {
+	const backoffs, trips = 3, 8
+	trip := 2*roundTrip + 2*p.farthest() + p.awaitedLag()
+	return limit > 0 && limit < backoffs*retryBackoff+p.dialTime()+trips*trip
 }

@@ -197,6 +197,9 @@ func (p *process) makeLocks() {
 	}
 }
 
+// retryBackoff is how long go-redis waits before it retries a command.
+const retryBackoff = 8 * time.Millisecond
+
 // clientOptions returns the client options for a site. They vary by slot, as they
 // would between services.
 func (p *process) clientOptions(site int) *redis.Options {
@@ -208,7 +211,7 @@ func (p *process) clientOptions(site int) *redis.Options {
 		DialerRetries: 1, // see resubscribing
 		ReadTimeout:   500 * time.Millisecond, WriteTimeout: 500 * time.Millisecond,
 		// No backoff jitter: go-redis does not use the run's seed.
-		MinRetryBackoff: 8 * time.Millisecond, MaxRetryBackoff: 8 * time.Millisecond,
+		MinRetryBackoff: retryBackoff, MaxRetryBackoff: retryBackoff,
 		DisableIdentity:          true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	}
