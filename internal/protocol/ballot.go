@@ -265,6 +265,9 @@ func (l *Lock) runEpochScript(
 	var delays backoff.Backoff
 	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
 		reply, err = l.runKeys(ctx, send.Once, epochScript, opts, []any{EpochKey}, args)
+		if first := firstReply(err); first != nil { // a late copy is as harmless as after a retry
+			reply, err = first, nil
+		}
 		if err == nil {
 			l.served.Store(true) // for the epoch key only: locks may need more permissions
 			return reply, nil

@@ -139,7 +139,7 @@ func TestQuorumThroughAnIdleTimeout(t *testing.T) {
 	for name, fault := range closingFaults {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				servers, clients := staleServers(t, s, "quorum")
+				servers, clients := staleServers(t, s, "quorum", locktest.NoRetries)
 				var log redistest.Log
 				m := warlock.NewQuorumMutex(clients, locktest.Key, staleTTL,
 					warlock.QuorumPersistent(), warlock.WithLogger(log.Logger()))
