@@ -9,8 +9,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/warlock-go/warlock/dev/chaos/checker"
 	"github.com/warlock-go/warlock/internal/bubble"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // A link is a connection from a process to a server. The scheduler delivers each
@@ -53,12 +52,12 @@ const (
 func (d direction) String() string { return [...]string{"->", "<-"}[d] }
 
 // dial connects a process to a site's server. The plan's DialTrips include go-redis's
-// handshake, whose frames take no time: see resubscribing.
+// handshake, whose frames take no time: see [redistest.Resubscribing].
 func (p *process) dial(ctx context.Context, site int) (net.Conn, error) {
 	number := p.nextLink(site)
 	rng := p.newRand(uint64(p.number), uint64(number), 1)
 	late := time.Duration(p.number)*time.Microsecond + time.Duration(number)
-	if d := p.plan.dialTime(); d > 0 && !resubscribing() {
+	if d := p.plan.dialTime(); d > 0 && !redistest.Resubscribing() {
 		select {
 		case <-time.After(d + late):
 		case <-ctx.Done():
@@ -79,20 +78,6 @@ func (p *process) dial(ctx context.Context, site int) (net.Conn, error) {
 	s.redis.Serve(l.remote)
 	l.logf(p, "", "dials %s: link %s", s.name, l.name)
 	return &lateConn{Conn: l.client, late: late}, nil
-}
-
-// resubscribing reports whether the caller is go-redis reconnecting a subscription. That must take
-// no time: it holds a mutex that Close needs, and time in a bubble does not advance while a
-// goroutine waits for a mutex. The library discards that connection anyway.
-func resubscribing() bool {
-	var stack [64]uintptr
-	callers := runtime.CallersFrames(stack[:runtime.Callers(0, stack[:])])
-	for {
-		caller, more := callers.Next()
-		if found := strings.HasSuffix(caller.Function, "(*PubSub).reconnect"); found || !more {
-			return found
-		}
-	}
 }
 
 // nextLink returns the number of a new link. After Drop, a quorum dials all its servers at

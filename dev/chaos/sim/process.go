@@ -208,7 +208,7 @@ func (p *process) clientOptions(site int) *redis.Options {
 		Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return p.dial(ctx, site)
 		},
-		DialerRetries: 1, // see resubscribing
+		DialerRetries: 1, // see dial
 		ReadTimeout:   500 * time.Millisecond, WriteTimeout: 500 * time.Millisecond,
 		// No backoff jitter: go-redis does not use the run's seed.
 		MinRetryBackoff: retryBackoff, MaxRetryBackoff: retryBackoff,

@@ -50,7 +50,7 @@ func (l *Link) Client(s *Server, change ...func(*redis.Options)) *redis.Client {
 // Dialer wraps dial so that its connections go over l.
 func (l *Link) Dialer(dial DialFunc) DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if l.current().down || resubscribing() {
+		if l.current().down || Resubscribing() {
 			return nil, refused(network)
 		}
 		if err := l.awaitDial(ctx); err != nil {
@@ -85,10 +85,10 @@ func (l *Link) awaitDial(ctx context.Context) error {
 	}
 }
 
-// resubscribing reports whether the caller is go-redis reconnecting a PubSub in
+// Resubscribing reports whether the caller is go-redis reconnecting a PubSub in
 // a bubble. It holds a mutex while it does, so a slow handshake would deadlock
 // the bubble with a call to Close. The library discards that connection anyway.
-func resubscribing() bool {
+func Resubscribing() bool {
 	var stack [64]uintptr
 	callers := runtime.CallersFrames(stack[:runtime.Callers(0, stack[:])])
 	for more := InVirtualTime(); more; {
