@@ -4,9 +4,11 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -82,6 +84,24 @@ func (ca *Cert) sign(template *x509.Certificate) *Cert {
 	return c
 }
 
+// ClientTLS returns the configuration of a client that trusts ca and presents own. It uses only
+// their files, so it also works in another process.
+func ClientTLS(ca, own *Cert) (*tls.Config, error) {
+	pair, err := tls.LoadX509KeyPair(own.File, own.KeyFile)
+	if err != nil {
+		return nil, err
+	}
+	trusted, err := os.ReadFile(ca.File)
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(trusted) {
+		return nil, fmt.Errorf("%s has no certificate", ca.File)
+	}
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}, nil
+}
+
 // A TLSServer is a real server with a second port, which uses TLS and requires a client
 // certificate. Addr and Admin do not use TLS.
 type TLSServer struct {
@@ -93,16 +113,16 @@ type TLSServer struct {
 // the test if the server is built without TLS.
 func StartTLS(tb TB, ca, own *Cert, args ...string) TLSServer {
 	tb.Helper()
-	addr, tls := tlsArgs(tb, ca, own)
-	return TLSServer{Start(tb, append(tls, args...)...), addr}
+	addr, flags := tlsArgs(tb, ca, own)
+	return TLSServer{Start(tb, append(flags, args...)...), addr}
 }
 
 // StartTLSCluster is like StartTLS for a cluster of two nodes.
 func StartTLSCluster(tb TB, ca, own *Cert) (nodes [2]TLSServer) {
 	tb.Helper()
 	for i := range nodes {
-		addr, tls := tlsArgs(tb, ca, own)
-		nodes[i] = TLSServer{StartNode(tb, append(tls, "--tls-cluster", "yes")...), addr}
+		addr, flags := tlsArgs(tb, ca, own)
+		nodes[i] = TLSServer{StartNode(tb, append(flags, "--tls-cluster", "yes")...), addr}
 	}
 	Cluster(tb, nodes[0].asPeer(), nodes[1].asPeer())
 	return nodes
@@ -111,9 +131,9 @@ func StartTLSCluster(tb TB, ca, own *Cert) (nodes [2]TLSServer) {
 // StartTLSSentinel is like StartTLS for a Sentinel that monitors s under the name master.
 func (s TLSServer) StartTLSSentinel(master string, ca, own *Cert) TLSServer {
 	s.tb.Helper()
-	addr, tls := tlsArgs(s.tb, ca, own)
-	tls = append(tls, "--tls-replication", "yes")
-	return TLSServer{s.asPeer().StartSentinel(master, tls...), addr}
+	addr, flags := tlsArgs(s.tb, ca, own)
+	flags = append(flags, "--tls-replication", "yes")
+	return TLSServer{s.asPeer().StartSentinel(master, flags...), addr}
 }
 
 // Reconfigure makes s present own and trust the clients of ca, and disconnects all but Admin.
@@ -122,6 +142,17 @@ func (s TLSServer) Reconfigure(ca, own *Cert) {
 	s.Do("CONFIG", "SET", "tls-cert-file", own.File, "tls-key-file", own.KeyFile,
 		"tls-ca-cert-file", ca.File)
 	s.Do("CLIENT", "KILL", "LADDR", s.TLSAddr)
+}
+
+// Connections returns the IDs of the connections to the TLS port, except for subscriptions.
+func (s TLSServer) Connections() (ids []string) {
+	s.tb.Helper()
+	for line := range strings.Lines(fmt.Sprint(s.Do("CLIENT", "LIST", "TYPE", "normal"))) {
+		if strings.Contains(line, " laddr="+s.TLSAddr+" ") {
+			ids = append(ids, strings.TrimPrefix(strings.Fields(line)[0], "id="))
+		}
+	}
+	return ids
 }
 
 // asPeer returns s as other servers address it.
