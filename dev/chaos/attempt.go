@@ -223,5 +223,9 @@ func (a *attempt) unlock(c choices) {
 	a.worker.send(message{Op: a.Op})
 	err := a.Locker.UnlockContext(ctx)
 	a.RecordUnlock(now(), err)
+	canceled := c.canceled && errors.Is(err, context.Canceled)
+	if err != nil && !canceled && usesTLS(a.worker.Backend) {
+		a.RecordProblem("UnlockContext: %v", err)
+	}
 	a.Released = a.Released && a.Limit == 0 // Do only logs a failed release
 }

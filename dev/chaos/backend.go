@@ -19,6 +19,9 @@ const (
 	sentinel   = "Sentinel"           // a master, two replicas, three Sentinels
 	cluster    = "Cluster"            // three masters with a replica each
 
+	tlsSingle  = "single, TLS"  // one server with TLS and an idle timeout
+	tlsCluster = "Cluster, TLS" // two such masters
+
 	quorum3 = "quorum of 3" // independent servers with settable clocks;
 	quorum5 = "quorum of 5" // a majority grants a lock
 )
@@ -31,6 +34,9 @@ type backend struct {
 	servers   []*redistest.Server
 	sentinels []*redistest.Server
 	address   *address // where the clients of a pair connect; nil for other kinds
+
+	tlsServers []redistest.TLSServer // the same as servers, or nil without TLS
+	ca, cert   *redistest.Cert       // servers and clients present cert
 }
 
 func newBackend(t *testbed, kind string) *backend {
@@ -47,6 +53,8 @@ func newBackend(t *testbed, kind string) *backend {
 		b.startSentinels(t)
 	case cluster:
 		b.startCluster(t)
+	case tlsSingle, tlsCluster:
+		b.startTLS(t)
 	case quorum3, quorum5:
 		for range quorumSize(kind) {
 			b.servers = append(b.servers, redistest.StartWithClock(t))
@@ -214,6 +222,8 @@ func (b *backend) addrs() (addrs []string) {
 	switch b.kind {
 	case pair:
 		return []string{b.address.String()}
+	case tlsSingle, tlsCluster:
+		return []string{b.tlsServers[0].TLSAddr}
 	case sentinel:
 		known = b.sentinels
 	}
@@ -223,8 +233,11 @@ func (b *backend) addrs() (addrs []string) {
 	return addrs
 }
 
-// dialable returns all addresses that a client may dial.
+// dialable returns all addresses that a client may dial through a proxy.
 func (b *backend) dialable() (addrs []string) {
+	if usesTLS(b.kind) {
+		return nil // its clients keep go-redis's dialer
+	}
 	if b.kind == pair {
 		return b.addrs()
 	}

@@ -45,6 +45,10 @@ var (
 	noReplicas     = fault{"NOREPLICAS", (*scenarioRun).noReplicas}
 	readOnly       = fault{"READONLY", (*scenarioRun).readOnly}
 
+	stall     = fault{"stall in a burst", (*scenarioRun).stall}
+	quietIdle = fault{"quiet, idle timeout", (*scenarioRun).quietIdle}
+	quietKill = fault{"quiet, CLIENT KILL", (*scenarioRun).quietKill}
+
 	restartKept  = fault{"restart, kept", (*scenarioRun).restartKept}
 	restartEmpty = fault{"restart, empty", (*scenarioRun).restartEmpty}
 

@@ -51,3 +51,30 @@ func TestInvalid(t *testing.T) {
 		}
 	}
 }
+
+// A run with TLS is invalid unless idle connections were closed and a hold outlasted the TTL.
+func TestInvalidWithTLS(t *testing.T) {
+	r := &scenarioRun{
+		scenario: &scenario{backend: tlsSingle, load: load{Permits: 1}}, plan: new(plan),
+	}
+	for _, c := range []struct {
+		closed int
+		held   time.Duration
+		want   string
+	}{
+		{1, tlsTTL + 1, ""},
+		{0, tlsTTL + 1, "no idle connection was closed"},
+		{1, tlsTTL, "no hold outlasted the TTL"},
+	} {
+		r.closedIdle = c.closed
+		o := &checker.Op{Granted: 1}
+		o.Checked.At = o.Granted.Add(c.held)
+		v := &verdict{
+			Report:  &checker.Report{Kinds: map[string]int{semaphore: 1}},
+			history: &checker.History{Ops: []*checker.Op{o}},
+		}
+		if got := r.invalid(v); got != c.want {
+			t.Errorf("%d closed, held for %v: %q, want %q", c.closed, c.held, got, c.want)
+		}
+	}
+}

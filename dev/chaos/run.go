@@ -49,6 +49,7 @@ type scenarioRun struct {
 	store      *Store
 	fault      string // name of the current fault
 	faultCount int
+	closedIdle int // fewest idle connections closed in either half of the quiet spell
 
 	failovers []failover
 	unwatch   func() // stops watchClock
@@ -84,7 +85,7 @@ func newScenarioRun(ctx context.Context, t *testbed, sc *scenario, p *plan) *sce
 		rng:   rand.New(rand.NewPCG(p.seed, name.Sum64())),
 		store: newStore(len(lockKeys)),
 		recorder: checker.NewRecorder(&checker.History{
-			TTL: ttl, Keys: lockKeys, Goroutines: goroutines,
+			TTL: sc.ttl(), Keys: lockKeys, Goroutines: goroutines,
 			Servers: quorumSize(sc.backend), Began: now(),
 		}),
 	}
@@ -115,7 +116,8 @@ func (r *scenarioRun) setUp() {
 		return &job{
 			Process: process, Slot: slot, Seed: r.seed, Backend: r.backend.kind,
 			Addrs: r.backend.addrs(), Proxies: r.network.proxiesOf(slot), Store: socket,
-			TTL: ttl, Keys: r.keys, Load: r.scenario.load,
+			TTL: r.ttl(), Keys: r.keys, Load: r.scenario.load,
+			CA: r.backend.ca, Cert: r.backend.cert,
 		}
 	}
 	r.Cleanup(r.workers.killAll)
@@ -134,16 +136,23 @@ func (r *scenarioRun) injectFaults() {
 			break
 		}
 		r.waitUntil(now().Add(pause))
-		f := r.scenario.faults[r.rng.IntN(len(r.scenario.faults))]
-		r.fault = f.name
-		r.progress(f.name, r.recorder.Grants())
-		f.inject(r)
-		r.faultCount++
+		r.inject(r.scenario.faults[r.rng.IntN(len(r.scenario.faults))])
 		if r.ctx.Err() != nil {
 			return
 		}
 	}
 	r.waitUntil(end)
+	if r.last != nil && r.ctx.Err() == nil {
+		r.inject(*r.last)
+		r.wait(time.Second) // the load must work afterward
+	}
+}
+
+func (r *scenarioRun) inject(f fault) {
+	r.fault = f.name
+	r.progress(f.name, r.recorder.Grants())
+	f.inject(r)
+	r.faultCount++
 }
 
 // finish stops the load, looks for leaks and checks the history.
@@ -223,10 +232,10 @@ func (r *scenarioRun) leakedKeys() []checker.Violation {
 	f := &checker.Findings{Checker: "leaks"}
 	// A fence outlives its lease by two minutes, or longer if the clock was set
 	// back behind its tokens.
-	const most = ttl + 4*time.Minute
+	most := r.ttl() + 4*time.Minute
 	for _, server := range r.backend.masters() {
 		var left []string
-		poll(2*ttl+3*time.Second, func() bool {
+		poll(2*r.ttl()+3*time.Second, func() bool {
 			left = nil
 			for _, key := range server.Keys() {
 				switch d := server.TTL(key); {

@@ -10,7 +10,16 @@ type scenario struct {
 	load      load
 	linkDelay time.Duration // one-way latency between workers and servers
 	faults    []fault
-	killAtEnd bool // end the run by killing all workers at once
+	killAtEnd bool   // end the run by killing all workers at once
+	last      *fault // injected once after the planned time, however short that is; or nil
+}
+
+// ttl returns the TTL of the scenario's locks.
+func (sc *scenario) ttl() time.Duration {
+	if usesTLS(sc.backend) {
+		return tlsTTL
+	}
+	return ttl
 }
 
 // usual is the default load. The holds of long last long enough to need renewals.
@@ -81,6 +90,12 @@ var scenarios = []scenario{
 	{name: "retained, storm", backend: single, load: retained, faults: stormFaults},
 	{name: "permits", backend: single, load: load{Hold: 400 * time.Millisecond, Permits: 3},
 		faults: []fault{killWorkers, stopWorkers, cutLinks, dropReplies, killPubSub}},
+	{name: "tls, idle", backend: tlsSingle, load: usual, faults: routineFaults, last: &quietIdle},
+	{name: "tls, killed", backend: tlsSingle, load: usual, faults: routineFaults, last: &quietKill},
+	{name: "tls, permits", backend: tlsSingle, load: load{Hold: 400 * time.Millisecond, Permits: 3},
+		faults: routineFaults, last: &quietIdle},
+	{name: "tls, cluster", backend: tlsCluster, load: usual,
+		faults: routineFaults, last: &quietIdle},
 	{name: "quorum, calm", backend: quorum3, load: writers},
 	{name: "quorum, down", backend: quorum3, load: longWriters,
 		faults: []fault{ofMinority("server down", downThenEmpty)}},
@@ -106,6 +121,9 @@ var scenarios = []scenario{
 			ofMinority("two servers faulty", serverFaults...), scattered, killWorkers, stopWorkers,
 			killPubSub}},
 }
+
+// routineFaults must cost no lease and fail no call. A backend with TLS has no others.
+var routineFaults = []fault{stall, stall, killNormal, killNormal, killPubSub}
 
 // stormFaults mixes the faults that a single-server backend supports.
 var stormFaults = []fault{

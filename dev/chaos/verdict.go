@@ -32,14 +32,17 @@ type verdict struct {
 // passed reports whether the run is valid and has no violations.
 func (v *verdict) passed() bool { return v.Invalid == "" && len(v.Violations) == 0 }
 
-// check checks safety only, because timing depends on the machine. It adds leaks,
-// the violations found at shutdown.
+// check checks safety only, because timing depends on the machine. With TLS, the TTL is long enough
+// to also require that leases are kept. It adds leaks, the violations found at shutdown.
 func (r *scenarioRun) check(leaks []checker.Violation) *verdict {
 	h := r.recorder.History()
 	v := &verdict{
 		Report: checker.Safety(h), Scenario: r.name, Faults: r.faultCount, history: h,
 	}
 	v.checkStore(r.store, len(r.scenario.faults) == 0)
+	if usesTLS(r.scenario.backend) {
+		v.checkLeasesKept()
+	}
 	v.checkFailovers(r.failovers, r.load.Replicas)
 	v.Violations = slices.Concat(v.Violations, r.workers.violations(), leaks)
 	v.Invalid = r.invalid(v)
@@ -62,6 +65,17 @@ func (v *verdict) checkStore(s *Store, calm bool) {
 	v.Violations = append(v.Violations, f.Violations...)
 }
 
+// checkLeasesKept finds lost leases, for a run whose faults justify none.
+func (v *verdict) checkLeasesKept() {
+	f := &checker.Findings{Checker: "kept"}
+	for _, o := range v.history.Ops {
+		if o.Lost != 0 {
+			f.Add(o.Key, "%s (%s) lost its lease after %v", o, o.Kind, o.Lost.Since(o.Granted))
+		}
+	}
+	v.Violations = append(v.Violations, f.Violations...)
+}
+
 // invalid returns why a run proves nothing, such as too few grants or faults or a
 // lock kind that was never granted. It returns "" for a valid run.
 func (r *scenarioRun) invalid(v *verdict) string {
@@ -78,6 +92,15 @@ func (r *scenarioRun) invalid(v *verdict) string {
 	}
 	if r.scenario.load.Retains && v.Relocks == 0 {
 		return "no lock was retained"
+	}
+	if usesTLS(r.scenario.backend) {
+		outlasted := func(o *checker.Op) bool { return o.Checked.At.Since(o.Granted) > r.ttl() }
+		switch {
+		case r.closedIdle == 0:
+			return "no idle connection was closed"
+		case !slices.ContainsFunc(v.history.Ops, outlasted):
+			return "no hold outlasted the TTL"
+		}
 	}
 	for _, kind := range r.scenario.load.kinds() {
 		if v.Kinds[kind]+v.Kinds[kind+checker.ReadSuffix] == 0 {

@@ -73,3 +73,12 @@ func TestWorkersChecker(t *testing.T) {
 		t.Errorf("found %v, want 2 violations", found)
 	}
 }
+
+func TestKeptChecker(t *testing.T) {
+	v := &verdict{Report: new(checker.Report),
+		history: &checker.History{Ops: []*checker.Op{{Granted: 1}, {Granted: 1, Lost: 2}}}}
+	v.checkLeasesKept()
+	if !slices.Equal(v.checkers(), []string{"kept"}) {
+		t.Errorf("found %v, want one lost lease", v.Violations)
+	}
+}

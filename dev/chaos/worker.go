@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,11 +24,12 @@ import (
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/dev/chaos/checker"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // This file implements a worker: a process that locks and unlocks until it is
 // stopped or killed. It reads its job from the environment. A line on standard
-// input stops the load, and EOF makes it exit. It reports what it does as JSON
+// input names a step, and EOF makes it exit. It reports what it does as JSON
 // messages on standard output.
 //
 // A worker knows nothing about faults. It relies only on the library's
@@ -47,6 +49,7 @@ type job struct {
 	TTL           time.Duration
 	Keys          []string
 	Load          load
+	CA, Cert      *redistest.Cert // nil without TLS
 }
 
 // A load describes how a worker uses the locks.
@@ -70,6 +73,8 @@ const goroutines = 4
 type message struct {
 	Op      *checker.Op      `json:",omitempty"`
 	Request *checker.Request `json:",omitempty"`
+	Done    bool             `json:",omitempty"` // a step is complete
+	Problem string           `json:",omitempty"` // a call failed that is not an op
 	Left    *leaks           `json:",omitempty"` // the last message
 }
 
@@ -85,6 +90,8 @@ type worker struct {
 	store   *rpc.Client
 	ops     atomic.Int64   // number of ops started
 	closing sync.WaitGroup // goroutines that close single-use clients
+	tls     *tls.Config    // nil without TLS
+	quiet   sync.RWMutex   // locked during a quiet spell; each op of the load read-locks it
 
 	mu  sync.Mutex // guards out
 	out *json.Encoder
@@ -103,8 +110,13 @@ func work(text string, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("connecting to the store: %w", err)
 	}
 	defer w.store.Close()
-	ctx, ended := watchInput(in)
+	if usesTLS(w.Backend) {
+		if w.tls, err = redistest.ClientTLS(w.CA, w.Cert); err != nil {
+			return fmt.Errorf("loading the certificates: %w", err)
+		}
+	}
 	s := w.newLockSet()
+	ctx, ended := w.watchInput(in, s)
 	s.wait(ctx)
 	before := append(clientGoroutines, goleak.IgnoreCurrent())
 	var group sync.WaitGroup
@@ -118,14 +130,19 @@ func work(text string, in io.Reader, out io.Writer) error {
 	return s.close()
 }
 
-// watchInput returns a context that is canceled at the first line of in, and a
-// channel that is closed at EOF.
-func watchInput(in io.Reader) (context.Context, <-chan struct{}) {
+// watchInput runs the steps that it reads from in. It returns a context that is
+// canceled at stepStop, and a channel that is closed at EOF.
+func (w *worker) watchInput(in io.Reader, s *lockSet) (context.Context, <-chan struct{}) {
 	lines := bufio.NewScanner(in)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { // ends with the input
-		lines.Scan()
+		var steps sync.WaitGroup
+		for lines.Scan() && step(lines.Text()) != stepStop {
+			next := step(lines.Text())
+			steps.Go(func() { w.runStep(next, s) })
+		}
+		steps.Wait()
 		stop()
 		for lines.Scan() {
 		}
@@ -168,9 +185,13 @@ func (w *worker) send(m message) {
 	}
 }
 
-// client returns a new client. Settings vary by slot, as they would between services.
-func (w *worker) client(addrs []string, hook redis.Hook) redis.UniversalClient {
-	o := redis.UniversalOptions{Addrs: addrs, Dialer: w.dial}
+// clientOptions returns go-redis's defaults for a backend with TLS. Otherwise settings vary by
+// slot, as they would between services.
+func (w *worker) clientOptions(addrs []string) *redis.UniversalOptions {
+	if usesTLS(w.Backend) {
+		return &redis.UniversalOptions{Addrs: addrs, TLSConfig: w.tls}
+	}
+	o := &redis.UniversalOptions{Addrs: addrs, Dialer: w.dial}
 	switch w.Slot {
 	case 1:
 		o.ContextTimeoutEnabled = true
@@ -183,13 +204,19 @@ func (w *worker) client(addrs []string, hook redis.Hook) redis.UniversalClient {
 	case 5:
 		o.ContextTimeoutEnabled, o.ReadTimeout = true, 500*time.Millisecond
 	}
+	return o
+}
+
+// client returns a new client.
+func (w *worker) client(addrs []string, hook redis.Hook) redis.UniversalClient {
+	o := w.clientOptions(addrs)
 	switch w.Backend {
 	case sentinel:
 		o.MasterName = masterName
 		client := redis.NewFailoverClient(o.Failover())
 		client.AddHook(hook)
 		return client
-	case cluster:
+	case cluster, tlsCluster:
 		client := redis.NewClusterClient(o.Cluster())
 		client.OnNewNode(func(node *redis.Client) { node.AddHook(hook) })
 		return client
@@ -213,10 +240,7 @@ func (w *worker) run(ctx context.Context, g int, s *lockSet) {
 	const usual = 20 * time.Millisecond
 	pause := cmp.Or(w.Load.Pause, usual)
 	for ctx.Err() == nil {
-		w.runOp(&checker.Op{
-			Process: w.Process, Slot: w.Slot, Number: int(w.ops.Add(1)), Goroutine: g,
-			Key: w.chooseKey(rng),
-		}, rng, s)
+		w.runRandomOp(g, rng, s)
 		select {
 		case <-ctx.Done():
 		case <-time.After(time.Duration(rng.Int64N(int64(pause)))):
@@ -233,8 +257,17 @@ func (w *worker) chooseKey(rng *rand.Rand) int {
 	return w.Slot % len(w.Keys)
 }
 
-func (w *worker) runOp(o *checker.Op, rng *rand.Rand, s *lockSet) {
-	c := w.Load.choose(rng)
+// runRandomOp runs an op of the load, after any quiet spell.
+func (w *worker) runRandomOp(g int, rng *rand.Rand, s *lockSet) {
+	w.quiet.RLock()
+	defer w.quiet.RUnlock()
+	w.runOp(g, w.chooseKey(rng), w.Load.choose(rng), s)
+}
+
+func (w *worker) runOp(g, key int, c choices, s *lockSet) {
+	o := &checker.Op{
+		Process: w.Process, Slot: w.Slot, Number: int(w.ops.Add(1)), Goroutine: g, Key: key,
+	}
 	if w.Load.Single {
 		s = w.newLockSet()
 		defer w.closing.Go(func() { // delayed, because a background release may be pending
@@ -242,7 +275,7 @@ func (w *worker) runOp(o *checker.Op, rng *rand.Rand, s *lockSet) {
 			_ = s.close()
 		})
 	}
-	a := s.newAttempt(o, rng.Float64() < w.Load.Reads, w)
+	a := s.newAttempt(o, c.read, w)
 	defer func() {
 		if r := recover(); r != nil { // for example, from a failed unlock
 			o.Problem = fmt.Sprint("panic: ", r)
@@ -256,9 +289,8 @@ func (w *worker) runOp(o *checker.Op, rng *rand.Rand, s *lockSet) {
 	o.Try = c.try
 	if !granted {
 		o.Refused, o.GaveUp = now(), err != nil
-		durable := w.Load.Replicas > 0 && errors.Is(err, warlock.ErrNotDurable)
-		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !c.try && !durable {
-			o.Problem = fmt.Sprintf("LockContext: %v", err)
+		if err != nil && !w.mayFail(c, err) {
+			o.Problem = fmt.Sprintf("locking (try: %t): %v", c.try, err)
 		}
 		w.send(message{Op: o})
 		return
@@ -270,9 +302,19 @@ func (w *worker) runOp(o *checker.Op, rng *rand.Rand, s *lockSet) {
 	w.send(message{Op: o})
 }
 
+// mayFail reports whether a locking call may return err.
+func (w *worker) mayFail(c choices, err error) bool {
+	timedOut := errors.Is(err, context.DeadlineExceeded)
+	if usesTLS(w.Backend) {
+		return timedOut && c.timeout > 0
+	}
+	return timedOut || c.try || w.Load.Replicas > 0 && errors.Is(err, warlock.ErrNotDurable)
+}
+
 // choices holds the random decisions for one op.
 type choices struct {
 	try      bool
+	read     bool          // if the lock has readers
 	timeout  time.Duration // timeout of LockContext, or 0 for none
 	hold     time.Duration
 	canceled bool // unlock with a canceled context
@@ -292,5 +334,6 @@ func (l *load) choose(rng *rand.Rand) choices {
 	}
 	c.hold = time.Duration(u * float64(l.Hold))
 	c.canceled = rng.Float64() < 0.05
+	c.read = rng.Float64() < l.Reads
 	return c
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/dev/chaos/checker"
+	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
 // workers manages the worker processes of a run, one per slot.
@@ -37,6 +38,7 @@ type workerProcess struct {
 	killed bool          // killed on purpose; guarded by workers.mu
 	ended  chan struct{} // closed after the worker's last message
 	gone   chan struct{} // closed after the process exits
+	done   chan struct{} // receives a value for each step that the worker has completed
 	left   *leaks        // set before ended is closed
 }
 
@@ -46,6 +48,7 @@ func (ws *workers) start(slot int) {
 	text, err := json.Marshal(ws.newJob(number, slot))
 	ws.testbed.must(err)
 	p := &workerProcess{number: number, ended: make(chan struct{}), gone: make(chan struct{})}
+	p.done = make(chan struct{}, maxPendingSteps)
 	p.cmd = exec.Command(ws.program)
 	p.cmd.Env = append(os.Environ(), jobVar+"="+string(text))
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -73,6 +76,10 @@ func (ws *workers) record(p *workerProcess, out io.Reader) {
 			ws.recorder.Op(m.Op)
 		case m.Request != nil:
 			ws.recorder.Request(m.Request)
+		case m.Done:
+			p.done <- struct{}{}
+		case m.Problem != "":
+			ws.addProblem("worker %d: %s", p.number, m.Problem)
 		case m.Left != nil:
 			p.left = m.Left
 			close(p.ended)
@@ -108,12 +115,34 @@ func (ws *workers) signal(slot int, s syscall.Signal) {
 	_ = ws.running[slot].cmd.Process.Signal(s) // fails as in kill
 }
 
+// maxPendingSteps is how many steps may have begun without a call of await.
+const maxPendingSteps = 2
+
+// begin makes every worker begin a step.
+func (ws *workers) begin(s step) {
+	for _, p := range ws.running {
+		_, _ = fmt.Fprintln(p.stdin, s) // fails if the process has ended
+	}
+}
+
+// await waits until every worker has completed one more step, or ctx ends. Workers that hang are
+// killed and reported.
+func (ws *workers) await(ctx context.Context) {
+	for _, p := range ws.running {
+		select {
+		case <-p.done:
+		case <-p.gone:
+		case <-ctx.Done():
+		case <-time.After(redistest.HangTimeout):
+			ws.killStuck(p)
+		}
+	}
+}
+
 // finish stops every worker's load and waits for it to end. Workers that take
 // longer than limit are killed and reported.
 func (ws *workers) finish(limit time.Duration) {
-	for _, p := range ws.running {
-		_, _ = io.WriteString(p.stdin, "stop\n") // fails if the process has ended
-	}
+	ws.begin(stepStop)
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	for _, p := range ws.running {
@@ -137,9 +166,7 @@ func (ws *workers) killStuck(p *workerProcess) {
 		_ = p.cmd.Process.Kill()
 		<-p.gone
 	}
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	ws.addProblemLocked("worker %d did not finish:\n%s", p.number, p.stderr.Bytes())
+	ws.addProblem("worker %d did not finish:\n%s", p.number, p.stderr.Bytes())
 }
 
 // recordLeaks reports what a worker leaked.
@@ -152,6 +179,12 @@ func (ws *workers) recordLeaks(p *workerProcess) {
 	if p.left.IDs > 0 {
 		ws.addProblemLocked("worker %d: its Keyed has %d IDs in use", p.number, p.left.IDs)
 	}
+}
+
+func (ws *workers) addProblem(format string, args ...any) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	ws.addProblemLocked(format, args...)
 }
 
 func (ws *workers) addProblemLocked(format string, args ...any) {
