@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/tls"
 	"slices"
 	"time"
 
@@ -38,6 +39,18 @@ func (b *backend) startTLS(t *testbed) {
 		s.Do("CONFIG", "SET", "timeout", int(idleTimeout.Seconds()))
 		b.servers = append(b.servers, s.Server)
 	}
+}
+
+// tlsConfig returns a worker's TLS configuration. One worker makes full handshakes of TLS 1.3, and
+// the others resume sessions of TLS 1.2. On a busy machine, the full handshakes of all would
+// occupy the server for long enough to turn a short stall into an outage.
+func (j *job) tlsConfig() (*tls.Config, error) {
+	config, err := redistest.ClientTLS(j.CA, j.Cert)
+	if err == nil && j.Slot != 1 {
+		config.MaxVersion = tls.VersionTLS12
+		config.ClientSessionCache = tls.NewLRUClientSessionCache(0)
+	}
+	return config, err
 }
 
 // tlsConnections names the workers' open connections, except for subscriptions.

@@ -111,7 +111,7 @@ func work(text string, in io.Reader, out io.Writer) error {
 	}
 	defer w.store.Close()
 	if usesTLS(w.Backend) {
-		if w.tls, err = redistest.ClientTLS(w.CA, w.Cert); err != nil {
+		if w.tls, err = w.tlsConfig(); err != nil {
 			return fmt.Errorf("loading the certificates: %w", err)
 		}
 	}
