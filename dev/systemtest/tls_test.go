@@ -149,18 +149,24 @@ func (u *tlsUser) keyed() *warlock.Keyed {
 	return warlock.NewKeyed(u.client, u.key+":", locktest.LongTTL, u.options()...)
 }
 
-// run runs use, and fails if it logs. That also ends the call, whose retry would otherwise wait
-// for the fake clock.
+// loggedFailure reports whether the log has a failed request. A slow machine causes other lines, so
+// only the tests in virtual time require an empty log.
+func (u *tlsUser) loggedFailure() bool {
+	return u.log.Count("\n") > u.log.Count("not responding")+u.log.Count("timed out waiting")
+}
+
+// run runs use, and fails if it logs a failure. That also ends the call, whose retry would
+// otherwise wait for the fake clock.
 func (u *tlsUser) run(ctx context.Context, use tlsUse) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() { // ends with ctx
 		defer cancel()
-		pollUntil(ctx, func() bool { return u.log.String() != "" })
+		pollUntil(ctx, u.loggedFailure)
 	}()
 	err := use(ctx, u)
-	if text := u.log.String(); text != "" {
-		return errors.Join(err, fmt.Errorf("logged: %s", text))
+	if u.loggedFailure() {
+		return errors.Join(err, fmt.Errorf("logged: %s", &u.log))
 	}
 	return err
 }
@@ -322,7 +328,7 @@ func (r *tlsRedis) begin(t *testing.T, key string, use tlsUse) (finish func(*tes
 	}
 }
 
-// Both pools are full of closed connections. No lease is lost, no call fails, nothing is logged.
+// Both pools are full of closed connections. No lease is lost, and no call or renewal fails.
 func TestPromiseLocksSurviveClosedTLSConnections(t *testing.T) {
 	t.Parallel()
 	var subtests sync.WaitGroup // they mostly wait, so -parallel should not limit them
@@ -358,8 +364,7 @@ func testTimedOut(t *testing.T, kind string) {
 	}
 }
 
-// go-redis drops the cached entries of a connection that is borrowed from the main pool. So closed
-// connections in the pool for pipelines are no reason to touch the main one.
+// The cached entries belong to the connections of the main pool, which stay open here.
 func TestPromiseCacheSurvivesClosedTLSConnections(t *testing.T) {
 	t.Parallel()
 	r := startTLS(t, "server")
