@@ -130,7 +130,7 @@ func (l *Lock) runKeys(
 		return nil, repeatedError{error: r.Err, reply: r.First.Reply}
 	}
 	if r.Err != nil {
-		return nil, l.classify(l.withSentinelAdvice(ctx, l.withTLSHint(s.nameDenial(r.Err))))
+		return nil, l.classify(l.withSentinelAdvice(ctx, l.withTLSHint(s.nameDenial(r.Failure()))))
 	}
 	return l.perms.recordReply(s, r.Reply), nil
 }

@@ -157,25 +157,20 @@ func (d *direct) process(ctx context.Context, c Command) Result {
 			return Result{Err: NotSent(err)}
 		}
 	}
-	r, sent := d.processUnwatched(ctx, &c, n)
-	if sent && !isDisconnect(r.Err) {
-		return r
+	u, sent := d.processUnwatched(ctx, &c, n)
+	if sent && !isDisconnect(u.result.Err) {
+		return u.result
 	}
-	return d.processWatched(ctx, []Command{c}, n, r.Err)
+	return d.processWatched(ctx, []Command{c}, n, u)
 }
 
-// processWatched is process for the only one of commands, once the naming is known. If that has
-// already failed unwatched, the watch takes over from its error, failure.
+// processWatched is process for the only one of commands, once the naming is known.
 func (d *direct) processWatched(
-	ctx context.Context, commands []Command, n naming, failure error,
+	ctx context.Context, commands []Command, n naming, failed unwatchedSend,
 ) Result {
 	c := &commands[0]
-	send := func(ctx context.Context) []Result {
+	first := func(ctx context.Context) []Result {
 		return []Result{d.processVia(ctx, d.clientFor(ctx), c.key(), c.build(ctx, n))}
-	}
-	first := send
-	if failure != nil {
-		first = func(context.Context) []Result { return failAll(commands, failure) }
 	}
 	again := func(ctx context.Context) []Result {
 		if c.checksKeys() && d.poolExhausted(c.key()) { // calls that hang may have filled it
@@ -184,9 +179,11 @@ func (d *direct) processWatched(
 				return results
 			}
 		}
-		return send(ctx)
+		return first(ctx)
 	}
-	return d.watch(ctx, commands, mainPool, 0, first, again)[0]
+	return d.watch(ctx, watchedCall{
+		commands: commands, first: first, again: again, pool: mainPool, unwatched: failed,
+	})[0]
 }
 
 // processVia passes cmd, whose first key is key, to via.Process.
@@ -236,7 +233,9 @@ func (d *direct) execWatched(
 		}
 		return d.exec(ctx, via, n, commands, replicas, timeout)
 	}
-	results := d.watch(ctx, commands, pipelinePool, timeout, send, send)
+	results := d.watch(ctx, watchedCall{
+		commands: commands, first: send, again: send, pool: pipelinePool, blocks: timeout,
+	})
 	for _, w := range waits {
 		w.record(results)
 	}

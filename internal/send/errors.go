@@ -2,6 +2,7 @@ package send
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -45,7 +46,7 @@ func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 
 // errRepeated is the error of a command with Once that was sent again because its reply was
 // overdue or lost. It counts as unanswered, because one of the copies may still run.
-var errRepeated = errors.New("no reply on a pooled connection, although a new one answers")
+var errRepeated = errors.New("no reply on a pooled connection")
 
 // Repeated returns the result of a command with Once that had r, but may still run again.
 func (r Result) Repeated() Result {
@@ -57,7 +58,19 @@ func (r Result) Repeated() Result {
 
 func isRepeated(err error) bool { return errors.Is(err, errRepeated) }
 
-// A resendError is why a command could not be sent again. The first copy may still run.
+// Failure returns the error to report for r, once nothing more is sent for it. Unlike Err, that
+// says why a repeated command has failed again. It still counts as sent and unanswered.
+func (r Result) Failure() error {
+	switch {
+	case r.First == nil || r.First.Err == nil:
+		return r.Err
+	case IsUnanswered(r.First.Err):
+		return resendError{r.First.Err}
+	}
+	return fmt.Errorf("%w, and then: %v", r.Err, r.First.Err)
+}
+
+// A resendError is why a copy of a command has had no reply. An earlier one may still run.
 type resendError struct{ error }
 
 func (e resendError) Unwrap() error { return e.error }

@@ -108,7 +108,8 @@ func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n nam
 	}
 	c := echo(key, retry)
 	ask := func(ctx context.Context) []Result { return []Result{d.askKey(ctx, c)} }
-	r := d.watch(WithoutValues(ctx), []Command{c}, mainPool, 0, ask, ask)[0]
+	call := watchedCall{commands: []Command{c}, first: ask, again: ask, pool: mainPool}
+	r := d.watch(WithoutValues(ctx), call)[0]
 	sent := fmt.Sprint(cmp.Or(r.Reply, any(key)))
 	if prefix, ok := strings.CutSuffix(sent, key); ok {
 		return naming{hooked: true, prefix: prefix}, r.Err

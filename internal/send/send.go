@@ -15,7 +15,7 @@
 //  6. A script for a lock only grants if its keys have the client's one prefix:
 //     see prefix.go.
 //  7. The program shares the client, so dials and blocked connections are bounded, and a
-//     connection is closed only if it fails: see stale.go, lost.go, readonly.go and
+//     connection is closed only if it fails: see stale.go, disconnect.go, readonly.go and
 //     [waitLimits]. unwatched.go has the one exception.
 //
 // assumptions.go lists what the package relies on that go-redis does not promise.

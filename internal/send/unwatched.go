@@ -36,32 +36,40 @@ func (l *unwatchedLimiter) admit(now time.Time, latency time.Duration, hooked bo
 
 func (l *unwatchedLimiter) end() { l.inFlight.Add(-1) }
 
+// An unwatchedSend is the outcome of processUnwatched.
+type unwatchedSend struct {
+	sent   time.Time
+	result Result
+}
+
 // processUnwatched sends c on this goroutine, if it may.
-func (d *direct) processUnwatched(ctx context.Context, c *Command, n naming) (r Result, sent bool) {
+func (d *direct) processUnwatched(
+	ctx context.Context, c *Command, n naming,
+) (u unwatchedSend, sent bool) {
 	start := time.Now()
 	if _, ok := ctx.(*Timeout); !ok {
 		if _, hasDeadline := ctx.Deadline(); hasDeadline || c.Useful == 0 {
-			return r, false
+			return u, false
 		}
 		ctx = readDeadline{Context: ctx, deadline: start.Add(c.Useful)}
 	}
 	if !d.HonorsDeadline() {
-		return r, false
+		return u, false
 	}
 	hooked := d.hasHooks()
 	if !d.unwatched.admit(start, d.lastLatency(), hooked) {
-		return r, false
+		return u, false
 	}
 	defer d.unwatched.end()
 	client := d.unwatchedClient(hooked)
 	if client == nil {
-		return r, false
+		return u, false
 	}
-	r = d.processVia(ctx, client, c.key(), c.build(ctx, n))
+	r := d.processVia(ctx, client, c.key(), c.build(ctx, n))
 	if !IsUnanswered(r.Err) {
 		d.latency.Store(int64(time.Since(start)))
 	}
-	return r, true
+	return unwatchedSend{sent: start, result: r}, true
 }
 
 // unwatchedClient returns a client that honors deadlines, or nil. A clone misses the hooks that are

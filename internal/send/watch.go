@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"slices"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // go-redis cannot be interrupted while it reads a reply. A deadline would stop it, but it then
@@ -16,7 +18,7 @@ import (
 //   - Once the call is overdue, the caller reports it to the server's poolCheck. If that finds
 //     the pool stale, the caller sends a copy, and takes the first reply. It never gives up on the
 //     original, so a Redis that is merely slow still gets its answer through.
-//   - If the call loses its connection, the caller sends a copy too: see lost.go.
+//   - If the call loses its connection, the caller sends a copy too: see disconnect.go.
 //
 // The one exception is in unwatched.go.
 
@@ -34,6 +36,16 @@ const (
 // A sendCall makes one call of the client. It returns a result for each command.
 type sendCall func(context.Context) []Result
 
+// A watchedCall describes what a watch sends.
+type watchedCall struct {
+	commands     []Command
+	first, again sendCall      // again sends the copies
+	pool         poolKind      // the one that they normally use
+	blocks       time.Duration // how long the server may hold the replies back
+
+	unwatched unwatchedSend // if it has failed, it takes the place of first
+}
+
 // A watch is the wait for one call and its copies. It belongs to the caller's goroutine.
 type watch struct {
 	direct   *direct
@@ -44,7 +56,7 @@ type watch struct {
 
 	outcomes chan outcome // has room for all sends that run at once
 	sends    int
-	resends  int           // how many of them replace a lost one
+	resends  int           // how many of them follow a disconnect
 	drained  chan struct{} // closed when the next of those is due; nil if there is none
 	running  int
 	report   overdueCall // describes the latest send
@@ -57,28 +69,31 @@ type outcome struct {
 	took    time.Duration
 }
 
-// watch sends commands with first, and any copies with again. Both normally use pool. The server
-// may hold their replies back for blocks.
-func (d *direct) watch(
-	ctx context.Context, commands []Command, pool poolKind, blocks time.Duration,
-	first, again sendCall,
-) []Result {
+// watch sends call, and returns a result for each of its commands.
+func (d *direct) watch(ctx context.Context, call watchedCall) []Result {
 	if d.single == nil && d.cluster == nil { // its connections are out of sight
-		return first(ctx)
+		return call.first(ctx)
 	}
-	w := &watch{direct: d, commands: commands, pool: pool, outcomes: make(chan outcome, maxSends)}
+	commands := call.commands
+	w := &watch{direct: d, commands: commands, pool: call.pool}
+	w.outcomes = make(chan outcome, maxSends)
 	w.deadline = d.deadlineOf(ctx)
 	if !w.deadline.IsZero() {
 		ctx = outlasting(ctx, w.deadline)
 	}
-	w.patience = blocks + d.patienceFor(commands)
-	w.start(ctx, first)
-	o := w.await(ctx, again)
+	w.patience = call.blocks + d.patienceFor(commands)
+	if u := call.unwatched; u.result.Err != nil {
+		w.countSend(u.sent)
+		w.outcomes <- outcome{results: []Result{u.result}}
+	} else {
+		w.start(ctx, call.first)
+	}
+	o := w.await(ctx, call.again)
 	w.end(o)
 	if o.results == nil {
 		runtime.Goexit() // as if the hook had run on this goroutine
 	}
-	if blocks == 0 && !IsUnanswered(o.results[0].Err) {
+	if call.blocks == 0 && !IsUnanswered(o.results[0].Err) {
 		d.latency.Store(int64(o.took))
 	}
 	if w.sends > 1 {
@@ -107,25 +122,25 @@ func leastPatience(commands []Command) time.Duration {
 }
 
 // markRepeated changes the results of commands that were sent more than once. A caller who must
-// know of that gets an error that counts as unanswered.
+// know of that gets errRepeated.
 func markRepeated(commands []Command, results []Result) {
 	for i := range commands {
-		switch err := results[i].Err; {
-		case commands[i].Retry == Repeatable:
-		case IsNotSent(err):
-			results[i].Err = resendError{err}
-		case !IsUnanswered(err):
+		if commands[i].Retry == Once {
 			results[i] = results[i].Repeated()
 		}
 	}
 }
 
-// start runs send on a new goroutine.
-func (w *watch) start(ctx context.Context, send sendCall) {
-	sent := time.Now()
+func (w *watch) countSend(sent time.Time) {
 	w.sends++
 	w.running++
 	w.report.sent = sent
+}
+
+// start runs send on a new goroutine.
+func (w *watch) start(ctx context.Context, send sendCall) {
+	sent := time.Now()
+	w.countSend(sent)
 	go func() {
 		GrowStack()
 		var results []Result
@@ -143,8 +158,7 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 	for copyDue := false; ; {
 		select {
 		case o := <-w.outcomes:
-			w.running--
-			if o.results == nil || !isSilence(o.results[0].Err) || w.running == 0 && !w.prepareResend(o) {
+			if final := w.onOutcome(o); final {
 				return o
 			}
 			continue
@@ -176,9 +190,9 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 	}
 }
 
-// checkIfLost returns the check of the call's server if the latest send was lost, or else nil.
-func (w *watch) checkIfLost(o outcome) *poolCheck {
-	if o.results == nil || o.results[0].Err == nil {
+// suspect returns the poolCheck of the call's server if o has cost a connection, or else nil.
+func (w *watch) suspect(o outcome) *poolCheck {
+	if o.results == nil || !isConnFailure(o.results[0].Err) {
 		return nil
 	}
 	server := w.direct.serverOf(w.commands[0].key())
@@ -186,27 +200,47 @@ func (w *watch) checkIfLost(o outcome) *poolCheck {
 		return nil
 	}
 	check := w.direct.checks.of(server)
-	if !check.losses.isLost(server, w.report.sent, o.results[0].Err) {
+	if !check.disconnects.anySince(server, w.report.sent) {
 		return nil
 	}
 	return check
 }
 
-// prepareResend reports whether a copy follows the send that has ended with o. If so, it starts to
-// drain the pool. The call can become overdue meanwhile, because a PING may hang.
-func (w *watch) prepareResend(o outcome) bool {
-	check := w.checkIfLost(o)
-	if check == nil || !isDisconnect(o.results[0].Err) || !check.losses.mayResend(w.resends) {
+// onOutcome handles the end of a send, and reports whether the call ends with it.
+func (w *watch) onOutcome(o outcome) (final bool) {
+	w.running--
+	if o.results == nil || !isSilence(o.results[0].Err) {
+		return true
+	}
+	if w.running > 0 {
 		return false
+	}
+	check := w.suspect(o)
+	if check == nil || !isDisconnect(o.results[0].Err) {
+		return true
+	}
+	resend := check.disconnects.record(w.resends)
+	if resend {
+		w.prepareResend(check.server)
+	}
+	return !resend
+}
+
+// prepareResend starts to drain the pool. The call may become overdue meanwhile, if a PING hangs.
+func (w *watch) prepareResend(server *redis.Client) {
+	kinds := []poolKind{w.pool}
+	if w.resends > 0 { // the client may use the other pool, as an AutoPipeliner does
+		kinds = []poolKind{w.pool.other(), w.pool}
 	}
 	w.resends++
 	drained := make(chan struct{})
 	w.drained = drained
 	go func() {
 		defer close(drained)
-		drain(check.server, w.pool)
+		for _, kind := range kinds {
+			drain(server, kind)
+		}
 	}()
-	return true
 }
 
 // isSilence reports whether err leaves hope that another send gets a reply.
@@ -247,14 +281,14 @@ func (w *watch) withdrawReport() {
 
 // end finishes the watch, whose caller returns with last.
 //
-// If the call is lost, its report stays for a while. The client's timeout may be too short for a
-// check, and would otherwise use up a lease's attempts on one connection each.
+// If the call has lost its connection, its report stays for a while. The client's timeout may be
+// too short for a check, and would otherwise use up a lease's attempts on one connection each.
 func (w *watch) end(last outcome) {
 	switch {
 	case w.running > 0:
 		w.withdrawReport()
 		go w.awaitAbandoned(w.direct.abandoned.add(w.commands))
-	case w.checkIfLost(last) != nil:
+	case w.suspect(last) != nil:
 		w.reportOverdue()
 		time.AfterFunc(maxCheckInterval, w.withdrawReport)
 	default:

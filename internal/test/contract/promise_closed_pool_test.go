@@ -325,3 +325,58 @@ func TestSweepKeepsTheClientSideCache(t *testing.T) {
 		mustMatch(t, held.release(t.Context()), nil)
 	})
 }
+
+// An AutoPipeliner sends even single commands through the pool for pipelines.
+func TestAutoPipelinerAfterAnIdleTimeout(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		auto, err := idleClient(t, s).AutoPipeline()
+		mustMatch(t, err, nil)
+		defer auto.Close()
+		m := warlock.NewMutex(auto, locktest.Key, staleTTL)
+		locktest.LockOnce(t, m)
+		s.Link.HangUp()
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
+		locktest.Unlock(t, m)
+	})
+}
+
+// A try returns from go-redis only after another call has noticed its discarded connection.
+func TestDisconnectThatAnotherCallNoticesFirst(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(locktest.NoRetries)
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		var overtaken atomic.Bool
+		client.AddHook(around(func(send func() error) error {
+			err := send()
+			if isFailure(err) && !overtaken.Swap(true) {
+				_, other := warlock.Inspect(t.Context(), client, locktest.Key)
+				mustMatch(t, other, nil)
+				time.Sleep(time.Millisecond)
+			}
+			return err
+		}))
+		s.Link.FailNext(2, redistest.Disconnected)
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), nil)
+		locktest.Unlock(t, m)
+	})
+}
+
+// The release has run. Whatever becomes of its copy, the next one must not report a lost lease.
+func TestReleaseWhoseCopyFindsNoConnection(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		locktest.Lock(t, m)
+		var calls atomic.Int64
+		client.AddHook(around(func(send func() error) error {
+			if calls.Add(1) == 2 {
+				return redis.ErrPoolExhausted
+			}
+			return send()
+		}))
+		s.Link.FailNext(1, redistest.Disconnected)
+		mustMatch(t, m.UnlockContext(t.Context()), nil)
+	})
+}

@@ -1,0 +1,87 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// An idle timeout or a maintenance closes many pooled connections at once. Under TLS, go-redis
+// learns that only from the command that fails on each, and a lease has too few attempts for that.
+//
+// So if a call gets no reply, and go-redis has discarded a connection meanwhile, its watch drains
+// the pool and sends it again. The error does not matter, since it depends on the transport and on
+// hooks. Only a timeout is left to the poolCheck, because a slow Redis explains that too.
+
+const (
+	// maxResends bounds how often a call is sent again after a disconnect. Once is usually enough,
+	// but another call may take the connection that drain has found.
+	maxResends = 3
+
+	// If all of them fail, new connections do too. Nothing is then resent for resendPause.
+	resendPause = time.Second
+)
+
+// disconnects is what a server's calls know about its failed connections. The zero value is empty.
+type disconnects struct {
+	mu        sync.Mutex // guards the fields below
+	discarded uint32     // how many connections, when a call last failed
+	noticedAt time.Time  // when a call found that count changed
+	pausedAt  time.Time  // see resendPause
+}
+
+// anySince reports whether go-redis has discarded a connection to server since t. Only calls that
+// fail count them, so the first may take an older one for its own. That costs a request.
+func (d *disconnects) anySince(server *redis.Client, t time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	single, pipelined := pools(server)
+	if n := single.StaleConns + pipelined.StaleConns; n != d.discarded {
+		d.discarded = n
+		d.noticedAt = time.Now()
+	}
+	return !d.noticedAt.Before(t)
+}
+
+// record notes the disconnect of a call that has had this many resends.
+func (d *disconnects) record(resends int) (resend bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if resends == maxResends {
+		d.pausedAt = time.Now()
+		return false
+	}
+	return time.Since(d.pausedAt).Abs() >= resendPause
+}
+
+// isConnFailure reports whether a command's connection may be why it has had no reply.
+func isConnFailure(err error) bool {
+	return isSilence(err) && !IsNotSent(err) &&
+		!errors.Is(err, context.Canceled) && !errors.Is(err, redis.ErrClosed)
+}
+
+// isDisconnect is like isConnFailure, but excludes timeouts.
+func isDisconnect(err error) bool {
+	return isConnFailure(err) &&
+		!errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, context.DeadlineExceeded)
+}
+
+// drain uses up the closed connections that the next commands for a pool of server would get. It
+// sends one PING at a time, until one is answered or no connection is idle. Unlike repeating the
+// script, that shows hooks no errors, other than from the handshake of a connection that was never
+// used. Unlike a sweep, it borrows one healthy connection at most.
+func drain(server *redis.Client, pool poolKind) {
+	c, err := cloneForPings(server, server.Options().ReadTimeout, nil)
+	if err != nil {
+		return
+	}
+	for range idleConns(server, pool) { // MinIdleConns may keep adding more
+		if !isDisconnect(ping(c, pool)) || idleConns(server, pool) == 0 {
+			return
+		}
+	}
+}
