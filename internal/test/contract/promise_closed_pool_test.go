@@ -369,13 +369,15 @@ func TestReleaseWhoseCopyFindsNoConnection(t *testing.T) {
 		m := mutexOf(client)
 		locktest.LockOnce(t, m)
 		locktest.Lock(t, m)
-		var calls atomic.Int64
-		client.AddHook(around(func(send func() error) error {
-			if calls.Add(1) == 2 {
-				return redis.ErrPoolExhausted
-			}
-			return send()
-		}))
+		var sent atomic.Bool
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if redistest.IsScript(cmd) && sent.Swap(true) {
+					return redis.ErrPoolExhausted // pipelines still work
+				}
+				return next(ctx, cmd)
+			},
+		})
 		s.Link.FailNext(1, redistest.Disconnected)
 		mustMatch(t, m.UnlockContext(t.Context()), nil)
 	})
