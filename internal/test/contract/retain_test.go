@@ -348,8 +348,14 @@ func TestYieldOfManyIDs(t *testing.T) {
 			}
 			s.WaitIdle()
 		}
-		if s.Get(locktest.Prefix+ids[0]) == "" {
-			t.Fatal("the IDs are not retained")
+		retained := 0
+		for _, id := range ids {
+			if s.Get(locktest.Prefix+id) != "" {
+				retained++
+			}
+		}
+		if retained <= len(ids)/2 { // an ID loses its history if its random hash collides
+			t.Fatalf("only %d IDs are retained", retained)
 		}
 		k.Lock(ids[7])
 		if err := k.Yield(t.Context()); err != nil {
