@@ -160,9 +160,10 @@ func (d *direct) Scan(
 	ctx context.Context, cursor uint64, match string, count int64,
 ) (keys []string, next uint64, err error) {
 	keys, next, err = d.client.Scan(ctx, cursor, match, count).Result()
-	if isDisconnect(err) && d.single != nil && ctx.Err() == nil {
-		drain(d.single, mainPool)
-		keys, next, err = d.client.Scan(ctx, cursor, match, count).Result()
+	if isDisconnect(err) && d.single != nil {
+		if err = drain(ctx, d.single, mainPool); err == nil {
+			keys, next, err = d.client.Scan(ctx, cursor, match, count).Result()
+		}
 	}
 	if errors.Is(err, redis.ErrClosed) && !d.confirmsClosed(ctx, match) {
 		err = errConnClosed

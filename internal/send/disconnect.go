@@ -65,23 +65,31 @@ func isConnFailure(err error) bool {
 }
 
 // isDisconnect is like isConnFailure, but excludes timeouts.
-func isDisconnect(err error) bool {
-	return isConnFailure(err) &&
-		!errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, context.DeadlineExceeded)
+func isDisconnect(err error) bool { return isConnFailure(err) && !isTimeout(err) }
+
+func isTimeout(err error) bool {
+	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // drain uses up the closed connections that the next commands for a pool of server would get. It
 // sends one PING at a time, until one is answered or no connection is idle. Unlike repeating the
 // script, that shows hooks no errors, other than from the handshake of a connection that was never
 // used. Unlike a sweep, it borrows one healthy connection at most.
-func drain(server *redis.Client, pool poolKind) {
+//
+// It returns the error of a PING that has timed out or found no connection. A command would only
+// take as long again to fail.
+func drain(ctx context.Context, server *redis.Client, pool poolKind) error {
 	c, err := cloneForPings(server, server.Options().ReadTimeout, nil)
 	if err != nil {
-		return
+		return nil // nothing is known against the server
 	}
 	for range idleConns(server, pool) { // MinIdleConns may keep adding more
-		if !isDisconnect(ping(c, pool)) || idleConns(server, pool) == 0 {
-			return
+		switch err := ping(ctx, c, pool); {
+		case isTimeout(err) || IsNotSent(err):
+			return err
+		case !isDisconnect(err) || idleConns(server, pool) == 0:
+			return nil
 		}
 	}
+	return nil
 }

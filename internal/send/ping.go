@@ -24,8 +24,7 @@ func cloneForPings(
 
 // ping sends a PING on the next connection of a pool, which go-redis closes if that fails. It
 // returns the error from go-redis, and ignores those of the program's hooks.
-func ping(c *redis.Client, pool poolKind) error {
-	ctx := context.Background()
+func ping(ctx context.Context, c *redis.Client, pool poolKind) error {
 	cmd := &pingCmd{StatusCmd: redis.NewStatusCmd(ctx, "ping")}
 	_ = Guard(func() error {
 		if pool == mainPool {

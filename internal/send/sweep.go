@@ -69,10 +69,10 @@ func sweep(server *redis.Client, timeout time.Duration) {
 	}
 	single, pipelined := pools(server)
 	for range single.IdleConns {
-		go ping(c, mainPool)
+		go ping(context.Background(), c, mainPool)
 	}
 	for range pipelined.IdleConns {
-		go ping(c, pipelinePool)
+		go ping(context.Background(), c, pipelinePool)
 	}
 }
 

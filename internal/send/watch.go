@@ -56,8 +56,8 @@ type watch struct {
 
 	outcomes chan outcome // has room for all sends that run at once
 	sends    int
-	resends  int           // how many of them follow a disconnect
-	drained  chan struct{} // closed when the next of those is due; nil if there is none
+	resends  int        // how many of them follow a disconnect
+	drained  chan error // the result of the drain before the next of those, or nil
 	running  int
 	report   overdueCall // describes the latest send
 	check    *poolCheck  // which has the report, or nil
@@ -149,6 +149,14 @@ func (w *watch) start(ctx context.Context, send sendCall) {
 	}()
 }
 
+// startCopy is like start for a copy, which gets twice as long for its reply.
+func (w *watch) startCopy(ctx context.Context, send sendCall) {
+	w.drained = nil // a sweep may have overtaken the drain
+	w.withdrawReport()
+	w.patience *= 2
+	w.start(ctx, send)
+}
+
 // await returns the first outcome that has a reply, or else the last one. It fails at the
 // deadline, or if a copy is due that some caller no longer wants: that one may already have
 // released its ID for the last time.
@@ -158,11 +166,15 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 	for copyDue := false; ; {
 		select {
 		case o := <-w.outcomes:
-			if final := w.onOutcome(o); final {
+			if final := w.onOutcome(ctx, o); final {
 				return o
 			}
 			continue
-		case <-w.drained:
+		case err := <-w.drained:
+			if err != nil {
+				w.sends++ // the PING has failed in place of the copy
+				return outcome{results: failAll(w.commands, err)}
+			}
 			w.drained = nil
 			copyDue = true
 		case <-w.report.resend:
@@ -181,10 +193,7 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 			timer.Reset(w.untilDeadline(startInterval))
 		default:
 			copyDue = false
-			w.drained = nil
-			w.withdrawReport()
-			w.patience *= 2
-			w.start(ctx, again)
+			w.startCopy(ctx, again)
 			timer.Reset(w.untilDeadline(w.patience))
 		}
 	}
@@ -207,7 +216,7 @@ func (w *watch) suspect(o outcome) *poolCheck {
 }
 
 // onOutcome handles the end of a send, and reports whether the call ends with it.
-func (w *watch) onOutcome(o outcome) (final bool) {
+func (w *watch) onOutcome(ctx context.Context, o outcome) (final bool) {
 	w.running--
 	if o.results == nil || !isSilence(o.results[0].Err) {
 		return true
@@ -221,24 +230,27 @@ func (w *watch) onOutcome(o outcome) (final bool) {
 	}
 	resend := check.disconnects.record(w.resends)
 	if resend {
-		w.prepareResend(check.server)
+		w.prepareResend(ctx, check.server)
 	}
 	return !resend
 }
 
 // prepareResend starts to drain the pool. The call may become overdue meanwhile, if a PING hangs.
-func (w *watch) prepareResend(server *redis.Client) {
+func (w *watch) prepareResend(ctx context.Context, server *redis.Client) {
 	kinds := []poolKind{w.pool}
 	if w.resends > 0 { // the client may use the other pool, as an AutoPipeliner does
 		kinds = []poolKind{w.pool.other(), w.pool}
 	}
 	w.resends++
-	drained := make(chan struct{})
+	drained := make(chan error, 1)
 	w.drained = drained
 	go func() {
 		defer close(drained)
 		for _, kind := range kinds {
-			drain(server, kind)
+			if err := drain(ctx, server, kind); err != nil {
+				drained <- err
+				return
+			}
 		}
 	}()
 }

@@ -147,7 +147,9 @@ var bystanderClients = map[string]bystanderClient{
 		prepare:      (*bystander).fillPool,
 		renewalDials: true,
 	},
-	"slow dials":      {prepare: func(b *bystander) { b.link.SetDialRoundTrips(redistest.TLSRoundTrips) }},
+	"slow dials": {prepare: func(b *bystander) {
+		b.link.SetDialRoundTrips(redistest.TLSRoundTrips)
+	}},
 	"observing hook":  {prepare: (*bystander).observe},
 	"circuit breaker": {always: true, prepare: (*bystander).addBreaker},
 }

@@ -382,3 +382,44 @@ func TestReleaseWhoseCopyFindsNoConnection(t *testing.T) {
 		mustMatch(t, m.UnlockContext(t.Context()), nil)
 	})
 }
+
+// A failing master closes one connection, and then answers nothing. The call must not wait once
+// for a PING and once for its copy, because only its failure makes a client look for a new master.
+func TestDisconnectBeforeAFreezeCostsOneTimeout(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := idleClient(t, s, locktest.NoRetries)
+		s.Link.SetDelay(0)
+		s.Link.FailNext(1, redistest.Disconnected)
+		client.AddHook(around(func(send func() error) error {
+			defer s.Link.Freeze()
+			return send()
+		}))
+		start := time.Now()
+		_, err := warlock.Inspect(t.Context(), client, locktest.Key)
+		mustMatch(t, err, warlock.ErrUnavailable)
+		if took, want := time.Since(start), client.Options().ReadTimeout; took != want {
+			t.Errorf("the call took %v, want %v", took, want)
+		}
+	})
+}
+
+// A PING that has to dial must end with the call's context, as the request itself would.
+func TestDrainEndsWithItsContext(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := idleClient(t, s, locktest.NoRetries)
+		s.Link.SetDialRoundTrips(1000)
+		time.AfterFunc(time.Millisecond, func() { // go-redis sees that the idle ones are closed
+			s.Link.Down()
+			s.Link.Up()
+		})
+		start := time.Now()
+		var last error
+		for _, err := range warlock.List(canceledIn(t, time.Second), client, "") {
+			last = err
+		}
+		mustMatch(t, last, context.Canceled)
+		if took := time.Since(start); took != time.Second {
+			t.Errorf("the call took %v, want 1s", took)
+		}
+	})
+}
