@@ -97,7 +97,8 @@ func TestTusd(t *testing.T) {
 		newTusd(s, s.Client(), store).send("HEAD", "42", "", nil)
 		s.at(30)
 		s.expect("5s PATCH 400 ERR_UPLOAD_INTERRUPTED", "6s HEAD 200 3")
-		s.expectLog("lease lost while")
+		// The loss makes tusd unlock at once, so either the lease or the unlock logs it.
+		s.expectLog("lease lost: it expired before a renewal succeeded")
 	})
 	runScenario(t, "shutdown", func(t *testing.T, s *scenario) {
 		server := newTusd(s, s.Client(), newUpload(t))
