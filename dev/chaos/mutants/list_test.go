@@ -58,7 +58,7 @@ func newCompiler(t *testing.T) *compiler {
 
 // compile returns an error that names the mutant if it does not compile.
 func (c *compiler) compile(m *mutant) error {
-	files, err := m.apply(c.source)
+	files, err := m.apply(os.DirFS(c.source))
 	changed := make(map[string]bool) // packages, by import path
 	for name, text := range files {
 		if path.Ext(name) == ".go" {

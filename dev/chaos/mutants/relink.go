@@ -164,10 +164,10 @@ func (v *variant) embedcfg(p *listed) []byte {
 
 var constantCondition = regexp.MustCompile(`\b(true|false) (\{|&&|\|\|)`)
 
-// apply returns text after e. In Go, it avoids two needless changes to the export data.
-func (e edit) apply(text []byte) []byte {
+// apply returns the text of file after e. In Go, it avoids two needless changes to the export data.
+func (e edit) apply(file string, text []byte) []byte {
 	before, after, _ := bytes.Cut(text, []byte(e.old))
-	if path.Ext(e.file) == ".go" {
+	if path.Ext(file) == ".go" {
 		// The compiler would drop a dead branch, with its closures and its escaping arguments.
 		e.new = constantCondition.ReplaceAllString(e.new, "*new($1) $2")
 		// Blank lines keep later declarations at their positions.

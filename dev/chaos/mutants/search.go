@@ -48,7 +48,7 @@ func findKiller(ctx context.Context, m *mutant, original, mutated *variant) (tes
 // of its last killer, and if it is in the package of that killer or of the edit.
 func (r *repo) rank(m *mutant) []test {
 	last := r.killers[m.name]
-	edited := m.edits[0].dir()
+	edited := m.edits[0].pkg()
 	tests := slices.DeleteFunc(slices.Clone(r.tests), func(t test) bool {
 		return !slices.Contains(r.imports[t.dir], path.Join(library, edited))
 	})

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -10,7 +9,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -35,7 +33,7 @@ type variant struct {
 
 // newVariant writes the edited files of m and an overlay.
 func newVariant(r *repo, m *mutant) (*variant, error) {
-	files, err := m.apply(r.root)
+	files, err := m.apply(os.DirFS(r.root))
 	if err != nil {
 		return nil, err
 	}
@@ -64,40 +62,15 @@ func (r *repo) original(m *mutant) (*variant, error) {
 	for _, e := range m.edits {
 		e.new = e.old
 		unchanged.edits = append(unchanged.edits, e)
-		dirs = append(dirs, e.dir())
+		dirs = append(dirs, e.pkg())
 	}
 	key := strings.Join(slices.Compact(dirs), " ")
 	return r.originals.get(key, func() (*variant, error) { return newVariant(r, &unchanged) })
 }
 
-// dir returns the directory of the package that e changes.
-func (e edit) dir() string {
-	dir, _, _ := strings.Cut(path.Dir(e.file), "/lua")
-	return dir
-}
-
 func (v *variant) overlay() string { return filepath.Join(v.temp, "overlay.json") }
 
 func (v *variant) remove() { _ = os.RemoveAll(v.temp) }
-
-// apply returns the edited files of the library in root, by name.
-func (m *mutant) apply(root string) (map[string][]byte, error) {
-	files := make(map[string][]byte)
-	for _, e := range m.edits {
-		text, known := files[e.file]
-		if !known {
-			var err error
-			if text, err = os.ReadFile(filepath.Join(root, e.file)); err != nil {
-				return nil, err
-			}
-		}
-		if n := bytes.Count(text, []byte(e.old)); n != 1 {
-			return nil, fmt.Errorf("%q occurs %d times in %s, want once", e.old, n, e.file)
-		}
-		files[e.file] = e.apply(text)
-	}
-	return files, nil
-}
 
 // binary returns the test binary of the package in dir.
 func (v *variant) binary(ctx context.Context, dir string) (string, error) {
