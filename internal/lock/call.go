@@ -36,7 +36,7 @@ func (c caller) lockContext(ctx context.Context, mode Mode) (*Hold, error) {
 func (l *Lock) TryLock(mode Mode) bool {
 	locked, err := l.TryLockContext(context.Background(), mode)
 	if err != nil {
-		l.log().tryFailed(opNames[mode].tryMethod, err)
+		l.reporter().tryFailed(opNames[mode].tryMethod, err)
 	}
 	return locked
 }
@@ -124,7 +124,7 @@ func (c caller) call(ctx context.Context, mode Mode, p policy) (h *Hold, err err
 		send.Finally(func() error {
 			h, err = p(c, w)
 			return err
-		}, func(err error) { c.observers().callEnded(w, h, err) })
+		}, func(err error) { c.emitResult(w, h, err) })
 	} else {
 		h, err = p(c, w)
 	}

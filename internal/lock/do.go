@@ -117,7 +117,7 @@ func unlockHolds(ctx context.Context, holds []*Hold, unlock func(context.Context
 	case errors.Is(err, ErrNotHeld):
 		return errors.Join(lost, err)
 	case err != nil:
-		holds[0].grant.log().releaseFailed("Do", err)
+		holds[0].grant.reporter().releaseFailed("Do", err)
 	}
 	return lost
 }

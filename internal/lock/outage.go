@@ -32,12 +32,12 @@ type outageReporter interface {
 	reportOutage(time.Duration)
 }
 
-func (l logger) reportOutage(d time.Duration) {
+func (r reporter) reportOutage(d time.Duration) {
 	err := fmt.Errorf("no reply for %v", d)
-	if b, invalid := l.cfg.newBackend(l.key); invalid == nil {
+	if b, invalid := r.cfg.newBackend(r.key); invalid == nil {
 		err = withReason(err, b)
 	}
-	l.warn("warlock: Redis is not responding; still waiting", err)
+	r.warn("warlock: Redis is not responding; still waiting", err)
 }
 
 // begin records that a request is sent. The caller must call end when it returns.

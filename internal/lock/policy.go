@@ -29,8 +29,8 @@ func waitUntilDurable(c caller, w *waiter) (*Hold, error) {
 		if !errors.Is(err, ErrNotDurable) {
 			return h, err
 		}
-		c.observers().waiting(w)
-		c.log().warn("warlock: too few replicas have the lock; retrying", err)
+		c.emitWaiting(w)
+		c.reporter().warn("warlock: too few replicas have the lock; retrying", err)
 		<-time.After(delay.NextJittered())
 	}
 }
@@ -69,9 +69,9 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 		case n == c.opts.Attempts:
 			return nil, c.attemptsError(w)
 		}
-		c.observers().waiting(w)
+		c.emitWaiting(w)
 		if w.result.err != nil {
-			c.log().requestFailed(w.result.err)
+			c.reporter().requestFailed(w.result.err)
 		}
 		timer := c.cfg.clock.NewTimer(c.cfg.RetryInterval)
 		done()

@@ -76,7 +76,7 @@ func (s *Semaphore) Acquire(ctx context.Context) error {
 func (s *Semaphore) TryAcquire() bool {
 	acquired, err := s.TryAcquireContext(context.Background())
 	if err != nil {
-		s.caller().log().tryFailed("TryAcquire", err)
+		s.caller().reporter().tryFailed("TryAcquire", err)
 	}
 	return acquired
 }
@@ -102,7 +102,7 @@ func (s *Semaphore) TryDo(ctx context.Context, fn func(context.Context) error) (
 
 // Release releases one permit. It panics if none is held, and logs any other error.
 func (s *Semaphore) Release() {
-	s.caller().log().unlocked("Release", s.release(context.Background(), unlockTimeout))
+	s.caller().reporter().unlocked("Release", s.release(context.Background(), unlockTimeout))
 }
 
 // ReleaseContext is like Release, but returns errors and waits for releaseTimeout.

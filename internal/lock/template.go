@@ -62,10 +62,10 @@ func (t *Template) IdleCount() int { return int(t.cfg.group.idleGrants.Load()) }
 
 // LogReleaseError logs that the call op failed to release key.
 func (t *Template) LogReleaseError(key, op string, err error) {
-	logger{cfg: t.cfg, opts: t.opts, key: key}.releaseFailed(op, err)
+	reporter{cfg: t.cfg, opts: t.opts, key: key}.releaseFailed(op, err)
 }
 
 // LogRollbackError logs that a rollback, which may outlast its call, failed to release key.
 func (t *Template) LogRollbackError(key string, err error) {
-	logger{cfg: t.cfg, opts: t.opts, key: key}.cleanupFailed("rollback", err)
+	reporter{cfg: t.cfg, opts: t.opts, key: key}.cleanupFailed("rollback", err)
 }

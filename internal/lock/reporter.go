@@ -1,0 +1,115 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/warlock-go/warlock/internal/lograte"
+)
+
+// A reporter tells the program what happens to one key, as a call's options ask. It emits events
+// (observe.go), and logs the problems that no caller gets. Most lines are rate limited, together
+// with those of the client's other locks.
+//
+// Once the client is closed, it logs only the failure of a call, before that call returns. The
+// log may be gone by then: a test's log panics if it is used after the test has ended.
+type reporter struct {
+	cfg  *config
+	opts *CallOptions
+	key  string
+}
+
+func (r reporter) closed() bool { return r.cfg.group.logLimiter.Closed(r.key) }
+
+// unlimited logs a line without the rate limit.
+func (r reporter) unlimited(level slog.Level, message string, args ...any) {
+	ctx := context.Background()
+	if log := r.opts.currentLogger(); log.Enabled(ctx, level) && !r.closed() {
+		log.With("key", r.key).Log(ctx, level, message, args...)
+	}
+}
+
+// record returns a function that writes the line, or nil if the rate limit defers it.
+func (r reporter) record(message, op string, err error) (write func()) {
+	kind := lograte.Kind{
+		Logger: r.opts.currentLogger(), Message: message, Op: op,
+		PerKey: errors.Is(err, ErrLeaseLost),
+	}
+	if r.cfg.group.hasFakeClock() {
+		return r.cfg.group.logLimiter.RecordAt(r.cfg.clock.Now(), kind, r.key, err)
+	}
+	return r.cfg.group.logLimiter.Record(kind, r.key, err)
+}
+
+// recordBackground is record for a line that may be written after all calls have returned.
+func (r reporter) recordBackground(message, op string, err error) (write func()) {
+	line := r.record(message, op, err)
+	if line == nil {
+		return nil
+	}
+	return func() {
+		if !r.closed() {
+			line()
+		}
+	}
+}
+
+func writeIfDue(write func()) {
+	if write != nil {
+		write()
+	}
+}
+
+func (r reporter) warn(message string, err error) {
+	writeIfDue(r.recordBackground(message, "", err))
+}
+
+func (r reporter) requestFailed(err error) { r.warn("warlock: lock request failed; retrying", err) }
+
+// tryFailed logs the error of the call op, which has yet to return.
+func (r reporter) tryFailed(op string, err error) {
+	writeIfDue(r.record("warlock: lock attempt failed", op, err))
+}
+
+const releaseFailedMessage = "warlock: release failed"
+
+// releaseFailed logs the error of the call op, which has yet to return.
+func (r reporter) releaseFailed(op string, err error) {
+	writeIfDue(r.record(releaseFailedMessage, op, err))
+}
+
+// cleanupFailed logs the error of a release that no call has to wait for.
+func (r reporter) cleanupFailed(op string, err error) {
+	writeIfDue(r.recordBackground(releaseFailedMessage, op, err))
+}
+
+// unlocked handles the outcome of an unlock that cannot return it. Like package sync, it
+// panics if nothing was held.
+func (r reporter) unlocked(op string, err error) {
+	if errors.Is(err, ErrNotHeld) {
+		panic(err)
+	} else if err != nil {
+		r.releaseFailed(op, err)
+	}
+}
+
+// votingChanges logs the quorum servers that have stopped or resumed voting.
+func (r reporter) votingChanges(b backend) {
+	for _, c := range b.TakeVotingChanges() {
+		if c.Err == nil {
+			r.unlimited(slog.LevelInfo, "warlock: quorum server is voting again", "server", c.Server)
+			continue
+		}
+		r.unlimited(slog.LevelWarn, "warlock: quorum server is not voting; the others form a majority",
+			"server", c.Server, "error", c.Err)
+	}
+}
+
+// subscriberError logs why notifications do not work, once per client.
+func (r reporter) subscriberError() {
+	if err := r.cfg.group.subscriber.TakeErr(); err != nil {
+		r.unlimited(slog.LevelWarn,
+			"warlock: pub/sub notifications are unavailable; waiters are polling", "error", err)
+	}
+}
