@@ -54,12 +54,12 @@ func (t *Table) Yield(ctx context.Context) error {
 		if _, yields := e.Queue.IdleSince(); yields {
 			idle[e.Key] = e
 		} else {
-			e.Evict() // its release may have just finished
+			e.DropIfUnused() // its release may have just finished
 		}
 	}
 	ids := slices.Sorted(maps.Keys(idle))
 	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
-		defer idle[id].Evict()
+		defer idle[id].DropIfUnused()
 		return idle[id].Queue.YieldNoPanic(ctx)
 	})...)
 }

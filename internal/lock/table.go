@@ -21,7 +21,6 @@ type Table[K comparable, Q any] struct {
 // An Entry is the queue of one key. It exists while a call uses it or the queue has
 // state. It is the queue's [Parent].
 type Entry[K comparable, Q any] struct {
-	noParent
 	Key   K
 	Queue Q
 
@@ -63,10 +62,8 @@ func (t *Table[K, Q]) Ref(key K, open func(*Entry[K, Q]) error) (*Entry[K, Q], e
 // Unref undoes Ref.
 func (e *Entry[K, Q]) Unref() { e.evict(1) }
 
-// Evict drops e if it is unused.
-func (e *Entry[K, Q]) Evict() { e.evict(0) }
-
-func (e *Entry[K, Q]) afterEvent() { e.evict(0) }
+// DropIfUnused drops e if it is unused.
+func (e *Entry[K, Q]) DropIfUnused() { e.evict(0) }
 
 // evict ends that many calls, and drops e if it is unused.
 func (e *Entry[K, Q]) evict(calls int) {

@@ -16,6 +16,7 @@ import (
 
 // followUps are the requests that follow one grant.
 type followUps struct {
+	group    *group
 	position int64         // in the Redis queue
 	sent     int64         // guarded by the gate's mutex
 	ended    atomic.Int64  // how many were answered, have failed or were canceled
@@ -24,10 +25,10 @@ type followUps struct {
 
 // sendFollowUpsLocked starts the requests of the readers that have waited in the place of first.
 func (g *gate) sendFollowUpsLocked(first *permit) {
-	f := &followUps{position: first.poller.position, done: make(chan struct{})}
+	f := &followUps{group: g.cfg.group, position: first.position, done: make(chan struct{})}
 	g.requestForWaitersLocked(f)
 	if f.sent > 0 {
-		first.grant().followUps = f
+		first.ticket.delayRelease(f.await)
 	}
 }
 
@@ -44,22 +45,21 @@ func (g *gate) keepOnePlaceLocked() {
 	first, second := g.oldest(queued), g.newest(queued)
 	switch {
 	case first == second:
-	case first.poller.position == 0 && second.poller.position != 0:
+	case first.position == 0 && second.position != 0:
 		g.cancelLocked(first)
 	default:
 		g.cancelLocked(second)
 	}
 }
 
-// awaitFollowUps waits for the follow-ups of g, if any, before a release that must end within
+// await waits for the follow-ups, before a release that must end within
 // timeout. It uses at most half of that, never the last two round trips, and returns the rest.
-func (g *grant) awaitFollowUps(timeout time.Duration) time.Duration {
-	f := g.followUps
-	limit := min(timeout/2, timeout-2*g.lock.cfg.group.latency())
-	if f == nil || limit <= 0 {
+func (f *followUps) await(timeout time.Duration) time.Duration {
+	limit := min(timeout/2, timeout-2*f.group.latency())
+	if limit <= 0 {
 		return timeout
 	}
 	start := time.Now()
-	g.lock.awaitWithProgress(f.done, &f.ended, limit)
+	f.group.awaitWithProgress(f.done, &f.ended, limit)
 	return timeout - min(time.Since(start), limit)
 }
