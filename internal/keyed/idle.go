@@ -20,7 +20,7 @@ func (t *Table) limitIdle() {
 		return
 	}
 	if oldest := t.oldestIdle(); oldest != nil {
-		oldest.Queue.YieldAsync()
+		oldest.Value.YieldAsync()
 	}
 }
 
@@ -31,7 +31,7 @@ func (t *Table) oldestIdle() (oldest *entry) {
 	var oldestSince time.Time
 	n := 0
 	for e := range t.entries.All() {
-		if since, _ := e.Queue.IdleSince(); !since.IsZero() {
+		if since, _ := e.Value.IdleSince(); !since.IsZero() {
 			n++
 			if oldest == nil || since.Before(oldestSince) {
 				oldest, oldestSince = e, since
@@ -51,7 +51,7 @@ func (t *Table) Yield(ctx context.Context) error {
 	ctx = lock.OrBackground(ctx)
 	idle := make(map[string]*entry) // those whose leases are idle or being released
 	for _, e := range slices.Collect(t.entries.All()) {
-		if _, yields := e.Queue.IdleSince(); yields {
+		if _, yields := e.Value.IdleSince(); yields {
 			idle[e.Key] = e
 		} else {
 			e.DropIfUnused() // its release may have just finished
@@ -60,6 +60,6 @@ func (t *Table) Yield(ctx context.Context) error {
 	ids := slices.Sorted(maps.Keys(idle))
 	return errors.Join(each(ctx, ids, func(ctx context.Context, id string) error {
 		defer idle[id].DropIfUnused()
-		return idle[id].Queue.YieldNoPanic(ctx)
+		return idle[id].Value.YieldNoPanic(ctx)
 	})...)
 }

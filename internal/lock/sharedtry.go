@@ -3,6 +3,8 @@ package lock
 import (
 	"sync"
 	"time"
+
+	"github.com/warlock-go/warlock/internal/refmap"
 )
 
 // The exclusive tries of one client and key share attempts, whichever Mutex, Keyed or function
@@ -25,7 +27,7 @@ const (
 )
 
 // A tryTable has a trySharer for each key that is being tried.
-type tryTable = Table[tryKey, trySharer]
+type tryTable = refmap.Map[tryKey, trySharer]
 
 type tryKey struct {
 	key string
@@ -58,7 +60,7 @@ func (c caller) sharedAttempt(w *waiter) bool {
 	}
 	e, _ := g.tries.Ref(tryKey{key: c.backend.Key(), ttl: c.cfg.ttl}, nil)
 	defer e.Unref()
-	s := &e.Queue
+	s := &e.Value
 	if p := s.join(w, max(minPatience, patienceRoundTrips*g.latency()), timeout); p != nil {
 		start := time.Now()
 		if r := s.await(w, p); r != nil {
