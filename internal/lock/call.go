@@ -76,14 +76,14 @@ func (l *Lock) LockScoped(ctx context.Context) error {
 
 // TryLockScoped is TryLockContext for one ID of a LockAll. It returns a hook's panic as an error.
 // If it finds the lock busy, it returns a Busy, even if ctx has ended since.
-func (l *Lock) TryLockScoped(ctx context.Context) (locked bool, busy *Busy, err error) {
+func (l *Lock) TryLockScoped(ctx context.Context) (locked bool, found *Busy, err error) {
 	c := l.caller()
 	c.scope = scoped
 	h, w, err := c.tryWithWaiter(ctx, Write, tryAlone)
-	if h == nil && w.result.err == nil && !w.result.refusal.at.IsZero() {
-		busy = &Busy{caller: l.caller(), refusal: w.result.refusal}
+	if h == nil && w.result.err == nil && !w.result.refusal.At.IsZero() {
+		found = &Busy{caller: l.caller(), refusal: w.result.refusal}
 	}
-	return h != nil, busy, err
+	return h != nil, found, err
 }
 
 // tryWithWaiter makes one attempt with p. If that fails, the waiter says why.

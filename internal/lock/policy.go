@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/warlock-go/warlock/internal/busy"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -87,6 +88,25 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 		w.reset()
 		w.firstRefusal = 0 // a refusal must not hide that later attempts have failed
 	}
+}
+
+// sharedAttempt is like attempt, but may be refused without a request of its own.
+func (c caller) sharedAttempt(w *waiter) (locked bool) {
+	g := c.cfg.group
+	timeout := c.attemptTimeout()
+	if w.mode != Write || g.tries == nil || w.ctx.Err() != nil || c.queue.refuses(w.mode) {
+		return c.attempt(w, timeout)
+	}
+	key := busy.TryKey{Key: c.backend.Key(), TTL: c.cfg.ttl}
+	r := g.tries.Share(w.ctx, w, key, g.latency(), timeout, func(timeout time.Duration) bool {
+		locked = c.attempt(w, timeout)
+		return locked || w.foundBusy() && !w.result.refusal.Stuck
+	})
+	if r != nil {
+		w.result.refusal = *r
+		w.result.refusal.At = c.cfg.clock.Now() // the leader may have another clock
+	}
+	return locked
 }
 
 // attemptTimeout returns replyTimeout, unless the attempt may have to wait for another's reply
