@@ -25,12 +25,12 @@ import (
 //
 // The zero value is empty. It is safe for concurrent use.
 type ReleaseQueue struct {
-	Orphans  Orphans  // IDs with a pending release, if their locks record them
-	Released Released // IDs whose release has ended, likewise
+	orphans  orphanSet // IDs whose release by a Releaser is pending
+	Released Released  // IDs whose release by a Releaser has ended
 
-	// These tell a call that waits for its release whether that is worthwhile.
-	Progress atomic.Int64 // counts replies to releases, and to requests whose callers have given up
-	Latency  atomic.Int64 // of the client's last request for a lock, as a time.Duration
+	// Progress counts replies to releases, and to requests whose callers have given up. It tells a
+	// call that waits for its release whether that is worthwhile.
+	Progress atomic.Int64
 
 	mu         sync.Mutex                   // guards the following
 	size       int                          // number of pending releases
@@ -55,7 +55,7 @@ type pendingRelease struct {
 	release *protocol.Release
 	expires time.Time // by then the ID has expired on the server
 	done    func(error)
-	retried func() // see AddAndFollow
+	retried func() // see addAndFollow
 	denied  bool   // done has been called with a denial
 }
 
@@ -79,7 +79,7 @@ var (
 // must not block. After a [protocol.IsPermanentDenial] error, done is called at
 // once and the retries continue.
 func (q *ReleaseQueue) Add(r *protocol.Release, lifetime time.Duration, done func(error)) {
-	q.AddAndFollow(r, lifetime, done, func() {})
+	q.addAndFollow(r, lifetime, done, func() {})
 }
 
 // AddLateGrant is Add for the release of a grant to an ID that had already ended. Its TTL is
@@ -88,9 +88,9 @@ func (q *ReleaseQueue) AddLateGrant(r *protocol.Release) {
 	q.Add(r, lateGrantLifetime, func(error) {})
 }
 
-// AddAndFollow is like Add. If done was called early with a denial, it also calls
+// addAndFollow is like Add. If done was called early with a denial, it also calls
 // retried once the retries have ended and done has returned. retried must not block.
-func (q *ReleaseQueue) AddAndFollow(
+func (q *ReleaseQueue) addAndFollow(
 	r *protocol.Release, lifetime time.Duration, done func(error), retried func(),
 ) {
 	p := pendingRelease{release: r, expires: time.Now().Add(lifetime), done: done, retried: retried}

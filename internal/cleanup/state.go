@@ -1,10 +1,15 @@
-// Package cleanup releases IDs that may still hold a lock or a queue position
-// in Redis although no goroutine uses them.
+// Package cleanup owns an ID from its end to its last release. An ID has ended when no goroutine
+// uses it or waits for it any more, but it may still hold a lock or a place in Redis.
 //
-// While an ID is in use, a [RemoteState] tracks what its requests may have left
-// on a server; on a quorum it has one per server. When the ID ends, that state
-// decides how often it is released. Failed releases go to the client's
-// [ReleaseQueue], and until one succeeds the ID is an [Orphan].
+// While an ID is in use, its owner records in a [RemoteID] what its requests may have left on the
+// server. It then gives that to a [Releaser], and does nothing more with the ID:
+//
+//  1. The [RemoteState] decides how often the ID is released.
+//  2. A release that fails, or that no caller waits for, goes to the client's [ReleaseQueue].
+//  3. Until it succeeds, the ID is an orphan. An [OrphanCheck] keeps it from making a free lock
+//     look busy.
+//
+// A quorum also has a RemoteState and a ReleaseQueue for each of its servers.
 package cleanup
 
 import (

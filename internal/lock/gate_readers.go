@@ -55,7 +55,7 @@ func (g *gate) keepOnePlaceLocked() {
 // await waits for the follow-ups, before a release that must end within
 // timeout. It uses at most half of that, never the last two round trips, and returns the rest.
 func (f *followUps) await(timeout time.Duration) time.Duration {
-	limit := min(timeout/2, timeout-2*f.group.latency())
+	limit := min(timeout/2, timeout-2*f.group.acquireLatency())
 	if limit <= 0 {
 		return timeout
 	}

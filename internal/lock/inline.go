@@ -102,7 +102,7 @@ func (l *Lock) moveToBackground(ctx context.Context, p *pendingAcquire) (moved b
 		return false
 	}
 	l.locked(func() {
-		p.remote.state.Merge(cleanup.Unknown)
+		p.remote.State.Merge(cleanup.Unknown)
 		l.endInlineLocked(p)
 	})
 	l.start(ctx, []action{{kind: doRequest, pending: p}})

@@ -31,7 +31,7 @@ type pendingAcquire struct {
 	queued   bool   // it is or may be in the Redis queue
 	number   uint64 // of the last request, among all those of the state
 
-	remote   remoteID
+	remote   cleanup.RemoteID
 	channel  string // set until Redis has said whether the client may publish there
 	retains  bool   // the ID asks to be notified of other requests (see retainer)
 	limit    int    // the limit encoded in the ID, for a permit
@@ -43,7 +43,7 @@ type pendingAcquire struct {
 
 	// replaced are earlier IDs, which encode an old limit. They keep the queue
 	// position until the new ID has its first reply.
-	replaced []remoteID
+	replaced []cleanup.RemoteID
 
 	// The last request.
 	round        int64     // its sequence number, or 0 if requests do not queue
@@ -64,37 +64,4 @@ type pendingAcquire struct {
 	updatesPlace bool            // it does, so timer fires before retryAt
 
 	space [2]action // saves allocations for the actions that follow the last reply
-}
-
-// A remoteID is an acquisition's ID, and what must be cleaned up when it ends.
-type remoteID struct {
-	id           string
-	registration notify.Registration // nil until a request queues or retains
-	state        cleanup.RemoteState
-	minHeld      bool          // its release has left the lock held for the rest of MinHold
-	cleanedUp    chan struct{} // if not nil, closed when nothing of the ID is left in Redis
-}
-
-// isLocal reports whether neither Redis nor the subscriber knows the ID, as after a refused try.
-func (r *remoteID) isLocal() bool { return r.state == cleanup.Clean && r.registration == nil }
-
-func (r *remoteID) cleanedUpLocked() <-chan struct{} {
-	if r.cleanedUp == nil {
-		r.cleanedUp = make(chan struct{})
-	}
-	return r.cleanedUp
-}
-
-// handOver ends the wait for r's cleanup, because another call now uses the ID.
-func (r *remoteID) handOver() {
-	if r.cleanedUp != nil {
-		close(r.cleanedUp)
-		r.cleanedUp = nil
-	}
-}
-
-// detached returns r without the channel that a caller may be waiting on.
-func (r remoteID) detached() remoteID {
-	r.cleanedUp = nil
-	return r
 }

@@ -98,8 +98,8 @@ func (c caller) sharedAttempt(w *waiter) (locked bool) {
 		return c.attempt(w, timeout)
 	}
 	key := busy.TryKey{Key: c.backend.Key(), TTL: c.cfg.ttl}
-	r := g.tries.Share(w.ctx, w, key, g.latency(), timeout, func(timeout time.Duration) bool {
-		locked = c.attempt(w, timeout)
+	r := g.tries.Share(w.ctx, w, key, g.acquireLatency(), timeout, func(left time.Duration) bool {
+		locked = c.attempt(w, left)
 		return locked || w.foundBusy() && !w.result.refusal.Stuck
 	})
 	if r != nil {
@@ -114,7 +114,7 @@ func (c caller) sharedAttempt(w *waiter) (locked bool) {
 func (c caller) attemptTimeout() time.Duration {
 	const roundTrips = 3 // one is in reserve
 	timeout := c.cfg.replyTimeout()
-	if needed := roundTrips * c.cfg.group.latency(); needed > timeout && !c.queue.unused() {
+	if needed := roundTrips * c.cfg.group.acquireLatency(); needed > timeout && !c.queue.unused() {
 		return min(needed, 2*timeout)
 	}
 	return timeout

@@ -102,16 +102,16 @@ func (s *Semaphore) TryDo(ctx context.Context, fn func(context.Context) error) (
 
 // Release releases one permit. It panics if none is held, and logs any other error.
 func (s *Semaphore) Release() {
-	s.caller().reporter().unlocked("Release", s.release(context.Background(), unlockTimeout))
+	s.caller().reporter().unlocked("Release", s.releasePooled(context.Background(), unlockTimeout))
 }
 
 // ReleaseContext is like Release, but returns errors and waits for releaseTimeout.
 func (s *Semaphore) ReleaseContext(ctx context.Context) error {
 	ctx = OrBackground(ctx)
-	return s.release(ctx, s.caller().cfg.releaseTimeout(ctx))
+	return s.releasePooled(ctx, s.caller().cfg.releaseTimeout(ctx))
 }
 
-func (s *Semaphore) release(ctx context.Context, timeout time.Duration) error {
+func (s *Semaphore) releasePooled(ctx context.Context, timeout time.Duration) error {
 	c := s.caller()
 	h, err := s.gate.takePooled()
 	if err != nil {

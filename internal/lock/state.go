@@ -58,7 +58,7 @@ func (s *state) advance(do []action) []action {
 	if g := s.grant; g != nil && g.holders == 0 && (g.finished || g.wanted || s.waiters.len > 0) {
 		s.grant = nil
 		s.checkDelayed = false
-		do = s.release(g, do)
+		do = s.startRelease(g, do)
 	}
 	// 3. The process requests what the first waiter needs, and nothing else. Tries inherit
 	// neither an answered request nor a place in the Redis queue.
@@ -250,7 +250,7 @@ func (s *state) waitsInRedis(p *pendingAcquire) bool {
 	return s.pending == p && !p.inFlight && p.queued
 }
 
-func (s *state) release(g *grant, do []action) []action {
+func (s *state) startRelease(g *grant, do []action) []action {
 	s.releasing++
 	return append(do, action{kind: doRelease, grant: g})
 }
@@ -261,7 +261,7 @@ func (s *state) setAside(do []action) []action {
 	g := s.grant
 	s.grant, s.checkDelayed = nil, false
 	if g.holders == 0 {
-		return s.release(g, do)
+		return s.startRelease(g, do)
 	}
 	s.lostReads = append(s.lostReads, g)
 	return do
@@ -330,7 +330,7 @@ func (s *state) onUnlock(g *grant, finished bool, do []action) []action {
 	case g.holders > 0:
 	case g != s.grant: // it was lost or detached
 		s.lostReads = slices.DeleteFunc(s.lostReads, func(lost *grant) bool { return lost == g })
-		do = s.release(g, do)
+		do = s.startRelease(g, do)
 	default:
 		g.finished, s.checkDelayed = g.finished || finished, false
 	}

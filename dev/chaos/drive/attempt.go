@@ -92,7 +92,7 @@ func peekID(held Lease) string {
 	if _, ok := held.(*warlock.Lock); ok {
 		hold = hold.FieldByName("hold").Elem()
 	}
-	return hold.FieldByName("grant").Elem().FieldByName("remote").FieldByName("id").String()
+	return hold.FieldByName("grant").Elem().FieldByName("remote").FieldByName("ID").String()
 }
 
 // RecordLoss records that the lease was lost. It returns false if that was already known.

@@ -1,0 +1,238 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/send"
+)
+
+// unlock ends the hold h or, if h is nil or has ended, one of the current holds in the given
+// mode. It waits for Redis for at most timeout, in real time. It returns a
+// hook's panic as an error.
+func (l *Lock) unlock(ctx context.Context, h *Hold, mode Mode, timeout time.Duration) (err error) {
+	if l.ticket != nil {
+		if replaced := l.ticket.beforeRelease(); replaced != nil {
+			defer l.awaitCleanup(replaced)
+		}
+	}
+
+	// End the hold locally. A hand-off or retention happens here, without Redis.
+	var space [4]action
+	ended, do := l.endHold(h, mode, l.cfg.clock.Now(), space[:0])
+	if ended.hold == nil {
+		l.start(ctx, do)
+		return l.backend.WrapError(opNames[mode].unlock, errUnlocked[mode])
+	}
+	if len(do) == 0 && !ended.reporter.opts.observed() {
+		return ended.lost
+	}
+
+	send.Finally(func() error {
+		if ended.retained {
+			ended.reporter.emit(ctx, Event{Kind: Retained, Mode: mode, Fence: ended.hold.token})
+		}
+		// If the grant was not kept, its last holder releases it in Redis, which
+		// passes the lock to the first waiting process and notifies it.
+		err = ended.lost
+		for _, a := range do {
+			if a.kind != doRelease || a.grant != ended.hold.grant {
+				l.start(ctx, []action{a})
+				continue
+			}
+			releaseErr := l.releaseGrant(ctx, a.grant, timeout)
+			if err == nil {
+				err = releaseErr
+			}
+		}
+		return err
+	}, func(err error) { ended.emitReleased(ctx, err) }) // even after Goexit
+	return err
+}
+
+// Unlock unlocks l. It panics if l is not locked, and logs any other error.
+func (l *Lock) Unlock(mode Mode) {
+	l.checkInitialized()
+	err := repanic(l.unlock(context.Background(), nil, mode, unlockTimeout))
+	l.reporter().unlocked(opNames[mode].unlockMethod, err)
+}
+
+// UnlockContext is like Unlock, but returns errors and waits for releaseTimeout.
+func (l *Lock) UnlockContext(ctx context.Context, mode Mode) error {
+	l.checkInitialized()
+	ctx = OrBackground(ctx)
+	return repanic(l.unlock(ctx, nil, mode, l.cfg.releaseTimeout(ctx)))
+}
+
+const (
+	// unlockTimeout bounds the wait of an unlock that only logs its error.
+	unlockTimeout = time.Second
+
+	// maxReleaseTimeout bounds the wait of any other unlock, unless its context has a deadline.
+	maxReleaseTimeout = 10 * time.Second
+)
+
+// releaseTimeout returns how long an unlock that returns its error may wait for Redis.
+func (c *config) releaseTimeout(ctx context.Context) time.Duration {
+	if _, ok := ctx.Deadline(); ok {
+		return cmp.Or(c.group.hooks.ReleaseTimeout, c.replyTimeout())
+	}
+	return cmp.Or(c.group.hooks.ReleaseTimeout, min(c.replyTimeout(), maxReleaseTimeout))
+}
+
+// OrBackground returns ctx, or the background context if ctx is nil. A call that unlocks must not
+// fail on its context, because the lock would then be renewed for as long as the process lives.
+func OrBackground(ctx context.Context) context.Context {
+	if ctx == nil {
+		return context.Background()
+	}
+	return ctx
+}
+
+// UnlockNoPanic is Unlock for a writer, but returns errors, including a hook's panic.
+func (l *Lock) UnlockNoPanic(ctx context.Context) error {
+	return l.unlock(ctx, nil, Write, unlockTimeout)
+}
+
+// Rollback is UnlockContext for a writer that never used the lock. It skips MinHold, and
+// returns a hook's panic as an error.
+func (l *Lock) Rollback(ctx context.Context) error {
+	l.locked(func() {
+		if l.state.hasWriter() {
+			l.state.grant.uses--
+		}
+	})
+	return l.unlock(ctx, nil, Write, l.cfg.releaseTimeout(ctx))
+}
+
+// unlock ends h. If the holder has unlocked it by other means, it ends the current hold instead,
+// unless that is scoped. A permit and the hold of a call by key have no other means.
+func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
+	defer h.values.Store(nil)
+	return repanic(h.grant.lock.unlock(ctx, h, h.grant.mode, timeout))
+}
+
+// Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
+func (h *Hold) Release(ctx context.Context) error {
+	l := h.grant.lock
+	report := h.grant.reporter() // a hand-off changes it
+	if h.released.Swap(true) {
+		return l.backend.WrapError(opNames[h.grant.mode].unlock, errReleased)
+	}
+	ctx = OrBackground(ctx)
+	err := h.unlock(ctx, l.cfg.releaseTimeout(ctx))
+	if err != nil && !errors.Is(err, ErrLeaseLost) {
+		report.releaseFailed("Release", err)
+	}
+	return err
+}
+
+var errReleased = fmt.Errorf("%w: already released", ErrNotHeld)
+
+// expire cleans up after h, whose lease has ended, if its holder need not release it. It sends
+// nothing to Redis, because another process may have extended the lease by its ID.
+func (h *Hold) expire() {
+	if h.released.Load() {
+		return
+	}
+	g := h.grant
+	g.disown()
+	h.values.Store(nil)
+	var ended endedHold
+	g.lock.locked(func() { ended = h.takeEndedLocked() }) // so a later Release emits no event
+	err := g.lease.Err()
+	if ended.reporter.opts.isNormalExpiry(err) {
+		err = nil
+	}
+	ended.emitReleased(context.Background(), err)
+}
+
+// discardHold unlocks in the background for a waiter that was served but will
+// not use the lock. The channel is closed when that is done.
+func (w *waiter) discardHold() <-chan struct{} {
+	h := w.result.hold
+	done := make(chan struct{})
+	g := h.grant
+	l := h.grant.lock
+	l.locked(func() {
+		g.uses--
+		if w.opts.observed() && !w.observed.acquired { // no Acquired event, so no Released
+			g.holdStarts = slices.Insert(g.holdStarts, 0, time.Time{})
+		}
+	})
+	go func() {
+		defer close(done)
+		err := l.unlock(context.Background(), h, g.mode, unlockTimeout)
+		if err != nil && !errors.Is(err, ErrLeaseLost) {
+			l.reporterFor(w.opts).cleanupFailed("background", err)
+		}
+		l.afterEvent()
+	}()
+	return done
+}
+
+// An endedHold describes one goroutine's hold when it ends.
+type endedHold struct {
+	hold     *Hold
+	reporter reporter
+	mode     Mode
+	start    time.Time // when it began, or zero if observers were not told
+	lost     error     // why a reader's lease had already ended, if it had
+	retained bool      // the grant is now idle
+}
+
+// takeEndedLocked describes the hold that is ending, and removes its start time
+// from the grant. Readers cannot be told apart, so it takes the earliest.
+func (h *Hold) takeEndedLocked() endedHold {
+	g := h.grant
+	ended := endedHold{hold: h, reporter: g.reporter(), mode: g.mode}
+	if len(g.holdStarts) > 0 {
+		ended.start, g.holdStarts = g.holdStarts[0], g.holdStarts[1:]
+	}
+	return ended
+}
+
+// endHold passes an unlock to the state machine, and returns the actions that
+// need Redis. ended.hold is nil if the lock was not held.
+func (l *Lock) endHold(
+	h *Hold, mode Mode, now time.Time, do []action,
+) (ended endedHold, remote []action) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.state.hasWriter() { // for a writer, keepGrantLocked checks the lease
+		do = l.checkGrantAgeLocked(now, do)
+	}
+	g := l.grantToUnlockLocked(h, mode)
+	if g == nil {
+		return ended, l.applyLocked(do)
+	}
+	ended = g.hold.takeEndedLocked()
+	if g != l.state.grant && !g.detached {
+		ended.lost = l.backend.WrapError(opNames[mode].unlock, g.lease.Err())
+	}
+	keep := ended.lost == nil && g.holders == 1 && l.keepGrantLocked(g, now)
+	do = l.applyLocked(l.state.onUnlock(g, !keep, do))
+	ended.retained = keep && g.holders == 0
+	return ended, do
+}
+
+// grantToUnlockLocked returns the grant that an unlock applies to, or nil.
+// RUnlock cannot tell readers apart, so it picks a lost grant first. That way a
+// valid lease is never released while one of its readers is still working.
+func (l *Lock) grantToUnlockLocked(h *Hold, mode Mode) *grant {
+	switch g := l.state.grant; {
+	case h != nil && h.isCurrentLocked():
+		return h.grant
+	case h != nil && mode == Write && g != nil && g.scope == scoped:
+		return nil // another call has the lock, so h's holder has not locked again
+	case mode == Read && len(l.state.lostReads) > 0:
+		return l.state.lostReads[0]
+	case g != nil && g.holders > 0 && g.mode == mode:
+		return g
+	}
+	return nil
+}
