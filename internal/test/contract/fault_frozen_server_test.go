@@ -1,0 +1,223 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A blockingCall is a call with a context that needs a reply from Redis.
+type blockingCall struct {
+	prepare func(*redis.Client) func(context.Context) error
+
+	grace  time.Duration // how long it waits for Redis after its context ends
+	inline bool          // sends on the caller's goroutine if its deadline is far away
+	holds  bool          // the lock is still held after the call fails
+}
+
+var blockingCalls = map[string]blockingCall{
+	"LockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+		return mutexOf(c).LockContext
+	}},
+	"TryLockContext": {grace: cleanupTimeout, inline: true, prepare: func(
+		c *redis.Client,
+	) contextCall {
+		return tryLockErr(mutexOf(c).TryLockContext)
+	}},
+	"RLockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+		return rwOf(c).RLockContext
+	}},
+	"RLockContext beside a reader": {holds: true, prepare: func(c *redis.Client) contextCall {
+		rw := rwOf(c)
+		rw.RLock()
+		time.Sleep(time.Second) // the next reader has to check for waiting writers
+		return rw.RLockContext
+	}},
+	"Keyed.LockContext": {grace: cleanupTimeout, inline: true, prepare: func(
+		c *redis.Client,
+	) contextCall {
+		return locktest.KeyedWriteLocker(keyedOf(c), locktest.ID).LockContext
+	}},
+	"LockAll": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+		return lockAllCall(keyedOf(c), locktest.ID, "43")
+	}},
+	"UnlockContext": {grace: unlockTimeout, prepare: func(c *redis.Client) contextCall {
+		m := mutexOf(c)
+		m.Lock()
+		return m.UnlockContext
+	}},
+	"RUnlockContext": {grace: unlockTimeout, prepare: func(c *redis.Client) contextCall {
+		rw := rwOf(c)
+		rw.RLock()
+		return rw.RUnlockContext
+	}},
+	"Lease.Extend": {holds: true, prepare: func(c *redis.Client) contextCall {
+		m := mutexOf(c)
+		m.Lock()
+		return func(ctx context.Context) error { return m.Lease().Extend(ctx, time.Minute) }
+	}},
+	"Inspect": {prepare: func(c *redis.Client) contextCall {
+		return func(ctx context.Context) error {
+			_, err := warlock.Inspect(ctx, c, locktest.Key)
+			return err
+		}
+	}},
+	"Release": {prepare: func(c *redis.Client) contextCall {
+		return func(ctx context.Context) error { return warlock.Release(ctx, c, locktest.Key, "a:1") }
+	}},
+	"Extend": {prepare: func(c *redis.Client) contextCall {
+		return func(ctx context.Context) error {
+			return warlock.Extend(ctx, c, locktest.Key, "a:1", time.Minute)
+		}
+	}},
+}
+
+// onFrozenServer makes the call while the server is not responding. The call
+// must fail with its context's error after exactly want, and its requests must
+// leave nothing behind when the server finally runs them.
+func (c blockingCall) onFrozenServer(
+	t *testing.T, option func(*redis.Options), newContext func(*testing.T) context.Context,
+	want time.Duration,
+) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(option)
+		locktest.LockOnce(t, mutexOf(client)) // so that the last request succeeded
+		call := c.prepare(client)
+		s.Pause()
+		ctx := newContext(t)
+		err := returnsAfter(ctx, t, want, call)
+		<-ctx.Done() // the connection's deadline may fire first, at the same instant
+		mustMatch(t, err, ctx.Err(), warlock.ErrUnavailable)
+		locktest.Contains(t, err.Error(), `"invoice:4`)
+		s.Resume()
+		if !c.holds {
+			time.Sleep(repeatReleaseDelay)
+			locktest.AssertOnlyFences(t, s)
+		}
+	})
+}
+
+func TestDeadlinesWithAnyClientOptions(t *testing.T) {
+	const deadline, minute = 800 * time.Millisecond, time.Minute
+	newContext := func(t *testing.T) context.Context { return deadlineIn(t, deadline) }
+	for option, set := range map[string]func(*redis.Options){
+		"defaults":              func(*redis.Options) {},
+		"ReadTimeout -1":        func(o *redis.Options) { o.ReadTimeout = -1 },
+		"ReadTimeout -2":        func(o *redis.Options) { o.ReadTimeout = -2 },
+		"WriteTimeout -2":       func(o *redis.Options) { o.WriteTimeout = -2 },
+		"no pipeline pool":      func(o *redis.Options) { o.PipelinePoolSize, o.ReadTimeout = -1, -2 },
+		"ContextTimeoutEnabled": func(o *redis.Options) { o.ContextTimeoutEnabled = true },
+		"ContextTimeoutEnabled, ReadTimeout -2": func(o *redis.Options) {
+			o.ContextTimeoutEnabled, o.ReadTimeout = true, -2
+		},
+		"timeouts of a minute": func(o *redis.Options) {
+			o.ReadTimeout, o.DialTimeout, o.PoolTimeout = minute, minute, minute
+			o.MinRetryBackoff, o.MaxRetryBackoff = minute, minute
+		},
+	} {
+		for name, c := range blockingCalls {
+			t.Run(option+"/"+name, func(t *testing.T) {
+				c.onFrozenServer(t, set, newContext, deadline+c.grace)
+			})
+		}
+	}
+}
+
+// Even a near deadline is honored. A cancellation may go unnoticed for inlineTimeout.
+func TestCallsEndWithTheirContext(t *testing.T) {
+	const soon = 30 * time.Millisecond
+	noTimeout := func(o *redis.Options) { o.ReadTimeout = -1 }
+	for name, c := range blockingCalls {
+		t.Run("deadline/"+name, func(t *testing.T) {
+			newContext := func(t *testing.T) context.Context { return deadlineIn(t, soon) }
+			c.onFrozenServer(t, noTimeout, newContext, soon+c.grace)
+		})
+		t.Run("cancel/"+name, func(t *testing.T) {
+			want := soon + c.grace
+			if c.inline {
+				want = inlineTimeout + c.grace
+			}
+			newContext := func(t *testing.T) context.Context { return canceledIn(t, soon) }
+			c.onFrozenServer(t, noTimeout, newContext, want)
+		})
+	}
+}
+
+func TestMaxWaitOnAFrozenServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const limit = 50 * time.Millisecond
+		m := locktest.NewMutex(s, time.Minute, warlock.WithMaxWait(limit))
+		locktest.LockOnce(t, m)
+		s.Pause()
+		err := returnsAfter(t.Context(), t, limit+cleanupTimeout, m.LockContext)
+		mustMatch(t, err, warlock.ErrUnavailable)
+	})
+}
+
+// TryLock without a deadline times out after the TTL, when any grant has expired.
+func TestTryLockOnAFrozenServer(t *testing.T) {
+	const ttl = 4 * time.Second
+	forLockers(t, "", func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+		f := newLocker(s.Client(), ttl)
+		for _, fails := range []func() bool{
+			func() bool { return !f.TryLock() },
+			func() bool {
+				return errors.Is(tryLockErr(f.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+			},
+		} {
+			succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
+			f.Unlock()
+			s.Pause()
+			if began := time.Now(); !fails() || time.Since(began) != ttl+cleanupTimeout {
+				t.Errorf("the attempt did not fail as expected, or took %v", time.Since(began))
+			}
+			s.Resume()
+			time.Sleep(repeatReleaseDelay) // the request that timed out may run after the release
+			locktest.AssertOnlyFences(t, s)
+		}
+	})
+}
+
+// A TryRLock that waits for another reader's request also times out after the TTL.
+func TestSecondTryRLockOnAFrozenServer(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 4 * time.Second
+		rw := locktest.NewRW(s, ttl)
+		locktest.RLock(t, rw)
+		locktest.RUnlock(t, rw)
+		s.Pause()
+		first := goCall(t.Context(), rw.RLockContext)
+		s.WaitIdle()
+		err := returnsAfter(context.Background(), t, ttl, tryLockErr(rw.TryRLockContext))
+		mustMatch(t, err, warlock.ErrUnavailable)
+		s.Resume()
+		s.WaitIdle()
+		succeedsBy(t, minPoll, first)
+		locktest.RUnlock(t, rw)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// To enforce a deadline, the library sends through a clone of the client. The
+// clone must include hooks that were added since the last request.
+func TestHooksAddedLater(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		for i := range 3 {
+			seen := redistest.CountScripts(client)
+			locktest.LockOnce(t, m)
+			if n := seen.Load(); n != 2 {
+				t.Errorf("hook %d has seen %d requests, want 2", i, n)
+			}
+		}
+	})
+}

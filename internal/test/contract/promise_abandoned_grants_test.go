@@ -1,0 +1,335 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A process may exit right after LockContext fails, so the call waits for the
+// reply in flight and then for its own cleanup.
+func TestCanceledWaitLeavesNothingWhenItReturns(t *testing.T) {
+	const trip = 10 * time.Millisecond
+	for name, c := range map[string]struct {
+		held            bool
+		cancel, returns time.Duration
+	}{
+		"grant in flight":   {false, trip * 3 / 4, 2 * trip},
+		"refusal in flight": {true, trip * 3 / 4, 2 * trip},
+		"queued":            {true, time.Second, time.Second + trip},
+	} {
+		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			client := s.Client()
+			f := newLocker(client, locktest.LongTTL)
+			f.Lock() // connects
+			f.Unlock()
+			want := ""
+			if c.held {
+				want = locktest.Lock(t, locktest.NewMutex(s, locktest.LongTTL)).ID()
+			}
+			s.Link.SetDelay(trip / 2)
+			err := returnsAfter(canceledIn(t, c.cancel), t, c.returns, f.LockContext)
+			mustMatch(t, err, context.Canceled)
+			if got, n := s.Get(locktest.Key), s.Do("ZCARD", locktest.Queue); got != want || n != int64(0) {
+				t.Errorf("%q holds the lock and %v wait, want %q and 0", got, n, want)
+			}
+		})
+	}
+}
+
+// The release of an abandoned acquisition could overtake it on another connection,
+// so it is sent only after the reply, even with ContextTimeoutEnabled.
+func TestCleanupWaitsForReply(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) {
+			o.ContextTimeoutEnabled, o.ReadTimeout = true, time.Hour
+		})
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		locktest.LockOnce(t, m)
+		scripts := redistest.CountScripts(client)
+		s.Pause()
+		mustMatch(t, tryLockErr(m.TryLockContext)(deadlineIn(t, 50*time.Millisecond)),
+			context.DeadlineExceeded)
+		time.Sleep(time.Minute)
+		if n := scripts.Load(); n != 1 {
+			t.Errorf("%d requests were sent before the reply, want 1", n)
+		}
+		s.Resume()
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// endings lists the ways in which an acquisition can end. Each leaves the lock free.
+var endings = map[string]func(t *testing.T, s *redistest.Server, client *redis.Client){
+	"unlocked": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
+		locktest.LockOnce(t, warlock.NewMutex(client, locktest.Key, locktest.LongTTL))
+	},
+	"canceled": func(t *testing.T, s *redistest.Server, client *redis.Client) {
+		s.Do("SET", locktest.Key, "other", "PX", locktest.LongTTL.Milliseconds())
+		ctx, cancel := context.WithCancel(t.Context())
+		done := locktest.Go(func() error {
+			return warlock.NewMutex(client, locktest.Key, locktest.LongTTL).LockContext(ctx)
+		})
+		s.WaitIdle()
+		cancel()
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			t.Errorf("LockContext: %v", err)
+		}
+		s.Do("DEL", locktest.Key)
+	},
+	"lost": func(t *testing.T, s *redistest.Server, client *redis.Client) {
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		l := locktest.Lock(t, m)
+		s.Do("DEL", locktest.Key)
+		if err := l.Extend(t.Context(), locktest.LongTTL); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("Extend: %v", err)
+		}
+		if err := m.UnlockContext(t.Context()); !errors.Is(err, warlock.ErrLeaseLost) {
+			t.Errorf("UnlockContext: %v", err)
+		}
+	},
+	"too few replicas": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithReplicas(1))
+		if err := m.LockContext(t.Context()); !errors.Is(err, warlock.ErrNotDurable) {
+			t.Errorf("LockContext: %v", err)
+		}
+	},
+	"wrong key type": func(t *testing.T, s *redistest.Server, client *redis.Client) {
+		s.Do("HSET", locktest.Queue, "a", "b")
+		if err := warlock.NewMutex(client, locktest.Key,
+			locktest.LongTTL).LockContext(t.Context()); err == nil {
+			t.Error("LockContext succeeded")
+		}
+		s.Do("DEL", locktest.Queue)
+	},
+	"retained and yielded": func(t *testing.T, _ *redistest.Server, client *redis.Client) {
+		m := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, warlock.WithRetention(time.Hour))
+		for range 3 {
+			locktest.LockOnce(t, m)
+		}
+		if err := m.Yield(t.Context()); err != nil {
+			t.Error(err)
+		}
+	},
+}
+
+// A process forgets an ID once its acquisition has ended, so it releases any
+// lock that a late request acquires for that ID.
+func TestFinishedIDsAreForgotten(t *testing.T) {
+	for name, end := range endings {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client()
+				keepSubscribed(t, s, client)
+				ids := make(map[string]bool)
+				record := func(cmd redis.Cmder) {
+					if args := redistest.LockArgs(cmd); args != nil && cmd.Args()[3] == locktest.Key {
+						ids[fmt.Sprint(args[0])] = true
+					}
+				}
+				client.AddHook(redistest.Hook{
+					Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+						record(cmd)
+						return next(ctx, cmd)
+					},
+					Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+						for _, cmd := range cmds {
+							record(cmd)
+						}
+						return next(ctx, cmds)
+					},
+				})
+				end(t, s, client)
+				time.Sleep(2 * time.Second) // releases with an unknown outcome have been repeated
+				if id := s.Get(locktest.Key); id != "" || len(ids) == 0 {
+					t.Fatalf("%q has the lock, and the IDs were %v", id, ids)
+				}
+				for id := range ids {
+					s.Do("SET", locktest.Key, id, "PX", locktest.LongTTL.Milliseconds())
+					publishGrant(s, id, 1, 12345)
+					s.WaitIdle()
+					if s.Get(locktest.Key) != "" {
+						t.Errorf("the process did not release the grant to %s", id)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A wait is canceled while its request is delayed in transit. When the request
+// runs much later, the lock that it acquires is released at once.
+func TestLateRequestAfterCancel(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { // forces the request onto another goroutine
+			o.OnConnect = func(context.Context, *redis.Conn) error { return nil }
+		})
+		stop, m := newScriptPause(client), warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		stop.before.Store(true)
+		locktest.LockOnce(t, m)
+		stop.armed.Store(true)
+		ctx, cancel := context.WithCancel(t.Context())
+		done := locktest.Go(func() error { return m.LockContext(ctx) })
+		locktest.Wait(t, stop.reached, "the request is in flight")
+		cancel()
+		const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
+		err := locktest.WaitExactly(t, cleanup, done, "LockContext returns")
+		if !errors.Is(err, context.Canceled) {
+			t.Errorf("LockContext: %v", err)
+		}
+		time.Sleep(time.Minute)
+		close(stop.resume)
+		s.WaitIdle()
+		if id := s.Get(locktest.Key); id != "" {
+			t.Errorf("%s has the lock, for which nobody waits", id)
+		}
+	})
+}
+
+// A grant to an ID that nobody is waiting on is released at once, so the next waiter gets it.
+func TestOrphanedGrantIsReleased(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		holder, client := locktest.NewMutex(s, locktest.LongTTL), s.Client()
+		first := warlock.NewMutex(client, locktest.Key, locktest.LongTTL)
+		locktest.Lock(t, holder)
+		done := locktest.Go(func() error { return first.LockContext(locktest.Context(t)) })
+		locktest.WaitQueued(t, s, 1)
+		redistest.Eventually(t, func() bool { return locktest.Subscribers(t, s) == 1 }, "it subscribes")
+		id := s.Do("ZRANGE", locktest.Queue, 0, 0).([]any)[0].(string)
+		orphan := endedID(t, client) // queued as if by a request that ran late
+		s.Do("HSET", locktest.Waiters, orphan,
+			strings.Replace(s.Do("HGET", locktest.Waiters, id).(string), " r", " w", 1))
+		s.Do("ZADD", locktest.Queue, 1, orphan)
+		locktest.Unlock(t, holder)
+		if err := locktest.Wait(t, done, "the waiter behind it has the lock"); err != nil {
+			t.Fatal(err)
+		}
+		locktest.Unlock(t, first)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// A call canceled before it notices its grant passes the lock to the next waiter.
+func TestWaitCanceledAtGrant(t *testing.T) {
+	for name, c := range map[string]struct {
+		kind  string
+		local bool // the holder and the next waiter are in the same process
+	}{
+		"writer":       {kind: "Mutex"},
+		"reader":       {kind: "RWMutex reads"},
+		"Keyed":        {kind: "Keyed writes"},
+		"same process": {kind: "Mutex", local: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				pause, link := new(pauseAtWait), new(redistest.Link)
+				f := locktest.Lockers[c.kind](link.Client(s), locktest.LongTTL, warlock.WithObserver(pause))
+				holder, next := f, f
+				if !c.local {
+					holder = locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
+					next = locktest.Lockers["Mutex"](s.Client(), locktest.LongTTL)
+					cancelBeforeNotification(t, link, holder, f, next)
+				}
+				// A select picks the grant or the cancellation at random.
+				// Within a process, only later rounds hand off without Redis.
+				for canceled := 0; canceled < 2; {
+					if cancelAtGrant(t, pause, holder, f, next) {
+						canceled++
+					}
+				}
+				f.AssertUnused(t)
+				locktest.AssertOnlyFences(t, s)
+			})
+		})
+	}
+}
+
+// cancelBeforeMessage cancels a call on f after link has dropped its grant.
+func cancelBeforeNotification(t *testing.T, link *redistest.Link, holder, f, next locktest.Locker) {
+	locktest.MustLock(t, holder)
+	first, behind := locktest.Begin(t, f.LockContext), locktest.Begin(t, next.LockContext)
+	link.DropMessages(true)
+	defer link.DropMessages(false)
+	holder.Unlock()
+	behind.Blocked()
+	first.Cancel()
+	behind.Succeeds()
+	locktest.MustUnlock(t, next)
+}
+
+// pauseAtWait is an Observer that runs a function inside the next call that waits.
+type pauseAtWait struct{ atomic.Pointer[func()] }
+
+func (p *pauseAtWait) Observe(_ context.Context, e warlock.Event) {
+	if e.Kind != warlock.EventWaiting {
+		return
+	}
+	if f := p.Swap(nil); f != nil {
+		(*f)()
+	}
+}
+
+// cancelAtGrant pauses a call on f, grants it the lock and cancels it. It
+// reports whether the call failed.
+func cancelAtGrant(t *testing.T, pause *pauseAtWait, holder, f, next locktest.Locker) bool {
+	locktest.MustLock(t, holder)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var behind *locktest.Pending
+	paused := func() {
+		behind = locktest.Begin(t, next.LockContext)
+		holder.Unlock()
+		behind.Blocked()
+		cancel()
+	}
+	pause.Store(&paused)
+	err := f.LockContext(ctx)
+	if err == nil {
+		f.Unlock()
+	} else if !errors.Is(err, context.Canceled) {
+		t.Fatalf("LockContext: %v", err)
+	}
+	behind.Succeeds()
+	locktest.MustUnlock(t, next)
+	return err != nil
+}
+
+// A waiter ignores a grant while its request is in flight, because the request
+// could run after the release and take the lock again. If the caller gives up,
+// the lock is released once the request ends.
+func TestGrantWhileARequestIsInFlight(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl, readTimeout = 9 * time.Second, time.Second
+		link, holder := new(redistest.Link), locktest.NewMutex(s, locktest.LongTTL)
+		client := link.Client(s, locktest.NoRetries,
+			func(o *redis.Options) { o.ReadTimeout = readTimeout })
+		locktest.Lock(t, holder)
+		ctx, cancel := context.WithCancel(t.Context())
+		m := warlock.NewMutex(client, locktest.Key, ttl)
+		done := locktest.Go(func() error { return m.LockContext(ctx) })
+		s.WaitIdle()
+		link.FailNext(1, redistest.Unanswered)
+		time.Sleep(ttl / 3) // it polls
+		s.WaitIdle()
+		locktest.Unlock(t, holder)
+		s.WaitIdle()
+		cancel()
+		err := locktest.WaitWithin(t, 100*time.Millisecond, done,
+			"LockContext stops waiting for its cleanup")
+		if !errors.Is(err, context.Canceled) {
+			t.Fatalf("LockContext: %v", err)
+		}
+		time.Sleep(readTimeout - 100*time.Millisecond)
+		locktest.AssertOnlyFences(t, s)
+	})
+}
