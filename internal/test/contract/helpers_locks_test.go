@@ -188,7 +188,7 @@ type observe func(e warlock.Event)
 
 func (o observe) Observe(_ context.Context, e warlock.Event) { o(e) }
 
-// waitBehindStranger starts m.LockContext behind a holder that exists only as a
+// waitBehindForeignHolder starts m.LockContext behind a holder that exists only as a
 // key in Redis. scripts counts the scripts that m sends from then on.
 func waitBehindForeignHolder(
 	t *testing.T, s *redistest.Server,

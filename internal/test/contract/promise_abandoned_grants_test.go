@@ -254,7 +254,7 @@ func TestWaitCanceledAtGrant(t *testing.T) {
 	}
 }
 
-// cancelBeforeMessage cancels a call on f after link has dropped its grant.
+// cancelBeforeNotification cancels a call on f after link has dropped its grant.
 func cancelBeforeNotification(t *testing.T, link *redistest.Link, holder, f, next locktest.Locker) {
 	locktest.MustLock(t, holder)
 	first, behind := locktest.Begin(t, f.LockContext), locktest.Begin(t, next.LockContext)
