@@ -170,13 +170,8 @@ func (m *Mutex) UnlockContext(ctx context.Context) error {
 // Redis to confirm the release, and only logs a failure.
 //
 // fn may unlock m and lock it again, as [sync.Cond.Wait] does, but must hold m when
-// it returns or panics. Otherwise Do returns [ErrNotHeld], unless another goroutine
-// has since locked m without Do or TryDo. Do cannot tell that goroutine from fn, and
-// unlocks m as a deferred Unlock would.
-//
-// Unlocking cancels fn's context, and locking again starts a new lease, so use ctx
-// and [Mutex.Lease] from then on. Do reports the loss of the first lease and of the
-// last, and logs any other.
+// it returns or panics. Unlocking cancels fn's context, so use ctx and [Mutex.Lease]
+// from then on.
 func (m *Mutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return m.lock.Do(ctx, lock.Write, fn)
 }

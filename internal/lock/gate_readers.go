@@ -42,7 +42,7 @@ func (f *followUps) endOneLocked() {
 // keepOnePlaceLocked withdraws the later place, if the readers have two. A request that Redis
 // has yet to answer has no position, and counts as later.
 func (g *gate) keepOnePlaceLocked() {
-	first, second := g.oldest(queued), g.newest(queued)
+	first, second := g.permits.oldest(queued), g.permits.newest(queued)
 	switch {
 	case first == second:
 	case first.position == 0 && second.position != 0:

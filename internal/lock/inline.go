@@ -62,7 +62,7 @@ func (l *Lock) requestInline(w *waiter, p *pendingAcquire, r protocol.Request) {
 // and a cancellation only leaves it in the background.
 func (l *Lock) requestOnQuorum(ctx context.Context, p *pendingAcquire, r protocol.Request) {
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), inlineTimeout)
-	untrack := l.cfg.group.track()
+	untrack := l.track()
 	finish := func(o outcome) {
 		defer untrack()
 		defer cancel()

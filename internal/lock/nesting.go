@@ -33,7 +33,7 @@ func (h *Hold) isHeld() bool {
 		return false
 	}
 	g := h.grant
-	return g.lease.Remaining(g.lock.cfg.clock.Now()) > 0
+	return g.lease.Remaining(g.lock.now()) > 0
 }
 
 // SetInOrder records whether h belongs to a LockAll that has had to wait, and has yet to return.

@@ -23,7 +23,7 @@ func (l *Lock) unlock(ctx context.Context, h *Hold, mode Mode, timeout time.Dura
 
 	// End the hold locally. A hand-off or retention happens here, without Redis.
 	var space [4]action
-	ended, do := l.endHold(h, mode, l.cfg.clock.Now(), space[:0])
+	ended, do := l.endHold(h, mode, l.now(), space[:0])
 	if ended.hold == nil {
 		l.start(ctx, do)
 		return l.backend.WrapError(opNames[mode].unlock, errUnlocked[mode])

@@ -143,7 +143,7 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 	opts := send.Options{Useful: MaxVoteWait}
 	if isRelease {
 		opts.Useful = 0 // no limit, because an unlock may wait for much longer
-		opts.Patience = c.TTL / patienceDivisor
+		opts.OverdueAfter = c.TTL / overdueDivisor
 	}
 	args := []any{
 		c.ID, c.TTL.Milliseconds(), 0, voterReserve, c.Round, c.Position,

@@ -13,7 +13,7 @@ import (
 // if r.ReportWaiters is set.
 func (l *Lock) Renew(ctx context.Context, r Renewal) (waiting bool, err error) {
 	wait := l.replicaWait()
-	opts := send.Options{ReplicaWait: wait, Urgent: true, Patience: r.patience()}
+	opts := send.Options{ReplicaWait: wait, Urgent: true, OverdueAfter: r.overdueAfter()}
 	reply, err := l.run(ctx, repeatable, l.renewScript(), opts, r.args()...)
 	if isMigrating(err) {
 		return false, l.renewKeyByKey(ctx, r, wait)
@@ -39,11 +39,11 @@ type Renewal struct {
 	ReportWaiters bool
 }
 
-// patienceDivisor makes a renewal overdue when the lease's next attempt is due, and a
+// overdueDivisor makes a renewal overdue when the lease's next attempt is due, and a
 // quorum's release when the quorum retries it.
-const patienceDivisor = 6
+const overdueDivisor = 6
 
-func (r *Renewal) patience() time.Duration { return r.TTL / patienceDivisor }
+func (r *Renewal) overdueAfter() time.Duration { return r.TTL / overdueDivisor }
 
 func (r *Renewal) args() []any {
 	args := []any{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL), r.Token}
@@ -59,7 +59,7 @@ const batchDelayDivisor = 100
 // RenewAsync is like Renew but passes the result to done, which may be called
 // before or after RenewAsync returns. done must not block.
 func (l *Lock) RenewAsync(ctx context.Context, r Renewal, done func(waiting bool, err error)) {
-	opts := send.Options{ReplicaWait: l.replicaWait(), Patience: r.patience()}
+	opts := send.Options{ReplicaWait: l.replicaWait(), OverdueAfter: r.overdueAfter()}
 	if r.Mode == Write && !r.ReportWaiters && !l.isVoter { // multikey/renew.lua raises no fence
 		opts.MultiKey = multiRenew
 	}

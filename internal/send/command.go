@@ -50,8 +50,8 @@ type Options struct {
 	// the next trial. See pause.go.
 	Hurried bool
 
-	// Patience, if not 0, shortens the time after which a reply is overdue. See watch.go.
-	Patience time.Duration
+	// OverdueAfter, if not 0, shortens the time after which a reply is overdue. See watch.go.
+	OverdueAfter time.Duration
 
 	// Useful, if not 0, is how long a reply is of use to a caller whose context has no deadline.
 	// The Sender may stop waiting then, if that saves it work.

@@ -114,7 +114,7 @@ func (item *batchItem) command() Command {
 	for _, r := range item.requests {
 		c.Keys = append(c.Keys, r.Keys[:m.Keys]...)
 		c.Args = append(c.Args, r.Args[:m.Args]...)
-		c.Patience = min(c.patience(), r.patience())
+		c.OverdueAfter = min(c.overdueAfter(), r.overdueAfter())
 	}
 	return c
 }

@@ -84,7 +84,7 @@ func (d *direct) awaitNamingRequest(ctx context.Context) error {
 		if isDialError(other.err) {
 			return other.err
 		}
-	case <-time.After(2 * defaultPatience):
+	case <-time.After(2 * defaultOverdueAfter):
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -120,16 +120,16 @@ func (r *pipelineRoom) batchesFor(q *nodeQueue, key string) int {
 	return 0
 }
 
-// reportHold has the pool checked if the pipelines in flight get no reply within patience. They
+// reportHold has the pool checked if the pipelines in flight get no reply within overdueAfter. They
 // would report themselves only after the hold has ended.
-func (r *pipelineRoom) reportHold(key string, patience time.Duration, reopened chan struct{}) {
+func (r *pipelineRoom) reportHold(key string, overdueAfter time.Duration, reopened chan struct{}) {
 	call := &overdueCall{sent: time.Now(), key: key, resend: make(chan struct{})}
-	if closedWithin(reopened, patience) {
+	if closedWithin(reopened, overdueAfter) {
 		return
 	}
 	r.check.add(call)
 	defer r.check.remove(call)
-	r.check.runIfDue(call, defaultPatience)
+	r.check.runIfDue(call, defaultOverdueAfter)
 	closedWithin(reopened, maxCheckInterval)
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -23,11 +23,11 @@ import (
 // The one exception is in unwatched.go.
 
 const (
-	// defaultPatience is how long a reply may take before it is overdue.
-	defaultPatience = 500 * time.Millisecond
+	// defaultOverdueAfter is how long a reply may take before it is overdue.
+	defaultOverdueAfter = 500 * time.Millisecond
 
-	// retryPatience replaces it if the client's last command had no reply.
-	retryPatience = 100 * time.Millisecond
+	// retryOverdueAfter replaces it if the client's last command had no reply.
+	retryOverdueAfter = 100 * time.Millisecond
 
 	// maxSends bounds the connections that one watched call can block.
 	maxSends = 3
@@ -48,11 +48,11 @@ type watchedCall struct {
 
 // A watch is the wait for one call and its copies. It belongs to the caller's goroutine.
 type watch struct {
-	direct   *direct
-	commands []Command
-	pool     poolKind
-	deadline time.Time     // or zero
-	patience time.Duration // for the latest send
+	direct       *direct
+	commands     []Command
+	pool         poolKind
+	deadline     time.Time     // or zero
+	overdueAfter time.Duration // for the latest send
 
 	outcomes chan outcome // has room for all sends that run at once
 	sends    int
@@ -81,7 +81,7 @@ func (d *direct) watch(ctx context.Context, call watchedCall) []Result {
 	if !w.deadline.IsZero() {
 		ctx = outlasting(ctx, w.deadline)
 	}
-	w.patience = call.blocks + d.patienceFor(commands)
+	w.overdueAfter = call.blocks + d.overdueAfter(commands)
 	if u := call.unwatched; u.result.Err != nil {
 		w.countSend(u.sent)
 		w.outcomes <- outcome{results: []Result{u.result}}
@@ -102,23 +102,25 @@ func (d *direct) watch(ctx context.Context, call watchedCall) []Result {
 	return o.results
 }
 
-func (c *Command) patience() time.Duration { return cmp.Or(c.Patience, defaultPatience) }
-
-// patienceFor returns how long it takes until a call with commands is overdue.
-func (d *direct) patienceFor(commands []Command) time.Duration {
-	patience := leastPatience(commands)
-	if d.replyState.Load() == repliedEarlier {
-		patience = min(patience, retryPatience)
-	}
-	return patience
+func (c *Command) overdueAfter() time.Duration {
+	return cmp.Or(c.OverdueAfter, defaultOverdueAfter)
 }
 
-func leastPatience(commands []Command) time.Duration {
-	patience := defaultPatience
-	for i := range commands {
-		patience = min(patience, commands[i].patience())
+// overdueAfter returns how long it takes until a call with commands is overdue.
+func (d *direct) overdueAfter(commands []Command) time.Duration {
+	overdueAfter := leastOverdueAfter(commands)
+	if d.replyState.Load() == repliedEarlier {
+		overdueAfter = min(overdueAfter, retryOverdueAfter)
 	}
-	return patience
+	return overdueAfter
+}
+
+func leastOverdueAfter(commands []Command) time.Duration {
+	overdueAfter := defaultOverdueAfter
+	for i := range commands {
+		overdueAfter = min(overdueAfter, commands[i].overdueAfter())
+	}
+	return overdueAfter
 }
 
 // markRepeated changes the results of commands that were sent more than once. A caller who must
@@ -153,7 +155,7 @@ func (w *watch) start(ctx context.Context, send sendCall) {
 func (w *watch) startCopy(ctx context.Context, send sendCall) {
 	w.drained = nil // a sweep may have overtaken the drain
 	w.withdrawReport()
-	w.patience *= 2
+	w.overdueAfter *= 2
 	w.start(ctx, send)
 }
 
@@ -161,7 +163,7 @@ func (w *watch) startCopy(ctx context.Context, send sendCall) {
 // deadline, or if a copy is due that some caller no longer wants: that one may already have
 // released its ID for the last time.
 func (w *watch) await(ctx context.Context, again sendCall) outcome {
-	timer := time.NewTimer(w.untilDeadline(w.patience))
+	timer := time.NewTimer(w.untilDeadline(w.overdueAfter))
 	defer timer.Stop()
 	for copyDue := false; ; {
 		select {
@@ -194,7 +196,7 @@ func (w *watch) await(ctx context.Context, again sendCall) outcome {
 		default:
 			copyDue = false
 			w.startCopy(ctx, again)
-			timer.Reset(w.untilDeadline(w.patience))
+			timer.Reset(w.untilDeadline(w.overdueAfter))
 		}
 	}
 }
@@ -280,7 +282,7 @@ func (w *watch) reportOverdue() time.Duration {
 		w.check = w.direct.checks.of(server)
 		w.check.add(&w.report)
 	}
-	return w.check.runIfDue(&w.report, leastPatience(w.commands))
+	return w.check.runIfDue(&w.report, leastOverdueAfter(w.commands))
 }
 
 func (w *watch) withdrawReport() {
