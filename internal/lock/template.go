@@ -31,7 +31,6 @@ func NewQuorumTemplate(
 
 func newTemplate(g *group, prefix string, ttl time.Duration, o *Options) *Template {
 	const sampleID = "0"
-	g.oldestHold = new(oldestHold)
 	cfg, _ := g.mustOpen(prefix, prefix+sampleID, ttl, o.Settings)
 	return &Template{cfg: cfg, opts: &o.Call}
 }

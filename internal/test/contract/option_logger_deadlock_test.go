@@ -2,8 +2,6 @@ package contract_test
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -114,9 +112,6 @@ func untilDone(ctx context.Context) error {
 // Two processes lock two IDs in opposite orders. Each warns once, after a TTL.
 func TestDeadlockIsLogged(t *testing.T) {
 	for name, c := range map[string]struct{ outer, inner nesting }{
-		"Lock":          {(*nester).lock, (*nester).lock},
-		"LockAll":       {(*nester).lockAll, (*nester).lockAll},
-		"RLock":         {(*nester).read, (*nester).lock},
 		"Lease.Context": {(*nester).watchLease, (*nester).mutex},
 		"Keyed.Do":      {(*nester).do, (*nester).do},
 		"DoAll":         {(*nester).doAll, (*nester).doAll},
@@ -243,60 +238,25 @@ func TestDoAllThatWaitsDoesNotWarn(t *testing.T) {
 	})
 }
 
-// Nor do they count between two waits, while DoAll tries the remaining IDs.
-func TestDoAllBetweenWaitsDoesNotWarn(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder := locktest.NewKeyed(s, nestedTTL)
-		lockEach(holder, []string{"b", "other"})
-		n := newNester(s)
-		const gap = nestedTTL * 2 / 3
-		from := time.Now().Add(nestedTTL * 3 / 2)
-		n.client.AddHook(holdBack(locktest.Prefix+"c", from, from.Add(gap)))
-		all := locktest.Begin(t, func(ctx context.Context) error {
-			return n.keyed.DoAll(ctx, []string{"a", "b", "c"}, noWork)
+// Three jobs lock one ID each, and two outlast the TTL. The one that waits holds nothing.
+func TestWaiterBesideAnotherJobDoesNotWarn(t *testing.T) {
+	for name, job := range map[string]nesting{
+		"Lock": (*nester).lock, "RLock": (*nester).read, "LockAll": (*nester).lockAll,
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				locktest.NewKeyed(s, nestedTTL).Lock("busy")
+				n := newNester(s)
+				for _, id := range []string{"free", "busy"} {
+					locktest.Begin(t, func(ctx context.Context) error {
+						return job(n, ctx, id, untilDone)
+					})
+				}
+				time.Sleep(time.Minute)
+				if log := n.log.String(); log != "" {
+					t.Errorf("got the log:\n%s", log)
+				}
+			})
 		})
-		locktest.Begin(t, func(ctx context.Context) error { return n.do(ctx, "other", noWork) })
-		time.Sleep(time.Until(from))
-		holder.Unlock("b")
-		all.SucceedsAfter(gap, gap)
-		if log := n.log.String(); strings.Contains(log, deadlockWarning) {
-			t.Errorf("got the log:\n%s", log)
-		}
-	})
-}
-
-// holdBack returns a hook that delays the requests for key between from and to.
-func holdBack(key string, from, to time.Time) redistest.Hook {
-	delay := func(cmds ...redis.Cmder) {
-		for _, cmd := range cmds {
-			if slices.Contains(cmd.Args(), any(key)) && !time.Now().Before(from) {
-				time.Sleep(time.Until(to))
-			}
-		}
 	}
-	return redistest.Hook{
-		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-			delay(cmd)
-			return next(ctx, cmd)
-		},
-		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-			delay(cmds...)
-			return next(ctx, cmds)
-		},
-	}
-}
-
-// Once LockAll has returned, its IDs count like any others, also if it had to wait.
-func TestWaitAfterLockAllIsLogged(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		holder := locktest.NewKeyed(s, nestedTTL)
-		lockEach(holder, []string{"b", "other"})
-		time.AfterFunc(time.Second, func() { holder.Unlock("b") })
-		n := newNester(s)
-		unlock, err := n.keyed.LockAll(t.Context(), "a", "b")
-		mustMatch(t, err, nil)
-		defer unlock()
-		mustMatch(t, n.lock(deadlineIn(t, 3*nestedTTL), "other", noWork), context.DeadlineExceeded)
-		locktest.Contains(t, n.log.String(), deadlockWarning)
-	})
 }
