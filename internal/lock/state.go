@@ -37,6 +37,8 @@ type action struct {
 	pending *pendingAcquire // for doRequest and doWithdraw
 }
 
+func (a action) isRequest() bool { return a.kind == doRequest }
+
 type actionKind int
 
 const (

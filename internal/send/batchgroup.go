@@ -39,6 +39,24 @@ func batchGroupOf(ctx context.Context) *BatchGroup {
 	return g
 }
 
+// SuspendMember takes the caller out of the BatchGroup in ctx, if any, until it calls resume. A
+// member must do that while it waits for another call's request. That request may be held in
+// another group, whose members in turn wait for this one.
+func SuspendMember(ctx context.Context) (resume func()) {
+	g := batchGroupOf(ctx)
+	if g == nil {
+		return func() {}
+	}
+	g.leave()
+	return g.rejoin
+}
+
+func (g *BatchGroup) rejoin() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.members++
+}
+
 func (g *BatchGroup) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -130,5 +131,61 @@ func holdAll(
 	})
 	if err != nil {
 		t.Error(err)
+	}
+}
+
+// Calls that begin together do not wait for each other's batches.
+func TestDoAllCallsThatBeginTogether(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		k := locktest.NewKeyed(s, locktest.LongTTL)
+		ids := numberedIDs(10)
+		random := rand.New(rand.NewPCG(1, 2))
+		start := time.Now()
+		for range 20 {
+			var calls sync.WaitGroup
+			for range 8 {
+				random.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+				own := slices.Clone(ids[:4])
+				calls.Go(func() {
+					if err := k.DoAll(t.Context(), own, noWork); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			calls.Wait()
+		}
+		if stalled := time.Since(start); stalled > 0 {
+			t.Errorf("the calls stalled for %v", stalled)
+		}
+	})
+}
+
+// While one ID waits for another call's request, the other IDs are sent at once, in one batch.
+func TestLockAllBehindAnotherRequest(t *testing.T) {
+	for _, timeout := range []time.Duration{inlineTimeout / 2, time.Minute} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := s.Client()
+			k := keyedOf(client)
+			ids := numberedIDs(10)
+			for range 2 { // loads the scripts
+				mustMatch(t, k.DoAll(t.Context(), ids, noWork), nil)
+				time.Sleep(time.Millisecond) // a merged script skips a fence of the same instant
+			}
+			cacheScripts(t, s)
+			pause := newScriptPause(client)
+			pause.armed.Store(true)
+			other := locktest.Go(func() error { return k.Do(t.Context(), locktest.ID, noWork) })
+			locktest.Wait(t, pause.reached, "the other request is in flight")
+			trips := locktest.CountTrips(client)
+			all := goCall(deadlineIn(t, timeout), lockAllCall(k, append(ids, locktest.ID)...))
+			s.WaitIdle()
+			isFree := func(id string) bool { return k.Lease(id) == nil }
+			if free := slices.IndexFunc(ids, isFree); free >= 0 || trips.Load() != 1 {
+				t.Errorf("after %d round trips, the first free ID has index %d", trips.Load(), free)
+			}
+			close(pause.resume)
+			succeedsAtOnce(t, s, other, "Do returns")
+			succeedsAtOnce(t, s, all, "LockAll returns")
+		})
 	}
 }

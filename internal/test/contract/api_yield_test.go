@@ -146,3 +146,31 @@ func TestYieldDuringTwoReleases(t *testing.T) {
 		}
 	})
 }
+
+// While Yield waits for the release of one ID, it does not hold back that of another.
+func TestYieldBehindAnotherRelease(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL,
+			warlock.WithRetention(time.Hour))
+		k.Lock(locktest.ID)
+		for range 2 {
+			mustMatch(t, k.Do(t.Context(), "idle", noWork), nil)
+			s.WaitIdle()
+		}
+		if s.Get(locktest.Prefix+"idle") == "" {
+			t.Fatal("the lock is not retained")
+		}
+		pause := newScriptPause(client)
+		pause.armed.Store(true)
+		go k.Unlock(locktest.ID)
+		locktest.Wait(t, pause.reached, "the other release is in flight")
+		done := goCall(t.Context(), k.Yield)
+		s.WaitIdle()
+		if id := s.Get(locktest.Prefix + "idle"); id != "" {
+			t.Errorf("%s still retains the lock", id)
+		}
+		close(pause.resume)
+		succeedsAtOnce(t, s, done, "Yield returns")
+	})
+}
