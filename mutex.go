@@ -125,6 +125,7 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // the call. It takes one round trip, or none if a goroutine holds m itself.
 // Concurrent tries of one key share requests, and may take two. If Redis does not
 // reply, TryLock gives up after the TTL, or at most twice the TTL for such tries.
+// Use [WithMaxWait] to give up sooner.
 //
 // If another process retains the lock (see [WithRetention]), TryLock waits up to
 // 50 ms for its release, or a tenth of the TTL if that is shorter.

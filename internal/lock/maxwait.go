@@ -5,6 +5,19 @@ import (
 	"time"
 )
 
+// MinTryTimeout is the least that MaxWait leaves a try. A MaxWait that was chosen for a busy lock
+// may be too short for a round trip.
+const MinTryTimeout = time.Second
+
+// limitTry returns the timeout of a try, limited by MaxWait. A try waits only for Redis, so this
+// is real time.
+func (o *CallOptions) limitTry(timeout time.Duration) time.Duration {
+	if o.MaxWait == 0 {
+		return timeout
+	}
+	return min(timeout, max(o.MaxWait, MinTryTimeout))
+}
+
 // A maxWaitError is the cause of a context that MaxWait has canceled.
 type maxWaitError time.Duration
 

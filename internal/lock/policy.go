@@ -93,7 +93,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 // sharedAttempt is like attempt, but may be refused without a request of its own.
 func (c caller) sharedAttempt(w *waiter) (locked bool) {
 	g := c.cfg.group
-	timeout := c.attemptTimeout()
+	timeout := c.opts.limitTry(c.attemptTimeout())
 	if w.mode != Write || g.tries == nil || w.ctx.Err() != nil || c.queue.refuses(w.mode) {
 		return c.attempt(w, timeout)
 	}

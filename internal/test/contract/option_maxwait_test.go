@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jonboulle/clockwork"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/test/locktest"
@@ -148,5 +149,77 @@ func TestMaxWaitWithoutTimeLeft(t *testing.T) {
 			t.Errorf("the calls waited for %v", time.Since(start))
 		}
 		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// A triedCall returns a call that makes one attempt on locktest.Key, with a long TTL.
+type triedCall func(*redis.Client, warlock.Option) func(context.Context) (bool, error)
+
+// eachTry runs test in a bubble for each kind of try.
+func eachTry(t *testing.T, test func(*testing.T, *redistest.Server, triedCall)) {
+	const key, ttl = locktest.Key, locktest.LongTTL
+	type try = func(context.Context) (bool, error)
+	tries := map[string]triedCall{
+		"TryDo": func(c *redis.Client, o warlock.Option) try {
+			return func(ctx context.Context) (bool, error) {
+				return warlock.TryDo(ctx, c, key, ttl, noWork, o)
+			}
+		},
+		"TryAcquire": func(c *redis.Client, o warlock.Option) try {
+			return func(ctx context.Context) (bool, error) {
+				l, err := warlock.TryAcquire(ctx, c, key, ttl, o, warlock.WithShared())
+				return l != nil, err
+			}
+		},
+	}
+	for name, newLocker := range lockersAndPermit() {
+		tries[name] = func(c *redis.Client, o warlock.Option) try {
+			return newLocker(c, ttl, o).TryLockContext
+		}
+	}
+	for name, call := range tries {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) { test(t, s, call) })
+		})
+	}
+}
+
+// While Redis hangs, a try gives up after WithMaxWait, or a second if that is longer. It leaves
+// nothing behind.
+func TestMaxWaitBoundsATry(t *testing.T) {
+	for _, d := range []time.Duration{250 * time.Millisecond, time.Second, 2 * time.Second} {
+		eachTry(t, func(t *testing.T, s *redistest.Server, newTry triedCall) {
+			cacheScripts(t, s)
+			client := s.Client()
+			learnPrefix(t, client)
+			try := tryLockErr(newTry(client, warlock.WithMaxWait(d)))
+			s.Link.Freeze()
+			err := returnsAfter(t.Context(), t, max(d, time.Second)+cleanupTimeout, try)
+			wantOnly(t, err, warlock.ErrUnavailable)
+			s.Link.Thaw()
+			time.Sleep(repeatReleaseDelay)
+			locktest.AssertOnlyFences(t, s)
+		})
+	}
+}
+
+// A wait without time left is a try too.
+func TestMaxWaitWithoutTimeLeftOrRedis(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		acquire := useAcquire(s.Client(), warlock.WithMaxWait(0)).once
+		s.Link.Freeze()
+		err := returnsAfter(t.Context(), t, time.Second+cleanupTimeout, acquire)
+		wantOnly(t, err, warlock.ErrUnavailable)
+	})
+}
+
+func TestTinyMaxWaitLeavesATryASecond(t *testing.T) {
+	eachTry(t, func(t *testing.T, s *redistest.Server, newTry triedCall) {
+		try := newTry(s.Client(), warlock.WithMaxWait(time.Nanosecond))
+		s.Link.Freeze()
+		time.AfterFunc(time.Second-time.Millisecond, s.Link.Thaw)
+		if locked, err := try(t.Context()); !locked || err != nil {
+			t.Errorf("got %v, %v on a free lock", locked, err)
+		}
 	})
 }
