@@ -102,7 +102,8 @@ func servers(clients []redis.UniversalClient) []send.Redis {
 // Lock panics on a permanent error: the client is closed, authentication fails,
 // a command is denied, or the key holds a value of the wrong type. If the server
 // has accepted the client before, Lock retries authentication errors instead, so
-// that credentials can be rotated.
+// that credentials can be rotated. It then also waits through errors that it does
+// not know, such as an exceeded quota, and logs them.
 func (m *Mutex) Lock() { m.lock.Lock(lock.Write) }
 
 // LockContext is like [Mutex.Lock] but returns permanent errors instead of

@@ -10,7 +10,7 @@ import (
 
 // Lock blocks until it has the lock. It panics on a permanent error.
 func (l *Lock) Lock(mode Mode) {
-	if _, err := l.caller().call(context.Background(), mode, waitUntilDurable); err != nil {
+	if _, err := l.caller().call(context.Background(), mode, waitForever); err != nil {
 		panic(repanic(err))
 	}
 }

@@ -23,8 +23,10 @@ func waitInQueue(c caller, w *waiter) (*Hold, error) {
 	return nil, c.callError(w)
 }
 
-// waitUntilDurable is waitInQueue, but retries if too few replicas acknowledge a grant.
-func waitUntilDurable(c caller, w *waiter) (*Hold, error) {
+// waitForever is waitInQueue for Lock, which panics on an error. It retries if too few
+// replicas acknowledge a grant.
+func waitForever(c caller, w *waiter) (*Hold, error) {
+	w.panics = true
 	for delay := pollBackoff; ; w.reset() {
 		h, err := waitInQueue(c, w)
 		if !errors.Is(err, ErrNotDurable) {

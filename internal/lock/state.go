@@ -160,6 +160,27 @@ func (s *state) failFirst(mode Mode, do []action) []action {
 	return s.advance(do)
 }
 
+// anyPanics reports whether an error would make one of the waiters panic.
+func (s *state) anyPanics() bool {
+	for w := range s.waiters.from(0) {
+		if w.panics {
+			return true
+		}
+	}
+	return false
+}
+
+// failUnlessPanics fails the waiters that can return an error. An event must follow.
+func (s *state) failUnlessPanics(do []action) []action {
+	for _, w := range slices.Collect(s.waiters.from(0)) {
+		if !w.panics {
+			s.remove(w)
+			do = append(do, action{kind: doFail, waiter: w})
+		}
+	}
+	return do
+}
+
 // isBusy reports whether it is certain that a queued try cannot get the lock without waiting.
 func (s *state) isBusy(mode Mode) bool {
 	if s.blocker(mode) != nil {
