@@ -172,8 +172,8 @@ func (m *Mutex) UnlockContext(ctx context.Context) error {
 // Redis to confirm the release, and only logs a failure.
 //
 // fn may unlock m and lock it again, as [sync.Cond.Wait] does, but must hold m when
-// it returns or panics. Unlocking cancels fn's context, so use ctx and [Mutex.Lease]
-// from then on.
+// it returns or panics, as for a deferred Unlock. Unlocking cancels fn's context, so
+// use ctx and [Mutex.Lease] from then on.
 func (m *Mutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return m.lock.Do(ctx, lock.Write, fn)
 }

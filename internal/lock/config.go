@@ -47,3 +47,6 @@ func (c *config) renewalJitter() time.Duration {
 	}
 	return c.ttl / jitterDivisor
 }
+
+// wasReleased reports whether the client has released id lately.
+func (c *config) wasReleased(id string) bool { return c.group.releases.Released.Has(id) }

@@ -119,7 +119,7 @@ func (h *Hold) unlock(ctx context.Context, timeout time.Duration) error {
 // Release ends a hold that Acquire or TryAcquire returned. Later calls return ErrNotHeld.
 func (h *Hold) Release(ctx context.Context) error {
 	l := h.grant.lock
-	report := h.grant.reporter() // a hand-off changes it
+	report := h.grant.reporter() // after a hand-off, it would be the next holder's
 	if h.released.Swap(true) {
 		return l.backend.WrapError(opNames[h.grant.mode].unlock, errReleased)
 	}
