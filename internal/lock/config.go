@@ -19,6 +19,10 @@ type config struct {
 	ttl         time.Duration
 	label       string            // suffix of all IDs, which names the owner
 	replicaWait protocol.Replicas // how to wait for Settings.Replicas
+
+	// silentServerWait is how long a try may have to wait for replicas, or for a quorum's minority,
+	// before it gets its answer without them.
+	silentServerWait time.Duration
 }
 
 // newBackend returns the backend for key. It fails if key is invalid.

@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// MinTryTimeout is the least that MaxWait leaves a try. A MaxWait that was chosen for a busy lock
+// minTryTimeout is the least that MaxWait leaves a try. A MaxWait that was chosen for a busy lock
 // may be too short for a round trip.
-const MinTryTimeout = time.Second
+const minTryTimeout = time.Second
 
-// limitTry returns the timeout of a try, limited by MaxWait. A try waits only for Redis, so this
-// is real time.
-func (o *CallOptions) limitTry(timeout time.Duration) time.Duration {
-	if o.MaxWait == 0 {
+// tryTimeout returns attemptTimeout, limited by MaxWait. A try waits only for Redis, so this is
+// real time.
+func (c caller) tryTimeout() time.Duration {
+	timeout := c.attemptTimeout()
+	if c.opts.MaxWait == 0 && !c.opts.NoWait {
 		return timeout
 	}
-	return min(timeout, max(o.MaxWait, MinTryTimeout))
+	return min(timeout, max(c.opts.MaxWait, minTryTimeout+c.cfg.silentServerWait))
 }
 
 // A maxWaitError is the cause of a context that MaxWait has canceled.

@@ -59,10 +59,14 @@ func tryAlone(c caller, w *waiter) (*Hold, error) {
 func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 	done := c.cfg.group.track() // except between attempts
 	defer func() { done() }()
+	timeout := c.attemptTimeout // MaxWait ends w.ctx
+	if c.opts.NoWait {
+		timeout = c.tryTimeout
+	}
 	for n := 1; ; n++ {
 		previous := w.result
 		switch {
-		case c.attempt(w, c.attemptTimeout()):
+		case c.attempt(w, timeout()):
 			return w.result.hold, nil
 		case n > 1 && w.ctx.Err() != nil && errors.Is(w.result.err, errCutShort):
 			w.result = previous
@@ -95,7 +99,7 @@ func tryRepeatedly(c caller, w *waiter) (*Hold, error) {
 // sharedAttempt is like attempt, but may be refused without a request of its own.
 func (c caller) sharedAttempt(w *waiter) (locked bool) {
 	g := c.cfg.group
-	timeout := c.opts.limitTry(c.attemptTimeout())
+	timeout := c.tryTimeout()
 	if w.mode != Write || g.tries == nil || w.ctx.Err() != nil || c.queue.refuses(w.mode) {
 		return c.attempt(w, timeout)
 	}

@@ -41,6 +41,14 @@ func NewReplicas(client send.Client, want int, ttl time.Duration) (r Replicas, e
 	return Replicas{want, max(timeout, time.Millisecond)}, nil // 0 would wait forever
 }
 
+// Timeout returns how long a request may wait for replicas.
+func (r Replicas) Timeout() time.Duration {
+	if r.want == 0 {
+		return 0
+	}
+	return r.timeout
+}
+
 // RequireReplicas sets l's replica requirement. It must be called before l is used.
 func (l *Lock) RequireReplicas(r Replicas) { l.replicas = r }
 

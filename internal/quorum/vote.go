@@ -97,6 +97,13 @@ func (x *ID) refuseLocked() (protocol.AcquireReply, error) {
 	return refusal, err
 }
 
+// MinorityWait returns how long a silent minority can delay a request. The worst case is
+// awaitClock, which waits once for all servers, and again for each silent one.
+func (q *Quorum) MinorityWait() time.Duration {
+	minority := len(q.servers) - q.majority
+	return time.Duration(1+minority) * maxReplyTimeout
+}
+
 // awaitClock waits until the time of the reachable servers is known, because
 // tokens and positions are derived from it. A call that has to wait also waits for a
 // distant server, without which one wrong clock could be the median.

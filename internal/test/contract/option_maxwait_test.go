@@ -203,10 +203,11 @@ func TestMaxWaitBoundsATry(t *testing.T) {
 	}
 }
 
-// A wait without time left is a try too.
+// A wait without time left is a try too, and does not depend on the injected clock.
 func TestMaxWaitWithoutTimeLeftOrRedis(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		acquire := useAcquire(s.Client(), warlock.WithMaxWait(0)).once
+		clock := warlock.WithClock(clockwork.NewFakeClock())
+		acquire := useAcquire(s.Client(), warlock.WithMaxWait(0), clock).once
 		s.Link.Freeze()
 		err := returnsAfter(t.Context(), t, time.Second+cleanupTimeout, acquire)
 		wantOnly(t, err, warlock.ErrUnavailable)
@@ -221,5 +222,23 @@ func TestTinyMaxWaitLeavesATryASecond(t *testing.T) {
 		if locked, err := try(t.Context()); !locked || err != nil {
 			t.Errorf("got %v, %v on a free lock", locked, err)
 		}
+	})
+}
+
+// A try has time for WAIT, also behind another, so a missing replica does not look like an outage.
+func TestMaxWaitLeavesATryTimeForReplicas(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetReplicas(0)
+		loadLeaseScripts(t, s)
+		s.Link.SetDelay(time.Millisecond)
+		m := locktest.NewMutex(s, locktest.LongTTL, oneReplica, warlock.WithMaxWait(maxWait))
+		try := tryLockErr(m.TryLockContext)
+		mustMatch(t, try(t.Context()), warlock.ErrNotDurable)
+
+		locktest.NewMutex(s, locktest.LongTTL).Lock()
+		first := goCall(t.Context(), try)
+		time.Sleep(time.Millisecond)
+		mustMatch(t, try(t.Context()), nil)
+		mustMatch(t, <-first, nil)
 	})
 }

@@ -53,3 +53,27 @@ func TestExitLeavesAVoteOnAMinority(t *testing.T) {
 		time.Sleep(2 * ttl)
 	})
 }
+
+// A process's first lock waits for each frozen server. WithMaxWait leaves a try time for that, or
+// a program that tries only once would never get the lock.
+func TestMaxWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		inBubble(t, func(t *testing.T, s servers) {
+			s = s.grow(t, size)
+			for _, state := range []string{"new", "used"} {
+				p := s.process()
+				for i, link := range p.links {
+					link.SetDelay(ms)
+					if i > size/2 {
+						link.Freeze()
+					}
+				}
+				m := warlock.NewQuorumMutex(p.clients, key, time.Minute, warlock.WithMaxWait(ms))
+				if locked, err := m.TryLockContext(t.Context()); !locked {
+					t.Fatalf("on %d %s servers: %v", size, state, err)
+				}
+				m.Unlock()
+			}
+		})
+	}
+}
