@@ -5,9 +5,13 @@ import (
 	"time"
 )
 
-// minTryTimeout is the least that MaxWait leaves a try. A MaxWait that was chosen for a busy lock
-// may be too short for a round trip.
-const minTryTimeout = time.Second
+// A MaxWait that was chosen for a busy lock may be too short for a request. So it leaves a try at
+// least minTryTimeout, and up to as much again for tryRoundTrips. Replacing silent TLS connections
+// takes about 0.7 s and 13 round trips, so that fits if a round trip takes under 100 ms.
+const (
+	minTryTimeout = time.Second
+	tryRoundTrips = 15
+)
 
 // tryTimeout returns attemptTimeout, limited by MaxWait. A try waits only for Redis, so this is
 // real time.
@@ -16,7 +20,8 @@ func (c caller) tryTimeout() time.Duration {
 	if c.opts.MaxWait == 0 && !c.opts.NoWait {
 		return timeout
 	}
-	return min(timeout, max(c.opts.MaxWait, minTryTimeout+c.cfg.silentServerWait))
+	trips := min(tryRoundTrips*c.cfg.group.acquireLatency(), minTryTimeout)
+	return min(timeout, max(c.opts.MaxWait, minTryTimeout+trips+c.cfg.silentServerWait))
 }
 
 // A maxWaitError is the cause of a context that MaxWait has canceled.

@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"testing"
 	"time"
 
@@ -232,13 +233,52 @@ func TestMaxWaitLeavesATryTimeForReplicas(t *testing.T) {
 		loadLeaseScripts(t, s)
 		s.Link.SetDelay(time.Millisecond)
 		m := locktest.NewMutex(s, locktest.LongTTL, oneReplica, warlock.WithMaxWait(maxWait))
-		try := tryLockErr(m.TryLockContext)
+		try := tryLockError(t, locktest.WriteLocker(m))
 		mustMatch(t, try(t.Context()), warlock.ErrNotDurable)
 
 		locktest.NewMutex(s, locktest.LongTTL).Lock()
 		first := goCall(t.Context(), try)
-		time.Sleep(time.Millisecond)
+		s.WaitIdle()
 		mustMatch(t, try(t.Context()), nil)
 		mustMatch(t, <-first, nil)
+	})
+}
+
+// A firewall may forget the connections between any two runs of a rare job. Its try has time to
+// replace them, even if that takes more than a second.
+func TestMaxWaitLeavesATryTimeToReconnect(t *testing.T) {
+	for _, trip := range []time.Duration{10, 25, 30, 40, 50} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := idleClient(t, s)
+			s.Link.SetDelay(trip * time.Millisecond / 2)
+			run := func() {
+				t.Helper()
+				ran, err := warlock.TryDo(t.Context(), client, locktest.Key, locktest.LongTTL,
+					noWork, warlock.WithMaxWait(maxWait))
+				if !ran {
+					t.Errorf("with a round trip of %d ms: %v", trip, err)
+				}
+			}
+			run() // loads the scripts
+			run()
+			time.Sleep(time.Minute)
+			runtime.GC() // drops all that the library keeps only for calls in progress
+			s.Link.Silence()
+			run()
+		})
+	}
+}
+
+// However distant Redis is, a try with a tiny WithMaxWait withdraws after two seconds.
+func TestMaxWaitBoundsADistantTry(t *testing.T) {
+	const withdrawal = 500 * time.Millisecond // the longest wait to leave the queue
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
+		s.Link.SetDelay(100 * time.Millisecond)
+		m.Lock()
+		m.Unlock()
+		s.Link.Freeze()
+		err := returnsAfter(t.Context(), t, 2*time.Second+withdrawal, tryLockErr(m.TryLockContext))
+		wantOnly(t, err, warlock.ErrUnavailable)
 	})
 }
