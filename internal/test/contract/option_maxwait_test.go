@@ -276,7 +276,7 @@ func TestMaxWaitBoundsADistantTry(t *testing.T) {
 		m := locktest.NewMutex(s, locktest.LongTTL, warlock.WithMaxWait(maxWait))
 		s.Link.SetDelay(100 * time.Millisecond)
 		m.Lock()
-		m.Unlock()
+		locktest.Unlock(t, m)
 		s.Link.Freeze()
 		err := returnsAfter(t.Context(), t, 2*time.Second+withdrawal, tryLockErr(m.TryLockContext))
 		wantOnly(t, err, warlock.ErrUnavailable)
