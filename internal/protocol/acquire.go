@@ -42,6 +42,10 @@ type Request struct {
 
 	// Status may be nil. It is not sent to Redis.
 	Status *RequestStatus
+
+	// Listener, if not nil, is notified by a quorum before the first ballot, with no mutex held.
+	// Any refusal from then on describes the lock at a later moment.
+	Listener interface{ BeforeBallot() }
 }
 
 // A RequestStatus is what a request and its callers tell each other while it is in flight. Only a

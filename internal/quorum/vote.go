@@ -42,6 +42,10 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 	if !isWanted(ctx, r) { // the steps above may take several round trips
 		return protocol.AcquireReply{}, protocol.ErrUnwanted
 	}
+	if r.Listener != nil { // only after the old refusal was cleared
+		r.Listener.BeforeBallot()
+		r.Listener = nil // a ballot may outlive its caller
+	}
 	if r.Round > 0 && r.Position == 0 {
 		r.Position = l.quorum.clock.now()
 	}

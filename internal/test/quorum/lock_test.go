@@ -314,3 +314,21 @@ func TestPromiseQuorumTokensDoNotLead(t *testing.T) {
 		}
 	})
 }
+
+// A process's first request reads the epochs before it starts a ballot. That ballot also answers
+// the tries that have arrived meanwhile.
+func TestFirstBallotRefusesTriesThatPrecedeIt(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		holder := s.process().guardedMutex()
+		lock(t, holder)
+		defer holder.Unlock()
+		try := refused(s.distantProcess().guardedMutex().TryLockContext)
+		first := start(t, try)
+		time.Sleep(ms)
+		second := start(t, try)
+		if err := <-first; err != nil {
+			t.Fatal(err)
+		}
+		wantAfter(t, 0, "the second try is refused", second)
+	})
+}

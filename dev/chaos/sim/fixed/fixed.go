@@ -44,6 +44,7 @@ var bugs = []uint64{
 	3111135546, // a try timed out, and reported such a refusal
 
 	2490634799, 2490634858, // so did an attempt that WithMaxWait ended
+	2593149775, // attempts ignored a first ballot that began after they did
 
 	20000010091, 20000010150, // each renewal used up one closed, or reset, connection
 	10198, // a try failed on closed connections
