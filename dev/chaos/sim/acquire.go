@@ -92,7 +92,7 @@ func (a *attempt) callAcquire(ctx context.Context, c choices) (*warlock.Lock, er
 	if c.method == tryLock {
 		acquire = warlock.TryAcquire
 	}
-	return acquire(ctx, p.clients[p.siteOf(a.Key)], p.keys[a.Key], p.plan.TTL, options...)
+	return acquire(ctx, p.clients[p.siteOf(a.Key)], p.nameOf(a.Key), p.plan.TTL, options...)
 }
 
 // drop lets the Lock expire, and records when it has.

@@ -127,7 +127,7 @@ func (w *world) startAdversary() {
 	w.addFault(fault)
 	if len(w.plan.Faults) > 0 { // a new quorum that loses data may be taken for new again
 		for _, s := range w.servers {
-			s.apply("SET", epochKey, s.run.id+" 0 1000", "EX", "3600")
+			s.apply("SET", s.epochKey(), s.run.id+" 0 1000", "EX", "3600")
 		}
 	}
 	w.adversary = a
@@ -276,7 +276,7 @@ func (a *adversary) candidates(s *server, key int) map[string][]*stray {
 	byID := make(map[string][]*stray)
 	for _, c := range a.copies[s] {
 		same := func(d *stray) bool { return slices.Equal(c.args, d.args) }
-		concerns := slices.Contains(c.keys, a.keys[key]) || c.keys[0] == epochKey
+		concerns := slices.Contains(c.keys, a.keys[key]) || c.keys[0] == s.epochKey()
 		recent := time.Since(c.sent) < 3*a.Longest+a.plan.TTL
 		if concerns && recent && a.mayDeliver(c) && !slices.ContainsFunc(byID[c.id], same) {
 			byID[c.id] = append(byID[c.id], c)

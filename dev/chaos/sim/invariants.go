@@ -264,7 +264,7 @@ func (s *server) leases(key int) map[string]time.Duration {
 }
 
 func (w *world) keyOf(key int, part string) string {
-	return "warlock:{" + w.keys[key] + "}:" + part
+	return w.plan.HookPrefix + "warlock:{" + w.nameOf(key) + "}:" + part
 }
 
 // fence returns the highest token that s refuses; see voter/token.lua.
@@ -281,7 +281,7 @@ func (s *server) votesFrom() int64 {
 	if !s.plan.Quorum || s.plan.Persistent {
 		return 0
 	}
-	text, _ := s.redis.Mini.Get(epochKey)
+	text, _ := s.redis.Mini.Get(s.epochKey())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	parts := strings.Split(text, " ")

@@ -415,7 +415,7 @@ func (p *process) releaseByID(key int) {
 	p.invariants.revoke(id)
 	ctx, cancel := context.WithTimeout(p.ctx, p.plan.TTL/2)
 	defer cancel()
-	err := warlock.Release(ctx, p.clients[p.siteOf(key)], p.keys[key], id)
+	err := warlock.Release(ctx, p.clients[p.siteOf(key)], p.nameOf(key), id)
 	p.world.mu.Lock()
 	f.End = p.now()
 	if err != nil && !errors.Is(err, warlock.ErrNotHeld) {

@@ -44,6 +44,7 @@ type Plan struct {
 	Crowds     []Crowd
 	Faults     []Fault
 	Attack     *Attack // nil unless an adversary controls the network
+	HookPrefix string  // what a hook of each client adds to keys, or ""
 
 	// For stale connections.
 	Stale     bool // they are the only fault; see FirstStale
@@ -104,6 +105,9 @@ func (p *Plan) topology() (s string) {
 	s += p.semaphores()
 	if p.Acquire {
 		s += ", with Acquire"
+	}
+	if p.HookPrefix != "" {
+		s += ", with prefix hooks"
 	}
 	if p.Pool > 0 {
 		s += fmt.Sprintf(", pools of %d connections", p.Pool)
@@ -256,6 +260,7 @@ func NewPlan(seed uint64) *Plan {
 	} else if seed >= FirstAdversary {
 		p := newAttackPlan(seed)
 		p.drawLinger()
+		p.drawHooks()
 		return p
 	}
 	return newOrdinaryPlan(seed)

@@ -120,7 +120,7 @@ func (o observer) Observe(ctx context.Context, e warlock.Event) {
 		return
 	}
 	op, inCall := ctx.Value(opNumber{}).(int)
-	key := slices.Index(o.keys, e.Key)
+	key := slices.Index(o.keys, o.plan.HookPrefix+e.Key)
 	if s, ok := o.locks[key].(*semaphore); ok && inCall {
 		s.observe(op, e)
 	} else if ok {
@@ -161,6 +161,7 @@ func (w *world) start(slot int) *process {
 			hook.Server = site
 		}
 		client := redis.NewClient(p.clientOptions(site))
+		p.addPrefixHook(client)
 		client.AddHook(hook)
 		p.clients = append(p.clients, client)
 	}
@@ -182,7 +183,8 @@ func (p *process) makeLocks() {
 	for _, client := range p.clients {
 		p.keyed = append(p.keyed, warlock.NewKeyed(client, prefix, ttl, p.options()...))
 	}
-	for key, name := range p.keys {
+	for key := range p.keys {
+		name := p.nameOf(key)
 		client := p.clients[p.siteOf(key)]
 		switch kind := key % 3; {
 		case p.plan.hasSemaphores(p.number):

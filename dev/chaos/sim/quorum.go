@@ -384,7 +384,8 @@ func (p *process) makeQuorumLocks() {
 	ttl := p.plan.TTL
 	k := warlock.NewQuorumKeyed(clients, prefix, ttl, p.options()...)
 	p.keyed = []*warlock.Keyed{k}
-	for key, name := range p.keys {
+	for key := range p.keys {
+		name := p.nameOf(key)
 		if key%3 == 0 {
 			p.locks = append(p.locks, warlock.NewQuorumMutex(clients, name, ttl, p.options()...))
 		} else {
@@ -563,12 +564,12 @@ func (s *server) revert() {
 	s.restore(c)
 }
 
-// epochKey holds a quorum server's epoch record, which outlives all locks.
-const epochKey = "warlock:quorum:memory"
+// epochKey returns the key of a quorum server's epoch record, which outlives all locks.
+func (w *world) epochKey() string { return w.plan.HookPrefix + "warlock:quorum:memory" }
 
 // isEpochKey reports whether key is the epoch key and has an expiry.
 func (s *server) isEpochKey(key string) bool {
-	return key == epochKey && s.redis.Mini.TTL(key) > 0
+	return key == s.epochKey() && s.redis.Mini.TTL(key) > 0
 }
 
 // A serverRun is a server's life from one start to the next.

@@ -70,7 +70,7 @@ func newWorld(plan *Plan) *world {
 		fullPools: make(map[int][]checker.Instant),
 	}
 	for i := range max(keysOfRun, plan.Keys) {
-		w.keys = append(w.keys, fmt.Sprint(prefix, string(rune('a'+i))))
+		w.keys = append(w.keys, fmt.Sprint(plan.HookPrefix, prefix, string(rune('a'+i))))
 	}
 	w.holders = make([]string, len(w.keys))
 	w.recorder = checker.NewRecorder(&checker.History{

@@ -90,7 +90,7 @@ func (p *process) newSemaphore(key int) *semaphore {
 	limit := p.plan.limitOf(p.number)
 	client := p.clients[p.siteOf(key)]
 	return &semaphore{
-		Semaphore: warlock.NewSemaphore(client, p.keys[key], limit, p.plan.TTL, p.options()...),
+		Semaphore: warlock.NewSemaphore(client, p.nameOf(key), limit, p.plan.TTL, p.options()...),
 		process:   p, limits: []int{limit},
 		calls: make(map[int]*attempt), held: make(map[int64]*attempt),
 		lost: make(map[int64]bool), released: make(map[int]int64),

@@ -186,7 +186,7 @@ func (s *server) execute(scripts []script, deliver func()) {
 		s.replicate(keys)
 	}
 	for key, name := range s.keys {
-		if slices.Contains(keys, name) || slices.Equal(keys, []string{epochKey}) {
+		if slices.Contains(keys, name) || slices.Equal(keys, []string{s.epochKey()}) {
 			s.logState(key)
 			s.watchRenewals(key, renewals)
 			s.inspect(key)
