@@ -83,6 +83,7 @@ type options struct {
 	crowds    bool
 	adversary bool
 	stale     bool
+	recovery  bool
 }
 
 // parse parses and validates args.
@@ -107,6 +108,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 		"with -sim: short runs in which an adversary delays and repeats requests")
 	flags.BoolVar(&o.stale, "stale", false,
 		"with -sim: runs in which pooled connections go stale, and no lease may be lost")
+	flags.BoolVar(&o.recovery, "recovery", false,
+		"with -sim: runs that must recover from a spike, a server pause or packet loss")
 	flags.BoolVar(&o.acquire, "acquire", false, "with -sim: only seeds that use Acquire")
 	flags.BoolVar(&o.crowds, "crowd", false,
 		"with -sim: only runs with bursts of callers that have short deadlines")
@@ -137,6 +140,8 @@ func (o *options) check(rest []string) error {
 		return errors.New("-adversary is for -sim")
 	case o.stale && (!o.simulate || o.adversary || o.crowds):
 		return errors.New("-stale is for -sim, without -adversary or -crowd")
+	case o.recovery && (!o.simulate || o.adversary || o.stale || o.crowds):
+		return errors.New("-recovery is for -sim, without -adversary, -stale or -crowd")
 	case o.acquire && (!o.simulate || o.quorums):
 		return errors.New("-acquire is for -sim, without -quorum")
 	case o.crowds && (!o.simulate || o.adversary):
@@ -145,6 +150,8 @@ func (o *options) check(rest []string) error {
 		return fmt.Errorf("-crowd needs a -seed below %d", uint64(sim.FirstAdversary))
 	case o.adversary && o.seed >= sim.FirstStale:
 		return fmt.Errorf("-adversary needs a -seed below %d", uint64(sim.FirstStale))
+	case o.stale && o.seed >= sim.FirstRecovery:
+		return fmt.Errorf("-stale needs a -seed below %d", uint64(sim.FirstRecovery))
 	case o.permits && o.quorums:
 		return errors.New("-semaphore and -quorum are incompatible: a quorum has no semaphores")
 	}

@@ -22,6 +22,7 @@ func TestArguments(t *testing.T) {
 		"-acquire":                "-acquire is for -sim",
 		"-sim -crowd -adversary":  "-crowd is for -sim, without -adversary",
 		"-sim -stale -crowd":      "-stale is for -sim, without -adversary or -crowd",
+		"-sim -recovery -stale":   "-recovery is for -sim, without",
 		"-seed x":                 "invalid value",
 	} {
 		err := run(t.Context(), strings.Fields(args), io.Discard, io.Discard)

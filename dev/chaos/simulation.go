@@ -36,6 +36,8 @@ func (o *options) firstSeed() uint64 {
 		return o.seed + sim.FirstAdversary
 	case o.stale && o.seed < sim.FirstStale:
 		return o.seed + sim.FirstStale
+	case o.recovery && o.seed < sim.FirstRecovery:
+		return o.seed + sim.FirstRecovery
 	}
 	return o.seed
 }

@@ -80,10 +80,13 @@ func TestFailedSaveHidesNoSeed(t *testing.T) {
 
 // The soak passes seeds of 32 bits for every kind of run.
 func TestFreshSeedsAreOfTheChosenKind(t *testing.T) {
-	for _, o := range []options{{}, {crowds: true}, {adversary: true}, {stale: true}} {
+	for _, o := range []options{
+		{}, {crowds: true}, {adversary: true}, {stale: true}, {recovery: true},
+	} {
 		for _, o.seed = range []uint64{0, math.MaxUint32} {
 			p := sim.NewPlan(o.firstSeed())
-			if p.Stale != o.stale || (p.Attack != nil) != o.adversary {
+			if p.Stale != o.stale || (p.Attack != nil) != o.adversary ||
+				(p.Disturbance != nil) != o.recovery {
 				t.Errorf("%+v starts with %v", o, p)
 			}
 		}

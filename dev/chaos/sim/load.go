@@ -38,6 +38,9 @@ func (w *world) run(p *process, ops int) {
 		})
 	}
 	p.runCrowds()
+	if w.stream != nil {
+		p.load.Go(func() { w.stream.run(p) })
+	}
 }
 
 // sleep sleeps on the process's clock. It returns false if the process has died.
@@ -110,7 +113,7 @@ func (p *process) choose(r *rand.Rand) choices {
 	c.deadline = r.IntN(2) == 0
 	u := r.Float64()
 	c.hold = time.Duration(u * u * float64(p.plan.Hold))
-	if p.plan.Stale && r.IntN(4) > 0 { // so that it needs several renewals
+	if p.plan.keepsLeases() && r.IntN(4) > 0 { // so that it needs several renewals
 		c.hold += 3 * p.plan.TTL / 2
 	}
 	extends := p.plan.Extends

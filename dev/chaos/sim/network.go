@@ -59,7 +59,7 @@ func (p *process) dial(ctx context.Context, site int) (net.Conn, error) {
 	late := time.Duration(p.number)*time.Microsecond + time.Duration(number)
 	if d := p.plan.dialTime(); d > 0 && !redistest.Resubscribing() {
 		select {
-		case <-time.After(d + late):
+		case <-time.After(p.lossDelay(synRetransmission) + d + late):
 		case <-ctx.Done():
 			return nil, &net.OpError{Op: "dial", Err: ctx.Err()}
 		}
@@ -72,6 +72,9 @@ func (p *process) dial(ctx context.Context, site int) (net.Conn, error) {
 	l := &link{
 		world: p.world, process: p, server: s, site: site, rng: rng,
 		name: fmt.Sprintf("%d.%d", p.number, number),
+	}
+	if p.plan.Disturbance != nil && !redistest.Resubscribing() {
+		l.handshakeDone = [2]bool{true, true} // so that HELLO is delayed like any request
 	}
 	l.client, l.remote = bubble.NewConn(end{l, up}), bubble.NewConn(end{l, down})
 	p.addLink(l)
@@ -157,8 +160,10 @@ func (e end) Closed() {
 
 // endOther closes the other end. A frozen server finds out when it thaws.
 func (e end) endOther() {
-	if e.direction == down || !e.server.deferIfFrozen(e.endOther) {
-		e.otherEnd().End(io.EOF)
+	if e.direction == down {
+		e.client.End(io.EOF)
+	} else if !e.server.deferIfFrozen(e.endOther) {
+		e.server.inTurn(nil, func() { e.remote.End(io.EOF) })
 	}
 }
 
@@ -259,7 +264,7 @@ func asRedis7(p []byte) []byte {
 func (l *link) arrive(d direction, p []byte) {
 	if d == up {
 		if !l.refuses() && !l.server.deferIfFrozen(func() { l.arrive(d, p) }) {
-			l.server.receive(l, p)
+			l.server.inTurn(p, func() { l.server.receive(l, p) })
 		}
 		return
 	}
@@ -410,5 +415,5 @@ func (l *link) latencyLocked(w *linkFault) time.Duration {
 	if w != nil && w.slow > 0 && l.rng.IntN(2) == 0 {
 		d += time.Duration(l.rng.Int64N(int64(w.slow)))
 	}
-	return d + l.plan.distance(l.process.slot, l.site)
+	return d + l.plan.distance(l.process.slot, l.site) + l.lossDelay(dataRetransmission)
 }

@@ -46,6 +46,8 @@ type Plan struct {
 	Attack     *Attack // nil unless an adversary controls the network
 	HookPrefix string  // what a hook of each client adds to keys, or ""
 
+	Disturbance *Disturbance // nil below FirstRecovery
+
 	// For stale connections.
 	Stale     bool // they are the only fault; see FirstStale
 	Pool      int  // size of each client's main and pipeline pools, or 0 for the defaults
@@ -125,6 +127,9 @@ func (p *Plan) topology() (s string) {
 func (p *Plan) faults() (s string) {
 	if p.Attack != nil {
 		s += fmt.Sprintf(", against an adversary %+v", *p.Attack)
+	}
+	if p.Disturbance != nil {
+		s += fmt.Sprintf(", disturbed by %+v", *p.Disturbance)
 	}
 	for _, c := range p.Crowds {
 		s += "; " + c.String()
@@ -255,7 +260,9 @@ func (k Kind) String() string { return kinds[k].name }
 
 // NewPlan returns the plan of a seed.
 func NewPlan(seed uint64) *Plan {
-	if seed >= FirstStale {
+	if seed >= FirstRecovery {
+		return newRecoveryPlan(seed)
+	} else if seed >= FirstStale {
 		return newStalePlan(seed)
 	} else if seed >= FirstAdversary {
 		p := newAttackPlan(seed)
@@ -406,6 +413,9 @@ func drawKind(r *rand.Rand, p *Plan) Kind {
 func (p *Plan) has(k Kind) bool {
 	return slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == k })
 }
+
+// keepsLeases reports whether p has default timeouts and long, renewed holds.
+func (p *Plan) keepsLeases() bool { return p.Stale || p.Disturbance != nil }
 
 // span estimates how long the load takes.
 func (p *Plan) span() time.Duration {

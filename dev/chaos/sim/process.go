@@ -149,7 +149,7 @@ func (w *world) start(slot int) *process {
 		offset: time.Duration(rng.Int64N(int64(2*time.Hour))) - time.Hour,
 		rate:   1 + (rng.Float64()-0.5)/125, // drifts by at most 0.4%
 	}
-	if !w.plan.Stale { // there, no lease may end before its unlock
+	if !w.plan.keepsLeases() {
 		p.profile = pick(rng, plain, plain, plain, retries, withoutRenewal, withoutRenewal, maxHold)
 	}
 	p.acquires = w.plan.Acquire && rng.IntN(2) == 0
@@ -220,7 +220,7 @@ func (p *process) clientOptions(site int) *redis.Options {
 	if a := p.plan.Attack; a != nil {
 		o.ReadTimeout = a.Timeout
 	}
-	if p.plan.Stale {
+	if p.plan.keepsLeases() {
 		o.ReadTimeout, o.WriteTimeout = staleTimeout, staleTimeout
 	}
 	if n := p.plan.Pool; n > 0 {
@@ -228,7 +228,18 @@ func (p *process) clientOptions(site int) *redis.Options {
 		// The default buffers would take most of the run's time.
 		o.ReadBufferSize, o.PipelineReadBufferSize, o.PipelineWriteBufferSize = 4096, 4096, 32<<10
 	}
-	switch (p.plan.FirstSlot + p.slot) % 4 {
+	p.varyOptions(o)
+	return o
+}
+
+// varyOptions sets the client options that depend on the slot.
+func (p *process) varyOptions(o *redis.Options) {
+	variants := 4
+	if p.plan.Disturbance != nil { // only ordinary clients have to recover
+		variants = 2
+		o.PipelinePoolSize = 10 // the default
+	}
+	switch (p.plan.FirstSlot + p.slot) % variants {
 	case 1:
 		o.ContextTimeoutEnabled = true
 	case 2:
@@ -236,7 +247,6 @@ func (p *process) clientOptions(site int) *redis.Options {
 	case 3:
 		o.PoolSize, o.PoolTimeout = 2, 200*time.Millisecond
 	}
-	return o
 }
 
 // recordRequest records a request. A dead process's requests have unknown outcomes.

@@ -375,19 +375,22 @@ func (w *world) addMajorityFaults() {
 	}
 }
 
-// makeQuorumLocks creates the process's quorum locks, each on all its clients.
-func (p *process) makeQuorumLocks() {
-	var clients []redis.UniversalClient
+func (p *process) quorumClients() (clients []redis.UniversalClient) {
 	for _, c := range p.clients {
 		clients = append(clients, c)
 	}
+	return clients
+}
+
+// makeQuorumLocks creates the process's quorum locks, each on all its clients.
+func (p *process) makeQuorumLocks() {
 	ttl := p.plan.TTL
-	k := warlock.NewQuorumKeyed(clients, prefix, ttl, p.options()...)
+	k := warlock.NewQuorumKeyed(p.quorumClients(), prefix, ttl, p.options()...)
 	p.keyed = []*warlock.Keyed{k}
 	for key := range p.keys {
 		name := p.nameOf(key)
 		if key%3 == 0 {
-			p.locks = append(p.locks, warlock.NewQuorumMutex(clients, name, ttl, p.options()...))
+			p.locks = append(p.locks, p.newMutex(name))
 		} else {
 			p.locks = append(p.locks, name[len(prefix):])
 		}

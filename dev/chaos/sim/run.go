@@ -44,6 +44,7 @@ func Run(plan *Plan, story bool) *Outcome {
 		w.story = new([]string)
 	}
 	w.startAdversary()
+	w.startDisturbance()
 	w.scheduleDelays()
 	stop := make(chan struct{})
 	go w.scheduler.run(stop)
@@ -243,7 +244,8 @@ func (w *world) outcome(left []string) *Outcome {
 		}
 	}
 	o.Report.Violations = slices.Concat(w.invariants.broken, o.Report.Violations,
-		violations("leaks", left), violations("queue", w.problems), w.checkStale(h))
+		violations("leaks", left), violations("queue", w.problems), w.checkStale(h),
+		w.checkRecovery(h))
 	if w.story != nil {
 		o.Story = *w.story
 	}

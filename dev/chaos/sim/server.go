@@ -19,7 +19,7 @@ import (
 	"github.com/warlock-go/warlock/internal/bubble"
 )
 
-// A server is a simulated Redis server, which executes each frame on arrival. Its
+// A server is a simulated Redis server, which executes each frame in turn. Its
 // replicas, if any, get its changes after a lag.
 type server struct {
 	*world
@@ -35,6 +35,7 @@ type server struct {
 	// Used only by the scheduler's goroutine.
 	queues      map[string]queueWatch // by lock
 	frames      int                   // received so far
+	busyUntil   time.Time             // see inTurn
 	setBack     time.Duration         // total amount by which the clock was set back
 	occupancies []*checker.Occupancy
 	occupied    map[int]*checker.Occupancy // the current one, by key
@@ -172,6 +173,9 @@ func (s *server) execute(scripts []script, deliver func()) {
 	s.watchQueues(scripts)
 	if s.adversary != nil {
 		s.adversary.onArrival(s, scripts)
+	}
+	if s.stream != nil {
+		s.stream.onArrival(scripts)
 	}
 	renewals := s.renewalsIn(scripts)
 	keys := keysOf(scripts)

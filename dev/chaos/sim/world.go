@@ -29,6 +29,7 @@ type world struct {
 
 	invariants *invariants
 	adversary  *adversary   // nil unless the plan has an Attack
+	stream     *stream      // nil unless the plan has a Disturbance
 	closed     atomic.Bool  // the servers are closed
 	unanswered atomic.Int64 // requests that have ended without a reply
 
