@@ -21,6 +21,7 @@ import (
 
 func TestMain(m *testing.M) {
 	serveRelayIfChild()
+	throttleIfChild()
 	os.Exit(m.Run())
 }
 
@@ -214,6 +215,23 @@ func TestTraffic(t *testing.T) {
 		early := request{locker: locker{lock: func(context.Context) error { return io.EOF }}}
 		contains(t, early.serve(e.ctx, e.patience, nil), "EOF")
 	})
+}
+
+func TestSpike(t *testing.T) {
+	// The lock ignores its deadline, and is too slow from the start of the spike for a while.
+	for slowFor, after := range map[time.Duration]string{6000 * ms: "100.0", 7500 * ms: "50.0"} {
+		synctest.Test(t, func(t *testing.T) {
+			e := env{ctx: t.Context(), ttl: time.Minute, window: 100 * ms}
+			from := time.Now().Add(7999 * ms)
+			rows := must(spikeRows(e, fake(func() {
+				if at := time.Since(from); at >= 0 && at < slowFor {
+					time.Sleep(time.Second)
+				}
+				time.Sleep(500 * ms)
+			})))
+			contains(t, rows, "capacity 800/s", "before 100.0 %", "during 0.0 %", "after "+after)
+		})
+	}
 }
 
 func TestDetachedLockOutlivesItsWait(t *testing.T) {

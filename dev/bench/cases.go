@@ -52,6 +52,8 @@ var (
 var cases = []benchCase{
 	{"memory", measureMemory},
 	{"parked", measureParked},
+	{"spike", spikes(keyedPeer, warlockMutexEach, redsyncSlow,
+		redislockEvery("redislock", 50*ms), detached(rueidisRetrying(time.Hour)))},
 	{"free", rates(alone, mutexes...)},
 	{"contended", rates(load{clients: 8, goroutines: 1}, mutexes...)},
 	{chartCase, func(e env, p plan) (result, error) {

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	runBudget  = 13 * time.Minute // for all cases together
+	runBudget  = 15 * time.Minute // for all cases together
 	caseBudget = 22 * time.Second // for a case to bring its control within the goal
 	caseLimit  = 75 * time.Second // for a case to bring its control within the tolerance
 )
@@ -33,6 +33,7 @@ type config struct {
 
 func main() {
 	serveRelayIfChild()
+	throttleIfChild()
 	cfg, err := parseFlags(os.Args[1:])
 	if err == nil {
 		err = run(cfg, os.Stdout)
