@@ -23,12 +23,16 @@ type Link struct {
 	fault   func(n int) Fault
 	scripts int // script requests since Break
 	conns   map[*linkConn]bool
+	freeAt  time.Time // when the server has run the requests that it has received
+	work    int       // see Requests
 }
 
 // linkState is the part of a Link's configuration that applies to all connections.
 type linkState struct {
 	delay        time.Duration
 	dialTrips    int
+	scriptTime   time.Duration
+	lossEnd      time.Time
 	down, frozen bool
 	dropMessages bool
 	readOnly     bool
@@ -73,7 +77,7 @@ func (l *Link) Dialer(dial DialFunc) DialFunc {
 // awaitDial waits for as long as a dial takes, or until ctx ends.
 func (l *Link) awaitDial(ctx context.Context) error {
 	state := l.current()
-	d := time.Duration(2*state.dialTrips) * state.delay
+	d := time.Duration(2*state.dialTrips)*state.delay + state.retransmitDelay(firstSYNRetry)
 	if d == 0 {
 		return nil
 	}

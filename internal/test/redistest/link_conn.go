@@ -68,7 +68,7 @@ func (c *linkConn) Carry(p []byte) {
 		}
 	}
 	if request := c.request(commands); len(request) > 0 {
-		c.requests.push(packet{data: request})
+		c.requests.push(packet{data: request, unbooked: true, cost: c.link.count(commands)})
 	}
 }
 

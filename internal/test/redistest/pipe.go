@@ -24,10 +24,15 @@ type packet struct {
 	data []byte
 	wait *stub // if set, the packet is the reply to this WAIT
 	due  time.Time
+
+	// A request is due twice: when it reaches the server, and when that has run it.
+	unbooked bool
+	cost     time.Duration
 }
 
 func (p *pipe) push(next packet) {
-	next.due = time.Now().Add(p.link.current().delay)
+	state := p.link.current()
+	next.due = time.Now().Add(state.delay + state.retransmitDelay(firstDataRetry))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.closed {
@@ -65,6 +70,10 @@ func (p *pipe) flushLocked() {
 		if left := time.Until(next.due); left > 0 {
 			p.timer = time.AfterFunc(left, p.flush)
 			return
+		}
+		if next.unbooked && state.scriptTime > 0 {
+			p.queue[0] = packet{data: next.data, due: p.link.book(next.cost)}
+			continue
 		}
 		p.queue = p.queue[1:]
 		p.deliver(next.data)
