@@ -32,15 +32,21 @@ type ReleaseQueue struct {
 	// call that waits for its release whether that is worthwhile.
 	Progress atomic.Int64
 
-	mu         sync.Mutex                   // guards the following
-	size       int                          // number of pending releases
-	servers    map[send.Server]*serverQueue // nil stands for an unknown server
-	lastExpiry time.Time                    // when dropExpiredLocked last ran
-	callbacks  []func()                     // done callbacks for advanceLocked to run
-	timer      *time.Timer                  // calls wake; nil until first used
+	mu         sync.Mutex // guards the following
+	size       int        // number of pending releases
+	servers    map[route]*serverQueue
+	lastExpiry time.Time   // when dropExpiredLocked last ran
+	callbacks  []func()    // done callbacks for advanceLocked to run
+	timer      *time.Timer // calls wake; nil until first used
 }
 
-// A serverQueue holds the releases for one server.
+// A route identifies a serverQueue. Repeats may wait long, and must not hold back others.
+type route struct {
+	server send.Server // nil if unknown
+	repeat bool
+}
+
+// A serverQueue holds releases for one server.
 type serverQueue struct {
 	answers     bool             // the last attempt was answered
 	inFlight    int              // attempts in flight, one goroutine each
@@ -94,7 +100,7 @@ func (q *ReleaseQueue) addAndFollow(
 	r *protocol.Release, lifetime time.Duration, done func(error), retried func(),
 ) {
 	p := pendingRelease{release: r, expires: time.Now().Add(lifetime), done: done, retried: retried}
-	server := r.Server()
+	server := route{server: r.Server(), repeat: r.IsRepeat()}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.size++
@@ -104,7 +110,7 @@ func (q *ReleaseQueue) addAndFollow(
 		sq.fresh = append(sq.fresh, p)
 	} else {
 		if q.servers == nil {
-			q.servers = make(map[send.Server]*serverQueue)
+			q.servers = make(map[route]*serverQueue)
 		}
 		q.servers[server] = &serverQueue{fresh: []pendingRelease{p}}
 	}

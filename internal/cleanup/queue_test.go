@@ -166,6 +166,7 @@ func TestFrozenServer(t *testing.T) {
 		if finished := at[frozen].finished.Load(); finished != 10*maxInFlight {
 			t.Errorf("%d releases finished on the frozen server, after their TTL", finished)
 		}
+		time.Sleep(time.Minute) // until the hook's context ends
 	})
 }
 
@@ -281,13 +282,14 @@ func TestRepeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := new(ReleaseQueue)
 		x := new(fakeServer)
-		q.Repeat(lateRequester(2*LateRequestWindow), "id", time.Minute, x.release())
-		for want := range 3 {
+		release := func(string) *protocol.Release { return x.release() }
+		q.Repeat(lateRequester(3*time.Second), "id", time.Minute, release)
+		for seconds, want := range []int{0, 1, 2, 3, 4, 4, 4, 4, 5, 5, 5, 5, 5, 5, 5, 5, 5} {
 			synctest.Wait()
 			if got := int(x.attempts.Load()); got != want {
-				t.Errorf("%d releases after %d windows", got, want)
+				t.Errorf("%d releases after %d s, want %d", got, seconds, want)
 			}
-			time.Sleep(LateRequestWindow)
+			time.Sleep(time.Second)
 		}
 	})
 }

@@ -13,6 +13,7 @@
 package cleanup
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -26,12 +27,16 @@ type RemoteState uint8
 const (
 	Clean   RemoteState = iota // nothing was sent, or an attempt was refused: no release
 	Present                    // the ID was granted the lock or queued: one release
-	Unknown                    // an unanswered request may run late: a second release follows
+	Unknown                    // an unanswered request may run late: further releases follow
 )
 
-// LateRequestWindow is how long a request may still run after its connection
-// failed. A server hardly ever runs it later.
-const LateRequestWindow = time.Second
+// A request whose connection has ended usually runs within LateRequestWindow, if at all. After
+// packet loss it runs later: TCP goes on sending the data of a closed connection, at intervals that
+// double. So the releases of its ID do the same, up to lastRepeat.
+const (
+	LateRequestWindow = time.Second
+	lastRepeat        = 8 * time.Second
+)
 
 // Merge raises the state to other, if that is higher.
 func (s *RemoteState) Merge(other RemoteState) { *s = max(*s, other) }
@@ -52,12 +57,25 @@ type Requester interface {
 	AfterAbandoned(id string, f func())
 }
 
-// Repeat schedules further releases of id, whose state is Unknown: one within LateRequestWindow,
-// and one after each request that the client is still sending. ttl is the TTL of the ID's lease.
+// Repeat schedules further releases of id, whose state is Unknown: a few at growing intervals, and
+// one after each request that the client is still sending. ttl is the TTL of the ID's lease.
 func (q *ReleaseQueue) Repeat(
-	lock Requester, id string, ttl time.Duration, r *protocol.Release,
+	lock Requester, id string, ttl time.Duration, newRelease func(id string) *protocol.Release,
 ) {
-	add := func() { q.Add(r, ttl, func(error) {}) }
+	var pending atomic.Int32
+	add := func() {
+		r := newRelease(id)
+		r.SetRepeat()
+		pending.Add(1)
+		q.Add(r, ttl, func(error) { pending.Add(-1) })
+	}
 	time.AfterFunc(min(LateRequestWindow, ttl/2), add)
+	for d := 2 * LateRequestWindow; d <= lastRepeat && d/2 < ttl; d *= 2 {
+		time.AfterFunc(d, func() {
+			if pending.Load() == 0 { // they must not pile up during an outage
+				add()
+			}
+		})
+	}
 	lock.AfterAbandoned(id, add)
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/notify"
 	"github.com/warlock-go/warlock/internal/protocol"
+	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A pendingAcquire is the process's attempt to get a grant, from its first
 // request until it is granted or withdrawn. It belongs to no goroutine: if the
-// first waiter gives up, the next one inherits it. Lock.mu guards all but status.
+// first waiter gives up, the next one inherits it. Lock.mu guards most fields.
 //
 // Invariants:
 //
@@ -39,7 +40,9 @@ type pendingAcquire struct {
 
 	lastInterim uint64 // number of the last request that went on after a refusal, or 0
 
-	status protocol.RequestStatus // shared with the backend, which uses it without Lock.mu
+	// The exchange in flight uses these without Lock.mu.
+	status protocol.RequestStatus
+	call   send.Call
 
 	// replaced are earlier IDs, which encode an old limit. They keep the queue
 	// position until the new ID has its first reply.
@@ -54,7 +57,7 @@ type pendingAcquire struct {
 	subscribed   bool          // the subscriber was active when it was sent
 	subscription int64         // number of the subscription at that time
 	inline       *waiter       // the waiter whose goroutine will handle the reply, if any
-	cancel       func()        // stops waiting for the reply; nil if inline
+	cancel       func()        // keeps it from being sent; nil if inline
 	granted      notify.Signal // the grant notification for it, if any
 	signaled     bool          // another signal has arrived since it was sent
 

@@ -139,6 +139,7 @@ func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 		ctx = limited
 	}
 	w.try = true
+	w.tryEnd, _ = ctx.Deadline()
 	locked := c.acquire(ctx, w)
 	if w.ctx.Err() == nil && errors.Is(w.result.err, errCutShort) { // it has had all its time
 		w.result.err = errNoReply

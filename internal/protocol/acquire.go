@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strconv"
 	"sync/atomic"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -39,6 +37,10 @@ type Request struct {
 
 	// Hurried means that the caller gives up within [send.TrialWait].
 	Hurried bool
+
+	// Deadline and Call are those of [send.Options]. A quorum ignores Call.
+	Deadline time.Time
+	Call     *send.Call
 
 	// Status may be nil. It is not sent to Redis.
 	Status *RequestStatus
@@ -78,6 +80,16 @@ func (r *Request) multiKey() *send.MultiKey {
 	return multiAcquire
 }
 
+func (r *Request) priority() send.Priority {
+	switch {
+	case r.Round == RepairRound:
+		return send.Urgent
+	case r.Round > 1 && r.Position != 0: // it has a place
+		return send.High
+	}
+	return send.Normal
+}
+
 // checkFlag returns CheckSubscribed as a script argument.
 func (r *Request) checkFlag() int {
 	if r.CheckSubscribed {
@@ -93,8 +105,10 @@ func (r *Request) args() []any {
 		ID            string
 		TTL, FenceTTL int64
 	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
-	// Contended and Status are not sent to Redis, so they may have any value.
-	usual := Request{ID: r.ID, TTL: r.TTL, Round: 1, Contended: r.Contended, Status: r.Status}
+	usual := Request{
+		ID: r.ID, TTL: r.TTL, Round: 1,
+		Contended: r.Contended, Status: r.Status, Deadline: r.Deadline, Call: r.Call, // not sent
+	}
 	if *r == usual {
 		return args
 	}
@@ -156,51 +170,31 @@ type AcquireReply struct {
 }
 
 // Acquire requests the lock. If the ID already holds it, it is granted again.
-//
-// Acquire retries connection failures itself, as often as go-redis would,
-// because go-redis does not report whether it retried.
 func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
-	var delays backoff.Backoff
-	mayRunLate := false
-	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
-		wait := l.replicaWait()
-		opts := send.Options{ReplicaWait: wait, Hurried: r.Hurried, Bulk: r.Bulk}
-		if wait == nil { // a skipped request would wait for replicas twice
-			opts.MultiKey = r.multiKey()
-		}
-		reply, err := l.run(ctx, send.Once, acquireScript, opts, r.args()...)
-		if first := firstReply(err); first != nil {
-			mayRunLate = true
-			reply, err = l.perms.recordReply(acquireScript, first), nil
-		}
-		if retries > 0 && shouldRetry(err) && backoff.Sleep(ctx, delays.NextJittered()) {
-			mayRunLate = mayRunLate || send.IsUnanswered(err)
-			continue
-		}
-		grant, err := parseGrant(reply, err)
-		if grant.Granted {
-			grant.NotDurable = l.checkGrantDurable(wait)
-		} else if wait != nil && err == nil && SameClient(grant.Holder, r.ID) {
-			grant.HolderNotDurable = errors.Is(checkDurable(wait), ErrNotDurable)
-		}
-		if err == nil && grant.CannotPublish == nil && !IsPermanent(grant.NotDurable) {
-			l.markServed()
-			l.perms.record(acquirePaths(&r, reply, &grant))
-		}
-		grant.MayRunLate = mayRunLate
-		return grant, err
+	wait := l.replicaWait()
+	opts := send.Options{
+		ReplicaWait: wait, Hurried: r.Hurried, Bulk: r.Bulk, Deadline: r.Deadline, Call: r.Call,
+		Priority: r.priority(),
 	}
-}
-
-// shouldRetry reports whether a request that failed with err may succeed on
-// another connection: it got no reply, or reached a demoted master. Dial errors
-// are not retried, because go-redis has already tried for 0.4 s.
-func shouldRetry(err error) bool {
-	if network, ok := errors.AsType[*net.OpError](err); ok && network.Op == "dial" {
-		return false
+	if opts.Call == nil {
+		opts.Call = new(send.Call)
 	}
-	return KindOf(err) == KindTransient && !send.IsStillReadOnly(err) &&
-		(send.IsUnanswered(err) || send.ReplyContains(err, "READONLY"))
+	if wait == nil { // a skipped request would wait for replicas twice
+		opts.MultiKey = r.multiKey()
+	}
+	reply, err := l.run(ctx, send.Tracked, acquireScript, opts, r.args()...)
+	grant, err := parseGrant(reply, err)
+	if grant.Granted {
+		grant.NotDurable = l.checkGrantDurable(wait)
+	} else if wait != nil && err == nil && SameClient(grant.Holder, r.ID) {
+		grant.HolderNotDurable = errors.Is(checkDurable(wait), ErrNotDurable)
+	}
+	if err == nil && grant.CannotPublish == nil && !IsPermanent(grant.NotDurable) {
+		l.markServed()
+		l.perms.record(acquirePaths(&r, reply, &grant))
+	}
+	grant.MayRunLate = opts.Call.Repeated
+	return grant, err
 }
 
 // parseGrant parses the reply of acquire.lua, or a request's part of a multi-key script's reply.

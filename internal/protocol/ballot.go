@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -70,24 +69,21 @@ func (v Vote) Refused() bool { return !v.Granted && !v.TokenTooLow && !v.EpochCh
 // voterReserve is the reserve in a voter's waiter records; see voter/token.lua.
 const voterReserve = "00"
 
-// Vote sends the ballot once, without retries.
+// Vote sends the ballot.
 func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 	args := []any{
 		b.ID, b.TTL.Milliseconds(), fenceTTL(b.TTL), voterReserve, b.Round, b.Position,
 		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID,
 	}
 	args = b.Expiry.appendArgs(args, b.TTL)
-	opts := send.Options{Useful: MaxVoteWait}
-	reply, err := l.runWithEpoch(send.WithoutDeadline(ctx), ballotScript, opts, args...)
-	first := firstReply(err)
-	if first != nil {
-		reply = l.perms.recordReply(ballotScript, first)
-	} else if err != nil {
-		return Vote{}, err
+	opts := send.Options{Deadline: b.Deadline, Priority: b.priority(), Call: new(send.Call)}
+	reply, err := l.runWithEpoch(ctx, send.Tracked, ballotScript, opts, args...)
+	if err != nil {
+		return Vote{AcquireReply: AcquireReply{MayRunLate: opts.Call.Repeated}}, err
 	}
 	l.markServed()
 	vote, err := parseVote(reply, b.Token)
-	vote.MayRunLate = first != nil
+	vote.MayRunLate = opts.Call.Repeated
 	if err == nil {
 		l.perms.record(acquirePaths(&b.Request, nil, &vote.AcquireReply))
 	}
@@ -130,6 +126,8 @@ type VoteReturn struct {
 	// The server only hands off if it would still vote in Epoch.
 	Next  int64
 	Epoch Epoch
+
+	Repeat bool // see Release.SetRepeat
 }
 
 // ReturnVote releases the lock on this server, and hands it off to the first
@@ -140,9 +138,8 @@ type VoteReturn struct {
 // gone, so ReturnVote succeeds.
 func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err error) {
 	isRelease := c.UpTo == 0
-	opts := send.Options{Useful: MaxVoteWait}
+	opts := releaseOptions(c.Repeat, new(send.Call))
 	if isRelease {
-		opts.Useful = 0 // no limit, because an unlock may wait for much longer
 		opts.OverdueAfter = c.TTL / overdueDivisor
 	}
 	args := []any{
@@ -150,27 +147,29 @@ func (l *Lock) ReturnVote(ctx context.Context, c VoteReturn) (floor int64, err e
 		0, modes[c.Mode], c.UpTo, c.Next, c.Epoch.text(), c.Epoch.RunID,
 	}
 	args = c.Expiry.appendArgs(args, c.TTL)
-	reply, err := l.runWithEpoch(ctx, voteReturnScript, opts, args...)
-	if text, kept := reply.(string); kept {
-		return strconv.ParseInt(text, 10, 64)
-	}
-	if isRelease && firstReply(err) != nil {
+	reply, err := l.runWithEpoch(ctx, send.Once, voteReturnScript, opts, args...)
+	switch text, kept := reply.(string); {
+	case opts.Call.Repeated && !isRelease:
+		return 0, errReturnRepeated
+	case opts.Call.Repeated && err == nil:
 		return 0, nil
+	case kept:
+		return strconv.ParseInt(text, 10, 64)
 	}
 	return 0, parseHeld(reply, err)
 }
 
-// MaxVoteWait is the longest that a quorum waits for a server's reply.
-const MaxVoteWait = time.Second
+// errReturnRepeated counts as no reply, because a copy may still run, and queue the ID again.
+var errReturnRepeated = errors.New("no reply on a pooled connection")
 
-// runWithEpoch runs a script that takes EpochKey as its seventh key, with
-// go-redis retries disabled. A ballot must not wait for a server that is read-only.
+// runWithEpoch runs a script that takes EpochKey as its seventh key.
+// A ballot must not wait for a server that is read-only.
 func (l *Lock) runWithEpoch(
-	ctx context.Context, s script, opts send.Options, args ...any,
+	ctx context.Context, retry send.Retry, s script, opts send.Options, args ...any,
 ) (any, error) {
 	keys := append(l.keys[:keyCount:keyCount], EpochKey)
 	opts.Hurried = true
-	return l.runKeys(ctx, send.Once, s, opts, keys, args)
+	return l.runKeys(ctx, retry, s, opts, keys, args)
 }
 
 // An Epoch is a period during which a quorum server has lost no data. It
@@ -255,27 +254,17 @@ func parseServerInfo(reply any) (ServerInfo, error) {
 	return info, nil
 }
 
-// runEpochScript runs voter/epoch.lua. Like Acquire, it retries connection
-// failures but not dial errors.
+// runEpochScript runs voter/epoch.lua.
 func (l *Lock) runEpochScript(
 	ctx context.Context, subscriber, expected, replacement string,
 ) (reply any, err error) {
 	args := []any{Channel(subscriber), expected, replacement, epochLifetime.Milliseconds()}
-	opts := send.Options{Hurried: true} // a ballot may be waiting
-	var delays backoff.Backoff
-	for retries := l.sender.Client().Describe().MaxRetries; ; retries-- {
-		reply, err = l.runKeys(ctx, send.Once, epochScript, opts, []any{EpochKey}, args)
-		if first := firstReply(err); first != nil { // a late copy is as harmless as after a retry
-			reply, err = first, nil
-		}
-		if err == nil {
-			l.served.Store(true) // for the epoch key only: locks may need more permissions
-			return reply, nil
-		}
-		if retries <= 0 || !shouldRetry(err) || !backoff.Sleep(ctx, delays.NextJittered()) {
-			return reply, err
-		}
+	opts := send.Options{Priority: send.Urgent, Hurried: true} // a renewal or a ballot may be waiting
+	reply, err = l.runKeys(ctx, send.Tracked, epochScript, opts, []any{EpochKey}, args)
+	if err == nil {
+		l.served.Store(true) // for the epoch key only: locks may need more permissions
 	}
+	return reply, err
 }
 
 // miniredisInfoError is miniredis's reply to INFO server. It needs no run ID,

@@ -46,7 +46,8 @@ const probePrefix = "probe "
 // that no server replied.
 func (l *Lock) Probe(ctx context.Context, subscriber string) error {
 	args := []any{Channel(subscriber)}
-	_, err := l.runKeys(ctx, repeatable, probeScript, send.Options{}, l.keys[:1], args)
+	opts := send.Options{Priority: send.Urgent}
+	_, err := l.runKeys(ctx, repeatable, probeScript, opts, l.keys[:1], args)
 	return err
 }
 

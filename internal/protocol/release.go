@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/backoff"
@@ -12,16 +11,20 @@ import (
 )
 
 // A Release frees a lock that an ID holds, or removes the ID from the queue. It
-// keeps state across attempts, which may overlap.
+// keeps state across attempts, which must not overlap.
 type Release struct {
 	attempt    func(context.Context) error // sends one request; if nil, release.lua is used
 	lock       *Lock                       // nil if created by NewReleaseFunc
-	mayHaveRun atomic.Int32                // attempts that are in flight, or may have taken effect
+	call       send.Call
+	mayHaveRun bool // an earlier attempt may have taken effect
 
 	// For release.lua.
 	args     [3]any // all but the first may be nil
 	multiKey *send.MultiKey
 	bulk     bool
+	repeat   bool
+
+	minHoldLeft func() time.Duration // see NewMinHoldRelease; may be nil
 }
 
 // NewReleaseFunc returns a Release that calls attempt for each request. attempt
@@ -57,6 +60,12 @@ func (r *Release) GiveBack(used, highest int64) *Release {
 // SetBulk has r batched like a Request with Bulk.
 func (r *Release) SetBulk() { r.bulk = true }
 
+// SetRepeat says that the ID has been released before, so r can wait for other requests.
+func (r *Release) SetRepeat() { r.repeat = true }
+
+// IsRepeat reports whether SetRepeat was called.
+func (r *Release) IsRepeat() bool { return r.repeat }
+
 // NewUncontendedRelease returns a Release for a writer that probably has no
 // waiters. It may be batched with requests for other locks.
 func (l *Lock) NewUncontendedRelease(id string) *Release {
@@ -68,19 +77,9 @@ func (l *Lock) NewUncontendedRelease(id string) *Release {
 // NewMinHoldRelease returns a Release that keeps the lock taken for the rest of
 // its minimum hold. left returns that time, and is called for each attempt.
 func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *Release {
-	return &Release{lock: l, attempt: func(ctx context.Context) error {
-		left := left()
-		if left <= 0 {
-			return l.NewRelease(id).request(ctx)
-		}
-		left += time.Millisecond - 1 // to round up
-		wakeCount := 2
-		if l.isVoter {
-			wakeCount = 1
-		}
-		return parseHeld(l.run(ctx, send.Once, minHoldScript, send.Options{Urgent: true},
-			id, left.Milliseconds(), wakeCount))
-	}}
+	r := l.NewRelease(id)
+	r.minHoldLeft = left
+	return r
 }
 
 // End does nothing. Only a quorum lock has state to drop when an ID is finished.
@@ -95,7 +94,14 @@ func (r *Release) request(ctx context.Context) error {
 		return r.attempt(ctx)
 	}
 	args := r.args[:]
-	opts := send.Options{Urgent: true, Bulk: r.bulk}
+	r.call.Detach = true
+	opts := releaseOptions(r.repeat, &r.call)
+	opts.Bulk = r.bulk
+	if r.minHoldLeft != nil {
+		if left := r.minHoldLeft(); left > 0 {
+			return r.lock.holdFor(ctx, opts, args[0], left)
+		}
+	}
 	if args[1] == nil {
 		args = args[:1]
 		opts.MultiKey = r.multiKey
@@ -105,26 +111,41 @@ func (r *Release) request(ctx context.Context) error {
 	return parseHeld(r.lock.run(ctx, send.Once, releaseScript, opts, args...))
 }
 
+// releaseOptions returns the options for a release. A repeat probably has nothing to do, so it
+// competes like a call with a second to spare.
+func releaseOptions(isRepeat bool, call *send.Call) send.Options {
+	if isRepeat {
+		return send.Options{Deadline: time.Now().Add(time.Second), Call: call}
+	}
+	return send.Options{Priority: send.Urgent, Call: call}
+}
+
+// holdFor releases id, but keeps the lock taken for d.
+func (l *Lock) holdFor(ctx context.Context, opts send.Options, id any, d time.Duration) error {
+	d += time.Millisecond - 1 // to round up
+	wakeCount := 2
+	if l.isVoter {
+		wakeCount = 1
+	}
+	return parseHeld(l.run(ctx, send.Once, minHoldScript, opts, id, d.Milliseconds(), wakeCount))
+}
+
 // Try makes one attempt, with go-redis retries disabled. If the ID holds the lock,
 // the server hands it off to the first waiter or frees it. Otherwise the ID leaves
 // the queue and Try returns ErrNotHeld, or nil if another attempt may
 // have released the lock.
+//
+// Try returns when ctx ends. The request then goes on, and the next attempt only waits for it.
 func (r *Release) Try(ctx context.Context) error {
-	r.mayHaveRun.Add(1)
 	err := r.request(ctx)
 	if send.IsWrongKeys(err) { // the lock may have been granted under another context
 		err = r.request(send.WithoutValues(ctx))
 	}
-	// If the request was sent twice, either reply shows that the ID is gone from this server. That
-	// does not hold for NewReleaseFunc, whose error may come from one of several servers.
-	if r.lock != nil && firstReply(err) != nil {
+	if errors.Is(err, ErrNotHeld) && (r.mayHaveRun || r.call.Repeated) {
 		return nil
 	}
-	if errors.Is(err, ErrNotHeld) && r.mayHaveRun.Load() > 1 {
-		return nil
-	}
-	if send.IsServerError(err) && !r.deniedAfterWrite(err) {
-		r.mayHaveRun.Add(-1)
+	if send.IsUnanswered(err) && !errors.Is(err, send.ErrPending) || r.deniedAfterWrite(err) {
+		r.mayHaveRun = true
 	}
 	return err
 }

@@ -13,7 +13,7 @@ import (
 // if r.ReportWaiters is set.
 func (l *Lock) Renew(ctx context.Context, r Renewal) (waiting bool, err error) {
 	wait := l.replicaWait()
-	opts := send.Options{ReplicaWait: wait, Urgent: true, OverdueAfter: r.overdueAfter()}
+	opts := send.Options{ReplicaWait: wait, Priority: send.Urgent, OverdueAfter: r.overdueAfter()}
 	reply, err := l.run(ctx, repeatable, l.renewScript(), opts, r.args()...)
 	if isMigrating(err) {
 		return false, l.renewKeyByKey(ctx, r, wait)
@@ -40,7 +40,7 @@ type Renewal struct {
 }
 
 // overdueDivisor makes a renewal overdue when the lease's next attempt is due, and a
-// quorum's release when the quorum retries it.
+// quorum's release when the quorum stops waiting for it.
 const overdueDivisor = 6
 
 func (r *Renewal) overdueAfter() time.Duration { return r.TTL / overdueDivisor }
@@ -56,8 +56,7 @@ func (r *Renewal) args() []any {
 // An asynchronous renewal may wait up to TTL/batchDelayDivisor to be batched.
 const batchDelayDivisor = 100
 
-// RenewAsync is like Renew but passes the result to done, which may be called
-// before or after RenewAsync returns. done must not block.
+// RenewAsync is like Renew but passes the result to done, on another goroutine.
 func (l *Lock) RenewAsync(ctx context.Context, r Renewal, done func(waiting bool, err error)) {
 	opts := send.Options{ReplicaWait: l.replicaWait(), OverdueAfter: r.overdueAfter()}
 	if r.Mode == Write && !r.ReportWaiters && !l.isVoter { // multikey/renew.lua raises no fence
@@ -66,8 +65,7 @@ func (l *Lock) RenewAsync(ctx context.Context, r Renewal, done func(waiting bool
 	l.runAsync(ctx, l.renewScript(), opts, r.TTL/batchDelayDivisor,
 		func(reply any, err error) {
 			if isMigrating(err) {
-				go send.Finally(func() error { return l.renewKeyByKey(ctx, r, opts.ReplicaWait) },
-					func(err error) { done(false, err) })
+				done(false, l.renewKeyByKey(ctx, r, opts.ReplicaWait))
 				return
 			}
 			done(l.parseRenewal(reply, err, opts.ReplicaWait))
@@ -93,7 +91,7 @@ func (l *Lock) parseRenewal(reply any, err error, wait *send.ReplicaWait) (waiti
 // ends. ReportInUse returns ErrNotHeld if id does not hold the lock.
 func (l *Lock) ReportInUse(ctx context.Context, id string, ttl time.Duration) error {
 	keys := l.keys[:keyCount-1] // all but the deadlines
-	return parseHeld(l.runKeys(ctx, repeatable, inUseScript, send.Options{}, keys,
+	return parseHeld(l.runKeys(ctx, repeatable, inUseScript, send.Options{Priority: send.Urgent}, keys,
 		[]any{id, ttl.Milliseconds()}))
 }
 

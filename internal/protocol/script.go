@@ -113,8 +113,7 @@ func (l *Lock) runKeys(
 ) (reply any, err error) {
 	c := send.Command{Script: s.hash, Keys: keys, Args: args, Retry: retry, Options: opts}
 	r := l.sender.Send(ctx, c)
-	repeated := r.First != nil
-	if send.NeedsSource(r.Err) || repeated && send.NeedsSource(r.First.Err) {
+	if send.NeedsSource(r.Err) {
 		c.Script = s.source
 		c.BySource = true
 		c.MultiKey = nil
@@ -122,30 +121,11 @@ func (l *Lock) runKeys(
 		if r.Err == nil {
 			l.perms.record(pathEval)
 		}
-		if repeated {
-			r = r.Repeated()
-		}
-	}
-	if r.First != nil && r.First.Err == nil {
-		return nil, repeatedError{error: r.Err, reply: r.First.Reply}
 	}
 	if r.Err != nil {
-		return nil, l.classify(l.withSentinelAdvice(ctx, l.withTLSHint(s.nameDenial(r.Failure()))))
+		return nil, l.classify(l.withSentinelAdvice(ctx, l.withTLSHint(s.nameDenial(r.Err))))
 	}
 	return l.perms.recordReply(s, r.Reply), nil
-}
-
-// A repeatedError is how run reports a request that was sent twice, and has had one reply.
-type repeatedError struct {
-	error
-	reply any
-}
-
-// firstReply returns the reply in a repeatedError, and nil for any other error. It does not unwrap
-// err, because a wrapped error may be another request's.
-func firstReply(err error) any {
-	repeated, _ := err.(repeatedError)
-	return repeated.reply
 }
 
 // runAsync is like run, but passes the reply to done. The request may wait up to

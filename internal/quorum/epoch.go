@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // A server that has lost its votes must not vote until every lease that it may have
@@ -146,13 +145,17 @@ func (q *Quorum) syncEpoch(ctx context.Context, s *server, ttl time.Duration) er
 	return q.readAndWriteEpochs(ctx, s, max(ceilMillis(ttl), q.longestTTL()))
 }
 
+// firstReadTimeout bounds the first read of the epochs. A new quorum waits that long for all
+// servers.
+const firstReadTimeout = 1500 * time.Millisecond
+
 // readAndWriteEpochs does the work of syncEpoch, which holds the semaphore.
 func (q *Quorum) readAndWriteEpochs(ctx context.Context, s *server, ttl time.Duration) error {
 	targets := []*server{s}
 	timeout := slowServerTimeout(ttl)
 	if !q.synced.Load() {
 		targets = q.servers
-		timeout = maxReplyTimeout
+		timeout = firstReadTimeout
 	}
 	replies := q.readEpochs(ctx, targets, timeout)
 	if !q.persistent && !hasCurrentEpoch(replies[s.index].info) {
@@ -194,11 +197,10 @@ func (q *Quorum) writeEpochs(
 		}
 		started++
 		replies[s.index].err = errReplyTimeout
-		var info protocol.ServerInfo
-		go send.Finally(func() (err error) {
-			info, err = q.writeEpoch(ctx, s, read, isNew, ttl)
-			return err
-		}, func(err error) { written <- epochReply{server: s, info: info, err: err} })
+		go func() {
+			info, err := q.writeEpoch(ctx, s, read, isNew, ttl)
+			written <- epochReply{server: s, info: info, err: err}
+		}()
 	}
 	q.awaitWrites(written, started, replies)
 }

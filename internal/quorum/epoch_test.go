@@ -90,8 +90,8 @@ func TestFrozenServerDelaysOnlyTheFirstSync(t *testing.T) {
 			synctest.Wait()
 		}
 		_, err := q.eligible(t.Context(), q.servers[2], time.Minute)
-		if took := time.Since(began); err != nil || took != maxReplyTimeout {
-			t.Errorf("got %v after %v, want nil after %v", err, took, maxReplyTimeout)
+		if took := time.Since(began); err != nil || took != firstReadTimeout {
+			t.Errorf("got %v after %v, want nil after %v", err, took, firstReadTimeout)
 		}
 		<-time.After(time.Minute)
 	})

@@ -8,7 +8,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/send"
 )
 
 // An epochReply is the result of reading or writing one server's epoch.
@@ -69,12 +68,11 @@ func (q *Quorum) readOne(
 ) {
 	var info protocol.ServerInfo
 	ctx = context.WithoutCancel(ctx) // leave it to the client's timeouts, which count against s
-	send.Finally(func() error {
-		return s.do(ctx, timeout, func(ctx context.Context) (err error) {
-			info, err = q.readEpoch(ctx, s)
-			return err
-		})
-	}, func(err error) { out <- epochReply{server: s, info: info, err: err} })
+	err := s.do(ctx, timeout, func(ctx context.Context) (err error) {
+		info, err = q.readEpoch(ctx, s)
+		return err
+	})
+	out <- epochReply{server: s, info: info, err: err}
 }
 
 // readRemaining reads the epochs of the servers that have not been tried yet.

@@ -31,7 +31,8 @@ type health struct {
 type pendingRequest struct{ began, due time.Time }
 
 // A server is stalled if its maxOverdue oldest requests are overdue and it has
-// not replied to any other for stallTimeout.
+// not replied to any other for stallTimeout and a round trip. A server that is only behind replies
+// in bursts, and must still get renewals.
 const (
 	maxOverdue   = 4
 	stallTimeout = 100 * time.Millisecond
@@ -108,7 +109,7 @@ func (h *health) latency(now time.Time) time.Duration {
 }
 
 func (h *health) isStalledLocked(now time.Time) bool {
-	if len(h.inFlight) < maxOverdue || now.Sub(h.lastReply) <= stallTimeout {
+	if len(h.inFlight) < maxOverdue || now.Sub(h.lastReply) <= stallTimeout+h.rtt {
 		return false
 	}
 	inTime := func(r *pendingRequest) bool { return now.Before(r.due) }

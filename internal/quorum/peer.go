@@ -132,6 +132,9 @@ func (p *peer) voteLocked(b *ballot) {
 	waiter := p.waiter
 	prevReturn := p.voteReturn
 	request.CheckSubscribed = waiter != nil && check
+	if end := time.Now().Add(maxReplyTimeout); b.Deadline.IsZero() || end.Before(b.Deadline) {
+		request.Deadline = end
+	}
 	var vote protocol.Vote
 	var willNotify bool
 	p.sendLocked(func() (err error) {
@@ -226,8 +229,7 @@ func (p *peer) repairLocked() {
 	})
 }
 
-// sendBallot sends b to the server. It retries if the epoch has changed, and once if
-// the connection failed early.
+// sendBallot sends b to the server. It retries if the epoch has changed.
 func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 	mayRunLate := false
 	for attempt := 1; ; attempt++ {
@@ -249,20 +251,13 @@ func (p *peer) sendBallot(b protocol.Ballot) (vote protocol.Vote, err error) {
 				return err
 			})
 		p.id.quorum.clock.observe(p.server.index, vote.Now, sent)
-		disconnected := send.IsUnanswered(err) && !isLocal(err) && !send.IsNotSent(err) &&
-			!protocol.IsPermanent(err)
 		mayRunLate = mayRunLate || vote.MayRunLate
 		vote.MayRunLate = mayRunLate
-		switch {
-		case vote.EpochChanged:
-			p.server.invalidateEpoch()
-			p.recordEpochReply()
-		case disconnected && attempt == 1 && time.Since(sent) <= slowServerTimeout(b.TTL)/2:
-			mayRunLate = true
-			<-time.After(backoff.Min) // the server is skipped for that long
-		default:
+		if !vote.EpochChanged {
 			return vote, err
 		}
+		p.server.invalidateEpoch()
+		p.recordEpochReply()
 	}
 }
 

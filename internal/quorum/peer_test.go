@@ -158,11 +158,13 @@ func TestRequestThatHangs(t *testing.T) {
 	withFixture(t, func(t *testing.T, s *fixture) {
 		s.inject("ballot", delay(10*time.Second))
 		s.acquire("a", 0, true)
+		s.expect(0, "ballot", "")
+		s.inject("", nil)
 		s.release("a")
 		s.acquire("b", 0, true)
-		s.expect(2*maxReplyTimeout, "ballot (release repair|repair release)", "b")
+		s.expect(maxReplyTimeout, "ballot release repair", "b")
 		s.release("b")
-		s.expect(20*time.Second, "release release release", "") // twice for the ballot that timed out
+		s.expect(20*time.Second, "release( release){5}", "") // four repeats, and one after the ballot
 	})
 }
 
@@ -215,7 +217,7 @@ func TestBallotTokensIncrease(t *testing.T) {
 }
 
 // An unanswered ballot or repair may run after its ID has ended, so the server
-// is sent a second release once that request can no longer be in flight.
+// is sent further releases.
 func TestUnansweredRequestGetsASecondRelease(t *testing.T) {
 	for name, c := range map[string]struct {
 		taken    []int
@@ -229,6 +231,7 @@ func TestUnansweredRequestGetsASecondRelease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, s *fixture) {
+				s.client.(*redis.Client).Options().MaxRetries = 1
 				s.occupy(c.taken...)
 				s.inject(c.fails, func() error { s.inject("", nil); return errBroken })
 				s.acquire("a", 0, len(c.taken) < 2)
@@ -240,7 +243,7 @@ func TestUnansweredRequestGetsASecondRelease(t *testing.T) {
 				}
 				s.expect(cleanup.LateRequestWindow-1, "", "a")
 				s.expect(1, "release", "")
-				s.expect(time.Minute, "", "")
+				s.expect(time.Minute, "release release release", "")
 			})
 		})
 	}
@@ -254,7 +257,8 @@ func TestReleaseIsRepeatedAfterAHookPanic(t *testing.T) {
 		s.release("a")
 		s.expect(0, "ballot release", "a")
 		s.inject("", nil)
-		s.expect(5*time.Second, "release", "")
+		s.expect(cleanup.LateRequestWindow, "release", "")
+		time.Sleep(time.Minute)
 	})
 }
 

@@ -98,7 +98,7 @@ func (x *ID) leaveLocked(ctx context.Context, r *release) {
 	for _, p := range x.peers {
 		if p.inFlight || p.remote != cleanup.Clean {
 			p.server.releasing[x.lock.Key()] = p
-			p.afterLocked(slowServerTimeout(x.ttl), p.onReleaseTimeoutLocked)
+			p.afterLocked(slowServerTimeout(x.ttl), p.unblockFollowersLocked)
 		}
 	}
 	x.setGoalLocked(goalLeave)
@@ -139,7 +139,8 @@ func (p *peer) releaseLocked() {
 		return
 	}
 	p.remote = cleanup.Clean
-	p.sendLocked(func() error { return p.sendRelease(r.ctx, r.next) }, func(err error) {
+	request := protocol.VoteReturn{Next: r.next}
+	p.sendLocked(func() error { return p.sendRelease(r.ctx, request) }, func(err error) {
 		p.onReleaseLocked(err)
 		if !protocol.IsReleaseDone(err) {
 			p.enqueueReleaseLocked()
@@ -149,19 +150,11 @@ func (p *peer) releaseLocked() {
 			p.server.releases.Add(p.backgroundRelease(), p.id.ttl, func(error) {})
 		}
 		if remote == cleanup.Unknown {
-			p.server.releases.Repeat(p.voter(), p.id.name, p.id.ttl, p.backgroundRelease())
+			p.server.releases.Repeat(p.voter(), p.id.name, p.id.ttl, func(string) *protocol.Release {
+				return p.backgroundRelease()
+			})
 		}
 	})
-}
-
-// onReleaseTimeoutLocked handles a server that has not replied in time. Its
-// connection may be dead, so the release is also sent on another one.
-func (p *peer) onReleaseTimeoutLocked() {
-	if !p.inFlight {
-		return
-	}
-	p.enqueueReleaseLocked()
-	p.unblockFollowersLocked()
 }
 
 // enqueueReleaseLocked retries the release until it is answered or the lease expires.
@@ -176,8 +169,10 @@ func (p *peer) enqueueReleaseLocked() {
 	})
 }
 
-func (p *peer) backgroundRelease() *protocol.Release {
-	return protocol.NewReleaseFunc(func(ctx context.Context) error { return p.sendRelease(ctx, 0) })
+func (p *peer) backgroundRelease() (r *protocol.Release) {
+	return protocol.NewReleaseFunc(func(ctx context.Context) error {
+		return p.sendRelease(ctx, protocol.VoteReturn{Repeat: r.IsRepeat()})
+	})
 }
 
 // onReleaseLocked counts the reply to a release.
@@ -188,9 +183,8 @@ func (p *peer) onReleaseLocked(err error) {
 	p.id.release.tally.confirm(p.server, err)
 }
 
-// sendRelease sends one request that removes the ID from the server. next is the
-// token for the hand-off, or 0.
-func (p *peer) sendRelease(ctx context.Context, next int64) error {
+// sendRelease completes and sends r, which removes the ID from the server.
+func (p *peer) sendRelease(ctx context.Context, r protocol.VoteReturn) error {
 	x := p.id
 	return p.server.do(ctx, slowServerTimeout(x.ttl), func(ctx context.Context) error {
 		if left := x.release.minHoldLeft; left != nil && left() > 0 {
@@ -198,11 +192,11 @@ func (p *peer) sendRelease(ctx context.Context, next int64) error {
 		}
 		epoch, votes := x.quorum.cachedEpoch(p.server)
 		if !votes {
-			next = 0
+			r.Next = 0
 		}
-		_, err := p.voter().ReturnVote(ctx, protocol.VoteReturn{
-			Request: protocol.Request{ID: x.name, TTL: x.ttl}, Next: next, Epoch: epoch,
-		})
+		r.Request = protocol.Request{ID: x.name, TTL: x.ttl}
+		r.Epoch = epoch
+		_, err := p.voter().ReturnVote(ctx, r)
 		return err
 	})
 }

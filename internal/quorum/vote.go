@@ -51,7 +51,11 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 	}
 	l.quorum.mu.Lock()
 	defer l.quorum.mu.Unlock()
-	x := l.beginLocked(r)
+	return l.beginLocked(r).acquireLocked(ctx, r)
+}
+
+// acquireLocked runs ballots until r is granted or refused.
+func (x *ID) acquireLocked(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error) {
 	var floor int64
 	for ballots := 1; ; ballots++ {
 		began := time.Now()
@@ -65,7 +69,7 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 			floor = t.floor
 		case t.split && r.Round == 0 && ballots < maxAttempts && isWanted(ctx, r):
 			pause := minPause + jitter.Of(maxPauseTrips*time.Since(began))
-			l.quorum.sleepLocked(ctx, pause, nil)
+			x.quorum.sleepLocked(ctx, pause, nil)
 			if !isWanted(ctx, r) {
 				return x.refuseLocked()
 			}
@@ -116,7 +120,11 @@ func (l *Lock) awaitClock(ctx context.Context, ttl time.Duration) error {
 		return nil
 	}
 	var failures []reply
+	began := time.Now()
 	for _, s := range l.quorum.servers {
+		if time.Since(began) >= firstReadTimeout && l.quorum.clock.numKnown() >= l.quorum.majority {
+			break
+		}
 		if _, err := l.quorum.eligible(ctx, s, ttl); err != nil {
 			failures = append(failures, reply{server: s, err: err})
 		}

@@ -9,18 +9,18 @@ import (
 // A BatchGroup batches the commands of a set of goroutines, its members. Commands
 // are held until every member has either sent one or left, and then sent at once.
 //
-// If no new command arrives for groupDelayFactor times the Pipeline's maxDelay,
-// the held commands are sent anyway. A non-member may add a command too.
+// If no new command arrives for maxGroupDelay, the held commands are sent anyway.
+// A non-member may add a command too.
 type BatchGroup struct {
 	mu         sync.Mutex // guards the fields below
 	members    int        // members that are not waiting for a reply and have not left
-	requests   map[*nodeQueue][]*request
-	queues     []*nodeQueue // keys of requests in order of first use, which is the send order
-	flushTimer *time.Timer  // nil if no request is held
+	requests   map[*direct][]*request
+	clients    []*direct   // keys of requests in order of first use, which is the send order
+	flushTimer *time.Timer // nil if no request is held
 }
 
-// groupDelayFactor gives a busy machine time to schedule all members.
-const groupDelayFactor = 5
+// maxGroupDelay gives a busy machine time to schedule all members.
+const maxGroupDelay = 5 * maxBatchDelay
 
 type batchGroupKey struct{}
 
@@ -29,7 +29,7 @@ type batchGroupKey struct{}
 //
 //go:noinline
 func NewBatchGroup(ctx context.Context, members int) (_ context.Context, leave func()) {
-	g := &BatchGroup{members: members, requests: make(map[*nodeQueue][]*request)}
+	g := &BatchGroup{members: members, requests: make(map[*direct][]*request)}
 	return context.WithValue(ctx, batchGroupKey{}, g), g.leave
 }
 
@@ -67,21 +67,21 @@ func (g *BatchGroup) leave() {
 }
 
 // add holds r until the group is flushed.
-func (g *BatchGroup) add(q *nodeQueue, r *request) {
+func (g *BatchGroup) add(d *direct, r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.requests[q]) == 0 {
-		g.queues = append(g.queues, q)
+	if len(g.requests[d]) == 0 {
+		g.clients = append(g.clients, d)
 	}
-	g.requests[q] = append(g.requests[q], r)
+	g.requests[d] = append(g.requests[d], r)
 	g.members--
 	switch {
 	case g.members <= 0:
 		g.flushLocked()
 	case g.flushTimer == nil:
-		g.flushTimer = time.AfterFunc(groupDelayFactor*q.maxDelay, g.flush)
+		g.flushTimer = time.AfterFunc(maxGroupDelay, g.flush)
 	default:
-		g.flushTimer.Reset(groupDelayFactor * q.maxDelay)
+		g.flushTimer.Reset(maxGroupDelay)
 	}
 }
 
@@ -96,11 +96,11 @@ func (g *BatchGroup) flushLocked() {
 		g.flushTimer.Stop()
 		g.flushTimer = nil
 	}
-	for _, q := range g.queues {
-		requests := g.requests[q]
+	for _, d := range g.clients {
+		requests := g.requests[d]
 		g.members += len(requests) // before any reply can arrive
-		q.sendAll(requests)
+		d.submitAll(requests)
 	}
 	clear(g.requests)
-	g.queues = nil
+	g.clients = nil
 }

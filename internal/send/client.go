@@ -27,8 +27,9 @@ type Redis interface {
 	ClusterInfo(ctx context.Context) *redis.StringCmd
 }
 
-// A Client is a Redis and what this package knows about it. As a Sender, it sends each
-// command individually. It is safe for concurrent use. [direct] documents the methods.
+// A Client is a Redis and what this package knows about it. As a Sender, it batches commands
+// only if it runs out of connections. It is safe for concurrent use. [direct] documents the
+// methods.
 type Client interface {
 	Sender
 	Redis() Redis
@@ -50,7 +51,6 @@ type Client interface {
 	Unreachable(key string) error
 	HasConnection(key string) bool
 	Closed(key string) bool
-	PoolsFull(key string) bool
 	AfterAbandoned(id string, f func())
 }
 

@@ -9,28 +9,11 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A ClusterClient reloads its slot map once a minute and on a redirect, but a
-// dead or frozen master sends no redirects. A Sender therefore triggers a
-// reload when a command gets no reply or has been in flight for reloadAfter.
-const reloadAfter = 500 * time.Millisecond
-
-// reloadIfUnanswered makes a ClusterClient reload its slot map if the command
-// about to be sent gets no reply. The caller passes the outcome to finish.
-func (d *direct) reloadIfUnanswered() (finish func(error)) {
-	if d.cluster == nil {
-		return func(error) {}
-	}
-	reload := func() {
-		if cachedMaster(d.cluster, "") != nil { // otherwise the command itself loads the map
-			d.cluster.ReloadState(context.Background())
-		}
-	}
-	timer := time.AfterFunc(reloadAfter, reload)
-	return func(err error) {
-		timer.Stop()
-		if IsUnanswered(err) && !IsHookFailure(err) && !errors.Is(err, context.Canceled) {
-			reload()
-		}
+// reloadSlots makes a ClusterClient reload its slot map in the background. It does so itself once
+// a minute and on a redirect, but a dead or frozen master sends no redirects.
+func (d *direct) reloadSlots() {
+	if d.cluster != nil && cachedMaster(d.cluster, "") != nil { // otherwise a command is loading it
+		d.cluster.ReloadState(context.Background())
 	}
 }
 

@@ -20,28 +20,38 @@ type Command struct {
 	Retry      Retry
 	Options
 
-	noRetry  bool       // go-redis must not resend it, even if it is Repeatable
-	requests []*request // the batched requests that this command carries, if any
+	noRetry bool // go-redis must not resend it, even if it is Repeatable
 }
 
-// Retry is whether a Command may be resent without the caller's knowledge.
-type Retry bool
+// Retry is who repeats a Command that has failed without a reply. Whatever its value, the command
+// is sent again if its connection was dead and another one works.
+type Retry uint8
 
 const (
-	Repeatable Retry = true
-	Once       Retry = false // the caller must know if an attempt went unanswered
+	Once       Retry = iota // the caller
+	Tracked                 // this package, up to the client's MaxRetries; see Call.Repeated
+	Repeatable              // also go-redis, which does not report that
+)
+
+// A Priority decides which commands wait if not all can be sent.
+type Priority int8
+
+const (
+	Normal  Priority = iota
+	High             // its ID may be granted a lock meanwhile, which nobody can use before the reply
+	Urgent           // a holder's command, which is sent even if the server is behind
+	renewal          // from SendAsync; first, so that no number of other commands can cost a lease
 )
 
 // Options control how a Command is sent. The zero value sends just the command.
 type Options struct {
-	// MultiKey, if not nil, lets a Pipeline merge the command with others.
+	// MultiKey, if not nil, lets the command be merged with others of its batch.
 	MultiKey *MultiKey
 
 	// ReplicaWait, if not nil, sends WAIT after the command.
 	ReplicaWait *ReplicaWait
 
-	// Urgent lets the command of a holder overtake others that wait for a batch.
-	Urgent bool
+	Priority Priority
 
 	// Bulk asks even a Client to batch the command, because there are many like it.
 	Bulk bool
@@ -50,12 +60,14 @@ type Options struct {
 	// the next trial. See pause.go.
 	Hurried bool
 
-	// OverdueAfter, if not 0, shortens the time after which a reply is overdue. See watch.go.
+	// OverdueAfter, if not 0, shortens the time after which a reply is overdue. See stale.go.
 	OverdueAfter time.Duration
 
-	// Useful, if not 0, is how long a reply is of use to a caller whose context has no deadline.
-	// The Sender may stop waiting then, if that saves it work.
-	Useful time.Duration
+	// Deadline, if not zero, is when the last caller gives up. See pace.go.
+	Deadline time.Time
+
+	// Call, if not nil, follows the command.
+	Call *Call
 }
 
 // A Result is the outcome of a Command. Reply is nil if Err is set.
@@ -63,13 +75,11 @@ type Result struct {
 	Reply any
 	Err   error
 
-	// First is set if the command has failed only because a copy of it may still run. It is the
-	// result that the command would otherwise have. It must not be part of Err, which other
-	// commands may get too.
-	First *Result
-
 	wait *redis.IntCmd // the WAIT that followed the command, if any
 }
+
+// isMissing reports whether r is the zero Result, which stands for a command that has yet to run.
+func (r Result) isMissing() bool { return r.Reply == nil && r.Err == nil }
 
 // FirstKey is the index of the first key in the arguments of EVAL or EVALSHA.
 const FirstKey = 3
@@ -82,19 +92,13 @@ func (c *Command) key() (key string) {
 	return key
 }
 
-// unwanted reports whether the context of a batched request in c has ended.
-func (c Command) unwanted() bool {
-	ended := func(r *request) bool { return r.ctx.Err() != nil }
-	return slices.ContainsFunc(c.requests, ended)
-}
-
 // checksKeys reports whether the script takes the expected keys as its last argument,
 // as all scripts for a lock do (see lock.lua). One with fewer keys grants nothing.
 func (c *Command) checksKeys() bool { return len(c.Keys) > 1 }
 
 // build returns a new go-redis command that shares no slice with c.
 func (c *Command) build(ctx context.Context, n naming) *scriptCmd {
-	cmd := &scriptCmd{noRetry: c.Retry == Once || c.noRetry}
+	cmd := &scriptCmd{noRetry: c.Retry != Repeatable || c.noRetry}
 	args := slices.Grow(cmd.space[:0], FirstKey+len(c.Keys)+len(c.Args)+1)
 	args = append(args, "evalsha", c.Script, len(c.Keys))
 	if c.BySource {

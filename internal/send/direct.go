@@ -2,7 +2,8 @@ package send
 
 import (
 	"context"
-	"errors"
+	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,15 +17,16 @@ import (
 //
 //go:noinline
 func NewClient(client Redis, naming *Naming, owner any) Client {
-	d := &direct{client: client.(redis.UniversalClient), naming: &naming.known, owner: owner}
+	d := &direct{
+		client: client.(redis.UniversalClient), naming: &naming.known, owner: owner,
+		maxDelay: maxBatchDelay, nodes: make(map[*redis.Client]*node),
+	}
 	switch c := Underlying(client).(type) {
 	case *redis.Client:
 		d.single = c
-		d.hasHooks = hookReader(c)
 	case *redis.ClusterClient:
 		d.cluster = c
 	}
-	d.shared = newPipeline(d, d.sendPipelined)
 	return d
 }
 
@@ -37,298 +39,114 @@ type direct struct {
 	single  *redis.Client
 	cluster *redis.ClusterClient
 
-	// For a single server: see unwatchedClient.
-	hasHooks func() bool
-	hookless atomic.Pointer[redis.Client]
-
-	shared     *Pipeline    // for commands with a WAIT or Bulk, and all if the pool is exhausted
-	replyState atomic.Int32 // neverReplied, repliedEarlier or repliedLast
-	latency    atomic.Int64 // of the last reply without a WAIT, as a time.Duration
-	scripts    sync.Map     // hashes of the scripts sent so far; see FirstRun
-	dials      throttle     // see Unreachable
-	unwatched  unwatchedLimiter
-	checks     poolChecks
-	abandoned  abandonedCalls
-	readOnly   readOnlyLimiter // used only for a single server
+	scripts  sync.Map        // hashes of the scripts sent so far; see FirstRun
+	dials    throttle        // see Unreachable
+	readOnly readOnlyLimiter // used only for a single server
 
 	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
 	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
 
-	namingRequest atomic.Pointer[namingRequest] // see awaitNamingRequest; nil if none is running
+	// mu guards the following, and all nodes with their queues, flights and requests.
+	mu       sync.Mutex
+	nodes    map[*redis.Client]*node
+	maxDelay time.Duration // maxBatchDelay, except in tests
 }
-
-// Values of direct.replyState.
-const (
-	neverReplied   int32 = iota // no command has had a reply
-	repliedEarlier              // some command had a reply, but not the last
-	repliedLast                 // the last command had a reply
-)
 
 func (d *direct) Client() Client { return d }
 
-func (d *direct) Send(ctx context.Context, c Command) Result {
-	if c.ReplicaWait != nil || c.Bulk && d.batchesWell(c.key()) || d.poolExhausted(c.key()) {
-		return d.shared.Send(ctx, c)
-	}
-	var r Result
-	r.Err = d.roundTrip(ctx, &c, mainPool, func(ctx context.Context) error {
-		r = d.process(ctx, c)
-		return r.Err
-	})
-	if errors.Is(r.Err, redis.ErrPoolExhausted) { // the pool ran out after the check above
-		return d.shared.Send(ctx, c)
-	}
-	return r
-}
-
-// batchesWell reports whether a batch with key would take one round trip to one server.
-func (d *direct) batchesWell(key string) bool {
-	oneByOne := d.unprefixedPipelines.Load()
-	return (oneByOne == nil || !*oneByOne) && d.serverOf(key) != nil
-}
+func (d *direct) Send(ctx context.Context, c Command) Result { return d.send(ctx, c, nil) }
 
 func (d *direct) SendAsync(
 	ctx context.Context, c Command, delay time.Duration, done func(Result),
 ) {
-	switch {
-	case d.poolExhausted(c.key()):
-		d.shared.SendAsync(ctx, c, delay, done)
-	case c.ReplicaWait != nil:
-		d.shared.SendAsync(ctx, c, 0, done)
-	default:
-		callSend(func() Result { return d.Send(ctx, c) }, done)
+	if c.ReplicaWait != nil && !c.Bulk {
+		delay = 0
 	}
+	c.Priority = renewal
+	r := &request{Command: c, ctx: ctx, callback: done}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.queueLocked(r).submitLocked(r, delay)
 }
 
-// sendPipelined sends c in a pipeline of its own.
-func (d *direct) sendPipelined(ctx context.Context, c Command) Result {
-	var r Result
-	r.Err = d.roundTrip(ctx, &c, pipelinePool, func(ctx context.Context) error {
-		if c.ReplicaWait != nil && d.cluster != nil {
-			r = d.sendToMaster(ctx, c)
-		} else {
-			r = d.pipeline(ctx, nil, []Command{c}, c.ReplicaWait.list())[0]
-		}
-		return r.Err
-	})
-	return r
-}
-
-// Batch sends commands in one pipeline, and returns their results.
-func (d *direct) Batch(ctx context.Context, commands []Command) []Result {
-	if len(commands) == 0 {
-		return nil
+// Batch sends commands together, and returns their results.
+func (d *direct) Batch(ctx context.Context, commands []Command) (results []Result) {
+	var requests []*request
+	for _, c := range commands {
+		requests = append(requests, &request{Command: c, ctx: ctx, done: make(chan struct{})})
 	}
-	var results []Result
-	_ = d.withTopologyTimeout(ctx, func(ctx context.Context) error {
-		results = d.pipeline(ctx, nil, commands, nil)
-		return nil
-	})
+	d.submitAll(requests)
+	for _, r := range requests {
+		<-r.done
+		results = append(results, r.result)
+	}
 	return results
 }
 
-// roundTrip runs send, which starts with the command first, and records whether the server replied.
-func (d *direct) roundTrip(
-	ctx context.Context, first *Command, pool poolKind, send func(context.Context) error,
-) error {
-	err := ErrExited
-	finish := d.reloadIfUnanswered()
-	defer func() { // also runs if a hook exits the goroutine
-		finish(err)
-		d.recordReply(err)
-	}()
-	if d.single != nil {
-		err = d.readOnly.run(ctx, d.single, first, pool, send)
-		return err
-	}
-	err = d.withTopologyTimeout(ctx, send)
-	if d.isClosedCluster(err) {
-		err = redis.ErrClosed
-	}
-	return err
-}
-
-// process sends c through the client's Process method.
-func (d *direct) process(ctx context.Context, c Command) Result {
-	var n naming
-	if c.checksKeys() {
-		var err error
-		if n, err = d.learnNaming(ctx, c.key(), c.Retry); err != nil {
-			return Result{Err: NotSent(err)}
+// submit passes r, which has come through p if that is not nil, to its queue or its BatchGroup. It
+// returns the next tick of r's node, or nil.
+func (d *direct) submit(r *request, p *Pipeline) (tick <-chan struct{}) {
+	if p != nil {
+		r.pipeline = p
+		r.Bulk = p.requests.Add(1) > softLimit
+		if g := batchGroupOf(r.ctx); g != nil {
+			g.add(d, r)
+			return nil
 		}
 	}
-	u, sent := d.processUnwatched(ctx, &c, n)
-	if sent && !isDisconnect(u.result.Err) {
-		return u.result
-	}
-	return d.processWatched(ctx, []Command{c}, n, u)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	q := d.queueLocked(r)
+	q.submitLocked(r, math.MaxInt64)
+	return q.node.tick
 }
 
-// processWatched is process for the only one of commands, once the naming is known.
-func (d *direct) processWatched(
-	ctx context.Context, commands []Command, n naming, failed unwatchedSend,
-) Result {
-	c := &commands[0]
-	first := func(ctx context.Context) []Result {
-		return []Result{d.processVia(ctx, d.clientFor(ctx), c.key(), c.build(ctx, n))}
+// submitAll queues requests that need not wait for others.
+func (d *direct) submitAll(requests []*request) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, r := range requests {
+		if !r.finished {
+			r.grouped = true
+			q := d.queueLocked(r)
+			q.pushLocked(r)
+			q.due = true
+		}
 	}
-	again := func(ctx context.Context) []Result {
-		if c.checksKeys() && d.poolExhausted(c.key()) { // calls that hang may have filled it
-			results := d.execCounted(ctx, d.clientFor(ctx), n, commands)
-			if !IsWrongKeys(results[0].Err) { // otherwise pipelines lack the prefix
-				return results
+	d.advanceLocked()
+}
+
+// advanceLocked starts the flights that may start, to any server.
+func (d *direct) advanceLocked() {
+	for _, n := range d.nodes {
+		n.advanceLocked()
+	}
+}
+
+// queueLocked returns the queue for r.
+func (d *direct) queueLocked(r *request) *queue {
+	server := d.serverOf(r.key())
+	n := d.nodes[server]
+	if n == nil {
+		maps.DeleteFunc(d.nodes, func(_ *redis.Client, n *node) bool { return n.isUnusedLocked() })
+		n = newNode(d, server)
+		d.nodes[server] = n
+	}
+	return n.queueLocked(r.ReplicaWait)
+}
+
+// AfterAbandoned calls f on a new goroutine whenever one of the flights ends that now have a
+// command for id. A copy of that has had a reply, but it may still take the lock after id was
+// released.
+func (d *direct) AfterAbandoned(id string, f func()) {
+	hasID := func(r *request) bool { return r.finished && len(r.Args) > 0 && r.Args[0] == id }
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, n := range d.nodes {
+		for _, flight := range n.flights {
+			if slices.ContainsFunc(flight.requests, hasID) {
+				flight.after = append(flight.after, f)
 			}
 		}
-		return first(ctx)
-	}
-	return d.watch(ctx, watchedCall{
-		commands: commands, first: first, again: again, pool: mainPool, unwatched: failed,
-	})[0]
-}
-
-// processVia passes cmd, whose first key is key, to via.Process.
-func (d *direct) processVia(
-	ctx context.Context, via redis.UniversalClient, key string, cmd *scriptCmd,
-) Result {
-	results := []Result{resultOf(cmd, Guard(func() error { return via.Process(ctx, cmd) }))}
-	d.verifyClosed(ctx, key, results)
-	return results[0]
-}
-
-// pipeline sends commands in one pipeline, followed by one WAIT for all of waits. It uses
-// the client of the cluster's node, or the user's client if node is nil.
-//
-// If pipelines would skip the hook that prefixes keys, it sends the
-// commands one by one, except that a WAIT needs the pipeline: then scripts refuse.
-func (d *direct) pipeline(
-	ctx context.Context, node *redis.Client, commands []Command, waits []*ReplicaWait,
-) []Result {
-	key := commands[0].key()
-	oneByOne := false
-	n, err := d.learnNaming(ctx, key, Once)
-	if err == nil && len(waits) == 0 {
-		oneByOne, err = d.pipelinesLackPrefix(ctx, key, n)
-	}
-	switch {
-	case IsUnanswered(err) || err != nil && len(waits) > 0:
-		return failAll(commands, NotSent(err))
-	case oneByOne || err != nil: // the error may concern only the first command's key
-		return d.processEach(ctx, commands, nil)
-	}
-	return d.execWatched(ctx, node, n, commands, waits)
-}
-
-// execWatched is like pipeline, but takes the client's naming and always uses a pipeline.
-func (d *direct) execWatched(
-	ctx context.Context, node *redis.Client, n naming, commands []Command, waits []*ReplicaWait,
-) []Result {
-	replicas, timeout := waitArgs(waits)
-	send := func(ctx context.Context) []Result {
-		var via redis.Cmdable = node
-		if node == nil {
-			via = d.clientFor(ctx)
-		}
-		if replicas == 0 {
-			return d.execCounted(ctx, via, n, commands)
-		}
-		return d.exec(ctx, via, n, commands, replicas, timeout)
-	}
-	results := d.watch(ctx, watchedCall{
-		commands: commands, first: send, again: send, pool: pipelinePool, blocks: timeout,
-	})
-	for _, w := range waits {
-		w.record(results)
-	}
-	return results
-}
-
-// processEach sends commands one by one through Process, and stops when one
-// gets no reply. It also stops if the first gets READONLY, because the whole batch
-// is then repeated. Once ready is closed, it pipelines the rest.
-//
-// After the first, a command with an obsolete request is not sent, and has the zero
-// Result. The nodeQueue sends its other requests, if any, in the next round.
-func (d *direct) processEach(
-	ctx context.Context, commands []Command, ready <-chan struct{},
-) (results []Result) {
-	for i, c := range commands {
-		select {
-		case <-ready:
-			return append(results, d.pipeline(ctx, nil, commands[i:], nil)...)
-		default:
-		}
-		if i > 0 && anyObsolete(c.requests) {
-			results = append(results, Result{})
-			continue
-		}
-		r := d.process(ctx, c)
-		results = append(results, r)
-		if IsUnanswered(r.Err) || redis.IsReadOnlyError(results[0].Err) {
-			return append(results, failAll(commands[i+1:], NotSent(r.Err))...)
-		}
-	}
-	return results
-}
-
-// failAll returns the results of commands that have all failed with err.
-func failAll(commands []Command, err error) []Result {
-	return slices.Repeat([]Result{{Err: err}}, len(commands))
-}
-
-// execCounted is exec without a WAIT. It counts the pipeline in its server's pipelineRoom.
-func (d *direct) execCounted(
-	ctx context.Context, via redis.Cmdable, n naming, commands []Command,
-) []Result {
-	err := ErrExited
-	if server := d.serverOf(commands[0].key()); server != nil {
-		room := &d.checks.of(server).room
-		room.begin()
-		defer func() { room.end(err) }()
-	}
-	results := d.exec(ctx, via, n, commands, 0, 0)
-	err = results[0].Err
-	return results
-}
-
-// exec sends commands in a pipeline of via, followed by a WAIT if replicas is not 0.
-func (d *direct) exec(
-	ctx context.Context, via redis.Cmdable, n naming, commands []Command,
-	replicas int, timeout time.Duration,
-) []Result {
-	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
-	for i := range commands {
-		cmds[i] = commands[i].build(ctx, n)
-	}
-	var wait *redis.IntCmd
-	if replicas > 0 {
-		wait = redis.NewIntCmd(ctx, "wait", replicas, timeout.Milliseconds())
-		cmds = append(cmds, wait)
-		via = withWaitTimeout(via, timeout)
-	}
-	err := Guard(func() error {
-		pipe := via.Pipeline()
-		for _, cmd := range cmds {
-			_ = pipe.Process(ctx, cmd) // only queues the command
-		}
-		_, err := pipe.Exec(ctx)
-		return err
-	})
-	results := make([]Result, len(commands))
-	for i := range results {
-		results[i] = resultOf(cmds[i].(*scriptCmd), err)
-		results[i].wait = wait
-	}
-	d.verifyClosed(ctx, commands[0].key(), results)
-	return results
-}
-
-// recordReply updates replyState after a command finished with err.
-func (d *direct) recordReply(err error) {
-	state := repliedLast
-	if IsUnanswered(err) {
-		state = min(d.replyState.Load(), repliedEarlier)
-	}
-	if d.replyState.Load() != state {
-		d.replyState.Store(state)
 	}
 }

@@ -4,17 +4,18 @@ import (
 	"context"
 	"errors"
 	"os"
-	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/backoff"
 )
 
 // An idle timeout or a maintenance closes many pooled connections at once. Under TLS, go-redis
 // learns that only from the command that fails on each, and a lease has too few attempts for that.
 //
-// So if a call gets no reply, and go-redis has discarded a connection meanwhile, its watch drains
-// the pool and sends it again. The error does not matter, since it depends on the transport and on
+// So if a call gets no reply, and go-redis has discarded a connection meanwhile, its flight drains
+// the pool, and it is resent. The error does not matter, since it depends on the transport and on
 // hooks. Only a timeout is left to the poolCheck, because a slow Redis explains that too.
 
 const (
@@ -26,19 +27,16 @@ const (
 	resendPause = time.Second
 )
 
-// disconnects is what a server's calls know about its failed connections. The zero value is empty.
+// disconnects is what a node knows about its failed connections.
 type disconnects struct {
-	mu        sync.Mutex // guards the fields below
-	discarded uint32     // how many connections, when a call last failed
-	noticedAt time.Time  // when a call found that count changed
-	pausedAt  time.Time  // see resendPause
+	discarded uint32    // how many connections, when a flight last failed
+	noticedAt time.Time // when a flight found that count changed
+	pausedAt  time.Time // see resendPause
 }
 
-// anySince reports whether go-redis has discarded a connection to server since t. Only calls that
+// anySince reports whether go-redis has discarded a connection to server since t. Only flights that
 // fail count them, so the first may take an older one for its own. That costs a request.
 func (d *disconnects) anySince(server *redis.Client, t time.Time) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	single, pipelined := pools(server)
 	if n := single.StaleConns + pipelined.StaleConns; n != d.discarded {
 		d.discarded = n
@@ -47,20 +45,48 @@ func (d *disconnects) anySince(server *redis.Client, t time.Time) bool {
 	return !d.noticedAt.Before(t)
 }
 
-// record notes the disconnect of a call that has had this many resends.
-func (d *disconnects) record(resends int) (resend bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if resends == maxResends {
-		d.pausedAt = time.Now()
+// reconnect prepares the client for the next flight, if f has failed with results.
+func (f *flight) reconnect(ctx context.Context, results []Result) outcome {
+	err := results[0].Err
+	if err == nil {
+		return outcome{results: results}
+	}
+	if isSilence(err) || wrongServer(err) {
+		f.direct().reloadSlots()
+	}
+	if !isConnFailure(err) || !f.onConnFailure(err) {
+		if f.mayRetry(f.requests[0], f.retries, err) {
+			time.Sleep(min(backoff.Min<<f.retries, backoff.Max))
+		}
+		return outcome{results: results}
+	}
+	server := f.queue.node.server
+	// The client may have used the other pool, as an AutoPipeliner does.
+	ok := f.resends == 0 || drain(ctx, server, f.pool.other()) == nil
+	return outcome{results: results, reconnected: ok && drain(ctx, server, f.pool) == nil}
+}
+
+// onConnFailure records that f has failed with err, and reports whether to drain the pool.
+func (f *flight) onConnFailure(err error) (drain bool) {
+	n := f.queue.node
+	n.direct.mu.Lock()
+	defer n.direct.mu.Unlock()
+	if f.lost || n.server == nil || !n.disconnects.anySince(n.server, f.sent) {
 		return false
 	}
-	return time.Since(d.pausedAt).Abs() >= resendPause
+	if f.resends == maxResends {
+		n.disconnects.pausedAt = time.Now()
+	}
+	if isDisconnect(err) && time.Since(n.disconnects.pausedAt).Abs() >= resendPause {
+		return true
+	}
+	n.suspectLocked(f)
+	return false
 }
 
 // isConnFailure reports whether a command's connection may be why it has had no reply.
 func isConnFailure(err error) bool {
-	return isSilence(err) && !IsNotSent(err) &&
+	return isSilence(err) && !isDialError(err) && !errors.Is(err, redis.ErrPoolTimeout) &&
 		!errors.Is(err, context.Canceled) && !errors.Is(err, redis.ErrClosed)
 }
 

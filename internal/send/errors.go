@@ -2,7 +2,6 @@ package send
 
 import (
 	"errors"
-	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -44,43 +43,9 @@ func ReplyContains(err error, texts ...string) bool {
 // proxy error. The server may have run the command, or may still run it.
 func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 
-// errRepeated is the error of a command with Once that was sent again because its reply was
-// overdue or lost. It counts as unanswered, because one of the copies may still run.
-var errRepeated = errors.New("no reply on a pooled connection")
-
-// Repeated returns the result of a command with Once that had r, but may still run again.
-func (r Result) Repeated() Result {
-	if r.First != nil || IsHookFailure(r.Err) {
-		return r
-	}
-	return Result{Err: errRepeated, First: &r, wait: r.wait}
-}
-
-func isRepeated(err error) bool { return errors.Is(err, errRepeated) }
-
-// Failure returns the error to report for r, once nothing more is sent for it. Unlike Err, that
-// says why a repeated command has failed again. It still counts as sent and unanswered.
-func (r Result) Failure() error {
-	switch {
-	case r.First == nil || r.First.Err == nil:
-		return r.Err
-	case IsUnanswered(r.First.Err):
-		return resendError{r.First.Err}
-	}
-	return fmt.Errorf("%w, and then: %v", r.Err, r.First.Err)
-}
-
-// A resendError is why a copy of a command has had no reply. An earlier one may still run.
-type resendError struct{ error }
-
-func (e resendError) Unwrap() error { return e.error }
-
 // IsNotSent reports whether err means that a command was never sent, for
 // example because no connection was available or its context ended first.
 func IsNotSent(err error) bool {
-	if errors.As(err, new(resendError)) {
-		return false
-	}
 	return errors.Is(err, redis.ErrPoolTimeout) || errors.As(err, new(notSentError)) ||
 		isDialError(err)
 }
@@ -96,3 +61,17 @@ func NotSent(err error) error { return notSentError{err} }
 type notSentError struct{ error }
 
 func (e notSentError) Unwrap() error { return e.error }
+
+// wrongServer reports whether err means that the server did not run a command
+// because another node has its key, or it is not the master, or it is not ready.
+func wrongServer(err error) bool {
+	_, moved := redis.IsMovedError(err)
+	_, asked := redis.IsAskError(err)
+	return moved || asked || errors.Is(err, redis.ErrClosed) || errors.Is(err, errConnClosed) ||
+		redis.IsReadOnlyError(err) || isNotReady(err)
+}
+
+func isNotReady(err error) bool {
+	return redis.IsLoadingError(err) || redis.IsMasterDownError(err) ||
+		redis.IsClusterDownError(err) || redis.IsTryAgainError(err)
+}

@@ -1,7 +1,8 @@
 package send
 
 import (
-	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -9,15 +10,14 @@ import (
 
 const (
 	SoftLimit = softLimit
-	HardLimit = hardLimit
 	MaxBatch  = maxBatch
 	MaxDelay  = maxBatchDelay
 
-	GroupDelay = groupDelayFactor * maxBatchDelay
+	MaxLateBatch = maxLateBatch
+	GroupDelay   = maxGroupDelay
 
-	StartInterval  = startInterval
-	SweepTime      = sweepTime
-	MinPingTimeout = minPingTimeout
+	// MaxPipelines is how many pipelines ordinary requests get with the default pool.
+	MaxPipelines = redis.DefaultPipelinePoolSize - sparePipelines - urgentPipelines
 )
 
 func Echo(key string) Command { return echo(key, Once) }
@@ -29,49 +29,50 @@ func Clone(c *redis.Client, change func(*redis.Options)) *redis.Client {
 
 var ChangeClone = changeClone
 
-// SetMaxDelay resets p with a different maxDelay.
+// SetMaxDelay resets p's client with a different maxDelay.
 func (p *Pipeline) SetMaxDelay(d time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.queues, p.maxDelay = make(map[route]*nodeQueue), d
+	p.direct.mu.Lock()
+	defer p.direct.mu.Unlock()
+	clear(p.direct.nodes)
+	p.direct.maxDelay = d
 }
 
-// Waiting returns the number of requests waiting in p's queues.
-func (p *Pipeline) Waiting() (n int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, q := range p.queues {
-		q.mu.Lock()
-		n += len(q.waiting)
-		q.mu.Unlock()
+// Waiting returns the number of requests waiting in the queues of p's client.
+func (p *Pipeline) Waiting() (count int) {
+	p.direct.mu.Lock()
+	defer p.direct.mu.Unlock()
+	for _, n := range p.direct.nodes {
+		for _, q := range n.queues {
+			count += q.callersLocked()
+		}
 	}
-	return n
+	return count
 }
 
-// Servers returns the servers for which p has queues.
-func (p *Pipeline) Servers() (servers []*redis.Client) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for r := range p.queues {
-		servers = append(servers, r.server)
+// Idle reports whether p's client has nothing queued or in flight.
+func (p *Pipeline) Idle() bool {
+	p.direct.mu.Lock()
+	defer p.direct.mu.Unlock()
+	for _, n := range p.direct.nodes {
+		if n.timer != nil || n.connections != connectionsOf(n.server) {
+			return false
+		}
 	}
-	return servers
+	return true
 }
 
-// AddQueue adds a queue for server with busy round trips in flight.
-func (p *Pipeline) AddQueue(server *redis.Client, busy int) {
-	p.queues[route{server: server}] = &nodeQueue{roundTrips: busy}
+// Servers returns the known servers for which p's client has nodes.
+func (p *Pipeline) Servers() []*redis.Client {
+	p.direct.mu.Lock()
+	defer p.direct.mu.Unlock()
+	unknown := func(server *redis.Client) bool { return server == nil }
+	return slices.DeleteFunc(slices.Collect(maps.Keys(p.direct.nodes)), unknown)
 }
 
-// Queue returns the queue for a lock, creating it as a first command would.
-func (p *Pipeline) Queue(ctx context.Context) Queue {
-	q, _ := p.queueFor(ctx, Echo("lock")) // fails only on a cluster
-	return Queue{q}
+// AddNode adds an old node for server, with that many flights.
+func (p *Pipeline) AddNode(server *redis.Client, flights int) {
+	p.direct.nodes[server] = &node{flights: make([]*flight, flights)}
 }
-
-type Queue struct{ queue *nodeQueue }
-
-func (q Queue) Idle() bool { return q.queue.idle() }
 
 // Direct returns a new Client for client.
 func Direct(client Redis) Client { return NewClient(client, new(Naming), nil) }

@@ -26,7 +26,7 @@ type MultiKey struct {
 }
 
 // A skipped command takes a second round trip, and with new locks or behind a
-// sharding proxy most are skipped. So a nodeQueue only uses a MultiKey while that
+// sharding proxy most are skipped. So a queue only uses a MultiKey while that
 // has credit. Each command earns 1, and 1 more if the MultiKey serves it. A skipped
 // one costs skipCost, so in the long run at most one command in 8 is skipped, and
 // one in 16 if the MultiKey serves none.
@@ -38,7 +38,7 @@ const (
 )
 
 // earnLocked adds n to the credit of m, which is 0 at first.
-func (q *nodeQueue) earnLocked(m *MultiKey, n int) {
+func (q *queue) earnLocked(m *MultiKey, n int) {
 	q.credits[m] = min(q.credits[m]+int64(n), maxCredit)
 }
 
@@ -50,29 +50,25 @@ type batchItem struct {
 	bySource bool      // send the script's source instead of its hash
 }
 
-// pack turns requests into batch items, merging them into MultiKey calls where
-// possible.
-func (q *nodeQueue) pack(requests []*request) (all []*batchItem) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	groups := make(map[mergeKey]*batchItem)
-	for _, r := range requests {
-		g := q.mergeKeyLocked(r)
-		item := groups[g]
-		if g == (mergeKey{}) || item == nil || len(item.requests) == maxMultiKey {
-			item = &batchItem{multiKey: g.multiKey}
-			groups[g] = item
-			all = append(all, item)
+// packLocked turns requests into batch items, merging them into MultiKey calls where possible.
+func (q *queue) packLocked(requests []*request) (all []batchItem) {
+	open := make(map[mergeKey]int) // indexes into all
+	for i, r := range requests {
+		key := q.mergeKeyLocked(r)
+		at, ok := open[key]
+		if ok && key.multiKey != nil && len(all[at].requests) < maxMultiKey {
+			all[at].requests = append(all[at].requests, r)
+			all[at].multiKey = key.multiKey
+			continue
 		}
-		item.requests = append(item.requests, r)
+		open[key] = len(all)
+		all = append(all, batchItem{requests: slices.Clip(requests[i : i+1])})
 	}
-	for _, item := range all {
-		q.earnLocked(item.requests[0].MultiKey, len(item.requests))
-		if len(item.requests) == 1 {
-			item.multiKey = nil
-		} else {
-			item.bySource = q.direct.FirstRun(item.multiKey.Hash)
+	for i, item := range all {
+		if first := item.requests[0]; !first.unmerged {
+			q.earnLocked(first.MultiKey, len(item.requests))
 		}
+		all[i].bySource = item.multiKey != nil && q.node.direct.FirstRun(item.multiKey.Hash)
 	}
 	return all
 }
@@ -83,30 +79,26 @@ type mergeKey struct {
 	tag      string
 }
 
-func (q *nodeQueue) mergeKeyLocked(r *request) mergeKey {
-	if r.MultiKey == nil || q.credits[r.MultiKey] <= 0 {
+func (q *queue) mergeKeyLocked(r *request) mergeKey {
+	d := q.node.direct
+	if r.MultiKey == nil || r.unmerged || q.credits[r.MultiKey] <= 0 || d.naming.Load() == nil {
 		return mergeKey{}
 	}
-	if q.direct.cluster != nil {
-		return mergeKey{r.MultiKey, r.MultiKey.Tag(q.direct.asSent(r.key()))}
+	if d.cluster != nil {
+		return mergeKey{r.MultiKey, r.MultiKey.Tag(d.asSent(r.key()))}
 	}
 	return mergeKey{multiKey: r.MultiKey}
 }
 
-// command returns the command to send. Retries are left to the callers, not to
-// go-redis.
+// command returns the command to send.
 func (item *batchItem) command() Command {
 	if item.multiKey == nil {
-		c := item.requests[0].Command
-		c.noRetry = true
-		c.requests = item.requests
-		return c
+		return item.requests[0].Command
 	}
 	m := item.multiKey
 	n := len(item.requests)
 	c := Command{
-		Script: m.Hash, Retry: item.requests[0].Retry, noRetry: true, requests: item.requests,
-		Keys: make([]any, 0, n*m.Keys), Args: make([]any, 0, n*m.Args),
+		Script: m.Hash, Keys: make([]any, 0, n*m.Keys), Args: make([]any, 0, n*m.Args),
 	}
 	if item.bySource {
 		c.Script, c.BySource = m.Source, true
@@ -114,51 +106,36 @@ func (item *batchItem) command() Command {
 	for _, r := range item.requests {
 		c.Keys = append(c.Keys, r.Keys[:m.Keys]...)
 		c.Args = append(c.Args, r.Args[:m.Args]...)
-		c.OverdueAfter = min(c.overdueAfter(), r.overdueAfter())
 	}
 	return c
 }
 
-// distribute stores each request's share of result. It returns the items still
-// to be sent, for requests that the MultiKey script did not handle.
-func (item *batchItem) distribute(q *nodeQueue, result Result) (more []*batchItem) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if result.First != nil {
-		result = *result.First
-		for _, r := range item.requests {
-			r.repeated = true
-		}
+// unpackLocked returns the share of result for request i of item. That is missing if a MultiKey
+// script has not served it.
+func (q *queue) unpackLocked(item batchItem, i int, result Result) Result {
+	m, err := item.multiKey, result.Err
+	switch {
+	case m != nil && !item.bySource && NeedsSource(err):
+		q.node.direct.scripts.Delete(m.Hash)
+		return Result{}
+	case m == nil || result.isMissing() || IsUnanswered(err) || IsStillReadOnly(err):
+		return result
 	}
-	switch err := result.Err; {
-	case item.multiKey != nil && !item.bySource && NeedsSource(err):
-		return []*batchItem{{multiKey: item.multiKey, requests: item.requests, bySource: true}}
-	case err == nil && result.Reply == nil && anyObsolete(item.requests): // see processEach
-		return []*batchItem{item}
-	case item.multiKey == nil || IsUnanswered(err) || IsStillReadOnly(err):
-		for _, r := range item.requests {
-			r.result = result
-		}
-		return nil
-	case redis.HasErrorPrefix(err, "CROSSSLOT") || redis.HasErrorPrefix(err, "bad lua script"):
-		q.earnLocked(item.multiKey, -rejectionCost)
-	}
-	for i, r := range item.requests {
-		if reply := item.replyTo(i, result.Reply); reply != nil {
-			r.result = Result{Reply: reply}
-			continue
-		}
-		more = append(more, &batchItem{requests: []*request{r}})
-	}
-	q.earnLocked(item.multiKey, len(item.requests)-len(more)-skipCost*len(more))
-	return more
+	share := Result{Reply: item.replyTo(i, result.Reply), wait: result.wait}
+	item.requests[i].unmerged = share.isMissing()
+	q.earnLocked(m, creditFor(share, err))
+	return share
 }
 
-// dropObsolete removes the obsolete requests from item, and reports whether none is left.
-func (item *batchItem) dropObsolete() (empty bool) {
-	// An earlier Command shares the slice.
-	item.requests = slices.DeleteFunc(slices.Clone(item.requests), (*request).isObsolete)
-	return len(item.requests) == 0
+// creditFor returns what a MultiKey earns for a command that got share. err is the script's error.
+func creditFor(share Result, err error) int {
+	switch {
+	case !share.isMissing():
+		return 1
+	case redis.HasErrorPrefix(err, "CROSSSLOT") || redis.HasErrorPrefix(err, "bad lua script"):
+		return -rejectionCost
+	}
+	return -skipCost
 }
 
 // replyTo returns the part of a MultiKey's reply for request i, or nil if that was not served.

@@ -2,7 +2,6 @@ package send_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -140,14 +139,13 @@ func TestServedRequestsDoNotWaitForOthers(t *testing.T) {
 	})
 }
 
-// A renewal queued at the hard limit is sent once the stuck batches finish,
-// even if nothing else is sent.
+// A renewal is sent although calls have used up their connections.
 func TestRenewalBehindStuckBatchesIsSent(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		p, g := gated(t, s.Client(roomyPipelinePool))
+		p, g := gated(t, s.Client(smallMainPool))
 		g.stuck = make(chan struct{})
 		groups := []*sync.WaitGroup{occupy(t, p, g)}
-		for i := send.SoftLimit; i < send.HardLimit; i++ { // one batch each
+		for i := send.SoftLimit; i < send.SoftLimit+send.MaxPipelines; i++ { // one batch each
 			groups = append(groups, acquireAll(t, p, i, i+1))
 			batches := i - send.SoftLimit + 1
 			sent := func() bool { return len(g.sizes()) == batches }
@@ -157,7 +155,8 @@ func TestRenewalBehindStuckBatchesIsSent(t *testing.T) {
 		answered := make(chan error, 1)
 		pipelined(t, p, "held").RenewAsync(t.Context(), protocol.Renewal{ID: holder, TTL: anHour},
 			func(_ bool, err error) { answered <- err })
-		time.Sleep(2 * send.MaxDelay) // its timer fires at the hard limit
+		redistest.After(t, send.MaxDelay, func() bool { return len(g.sizes()) > send.MaxPipelines },
+			"the renewal is sent")
 		close(g.stuck)
 		close(g.opened)
 		for _, group := range groups {
@@ -200,14 +199,17 @@ func TestMergedTriesThatAreSentTwice(t *testing.T) {
 		s.Do("DEL", "free")
 		time.Sleep(time.Millisecond)
 		client.AddHook(redistest.DelayLockReplies(slowReply))
-		wantAfter := map[string]time.Duration{"free": slowReply, "taken": slowReply, "new": 2 * slowReply}
+		const lastCopy = 1560 * time.Millisecond // the first that leaves after the skip
+		wantAfter := map[string]time.Duration{
+			"free": slowReply, "taken": slowReply, "new": lastCopy + slowReply,
+		}
 		began := time.Now()
 		inOneBatch(t, p, []string{"free", "taken", "new"}, func(ctx context.Context, l *protocol.Lock) {
 			g, err := l.Acquire(ctx, protocol.Request{ID: holder, TTL: anHour})
 			if err != nil || g.Granted != (l.Key() != "taken") || !g.MayRunLate {
 				t.Errorf("try of %s: %+v, %v", l.Key(), g, err)
 			}
-			if took, want := time.Since(began), wantAfter[l.Key()]; took != want {
+			if took, want := time.Since(began).Round(ms), wantAfter[l.Key()]; took != want {
 				t.Errorf("try of %s took %v, want %v", l.Key(), took, want)
 			}
 		})
@@ -254,26 +256,25 @@ func TestMergedReleasesThatAreSentTwice(t *testing.T) {
 	}
 }
 
-// A batch may take several round trips. A request whose caller has timed out meanwhile is not sent,
+// A request may take several round trips. One whose caller has timed out meanwhile is not sent,
 // because that caller may already have released its ID for the last time.
 func TestBatchDropsObsoleteRequests(t *testing.T) {
 	const roundTrip = 200 * time.Millisecond
 	for name, c := range map[string]struct {
-		variant  string
-		merged   bool
-		flushed  bool
-		wantHeld int // by the first round trip
+		variant string
+		flushed bool
 	}{
-		"skipped by a merged script": {variant: "hook", merged: true},
-		"after NOSCRIPT":             {variant: "hook", merged: true, flushed: true},
-		"sent one by one":            {variant: "hook without pipelines", wantHeld: 1},
+		"skipped by a merged script": {variant: "hook"},
+		"without pipelines":          {variant: "hook without pipelines"},
+		"after NOSCRIPT":             {variant: "hook", flushed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 				const prefix = "app:"
 				p := send.NewPipeline(redistest.Variants[c.variant](s.Client(), prefix))
 				keys := []string{"a", "b", "c"}
-				acquireBatch(t, p, holder, "x", "y")
+				acquireBatch(t, p, holder, "x")
+				acquireBatch(t, p, holder, "y")
 				if c.flushed { // the merged script would grant these keys
 					keys = []string{"x", "y"}
 					s.Do("DEL", prefix+"x", prefix+"y")
@@ -283,56 +284,20 @@ func TestBatchDropsObsoleteRequests(t *testing.T) {
 					s.Do("SCRIPT", "FLUSH")
 				}
 				r := protocol.Request{ID: holder, TTL: anHour}
-				if !c.merged {
-					r.Reserve = 1 // prevents merging
-				}
 				s.Link.SetDelay(roundTrip / 2)
 				inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {
 					ctx, cancel := context.WithTimeout(ctx, roundTrip*3/4)
 					defer cancel()
-					if _, err := l.Acquire(ctx, r); !errors.Is(err, context.DeadlineExceeded) {
-						t.Errorf("acquire of %s: %v, want a timeout", l.Key(), err)
+					if _, err := l.Acquire(ctx, r); !send.IsNotSent(err) {
+						t.Errorf("acquire of %s: %v, want it not to be sent", l.Key(), err)
 					}
 				})
 				time.Sleep(time.Minute)
 				held := slices.DeleteFunc(keys, func(key string) bool { return s.Get(prefix+key) == "" })
-				if len(held) != c.wantHeld {
-					t.Errorf("held keys: %q, want %d", held, c.wantHeld)
+				if len(held) > 0 {
+					t.Errorf("held keys: %q", held)
 				}
 			})
 		})
 	}
-}
-
-// A batch is sent one by one, and a request becomes obsolete before the turn of its merged script.
-// The others stay merged.
-func TestObsoleteRequestDelaysNoOther(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		const roundTrip = 100 * time.Millisecond
-		p := send.NewPipeline(redistest.Variants["hook without pipelines"](s.Client(), "app:"))
-		keys := []string{"unmerged", "obsolete", "a", "b"}
-		acquireBatch(t, p, "other", keys...)
-		s.Link.SetDelay(roundTrip / 2)
-		began := time.Now()
-		inOneBatch(t, p, keys, func(ctx context.Context, l *protocol.Lock) {
-			r := protocol.Request{ID: holder, TTL: anHour}
-			if l.Key() == "unmerged" {
-				r.Reserve = 1 // prevents merging
-			} else {
-				time.Sleep(time.Microsecond) // to come later in the batch
-			}
-			timeout := time.Second
-			if l.Key() == "obsolete" {
-				timeout = roundTrip / 2
-			}
-			ctx, cancel := context.WithTimeout(ctx, timeout)
-			defer cancel()
-			if g, err := l.Acquire(ctx, r); l.Key() != "obsolete" && g.Holder != "other" {
-				t.Errorf("try of %s: %+v, %v, want a refusal", l.Key(), g, err)
-			}
-		})
-		if took := time.Since(began); took != time.Microsecond+2*roundTrip {
-			t.Errorf("the batch took %v, want two round trips", took)
-		}
-	})
 }

@@ -72,8 +72,9 @@ func (all *scriptPauses) await(
 		case <-ctx.Done():
 		case <-time.After(s.untilTrial):
 		}
-		if err := all.endSleep(ctx, s.pause); err != nil {
-			return noTrial, err
+		all.endSleep(s.pause)
+		if err := ctx.Err(); err != nil {
+			return noTrial, NotSent(err)
 		}
 	}
 }
@@ -126,21 +127,25 @@ func (all *scriptPauses) decide(
 	return noTrial, &sleep{pause: p, changed: p.changed, untilTrial: wait}, nil
 }
 
-// endSleep returns an error if ctx has ended.
-func (all *scriptPauses) endSleep(ctx context.Context, p *pause) error {
+func (all *scriptPauses) endSleep(p *pause) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	p.sleepers--
 	if p.sleepers == 0 {
 		p.changed = nil
 	}
-	switch {
-	case ctx.Err() == nil:
-		return nil
-	case p.justRejected():
-		return stillReadOnlyError{p.err}
+}
+
+// lastRejection returns the error of a script that has just been rejected, or nil.
+func (all *scriptPauses) lastRejection() error {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for _, p := range all.byScript {
+		if p.justRejected() {
+			return p.err
+		}
 	}
-	return NotSent(ctx.Err())
+	return nil
 }
 
 func (p *pause) wakeLocked() {

@@ -194,7 +194,7 @@ func TestRequestsAreBatched(t *testing.T) {
 		if !slices.Equal(sizes, []int{10, send.MaxBatch}) {
 			t.Errorf("batches of %d, want one full batch and one with the rest", sizes)
 		}
-		if !p.Queue(t.Context()).Idle() {
+		if !p.Idle() {
 			t.Error("the queue is not idle after all requests finished")
 		}
 		notToken := func(reply any) bool { n, _ := reply.(int64); return n == 0 }
@@ -274,9 +274,9 @@ func TestNoRequestWaitsLong(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		many := acquireAll(t, p, send.SoftLimit+1, send.SoftLimit+1+2*send.MaxBatch)
+		many := acquireAll(t, p, send.SoftLimit+1, send.SoftLimit+2+send.MaxLateBatch)
 		many.Wait()
-		if sizes := g.sizes(); slices.Max(sizes) > send.MaxBatch {
+		if sizes := g.sizes(); slices.Max(sizes) > send.MaxLateBatch {
 			t.Errorf("batches of %d", sizes)
 		}
 		close(g.opened)
@@ -284,27 +284,27 @@ func TestNoRequestWaitsLong(t *testing.T) {
 	})
 }
 
-// No more than HardLimit round trips are in flight. When one ends, the next starts.
+// No more than MaxPipelines batches are in flight. When one ends, the next starts.
 func TestStuckBatchesAreBounded(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		p, g := gated(t, s.Client(roomyPipelinePool))
+		p, g := gated(t, s.Client(smallMainPool))
 		g.stuck = make(chan struct{})
 		alone := occupy(t, p, g)
 		var stuck []*sync.WaitGroup
-		for i := range send.HardLimit - send.SoftLimit { // one batch each
+		for i := range send.MaxPipelines { // one batch each
 			stuck = append(stuck, acquireAll(t, p, send.SoftLimit+i, send.SoftLimit+i+1))
 			redistest.After(t, send.MaxDelay, func() bool { return len(g.sizes()) == i+1 },
 				"the batch is sent although others are stuck")
 		}
-		last := acquireAll(t, p, send.HardLimit, send.HardLimit+1)
+		last := acquireAll(t, p, 100, 101)
 		redistest.Eventually(t, queued(p, 1), "one more waits")
 		time.Sleep(2 * send.MaxDelay)
-		if n := len(g.sizes()); n != send.HardLimit-send.SoftLimit || !queued(p, 1)() {
+		if n := len(g.sizes()); n != send.MaxPipelines || !queued(p, 1)() {
 			t.Errorf("%d batches in flight besides %d single requests, want %d",
-				n, send.SoftLimit, send.HardLimit-send.SoftLimit)
+				n, send.SoftLimit, send.MaxPipelines)
 		}
 		g.stuck <- struct{}{}
-		sent := func() bool { return len(g.sizes()) == send.HardLimit-send.SoftLimit+1 }
+		sent := func() bool { return len(g.sizes()) == send.MaxPipelines+1 }
 		redistest.Within(t, send.MaxDelay, sent, "it is sent once another batch finishes")
 		close(g.stuck)
 		close(g.opened)
@@ -314,7 +314,10 @@ func TestStuckBatchesAreBounded(t *testing.T) {
 	})
 }
 
-// A caller waiting for a batch returns at its deadline.
+// smallMainPool leaves ordinary requests SoftLimit connections of the main pool.
+func smallMainPool(o *redis.Options) { o.PoolSize = 2 * (send.SoftLimit + 1) }
+
+// A release that waits for a batch returns at its deadline. Its next attempt gets the reply.
 func TestWaiterInABatchLeavesAtItsDeadline(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		p, g := gated(t, s.Client())
@@ -324,14 +327,15 @@ func TestWaiterInABatchLeavesAtItsDeadline(t *testing.T) {
 		s.Do("SET", "released", holder, "PX", 60000)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		if err := l.NewRelease(holder).Try(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		r := l.NewRelease(holder)
+		if err := r.Try(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("release: %v", err)
 		}
 		close(g.opened)
 		alone.Wait()
 		redistest.Eventually(t, queued(p, 0), "the batch is sent")
-		if got := s.Get("released"); got != holder {
-			t.Errorf("a release that expired before it was sent left the key at %q", got)
+		if err := r.Try(t.Context()); err != nil || s.Get("released") != "" || len(g.sizes()) != 1 {
+			t.Errorf("release: %v, after batches of %d", err, g.sizes())
 		}
 	})
 }
@@ -497,18 +501,18 @@ func TestPipelineOfAClosedClient(t *testing.T) {
 	})
 }
 
-// Idle queues are dropped, because their servers may be gone.
-func TestIdleQueuesAreDropped(t *testing.T) {
+// Idle nodes are dropped, because their servers may be gone.
+func TestIdleNodesAreDropped(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client, idle, busy := s.Client(), s.Client(), s.Client()
 		p := send.NewPipeline(client)
-		p.AddQueue(idle, 0)
-		p.AddQueue(busy, 1)
-		p.Queue(t.Context())
+		p.AddNode(idle, 0)
+		p.AddNode(busy, 1)
+		p.Send(t.Context(), send.Echo("lock"))
 		servers := p.Servers()
 		if len(servers) != 2 || !slices.Contains(servers, client) ||
 			!slices.Contains(servers, busy) {
-			t.Errorf("got queues for %v", servers)
+			t.Errorf("got nodes for %v", servers)
 		}
 	})
 }
@@ -579,19 +583,21 @@ func TestMergedBatchOnAReadOnlyServer(t *testing.T) {
 			}
 			both.Wait()
 		}
-		first := send.NewPipeline(s.Client())
-		second := first.Client().NewPipeline().(*send.Pipeline)
-		loader := first.Client().NewPipeline().(*send.Pipeline)
-		acquireTwo(loader, false)
-		acquireTwo(loader, false) // loads the merged script
-		acquireTwo(first, false)  // earns the credit to merge
-		acquireTwo(second, false)
+		p := send.NewPipeline(s.Client())
+		earnCredit := func(readOnly bool) {
+			p.SetMaxDelay(send.MaxDelay) // forgets the skips
+			acquireTwo(p, readOnly)
+		}
+		earnCredit(false)
+		acquireTwo(p, false) // loads the merged script
+		earnCredit(false)
 		s.Link.DemoteForGood()
-		acquireTwo(first, true) // pauses both scripts
+		acquireTwo(p, true) // pauses both scripts
+		earnCredit(true)
 		time.Sleep(time.Second)
-		_, _ = pipelined(t, first, "other").Acquire(t.Context(), request) // the single script's trial
+		_, _ = pipelined(t, p, "other").Acquire(t.Context(), request) // the single script's trial
 		began := time.Now()
-		acquireTwo(second, true)
+		acquireTwo(p, true)
 		if took := time.Since(began); took != 0 {
 			t.Errorf("the batch took %v", took)
 		}

@@ -41,14 +41,8 @@ func IsWrongKeys(err error) bool { return err != nil && strings.Contains(err.Err
 func echo(key string, retry Retry) Command {
 	return Command{
 		Script: "return KEYS[1]", BySource: true, Keys: []any{key},
-		Retry: Repeatable, noRetry: retry == Once,
+		Retry: Repeatable, noRetry: retry != Repeatable,
 	}
-}
-
-// A namingRequest is a call of findNaming that others wait for.
-type namingRequest struct {
-	done chan struct{}
-	err  error // set before done is closed
 }
 
 // learnNaming returns the client's naming. The first call that succeeds fixes it.
@@ -56,39 +50,11 @@ func (d *direct) learnNaming(ctx context.Context, key string, retry Retry) (nami
 	if known := d.naming.Load(); known != nil {
 		return *known, nil
 	}
-	own := &namingRequest{done: make(chan struct{})}
-	// A cluster shares no request, so that a frozen node delays no other.
-	if d.cluster == nil && d.namingRequest.CompareAndSwap(nil, own) {
-		defer close(own.done)
-		defer d.namingRequest.Store(nil)
-	} else if err := d.awaitNamingRequest(ctx); err != nil {
-		return naming{}, err
-	}
 	n, err := d.findNaming(ctx, key, retry)
-	own.err = err
 	if err != nil || d.naming.Load() == nil && d.naming.CompareAndSwap(nil, new(n)) {
 		return n, err
 	}
 	return *d.naming.Load(), nil
-}
-
-// awaitNamingRequest waits for the call that is finding the naming, but only briefly, because that
-// may hang. It returns that call's error only if the server could not be dialed.
-func (d *direct) awaitNamingRequest(ctx context.Context) error {
-	other := d.namingRequest.Load()
-	if other == nil {
-		return nil
-	}
-	select {
-	case <-other.done:
-		if isDialError(other.err) {
-			return other.err
-		}
-	case <-time.After(2 * defaultOverdueAfter):
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	return nil
 }
 
 // findNaming asks the server what becomes of key, unless the naming is known or the
@@ -106,10 +72,7 @@ func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n nam
 	if !n.hooked {
 		return n, err
 	}
-	c := echo(key, retry)
-	ask := func(ctx context.Context) []Result { return []Result{d.askKey(ctx, c)} }
-	call := watchedCall{commands: []Command{c}, first: ask, again: ask, pool: mainPool}
-	r := d.watch(WithoutValues(ctx), call)[0]
+	r := d.askKey(WithoutValues(ctx), echo(key, retry))
 	sent := fmt.Sprint(cmp.Or(r.Reply, any(key)))
 	if prefix, ok := strings.CutSuffix(sent, key); ok {
 		return naming{hooked: true, prefix: prefix}, r.Err
@@ -120,13 +83,13 @@ func (d *direct) findNaming(ctx context.Context, key string, retry Retry) (n nam
 // askKey sends the echo c through Process. If that fails, the result has a reply all the same:
 // the key that the hooks have left in the command.
 func (d *direct) askKey(ctx context.Context, c Command) Result {
-	if d.poolExhausted(c.key()) {
+	if isExhausted(d.serverOf(c.key())) {
 		if key, ok := d.keyWithoutPool(ctx, c); ok {
 			return Result{Reply: key}
 		}
 	}
 	cmd := c.build(ctx, naming{})
-	r := d.processVia(ctx, d.clientFor(ctx), c.key(), cmd)
+	r := d.process(ctx, c.key(), cmd)
 	r.Reply = cmp.Or(r.Reply, cmd.Args()[FirstKey])
 	return r
 }
@@ -147,7 +110,7 @@ func (d *direct) keyWithoutPool(ctx context.Context, c Command) (key any, ok boo
 	if r.Err == nil {
 		return r.Reply, true
 	}
-	r = d.exec(ctx, d.client, naming{}, []Command{c}, 0, 0)[0]
+	r = d.exec(ctx, d.client, naming{}, []Command{c}, nil)[0]
 	return r.Reply, r.Err == nil && r.Reply == cmd.key.Load()
 }
 
@@ -171,6 +134,11 @@ func (c tracedCmd) Clone() redis.Cmder {
 // be a lock's, so the answer is not kept. If the server does not serve key, it is a guess.
 func (d *direct) KeyPrefix(ctx context.Context, key string) (string, error) {
 	n, err := d.findNaming(ctx, key, Repeatable)
+	if server := d.serverOf(key); isDisconnect(err) && server != nil {
+		if err = drain(ctx, server, mainPool); err == nil {
+			n, err = d.findNaming(ctx, key, Repeatable)
+		}
+	}
 	if _, moved := redis.IsMovedError(err); moved || redis.HasErrorPrefix(err, "NOPERM") {
 		err = nil
 	}
@@ -207,37 +175,37 @@ func (d *direct) pipelinesLackPrefix(ctx context.Context, key string, n naming) 
 	if known := d.unprefixedPipelines.Load(); known != nil || n.prefix == "" {
 		return known != nil && *known, nil
 	}
-	r := d.execWatched(WithoutValues(ctx), nil, n, []Command{echo(key, Once)}, nil)[0]
+	r := d.exec(WithoutValues(ctx), d.client, n, []Command{echo(key, Once)}, nil)[0]
 	if r.Err == nil {
 		d.unprefixedPipelines.Store(new(r.Reply != n.prefix+key))
 	}
 	return r.Reply != n.prefix+key, r.Err
 }
 
+// cannotPipeline reports whether pipelines are known to lack the prefix.
+func (d *direct) cannotPipeline() bool {
+	known := d.unprefixedPipelines.Load()
+	return known != nil && *known
+}
+
 // HasHooks reports whether anything may change client's commands on their way to
 // the server. go-redis does not export that, so it reads a private field. If the
 // field is missing, or client is a wrapper, it reports true, which is always safe.
-func HasHooks(client Redis) bool { return hookReader(client)() }
-
-// hookReader returns a function that is like HasHooks for client, but cheaper.
-func hookReader(client Redis) (hasHooks func() bool) {
-	always := func() bool { return true }
+func HasHooks(client Redis) bool {
 	v := reflect.Indirect(reflect.ValueOf(client))
 	if v.Type().PkgPath() != autoPipeliner.PkgPath() { // not one of go-redis's types
-		return always
+		return true
 	}
 	state := fieldOf(fieldOf(v, "hooksMixin"), "state")
 	if state.Kind() != reflect.Pointer {
-		return always
+		return true
 	}
 	load := reflect.NewAt(state.Type().Elem(), state.UnsafePointer()).MethodByName("Load")
 	if !load.IsValid() {
-		return always
+		return true
 	}
-	return func() bool {
-		hooks := fieldOf(load.Call(nil)[0], "slice")
-		return hooks.Kind() != reflect.Slice || hooks.Len() > 0
-	}
+	hooks := fieldOf(load.Call(nil)[0], "slice")
+	return hooks.Kind() != reflect.Slice || hooks.Len() > 0
 }
 
 // fieldOf returns the named field of the struct that v is or points to, or the zero Value.

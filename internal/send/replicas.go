@@ -1,9 +1,9 @@
 package send
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"math/bits"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -36,12 +36,14 @@ func (w *ReplicaWait) Check() error {
 	return nil
 }
 
-// record stores the outcome of the WAIT that followed the commands with these results.
-func (w *ReplicaWait) record(results []Result) {
-	if wait := results[0].wait; wait != nil {
-		w.acked, w.err = wait.Result()
-	} else {
-		w.err = results[0].Err
+// record stores the outcome of the WAIT that followed the command with result r. w may be nil.
+func (w *ReplicaWait) record(r Result) {
+	switch {
+	case w == nil:
+	case r.wait != nil:
+		w.acked, w.err = r.wait.Result()
+	default:
+		w.err = r.Err
 	}
 }
 
@@ -55,34 +57,27 @@ func (e *ReplicasError) Error() string {
 	return fmt.Sprintf("%d of %d replicas acknowledged it within %v", e.Have, e.Replicas, e.Timeout)
 }
 
-// list returns a slice containing w, or nil if w is nil.
-func (w *ReplicaWait) list() []*ReplicaWait {
+// Commands with the same waitClass may share a WAIT: none waits for more replicas than its own, or
+// much longer.
+type waitClass struct{ replicas, timeoutBits int }
+
+func (w *ReplicaWait) class() waitClass {
 	if w == nil {
+		return waitClass{}
+	}
+	return waitClass{replicas: w.Replicas, timeoutBits: bits.Len64(uint64(w.Timeout))}
+}
+
+// combinedWait returns the WAIT for a batch, or nil if it has none.
+func combinedWait(requests []*request) *ReplicaWait {
+	if requests[0].ReplicaWait == nil {
 		return nil
 	}
-	return []*ReplicaWait{w}
-}
-
-// waitArgs returns the arguments of one WAIT that satisfies all of waits.
-func waitArgs(waits []*ReplicaWait) (want int, timeout time.Duration) {
-	for _, c := range waits {
-		want = max(want, c.Replicas)
-		timeout = max(timeout, c.Timeout)
+	w := &ReplicaWait{Replicas: requests[0].ReplicaWait.Replicas}
+	for _, r := range requests {
+		w.Timeout = max(w.Timeout, r.ReplicaWait.Timeout)
 	}
-	return want, timeout
-}
-
-// waitLimits returns the limits for the batches with a WAIT. While a replica is down, each blocks a
-// connection for its whole timeout. So calls get less than half of the pool that pipelines use, and
-// a lease's four attempts at a renewal get one connection each.
-func waitLimits(server *redis.Client) queueLimits {
-	o := server.Options()
-	size := cmp.Or(pipelinePoolSize(o), poolSize(o))
-	calls := min(max((size-1)/2, 1), softLimit)
-	return queueLimits{
-		soft: calls, hard: calls, renewals: calls + 4, urgent: calls + 4,
-		batch: maxGroupBatch, lateBatch: maxGroupBatch, waits: true,
-	}
+	return w
 }
 
 // serverTick is how late an idle Redis may time out a WAIT. With the default hz
@@ -101,21 +96,24 @@ func withWaitTimeout(via redis.Cmdable, timeout time.Duration) redis.Cmdable {
 	return cloned
 }
 
-// sendToMaster sends c and a WAIT to the master for its key, following redirects.
+// sendToMaster sends commands and a WAIT to node. It follows the redirects of a single command.
 // A ClusterClient cannot send WAIT after a command, so this uses the node's client
 // and skips the ClusterClient's hooks. If those add a prefix, the script refuses.
 // (During a slot migration, neither node runs a script with several of its keys.)
-func (d *direct) sendToMaster(ctx context.Context, c Command) Result {
+func (d *direct) sendToMaster(
+	ctx context.Context, node *redis.Client, n naming, commands []Command, w *ReplicaWait,
+) []Result {
 	const maxRedirects = 3 // the ClusterClient default
-	node, err := d.masterOf(ctx, c.key())
-	for redirects := 0; err == nil; redirects++ {
-		r := d.pipeline(ctx, node, []Command{c}, c.ReplicaWait.list())[0]
-		if redirects == maxRedirects || !wrongServer(r.Err) {
-			return r
+	for redirects := 0; ; redirects++ {
+		results := d.exec(ctx, node, n, commands, w)
+		err := results[0].Err
+		if len(commands) > 1 || redirects == maxRedirects || !wrongServer(err) {
+			return results
 		}
-		node, err = d.redirectTarget(ctx, c.key(), r.Err)
+		if node, err = d.redirectTarget(ctx, commands[0].key(), err); err != nil {
+			return failAll(commands, err)
+		}
 	}
-	return Result{Err: err}
 }
 
 // redirectTarget returns the master to try after the error reply: the one named

@@ -31,6 +31,7 @@ func TestNoRetryAfterContextEnds(t *testing.T) {
 				}
 				batches.Add(1)
 				cancel()
+				s.WaitIdle()
 				for _, cmd := range cmds {
 					cmd.SetErr(io.ErrUnexpectedEOF)
 				}
@@ -38,7 +39,7 @@ func TestNoRetryAfterContextEnds(t *testing.T) {
 			},
 		})
 		c := send.Echo("lock")
-		c.Retry = send.Repeatable
+		c.Call = new(send.Call) // so that Send waits for the result
 		done := make(chan error, 1)
 		go func() { done <- p.Send(ctx, c).Err }()
 		select {

@@ -1,7 +1,13 @@
-// Package send runs scripts through the user's client, individually or in
-// batches, and bounds the wait by a context. By default, go-redis checks the
-// context before sending and then reads until its own timeout, so callers use
-// [Wait] unless the Sender honors deadlines.
+// Package send runs scripts through the user's client. It owns each request until its reply
+// arrives or its connection ends:
+//
+//  1. A [request] waits in a [queue] of its server's [node], where giving up costs nothing.
+//  2. It leaves, alone or in a batch, when a connection is free (limits.go) and the server keeps up
+//     (pace.go).
+//  3. A [flight] sends it, on a goroutine of its own. go-redis cannot be interrupted while it reads
+//     a reply, except by a deadline that closes the connection. So the caller only waits.
+//  4. It goes back to the queue only if its connection has ended (disconnect.go) or is known to be
+//     dead (stale.go), or if the server has not run it. Being slow is no reason.
 //
 // # Invariants
 //
@@ -15,8 +21,8 @@
 //  6. A script for a lock only grants if its keys have the client's one prefix:
 //     see prefix.go.
 //  7. The program shares the client, so dials and blocked connections are bounded, and a
-//     connection is closed only if it fails: see stale.go, disconnect.go, readonly.go and
-//     [waitLimits]. unwatched.go has the one exception.
+//     connection is closed only if it fails: see limits.go, stale.go, disconnect.go and
+//     readonly.go.
 //
 // assumptions.go lists what the package relies on that go-redis does not promise.
 package send
@@ -28,28 +34,14 @@ import (
 
 // A Sender sends commands through one client. It is safe for concurrent use.
 type Sender interface {
-	// Send sends c and returns when it gets a reply or fails. If HonorsDeadline
-	// is true, it also returns at ctx's deadline.
+	// Send sends c and returns its result. When ctx ends, Send returns, and c is not sent, or not
+	// sent again. A [Call] changes that.
 	Send(ctx context.Context, c Command) Result
 
-	// SendAsync sends c and calls done with the result, before or after it
-	// returns. c may wait up to delay for a batch. done must not block.
+	// SendAsync is like Send for a renewal, but passes the result to done, on another goroutine.
+	// c may wait up to delay for a batch.
 	SendAsync(ctx context.Context, c Command, delay time.Duration, done func(Result))
-
-	// HonorsDeadline reports whether Send returns at its context's deadline, so
-	// that the caller does not need Wait. It may change with each command.
-	HonorsDeadline() bool
 
 	// Client returns the client that the commands go through.
 	Client() Client
-}
-
-// callSend is like [Finally] for a function that returns a Result.
-func callSend(send func() Result, done func(Result)) {
-	var reply any
-	Finally(func() error {
-		r := send()
-		reply = r.Reply
-		return r.Err
-	}, func(err error) { done(Result{Reply: reply, Err: err}) })
 }

@@ -61,8 +61,8 @@ func cloneForCheck(
 }
 
 // sweep starts a PING on each idle connection to server. go-redis closes those that do not answer
-// within timeout.
-func sweep(server *redis.Client, timeout time.Duration) {
+// within timeout. It passes count each change in the number of PINGs in the pool for pipelines.
+func sweep(server *redis.Client, timeout time.Duration, count func(int)) {
 	c, err := cloneForPings(server, timeout, keepHealthy{})
 	if err != nil {
 		return
@@ -71,8 +71,12 @@ func sweep(server *redis.Client, timeout time.Duration) {
 	for range single.IdleConns {
 		go ping(context.Background(), c, mainPool)
 	}
+	count(int(pipelined.IdleConns))
 	for range pipelined.IdleConns {
-		go ping(context.Background(), c, pipelinePool)
+		go func() {
+			defer count(-1)
+			_ = ping(context.Background(), c, pipelinePool) // go-redis acts on the error
+		}()
 	}
 }
 

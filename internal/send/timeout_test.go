@@ -70,8 +70,7 @@ func TestTimeoutEnds(t *testing.T) {
 	}
 }
 
-// A command in a batch has no timer at first, and still returns exactly at its deadline.
-// A cancellation does not end the wait, or the caller's release could overtake the command.
+// A command in a batch has no timer at first, and still returns exactly when its context ends.
 func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
 	for _, c := range timeoutCases {
 		t.Run(c.name, func(t *testing.T) {
@@ -82,8 +81,8 @@ func TestBatchedCommandEndsWithItsTimeout(t *testing.T) {
 				began, ctx := time.Now(), send.WithTimeout(canceledAfter(t, c.cancel), c.timeout)
 				defer ctx.Stop()
 				err := p.Send(ctx, send.Echo("lock")).Err
-				if took := time.Since(began); took != c.timeout || !errors.Is(err, c.err) {
-					t.Errorf("Send = %v after %v, want %v after %v", err, took, c.err, c.timeout)
+				if took := time.Since(began); took != c.ends || !errors.Is(err, c.err) {
+					t.Errorf("Send = %v after %v, want %v after %v", err, took, c.err, c.ends)
 				}
 				close(g.stuck)
 				close(g.opened)

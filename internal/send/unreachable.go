@@ -18,13 +18,13 @@ var (
 		"no TLS connection in " + dialTimeout.String() + ": does the server support TLS?")
 )
 
-// Unreachable returns the reason why the server for key cannot be reached, or
+// Unreachable returns the reason why the server for key cannot be reached or is read-only, or
 // nil. go-redis reports that only after several dials; Unreachable dials once,
 // with a short timeout. Concurrent callers share that dial.
 func (d *direct) Unreachable(key string) error {
 	server := d.serverOf(key)
-	if server == nil {
-		return nil
+	if err := d.readOnly.pauses.lastRejection(); err != nil || server == nil {
+		return err
 	}
 	err := d.dials.run(server, dialTimeout, func(ctx context.Context) error {
 		return dialOnce(ctx, server)

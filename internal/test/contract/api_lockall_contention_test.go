@@ -162,7 +162,7 @@ func TestDoAllCallsThatBeginTogether(t *testing.T) {
 
 // While one ID waits for another call's request, the other IDs are sent at once, in one batch.
 func TestLockAllBehindAnotherRequest(t *testing.T) {
-	for _, timeout := range []time.Duration{inlineTimeout / 2, time.Minute} {
+	for _, timeout := range []time.Duration{time.Second / 4, time.Minute} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 			client := s.Client()
 			k := keyedOf(client)

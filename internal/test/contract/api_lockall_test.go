@@ -13,7 +13,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/cleanup"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -261,7 +260,7 @@ func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 					client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = timeouts })
 					k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, limit...)
-					cancelLockAll(t, s, k, 300*time.Millisecond, 0, func() {
+					cancelLockAll(t, s, k, 300*time.Millisecond, func() {
 						s.WaitIdle()
 						s.Pause()
 					})
@@ -271,9 +270,7 @@ func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// The server hangs after replying to the first attempt for all IDs. That adds
-// inlineTimeout, because the next request is sent on the caller's goroutine. That request and its
-// release use different connections, so it may run last. The second release then removes it.
+// The server hangs after replying to the first attempt for all IDs.
 func TestLockAllCanceledDuringAttempt(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.InjectFaults(func(int) redistest.Fault {
@@ -283,7 +280,7 @@ func TestLockAllCanceledDuringAttempt(t *testing.T) {
 			return redistest.NoFault
 		})
 		k := locktest.NewKeyed(s, locktest.LongTTL)
-		cancelLockAll(t, s, k, 800*time.Millisecond, cleanup.LateRequestWindow, func() {
+		cancelLockAll(t, s, k, 300*time.Millisecond, func() {
 			s.WaitIdle()
 			s.Link.InjectFaults(nil)
 		})
@@ -292,9 +289,9 @@ func TestLockAllCanceledDuringAttempt(t *testing.T) {
 
 // cancelLockAll starts a LockAll whose last ID is busy, and cancels it after hang has
 // paused the server. LockAll must return d later. When the server resumes, its locks must be
-// free at once, and its place in the queue after late.
+// free at once, and its place in the queue gone.
 func cancelLockAll(
-	t *testing.T, s *redistest.Server, k *warlock.Keyed, d, late time.Duration, hang func(),
+	t *testing.T, s *redistest.Server, k *warlock.Keyed, d time.Duration, hang func(),
 ) {
 	ids, holder := numberedIDs(10), locktest.NewKeyed(s, locktest.LongTTL)
 	holder.Lock(ids[9])
@@ -311,7 +308,6 @@ func cancelLockAll(
 	}
 	s.Resume()
 	wantFree(t, s, ids[:9]...)
-	time.Sleep(late)
 	s.WaitIdle()
 	holder.Unlock(ids[9])
 	locktest.AssertUnused(t, k)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"runtime"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -357,25 +356,6 @@ func TestNoGoroutineForAFreeLock(t *testing.T) {
 		m.Unlock()
 		if locked != 1 || requests != 2 {
 			t.Errorf("%d requests after Lock and %d after Unlock, want 1 and 2", locked, requests)
-		}
-	})
-}
-
-// Lock and Unlock send on the caller's goroutine, even with a cancelable context.
-func TestLockAndUnlockStartNoGoroutine(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		for _, enabled := range []bool{false, true} {
-			client := s.Client(func(o *redis.Options) { o.ContextTimeoutEnabled = enabled })
-			var stack string // stack that sent the last script
-			client.AddHook(redistest.BeforeScript(func(redis.Cmder) { stack = string(debug.Stack()) }))
-			m := mutexOf(client)
-			locktest.LockOnce(t, m)
-			for _, ctx := range []context.Context{context.Background(), t.Context(), locktest.Context(t)} {
-				mustMatch(t, m.LockContext(ctx), nil)
-				locktest.Contains(t, stack, "(*Mutex).LockContext(")
-				m.Unlock()
-				locktest.Contains(t, stack, "(*Mutex).Unlock(")
-			}
 		}
 	})
 }

@@ -115,10 +115,11 @@ func TestFirstLockBehindAHookThatReplacesCommands(t *testing.T) {
 	})
 }
 
-func TestFirstLocksShareOnePrefixRequest(t *testing.T) {
+// Only the first request on each connection asks for the prefix.
+func TestFirstLocksSendFewPrefixRequests(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
-		client := s.Client(manyConnections)
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 20 })
 		var echoes atomic.Int64
 		client.AddHook(redistest.BeforeScript(func(script redis.Cmder) {
 			if redistest.IsEcho(script) {
@@ -131,13 +132,13 @@ func TestFirstLocksShareOnePrefixRequest(t *testing.T) {
 			group.Go(func() { locktest.LockOnce(t, m) })
 		}
 		group.Wait()
-		if n := echoes.Load(); n != 1 {
-			t.Errorf("%d requests for the prefix, want 1", n)
+		if n := echoes.Load(); n != 9+4 { // single commands, and pipelines
+			t.Errorf("%d requests for the prefix, want 13", n)
 		}
 	})
 }
 
-// A request for the prefix that hangs holds up the others for a second.
+// A request for the prefix that hangs holds up no other.
 func TestPrefixRequestThatHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()
@@ -145,7 +146,7 @@ func TestPrefixRequestThatHangs(t *testing.T) {
 		s.Link.FailNext(1, redistest.Dropped)
 		first := locktest.Begin(t, warlock.NewMutex(client, "other", staleTTL).LockContext)
 		first.Blocked()
-		locktest.Begin(t, mutexOf(client).LockContext).SucceedsAfter(time.Second, time.Second)
-		first.SucceedsAfter(4*time.Second, 4*time.Second+maxPoll) // after its ReadTimeout
+		locktest.Begin(t, mutexOf(client).LockContext).Succeeds()
+		first.SucceedsAfter(5*time.Second, 5*time.Second+maxPoll) // after its ReadTimeout
 	})
 }

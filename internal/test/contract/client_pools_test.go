@@ -43,8 +43,7 @@ func TestSmallPool(t *testing.T) {
 		err := returnsAfter(t.Context(), t, ttl, tryLockErr(m.TryLockContext))
 		mustMatch(t, err, warlock.ErrUnavailable)
 		const deadline = 200 * time.Millisecond
-		err = returnsAfter(deadlineIn(t, deadline), t, deadline+cleanupTimeout,
-			mutexOf(client).LockContext)
+		err = returnsAfter(deadlineIn(t, deadline), t, deadline, mutexOf(client).LockContext)
 		mustMatch(t, err, context.DeadlineExceeded)
 		release()
 		succeedsBy(t, 0, goCall(t.Context(), m.LockContext))

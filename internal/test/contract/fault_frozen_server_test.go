@@ -17,21 +17,20 @@ import (
 type blockingCall struct {
 	prepare func(*redis.Client) func(context.Context) error
 
-	grace  time.Duration // how long it waits for Redis after its context ends
-	inline bool          // sends on the caller's goroutine if its deadline is far away
-	holds  bool          // the lock is still held after the call fails
+	grace time.Duration // how long it waits for Redis after its context ends
+	holds bool          // the lock is still held after the call fails
 }
 
 var blockingCalls = map[string]blockingCall{
-	"LockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+	"LockContext": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
 		return mutexOf(c).LockContext
 	}},
-	"TryLockContext": {grace: cleanupTimeout, inline: true, prepare: func(
+	"TryLockContext": {grace: cleanupTimeout, prepare: func(
 		c *redis.Client,
 	) contextCall {
 		return tryLockErr(mutexOf(c).TryLockContext)
 	}},
-	"RLockContext": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+	"RLockContext": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
 		return rwOf(c).RLockContext
 	}},
 	"RLockContext beside a reader": {holds: true, prepare: func(c *redis.Client) contextCall {
@@ -40,12 +39,12 @@ var blockingCalls = map[string]blockingCall{
 		time.Sleep(time.Second) // the next reader has to check for waiting writers
 		return rw.RLockContext
 	}},
-	"Keyed.LockContext": {grace: cleanupTimeout, inline: true, prepare: func(
+	"Keyed.LockContext": {grace: cleanupTimeout, prepare: func(
 		c *redis.Client,
 	) contextCall {
 		return locktest.KeyedWriteLocker(keyedOf(c), locktest.ID).LockContext
 	}},
-	"LockAll": {grace: cleanupTimeout, inline: true, prepare: func(c *redis.Client) contextCall {
+	"LockAll": {grace: cleanupTimeout, prepare: func(c *redis.Client) contextCall {
 		return lockAllCall(keyedOf(c), locktest.ID, "43")
 	}},
 	"UnlockContext": {grace: unlockTimeout, prepare: func(c *redis.Client) contextCall {
@@ -130,7 +129,7 @@ func TestDeadlinesWithAnyClientOptions(t *testing.T) {
 	}
 }
 
-// Even a near deadline is honored. A cancellation may go unnoticed for inlineTimeout.
+// Even a near deadline is honored, and so is a cancellation.
 func TestCallsEndWithTheirContext(t *testing.T) {
 	const soon = 30 * time.Millisecond
 	noTimeout := func(o *redis.Options) { o.ReadTimeout = -1 }
@@ -140,12 +139,8 @@ func TestCallsEndWithTheirContext(t *testing.T) {
 			c.onFrozenServer(t, noTimeout, newContext, soon+c.grace)
 		})
 		t.Run("cancel/"+name, func(t *testing.T) {
-			want := soon + c.grace
-			if c.inline {
-				want = inlineTimeout + c.grace
-			}
 			newContext := func(t *testing.T) context.Context { return canceledIn(t, soon) }
-			c.onFrozenServer(t, noTimeout, newContext, want)
+			c.onFrozenServer(t, noTimeout, newContext, soon+c.grace)
 		})
 	}
 }
@@ -175,7 +170,7 @@ func TestTryLockOnAFrozenServer(t *testing.T) {
 			succeedsBy(t, 0, goCall(t.Context(), f.LockContext))
 			f.Unlock()
 			s.Pause()
-			if began := time.Now(); !fails() || time.Since(began) != ttl+cleanupTimeout {
+			if began := time.Now(); !fails() || time.Since(began) != ttl {
 				t.Errorf("the attempt did not fail as expected, or took %v", time.Since(began))
 			}
 			s.Resume()
@@ -205,8 +200,6 @@ func TestSecondTryRLockOnAFrozenServer(t *testing.T) {
 	})
 }
 
-// To enforce a deadline, the library sends through a clone of the client. The
-// clone must include hooks that were added since the last request.
 func TestHooksAddedLater(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client()

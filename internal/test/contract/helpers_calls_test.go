@@ -16,7 +16,6 @@ import (
 // The library's timeouts and delays, for tests that check how long a call takes.
 const (
 	unlockTimeout  = time.Second            // for Unlock, or UnlockContext once ctx ends
-	inlineTimeout  = 500 * time.Millisecond // for a request on the caller's goroutine
 	cleanupTimeout = 100 * time.Millisecond // for a failed call to leave the queue
 	// when a hung request is sent again, if Redis takes no time: it is overdue, and then checked
 	resentAfter = 530 * time.Millisecond

@@ -88,7 +88,7 @@ var bystanderFaults = map[string]bystanderFault{
 	"none": {},
 	"pause": {
 		begin: onLink((*redistest.Link).Freeze), end: onLink((*redistest.Link).Thaw),
-		allowed: experience{failed: 10, waits: getsPerSecond, dials: ownDials, hookErrors: 1},
+		allowed: experience{failed: 10, waits: getsPerSecond, dials: ownDials},
 	},
 	"error replies": {
 		begin: withError("LOADING the dataset"), end: withError(""),

@@ -43,19 +43,19 @@ func TestPauseKeepsTheConnections(t *testing.T) {
 				time.Sleep(staleTTL)
 				mustMatch(t, held[0].release(t.Context()), nil)
 				pool := clients[0].PoolStats()
-				if left := pool.TotalConns + pool.PipelineStats.TotalConns; left < 2*idle-1 {
-					t.Errorf("%d of %d connections are left, want all but one", left, 2*idle)
+				if left := pool.TotalConns + pool.PipelineStats.TotalConns; left < 2*idle {
+					t.Errorf("%d of %d connections are left", left, 2*idle)
 				}
-				if n := failures.Load(); n > 1 {
-					t.Errorf("a hook saw %d errors, want one at most", n)
+				if n := failures.Load(); n > 0 {
+					t.Errorf("a hook saw %d errors", n)
 				}
 			})
 		})
 	}
 }
 
-// Without hooks too, a pause closes one connection, however many calls arrive meanwhile.
-func TestPauseUnderLoadClosesOneConnection(t *testing.T) {
+// Without hooks too, a pause closes no connection, however many calls arrive meanwhile.
+func TestPauseUnderLoadClosesNoConnection(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
 		client := s.Client(manyConnections)
@@ -71,8 +71,8 @@ func TestPauseUnderLoadClosesOneConnection(t *testing.T) {
 		time.Sleep(time.Second)
 		s.Link.Thaw()
 		group.Wait()
-		if left := client.PoolStats().TotalConns; left != stalePool-1 {
-			t.Errorf("%d of %d connections are left, want all but one", left, stalePool)
+		if left := client.PoolStats().TotalConns; left != stalePool {
+			t.Errorf("%d of %d connections are left", left, stalePool)
 		}
 	})
 }

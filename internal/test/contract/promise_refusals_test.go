@@ -110,7 +110,8 @@ func (b tryBed) onAll(command ...any) {
 
 var errRefused = errors.New("refused")
 
-// start begins a try. The channel receives nil as soon as that has the lock, errRefused, or an error.
+// start begins a try. The channel receives nil as soon as that has the lock, errRefused, or an
+// error.
 func (b tryBed) start(ctx context.Context) <-chan error {
 	result := make(chan error, 1)
 	go func() {
@@ -242,6 +243,7 @@ func TestPromiseTryThatIsGrantedTooLateIsNotBusy(t *testing.T) {
 		locktest.LockOnce(t, m)
 		var hook locktest.BrokenHook
 		client.AddHook(hook.Hook())
+		client.AddHook(redistest.NoPoolChecks)
 		breakOnce(&hook.After, func() { time.Sleep(2 * time.Second) })
 		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
 	})

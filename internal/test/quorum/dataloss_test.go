@@ -18,7 +18,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
-	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
@@ -51,8 +50,6 @@ type dataLoss struct {
 
 func (l dataLoss) testQuarantine(t *testing.T, s servers) {
 	p, rival := s.process(failFast), s.process(failFast)
-	var broken atomic.Bool
-	rival.intercept(0, func(redis.Cmder) bool { return !broken.Swap(false) })
 	other := rival.guardedMutex()
 	warmUp(t, other)
 	p.links[2].Down()
@@ -62,8 +59,7 @@ func (l dataLoss) testQuarantine(t *testing.T, s servers) {
 	forgot := time.Now()
 	quarantineEnd := forgot.Add(bootstrapDelay + ttl)
 	if l.breaksRequest {
-		broken.Store(true)
-		quarantineEnd = quarantineEnd.Add(backoff.Min) // only the retry detects the loss
+		rival.links[0].FailNext(1, redistest.Disconnected)
 	}
 	if other.TryLock() {
 		t.Fatal("two hold the lock")
@@ -94,7 +90,6 @@ func TestNewServersVoteAfterATTL(t *testing.T) {
 	})
 }
 
-// The wait of a second starts over when the request moves to the background, after 500 ms.
 func TestNewQuorumWaitsForAFrozenServer(t *testing.T) {
 	for frozen := range 3 {
 		inBubble(t, func(t *testing.T, s servers) {

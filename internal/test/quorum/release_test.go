@@ -80,7 +80,7 @@ func TestReleaseIsResentWhileItsRetryHangs(t *testing.T) {
 		warmUp(t, m)
 		id := lock(t, m).ID()
 		began := time.Now()
-		const overdue = 100 * ms // for a retry
+		const overdue = 500 * ms
 		for server := range s {
 			p.intercept(server, func(redis.Cmder) bool {
 				since := time.Since(began)
@@ -93,7 +93,7 @@ func TestReleaseIsResentWhileItsRetryHangs(t *testing.T) {
 		go m.Unlock()
 		time.Sleep(overdue)
 		s.wantHolder(t, id)
-		time.Sleep(overdue)
+		time.Sleep(100 * ms) // for the check
 		s.wantHolder(t, "")
 		time.Sleep(2 * ttl)
 	})

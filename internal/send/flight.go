@@ -1,0 +1,260 @@
+package send
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A flight is a goroutine that sends one request, or a batch, and waits for the replies.
+//
+// If its connection turns out to be dead, the flight is lost, and its requests go back to the
+// queue. It goes on waiting, and the first reply to a request counts.
+type flight struct {
+	queue    *queue
+	pool     poolKind
+	requests []*request
+	items    []batchItem
+	cancel   context.CancelFunc
+	ordinary int       // how many of the requests are not urgent
+	load     int       // how many such the queue had in flight with them
+	retries  int       // those of the first request
+	resends  int       // the most disconnects that any of them has had
+	space    [1]Result // saves an allocation
+
+	// direct.mu guards the following.
+	sent  time.Time // when the current round trip began
+	begun bool      // it has passed its requests to the client
+	lost  bool
+	after []func() // see AfterAbandoned
+}
+
+// newSingleFlight returns a flight for r in the main pool, with one allocation.
+func newSingleFlight(r *request) *flight {
+	all := &struct {
+		flight   flight
+		requests [1]*request
+		items    [1]batchItem
+	}{requests: [1]*request{r}}
+	all.items[0].requests = all.requests[:]
+	all.flight = flight{pool: mainPool, requests: all.requests[:], items: all.items[:]}
+	return &all.flight
+}
+
+// startLocked starts f, which has its pool, requests and items.
+func (q *queue) startLocked(f *flight) {
+	f.queue = q
+	f.retries = f.requests[0].retries
+	for _, r := range f.requests {
+		r.flight = f
+		f.resends = max(f.resends, r.disconnects)
+		if !r.isUrgent() {
+			f.ordinary++
+		}
+	}
+	n := q.node
+	n.flights = append(n.flights, f)
+	n.connections.add(f.pool, 1)
+	n.lastUse = time.Now()
+	f.countLocked(1)
+	f.sent = n.lastUse
+	f.load = q.pace.inFlight
+	ctx, cancel := context.WithCancel(context.WithoutCancel(f.requests[0].ctx))
+	f.cancel = cancel
+	go f.run(ctx)
+}
+
+// countLocked adds f to the counts of its queue, or subtracts it if sign is -1.
+func (f *flight) countLocked(sign int) {
+	q := f.queue
+	q.flights += sign
+	q.pace.inFlight += sign * f.ordinary
+	if f.pool == pipelinePool {
+		q.pipelines += sign
+	}
+	if f.pool == pipelinePool || f.requests[0].pipeline != nil {
+		q.batches += sign
+		q.batched += sign * len(f.requests)
+	}
+}
+
+func (f *flight) direct() *direct { return f.queue.node.direct }
+
+func (f *flight) key() string { return f.requests[0].key() }
+
+// run sends the requests. Hooks see the values of the first one's context, but not its end.
+func (f *flight) run(ctx context.Context) {
+	GrowStack()
+	if f.isRetriedByClient() {
+		defer context.AfterFunc(f.requests[0].ctx, f.cancel)()
+	}
+	commands := slices.Grow(make([]Command, 0, 1), len(f.items))
+	for _, item := range f.items {
+		c := item.command()
+		c.noRetry = c.noRetry || f.pool == pipelinePool
+		commands = append(commands, c)
+	}
+	var o outcome
+	Finally(func() error {
+		o = f.reconnect(ctx, f.send(ctx, commands))
+		return nil
+	}, func(exited error) {
+		if exited != nil {
+			o.results = failAll(commands, exited)
+		}
+		f.end(o)
+	})
+}
+
+func (f *flight) isRetriedByClient() bool {
+	return f.isSingle() && f.requests[0].Retry == Repeatable
+}
+
+// isSingle reports whether f sends one request as it is.
+func (f *flight) isSingle() bool { return f.pool == mainPool && len(f.requests) == 1 }
+
+// send returns a result for each of commands. It is missing for those that need another flight.
+func (f *flight) send(ctx context.Context, commands []Command) (results []Result) {
+	first := commands[0] // stands for the batch
+	first.Hurried = !slices.ContainsFunc(f.requests, func(r *request) bool { return !r.Hurried })
+	err := f.direct().roundTrip(ctx, &first, f.pool, func(ctx context.Context) error {
+		results = f.attempt(ctx, commands)
+		return results[0].Err
+	})
+	if results == nil { // see readOnlyLimiter
+		return failAll(commands, err)
+	}
+	for i, r := range results { // err may say more
+		if i == 0 || IsStillReadOnly(err) && redis.IsReadOnlyError(r.Err) {
+			results[i].Err = err
+		}
+	}
+	return results
+}
+
+// attempt is like send, but ignores that the server may be read-only.
+func (f *flight) attempt(ctx context.Context, commands []Command) []Result {
+	d := f.direct()
+	server := f.queue.node.server
+	wait := combinedWait(f.requests)
+	pool := f.pool
+	if wait == nil && f.requests[0].callback != nil && f.resends == 0 && mustDial(server) {
+		pool = mainPool
+	}
+	n, ready, err := f.prepare(ctx, &commands[0], pool)
+	if err != nil {
+		results := failAll(commands, NotSent(err))
+		if IsServerError(err) && wait == nil { // it may concern only the first key
+			clear(results[1:])
+		}
+		return results
+	}
+	if !ready || !f.beginRoundTrip(ctx) {
+		return make([]Result, len(commands))
+	}
+	var results []Result
+	switch {
+	case f.pool == mainPool:
+		results = append(f.space[:0], d.process(ctx, f.key(), commands[0].build(ctx, n)))
+	case wait != nil && d.cluster != nil:
+		results = d.sendToMaster(ctx, server, n, commands, wait)
+	case pool == mainPool:
+		return f.processWhileDialing(ctx, n, commands)
+	default:
+		results = d.exec(ctx, d.client, n, commands, wait)
+	}
+	f.endRoundTrip(results[0], wait)
+	return results
+}
+
+// prepare finds out what a client's first commands need to know. ready is false if the requests
+// then turn out to need another flight.
+func (f *flight) prepare(
+	ctx context.Context, first *Command, pool poolKind,
+) (n naming, ready bool, err error) {
+	d := f.direct()
+	if first.checksKeys() || f.pool == pipelinePool {
+		if n, err = d.learnNaming(ctx, f.key(), first.Retry); err != nil {
+			return n, false, err
+		}
+	}
+	switch {
+	case d.cluster != nil && f.queue.node.server == nil:
+		_, err = d.masterOf(ctx, f.key())
+		return n, false, err
+	case pool == pipelinePool && f.requests[0].ReplicaWait == nil: // with a WAIT, the script refuses
+		lacks, err := d.pipelinesLackPrefix(ctx, f.key(), n)
+		return n, !lacks, err
+	}
+	return n, true, nil
+}
+
+// beginRoundTrip reports whether f may call the client.
+func (f *flight) beginRoundTrip(ctx context.Context) bool {
+	d := f.direct()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f.sent = time.Now()
+	f.begun = true
+	return !f.lost && ctx.Err() == nil
+}
+
+// endRoundTrip tells the queue's pace of a round trip, whose first result is r.
+func (f *flight) endRoundTrip(r Result, wait *ReplicaWait) {
+	wait.record(r)
+	err := cmp.Or(r.Err, wait.Check())
+	_, tooFew := errors.AsType[*ReplicasError](err)
+	d := f.direct()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch q := f.queue; {
+	case f.lost || isConnFailure(err) && isTimeout(err):
+	case tooFew: // the wait for a missing replica is no backlog
+		q.pace.state = keepingUp
+	case IsUnanswered(err) || wrongServer(err):
+		q.pace.resume()
+	case f.ordinary > 0:
+		waited := time.Duration(f.ordinary) * max(time.Since(f.sent), 1)
+		served := f.ordinary * (f.load - f.overtakenLocked())
+		answered := period{requests: f.ordinary, waited: waited, served: served}
+		q.pace.onReply(f.sent, answered, q.countLocked(High))
+	}
+}
+
+// overtakenLocked counts the ordinary requests of f's queue that were sent before f, and are still
+// in flight.
+func (f *flight) overtakenLocked() (n int) {
+	flights := f.queue.node.flights
+	for _, earlier := range flights[:slices.Index(flights, f)] {
+		if earlier.queue == f.queue && !earlier.lost {
+			n += earlier.ordinary
+		}
+	}
+	return n
+}
+
+// processWhileDialing sends commands one by one until the pool for pipelines has a connection, or
+// one fails. On a busy CPU, connecting can take longer than a lease lasts.
+func (f *flight) processWhileDialing(ctx context.Context, n naming, commands []Command) []Result {
+	d := f.direct()
+	var connected atomic.Bool
+	if len(commands) > 1 {
+		go func() {
+			defer connected.Store(true)
+			d.exec(ctx, d.client, naming{}, []Command{echo(f.key(), Once)}, nil)
+		}()
+	}
+	results := make([]Result, len(commands))
+	for i, c := range commands {
+		results[i] = d.process(ctx, c.key(), c.build(ctx, n))
+		if results[i].Err != nil || connected.Load() || !f.beginRoundTrip(ctx) {
+			break
+		}
+	}
+	return results
+}

@@ -1,0 +1,111 @@
+package send
+
+import (
+	"math"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A flight blocks a connection until its reply, which may take as long as the client's ReadTimeout.
+// So a node's flights use at most half of the main pool, and none of it while it is exhausted, as
+// by BLPOP. They also use the pool for pipelines, from which go-redis spills into the main pool.
+//
+// Ordinary requests leave part of each pool to urgent ones. Both leave a few connections for
+// pipelines, so that if all flights hang and the program fills the main pool, copies still get one.
+const (
+	urgentConns     = 1 // in the main pool
+	urgentPipelines = 2
+	sparePipelines  = 2
+
+	// While a replica is down, each WAIT takes its whole timeout. Few ordinary flights may have one,
+	// so that a lease's four attempts at a renewal get a connection each.
+	urgentWaits = 4
+
+	// unknownPool stands for the size of each pool of a server that is out of sight.
+	unknownPool = 128
+)
+
+// connections counts what a node's flights block, including the lost ones.
+type connections struct {
+	mainSize, pipelineSize int // of the pools
+
+	singles, pipelines int
+	lost               int // how many of those are lost
+	pings              int // of a sweep, in the pool for pipelines
+}
+
+func connectionsOf(server *redis.Client) connections {
+	if server == nil {
+		return connections{mainSize: unknownPool, pipelineSize: unknownPool / 4}
+	}
+	o := server.Options()
+	return connections{mainSize: poolSize(o), pipelineSize: pipelinePoolSize(o)}
+}
+
+func (c *connections) add(pool poolKind, n int) {
+	if pool == mainPool {
+		c.singles += n
+	} else {
+		c.pipelines += n
+	}
+}
+
+// mainHasRoomLocked reports whether a flight with r may take a connection of the main pool.
+func (n *node) mainHasRoomLocked(r *request) bool {
+	c := &n.connections
+	used := c.singles + max(0, c.pipelines-c.pipelineSize)
+	limit := max(c.mainSize/2-urgentConns, 1)
+	if r.isUrgent() { // a lease is worth more than the limit, if connections keep dying
+		limit += urgentConns + c.lost
+	}
+	return used < limit && !isExhausted(n.server)
+}
+
+// mayPipelineLocked reports whether q may start a pipeline that begins with r.
+func (q *queue) mayPipelineLocked(r *request) bool {
+	n := q.node
+	switch c := &n.connections; {
+	case q.pipelines >= q.pipelineLimitLocked(r):
+		return false
+	case c.pipelines+c.pings < c.pipelineSize:
+		return true
+	}
+	// Lost flights never end if the client has no ReadTimeout, so a queue may always have one more.
+	return n.mainHasRoomLocked(r) || q.flights == 0 && !isExhausted(n.server)
+}
+
+// pipelineLimitLocked returns how many pipelines q may have once one with r has started. A burst
+// would wait for a whole round trip, so it may take reserved connections unless a flight is slow.
+func (q *queue) pipelineLimitLocked(r *request) int {
+	n := q.node
+	limit := max(n.connections.pipelineSize-sparePipelines-urgentPipelines, softLimit)
+	reserve := urgentPipelines
+	if r.ReplicaWait != nil {
+		limit, reserve = softLimit, urgentWaits
+	}
+	noneSlow := len(n.flights) == 0 || time.Since(n.flights[0].sent) <= q.pace.slowAfter()
+	switch {
+	case noneSlow && r.grouped && r.ReplicaWait == nil: // each LockAll has a pipeline of its own
+		return math.MaxInt
+	case noneSlow && q.lenLocked() >= maxBatch || r.isUrgent():
+		return limit + reserve
+	}
+	return limit
+}
+
+// poolForLocked returns the pool for a flight that begins with r. ok is false if r must wait.
+func (q *queue) poolForLocked(r *request) (pool poolKind, ok bool) {
+	n := q.node
+	switch c := &n.connections; {
+	case r.ReplicaWait != nil:
+		return pipelinePool, q.mayPipelineLocked(r)
+	case n.direct.cannotPipeline(): // so it competes with the program
+		return mainPool, c.singles-c.lost < c.mainSize+urgentConns
+	case r.alone && n.mainHasRoomLocked(r):
+		return mainPool, true
+	case q.mayPipelineLocked(r):
+		return pipelinePool, true
+	}
+	return mainPool, n.mainHasRoomLocked(r)
+}

@@ -1,0 +1,88 @@
+package send
+
+import (
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A node has all that a client is sending to one server, so a frozen server delays no other.
+// direct.mu guards the fields that change.
+type node struct {
+	direct  *direct
+	server  *redis.Client // nil if it is unknown; commands are not sent through it
+	queues  []*queue
+	flights []*flight // including the lost ones
+	lastUse time.Time
+
+	connections connections
+	check       poolCheck
+	disconnects disconnects
+
+	// While requests are queued or in flight, the timer calls onTick, which replaces tick. Otherwise
+	// both are nil, because a later synctest bubble could not use them.
+	timer    *time.Timer
+	tick     chan struct{}
+	tickFunc func() // onTick, allocated once
+}
+
+// tickInterval is the longest time between two ticks.
+const tickInterval = 100 * time.Millisecond
+
+func newNode(d *direct, server *redis.Client) *node {
+	n := &node{direct: d, server: server, connections: connectionsOf(server), lastUse: time.Now()}
+	n.tickFunc = n.onTick
+	return n
+}
+
+// queueLocked returns the queue for the commands with w, which may be nil.
+func (n *node) queueLocked(w *ReplicaWait) *queue {
+	class := w.class()
+	for _, q := range n.queues {
+		if q.class == class {
+			return q
+		}
+	}
+	q := &queue{node: n, class: class, credits: make(map[*MultiKey]int64)}
+	n.queues = append(n.queues, q)
+	return q
+}
+
+// isUnusedLocked reports whether n may be forgotten, because its server may be gone.
+func (n *node) isUnusedLocked() bool {
+	return n.timer == nil && len(n.flights) == 0 && time.Since(n.lastUse) >= checkTimeout
+}
+
+// advanceLocked starts the flights that may start. It must follow every change to n.
+func (n *node) advanceLocked() {
+	busy := false
+	for _, q := range n.queues {
+		q.advanceLocked()
+		busy = busy || q.flights+q.lenLocked() > 0
+	}
+	switch {
+	case busy && n.timer == nil:
+		n.tick = make(chan struct{})
+		n.timer = time.AfterFunc(tickInterval, n.tickFunc)
+	case !busy && n.timer != nil:
+		n.timer.Stop()
+		close(n.tick)
+		n.timer, n.tick = nil, nil
+	}
+}
+
+// onTick looks for overdue flights, and for connections that the program has given back.
+func (n *node) onTick() {
+	n.direct.mu.Lock()
+	defer n.direct.mu.Unlock()
+	if n.timer == nil {
+		return
+	}
+	close(n.tick)
+	n.tick = make(chan struct{})
+	next := n.watchLocked()
+	n.advanceLocked()
+	if n.timer != nil {
+		n.timer.Reset(next)
+	}
+}

@@ -1,0 +1,168 @@
+package send
+
+import (
+	"errors"
+	"math"
+	"time"
+)
+
+// A server that gets more requests than it can run answers them later and later, until no caller is
+// left for any reply. So while it is behind, requests wait in the process instead.
+//
+// One reply proves little: jitter, a dial or a pause may have delayed it, or it may have overtaken
+// larger batches. So replies are averaged over periods of about one round trip, and the server is
+// behind if two in a row are slow. Its latency is then taken to be proportional to the number of
+// requests in flight, and a request is sent if its reply would take half of its caller's time.
+//
+// The server may also have moved away, and then sending less does not help. Its latency stays
+// level, whereas a backlog grows by itself, and shrinks with the load. Such a plateau counts as
+// prompt until the latency changes again. It does not raise the base, or the clients of an
+// overloaded server would get used to each other's backlog.
+//
+// Urgent requests are neither held back nor counted: their number follows that of the grants.
+
+const (
+	// A reply is slow if it takes a quarter longer than a round trip, plus slowSlack. That allows
+	// for a busy CPU, and for a failover to a nearby region.
+	slowSlack = 60 * time.Millisecond
+
+	// targetLatency is what the limit aims for if callers have plenty of time.
+	targetLatency = time.Second
+
+	// The limit itself keeps the latency level. So once the server is behind, a plateau must last
+	// while the requests in flight fall by this factor, or to one.
+	plateauFactor = 4
+
+	// After a pause, a request is taken to cost at most this many times what it did before.
+	maxSlowdown = 2
+)
+
+// ErrBehind is the error of a command that was held back until after its Deadline.
+var ErrBehind = NotSent(errors.New("not sent, because Redis is too slow to reply in time"))
+
+type paceState int
+
+const (
+	keepingUp paceState = iota // there is no limit
+	behind                     // until replies are prompt, and no request waits
+	stalled                    // replies have stopped; it is behind when they resume
+)
+
+// A pace limits a queue's ordinary requests in flight. The zero value has no limit.
+type pace struct {
+	inFlight int
+	state    paceState
+	base     time.Duration // the least latency, or 0 if unknown
+	plateau  time.Duration // a higher one that is taken for distance, or 0
+
+	answered          time.Time // when the request with the latest reply was sent
+	periodStart       time.Time // the reply to a request that was sent since starts the next period
+	current, previous period
+	peak              period // the busiest since the latency last changed
+}
+
+// A period has sums over the requests that were answered during it.
+type period struct {
+	requests int
+	waited   time.Duration
+	served   int // how many were in flight when each was sent, and had a reply no later
+}
+
+func (a period) plus(b period) period {
+	return period{
+		requests: a.requests + b.requests, waited: a.waited + b.waited, served: a.served + b.served,
+	}
+}
+
+func (a period) latency() time.Duration { return a.waited / time.Duration(max(a.requests, 1)) }
+func (a period) cost() time.Duration    { return a.waited / time.Duration(max(a.served, 1)) }
+func (a period) load() float64          { return float64(a.served) / float64(max(a.requests, 1)) }
+
+func (a period) isLevelWith(b period) bool {
+	return (a.latency() - b.latency()).Abs() <= a.latency()/6
+}
+
+func (p *pace) recent() period { return p.current.plus(p.previous) }
+
+// latency returns the lower latency of the last two periods.
+func (p *pace) latency() time.Duration { return min(p.current.latency(), p.previous.latency()) }
+
+// roundTrip returns the latency of the server when it keeps up.
+func (p *pace) roundTrip() time.Duration { return max(p.base, p.plateau) }
+
+func (p *pace) slowAfter() time.Duration { return p.roundTrip()*5/4 + slowSlack }
+
+// onReply records the reply to a flight, which is described by r. queued is how many ordinary
+// requests are waiting.
+func (p *pace) onReply(sent time.Time, r period, queued int) {
+	if p.base == 0 || p.periodStart.After(time.Now()) { // as in a later synctest bubble
+		*p = pace{inFlight: p.inFlight, base: r.latency(), current: r}
+	}
+	p.answered = sent
+	p.base = min(p.base, r.latency())
+	p.resume()
+	isNew := !sent.Before(p.periodStart)
+	if isNew {
+		p.previous, p.current = p.current, period{}
+		p.periodStart = time.Now()
+	}
+	p.current = p.current.plus(r)
+	if p.latency() < p.plateau/2 {
+		p.plateau = 0
+	}
+	switch {
+	case p.recent().latency() <= p.slowAfter() && queued == 0:
+		p.state, p.peak = keepingUp, period{}
+	case p.latency() > p.slowAfter() && (isNew || p.state == keepingUp):
+		p.onSlow()
+	}
+}
+
+// onSlow decides why two periods were slow.
+func (p *pace) onSlow() {
+	r := p.recent()
+	if p.isPlateau(r) {
+		p.state, p.plateau = keepingUp, r.latency()
+		return
+	}
+	p.state, p.plateau = behind, 0
+	if r.load() > p.peak.load() || !r.isLevelWith(p.peak) {
+		p.peak = r
+	}
+}
+
+func (p *pace) isPlateau(r period) bool {
+	if p.peak == (period{}) { // only at first, because a backlog may grow slowly
+		return p.plateau == 0 && p.current.isLevelWith(p.previous)
+	}
+	return r.isLevelWith(p.peak) && r.load() <= max(p.peak.load()/plateauFactor, 1)
+}
+
+// onOverdue records that a request has had no reply for too long.
+func (p *pace) onOverdue(sent time.Time) {
+	if p.base > 0 && time.Since(sent) > p.slowAfter() && !p.answered.After(sent) {
+		p.state = stalled
+	}
+}
+
+// resume ends a stall, because a flight has had a reply or lost its connection.
+func (p *pace) resume() {
+	if p.state == stalled {
+		p.state = behind
+	}
+}
+
+// admits reports whether a request with that deadline may be sent, after taken others.
+func (p *pace) admits(deadline time.Time, taken int) bool {
+	n := p.inFlight + taken
+	if p.state != behind {
+		return p.state == keepingUp || n < softLimit
+	}
+	left := time.Duration(math.MaxInt64)
+	if !deadline.IsZero() {
+		left = time.Until(deadline)
+	}
+	cost := min(p.recent().cost(), maxSlowdown*min(p.current.cost(), p.previous.cost()))
+	target := max(min(left/2, targetLatency), p.slowAfter())
+	return p.latency() < left && time.Duration(n)*cost <= target
+}

@@ -1,0 +1,189 @@
+package send_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests vary what package contract cannot afford to: hooks stand in for the server.
+
+// A model is a server that runs commands in order, and its clients. Each call sends one ordinary
+// command, and then an urgent one.
+type model struct {
+	deadline time.Duration
+	senders  []send.Sender
+	random   *rand.Rand
+	calls    sync.WaitGroup
+
+	mu              sync.Mutex // guards the following
+	cost, roundTrip time.Duration
+	jitter          time.Duration
+	replies         int
+	freeAt          time.Time
+}
+
+// A command costs 2 ms. These are in calls a second.
+const capacity, usualRate = 250, 175
+
+type modelShape struct {
+	clients             int
+	deadline, roundTrip time.Duration
+	spike               int // the factor by which an overload exceeds usualRate
+}
+
+var modelShapes = map[string]modelShape{
+	"usual":           {clients: 4, deadline: time.Second, roundTrip: ms, spike: 3},
+	"one client":      {clients: 1, deadline: time.Second, roundTrip: ms, spike: 3},
+	"30 clients":      {clients: 30, deadline: time.Second, roundTrip: ms, spike: 3},
+	"short deadlines": {clients: 4, deadline: 250 * ms, roundTrip: ms, spike: 3},
+	"long deadlines":  {clients: 4, deadline: 5 * time.Second, roundTrip: ms, spike: 3},
+	"distant":         {clients: 4, deadline: 500 * ms, roundTrip: 50 * ms, spike: 3},
+	"sixfold":         {clients: 4, deadline: time.Second, roundTrip: ms, spike: 6},
+}
+
+func (s modelShape) run(t *testing.T, name string, test func(*testing.T, *model)) {
+	t.Run(name, func(t *testing.T) {
+		redistest.InBubble(t, func(t *testing.T, server *redistest.Server) {
+			m := &model{deadline: s.deadline, cost: 2 * ms, roundTrip: s.roundTrip}
+			m.random = rand.New(rand.NewPCG(1, 1))
+			for range s.clients {
+				client := server.Client(func(o *redis.Options) { o.PoolSize = 20 })
+				client.AddHook(redistest.NoPoolChecks)
+				client.AddHook(m.hook())
+				m.senders = append(m.senders, send.NewPipeline(client))
+			}
+			m.offer(usualRate, time.Second)
+			test(t, m)
+		})
+	})
+}
+
+func (m *model) hook() redistest.Hook {
+	run := func(_ context.Context, cmds []redis.Cmder, _ redis.ProcessPipelineHook) error {
+		time.Sleep(m.book(len(cmds)))
+		for _, cmd := range cmds {
+			cmd.(interface{ SetVal(any) }).SetVal("lock")
+		}
+		return nil
+	}
+	return redistest.Hook{
+		Pipeline: run,
+		Process: func(ctx context.Context, cmd redis.Cmder, _ redis.ProcessHook) error {
+			return run(ctx, []redis.Cmder{cmd}, nil)
+		},
+	}
+}
+
+// book gives the server that many commands, and returns how long their reply takes.
+func (m *model) book(commands int) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	wait := max(0, time.Until(m.freeAt)) + time.Duration(commands)*m.cost
+	m.freeAt = time.Now().Add(wait)
+	m.replies++
+	return wait + m.roundTrip + m.jitter*time.Duration(m.replies*7%10)/10
+}
+
+// move replaces the server with an infinitely fast one.
+func (m *model) move(roundTrip, jitter time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cost, m.roundTrip = 0, roundTrip
+	m.jitter = jitter
+}
+
+// offer starts calls at random times for d. The function waits for all calls, and counts these.
+func (m *model) offer(rate int, d time.Duration) func() (served, calls int) {
+	var served atomic.Int64
+	calls := 0
+	for end := time.Now().Add(d); time.Now().Before(end); calls++ {
+		sender := m.senders[m.random.IntN(len(m.senders))]
+		m.calls.Go(func() {
+			if m.call(sender) {
+				served.Add(1)
+			}
+		})
+		time.Sleep(1 + time.Duration(m.random.ExpFloat64()*float64(time.Second))/time.Duration(rate))
+	}
+	return func() (int, int) {
+		m.calls.Wait()
+		return int(served.Load()), calls
+	}
+}
+
+func (m *model) call(sender send.Sender) (served bool) {
+	c := send.Echo("lock")
+	c.Options = send.Options{Deadline: time.Now().Add(m.deadline), Call: new(send.Call)}
+	ctx, cancel := context.WithDeadline(context.Background(), c.Deadline)
+	defer cancel()
+	if sender.Send(ctx, c).Err != nil {
+		return false
+	}
+	served = ctx.Err() == nil
+	c.Options = send.Options{Priority: send.Urgent}
+	sender.Send(context.Background(), c)
+	return served
+}
+
+// wantServed requires that 99% of the calls are served from the given time on.
+func (m *model) wantServed(t *testing.T, from time.Duration) {
+	t.Helper()
+	m.offer(usualRate, from)
+	if served, calls := m.offer(usualRate, 2*time.Second)(); served < calls*99/100 {
+		t.Errorf("%d of %d calls were served", served, calls)
+	}
+}
+
+func TestPaceRecovers(t *testing.T) {
+	for name, s := range modelShapes {
+		s.run(t, "spike/"+name, func(t *testing.T, m *model) {
+			m.offer(s.spike*usualRate, 3*time.Second)
+			m.wantServed(t, 3*time.Second)
+		})
+		s.run(t, "pause/"+name, func(t *testing.T, m *model) {
+			m.book(1500) // 3 s
+			m.wantServed(t, 6*time.Second)
+		})
+	}
+}
+
+// The clients must not get used to each other's backlog.
+func TestPaceUnderALastingOverload(t *testing.T) {
+	const seconds = 10
+	for name, s := range modelShapes {
+		s.run(t, name, func(t *testing.T, m *model) {
+			m.offer(s.spike*usualRate, 20*time.Second)
+			served, _ := m.offer(s.spike*usualRate, seconds*time.Second)()
+			if served < seconds*capacity*80/100 {
+				t.Errorf("%d calls were served, of a capacity of %d", served, seconds*capacity)
+			}
+		})
+	}
+}
+
+// The server moves away, so far that deadlines leave little to spare.
+func TestPaceTellsDistanceFromOverload(t *testing.T) {
+	jitters := map[time.Duration]time.Duration{10 * ms: 60 * ms, 40 * ms: 20 * ms, 150 * ms: 15 * ms}
+	for roundTrip, jitter := range jitters {
+		s := modelShape{clients: 1, deadline: (roundTrip + jitter) * 14 / 10, roundTrip: ms}
+		s.run(t, fmt.Sprint(roundTrip), func(t *testing.T, m *model) {
+			m.move(roundTrip, jitter)
+			m.wantServed(t, 500*ms)
+		})
+		s.run(t, fmt.Sprint(roundTrip, " while it is behind"), func(t *testing.T, m *model) {
+			m.offer(3*usualRate, time.Second)
+			m.move(roundTrip, jitter)
+			m.wantServed(t, 3*time.Second)
+		})
+	}
+}

@@ -1,0 +1,160 @@
+package send
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// A request is a Command from its arrival until it has a result. Meanwhile it is in one place at a
+// time: a BatchGroup, a queue or a flight.
+//
+// Requests are never reused, because using a channel from another testing/synctest bubble is a
+// fatal error.
+type request struct {
+	Command
+	ctx      context.Context
+	pipeline *Pipeline     // through which it came, or nil
+	grouped  bool          // it came with others, and does not wait for more
+	callback func(Result)  // receives the result, or nil if the caller waits
+	done     chan struct{} // closed when it has finished; nil if callback is set
+
+	// direct.mu guards the following.
+	queue    *queue
+	flight   *flight
+	finished bool
+	result   Result
+	unwanted error // why the caller has given up, or nil
+	alone    bool  // it must not share a flight
+	unmerged bool  // a MultiKey script has not served it
+
+	// How often it has been sent again, by cause.
+	retries, disconnects int
+	lostFlights          []*flight
+
+	repeated bool // see Call.Repeated
+}
+
+// A Call follows the commands of an operation that must know what they have done. Send then waits
+// for a command in flight even after its context has ended. The zero value is ready for one command
+// at a time.
+type Call struct {
+	// Detach makes Send return ErrPending as soon as its context ends. That does not affect the
+	// command. The next Send with this Call must be for the same command, and only waits for it.
+	Detach bool
+
+	// Repeated is set once a command has been sent again without a reply. Whatever its result, one
+	// of the copies may have run, or may still run.
+	Repeated bool
+
+	pending any // a *request or nil; its type would lead to redis.Client: see client.go
+}
+
+// ErrPending means that a command has no result yet. See [Call].
+var ErrPending = errors.New("no reply from Redis yet")
+
+// isUrgent reports whether r is a holder's. All other requests are called ordinary.
+func (r *request) isUrgent() bool { return r.Priority >= Urgent }
+
+// isWantedLocked reports whether anybody needs r to be sent. If not, its ID may already have been
+// released for the last time.
+func (r *request) isWantedLocked() bool {
+	return r.unwanted == nil && (r.Call != nil || r.ctx.Err() == nil)
+}
+
+// dropLocked ends r, which is neither wanted nor in flight.
+func (r *request) dropLocked() {
+	r.finishLocked(Result{Err: NotSent(cmp.Or(r.unwanted, r.ctx.Err()))})
+}
+
+// finishLocked gives r its result, unless it has one.
+func (r *request) finishLocked(result Result) {
+	if r.finished {
+		return
+	}
+	if r.queue != nil {
+		r.queue.removeLocked(r)
+	}
+	r.flight = nil
+	r.finished = true
+	r.result = result
+	for _, f := range r.lostFlights {
+		f.onCopyFinishedLocked()
+	}
+	if r.pipeline != nil {
+		r.pipeline.requests.Add(-1)
+	}
+	if r.callback == nil {
+		close(r.done)
+		return
+	}
+	r.ReplicaWait.record(result)
+	go r.callback(result)
+}
+
+// send implements Sender.Send. p may be nil.
+func (d *direct) send(ctx context.Context, c Command, p *Pipeline) Result {
+	call := c.Call
+	if call == nil {
+		call = new(Call)
+	}
+	var tick <-chan struct{}
+	r, _ := call.pending.(*request)
+	if call.pending == nil && ctx.Err() == nil {
+		r = &request{Command: c, ctx: ctx, done: make(chan struct{})}
+		call.pending = r
+		tick = d.submit(r, p)
+	}
+	switch {
+	case r != nil && r.await(ctx, tick):
+	case call.Detach:
+		return Result{Err: fmt.Errorf("%w: %w", ErrPending, ctx.Err())}
+	case r == nil:
+		return Result{Err: NotSent(ctx.Err())}
+	default:
+		if inFlight := d.withdraw(r, ctx.Err()); inFlight && c.Call == nil {
+			return Result{Err: ctx.Err()}
+		}
+		<-r.done
+	}
+	call.pending = nil
+	call.Repeated = call.Repeated || r.repeated
+	c.ReplicaWait.record(r.result)
+	return r.result
+}
+
+// await waits for r's result, and reports false if ctx ends first. tick is nil, or is closed within
+// tickInterval.
+func (r *request) await(ctx context.Context, tick <-chan struct{}) bool {
+	if t, ok := ctx.(*Timeout); ok && tick != nil && time.Until(t.deadline) > tickInterval {
+		select { // t needs no timer until the tick
+		case <-r.done:
+			return true
+		case <-t.Context.Done():
+		case <-tick:
+		}
+	}
+	select {
+	case <-r.done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// withdraw keeps r from being sent. If it is not in flight, it fails with cause.
+func (d *direct) withdraw(r *request, cause error) (inFlight bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r.unwanted = cause
+	switch f := r.flight; {
+	case f == nil:
+		r.dropLocked()
+		d.advanceLocked()
+	case !f.begun && len(f.requests) == 1: // it may be waiting for a read-only server
+		f.cancel()
+	}
+	return !r.finished
+}

@@ -1,0 +1,57 @@
+package send_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// A batch that hangs is not sent again once a command in it is unwanted. The others are.
+func TestAsyncCommandIsResentWithoutItsBatch(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		p := send.NewPipeline(client)
+		s.Link.FailNext(1, redistest.Dropped)
+		brief, cancel := context.WithTimeout(t.Context(), 100*ms)
+		defer cancel()
+		results := make(chan send.Result, 1)
+		p.SendAsync(brief, send.Echo("unwanted"), ms, func(send.Result) {})
+		p.SendAsync(t.Context(), send.Echo("wanted"), ms, func(r send.Result) { results <- r })
+		began := time.Now()
+		if r := <-results; r.Reply != "wanted" || time.Since(began) > time.Second {
+			t.Errorf("got %v after %v", r, time.Since(began))
+		}
+	})
+}
+
+// The sweep's PINGs fill the pool for pipelines, and the main pool stays full. A copy must not
+// queue for that.
+func TestCopyWaitsForRoomAfterASweep(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(ms)
+		client := s.Client(func(o *redis.Options) {
+			o.PoolSize = 1
+			o.PipelinePoolSize = 2
+		})
+		conn := client.Conn()
+		defer conn.Close()
+		conn.Ping(t.Context())
+		direct := send.Direct(client)
+		for range 2 { // opens both connections
+			go direct.Send(t.Context(), send.Echo("lock"))
+		}
+		time.Sleep(time.Second)
+		s.Link.Silence()
+		began := time.Now()
+		err := direct.Send(t.Context(), send.Echo("lock")).Err
+		if took := time.Since(began); err != nil || took > 750*ms {
+			t.Errorf("got %v after %v, want a reply once a PING has timed out", err, took)
+		}
+	})
+}
