@@ -48,6 +48,9 @@ var bugs = []uint64{
 
 	20000010091, 20000010150, // each renewal used up one closed, or reset, connection
 	10198, // a try failed on closed connections
+
+	30000000028, 30000000107, 30000000111, // a busy server did not recover from a pause or a spike
+	30000000003, 30000000009, 30000000056, // TCP delivered an acquisition after its last release
 }
 
 // crowds have many callers for a key.
