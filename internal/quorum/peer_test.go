@@ -231,7 +231,6 @@ func TestUnansweredRequestGetsASecondRelease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, s *fixture) {
-				s.client.(*redis.Client).Options().MaxRetries = 1
 				s.occupy(c.taken...)
 				s.inject(c.fails, func() error { s.inject("", nil); return errBroken })
 				s.acquire("a", 0, len(c.taken) < 2)
