@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/send"
@@ -40,6 +41,8 @@ type Ballot struct {
 	Request
 	Token int64 // proposed fencing token
 	Epoch Epoch // the server's epoch as last read; zero for a persistent server
+
+	Sent *atomic.Int32 // see [send.Options]
 }
 
 // RepairRound is the Round of a Ballot that restores a lease on one server while
@@ -76,7 +79,9 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 		b.checkFlag(), modes[b.Mode], b.Token, b.Epoch.text(), b.Epoch.RunID,
 	}
 	args = b.Expiry.appendArgs(args, b.TTL)
-	opts := send.Options{Deadline: b.Deadline, Priority: b.priority(), Call: new(send.Call)}
+	opts := send.Options{
+		Deadline: b.Deadline, Priority: b.priority(), Sent: b.Sent, Call: new(send.Call),
+	}
 	reply, err := l.runWithEpoch(ctx, send.Tracked, ballotScript, opts, args...)
 	if err != nil {
 		return Vote{AcquireReply: AcquireReply{MayRunLate: opts.Call.Repeated}}, err

@@ -112,10 +112,10 @@ func (r *Release) request(ctx context.Context) error {
 }
 
 // releaseOptions returns the options for a release. A repeat probably has nothing to do, so it
-// competes like a call with a second to spare.
+// waits while the server is behind.
 func releaseOptions(isRepeat bool, call *send.Call) send.Options {
 	if isRepeat {
-		return send.Options{Deadline: time.Now().Add(time.Second), Call: call}
+		return send.Options{Priority: send.High, Call: call}
 	}
 	return send.Options{Priority: send.Urgent, Call: call}
 }

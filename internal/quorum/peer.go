@@ -129,6 +129,7 @@ func (p *peer) voteLocked(b *ballot) {
 	p.lastBallot = b
 	subscription, check := p.server.subscriber.Subscription()
 	request := b.Ballot
+	request.Sent = &b.sent
 	waiter := p.waiter
 	prevReturn := p.voteReturn
 	request.CheckSubscribed = waiter != nil && check

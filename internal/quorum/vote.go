@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/jitter"
@@ -158,6 +159,7 @@ func (l *Lock) beginLocked(r protocol.Request) *ID {
 // A ballot is one request of one ID to all servers, with one token.
 type ballot struct {
 	protocol.Ballot
+	sent   atomic.Int32 // see [send.Options]
 	tally  *tally
 	closed bool // the outcome is known, so later replies do not count
 	late   int  // servers that had the lock free but replied after that

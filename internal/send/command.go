@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -38,7 +39,7 @@ type Priority int8
 
 const (
 	Normal  Priority = iota
-	High             // its ID may be granted a lock meanwhile, which nobody can use before the reply
+	High             // its ID may have the lock, which nobody can use before the reply
 	Urgent           // a holder's command, which is sent even if the server is behind
 	renewal          // from SendAsync; first, so that no number of other commands can cost a lease
 )
@@ -65,6 +66,10 @@ type Options struct {
 
 	// Deadline, if not zero, is when the last caller gives up. See pace.go.
 	Deadline time.Time
+
+	// Sent, if not nil, is shared by the commands of one ballot, and counts those that were sent.
+	// Servers that are behind must get the same ballots, or few would have a majority.
+	Sent *atomic.Int32
 
 	// Call, if not nil, follows the command.
 	Call *Call

@@ -56,6 +56,9 @@ func (q *queue) startLocked(f *flight) {
 		if !r.isUrgent() {
 			f.ordinary++
 		}
+		if r.Sent != nil {
+			r.Sent.Add(1)
+		}
 	}
 	n := q.node
 	n.flights = append(n.flights, f)
@@ -215,7 +218,7 @@ func (f *flight) endRoundTrip(r Result, wait *ReplicaWait) {
 	switch q := f.queue; {
 	case f.lost || isConnFailure(err) && isTimeout(err):
 	case tooFew: // the wait for a missing replica is no backlog
-		q.pace.state = keepingUp
+		q.pace.onCaughtUp()
 	case IsUnanswered(err) || wrongServer(err):
 		q.pace.resume()
 	case f.ordinary > 0:

@@ -15,9 +15,10 @@ import (
 // requests in flight, and a request is sent if its reply would take half of its caller's time.
 //
 // The server may also have moved away, and then sending less does not help. Its latency stays
-// level, whereas a backlog grows by itself, and shrinks with the load. Such a plateau counts as
-// prompt until the latency changes again. It does not raise the base, or the clients of an
-// overloaded server would get used to each other's backlog.
+// level, whereas a backlog grows. Such a plateau counts as prompt until the latency changes again.
+// The limit keeps the latency level too, so a plateau is only a guess: it lets the limit rise, and
+// ends if the latency follows. It does not raise the base, or the clients of an overloaded server
+// would get used to each other's backlog.
 //
 // Urgent requests are neither held back nor counted: their number follows that of the grants.
 
@@ -29,9 +30,10 @@ const (
 	// targetLatency is what the limit aims for if callers have plenty of time.
 	targetLatency = time.Second
 
-	// The limit itself keeps the latency level. So once the server is behind, a plateau must last
-	// while the requests in flight fall by this factor, or to one.
-	plateauFactor = 4
+	// While the server is behind, a level latency becomes a plateau after this many round trips. A
+	// wrong guess makes some replies late, so the first few double that.
+	plateauTrips = 3
+	maxDoublings = 4
 
 	// After a pause, a request is taken to cost at most this many times what it did before.
 	maxSlowdown = 2
@@ -44,7 +46,7 @@ type paceState int
 
 const (
 	keepingUp paceState = iota // there is no limit
-	behind                     // until replies are prompt, and no request waits
+	behind                     // until replies would be prompt without the limit
 	stalled                    // replies have stopped; it is behind when they resume
 )
 
@@ -56,9 +58,12 @@ type pace struct {
 	plateau  time.Duration // a higher one that is taken for distance, or 0
 
 	answered          time.Time // when the request with the latest reply was sent
-	periodStart       time.Time // the reply to a request that was sent since starts the next period
+	periodStart       time.Time
 	current, previous period
-	peak              period // the busiest since the latency last changed
+
+	level      period // where the latency has been since levelSince; zero until the limit has acted
+	levelSince time.Time
+	doublings  int // of plateauTrips
 }
 
 // A period has sums over the requests that were answered during it.
@@ -76,7 +81,6 @@ func (a period) plus(b period) period {
 
 func (a period) latency() time.Duration { return a.waited / time.Duration(max(a.requests, 1)) }
 func (a period) cost() time.Duration    { return a.waited / time.Duration(max(a.served, 1)) }
-func (a period) load() float64          { return float64(a.served) / float64(max(a.requests, 1)) }
 
 func (a period) isLevelWith(b period) bool {
 	return (a.latency() - b.latency()).Abs() <= a.latency()/6
@@ -101,8 +105,8 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 	p.answered = sent
 	p.base = min(p.base, r.latency())
 	p.resume()
-	isNew := !sent.Before(p.periodStart)
-	if isNew {
+	if p.startsPeriod(sent) {
+		p.followLevel()
 		p.previous, p.current = p.current, period{}
 		p.periodStart = time.Now()
 	}
@@ -110,32 +114,56 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 	if p.latency() < p.plateau/2 {
 		p.plateau = 0
 	}
-	switch {
-	case p.recent().latency() <= p.slowAfter() && queued == 0:
-		p.state, p.peak = keepingUp, period{}
-	case p.latency() > p.slowAfter() && (isNew || p.state == keepingUp):
-		p.onSlow()
+	switch recent := p.recent(); {
+	case p.state == behind && p.plateau > 0 && recent.latency() > p.plateau*6/5:
+		p.setLevel(recent)
+	case recent.latency()+time.Duration(queued)*recent.cost() <= p.slowAfter():
+		p.onCaughtUp()
+	case p.latency() > p.slowAfter() && p.level == period{}:
+		p.onSlow(recent)
 	}
 }
 
-// onSlow decides why two periods were slow.
-func (p *pace) onSlow() {
-	r := p.recent()
-	if p.isPlateau(r) {
-		p.state, p.plateau = keepingUp, r.latency()
+// startsPeriod reports whether the reply to a request that was sent then starts a period. The
+// first reply after a pause does, so that a pause makes only one period slow.
+func (p *pace) startsPeriod(sent time.Time) bool {
+	return !sent.Before(p.periodStart) || time.Since(p.periodStart) > 2*p.current.latency()+slowSlack
+}
+
+// onSlow decides why two periods were slow. One plateau cannot follow another, because a backlog
+// may grow slowly.
+func (p *pace) onSlow(recent period) {
+	if p.plateau == 0 && p.current.isLevelWith(p.previous) {
+		p.state, p.plateau = keepingUp, recent.latency()
 		return
 	}
-	p.state, p.plateau = behind, 0
-	if r.load() > p.peak.load() || !r.isLevelWith(p.peak) {
-		p.peak = r
+	p.state = behind
+	p.setLevel(recent)
+}
+
+// followLevel begins or ends a plateau while the server is behind. Both periods must be complete.
+func (p *pace) followLevel() {
+	switch recent := p.recent(); {
+	case p.level == period{}:
+	case !recent.isLevelWith(p.level):
+		p.setLevel(recent)
+	case p.plateau == 0 && time.Since(p.levelSince) > plateauTrips*recent.latency()<<p.doublings:
+		p.plateau = recent.latency()
+		p.doublings = min(p.doublings+1, maxDoublings)
 	}
 }
 
-func (p *pace) isPlateau(r period) bool {
-	if p.peak == (period{}) { // only at first, because a backlog may grow slowly
-		return p.plateau == 0 && p.current.isLevelWith(p.previous)
+func (p *pace) setLevel(level period) {
+	p.level, p.levelSince = level, time.Now()
+	p.plateau = 0
+}
+
+// onCaughtUp lifts the limit.
+func (p *pace) onCaughtUp() {
+	p.state, p.level = keepingUp, period{}
+	if p.plateau == 0 { // it is no guess
+		p.doublings = 0
 	}
-	return r.isLevelWith(p.peak) && r.load() <= max(p.peak.load()/plateauFactor, 1)
 }
 
 // onOverdue records that a request has had no reply for too long.
@@ -158,11 +186,17 @@ func (p *pace) admits(deadline time.Time, taken int) bool {
 	if p.state != behind {
 		return p.state == keepingUp || n < softLimit
 	}
-	left := time.Duration(math.MaxInt64)
-	if !deadline.IsZero() {
-		left = time.Until(deadline)
-	}
 	cost := min(p.recent().cost(), maxSlowdown*min(p.current.cost(), p.previous.cost()))
-	target := max(min(left/2, targetLatency), p.slowAfter())
-	return p.latency() < left && time.Duration(n)*cost <= target
+	target := max(min(timeLeft(deadline)/2, targetLatency), p.slowAfter())
+	return p.repliesBy(deadline) && time.Duration(n)*cost <= target
+}
+
+// repliesBy reports whether a request that is sent now should get its reply by deadline.
+func (p *pace) repliesBy(deadline time.Time) bool { return p.latency() < timeLeft(deadline) }
+
+func timeLeft(deadline time.Time) time.Duration {
+	if deadline.IsZero() {
+		return math.MaxInt64
+	}
+	return time.Until(deadline)
 }

@@ -180,10 +180,27 @@ func TestPaceTellsDistanceFromOverload(t *testing.T) {
 			m.move(roundTrip, jitter)
 			m.wantServed(t, 500*ms)
 		})
-		s.run(t, fmt.Sprint(roundTrip, " while it is behind"), func(t *testing.T, m *model) {
+		for _, s.deadline = range []time.Duration{s.deadline, 2*roundTrip + 2*jitter} {
+		name := fmt.Sprint(roundTrip, " while it is behind, deadline ", s.deadline)
+		s.run(t, name, func(t *testing.T, m *model) {
 			m.offer(3*usualRate, time.Second)
 			m.move(roundTrip, jitter)
 			m.wantServed(t, 3*time.Second)
 		})
+		}
 	}
+}
+
+// Calls with plenty of time keep the latency at a second, which is more than half of the waiter's.
+func TestPaceLetsAWaiterGoFirst(t *testing.T) {
+	s := modelShape{clients: 1, deadline: time.Minute, roundTrip: ms}
+	s.run(t, "short deadline", func(t *testing.T, m *model) {
+		wait := m.offer(3*usualRate, 4*time.Second)
+		c := send.Echo("lock")
+		c.Options = send.Options{Deadline: time.Now().Add(1600 * ms), Priority: send.High}
+		if r := m.senders[0].Send(t.Context(), c); r.Err != nil || time.Now().After(c.Deadline) {
+			t.Errorf("Send returned %v with %v left", r.Err, time.Until(c.Deadline))
+		}
+		wait()
+	})
 }

@@ -190,10 +190,27 @@ const deadlineGrace = 100 * time.Millisecond
 func (q *queue) nextLocked(taken int) *request {
 	for i := range q.lanes {
 		if r := q.nextOfLocked(i, taken); r != nil {
-			return r
+			return q.preferLocked(r)
 		}
 	}
 	return nil
+}
+
+// preferLocked returns the request that gets the turn of r. While the server is behind, that goes
+// to a call that has made progress, if a reply can still reach it: to a waiter with a place, or to
+// a ballot that other servers have been sent. Only the newest requests are considered.
+func (q *queue) preferLocked(r *request) *request {
+	if q.pace.state != behind || r.Priority != Normal {
+		return r
+	}
+	for _, lane := range q.lanes[renewal-High:] {
+		for _, other := range slices.Backward(lane[max(0, len(lane)-maxBatch):]) {
+			if other.outranks(r) && other.isWantedLocked() && q.pace.repliesBy(other.Deadline) {
+				r = other
+			}
+		}
+	}
+	return r
 }
 
 // nextOfLocked is nextLocked for one lane.

@@ -58,6 +58,14 @@ var ErrPending = errors.New("no reply from Redis yet")
 // isUrgent reports whether r is a holder's. All other requests are called ordinary.
 func (r *request) isUrgent() bool { return r.Priority >= Urgent }
 
+// outranks reports whether r's call has made more progress than that of other.
+func (r *request) outranks(other *request) bool {
+	if r.Priority != other.Priority || r.Sent == nil || other.Sent == nil {
+		return r.Priority > other.Priority
+	}
+	return r.Sent.Load() > other.Sent.Load()
+}
+
 // isWantedLocked reports whether anybody needs r to be sent. If not, its ID may already have been
 // released for the last time.
 func (r *request) isWantedLocked() bool {

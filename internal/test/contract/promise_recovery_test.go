@@ -3,12 +3,15 @@ package contract_test
 import (
 	"context"
 	"fmt"
+	"io"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/send"
 	"github.com/warlock-go/warlock/internal/test/locktest"
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
@@ -41,19 +44,15 @@ func TestPromiseAnOverloadedServerKeepsServing(t *testing.T) {
 	forServices(t, "threefold", func(t *testing.T, v *service) {
 		length := max(5*time.Second, 500*v.callTime())
 		v.offer(1, time.Second)
-		v.offer(3, max(3*time.Second, 500*v.callTime())) // the pools grow meanwhile
+		v.offer(3, 3*time.Second)
 		before := v.served.Load()
 		v.offer(3, length)
 		served := v.served.Load() - before
 		v.finish()
 		capacity := int64(length / v.callTime())
 		t.Logf("%d calls were served, of a capacity of %d", served, capacity)
-		percent := int64(80)
-		if v.way == "quorum" { // each server is sent its own choice of the ballots, so some are wasted
-			percent = 50
-		}
-		if served < capacity*percent/100 {
-			t.Errorf("want %d%%", percent)
+		if served < capacity*80/100 {
+			t.Error("want 80%")
 		}
 	})
 }
@@ -221,6 +220,33 @@ func TestWaiterGoesBeforeABacklog(t *testing.T) {
 		s.Do("DEL", "polled")
 		succeedsBy(t, 4*time.Second, waiter)
 		mustMatch(t, m.UnlockContext(t.Context()), nil)
+		v.finish()
+	})
+}
+
+// A request arrives after its ID's first release. The next must not wait for the backlog to end.
+func TestRepeatedReleaseGoesBeforeABacklog(t *testing.T) {
+	shape := serviceShape{way: "Lock", clients: 1, scriptTime: 20 * time.Millisecond}
+	shape.run(t, func(t *testing.T, v *service) {
+		s := v.servers[0]
+		client := v.processes[0].clients[0]
+		var id string
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if args := cmd.Args(); slices.Contains(args, "late") && id == "" {
+					id = args[send.FirstKey+args[2].(int)].(string)
+					return io.EOF
+				}
+				return next(ctx, cmd)
+			},
+		})
+		mustMatch(t, warlock.Do(t.Context(), client, "late", time.Minute, noWork), nil)
+		v.offer(3, 7*time.Second)
+		s.Do("SET", "late", id)
+		v.offer(3, 3*time.Second)
+		if s.Get("late") != "" {
+			t.Error("the key has been locked for 3 s")
+		}
 		v.finish()
 	})
 }
