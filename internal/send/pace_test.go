@@ -181,12 +181,12 @@ func TestPaceTellsDistanceFromOverload(t *testing.T) {
 			m.wantServed(t, 500*ms)
 		})
 		for _, s.deadline = range []time.Duration{s.deadline, 2*roundTrip + 2*jitter} {
-		name := fmt.Sprint(roundTrip, " while it is behind, deadline ", s.deadline)
-		s.run(t, name, func(t *testing.T, m *model) {
-			m.offer(3*usualRate, time.Second)
-			m.move(roundTrip, jitter)
-			m.wantServed(t, 3*time.Second)
-		})
+			name := fmt.Sprint(roundTrip, " while it is behind, deadline ", s.deadline)
+			s.run(t, name, func(t *testing.T, m *model) {
+				m.offer(3*usualRate, time.Second)
+				m.move(roundTrip, jitter)
+				m.wantServed(t, 3*time.Second)
+			})
 		}
 	}
 }
