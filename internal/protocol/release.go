@@ -60,7 +60,7 @@ func (r *Release) GiveBack(used, highest int64) *Release {
 // SetBulk has r batched like a Request with Bulk.
 func (r *Release) SetBulk() { r.bulk = true }
 
-// SetRepeat says that the ID has been released before, so r can wait for other requests.
+// SetRepeat says that the ID has been released before, so r is not urgent.
 func (r *Release) SetRepeat() { r.repeat = true }
 
 // IsRepeat reports whether SetRepeat was called.
@@ -112,7 +112,7 @@ func (r *Release) request(ctx context.Context) error {
 }
 
 // releaseOptions returns the options for a release. A repeat probably has nothing to do, so it
-// waits while the server is behind.
+// is not urgent. But it may free a lock, so it goes before new calls.
 func releaseOptions(isRepeat bool, call *send.Call) send.Options {
 	if isRepeat {
 		return send.Options{Priority: send.High, Call: call}

@@ -31,9 +31,10 @@ const (
 	targetLatency = time.Second
 
 	// While the server is behind, a level latency becomes a plateau after this many round trips. A
-	// wrong guess makes some replies late, so the first few double that.
-	plateauTrips = 3
-	maxDoublings = 4
+	// wrong guess makes some replies late, so each guess doubles that number for a while.
+	plateauTrips  = 3
+	maxDoublings  = 4
+	doublingsLast = 30 * time.Second
 
 	// After a pause, a request is taken to cost at most this many times what it did before.
 	maxSlowdown = 2
@@ -115,7 +116,7 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 		p.plateau = 0
 	}
 	switch recent := p.recent(); {
-	case p.state == behind && p.plateau > 0 && recent.latency() > p.plateau*6/5:
+	case p.level != period{} && p.plateau > 0 && recent.latency() > p.plateau*6/5:
 		p.setLevel(recent)
 	case recent.latency()+time.Duration(queued)*recent.cost() <= p.slowAfter():
 		p.onCaughtUp()
@@ -136,6 +137,9 @@ func (p *pace) onSlow(recent period) {
 	if p.plateau == 0 && p.current.isLevelWith(p.previous) {
 		p.state, p.plateau = keepingUp, recent.latency()
 		return
+	}
+	if time.Since(p.levelSince) > doublingsLast {
+		p.doublings = 0
 	}
 	p.state = behind
 	p.setLevel(recent)
@@ -159,12 +163,7 @@ func (p *pace) setLevel(level period) {
 }
 
 // onCaughtUp lifts the limit.
-func (p *pace) onCaughtUp() {
-	p.state, p.level = keepingUp, period{}
-	if p.plateau == 0 { // it is no guess
-		p.doublings = 0
-	}
-}
+func (p *pace) onCaughtUp() { p.state, p.level = keepingUp, period{} }
 
 // onOverdue records that a request has had no reply for too long.
 func (p *pace) onOverdue(sent time.Time) {
@@ -180,15 +179,18 @@ func (p *pace) resume() {
 	}
 }
 
-// admits reports whether a request with that deadline may be sent, after taken others.
-func (p *pace) admits(deadline time.Time, taken int) bool {
+// admits reports whether r may be sent, after taken others.
+func (p *pace) admits(r *request, taken int) bool {
 	n := p.inFlight + taken
 	if p.state != behind {
 		return p.state == keepingUp || n < softLimit
 	}
 	cost := min(p.recent().cost(), maxSlowdown*min(p.current.cost(), p.previous.cost()))
-	target := max(min(timeLeft(deadline)/2, targetLatency), p.slowAfter())
-	return p.repliesBy(deadline) && time.Duration(n)*cost <= target
+	target := p.slowAfter()
+	if r.Priority != High || !r.Deadline.IsZero() { // a repeated release must not add to the backlog
+		target = max(target, min(timeLeft(r.Deadline)/2, targetLatency))
+	}
+	return p.repliesBy(r.Deadline) && time.Duration(n)*cost <= target
 }
 
 // repliesBy reports whether a request that is sent now should get its reply by deadline.

@@ -94,6 +94,12 @@ func (m *model) book(commands int) time.Duration {
 	return wait + m.roundTrip + m.jitter*time.Duration(m.replies*7%10)/10
 }
 
+func (m *model) pause(d time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.freeAt = time.Now().Add(d)
+}
+
 // move replaces the server with an infinitely fast one.
 func (m *model) move(roundTrip, jitter time.Duration) {
 	m.mu.Lock()
@@ -151,7 +157,7 @@ func TestPaceRecovers(t *testing.T) {
 			m.wantServed(t, 3*time.Second)
 		})
 		s.run(t, "pause/"+name, func(t *testing.T, m *model) {
-			m.book(1500) // 3 s
+			m.pause(3 * time.Second)
 			m.wantServed(t, 6*time.Second)
 		})
 	}
@@ -202,5 +208,35 @@ func TestPaceLetsAWaiterGoFirst(t *testing.T) {
 			t.Errorf("Send returned %v with %v left", r.Err, time.Until(c.Deadline))
 		}
 		wait()
+	})
+}
+
+// Releases that are repeated after packet loss have no deadline, but must not raise the latency.
+func TestPaceSpreadsRepeatsOut(t *testing.T) {
+	s := modelShape{clients: 1, deadline: 500 * ms, roundTrip: ms}
+	s.run(t, "burst", func(t *testing.T, m *model) {
+		m.offer(3*usualRate, 2*time.Second)
+		c := send.Echo("lock")
+		c.Priority = send.High
+		for range 500 {
+			m.calls.Go(func() { m.senders[0].Send(t.Context(), c) })
+		}
+		wait := m.offer(usualRate, 100*ms)
+		if latency := m.book(0); latency > s.deadline {
+			t.Errorf("the latency is %v", latency)
+		}
+		wait()
+	})
+}
+
+func TestPaceRemembersDistanceAfterAPause(t *testing.T) {
+	s := modelShape{clients: 1, deadline: 250 * ms, roundTrip: ms}
+	s.run(t, "150ms", func(t *testing.T, m *model) {
+		m.move(150*ms, 0)
+		for range 5 {
+			m.offer(usualRate, 2*time.Second)
+			m.pause(time.Second)
+			m.wantServed(t, 2*time.Second)
+		}
 	})
 }

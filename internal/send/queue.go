@@ -85,7 +85,7 @@ func (q *queue) maySkipLocked(r *request) bool {
 	if r.Bulk || r.ReplicaWait != nil || inOrder && q.callersLocked() > 0 {
 		return false
 	}
-	return (r.isUrgent() || q.pace.admits(r.Deadline, 0)) && q.node.mainHasRoomLocked(r)
+	return (r.isUrgent() || q.pace.admits(r, 0)) && q.node.mainHasRoomLocked(r)
 }
 
 func (q *queue) pushLocked(r *request) {
@@ -102,17 +102,22 @@ func (q *queue) pushFrontLocked(r *request) {
 	q.due = true
 }
 
-// removeLocked removes r, which is usually the newest or one of the oldest of its lane.
+// removeLocked removes r, which is usually near one end of its lane.
 func (q *queue) removeLocked(r *request) {
 	r.queue = nil
 	lane := q.laneOf(r)
-	if last := len(*lane) - 1; (*lane)[last] == r {
-		*lane = slices.Delete(*lane, last, last+1)
-		return
+	for i, j := 0, len(*lane)-1; ; i, j = i+1, j-1 {
+		switch r {
+		case (*lane)[j]:
+			*lane = slices.Delete(*lane, j, j+1)
+			return
+		case (*lane)[i]:
+			copy((*lane)[1:], (*lane)[:i])
+			(*lane)[0] = nil
+			*lane = (*lane)[1:]
+			return
+		}
 	}
-	copy((*lane)[1:], (*lane)[:slices.Index(*lane, r)])
-	(*lane)[0] = nil
-	*lane = (*lane)[1:]
 }
 
 // dueWithinLocked makes the queued requests due after at most d.
@@ -197,8 +202,8 @@ func (q *queue) nextLocked(taken int) *request {
 }
 
 // preferLocked returns the request that gets the turn of r. While the server is behind, that goes
-// to a call that has made progress, if a reply can still reach it: to a waiter with a place, or to
-// a ballot that other servers have been sent. Only the newest requests are considered.
+// to a High request, or to a ballot that other servers have been sent, if its reply would be in
+// time. Only the newest requests are considered.
 func (q *queue) preferLocked(r *request) *request {
 	if q.pace.state != behind || r.Priority != Normal {
 		return r
@@ -208,6 +213,9 @@ func (q *queue) preferLocked(r *request) *request {
 			if other.outranks(r) && other.isWantedLocked() && q.pace.repliesBy(other.Deadline) {
 				r = other
 			}
+		}
+		if r.Sent == nil { // no Normal request outranks it
+			break
 		}
 	}
 	return r
@@ -223,11 +231,11 @@ func (q *queue) nextOfLocked(i, taken int) *request {
 		switch oldest, newest := lane[0], lane[len(lane)-1]; {
 		case !oldest.isWantedLocked():
 			oldest.dropLocked()
-		case oldest.isUrgent() || q.pace.admits(oldest.Deadline, taken):
+		case oldest.isUrgent() || q.pace.admits(oldest, taken):
 			return oldest
 		case !oldest.Deadline.IsZero() && time.Since(oldest.Deadline) > deadlineGrace:
 			oldest.finishLocked(Result{Err: ErrBehind})
-		case q.pace.inFlight+taken == 0 || q.pace.admits(newest.Deadline, taken):
+		case q.pace.inFlight+taken == 0 || q.pace.admits(newest, taken):
 			return newest
 		default:
 			return nil

@@ -58,7 +58,7 @@ var ErrPending = errors.New("no reply from Redis yet")
 // isUrgent reports whether r is a holder's. All other requests are called ordinary.
 func (r *request) isUrgent() bool { return r.Priority >= Urgent }
 
-// outranks reports whether r's call has made more progress than that of other.
+// outranks reports whether r is more useful than other to a server that is behind.
 func (r *request) outranks(other *request) bool {
 	if r.Priority != other.Priority || r.Sent == nil || other.Sent == nil {
 		return r.Priority > other.Priority
