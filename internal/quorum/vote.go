@@ -106,8 +106,8 @@ func (x *ID) refuseLocked() (protocol.AcquireReply, error) {
 	return refusal, err
 }
 
-// MinorityWait returns how long a silent minority can delay a request. The worst case is
-// awaitClock, which waits once for all servers, and again for each silent one.
+// MinorityWait returns about how long a silent minority can delay a request. The worst case is
+// awaitClock, which waits once for all servers, and may wait again for a silent one.
 func (q *Quorum) MinorityWait() time.Duration {
 	minority := len(q.servers) - q.majority
 	return time.Duration(1+minority) * maxReplyTimeout

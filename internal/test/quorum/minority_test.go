@@ -1,6 +1,7 @@
 package quorum_test
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -75,5 +76,33 @@ func TestMaxWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
 				m.Unlock()
 			}
 		})
+	}
+}
+
+// A try that begins during the process's first lock has time for a frozen server too.
+func TestMaxWaitLeavesASecondTryTimeForAMinority(t *testing.T) {
+	for frozen := range 3 {
+		for _, delay := range []time.Duration{ms, 10 * ms, 300 * ms, 900 * ms} {
+			inBubble(t, func(t *testing.T, s servers) {
+				p := s.process()
+				for _, link := range p.links {
+					link.SetDelay(ms)
+				}
+				p.links[frozen].Freeze()
+				var tries sync.WaitGroup
+				for _, key := range []string{"first", "second"} {
+					m := warlock.NewQuorumMutex(p.clients, key, time.Minute, warlock.WithMaxWait(ms))
+					tries.Go(func() {
+						if locked, err := m.TryLockContext(t.Context()); !locked {
+							t.Errorf("with server %d frozen and a delay of %v: %v", frozen, delay, err)
+							return
+						}
+						m.Unlock()
+					})
+					time.Sleep(delay)
+				}
+				tries.Wait()
+			})
+		}
 	}
 }
