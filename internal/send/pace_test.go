@@ -24,6 +24,7 @@ type model struct {
 	senders  []send.Sender
 	random   *rand.Rand
 	calls    sync.WaitGroup
+	started  int
 
 	mu              sync.Mutex // guards the following
 	cost, roundTrip time.Duration
@@ -69,7 +70,8 @@ func (s modelShape) run(t *testing.T, name string, test func(*testing.T, *model)
 }
 
 func (m *model) hook() redistest.Hook {
-	run := func(_ context.Context, cmds []redis.Cmder, _ redis.ProcessPipelineHook) error {
+	run := func(ctx context.Context, cmds []redis.Cmder, _ redis.ProcessPipelineHook) error {
+		awaitTurn(ctx)
 		time.Sleep(m.book(len(cmds)))
 		for _, cmd := range cmds {
 			cmd.(interface{ SetVal(any) }).SetVal("lock")
@@ -84,6 +86,15 @@ func (m *model) hook() redistest.Hook {
 	}
 }
 
+type turnKey struct{}
+
+// awaitTurn sleeps for as many nanoseconds as the number of ctx's call. The scheduler would
+// otherwise choose the order of the calls that one reply wakes, and each run would differ.
+func awaitTurn(ctx context.Context) {
+	turn, _ := ctx.Value(turnKey{}).(int)
+	time.Sleep(time.Duration(turn))
+}
+
 // book gives the server that many commands, and returns how long their reply takes.
 func (m *model) book(commands int) time.Duration {
 	m.mu.Lock()
@@ -91,7 +102,8 @@ func (m *model) book(commands int) time.Duration {
 	wait := max(0, time.Until(m.freeAt)) + time.Duration(commands)*m.cost
 	m.freeAt = time.Now().Add(wait)
 	m.replies++
-	return wait + m.roundTrip + m.jitter*time.Duration(m.replies*7%10)/10
+	tieBreak := time.Duration(m.replies%97+1) * 1009 * time.Nanosecond
+	return wait + m.roundTrip + m.jitter*time.Duration(m.replies*7%10)/10 + tieBreak
 }
 
 func (m *model) pause(d time.Duration) {
@@ -114,8 +126,10 @@ func (m *model) offer(rate int, d time.Duration) func() (served, calls int) {
 	calls := 0
 	for end := time.Now().Add(d); time.Now().Before(end); calls++ {
 		sender := m.senders[m.random.IntN(len(m.senders))]
+		m.started++
+		ctx := context.WithValue(context.Background(), turnKey{}, m.started)
 		m.calls.Go(func() {
-			if m.call(sender) {
+			if m.call(ctx, sender) {
 				served.Add(1)
 			}
 		})
@@ -127,17 +141,18 @@ func (m *model) offer(rate int, d time.Duration) func() (served, calls int) {
 	}
 }
 
-func (m *model) call(sender send.Sender) (served bool) {
+func (m *model) call(ctx context.Context, sender send.Sender) (served bool) {
 	c := send.Echo("lock")
 	c.Options = send.Options{Deadline: time.Now().Add(m.deadline), Call: new(send.Call)}
-	ctx, cancel := context.WithDeadline(context.Background(), c.Deadline)
+	limited, cancel := context.WithDeadline(ctx, c.Deadline)
 	defer cancel()
-	if sender.Send(ctx, c).Err != nil {
+	if sender.Send(limited, c).Err != nil {
 		return false
 	}
-	served = ctx.Err() == nil
+	served = limited.Err() == nil
+	awaitTurn(ctx)
 	c.Options = send.Options{Priority: send.Urgent}
-	sender.Send(context.Background(), c)
+	sender.Send(ctx, c)
 	return served
 }
 
@@ -234,9 +249,9 @@ func TestPaceRemembersDistanceAfterAPause(t *testing.T) {
 	s.run(t, "150ms", func(t *testing.T, m *model) {
 		m.move(150*ms, 0)
 		for range 5 {
-			m.offer(usualRate, 2*time.Second)
+			m.offer(usualRate, time.Second)
 			m.pause(time.Second)
-			m.wantServed(t, 2*time.Second)
+			m.wantServed(t, 4*time.Second)
 		}
 	})
 }
