@@ -80,14 +80,14 @@ func (r *Request) multiKey() *send.MultiKey {
 	return multiAcquire
 }
 
-func (r *Request) priority() send.Priority {
+func (r *Request) lane() send.Lane {
 	switch {
 	case r.Round == RepairRound:
 		return send.Urgent
 	case r.Round > 1 && r.Position != 0: // it has a place
-		return send.High
+		return send.Waiter
 	}
-	return send.Normal
+	return send.NewCall
 }
 
 // checkFlag returns CheckSubscribed as a script argument.
@@ -174,7 +174,7 @@ func (l *Lock) Acquire(ctx context.Context, r Request) (AcquireReply, error) {
 	wait := l.replicaWait()
 	opts := send.Options{
 		ReplicaWait: wait, Hurried: r.Hurried, Bulk: r.Bulk, Deadline: r.Deadline, Call: r.Call,
-		Priority: r.priority(),
+		Lane: r.lane(),
 	}
 	if opts.Call == nil {
 		opts.Call = new(send.Call)

@@ -80,7 +80,7 @@ func (l *Lock) Vote(ctx context.Context, b Ballot) (Vote, error) {
 	}
 	args = b.Expiry.appendArgs(args, b.TTL)
 	opts := send.Options{
-		Deadline: b.Deadline, Priority: b.priority(), Sent: b.Sent, Call: new(send.Call),
+		Deadline: b.Deadline, Lane: b.lane(), Sent: b.Sent, Call: new(send.Call),
 	}
 	reply, err := l.runWithEpoch(ctx, send.Tracked, ballotScript, opts, args...)
 	if err != nil {
@@ -264,7 +264,7 @@ func (l *Lock) runEpochScript(
 	ctx context.Context, subscriber, expected, replacement string,
 ) (reply any, err error) {
 	args := []any{Channel(subscriber), expected, replacement, epochLifetime.Milliseconds()}
-	opts := send.Options{Priority: send.Urgent, Hurried: true} // a renewal or a ballot may be waiting
+	opts := send.Options{Lane: send.Urgent, Hurried: true} // a renewal or a ballot may be waiting
 	reply, err = l.runKeys(ctx, send.Tracked, epochScript, opts, []any{EpochKey}, args)
 	if err == nil {
 		l.served.Store(true) // for the epoch key only: locks may need more permissions

@@ -34,7 +34,7 @@ func isMigrating(err error) bool {
 func (l *Lock) renewKeyByKey(ctx context.Context, r Renewal, wait *send.ReplicaWait) error {
 	extend := func(key int, args ...any) error {
 		return parseHeld(l.runKeys(ctx, repeatable, renewKeyScript,
-			send.Options{ReplicaWait: wait, Priority: send.Urgent}, l.keys[key:key+1], args))
+			send.Options{ReplicaWait: wait, Lane: send.Urgent}, l.keys[key:key+1], args))
 	}
 	ttl := r.TTL.Milliseconds()
 	value := r.ID

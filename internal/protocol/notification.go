@@ -46,7 +46,7 @@ const probePrefix = "probe "
 // that no server replied.
 func (l *Lock) Probe(ctx context.Context, subscriber string) error {
 	args := []any{Channel(subscriber)}
-	opts := send.Options{Priority: send.Urgent}
+	opts := send.Options{Lane: send.Urgent}
 	_, err := l.runKeys(ctx, repeatable, probeScript, opts, l.keys[:1], args)
 	return err
 }

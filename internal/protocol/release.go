@@ -111,13 +111,11 @@ func (r *Release) request(ctx context.Context) error {
 	return parseHeld(r.lock.run(ctx, send.Once, releaseScript, opts, args...))
 }
 
-// releaseOptions returns the options for a release. A repeat probably has nothing to do, so it
-// is not urgent. But it may free a lock, so it goes before new calls.
 func releaseOptions(isRepeat bool, call *send.Call) send.Options {
 	if isRepeat {
-		return send.Options{Priority: send.High, Call: call}
+		return send.Options{Lane: send.RepeatedRelease, Call: call}
 	}
-	return send.Options{Priority: send.Urgent, Call: call}
+	return send.Options{Lane: send.Urgent, Call: call}
 }
 
 // holdFor releases id, but keeps the lock taken for d.

@@ -13,7 +13,7 @@ import (
 // if r.ReportWaiters is set.
 func (l *Lock) Renew(ctx context.Context, r Renewal) (waiting bool, err error) {
 	wait := l.replicaWait()
-	opts := send.Options{ReplicaWait: wait, Priority: send.Urgent, OverdueAfter: r.overdueAfter()}
+	opts := send.Options{ReplicaWait: wait, Lane: send.Urgent, OverdueAfter: r.overdueAfter()}
 	reply, err := l.run(ctx, repeatable, l.renewScript(), opts, r.args()...)
 	if isMigrating(err) {
 		return false, l.renewKeyByKey(ctx, r, wait)
@@ -91,7 +91,7 @@ func (l *Lock) parseRenewal(reply any, err error, wait *send.ReplicaWait) (waiti
 // ends. ReportInUse returns ErrNotHeld if id does not hold the lock.
 func (l *Lock) ReportInUse(ctx context.Context, id string, ttl time.Duration) error {
 	keys := l.keys[:keyCount-1] // all but the deadlines
-	return parseHeld(l.runKeys(ctx, repeatable, inUseScript, send.Options{Priority: send.Urgent}, keys,
+	return parseHeld(l.runKeys(ctx, repeatable, inUseScript, send.Options{Lane: send.Urgent}, keys,
 		[]any{id, ttl.Milliseconds()}))
 }
 

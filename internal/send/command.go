@@ -34,14 +34,16 @@ const (
 	Repeatable              // also go-redis, which does not report that
 )
 
-// A Priority decides which commands wait if not all can be sent.
-type Priority int8
+// A Lane decides which commands wait if not all can be sent. The first three are called ordinary.
+// They take turns, so that none can starve another.
+type Lane int8
 
 const (
-	Normal  Priority = iota
-	High             // its ID may have the lock, which nobody can use before the reply
-	Urgent           // a holder's command, which is sent even if the server is behind
-	renewal          // from SendAsync; first, so that no number of other commands can cost a lease
+	NewCall         Lane = iota
+	Waiter               // its ID has a place, and may have the lock, which nobody can use meanwhile
+	RepeatedRelease      // it probably has nothing to do, but may free a lock
+	Urgent               // a holder's command, which is sent even if the server is behind
+	renewal              // from SendAsync; first, so that no number of other commands costs a lease
 )
 
 // Options control how a Command is sent. The zero value sends just the command.
@@ -52,7 +54,7 @@ type Options struct {
 	// ReplicaWait, if not nil, sends WAIT after the command.
 	ReplicaWait *ReplicaWait
 
-	Priority Priority
+	Lane Lane
 
 	// Bulk asks even a Client to batch the command, because there are many like it.
 	Bulk bool
@@ -64,7 +66,7 @@ type Options struct {
 	// OverdueAfter, if not 0, shortens the time after which a reply is overdue. See stale.go.
 	OverdueAfter time.Duration
 
-	// Deadline, if not zero, is when the last caller gives up. See pace.go.
+	// Deadline, if not zero, is when a reply stops being useful. See pace.go.
 	Deadline time.Time
 
 	// Sent, if not nil, is shared by the commands of one ballot, and counts those that were sent.

@@ -62,7 +62,7 @@ func (d *direct) SendAsync(
 	if c.ReplicaWait != nil && !c.Bulk {
 		delay = 0
 	}
-	c.Priority = renewal
+	c.Lane = renewal
 	r := &request{Command: c, ctx: ctx, callback: done}
 	d.mu.Lock()
 	defer d.mu.Unlock()

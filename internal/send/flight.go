@@ -225,7 +225,7 @@ func (f *flight) endRoundTrip(r Result, wait *ReplicaWait) {
 		waited := time.Duration(f.ordinary) * max(time.Since(f.sent), 1)
 		served := f.ordinary * (f.load - f.overtakenLocked())
 		answered := period{requests: f.ordinary, waited: waited, served: served}
-		q.pace.onReply(f.sent, answered, q.countLocked(High))
+		q.pace.onReply(f.sent, answered, q.ordinaryLocked())
 	}
 }
 

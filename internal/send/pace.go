@@ -36,6 +36,9 @@ const (
 	maxDoublings  = 4
 	doublingsLast = 30 * time.Second
 
+	// A limit is lifted if no ordinary request has tested it for this long.
+	limitLifetime = 2 * time.Second
+
 	// After a pause, a request is taken to cost at most this many times what it did before.
 	maxSlowdown = 2
 )
@@ -165,6 +168,13 @@ func (p *pace) setLevel(level period) {
 // onCaughtUp lifts the limit.
 func (p *pace) onCaughtUp() { p.state, p.level = keepingUp, period{} }
 
+// onIdle lifts an old limit. No ordinary request may be queued.
+func (p *pace) onIdle() {
+	if p.state != keepingUp && p.inFlight == 0 && time.Since(p.periodStart) > limitLifetime {
+		p.onCaughtUp()
+	}
+}
+
 // onOverdue records that a request has had no reply for too long.
 func (p *pace) onOverdue(sent time.Time) {
 	if p.base > 0 && time.Since(sent) > p.slowAfter() && !p.answered.After(sent) {
@@ -187,7 +197,7 @@ func (p *pace) admits(r *request, taken int) bool {
 	}
 	cost := min(p.recent().cost(), maxSlowdown*min(p.current.cost(), p.previous.cost()))
 	target := p.slowAfter()
-	if r.Priority != High || !r.Deadline.IsZero() { // a repeated release must not add to the backlog
+	if r.Lane != RepeatedRelease { // those must not add to the backlog
 		target = max(target, min(timeLeft(r.Deadline)/2, targetLatency))
 	}
 	return p.repliesBy(r.Deadline) && time.Duration(n)*cost <= target

@@ -88,6 +88,12 @@ func (m *model) hook() redistest.Hook {
 
 type turnKey struct{}
 
+// newCall returns the context of a new call, which has its number.
+func (m *model) newCall(ctx context.Context) context.Context {
+	m.started++
+	return context.WithValue(ctx, turnKey{}, m.started)
+}
+
 // awaitTurn sleeps for as many nanoseconds as the number of ctx's call. The scheduler would
 // otherwise choose the order of the calls that one reply wakes, and each run would differ.
 func awaitTurn(ctx context.Context) {
@@ -126,8 +132,7 @@ func (m *model) offer(rate int, d time.Duration) func() (served, calls int) {
 	calls := 0
 	for end := time.Now().Add(d); time.Now().Before(end); calls++ {
 		sender := m.senders[m.random.IntN(len(m.senders))]
-		m.started++
-		ctx := context.WithValue(context.Background(), turnKey{}, m.started)
+		ctx := m.newCall(context.Background())
 		m.calls.Go(func() {
 			if m.call(ctx, sender) {
 				served.Add(1)
@@ -151,7 +156,7 @@ func (m *model) call(ctx context.Context, sender send.Sender) (served bool) {
 	}
 	served = limited.Err() == nil
 	awaitTurn(ctx)
-	c.Options = send.Options{Priority: send.Urgent}
+	c.Options = send.Options{Lane: send.Urgent}
 	sender.Send(ctx, c)
 	return served
 }
@@ -218,12 +223,48 @@ func TestPaceLetsAWaiterGoFirst(t *testing.T) {
 	s.run(t, "short deadline", func(t *testing.T, m *model) {
 		wait := m.offer(3*usualRate, 4*time.Second)
 		c := send.Echo("lock")
-		c.Options = send.Options{Deadline: time.Now().Add(1600 * ms), Priority: send.High}
+		c.Options = send.Options{Deadline: time.Now().Add(1600 * ms), Lane: send.Waiter}
 		if r := m.senders[0].Send(t.Context(), c); r.Err != nil || time.Now().After(c.Deadline) {
 			t.Errorf("Send returned %v with %v left", r.Err, time.Until(c.Deadline))
 		}
 		wait()
 	})
+}
+
+// Callers that ask again after each reply fill the limit by themselves.
+func TestPaceStarvesNoLane(t *testing.T) {
+	lanes := []send.Lane{send.NewCall, send.Waiter, send.RepeatedRelease}
+	s := modelShape{clients: 1, deadline: time.Second, roundTrip: ms}
+	for _, busy := range lanes {
+		s.run(t, fmt.Sprint("lane ", busy), func(t *testing.T, m *model) {
+			sendIn := func(ctx context.Context, lane send.Lane) error {
+				c := send.Echo("lock")
+				c.Lane = lane
+				return m.senders[0].Send(ctx, c).Err
+			}
+			defer m.calls.Wait()
+			polling, stop := context.WithCancel(t.Context())
+			defer stop()
+			for range 1500 {
+				ctx := m.newCall(polling)
+				m.calls.Go(func() {
+					for awaitTurn(ctx); sendIn(ctx, busy) == nil; {
+						awaitTurn(ctx)
+					}
+				})
+			}
+			time.Sleep(10 * time.Second)
+			for _, lane := range lanes {
+				ctx, cancel := context.WithTimeout(t.Context(), 2500*ms)
+				defer cancel()
+				if lane != busy && sendIn(ctx, lane) != nil {
+					t.Errorf("lane %d got no reply", lane)
+				}
+			}
+			stop()
+			time.Sleep(time.Minute)
+		})
+	}
 }
 
 // Releases that are repeated after packet loss have no deadline, but must not raise the latency.
@@ -232,7 +273,7 @@ func TestPaceSpreadsRepeatsOut(t *testing.T) {
 	s.run(t, "burst", func(t *testing.T, m *model) {
 		m.offer(3*usualRate, 2*time.Second)
 		c := send.Echo("lock")
-		c.Priority = send.High
+		c.Lane = send.RepeatedRelease
 		for range 500 {
 			m.calls.Go(func() { m.senders[0].Send(t.Context(), c) })
 		}

@@ -16,7 +16,8 @@ type queue struct {
 	node  *node
 	class waitClass
 
-	lanes [laneCount][]*request
+	lanes lanes
+	turn  Lane        // the ordinary lane that is next
 	due   bool        // they wait only for the limits
 	dueAt time.Time   // when timer fires
 	timer *time.Timer // sets due; nil if the queue is empty
@@ -29,8 +30,8 @@ type queue struct {
 	credits map[*MultiKey]int64 // see skipCost
 }
 
-// A queue has a lane for each Priority, from the highest to the lowest.
-const laneCount = renewal + 1
+// lanes has the queued requests of each Lane, oldest first.
+type lanes [renewal + 1][]*request
 
 // Redis replies at once to all the commands that it read together. A few large
 // batches leave it idle while the client builds the next, and many small ones
@@ -49,29 +50,26 @@ const (
 	batchesPerRoundTrip = 6
 )
 
-func (q *queue) laneOf(r *request) *[]*request { return &q.lanes[renewal-r.Priority] }
-
-// countLocked counts the queued requests up to the given priority.
-func (q *queue) countLocked(highest Priority) (n int) {
-	for _, lane := range q.lanes[renewal-highest:] {
-		n += len(lane)
-	}
-	return n
+func (q *queue) ordinaryLocked() int {
+	return len(q.lanes[NewCall]) + len(q.lanes[Waiter]) + len(q.lanes[RepeatedRelease])
 }
-
-func (q *queue) lenLocked() int { return q.countLocked(renewal) }
 
 // callersLocked leaves out the renewals, which join a batch but do not start one before they are
 // due.
-func (q *queue) callersLocked() int { return q.countLocked(Urgent) }
+func (q *queue) callersLocked() int { return q.ordinaryLocked() + len(q.lanes[Urgent]) }
+
+func (q *queue) lenLocked() int { return q.callersLocked() + len(q.lanes[renewal]) }
 
 // submitLocked sends the new request r at once, or queues it for at most delay and the limits.
 func (q *queue) submitLocked(r *request, delay time.Duration) {
+	if !r.isUrgent() && q.ordinaryLocked() == 0 {
+		q.pace.onIdle()
+	}
 	if q.maySkipLocked(r) {
 		q.startLocked(newSingleFlight(r))
 	} else {
 		q.pushLocked(r)
-		if len(*q.laneOf(r)) == 1 || r.callback != nil {
+		if len(q.lanes[r.Lane]) == 1 || r.callback != nil {
 			batchDelay := max(q.node.direct.maxDelay, q.pace.roundTrip()/batchesPerRoundTrip)
 			q.dueWithinLocked(min(delay, batchDelay))
 		}
@@ -89,15 +87,13 @@ func (q *queue) maySkipLocked(r *request) bool {
 }
 
 func (q *queue) pushLocked(r *request) {
-	lane := q.laneOf(r)
-	*lane = append(*lane, r)
+	q.lanes[r.Lane] = append(q.lanes[r.Lane], r)
 	r.queue = q
 }
 
 // pushFrontLocked queues a request that has had its turn before.
 func (q *queue) pushFrontLocked(r *request) {
-	lane := q.laneOf(r)
-	*lane = slices.Insert(*lane, 0, r)
+	q.lanes[r.Lane] = slices.Insert(q.lanes[r.Lane], 0, r)
 	r.queue = q
 	q.due = true
 }
@@ -105,7 +101,7 @@ func (q *queue) pushFrontLocked(r *request) {
 // removeLocked removes r, which is usually near one end of its lane.
 func (q *queue) removeLocked(r *request) {
 	r.queue = nil
-	lane := q.laneOf(r)
+	lane := &q.lanes[r.Lane]
 	for i, j := 0, len(*lane)-1; ; i, j = i+1, j-1 {
 		switch r {
 		case (*lane)[j]:
@@ -157,7 +153,7 @@ func (q *queue) advanceLocked() {
 	}
 	if q.lenLocked() == 0 {
 		q.due = false
-		q.lanes = [laneCount][]*request{}
+		q.lanes = lanes{}
 		if q.timer != nil {
 			q.timer.Stop()
 			q.timer = nil
@@ -187,63 +183,6 @@ func (q *queue) batchSizeLocked(first *request, pool poolKind) int {
 	return maxBatch
 }
 
-// deadlineGrace lets a caller give up first, which needs neither a log line nor a retry.
-const deadlineGrace = 100 * time.Millisecond
-
-// nextLocked returns the next request to send, or nil if there is none or the server is behind.
-// taken is how many ordinary requests are about to be sent.
-func (q *queue) nextLocked(taken int) *request {
-	for i := range q.lanes {
-		if r := q.nextOfLocked(i, taken); r != nil {
-			return q.preferLocked(r)
-		}
-	}
-	return nil
-}
-
-// preferLocked returns the request that gets the turn of r. While the server is behind, that goes
-// to a High request, or to a ballot that other servers have been sent, if its reply would be in
-// time. Only the newest requests are considered.
-func (q *queue) preferLocked(r *request) *request {
-	if q.pace.state != behind || r.Priority != Normal {
-		return r
-	}
-	for _, lane := range q.lanes[renewal-High:] {
-		for _, other := range slices.Backward(lane[max(0, len(lane)-maxBatch):]) {
-			if other.outranks(r) && other.isWantedLocked() && q.pace.repliesBy(other.Deadline) {
-				r = other
-			}
-		}
-		if r.Sent == nil { // no Normal request outranks it
-			break
-		}
-	}
-	return r
-}
-
-// nextOfLocked is nextLocked for one lane.
-//
-// If the oldest has too little time left, the newest may still have enough. One is always sent, so
-// that an old estimate cannot keep a healthy server idle. The others wait rather than fail, because
-// callers that retry at once would add to the load on the CPU.
-func (q *queue) nextOfLocked(i, taken int) *request {
-	for lane := q.lanes[i]; len(lane) > 0; lane = q.lanes[i] {
-		switch oldest, newest := lane[0], lane[len(lane)-1]; {
-		case !oldest.isWantedLocked():
-			oldest.dropLocked()
-		case oldest.isUrgent() || q.pace.admits(oldest, taken):
-			return oldest
-		case !oldest.Deadline.IsZero() && time.Since(oldest.Deadline) > deadlineGrace:
-			oldest.finishLocked(Result{Err: ErrBehind})
-		case q.pace.inFlight+taken == 0 || q.pace.admits(newest, taken):
-			return newest
-		default:
-			return nil
-		}
-	}
-	return nil
-}
-
 // takeLocked removes and returns a batch that begins with r. For the main pool, that must merge
 // into one command.
 func (q *queue) takeLocked(r *request, pool poolKind) []*request {
@@ -254,6 +193,7 @@ func (q *queue) takeLocked(r *request, pool poolKind) []*request {
 		batch = append(batch, r)
 		if !r.isUrgent() {
 			ordinary++
+			q.turn = (r.Lane + 1) % Urgent
 		}
 		r = q.nextLocked(ordinary)
 		if r == nil || r.alone || len(batch) == size ||

@@ -55,15 +55,14 @@ type Call struct {
 // ErrPending means that a command has no result yet. See [Call].
 var ErrPending = errors.New("no reply from Redis yet")
 
-// isUrgent reports whether r is a holder's. All other requests are called ordinary.
-func (r *request) isUrgent() bool { return r.Priority >= Urgent }
+func (r *request) isUrgent() bool { return r.Lane >= Urgent }
 
-// outranks reports whether r is more useful than other to a server that is behind.
-func (r *request) outranks(other *request) bool {
-	if r.Priority != other.Priority || r.Sent == nil || other.Sent == nil {
-		return r.Priority > other.Priority
+// sentTo returns how many servers have been sent the ballot r, or 0 if it is no ballot.
+func (r *request) sentTo() int32 {
+	if r.Sent == nil {
+		return 0
 	}
-	return r.Sent.Load() > other.Sent.Load()
+	return r.Sent.Load()
 }
 
 // isWantedLocked reports whether anybody needs r to be sent. If not, its ID may already have been

@@ -3,7 +3,7 @@
 //
 //  1. A [request] waits in a [queue] of its server's [node], where giving up costs nothing.
 //  2. It leaves, alone or in a batch, when a connection is free (limits.go) and the server keeps up
-//     (pace.go).
+//     (pace.go). next.go decides the order.
 //  3. A [flight] sends it, on a goroutine of its own. go-redis cannot be interrupted while it reads
 //     a reply, except by a deadline that closes the connection. So the caller only waits.
 //  4. It goes back to the queue only if its connection has ended (disconnect.go) or is known to be
@@ -15,7 +15,7 @@
 //     overridden methods see it. The exceptions are WAIT on a cluster (see
 //     [direct.sendToMaster]) and the commands that test connections.
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
-//  3. A caller that uses [Wait] returns when its context ends.
+//  3. Send returns when its context ends, unless a [Call] has it wait for the reply.
 //  4. Each goroutine that this package starts exits when its command finishes.
 //  5. [Finally] invokes its callback exactly once, whatever a hook does.
 //  6. A script for a lock only grants if its keys have the client's one prefix:

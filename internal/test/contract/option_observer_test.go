@@ -344,7 +344,6 @@ func TestEventsOmitFormerHolder(t *testing.T) {
 		time.Sleep(time.Hour)
 		rec.Take()
 		stop.armed.Store(true)
-		// This timeout is too short for a request on the caller's goroutine.
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		first := locktest.Go(func() error { return m.LockContext(ctx) })

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -54,6 +55,35 @@ func TestPromiseAnOverloadedServerKeepsServing(t *testing.T) {
 		if served < capacity*80/100 {
 			t.Error("want 80%")
 		}
+	})
+}
+
+// A pause meets a quiet client, which later has a burst of calls with little time.
+func TestAnOldPauseDoesNotLimitABurst(t *testing.T) {
+	const ms = time.Millisecond
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(20 * ms)
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, serviceTTL, silently)
+		burst := func(deadline time.Duration) {
+			var calls sync.WaitGroup
+			for i := range 300 {
+				calls.Go(func() {
+					if err := k.Do(deadlineIn(t, deadline), fmt.Sprint(i), noWork); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			calls.Wait()
+		}
+		burst(time.Minute) // connects
+		for range 4 {
+			mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
+		}
+		s.Link.Freeze()
+		time.AfterFunc(time.Second, s.Link.Thaw)
+		mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
+		time.Sleep(3 * time.Second)
+		burst(250 * ms)
 	})
 }
 

@@ -50,7 +50,7 @@ func TestPromiseLeaseOutlivesFullPools(t *testing.T) {
 }
 
 // The program keeps the main pool full, and a renewal hangs in the other. The lease is too short to
-// wait for a check of the pools, so the fourth attempt must take the room that the first makes.
+// wait for a check of the pools, so a later attempt needs the connection that the first frees.
 func TestPromiseShortLeaseOutlivesFullPools(t *testing.T) {
 	const ttl = time.Second
 	redistest.AllowPoolWaits(t)

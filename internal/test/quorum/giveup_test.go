@@ -99,7 +99,7 @@ func TestPromiseSplitVotesAreNoOutage(t *testing.T) {
 			cancel()
 			time.Sleep(20 * ms)
 
-			ctx, cancel = context.WithCancel(t.Context()) // sent inline
+			ctx, cancel = context.WithCancel(t.Context())
 			time.AfterFunc(d, cancel)
 			wantBusy(t, m.LockContext(ctx), context.Canceled)
 			time.Sleep(20 * ms)

@@ -1,0 +1,74 @@
+package send
+
+import (
+	"slices"
+	"time"
+)
+
+// This file chooses which of a queue's requests is sent next.
+
+// deadlineGrace lets a caller give up first, which needs neither a log line nor a retry.
+const deadlineGrace = 100 * time.Millisecond
+
+// nextLocked returns the next request to send, or nil if there is none or the server is behind.
+// taken is how many ordinary requests are about to be sent.
+//
+// If the pace admits any ordinary request, the lane whose turn it is may send one in its place.
+// Requests with much time would otherwise keep the latency too high for the other lanes.
+func (q *queue) nextLocked(taken int) *request {
+	var admitted [renewal + 1]*request
+	for lane := renewal; lane >= 0; lane-- {
+		admitted[lane] = q.admittedLocked(lane, taken)
+		if admitted[lane] != nil && lane >= Urgent {
+			return admitted[lane]
+		}
+	}
+	if admitted == [len(admitted)]*request{} {
+		return nil
+	}
+	for lane := q.turn; ; lane = (lane + 1) % Urgent {
+		if r := q.chooseLocked(lane, admitted[lane]); r != nil {
+			return r
+		}
+	}
+}
+
+// admittedLocked returns a request of lane that the pace admits, or nil.
+//
+// If the oldest has too little time left, the newest may still have enough. One is always sent, so
+// that an old estimate cannot keep a healthy server idle. The others wait rather than fail, because
+// callers that retry at once would add to the load on the CPU.
+func (q *queue) admittedLocked(lane Lane, taken int) *request {
+	for queued := q.lanes[lane]; len(queued) > 0; queued = q.lanes[lane] {
+		switch oldest, newest := queued[0], queued[len(queued)-1]; {
+		case !oldest.isWantedLocked():
+			oldest.dropLocked()
+		case oldest.isUrgent() || q.pace.admits(oldest, taken):
+			return oldest
+		case !oldest.Deadline.IsZero() && time.Since(oldest.Deadline) > deadlineGrace:
+			oldest.finishLocked(Result{Err: ErrBehind})
+		case q.pace.inFlight+taken == 0 || q.pace.admits(newest, taken):
+			return newest
+		default:
+			return nil
+		}
+	}
+	return nil
+}
+
+// chooseLocked returns the request of lane that uses its turn, or nil. That is r, the admitted one,
+// unless it is nil or a ballot. Then the newest requests are considered whose replies would be in
+// time, and the ballot that the most other servers have been sent is preferred.
+func (q *queue) chooseLocked(lane Lane, r *request) *request {
+	if q.pace.state != behind || r != nil && r.Sent == nil {
+		return r
+	}
+	queued := q.lanes[lane]
+	for _, other := range slices.Backward(queued[max(0, len(queued)-maxBatch):]) {
+		isBetter := r == nil || other.sentTo() > r.sentTo()
+		if isBetter && other.isWantedLocked() && q.pace.repliesBy(other.Deadline) {
+			r = other
+		}
+	}
+	return r
+}
