@@ -36,6 +36,9 @@ const (
 	maxDoublings  = 4
 	doublingsLast = 30 * time.Second
 
+	// The limit is not lifted until such a plateau has held for this many round trips.
+	trialTrips = 6
+
 	// A limit is lifted if no ordinary request has tested it for this long.
 	limitLifetime = 2 * time.Second
 
@@ -121,6 +124,7 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 	switch recent := p.recent(); {
 	case p.level != period{} && p.plateau > 0 && recent.latency() > p.plateau*6/5:
 		p.setLevel(recent)
+	case p.level != period{} && time.Since(p.levelSince) < trialTrips*p.plateau:
 	case recent.latency()+time.Duration(queued)*recent.cost() <= p.slowAfter():
 		p.onCaughtUp()
 	case p.latency() > p.slowAfter() && p.level == period{}:
@@ -155,7 +159,7 @@ func (p *pace) followLevel() {
 	case !recent.isLevelWith(p.level):
 		p.setLevel(recent)
 	case p.plateau == 0 && time.Since(p.levelSince) > plateauTrips*recent.latency()<<p.doublings:
-		p.plateau = recent.latency()
+		p.plateau, p.levelSince = recent.latency(), time.Now()
 		p.doublings = min(p.doublings+1, maxDoublings)
 	}
 }
