@@ -215,13 +215,15 @@ func (f *flight) endRoundTrip(r Result, wait *ReplicaWait) {
 	d := f.direct()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch q := f.queue; {
-	case f.lost || isConnFailure(err) && isTimeout(err):
+	if f.lost || isConnFailure(err) && isTimeout(err) {
+		return
+	}
+	q := f.queue
+	q.pace.resume()
+	switch {
 	case tooFew: // the wait for a missing replica is no backlog
 		q.pace.onCaughtUp()
-	case IsUnanswered(err) || wrongServer(err):
-		q.pace.resume()
-	case f.ordinary > 0:
+	case f.ordinary > 0 && !IsUnanswered(err) && !wrongServer(err):
 		waited := time.Duration(f.ordinary) * max(time.Since(f.sent), 1)
 		served := f.ordinary * (f.load - f.overtakenLocked())
 		answered := period{requests: f.ordinary, waited: waited, served: served}

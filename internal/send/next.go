@@ -60,7 +60,7 @@ func (q *queue) admittedLocked(lane Lane, taken int) *request {
 // unless it is nil or a ballot. Then the newest requests are considered whose replies would be in
 // time, and the ballot that the most other servers have been sent is preferred.
 func (q *queue) chooseLocked(lane Lane, r *request) *request {
-	if q.pace.state != behind || r != nil && r.Sent == nil {
+	if !q.pace.behind || r != nil && r.Sent == nil {
 		return r
 	}
 	queued := q.lanes[lane]

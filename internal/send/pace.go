@@ -20,6 +20,8 @@ import (
 // ends if the latency follows. It does not raise the base, or the clients of an overloaded server
 // would get used to each other's backlog.
 //
+// While replies have stopped, only a few requests are sent. A pause alone sets no limit afterwards.
+//
 // Urgent requests are neither held back nor counted: their number follows that of the grants.
 
 const (
@@ -49,18 +51,11 @@ const (
 // ErrBehind is the error of a command that was held back until after its Deadline.
 var ErrBehind = NotSent(errors.New("not sent, because Redis is too slow to reply in time"))
 
-type paceState int
-
-const (
-	keepingUp paceState = iota // there is no limit
-	behind                     // until replies would be prompt without the limit
-	stalled                    // replies have stopped; it is behind when they resume
-)
-
 // A pace limits a queue's ordinary requests in flight. The zero value has no limit.
 type pace struct {
 	inFlight int
-	state    paceState
+	behind   bool          // there is a limit, until replies would be prompt without it
+	stalled  bool          // replies have stopped, which says nothing about the server's speed
 	base     time.Duration // the least latency, or 0 if unknown
 	plateau  time.Duration // a higher one that is taken for distance, or 0
 
@@ -111,7 +106,6 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 	}
 	p.answered = sent
 	p.base = min(p.base, r.latency())
-	p.resume()
 	if p.startsPeriod(sent) {
 		p.followLevel()
 		p.previous, p.current = p.current, period{}
@@ -142,13 +136,13 @@ func (p *pace) startsPeriod(sent time.Time) bool {
 // may grow slowly.
 func (p *pace) onSlow(recent period) {
 	if p.plateau == 0 && p.current.isLevelWith(p.previous) {
-		p.state, p.plateau = keepingUp, recent.latency()
+		p.behind, p.plateau = false, recent.latency()
 		return
 	}
 	if time.Since(p.levelSince) > doublingsLast {
 		p.doublings = 0
 	}
-	p.state = behind
+	p.behind = true
 	p.setLevel(recent)
 }
 
@@ -170,11 +164,11 @@ func (p *pace) setLevel(level period) {
 }
 
 // onCaughtUp lifts the limit.
-func (p *pace) onCaughtUp() { p.state, p.level = keepingUp, period{} }
+func (p *pace) onCaughtUp() { p.behind, p.level = false, period{} }
 
 // onIdle lifts an old limit. No ordinary request may be queued.
 func (p *pace) onIdle() {
-	if p.state != keepingUp && p.inFlight == 0 && time.Since(p.periodStart) > limitLifetime {
+	if p.behind && p.inFlight == 0 && time.Since(p.periodStart) > limitLifetime {
 		p.onCaughtUp()
 	}
 }
@@ -182,22 +176,21 @@ func (p *pace) onIdle() {
 // onOverdue records that a request has had no reply for too long.
 func (p *pace) onOverdue(sent time.Time) {
 	if p.base > 0 && time.Since(sent) > p.slowAfter() && !p.answered.After(sent) {
-		p.state = stalled
+		p.stalled = true
 	}
 }
 
 // resume ends a stall, because a flight has had a reply or lost its connection.
-func (p *pace) resume() {
-	if p.state == stalled {
-		p.state = behind
-	}
-}
+func (p *pace) resume() { p.stalled = false }
 
 // admits reports whether r may be sent, after taken others.
 func (p *pace) admits(r *request, taken int) bool {
 	n := p.inFlight + taken
-	if p.state != behind {
-		return p.state == keepingUp || n < softLimit
+	if p.stalled {
+		return n < softLimit
+	}
+	if !p.behind {
+		return true
 	}
 	cost := min(p.recent().cost(), maxSlowdown*min(p.current.cost(), p.previous.cost()))
 	target := p.slowAfter()

@@ -79,7 +79,7 @@ func (q *queue) submitLocked(r *request, delay time.Duration) {
 
 // maySkipLocked reports whether r need not queue.
 func (q *queue) maySkipLocked(r *request) bool {
-	inOrder := r.pipeline != nil || q.pace.state != keepingUp
+	inOrder := r.pipeline != nil || q.pace.behind || q.pace.stalled
 	if r.Bulk || r.ReplicaWait != nil || inOrder && q.callersLocked() > 0 {
 		return false
 	}

@@ -58,33 +58,43 @@ func TestPromiseAnOverloadedServerKeepsServing(t *testing.T) {
 	})
 }
 
-// A pause meets a quiet client, which later has a burst of calls with little time.
-func TestAnOldPauseDoesNotLimitABurst(t *testing.T) {
+// Slow replies meet a quiet client, which then has a burst of calls with little time.
+func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	const ms = time.Millisecond
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.SetDelay(20 * ms)
-		k := warlock.NewKeyed(s.Client(), locktest.Prefix, serviceTTL, silently)
-		burst := func(deadline time.Duration) {
-			var calls sync.WaitGroup
-			for i := range 300 {
-				calls.Go(func() {
-					if err := k.Do(deadlineIn(t, deadline), fmt.Sprint(i), noWork); err != nil {
-						t.Error(err)
-					}
-				})
+	for name, c := range map[string]struct {
+		pauses []time.Duration
+		quiet  time.Duration
+	}{
+		"a pause":           {pauses: []time.Duration{time.Second}},
+		"a growing backlog": {pauses: []time.Duration{500 * ms, time.Second}, quiet: 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetDelay(20 * ms)
+				k := warlock.NewKeyed(s.Client(), locktest.Prefix, serviceTTL, silently)
+				lockInABurst(t, k, time.Minute) // connects
+				for _, pause := range append(make([]time.Duration, 4), c.pauses...) {
+					s.Link.Freeze()
+					time.AfterFunc(pause, s.Link.Thaw)
+					mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
+				}
+				time.Sleep(c.quiet)
+				lockInABurst(t, k, 250*ms)
+			})
+		})
+	}
+}
+
+func lockInABurst(t *testing.T, k *warlock.Keyed, timeout time.Duration) {
+	var calls sync.WaitGroup
+	for i := range 300 {
+		calls.Go(func() {
+			if err := k.Do(deadlineIn(t, timeout), fmt.Sprint(i), noWork); err != nil {
+				t.Error(err)
 			}
-			calls.Wait()
-		}
-		burst(time.Minute) // connects
-		for range 4 {
-			mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
-		}
-		s.Link.Freeze()
-		time.AfterFunc(time.Second, s.Link.Thaw)
-		mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
-		time.Sleep(3 * time.Second)
-		burst(250 * ms)
-	})
+		})
+	}
+	calls.Wait()
 }
 
 // forWays runs test for each way to lock, on clients that have locked before.
