@@ -120,6 +120,15 @@ func (l *Lock) awaitClock(ctx context.Context, ttl time.Duration) error {
 	if l.quorum.clock.numKnown() >= l.quorum.majority {
 		return nil
 	}
+	select { // one call at a time, or each would wait for a frozen server in turn
+	case l.quorum.readingClocks <- struct{}{}:
+		defer func() { <-l.quorum.readingClocks }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if l.quorum.clock.numKnown() >= l.quorum.majority {
+		return nil
+	}
 	var failures []reply
 	began := time.Now()
 	for _, s := range l.quorum.servers {

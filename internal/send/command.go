@@ -35,7 +35,7 @@ const (
 )
 
 // A Lane decides which commands wait if not all can be sent. The first three are called ordinary.
-// They take turns, so that none can starve another.
+// They take turns, so that none waits for the backlog of another.
 type Lane int8
 
 const (

@@ -109,6 +109,7 @@ func (d *direct) submitAll(requests []*request) {
 		if !r.finished {
 			r.grouped = true
 			q := d.queueLocked(r)
+			q.pace.onArrival(q.ordinaryLocked())
 			q.pushLocked(r)
 			q.due = true
 		}

@@ -219,7 +219,7 @@ func (f *flight) endRoundTrip(r Result, wait *ReplicaWait) {
 		return
 	}
 	q := f.queue
-	q.pace.resume()
+	q.pace.resume(q.ordinaryLocked())
 	switch {
 	case tooFew: // the wait for a missing replica is no backlog
 		q.pace.onCaughtUp()

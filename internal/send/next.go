@@ -13,8 +13,8 @@ const deadlineGrace = 100 * time.Millisecond
 // nextLocked returns the next request to send, or nil if there is none or the server is behind.
 // taken is how many ordinary requests are about to be sent.
 //
-// If the pace admits any ordinary request, the lane whose turn it is may send one in its place.
-// Requests with much time would otherwise keep the latency too high for the other lanes.
+// If the pace admits any ordinary request, the lane whose turn it is may send one in its place,
+// if its reply would be in time. Otherwise the lane with the most time would get every turn.
 func (q *queue) nextLocked(taken int) *request {
 	var admitted [renewal + 1]*request
 	for lane := renewal; lane >= 0; lane-- {

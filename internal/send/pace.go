@@ -20,7 +20,8 @@ import (
 // ends if the latency follows. It does not raise the base, or the clients of an overloaded server
 // would get used to each other's backlog.
 //
-// While replies have stopped, only a few requests are sent. A pause alone sets no limit afterwards.
+// While replies have stopped, only a few requests are sent. That says nothing about the server's
+// speed, so it is behind afterwards only if requests have piled up.
 //
 // Urgent requests are neither held back nor counted: their number follows that of the grants.
 
@@ -43,9 +44,6 @@ const (
 
 	// A limit is lifted if no ordinary request has tested it for this long.
 	limitLifetime = 2 * time.Second
-
-	// After a pause, a request is taken to cost at most this many times what it did before.
-	maxSlowdown = 2
 )
 
 // ErrBehind is the error of a command that was held back until after its Deadline.
@@ -55,15 +53,17 @@ var ErrBehind = NotSent(errors.New("not sent, because Redis is too slow to reply
 type pace struct {
 	inFlight int
 	behind   bool          // there is a limit, until replies would be prompt without it
-	stalled  bool          // replies have stopped, which says nothing about the server's speed
 	base     time.Duration // the least latency, or 0 if unknown
 	plateau  time.Duration // a higher one that is taken for distance, or 0
 
-	answered          time.Time // when the request with the latest reply was sent
+	stalledAt time.Time // when replies were found to have stopped; zero if they have not
+	answered  time.Time // when the request with the latest reply was sent
+
 	periodStart       time.Time
+	periodSize        int // how many requests were in flight then
 	current, previous period
 
-	level      period // where the latency has been since levelSince; zero until the limit has acted
+	level      period // where the latency has been since levelSince; zero until the server is slow
 	levelSince time.Time
 	doublings  int // of plateauTrips
 }
@@ -106,10 +106,10 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 	}
 	p.answered = sent
 	p.base = min(p.base, r.latency())
-	if p.startsPeriod(sent) {
+	if p.periodIsOver() {
 		p.followLevel()
 		p.previous, p.current = p.current, period{}
-		p.periodStart = time.Now()
+		p.periodStart, p.periodSize = time.Now(), p.inFlight
 	}
 	p.current = p.current.plus(r)
 	if p.latency() < p.plateau/2 {
@@ -118,7 +118,7 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 	switch recent := p.recent(); {
 	case p.level != period{} && p.plateau > 0 && recent.latency() > p.plateau*6/5:
 		p.setLevel(recent)
-	case p.level != period{} && time.Since(p.levelSince) < trialTrips*p.plateau:
+	case p.level != period{} && time.Since(p.levelSince) < trialTrips*p.plateau: // still a guess
 	case recent.latency()+time.Duration(queued)*recent.cost() <= p.slowAfter():
 		p.onCaughtUp()
 	case p.latency() > p.slowAfter() && p.level == period{}:
@@ -126,10 +126,12 @@ func (p *pace) onReply(sent time.Time, r period, queued int) {
 	}
 }
 
-// startsPeriod reports whether the reply to a request that was sent then starts a period. The
-// first reply after a pause does, so that a pause makes only one period slow.
-func (p *pace) startsPeriod(sent time.Time) bool {
-	return !sent.Before(p.periodStart) || time.Since(p.periodStart) > 2*p.current.latency()+slowSlack
+// periodIsOver reports whether the next reply starts a period. That is so once the period has as
+// many replies as requests were in flight at its start, or after a pause, which thus makes only one
+// period slow.
+func (p *pace) periodIsOver() bool {
+	return p.current.requests >= p.periodSize ||
+		time.Since(p.periodStart) > 2*p.recent().latency()+slowSlack
 }
 
 // onSlow decides why two periods were slow. One plateau cannot follow another, because a backlog
@@ -166,38 +168,45 @@ func (p *pace) setLevel(level period) {
 // onCaughtUp lifts the limit.
 func (p *pace) onCaughtUp() { p.behind, p.level = false, period{} }
 
-// onIdle lifts an old limit. No ordinary request may be queued.
-func (p *pace) onIdle() {
-	if p.behind && p.inFlight == 0 && time.Since(p.periodStart) > limitLifetime {
+// onArrival lifts an old limit before a new request is considered. queued is as for onReply.
+func (p *pace) onArrival(queued int) {
+	if p.behind && p.inFlight+queued == 0 && time.Since(p.periodStart) > limitLifetime {
 		p.onCaughtUp()
 	}
 }
 
 // onOverdue records that a request has had no reply for too long.
 func (p *pace) onOverdue(sent time.Time) {
-	if p.base > 0 && time.Since(sent) > p.slowAfter() && !p.answered.After(sent) {
-		p.stalled = true
+	if p.base > 0 && time.Since(sent) > p.slowAfter() && !p.answered.After(sent) && !p.isStalled() {
+		p.stalledAt = time.Now()
 	}
 }
 
-// resume ends a stall, because a flight has had a reply or lost its connection.
-func (p *pace) resume() { p.stalled = false }
+func (p *pace) isStalled() bool { return !p.stalledAt.IsZero() }
+
+// resume ends a stall, because a flight has had a reply or lost its connection. queued is as for
+// onReply. If the stall was very short, it was the process that had paused.
+func (p *pace) resume(queued int) {
+	if p.isStalled() && queued > softLimit && time.Since(p.stalledAt) > slowSlack {
+		p.behind = true
+	}
+	p.stalledAt = time.Time{}
+}
 
 // admits reports whether r may be sent, after taken others.
 func (p *pace) admits(r *request, taken int) bool {
 	n := p.inFlight + taken
-	if p.stalled {
+	if p.isStalled() {
 		return n < softLimit
 	}
 	if !p.behind {
 		return true
 	}
-	cost := min(p.recent().cost(), maxSlowdown*min(p.current.cost(), p.previous.cost()))
 	target := p.slowAfter()
-	if r.Lane != RepeatedRelease { // those must not add to the backlog
+	if r.Lane != RepeatedRelease { // repeated releases must not add to the backlog
 		target = max(target, min(timeLeft(r.Deadline)/2, targetLatency))
 	}
-	return p.repliesBy(r.Deadline) && time.Duration(n)*cost <= target
+	return p.repliesBy(r.Deadline) && time.Duration(n)*p.recent().cost() <= target
 }
 
 // repliesBy reports whether a request that is sent now should get its reply by deadline.

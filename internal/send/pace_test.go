@@ -115,7 +115,7 @@ func (m *model) book(commands int) time.Duration {
 func (m *model) pause(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.freeAt = time.Now().Add(d)
+	m.freeAt = time.Now().Add(max(0, time.Until(m.freeAt)) + d)
 }
 
 // move replaces the server with an infinitely fast one.
@@ -197,6 +197,38 @@ func TestPaceUnderALastingOverload(t *testing.T) {
 	}
 }
 
+// The requests that have piled up during a pause must not all be sent when it ends.
+func TestPaceAfterAPauseInAnOverload(t *testing.T) {
+	const seconds = 3
+	for _, name := range []string{"usual", "one client", "distant"} {
+		modelShapes[name].run(t, name, func(t *testing.T, m *model) {
+			m.pause(2 * time.Second)
+			m.offer(3*usualRate, 2*time.Second)
+			served, _ := m.offer(3*usualRate, seconds*time.Second)()
+			if served < seconds*capacity*80/100 {
+				t.Errorf("%d calls were served, of a capacity of %d", served, seconds*capacity)
+			}
+		})
+	}
+}
+
+// The limit keeps the latency level, so a client tries sending more. Replies must stay in time.
+func TestPaceSurvivesAWrongGuess(t *testing.T) {
+	for clients := 2; clients <= 5; clients++ {
+		s := modelShape{clients: clients, deadline: time.Second, roundTrip: ms}
+		s.run(t, fmt.Sprint(clients), func(t *testing.T, m *model) {
+			defer m.calls.Wait()
+			m.offer(2*usualRate, 3*time.Second)
+			for range 100 {
+				m.offer(2*usualRate, 100*ms)
+				if backlog := m.book(0); backlog > s.deadline*3/4 {
+					t.Fatalf("the backlog is %v", backlog)
+				}
+			}
+		})
+	}
+}
+
 // The server moves away, so far that deadlines leave little to spare.
 func TestPaceTellsDistanceFromOverload(t *testing.T) {
 	jitters := map[time.Duration]time.Duration{10 * ms: 60 * ms, 40 * ms: 20 * ms, 150 * ms: 15 * ms}
@@ -218,7 +250,7 @@ func TestPaceTellsDistanceFromOverload(t *testing.T) {
 }
 
 // Calls with plenty of time keep the latency at a second, which is more than half of the waiter's.
-func TestPaceLetsAWaiterGoFirst(t *testing.T) {
+func TestPaceGivesAWaiterItsTurn(t *testing.T) {
 	s := modelShape{clients: 1, deadline: time.Minute, roundTrip: ms}
 	s.run(t, "short deadline", func(t *testing.T, m *model) {
 		wait := m.offer(3*usualRate, 4*time.Second)
@@ -290,7 +322,7 @@ func TestPaceRemembersDistanceAfterAPause(t *testing.T) {
 	s.run(t, "150ms", func(t *testing.T, m *model) {
 		m.move(150*ms, 0)
 		for range 5 {
-			m.offer(usualRate, time.Second)
+			m.offer(usualRate, 2*time.Second)
 			m.pause(time.Second)
 			m.wantServed(t, 4*time.Second)
 		}

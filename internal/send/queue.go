@@ -62,9 +62,7 @@ func (q *queue) lenLocked() int { return q.callersLocked() + len(q.lanes[renewal
 
 // submitLocked sends the new request r at once, or queues it for at most delay and the limits.
 func (q *queue) submitLocked(r *request, delay time.Duration) {
-	if !r.isUrgent() && q.ordinaryLocked() == 0 {
-		q.pace.onIdle()
-	}
+	q.pace.onArrival(q.ordinaryLocked())
 	if q.maySkipLocked(r) {
 		q.startLocked(newSingleFlight(r))
 	} else {
@@ -79,7 +77,7 @@ func (q *queue) submitLocked(r *request, delay time.Duration) {
 
 // maySkipLocked reports whether r need not queue.
 func (q *queue) maySkipLocked(r *request) bool {
-	inOrder := r.pipeline != nil || q.pace.behind || q.pace.stalled
+	inOrder := r.pipeline != nil || q.pace.behind || q.pace.isStalled()
 	if r.Bulk || r.ReplicaWait != nil || inOrder && q.callersLocked() > 0 {
 		return false
 	}

@@ -110,7 +110,7 @@ func (f *flight) loseLocked() (again []*request) {
 	f.lost = true
 	f.countLocked(-1)
 	f.queue.node.connections.lost++
-	f.queue.pace.resume()
+	f.queue.pace.resume(f.queue.ordinaryLocked())
 	for _, r := range f.requests {
 		if r.flight == f && len(r.lostFlights) < maxLosses {
 			r.lostFlights = append(r.lostFlights, f)

@@ -61,35 +61,48 @@ func TestPromiseAnOverloadedServerKeepsServing(t *testing.T) {
 // Slow replies meet a quiet client, which then has a burst of calls with little time.
 func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	const ms = time.Millisecond
+	growing := []time.Duration{500 * ms, time.Second}
 	for name, c := range map[string]struct {
 		pauses []time.Duration
 		quiet  time.Duration
+		burst  func(context.Context, *testing.T, *warlock.Keyed)
 	}{
-		"a pause":           {pauses: []time.Duration{time.Second}},
-		"a growing backlog": {pauses: []time.Duration{500 * ms, time.Second}, quiet: 3 * time.Second},
+		"a pause":   {pauses: []time.Duration{time.Second}, burst: lockInABurst},
+		"a backlog": {pauses: growing, quiet: 3 * time.Second, burst: lockInABurst},
+		"DoAll":     {pauses: growing, quiet: 3 * time.Second, burst: lockAtOnce},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Link.SetDelay(20 * ms)
 				k := warlock.NewKeyed(s.Client(), locktest.Prefix, serviceTTL, silently)
-				lockInABurst(t, k, time.Minute) // connects
+				c.burst(t.Context(), t, k) // connects
 				for _, pause := range append(make([]time.Duration, 4), c.pauses...) {
 					s.Link.Freeze()
 					time.AfterFunc(pause, s.Link.Thaw)
 					mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
 				}
 				time.Sleep(c.quiet)
-				lockInABurst(t, k, 250*ms)
+				c.burst(deadlineIn(t, 250*ms), t, k)
 			})
 		})
 	}
 }
 
-func lockInABurst(t *testing.T, k *warlock.Keyed, timeout time.Duration) {
+const burstSize = 300
+
+func lockAtOnce(ctx context.Context, t *testing.T, k *warlock.Keyed) {
+	var ids []string
+	for i := range burstSize {
+		ids = append(ids, fmt.Sprint(i))
+	}
+	mustMatch(t, k.DoAll(ctx, ids, noWork), nil)
+}
+
+func lockInABurst(ctx context.Context, t *testing.T, k *warlock.Keyed) {
 	var calls sync.WaitGroup
-	for i := range 300 {
+	for i := range burstSize {
 		calls.Go(func() {
-			if err := k.Do(deadlineIn(t, timeout), fmt.Sprint(i), noWork); err != nil {
+			if err := k.Do(ctx, fmt.Sprint(i), noWork); err != nil {
 				t.Error(err)
 			}
 		})

@@ -79,10 +79,10 @@ func TestMaxWaitLeavesAFirstTryTimeForAMinority(t *testing.T) {
 	}
 }
 
-// A try that begins during the process's first lock has time for a frozen server too.
-func TestMaxWaitLeavesASecondTryTimeForAMinority(t *testing.T) {
+// Tries that begin during the process's first lock have time for a frozen server too.
+func TestMaxWaitLeavesLaterTriesTimeForAMinority(t *testing.T) {
 	for frozen := range 3 {
-		for _, delay := range []time.Duration{ms, 10 * ms, 300 * ms, 900 * ms} {
+		for _, delay := range []time.Duration{0, ms, 10 * ms, 300 * ms, 900 * ms} {
 			inBubble(t, func(t *testing.T, s servers) {
 				p := s.process()
 				for _, link := range p.links {
@@ -90,7 +90,7 @@ func TestMaxWaitLeavesASecondTryTimeForAMinority(t *testing.T) {
 				}
 				p.links[frozen].Freeze()
 				var tries sync.WaitGroup
-				for _, key := range []string{"first", "second"} {
+				for _, key := range []string{"a", "b", "c", "d", "e", "f"} {
 					m := warlock.NewQuorumMutex(p.clients, key, time.Minute, warlock.WithMaxWait(ms))
 					tries.Go(func() {
 						if locked, err := m.TryLockContext(t.Context()); !locked {
