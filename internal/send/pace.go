@@ -170,8 +170,10 @@ func (p *pace) onCaughtUp() { p.behind, p.level = false, period{} }
 
 // onArrival lifts an old limit before a new request is considered. queued is as for onReply.
 func (p *pace) onArrival(queued int) {
-	if p.behind && p.inFlight+queued == 0 && time.Since(p.periodStart) > limitLifetime {
+	isLimited := p.behind || p.isStalled()
+	if isLimited && p.inFlight+queued == 0 && time.Since(p.periodStart) > limitLifetime {
 		p.onCaughtUp()
+		p.stalledAt = time.Time{}
 	}
 }
 
