@@ -324,7 +324,7 @@ func TestPaceRemembersDistanceAfterAPause(t *testing.T) {
 		for range 5 {
 			m.offer(usualRate, 2*time.Second)
 			m.pause(time.Second)
-			m.wantServed(t, 4*time.Second)
+			m.wantServed(t, 2*time.Second)
 		}
 	})
 }
