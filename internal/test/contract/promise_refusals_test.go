@@ -180,6 +180,7 @@ func TestPromiseReaderIsNotRefusedByAnOlderCheck(t *testing.T) {
 		if rw.TryRLock() {
 			t.Fatal("TryRLock passed a waiting writer")
 		}
+		s.WaitIdle() // the check has started the subscriber, whose probe needs the connection
 		link.SetDelay(tryTrip / 2)
 		first := make(chan bool, 1)
 		go func() { first <- rw.TryRLock() }()
