@@ -8,26 +8,24 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// A Table retains about maxIdle IDs, however many are reused.
+// A Table retains maxIdle IDs, however many are reused.
 func TestIdleLeasesOfATableAreLimited(t *testing.T) {
 	redistest.SkipUnlessLong(t)
 	redistest.OnMiniredis(t, func(t *testing.T, s *redistest.Server) {
 		table := newTable(s.Client(), time.Minute, time.Hour)
-		ids := make([]string, maxIdle+1000)
-		for i := range ids {
-			ids[i] = fmt.Sprint(i)
-		}
-		many := maxIdle * 9 / 10 // concurrent evictions may overshoot
-		for range 3 {            // the second use activates the subscriber
-			unlock, err := table.LockAll(t.Context(), ids...)
-			if err != nil {
-				t.Fatal(err)
+		// One ID at a time, because concurrent evictions are not exact.
+		for i := range maxIdle + 100 {
+			for range 2 { // the second use is retained, once the subscriber is active
+				unlock, err := table.LockAll(t.Context(), fmt.Sprint(i))
+				if err != nil {
+					t.Fatal(err)
+				}
+				unlock()
+				s.WaitIdle()
 			}
-			unlock()
-			s.WaitIdle()
 		}
-		if n := table.template.IdleCount(); n < many || n > maxIdle+16 {
-			t.Errorf("%d leases are idle, want about %d", n, maxIdle)
+		if n := table.template.IdleCount(); n != maxIdle {
+			t.Errorf("%d leases are idle, want %d", n, maxIdle)
 		}
 		redistest.Eventually(t, func() bool { return table.Len() == 0 }, "the others are released")
 		if err := table.Yield(t.Context()); err != nil {

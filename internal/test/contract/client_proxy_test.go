@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -32,6 +33,33 @@ func startSharded(t *testing.T, s *redistest.Server) *shardedServer {
 	}
 	p.Route = func(key string) int { return int(crc32.ChecksumIEEE([]byte(key)) % 3) }
 	return p
+}
+
+// idsOnEachServer returns n IDs of a Keyed with locktest.Prefix for each of the servers.
+func (p *shardedServer) idsOnEachServer(n int) (ids []string) {
+	found := make([]int, len(p.servers))
+	for i := 0; len(ids) < n*len(p.servers); i++ {
+		id := strconv.Itoa(i)
+		if server := p.Route(locktest.Prefix + id); found[server] < n {
+			found[server]++
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// loadEverywhere is a pipeline hook that gives all servers each script that is sent by its source.
+func (p *shardedServer) loadEverywhere(
+	ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
+) error {
+	for _, cmd := range cmds {
+		if cmd.Name() == "eval" {
+			for _, s := range p.servers {
+				s.Do("SCRIPT", "LOAD", cmd.Args()[1])
+			}
+		}
+	}
+	return next(ctx, cmds)
 }
 
 // assertPlaced fails the test if a server has a lock that the proxy routes to another.
@@ -63,8 +91,10 @@ func TestPromiseOneHolderBehindAProxy(t *testing.T) {
 func TestBatchesBehindAProxy(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		const ttl, calls = 3 * time.Second, 40
-		p, ids := startSharded(t, s), numberedIDs(30)
-		client := p.Client(s)
+		p := startSharded(t, s)
+		// Any ID may come first in a batch, so the servers must be alike in their IDs and scripts.
+		client, ids := p.Client(s), p.idsOnEachServer(10)
+		client.AddHook(redistest.Hook{Pipeline: p.loadEverywhere})
 		k, trips := warlock.NewKeyed(client, locktest.Prefix, ttl), locktest.CountTrips(client)
 		for range 3 {
 			err := k.DoAll(t.Context(), ids, func(context.Context) error {

@@ -134,26 +134,34 @@ func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
 // because miniredis would keep its keys on the same heap.
 func TestPromiseUsedIDsLeakNoMemory(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		const n = 1000
-		k, ids := locktest.NewKeyed(s, locktest.LongTTL), numberedIDs(n+10)
-		heapAfter := func(ids []string) uint64 {
-			for _, id := range ids {
+		const rounds, n = 6, 500
+		k, ids := locktest.NewKeyed(s, locktest.LongTTL), numberedIDs(rounds*n)
+		// A leak shows in every round. The runtime's structures and bounded caches grow only in some.
+		var growth []int64
+		for round := range slices.Chunk(ids, n) {
+			before := liveHeap()
+			for _, id := range round {
 				k.Lock(id)
 				k.Unlock(id)
 			}
-			var m runtime.MemStats
-			runtime.GC()
-			runtime.GC() // empties sync.Pools
-			runtime.ReadMemStats(&m)
-			return m.HeapAlloc
+			s.WaitIdle()
+			growth = append(growth, liveHeap()-before)
 		}
-		before := heapAfter(ids[n:])
-		if after := heapAfter(ids[:n]); after > before+n*64 { // a key alone takes that much
-			t.Errorf("the heap grew by %d bytes over %d IDs", after-before, n)
+		if slices.Min(growth) >= n*32 { // a key alone takes more
+			t.Errorf("the heap grew by %d bytes in rounds of %d IDs", growth, n)
 		}
 		runtime.KeepAlive(ids)
 		locktest.AssertUnused(t, k)
 	})
+}
+
+// liveHeap returns the size of the reachable objects.
+func liveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties sync.Pools
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
 }
 
 // Expired Locks log nothing and are garbage collected while the client stays in use.
