@@ -1,6 +1,5 @@
 // Command repeats looks for tests of the library that fail by chance. Virtual time does not order
-// what happens at one instant, so it repeats the tests that have the most such ties: those of the
-// quorum, and those that thaw a link.
+// what happens at one instant, so it repeats the tests while it stalls goroutines at random.
 //
 // Usage:
 //
@@ -30,7 +29,7 @@ const library = "github.com/warlock-go/warlock"
 
 var (
 	budget  = flag.Duration("for", 5*time.Minute, "start no test after this time, including builds")
-	only    = flag.String("run", "", "only the selected tests whose names match this `regexp`")
+	only    = flag.String("run", "", "only the tests whose names match this `regexp`")
 	verbose = flag.Bool("v", false, "print the number of runs of each test")
 )
 
@@ -58,19 +57,16 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tests, err := selectTests(ctx, root)
+	temp, err := os.MkdirTemp("", "repeats")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(temp)
+	tests, err := buildTests(ctx, root, temp)
 	if err != nil {
 		return err
 	}
 	tests = slices.DeleteFunc(tests, func(t *test) bool { return !pattern.MatchString(t.name) })
-	binaries, err := os.MkdirTemp("", "repeats")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(binaries)
-	if err := build(ctx, tests, binaries); err != nil {
-		return err
-	}
 	repeat(ctx, tests, end)
 	return errors.Join(report(os.Stdout, tests), context.Cause(ctx))
 }
@@ -99,8 +95,8 @@ func report(w io.Writer, tests []*test) error {
 		}
 		if t.failure != nil {
 			fmt.Fprintln(w, t.failure)
-			errs = append(errs, fmt.Errorf("%s failed in run %d; to replay, in the root module:\n\t%s",
-				t.name, t.runs, t.replayCommand()))
+			errs = append(errs, fmt.Errorf("%s of %s failed in run %d; to replay:\n\t%s",
+				t.name, t.pkg, t.runs, t.replayCommand()))
 		}
 	}
 	fmt.Fprintf(w, "%d runs of %d tests: %d tests failed, %d more did not run\n",

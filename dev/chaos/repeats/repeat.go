@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -37,24 +36,8 @@ type test struct {
 
 	runs    int
 	batches int
-	cpus    int // in the last batch
 	spent   time.Duration
 	failure error // with the output of the failed run
-}
-
-// build compiles each package of tests once, into dir.
-func build(ctx context.Context, tests []*test, dir string) error {
-	built := make(map[string]string)
-	for _, t := range tests {
-		if built[t.pkg] == "" {
-			built[t.pkg] = filepath.Join(dir, fmt.Sprintf("%d.test", len(built)))
-			if _, err := goCommand(ctx, t.dir, "test", "-c", "-o", built[t.pkg]); err != nil {
-				return err
-			}
-		}
-		t.binary = built[t.pkg]
-	}
-	return nil
 }
 
 // repeat runs batches, one per CPU, until end or until no test is left. It lets the last batches
@@ -83,11 +66,11 @@ func (t *test) runBatch(ctx context.Context) (again bool) {
 	if t.runs > 0 {
 		count += int(batchTime * time.Duration(t.runs) / t.spent)
 	}
-	t.cpus = cpuCounts[t.batches%len(cpuCounts)]
+	cpus := cpuCounts[t.batches%len(cpuCounts)]
 	t.batches++
 	cmd := exec.CommandContext(ctx, t.binary, "-test.v", "-test.failfast",
 		"-test.run=^"+t.name+"$", fmt.Sprint("-test.count=", count),
-		fmt.Sprint("-test.cpu=", t.cpus), fmt.Sprint("-test.timeout=", batchTimeout))
+		fmt.Sprint("-test.cpu=", cpus), fmt.Sprint("-test.timeout=", batchTimeout))
 	cmd.Dir = t.dir
 	cmd.Env = append(os.Environ(), serverVar+"="+t.server, longTests, freshJitter)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // or Ctrl-C would look like a failure
@@ -117,8 +100,7 @@ func (t *test) record(out string, err error) (again bool) {
 
 // replayCommand returns a command that is likely to make t fail again.
 func (t *test) replayCommand() string {
-	command := fmt.Sprintf("%s %s go test %s -run '^%s$' -cpu %d -count %d -failfast",
-		longTests, freshJitter, t.pkg, t.name, t.cpus, max(1000, 10*t.runs))
+	command := fmt.Sprintf("go run ./repeats -run '^%s$'", t.name)
 	if t.server != "" {
 		return fmt.Sprintf("%s='%s' %s", serverVar, t.server, command)
 	}

@@ -3,17 +3,16 @@ package main
 import (
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
 )
 
-// selectIn writes files to a new module, and returns its selected tests.
-func selectIn(t *testing.T, files map[string]string) []*test {
+// buildModule writes files to a new module, and builds its tests.
+func buildModule(t *testing.T, files map[string]string) []*test {
 	t.Helper()
-	module := fstest.MapFS{"go.mod": {Data: []byte("module m\n")}}
+	module := fstest.MapFS{"go.mod": {Data: []byte("module m\ngo 1.22\n")}}
 	for name, text := range files {
 		module[name] = &fstest.MapFile{Data: []byte("package p\n" + text)}
 	}
@@ -21,40 +20,27 @@ func selectIn(t *testing.T, files map[string]string) []*test {
 	if err := os.CopyFS(root, module); err != nil {
 		t.Fatal(err)
 	}
-	tests, err := selectTests(t.Context(), root)
+	tests, err := buildTests(t.Context(), root, t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	return tests
 }
 
-func TestSelection(t *testing.T) {
-	var got []string
-	for _, selected := range selectIn(t, map[string]string{
-		"internal/quorum/a_test.go": "func TestMain() {}; func TestAny() {}",
-		"a_test.go": `
-			func TestDirect() { link.Thaw() }
-			func TestIndirect() { r.helper() }
-			func TestFrozen() { link.Freeze(); recurse() } // no Thaw`,
-		"b_test.go": `
-			var table = []func(){s.Resume}
-			func (rig) helper() { table[0]() }
-			func recurse() { recurse() }`,
-	}) {
-		got = append(got, selected.pkg+" "+selected.name)
-	}
-	want := []string{". TestDirect", ". TestIndirect", "./internal/quorum TestAny"}
-	if !slices.Equal(got, want) {
-		t.Errorf("selected %q, want %q", got, want)
+func TestStallsPrecedeLocks(t *testing.T) {
+	const source = "\tq.node.mu.Lock()\n\tdefer q.node.mu.Unlock()\n\t// mu.Lock()\n"
+	if got, want := string(addStalls([]byte(source))), "stallAtRandom();"+source; got != want {
+		t.Errorf("addStalls = %q, want %q", got, want)
 	}
 }
 
 func TestFailuresSayHowToReplay(t *testing.T) {
 	t.Setenv(serverVar, "")
-	tests := selectIn(t, map[string]string{"internal/quorum/a_test.go": `
+	tests := buildModule(t, map[string]string{"a.go": "", "a_test.go": `
 		import ("os"; "runtime"; "testing")
 		func TestSkipped(t *testing.T) { t.Skip() }
 		func TestFlaky(t *testing.T) {
+			stallAtRandom() // compiles only with the overlay
 			if runtime.GOMAXPROCS(0) == 4 { t.Error("wrong order") }
 		}
 		func TestOnRedis(t *testing.T) {
@@ -63,9 +49,6 @@ func TestFailuresSayHowToReplay(t *testing.T) {
 				panic("crashed")
 			})
 		}`})
-	if err := build(t.Context(), tests, t.TempDir()); err != nil {
-		t.Fatal(err)
-	}
 	repeat(t.Context(), tests, time.Now().Add(time.Hour))
 	var out strings.Builder
 	err := report(&out, tests)
@@ -74,10 +57,8 @@ func TestFailuresSayHowToReplay(t *testing.T) {
 	}
 	for _, want := range []string{
 		"wrong order", "panic: crashed", "2 tests failed, 1 more did not run",
-		"\tWARLOCK_LONG_TESTS=1 WARLOCK_FRESH_JITTER=1 " +
-			"go test ./internal/quorum -run '^TestFlaky$' -cpu 4 -count ",
-		"\tWARLOCK_REDIS_SERVER='redis-server' WARLOCK_LONG_TESTS=1 WARLOCK_FRESH_JITTER=1 " +
-			"go test ./internal/quorum -run '^TestOnRedis$'",
+		"\tgo run ./repeats -run '^TestFlaky$'",
+		"\tWARLOCK_REDIS_SERVER='redis-server' go run ./repeats -run '^TestOnRedis$'",
 	} {
 		if got := out.String() + err.Error(); !strings.Contains(got, want) {
 			t.Errorf("the report lacks %q:\n%s", want, got)
