@@ -3,6 +3,7 @@ package contract_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -135,22 +136,22 @@ func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
 func TestPromiseUsedIDsLeakNoMemory(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
 		const rounds, n = 6, 500
-		k, ids := locktest.NewKeyed(s, locktest.LongTTL), numberedIDs(rounds*n)
+		k := locktest.NewKeyed(s, locktest.LongTTL)
 		// A leak shows in every round. The runtime's structures and bounded caches grow only in some.
 		var growth []int64
-		for round := range slices.Chunk(ids, n) {
+		for round := range rounds {
 			before := liveHeap()
-			for _, id := range round {
+			for i := range n {
+				id := fmt.Sprintf("%064d", round*n+i)
 				k.Lock(id)
 				k.Unlock(id)
 			}
 			s.WaitIdle()
 			growth = append(growth, liveHeap()-before)
 		}
-		if slices.Min(growth) >= n*32 { // a key alone takes more
+		if slices.Min(growth) >= n*32 { // a key or a lease ID alone takes more
 			t.Errorf("the heap grew by %d bytes in rounds of %d IDs", growth, n)
 		}
-		runtime.KeepAlive(ids)
 		locktest.AssertUnused(t, k)
 	})
 }
