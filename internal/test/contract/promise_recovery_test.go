@@ -62,6 +62,7 @@ func TestPromiseAnOverloadedServerKeepsServing(t *testing.T) {
 func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	const ms = time.Millisecond
 	growing := []time.Duration{500 * ms, time.Second}
+	outage := []time.Duration{time.Minute}
 	for name, c := range map[string]struct {
 		pauses []time.Duration
 		quiet  time.Duration
@@ -69,7 +70,7 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	}{
 		"a pause":   {pauses: []time.Duration{time.Second}, burst: lockInABurst},
 		"a backlog": {pauses: growing, quiet: 3 * time.Second, burst: lockInABurst},
-		"an outage": {pauses: []time.Duration{time.Minute}, quiet: 2 * time.Minute, burst: lockInABurst},
+		"an outage": {pauses: outage, quiet: 2 * time.Minute, burst: lockInABurst},
 		"DoAll":     {pauses: growing, quiet: 3 * time.Second, burst: lockAtOnce},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -80,13 +81,43 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 				for _, pause := range append(make([]time.Duration, 4), c.pauses...) {
 					s.Link.Freeze()
 					time.AfterFunc(pause, s.Link.Thaw)
-					_ = k.Do(deadlineIn(t, 2*time.Second), locktest.ID, noWork) // it fails in an outage
+					err := k.Do(deadlineIn(t, 2*time.Second), locktest.ID, noWork)
+					if pause < 2*time.Second {
+						mustMatch(t, err, nil)
+					}
 				}
 				time.Sleep(c.quiet)
 				c.burst(deadlineIn(t, 250*ms), t, k)
 			})
 		})
 	}
+}
+
+// Only a renewal has shown that replies have stopped. That holds back a burst too.
+func TestBurstWaitsWhileARenewalHangs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const ttl = 30 * time.Second
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, ttl, silently)
+		lockInABurst(t.Context(), t, k) // connects
+		k.Lock(locktest.ID)
+		s.Link.Freeze()
+		time.Sleep(ttl/3 + 2*time.Second)
+		trips := locktest.CountTrips(client)
+		var calls sync.WaitGroup
+		for i := range burstSize {
+			ctx := deadlineIn(t, 250*time.Millisecond)
+			calls.Go(func() { _ = k.Do(ctx, fmt.Sprint("new", i), noWork) })
+		}
+		time.Sleep(200 * time.Millisecond)
+		if n := trips.Load(); n != 4 {
+			t.Errorf("%d calls began %d round trips, want 4", burstSize, n)
+		}
+		calls.Wait()
+		s.Link.Thaw()
+		mustMatch(t, k.UnlockContext(t.Context(), locktest.ID), nil)
+	})
 }
 
 const burstSize = 300
