@@ -118,6 +118,24 @@ func TestBatchesBehindAProxy(t *testing.T) {
 	})
 }
 
+// A merged script goes to the server of its first lock, which may never have loaded it.
+func TestBatchesBehindAProxyLoadTheirScripts(t *testing.T) {
+	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+		p := startSharded(t, s)
+		k, ids := warlock.NewKeyed(p.Client(s), locktest.Prefix, time.Minute), p.idsOnEachServer(2)
+		for range 2 {
+			for range 20 { // enough for a merged attempt, although most of its locks are skipped
+				time.Sleep(time.Millisecond)
+				mustMatch(t, k.DoAll(deadlineIn(t, time.Second), ids, noWork), nil)
+			}
+			for _, s := range p.servers {
+				locktest.AssertOnlyFences(t, s)
+				s.Do("SCRIPT", "FLUSH")
+			}
+		}
+	})
+}
+
 // The proxy changes no result in the plain-use matrix. It has no pub/sub, so waiters poll and
 // log that, and no lock is retained.
 func TestPlainUseBehindAProxy(t *testing.T) {

@@ -135,34 +135,28 @@ func TestPromiseOutageLeaksNoGoroutines(t *testing.T) {
 // because miniredis would keep its keys on the same heap.
 func TestPromiseUsedIDsLeakNoMemory(t *testing.T) {
 	redistest.OnRedis(t, func(t *testing.T, s *redistest.Server) {
-		const rounds, n = 6, 500
+		const warmUp, n = 500, 2500
 		k := locktest.NewKeyed(s, locktest.LongTTL)
-		// A leak shows in every round. The runtime's structures and bounded caches grow only in some.
-		var growth []int64
-		for round := range rounds {
-			before := liveHeap()
-			for i := range n {
-				id := fmt.Sprintf("%064d", round*n+i)
+		heapAfter := func(first, count int) uint64 {
+			for i := range count {
+				id := fmt.Sprintf("%064d", first+i)
 				k.Lock(id)
 				k.Unlock(id)
 			}
 			s.WaitIdle()
-			growth = append(growth, liveHeap()-before)
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.GC() // empties sync.Pools
+			runtime.ReadMemStats(&m)
+			return m.HeapAlloc
 		}
-		if slices.Min(growth) >= n*32 { // a key or a lease ID alone takes more
-			t.Errorf("the heap grew by %d bytes in rounds of %d IDs", growth, n)
+		// A key alone takes more than the limit. The bounded lists of ended IDs take half of it.
+		before := heapAfter(0, warmUp)
+		if after := heapAfter(warmUp, n); after > before+n*64 {
+			t.Errorf("the heap grew by %d bytes over %d IDs", after-before, n)
 		}
 		locktest.AssertUnused(t, k)
 	})
-}
-
-// liveHeap returns the size of the reachable objects.
-func liveHeap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC() // empties sync.Pools
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
 }
 
 // Expired Locks log nothing and are garbage collected while the client stays in use.
