@@ -28,7 +28,7 @@ import (
 const library = "github.com/warlock-go/warlock"
 
 var (
-	budget  = flag.Duration("for", 5*time.Minute, "start no test after this time, including builds")
+	budget  = flag.Duration("for", 20*time.Minute, "start no test after this time, including builds")
 	only    = flag.String("run", "", "only the tests whose names match this `regexp`")
 	verbose = flag.Bool("v", false, "print the number of runs of each test")
 )
@@ -95,7 +95,8 @@ func report(w io.Writer, tests []*test) error {
 		}
 		if t.failure != nil {
 			fmt.Fprintln(w, t.failure)
-			errs = append(errs, fmt.Errorf("%s of %s failed in run %d; to replay:\n\t%s",
+			errs = append(errs, fmt.Errorf(
+				"%s of %s failed in run %d; to replay, in dev/chaos:\n\t%s",
 				t.name, t.pkg, t.runs, t.replayCommand()))
 		}
 	}

@@ -35,7 +35,7 @@ type test struct {
 	server string // value of serverVar
 
 	runs    int
-	batches int
+	turn    int // in cpuCounts
 	spent   time.Duration
 	failure error // with the output of the failed run
 }
@@ -45,6 +45,7 @@ type test struct {
 func repeat(ctx context.Context, tests []*test, end time.Time) {
 	q := new(queue)
 	for _, i := range rand.Perm(len(tests)) { // a short search may not reach every test
+		tests[i].turn = rand.N(len(cpuCounts)) // a slow test may run only once
 		q.push(tests[i])
 	}
 	var workers sync.WaitGroup
@@ -66,8 +67,8 @@ func (t *test) runBatch(ctx context.Context) (again bool) {
 	if t.runs > 0 {
 		count += int(batchTime * time.Duration(t.runs) / t.spent)
 	}
-	cpus := cpuCounts[t.batches%len(cpuCounts)]
-	t.batches++
+	cpus := cpuCounts[t.turn%len(cpuCounts)]
+	t.turn++
 	cmd := exec.CommandContext(ctx, t.binary, "-test.v", "-test.failfast",
 		"-test.run=^"+t.name+"$", fmt.Sprint("-test.count=", count),
 		fmt.Sprint("-test.cpu=", cpus), fmt.Sprint("-test.timeout=", batchTimeout))

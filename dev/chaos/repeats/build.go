@@ -35,7 +35,8 @@ func buildTests(ctx context.Context, root, temp string) ([]*test, error) {
 		}
 		server := os.Getenv(serverVar)
 		for name := range strings.FieldsSeq(string(names)) {
-			tests = append(tests, &test{name: name, pkg: pkg, dir: dir, binary: binary, server: server})
+			t := &test{name: name, pkg: pkg, dir: dir, binary: binary, server: server}
+			tests = append(tests, t)
 		}
 	}
 	return tests, nil
