@@ -42,7 +42,7 @@ const (
 	// The limit is not lifted until such a plateau has held for this many round trips.
 	trialTrips = 6
 
-	// A limit is lifted if no request has tested it for this long.
+	// A limit is lifted if no ordinary request has tested it for this long.
 	limitLifetime = 2 * time.Second
 )
 
@@ -57,7 +57,6 @@ type pace struct {
 	plateau  time.Duration // a higher one that is taken for distance, or 0
 
 	stalledAt time.Time // when replies were found to have stopped; zero if they have not
-	overdueAt time.Time // when a request, even an urgent one, was last seen to be overdue
 	answered  time.Time // when the request with the latest reply was sent
 
 	periodStart       time.Time
@@ -171,20 +170,15 @@ func (p *pace) onCaughtUp() { p.behind, p.level = false, period{} }
 
 // onArrival lifts an old limit before a new request is considered. queued is as for onReply.
 func (p *pace) onArrival(queued int) {
-	if p.inFlight+queued > 0 {
-		return
-	}
-	if p.behind && time.Since(p.periodStart) > limitLifetime {
+	isLimited := p.behind || p.isStalled()
+	if isLimited && p.inFlight+queued == 0 && time.Since(p.periodStart) > limitLifetime {
 		p.onCaughtUp()
-	}
-	if p.isStalled() && time.Since(p.overdueAt) > limitLifetime {
 		p.stalledAt = time.Time{}
 	}
 }
 
 // onOverdue records that a request has had no reply for too long.
 func (p *pace) onOverdue(sent time.Time) {
-	p.overdueAt = time.Now()
 	if p.base > 0 && time.Since(sent) > p.slowAfter() && !p.answered.After(sent) && !p.isStalled() {
 		p.stalledAt = time.Now()
 	}

@@ -93,33 +93,6 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	}
 }
 
-// Only a renewal has shown that replies have stopped. That holds back a burst too.
-func TestBurstWaitsWhileARenewalHangs(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		const ttl = 30 * time.Second
-		s.Link.SetDelay(time.Millisecond)
-		client := s.Client()
-		k := warlock.NewKeyed(client, locktest.Prefix, ttl, silently)
-		lockInABurst(t.Context(), t, k) // connects
-		k.Lock(locktest.ID)
-		s.Link.Freeze()
-		time.Sleep(ttl/3 + 2*time.Second)
-		trips := locktest.CountTrips(client)
-		var calls sync.WaitGroup
-		for i := range burstSize {
-			ctx := deadlineIn(t, 250*time.Millisecond)
-			calls.Go(func() { _ = k.Do(ctx, fmt.Sprint("new", i), noWork) })
-		}
-		time.Sleep(200 * time.Millisecond)
-		if n := trips.Load(); n != 4 {
-			t.Errorf("%d calls began %d round trips, want 4", burstSize, n)
-		}
-		calls.Wait()
-		s.Link.Thaw()
-		mustMatch(t, k.UnlockContext(t.Context(), locktest.ID), nil)
-	})
-}
-
 const burstSize = 300
 
 func lockAtOnce(ctx context.Context, t *testing.T, k *warlock.Keyed) {
