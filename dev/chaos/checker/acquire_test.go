@@ -1,6 +1,9 @@
 package checker
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // drops adds a Lock without renewal that process 0 requests at 0, is granted at 300,
 // and never releases. Its holder trusts it until 990, and Redis keeps it until 1300.
@@ -87,6 +90,23 @@ func blamesRedis(patience int) func(*builder) {
 		o := h.tryLock(1, 0, patience)
 		o.Try, o.GaveUp, o.Unavailable, o.Patience = false, true, true, at(patience).Since(at(0))
 	}
+}
+
+// dialsSlowly is blamesRedis with dials of 100 ms, and the replica lag in milliseconds.
+func dialsSlowly(lag, patience int) func(*builder) {
+	return func(h *builder) {
+		h.DialTime, h.ReplicaLag = 100*time.Millisecond, time.Duration(lag)*time.Millisecond
+		blamesRedis(patience)(h)
+	}
+}
+
+func TestTimeForDials(t *testing.T) {
+	runCases(t, map[string]testCase{
+		"too short for a dial":              {dialsSlowly(0, 109), nil},
+		"enough for a dial":                 {dialsSlowly(0, 110), []string{"errors"}},
+		"too short for two, with a replica": {dialsSlowly(1, 213), nil},
+		"enough for two, with a replica":    {dialsSlowly(1, 214), []string{"errors"}},
+	})
 }
 
 func TestSharedQueueHistories(t *testing.T) {

@@ -37,10 +37,13 @@ func (h *History) hurried(o *Op) bool {
 	if h.Servers > 0 && h.isCold(o) {
 		enough = h.roundTrips(coldQuorumTrips)
 	}
+	if h.ReplicaLag > 0 && h.isCold(o) { // it dials to learn its prefix, and again for a pipeline
+		enough += h.DialTime
+	}
 	return o.Patience > 0 && o.Patience < maxHandOff+h.DialTime+enough
 }
 
-// isCold reports whether o was called before a majority had answered a ballot of its process.
+// isCold reports whether o was called before a majority had answered a request of its process.
 func (h *History) isCold(o *Op) bool {
 	answered := h.newPerServer()
 	for _, q := range h.Requests {
