@@ -106,6 +106,12 @@ func TestTimeForDials(t *testing.T) {
 		"enough for a dial":                 {dialsSlowly(0, 110), []string{"errors"}},
 		"too short for two, with a replica": {dialsSlowly(1, 213), nil},
 		"enough for two, with a replica":    {dialsSlowly(1, 214), []string{"errors"}},
+		"enough for one, after an earlier reply": {func(h *builder) {
+			h.DialTime, h.ReplicaLag = 100*time.Millisecond, time.Millisecond
+			h.request(h.holds(1, 0, 1, 5, 10), Acquire, 0, Yes)
+			o := h.tryLock(1, 10, 124)
+			o.Try, o.GaveUp, o.Unavailable, o.Patience = false, true, true, 114*time.Millisecond
+		}, []string{"errors"}},
 	})
 }
 
