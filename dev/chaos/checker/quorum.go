@@ -130,7 +130,7 @@ type Shortfall struct {
 type LostVote struct {
 	ID     string
 	At     Instant
-	Others []int // the other servers that had it then
+	Others map[int]Instant // the other servers that had it then, and when it was to expire there
 }
 
 // lostItsMajority reports whether o found its lease gone because it was on a bare majority,
@@ -141,15 +141,32 @@ func (h *History) lostItsMajority(o *Op) bool {
 		if loss.ID != o.ID || loss.At > cmp.Or(o.Lost, o.Unlocked) || h.renewedAfter(o, loss.At) {
 			return false
 		}
-		left := slices.Clone(loss.Others)
-		for _, q := range h.Requests { // a repaired server counts from the next successful renewal
-			refused := q.ID == o.ID && q.Script == Renew && q.Outcome == No
-			if refused && q.Sent <= loss.At && !h.renewedAfter(o, q.Sent) {
-				left = slices.DeleteFunc(left, func(server int) bool { return server == q.Server })
+		left := 0
+		for server := range loss.Others {
+			if !h.missedLastRenewal(o, loss, server) {
+				left++
 			}
 		}
-		return len(left) < h.majority()
+		return left < h.majority()
 	})
+}
+
+// missedLastRenewal reports whether a server that had o's lease at the time of the loss was not
+// among those that last renewed it. Either it had refused and was repaired afterwards, or no
+// renewal reached it before its key expired.
+func (h *History) missedLastRenewal(o *Op, loss LostVote, server int) bool {
+	expires := loss.Others[server]
+	for _, q := range h.Requests { // in send order
+		switch {
+		case q.ID != o.ID || q.Server != server || q.Script != Renew:
+		case q.Outcome == Yes:
+			expires = max(expires, q.Sent.Add(h.ttlOf(q)))
+		case q.Outcome != No:
+		case q.Sent <= loss.At && !h.renewedAfter(o, q.Sent), q.Replied >= expires:
+			return true
+		}
+	}
+	return false
 }
 
 // renewedAfter reports whether o's last deadline is from a request sent after the given instant.

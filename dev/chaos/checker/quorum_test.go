@@ -347,15 +347,24 @@ func TestLostMajority(t *testing.T) {
 			o.Lost, o.Taken, o.Checked.Deadline = at(500), true, at(1290)
 			h.holds(1, rivalAt, rivalAt+1, 700, 20)
 			h.votes(o)
-			h.LostVotes = []LostVote{{ID: id, At: at(lossAt), Others: []int{0}}}
+			h.LostVotes = []LostVote{{ID: id, At: at(lossAt), Others: map[int]Instant{0: at(1300)}}}
 		}
 	}
 	// Server 2 has the lease too, but has refused a renewal before.
 	repaired := func(refusedAt int) func(*builder) {
 		return func(h *builder) {
 			loses("0:0", 350, 450)(h)
-			h.LostVotes[0].Others = []int{0, 2}
+			h.LostVotes[0].Others[2] = at(1300)
 			h.onServer(2, h.Ops[0], Renew, refusedAt, No)
+		}
+	}
+	// Server 2 has a key from before the last renewal, and refuses the next one at 440 ms.
+	older := func(expiresAt int, renewal Outcome) func(*builder) {
+		return func(h *builder) {
+			loses("0:0", 350, 450)(h)
+			h.LostVotes[0].Others[2] = at(expiresAt)
+			h.onServer(2, h.Ops[0], Renew, 360, renewal)
+			h.onServer(2, h.Ops[0], Renew, 440, No)
 		}
 	}
 	unexplained := []string{"early end", "model"}
@@ -366,6 +375,9 @@ func TestLostMajority(t *testing.T) {
 		"the loss comes later":       {loses("0:0", 550, 450), unexplained},
 		"a repair is not confirmed":  {repaired(320), nil},
 		"a majority is left":         {repaired(100), unexplained},
+		"an older key has expired":   {older(430, Unknown), nil},
+		"an older key has not":       {older(460, Unknown), unexplained},
+		"an older key was renewed":   {older(430, Yes), unexplained},
 		"another lease is lost":      {loses("1:1", 350, 450), unexplained},
 	})
 }

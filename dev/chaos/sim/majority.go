@@ -26,11 +26,11 @@ func (s *server) recordLostVotes() {
 	}
 	var lost []checker.LostVote
 	for key := range s.keys {
-		servers := s.serversOf(key)
-		for id, all := range s.leaseServers(key) {
-			if i := slices.Index(all, slices.Index(servers, s)); i >= 0 {
-				others := slices.Delete(all, i, i+1)
-				lost = append(lost, checker.LostVote{ID: id, At: s.world.now(), Others: others})
+		self := slices.Index(s.serversOf(key), s)
+		for id, servers := range s.leaseServers(key) {
+			if _, has := servers[self]; has {
+				delete(servers, self)
+				lost = append(lost, checker.LostVote{ID: id, At: s.world.now(), Others: servers})
 			}
 		}
 	}
@@ -39,14 +39,18 @@ func (s *server) recordLostVotes() {
 	s.lostVotes = append(s.lostVotes, lost...)
 }
 
-// leaseServers returns, by ID, the indexes of the servers that have each lease of key.
-func (w *world) leaseServers(key int) map[string][]int {
-	servers := make(map[string][]int)
+// leaseServers returns when each lease of key expires, by ID and by the index of the server.
+func (w *world) leaseServers(key int) map[string]map[int]checker.Instant {
+	servers := make(map[string]map[int]checker.Instant)
 	for i, s := range w.serversOf(key) {
 		for id, left := range s.leases(key) {
-			if left > 0 { // an expired share stays until the next script removes it
-				servers[id] = append(servers[id], i)
+			if left <= 0 { // an expired share stays until the next script removes it
+				continue
 			}
+			if servers[id] == nil {
+				servers[id] = make(map[int]checker.Instant)
+			}
+			servers[id][i] = w.now().Add(left)
 		}
 	}
 	return servers
