@@ -93,6 +93,56 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	}
 }
 
+// The client cannot tell whether the pause is over when its calls begin.
+func TestBurstIsServedAfterOnlyARenewalWasSlow(t *testing.T) {
+	withHangingRenewal(t, func(t *testing.T, link *redistest.Link, k *warlock.Keyed) {
+		link.Thaw()
+		lockInABurst(deadlineIn(t, 250*time.Millisecond), t, k)
+	})
+}
+
+// Here the pause goes on, which the first calls find out for the others.
+func TestBurstWaitsOnceAReplyIsOverdue(t *testing.T) {
+	withHangingRenewal(t, func(t *testing.T, link *redistest.Link, k *warlock.Keyed) {
+		var calls sync.WaitGroup
+		call := func(id string) {
+			calls.Go(func() { mustMatch(t, k.Do(t.Context(), id, noWork), nil) })
+		}
+		before := link.Requests()
+		call("first")
+		time.Sleep(time.Second)
+		for i := range burstSize {
+			call(fmt.Sprint(i))
+		}
+		time.Sleep(200 * time.Millisecond)
+		if n := link.Requests() - before; n != 4 {
+			t.Errorf("%d requests were sent, want 4", n)
+		}
+		link.Thaw()
+		calls.Wait()
+	})
+}
+
+// withHangingRenewal runs test on a frozen link, a second after a quiet client has sent a renewal.
+func withHangingRenewal(t *testing.T, test func(*testing.T, *redistest.Link, *warlock.Keyed)) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(20 * time.Millisecond)
+		k := warlock.NewKeyed(s.Client(), locktest.Prefix, 30*time.Second, silently)
+		lockInABurst(t.Context(), t, k) // connects
+		for range 4 {                   // replies to lone calls do not show how much the server can take
+			mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
+		}
+		k.Lock("held")
+		s.Link.Freeze()
+		for before := s.Link.Requests(); s.Link.Requests() == before; {
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(time.Second)
+		test(t, s.Link, k)
+		mustMatch(t, k.UnlockContext(t.Context(), "held"), nil)
+	})
+}
+
 const burstSize = 300
 
 func lockAtOnce(ctx context.Context, t *testing.T, k *warlock.Keyed) {
