@@ -152,18 +152,23 @@ func (h *History) lostItsMajority(o *Op) bool {
 }
 
 // missedLastRenewal reports whether a server that had o's lease at the time of the loss was not
-// among those that last renewed it. Either it had refused and was repaired afterwards, or no
-// renewal reached it before its key expired.
+// among those that last renewed it. Either it had refused and was repaired afterwards, or it
+// refused before o ended because a renewal that was sent in time had not reached it.
 func (h *History) missedLastRenewal(o *Op, loss LostVote, server int) bool {
-	expires := loss.Others[server]
+	expires, sentInTime := loss.Others[server], false
 	for _, q := range h.Requests { // in send order
 		switch {
 		case q.ID != o.ID || q.Server != server || q.Script != Renew:
 		case q.Outcome == Yes:
-			expires = max(expires, q.Sent.Add(h.ttlOf(q)))
-		case q.Outcome != No:
-		case q.Sent <= loss.At && !h.renewedAfter(o, q.Sent), q.Replied >= expires:
+			expires, sentInTime = max(expires, q.Sent.Add(h.ttlOf(q))), false
+		case q.Outcome == No && q.Sent <= loss.At && !h.renewedAfter(o, q.Sent):
 			return true
+		default:
+			sentInTime = sentInTime || q.Sent < expires
+			expired := q.Outcome == No && q.Replied >= expires
+			if sentInTime && expired && q.Replied <= cmp.Or(o.Lost, o.Unlocked) {
+				return true
+			}
 		}
 	}
 	return false

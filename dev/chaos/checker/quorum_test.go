@@ -358,13 +358,16 @@ func TestLostMajority(t *testing.T) {
 			h.onServer(2, h.Ops[0], Renew, refusedAt, No)
 		}
 	}
-	// Server 2 has a key from before the last renewal, and refuses the next one at 440 ms.
-	older := func(expiresAt int, renewal Outcome) func(*builder) {
+	// Server 2 lacks the renewal at 300 ms. It is sent one at 360 ms, and refuses a later one.
+	older := func(expiresAt int, renewal Outcome, refusedAt int) func(*builder) {
 		return func(h *builder) {
 			loses("0:0", 350, 450)(h)
 			h.LostVotes[0].Others[2] = at(expiresAt)
+			h.Requests = slices.DeleteFunc(h.Requests, func(q *Request) bool {
+				return q.Server == 2 && q.Script == Renew
+			})
 			h.onServer(2, h.Ops[0], Renew, 360, renewal)
-			h.onServer(2, h.Ops[0], Renew, 440, No)
+			h.onServer(2, h.Ops[0], Renew, refusedAt, No)
 		}
 	}
 	unexplained := []string{"early end", "model"}
@@ -375,9 +378,11 @@ func TestLostMajority(t *testing.T) {
 		"the loss comes later":       {loses("0:0", 550, 450), unexplained},
 		"a repair is not confirmed":  {repaired(320), nil},
 		"a majority is left":         {repaired(100), unexplained},
-		"an older key has expired":   {older(430, Unknown), nil},
-		"an older key has not":       {older(460, Unknown), unexplained},
-		"an older key was renewed":   {older(430, Yes), unexplained},
+		"an older key has expired":   {older(430, Unknown, 440), nil},
+		"an older key has not":       {older(460, Unknown, 440), unexplained},
+		"an older key was renewed":   {older(430, Yes, 440), unexplained},
+		"its renewal was sent late":  {older(355, Unknown, 440), unexplained},
+		"it refuses after the end":   {older(430, Unknown, 510), unexplained},
 		"another lease is lost":      {loses("1:1", 350, 450), unexplained},
 	})
 }
