@@ -127,14 +127,20 @@ func TestBurstWaitsOnceAReplyIsOverdue(t *testing.T) {
 func withHangingRenewal(t *testing.T, test func(*testing.T, *redistest.Link, *warlock.Keyed)) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(20 * time.Millisecond)
-		k := warlock.NewKeyed(s.Client(), locktest.Prefix, 30*time.Second, silently)
-		lockInABurst(t.Context(), t, k) // connects
-		for range 4 {                   // replies to lone calls do not show how much the server can take
+		const ttl = 30 * time.Second
+		client := s.Client()
+		k := warlock.NewKeyed(client, locktest.Prefix, ttl, silently)
+		fillPools(t, client, 8) // a dial would hang, and its request would not be counted
+		lockInABurst(t.Context(), t, k)
+		for range 4 {           // replies to lone calls do not show how much the server can take
 			mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
 		}
 		k.Lock("held")
 		s.Link.Freeze()
-		for before := s.Link.Requests(); s.Link.Requests() == before; {
+		for before, frozen := s.Link.Requests(), time.Now(); s.Link.Requests() == before; {
+			if time.Since(frozen) > ttl/2 {
+				t.Fatal("no renewal was sent")
+			}
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(time.Second)
