@@ -132,7 +132,7 @@ func withHangingRenewal(t *testing.T, test func(*testing.T, *redistest.Link, *wa
 		k := warlock.NewKeyed(client, locktest.Prefix, ttl, silently)
 		fillPools(t, client, 8) // a dial would hang, and its request would not be counted
 		lockInABurst(t.Context(), t, k)
-		for range 4 {           // replies to lone calls do not show how much the server can take
+		for range 4 { // replies to lone calls do not show how much the server can take
 			mustMatch(t, k.Do(t.Context(), locktest.ID, noWork), nil)
 		}
 		k.Lock("held")
