@@ -358,18 +358,6 @@ func TestLostMajority(t *testing.T) {
 			h.onServer(2, h.Ops[0], Renew, refusedAt, No)
 		}
 	}
-	// Server 2 lacks the renewal at 300 ms. It is sent one at 360 ms, and refuses a later one.
-	older := func(expiresAt int, renewal Outcome, refusedAt int) func(*builder) {
-		return func(h *builder) {
-			loses("0:0", 350, 450)(h)
-			h.LostVotes[0].Others[2] = at(expiresAt)
-			h.Requests = slices.DeleteFunc(h.Requests, func(q *Request) bool {
-				return q.Server == 2 && q.Script == Renew
-			})
-			h.onServer(2, h.Ops[0], Renew, 360, renewal)
-			h.onServer(2, h.Ops[0], Renew, refusedAt, No)
-		}
-	}
 	unexplained := []string{"early end", "model"}
 	runCases(t, map[string]testCase{
 		"the holder knows first":     {loses("0:0", 350, 450), nil},
@@ -378,11 +366,33 @@ func TestLostMajority(t *testing.T) {
 		"the loss comes later":       {loses("0:0", 550, 450), unexplained},
 		"a repair is not confirmed":  {repaired(320), nil},
 		"a majority is left":         {repaired(100), unexplained},
-		"an older key has expired":   {older(430, Unknown, 440), nil},
-		"an older key has not":       {older(460, Unknown, 440), unexplained},
-		"an older key was renewed":   {older(430, Yes, 440), unexplained},
-		"its renewal was sent late":  {older(355, Unknown, 440), unexplained},
-		"it refuses after the end":   {older(430, Unknown, 510), unexplained},
 		"another lease is lost":      {loses("1:1", 350, 450), unexplained},
 	})
+}
+
+// A server that missed the last renewal does not keep the lease alive once its key has expired.
+func TestMissedLastRenewal(t *testing.T) {
+	renewal := func(sent, replied int, outcome Outcome) *Request {
+		return &Request{Script: Renew, Sent: at(sent), Replied: at(replied), Outcome: outcome}
+	}
+	unanswered, accepted := renewal(360, 400, Unknown), renewal(370, 371, Yes)
+	next, refused := renewal(400, 410, Unknown), renewal(440, 441, No)
+	for name, c := range map[string]struct {
+		requests []*Request
+		want     bool
+	}{
+		"its key has expired":      {[]*Request{unanswered, refused}, true},
+		"the refusal was slow":     {[]*Request{renewal(360, 441, No)}, true},
+		"its key has not expired":  {[]*Request{unanswered, renewal(420, 421, No)}, false},
+		"it was renewed since":     {[]*Request{accepted, next, refused}, false},
+		"nothing was sent in time": {[]*Request{refused}, false},
+		"it refuses after the end": {[]*Request{unanswered, renewal(440, 510, No)}, false},
+		"it has not refused":       {[]*Request{unanswered, renewal(440, 441, Unknown)}, false},
+	} {
+		h := &History{TTL: time.Second, Requests: c.requests}
+		loss := LostVote{At: at(350), Others: map[int]Instant{0: at(430)}}
+		if got := h.missedLastRenewal(&Op{Lost: at(500)}, loss, 0); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
 }

@@ -28,7 +28,7 @@ import (
 const library = "github.com/warlock-go/warlock"
 
 var (
-	budget  = flag.Duration("for", 20*time.Minute, "start no test after this time, including builds")
+	budget  = flag.Duration("for", 20*time.Minute, "start no test after this time; builds count")
 	only    = flag.String("run", "", "only the tests whose names match this `regexp`")
 	verbose = flag.Bool("v", false, "print the number of runs of each test")
 )

@@ -66,8 +66,8 @@ var crowds = []uint64{
 // checkerLimits are correct runs at the limits of the checkers.
 var checkerLimits = []uint64{
 	10777002175,              // a server of a bare majority restarts empty
+	10224607612,              // and then the older keys on the other servers expire
 	10777003859,              // a renewal gets NOSCRIPT
-	10224607612,              // the other keys of a bare majority expire after one of its servers restarts
 	20055001306, 20055001394, // hanging requests occupy a pool
 	10049588333, 11890589662, // a quorum's server is sent an old ballot after the grant
 	20055002058, // a withdrawal is retried after the load has ended
