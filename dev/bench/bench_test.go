@@ -80,7 +80,7 @@ func TestTable(t *testing.T) {
 	contains(t, scripted(t, perSecond, 99, 100, 125).format("x"),
 		"| x | warlock | 100/s | 1.00 (0.90–1.01) | 2 ms | 30 ms | 30 ms | 3 |",
 		"| x | a<b | 50/s | 2.00 (2.00–2.00) | 2 ms | 90 ms | 90 ms | |")
-	contains(t, scripted(t, medianWait, 100).format("x"), "| a<b | 0.05 µs | 0.50 (0.50–0.50) |")
+	contains(t, scripted(t, timeTaken, 100).format("x"), "| a<b | 0.05 µs | 0.50 (0.50–0.50) |")
 }
 
 func TestScoresOfZero(t *testing.T) {

@@ -38,7 +38,7 @@ func (c contest) result() result {
 	for i, s := range r.series {
 		median := quantile(s.scores, 0.5)
 		score := number(median) + "/s"
-		if c.metric == medianWait {
+		if c.metric == timeTaken {
 			score = duration(time.Duration(median))
 		}
 		wait := func(p int) string { return duration(s.waits.percentile(p)) }

@@ -21,8 +21,8 @@ const (
 type metric int
 
 const (
-	perSecond  metric = iota // acquisitions per second
-	medianWait               // nanoseconds
+	perSecond metric = iota // acquisitions per second
+	timeTaken               // nanoseconds
 )
 
 // A trial measures one library for one round.
@@ -54,7 +54,7 @@ func (c contest) ratios(s *series) []float64 {
 		switch {
 		case ours == s.scores[i]: // both may be 0
 			ratios = append(ratios, 1)
-		case c.metric == medianWait:
+		case c.metric == timeTaken:
 			ratios = append(ratios, s.scores[i]/ours)
 		default:
 			ratios = append(ratios, ours/s.scores[i])
