@@ -55,7 +55,7 @@ var cases = []benchCase{
 	{"parked", measureParked},
 	{"spike", spikes(keyedPeer, warlockMutexEach, redsyncSlow,
 		redislockEvery("redislock", 50*ms), detached(rueidisRetrying(time.Hour)))},
-	{"everyday", everyday(warlockKeyedDo, redislockEvery("redislock", ms), rueidisLock)},
+	{"everyday", everyday(warlockKeyedDo, redislockEvery("redislock", ms), rueidisLock, noLock)},
 	{"free", rates(alone, mutexes...)},
 	{"contended", rates(load{clients: 8, goroutines: 1}, mutexes...)},
 	{chartCase, func(e env, p plan) (result, error) {

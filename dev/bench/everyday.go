@@ -18,12 +18,18 @@ const callInterval = time.Second / 2000
 // warlockKeyedDo has a lock that also unlocks, so the unlock after it does nothing.
 var warlockKeyedDo = library{name: "warlock", connect: func(e env) client {
 	k := warlock.NewKeyed(e.newRedis(e.addrs[0]), "k:", e.ttl)
-	nothing := func(context.Context) error { return nil }
 	return func(id string) locker {
 		do := func(ctx context.Context) error { return k.Do(ctx, id, nothing) }
 		return locker{lock: do, unlock: nothing}
 	}
 }}
+
+// noLock shows what the calls cost without a lock.
+var noLock = library{name: "no lock", connect: func(env) client {
+	return func(string) locker { return locker{lock: nothing, unlock: nothing} }
+}}
+
+func nothing(context.Context) error { return nil }
 
 // A usage is what the process has used so far, or for one lock.
 type usage struct{ cpu, bytes, allocations float64 }
@@ -31,7 +37,9 @@ type usage struct{ cpu, bytes, allocations float64 }
 func readUsage() usage {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return usage{cpu: float64(cpuTime()), bytes: float64(m.TotalAlloc), allocations: float64(m.Mallocs)}
+	return usage{
+		cpu: float64(cpuTime()), bytes: float64(m.TotalAlloc), allocations: float64(m.Mallocs),
+	}
 }
 
 // perLock returns what each of n locks has used since u.
@@ -97,7 +105,8 @@ func steadyCalls(e env, c client) (usage, []time.Duration, error) {
 // measureHeld reports how much of the heap a lock takes while it is held.
 func measureHeld(e env, _ plan) (r result, err error) {
 	e.ttl = max(e.ttl, time.Minute) // no renewal is in flight
-	for _, lib := range []library{keyedPeer, {name: "warlock, Acquire", connect: warlockAcquire.connect}} {
+	byKey := library{name: "warlock, Acquire", connect: warlockAcquire.connect}
+	for _, lib := range []library{keyedPeer, byKey} {
 		size, err := heldSize(e, lib.connect(e))
 		if err != nil {
 			return result{}, fmt.Errorf("%s: %w", lib.name, err)

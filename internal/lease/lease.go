@@ -15,7 +15,6 @@
 package lease
 
 import (
-	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -61,11 +60,10 @@ const (
 // https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/.
 func Margin(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
-// Config configures a Lease.
+// A Config configures any number of leases. It must not change while they use it.
 type Config struct {
-	Clock   clockwork.Clock
-	TTL     time.Duration
-	Renewer Renewer
+	Clock clockwork.Clock
+	TTL   time.Duration
 
 	// RenewFor is how long the lease is renewed, from the start of the hold.
 	// Zero disables renewal, and a negative value means no limit.
@@ -116,8 +114,9 @@ type Renewer interface {
 // A Lease is the right to hold a lock until a deadline, which renewals extend.
 // It is safe for concurrent use.
 type Lease struct {
-	config Config
-	start  time.Time
+	config  *Config
+	renewer Renewer
+	start   time.Time
 
 	// validUntil is the deadline in nanoseconds since start, for reading
 	// without mu. It is in the past once the lease has ended.
@@ -125,23 +124,24 @@ type Lease struct {
 	lossReported atomic.Bool
 	canceling    sync.WaitGroup // goroutines that cancel bound contexts
 
-	mu          sync.Mutex      // guards the fields below; not held while calling the Renewer
-	ended       error           // nil while held, then an ErrLost or protocol.ErrNotHeld (released)
-	deadline    time.Time       // never decreases
-	renewAt     time.Time       // when the next renewal is due
-	renewalsEnd time.Time       // when renewals stop, or zero for no limit
-	timer       clockwork.Timer // calls tick; nil unless held
-	renewErr    error           // error from the last renewal, or nil if it succeeded
+	mu        sync.Mutex      // guards the fields below; not held while calling the Renewer
+	ended     error           // nil while held, then an ErrLost or protocol.ErrNotHeld (released)
+	deadline  time.Time       // never decreases
+	renewAt   time.Time       // when the next renewal is due
+	holdStart time.Duration   // since start; see AddHolder
+	timer     clockwork.Timer // calls tick; nil unless held
+	renewErr  error           // error from the last renewal, or nil if it succeeded
 
 	ctx    context.Context // ends with the lease; created on demand
 	cancel context.CancelCauseFunc
-	bound  list.List // context.CancelCauseFunc values; see Bind
+	bound  *Binding // the first of a list
 }
 
 // Start initializes a zero Lease for a grant whose request was sent at sent. If
 // the reply came too late, it returns an ErrLost, and l must not be used.
-func (l *Lease) Start(config Config, sent time.Time) error {
+func (l *Lease) Start(config *Config, r Renewer, sent time.Time) error {
 	l.config = config
+	l.renewer = r
 	l.start = sent
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,9 +149,6 @@ func (l *Lease) Start(config Config, sent time.Time) error {
 	l.advanceLocked(sent, config.TTL)
 	if !now.Before(l.deadline) {
 		return errNotRenewed
-	}
-	if config.RenewFor > 0 {
-		l.renewalsEnd = sent.Add(config.RenewFor)
 	}
 	l.timer = config.Timers.AfterFunc(l.nextLocked().Sub(now), l.tick)
 	return nil
@@ -206,7 +203,7 @@ func (l *Lease) Extend(ctx context.Context, ttl time.Duration) (waiting bool, er
 	if err := l.errAt(sent); err != nil {
 		return false, err
 	}
-	waiting, err = l.config.Renewer.Renew(ctx, ttl)
+	waiting, err = l.renewer.Renew(ctx, ttl)
 	_, err = l.applyResult(sent, ttl, err)
 	return waiting, err
 }
@@ -248,8 +245,8 @@ func (l *Lease) CanAddHolder(now time.Time) bool {
 func (l *Lease) AddHolder(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.config.RenewFor > 0 && l.ended == nil && now.Before(l.deadline) {
-		l.renewalsEnd = now.Add(l.config.RenewFor)
+	if l.ended == nil && now.Before(l.deadline) {
+		l.holdStart = now.Sub(l.start)
 		l.armLocked(now) // the timer may be set too late
 	}
 }
@@ -342,7 +339,7 @@ func (l *Lease) nextLocked() time.Time {
 func (l *Lease) armLocked(now time.Time) { l.timer.Reset(l.nextLocked().Sub(now)) }
 
 func (l *Lease) renewalsEndedLocked(t time.Time) bool {
-	return !l.renewalsEnd.IsZero() && !t.Before(l.renewalsEnd)
+	return l.config.RenewFor > 0 && t.Sub(l.start)-l.holdStart >= l.config.RenewFor
 }
 
 // tick is the timer's callback. It runs at least once each time the timer is armed.
@@ -353,10 +350,10 @@ func (l *Lease) tick() {
 		l.report(err)
 		return
 	}
-	l.config.Renewer.RenewAsync(ctx, l.config.TTL, func(result error) {
+	l.renewer.RenewAsync(ctx, l.config.TTL, func(result error) {
 		left, err := l.applyResult(sent, l.config.TTL, result)
 		if !errors.Is(err, ErrLost) && !errors.Is(err, protocol.ErrNotHeld) {
-			l.config.Renewer.OnRenewal(left, err)
+			l.renewer.OnRenewal(left, err)
 		}
 		l.report(err)
 	})
@@ -395,7 +392,7 @@ func (l *Lease) applyResult(
 		l.endLocked(ErrTaken)
 		go func() {
 			l.canceling.Wait()
-			l.config.Renewer.OnTaken()
+			l.renewer.OnTaken()
 		}()
 		return 0, ErrTaken
 	case result != nil:
@@ -413,7 +410,7 @@ func (l *Lease) applyResult(
 // handler may block. A loss is reported once, even if several renewals find it.
 func (l *Lease) report(err error) {
 	lost := errors.Is(err, ErrLost)
-	if lost && (l.lossReported.Swap(true) || !l.config.Renewer.OnLost(err)) {
+	if lost && (l.lossReported.Swap(true) || !l.renewer.OnLost(err)) {
 		return
 	}
 	var write func()
@@ -421,9 +418,9 @@ func (l *Lease) report(err error) {
 	case err == nil, errors.Is(err, protocol.ErrNotHeld): // ErrNotHeld: released in the meantime
 		return
 	case lost:
-		write = l.config.Renewer.Log("warlock: lease lost while the lock was held", err)
+		write = l.renewer.Log("warlock: lease lost while the lock was held", err)
 	default:
-		write = l.config.Renewer.Log("warlock: renewal failed; retrying", err)
+		write = l.renewer.Log("warlock: renewal failed; retrying", err)
 	}
 	if write != nil {
 		go write()

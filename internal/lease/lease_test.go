@@ -48,7 +48,7 @@ func start(t *testing.T, renewals time.Duration) *fixture {
 	f.calls, f.handled = make(chan call, 100), make(chan struct{}, 100)
 	f.testDone = make(chan struct{})
 	l := new(lease.Lease)
-	err := l.Start(f.config(clock, renewals), clock.Now())
+	err := l.Start(f.config(clock, renewals), (*renewer)(f), clock.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,9 +57,9 @@ func start(t *testing.T, renewals time.Duration) *fixture {
 	return f
 }
 
-func (f *fixture) config(clock clockwork.Clock, renewals time.Duration) lease.Config {
-	return lease.Config{
-		Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewals, Renewer: (*renewer)(f),
+func (f *fixture) config(clock clockwork.Clock, renewals time.Duration) *lease.Config {
+	return &lease.Config{
+		Clock: clock, Timers: clock, TTL: ttl, RenewFor: renewals,
 	}
 }
 
@@ -282,7 +282,7 @@ func TestPromiseTheHolderKnowsBeforeTimersRun(t *testing.T) {
 			f.calls, f.testDone = make(chan call, 1), make(chan struct{})
 			close(f.testDone) // a renewal fails instead of blocking
 			l := new(lease.Lease)
-			err := l.Start(f.config(stopped{f.clock}, -1), f.clock.Now())
+			err := l.Start(f.config(stopped{f.clock}, -1), (*renewer)(f), f.clock.Now())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -360,7 +360,7 @@ func TestStartAfterDeadline(t *testing.T) {
 		f := &fixture{t: t, clock: clockwork.NewFakeClock()}
 		sent := f.clock.Now()
 		f.clock.Advance(ttl - lease.Margin(ttl))
-		err := new(lease.Lease).Start(f.config(f.clock, -1), sent)
+		err := new(lease.Lease).Start(f.config(f.clock, -1), (*renewer)(f), sent)
 		if !errors.Is(err, lease.ErrLost) {
 			t.Errorf("Start of a lease that has run out: %v, want ErrLost", err)
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jonboulle/clockwork"
 
+	"github.com/warlock-go/warlock/internal/lease"
 	"github.com/warlock-go/warlock/internal/protocol"
 )
 
@@ -15,10 +16,11 @@ type config struct {
 	group *group
 	clock clockwork.Clock // the group's
 
-	prefix      string // the key, or what the keys of a Keyed start with
+	prefix      string // what the keys of a Keyed start with, and otherwise ""
 	ttl         time.Duration
 	label       string            // suffix of all IDs, which names the owner
 	replicaWait protocol.Replicas // how to wait for Settings.Replicas
+	lease       lease.Config
 
 	// silentServerWait is how long a try may have to wait for replicas, or for a quorum's minority,
 	// before it gets its answer without them.
@@ -40,17 +42,6 @@ func (c *config) replyTimeout() time.Duration {
 	return max(c.ttl, time.Second)
 }
 
-// jitterDivisor is the ratio of the TTL to renewalJitter.
+// In a batched group, a renewal may be sent early by up to the TTL over jitterDivisor. Leases that
+// were granted together then drift further apart with each renewal.
 const jitterDivisor = 12
-
-// renewalJitter returns how early a renewal may be sent. Leases that were granted
-// in one batch drift further apart with each renewal.
-func (c *config) renewalJitter() time.Duration {
-	if c.group.batching == unbatched {
-		return 0
-	}
-	return c.ttl / jitterDivisor
-}
-
-// wasReleased reports whether the client has released id lately.
-func (c *config) wasReleased(id string) bool { return c.group.releases.Released.Has(id) }

@@ -78,7 +78,7 @@ func runHolding(
 ) (err error) {
 	caller := ctx
 	ctx, cancel := context.WithCancelCause(ctx)
-	bindings := make([]lease.Binding, len(holds))
+	bindings := make([]*lease.Binding, len(holds))
 	for i, h := range holds {
 		h.exposed.Store(true)
 		bindings[i] = h.bind(cancel)

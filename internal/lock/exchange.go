@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -24,6 +25,7 @@ type exchange struct {
 	start   time.Time
 	orphans cleanup.OrphanCheck
 	delays  backoff.Backoff
+	outcome outcome // of the last request
 }
 
 // An outcome is how a request has ended: granted, refused, or failed.
@@ -33,74 +35,86 @@ type outcome struct {
 	orphanErr error // what to report instead of a refusal that an orphan of the client has caused
 }
 
-// newExchangeLocked returns the exchange for the next request of p.
-func (l *Lock) newExchangeLocked(p *pendingAcquire) exchange {
-	x := exchange{lock: l, pending: p, delays: backoff.New(minRecallPoll, maxRecallTimeout)}
+// initLocked makes x the exchange for the next request of p.
+func (x *exchange) initLocked(l *Lock, p *pendingAcquire) {
+	x.lock = l
+	x.pending = p
+	x.delays = backoff.New(minRecallPoll, maxRecallTimeout)
 	x.request = l.nextRequestLocked(p)
 	x.start = p.sentReal
 	x.orphans = l.releaser().NewOrphanCheck(x.start, l.cfg.replyTimeout())
 	x.orphans.BeforeRequest(&x.request)
 	if x.request.Round > 0 {
-		l.cfg.group.outage.begin(reporter{cfg: l.cfg, opts: l.asker.Load(), key: l.cfg.prefix})
+		r := l.reporter()
+		r.key = cmp.Or(l.cfg.prefix, r.key)
+		l.cfg.group.outage.begin(r)
 	}
-	return x
 }
 
 // finish ends x, which has run under ctx.
-func (x *exchange) finish(ctx context.Context, o outcome) {
+func (x *exchange) finish(ctx context.Context) {
 	if x.request.Round > 0 {
 		x.lock.cfg.group.outage.end()
 	}
-	x.lock.onReply(ctx, x.pending, o)
+	x.lock.onReply(ctx, x.pending, &x.outcome)
 }
 
 // run performs x, and passes the outcome to onReply.
 func (x *exchange) run(ctx context.Context) {
 	defer x.lock.track()()
-	if o := x.send(ctx); errors.Is(o.err, send.ErrPending) {
+	x.send(ctx)
+	if errors.Is(x.outcome.err, send.ErrPending) {
 		x.detach(ctx)
 	} else {
-		x.finish(ctx, o)
+		x.finish(ctx)
 	}
 }
 
 // detach goes on with x on a new goroutine, with the values of ctx.
-func (x exchange) detach(ctx context.Context) {
+func (x *exchange) detach(ctx context.Context) {
 	l := x.lock
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.endInlineLocked(x.pending)
 	ctx, cancel := l.backgroundContextLocked(ctx, x.pending)
 	untrack := l.track()
+	moved := *x // so that x can stay on the caller's stack
 	go func() {
 		defer untrack()
 		defer cancel()
-		x.run(ctx)
+		moved.run(ctx)
 	}()
 }
 
 // runOnQuorum is run for a quorum, and a waiter that may give up. A quorum stops counting votes as
 // soon as its context ends. Other waiters would then need another ballot, and the call would return
 // before its votes are gone. So another goroutine sends the request from the start.
-func (x exchange) runOnQuorum(ctx context.Context) {
+func (x *exchange) runOnQuorum(ctx context.Context) {
 	l := x.lock
 	var background context.Context
 	var cancel context.CancelFunc
 	l.locked(func() { background, cancel = l.backgroundContextLocked(ctx, x.pending) })
 	untrack := l.track()
-	finish := func(o outcome) {
+	moved := *x // see detach
+	finish := func() {
 		defer untrack()
 		defer cancel()
-		x.finish(background, o)
+		moved.finish(background)
 	}
-	result := make(chan outcome, 1)
-	go func() { result <- x.send(background) }()
+	ended := make(chan struct{})
+	go func() {
+		moved.send(background)
+		close(ended)
+	}()
 	select {
-	case o := <-result:
-		finish(o)
+	case <-ended:
+		finish()
 	case <-ctx.Done():
 		l.locked(func() { l.endInlineLocked(x.pending) })
-		go func() { finish(<-result) }()
+		go func() {
+			<-ended
+			finish()
+		}()
 	}
 }
 
@@ -123,37 +137,49 @@ func (l *Lock) endInlineLocked(p *pendingAcquire) {
 	p.inline = nil
 }
 
-// send returns the outcome of x. If that is send.ErrPending, it must be called again.
-func (x *exchange) send(ctx context.Context) outcome {
-	l, p := x.lock, x.pending
-	for ; ; x.repeat() {
-		reply, err := l.backend.Acquire(ctx, x.request)
-		if err == nil && x.request.Channel != "" {
-			l.subscriber().PublishChecked(reply.CannotPublish)
-		}
-		l.recordCopies(p, reply)
-		switch delay := x.delays.Next(); {
-		case err != nil:
-			return outcome{reply: reply, err: requestError(ctx, err, x.start)}
-		case reply.Granted:
-			return outcome{reply: reply}
-		case reply.CannotPublish != nil: // the script did nothing, and wants an ID that says so
-			l.reporter().subscriberError()
-			l.locked(func() { l.newIDLocked(p) })
-		case reply.Recalled && time.Since(x.start)+delay <= l.cfg.recallTimeout():
-			l.locked(func() { l.recordInterimLocked(p, reply) })
-			backoff.Sleep(ctx, delay) // the holder may only be retaining the lock
-		default:
-			again, orphanErr := x.orphans.AfterRefusal(ctx, reply)
-			if !again {
-				return outcome{reply: reply, orphanErr: orphanErr}
-			}
-			l.locked(func() {
-				p.remote.State.Merge(cleanup.StateAfter(reply, nil))
-				p.position = reply.Position
-			})
+// send sets the outcome of x. If that is send.ErrPending, it must be called again.
+func (x *exchange) send(ctx context.Context) {
+	for o := &x.outcome; ; x.repeat() {
+		o.reply, o.err = x.lock.backend.Acquire(ctx, x.request)
+		if x.settle(ctx) {
+			return
 		}
 	}
+}
+
+// settle handles the outcome of the last request, and reports whether a caller may be given it.
+// If not, it prepares for the next one, which may take a short wait.
+func (x *exchange) settle(ctx context.Context) (final bool) {
+	l, p, o := x.lock, x.pending, &x.outcome
+	if o.err == nil && x.request.Channel != "" {
+		l.subscriber().PublishChecked(o.reply.CannotPublish)
+	}
+	if o.reply.MayRunLate { // onReply would miss that, because it gets only the last reply
+		l.locked(func() { p.remote.State.Merge(cleanup.Unknown) })
+	}
+	switch delay := x.delays.Next(); {
+	case o.err != nil:
+		o.err = requestError(ctx, o.err, x.start)
+		return true
+	case o.reply.Granted:
+		return true
+	case o.reply.CannotPublish != nil: // the script did nothing, and wants an ID that says so
+		l.reporter().subscriberError()
+		l.locked(func() { l.newIDLocked(p) })
+	case o.reply.Recalled && time.Since(x.start)+delay <= l.cfg.recallTimeout():
+		l.locked(func() { l.recordInterimLocked(p, o.reply) })
+		backoff.Sleep(ctx, delay) // the holder may only be retaining the lock
+	default:
+		if again, orphanErr := x.orphans.AfterRefusal(ctx, o.reply); !again {
+			o.orphanErr = orphanErr
+			return true
+		}
+		l.locked(func() {
+			p.remote.State.Merge(cleanup.StateAfter(o.reply, nil))
+			p.position = o.reply.Position
+		})
+	}
+	return false
 }
 
 // repeat builds a request that x sends without the state machine. It counts as a
@@ -165,14 +191,6 @@ func (x *exchange) repeat() {
 	l.state.countRequest(x.pending)
 	x.request = l.nextRequestLocked(x.pending)
 	x.orphans.BeforeRequest(&x.request)
-}
-
-// recordCopies notes that another copy of p's request may have run, or may still run. onReply
-// would miss that, because it gets only the last reply of an exchange.
-func (l *Lock) recordCopies(p *pendingAcquire, reply protocol.AcquireReply) {
-	if reply.MayRunLate {
-		l.locked(func() { p.remote.State.Merge(cleanup.Unknown) })
-	}
 }
 
 // requestError returns the error to record for a request that has failed with err.

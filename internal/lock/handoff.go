@@ -40,14 +40,14 @@ func (l *Lock) keepGrantLocked(g *grant, now time.Time) bool {
 	case g.finished || g.detached:
 		return false
 	case l.state.waiters.len == 0:
-		return l.retainer.retainLocked(g, now)
+		return g.retainLocked(now)
 	case g.mode == Read || l.state.waiters.first.mode == Read:
 		return false
 	case !g.mayHandOff(now) || !g.nextHold(now):
 		return false
 	}
 	if !g.knownUnwanted() {
-		g.handOffs++
+		g.handOffsLeft--
 	}
 	return true
 }
@@ -80,12 +80,11 @@ func (g *grant) mayHandOff(now time.Time) bool {
 	if cfg := g.lock.cfg; cfg.MinHold > 0 || cfg.NoRenewal { // both count from a grant
 		return false
 	}
-	return g.knownUnwanted() ||
-		now.Sub(g.turnStart) < HandOffTime && g.handOffs < g.maxHandOffs
+	return g.knownUnwanted() || g.handOffsLeft > 0 && now.Sub(g.turnStart) < HandOffTime
 }
 
 // knownUnwanted reports whether g would be recalled if another process wanted it, and was not.
-func (g *grant) knownUnwanted() bool { return g.retention.recallable && !g.wanted }
+func (g *grant) knownUnwanted() bool { return g.isRecallable() && !g.wanted }
 
 // nextHold ends the current hold of g and prepares the next. A hold that the
 // user never saw is reused, since nobody can tell the difference. nextHold
@@ -121,8 +120,8 @@ func (g *grant) tokenAfter(token int64) (next int64, ok bool) {
 	if g.mode == Read {
 		return token, true
 	}
-	if used := token - g.firstToken; g.retention.recallable && used >= fewTokens {
-		if !spinUntil(g.received.Add(time.Duration(used-fewTokens) * time.Microsecond)) {
+	if used := token - g.firstHold.token; g.isRecallable() && used >= fewTokens {
+		if !spinUntil(g.retention.received.Add(time.Duration(used-fewTokens) * time.Microsecond)) {
 			return 0, false
 		}
 	}

@@ -27,14 +27,14 @@ import (
 //     lock is released.
 type pendingAcquire struct {
 	// The state machine uses only these four fields.
+	number   uint64 // of the last request, among all those of the state
 	mode     Mode
 	inFlight bool
-	queued   bool   // it is or may be in the Redis queue
-	number   uint64 // of the last request, among all those of the state
+	queued   bool // it is or may be in the Redis queue
 
+	retains  bool // the ID asks to be notified of other requests (see retain.go)
 	remote   cleanup.RemoteID
 	channel  string // set until Redis has said whether the client may publish there
-	retains  bool   // the ID asks to be notified of other requests (see retainer)
 	limit    int    // the limit encoded in the ID, for a permit
 	position int64  // in the Redis queue, or 0
 
@@ -53,18 +53,30 @@ type pendingAcquire struct {
 	sent         time.Time // on the lock's Clock
 	sentReal     time.Time
 	expiry       protocol.PlaceExpiry
-	reserve      int64         // number of extra fencing tokens that it asked for
-	subscribed   bool          // the subscriber was active when it was sent
-	subscription int64         // number of the subscription at that time
-	inline       *waiter       // the waiter whose goroutine will handle the reply, if any
-	cancel       func()        // keeps it from being sent; nil if inline
-	granted      notify.Signal // the grant notification for it, if any
-	signaled     bool          // another signal has arrived since it was sent
+	reserve      int64          // number of extra fencing tokens that it asked for
+	subscription int64          // number of the subscription when it was sent
+	inline       *waiter        // the waiter whose goroutine will handle the reply, if any
+	cancel       func()         // keeps it from being sent; nil if inline
+	granted      *notify.Signal // the grant notification for it, if any
+	subscribed   bool           // the subscriber was active when it was sent
+	signaled     bool           // another signal has arrived since it was sent
 
-	backoff      backoff.Backoff
-	timer        clockwork.Timer // schedules the next request; nil until needed
-	retryAt      time.Time       // when that is due, unless the place needs it earlier
-	updatesPlace bool            // it does, so timer fires before retryAt
+	retry *retrySchedule // nil until it has had to wait in Redis
 
 	space [2]action // saves allocations for the actions that follow the last reply
+}
+
+// A retrySchedule decides when a waiter sends its next request.
+type retrySchedule struct {
+	backoff      backoff.Backoff
+	timer        clockwork.Timer
+	at           time.Time // when the request is due, unless the place needs it earlier
+	updatesPlace bool      // it does, so timer fires before at
+}
+
+// stop stops the timer of s, which may be nil.
+func (s *retrySchedule) stop() {
+	if s != nil {
+		stopTimer(s.timer)
+	}
 }

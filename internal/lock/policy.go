@@ -15,7 +15,7 @@ type policy func(c caller, w *waiter) (*Hold, error)
 func waitInQueue(c caller, w *waiter) (*Hold, error) {
 	w.enclosing = enclosingHold(w.ctx)
 	if end := waitDeadline(w.ctx); !end.IsZero() {
-		w.span = waitSpan{end: end, length: time.Until(end), firstEnd: end}
+		w.end, w.length = end, time.Until(end)
 	}
 	if w.ctx.Err() == nil && c.acquire(w.ctx, w) {
 		return w.result.hold, nil
@@ -139,7 +139,7 @@ func (c caller) attempt(w *waiter, timeout time.Duration) bool {
 		ctx = limited
 	}
 	w.try = true
-	w.tryEnd, _ = ctx.Deadline()
+	w.end, _ = ctx.Deadline()
 	locked := c.acquire(ctx, w)
 	if w.ctx.Err() == nil && errors.Is(w.result.err, errCutShort) { // it has had all its time
 		w.result.err = errNoReply

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -32,15 +33,16 @@ func NewQuorumTemplate(
 func newTemplate(g *group, prefix string, ttl time.Duration, o *Options) *Template {
 	const sampleID = "0"
 	cfg, _ := g.mustOpen(prefix, prefix+sampleID, ttl, o.Settings)
+	cfg.prefix = prefix // g has no other locks
 	return &Template{cfg: cfg, opts: &o.Call}
 }
 
 // Init initializes l as the lock on key. stats is what Retire returned for the previous
-// Lock on key, if known. It fails if key is invalid.
-func (t *Template) Init(l *Lock, key string, stats RetentionStats, parent Parent) error {
+// Lock on key, or nil. It fails if key is invalid.
+func (t *Template) Init(l *Lock, key string, stats *RetentionStats, parent Parent) error {
 	b, err := t.cfg.newBackend(key)
 	l.bind(t.cfg, t.opts, b, parent)
-	l.retainer.stats = stats
+	l.stats = cmp.Or(stats, l.stats)
 	return err
 }
 

@@ -98,6 +98,9 @@ func (r *Request) checkFlag() int {
 	return 0
 }
 
+// acquireDefaults are the values that acquire.lua assumes for the arguments that it lacks.
+var acquireDefaults = [...]any{3: int64(0), int64(1), int64(0), 0, modes[Write], ""}
+
 // args returns the arguments of acquire.lua, omitting trailing defaults.
 func (r *Request) args() []any {
 	args := make([]any, 3, 11)
@@ -105,13 +108,6 @@ func (r *Request) args() []any {
 		ID            string
 		TTL, FenceTTL int64
 	}{r.ID, r.TTL.Milliseconds(), fenceTTL(r.TTL)})
-	usual := Request{
-		ID: r.ID, TTL: r.TTL, Round: 1,
-		Contended: r.Contended, Status: r.Status, Deadline: r.Deadline, Call: r.Call, // not sent
-	}
-	if *r == usual {
-		return args
-	}
 	args = append(args, r.Reserve, r.Round, r.Position, r.checkFlag(), modes[r.Mode], r.Channel)
 	if r.Mode == Permit {
 		args[3] = PermitTokens + min(r.Limit, MaxLimit)
@@ -120,17 +116,10 @@ func (r *Request) args() []any {
 		}
 	}
 	args = r.Expiry.appendArgs(args, r.TTL)
-	switch {
-	case len(args) > 9 || r.Channel != "":
-		return args
-	case r.Mode != Write:
-		return args[:8]
-	case r.CheckSubscribed:
-		return args[:7]
-	case r.Position != 0:
-		return args[:6]
+	for len(args) <= len(acquireDefaults) && args[len(args)-1] == acquireDefaults[len(args)-1] {
+		args = args[:len(args)-1]
 	}
-	return args[:5]
+	return append(make([]any, 0, len(args)), args...)
 }
 
 // An AcquireReply is the reply to a Request: either a grant or a refusal.

@@ -177,7 +177,7 @@ func result(err error) string {
 
 func (c *call) release() string {
 	if c.flag("uncontended") {
-		return result(c.lock().NewUncontendedRelease(c.id).Try(c.ctx))
+		return result(c.lock().NewRelease(c.id).Uncontended().Try(c.ctx))
 	}
 	r := c.lock().NewRelease(c.id)
 	if used := c.int("used"); used != 0 {

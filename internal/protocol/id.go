@@ -117,18 +117,9 @@ var DefaultOwner = sync.OnceValue(func() string {
 // colons, because the scripts of version 0.1.0 take everything before the last colon as
 // the subscriber.
 func Label(owner string) string {
-	switch owner {
-	case "":
+	if owner == "" {
 		return ""
-	case DefaultOwner(): // each call of Acquire needs a label
-		return defaultLabel()
 	}
-	return newLabel(owner)
-}
-
-var defaultLabel = sync.OnceValue(func() string { return newLabel(DefaultOwner()) })
-
-func newLabel(owner string) string {
 	label := append(make([]byte, 0, 1+maxPlain), labelSeparator...)
 	for _, c := range []byte(owner) {
 		if c <= ' ' || c > '~' || c == '%' || c == ':' {

@@ -30,6 +30,8 @@ const (
 // companions lists the suffixes of the companion keys, in the order of lock.lua.
 var companions = [keyCount - 1]string{":fence", ":queue", ":waiters", ":readers", ":deadlines"}
 
+var suffixesLength = len(strings.Join(companions[:], ""))
+
 const keyCount = 6 // the lock's key and its companions
 
 // ErrBadKey means that a key or an ID cannot be used for a lock.
@@ -49,16 +51,24 @@ func keys(key string) (names [keyCount]string, err error) {
 		return names, fmt.Errorf("%w: %s is reserved for the state of a quorum "+
 			"server: choose another name", ErrBadKey, Quote(key))
 	}
-	base := untaggedPrefix + key + "}"
+	before, after := untaggedPrefix, "}"
 	switch {
 	case hasTag(key):
-		base = key + taggedSuffix
+		before, after = "", taggedSuffix
 	case strings.Contains(key, "}"):
 		return names, fmt.Errorf("%w: the braces in key %s do not form a hash tag: "+
 			"put something between { and }, or remove them", ErrBadKey, Quote(key))
 	}
 	names[0] = key
-	companionNames(base, names[1:])
+	var all strings.Builder // one allocation for all names
+	all.Grow(len(companions)*(len(before)+len(key)+len(after)) + suffixesLength)
+	for i, suffix := range companions {
+		start := all.Len()
+		for _, part := range [...]string{before, key, after, suffix} {
+			all.WriteString(part)
+		}
+		names[1+i] = all.String()[start:]
+	}
 	return names, nil
 }
 
@@ -95,19 +105,6 @@ func KeyOf(name string) (key string) {
 		return key
 	}
 	return ""
-}
-
-// companionNames fills names with base plus each suffix. The names share one
-// allocation, since there may be many locks.
-func companionNames(base string, names []string) {
-	var all strings.Builder
-	all.Grow(len(companions) * (len(base) + len(":deadlines")))
-	for i, c := range companions {
-		start := all.Len()
-		all.WriteString(base)
-		all.WriteString(c)
-		names[i] = all.String()[start:]
-	}
 }
 
 func hasTag(key string) bool { return tagOf(key) != key }

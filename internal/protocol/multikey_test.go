@@ -284,5 +284,5 @@ func renewCall(ctx context.Context, l *protocol.Lock) string {
 }
 
 func releaseCall(ctx context.Context, l *protocol.Lock) string {
-	return result(l.NewUncontendedRelease(id(1, 1)).Try(ctx))
+	return result(l.NewRelease(id(1, 1)).Uncontended().Try(ctx))
 }

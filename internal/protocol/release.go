@@ -19,10 +19,10 @@ type Release struct {
 	mayHaveRun bool // an earlier attempt may have taken effect
 
 	// For release.lua.
-	args     [3]any // all but the first may be nil
-	multiKey *send.MultiKey
 	bulk     bool
 	repeat   bool
+	args     [3]any // all but the first may be nil
+	multiKey *send.MultiKey
 
 	minHoldLeft func() time.Duration // see NewMinHoldRelease; may be nil
 }
@@ -66,10 +66,9 @@ func (r *Release) SetRepeat() { r.repeat = true }
 // IsRepeat reports whether SetRepeat was called.
 func (r *Release) IsRepeat() bool { return r.repeat }
 
-// NewUncontendedRelease returns a Release for a writer that probably has no
-// waiters. It may be batched with requests for other locks.
-func (l *Lock) NewUncontendedRelease(id string) *Release {
-	r := l.NewRelease(id)
+// Uncontended says that r is for a writer that probably has no waiters, and returns r. One script
+// may then release several locks. It has no effect on a quorum.
+func (r *Release) Uncontended() *Release {
 	r.multiKey = multiRelease
 	return r
 }

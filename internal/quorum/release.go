@@ -25,9 +25,6 @@ type release struct {
 // which hands nothing off.
 func (l *Lock) NewRelease(id string) *protocol.Release { return l.newRelease(id, new(release)) }
 
-// NewUncontendedRelease is NewRelease.
-func (l *Lock) NewUncontendedRelease(id string) *protocol.Release { return l.NewRelease(id) }
-
 // NewMinHoldRelease returns a release that keeps the lock taken for the rest of
 // its minimum hold. left is called whenever a request is sent.
 func (l *Lock) NewMinHoldRelease(id string, left func() time.Duration) *protocol.Release {

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"sync"
+	"sync/atomic"
 )
 
 // A Map has a value of type V for each key in use. It must not be copied after
@@ -25,7 +26,7 @@ type Entry[K comparable, V any] struct {
 	Value V
 
 	owner *Map[K, V]
-	refs  int // calls of Ref without an Unref; guarded by Map.mu
+	refs  atomic.Int32 // calls of Ref without an Unref; raised only with Map.mu held
 }
 
 // A Go map never shrinks: after 100,000 keys it kept 35 bytes for each
@@ -55,23 +56,25 @@ func (m *Map[K, V]) Ref(key K, open func(*Entry[K, V]) error) (*Entry[K, V], err
 		m.entries[e.Key] = e
 		m.peak = max(m.peak, len(m.entries))
 	}
-	e.refs++
+	e.refs.Add(1)
 	return e, nil
 }
 
 // Unref undoes Ref.
-func (e *Entry[K, V]) Unref() { e.unref(1) }
+func (e *Entry[K, V]) Unref() {
+	e.refs.Add(-1)
+	e.DropIfUnused()
+}
 
 // DropIfUnused drops e if it is unused.
-func (e *Entry[K, V]) DropIfUnused() { e.unref(0) }
-
-// unref removes n references, and drops e if it is unused.
-func (e *Entry[K, V]) unref(n int) {
+func (e *Entry[K, V]) DropIfUnused() {
+	if e.refs.Load() > 0 { // the last Unref will look
+		return
+	}
 	m := e.owner
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	e.refs -= n
-	if e.refs > 0 || m.entries[e.Key] != e || m.Retire != nil && !m.Retire(e) {
+	if e.refs.Load() > 0 || m.entries[e.Key] != e || m.Retire != nil && !m.Retire(e) {
 		return
 	}
 	delete(m.entries, e.Key)

@@ -16,10 +16,10 @@ import (
 // the redis.Cmder that they see, so each send builds a new one.
 type Command struct {
 	Script     any // the hash, or the source if BySource is set
-	BySource   bool
 	Keys, Args []any
-	Retry      Retry
 	Options
+	BySource bool
+	Retry    Retry
 
 	noRetry bool // go-redis must not resend it, even if it is Repeatable
 }

@@ -32,7 +32,7 @@ func (d *direct) process(ctx context.Context, key string, cmd *scriptCmd) Result
 
 // exec sends commands in a pipeline of via, followed by a WAIT if w is not nil.
 func (d *direct) exec(
-	ctx context.Context, via redis.Cmdable, n naming, commands []Command, w *ReplicaWait,
+	ctx context.Context, via redis.Cmdable, n naming, commands []*Command, w *ReplicaWait,
 ) []Result {
 	cmds := make([]redis.Cmder, len(commands), len(commands)+1)
 	for i := range commands {
@@ -62,6 +62,6 @@ func (d *direct) exec(
 }
 
 // failAll returns the results of commands that have all failed with err.
-func failAll(commands []Command, err error) []Result {
+func failAll(commands []*Command, err error) []Result {
 	return slices.Repeat([]Result{{Err: err}}, len(commands))
 }

@@ -23,8 +23,8 @@ type flight struct {
 	cancel   context.CancelFunc
 	ordinary int       // how many of the requests are not urgent
 	load     int       // how many such the queue had in flight with them
-	retries  int       // those of the first request
-	resends  int       // the most disconnects that any of them has had
+	retries  int16     // those of the first request
+	resends  int8      // the most disconnects that any of them has had
 	space    [1]Result // saves an allocation
 
 	// direct.mu guards the following.
@@ -69,7 +69,10 @@ func (q *queue) startLocked(f *flight) {
 	f.load = q.pace.inFlight
 	ctx, cancel := context.WithCancel(context.WithoutCancel(f.requests[0].ctx))
 	f.cancel = cancel
-	go f.run(ctx)
+	go func() {
+		GrowStack()
+		f.run(ctx)
+	}()
 }
 
 // countLocked adds f to the counts of its queue, or subtracts it if sign is -1.
@@ -92,15 +95,12 @@ func (f *flight) key() string { return f.requests[0].key() }
 
 // run sends the requests. Hooks see the values of the first one's context, but not its end.
 func (f *flight) run(ctx context.Context) {
-	GrowStack()
 	if f.isRetriedByClient() {
 		defer context.AfterFunc(f.requests[0].ctx, f.cancel)()
 	}
-	commands := slices.Grow(make([]Command, 0, 1), len(f.items))
+	commands := slices.Grow(make([]*Command, 0, 1), len(f.items))
 	for _, item := range f.items {
-		c := item.command()
-		c.noRetry = c.noRetry || f.pool == pipelinePool
-		commands = append(commands, c)
+		commands = append(commands, item.command(f.pool))
 	}
 	var o outcome
 	Finally(func() error {
@@ -122,8 +122,8 @@ func (f *flight) isRetriedByClient() bool {
 func (f *flight) isSingle() bool { return f.pool == mainPool && len(f.requests) == 1 }
 
 // send returns a result for each of commands. It is missing for those that need another flight.
-func (f *flight) send(ctx context.Context, commands []Command) (results []Result) {
-	first := commands[0] // stands for the batch
+func (f *flight) send(ctx context.Context, commands []*Command) (results []Result) {
+	first := *commands[0] // stands for the batch
 	first.Hurried = !slices.ContainsFunc(f.requests, func(r *request) bool { return !r.Hurried })
 	err := f.direct().roundTrip(ctx, &first, f.pool, func(ctx context.Context) error {
 		results = f.attempt(ctx, commands)
@@ -141,7 +141,7 @@ func (f *flight) send(ctx context.Context, commands []Command) (results []Result
 }
 
 // attempt is like send, but ignores that the server may be read-only.
-func (f *flight) attempt(ctx context.Context, commands []Command) []Result {
+func (f *flight) attempt(ctx context.Context, commands []*Command) []Result {
 	d := f.direct()
 	server := f.queue.node.server
 	wait := combinedWait(f.requests)
@@ -149,7 +149,7 @@ func (f *flight) attempt(ctx context.Context, commands []Command) []Result {
 	if wait == nil && f.requests[0].callback != nil && f.resends == 0 && mustDial(server) {
 		pool = mainPool
 	}
-	n, ready, err := f.prepare(ctx, &commands[0], pool)
+	n, ready, err := f.prepare(ctx, commands[0], pool)
 	if err != nil {
 		results := failAll(commands, NotSent(err))
 		if IsServerError(err) && wait == nil { // it may concern only the first key
@@ -245,13 +245,13 @@ func (f *flight) overtakenLocked() (n int) {
 
 // processWhileDialing sends commands one by one until the pool for pipelines has a connection, or
 // one fails. On a busy CPU, connecting can take longer than a lease lasts.
-func (f *flight) processWhileDialing(ctx context.Context, n naming, commands []Command) []Result {
+func (f *flight) processWhileDialing(ctx context.Context, n naming, commands []*Command) []Result {
 	d := f.direct()
 	var connected atomic.Bool
 	if len(commands) > 1 {
 		go func() {
 			defer connected.Store(true)
-			d.exec(ctx, d.client, naming{}, []Command{echo(f.key(), Once)}, nil)
+			d.exec(ctx, d.client, naming{}, []*Command{new(echo(f.key(), Once))}, nil)
 		}()
 	}
 	results := make([]Result, len(commands))

@@ -55,13 +55,14 @@ func (q *queue) packLocked(requests []*request) (all []batchItem) {
 	open := make(map[mergeKey]int) // indexes into all
 	for i, r := range requests {
 		key := q.mergeKeyLocked(r)
-		at, ok := open[key]
-		if ok && key.multiKey != nil && len(all[at].requests) < maxMultiKey {
+		if at, ok := open[key]; ok && len(all[at].requests) < maxMultiKey {
 			all[at].requests = append(all[at].requests, r)
 			all[at].multiKey = key.multiKey
 			continue
 		}
-		open[key] = len(all)
+		if key.multiKey != nil {
+			open[key] = len(all)
+		}
 		all = append(all, batchItem{requests: slices.Clip(requests[i : i+1])})
 	}
 	for i, item := range all {
@@ -90,14 +91,19 @@ func (q *queue) mergeKeyLocked(r *request) mergeKey {
 	return mergeKey{multiKey: r.MultiKey}
 }
 
-// command returns the command to send.
-func (item *batchItem) command() Command {
+// command returns the command to send in pool.
+func (item *batchItem) command(pool poolKind) *Command {
 	if item.multiKey == nil {
-		return item.requests[0].Command
+		c := &item.requests[0].Command
+		if c.Retry == Repeatable && pool == pipelinePool { // go-redis would repeat the whole batch
+			c = new(*c)
+			c.noRetry = true
+		}
+		return c
 	}
 	m := item.multiKey
 	n := len(item.requests)
-	c := Command{
+	c := &Command{
 		Script: m.Hash, Keys: make([]any, 0, n*m.Keys), Args: make([]any, 0, n*m.Args),
 	}
 	if item.bySource {

@@ -226,7 +226,7 @@ func TestMergedReleasesThatAreSentTwice(t *testing.T) {
 				client := s.Client()
 				p := send.NewPipeline(client)
 				release := func(ctx context.Context, l *protocol.Lock) {
-					if err := l.NewUncontendedRelease(holder).Try(ctx); err != nil {
+					if err := l.NewRelease(holder).Uncontended().Try(ctx); err != nil {
 						t.Errorf("release of %s: %v", l.Key(), err)
 					}
 				}

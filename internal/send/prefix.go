@@ -110,7 +110,7 @@ func (d *direct) keyWithoutPool(ctx context.Context, c Command) (key any, ok boo
 	if r.Err == nil {
 		return r.Reply, true
 	}
-	r = d.exec(ctx, d.client, naming{}, []Command{c}, nil)[0]
+	r = d.exec(ctx, d.client, naming{}, []*Command{&c}, nil)[0]
 	return r.Reply, r.Err == nil && r.Reply == cmd.key.Load()
 }
 
@@ -175,7 +175,7 @@ func (d *direct) pipelinesLackPrefix(ctx context.Context, key string, n naming) 
 	if known := d.unprefixedPipelines.Load(); known != nil || n.prefix == "" {
 		return known != nil && *known, nil
 	}
-	r := d.exec(WithoutValues(ctx), d.client, n, []Command{echo(key, Once)}, nil)[0]
+	r := d.exec(WithoutValues(ctx), d.client, n, []*Command{new(echo(key, Once))}, nil)[0]
 	if r.Err == nil {
 		d.unprefixedPipelines.Store(new(r.Reply != n.prefix+key))
 	}

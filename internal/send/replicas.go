@@ -101,7 +101,7 @@ func withWaitTimeout(via redis.Cmdable, timeout time.Duration) redis.Cmdable {
 // and skips the ClusterClient's hooks. If those add a prefix, the script refuses.
 // (During a slot migration, neither node runs a script with several of its keys.)
 func (d *direct) sendToMaster(
-	ctx context.Context, node *redis.Client, n naming, commands []Command, w *ReplicaWait,
+	ctx context.Context, node *redis.Client, n naming, commands []*Command, w *ReplicaWait,
 ) []Result {
 	const maxRedirects = 3 // the ClusterClient default
 	for redirects := 0; ; redirects++ {

@@ -17,24 +17,24 @@ type request struct {
 	Command
 	ctx      context.Context
 	pipeline *Pipeline     // through which it came, or nil
-	grouped  bool          // it came with others, and does not wait for more
 	callback func(Result)  // receives the result, or nil if the caller waits
 	done     chan struct{} // closed when it has finished; nil if callback is set
 
 	// direct.mu guards the following.
-	queue    *queue
-	flight   *flight
-	finished bool
-	result   Result
-	unwanted error // why the caller has given up, or nil
-	alone    bool  // it must not share a flight
-	unmerged bool  // a MultiKey script has not served it
+	queue       *queue
+	flight      *flight
+	result      Result
+	unwanted    error     // why the caller has given up, or nil
+	lostFlights []*flight // that it has been taken from
+	finished    bool
+	grouped     bool // it came with others, and does not wait for more
+	repeated    bool // see Call.Repeated
+	alone       bool // it must not share a flight
+	unmerged    bool // a MultiKey script has not served it
 
-	// How often it has been sent again, by cause.
-	retries, disconnects int
-	lostFlights          []*flight
-
-	repeated bool // see Call.Repeated
+	// How often it has been sent again, apart from lostFlights.
+	disconnects int8
+	retries     int16
 }
 
 // A Call follows the commands of an operation that must know what they have done. Send then waits

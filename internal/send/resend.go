@@ -2,6 +2,7 @@ package send
 
 import (
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/redis/go-redis/v9"
@@ -86,9 +87,9 @@ func (d *direct) faresBetterAlone(r *request, err error) bool {
 
 // mayRetry reports whether to retry r after err, in the place of go-redis. A lease repeats its
 // renewals itself.
-func (f *flight) mayRetry(r *request, retries int, err error) bool {
+func (f *flight) mayRetry(r *request, retries int16, err error) bool {
 	return isWorthRetrying(err) && r.Retry != Once && r.callback == nil && !f.isRetriedByClient() &&
-		retries < f.direct().Describe().MaxRetries
+		int(retries) < min(f.direct().Describe().MaxRetries, math.MaxInt16)
 }
 
 // isWorthRetrying reports whether a command that has failed with err may succeed on another
