@@ -70,7 +70,7 @@ func (q *queue) startLocked(f *flight) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(f.requests[0].ctx))
 	f.cancel = cancel
 	go func() {
-		GrowStack()
+		GrowStack[flightStack]()
 		f.run(ctx)
 	}()
 }
