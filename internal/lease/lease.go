@@ -262,9 +262,7 @@ func (l *Lease) Err() error {
 }
 
 // validAt reports whether the lease is held at now.
-func (l *Lease) validAt(now time.Time) bool {
-	return int64(now.Sub(l.start)) < l.validUntil.Load()
-}
+func (l *Lease) validAt(now time.Time) bool { return l.Remaining(now) > 0 }
 
 // errAt returns why the lease is not held at now, or nil.
 func (l *Lease) errAt(now time.Time) error {

@@ -179,7 +179,6 @@ func (w *waiter) discardHold() <-chan struct{} {
 type endedHold struct {
 	hold     *Hold
 	reporter reporter
-	mode     Mode
 	start    time.Time // when it began, or zero if observers were not told
 	lost     error     // why a reader's lease had already ended, if it had
 	retained bool      // the grant is now idle
@@ -189,7 +188,7 @@ type endedHold struct {
 // from the grant. Readers cannot be told apart, so it takes the earliest.
 func (h *Hold) takeEndedLocked() endedHold {
 	g := h.grant
-	ended := endedHold{hold: h, reporter: g.reporter(), mode: g.mode}
+	ended := endedHold{hold: h, reporter: g.reporter()}
 	if len(g.holdStarts) > 0 {
 		ended.start, g.holdStarts = g.holdStarts[0], g.holdStarts[1:]
 	}

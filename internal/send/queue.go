@@ -8,10 +8,10 @@ import (
 // A queue holds the requests for one server that may share a batch. direct.mu guards its fields.
 //
 // Requests wait until fewer than softLimit batches are in flight, and about as many requests are
-// waiting as are in flight. Batches thus grow with the load, and the server works on one half of
-// the requests while the client prepares the other. This is a variant of Nagle's algorithm (RFC
-// 896). After maxBatchDelay they are due in any case, so a slow or dead connection does not block
-// them.
+// waiting as are in flight, or enough for a full MultiKey call. Batches thus grow with the load,
+// and the server works on some requests while the client prepares others. This is a variant of
+// Nagle's algorithm (RFC 896). After maxBatchDelay they are due in any case, so a slow or dead
+// connection does not block them.
 type queue struct {
 	node  *node
 	class waitClass
@@ -163,7 +163,7 @@ func (q *queue) advanceLocked() {
 // first softLimit requests go alone.
 func (q *queue) isReadyLocked() bool {
 	n := q.callersLocked()
-	enough := n > 0 && q.batched-n < softLimit-1 || q.lenLocked() >= maxBatch
+	enough := n > 0 && q.batched-n < softLimit-1 || q.lenLocked() >= maxMultiKey
 	return q.due || enough && q.batches < softLimit
 }
 
