@@ -60,3 +60,27 @@ func TestOnTakenFollowsBoundContexts(t *testing.T) {
 		}
 	})
 }
+
+func TestUnbindLeavesTheOthersBound(t *testing.T) {
+	const n = 4
+	for pair := range n * n {
+		synctest.Test(t, func(t *testing.T) {
+			f := start(t, 0)
+			var canceled [n]bool
+			var bindings [n]*lease.Binding
+			for i := range bindings {
+				bindings[i] = f.Bind(func(error) { canceled[i] = true })
+			}
+			first, second := pair/n, pair%n
+			f.Unbind(bindings[first])
+			f.Unbind(bindings[second])
+			f.CancelBound()
+			synctest.Wait()
+			for i, got := range canceled {
+				if want := i != first && i != second; got != want {
+					t.Errorf("without %d and %d: %d canceled = %v, want %v", first, second, i, got, want)
+				}
+			}
+		})
+	}
+}

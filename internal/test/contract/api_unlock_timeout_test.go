@@ -375,3 +375,26 @@ type neverDone struct{ context.Context }
 
 func (neverDone) Done() <-chan struct{} { return nil }
 func (neverDone) Err() error            { return nil }
+
+// The second counts from the cancellation, whatever the release is waiting for at that moment.
+func TestUnlockWaitsASecondAfterCancellation(t *testing.T) {
+	const ms = time.Millisecond
+	for _, after := range []time.Duration{ms, 50 * ms, 550 * ms, 1550 * ms} {
+		t.Run(after.String(), func(t *testing.T) {
+			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
+				link := new(redistest.Link)
+				m := warlock.NewMutex(link.Client(s), "invoice:42", time.Minute)
+				m.Lock()
+				link.Freeze()
+				ctx, cancel := context.WithCancel(t.Context())
+				time.AfterFunc(after, cancel)
+				err := returnsAfter(ctx, t, after+time.Second, m.UnlockContext)
+				if !errors.Is(err, context.Canceled) || !errors.Is(err, warlock.ErrUnavailable) {
+					t.Errorf("got %v, want ErrUnavailable and the context's error", err)
+				}
+				link.Thaw()
+				s.WaitIdle()
+			})
+		})
+	}
+}
