@@ -28,13 +28,13 @@ func TestUncontendedAllocations(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := allocations(do); n > 100 {
-		t.Errorf("Keyed.Do with a deadline allocates %v times, want at most 100", n)
+	if n := allocations(do); n > 85 {
+		t.Errorf("Keyed.Do with a deadline allocates %v times, want at most 85", n)
 	}
 }
 
 func TestRefusalAllocations(t *testing.T) {
-	limits := map[string]float64{"TryAcquire": 60, "Mutex": 40, "own Mutex": 0, "own Keyed": 0}
+	limits := map[string]float64{"TryAcquire": 50, "Mutex": 40, "own Mutex": 0, "own Keyed": 0}
 	for name, try := range refusedTries(t) {
 		if n := allocations(try); n > limits[name] {
 			t.Errorf("%s: a refusal allocates %v times, want at most %v", name, n, limits[name])

@@ -12,7 +12,6 @@ import (
 
 	"github.com/warlock-go/warlock/internal/backoff"
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/recent"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -26,8 +25,8 @@ import (
 //
 // The zero value is empty. It is safe for concurrent use.
 type ReleaseQueue struct {
-	orphans  orphanSet  // IDs whose release by a Releaser is pending
-	released recent.IDs // see RecordRelease
+	orphans  orphanSet // IDs whose release by a Releaser is pending
+	Released Released  // IDs whose release by a Releaser has ended
 
 	// Progress counts replies to releases, and to requests whose callers have given up. It tells a
 	// call that waits for its release whether that is worthwhile.
@@ -73,7 +72,6 @@ const (
 	attemptTimeout = 10 * time.Second // for a client that has no timeouts
 	expiryInterval = backoff.Max
 
-	maxReleased       = 1 << 13          // see RecordRelease
 	lateGrantLifetime = 10 * time.Second // see AddLateGrant
 )
 
@@ -81,13 +79,6 @@ var (
 	errQueueFull = errors.New("too many pending releases: this lock will expire instead")
 	errNotTried  = errors.New("the release timed out")
 )
-
-// RecordRelease remembers that id was released. A waiter's last refusal can be seconds old, and
-// its error must not name id as the holder.
-func (q *ReleaseQueue) RecordRelease(id string) { q.released.Add(id, maxReleased) }
-
-// WasReleased reports whether id was released lately.
-func (q *ReleaseQueue) WasReleased(id string) bool { return id != "" && q.released.Has(id) }
 
 // Add attempts r, and retries until it is answered or lifetime has
 // passed. It then calls done with the last error, on another goroutine. done

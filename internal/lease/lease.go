@@ -233,7 +233,7 @@ func (l *Lease) MarkTaken() {
 // is, whether it is held and RenewFor has not run out. It has no side effects.
 func (l *Lease) CanAddHolder(now time.Time) bool {
 	if l.config.RenewFor <= 0 { // the common case, lock-free for concurrent readers
-		return l.validAt(now)
+		return l.Remaining(now) > 0
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -255,14 +255,11 @@ func (l *Lease) AddHolder(now time.Time) {
 // protocol.ErrNotHeld if it was released.
 func (l *Lease) Err() error {
 	now := l.config.Clock.Now()
-	if l.validAt(now) {
+	if l.Remaining(now) > 0 {
 		return nil
 	}
 	return l.errAt(now)
 }
-
-// validAt reports whether the lease is held at now.
-func (l *Lease) validAt(now time.Time) bool { return l.Remaining(now) > 0 }
 
 // errAt returns why the lease is not held at now, or nil.
 func (l *Lease) errAt(now time.Time) error {

@@ -16,7 +16,6 @@ type config struct {
 	group *group
 	clock clockwork.Clock // the group's
 
-	prefix      string // what the keys of a Keyed start with, and otherwise ""
 	ttl         time.Duration
 	label       string            // suffix of all IDs, which names the owner
 	replicaWait protocol.Replicas // how to wait for Settings.Replicas

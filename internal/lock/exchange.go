@@ -46,7 +46,7 @@ func (x *exchange) initLocked(l *Lock, p *pendingAcquire) {
 	x.orphans.BeforeRequest(&x.request)
 	if x.request.Round > 0 {
 		r := l.reporter()
-		r.key = cmp.Or(l.cfg.prefix, r.key)
+		r.key = cmp.Or(l.cfg.group.prefix, r.key)
 		l.cfg.group.outage.begin(r)
 	}
 }

@@ -61,22 +61,8 @@ type pendingAcquire struct {
 	subscribed   bool           // the subscriber was active when it was sent
 	signaled     bool           // another signal has arrived since it was sent
 
-	retry *retrySchedule // nil until it has had to wait in Redis
-
-	space [2]action // saves allocations for the actions that follow the last reply
-}
-
-// A retrySchedule decides when a waiter sends its next request.
-type retrySchedule struct {
 	backoff      backoff.Backoff
-	timer        clockwork.Timer
-	at           time.Time // when the request is due, unless the place needs it earlier
-	updatesPlace bool      // it does, so timer fires before at
-}
-
-// stop stops the timer of s, which may be nil.
-func (s *retrySchedule) stop() {
-	if s != nil {
-		stopTimer(s.timer)
-	}
+	timer        clockwork.Timer // schedules the next request; nil until needed
+	retryAt      time.Time       // when that is due, unless the place needs it earlier
+	updatesPlace bool            // it does, so timer fires before retryAt
 }

@@ -32,8 +32,8 @@ func NewQuorumTemplate(
 
 func newTemplate(g *group, prefix string, ttl time.Duration, o *Options) *Template {
 	const sampleID = "0"
+	g.prefix = prefix
 	cfg, _ := g.mustOpen(prefix, prefix+sampleID, ttl, o.Settings)
-	cfg.prefix = prefix // g has no other locks
 	return &Template{cfg: cfg, opts: &o.Call}
 }
 

@@ -5,6 +5,7 @@ package notify
 import (
 	"cmp"
 	"context"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"strings"
@@ -13,7 +14,6 @@ import (
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
-	"github.com/warlock-go/warlock/internal/recent"
 	"github.com/warlock-go/warlock/internal/send"
 )
 
@@ -68,10 +68,9 @@ type Subscriber struct {
 
 	keepUntil atomic.Int64 // end of keepAlive in Unix nanoseconds; written with mu held
 
-	ended recent.IDs // see maxEnded; added to with mu held
-
 	mu         sync.Mutex // guards the following
 	waiters    map[string]*registration
+	ended      []uint64      // see maxEnded; only appended to, so deliver may search a copy
 	registered uint64        // total number of registrations
 	waiting    int           // number of waiters that are not suspended
 	keepAlive  *registration // placeholder waiter for KeepActive, or nil
@@ -157,11 +156,12 @@ func (sub *Subscriber) TakeErr() error {
 func (sub *Subscriber) deliver(n protocol.Notification) {
 	sub.mu.Lock()
 	r := sub.waiters[n.ID]
+	ended := sub.ended
 	sub.mu.Unlock()
 	switch {
 	case r != nil:
 		r.listener.OnSignal(r.id, Signal{Round: n.Round, Token: n.Token, Floor: n.Floor})
-	case n.Round > 0 && sub.ended.Has(n.ID):
+	case n.Round > 0 && slices.Contains(ended, maphash.String(hashSeed, n.ID)):
 		go sub.releaseOrphan(n)
 	}
 }

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"hash/maphash"
 	"time"
 
 	"github.com/warlock-go/warlock/internal/protocol"
@@ -120,9 +121,11 @@ func (r *registration) suspendLocked() {
 	}
 }
 
-// A subscriber remembers its latest maxEnded IDs, in case a late
+// A subscriber remembers the hashes of its latest maxEnded IDs, in case a late
 // request queues one again. A grant to an older ID is left to expire.
 const maxEnded = 1 << 16
+
+var hashSeed = maphash.MakeSeed()
 
 // Unregister ends the wait and the registration. A later grant to the ID is released.
 func (r *registration) Unregister() {
@@ -130,7 +133,7 @@ func (r *registration) Unregister() {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	r.unregisterLocked()
-	sub.ended.Add(r.id, maxEnded)
+	sub.ended = append(sub.ended[max(0, len(sub.ended)+1-maxEnded):], maphash.String(hashSeed, r.id))
 }
 
 // Disown is Unregister for an ID that a user may still rely on. A later notification is

@@ -65,25 +65,25 @@ var pathCommands = map[pathSet]string{
 	pathWait:       "WAIT",
 }
 
-// acquirePaths returns the paths that an acquisition ran, judging by its reply.
+// acquirePaths returns the paths beyond pathReply that an acquisition ran, judging by its reply.
 func acquirePaths(r *Request, reply any, g *AcquireReply) pathSet {
 	_, number := reply.(int64) // see acquire.lua
 	_, text := reply.(string)
 	switch {
 	case g.Granted && r.Mode == Write:
-		return pathReply | pathGrant
+		return pathGrant
 	case g.Granted && number:
-		return pathReply | pathGrant | pathFirstShare | pathShare
+		return pathGrant | pathFirstShare | pathShare
 	case g.Granted && text:
-		return pathReply | pathGrant | pathShare | pathJoin | pathReadTTL
+		return pathGrant | pathShare | pathJoin | pathReadTTL
 	case g.Granted:
-		return pathReply | pathGrant | pathShare | pathReadTTL
+		return pathGrant | pathShare | pathReadTTL
 	case g.Position == 0 && r.Mode != Permit && g.Remaining != 0:
-		return pathReply | pathRefuse | pathReadTTL
+		return pathRefuse | pathReadTTL
 	case g.Position == 0:
-		return pathReply | pathRefuse
+		return pathRefuse
 	}
-	return pathReply | pathRefuse | pathQueue
+	return pathRefuse | pathQueue
 }
 
 // pathMark is added by a script to a number in its reply to signal whether it ran

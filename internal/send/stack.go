@@ -22,7 +22,7 @@ type (
 //go:noinline
 func GrowStack[Frame any]() {
 	if never { // the frame counts all the same, and need not be cleared
-		keep(new(Frame))
+		keep(new(Frame)) // it does not escape
 	}
 }
 
