@@ -120,7 +120,7 @@ func (c caller) call(ctx context.Context, mode Mode, p policy) (h *Hold, err err
 		}
 	}()
 	if c.opts.observed() {
-		w.observed.start = c.cfg.clock.Now()
+		w.observed.start = new(c.cfg.clock.Now())
 		send.Finally(func() error {
 			h, err = p(c, w)
 			return err

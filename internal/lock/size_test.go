@@ -12,7 +12,7 @@ func TestSizes(t *testing.T) {
 		reflect.TypeFor[Lock]():           448,
 		reflect.TypeFor[grant]():          512,
 		reflect.TypeFor[pendingAcquire](): 384,
-		reflect.TypeFor[waiter]():         288,
+		reflect.TypeFor[waiter]():         256,
 	} {
 		if typ.Size() > limit {
 			t.Errorf("%v takes %d bytes, want at most %d", typ, typ.Size(), limit)
