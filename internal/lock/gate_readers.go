@@ -53,9 +53,13 @@ func (g *gate) keepOnePlaceLocked() {
 }
 
 // await waits for the follow-ups, before a release that must end within
-// timeout. It uses at most half of that, and never the last two round trips.
-func (f *followUps) await(timeout time.Duration) {
-	if limit := min(timeout/2, timeout-2*f.group.acquireLatency()); limit > 0 {
-		f.group.awaitWithProgress(f.done, &f.ended, limit)
+// timeout. It uses at most half of that, never the last two round trips, and returns the rest.
+func (f *followUps) await(timeout time.Duration) time.Duration {
+	limit := min(timeout/2, timeout-2*f.group.acquireLatency())
+	if limit <= 0 {
+		return timeout
 	}
+	start := time.Now()
+	f.group.awaitWithProgress(f.done, &f.ended, limit)
+	return timeout - min(time.Since(start), limit)
 }
