@@ -119,7 +119,7 @@ func (r *Request) args() []any {
 	for len(args) <= len(acquireDefaults) && args[len(args)-1] == acquireDefaults[len(args)-1] {
 		args = args[:len(args)-1]
 	}
-	return append(make([]any, 0, len(args)), args...)
+	return append(make([]any, 0, len(args)), args...) // so that the full array stays on the stack
 }
 
 // An AcquireReply is the reply to a Request: either a grant or a refusal.
