@@ -123,8 +123,8 @@ type slowClient struct {
 }
 
 func (s slowClient) Process(ctx context.Context, cmd redis.Cmder) error {
-	<-time.After(s.before)
-	defer func() { <-time.After(s.after) }()
+	time.Sleep(s.before)
+	defer time.Sleep(s.after)
 	return s.UniversalClient.Process(ctx, cmd)
 }
 

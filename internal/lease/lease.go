@@ -150,7 +150,7 @@ func (l *Lease) Start(config *Config, r Renewer, sent time.Time) error {
 	if !now.Before(l.deadline) {
 		return errNotRenewed
 	}
-	l.timer = config.Timers.AfterFunc(l.nextLocked().Sub(now), l.tick)
+	l.timer = config.Timers.AfterFunc(l.delayLocked(now), l.tick)
 	return nil
 }
 
@@ -331,7 +331,11 @@ func (l *Lease) nextLocked() time.Time {
 	return l.renewAt
 }
 
-func (l *Lease) armLocked(now time.Time) { l.timer.Reset(l.nextLocked().Sub(now)) }
+func (l *Lease) delayLocked(now time.Time) time.Duration {
+	return TimerDelay(l.config.Clock, l.nextLocked().Sub(now))
+}
+
+func (l *Lease) armLocked(now time.Time) { l.timer.Reset(l.delayLocked(now)) }
 
 func (l *Lease) renewalsEndedLocked(t time.Time) bool {
 	return l.config.RenewFor > 0 && t.Sub(l.start)-l.holdStart >= l.config.RenewFor

@@ -33,6 +33,16 @@ type queuedTimer struct {
 // RealClock is the default clock. Unlike a fake one, it does not reveal its timers.
 var RealClock = clockwork.NewRealClock()
 
+// TimerDelay returns the delay for a timer of clock that is due in d, which may be in the past. For
+// the real clock it is positive: in a synctest bubble, Go 1.26's race detector can crash on a timer
+// that is already due.
+func TimerDelay(clock clockwork.Clock, d time.Duration) time.Duration {
+	if clock == RealClock {
+		return max(d, time.Nanosecond)
+	}
+	return d
+}
+
 // NewTimerQueue returns an empty TimerQueue that uses clock.
 func NewTimerQueue(clock clockwork.Clock) *TimerQueue { return &TimerQueue{clock: clock} }
 
@@ -89,7 +99,7 @@ func (q *TimerQueue) disarmIfEmptyLocked() {
 func (t *queuedTimer) Chan() <-chan time.Time { return nil }
 
 func (q *TimerQueue) armLocked(at time.Time) {
-	d := at.Sub(q.clock.Now())
+	d := TimerDelay(q.clock, at.Sub(q.clock.Now()))
 	if q.timer == nil {
 		q.timer = q.clock.AfterFunc(d, q.run)
 	} else {

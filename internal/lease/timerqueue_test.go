@@ -200,3 +200,15 @@ func TestTimerQueueStress(t *testing.T) {
 			"all timers fire")
 	})
 }
+
+// See TimerDelay. A fake clock may never advance, so its timers get no such delay.
+func TestTimerQueueDelaysOnlyRealTimersThatAreDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var fired fireLog
+		NewTimerQueue(RealClock).AfterFunc(-time.Second, fired.callback("real"))
+		NewTimerQueue(clockwork.NewFakeClock()).AfterFunc(-time.Second, fired.callback("fake"))
+		fired.expect(t, "fake")
+		time.Sleep(time.Nanosecond)
+		fired.expect(t, "real")
+	})
+}

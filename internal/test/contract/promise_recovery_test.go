@@ -78,7 +78,7 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 				s.Link.SetDelay(20 * ms)
 				k := warlock.NewKeyed(s.Client(), locktest.Prefix, serviceTTL, silently)
 				c.burst(t.Context(), t, k) // connects
-				for _, pause := range append(make([]time.Duration, 4), c.pauses...) {
+				for _, pause := range append([]time.Duration{1, 1, 1, 1}, c.pauses...) {
 					s.Link.Freeze()
 					time.AfterFunc(pause, s.Link.Thaw)
 					err := k.Do(deadlineIn(t, 2*time.Second), locktest.ID, noWork)
