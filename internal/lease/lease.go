@@ -332,7 +332,7 @@ func (l *Lease) nextLocked() time.Time {
 }
 
 func (l *Lease) delayLocked(now time.Time) time.Duration {
-	return TimerDelay(l.config.Clock, l.nextLocked().Sub(now))
+	return TimerDelay(l.config.Timers, l.nextLocked().Sub(now))
 }
 
 func (l *Lease) armLocked(now time.Time) { l.timer.Reset(l.delayLocked(now)) }

@@ -33,10 +33,10 @@ type queuedTimer struct {
 // RealClock is the default clock. Unlike a fake one, it does not reveal its timers.
 var RealClock = clockwork.NewRealClock()
 
-// TimerDelay returns the delay for a timer of clock that is due in d, which may be in the past. For
-// the real clock it is positive: in a synctest bubble, Go 1.26's race detector can crash on a timer
-// that is already due.
-func TimerDelay(clock clockwork.Clock, d time.Duration) time.Duration {
+// TimerDelay returns d as a delay for a timer of clock, and makes it positive for the real clock.
+// In a synctest bubble, a timer that is already due runs on the caller's thread, and Go 1.26's race
+// detector crashes if another timer runs meanwhile. A fake clock may never advance, so it keeps d.
+func TimerDelay(clock Timers, d time.Duration) time.Duration {
 	if clock == RealClock {
 		return max(d, time.Nanosecond)
 	}

@@ -68,8 +68,8 @@ func (l *Lock) beginRenewal(r protocol.Renewal) *renewal {
 func (n *renewal) run(ctx context.Context) (waiting bool, err error) {
 	timeout := slowServerTimeout(n.request.TTL)
 	err = n.lock.quorum.broadcast(ctx, timeout, n.sendTo).outcome("renewed it")
-	if err == nil && n.grace > 0 {
-		awaitAll(ctx, n.replied, n.grace-time.Since(n.sent))
+	if left := n.grace - time.Since(n.sent); err == nil && left > 0 {
+		awaitAll(ctx, n.replied, left)
 	}
 	n.lock.whileHeld(n.request.ID, func(x *ID) {
 		if x.lost() || errors.Is(err, protocol.ErrNotHeld) {

@@ -77,8 +77,9 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Link.SetDelay(20 * ms)
 				k := warlock.NewKeyed(s.Client(), locktest.Prefix, serviceTTL, silently)
-				c.burst(t.Context(), t, k) // connects
-				for _, pause := range append([]time.Duration{1, 1, 1, 1}, c.pauses...) {
+				c.burst(t.Context(), t, k)                                     // connects
+				noPauses := slices.Repeat([]time.Duration{time.Nanosecond}, 4) // see lease.TimerDelay
+				for _, pause := range append(noPauses, c.pauses...) {
 					s.Link.Freeze()
 					time.AfterFunc(pause, s.Link.Thaw)
 					err := k.Do(deadlineIn(t, 2*time.Second), locktest.ID, noWork)
