@@ -35,7 +35,7 @@ var RealClock = clockwork.NewRealClock()
 
 // TimerDelay returns d as a delay for a timer of clock, and makes it positive for the real clock.
 // In a synctest bubble, a timer that is already due runs on the caller's thread, and Go 1.26's race
-// detector crashes if another timer runs meanwhile. A fake clock may never advance, so it keeps d.
+// detector can crash if another runs meanwhile. Any other clock may never advance, so it keeps d.
 func TimerDelay(clock Timers, d time.Duration) time.Duration {
 	if clock == RealClock {
 		return max(d, time.Nanosecond)

@@ -63,6 +63,7 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	const ms = time.Millisecond
 	growing := []time.Duration{500 * ms, time.Second}
 	outage := []time.Duration{time.Minute}
+	noPauses := slices.Repeat([]time.Duration{time.Nanosecond}, 4) // see lease.TimerDelay
 	for name, c := range map[string]struct {
 		pauses []time.Duration
 		quiet  time.Duration
@@ -77,9 +78,8 @@ func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 				s.Link.SetDelay(20 * ms)
 				k := warlock.NewKeyed(s.Client(), locktest.Prefix, serviceTTL, silently)
-				c.burst(t.Context(), t, k)                                     // connects
-				noPauses := slices.Repeat([]time.Duration{time.Nanosecond}, 4) // see lease.TimerDelay
-				for _, pause := range append(noPauses, c.pauses...) {
+				c.burst(t.Context(), t, k) // connects
+				for _, pause := range slices.Concat(noPauses, c.pauses) {
 					s.Link.Freeze()
 					time.AfterFunc(pause, s.Link.Thaw)
 					err := k.Do(deadlineIn(t, 2*time.Second), locktest.ID, noWork)
