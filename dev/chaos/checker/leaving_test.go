@@ -29,6 +29,29 @@ func inheritsAt(called int) func(*builder) {
 	}
 }
 
+// inheritsAfter is like inheritsAt, for a call at 50 that locks two keys. The place is for one of
+// them, and the other is held until freed.
+func inheritsAfter(placeKey, otherKey, freed int) func(*builder) {
+	return func(h *builder) {
+		inheritsAt(50)(h)
+		ops, requests := len(h.Ops), len(h.Requests)
+		h.holds(3, 0, 1, freed, 10)
+		h.holds(1, 50, 600, 601, 20).Multi = true
+		h.Ops[1].Multi = true
+		moveTo(placeKey, h.Ops[:ops], h.Requests[:requests])
+		moveTo(otherKey, h.Ops[ops:], h.Requests[requests:])
+	}
+}
+
+func moveTo(key int, ops []*Op, requests []*Request) {
+	for _, o := range ops {
+		o.Key = key
+	}
+	for _, q := range requests {
+		q.Key = key
+	}
+}
+
 func TestLeavingHistories(t *testing.T) {
 	const ms = time.Millisecond
 	order := []string{"order"}
@@ -40,5 +63,9 @@ func TestLeavingHistories(t *testing.T) {
 		"without a limit":             {overtakenAt(495, 0), order},
 		"an heir that comes too late": {inheritsAt(495), nil},
 		"an heir that comes in time":  {inheritsAt(400), order},
+
+		"an earlier key delays the heir": {inheritsAfter(1, 0, 489), nil},
+		"that key is free in time":       {inheritsAfter(1, 0, 400), order},
+		"a later key delays no heir":     {inheritsAfter(0, 1, 489), order},
 	})
 }
