@@ -45,8 +45,8 @@ type Request struct {
 	// Status may be nil. It is not sent to Redis.
 	Status *RequestStatus
 
-	// Listener, if not nil, is notified by a quorum before the first ballot, with no mutex held.
-	// Any refusal from then on describes the lock at a later moment.
+	// Listener, if not nil, is notified by a quorum before the first ballot, and before each later
+	// one if Round is 0, with no mutex held. A new refusal then describes the lock at a later moment.
 	Listener interface{ BeforeBallot() }
 }
 

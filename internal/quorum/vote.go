@@ -43,9 +43,8 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 	if !isWanted(ctx, r) { // the steps above may take several round trips
 		return protocol.AcquireReply{}, protocol.ErrUnwanted
 	}
-	if r.Listener != nil { // only after the old refusal was cleared
+	if r.Listener != nil {
 		r.Listener.BeforeBallot()
-		r.Listener = nil // a ballot may outlive its caller
 	}
 	if r.Round > 0 && r.Position == 0 {
 		r.Position = l.quorum.clock.now()
@@ -69,15 +68,27 @@ func (x *ID) acquireLocked(ctx context.Context, r protocol.Request) (protocol.Ac
 		case t.floor > 0 && ballots < maxBallots && ctx.Err() == nil: // token too low
 			floor = t.floor
 		case t.split && r.Round == 0 && ballots < maxAttempts && isWanted(ctx, r):
-			pause := minPause + jitter.Of(maxPauseTrips*time.Since(began))
-			x.quorum.sleepLocked(ctx, pause, nil)
+			trip := min(time.Since(began), latency(x.quorum.servers)/tripsPerReply)
+			x.quorum.sleepLocked(ctx, minPause+jitter.Of(maxPauseTrips*trip), nil)
 			if !isWanted(ctx, r) {
 				return x.refuseLocked()
 			}
 		default:
 			return x.refuseLocked()
 		}
+		x.announceRetryLocked(r)
 	}
+}
+
+// announceRetryLocked tells r.Listener of a try's next ballot, and unlocks mu meanwhile. That would
+// not be safe for a waiter, which may be handed the lock.
+func (x *ID) announceRetryLocked(r protocol.Request) {
+	if r.Listener == nil || r.Round > 0 {
+		return
+	}
+	x.quorum.mu.Unlock()
+	defer x.quorum.mu.Lock() // see sleepLocked
+	r.Listener.BeforeBallot()
 }
 
 // isWanted reports whether a caller still waits for the result of r. A request in the
@@ -185,6 +196,7 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	t := newTally(x.quorum)
 	token := x.quorum.clock.token(max(floor, x.returned))
 	r.Expiry = r.Expiry.ForQuorum(token)
+	r.Listener = nil // a ballot may outlive its caller
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
 	x.ballot.close(x.awaitVotesLocked(ctx))

@@ -107,31 +107,75 @@ func TestPromiseSplitVotesAreNoOutage(t *testing.T) {
 	})
 }
 
+// An attempt that comes during the ballots of another waits for the next one only. At worst that is
+// a ballot, the return of its votes, a pause of two round trips, and the next ballot.
+func TestPromiseAnotherTrysBallotsAreNoOutage(t *testing.T) {
+	const roundTrip = 20 * ms
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.distantProcess()
+		m := p.mutex(warlock.WithRetry(2, ttl), warlock.WithMaxWait(5*roundTrip+ms))
+		warmUp(t, p.mutex())
+		for _, server := range s[1:] {
+			server.Do("SET", key, "other", "PX", time.Hour.Milliseconds())
+		}
+		for d := ms; d < 10*roundTrip; d += roundTrip / 4 {
+			first := locktest.Go(func() error { _, err := m.TryLockContext(t.Context()); return err })
+			time.Sleep(d)
+			wantBusy(t, m.LockContext(t.Context()), warlock.ErrNotAcquired)
+			if err := <-first; err != nil {
+				t.Errorf("TryLockContext: %v", err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+// Two attempts give up while the second ballot is slow. Only the earlier one has seen a refusal.
+func TestPromiseAnEarlierBallotRefusesNoTry(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p, m := splitVotes(t, s, []int{1, 2}, warlock.WithRetry(2, ttl), warlock.WithMaxWait(20*ms))
+		began := time.Now()
+		for server := range s {
+			p.intercept(server, func(cmd redis.Cmder) bool {
+				if redistest.IsBallot(cmd) && time.Since(began) > ms {
+					time.Sleep(30 * ms)
+				}
+				return true
+			})
+		}
+		first := locktest.Go(func() error { return m.LockContext(t.Context()) })
+		time.Sleep(ms / 2)
+		if err := m.LockContext(t.Context()); !errors.Is(err, warlock.ErrUnavailable) {
+			t.Errorf("the later call returned %v, want ErrUnavailable", err)
+		}
+		wantBusy(t, <-first, warlock.ErrNotAcquired)
+		time.Sleep(ttl)
+	})
+}
+
 // A try whose votes are split only starts another ballot if a call still waits for it.
-// A try that comes during the request then gets one of its own.
+// A try that comes during the last ballot gets a request of its own.
 func TestNoBallotAfterACallHasGivenUp(t *testing.T) {
 	for name, c := range map[string]struct {
 		timeout, want time.Duration // want is 0 if it includes a random pause
-		secondCall    bool
+		secondCallIn  int64         // the ballot during which another try comes, or 0
 		wantBallots   int64
 	}{
 		"during the ballot": {timeout: ms / 2, want: ms, wantBallots: 1},
 		"during the pause":  {timeout: ms + ms/20, wantBallots: 1},
-		"another call came": {timeout: ms / 2, secondCall: true, wantBallots: 3 + 3},
+		"another call came": {timeout: ms / 2, secondCallIn: 1, wantBallots: 3},
+		"it came last":      {timeout: ttl, secondCallIn: 3, wantBallots: 3 + 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, s servers) {
 				p, m := splitVotes(t, s, []int{1, 2})
 				var ballots atomic.Int64
 				p.intercept(0, func(cmd redis.Cmder) bool {
-					if redistest.IsBallot(cmd) {
-						ballots.Add(1)
+					if redistest.IsBallot(cmd) && ballots.Add(1) == c.secondCallIn {
+						time.AfterFunc(3*ms/4, func() { m.TryLock() })
 					}
 					return true
 				})
-				if c.secondCall {
-					time.AfterFunc(3*ms/4, func() { m.TryLock() })
-				}
 				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 				defer cancel()
 				began := time.Now()
