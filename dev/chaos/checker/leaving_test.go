@@ -43,6 +43,22 @@ func inheritsAfter(placeKey, otherKey, freed int) func(*builder) {
 	}
 }
 
+// withLimits is build with leases that are not renewed for ever, which may be awaited out of order.
+func withLimits(build func(*builder)) func(*builder) {
+	return func(h *builder) {
+		build(h)
+		h.Ops[1].Limited = true
+	}
+}
+
+// keptFor is build with a minimum hold for the holder of the other key.
+func keptFor(minHold time.Duration, build func(*builder)) func(*builder) {
+	return func(h *builder) {
+		build(h)
+		h.Processes[3].MinHold = minHold
+	}
+}
+
 func moveTo(key int, ops []*Op, requests []*Request) {
 	for _, o := range ops {
 		o.Key = key
@@ -67,5 +83,7 @@ func TestLeavingHistories(t *testing.T) {
 		"an earlier key delays the heir": {inheritsAfter(1, 0, 489), nil},
 		"that key is free in time":       {inheritsAfter(1, 0, 400), order},
 		"a later key delays no heir":     {inheritsAfter(0, 1, 489), order},
+		"unless its leases are limited":  {withLimits(inheritsAfter(0, 1, 489)), nil},
+		"a minimum hold delays the heir": {keptFor(488*ms, inheritsAfter(1, 0, 400)), nil},
 	})
 }
