@@ -20,12 +20,12 @@ type state struct {
 	pending *pendingAcquire // nil if it is not acquiring the lock
 
 	lostReads    []*grant // read grants whose leases ended, but that still have holders
-	releasing    int      // number of releases in flight
+	releasing    int32    // number of releases in flight
 	checking     bool     // a check for other waiters is in flight (see readers.go)
 	checkDelayed bool     // the last check found some or failed, so the next waits for a timer
 	lastFailed   bool     // the last request failed, so a try needs a new one
 
-	sent        uint64 // number of requests and checks so far; see waiter.predates
+	sent        uint64 // the last result of nextNumber; see waiter.predates
 	checkNumber uint64 // of the last check
 }
 
@@ -237,8 +237,7 @@ func (s *state) requestForFirst(do []action) []action {
 		}
 		s.checking, g.needsCheck, g.wanted = true, true, false // only newer signals count
 		s.checkDelayed = false
-		s.sent++
-		s.checkNumber = s.sent
+		s.checkNumber = s.nextNumber()
 		return append(do, action{kind: doCheck, grant: g})
 	}
 	if !s.needs(mode) {
@@ -262,9 +261,12 @@ func (s *state) request(p *pendingAcquire, do []action) []action {
 
 // countRequest records that a request of p begins, or is repeated. Its refusal applies to the tries
 // of p's mode that are queued now.
-func (s *state) countRequest(p *pendingAcquire) {
+func (s *state) countRequest(p *pendingAcquire) { p.number = s.nextNumber() }
+
+// nextNumber returns the number of a request, check or ballot that begins now.
+func (s *state) nextNumber() uint64 {
 	s.sent++
-	p.number = s.sent
+	return s.sent
 }
 
 // waitsInRedis reports whether p is in the Redis queue, between two requests. A

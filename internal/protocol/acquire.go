@@ -46,8 +46,9 @@ type Request struct {
 	Status *RequestStatus
 
 	// Listener, if not nil, is notified by a quorum before the first ballot, and before each later
-	// one if Round is 0, with no mutex held. A new refusal then describes the lock at a later moment.
-	Listener interface{ BeforeBallot() }
+	// one if Round is 0. It gets the number of earlier ballots, and no mutex is held. Any new
+	// refusal describes the lock at a later moment.
+	Listener interface{ BeforeBallot(earlier int) }
 }
 
 // A RequestStatus is what a request and its callers tell each other while it is in flight. Only a

@@ -16,10 +16,10 @@ import (
 // Both return their votes. Waiters keep their positions and the queue decides;
 // a TryLock call retries after a random pause.
 const (
-	maxAttempts   = 3 // of a request with split votes, and of one ballot on one server
-	maxPauseTrips = 2 // the longest pause, in round trips
-	minPause      = 100 * time.Microsecond
-	maxBallots    = 6 // per request, including retries with a higher token
+	maxAttempts    = 3 // of a request with split votes, and of one ballot on one server
+	maxPauseFactor = 2 // the longest pause, as a multiple of the wait for the votes
+	minPause       = 100 * time.Microsecond
+	maxBallots     = 6 // per request, including retries with a higher token
 )
 
 // splitTimeout is the base of the split timeout: how long a waiter keeps the votes
@@ -44,7 +44,7 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 		return protocol.AcquireReply{}, protocol.ErrUnwanted
 	}
 	if r.Listener != nil {
-		r.Listener.BeforeBallot()
+		r.Listener.BeforeBallot(0)
 	}
 	if r.Round > 0 && r.Position == 0 {
 		r.Position = l.quorum.clock.now()
@@ -58,7 +58,6 @@ func (l *Lock) Acquire(ctx context.Context, r protocol.Request) (protocol.Acquir
 func (x *ID) acquireLocked(ctx context.Context, r protocol.Request) (protocol.AcquireReply, error) {
 	var floor int64
 	for ballots := 1; ; ballots++ {
-		began := time.Now()
 		t := x.runBallotLocked(ctx, r, floor)
 		switch {
 		case t.won:
@@ -68,27 +67,26 @@ func (x *ID) acquireLocked(ctx context.Context, r protocol.Request) (protocol.Ac
 		case t.floor > 0 && ballots < maxBallots && ctx.Err() == nil: // token too low
 			floor = t.floor
 		case t.split && r.Round == 0 && ballots < maxAttempts && isWanted(ctx, r):
-			trip := min(time.Since(began), latency(x.quorum.servers)/tripsPerReply)
-			x.quorum.sleepLocked(ctx, minPause+jitter.Of(maxPauseTrips*trip), nil)
+			x.quorum.sleepLocked(ctx, minPause+jitter.Of(maxPauseFactor*x.ballot.took), nil)
 			if !isWanted(ctx, r) {
 				return x.refuseLocked()
 			}
 		default:
 			return x.refuseLocked()
 		}
-		x.announceRetryLocked(r)
+		x.announceRetryLocked(r, ballots)
 	}
 }
 
 // announceRetryLocked tells r.Listener of a try's next ballot, and unlocks mu meanwhile. That would
 // not be safe for a waiter, which may be handed the lock.
-func (x *ID) announceRetryLocked(r protocol.Request) {
+func (x *ID) announceRetryLocked(r protocol.Request, earlier int) {
 	if r.Listener == nil || r.Round > 0 {
 		return
 	}
 	x.quorum.mu.Unlock()
 	defer x.quorum.mu.Lock() // see sleepLocked
-	r.Listener.BeforeBallot()
+	r.Listener.BeforeBallot(earlier)
 }
 
 // isWanted reports whether a caller still waits for the result of r. A request in the
@@ -181,8 +179,9 @@ type ballot struct {
 	protocol.Ballot
 	sent   atomic.Int32 // see [send.Options]
 	tally  *tally
-	closed bool // the outcome is known, so later replies do not count
-	late   int  // servers that had the lock free but replied after that
+	closed bool          // the outcome is known, so later replies do not count
+	took   time.Duration // until then
+	late   int           // servers that had the lock free but replied later
 }
 
 // runBallotLocked proposes a token above floor, and returns the tally once the outcome
@@ -199,7 +198,9 @@ func (x *ID) runBallotLocked(ctx context.Context, r protocol.Request, floor int6
 	r.Listener = nil // a ballot may outlive its caller
 	x.ballot = &ballot{Ballot: protocol.Ballot{Request: r, Token: token}, tally: t}
 	x.setGoalLocked(goalVote)
+	began := time.Now()
 	x.ballot.close(x.awaitVotesLocked(ctx))
+	x.ballot.took = time.Since(began)
 	switch {
 	case t.won:
 		x.holdLocked(token)

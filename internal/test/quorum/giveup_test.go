@@ -107,8 +107,8 @@ func TestPromiseSplitVotesAreNoOutage(t *testing.T) {
 	})
 }
 
-// An attempt that comes during the ballots of another waits for the next one only. At worst that is
-// a ballot, the return of its votes, a pause of two round trips, and the next ballot.
+// An attempt that comes during another's ballots learns from the next one that the lock is busy.
+// That takes at most a ballot, the return of its votes, a pause of two round trips, and a ballot.
 func TestPromiseAnotherTrysBallotsAreNoOutage(t *testing.T) {
 	const roundTrip = 20 * ms
 	inBubble(t, func(t *testing.T, s servers) {
@@ -119,7 +119,10 @@ func TestPromiseAnotherTrysBallotsAreNoOutage(t *testing.T) {
 			server.Do("SET", key, "other", "PX", time.Hour.Milliseconds())
 		}
 		for d := ms; d < 10*roundTrip; d += roundTrip / 4 {
-			first := locktest.Go(func() error { _, err := m.TryLockContext(t.Context()); return err })
+			first := locktest.Go(func() error {
+				_, err := m.TryLockContext(t.Context())
+				return err
+			})
 			time.Sleep(d)
 			wantBusy(t, m.LockContext(t.Context()), warlock.ErrNotAcquired)
 			if err := <-first; err != nil {
@@ -154,7 +157,7 @@ func TestPromiseAnEarlierBallotRefusesNoTry(t *testing.T) {
 }
 
 // A try whose votes are split only starts another ballot if a call still waits for it.
-// A try that comes during the last ballot gets a request of its own.
+// A try that comes during the request then gets one of its own.
 func TestNoBallotAfterACallHasGivenUp(t *testing.T) {
 	for name, c := range map[string]struct {
 		timeout, want time.Duration // want is 0 if it includes a random pause
@@ -163,7 +166,7 @@ func TestNoBallotAfterACallHasGivenUp(t *testing.T) {
 	}{
 		"during the ballot": {timeout: ms / 2, want: ms, wantBallots: 1},
 		"during the pause":  {timeout: ms + ms/20, wantBallots: 1},
-		"another call came": {timeout: ms / 2, secondCallIn: 1, wantBallots: 3},
+		"another call came": {timeout: ms / 2, secondCallIn: 1, wantBallots: 3 + 3},
 		"it came last":      {timeout: ttl, secondCallIn: 3, wantBallots: 3 + 3},
 	} {
 		t.Run(name, func(t *testing.T) {
