@@ -38,7 +38,7 @@ type pendingAcquire struct {
 	limit    int    // the limit encoded in the ID, for a permit
 	position int64  // in the Redis queue, or 0
 
-	ballot uint64 // number of the last ballot on a quorum, or 0; see ballotCounter
+	ballotNumber uint64 // of the last ballot on a quorum, or 0; see ballotCounter
 
 	// The exchange in flight uses these without Lock.mu.
 	status protocol.RequestStatus

@@ -60,7 +60,8 @@ type RequestStatus struct {
 	Unwanted atomic.Bool
 
 	// Refusal is a refusal that the request has received but not returned, because it is
-	// still running, or has failed or won since. It is nil if there is none.
+	// still running, or has failed or won since. It is nil if there is none, or if the
+	// Listener has taken it.
 	Refusal atomic.Pointer[AcquireReply]
 }
 

@@ -113,6 +113,7 @@ func TestPromiseAnotherTrysBallotsAreNoOutage(t *testing.T) {
 	const roundTrip = 20 * ms
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.distantProcess()
+		p.links[0].SetDelay(9 * ms) // its vote comes first, so the ballot counts as split
 		m := p.mutex(warlock.WithRetry(2, ttl), warlock.WithMaxWait(5*roundTrip+ms))
 		warmUp(t, p.mutex())
 		for _, server := range s[1:] {
@@ -153,6 +154,31 @@ func TestPromiseAnEarlierBallotRefusesNoTry(t *testing.T) {
 		}
 		wantBusy(t, <-first, warlock.ErrNotAcquired)
 		time.Sleep(ttl)
+	})
+}
+
+// Readers on two servers split the votes of a writer's try. A reader gives up behind that try.
+func TestPromiseAWritersBallotRefusesNoReader(t *testing.T) {
+	inBubble(t, func(t *testing.T, s servers) {
+		p := s.distantProcess()
+		p.links[0].SetDelay(9 * ms) // its vote comes first, so the ballot counts as split
+		k := warlock.NewQuorumKeyed(p.clients, locktest.Prefix, ttl, warlock.QuorumPersistent(),
+			warlock.WithRetry(2, ttl), warlock.WithMaxWait(101*ms))
+		warmUp(t, p.mutex())
+		rival := s.process(failFast)
+		rival.links[0].Down()
+		readers := rival.keyed()
+		readers.RLock(locktest.ID)
+		defer readers.RUnlock(locktest.ID)
+
+		go k.TryLock(locktest.ID)
+		time.Sleep(ms)
+		if err := k.RLockContext(t.Context(), locktest.ID); err == nil {
+			t.Error("the reader did not have to wait for the writer's ballots")
+		} else if errors.Is(err, warlock.ErrNotAcquired) {
+			t.Errorf("only readers hold the lock, but RLockContext returned %v", err)
+		}
+		time.Sleep(time.Second)
 	})
 }
 
