@@ -1,5 +1,5 @@
 // Command http is a service that pays invoices, locking the invoice for each
-// request. If the lock stays busy for 200 ms, it responds with 409 and the
+// request. If the lock stays busy for 250 ms, it responds with 409 and the
 // holder's name. Run several instances against one Redis. Lock metrics are
 // served at /metrics.
 package main
@@ -35,17 +35,21 @@ func run(ctx context.Context) error {
 	work := flag.Duration("work", 50*time.Millisecond, "how long a payment takes")
 	flag.Parse()
 
-	client := redis.NewClient(&redis.Options{Addr: *address, ContextTimeoutEnabled: true})
+	client := redis.NewClient(&redis.Options{
+		Addr:                  *address,
+		ContextTimeoutEnabled: true,
+		// Give up on a dead machine quickly, and dial its successor.
+		DialTimeout:   time.Second,
+		DialerRetries: 1,
+	})
 	defer client.Close()
 	pay := func(ctx context.Context, _ string) error { return pause(ctx, *work) }
 	observer, metrics, err := newMetrics()
 	if err != nil {
 		return err
 	}
-	service := newService(client, pay, observer)
-	defer service.close()
 	mux := http.NewServeMux()
-	mux.Handle("/", service)
+	mux.Handle("/", newService(client, pay, observer))
 	mux.Handle("GET /metrics", metrics)
 
 	listener, err := net.Listen("tcp", *listen)

@@ -14,7 +14,7 @@ import (
 
 const (
 	ttl     = 10 * time.Second
-	maxWait = 200 * time.Millisecond // bounds the wait for the lock, not the work
+	maxWait = 250 * time.Millisecond // bounds the wait for the lock, not the work
 )
 
 // A service pays invoices, one payment per invoice at a time across all processes.
@@ -30,21 +30,12 @@ func newService(
 	opts ...warlock.Option,
 ) *service {
 	opts = append(opts, warlock.WithMaxWait(maxWait), warlock.WithName("invoices"),
-		warlock.WithObserver(observer),
-		// Requests for one invoice usually reach the same process.
-		warlock.WithRetention(time.Second))
+		warlock.WithObserver(observer))
 	s := &service{invoices: warlock.NewKeyed(client, "lock:invoice:", ttl, opts...), pay: pay}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /invoices/{id}/pay", s.servePay)
 	s.Handler = mux
 	return s
-}
-
-// close releases the locks that this process has retained.
-func (s *service) close() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	_ = s.invoices.Yield(ctx) // on error, they expire
 }
 
 func (s *service) servePay(w http.ResponseWriter, r *http.Request) {

@@ -22,9 +22,7 @@ func start(
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = newService(r.Client(), pay, observer, warlock.WithOwner("web-1"))
-	t.Cleanup(s.close)
-	return s, metrics
+	return newService(r.Client(), pay, observer, warlock.WithOwner("web-1")), metrics
 }
 
 // postPay sends a payment request and returns the response.
@@ -52,7 +50,7 @@ func TestPay(t *testing.T) {
 	})
 }
 
-// The response comes after 200 ms and names the holder.
+// The response comes after 250 ms and names the holder.
 func TestPayWhileAnotherProcessPays(t *testing.T) {
 	warlocktest.Bubble(t, func(t *testing.T, r *warlocktest.Redis) {
 		s, _ := start(t, r, paid)
