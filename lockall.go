@@ -11,7 +11,8 @@ import "context"
 // whatever options their Keyeds have. While it waits for one ID, it may hold
 // others. With [WithoutRenewal] or [WithMaxHold], it releases those after a third
 // of their lifetime and locks them again later, so it succeeds even if it has to
-// wait for longer than a lease lasts.
+// wait for longer than a lease lasts. Its waits add up, so with a time limit it can
+// starve if several of the IDs are overloaded.
 //
 // If all IDs are free, locking or unlocking up to 1024 of them takes one round
 // trip, or one per server on a Cluster. Locking may take a second one for IDs

@@ -43,7 +43,7 @@ type Mutex struct {
 // string value would look like a held lock, and a value of another type, such as
 // a hash, is an error. Use a separate key, such as "lock:invoice:42".
 //
-// The ttl is how long the lock stays held after its holder crashes; 5 to 30
+// The ttl is how long the lock stays held after its holder crashes; 10 to 30
 // seconds suit most uses. It must be between 10 ms and one year, and is counted
 // in whole milliseconds. A held lock is renewed every third of the TTL.
 //
@@ -62,23 +62,16 @@ func NewMutex(client redis.UniversalClient, key string, ttl time.Duration, opts 
 // on the same servers, but not a Mutex that [NewMutex] created on one of them.
 //
 // Each request goes to all servers at once and takes as long as the median
-// server. A server may count as failed if its round trip takes more than a
-// twelfth of the TTL or half a second. Under contention, TryLock may make up to
-// 6 requests, and waiters are served in FIFO order to within about a round trip.
-//
-// A new lease may start on a bare majority, and normally reaches the other servers
-// soon afterwards. The holder also restores it on a server that has lost it. The
-// lease is lost if renewals find that a majority no longer has it.
-//
-// A server that has just started or was flushed may have forgotten locks, so it
-// does not vote until the longest TTL or [WithMinHold] used on these servers has
-// passed. New servers therefore grant their first lock one TTL after they start.
-// See [QuorumPersistent] to avoid the wait.
+// server. A server that has just started or was flushed does not vote for one
+// TTL, so new servers grant their first lock only then. See [QuorumPersistent] to
+// avoid the wait. Read the page on [quorums] before you operate one.
 //
 // NewQuorumMutex panics in the same cases as NewMutex. It also panics if the
 // number of clients is even or less than 3, if a client is a ClusterClient or is
 // passed twice, or if [WithReplicas] is set. If two clients connect to the same
 // server, LockContext returns an error and Lock panics until the process exits.
+//
+// [quorums]: https://github.com/warlock-go/warlock/blob/main/docs/quorums.md
 func NewQuorumMutex(
 	clients []redis.UniversalClient, key string, ttl time.Duration, opts ...Option,
 ) *Mutex {
@@ -122,14 +115,10 @@ func (m *Mutex) LockContext(ctx context.Context) error {
 // does not queue, so it also fails while others are waiting. On an error it logs
 // the error and returns false. Call Unlock only if TryLock returned true.
 //
-// TryLock finds the lock busy only if it was held or awaited at some moment during
-// the call. It takes one round trip, or none if a goroutine holds m itself.
-// Concurrent tries of one key share requests, and may take two. If Redis does not
-// reply, TryLock gives up after the TTL, or at most twice the TTL for such tries.
-// Use [WithMaxWait] to give up sooner.
-//
-// If another process retains the lock (see [WithRetention]), TryLock waits up to
-// 50 ms for its release, or a tenth of the TTL if that is shorter.
+// TryLock usually takes one round trip, or none if a goroutine holds m itself. It
+// waits up to 50 ms for a lock that another process retains (see [WithRetention]).
+// If Redis does not reply, it can take up to twice the TTL, so on a fast path use
+// [Mutex.TryLockContext] with a deadline.
 func (m *Mutex) TryLock() bool { return m.lock.TryLock(lock.Write) }
 
 // TryLockContext is like [Mutex.TryLock] but returns errors instead of logging
@@ -162,18 +151,16 @@ func (m *Mutex) UnlockContext(ctx context.Context) error {
 }
 
 // Do locks m, calls fn, and unlocks m, even if fn panics. The context passed to
-// fn is canceled when ctx is done, when the lease is lost, and when fn returns.
+// fn is canceled when ctx is done, when the lease is lost, and when m is unlocked.
 // Use [LeaseFrom] to get the lease from it.
 //
 // If locking fails, Do returns the error from [Mutex.LockContext]. Otherwise it
 // returns fn's error, joined with [ErrLeaseLost] if the lease was lost before fn
 // returned. If fn only reported the cancellation that the loss caused, Do
-// returns ErrLeaseLost alone. Like [Mutex.Unlock], Do waits at most a second for
-// Redis to confirm the release, and only logs a failure.
+// returns ErrLeaseLost alone. It logs a failed release, as [Mutex.Unlock] does.
 //
-// fn may unlock m and lock it again, as [sync.Cond.Wait] does, but must hold m when
-// it returns or panics, as for a deferred Unlock. Unlocking cancels fn's context, so
-// use ctx and [Mutex.Lease] from then on.
+// fn must hold m when it returns. If it unlocks m, as [sync.Cond.Wait] does, it must
+// lock again with [Mutex.Lock], because LockContext can fail.
 func (m *Mutex) Do(ctx context.Context, fn func(context.Context) error) error {
 	return m.lock.Do(ctx, lock.Write, fn)
 }

@@ -58,7 +58,7 @@ func TestRecipeForCron(t *testing.T) {
 		p.Await("reported\n")
 		p.WantExit(0)
 	}
-	if inspect(t, s, "cron:report").Holders == nil {
+	if inspect(t, s, "lock:report").Holders == nil {
 		t.Error("the lock was released at once, so a late machine would run the job again")
 	}
 }

@@ -40,10 +40,10 @@ func newRun(s *settings) *cobra.Command {
 		SuggestFor: []string{"exec", "lock"},
 		Short:      "Run a command while holding one or more locks",
 		Long:       runLong,
-		Example: `  warlock run invoices -- ./send-invoices
-  warlock run --quiet --try --min-hold 50s nightly-report -- ./report
-  warlock run --wait 10m deploy:api -- make deploy
-  warlock run --max 5 imports -- ./import-next`,
+		Example: `  warlock run lock:invoices -- ./send-invoices
+  warlock run --quiet --try --min-hold 50s lock:report -- ./report
+  warlock run --wait 10m lock:deploy -- make deploy
+  warlock run --max 5 lock:imports -- ./import-next`,
 		RunE:              r.run,
 		ValidArgsFunction: completeKeys(s),
 	}

@@ -32,12 +32,12 @@ func newServe(s *settings) *cobra.Command {
 		Use:   "serve [PATTERN]",
 		Short: "Show a live view of the busiest locks in a browser",
 		Long: `serve runs a web server with a live list of the locks that have holders or
-waiters. PATTERN is a Redis glob pattern for keys, such as "invoice:*".
+waiters. PATTERN is a Redis glob pattern for keys, such as "lock:invoice:*".
 
 To require authentication, set a token with --token-file or $WARLOCK_TOKEN.
 A token is required unless the server listens on a loopback address.`,
 		Example: `  warlock serve
-  warlock serve 'invoice:*' --allow-break
+  warlock serve 'lock:invoice:*' --allow-break
   warlock serve --listen :7379 --host locks.example.com --token-file /etc/warlock/token`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: completeKeys(s),

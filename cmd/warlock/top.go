@@ -34,12 +34,12 @@ func newTop(s *settings) *cobra.Command {
 		Short: "Show a live view of the busiest locks",
 		Long: `top shows a live list of the locks that have holders or waiters, with the most
 waiters first. Press Enter to see a lock's holders and queue, ? for help and q
-to quit. PATTERN is a Redis glob pattern for keys, such as "invoice:*".
+to quit. PATTERN is a Redis glob pattern for keys, such as "lock:invoice:*".
 
 In a large database, the list is incomplete until top has scanned every key
 once. Until then, --json reports the number of keys scanned as "searched".`,
 		Example: `  warlock top
-  warlock top 'invoice:*' --every 5s
+  warlock top 'lock:invoice:*' --every 5s
   warlock top --json`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: completeKeys(s),

@@ -22,7 +22,7 @@ import (
 
 const (
 	domain   = "billing.example"
-	certLock = "certmagic:issue_cert_" + domain
+	certLock = "lock:certmagic:issue_cert_" + domain
 )
 
 // An authority is a fake CA that runs its task and then issues a certificate.
@@ -57,7 +57,7 @@ func newCertmagic(
 	before := certmagic.Default.Storage
 	defer func() { certmagic.Default.Storage = before }()
 	certmagic.Default.Storage = storage
-	locks := warlock.NewKeyed(client, "certmagic:", 10*time.Second)
+	locks := warlock.NewKeyed(client, "lock:certmagic:", 10*time.Second)
 	certmagic.Default.Storage = lockedStorage{certmagic.Default.Storage, locks}
 
 	encoder := zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig())
@@ -147,7 +147,7 @@ func TestCertmagicWithoutRedis(t *testing.T) {
 func TestCertmagicTryLock(t *testing.T) {
 	runScenario(t, "busy, then free", func(t *testing.T, s *scenario) {
 		locker := newCertmagic(s, s.Client(), newStorage(t), nil).Storage.(certmagic.TryLocker)
-		s.hold("certmagic:ari", time.Second)
+		s.hold("lock:certmagic:ari", time.Second)
 		if ok, err := locker.TryLock(t.Context(), "ari"); ok || err != nil {
 			t.Errorf("TryLock of a busy lock: %v, %v", ok, err)
 		}

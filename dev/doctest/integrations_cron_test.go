@@ -15,7 +15,8 @@ func startCron(s *scenario, client *redis.Client, lag time.Duration, report task
 	scheduler := cron.New(cron.WithLocation(time.UTC), cron.WithChain(func(job cron.Job) cron.Job {
 		return cron.FuncJob(func() { time.Sleep(lag); job.Run() })
 	}))
-	mu := warlock.NewMutex(client, "job:report", 10*time.Second, warlock.WithMinHold(50*time.Second))
+	mu := warlock.NewMutex(client, "lock:job:report", 10*time.Second,
+		warlock.WithMinHold(50*time.Second))
 	_, err := scheduler.AddFunc("* * * * *", once(mu, report))
 	fatalIf(s.t, err)
 	scheduler.Start()
@@ -50,7 +51,7 @@ func TestCron(t *testing.T) {
 		s.at(61)
 		<-scheduler.Stop().Done()
 		s.expect("60s a starts", "115s a finishes")
-		s.expectFree("job:report")
+		s.expectFree("lock:job:report")
 	})
 }
 

@@ -16,7 +16,8 @@ import (
 type gocronProcess func(s *scenario, client *redis.Client, jobs ...task) (shutdown func() error)
 
 func startWithLocker(s *scenario, client *redis.Client, jobs ...task) func() error {
-	locks := warlock.NewKeyed(client, "job:", 10*time.Second, warlock.WithMinHold(50*time.Second))
+	locks := warlock.NewKeyed(client, "lock:job:", 10*time.Second,
+		warlock.WithMinHold(50*time.Second))
 	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(jobLocker{locks}))
 	fatalIf(s.t, err)
 	return schedule(s, scheduler, jobs, scheduler.Shutdown)
@@ -24,7 +25,7 @@ func startWithLocker(s *scenario, client *redis.Client, jobs ...task) func() err
 
 func startWithElector(s *scenario, client *redis.Client, jobs ...task) func() error {
 	ctx := context.Background()
-	leader := warlock.NewMutex(client, "leader:jobs", 10*time.Second)
+	leader := warlock.NewMutex(client, "lock:leader:jobs", 10*time.Second)
 	scheduler, err := gocron.NewScheduler(gocron.WithDistributedElector(&jobElector{leader: leader}))
 	fatalIf(s.t, err)
 	return schedule(s, scheduler, jobs, func() error {
@@ -63,7 +64,7 @@ func TestGocronLocker(t *testing.T) {
 	runScenario(t, "a job unlocks after Shutdown timed out", func(t *testing.T, s *scenario) {
 		s.start("a", startWithLocker(s, s.Client(), s.uncancelable("a", 55*time.Second)))
 		s.at(55)
-		s.expectFree("job:report")
+		s.expectFree("lock:job:report")
 	})
 }
 
@@ -77,10 +78,10 @@ func TestGocronElector(t *testing.T) {
 	})
 	runScenario(t, "a lost lease is taken again", func(t *testing.T, s *scenario) {
 		startWithElector(s, s.Client(), s.work("a", 0))
-		s.Do("DEL", "leader:jobs")
+		s.Do("DEL", "lock:leader:jobs")
 		s.at(60)
 		s.expect("0s a starts", "0s a finishes", "60s a starts", "60s a finishes")
-		if s.Get("leader:jobs") == "" {
+		if s.Get("lock:leader:jobs") == "" {
 			t.Error("the job ran without the lock")
 		}
 	})

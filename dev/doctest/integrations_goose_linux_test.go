@@ -60,7 +60,7 @@ func (db gooseDatabase) start(
 		goose.WithGoMigrations(goose.NewGoMigration(1, up, nil)))
 	fatalIf(s.t, err)
 	s.start(process, func() error {
-		mu := warlock.NewMutex(client, "migrate:billing", 10*time.Second)
+		mu := warlock.NewMutex(client, "lock:migrate:billing", 10*time.Second)
 		err := mu.Do(ctx, func(ctx context.Context) error {
 			_, err := provider.Up(ctx)
 			return err
@@ -103,11 +103,11 @@ func (db gooseDatabase) testMigrates(t *testing.T) {
 func (db gooseDatabase) testWaits(t *testing.T) {
 	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
 		db.reset(t)
-		s.hold("migrate:billing", 5*time.Second)
+		s.hold("lock:migrate:billing", 5*time.Second)
 		db.start(s.timeout(time.Second), s, "a", s.Client())
 		s.at(5)
 		s.expect("1s a returns DeadlineExceeded")
-		s.expectFree("migrate:billing")
+		s.expectFree("lock:migrate:billing")
 	})
 	runOutages(t, func(t *testing.T, s *scenario) {
 		db.reset(t)

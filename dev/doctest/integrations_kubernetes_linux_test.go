@@ -78,7 +78,7 @@ func (i image) runDeployment(t *testing.T) {
 	first := child.Start(t, i.container(t, "Deployment"))
 	first.Await("leading")
 	second := child.Start(t, i.container(t, "Deployment"))
-	awaitQueue(t, i.server, "leader:reports")
+	awaitQueue(t, i.server, "lock:leader:reports")
 	if second.Stdout() != "" {
 		t.Error("both pods are active")
 	}

@@ -81,7 +81,7 @@ func startMigrate(
 	sourceURL, databaseURL := "file://"+filepath.ToSlash(dir), "slow://"+process
 	slowDrivers.Store(databaseURL, slowDriver{new(stub.Stub), db, s, process})
 	s.start(process, func() error {
-		mu := warlock.NewMutex(client, "migrate:billing", 10*time.Second)
+		mu := warlock.NewMutex(client, "lock:migrate:billing", 10*time.Second)
 		err := mu.Do(ctx, func(ctx context.Context) error {
 			m, err := migrate.New(sourceURL, databaseURL) // a stopped Migrate cannot be reused
 			if err != nil {
@@ -131,18 +131,18 @@ func TestMigrateWaits(t *testing.T) {
 	runScenario(t, "for longer than LockTimeout", func(t *testing.T, s *scenario) {
 		defer func(d time.Duration) { migrate.DefaultLockTimeout = d }(migrate.DefaultLockTimeout)
 		migrate.DefaultLockTimeout = time.Second
-		s.hold("migrate:billing", 5*time.Second)
+		s.hold("lock:migrate:billing", 5*time.Second)
 		startMigrate(t.Context(), s, "a", s.Client(), newSchema())
 		s.at(60)
 		s.expect("20s a applies 1", "20s a applies 2", "20s a returns nil")
-		s.expectFree("migrate:billing")
+		s.expectFree("lock:migrate:billing")
 	})
 	runScenario(t, "until a timeout", func(t *testing.T, s *scenario) {
-		s.hold("migrate:billing", 5*time.Second)
+		s.hold("lock:migrate:billing", 5*time.Second)
 		startMigrate(s.timeout(time.Second), s, "a", s.Client(), newSchema())
 		s.at(5)
 		s.expect("1s a returns DeadlineExceeded")
-		s.expectFree("migrate:billing")
+		s.expectFree("lock:migrate:billing")
 	})
 	runOutages(t, func(t *testing.T, s *scenario) {
 		startMigrate(t.Context(), s, "a", s.Client(), newSchema())

@@ -37,7 +37,7 @@ type tusServer struct {
 func newTusd(s *scenario, client *redis.Client, store filestore.FileStore) tusServer {
 	composer := handler.NewStoreComposer()
 	store.UseIn(composer)
-	locks := warlock.NewKeyed(client, "upload:", 6*time.Second)
+	locks := warlock.NewKeyed(client, "lock:upload:", 6*time.Second)
 	composer.UseLocker(uploadLocker{locks})
 	logger := slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelError}))
 	h, err := handler.NewHandler(handler.Config{StoreComposer: composer, Logger: logger})
@@ -83,7 +83,7 @@ func TestTusd(t *testing.T) {
 		second.send("PATCH", "42", "3", strings.NewReader("oice"))
 		// The first server notices at its first renewal, which is always between 1.5 s and 2 s.
 		s.expect("1s PATCH 400 ERR_UPLOAD_INTERRUPTED", "1s HEAD 200 3", "3s PATCH 204 7")
-		s.expectFree("upload:42")
+		s.expectFree("lock:upload:42")
 	})
 	runScenario(t, "an upload resumes at the same server", func(t *testing.T, s *scenario) {
 		server := newTusd(s, s.Client(), newUpload(t))
@@ -106,7 +106,7 @@ func TestTusd(t *testing.T) {
 		server.stop(handler.ErrServerShutdown)
 		s.at(0)
 		s.expect("0s PATCH 503 ERR_SERVER_SHUTDOWN")
-		s.expectFree("upload:42")
+		s.expectFree("lock:upload:42")
 	})
 }
 
@@ -117,9 +117,9 @@ func TestTusdErrors(t *testing.T) {
 		s.expect("20s GET 500 ERR_LOCK_TIMEOUT")
 	}
 	runScenario(t, "timeout", func(t *testing.T, s *scenario) {
-		s.hold("upload:42", 30*time.Second)
+		s.hold("lock:upload:42", 30*time.Second)
 		timesOut(t, s)
-		s.expectFree("upload:42")
+		s.expectFree("lock:upload:42")
 	})
 	runOutages(t, func(t *testing.T, s *scenario) {
 		timesOut(t, s)

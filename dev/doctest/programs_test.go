@@ -75,7 +75,7 @@ const billing = "host=localhost dbname=billing"
 // longTimeouts lengthens a program's TTLs and timeouts for the sake of slow machines.
 var longTimeouts = strings.NewReplacer(
 	"10*time.Second", "10*time.Minute", "50*time.Second", "50*time.Minute",
-	"2*time.Second", "2*time.Minute")
+	"2*time.Second", "2*time.Minute", "250*time.Millisecond", "2*time.Minute")
 
 // runPrograms runs each program on a page against a fresh server.
 func runPrograms(t *testing.T, page string) {

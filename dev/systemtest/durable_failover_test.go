@@ -20,10 +20,10 @@ import (
 // These tests trigger each failover manually. On a slow machine, a failure
 // detector with a short timeout would also demote a healthy master.
 
-// killUnderLoad kills master while goroutines acquire new locks, half of them
+// underLoad calls event while goroutines acquire new locks, half of them
 // through a Keyed. It returns the lease IDs of all acquired locks, by key.
-func killUnderLoad(
-	t *testing.T, master *redistest.Server, client redis.UniversalClient, opt warlock.Option,
+func underLoad(
+	t *testing.T, event func(), client redis.UniversalClient, opts ...warlock.Option,
 ) (leases *sync.Map) {
 	const goroutines, enough = 16, 200
 	ctx, cancel := context.WithCancel(t.Context())
@@ -31,7 +31,7 @@ func killUnderLoad(
 	defer group.Wait()
 	defer cancel()
 	leases = new(sync.Map)
-	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, opt)
+	k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL, opts...)
 	var last, acquired atomic.Int64
 	for g := range goroutines {
 		group.Go(func() {
@@ -39,7 +39,8 @@ func killUnderLoad(
 				id := fmt.Sprint(last.Add(1))
 				f := locktest.KeyedWriteLocker(k, id)
 				if g%2 == 0 {
-					f = locktest.WriteLocker(warlock.NewMutex(client, locktest.Prefix+id, locktest.LongTTL, opt))
+					m := warlock.NewMutex(client, locktest.Prefix+id, locktest.LongTTL, opts...)
+					f = locktest.WriteLocker(m)
 				}
 				if f.LockContext(ctx) == nil {
 					leases.Store(locktest.Prefix+id, f.Lease().ID())
@@ -49,7 +50,7 @@ func killUnderLoad(
 		})
 	}
 	redistest.Eventually(t, func() bool { return acquired.Load() >= enough }, "locks are acquired")
-	master.Kill()
+	event()
 	return leases
 }
 
@@ -76,7 +77,7 @@ func TestPromiseAFailoverKeepsDurableLocks(t *testing.T) {
 		MasterName: "invoices", SentinelAddrs: []string{sentinel.Addr},
 	})
 	defer client.Close()
-	leases := killUnderLoad(t, master, client, warlock.WithReplicas(2))
+	leases := underLoad(t, master.Kill, client, warlock.WithReplicas(2))
 	next := -1
 	redistest.Eventually(t, func() bool {
 		admin.Failover(t.Context(), "invoices") // fails until a replica qualifies, and once started
@@ -93,7 +94,7 @@ func TestPromiseAFailoverOfAClusterKeepsDurableLocks(t *testing.T) {
 	master, addrs, replicas := replicatedCluster(t, 1)
 	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: addrs})
 	defer client.Close()
-	leases := killUnderLoad(t, master, client, warlock.WithReplicas(1))
+	leases := underLoad(t, master.Kill, client, warlock.WithReplicas(1))
 	replicas[0].Do("CLUSTER", "FAILOVER", "TAKEOVER")
 	redistest.Eventually(t, func() bool { return redistest.ClusterOK(replicas[0]) }, "it takes over")
 	wantLeases(t, replicas[0], leases)

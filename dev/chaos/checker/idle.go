@@ -164,7 +164,7 @@ func checkIdle(h *History) []Violation {
 }
 
 // bootstrapWait is how long a quorum's first process waits for an unresponsive
-// server, which would otherwise start in quarantine. docs/operations.md states it.
+// server, which would otherwise start in quarantine. docs/quorums.md states it.
 const bootstrapWait = 1500 * time.Millisecond
 
 // bootstrapping reports whether this is a quorum that has granted nothing before at.

@@ -282,3 +282,26 @@ func TestMaxWaitBoundsADistantTry(t *testing.T) {
 		wantOnly(t, err, warlock.ErrUnavailable)
 	})
 }
+
+// operations.md recommends 250 ms for a Redis that is 10 ms away. That is enough for the first call
+// of a client with TLS and a hook, on a server that has no scripts yet.
+func TestRecommendedMaxWait(t *testing.T) {
+	const roundTrip, recommended = 10 * time.Millisecond, 250 * time.Millisecond
+	eachBoundedCall(t, func(
+		t *testing.T, s *redistest.Server, call func(context.Context, *warlock.Keyed) error,
+	) {
+		s.Link.SetDelay(roundTrip / 2)
+		s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+		newProcess := func() *warlock.Keyed {
+			client := s.Client()
+			client.AddHook(redistest.Hook{})
+			return warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL,
+				warlock.WithMaxWait(recommended))
+		}
+		holder := newProcess()
+		mustMatch(t, holder.LockContext(t.Context(), locktest.ID), nil)
+		mustMatch(t, call(t.Context(), newProcess()), warlock.ErrNotAcquired)
+		holder.Unlock(locktest.ID)
+		time.Sleep(time.Second) // for the withdrawal
+	})
+}

@@ -269,7 +269,7 @@ func TestShortLeaseSurvivesACheckThatHangs(t *testing.T) {
 	})
 }
 
-// operations.md recommends a TTL of at least 30 round trips.
+// A TTL of 30 round trips leaves time to replace the connections.
 func TestDistantLeaseOutlivesItsConnections(t *testing.T) {
 	for _, roundTrip := range []time.Duration{70 * time.Millisecond, 150 * time.Millisecond} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -1,0 +1,119 @@
+package systemtest
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/internal/test/child"
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// These tests run the script for a planned failover in operations.md. The Sentinels have their
+// default timeouts, so they take several seconds to demote an old master themselves.
+
+// masterName is the name that the script uses.
+const masterName = "mymaster"
+
+// startFailoverScript runs the script against sentinel.
+func startFailoverScript(t *testing.T, sentinel *redistest.Server) *child.Process {
+	t.Helper()
+	redistest.Require(t, "redis-cli")
+	page, err := os.ReadFile("../../docs/operations.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	match := regexp.MustCompile("(?s)### A planned failover\n.*?```sh\n(.*?)```").FindSubmatch(page)
+	const address = "-h sentinel1 -p 26379"
+	if match == nil || !strings.Contains(string(match[1]), address) {
+		t.Fatalf("operations.md has no script that connects with %s", address)
+	}
+	host, port, _ := net.SplitHostPort(sentinel.Addr)
+	script := strings.NewReplacer(
+		address, "-h "+host+" -p "+port,
+		"PAUSE 30000", "PAUSE 600000", // outlasts the test on any machine
+	).Replace(string(match[1]))
+	return child.Start(t, exec.Command("sh", "-c", script))
+}
+
+// startSentinels starts three Sentinels for master, and waits until they know each other and
+// could promote any of its replicas.
+func startSentinels(t *testing.T, master *redistest.Server, replicas int) []*redistest.Server {
+	var all []*redistest.Server
+	for range 3 {
+		all = append(all, master.StartSentinel(masterName))
+	}
+	for _, s := range all {
+		admin := redis.NewSentinelClient(&redis.Options{Addr: s.Addr})
+		defer admin.Close()
+		redistest.Eventually(t, func() bool {
+			ready := slices.DeleteFunc(admin.Replicas(t.Context(), masterName).Val(),
+				func(r map[string]string) bool {
+					return r["flags"] != "slave" || r["master-link-status"] != "ok"
+				})
+			peers := admin.Sentinels(t.Context(), masterName).Val()
+			return len(ready) == replicas && len(peers) == len(all)-1
+		}, "a Sentinel knows the replicas and its peers")
+	}
+	return all
+}
+
+// The new master has every lock that was granted during the failover, so none can be granted twice.
+func TestPromiseAPlannedFailoverKeepsLocks(t *testing.T) {
+	t.Parallel()
+	for name, opts := range map[string][]warlock.Option{
+		"default":      nil,
+		"WithReplicas": {warlock.WithReplicas(1)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testPlannedFailover(t, opts)
+		})
+	}
+}
+
+func testPlannedFailover(t *testing.T, opts []warlock.Option) {
+	old, replicas := redistest.StartReplicated(t, 2)
+	sentinels := startSentinels(t, old, len(replicas))
+	client := redis.NewFailoverClient(&redis.FailoverOptions{
+		MasterName: masterName, SentinelAddrs: []string{sentinels[1].Addr}, // hears of it late
+	})
+	defer client.Close()
+	holder := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, opts...)
+	holder.Lock() // retries if the replicas are slow
+
+	failOver := func() { startFailoverScript(t, sentinels[0]).WantExit(0) }
+	leases := underLoad(t, failOver, client, opts...)
+
+	if role := old.Info("role"); role != "slave" {
+		t.Fatalf("the old master is still a %s", role)
+	}
+	next := slices.IndexFunc(replicas, func(s *redistest.Server) bool {
+		return s.Info("role") == "master"
+	})
+	if next < 0 {
+		t.Fatal("there is no master")
+	}
+	wantLeases(t, replicas[next], leases)
+	locktest.Unlock(t, holder)
+	if id := replicas[next].Get(locktest.Key); id != "" {
+		t.Errorf("the release was lost: the new master has %s", id)
+	}
+	// The old master takes part in replication again, so its pause has ended.
+	replicas[next].AwaitReplicas(len(replicas))
+}
+
+func TestPlannedFailoverWithoutAReplicaEndsThePause(t *testing.T) {
+	t.Parallel()
+	master := redistest.Start(t)
+	startFailoverScript(t, master.StartSentinel(masterName)).WantExit(1)
+	locktest.LockOnce(t, locktest.NewMutex(master, locktest.LongTTL))
+}
