@@ -20,7 +20,7 @@ type state struct {
 	pending *pendingAcquire // nil if it is not acquiring the lock
 
 	lostReads    []*grant // read grants whose leases ended, but that still have holders
-	releasing    int32    // number of releases in flight; small, for TestSizes
+	releasing    int32    // number of releases in flight; int32 keeps a Lock small
 	checking     bool     // a check for other waiters is in flight (see readers.go)
 	checkDelayed bool     // the last check found some or failed, so the next waits for a timer
 	lastFailed   bool     // the last request failed, so a try needs a new one

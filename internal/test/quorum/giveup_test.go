@@ -174,7 +174,7 @@ func TestPromiseAWritersBallotRefusesNoReader(t *testing.T) {
 		go k.TryLock(locktest.ID)
 		time.Sleep(ms)
 		if err := k.RLockContext(t.Context(), locktest.ID); err == nil {
-			t.Error("the reader did not have to wait for the writer's ballots")
+			t.Error("the reader got the lock, so this test no longer times out behind a ballot")
 		} else if errors.Is(err, warlock.ErrNotAcquired) {
 			t.Errorf("only readers hold the lock, but RLockContext returned %v", err)
 		}
