@@ -7,9 +7,11 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -170,13 +172,16 @@ func (a address) failoverClient(l, sentinel loginFunc) (redis.UniversalClient, e
 	o.CredentialsProviderContext = l
 	o.OnConnect, o.ClientName = onFailoverConnect(sentinel, o.ClientName), ""
 	o.ContextTimeoutEnabled = true
-	o.Dialer = a.dialer(o.TLSConfig, o.DialTimeout)
+	if dial := a.dialer(o.TLSConfig, o.DialTimeout); dial != nil {
+		o.Dialer = redialOnce(dial)
+	}
 	o.DialerRetries = cmp.Or(o.DialerRetries, dialAttempts)
 	return redis.NewFailoverClient(o), nil
 }
 
 // Dial only once. With go-redis's default of 5 attempts, an unresponsive host
-// would keep the user waiting for 25 s.
+// would keep the user waiting for 25 s. A shorter timeout would speed up failovers,
+// but it also covers DNS, TLS and the request to a Sentinel, which may be slow.
 const (
 	dialAttempts       = 1
 	defaultDialTimeout = 5 * time.Second
@@ -192,4 +197,25 @@ func (a address) dialer(config *tls.Config, timeout time.Duration) DialFunc {
 		return a.watch.watching(dial)
 	}
 	return dial
+}
+
+// redialOnce keeps go-redis from retrying a request whose dial has timed out, if that address
+// has accepted a connection before. go-redis retries only with a custom dialer, and then takes
+// longer than a lease lasts to replace a Sentinel whose machine has died. A first connection
+// keeps its retries, because nothing shows yet that the timeout is long enough for it.
+func redialOnce(dial DialFunc) DialFunc {
+	var accepted sync.Map // of addresses
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err == nil {
+			accepted.Store(addr, true)
+			return conn, nil
+		}
+		var op *net.OpError
+		if _, ok := accepted.Load(addr); ok && errors.As(err, &op) && op.Timeout() {
+			// go-redis retries any error that wraps the OpError of a dial.
+			return nil, fmt.Errorf("reconnecting to %s: %w", addr, context.DeadlineExceeded)
+		}
+		return nil, err
+	}
 }
