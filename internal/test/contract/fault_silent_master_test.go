@@ -151,7 +151,7 @@ func onSilentDeath(
 	}
 }
 
-// The options that the documentation recommends keep the lease, and Lock soon returns.
+// The options that operations.md recommends keep the lease, and Lock soon returns.
 func TestSilentMasterWithShortDials(t *testing.T) {
 	test := func(t *testing.T, held *warlock.Lease, free *warlock.Mutex) {
 		locktest.Begin(t, free.LockContext).SucceedsAfter(failoverTime, failoverTime+3*time.Second)
