@@ -62,9 +62,9 @@ func NewMutex(client redis.UniversalClient, key string, ttl time.Duration, opts 
 // on the same servers, but not a Mutex that [NewMutex] created on one of them.
 //
 // Each request goes to all servers at once and takes as long as the median
-// server. A server that has just started or was flushed does not vote for one
-// TTL, so new servers grant their first lock only then. See [QuorumPersistent] to
-// avoid the wait. Read the page on [quorums] before you operate one.
+// server. A server that has just started or was flushed does not vote until the
+// longest TTL in use has passed, so new servers grant their first lock only then.
+// See [QuorumPersistent] to avoid the wait, and [quorums] for operation and limits.
 //
 // NewQuorumMutex panics in the same cases as NewMutex. It also panics if the
 // number of clients is even or less than 3, if a client is a ClusterClient or is

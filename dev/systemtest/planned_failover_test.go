@@ -23,8 +23,12 @@ import (
 // masterName is the name that the script uses.
 const masterName = "mymaster"
 
+// The script waits for the replicas for some number of tries. Only a test in which they cannot
+// catch up may keep the page's limit, which a slow machine would reach.
+const pageTries, unlimitedTries = "-le 20 ", "-le 1000000 "
+
 // startFailoverScript runs the script against sentinel.
-func startFailoverScript(t *testing.T, sentinel *redistest.Server) *child.Process {
+func startFailoverScript(t *testing.T, sentinel *redistest.Server, tries string) *child.Process {
 	t.Helper()
 	redistest.Require(t, "redis-cli")
 	page, err := os.ReadFile("../../docs/operations.md")
@@ -32,14 +36,20 @@ func startFailoverScript(t *testing.T, sentinel *redistest.Server) *child.Proces
 		t.Fatal(err)
 	}
 	match := regexp.MustCompile("(?s)### A planned failover\n.*?```sh\n(.*?)```").FindSubmatch(page)
-	const address = "-h sentinel1 -p 26379"
-	if match == nil || !strings.Contains(string(match[1]), address) {
-		t.Fatalf("operations.md has no script that connects with %s", address)
+	if match == nil {
+		t.Fatal("operations.md has no script for a planned failover")
+	}
+	const address, pause = "-h sentinel1 -p 26379", "PAUSE 30000 "
+	for _, part := range []string{address, pause, pageTries} {
+		if !strings.Contains(string(match[1]), part) {
+			t.Fatalf("the script lacks %q", part)
+		}
 	}
 	host, port, _ := net.SplitHostPort(sentinel.Addr)
 	script := strings.NewReplacer(
 		address, "-h "+host+" -p "+port,
-		"PAUSE 30000", "PAUSE 600000", // outlasts the test on any machine
+		pause, "PAUSE 600000 ", // outlasts the test on any machine
+		pageTries, tries,
 	).Replace(string(match[1]))
 	return child.Start(t, exec.Command("sh", "-c", script))
 }
@@ -82,6 +92,9 @@ func TestPromiseAPlannedFailoverKeepsLocks(t *testing.T) {
 
 func testPlannedFailover(t *testing.T, opts []warlock.Option) {
 	old, replicas := redistest.StartReplicated(t, 2)
+	for _, s := range replicas {
+		s.Do("CONFIG", "SET", "repl-diskless-sync-delay", 0) // as for old, and as the page asks
+	}
 	sentinels := startSentinels(t, old, len(replicas))
 	client := redis.NewFailoverClient(&redis.FailoverOptions{
 		MasterName: masterName, SentinelAddrs: []string{sentinels[1].Addr}, // hears of it late
@@ -90,7 +103,7 @@ func testPlannedFailover(t *testing.T, opts []warlock.Option) {
 	holder := warlock.NewMutex(client, locktest.Key, locktest.LongTTL, opts...)
 	holder.Lock() // retries if the replicas are slow
 
-	failOver := func() { startFailoverScript(t, sentinels[0]).WantExit(0) }
+	failOver := func() { startFailoverScript(t, sentinels[0], unlimitedTries).WantExit(0) }
 	leases := underLoad(t, failOver, client, opts...)
 
 	if role := old.Info("role"); role != "slave" {
@@ -111,9 +124,50 @@ func testPlannedFailover(t *testing.T, opts []warlock.Option) {
 	replicas[next].AwaitReplicas(len(replicas))
 }
 
+// wantFailure waits for script to fail with message.
+func wantFailure(script *child.Process, message string) {
+	script.WantExit(1)
+	script.Await(message)
+}
+
 func TestPlannedFailoverWithoutAReplicaEndsThePause(t *testing.T) {
 	t.Parallel()
 	master := redistest.Start(t)
-	startFailoverScript(t, master.StartSentinel(masterName)).WantExit(1)
+	wantFailure(startFailoverScript(t, master.StartSentinel(masterName), pageTries), "NOGOODSLAVE")
 	locktest.LockOnce(t, locktest.NewMutex(master, locktest.LongTTL))
+}
+
+func TestPlannedFailoverGivesUpOnALaggingReplica(t *testing.T) {
+	t.Parallel()
+	master, replicas := redistest.StartReplicated(t, 2, "--repl-timeout", "3600")
+	sentinels := startSentinels(t, master, len(replicas))
+	replicas[1].Pause()
+	m := locktest.NewMutex(master, locktest.LongTTL)
+	locktest.Lock(t, m) // the replica misses this
+	wantFailure(startFailoverScript(t, sentinels[0], pageTries), "a replica is behind")
+	locktest.Unlock(t, m)
+}
+
+// Ending the pause would turn the other failover into a bare one.
+func TestPlannedFailoverDuringAnotherKeepsThePause(t *testing.T) {
+	t.Parallel()
+	master, replicas := redistest.StartReplicated(t, 1)
+	replicas[0].Do("ACL", "SETUSER", "default", "-slaveof", "-replicaof") // stalls its promotion
+	sentinel := startSentinels(t, master, len(replicas))[0]
+	admin := sentinel.Client()
+	redistest.Eventually(t, func() bool {
+		return admin.Do(t.Context(), "SENTINEL", "FAILOVER", masterName).Err() == nil
+	}, "another failover begins")
+	wantFailure(startFailoverScript(t, sentinel, unlimitedTries), "INPROG")
+
+	writer := master.Client(func(o *redis.Options) { o.ClientName = "writer" })
+	written := locktest.Go(func() error { return writer.Set(t.Context(), "data", 1, 0).Err() })
+	blocked := regexp.MustCompile(`name=writer .* flags=b .* cmd=set`)
+	redistest.Eventually(t, func() bool {
+		return blocked.MatchString(master.Admin.ClientList(t.Context()).Val())
+	}, "a write is blocked")
+	master.Do("CLIENT", "UNPAUSE")
+	if err := locktest.Wait(t, written, "the write ends"); err != nil {
+		t.Error(err)
+	}
 }
