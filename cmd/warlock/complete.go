@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 )
 
 // maxCompletions limits the number of keys offered to the shell.
@@ -32,7 +33,7 @@ func completeKeys(s *settings) cobra.CompletionFunc {
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		defer client.Close()
+		defer connect.Close(client)
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 		defer cancel()
 		var keys []string

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/top"
 )
@@ -54,7 +55,7 @@ func (s *settings) list(cmd *cobra.Command, pattern string, asJSON bool) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer connect.Close(client)
 	var all []warlock.Status
 	var failure error
 	for status, err := range warlock.List(cmd.Context(), client, pattern) {

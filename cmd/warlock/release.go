@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 )
 
@@ -34,7 +35,7 @@ The exit status is 1 if ID does not hold the lock.`,
 			if err != nil {
 				return err
 			}
-			defer client.Close()
+			defer connect.Close(client)
 			err = warlock.Release(cmd.Context(), client, args[0], args[1])
 			if errors.Is(err, warlock.ErrNotHeld) {
 				return s.notHeldError(cmd.Context(), client, args[0], args[1])
@@ -89,7 +90,7 @@ Keys of other types are left alone.`,
 			if err != nil {
 				return err
 			}
-			defer client.Close()
+			defer connect.Close(client)
 			return s.breakLock(cmd, client, args[0], yes)
 		},
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/job"
 )
 
@@ -113,7 +114,7 @@ func (r *runner) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer connect.Close(client)
 	set, err := r.newLockSet(cmd, client, keys)
 	if err != nil {
 		return &exit{status: exitUsage, err: err}

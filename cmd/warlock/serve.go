@@ -67,7 +67,7 @@ func (c *serveCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer connect.Close(client)
 	listener, err := net.Listen("tcp", c.listen)
 	if err != nil {
 		return &exit{status: exitUnavailable, err: cannotListen(c.listen, err)}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/holder"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/span"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/top"
@@ -39,7 +40,7 @@ or "idhex".`,
 			if err != nil {
 				return err
 			}
-			defer client.Close()
+			defer connect.Close(client)
 			status, err := warlock.Inspect(cmd.Context(), client, args[0])
 			switch {
 			case err != nil:

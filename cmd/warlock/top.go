@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/warlock-go/warlock/cmd/warlock/internal/board"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 	"github.com/warlock-go/warlock/cmd/warlock/internal/top"
 )
 
@@ -67,7 +68,7 @@ func (c *topCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer connect.Close(client)
 	if c.json {
 		b := &board.Board{Client: client, Pattern: pattern, Every: c.every}
 		return c.print(cmd, b)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warlock-go/warlock"
+	"github.com/warlock-go/warlock/cmd/warlock/internal/connect"
 )
 
 func newWait(s *settings) *cobra.Command {
@@ -40,7 +41,7 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer connect.Close(client)
 	log := s.logger(cmd)
 	ctx, cancel := withOptionalTimeout(cmd.Context(), limit)
 	defer cancel()

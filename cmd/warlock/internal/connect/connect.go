@@ -7,11 +7,10 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
+	"io"
 	"net"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -60,6 +59,20 @@ func (s Source) Open() (redis.UniversalClient, error) {
 		a.watch.attach(client)
 	}
 	return client, err
+}
+
+// closeTimeout bounds Close.
+const closeTimeout = time.Second
+
+// Close closes client before the process exits. It does not wait for long, because go-redis first
+// finishes its search for a Sentinel, which takes many seconds if none responds.
+func Close(client io.Closer) {
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	go func() {
+		defer cancel()
+		_ = client.Close()
+	}()
+	<-ctx.Done()
 }
 
 // Name returns the servers and database for display, without credentials.
@@ -172,11 +185,15 @@ func (a address) failoverClient(l, sentinel loginFunc) (redis.UniversalClient, e
 	o.CredentialsProviderContext = l
 	o.OnConnect, o.ClientName = onFailoverConnect(sentinel, o.ClientName), ""
 	o.ContextTimeoutEnabled = true
-	if dial := a.dialer(o.TLSConfig, o.DialTimeout); dial != nil {
-		o.Dialer = redialOnce(dial)
-	}
 	o.DialerRetries = cmp.Or(o.DialerRetries, dialAttempts)
-	return redis.NewFailoverClient(o), nil
+	dial := a.dialer(o.TLSConfig, o.DialTimeout)
+	if dial == nil {
+		return redis.NewFailoverClient(o), nil
+	}
+	o.Dialer = redialOnce(dial)
+	client := redis.NewFailoverClient(o)
+	client.AddHook(dialErrors{})
+	return client, nil
 }
 
 // Dial only once. With go-redis's default of 5 attempts, an unresponsive host
@@ -197,25 +214,4 @@ func (a address) dialer(config *tls.Config, timeout time.Duration) DialFunc {
 		return a.watch.watching(dial)
 	}
 	return dial
-}
-
-// redialOnce keeps go-redis from retrying a request whose dial has timed out, if that address
-// has accepted a connection before. go-redis retries only with a custom dialer, and then takes
-// longer than a lease lasts to replace a Sentinel whose machine has died. A first connection
-// keeps its retries, because nothing shows yet that the timeout is long enough for it.
-func redialOnce(dial DialFunc) DialFunc {
-	var accepted sync.Map // of addresses
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, network, addr)
-		if err == nil {
-			accepted.Store(addr, true)
-			return conn, nil
-		}
-		var op *net.OpError
-		if _, ok := accepted.Load(addr); ok && errors.As(err, &op) && op.Timeout() {
-			// go-redis retries any error that wraps the OpError of a dial.
-			return nil, fmt.Errorf("reconnecting to %s: %w", addr, context.DeadlineExceeded)
-		}
-		return nil, err
-	}
 }

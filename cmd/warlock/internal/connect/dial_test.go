@@ -1,7 +1,13 @@
 package connect
 
 import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -71,6 +77,51 @@ func TestDialsToASilentSentinel(t *testing.T) {
 		}
 		if got := lookUp(fresh); got < 4*defaultDialTimeout { // plus go-redis's backoff
 			t.Errorf("gave up on a new Sentinel after %v, want four dials", got)
+		}
+	})
+}
+
+// Only a net.OpError tells the library that its request was not sent.
+func TestDialErrorOfAMasterIsNotHidden(t *testing.T) {
+	t.Parallel()
+	master := redistest.Start(t)
+	timeout := &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
+	var dead atomic.Bool
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr == master.Addr && dead.Load() {
+			return nil, timeout
+		}
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	url := "redis://" + master.StartSentinel("m").Addr + "?master=m"
+	client := newClient(t, Source{URL: url, Dial: dial}, nil)
+	if err := client.Ping(t.Context()).Err(); err != nil {
+		t.Fatal(err)
+	}
+	dead.Store(true)
+	master.Kill()
+	if err := client.Ping(t.Context()).Err(); !errors.Is(err, timeout) {
+		t.Errorf("Ping: %v, want the error of the dial", err)
+	}
+}
+
+// A slowCloser takes that long to close.
+type slowCloser time.Duration
+
+func (d slowCloser) Close() error {
+	time.Sleep(time.Duration(d))
+	return nil
+}
+
+func TestCloseWaitsAtMostASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, d := range []time.Duration{time.Millisecond, time.Minute} {
+			began := time.Now()
+			Close(slowCloser(d))
+			if got, want := time.Since(began), min(d, time.Second); got != want {
+				t.Errorf("Close took %v, want %v", got, want)
+			}
+			time.Sleep(d)
 		}
 	})
 }
