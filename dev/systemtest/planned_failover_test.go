@@ -149,7 +149,7 @@ func TestPlannedFailoverGivesUpOnALaggingReplica(t *testing.T) {
 }
 
 // Ending the pause would turn the other failover into a bare one.
-func TestPlannedFailoverDuringAnotherKeepsThePause(t *testing.T) {
+func TestPlannedFailoverJoinsAnother(t *testing.T) {
 	t.Parallel()
 	master, replicas := redistest.StartReplicated(t, 1)
 	replicas[0].Do("ACL", "SETUSER", "default", "-slaveof", "-replicaof") // stalls its promotion
@@ -158,7 +158,8 @@ func TestPlannedFailoverDuringAnotherKeepsThePause(t *testing.T) {
 	redistest.Eventually(t, func() bool {
 		return admin.Do(t.Context(), "SENTINEL", "FAILOVER", masterName).Err() == nil
 	}, "another failover begins")
-	wantFailure(startFailoverScript(t, sentinel, unlimitedTries), "INPROG")
+	script := startFailoverScript(t, sentinel, unlimitedTries)
+	script.Await("INPROG")
 
 	writer := master.Client(func(o *redis.Options) { o.ClientName = "writer" })
 	written := locktest.Go(func() error { return writer.Set(t.Context(), "data", 1, 0).Err() })
@@ -166,8 +167,11 @@ func TestPlannedFailoverDuringAnotherKeepsThePause(t *testing.T) {
 	redistest.Eventually(t, func() bool {
 		return blocked.MatchString(master.Admin.ClientList(t.Context()).Val())
 	}, "a write is blocked")
-	master.Do("CLIENT", "UNPAUSE")
-	if err := locktest.Wait(t, written, "the write ends"); err != nil {
-		t.Error(err)
+
+	replicas[0].Do("ACL", "SETUSER", "default", "+replicaof")
+	replicas[0].Do("REPLICAOF", "NO", "ONE")
+	script.WantExit(0)
+	if err := locktest.Wait(t, written, "the write ends"); !redis.IsReadOnlyError(err) {
+		t.Errorf("the write to the old master returned %v, want READONLY", err)
 	}
 }

@@ -40,6 +40,14 @@ type hiddenTimeout struct{ err error }
 func (e hiddenTimeout) Error() string { return e.err.Error() }
 func (e hiddenTimeout) Unwrap() error { return context.DeadlineExceeded }
 
+// A revealedTimeout is an error that contains a hiddenTimeout, and wraps the cause of that too.
+type revealedTimeout struct {
+	error
+	cause error
+}
+
+func (e revealedTimeout) Unwrap() []error { return []error{e.cause, e.error} }
+
 // dialErrors is a hook that undoes redialOnce.
 type dialErrors struct{}
 
@@ -47,7 +55,7 @@ func (dialErrors) DialHook(next redis.DialHook) redis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := next(ctx, network, addr)
 		if hidden, ok := errors.AsType[hiddenTimeout](err); ok {
-			return nil, hidden.err
+			return nil, revealedTimeout{error: err, cause: hidden.err}
 		}
 		return conn, err
 	}
