@@ -47,7 +47,7 @@ func startFailoverScript(t *testing.T, sentinel *redistest.Server, tries string)
 	}
 	host, port, _ := net.SplitHostPort(sentinel.Addr)
 	script := strings.NewReplacer(
-		address, "-h "+host+" -p "+port,
+		address, "-h "+host+" -p "+port+" --user default --pass any", // prints a warning
 		pause, "PAUSE 600000 ", // outlasts the test on any machine
 		pageTries, tries,
 	).Replace(string(match[1]))
