@@ -115,6 +115,9 @@ func (h *Hook) begin(cmd redis.Cmder) (requests []*checker.Request) {
 	if script.Does == "" {
 		return nil
 	}
+	if script.OneKey { // it has no expected keys
+		return []*checker.Request{h.oneKey(words[firstKey], words[firstKey+1:])}
+	}
 	keys := words[keyCount].(int)
 	all := words[firstKey+keys : len(words)-1]
 	if !script.MultiKey {
@@ -151,6 +154,19 @@ func (h *Hook) single(script Script, name any, args []any) *checker.Request {
 		}
 	}
 	return q
+}
+
+// oneKey returns the renewal that a request of renewkey.lua stands for, if it extends the key that
+// has the lease's ID: a writer's lock, or the set of readers. It returns nil for the other keys.
+func (h *Hook) oneKey(name any, args []any) *checker.Request {
+	key, ttl, id := name.(string), args[0], args[1].(string)
+	if id == "" || id == "warlock:readers" || id == "warlock:permits" {
+		return nil
+	}
+	if tag, isReaders := strings.CutSuffix(key, "}:readers"); isReaders {
+		key = strings.TrimPrefix(tag, "warlock:{")
+	}
+	return h.request(checker.Renew, key, []any{id, ttl})
 }
 
 // request returns a request sent now, or nil if no checker needs it.

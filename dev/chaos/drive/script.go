@@ -16,6 +16,7 @@ type Script struct {
 	Does     checker.Script // what it does to a lease, or "" for nothing that is checked
 	Votes    bool           // it requests or returns the vote of a quorum server
 	MultiKey bool           // it has KeysPerLock keys, and a run of arguments, for each lock
+	OneKey   bool           // it renews one key of a lease, whose slot is migrating
 }
 
 // KeysPerLock is the number of keys of each lock in a multi-key script.
@@ -39,7 +40,7 @@ var scripts = map[string]Script{
 	"inspect.lua":          {},
 	"inuse.lua":            {},
 	"probe.lua":            {},
-	"renewkey.lua":         {}, // only a part of a renewal
+	"renewkey.lua":         {Does: checker.Renew, OneKey: true},
 }
 
 // echo is the script with which a client learns its key prefix.
