@@ -83,7 +83,9 @@ func awaitReports(t *testing.T, name, id string, reported <-chan *checker.Reques
 // checkers would find no reason for the lease's new deadline.
 func TestHookReportsARenewalKeyByKey(t *testing.T) {
 	for name, option := range map[string]warlock.Option{
-		"writer": warlock.WithOwner("w"), "reader": warlock.WithShared(), "permit": warlock.WithLimit(2),
+		"writer": warlock.WithOwner("w"),
+		"reader": warlock.WithShared(),
+		"permit": warlock.WithLimit(2),
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
