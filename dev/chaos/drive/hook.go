@@ -158,6 +158,7 @@ func (h *Hook) single(script Script, name any, args []any) *checker.Request {
 
 // oneKey returns the renewal that a request of renewkey.lua stands for, if it extends the key that
 // has the lease's ID: a writer's lock, or the set of readers. It returns nil for the other keys.
+// So a share counts as renewed even if the next request, for the lock's own key, fails.
 func (h *Hook) oneKey(name any, args []any) *checker.Request {
 	key, ttl, id := name.(string), args[0], args[1].(string)
 	if id == "" || id == "warlock:readers" || id == "warlock:permits" {
