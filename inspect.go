@@ -45,7 +45,7 @@ type Status struct {
 	// holder or waiter uses. It is 0 for other locks and for an unused semaphore.
 	Limit int
 
-	// Waiting lists up to 1000 waiters in the order of the queue.
+	// Waiting lists the live waiters among the first 1000 of the queue, in order.
 	// The goroutines of one Mutex count as one waiter, as do calls of Do and
 	// Acquire with the same arguments. With a limit of n, they count as up to n.
 	// MoreWaiting counts the rest, some of which may be dead.
