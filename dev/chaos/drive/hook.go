@@ -26,6 +26,7 @@ type Hook struct {
 	keys          map[string]int
 	now           func() checker.Instant
 	report        func(*checker.Request)
+	shares        halfRenewed
 }
 
 // NewHook returns a hook for one of a process's clients. It timestamps requests
@@ -46,10 +47,10 @@ func (h *Hook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (h *Hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		requests := h.begin(cmd)
+		c := h.begin(cmd)
 		err := next(ctx, cmd)
 		// Do not use cmd.Err: after a redirect it holds the first server's error.
-		h.end(requests, cmd, err, false)
+		h.end(c, err, false)
 		return err
 	}
 }
@@ -58,14 +59,14 @@ func (h *Hook) ProcessPipelineHook(
 	next redis.ProcessPipelineHook,
 ) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		requests := make([][]*checker.Request, len(cmds))
+		calls := make([]call, len(cmds))
 		for i, cmd := range cmds {
-			requests[i] = h.begin(cmd)
+			calls[i] = h.begin(cmd)
 		}
 		err := next(ctx, cmds)
 		unreplicated := underReplicated(cmds[len(cmds)-1])
-		for i, cmd := range cmds {
-			h.end(requests[i], cmd, cmd.Err(), unreplicated)
+		for _, c := range calls {
+			h.end(c, c.cmd.Err(), unreplicated)
 		}
 		return err
 	}
@@ -108,10 +109,21 @@ func scriptIn(cmd redis.Cmder) Script {
 	return ScriptOf(cmd.Name(), cmd.Args()[1].(string))
 }
 
-// begin returns the requests in cmd, or nil if it runs no lock script. An element
+// A call is a command that has been sent.
+type call struct {
+	cmd      redis.Cmder
+	script   Script
+	requests []*checker.Request
+}
+
+func (h *Hook) begin(cmd redis.Cmder) call {
+	script := scriptIn(cmd)
+	return call{cmd: cmd, script: script, requests: h.requests(script, cmd.Args())}
+}
+
+// requests returns the requests in a command, or nil if it runs no lock script. An element
 // is nil if no checker needs that request.
-func (h *Hook) begin(cmd redis.Cmder) (requests []*checker.Request) {
-	script, words := scriptIn(cmd), cmd.Args()
+func (h *Hook) requests(script Script, words []any) (requests []*checker.Request) {
 	if script.Does == "" {
 		return nil
 	}
@@ -156,20 +168,6 @@ func (h *Hook) single(script Script, name any, args []any) *checker.Request {
 	return q
 }
 
-// oneKey returns the renewal that a request of renewkey.lua stands for, if it extends the key that
-// has the lease's ID: a writer's lock, or the set of readers. It returns nil for the other keys.
-// So a share counts as renewed even if the next request, for the lock's own key, fails.
-func (h *Hook) oneKey(name any, args []any) *checker.Request {
-	key, ttl, id := name.(string), args[0], args[1].(string)
-	if id == "" || id == "warlock:readers" || id == "warlock:permits" {
-		return nil
-	}
-	if tag, isReaders := strings.CutSuffix(key, "}:readers"); isReaders {
-		key = strings.TrimPrefix(tag, "warlock:{")
-	}
-	return h.request(checker.Renew, key, []any{id, ttl})
-}
-
 // request returns a request sent now, or nil if no checker needs it.
 func (h *Hook) request(script checker.Script, name any, args []any) *checker.Request {
 	text, _ := name.(string)
@@ -192,14 +190,14 @@ func (h *Hook) request(script checker.Script, name any, args []any) *checker.Req
 // end completes and reports a command's requests. It omits those that a multi-key
 // script skipped, because they are sent again. unreplicated means that too few
 // replicas acknowledged the write, so a failover may lose it.
-func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unreplicated bool) {
+func (h *Hook) end(c call, err error, unreplicated bool) {
 	var serverErr redis.Error
 	noReply := err != nil && !errors.As(err, &serverErr)
-	multiKey := err == nil && scriptIn(cmd).MultiKey
-	for i, q := range requests {
-		reply := valueOf(cmd)
+	multiKey := err == nil && c.script.MultiKey
+	for i, q := range c.requests {
+		reply := valueOf(c.cmd)
 		if all, ok := reply.([]any); ok && multiKey {
-			n := len(all) / len(requests)
+			n := len(all) / len(c.requests)
 			if reply = asSingleReply(all[n*i : n*(i+1)]); reply == int64(0) {
 				continue
 			}
@@ -213,7 +211,11 @@ func (h *Hook) end(requests []*checker.Request, cmd redis.Cmder, err error, unre
 			if unreplicated && q.Outcome == checker.Yes {
 				q.Outcome = checker.Unknown
 			}
-			h.report(q)
+			if c.script.OneKey {
+				h.reportOneKey(c.cmd.Args()[firstKey].(string), q)
+			} else {
+				h.report(q)
+			}
 		}
 	}
 }

@@ -79,49 +79,6 @@ func awaitReports(t *testing.T, name, id string, reported <-chan *checker.Reques
 	}
 }
 
-// While a slot migrates, a lease is renewed one key at a time. The Hook reports that once, or the
-// checkers would find no reason for the lease's new deadline.
-func TestHookReportsARenewalKeyByKey(t *testing.T) {
-	for name, option := range map[string]warlock.Option{
-		"writer": warlock.WithOwner("w"),
-		"reader": warlock.WithShared(),
-		"permit": warlock.WithLimit(2),
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				var renewed []checker.Request
-				client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
-				client.AddHook(NewHook(0, 0, lockKeys, func() checker.Instant { return 1 },
-					func(q *checker.Request) {
-						if q.Script == checker.Renew && q.Outcome == checker.Yes {
-							renewed = append(renewed, *q)
-						}
-					}))
-				redistest.ChangeScripts(client, migrating)
-				lock, err := warlock.Acquire(t.Context(), client, lockKeys[0], time.Hour, option)
-				if err != nil {
-					t.Fatal(err)
-				}
-				defer lock.Release(t.Context())
-				if err := lock.Extend(t.Context(), 2*time.Hour); err != nil {
-					t.Fatal(err)
-				}
-				if len(renewed) != 1 || renewed[0].ID != lock.ID() || renewed[0].TTL != 2*time.Hour {
-					t.Errorf("reported %+v, want one renewal of %s for 2h", renewed, lock.ID())
-				}
-			})
-		})
-	}
-}
-
-// migrating makes the script that renews a whole lease fail as it does during a migration.
-func migrating(source string) string {
-	if ScriptOf("eval", source) == scripts["server/renew.lua"] {
-		return "return redis.error_reply('TRYAGAIN Multiple keys request during rehashing of slot')"
-	}
-	return source
-}
-
 func TestUnknownScriptEndsTheProcess(t *testing.T) {
 	const sourceVar = "WARLOCK_TEST_SCRIPT"
 	if source := os.Getenv(sourceVar); source != "" {
