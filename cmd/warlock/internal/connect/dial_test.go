@@ -113,12 +113,12 @@ func (d slowCloser) Close() error {
 	return nil
 }
 
-func TestCloseWaitsAtMostASecond(t *testing.T) {
+func TestCloseWaitsBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, d := range []time.Duration{time.Millisecond, time.Minute} {
 			began := time.Now()
 			Close(slowCloser(d))
-			if got, want := time.Since(began), min(d, time.Second); got != want {
+			if got, want := time.Since(began), min(d, 100*time.Millisecond); got != want {
 				t.Errorf("Close took %v, want %v", got, want)
 			}
 			time.Sleep(d)
