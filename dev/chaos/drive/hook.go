@@ -208,11 +208,11 @@ func (h *Hook) end(c call, err error, unreplicated bool) {
 			if refusal, ok := reply.([]any); ok && len(refusal) > positionInRefusal {
 				q.GotPosition, _ = refusal[positionInRefusal].(int64)
 			}
-			if unreplicated && q.Outcome == checker.Yes {
+			if unreplicated && q.Outcome == checker.Yes && !c.isFirstHalf() {
 				q.Outcome = checker.Unknown
 			}
 			if c.script.OneKey {
-				h.reportOneKey(c.cmd.Args()[firstKey].(string), q)
+				h.reportOneKey(c, q)
 			} else {
 				h.report(q)
 			}

@@ -31,17 +31,23 @@ func (h *Hook) oneKey(name any, args []any) *checker.Request {
 	return h.request(checker.Renew, key, []any{id, ttl})
 }
 
-// reportOneKey reports q, the completed request that extends key. A renewal that needs two
-// requests is reported as unknown after the first, and again if the second succeeds.
-func (h *Hook) reportOneKey(key string, q *checker.Request) {
+// isFirstHalf reports whether c is the first of the two requests. The library ignores its WAIT,
+// because that of the second covers both.
+func (c call) isFirstHalf() bool {
+	return c.script.OneKey && strings.HasSuffix(c.cmd.Args()[firstKey].(string), readersSuffix)
+}
+
+// reportOneKey reports q, the completed request of c. A renewal that needs two requests is
+// reported as unknown after the first, and again after the second unless that is refused.
+func (h *Hook) reportOneKey(c call, q *checker.Request) {
 	h.shares.mu.Lock()
 	defer h.shares.mu.Unlock()
 	switch {
 	case q.ID == "warlock:readers" || q.ID == "warlock:permits":
-		if q.Outcome == checker.Yes {
-			h.completeSharesLocked(q)
+		if q.Outcome != checker.No {
+			h.reportSecondHalfLocked(q)
 		}
-	case q.Outcome == checker.Yes && strings.HasSuffix(key, readersSuffix):
+	case c.isFirstHalf() && q.Outcome == checker.Yes:
 		h.shares.requests = append(h.shares.requests, *q)
 		q.Outcome = checker.Unknown
 		h.report(q)
@@ -50,16 +56,20 @@ func (h *Hook) reportOneKey(key string, q *checker.Request) {
 	}
 }
 
-// completeSharesLocked reports each half-done renewal that marker has made the lock's key outlast.
-func (h *Hook) completeSharesLocked(marker *checker.Request) {
+// reportSecondHalfLocked applies the outcome of second to each half-done renewal of its lock that
+// asks for no later an expiry. Only a success removes them, because second has no ID, and may
+// belong to another renewal.
+func (h *Hook) reportSecondHalfLocked(second *checker.Request) {
 	var rest []checker.Request
 	for _, q := range h.shares.requests {
-		if q.Key != marker.Key || q.Sent.Add(q.TTL) > marker.Sent.Add(marker.TTL) {
+		covered := q.Key == second.Key && q.Sent.Add(q.TTL) <= second.Sent.Add(second.TTL)
+		if !covered || second.Outcome != checker.Yes {
 			rest = append(rest, q)
-			continue
 		}
-		q.Replied = marker.Replied
-		h.report(&q)
+		if covered {
+			q.Replied, q.Outcome, q.MayRunLate = second.Replied, second.Outcome, second.MayRunLate
+			h.report(&q)
+		}
 	}
 	h.shares.requests = rest
 }
