@@ -45,10 +45,10 @@ type Status struct {
 	// holder or waiter uses. It is 0 for other locks and for an unused semaphore.
 	Limit int
 
-	// Waiting lists the live waiters among the first 1000 of the queue, in order.
+	// Waiting lists the live waiters among the queue's first 1000 entries, in order.
 	// The goroutines of one Mutex count as one waiter, as do calls of Do and
 	// Acquire with the same arguments. With a limit of n, they count as up to n.
-	// MoreWaiting counts the rest, some of which may be dead.
+	// MoreWaiting counts the later entries, some of which may be dead.
 	Waiting     []Waiter
 	MoreWaiting int
 

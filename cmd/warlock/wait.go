@@ -51,8 +51,9 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 	last, loggedIn := error(warlock.ErrUnavailable), false
 	for pause := 20 * time.Millisecond; ; pause = min(2*pause, longest) {
 		status, err := warlock.Inspect(ctx, client, key)
+		waiting := len(status.Waiting) + status.MoreWaiting
 		switch {
-		case err == nil && status.Mode == warlock.ModeFree && len(status.Waiting) == 0:
+		case err == nil && status.Mode == warlock.ModeFree && waiting == 0:
 			return nil
 		case err == nil:
 			if outer.holds(status) {
@@ -60,7 +61,7 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 				outer = nil
 			}
 			last, loggedIn = stillHeldError(status, limit), true
-			log.Info("not free", "key", key, "mode", status.Mode, "waiting", len(status.Waiting))
+			log.Info("not free", "key", key, "mode", status.Mode, "waiting", waiting)
 		case ctx.Err() != nil:
 			return exitFor(last)
 		case errors.Is(err, warlock.ErrUnavailable), loggedIn && redis.IsAuthError(err):

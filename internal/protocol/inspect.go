@@ -17,8 +17,8 @@ type Status struct {
 	Mode        Mode     // valid if Held
 	Holders     []Holder // one writer, or up to MaxInspected shared holders
 	MoreHolders int      // number of holders not listed
-	Waiting     []Waiter // the live ones among the first MaxInspected, in queue order
-	MoreWaiting int      // number of waiters not listed; some may be dead
+	Waiting     []Waiter // the live ones among the queue's first MaxInspected entries
+	MoreWaiting int      // number of later entries, dead or alive
 	Fence       int64    // last fencing token, or 0 if unknown
 }
 

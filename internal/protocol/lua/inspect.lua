@@ -1,7 +1,7 @@
 -- inspect.lua lists the holders and waiters of a lock. It is read-only.
 --
 -- KEYS     see lock.lua
--- ARGV[1]  the maximum number of holders, and of waiters, to list
+-- ARGV[1]  the maximum number of holders, and of queue entries, to list
 -- reply    an array of 10
 --          1. "free", "read", "write" or "permit"
 --          2. the last fencing token as a string, or "" if unknown
@@ -9,12 +9,13 @@
 --             remaining TTL (ms), which is -1 if it never expires
 --          4. the number of holders not listed
 --          5. the server time (us)
---          6. the head of the queue. Two values each: the ID and its position
---          7. the records of these waiters
---          8. those of their channels that have no subscriber
+--          6. the first ARGV[1] entries of the queue, dead or alive. Two values
+--             each: the ID and its position
+--          7. the waiter record of each entry
+--          8. the entries' channels that have no subscriber
 --          9. up to ARGV[1] waiters whose deadlines are near. If the record of one
 --             has timed out, it is leaving rather than dead (see waiters.lua)
---         10. the number of waiters not listed, including dead ones
+--         10. the number of later entries in the queue, dead or alive
 --
 -- The client parses the records and filters out dead waiters, because doing so
 -- here would double the run time.
@@ -58,9 +59,9 @@ end
 local function unsubscribed_channels(ids)
   local channels, seen = {}, {}
   for i = 1, #ids do
-    local name = channel(ids[i])
-    if not seen[name] then
-      seen[name], channels[#channels + 1] = true, name
+    local uuid = string.sub(ids[i], 1, 37) -- including the colon
+    if not seen[uuid] then
+      seen[uuid], channels[#channels + 1] = true, channel(ids[i])
     end
   end
   local counts, empty = redis.pcall('PUBSUB', 'NUMSUB', unpack(channels)), {}

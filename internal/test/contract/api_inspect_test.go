@@ -221,6 +221,7 @@ func TestInspectLongQueue(t *testing.T) {
 		"without a record":     {250, 5, time.Minute, "", 5, 0},
 		"with a bad record":    {250, 5, time.Minute, "nonsense", 5, 0},
 		"too many dead":        {990, 110, time.Millisecond, "1 0 1 w", 10, 100},
+		"only dead in front":   {1000, 5, time.Millisecond, "1 0 1 w", 0, 5},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -230,6 +231,9 @@ func TestInspectLongQueue(t *testing.T) {
 				if !slices.EqualFunc(got.Waiting, live[:q.listed], same) || got.MoreWaiting != q.more {
 					t.Errorf("%d waiters and %d more, want the first %d in order and %d more",
 						len(got.Waiting), got.MoreWaiting, q.listed, q.more)
+				}
+				if keys, err := listKeys(t, s.Client()); err != nil || len(keys) != 1 {
+					t.Errorf("List yielded %q, %v, want the awaited lock", keys, err)
 				}
 			})
 		})

@@ -382,7 +382,7 @@ func holderLines(s warlock.Status, width int) (lines []line) {
 }
 
 func queueLines(s warlock.Status, width int) (lines []line) {
-	if len(s.Waiting) == 0 {
+	if len(s.Waiting)+s.MoreWaiting == 0 {
 		return []line{{text: "No waiters."}}
 	}
 	var rows [][]string
