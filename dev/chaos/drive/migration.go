@@ -38,7 +38,7 @@ func (c call) isFirstHalf() bool {
 }
 
 // reportOneKey reports q, the completed request of c. A renewal that needs two requests is
-// reported as unknown after the first, and again after the second unless that is refused.
+// reported as unknown after the first, and again when the lock's key may have been extended.
 func (h *Hook) reportOneKey(c call, q *checker.Request) {
 	h.shares.mu.Lock()
 	defer h.shares.mu.Unlock()
@@ -56,13 +56,17 @@ func (h *Hook) reportOneKey(c call, q *checker.Request) {
 	}
 }
 
-// reportSecondHalfLocked applies the outcome of second to each half-done renewal of its lock that
-// asks for no later an expiry. Only a success removes them, because second has no ID, and may
-// belong to another renewal.
+// reportSecondHalfLocked applies the outcome of second to each half-done renewal of its lock whose
+// expiry is not later. second has no ID, and may belong to another renewal. So a renewal is kept
+// until a second request succeeds, or until it has expired.
 func (h *Hook) reportSecondHalfLocked(second *checker.Request) {
 	var rest []checker.Request
 	for _, q := range h.shares.requests {
-		covered := q.Key == second.Key && q.Sent.Add(q.TTL) <= second.Sent.Add(second.TTL)
+		expiry := q.Sent.Add(q.TTL)
+		if expiry < second.Sent {
+			continue
+		}
+		covered := q.Key == second.Key && expiry <= second.Sent.Add(second.TTL)
 		if !covered || second.Outcome != checker.Yes {
 			rest = append(rest, q)
 		}

@@ -1,6 +1,9 @@
 package drive
 
 import (
+	"fmt"
+	"io"
+	"slices"
 	"testing"
 	"time"
 
@@ -52,6 +55,37 @@ func TestHookIgnoresHalfARenewal(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// The second request decides the outcome of each renewal that has not expired.
+func TestHookPairsTheHalvesOfARenewal(t *testing.T) {
+	var now time.Duration
+	var got []string
+	h := NewHook(0, 0, lockKeys, func() checker.Instant { return checker.Instant(now) },
+		func(q *checker.Request) {
+			got = append(got, fmt.Sprint(q.ID, " ", q.Outcome, " at ", q.Replied.Since(0)))
+		})
+	send := func(at time.Duration, key, id string, err error, unreplicated bool) {
+		now = at
+		cmd := redis.NewCmd(t.Context(), "evalsha", "hash", 1, key, int64(1000), id)
+		cmd.SetVal(int64(1))
+		script := scripts["renewkey.lua"]
+		h.end(call{cmd: cmd, script: script, requests: h.requests(script, cmd.Args())},
+			err, unreplicated)
+	}
+	const set, marker, ms = "warlock:{a}:readers", "warlock:readers", time.Millisecond
+	send(1*ms, set, "lost", nil, false)
+	send(900*ms, "a", marker, io.EOF, false)
+	send(2000*ms, set, "lagging", nil, true) // by now, the first renewal has expired
+	send(2100*ms, "a", marker, nil, false)
+	send(2200*ms, "a", marker, nil, false)
+	want := []string{
+		"lost unknown at 1ms", "lost unknown at 900ms",
+		"lagging unknown at 2s", "lagging yes at 2.1s",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("reported %q, want %q", got, want)
 	}
 }
 
