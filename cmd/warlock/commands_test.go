@@ -242,7 +242,7 @@ func TestWaitCountsUnlistedWaiters(t *testing.T) {
 		for i := range 1001 { // they have no records, so they are dead
 			s.Do("ZADD", "warlock:{k}:queue", i, i)
 		}
-		begin(t, s, "wait k --wait 1s").wait(exitTimeout).reports("…others are waiting for it")
+		begin(t, s, "wait k --wait 1s").wait(exitTimeout).reports("…others may be waiting for it")
 		s.Do("ZREM", "warlock:{k}:queue", 1000)
 		begin(t, s, "wait k").wait(0).after(0)
 	})

@@ -90,9 +90,12 @@ func withOptionalTimeout(
 
 // stillHeldError returns the error for a wait that times out while the lock is busy.
 func stillHeldError(s warlock.Status, limit time.Duration) error {
-	text := "others are waiting for it"
-	if len(s.Holders) > 0 {
+	text := "others may be waiting for it"
+	switch {
+	case len(s.Holders) > 0:
 		text = "held by " + holderText(s.Holders[0])
+	case len(s.Waiting) > 0:
+		text = "others are waiting for it"
 	}
 	return busyError(fmt.Sprintf("lock %q is still busy after %v: %s", s.Key, limit, text))
 }

@@ -227,7 +227,10 @@ func (m model) cells(l board.Lock) []string {
 		}
 	}
 	if n := l.Waiters(); n > 0 {
-		waiting, longest = strconv.Itoa(n), shortDuration(l.LongestWait())
+		waiting = strconv.Itoa(n)
+	}
+	if len(l.Waiting) > 0 {
+		longest = shortDuration(l.LongestWait())
 	}
 	return []string{quote(l.Key), Mode(l.Status), holders(l.Status), held, left, waiting, longest}
 }
