@@ -45,10 +45,10 @@ type Status struct {
 	// holder or waiter uses. It is 0 for other locks and for an unused semaphore.
 	Limit int
 
-	// Waiting lists the live waiters among the queue's first 1000 entries, in order.
+	// Waiting lists up to 1000 waiters in the order of the queue.
 	// The goroutines of one Mutex count as one waiter, as do calls of Do and
 	// Acquire with the same arguments. With a limit of n, they count as up to n.
-	// MoreWaiting counts the later entries, some of which may be dead.
+	// MoreWaiting counts the rest, some of which may be dead.
 	Waiting     []Waiter
 	MoreWaiting int
 

@@ -236,18 +236,6 @@ func TestWait(t *testing.T) {
 	})
 }
 
-// Entries beyond those that Inspect reads may be live waiters.
-func TestWaitCountsUnlistedWaiters(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for i := range 1001 { // they have no records, so they are dead
-			s.Do("ZADD", "warlock:{k}:queue", i, i)
-		}
-		begin(t, s, "wait k --wait 1s").wait(exitTimeout).reports("…others may be waiting for it")
-		s.Do("ZREM", "warlock:{k}:queue", 1000)
-		begin(t, s, "wait k").wait(0).after(0)
-	})
-}
-
 func TestUserWithoutPassword(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		begin(t, s, "wait k --user jane").wait(0).reports("the user name is ignored without…")

@@ -51,9 +51,8 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 	last, loggedIn := error(warlock.ErrUnavailable), false
 	for pause := 20 * time.Millisecond; ; pause = min(2*pause, longest) {
 		status, err := warlock.Inspect(ctx, client, key)
-		waiting := len(status.Waiting) + status.MoreWaiting
 		switch {
-		case err == nil && status.Mode == warlock.ModeFree && waiting == 0:
+		case err == nil && status.Mode == warlock.ModeFree && len(status.Waiting) == 0:
 			return nil
 		case err == nil:
 			if outer.holds(status) {
@@ -61,7 +60,7 @@ func (s *settings) waitUntilFree(cmd *cobra.Command, key string, limit time.Dura
 				outer = nil
 			}
 			last, loggedIn = stillHeldError(status, limit), true
-			log.Info("not free", "key", key, "mode", status.Mode, "waiting", waiting)
+			log.Info("not free", "key", key, "mode", status.Mode, "waiting", len(status.Waiting))
 		case ctx.Err() != nil:
 			return exitFor(last)
 		case errors.Is(err, warlock.ErrUnavailable), loggedIn && redis.IsAuthError(err):
@@ -90,12 +89,9 @@ func withOptionalTimeout(
 
 // stillHeldError returns the error for a wait that times out while the lock is busy.
 func stillHeldError(s warlock.Status, limit time.Duration) error {
-	text := "others may be waiting for it"
-	switch {
-	case len(s.Holders) > 0:
+	text := "others are waiting for it"
+	if len(s.Holders) > 0 {
 		text = "held by " + holderText(s.Holders[0])
-	case len(s.Waiting) > 0:
-		text = "others are waiting for it"
 	}
 	return busyError(fmt.Sprintf("lock %q is still busy after %v: %s", s.Key, limit, text))
 }

@@ -17,7 +17,7 @@ func BenchmarkCrowds(b *testing.B) {
 		b.Run(k.name, func(b *testing.B) {
 			c, w := k.build(b, s, s.Client(), 100_000), stopwatch{B: b, s: s}
 			for b.Loop() {
-				for _, a := range operations {
+				for _, a := range append(operations, inspect) {
 					w.time(a.name, c.reset, func() { c.run(a) })
 				}
 			}

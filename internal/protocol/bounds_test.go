@@ -82,7 +82,7 @@ func measure(t *testing.T, s *redistest.Server, f func()) (all []work) {
 // The scripts' current maximum work. Run BenchmarkCrowds before raising a limit.
 var (
 	maxForOneLock = work{417, 1416}
-	maxForInspect = work{9, 7022}
+	maxForInspect = work{36, 14074}
 	maxForBatch   = work{321, 962}
 
 	maxForRenewals = work{321, 770} // a batch of aged leases: two more PEXPIREs each
@@ -113,16 +113,20 @@ func TestPromiseBoundedWork(t *testing.T) {
 						t.Errorf("%s: %+v with 100 000 entries, but %+v with 1 000",
 							operations[i].name, many, few[i])
 					}
-					limit := maxForOneLock
-					if operations[i].name == inspect.name {
-						limit = maxForInspect
-					}
-					checkWork(t, operations[i].name, many, limit)
+					checkWork(t, operations[i].name, many, maxForOneLock)
 				}
+				c.reset()
+				checkWork(t, inspect.name, measure(t, s, func() { c.run(inspect) }), maxForInspect)
 			})
 		})
 	}
 }
+
+// inspect reads up to 2 000 waiters, so it does less work with only 1 000.
+var inspect = operation{"inspect", func(c *crowdedLock) error {
+	_, err := c.lock.Inspect(c.Context())
+	return err
+}}
 
 func (c *crowdedLock) measureAll(t *testing.T) (all [][]work) {
 	for _, a := range operations {

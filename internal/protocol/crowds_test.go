@@ -62,15 +62,8 @@ var operations = slices.Concat(
 			left := func() time.Duration { return time.Second }
 			return c.lock.NewMinHoldRelease("holder", left).Try(c.Context())
 		}},
-		inspect,
 	},
 )
-
-// inspect has higher limits than the other operations, because it lists 1 000 entries.
-var inspect = operation{"inspect", func(c *crowdedLock) error {
-	_, err := c.lock.Inspect(c.Context())
-	return err
-}}
 
 // acquisitions returns the operations that send r to a single server and to a
 // voter, for both a held and a free lock.

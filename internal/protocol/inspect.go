@@ -3,6 +3,7 @@ package protocol
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,8 +18,8 @@ type Status struct {
 	Mode        Mode     // valid if Held
 	Holders     []Holder // one writer, or up to MaxInspected shared holders
 	MoreHolders int      // number of holders not listed
-	Waiting     []Waiter // the live ones among the queue's first MaxInspected entries
-	MoreWaiting int      // number of later entries, dead or alive
+	Waiting     []Waiter // in queue order, at most MaxInspected
+	MoreWaiting int      // number of waiters not listed; some may be dead
 	Fence       int64    // last fencing token, or 0 if unknown
 }
 
@@ -114,22 +115,30 @@ func (l *Lock) parseStatus(reply any) (Status, error) {
 		s.Holders = append(s.Holders, Holder{holders.text(), milliseconds(holders.number())})
 	}
 	s.MoreHolders = int(parts.number())
-	s.Waiting = parts.liveWaiters()
+	pages := replyReader{values: parts.list()}
 	s.MoreWaiting = int(parts.number())
-	if parts.bad || holders.bad {
+	now := parts.number()
+	unexpired := parts.set()
+	for len(pages.values) > 0 {
+		s.Waiting = append(s.Waiting, pages.liveWaiters(now, unexpired)...)
+	}
+	if beyond := len(s.Waiting) - MaxInspected; beyond > 0 {
+		s.Waiting = s.Waiting[:MaxInspected]
+		s.MoreWaiting += beyond
+	}
+	if parts.bad || holders.bad || pages.bad {
 		return Status{}, unexpected("inspect", reply)
 	}
 	return s, nil
 }
 
-// liveWaiters reads elements 5 to 9 of inspect.lua's reply, and returns the waiters that are
-// alive. waiters.lua defines the record format and when a waiter is dead.
-func (r *replyReader) liveWaiters() (all []Waiter) {
-	now := r.number() // us
+// liveWaiters reads one page of the queue and returns the waiters that are alive
+// at now (us). unexpired includes those that are leaving. waiters.lua defines the record
+// format and when a waiter is dead.
+func (r *replyReader) liveWaiters(now int64, unexpired map[string]bool) (all []Waiter) {
 	queued := replyReader{values: r.list()}
 	records := r.list()
-	unsubscribed := r.set()
-	unexpired := r.set() // includes the waiters that are leaving
+	unsubscribed := r.list()
 	for _, record := range records {
 		var lastSeen, ttl, reserve, subscribed int64
 		var round, mode string
@@ -140,7 +149,7 @@ func (r *replyReader) liveWaiters() (all []Waiter) {
 		subscriber, _, _ := strings.Cut(w.ID, ":")
 		switch {
 		case err != nil, lastSeen > now, now-lastSeen > ttl*1000 && !unexpired[w.ID],
-			subscribed == 1 && unsubscribed[Channel(subscriber)]:
+			subscribed == 1 && slices.Contains(unsubscribed, any(Channel(subscriber))):
 			continue
 		case round != "0" && round[0] == '0':
 			w.Mode = Permit

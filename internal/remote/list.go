@@ -172,7 +172,7 @@ func (l *lister) inspect(ctx context.Context, locks []*protocol.Lock) error {
 		case err != nil:
 			err = locks[i].WrapError("list", err)
 			s.Key = locks[i].Key()
-		case !s.Held && len(s.Waiting)+s.MoreWaiting == 0:
+		case !s.Held && len(s.Waiting) == 0:
 			continue
 		}
 		if !l.yield(s, err) {

@@ -211,17 +211,16 @@ func (q longQueue) fill(t *testing.T, s *redistest.Server) (live []string) {
 	return live
 }
 
-// Inspect lists the live waiters among the first 1000 in order, and counts the rest.
+// Inspect lists the first live waiters of a long queue in order, and counts the rest.
 func TestInspectLongQueue(t *testing.T) {
 	for name, q := range map[string]longQueue{
 		"all live":             {0, 201, 0, "", 201, 0},
 		"too many":             {0, 1500, 0, "", 1000, 500},
-		"past their TTL":       {250, 1250, time.Millisecond, "1 0 1 w", 750, 500},
-		"without a subscriber": {250, 1250, locktest.LongTTL, "1 0 1 w", 750, 500},
+		"past their TTL":       {250, 1250, time.Millisecond, "1 0 1 w", 1000, 250},
+		"without a subscriber": {250, 1250, locktest.LongTTL, "1 0 1 w", 1000, 250},
 		"without a record":     {250, 5, time.Minute, "", 5, 0},
 		"with a bad record":    {250, 5, time.Minute, "nonsense", 5, 0},
-		"too many dead":        {990, 110, time.Millisecond, "1 0 1 w", 10, 100},
-		"only dead in front":   {1000, 5, time.Millisecond, "1 0 1 w", 0, 5},
+		"too many dead":        {1990, 110, time.Millisecond, "1 0 1 w", 10, 100},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -231,9 +230,6 @@ func TestInspectLongQueue(t *testing.T) {
 				if !slices.EqualFunc(got.Waiting, live[:q.listed], same) || got.MoreWaiting != q.more {
 					t.Errorf("%d waiters and %d more, want the first %d in order and %d more",
 						len(got.Waiting), got.MoreWaiting, q.listed, q.more)
-				}
-				if keys, err := listKeys(t, s.Client()); err != nil || len(keys) != 1 {
-					t.Errorf("List yielded %q, %v, want the awaited lock", keys, err)
 				}
 			})
 		})

@@ -166,9 +166,8 @@ func (b *Board) read(ctx context.Context, since map[string]sightings) (Snapshot,
 	b.alignWaits(readings, now)
 	s := Snapshot{At: now, Found: now}
 	for i, r := range readings {
-		waiting := len(r.status.Waiting) + r.status.MoreWaiting
 		switch {
-		case r.err == nil && (r.status.Mode != warlock.ModeFree || waiting > 0):
+		case r.err == nil && (r.status.Mode != warlock.ModeFree || len(r.status.Waiting) > 0):
 			s.Locks = append(s.Locks, b.toLock(r.status, since, now))
 		case r.err == nil, errors.Is(r.err, warlock.ErrBadKey): // free, or not a lock
 		default:

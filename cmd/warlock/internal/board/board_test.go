@@ -85,16 +85,6 @@ func TestTheBusiestComeFirst(t *testing.T) {
 	})
 }
 
-// Entries beyond those that Inspect reads may be live waiters.
-func TestFreeLockWithUnlistedWaiters(t *testing.T) {
-	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
-		for i := range 1001 { // they have no records, so they are dead
-			s.Do("ZADD", "warlock:{k}:queue", i, i)
-		}
-		wantKeys(t, poll(t, &Board{Client: s.Client()}), "k")
-	})
-}
-
 func TestSinceTracksTheHolder(t *testing.T) {
 	redistest.ParallelInBubble(t, func(t *testing.T, s *redistest.Server) {
 		b := &Board{Client: s.Client(), Every: time.Second}

@@ -177,7 +177,6 @@ func TestScreens(t *testing.T) {
 	opened := pollResult{1, snapshot().Locks[0].Status, noon.Add(time.Second), nil}
 	opened.status.MoreWaiting = 12
 	free := pollResult{generation: 1, read: noon}
-	unlisted := pollResult{generation: 1, status: warlock.Status{MoreWaiting: 5}, read: noon}
 	lost := pollResult{generation: 1, err: errors.New("warlock: dial tcp: refused")}
 	for name, c := range map[string]struct {
 		size tea.WindowSizeMsg
@@ -201,7 +200,6 @@ func TestScreens(t *testing.T) {
 		"lock-40x8":   {size(40, 8), []any{snapshot(), "enter", opened, "down", "down"}},
 		"lock-error":  {size(80, 14), []any{snapshot(), "enter", opened, lost}},
 		"lock-free":   {size(80, 12), []any{snapshot(), "enter", free}},
-		"lock-more":   {size(80, 12), []any{snapshot(), "enter", unlisted}},
 		"help":        {size(80, 24), []any{snapshot(), "?"}},
 	} {
 		t.Run(name, func(t *testing.T) {

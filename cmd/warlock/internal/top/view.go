@@ -227,10 +227,7 @@ func (m model) cells(l board.Lock) []string {
 		}
 	}
 	if n := l.Waiters(); n > 0 {
-		waiting = strconv.Itoa(n)
-	}
-	if len(l.Waiting) > 0 {
-		longest = shortDuration(l.LongestWait())
+		waiting, longest = strconv.Itoa(n), shortDuration(l.LongestWait())
 	}
 	return []string{quote(l.Key), Mode(l.Status), holders(l.Status), held, left, waiting, longest}
 }
@@ -385,7 +382,7 @@ func holderLines(s warlock.Status, width int) (lines []line) {
 }
 
 func queueLines(s warlock.Status, width int) (lines []line) {
-	if len(s.Waiting)+s.MoreWaiting == 0 {
+	if len(s.Waiting) == 0 {
 		return []line{{text: "No waiters."}}
 	}
 	var rows [][]string
