@@ -56,17 +56,16 @@ func (h *Hook) reportOneKey(c call, q *checker.Request) {
 	}
 }
 
-// reportSecondHalfLocked applies the outcome of second to each half-done renewal of its lock whose
-// expiry is not later. second has no ID, and may belong to another renewal. So a renewal is kept
-// until a second request succeeds, or until it has expired.
+// reportSecondHalfLocked reports the outcome of second for each half-done renewal of the same
+// lock, if second extends the lock's key at least as far as that renewal asked. second has no ID,
+// and may belong to another renewal. So a renewal is kept until it succeeds or must have expired.
 func (h *Hook) reportSecondHalfLocked(second *checker.Request) {
 	var rest []checker.Request
 	for _, q := range h.shares.requests {
-		expiry := q.Sent.Add(q.TTL)
-		if expiry < second.Sent {
+		if q.Replied.Add(q.TTL) < second.Sent {
 			continue
 		}
-		covered := q.Key == second.Key && expiry <= second.Sent.Add(second.TTL)
+		covered := q.Key == second.Key && q.Sent.Add(q.TTL) <= second.Sent.Add(second.TTL)
 		if !covered || second.Outcome != checker.Yes {
 			rest = append(rest, q)
 		}
