@@ -13,7 +13,8 @@ import (
 // have moved to a new master. Two rules follow:
 //
 //  1. Such a command has done nothing, and is sent again at once. That gets it past any number of
-//     pooled connections to a demoted master.
+//     pooled connections to a demoted master. A round trip for each could outlast a lease, so
+//     every further READONLY also closes idle connections: one, then two, then four and so on.
 //  2. If new connections are read-only too, each further command would cost a dial. So the script
 //     is then paused: see pause.go.
 
@@ -67,16 +68,46 @@ func (l *readOnlyLimiter) run(
 func (l *readOnlyLimiter) repeat(
 	ctx context.Context, server *redis.Client, pool poolKind, send func(context.Context) error,
 ) error {
-	for {
+	for idle := 1; ; idle = min(2*idle, server.Options().PoolSize) {
 		// Neither sign suffices: send may use the other pool, and the program dials too.
 		noneIdle := wouldDial(server, pool)
-		before := dials(server)
+		dialsBefore, closedBefore := dials(server), closedConns(server)
 		err := send(ctx)
-		isNew := noneIdle && dials(server) != before
+		isNew := noneIdle && dials(server) != dialsBefore
 		if !redis.IsReadOnlyError(err) || isNew || !l.repeats.take(server) {
 			return err
 		}
+		for used, closed := range closedConns(server) {
+			if closed != closedBefore[used] {
+				l.closeIdle(ctx, server, poolKind(used), idle)
+			}
+		}
 	}
+}
+
+// closeIdle closes up to n idle connections of a pool, by PINGs that have no time for a reply.
+func (l *readOnlyLimiter) closeIdle(
+	ctx context.Context, server *redis.Client, pool poolKind, n int,
+) {
+	c, err := cloneForPings(server, time.Nanosecond, nil)
+	if err != nil {
+		return
+	}
+	// If the program takes the last idle connection first, a PING waits for the pool.
+	ctx, cancel := context.WithTimeout(ctx, minPingTimeout)
+	defer cancel()
+	for range n {
+		closed := idleConns(server, pool) > 0 && isConnFailure(ping(ctx, c, pool))
+		if !closed || ctx.Err() != nil || !l.repeats.take(server) {
+			return
+		}
+	}
+}
+
+// closedConns counts the connections to server that go-redis has discarded, by poolKind.
+func closedConns(server *redis.Client) [2]uint32 {
+	single, pipelined := pools(server)
+	return [...]uint32{mainPool: single.StaleConns, pipelinePool: pipelined.StaleConns}
 }
 
 // dials counts the commands that have had to dial server.

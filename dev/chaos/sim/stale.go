@@ -116,15 +116,6 @@ func (p *Plan) drainTime() (d time.Duration) {
 	return d
 }
 
-// moveTime returns what distance adds to a request after Move. It takes a round trip to get past
-// each connection to a former master: see Connections in docs/operations.md.
-func (p *Plan) moveTime() time.Duration {
-	if !p.has(Move) {
-		return 0
-	}
-	return time.Duration(p.Pool) * 2 * p.farthest()
-}
-
 // fillPools opens as many connections as the process's pools hold, by sending that many
 // commands and pipelines at once.
 func (p *process) fillPools() {
@@ -247,7 +238,7 @@ func (w *world) checkStale(h *checker.History) []checker.Violation {
 		case o.Lost != 0 || o.Taken:
 			lost.Add(o.Key, "%s was lost although new connections work", o)
 		case w.plan.Stale && o.UnlockCalled != 0 && o.UnlockCalled == last[o.ID]:
-			if d := w.lastSeen[o.ID].Since(w.couldRelease(h, o)); d > maxReleaseDelay+w.plan.moveTime() {
+			if d := w.lastSeen[o.ID].Since(w.couldRelease(h, o)); d > maxReleaseDelay {
 				late.Add(o.Key, "%s was still in Redis %v after it could be released", o, d)
 			}
 		}

@@ -311,6 +311,25 @@ func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	})
 }
 
+// Connections are closed on suspicion only in the pool that has stale ones, and only about as many.
+func TestFewDemotedConnectionsCostFewHealthyOnes(t *testing.T) {
+	const demoted = 5
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client(locktest.NoRetries, manyConnections)
+		release := takeConnections(t, client, demoted)
+		s.Link.Demote()
+		fillPools(t, client, stalePool-demoted)
+		release() // the pool is a stack
+		locktest.LockOnce(t, mutexOf(client))
+		stats := client.PoolStats()
+		if stats.StaleConns != demoted+1 || stats.PipelineStats.StaleConns != 0 {
+			t.Errorf("the pools have lost %d and %d connections, want %d and 0",
+				stats.StaleConns, stats.PipelineStats.StaleConns, demoted+1)
+		}
+	})
+}
+
 // Idle connections in a pool that a command does not use are no reason to repeat it.
 func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -320,7 +339,8 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, staleTTL)
 		locktest.LockOnce(t, m)
 		fillPools(t, client, stalePool)
-		for _, want := range []int64{stalePool + 1, 2} {
+		// The rejections close 1, 2, 3, 5, 9, 17, 33 and 30 connections, and then one is dialed.
+		for _, want := range []int64{9, 2} {
 			s.Link.Demote()
 			scripts.Store(0)
 			if want == 2 { // new connections are read-only too

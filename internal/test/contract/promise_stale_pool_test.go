@@ -63,6 +63,39 @@ func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
 	}
 }
 
+// At one round trip for each connection to the former master, the lease would end before its
+// renewal or release gets through.
+func TestPromiseLeaseOutlivesADistantFormerMaster(t *testing.T) {
+	const ttl, roundTrip = 5 * time.Second, 50 * time.Millisecond
+	for name, c := range map[string]struct {
+		pipelines uint32 // how many connections their pool has open
+		hold      time.Duration
+	}{
+		"release":                          {},
+		"renewal in the main pool":         {hold: 2 * ttl},
+		"renewal in the pool of pipelines": {pipelines: stalePool, hold: 2 * ttl},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				s.Link.SetDelay(roundTrip / 2)
+				s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+				client := s.Client(manyConnections)
+				m := warlock.NewMutex(client, locktest.Key, ttl)
+				fillPools(t, client, c.pipelines)
+				takeConnections(t, client, stalePool)()
+				locktest.Lock(t, m)
+				s.Link.Demote()
+				time.Sleep(c.hold)
+				began := time.Now()
+				locktest.Unlock(t, m)
+				if took := time.Since(began).Round(roundTrip); took > 15*roundTrip {
+					t.Errorf("Unlock took %v", took)
+				}
+			})
+		})
+	}
+}
+
 // A load balancer has forgotten only the connections that were idle for long. Many leases are
 // renewed at once, so most of their requests get those.
 func TestLeasesOutliveConnectionsBehindHealthyOnes(t *testing.T) {
