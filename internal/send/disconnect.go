@@ -3,6 +3,7 @@ package send
 import (
 	"context"
 	"errors"
+	"math/bits"
 	"os"
 	"time"
 
@@ -102,6 +103,9 @@ func isTimeout(err error) bool {
 // script, that shows hooks no errors, other than from the handshake of a connection that was never
 // used. Unlike a sweep, it borrows one healthy connection at most.
 //
+// A PING takes a round trip if a proxy answers it with a reset. So only the first, second, fourth,
+// eighth connection and so on get one, and those between them are closed.
+//
 // It returns the error of a PING that has timed out or found no connection. A command would only
 // take as long again to fail.
 func drain(ctx context.Context, server *redis.Client, pool poolKind) error {
@@ -109,11 +113,17 @@ func drain(ctx context.Context, server *redis.Client, pool poolKind) error {
 	if err != nil {
 		return nil // nothing is known against the server
 	}
-	for range idleConns(server, pool) { // MinIdleConns may keep adding more
+	for i := range idleConns(server, pool) { // MinIdleConns may keep adding more
+		if bits.OnesCount32(i+1) > 1 && closeIdle(ctx, server, pool) {
+			continue
+		}
+		if idleConns(server, pool) == 0 {
+			return nil
+		}
 		switch err := ping(ctx, c, pool); {
 		case isTimeout(err) || IsNotSent(err):
 			return err
-		case !isDisconnect(err) || idleConns(server, pool) == 0:
+		case !isDisconnect(err):
 			return nil
 		}
 	}

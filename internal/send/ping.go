@@ -36,6 +36,24 @@ func ping(ctx context.Context, c *redis.Client, pool poolKind) error {
 	return cmd.hidden
 }
 
+// closeIdle closes the next idle connection of a stale pool without a round trip, by a PING that
+// gets no time for a reply. It reports whether it has closed one.
+//
+// It leaves the pool's minimum. go-redis would dial replacements, and hand those out first.
+func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
+	if int(idleConns(server, pool)) <= minIdleConns(server.Options(), pool) {
+		return false
+	}
+	c, err := cloneForPings(server, time.Nanosecond, nil)
+	if err != nil {
+		return false
+	}
+	// If the program takes the last idle connection first, the PING waits for the pool.
+	ctx, cancel := context.WithTimeout(ctx, minPingTimeout)
+	defer cancel()
+	return isConnFailure(ping(ctx, c, pool)) && ctx.Err() == nil
+}
+
 type pingCmd struct {
 	*redis.StatusCmd
 	hidden error // see quietPings

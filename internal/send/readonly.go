@@ -14,7 +14,7 @@ import (
 //
 //  1. Such a command has done nothing, and is sent again at once. That gets it past any number of
 //     pooled connections to a demoted master. A round trip for each could outlast a lease, so
-//     every further READONLY also closes idle connections: one, then two, then four and so on.
+//     every further READONLY also closes idle connections: one, then four, then 16 and so on.
 //  2. If new connections are read-only too, each further command would cost a dial. So the script
 //     is then paused: see pause.go.
 
@@ -68,7 +68,7 @@ func (l *readOnlyLimiter) run(
 func (l *readOnlyLimiter) repeat(
 	ctx context.Context, server *redis.Client, pool poolKind, send func(context.Context) error,
 ) error {
-	for idle := 1; ; idle = min(2*idle, server.Options().PoolSize) {
+	for toClose := 1; ; toClose = min(4*toClose, server.Options().PoolSize) {
 		// Neither sign suffices: send may use the other pool, and the program dials too.
 		noneIdle := wouldDial(server, pool)
 		dialsBefore, closedBefore := dials(server), closedConns(server)
@@ -77,28 +77,20 @@ func (l *readOnlyLimiter) repeat(
 		if !redis.IsReadOnlyError(err) || isNew || !l.repeats.take(server) {
 			return err
 		}
-		for used, closed := range closedConns(server) {
-			if closed != closedBefore[used] {
-				l.closeIdle(ctx, server, poolKind(used), idle)
+		for kind, closed := range closedConns(server) {
+			if closed != closedBefore[kind] { // leave a pool alone that has had no failure
+				l.closeUpTo(ctx, server, poolKind(kind), toClose)
 			}
 		}
 	}
 }
 
-// closeIdle closes up to n idle connections of a pool, by PINGs that have no time for a reply.
-func (l *readOnlyLimiter) closeIdle(
+// closeUpTo closes up to n idle connections of a pool, as the budget allows.
+func (l *readOnlyLimiter) closeUpTo(
 	ctx context.Context, server *redis.Client, pool poolKind, n int,
 ) {
-	c, err := cloneForPings(server, time.Nanosecond, nil)
-	if err != nil {
-		return
-	}
-	// If the program takes the last idle connection first, a PING waits for the pool.
-	ctx, cancel := context.WithTimeout(ctx, minPingTimeout)
-	defer cancel()
 	for range n {
-		closed := idleConns(server, pool) > 0 && isConnFailure(ping(ctx, c, pool))
-		if !closed || ctx.Err() != nil || !l.repeats.take(server) {
+		if !closeIdle(ctx, server, pool) || !l.repeats.take(server) {
 			return
 		}
 	}

@@ -21,8 +21,8 @@
 //  6. A script for a lock only grants if its keys have the client's one prefix:
 //     see prefix.go.
 //  7. The program shares the client, so dials and blocked connections are bounded, and a
-//     connection is closed only if it fails: see limits.go, stale.go, disconnect.go and
-//     readonly.go.
+//     connection is closed only if it fails, or others of its pool have just failed in a row: see
+//     limits.go, stale.go, disconnect.go and readonly.go.
 //
 // assumptions.go lists what the package relies on that go-redis does not promise.
 package send

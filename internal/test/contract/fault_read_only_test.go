@@ -311,9 +311,9 @@ func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	})
 }
 
-// Connections are closed on suspicion only in the pool that has stale ones, and only about as many.
+// Connections are closed on suspicion only in the pool that has stale ones, and in proportion.
 func TestFewDemotedConnectionsCostFewHealthyOnes(t *testing.T) {
-	const demoted = 5
+	const demoted, closed = 5, 1 + 2 + 5
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.SetDelay(time.Millisecond)
 		client := s.Client(locktest.NoRetries, manyConnections)
@@ -323,9 +323,9 @@ func TestFewDemotedConnectionsCostFewHealthyOnes(t *testing.T) {
 		release() // the pool is a stack
 		locktest.LockOnce(t, mutexOf(client))
 		stats := client.PoolStats()
-		if stats.StaleConns != demoted+1 || stats.PipelineStats.StaleConns != 0 {
+		if stats.StaleConns != closed || stats.PipelineStats.StaleConns != 0 {
 			t.Errorf("the pools have lost %d and %d connections, want %d and 0",
-				stats.StaleConns, stats.PipelineStats.StaleConns, demoted+1)
+				stats.StaleConns, stats.PipelineStats.StaleConns, closed)
 		}
 	})
 }
@@ -339,8 +339,8 @@ func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 		m := warlock.NewMutex(client, locktest.Key, staleTTL)
 		locktest.LockOnce(t, m)
 		fillPools(t, client, stalePool)
-		// The rejections close 1, 2, 3, 5, 9, 17, 33 and 30 connections, and then one is dialed.
-		for _, want := range []int64{9, 2} {
+		// The rejections close 1, 2, 5, 17, 65 and 10 connections, and then one is dialed.
+		for _, want := range []int64{7, 2} {
 			s.Link.Demote()
 			scripts.Store(0)
 			if want == 2 { // new connections are read-only too

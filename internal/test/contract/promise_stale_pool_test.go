@@ -63,37 +63,69 @@ func TestPromiseLeaseOutlivesItsConnections(t *testing.T) {
 	}
 }
 
-// At one round trip for each connection to the former master, the lease would end before its
-// renewal or release gets through.
+const distantTTL, distantRoundTrip = 5 * time.Second, 50 * time.Millisecond
+
+// holdWithDistantPools returns a held Mutex and its client. Redis is 50 ms away, and dials are as
+// slow as with TLS. The main pool is full, and the pool for pipelines has that many connections.
+func holdWithDistantPools(
+	t *testing.T, s *redistest.Server, pipelines uint32, option func(*redis.Options),
+) (*warlock.Mutex, *redis.Client) {
+	s.Link.SetDelay(distantRoundTrip / 2)
+	s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+	client := s.Client(manyConnections, option)
+	if pipelines > 0 {
+		fillPools(t, client, pipelines)
+	}
+	takeConnections(t, client, client.Options().PoolSize)()
+	m := warlock.NewMutex(client, locktest.Key, distantTTL)
+	locktest.LockOnce(t, m) // loads the scripts
+	locktest.Lock(t, m)
+	return m, client
+}
+
+// At one round trip for each connection, no renewal would get through in time.
 func TestPromiseLeaseOutlivesADistantFormerMaster(t *testing.T) {
-	const ttl, roundTrip = 5 * time.Second, 50 * time.Millisecond
-	for name, c := range map[string]struct {
-		pipelines uint32 // how many connections their pool has open
-		hold      time.Duration
-	}{
-		"release":                          {},
-		"renewal in the main pool":         {hold: 2 * ttl},
-		"renewal in the pool of pipelines": {pipelines: stalePool, hold: 2 * ttl},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-				s.Link.SetDelay(roundTrip / 2)
-				s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
-				client := s.Client(manyConnections)
-				m := warlock.NewMutex(client, locktest.Key, ttl)
-				fillPools(t, client, c.pipelines)
-				takeConnections(t, client, stalePool)()
-				locktest.Lock(t, m)
-				s.Link.Demote()
-				time.Sleep(c.hold)
-				began := time.Now()
-				locktest.Unlock(t, m)
-				if took := time.Since(began).Round(roundTrip); took > 15*roundTrip {
-					t.Errorf("Unlock took %v", took)
-				}
-			})
+	const size = 640 // the default on 64 CPUs
+	for _, pipelines := range []uint32{0, stalePool} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			m, _ := holdWithDistantPools(t, s, pipelines, func(o *redis.Options) { o.PoolSize = size })
+			s.Link.Demote()
+			time.Sleep(2 * distantTTL)
+			locktest.Unlock(t, m)
 		})
 	}
+}
+
+// It takes a round trip to notice these faults, but not one for each connection.
+func TestReleaseGetsPastADistantPool(t *testing.T) {
+	for fault, roundTrips := range map[string]time.Duration{"demoted": 12, "reset": 14} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			m, _ := holdWithDistantPools(t, s, 0, func(o *redis.Options) { o.PoolSize = stalePool })
+			staleFaults[fault](s.Link)
+			began := time.Now()
+			locktest.Unlock(t, m)
+			if n := time.Since(began) / distantRoundTrip; n != roundTrips {
+				t.Errorf("%s: Unlock took %d round trips, want %d", fault, n, roundTrips)
+			}
+		})
+	}
+}
+
+// A hook would see their handshakes fail, although they lead to the new master.
+func TestReplacementsOfMinIdleConnsAreNotClosed(t *testing.T) {
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) {
+			o.PoolSize, o.MinIdleConns = stalePool, stalePool
+		})
+		var failures atomic.Int64
+		client.AddHook(countErrors(&failures))
+		s.Link.Demote()
+		locktest.Unlock(t, m)
+		if n := failures.Load(); n != 0 {
+			t.Errorf("the hook has seen %d commands without a reply", n)
+		}
+	})
 }
 
 // A load balancer has forgotten only the connections that were idle for long. Many leases are

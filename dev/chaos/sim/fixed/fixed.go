@@ -40,6 +40,7 @@ var bugs = []uint64{
 
 	21704947095, // the last attempt at a renewal waited for the pool that stayed full
 	22284212933, // each of 200 connections to a former master took a round trip
+	20000078049, // so did each of 100 that a proxy reset
 
 	7169, 7176, // tries for a lock, and for a permit, shared the refusal of an earlier request
 	3111135546, // a try timed out, and reported such a refusal
