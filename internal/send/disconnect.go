@@ -101,10 +101,10 @@ func isTimeout(err error) bool {
 // drain uses up the closed connections that the next commands for a pool of server would get. It
 // sends one PING at a time, until one is answered or no connection is idle. Unlike repeating the
 // script, that shows hooks no errors, other than from the handshake of a connection that was never
-// used. Unlike a sweep, it borrows one healthy connection at most.
+// used. Unlike a sweep, it leaves the other connections to the program meanwhile.
 //
-// A PING takes a round trip if a proxy answers it with a reset. So only the first, second, fourth,
-// eighth connection and so on get one, and those between them are closed.
+// A PING takes a round trip if a proxy answers it with a reset. So drain waits only for the first,
+// second, fourth, eighth connection and so on. It closes those in between, although some may work.
 //
 // It returns the error of a PING that has timed out or found no connection. A command would only
 // take as long again to fail.

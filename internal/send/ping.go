@@ -2,6 +2,8 @@ package send
 
 import (
 	"context"
+	"errors"
+	"os"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -36,22 +38,23 @@ func ping(ctx context.Context, c *redis.Client, pool poolKind) error {
 	return cmd.hidden
 }
 
-// closeIdle closes the next idle connection of a stale pool without a round trip, by a PING that
-// gets no time for a reply. It reports whether it has closed one.
+// closeIdle closes the next idle connection of a stale pool, by a PING that gets no time for a
+// reply. It reports whether it has closed one that was in the pool.
 //
-// It leaves the pool's minimum. go-redis would dial replacements, and hand those out first.
+// New connections work, so it avoids them. go-redis dials them to keep the pool's minimum, and
+// hands them out first. It also dials for the PING if the idle connections have expired.
 func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
-	if int(idleConns(server, pool)) <= minIdleConns(server.Options(), pool) {
+	if surplusConns(server, pool) <= 0 {
 		return false
 	}
 	c, err := cloneForPings(server, time.Nanosecond, nil)
 	if err != nil {
 		return false
 	}
-	// If the program takes the last idle connection first, the PING waits for the pool.
-	ctx, cancel := context.WithTimeout(ctx, minPingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, settleTime) // rather than wait for a dial, or the pool
 	defer cancel()
-	return isConnFailure(ping(ctx, c, pool)) && ctx.Err() == nil
+	before := dials(server)
+	return errors.Is(ping(ctx, c, pool), os.ErrDeadlineExceeded) && dials(server) == before
 }
 
 type pingCmd struct {

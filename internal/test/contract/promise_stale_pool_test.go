@@ -128,6 +128,41 @@ func TestReplacementsOfMinIdleConnsAreNotClosed(t *testing.T) {
 	})
 }
 
+// Most connections have expired since a burst, so go-redis dials although it counts them as idle.
+// Closing on suspicion ends there. Only a dial that is done at once costs a connection.
+func TestClosingEndsAtExpiredConnections(t *testing.T) {
+	const inUse, maxIdleTime = 10, time.Minute
+	for _, c := range []struct {
+		fault           string
+		dialRoundTrips  int
+		dials, failures int64
+	}{
+		{"demoted", 0, 2, 1},
+		{"demoted", redistest.TLSRoundTrips, 2, 0},
+		{"reset", 0, 2, 2},                       // the first release fails too
+		{"reset", redistest.TLSRoundTrips, 3, 1}, // and is overdue, so the pool is checked
+	} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) {
+				o.PoolSize, o.ConnMaxIdleTime = stalePool, maxIdleTime
+			})
+			for range 2 {
+				time.Sleep(maxIdleTime * 2 / 3)
+				takeConnections(t, client, inUse)()
+			}
+			s.Link.SetDialRoundTrips(c.dialRoundTrips)
+			var dials, failures atomic.Int64
+			client.AddHook(countDials(&dials))
+			client.AddHook(countErrors(&failures))
+			staleFaults[c.fault](s.Link)
+			locktest.Unlock(t, m)
+			if dials.Load() != c.dials || failures.Load() != c.failures {
+				t.Errorf("got %d dials and %d failures, want %+v", dials.Load(), failures.Load(), c)
+			}
+		})
+	}
+}
+
 // A load balancer has forgotten only the connections that were idle for long. Many leases are
 // renewed at once, so most of their requests get those.
 func TestLeasesOutliveConnectionsBehindHealthyOnes(t *testing.T) {
