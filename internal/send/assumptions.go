@@ -13,9 +13,10 @@ package send
 //     TestAssumeHooksAreReadable.
 //   - A private field of an AutoPipeliner holds its client. Without it, [Underlying] treats the
 //     AutoPipeliner as a wrapper that it cannot see into. TestAssumeAutoPipelinerHoldsItsClient.
-//   - A missing reply and READONLY close a connection, which PoolStats.StaleConns counts. Other
-//     error replies do not. [sweep], [drain], [closeIdle] and [readOnlyLimiter] get rid of stale
-//     connections that way. TestAssumeErrorsCloseConnections.
+//   - A failure to write a command or to read its reply closes the connection, which
+//     PoolStats.StaleConns counts. So does READONLY, but no other error reply. [sweep], [drain],
+//     [closeIdle] and [readOnlyLimiter] get rid of stale connections that way.
+//     TestAssumeErrorsCloseConnections and TestAssumeEncodingErrorsCloseConnections.
 //   - A Limiter gets a result before the connection returns to its pool. Otherwise a sweep may
 //     miss connections: see [keepHealthy]. TestAssumeLimiterRunsBeforeRelease.
 //   - PoolStats.Misses counts the commands that have had to dial: see [dials].

@@ -429,6 +429,30 @@ func TestAssumeErrorsCloseConnections(t *testing.T) {
 	}
 }
 
+// badArg is an argument that cannot be encoded.
+type badArg struct{}
+
+func (badArg) MarshalBinary() ([]byte, error) { return nil, errors.ErrUnsupported }
+
+func TestAssumeEncodingErrorsCloseConnections(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, tap := tappedClient(s)
+		mustSucceed(t, pingAlone(t.Context(), client))
+		mustSucceed(t, pingPipelined(t.Context(), client))
+		pipe := client.Pipeline()
+		pipe.Do(t.Context(), "ping", badArg{})
+		_, pipelined := pipe.Exec(t.Context())
+		for _, err := range []error{pipelined, client.Do(t.Context(), "ping", badArg{}).Err()} {
+			if !errors.Is(err, errors.ErrUnsupported) {
+				t.Errorf("an encoding error is now reported as %v", err)
+			}
+		}
+		if got := tap.closes.Load(); got != 2 {
+			t.Errorf("an encoding error in each pool now closes %d connections, want 2", got)
+		}
+	})
+}
+
 // onResult is a redis.Limiter that allows everything.
 type onResult func()
 

@@ -109,18 +109,20 @@ func isTimeout(err error) bool {
 // It returns the error of a PING that has timed out or found no connection. A command would only
 // take as long again to fail.
 func drain(ctx context.Context, server *redis.Client, pool poolKind) error {
-	c, err := cloneForPings(server, server.Options().ReadTimeout, nil)
+	c, err := cloneForPings(server, server.Options().ReadTimeout, func(*redis.Options) {})
 	if err != nil {
 		return nil // nothing is known against the server
 	}
 	for i := range idleConns(server, pool) { // MinIdleConns may keep adding more
-		if bits.OnesCount32(i+1) > 1 && closeIdle(ctx, server, pool) {
-			continue
-		}
-		if idleConns(server, pool) == 0 {
+		switch {
+		case idleConns(server, pool) == 0:
 			return nil
+		case bits.OnesCount32(i+1) > 1 && hasSurplus(server, pool):
+			err = closeIdle(ctx, server, pool)
+		default:
+			err = ping(ctx, c, pool)
 		}
-		switch err := ping(ctx, c, pool); {
+		switch {
 		case isTimeout(err) || IsNotSent(err):
 			return err
 		case !isDisconnect(err):

@@ -3,18 +3,17 @@ package send
 import (
 	"context"
 	"errors"
-	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// cloneForPings returns a clone of server for [ping]. limiter, which may be nil, replaces the
-// program's.
+// cloneForPings is like [cloneForCheck], but the clone is for [ping].
 func cloneForPings(
-	server *redis.Client, timeout time.Duration, limiter redis.Limiter,
+	server *redis.Client, timeout time.Duration, change func(*redis.Options),
 ) (*redis.Client, error) {
-	c, err := cloneForCheck(server, timeout, func(o *redis.Options) { o.Limiter = limiter })
+	c, err := cloneForCheck(server, timeout, change)
 	if err != nil {
 		return nil, err
 	}
@@ -24,10 +23,13 @@ func cloneForPings(
 	})
 }
 
-// ping sends a PING on the next connection of a pool, which go-redis closes if that fails. It
-// returns the error from go-redis, and ignores those of the program's hooks.
-func ping(ctx context.Context, c *redis.Client, pool poolKind) error {
-	cmd := &pingCmd{StatusCmd: redis.NewStatusCmd(ctx, "ping")}
+// ping sends a PING with args on the next connection of a pool, which go-redis closes if that
+// fails. It returns the error from go-redis, and ignores those of the program's hooks.
+func ping(ctx context.Context, c *redis.Client, pool poolKind, args ...any) error {
+	cmd := &pingCmd{
+		StatusCmd: redis.NewStatusCmd(ctx, "ping"),
+		hidden:    redis.NewStatusCmd(ctx, append([]any{"ping"}, args...)...),
+	}
 	_ = Guard(func() error {
 		if pool == mainPool {
 			return c.Process(ctx, cmd)
@@ -35,61 +37,71 @@ func ping(ctx context.Context, c *redis.Client, pool poolKind) error {
 		_, err := c.Pipelined(ctx, func(pipe redis.Pipeliner) error { return pipe.Process(ctx, cmd) })
 		return err
 	})
-	return cmd.hidden
+	return cmd.hidden.Err()
 }
 
-// closeIdle closes the next idle connection of a stale pool, by a PING that gets no time for a
-// reply. It reports whether it has closed one that was in the pool.
-//
-// New connections work, so it avoids them. go-redis dials them to keep the pool's minimum, and
-// hands them out first. It also dials for the PING if the idle connections have expired.
-func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
-	if surplusConns(server, pool) <= 0 {
-		return false
-	}
-	c, err := cloneForPings(server, time.Nanosecond, nil)
+// errClosedIdle is the result of a PING that has closed its connection on purpose.
+var errClosedIdle = errors.New("closed an idle connection")
+
+// closeIdle closes the next connection of a stale pool without a round trip, and returns
+// errClosedIdle. A connection that has never been used probably works, so it gets an ordinary
+// [ping]. go-redis dials one if the idle connections have expired, or to keep the pool's minimum.
+func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) error {
+	var arg closingArg
+	c, err := cloneForPings(server, server.Options().ReadTimeout, func(o *redis.Options) {
+		o.OnConnect = func(ctx context.Context, conn *redis.Conn) error {
+			arg.isNew.Store(true)
+			return onConnect(ctx, server, conn)
+		}
+	})
 	if err != nil {
-		return false
+		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, settleTime) // rather than wait for a dial, or the pool
-	defer cancel()
-	before := dials(server)
-	return errors.Is(ping(ctx, c, pool), os.ErrDeadlineExceeded) && dials(server) == before
+	return ping(ctx, c, pool, &arg)
 }
 
+// A closingArg makes a command fail while it is written, unless the connection is new.
+type closingArg struct{ isNew atomic.Bool }
+
+func (a *closingArg) MarshalBinary() ([]byte, error) {
+	if a.isNew.Load() {
+		return nil, nil
+	}
+	return nil, errClosedIdle
+}
+
+// A pingCmd is what the program's hooks see of a PING.
 type pingCmd struct {
 	*redis.StatusCmd
-	hidden error // see quietPings
+	hidden *redis.StatusCmd // what is sent
 }
 
 // quietPings is a hook that hides the failure of a PING from the program's hooks, which run
-// around it. A circuit breaker would otherwise open just when the pool works again.
+// around it. A circuit breaker would otherwise open just when the pool works again. Other commands
+// pass, because a connection's handshake needs its errors.
 type quietPings struct{}
 
 func (quietPings) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (quietPings) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		return hideIfPing(cmd, next(ctx, cmd))
+		ping, ok := cmd.(*pingCmd)
+		if !ok {
+			return next(ctx, cmd)
+		}
+		ping.hidden.SetErr(next(ctx, ping.hidden))
+		return nil
 	}
 }
 
 func (quietPings) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		if len(cmds) != 1 {
-			return next(ctx, cmds)
+		if len(cmds) == 1 {
+			if ping, ok := cmds[0].(*pingCmd); ok {
+				ping.hidden.SetErr(next(ctx, []redis.Cmder{ping.hidden}))
+				return nil
+			}
 		}
-		return hideIfPing(cmds[0], next(ctx, cmds))
+		return next(ctx, cmds)
 	}
-}
-
-// hideIfPing returns err, unless cmd is a pingCmd. A connection's handshake needs its errors.
-func hideIfPing(cmd redis.Cmder, err error) error {
-	ping, ok := cmd.(*pingCmd)
-	if !ok {
-		return err
-	}
-	ping.hidden = err
-	ping.SetErr(nil)
-	return nil
 }

@@ -90,7 +90,8 @@ func (l *readOnlyLimiter) closeUpTo(
 	ctx context.Context, server *redis.Client, pool poolKind, n int,
 ) {
 	for range n {
-		if !closeIdle(ctx, server, pool) || !l.repeats.take(server) {
+		closed := hasSurplus(server, pool) && errors.Is(closeIdle(ctx, server, pool), errClosedIdle)
+		if !closed || !l.repeats.take(server) {
 			return
 		}
 	}

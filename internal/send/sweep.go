@@ -17,11 +17,8 @@ import (
 // Only a PubSub dials while there are idle connections, and only its OnConnect can send a script.
 func askNewConnection(server *redis.Client, key string) (roundTrip time.Duration, err error) {
 	ask := func(ctx context.Context, conn *redis.Conn) error {
-		if prepare := server.Options().OnConnect; prepare != nil {
-			// go-redis closes the connection after an error, but not after a panic.
-			if err := Guard(func() error { return prepare(ctx, conn) }); err != nil {
-				return err
-			}
+		if err := onConnect(ctx, server, conn); err != nil {
+			return err
 		}
 		sent := time.Now()
 		c := echo(key, Once)
@@ -46,6 +43,16 @@ func askNewConnection(server *redis.Client, key string) (roundTrip time.Duration
 
 var errNotAsked = errors.New("a new connection has skipped OnConnect")
 
+// onConnect calls the program's OnConnect, if server has one.
+func onConnect(ctx context.Context, server *redis.Client, conn *redis.Conn) error {
+	prepare := server.Options().OnConnect
+	if prepare == nil {
+		return nil
+	}
+	// go-redis closes the connection after an error, but not after a panic.
+	return Guard(func() error { return prepare(ctx, conn) })
+}
+
 // cloneForCheck returns a clone of server whose commands get one attempt with the given timeout,
 // and do not count for the program's Limiter.
 func cloneForCheck(
@@ -63,7 +70,7 @@ func cloneForCheck(
 // sweep starts a PING on each idle connection to server. go-redis closes those that do not answer
 // within timeout. It passes count each change in the number of PINGs in the pool for pipelines.
 func sweep(server *redis.Client, timeout time.Duration, count func(int)) {
-	c, err := cloneForPings(server, timeout, keepHealthy{})
+	c, err := cloneForPings(server, timeout, func(o *redis.Options) { o.Limiter = keepHealthy{} })
 	if err != nil {
 		return
 	}

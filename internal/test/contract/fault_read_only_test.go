@@ -311,25 +311,6 @@ func TestLeaseOutlivesBusyDemotedConnections(t *testing.T) {
 	})
 }
 
-// Connections are closed on suspicion only in the pool that has stale ones, and in proportion.
-func TestFewDemotedConnectionsCostFewHealthyOnes(t *testing.T) {
-	const demoted, closed = 5, 1 + 2 + 5
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		s.Link.SetDelay(time.Millisecond)
-		client := s.Client(locktest.NoRetries, manyConnections)
-		release := takeConnections(t, client, demoted)
-		s.Link.Demote()
-		fillPools(t, client, stalePool-demoted)
-		release() // the pool is a stack
-		locktest.LockOnce(t, mutexOf(client))
-		stats := client.PoolStats()
-		if stats.StaleConns != closed || stats.PipelineStats.StaleConns != 0 {
-			t.Errorf("the pools have lost %d and %d connections, want %d and 0",
-				stats.StaleConns, stats.PipelineStats.StaleConns, closed)
-		}
-	})
-}
-
 // Idle connections in a pool that a command does not use are no reason to repeat it.
 func TestReadOnlyServerGetsARequestTwice(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

@@ -111,8 +111,9 @@ func TestReleaseGetsPastADistantPool(t *testing.T) {
 	}
 }
 
-// A hook would see their handshakes fail, although they lead to the new master.
-func TestReplacementsOfMinIdleConnsAreNotClosed(t *testing.T) {
+// go-redis dials a replacement for each connection that is taken, which the release then gets.
+// Closing more would only cost dials.
+func TestMinIdleConnsAreNotClosedOnSuspicion(t *testing.T) {
 	redistest.AllowPoolWaits(t)
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) {
@@ -120,16 +121,22 @@ func TestReplacementsOfMinIdleConnsAreNotClosed(t *testing.T) {
 		})
 		var failures atomic.Int64
 		client.AddHook(countErrors(&failures))
+		scripts := redistest.CountScripts(client)
+		closedBefore := client.PoolStats().StaleConns
 		s.Link.Demote()
 		locktest.Unlock(t, m)
 		if n := failures.Load(); n != 0 {
 			t.Errorf("the hook has seen %d commands without a reply", n)
 		}
+		closed, rejected := int64(client.PoolStats().StaleConns-closedBefore), scripts.Load()-1
+		if closed != rejected {
+			t.Errorf("%d rejections have closed %d connections", rejected, closed)
+		}
 	})
 }
 
 // Most connections have expired since a burst, so go-redis dials although it counts them as idle.
-// Closing on suspicion ends there. Only a dial that is done at once costs a connection.
+// Closing on suspicion ends there, and keeps the new connection.
 func TestClosingEndsAtExpiredConnections(t *testing.T) {
 	const inUse, maxIdleTime = 10, time.Minute
 	for _, c := range []struct {
@@ -137,27 +144,56 @@ func TestClosingEndsAtExpiredConnections(t *testing.T) {
 		dialRoundTrips  int
 		dials, failures int64
 	}{
-		{"demoted", 0, 2, 1},
-		{"demoted", redistest.TLSRoundTrips, 2, 0},
-		{"reset", 0, 2, 2},                       // the first release fails too
-		{"reset", redistest.TLSRoundTrips, 3, 1}, // and is overdue, so the pool is checked
+		{"demoted", 0, 1, 0},
+		{"demoted", redistest.TLSRoundTrips, 1, 0},
+		{"reset", 0, 1, 1},                       // the first release fails
+		{"reset", redistest.TLSRoundTrips, 2, 1}, // and is overdue, so the pool is checked
 	} {
 		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			var dials, prepared, failures atomic.Int64
 			m, client := holdWithDistantPools(t, s, 0, func(o *redis.Options) {
 				o.PoolSize, o.ConnMaxIdleTime = stalePool, maxIdleTime
+				o.OnConnect = func(context.Context, *redis.Conn) error {
+					prepared.Add(1)
+					return nil
+				}
 			})
 			for range 2 {
 				time.Sleep(maxIdleTime * 2 / 3)
 				takeConnections(t, client, inUse)()
 			}
 			s.Link.SetDialRoundTrips(c.dialRoundTrips)
-			var dials, failures atomic.Int64
+			prepared.Store(0)
 			client.AddHook(countDials(&dials))
 			client.AddHook(countErrors(&failures))
 			staleFaults[c.fault](s.Link)
 			locktest.Unlock(t, m)
 			if dials.Load() != c.dials || failures.Load() != c.failures {
 				t.Errorf("got %d dials and %d failures, want %+v", dials.Load(), failures.Load(), c)
+			}
+			if prepared.Load() == 0 {
+				t.Errorf("%+v: the new connection has skipped OnConnect", c)
+			}
+		})
+	}
+}
+
+// Connections are closed on suspicion only in the pool that has stale ones, and in proportion.
+func TestFewStaleConnectionsCostFewHealthyOnes(t *testing.T) {
+	const stale, closed = 5, 8
+	for _, fault := range []string{"demoted", "reset"} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			s.Link.SetDelay(time.Millisecond)
+			client := s.Client(locktest.NoRetries, manyConnections)
+			release := takeConnections(t, client, stale)
+			staleFaults[fault](s.Link)
+			fillPools(t, client, stalePool-stale)
+			release() // the pool is a stack
+			locktest.LockOnce(t, mutexOf(client))
+			stats := client.PoolStats()
+			if stats.StaleConns != closed || stats.PipelineStats.StaleConns != 0 {
+				t.Errorf("%s: the pools have lost %d and %d connections, want %d and 0",
+					fault, stats.StaleConns, stats.PipelineStats.StaleConns, closed)
 			}
 		})
 	}
