@@ -7,7 +7,7 @@ package send
 //   - A client from WithTimeout has Options of its own, and changes to them take effect, although
 //     go-redis calls that undefined behavior. If they are shared or copied, [clone] fails. Stale
 //     connections then stay open. TestAssumeCloneHasOwnOptions.
-//   - Such a clone starts with a copy of the original's hooks, which [cloneForPings] adds to.
+//   - Such a clone starts with a copy of the original's hooks, which [ping] adds to.
 //     TestAssumeCloneHasOwnHooks.
 //   - A private field holds the hooks. Without it, [HasHooks] reports true.
 //     TestAssumeHooksAreReadable.

@@ -109,20 +109,14 @@ func isTimeout(err error) bool {
 // It returns the error of a PING that has timed out or found no connection. A command would only
 // take as long again to fail.
 func drain(ctx context.Context, server *redis.Client, pool poolKind) error {
-	c, err := cloneForPings(server, server.Options().ReadTimeout, func(*redis.Options) {})
-	if err != nil {
-		return nil // nothing is known against the server
-	}
 	for i := range idleConns(server, pool) { // MinIdleConns may keep adding more
-		switch {
-		case idleConns(server, pool) == 0:
-			return nil
-		case bits.OnesCount32(i+1) > 1 && hasSurplus(server, pool):
-			err = closeIdle(ctx, server, pool)
-		default:
-			err = ping(ctx, c, pool)
+		if bits.OnesCount32(i+1) > 1 && closeIdle(ctx, server, pool) {
+			continue
 		}
-		switch {
+		if idleConns(server, pool) == 0 {
+			return nil
+		}
+		switch err := ping(ctx, server, pool, func(*redis.Options) {}); {
 		case isTimeout(err) || IsNotSent(err):
 			return err
 		case !isDisconnect(err):

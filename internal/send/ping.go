@@ -9,56 +9,57 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// cloneForPings is like [cloneForCheck], but the clone is for [ping].
-func cloneForPings(
-	server *redis.Client, timeout time.Duration, change func(*redis.Options),
-) (*redis.Client, error) {
-	c, err := cloneForCheck(server, timeout, change)
-	if err != nil {
-		return nil, err
-	}
-	return c, Guard(func() error { // it calls the other hooks' methods
-		c.AddHook(quietPings{})
-		return nil
-	})
-}
-
 // ping sends a PING with args on the next connection of a pool, which go-redis closes if that
 // fails. It returns the error from go-redis, and ignores those of the program's hooks.
-func ping(ctx context.Context, c *redis.Client, pool poolKind, args ...any) error {
-	cmd := &pingCmd{
-		StatusCmd: redis.NewStatusCmd(ctx, "ping"),
-		hidden:    redis.NewStatusCmd(ctx, append([]any{"ping"}, args...)...),
+//
+// change modifies the options for this PING.
+func ping(
+	ctx context.Context, server *redis.Client, pool poolKind, change func(*redis.Options),
+	args ...any,
+) error {
+	c, err := cloneForCheck(server, server.Options().ReadTimeout, change)
+	if err != nil {
+		return err
 	}
+	hook := &quietPing{cmd: redis.NewStatusCmd(ctx, append([]any{"ping"}, args...)...)}
 	_ = Guard(func() error {
+		c.AddHook(hook) // it calls the other hooks' methods
 		if pool == mainPool {
-			return c.Process(ctx, cmd)
+			return c.Ping(ctx).Err()
 		}
-		_, err := c.Pipelined(ctx, func(pipe redis.Pipeliner) error { return pipe.Process(ctx, cmd) })
+		_, err := c.Pipelined(ctx, func(pipe redis.Pipeliner) error { return pipe.Ping(ctx).Err() })
 		return err
 	})
-	return cmd.hidden.Err()
+	return hook.cmd.Err()
 }
 
-// errClosedIdle is the result of a PING that has closed its connection on purpose.
-var errClosedIdle = errors.New("closed an idle connection")
-
-// closeIdle closes the next connection of a stale pool without a round trip, and returns
-// errClosedIdle. A connection that has never been used probably works, so it gets an ordinary
-// [ping]. go-redis dials one if the idle connections have expired, or to keep the pool's minimum.
-func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) error {
+// closeIdle closes the next idle connection of a stale pool without a round trip, by a PING that
+// cannot be encoded. It reports whether it has done so at once.
+//
+// It spares connections that may be new. go-redis dials those to keep the pool's minimum, and hands
+// them out first. It also dials for the PING if the idle connections have expired.
+func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
+	if !hasSurplus(server, pool) {
+		return false
+	}
 	var arg closingArg
-	c, err := cloneForPings(server, server.Options().ReadTimeout, func(o *redis.Options) {
+	noteHandshake := func(o *redis.Options) {
 		o.OnConnect = func(ctx context.Context, conn *redis.Conn) error {
 			arg.isNew.Store(true)
 			return onConnect(ctx, server, conn)
 		}
-	})
-	if err != nil {
-		return err
 	}
-	return ping(ctx, c, pool, &arg)
+	done := make(chan error, 1)
+	go func() { done <- ping(context.WithoutCancel(ctx), server, pool, noteHandshake, &arg) }()
+	select {
+	case err := <-done:
+		return errors.Is(err, errClosing)
+	case <-time.After(settleTime): // rather than wait for the pool, a dial or a handshake
+		return false
+	}
 }
+
+var errClosing = errors.New("closing an idle connection")
 
 // A closingArg makes a command fail while it is written, unless the connection is new.
 type closingArg struct{ isNew atomic.Bool }
@@ -67,41 +68,40 @@ func (a *closingArg) MarshalBinary() ([]byte, error) {
 	if a.isNew.Load() {
 		return nil, nil
 	}
-	return nil, errClosedIdle
+	return nil, errClosing
 }
 
-// A pingCmd is what the program's hooks see of a PING.
-type pingCmd struct {
-	*redis.StatusCmd
-	hidden *redis.StatusCmd // what is sent
+// A quietPing is a hook that sends cmd in place of a PING, and hides its failure from the program's
+// hooks, which run around it. A circuit breaker would otherwise open just when the pool works again.
+type quietPing struct {
+	cmd  *redis.StatusCmd
+	sent atomic.Bool
 }
 
-// quietPings is a hook that hides the failure of a PING from the program's hooks, which run
-// around it. A circuit breaker would otherwise open just when the pool works again. Other commands
-// pass, because a connection's handshake needs its errors.
-type quietPings struct{}
+// replaces reports whether cmd is the PING, which a hook may have copied. Any later command belongs
+// to a connection's handshake, which needs its errors.
+func (q *quietPing) replaces(cmd redis.Cmder) bool {
+	return cmd.Name() == "ping" && !q.sent.Swap(true)
+}
 
-func (quietPings) DialHook(next redis.DialHook) redis.DialHook { return next }
+func (*quietPing) DialHook(next redis.DialHook) redis.DialHook { return next }
 
-func (quietPings) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+func (q *quietPing) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		ping, ok := cmd.(*pingCmd)
-		if !ok {
+		if !q.replaces(cmd) {
 			return next(ctx, cmd)
 		}
-		ping.hidden.SetErr(next(ctx, ping.hidden))
+		q.cmd.SetErr(next(ctx, q.cmd))
 		return nil
 	}
 }
 
-func (quietPings) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (q *quietPing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		if len(cmds) == 1 {
-			if ping, ok := cmds[0].(*pingCmd); ok {
-				ping.hidden.SetErr(next(ctx, []redis.Cmder{ping.hidden}))
-				return nil
-			}
+		if len(cmds) != 1 || !q.replaces(cmds[0]) {
+			return next(ctx, cmds)
 		}
-		return next(ctx, cmds)
+		q.cmd.SetErr(next(ctx, []redis.Cmder{q.cmd}))
+		return nil
 	}
 }

@@ -90,8 +90,7 @@ func (l *readOnlyLimiter) closeUpTo(
 	ctx context.Context, server *redis.Client, pool poolKind, n int,
 ) {
 	for range n {
-		closed := hasSurplus(server, pool) && errors.Is(closeIdle(ctx, server, pool), errClosedIdle)
-		if !closed || !l.repeats.take(server) {
+		if !closeIdle(ctx, server, pool) || !l.repeats.take(server) {
 			return
 		}
 	}

@@ -70,19 +70,19 @@ func cloneForCheck(
 // sweep starts a PING on each idle connection to server. go-redis closes those that do not answer
 // within timeout. It passes count each change in the number of PINGs in the pool for pipelines.
 func sweep(server *redis.Client, timeout time.Duration, count func(int)) {
-	c, err := cloneForPings(server, timeout, func(o *redis.Options) { o.Limiter = keepHealthy{} })
-	if err != nil {
-		return
+	change := func(o *redis.Options) {
+		o.ReadTimeout, o.WriteTimeout = timeout, timeout
+		o.Limiter = keepHealthy{}
 	}
 	single, pipelined := pools(server)
 	for range single.IdleConns {
-		go ping(context.Background(), c, mainPool)
+		go ping(context.Background(), server, mainPool, change)
 	}
 	count(int(pipelined.IdleConns))
 	for range pipelined.IdleConns {
 		go func() {
 			defer count(-1)
-			_ = ping(context.Background(), c, pipelinePool) // go-redis acts on the error
+			_ = ping(context.Background(), server, pipelinePool, change) // go-redis acts on the error
 		}()
 	}
 }
