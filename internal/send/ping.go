@@ -50,7 +50,11 @@ func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
 		}
 	}
 	done := make(chan error, 1)
-	go func() { done <- ping(context.WithoutCancel(ctx), server, pool, noteHandshake, &arg) }()
+	go func() { // a handshake may outlast the caller
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkTimeout)
+		defer cancel()
+		done <- ping(ctx, server, pool, noteHandshake, &arg)
+	}()
 	select {
 	case err := <-done:
 		return errors.Is(err, errClosing)
@@ -66,13 +70,13 @@ type closingArg struct{ isNew atomic.Bool }
 
 func (a *closingArg) MarshalBinary() ([]byte, error) {
 	if a.isNew.Load() {
-		return nil, nil
+		return []byte("PONG"), nil // Redis echoes it
 	}
 	return nil, errClosing
 }
 
 // A quietPing is a hook that sends cmd in place of a PING, and hides its failure from the program's
-// hooks, which run around it. A circuit breaker would otherwise open just when the pool works again.
+// hooks, which run around it. Otherwise a circuit breaker would open when the pool works again.
 type quietPing struct {
 	cmd  *redis.StatusCmd
 	sent atomic.Bool
@@ -84,6 +88,14 @@ func (q *quietPing) replaces(cmd redis.Cmder) bool {
 	return cmd.Name() == "ping" && !q.sent.Swap(true)
 }
 
+// record keeps the result of q.cmd, and gives the command that it has replaced only the reply.
+func (q *quietPing) record(replaced redis.Cmder, err error) {
+	q.cmd.SetErr(err)
+	if status, ok := replaced.(*redis.StatusCmd); ok {
+		status.SetVal(q.cmd.Val())
+	}
+}
+
 func (*quietPing) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (q *quietPing) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
@@ -91,7 +103,7 @@ func (q *quietPing) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		if !q.replaces(cmd) {
 			return next(ctx, cmd)
 		}
-		q.cmd.SetErr(next(ctx, q.cmd))
+		q.record(cmd, next(ctx, q.cmd))
 		return nil
 	}
 }
@@ -101,7 +113,7 @@ func (q *quietPing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pr
 		if len(cmds) != 1 || !q.replaces(cmds[0]) {
 			return next(ctx, cmds)
 		}
-		q.cmd.SetErr(next(ctx, []redis.Cmder{q.cmd}))
+		q.record(cmds[0], next(ctx, []redis.Cmder{q.cmd}))
 		return nil
 	}
 }

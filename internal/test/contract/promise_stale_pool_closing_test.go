@@ -169,6 +169,29 @@ func TestClosingKeepsNoConnectionThatOnConnectRejects(t *testing.T) {
 	})
 }
 
+// The last PING finds a connection that works.
+func TestHooksSeeTheReplyToAPing(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		m, client := holdWithExpiredPool(t, s, nil)
+		s.Link.SetDelay(time.Millisecond / 2)
+		var reply atomic.Value
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				err := next(ctx, cmd)
+				if cmd.Name() == "ping" {
+					reply.Store(cmd.(*redis.StatusCmd).Val())
+				}
+				return err
+			},
+		})
+		s.Link.Demote()
+		locktest.Unlock(t, m)
+		if got := reply.Load(); got != "PONG" {
+			t.Errorf("the hook has seen %q, want PONG", got)
+		}
+	})
+}
+
 // Closing connections is only a shortcut. A release does not wait for it.
 func TestReleaseDoesNotWaitForClosing(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
