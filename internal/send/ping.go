@@ -50,7 +50,8 @@ func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
 		}
 	}
 	done := make(chan error, 1)
-	go func() { // a handshake may outlast the caller
+	go func() {
+		// A handshake may outlast the caller.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkTimeout)
 		defer cancel()
 		done <- ping(ctx, server, pool, noteHandshake, &arg)
@@ -70,7 +71,7 @@ type closingArg struct{ isNew atomic.Bool }
 
 func (a *closingArg) MarshalBinary() ([]byte, error) {
 	if a.isNew.Load() {
-		return []byte("PONG"), nil // Redis echoes it
+		return []byte("PONG"), nil // Redis echoes it, so hooks see the usual reply
 	}
 	return nil, errClosing
 }
@@ -88,7 +89,7 @@ func (q *quietPing) replaces(cmd redis.Cmder) bool {
 	return cmd.Name() == "ping" && !q.sent.Swap(true)
 }
 
-// record keeps the result of q.cmd, and gives the command that it has replaced only the reply.
+// record stores err in q.cmd, and copies the reply, but not the error, to replaced.
 func (q *quietPing) record(replaced redis.Cmder, err error) {
 	q.cmd.SetErr(err)
 	if status, ok := replaced.(*redis.StatusCmd); ok {
