@@ -118,7 +118,8 @@ const crashSlack = 200 * time.Millisecond
 // unlock on a server that the next waiter needs. The lock expires there a TTL
 // later, and the waiter polls again.
 //
-// A quorum's first acquisition waits for all servers.
+// A call that begins before a quorum's first grant waits for all servers, even if
+// another process is granted a lock meanwhile.
 //
 // While messages are delayed or servers may lose data, there is no limit. In a
 // quorum, the limit applies again once the last such fault and its aftermath are
@@ -136,8 +137,8 @@ func checkIdle(h *History) []Violation {
 			if h.exemptAnywhere(HitsMinorities, begin, end) {
 				limit = h.TTL + h.TTL/2
 			}
-			if h.bootstrapping(g.from) {
-				limit += bootstrapWait
+			if h.bootstrapping(g.op.Called) {
+				limit += max(0, g.op.Called.Add(bootstrapWait).Since(g.from))
 			}
 			if h.exemptAnywhere(StopsProcess, begin, end) {
 				limit = max(limit, h.TTL+crashSlack)
@@ -163,7 +164,7 @@ func checkIdle(h *History) []Violation {
 	return f.Violations
 }
 
-// bootstrapWait is how long a quorum's first process waits for an unresponsive
+// bootstrapWait is how long the first calls on a quorum wait for an unresponsive
 // server, which would otherwise start in quarantine. docs/quorums.md states it.
 const bootstrapWait = 1500 * time.Millisecond
 
