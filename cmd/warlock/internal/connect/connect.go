@@ -62,7 +62,7 @@ func (s Source) Open() (redis.UniversalClient, error) {
 }
 
 // closeTimeout bounds Close.
-const closeTimeout = 100 * time.Millisecond
+const closeTimeout = 10 * time.Millisecond
 
 // Close closes client before the process exits. It does not wait for long, because go-redis first
 // finishes its search for a Sentinel, which takes many seconds if none responds.

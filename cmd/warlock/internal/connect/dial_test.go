@@ -118,7 +118,7 @@ func TestCloseWaitsBriefly(t *testing.T) {
 		for _, d := range []time.Duration{time.Millisecond, time.Minute} {
 			began := time.Now()
 			Close(slowCloser(d))
-			if got, want := time.Since(began), min(d, 100*time.Millisecond); got != want {
+			if got, want := time.Since(began), min(d, 10*time.Millisecond); got != want {
 				t.Errorf("Close took %v, want %v", got, want)
 			}
 			time.Sleep(d)
