@@ -98,6 +98,11 @@ func (f *flight) run(ctx context.Context) {
 	if f.isRetriedByClient() {
 		defer context.AfterFunc(f.requests[0].ctx, f.cancel)()
 	}
+	if c := f.direct().single; c != nil && onlyDeadlinesEndReads(c.Options()) {
+		var stop context.CancelFunc
+		ctx, stop = context.WithTimeout(ctx, maxFlightTime)
+		defer stop()
+	}
 	commands := slices.Grow(make([]*Command, 0, 1), len(f.items))
 	for _, item := range f.items {
 		commands = append(commands, item.command(f.pool))
@@ -112,6 +117,12 @@ func (f *flight) run(ctx context.Context) {
 		}
 		f.end(o)
 	})
+}
+
+// onlyDeadlinesEndReads reports whether a client with o needs a context's deadline to give up on a
+// reply. A ClusterClient always gets one: see topologyTimeout.
+func onlyDeadlinesEndReads(o *redis.Options) bool {
+	return o.ContextTimeoutEnabled && o.ReadTimeout <= 0
 }
 
 func (f *flight) isRetriedByClient() bool {

@@ -124,9 +124,11 @@ func (f *flight) loseLocked() (again []*request) {
 }
 
 // onCopyFinishedLocked stops the lost flight f once nobody needs its replies. It may still be in a
-// hook, or waiting for a connection.
+// hook, or waiting for a connection. One that go-redis retries ends with its request's context
+// instead: a late repeat does no harm, and hooks then see no error.
 func (f *flight) onCopyFinishedLocked() {
-	if !slices.ContainsFunc(f.requests, func(r *request) bool { return !r.finished }) {
+	isNeeded := slices.ContainsFunc(f.requests, func(r *request) bool { return !r.finished })
+	if !isNeeded && !f.isRetriedByClient() {
 		f.cancel()
 	}
 }

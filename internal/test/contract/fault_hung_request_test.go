@@ -132,6 +132,44 @@ func TestTryLockWhoseReplyHangs(t *testing.T) {
 	}
 }
 
+// go-redis repeats a renewal whose reply hangs, although a copy has succeeded meanwhile. Stopping it
+// would show hooks an error.
+func TestHooksSeeNoErrorForARenewalThatHangs(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var failures atomic.Int64
+		client := s.Client()
+		client.AddHook(countErrors(&failures))
+		const ttl = 6 * time.Second
+		m := warlock.NewMutex(client, locktest.Key, ttl)
+		locktest.Lock(t, m)
+		s.Link.FailNext(1, redistest.Unanswered)
+		time.Sleep(3 * ttl)
+		locktest.Unlock(t, m)
+		if n := failures.Load(); n != 0 {
+			t.Errorf("the hook saw %d errors", n)
+		}
+	})
+}
+
+// Without a ReadTimeout, only a deadline makes go-redis give up on a reply.
+func TestHungRequestFreesItsConnection(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		cacheScripts(t, s)
+		client := s.Client(func(o *redis.Options) { o.ReadTimeout, o.ContextTimeoutEnabled = -1, true })
+		s.Link.FailNext(1, redistest.Unanswered)
+		began := time.Now()
+		locktest.LockOnce(t, mutexOf(client))
+		assertInUse := func(after time.Duration, want uint32) {
+			time.Sleep(after - time.Since(began))
+			if stats := client.PoolStats(); stats.TotalConns-stats.IdleConns != want {
+				t.Errorf("after %v, the pool has %+v, want %d in use", after, stats, want)
+			}
+		}
+		assertInUse(59*time.Second, 1)
+		assertInUse(61*time.Second, 0)
+	})
+}
+
 // A batch hangs, and its callers get their locks with other requests, and unlock. A copy of the
 // batch would lock the keys again.
 func TestBatchIsNotResentForCallersThatHaveLeft(t *testing.T) {
