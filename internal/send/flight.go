@@ -98,9 +98,9 @@ func (f *flight) run(ctx context.Context) {
 	if f.isRetriedByClient() {
 		defer context.AfterFunc(f.requests[0].ctx, f.cancel)()
 	}
-	if c := f.direct().single; c != nil && onlyDeadlinesEndReads(c.Options()) {
+	if deadline, ok := f.readDeadline(); ok {
 		var stop context.CancelFunc
-		ctx, stop = context.WithTimeout(ctx, maxFlightTime)
+		ctx, stop = context.WithDeadline(ctx, deadline)
 		defer stop()
 	}
 	commands := slices.Grow(make([]*Command, 0, 1), len(f.items))
@@ -119,10 +119,24 @@ func (f *flight) run(ctx context.Context) {
 	})
 }
 
-// onlyDeadlinesEndReads reports whether a client with o needs a context's deadline to give up on a
-// reply. A ClusterClient always gets one: see topologyTimeout.
-func onlyDeadlinesEndReads(o *redis.Options) bool {
-	return o.ContextTimeoutEnabled && o.ReadTimeout <= 0
+// readDeadline returns when to give up on the replies, if the client heeds contexts instead of a
+// ReadTimeout. That is after maxFlightTime, unless a caller would wait for longer. A ClusterClient
+// always gets a deadline: see topologyTimeout.
+func (f *flight) readDeadline() (deadline time.Time, ok bool) {
+	c := f.direct().single
+	if c == nil || !c.Options().ContextTimeoutEnabled || c.Options().ReadTimeout != 0 {
+		return time.Time{}, false
+	}
+	deadline = time.Now().Add(maxFlightTime)
+	for _, r := range f.requests {
+		switch own, ok := r.ctx.Deadline(); {
+		case !ok && r.callback == nil:
+			return time.Time{}, false
+		case ok && own.After(deadline):
+			deadline = own
+		}
+	}
+	return deadline, true
 }
 
 func (f *flight) isRetriedByClient() bool {

@@ -125,7 +125,7 @@ func (f *flight) loseLocked() (again []*request) {
 
 // onCopyFinishedLocked stops the lost flight f once nobody needs its replies. It may still be in a
 // hook, or waiting for a connection. One that go-redis retries ends with its request's context
-// instead: a late repeat does no harm, and hooks then see no error.
+// instead: a late repeat does no harm, whereas hooks would see the cancellation as an error.
 func (f *flight) onCopyFinishedLocked() {
 	isNeeded := slices.ContainsFunc(f.requests, func(r *request) bool { return !r.finished })
 	if !isNeeded && !f.isRetriedByClient() {

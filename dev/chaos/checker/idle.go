@@ -118,8 +118,8 @@ const crashSlack = 200 * time.Millisecond
 // unlock on a server that the next waiter needs. The lock expires there a TTL
 // later, and the waiter polls again.
 //
-// A call that begins before a quorum's first grant waits for all servers, even if
-// another process is granted a lock meanwhile.
+// A call that begins before a quorum's first grant waits for all servers, to read their
+// epochs and to write them. Another process may be granted a lock meanwhile.
 //
 // While messages are delayed or servers may lose data, there is no limit. In a
 // quorum, the limit applies again once the last such fault and its aftermath are

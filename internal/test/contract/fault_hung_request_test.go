@@ -151,11 +151,13 @@ func TestHooksSeeNoErrorForARenewalThatHangs(t *testing.T) {
 	})
 }
 
+func onlyContextTimeouts(o *redis.Options) { o.ReadTimeout, o.ContextTimeoutEnabled = -1, true }
+
 // Without a ReadTimeout, only a deadline makes go-redis give up on a reply.
 func TestHungRequestFreesItsConnection(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		cacheScripts(t, s)
-		client := s.Client(func(o *redis.Options) { o.ReadTimeout, o.ContextTimeoutEnabled = -1, true })
+		client := s.Client(onlyContextTimeouts)
 		s.Link.FailNext(1, redistest.Unanswered)
 		began := time.Now()
 		locktest.LockOnce(t, mutexOf(client))
@@ -167,6 +169,26 @@ func TestHungRequestFreesItsConnection(t *testing.T) {
 		}
 		assertInUse(59*time.Second, 1)
 		assertInUse(61*time.Second, 0)
+	})
+}
+
+// That deadline does not fail a caller who would wait for longer.
+func TestCallOutwaitsAPauseWithoutAReadTimeout(t *testing.T) {
+	const pause = 90 * time.Second
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(onlyContextTimeouts)
+		inspect := func(ctx context.Context) error {
+			_, err := warlock.Inspect(ctx, client, locktest.Key)
+			return err
+		}
+		patient, cancel := context.WithTimeout(t.Context(), 3*pause)
+		defer cancel()
+		for _, ctx := range []context.Context{patient, t.Context()} {
+			mustMatch(t, inspect(ctx), nil)
+			s.Link.Freeze()
+			time.AfterFunc(pause, s.Link.Thaw)
+			mustMatch(t, inspect(ctx), nil)
+		}
 	})
 }
 
