@@ -120,17 +120,18 @@ func (f *flight) run(ctx context.Context) {
 }
 
 // readDeadline returns when to give up on the replies, if the client heeds contexts instead of a
-// ReadTimeout. That is after maxFlightTime, unless a caller would wait for longer. A ClusterClient
-// always gets a deadline: see topologyTimeout.
+// ReadTimeout. That is after maxFlightTime, or at a request's deadline if that is later. A command
+// that only go-redis retries would then fail, so it gets no deadline if it has a caller without
+// one. A ClusterClient always gets a deadline: see topologyTimeout.
 func (f *flight) readDeadline() (deadline time.Time, ok bool) {
 	c := f.direct().single
 	if c == nil || !c.Options().ContextTimeoutEnabled || c.Options().ReadTimeout != 0 {
-		return time.Time{}, false
+		return time.Time{}, false // go-redis stores a ReadTimeout of -1 as 0
 	}
 	deadline = time.Now().Add(maxFlightTime)
 	for _, r := range f.requests {
 		switch own, ok := r.ctx.Deadline(); {
-		case !ok && r.callback == nil:
+		case !ok && f.isRetriedByClient() && r.callback == nil:
 			return time.Time{}, false
 		case ok && own.After(deadline):
 			deadline = own

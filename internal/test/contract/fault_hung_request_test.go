@@ -155,24 +155,35 @@ func onlyContextTimeouts(o *redis.Options) { o.ReadTimeout, o.ContextTimeoutEnab
 
 // Without a ReadTimeout, only a deadline makes go-redis give up on a reply.
 func TestHungRequestFreesItsConnection(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		cacheScripts(t, s)
-		client := s.Client(onlyContextTimeouts)
-		s.Link.FailNext(1, redistest.Unanswered)
-		began := time.Now()
-		locktest.LockOnce(t, mutexOf(client))
-		assertInUse := func(after time.Duration, want uint32) {
-			time.Sleep(after - time.Since(began))
-			if stats := client.PoolStats(); stats.TotalConns-stats.IdleConns != want {
-				t.Errorf("after %v, the pool has %+v, want %d in use", after, stats, want)
-			}
-		}
-		assertInUse(59*time.Second, 1)
-		assertInUse(61*time.Second, 0)
-	})
+	for name, way := range staleCalls {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				_, clients := staleServers(t, s, name, onlyContextTimeouts)
+				lock := way(clients)
+				mustMatch(t, lock(t.Context()), nil)
+				time.Sleep(time.Second)
+				s.Link.FailNext(1, redistest.Unanswered)
+				began := time.Now()
+				mustMatch(t, lock(t.Context()), nil)
+				assertInUse := func(after time.Duration, want uint32) {
+					time.Sleep(after - time.Since(began))
+					all := clients[0].PoolStats()
+					got := all.TotalConns - all.IdleConns
+					if p := all.PipelineStats; p != nil {
+						got += p.TotalConns - p.IdleConns
+					}
+					if got != want {
+						t.Errorf("after %v, %d connections are in use, want %d", after, got, want)
+					}
+				}
+				assertInUse(59*time.Second, 1)
+				assertInUse(61*time.Second, 0)
+			})
+		})
+	}
 }
 
-// That deadline does not fail a caller who would wait for longer.
+// A request's deadline of a minute does not fail a caller who would wait for longer.
 func TestCallOutwaitsAPauseWithoutAReadTimeout(t *testing.T) {
 	const pause = 90 * time.Second
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
@@ -181,13 +192,18 @@ func TestCallOutwaitsAPauseWithoutAReadTimeout(t *testing.T) {
 			_, err := warlock.Inspect(ctx, client, locktest.Key)
 			return err
 		}
-		patient, cancel := context.WithTimeout(t.Context(), 3*pause)
+		lock := func(ctx context.Context) error {
+			return warlock.Do(ctx, client, locktest.Key, time.Hour, noWork, silently)
+		}
+		patient, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		for _, ctx := range []context.Context{patient, t.Context()} {
-			mustMatch(t, inspect(ctx), nil)
-			s.Link.Freeze()
-			time.AfterFunc(pause, s.Link.Thaw)
-			mustMatch(t, inspect(ctx), nil)
+			for _, call := range []contextCall{inspect, lock} {
+				mustMatch(t, call(ctx), nil)
+				s.Link.Freeze()
+				time.AfterFunc(pause, s.Link.Thaw)
+				mustMatch(t, call(ctx), nil)
+			}
 		}
 	})
 }
