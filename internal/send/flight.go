@@ -120,9 +120,9 @@ func (f *flight) run(ctx context.Context) {
 }
 
 // readDeadline returns when to give up on the replies, if the client heeds contexts instead of a
-// ReadTimeout. That is after maxFlightTime, or at a request's deadline if that is later. A command
-// that only go-redis retries would then fail, so it gets no deadline if it has a caller without
-// one. A ClusterClient always gets a deadline: see topologyTimeout.
+// ReadTimeout. That is after maxFlightTime, or at a request's deadline if that is later. There is
+// no deadline if a caller without one waits for a Repeatable command, as in Extend, because a
+// timeout could fail that call. A ClusterClient always gets a deadline: see topologyTimeout.
 func (f *flight) readDeadline() (deadline time.Time, ok bool) {
 	c := f.direct().single
 	if c == nil || !c.Options().ContextTimeoutEnabled || c.Options().ReadTimeout != 0 {
@@ -131,7 +131,7 @@ func (f *flight) readDeadline() (deadline time.Time, ok bool) {
 	deadline = time.Now().Add(maxFlightTime)
 	for _, r := range f.requests {
 		switch own, ok := r.ctx.Deadline(); {
-		case !ok && f.isRetriedByClient() && r.callback == nil:
+		case !ok && r.Retry == Repeatable && r.callback == nil:
 			return time.Time{}, false
 		case ok && own.After(deadline):
 			deadline = own

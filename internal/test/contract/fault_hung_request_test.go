@@ -132,8 +132,8 @@ func TestTryLockWhoseReplyHangs(t *testing.T) {
 	}
 }
 
-// go-redis repeats a renewal whose reply hangs, although a copy has succeeded meanwhile. Stopping it
-// would show hooks an error.
+// go-redis repeats a renewal whose reply hangs, although a copy has succeeded meanwhile. Stopping
+// it would show hooks an error.
 func TestHooksSeeNoErrorForARenewalThatHangs(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		var failures atomic.Int64
@@ -144,10 +144,10 @@ func TestHooksSeeNoErrorForARenewalThatHangs(t *testing.T) {
 		locktest.Lock(t, m)
 		s.Link.FailNext(1, redistest.Unanswered)
 		time.Sleep(3 * ttl)
-		locktest.Unlock(t, m)
 		if n := failures.Load(); n != 0 {
 			t.Errorf("the hook saw %d errors", n)
 		}
+		locktest.Unlock(t, m) // which may cancel a renewal that is just starting
 	})
 }
 
@@ -183,7 +183,7 @@ func TestHungRequestFreesItsConnection(t *testing.T) {
 	}
 }
 
-// A request's deadline of a minute does not fail a caller who would wait for longer.
+// The minute after which a connection is freed does not fail a caller who would wait for longer.
 func TestCallOutwaitsAPauseWithoutAReadTimeout(t *testing.T) {
 	const pause = 90 * time.Second
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
