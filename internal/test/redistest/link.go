@@ -23,15 +23,18 @@ type Link struct {
 	fault   func(n int) Fault
 	scripts int // script requests since Break
 	conns   map[*linkConn]bool
-	freeAt  time.Time // when the server has run the requests that it has received
-	work    int       // see Requests
+	work    int // see Requests
+	loop    eventLoop
 }
 
 // linkState is the part of a Link's configuration that applies to all connections.
 type linkState struct {
 	delay        time.Duration
 	dialTrips    int
+	jitter       func(conn int) time.Duration
 	scriptTime   time.Duration
+	neighbor     func() time.Duration
+	replicaLag   func() time.Duration
 	lossEnd      time.Time
 	down, frozen bool
 	dropMessages bool
@@ -110,6 +113,12 @@ func refused(network string) error {
 
 // SetDelay delays each request and each reply by d, so a round trip takes 2d.
 func (l *Link) SetDelay(d time.Duration) { l.update(func(s *linkState) { s.delay = d }) }
+
+// SetJitter delays each request and each reply by a further jitter(conn), where conn numbers the
+// connections. The packets of one connection stay in order. A nil jitter adds nothing.
+func (l *Link) SetJitter(jitter func(conn int) time.Duration) {
+	l.update(func(s *linkState) { s.jitter = jitter })
+}
 
 // SetDialRoundTrips makes a dial take n round trips instead of none. go-redis's handshake follows.
 func (l *Link) SetDialRoundTrips(n int) { l.update(func(s *linkState) { s.dialTrips = n }) }
@@ -200,6 +209,11 @@ func (l *Link) SetError(text string) { l.update(func(s *linkState) { s.errorRepl
 // once. A WAIT for more blocks until its timeout, or until SetReplicas adds them.
 func (l *Link) SetReplicas(n int) {
 	l.update(func(s *linkState) { s.fakeReplicas, s.replicas = true, n })
+}
+
+// SetReplicaLag makes the replicas of SetReplicas take lag() to acknowledge, or no time if it is nil.
+func (l *Link) SetReplicaLag(lag func() time.Duration) {
+	l.update(func(s *linkState) { s.replicaLag = lag })
 }
 
 // A Fault is a failure injected into one request on a Link.

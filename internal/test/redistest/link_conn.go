@@ -42,8 +42,8 @@ func newLinkConn(l *Link, server net.Conn) *linkConn {
 	c := &linkConn{id: connections.Add(1), link: l, server: server}
 	c.marker = marker(fmt.Sprintf("%s%d.", markerPrefix, c.id))
 	c.Conn = bubble.NewConn(c)
-	c.requests = pipe{link: l, deliver: c.toServer}
-	c.replies = pipe{link: l, deliver: c.toClient}
+	c.requests = pipe{link: l, conn: int(c.id), deliver: c.toServer}
+	c.replies = pipe{link: l, conn: int(c.id), deliver: c.toClient}
 	return c
 }
 
@@ -67,8 +67,14 @@ func (c *linkConn) Carry(p []byte) {
 			c.setFault(f)
 		}
 	}
-	if request := c.request(commands); len(request) > 0 {
-		c.requests.push(packet{data: request, unbooked: true, cost: c.link.count(commands)})
+	var packets []packet
+	for _, read := range c.link.reads(commands) {
+		if request := c.request(read); len(request) > 0 {
+			packets = append(packets, packet{data: request, unread: true, cost: c.link.count(read)})
+		}
+	}
+	if len(packets) > 0 {
+		c.requests.push(packets...)
 	}
 }
 

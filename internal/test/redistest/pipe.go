@@ -10,12 +10,14 @@ import (
 // to the link's state.
 type pipe struct {
 	link    *Link
+	conn    int               // see Link.SetJitter
 	deliver func(data []byte) // called with mu held
 
 	mu     sync.Mutex // guards the fields below
 	queue  []packet
 	timer  *time.Timer // fires when the first packet is due
 	closed bool        // no more packets are accepted
+	inLoop bool        // the server's event loop has the first packet
 }
 
 // A packet is data in flight. A packet with neither data nor wait closes the
@@ -25,21 +27,43 @@ type packet struct {
 	wait *stub // if set, the packet is the reply to this WAIT
 	due  time.Time
 
-	// A request is due twice: when it reaches the server, and when that has run it.
-	unbooked bool
-	cost     time.Duration
+	// A request that is due still has to pass the event loop, which takes cost for it.
+	unread bool
+	cost   time.Duration
 }
 
-func (p *pipe) push(next packet) {
+// push sends packets, which travel together.
+func (p *pipe) push(packets ...packet) {
 	state := p.link.current()
-	next.due = time.Now().Add(state.delay + state.retransmitDelay(firstDataRetry))
+	delay := state.delay + state.retransmitDelay(firstDataRetry)
+	if state.jitter != nil {
+		delay += state.jitter(p.conn)
+	}
+	if state.replicaLag != nil && packets[0].wait != nil {
+		delay += state.replicaLag()
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.closed {
+	if p.closed {
+		return
+	}
+	for _, next := range packets {
+		next.due = time.Now().Add(delay)
 		p.closed = next.data == nil && next.wait == nil
 		p.queue = append(p.queue, next)
-		p.flushLocked()
 	}
+	p.flushLocked()
+}
+
+// endTurn delivers the first packet, which the event loop has run.
+func (p *pipe) endTurn() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.inLoop = false
+	if len(p.queue) > 0 {
+		p.queue[0].unread = false
+	}
+	p.flushLocked()
 }
 
 // flush delivers the packets that are due.
@@ -53,7 +77,7 @@ func (p *pipe) flushLocked() {
 	if p.timer != nil {
 		p.timer.Stop()
 	}
-	for len(p.queue) > 0 {
+	for len(p.queue) > 0 && !p.inLoop {
 		next, state := p.queue[0], p.link.current()
 		if state.frozen {
 			return
@@ -71,9 +95,10 @@ func (p *pipe) flushLocked() {
 			p.timer = time.AfterFunc(left, p.flush)
 			return
 		}
-		if next.unbooked && state.scriptTime > 0 {
-			p.queue[0] = packet{data: next.data, due: p.link.book(next.cost)}
-			continue
+		if next.unread && state.takesTime() {
+			p.inLoop = true
+			p.link.enterLoop(p, next.cost)
+			return
 		}
 		p.queue = p.queue[1:]
 		p.deliver(next.data)

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/test/conditions"
+)
+
+// What promises 16 and 17 ask of a cell.
+const (
+	shareOfBest     = 0.85 // of the calls that the best other contender serves
+	shareOfCapacity = 0.8
+	maxRecovery     = 3 * time.Second
+
+	// The median wait may be this many times that of the release that serves the most calls, plus
+	// waitSlack. One that serves fewer may look quick only because its slow calls have failed.
+	waitFactor = 2
+	waitSlack  = 10 * time.Millisecond
+
+	// The program may have this many more failed commands than with the worst release.
+	getSlack = 3
+)
+
+// A result is a contender's cell.
+type result struct {
+	conditions.Cell
+	name string
+}
+
+// judge returns the ways in which c falls short in row r, given the cells of the others.
+func judge(r conditions.Row, c conditions.Cell, others []result) (faults []string) {
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
+	if c.LostLeases > 0 {
+		fault("loses %d leases", c.LostLeases)
+	}
+	if c.Overruns > 0 {
+		fault("%d calls ignore their deadline", c.Overruns)
+	}
+	if r.Goal == conditions.NoPromise {
+		return faults
+	}
+	if c.Recovery > maxRecovery {
+		fault("takes %.1f s to recover", c.Recovery.Seconds())
+	}
+	best, bestRelease, mostGets := compare(others)
+	if bestRelease.name != "" && c.FailedGets > mostGets+getSlack {
+		fault("fails %d of the program's commands, and no release over %d", c.FailedGets, mostGets)
+	}
+	switch {
+	case r.Goal == conditions.StayBusy && c.Served < shareOfCapacity*r.Capacity():
+		fault("serves %.0f%% of the calls, of a capacity of %.0f%%", c.Served, r.Capacity())
+	case r.Goal == conditions.StayBusy:
+	case c.Served < shareOfBest*best.Served:
+		fault("serves %.0f%% of the calls, and %s %.0f%%", c.Served, best.name, best.Served)
+	case bestRelease.Served >= shareOfBest*c.Served && bestRelease.Served > 0 &&
+		c.Median > waitFactor*bestRelease.Median+waitSlack:
+		fault("waits %d ms, and %s %d ms",
+			c.Median.Milliseconds(), bestRelease.name, bestRelease.Median.Milliseconds())
+	}
+	return faults
+}
+
+// compare returns the result that serves the most calls, the same among the releases, and the most
+// commands of the program that fail with a release.
+func compare(results []result) (best, bestRelease result, mostGets int) {
+	for _, r := range results {
+		if r.isBetter(best) {
+			best = r
+		}
+		if r.name == plain {
+			continue
+		}
+		if r.isBetter(bestRelease) {
+			bestRelease = r
+		}
+		mostGets = max(mostGets, r.FailedGets)
+	}
+	return best, bestRelease, mostGets
+}
+
+func (r result) isBetter(other result) bool {
+	return other.name == "" || r.Served > other.Served ||
+		r.Served == other.Served && r.Median < other.Median
+}

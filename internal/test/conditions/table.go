@@ -1,0 +1,163 @@
+package conditions
+
+import (
+	"slices"
+	"time"
+)
+
+// A Row is a load, the trouble that it meets, and what the library must achieve.
+type Row struct {
+	Condition Condition
+	Load      Load
+	Goal      Goal
+}
+
+// Name returns a name that is unique in the Table.
+func (r Row) Name() string { return r.Condition.name + ": " + r.Load.String() }
+
+// Capacity returns the percentage of the calls during the trouble that the server has time for.
+func (r Row) Capacity() float64 {
+	l := r.Load.withDefaults()
+	perSecond := float64(time.Second) / float64(2*l.ScriptTime) // to lock, and to unlock
+	return min(100, 100*perSecond/float64(l.Rate*max(r.Condition.factor, 1)))
+}
+
+// A Goal says how a row is judged. dev/conditions has the figures.
+type Goal int
+
+// The goals.
+const (
+	KeepUp    Goal = iota // serve nearly as many calls as the best other contender, and as quickly
+	StayBusy              // serve most of the server's capacity
+	NoPromise             // the row shows a limit that docs/guarantees.md states
+)
+
+const (
+	ms     = time.Millisecond
+	second = time.Second
+)
+
+// Table has all rows.
+var Table = slices.Concat(slowRows(), overloadRows(), dialRows(), connectionRows(), programRows())
+
+// forWays returns a row for each way to lock.
+func forWays(c Condition, l Load) (rows []Row) {
+	for _, l.Way = range []Way{Keyed, Mutex, Do, Try} {
+		rows = append(rows, Row{Condition: c, Load: l})
+	}
+	return rows
+}
+
+// slowRows have a Redis, or a way to it, that is slow however little the locks send.
+func slowRows() []Row {
+	rows := []Row{
+		{Condition: healthy(), Load: Load{Deadline: 250 * ms}},
+		{Condition: healthy(), Load: Load{Way: Mutex, Deadline: second, RoundTrip: 50 * ms}},
+		{Condition: healthy(), Load: Load{Rate: 10, Burst: 500, Deadline: second, RoundTrip: 50 * ms}},
+		{Condition: jitter(0, 60*ms), Load: Load{Deadline: 250 * ms}},
+		{Condition: jitter(0, 200*ms), Load: Load{Deadline: second}},
+		{Condition: jitter(80*ms, 30*ms), Load: Load{Deadline: 250 * ms}},
+		{Condition: wander(300 * ms), Load: Load{Deadline: 500 * ms, RoundTrip: 30 * ms}},
+		{Condition: packetLoss(1), Load: Load{Deadline: 100 * ms}},
+		{Condition: slowConnections(700 * ms), Load: Load{Deadline: second}},
+		{Condition: pauses(300*ms, 400*ms), Load: Load{Deadline: 500 * ms}},
+		{Condition: replicaLag(130 * ms), Load: Load{Deadline: 250 * ms, Replicas: 1}},
+		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms}},
+		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms, IDs: 1000}},
+		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms, Processes: 10, Rate: 500}},
+		{Condition: neighbor(200 * ms), Load: Load{Deadline: second}},
+		{Condition: neighbor(400 * ms), Load: Load{}},
+		{Condition: erraticNeighbor(100 * ms), Load: Load{Deadline: 500 * ms}},
+
+		// Replies take more than half of the deadline.
+		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: NoPromise},
+		{Condition: neighbor(100 * ms), Load: Load{Deadline: 250 * ms}, Goal: NoPromise},
+		{Condition: neighbor(300 * ms), Load: Load{Deadline: second}, Goal: NoPromise},
+	}
+	return slices.Concat(rows,
+		forWays(neighbor(60*ms), Load{Deadline: 250 * ms}),
+		forWays(neighbor(100*ms).lasting(time.Minute), Load{Rate: 10, Deadline: 250 * ms}),
+		forWays(neighbor(100*ms), Load{Rate: 10, Burst: 500, Deadline: second}),
+	)
+}
+
+// overloadRows have a server that the usual load keeps 70% busy.
+func overloadRows() (rows []Row) {
+	usual := Load{Rate: 175, Deadline: second, Processes: 4, PoolSize: 20, ScriptTime: 2 * ms}
+	add := func(c Condition, goal Goal, change func(*Load)) {
+		l := usual
+		change(&l)
+		rows = append(rows, Row{Condition: c, Load: l, Goal: goal})
+	}
+	for _, c := range []Condition{spike(3, 3*second), overload(3)} {
+		add(c, StayBusy, func(*Load) {})
+		add(c, StayBusy, func(l *Load) { l.Way = Mutex })
+		add(c, StayBusy, func(l *Load) { l.Processes = 1 })
+		add(c, StayBusy, func(l *Load) { l.Deadline = 250 * ms })
+		add(c, StayBusy, func(l *Load) { l.Deadline = 5 * second })
+		add(c, StayBusy, func(l *Load) { l.RoundTrip = 50 * ms })
+		add(c, NoPromise, func(l *Load) { l.Processes = 30 })
+	}
+	add(overload(6), StayBusy, func(*Load) {})
+	add(overload(3), StayBusy, func(l *Load) { l.TTL, l.Holds = 5*second, 25 })
+	add(overload(3), StayBusy, func(l *Load) { l.TTL, l.Deadline = 5*second, 5*second })
+	noisy := overload(3)
+	noisy.name += ", with jitter"
+	noisy.last = jitter(0, 20*ms).last
+	add(noisy, StayBusy, func(l *Load) { l.RoundTrip = 30 * ms })
+	add(overload(3).lasting(6*second), StayBusy, func(l *Load) {
+		*l = Load{Rate: 1150, Deadline: 500 * ms, Processes: 10, ScriptTime: 300 * time.Microsecond}
+	})
+	add(pause(3*second), KeepUp, func(*Load) {})
+	return rows
+}
+
+// dialRows have new connections that are slow, with a cold and a warm pool for pipelines.
+func dialRows() (rows []Row) {
+	for _, pipelines := range []int{0, 3} {
+		burst := Load{Rate: 10, Burst: 200, Deadline: 500 * ms, Idle: 20, IdlePipelines: pipelines}
+		rows = append(rows, forWays(hangingDials(), burst)...)
+		rows = append(rows, forWays(slowLogins(second), burst)...)
+		steady := Load{Way: Mutex, Deadline: 500 * ms, IdlePipelines: pipelines}
+		small := burst
+		small.Way, small.Idle = Mutex, 3
+		distant := burst
+		distant.RoundTrip, distant.Deadline = 20*ms, second
+		for _, c := range []Condition{
+			slowDials(2 * second), hangingDials(), refusedDials(), hangingLogins(), failingLogins(),
+		} {
+			for _, l := range []Load{steady, small, distant} {
+				rows = append(rows, Row{Condition: c, Load: l})
+			}
+		}
+	}
+	return rows
+}
+
+// connectionRows have pooled connections that stop working.
+func connectionRows() (rows []Row) {
+	for _, c := range []Condition{silent(), closed(), reset(), demoted(), readOnly()} {
+		busy := Load{Deadline: second, TTL: 5 * second, Idle: 20, IdlePipelines: 5}
+		quiet := busy
+		quiet.Way, quiet.Rate = Mutex, 10
+		burst := busy
+		burst.Way, burst.Rate, burst.Burst = Try, 10, 200
+		distant := busy
+		distant.Way, distant.RoundTrip, distant.Holds = Do, 50*ms, 50
+		distant.PoolSize, distant.Idle, distant.Deadline = 100, 100, 2*second
+		for _, l := range []Load{busy, quiet, burst, distant} {
+			rows = append(rows, Row{Condition: c, Load: l})
+		}
+	}
+	return rows
+}
+
+// programRows have trouble that the program causes.
+func programRows() []Row {
+	return slices.Concat(
+		forWays(slowHook(200*ms), Load{Deadline: 250 * ms}),
+		forWays(rateLimit(600), Load{Deadline: 250 * ms}),
+		forWays(blockedLogger(), Load{Deadline: second}),
+		[]Row{{Condition: blockedLogger(), Load: Load{Rate: 10, Deadline: second, IDs: 1}}},
+	)
+}
