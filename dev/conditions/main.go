@@ -71,14 +71,13 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		}
 	}
 	failed := 0
-	for _, row := range rows {
-		results, err := runRow(ctx, job{Row: row, Seed: o.seed, RealTime: o.realTime}, contenders)
-		if err != nil {
-			return fmt.Errorf("%s: %w", conditions.Table[row].Name(), err)
-		}
-		if !report(out, conditions.Table[row], results) {
+	for row := range start(ctx, o, rows, contenders) {
+		if !row.report(out) {
 			failed++
 		}
+	}
+	if ctx.Err() != nil {
+		return errors.New("interrupted")
 	}
 	if failed > 0 {
 		return fmt.Errorf("%s falls short in %d of %d rows, with -seed %d",
@@ -104,47 +103,63 @@ func choose(pattern string) (rows []int, err error) {
 	return rows, nil
 }
 
-// runRow runs j for each contender, and returns the results of those that can run it.
-func runRow(ctx context.Context, j job, contenders []contender) (results []result, err error) {
-	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
-	if j.RealTime {
-		slots = make(chan struct{}, 1)
-	}
-	cells := make([]*conditions.Cell, len(contenders))
-	errs := make([]error, len(contenders))
-	var workers sync.WaitGroup
-	for i, c := range contenders {
-		slots <- struct{}{}
-		workers.Go(func() {
-			defer func() { <-slots }()
-			j := j
-			j.Plain = c.name == plain
-			if cells[i], errs[i] = j.runIn(ctx, c.program); errs[i] != nil {
-				errs[i] = fmt.Errorf("%s: %w", c.name, errs[i])
-			}
-		})
-	}
-	workers.Wait()
-	for i, cell := range cells {
-		if cell != nil {
-			results = append(results, result{Cell: *cell, name: contenders[i].name})
-		}
-	}
-	return results, errors.Join(errs...)
+// A rowRun is a row whose cells are running. The slices have an element for each contender.
+type rowRun struct {
+	row        conditions.Row
+	contenders []contender
+	running    sync.WaitGroup
+	cells      []*conditions.Cell
+	errs       []error
 }
 
-// report prints a row, and reports whether its first result is good enough.
-func report(out io.Writer, r conditions.Row, results []result) (ok bool) {
-	fmt.Fprintln(out, r.Name())
-	for _, result := range results {
-		fmt.Fprintf(out, "\t%-10s %v\n", result.name, result.Cell)
+// start runs the cells of rows, one on each processor, or in real time one after another.
+func start(ctx context.Context, o options, rows []int, contenders []contender) <-chan *rowRun {
+	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
+	if o.realTime {
+		slots = make(chan struct{}, 1)
 	}
-	if len(results) == 0 {
-		return true
+	started := make(chan *rowRun, len(rows))
+	go func() {
+		defer close(started)
+		for _, row := range rows {
+			if ctx.Err() != nil {
+				return
+			}
+			r := &rowRun{row: conditions.Table[row], contenders: contenders}
+			r.cells, r.errs = make([]*conditions.Cell, len(contenders)), make([]error, len(contenders))
+			for i, c := range contenders {
+				slots <- struct{}{}
+				r.running.Go(func() {
+					defer func() { <-slots }()
+					j := job{Row: row, Seed: o.seed, Plain: c.name == plain, RealTime: o.realTime}
+					r.cells[i], r.errs[i] = j.runIn(ctx, c.program)
+				})
+			}
+			started <- r
+		}
+	}()
+	return started
+}
+
+// report waits for the cells, prints them, and reports whether the first is good enough.
+func (r *rowRun) report(out io.Writer) (ok bool) {
+	r.running.Wait()
+	fmt.Fprintln(out, r.row.Name())
+	var results []result
+	var faults []string
+	for i, c := range r.contenders {
+		if r.errs[i] != nil {
+			faults = append(faults, fmt.Sprintf("%s did not finish: %v", c.name, r.errs[i]))
+		} else if r.cells[i] != nil {
+			fmt.Fprintf(out, "\t%-10s %v\n", c.name, r.cells[i])
+			results = append(results, result{Cell: *r.cells[i], name: c.name})
+		}
 	}
-	faults := judge(r, results[0].Cell, results[1:])
+	if r.cells[0] != nil {
+		faults = append(faults, judge(r.row, *r.cells[0], results[1:])...)
+	}
 	for _, fault := range faults {
-		fmt.Fprintf(out, "\tFAIL: %s %s\n", results[0].name, fault)
+		fmt.Fprintln(out, "\tFAIL:", fault)
 	}
 	return len(faults) == 0
 }

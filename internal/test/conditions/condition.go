@@ -309,6 +309,7 @@ type limiter struct {
 }
 
 func (l *limiter) Allow() error {
+	time.Sleep(100 * time.Microsecond) // or a loop that retries at once would stop a bubble's clock
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	debt := max(0, time.Until(l.fullAt))

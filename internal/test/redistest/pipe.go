@@ -18,6 +18,8 @@ type pipe struct {
 	timer  *time.Timer // fires when the first packet is due
 	closed bool        // no more packets are accepted
 	inLoop bool        // the server's event loop has the first packet
+
+	lastPush time.Time // that has had jitter
 }
 
 // A packet is data in flight. A packet with neither data nor wait closes the
@@ -35,17 +37,18 @@ type packet struct {
 // push sends packets, which travel together.
 func (p *pipe) push(packets ...packet) {
 	state := p.link.current()
-	delay := state.delay + state.retransmitDelay(firstDataRetry)
-	if state.jitter != nil {
-		delay += state.jitter(p.conn)
-	}
-	if state.replicaLag != nil && packets[0].wait != nil {
-		delay += state.replicaLag()
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return
+	}
+	delay := state.delay + state.retransmitDelay(firstDataRetry)
+	if now := time.Now(); state.jitter != nil && !now.Equal(p.lastPush) { // once for a batch
+		p.lastPush = now
+		delay += state.jitter(p.conn)
+	}
+	if state.replicaLag != nil && packets[0].wait != nil {
+		delay += state.replicaLag()
 	}
 	for _, next := range packets {
 		next.due = time.Now().Add(delay)
