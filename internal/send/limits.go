@@ -32,7 +32,7 @@ type connections struct {
 
 	singles, pipelines int
 	lost               int // how many of those are lost
-	pings              int // of a sweep, in the pool for pipelines
+	pings              int // that sweep or dial, in the pool for pipelines
 }
 
 func connectionsOf(server *redis.Client) connections {
@@ -51,28 +51,45 @@ func (c *connections) add(pool poolKind, n int) {
 	}
 }
 
-// mainHasRoomLocked reports whether a flight with r may take a connection of the main pool.
-func (n *node) mainHasRoomLocked(r *request) bool {
+// mainAccessLocked returns what a flight with r would find in the main pool.
+func (n *node) mainAccessLocked(r *request) access {
 	c := &n.connections
 	used := c.singles + max(0, c.pipelines-c.pipelineSize)
 	limit := max(c.mainSize/2-urgentConns, 1)
 	if r.isUrgent() { // a lease is worth more than the limit, if connections keep dying
 		limit += urgentConns + c.lost
 	}
-	return used < limit && !isExhausted(n.server)
+	switch {
+	case used >= limit:
+		return noRoom
+	case n.server == nil:
+		return idleConn
+	}
+	stats := n.server.PoolStats()
+	if isFull(n.server, stats) {
+		return noRoom
+	}
+	return n.accessLocked(mainPool, stats)
 }
 
-// mayPipelineLocked reports whether q may start a pipeline that begins with r.
-func (q *queue) mayPipelineLocked(r *request) bool {
+// pipelineAccessLocked returns what a pipeline of q that begins with r would find.
+func (q *queue) pipelineAccessLocked(r *request) access {
 	n := q.node
 	switch c := &n.connections; {
-	case q.pipelines >= q.pipelineLimitLocked(r):
-		return false
+	case q.pipelines+n.dials.pings >= q.pipelineLimitLocked(r):
+		return noRoom
+	case n.server == nil && c.pipelines < c.pipelineSize:
+		return idleConn
 	case c.pipelines+c.pings < c.pipelineSize:
-		return true
+		_, stats := pools(n.server)
+		return n.accessLocked(pipelinePool, stats)
 	}
-	// Lost flights never end if the client has no ReadTimeout, so a queue may always have one more.
-	return n.mainHasRoomLocked(r) || q.flights == 0 && !isExhausted(n.server)
+	// It spills. Lost flights never end if the client has no ReadTimeout, so a queue may always have
+	// one more.
+	if n.mainAccessLocked(r) != noRoom || q.flights == 0 && !isExhausted(n.server) {
+		return idleConn
+	}
+	return noRoom
 }
 
 // pipelineLimitLocked returns how many pipelines q may have once one with r has started. A burst
@@ -94,18 +111,30 @@ func (q *queue) pipelineLimitLocked(r *request) int {
 	return limit
 }
 
-// poolForLocked returns the pool for a flight that begins with r. ok is false if r must wait.
-func (q *queue) poolForLocked(r *request) (pool poolKind, ok bool) {
+// poolForLocked returns the pool for a flight that begins with r, and what it will find there. That
+// is noRoom if r must wait.
+func (q *queue) poolForLocked(r *request) (poolKind, access) {
 	n := q.node
 	switch c := &n.connections; {
 	case r.ReplicaWait != nil:
-		return pipelinePool, q.mayPipelineLocked(r)
-	case n.direct.cannotPipeline(): // so it competes with the program
-		return mainPool, c.singles-c.lost < c.mainSize+urgentConns
-	case r.alone && n.mainHasRoomLocked(r):
-		return mainPool, true
-	case q.mayPipelineLocked(r):
-		return pipelinePool, true
+		return pipelinePool, q.pipelineAccessLocked(r)
+	case !n.direct.cannotPipeline():
+	case c.singles-c.lost < c.mainSize+urgentConns: // so it competes with the program
+		return mainPool, idleConn
+	default:
+		return mainPool, noRoom
 	}
-	return mainPool, n.mainHasRoomLocked(r)
+	single, pipelined := n.mainAccessLocked(r), q.pipelineAccessLocked(r)
+	switch {
+	case r.alone && single != noRoom:
+		return mainPool, single
+	case pipelined == idleConn || pipelined == mustDial && n.mayDialLocked(r, single):
+		return pipelinePool, pipelined
+	case pipelined == mustDial:
+		q.dialAheadLocked(r)
+	}
+	if single == mustDial && n.dials.pings > 0 && !n.mayDialLocked(r, pipelined) {
+		return mainPool, noRoom
+	}
+	return mainPool, single
 }

@@ -42,6 +42,16 @@ func (q *queue) earnLocked(m *MultiKey, n int) {
 	q.credits[m] = min(q.credits[m]+int64(n), maxCredit)
 }
 
+// hasCreditLocked reports whether r's MultiKey may be used. While replies are slow, a second round
+// trip fails many callers, so the credit must then cover all that are waiting.
+func (q *queue) hasCreditLocked(r *request) bool {
+	needed := 0
+	if q.pace.isSlow() && !r.isUrgent() {
+		needed = min(skipCost*(q.pace.inFlight+q.ordinaryLocked()), maxCredit/2)
+	}
+	return q.credits[r.MultiKey] > int64(needed)
+}
+
 // A batchItem is one command on the wire: a single request, or a MultiKey call
 // for several.
 type batchItem struct {
@@ -66,7 +76,7 @@ func (q *queue) packLocked(requests []*request) (all []batchItem) {
 		all = append(all, batchItem{requests: slices.Clip(requests[i : i+1])})
 	}
 	for i, item := range all {
-		if first := item.requests[0]; !first.unmerged {
+		if first := item.requests[0]; !first.unmerged && len(requests) > 1 {
 			q.earnLocked(first.MultiKey, len(item.requests))
 		}
 		all[i].bySource = item.multiKey != nil && q.node.direct.FirstRun(item.multiKey.Hash)
@@ -82,7 +92,7 @@ type mergeKey struct {
 
 func (q *queue) mergeKeyLocked(r *request) mergeKey {
 	d := q.node.direct
-	if r.MultiKey == nil || r.unmerged || q.credits[r.MultiKey] <= 0 || d.naming.Load() == nil {
+	if r.MultiKey == nil || r.unmerged || !q.hasCreditLocked(r) || d.naming.Load() == nil {
 		return mergeKey{}
 	}
 	if d.cluster != nil {

@@ -16,6 +16,7 @@ type node struct {
 	lastUse time.Time
 
 	connections connections
+	dials       dialState
 	check       poolCheck
 	disconnects disconnects
 

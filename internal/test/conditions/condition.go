@@ -25,6 +25,8 @@ type Condition struct {
 	unscored time.Duration // its beginning, whose calls do not count for the share and the waits
 	factor   int           // by which the calls increase meanwhile
 
+	scriptTime time.Duration // of the server meanwhile, if that changes
+
 	last      func(*world) // causes the trouble, and undoes it once world.ended is closed
 	configure func(*world, *redis.Options)
 	hook      func(*world) redis.Hook
@@ -94,7 +96,10 @@ func pauses(d, interval time.Duration) Condition {
 			w.link.Freeze()
 			time.Sleep(d)
 			w.link.Thaw()
-			time.Sleep(interval - d)
+			select {
+			case <-time.After(interval - d):
+			case <-w.ended:
+			}
 		}
 	}}
 }
@@ -125,6 +130,18 @@ func overload(factor int) Condition {
 	c := spike(factor, 15*time.Second)
 	c.unscored = 3 * time.Second
 	return c
+}
+
+// throttled makes the server so slow that the usual calls overload it.
+func throttled(scriptTime time.Duration) Condition {
+	return Condition{
+		name: fmt.Sprint("scripts take ", scriptTime), scriptTime: scriptTime, unscored: 3 * time.Second,
+		last: func(w *world) {
+			w.link.SetScriptTime(scriptTime)
+			<-w.ended
+			w.link.SetScriptTime(w.ScriptTime)
+		},
+	}
 }
 
 // The network is slow.

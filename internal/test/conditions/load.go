@@ -21,11 +21,12 @@ const (
 // A Load describes the processes of a service. Each call locks an ID and works for 2 ms. Each
 // process also holds some locks throughout, and sends a GET of its own 20 times a second.
 type Load struct {
-	Way      Way           // Keyed by default
-	Rate     int           // calls a second, of all processes together; 200 by default
-	Burst    int           // further calls that one process makes at once, when the trouble begins
-	Deadline time.Duration // of each call, or 0 for none
-	IDs      int           // how many the calls choose from, or 0 if each has a new one
+	Way        Way           // Keyed by default
+	Rate       int           // calls a second, of all processes together; 200 by default
+	Burst      int           // further calls that one process makes at once
+	BurstAfter time.Duration // the time from the beginning of the trouble to the burst
+	Deadline   time.Duration // of each call, or 0 for none
+	IDs        int           // how many the calls choose from, or 0 if each has a new one
 
 	Processes int           // 1 by default
 	TTL       time.Duration // 10 s by default
@@ -62,6 +63,7 @@ func (l Load) String() string {
 		}
 	}
 	add("burst %d", l.Burst)
+	add("after %v", l.BurstAfter)
 	add("deadline %v", l.Deadline)
 	add("%d IDs", l.IDs)
 	add("%d processes", l.Processes)

@@ -180,7 +180,7 @@ func (w *world) disturb(p *process) {
 	if w.condition.last != nil {
 		w.running.Go(func() { w.condition.last(w) })
 	}
-	time.Sleep(time.Millisecond)
+	time.Sleep(w.BurstAfter + time.Millisecond)
 	for i := range w.Burst {
 		w.startCall(p, w.newID())
 		if i%8 == 0 && redistest.InVirtualTime() {

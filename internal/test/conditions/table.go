@@ -18,7 +18,7 @@ func (r Row) Name() string { return r.Condition.name + ": " + r.Load.String() }
 // Capacity returns the percentage of the calls during the trouble that the server has time for.
 func (r Row) Capacity() float64 {
 	l := r.Load.withDefaults()
-	perSecond := float64(time.Second) / float64(2*l.ScriptTime) // to lock, and to unlock
+	perSecond := float64(time.Second) / float64(2*max(l.ScriptTime, r.Condition.scriptTime)) // to lock, and to unlock
 	return min(100, 100*perSecond/float64(l.Rate*max(r.Condition.factor, 1)))
 }
 
@@ -50,6 +50,10 @@ func forWays(c Condition, l Load) (rows []Row) {
 
 // slowRows have a Redis, or a way to it, that is slow however little the locks send.
 func slowRows() []Row {
+	burst := Load{Rate: 10, Burst: 500, BurstAfter: 3 * second, Deadline: second}
+	coldBurst, patientBurst := burst, burst
+	coldBurst.BurstAfter = 0
+	patientBurst.Deadline = 2 * second
 	rows := []Row{
 		{Condition: healthy(), Load: Load{Deadline: 250 * ms}},
 		{Condition: healthy(), Load: Load{Way: Mutex, Deadline: second, RoundTrip: 50 * ms}},
@@ -65,19 +69,24 @@ func slowRows() []Row {
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms}},
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms, IDs: 1000}},
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 500 * ms, Processes: 10, Rate: 500}},
+		{Condition: neighbor(100 * ms), Load: burst},
 		{Condition: neighbor(200 * ms), Load: Load{Deadline: second}},
 		{Condition: neighbor(400 * ms), Load: Load{}},
+		{Condition: neighbor(800 * ms).lasting(30 * second), Load: Load{Rate: 50}},
 		{Condition: erraticNeighbor(100 * ms), Load: Load{Deadline: 500 * ms}},
 
 		// Replies take more than half of the deadline.
 		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: NoPromise},
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 250 * ms}, Goal: NoPromise},
 		{Condition: neighbor(300 * ms), Load: Load{Deadline: second}, Goal: NoPromise},
+
+		// So does a dial, which the burst needs.
+		{Condition: neighbor(100 * ms), Load: coldBurst, Goal: NoPromise},
 	}
 	return slices.Concat(rows,
 		forWays(neighbor(60*ms), Load{Deadline: 250 * ms}),
 		forWays(neighbor(100*ms).lasting(time.Minute), Load{Rate: 10, Deadline: 250 * ms}),
-		forWays(neighbor(100*ms), Load{Rate: 10, Burst: 500, Deadline: second}),
+		forWays(neighbor(100*ms), patientBurst),
 	)
 }
 
@@ -108,6 +117,12 @@ func overloadRows() (rows []Row) {
 	add(overload(3).lasting(6*second), StayBusy, func(l *Load) {
 		*l = Load{Rate: 1150, Deadline: 500 * ms, Processes: 10, ScriptTime: 300 * time.Microsecond}
 	})
+	interrupted := overload(3).lasting(8 * second)
+	interrupted.name = "3 times the calls, after a pause"
+	interrupted.last = pauses(2*second, time.Minute).last
+	add(interrupted, StayBusy, func(*Load) {})
+	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
+	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: 5 * second, TTL: 5 * second} })
 	add(pause(3*second), KeepUp, func(*Load) {})
 	return rows
 }
