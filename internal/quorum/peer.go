@@ -116,7 +116,7 @@ func (p *peer) voter() *protocol.Lock { return p.id.lock.voters[p.server.index] 
 
 // updateRemoteLocked records what a request may have left on the server.
 func (p *peer) updateRemoteLocked(r protocol.Request, grant protocol.AcquireReply, err error) {
-	if isLocal(err) {
+	if isLocal(err) || send.IsRefused(err) {
 		err = nil
 	} else if r.Round != 0 { // a script may fail after it has queued the ID
 		p.remote.Merge(cleanup.Present)
@@ -195,7 +195,8 @@ func (p *peer) returnVoteLocked() {
 			p.returnLaterLocked(x.quorum.clock.token(floor))
 		case err == nil && p.lastBallot.Round == 0 && p.remote == cleanup.Present:
 			p.remote = cleanup.Clean
-		case protocol.KindOf(err) != protocol.KindNone && !isLocal(err) && send.IsUnanswered(err):
+		case protocol.KindOf(err) != protocol.KindNone && !isLocal(err) && send.IsUnanswered(err) &&
+			!send.IsRefused(err):
 			p.remote = cleanup.Unknown
 		}
 		if !protocol.IsReleaseDone(err) {

@@ -43,6 +43,8 @@ type direct struct {
 	dials    throttle        // see Unreachable
 	readOnly readOnlyLimiter // used only for a single server
 
+	hadOwnError atomic.Bool // a command has failed with what may be a hook's error; see mayRefuse
+
 	naming              *atomic.Pointer[naming] // see learnNaming; holds nil until it is known
 	unprefixedPipelines atomic.Pointer[bool]    // see pipelinesLackPrefix; nil until it is known
 

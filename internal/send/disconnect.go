@@ -88,7 +88,7 @@ func (f *flight) onConnFailure(err error) (drain bool) {
 // isConnFailure reports whether a command's connection may be why it has had no reply.
 func isConnFailure(err error) bool {
 	return isSilence(err) && !isDialError(err) && !errors.Is(err, redis.ErrPoolTimeout) &&
-		!errors.Is(err, context.Canceled) && !errors.Is(err, redis.ErrClosed)
+		!errors.Is(err, context.Canceled) && !errors.Is(err, redis.ErrClosed) && !IsRefused(err)
 }
 
 // isDisconnect is like isConnFailure, but excludes timeouts.

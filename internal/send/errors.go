@@ -47,7 +47,7 @@ func IsUnanswered(err error) bool { return err != nil && !IsServerError(err) }
 // example because no connection was available or its context ended first.
 func IsNotSent(err error) bool {
 	return errors.Is(err, redis.ErrPoolTimeout) || errors.As(err, new(notSentError)) ||
-		isDialError(err)
+		isDialError(err) || IsRefused(err)
 }
 
 func isDialError(err error) bool {

@@ -25,7 +25,9 @@ func (d *direct) roundTrip(
 
 // process passes cmd, whose first key is key, to the client's Process method.
 func (d *direct) process(ctx context.Context, key string, cmd *scriptCmd) Result {
+	before := d.poolUseOf(key)
 	results := []Result{resultOf(cmd, Guard(func() error { return d.client.Process(ctx, cmd) }))}
+	d.markRefused(key, before, []redis.Cmder{cmd}, results)
 	d.verifyClosed(ctx, key, results)
 	return results[0]
 }
@@ -44,6 +46,8 @@ func (d *direct) exec(
 		cmds = append(cmds, wait)
 		via = withWaitTimeout(via, w.Timeout)
 	}
+	key := commands[0].key()
+	before := d.poolUseOf(key)
 	err := Guard(func() error {
 		pipe := via.Pipeline()
 		for _, cmd := range cmds {
@@ -57,6 +61,7 @@ func (d *direct) exec(
 		results[i] = resultOf(cmds[i].(*scriptCmd), err)
 		results[i].wait = wait
 	}
+	d.markRefused(key, before, cmds, results)
 	d.verifyClosed(ctx, commands[0].key(), results)
 	return results
 }

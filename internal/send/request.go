@@ -84,6 +84,9 @@ func (r *request) finishLocked(result Result) {
 	if r.queue != nil {
 		r.queue.removeLocked(r)
 	}
+	if refused, ok := errors.AsType[refusedError](result.Err); ok && r.repeated {
+		result.Err = refused.error // an earlier copy may have run
+	}
 	r.flight = nil
 	r.finished = true
 	r.result = result

@@ -401,3 +401,163 @@ func TestDiagnosticDialUsesTheHook(t *testing.T) {
 		}
 	})
 }
+
+// A refuser refuses all commands while it is open, as a Limiter or as a hook.
+type refuser struct {
+	breaker
+	refused atomic.Int64
+}
+
+func (r *refuser) Allow() error {
+	err := r.breaker.Allow()
+	if err != nil {
+		r.refused.Add(1)
+	}
+	return err
+}
+
+func (r *refuser) asLimiter(o *redis.Options) { o.Limiter = r }
+
+func (r *refuser) hookInto(client redis.UniversalClient) redis.UniversalClient {
+	client.AddHook(around(func(send func() error) error {
+		if err := r.Allow(); err != nil {
+			return err
+		}
+		return send()
+	}))
+	return client
+}
+
+// refusedKeyeds return a Keyed whose commands pass r.
+var refusedKeyeds = map[string]func(t *testing.T, s *redistest.Server, r *refuser) *warlock.Keyed{
+	"Limiter": func(_ *testing.T, s *redistest.Server, r *refuser) *warlock.Keyed {
+		return keyedOf(s.Client(r.asLimiter))
+	},
+	"hook": func(_ *testing.T, s *redistest.Server, r *refuser) *warlock.Keyed {
+		return warlock.NewKeyed(r.hookInto(s.Client()), locktest.Prefix, time.Minute)
+	},
+	"cluster": func(t *testing.T, s *redistest.Server, r *refuser) *warlock.Keyed {
+		return warlock.NewKeyed(r.hookInto(splitClient(t, s, s.Link)), locktest.Prefix, time.Minute)
+	},
+	"quorum": func(t *testing.T, s *redistest.Server, r *refuser) *warlock.Keyed {
+		clients := []redis.UniversalClient{s.Client(r.asLimiter)}
+		for range 2 {
+			clients = append(clients, redistest.StartInBubble(t).Client(r.asLimiter))
+		}
+		return warlock.NewQuorumKeyed(clients, locktest.Prefix, time.Minute, warlock.QuorumPersistent())
+	},
+}
+
+// A refused request has not left the process. Releases for it would keep a rate limit reached.
+func TestRefusedRequestIsNotReleased(t *testing.T) {
+	for client, newKeyed := range refusedKeyeds {
+		for name, call := range map[string]func(context.Context, *warlock.Keyed) error{
+			"try": func(ctx context.Context, k *warlock.Keyed) error {
+				_, err := k.TryLockContext(ctx, "a")
+				return err
+			},
+			"wait": func(ctx context.Context, k *warlock.Keyed) error { return k.Do(ctx, "a", noWork) },
+			"batch": func(ctx context.Context, k *warlock.Keyed) error {
+				return lockAllCall(k, "a", "b")(ctx)
+			},
+		} {
+			t.Run(client+"/"+name, func(t *testing.T) {
+				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+					r := new(refuser)
+					k := newKeyed(t, s, r)
+					mustMatch(t, k.DoAll(t.Context(), []string{"a", "b"}, noWork), nil)
+					s.WaitIdle()
+					r.open.Store(true)
+					mustMatch(t, call(deadlineIn(t, time.Second), k), warlock.ErrUnavailable)
+					time.Sleep(time.Second) // a waiter's subscriber may connect once more
+					if n := r.refused.Swap(0); name == "try" && client != "quorum" && n != 1 {
+						t.Errorf("the try made %d requests, want 1", n)
+					}
+					time.Sleep(time.Minute)
+					if n := r.refused.Load(); n != 0 {
+						t.Errorf("%d requests followed the call", n)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A hook that is added after the first lock is known from its first refusal on.
+func TestRefusalByAHookAddedLater(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client, r := s.Client(), new(refuser)
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		r.hookInto(client)
+		for range 2 {
+			r.refused.Store(0)
+			r.open.Store(true)
+			mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+			time.Sleep(3 * time.Minute)
+		}
+		if n := r.refused.Load(); n != 1 {
+			t.Errorf("the second try caused %d requests, want 1", n)
+		}
+	})
+}
+
+// A hook's own error is no refusal if the hook has passed the command on.
+func TestRequestBehindAHooksErrorIsReleased(t *testing.T) {
+	errOwn := errors.New("the hook's own error")
+	for name, fault := range map[string]redistest.Fault{
+		"reply": redistest.NoFault, "disconnect": redistest.Disconnected,
+		"timeout": redistest.Unanswered, "proxy error": redistest.ProxyError,
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				client := s.Client(failFast, locktest.ShortTimeouts)
+				m := mutexOf(client)
+				r := new(refuser) // refuses any copy of the request
+				r.hookInto(client)
+				locktest.LockOnce(t, m)
+				var failed atomic.Bool
+				client.AddHook(around(func(send func() error) error {
+					if err := send(); failed.Swap(true) {
+						return err
+					}
+					r.open.Store(true)
+					return errOwn
+				}))
+				s.Link.FailNext(1, fault)
+				mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+				if keyIsGone(s)() {
+					t.Fatal("the request has not run")
+				}
+				r.open.Store(false)
+				redistest.Within(t, maxPoll, keyIsGone(s), "the ID is released")
+			})
+		})
+	}
+}
+
+// A circuit breaker with a timeout of its own returns while the command is still on its way.
+func TestRequestThatAHookGivesUpOnIsReleased(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(failFast)
+		var armed atomic.Bool
+		client.AddHook(redistest.Hook{
+			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+				if !armed.Swap(false) {
+					return next(ctx, cmd)
+				}
+				go next(context.WithoutCancel(ctx), cmd.Clone())
+				time.Sleep(time.Millisecond)
+				return errors.New("too slow")
+			},
+		})
+		m := mutexOf(client)
+		locktest.LockOnce(t, m)
+		armed.Store(true)
+		s.Link.SetDelay(farTrip / 2)
+		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+		time.Sleep(2 * repeatReleaseDelay)
+		s.Link.SetDelay(0)
+		locktest.AssertOnlyFences(t, s)
+	})
+}

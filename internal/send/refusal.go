@@ -1,0 +1,92 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A Limiter or a hook may refuse a command, with an error of its own. Repeating that command, or
+// releasing its ID, would only keep a rate limit reached.
+//
+// But a hook may also return its own error for a command that it has passed on, and taking that
+// for a refusal would leave a lock held for a TTL. So a command counts as refused only if nobody
+// has asked the server's pools for a connection during the call, and none was discarded. If the
+// program has happened to do so, the command stays unanswered, which only costs requests.
+
+// A refusedError is the error with which a Limiter or a hook has kept a command from being sent.
+type refusedError struct{ error }
+
+func (e refusedError) Unwrap() error { return e.error }
+
+// IsRefused reports whether a Limiter or a hook has kept a command, and any copy, from being sent.
+func IsRefused(err error) bool {
+	_, ok := errors.AsType[refusedError](err)
+	return ok
+}
+
+// A poolUse is what changes when a command uses a pool of a server.
+type poolUse struct {
+	server                    *redis.Client // nil if it is unknown
+	taken, awaited, discarded uint32        // counts of connections
+}
+
+// poolUseOf returns the poolUse of key's server. It does not block.
+func (d *direct) poolUseOf(key string) poolUse {
+	server := d.serverOf(key)
+	if server == nil || !d.mayRefuse(server) {
+		return poolUse{}
+	}
+	use := poolUse{server: server}
+	single := server.PoolStats()
+	for _, pool := range [...]*redis.PoolStats{single, (*redis.PoolStats)(single.PipelineStats)} {
+		if pool != nil {
+			use.taken += pool.Hits + pool.Misses
+			use.awaited += pool.PendingRequests
+			use.discarded += pool.StaleConns
+		}
+	}
+	return use
+}
+
+// mayRefuse reports whether d is known to have a Limiter or a hook. Other clients are spared the
+// allocations of PoolStats. A hook that was added after the first lock shows by its first error.
+func (d *direct) mayRefuse(server *redis.Client) bool {
+	n := d.naming.Load()
+	return n == nil || n.hooked || server.Options().Limiter != nil || d.hadOwnError.Load()
+}
+
+// markRefused marks the results of cmds if they were refused. before is from before they were
+// passed to the client.
+func (d *direct) markRefused(key string, before poolUse, cmds []redis.Cmder, results []Result) {
+	for i, r := range results {
+		if !mayBeRefusal(r.Err) || cmds[i].(*scriptCmd).Val() != nil {
+			return
+		}
+	}
+	d.hadOwnError.Store(true)
+	if before.server == nil || d.poolUseOf(key) != before {
+		return
+	}
+	for i, r := range results {
+		results[i].Err = refusedError{r.Err}
+	}
+}
+
+// knownErrors have a meaning of their own, whoever returns them.
+var knownErrors = []error{
+	io.EOF, io.ErrUnexpectedEOF, context.Canceled, errHidden,
+	redis.ErrClosed, redis.ErrPoolTimeout, redis.ErrPoolExhausted,
+}
+
+// mayBeRefusal reports whether err is neither a reply nor a known way of getting none.
+func mayBeRefusal(err error) bool {
+	_, isReply := errors.AsType[redis.Error](err)
+	_, isNetwork := errors.AsType[net.Error](err) // or a timeout
+	return isSilence(err) && !isReply && !isNetwork &&
+		!slices.ContainsFunc(knownErrors, func(known error) bool { return errors.Is(err, known) })
+}
