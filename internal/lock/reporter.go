@@ -12,6 +12,9 @@ import (
 // (observe.go), and logs the problems that no caller gets. Most lines are rate limited, together
 // with those of the client's other locks.
 //
+// A logger may block. So only a call that has finished its work writes a line itself, to report its
+// own failure. All other lines are written in the background: see [lograte.Limiter.Post].
+//
 // Once the client is closed, it logs only the failure of a call, before that call returns. The
 // log may be gone by then: a test's log panics if it is used after the test has ended.
 type reporter struct {
@@ -20,13 +23,13 @@ type reporter struct {
 	key  string
 }
 
-func (r reporter) closed() bool { return r.cfg.group.logLimiter.Closed(r.key) }
+func (r reporter) post(write func()) { r.cfg.group.logLimiter.Post(r.key, write) }
 
-// unlimited logs a line without the rate limit.
+// unlimited logs a line in the background, without the rate limit.
 func (r reporter) unlimited(level slog.Level, message string, args ...any) {
 	ctx := context.Background()
-	if log := r.opts.currentLogger(); log.Enabled(ctx, level) && !r.closed() {
-		log.With("key", r.key).Log(ctx, level, message, args...)
+	if log := r.opts.currentLogger(); log.Enabled(ctx, level) {
+		r.post(func() { log.With("key", r.key).Log(ctx, level, message, args...) })
 	}
 }
 
@@ -42,17 +45,13 @@ func (r reporter) record(message, op string, err error) (write func()) {
 	return r.cfg.group.logLimiter.Record(kind, r.key, err)
 }
 
-// recordBackground is record for a line that may be written after all calls have returned.
+// recordBackground is record for a line that is written in the background. write does not block.
 func (r reporter) recordBackground(message, op string, err error) (write func()) {
 	line := r.record(message, op, err)
 	if line == nil {
 		return nil
 	}
-	return func() {
-		if !r.closed() {
-			line()
-		}
-	}
+	return func() { r.post(line) }
 }
 
 func writeIfDue(write func()) {

@@ -1,5 +1,6 @@
 // Package lograte rate-limits the warnings of a client's locks. An outage
 // affects thousands of locks at once, but should produce only a few log lines.
+// It also writes lines in the background, so that no lock waits for a logger.
 package lograte
 
 import (
@@ -15,12 +16,13 @@ import (
 // summaries for as long as errors continue. Its timers use real time. It is safe
 // for concurrent use.
 type Limiter struct {
-	// Closed reports whether the client of the lock on key is closed. A summary that
-	// is due then is dropped. It must be set before the first use.
+	// Closed reports whether the client of the lock on key is closed. A line from Post
+	// or a summary is then dropped. It must be set before the first use.
 	Closed func(key string) bool
 
 	mu      sync.Mutex // guards the following; not held while a line is written
 	pending map[Kind]*summary
+	backlog []line // see Post; a goroutine is writing the first
 }
 
 // A Kind identifies the log lines that are summarized together.
@@ -100,9 +102,8 @@ func (l *Limiter) scheduleFlush(k Kind) {
 		after = perKeyInterval
 	}
 	time.AfterFunc(after, func() {
-		key, write := l.flush(k)
-		if write != nil && !l.Closed(key) {
-			write()
+		if key, write := l.flush(k); write != nil {
+			l.Post(key, write)
 		}
 	})
 }

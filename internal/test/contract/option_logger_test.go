@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -188,4 +190,112 @@ func TestCanceledCallsAreNotLogged(t *testing.T) {
 			t.Errorf("unexpected log output: %s", text)
 		}
 	})
+}
+
+// A funcHandler is a slog.Handler without a mutex, which would stop the clock of a bubble.
+type funcHandler func()
+
+func (funcHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (h funcHandler) WithAttrs([]slog.Attr) slog.Handler     { return h }
+func (h funcHandler) WithGroup(string) slog.Handler          { return h }
+func (h funcHandler) Handle(context.Context, slog.Record) error {
+	h()
+	return nil
+}
+
+// blockedLogger returns a logger that counts its lines, and blocks until resume is closed.
+func blockedLogger(lines *atomic.Int64, resume <-chan struct{}) warlock.Option {
+	return warlock.WithLogger(slog.New(funcHandler(func() {
+		lines.Add(1)
+		<-resume
+	})))
+}
+
+const loadingReply = "LOADING Redis is loading the dataset in memory"
+
+func TestBlockedLoggerDoesNotDelayAWait(t *testing.T) {
+	for name, opts := range map[string][]warlock.Option{
+		"queue":    nil,
+		"attempts": {warlock.WithRetry(1000, maxPoll)},
+		"Observer": {warlock.WithObserver(observe(func(warlock.Event) { panic("in an Observer") }))},
+	} {
+		forLockers(t, name, func(t *testing.T, s *redistest.Server, newLocker locktest.NewLocker) {
+			lines, resume := new(atomic.Int64), make(chan struct{})
+			defer close(resume)
+			f := newLocker(s.Client(failFast), time.Minute, append(opts, blockedLogger(lines, resume))...)
+			s.Link.SetError(loadingReply)
+			done := goCall(deadlineIn(t, time.Second), f.LockContext)
+			mustMatch(t, locktest.WaitExactly(t, time.Second, done, "the call returns"),
+				context.DeadlineExceeded)
+			s.Link.SetError("")
+			time.Sleep(time.Second)
+			locktest.AssertOnlyFences(t, s)
+			if lines.Load() == 0 {
+				t.Error("nothing was logged")
+			}
+		})
+	}
+}
+
+func TestBlockedLoggerDoesNotDelayAWaitForReplicas(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		lines, resume := new(atomic.Int64), make(chan struct{})
+		defer close(resume)
+		s.Link.SetReplicas(0)
+		m := locktest.NewMutex(s, time.Second, warlock.WithReplicas(1), blockedLogger(lines, resume))
+		locked := locktest.Go(func() error {
+			m.Lock()
+			return nil
+		})
+		redistest.Within(t, time.Minute, func() bool { return lines.Load() > 0 }, "a line is due")
+		s.Link.SetReplicas(1)
+		succeedsBy(t, maxPoll, locked)
+		locktest.Unlock(t, m)
+	})
+}
+
+// One goroutine waits for the logger. The lines behind it are dropped if the client is closed.
+func TestLinesBehindABlockedLogger(t *testing.T) {
+	for name, newKeyed := range closableKeyeds {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				lines, resume := new(atomic.Int64), make(chan struct{})
+				k, servers, clients := newKeyed(t, s, time.Minute, blockedLogger(lines, resume))
+				for _, s := range servers {
+					s.Link.SetError(loadingReply)
+				}
+				for _, id := range numberedIDs(2) {
+					go k.Do(deadlineIn(t, time.Minute), id, noWork)
+				}
+				time.Sleep(2 * time.Minute)
+				for _, client := range clients {
+					mustMatch(t, client.Close(), nil)
+				}
+				close(resume)
+				time.Sleep(time.Minute)
+				if n := lines.Load(); n != 1 {
+					t.Errorf("the logger got %d lines, want 1", n)
+				}
+			})
+		})
+	}
+}
+
+// No caller could recover from a logger's panic in the background. It costs only that line.
+func TestLoggerThatFailsInTheBackground(t *testing.T) {
+	for _, fail := range []func(){func() { panic("in a logger") }, runtime.Goexit} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			var lines atomic.Int64
+			logger := slog.New(funcHandler(func() {
+				lines.Add(1)
+				fail()
+			}))
+			m := warlock.NewMutex(s.Client(failFast), locktest.Key, time.Minute, warlock.WithLogger(logger))
+			s.Link.SetError(loadingReply)
+			mustMatch(t, m.LockContext(deadlineIn(t, 15*time.Second)), context.DeadlineExceeded)
+			if n := lines.Load(); n != 3 { // two about the requests, and one about notifications
+				t.Errorf("the logger got %d lines, want 3", n)
+			}
+		})
+	}
 }

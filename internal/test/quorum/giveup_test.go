@@ -427,25 +427,17 @@ func TestASecondCanceledCallLeavesNoVotes(t *testing.T) {
 	})
 }
 
-// The caller handles the reply to its request, so it can recover from a panic of its logger.
-func TestLoggerPanicsInTheCall(t *testing.T) {
+// A call that waits does not call its logger, so a panic there does not affect it.
+func TestLoggerPanicsDuringACall(t *testing.T) {
 	inBubble(t, func(t *testing.T, s servers) {
 		p := s.process(failFast)
-		// A subscriber's signal causes a request in the background, which could log first.
-		for i, client := range p.clients {
-			p.clients[i] = redistest.Subscribing(client, func(channels []string) []string {
-				time.Sleep(ms)
-				return channels
-			})
-		}
 		logger := slog.New(slog.NewTextHandler(new(panicsOnce), nil))
 		m := p.mutex(warlock.WithLogger(logger))
 		warmUp(t, m)
 		p.links[0].Down()
 		p.links[1].Down()
-		got := locktest.PanicText(func() { _ = m.LockContext(t.Context()) })
-		if got != "logger panic" {
-			t.Errorf("LockContext panics with %q, want the logger's panic", got)
+		if err := m.LockContext(cancelAfter(t, time.Second)); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, want context.Canceled", err)
 		}
 		p.links[0].Up()
 		p.links[1].Up()
