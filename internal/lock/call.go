@@ -116,7 +116,7 @@ func (c caller) call(ctx context.Context, mode Mode, p policy) (h *Hold, err err
 	returned := false
 	defer func() {
 		if !returned { // a panic or runtime.Goexit must not leave w queued or holding
-			c.giveUp(w)
+			c.giveUp(w, unneeded)
 		}
 	}()
 	if c.opts.observed() {

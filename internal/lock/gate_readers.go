@@ -46,9 +46,9 @@ func (g *gate) keepOnePlaceLocked() {
 	switch {
 	case first == second:
 	case first.position == 0 && second.position != 0:
-		g.cancelLocked(first)
+		g.cancelLocked(first, unneeded)
 	default:
-		g.cancelLocked(second)
+		g.cancelLocked(second, unneeded)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 func TestUnsentRequestIsNotStale(t *testing.T) {
 	l, w := &Lock{cfg: &config{ttl: time.Second}}, &waiter{mode: Write}
 	l.state.onEnqueue(w, nil)
-	if l.cleanupChanLocked(l.abandonStaleLocked(l.state.onGiveUp(w, nil))) == nil {
+	if l.cleanupChanLocked(unneeded, l.abandonStaleLocked(l.state.onGiveUp(w, nil))) == nil {
 		t.Error("the waiter has no cleanup to wait for")
 	}
 }

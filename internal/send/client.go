@@ -50,6 +50,7 @@ type Client interface {
 	ServerOf(key string) Server
 	Unreachable(key string) error
 	HasConnection(key string) bool
+	RespondsWithin(key string, d time.Duration) bool
 	Closed(key string) bool
 	AfterAbandoned(id string, f func())
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -38,6 +39,20 @@ func (d *direct) Unreachable(key string) error {
 		return errNoTLS
 	}
 	return errNoConnection
+}
+
+// RespondsWithin reports whether the server for key seems to answer within limit: it has a
+// connection, and no flight has waited that long. It does not block.
+func (d *direct) RespondsWithin(key string, limit time.Duration) bool {
+	server := d.serverOf(key)
+	if server != nil && !d.HasConnection(key) {
+		return false
+	}
+	isLate := func(f *flight) bool { return !f.lost && time.Since(f.sent) >= limit }
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n := d.nodes[server]
+	return n == nil || !slices.ContainsFunc(n.flights, isLate)
 }
 
 // dialOnce dials server the way its client does, through any DialHook, and returns

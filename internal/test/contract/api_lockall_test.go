@@ -270,7 +270,8 @@ func TestPromiseLockAllEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// The server hangs after replying to the first attempt for all IDs.
+// The server hangs after replying to the first attempt for all IDs. The call waits for the reply to
+// its next request, and then for its rollback.
 func TestLockAllCanceledDuringAttempt(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		s.Link.InjectFaults(func(int) redistest.Fault {
@@ -280,7 +281,7 @@ func TestLockAllCanceledDuringAttempt(t *testing.T) {
 			return redistest.NoFault
 		})
 		k := locktest.NewKeyed(s, locktest.LongTTL)
-		cancelLockAll(t, s, k, 300*time.Millisecond, func() {
+		cancelLockAll(t, s, k, 700*time.Millisecond, func() {
 			s.WaitIdle()
 			s.Link.InjectFaults(nil)
 		})

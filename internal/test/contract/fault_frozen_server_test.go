@@ -129,7 +129,7 @@ func TestDeadlinesWithAnyClientOptions(t *testing.T) {
 	}
 }
 
-// Even a near deadline is honored, and so is a cancellation.
+// Even a near deadline is honored. A canceled call waits longer for its reply.
 func TestCallsEndWithTheirContext(t *testing.T) {
 	const soon = 30 * time.Millisecond
 	noTimeout := func(o *redis.Options) { o.ReadTimeout = -1 }
@@ -139,8 +139,12 @@ func TestCallsEndWithTheirContext(t *testing.T) {
 			c.onFrozenServer(t, noTimeout, newContext, soon+c.grace)
 		})
 		t.Run("cancel/"+name, func(t *testing.T) {
+			want := soon + c.grace
+			if c.grace == cleanupTimeout { // its request may take the lock
+				want = soon + maxCleanupTimeout
+			}
 			newContext := func(t *testing.T) context.Context { return canceledIn(t, soon) }
-			c.onFrozenServer(t, noTimeout, newContext, soon+c.grace)
+			c.onFrozenServer(t, noTimeout, newContext, want)
 		})
 	}
 }

@@ -279,13 +279,10 @@ func TestCanceledCallLeavesNoLock(t *testing.T) {
 				return next(ctx, c)
 			},
 		})
-		start, ctx := time.Now(), canceledIn(t, slow/10)
-		err := returnsAfter(ctx, t, slow/10+cleanupTimeout, func(ctx context.Context) error {
+		err := returnsAfter(canceledIn(t, slow/10), t, slow, func(ctx context.Context) error {
 			return k.DoAll(ctx, ids, noWork)
 		})
 		mustMatch(t, err, context.Canceled)
-		time.Sleep(time.Until(start.Add(slow)))
-		s.WaitIdle()
 		for _, id := range ids {
 			if holder := s.Get(locktest.Prefix + id); holder != "" {
 				t.Errorf("%s is held by %s", id, holder)

@@ -17,6 +17,8 @@ import (
 const (
 	unlockTimeout  = time.Second            // for Unlock, or UnlockContext once ctx ends
 	cleanupTimeout = 100 * time.Millisecond // for a failed call to leave the queue
+	// for a canceled call, if the reply to its first request is late
+	maxCleanupTimeout = 500 * time.Millisecond
 	// when a hung request is sent again, if Redis takes no time: it is overdue, and then checked
 	resentAfter = 530 * time.Millisecond
 	// delay before a release is repeated for a request that may run late

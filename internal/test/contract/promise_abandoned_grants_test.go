@@ -182,8 +182,7 @@ func TestLateRequestAfterCancel(t *testing.T) {
 		done := locktest.Go(func() error { return m.LockContext(ctx) })
 		locktest.Wait(t, stop.reached, "the request is in flight")
 		cancel()
-		const cleanup = 100 * time.Millisecond // how long a call waits to leave the queue
-		err := locktest.WaitExactly(t, cleanup, done, "LockContext returns")
+		err := locktest.WaitExactly(t, maxCleanupTimeout, done, "LockContext returns")
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("LockContext: %v", err)
 		}
@@ -331,5 +330,120 @@ func TestGrantWhileARequestIsInFlight(t *testing.T) {
 		}
 		time.Sleep(readTimeout - 100*time.Millisecond)
 		locktest.AssertOnlyFences(t, s)
+	})
+}
+
+// lockingCalls return a call that locks and unlocks. connect returns a client of a new server.
+var lockingCalls = map[string]func(connect func() *redis.Client) contextCall{
+	"Mutex": func(connect func() *redis.Client) contextCall { return doing(mutexOf(connect()).Do) },
+	"try": func(connect func() *redis.Client) contextCall {
+		return trying(mutexOf(connect()).TryDo)
+	},
+	"reader": func(connect func() *redis.Client) contextCall {
+		return doing(rwOf(connect()).RDo)
+	},
+	"Semaphore": func(connect func() *redis.Client) contextCall {
+		return doing(warlock.NewSemaphore(connect(), locktest.Key, 2, time.Minute).Do)
+	},
+	"Semaphore try": func(connect func() *redis.Client) contextCall {
+		return trying(warlock.NewSemaphore(connect(), locktest.Key, 2, time.Minute).TryDo)
+	},
+	"Acquire": func(connect func() *redis.Client) contextCall { return useAcquire(connect()).once },
+	"Acquire shared": func(connect func() *redis.Client) contextCall {
+		return useAcquire(connect(), warlock.WithShared()).once
+	},
+	"DoAll": func(connect func() *redis.Client) contextCall {
+		k := keyedOf(connect())
+		return func(ctx context.Context) error { return k.DoAll(ctx, numberedIDs(3), noWork) }
+	},
+	"quorum": func(connect func() *redis.Client) contextCall {
+		clients := []redis.UniversalClient{connect(), connect(), connect()}
+		return doing(warlock.NewQuorumMutex(
+			clients, locktest.Key, time.Minute, warlock.QuorumPersistent()).Do)
+	},
+}
+
+func doing(do func(context.Context, contextCall) error) contextCall {
+	return func(ctx context.Context) error { return do(ctx, noWork) }
+}
+
+func trying(try func(context.Context, contextCall) (bool, error)) contextCall {
+	return tryLockErr(func(ctx context.Context) (bool, error) { return try(ctx, noWork) })
+}
+
+// eachLockingCall runs test for each of lockingCalls, which has succeeded once.
+func eachLockingCall(t *testing.T, test func(*testing.T, []*redistest.Server, contextCall)) {
+	for name, newCall := range lockingCalls {
+		t.Run(name, func(t *testing.T) {
+			redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+				var servers []*redistest.Server
+				call := newCall(func() *redis.Client {
+					server := s
+					if len(servers) > 0 {
+						server = redistest.StartInBubble(t)
+					}
+					servers = append(servers, server)
+					return server.Client()
+				})
+				mustMatch(t, call(t.Context()), nil)
+				s.WaitIdle()
+				test(t, servers, call)
+			})
+		})
+	}
+}
+
+// A process often exits after a cancellation, so the call waits even for a late reply.
+func TestCanceledCallWaitsForALateReply(t *testing.T) {
+	const late = 250 * time.Millisecond
+	eachLockingCall(t, func(t *testing.T, servers []*redistest.Server, call contextCall) {
+		for _, s := range servers {
+			s.Pause()
+			time.AfterFunc(late, s.Resume)
+		}
+		mustMatch(t, returnsAfter(canceledIn(t, late/10), t, late, call), context.Canceled)
+		for _, s := range servers {
+			if len(servers) > 1 { // a quorum waits for a majority, and has a key of its own
+				s.WaitIdle()
+				s.Do("DEL", "warlock:quorum:memory")
+			}
+			locktest.AssertOnlyFences(t, s)
+		}
+	})
+}
+
+// Only a canceled call waits that long, and only until Redis is known to be in trouble.
+func TestCallsThatDoNotWaitForALateReply(t *testing.T) {
+	const soon = 30 * time.Millisecond
+	eachLockingCall(t, func(t *testing.T, servers []*redistest.Server, call contextCall) {
+		for _, s := range servers {
+			s.Pause()
+			defer s.Resume()
+		}
+		err := returnsAfter(deadlineIn(t, soon), t, soon+cleanupTimeout, call)
+		mustMatch(t, err, context.DeadlineExceeded)
+		time.Sleep(maxCleanupTimeout)
+		done := goCall(canceledIn(t, soon), call)
+		mustMatch(t, locktest.WaitWithin(t, soon+cleanupTimeout, done, "it returns"), context.Canceled)
+	})
+	eachLockingCall(t, func(t *testing.T, servers []*redistest.Server, call contextCall) {
+		for _, s := range servers {
+			s.Link.Down()
+		}
+		done := goCall(canceledIn(t, soon), call)
+		mustMatch(t, locktest.WaitWithin(t, soon+cleanupTimeout, done, "it returns"), context.Canceled)
+	})
+}
+
+func TestTimedOutCallDoesNotWaitForACanceledOne(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		const soon = 30 * time.Millisecond
+		sem := newSemaphore(s, 2)
+		mustMatch(t, sem.Do(t.Context(), noWork), nil)
+		s.Pause()
+		defer s.Resume()
+		goCall(canceledIn(t, soon/2), sem.Acquire)
+		err := returnsAfter(deadlineIn(t, soon), t, soon+cleanupTimeout, sem.Acquire)
+		mustMatch(t, err, context.DeadlineExceeded)
 	})
 }
