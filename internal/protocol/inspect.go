@@ -64,7 +64,7 @@ func InspectAll(ctx context.Context, client send.Client, locks []*Lock) ([]Statu
 		switch {
 		case r.Err == nil:
 			statuses[i], errs[i] = locks[i].parseStatus(r.Reply)
-		case send.IsUnanswered(r.Err):
+		case send.IsUnanswered(r.Err) && !send.NeedsSource(r.Err):
 			errs[i] = r.Err
 		default: // Inspect loads a missing script and annotates other errors
 			statuses[i], errs[i] = locks[i].Inspect(ctx)

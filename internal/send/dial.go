@@ -61,6 +61,28 @@ func (n *node) mayDialLocked(r *request, other access) bool {
 	return hasFailed || isRecent(n.dials.quickAt) || other != idleConn && !isRecent(n.dials.reusedAt)
 }
 
+// mayDialAloneLocked is mayDialLocked for the main pool, where a dial holds up only one request.
+// That is how the pool grows, so a few may dial at once, until one of them is slow.
+func (q *queue) mayDialAloneLocked(r *request, pipelined access) bool {
+	n := q.node
+	if n.mayDialLocked(r, pipelined) || n.direct.cannotPipeline() || n.direct.Describe().Wrapped {
+		return true
+	}
+	dialing := 0
+	for _, f := range n.flights {
+		if f.dials && !f.lost {
+			dialing++
+			if dialing == softLimit || time.Since(f.sent) > q.quickDialLocked() {
+				return false
+			}
+		}
+	}
+	return pipelined != idleConn && n.dials.pings == 0
+}
+
+// quickDialLocked returns how long a quick dial may take.
+func (q *queue) quickDialLocked() time.Duration { return quickDialTrips*q.pace.base + slowSlack }
+
 // dialAheadLocked has a PING dial for each batch that is waiting in q. The first begins with r.
 func (q *queue) dialAheadLocked(r *request) {
 	n := q.node
@@ -68,7 +90,7 @@ func (q *queue) dialAheadLocked(r *request) {
 	for n.dials.pings*size < q.lenLocked() && q.pipelineAccessLocked(r) == mustDial {
 		n.dials.pings++
 		n.connections.pings++
-		go n.dial(time.Now().Add(quickDialTrips*q.pace.base + slowSlack))
+		go n.dial(time.Now().Add(q.quickDialLocked()))
 	}
 }
 

@@ -130,7 +130,7 @@ func (q *queue) poolForLocked(r *request) (poolKind, access) {
 		return mainPool, single
 	case pipelined == idleConn || pipelined == mustDial && n.mayDialLocked(r, single):
 		return pipelinePool, pipelined
-	case pipelined == mustDial:
+	case pipelined == mustDial && (single != idleConn || q.lenLocked() > 1):
 		q.dialAheadLocked(r)
 	}
 	if single == mustDial && n.dials.pings > 0 && !n.mayDialLocked(r, pipelined) {

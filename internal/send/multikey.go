@@ -76,7 +76,8 @@ func (q *queue) packLocked(requests []*request) (all []batchItem) {
 		all = append(all, batchItem{requests: slices.Clip(requests[i : i+1])})
 	}
 	for i, item := range all {
-		if first := item.requests[0]; !first.unmerged && len(requests) > 1 {
+		first := item.requests[0]
+		if hasCompany := len(requests) > 1 || first.grouped || first.Bulk; hasCompany && !first.unmerged {
 			q.earnLocked(first.MultiKey, len(item.requests))
 		}
 		all[i].bySource = item.multiKey != nil && q.node.direct.FirstRun(item.multiKey.Hash)

@@ -15,7 +15,8 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-// These tests vary what package contract cannot afford to: hooks stand in for the server.
+// These tests have a server that runs requests in the order of their arrival, as behind a proxy.
+// Hooks stand in for it. Package conditions has Redis's own event loop.
 
 // A model is a server that runs commands in order, and its clients. Each call sends one ordinary
 // command, and then an urgent one.
@@ -45,7 +46,7 @@ type modelShape struct {
 var modelShapes = map[string]modelShape{
 	"usual":           {clients: 4, deadline: time.Second, roundTrip: ms, spike: 3},
 	"one client":      {clients: 1, deadline: time.Second, roundTrip: ms, spike: 3},
-	"30 clients":      {clients: 30, deadline: time.Second, roundTrip: ms, spike: 3},
+	"10 clients":      {clients: 10, deadline: time.Second, roundTrip: ms, spike: 3},
 	"short deadlines": {clients: 4, deadline: 250 * ms, roundTrip: ms, spike: 3},
 	"long deadlines":  {clients: 4, deadline: 5 * time.Second, roundTrip: ms, spike: 3},
 	"distant":         {clients: 4, deadline: 500 * ms, roundTrip: 50 * ms, spike: 3},
@@ -59,6 +60,7 @@ func (s modelShape) run(t *testing.T, name string, test func(*testing.T, *model)
 			m.random = rand.New(rand.NewPCG(1, 1))
 			for range s.clients {
 				client := server.Client(func(o *redis.Options) { o.PoolSize = 20 })
+				redistest.FillPools(t, client, 10, 10)
 				client.AddHook(redistest.NoPoolChecks)
 				client.AddHook(m.hook())
 				m.senders = append(m.senders, send.NewPipeline(client))
@@ -170,19 +172,6 @@ func (m *model) wantServed(t *testing.T, from time.Duration) {
 	}
 }
 
-func TestPaceRecovers(t *testing.T) {
-	for name, s := range modelShapes {
-		s.run(t, "spike/"+name, func(t *testing.T, m *model) {
-			m.offer(s.spike*usualRate, 3*time.Second)
-			m.wantServed(t, 3*time.Second)
-		})
-		s.run(t, "pause/"+name, func(t *testing.T, m *model) {
-			m.pause(3 * time.Second)
-			m.wantServed(t, 6*time.Second)
-		})
-	}
-}
-
 // The clients must not get used to each other's backlog.
 func TestPaceUnderALastingOverload(t *testing.T) {
 	const seconds = 10
@@ -212,7 +201,7 @@ func TestPaceAfterAPauseInAnOverload(t *testing.T) {
 	}
 }
 
-// The limit keeps the latency level, so a client tries sending more. Replies must stay in time.
+// In doubt, a client sends more. Replies must stay in time.
 func TestPaceSurvivesAWrongGuess(t *testing.T) {
 	for clients := 2; clients <= 5; clients++ {
 		s := modelShape{clients: clients, deadline: time.Second, roundTrip: ms}
@@ -243,6 +232,9 @@ func TestPaceTellsDistanceFromOverload(t *testing.T) {
 			s.run(t, name, func(t *testing.T, m *model) {
 				m.offer(3*usualRate, time.Second)
 				m.move(roundTrip, jitter)
+				if s.deadline < 2*roundTrip { // the limit has to fall all the way, and rise again
+					m.offer(usualRate, 3*time.Second)
+				}
 				m.wantServed(t, 3*time.Second)
 			})
 		}

@@ -41,6 +41,7 @@ func gated(t *testing.T, client *redis.Client) (*send.Pipeline, *gate) {
 	t.Helper()
 	p := send.NewPipeline(client)
 	warm(t, p)
+	redistest.FillPools(t, client, send.SoftLimit, send.MaxPipelines)
 	g := &gate{opened: make(chan struct{}), waiting: make(chan struct{}, 1000)}
 	client.AddHook(g)
 	return p, g

@@ -142,35 +142,11 @@ func (w *world) startProcess(contender Contender) *process {
 		}
 		p.releases = append(p.releases, release)
 	}
-	w.fillPools(p.client)
+	redistest.FillPools(w.t, p.client, w.Idle, w.IdlePipelines)
 	return p
 }
 
 func (w *world) newID() string { return fmt.Sprint(w.ids.Add(1)) }
-
-// fillPools opens the idle connections that the load asks for.
-func (w *world) fillPools(client *redis.Client) {
-	ctx := context.Background()
-	for range w.Idle {
-		conn := client.Conn()
-		defer conn.Close()
-		conn.Ping(ctx)
-	}
-	for tries := 0; int(client.PoolStats().PipelineStats.TotalConns) < w.IdlePipelines; tries++ {
-		if tries == 100 {
-			w.t.Fatal("the pool for pipelines does not fill")
-		}
-		var pings sync.WaitGroup
-		for range w.IdlePipelines {
-			pings.Go(func() {
-				pipe := client.Pipeline()
-				pipe.Ping(ctx)
-				_, _ = pipe.Exec(ctx) // the loop checks the outcome
-			})
-		}
-		pings.Wait()
-	}
-}
 
 // disturb begins and ends the trouble, and has p make the burst.
 func (w *world) disturb(p *process) {

@@ -57,7 +57,7 @@ func slowRows() []Row {
 	rows := []Row{
 		{Condition: healthy(), Load: Load{Deadline: 250 * ms}},
 		{Condition: healthy(), Load: Load{Way: Mutex, Deadline: second, RoundTrip: 50 * ms}},
-		{Condition: healthy(), Load: Load{Rate: 10, Burst: 500, Deadline: second, RoundTrip: 50 * ms}},
+		{Condition: healthy(), Load: Load{Rate: 10, Burst: 500, Deadline: second, Idle: 10, RoundTrip: 50 * ms}},
 		{Condition: jitter(0, 60*ms), Load: Load{Deadline: 250 * ms}},
 		{Condition: jitter(0, 200*ms), Load: Load{Deadline: second}},
 		{Condition: jitter(80*ms, 30*ms), Load: Load{Deadline: 250 * ms}},
@@ -73,7 +73,7 @@ func slowRows() []Row {
 		{Condition: neighbor(200 * ms), Load: Load{Deadline: second}},
 		{Condition: neighbor(400 * ms), Load: Load{}},
 		{Condition: neighbor(800 * ms).lasting(30 * second), Load: Load{Rate: 50}},
-		{Condition: erraticNeighbor(100 * ms), Load: Load{Deadline: 500 * ms}},
+		{Condition: erraticNeighbor(100 * ms).lasting(time.Minute), Load: Load{Deadline: 500 * ms}},
 
 		// Replies take more than half of the deadline.
 		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: NoPromise},

@@ -172,6 +172,7 @@ func TestLockAllBehindAnotherRequest(t *testing.T) {
 				time.Sleep(time.Millisecond) // a merged script skips a fence of the same instant
 			}
 			cacheScripts(t, s)
+			redistest.FillPools(t, client, 1, 1) // so that a lone request is not pipelined
 			pause := newScriptPause(client)
 			pause.armed.Store(true)
 			other := locktest.Go(func() error { return k.Do(t.Context(), locktest.ID, noWork) })

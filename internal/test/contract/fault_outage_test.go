@@ -143,10 +143,10 @@ func TestProxyBackendIsDown(t *testing.T) {
 	})
 }
 
-// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew.
-// A read-only server gets each twice, or four times if it is first merged with others.
+// An outage that new connections do not end is no flood. Each lease makes 4 attempts to renew,
+// or 5 in a Keyed, which begins early. A read-only server gets each twice, or four times if it is
+// first merged with others.
 func TestOutageIsNoFlood(t *testing.T) {
-	const attempts = 4
 	locks := 10_000
 	if !redistest.Long() {
 		locks = 500
@@ -158,7 +158,7 @@ func TestOutageIsNoFlood(t *testing.T) {
 		"frozen":    {(*redistest.Link).Freeze, 1},
 		"read-only": {(*redistest.Link).DemoteForGood, 4},
 	} {
-		for _, kind := range []string{"Mutex", "Keyed"} {
+		for kind, attempts := range map[string]int{"Mutex": 4, "Keyed": 5} {
 			t.Run(name+", "+kind, func(t *testing.T) {
 				redistest.AllowPoolWaits(t)
 				redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

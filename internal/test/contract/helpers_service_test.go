@@ -90,18 +90,16 @@ func busyAsError(locked bool, err error) error {
 	return err
 }
 
-// forServices runs test for a Keyed, with 175 calls a second. The long tests add the other ways to
-// lock, on a slower server with fewer calls. Package send varies the clients and the deadlines.
+// forServices runs test for each way to lock. It is long, and package conditions has the short
+// form, for a Keyed.
 func forServices(t *testing.T, name string, test func(*testing.T, *service)) {
+	redistest.SkipUnlessLong(t)
 	for way := range idLockers {
-		t.Run(name+"/"+way, func(t *testing.T) {
-			shape := serviceShape{way: way, clients: 4, scriptTime: 2 * time.Millisecond}
-			if way != "Keyed" {
-				redistest.SkipUnlessLong(t)
-				shape.clients, shape.scriptTime = 2, 10*time.Millisecond
-			}
-			shape.run(t, test)
-		})
+		if way != "Keyed" {
+			t.Run(name+"/"+way, func(t *testing.T) {
+				serviceShape{way: way, clients: 2, scriptTime: 10 * time.Millisecond}.run(t, test)
+			})
+		}
 	}
 }
 

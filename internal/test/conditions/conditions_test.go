@@ -1,0 +1,100 @@
+package conditions
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/test/locktest"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+func TestMain(m *testing.M) { locktest.Main(m) }
+
+// A bound is what the library must achieve in a row of the Table. It must also keep its leases,
+// heed all deadlines, and recover within 3 s.
+type bound struct {
+	row    string
+	served float64
+	median time.Duration
+	long   bool
+}
+
+func (b bound) check(t *testing.T) {
+	if b.long {
+		redistest.SkipUnlessLong(t)
+	}
+	i := slices.IndexFunc(Table, func(r Row) bool { return r.Name() == b.row })
+	if i < 0 {
+		t.Fatal("the table has no such row")
+	}
+	redistest.AllowPoolWaits(t)
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		c, _ := Run(t, s, Table[i], Warlock, 1)
+		t.Log(c)
+		if c.Served < b.served || c.Median > b.median {
+			t.Errorf("want %v%% of the calls served, with a median wait of %v", b.served, b.median)
+		}
+		if c.LostLeases > 0 || c.Overruns > 0 || c.Recovery > 3*time.Second {
+			t.Error("want no lost lease, no overrun, and recovery within 3 s")
+		}
+	})
+}
+
+func checkAll(t *testing.T, bounds ...bound) {
+	for _, b := range bounds {
+		t.Run(b.row, b.check)
+	}
+}
+
+func TestPromiseASlowRedisServesCalls(t *testing.T) {
+	checkAll(t,
+		bound{row: "others' commands take 100ms: Keyed 10/s, deadline 250ms", served: 82, median: 200 * ms},
+		bound{
+			row:    "others' commands take 100ms: Keyed 10/s, burst 500, after 3s, deadline 2s",
+			served: 95, median: 1100 * ms,
+		},
+		bound{
+			row:    "others' commands take 60ms: Do 200/s, deadline 250ms",
+			served: 85, median: 200 * ms, long: true,
+		},
+		bound{
+			row:    "a hook adds up to 200ms: Mutex 200/s, deadline 250ms",
+			served: 85, median: 200 * ms, long: true,
+		},
+		bound{row: "others' commands take 800ms: Keyed 50/s", served: 100, median: 5 * second, long: true},
+	)
+}
+
+func TestPromiseOpenConnectionsServeCallsWhileDialsHang(t *testing.T) {
+	const burst = " 10/s, burst 200, deadline 500ms, "
+	checkAll(t,
+		bound{row: "dials hang: Keyed" + burst + "20 idle", served: 100, median: 30 * ms},
+		bound{row: "logins take 1s: Try" + burst + "20 idle", served: 100, median: 30 * ms},
+		bound{row: "logins hang: Mutex" + burst + "3 idle", served: 98, median: 100 * ms},
+		bound{
+			row:    "dials hang: Mutex" + burst + "3 idle, 3 idle for pipelines",
+			served: 98, median: 30 * ms,
+		},
+	)
+}
+
+// The server has time for 48% of the calls.
+func TestPromiseAnOverloadedRedisStaysBusy(t *testing.T) {
+	const load = "Keyed 175/s, deadline 1s, 4 processes, pool 20, script 2ms"
+	checkAll(t,
+		bound{row: "3 times the calls for 3s: " + load, served: 55, median: second},
+		bound{row: "3 times the calls for 15s: " + load, served: 39, median: second, long: true},
+		bound{row: "a pause of 3s: " + load, median: second, long: true},
+	)
+}
+
+func TestRowsHaveUniqueNames(t *testing.T) {
+	seen := make(map[string]bool)
+	for _, r := range Table {
+		if seen[r.Name()] {
+			t.Errorf("two rows are named %q", r.Name())
+		}
+		seen[r.Name()] = true
+	}
+}
