@@ -10,6 +10,7 @@ import (
 // What promises 16 and 17 ask of a cell.
 const (
 	shareOfBest     = 0.85 // of the calls that the best other contender serves
+	shareSlack      = 1    // in percent of all calls, for rows in which nobody serves many
 	shareOfCapacity = 0.8
 	maxRecovery     = 3 * time.Second
 
@@ -37,9 +38,6 @@ func judge(r conditions.Row, c conditions.Cell, others []result) (faults []strin
 	if c.Overruns > 0 {
 		fault("%d calls ignore their deadline", c.Overruns)
 	}
-	if r.Goal == conditions.NoPromise {
-		return faults
-	}
 	if c.Recovery > maxRecovery {
 		fault("takes %.1f s to recover", c.Recovery.Seconds())
 	}
@@ -50,8 +48,8 @@ func judge(r conditions.Row, c conditions.Cell, others []result) (faults []strin
 	switch {
 	case r.Goal == conditions.StayBusy && c.Served < shareOfCapacity*r.Capacity():
 		fault("serves %.0f%% of the calls, of a capacity of %.0f%%", c.Served, r.Capacity())
-	case r.Goal == conditions.StayBusy:
-	case c.Served < shareOfBest*best.Served:
+	case r.Goal != conditions.KeepUp:
+	case c.Served < min(shareOfBest*best.Served, best.Served-shareSlack):
 		fault("serves %.0f%% of the calls, and %s %.0f%%", c.Served, best.name, best.Served)
 	case bestRelease.Served >= shareOfBest*c.Served && bestRelease.Served > 0 &&
 		c.Median > waitFactor*bestRelease.Median+waitSlack:

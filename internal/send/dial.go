@@ -54,6 +54,21 @@ func (n *node) accessLocked(pool poolKind, state *redis.PoolStats) access {
 	return mustDial
 }
 
+// hasItsShareLocked reports whether flights have half of the main pool's open connections, while
+// dials may hang. The program must then find one too.
+func (n *node) hasItsShareLocked(state *redis.PoolStats) bool {
+	if n.dials.pings == 0 {
+		return false
+	}
+	used := 0
+	for _, f := range n.flights {
+		if f.pool == mainPool && !f.dials && !f.lost {
+			used++
+		}
+	}
+	return used > 0 && 2*used >= int(state.TotalConns)
+}
+
 // mayDialLocked reports whether r may wait for a dial of its own. other is its access to the other
 // pool.
 func (n *node) mayDialLocked(r *request, other access) bool {

@@ -66,7 +66,7 @@ func (n *node) mainAccessLocked(r *request) access {
 		return idleConn
 	}
 	stats := n.server.PoolStats()
-	if isFull(n.server, stats) {
+	if isFull(n.server, stats) || r.Lane != renewal && n.hasItsShareLocked(stats) {
 		return noRoom
 	}
 	return n.accessLocked(mainPool, stats)

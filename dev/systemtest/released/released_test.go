@@ -11,7 +11,7 @@ import (
 )
 
 // release is the commit of the last release.
-const release = "4e76bdd5"
+const release = "436b1edd"
 
 // A decision is an intended difference from the last release.
 type decision struct {

@@ -37,7 +37,8 @@ func TestPromiseARolloutSharesLocks(t *testing.T) {
 	const withoutQuorums = "0ff5970"
 	programs := make(map[string]command)
 	versions := []string{
-		withoutQuorums, "2f313a0", "4c8d611", "783923d", "d9a6384", "db33777", release, "today",
+		withoutQuorums, "2f313a0", "4c8d611", "783923d", "d9a6384", "db33777", "4e76bdd5", release,
+		"today",
 	}
 	for _, version := range versions {
 		if version != "today" {

@@ -62,7 +62,10 @@ func TestPromiseASlowRedisServesCalls(t *testing.T) {
 			row:    "a hook adds up to 200ms: Mutex 200/s, deadline 250ms",
 			served: 85, median: 200 * ms, long: true,
 		},
-		bound{row: "others' commands take 800ms: Keyed 50/s", served: 100, median: 5 * second, long: true},
+		bound{
+			row:    "others' commands take 800ms: Keyed 50/s, TTL 30s",
+			served: 100, median: 8 * second, long: true,
+		},
 	)
 }
 

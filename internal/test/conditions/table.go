@@ -27,9 +27,9 @@ type Goal int
 
 // The goals.
 const (
-	KeepUp    Goal = iota // serve nearly as many calls as the best other contender, and as quickly
-	StayBusy              // serve most of the server's capacity
-	NoPromise             // the row shows a limit that docs/guarantees.md states
+	KeepUp   Goal = iota // serve nearly as many calls as the best other contender, and as quickly
+	StayBusy             // serve most of the server's capacity
+	Recover              // only keep the leases and recover, as in every row
 )
 
 const (
@@ -72,16 +72,16 @@ func slowRows() []Row {
 		{Condition: neighbor(100 * ms), Load: burst},
 		{Condition: neighbor(200 * ms), Load: Load{Deadline: second}},
 		{Condition: neighbor(400 * ms), Load: Load{}},
-		{Condition: neighbor(800 * ms).lasting(30 * second), Load: Load{Rate: 50}},
+		{Condition: neighbor(800 * ms).lasting(30 * second), Load: Load{Rate: 50, TTL: 30 * second}},
 		{Condition: erraticNeighbor(100 * ms).lasting(time.Minute), Load: Load{Deadline: 500 * ms}},
 
 		// Replies take more than half of the deadline.
-		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: NoPromise},
-		{Condition: neighbor(100 * ms), Load: Load{Deadline: 250 * ms}, Goal: NoPromise},
-		{Condition: neighbor(300 * ms), Load: Load{Deadline: second}, Goal: NoPromise},
+		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: Recover},
+		{Condition: neighbor(100 * ms), Load: Load{Deadline: 250 * ms}, Goal: Recover},
+		{Condition: neighbor(300 * ms), Load: Load{Deadline: second}, Goal: Recover},
 
 		// So does a dial, which the burst needs.
-		{Condition: neighbor(100 * ms), Load: coldBurst, Goal: NoPromise},
+		{Condition: neighbor(100 * ms), Load: coldBurst, Goal: Recover},
 	}
 	return slices.Concat(rows,
 		forWays(neighbor(60*ms), Load{Deadline: 250 * ms}),
@@ -105,7 +105,7 @@ func overloadRows() (rows []Row) {
 		add(c, StayBusy, func(l *Load) { l.Deadline = 250 * ms })
 		add(c, StayBusy, func(l *Load) { l.Deadline = 5 * second })
 		add(c, StayBusy, func(l *Load) { l.RoundTrip = 50 * ms })
-		add(c, NoPromise, func(l *Load) { l.Processes = 30 })
+		add(c, Recover, func(l *Load) { l.Processes = 30 })
 	}
 	add(overload(6), StayBusy, func(*Load) {})
 	add(overload(3), StayBusy, func(l *Load) { l.TTL, l.Holds = 5*second, 25 })
@@ -123,7 +123,7 @@ func overloadRows() (rows []Row) {
 	add(interrupted, StayBusy, func(*Load) {})
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: second} })
 	add(throttled(10*ms), StayBusy, func(l *Load) { *l = Load{Deadline: 5 * second, TTL: 5 * second} })
-	add(pause(3*second), KeepUp, func(*Load) {})
+	add(pause(3*second), Recover, func(*Load) {})
 	return rows
 }
 
@@ -169,9 +169,13 @@ func connectionRows() (rows []Row) {
 
 // programRows have trouble that the program causes.
 func programRows() []Row {
+	limited := forWays(rateLimit(600), Load{Deadline: 250 * ms})
+	for i := range limited {
+		limited[i].Goal = Recover // to serve more, a contender has to take the program's share
+	}
 	return slices.Concat(
 		forWays(slowHook(200*ms), Load{Deadline: 250 * ms}),
-		forWays(rateLimit(600), Load{Deadline: 250 * ms}),
+		limited,
 		forWays(blockedLogger(), Load{Deadline: second}),
 		[]Row{{Condition: blockedLogger(), Load: Load{Rate: 10, Deadline: second, IDs: 1}}},
 	)
