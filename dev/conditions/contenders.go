@@ -43,7 +43,8 @@ func newContender(ctx context.Context, name, temp string) (contender, error) {
 	if err != nil {
 		return contender{}, err
 	}
-	if out, err := exec.CommandContext(ctx, "sh", "-c", build, name, dir).CombinedOutput(); err != nil {
+	out, err := exec.CommandContext(ctx, "sh", "-c", build, name, dir).CombinedOutput()
+	if err != nil {
 		return contender{}, fmt.Errorf("building %s: %w\n%s", name, err, out)
 	}
 	return contender{name: name, program: filepath.Join(dir, "run")}, nil

@@ -11,8 +11,8 @@ import (
 // its own dial even if another connection becomes idle. So a request takes an idle connection of
 // either pool, or waits in its queue for the first one that is free. Meanwhile a PING dials.
 //
-// That may cost a round trip. So a request does its own dial if it has no connection to wait for, or
-// if a dial has just been quick. So does one that has failed, because the idle ones may be as bad.
+// That may cost a round trip. So a request does its own dial if it has no connection to wait for,
+// or if a dial has just been quick. So does one that has failed: the idle ones may be as bad.
 
 const (
 	// A dial is quick if it takes no more round trips than TCP, TLS, a login and a PING need.
@@ -109,8 +109,8 @@ func (q *queue) dialAheadLocked(r *request) {
 	}
 }
 
-// dial adds a connection to the pool for pipelines. That is quick if it ends by the given time, even
-// with an error: go-redis then lets pipelines use the main pool, or requests have to report it.
+// dial adds a connection to the pool for pipelines. That is quick if it ends by the given time,
+// even with an error: go-redis then lets pipelines use the main pool, or requests must report it.
 func (n *node) dial(quickUntil time.Time) {
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
 	defer cancel()

@@ -2,8 +2,8 @@
 // arrives or its connection ends:
 //
 //  1. A [request] waits in a [queue] of its server's [node], where giving up costs nothing.
-//  2. It leaves, alone or in a batch, when a connection is free (limits.go) and the server keeps up
-//     (pace.go). next.go decides the order.
+//  2. It leaves, alone or in a batch, when a connection is free (limits.go, dial.go) and the
+//     server keeps up (pace.go). next.go decides the order.
 //  3. A [flight] sends it, on a goroutine of its own. go-redis cannot be interrupted while it reads
 //     a reply, except by a deadline that closes the connection. So the caller only waits.
 //  4. It goes back to the queue only if its connection has ended (disconnect.go) or is known to be
@@ -13,7 +13,7 @@
 //
 //  1. Every command goes through the user's client, so that its hooks and
 //     overridden methods see it. The exceptions are WAIT on a cluster (see
-//     [direct.sendToMaster]) and the commands that test connections.
+//     [direct.sendToMaster]) and the commands that open or test connections.
 //  2. No redis.Cmder is sent twice, because a hook may have modified it.
 //  3. Send returns when its context ends, unless a [Call] has it wait for the reply.
 //  4. Each goroutine that this package starts exits when its command finishes.

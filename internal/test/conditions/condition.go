@@ -184,7 +184,8 @@ func packetLoss(percent float64) Condition {
 }
 
 func slowConnections(d time.Duration) Condition {
-	return delaying(fmt.Sprint("one connection in 4 takes ", d), func(_ *world, conn int) time.Duration {
+	name := fmt.Sprint("one connection in 4 takes ", d)
+	return delaying(name, func(_ *world, conn int) time.Duration {
 		if conn%4 == 0 {
 			return d / 2
 		}

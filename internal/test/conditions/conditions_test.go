@@ -49,7 +49,10 @@ func checkAll(t *testing.T, bounds ...bound) {
 
 func TestPromiseASlowRedisServesCalls(t *testing.T) {
 	checkAll(t,
-		bound{row: "others' commands take 100ms: Keyed 10/s, deadline 250ms", served: 82, median: 200 * ms},
+		bound{
+			row:    "others' commands take 100ms: Keyed 10/s, deadline 250ms",
+			served: 82, median: 200 * ms,
+		},
 		bound{
 			row:    "others' commands take 100ms: Keyed 10/s, burst 500, after 3s, deadline 2s",
 			served: 95, median: 1100 * ms,

@@ -1,9 +1,9 @@
 // Package conditions measures how well locks serve a program while something is going wrong.
 //
-// Each [Row] of the [Table] is a load and a condition. [Run] runs one for a [Contender], and returns
-// a [Cell]. The tests of this package hold a few rows to fixed bounds. The command in dev/conditions
-// runs them all, and compares the checkout with the last releases and with redislock. It builds this
-// package against those releases too.
+// Each [Row] of the [Table] is a load and a condition. [Run] runs one for a [Contender], and
+// returns a [Cell]. The tests of this package hold a few rows to fixed bounds. The command in
+// dev/conditions runs them all, and compares the checkout with the last releases and with
+// redislock. It builds this package against those releases too.
 package conditions
 
 import (
@@ -66,7 +66,9 @@ type process struct {
 
 // Run runs r on s, which may be a server in a bubble or a real one. seed chooses the times of the
 // calls and the condition's random delays. ok is false if the contender cannot run r.
-func Run(t *testing.T, s *redistest.Server, r Row, contender Contender, seed uint64) (_ Cell, ok bool) {
+func Run(
+	t *testing.T, s *redistest.Server, r Row, contender Contender, seed uint64,
+) (_ Cell, ok bool) {
 	w := &world{
 		Load: r.Load.withDefaults(), condition: r.Condition, t: t, server: s,
 		link: cmp.Or(s.Link, new(redistest.Link)), log: slog.New(slog.DiscardHandler),

@@ -18,7 +18,8 @@ func (r Row) Name() string { return r.Condition.name + ": " + r.Load.String() }
 // Capacity returns the percentage of the calls during the trouble that the server has time for.
 func (r Row) Capacity() float64 {
 	l := r.Load.withDefaults()
-	perSecond := float64(time.Second) / float64(2*max(l.ScriptTime, r.Condition.scriptTime)) // to lock, and to unlock
+	callTime := 2 * max(l.ScriptTime, r.Condition.scriptTime) // to lock, and to unlock
+	perSecond := float64(time.Second) / float64(callTime)
 	return min(100, 100*perSecond/float64(l.Rate*max(r.Condition.factor, 1)))
 }
 
@@ -51,13 +52,14 @@ func forWays(c Condition, l Load) (rows []Row) {
 // slowRows have a Redis, or a way to it, that is slow however little the locks send.
 func slowRows() []Row {
 	burst := Load{Rate: 10, Burst: 500, BurstAfter: 3 * second, Deadline: second}
-	coldBurst, patientBurst := burst, burst
+	coldBurst, patientBurst, distantBurst := burst, burst, burst
+	distantBurst.Idle, distantBurst.RoundTrip = 10, 50*ms
 	coldBurst.BurstAfter = 0
 	patientBurst.Deadline = 2 * second
 	rows := []Row{
 		{Condition: healthy(), Load: Load{Deadline: 250 * ms}},
 		{Condition: healthy(), Load: Load{Way: Mutex, Deadline: second, RoundTrip: 50 * ms}},
-		{Condition: healthy(), Load: Load{Rate: 10, Burst: 500, Deadline: second, Idle: 10, RoundTrip: 50 * ms}},
+		{Condition: healthy(), Load: distantBurst},
 		{Condition: jitter(0, 60*ms), Load: Load{Deadline: 250 * ms}},
 		{Condition: jitter(0, 200*ms), Load: Load{Deadline: second}},
 		{Condition: jitter(80*ms, 30*ms), Load: Load{Deadline: 250 * ms}},

@@ -124,6 +124,27 @@ func TestBurstWaitsOnceAReplyIsOverdue(t *testing.T) {
 	})
 }
 
+// Requests hang, and no new connection can show whether that is the server's fault. Another call
+// finds out.
+func TestAStallLetsOneMoreCallThrough(t *testing.T) {
+	const hanging = 10
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		s.Link.SetDelay(time.Millisecond)
+		client := s.Client()
+		client.AddHook(redistest.NoPoolChecks)
+		lock := idLockers["Mutex"]([]redis.UniversalClient{client})
+		mustMatch(t, lock(t.Context(), locktest.ID, noWork), nil)
+		redistest.FillPools(t, client, 2*hanging, 0)
+		s.Link.FailNext(hanging, redistest.Dropped)
+		for _, id := range numberedIDs(hanging) {
+			go lock(t.Context(), id, noWork)
+			s.WaitIdle()
+		}
+		time.Sleep(time.Second)
+		mustMatch(t, lock(deadlineIn(t, 3*time.Millisecond), "another", noWork), nil)
+	})
+}
+
 // withHangingRenewal runs test on a frozen link, a second after a quiet client has sent a renewal.
 func withHangingRenewal(t *testing.T, test func(*testing.T, *redistest.Link, *warlock.Keyed)) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {

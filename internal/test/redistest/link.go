@@ -211,7 +211,7 @@ func (l *Link) SetReplicas(n int) {
 	l.update(func(s *linkState) { s.fakeReplicas, s.replicas = true, n })
 }
 
-// SetReplicaLag makes the replicas of SetReplicas take lag() to acknowledge, or no time if it is nil.
+// SetReplicaLag makes the replicas of SetReplicas take lag() to acknowledge. lag may be nil.
 func (l *Link) SetReplicaLag(lag func() time.Duration) {
 	l.update(func(s *linkState) { s.replicaLag = lag })
 }

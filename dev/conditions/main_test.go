@@ -1,0 +1,62 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warlock-go/warlock/internal/test/conditions"
+)
+
+func TestMain(m *testing.M) {
+	if encoded := os.Getenv(jobVariable); encoded != "" {
+		work(encoded)
+	}
+	m.Run()
+}
+
+// 436b1edd keeps a burst waiting for dials that hang, and the checkout does not.
+func TestTableFindsARegression(t *testing.T) {
+	o := options{rows: `^dials hang: Keyed .* 500ms, 20 idle$`, seed: 1}
+	for first, wantFault := range map[string]bool{checkout: false, "436b1edd": true} {
+		var out strings.Builder
+		o.contenders = []string{first, plain}
+		err := run(t.Context(), o, &out)
+		if hasFault := strings.Contains(out.String(), "FAIL: serves"); hasFault != wantFault ||
+			hasFault != (err != nil) {
+			t.Errorf("%s: %v\n%s", first, err, &out)
+		}
+	}
+}
+
+func TestJudge(t *testing.T) {
+	const ms = time.Millisecond
+	type cell = conditions.Cell
+	others := []result{
+		{name: "quick", Cell: cell{Served: 30, Median: 10 * ms, FailedGets: 5}},
+		{name: "release", Cell: cell{Served: 90, Median: 100 * ms}},
+		{name: plain, Cell: cell{Served: 100, Median: ms, FailedGets: 50}},
+	}
+	for _, c := range []struct {
+		goal conditions.Goal
+		cell cell
+		want []string
+	}{
+		{conditions.KeepUp, cell{Served: 85, Median: 210 * ms, FailedGets: 8, Recovery: maxRecovery}, nil},
+		{conditions.KeepUp, cell{Served: 84}, []string{"serves 84% of the calls, and redislock 100%"}},
+		{conditions.KeepUp, cell{Served: 90, Median: 211 * ms}, []string{"waits 211 ms, and release 100 ms"}},
+		{conditions.StayBusy, cell{Served: 80, Median: time.Second}, nil},
+		{conditions.StayBusy, cell{Served: 79}, []string{"serves 79% of the calls, of a capacity of 100%"}},
+		{conditions.Recover, cell{}, nil},
+		{conditions.Recover, cell{LostLeases: 1, Overruns: 2, FailedGets: 9, Recovery: 3100 * ms}, []string{
+			"loses 1 leases", "2 calls ignore their deadline", "takes 3.1 s to recover",
+			"fails 9 of the program's commands, and no release over 5",
+		}},
+	} {
+		if got := judge(conditions.Row{Goal: c.goal}, c.cell, others); !slices.Equal(got, c.want) {
+			t.Errorf("%v: got %q, want %q", c.cell, got, c.want)
+		}
+	}
+}
