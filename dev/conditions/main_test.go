@@ -39,18 +39,19 @@ func TestJudge(t *testing.T) {
 		{name: "release", Cell: cell{Served: 90, Median: 100 * ms}},
 		{name: plain, Cell: cell{Served: 100, Median: ms, FailedGets: 50}},
 	}
+	const keepUp, stayBusy, recovers = conditions.KeepUp, conditions.StayBusy, conditions.Recover
 	for _, c := range []struct {
 		goal conditions.Goal
 		cell cell
 		want []string
 	}{
-		{conditions.KeepUp, cell{Served: 85, Median: 210 * ms, FailedGets: 8, Recovery: maxRecovery}, nil},
-		{conditions.KeepUp, cell{Served: 84}, []string{"serves 84% of the calls, and redislock 100%"}},
-		{conditions.KeepUp, cell{Served: 90, Median: 211 * ms}, []string{"waits 211 ms, and release 100 ms"}},
-		{conditions.StayBusy, cell{Served: 80, Median: time.Second}, nil},
-		{conditions.StayBusy, cell{Served: 79}, []string{"serves 79% of the calls, of a capacity of 100%"}},
-		{conditions.Recover, cell{}, nil},
-		{conditions.Recover, cell{LostLeases: 1, Overruns: 2, FailedGets: 9, Recovery: 3100 * ms}, []string{
+		{keepUp, cell{Served: 85, Median: 210 * ms, FailedGets: 8, Recovery: maxRecovery}, nil},
+		{keepUp, cell{Served: 84}, []string{"serves 84% of the calls, and redislock 100%"}},
+		{keepUp, cell{Served: 90, Median: 211 * ms}, []string{"waits 211 ms, and release 100 ms"}},
+		{stayBusy, cell{Served: 80, Median: time.Second}, nil},
+		{stayBusy, cell{Served: 79}, []string{"serves 79% of the calls, of a capacity of 100%"}},
+		{recovers, cell{}, nil},
+		{recovers, cell{LostLeases: 1, Overruns: 2, FailedGets: 9, Recovery: 3100 * ms}, []string{
 			"loses 1 leases", "2 calls ignore their deadline", "takes 3.1 s to recover",
 			"fails 9 of the program's commands, and no release over 5",
 		}},

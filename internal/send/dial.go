@@ -11,30 +11,34 @@ import (
 // its own dial even if another connection becomes idle. So a request takes an idle connection of
 // either pool, or waits in its queue for the first one that is free. Meanwhile a PING dials.
 //
-// That may cost a round trip. So a request does its own dial if it has no connection to wait for,
-// or if a dial has just been quick. So does one that has failed: the idle ones may be as bad.
+// That may cost a round trip, so a request does its own dial if it has no connection to wait for.
+// So does one that has failed, because the idle connections may be as bad.
 
 const (
 	// A dial is quick if it takes no more round trips than TCP, TLS, a login and a PING need.
 	quickDialTrips = 8
 
-	// dialMemory is how long a quick dial or an idle connection gives reason to expect another.
+	// dialMemory is how long a failed dial or an idle connection gives reason to expect another.
 	dialMemory = defaultOverdueAfter
+
+	// A batch waits this long for a dial, which is enough nearby, before it is sent in pieces.
+	dialHeadStart = maxBatchDelay
 )
 
 // An access is what a flight would find in a pool.
 type access int
 
 const (
-	noRoom access = iota // the limits keep it out
-	mustDial
-	idleConn
+	noRoom   access = iota // it must not start
+	mustDial               // the pool has no idle connection
+	idleConn               // it has one, or that is out of sight
 )
 
 // A dialState is what a node knows about getting a connection.
 type dialState struct {
-	pings    int       // that are dialing
-	quickAt  time.Time // when one of them was last quick
+	ahead    int       // how many PINGs are dialing
+	since    time.Time // when that count was last 0
+	failedAt time.Time // when one of them last failed quickly
 	reusedAt time.Time // when a flight last found an idle connection
 }
 
@@ -54,15 +58,15 @@ func (n *node) accessLocked(pool poolKind, state *redis.PoolStats) access {
 	return mustDial
 }
 
-// hasItsShareLocked reports whether flights have half of the main pool's open connections, while
-// dials may hang. The program must then find one too.
-func (n *node) hasItsShareLocked(state *redis.PoolStats) bool {
-	if n.dials.pings == 0 {
+// mustLeaveConnsLocked reports whether the other open connections of the main pool are left to the
+// program. While dials may hang, flights take only half of them.
+func (n *node) mustLeaveConnsLocked(state *redis.PoolStats) bool {
+	if n.dialing.ahead == 0 {
 		return false
 	}
 	used := 0
 	for _, f := range n.flights {
-		if f.pool == mainPool && !f.dials && !f.lost {
+		if f.pool == mainPool && f.found == idleConn && !f.lost {
 			used++
 		}
 	}
@@ -70,10 +74,11 @@ func (n *node) hasItsShareLocked(state *redis.PoolStats) bool {
 }
 
 // mayDialLocked reports whether r may wait for a dial of its own. other is its access to the other
-// pool.
+// pool. If dials fail quickly, go-redis lets a pipeline use the main pool, or r must report that.
 func (n *node) mayDialLocked(r *request, other access) bool {
 	hasFailed := r.disconnects > 0 || r.retries > 0 || len(r.lostFlights) > 0
-	return hasFailed || isRecent(n.dials.quickAt) || other != idleConn && !isRecent(n.dials.reusedAt)
+	hasNoOther := other != idleConn && !isRecent(n.dialing.reusedAt)
+	return hasFailed || hasNoOther || isRecent(n.dialing.failedAt)
 }
 
 // mayDialAloneLocked is mayDialLocked for the main pool, where a dial holds up only one request.
@@ -83,16 +88,16 @@ func (q *queue) mayDialAloneLocked(r *request, pipelined access) bool {
 	if n.mayDialLocked(r, pipelined) || n.direct.cannotPipeline() || n.direct.Describe().Wrapped {
 		return true
 	}
-	dialing := 0
+	dials := 0
 	for _, f := range n.flights {
-		if f.dials && !f.lost {
-			dialing++
-			if dialing == softLimit || time.Since(f.sent) > q.quickDialLocked() {
+		if f.found == mustDial && !f.lost {
+			dials++
+			if dials == softLimit || time.Since(f.sent) > q.quickDialLocked() {
 				return false
 			}
 		}
 	}
-	return pipelined != idleConn && n.dials.pings == 0
+	return pipelined != idleConn && n.dialing.ahead == 0
 }
 
 // quickDialLocked returns how long a quick dial may take.
@@ -102,27 +107,36 @@ func (q *queue) quickDialLocked() time.Duration { return quickDialTrips*q.pace.b
 func (q *queue) dialAheadLocked(r *request) {
 	n := q.node
 	size := q.batchSizeLocked(r, pipelinePool)
-	for n.dials.pings*size < q.lenLocked() && q.pipelineAccessLocked(r) == mustDial {
-		n.dials.pings++
-		n.connections.pings++
+	for n.dialing.ahead*size < q.lenLocked() && q.pipelineAccessLocked(r) == mustDial {
+		if n.dialing.ahead == 0 {
+			n.dialing.since = time.Now()
+		}
+		n.dialing.ahead++
 		go n.dial(time.Now().Add(q.quickDialLocked()))
 	}
 }
 
-// dial adds a connection to the pool for pipelines. That is quick if it ends by the given time,
-// even with an error: go-redis then lets pipelines use the main pool, or requests must report it.
+// awaitsDialAheadLocked reports whether r stays queued while PINGs dial, although it has the given
+// access to the main pool.
+func (n *node) awaitsDialAheadLocked(r *request, single access) bool {
+	return n.dialing.ahead > 0 && (time.Since(n.dialing.since) < dialHeadStart ||
+		single == mustDial && !n.mayDialLocked(r, noRoom))
+}
+
+// dial adds a connection to the pool for pipelines. It is quick if it ends by the given time.
 func (n *node) dial(quickUntil time.Time) {
+	defer time.AfterFunc(dialHeadStart, n.advance).Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
 	defer cancel()
 	Finally(func() error {
 		return ping(ctx, n.server, pipelinePool, func(*redis.Options) {})
 	}, func(error) {
+		_, pool := pools(n.server) // the error does not tell, because the PING may have spilled
 		n.direct.mu.Lock()
 		defer n.direct.mu.Unlock()
-		n.dials.pings--
-		n.connections.pings--
-		if time.Now().Before(quickUntil) {
-			n.dials.quickAt = time.Now()
+		n.dialing.ahead--
+		if pool.IdleConns == 0 && time.Now().Before(quickUntil) {
+			n.dialing.failedAt = time.Now()
 		}
 		n.advanceLocked()
 	})

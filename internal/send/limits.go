@@ -32,7 +32,7 @@ type connections struct {
 
 	singles, pipelines int
 	lost               int // how many of those are lost
-	pings              int // that sweep or dial, in the pool for pipelines
+	pings              int // of a sweep, in the pool for pipelines
 }
 
 func connectionsOf(server *redis.Client) connections {
@@ -66,7 +66,7 @@ func (n *node) mainAccessLocked(r *request) access {
 		return idleConn
 	}
 	stats := n.server.PoolStats()
-	if isFull(n.server, stats) || r.Lane != renewal && n.hasItsShareLocked(stats) {
+	if isFull(n.server, stats) || r.Lane != renewal && n.mustLeaveConnsLocked(stats) {
 		return noRoom
 	}
 	return n.accessLocked(mainPool, stats)
@@ -75,21 +75,26 @@ func (n *node) mainAccessLocked(r *request) access {
 // pipelineAccessLocked returns what a pipeline of q that begins with r would find.
 func (q *queue) pipelineAccessLocked(r *request) access {
 	n := q.node
-	switch c := &n.connections; {
-	case q.pipelines+n.dials.pings >= q.pipelineLimitLocked(r):
+	c := &n.connections
+	room := q.pipelineLimitLocked(r) - q.pipelines
+	switch {
+	case room <= 0:
 		return noRoom
-	case n.server == nil && c.pipelines < c.pipelineSize:
+	case c.pipelines+c.pings+n.dialing.ahead >= c.pipelineSize: // it spills into the main pool
+		// Lost flights never end if the client has no ReadTimeout, so a queue may always have one more.
+		if n.mainAccessLocked(r) == noRoom && (q.flights > 0 || isExhausted(n.server)) {
+			return noRoom
+		}
 		return idleConn
-	case c.pipelines+c.pings < c.pipelineSize:
-		_, stats := pools(n.server)
-		return n.accessLocked(pipelinePool, stats)
-	}
-	// It spills. Lost flights never end if the client has no ReadTimeout, so a queue may always have
-	// one more.
-	if n.mainAccessLocked(r) != noRoom || q.flights == 0 && !isExhausted(n.server) {
+	case n.server == nil:
 		return idleConn
 	}
-	return noRoom
+	_, stats := pools(n.server)
+	found := n.accessLocked(pipelinePool, stats)
+	if found == mustDial && room <= n.dialing.ahead {
+		return noRoom
+	}
+	return found
 }
 
 // pipelineLimitLocked returns how many pipelines q may have once one with r has started. A burst
@@ -118,10 +123,9 @@ func (q *queue) poolForLocked(r *request) (poolKind, access) {
 	switch c := &n.connections; {
 	case r.ReplicaWait != nil:
 		return pipelinePool, q.pipelineAccessLocked(r)
-	case !n.direct.cannotPipeline():
-	case c.singles-c.lost < c.mainSize+urgentConns: // so it competes with the program
-		return mainPool, idleConn
-	default:
+	case n.direct.cannotPipeline() && c.singles-c.lost < c.mainSize+urgentConns:
+		return mainPool, idleConn // so it competes with the program
+	case n.direct.cannotPipeline():
 		return mainPool, noRoom
 	}
 	single, pipelined := n.mainAccessLocked(r), q.pipelineAccessLocked(r)
@@ -130,10 +134,12 @@ func (q *queue) poolForLocked(r *request) (poolKind, access) {
 		return mainPool, single
 	case pipelined == idleConn || pipelined == mustDial && n.mayDialLocked(r, single):
 		return pipelinePool, pipelined
-	case pipelined == mustDial && (single != idleConn || q.lenLocked() > 1):
+	case pipelined == mustDial && single == idleConn && q.lenLocked() == 1 && !isHalfBusy(n.server):
+		return mainPool, single
+	case pipelined == mustDial:
 		q.dialAheadLocked(r)
 	}
-	if single == mustDial && n.dials.pings > 0 && !n.mayDialLocked(r, pipelined) {
+	if n.awaitsDialAheadLocked(r, single) {
 		return mainPool, noRoom
 	}
 	return mainPool, single

@@ -43,7 +43,8 @@ func (q *queue) earnLocked(m *MultiKey, n int) {
 }
 
 // hasCreditLocked reports whether r's MultiKey may be used. While replies are slow, a second round
-// trip fails many callers, so the credit must then cover all that are waiting.
+// trip fails many callers, so the credit must then cover all that are waiting. Taking a batch only
+// lowers that need, so one that was taken to be merged still is.
 func (q *queue) hasCreditLocked(r *request) bool {
 	needed := 0
 	if q.pace.isSlow() && !r.isUrgent() {

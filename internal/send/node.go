@@ -16,7 +16,7 @@ type node struct {
 	lastUse time.Time
 
 	connections connections
-	dials       dialState
+	dialing     dialState
 	check       poolCheck
 	disconnects disconnects
 
@@ -70,6 +70,12 @@ func (n *node) advanceLocked() {
 		close(n.tick)
 		n.timer, n.tick = nil, nil
 	}
+}
+
+func (n *node) advance() {
+	n.direct.mu.Lock()
+	defer n.direct.mu.Unlock()
+	n.advanceLocked()
 }
 
 // onTick looks for overdue flights, and for connections that the program has given back.

@@ -6,17 +6,21 @@ import (
 	"io"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// A Limiter or a hook may refuse a command, with an error of its own. Repeating that command, or
-// releasing its ID, would only keep a rate limit reached.
+// A Limiter or a hook may refuse a command, with an error of its own. Releasing its ID would only
+// keep a rate limit reached.
 //
-// But a hook may also return its own error for a command that it has passed on, and taking that
-// for a refusal would leave a lock held for a TTL. So a command counts as refused only if nobody
-// has asked the server's pools for a connection during the call, and none was discarded. If the
-// program has happened to do so, the command stays unanswered, which only costs requests.
+// But a hook may also return its own error for a command that it has passed on, or is about to, and
+// taking that for a refusal would leave a lock held for a TTL. So a command counts as refused only
+// if the call was brief, nobody has asked the server's pools for a connection meanwhile, and none
+// was discarded. Otherwise it stays unanswered, which only costs requests.
+
+// maxRefusalTime is less than the timeout of any hook that gives up on a command.
+const maxRefusalTime = 10 * time.Millisecond
 
 // A refusedError is the error with which a Limiter or a hook has kept a command from being sent.
 type refusedError struct{ error }
@@ -33,6 +37,14 @@ func IsRefused(err error) bool {
 type poolUse struct {
 	server                    *redis.Client // nil if it is unknown
 	taken, awaited, discarded uint32        // counts of connections
+	at                        time.Time
+}
+
+// showsRefusal reports whether a call that has failed between before and u has sent nothing.
+func (u poolUse) showsRefusal(before poolUse) bool {
+	isBrief := u.at.Sub(before.at) < maxRefusalTime
+	before.at = u.at
+	return u.server != nil && u == before && isBrief
 }
 
 // poolUseOf returns the poolUse of key's server. It does not block.
@@ -41,7 +53,7 @@ func (d *direct) poolUseOf(key string) poolUse {
 	if server == nil || !d.mayRefuse(server) {
 		return poolUse{}
 	}
-	use := poolUse{server: server}
+	use := poolUse{server: server, at: time.Now()}
 	single := server.PoolStats()
 	for _, pool := range [...]*redis.PoolStats{single, (*redis.PoolStats)(single.PipelineStats)} {
 		if pool != nil {
@@ -69,7 +81,7 @@ func (d *direct) markRefused(key string, before poolUse, cmds []redis.Cmder, res
 		}
 	}
 	d.hadOwnError.Store(true)
-	if before.server == nil || d.poolUseOf(key) != before {
+	if !d.poolUseOf(key).showsRefusal(before) {
 		return
 	}
 	for i, r := range results {

@@ -93,11 +93,10 @@ func (f *flight) mayRetry(r *request, retries int16, err error) bool {
 }
 
 // isWorthRetrying reports whether a command that has failed with err may succeed on another
-// connection. A dial is not retried, because go-redis has already tried for 0.4 s. Nor is a
-// refusal, which has nothing to do with the connection.
+// connection. A dial is not retried, because go-redis has already tried for 0.4 s.
 func isWorthRetrying(err error) bool {
 	isPermanent := errors.Is(err, redis.ErrClosed) || IsWrongKeys(err)
-	return isSilence(err) && !isDialError(err) && !IsRefused(err) && !isPermanent ||
+	return isSilence(err) && !isDialError(err) && !isPermanent ||
 		ReplyContains(err, "READONLY") && !IsStillReadOnly(err)
 }
 

@@ -448,6 +448,9 @@ var refusedKeyeds = map[string]func(t *testing.T, s *redistest.Server, r *refuse
 	},
 }
 
+// A try is repeated up to the client's MaxRetries, so that a brief refusal does not fail it.
+const attemptsOfATry = 4
+
 // A refused request has not left the process. Releases for it would keep a rate limit reached.
 func TestRefusedRequestIsNotReleased(t *testing.T) {
 	for client, newKeyed := range refusedKeyeds {
@@ -470,8 +473,8 @@ func TestRefusedRequestIsNotReleased(t *testing.T) {
 					r.open.Store(true)
 					mustMatch(t, call(deadlineIn(t, time.Second), k), warlock.ErrUnavailable)
 					time.Sleep(time.Second) // a waiter's subscriber may connect once more
-					if n := r.refused.Swap(0); name == "try" && client != "quorum" && n != 1 {
-						t.Errorf("the try made %d requests, want 1", n)
+					if n := r.refused.Swap(0); name == "try" && client != "quorum" && n != attemptsOfATry {
+						t.Errorf("the try made %d requests, want %d", n, attemptsOfATry)
 					}
 					time.Sleep(time.Minute)
 					if n := r.refused.Load(); n != 0 {
@@ -496,8 +499,8 @@ func TestRefusalByAHookAddedLater(t *testing.T) {
 			mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
 			time.Sleep(3 * time.Minute)
 		}
-		if n := r.refused.Load(); n != 1 {
-			t.Errorf("the second try caused %d requests, want 1", n)
+		if n := r.refused.Load(); n != attemptsOfATry {
+			t.Errorf("the second try caused %d requests, want %d", n, attemptsOfATry)
 		}
 	})
 }
@@ -536,28 +539,35 @@ func TestRequestBehindAHooksErrorIsReleased(t *testing.T) {
 	}
 }
 
-// A circuit breaker with a timeout of its own returns while the command is still on its way.
+// A circuit breaker with a timeout of its own returns while the command is on its way, or before
+// that has its connection.
 func TestRequestThatAHookGivesUpOnIsReleased(t *testing.T) {
-	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client(failFast)
-		var armed atomic.Bool
-		client.AddHook(redistest.Hook{
-			Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-				if !armed.Swap(false) {
-					return next(ctx, cmd)
-				}
-				go next(context.WithoutCancel(ctx), cmd.Clone())
-				time.Sleep(time.Millisecond)
-				return errors.New("too slow")
-			},
+	const ms = time.Millisecond
+	for _, c := range []struct{ sendsAfter, timeout time.Duration }{{0, ms}, {50 * ms, 20 * ms}} {
+		redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+			client := s.Client(failFast)
+			var armed atomic.Bool
+			client.AddHook(redistest.Hook{
+				Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+					if !armed.Swap(false) {
+						return next(ctx, cmd)
+					}
+					go func(clone redis.Cmder) {
+						time.Sleep(c.sendsAfter)
+						next(context.WithoutCancel(ctx), clone)
+					}(cmd.Clone())
+					time.Sleep(c.timeout)
+					return errors.New("too slow")
+				},
+			})
+			m := mutexOf(client)
+			locktest.LockOnce(t, m)
+			armed.Store(true)
+			s.Link.SetDelay(farTrip / 2)
+			mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
+			time.Sleep(2 * repeatReleaseDelay)
+			s.Link.SetDelay(0)
+			locktest.AssertOnlyFences(t, s)
 		})
-		m := mutexOf(client)
-		locktest.LockOnce(t, m)
-		armed.Store(true)
-		s.Link.SetDelay(farTrip / 2)
-		mustMatch(t, tryLockErr(m.TryLockContext)(t.Context()), warlock.ErrUnavailable)
-		time.Sleep(2 * repeatReleaseDelay)
-		s.Link.SetDelay(0)
-		locktest.AssertOnlyFences(t, s)
-	})
+	}
 }

@@ -245,6 +245,7 @@ func TestLeasesOnAReadOnlyServer(t *testing.T) {
 	const firstAttempt, attemptInterval = ttl / 3, ttl / 6
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
 		client := s.Client(locktest.NoRetries, func(o *redis.Options) { o.PoolSize = 2 * leases })
+		redistest.FillPools(t, client, leases, 0) // or the renewals would share a pipeline
 		for i := range leases {
 			m := warlock.NewMutex(client, fmt.Sprint(locktest.Prefix, i), ttl, silently)
 			locktest.Lock(t, m)
