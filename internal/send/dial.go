@@ -38,7 +38,7 @@ const (
 type dialState struct {
 	ahead    int       // how many PINGs are dialing
 	since    time.Time // when that count was last 0
-	failedAt time.Time // when one of them last failed quickly
+	failedAt time.Time // when one of them last ended quickly, and left no idle connection
 	reusedAt time.Time // when a flight last found an idle connection
 }
 
@@ -77,7 +77,8 @@ func (n *node) mustLeaveConnsLocked(state *redis.PoolStats) bool {
 // pool. If dials fail quickly, go-redis lets a pipeline use the main pool, or r must report that.
 func (n *node) mayDialLocked(r *request, other access) bool {
 	hasFailed := r.disconnects > 0 || r.retries > 0 || len(r.lostFlights) > 0
-	hasNoOther := other != idleConn && !isRecent(n.dialing.reusedAt)
+	cannotWait := r.Lane == renewal && r.overdueAfter() < dialMemory // its lease is that short
+	hasNoOther := other != idleConn && (cannotWait || !isRecent(n.dialing.reusedAt))
 	return hasFailed || hasNoOther || isRecent(n.dialing.failedAt)
 }
 
@@ -135,7 +136,7 @@ func (n *node) dial(quickUntil time.Time) {
 		n.direct.mu.Lock()
 		defer n.direct.mu.Unlock()
 		n.dialing.ahead--
-		if pool.IdleConns == 0 && time.Now().Before(quickUntil) {
+		if n.accessLocked(pipelinePool, pool) == mustDial && time.Now().Before(quickUntil) {
 			n.dialing.failedAt = time.Now()
 		}
 		n.advanceLocked()
