@@ -320,3 +320,45 @@ func TestPaceRemembersDistanceAfterAPause(t *testing.T) {
 		}
 	})
 }
+
+// wantBurstServed requires that 100 calls at once are served.
+func (m *model) wantBurstServed(t *testing.T) {
+	t.Helper()
+	const calls = 100
+	var served atomic.Int64
+	for range calls {
+		ctx := m.newCall(context.Background())
+		m.calls.Go(func() {
+			if m.call(ctx, m.senders[0]) {
+				served.Add(1)
+			}
+		})
+	}
+	m.calls.Wait()
+	if served.Load() != calls {
+		t.Errorf("%d of %d calls were served", served.Load(), calls)
+	}
+}
+
+// Its few requests cannot be why the server is slow, and there is no time for a second round trip.
+func TestPaceDoesNotLimitAQuietClient(t *testing.T) {
+	s := modelShape{clients: 1, deadline: 250 * ms, roundTrip: ms}
+	s.run(t, "150ms", func(t *testing.T, m *model) {
+		m.move(150*ms, 0)
+		m.offer(5, 5*time.Second)()
+		m.wantBurstServed(t)
+	})
+}
+
+// No reply shows that the trouble has ended, because the client has nothing to send.
+func TestPaceForgetsAnOldLimit(t *testing.T) {
+	s := modelShape{clients: 1, deadline: 5 * time.Second, roundTrip: 40 * ms}
+	s.run(t, "40ms", func(t *testing.T, m *model) {
+		m.move(500*ms, 0)
+		m.offer(usualRate, 3*time.Second)()
+		m.move(40*ms, 0)
+		time.Sleep(3 * time.Second)
+		m.deadline = 70 * ms
+		m.wantBurstServed(t)
+	})
+}
