@@ -65,7 +65,7 @@ func work(encoded string) {
 			t.Fatal(err)
 		}
 		if j.RealTime {
-			j.run(t, redistest.Start(t))
+			j.run(t, redistest.Start(t, "--enable-debug-command", "local")) // for a neighbor
 		} else {
 			redistest.InBubble(t, j.run)
 		}

@@ -64,13 +64,6 @@ func erraticNeighbor(d time.Duration) Condition {
 	return neighborWith(fmt.Sprint("others' commands erratically take ", d), d, exponential)
 }
 
-// busyScript keeps a real server busy for ARGV[1] microseconds.
-const busyScript = `
-local function now() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end
-local stop = now() + ARGV[1]
-while now() < stop do end
-return 1`
-
 func neighborWith(name string, d time.Duration, factor func(*rand.Rand) float64) Condition {
 	return Condition{name: name, last: func(w *world) {
 		if redistest.InVirtualTime() {
@@ -80,8 +73,8 @@ func neighborWith(name string, d time.Duration, factor func(*rand.Rand) float64)
 			return
 		}
 		for w.isTroubled() {
-			busy := w.draw(d, factor).Microseconds()
-			if err := w.server.Admin.Eval(context.Background(), busyScript, nil, busy).Err(); err != nil {
+			busy := w.draw(d, factor).Seconds()
+			if err := w.server.Admin.Do(context.Background(), "debug", "sleep", busy).Err(); err != nil {
 				w.t.Error(err)
 				return
 			}
