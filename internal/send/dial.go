@@ -19,10 +19,14 @@ const (
 	quickDialTrips = 8
 
 	// dialMemory is how long a failed dial or an idle connection gives reason to expect another.
+	// A slow server keeps connections for longer, and dials take longer too, so its latency is added.
 	dialMemory = defaultOverdueAfter
 
 	// A batch waits this long for a dial, which is enough nearby, before it is sent in pieces.
 	dialHeadStart = maxBatchDelay
+
+	// claimTime is enough for a flight that has just started to take its idle connection.
+	claimTime = time.Millisecond
 )
 
 // An access is what a flight would find in a pool.
@@ -41,8 +45,6 @@ type dialState struct {
 	failedAt time.Time // when one of them last ended quickly, and left no idle connection
 	reusedAt time.Time // when a flight last found an idle connection
 }
-
-func isRecent(t time.Time) bool { return time.Since(t).Abs() < dialMemory }
 
 // accessLocked returns what a flight would find in pool, which has room and the given state.
 func (n *node) accessLocked(pool poolKind, state *redis.PoolStats) access {
@@ -75,18 +77,20 @@ func (n *node) mustLeaveConnsLocked(state *redis.PoolStats) bool {
 
 // mayDialLocked reports whether r may wait for a dial of its own. other is its access to the other
 // pool. If dials fail quickly, go-redis lets a pipeline use the main pool, or r must report that.
-func (n *node) mayDialLocked(r *request, other access) bool {
+func (q *queue) mayDialLocked(r *request, other access) bool {
+	d := &q.node.dialing
 	hasFailed := r.disconnects > 0 || r.retries > 0 || len(r.lostFlights) > 0
 	cannotWait := r.Lane == renewal && r.overdueAfter() < dialMemory // its lease is that short
-	hasNoOther := other != idleConn && (cannotWait || !isRecent(n.dialing.reusedAt))
-	return hasFailed || hasNoOther || isRecent(n.dialing.failedAt)
+	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+2*q.pace.latency()
+	hasNoOther := other != idleConn && (cannotWait || !expectsConn)
+	return hasFailed || hasNoOther || time.Since(d.failedAt).Abs() < dialMemory
 }
 
 // mayDialAloneLocked is mayDialLocked for the main pool, where a dial holds up only one request.
 // That is how the pool grows, so a few may dial at once, until one of them is slow.
 func (q *queue) mayDialAloneLocked(r *request, pipelined access) bool {
 	n := q.node
-	if n.mayDialLocked(r, pipelined) || n.direct.cannotPipeline() || n.direct.Describe().Wrapped {
+	if q.mayDialLocked(r, pipelined) || n.direct.cannotPipeline() || n.direct.Describe().Wrapped {
 		return true
 	}
 	dials := 0
@@ -119,14 +123,18 @@ func (q *queue) dialAheadLocked(r *request) {
 
 // awaitsDialAheadLocked reports whether r stays queued while PINGs dial, although it has the given
 // access to the main pool.
-func (n *node) awaitsDialAheadLocked(r *request, single access) bool {
-	return n.dialing.ahead > 0 && (time.Since(n.dialing.since) < dialHeadStart ||
-		single == mustDial && !n.mayDialLocked(r, noRoom))
+func (q *queue) awaitsDialAheadLocked(r *request, single access) bool {
+	d := &q.node.dialing
+	return d.ahead > 0 &&
+		(time.Since(d.since) < dialHeadStart || single == mustDial && !q.mayDialLocked(r, noRoom))
 }
 
 // dial adds a connection to the pool for pipelines. It is quick if it ends by the given time.
 func (n *node) dial(quickUntil time.Time) {
 	defer time.AfterFunc(dialHeadStart, n.advance).Stop()
+	if _, pool := pools(n.server); pool.IdleConns > 0 { // a flight counts on that one
+		time.Sleep(claimTime)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
 	defer cancel()
 	Finally(func() error {

@@ -132,14 +132,17 @@ func (q *queue) poolForLocked(r *request) (poolKind, access) {
 	switch {
 	case r.alone && single != noRoom:
 		return mainPool, single
-	case pipelined == idleConn || pipelined == mustDial && n.mayDialLocked(r, single):
+	case pipelined == idleConn || pipelined == mustDial && q.mayDialLocked(r, single):
 		return pipelinePool, pipelined
 	case pipelined == mustDial && single == idleConn && q.lenLocked() == 1 && !isHalfBusy(n.server):
+		if r.Lane != renewal { // calls overlap, so a burst may follow
+			q.dialAheadLocked(r)
+		}
 		return mainPool, single
 	case pipelined == mustDial:
 		q.dialAheadLocked(r)
 	}
-	if n.awaitsDialAheadLocked(r, single) {
+	if q.awaitsDialAheadLocked(r, single) {
 		return mainPool, noRoom
 	}
 	return mainPool, single

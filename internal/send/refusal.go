@@ -89,7 +89,7 @@ func (d *direct) markRefused(key string, before poolUse, cmds []redis.Cmder, res
 	}
 }
 
-// knownErrors have a meaning of their own, whoever returns them.
+// knownErrors keep their meaning even if a Limiter or a hook returns them.
 var knownErrors = []error{
 	io.EOF, io.ErrUnexpectedEOF, context.Canceled, errHidden,
 	redis.ErrClosed, redis.ErrPoolTimeout, redis.ErrPoolExhausted,

@@ -52,14 +52,19 @@ func forWays(c Condition, l Load) (rows []Row) {
 // slowRows have a Redis, or a way to it, that is slow however little the locks send.
 func slowRows() []Row {
 	burst := Load{Rate: 10, Burst: 500, BurstAfter: 3 * second, Deadline: second}
-	coldBurst, patientBurst, distantBurst := burst, burst, burst
-	distantBurst.Idle, distantBurst.RoundTrip = 10, 50*ms
+	coldBurst, patientBurst := burst, burst
 	coldBurst.BurstAfter = 0
 	patientBurst.Deadline = 2 * second
+
+	// So few calls come first that no contender's pool for pipelines is warm by chance.
+	coldDistantBurst := Load{Rate: 1, Burst: 500, Deadline: second, Idle: 10, RoundTrip: 50 * ms}
+	warmDistantBurst := coldDistantBurst
+	warmDistantBurst.IdlePipelines = 5
 	rows := []Row{
 		{Condition: healthy(), Load: Load{Deadline: 250 * ms}},
 		{Condition: healthy(), Load: Load{Way: Mutex, Deadline: second, RoundTrip: 50 * ms}},
-		{Condition: healthy(), Load: distantBurst},
+		{Condition: healthy(), Load: coldDistantBurst},
+		{Condition: healthy(), Load: warmDistantBurst},
 		{Condition: jitter(0, 60*ms), Load: Load{Deadline: 250 * ms}},
 		{Condition: jitter(0, 200*ms), Load: Load{Deadline: second}},
 		{Condition: jitter(80*ms, 30*ms), Load: Load{Deadline: 250 * ms}},
@@ -148,7 +153,8 @@ func dialRows() (rows []Row) {
 			}
 		}
 	}
-	return rows
+	large := Load{Rate: 10, Burst: 500, Deadline: second, IdlePipelines: 1, RoundTrip: 20 * ms}
+	return append(rows, Row{Condition: hangingDials(), Load: large})
 }
 
 // connectionRows have pooled connections that stop working.

@@ -35,7 +35,7 @@ type aclSetup struct {
 }
 
 // aclOptional lists commands whose denial a single-server lock tolerates silently.
-var aclOptional = []string{"pubsub|numsub", "cluster|info"}
+var aclOptional = []string{"pubsub|numsub", "ping", "cluster|info"}
 
 var aclSetups = []aclSetup{{
 	name: "server", rows: []string{locktest.ACLList, locktest.ACLReplicas},
@@ -108,7 +108,7 @@ func TestErrorListsTheDocumentedCommands(t *testing.T) {
 		m := warlock.NewMutex(s.Client(asACLUser), locktest.Key, locktest.LongTTL)
 		_, err := m.TryLockContext(t.Context())
 		_, listed, _ := strings.Cut(fmt.Sprint(err), "locks need ")
-		want := []string{"publish", "subscribe", "pubsub|numsub", "select", "client|setname"}
+		want := []string{"publish", "subscribe", "pubsub|numsub", "ping", "select", "client|setname"}
 		for _, command := range regexp.MustCompile(`[A-Z]+`).FindAllString(listed, -1) {
 			want = append(want, strings.ToLower(command))
 		}

@@ -412,7 +412,7 @@ func TestCanceledCallWaitsForALateReply(t *testing.T) {
 	})
 }
 
-// Only a canceled call waits that long, and only until Redis is known to be in trouble.
+// Only a canceled call waits that long, and only until Redis is known to be failing.
 func TestCallsThatDoNotWaitForALateReply(t *testing.T) {
 	const soon = 30 * time.Millisecond
 	eachLockingCall(t, func(t *testing.T, servers []*redistest.Server, call contextCall) {
