@@ -153,8 +153,7 @@ func dialRows() (rows []Row) {
 			}
 		}
 	}
-	large := Load{Rate: 10, Burst: 500, Deadline: second, IdlePipelines: 1, RoundTrip: 20 * ms}
-	return append(rows, Row{Condition: hangingDials(), Load: large})
+	return rows
 }
 
 // connectionRows have pooled connections that stop working.

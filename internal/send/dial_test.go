@@ -1,0 +1,89 @@
+package send_test
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/send"
+	"github.com/warlock-go/warlock/internal/test/redistest"
+)
+
+// sendWithin sends a command, and requires its reply within d.
+func sendWithin(ctx context.Context, t *testing.T, sender send.Sender, d time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	if err := sender.Send(ctx, send.Echo("lock")).Err; err != nil {
+		t.Errorf("no reply within %v: %v", d, err)
+	}
+}
+
+// sendBatch sends n commands together, and requires their replies within d.
+func sendBatch(t *testing.T, sender send.Sender, n int, d time.Duration) {
+	ctx, leave := send.NewBatchGroup(t.Context(), n)
+	var calls sync.WaitGroup
+	for range n {
+		calls.Go(func() {
+			defer leave()
+			sendWithin(ctx, t, sender, d)
+		})
+	}
+	calls.Wait()
+}
+
+// The first batch counts on the only idle connection, but is slower to take it than the PING that
+// dials for the second. That dial hangs.
+func TestPingLeavesABatchItsConnection(t *testing.T) {
+	const commands = 1100 // more than one batch
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		var hang atomic.Bool
+		client := s.Client(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if hang.Load() {
+					<-t.Context().Done()
+				}
+				return s.Dial(ctx, network, addr)
+			}
+		})
+		client.AddHook(redistest.Hook{
+			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+				time.Sleep(time.Duration(len(cmds)))
+				return next(ctx, cmds)
+			},
+		})
+		sender := send.NewPipeline(client)
+		sendBatch(t, sender, 2, time.Second) // opens a connection in each pool
+		s.Link.SetDelay(ms)
+		hang.Store(true)
+		sendBatch(t, sender, commands, 50*ms)
+	})
+}
+
+// Both open connections are busy. One of them is free again long before a dial would end.
+func TestRequestWaitsForABusyConnectionOfASlowServer(t *testing.T) {
+	const roundTrip = time.Second
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client(func(o *redis.Options) { o.PoolSize = 2 }) // requests may use one
+		client.AddHook(redistest.NoPoolChecks)
+		redistest.FillPools(t, client, 1, 1)
+		s.Link.SetDelay(roundTrip / 2)
+		s.Link.SetDialRoundTrips(redistest.TLSRoundTrips)
+		sender := send.NewPipeline(client)
+		for range 3 {
+			sendBatch(t, sender, 2, time.Minute)
+		}
+		var calls sync.WaitGroup
+		for _, delay := range []time.Duration{0, ms, roundTrip * 9 / 10} {
+			calls.Go(func() {
+				time.Sleep(delay)
+				sendWithin(t.Context(), t, sender, 2*roundTrip)
+			})
+		}
+		calls.Wait()
+	})
+}
