@@ -19,14 +19,14 @@ const (
 	quickDialTrips = 8
 
 	// dialMemory is how long a failed dial or an idle connection gives reason to expect another.
-	// A slow server keeps connections for longer, and dials take longer too, so its latency is added.
 	dialMemory = defaultOverdueAfter
 
 	// A batch waits this long for a dial, which is enough nearby, before it is sent in pieces.
 	dialHeadStart = maxBatchDelay
 
-	// claimTime is enough for a flight that has just started to take its idle connection.
-	claimTime = time.Millisecond
+	// Unless it opens the first connection, a PING starts this late. So it does not take the one that
+	// a new flight counts on, and does not outlive the calls in a synctest bubble without delays.
+	pingDelay = time.Millisecond
 )
 
 // An access is what a flight would find in a pool.
@@ -81,7 +81,8 @@ func (q *queue) mayDialLocked(r *request, other access) bool {
 	d := &q.node.dialing
 	hasFailed := r.disconnects > 0 || r.retries > 0 || len(r.lostFlights) > 0
 	cannotWait := r.Lane == renewal && r.overdueAfter() < dialMemory // its lease is that short
-	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+2*q.pace.latency()
+	busyTime := 2 * q.pace.latency() // a slow server keeps connections busy, and slows dials too
+	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+busyTime
 	hasNoOther := other != idleConn && (cannotWait || !expectsConn)
 	return hasFailed || hasNoOther || time.Since(d.failedAt).Abs() < dialMemory
 }
@@ -116,8 +117,13 @@ func (q *queue) dialAheadLocked(r *request) {
 		if n.dialing.ahead == 0 {
 			n.dialing.since = time.Now()
 		}
+		delay := time.Duration(0)
+		if n.dialing.ahead+n.connections.pipelines > 0 {
+			delay = pingDelay
+		}
 		n.dialing.ahead++
-		go n.dial(time.Now().Add(q.quickDialLocked()))
+		quickUntil := time.Now().Add(delay + q.quickDialLocked())
+		time.AfterFunc(delay, func() { n.dial(quickUntil) })
 	}
 }
 
@@ -132,9 +138,6 @@ func (q *queue) awaitsDialAheadLocked(r *request, single access) bool {
 // dial adds a connection to the pool for pipelines. It is quick if it ends by the given time.
 func (n *node) dial(quickUntil time.Time) {
 	defer time.AfterFunc(dialHeadStart, n.advance).Stop()
-	if _, pool := pools(n.server); pool.IdleConns > 0 { // a flight counts on that one
-		time.Sleep(claimTime)
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
 	defer cancel()
 	Finally(func() error {

@@ -135,8 +135,8 @@ func (q *queue) poolForLocked(r *request) (poolKind, access) {
 	case pipelined == idleConn || pipelined == mustDial && q.mayDialLocked(r, single):
 		return pipelinePool, pipelined
 	case pipelined == mustDial && single == idleConn && q.lenLocked() == 1 && !isHalfBusy(n.server):
-		if r.Lane != renewal { // calls overlap, so a burst may follow
-			q.dialAheadLocked(r)
+		if r.Lane != renewal && quickDialTrips*q.pace.roundTrip() > dialHeadStart {
+			q.dialAheadLocked(r) // calls overlap, so a burst may follow, and would wait for the dial
 		}
 		return mainPool, single
 	case pipelined == mustDial:

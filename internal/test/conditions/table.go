@@ -60,6 +60,7 @@ func slowRows() []Row {
 	coldDistantBurst := Load{Rate: 1, Burst: 500, Deadline: second, Idle: 10, RoundTrip: 50 * ms}
 	warmDistantBurst := coldDistantBurst
 	warmDistantBurst.IdlePipelines = 5
+	far := func(d time.Duration) Condition { return jitter(d, 10*ms).lasting(20 * second) }
 	rows := []Row{
 		{Condition: healthy(), Load: Load{Deadline: 250 * ms}},
 		{Condition: healthy(), Load: Load{Way: Mutex, Deadline: second, RoundTrip: 50 * ms}},
@@ -84,6 +85,9 @@ func slowRows() []Row {
 
 		// Replies take more than half of the deadline.
 		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: Recover},
+		{Condition: far(300 * ms), Load: Load{Rate: 100, Deadline: 400 * ms}, Goal: Recover},
+		{Condition: far(600 * ms), Load: Load{Way: Mutex, Rate: 100, Deadline: second}, Goal: Recover},
+		{Condition: far(750 * ms), Load: Load{Rate: 30, Deadline: second}, Goal: Recover},
 		{Condition: neighbor(100 * ms), Load: Load{Deadline: 250 * ms}, Goal: Recover},
 		{Condition: neighbor(300 * ms), Load: Load{Deadline: second}, Goal: Recover},
 
