@@ -81,8 +81,9 @@ func (q *queue) mayDialLocked(r *request, other access) bool {
 	d := &q.node.dialing
 	hasFailed := r.disconnects > 0 || r.retries > 0 || len(r.lostFlights) > 0
 	cannotWait := r.Lane == renewal && r.overdueAfter() < dialMemory // its lease is that short
-	busyTime := 2 * q.pace.latency() // a slow server keeps connections busy, and slows dials too
-	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+busyTime
+
+	// A slow server keeps connections busy for longer, and makes dials slow too.
+	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+2*q.pace.latency()
 	hasNoOther := other != idleConn && (cannotWait || !expectsConn)
 	return hasFailed || hasNoOther || time.Since(d.failedAt).Abs() < dialMemory
 }

@@ -66,6 +66,10 @@ func TestPromiseASlowRedisServesCalls(t *testing.T) {
 			served: 85, median: 200 * ms, long: true,
 		},
 		bound{
+			row:    "a delay of 750ms with jitter of 10ms: Keyed 30/s, deadline 1s",
+			served: 60, median: 900 * ms, long: true,
+		},
+		bound{
 			row:    "others' commands take 800ms: Keyed 50/s, TTL 30s",
 			served: 100, median: 8 * second, long: true,
 		},

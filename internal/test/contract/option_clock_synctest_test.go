@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/warlock-go/warlock"
 	"github.com/warlock-go/warlock/internal/bubble"
@@ -73,6 +74,31 @@ func TestConsecutiveBubbles(t *testing.T) {
 			}
 			group.Wait()
 			time.Sleep(2 * time.Second) // a subscriber stops a second after its last waiter
+		})
+	}
+}
+
+// A bubble fails if its test returns while a goroutine sleeps. Here no time passes at all.
+func TestABurstLeavesNothingAsleepInABubble(t *testing.T) {
+	for _, size := range []int{8, 30, 200} {
+		synctest.Test(t, func(t *testing.T) {
+			server := bubble.Start()
+			defer server.Close()
+			client := redis.NewClient(&redis.Options{
+				Addr: bubble.Addr, Dialer: server.Dial, PoolSize: 20,
+				MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+			})
+			defer client.Close()
+			k := warlock.NewKeyed(client, locktest.Prefix, locktest.LongTTL)
+			start := time.Now()
+			var calls sync.WaitGroup
+			for _, id := range numberedIDs(size) {
+				calls.Go(func() { mustMatch(t, k.Do(t.Context(), id, noWork), nil) })
+			}
+			calls.Wait()
+			if d := time.Since(start); d != 0 {
+				t.Errorf("%d calls took %v", size, d)
+			}
 		})
 	}
 }

@@ -58,6 +58,26 @@ func TestPromiseAnOverloadedServerKeepsServing(t *testing.T) {
 	})
 }
 
+// Replies take most of the deadline, however few requests are sent. The table of conditions has no
+// quorums.
+func TestPromiseASlowQuorumServesCalls(t *testing.T) {
+	shape := serviceShape{way: "quorum", clients: 1, scriptTime: 10 * time.Millisecond}
+	shape.run(t, func(t *testing.T, v *service) {
+		v.offer(1, time.Second)
+		for _, s := range v.servers {
+			s.Link.SetScriptTime(0)
+			s.Link.SetDelay(300 * time.Millisecond)
+		}
+		v.offer(1, 10*time.Second)
+		later := v.offer(1, 3*time.Second)
+		v.finish()
+		t.Logf("%d of %d calls were served", later.served.Load(), later.calls)
+		if later.served.Load() < later.calls*70/100 {
+			t.Error("want 70%")
+		}
+	})
+}
+
 // Slow replies meet a quiet client, which then has a burst of calls with little time.
 func TestPromiseABurstIsServedAfterTrouble(t *testing.T) {
 	const ms = time.Millisecond
