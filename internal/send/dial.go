@@ -25,7 +25,7 @@ const (
 	dialHeadStart = maxBatchDelay
 
 	// Unless it opens the first connection, a PING starts this late. So it does not take the one that
-	// a new flight counts on, and does not outlive the calls in a synctest bubble without delays.
+	// an earlier flight counts on, and does not outlive the calls in a bubble without delays.
 	pingDelay = time.Millisecond
 )
 
@@ -115,16 +115,16 @@ func (q *queue) dialAheadLocked(r *request) {
 	n := q.node
 	size := q.batchSizeLocked(r, pipelinePool)
 	for n.dialing.ahead*size < q.lenLocked() && q.pipelineAccessLocked(r) == mustDial {
+		quickUntil := time.Now().Add(q.quickDialLocked())
+		if n.dialing.ahead+n.connections.pipelines == 0 {
+			go n.dial(quickUntil)
+		} else {
+			time.AfterFunc(pingDelay, func() { n.dial(quickUntil) })
+		}
 		if n.dialing.ahead == 0 {
 			n.dialing.since = time.Now()
 		}
-		delay := time.Duration(0)
-		if n.dialing.ahead+n.connections.pipelines > 0 {
-			delay = pingDelay
-		}
 		n.dialing.ahead++
-		quickUntil := time.Now().Add(delay + q.quickDialLocked())
-		time.AfterFunc(delay, func() { n.dial(quickUntil) })
 	}
 }
 

@@ -72,14 +72,22 @@ func neighborWith(name string, d time.Duration, factor func(*rand.Rand) float64)
 			w.link.SetNeighbor(nil)
 			return
 		}
-		for w.isTroubled() {
-			busy := w.draw(d, factor).Seconds()
-			if err := w.server.Admin.Do(context.Background(), "debug", "sleep", busy).Err(); err != nil {
-				w.t.Error(err)
-				return
-			}
-		}
+		// Two connections take turns. One alone would leave the server free after each reply.
+		w.running.Go(func() { w.sleepInServer(d, factor) })
+		time.Sleep(d / 2)
+		w.sleepInServer(d, factor)
 	}}
+}
+
+// sleepInServer keeps a real server busy, one command at a time, until the trouble ends.
+func (w *world) sleepInServer(d time.Duration, factor func(*rand.Rand) float64) {
+	for w.isTroubled() {
+		busy := w.draw(d, factor).Seconds()
+		if err := w.server.Admin.Do(context.Background(), "debug", "sleep", busy).Err(); err != nil {
+			w.t.Error(err)
+			return
+		}
+	}
 }
 
 // pauses stops the server for d at each interval.

@@ -118,6 +118,9 @@ func overloadRows() (rows []Row) {
 		add(c, StayBusy, func(l *Load) { l.RoundTrip = 50 * ms })
 		add(c, Recover, func(l *Load) { l.Processes = 30 })
 	}
+	add(overload(3), Recover, func(l *Load) { // it has time for about three requests of each process
+		l.Rate, l.ScriptTime, l.Deadline, l.RoundTrip = 70, 5*ms, 250*ms, 50*ms
+	})
 	add(overload(6), StayBusy, func(*Load) {})
 	add(overload(3), StayBusy, func(l *Load) { l.TTL, l.Holds = 5*second, 25 })
 	add(overload(3), StayBusy, func(l *Load) { l.TTL, l.Deadline = 5*second, 5*second })
