@@ -36,16 +36,25 @@ func TestCluster(t *testing.T) {
 // scriptCounter counts MultiKey calls, and the requests in them.
 type scriptCounter struct{ multiKey, merged atomic.Int64 }
 
+func (p *scriptCounter) add(cmd redis.Cmder) {
+	if n := redistest.MergedRequests(cmd); n > 0 {
+		p.multiKey.Add(1)
+		p.merged.Add(int64(n))
+	}
+}
+
+// hook counts in both pools, because a batch uses the main one if a dial is slow.
 func (p *scriptCounter) hook() redistest.Hook {
 	return redistest.Hook{
+		Process: func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+			p.add(cmd)
+			return next(ctx, cmd)
+		},
 		Pipeline: func(
 			ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook,
 		) error {
 			for _, cmd := range cmds {
-				if n := redistest.MergedRequests(cmd); n > 0 {
-					p.multiKey.Add(1)
-					p.merged.Add(int64(n))
-				}
+				p.add(cmd)
 			}
 			return next(ctx, cmds)
 		},

@@ -24,8 +24,8 @@ const (
 	// A batch waits this long for a dial, which is enough nearby, before it is sent in pieces.
 	dialHeadStart = maxBatchDelay
 
-	// Unless it opens the first connection, a PING starts this late. So it does not take the one that
-	// an earlier flight counts on, and does not outlive the calls in a bubble without delays.
+	// While the pool is in use, a PING starts this late. So it does not take the connection that an
+	// earlier flight counts on, and does not outlive the calls in a bubble without delays.
 	pingDelay = time.Millisecond
 )
 
@@ -115,14 +115,14 @@ func (q *queue) dialAheadLocked(r *request) {
 	n := q.node
 	size := q.batchSizeLocked(r, pipelinePool)
 	for n.dialing.ahead*size < q.lenLocked() && q.pipelineAccessLocked(r) == mustDial {
+		if n.dialing.ahead == 0 {
+			n.dialing.since = time.Now()
+		}
 		quickUntil := time.Now().Add(q.quickDialLocked())
 		if n.dialing.ahead+n.connections.pipelines == 0 {
 			go n.dial(quickUntil)
 		} else {
 			time.AfterFunc(pingDelay, func() { n.dial(quickUntil) })
-		}
-		if n.dialing.ahead == 0 {
-			n.dialing.since = time.Now()
 		}
 		n.dialing.ahead++
 	}

@@ -118,7 +118,7 @@ func overloadRows() (rows []Row) {
 		add(c, StayBusy, func(l *Load) { l.RoundTrip = 50 * ms })
 		add(c, Recover, func(l *Load) { l.Processes = 30 })
 	}
-	add(overload(3), Recover, func(l *Load) { // it has time for about three requests of each process
+	add(overload(3), Recover, func(l *Load) { // it has time for about three calls of each process
 		l.Rate, l.ScriptTime, l.Deadline, l.RoundTrip = 70, 5*ms, 250*ms, 50*ms
 	})
 	add(overload(6), StayBusy, func(*Load) {})
