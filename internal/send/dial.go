@@ -24,8 +24,8 @@ const (
 	// A batch waits this long for a dial, which is enough nearby, before it is sent in pieces.
 	dialHeadStart = maxBatchDelay
 
-	// While the pool is in use, a PING starts this late. So it does not take the connection that an
-	// earlier flight counts on, and does not outlive the calls in a bubble without delays.
+	// Beside other batches, a PING starts this late. So it does not take the connection that one of
+	// them counts on, and does not outlive the calls in a bubble without delays.
 	pingDelay = time.Millisecond
 )
 
@@ -119,7 +119,7 @@ func (q *queue) dialAheadLocked(r *request) {
 			n.dialing.since = time.Now()
 		}
 		quickUntil := time.Now().Add(q.quickDialLocked())
-		if n.dialing.ahead+n.connections.pipelines == 0 {
+		if _, pool := pools(n.server); pool.IdleConns == 0 && q.pipelines == 0 {
 			go n.dial(quickUntil)
 		} else {
 			time.AfterFunc(pingDelay, func() { n.dial(quickUntil) })
