@@ -67,7 +67,7 @@ func TestPromiseASlowRedisServesCalls(t *testing.T) {
 		},
 		bound{
 			row:    "a delay of 750ms with jitter of 10ms: Keyed 30/s, deadline 1s",
-			served: 45, median: 900 * ms, long: true,
+			served: 60, median: 900 * ms, long: true,
 		},
 		bound{
 			row:    "others' commands take 800ms: Keyed 50/s, TTL 30s",

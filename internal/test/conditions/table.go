@@ -52,15 +52,13 @@ func forWays(c Condition, l Load) (rows []Row) {
 // slowRows have a Redis, or a way to it, that is slow however little the locks send.
 func slowRows() []Row {
 	burst := Load{Rate: 10, Burst: 500, BurstAfter: 3 * second, Deadline: second}
-	coldBurst, patientBurst := burst, burst
-	coldBurst.BurstAfter = 0
+	patientBurst := burst
 	patientBurst.Deadline = 2 * second
 
 	// So few calls come first that no contender's pool for pipelines is warm by chance.
 	coldDistantBurst := Load{Rate: 1, Burst: 500, Deadline: second, Idle: 10, RoundTrip: 50 * ms}
 	warmDistantBurst := coldDistantBurst
 	warmDistantBurst.IdlePipelines = 5
-	far := func(d time.Duration) Condition { return jitter(d, 10*ms).lasting(20 * second) }
 	rows := []Row{
 		{Condition: healthy(), Load: Load{Deadline: 250 * ms}},
 		{Condition: healthy(), Load: Load{Way: Mutex, Deadline: second, RoundTrip: 50 * ms}},
@@ -82,8 +80,19 @@ func slowRows() []Row {
 		{Condition: neighbor(400 * ms), Load: Load{}},
 		{Condition: neighbor(800 * ms).lasting(30 * second), Load: Load{Rate: 50, TTL: 30 * second}},
 		{Condition: erraticNeighbor(100 * ms).lasting(time.Minute), Load: Load{Deadline: 500 * ms}},
+	}
+	return slices.Concat(rows, tightRows(),
+		forWays(neighbor(60*ms), Load{Deadline: 250 * ms}),
+		forWays(neighbor(100*ms).lasting(time.Minute), Load{Rate: 10, Deadline: 250 * ms}),
+		forWays(neighbor(100*ms), patientBurst),
+	)
+}
 
-		// Replies take more than half of the deadline.
+// tightRows have replies that take more than half of the deadline.
+func tightRows() []Row {
+	coldBurst := Load{Rate: 10, Burst: 500, Deadline: second}
+	far := func(d time.Duration) Condition { return jitter(d, 10*ms).lasting(20 * second) }
+	return []Row{
 		{Condition: jitter(150*ms, 5*ms), Load: Load{Deadline: 200 * ms}, Goal: Recover},
 		{Condition: far(300 * ms), Load: Load{Rate: 100, Deadline: 400 * ms}, Goal: Recover},
 		{Condition: far(600 * ms), Load: Load{Way: Mutex, Rate: 100, Deadline: second}, Goal: Recover},
@@ -94,11 +103,6 @@ func slowRows() []Row {
 		// So does a dial, which the burst needs.
 		{Condition: neighbor(100 * ms), Load: coldBurst, Goal: Recover},
 	}
-	return slices.Concat(rows,
-		forWays(neighbor(60*ms), Load{Deadline: 250 * ms}),
-		forWays(neighbor(100*ms).lasting(time.Minute), Load{Rate: 10, Deadline: 250 * ms}),
-		forWays(neighbor(100*ms), patientBurst),
-	)
 }
 
 // overloadRows have a server that the usual load keeps 70% busy.

@@ -68,12 +68,12 @@ func TestPromiseASlowQuorumServesCalls(t *testing.T) {
 			s.Link.SetScriptTime(0)
 			s.Link.SetDelay(300 * time.Millisecond)
 		}
-		v.offer(1, 10*time.Second)
+		v.offer(1, 20*time.Second) // the limit rises slowly
 		later := v.offer(1, 3*time.Second)
 		v.finish()
 		t.Logf("%d of %d calls were served", later.served.Load(), later.calls)
-		if later.served.Load() < later.calls*70/100 {
-			t.Error("want 70%")
+		if later.served.Load() < later.calls*95/100 {
+			t.Error("want 95%")
 		}
 	})
 }
