@@ -66,6 +66,14 @@ func TestPromiseASlowRedisServesCalls(t *testing.T) {
 			served: 85, median: 200 * ms, long: true,
 		},
 		bound{
+			row:    "others' commands take 60ms: Mutex 200/s, deadline 250ms",
+			served: 82, median: 200 * ms, long: true,
+		},
+		bound{
+			row:    "a delay of 600ms with jitter of 10ms: Mutex 100/s, deadline 1s",
+			served: 60, median: 750 * ms, long: true,
+		},
+		bound{
 			row:    "a delay of 750ms with jitter of 10ms: Keyed 30/s, deadline 1s",
 			served: 60, median: 900 * ms, long: true,
 		},
