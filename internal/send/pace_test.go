@@ -186,6 +186,23 @@ func TestPaceUnderALastingOverload(t *testing.T) {
 	}
 }
 
+// Limits keep the latency steady, which must not be mistaken for distance.
+func TestPaceKeepsALastingBacklogShort(t *testing.T) {
+	for _, clients := range []int{2, 20} {
+		s := modelShape{clients: clients, deadline: 15 * time.Second, roundTrip: ms}
+		s.run(t, fmt.Sprint(clients), func(t *testing.T, m *model) {
+			defer m.calls.Wait()
+			m.offer(2*usualRate, 30*time.Second)
+			for range 90 {
+				m.offer(2*usualRate, time.Second)
+				if backlog := m.book(0); backlog > 1200*ms {
+					t.Fatalf("the backlog is %v", backlog)
+				}
+			}
+		})
+	}
+}
+
 // The requests that have piled up during a pause must not all be sent when it ends.
 func TestPaceAfterAPauseInAnOverload(t *testing.T) {
 	const seconds = 3
