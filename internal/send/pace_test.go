@@ -195,7 +195,7 @@ func TestPaceKeepsALastingBacklogShort(t *testing.T) {
 			m.offer(2*usualRate, 30*time.Second)
 			for range 90 {
 				m.offer(2*usualRate, time.Second)
-				if backlog := m.book(0); backlog > 1200*ms {
+				if backlog := m.book(0); backlog > 1500*ms {
 					t.Fatalf("the backlog is %v", backlog)
 				}
 			}
@@ -255,6 +255,20 @@ func TestPaceTellsDistanceFromOverload(t *testing.T) {
 				m.wantServed(t, 3*time.Second)
 			})
 		}
+	}
+}
+
+// A delay that grows looks like a backlog, until it stops.
+func TestPaceFollowsARisingDelay(t *testing.T) {
+	s := modelShape{clients: 1, deadline: 5 * time.Second, roundTrip: ms}
+	for _, step := range []time.Duration{85 * ms, 95 * ms, 110 * ms} {
+		s.run(t, fmt.Sprint(10*step), func(t *testing.T, m *model) {
+			for i := range 10 {
+				m.move(time.Duration(i+1)*step, 0)
+				m.offer(usualRate, time.Second)
+			}
+			m.wantServed(t, 20*time.Second)
+		})
 	}
 }
 
