@@ -203,6 +203,34 @@ func TestPaceKeepsALastingBacklogShort(t *testing.T) {
 	}
 }
 
+// A fixed number of callers keeps the latency steady. That does not show room for a burst.
+func TestPaceLimitsABurstAfterASteadyBacklog(t *testing.T) {
+	s := modelShape{clients: 1, deadline: 5 * time.Second, roundTrip: ms}
+	s.run(t, "100 callers", func(t *testing.T, m *model) {
+		defer m.calls.Wait()
+		callUntil := func(end time.Time, callers int) {
+			for range callers {
+				ctx := m.newCall(context.Background())
+				m.calls.Go(func() {
+					for awaitTurn(ctx); time.Now().Before(end); awaitTurn(ctx) {
+						m.call(ctx, m.senders[0])
+					}
+				})
+			}
+		}
+		end := time.Now().Add(90 * time.Second)
+		callUntil(end, 100)
+		time.Sleep(85 * time.Second)
+		callUntil(end, 3000)
+		for range 50 {
+			time.Sleep(100 * ms)
+			if backlog := m.book(0); backlog > 2*time.Second {
+				t.Fatalf("the backlog is %v", backlog)
+			}
+		}
+	})
+}
+
 // The requests that have piled up during a pause must not all be sent when it ends.
 func TestPaceAfterAPauseInAnOverload(t *testing.T) {
 	const seconds = 3
