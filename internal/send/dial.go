@@ -72,7 +72,7 @@ func (n *node) mustLeaveConnsLocked(state *redis.PoolStats) bool {
 			used++
 		}
 	}
-	return used > 0 && used >= int(state.TotalConns)/2
+	return used > 0 && 2*used >= int(state.TotalConns)
 }
 
 // mayDialLocked reports whether r may wait for a dial of its own. other is its access to the other
