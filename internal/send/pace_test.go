@@ -402,7 +402,8 @@ func (m *model) wantBurstServed(t *testing.T) {
 // Its few requests cannot be why the server is slow, and there is no time for a second round trip.
 func TestPaceDoesNotLimitAQuietClient(t *testing.T) {
 	s := modelShape{clients: 1, deadline: 250 * ms, roundTrip: ms}
-	for name, busyTime := range map[string]time.Duration{"always": 0, "after an overload": time.Second} {
+	busyTimes := map[string]time.Duration{"always": 0, "after an overload": time.Second}
+	for name, busyTime := range busyTimes {
 		s.run(t, name, func(t *testing.T, m *model) {
 			m.offer(3*usualRate, busyTime)
 			m.move(150*ms, 0)
