@@ -12,7 +12,8 @@ import (
 // either pool, or waits in its queue for the first one that is free. Meanwhile a PING dials.
 //
 // That may cost a round trip, so a request does its own dial if it has no connection to wait for.
-// So does one that has failed, because the idle connections may be as bad.
+// So does one that has failed, because the idle connections may be as bad, and one whose script is
+// paused, because go-redis closes the connection of each rejected trial.
 
 const (
 	// A dial is quick if it takes no more round trips than TCP, TLS, a login and a PING need.
@@ -85,7 +86,8 @@ func (q *queue) mayDialLocked(r *request, other access) bool {
 	// A slow server keeps connections busy for longer, and makes dials slow too.
 	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+2*q.pace.latency()
 	hasNoOther := other != idleConn && (cannotWait || !expectsConn)
-	return hasFailed || hasNoOther || time.Since(d.failedAt).Abs() < dialMemory
+	dialsFail := time.Since(d.failedAt).Abs() < dialMemory
+	return hasFailed || hasNoOther || dialsFail || q.node.direct.readOnly.pauses.has(r.Script)
 }
 
 // mayDialAloneLocked is mayDialLocked for the main pool, where a dial holds up only one request.

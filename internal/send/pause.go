@@ -53,6 +53,13 @@ type pause struct {
 
 func (p *pause) justRejected() bool { return time.Since(p.rejectedAt) < TrialWait }
 
+// has reports whether script is paused.
+func (all *scriptPauses) has(script any) bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return all.byScript[script] != nil
+}
+
 // await waits until c may be sent, and returns its number as a trial. allowEarly is asked before
 // a trial that is not due.
 func (all *scriptPauses) await(
