@@ -30,7 +30,7 @@ const noTrial = 0
 type scriptPauses struct {
 	anyPaused atomic.Bool // false only if byScript is empty
 
-	mu     sync.Mutex // guards the fields below, and those of each pause
+	mu     sync.Mutex // guards the fields below, and those of each pause; locked after direct.mu
 	trials int64      // the number of the latest
 
 	// A replica still runs the scripts that only read, so each has a pause of its own.
@@ -53,11 +53,17 @@ type pause struct {
 
 func (p *pause) justRejected() bool { return time.Since(p.rejectedAt) < TrialWait }
 
+func (p *pause) isOld() bool {
+	wait := time.Until(p.nextTrial) // too long if it is from another synctest bubble
+	return wait < -pauseMemory || wait > trialInterval
+}
+
 // has reports whether script is paused.
 func (all *scriptPauses) has(script any) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	return all.byScript[script] != nil
+	p := all.byScript[script]
+	return p != nil && !p.isOld()
 }
 
 // await waits until c may be sent, and returns its number as a trial. allowEarly is asked before
@@ -90,10 +96,7 @@ func (all *scriptPauses) await(
 func (all *scriptPauses) arrive() int64 {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	maps.DeleteFunc(all.byScript, func(_ any, p *pause) bool {
-		wait := time.Until(p.nextTrial) // too long if it is from another synctest bubble
-		return wait < -pauseMemory || wait > trialInterval
-	})
+	maps.DeleteFunc(all.byScript, func(_ any, p *pause) bool { return p.isOld() })
 	all.anyPaused.Store(len(all.byScript) > 0)
 	return all.trials
 }

@@ -254,6 +254,7 @@ func TestLeasesOnAReadOnlyServer(t *testing.T) {
 		time.Sleep(firstAttempt + trialInterval) // a first renewal loads the script
 		s.Link.DemoteForGood()
 		time.Sleep(firstAttempt + attemptInterval/2)
+		redistest.FillPools(t, client, 0, 1) // one idle connection must not make them queue for it
 		renewals := countRenewals(client)
 		time.Sleep(2 * attemptInterval)
 		if n := renewals.Load(); n > 8 { // two rounds, of two trials that may be repeated
