@@ -44,12 +44,6 @@ func newStalePlan(seed uint64) *Plan {
 	}
 	if r.IntN(6) == 0 { // enough load for requests to be batched
 		p.Keys, p.Goroutines = batchKeys, 8
-
-		// Hanging requests can fill small pools, for which docs/operations.md asks for a longer TTL. A
-		// single server keeps its leases even without.
-		if p.Sites > 1 && p.Pool < p.Goroutines {
-			p.TTL, p.Hold = 4*staleTimeout, 4*staleTimeout
-		}
 	}
 	if p.Quorum = p.Sites > 1; p.Quorum {
 		p.RunIDs, p.Persistent = r.IntN(2) == 0, r.IntN(2) == 0
