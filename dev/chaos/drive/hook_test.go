@@ -16,9 +16,11 @@ import (
 	"github.com/warlock-go/warlock/internal/test/redistest"
 )
 
-var lockKeys = []string{"a"}
+var lockKeys = []string{"a", "b", "c", "d"}
 
-// The Hook recognizes the scripts that the library sends to one server and to a quorum.
+// The Hook recognizes the scripts that the library sends to one server and to a quorum. Each lock
+// has its own key: a quorum's Unlock does not wait for all servers, and a lock that is handed over
+// has no acquisition to report.
 func TestHookRecognizesScripts(t *testing.T) {
 	var clients []redis.UniversalClient
 	reported := make(chan *checker.Request, 1024)
@@ -42,10 +44,9 @@ func TestHookRecognizesScripts(t *testing.T) {
 		name string
 		*warlock.Mutex
 	}{
-		{"one server", warlock.NewMutex(clients[0], lockKeys[0], time.Hour)},
-		{"quorum", warlock.NewQuorumMutex(clients, lockKeys[0], time.Hour)},
-		// Must be last, because miniredis keys do not expire by themselves.
-		{"min hold", warlock.NewMutex(clients[0], lockKeys[0], time.Hour,
+		{"one server", warlock.NewMutex(clients[0], lockKeys[1], time.Hour)},
+		{"quorum", warlock.NewQuorumMutex(clients, lockKeys[2], time.Hour)},
+		{"min hold", warlock.NewMutex(clients[0], lockKeys[3], time.Hour,
 			warlock.WithMinHold(time.Hour))},
 	} {
 		m := test.Mutex
