@@ -43,7 +43,7 @@ func (q *queue) admittedLocked(lane Lane, taken int) *request {
 		switch oldest, newest := queued[0], queued[len(queued)-1]; {
 		case !oldest.isWantedLocked():
 			oldest.dropLocked()
-		case oldest.isUrgent() || q.pace.admits(oldest, taken):
+		case oldest.isUrgent() || q.pace.admits(oldest, taken) || q.isOwedTurnLocked(lane):
 			return oldest
 		case !oldest.Deadline.IsZero() && time.Since(oldest.Deadline) > deadlineGrace:
 			oldest.finishLocked(Result{Err: ErrBehind})
@@ -54,6 +54,13 @@ func (q *queue) admittedLocked(lane Lane, taken int) *request {
 		}
 	}
 	return nil
+}
+
+// isOwedTurnLocked reports whether lane may send one request beyond the limit. A repeated release
+// may, if a caller has had a turn since the last one. A batch frees all its places at once, so a
+// free key would otherwise stay locked for another slow round trip.
+func (q *queue) isOwedTurnLocked(lane Lane) bool {
+	return lane == RepeatedRelease && q.turn != NewCall && !q.pace.isStalled()
 }
 
 // chooseLocked returns the request of lane that uses its turn, or nil. That is r, the admitted one,
