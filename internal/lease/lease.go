@@ -55,6 +55,13 @@ const (
 	retryDivisor = 6
 )
 
+// The last of those may fail at once, without having reached a server. So a failure with between
+// 1/4 and 1/16 of the TTL left is retried sooner, which adds at most two attempts.
+const (
+	hurryDivisor  = 4
+	giveUpDivisor = 16
+)
+
 // Margin returns how much earlier than the server the holder ends a lease: 1%
 // of ttl for clock drift, plus 2 ms because the server rounds expiry times. See
 // https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/.
@@ -396,6 +403,7 @@ func (l *Lease) applyResult(
 		return 0, ErrTaken
 	case result != nil:
 		l.renewErr = send.WithoutRepanic(result)
+		l.hurryLocked(now)
 		return 0, result
 	}
 	left = l.deadline.Sub(now)
@@ -403,6 +411,16 @@ func (l *Lease) applyResult(
 	l.advanceLocked(sent, ttl)
 	l.armLocked(now)
 	return left, nil
+}
+
+// hurryLocked moves the next renewal to the middle of the time that is left, if that is little.
+func (l *Lease) hurryLocked(now time.Time) {
+	left := l.deadline.Sub(now)
+	isLate := left < l.config.TTL/hurryDivisor && left > l.config.TTL/giveUpDivisor
+	if middle := now.Add(left / 2); isLate && middle.Before(l.renewAt) {
+		l.renewAt = middle
+		l.armLocked(now)
+	}
 }
 
 // report logs a failed renewal or a loss, on a new goroutine because the log

@@ -39,6 +39,7 @@ var bugs = []uint64{
 	6423, // DoAll did so alongside RDo, whose lease had expired
 
 	21704947095, // the last attempt at a renewal waited for the pool that stayed full
+	22277028185, // or was not sent to a quorum's stalled servers, which then recovered
 	22284212933, // each of 200 connections to a former master took a round trip
 	20000078049, // so did each of 100 that a proxy reset
 
