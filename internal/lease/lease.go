@@ -49,17 +49,13 @@ var (
 )
 
 // A lease is renewed after 1/3 of its TTL. Until a renewal succeeds, it is
-// retried every 1/6 of the TTL, which allows three retries.
+// retried every 1/6 of the TTL, which allows three retries. Those may fail
+// without having reached a server, so after a failure there is a last attempt
+// with 1/50 of the TTL left.
 const (
-	renewDivisor = 3
-	retryDivisor = 6
-)
-
-// The last of those may fail at once, without having reached a server. So a failure with between
-// 1/4 and 1/16 of the TTL left is retried sooner, which adds at most two attempts.
-const (
-	hurryDivisor  = 4
-	giveUpDivisor = 16
+	renewDivisor       = 3
+	retryDivisor       = 6
+	lastAttemptDivisor = 50
 )
 
 // Margin returns how much earlier than the server the holder ends a lease: 1%
@@ -403,7 +399,7 @@ func (l *Lease) applyResult(
 		return 0, ErrTaken
 	case result != nil:
 		l.renewErr = send.WithoutRepanic(result)
-		l.hurryLocked(now)
+		l.planLastAttemptLocked(now)
 		return 0, result
 	}
 	left = l.deadline.Sub(now)
@@ -413,12 +409,11 @@ func (l *Lease) applyResult(
 	return left, nil
 }
 
-// hurryLocked moves the next renewal to the middle of the time that is left, if that is little.
-func (l *Lease) hurryLocked(now time.Time) {
-	left := l.deadline.Sub(now)
-	isLate := left < l.config.TTL/hurryDivisor && left > l.config.TTL/giveUpDivisor
-	if middle := now.Add(left / 2); isLate && middle.Before(l.renewAt) {
-		l.renewAt = middle
+// planLastAttemptLocked schedules the last attempt at a renewal, unless another comes before it.
+func (l *Lease) planLastAttemptLocked(now time.Time) {
+	last := l.deadline.Add(-l.config.TTL / lastAttemptDivisor)
+	if now.Before(last) && last.Before(l.renewAt) {
+		l.renewAt = last
 		l.armLocked(now)
 	}
 }

@@ -212,29 +212,27 @@ func TestFailedRenewalIsRetriedInsideTheLease(t *testing.T) {
 	})
 }
 
-// Renewals that fail at once use the end of the lease, but with only two more attempts.
-func TestLastRenewalsComeSooner(t *testing.T) {
+// If the usual renewals have failed, there is exactly one more, shortly before the deadline.
+func TestLastAttemptAtARenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, last := range []error{nil, errNetwork} {
+		for _, result := range []error{nil, errNetwork} {
 			f := start(t, -1)
 			attempt := func(at time.Duration, result error) {
 				f.advanceTo(at)
 				f.renewal(at).reply <- result
 				<-f.handled
 			}
-			for _, at := range []time.Duration{3000, 4500, 6000, 7500, 8204} {
+			for _, at := range []time.Duration{3000, 4500, 6000, 7500} {
 				attempt(at*time.Millisecond, errNetwork)
 			}
-			const at = 8556 * time.Millisecond // the deadline is at 8908 ms
-			attempt(at, last)
-			if last == nil {
-				f.wantDeadline(at+ttl, ttl)
-				continue
+			last := ttl - lease.Margin(ttl) - ttl/50
+			attempt(last, result)
+			if result == nil {
+				f.wantDeadline(last+ttl, ttl)
+			} else {
+				f.wantExpiry()
+				f.wantIdle()
 			}
-			f.advanceTo(8907 * time.Millisecond)
-			synctest.Wait()
-			f.wantExpiry()
-			f.wantIdle()
 		}
 	})
 }
