@@ -12,8 +12,8 @@ import (
 // either pool, or waits in its queue for the first one that is free. Meanwhile a PING dials.
 //
 // That may cost a round trip, so a request does its own dial if it has no connection to wait for.
-// So does one that has failed, because the idle connections may be as bad. A paused script counts
-// as having no connection to wait for, because go-redis closes one after a READONLY.
+// So does one that has failed, because the idle connections may be as bad, and one whose script is
+// paused, because go-redis closes a connection after each READONLY.
 
 const (
 	// A dial is quick if it takes no more round trips than TCP, TLS, a login and a PING need.

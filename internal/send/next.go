@@ -56,9 +56,9 @@ func (q *queue) admittedLocked(lane Lane, taken int) *request {
 	return nil
 }
 
-// isOwedTurnLocked reports whether lane may send one request beyond the limit. A repeated release
-// may, if a caller has had a turn since the last one. A batch frees all its places at once, so a
-// free key would otherwise stay locked for another slow round trip.
+// isOwedTurnLocked reports whether lane gets its turn although the limit is reached. Repeated
+// releases do, if a caller has had a turn since their last. A batch frees all its places at once,
+// so a free key would otherwise stay locked for another slow round trip.
 func (q *queue) isOwedTurnLocked(lane Lane) bool {
 	return lane == RepeatedRelease && q.turn != NewCall && !q.pace.isStalled()
 }
