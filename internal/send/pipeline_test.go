@@ -1,6 +1,7 @@
 package send_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -604,3 +605,45 @@ func TestMergedBatchOnAReadOnlyServer(t *testing.T) {
 		}
 	})
 }
+
+// A server may be promoted in the middle of a batch. Only the rejected command is sent again: a
+// second reply to the others would hide that they have taken or released a lock.
+func TestBatchThatIsPartlyRejectedAsReadOnly(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		client := s.Client()
+		p := send.NewPipeline(client)
+		warm(t, p)
+		var batches []int
+		client.AddHook(redistest.Hook{
+			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+				if strings.HasPrefix(cmds[0].Name(), "eval") {
+					batches = append(batches, len(cmds))
+				}
+				if len(batches) != 1 {
+					return next(ctx, cmds)
+				}
+				cmds[0].SetErr(readOnlyError{})
+				return cmp.Or(next(ctx, cmds[1:]), cmds[0].Err())
+			},
+		})
+		ctx, leave := send.NewBatchGroup(t.Context(), 3)
+		var all sync.WaitGroup
+		for i := range 3 {
+			all.Go(func() {
+				defer leave()
+				if err := p.Send(ctx, send.Echo(fmt.Sprint("lock:", i))).Err; err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		if want := []int{3, 1}; !slices.Equal(batches, want) {
+			t.Errorf("the batches had %v commands, want %v", batches, want)
+		}
+	})
+}
+
+type readOnlyError struct{}
+
+func (readOnlyError) Error() string { return "READONLY You can't write to a read only replica." }
+func (readOnlyError) RedisError()   {}
