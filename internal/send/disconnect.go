@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/bits"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -48,7 +49,9 @@ func (d *disconnects) anySince(server *redis.Client, t time.Time) bool {
 
 // reconnect prepares the client for the next flight, if f has failed with results.
 func (f *flight) reconnect(ctx context.Context, results []Result) outcome {
-	err := results[0].Err
+	// The connection may have failed after the first replies.
+	failed := slices.IndexFunc(results, func(r Result) bool { return isConnFailure(r.Err) })
+	err := results[max(failed, 0)].Err
 	if err == nil {
 		return outcome{results: results}
 	}

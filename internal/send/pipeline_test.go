@@ -610,37 +610,53 @@ func TestMergedBatchOnAReadOnlyServer(t *testing.T) {
 // second reply to the others would hide that they have taken or released a lock.
 func TestBatchThatIsPartlyRejectedAsReadOnly(t *testing.T) {
 	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
-		client := s.Client()
-		p := send.NewPipeline(client)
-		warm(t, p)
-		var batches []int
-		client.AddHook(redistest.Hook{
-			Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
-				if strings.HasPrefix(cmds[0].Name(), "eval") {
-					batches = append(batches, len(cmds))
-				}
-				if len(batches) != 1 {
-					return next(ctx, cmds)
-				}
-				cmds[0].SetErr(readOnlyError{})
-				return cmp.Or(next(ctx, cmds[1:]), cmds[0].Err())
-			},
-		})
-		ctx, leave := send.NewBatchGroup(t.Context(), 3)
-		var all sync.WaitGroup
-		for i := range 3 {
-			all.Go(func() {
-				defer leave()
-				if err := p.Send(ctx, send.Echo(fmt.Sprint("lock:", i))).Err; err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		all.Wait()
-		if want := []int{3, 1}; !slices.Equal(batches, want) {
-			t.Errorf("the batches had %v commands, want %v", batches, want)
+		if got, want := sendAfterReadOnly(t, s, func() {}), []int{3, 1}; !slices.Equal(got, want) {
+			t.Errorf("the batches had %v commands, want %v", got, want)
 		}
 	})
+}
+
+// If the connection breaks instead, the others are resent as after any disconnect.
+func TestBatchThatBreaksAfterReadOnly(t *testing.T) {
+	redistest.InBubble(t, func(t *testing.T, s *redistest.Server) {
+		got, want := sendAfterReadOnly(t, s, s.Link.HangUp), []int{3, 1, 2}
+		if !slices.Equal(got, want) {
+			t.Errorf("the batches had %v commands, want %v", got, want)
+		}
+	})
+}
+
+// sendAfterReadOnly sends a batch of three commands, which must all succeed. The first gets
+// READONLY once, and then is called before the others run. It returns the sizes of all batches.
+func sendAfterReadOnly(t *testing.T, s *redistest.Server, then func()) (batches []int) {
+	client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
+	p := send.NewPipeline(client)
+	warm(t, p)
+	client.AddHook(redistest.Hook{
+		Pipeline: func(ctx context.Context, cmds []redis.Cmder, next redis.ProcessPipelineHook) error {
+			if !strings.HasPrefix(cmds[0].Name(), "eval") {
+				return next(ctx, cmds)
+			}
+			if batches = append(batches, len(cmds)); len(batches) > 1 {
+				return next(ctx, cmds)
+			}
+			cmds[0].SetErr(readOnlyError{})
+			then()
+			return cmp.Or(next(ctx, cmds[1:]), cmds[0].Err())
+		},
+	})
+	ctx, leave := send.NewBatchGroup(t.Context(), 3)
+	var all sync.WaitGroup
+	for i := range 3 {
+		all.Go(func() {
+			defer leave()
+			if err := p.Send(ctx, send.Echo(fmt.Sprint("lock:", i))).Err; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	return batches
 }
 
 type readOnlyError struct{}
