@@ -19,7 +19,7 @@ const (
 	sparePipelines  = 2
 
 	// While a replica is down, each WAIT takes its whole timeout. Few ordinary flights may have one,
-	// so that a lease's four attempts at a renewal get a connection each.
+	// so that a lease's four usual attempts at a renewal get a connection each.
 	urgentWaits = 4
 
 	// unknownPool stands for the size of each pool of a server that is out of sight.
