@@ -50,8 +50,8 @@ var (
 
 // A lease is renewed after 1/3 of its TTL. Until a renewal succeeds, it is
 // retried every 1/6 of the TTL, which allows three retries. Those may fail
-// without having reached a server. So if the last of them fails in time, one
-// more is sent with 1/50 of the TTL left.
+// without having reached a server. So if the last of them has failed before
+// 1/50 of the TTL is left, one more is sent then.
 const (
 	renewDivisor       = 3
 	retryDivisor       = 6

@@ -49,9 +49,7 @@ func (d *disconnects) anySince(server *redis.Client, t time.Time) bool {
 
 // reconnect prepares the client for the next flight, if f has failed with results.
 func (f *flight) reconnect(ctx context.Context, results []Result) outcome {
-	// The connection may have failed after the first replies.
-	failed := slices.IndexFunc(results, func(r Result) bool { return isConnFailure(r.Err) })
-	err := results[max(failed, 0)].Err
+	err := f.direct().batchError(results)
 	if err == nil {
 		return outcome{results: results}
 	}
@@ -68,6 +66,17 @@ func (f *flight) reconnect(ctx context.Context, results []Result) outcome {
 	// The client may have used the other pool, as an AutoPipeliner does.
 	ok := f.resends == 0 || drain(ctx, server, f.pool.other()) == nil
 	return outcome{results: results, reconnected: ok && drain(ctx, server, f.pool) == nil}
+}
+
+// batchError returns the error that stands for results. That is the first one, unless a single
+// server's connection has failed later: the first may then be from a repeat after READONLY. A
+// cluster has no such repeats, and its good replies must not wait for a drain.
+func (d *direct) batchError(results []Result) error {
+	failed := slices.IndexFunc(results, func(r Result) bool { return isConnFailure(r.Err) })
+	if failed < 0 || d.single == nil {
+		return results[0].Err
+	}
+	return results[failed].Err
 }
 
 // onConnFailure records that f has failed with err, and reports whether to drain the pool.

@@ -627,8 +627,8 @@ func TestBatchThatBreaksAfterReadOnly(t *testing.T) {
 }
 
 // sendAfterReadOnly sends a batch of three commands, which must all succeed. The first gets
-// READONLY once, and then is called before the others run. It returns the sizes of all batches.
-func sendAfterReadOnly(t *testing.T, s *redistest.Server, then func()) (batches []int) {
+// READONLY once, and beforeOthers is called next. It returns the sizes of all batches.
+func sendAfterReadOnly(t *testing.T, s *redistest.Server, beforeOthers func()) (batches []int) {
 	client := s.Client(func(o *redis.Options) { o.MaxRetries = -1 })
 	p := send.NewPipeline(client)
 	warm(t, p)
@@ -641,7 +641,7 @@ func sendAfterReadOnly(t *testing.T, s *redistest.Server, then func()) (batches 
 				return next(ctx, cmds)
 			}
 			cmds[0].SetErr(readOnlyError{})
-			then()
+			beforeOthers()
 			return cmp.Or(next(ctx, cmds[1:]), cmds[0].Err())
 		},
 	})
