@@ -53,6 +53,7 @@ var bugs = []uint64{
 	10198, // a try failed on closed connections
 
 	30000000028, 30000000107, 30000000111, // a busy server did not recover from a pause or a spike
+	31339454511,                           // nor from a spike of calls with deadlines of 2 s
 	30000000003, 30000000009, 30000000056, // TCP delivered an acquisition after its last release
 }
 
