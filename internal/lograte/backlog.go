@@ -1,6 +1,6 @@
 package lograte
 
-import "github.com/warlock-go/warlock/internal/send"
+import "github.com/warlock-go/warlock/internal/guard"
 
 // maxBacklog bounds the lines that wait for a slow or blocked logger.
 const maxBacklog = 4096
@@ -31,7 +31,7 @@ func (l *Limiter) Post(key string, write func()) {
 func (l *Limiter) writeFirst(first line) {
 	defer l.advance() // even if the logger exits the goroutine
 	if !l.Closed(first.key) {
-		_ = send.Guard(func() error {
+		_ = guard.Call(func() error {
 			first.write()
 			return nil
 		})

@@ -14,8 +14,8 @@ import (
 type BatchGroup struct {
 	mu         sync.Mutex // guards the fields below
 	members    int        // members that are not waiting for a reply and have not left
-	requests   map[*direct][]*request
-	clients    []*direct   // keys of requests in order of first use, which is the send order
+	requests   map[*Client][]*request
+	clients    []*Client   // keys of requests in order of first use, which is the send order
 	flushTimer *time.Timer // nil if no request is held
 }
 
@@ -29,7 +29,7 @@ type batchGroupKey struct{}
 //
 //go:noinline
 func NewBatchGroup(ctx context.Context, members int) (_ context.Context, leave func()) {
-	g := &BatchGroup{members: members, requests: make(map[*direct][]*request)}
+	g := &BatchGroup{members: members, requests: make(map[*Client][]*request)}
 	return context.WithValue(ctx, batchGroupKey{}, g), g.leave
 }
 
@@ -67,13 +67,13 @@ func (g *BatchGroup) leave() {
 }
 
 // add holds r until the group is flushed.
-func (g *BatchGroup) add(d *direct, r *request) {
+func (g *BatchGroup) add(c *Client, r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.requests[d]) == 0 {
-		g.clients = append(g.clients, d)
+	if len(g.requests[c]) == 0 {
+		g.clients = append(g.clients, c)
 	}
-	g.requests[d] = append(g.requests[d], r)
+	g.requests[c] = append(g.requests[c], r)
 	g.members--
 	switch {
 	case g.members <= 0:
@@ -96,10 +96,10 @@ func (g *BatchGroup) flushLocked() {
 		g.flushTimer.Stop()
 		g.flushTimer = nil
 	}
-	for _, d := range g.clients {
-		requests := g.requests[d]
+	for _, c := range g.clients {
+		requests := g.requests[c]
 		g.members += len(requests) // before any reply can arrive
-		d.submitAll(requests)
+		c.submitAll(requests)
 	}
 	clear(g.requests)
 	g.clients = nil

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/warlock-go/warlock/internal/driver"
+	"github.com/warlock-go/warlock/internal/guard"
+	"github.com/warlock-go/warlock/internal/pace"
 )
 
 // A dial or a login may hang while open connections work, and go-redis keeps a command waiting for
@@ -48,8 +50,8 @@ type dialState struct {
 }
 
 // accessLocked returns what a flight would find in pool, which has room and the given state.
-func (n *node) accessLocked(pool poolKind, state *redis.PoolStats) access {
-	idle := int(state.IdleConns)
+func (n *node) accessLocked(pool driver.PoolKind, state driver.Pool) access {
+	idle := state.Idle
 	for _, f := range n.flights {
 		if f.pool == pool && !f.begun { // it has yet to take its connection
 			idle--
@@ -63,17 +65,17 @@ func (n *node) accessLocked(pool poolKind, state *redis.PoolStats) access {
 
 // mustLeaveConnsLocked reports whether the other open connections of the main pool are left to the
 // program. While dials may hang, flights take only half of them.
-func (n *node) mustLeaveConnsLocked(state *redis.PoolStats) bool {
+func (n *node) mustLeaveConnsLocked(state driver.Pool) bool {
 	if n.dialing.ahead == 0 {
 		return false
 	}
 	used := 0
 	for _, f := range n.flights {
-		if f.pool == mainPool && f.found == idleConn && !f.lost {
+		if f.pool == driver.MainPool && f.found == idleConn && !f.lost {
 			used++
 		}
 	}
-	return used > 0 && 2*used >= int(state.TotalConns)
+	return used > 0 && 2*used >= state.Open
 }
 
 // mayDialLocked reports whether r may wait for a dial of its own. other is its access to the other
@@ -84,17 +86,17 @@ func (q *queue) mayDialLocked(r *request, other access) bool {
 	cannotWait := r.Lane == renewal && r.overdueAfter() < dialMemory // its lease is that short
 
 	// A slow server keeps connections busy for longer, and makes dials slow too.
-	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+2*q.pace.latency()
+	expectsConn := time.Since(d.reusedAt).Abs() < dialMemory+2*q.pace.Latency()
 	hasNoOther := other != idleConn && (cannotWait || !expectsConn)
 	dialsFail := time.Since(d.failedAt).Abs() < dialMemory
-	return hasFailed || hasNoOther || dialsFail || q.node.direct.readOnly.pauses.has(r.Script)
+	return hasFailed || hasNoOther || dialsFail || q.node.client.IsPaused(r.Script)
 }
 
 // mayDialAloneLocked is mayDialLocked for the main pool, where a dial holds up only one request.
 // That is how the pool grows, so a few may dial at once, until one of them is slow.
 func (q *queue) mayDialAloneLocked(r *request, pipelined access) bool {
 	n := q.node
-	if q.mayDialLocked(r, pipelined) || n.direct.cannotPipeline() || n.direct.Describe().Wrapped {
+	if q.mayDialLocked(r, pipelined) || n.client.CannotPipeline() || n.client.Describe().Wrapped {
 		return true
 	}
 	dials := 0
@@ -110,18 +112,18 @@ func (q *queue) mayDialAloneLocked(r *request, pipelined access) bool {
 }
 
 // quickDialLocked returns how long a quick dial may take.
-func (q *queue) quickDialLocked() time.Duration { return quickDialTrips*q.pace.base + slowSlack }
+func (q *queue) quickDialLocked() time.Duration { return quickDialTrips*q.pace.Base() + pace.Slack }
 
 // dialAheadLocked has a PING dial for each batch that is waiting in q. The first begins with r.
 func (q *queue) dialAheadLocked(r *request) {
 	n := q.node
-	size := q.batchSizeLocked(r, pipelinePool)
+	size := q.batchSizeLocked(r, driver.PipelinePool)
 	for n.dialing.ahead*size < q.lenLocked() && q.pipelineAccessLocked(r) == mustDial {
 		if n.dialing.ahead == 0 {
 			n.dialing.since = time.Now()
 		}
 		quickUntil := time.Now().Add(q.quickDialLocked())
-		if _, pool := pools(n.server); pool.IdleConns == 0 && q.pipelines == 0 {
+		if n.server.Pools().Pipeline.Idle == 0 && q.pipelines == 0 {
 			go n.dial(quickUntil)
 		} else {
 			time.AfterFunc(pingDelay, func() { n.dial(quickUntil) })
@@ -143,14 +145,14 @@ func (n *node) dial(quickUntil time.Time) {
 	defer time.AfterFunc(dialHeadStart, n.advance).Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlightTime)
 	defer cancel()
-	Finally(func() error {
-		return ping(ctx, n.server, pipelinePool, func(*redis.Options) {})
+	guard.Finally(func() error {
+		return n.server.Dial(ctx)
 	}, func(error) {
-		_, pool := pools(n.server) // the error does not tell, because the PING may have spilled
-		n.direct.mu.Lock()
-		defer n.direct.mu.Unlock()
+		pool := n.server.Pools().Pipeline // the error does not tell, because the PING may have spilled
+		n.client.mu.Lock()
+		defer n.client.mu.Unlock()
 		n.dialing.ahead--
-		if n.accessLocked(pipelinePool, pool) == mustDial && time.Now().Before(quickUntil) {
+		if n.accessLocked(driver.PipelinePool, pool) == mustDial && time.Now().Before(quickUntil) {
 			n.dialing.failedAt = time.Now()
 		}
 		n.advanceLocked()

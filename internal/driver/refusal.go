@@ -1,4 +1,4 @@
-package send
+package driver
 
 import (
 	"context"
@@ -33,6 +33,14 @@ func IsRefused(err error) bool {
 	return ok
 }
 
+// WithoutRefusal returns err in a form for which IsRefused reports false.
+func WithoutRefusal(err error) error {
+	if refused, ok := errors.AsType[refusedError](err); ok {
+		return refused.error
+	}
+	return err
+}
+
 // A poolUse is what changes when a command uses a pool of a server.
 type poolUse struct {
 	server                    *redis.Client // nil if it is unknown
@@ -48,9 +56,9 @@ func (u poolUse) showsRefusal(before poolUse) bool {
 }
 
 // poolUseOf returns the poolUse of key's server. It does not block.
-func (d *direct) poolUseOf(key string) poolUse {
-	server := d.serverOf(key)
-	if server == nil || !d.mayRefuse(server) {
+func (a *adapter) poolUseOf(key string) poolUse {
+	server := a.serverOf(key)
+	if server == nil || !a.mayRefuse(server) {
 		return poolUse{}
 	}
 	use := poolUse{server: server, at: time.Now()}
@@ -65,23 +73,23 @@ func (d *direct) poolUseOf(key string) poolUse {
 	return use
 }
 
-// mayRefuse reports whether d is known to have a Limiter or a hook. Other clients are spared the
+// mayRefuse reports whether a is known to have a Limiter or a hook. Other clients are spared the
 // allocations of PoolStats. A hook that was added after the first lock shows by its first error.
-func (d *direct) mayRefuse(server *redis.Client) bool {
-	n := d.naming.Load()
-	return n == nil || n.hooked || server.Options().Limiter != nil || d.hadOwnError.Load()
+func (a *adapter) mayRefuse(server *redis.Client) bool {
+	n := a.naming.Load()
+	return n == nil || n.hooked || server.Options().Limiter != nil || a.hadOwnError.Load()
 }
 
 // markRefused marks the results of cmds if they were refused. before is from before they were
 // passed to the client.
-func (d *direct) markRefused(key string, before poolUse, cmds []redis.Cmder, results []Result) {
+func (a *adapter) markRefused(key string, before poolUse, cmds []redis.Cmder, results []Result) {
 	for i, r := range results {
 		if !mayBeRefusal(r.Err) || cmds[i].(*scriptCmd).Val() != nil {
 			return
 		}
 	}
-	d.hadOwnError.Store(true)
-	if !d.poolUseOf(key).showsRefusal(before) {
+	a.hadOwnError.Store(true)
+	if !a.poolUseOf(key).showsRefusal(before) {
 		return
 	}
 	for i, r := range results {
@@ -99,6 +107,6 @@ var knownErrors = []error{
 func mayBeRefusal(err error) bool {
 	_, isReply := errors.AsType[redis.Error](err)
 	_, isNetwork := errors.AsType[net.Error](err) // or a timeout
-	return isSilence(err) && !isReply && !isNetwork &&
+	return IsSilence(err) && !isReply && !isNetwork &&
 		!slices.ContainsFunc(knownErrors, func(known error) bool { return errors.Is(err, known) })
 }

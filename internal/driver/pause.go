@@ -1,4 +1,4 @@
-package send
+package driver
 
 import (
 	"context"
@@ -30,7 +30,7 @@ const noTrial = 0
 type scriptPauses struct {
 	anyPaused atomic.Bool // false only if byScript is empty
 
-	mu     sync.Mutex // guards the fields below, and those of each pause; locked after direct.mu
+	mu     sync.Mutex // guards the fields below, and those of each pause
 	trials int64      // the number of the latest
 
 	// A replica still runs the scripts that only read, so each has a pause of its own.
@@ -58,25 +58,26 @@ func (p *pause) isOld() bool {
 	return wait < -pauseMemory || wait > trialInterval
 }
 
-// has reports whether script is paused.
-func (all *scriptPauses) has(script any) bool {
+// IsPaused reports whether script is paused.
+func (a *adapter) IsPaused(script any) bool {
+	all := &a.readOnly.pauses
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	p := all.byScript[script]
 	return p != nil && !p.isOld()
 }
 
-// await waits until c may be sent, and returns its number as a trial. allowEarly is asked before
+// await waits until t may be sent, and returns its number as a trial. allowEarly is asked before
 // a trial that is not due.
 func (all *scriptPauses) await(
-	ctx context.Context, c *Command, allowEarly func() bool,
+	ctx context.Context, t *Trip, allowEarly func() bool,
 ) (trial int64, err error) {
 	if !all.anyPaused.Load() {
 		return noTrial, nil
 	}
 	earlier := all.arrive()
 	for {
-		trial, s, err := all.decide(c, earlier, allowEarly)
+		trial, s, err := all.decide(t, earlier, allowEarly)
 		if s == nil {
 			return trial, err
 		}
@@ -108,14 +109,14 @@ type sleep struct {
 	untilTrial time.Duration
 }
 
-// decide returns the results of await for c, which arrived after trial earlier. If it returns a
+// decide returns the results of await for t, which arrived after trial earlier. If it returns a
 // sleep instead, the caller must call endSleep and ask again.
 func (all *scriptPauses) decide(
-	c *Command, earlier int64, allowEarly func() bool,
+	t *Trip, earlier int64, allowEarly func() bool,
 ) (trial int64, _ *sleep, _ error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	p := all.byScript[c.Script]
+	p := all.byScript[t.Scripts[0].Body]
 	if p == nil {
 		return noTrial, nil, nil
 	}
@@ -123,11 +124,11 @@ func (all *scriptPauses) decide(
 	switch {
 	case p.rejectedTrial > earlier:
 		return noTrial, nil, stillReadOnlyError{p.err}
-	case wait <= 0 || c.Hurried && !p.justRejected() && allowEarly():
+	case wait <= 0 || t.Hurried && !p.justRejected() && allowEarly():
 		all.trials++
 		p.nextTrial = time.Now().Add(trialInterval)
 		return all.trials, nil, nil
-	case c.Hurried && p.justRejected():
+	case t.Hurried && p.justRejected():
 		return noTrial, nil, stillReadOnlyError{p.err}
 	}
 	if p.changed == nil {

@@ -1,4 +1,4 @@
-package send
+package driver
 
 import (
 	"cmp"
@@ -7,21 +7,32 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/guard"
 )
 
-// This file has the commands that a poolCheck sends.
+// This file has the commands that find silent connections. Package send says when.
 
-// askNewConnection connects to server, and returns how long an echo of key then takes. A PING would
+const (
+	// checkTimeout bounds the wait for a new connection. A pause should end before it does.
+	checkTimeout = 10 * time.Second
+
+	// SettleTime is how long goroutines that are ready get to run.
+	SettleTime = 10 * time.Millisecond
+)
+
+// AskNewConnection connects to s, and returns how long an echo of key then takes. A PING would
 // not do, because it is answered by a proxy, and by a server that has paused only its writes.
 //
 // Only a PubSub dials while there are idle connections, and only its OnConnect can send a script.
-func askNewConnection(server *redis.Client, key string) (roundTrip time.Duration, err error) {
+func (a *adapter) AskNewConnection(s Server, key string) (roundTrip time.Duration, err error) {
+	server := clientOf(s)
 	ask := func(ctx context.Context, conn *redis.Conn) error {
 		if err := onConnect(ctx, server, conn); err != nil {
 			return err
 		}
 		sent := time.Now()
-		c := echo(key, Once)
+		c := echo(a.keyOnServer(key))
 		if err := conn.Process(ctx, c.build(ctx, naming{})); IsUnanswered(err) {
 			return err
 		}
@@ -34,7 +45,7 @@ func askNewConnection(server *redis.Client, key string) (roundTrip time.Duration
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
 	defer cancel()
-	err = Guard(func() error { return connectOnce(ctx, c) })
+	err = guard.Call(func() error { return connectOnce(ctx, c) })
 	if !errors.Is(err, errHangUp) {
 		return 0, cmp.Or(err, errNotAsked)
 	}
@@ -50,7 +61,7 @@ func onConnect(ctx context.Context, server *redis.Client, conn *redis.Conn) erro
 		return nil
 	}
 	// go-redis closes the connection after an error, but not after a panic.
-	return Guard(func() error { return prepare(ctx, conn) })
+	return guard.Call(func() error { return prepare(ctx, conn) })
 }
 
 // cloneForCheck returns a clone of server whose commands get one attempt with the given timeout,
@@ -67,24 +78,27 @@ func cloneForCheck(
 	})
 }
 
-// sweep starts a PING on each idle connection to server. go-redis closes those that do not answer
+// Sweep starts a PING on each idle connection to s. go-redis closes those that do not answer
 // within timeout. It passes count each change in the number of PINGs in the pool for pipelines.
-func sweep(server *redis.Client, timeout time.Duration, count func(int)) {
+// It returns when the PINGs have had time to take their connections.
+func (s poolOwner) Sweep(timeout time.Duration, count func(int)) {
+	server := s.client
 	change := func(o *redis.Options) {
 		o.ReadTimeout, o.WriteTimeout = timeout, timeout
 		o.Limiter = keepHealthy{}
 	}
 	single, pipelined := pools(server)
 	for range single.IdleConns {
-		go ping(context.Background(), server, mainPool, change)
+		go ping(context.Background(), server, MainPool, change)
 	}
 	count(int(pipelined.IdleConns))
 	for range pipelined.IdleConns {
 		go func() {
 			defer count(-1)
-			_ = ping(context.Background(), server, pipelinePool, change) // go-redis acts on the error
+			_ = ping(context.Background(), server, PipelinePool, change) // go-redis acts on the error
 		}()
 	}
+	time.Sleep(2 * SettleTime)
 }
 
 // keepHealthy is a redis.Limiter that keeps a connection out of its pool for a moment after a
@@ -96,6 +110,6 @@ func (keepHealthy) Allow() error { return nil }
 
 func (keepHealthy) ReportResult(err error) {
 	if !IsUnanswered(err) {
-		time.Sleep(settleTime)
+		time.Sleep(SettleTime)
 	}
 }

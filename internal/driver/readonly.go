@@ -1,4 +1,4 @@
-package send
+package driver
 
 import (
 	"context"
@@ -36,12 +36,11 @@ func IsStillReadOnly(err error) bool {
 	return ok
 }
 
-// run calls send, which sends c to server, as often as the rules allow.
+// run calls send, which sends t to server, as often as the rules allow.
 func (l *readOnlyLimiter) run(
-	ctx context.Context, server *redis.Client, c *Command, pool poolKind,
-	send func(context.Context) error,
+	ctx context.Context, server *redis.Client, t *Trip, send func(context.Context) error,
 ) error {
-	trial, err := l.pauses.await(ctx, c, func() bool { return l.earlyTrials.take(server) })
+	trial, err := l.pauses.await(ctx, t, func() bool { return l.earlyTrials.take(server) })
 	if err != nil {
 		return err
 	}
@@ -50,23 +49,23 @@ func (l *readOnlyLimiter) run(
 	}
 	err = send(ctx)
 	if redis.IsReadOnlyError(err) && (trial == noTrial || l.repeats.take(server)) {
-		err = l.repeat(ctx, server, pool, send)
+		err = l.repeat(ctx, server, t.Pool, send)
 	}
 	switch {
 	case redis.IsReadOnlyError(err):
-		l.pauses.onRejected(c.Script, trial, err)
+		l.pauses.onRejected(t.Scripts[0].Body, trial, err)
 		if trial != noTrial {
 			return stillReadOnlyError{err}
 		}
 	case trial != noTrial:
-		l.pauses.end(c.Script)
+		l.pauses.end(t.Scripts[0].Body)
 	}
 	return err
 }
 
 // repeat calls send until it gets past the replicas, or has had a new connection.
 func (l *readOnlyLimiter) repeat(
-	ctx context.Context, server *redis.Client, pool poolKind, send func(context.Context) error,
+	ctx context.Context, server *redis.Client, pool PoolKind, send func(context.Context) error,
 ) error {
 	for toClose := 1; ; toClose = min(4*toClose, server.Options().PoolSize) {
 		// Neither sign suffices: send may use the other pool, and the program dials too.
@@ -79,7 +78,7 @@ func (l *readOnlyLimiter) repeat(
 		}
 		for kind, closed := range closedConns(server) {
 			if closed != closedBefore[kind] { // leave a pool alone that has had no failure
-				l.closeUpTo(ctx, server, poolKind(kind), toClose)
+				l.closeUpTo(ctx, server, PoolKind(kind), toClose)
 			}
 		}
 	}
@@ -87,7 +86,7 @@ func (l *readOnlyLimiter) repeat(
 
 // closeUpTo closes up to n idle connections of a pool, as the budget allows.
 func (l *readOnlyLimiter) closeUpTo(
-	ctx context.Context, server *redis.Client, pool poolKind, n int,
+	ctx context.Context, server *redis.Client, pool PoolKind, n int,
 ) {
 	for range n {
 		if !closeIdle(ctx, server, pool) || !l.repeats.take(server) {
@@ -96,10 +95,10 @@ func (l *readOnlyLimiter) closeUpTo(
 	}
 }
 
-// closedConns counts the connections to server that go-redis has discarded, by poolKind.
+// closedConns counts the connections to server that go-redis has discarded, by PoolKind.
 func closedConns(server *redis.Client) [2]uint32 {
 	single, pipelined := pools(server)
-	return [...]uint32{mainPool: single.StaleConns, pipelinePool: pipelined.StaleConns}
+	return [...]uint32{MainPool: single.StaleConns, PipelinePool: pipelined.StaleConns}
 }
 
 // dials counts the commands that have had to dial server.

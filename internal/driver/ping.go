@@ -1,4 +1,4 @@
-package send
+package driver
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/warlock-go/warlock/internal/guard"
 )
 
 // ping sends a PING with args on the next connection of a pool, which go-redis closes if that
@@ -14,7 +16,7 @@ import (
 //
 // change modifies the options for this PING.
 func ping(
-	ctx context.Context, server *redis.Client, pool poolKind, change func(*redis.Options),
+	ctx context.Context, server *redis.Client, pool PoolKind, change func(*redis.Options),
 	args ...any,
 ) error {
 	c, err := cloneForCheck(server, server.Options().ReadTimeout, change)
@@ -22,9 +24,9 @@ func ping(
 		return err
 	}
 	hook := &quietPing{cmd: redis.NewStatusCmd(ctx, append([]any{"ping"}, args...)...)}
-	_ = Guard(func() error {
+	_ = guard.Call(func() error {
 		c.AddHook(hook) // it calls the other hooks' methods
-		if pool == mainPool {
+		if pool == MainPool {
 			return c.Ping(ctx).Err()
 		}
 		_, err := c.Pipelined(ctx, func(pipe redis.Pipeliner) error { return pipe.Ping(ctx).Err() })
@@ -38,7 +40,7 @@ func ping(
 //
 // It spares connections that may be new. go-redis dials those to keep the pool's minimum, and hands
 // them out first. It also dials for the PING if the idle connections have expired.
-func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
+func closeIdle(ctx context.Context, server *redis.Client, pool PoolKind) bool {
 	if !hasSurplus(server, pool) {
 		return false
 	}
@@ -59,7 +61,7 @@ func closeIdle(ctx context.Context, server *redis.Client, pool poolKind) bool {
 	select {
 	case err := <-done:
 		return errors.Is(err, errClosing)
-	case <-time.After(settleTime): // rather than wait for the pool, a dial or a handshake
+	case <-time.After(SettleTime): // rather than wait for the pool, a dial or a handshake
 		return false
 	}
 }
@@ -117,4 +119,9 @@ func (q *quietPing) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pr
 		q.record(cmds[0], next(ctx, []redis.Cmder{q.cmd}))
 		return nil
 	}
+}
+
+// Dial adds a connection to the pool for pipelines of s, if that has no idle one.
+func (s poolOwner) Dial(ctx context.Context) error {
+	return ping(ctx, s.client, PipelinePool, func(*redis.Options) {})
 }

@@ -1,0 +1,113 @@
+package pace
+
+import "time"
+
+// An estimate is what the replies say about a server.
+//
+// One reply proves little: jitter, a dial or a pause may have delayed it. So replies are averaged
+// over periods of about one round trip, and the latency is the lower of the last two.
+type estimate struct {
+	base time.Duration // the least latency, or 0 if unknown
+
+	// others is the part of the latency that our requests do not cause. It is what a request took
+	// when few had been in flight for three periods, and no more than any period's latency since. It
+	// may include the backlog of other lock clients, so it is halved while replies take twice as long.
+	others time.Duration
+
+	periods     [8]period // the current one first
+	periodStart time.Time
+	periodSize  int // how many requests were in flight then
+
+	steady    time.Duration // the latency of a recent period
+	steadyFor int           // how many later periods had about that latency, up to probePeriods
+}
+
+// A period has sums over the requests that were answered during it.
+type period struct {
+	requests int
+	waited   time.Duration
+	load     int // how many were in flight when each was sent; see maxWaitingLoad
+}
+
+func (a period) plus(b period) period {
+	return period{
+		requests: a.requests + b.requests, waited: a.waited + b.waited, load: a.load + b.load,
+	}
+}
+
+func (a period) latency() time.Duration { return a.waited / time.Duration(max(a.requests, 1)) }
+
+// cost returns the latency for each request in flight, as if they caused all of it.
+func (a period) cost() time.Duration { return a.waited / time.Duration(max(a.load, 1)) }
+
+func (a period) isLight() bool { return a.load <= fewRequests*a.requests }
+
+// firstEstimate returns the estimate to which the first sample is added.
+func firstEstimate(sample period) estimate {
+	return estimate{base: sample.latency(), periods: [8]period{sample}}
+}
+
+func (e *estimate) recent() period { return e.periods[0].plus(e.periods[1]) }
+
+func (e *estimate) latency() time.Duration {
+	return min(e.periods[0].latency(), e.periods[1].latency())
+}
+
+func slowBeyond(roundTrip time.Duration) time.Duration { return roundTrip*5/4 + Slack }
+
+func (e *estimate) slowAfter() time.Duration { return slowBeyond(e.base) }
+
+// add adds the sample of one reply.
+func (e *estimate) add(now time.Time, sample period, inFlight int) {
+	e.base = min(e.base, sample.latency())
+	if e.periodIsOver(now) {
+		e.closePeriod()
+		e.periodStart, e.periodSize = now, inFlight
+	}
+	e.periods[0] = e.periods[0].plus(sample)
+	if sample.isLight() && e.periods[1].isLight() && e.periods[2].isLight() {
+		e.others = sample.latency()
+	}
+}
+
+// periodIsOver reports whether the next reply starts a period. That is so once the period has as
+// many replies as requests were in flight at its start, or after a pause, which thus makes only one
+// period slow.
+func (e *estimate) periodIsOver(now time.Time) bool {
+	return e.periods[0].requests >= e.periodSize ||
+		now.Sub(e.periodStart) > 2*e.recent().latency()+Slack
+}
+
+// closePeriod learns from the current period, and makes room for the next.
+func (e *estimate) closePeriod() {
+	last := e.periods[0].latency()
+	e.others = min(e.others, last)
+	if e.others > e.slowAfter() && e.latency() > 2*e.others {
+		e.others /= 2
+	}
+	e.steadyFor = min(e.steadyFor+1, probePeriods)
+	if !isNear(last, e.steady) {
+		e.steady, e.steadyFor = last, 0
+	}
+	copy(e.periods[1:], e.periods[:])
+	e.periods[0] = period{}
+}
+
+// isSteady reports whether the latency has been about the same for three periods, and still is.
+func (e *estimate) isSteady() bool {
+	return e.steadyFor >= 2 && isNear(e.recent().latency(), e.steady)
+}
+
+func isNear(d, target time.Duration) bool { return (d - target).Abs() <= target/10 }
+
+// lowestCost returns the lowest cost of the last periods. One that was much quicker than the server
+// is now says nothing about it.
+func (e *estimate) lowestCost() time.Duration {
+	cost := e.recent().cost()
+	for _, earlier := range e.periods[1:] {
+		if earlier.latency() > max(e.slowAfter(), e.latency()/2) {
+			cost = min(cost, earlier.cost())
+		}
+	}
+	return cost
+}

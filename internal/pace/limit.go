@@ -1,0 +1,95 @@
+package pace
+
+import "time"
+
+// While the server is behind, a request is sent if its reply would be in time, and one of these
+// holds:
+//
+//  1. Few requests are in flight.
+//  2. It fits: the delay that our requests cause stays within what its caller can spare.
+//  3. It probes: the latency is steady, so it may not depend on our requests at all.
+
+const (
+	// If callers have plenty of time, our requests may add maxOwnDelay to the latency, plus twice
+	// others: a large batch takes several turns of a server's slow event loop.
+	maxOwnDelay = 700 * time.Millisecond
+
+	// Our requests count as the cause of at least this share of a latency, because others may only
+	// have been a pause.
+	leastOwnShare = 0.25
+
+	// While the latency is steady, the limit rises ever faster. After this many periods, it is twice
+	// the recent load. With fewer, a server's backlog would grow too far before it shows.
+	probePeriods = 24
+)
+
+// A Kind says what depends on the reply to a request.
+type Kind int8
+
+// The kinds.
+const (
+	Call       Kind = iota // a caller
+	Ballot                 // a caller, and the votes of other servers, which a late reply wastes
+	Background             // nothing, so the request must not make the server slow
+)
+
+// Admits reports whether a request may be sent after taken others, which InFlight does not count
+// yet. Its reply is useful for timeLeft.
+func (p *Pace) Admits(kind Kind, timeLeft time.Duration, taken int) bool {
+	e := &p.estimate
+	switch n := p.InFlight + taken; {
+	case p.state == free:
+		return true
+	case p.IsStalled(): // one more always goes, because the others may only be dialing
+		return n < stalledRequests || n == p.stalledWith
+	case kind == Background:
+		return time.Duration(n)*e.recent().cost() <= e.slowAfter()
+	default:
+		return (n < fewRequests || e.fits(kind, timeLeft, n) || e.probes(n)) && p.RepliesWithin(timeLeft)
+	}
+}
+
+// RepliesWithin reports whether a request that is sent now should get its reply within d.
+func (p *Pace) RepliesWithin(d time.Duration) bool { return p.Latency() < d }
+
+// fits reports whether n requests in flight leave enough time for one more. In doubt it is sent, so
+// the cost is usually the lowest of the last periods.
+func (e *estimate) fits(kind Kind, timeLeft time.Duration, n int) bool {
+	allowed, own := e.allowedDelay(timeLeft), e.latency()-e.others
+	cost := e.lowestCost()
+	switch now, last := e.periods[0], e.periods[1]; {
+	case max(now.latency(), last.latency())-e.others > e.longestDelay():
+		cost = max(now.cost(), last.cost()) // replies lag behind a backlog that may still be growing
+	case own > allowed*5/4 || kind == Ballot: // the lowest was too hopeful, or is too risky
+		cost = e.recent().cost()
+	}
+	return e.ownPart(time.Duration(n)*cost) <= allowed
+}
+
+// probes reports whether to try more than n requests. The longer the latency has been steady, the
+// further they may exceed the recent load.
+func (e *estimate) probes(n int) bool {
+	recent := e.recent()
+	return e.isSteady() && n*recent.requests <= recent.load+recent.load*e.steadyFor/probePeriods
+}
+
+// allowedDelay returns how much our requests may add to the latency of one with timeLeft.
+func (e *estimate) allowedDelay(timeLeft time.Duration) time.Duration {
+	allowed := max(Slack, min((timeLeft-e.others)/2, e.longestDelay()))
+
+	// While others explains all of a steady latency, more than leastOwnShare is allowed. So the limit
+	// rises however tight the deadline.
+	if e.isSteady() && (e.steady-e.others).Abs() <= e.others/16 {
+		return max(allowed, e.others*3/4)
+	}
+	return allowed
+}
+
+// longestDelay is allowedDelay for callers with plenty of time.
+func (e *estimate) longestDelay() time.Duration { return maxOwnDelay + 2*e.others }
+
+// ownPart scales d by the share of the recent latency that our requests have caused.
+func (e *estimate) ownPart(d time.Duration) time.Duration {
+	share := 1 - float64(e.others)/float64(max(e.recent().latency(), 1))
+	return time.Duration(float64(d) * max(share, leastOwnShare))
+}
